@@ -132,8 +132,8 @@ func cleanKubeletDir(ctx context.Context, dir string) {
 		"plugins_registry", "device-plugins", "pods", ".",
 	} {
 		found, _ := filepath.Glob(filepath.Join(dir, pattern))
-		for _, one := range found {
-			_ = unix.Rmdir(one) // unlike os.Remove, it removes no files
+		for _, sandbox := range found {
+			_ = unix.Rmdir(sandbox) // unlike os.Remove, it removes no files
 		}
 	}
 }
@@ -187,8 +187,8 @@ func (h *host) stop(ctx context.Context, sandboxes []runtime.Sandbox) error {
 	for i, s := range sandboxes {
 		stopping.Go(func() {
 			var containers sync.WaitGroup
-			for _, one := range s.Containers {
-				containers.Go(func() { _, _ = h.runtime.StopContainer(ctx, s.ID, one.ID, 0, stopGrace) }) // RemoveSandbox kills the rest
+			for _, container := range s.Containers {
+				containers.Go(func() { _, _ = h.runtime.StopContainer(ctx, s.ID, container.ID, 0, stopGrace) }) // RemoveSandbox kills the rest
 			}
 			containers.Wait()
 			errs[i] = h.runtime.RemoveSandbox(ctx, s.ID)

@@ -26,13 +26,13 @@ func (r registry) addTo(cfg *images.Config, host string) error {
 	if err := settings.CheckRegistry(host, r.Mirrors); err != nil {
 		return err
 	}
-	one := images.Registry{Mirrors: r.Mirrors, PlainHTTP: r.PlainHTTP, SkipVerify: r.SkipVerify}
+	access := images.Registry{Mirrors: r.Mirrors, PlainHTTP: r.PlainHTTP, SkipVerify: r.SkipVerify}
 	if r.CAFile != "" {
 		var err error
-		if one.CA, err = os.ReadFile(r.CAFile); err != nil {
+		if access.CA, err = os.ReadFile(r.CAFile); err != nil {
 			return fmt.Errorf("ca-file: %w", err)
 		}
-		if !x509.NewCertPool().AppendCertsFromPEM(one.CA) {
+		if !x509.NewCertPool().AppendCertsFromPEM(access.CA) {
 			return fmt.Errorf("ca-file: %s contains no PEM certificate", r.CAFile)
 		}
 	}
@@ -46,6 +46,6 @@ func (r registry) addTo(cfg *images.Config, host string) error {
 		}
 		cfg.Logins = append(cfg.Logins, images.Auth{For: host, Username: r.Username, Password: strings.TrimRight(string(password), "\r\n")})
 	}
-	cfg.Registries[host] = one
+	cfg.Registries[host] = access
 	return nil
 }

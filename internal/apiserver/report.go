@@ -129,9 +129,9 @@ func (d *Direct) ReportNode(ctx context.Context, report *corev1.Node) error {
 func keepExtended(reported *corev1.NodeStatus, stored corev1.ResourceList) {
 	for name, q := range stored {
 		if _, ok := reported.Capacity[name]; !ok && podspec.Extended(name) {
-			one := corev1.ResourceList{name: q}
-			reported.Capacity = podspec.WithDefaults(reported.Capacity, one)
-			reported.Allocatable = podspec.WithDefaults(reported.Allocatable, one)
+			single := corev1.ResourceList{name: q}
+			reported.Capacity = podspec.WithDefaults(reported.Capacity, single)
+			reported.Allocatable = podspec.WithDefaults(reported.Allocatable, single)
 		}
 	}
 }

@@ -171,11 +171,11 @@ func resolve(kinds *api.Kinds, t api.Target, verb string) (*api.Kind, error) {
 
 // shaped checks that a target has the name and namespace that its verb needs.
 func shaped(k *api.Kind, t api.Target, verb string) error {
-	one := t.Subresource != "" || verb == "get" || verb == "update" || verb == "patch" || verb == "delete"
+	needsName := t.Subresource != "" || verb == "get" || verb == "update" || verb == "patch" || verb == "delete"
 	switch {
-	case one && t.Name == "":
+	case needsName && t.Name == "":
 		return apierr.BadRequest("resource name may not be empty")
-	case one && k.Namespaced && t.Namespace == "":
+	case needsName && k.Namespaced && t.Namespace == "":
 		return apierr.New(apierr.ErrNotFound, "the server could not find the requested resource: %s are in namespaces, and none is named",
 			k.KeyResource())
 	case verb == "deletecollection" && k.Namespaced && t.Namespace == "":

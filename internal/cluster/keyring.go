@@ -56,8 +56,8 @@ func NewKeyring(own *ecdh.PrivateKey, hash string) *Keyring {
 // OpenKeyring returns a keyring of keys that are already unwrapped; the last one seals.
 func OpenKeyring(keys []seal.Key) *Keyring {
 	k := &Keyring{keys: map[uint32]seal.Key{}}
-	for _, one := range keys {
-		k.keys[one.ID()], k.last = one, one.ID()
+	for _, dataKey := range keys {
+		k.keys[dataKey.ID()], k.last = dataKey, dataKey.ID()
 	}
 	return k
 }

@@ -107,13 +107,13 @@ func survey(r *wherryv1.UpgradeResponse) (newest level.Level, old []string) {
 		newest = max(newest, level.Level(m.GetLevel()))
 	}
 	possible := newest
-	check := func(kind string, one *wherryv1.ProgramVersion) {
-		understands := level.Level(one.GetLevel())
+	check := func(kind string, program *wherryv1.ProgramVersion) {
+		understands := level.Level(program.GetLevel())
 		switch {
 		case understands == 0:
-			old = append(old, fmt.Sprintf("%s %s does not respond", kind, one.GetName()))
+			old = append(old, fmt.Sprintf("%s %s does not respond", kind, program.GetName()))
 		case understands < newest:
-			old = append(old, fmt.Sprintf("%s %s supports only level %d", kind, one.GetName(), understands))
+			old = append(old, fmt.Sprintf("%s %s supports only level %d", kind, program.GetName(), understands))
 		}
 		possible = min(possible, understands)
 	}

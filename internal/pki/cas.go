@@ -49,8 +49,8 @@ func (c *CAs) WithNext(next *x509.Certificate) *CAs {
 
 func (c *CAs) der() []byte {
 	out := slices.Clone(c.current.Raw)
-	for _, one := range c.rest {
-		out = append(out, one.Raw...)
+	for _, other := range c.rest {
+		out = append(out, other.Raw...)
 	}
 	return out
 }

@@ -288,8 +288,8 @@ func EncodeCertificate(der []byte) []byte {
 
 func (c *CAs) pem() []byte {
 	out := EncodeCertificate(c.current.Raw)
-	for _, one := range c.rest {
-		out = append(out, EncodeCertificate(one.Raw)...)
+	for _, other := range c.rest {
+		out = append(out, EncodeCertificate(other.Raw)...)
 	}
 	return out
 }

@@ -25,16 +25,16 @@ const (
 // score rates the suitable nodes; higher is better.
 func score(v *View, w *podInfo, fit []*nodeState, near *neighbours) []float64 {
 	total := make([]float64, len(fit))
-	one := make([]float64, len(fit))
+	partial := make([]float64, len(fit))
 	add := func(weight float64, rate func(n *nodeState) float64, turn func([]float64)) {
 		for i, n := range fit {
-			one[i] = rate(n)
+			partial[i] = rate(n)
 		}
 		if turn != nil {
-			turn(one)
+			turn(partial)
 		}
 		for i := range total {
-			total[i] += weight * one[i]
+			total[i] += weight * partial[i]
 		}
 	}
 	add(weighFree, func(n *nodeState) float64 { return free(w, n) }, nil)

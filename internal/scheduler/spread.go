@@ -27,16 +27,16 @@ func constraintsOf(pod *corev1.Pod, owned bool) []constraint {
 	var out []constraint
 	for i := range pod.Spec.TopologySpreadConstraints {
 		c := &pod.Spec.TopologySpreadConstraints[i]
-		one := constraint{
+		parsed := constraint{
 			key: c.TopologyKey, maxSkew: int64(c.MaxSkew), minDomains: 1, hard: c.WhenUnsatisfiable == corev1.DoNotSchedule,
 			pods:        withKeys(selectorOf(c.LabelSelector), pod.Labels, c.MatchLabelKeys, selection.In),
 			honorRules:  c.NodeAffinityPolicy == nil || *c.NodeAffinityPolicy == corev1.NodeInclusionPolicyHonor,
 			honorTaints: c.NodeTaintsPolicy != nil && *c.NodeTaintsPolicy == corev1.NodeInclusionPolicyHonor,
 		}
 		if c.MinDomains != nil {
-			one.minDomains = int64(*c.MinDomains)
+			parsed.minDomains = int64(*c.MinDomains)
 		}
-		out = append(out, one)
+		out = append(out, parsed)
 	}
 	if len(out) == 0 && owned {
 		return []constraint{

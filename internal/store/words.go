@@ -6,7 +6,7 @@ import "sync"
 // owners. A full table is simply cleared, which costs only memory.
 type words struct {
 	mu    sync.Mutex
-	one   map[string]string
+	texts map[string]string
 	maps  map[string]map[string]string
 	lists map[string][]string
 }
@@ -14,7 +14,7 @@ type words struct {
 const maxWords = 4096
 
 func newWords() *words {
-	return &words{one: map[string]string{}, maps: map[string]map[string]string{}, lists: map[string][]string{}}
+	return &words{texts: map[string]string{}, maps: map[string]map[string]string{}, lists: map[string][]string{}}
 }
 
 func (w *words) word(b []byte) string {
@@ -27,14 +27,14 @@ func (w *words) word(b []byte) string {
 }
 
 func (w *words) wordLocked(b []byte) string {
-	if s, ok := w.one[string(b)]; ok {
+	if s, ok := w.texts[string(b)]; ok {
 		return s
 	}
-	if len(w.one) >= maxWords {
-		clear(w.one)
+	if len(w.texts) >= maxWords {
+		clear(w.texts)
 	}
 	s := string(b)
-	w.one[s] = s
+	w.texts[s] = s
 	return s
 }
 

@@ -53,9 +53,9 @@ func (f *Files) Add(path string, data []byte, mode uint32) {
 // AddOwned is Add for a file that is owned by a user.
 func (f *Files) AddOwned(path string, data []byte, mode uint32, user int64) {
 	f.Add(path, data, mode)
-	one := f.files[path]
-	one.user = &user
-	f.files[path] = one
+	entry := f.files[path]
+	entry.user = &user
+	f.files[path] = entry
 }
 
 // write updates dir to contain the files. It changes nothing if they are already there.
@@ -165,16 +165,16 @@ func (f *Files) fill(dir string, group *int64) error {
 		return err
 	}
 	defer root.Close()
-	for path, one := range f.files {
+	for path, entry := range f.files {
 		if err := root.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
 		}
-		if err := root.WriteFile(path, []byte(one.data.Value()), one.mode); err != nil {
+		if err := root.WriteFile(path, []byte(entry.data.Value()), entry.mode); err != nil {
 			return err
 		}
-		mode := one.mode
-		if one.user != nil {
-			if err := root.Chown(path, int(*one.user), -1); err != nil {
+		mode := entry.mode
+		if entry.user != nil {
+			if err := root.Chown(path, int(*entry.user), -1); err != nil {
 				return err
 			}
 		}
@@ -219,7 +219,7 @@ func (f *Files) same(dir string) bool {
 		if err != nil {
 			return err
 		}
-		one, ok := f.files[rel]
+		entry, ok := f.files[rel]
 		if !ok {
 			return errDiffers
 		}
@@ -227,7 +227,7 @@ func (f *Files) same(dir string) bool {
 		if err != nil {
 			return err
 		}
-		if string(b) != one.data.Value() {
+		if string(b) != entry.data.Value() {
 			return errDiffers
 		}
 		n++

@@ -246,8 +246,8 @@ func (s *Store) unpublishAll(ctx context.Context, podID string) error {
 	}
 	for _, r := range list {
 		if _, ok := r.Uses[podID]; ok {
-			if one := s.unpublish(ctx, r.Volume.Name, podID); one != nil {
-				err = errors.Join(err, fmt.Errorf("unmount volume %q: %w", r.Volume.Name, one))
+			if unpublishErr := s.unpublish(ctx, r.Volume.Name, podID); unpublishErr != nil {
+				err = errors.Join(err, fmt.Errorf("unmount volume %q: %w", r.Volume.Name, unpublishErr))
 			}
 		}
 	}
@@ -336,13 +336,13 @@ func (s *Store) Stats(ctx context.Context, podID string) (map[string]Stats, erro
 		if !ok || !mine.Done {
 			continue
 		}
-		d, one := s.driver(r.Volume.Driver)
-		if one == nil {
-			out[r.Volume.Name], one = d.Stats(ctx, r.Volume, mine.Target)
+		d, driverErr := s.driver(r.Volume.Driver)
+		if driverErr == nil {
+			out[r.Volume.Name], driverErr = d.Stats(ctx, r.Volume, mine.Target)
 		}
-		if one != nil {
+		if driverErr != nil {
 			delete(out, r.Volume.Name)
-			err = errors.Join(err, fmt.Errorf("measure volume %q: %w", r.Volume.Name, one))
+			err = errors.Join(err, fmt.Errorf("measure volume %q: %w", r.Volume.Name, driverErr))
 		}
 	}
 	return out, err

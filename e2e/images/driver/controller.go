@@ -132,8 +132,8 @@ func (c *controller) attach(ctx context.Context) error {
 		case a.Spec.Attacher != csitest.Name || a.Spec.NodeName != c.node:
 		case a.DeletionTimestamp != nil:
 			a.Finalizers = nil
-			_, one := c.kube.StorageV1().VolumeAttachments().Update(ctx, a, metav1.UpdateOptions{})
-			err = errors.Join(err, one)
+			_, updateErr := c.kube.StorageV1().VolumeAttachments().Update(ctx, a, metav1.UpdateOptions{})
+			err = errors.Join(err, updateErr)
 		case !a.Status.Attached:
 			err = errors.Join(err, c.attachOne(ctx, a))
 		}
@@ -163,15 +163,15 @@ func (c *controller) reclaim(ctx context.Context) error {
 		if v.Annotations["pv.kubernetes.io/provisioned-by"] != csitest.Name || v.Status.Phase != corev1.VolumeReleased {
 			continue
 		}
-		if _, one := c.driver.DeleteVolume(ctx, &csiapi.DeleteVolumeRequest{VolumeId: v.Spec.CSI.VolumeHandle}); one != nil {
-			err = errors.Join(err, one)
+		if _, deleteErr := c.driver.DeleteVolume(ctx, &csiapi.DeleteVolumeRequest{VolumeId: v.Spec.CSI.VolumeHandle}); deleteErr != nil {
+			err = errors.Join(err, deleteErr)
 			continue
 		}
 		err = errors.Join(err, c.kube.CoreV1().PersistentVolumes().Delete(ctx, v.Name, metav1.DeleteOptions{}))
 		v.Finalizers = slices.DeleteFunc(v.Finalizers, func(f string) bool { return f == provisionerFinalizer })
 		v.ResourceVersion = ""
-		_, one := c.kube.CoreV1().PersistentVolumes().Update(ctx, v, metav1.UpdateOptions{})
-		err = errors.Join(err, one)
+		_, updateErr := c.kube.CoreV1().PersistentVolumes().Update(ctx, v, metav1.UpdateOptions{})
+		err = errors.Join(err, updateErr)
 	}
 	return err
 }

@@ -61,8 +61,8 @@ func run(ctx context.Context, kubeconfig, image string) (err error) {
 	}
 	fmt.Println("created deployment", name)
 	defer func() {
-		one := &wherryv1.Target{Group: "apps", Version: "v1", Resource: "deployments", Namespace: namespace, Name: name}
-		_, derr := resources.Delete(ctx, &wherryv1.DeleteRequest{Target: one})
+		target := &wherryv1.Target{Group: "apps", Version: "v1", Resource: "deployments", Namespace: namespace, Name: name}
+		_, derr := resources.Delete(ctx, &wherryv1.DeleteRequest{Target: target})
 		err = errors.Join(err, derr)
 	}()
 

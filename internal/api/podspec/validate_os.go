@@ -62,18 +62,18 @@ func (v *checker) os(path *field.Path) {
 
 // eachSecurityContext visits the security contexts of all containers that have one.
 func (v *checker) eachSecurityContext(path *field.Path, visit func(*corev1.SecurityContext, *field.Path)) {
-	one := func(list string, i int, c *corev1.SecurityContext) {
+	checkContainer := func(list string, i int, c *corev1.SecurityContext) {
 		if c != nil {
 			visit(c, path.Child(list).Index(i).Child("securityContext"))
 		}
 	}
 	for i := range v.spec.InitContainers {
-		one("initContainers", i, v.spec.InitContainers[i].SecurityContext)
+		checkContainer("initContainers", i, v.spec.InitContainers[i].SecurityContext)
 	}
 	for i := range v.spec.Containers {
-		one("containers", i, v.spec.Containers[i].SecurityContext)
+		checkContainer("containers", i, v.spec.Containers[i].SecurityContext)
 	}
 	for i := range v.spec.EphemeralContainers {
-		one("ephemeralContainers", i, v.spec.EphemeralContainers[i].SecurityContext)
+		checkContainer("ephemeralContainers", i, v.spec.EphemeralContainers[i].SecurityContext)
 	}
 }

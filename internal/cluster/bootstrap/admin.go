@@ -82,9 +82,9 @@ func (a Admin) Renew(hosts, users *pki.Authority, trusted []byte, now time.Time)
 		}
 		text = replaceData(replaceData(text, user.Certificate, next.Certificate), user.Key, next.Key)
 	}
-	for _, one := range c.Clusters {
-		if one.Cluster != nil && signedBy(one.Cluster.CA, known) != nil {
-			text = replaceData(text, one.Cluster.CA, trusted)
+	for _, entry := range c.Clusters {
+		if entry.Cluster != nil && signedBy(entry.Cluster.CA, known) != nil {
+			text = replaceData(text, entry.Cluster.CA, trusted)
 		}
 	}
 	if bytes.Equal(text, old) {

@@ -53,8 +53,8 @@ func (a Admin) UseAPIAddress(url string) error {
 
 // entry returns the index and the given part of a named entry in a kubeconfig's list, or nil.
 func entry(list []any, part, name string) (int, map[string]any) {
-	for i, one := range list {
-		if m, ok := one.(map[string]any); ok && m["name"] == name {
+	for i, item := range list {
+		if m, ok := item.(map[string]any); ok && m["name"] == name {
 			found, _ := m[part].(map[string]any)
 			return i, found
 		}

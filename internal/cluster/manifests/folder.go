@@ -128,7 +128,7 @@ func (p *parsed) add(path string, document []byte) error {
 	if err := utilyaml.Unmarshal(text, &u.Object); err != nil {
 		return errors.New("must be an object with apiVersion, kind and metadata.name")
 	}
-	one := func(item runtime.Object) error {
+	addItem := func(item runtime.Object) error {
 		u := item.(*unstructured.Unstructured)
 		if u.GetAPIVersion() == "" || u.GetKind() == "" || u.GetName() == "" {
 			return errors.New("apiVersion, kind and metadata.name are required")
@@ -146,7 +146,7 @@ func (p *parsed) add(path string, document []byte) error {
 		return err
 	}
 	if strings.HasSuffix(u.GetKind(), "List") && u.IsList() {
-		return u.EachListItem(one)
+		return u.EachListItem(addItem)
 	}
-	return one(&u)
+	return addItem(&u)
 }

@@ -74,14 +74,14 @@ func (m Member) Recover(dataDir string, keys *pki.KeyPair, address string, ask f
 func printState(out io.Writer, o *raftstore.Offline, m Member, revision uint64) error {
 	var dropped []string
 	voters, votes := 0, false
-	for _, one := range o.Members() {
-		if one.Voter {
+	for _, peer := range o.Members() {
+		if peer.Voter {
 			voters++
 		}
-		if one.ID == m.ID {
-			votes = one.Voter
+		if peer.ID == m.ID {
+			votes = peer.Voter
 		} else {
-			dropped = append(dropped, fmt.Sprintf("%s (%s)", one.ID, one.Address))
+			dropped = append(dropped, fmt.Sprintf("%s (%s)", peer.ID, peer.Address))
 		}
 	}
 	if len(dropped) == 0 {

@@ -30,7 +30,7 @@ type pace struct {
 
 // left returns how long the restart of a workload has to wait.
 func (p *paces) left(key reconcile.Key, now time.Time) time.Duration {
-	maps.DeleteFunc(p.of, func(_ reconcile.Key, one pace) bool { return now.Sub(one.due) > 2*one.wait }) // the configuration has settled
+	maps.DeleteFunc(p.of, func(_ reconcile.Key, entry pace) bool { return now.Sub(entry.due) > 2*entry.wait }) // the configuration has settled
 	if _, ok := p.of[key]; !ok {
 		p.of[key] = pace{now.Add(p.settle), p.settle}
 	}

@@ -123,13 +123,13 @@ func (c *controller) do(ctx context.Context, s *store.Snapshot, d *appsv1.Deploy
 			return fmt.Errorf("update ReplicaSet %s: %w", rs.Name, err)
 		}
 	}
-	for _, one := range do.scaled {
+	for _, scaling := range do.scaled {
 		way := "up"
-		if one.to < one.from {
+		if scaling.to < scaling.from {
 			way = "down"
 		}
 		c.events.Event(d, corev1.EventTypeNormal, "ScalingReplicaSet", fmt.Sprintf("Scaled %s replica set %s from %d to %d",
-			way, one.set, one.from, one.to))
+			way, scaling.set, scaling.from, scaling.to))
 	}
 	for _, rs := range do.remove {
 		o := metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(rs.UID))}

@@ -143,11 +143,11 @@ func slicesOf(s *store.Snapshot, service reconcile.Key, manager string) ([]*disc
 		if r.Index.Labels[discoveryv1.LabelManagedBy] != manager {
 			continue
 		}
-		one, err := store.Decode[*discoveryv1.EndpointSlice](s, r)
+		slice, err := store.Decode[*discoveryv1.EndpointSlice](s, r)
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, one)
+		out = append(out, slice)
 	}
 	return out, nil
 }

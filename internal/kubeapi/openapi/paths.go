@@ -101,7 +101,7 @@ func (r *router) kind(k *api.Kind) {
 	}
 	many := &route{path: base + k.Resource, params: inNamespace, ops: map[string]*operation{}}
 	named := append([]param{{"name", "path", "string", "The name of the " + k.Kind + "."}}, inNamespace...)
-	one := &route{path: base + k.Resource + "/{name}", params: named, ops: map[string]*operation{}}
+	objectRoute := &route{path: base + k.Resource + "/{name}", params: named, ops: map[string]*operation{}}
 	for _, verb := range k.Verbs {
 		switch verb {
 		case "list":
@@ -111,23 +111,23 @@ func (r *router) kind(k *api.Kind) {
 		case "deletecollection":
 			many.ops["delete"] = r.op(k, "deletecollection", "", r.delete, r.status)
 		case "get":
-			one.ops["get"] = r.op(k, "get", "", "", model)
+			objectRoute.ops["get"] = r.op(k, "get", "", "", model)
 		case "update":
-			one.ops["put"] = r.op(k, "put", "", model, model)
+			objectRoute.ops["put"] = r.op(k, "put", "", model, model)
 		case "patch":
-			one.ops["patch"] = r.op(k, "patch", "", patchModel, model)
+			objectRoute.ops["patch"] = r.op(k, "patch", "", patchModel, model)
 		case "delete":
 			gone := r.status
 			if k.DeleteAnswersObject {
 				gone = model
 			}
-			one.ops["delete"] = r.op(k, "delete", "", r.delete, gone)
+			objectRoute.ops["delete"] = r.op(k, "delete", "", r.delete, gone)
 		}
 	}
 	r.add(many)
-	r.add(one)
+	r.add(objectRoute)
 	for _, sub := range k.Subresources {
-		r.sub(k, sub, model, one)
+		r.sub(k, sub, model, objectRoute)
 	}
 }
 

@@ -35,9 +35,9 @@ func Log(w http.ResponseWriter, r *http.Request, from io.Reader) error {
 		if c.Subprotocol() == base64Log {
 			kind, b = websocket.MessageText, base64.StdEncoding.AppendEncode(nil, b)
 		}
-		one, cancel := context.WithTimeout(ctx, writeWait)
+		limited, cancel := context.WithTimeout(ctx, writeWait)
 		defer cancel()
-		return c.Write(one, kind, b)
+		return c.Write(limited, kind, b)
 	}
 	// An empty message confirms to the client that the connection is established.
 	if err := send(nil); err != nil {

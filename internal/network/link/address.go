@@ -50,8 +50,8 @@ func (h *Handle) Addresses() ([]Address, error) {
 	}
 	out := make([]Address, 0, len(list))
 	for _, a := range list {
-		if one := addrFrom(a); one.Prefix.Addr().Is4() || !one.Prefix.Addr().IsLinkLocalUnicast() {
-			out = append(out, one)
+		if address := addrFrom(a); address.Prefix.Addr().Is4() || !address.Prefix.Addr().IsLinkLocalUnicast() {
+			out = append(out, address)
 		}
 	}
 	return out, nil

@@ -140,11 +140,11 @@ func (p *Proxy) Problems() []Problem {
 	defer p.mu.Unlock()
 	out := slices.Clone(p.health.problems)
 	add := func(of id, what string) {
-		one := Problem{Service: of.name, What: what}
+		problem := Problem{Service: of.name, What: what}
 		if of.pod {
-			one.Service, one.Pod = "", of.name
+			problem.Service, problem.Pod = "", of.name
 		}
-		out = append(out, one)
+		out = append(out, problem)
 	}
 	for _, s := range p.active() {
 		for of, list := range s.problems {

@@ -90,7 +90,7 @@ func (m *Monitor) cgroupGauge(s signal, parent string, read func() (level, error
 }
 
 // measure calls one for each pod. The sandbox is zero if the pod has none.
-func (m *Monitor) measure(ctx context.Context, one func(*usage, runtime.Sandbox) error) ([]usage, error) {
+func (m *Monitor) measure(ctx context.Context, measurePod func(*usage, runtime.Sandbox) error) ([]usage, error) {
 	list, err := m.node.Runtime.List(ctx)
 	if err != nil {
 		return nil, err
@@ -98,7 +98,7 @@ func (m *Monitor) measure(ctx context.Context, one func(*usage, runtime.Sandbox)
 	var out []usage
 	for _, pod := range m.node.Pods() {
 		u := usage{pod: pod, containers: map[string]int64{}}
-		if err := one(&u, sandboxOf(list, pod)); ctx.Err() != nil {
+		if err := measurePod(&u, sandboxOf(list, pod)); ctx.Err() != nil {
 			return nil, ctx.Err()
 		} else if err != nil { // one pod must not protect the rest
 			m.node.Log.Warn("measure pod failed", "pod", pod.Namespace+"/"+pod.Name, "err", err)

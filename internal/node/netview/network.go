@@ -166,9 +166,9 @@ func serviceVars(s *corev1.Service) []corev1.EnvVar {
 		if i == 0 {
 			out = append(out, corev1.EnvVar{Name: prefix + "_PORT", Value: url})
 		}
-		one := prefix + "_PORT_" + port + "_" + strings.ToUpper(proto)
-		out = append(out, corev1.EnvVar{Name: one, Value: url}, corev1.EnvVar{Name: one + "_PROTO", Value: proto},
-			corev1.EnvVar{Name: one + "_PORT", Value: port}, corev1.EnvVar{Name: one + "_ADDR", Value: ip})
+		portPrefix := prefix + "_PORT_" + port + "_" + strings.ToUpper(proto)
+		out = append(out, corev1.EnvVar{Name: portPrefix, Value: url}, corev1.EnvVar{Name: portPrefix + "_PROTO", Value: proto},
+			corev1.EnvVar{Name: portPrefix + "_PORT", Value: port}, corev1.EnvVar{Name: portPrefix + "_ADDR", Value: ip})
 	}
 	return out
 }

@@ -71,14 +71,14 @@ func endpoints(slice *discoveryv1.EndpointSlice) []dns.Endpoint {
 		if p.Port == nil {
 			continue
 		}
-		one := dns.Port{Protocol: string(corev1.ProtocolTCP), Port: uint16(*p.Port)} //nolint:gosec // validated
+		port := dns.Port{Protocol: string(corev1.ProtocolTCP), Port: uint16(*p.Port)} //nolint:gosec // validated
 		if p.Name != nil {
-			one.Name = *p.Name
+			port.Name = *p.Name
 		}
 		if p.Protocol != nil {
-			one.Protocol = string(*p.Protocol)
+			port.Protocol = string(*p.Protocol)
 		}
-		ports = append(ports, one)
+		ports = append(ports, port)
 	}
 	var out []dns.Endpoint
 	for _, e := range slice.Endpoints {
@@ -87,11 +87,11 @@ func endpoints(slice *discoveryv1.EndpointSlice) []dns.Endpoint {
 			if err != nil {
 				continue
 			}
-			one := dns.Endpoint{Address: a, Ready: e.Conditions.Ready == nil || *e.Conditions.Ready, Ports: ports}
+			endpoint := dns.Endpoint{Address: a, Ready: e.Conditions.Ready == nil || *e.Conditions.Ready, Ports: ports}
 			if e.Hostname != nil {
-				one.Hostname = *e.Hostname
+				endpoint.Hostname = *e.Hostname
 			}
-			out = append(out, one)
+			out = append(out, endpoint)
 		}
 	}
 	return out

@@ -71,8 +71,8 @@ func Run(ctx context.Context, cfg Config, started time.Time, check Check, report
 	first, eager, extra := time.Now(), cfg.Eager, false
 	for due := first; ; {
 		began := time.Now()
-		one, cancel := context.WithTimeout(ctx, cfg.Timeout)
-		result, output := check(one)
+		limited, cancel := context.WithTimeout(ctx, cfg.Timeout)
+		result, output := check(limited)
 		cancel()
 		if ctx.Err() != nil {
 			return

@@ -160,8 +160,8 @@ func parseBlkio(bytes, operations string) (out []IO) {
 	for line := range strings.Lines(bytes) {
 		if device, _, ok := strings.Cut(line, " Read "); ok {
 			r, w := device+" Read", device+" Write"
-			if one := (IO{device, field(operations, r), field(operations, w), field(bytes, r), field(bytes, w)}); one.Reads+one.Writes > 0 {
-				out = append(out, one)
+			if counters := (IO{device, field(operations, r), field(operations, w), field(bytes, r), field(bytes, w)}); counters.Reads+counters.Writes > 0 {
+				out = append(out, counters)
 			}
 		}
 	}

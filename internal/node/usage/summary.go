@@ -38,11 +38,11 @@ func (m *Meter) Summary(ctx context.Context, all bool) (*statsapi.Summary, error
 	ctx, cancel := context.WithTimeout(ctx, claimsTimeout)
 	defer cancel()
 	for _, p := range s.pods {
-		one := m.pod(p)
+		podStats := m.pod(p)
 		if all {
-			m.completePod(ctx, &one, p, s.fs)
+			m.completePod(ctx, &podStats, p, s.fs)
 		}
-		out.Pods = append(out.Pods, one)
+		out.Pods = append(out.Pods, podStats)
 	}
 	return out, nil
 }
@@ -73,9 +73,9 @@ func (m *Meter) pod(p pod) statsapi.PodStats {
 	}
 	var cores uint64
 	for _, c := range p.containers {
-		one := m.container(c)
-		out.Containers = append(out.Containers, one)
-		if rate := one.CPU.UsageNanoCores; rate != nil {
+		containerStats := m.container(c)
+		out.Containers = append(out.Containers, containerStats)
+		if rate := containerStats.CPU.UsageNanoCores; rate != nil {
 			cores += *rate
 			out.CPU.UsageNanoCores = &cores
 		}
@@ -98,9 +98,9 @@ func (m *Meter) completePod(ctx context.Context, out *statsapi.PodStats, p pod, 
 	}
 	var processes uint64
 	for i, c := range p.containers {
-		one := &out.Containers[i]
-		one.IO, one.Swap = inputOutput(c.Details), swap(c.Details)
-		one.Rootfs, one.Logs = directory(c.Upper, fs, true), directory(p.logsOf(c.Container), fs, true)
+		containerStats := &out.Containers[i]
+		containerStats.IO, containerStats.Swap = inputOutput(c.Details), swap(c.Details)
+		containerStats.Rootfs, containerStats.Logs = directory(c.Upper, fs, true), directory(p.logsOf(c.Container), fs, true)
 		processes += m.cfg.Cgroups.Processes(c.Cgroup)
 	}
 	for _, v := range p.Spec.Volumes {

@@ -195,13 +195,13 @@ func (m *Meter) measure(ctx context.Context) (s snapshot, err error) {
 		return s, err
 	}
 	for _, p := range pods {
-		one, err := m.measurePod(p)
+		measured, err := m.measurePod(p)
 		if stats.Gone(err) {
 			continue
 		} else if err != nil {
 			return s, err
 		}
-		s.pods = append(s.pods, one)
+		s.pods = append(s.pods, measured)
 	}
 	return s, nil
 }

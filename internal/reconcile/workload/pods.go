@@ -79,11 +79,11 @@ func (s *Sync[T]) Create(
 		batch := min(size, n-next)
 		reconcile.Each(ctx, batch, func(i int) {
 			p := pod(next + i)
-			obj, one := s.create(ctx, p, before)
+			obj, createErr := s.create(ctx, p, before)
 			mu.Lock()
 			defer mu.Unlock()
-			if one != nil {
-				err, refused = errors.Join(err, one), cmp.Or(refused, p.Name)
+			if createErr != nil {
+				err, refused = errors.Join(err, createErr), cmp.Or(refused, p.Name)
 				return
 			}
 			s.Pods = append(s.Pods, obj.(*corev1.Pod))
@@ -122,16 +122,16 @@ func (s *Sync[T]) Delete(ctx context.Context, pods []*corev1.Pod) error {
 	var refused string
 	reconcile.Each(ctx, len(pods), func(i int) {
 		p := pods[i]
-		one := s.write.Delete(ctx, api.Key{Resource: "pods", Namespace: p.Namespace, Name: p.Name},
+		deleteErr := s.write.Delete(ctx, api.Key{Resource: "pods", Namespace: p.Namespace, Name: p.Name},
 			metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(p.UID))})
 		mu.Lock()
 		defer mu.Unlock()
 		switch {
-		case errors.Is(one, apierr.ErrNotFound):
+		case errors.Is(deleteErr, apierr.ErrNotFound):
 			gone[p.UID] = true
 			return
-		case one != nil:
-			err, refused = errors.Join(err, one), cmp.Or(refused, p.Name)
+		case deleteErr != nil:
+			err, refused = errors.Join(err, deleteErr), cmp.Or(refused, p.Name)
 			return
 		}
 		deleted[p.UID] = true
@@ -167,13 +167,13 @@ func (s *Sync[T]) Untrack(ctx context.Context, pods []*corev1.Pod) error {
 		if len(p.Finalizers) == len(pods[i].Finalizers) {
 			return
 		}
-		obj, one := s.write.Update(ctx, p)
+		obj, updateErr := s.write.Update(ctx, p)
 		mu.Lock()
 		defer mu.Unlock()
-		if one == nil {
+		if updateErr == nil {
 			after[p.UID] = obj.(*corev1.Pod)
-		} else if !errors.Is(one, apierr.ErrNotFound) {
-			err = errors.Join(err, fmt.Errorf("remove the finalizer of pod %s: %w", p.Name, one))
+		} else if !errors.Is(updateErr, apierr.ErrNotFound) {
+			err = errors.Join(err, fmt.Errorf("remove the finalizer of pod %s: %w", p.Name, updateErr))
 		}
 	})
 	for i, p := range s.Pods {

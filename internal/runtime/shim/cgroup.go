@@ -415,9 +415,15 @@ func (g Cgroups) freezer(path string) (string, error) {
 
 // freeze stops the processes in a cgroup before they return to user space, or resumes them.
 func freeze(dir string, frozen bool) error {
-	err := writeCgroup(dir, "freezer.state", map[bool]string{false: "THAWED", true: "FROZEN"}[frozen])
+	v1 := "THAWED"
+	v2 := "0"
+	if frozen {
+		v1 = "FROZEN"
+		v2 = "1"
+	}
+	err := writeCgroup(dir, "freezer.state", v1)
 	if errors.Is(err, fs.ErrNotExist) { // v2
-		err = writeCgroup(dir, "cgroup.freeze", map[bool]string{false: "0", true: "1"}[frozen])
+		err = writeCgroup(dir, "cgroup.freeze", v2)
 	}
 	return err
 }

@@ -181,10 +181,10 @@ func (d *Driver) NodeExpandVolume(ctx context.Context, r *csiapi.NodeExpandVolum
 
 // same reports whether two paths are the same directory, directly or through a mount.
 func same(a, b string) bool {
-	one, err := os.Stat(a)
+	first, err := os.Stat(a)
 	if err != nil {
 		return false
 	}
 	other, err := os.Stat(b)
-	return err == nil && os.SameFile(one, other)
+	return err == nil && os.SameFile(first, other)
 }

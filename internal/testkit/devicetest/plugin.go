@@ -134,15 +134,15 @@ func (p *Plugin) GetPreferredAllocation(
 func (p *Plugin) Allocate(ctx context.Context, r *deviceapi.AllocateRequest) (*deviceapi.AllocateResponse, error) {
 	resp := &deviceapi.AllocateResponse{}
 	for _, c := range r.GetContainerRequests() {
-		one := &deviceapi.ContainerAllocateResponse{Envs: map[string]string{"DEVICES": strings.Join(c.GetDevicesIds(), ",")}}
+		allocated := &deviceapi.ContainerAllocateResponse{Envs: map[string]string{"DEVICES": strings.Join(c.GetDevicesIds(), ",")}}
 		for _, id := range c.GetDevicesIds() {
 			if p.CDIKind != "" {
-				one.CdiDevices = append(one.CdiDevices, &deviceapi.CDIDevice{Name: p.CDIKind + "=" + id})
+				allocated.CdiDevices = append(allocated.CdiDevices, &deviceapi.CDIDevice{Name: p.CDIKind + "=" + id})
 				continue
 			}
-			one.Devices = append(one.Devices, &deviceapi.DeviceSpec{HostPath: p.Node, ContainerPath: "/dev/" + id, Permissions: "rw"})
+			allocated.Devices = append(allocated.Devices, &deviceapi.DeviceSpec{HostPath: p.Node, ContainerPath: "/dev/" + id, Permissions: "rw"})
 		}
-		resp.ContainerResponses = append(resp.ContainerResponses, one)
+		resp.ContainerResponses = append(resp.ContainerResponses, allocated)
 	}
 	return resp, p.before(ctx, r)
 }

@@ -131,20 +131,20 @@ func (d *Drivers) Register(ctx context.Context, name, endpoint string, versions 
 	if err != nil {
 		return err
 	}
-	one := &driver{endpoint: endpoint, conn: conn, NodeClient: csiapi.NewNodeClient(conn)}
+	drv := &driver{endpoint: endpoint, conn: conn, NodeClient: csiapi.NewNodeClient(conn)}
 	// The driver may start after the sidecar that registers it.
-	info, err := one.NodeGetInfo(ctx, &csiapi.NodeGetInfoRequest{}, grpc.WaitForReady(true))
+	info, err := drv.NodeGetInfo(ctx, &csiapi.NodeGetInfoRequest{}, grpc.WaitForReady(true))
 	if err == nil && info.GetNodeId() == "" {
 		err = errors.New("the driver returned no node ID")
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("ask the driver for its node information: %w", err), conn.Close())
 	}
-	one.Info = Info{Name: name, NodeID: info.GetNodeId(), Topology: info.GetAccessibleTopology().GetSegments(),
+	drv.Info = Info{Name: name, NodeID: info.GetNodeId(), Topology: info.GetAccessibleTopology().GetSegments(),
 		MaxVolumes: info.GetMaxVolumesPerNode()}
 	d.mu.Lock()
 	former := d.byName[name]
-	d.byName[name] = one
+	d.byName[name] = drv
 	d.mu.Unlock()
 	if former != nil {
 		err = former.conn.Close()
@@ -156,20 +156,20 @@ func (d *Drivers) Register(ctx context.Context, name, endpoint string, versions 
 // UpdateLimit asks a driver again how many volumes the node can have.
 func (d *Drivers) UpdateLimit(ctx context.Context, name string) error {
 	d.mu.Lock()
-	one := d.byName[name]
+	drv := d.byName[name]
 	d.mu.Unlock()
-	if one == nil {
+	if drv == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, abilitiesTimeout)
 	defer cancel()
-	info, err := one.NodeGetInfo(ctx, &csiapi.NodeGetInfoRequest{})
+	info, err := drv.NodeGetInfo(ctx, &csiapi.NodeGetInfoRequest{})
 	if err != nil {
 		return fmt.Errorf("ask CSI driver %s for its node information: %w", name, err)
 	}
 	d.mu.Lock()
-	changed := one.MaxVolumes != info.GetMaxVolumesPerNode()
-	one.MaxVolumes = info.GetMaxVolumesPerNode()
+	changed := drv.MaxVolumes != info.GetMaxVolumesPerNode()
+	drv.MaxVolumes = info.GetMaxVolumesPerNode()
 	d.mu.Unlock()
 	if changed {
 		d.cfg.Changed()
@@ -180,14 +180,14 @@ func (d *Drivers) UpdateLimit(ctx context.Context, name string) error {
 // Deregister implements plugins.Handler. The driver's volumes stay mounted.
 func (d *Drivers) Deregister(name, endpoint string) {
 	d.mu.Lock()
-	one := d.byName[name]
-	if one == nil || one.endpoint != endpoint { // another plug-in has taken the name
+	drv := d.byName[name]
+	if drv == nil || drv.endpoint != endpoint { // another plug-in has taken the name
 		d.mu.Unlock()
 		return
 	}
 	delete(d.byName, name)
 	d.mu.Unlock()
-	one.conn.Close() //nolint:errcheck // only reports that it is closed already
+	drv.conn.Close() //nolint:errcheck // only reports that it is closed already
 	d.cfg.Changed()
 }
 
@@ -196,8 +196,8 @@ func (d *Drivers) Close() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var err error
-	for _, one := range d.byName {
-		err = errors.Join(err, one.conn.Close())
+	for _, drv := range d.byName {
+		err = errors.Join(err, drv.conn.Close())
 	}
 	clear(d.byName)
 	return err
@@ -226,15 +226,15 @@ func (d *Drivers) isRetired() bool {
 // find returns a driver and its capabilities.
 func (d *Drivers) find(ctx context.Context, name string) (*driver, abilities, error) {
 	d.mu.Lock()
-	one := d.byName[name]
+	drv := d.byName[name]
 	d.mu.Unlock()
-	if one == nil {
+	if drv == nil {
 		return nil, nil, fmt.Errorf("driver name %s not found in the list of registered CSI drivers", name)
 	}
 	// Ask every time: the driver may have been upgraded since it was registered.
 	ctx, cancel := context.WithTimeout(ctx, abilitiesTimeout)
 	defer cancel()
-	resp, err := one.NodeGetCapabilities(ctx, &csiapi.NodeGetCapabilitiesRequest{})
+	resp, err := drv.NodeGetCapabilities(ctx, &csiapi.NodeGetCapabilitiesRequest{})
 	if err != nil {
 		return nil, nil, fmt.Errorf("ask CSI driver %s for its capabilities: %w", name, err)
 	}
@@ -242,7 +242,7 @@ func (d *Drivers) find(ctx context.Context, name string) (*driver, abilities, er
 	for _, c := range resp.GetCapabilities() {
 		can[c.GetRpc().GetType()] = true
 	}
-	return one, can, nil
+	return drv, can, nil
 }
 
 // abilitiesTimeout limits NodeGetCapabilities, which precedes every other call. A driver that does not

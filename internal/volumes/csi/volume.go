@@ -30,7 +30,7 @@ func (d *Drivers) Stage(ctx context.Context, v volumes.Persistent, dir string, u
 	if v.Inline {
 		return nil
 	}
-	one, can, err := d.find(ctx, v.Driver)
+	drv, can, err := d.find(ctx, v.Driver)
 	if err != nil {
 		return err
 	}
@@ -41,7 +41,7 @@ func (d *Drivers) Stage(ctx context.Context, v volumes.Persistent, dir string, u
 	if err := writeData(dir, map[string]string{"driverName": v.Driver, "volumeHandle": v.Handle}); err != nil {
 		return err
 	}
-	_, err = one.NodeStageVolume(ctx, &csiapi.NodeStageVolumeRequest{
+	_, err = drv.NodeStageVolume(ctx, &csiapi.NodeStageVolumeRequest{
 		VolumeId: v.Handle, PublishContext: attached, StagingTargetPath: dir, VolumeCapability: capability(v, u, can),
 		Secrets: v.Secrets.Stage, VolumeContext: v.Attributes,
 	})
@@ -56,11 +56,11 @@ func (d *Drivers) Unstage(ctx context.Context, v volumes.Persistent, dir string)
 	if d.isRetired() {
 		return errors.Join(unmount(dir), removeData(dir))
 	}
-	one, can, err := d.find(ctx, v.Driver)
+	drv, can, err := d.find(ctx, v.Driver)
 	if err != nil || !can[canStage] {
 		return err
 	}
-	if _, err := one.NodeUnstageVolume(ctx, &csiapi.NodeUnstageVolumeRequest{VolumeId: v.Handle, StagingTargetPath: dir}); err != nil {
+	if _, err := drv.NodeUnstageVolume(ctx, &csiapi.NodeUnstageVolumeRequest{VolumeId: v.Handle, StagingTargetPath: dir}); err != nil {
 		return failed("unstage", v, err)
 	}
 	return removeData(dir)
@@ -84,7 +84,7 @@ func (d *Drivers) Publish(ctx context.Context, v volumes.Persistent, dir, target
 	if err := supports(v, policy, known); err != nil {
 		return err
 	}
-	one, can, err := d.find(ctx, v.Driver)
+	drv, can, err := d.find(ctx, v.Driver)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (d *Drivers) Publish(ctx context.Context, v volumes.Persistent, dir, target
 			return err
 		}
 	}
-	if _, err := one.NodePublishVolume(ctx, r); err != nil {
+	if _, err := drv.NodePublishVolume(ctx, r); err != nil {
 		return failed("mount", v, err)
 	}
 	if !can[canSetGroup] && groupApplies(v, u, policy.Group) {
@@ -138,11 +138,11 @@ func (d *Drivers) Unpublish(ctx context.Context, v volumes.Persistent, target st
 			return err
 		}
 	} else {
-		one, _, err := d.find(ctx, v.Driver)
+		drv, _, err := d.find(ctx, v.Driver)
 		if err != nil {
 			return err
 		}
-		_, err = one.NodeUnpublishVolume(ctx, &csiapi.NodeUnpublishVolumeRequest{VolumeId: v.Handle, TargetPath: target})
+		_, err = drv.NodeUnpublishVolume(ctx, &csiapi.NodeUnpublishVolumeRequest{VolumeId: v.Handle, TargetPath: target})
 		if err != nil && status.Code(err) != codes.NotFound { // a driver does not know an inline volume that it has refused
 			return failed("unmount", v, err)
 		}
@@ -171,7 +171,7 @@ func unmount(target string) error {
 
 // Expand implements volumes.Driver.
 func (d *Drivers) Expand(ctx context.Context, v volumes.Persistent, dir, target string) (int64, error) {
-	one, can, err := d.find(ctx, v.Driver)
+	drv, can, err := d.find(ctx, v.Driver)
 	if err != nil {
 		return 0, err
 	}
@@ -185,7 +185,7 @@ func (d *Drivers) Expand(ctx context.Context, v volumes.Persistent, dir, target 
 	if can[canStage] {
 		r.StagingTargetPath = dir
 	}
-	resp, err := one.NodeExpandVolume(ctx, r)
+	resp, err := drv.NodeExpandVolume(ctx, r)
 	if err != nil {
 		return 0, failed("expand", v, err)
 	}
@@ -195,14 +195,14 @@ func (d *Drivers) Expand(ctx context.Context, v volumes.Persistent, dir, target 
 // Stats implements volumes.Driver. The error is errors.ErrUnsupported if the driver cannot measure.
 func (d *Drivers) Stats(ctx context.Context, v volumes.Persistent, target string) (volumes.Stats, error) {
 	var st volumes.Stats
-	one, can, err := d.find(ctx, v.Driver)
+	drv, can, err := d.find(ctx, v.Driver)
 	if err != nil {
 		return st, err
 	}
 	if !can[canMeasure] {
 		return st, fmt.Errorf("CSI driver %s does not report volume statistics: %w", v.Driver, errors.ErrUnsupported)
 	}
-	resp, err := one.NodeGetVolumeStats(ctx, &csiapi.NodeGetVolumeStatsRequest{VolumeId: v.Handle, VolumePath: target})
+	resp, err := drv.NodeGetVolumeStats(ctx, &csiapi.NodeGetVolumeStatsRequest{VolumeId: v.Handle, VolumePath: target})
 	if err != nil {
 		return st, failed("measure", v, err)
 	}

@@ -179,22 +179,22 @@ func (d *Driver) list(kind string) ([]Stored, error) {
 		if !e.IsDir() {
 			continue
 		}
-		one, dir := Stored{Handle: e.Name()}, d.dir(kind, e.Name())
+		stored, dir := Stored{Handle: e.Name()}, d.dir(kind, e.Name())
 		if fi, err := os.Lstat(filepath.Join(dir, imageFile)); errors.Is(err, fs.ErrNotExist) || err == nil && !fi.Mode().IsRegular() {
 			continue
 		} else if err == nil {
-			one.Capacity = fi.Size()
+			stored.Capacity = fi.Size()
 		}
-		if one.Size, err = reserved(filepath.Join(dir, imageFile)); err != nil {
+		if stored.Size, err = reserved(filepath.Join(dir, imageFile)); err != nil {
 			return nil, err
 		}
 		if fi, err := os.Stat(filepath.Join(dir, aboutFile)); err == nil {
-			one.At = fi.ModTime()
+			stored.At = fi.ModTime()
 		}
-		if one.About, err = os.ReadFile(filepath.Join(dir, aboutFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if stored.About, err = os.ReadFile(filepath.Join(dir, aboutFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, err
 		}
-		out = append(out, one)
+		out = append(out, stored)
 	}
 	slices.SortStableFunc(out, func(a, b Stored) int { return a.At.Compare(b.At) })
 	return out, nil

@@ -103,10 +103,10 @@ func (d *Driver) Unpublish(ctx context.Context, v volumes.Persistent, target str
 		return err
 	}
 	if is {
-		one, cancel := context.WithTimeout(ctx, unmountTimeout)
+		limited, cancel := context.WithTimeout(ctx, unmountTimeout)
 		defer cancel()
 		// With -i, umount does not notify the server.
-		_, failed := d.helpers.call(one, v.Attributes[Server], "umount", "-i", "-l", target)
+		_, failed := d.helpers.call(limited, v.Attributes[Server], "umount", "-i", "-l", target)
 		if is, err = mounted(target); err != nil {
 			return err
 		} else if is {

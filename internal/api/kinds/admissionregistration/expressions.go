@@ -71,10 +71,10 @@ func validatingExpressions(s *admissionv1.ValidatingAdmissionPolicySpec, at *fie
 		return x.errs
 	}
 	for i, v := range s.Validations {
-		one := at.Child("validations").Index(i)
-		x.check(expression.Check(v.Expression), x.variables, one.Child("expression"))
+		itemAt := at.Child("validations").Index(i)
+		x.check(expression.Check(v.Expression), x.variables, itemAt.Child("expression"))
 		x.check(expression.Message(v.MessageExpression), cel.OptionalVariableDeclarations{HasParams: s.ParamKind != nil},
-			one.Child("messageExpression"))
+			itemAt.Child("messageExpression"))
 	}
 	for i, a := range s.AuditAnnotations {
 		x.check(expression.Annotation(a.ValueExpression), x.variables, at.Child("auditAnnotations").Index(i).Child("valueExpression"))
@@ -90,12 +90,12 @@ func mutatingExpressions(s *admissionv1.MutatingAdmissionPolicySpec, at *field.P
 	d := x.variables
 	d.HasPatchTypes = true
 	for i, m := range s.Mutations {
-		one := at.Child("mutations").Index(i)
+		itemAt := at.Child("mutations").Index(i)
 		if m.JSONPatch != nil && m.PatchType == admissionv1.PatchTypeJSONPatch {
-			x.check(expression.JSONPatch(m.JSONPatch.Expression), d, one.Child("jsonPatch", "expression"))
+			x.check(expression.JSONPatch(m.JSONPatch.Expression), d, itemAt.Child("jsonPatch", "expression"))
 		}
 		if m.ApplyConfiguration != nil && m.PatchType == admissionv1.PatchTypeApplyConfiguration {
-			x.check(expression.Apply(m.ApplyConfiguration.Expression), d, one.Child("applyConfiguration", "expression"))
+			x.check(expression.Apply(m.ApplyConfiguration.Expression), d, itemAt.Child("applyConfiguration", "expression"))
 		}
 	}
 	return x.errs

@@ -49,10 +49,10 @@ func validatePolicyStatus(p, _ *admissionv1.ValidatingAdmissionPolicy) field.Err
 	at := field.NewPath("status")
 	errs := metavalidation.ValidateConditions(p.Status.Conditions, at.Child("conditions"))
 	for i, w := range ptr.Deref(p.Status.TypeChecking, admissionv1.TypeChecking{}).ExpressionWarnings {
-		one, ref := at.Child("typeChecking", "expressionWarnings").Index(i), strings.TrimSpace(w.FieldRef)
-		errs = slices.Concat(errs, api.Required(one.Child("warning"), w.Warning), api.Required(one.Child("fieldRef"), ref))
+		warningAt, ref := at.Child("typeChecking", "expressionWarnings").Index(i), strings.TrimSpace(w.FieldRef)
+		errs = slices.Concat(errs, api.Required(warningAt.Child("warning"), w.Warning), api.Required(warningAt.Child("fieldRef"), ref))
 		if _, err := jsonpath.Parse("fieldRef", "{"+ref+"}"); err != nil {
-			errs = append(errs, field.Invalid(one.Child("fieldRef"), ref, "must be a JSONPath: "+err.Error()))
+			errs = append(errs, field.Invalid(warningAt.Child("fieldRef"), ref, "must be a JSONPath: "+err.Error()))
 		}
 	}
 	return errs
@@ -83,14 +83,14 @@ func validateScope(k *admissionv1.ParamKind, m *admissionv1.MatchResources, cond
 	}
 	errs = append(errs, validateConditions(conditions, at.Child("matchConditions"))...)
 	for i, v := range variables {
-		one := at.Child("variables").Index(i)
+		variableAt := at.Child("variables").Index(i)
 		if v.Name == "" {
-			errs = append(errs, field.Required(one.Child("name"), "name is not specified"))
+			errs = append(errs, field.Required(variableAt.Child("name"), "name is not specified"))
 		} else if !identifier.MatchString(v.Name) || slices.Contains(strings.Fields(reservedWords), v.Name) {
-			errs = append(errs, field.Invalid(one.Child("name"), v.Name, "name is not a valid CEL identifier"))
+			errs = append(errs, field.Invalid(variableAt.Child("name"), v.Name, "name is not a valid CEL identifier"))
 		}
 		if strings.TrimSpace(v.Expression) == "" {
-			errs = append(errs, field.Required(one.Child("expression"), "expression is not specified"))
+			errs = append(errs, field.Required(variableAt.Child("expression"), "expression is not specified"))
 		}
 	}
 	return errs
@@ -140,10 +140,10 @@ func validateMatch(m *admissionv1.MatchResources, at *field.Path) field.ErrorLis
 func validateNamed(r *admissionv1.NamedRuleWithOperations, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	for i, name := range r.ResourceNames {
-		one := at.Child("resourceNames").Index(i)
-		errs = append(errs, api.Invalid(one, name, path.ValidatePathSegmentName(name, false))...)
+		nameAt := at.Child("resourceNames").Index(i)
+		errs = append(errs, api.Invalid(nameAt, name, path.ValidatePathSegmentName(name, false))...)
 		if slices.Contains(r.ResourceNames[:i], name) {
-			errs = append(errs, field.Duplicate(one, name))
+			errs = append(errs, field.Duplicate(nameAt, name))
 		}
 	}
 	return append(errs, validateOperations(&r.RuleWithOperations, at)...)
@@ -176,15 +176,15 @@ func validateAudit(policy string, all []admissionv1.AuditAnnotation, at *field.P
 	errs := api.MaxItems(at, len(all), maxAuditAnnotations)
 	seen := map[string]bool{}
 	for i, a := range all {
-		one := at.Index(i)
-		errs = append(errs, api.Invalid(one.Child("key"), a.Key, utilvalidation.IsQualifiedName(policy+"/"+a.Key))...)
+		itemAt := at.Index(i)
+		errs = append(errs, api.Invalid(itemAt.Child("key"), a.Key, utilvalidation.IsQualifiedName(policy+"/"+a.Key))...)
 		if text := strings.TrimSpace(a.ValueExpression); text == "" {
-			errs = append(errs, field.Required(one.Child("valueExpression"), "valueExpression is not specified"))
+			errs = append(errs, field.Required(itemAt.Child("valueExpression"), "valueExpression is not specified"))
 		} else if len(text) > maxAuditExpression {
-			errs = append(errs, field.TooLong(one.Child("valueExpression"), "", maxAuditExpression))
+			errs = append(errs, field.TooLong(itemAt.Child("valueExpression"), "", maxAuditExpression))
 		}
 		if seen[a.Key] {
-			errs = append(errs, field.Duplicate(one.Child("key"), a.Key))
+			errs = append(errs, field.Duplicate(itemAt.Child("key"), a.Key))
 		}
 		seen[a.Key] = true
 	}

@@ -189,17 +189,17 @@ func validateConditions(all []admissionv1.MatchCondition, at *field.Path) field.
 	errs := api.MaxItems(at, len(all), maxConditions)
 	seen := map[string]bool{}
 	for i, c := range all {
-		one := at.Index(i)
+		itemAt := at.Index(i)
 		if strings.TrimSpace(c.Expression) == "" {
-			errs = append(errs, field.Required(one.Child("expression"), ""))
+			errs = append(errs, field.Required(itemAt.Child("expression"), ""))
 		}
 		if c.Name == "" {
-			errs = append(errs, field.Required(one.Child("name"), ""))
+			errs = append(errs, field.Required(itemAt.Child("name"), ""))
 			continue
 		}
-		errs = append(errs, api.Invalid(one.Child("name"), c.Name, validation.IsQualifiedName(c.Name))...)
+		errs = append(errs, api.Invalid(itemAt.Child("name"), c.Name, validation.IsQualifiedName(c.Name))...)
 		if seen[c.Name] {
-			errs = append(errs, field.Duplicate(one.Child("name"), c.Name))
+			errs = append(errs, field.Duplicate(itemAt.Child("name"), c.Name))
 		}
 		seen[c.Name] = true
 	}

@@ -139,15 +139,15 @@ func validateAnswer(r, old *podRequest) field.ErrorList {
 	at, conditions := field.NewPath("status"), r.Status.Conditions
 	errs := metavalidation.ValidateConditions(conditions, at.Child("conditions"))
 	for i, c := range conditions {
-		one := at.Child("conditions").Index(i)
-		if unknown := api.OneOf(one.Child("type"), c.Type, issued, certificatesv1.PodCertificateRequestConditionTypeDenied,
+		conditionAt := at.Child("conditions").Index(i)
+		if unknown := api.OneOf(conditionAt.Child("type"), c.Type, issued, certificatesv1.PodCertificateRequestConditionTypeDenied,
 			certificatesv1.PodCertificateRequestConditionTypeFailed); unknown != nil {
 			errs = append(errs, unknown...)
 			continue
 		}
-		errs = append(errs, api.OneOf(one.Child("status"), c.Status, metav1.ConditionTrue)...)
+		errs = append(errs, api.OneOf(conditionAt.Child("status"), c.Status, metav1.ConditionTrue)...)
 		if i > 0 {
-			errs = append(errs, field.Invalid(one.Child("type"), c.Type, "a request has only one of Issued, Denied and Failed"))
+			errs = append(errs, field.Invalid(conditionAt.Child("type"), c.Type, "a request has only one of Issued, Denied and Failed"))
 		}
 	}
 	switch {

@@ -121,24 +121,24 @@ func validateConditions(all []certificatesv1.CertificateSigningRequestCondition)
 	at := field.NewPath("status", "conditions")
 	seen := map[certificatesv1.RequestConditionType]bool{}
 	for i, c := range all {
-		one := at.Index(i)
-		errs = append(errs, api.Required(one.Child("type"), c.Type)...)
+		itemAt := at.Index(i)
+		errs = append(errs, api.Required(itemAt.Child("type"), c.Type)...)
 		switch states := []corev1.ConditionStatus{corev1.ConditionFalse, corev1.ConditionTrue, corev1.ConditionUnknown}; {
 		case c.Status == "":
-			errs = append(errs, field.Required(one.Child("status"), ""))
+			errs = append(errs, field.Required(itemAt.Child("status"), ""))
 		case decision(c.Type) || c.Type == certificatesv1.CertificateFailed:
 			if c.Status != corev1.ConditionTrue {
-				errs = append(errs, field.NotSupported(one.Child("status"), c.Status, []corev1.ConditionStatus{corev1.ConditionTrue}))
+				errs = append(errs, field.NotSupported(itemAt.Child("status"), c.Status, []corev1.ConditionStatus{corev1.ConditionTrue}))
 			}
 		case !slices.Contains(states, c.Status):
-			errs = append(errs, field.NotSupported(one.Child("status"), c.Status, states))
+			errs = append(errs, field.NotSupported(itemAt.Child("status"), c.Status, states))
 		}
 		if seen[certificatesv1.CertificateApproved] && c.Type == certificatesv1.CertificateDenied ||
 			seen[certificatesv1.CertificateDenied] && c.Type == certificatesv1.CertificateApproved {
-			errs = append(errs, field.Invalid(one.Child("type"), c.Type, "Approved and Denied conditions are mutually exclusive"))
+			errs = append(errs, field.Invalid(itemAt.Child("type"), c.Type, "Approved and Denied conditions are mutually exclusive"))
 		}
 		if seen[c.Type] {
-			errs = append(errs, field.Duplicate(one.Child("type"), c.Type))
+			errs = append(errs, field.Duplicate(itemAt.Child("type"), c.Type))
 		}
 		seen[c.Type] = true
 	}

@@ -111,13 +111,13 @@ func validateRules(r *flowv1.PolicyRulesWithSubjects, at *field.Path) field.Erro
 		errs = append(errs, validateResourceRule(&r.ResourceRules[i], at.Child("resourceRules").Index(i))...)
 	}
 	for i, n := range r.NonResourceRules {
-		one := at.Child("nonResourceRules").Index(i)
-		errs = append(errs, validateVerbs(n.Verbs, one.Child("verbs"))...)
-		errs = append(errs, validateSet(n.NonResourceURLs, one.Child("nonResourceURLs"), "nonResourceURLs must contain at least one value",
+		ruleAt := at.Child("nonResourceRules").Index(i)
+		errs = append(errs, validateVerbs(n.Verbs, ruleAt.Child("verbs"))...)
+		errs = append(errs, validateSet(n.NonResourceURLs, ruleAt.Child("nonResourceURLs"), "nonResourceURLs must contain at least one value",
 			"non-resource URLs")...)
 		for j, url := range n.NonResourceURLs {
 			if !slices.Contains(n.NonResourceURLs, wildcard) && !validURL(url) {
-				errs = append(errs, field.Invalid(one.Child("nonResourceURLs").Index(j), url,
+				errs = append(errs, field.Invalid(ruleAt.Child("nonResourceURLs").Index(j), url,
 					"must be an absolute path without spaces and empty segments; only its last segment may be '*'"))
 			}
 		}

@@ -91,33 +91,33 @@ func validateClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) field.ErrorL
 	errs = append(errs, api.MaxItems(devices.Child("constraints"), len(s.Devices.Constraints), resourcev1.DeviceConstraintsMaxSize)...)
 	errs = append(errs, api.MaxItems(devices.Child("config"), len(s.Devices.Config), resourcev1.DeviceConfigMaxSize)...)
 	for i := range s.Devices.Requests {
-		r, one := &s.Devices.Requests[i], devices.Child("requests").Index(i)
-		errs = append(errs, validateLabel(r.Name, one.Child("name"))...)
+		r, requestAt := &s.Devices.Requests[i], devices.Child("requests").Index(i)
+		errs = append(errs, validateLabel(r.Name, requestAt.Child("name"))...)
 		if r.Name != "" && seen[r.Name] {
-			errs = append(errs, field.Duplicate(one.Child("name"), r.Name))
+			errs = append(errs, field.Duplicate(requestAt.Child("name"), r.Name))
 		}
 		seen[r.Name] = true
-		errs = append(errs, validateRequest(r, one)...)
+		errs = append(errs, validateRequest(r, requestAt)...)
 		for _, sub := range r.FirstAvailable {
 			seen[r.Name+"/"+sub.Name] = true
 		}
 	}
 	for i, c := range s.Devices.Constraints {
-		one := devices.Child("constraints").Index(i)
-		errs = append(errs, validateNamed(c.Requests, seen, one.Child("requests"))...)
+		constraintAt := devices.Child("constraints").Index(i)
+		errs = append(errs, validateNamed(c.Requests, seen, constraintAt.Child("requests"))...)
 		if c.MatchAttribute != nil {
-			errs = append(errs, validateAttributeName(string(*c.MatchAttribute), true, one.Child("matchAttribute"))...)
+			errs = append(errs, validateAttributeName(string(*c.MatchAttribute), true, constraintAt.Child("matchAttribute"))...)
 		}
 		if c.DistinctAttribute != nil {
-			errs = append(errs, validateAttributeName(string(*c.DistinctAttribute), true, one.Child("distinctAttribute"))...)
+			errs = append(errs, validateAttributeName(string(*c.DistinctAttribute), true, constraintAt.Child("distinctAttribute"))...)
 		} else if c.MatchAttribute == nil {
-			errs = append(errs, field.Required(one, "must have matchAttribute or distinctAttribute"))
+			errs = append(errs, field.Required(constraintAt, "must have matchAttribute or distinctAttribute"))
 		}
 	}
 	for i := range s.Devices.Config {
-		one := devices.Child("config").Index(i)
-		errs = append(errs, validateNamed(s.Devices.Config[i].Requests, seen, one.Child("requests"))...)
-		errs = append(errs, validateConfiguration(&s.Devices.Config[i].DeviceConfiguration, one)...)
+		configAt := devices.Child("config").Index(i)
+		errs = append(errs, validateNamed(s.Devices.Config[i].Requests, seen, configAt.Child("requests"))...)
+		errs = append(errs, validateConfiguration(&s.Devices.Config[i].DeviceConfiguration, configAt)...)
 	}
 	return errs
 }
@@ -152,14 +152,14 @@ func validateRequest(r *resourcev1.DeviceRequest, at *field.Path) field.ErrorLis
 	errs := api.MaxItems(at.Child("firstAvailable"), len(r.FirstAvailable), maxSubs)
 	seen := map[string]bool{}
 	for i := range r.FirstAvailable {
-		s, one := &r.FirstAvailable[i], at.Child("firstAvailable").Index(i)
-		errs = append(errs, validateLabel(s.Name, one.Child("name"))...)
+		s, subrequestAt := &r.FirstAvailable[i], at.Child("firstAvailable").Index(i)
+		errs = append(errs, validateLabel(s.Name, subrequestAt.Child("name"))...)
 		if seen[s.Name] {
-			errs = append(errs, field.Duplicate(one.Child("name"), s.Name))
+			errs = append(errs, field.Duplicate(subrequestAt.Child("name"), s.Name))
 		}
 		seen[s.Name] = true
-		errs = append(errs, validateDeviceRequest(s.DeviceClassName, s.Selectors, s.AllocationMode, s.Count, one)...)
-		errs = append(errs, validateTolerations(s.Tolerations, one.Child("tolerations"))...)
+		errs = append(errs, validateDeviceRequest(s.DeviceClassName, s.Selectors, s.AllocationMode, s.Count, subrequestAt)...)
+		errs = append(errs, validateTolerations(s.Tolerations, subrequestAt.Child("tolerations"))...)
 	}
 	return errs
 }
@@ -202,12 +202,12 @@ func validateClaimStatus(c, old *resourcev1.ResourceClaim) field.ErrorList {
 	}
 	seen := map[string]bool{}
 	for i, r := range c.Status.ReservedFor {
-		one := at.Index(i)
+		itemAt := at.Index(i)
 		for _, f := range []struct{ name, is string }{{"resource", r.Resource}, {"name", r.Name}, {"uid", string(r.UID)}} {
-			errs = append(errs, api.Required(one.Child(f.name), f.is)...)
+			errs = append(errs, api.Required(itemAt.Child(f.name), f.is)...)
 		}
 		if seen[string(r.UID)] {
-			errs = append(errs, field.Duplicate(one.Child("uid"), r.UID))
+			errs = append(errs, field.Duplicate(itemAt.Child("uid"), r.UID))
 		}
 		seen[string(r.UID)] = true
 	}
@@ -267,15 +267,15 @@ func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 	errs = append(errs, api.MaxItems(at.Child("devices"), len(p.Devices), most)...)
 	seen := map[string]bool{}
 	for i := range p.Devices {
-		d, one := &p.Devices[i], at.Child("devices").Index(i)
-		errs = append(errs, validateLabel(d.Name, one.Child("name"))...)
+		d, deviceAt := &p.Devices[i], at.Child("devices").Index(i)
+		errs = append(errs, validateLabel(d.Name, deviceAt.Child("name"))...)
 		if d.Name != "" && seen[d.Name] {
-			errs = append(errs, field.Duplicate(one.Child("name"), d.Name))
+			errs = append(errs, field.Duplicate(deviceAt.Child("name"), d.Name))
 		}
 		seen[d.Name] = true
-		errs = append(errs, validateDevice(d, ptr.Deref(p.PerDeviceNodeSelection, false), one)...)
+		errs = append(errs, validateDevice(d, ptr.Deref(p.PerDeviceNodeSelection, false), deviceAt)...)
 		for j, t := range d.Taints {
-			errs = append(errs, validateTaint(t, one.Child("taints").Index(j))...)
+			errs = append(errs, validateTaint(t, deviceAt.Child("taints").Index(j))...)
 		}
 	}
 	return errs

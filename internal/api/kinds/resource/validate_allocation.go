@@ -35,18 +35,18 @@ func validateAllocation(c *resourcev1.ResourceClaim, old *resourcev1.AllocationR
 	results := at.Child("devices", "results")
 	errs := append(validatePlace(a.NodeSelector, nil, at), api.MaxItems(results, len(a.Devices.Results), maxRequests)...)
 	for i, r := range a.Devices.Results {
-		one := results.Index(i)
-		errs = append(errs, slices.Concat(validateNamed([]string{r.Request}, requests, one.Child("request")),
-			validateDeviceID(r.Driver, r.Pool, r.Device, (*string)(r.ShareID), one),
-			validateBinding(r.BindingConditions, r.BindingFailureConditions, one),
-			validateTolerations(r.Tolerations, one.Child("tolerations")))...)
+		resultAt := results.Index(i)
+		errs = append(errs, slices.Concat(validateNamed([]string{r.Request}, requests, resultAt.Child("request")),
+			validateDeviceID(r.Driver, r.Pool, r.Device, (*string)(r.ShareID), resultAt),
+			validateBinding(r.BindingConditions, r.BindingFailureConditions, resultAt),
+			validateTolerations(r.Tolerations, resultAt.Child("tolerations")))...)
 	}
 	errs = append(errs, api.MaxItems(at.Child("devices", "config"), len(a.Devices.Config), 2*resourcev1.DeviceConfigMaxSize)...)
 	for i, config := range a.Devices.Config {
-		one := at.Child("devices", "config").Index(i)
+		configAt := at.Child("devices", "config").Index(i)
 		errs = append(errs, slices.Concat(
-			api.OneOf(one.Child("source"), config.Source, resourcev1.AllocationConfigSourceClaim, resourcev1.AllocationConfigSourceClass),
-			validateNamed(config.Requests, requests, one.Child("requests")), validateConfiguration(&config.DeviceConfiguration, one))...)
+			api.OneOf(configAt.Child("source"), config.Source, resourcev1.AllocationConfigSourceClaim, resourcev1.AllocationConfigSourceClass),
+			validateNamed(config.Requests, requests, configAt.Child("requests")), validateConfiguration(&config.DeviceConfiguration, configAt))...)
 	}
 	return errs
 }

@@ -31,22 +31,22 @@ func validateDevice(d *resourcev1.Device, ownPlace bool, at *field.Path) field.E
 		api.MaxItems(at.Child("consumesCounters"), len(d.ConsumesCounters), resourcev1.ResourceSliceMaxDeviceCounterConsumptionsPerDevice),
 		validateBinding(d.BindingConditions, d.BindingFailureConditions, at), validatePlace(d.NodeSelector, d.AllNodes, at))
 	for _, name := range slices.Sorted(maps.Keys(d.Attributes)) {
-		one := at.Child("attributes").Key(string(name))
-		errs = append(append(errs, validateAttributeName(string(name), false, one)...), validateAttribute(d.Attributes[name], one)...)
+		attributeAt := at.Child("attributes").Key(string(name))
+		errs = append(append(errs, validateAttributeName(string(name), false, attributeAt)...), validateAttribute(d.Attributes[name], attributeAt)...)
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.Capacity)) {
-		one, c := at.Child("capacity").Key(string(name)), d.Capacity[name]
-		errs = append(errs, validateAttributeName(string(name), false, one)...)
+		capacityAt, c := at.Child("capacity").Key(string(name)), d.Capacity[name]
+		errs = append(errs, validateAttributeName(string(name), false, capacityAt)...)
 		if c.RequestPolicy != nil && !ptr.Deref(d.AllowMultipleAllocations, false) {
-			errs = append(errs, field.Forbidden(one.Child("requestPolicy"), "allowMultipleAllocations must be true"))
+			errs = append(errs, field.Forbidden(capacityAt.Child("requestPolicy"), "allowMultipleAllocations must be true"))
 		} else if why := policyFault(c.RequestPolicy, c.Value); why != "" {
-			errs = append(errs, field.Invalid(one.Child("requestPolicy"), field.OmitValueType{}, why))
+			errs = append(errs, field.Invalid(capacityAt.Child("requestPolicy"), field.OmitValueType{}, why))
 		}
 	}
 	seen := map[string]bool{}
 	for i, c := range d.ConsumesCounters {
-		one := at.Child("consumesCounters").Index(i)
-		errs = append(errs, validateCounters(c.CounterSet, one.Child("counterSet"), c.Counters, one, seen)...)
+		countersAt := at.Child("consumesCounters").Index(i)
+		errs = append(errs, validateCounters(c.CounterSet, countersAt.Child("counterSet"), c.Counters, countersAt, seen)...)
 	}
 	if d.NodeName != nil {
 		errs = append(errs, api.Invalid(at.Child("nodeName"), *d.NodeName, utilvalidation.IsDNS1123Subdomain(*d.NodeName))...)
@@ -154,8 +154,8 @@ func validateCounterSets(s *resourcev1.ResourceSliceSpec, at *field.Path) field.
 	}
 	seen := map[string]bool{}
 	for i, c := range s.SharedCounters {
-		one := at.Child("sharedCounters").Index(i)
-		errs = append(errs, validateCounters(c.Name, one.Child("name"), c.Counters, one, seen)...)
+		setAt := at.Child("sharedCounters").Index(i)
+		errs = append(errs, validateCounters(c.Name, setAt.Child("name"), c.Counters, setAt, seen)...)
 	}
 	return errs
 }
@@ -201,18 +201,18 @@ func validateBinding(success, failure []string, at *field.Path) (errs field.Erro
 
 func validateTolerations(all []resourcev1.DeviceToleration, at *field.Path) (errs field.ErrorList) {
 	for i, t := range all {
-		one := at.Index(i)
+		itemAt := at.Index(i)
 		if t.Key != "" {
-			errs = append(errs, metavalidation.ValidateLabelName(t.Key, one.Child("key"))...)
+			errs = append(errs, metavalidation.ValidateLabelName(t.Key, itemAt.Child("key"))...)
 		}
 		errs = append(errs,
-			api.OneOf(one.Child("operator"), t.Operator, resourcev1.DeviceTolerationOpEqual, resourcev1.DeviceTolerationOpExists)...)
-		errs = append(errs, api.Invalid(one.Child("value"), t.Value, utilvalidation.IsValidLabelValue(t.Value))...)
+			api.OneOf(itemAt.Child("operator"), t.Operator, resourcev1.DeviceTolerationOpEqual, resourcev1.DeviceTolerationOpExists)...)
+		errs = append(errs, api.Invalid(itemAt.Child("value"), t.Value, utilvalidation.IsValidLabelValue(t.Value))...)
 		if t.Operator == resourcev1.DeviceTolerationOpExists && t.Value != "" {
-			errs = append(errs, field.Invalid(one.Child("value"), t.Value, "must be empty for operator `Exists`"))
+			errs = append(errs, field.Invalid(itemAt.Child("value"), t.Value, "must be empty for operator `Exists`"))
 		}
 		if t.Effect != "" {
-			errs = append(errs, api.OneOf(one.Child("effect"), t.Effect,
+			errs = append(errs, api.OneOf(itemAt.Child("effect"), t.Effect,
 				resourcev1.DeviceTaintEffectNoExecute, resourcev1.DeviceTaintEffectNoSchedule, resourcev1.DeviceTaintEffectNone)...)
 		}
 	}

@@ -50,13 +50,13 @@ func hooksOf(obj api.Object) []*hook {
 	switch c := obj.(type) {
 	case *admissionv1.MutatingWebhookConfiguration:
 		for i, h := range c.Webhooks {
-			one := newHook(c.Name, i, "admit", admissionv1.ValidatingWebhook{
+			mutating := newHook(c.Name, i, "admit", admissionv1.ValidatingWebhook{
 				Name: h.Name, ClientConfig: h.ClientConfig, Rules: h.Rules, FailurePolicy: h.FailurePolicy, MatchPolicy: h.MatchPolicy,
 				NamespaceSelector: h.NamespaceSelector, ObjectSelector: h.ObjectSelector, TimeoutSeconds: h.TimeoutSeconds,
 				AdmissionReviewVersions: h.AdmissionReviewVersions, MatchConditions: h.MatchConditions,
 			})
-			one.reinvoke = h.ReinvocationPolicy != nil && *h.ReinvocationPolicy == admissionv1.IfNeededReinvocationPolicy
-			out = append(out, one)
+			mutating.reinvoke = h.ReinvocationPolicy != nil && *h.ReinvocationPolicy == admissionv1.IfNeededReinvocationPolicy
+			out = append(out, mutating)
 		}
 	case *admissionv1.ValidatingWebhookConfiguration:
 		for i, h := range c.Webhooks {

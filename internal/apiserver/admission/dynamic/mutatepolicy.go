@@ -113,9 +113,9 @@ func (p *Plugins) mutateBy(ctx context.Context, r *request, u use) (changed bool
 		} else if ask.TypeConverter, err = p.fields.Types(u.view.as); err != nil {
 			return err
 		}
-		for _, one := range u.policy.patches {
+		for _, mutation := range u.policy.patches {
 			e.object.UpdateObject(obj)
-			after, err := one.Patch(ctx, ask, celconfig.RuntimeCELCostBudget)
+			after, err := mutation.Patch(ctx, ask, celconfig.RuntimeCELCostBudget)
 			if err != nil {
 				return err
 			}
