@@ -96,11 +96,11 @@ func (r *ingressRun) measure(ctx context.Context, secure bool) (err error) {
 	}
 	var took samples
 	for i := range routeChanges {
-		one, err := d.changeRoute(ctx, fmt.Sprintf("new%d.bench.test", i))
+		delay, err := d.changeRoute(ctx, fmt.Sprintf("new%d.bench.test", i))
 		if err = errors.Join(err, pause(ctx, 100*time.Millisecond)); err != nil {
 			return err
 		}
-		took = append(took, one)
+		took = append(took, delay)
 	}
 	r.changes.add("among "+name, took.p50(), took.max(), goal(took.at(50) <= 100*time.Millisecond, "≤ 100 ms"))
 	for i, p := range d.proxies {

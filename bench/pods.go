@@ -50,15 +50,15 @@ func (b *bench) pods(ctx context.Context) error {
 		if e != nil {
 			return errors.Join(err, fmt.Errorf("%s: %w", name, e))
 		}
-		one, all := running(r.single), running(r.many)
+		alone, all := running(r.single), running(r.many)
 		rate := float64(atOnce) / r.wall.Seconds()
-		t.add(name, one.p50(), one.p99(), perSecond(rate), all.p50(), all.p99(),
+		t.add(name, alone.p50(), alone.p99(), perSecond(rate), all.p50(), all.p99(),
 			fmt.Sprintf("%s + %s of controld", millis(r.cpu[testbed.RoleNode]/atOnce), millis(r.cpu[testbed.RoleMember]/atOnce)),
-			goal(one.at(50) <= 60*time.Millisecond, "p50 ≤ 60 ms")+", "+goal(one.at(99) <= 200*time.Millisecond,
+			goal(alone.at(50) <= 60*time.Millisecond, "p50 ≤ 60 ms")+", "+goal(alone.at(99) <= 200*time.Millisecond,
 				"p99 ≤ 200 ms")+", "+goal(rate >= 40, "≥ 40 pods/s"))
 		if size[1] == 1 {
-			overFloor := one.at(50).Seconds() / floor.Seconds()
-			crowded := running(r.crowded).at(50).Seconds() / one[:compared].at(50).Seconds()
+			overFloor := alone.at(50).Seconds() / floor.Seconds()
+			crowded := running(r.crowded).at(50).Seconds() / alone[:compared].at(50).Seconds()
 			t.note("With one node, p50 ÷ the floor's is %.2f, %s. The start of the %dth pod ÷ the first's is %.2f (p50 of %d each), %s.",
 				overFloor, goal(overFloor <= 1.3, "≤ 1.3"), crowd, crowded, compared, goal(crowded <= 1.05, "≤ 1.05"))
 		}
@@ -68,7 +68,7 @@ func (b *bench) pods(ctx context.Context) error {
 			bound = append(bound, p.bound)
 		}
 		both := func(s samples) string { return fmt.Sprintf("%s (%s)", s.p50(), s.p99()) }
-		ways.add(name, both(created), both(bound), both(one))
+		ways.add(name, both(created), both(bound), both(alone))
 	}
 	b.out.show(t)
 	b.out.show(ways)
@@ -123,11 +123,11 @@ func (b *bench) floor(ctx context.Context, t *table) (p50 time.Duration, _ error
 		if err != nil {
 			return 0, err
 		}
-		one, all := durations(single.Total), durations(many.Total)
-		t.add(f.name, one.p50(), one.p99(), perSecond(float64(atOnce)/many.Wall*1000)+" (4 at a time)", all.p50(),
+		alone, all := durations(single.Total), durations(many.Total)
+		t.add(f.name, alone.p50(), alone.p99(), perSecond(float64(atOnce)/many.Wall*1000)+" (4 at a time)", all.p50(),
 			all.p99(), millis(time.Duration(many.CPU/atOnce*float64(time.Millisecond))), "")
 		if f.runc == "" && !f.seccomp {
-			p50 = one.at(50)
+			p50 = alone.at(50)
 			t.note("The floor's parts, p50: network %s, overlay %s, container %s.",
 				durations(single.Network).p50(), durations(single.Mount).p50(), durations(single.Container).p50())
 		}

@@ -164,11 +164,11 @@ func peakMemory(pid int) (int64, error) {
 
 func sumOver(pids []int, measure func(pid int) (int64, error)) (sum int64, _ error) {
 	for _, pid := range pids {
-		one, err := measure(pid)
+		measured, err := measure(pid)
 		if err != nil {
 			return 0, err
 		}
-		sum += one
+		sum += measured
 	}
 	return sum, nil
 }

@@ -183,9 +183,9 @@ func grow(ctx context.Context, t *testing.T, c *tls.Config, first *host, more ..
 		if err != nil || len(m.GetMembers()) != 1+len(more) {
 			return fmt.Errorf("members: %v, %w", m, err)
 		}
-		for _, one := range m.GetMembers() {
-			if !one.GetVoter() || !one.GetReachable() || one.GetName() == "" {
-				return fmt.Errorf("member %v", one)
+		for _, listed := range m.GetMembers() {
+			if !listed.GetVoter() || !listed.GetReachable() || listed.GetName() == "" {
+				return fmt.Errorf("member %v", listed)
 			}
 		}
 		return nil
@@ -199,8 +199,8 @@ func loseLeader(ctx context.Context, t *testing.T, c *tls.Config, hosts []*host)
 	var leader *host
 	testkit.Eventually(t, patience, func() error {
 		m, err := client.Members(ctx, &wherryv1.MembersRequest{})
-		for _, one := range m.GetMembers() {
-			if i := slices.IndexFunc(hosts, func(h *host) bool { return h.name == one.GetName() }); i >= 0 && one.GetLeader() {
+		for _, listed := range m.GetMembers() {
+			if i := slices.IndexFunc(hosts, func(h *host) bool { return h.name == listed.GetName() }); i >= 0 && listed.GetLeader() {
 				leader = hosts[i]
 				return nil
 			}

@@ -83,8 +83,8 @@ func memberIDs(ctx context.Context, t *testing.T, client wherryv1.ClusterClient,
 			return err
 		}
 		ids = map[string]string{}
-		for _, one := range m.GetMembers() {
-			if ids[one.GetName()] = one.GetId(); !one.GetVoter() || one.GetReplaces() != "" {
+		for _, listed := range m.GetMembers() {
+			if ids[listed.GetName()] = listed.GetId(); !listed.GetVoter() || listed.GetReplaces() != "" {
 				return fmt.Errorf("members %v", m)
 			}
 		}
@@ -183,8 +183,8 @@ func lostDisk(ctx context.Context, t *testing.T, client wherryv1.ClusterClient, 
 	double := newHost(t, h.name)
 	testkit.Eventually(t, patience, func() error { // otherwise it would be accepted
 		m, err := client.Members(ctx, &wherryv1.MembersRequest{})
-		for _, one := range m.GetMembers() {
-			if one.GetName() == h.name && one.GetReachable() {
+		for _, listed := range m.GetMembers() {
+			if listed.GetName() == h.name && listed.GetReachable() {
 				return nil
 			}
 		}

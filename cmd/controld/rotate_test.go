@@ -114,9 +114,9 @@ func TestRotateCA(t *testing.T) {
 	client := clusterClient(t, renewed, c1)
 	testkit.Eventually(t, patience, func() error {
 		m, err := client.Members(t.Context(), &wherryv1.MembersRequest{})
-		for _, one := range m.GetMembers() {
-			if !one.GetVoter() || !one.GetReachable() {
-				err = fmt.Errorf("member %v", one)
+		for _, listed := range m.GetMembers() {
+			if !listed.GetVoter() || !listed.GetReachable() {
+				err = fmt.Errorf("member %v", listed)
 			}
 		}
 		if err == nil && len(m.GetMembers()) != len(hosts) {

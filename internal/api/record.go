@@ -87,7 +87,7 @@ func appendHead(b, message []byte, revision uint64) (head []byte, from int) {
 		return b, 0
 	}
 	rv := strconv.AppendUint(make([]byte, 0, 20), revision, 10)
-	begin, length := 0, 0 // of the metadata
+	var begin, length int // of the metadata
 	if num, typ, n := protowire.ConsumeTag(message); num == metadataField && typ == protowire.BytesType {
 		if l, m := protowire.ConsumeVarint(message[n:]); m > 0 && l < 1<<31 {
 			begin, length = n+m, int(l)
@@ -95,7 +95,7 @@ func appendHead(b, message []byte, revision uint64) (head []byte, from int) {
 	}
 	meta := message[begin:]
 	meta = meta[:min(length, len(meta))] // shared parts may be missing
-	at, old := 0, 0                      // where the resourceVersion is, and its length
+	var at, old int                      // where the resourceVersion is, and its length
 	for at < len(meta) {
 		num, _, n := protowire.ConsumeField(meta[at:])
 		if n < 0 || num > revisionField {

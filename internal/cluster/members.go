@@ -122,10 +122,10 @@ func (s *Server) Members(ctx context.Context, _ *wherryv1.MembersRequest) (*wher
 	resp := &wherryv1.MembersResponse{Revision: s.cfg.Members.Revision()}
 	var asked sync.WaitGroup
 	for _, m := range s.cfg.Members.Members() {
-		one := &wherryv1.Member{Id: m.ID, Name: names[m.ID].Name, Address: m.Address, Leader: m.Leader,
+		member := &wherryv1.Member{Id: m.ID, Name: names[m.ID].Name, Address: m.Address, Leader: m.Leader,
 			Voter: m.Voter, Replaces: strings.Join(names[m.ID].Replaces, ",")}
-		resp.Members = append(resp.Members, one)
-		asked.Go(func() { one.Reachable = s.roster.reachable(ctx, askTimeout, m.ID, m.Address) })
+		resp.Members = append(resp.Members, member)
+		asked.Go(func() { member.Reachable = s.roster.reachable(ctx, askTimeout, m.ID, m.Address) })
 	}
 	asked.Wait()
 	return resp, nil

@@ -51,8 +51,8 @@ func (s *Server) RelayHeartbeats(ctx context.Context, send func(context.Context,
 		if s.cfg.Leader() || len(heard) == 0 {
 			continue
 		}
-		one, cancel := context.WithTimeout(ctx, every)
-		err := send(one, &wherryv1.RelayRequest{Heard: heard})
+		limited, cancel := context.WithTimeout(ctx, every)
+		err := send(limited, &wherryv1.RelayRequest{Heard: heard})
 		cancel()
 		if err != nil {
 			s.cfg.Log.Debug("forward heartbeats to the leader failed", "err", err)

@@ -121,12 +121,12 @@ func (s *Server) LeaveServices(ctx context.Context, r *wherryv1.LeaveServicesReq
 	}
 	s.mu.Lock()
 	all := make([]*rules, 0, len(s.rules))
-	for _, one := range s.rules {
-		all = append(all, one)
+	for _, nodeRules := range s.rules {
+		all = append(all, nodeRules)
 	}
 	s.mu.Unlock()
-	for _, one := range all {
-		if err := one.await(ctx, revision); err != nil {
+	for _, nodeRules := range all {
+		if err := nodeRules.await(ctx, revision); err != nil {
 			return nil, err
 		}
 	}
@@ -159,7 +159,8 @@ func (s *Server) notOffered(ctx context.Context, namespace string, pod types.UID
 	if err != nil {
 		return 0, err
 	}
-	revision, offering := uint64(0), map[api.Key]bool{} // the slices that offer the pod
+	var revision uint64
+	offering := map[api.Key]bool{} // the slices that offer the pod
 	look := func(r *api.Record) error {
 		offered, err := offers(snap, r, pod)
 		if delete(offering, r.Key); offered {

@@ -384,8 +384,8 @@ func TestNewerNode(t *testing.T) {
 		message.ProtoReflect().SetUnknown(newer)
 		heartbeat := &wherryv1.Heartbeat{Sequence: n}
 		heartbeat.ProtoReflect().SetUnknown(newer)
-		for _, one := range []*wherryv1.SessionRequest{message, {Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: heartbeat}}} {
-			if err := s.Send(one); err != nil {
+		for _, request := range []*wherryv1.SessionRequest{message, {Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: heartbeat}}} {
+			if err := s.Send(request); err != nil {
 				t.Fatal(err)
 			}
 		}

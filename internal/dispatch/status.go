@@ -118,9 +118,9 @@ func (r *reports) storeNode(ctx context.Context) (more bool) {
 		return false
 	}
 	r.mu.Unlock()
-	one, cancel := context.WithTimeout(ctx, storeTimeout)
+	limited, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	err := r.se.writer.ReportNode(one, report)
+	err := r.se.writer.ReportNode(limited, report)
 	if err != nil {
 		r.se.s.cfg.Log.Warn("store node status failed", "node", r.se.node, "err", err)
 	}
@@ -211,9 +211,9 @@ func (r *reports) store(ctx context.Context, m *wherryv1.PodStatus) bool {
 	case <-ctx.Done():
 		return false
 	}
-	one, cancel := context.WithTimeout(ctx, storeTimeout)
+	limited, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	err := r.write(one, m)
+	err := r.write(limited, m)
 	log := r.se.s.cfg.Log.With("node", r.se.node, "pod", m.GetNamespace()+"/"+m.GetName(), "err", err)
 	switch {
 	case err == nil, errors.Is(err, apierr.ErrNotFound):

@@ -131,7 +131,8 @@ const enough = 100
 // are often in the same zone.
 func (v *View) from(number int) iter.Seq[*nodeState] {
 	return func(yield func(*nodeState) bool) {
-		all, step := len(v.order), 7919 // a prime, so that the walk visits every node
+		all := len(v.order)
+		step := 7919 // a prime, so that the walk visits every node
 		if all%step == 0 {
 			step = 1
 		}

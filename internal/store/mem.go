@@ -262,7 +262,11 @@ type waiters []*waiter
 
 func (w waiters) Len() int           { return len(w) }
 func (w waiters) Less(i, j int) bool { return w[i].revision < w[j].revision }
-func (w waiters) Swap(i, j int)      { w[i], w[j] = w[j], w[i]; w[i].at, w[j].at = i, j }
+func (w waiters) Swap(i, j int) {
+	w[i], w[j] = w[j], w[i]
+	w[i].at = i
+	w[j].at = j
+}
 
 // Push implements heap.Interface.
 func (w *waiters) Push(x any) { x.(*waiter).at = len(*w); *w = append(*w, x.(*waiter)) }

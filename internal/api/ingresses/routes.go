@@ -189,7 +189,8 @@ func (in *ingress) affinityFor(r *routing.Route) *routing.Affinity {
 func (b *build) finish(h *host) {
 	b.config.Hosts[h.name] = h.Host
 	slices.SortStableFunc(h.entries, func(x, y entry) int { return x.rule.compare(y.rule) })
-	retained, first := h.entries[:0], 0 // retained[first:] have the same path
+	retained := h.entries[:0]
+	first := 0 // retained[first:] have the same path
 	for _, e := range h.entries {
 		if len(retained) == 0 || retained[first].rule.compare(e.rule) != 0 {
 			first = len(retained)

@@ -48,7 +48,7 @@ func roomAfterDefaults(room int, value any, s *structuralschema.Structural) int 
 		for name, field = range s.Properties {
 			if v, ok := value[name]; ok {
 				room = roomAfterDefaults(room, v, &field)
-			} else if v = field.Default.Object; v != nil {
+			} else if v := field.Default.Object; v != nil {
 				room = roomAfterDefaults(room-len(name)-len(`"":`)-sizeOf(v), v, &field)
 			}
 		}

@@ -104,7 +104,10 @@ func appendShape(b []byte, v reflect.Value, t *value.TypeReflectCacheEntry, exac
 			field := f.GetFrom(v)
 			if f.CanOmit(field) {
 				b = append(b, 0)
-			} else if b, ok = appendShape(append(b, 1), field, f.TypeEntry, exact); !ok {
+				continue
+			}
+			b, ok = appendShape(append(b, 1), field, f.TypeEntry, exact)
+			if !ok {
 				return nil, false
 			}
 		}

@@ -56,8 +56,11 @@ func Run(ctx context.Context, cfg Config) error {
 		var due <-chan time.Time
 		if unfinished {
 			due = time.After(retry.Next())
-		} else if retry.Reset(); !s.folder.missing || w.incomplete {
-			due = time.After(resyncInterval)
+		} else {
+			retry.Reset()
+			if !s.folder.missing || w.incomplete {
+				due = time.After(resyncInterval)
+			}
 		}
 		select {
 		case <-ctx.Done():

@@ -116,7 +116,8 @@ func (x *exchange) RoundTrip(out *http.Request) (*http.Response, error) {
 		}
 		tried = append(tried, x.endpoint)
 
-		attempt, target := *out, *out.URL // a transport may still read those of a failed attempt
+		// Copy the request and its URL: a transport may still read a failed attempt's.
+		attempt, target := *out, *out.URL
 		attempt.URL, target.Host = &target, x.endpoint.address
 		var body *requestBody
 		if out.Body != nil {

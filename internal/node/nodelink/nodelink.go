@@ -192,10 +192,10 @@ func (l *Link) update(ctx context.Context, addresses []string, all bool) {
 		if l.members[addr] != nil {
 			continue
 		}
-		one, cancel := context.WithCancel(ctx)
+		linkCtx, cancel := context.WithCancel(ctx)
 		l.members[addr] = cancel
 		changed = true
-		l.group.Go(func() { l.runSessions(one, ctx, addr) })
+		l.group.Go(func() { l.runSessions(linkCtx, ctx, addr) })
 	}
 	known := slices.Sorted(maps.Keys(l.members))
 	l.mu.Unlock()

@@ -41,10 +41,10 @@ func (l *Link) dials(addr string) bool {
 // follow keeps a session at addr until a member responds at its own address.
 // The session's first message lists the members' addresses.
 func (l *Link) follow(ctx context.Context, addr string) {
-	one, cancel := context.WithCancel(ctx)
+	searchCtx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	ended := make(chan error, 1)
-	go func() { ended <- l.session(one, ctx, addr) }()
+	go func() { ended <- l.session(searchCtx, ctx, addr) }()
 	for {
 		l.mu.Lock()
 		found := len(l.live) > 1 || len(l.live) == 1 && l.live[addr] == nil

@@ -103,7 +103,10 @@ func (r *Reader) readCPU(d *Details, path, stat string) {
 	if r.quota.v2 {
 		quota, period, _ := strings.Cut(r.quota.optional(path, "cpu.max"), " ")
 		d.Quota, d.Period, d.ThrottledTime = number(quota), number(period), field(stat, "throttled_usec")*1000
-	} else if d.Quota = number(r.quota.optional(path, "cpu.cfs_quota_us")); d.Quota > 0 {
+	} else {
+		d.Quota = number(r.quota.optional(path, "cpu.cfs_quota_us"))
+	}
+	if !r.quota.v2 && d.Quota > 0 {
 		stat = r.quota.optional(path, "cpu.stat")
 		d.Period, d.ThrottledTime = number(r.quota.optional(path, "cpu.cfs_period_us")), field(stat, "throttled_time")
 	}

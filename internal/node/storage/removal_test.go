@@ -75,7 +75,11 @@ func TestReclaim(t *testing.T) {
 		no(err)
 		var got []string
 		for _, v := range list.Items {
-			got = append(got, v.Spec.ClaimRef.Name+map[bool]string{true: ":retained", false: ":trash"}[v.DeletionTimestamp == nil])
+			place := ":trash"
+			if v.DeletionTimestamp == nil {
+				place = ":retained"
+			}
+			got = append(got, v.Spec.ClaimRef.Name+place)
 		}
 		if strings.Join(got, " ") != want {
 			t.Errorf("the node lists %q, want %q", got, want)

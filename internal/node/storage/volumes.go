@@ -93,7 +93,7 @@ func grownClaims(objects assignment.Objects) []growth {
 }
 
 func hasCondition(c *corev1.PersistentVolumeClaim, t corev1.PersistentVolumeClaimConditionType) bool {
-	return slices.ContainsFunc(c.Status.Conditions, func(one corev1.PersistentVolumeClaimCondition) bool { return one.Type == t })
+	return slices.ContainsFunc(c.Status.Conditions, func(cond corev1.PersistentVolumeClaimCondition) bool { return cond.Type == t })
 }
 
 // growVolume grows a volume that a pod uses, and reports its new size.
