@@ -236,6 +236,7 @@ func (c *checker) body(f source) error {
 	b.noInit()
 	b.terms()
 	b.bareBubbles()
+	b.oneStepALine()
 	if !f.test {
 		b.deterministic()
 		b.hidden()
