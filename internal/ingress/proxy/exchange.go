@@ -120,7 +120,8 @@ var errHost = errors.New("malformed host")
 func parseHost(authority string) (name, port string, err error) {
 	name = authority
 	if colon := strings.LastIndexByte(name, ':'); colon > strings.LastIndexByte(name, ']') {
-		name, port = name[:colon], name[colon+1:]
+		name = authority[:colon]
+		port = authority[colon+1:]
 		if _, err := strconv.ParseUint(cmp.Or(port, "0"), 10, 16); err != nil {
 			return "", "", errHost
 		}
