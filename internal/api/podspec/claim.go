@@ -35,19 +35,19 @@ func RoundUp(lists ...corev1.ResourceList) {
 
 // ValidateClaimSpec checks the spec of a claim at path.
 func ValidateClaimSpec(s *corev1.PersistentVolumeClaimSpec, path *field.Path) field.ErrorList {
-	v := &checker{}
+	errs := &errorList{}
 	if len(s.AccessModes) == 0 {
-		v.add(field.Required(path.Child("accessModes"), "at least 1 access mode is required"))
+		errs.add(field.Required(path.Child("accessModes"), "at least 1 access mode is required"))
 	}
-	v.selector(s.Selector, path.Child("selector"))
-	v.add(ValidateAccessModes(s.AccessModes, path.Child("accessModes"))...)
+	checkSelector(errs, s.Selector, path.Child("selector"))
+	errs.add(ValidateAccessModes(s.AccessModes, path.Child("accessModes"))...)
 	at := path.Child("resources").Key(string(corev1.ResourceStorage))
 	if q, ok := s.Resources.Requests[corev1.ResourceStorage]; !ok {
-		v.add(field.Required(at, ""))
+		errs.add(field.Required(at, ""))
 	} else {
-		v.add(ValidateQuantity(corev1.ResourceStorage, q, at)...)
+		errs.add(ValidateQuantity(corev1.ResourceStorage, q, at)...)
 		if q.Sign() <= 0 {
-			v.invalid(at, q.String(), "must be greater than zero")
+			errs.invalid(at, q.String(), "must be greater than zero")
 		}
 	}
 	for _, n := range []struct {
@@ -55,12 +55,12 @@ func ValidateClaimSpec(s *corev1.PersistentVolumeClaimSpec, path *field.Path) fi
 		name  *string
 	}{{"storageClassName", s.StorageClassName}, {"volumeAttributesClassName", s.VolumeAttributesClassName}} {
 		if n.name != nil && *n.name != "" {
-			v.msgs(path.Child(n.field), *n.name, apivalidation.NameIsDNSSubdomain(*n.name, false))
+			errs.msgs(path.Child(n.field), *n.name, apivalidation.NameIsDNSSubdomain(*n.name, false))
 		}
 	}
-	oneOfPtr(v, path.Child("volumeMode"), s.VolumeMode, corev1.PersistentVolumeBlock, corev1.PersistentVolumeFilesystem)
-	v.dataSources(s, path)
-	return v.errs
+	oneOfPtr(errs, path.Child("volumeMode"), s.VolumeMode, corev1.PersistentVolumeBlock, corev1.PersistentVolumeFilesystem)
+	checkDataSources(errs, s, path)
+	return errs.list
 }
 
 // ValidateAccessModes checks the access modes of a volume or claim.
@@ -79,48 +79,48 @@ func ValidateAccessModes(modes []corev1.PersistentVolumeAccessMode, path *field.
 	return errs
 }
 
-// dataSources checks the sources from which the claim's volume is to be populated.
-func (v *checker) dataSources(s *corev1.PersistentVolumeClaimSpec, path *field.Path) {
+// checkDataSources checks the sources from which the claim's volume is to be populated.
+func checkDataSources(errs *errorList, s *corev1.PersistentVolumeClaimSpec, path *field.Path) {
 	if d := s.DataSource; d != nil {
-		v.dataSource(d.Name, d.Kind, d.APIGroup, path.Child("dataSource"))
+		checkDataSource(errs, d.Name, d.Kind, d.APIGroup, path.Child("dataSource"))
 	}
 	r := s.DataSourceRef
 	if r == nil {
 		return
 	}
 	at := path.Child("dataSourceRef")
-	v.dataSource(r.Name, r.Kind, r.APIGroup, at)
+	checkDataSource(errs, r.Name, r.Kind, r.APIGroup, at)
 	elsewhere := r.Namespace != nil && *r.Namespace != ""
 	if elsewhere {
-		v.msgs(at.Child("namespace"), *r.Namespace, apivalidation.ValidateNamespaceName(*r.Namespace, false))
+		errs.msgs(at.Child("namespace"), *r.Namespace, apivalidation.ValidateNamespaceName(*r.Namespace, false))
 	}
 	switch d := s.DataSource; {
 	case d == nil:
 	case elsewhere:
-		v.invalid(path, path.Child("dataSource").String(), "may not be specified when dataSourceRef.namespace is specified")
+		errs.invalid(path, path.Child("dataSource").String(), "may not be specified when dataSourceRef.namespace is specified")
 	case d.Name != r.Name || d.Kind != r.Kind || ptr.Deref(d.APIGroup, "") != ptr.Deref(r.APIGroup, ""):
-		v.invalid(path, path.Child("dataSource").String(), "must match dataSourceRef")
+		errs.invalid(path, path.Child("dataSource").String(), "must match dataSourceRef")
 	}
 }
 
-func (v *checker) dataSource(name, kind string, group *string, path *field.Path) {
-	v.required(path.Child("name"), name)
-	v.required(path.Child("kind"), kind)
+func checkDataSource(errs *errorList, name, kind string, group *string, path *field.Path) {
+	errs.required(path.Child("name"), name)
+	errs.required(path.Child("kind"), kind)
 	if g := ptr.Deref(group, ""); g != "" {
-		v.msgs(path.Child("apiGroup"), g, validation.IsDNS1123Subdomain(g))
+		errs.msgs(path.Child("apiGroup"), g, validation.IsDNS1123Subdomain(g))
 	} else if kind != "PersistentVolumeClaim" {
-		v.invalid(path, kind, "must be 'PersistentVolumeClaim' when referencing the default apiGroup")
+		errs.invalid(path, kind, "must be 'PersistentVolumeClaim' when referencing the default apiGroup")
 	}
 }
 
-// ephemeralClaim checks the template of an ephemeral volume's claim.
-func (v *checker) ephemeralClaim(t *corev1.PersistentVolumeClaimTemplate, path *field.Path) {
+// checkEphemeralClaim checks the template of an ephemeral volume's claim.
+func checkEphemeralClaim(errs *errorList, t *corev1.PersistentVolumeClaimTemplate, path *field.Path) {
 	if t == nil {
-		v.add(field.Required(path, ""))
+		errs.add(field.Required(path, ""))
 		return
 	}
-	v.add(ValidateClaimMetadata(&t.ObjectMeta, path.Child("metadata"))...)
-	v.add(ValidateClaimSpec(&t.Spec, path.Child("spec"))...)
+	errs.add(ValidateClaimMetadata(&t.ObjectMeta, path.Child("metadata"))...)
+	errs.add(ValidateClaimSpec(&t.Spec, path.Child("spec"))...)
 }
 
 // ValidateClaimMetadata checks the metadata in the template of a claim, which may have only labels and annotations.
@@ -137,30 +137,30 @@ func ValidateClaimMetadata(m *metav1.ObjectMeta, at *field.Path) field.ErrorList
 
 // ValidateHostPath checks a path of the node.
 func ValidateHostPath(h *corev1.HostPathVolumeSource, path *field.Path) field.ErrorList {
-	v := &checker{}
-	v.hostPath(h, path)
-	return v.errs
+	errs := &errorList{}
+	checkHostPath(errs, h, path)
+	return errs.list
 }
 
 // ValidateNFS checks an NFS volume source.
 func ValidateNFS(n *corev1.NFSVolumeSource, path *field.Path) field.ErrorList {
-	v := &checker{}
-	v.nfs(n, path)
-	return v.errs
+	errs := &errorList{}
+	checkNFS(errs, n, path)
+	return errs.list
 }
 
 // ValidateNodeSelector checks the terms of a node selector.
 func ValidateNodeSelector(s *corev1.NodeSelector, path *field.Path) field.ErrorList {
-	v := &checker{}
-	v.nodeSelector(s, path)
-	return v.errs
+	errs := &errorList{}
+	checkNodeSelector(errs, s, path)
+	return errs.list
 }
 
 // ValidateNoBacksteps rejects a path that contains "..".
 func ValidateNoBacksteps(name string, path *field.Path) field.ErrorList {
-	v := &checker{}
-	v.noBacksteps(name, path)
-	return v.errs
+	errs := &errorList{}
+	checkNoBacksteps(errs, name, path)
+	return errs.list
 }
 
 // ResourceNames returns the names in a resource list, sorted.

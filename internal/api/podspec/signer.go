@@ -85,48 +85,48 @@ func ValidateUserAnnotations(annotations map[string]string, at *field.Path) (err
 	return errs
 }
 
-func (v *checker) trustBundle(b *corev1.ClusterTrustBundleProjection, at *field.Path, taken paths) {
+func checkTrustBundle(errs *errorList, b *corev1.ClusterTrustBundleProjection, at *field.Path, taken paths) {
 	switch {
 	case b.Name != nil && b.SignerName != nil:
-		v.invalid(at, b, "only one of name and signerName may be used")
+		errs.invalid(at, b, "only one of name and signerName may be used")
 	case b.Name != nil:
-		v.required(at.Child("name"), *b.Name)
+		errs.required(at.Child("name"), *b.Name)
 		signer := strings.ReplaceAll((*b.Name)[:max(strings.LastIndex(*b.Name, ":"), 0)], ":", "/")
-		v.msgs(at.Child("name"), *b.Name, CheckBundleName(signer, *b.Name, false))
+		errs.msgs(at.Child("name"), *b.Name, CheckBundleName(signer, *b.Name, false))
 		if b.LabelSelector != nil {
-			v.invalid(at.Child("labelSelector"), b.LabelSelector, "may be used only with signerName")
+			errs.invalid(at.Child("labelSelector"), b.LabelSelector, "may be used only with signerName")
 		}
 	case b.SignerName != nil:
-		v.add(ValidateSignerName(*b.SignerName, at.Child("signerName"))...)
-		v.add(metavalidation.ValidateLabelSelector(b.LabelSelector, metavalidation.LabelSelectorValidationOptions{},
+		errs.add(ValidateSignerName(*b.SignerName, at.Child("signerName"))...)
+		errs.add(metavalidation.ValidateLabelSelector(b.LabelSelector, metavalidation.LabelSelectorValidationOptions{},
 			at.Child("labelSelector"))...)
 	default:
-		v.add(field.Required(at, "either name or signerName must be specified"))
+		errs.add(field.Required(at, "either name or signerName must be specified"))
 	}
-	v.file(b.Path, b.Path, at.Child("path"), taken)
+	checkFile(errs, b.Path, b.Path, at.Child("path"), taken)
 }
 
-func (v *checker) podCertificate(c *corev1.PodCertificateProjection, at *field.Path, taken paths) {
-	v.add(ValidateSignerName(c.SignerName, at.Child("signerName"))...)
-	v.add(ValidateUserAnnotations(c.UserAnnotations, at.Child("userAnnotations"))...)
+func checkPodCertificate(errs *errorList, c *corev1.PodCertificateProjection, at *field.Path, taken paths) {
+	errs.add(ValidateSignerName(c.SignerName, at.Child("signerName"))...)
+	errs.add(ValidateUserAnnotations(c.UserAnnotations, at.Child("userAnnotations"))...)
 	if types := []string{"RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"}; !slices.Contains(types, c.KeyType) {
-		v.add(field.NotSupported(at.Child("keyType"), c.KeyType, types))
+		errs.add(field.NotSupported(at.Child("keyType"), c.KeyType, types))
 	}
 	least, most := CertificateSeconds(c.SignerName)
 	if s := c.MaxExpirationSeconds; s != nil && *s < least {
-		v.invalid(at.Child("maxExpirationSeconds"), *s, "if provided, maxExpirationSeconds must be >= %d", least)
+		errs.invalid(at.Child("maxExpirationSeconds"), *s, "if provided, maxExpirationSeconds must be >= %d", least)
 	} else if s != nil && *s > most {
-		v.invalid(at.Child("maxExpirationSeconds"), *s, "if provided, maxExpirationSeconds must be <= %d", most)
+		errs.invalid(at.Child("maxExpirationSeconds"), *s, "if provided, maxExpirationSeconds must be <= %d", most)
 	}
 	for _, f := range [][2]string{
 		{"credentialBundlePath", c.CredentialBundlePath}, {"keyPath", c.KeyPath}, {"certificateChainPath", c.CertificateChainPath},
 	} {
 		if f[1] != "" {
-			v.file(f[1], f[1], at.Child(f[0]), taken)
+			checkFile(errs, f[1], f[1], at.Child(f[0]), taken)
 		}
 	}
 	if c.CredentialBundlePath+c.KeyPath+c.CertificateChainPath == "" {
-		v.add(field.Required(at, "set credentialBundlePath, keyPath or certificateChainPath"))
+		errs.add(field.Required(at, "set credentialBundlePath, keyPath or certificateChainPath"))
 	}
 }
 

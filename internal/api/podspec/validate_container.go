@@ -13,7 +13,7 @@ const maxRestartRules = 20
 
 func (v *checker) containers(path *field.Path) {
 	if len(v.spec.Containers) == 0 {
-		v.add(field.Required(path, ""))
+		v.errs.add(field.Required(path, ""))
 		return
 	}
 	seen := map[string]bool{}
@@ -21,14 +21,14 @@ func (v *checker) containers(path *field.Path) {
 		c, at := &v.spec.Containers[i], path.Index(i)
 		v.container(c, at)
 		if seen[c.Name] {
-			v.add(field.Duplicate(at.Child("name"), c.Name))
+			v.errs.add(field.Duplicate(at.Child("name"), c.Name))
 		}
 		seen[c.Name] = true
 		v.lifecycle(c.Lifecycle, at.Child("lifecycle"))
 		v.probes(c, at)
-		v.restart(c, at)
+		checkRestart(v.errs, c, at)
 	}
-	v.hostPorts(v.spec.Containers, path, map[string]bool{})
+	checkHostPorts(v.errs, v.spec.Containers, path, map[string]bool{})
 }
 
 func (v *checker) initContainers(path *field.Path) {
@@ -40,11 +40,11 @@ func (v *checker) initContainers(path *field.Path) {
 		c, at := &v.spec.InitContainers[i], path.Index(i)
 		v.container(c, at)
 		if seen[c.Name] && c.Name != "" {
-			v.add(field.Duplicate(at.Child("name"), c.Name))
+			v.errs.add(field.Duplicate(at.Child("name"), c.Name))
 		}
 		seen[c.Name] = true
-		v.restart(c, at)
-		v.hostPorts(v.spec.InitContainers[i:i+1], path, map[string]bool{})
+		checkRestart(v.errs, c, at)
+		checkHostPorts(v.errs, v.spec.InitContainers[i:i+1], path, map[string]bool{})
 		if Sidecar(c) {
 			v.lifecycle(c.Lifecycle, at.Child("lifecycle"))
 			v.probes(c, at)
@@ -52,7 +52,7 @@ func (v *checker) initContainers(path *field.Path) {
 		}
 		for j, p := range c.ResizePolicy {
 			if p.RestartPolicy == corev1.RestartContainer {
-				v.invalid(at.Child("resizePolicy").Index(j).Child("restartPolicy"), p.RestartPolicy,
+				v.errs.invalid(at.Child("resizePolicy").Index(j).Child("restartPolicy"), p.RestartPolicy,
 					"must not be set to 'RestartContainer' for non-sidecar initContainers")
 			}
 		}
@@ -66,7 +66,7 @@ func (v *checker) initContainers(path *field.Path) {
 			{"startupProbe", c.StartupProbe != nil},
 		} {
 			if f.set {
-				v.add(field.Forbidden(at.Child(f.name), "may not be set for init containers without restartPolicy=Always"))
+				v.errs.add(field.Forbidden(at.Child(f.name), "may not be set for init containers without restartPolicy=Always"))
 			}
 		}
 	}
@@ -90,11 +90,11 @@ func (v *checker) ephemeralContainers(path *field.Path) {
 		c := corev1.Container(e.EphemeralContainerCommon)
 		v.container(&c, at)
 		if seen[e.Name] {
-			v.add(field.Duplicate(at.Child("name"), e.Name))
+			v.errs.add(field.Duplicate(at.Child("name"), e.Name))
 		}
 		seen[e.Name] = true
 		if e.TargetContainerName != "" && !targets[e.TargetContainerName] {
-			v.add(field.NotFound(at.Child("targetContainerName"), e.TargetContainerName))
+			v.errs.add(field.NotFound(at.Child("targetContainerName"), e.TargetContainerName))
 		}
 		for _, f := range []struct {
 			name string
@@ -110,15 +110,17 @@ func (v *checker) ephemeralContainers(path *field.Path) {
 			{"restartPolicy", e.RestartPolicy != nil},
 		} {
 			if f.set {
-				v.add(field.Forbidden(at.Child(f.name), "cannot be set for an Ephemeral Container"))
+				v.errs.add(field.Forbidden(at.Child(f.name), "cannot be set for an Ephemeral Container"))
 			}
 		}
 		for j, m := range e.VolumeMounts {
 			if m.SubPath != "" {
-				v.add(field.Forbidden(at.Child("volumeMounts").Index(j).Child("subPath"), "cannot be set for an Ephemeral Container"))
+				v.errs.add(field.Forbidden(at.Child("volumeMounts").Index(j).Child("subPath"),
+					"cannot be set for an Ephemeral Container"))
 			}
 			if m.SubPathExpr != "" {
-				v.add(field.Forbidden(at.Child("volumeMounts").Index(j).Child("subPathExpr"), "cannot be set for an Ephemeral Container"))
+				v.errs.add(field.Forbidden(at.Child("volumeMounts").Index(j).Child("subPathExpr"),
+					"cannot be set for an Ephemeral Container"))
 			}
 		}
 	}
@@ -126,82 +128,82 @@ func (v *checker) ephemeralContainers(path *field.Path) {
 
 // container checks the rules for containers of every type.
 func (v *checker) container(c *corev1.Container, path *field.Path) {
-	if v.required(path.Child("name"), c.Name) {
-		v.msgs(path.Child("name"), c.Name, validation.IsDNS1123Label(c.Name))
+	if v.errs.required(path.Child("name"), c.Name) {
+		v.errs.msgs(path.Child("name"), c.Name, validation.IsDNS1123Label(c.Name))
 	}
 	if c.Image == "" {
-		v.add(field.Required(path.Child("image"), ""))
+		v.errs.add(field.Required(path.Child("image"), ""))
 	} else if v.in == InPod && strings.TrimSpace(c.Image) != c.Image {
-		v.invalid(path.Child("image"), c.Image, "must not have leading or trailing whitespace")
+		v.errs.invalid(path.Child("image"), c.Image, "must not have leading or trailing whitespace")
 	}
-	v.oneOf(path.Child("terminationMessagePolicy"), c.TerminationMessagePolicy, corev1.TerminationMessageReadFile,
+	v.errs.oneOf(path.Child("terminationMessagePolicy"), c.TerminationMessagePolicy, corev1.TerminationMessageReadFile,
 		corev1.TerminationMessageFallbackToLogsOnError)
-	v.ports(c.Ports, path.Child("ports"))
+	checkPorts(v.errs, c.Ports, path.Child("ports"))
 	v.env(c.Env, path.Child("env"))
-	v.envFrom(c.EnvFrom, path.Child("envFrom"))
+	checkEnvFrom(v.errs, c.EnvFrom, path.Child("envFrom"))
 	v.mounts(c, path.Child("volumeMounts"))
 	v.devices(c, path.Child("volumeDevices"))
-	v.oneOf(path.Child("imagePullPolicy"), c.ImagePullPolicy, corev1.PullAlways, corev1.PullIfNotPresent, corev1.PullNever)
+	v.errs.oneOf(path.Child("imagePullPolicy"), c.ImagePullPolicy, corev1.PullAlways, corev1.PullIfNotPresent, corev1.PullNever)
 	v.resources(&c.Resources, path.Child("resources"))
 	v.resizePolicy(c.ResizePolicy, path.Child("resizePolicy"))
 	v.security(c.SecurityContext, path.Child("securityContext"))
 }
 
-func (v *checker) restart(c *corev1.Container, path *field.Path) {
+func checkRestart(errs *errorList, c *corev1.Container, path *field.Path) {
 	if c.RestartPolicy != nil {
-		v.oneOf(path.Child("restartPolicy"), *c.RestartPolicy, corev1.ContainerRestartPolicyAlways,
+		errs.oneOf(path.Child("restartPolicy"), *c.RestartPolicy, corev1.ContainerRestartPolicyAlways,
 			corev1.ContainerRestartPolicyOnFailure, corev1.ContainerRestartPolicyNever)
 	}
 	rules := path.Child("restartPolicyRules")
 	if len(c.RestartPolicyRules) > 0 && c.RestartPolicy == nil {
-		v.add(field.Required(path.Child("restartPolicy"), "must specify restartPolicy when restart rules are used"))
+		errs.add(field.Required(path.Child("restartPolicy"), "must specify restartPolicy when restart rules are used"))
 	}
 	if n := len(c.RestartPolicyRules); n > maxRestartRules {
-		v.add(field.TooMany(rules, n, maxRestartRules))
+		errs.add(field.TooMany(rules, n, maxRestartRules))
 	}
 	for i, r := range c.RestartPolicyRules {
 		at := rules.Index(i)
-		v.oneOf(at.Child("action"), r.Action, corev1.ContainerRestartRuleActionRestart,
+		errs.oneOf(at.Child("action"), r.Action, corev1.ContainerRestartRuleActionRestart,
 			corev1.ContainerRestartRuleActionRestartAllContainers)
 		if r.ExitCodes == nil {
-			v.add(field.Required(at.Child("exitCodes"), "must be specified"))
+			errs.add(field.Required(at.Child("exitCodes"), "must be specified"))
 			continue
 		}
-		v.oneOf(at.Child("exitCodes", "operator"), r.ExitCodes.Operator, corev1.ContainerRestartRuleOnExitCodesOpIn,
+		errs.oneOf(at.Child("exitCodes", "operator"), r.ExitCodes.Operator, corev1.ContainerRestartRuleOnExitCodesOpIn,
 			corev1.ContainerRestartRuleOnExitCodesOpNotIn)
 		if n := len(r.ExitCodes.Values); n > 255 {
-			v.add(field.TooMany(at.Child("exitCodes", "values"), n, 255))
+			errs.add(field.TooMany(at.Child("exitCodes", "values"), n, 255))
 		}
 	}
 }
 
-func (v *checker) ports(ports []corev1.ContainerPort, path *field.Path) {
+func checkPorts(errs *errorList, ports []corev1.ContainerPort, path *field.Path) {
 	seen := map[string]bool{}
 	for i, p := range ports {
 		at := path.Index(i)
-		if p.Name != "" && v.msgs(at.Child("name"), p.Name, validation.IsValidPortName(p.Name)) {
+		if p.Name != "" && errs.msgs(at.Child("name"), p.Name, validation.IsValidPortName(p.Name)) {
 			if seen[p.Name] {
-				v.add(field.Duplicate(at.Child("name"), p.Name))
+				errs.add(field.Duplicate(at.Child("name"), p.Name))
 			}
 			seen[p.Name] = true
 		}
 		if p.ContainerPort == 0 {
-			v.add(field.Required(at.Child("containerPort"), ""))
+			errs.add(field.Required(at.Child("containerPort"), ""))
 		} else {
-			v.msgs(at.Child("containerPort"), p.ContainerPort, validation.IsValidPortNum(int(p.ContainerPort)))
+			errs.msgs(at.Child("containerPort"), p.ContainerPort, validation.IsValidPortNum(int(p.ContainerPort)))
 		}
 		if p.HostPort != 0 {
-			v.msgs(at.Child("hostPort"), p.HostPort, validation.IsValidPortNum(int(p.HostPort)))
+			errs.msgs(at.Child("hostPort"), p.HostPort, validation.IsValidPortNum(int(p.HostPort)))
 		}
 		if p.HostIP != "" {
-			v.add(validation.IsValidIPForLegacyField(at.Child("hostIP"), p.HostIP, true, nil)...)
+			errs.add(validation.IsValidIPForLegacyField(at.Child("hostIP"), p.HostIP, true, nil)...)
 		}
-		v.oneOf(at.Child("protocol"), p.Protocol, corev1.ProtocolSCTP, corev1.ProtocolTCP, corev1.ProtocolUDP)
+		errs.oneOf(at.Child("protocol"), p.Protocol, corev1.ProtocolSCTP, corev1.ProtocolTCP, corev1.ProtocolUDP)
 	}
 }
 
-// hostPorts reports host ports that the pod uses twice.
-func (v *checker) hostPorts(containers []corev1.Container, path *field.Path, seen map[string]bool) {
+// checkHostPorts reports host ports that the pod uses twice.
+func checkHostPorts(errs *errorList, containers []corev1.Container, path *field.Path, seen map[string]bool) {
 	for i := range containers {
 		for j, p := range containers[i].Ports {
 			if p.HostPort == 0 {
@@ -209,7 +211,7 @@ func (v *checker) hostPorts(containers []corev1.Container, path *field.Path, see
 			}
 			key := fmt.Sprintf("%s/%s/%d", p.Protocol, p.HostIP, p.HostPort)
 			if seen[key] {
-				v.add(field.Duplicate(path.Index(i).Child("ports").Index(j).Child("hostPort"), key))
+				errs.add(field.Duplicate(path.Index(i).Child("ports").Index(j).Child("hostPort"), key))
 			}
 			seen[key] = true
 		}
@@ -223,7 +225,7 @@ func (v *checker) hostNetwork(path *field.Path) {
 	for i := range v.spec.Containers {
 		for j, p := range v.spec.Containers[i].Ports {
 			if (v.in == InPod || p.HostPort != 0) && p.HostPort != p.ContainerPort {
-				v.invalid(path.Child("containers").Index(i).Child("ports").Index(j).Child("hostPort"), p.HostPort,
+				v.errs.invalid(path.Child("containers").Index(i).Child("ports").Index(j).Child("hostPort"), p.HostPort,
 					"must match `containerPort` when `hostNetwork` is true")
 			}
 		}

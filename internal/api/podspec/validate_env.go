@@ -23,8 +23,8 @@ const memoryDivisors = "1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei"
 func (v *checker) env(vars []corev1.EnvVar, path *field.Path) {
 	for i := range vars {
 		e, at := &vars[i], path.Index(i)
-		if v.required(at.Child("name"), e.Name) {
-			v.msgs(at.Child("name"), e.Name, validation.IsRelaxedEnvVarName(e.Name))
+		if v.errs.required(at.Child("name"), e.Name) {
+			v.errs.msgs(at.Child("name"), e.Name, validation.IsRelaxedEnvVarName(e.Name))
 		}
 		if e.ValueFrom != nil {
 			v.envSource(e, at.Child("valueFrom"))
@@ -36,19 +36,19 @@ func (v *checker) envSource(e *corev1.EnvVar, path *field.Path) {
 	from, sources := e.ValueFrom, 0
 	if from.FieldRef != nil {
 		sources++
-		v.fieldRef(from.FieldRef, envPaths, path.Child("fieldRef"))
+		checkFieldRef(v.errs, from.FieldRef, envPaths, path.Child("fieldRef"))
 	}
 	if from.ResourceFieldRef != nil {
 		sources++
-		v.resourceRef(from.ResourceFieldRef, false, path.Child("resourceFieldRef"))
+		checkResourceRef(v.errs, from.ResourceFieldRef, false, path.Child("resourceFieldRef"))
 	}
 	if r := from.ConfigMapKeyRef; r != nil {
 		sources++
-		v.keyRef(r.Name, r.Key, path.Child("configMapKeyRef"))
+		checkKeyRef(v.errs, r.Name, r.Key, path.Child("configMapKeyRef"))
 	}
 	if r := from.SecretKeyRef; r != nil {
 		sources++
-		v.keyRef(r.Name, r.Key, path.Child("secretKeyRef"))
+		checkKeyRef(v.errs, r.Name, r.Key, path.Child("secretKeyRef"))
 	}
 	if r := from.FileKeyRef; r != nil {
 		sources++
@@ -56,90 +56,90 @@ func (v *checker) envSource(e *corev1.EnvVar, path *field.Path) {
 	}
 	switch {
 	case sources == 0:
-		v.invalid(path, "", "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`")
+		v.errs.invalid(path, "", "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`")
 	case e.Value != "":
-		v.invalid(path, "", "may not be specified when `value` is not empty")
+		v.errs.invalid(path, "", "may not be specified when `value` is not empty")
 	case sources > 1:
-		v.invalid(path, "", "may not have more than one field specified at a time")
+		v.errs.invalid(path, "", "may not have more than one field specified at a time")
 	}
 }
 
 func (v *checker) fileKeyRef(r *corev1.FileKeySelector, path *field.Path) {
 	at := path.Child("volumeName")
-	if v.required(at, r.VolumeName) {
-		v.msgs(at, r.VolumeName, validation.IsDNS1123Label(r.VolumeName))
+	if v.errs.required(at, r.VolumeName) {
+		v.errs.msgs(at, r.VolumeName, validation.IsDNS1123Label(r.VolumeName))
 	}
 	if i := slices.IndexFunc(v.spec.Volumes, func(o corev1.Volume) bool { return o.Name == r.VolumeName }); i < 0 {
-		v.add(field.NotFound(at, r.VolumeName))
+		v.errs.add(field.NotFound(at, r.VolumeName))
 	} else if v.spec.Volumes[i].EmptyDir == nil {
-		v.invalid(at, r.VolumeName, "referenced volume must be of type emptyDir")
+		v.errs.invalid(at, r.VolumeName, "referenced volume must be of type emptyDir")
 	}
-	if v.required(path.Child("path"), r.Path) && slices.Contains(strings.Split(r.Path, "/"), "..") {
-		v.invalid(path.Child("path"), r.Path, "must not contain '..'")
+	if v.errs.required(path.Child("path"), r.Path) && slices.Contains(strings.Split(r.Path, "/"), "..") {
+		v.errs.invalid(path.Child("path"), r.Path, "must not contain '..'")
 	}
-	if v.required(path.Child("key"), r.Key) {
-		v.msgs(path.Child("key"), r.Key, validation.IsRelaxedEnvVarName(r.Key))
-	}
-}
-
-func (v *checker) keyRef(name, key string, path *field.Path) {
-	if v.required(path.Child("name"), name) {
-		v.msgs(path.Child("name"), name, validation.IsDNS1123Subdomain(name))
-	}
-	if v.required(path.Child("key"), key) {
-		v.msgs(path.Child("key"), key, validation.IsConfigMapKey(key))
+	if v.errs.required(path.Child("key"), r.Key) {
+		v.errs.msgs(path.Child("key"), r.Key, validation.IsRelaxedEnvVarName(r.Key))
 	}
 }
 
-func (v *checker) envFrom(all []corev1.EnvFromSource, path *field.Path) {
+func checkKeyRef(errs *errorList, name, key string, path *field.Path) {
+	if errs.required(path.Child("name"), name) {
+		errs.msgs(path.Child("name"), name, validation.IsDNS1123Subdomain(name))
+	}
+	if errs.required(path.Child("key"), key) {
+		errs.msgs(path.Child("key"), key, validation.IsConfigMapKey(key))
+	}
+}
+
+func checkEnvFrom(errs *errorList, all []corev1.EnvFromSource, path *field.Path) {
 	for i, e := range all {
 		at, sources := path.Index(i), 0
 		if e.Prefix != "" {
-			v.msgs(at.Child("prefix"), e.Prefix, validation.IsRelaxedEnvVarName(e.Prefix))
+			errs.msgs(at.Child("prefix"), e.Prefix, validation.IsRelaxedEnvVarName(e.Prefix))
 		}
 		if e.ConfigMapRef != nil {
 			sources++
-			v.envRef(e.ConfigMapRef.Name, at.Child("configMapRef", "name"))
+			checkEnvRef(errs, e.ConfigMapRef.Name, at.Child("configMapRef", "name"))
 		}
 		if e.SecretRef != nil {
 			sources++
-			v.envRef(e.SecretRef.Name, at.Child("secretRef", "name"))
+			checkEnvRef(errs, e.SecretRef.Name, at.Child("secretRef", "name"))
 		}
 		switch sources {
 		case 0:
-			v.invalid(path, "", "must specify one of: `configMapRef` or `secretRef`")
+			errs.invalid(path, "", "must specify one of: `configMapRef` or `secretRef`")
 		case 2:
-			v.invalid(path, "", "may not have more than one field specified at a time")
+			errs.invalid(path, "", "may not have more than one field specified at a time")
 		}
 	}
 }
 
-func (v *checker) envRef(name string, path *field.Path) {
-	if v.required(path, name) {
-		v.msgs(path, name, validation.IsDNS1123Subdomain(name))
+func checkEnvRef(errs *errorList, name string, path *field.Path) {
+	if errs.required(path, name) {
+		errs.msgs(path, name, validation.IsDNS1123Subdomain(name))
 	}
 }
 
-// fieldRef checks a reference to one of the pod's own fields.
-func (v *checker) fieldRef(f *corev1.ObjectFieldSelector, allowed string, path *field.Path) {
-	if !v.required(path.Child("apiVersion"), f.APIVersion) || !v.required(path.Child("fieldPath"), f.FieldPath) {
+// checkFieldRef checks a reference to one of the pod's own fields.
+func checkFieldRef(errs *errorList, f *corev1.ObjectFieldSelector, allowed string, path *field.Path) {
+	if !errs.required(path.Child("apiVersion"), f.APIVersion) || !errs.required(path.Child("fieldPath"), f.FieldPath) {
 		return
 	}
 	at := path.Child("fieldPath")
 	name, key, indexed := splitIndexed(f.FieldPath)
 	switch {
 	case f.APIVersion != "v1":
-		v.invalid(at, f.FieldPath, "error converting fieldPath: unsupported pod version: %s", f.APIVersion)
+		errs.invalid(at, f.FieldPath, "error converting fieldPath: unsupported pod version: %s", f.APIVersion)
 	case indexed && name == "metadata.annotations":
-		v.msgs(path, key, validation.IsQualifiedName(strings.ToLower(key)))
+		errs.msgs(path, key, validation.IsQualifiedName(strings.ToLower(key)))
 	case indexed && name == "metadata.labels":
-		v.msgs(path, key, validation.IsQualifiedName(key))
+		errs.msgs(path, key, validation.IsQualifiedName(key))
 	case indexed && contains(podPaths, name):
-		v.invalid(path, name, "does not support subscript")
+		errs.invalid(path, name, "does not support subscript")
 	case !contains(podPaths, f.FieldPath):
-		v.invalid(at, f.FieldPath, "error converting fieldPath: field label not supported: %s", f.FieldPath)
+		errs.invalid(at, f.FieldPath, "error converting fieldPath: field label not supported: %s", f.FieldPath)
 	case !contains(allowed, f.FieldPath):
-		v.add(field.NotSupported(at, f.FieldPath, strings.Fields(allowed)))
+		errs.add(field.NotSupported(at, f.FieldPath, strings.Fields(allowed)))
 	}
 }
 
@@ -156,13 +156,14 @@ func contains(words, word string) bool {
 	return slices.Contains(strings.Fields(words), word)
 }
 
-// resourceRef checks a reference to a container's requests or limits.
-func (v *checker) resourceRef(r *corev1.ResourceFieldSelector, inFile bool, path *field.Path) {
+// checkResourceRef checks a reference to a container's requests or limits.
+func checkResourceRef(errs *errorList, r *corev1.ResourceFieldSelector, inFile bool, path *field.Path) {
 	list, what, _ := strings.Cut(r.Resource, ".")
 	huge := contains("limits requests", list) && hugePages(corev1.ResourceName(what))
 	known := huge || contains(amounts, r.Resource)
-	if (!inFile || v.required(path.Child("containerName"), r.ContainerName)) && v.required(path.Child("resource"), r.Resource) && !known {
-		v.add(field.NotSupported(path.Child("resource"), r.Resource, strings.Fields(amounts)))
+	named := !inFile || errs.required(path.Child("containerName"), r.ContainerName)
+	if named && errs.required(path.Child("resource"), r.Resource) && !known {
+		errs.add(field.NotSupported(path.Child("resource"), r.Resource, strings.Fields(amounts)))
 	}
 	if !known || r.Divisor.IsZero() {
 		return
@@ -174,7 +175,8 @@ func (v *checker) resourceRef(r *corev1.ResourceFieldSelector, inFile bool, path
 		what = "hugepages"
 	}
 	if d := r.Divisor.String(); !contains(strings.ReplaceAll(allowed, ",", ""), d) {
-		v.invalid(path.Child("divisor"), d, "only divisor's values %s are supported with the %s resource", allowed, divisorName(what))
+		errs.invalid(path.Child("divisor"), d, "only divisor's values %s are supported with the %s resource",
+			allowed, divisorName(what))
 	}
 }
 

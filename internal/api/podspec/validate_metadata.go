@@ -19,40 +19,41 @@ const appArmorPrefix = corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix
 
 // ValidateAnnotations checks the annotations at path that have a meaning for a pod.
 func ValidateAnnotations(all map[string]string, s *corev1.PodSpec, path *field.Path) field.ErrorList {
-	v, containers := &checker{spec: s}, map[string]bool{}
+	errs := &errorList{}
+	containers := map[string]bool{}
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		switch value := all[key]; {
 		case key == corev1.MirrorPodAnnotationKey && s.NodeName == "":
-			v.invalid(path.Key(key), value, "must set spec.nodeName if mirror pod annotation is set")
+			errs.invalid(path.Key(key), value, "must set spec.nodeName if mirror pod annotation is set")
 		case key == corev1.PodDeletionCost:
 			if n, err := strconv.ParseInt(value, 10, 32); err != nil || n >= 0 && value[0] != '-' && value != strconv.Itoa(int(n)) {
-				v.invalid(path.Key(key), value, "must be a 32bit integer")
+				errs.invalid(path.Key(key), value, "must be a 32bit integer")
 			}
 		case key == corev1.TolerationsAnnotationKey && value != "":
 			var list []corev1.Toleration
 			if err := json.Unmarshal([]byte(value), &list); err != nil {
-				v.invalid(path.Key(key), value, "%v", err)
+				errs.invalid(path.Key(key), value, "%v", err)
 			}
-			v.add(ValidateTolerations(list, path.Key(key))...)
+			errs.add(ValidateTolerations(list, path.Key(key))...)
 		case key == corev1.SeccompPodAnnotationKey, strings.HasPrefix(key, corev1.SeccompContainerAnnotationKeyPrefix):
 			if file, ok := strings.CutPrefix(value, "localhost/"); ok {
-				v.localPath(file, path.Key(key))
+				checkLocalPath(errs, file, path.Key(key))
 			} else if !contains("runtime/default docker/default unconfined", value) {
-				v.invalid(path.Key(key), value, "must be a valid seccomp profile")
+				errs.invalid(path.Key(key), value, "must be a valid seccomp profile")
 			}
 		case strings.HasPrefix(key, appArmorPrefix):
 			if len(containers) == 0 {
 				visit(s, nil, func(c *corev1.Container, _ *field.Path) { containers[appArmorPrefix+c.Name] = true })
 			}
 			if !containers[key] {
-				v.invalid(path.Key(key), strings.TrimPrefix(key, appArmorPrefix), "container not found")
+				errs.invalid(path.Key(key), strings.TrimPrefix(key, appArmorPrefix), "container not found")
 			}
 			if value != "" && !contains("runtime/default unconfined", value) && !strings.HasPrefix(value, "localhost/") {
-				v.invalid(path.Key(key), value, "must be runtime/default, unconfined or localhost/NAME")
+				errs.invalid(path.Key(key), value, "must be runtime/default, unconfined or localhost/NAME")
 			}
 		}
 	}
-	return v.errs
+	return errs.list
 }
 
 // visit calls f for the containers of all types of the spec at path.
@@ -70,7 +71,7 @@ func visit(s *corev1.PodSpec, path *field.Path, f func(c *corev1.Container, at *
 
 // ValidateWithMetadata checks that the spec at path agrees with the metadata of a new pod or of a template.
 func ValidateWithMetadata(meta *metav1.ObjectMeta, s *corev1.PodSpec, in Where, path *field.Path) field.ErrorList {
-	v := &checker{spec: s, in: in}
+	v := &checker{errs: &errorList{}, spec: s, in: in}
 	v.profiles(meta.Annotations, path)
 	var labels map[string]string // only a pod's labels are merged into its selectors
 	if in == InPod {
@@ -78,31 +79,34 @@ func ValidateWithMetadata(meta *metav1.ObjectMeta, s *corev1.PodSpec, in Where, 
 		v.ephemeralNames(meta.Name, path.Child("volumes"))
 	}
 	for i, c := range s.TopologySpreadConstraints {
-		v.selectsOnce(c.LabelSelector, c.MatchLabelKeys, labels, path.Child("topologySpreadConstraints").Index(i))
+		checkSelectsOnce(v.errs, c.LabelSelector, c.MatchLabelKeys, labels, path.Child("topologySpreadConstraints").Index(i))
 	}
 	terms := func(name string, required []corev1.PodAffinityTerm, preferred []corev1.WeightedPodAffinityTerm) {
 		at := path.Child("affinity", name)
 		for i, t := range required {
-			v.selectsOnce(t.LabelSelector, t.MatchLabelKeys, labels, at.Child(requiredTerms).Index(i))
+			checkSelectsOnce(v.errs, t.LabelSelector, t.MatchLabelKeys, labels, at.Child(requiredTerms).Index(i))
 		}
 		for i, w := range preferred {
 			t := w.PodAffinityTerm
-			v.selectsOnce(t.LabelSelector, t.MatchLabelKeys, labels, at.Child(preferredTerms).Index(i).Child("podAffinityTerm"))
+			checkSelectsOnce(v.errs, t.LabelSelector, t.MatchLabelKeys, labels,
+				at.Child(preferredTerms).Index(i).Child("podAffinityTerm"))
 		}
 	}
 	if a := s.Affinity; a != nil {
 		if p := a.PodAffinity; p != nil {
-			terms("podAffinity", p.RequiredDuringSchedulingIgnoredDuringExecution, p.PreferredDuringSchedulingIgnoredDuringExecution)
+			terms("podAffinity", p.RequiredDuringSchedulingIgnoredDuringExecution,
+				p.PreferredDuringSchedulingIgnoredDuringExecution)
 		}
 		if p := a.PodAntiAffinity; p != nil {
-			terms("podAntiAffinity", p.RequiredDuringSchedulingIgnoredDuringExecution, p.PreferredDuringSchedulingIgnoredDuringExecution)
+			terms("podAntiAffinity", p.RequiredDuringSchedulingIgnoredDuringExecution,
+				p.PreferredDuringSchedulingIgnoredDuringExecution)
 		}
 	}
-	return v.errs
+	return v.errs.list
 }
 
-// selectsOnce refuses a key of matchLabelKeys that would occur twice in the selector, once the pod's label is added to it.
-func (v *checker) selectsOnce(s *metav1.LabelSelector, keys []string, labels map[string]string, path *field.Path) {
+// checkSelectsOnce refuses a key of matchLabelKeys that would occur twice in the selector, once the pod's label is added to it.
+func checkSelectsOnce(errs *errorList, s *metav1.LabelSelector, keys []string, labels map[string]string, path *field.Path) {
 	if s == nil {
 		return
 	}
@@ -118,7 +122,7 @@ func (v *checker) selectsOnce(s *metav1.LabelSelector, keys []string, labels map
 			count[key]++
 		}
 		if count[key] > 1 {
-			v.invalid(path.Child("matchLabelKeys").Index(i), key, "exists in both matchLabelKeys and labelSelector")
+			errs.invalid(path.Child("matchLabelKeys").Index(i), key, "exists in both matchLabelKeys and labelSelector")
 		}
 	}
 }
@@ -130,13 +134,13 @@ func (v *checker) ephemeralNames(pod string, path *field.Path) {
 		if name := pod + "-" + vol.Name; vol.Ephemeral != nil && pod != "" && vol.Name != "" {
 			generated[name] = true
 			for _, msg := range utilvalidation.IsDNS1123Subdomain(name) {
-				v.invalid(path.Index(i).Child("name"), vol.Name, "the name of the volume's claim, %q: %s", name, msg)
+				v.errs.invalid(path.Index(i).Child("name"), vol.Name, "the name of the volume's claim, %q: %s", name, msg)
 			}
 		}
 	}
 	for i, vol := range v.spec.Volumes {
 		if c := vol.PersistentVolumeClaim; c != nil && generated[c.ClaimName] {
-			v.invalid(path.Index(i).Child("persistentVolumeClaim", "claimName"), c.ClaimName,
+			v.errs.invalid(path.Index(i).Child("persistentVolumeClaim", "claimName"), c.ClaimName,
 				"must not reference a PVC that gets created for an ephemeral volume")
 		}
 	}
@@ -151,7 +155,8 @@ func (v *checker) profiles(annotations map[string]string, path *field.Path) {
 		value, ok := annotations[key]
 		want := profileAnnotation(kind, file)
 		if ok && want != "" && strings.Replace(value, "docker/default", "runtime/default", 1) != want {
-			v.add(field.Forbidden(at, fmt.Sprintf("must name the same profile as the annotation %s; remove the annotation", key)))
+			v.errs.add(field.Forbidden(at,
+				fmt.Sprintf("must name the same profile as the annotation %s; remove the annotation", key)))
 		}
 	}
 	pod := ptr.Deref(v.spec.SecurityContext, corev1.PodSecurityContext{})
@@ -161,7 +166,8 @@ func (v *checker) profiles(annotations map[string]string, path *field.Path) {
 	visit(v.spec, path, func(c *corev1.Container, at *field.Path) {
 		own, at := ptr.Deref(c.SecurityContext, corev1.SecurityContext{}), at.Child("securityContext")
 		if p := own.SeccompProfile; p != nil {
-			same(corev1.SeccompContainerAnnotationKeyPrefix+c.Name, string(p.Type), p.LocalhostProfile, at.Child("seccompProfile"))
+			same(corev1.SeccompContainerAnnotationKeyPrefix+c.Name, string(p.Type), p.LocalhostProfile,
+				at.Child("seccompProfile"))
 		}
 		// In a pod, an annotation that names a profile overrides the pod's profile.
 		if own.AppArmorProfile == nil && (v.in == InTemplate || annotations[appArmorPrefix+c.Name] == "") {

@@ -20,14 +20,14 @@ func (v *checker) os(path *field.Path) {
 	forbid := func(at *field.Path, why string, set map[string]bool) {
 		for _, name := range slices.Sorted(maps.Keys(set)) {
 			if set[name] {
-				v.add(field.Forbidden(at.Child(name), why))
+				v.errs.add(field.Forbidden(at.Child(name), why))
 			}
 		}
 	}
 	pod, at := ptr.Deref(s.SecurityContext, corev1.PodSecurityContext{}), path.Child("securityContext")
 	switch s.OS.Name {
 	case "":
-		v.add(field.Required(path.Child("os", "name"), "os name cannot be empty"))
+		v.errs.add(field.Required(path.Child("os", "name"), "os name cannot be empty"))
 	case corev1.Linux:
 		const why = "windows options cannot be set for a linux pod"
 		forbid(at, why, map[string]bool{"windowsOptions": pod.WindowsOptions != nil})
@@ -56,7 +56,7 @@ func (v *checker) os(path *field.Path) {
 			})
 		})
 	default:
-		v.add(field.NotSupported(path.Child("os"), s.OS.Name, []corev1.OSName{corev1.Linux, corev1.Windows}))
+		v.errs.add(field.NotSupported(path.Child("os"), s.OS.Name, []corev1.OSName{corev1.Linux, corev1.Windows}))
 	}
 }
 

@@ -16,11 +16,11 @@ func (v *checker) probes(c *corev1.Container, path *field.Path) {
 		of   *corev1.Probe
 	}{{"livenessProbe", c.LivenessProbe}, {"startupProbe", c.StartupProbe}} {
 		if p.of != nil && p.of.SuccessThreshold != 1 {
-			v.invalid(path.Child(p.name, "successThreshold"), p.of.SuccessThreshold, "must be 1")
+			v.errs.invalid(path.Child(p.name, "successThreshold"), p.of.SuccessThreshold, "must be 1")
 		}
 	}
 	if p := c.ReadinessProbe; p != nil && p.TerminationGracePeriodSeconds != nil {
-		v.invalid(path.Child("readinessProbe", "terminationGracePeriodSeconds"), *p.TerminationGracePeriodSeconds,
+		v.errs.invalid(path.Child("readinessProbe", "terminationGracePeriodSeconds"), *p.TerminationGracePeriodSeconds,
 			"must not be set for readinessProbes")
 	}
 }
@@ -41,11 +41,11 @@ func (v *checker) probe(p *corev1.Probe, path *field.Path) {
 		{"failureThreshold", p.FailureThreshold},
 	} {
 		if n.of < 0 {
-			v.invalid(path.Child(n.name), int64(n.of), "must be greater than or equal to 0")
+			v.errs.invalid(path.Child(n.name), int64(n.of), "must be greater than or equal to 0")
 		}
 	}
 	if t := p.TerminationGracePeriodSeconds; t != nil && *t <= 0 {
-		v.invalid(path.Child("terminationGracePeriodSeconds"), *t, "must be greater than 0")
+		v.errs.invalid(path.Child("terminationGracePeriodSeconds"), *t, "must be greater than 0")
 	}
 }
 
@@ -74,39 +74,39 @@ func (v *checker) handler(a *action, path *field.Path) {
 	n := 0
 	count := func(name string) {
 		if n++; n > 1 {
-			v.add(field.Forbidden(path.Child(name), "may not specify more than 1 handler type"))
+			v.errs.add(field.Forbidden(path.Child(name), "may not specify more than 1 handler type"))
 		}
 	}
 	if a.exec != nil {
 		count("exec")
 		if len(a.exec.Command) == 0 {
-			v.add(field.Required(path.Child("exec", "command"), ""))
+			v.errs.add(field.Required(path.Child("exec", "command"), ""))
 		}
 	}
 	if h := a.http; h != nil {
 		count("httpGet")
 		at := path.Child("httpGet")
-		v.required(at.Child("path"), h.Path)
-		v.port(h.Port, at.Child("port"))
-		v.oneOf(at.Child("scheme"), h.Scheme, corev1.URISchemeHTTP, corev1.URISchemeHTTPS)
+		v.errs.required(at.Child("path"), h.Path)
+		checkPort(v.errs, h.Port, at.Child("port"))
+		v.errs.oneOf(at.Child("scheme"), h.Scheme, corev1.URISchemeHTTP, corev1.URISchemeHTTPS)
 		for _, header := range h.HTTPHeaders {
-			v.msgs(at.Child("httpHeaders"), header.Name, validation.IsHTTPHeaderName(header.Name))
+			v.errs.msgs(at.Child("httpHeaders"), header.Name, validation.IsHTTPHeaderName(header.Name))
 		}
 	}
 	if a.tcp != nil {
 		count("tcpSocket")
-		v.port(a.tcp.Port, path.Child("tcpSocket", "port"))
+		checkPort(v.errs, a.tcp.Port, path.Child("tcpSocket", "port"))
 	}
 	if a.grpc != nil {
 		count("grpc")
-		v.port(intstr.FromInt32(a.grpc.Port), path.Child("grpc", "port"))
+		checkPort(v.errs, intstr.FromInt32(a.grpc.Port), path.Child("grpc", "port"))
 	}
 	if a.sleep != nil {
 		count("sleep")
 		v.sleep(a.sleep.Seconds, path.Child("sleep"))
 	}
 	if n == 0 {
-		v.add(field.Required(path, "must specify a handler type"))
+		v.errs.add(field.Required(path, "must specify a handler type"))
 	}
 }
 
@@ -116,15 +116,15 @@ func (v *checker) sleep(seconds int64, path *field.Path) {
 		grace = *v.spec.TerminationGracePeriodSeconds
 	}
 	if seconds < 0 || seconds > grace {
-		v.invalid(path, seconds, "must be non-negative and less than terminationGracePeriodSeconds (%d)", grace)
+		v.errs.invalid(path, seconds, "must be non-negative and less than terminationGracePeriodSeconds (%d)", grace)
 	}
 }
 
-// port checks a port number or name.
-func (v *checker) port(p intstr.IntOrString, path *field.Path) {
+// checkPort checks a port number or name.
+func checkPort(errs *errorList, p intstr.IntOrString, path *field.Path) {
 	if p.Type == intstr.String {
-		v.msgs(path, p.StrVal, validation.IsValidPortName(p.StrVal))
+		errs.msgs(path, p.StrVal, validation.IsValidPortName(p.StrVal))
 		return
 	}
-	v.msgs(path, p.IntValue(), validation.IsValidPortNum(p.IntValue()))
+	errs.msgs(path, p.IntValue(), validation.IsValidPortNum(p.IntValue()))
 }

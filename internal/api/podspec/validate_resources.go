@@ -10,7 +10,7 @@ import (
 )
 
 func (v *checker) resources(r *corev1.ResourceRequirements, path *field.Path) {
-	v.amounts(r, path, ValidateContainerResourceName)
+	checkAmounts(v.errs, r, path, ValidateContainerResourceName)
 	names := map[string]bool{}
 	for _, c := range v.spec.ResourceClaims {
 		names[c.Name] = true
@@ -20,14 +20,14 @@ func (v *checker) resources(r *corev1.ResourceRequirements, path *field.Path) {
 		at := path.Child("claims").Index(i)
 		switch {
 		case c.Name == "":
-			v.add(field.Required(at, ""))
+			v.errs.add(field.Required(at, ""))
 		case seen[c], seen[corev1.ResourceClaim{Name: c.Name}], c.Request == "" && named[c.Name]: // without a request, it means all
-			v.add(field.Duplicate(at, c.Name))
+			v.errs.add(field.Duplicate(at, c.Name))
 		case !names[c.Name]:
-			v.add(field.NotFound(at, c.Name))
+			v.errs.add(field.NotFound(at, c.Name))
 		}
 		if c.Request != "" {
-			v.msgs(at.Child("request"), c.Request, utilvalidation.IsDNS1123Label(c.Request))
+			v.errs.msgs(at.Child("request"), c.Request, utilvalidation.IsDNS1123Label(c.Request))
 		}
 		seen[c], named[c.Name] = true, true
 	}
@@ -40,13 +40,13 @@ func (v *checker) podResources(path *field.Path) {
 		return
 	}
 	if os := v.spec.OS; os != nil && os.Name == corev1.Windows {
-		v.add(field.Forbidden(path, notForWindows))
+		v.errs.add(field.Forbidden(path, notForWindows))
 		return
 	}
 	if len(r.Claims) > 0 {
-		v.add(field.Forbidden(path.Child("claims"), "claims may not be set for Resources at pod-level"))
+		v.errs.add(field.Forbidden(path.Child("claims"), "claims may not be set for Resources at pod-level"))
 	}
-	v.amounts(r, path, func(name corev1.ResourceName, path *field.Path) field.ErrorList {
+	checkAmounts(v.errs, r, path, func(name corev1.ResourceName, path *field.Path) field.ErrorList {
 		errs := ValidateResourceName(name, path)
 		if len(errs) == 0 && !podLevelResource(name) {
 			errs = append(errs, field.NotSupported(path, name,
@@ -62,27 +62,28 @@ func (v *checker) podOverContainers(r *corev1.ResourceRequirements, path *field.
 	requests, limits := containerTotals(v.spec)
 	for _, name := range ResourceNames(r.Requests) {
 		if pod, sum := r.Requests[name], requests[name]; sum.Sign() > 0 && sum.Cmp(pod) > 0 {
-			v.invalid(path.Child("requests").Key(string(name)), pod.String(),
+			v.errs.invalid(path.Child("requests").Key(string(name)), pod.String(),
 				"must be greater than or equal to aggregate container requests of %s", sum.String())
 		}
 	}
 	for _, name := range ResourceNames(r.Limits) {
 		pod := r.Limits[name]
 		if sum, ok := limits[name]; ok && hugePages(name) && sum.Cmp(pod) > 0 {
-			v.invalid(path.Child("limits").Key(string(name)), pod.String(),
+			v.errs.invalid(path.Child("limits").Key(string(name)), pod.String(),
 				"must be greater than or equal to aggregate container limits of %s", sum.String())
 		}
 		for i := range v.spec.Containers {
 			if own, ok := v.spec.Containers[i].Resources.Limits[name]; ok && own.Cmp(pod) > 0 {
-				v.invalid(path.Child("containers").Index(i).Key(string(name)).Child("limits"), own.String(),
+				v.errs.invalid(path.Child("containers").Index(i).Key(string(name)).Child("limits"), own.String(),
 					"must be less than or equal to pod limits of %s", pod.String())
 			}
 		}
 	}
 }
 
-func (v *checker) amounts(
-	r *corev1.ResourceRequirements, path *field.Path, validName func(corev1.ResourceName, *field.Path) field.ErrorList,
+func checkAmounts(
+	errs *errorList, r *corev1.ResourceRequirements, path *field.Path, validName func(corev1.ResourceName,
+		*field.Path) field.ErrorList,
 ) {
 	limits, requests := path.Child("limits"), path.Child("requests")
 	huge, base := false, false
@@ -92,54 +93,55 @@ func (v *checker) amounts(
 	}
 	for _, name := range ResourceNames(r.Limits) {
 		note(name)
-		v.add(validName(name, limits.Key(string(name)))...)
-		v.add(ValidateQuantity(name, r.Limits[name], limits.Key(string(name)))...)
-		v.pages(name, r.Limits[name], limits.Key(string(name)))
+		errs.add(validName(name, limits.Key(string(name)))...)
+		errs.add(ValidateQuantity(name, r.Limits[name], limits.Key(string(name)))...)
+		checkPages(errs, name, r.Limits[name], limits.Key(string(name)))
 	}
 	for _, name := range ResourceNames(r.Requests) {
 		note(name)
 		q := r.Requests[name]
-		v.add(validName(name, requests.Key(string(name)))...)
-		v.add(ValidateQuantity(name, q, requests.Key(string(name)))...)
-		v.pages(name, q, requests.Key(string(name)))
+		errs.add(validName(name, requests.Key(string(name)))...)
+		errs.add(ValidateQuantity(name, q, requests.Key(string(name)))...)
+		checkPages(errs, name, q, requests.Key(string(name)))
 		limit, limited := r.Limits[name]
 		switch {
 		case !limited && !Overcommit(name):
-			v.add(field.Required(limits, "Limit must be set for non overcommitable resources"))
+			errs.add(field.Required(limits, "Limit must be set for non overcommitable resources"))
 		case limited && !Overcommit(name) && q.Cmp(limit) != 0:
-			v.invalid(requests, q.String(), "must be equal to %s limit of %s", name, limit.String())
+			errs.invalid(requests, q.String(), "must be equal to %s limit of %s", name, limit.String())
 		case limited && q.Cmp(limit) > 0:
-			v.invalid(requests, q.String(), "must be less than or equal to %s limit of %s", name, limit.String())
+			errs.invalid(requests, q.String(), "must be less than or equal to %s limit of %s", name, limit.String())
 		}
 	}
 	if huge && !base {
-		v.add(field.Forbidden(path, "HugePages require cpu or memory"))
+		errs.add(field.Forbidden(path, "HugePages require cpu or memory"))
 	}
 }
 
-// pages requires a multiple of the page size for huge pages.
-func (v *checker) pages(name corev1.ResourceName, q resource.Quantity, path *field.Path) {
+// checkPages requires a multiple of the page size for huge pages.
+func checkPages(errs *errorList, name corev1.ResourceName, q resource.Quantity, path *field.Path) {
 	if !hugePages(name) {
 		return
 	}
 	if page := PageSize(name); page == 0 || q.Value()%page != 0 {
-		v.invalid(path, q.String(), "%s is not positive integer multiple of %s", q.String(), name)
+		errs.invalid(path, q.String(), "%s is not positive integer multiple of %s", q.String(), name)
 	}
 }
 
 // ValidateOverhead checks the overhead of a pod or a RuntimeClass, which has the rules of a container's limits.
 func ValidateOverhead(l corev1.ResourceList, path *field.Path) field.ErrorList {
-	v, names := &checker{}, ResourceNames(l)
+	errs := &errorList{}
+	names := ResourceNames(l)
 	for _, name := range names {
 		at := path.Key(string(name))
-		v.add(ValidateContainerResourceName(name, at)...)
-		v.add(ValidateQuantity(name, l[name], at)...)
-		v.pages(name, l[name], at)
+		errs.add(ValidateContainerResourceName(name, at)...)
+		errs.add(ValidateQuantity(name, l[name], at)...)
+		checkPages(errs, name, l[name], at)
 	}
 	if slices.ContainsFunc(names, hugePages) && !slices.ContainsFunc(names, Resizable) {
-		v.add(field.Forbidden(path, "HugePages require cpu or memory"))
+		errs.add(field.Forbidden(path, "HugePages require cpu or memory"))
 	}
-	return v.errs
+	return errs.list
 }
 
 func (v *checker) resizePolicy(all []corev1.ContainerResizePolicy, path *field.Path) {
@@ -147,13 +149,13 @@ func (v *checker) resizePolicy(all []corev1.ContainerResizePolicy, path *field.P
 	for i, p := range all {
 		at := path.Index(i)
 		if seen[p.ResourceName] {
-			v.add(field.Duplicate(at, p.ResourceName))
+			v.errs.add(field.Duplicate(at, p.ResourceName))
 		}
 		seen[p.ResourceName] = true
-		v.oneOf(path, p.ResourceName, corev1.ResourceCPU, corev1.ResourceMemory)
-		v.oneOf(path, p.RestartPolicy, corev1.NotRequired, corev1.RestartContainer)
+		v.errs.oneOf(path, p.ResourceName, corev1.ResourceCPU, corev1.ResourceMemory)
+		v.errs.oneOf(path, p.RestartPolicy, corev1.NotRequired, corev1.RestartContainer)
 		if v.spec.RestartPolicy == corev1.RestartPolicyNever && p.RestartPolicy != corev1.NotRequired {
-			v.invalid(path, p.RestartPolicy, "must be 'NotRequired' when pod `restartPolicy` is 'Never'")
+			v.errs.invalid(path, p.RestartPolicy, "must be 'NotRequired' when pod `restartPolicy` is 'Never'")
 		}
 	}
 }

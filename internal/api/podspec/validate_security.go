@@ -1,7 +1,6 @@
 package podspec
 
 import (
-	"fmt"
 	"regexp"
 	"slices"
 	"strings"
@@ -24,22 +23,22 @@ func privileged(sc *corev1.SecurityContext) bool {
 	return sc != nil && sc.Privileged != nil && *sc.Privileged
 }
 
-func (v *checker) userID(id *int64, p *field.Path) {
+func checkUserID(errs *errorList, id *int64, p *field.Path) {
 	if id != nil {
-		v.msgs(p, *id, validation.IsValidUserID(*id))
+		errs.msgs(p, *id, validation.IsValidUserID(*id))
 	}
 }
 
-func (v *checker) groupID(id *int64, p *field.Path) {
+func checkGroupID(errs *errorList, id *int64, p *field.Path) {
 	if id != nil {
-		v.msgs(p, *id, validation.IsValidGroupID(*id))
+		errs.msgs(p, *id, validation.IsValidGroupID(*id))
 	}
 }
 
 func (v *checker) podSecurity(path *field.Path) {
 	s, sc, at := v.spec, v.spec.SecurityContext, path.Child("securityContext")
 	if s.ShareProcessNamespace != nil && *s.ShareProcessNamespace && s.HostPID {
-		v.invalid(path.Child("shareProcessNamespace"), true, "ShareProcessNamespace and HostPID cannot both be enabled")
+		v.errs.invalid(path.Child("shareProcessNamespace"), true, "ShareProcessNamespace and HostPID cannot both be enabled")
 	}
 	if s.HostUsers != nil && !*s.HostUsers {
 		for _, f := range []struct {
@@ -47,27 +46,28 @@ func (v *checker) podSecurity(path *field.Path) {
 			set  bool
 		}{{"hostPID", s.HostPID}, {"hostIPC", s.HostIPC}, {"hostNetwork", s.HostNetwork}} {
 			if f.set {
-				v.add(field.Forbidden(path.Child(f.name), "when `hostUsers` is false"))
+				v.errs.add(field.Forbidden(path.Child(f.name), "when `hostUsers` is false"))
 			}
 		}
 	}
 	if sc == nil {
 		return
 	}
-	oneOfPtr(v, at.Child("seLinuxChangePolicy"), sc.SELinuxChangePolicy, corev1.SELinuxChangePolicyMountOption,
+	oneOfPtr(v.errs, at.Child("seLinuxChangePolicy"), sc.SELinuxChangePolicy, corev1.SELinuxChangePolicyMountOption,
 		corev1.SELinuxChangePolicyRecursive)
-	v.groupID(sc.FSGroup, at.Child("fsGroup"))
-	v.userID(sc.RunAsUser, at.Child("runAsUser"))
-	v.groupID(sc.RunAsGroup, at.Child("runAsGroup"))
+	checkGroupID(v.errs, sc.FSGroup, at.Child("fsGroup"))
+	checkUserID(v.errs, sc.RunAsUser, at.Child("runAsUser"))
+	checkGroupID(v.errs, sc.RunAsGroup, at.Child("runAsGroup"))
 	for i, g := range sc.SupplementalGroups {
-		v.groupID(&g, at.Child("supplementalGroups").Index(i))
+		checkGroupID(v.errs, &g, at.Child("supplementalGroups").Index(i))
 	}
 	v.sysctls(sc.Sysctls, at.Child("sysctls"))
-	oneOfPtr(v, at.Child("fsGroupChangePolicy"), sc.FSGroupChangePolicy, corev1.FSGroupChangeAlways, corev1.FSGroupChangeOnRootMismatch)
-	oneOfPtr(v, at.Child("supplementalGroupsPolicy"), sc.SupplementalGroupsPolicy, corev1.SupplementalGroupsPolicyMerge,
+	oneOfPtr(v.errs, at.Child("fsGroupChangePolicy"), sc.FSGroupChangePolicy, corev1.FSGroupChangeAlways,
+		corev1.FSGroupChangeOnRootMismatch)
+	oneOfPtr(v.errs, at.Child("supplementalGroupsPolicy"), sc.SupplementalGroupsPolicy, corev1.SupplementalGroupsPolicyMerge,
 		corev1.SupplementalGroupsPolicyStrict)
-	v.seccomp(sc.SeccompProfile, at.Child("seccompProfile"))
-	v.appArmor(sc.AppArmorProfile, at.Child("appArmorProfile"))
+	checkSeccomp(v.errs, sc.SeccompProfile, at.Child("seccompProfile"))
+	checkAppArmor(v.errs, sc.AppArmorProfile, at.Child("appArmorProfile"))
 }
 
 func (v *checker) sysctls(all []corev1.Sysctl, path *field.Path) {
@@ -76,18 +76,18 @@ func (v *checker) sysctls(all []corev1.Sysctl, path *field.Path) {
 		at := path.Index(i).Child("name")
 		switch {
 		case s.Name == "":
-			v.add(field.Required(at, ""))
+			v.errs.add(field.Required(at, ""))
 		case len(s.Name) > maxSysctlLength || !sysctlName.MatchString(s.Name):
-			v.invalid(at, s.Name, "%s", fmt.Sprintf("must have at most %d characters and match regex %s", maxSysctlLength, sysctlPattern))
+			v.errs.invalid(at, s.Name, "must have at most %d characters and match regex %s", maxSysctlLength, sysctlPattern)
 		case seen[s.Name]:
-			v.add(field.Duplicate(at, s.Name))
+			v.errs.add(field.Duplicate(at, s.Name))
 		}
 		seen[s.Name] = true
 		switch name := DottedSysctl(s.Name); {
 		case v.spec.HostNetwork && Sysctls(networkSysctls).contains(name):
-			v.invalid(at, s.Name, "may not be specified when 'hostNetwork' is true")
+			v.errs.invalid(at, s.Name, "may not be specified when 'hostNetwork' is true")
 		case v.spec.HostIPC && Sysctls(ipcSysctls).contains(name):
-			v.invalid(at, s.Name, "may not be specified when 'hostIPC' is true")
+			v.errs.invalid(at, s.Name, "may not be specified when 'hostIPC' is true")
 		}
 	}
 }
@@ -96,26 +96,26 @@ func (v *checker) security(sc *corev1.SecurityContext, path *field.Path) {
 	if sc == nil {
 		return
 	}
-	v.userID(sc.RunAsUser, path.Child("runAsUser"))
-	v.groupID(sc.RunAsGroup, path.Child("runAsGroup"))
-	oneOfPtr(v, path.Child("procMount"), sc.ProcMount, corev1.DefaultProcMount, corev1.UnmaskedProcMount)
+	checkUserID(v.errs, sc.RunAsUser, path.Child("runAsUser"))
+	checkGroupID(v.errs, sc.RunAsGroup, path.Child("runAsGroup"))
+	oneOfPtr(v.errs, path.Child("procMount"), sc.ProcMount, corev1.DefaultProcMount, corev1.UnmaskedProcMount)
 	if sc.ProcMount != nil && *sc.ProcMount == corev1.UnmaskedProcMount && (v.spec.HostUsers == nil || *v.spec.HostUsers) {
-		v.invalid(path.Child("procMount"), *sc.ProcMount, "`hostUsers` must be false to use `Unmasked`")
+		v.errs.invalid(path.Child("procMount"), *sc.ProcMount, "`hostUsers` must be false to use `Unmasked`")
 	}
-	v.seccomp(sc.SeccompProfile, path.Child("seccompProfile"))
-	v.appArmor(sc.AppArmorProfile, path.Child("appArmorProfile"))
+	checkSeccomp(v.errs, sc.SeccompProfile, path.Child("seccompProfile"))
+	checkAppArmor(v.errs, sc.AppArmorProfile, path.Child("appArmorProfile"))
 	if sc.AllowPrivilegeEscalation == nil || *sc.AllowPrivilegeEscalation {
 		return
 	}
 	if privileged(sc) {
-		v.invalid(path, sc, "cannot set `allowPrivilegeEscalation` to false and `privileged` to true")
+		v.errs.invalid(path, sc, "cannot set `allowPrivilegeEscalation` to false and `privileged` to true")
 	}
 	if sc.Capabilities != nil && slices.Contains(sc.Capabilities.Add, "CAP_SYS_ADMIN") {
-		v.invalid(path, sc, "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN")
+		v.errs.invalid(path, sc, "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN")
 	}
 }
 
-func (v *checker) seccomp(s *corev1.SeccompProfile, path *field.Path) {
+func checkSeccomp(errs *errorList, s *corev1.SeccompProfile, path *field.Path) {
 	if s == nil {
 		return
 	}
@@ -123,25 +123,25 @@ func (v *checker) seccomp(s *corev1.SeccompProfile, path *field.Path) {
 	switch s.Type {
 	case corev1.SeccompProfileTypeLocalhost:
 		if s.LocalhostProfile == nil {
-			v.add(field.Required(at, "must be set when seccomp type is Localhost"))
+			errs.add(field.Required(at, "must be set when seccomp type is Localhost"))
 		} else {
-			v.localPath(*s.LocalhostProfile, at)
+			checkLocalPath(errs, *s.LocalhostProfile, at)
 		}
 		return
 	case corev1.SeccompProfileTypeRuntimeDefault, corev1.SeccompProfileTypeUnconfined:
 	case "":
-		v.add(field.Required(path.Child("type"), "type is required when seccompProfile is set"))
+		errs.add(field.Required(path.Child("type"), "type is required when seccompProfile is set"))
 	default:
-		v.add(field.NotSupported(path.Child("type"), s.Type, []corev1.SeccompProfileType{
+		errs.add(field.NotSupported(path.Child("type"), s.Type, []corev1.SeccompProfileType{
 			corev1.SeccompProfileTypeLocalhost, corev1.SeccompProfileTypeRuntimeDefault, corev1.SeccompProfileTypeUnconfined,
 		}))
 	}
 	if s.LocalhostProfile != nil {
-		v.invalid(at, s, "can only be set when seccomp type is Localhost")
+		errs.invalid(at, s, "can only be set when seccomp type is Localhost")
 	}
 }
 
-func (v *checker) appArmor(a *corev1.AppArmorProfile, path *field.Path) {
+func checkAppArmor(errs *errorList, a *corev1.AppArmorProfile, path *field.Path) {
 	if a == nil {
 		return
 	}
@@ -150,24 +150,24 @@ func (v *checker) appArmor(a *corev1.AppArmorProfile, path *field.Path) {
 	case corev1.AppArmorProfileTypeLocalhost:
 		switch name := ptr.Deref(a.LocalhostProfile, ""); {
 		case name == "":
-			v.add(field.Required(at, "must be set when AppArmor type is Localhost"))
+			errs.add(field.Required(at, "must be set when AppArmor type is Localhost"))
 		case name != strings.TrimSpace(name):
-			v.invalid(at, name, "must not be padded with whitespace")
+			errs.invalid(at, name, "must not be padded with whitespace")
 		case len(name) > maxProfileLength:
-			v.add(field.TooLong(at, "", maxProfileLength))
+			errs.add(field.TooLong(at, "", maxProfileLength))
 		}
 		return
 	case corev1.AppArmorProfileTypeRuntimeDefault, corev1.AppArmorProfileTypeUnconfined:
 	case "":
-		v.add(field.Required(path.Child("type"), "type is required when appArmorProfile is set"))
+		errs.add(field.Required(path.Child("type"), "type is required when appArmorProfile is set"))
 		return
 	default:
-		v.add(field.NotSupported(path.Child("type"), a.Type, []corev1.AppArmorProfileType{
+		errs.add(field.NotSupported(path.Child("type"), a.Type, []corev1.AppArmorProfileType{
 			corev1.AppArmorProfileTypeLocalhost, corev1.AppArmorProfileTypeRuntimeDefault, corev1.AppArmorProfileTypeUnconfined,
 		}))
 		return
 	}
 	if a.LocalhostProfile != nil {
-		v.invalid(at, a, "can only be set when AppArmor type is Localhost")
+		errs.invalid(at, a, "can only be set when AppArmor type is Localhost")
 	}
 }

@@ -11,38 +11,39 @@ import (
 
 // ValidateTolerations checks tolerations at path.
 func ValidateTolerations(all []corev1.Toleration, path *field.Path) field.ErrorList {
-	v := &checker{}
+	errs := &errorList{}
 	for i := range all {
 		t, at := &all[i], path.Index(i)
 		if t.Key != "" {
-			v.add(metavalidation.ValidateLabelName(t.Key, at.Child("key"))...)
+			errs.add(metavalidation.ValidateLabelName(t.Key, at.Child("key"))...)
 		} else if t.Operator != corev1.TolerationOpExists {
-			v.invalid(at.Child("operator"), t.Operator,
+			errs.invalid(at.Child("operator"), t.Operator,
 				"operator must be Exists when `key` is empty, which means \"match all values and all keys\"")
 		}
 		if t.TolerationSeconds != nil && t.Effect != corev1.TaintEffectNoExecute {
-			v.invalid(at.Child("effect"), t.Effect, "effect must be 'NoExecute' when `tolerationSeconds` is set")
+			errs.invalid(at.Child("effect"), t.Effect, "effect must be 'NoExecute' when `tolerationSeconds` is set")
 		}
-		v.tolerationOperator(t, at.Child("operator"))
+		checkTolerationOperator(errs, t, at.Child("operator"))
 		if t.Effect != "" {
-			v.add(ValidateTaintEffect(t.Effect, at.Child("effect"))...)
+			errs.add(ValidateTaintEffect(t.Effect, at.Child("effect"))...)
 		}
 	}
-	return v.errs
+	return errs.list
 }
 
-func (v *checker) tolerationOperator(t *corev1.Toleration, path *field.Path) {
+func checkTolerationOperator(errs *errorList, t *corev1.Toleration, path *field.Path) {
 	switch t.Operator {
 	case corev1.TolerationOpEqual, "":
 		if msgs := validation.IsValidLabelValue(t.Value); len(msgs) > 0 {
-			v.invalid(path, t.Value, "%s", strings.Join(msgs, ";"))
+			errs.invalid(path, t.Value, "%s", strings.Join(msgs, ";"))
 		}
 	case corev1.TolerationOpExists:
 		if t.Value != "" {
-			v.invalid(path, *t, "value must be empty when `operator` is 'Exists'")
+			errs.invalid(path, *t, "value must be empty when `operator` is 'Exists'")
 		}
 	default:
-		v.add(field.NotSupported(path, t.Operator, []corev1.TolerationOperator{corev1.TolerationOpEqual, corev1.TolerationOpExists}))
+		errs.add(field.NotSupported(path, t.Operator,
+			[]corev1.TolerationOperator{corev1.TolerationOpEqual, corev1.TolerationOpExists}))
 	}
 }
 

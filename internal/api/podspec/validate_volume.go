@@ -20,11 +20,11 @@ const (
 func (v *checker) checkVolumes(p *field.Path) {
 	for i := range v.spec.Volumes {
 		vol, at := &v.spec.Volumes[i], p.Index(i)
-		if v.required(at.Child("name"), vol.Name) {
-			v.msgs(at.Child("name"), vol.Name, validation.IsDNS1123Label(vol.Name))
+		if v.errs.required(at.Child("name"), vol.Name) {
+			v.errs.msgs(at.Child("name"), vol.Name, validation.IsDNS1123Label(vol.Name))
 		}
 		if v.volumes[vol.Name] != nil {
-			v.add(field.Duplicate(at.Child("name"), vol.Name))
+			v.errs.add(field.Duplicate(at.Child("name"), vol.Name))
 		}
 		v.volumes[vol.Name] = vol
 		v.volume(&vol.VolumeSource, at)
@@ -35,46 +35,46 @@ func (v *checker) checkVolumes(p *field.Path) {
 func (v *checker) volume(s *corev1.VolumeSource, p *field.Path) {
 	name, errs := OneSource(s, p)
 	if len(errs) > 0 {
-		v.add(errs...)
+		v.errs.add(errs...)
 		return
 	}
 	at := p.Child(name)
 	switch {
 	case s.EmptyDir != nil:
 		if q := s.EmptyDir.SizeLimit; q != nil && q.Sign() < 0 {
-			v.add(field.Forbidden(at.Child("sizeLimit"), "SizeLimit field must be a valid resource quantity"))
+			v.errs.add(field.Forbidden(at.Child("sizeLimit"), "SizeLimit field must be a valid resource quantity"))
 		}
 	case s.HostPath != nil:
-		v.hostPath(s.HostPath, at)
+		checkHostPath(v.errs, s.HostPath, at)
 	case s.Secret != nil:
-		v.required(at.Child("secretName"), s.Secret.SecretName)
-		v.mode(s.Secret.DefaultMode, at.Child("defaultMode"))
-		v.keyFiles(s.Secret.Items, at.Child("items"), nil)
+		v.errs.required(at.Child("secretName"), s.Secret.SecretName)
+		checkMode(v.errs, s.Secret.DefaultMode, at.Child("defaultMode"))
+		checkKeyFiles(v.errs, s.Secret.Items, at.Child("items"), nil)
 	case s.ConfigMap != nil:
-		v.required(at.Child("name"), s.ConfigMap.Name)
-		v.mode(s.ConfigMap.DefaultMode, at.Child("defaultMode"))
-		v.keyFiles(s.ConfigMap.Items, at.Child("items"), nil)
+		v.errs.required(at.Child("name"), s.ConfigMap.Name)
+		checkMode(v.errs, s.ConfigMap.DefaultMode, at.Child("defaultMode"))
+		checkKeyFiles(v.errs, s.ConfigMap.Items, at.Child("items"), nil)
 	case s.DownwardAPI != nil:
-		v.mode(s.DownwardAPI.DefaultMode, at.Child("defaultMode"))
-		v.downwardFiles(s.DownwardAPI.Items, at, nil)
+		checkMode(v.errs, s.DownwardAPI.DefaultMode, at.Child("defaultMode"))
+		checkDownwardFiles(v.errs, s.DownwardAPI.Items, at, nil)
 	case s.Projected != nil:
-		v.projected(s.Projected, at)
+		checkProjected(v.errs, s.Projected, at)
 	case s.NFS != nil:
-		v.nfs(s.NFS, at)
+		checkNFS(v.errs, s.NFS, at)
 	case s.PersistentVolumeClaim != nil:
-		v.required(at.Child("claimName"), s.PersistentVolumeClaim.ClaimName)
+		v.errs.required(at.Child("claimName"), s.PersistentVolumeClaim.ClaimName)
 	case s.CSI != nil:
-		v.add(ValidateDriverName(s.CSI.Driver, at.Child("driver"))...)
+		v.errs.add(ValidateDriverName(s.CSI.Driver, at.Child("driver"))...)
 		if r := s.CSI.NodePublishSecretRef; r != nil {
-			v.envRef(r.Name, at.Child("nodePublishSecretRef", "name"))
+			checkEnvRef(v.errs, r.Name, at.Child("nodePublishSecretRef", "name"))
 		}
 	case s.Ephemeral != nil:
-		v.ephemeralClaim(s.Ephemeral.VolumeClaimTemplate, at.Child("volumeClaimTemplate"))
+		checkEphemeralClaim(v.errs, s.Ephemeral.VolumeClaimTemplate, at.Child("volumeClaimTemplate"))
 	case s.Image != nil:
 		if v.in == InPod {
-			v.required(at.Child("reference"), s.Image.Reference)
+			v.errs.required(at.Child("reference"), s.Image.Reference)
 		}
-		v.oneOf(at.Child("pullPolicy"), s.Image.PullPolicy, corev1.PullAlways, corev1.PullIfNotPresent, corev1.PullNever)
+		v.errs.oneOf(at.Child("pullPolicy"), s.Image.PullPolicy, corev1.PullAlways, corev1.PullIfNotPresent, corev1.PullNever)
 	}
 }
 
@@ -104,130 +104,130 @@ func setFields(pointer any) (out []string) {
 
 // ValidateDriverName checks the name of a CSI driver.
 func ValidateDriverName(name string, p *field.Path) field.ErrorList {
-	v := &checker{}
+	errs := &errorList{}
 	if len(name) > maxDriverName {
-		v.add(field.TooLong(p, name, maxDriverName))
+		errs.add(field.TooLong(p, name, maxDriverName))
 	}
-	if v.required(p, name) {
-		v.msgs(p, name, validation.IsDNS1123Subdomain(strings.ToLower(name)))
+	if errs.required(p, name) {
+		errs.msgs(p, name, validation.IsDNS1123Subdomain(strings.ToLower(name)))
 	}
-	return v.errs
+	return errs.list
 }
 
-func (v *checker) nfs(n *corev1.NFSVolumeSource, p *field.Path) {
-	v.required(p.Child("server"), n.Server)
-	if v.required(p.Child("path"), n.Path) && !path.IsAbs(n.Path) {
-		v.invalid(p.Child("path"), n.Path, "must be an absolute path")
+func checkNFS(errs *errorList, n *corev1.NFSVolumeSource, p *field.Path) {
+	errs.required(p.Child("server"), n.Server)
+	if errs.required(p.Child("path"), n.Path) && !path.IsAbs(n.Path) {
+		errs.invalid(p.Child("path"), n.Path, "must be an absolute path")
 	}
 }
 
-func (v *checker) hostPath(h *corev1.HostPathVolumeSource, p *field.Path) {
-	if v.required(p.Child("path"), h.Path) {
-		v.noBacksteps(h.Path, p.Child("path"))
+func checkHostPath(errs *errorList, h *corev1.HostPathVolumeSource, p *field.Path) {
+	if errs.required(p.Child("path"), h.Path) {
+		checkNoBacksteps(errs, h.Path, p.Child("path"))
 	}
-	oneOfPtr(v, p.Child("type"), h.Type, corev1.HostPathUnset, corev1.HostPathDirectoryOrCreate, corev1.HostPathDirectory,
+	oneOfPtr(errs, p.Child("type"), h.Type, corev1.HostPathUnset, corev1.HostPathDirectoryOrCreate, corev1.HostPathDirectory,
 		corev1.HostPathFileOrCreate, corev1.HostPathFile, corev1.HostPathSocket, corev1.HostPathCharDev, corev1.HostPathBlockDev)
 }
 
-func (v *checker) mode(m *int32, p *field.Path) {
+func checkMode(errs *errorList, m *int32, p *field.Path) {
 	if m != nil && (*m < 0 || *m > 0o777) {
-		v.invalid(p, *m, "must be a number between 0 and 0777 (octal), both inclusive")
+		errs.invalid(p, *m, "must be a number between 0 and 0777 (octal), both inclusive")
 	}
 }
 
 // paths is the set of files that a projected volume already contains.
 type paths map[string]bool
 
-func (v *checker) file(name, of string, at *field.Path, taken paths) {
-	if !v.required(at, name) {
+func checkFile(errs *errorList, name, of string, at *field.Path, taken paths) {
+	if !errs.required(at, name) {
 		return
 	}
-	v.localPath(name, at)
+	checkLocalPath(errs, name, at)
 	if strings.HasPrefix(name, "..") && !strings.HasPrefix(name, "../") {
-		v.invalid(at, name, "must not start with '..'")
+		errs.invalid(at, name, "must not start with '..'")
 	}
 	if taken == nil {
 		return
 	}
 	if taken[name] {
-		v.invalid(at, of, "conflicting duplicate paths")
+		errs.invalid(at, of, "conflicting duplicate paths")
 	}
 	taken[name] = true
 }
 
-func (v *checker) keyFiles(items []corev1.KeyToPath, p *field.Path, taken paths) {
+func checkKeyFiles(errs *errorList, items []corev1.KeyToPath, p *field.Path, taken paths) {
 	for i, item := range items {
 		at := p.Index(i)
-		v.required(at.Child("key"), item.Key)
-		v.file(item.Path, item.Path, at.Child("path"), taken)
-		v.mode(item.Mode, at.Child("mode"))
+		errs.required(at.Child("key"), item.Key)
+		checkFile(errs, item.Path, item.Path, at.Child("path"), taken)
+		checkMode(errs, item.Mode, at.Child("mode"))
 	}
 }
 
-func (v *checker) downwardFiles(items []corev1.DownwardAPIVolumeFile, p *field.Path, taken paths) {
+func checkDownwardFiles(errs *errorList, items []corev1.DownwardAPIVolumeFile, p *field.Path, taken paths) {
 	for i := range items {
 		f := &items[i]
-		v.file(f.Path, f.Path, p.Child("path"), taken)
+		checkFile(errs, f.Path, f.Path, p.Child("path"), taken)
 		switch {
 		case f.FieldRef != nil:
-			v.fieldRef(f.FieldRef, filePaths, p.Child("fieldRef"))
+			checkFieldRef(errs, f.FieldRef, filePaths, p.Child("fieldRef"))
 			if f.ResourceFieldRef != nil {
-				v.invalid(p, "resource", "fieldRef and resourceFieldRef can not be specified simultaneously")
+				errs.invalid(p, "resource", "fieldRef and resourceFieldRef can not be specified simultaneously")
 			}
 		case f.ResourceFieldRef != nil:
-			v.resourceRef(f.ResourceFieldRef, true, p.Child("resourceFieldRef"))
+			checkResourceRef(errs, f.ResourceFieldRef, true, p.Child("resourceFieldRef"))
 		default:
-			v.add(field.Required(p, "one of fieldRef and resourceFieldRef is required"))
+			errs.add(field.Required(p, "one of fieldRef and resourceFieldRef is required"))
 		}
-		v.mode(f.Mode, p.Child("mode"))
+		checkMode(errs, f.Mode, p.Child("mode"))
 	}
 }
 
-func (v *checker) projected(s *corev1.ProjectedVolumeSource, p *field.Path) {
-	v.mode(s.DefaultMode, p.Child("defaultMode"))
+func checkProjected(errs *errorList, s *corev1.ProjectedVolumeSource, p *field.Path) {
+	checkMode(errs, s.DefaultMode, p.Child("defaultMode"))
 	taken := paths{}
 	for i := range s.Sources {
-		v.projection(&s.Sources[i], p.Child("sources").Index(i), taken)
+		checkProjection(errs, &s.Sources[i], p.Child("sources").Index(i), taken)
 	}
 }
 
-func (v *checker) projection(s *corev1.VolumeProjection, p *field.Path, taken paths) {
+func checkProjection(errs *errorList, s *corev1.VolumeProjection, p *field.Path, taken paths) {
 	n := 0
 	count := func(name string) *field.Path {
 		if n++; n > 1 {
-			v.add(field.Forbidden(p.Child(name), "may not specify more than 1 volume type"))
+			errs.add(field.Forbidden(p.Child(name), "may not specify more than 1 volume type"))
 		}
 		return p.Child(name)
 	}
 	if s.Secret != nil {
 		at := count("secret")
-		v.required(at.Child("name"), s.Secret.Name)
-		v.keyFiles(s.Secret.Items, at.Child("items"), taken)
+		errs.required(at.Child("name"), s.Secret.Name)
+		checkKeyFiles(errs, s.Secret.Items, at.Child("items"), taken)
 	}
 	if s.ConfigMap != nil {
 		at := count("configMap")
-		v.required(at.Child("name"), s.ConfigMap.Name)
-		v.keyFiles(s.ConfigMap.Items, at.Child("items"), taken)
+		errs.required(at.Child("name"), s.ConfigMap.Name)
+		checkKeyFiles(errs, s.ConfigMap.Items, at.Child("items"), taken)
 	}
 	if s.DownwardAPI != nil {
-		v.downwardFiles(s.DownwardAPI.Items, count("downwardAPI"), taken)
+		checkDownwardFiles(errs, s.DownwardAPI.Items, count("downwardAPI"), taken)
 	}
 	if t := s.ServiceAccountToken; t != nil {
 		at := count("serviceAccountToken")
 		if e := t.ExpirationSeconds; e == nil {
-			v.add(field.Required(at.Child("expirationSeconds"), ""))
+			errs.add(field.Required(at.Child("expirationSeconds"), ""))
 		} else if *e < minTokenExpiry {
-			v.invalid(at.Child("expirationSeconds"), *e, "may not specify a duration less than 10 minutes")
+			errs.invalid(at.Child("expirationSeconds"), *e, "may not specify a duration less than 10 minutes")
 		} else if *e > maxTokenExpiry {
-			v.invalid(at.Child("expirationSeconds"), *e, "may not specify a duration larger than 2^32 seconds")
+			errs.invalid(at.Child("expirationSeconds"), *e, "may not specify a duration larger than 2^32 seconds")
 		}
-		v.file(t.Path, t.Path, at.Child("path"), nil) // a conflict gives only a warning
+		checkFile(errs, t.Path, t.Path, at.Child("path"), nil) // a conflict gives only a warning
 	}
 	if s.ClusterTrustBundle != nil {
-		v.trustBundle(s.ClusterTrustBundle, count("clusterTrustBundle"), taken)
+		checkTrustBundle(errs, s.ClusterTrustBundle, count("clusterTrustBundle"), taken)
 	}
 	if s.PodCertificate != nil {
-		v.podCertificate(s.PodCertificate, count("podCertificate"), taken)
+		checkPodCertificate(errs, s.PodCertificate, count("podCertificate"), taken)
 	}
 }
 
@@ -239,45 +239,45 @@ func (v *checker) mounts(c *corev1.Container, p *field.Path) {
 	seen := map[string]bool{}
 	for i := range c.VolumeMounts {
 		m, at := &c.VolumeMounts[i], p.Index(i)
-		v.required(at.Child("name"), m.Name)
+		v.errs.required(at.Child("name"), m.Name)
 		if v.volumes[m.Name] == nil {
-			v.add(field.NotFound(at.Child("name"), m.Name))
+			v.errs.add(field.NotFound(at.Child("name"), m.Name))
 		}
-		v.required(at.Child("mountPath"), m.MountPath)
+		v.errs.required(at.Child("mountPath"), m.MountPath)
 		if seen[m.MountPath] {
-			v.invalid(at.Child("mountPath"), m.MountPath, "must be unique")
+			v.errs.invalid(at.Child("mountPath"), m.MountPath, "must be unique")
 		}
 		seen[m.MountPath] = true
 		if devices[m.Name] {
-			v.invalid(at.Child("name"), m.Name, "must not already exist in volumeDevices")
+			v.errs.invalid(at.Child("name"), m.Name, "must not already exist in volumeDevices")
 		}
 		if devicePaths[m.MountPath] {
-			v.invalid(at.Child("mountPath"), m.MountPath, "must not already exist as a path in volumeDevices")
+			v.errs.invalid(at.Child("mountPath"), m.MountPath, "must not already exist as a path in volumeDevices")
 		}
-		v.subPath(m, p, at)
-		v.mountModes(m, c, p, at)
+		checkSubPath(v.errs, m, p, at)
+		checkMountModes(v.errs, m, c, p, at)
 	}
 }
 
-func (v *checker) subPath(m *corev1.VolumeMount, p, at *field.Path) {
+func checkSubPath(errs *errorList, m *corev1.VolumeMount, p, at *field.Path) {
 	if m.SubPath != "" {
-		v.localPath(m.SubPath, p.Child("subPath"))
+		checkLocalPath(errs, m.SubPath, p.Child("subPath"))
 	}
 	if m.SubPathExpr == "" {
 		return
 	}
 	if m.SubPath != "" {
-		v.invalid(at.Child("subPathExpr"), m.SubPathExpr, "subPathExpr and subPath are mutually exclusive")
+		errs.invalid(at.Child("subPathExpr"), m.SubPathExpr, "subPathExpr and subPath are mutually exclusive")
 	}
-	v.localPath(m.SubPathExpr, p.Child("subPathExpr"))
+	checkLocalPath(errs, m.SubPathExpr, p.Child("subPathExpr"))
 }
 
-func (v *checker) mountModes(m *corev1.VolumeMount, c *corev1.Container, p, at *field.Path) {
+func checkMountModes(errs *errorList, m *corev1.VolumeMount, c *corev1.Container, p, at *field.Path) {
 	if m.MountPropagation != nil {
-		oneOfPtr(v, p.Child("mountPropagation"), m.MountPropagation, corev1.MountPropagationBidirectional,
+		oneOfPtr(errs, p.Child("mountPropagation"), m.MountPropagation, corev1.MountPropagationBidirectional,
 			corev1.MountPropagationHostToContainer, corev1.MountPropagationNone)
 		if *m.MountPropagation == corev1.MountPropagationBidirectional && !privileged(c.SecurityContext) {
-			v.add(field.Forbidden(p.Child("mountPropagation"),
+			errs.add(field.Forbidden(p.Child("mountPropagation"),
 				"Bidirectional mount propagation is available only to privileged containers"))
 		}
 	}
@@ -285,16 +285,17 @@ func (v *checker) mountModes(m *corev1.VolumeMount, c *corev1.Container, p, at *
 	if r == nil {
 		return
 	}
-	oneOfPtr(v, at.Child("recursiveReadOnly"), r, corev1.RecursiveReadOnlyDisabled, corev1.RecursiveReadOnlyIfPossible,
+	oneOfPtr(errs, at.Child("recursiveReadOnly"), r, corev1.RecursiveReadOnlyDisabled, corev1.RecursiveReadOnlyIfPossible,
 		corev1.RecursiveReadOnlyEnabled)
 	if *r == corev1.RecursiveReadOnlyDisabled {
 		return
 	}
 	if !m.ReadOnly {
-		v.add(field.Forbidden(at.Child("recursiveReadOnly"), "may only be specified when readOnly is true"))
+		errs.add(field.Forbidden(at.Child("recursiveReadOnly"), "may only be specified when readOnly is true"))
 	}
 	if m.MountPropagation != nil && *m.MountPropagation != corev1.MountPropagationNone {
-		v.add(field.Forbidden(at.Child("recursiveReadOnly"), "may only be specified when mountPropagation is None or not specified"))
+		errs.add(field.Forbidden(at.Child("recursiveReadOnly"),
+			"may only be specified when mountPropagation is None or not specified"))
 	}
 }
 
@@ -303,7 +304,7 @@ func (v *checker) devices(c *corev1.Container, p *field.Path) {
 		return
 	}
 	if !ptr.Deref(v.spec.HostUsers, true) {
-		v.add(field.Forbidden(p, "when `hostUsers` is false"))
+		v.errs.add(field.Forbidden(p, "when `hostUsers` is false"))
 	}
 	mounted, mountPaths := map[string]bool{}, map[string]bool{}
 	for _, m := range c.VolumeMounts {
@@ -313,40 +314,41 @@ func (v *checker) devices(c *corev1.Container, p *field.Path) {
 	for i, d := range c.VolumeDevices {
 		at := p.Index(i)
 		if mounted[d.Name] {
-			v.invalid(at.Child("name"), d.Name, "must not already exist in volumeMounts")
+			v.errs.invalid(at.Child("name"), d.Name, "must not already exist in volumeMounts")
 		}
 		if mountPaths[d.DevicePath] {
-			v.invalid(at.Child("devicePath"), d.DevicePath, "must not already exist as a path in volumeMounts")
+			v.errs.invalid(at.Child("devicePath"), d.DevicePath, "must not already exist as a path in volumeMounts")
 		}
-		if v.required(at.Child("name"), d.Name) && names[d.Name] {
-			v.invalid(at.Child("name"), d.Name, "must be unique")
+		if v.errs.required(at.Child("name"), d.Name) && names[d.Name] {
+			v.errs.invalid(at.Child("name"), d.Name, "must be unique")
 		}
 		names[d.Name] = true
 		if vol := v.volumes[d.Name]; vol == nil {
-			v.add(field.NotFound(at.Child("name"), d.Name))
+			v.errs.add(field.NotFound(at.Child("name"), d.Name))
 		} else if vol.PersistentVolumeClaim == nil && vol.Ephemeral == nil {
-			v.invalid(at.Child("name"), d.Name, "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode")
+			v.errs.invalid(at.Child("name"), d.Name,
+				"can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode")
 		}
-		if v.required(at.Child("devicePath"), d.DevicePath) && devicePaths[d.DevicePath] {
-			v.invalid(at.Child("devicePath"), d.DevicePath, "must be unique")
+		if v.errs.required(at.Child("devicePath"), d.DevicePath) && devicePaths[d.DevicePath] {
+			v.errs.invalid(at.Child("devicePath"), d.DevicePath, "must be unique")
 		}
 		devicePaths[d.DevicePath] = true
-		v.noBacksteps(d.DevicePath, at.Child("devicePath"))
+		checkNoBacksteps(v.errs, d.DevicePath, at.Child("devicePath"))
 	}
 }
 
-// localPath requires a relative path that stays below its directory.
-func (v *checker) localPath(name string, p *field.Path) {
+// checkLocalPath requires a relative path that stays below its directory.
+func checkLocalPath(errs *errorList, name string, p *field.Path) {
 	if path.IsAbs(name) {
-		v.invalid(p, name, "must be a relative path")
+		errs.invalid(p, name, "must be a relative path")
 	}
-	v.noBacksteps(name, p)
+	checkNoBacksteps(errs, name, p)
 }
 
-func (v *checker) noBacksteps(name string, p *field.Path) {
+func checkNoBacksteps(errs *errorList, name string, p *field.Path) {
 	for _, part := range strings.Split(name, "/") {
 		if part == ".." {
-			v.invalid(p, name, "must not contain '..'")
+			errs.invalid(p, name, "must not contain '..'")
 			return
 		}
 	}
