@@ -88,6 +88,16 @@ func TestUnusableRepositoryIsAbandoned(t *testing.T) {
 	})
 }
 
+func TestDamagedRepositoryOfStateClosesNoSeries(t *testing.T) {
+	run(t, "of a new claim", func(b *bed) {
+		series := b.addClaim("data", "n1")
+		b.inject("id", fault{err: restic.ErrUnfinished})
+		b.backUp(series, "text", fromClone)
+		b.says("the backup", b.entry(series).Backup.Error, restic.ErrUnfinished.Error())
+		b.equal("the series is current", b.entry(series).Current(), true)
+	})
+}
+
 func TestTimeOfGeneration(t *testing.T) {
 	for _, c := range []struct {
 		name     string
