@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
@@ -71,7 +72,10 @@ func (r *restorer) restoreNamespace(ctx context.Context, client dynamic.Interfac
 		return err
 	}
 	if err := r.requestAll(ctx, restores); err != nil {
-		return err
+		if ctx.Err() != nil { // the restores continue without the command
+			return err
+		}
+		return errors.Join(err, r.withdrawAll(ctx, restores))
 	}
 	var failed error
 	for _, o := range objects[1:] {
@@ -107,9 +111,29 @@ func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoratio
 		if err != nil {
 			return nil, err
 		}
+		if err := r.checkEvictions(ctx, planned.users); err != nil {
+			return nil, err
+		}
 		restores = append(restores, planned)
 	}
 	return restores, nil
+}
+
+// checkEvictions evicts pods in a dry run.
+func (r *restorer) checkEvictions(ctx context.Context, pods []corev1.Pod) error {
+	for _, pod := range pods {
+		if pod.Spec.NodeName == "" || pod.DeletionTimestamp != nil {
+			continue
+		}
+		err := r.volumes.kube.PolicyV1().Evictions(pod.Namespace).Evict(ctx, &policyv1.Eviction{
+			ObjectMeta:    metav1.ObjectMeta{Namespace: pod.Namespace, Name: pod.Name},
+			DeleteOptions: &metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}},
+		})
+		if err != nil && !apierrors.IsNotFound(err) {
+			return fmt.Errorf("evict pod %s: %w", pod.Name, err)
+		}
+	}
+	return nil
 }
 
 // requestAll requests the restores, and returns when all their claims exist and their pods have been
@@ -126,7 +150,8 @@ func (r *restorer) requestAll(ctx context.Context, restores []*restoration) erro
 	begun := func(t claims.Transfer) bool { return t.State == claims.Restoring }
 	for _, requested := range restores {
 		err := r.volumes.follow(ctx, requested.receipt, begun)
-		if errors.Is(err, errGivenUp) && requested.claim.UID != "" { // the claim is as it was, and await says why
+		unused := requested.claim.UID != "" && len(requested.users) == 0
+		if errors.Is(err, errGivenUp) && unused { // the claim is as it was, and await says why
 			continue
 		}
 		if err != nil {
@@ -134,6 +159,45 @@ func (r *restorer) requestAll(ctx context.Context, restores []*restoration) erro
 		}
 	}
 	return nil
+}
+
+// withdrawAll gives up the restores that wait for pods to stop, so that the claims of a running application
+// stay at the same moment. A dry run cannot foresee that a disruption budget allows only some of the
+// evictions.
+func (r *restorer) withdrawAll(ctx context.Context, restores []*restoration) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
+	defer cancel()
+	var failed error
+	for _, requested := range restores {
+		if requested.receipt.id != "" && len(requested.users) > 0 {
+			failed = errors.Join(failed, r.withdraw(ctx, requested))
+		}
+	}
+	return failed
+}
+
+// errEnded means that a transfer cannot be withdrawn any more.
+var errEnded = errors.New("it has ended")
+
+func (r *restorer) withdraw(ctx context.Context, requested *restoration) error {
+	var last claims.Transfer
+	giveUp := func(pv *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
+		last = claims.TransferOf(pv)
+		if last.ID != requested.receipt.id || !last.Active() {
+			return nil, errEnded
+		}
+		return claims.GiveUp(pv, "another claim of the namespace cannot be restored"), nil
+	}
+	_, err := r.volumes.update(ctx, requested.receipt.volume, giveUp)
+	switch {
+	case err == nil:
+		r.warn("the restore of claim " + requested.claim.Name + " was withdrawn")
+		return nil
+	case errors.Is(err, errEnded) && last.State == claims.Failed:
+		return nil
+	default:
+		return fmt.Errorf("withdraw the restore of claim %s: %w", requested.claim.Name, err)
+	}
 }
 
 func (r *restorer) create(ctx context.Context, o *saved) error {

@@ -105,6 +105,8 @@ func newRestorer(v *volumes, backups wherryv1.BackupsClient, f restoreFlags) *re
 type restoration struct {
 	target
 	from *wherryv1.FindBackupResponse
+	// users are the pods that have to be evicted.
+	users []corev1.Pod
 	// receipt is set once the restore has been requested.
 	receipt receipt
 }
@@ -157,16 +159,18 @@ func (r *restorer) plan(ctx context.Context, from *wherryv1.FindBackupResponse) 
 	if err := cmp.Or(t.accepts(claims.Restore), t.fit(from.GetGeneration().GetBytes())); err != nil {
 		return nil, err
 	}
-	if t.replaces { // without data, pods are only waiting
-		pods, err := r.volumes.users(ctx, want.Name)
-		if err != nil {
-			return nil, err
-		}
-		if err := movable(want.Name, pods, r.flags.evict); err != nil {
-			return nil, err
-		}
+	planned := &restoration{target: t, from: from}
+	if !t.replaces { // without data, pods are only waiting
+		return planned, nil
 	}
-	return &restoration{target: t, from: from}, nil
+	planned.users, err = r.volumes.users(ctx, want.Name)
+	if err != nil {
+		return nil, err
+	}
+	if err := movable(want.Name, planned.users, r.flags.evict); err != nil {
+		return nil, err
+	}
+	return planned, nil
 }
 
 func (r *restorer) request(ctx context.Context, planned *restoration) (err error) {

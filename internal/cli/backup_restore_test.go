@@ -260,6 +260,67 @@ func TestRefusedNamespaceChangesNothing(t *testing.T) {
 	api.wantWrites(t)
 }
 
+// twoClaimsInUse returns a cluster in which the pod db-0 uses the claim data and the pod db-1 the claim logs,
+// and backups of both.
+func twoClaimsInUse(t *testing.T) (answers, savedBackups) {
+	claim, pv := boundClaim()
+	claim.Name = "logs"
+	claim.Spec.VolumeName = "pvc-c"
+	pv.Name = "pvc-c"
+	pv.Spec.ClaimRef.Name = "logs"
+	cluster := inUse(true)
+	pods := cluster[podsPath].(corev1.PodList)
+	second := pods.Items[0].DeepCopy()
+	second.Name = "db-1"
+	second.Spec.Volumes[0].PersistentVolumeClaim.ClaimName = "logs"
+	pods.Items = append(pods.Items, *second)
+	cluster[podsPath] = pods
+	cluster[claimsPath+"/logs"] = claim
+	cluster["persistentvolumes/pvc-c"] = pv
+	cluster["nodes/n1/proxy/volumes/pvc-c"] = cluster[dataPath]
+	backups := savedNamespace(t)
+	backups.objects = append(backups.objects, &wherryv1.ReadNamespaceResponse{
+		Resource: claimsResource,
+		Object:   savedJSON(t, "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {namespace: default, name: logs}}"),
+	})
+	return cluster, backups
+}
+
+func TestRefusedEvictionInNamespace(t *testing.T) {
+	const requested = "PUT volume: Restore on n1, Evicting"
+	refusal := answers{"POST " + podsPath + "/db-1/eviction": apierr.New(apierr.ErrForbidden, "no budget")}
+	for _, tt := range []struct {
+		name   string
+		dryRun answers
+		// first is what the cluster does with the restore of the claim data.
+		first  func(*corev1.PersistentVolume) *corev1.PersistentVolume
+		err    string
+		writes []string
+	}{
+		{name: "the dry run foresees it", dryRun: refusal, first: claims.Advance, err: "no budget; nothing was changed"},
+		{name: "the other claim is withdrawn", first: claims.Advance, err: "claim logs failed: no budget",
+			writes: []string{"POST Namespace", requested, requested, "PUT volume: Restore on n1, Failed"}},
+		{name: "the other claim has been restored", first: completeTransfer, err: "claim data: it has ended",
+			writes: []string{"POST Namespace", requested, requested}},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			cluster, backups := twoClaimsInUse(t)
+			v, api, _ := fakeVolumes(t, withData(), cluster, tt.dryRun)
+			api.controller = func(pv *corev1.PersistentVolume) *corev1.PersistentVolume {
+				if pv.Name == "pvc-c" {
+					return claims.GiveUp(pv, "no budget")
+				}
+				return tt.first(pv)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			r := newRestorer(v, backups, restoreFlags{evict: true})
+			wantError(t, r.restoreNamespace(ctx, dynamic.NewForConfigOrDie(api.config)), tt.err)
+			api.wantWrites(t, tt.writes...)
+		})
+	}
+}
+
 func TestNoWorkloadBeforeItsClaim(t *testing.T) {
 	v, api, _ := fakeVolumes(t)
 	api.controller = func(pv *corev1.PersistentVolume) *corev1.PersistentVolume { return claims.GiveUp(pv, "exceeded quota") }

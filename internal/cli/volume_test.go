@@ -94,7 +94,7 @@ func (f *fakeAPI) answer(r *http.Request, body []byte) any {
 	if refusal, ok := f.answers[r.Method+" "+at]; ok {
 		return refusal
 	}
-	if r.URL.Query().Has("dryRun") {
+	if r.URL.Query().Has("dryRun") || strings.Contains(string(body), `"dryRun":["All"]`) {
 		return json.RawMessage(body)
 	}
 	switch {
