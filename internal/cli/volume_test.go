@@ -100,6 +100,8 @@ func (f *fakeAPI) answer(r *http.Request, body []byte) any {
 	switch {
 	case strings.HasPrefix(at, "persistentvolumes"):
 		return f.writeVolume(r.Method, body)
+	case strings.Contains(at, "/volumefiles/") && !f.receives(path.Base(at), r.URL.Query().Get("transfer")):
+		return apierr.BadRequest("the volume is not waiting for this upload")
 	case strings.HasPrefix(at, "nodes/"):
 		f.writes = append(f.writes, r.Method+" "+strings.Split(at, "/")[3])
 		if r.Method == http.MethodDelete {
@@ -119,6 +121,11 @@ func (f *fakeAPI) answer(r *http.Request, body []byte) any {
 	f.writes = append(f.writes, r.Method+" "+object.GetKind())
 	f.answers[at+"/"+object.GetName()] = object
 	return object
+}
+
+func (f *fakeAPI) receives(volume, transfer string) bool {
+	pv, ok := f.answers["persistentvolumes/"+volume].(*corev1.PersistentVolume)
+	return ok && claims.TransferOf(pv).Receives(transfer)
 }
 
 func (f *fakeAPI) writeVolume(method string, body []byte) any {

@@ -169,7 +169,7 @@ func (v *volumes) upload(ctx context.Context, t target, archive io.Reader) error
 	if err != nil {
 		return err
 	}
-	failure := v.node(t.node).Import(ctx, t.volume, archive)
+	failure := v.node(t.node).Import(ctx, t.volume, r.id, archive)
 	if err := errors.Join(failure, v.reportUpload(ctx, r, failure)); err != nil {
 		return err
 	}
@@ -184,9 +184,8 @@ func (v *volumes) reportUpload(ctx context.Context, r receipt, failure error) er
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
 	defer cancel()
 	_, err := v.update(ctx, r.volume, func(pv *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
-		t := claims.TransferOf(pv)
 		switch {
-		case t.ID != r.id || t.State != claims.Receiving:
+		case !claims.TransferOf(pv).Receives(r.id):
 			return pv, nil
 		case failure != nil:
 			return claims.GiveUp(pv, failure.Error()), nil

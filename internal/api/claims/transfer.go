@@ -155,6 +155,13 @@ func ValidateTransfer(v *corev1.PersistentVolume) field.ErrorList {
 // Active reports whether the transfer has begun and not ended.
 func (t Transfer) Active() bool { return t.ID != "" && t.State != Done && t.State != Failed }
 
+// SameStep reports whether two transfers are the same request in the same state. The result of a step counts
+// only if that still holds.
+func (t Transfer) SameStep(other Transfer) bool { return t.ID == other.ID && t.State == other.State }
+
+// Receives reports whether the transfer is the import with an ID, and is waiting for its upload.
+func (t Transfer) Receives(id string) bool { return t.SameStep(Transfer{ID: id, State: Receiving}) }
+
 func (t Transfer) transition() (transition, bool) {
 	for _, row := range transitions {
 		if row.kind == t.Kind && row.state == t.State {

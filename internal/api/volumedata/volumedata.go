@@ -64,12 +64,14 @@ func TarOutOfSpace(stderr string) bool {
 }
 
 // Import gives a volume the files of a tar archive. Existing data move to the trash when the import is complete.
-func (n Node) Import(ctx context.Context, v *corev1.PersistentVolume, archive io.Reader) error {
+// The node refuses the archive unless transfer is the ID of the import that the volume is waiting for.
+func (n Node) Import(ctx context.Context, v *corev1.PersistentVolume, transfer string, archive io.Reader) error {
 	about, err := json.Marshal(corev1.PersistentVolume{Spec: v.Spec})
 	if err != nil {
 		return err
 	}
-	return n.do(ctx, http.MethodPut, url.Values{"volume": {string(about)}}, archive, FilesPath, v.Name)
+	query := url.Values{"volume": {string(about)}, "transfer": {transfer}}
+	return n.do(ctx, http.MethodPut, query, archive, FilesPath, v.Name)
 }
 
 // Export returns a volume's files as a tar archive. Pods that use the volume may be paused for up to pause.

@@ -113,8 +113,7 @@ func (v view) recordRestore(
 	if err != nil {
 		return apierr.IgnoreNotFound(err)
 	}
-	now := claims.TransferOf(volume)
-	if now.ID != claims.TransferOf(e.Volume).ID || now.State != claims.Restoring {
+	if !claims.TransferOf(volume).SameStep(claims.TransferOf(e.Volume)) {
 		return nil
 	}
 	_, err = v.Writer.Update(ctx, change(volume))

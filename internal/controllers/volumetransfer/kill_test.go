@@ -43,13 +43,19 @@ func (w *world) request(node string, t claims.Transfer) {
 }
 
 // upload uploads data for longer than the controller would wait for an idle node.
-func (w *world) upload(data string) {
+func (w *world) upload(data string) { w.uploadFor(claims.TransferOf(w.volume()).ID, data) }
+
+// uploadFor is upload for the import with an ID. Like a node, it drops the data of any other import.
+func (w *world) uploadFor(id, data string) {
 	d := w.disks[w.home]
 	d.uploading = true
 	for range 5 {
 		w.round()
 	}
 	d.uploading = false
+	if !claims.TransferOf(w.volume()).Receives(id) {
+		return
+	}
 	d.replace(w.name, data)
 	w.precious = append(w.precious, data)
 	w.round()
@@ -251,6 +257,29 @@ var scenarios = []struct {
 		func(w *world) {
 			w.existing("old")
 			w.request(w.home, importRequest)
+		},
+		[]string{"old"},
+		outcome{State: claims.Failed, Mounted: "old", Home: "old", Claim: true},
+	},
+	{
+		"import over data, whose upload comes after it was given up",
+		func(w *world) {
+			w.existing("old")
+			w.request(w.home, importRequest)
+			w.settle()
+			w.upload("late")
+		},
+		[]string{"old"},
+		outcome{State: claims.Failed, Mounted: "old", Home: "old", Claim: true},
+	},
+	{
+		"import over data, whose upload comes after another import has replaced it",
+		func(w *world) {
+			w.existing("old")
+			w.request(w.home, importRequest)
+			first := claims.TransferOf(w.volume()).ID
+			w.request(w.home, importRequest)
+			w.uploadFor(first, "late")
 		},
 		[]string{"old"},
 		outcome{State: claims.Failed, Mounted: "old", Home: "old", Claim: true},

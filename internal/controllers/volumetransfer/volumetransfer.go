@@ -238,7 +238,7 @@ func (c *controller) latest(ctx context.Context, was *volume) (*volume, error) {
 	}
 	before := claims.TransferOf(was)
 	after := claims.TransferOf(now)
-	if before.ID != after.ID || before.State != after.State || isDeleted(was, before) != isDeleted(now, after) {
+	if !before.SameStep(after) || isDeleted(was, before) != isDeleted(now, after) {
 		return nil, nil
 	}
 	return now, nil

@@ -28,7 +28,8 @@ type Volumes interface {
 	// they may be paused.
 	OpenVolume(ctx context.Context, name string, pause time.Duration) (data io.WriterTo, how string, done func() error, err error)
 	// ImportVolume replaces a volume's files by the files of a tar archive, and ExportVolume writes such an archive.
-	ImportVolume(ctx context.Context, v *corev1.PersistentVolume, archive io.Reader) error
+	// transfer is the ID of the import.
+	ImportVolume(ctx context.Context, v *corev1.PersistentVolume, transfer string, archive io.Reader) error
 	ExportVolume(ctx context.Context, name string, pause time.Duration, archive io.Writer) error
 	// DiscardVolume moves data to the trash that belong to no volume of this node.
 	DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) error
@@ -49,7 +50,7 @@ func serveVolumes(v Volumes, handle func(pattern string, h http.HandlerFunc)) {
 		result(w, err)
 	})
 	handle("GET "+files+"/{name}", func(w http.ResponseWriter, r *http.Request) { sendVolume(w, r, v.ExportVolume) })
-	handle("PUT "+files+"/{name}", func(w http.ResponseWriter, r *http.Request) { receiveVolume(w, r, v.ImportVolume) })
+	handle("PUT "+files+"/{name}", func(w http.ResponseWriter, r *http.Request) { receiveVolume(w, r, v) })
 	handle("DELETE "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) {
 		about, err := described(r)
 		if err == nil {
@@ -108,7 +109,7 @@ func described(r *http.Request) (*corev1.PersistentVolume, error) {
 }
 
 // receiveVolume creates a volume from the request's body.
-func receiveVolume(w http.ResponseWriter, r *http.Request, create func(context.Context, *corev1.PersistentVolume, io.Reader) error) {
+func receiveVolume(w http.ResponseWriter, r *http.Request, v Volumes) {
 	rc := http.NewResponseController(w)
 	if err := errors.Join(rc.EnableFullDuplex(), rc.SetWriteDeadline(time.Time{})); err != nil {
 		refuse(w, apierr.Internal(err))
@@ -116,7 +117,7 @@ func receiveVolume(w http.ResponseWriter, r *http.Request, create func(context.C
 	}
 	about, err := described(r)
 	if err == nil {
-		err = create(r.Context(), about, steadyReader{r.Body, rc})
+		err = v.ImportVolume(r.Context(), about, r.URL.Query().Get("transfer"), steadyReader{r.Body, rc})
 	}
 	result(w, err)
 	if err != nil && rc.Flush() == nil && rc.SetReadDeadline(time.Now().Add(discardFor)) == nil {

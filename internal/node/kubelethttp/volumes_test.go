@@ -47,8 +47,8 @@ func (d *disk) ExportVolume(_ context.Context, name string, pause time.Duration,
 	return err
 }
 
-func (d *disk) ImportVolume(_ context.Context, v *corev1.PersistentVolume, archive io.Reader) (err error) {
-	if v.Name != "data" || v.Spec.StorageClassName != "local" {
+func (d *disk) ImportVolume(_ context.Context, v *corev1.PersistentVolume, transfer string, archive io.Reader) (err error) {
+	if v.Name != "data" || v.Spec.StorageClassName != "local" || transfer != "id" {
 		return apierr.AlreadyExists("persistentvolumes", v.Name)
 	}
 	d.data, err = io.ReadAll(archive)
@@ -95,7 +95,7 @@ func TestVolumes(t *testing.T) {
 		return &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec}
 	}
 	large := bytes.Repeat([]byte("rows"), 4<<20)
-	if err := n.Import(t.Context(), volume("data"), bytes.NewReader(large)); err != nil {
+	if err := n.Import(t.Context(), volume("data"), "id", bytes.NewReader(large)); err != nil {
 		t.Fatal(err)
 	}
 	read := func(name string) ([]byte, error) {
@@ -127,7 +127,7 @@ func TestVolumes(t *testing.T) {
 		t.Errorf("an unknown path counts as a missing volume: %v", err)
 	}
 	// The reason of a refusal arrives although the client is still sending.
-	if err := n.Import(t.Context(), volume("other"), bytes.NewReader(large)); !errors.Is(err, apierr.ErrAlreadyExists) {
+	if err := n.Import(t.Context(), volume("other"), "id", bytes.NewReader(large)); !errors.Is(err, apierr.ErrAlreadyExists) {
 		t.Errorf("an existing volume: %v", err)
 	}
 	used := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "data"}}

@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/backup/sandbox"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
@@ -57,10 +58,26 @@ func (s *Storage) FillVolume(
 const tarMemory = 512 << 20
 
 // ImportVolume implements kubelethttp.Volumes.
-func (s *Storage) ImportVolume(ctx context.Context, v *corev1.PersistentVolume, archive io.Reader) error {
+func (s *Storage) ImportVolume(
+	ctx context.Context, v *corev1.PersistentVolume, transfer string, archive io.Reader,
+) error {
+	s.awaitTransfer(ctx, v.Name, transfer)
+	if err := s.checkImport(v.Name, transfer); err != nil {
+		return err
+	}
 	err := s.FillVolume(ctx, v, "", func(t *local.Tree) error {
-		return sandbox.Run(ctx, sandbox.Command{Program: "tar", Args: volumedata.TarArgs("--extract", sandbox.Data, "--ignore-zeros"),
-			Device: t.Device(), Writable: true, Memory: tarMemory, Stdin: archive})
+		err := sandbox.Run(ctx, sandbox.Command{
+			Program:  "tar",
+			Args:     volumedata.TarArgs("--extract", sandbox.Data, "--ignore-zeros"),
+			Device:   t.Device(),
+			Writable: true,
+			Memory:   tarMemory,
+			Stdin:    archive,
+		})
+		if err != nil {
+			return err
+		}
+		return s.checkImport(v.Name, transfer) // it may have ended during the upload
 	})
 	exit, exited := errors.AsType[*sandbox.ExitError](err)
 	switch {
@@ -71,6 +88,42 @@ func (s *Storage) ImportVolume(ctx context.Context, v *corev1.PersistentVolume, 
 			v.Spec.Capacity.Storage())
 	}
 	return apierr.New(apierr.ErrInvalid, "%w", err)
+}
+
+const (
+	// transferLag is how much later than its upload the node may learn of an import.
+	transferLag = 20 * time.Second
+	// transferPoll is how often the node looks for the import meanwhile.
+	transferPoll = 50 * time.Millisecond
+)
+
+// awaitTransfer waits until the node has seen a volume's transfer with an ID, for at most transferLag.
+func (s *Storage) awaitTransfer(ctx context.Context, volume, id string) {
+	ctx, cancel := context.WithTimeout(ctx, transferLag)
+	defer cancel()
+	for s.transferOf(volume).ID != id {
+		if !wake.Sleep(ctx, transferPoll) {
+			return
+		}
+	}
+}
+
+// checkImport returns a conflict unless a volume is waiting for the upload of the import with an ID.
+func (s *Storage) checkImport(volume, id string) error {
+	if s.transferOf(volume).Receives(id) {
+		return nil
+	}
+	return apierr.Conflict("persistentvolumes", volume,
+		errors.New("the import was given up or replaced, or has not reached the node: repeat the command"))
+}
+
+// transferOf returns the last transfer of a volume that the node has seen, or the zero value.
+func (s *Storage) transferOf(volume string) claims.Transfer {
+	v, ok := get[*corev1.PersistentVolume](s, "", volume)
+	if !ok {
+		return claims.Transfer{}
+	}
+	return claims.TransferOf(v)
 }
 
 // ExportVolume implements kubelethttp.Volumes.
