@@ -37,7 +37,7 @@ func (v view) planRestores() (tasks []task) {
 			run:    func(ctx context.Context) error { return v.restore(ctx, e, request) },
 			obsolete: func(later view) bool {
 				volume, err := getVolume(later.snap, e.Volume.Name)
-				return err != nil || claims.TransferOf(volume).ID != request.ID
+				return err != nil || !claims.TransferOf(volume).SameStep(request)
 			},
 		})
 	}

@@ -428,3 +428,39 @@ func TestMoveBackAtEveryStep(t *testing.T) {
 		}
 	})
 }
+
+// TestDeletedClaimEndsRestore also checks that the controller, which watches only volumes, is woken.
+func TestDeletedClaimEndsRestore(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newCluster(t).newWorld(t)
+		w.mountable = []string{"old"}
+		w.existing("old")
+		retained := w.volume().DeepCopy()
+		retained.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+		w.update(retained)
+		w.request(w.home, claims.Transfer{Kind: claims.Restore, Snapshot: "new"})
+		current := func() progress {
+			s := w.snapshot()
+			r, _ := s.Get(api.Key{Resource: volumesResource, Name: w.name})
+			return progressOf(s, r)
+		}
+		before := current()
+
+		w.delete(w.key(claimsResource))
+		if deleting := w.claim(); deleting != nil {
+			claim := deleting.DeepCopy()
+			claim.Finalizers = nil
+			_, err := w.admin.Update(t.Context(), claim)
+			w.check(err)
+		}
+		w.bind()
+		if current() == before {
+			t.Errorf("the progress is still %+v, so nothing wakes the controller", before)
+		}
+		w.settle()
+		want := outcome{State: claims.Failed, Home: "old", Retained: true}
+		if diff := cmp.Diff(want, w.outcome()); diff != "" {
+			t.Errorf("outcome (-want +got):\n%s", diff)
+		}
+	})
+}

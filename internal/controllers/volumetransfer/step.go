@@ -104,6 +104,8 @@ func step(f facts) plan {
 		return givingUp("the volume was deleted")
 	case f.homeLost && (t.State == claims.Receiving || t.State == claims.Undeleting):
 		return givingUp("node %s has left the cluster", claims.Home(v))
+	case t.State == claims.Restoring && claimDeleted(f): // the backup scheduler sees only volumes with claims
+		return givingUp("the claim was deleted")
 	}
 	switch t.State {
 	case claims.Claiming:
@@ -186,6 +188,11 @@ func stepMoving(f facts) plan {
 
 func isBound(v *corev1.PersistentVolume) bool {
 	return v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != ""
+}
+
+// claimDeleted reports whether the claim to which the volume was bound is gone.
+func claimDeleted(f facts) bool {
+	return isBound(f.volume) && (f.claim == nil || f.claim.UID != f.volume.Spec.ClaimRef.UID)
 }
 
 // isDeleted reports whether the deletion of a volume ends its transfer. A deleted volume stays usable while

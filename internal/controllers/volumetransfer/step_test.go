@@ -60,6 +60,7 @@ func TestStep(t *testing.T) {
 	}
 	deleted := func(f *facts) { f.volume.DeletionTimestamp = now }
 	claimDeleted := func(f *facts) { f.claim.DeletionTimestamp = now }
+	ownClaim := func(f *facts) { f.claim.UID = "uid" }
 	otherClass := func(f *facts) { f.claim.Spec.StorageClassName = new("nfs") }
 	noClaimRef := func(f *facts) { f.volume.Spec.ClaimRef = nil }
 	copies := func(f *facts) { claims.SetCopies(f.volume, []string{"n1", "n2"}) }
@@ -110,6 +111,9 @@ func TestStep(t *testing.T) {
 		{"a copy", claims.Copy, claims.Copying, nil, clone, nil},
 		{"a deleted volume that is bound is usable", claims.Copy, claims.Copying, []edit{bound, deleted}, clone, nil},
 		{"a deleted volume without a claim", claims.Restore, claims.Restoring, []edit{deleted}, giveUp, nil},
+		{"a restore with its claim", claims.Restore, claims.Restoring, []edit{bound, claim("pv"), ownClaim}, rest, nil},
+		{"a restore whose claim is gone", claims.Restore, claims.Restoring, []edit{bound}, giveUp, nil},
+		{"a restore whose claim is another", claims.Restore, claims.Restoring, []edit{bound, claim("")}, giveUp, nil},
 		{"an upload", claims.Import, claims.Receiving, nil, awaitUpload, nil},
 		{"an upload to a lost node", claims.Import, claims.Receiving, []edit{homeLost}, giveUp, nil},
 		{"the trash", claims.Undelete, claims.Undeleting, nil, undelete, nil},

@@ -96,6 +96,8 @@ type progress struct {
 	id                     string
 	state                  claims.TransferState
 	bound, copies, deleted bool
+	// released is how the deletion of the claim shows in the volume.
+	released bool
 }
 
 // progressOf returns the zero value for a volume that needs nothing.
@@ -111,7 +113,14 @@ func progressOf(s *store.Snapshot, r *api.Record) progress {
 	if !t.Active() && !hasCopies(v) {
 		return progress{}
 	}
-	return progress{id: t.ID, state: t.State, bound: isBound(v), copies: hasCopies(v), deleted: isDeleted(v, t)}
+	return progress{
+		id:       t.ID,
+		state:    t.State,
+		bound:    isBound(v),
+		copies:   hasCopies(v),
+		deleted:  isDeleted(v, t),
+		released: v.Status.Phase == corev1.VolumeReleased,
+	}
 }
 
 func volumeChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
