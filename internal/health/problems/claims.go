@@ -95,7 +95,7 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 	recovering := slices.Contains(s.recovery.Volumes, v.Name)
 	restoreEvent := s.event(c, "RestoreFailed")
 	transfer := claims.TransferOf(v)
-	restoreFails := transfer.State == claims.Restoring && transfer.Problem != ""
+	transferFails := transfer.Active() && transfer.Problem != ""
 	switch {
 	case nodeDown != nil:
 		s.add(&Finding{
@@ -114,7 +114,7 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 			Remedy:   wherry(key, "backup restore %s", key.Name),
 			Critical: true,
 		})
-	case restoreFails, recovering && restoreEvent.Message != "":
+	case transferFails && transfer.Kind == claims.Restore, recovering && restoreEvent.Message != "":
 		f := s.add(&Finding{
 			Key:      key,
 			Reason:   "RestoreFailed",
@@ -124,6 +124,8 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 			Critical: true,
 		})
 		f.quote(restoreEvent)
+	case transferFails:
+		reportFailingTransfer(s, key, v, transfer)
 	case recovering, claims.Arriving(v) != "":
 		s.add(&Finding{
 			Key:     key,
@@ -136,6 +138,20 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 	default:
 		checkFileSystem(s, key, c, node)
 	}
+}
+
+// reportFailingTransfer reports a move, copy, import or undelete whose last attempt has failed.
+func reportFailingTransfer(s *search, key api.Key, v *corev1.PersistentVolume, t claims.Transfer) {
+	f := s.add(&Finding{
+		Key:      key,
+		Reason:   "TransferFailed",
+		Cause:    "the last attempt to " + strings.ToLower(string(t.Kind)) + " its data has failed",
+		Advice:   "The cluster keeps trying. Remove the cause, and follow the transfer",
+		Remedy:   wherry(key, "volume list"),
+		Parent:   s.find(nodeKey(claims.LocalNode(v)), aspectWorking, aspectVolumes),
+		Critical: t.State != claims.Evicting, // until then, its pods still run
+	})
+	f.refine(f.Cause+": "+t.Problem, volumeKey(v.Name))
 }
 
 // checkFileSystem reports errors of a volume's file system, until the pods that keep it mounted have ended.

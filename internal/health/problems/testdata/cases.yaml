@@ -171,6 +171,14 @@ restored cluster without a node: {recovery: {awaited: [n1], volumes: [v]}}
 restored cluster without its repository:
   recovery: {volumes: [v]}
   event: {<<: *abnormal, reason: RestoreFailed, message: the repository is missing}
+claim whose move fails:
+  volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Move","from":"n1","state":"Moving","problem":"node n2: no space"}'}}}
+claim whose move cannot evict:
+  volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Move","from":"n1","state":"Evicting","problem":"no budget"}'}}}
+claim whose copy fails:
+  volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Copy","state":"Copying","problem":"no source"}'}}}
+fine after a move was given up:
+  volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Move","state":"Failed","problem":"no space"}'}}}
 claim whose volume was deleted: {volume: null, claim: {status: {phase: Lost}}}
 claim on a removed node: {n1: null, pod: *pending}
 backups not set up: {settings: null}
