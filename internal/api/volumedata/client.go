@@ -55,6 +55,30 @@ func (c Client) Read(ctx context.Context, volume string, pause time.Duration) (i
 	return bytestream.ReadCloser{Reader: data, Cancel: cancel}, first.GetConsistency(), nil
 }
 
+// Presence says whether a node has the data of a volume.
+type Presence int
+
+// The answers of Look.
+const (
+	Absent Presence = iota
+	Present
+	// Busy means that pods use the data, or that the node is reading or writing them.
+	Busy
+)
+
+// Look asks whether the node has the data of a volume.
+func (c Client) Look(ctx context.Context, volume string) (Presence, error) {
+	data, _, err := c.Read(ctx, volume, 0)
+	switch {
+	case err == nil:
+		return Present, data.Close()
+	case errors.Is(err, apierr.ErrConflict):
+		return Busy, nil
+	default:
+		return Absent, apierr.IgnoreNotFound(err)
+	}
+}
+
 // Write creates a volume of the given size from data that Read returned. Existing data is replaced, and moved
 // to the trash, only if the volume belongs to another node.
 func (c Client) Write(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error {

@@ -2,6 +2,7 @@ package volumetransfer
 
 import (
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
@@ -40,6 +41,17 @@ func (w *world) request(node string, t claims.Transfer) {
 	v, err := claims.Begin(claims.LocalVolume(w.name, claim, localClass, node), node, t)
 	w.check(err)
 	w.create(v)
+}
+
+// requestCopy requests a copy of a volume that has data on the node other.
+func (w *world) requestCopy(data string) {
+	name := w.name + "-source"
+	source := claims.LocalVolume(name, newClaim(name, name), localClass, w.other)
+	source.Annotations[claims.HasData] = "true"
+	w.create(source)
+	w.disks[w.other].live[name] = data
+	w.existing("")
+	w.request(w.home, claims.Transfer{Kind: claims.Copy, Source: name})
 }
 
 // upload uploads data for longer than the controller would wait for an idle node.
@@ -195,13 +207,7 @@ var scenarios = []struct {
 	{
 		"copy",
 		func(w *world) {
-			name := w.name + "-source"
-			source := claims.LocalVolume(name, newClaim(name, name), localClass, w.other)
-			source.Annotations[claims.HasData] = "true"
-			w.create(source)
-			w.disks[w.other].live[name] = "new"
-			w.existing("")
-			w.request(w.home, claims.Transfer{Kind: claims.Copy, Source: name})
+			w.requestCopy("new")
 		},
 		[]string{"new"},
 		outcome{State: claims.Done, Mounted: "new", Home: "new", Claim: true},
@@ -461,6 +467,26 @@ func TestDeletedClaimEndsRestore(t *testing.T) {
 		want := outcome{State: claims.Failed, Home: "old", Retained: true}
 		if diff := cmp.Diff(want, w.outcome()); diff != "" {
 			t.Errorf("outcome (-want +got):\n%s", diff)
+		}
+	})
+}
+
+func TestLargeSourceIsPausedOnce(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newCluster(t).newWorld(t)
+		w.mountable = []string{"new"}
+		w.requestCopy("new")
+		source := w.disks[w.other]
+		source.large = true
+		w.round()
+		w.round()
+		source.large = false // its pods have stopped
+		w.settle()
+		if diff := cmp.Diff([]time.Duration{clonePause, 0, 0}, source.pauses); diff != "" {
+			t.Errorf("pauses of the source (-want +got):\n%s", diff)
+		}
+		if got := w.mounted(); got != "new" {
+			t.Errorf("a pod starts with %q, want the source's data", got)
 		}
 	})
 }

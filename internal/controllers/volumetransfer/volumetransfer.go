@@ -189,6 +189,14 @@ type volume = corev1.PersistentVolume
 // change records the result of a step in a copy of the volume.
 type change func(*volume) *volume
 
+// advanceUnless returns the result of a step that is complete unless it has failed with err.
+func advanceUnless(err error) (change, error) {
+	if err != nil {
+		return nil, err
+	}
+	return claims.Advance, nil
+}
+
 // perform performs the action of a step. If the step is complete, it returns the change that says so.
 func (c *controller) perform(ctx context.Context, s *store.Snapshot, f facts, p plan) (change, error) {
 	switch p.action {
@@ -201,7 +209,7 @@ func (c *controller) perform(ctx context.Context, s *store.Snapshot, f facts, p 
 	case createClaim:
 		return nil, c.createClaim(ctx, f)
 	case evictAll:
-		return claims.Advance, c.evict(ctx, f, p.pods)
+		return advanceUnless(c.evict(ctx, f, p.pods))
 	case evictLate:
 		if err := c.evict(ctx, f, p.pods); err != nil {
 			return nil, err
@@ -212,9 +220,9 @@ func (c *controller) perform(ctx context.Context, s *store.Snapshot, f facts, p 
 	case clone:
 		return c.clone(ctx, s, f)
 	case undelete:
-		return claims.Advance, c.undelete(ctx, f.volume)
+		return advanceUnless(c.undelete(ctx, f.volume))
 	case awaitUpload:
-		return claims.Advance, c.awaitUpload(ctx, f)
+		return advanceUnless(c.awaitUpload(ctx, f))
 	default:
 		return nil, fmt.Errorf("unknown action %q", p.action)
 	}

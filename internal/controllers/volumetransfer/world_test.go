@@ -2,6 +2,7 @@ package volumetransfer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -17,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/catalog"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	binder "github.com/wherry-project/wherry/internal/controllers/volume"
@@ -292,6 +294,9 @@ type fakeDisk struct {
 	live, trash map[string]string
 	// uploading means that an import holds the volume.
 	uploading bool
+	// large means that pods use the data, which cannot be copied during a pause. pauses has the attempts.
+	large  bool
+	pauses []time.Duration
 }
 
 func (d *fakeDisk) replace(volume, data string) {
@@ -301,14 +306,31 @@ func (d *fakeDisk) replace(volume, data string) {
 	d.live[volume] = data
 }
 
-func (d *fakeDisk) Read(ctx context.Context, volume string, _ time.Duration) (io.ReadCloser, string, error) {
+func (d *fakeDisk) Look(ctx context.Context, volume string) (volumedata.Presence, error) {
+	if err := d.world.point(ctx); err != nil {
+		return volumedata.Absent, err
+	}
+	switch _, has := d.live[volume]; {
+	case d.uploading:
+		return volumedata.Busy, nil
+	case has:
+		return volumedata.Present, nil
+	default:
+		return volumedata.Absent, nil
+	}
+}
+
+func (d *fakeDisk) Read(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, string, error) {
 	if err := d.world.point(ctx); err != nil {
 		return nil, "", err
 	}
+	d.pauses = append(d.pauses, pause)
 	data, has := d.live[volume]
 	switch {
-	case d.uploading:
-		return nil, "", apierr.Conflict(volumesResource, volume, nil)
+	case d.large && pause > 0:
+		return nil, "", apierr.New(apierr.ErrInvalid, "the pause was too short")
+	case d.large, d.uploading:
+		return nil, "", apierr.Conflict(volumesResource, volume, errors.New("it is in use"))
 	case !has:
 		return nil, "", apierr.NotFound(volumesResource, volume)
 	}

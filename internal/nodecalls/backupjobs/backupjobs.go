@@ -5,7 +5,6 @@ package backupjobs
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"net/http"
 	"sync"
@@ -113,13 +112,6 @@ func (t *Transport) Directory(node, dir string) http.Handler {
 
 // HasData reports whether a node's disk has the data of the volume with the given handle.
 func (t *Transport) HasData(ctx context.Context, node, handle string) (bool, error) {
-	data, _, err := volumedata.Client{Name: node, Node: t.Client(node)}.Read(ctx, handle, 0)
-	switch {
-	case err == nil:
-		return true, data.Close()
-	case errors.Is(err, apierr.ErrConflict): // pods are using the data
-		return true, nil
-	default:
-		return false, apierr.IgnoreNotFound(err)
-	}
+	found, err := volumedata.Client{Name: node, Node: t.Client(node)}.Look(ctx, handle)
+	return found != volumedata.Absent, err
 }

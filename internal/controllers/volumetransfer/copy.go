@@ -1,0 +1,135 @@
+package volumetransfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+const (
+	// clonePause is how long the pods of a data source may have to wait.
+	clonePause = time.Minute
+	// followInterval is how often a running copy checks whether it is still wanted.
+	followInterval = 2 * time.Second
+)
+
+// move copies a volume's data to its new node.
+func (c *controller) move(ctx context.Context, f facts) (change, error) {
+	v := f.volume
+	from := f.transfer.From
+	if f.homeLost {
+		if err := c.moveWithoutSource(ctx, v, apierr.NotFound("nodes", from)); err != nil {
+			return nil, err
+		}
+		return func(v *volume) *volume { // if the node comes back, its copy may be newer
+			others := slices.DeleteFunc(claims.CopiesOf(v), func(node string) bool { return node == from })
+			next := claims.Advance(v)
+			claims.SetCopies(next, others)
+			return next
+		}, nil
+	}
+	err := c.copy(ctx, v, v, 0)
+	if errors.Is(err, apierr.ErrConflict) { // a pod or a backup still uses the data
+		return nil, errWaiting
+	}
+	if errors.Is(err, apierr.ErrNotFound) {
+		err = c.moveWithoutSource(ctx, v, err)
+	}
+	return advanceUnless(err)
+}
+
+// moveWithoutSource returns missing unless a move can end without a copy. The new node may have the data
+// already, if the control plane was restored from a backup that was taken before the move.
+func (c *controller) moveWithoutSource(ctx context.Context, v *volume, missing error) error {
+	if !metav1.HasAnnotation(v.ObjectMeta, claims.HasData) { // no pod has used the volume yet
+		return nil
+	}
+	to := claims.LocalNode(v)
+	if found, err := c.look(ctx, to, v.Name, callTimeout); err != nil || found != volumedata.Present {
+		return missing
+	}
+	c.events.Event(v, corev1.EventTypeWarning, "VolumeDataFound", fmt.Sprintf(
+		"node %s does not have the volume's data: using those that node %s has already, which may be older",
+		claims.Home(v), to))
+	return nil
+}
+
+// clone gives a new volume the data of its source.
+func (c *controller) clone(ctx context.Context, s *store.Snapshot, f facts) (change, error) {
+	v := f.volume
+	// A former leader may have finished the copy, and the source may be gone since.
+	if found, err := c.look(ctx, claims.Home(v), v.Name, callTimeout); err == nil && found == volumedata.Present {
+		return claims.Advance, nil
+	}
+	source, err := getVolume(s, f.transfer.Source)
+	if err != nil {
+		return nil, fmt.Errorf("copy the data source: %w", err)
+	}
+	noted := c.notes.get(v.Name, f.transfer.ID)
+	pause := clonePause
+	if noted.tooLarge { // do not pause its pods over and over
+		pause = 0
+	}
+	err = c.copy(ctx, source, v, pause)
+	switch {
+	case err == nil, errors.Is(err, apierr.ErrAlreadyExists):
+		return claims.Advance, nil
+	case errors.Is(err, apierr.ErrNotFound) && !metav1.HasAnnotation(source.ObjectMeta, claims.HasData):
+		return func(v *volume) *volume { // the copy of an unused volume is an unused volume
+			next := claims.Advance(v)
+			delete(next.Annotations, claims.HasData)
+			return next
+		}, nil
+	case errors.Is(err, apierr.ErrInvalid):
+		noted.tooLarge = true
+		c.notes.put(v.Name, noted)
+	}
+	return nil, fmt.Errorf("copy the data source: %w", err)
+}
+
+// copy writes the data of source to the node of v. It returns errWaiting if too many copies are running, or
+// if the transfer changes meanwhile.
+func (c *controller) copy(ctx context.Context, source, v *volume, pause time.Duration) error {
+	select {
+	case c.copies <- struct{}{}:
+		defer func() { <-c.copies }()
+	default:
+		return errWaiting
+	}
+	var following sync.WaitGroup
+	defer following.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	following.Go(func() { c.follow(ctx, v, cancel) })
+
+	data, _, err := c.node(claims.Home(source)).Read(ctx, source.Name, pause)
+	if err == nil {
+		defer data.Close()
+		err = c.node(claims.LocalNode(v)).Write(ctx, v, v.Spec.Capacity.Storage().Value(), data)
+	}
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// follow cancels a copy when the volume's transfer changes.
+func (c *controller) follow(ctx context.Context, v *volume, cancel context.CancelCauseFunc) {
+	for wake.Sleep(ctx, followInterval) {
+		if now, err := c.latest(ctx, v); now == nil && err == nil {
+			cancel(errWaiting)
+		}
+	}
+}
