@@ -133,15 +133,11 @@ func resultOf(m *wherryv1.BackupJobResult) Result {
 		Age:          time.Duration(m.GetAgeNanos()),
 		Used:         m.GetUsedBytes(),
 	}
-	if id := r.Snapshot.ID; id != "" && !isSnapshotID(id) {
+	if id := r.Snapshot.ID; id != "" && !restic.IsSnapshotID(id) {
 		r.Error = "the node names an invalid snapshot"
 		r.Snapshot.ID = ""
 	}
 	return r
-}
-
-func isSnapshotID(id string) bool {
-	return len(id) == restic.IDLength && strings.Trim(id, "0123456789abcdef") == ""
 }
 
 // oneLine returns a text as one short line of valid UTF-8. File names in restic's errors may have any bytes.

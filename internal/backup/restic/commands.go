@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,6 +17,12 @@ import (
 
 // IDLength is the number of digits by which restic names a snapshot.
 const IDLength = 8
+
+// IsSnapshotID reports whether text is the ID of a snapshot, and so cannot be an option or a name such as
+// "latest".
+func IsSnapshotID(text string) bool {
+	return len(text) == IDLength && strings.Trim(text, "0123456789abcdef") == ""
+}
 
 // ID returns the unique ID of the repository.
 func (r Repository) ID(ctx context.Context) (string, error) {

@@ -101,7 +101,7 @@ func (c *Catalog) attachVolumes(s *store.Snapshot) error {
 			c.Entries = append(c.Entries, e)
 		}
 		c.attach(e, v, claim)
-		e.overrideSchedule(annotatedSchedule(s, claim))
+		e.overrideSchedule(AnnotatedSchedule(s, claim))
 	}
 	return err
 }
@@ -163,8 +163,8 @@ func template(claim *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *
 	}
 }
 
-// annotatedSchedule returns the schedule in the annotation of a claim or else of its namespace, or "".
-func annotatedSchedule(s *store.Snapshot, claim *corev1.PersistentVolumeClaim) string {
+// AnnotatedSchedule returns the schedule in the annotation of a claim or else of its namespace, or "".
+func AnnotatedSchedule(s *store.Snapshot, claim *corev1.PersistentVolumeClaim) string {
 	if text := claim.Annotations[claims.BackupSchedule]; text != "" {
 		return text
 	}

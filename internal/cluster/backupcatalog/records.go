@@ -9,6 +9,7 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -107,6 +108,8 @@ type Task struct {
 	Failures int    `json:"failures,omitempty"`
 	Error    string `json:"error,omitempty"`
 	Note     string `json:"note,omitempty"`
+	// Inconsistent means that the last attempt has saved a backup, and that Error says why it is not consistent.
+	Inconsistent bool `json:"inconsistent,omitempty"`
 }
 
 // Pending reports whether a user is waiting for the task.
@@ -117,6 +120,7 @@ func (t *Task) Finish(before Task, began time.Time, note string, err error) {
 	t.Done = before.Requested
 	t.Tried = began
 	t.Note = note
+	t.Inconsistent = false
 	if err != nil {
 		t.Failing = cmp.Or(t.Failing, began)
 		t.Failures++
@@ -127,4 +131,12 @@ func (t *Task) Finish(before Task, began time.Time, note string, err error) {
 	t.Failing = time.Time{}
 	t.Failures = 0
 	t.Error = ""
+}
+
+// FinishInconsistent records a backup that was saved, but is not consistent. It calls for no retry, which
+// would pause the pods in vain.
+func (t *Task) FinishInconsistent(before Task, began time.Time, note, why string) {
+	t.Finish(before, began, note, errors.New("saved, but not consistent: "+why))
+	t.Inconsistent = true
+	t.Failures = 0
 }

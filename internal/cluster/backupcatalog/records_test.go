@@ -42,3 +42,15 @@ func TestPasswordOpensOneRepository(t *testing.T) {
 		}
 	}
 }
+
+func TestInconsistentLastsOneAttempt(t *testing.T) {
+	task := Task{Failures: 2}
+	task.FinishInconsistent(task, start, "", "too slow")
+	if !task.Inconsistent || task.Failures != 0 {
+		t.Errorf("after an inconsistent backup: got %+v, want Inconsistent and no failures", task)
+	}
+	task.Finish(task, start, "", errors.New("down"))
+	if task.Inconsistent {
+		t.Errorf("after a failure: got %+v, want it not to be Inconsistent", task)
+	}
+}

@@ -116,7 +116,7 @@ func TestProblems(t *testing.T) {
 		want   string
 	}{
 		{"healthy", Series{}, ""},
-		{"not consistent", Series{Backup: Task{Error: "too slow"}}, "BackupNotConsistent"},
+		{"not consistent", Series{Backup: Task{Error: "too slow", Inconsistent: true}}, "BackupNotConsistent"},
 		{
 			"two failures", Series{Backup: failed, Drill: failed, Generations: []Generation{{}}},
 			"BackupFailed DrillFailed",

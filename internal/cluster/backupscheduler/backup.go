@@ -73,7 +73,6 @@ func (v view) finishBackup(
 			s.Backup.Finish(e.Backup, v.now, note, nil)
 			return
 		}
-		s.Backup.Finish(e.Backup, v.now, note, errors.New("saved, but not consistent: "+r.Inconsistent))
-		s.Backup.Failures = 0 // a retry would pause the pods in vain
+		s.Backup.FinishInconsistent(e.Backup, v.now, note, r.Inconsistent)
 	})
 }

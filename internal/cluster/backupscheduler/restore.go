@@ -3,7 +3,6 @@ package backupscheduler
 import (
 	"context"
 	"errors"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -54,7 +53,7 @@ var errNoSuchBackup = errors.New("there is no such backup: `wherry backup list` 
 // data, so that its pods can run. Otherwise the pods have to wait anyway, and it tries again.
 func (v view) restore(ctx context.Context, e *backupcatalog.Entry, request claims.Transfer) error {
 	source := v.Find(request.Series)
-	if source == nil || source.Claim == nil || !isSnapshotID(request.Snapshot) {
+	if source == nil || source.Claim == nil || !restic.IsSnapshotID(request.Snapshot) {
 		return v.failRestore(ctx, e, claims.GiveUp, errNoSuchBackup)
 	}
 	if source.KeyID == "" { // the state is older than the series
@@ -79,12 +78,6 @@ func (v view) restore(ctx context.Context, e *backupcatalog.Entry, request claim
 	default:
 		return errors.Join(err, v.failRestore(ctx, e, claims.Delay, err))
 	}
-}
-
-// isSnapshotID reports whether text is the ID of a snapshot, and so cannot be an option or a name such as
-// "latest".
-func isSnapshotID(text string) bool {
-	return len(text) == restic.IDLength && strings.Trim(text, "0123456789abcdef") == ""
 }
 
 // failRestore records a failed attempt. outcome is claims.Delay or claims.GiveUp.

@@ -20,7 +20,7 @@ func checkBackups(s *search) {
 		s.add(&Finding{
 			Key:    clusterKey,
 			Aspect: aspectBackup,
-			Reason: "BackupFailed",
+			Reason: backupcatalog.BackupFailed,
 			Cause:  fmt.Sprintf("the catalog of backups cannot be read: %v", err),
 			Advice: "Check the members' versions",
 			Remedy: "wherry cluster upgrade",
@@ -43,7 +43,7 @@ func checkBackups(s *search) {
 		for _, p := range catalog.Problems(entry, s.now) {
 			f := s.add(&Finding{Key: key, Reason: p.Reason, Since: p.Since, Cause: p.Message})
 			classifyBackupProblem(f, name)
-			if f.Reason != "BackupNotConsistent" {
+			if f.Reason != backupcatalog.BackupNotConsistent {
 				blameBackupProblem(s, f, nodeKey(host))
 			}
 		}
@@ -53,11 +53,11 @@ func checkBackups(s *search) {
 // classifyBackupProblem sets the aspect and the remedy by the reason. name is the backup in commands.
 func classifyBackupProblem(f *Finding, name string) {
 	switch f.Reason {
-	case "DrillFailed", "DrillOverdue":
+	case backupcatalog.DrillFailed, backupcatalog.DrillOverdue:
 		f.Aspect = aspectDrill
 		f.Advice = "If data are damaged, first run `wherry backup now CLAIM --new`. Try again"
 		f.Remedy = wherry(f.Key, "backup drill %s", name)
-	case "RetentionFailed":
+	case backupcatalog.RetentionFailed:
 		f.Aspect = aspectRetention
 		f.Advice = "For an append-only server, set backup-retention to false"
 		f.Remedy = wherry(f.Key, "backup list %s", name)
@@ -107,9 +107,5 @@ func checkNoBackups(s *search) {
 
 // wantsBackups reports whether a claim outlives its pods, and neither it nor its namespace has opted out.
 func wantsBackups(s *search, c *corev1.PersistentVolumeClaim) bool {
-	schedule := c.Annotations[claims.BackupSchedule]
-	if ns := get[*corev1.Namespace](s, namespaceKey(c.Namespace)); ns != nil && schedule == "" {
-		schedule = ns.Annotations[claims.BackupSchedule]
-	}
-	return !claims.ForPod(c) && schedule != claims.Never
+	return !claims.ForPod(c) && backupcatalog.AnnotatedSchedule(s.snap, c) != claims.Never
 }

@@ -187,7 +187,7 @@ backup of a claim failed:
   series: {state: &good {backup: {succeeded: *earlier}}, claim: &bad {backup: {failures: 1, error: the repository is full}}}
 backups all failed: {settings: null, series: {state: *bad, claim: *bad}}
 backups overdue: {settings: null, series: {state: {}, claim: {}}}
-backup not consistent: {settings: null, series: {state: *good, claim: {backup: {error: "not consistent: the pause of 30s was too short"}}}}
+backup not consistent: {settings: null, series: {state: *good, claim: {backup: {inconsistent: true, error: "not consistent: the pause of 30s was too short"}}}}
 backup fails its drill:
   settings: null
   series: {state: *good, claim: {<<: *good, generations: [{time: *earlier}], drill: {failures: 1, error: a pack is damaged}}}
