@@ -44,7 +44,9 @@ type Server struct {
 	Authorize func(u api.User, t api.Target, verb string) error
 	Log       *slog.Logger
 
-	mu sync.Mutex // allows one survey or search at a time
+	// mu allows one survey or search at a time, so it is held during their calls to other members. Those end
+	// after leaderTimeout and askTimeout, and only callers that need a new result wait for it.
+	mu sync.Mutex
 	// members is the result of the last survey, by name.
 	members map[string]problems.Member
 	last    search

@@ -65,16 +65,14 @@ func checkWorkloads(s *search) {
 // checkReplicas reports a workload that lacks pods.
 func checkReplicas(s *search, w replicated) {
 	noteTemplate(s, w.key, w.pod)
-	known := s.failure(w.key)
-	node := w.pod.Spec.NodeName
-	nodeMissing := node != "" && !s.exists(nodeKey(node)) && w.wanted > 0
+	if node := w.pod.Spec.NodeName; node != "" && !s.exists(nodeKey(node)) && w.wanted > 0 {
+		reportUnknownNode(s, w.key, node)
+		return
+	}
+	if s.failure(w.key) != nil { // its pods show the cause
+		return
+	}
 	switch {
-	case nodeMissing && known == nil:
-		s.add(unknownNodeName(w.key, node))
-	case nodeMissing && known.Parent == nil: // its pods are replaced all the time, so they show no cause
-		*known = *unknownNodeName(w.key, node)
-		s.complete(known)
-	case known != nil:
 	case w.wanted == 0:
 		s.add(&Finding{
 			Key:    w.key,
@@ -90,14 +88,23 @@ func checkReplicas(s *search, w replicated) {
 	}
 }
 
-func unknownNodeName(workload api.Key, node string) *Finding {
-	return &Finding{
+// reportUnknownNode reports a workload whose nodeName is not a node. Its pods are replaced all the time, so
+// this replaces what they show, unless that has a cause of its own.
+func reportUnknownNode(s *search, workload api.Key, node string) {
+	f := Finding{
 		Key:      workload,
 		Reason:   "Unschedulable",
 		Cause:    "its nodeName " + node + " is not a node",
 		Advice:   "Correct or remove it",
 		Remedy:   wherry(workload, "edit %s", target(workload)),
 		Critical: true,
+	}
+	known := s.failure(workload)
+	if known == nil {
+		s.add(&f)
+	} else if known.Parent == nil {
+		*known = f // other findings may point to it
+		s.complete(known)
 	}
 }
 
@@ -143,14 +150,13 @@ func groupByQuota(s *search) {
 
 // checkRollout reports what the conditions of a Deployment say.
 func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
-	known := s.failure(key)
+	if known := s.failure(key); known != nil {
+		blameRollout(known, d)
+		return
+	}
 	refusal := deploymentCondition(d, appsv1.DeploymentReplicaFailure)
-	progress := deploymentCondition(d, appsv1.DeploymentProgressing)
-	timedOut := progress.Reason == "ProgressDeadlineExceeded"
-	oldPodsServe := d.Status.UpdatedReplicas < d.Status.Replicas && d.Status.ReadyReplicas > 0
-	undo := wherry(key, "rollout undo deployment/%s", d.Name)
 	switch {
-	case known == nil && refusal.Status == corev1.ConditionTrue:
+	case refusal.Status == corev1.ConditionTrue:
 		f := s.add(&Finding{
 			Key:      key,
 			Reason:   reasonPodsRefused,
@@ -159,22 +165,39 @@ func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
 			Critical: d.Status.ReadyReplicas == 0,
 		})
 		explainRefusal(f, refusal.Message)
-	case known == nil && timedOut:
+	case rolloutTimedOut(d):
 		s.add(&Finding{
 			Key:    key,
 			Reason: "RolloutStuck",
-			Since:  progress.LastTransitionTime.Time,
+			Since:  deploymentCondition(d, appsv1.DeploymentProgressing).LastTransitionTime.Time,
 			Cause:  "its rollout makes no progress",
 			Advice: "Go back to the previous revision",
-			Remedy: undo,
+			Remedy: undoRollout(key),
 		})
-	case known == nil || known.Parent != nil || !oldPodsServe:
-	case timedOut, known.Reason == reasonCrashLoop, known.Reason == reasonNotReady && !known.Quiet:
-		known.Reason = "RolloutStuck"
-		known.Cause = "its rollout is stuck at " + known.Cause
-		known.Quiet = false
-		known.suggest("The old pods still run. Correct the new revision, or go back", undo)
 	}
+}
+
+// blameRollout turns the finding that a Deployment has from its pods into a stuck rollout, if the new pods
+// fail by themselves while the old pods serve.
+func blameRollout(f *Finding, d *appsv1.Deployment) {
+	oldPodsServe := d.Status.UpdatedReplicas < d.Status.Replicas && d.Status.ReadyReplicas > 0
+	podsFail := f.Reason == reasonCrashLoop || f.Reason == reasonNotReady && !f.Quiet
+	stuck := podsFail || rolloutTimedOut(d)
+	if f.Parent != nil || !oldPodsServe || !stuck {
+		return
+	}
+	f.Reason = "RolloutStuck"
+	f.Cause = "its rollout is stuck at " + f.Cause
+	f.Quiet = false
+	f.suggest("The old pods still run. Correct the new revision, or go back", undoRollout(f.Key))
+}
+
+func rolloutTimedOut(d *appsv1.Deployment) bool {
+	return deploymentCondition(d, appsv1.DeploymentProgressing).Reason == "ProgressDeadlineExceeded"
+}
+
+func undoRollout(deployment api.Key) string {
+	return wherry(deployment, "rollout undo deployment/%s", deployment.Name)
 }
 
 // deploymentCondition returns a condition, which is empty if the Deployment lacks it.

@@ -2,10 +2,8 @@ package statefile
 
 import (
 	"fmt"
-	"os"
 	"strings"
 	"time"
-	"unicode/utf8"
 )
 
 // ParseTime parses the flag --at, the time up to which backups count. A date or a minute stands for its end,
@@ -25,19 +23,4 @@ func ParseTime(text string, now time.Time) (time.Time, error) {
 	}
 	return time.Time{}, fmt.Errorf("--at %q: must be a local time such as 2030-01-02 or \"2030-01-02 15:04\", "+
 		"or an age such as 36h", text)
-}
-
-// Login returns the text of a login file, or "" without a file.
-func Login(file string) (string, error) {
-	if file == "" {
-		return "", nil
-	}
-	text, err := os.ReadFile(file)
-	if err == nil && (len(text) > 1<<20 || !utf8.Valid(text)) {
-		err = fmt.Errorf("%s is not a short text file", file)
-	}
-	if err != nil {
-		return "", fmt.Errorf("--login-file: %w", err)
-	}
-	return string(text), nil
 }

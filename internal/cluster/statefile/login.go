@@ -1,0 +1,22 @@
+package statefile
+
+import (
+	"fmt"
+	"os"
+	"unicode/utf8"
+)
+
+// Login returns the credentials for a repository from the file that --login-file names, or "" without a file.
+func Login(file string) (string, error) {
+	if file == "" {
+		return "", nil
+	}
+	text, err := os.ReadFile(file)
+	if err == nil && (len(text) > 1<<20 || !utf8.Valid(text)) {
+		err = fmt.Errorf("%s is not a short text file", file)
+	}
+	if err != nil {
+		return "", fmt.Errorf("--login-file: %w", err)
+	}
+	return string(text), nil
+}
