@@ -41,9 +41,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// backups creates a cluster with the member c1. It returns a function that reads a fresh copy of a backup of
-// it, since a restore consumes its backup.
-func backups(t *testing.T) func(*testing.T) *statefile.Backup {
+// savedState creates a cluster with the member c1, and returns the stream of its backup.
+func savedState(t *testing.T) []byte {
 	t.Helper()
 	dataDir := t.TempDir()
 	set := cluster.Settings{
@@ -89,9 +88,16 @@ func backups(t *testing.T) func(*testing.T) *statefile.Backup {
 	}
 	var stream bytes.Buffer
 	must(t, source.WriteStream(&stream))
+	return stream.Bytes()
+}
+
+// backups returns a function that reads a fresh copy of savedState, since a restore consumes its backup.
+func backups(t *testing.T) func(*testing.T) *statefile.Backup {
+	t.Helper()
+	stream := savedState(t)
 	return func(t *testing.T) *statefile.Backup {
 		t.Helper()
-		b, err := statefile.ReadStream(bytes.NewReader(stream.Bytes()), codec)
+		b, err := statefile.ReadStream(bytes.NewReader(stream), api.NewCodec(kinds.Table(), 0))
 		must(t, err)
 		return b
 	}

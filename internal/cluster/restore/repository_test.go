@@ -1,0 +1,46 @@
+package restore
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"testing"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/testkit"
+)
+
+// TestReadRepository reads the state with the real restic.
+func TestReadRepository(t *testing.T) {
+	testkit.NeedsRoot(t)
+	dir := t.TempDir()
+	r := restic.Repository{Location: restic.Location{Address: dir}, Name: job.StateRepository, Password: "secret"}
+	must(t, r.Init(t.Context()))
+	_, err := r.Backup(t.Context(), restic.Source{Stream: bytes.NewReader(savedState(t)), File: "state.gz", Tag: "tag"})
+	must(t, err)
+
+	_, err = Repository{Address: dir, At: "2000-01-01"}.Read(t.Context(), "c9", []byte("secret"))
+	if !errors.Is(err, apierr.ErrNotFound) {
+		t.Errorf("a time before the backup: got %v, want NotFound", err)
+	}
+
+	at := time.Date(2200, 1, 2, 0, 0, 0, 0, time.UTC)
+	b, err := Repository{Address: dir, At: at.Format(time.RFC3339)}.Read(t.Context(), "c9", []byte("secret"))
+	must(t, err)
+	config, _, err := record.Read[backupcatalog.Config](b.State.Snapshot(), backupcatalog.ConfigKey)
+	must(t, err)
+	if got, want := config.Location.Address, "c9:"+dir; got != want {
+		t.Errorf("the restored cluster's repository: got %q, want %q", got, want)
+	}
+	recovery, _, err := record.Read[backupcatalog.Recovery](b.State.Snapshot(), backupcatalog.RecoveryKey)
+	must(t, err)
+	if !recovery.At.Equal(at) {
+		t.Errorf("the volumes are recovered as of %v, want %v", recovery.At, at)
+	}
+	must(t, Cluster(b, newTarget(t), io.Discard))
+}
