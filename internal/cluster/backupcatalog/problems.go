@@ -3,6 +3,8 @@ package backupcatalog
 import (
 	"cmp"
 	"time"
+
+	"github.com/robfig/cron/v3"
 )
 
 // overdueAfter is how long a task may be late before that is a problem.
