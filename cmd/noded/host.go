@@ -48,7 +48,7 @@ func openHost(ctx context.Context, c config, metrics *prometheus.Registry, log *
 		}
 	}()
 	for _, dir := range []string{c.DataDir, c.RunDir, c.LogDir, filepath.Join(c.DataDir, "pods")} {
-		if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // logs are for the machine's users
+		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return h, fmt.Errorf("create %s: %w", dir, err)
 		}
 	}

@@ -82,7 +82,7 @@ func ProtobufEnvelope(gvk schema.GroupVersionKind, length int) (head, tail []byt
 	head = protowire.AppendTag(head, 1, protowire.BytesType)
 	head = protowire.AppendBytes(head, meta)
 	head = protowire.AppendTag(head, 2, protowire.BytesType)
-	head = protowire.AppendVarint(head, uint64(length)) //nolint:gosec // a length
+	head = protowire.AppendVarint(head, uint64(length))
 	tail = protowire.AppendTag(tail, 3, protowire.BytesType)
 	tail = protowire.AppendString(tail, "")
 	tail = protowire.AppendTag(tail, 4, protowire.BytesType)

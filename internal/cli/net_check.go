@@ -94,7 +94,7 @@ func apiService(
 func atPort(addresses []string, port *int32) (out []netip.AddrPort) {
 	for _, text := range addresses {
 		if a, err := netip.ParseAddr(text); err == nil && port != nil {
-			out = append(out, netip.AddrPortFrom(a, uint16(*port))) //nolint:gosec // validated to 1-65535
+			out = append(out, netip.AddrPortFrom(a, uint16(*port)))
 		}
 	}
 	return out

@@ -199,7 +199,7 @@ func (s *Server) RotateTokenKey(ctx context.Context, r *wherryv1.RotateTokenKeyR
 		return nil, err
 	}
 	s.cfg.Log.Info("token key rotated", "key", id, "accepted", accepted)
-	return &wherryv1.RotateTokenKeyResponse{Key: id, Accepted: int32(accepted)}, nil //nolint:gosec // a few
+	return &wherryv1.RotateTokenKeyResponse{Key: id, Accepted: int32(accepted)}, nil
 }
 
 // RotateSealingKey implements wherryv1.ClusterServer.

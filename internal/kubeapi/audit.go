@@ -52,7 +52,7 @@ func (c *call) recorded() {
 	if c.entry == nil {
 		return
 	}
-	st := metav1.Status{Code: int32(c.w.status)} //nolint:gosec // an HTTP status
+	st := metav1.Status{Code: int32(c.w.status)}
 	if c.refused != nil {
 		st = *c.refused
 		c.entry.Response(&st)

@@ -94,7 +94,7 @@ func (c *call) transport(b api.Backend) *http.Transport {
 		},
 		// Pods use self-signed certificates, if any. As in Kubernetes, these are not
 		// verified.
-		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // see above
+		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // see above
 		DisableKeepAlives: true, DisableCompression: true, MaxResponseHeaderBytes: 1 << 20,
 	}
 }

@@ -175,5 +175,5 @@ func split(data []byte) (a, b []byte, err error) {
 	if k <= 0 || n > uint64(len(data)-k) {
 		return nil, nil, fmt.Errorf("checkpoint is damaged; delete it, and noded fetches its assignment from the control plane")
 	}
-	return data[k : k+int(n)], data[k+int(n):], nil //nolint:gosec // bounded by len(data)
+	return data[k : k+int(n)], data[k+int(n):], nil
 }

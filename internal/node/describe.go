@@ -216,7 +216,7 @@ func diskTotal(dir string) int64 {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return 0
 	}
-	return int64(st.Blocks) * st.Bsize //nolint:gosec // sizes of disks fit
+	return int64(st.Blocks) * st.Bsize
 }
 
 func osImage() string {

@@ -27,7 +27,7 @@ type podSet struct {
 	group    sync.WaitGroup // the workers
 
 	mu           sync.Mutex
-	running      context.Context              //nolint:containedctx // ends the workers, which are started as pods are assigned
+	running      context.Context              // ends the workers, which are started as pods are assigned
 	pods         map[string]*corev1.Pod       // the assigned pods, by UID
 	uids         map[api.Key]string           // the UIDs of these pods, by name
 	statuses     map[string]*corev1.PodStatus // the workers' latest reports, by UID

@@ -371,8 +371,8 @@ func place(volume, rel string, dir bool) error {
 	var err error
 	if !dir {
 		err = copyFile(beneath.Path(filepath.Join(volume, dataLink), rel), fresh)
-	} else if err = os.Mkdir(fresh, 0o755); err == nil { //nolint:gosec // readable by any user in the pod
-		err = errors.Join(os.Chmod(fresh, 0o755), link(volume, rel, fresh)) //nolint:gosec // independent of the umask
+	} else if err = os.Mkdir(fresh, 0o755); err == nil {
+		err = errors.Join(os.Chmod(fresh, 0o755), link(volume, rel, fresh))
 	}
 	if err == nil {
 		err = unix.Renameat2(unix.AT_FDCWD, fresh, unix.AT_FDCWD, at, flags)

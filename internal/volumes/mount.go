@@ -50,7 +50,7 @@ func showAt(target, volume, sub string, files bool) error {
 	}
 	f, err := openBelow(volume, sub, !files)
 	if files && errors.Is(err, os.ErrNotExist) {
-		return errors.Join(os.MkdirAll(target, 0o755), os.Chmod(target, 0o755)) //nolint:gosec // readable by any user in the pod
+		return errors.Join(os.MkdirAll(target, 0o755), os.Chmod(target, 0o755))
 	} else if err != nil {
 		return err
 	}

@@ -92,7 +92,7 @@ func (s *Store) record(name string) string { return beneath.Join(s.opts.RunDir, 
 func (s *Store) read(name string) (*record, error) {
 	b, err := os.ReadFile(s.record(name))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil //nolint:nilnil // documented
+		return nil, nil // documented
 	} else if err != nil {
 		return nil, err
 	}

@@ -15,7 +15,7 @@ import (
 // Share creates a directory and makes it a mount whose changes propagate between the node and containers, so that the node
 // sees the volumes that drivers in containers mount there.
 func Share(dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil { //nolint:gosec // other users' programs look for sockets there
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
 	own, err := isMount(dir)

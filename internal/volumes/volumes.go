@@ -224,7 +224,7 @@ func resizeTmpfs(dir string, size int64) error {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return &os.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	has := int64(st.Blocks) * st.Bsize      //nolint:gosec // sizes of a machine fit
+	has := int64(st.Blocks) * st.Bsize
 	if size <= has && size > has-st.Bsize { // the kernel rounds up to whole pages
 		return nil
 	}
@@ -241,7 +241,7 @@ func create(dir string, mode os.FileMode, group *int64) error {
 	if err := os.RemoveAll(fresh); err != nil { // from a noded that was killed
 		return err
 	}
-	if err := os.MkdirAll(fresh, 0o755); err != nil { //nolint:gosec // own sets its mode
+	if err := os.MkdirAll(fresh, 0o755); err != nil {
 		return err
 	}
 	if err := own(fresh, mode, group); err != nil {
@@ -277,11 +277,11 @@ func (h Host) check() error {
 	}
 	switch h.Type {
 	case "DirectoryOrCreate":
-		if err := os.MkdirAll(h.Path, 0o755); err != nil { //nolint:gosec // the mode that Kubernetes documents
+		if err := os.MkdirAll(h.Path, 0o755); err != nil {
 			return err
 		}
 	case "FileOrCreate":
-		f, err := os.OpenFile(h.Path, os.O_CREATE|os.O_RDONLY, 0o644) //nolint:gosec // as above
+		f, err := os.OpenFile(h.Path, os.O_CREATE|os.O_RDONLY, 0o644)
 		if err != nil {
 			return err
 		}
@@ -292,7 +292,7 @@ func (h Host) check() error {
 	st, err := os.Stat(h.Path)
 	if err != nil {
 		if h.Type == "" && errors.Is(err, os.ErrNotExist) {
-			return os.MkdirAll(h.Path, 0o755) //nolint:gosec // as above
+			return os.MkdirAll(h.Path, 0o755)
 		}
 		return err
 	}

@@ -272,7 +272,7 @@ func (e *Entry) Decided(code int) {
 // Started records that the response of a long-running request has started.
 func (e *Entry) Started(code int) {
 	if e != nil {
-		e.event.ResponseStatus = &metav1.Status{Code: int32(code)} //nolint:gosec // an HTTP status
+		e.event.ResponseStatus = &metav1.Status{Code: int32(code)}
 		e.write(auditapi.StageResponseStarted)
 	}
 }

@@ -215,7 +215,7 @@ func (v *version) getScale(obj api.Object) (spec autoscalingv1.ScaleSpec, status
 	if p := v.scale.LabelSelectorPath; p != nil {
 		status.Selector, _ = valueAt[string](content, parts(*p))
 	}
-	spec.Replicas, status.Replicas = int32(wanted), int32(has) //nolint:gosec // validated
+	spec.Replicas, status.Replicas = int32(wanted), int32(has)
 	return spec, status
 }
 

@@ -12,7 +12,7 @@ import (
 // The variables of a login file that restic 0.14 does not read itself.
 const (
 	restUser     = "RESTIC_REST_USERNAME"
-	restPassword = "RESTIC_REST_PASSWORD" //nolint:gosec // a name
+	restPassword = "RESTIC_REST_PASSWORD"
 	hostKey      = "SSH_HOST_KEY"
 )
 

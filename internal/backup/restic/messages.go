@@ -30,7 +30,7 @@ const exitIncomplete = 3
 // The patterns of messages. They are compiled when needed, because most daemons never run restic.
 const (
 	saysOutOfMemory = `fatal error: .*(out of memory|cannot allocate)|pthread_create failed`
-	saysPassword    = `wrong password or no key` //nolint:gosec // a message
+	saysPassword    = `wrong password or no key`
 	saysUnfinished  = `already contains keys|config or key .* is damaged|config cannot be loaded: ciphertext`
 	saysLocked      = `repository is already locked`
 	// SFTP has no code for a full disk.

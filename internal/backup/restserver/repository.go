@@ -96,8 +96,8 @@ func (r repository) save(t target, content io.Reader, size int64) error {
 
 // fits reports whether a file leaves the reserve of a disk free. Some file systems report no size.
 func fits(size int64, disk unix.Statfs_t) bool {
-	free := int64(disk.Bavail) * disk.Bsize  //nolint:gosec // sizes of disks fit
-	total := int64(disk.Blocks) * disk.Bsize //nolint:gosec // sizes of disks fit
+	free := int64(disk.Bavail) * disk.Bsize
+	total := int64(disk.Blocks) * disk.Bsize
 	return total == 0 || free-size >= min(total/20, maxReserve)
 }
 

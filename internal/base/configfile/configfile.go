@@ -89,7 +89,7 @@ func Create(file string, config, defaults any) error {
 const header = "# Each key is also a flag; --help describes them.\n"
 
 func write(file string, text []byte, perm fs.FileMode) error {
-	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil { //nolint:gosec // each file has its own permissions
+	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return fmt.Errorf("create the configuration's directory: %w", err)
 	}
 	return atomicfile.Write(file, text, perm)

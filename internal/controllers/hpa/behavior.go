@@ -143,5 +143,5 @@ func (p *planner) policyLimit(r *autoscalingv2.HPAScalingRules, direction int64)
 	if (direction > 0) == (*r.SelectPolicy == autoscalingv2.MaxChangePolicySelect) {
 		out = slices.Max(all)
 	}
-	return int32(min(max(out, 0), math.MaxInt32)) //nolint:gosec // in range
+	return int32(min(max(out, 0), math.MaxInt32))
 }

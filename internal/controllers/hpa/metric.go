@@ -142,7 +142,7 @@ func (p *planner) replicasFor(m metric) (int32, autoscalingv2.MetricValueStatus,
 	}
 	now.AverageValue = apiresource.NewMilliQuantity(average, format)
 	if m.percent {
-		now.AverageUtilization = new(int32(min(percent, math.MaxInt32))) //nolint:gosec // in range
+		now.AverageUtilization = new(int32(min(percent, math.MaxInt32)))
 	}
 	first := m.level(g.measured)
 	all := g.measured

@@ -178,7 +178,7 @@ func (p *planner) record(result *batchv1.JobCondition) {
 		return
 	}
 	s := &p.do.status
-	s.Succeeded, s.CompletedIndexes = int32(p.succeeded), p.completed.String() //nolint:gosec // at most spec.completions
+	s.Succeeded, s.CompletedIndexes = int32(p.succeeded), p.completed.String()
 	if p.spec.BackoffLimitPerIndex != nil {
 		s.FailedIndexes = new(p.failedIndexes.String())
 	}

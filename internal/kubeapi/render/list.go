@@ -156,7 +156,7 @@ func protoList(w io.Writer, f Form, p *api.Page) error {
 	out = protowire.AppendBytes(out, first)
 	for i, rec := range p.Records {
 		out = protowire.AppendTag(out, 2, protowire.BytesType)
-		out = protowire.AppendVarint(out, uint64(sizes[i])) //nolint:gosec // a length
+		out = protowire.AppendVarint(out, uint64(sizes[i]))
 		if out, err = item(out, rec); err != nil {
 			return err
 		}

@@ -74,7 +74,7 @@ func (f *framed) cut() {
 	f.body = min(f.rest, maxData)
 	f.rest -= f.body
 	head := f.head
-	binary.BigEndian.PutUint32(head[4:], uint32(f.body)) //nolint:gosec // at most maxData
+	binary.BigEndian.PutUint32(head[4:], uint32(f.body))
 	if f.rest == 0 {
 		head[4] = f.head[4]
 	}

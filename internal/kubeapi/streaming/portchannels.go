@@ -56,7 +56,7 @@ func forwardChannels(w http.ResponseWriter, r *http.Request, dial Dial) error {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	ch := &channels{conn: c, ctx: ctx, base64: c.Subprotocol() == v4Base64}
-	for n := range byte(2 * len(ports)) { //nolint:gosec // at most 2*maxPorts
+	for n := range byte(2 * len(ports)) {
 		if _, err := ch.writer(n).Write(binary.LittleEndian.AppendUint16(nil, ports[n/2])); err != nil {
 			return errAnswered{err}
 		}
@@ -64,7 +64,7 @@ func forwardChannels(w http.ResponseWriter, r *http.Request, dial Dial) error {
 	var sending, reading sync.WaitGroup
 	inputs := map[byte]io.Writer{}
 	for n, port := range ports {
-		data := byte(2 * n) //nolint:gosec // less than 2*maxPorts
+		data := byte(2 * n)
 		conn, err := dial(ctx, port)
 		if err != nil {
 			_, _ = fmt.Fprintf(ch.writer(data+1), "error forwarding port %d to pod: %v", port, err) // the client may have disconnected

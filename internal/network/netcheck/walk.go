@@ -199,7 +199,7 @@ func (w *walk) toServer(ctx context.Context) Verdict {
 	v := failed("address family: pods have no address with which to reach %v", addresses)
 	for _, own := range w.pod.addresses {
 		if i := slices.IndexFunc(addresses, sameFamily(own)); i >= 0 {
-			to := netip.AddrPortFrom(addresses[i], uint16(port)) //nolint:gosec // LookupPort checks the range
+			to := netip.AddrPortFrom(addresses[i], uint16(port))
 			if v = w.leaving(to, func(o origin) error { return o.connect(ctx, to) }); v.Status == Failed {
 				break
 			}

@@ -99,7 +99,7 @@ func presize(c *nft.Changes) {
 	for _, e := range c.AddElements {
 		for i := range c.AddSets {
 			if s := &c.AddSets[i]; s.Name == e.Set.Name && len(e.List) >= largeMap {
-				s.Size = uint32(headroom * len(e.List)) //nolint:gosec // bounded by maxTotal
+				s.Size = uint32(headroom * len(e.List))
 			}
 		}
 	}

@@ -37,7 +37,7 @@ func (s *Store) Append(data []byte) error {
 	if _, err := rand.Read(nonce); err != nil {
 		return fmt.Errorf("seal journal entry: %w", err)
 	}
-	entry := binary.BigEndian.AppendUint32(nil, uint32(size)) //nolint:gosec // smaller than the checkpoint
+	entry := binary.BigEndian.AppendUint32(nil, uint32(size))
 	entry = s.seal.Seal(append(entry, nonce...), nonce, data, s.position(s.written))
 	var err error
 	if s.written > 0 {

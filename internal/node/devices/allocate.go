@@ -157,7 +157,6 @@ func (p *plugin) choose(ctx context.Context, free, must []string, count int) []s
 		defer cancel()
 		resp, err := p.GetPreferredAllocation(ctx,
 			&deviceapi.PreferredAllocationRequest{ContainerRequests: []*deviceapi.ContainerPreferredAllocationRequest{{
-				//nolint:gosec // at most the number of devices
 				AvailableDeviceIDs: slices.Concat(must, free), MustIncludeDeviceIDs: must, AllocationSize: int32(count),
 			}}})
 		if err == nil && len(resp.GetContainerResponses()) == 1 { // it is only a recommendation

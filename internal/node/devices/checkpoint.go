@@ -23,7 +23,7 @@ type checkpoint struct {
 func read(file string) (*checkpoint, error) {
 	b, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil //nolint:nilnil // documented
+		return nil, nil // documented
 	}
 	c := &checkpoint{}
 	if err == nil {

@@ -35,7 +35,7 @@ func measure(dir string) (free, reserve space, err error) {
 	if err := unix.Statfs(dir, &st); err != nil {
 		return free, reserve, &fs.PathError{Op: "statfs", Path: dir, Err: err}
 	}
-	block := uint64(st.Bsize) //nolint:gosec // positive
+	block := uint64(st.Bsize)
 	return space{st.Bavail * block, st.Ffree},
 		space{min(reserveBytes, st.Blocks/reserveShare*block), min(reserveInodes, st.Files/reserveShare)}, nil
 }
@@ -55,7 +55,7 @@ func makeReserve(dir string, size space) error {
 			return errors.Join(err, removeReserve(dir))
 		}
 	}
-	if err := allocate(filepath.Join(dir, spaceFile), max(int64(size.bytes), 1)); err != nil { //nolint:gosec // at most reserveBytes
+	if err := allocate(filepath.Join(dir, spaceFile), max(int64(size.bytes), 1)); err != nil {
 		return errors.Join(err, removeReserve(dir))
 	}
 	return nil

@@ -16,7 +16,7 @@ import (
 func (m *Monitor) memoryGauges() ([]gauge, error) {
 	machine := func() (level, error) {
 		u, err := stats.Machine()
-		return level{int64(u.Available), MinFreeMemory}, err //nolint:gosec // sizes of a machine fit
+		return level{int64(u.Available), MinFreeMemory}, err
 	}
 	pods := func() (level, error) {
 		used, err := m.o.Meter.Memory(m.o.PodsCgroup)

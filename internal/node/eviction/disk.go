@@ -59,10 +59,8 @@ func (f filesystem) read(s signal) (l level, used int64, err error) {
 		return level{}, 0, fmt.Errorf("measure %s: %w", f.dirs[0], err)
 	}
 	if s == inodesFree {
-		//nolint:gosec // sizes of disks fit
 		return level{int64(st.Ffree), int64(st.Files) / 100 * minFreeInodes}, int64(st.Files - st.Ffree), nil
 	}
-	//nolint:gosec // as above
 	return level{int64(st.Bavail) * st.Bsize, int64(st.Blocks) * st.Bsize * MinFreeDisk / 100}, int64(st.Blocks-st.Bfree) * st.Bsize, nil
 }
 

@@ -99,7 +99,6 @@ func balancer(s *corev1.Service) netpolicy.Balancer {
 		b.Sources = append(b.Sources, parsePrefixes([]string{strings.TrimSpace(r)})...)
 	}
 	for _, p := range s.Spec.Ports {
-		//nolint:gosec // validated to 1-65535
 		b.Ports = append(b.Ports, netpolicy.Port{Protocol: uint8(protocol(p.Protocol)), First: uint16(p.Port), Last: uint16(p.Port)})
 	}
 	return b
@@ -129,12 +128,12 @@ func policyRule(peers []networkingv1.NetworkPolicyPeer, ports []networkingv1.Net
 			port.Named = []netip.AddrPort{}
 			for _, s := range applies {
 				for _, n := range podspec.PortNumbers(&s.pod.Spec, p.Port.StrVal, proto) {
-					port.Named = append(port.Named, netip.AddrPortFrom(s.address, uint16(n))) //nolint:gosec // validated to 1-65535
+					port.Named = append(port.Named, netip.AddrPortFrom(s.address, uint16(n)))
 				}
 			}
 		default:
-			port.First = uint16(p.Port.IntVal)                      //nolint:gosec // as above
-			port.Last = uint16(ptr.Deref(p.EndPort, p.Port.IntVal)) //nolint:gosec // as above
+			port.First = uint16(p.Port.IntVal)
+			port.Last = uint16(ptr.Deref(p.EndPort, p.Port.IntVal))
 		}
 		r.Ports = append(r.Ports, port)
 	}

@@ -82,7 +82,6 @@ func (v *View) healthChecks(cfg *svcproxy.Config) (out []svcproxy.HealthCheck) {
 				}
 			}
 		}
-		//nolint:gosec // validated to 1-65535
 		out = append(out, svcproxy.HealthCheck{Service: s.Name, Port: uint16(port), Endpoints: len(local)})
 	}
 	return out
@@ -111,7 +110,7 @@ func (v *View) controlPlane(known []netip.AddrPort) []netip.AddrPort {
 					continue
 				}
 				if a, err := netip.ParseAddr(e.Addresses[0]); err == nil {
-					out = append(out, netip.AddrPortFrom(a, uint16(*p.Port))) //nolint:gosec // validated to 1-65535
+					out = append(out, netip.AddrPortFrom(a, uint16(*p.Port)))
 				}
 			}
 		}
@@ -224,7 +223,7 @@ func (v *View) port(parts []slicePort, p corev1.ServicePort) svcproxy.Port {
 		}
 	}
 	return svcproxy.Port{
-		Protocol: protocol(p.Protocol), Port: uint16(p.Port), NodePort: uint16(p.NodePort), //nolint:gosec // validated to 1-65535
+		Protocol: protocol(p.Protocol), Port: uint16(p.Port), NodePort: uint16(p.NodePort),
 		Endpoints: unique(ready), Preferred: unique(near.preferred()), Terminating: unique(serving),
 	}
 }
@@ -257,7 +256,7 @@ func byPort(parts []*discoveryv1.EndpointSlice) map[portKey][]slicePort {
 		for _, p := range s.Ports {
 			if p.Port != nil && s.AddressType != discoveryv1.AddressTypeFQDN {
 				key := portKey{ptr.Deref(p.Name, ""), ptr.Deref(p.Protocol, corev1.ProtocolTCP)}
-				out[key] = append(out[key], slicePort{s.Endpoints, uint16(*p.Port)}) //nolint:gosec // validated to 1-65535
+				out[key] = append(out[key], slicePort{s.Endpoints, uint16(*p.Port)})
 			}
 		}
 	}
@@ -278,7 +277,6 @@ func (v *View) hostPorts() []svcproxy.HostPort {
 					continue
 				}
 				h := svcproxy.HostPort{
-					//nolint:gosec // validated
 					Name: n.Namespace + "/" + n.Name, Created: p.CreationTimestamp.Unix(), Protocol: protocol(port.Protocol),
 					Port: uint16(port.HostPort),
 				}
@@ -290,7 +288,7 @@ func (v *View) hostPorts() []svcproxy.HostPort {
 					}
 				}
 				for _, ip := range targets {
-					h.Endpoint = netip.AddrPortFrom(ip, uint16(port.ContainerPort)) //nolint:gosec // validated
+					h.Endpoint = netip.AddrPortFrom(ip, uint16(port.ContainerPort))
 					out = append(out, h)
 				}
 			}

@@ -56,7 +56,6 @@ func (v *View) record(s *corev1.Service) dns.Service {
 		return out
 	}
 	for _, p := range s.Spec.Ports {
-		//nolint:gosec // validated
 		out.Ports = append(out.Ports, dns.Port{Name: p.Name, Protocol: string(p.Protocol), Port: uint16(p.Port)})
 	}
 	for _, slice := range v.usableSlices(s) {
@@ -71,7 +70,7 @@ func endpoints(slice *discoveryv1.EndpointSlice) []dns.Endpoint {
 		if p.Port == nil {
 			continue
 		}
-		port := dns.Port{Protocol: string(corev1.ProtocolTCP), Port: uint16(*p.Port)} //nolint:gosec // validated
+		port := dns.Port{Protocol: string(corev1.ProtocolTCP), Port: uint16(*p.Port)}
 		if p.Name != nil {
 			port.Name = *p.Name
 		}

@@ -84,7 +84,6 @@ func (f podFiles) writeEtc(files map[string]string) error {
 		return fmt.Errorf("create the pod's directory: %w", err)
 	}
 	for name, text := range files {
-		//nolint:gosec // every program in the pod reads them
 		if err := os.WriteFile(beneath.Join(dir, name), []byte(text), 0o644); err != nil {
 			return fmt.Errorf("write the pod's %s: %w", name, err)
 		}
@@ -119,7 +118,7 @@ func (f podFiles) terminationMount(spec *corev1.Container, id string) (runtime.M
 	if err := f.mkdir(filepath.Dir(file)); err != nil {
 		return runtime.Mount{}, fmt.Errorf("create the directory of termination messages: %w", err)
 	}
-	out, err := os.OpenFile(file, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o666) //nolint:gosec // as above
+	out, err := os.OpenFile(file, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o666)
 	if err == nil {
 		err = errors.Join(out.Chmod(0o666), out.Close()) // any user of the image writes it
 	}

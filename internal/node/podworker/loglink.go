@@ -49,7 +49,7 @@ func (f podFiles) logLink(container string, n int) string {
 
 // linkLog links the log of a container's next run.
 func (f podFiles) linkLog(container string, n int) error {
-	if err := os.MkdirAll(logLinks(f.logRoot), 0o755); err != nil { //nolint:gosec // logs are for the machine's users
+	if err := os.MkdirAll(logLinks(f.logRoot), 0o755); err != nil {
 		return err
 	}
 	err := os.Symlink(runLog(f.logDir, container, n), f.logLink(container, n))

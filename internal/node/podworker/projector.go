@@ -25,7 +25,7 @@ type projector struct {
 
 func mode(item, all *int32) uint32 {
 	if m := cmp.Or(item, all); m != nil {
-		return uint32(*m) //nolint:gosec // validated to 0-0777
+		return uint32(*m)
 	}
 	return 0o644
 }

@@ -89,7 +89,6 @@ func status(pod *corev1.Pod, s *state, node []netip.Addr, now time.Time) *corev1
 func containerStatus(
 	pod *corev1.Pod, s *state, spec *corev1.Container, c *container, now time.Time,
 ) corev1.ContainerStatus {
-	//nolint:gosec // counts of restarts fit
 	st := corev1.ContainerStatus{Name: c.name, Image: spec.Image, RestartCount: int32(max(c.starts-1, 0))}
 	if img := cmp.Or(c.current, c.last); img != nil {
 		st.ImageID = img.imageID
@@ -203,7 +202,7 @@ func terminated(pod *corev1.Pod, r *run) *corev1.ContainerStateTerminated {
 	return &corev1.ContainerStateTerminated{
 		ExitCode:    int32(r.ExitCode),
 		Reason:      r.reason,
-		Message:     cut(r.message, messageLimit(pod)), //nolint:gosec // exit codes are 0-255
+		Message:     cut(r.message, messageLimit(pod)),
 		StartedAt:   metav1.Time{Time: r.StartedAt.Truncate(time.Second)},
 		FinishedAt:  metav1.Time{Time: r.FinishedAt.Truncate(time.Second)},
 		ContainerID: containerID(pod, r),

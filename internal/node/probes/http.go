@@ -63,7 +63,7 @@ func (h HTTP) Get(ctx context.Context) (status int, body string, err error) {
 	}
 	transport := &http.Transport{
 		DisableKeepAlives: true,
-		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, //nolint:gosec // as Kubernetes does: the address is the identity
+		TLSClientConfig:   &tls.Config{InsecureSkipVerify: true}, // as Kubernetes does: the address is the identity
 	}
 	defer transport.CloseIdleConnections()
 	answer, err := (&http.Client{Transport: transport, CheckRedirect: sameHost}).Do(r)

@@ -21,7 +21,7 @@ func MemoryTotal() int64 {
 	if err := syscall.Sysinfo(&info); err != nil {
 		return 0
 	}
-	return int64(info.Totalram) * int64(info.Unit) //nolint:gosec // sizes of a machine fit
+	return int64(info.Totalram) * int64(info.Unit)
 }
 
 // HugePages returns the bytes that the machine has set aside as huge pages, by page size. It omits sizes without pages, and
@@ -68,5 +68,5 @@ func MachineTasks() (Tasks, error) {
 	if err != nil {
 		return Tasks{}, fmt.Errorf("read /proc/loadavg: %w", err)
 	}
-	return Tasks{Used: used, Limit: int64(min(number(ids), number(threads)))}, nil //nolint:gosec // at most 2^22
+	return Tasks{Used: used, Limit: int64(min(number(ids), number(threads)))}, nil
 }

@@ -42,7 +42,7 @@ func (m *Meter) Deleted(ctx context.Context, cgroup, dir string, inRoot bool) (D
 				id := [2]uint64{deviceOf(st), st.Ino}
 				if err == nil && st.Nlink == 0 && slices.Contains(devices, id[0]) && !seen[id] {
 					seen[id] = true
-					sum.Bytes, sum.Inodes = sum.Bytes+int64(st.Blocks)*512, sum.Inodes+1 //nolint:gosec // sizes of files fit
+					sum.Bytes, sum.Inodes = sum.Bytes+int64(st.Blocks)*512, sum.Inodes+1
 				}
 			}
 		}

@@ -263,7 +263,6 @@ func describeDrivers(node *corev1.Node, drivers []csi.Info) driverDescription {
 		}
 		entry := storagev1.CSINodeDriver{Name: driver.Name, NodeID: driver.NodeID, TopologyKeys: keys}
 		if driver.MaxVolumes > 0 {
-			//nolint:gosec // bounded by min
 			entry.Allocatable = &storagev1.VolumeNodeResources{Count: ptr.To(int32(min(driver.MaxVolumes, math.MaxInt32)))}
 		}
 		d.object.Spec.Drivers = append(d.object.Spec.Drivers, entry)

@@ -146,7 +146,7 @@ func (f diskFile) fits(size int64) bool {
 	if unix.Fstat(int(f.Fd()), &file) != nil || unix.Fstatfs(int(f.Fd()), &disk) != nil || disk.Blocks == 0 {
 		return true
 	}
-	return size-file.Blocks*512 <= int64(disk.Bfree)*disk.Bsize //nolint:gosec // sizes of disks fit
+	return size-file.Blocks*512 <= int64(disk.Bfree)*disk.Bsize
 }
 
 func retry(f func() error) error {

@@ -35,7 +35,7 @@ func run(ctx context.Context, of, name string, args ...string) (int, string, err
 	if err != nil {
 		return 0, "", fmt.Errorf("this node lacks the program %s: install the package %s (apt install %[2]s)", name, of)
 	}
-	out, err := exec.CommandContext(ctx, path, args...).CombinedOutput() //nolint:gosec // the program is found above
+	out, err := exec.CommandContext(ctx, path, args...).CombinedOutput() // the program is found above
 	text := strings.TrimSpace(string(out))
 	if failed, ok := errors.AsType[*exec.ExitError](err); ok && failed.Exited() {
 		return failed.ExitCode(), text, nil
@@ -90,7 +90,7 @@ func resizeMounted(dir string, size int64) error {
 		return err
 	}
 	defer f.Close()
-	blocks := uint64(size / blockSize) //nolint:gosec // positive
+	blocks := uint64(size / blockSize)
 	_, _, e := unix.Syscall(unix.SYS_IOCTL, f.Fd(), resizeFS, uintptr(unsafe.Pointer(&blocks)))
 	switch e {
 	case 0:
@@ -111,7 +111,7 @@ func sizeOf(dev *os.File) (int64, error) {
 		return 0, err
 	}
 	blocks := uint64(binary.LittleEndian.Uint32(b[high:]))<<32 | uint64(binary.LittleEndian.Uint32(b[low:]))
-	return int64(blocks) * blockSize, nil //nolint:gosec // sizes of disks fit
+	return int64(blocks) * blockSize, nil
 }
 
 // usage measures the file system at a path.
@@ -120,7 +120,6 @@ func usage(path string) (volumes.Stats, error) {
 	if err := unix.Statfs(path, &st); err != nil {
 		return volumes.Stats{}, err
 	}
-	//nolint:gosec // sizes of disks fit
 	return volumes.Stats{
 		Capacity: int64(st.Blocks) * st.Bsize, Available: int64(st.Bavail) * st.Bsize, Used: int64(st.Blocks-st.Bfree) * st.Bsize,
 		Inodes: int64(st.Files), InodesFree: int64(st.Ffree), InodesUsed: int64(st.Files - st.Ffree),

@@ -197,7 +197,7 @@ func (d *Driver) fill(ctx context.Context, v volumes.Persistent, image, dir stri
 
 // prepareRoot makes a new file system empty, as programs such as PostgreSQL require, and writable for any user of a pod.
 func prepareRoot(dir string) error {
-	return cmp.Or(os.Remove(filepath.Join(dir, "lost+found")), os.Chmod(dir, 0o777)) //nolint:gosec // see above
+	return cmp.Or(os.Remove(filepath.Join(dir, "lost+found")), os.Chmod(dir, 0o777))
 }
 
 // Unstage implements volumes.Driver. The kernel detaches the loop device of a file system after the

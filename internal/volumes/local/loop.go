@@ -44,7 +44,7 @@ func newLoop(f *os.File, info unix.LoopInfo64) (*os.File, error) {
 		return nil, fmt.Errorf("this machine has no loop devices: load the kernel module loop (modprobe loop): %w", err)
 	}
 	defer control.Close()
-	cfg := unix.LoopConfig{Fd: uint32(f.Fd()), Size: blockSize, Info: info} //nolint:gosec // a file descriptor
+	cfg := unix.LoopConfig{Fd: uint32(f.Fd()), Size: blockSize, Info: info}
 	copy(cfg.Info.File_name[:len(cfg.Info.File_name)-1], f.Name())
 	for range attempts {
 		n, err := unix.IoctlRetInt(int(control.Fd()), unix.LOOP_CTL_GET_FREE)

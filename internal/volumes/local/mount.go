@@ -94,7 +94,7 @@ func bind(source, target string, v volumes.Persistent) error {
 	err := unix.Statfs(target, &st)
 	if err == nil {
 		const same = restricted | unix.MS_RDONLY | unix.MS_NOEXEC | unix.MS_NOATIME | unix.MS_NODIRATIME
-		err = unix.Mount("", target, "", unix.MS_REMOUNT|unix.MS_BIND|flags|uintptr(st.Flags)&same, "") //nolint:gosec // flags
+		err = unix.Mount("", target, "", unix.MS_REMOUNT|unix.MS_BIND|flags|uintptr(st.Flags)&same, "")
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("restrict the mount at %s: %w", target, err), unmount(target))
@@ -132,7 +132,7 @@ func copyDevice(path, target string) error {
 			return err
 		}
 	}
-	if err := unix.Mknod(target, unix.S_IFBLK|0o660, int(want.Rdev)); err != nil { //nolint:gosec // a device number
+	if err := unix.Mknod(target, unix.S_IFBLK|0o660, int(want.Rdev)); err != nil {
 		return fmt.Errorf("create the device file %s: %w", filepath.Base(target), err)
 	}
 	return nil
