@@ -80,7 +80,8 @@ func (b *bench) newBedWith(ctx context.Context, o testbed.Options) (_ *bed, err 
 			err = errors.Join(err, d.close(ctx))
 		}
 	}()
-	o.Name, o.Dir = d.name, d.dir
+	o.Name = d.name
+	o.Dir = d.dir
 	if d.Testbed, err = testbed.Up(ctx, o); err != nil {
 		return nil, err
 	}
@@ -132,7 +133,8 @@ func (d *bed) dial(m testbed.Machine) (*grpc.ClientConn, error) {
 	if err != nil {
 		return nil, err
 	}
-	tls.ServerName, tls.NextProtos = testbed.ServerName, nil
+	tls.ServerName = testbed.ServerName
+	tls.NextProtos = nil
 	return grpc.NewClient("passthrough:///"+m.Name+":7443", grpc.WithTransportCredentials(credentials.NewTLS(tls)),
 		grpc.WithContextDialer(from(d.Testbed, m.Name)))
 }

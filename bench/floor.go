@@ -70,7 +70,8 @@ func (b *bench) runFloor(ctx context.Context, program string, f floorRun) (r flo
 	cmd := exec.Command(program, append(args, "--", "/bin/busybox", "sleep", "1000")...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID}
 	var out, said strings.Builder
-	cmd.Stdout, cmd.Stderr = &out, &said
+	cmd.Stdout = &out
+	cmd.Stderr = &said
 	p, err := b.procs.start(cmd)
 	if err != nil {
 		return r, err

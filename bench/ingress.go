@@ -75,9 +75,11 @@ func (r *ingressRun) duration() time.Duration { return max(r.cell.Truncate(time.
 // measure adds the rows of one scheme.
 func (r *ingressRun) measure(ctx context.Context, secure bool) (err error) {
 	d := &ingressBed{}
-	name, sizes := fmt.Sprint(ingressHosts, " hosts"), []int{smallResponse, largeResponse}
+	name := fmt.Sprint(ingressHosts, " hosts")
+	sizes := []int{smallResponse, largeResponse}
 	if secure {
-		name, sizes = name+" with TLS Secrets", sizes[:1]
+		name = name + " with TLS Secrets"
+		sizes = sizes[:1]
 		if d.keys, err = newHostKeys(); err != nil {
 			return err
 		}
@@ -135,20 +137,27 @@ func (r *ingressRun) compare(ctx context.Context, d *ingressBed, size int) error
 			return 0, err
 		}
 		after, err := p.cpuTime()
-		p.resident, costs[i] = append(p.resident, float64(resident)), append(costs[i], float64(after-before)/float64(requests))
+		p.resident = append(p.resident, float64(resident))
+		costs[i] = append(costs[i], float64(after-before)/float64(requests))
 		return float64(requests) / took.Seconds(), err
 	})
 	if err != nil {
 		return err
 	}
-	name, peer, least := "1 KiB", "traefik", 1.0
+	name := "1 KiB"
+	peer := "traefik"
+	least := 1.0
 	if size == largeResponse {
-		name, peer, least = "1 MiB", "nginx", 0.8
+		name = "1 MiB"
+		peer = "nginx"
+		least = 0.8
 	} else if d.keys != nil {
-		name, peer = "1 KiB, TLS", ""
+		name = "1 KiB, TLS"
+		peer = ""
 	}
 	for i, p := range d.proxies {
-		ratio, verdict := medianRatio(rates[0], rates[i]), ""
+		ratio := medianRatio(rates[0], rates[i])
+		verdict := ""
 		if p.name == peer {
 			verdict = goal(ratio >= least, fmt.Sprintf("≥ %.1f", least))
 		}

@@ -91,7 +91,8 @@ func (b *bench) kubernetes(ctx context.Context) error {
 		return nil
 	}
 	t.head = t.head[:4]
-	page, chart := &report{to: io.Discard}, &report{to: io.Discard}
+	page := &report{to: io.Discard}
+	chart := &report{to: io.Discard}
 	page.showAt("##", t)
 	chart.print("\n[![How many times better than Kubernetes on one node](%s)](%s)\n", comparisonChart, comparisonPage)
 	return errors.Join(os.WriteFile(filepath.Join(b.root, comparisonChart), c.chart(), 0o644),
@@ -142,7 +143,8 @@ func (b *bench) compare(ctx context.Context, n counts) (c comparison, err error)
 		}
 		return s
 	}
-	wherry, upstream := newSystem("Wherry", hosts[1]), newSystem("Kubernetes", hosts[2])
+	wherry := newSystem("Wherry", hosts[1])
+	upstream := newSystem("Kubernetes", hosts[2])
 	wherry.start = func(ctx context.Context) { wherry.startWherry(ctx, b.bin) }
 	upstream.start = func(ctx context.Context) { upstream.startUpstream(ctx, b.upstream) }
 	c.versions = upstream.upstreamVersions(ctx, b.upstream)
@@ -151,7 +153,8 @@ func (b *bench) compare(ctx context.Context, n counts) (c comparison, err error)
 			s.measure(ctx, n)
 		}
 	}
-	c.wherry, c.upstream = wherry.figures, upstream.figures
+	c.wherry = wherry.figures
+	c.upstream = upstream.figures
 	return c, context.Cause(ctx)
 }
 
@@ -179,14 +182,16 @@ func (c comparison) chart() []byte {
 	longest := 1.0
 	for i, f := range c.wherry {
 		if f.goal > 0 || f.limit > 0 {
-			rows, longest = append(rows, i), max(longest, c.ratio(i))
+			rows = append(rows, i)
+			longest = max(longest, c.ratio(i))
 		}
 	}
 	height := (len(rows) + 1) * step
 	svg := fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" width="780" height="%d" font-family="sans-serif" font-size="13" `+
 		`fill="#768390"><text x="%d" y="14" font-weight="bold">times better than Kubernetes, on one node</text>`+"\n", height+8, left)
 	for row, i := range rows {
-		y, bar := (row+1)*step+4, width*c.ratio(i)/longest
+		y := (row+1)*step + 4
+		bar := width * c.ratio(i) / longest
 		svg = fmt.Appendf(svg, `<text x="%d" y="%d" text-anchor="end">%s</text>`+
 			`<rect x="%d" y="%d" width="%.0f" height="14" fill="#2f81f7"/><text x="%.0f" y="%d">%.1f: %s, not %s</text>`+"\n",
 			left-8, y+12, c.wherry[i].name, left, y, bar, left+bar+6, y+12, c.ratio(i), c.wherry[i].text, c.upstream[i].text)

@@ -21,8 +21,10 @@ func plotScale(file string, all []scaled) error {
 		stored = append(stored, plotter.XY{X: x, Y: float64(s.stored) / (1 << 20)})
 		cpu = append(cpu, plotter.XY{X: x, Y: 100 * s.cpu})
 	}
-	left, right := plot.New(), plot.New()
-	left.Y.Label.Text, right.Y.Label.Text = "MiB", "% of one processor, idle"
+	left := plot.New()
+	right := plot.New()
+	left.Y.Label.Text = "MiB"
+	right.Y.Label.Text = "% of one processor, idle"
 	if err := plotutil.AddLinePoints(left, "memory of controld", memory, "its nodes and pods as protobuf", stored); err != nil {
 		return err
 	}
@@ -33,7 +35,11 @@ func plotScale(file string, all []scaled) error {
 	tiles := draw.Tiles{Rows: 1, Cols: 2, PadX: vg.Centimeter, PadTop: 2, PadBottom: 2, PadLeft: 2, PadRight: 8}
 	both := [][]*plot.Plot{{left, right}}
 	for _, p := range both[0] {
-		p.X.Label.Text, p.Legend.Left, p.Legend.Top, p.X.Min, p.Y.Min = "nodes, with 30 pods each", true, true, 0, 0
+		p.X.Label.Text = "nodes, with 30 pods each"
+		p.Legend.Left = true
+		p.Legend.Top = true
+		p.X.Min = 0
+		p.Y.Min = 0
 		p.Y.Max *= 1.25 // room for the legend
 	}
 	for i, c := range plot.Align(both, tiles, draw.New(canvas))[0] {

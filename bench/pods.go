@@ -50,7 +50,8 @@ func (b *bench) pods(ctx context.Context) error {
 		if e != nil {
 			return errors.Join(err, fmt.Errorf("%s: %w", name, e))
 		}
-		alone, all := running(r.single), running(r.many)
+		alone := running(r.single)
+		all := running(r.many)
 		rate := float64(atOnce) / r.wall.Seconds()
 		t.add(name, alone.p50(), alone.p99(), perSecond(rate), all.p50(), all.p99(),
 			fmt.Sprintf("%s + %s of controld", millis(r.cpu[testbed.RoleNode]/atOnce), millis(r.cpu[testbed.RoleMember]/atOnce)),
@@ -113,17 +114,20 @@ func (b *bench) floor(ctx context.Context, t *table) (p50 time.Duration, _ error
 		t.note("Debian's runc program is not installed; with it, a row shows it.")
 	}
 	for _, f := range runs {
-		f.pods, f.parallel = oneByOne, 1
+		f.pods = oneByOne
+		f.parallel = 1
 		single, err := b.runFloor(ctx, program, f)
 		if err != nil {
 			return 0, err
 		}
-		f.pods, f.parallel = atOnce, 4
+		f.pods = atOnce
+		f.parallel = 4
 		many, err := b.runFloor(ctx, program, f)
 		if err != nil {
 			return 0, err
 		}
-		alone, all := durations(single.Total), durations(many.Total)
+		alone := durations(single.Total)
+		all := durations(many.Total)
 		t.add(f.name, alone.p50(), alone.p99(), perSecond(float64(atOnce)/many.Wall*1000)+" (4 at a time)", all.p50(),
 			all.p99(), millis(time.Duration(many.CPU/atOnce*float64(time.Millisecond))), "")
 		if f.runc == "" && !f.seccomp {

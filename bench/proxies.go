@@ -58,18 +58,24 @@ func nginxCommand(dir string) []string {
 func (d *ingressBed) startPeers(ctx context.Context, w *podWatch, backend *corev1.Pod, traefik string) error {
 	type object = map[string]any
 	address := fmt.Sprint(backend.Status.PodIP, ":", backendPort)
-	files, routers, services := map[string][]byte{}, object{}, object{}
+	files := map[string][]byte{}
+	routers := object{}
+	services := object{}
 	var servers strings.Builder
 	var certificates []object
 	for i := range ingressHosts {
-		name, listen := fmt.Sprint("s", i), fmt.Sprint(backendPort)
+		name := fmt.Sprint("s", i)
+		listen := fmt.Sprint(backendPort)
 		router := object{"rule": "Host(`" + hostName(i) + "`)", "service": name}
-		routers[name], services[name] = router, object{"loadBalancer": object{"servers": []object{{"url": "http://" + address}}}}
+		routers[name] = router
+		services[name] = object{"loadBalancer": object{"servers": []object{{"url": "http://" + address}}}}
 		if i == 0 {
 			listen += " reuseport" // or one worker gets most connections
 		}
 		if d.keys != nil {
-			files["key"], files[name], router["tls"] = d.keys.key, d.keys.chains[i], object{}
+			files["key"] = d.keys.key
+			files[name] = d.keys.chains[i]
+			router["tls"] = object{}
 			listen += " ssl; ssl_certificate_key key; ssl_certificate " + name
 			certificates = append(certificates, object{"certFile": hostDir + "/" + name, "keyFile": hostDir + "/key"})
 		}
@@ -109,7 +115,8 @@ func (d *ingressBed) startPeer(ctx context.Context, w *podWatch, argv ...string)
 		return err
 	}
 	service := newService(p.name, p.name, p.port)
-	service.Spec.Type, service.Spec.ExternalTrafficPolicy = corev1.ServiceTypeLoadBalancer, corev1.ServiceExternalTrafficPolicyLocal
+	service.Spec.Type = corev1.ServiceTypeLoadBalancer
+	service.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 	if _, err := d.kube.CoreV1().Services(podNamespace).Create(ctx, service, metav1.CreateOptions{}); err != nil {
 		return err
 	}

@@ -79,7 +79,8 @@ func (b *bench) newRegistry(ctx context.Context, layers string, bigs int) (*regi
 		if err != nil {
 			return nil, err
 		}
-		r.plain, r.packed = r.plain+len(large.plain), r.packed+len(large.packed)
+		r.plain = r.plain + len(large.plain)
+		r.packed = r.packed + len(large.packed)
 		for n := range images { // an empty file makes the layer unique without compressing it again
 			var header bytes.Buffer
 			if err := tar.NewWriter(&header).WriteHeader(&tar.Header{Name: fmt.Sprint("unique-", n, "-", i)}); err != nil {
@@ -126,9 +127,11 @@ func (r *registry) add(tag string, cmd []string, layers ...[]segment) error {
 	for _, segments := range layers {
 		var plain, packed [][]byte
 		for _, s := range segments {
-			plain, packed = append(plain, s.plain), append(packed, s.packed)
+			plain = append(plain, s.plain)
+			packed = append(packed, s.packed)
 		}
-		diffs, blobs = append(diffs, digest(plain...)), append(blobs, blob("layer.v1.tar+gzip", slices.Concat(packed...)))
+		diffs = append(diffs, digest(plain...))
+		blobs = append(blobs, blob("layer.v1.tar+gzip", slices.Concat(packed...)))
 	}
 	config, err := json.Marshal(object{
 		"os": "linux", "architecture": runtime.GOARCH, "rootfs": object{"type": "layers", "diff_ids": diffs},
@@ -140,7 +143,8 @@ func (r *registry) add(tag string, cmd []string, layers ...[]segment) error {
 	manifest, err := json.Marshal(object{
 		"schemaVersion": 2, "mediaType": ociType + "manifest.v1+json", "config": blob("config.v1+json", config), "layers": blobs,
 	})
-	r.content[tag], r.content[digest(manifest)] = manifest, manifest
+	r.content[tag] = manifest
+	r.content[digest(manifest)] = manifest
 	return err
 }
 

@@ -247,7 +247,8 @@ func (d *bed) fill(ctx context.Context, pods int) (time.Duration, error) {
 }
 
 func scaleDeployment(i, replicas int) *appsv1.Deployment {
-	labels, n := map[string]string{"app": fmt.Sprintf("d%d", i)}, int32(replicas)
+	labels := map[string]string{"app": fmt.Sprintf("d%d", i)}
+	n := int32(replicas)
 	return &appsv1.Deployment{
 		ObjectMeta: metav1.ObjectMeta{Name: labels["app"]},
 		Spec: appsv1.DeploymentSpec{
@@ -267,7 +268,8 @@ func (d *bed) available(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	for _, x := range list.Items {
-		s, want := x.Status, *x.Spec.Replicas
+		s := x.Status
+		want := *x.Spec.Replicas
 		if s.ObservedGeneration < x.Generation || s.AvailableReplicas != want || s.UpdatedReplicas != want || s.Replicas != want {
 			return false, nil
 		}
@@ -299,14 +301,16 @@ func (d *bed) storedBytes(ctx context.Context) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	size, options := int64(nodes.Size()), metav1.ListOptions{Limit: 1000}
+	size := int64(nodes.Size())
+	options := metav1.ListOptions{Limit: 1000}
 	for {
 		pods, err := d.kube.CoreV1().Pods(scaleSpace).List(ctx, options)
 		if err != nil {
 			return 0, err
 		}
 		size += int64(pods.Size())
-		if options.Continue = pods.Continue; options.Continue == "" {
+		options.Continue = pods.Continue
+		if options.Continue == "" {
 			return size, nil
 		}
 	}

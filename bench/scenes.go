@@ -230,7 +230,8 @@ func (s *system) echo(ctx context.Context, pod string) (time.Duration, error) {
 		return 0, err
 	}
 	defer raw.Close()
-	began, config := time.Now(), s.tls.Clone()
+	began := time.Now()
+	config := s.tls.Clone()
 	config.ServerName = s.address
 	conn := tls.Client(raw, config)
 	if err = conn.SetDeadline(began.Add(time.Minute)); err == nil {

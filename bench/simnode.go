@@ -53,7 +53,8 @@ func (n *simNode) run(ctx context.Context, welcomed func()) error {
 	if err != nil {
 		return err
 	}
-	received, failed := make(chan *wherryv1.SessionResponse), make(chan error, 1)
+	received := make(chan *wherryv1.SessionResponse)
+	failed := make(chan error, 1)
 	go func() {
 		for {
 			m, err := n.stream.Recv()
@@ -143,7 +144,8 @@ func (n *simNode) status(p *corev1.Pod, ended bool) *corev1.PodStatus {
 	ready := corev1.ConditionTrue
 	state := corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: now}}
 	if ended {
-		s.Phase, ready = corev1.PodSucceeded, corev1.ConditionFalse
+		s.Phase = corev1.PodSucceeded
+		ready = corev1.ConditionFalse
 		state = corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{Reason: "Completed", FinishedAt: now}}
 	} else {
 		id := n.podIPs.Add(1)

@@ -62,7 +62,8 @@ func (s *system) boot(ctx context.Context) (context.Context, time.Time) {
 	ctx, s.stop = context.WithCancel(ctx)
 	s.check(s.bed.PowerOn(ctx, s.host))
 	packets, err := s.bed.ListenPacket(ctx, s.host, "udp", s.address+":9999")
-	if s.check(err); err == nil {
+	s.check(err)
+	if err == nil {
 		context.AfterFunc(ctx, func() { packets.Close() })
 		s.background.Go(func() {
 			for name := make([]byte, 256); ; {
@@ -101,7 +102,8 @@ func (s *system) exec(ctx context.Context, argv ...string) string {
 func (s *system) spawn(ctx context.Context, dir, program string, args ...string) {
 	s.background.Go(func() {
 		log, err := os.Create(s.bed.LogFile(s.host, filepath.Base(program)))
-		if s.check(err); err != nil {
+		s.check(err)
+		if err != nil {
 			return
 		}
 		defer log.Close()
@@ -222,7 +224,8 @@ type watched struct {
 // watch follows a collection until the boot ends. Each type of event, phase and true condition becomes an event for await.
 func (s *system) watch(ctx context.Context, path string) {
 	body, err := s.open(ctx, 1, "GET", path+"?watch=1&resourceVersion=0&timeoutSeconds=7200", "")
-	if s.check(err); err != nil {
+	s.check(err)
+	if err != nil {
 		return
 	}
 	s.background.Go(func() {
@@ -238,7 +241,9 @@ func (s *system) watch(ctx context.Context, path string) {
 				}
 				return
 			}
-			name, st, want := " "+e.Object.Metadata.Name, e.Object.Status, e.Object.Spec.Replicas
+			name := " " + e.Object.Metadata.Name
+			st := e.Object.Status
+			want := e.Object.Spec.Replicas
 			s.see(e.Type + name)
 			s.see(st.Phase + name)
 			for _, c := range st.Conditions {
@@ -269,7 +274,8 @@ func (s *system) await(ctx context.Context, event string, names ...string) (last
 	defer cancel()
 	for len(names) > 0 {
 		s.mu.Lock()
-		at, changed := s.seen[event+" "+names[0]], s.changed
+		at := s.seen[event+" "+names[0]]
+		changed := s.changed
 		s.mu.Unlock()
 		if at.After(last) {
 			last = at
@@ -286,9 +292,13 @@ func (s *system) await(ctx context.Context, event string, names ...string) (last
 
 // cpuTime returns the processor time of everything on the host.
 func (s *system) cpuTime() time.Duration {
-	file, format, unit := "cpuacct/cpuacct.usage", "%d", time.Nanosecond
+	file := "cpuacct/cpuacct.usage"
+	format := "%d"
+	unit := time.Nanosecond
 	if cgroups() == "v2" {
-		file, format, unit = "cpu.stat", "usage_usec %d", time.Microsecond
+		file = "cpu.stat"
+		format = "usage_usec %d"
+		unit = time.Microsecond
 	}
 	text, err := s.bed.ReadFile(s.host, "/sys/fs/cgroup/"+file)
 	s.check(err)

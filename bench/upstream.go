@@ -153,7 +153,8 @@ func (s *system) startUpstream(ctx context.Context, dir string) {
 	for name, value := range kubeletSysctls() {
 		guard = append(guard, name+"="+value)
 	}
-	if s.exec(ctx, guard...); ctx.Err() != nil {
+	s.exec(ctx, guard...)
+	if ctx.Err() != nil {
 		return
 	}
 	run := func(name, flags string) {
@@ -212,9 +213,11 @@ func upstreamCredentials(node, nodeAddress, registryAddress string) (map[string]
 		"admin":  {Subject: pkix.Name{CommonName: "admin", Organization: []string{"system:masters"}}},
 		"node":   {Subject: pkix.Name{CommonName: "system:node:" + node, Organization: []string{"system:nodes"}}},
 	} {
-		c.NotBefore, c.NotAfter = time.Now().Add(-time.Hour), time.Now().AddDate(1, 0, 0)
+		c.NotBefore = time.Now().Add(-time.Hour)
+		c.NotAfter = time.Now().AddDate(1, 0, 0)
 		der, signErr := x509.CreateCertificate(rand.Reader, c, ca, key.Public(), key)
-		files[name+".crt"], err = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})), errors.Join(err, signErr)
+		files[name+".crt"] = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+		err = errors.Join(err, signErr)
 	}
 	data := func(name string) string { return base64.StdEncoding.EncodeToString([]byte(files[name])) }
 	for _, user := range []string{"admin", "node"} {

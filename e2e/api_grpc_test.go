@@ -145,7 +145,8 @@ func (g grpcTest) objects() {
 	c.Data["x"] = "2"
 	updated := must(g.resources.Update(ctx, &wherryv1.UpdateRequest{Target: single, Object: wrap(g, "core.v1.ConfigMap", &c)}))(g)
 	c = corev1.ConfigMap{}
-	if unwrap(g, updated.GetObject(), "api.core.v1.ConfigMap", &c); c.Data["x"] != "2" || updated.GetCreated() {
+	unwrap(g, updated.GetObject(), "api.core.v1.ConfigMap", &c)
+	if c.Data["x"] != "2" || updated.GetCreated() {
 		g.Errorf("updated to %v", c.Data)
 	}
 	for kind, patch := range map[wherryv1.PatchType]string{
@@ -175,10 +176,12 @@ func (g grpcTest) objects() {
 	}
 	for _, want := range []wherryv1.EventType{1, 2, 2, 2, 2, 2, 3} {
 		e := must(watch.Recv())(g)
-		if c = (corev1.ConfigMap{}); e.GetType() != want {
+		c = (corev1.ConfigMap{})
+		if e.GetType() != want {
 			g.Fatalf("the watch shows %v, want %v", e.GetType(), want)
 		}
-		if unwrap(g, e.GetObject(), "api.core.v1.ConfigMap", &c); c.Name != "a" {
+		unwrap(g, e.GetObject(), "api.core.v1.ConfigMap", &c)
+		if c.Name != "a" {
 			g.Errorf("the watch shows %q", c.Name)
 		}
 	}

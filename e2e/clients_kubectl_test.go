@@ -155,7 +155,8 @@ func (k kubectl) shows() {
 	rows = k.table("get pods -o wide", "NAME READY STATUS RESTARTS AGE IP NODE NOMINATED NODE READINESS GATES")
 	on := map[string]int{}
 	for _, r := range rows {
-		if on[r[6]]++; r[1] != "1/1" || r[2] != "Running" || !strings.HasPrefix(r[5], "10.244.") {
+		on[r[6]]++
+		if r[1] != "1/1" || r[2] != "Running" || !strings.HasPrefix(r[5], "10.244.") {
 			k.t.Errorf("pod %v", r)
 		}
 	}

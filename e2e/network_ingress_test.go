@@ -258,7 +258,8 @@ func (b *ingressBed) namesAtHome() {
 		}}
 		eventually(b, func() error {
 			got, err := resolver.LookupHost(b.Context(), "hello.home.arpa.")
-			if slices.Sort(got); !slices.Equal(got, []string{b.address["n1"], b.address["n2"]}) {
+			slices.Sort(got)
+			if !slices.Equal(got, []string{b.address["n1"], b.address["n2"]}) {
 				return fmt.Errorf("%s answers over %s with %v, %v", node, network, got, err)
 			}
 			got, err = resolver.LookupHost(b.Context(), "other.home.arpa.")
@@ -327,7 +328,8 @@ func (b *ingressBed) webSocket() {
 		ctx, cancel := context.WithTimeout(b.Context(), patience)
 		b.must(socket.Write(ctx, websocket.MessageText, []byte(host)))
 		_, echo, err := socket.Read(ctx)
-		if cancel(); string(echo) != host {
+		cancel()
+		if string(echo) != host {
 			b.Fatalf("after %d changes, the WebSocket gives %q, %v", i+1, echo, err)
 		}
 	}

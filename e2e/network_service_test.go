@@ -232,7 +232,8 @@ func TestServiceAtThePortsOfDaemons(t *testing.T) {
 	var machines []string
 	eventually(t, func() error { // a member that was down may not be listed again yet
 		out, err := tryWherry(t, "", "-n", "default", "get", "endpointslices", "-o", "jsonpath={.items[*].endpoints[*].addresses[*]}")
-		if machines = strings.Fields(out); err == nil && len(machines) != len(members) {
+		machines = strings.Fields(out)
+		if err == nil && len(machines) != len(members) {
 			err = fmt.Errorf("addresses of members: %v", machines)
 		}
 		return err

@@ -195,7 +195,8 @@ func (d *disaster) connects() (stop func() time.Duration) {
 		longest, last = max(longest, now.Sub(last)), now
 	}
 	testkit.Eventually(d, patience, func() error {
-		if dial(); longest == 0 {
+		dial()
+		if longest == 0 {
 			return errors.New("the service does not answer at its address")
 		}
 		return nil

@@ -102,7 +102,8 @@ func end(t *testing.T, host, name string) {
 	t.Helper()
 	var found map[string]string
 	eventually(t, func() error {
-		if found = processes(t, host, name); len(found) != 1 {
+		found = processes(t, host, name)
+		if len(found) != 1 {
 			return fmt.Errorf("processes of %s: %v", name, found)
 		}
 		return nil
@@ -128,7 +129,8 @@ func checkLines(t *testing.T, log string) {
 	t.Helper()
 	n := 0
 	for line := range strings.Lines(log) {
-		if n++; line != "line "+strconv.Itoa(n)+"\n" {
+		n++
+		if line != "line "+strconv.Itoa(n)+"\n" {
 			t.Fatalf("line %d of the log is %q", n, line)
 		}
 	}

@@ -162,7 +162,8 @@ func tokenKeys(t *testing.T, bed *testbed.Testbed, run func(host, stdin string, 
 	}
 	var after string
 	eventually(t, func() error { // each controld applies the new key after a short delay
-		if after = create(); kid(t, before) == kid(t, after) {
+		after = create()
+		if kid(t, before) == kid(t, after) {
 			return errors.New("the old key still signs")
 		}
 		return nil

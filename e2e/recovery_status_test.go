@@ -50,7 +50,8 @@ func (d *disaster) awaitProblem(namespace, reason string) (p *wherryv1.Problem) 
 		var s wherryv1.GetStatusResponse
 		out, failed := d.try(testbed.Client, "", "wherry", "status", "-o", "json", "--namespace="+namespace)
 		err := protojson.Unmarshal([]byte(out), &s)
-		if p = append(s.Problems, nil)[0]; err != nil || len(s.Problems) > 1 || p.GetReason() != reason || (failed == nil) != (p == nil) {
+		p = append(s.Problems, nil)[0]
+		if err != nil || len(s.Problems) > 1 || p.GetReason() != reason || (failed == nil) != (p == nil) {
 			time.Sleep(2 * time.Second) // some problems take minutes to appear
 			return fmt.Errorf("want %q in namespace %q: %w\n%s", reason, namespace, errors.Join(err, failed), out)
 		}
@@ -104,7 +105,8 @@ func TestRemedies(t *testing.T) {
 	for i, c := range cases {
 		namespace := fmt.Sprint("case", i)
 		p := d.awaitProblem(namespace, c.reason)
-		if t.Logf("%s\n%s: %s", p.GetCause(), p.GetAdvice(), p.GetRemedy()); !strings.Contains(p.GetCause(), c.cause) {
+		t.Logf("%s\n%s: %s", p.GetCause(), p.GetAdvice(), p.GetRemedy())
+		if !strings.Contains(p.GetCause(), c.cause) {
 			t.Errorf("the cause lacks %q", c.cause)
 		}
 		d.sh(testbed.Client, blanks.Replace(p.GetRemedy())+"\n"+inNamespace(namespace, rolled))

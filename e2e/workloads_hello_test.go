@@ -68,7 +68,8 @@ func checkPage(t *testing.T) {
 		if node == "" || strings.TrimSpace(rest) != "This page is served by Wherry." {
 			t.Fatalf("page %q is from none of the pods %v", page, where)
 		}
-		if answered[node] = true; len(answered) < len(nodes) {
+		answered[node] = true
+		if len(answered) < len(nodes) {
 			return fmt.Errorf("only %v answered, of %v", answered, where)
 		}
 		return nil

@@ -61,7 +61,8 @@ func (r release) run(b *ingressBed, dir, section string) {
 		begun := time.Now()
 		ctx, cancel := context.WithTimeout(b.Context(), patience)
 		_, err := b.within(ctx, testbed.Client, "", "sh", "-ec", `cd "$0"; `+block[1], dir)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			b.Fatal(err)
 		}
 		if strings.Contains(block[1], "rollout pause") && !b.quiet && b.pauseMissed(r.service, time.Since(begun)) {

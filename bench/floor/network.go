@@ -54,7 +54,8 @@ func (p *pod) inside(path string) error {
 		return err
 	}
 	defer inner.Close()
-	a, b := byte(p.number>>8), byte(p.number)
+	a := byte(p.number >> 8)
+	b := byte(p.number)
 	veth := &netlink.Veth{
 		LinkAttrs: netlink.LinkAttrs{Name: "eth0"}, PeerName: "v" + p.id,
 		PeerNamespace: netlink.NsFd(int(outside.Fd())),

@@ -78,7 +78,8 @@ func (p *pod) spec(root string) (*specs.Spec, error) {
 	s := specconv.Example()
 	s.Root = &specs.Root{Path: root}
 	s.Hostname = p.id
-	s.Process.Args, s.Process.Terminal = p.args, false
+	s.Process.Args = p.args
+	s.Process.Terminal = false
 	s.Linux.CgroupsPath = filepath.Join(p.cgroup, p.id)
 	for i, ns := range s.Linux.Namespaces {
 		if ns.Type == specs.NetworkNamespace {
@@ -132,7 +133,8 @@ func (p *pod) callRunc(args ...string) error {
 	}
 	defer log.Close()
 	cmd := exec.Command(p.runc, append([]string{"--root", filepath.Join(p.dir, "state")}, args...)...)
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	if err := cmd.Run(); err != nil {
 		said, _ := os.ReadFile(log.Name())
 		return fmt.Errorf("runc %s: %w: %s", args[0], err, said)

@@ -84,7 +84,8 @@ func memberIDs(ctx context.Context, t *testing.T, client wherryv1.ClusterClient,
 		}
 		ids = map[string]string{}
 		for _, listed := range m.GetMembers() {
-			if ids[listed.GetName()] = listed.GetId(); !listed.GetVoter() || listed.GetReplaces() != "" {
+			ids[listed.GetName()] = listed.GetId()
+			if !listed.GetVoter() || listed.GetReplaces() != "" {
 				return fmt.Errorf("members %v", m)
 			}
 		}

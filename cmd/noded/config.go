@@ -196,7 +196,8 @@ func (c *config) complete() error {
 		if err != nil {
 			return fmt.Errorf("find the cgroups: %w", err)
 		}
-		if c.CgroupRoot = ownCgroup; groups.Exists(holderCgroup) {
+		c.CgroupRoot = ownCgroup
+		if groups.Exists(holderCgroup) {
 			c.CgroupRoot = holderCgroup
 		}
 	}

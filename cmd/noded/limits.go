@@ -46,7 +46,8 @@ func (c *config) limitsFor(memory, pids int64) (podLimits, error) {
 	reserved := min(256<<20+memory/50, memory/3) >> 20 << 20
 	if c.ReservedMemory != "" {
 		q, err := resource.ParseQuantity(c.ReservedMemory)
-		if reserved = q.Value(); err != nil || reserved < 0 || reserved > memory-minPodsMemory {
+		reserved = q.Value()
+		if err != nil || reserved < 0 || reserved > memory-minPodsMemory {
 			return podLimits{}, fmt.Errorf(
 				"reserved-memory %q: must be a size such as 512Mi that leaves %dMi of the machine's %dMi to the pods",
 				c.ReservedMemory, minPodsMemory>>20, memory>>20)

@@ -61,7 +61,8 @@ func (c *members) accept(p pki.Peer, address string) error {
 	if err != nil {
 		return nil // the member was not dialled by host and port
 	}
-	m, at := c.member, net.JoinHostPort(p.Name, port)
+	m := c.member
+	at := net.JoinHostPort(p.Name, port)
 	if !slices.Contains(m.Names, at) {
 		m.Names = append(slices.Clip(m.Names), at)
 		m.Names = m.Names[max(0, len(m.Names)-maxNames):]
@@ -115,7 +116,8 @@ func (c *members) storeLocked(m membership) {
 		return
 	}
 	err := m.save(c.file)
-	if c.unsaved = err != nil; c.unsaved {
+	c.unsaved = err != nil
+	if c.unsaved {
 		c.log.Warn("write cluster.json failed", "err", err)
 	}
 }

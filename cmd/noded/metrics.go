@@ -57,7 +57,8 @@ func (m *metrics) count(
 ) error {
 	began := time.Now()
 	err := invoke(ctx, method, req, reply, conn, options...)
-	verb, code := "POST", "200"
+	verb := "POST"
+	code := "200"
 	if path.Base(method) == "Patch" {
 		verb = "PATCH"
 	}

@@ -103,7 +103,9 @@ func run(ctx context.Context, c config) (err error) {
 		return err
 	}
 	inside := kubelethttp.NewInside()
-	parts.Cgroups, parts.Machine, parts.Inside = cgroups, stats.Machine, inside.Dial
+	parts.Cgroups = cgroups
+	parts.Machine = stats.Machine
+	parts.Inside = inside.Dial
 	n := node.New(node.Config{
 		Name: c.Name, Version: kubeversion.String(version), Addresses: addresses, Members: member.Members, Seeds: known.seeds,
 		DataDir: c.DataDir, LogDir: c.LogDir, KubeletDir: c.KubeletDir, ResolvConf: c.ResolvConf, Hosts: "/etc/hosts", Upstreams: upstreams,

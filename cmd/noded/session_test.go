@@ -43,7 +43,8 @@ func TestNodeRegistersAndRunsPods(t *testing.T) {
 			}
 			reasons = append(reasons, e.Reason)
 		}
-		if slices.Sort(reasons); !slices.Equal(reasons, []string{"Created", "Pulled", "Started"}) {
+		slices.Sort(reasons)
+		if !slices.Equal(reasons, []string{"Created", "Pulled", "Started"}) {
 			return fmt.Errorf("events: %s", reasons)
 		}
 		return nil

@@ -78,7 +78,8 @@ func (s *server) create(req *shim.Request) (*shim.Record, error) {
 		return nil, err
 	}
 	s.mu.Lock()
-	c.pid, c.tracer = rec.Launched.PID, cr.Tracer
+	c.pid = rec.Launched.PID
+	c.tracer = cr.Tracer
 	if c.ownPIDs {
 		c.pidns = pidnsOf(c.pid)
 	}

@@ -34,7 +34,8 @@ func (s *server) pinDevices(paths []string) error {
 
 // openBlock opens a block device by its name in /dev. Other device files may be on a file system with the flag nodev.
 func openBlock(number uint64) (*os.File, error) {
-	major, minor := number>>8&0xfff, number&0xff|number>>12&0xfff00
+	major := number >> 8 & 0xfff
+	minor := number&0xff | number>>12&0xfff00
 	name, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", major, minor))
 	if err != nil {
 		return nil, err

@@ -61,7 +61,10 @@ func (s *server) startExec(req *shim.Request) (*program, error) {
 		return nil, err
 	}
 	l := rec.Create.Launch
-	l.Op, l.Exec, l.Size, l.Result = shim.OpExec, req.Exec.Config, req.Exec.Size, &rec.Launched
+	l.Op = shim.OpExec
+	l.Exec = req.Exec.Config
+	l.Size = req.Exec.Size
+	l.Result = &rec.Launched
 	leave, err := s.enter(c, false)
 	if err != nil {
 		return nil, err

@@ -53,7 +53,8 @@ func (s *server) startPodrun(path string, tty, stdin bool) (_ *podrun, err error
 		if err := syscall.Pipe2(p[:], syscall.O_CLOEXEC); err != nil {
 			return nil, os.NewSyscallError("pipe2", err)
 		}
-		our, their := p[0], p[1]
+		our := p[0]
+		their := p[1]
 		if !weRead {
 			our, their = their, our
 		}
@@ -100,7 +101,8 @@ func (s *server) startPodrun(path string, tty, stdin bool) (_ *podrun, err error
 	if err != nil {
 		return nil, err
 	}
-	run.pid, run.wait = pid, sync.OnceValue(func() syscall.WaitStatus { return <-exited })
+	run.pid = pid
+	run.wait = sync.OnceValue(func() syscall.WaitStatus { return <-exited })
 	return &run, nil
 }
 
@@ -190,7 +192,8 @@ func endText(ws syscall.WaitStatus) string {
 
 // receiveFile receives the terminal's file descriptor from a socket.
 func receiveFile(socket *os.File) (*os.File, error) {
-	buf, oob := make([]byte, 4096), make([]byte, syscall.CmsgSpace(4))
+	buf := make([]byte, 4096)
+	oob := make([]byte, syscall.CmsgSpace(4))
 	// podrun sends the descriptor before it starts the program, so the message has already arrived.
 	_, n, _, _, err := syscall.Recvmsg(int(socket.Fd()), buf, oob, syscall.MSG_CMSG_CLOEXEC)
 	if err != nil {

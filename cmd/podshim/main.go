@@ -42,7 +42,8 @@ func run(spare bool) (err error) {
 	signal.Notify(term, syscall.SIGTERM)
 	signal.Ignore(syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGALRM)
 	s := newServer()
-	dir, socket := os.Args[1], 3
+	dir := os.Args[1]
+	socket := 3
 	if spare {
 		if dir, socket, err = s.awaitPod(os.Args[1]); err != nil {
 			return err

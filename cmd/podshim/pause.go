@@ -52,7 +52,8 @@ func (s *server) startPause() error {
 	if _, err := os.Readlink("/proc/" + itoa(pid) + "/exe"); err != nil {
 		return errors.New("the pod's process 1 did not start")
 	}
-	s.pause, s.pauseEnded = pid, make(chan struct{})
+	s.pause = pid
+	s.pauseEnded = make(chan struct{})
 	go s.awaitPause(ended)
 	return nil
 }
@@ -241,7 +242,9 @@ func execute(program int) error {
 	if err != nil {
 		return err
 	}
-	args, env, path := [2]*byte{name}, [1]*byte{}, [1]byte{}
+	args := [2]*byte{name}
+	env := [1]*byte{}
+	path := [1]byte{}
 	_, _, errno := syscall.RawSyscall6(syscall.SYS_PRCTL, prSetSeccomp, filterMode, uintptr(unsafe.Pointer(&prog)), 0, 0, 0)
 	if errno != 0 {
 		return os.NewSyscallError("prctl", errno)

@@ -75,7 +75,8 @@ func (r *reaper) begin() {
 
 func (r *reaper) end() {
 	r.mu.Lock()
-	if r.helpers--; r.helpers == 0 {
+	r.helpers--
+	if r.helpers == 0 {
 		clear(r.early)
 	}
 	r.mu.Unlock()

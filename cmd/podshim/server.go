@@ -135,7 +135,8 @@ func (s *server) handle(f *os.File) {
 }
 
 func answer(conn *shim.Conn, resp shim.Response, err error) error {
-	resp.Format, resp.Error = shim.Format, shim.AsError(err)
+	resp.Format = shim.Format
+	resp.Error = shim.AsError(err)
 	return conn.WriteJSON(shim.FrameMessage, resp)
 }
 

@@ -224,7 +224,8 @@ func write(in *os.File, data []byte, from *os.File) bool {
 		if !errors.Is(err, os.ErrDeadlineExceeded) {
 			return true
 		}
-		if data = data[n:]; hungUp(from) {
+		data = data[n:]
+		if hungUp(from) {
 			return false
 		}
 	}

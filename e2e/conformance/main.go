@@ -87,7 +87,9 @@ func run(ctx context.Context) (err error) {
 // runAreas runs the wanted areas of the whole suite, or all areas. It updates the page after each: complete is
 // false if only some tests of an area are selected.
 func runAreas(ctx context.Context, s suite, wanted []string, complete bool) error {
-	s.labels, s.disk, s.excluded = fullLabels, claimSpace, known.onThisMachine(ctx)
+	s.labels = fullLabels
+	s.disk = claimSpace
+	s.excluded = known.onThisMachine(ctx)
 	s.skip = strings.TrimSuffix(fullSkip+"|"+s.skip, "|")
 	names, err := s.selected(ctx)
 	if err != nil {
@@ -127,7 +129,8 @@ func runAreas(ctx context.Context, s suite, wanted []string, complete bool) erro
 
 // only returns the run of one area, on the testbed that its tests need.
 func (s suite) only(area string) *suite {
-	s.labels, s.out = s.labels+" && "+area, filepath.Join(s.out, area)
+	s.labels = s.labels + " && " + area
+	s.out = filepath.Join(s.out, area)
 	switch area {
 	case "sig-network":
 		if s.families == testbed.IPv4 {

@@ -192,7 +192,8 @@ func (r report) notes() string {
 
 // rewrite replaces a section of the page, which two comments with its name enclose.
 func rewrite(file, section string, text func(old string) string) error {
-	begin, end := "<!-- "+section+": begin -->\n", "<!-- "+section+": end -->\n"
+	begin := "<!-- " + section + ": begin -->\n"
+	end := "<!-- " + section + ": end -->\n"
 	content, err := os.ReadFile(file)
 	if err != nil {
 		return err

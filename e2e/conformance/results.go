@@ -67,7 +67,8 @@ func readJUnit(file string) (map[string]testcase, error) {
 func evaluate(names []string, ran map[string]testcase, known exclusions) []test {
 	out := make([]test, len(names))
 	for i, name := range names {
-		c, cause := ran[name], known.reason(name)
+		c := ran[name]
+		cause := known.reason(name)
 		reason, skips := strings.CutPrefix(c.Skipped.Message, "skipped - ")
 		switch {
 		case c.Status == "passed":

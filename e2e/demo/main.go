@@ -165,7 +165,8 @@ func (d *demo) play(ctx context.Context) error {
 		}},
 		{"ask what is wrong", func() (string, error) {
 			out, err := d.output(ctx, "status") // its exit code is 1
-			if fmt.Print(indent(out)); !strings.Contains(out, "member "+leader+": MemberLost") {
+			fmt.Print(indent(out))
+			if !strings.Contains(out, "member "+leader+": MemberLost") {
 				return "", errors.Join(err, fmt.Errorf("the status does not name %s", leader))
 			}
 			return "member " + leader + " is lost", nil

@@ -55,7 +55,8 @@ func (*Greeting) Hub() {}
 // ConvertTo implements conversion.Convertible.
 func (l *Line) ConvertTo(hub conversion.Hub) error {
 	g := hub.(*Greeting)
-	g.ObjectMeta, g.Status = l.ObjectMeta, l.Status
+	g.ObjectMeta = l.ObjectMeta
+	g.Status = l.Status
 	g.Spec.Words, g.Spec.To, _ = strings.Cut(l.Spec.Text, ", ")
 	return nil
 }
@@ -63,7 +64,8 @@ func (l *Line) ConvertTo(hub conversion.Hub) error {
 // ConvertFrom implements conversion.Convertible.
 func (l *Line) ConvertFrom(hub conversion.Hub) error {
 	g := hub.(*Greeting)
-	l.ObjectMeta, l.Status = g.ObjectMeta, g.Status
+	l.ObjectMeta = g.ObjectMeta
+	l.Status = g.Status
 	l.Spec.Text = g.text()
 	return nil
 }
@@ -85,7 +87,8 @@ func (l *Line) DeepCopyObject() runtime.Object {
 // DeepCopyObject implements runtime.Object.
 func (l *List) DeepCopyObject() runtime.Object {
 	out := *l
-	out.ListMeta, out.Items = *l.ListMeta.DeepCopy(), make([]Greeting, len(l.Items))
+	out.ListMeta = *l.ListMeta.DeepCopy()
+	out.Items = make([]Greeting, len(l.Items))
 	for i := range l.Items {
 		out.Items[i] = *l.Items[i].DeepCopyObject().(*Greeting)
 	}
@@ -93,7 +96,8 @@ func (l *List) DeepCopyObject() runtime.Object {
 }
 
 func register(s *runtime.Scheme) {
-	v1, v1beta1 := schema.GroupVersion{Group: group, Version: "v1"}, schema.GroupVersion{Group: group, Version: "v1beta1"}
+	v1 := schema.GroupVersion{Group: group, Version: "v1"}
+	v1beta1 := schema.GroupVersion{Group: group, Version: "v1beta1"}
 	s.AddKnownTypeWithName(v1.WithKind("Greeting"), &Greeting{})
 	s.AddKnownTypeWithName(v1.WithKind("GreetingList"), &List{})
 	s.AddKnownTypeWithName(v1beta1.WithKind("Greeting"), &Line{})

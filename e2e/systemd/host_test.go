@@ -144,7 +144,8 @@ func (h host) isAsBefore(before []string, retained ...string) {
 				changes = append(changes, fmt.Sprintf("%+d %s", n, line))
 			}
 		}
-		if slices.Sort(changes); len(changes) > 0 {
+		slices.Sort(changes)
+		if len(changes) > 0 {
 			return fmt.Errorf("%s has changed:\n%s", h.name, strings.Join(changes, "\n"))
 		}
 		return nil

@@ -38,7 +38,8 @@ var incidental = regexp.MustCompile(`(?m)^warning \((disk|clock)\): .*\n`)
 func (h host) refuses(script, want string) {
 	h.t.Helper()
 	out, err := h.try(script)
-	if out = incidental.ReplaceAllString(out, ""); err == nil || !strings.Contains(out, want) || strings.Count(out, "\n") > 2 {
+	out = incidental.ReplaceAllString(out, "")
+	if err == nil || !strings.Contains(out, want) || strings.Count(out, "\n") > 2 {
 		h.t.Errorf("%s: %s\nprints %q, want a failure with %q", h.name, script, out, want)
 	}
 }

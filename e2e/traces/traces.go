@@ -66,7 +66,8 @@ func (t *Traces) Look() error {
 			others[m.Root] = true
 		}
 	}
-	t.processes, t.namespaces = map[string]string{}, map[string]bool{}
+	t.processes = map[string]string{}
+	t.namespaces = map[string]bool{}
 	for _, p := range pids {
 		if directory(read(p+"/cgroup")) != t.cgroup {
 			continue

@@ -41,7 +41,8 @@ type system struct {
 }
 
 func TestMain(m *testing.M) {
-	if images = os.Getenv("WHERRY_VM"); images == "" {
+	images = os.Getenv("WHERRY_VM")
+	if images == "" {
 		fmt.Println("e2e/vm: nothing to do without $WHERRY_VM; `make suite NAME=vm` sets it")
 		return
 	}

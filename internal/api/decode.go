@@ -49,7 +49,8 @@ func (t *Kinds) NewBody(gvk schema.GroupVersionKind) (Object, bool) {
 func (k *Kind) Body(s Subresource) schema.GroupVersionKind {
 	gvk := schema.GroupVersionKind{Group: s.Group, Version: s.Version, Kind: s.Kind}
 	if gvk.Version == "" {
-		gvk.Group, gvk.Version = k.Group, k.Version
+		gvk.Group = k.Group
+		gvk.Version = k.Version
 	}
 	gvk.Kind = cmp.Or(gvk.Kind, k.Kind)
 	return gvk
@@ -184,7 +185,8 @@ func (e *StrictError) Unwrap() error { return e.err }
 func named(got, want schema.GroupVersionKind) schema.GroupVersionKind {
 	got.Kind = cmp.Or(got.Kind, want.Kind)
 	if got.Version == "" {
-		got.Group, got.Version = want.Group, want.Version
+		got.Group = want.Group
+		got.Version = want.Version
 	}
 	return got
 }

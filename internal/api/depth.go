@@ -74,7 +74,8 @@ func messageField(f reflect.StructField) (number protowire.Number, of reflect.Ty
 			of = of.Elem()
 			continue
 		case reflect.Map:
-			of, entry = of.Elem(), true
+			of = of.Elem()
+			entry = true
 			continue
 		case reflect.Struct:
 			return protowire.Number(n), of, entry

@@ -111,7 +111,9 @@ func (d *Dynamic) Map() (map[string]any, error) {
 	if out == nil {
 		out = map[string]any{}
 	}
-	out["apiVersion"], out["kind"], out["metadata"] = d.APIVersion, d.Kind, meta
+	out["apiVersion"] = d.APIVersion
+	out["kind"] = d.Kind
+	out["metadata"] = meta
 	return out, nil
 }
 

@@ -36,14 +36,17 @@ func DecodeFields(b []byte) (Fields, bool) {
 	if len(b) == 0 {
 		return Fields{}, true
 	}
-	names, values := make([]byte, 0, 256), make([]byte, 0, 256)
+	names := make([]byte, 0, 256)
+	values := make([]byte, 0, 256)
 	for len(b) > 0 {
 		name, n := protowire.ConsumeBytes(b)
 		value, m := protowire.ConsumeBytes(b[max(n, 0):])
 		if n < 0 || m < 0 {
 			return Fields{}, false
 		}
-		names, values, b = protowire.AppendBytes(names, name), protowire.AppendBytes(values, value), b[n+m:]
+		names = protowire.AppendBytes(names, name)
+		values = protowire.AppendBytes(values, value)
+		b = b[n+m:]
 	}
 	return Fields{unique.Make(string(names)), string(values)}, true
 }
@@ -80,7 +83,8 @@ func (f Fields) all(yield func(name, value string) bool) {
 	for names, values := f.names.Value(), f.values; names != ""; {
 		var name, value string
 		name, names = cutString(names)
-		if value, values = cutString(values); !yield(name, value) {
+		value, values = cutString(values)
+		if !yield(name, value) {
 			return
 		}
 	}
@@ -89,7 +93,8 @@ func (f Fields) all(yield func(name, value string) bool) {
 // cutString returns the first string of a well-formed list, and the rest of the list.
 func cutString(list string) (first, rest string) {
 	for i, length := 0, 0; ; i++ {
-		if length |= int(list[i]&0x7f) << (7 * i); list[i] < 0x80 {
+		length |= int(list[i]&0x7f) << (7 * i)
+		if list[i] < 0x80 {
 			return list[i+1:][:length], list[i+1+length:]
 		}
 	}

@@ -62,7 +62,8 @@ func (c *Frames[ID]) Put(id ID, b []byte) []byte {
 		return first
 	}
 	if c.byID == nil {
-		c.byID, c.large = map[ID][]byte{}, map[ID]largeOne{}
+		c.byID = map[ID][]byte{}
+		c.large = map[ID]largeOne{}
 	}
 	if len(b) >= largeFrame {
 		maps.DeleteFunc(c.large, func(_ ID, l largeOne) bool { return l.first.Value() == nil })

@@ -90,7 +90,8 @@ func appendHead(b, message []byte, revision uint64) (head []byte, from int) {
 	var begin, length int // of the metadata
 	if num, typ, n := protowire.ConsumeTag(message); num == metadataField && typ == protowire.BytesType {
 		if l, m := protowire.ConsumeVarint(message[n:]); m > 0 && l < 1<<31 {
-			begin, length = n+m, int(l)
+			begin = n + m
+			length = int(l)
 		}
 	}
 	meta := message[begin:]

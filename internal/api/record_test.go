@@ -48,7 +48,8 @@ func TestMessageHasOneMetadata(t *testing.T) {
 		if err := got.Unmarshal(msg); err != nil {
 			t.Fatal(err)
 		}
-		if pod.ResourceVersion = "1234567"; got.String() != pod.String() {
+		pod.ResourceVersion = "1234567"
+		if got.String() != pod.String() {
 			t.Errorf("name of %d: got %v", length, got)
 		}
 	}

@@ -23,7 +23,8 @@ const minPiece = 48
 // in the process that have the same field sets, such as objects created from one template. The
 // parts that contain pod addresses differ, and are not shared. Full returns the complete message.
 func (r *Record) SetBytes(msg []byte) {
-	r.Bytes, r.pieces = nil, nil
+	r.Bytes = nil
+	r.pieces = nil
 	cuts := fieldSets(msg)
 	if len(cuts) == 0 {
 		r.Bytes = bytes.Clone(msg)
@@ -72,7 +73,8 @@ func (r *Record) Unshared() *Record {
 		return r
 	}
 	full := *r
-	full.Bytes, full.pieces = r.Full(), nil
+	full.Bytes = r.Full()
+	full.pieces = nil
 	return &full
 }
 
@@ -144,17 +146,20 @@ func each(msg []byte, at int, field protowire.Number, do func(value []byte, at i
 // split divides a field set into parts without IP addresses.
 func split(raw []byte, at int) (cuts [][2]int) {
 	for len(raw) > 0 {
-		part, rest := len(raw), len(raw)
+		part := len(raw)
+		rest := len(raw)
 		if i := bytes.Index(raw, []byte(address)); i >= 0 {
 			part = i + len(address)
-			if rest = bytes.IndexByte(raw[part:], '}') + part; rest < part {
+			rest = bytes.IndexByte(raw[part:], '}') + part
+			if rest < part {
 				rest = len(raw)
 			}
 		}
 		if part >= minPiece {
 			cuts = append(cuts, [2]int{at, at + part})
 		}
-		raw, at = raw[rest:], at+rest
+		raw = raw[rest:]
+		at = at + rest
 	}
 	return cuts
 }

@@ -64,7 +64,8 @@ func (s *reviewServer) tokenReview(ctx context.Context, _ api.User, obj api.Obje
 		r.Status.Error = "[invalid bearer token, " + err.Error() + "]"
 		return r, nil
 	}
-	r.Status.Authenticated, r.Status.User = true, userInfo(authn.Known(u))
+	r.Status.Authenticated = true
+	r.Status.User = userInfo(authn.Known(u))
 	r.Status.Audiences = audiences
 	return r, nil
 }
@@ -94,12 +95,18 @@ func (s *reviewServer) accessReview(_ context.Context, u api.User, obj api.Objec
 	var status *authorizationv1.SubjectAccessReviewStatus
 	switch r := obj.(type) {
 	case *authorizationv1.SubjectAccessReview:
-		spec, status = r.Spec, &r.Status
+		spec = r.Spec
+		status = &r.Status
 	case *authorizationv1.LocalSubjectAccessReview:
-		spec, status = r.Spec, &r.Status
+		spec = r.Spec
+		status = &r.Status
 	case *authorizationv1.SelfSubjectAccessReview:
-		spec.ResourceAttributes, spec.NonResourceAttributes, status = r.Spec.ResourceAttributes, r.Spec.NonResourceAttributes, &r.Status
-		spec.User, spec.UID, spec.Groups = u.Name, u.UID, u.Groups
+		spec.ResourceAttributes = r.Spec.ResourceAttributes
+		spec.NonResourceAttributes = r.Spec.NonResourceAttributes
+		status = &r.Status
+		spec.User = u.Name
+		spec.UID = u.UID
+		spec.Groups = u.Groups
 	}
 	a := authz.Attributes{User: api.User{Name: spec.User, UID: spec.UID, Groups: spec.Groups}}
 	if on := spec.ResourceAttributes; on != nil {
@@ -107,7 +114,8 @@ func (s *reviewServer) accessReview(_ context.Context, u api.User, obj api.Objec
 		a.Target = api.Target{Group: on.Group, Version: on.Version, Resource: on.Resource, Subresource: on.Subresource,
 			Namespace: on.Namespace, Name: on.Name}
 	} else {
-		a.Verb, a.Path = spec.NonResourceAttributes.Verb, spec.NonResourceAttributes.Path
+		a.Verb = spec.NonResourceAttributes.Verb
+		a.Path = spec.NonResourceAttributes.Path
 		a.Path = cmp.Or(a.Path, "/")
 	}
 	*status = authorizationv1.SubjectAccessReviewStatus{}
@@ -131,10 +139,12 @@ func (s *reviewServer) rulesReview(_ context.Context, u api.User, obj api.Object
 		}
 	}
 	if err != nil {
-		r.Status.Incomplete, r.Status.EvaluationError = true, strings.ReplaceAll(err.Error(), "\n", ", ")
+		r.Status.Incomplete = true
+		r.Status.EvaluationError = strings.ReplaceAll(err.Error(), "\n", ", ")
 	}
 	if _, ok := authz.NodeName(u); ok {
-		r.Status.Incomplete, r.Status.EvaluationError = true, "node authorizer does not support user rule resolution"
+		r.Status.Incomplete = true
+		r.Status.EvaluationError = "node authorizer does not support user rule resolution"
 	}
 	return r, nil
 }

@@ -62,7 +62,9 @@ func (p *podBinder) bind(ctx context.Context, u api.User, t api.Target, obj api.
 	if obj.GetName() == "" {
 		return nil, apierr.BadRequest("name is required")
 	}
-	t.Resource, t.Name, t.Subresource = "pods", obj.GetName(), "binding"
+	t.Resource = "pods"
+	t.Name = obj.GetName()
+	t.Subresource = "binding"
 	k, err := resolve(p.codec.Kinds(), t, "create")
 	if err != nil {
 		return nil, err

@@ -50,7 +50,10 @@ func (s *Server) admitBody(
 	}
 	body.GetObjectKind().SetGroupVersionKind(k.Body(way))
 	r := s.writer.request(u, k, op, t.Subresource, o)
-	r.Body, r.Namespace, r.Name, r.Snapshot = body, t.Namespace, t.Name, snap
+	r.Body = body
+	r.Namespace = t.Namespace
+	r.Name = t.Name
+	r.Snapshot = snap
 	if op == admission.Create {
 		r.Options = createOptions(o)
 	}

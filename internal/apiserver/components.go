@@ -48,7 +48,9 @@ func component(ctx context.Context, st store.Store, name string) *corev1.Compone
 	defer cancel()
 	c := corev1.ComponentCondition{Type: corev1.ComponentHealthy, Status: corev1.ConditionTrue, Message: "ok"}
 	if _, err := st.Snapshot(ctx, store.At{Level: store.Linearizable}); err != nil {
-		c.Status, c.Message, c.Error = corev1.ConditionFalse, "", err.Error()
+		c.Status = corev1.ConditionFalse
+		c.Message = ""
+		c.Error = err.Error()
 	}
 	return &corev1.ComponentStatus{ObjectMeta: metav1.ObjectMeta{Name: name}, Conditions: []corev1.ComponentCondition{c}}
 }

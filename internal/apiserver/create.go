@@ -67,10 +67,12 @@ func (s *storeWriter) insert(
 ) (v api.Value, err error) {
 	k := requested.Stored()
 	s.freshMeta(k, given)
-	names, generated := 0, given.GetName() == ""
+	names := 0
+	generated := given.GetName() == ""
 	generateName(given)
 	taken := func(key api.Key) error {
-		if names++; names >= maxNames {
+		names++
+		if names >= maxNames {
 			return apierr.NameTaken(k.KeyResource(), key.Name)
 		}
 		given.SetName("")
@@ -81,7 +83,8 @@ func (s *storeWriter) insert(
 	r.Options = createOptions(o)
 	err = s.attempt(ctx, k.Key(given.GetNamespace(), given.GetName()), func(snap *store.Snapshot) (bool, error) {
 		obj := given.DeepCopyObject().(api.Object)
-		r.Object, r.Snapshot = obj, snap
+		r.Object = obj
+		r.Snapshot = snap
 		var track func(api.Object) error
 		if !applied {
 			track = func(obj api.Object) error { return s.merge.Update(requested, nil, obj, manager(u, o), "") }

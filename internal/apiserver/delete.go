@@ -67,7 +67,8 @@ func (s *storeWriter) delete(
 		if err := deletable(k, r, o); err != nil {
 			return false, err
 		}
-		asked.Old, asked.Snapshot = old, snap
+		asked.Old = old
+		asked.Snapshot = snap
 		changes, err := admitted(ctx, s.admit, asked)
 		if err != nil {
 			return false, err
@@ -169,10 +170,12 @@ func (s *storeWriter) shorten(obj api.Object, asked *int64) bool {
 // the kind's default.
 func propagate(k *api.Kind, obj api.Object, o metav1.DeleteOptions) bool {
 	before := obj.GetFinalizers()
-	orphan, foreground := false, false
+	orphan := false
+	foreground := false
 	switch p := o.PropagationPolicy; {
 	case p != nil:
-		orphan, foreground = *p == metav1.DeletePropagationOrphan, *p == metav1.DeletePropagationForeground
+		orphan = *p == metav1.DeletePropagationOrphan
+		foreground = *p == metav1.DeletePropagationForeground
 	case o.OrphanDependents != nil: //nolint:staticcheck // old clients send it
 		orphan = *o.OrphanDependents //nolint:staticcheck // see above
 	case slices.ContainsFunc(before, dependentsFinalizer):
@@ -256,7 +259,8 @@ func (s *Server) DeleteCollectionWithin(
 	if err != nil {
 		return nil, err
 	}
-	deleted, warned := make([]bool, len(p.Records)), make([][]string, len(p.Records))
+	deleted := make([]bool, len(p.Records))
+	warned := make([][]string, len(p.Records))
 	group, gctx := errgroup.WithContext(ctx)
 	group.SetLimit(atOnce)
 	for i, r := range p.Records {
@@ -277,7 +281,8 @@ func (s *Server) DeleteCollectionWithin(
 			gone = append(gone, r)
 		}
 	}
-	p.Records, p.Warnings = gone, append(deleteWarnings(k, o), slices.Concat(warned...)...)
+	p.Records = gone
+	p.Warnings = append(deleteWarnings(k, o), slices.Concat(warned...)...)
 	return s.reader.shownPage(ctx, k, p)
 }
 
@@ -286,7 +291,8 @@ func (s *Server) DeleteCollectionWithin(
 func (s *storeWriter) deleteListed(
 	ctx context.Context, u api.User, k *api.Kind, t api.Target, r *api.Record, o metav1.DeleteOptions,
 ) (deleted bool, warned []string, err error) {
-	t.Namespace, t.Name = r.Namespace, r.Name
+	t.Namespace = r.Namespace
+	t.Name = r.Name
 	ours := o.Preconditions == nil
 	if ours {
 		o.Preconditions = metav1.NewUIDPreconditions(r.UID)

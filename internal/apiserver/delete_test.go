@@ -471,8 +471,9 @@ func TestDeleteFreesWhatWasAllocated(t *testing.T) {
 		if _, err := c.delete("nodes", "", "n1", metav1.DeleteOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		if n = c.must(c.create("nodes", "", `{metadata: {name: n2}, spec: {podCIDR: `+n.Spec.PodCIDR+
-			`}}`)).(*corev1.Node); !strings.HasSuffix(n.Spec.PodCIDR, ".0/24") {
+		n = c.must(c.create("nodes", "", `{metadata: {name: n2}, spec: {podCIDR: `+n.Spec.PodCIDR+
+			`}}`)).(*corev1.Node)
+		if !strings.HasSuffix(n.Spec.PodCIDR, ".0/24") {
 			t.Errorf("node %+v", n.Spec)
 		}
 	})

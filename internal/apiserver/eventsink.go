@@ -37,7 +37,9 @@ func (d *Direct) PutEvents(ctx context.Context, events []*corev1.Event) error {
 	size := 0
 	commit := func() error {
 		failed, err := s.writer.putEvents(ctx, nodeOf(d.user), batch)
-		refused, batch, size = append(refused, failed...), nil, 0
+		refused = append(refused, failed...)
+		batch = nil
+		size = 0
 		return err
 	}
 	for _, e := range newest(events) {
@@ -46,7 +48,8 @@ func (d *Direct) PutEvents(ctx context.Context, events []*corev1.Event) error {
 			refused = append(refused, err)
 			continue
 		}
-		if size += len(r.Bytes); size > eventBytes && len(batch) > 0 {
+		size += len(r.Bytes)
+		if size > eventBytes && len(batch) > 0 {
 			if err := commit(); err != nil {
 				return err
 			}
@@ -89,7 +92,8 @@ func (s *storeWriter) eventRecord(k *api.Kind, node string, e *corev1.Event) (*a
 		k.Default(e)
 	}
 	if node != "" {
-		e.Source.Host, e.ManagedFields = node, nil
+		e.Source.Host = node
+		e.ManagedFields = nil
 		if err := admission.RestrictNode(&admission.Request{Node: node, Kind: k, Operation: admission.Create, Object: e}); err != nil {
 			return nil, err
 		}

@@ -152,7 +152,8 @@ func (p *podEvictor) allowEviction(
 		return "", false, err
 	}
 	if !podstate.Ready(pod) {
-		st, policy := pdb.Status, pdb.Spec.UnhealthyPodEvictionPolicy
+		st := pdb.Status
+		policy := pdb.Spec.UnhealthyPodEvictionPolicy
 		always := policy != nil && *policy == policyv1.AlwaysAllow
 		if always || st.CurrentHealthy >= st.DesiredHealthy && st.DesiredHealthy > 0 {
 			return pdb.Name, true, nil

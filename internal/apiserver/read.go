@@ -176,7 +176,8 @@ func (s *storeReader) list(ctx context.Context, k *api.Kind, t api.Target, o api
 		}
 		at = store.At{Level: store.Exactly, Revision: c.Revision}
 		after = c.after(k)
-		if began = time.Unix(c.Began, 0); s.now().Sub(began) > continueLife {
+		began = time.Unix(c.Began, 0)
+		if s.now().Sub(began) > continueLife {
 			return nil, s.expired(ctx, apierr.Expired("the list began more than %s ago", continueLife), o, after)
 		}
 	}

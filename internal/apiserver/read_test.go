@@ -176,7 +176,8 @@ func TestList(t *testing.T) {
 		}
 		for _, tt := range tests {
 			p, err := c.api.List(t.Context(), admin, tt.at, tt.o)
-			if wants(t, err, tt.kind, tt.text); err != nil {
+			wants(t, err, tt.kind, tt.text)
+			if err != nil {
 				if tt.kind == nil {
 					t.Error(tt.name)
 				}

@@ -144,14 +144,16 @@ func (m matcher) among(records iter.Seq[*api.Record]) iter.Seq[*api.Record] {
 					return false
 				}
 			}
-			some, most = some[:0], min(2*most, api.ViewAtOnce)
+			some = some[:0]
+			most = min(2*most, api.ViewAtOnce)
 			return m.custom.err == nil
 		}
 		for r := range records {
 			if !m.matchesMeta(r) {
 				continue
 			}
-			if some = append(some, r); len(some) == most && !flush() {
+			some = append(some, r)
+			if len(some) == most && !flush() {
 				return
 			}
 		}

@@ -46,7 +46,8 @@ func (i *tokenIssuer) requestToken(
 	if r.Namespace != "" && r.Namespace != t.Namespace {
 		return api.Value{}, apierr.BadRequest("the namespace of the provided object does not match the namespace sent on the request")
 	}
-	r.Name, r.Namespace = t.Name, t.Namespace
+	r.Name = t.Name
+	r.Namespace = t.Namespace
 	authentication.DefaultTokenRequest(r)
 	if errs := authentication.ValidateTokenRequest(r); len(errs) > 0 {
 		return api.Value{}, apierr.Invalid("TokenRequest.authentication.k8s.io", "", errs)

@@ -194,7 +194,8 @@ func (s *storeWriter) modify(ctx context.Context, u api.User, requested *api.Kin
 	k := requested.Stored()
 	key := k.Key(w.target.Namespace, w.target.Name)
 	asked := s.request(u, requested, admission.Update, w.target.Subresource, w.options)
-	asked.Options, asked.Scale = updateOptions(w.options), w.scale
+	asked.Options = updateOptions(w.options)
+	asked.Scale = w.scale
 	err = s.attempt(ctx, key, func(snap *store.Snapshot) (bool, error) {
 		r, ok := snap.Get(key)
 		if !ok && w.absent == nil {
@@ -221,7 +222,9 @@ func (s *storeWriter) modify(ctx context.Context, u api.User, requested *api.Kin
 			return false, err
 		}
 		var settled bool
-		asked.Object, asked.Old, asked.Snapshot = obj, old, snap
+		asked.Object = obj
+		asked.Old = old
+		asked.Snapshot = snap
 		v, settled, err = s.replace(ctx, asked, requested, r, w)
 		if len(decoded) > 0 {
 			v.Warnings = append(decoded, v.Warnings...)
@@ -238,8 +241,11 @@ func (s *storeWriter) modify(ctx context.Context, u api.User, requested *api.Kin
 func (s *storeWriter) replace(
 	ctx context.Context, asked *admission.Request, requested *api.Kind, r *api.Record, w write,
 ) (api.Value, bool, error) {
-	k, obj, old := asked.Kind, asked.Object, asked.Old
-	sub, o := w.target.Subresource, w.options
+	k := asked.Kind
+	obj := asked.Object
+	old := asked.Old
+	sub := w.target.Subresource
+	o := w.options
 	way, _ := k.Subresource(sub)
 	if err := preconditions(k, r, old, obj, sub); err != nil {
 		return api.Value{}, false, err

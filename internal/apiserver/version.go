@@ -91,7 +91,8 @@ func (s shownStream) Next(ctx context.Context) ([]api.WatchEvent, error) {
 	}
 	for i := range events {
 		if events[i].Record != nil {
-			events[i].Record, shown = shown[0], shown[1:]
+			events[i].Record = shown[0]
+			shown = shown[1:]
 		}
 	}
 	return events, nil

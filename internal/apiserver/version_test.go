@@ -81,7 +81,8 @@ func TestEventsInTwoGroups(t *testing.T) {
 		wants(t, err, apierr.ErrBadRequest, "field label not supported: involvedObject.name")
 
 		d, err := c.delete(newEvents, "demo", "e1", metav1.DeleteOptions{})
-		if wants(t, err, nil, ""); !d.Gone {
+		wants(t, err, nil, "")
+		if !d.Gone {
 			t.Error("the deleted event still exists")
 		}
 		_, err = c.get("events", "demo", "e1")

@@ -37,7 +37,9 @@ func (s *Server) Watch(ctx context.Context, u api.User, t api.Target, o api.Watc
 		return nil, err
 	}
 	st := &stream{sel: sel, bookmarks: o.Bookmarks, last: time.Now()}
-	from, list := at.Revision, at.Level != store.AtLeast // with a revision, only later changes
+	// With a revision, only later changes.
+	from := at.Revision
+	list := at.Level != store.AtLeast
 	if o.SendInitialEvents != nil {
 		list = *o.SendInitialEvents
 	}
@@ -118,7 +120,8 @@ func (i *initial) next(sel matcher) (events []api.WatchEvent, last bool) {
 	for r := range sel.scan(i.kind, i.snap, i.after) {
 		events = append(events, api.WatchEvent{Type: api.Added, Record: r, Revision: r.Revision})
 		i.after = r.Key
-		if size += r.Len() + recordOverhead; size >= initialBytes {
+		size += r.Len() + recordOverhead
+		if size >= initialBytes {
 			return events, false
 		}
 	}
@@ -165,7 +168,8 @@ func (s *stream) Next(ctx context.Context) ([]api.WatchEvent, error) {
 			return nil, err
 		}
 		if c := s.sel.custom; c != nil {
-			if c.load(changed(events)); c.err != nil {
+			c.load(changed(events))
+			if c.err != nil {
 				return nil, c.err
 			}
 		}

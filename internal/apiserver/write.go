@@ -137,7 +137,8 @@ func (s *storeWriter) request(u api.User, requested *api.Kind, op, sub string, o
 func (s *storeWriter) prepare(
 	ctx context.Context, r *admission.Request, restore func(api.Object), track func(api.Object) error,
 ) ([]store.Change, error) {
-	k, obj := r.Kind, r.Object
+	k := r.Kind
+	obj := r.Object
 	if restore != nil {
 		restore(obj)
 	}

@@ -164,7 +164,9 @@ func (c *authorityCache) authorities(snap *store.Snapshot) (signs, users *pki.Au
 	}
 	signs, users, revision, err := openAuthorities(snap)
 	if err == nil {
-		c.ca, c.users, c.caFrom = signs, users, revision
+		c.ca = signs
+		c.users = users
+		c.caFrom = revision
 	}
 	return signs, users, err
 }

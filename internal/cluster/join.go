@@ -179,7 +179,9 @@ func (s *signer) pin(
 	case revision == 0:
 		p.cond = store.Cond{Absent: true}
 	case now.Key == csr.Key:
-		p.cond, fresh.Member, fresh.Replaces = store.Cond{Revision: revision}, now.Member, now.Replaces
+		p.cond = store.Cond{Revision: revision}
+		fresh.Member = now.Member
+		fresh.Replaces = now.Replaces
 	case role == pki.Member:
 		if err := s.names.memberGone(ctx, name, now.Member); err != nil {
 			return p, now, err
@@ -191,7 +193,8 @@ func (s *signer) pin(
 		if err != nil {
 			return p, now, err
 		}
-		p.cond, p.also = store.Cond{Revision: revision}, append(p.also, unchanged)
+		p.cond = store.Cond{Revision: revision}
+		p.also = append(p.also, unchanged)
 	}
 	if revision != 0 && now.Key != csr.Key {
 		mark, err := record.Put(removedKey(now.Key), removed{role, name}, store.Cond{})

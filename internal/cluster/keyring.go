@@ -57,7 +57,8 @@ func NewKeyring(own *ecdh.PrivateKey, hash string) *Keyring {
 func OpenKeyring(keys []seal.Key) *Keyring {
 	k := &Keyring{keys: map[uint32]seal.Key{}}
 	for _, dataKey := range keys {
-		k.keys[dataKey.ID()], k.last = dataKey, dataKey.ID()
+		k.keys[dataKey.ID()] = dataKey
+		k.last = dataKey.ID()
 	}
 	return k
 }
@@ -185,7 +186,8 @@ func (k *Keyring) found(cond store.Cond, holders map[string]*ecdh.PublicKey) (st
 	change, err := putKeys([]seal.Key{key}, holders, nil, cond)
 	if err == nil {
 		k.mu.Lock()
-		k.keys[1], k.last = key, 1
+		k.keys[1] = key
+		k.last = 1
 		k.mu.Unlock()
 	}
 	return change, err
@@ -232,7 +234,8 @@ func (k *Keyring) keysAt(snap *store.Snapshot) (keys []seal.Key, wraps map[uint3
 			return nil, nil, 0,
 				apierr.Unavailable("this controld has not received the cluster's data key yet; try again, or use another controld")
 		}
-		keys, wraps[d.ID] = append(keys, key), d.Wraps
+		keys = append(keys, key)
+		wraps[d.ID] = d.Wraps
 	}
 	return keys, wraps, revision, nil
 }

@@ -63,7 +63,8 @@ func (s *Server) Enter(ctx context.Context, r *wherryv1.EnterRequest) (*wherryv1
 			return nil, apierr.BadRequest("member id %q: must begin with the member's name, %s-", newID, p.Name)
 		}
 		s.cfg.Log.Warn("a member lost its data and is being rebuilt", "name", p.Name, "was", id.Member, "member", newID)
-		id.Replaces, id.Member = append(id.Replaces, id.Member), newID
+		id.Replaces = append(id.Replaces, id.Member)
+		id.Member = newID
 		if revision, err = s.identities.note(ctx, id, revision); err != nil {
 			return nil, err
 		}
@@ -245,7 +246,9 @@ func (r *roster) removable(ctx context.Context, id string) error {
 	var missing []string
 	for _, m := range all {
 		if m.ID == id {
-			there, leads, votes = true, m.Leader, m.Voter
+			there = true
+			leads = m.Leader
+			votes = m.Voter
 			continue
 		}
 		if !m.Voter {

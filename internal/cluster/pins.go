@@ -126,7 +126,8 @@ func (p *Pins) currentCAs(fresh bool) *pki.CAs {
 		}
 	}
 	if err == nil {
-		p.cas, p.casRev = cas, revision
+		p.cas = cas
+		p.casRev = revision
 	}
 	return p.cas
 }

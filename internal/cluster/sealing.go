@@ -85,7 +85,8 @@ func (s *resealer) sealAll(ctx context.Context) (uint64, error) {
 			break
 		}
 		n, err := s.reseal(ctx, batch)
-		if total += n; err != nil {
+		total += n
+		if err != nil {
 			return snap.Revision(), err
 		}
 		if snap, err = s.store.Snapshot(ctx, store.At{Level: store.Linearizable}); err != nil {
@@ -124,7 +125,8 @@ func stale(snap *store.Snapshot, newest uint32) (out []*api.Record, more bool) {
 			if !ok || seal.Is(open.Bytes) {
 				continue
 			}
-			if size += len(open.Bytes); len(out) > 0 && (len(out) == resealRecords || size > resealBytes) {
+			size += len(open.Bytes)
+			if len(out) > 0 && (len(out) == resealRecords || size > resealBytes) {
 				return out, true
 			}
 			out = append(out, open)

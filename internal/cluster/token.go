@@ -51,7 +51,8 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 		return nil, apierr.Internal(err)
 	}
 	stored := token.Stored(role, s.cfg.Now().Add(life).Truncate(time.Second))
-	if stored.Replace = r.GetReplace(); stored.Replace != "" {
+	stored.Replace = r.GetReplace()
+	if stored.Replace != "" {
 		if stored.ReplaceKey, err = replaceableKey(snap, role, stored.Replace); err != nil {
 			return nil, err
 		}

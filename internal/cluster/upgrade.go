@@ -93,7 +93,8 @@ func (s *Server) Upgrade(ctx context.Context, r *wherryv1.UpgradeRequest) (*wher
 		} else if err != nil {
 			return nil, err
 		}
-		resp.Level, resp.Possible = uint32(newest), uint32(newest)
+		resp.Level = uint32(newest)
+		resp.Possible = uint32(newest)
 		s.cfg.Log.Info("the cluster's level was raised; older versions can no longer be used", "user", u.Name, "level", newest)
 	}
 	return resp, s.survey.marked(ctx, newest)

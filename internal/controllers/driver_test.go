@@ -194,7 +194,8 @@ func (d *driver) observe() *store.Snapshot {
 	for d.revision < snap.Revision() {
 		w := must(d.c.store.Watch(d.c.t.Context(), store.Filter{}, d.revision))
 		events, upTo, err := w.Next(d.c.t.Context())
-		if w.Stop(); err != nil {
+		w.Stop()
+		if err != nil {
 			d.c.t.Fatal(err)
 		}
 		for _, e := range events {

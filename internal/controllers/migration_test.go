@@ -64,7 +64,8 @@ func TestMigrationRewritesObjects(t *testing.T) {
 		if !custom("Succeeded") || custom("Running") || !builtIn("Succeeded") || missing("Failed") {
 			t.Error("after 30 s, two migrations should have succeeded, and the third should still wait")
 		}
-		if pass(time.Minute); !missing("Failed") {
+		pass(time.Minute)
+		if !missing("Failed") {
 			t.Error("the migration of a missing resource has not failed")
 		}
 	})

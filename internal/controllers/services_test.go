@@ -127,7 +127,8 @@ func TestTopologyModeFollowsTheNodes(t *testing.T) {
 					}
 				}
 			}
-			if slices.Sort(got); !slices.Equal(got, zones) {
+			slices.Sort(got)
+			if !slices.Equal(got, zones) {
 				return fmt.Errorf("the hints are %q, want %q", got, zones)
 			}
 			return nil

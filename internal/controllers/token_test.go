@@ -25,7 +25,8 @@ func filled(c *cluster, name string) string {
 		if err != nil {
 			return err
 		}
-		if token = string(s.Data["token"]); token == "" {
+		token = string(s.Data["token"])
+		if token == "" {
 			return fmt.Errorf("%s holds %v", name, s.Data)
 		}
 		return nil

@@ -56,7 +56,8 @@ func (d *diff) drop(r *api.Record) {
 func (t *tracker) full(snap *store.Snapshot) diff {
 	var d diff
 	var own []*api.Record
-	t.own, t.named = map[api.Key][]api.Key{}, clusterWide()
+	t.own = map[api.Key][]api.Key{}
+	t.named = clusterWide()
 	for key := range t.named {
 		if r, ok := snap.Get(key); ok {
 			d.add(r)
@@ -90,7 +91,8 @@ func (t *tracker) full(snap *store.Snapshot) diff {
 func (t *tracker) delta(snap *store.Snapshot, events []store.Event) diff {
 	var d diff
 	var own []*api.Record
-	done, visited := map[api.Key]bool{}, map[api.Key]bool{}
+	done := map[api.Key]bool{}
+	visited := map[api.Key]bool{}
 	var changed bool                        // the references of the node's objects have changed
 	for i := len(events) - 1; i >= 0; i-- { // newest first: only the latest event of an object counts
 		e := events[i]
@@ -211,11 +213,14 @@ const maxDelta = 1 << 20
 // messages splits a diff into deltas that fit gRPC messages. More is set in every delta but the
 // last.
 func (t *tracker) messages(revision uint64, full bool, d diff) []*wherryv1.Delta {
-	out, size := []*wherryv1.Delta{{Revision: revision, Full: full}}, 0
+	out := []*wherryv1.Delta{{Revision: revision, Full: full}}
+	size := 0
 	withRoomFor := func(n int) *wherryv1.Delta {
-		if n += 128; size > 0 && size+n > maxDelta {
+		n += 128
+		if size > 0 && size+n > maxDelta {
 			out[len(out)-1].More = true
-			out, size = append(out, &wherryv1.Delta{Revision: revision, Full: full}), 0
+			out = append(out, &wherryv1.Delta{Revision: revision, Full: full})
+			size = 0
 		}
 		size += n
 		return out[len(out)-1]

@@ -32,7 +32,8 @@ type lag struct {
 // receiveLocked records a sign of life. The time for which the node was away does not count as lag.
 func (l *lag) receiveLocked() {
 	if time.Since(l.heard) > lagValidFor {
-		l.since, l.confirmed = time.Time{}, false
+		l.since = time.Time{}
+		l.confirmed = false
 	}
 	l.heard = time.Now()
 }
@@ -51,9 +52,11 @@ func (l *lag) heartbeat(applied uint64, problem string) {
 	l.problem = problem
 	switch {
 	case applied >= l.sent:
-		l.since, l.confirmed = time.Time{}, true
+		l.since = time.Time{}
+		l.confirmed = true
 	case l.since.IsZero() || applied >= l.awaited:
-		l.awaited, l.since = l.sent, time.Now()
+		l.awaited = l.sent
+		l.since = time.Now()
 	}
 }
 
@@ -68,11 +71,14 @@ func (l *lag) compute() {
 func (l *lag) computed(revision uint64, empty bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.computing = (time.Time{}); empty {
+	l.computing = (time.Time{})
+	if empty {
 		return
 	}
-	if l.sent = revision; l.since.IsZero() {
-		l.awaited, l.since = revision, time.Now()
+	l.sent = revision
+	if l.since.IsZero() {
+		l.awaited = revision
+		l.since = time.Now()
 	}
 }
 
@@ -106,7 +112,8 @@ func (l *lag) recordVitals(h *wherryv1.Heartbeat) {
 	if l.vitals.SkewSince.IsZero() || (skew-l.vitals.Skew).Abs() >= assignment.MaxSkew {
 		l.vitals.SkewSince = time.Now()
 	}
-	l.vitals.Skew, l.vitals.FullClaims = skew, h.GetFullClaims()
+	l.vitals.Skew = skew
+	l.vitals.FullClaims = h.GetFullClaims()
 }
 
 // Vitals returns the recent heartbeats, by node.

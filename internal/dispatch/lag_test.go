@@ -22,7 +22,8 @@ func TestLag(t *testing.T) {
 			l.heartbeat(10*(1-min(i, 1)), "")
 		}, (steps - 2) * step},
 		"a delta is never ready": {func(l *lag, i uint64) {
-			if l.heartbeat(10, ""); i == 0 {
+			l.heartbeat(10, "")
+			if i == 0 {
 				l.compute()
 			}
 		}, (steps - 1) * step},

@@ -40,7 +40,8 @@ func resolvePeers(s *store.Snapshot, p *networkingv1.NetworkPolicy) *networkingv
 	out := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name, UID: p.UID}}
 	out.Spec = networkingv1.NetworkPolicySpec{PodSelector: p.Spec.PodSelector, PolicyTypes: p.Spec.PolicyTypes}
 	omit := func(format string, limit int) *networkingv1.NetworkPolicy {
-		out.Spec.Ingress, out.Spec.Egress = nil, nil
+		out.Spec.Ingress = nil
+		out.Spec.Egress = nil
 		out.Annotations = map[string]string{assignment.RulesOmitted: fmt.Sprintf(format, limit)}
 		return out
 	}
@@ -52,7 +53,8 @@ func resolvePeers(s *store.Snapshot, p *networkingv1.NetworkPolicy) *networkingv
 	for _, r := range p.Spec.Ingress {
 		if peers, ok := peerAddresses(s, p.Namespace, r.From); ok {
 			resolved := networkingv1.NetworkPolicyIngressRule{Ports: r.Ports, From: peers}
-			if size += resolved.Size(); size > maxPolicyBytes {
+			size += resolved.Size()
+			if size > maxPolicyBytes {
 				return omit(tooLarge, maxPolicyBytes>>20)
 			}
 			out.Spec.Ingress = append(out.Spec.Ingress, resolved)
@@ -60,7 +62,8 @@ func resolvePeers(s *store.Snapshot, p *networkingv1.NetworkPolicy) *networkingv
 	}
 	for _, r := range p.Spec.Egress {
 		for resolved := range egress(s, p.Namespace, r) {
-			if size += resolved.Size(); size > maxPolicyBytes {
+			size += resolved.Size()
+			if size > maxPolicyBytes {
 				return omit(tooLarge, maxPolicyBytes>>20)
 			}
 			out.Spec.Egress = append(out.Spec.Egress, resolved)

@@ -158,7 +158,8 @@ func TestMessagesAreBounded(t *testing.T) {
 	list, count := c.tracker.messages(1, false, d), 0
 	for i, m := range list {
 		n := len(m.GetPut()) + len(m.GetRemove())
-		if count += n; n > 1 && proto.Size(m) > maxDelta || m.GetMore() != (i < len(list)-1) {
+		count += n
+		if n > 1 && proto.Size(m) > maxDelta || m.GetMore() != (i < len(list)-1) {
 			t.Errorf("message %d has %d changes in %d bytes, more: %v", i, n, proto.Size(m), m.GetMore())
 		}
 	}

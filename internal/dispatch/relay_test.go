@@ -33,7 +33,8 @@ func TestNodesThatReachOnlyAFollowerAreHeardOf(t *testing.T) {
 		fails, sent := 2, 0
 		go func() {
 			done <- follower.RelayHeartbeats(ctx, func(ctx context.Context, r *wherryv1.RelayRequest) error {
-				if fails--; fails >= 0 {
+				fails--
+				if fails >= 0 {
 					return errors.New("cut")
 				}
 				sent++

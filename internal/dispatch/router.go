@@ -68,7 +68,8 @@ func (r *router) unsubscribe(in *inbox) {
 	}
 	var stop func()
 	if len(r.inboxes) == 0 {
-		stop, r.stop = r.stop, nil
+		stop = r.stop
+		r.stop = nil
 	}
 	r.mu.Unlock()
 	if stop != nil {
@@ -88,7 +89,8 @@ func (r *router) startLocked(ctx context.Context) error {
 	}
 	var running sync.WaitGroup
 	inboxes := map[string][]*inbox{} // for this watch only: the previous watch may still be ending
-	r.inboxes, r.stop = inboxes, func() { w.Stop(); running.Wait() }
+	r.inboxes = inboxes
+	r.stop = func() { w.Stop(); running.Wait() }
 	running.Go(func() {
 		defer w.Stop()
 		err := r.follow(ctx, w, inboxes)
@@ -139,7 +141,8 @@ func (r *router) route(snap *store.Snapshot, events []store.Event, upTo uint64) 
 		switch k := assignment.KindOf(e.Key().Resource); {
 		case k == nil:
 		case k.To == assignment.Host && !policies:
-			was, is := hostOf(e.Old), hostOf(e.New)
+			was := hostOf(e.Old)
+			is := hostOf(e.New)
 			if is != "" {
 				b.byNode[is] = append(b.byNode[is], e)
 			}
@@ -170,9 +173,11 @@ func deliver(list []*inbox, b *batch, err error) {
 		switch {
 		case in.err != nil:
 		case err != nil:
-			in.batches, in.err = nil, err
+			in.batches = nil
+			in.err = err
 		case len(in.batches) == maxBatches:
-			in.batches, in.err = nil, apierr.Expired("the session of node %q is too far behind", in.node)
+			in.batches = nil
+			in.err = apierr.Expired("the session of node %q is too far behind", in.node)
 		default:
 			in.batches = append(in.batches, b)
 		}
@@ -189,14 +194,16 @@ func (in *inbox) next(ctx context.Context, after uint64) (events []store.Event, 
 			return nil, 0, ctx.Err()
 		}
 		in.mu.Lock()
-		batches, err := in.batches, in.err
+		batches := in.batches
+		err := in.err
 		in.batches = nil
 		in.mu.Unlock()
 		if err != nil {
 			return nil, 0, err
 		}
 		for _, b := range batches {
-			events, upTo = append(append(events, b.all...), b.byNode[in.node]...), b.upTo
+			events = append(append(events, b.all...), b.byNode[in.node]...)
+			upTo = b.upTo
 		}
 		events = slices.DeleteFunc(events, func(e store.Event) bool { return e.Revision <= after })
 	}

@@ -66,7 +66,12 @@ func (r *rules) update(change func()) {
 // begin starts a new session, whose assignment is sent from the beginning.
 func (r *rules) begin() {
 	r.lag.hello()
-	r.update(func() { r.heard, r.seen, r.sent, r.applied = time.Now(), 0, 0, 0 })
+	r.update(func() {
+		r.heard = time.Now()
+		r.seen = 0
+		r.sent = 0
+		r.applied = 0
+	})
 }
 
 // wasSent records that the node was sent its assignment up to a revision, with the changes in d.
@@ -163,7 +168,8 @@ func (s *Server) notOffered(ctx context.Context, namespace string, pod types.UID
 	offering := map[api.Key]bool{} // the slices that offer the pod
 	look := func(r *api.Record) error {
 		offered, err := offers(snap, r, pod)
-		if delete(offering, r.Key); offered {
+		delete(offering, r.Key)
+		if offered {
 			offering[r.Key] = true
 		}
 		revision = max(revision, r.Revision)

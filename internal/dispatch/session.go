@@ -268,7 +268,8 @@ func (se *session) follow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t, from := newTracker(se.node, &se.s.encoder), first.Revision()
+	t := newTracker(se.node, &se.s.encoder)
+	from := first.Revision()
 	se.rules.lag.compute()
 	all := t.full(first)
 	se.rules.lag.computed(from, false)

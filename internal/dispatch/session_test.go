@@ -259,7 +259,8 @@ func TestAssignment(t *testing.T) {
 		want := strings.Fields(st.want)
 		slices.Sort(got)
 		slices.Sort(want)
-		if got = slices.Compact(got); !slices.Equal(got, want) {
+		got = slices.Compact(got)
+		if !slices.Equal(got, want) {
 			t.Errorf("%s: %q, want %q", st.name, got, want)
 		}
 	}

@@ -89,7 +89,8 @@ func (r *reports) putNode(ctx context.Context, report *corev1.Node) {
 func (r *reports) putEvent(ctx context.Context, e *corev1.Event) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.events = append(r.events, e); len(r.events) > maxEvents {
+	r.events = append(r.events, e)
+	if len(r.events) > maxEvents {
 		r.events = r.events[1:]
 		r.dropped++
 	}
@@ -145,8 +146,10 @@ func refusal(node string, err error) *corev1.Event {
 
 func (r *reports) storeEvents(ctx context.Context) (more bool) {
 	r.mu.Lock()
-	batch, dropped := r.events, r.dropped
-	r.events, r.dropped = nil, 0
+	batch := r.events
+	dropped := r.dropped
+	r.events = nil
+	r.dropped = 0
 	if len(batch) == 0 || ctx.Err() != nil {
 		r.writing["events"] = false
 		r.mu.Unlock()
@@ -175,7 +178,8 @@ func (r *reports) wait() {
 // work stores one pod's pending statuses until the queue is empty. It retries temporary
 // failures a few times and then gives up, because the node resends the status.
 func (r *reports) work(ctx context.Context, uid string) {
-	retry, failures := backoff.Backoff{First: firstPause, Last: lastPause}, 0
+	retry := backoff.Backoff{First: firstPause, Last: lastPause}
+	failures := 0
 	for {
 		r.mu.Lock()
 		m := r.newest[uid]
@@ -254,7 +258,8 @@ func (r *reports) write(ctx context.Context, m *wherryv1.PodStatus) error {
 	if !m.GetTerminated() {
 		return nil
 	}
-	zero, uid := int64(0), types.UID(m.GetUid())
+	zero := int64(0)
+	uid := types.UID(m.GetUid())
 	return r.se.writer.Delete(ctx, api.Key{Resource: "pods", Namespace: m.GetNamespace(), Name: m.GetName()},
 		metav1.DeleteOptions{GracePeriodSeconds: &zero, Preconditions: &metav1.Preconditions{UID: &uid}})
 }

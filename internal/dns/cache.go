@@ -73,15 +73,18 @@ func (c *cache) put(key question, m *dns.Msg, now time.Time) {
 func (c *cache) evictLocked(now time.Time) {
 	var oldest question
 	var at time.Time
-	n, dropped := 0, false
+	n := 0
+	dropped := false
 	for k, e := range c.m {
 		if !now.Before(e.expire) {
 			delete(c.m, k)
 			dropped = true
 		} else if at.IsZero() || e.expire.Before(at) {
-			oldest, at = k, e.expire
+			oldest = k
+			at = e.expire
 		}
-		if n++; n == evictLook {
+		n++
+		if n == evictLook {
 			break
 		}
 	}

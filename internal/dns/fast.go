@@ -75,12 +75,16 @@ func (q *query) parse(msg []byte) bool {
 		return false
 	}
 	word := func(at int) uint16 { return binary.BigEndian.Uint16(msg[at:]) }
-	q.id, q.flags, q.name = word(0), word(2), parseName(msg[headerSize:])
+	q.id = word(0)
+	q.flags = word(2)
+	q.name = parseName(msg[headerSize:])
 	end := headerSize + len(q.name) + 4
 	if q.flags&^(flagRD|flagAD|flagCD) != 0 || word(4) != 1 || word(6) != 0 || word(8) != 0 || q.name == "" || len(msg) < end {
 		return false
 	}
-	q.question, q.qtype, q.limit = msg[headerSize:end], word(end-4), dns.MinMsgSize
+	q.question = msg[headerSize:end]
+	q.qtype = word(end - 4)
+	q.limit = dns.MinMsgSize
 	if q.qtype != dns.TypeA && q.qtype != dns.TypeAAAA || word(end-2) != dns.ClassINET {
 		return false
 	}
@@ -91,7 +95,9 @@ func (q *query) parse(msg []byte) bool {
 	if word(10) != 1 || len(msg) != end+optSize || msg[end] != 0 || word(end+1) != dns.TypeOPT || word(end+5) != 0 || word(end+9) != 0 {
 		return false
 	}
-	q.edns, q.ednsFlags, q.limit = true, word(end+7), min(max(q.limit, int(word(end+3))), maxUDP)
+	q.edns = true
+	q.ednsFlags = word(end + 7)
+	q.limit = min(max(q.limit, int(word(end+3))), maxUDP)
 	return true
 }
 
@@ -105,7 +111,8 @@ func parseName(b []byte) string {
 		case i == next && c > maxLabel:
 			return ""
 		case i == next:
-			name[i], next = '.', i+1+int(c)
+			name[i] = '.'
+			next = i + 1 + int(c)
 			if c == 0 {
 				return string(name[:next])
 			}
@@ -144,7 +151,8 @@ func (s *Server) fastReply(b, msg []byte) []byte {
 	if !exists {
 		flags |= dns.RcodeNameError
 	}
-	count, ttl := len(records)/size, uint32(s.cfg.TTL.Seconds())
+	count := len(records) / size
+	ttl := uint32(s.cfg.TTL.Seconds())
 	b = appendWords(b, q.id, flags, 1, uint16(count), oneIf(count == 0), oneIf(q.edns))
 	b = append(b, q.question...)
 	if count == 0 {
@@ -183,7 +191,8 @@ func (r *Records) lookup(name string) (records packed, exists, ok bool) {
 	case name == "":
 		return s.addresses, s.exists(), true
 	}
-	if name, label = cutLast(name); name == "" {
+	name, label = cutLast(name)
+	if name == "" {
 		records = s.host(label)
 	}
 	return records, records != "", true

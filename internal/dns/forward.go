@@ -155,7 +155,8 @@ func (f *forwarder) release(client netip.Addr) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.free++
-	if f.waiting[client]--; f.waiting[client] == 0 {
+	f.waiting[client]--
+	if f.waiting[client] == 0 {
 		delete(f.waiting, client)
 	}
 }
@@ -238,7 +239,8 @@ func (f *forwarder) exchange(ctx context.Context, u *upstream, key question, q d
 	defer cancel()
 	m := new(dns.Msg)
 	m.Id = dns.Id()
-	m.RecursionDesired, m.CheckingDisabled = key.rd, key.cd
+	m.RecursionDesired = key.rd
+	m.CheckingDisabled = key.cd
 	m.Question = []dns.Question{q}
 	m.SetEdns0(ednsUDP, key.do)
 	got, err := once(ctx, "udp", u, m)

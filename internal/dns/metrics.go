@@ -45,7 +45,8 @@ func NewMetrics(r *prometheus.Registry) *Metrics {
 	in := telemetry.Histogram("coredns_dns_request_size_bytes", "server zone proto", "Size of queries.").Histograms(r, sizes)
 	out := telemetry.Histogram("coredns_dns_response_size_bytes", "server zone proto", "Size of responses.").Histograms(r, sizes)
 	for i, p := range protocols {
-		m.in[i], m.out[i] = in.WithLabelValues(serverLabel, zoneLabel, p), out.WithLabelValues(serverLabel, zoneLabel, p)
+		m.in[i] = in.WithLabelValues(serverLabel, zoneLabel, p)
+		m.out[i] = out.WithLabelValues(serverLabel, zoneLabel, p)
 	}
 	telemetry.Counter("coredns_dns_requests_total", "server zone proto family type", "DNS queries.").Read(r, m.readRequests)
 	telemetry.Counter("coredns_dns_responses_total", "server zone rcode", "DNS responses.").Read(r, func(emit telemetry.Emit) {

@@ -62,7 +62,8 @@ func (p packed) unpack() []netip.Addr {
 	for len(p) > 0 {
 		end := dataAt + int(p[dataAt-1])
 		a, _ := netip.AddrFromSlice([]byte(p[dataAt:end]))
-		out, p = append(out, a), p[end:]
+		out = append(out, a)
+		p = p[end:]
 	}
 	return out
 }

@@ -128,7 +128,8 @@ func compile(s Service) *service {
 		return c
 	}
 	var all []netip.Addr
-	addresses, ports := map[string][]netip.Addr{}, map[string][]Port{}
+	addresses := map[string][]netip.Addr{}
+	ports := map[string][]Port{}
 	for _, ep := range s.Endpoints {
 		if !ep.Ready && !s.PublishNotReady || !ep.Address.IsValid() {
 			continue
@@ -138,7 +139,8 @@ func compile(s Service) *service {
 			if name == "" {
 				name = dashed(ep.Address.Unmap())
 			}
-			all, ports[name] = append(all, ep.Address), append(ports[name], lowerPorts(ep.Ports)...)
+			all = append(all, ep.Address)
+			ports[name] = append(ports[name], lowerPorts(ep.Ports)...)
 		}
 		addresses[name] = append(addresses[name], ep.Address)
 	}
@@ -149,9 +151,11 @@ func compile(s Service) *service {
 		c.hosts = append(c.hosts, host{name, pack(addresses[name]), unique(ports[name])})
 	}
 	if s.Headless {
-		c.headless, c.addresses = true, pack(all)
+		c.headless = true
+		c.addresses = pack(all)
 	} else {
-		c.addresses, c.ports = pack(s.ClusterIPs), lowerPorts(s.Ports)
+		c.addresses = pack(s.ClusterIPs)
+		c.ports = lowerPorts(s.Ports)
 	}
 	return c
 }
@@ -233,7 +237,8 @@ func lowerPorts(in []Port) []Port {
 	out := slices.Clone(in)
 	for i, p := range out {
 		p.Protocol = cmp.Or(p.Protocol, "tcp")
-		out[i].Name, out[i].Protocol = strings.ToLower(p.Name), strings.ToLower(p.Protocol)
+		out[i].Name = strings.ToLower(p.Name)
+		out[i].Protocol = strings.ToLower(p.Protocol)
 	}
 	return out
 }

@@ -96,7 +96,8 @@ func (c ResolvConf) limited() (ResolvConf, []string) {
 		said = append(said, "Nameserver limits were exceeded, some nameservers have been omitted, the applied nameserver line is: "+
 			strings.Join(c.Nameservers, " "))
 	}
-	keep, chars := 0, 0
+	keep := 0
+	chars := 0
 	for _, s := range c.Searches {
 		if keep == maxSearches || chars+len(s) > maxSearchChars {
 			break
@@ -194,7 +195,9 @@ func ParseResolvConf(r io.Reader) (ResolvConf, error) {
 			c.Options = append(c.Options, f[1:]...)
 		}
 	}
-	c.Nameservers, c.Searches, c.Options = unique(c.Nameservers), unique(c.Searches), unique(c.Options)
+	c.Nameservers = unique(c.Nameservers)
+	c.Searches = unique(c.Searches)
+	c.Options = unique(c.Options)
 	return c, nil
 }
 
@@ -204,7 +207,8 @@ func unique[T comparable](in []T) []T {
 	seen := map[T]bool{}
 	for _, s := range in {
 		if !seen[s] {
-			out, seen[s] = append(out, s), true
+			out = append(out, s)
+			seen[s] = true
 		}
 	}
 	return out

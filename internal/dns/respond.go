@@ -26,7 +26,9 @@ func (s *Server) serve(ctx context.Context, w dns.ResponseWriter, req *dns.Msg, 
 		e.qtype = req.Question[0].Qtype
 	}
 	opt := req.IsEdns0()
-	e.dnssec, e.rcode, e.out = opt != nil && opt.Do(), m.Rcode, m.Len()
+	e.dnssec = opt != nil && opt.Do()
+	e.rcode = m.Rcode
+	e.out = m.Len()
 	s.cfg.Metrics.observe(e)
 	// If the client has gone, there is no one to report the error to.
 	_ = w.WriteMsg(m)
@@ -106,7 +108,8 @@ func (s *Server) question(ctx context.Context, m, req *dns.Msg, from netip.Addr)
 			return
 		}
 		if answer, ok := z.reverse(a); ok {
-			m.Authoritative, m.Answer = true, answer
+			m.Authoritative = true
+			m.Answer = answer
 			return
 		}
 		if !s.forward.available() {
@@ -128,8 +131,11 @@ func (s *Server) question(ctx context.Context, m, req *dns.Msg, from netip.Addr)
 
 // adopt copies an upstream's answer into m.
 func adopt(m, got *dns.Msg) {
-	m.Rcode, m.RecursionAvailable, m.AuthenticatedData = got.Rcode, got.RecursionAvailable, got.AuthenticatedData
-	m.Answer, m.Ns = got.Answer, got.Ns
+	m.Rcode = got.Rcode
+	m.RecursionAvailable = got.RecursionAvailable
+	m.AuthenticatedData = got.AuthenticatedData
+	m.Answer = got.Answer
+	m.Ns = got.Ns
 	own := m.Extra
 	m.Extra = nil
 	for _, rr := range got.Extra {
@@ -166,19 +172,24 @@ func (s *Server) cluster(ctx context.Context, m, req *dns.Msg, labels []string, 
 	}
 	m.Authoritative = true
 	r := z.answer(labels)
-	m.Rcode, m.Answer = r.rcode, r.answer
+	m.Rcode = r.rcode
+	m.Answer = r.answer
 	extra := r.extra
 	for n := 0; r.chase != ""; n++ {
 		if n == maxChain {
-			m.Rcode, m.Answer = dns.RcodeServerFailure, nil // the aliases form a loop
+			// The aliases form a loop.
+			m.Rcode = dns.RcodeServerFailure
+			m.Answer = nil
 			return
 		}
 		target := r.chase
 		if labels, spelt, ok := cut(target, s.domain); ok {
 			next := *z
-			next.name, next.domain = target, spelt
+			next.name = target
+			next.domain = spelt
 			r = next.answer(labels)
-			m.Rcode, m.Answer = r.rcode, append(m.Answer, r.answer...)
+			m.Rcode = r.rcode
+			m.Answer = append(m.Answer, r.answer...)
 			continue
 		}
 		if !s.chaseOutside(ctx, m, req, target, from) {
@@ -202,10 +213,12 @@ func (s *Server) chaseOutside(ctx context.Context, m, req *dns.Msg, target strin
 	q.Name = target
 	got, err := s.forward.ask(ctx, req, q, from)
 	if err != nil {
-		m.Rcode, m.Answer = dns.RcodeServerFailure, nil
+		m.Rcode = dns.RcodeServerFailure
+		m.Answer = nil
 		return false
 	}
-	m.Rcode, m.Answer = got.Rcode, append(m.Answer, got.Answer...)
+	m.Rcode = got.Rcode
+	m.Answer = append(m.Answer, got.Answer...)
 	m.Ns = got.Ns
 	return false
 }

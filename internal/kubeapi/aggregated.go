@@ -70,7 +70,8 @@ func (c *call) serveAggregated(to webhook.Server) error {
 // subresource returns the request's path, cut off after the subresource. As in Kubernetes, longer paths need
 // the same permission as the subresource.
 func (c *call) subresource() path {
-	p, at := c.path, *c.r.URL
+	p := c.path
+	at := *c.r.URL
 	const longest = 10 // "", apis, GROUP, VERSION, watch, namespaces, NS, RESOURCE, NAME, SUBRESOURCE
 	parts := strings.SplitN(at.Path, "/", longest+1)
 	for parts = parts[:min(len(parts), longest)]; !p.resource && len(parts) > 4; parts = parts[:len(parts)-1] {
@@ -90,10 +91,13 @@ func (c *call) forward(to webhook.Server) error {
 	if err != nil {
 		return err
 	}
-	at.Path, at.RawPath, at.RawQuery = c.r.URL.Path, c.r.URL.RawPath, c.r.URL.RawQuery
+	at.Path = c.r.URL.Path
+	at.RawPath = c.r.URL.RawPath
+	at.RawQuery = c.r.URL.RawQuery
 	p := &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
-			r.Out.URL, r.Out.Host = at, at.Host
+			r.Out.URL = at
+			r.Out.Host = at.Host
 			dropCredentials(r.Out.Header)
 			aggregation.Identify(r.Out.Header, c.user)
 		},

@@ -100,7 +100,8 @@ func TestTypedClient(t *testing.T) {
 					t.Errorf("a list item has the kind %s", m.Kind)
 				}
 			}
-			if opts.Continue = page.Continue; opts.Continue == "" {
+			opts.Continue = page.Continue
+			if opts.Continue == "" {
 				break
 			}
 			if page.RemainingItemCount == nil || *page.RemainingItemCount != int64(8-len(names)) {

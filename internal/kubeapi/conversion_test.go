@@ -66,7 +66,8 @@ func (c *converter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			out.Result = metav1.Status{Status: metav1.StatusFailure, Message: err.Error()}
 			break
 		}
-		if obj["apiVersion"] = review.Request.DesiredAPIVersion; obj["apiVersion"] == "example.com/v2" {
+		obj["apiVersion"] = review.Request.DesiredAPIVersion
+		if obj["apiVersion"] == "example.com/v2" {
 			host, ok := obj["host"].(string)
 			if !ok {
 				c.empty.Store(true)

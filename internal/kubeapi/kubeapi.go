@@ -277,7 +277,8 @@ func (c *call) serveResource() error {
 // bodies: whether the user is authorized, and whether the resource supports the
 // verb.
 func (c *call) allowed() error {
-	t, verb := c.path.Target, c.path.verb
+	t := c.path.Target
+	verb := c.path.verb
 	if verb == "" {
 		return errMethod()
 	}

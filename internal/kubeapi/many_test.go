@@ -60,7 +60,8 @@ func TestManyCustomResources(t *testing.T) {
 			}
 			seen++
 		}
-		if next = page.Metadata.Continue; next == "" {
+		next = page.Metadata.Continue
+		if next == "" {
 			break
 		}
 		if left := page.Metadata.RemainingItemCount; left == nil || *left != int64(n-seen) {

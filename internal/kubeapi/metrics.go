@@ -82,7 +82,8 @@ func metricsHandler(reg *prometheus.Registry) http.Handler {
 // observe records a finished request.
 func (m *metrics) observe(c *call, took time.Duration) {
 	k := kindOf(c)
-	k.code, k.long = c.w.status, c.long
+	k.code = c.w.status
+	k.long = c.long
 	s := m.seriesOf(k)
 	s.total.Inc()
 	if s.terminated != nil {
@@ -117,7 +118,8 @@ func (m *metrics) seriesOf(k kindOfRequest) *series {
 	code := strconv.Itoa(k.code)
 	s = &series{total: m.total.WithLabelValues(k.labels(k.dryRun, code)...)}
 	if !k.long {
-		s.duration, s.sli = m.duration.WithLabelValues(k.labels(k.dryRun)...), m.sli.WithLabelValues(k.labels()...)
+		s.duration = m.duration.WithLabelValues(k.labels(k.dryRun)...)
+		s.sli = m.sli.WithLabelValues(k.labels()...)
 		// A disruption budget refuses an eviction with 429 too.
 		if k.code == http.StatusGatewayTimeout || k.code == http.StatusTooManyRequests && k.subresource != "eviction" {
 			s.terminated = m.terminated.WithLabelValues(k.labels(code)...)
@@ -141,7 +143,10 @@ func kindOf(c *call) kindOfRequest {
 		out.resource = "other"
 		return out
 	}
-	out.group, out.version, out.resource, out.scope = k.Group, k.Version, k.Resource, "cluster"
+	out.group = k.Group
+	out.version = k.Version
+	out.resource = k.Resource
+	out.scope = "cluster"
 	if sub, ok := k.Subresource(p.Subresource); ok {
 		out.subresource = sub.Name
 	} else if p.Subresource != "" {

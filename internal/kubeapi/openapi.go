@@ -60,9 +60,11 @@ func (c *call) openAPI(parts []string) error {
 }
 
 func (c *call) openAPIv2(o OpenAPI) error {
-	contentType, get := api.MediaJSON, o.V2
+	contentType := api.MediaJSON
+	get := o.V2
 	if proto, ok := wantsProto(c.r.Header.Get("Accept"), "v2"); ok {
-		contentType, get = proto, o.V2Proto
+		contentType = proto
+		get = o.V2Proto
 	}
 	doc, hash, err := get()
 	if err != nil {
@@ -121,9 +123,11 @@ func (c *call) openAPIv3(o OpenAPI, path string) error {
 		c.w.Header().Set("Cache-Control", "public, immutable")
 		c.w.Header().Set("Expires", time.Now().AddDate(1, 0, 0).UTC().Format(http.TimeFormat))
 	}
-	contentType, get := api.MediaJSON, o.V3
+	contentType := api.MediaJSON
+	get := o.V3
 	if proto, ok := wantsProto(c.r.Header.Get("Accept"), "v3"); ok {
-		contentType, get = proto, o.V3Proto
+		contentType = proto
+		get = o.V3Proto
 	}
 	doc, err := get(path)
 	if err != nil { // not found, if the last kind of the document has just been removed

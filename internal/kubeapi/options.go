@@ -101,7 +101,8 @@ func (c *call) writeOptions(pt types.PatchType) (api.WriteOptions, error) {
 	if err := metav1.Convert_url_Values_To_v1_PatchOptions(&q, &o, nil); err != nil {
 		return api.WriteOptions{}, apierr.BadRequest("%w", err)
 	}
-	kind, errs := "PatchOptions", field.ErrorList(nil)
+	kind := "PatchOptions"
+	errs := field.ErrorList(nil)
 	switch c.path.verb {
 	case "create":
 		kind = "CreateOptions"

@@ -54,7 +54,8 @@ func TestFrontendsAgreeOfEveryKind(t *testing.T) {
 		x, y := http.do(t, s), rpc.do(t, s)
 		x.list.ResourceVersion, y.list.ResourceVersion = "", "" // the clusters have different revisions
 		if hx, gx := x.String(), y.String(); hx != gx {
-			if differ++; differ < 8 {
+			differ++
+			if differ < 8 {
 				t.Errorf("%s of %s as %q:\nHTTP answers\n%s\ngRPC answers\n%s", s.verb, s.at, s.user, indented(hx), indented(gx))
 			}
 		}

@@ -35,29 +35,36 @@ func parsePath(method string, u *url.URL) path {
 	full := u.Path
 	var p path
 	if before, rest, ok := cutProxy(u.Path); ok {
-		full, p.rest = before, rest
+		full = before
+		p.rest = rest
 		// Encoded slashes in the rest must stay encoded.
-		if _, p.rawRest, ok = cutProxy(u.EscapedPath()); !ok {
+		_, p.rawRest, ok = cutProxy(u.EscapedPath())
+		if !ok {
 			p.rawRest = ""
 		}
 	}
 	parts := strings.Split(strings.Trim(full, "/"), "/")
 	switch {
 	case len(parts) >= 3 && parts[0] == "api":
-		p.Version, parts = parts[1], parts[2:]
+		p.Version = parts[1]
+		parts = parts[2:]
 	case len(parts) >= 4 && parts[0] == "apis":
-		p.Group, p.Version, parts = parts[1], parts[2], parts[3:]
+		p.Group = parts[1]
+		p.Version = parts[2]
+		parts = parts[3:]
 	default:
 		return path{routes: u.Path == routing.FeedPath}
 	}
 	watch := false
 	if parts[0] == "watch" && len(parts) > 1 {
-		watch, parts = true, parts[1:]
+		watch = true
+		parts = parts[1:]
 	}
 	if parts[0] == "namespaces" && len(parts) > 2 && p.Group == "" && (parts[2] == "status" || parts[2] == "finalize") && len(parts) == 3 {
 		// The path names a subresource of the namespace itself.
 	} else if parts[0] == "namespaces" && len(parts) > 2 {
-		p.Namespace, parts = parts[1], parts[2:]
+		p.Namespace = parts[1]
+		parts = parts[2:]
 	}
 	if slices.Contains(parts, "") {
 		return path{}

@@ -37,7 +37,8 @@ func (p *pool) give(who string, n int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.free += n
-	if p.taken[who] -= n; p.taken[who] == 0 {
+	p.taken[who] -= n
+	if p.taken[who] == 0 {
 		delete(p.taken, who)
 	}
 }

@@ -193,7 +193,8 @@ func (c *call) warnings() {
 		if slices.Contains(c.warn[:i], text) {
 			continue
 		}
-		if used += len(text); used > maxWarnings {
+		used += len(text)
+		if used > maxWarnings {
 			return
 		}
 		text = strings.Join(strings.Fields(text), " ") // a header cannot contain line breaks

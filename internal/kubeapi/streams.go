@@ -24,7 +24,8 @@ import (
 
 // serveStream serves a pod's log, exec, attach and portforward.
 func (c *call) serveStream() error {
-	t, verb := c.path.Target, c.path.streamVerb()
+	t := c.path.Target
+	verb := c.path.streamVerb()
 	switch {
 	case t.Namespace == "":
 		return errNotServed()
@@ -148,7 +149,8 @@ func (c *call) log() error {
 	if err := rc.Flush(); err != nil {
 		return err
 	}
-	buf, midLine := make([]byte, 32<<10), false
+	buf := make([]byte, 32<<10)
+	midLine := false
 	for {
 		n, err := r.Read(buf)
 		if n > 0 {

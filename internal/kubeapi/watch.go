@@ -127,7 +127,9 @@ func (c *call) frames(ctx context.Context, stream api.Stream, f render.Form, k *
 				if err != nil {
 					return errors.Join(err, to.last(f, err))
 				}
-				frames, events, size = append(frames, b), events[1:], size+len(b)
+				frames = append(frames, b)
+				events = events[1:]
+				size = size + len(b)
 				f.NoHeaders = true // column definitions are sent only once
 			}
 			if err := to.write(frames); err != nil {

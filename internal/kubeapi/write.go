@@ -15,7 +15,8 @@ import (
 
 // decode decodes the body of a create or update.
 func (c *call) decode(k *api.Kind, validation string) (runtime.Object, error) {
-	want, obj := k.GVK(), runtime.Object(nil)
+	want := k.GVK()
+	obj := runtime.Object(nil)
 	if sub, ok := k.Subresource(c.path.Subresource); ok {
 		want = k.Body(sub)
 		if sub.New != nil {

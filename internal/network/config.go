@@ -199,8 +199,12 @@ func validAddrs(field string, list []netip.Addr) error {
 
 // of returns c with only the ranges and local addresses of one family.
 func (c Config) of(f nft.Family) Config {
-	c.PodCIDRs, c.ClusterCIDRs, c.ServiceCIDRs = f.Prefixes(c.PodCIDRs), f.Prefixes(c.ClusterCIDRs), f.Prefixes(c.ServiceCIDRs)
-	c.LocalAddresses, c.Clients, c.Peers = f.Addrs(c.LocalAddresses), f.Prefixes(c.Clients), slices.Clone(c.Peers)
+	c.PodCIDRs = f.Prefixes(c.PodCIDRs)
+	c.ClusterCIDRs = f.Prefixes(c.ClusterCIDRs)
+	c.ServiceCIDRs = f.Prefixes(c.ServiceCIDRs)
+	c.LocalAddresses = f.Addrs(c.LocalAddresses)
+	c.Clients = f.Prefixes(c.Clients)
+	c.Peers = slices.Clone(c.Peers)
 	for i := range c.Peers {
 		c.Peers[i].PodCIDRs = f.Prefixes(c.Peers[i].PodCIDRs)
 	}

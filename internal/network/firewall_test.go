@@ -41,7 +41,8 @@ func blocked(ns, address string) (no bool, err error) {
 			return c.Close()
 		}
 		var late net.Error
-		if no = errors.As(err, &late) && late.Timeout(); no {
+		no = errors.As(err, &late) && late.Timeout()
+		if no {
 			return nil
 		}
 		return err

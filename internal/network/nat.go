@@ -38,7 +38,8 @@ func render(family nft.Family, cfg Config, w wanted) *nft.Table {
 	addDNS(t, cfg)
 	if tunnel {
 		t.Sets = append(t.Sets, family.AddrSet("remote-nodes", w.remote))
-		udp, port := nft.Is(nft.L4Proto, nft.Proto(protoUDP)), nft.Is(nft.DestinationPort, nft.Port(cfg.VXLANPort))
+		udp := nft.Is(nft.L4Proto, nft.Proto(protoUDP))
+		port := nft.Is(nft.DestinationPort, nft.Port(cfg.VXLANPort))
 		toRemote := nft.In("remote-nodes", nft.Fields(nft.DestinationAddr)...)
 		t.Chains = append(t.Chains, nft.Chain{
 			Name: "vxlan",

@@ -28,7 +28,8 @@ func (n *Network) MACs(own []netip.Addr) ([]string, error) {
 		if err != nil {
 			return nil, err
 		}
-		if links = append(links, l); l.Kind == "bond" {
+		links = append(links, l)
+		if l.Kind == "bond" {
 			all, err := n.links.Links()
 			if err != nil {
 				return nil, err
@@ -104,7 +105,8 @@ func addOutside(t *nft.Table, cfg Config, s senders, tunnel bool) {
 
 // fromOutside runs before any address is translated. The chains from-pods and vxlan check the packets of the links that it trusts.
 func fromOutside(family nft.Family, cfg Config, s senders, tunnel bool) nft.Chain {
-	accept, drop := nft.Do(nft.Verdict{Action: nft.Accept}), nft.Do(nft.Verdict{Action: nft.Drop})
+	accept := nft.Do(nft.Verdict{Action: nft.Accept})
+	drop := nft.Do(nft.Verdict{Action: nft.Drop})
 	dropRanges := func(list []netip.Prefix) (out []nft.Rule) {
 		for _, p := range list {
 			out = append(out, nft.Rule{nft.Within(nft.DestinationAddr, p), drop}, nft.Rule{nft.Within(nft.SourceAddr, p), drop})

@@ -107,13 +107,15 @@ func (w *wanted) addFamily(cfg Config, f facts, own netip.Prefix) error {
 		return fmt.Errorf("the pods' MTU is %d, but IPv6 needs %d: raise the MTU of the node's network", w.settings.mtu, minMTU6)
 	}
 	// A node without an address of the family uses the first address of its pod range, on the VXLAN device.
-	source, via := own.Addr(), viaVXLAN
+	source := own.Addr()
+	via := viaVXLAN
 	if a := sameFamily(cfg.Addresses, source); a.IsValid() {
 		uplink, err := f.holder(a)
 		if err != nil {
 			return err
 		}
-		source, via = a, uplink.Index
+		source = a
+		via = uplink.Index
 	}
 	w.settings.sources = append(w.settings.sources, source)
 	if source.Is4() { // with IPv6, a route through lo rejects all packets
@@ -138,7 +140,8 @@ func (w *wanted) addFamily(cfg Config, f facts, own netip.Prefix) error {
 }
 
 func (w *wanted) addPeer(cfg Config, f facts, own netip.Prefix, p Peer) error {
-	source, gateway := sameFamily(cfg.Addresses, own.Addr()), sameFamily(p.Addresses, own.Addr())
+	source := sameFamily(cfg.Addresses, own.Addr())
+	gateway := sameFamily(p.Addresses, own.Addr())
 	if at, onLink := f.segment(gateway); onLink && source.IsValid() && cfg.Encapsulation != EncapAlways {
 		w.direct = append(w.direct, gateway)
 		for _, r := range p.PodCIDRs {
@@ -163,7 +166,8 @@ func (w *wanted) addPeer(cfg Config, f facts, own netip.Prefix, p Peer) error {
 	w.forwards = append(w.forwards, link.Forward{Link: viaVXLAN, MAC: mac, Host: end})
 	for _, r := range p.PodCIDRs {
 		// No link has the gateway's address. For IPv6, the kernel allows such a gateway only if it is link-local.
-		if gateway = r.Addr(); gateway.Is6() {
+		gateway = r.Addr()
+		if gateway.Is6() {
 			gateway = netip.AddrFrom16([16]byte(append([]byte{0xfe, 0x80, 9: 0}, mac...)))
 		}
 		w.neighs = append(w.neighs, link.Neighbour{Link: viaVXLAN, Address: gateway, MAC: mac})
@@ -196,7 +200,9 @@ func (f facts) segment(a netip.Addr) (index int, onLink bool) {
 	best := -1
 	for _, r := range f.routes {
 		if r.Protocol != protocol && r.Destination.Contains(a) && r.Destination.Bits() > best {
-			best, index, onLink = r.Destination.Bits(), r.Link, !r.Gateway.IsValid()
+			best = r.Destination.Bits()
+			index = r.Link
+			onLink = !r.Gateway.IsValid()
 		}
 	}
 	return index, onLink

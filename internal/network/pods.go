@@ -87,7 +87,8 @@ func (n *Network) Attach(ctx context.Context, cfg PodConfig) (Pod, error) {
 func (n *Network) begin(cfg PodConfig) (p Pod, set settings, there bool, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if p, there = n.pods[cfg.ID]; there && len(cfg.Addresses) > 0 && !slices.Equal(cfg.Addresses, p.Addresses) {
+	p, there = n.pods[cfg.ID]
+	if there && len(cfg.Addresses) > 0 && !slices.Equal(cfg.Addresses, p.Addresses) {
 		return p, set, there, apierr.New(apierr.ErrConflict, "it has the addresses %v, not %v", p.Addresses, cfg.Addresses)
 	}
 	if !n.now.ready {
@@ -100,7 +101,8 @@ func (n *Network) begin(cfg PodConfig) (p Pod, set settings, there bool, err err
 		}
 	}
 	if p.NetNS == "" {
-		if p.NetNS = cfg.NetNS; p.NetNS == "" {
+		p.NetNS = cfg.NetNS
+		if p.NetNS == "" {
 			p.NetNS = n.pinPath(cfg.ID)
 		}
 	}

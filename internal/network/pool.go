@@ -20,7 +20,8 @@ type pool struct {
 // setRange changes the range. Addresses that are already assigned stay with their pods.
 func (p *pool) setRange(cidr netip.Prefix) {
 	if p.cidr != cidr {
-		p.cidr, p.last = cidr, netip.Addr{}
+		p.cidr = cidr
+		p.last = netip.Addr{}
 	}
 }
 
@@ -28,7 +29,8 @@ func (p *pool) setRange(cidr netip.Prefix) {
 // next free address.
 func (p *pool) take(id string, want netip.Addr) (netip.Addr, error) {
 	if p.byAddr == nil {
-		p.byAddr, p.byID = make(map[netip.Addr]string), make(map[string]netip.Addr)
+		p.byAddr = make(map[netip.Addr]string)
+		p.byID = make(map[string]netip.Addr)
 	}
 	if want.IsValid() {
 		if owner, ok := p.byAddr[want]; ok && owner != id {
@@ -55,7 +57,8 @@ func (p *pool) give(id string, a netip.Addr) {
 	if was, ok := p.byID[id]; ok {
 		delete(p.byAddr, was)
 	}
-	p.byAddr[a], p.byID[id] = id, a
+	p.byAddr[a] = id
+	p.byID[id] = a
 }
 
 func (p *pool) next() (netip.Addr, error) {
@@ -64,7 +67,8 @@ func (p *pool) next() (netip.Addr, error) {
 	}
 	a := p.last
 	for range len(p.byAddr) + 1 {
-		if a = a.Next(); !p.cidr.Contains(a.Next()) {
+		a = a.Next()
+		if !p.cidr.Contains(a.Next()) {
 			a = p.cidr.Addr().Next()
 		}
 		if _, taken := p.byAddr[a]; !taken {

@@ -34,7 +34,8 @@ func (n *Network) clean(p Pod, ranges []netip.Prefix) error {
 		if err != nil {
 			return err
 		}
-		s.ranges, s.used = ranges, keep
+		s.ranges = ranges
+		s.used = keep
 	}
 	for _, a := range p.Addresses {
 		s.used[a] = true

@@ -53,7 +53,8 @@ func TestAddressesAreCleanedBeforeReuse(t *testing.T) {
 			}
 			return false
 		})
-		if slices.Sort(got); err != nil || !slices.Equal(slices.Compact(got), want) {
+		slices.Sort(got)
+		if err != nil || !slices.Equal(slices.Compact(got), want) {
 			t.Errorf("%s: connections of the addresses %v, want %v: %v", when, got, want, err)
 		}
 	}

@@ -229,7 +229,8 @@ func TestPodCertificatesAreRenewed(t *testing.T) {
 		time.Sleep(certificateRetry)
 		p.want(3, "", first...)
 		second := issue(2)
-		if p.want(3, "", second...); first[3] == second[3] {
+		p.want(3, "", second...)
+		if first[3] == second[3] {
 			t.Error("the new certificate has the old key")
 		}
 		project(t, dir, source).want(0, "", second...) // after a reboot

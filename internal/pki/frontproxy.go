@@ -31,6 +31,8 @@ func (f *FrontProxy) Certificate(ca *Authority, now time.Time) (*tls.Certificate
 	if err != nil {
 		return nil, err
 	}
-	f.cert, f.signer, f.issued = &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, ca, now
+	f.cert = &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
+	f.signer = ca
+	f.issued = now
 	return f.cert, nil
 }

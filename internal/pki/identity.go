@@ -98,9 +98,11 @@ func ServerNames(given []string, addrs []netip.Addr, service netip.Addr, cluster
 func peerOf(c *x509.Certificate) Peer {
 	p := Peer{Role: User, User: c.Subject.CommonName, Groups: c.Subject.Organization, Key: Hash(c), Expires: c.NotAfter, Certificate: c}
 	if name, ok := strings.CutPrefix(p.User, memberPrefix); ok && slices.Contains(p.Groups, MembersGroup) {
-		p.Role, p.Name = Member, name
+		p.Role = Member
+		p.Name = name
 	} else if name, ok := strings.CutPrefix(p.User, nodePrefix); ok && slices.Contains(p.Groups, NodesGroup) {
-		p.Role, p.Name = Node, name
+		p.Role = Node
+		p.Name = name
 	}
 	return p
 }

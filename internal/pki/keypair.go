@@ -259,7 +259,8 @@ func (k *KeyPair) RenewCertificate(ctx context.Context, renew func(ctx context.C
 			if ctx.Err() == nil {
 				failed(fmt.Errorf("renew certificate: %w", err))
 			}
-			wait, retry = retry, min(2*retry, renewLast)
+			wait = retry
+			retry = min(2*retry, renewLast)
 		}
 		wallclock.Sleep(ctx, wait, k.adopted)
 	}

@@ -360,7 +360,8 @@ func TestKeepFresh(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 25*24*time.Hour)
 		defer cancel()
 		err = k.RenewCertificate(ctx, func(context.Context) ([]byte, error) {
-			if tries++; tries <= 3 {
+			tries++
+			if tries <= 3 {
 				return nil, errors.New("there is no leader")
 			}
 			return sign(t, a, key, NodeRequest("n1", nil, nil), time.Now()), nil

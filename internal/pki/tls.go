@@ -139,7 +139,8 @@ func (v *Verifier) signed(c *x509.Certificate, shown []*x509.Certificate, fresh 
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.cas != cas || len(v.ours) >= maxVerified {
-		v.cas, v.ours = cas, map[[sha256.Size]byte]bool{}
+		v.cas = cas
+		v.ours = map[[sha256.Size]byte]bool{}
 	}
 	v.ours[sum] = former
 	return former, nil

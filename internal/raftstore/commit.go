@@ -168,7 +168,8 @@ func (s *Store) propose() {
 			return
 		}
 		first := held
-		if held = nil; first == nil {
+		held = nil
+		if first == nil {
 			select {
 			case first = <-s.queue:
 			case <-s.ctx.Done():
@@ -187,11 +188,13 @@ func (s *Store) propose() {
 }
 
 func (s *Store) collect(first *proposal) (batch []*proposal, held *proposal) {
-	batch, size := []*proposal{first}, len(first.data)
+	batch = []*proposal{first}
+	size := len(first.data)
 	for len(batch) < s.cfg.Limits.EntryCommands {
 		select {
 		case p := <-s.queue:
-			if size += len(p.data); size > s.cfg.Limits.EntryBytes {
+			size += len(p.data)
+			if size > s.cfg.Limits.EntryBytes {
 				return batch, p
 			}
 			batch = append(batch, p)
@@ -206,7 +209,8 @@ func (s *Store) collect(first *proposal) (batch []*proposal, held *proposal) {
 // accepted or all callers have given up.
 func (s *Store) send(batch []*proposal) {
 	for try := 0; ; try++ {
-		if batch = take(batch); len(batch) == 0 {
+		batch = take(batch)
+		if len(batch) == 0 {
 			return
 		}
 		_, changed := s.Leadership()
@@ -239,7 +243,8 @@ func take(batch []*proposal) []*proposal {
 // apply proposes a batch as the leader and returns the proposals that may be retried.
 func (s *Store) apply(batch []*proposal) (retry []*proposal) {
 	if s.disk.Log.Full() {
-		if batch = s.ration(batch); len(batch) == 0 {
+		batch = s.ration(batch)
+		if len(batch) == 0 {
 			return nil
 		}
 	}

@@ -68,8 +68,10 @@ func TestCrashCluster(t *testing.T) {
 		c.cut(members)
 		c.killed(members)
 		stop()
-		if wg.Wait(); c.count() == before {
-			if empty++; empty > 3*rounds {
+		wg.Wait()
+		if c.count() == before {
+			empty++
+			if empty > 3*rounds {
 				t.Fatalf("no write succeeded in %d rounds", empty)
 			}
 		}
@@ -117,7 +119,8 @@ func (c *crash3) write(ctx context.Context, m *member, key string, answered func
 		value, padding := c.tried[key], c.writers.IntN(1000)
 		c.mu.Unlock()
 		_, err := m.Commit(ctx, storetest.Set(storetest.Key(key), fmt.Sprintf("%d %*d", value, padding, 0), store.Cond{}))
-		if answered(); err != nil {
+		answered()
+		if err != nil {
 			return
 		}
 		c.mu.Lock()

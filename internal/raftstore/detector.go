@@ -38,7 +38,8 @@ func (a *detector) stream(id string) (ended func()) {
 	return func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		if a.opened[id]--; a.opened[id] > 0 {
+		a.opened[id]--
+		if a.opened[id] > 0 {
 			return
 		}
 		delete(a.opened, id)
@@ -88,7 +89,8 @@ func (a *detector) run() {
 		wait := a.s.cfg.Timeouts.Lease
 		_, leader := a.s.raft.LeaderWithID()
 		if limit := a.silence(leader); limit > 0 && a.s.raft.State() == raft.Follower {
-			if wait = limit - time.Since(a.s.raft.LastContact()); wait <= 0 {
+			wait = limit - time.Since(a.s.raft.LastContact())
+			if wait <= 0 {
 				a.checkLeader(leader)
 				wait = a.s.cfg.Timeouts.Lease
 			}

@@ -151,7 +151,8 @@ func (d *diskState) look(at time.Time, took time.Duration, full bool) (report Di
 	slow := d.now.Slow
 	switch {
 	case took >= slowAfter:
-		slow, d.bad = true, at
+		slow = true
+		d.bad = at
 	case at.Sub(d.bad) >= healthyAfter:
 		slow = false
 	}

@@ -136,7 +136,8 @@ func openFixture(t *testing.T, file string) {
 				if e.Revision != next {
 					t.Fatalf("the watch gives revision %d, want %d", e.Revision, next)
 				}
-				if next++; e.Revision <= fixtureWrites && storetest.Text(e.New) != "value"+strconv.FormatUint(e.Revision-1, 10) {
+				next++
+				if e.Revision <= fixtureWrites && storetest.Text(e.New) != "value"+strconv.FormatUint(e.Revision-1, 10) {
 					t.Errorf("revision %d is %q", e.Revision, storetest.Text(e.New))
 				}
 			}

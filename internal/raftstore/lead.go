@@ -153,7 +153,8 @@ func (s *Store) whileLeads(ctx context.Context, id string) (context.Context, con
 			if !wake.Wait(ctx, changed, nil) {
 				return
 			}
-			if now, changed = s.Leadership(); now.ID != id {
+			now, changed = s.Leadership()
+			if now.ID != id {
 				cancel()
 				return
 			}

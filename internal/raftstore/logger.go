@@ -66,7 +66,8 @@ func (q *quiet) pass(what string, now time.Time) (held int, ok bool) {
 		r.held++
 		return 0, false
 	}
-	held, r.held = r.held, 0
+	held = r.held
+	r.held = 0
 	r.next = now.Add(r.pause.Next())
 	return held, true
 }

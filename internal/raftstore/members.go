@@ -181,7 +181,8 @@ func (s *Store) changeHere(ctx context.Context, m *wherryv1.ChangeRequest) error
 }
 
 func (s *Store) add(ctx context.Context, now *raft.Server, m *wherryv1.AddMember) error {
-	id, address := raft.ServerID(m.GetId()), raft.ServerAddress(m.GetAddress())
+	id := raft.ServerID(m.GetId())
+	address := raft.ServerAddress(m.GetAddress())
 	switch {
 	case now == nil && m.GetMove():
 		return apierr.NotFound("members", m.GetId()) // it was removed, and must not return by itself

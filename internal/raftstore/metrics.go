@@ -28,7 +28,8 @@ func newMetrics(s *Store, registry *prometheus.Registry) (*metrics, error) {
 		"Number of commands per log entry.").Histograms(nil, prometheus.ExponentialBuckets(1, 2, 10))
 	syncs := telemetry.Histogram("wherry_store_disk_seconds", "",
 		"Duration of a write or sync of the log.").Histograms(nil, prometheus.ExponentialBuckets(0.0001, 2, 18))
-	m.perEntry, m.syncs = perEntry.WithLabelValues(), syncs.WithLabelValues()
+	m.perEntry = perEntry.WithLabelValues()
+	m.syncs = syncs.WithLabelValues()
 	m.slow = telemetry.Gauge("wherry_store_disk_slow", "",
 		"1 while writes or syncs of the log take a second or more.").Gauges(nil).WithLabelValues()
 	m.full = telemetry.Gauge("wherry_store_disk_full", "", "1 while there is no disk space for the log.").Gauges(nil).WithLabelValues()

@@ -60,7 +60,9 @@ func (o *Offline) replay() error {
 		if err := errors.Join(o.fsm.Restore(from), from.Close()); err != nil {
 			return fmt.Errorf("raft data: snapshot %s: %w", meta.ID, err)
 		}
-		o.index, o.term, o.servers = meta.Index, meta.Term, meta.Configuration.Servers
+		o.index = meta.Index
+		o.term = meta.Term
+		o.servers = meta.Configuration.Servers
 	}
 	last, err := o.disk.Log.LastIndex()
 	if err != nil {
@@ -80,7 +82,8 @@ func (o *Offline) replay() error {
 				return fmt.Errorf("raft data: %w", err)
 			}
 		}
-		o.index, o.term = l.Index, l.Term
+		o.index = l.Index
+		o.term = l.Term
 	}
 	if o.index == 0 {
 		return errors.New("raft data: this member has never received any state; use another surviving member, or restore a backup")

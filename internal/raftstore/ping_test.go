@@ -9,7 +9,8 @@ func TestPing(t *testing.T) {
 	ping := func(m *member) {
 		t.Helper()
 		ctx := c.ctx()
-		if m.Ping(ctx); ctx.Err() != nil {
+		m.Ping(ctx)
+		if ctx.Err() != nil {
 			t.Errorf("%s: Ping is blocked", m.id)
 		}
 	}

@@ -112,7 +112,9 @@ func Open(cfg Config) (*Store, error) {
 	s.reads.s = s
 	s.detector = newDetector(s)
 	s.moving = make(chan struct{}, 1)
-	d.Log.Failed, d.Log.Leads, d.Log.Watch = s.fail, s.leadsNow, s.watch.begin
+	d.Log.Failed = s.fail
+	d.Log.Leads = s.leadsNow
+	d.Log.Watch = s.watch.begin
 	s.lead.changed = make(chan struct{})
 	s.fsm = &fsm{mem: s.mem, done: s.done, committed: d.Log.WaitCommitted, batch: s.applying, failed: s.fail}
 	if s.origin, err = randomOrigin(); err == nil {

@@ -39,7 +39,8 @@ func (s *Store) ration(batch []*proposal) (accepted []*proposal) {
 			keep = segment / 16
 		}
 		if size := int64(len(p.data)); left-size >= keep {
-			accepted, left = append(accepted, p), left-size
+			accepted = append(accepted, p)
+			left = left - size
 		} else {
 			refused = append(refused, p)
 		}

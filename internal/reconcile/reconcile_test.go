@@ -94,10 +94,12 @@ func TestOneKeyIsNeverWorkedOnTwiceAtOnce(t *testing.T) {
 			_, _ = s.Get(api.Key{Resource: "things", Namespace: k.Namespace, Name: k.Name})
 			mu.Lock()
 			defer mu.Unlock()
-			if busy[k]--; busy[k] == 0 {
+			busy[k]--
+			if busy[k] == 0 {
 				delete(busy, k)
 			}
-			if total++; total == 40 {
+			total++
+			if total == 40 {
 				close(all)
 			}
 			return 0, nil
@@ -189,7 +191,8 @@ func TestPanicIsAFailure(t *testing.T) {
 	n := 0
 	stop := run(t, Controller{Name: "t", Inputs: []Input{{Resource: "things"}},
 		Reconcile: func(context.Context, *store.Snapshot, Key) (time.Duration, error) {
-			if n++; n == 1 {
+			n++
+			if n == 1 {
 				panic("bug")
 			}
 			close(retried)
@@ -215,7 +218,8 @@ func TestLongDelaysAreRecomputed(t *testing.T) {
 				return 24 * time.Hour, nil
 			}}, st)
 		time.Sleep(25 * time.Minute)
-		if stop(); looks != 3 {
+		stop()
+		if looks != 3 {
 			t.Errorf("%d calls in 25 minutes, want one every 10 minutes", looks)
 		}
 	})

@@ -163,7 +163,8 @@ func (f *Fake) StopContainer(
 		return now, err
 	}
 	if sig == 0 {
-		if sig = c.cfg.StopSignal; sig == 0 {
+		sig = c.cfg.StopSignal
+		if sig == 0 {
 			sig = syscall.SIGTERM
 		}
 	}

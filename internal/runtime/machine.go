@@ -76,7 +76,9 @@ func (m *Machine) LoseSandbox(id string) {
 	s.lost = true
 	for _, c := range s.containers {
 		if c.State == Running {
-			c.State, c.ExitCode, c.FinishedAt = Lost, ExitLost, m.now()
+			c.State = Lost
+			c.ExitCode = ExitLost
+			c.FinishedAt = m.now()
 			c.proc.kill()
 			close(c.ended)
 		}
@@ -157,11 +159,14 @@ func (m *Machine) exec(args []string, proc Proc, stdin bool, w func(shim.Stream,
 	for _, s := range st {
 		p.out.join(s)
 	}
-	proc.Args, proc.Signals, proc.Killed = args, p.signals, p.killed
+	proc.Args = args
+	proc.Signals = p.signals
+	proc.Killed = p.killed
 	proc.Stdin = bytes.NewReader(nil)
 	if stdin {
 		r, w := io.Pipe()
-		proc.Stdin, p.stdin = r, w
+		proc.Stdin = r
+		p.stdin = w
 	}
 	proc.Stdout = writerFunc(func(b []byte) (int, error) { return p.out.send(shim.Stdout, b) })
 	proc.Stderr = writerFunc(func(b []byte) (int, error) { return p.out.send(shim.Stderr, b) })
@@ -171,7 +176,8 @@ func (m *Machine) exec(args []string, proc Proc, stdin bool, w func(shim.Stream,
 	go func() { // ends with the program; the caller waits for done
 		code := program(&proc)
 		p.mu.Lock()
-		if p.code = code; p.by != 0 {
+		p.code = code
+		if p.by != 0 {
 			p.code = 128 + int(p.by)
 		}
 		p.mu.Unlock()
@@ -296,7 +302,10 @@ func (m *Machine) await(c *fakeContainer, write func(shim.Stream, []byte)) {
 		return
 	}
 	c.proc.mu.Lock()
-	c.State, c.ExitCode, c.Signal, c.FinishedAt = Exited, c.proc.code, c.proc.by, m.now()
+	c.State = Exited
+	c.ExitCode = c.proc.code
+	c.Signal = c.proc.by
+	c.FinishedAt = m.now()
 	c.proc.mu.Unlock()
 	close(c.ended)
 	m.notifyLocked(Event{Kind: ContainerExited, SandboxID: c.SandboxID, Container: c.Container})

@@ -73,7 +73,8 @@ func decide(v *View, w *podInfo) Decision {
 	}
 	a := &attempt{v: v, podInfo: w}
 	var missing string
-	if a.needs, missing = v.needsOf(w.pod); missing == "" && len(w.pod.Spec.ResourceClaims) > 0 {
+	a.needs, missing = v.needsOf(w.pod)
+	if missing == "" && len(w.pod.Spec.ResourceClaims) > 0 {
 		missing = fmt.Sprintf("resource claim %q cannot be allocated (resource claims are not served)", w.pod.Spec.ResourceClaims[0].Name)
 	}
 	if missing != "" {
@@ -85,7 +86,9 @@ func decide(v *View, w *podInfo) Decision {
 	if a.needs != nil {
 		a.helpedBy = helpsVolumes
 	}
-	a.near, a.hard, a.reserved = v.neighbours(w), v.tallies(w, true), v.reserved(w)
+	a.near = v.neighbours(w)
+	a.hard = v.tallies(w, true)
+	a.reserved = v.reserved(w)
 	if n := v.nominatedTo(w.uid); n != nil {
 		if refused, _ := a.refuse(n); len(refused) == 0 {
 			return a.on(n)
@@ -100,7 +103,8 @@ func decide(v *View, w *podInfo) Decision {
 			reasons[r]++
 		}
 		if len(refused) == 0 {
-			if fit = append(fit, n); len(fit) == enough {
+			fit = append(fit, n)
+			if len(fit) == enough {
 				break
 			}
 		} else if may {
@@ -111,7 +115,8 @@ func decide(v *View, w *podInfo) Decision {
 		return a.on(best(v, w, fit, a.near))
 	}
 	d := a.preempt(solvable)
-	d.Message, d.helpedBy = v.explain(reasons)+d.Message, a.helpedBy
+	d.Message = v.explain(reasons) + d.Message
+	d.helpedBy = a.helpedBy
 	return d
 }
 
@@ -137,7 +142,8 @@ func (v *View) from(number int) iter.Seq[*nodeState] {
 			step = 1
 		}
 		for range all {
-			if number = (number + step) % all; !yield(v.order[number]) {
+			number = (number + step) % all
+			if !yield(v.order[number]) {
 				return
 			}
 		}
@@ -235,7 +241,8 @@ func (a *attempt) filter(n *nodeState) (reasons []string, solvable bool) {
 	if int64(len(n.pods))+1 > n.maxPods {
 		reasons = append(reasons, reasonPods)
 	}
-	if reasons = append(reasons, n.has.lacking(&n.used, &a.request)...); len(reasons) > 0 {
+	reasons = append(reasons, n.has.lacking(&n.used, &a.request)...)
+	if len(reasons) > 0 {
 		return reasons, len(n.has.lacking(&amounts{}, &a.request)) == 0
 	}
 	if a.needs != nil {

@@ -111,7 +111,8 @@ func (d domains) addAll(key string, on map[*nodeState]int64, weight int64) {
 			continue
 		}
 		if value, ok := at.node.Labels[key]; ok {
-			if values[value] += n * weight; values[value] == 0 {
+			values[value] += n * weight
+			if values[value] == 0 {
 				delete(values, value)
 			}
 		}
@@ -167,12 +168,15 @@ func (n *neighbours) add(v *View, w *podInfo, g *group, on map[*nodeState]int64)
 	i := 0
 	for j := range w.terms { // the new pod's terms
 		t := &w.terms[j]
-		into, weight := n.score, t.weight
+		into := n.score
+		weight := t.weight
 		switch {
 		case t.required && t.anti:
-			into, weight = n.avoid, 1
+			into = n.avoid
+			weight = 1
 		case t.required:
-			into, weight = n.near[i], 1
+			into = n.near[i]
+			weight = 1
 			i++
 		case t.anti:
 			weight = -weight
@@ -183,10 +187,12 @@ func (n *neighbours) add(v *View, w *podInfo, g *group, on map[*nodeState]int64)
 	}
 	for j := range g.terms { // the placed pods' terms
 		t := &g.terms[j]
-		into, weight := n.score, t.weight
+		into := n.score
+		weight := t.weight
 		switch {
 		case t.required && t.anti:
-			into, weight = n.bar, 1
+			into = n.bar
+			weight = 1
 		case t.required:
 			weight = hardWeight
 		case t.anti:

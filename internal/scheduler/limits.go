@@ -24,7 +24,8 @@ func (s *storage) lacksDriver(on *nodeState, namespace string, names []string) b
 			continue
 		}
 		needed := map[string]bool{}
-		if s.addVolumes(needed, key.Name, namespace, names); len(needed) > 0 {
+		s.addVolumes(needed, key.Name, namespace, names)
+		if len(needed) > 0 {
 			return true
 		}
 	}
@@ -47,7 +48,8 @@ func (s *storage) exceedsLimit(on *nodeState, namespace string, names []string) 
 			s.addVolumes(has, d.Name, p.namespace, p.claims)
 		}
 		before := len(has)
-		if s.addVolumes(has, d.Name, namespace, names); len(has) > before && len(has) > int(*d.Allocatable.Count) {
+		s.addVolumes(has, d.Name, namespace, names)
+		if len(has) > before && len(has) > int(*d.Allocatable.Count) {
 			return true
 		}
 	}

@@ -122,7 +122,8 @@ func (v *View) ready(o *openClaim, node string) (bool, error) {
 		return false, fmt.Errorf("persistentvolumeclaim %q is being deleted", o.key.Name)
 	}
 	if claims.Bound(c) {
-		volume, n := v.volumes[volumeKey(c.Spec.VolumeName)], v.nodes[node]
+		volume := v.volumes[volumeKey(c.Spec.VolumeName)]
+		n := v.nodes[node]
 		if volume == nil || n == nil || n.node == nil {
 			return false, fmt.Errorf("pv %q or node %q no longer exists", c.Spec.VolumeName, node)
 		}
@@ -144,7 +145,8 @@ func revisionOf(obj api.Object) uint64 {
 
 // unprepared frees the node of a pod that cannot get its volumes there. The pod is scheduled again later.
 func (l *loop) unprepared(ctx context.Context, p *preparing, err error) {
-	uid, now := string(p.pod.UID), time.Now()
+	uid := string(p.pod.UID)
+	now := time.Now()
 	l.forget(uid)
 	l.unassume(uid, now)
 	if w := l.queue.pods[uid]; w != nil && w.state == binding {

@@ -70,7 +70,8 @@ func (a *attempt) candidates(solvable []*nodeState) (found []candidate, reasons 
 // victims selects the pods to evict from a node: as few as possible, least important first. If no
 // eviction helps, it returns the reasons.
 func (a *attempt) victims(at *nodeState) (candidate, []string) {
-	n, c := at.clone(), candidate{node: at.name}
+	n := at.clone()
+	c := candidate{node: at.name}
 	var out []*placed
 	for _, p := range at.pods {
 		if p.priority < a.priority {

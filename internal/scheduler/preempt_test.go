@@ -245,7 +245,8 @@ func TestPreemptionWalk(t *testing.T) {
 			}
 		}
 	}
-	if t.Logf("%d pods bound, %d evicted", bound, evicted); bound < 500 || evicted < 250 {
+	t.Logf("%d pods bound, %d evicted", bound, evicted)
+	if bound < 500 || evicted < 250 {
 		t.Error("the walk tests too little")
 	}
 }

@@ -68,7 +68,8 @@ type byUrgency []*waiting
 
 func (h byUrgency) Len() int { return len(h) }
 func (h byUrgency) Less(i, j int) bool {
-	a, b := h[i], h[j]
+	a := h[i]
+	b := h[j]
 	if a.priority != b.priority {
 		return a.priority > b.priority
 	}
@@ -79,7 +80,8 @@ func (h byUrgency) Less(i, j int) bool {
 }
 func (h byUrgency) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
-	h[i].index, h[j].index = i, j
+	h[i].index = i
+	h[j].index = j
 }
 
 // Push implements heap.Interface.
@@ -138,7 +140,8 @@ func (q *queue) move(w *waiting, to waitState, now time.Time) {
 		q.urgent = max(q.urgent, w.priority)
 	}
 	if to == ready && was != ready {
-		w.since, w.yielded = now, false
+		w.since = now
+		w.yielded = false
 		heap.Push(&q.heap, w)
 	}
 }
@@ -169,7 +172,8 @@ func (q *queue) yield(next *waiting, now time.Time) {
 	if next.yielded || next.priority >= q.urgent {
 		return
 	}
-	next.yielded, q.urgent = true, next.priority
+	next.yielded = true
+	q.urgent = next.priority
 	for w := range q.idle {
 		if w.state == backingOff && w.priority > next.priority {
 			q.move(w, ready, now)

@@ -314,14 +314,17 @@ func (l *loop) scheduleOne(ctx context.Context) {
 		return
 	}
 	if len(pod.Spec.SchedulingGates) > 0 {
-		w.tries, w.triedAt = 0, time.Time{} // no attempt was made
+		// No attempt was made.
+		w.tries = 0
+		w.triedAt = time.Time{}
 		l.queue.move(w, gated, now)
 		l.refuse(ctx, pod, corev1.PodReasonSchedulingGated, "Scheduling is blocked due to non-empty scheduling gates")
 		return
 	}
 	l.unassume(w.record.UID, now)
 	info := podInfoOf(pod)
-	d, p := decide(l.view, info), info.placed
+	d := decide(l.view, info)
+	p := info.placed
 	l.Metrics.algorithm.Observe(time.Since(now).Seconds())
 	if d.Node == "" {
 		l.Metrics.unschedulable.observe(now)
@@ -333,7 +336,8 @@ func (l *loop) scheduleOne(ctx context.Context) {
 		return
 	}
 	l.queue.helped(l.view.release(p.uid, d.Node), now)
-	p.node, p.assumed = d.Node, true
+	p.node = d.Node
+	p.assumed = true
 	l.view.place(p)
 	l.prepare(ctx, pod, d, now)
 }
@@ -380,7 +384,9 @@ func (l *loop) refuse(ctx context.Context, pod *corev1.Pod, reason, message stri
 
 // bound processes the result of a binding. The watch reports it too.
 func (l *loop) bound(pod *corev1.Pod, node string, err error) {
-	name, uid, now := pod.Namespace+"/"+pod.Name, string(pod.UID), time.Now()
+	name := pod.Namespace + "/" + pod.Name
+	uid := string(pod.UID)
+	now := time.Now()
 	if err == nil {
 		l.events.Event(pod, corev1.EventTypeNormal, "Scheduled", fmt.Sprintf("Successfully assigned %s to %s", name, node))
 		return

@@ -68,13 +68,15 @@ func part(used, more, has int64) float64 {
 
 // free rates the resources that would remain free.
 func free(w *podInfo, n *nodeState) float64 {
-	cpu, memory := part(n.weigh.cpu, w.weigh.cpu, n.has.cpu), part(n.weigh.memory, w.weigh.memory, n.has.memory)
+	cpu := part(n.weigh.cpu, w.weigh.cpu, n.has.cpu)
+	memory := part(n.weigh.memory, w.weigh.memory, n.has.memory)
 	return 100 * ((1 - cpu) + (1 - memory)) / 2
 }
 
 // balance rates how evenly CPU and memory would be used.
 func balance(w *podInfo, n *nodeState) float64 {
-	cpu, memory := part(n.used.cpu, w.request.cpu, n.has.cpu), part(n.used.memory, w.request.memory, n.has.memory)
+	cpu := part(n.used.cpu, w.request.cpu, n.has.cpu)
+	memory := part(n.used.memory, w.request.memory, n.has.memory)
 	return 100 * (1 - math.Abs(cpu-memory)/2)
 }
 
@@ -104,9 +106,11 @@ func countUntolerated(w *podInfo, node *corev1.Node) float64 {
 }
 
 func bounds(s []float64) (low, high float64) {
-	low, high = math.Inf(1), math.Inf(-1)
+	low = math.Inf(1)
+	high = math.Inf(-1)
 	for _, x := range s {
-		low, high = min(low, x), max(high, x)
+		low = min(low, x)
+		high = max(high, x)
 	}
 	return low, high
 }
@@ -122,7 +126,8 @@ func moreIsBetter(s []float64) {
 func lessIsBetter(s []float64) {
 	_, high := bounds(s)
 	for i := range s {
-		if s[i] = 100 - 100*s[i]/high; high == 0 {
+		s[i] = 100 - 100*s[i]/high
+		if high == 0 {
 			s[i] = 100
 		}
 	}
@@ -132,7 +137,8 @@ func lessIsBetter(s []float64) {
 func evenIsBetter(s []float64) {
 	low, high := bounds(s)
 	for i := range s {
-		if s[i] = 100 * (high + low - s[i]) / high; high == 0 {
+		s[i] = 100 * (high + low - s[i]) / high
+		if high == 0 {
 			s[i] = 100
 		}
 	}
@@ -141,7 +147,8 @@ func evenIsBetter(s []float64) {
 func between(s []float64) {
 	low, high := bounds(s)
 	for i := range s {
-		if s[i] = 100 * (s[i] - low) / (high - low); high == low {
+		s[i] = 100 * (s[i] - low) / (high - low)
+		if high == low {
 			s[i] = 0
 		}
 	}

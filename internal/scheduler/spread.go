@@ -94,7 +94,9 @@ func (v *View) tallies(w *podInfo, hard bool) []tally {
 
 // fill counts the pods that the selector of a constraint matches.
 func (t *tally) fill(v *View, w *podInfo) {
-	t.count, t.domains, t.least = map[string]int64{}, map[int64]int{}, math.MaxInt64
+	t.count = map[string]int64{}
+	t.domains = map[int64]int{}
+	t.least = math.MaxInt64
 	if t.pods.Matches(labels.Set(w.labels)) {
 		t.self = 1
 	}

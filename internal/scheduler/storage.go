@@ -98,7 +98,8 @@ func follow[T any, P interface {
 	if err != nil {
 		return helpsNone, err
 	}
-	now, old := obj.(P), all[key]
+	now := obj.(P)
+	old := all[key]
 	all[key] = now
 	if old == nil || helps(now, old) {
 		return helpsVolumes, nil

@@ -82,15 +82,18 @@ func (n *nodeState) add(p *placed) {
 
 func (n *nodeState) drop(p *placed) {
 	n.used.add(p.request, -1)
-	i, last := slices.Index(n.pods, p), len(n.pods)-1
-	n.pods[i], n.pods[last] = n.pods[last], nil
+	i := slices.Index(n.pods, p)
+	last := len(n.pods) - 1
+	n.pods[i] = n.pods[last]
+	n.pods[last] = nil
 	n.pods = n.pods[:last]
 }
 
 // clone returns a copy for add, drop and the filters.
 func (n *nodeState) clone() *nodeState {
 	c := *n
-	c.pods, c.used.other = slices.Clone(n.pods), maps.Clone(n.used.other)
+	c.pods = slices.Clone(n.pods)
+	c.used.other = maps.Clone(n.used.other)
 	return &c
 }
 
@@ -187,7 +190,8 @@ func (v *View) putNode(node *corev1.Node) hint {
 	if was != nil {
 		count(v.zones, n.zone, -1)
 	}
-	n.zone, n.open = zoneOf(node), !node.Spec.Unschedulable && len(node.Spec.Taints) == 0
+	n.zone = zoneOf(node)
+	n.open = !node.Spec.Unschedulable && len(node.Spec.Taints) == 0
 	count(v.zones, n.zone, 1)
 	if was == nil || !slices.EqualFunc(was.Status.Images, node.Status.Images, sameImage) {
 		v.setImages(n, imagesOf(node))
@@ -207,7 +211,8 @@ func (v *View) putNode(node *corev1.Node) hint {
 
 // count adds to a number and deletes it if it is 0.
 func count[K comparable, N int | int64](m map[K]N, key K, add N) {
-	if m[key] += add; m[key] == 0 {
+	m[key] += add
+	if m[key] == 0 {
 		delete(m, key)
 	}
 }
@@ -245,7 +250,9 @@ func (v *View) dropNode(name string) hint {
 	if n := v.nodes[name]; n != nil && n.node != nil {
 		count(v.zones, n.zone, -1)
 		v.setImages(n, nil)
-		n.node, n.has, n.maxPods = nil, amounts{}, 0
+		n.node = nil
+		n.has = amounts{}
+		n.maxPods = 0
 		v.tidy(n)
 	}
 	return helpsNeighbours
@@ -267,7 +274,8 @@ func (v *View) putPod(codec *api.Codec, e store.Event) (hint, error) {
 	if e.Old != nil && e.Old.UID != r.UID {
 		out = v.remove(e.Old.UID)
 	}
-	node, phase := r.Index.Fields.Get("spec.nodeName"), corev1.PodPhase(r.Index.Fields.Get("status.phase"))
+	node := r.Index.Fields.Get("spec.nodeName")
+	phase := corev1.PodPhase(r.Index.Fields.Get("status.phase"))
 	if node == "" {
 		return out, nil // the pod is pending or assumed to be on a node
 	}
@@ -345,12 +353,14 @@ func (v *View) remove(uid string) hint {
 	n.drop(p)
 	n.weigh.add(p.weigh, -1)
 	if p.owner != "" && !p.deleting {
-		if count(v.owners[p.owner], n, -1); len(v.owners[p.owner]) == 0 {
+		count(v.owners[p.owner], n, -1)
+		if len(v.owners[p.owner]) == 0 {
 			delete(v.owners, p.owner)
 		}
 	}
 	delete(v.pods, uid)
-	if count(p.on, n, -1); len(p.on) == 0 {
+	count(p.on, n, -1)
+	if len(p.on) == 0 {
 		delete(v.groups, p.key)
 		delete(v.ruled, p.key)
 	}

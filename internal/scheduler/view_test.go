@@ -113,7 +113,8 @@ func randomChange(t *testing.T, st *store.Local, all *api.Kinds, r *rand.Rand) {
 			next = obj.(*corev1.Pod)
 			next.UID = types.UID(fmt.Sprintf("%s-%d", next.UID, st.Mem().Revision()))
 		}
-		if c.Record, e = k.Record(next); e != nil {
+		c.Record, e = k.Record(next)
+		if e != nil {
 			t.Fatal(e)
 		}
 	}
@@ -179,10 +180,12 @@ func TestFailedBinding(t *testing.T) {
 	s := New(nil, nil, noEvents{}, slog.New(slog.DiscardHandler))
 	l := &loop{Scheduler: s, view: viewOf([]*corev1.Node{node(t, "a", "")}), queue: newQueue()}
 	l.view.place(p)
-	if l.bound(first, "a", context.DeadlineExceeded); Decide(l.view, second).Node != "" {
+	l.bound(first, "a", context.DeadlineExceeded)
+	if Decide(l.view, second).Node != "" {
 		t.Error("the room was free after a timeout")
 	}
-	if l.bound(first, "a", apierr.ErrConflict); Decide(l.view, second).Node != "a" {
+	l.bound(first, "a", apierr.ErrConflict)
+	if Decide(l.view, second).Node != "a" {
 		t.Error("the room was taken after a conflict")
 	}
 }

@@ -167,7 +167,8 @@ func (s *storage) isLocal(c *corev1.PersistentVolumeClaim) bool {
 // localUsage returns the total size of the built-in driver's volumes by node, including volumes that are being
 // provisioned.
 func (s *storage) localUsage() map[string]int64 {
-	used, has := claims.LocalUsage(maps.Values(s.volumes)), map[types.UID]bool{}
+	used := claims.LocalUsage(maps.Values(s.volumes))
+	has := map[types.UID]bool{}
 	for _, v := range s.volumes {
 		if v.Spec.ClaimRef != nil {
 			has[v.Spec.ClaimRef.UID] = true

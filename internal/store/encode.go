@@ -31,7 +31,8 @@ func (c Command) Encode(l Limits) ([]byte, error) {
 	limit := l.WithDefaults().CommandBytes
 	size := 0
 	for _, change := range c.Changes {
-		if size += 64; change.Record != nil {
+		size += 64
+		if change.Record != nil {
 			size += change.Record.Len() + 256
 		}
 	}
@@ -121,7 +122,8 @@ func appendBlock(b []byte, f func([]byte) []byte) []byte {
 	b = f(append(b, 0, 0))
 	n := len(b) - at - room
 	if n < 1<<14 { // the usual case: a varint padded to two bytes
-		b[at], b[at+1] = byte(n)|0x80, byte(n>>7)
+		b[at] = byte(n) | 0x80
+		b[at+1] = byte(n >> 7)
 		return b
 	}
 	block := slices.Clone(b[at+room:])
@@ -206,15 +208,19 @@ func (d *decoder) change(c *Change) {
 
 func (d *decoder) record() *api.Record {
 	r := &api.Record{}
-	r.Resource, r.Namespace = d.word(), d.word()
+	r.Resource = d.word()
+	r.Namespace = d.word()
 	// Name and uid share one allocation.
-	name, uid := d.bytes(), d.bytes()
+	name := d.bytes()
+	uid := d.bytes()
 	both := string(append(append(make([]byte, 0, len(name)+len(uid)), name...), uid...))
-	r.Name, r.UID = both[:len(name)], both[len(name):]
+	r.Name = both[:len(name)]
+	r.UID = both[len(name):]
 	r.Index.Deleting = d.byte() == 1
 	r.Index.Labels = d.stringMap()
 	fields, ok := api.DecodeFields(d.bytes())
-	r.Index.Fields, d.bad = fields, d.bad || !ok
+	r.Index.Fields = fields
+	d.bad = d.bad || !ok
 	r.Index.Owners = d.words.list(d.bytes(), d)
 	r.SetBytes(d.bytes())
 	return r

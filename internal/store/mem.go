@@ -75,7 +75,8 @@ func (m *Mem) Apply(c Command) (revision uint64, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var held [8]*api.Record
-	current, writes := held[:0], false
+	current := held[:0]
+	writes := false
 	var sums map[api.Key]*api.Record // the results of Add
 	for _, change := range c.Changes {
 		old := m.live.get(change.Key)
@@ -275,7 +276,9 @@ func (w *waiters) Push(x any) { x.(*waiter).at = len(*w); *w = append(*w, x.(*wa
 func (w *waiters) Pop() any {
 	last := len(*w) - 1
 	x := (*w)[last]
-	x.at, (*w)[last], *w = -1, nil, (*w)[:last]
+	x.at = -1
+	(*w)[last] = nil
+	*w = (*w)[:last]
 	return x
 }
 

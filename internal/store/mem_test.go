@@ -105,12 +105,14 @@ func checkIndexes(t *testing.T, m *Mem) {
 	for i := range 5 {
 		value := fmt.Sprint(i)
 		for r := range s.OwnedBy(value, "") {
-			if got++; !want["owner "+value+" "+r.Key.String()] {
+			got++
+			if !want["owner "+value+" "+r.Key.String()] {
 				t.Errorf("%s is not owned by %s", r.Key, value)
 			}
 		}
 		for r := range s.ByField("pods", "spec.nodeName", value) {
-			if got++; !want["node "+value+" "+r.Key.String()] {
+			got++
+			if !want["node "+value+" "+r.Key.String()] {
 				t.Errorf("%s is not on %s", r.Key, value)
 			}
 		}
@@ -275,7 +277,8 @@ func TestAnyOfWakesOnlyForItsResources(t *testing.T) {
 	if len(woken.wake) != 1 || len(other.wake) != 0 {
 		t.Errorf("the watch of pods got %d signals, and the other %d", len(woken.wake), len(other.wake))
 	}
-	if m.unpark(other); len(m.parked.sets)+len(m.parked.lists) > 0 {
+	m.unpark(other)
+	if len(m.parked.sets)+len(m.parked.lists) > 0 {
 		t.Errorf("%d sets and %d lists are left", len(m.parked.sets), len(m.parked.lists))
 	}
 }
@@ -334,7 +337,8 @@ func BenchmarkApply(b *testing.B) {
 	i := 0
 	for b.Loop() {
 		replay(b, m, log[i*7919%len(log):][:1])
-		if i++; i%64 == 0 {
+		i++
+		if i%64 == 0 {
 			m.Snapshot()
 		}
 	}

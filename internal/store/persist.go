@@ -253,11 +253,13 @@ func (m *Mem) readEvents(in *summed, st *state, buf *[]byte) (recent, error) {
 			return late, errGarbled("snapshot")
 		}
 		last = e.Revision
-		late.events, keys = append(late.events, e), append(keys, key)
+		late.events = append(late.events, e)
+		keys = append(keys, key)
 	}
 	after := map[api.Key]*api.Record{}
 	for n := len(keys) - 1; n >= 0; n-- {
-		e, key := &late.events[n], keys[n]
+		e := &late.events[n]
+		key := keys[n]
 		made, known := after[key]
 		if !known {
 			made = st.get(key)
@@ -265,7 +267,8 @@ func (m *Mem) readEvents(in *summed, st *state, buf *[]byte) (recent, error) {
 		if made == nil && e.Old == nil || made != nil && made.Revision != e.Revision {
 			return late, errGarbled("snapshot")
 		}
-		e.New, after[key] = made, e.Old
+		e.New = made
+		after[key] = e.Old
 	}
 	return late, nil
 }

@@ -58,8 +58,11 @@ func (r *ring) grow() {
 // reset empties the ring, which from now on starts after revision floor. Readers of the old events
 // have to find their position by revision.
 func (r *ring) reset(floor uint64) {
-	r.events, r.bytes, r.floor = nil, 0, floor
-	r.first, r.next = 0, 0
+	r.events = nil
+	r.bytes = 0
+	r.floor = floor
+	r.first = 0
+	r.next = 0
 	r.epoch++
 }
 

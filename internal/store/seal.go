@@ -35,7 +35,8 @@ func (c Command) Sealed(s Sealer) (Command, error) {
 			continue
 		}
 		if !copied {
-			c.Changes, copied = append([]Change(nil), c.Changes...), true
+			c.Changes = append([]Change(nil), c.Changes...)
+			copied = true
 		}
 		r := *change.Record.Unshared()
 		r.Bytes = b
@@ -91,7 +92,8 @@ func (o *opener) addToCache(r, opened *api.Record) *api.Record {
 	if first := o.known[r]; first != nil {
 		return first
 	}
-	o.known[r], o.order = opened, append(o.order, r)
+	o.known[r] = opened
+	o.order = append(o.order, r)
 	o.bytes += len(r.Bytes)
 	for len(o.order) > openedRecords || o.bytes > openedBytes && len(o.order) > 1 {
 		oldest := o.order[0]

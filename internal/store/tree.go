@@ -232,7 +232,8 @@ func (t *tree[T]) putIn(n *node[T], item T) bool {
 // remove removes an existing item from an owned node: the item equal to probe, or the last item if
 // probe is nil.
 func (t *tree[T]) remove(n *node[T], probe *T) T {
-	i, found := len(n.items), false
+	i := len(n.items)
+	found := false
 	if probe != nil {
 		i, found = slices.BinarySearchFunc(n.items, *probe, t.compare)
 	}
@@ -263,7 +264,8 @@ func (t *tree[T]) remove(n *node[T], probe *T) T {
 func (t *tree[T]) grow(n *node[T], i int) {
 	switch {
 	case i > 0 && len(n.kids[i-1].items) > minItems:
-		kid, left := t.ownKid(n, i), t.ownKid(n, i-1)
+		kid := t.ownKid(n, i)
+		left := t.ownKid(n, i-1)
 		last := len(left.items) - 1
 		kid.items = slices.Insert(kid.items, 0, n.items[i-1])
 		n.items[i-1] = left.items[last]
@@ -275,7 +277,8 @@ func (t *tree[T]) grow(n *node[T], i int) {
 		left.recount()
 		kid.recount()
 	case i < len(n.items) && len(n.kids[i+1].items) > minItems:
-		kid, right := t.ownKid(n, i), t.ownKid(n, i+1)
+		kid := t.ownKid(n, i)
+		right := t.ownKid(n, i+1)
 		kid.items = append(kid.items, n.items[i])
 		n.items[i] = right.items[0]
 		right.items = slices.Delete(right.items, 0, 1)
@@ -289,7 +292,8 @@ func (t *tree[T]) grow(n *node[T], i int) {
 		if i == len(n.items) {
 			i--
 		}
-		kid, right := t.ownKid(n, i), n.kids[i+1]
+		kid := t.ownKid(n, i)
+		right := n.kids[i+1]
 		kid.items = append(append(kid.items, n.items[i]), right.items...)
 		kid.kids = append(kid.kids, right.kids...)
 		kid.recount()

@@ -70,7 +70,8 @@ func (w *Watch) Next(ctx context.Context) (events []Event, upTo uint64, err erro
 		if len(w.batch) > 0 {
 			for i := range w.batch {
 				e := &w.batch[i]
-				e.New, e.Old = w.mem.opener.open(e.New), w.mem.opener.open(e.Old)
+				e.New = w.mem.opener.open(e.New)
+				e.Old = w.mem.opener.open(e.Old)
 			}
 			return w.batch, upTo, nil
 		}
@@ -104,7 +105,8 @@ func (w *Watch) scan() (upTo uint64, parked bool, err error) {
 	defer m.mu.RUnlock()
 	r := &m.ring
 	if w.epoch != r.epoch && w.reached >= r.floor && w.reached <= m.live.revision {
-		w.number, w.epoch = r.after(w.reached), r.epoch
+		w.number = r.after(w.reached)
+		w.epoch = r.epoch
 	}
 	if w.epoch != r.epoch || w.number < r.first {
 		return 0, false, tooOld(w.reached, r.floor)
@@ -208,7 +210,8 @@ func (p *parked) remove(w *Watch) bool {
 	list[w.slot] = list[last]
 	list[w.slot].slot = w.slot
 	list[last] = nil
-	if p.lists[w.filter] = list[:last]; last == 0 {
+	p.lists[w.filter] = list[:last]
+	if last == 0 {
 		delete(p.lists, w.filter)
 		delete(p.sets, w.filter)
 	}
@@ -262,7 +265,8 @@ func (p *parked) wakeAll() {
 func (p *parked) wakeList(f Filter, number uint64) {
 	list := p.lists[f]
 	for _, w := range list {
-		w.slot, w.woken = -1, number
+		w.slot = -1
+		w.woken = number
 		w.wake <- struct{}{} // never blocks: a watch is parked again only after it has received the last wake
 	}
 	p.shapes[f.shape()] -= len(list)

@@ -55,7 +55,8 @@ func awaitUnmounted(ctx context.Context, image string) error {
 // mountDisk mounts the file system of the host in dir, and returns the directory that contains the host's /var: the
 // mount point, or dir if the host has no file system. The mount and its loop device end with the host.
 func mountDisk(dir string) (string, error) {
-	image, target := filepath.Join(dir, diskImage), filepath.Join(dir, "disk")
+	image := filepath.Join(dir, diskImage)
+	target := filepath.Join(dir, "disk")
 	if _, err := os.Stat(image); errors.Is(err, fs.ErrNotExist) {
 		return dir, nil
 	}

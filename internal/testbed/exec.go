@@ -81,8 +81,11 @@ func (t *Testbed) Run(ctx context.Context, host string, c Command) error {
 	}
 	defer done()
 	cmd := exec.CommandContext(ctx, "/bin/false") // replaced by the path found within the host
-	cmd.Args, cmd.Env = c.Argv, hostEnv(s.searchPath(), c.Env...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = c.Stdin, c.Stdout, c.Stderr
+	cmd.Args = c.Argv
+	cmd.Env = hostEnv(s.searchPath(), c.Env...)
+	cmd.Stdin = c.Stdin
+	cmd.Stdout = c.Stdout
+	cmd.Stderr = c.Stderr
 	err = startIn(cmd, trees, t.files.hostCgroup(host)+"/"+execCgroup, func() (err error) {
 		if err := enter(); err != nil {
 			return err

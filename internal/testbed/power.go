@@ -231,7 +231,8 @@ func (e *emulator) halt(ctx context.Context, host string) error {
 		return err
 	}
 	if p.Pid != 0 {
-		p.Pid, p.Start = 0, 0
+		p.Pid = 0
+		p.Start = 0
 		return e.files.writePower(host, p)
 	}
 	return nil

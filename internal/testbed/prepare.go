@@ -301,7 +301,8 @@ func ownHome() error {
 		return err
 	}
 	for _, e := range entries {
-		from, to := filepath.Join(base, e.Name()), filepath.Join("/root", e.Name())
+		from := filepath.Join(base, e.Name())
+		to := filepath.Join("/root", e.Name())
 		if e.Name() == ".kube" {
 			continue
 		}
@@ -357,6 +358,7 @@ func files(s hostSpec) error {
 func bootID() string {
 	var b [16]byte
 	_, _ = rand.Read(b[:]) // never fails
-	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	b[6] = b[6]&0x0f | 0x40
+	b[8] = b[8]&0x3f | 0x80
 	return fmt.Sprintf("%x-%x-%x-%x-%x\n", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }

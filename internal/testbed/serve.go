@@ -121,7 +121,8 @@ func (h *hostInit) status() []DaemonStatus {
 func (h *hostInit) until(ctx context.Context, name string, ok func(DaemonStatus) bool) (DaemonStatus, error) {
 	for {
 		h.mu.Lock()
-		d, changed := h.daemons[name].DaemonStatus, h.changed
+		d := h.daemons[name].DaemonStatus
+		changed := h.changed
 		h.mu.Unlock()
 		if ok(d) {
 			return d, nil
@@ -242,7 +243,10 @@ func (h *hostInit) reap() {
 		}
 		for _, d := range h.daemons {
 			if d.Running && d.Pid == pid {
-				d.Running, d.Ready, d.Since, d.Exit = false, false, time.Now(), describe(how)
+				d.Running = false
+				d.Ready = false
+				d.Since = time.Now()
+				d.Exit = describe(how)
 				d.notify.Close()
 				h.changedLocked()
 			}

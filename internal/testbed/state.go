@@ -131,11 +131,14 @@ func (s *state) add(r Role) (hostState, error) {
 	h := hostState{Machine: Machine{Role: r}}
 	switch r {
 	case RoleMember:
-		h.Name, h.Address = fmt.Sprintf("c%d", n), netip.AddrFrom4([4]byte{10, 99, 1, byte(n)})
+		h.Name = fmt.Sprintf("c%d", n)
+		h.Address = netip.AddrFrom4([4]byte{10, 99, 1, byte(n)})
 	case RoleNode:
-		h.Name, h.Address = fmt.Sprintf("n%d", n), netip.AddrFrom4([4]byte{10, 99, 2, byte(n)})
+		h.Name = fmt.Sprintf("n%d", n)
+		h.Address = netip.AddrFrom4([4]byte{10, 99, 2, byte(n)})
 	case RoleClient:
-		h.Name, h.Address = Client, netip.AddrFrom4([4]byte{10, 98, 0, 2})
+		h.Name = Client
+		h.Address = netip.AddrFrom4([4]byte{10, 98, 0, 2})
 	default:
 		return hostState{}, fmt.Errorf("a host's role must be member or node, not %q", r)
 	}

@@ -41,7 +41,8 @@ func startIn(cmd *exec.Cmd, trees []hierarchy, rel string, before func() error) 
 			if cmd.SysProcAttr == nil {
 				cmd.SysProcAttr = &syscall.SysProcAttr{}
 			}
-			cmd.SysProcAttr.UseCgroupFD, cmd.SysProcAttr.CgroupFD = true, int(v2.Fd())
+			cmd.SysProcAttr.UseCgroupFD = true
+			cmd.SysProcAttr.CgroupFD = int(v2.Fd())
 		}
 		if before != nil {
 			if err := before(); err != nil {

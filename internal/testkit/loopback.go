@@ -18,7 +18,8 @@ var loopbacks atomic.Uint32
 // port that was free on it therefore stays free. This allows a test to choose a server's port
 // before the server listens, or to reuse the port after a restart.
 func Loopback() netip.Addr {
-	pid, n := os.Getpid(), loopbacks.Add(1)
+	pid := os.Getpid()
+	n := loopbacks.Add(1)
 	return netip.AddrFrom4([4]byte{127, byte(16 + n%224), byte(pid >> 8), byte(pid)})
 }
 

@@ -37,12 +37,14 @@ lines:
 			name, want, _ := strings.Cut(condition, "=")
 			name, not := strings.CutSuffix(name, "!")
 			_, have, _ := strings.Cut(labels, ","+name+`="`)
-			if have, _, _ = strings.Cut(have, `"`); (have == want) == not {
+			have, _, _ = strings.Cut(have, `"`)
+			if (have == want) == not {
 				continue lines
 			}
 		}
 		if value, err := strconv.ParseFloat(strings.Fields(rest[end:])[0], 64); err == nil {
-			sum, series = sum+value, series+1
+			sum = sum + value
+			series = series + 1
 		}
 	}
 	return sum, series

@@ -20,7 +20,8 @@ func Objects(seed int64) *randfill.Filler {
 			*q = *resource.NewQuantity(c.Int63n(1000), resource.DecimalSI)
 		},
 		func(v *intstr.IntOrString, c randfill.Continue) {
-			if *v = intstr.FromInt32(c.Int31n(200) - 50); c.Bool() {
+			*v = intstr.FromInt32(c.Int31n(200) - 50)
+			if c.Bool() {
 				*v = intstr.FromString(c.String(5))
 			}
 		},

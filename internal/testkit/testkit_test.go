@@ -88,7 +88,8 @@ func TestEventually(t *testing.T) {
 	tries := 0
 	v := record(t, func(v *verdict) {
 		Eventually(v, time.Minute, func() error {
-			if tries++; tries < 3 {
+			tries++
+			if tries < 3 {
 				return errors.New("not yet")
 			}
 			return nil

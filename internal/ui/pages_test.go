@@ -16,7 +16,8 @@ func content(page string) []string {
 	page, _, _ = strings.Cut(page, "</main>")
 	var lines []string
 	for line := range strings.Lines(page) {
-		if line = strings.TrimSpace(line); line != "" {
+		line = strings.TrimSpace(line)
+		if line != "" {
 			lines = append(lines, line)
 		}
 	}

@@ -94,7 +94,8 @@ func (f *Files) replace(dir string, group *int64) (string, error) {
 	if err != nil {
 		return "", errors.Join(err, os.RemoveAll(fresh))
 	}
-	name, temp := filepath.Base(fresh), filepath.Join(dir, tempLink)
+	name := filepath.Base(fresh)
+	temp := filepath.Join(dir, tempLink)
 	if err := os.Remove(temp); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return "", err
 	}
@@ -347,7 +348,8 @@ func (s *Store) Mountpoint(volume, path, source string) error {
 // place creates a directory or file as a mount point. If a link to the data exists at its path, it
 // replaces the link atomically.
 func place(volume, rel string, dir bool) error {
-	at, flags := beneath.Path(volume, rel), uint(0)
+	at := beneath.Path(volume, rel)
+	flags := uint(0)
 	switch fi, err := os.Lstat(at); {
 	case errors.Is(err, os.ErrNotExist):
 	case err != nil:

@@ -13,7 +13,8 @@ func TestEqualFilesShareMemory(t *testing.T) {
 	}
 	var m runtime.MemStats
 	runtime.GC()
-	if runtime.ReadMemStats(&m); m.HeapAlloc > 128<<20 {
+	runtime.ReadMemStats(&m)
+	if m.HeapAlloc > 128<<20 {
 		t.Errorf("256 equal files of 1 MiB take %d MiB", m.HeapAlloc>>20)
 	}
 	runtime.KeepAlive(&f)

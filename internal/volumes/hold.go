@@ -33,7 +33,8 @@ func (s *Store) Hold(ctx context.Context, name string) (*Held, error) {
 	}
 	h := &Held{Release: unlock}
 	if r != nil {
-		h.Pods, h.Dir = slices.Sorted(maps.Keys(r.Uses)), r.Dir
+		h.Pods = slices.Sorted(maps.Keys(r.Uses))
+		h.Dir = r.Dir
 	}
 	return h, nil
 }

@@ -67,7 +67,8 @@ func (s *Store) lock(ctx context.Context, name string) (unlock func(), err error
 	leave := func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if l.users--; l.users == 0 {
+		l.users--
+		if l.users == 0 {
 			delete(s.locks, name)
 		}
 	}

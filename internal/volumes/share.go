@@ -60,7 +60,8 @@ func isShared(dir string) (bool, error) {
 	byID := map[int]*mountinfo.Info{}
 	var top *mountinfo.Info
 	for _, m := range mounts {
-		if byID[m.ID] = m; m.Mountpoint == dir {
+		byID[m.ID] = m
+		if m.Mountpoint == dir {
 			top = m
 		}
 	}

@@ -208,7 +208,8 @@ func scratch(dir string, e Empty, mode os.FileMode, group *int64) error {
 	}
 	kind := "tmpfs"
 	if e.PageSize > 0 {
-		kind, opts = "hugetlbfs", fmt.Sprintf("%s,pagesize=%d", opts, e.PageSize)
+		kind = "hugetlbfs"
+		opts = fmt.Sprintf("%s,pagesize=%d", opts, e.PageSize)
 	}
 	if err := unix.Mount(kind, dir, kind, scratchFlags, opts); err != nil {
 		return fmt.Errorf("mount %s: %w", kind, err)

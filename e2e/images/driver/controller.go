@@ -147,7 +147,8 @@ func (c *controller) attachOne(ctx context.Context, a *storagev1.VolumeAttachmen
 	if err != nil {
 		return err
 	}
-	a.Status.Attached, a.Status.AttachmentMetadata = true, map[string]string{"device": "test"}
+	a.Status.Attached = true
+	a.Status.AttachmentMetadata = map[string]string{"device": "test"}
 	_, err = c.kube.StorageV1().VolumeAttachments().UpdateStatus(ctx, a, metav1.UpdateOptions{})
 	return err
 }

@@ -49,7 +49,8 @@ func run(ctx context.Context, kubeconfig, image string) (err error) {
 		return err
 	}
 	defer conn.Close()
-	resources, pods := wherryv1.NewResourcesClient(conn), wherryv1.NewPodsClient(conn)
+	resources := wherryv1.NewResourcesClient(conn)
+	pods := wherryv1.NewPodsClient(conn)
 
 	deployment, err := wrap("k8s.io.api.apps.v1.Deployment", newDeployment(image))
 	if err != nil {

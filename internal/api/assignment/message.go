@@ -38,7 +38,8 @@ func newIndex(rows ...Kind) index {
 		if k.Fields != nil {
 			k.some = pick(t.Elem(), k.Fields)
 		}
-		x.byTypeURL[k.typeURL], x.byType[t] = k, k
+		x.byTypeURL[k.typeURL] = k
+		x.byType[t] = k
 	}
 	return x
 }

@@ -48,7 +48,8 @@ func fieldsOf(t reflect.Type) selection {
 func pick(object reflect.Type, paths []string) selection {
 	s := selection{}
 	for _, path := range paths {
-		at, t := s, object
+		at := s
+		t := object
 		path, key, _ := strings.Cut(strings.TrimSuffix(path, "]"), "[")
 		for {
 			name, rest, more := strings.Cut(path, ".")
@@ -61,7 +62,9 @@ func pick(object reflect.Type, paths []string) selection {
 			if at[inner] == nil {
 				at[inner] = selection{}
 			}
-			at, t, path = at[inner], of, rest
+			at = at[inner]
+			t = of
+			path = rest
 		}
 	}
 	return s
@@ -128,7 +131,8 @@ func (s selection) appendTo(out, message []byte) ([]byte, bool) {
 		}
 		content, _ := protowire.ConsumeBytes(encoded[tag:])
 		start := len(out)
-		if out, ok = inner.appendTo(out, content); !ok {
+		out, ok = inner.appendTo(out, content)
+		if !ok {
 			return nil, false
 		}
 		head := protowire.AppendVarint(protowire.AppendTag(make([]byte, 0, 16), number, kind), uint64(len(out)-start))

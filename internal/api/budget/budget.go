@@ -24,7 +24,8 @@ func Allow(s *policyv1.PodDisruptionBudgetStatus, n int32, now metav1.Time) {
 		ObservedGeneration: s.ObservedGeneration, LastTransitionTime: now,
 	}
 	if n == 0 {
-		c.Status, c.Reason = metav1.ConditionFalse, policyv1.InsufficientPodsReason
+		c.Status = metav1.ConditionFalse
+		c.Reason = policyv1.InsufficientPodsReason
 	}
 	meta.SetStatusCondition(&s.Conditions, c)
 }

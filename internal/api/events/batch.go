@@ -137,7 +137,8 @@ func (b *batch) take() (events []*corev1.Event, dropped int) {
 	}
 	clear(b.pending)
 	b.order = b.order[:0]
-	dropped, b.dropped = b.dropped, 0
+	dropped = b.dropped
+	b.dropped = 0
 	return events, dropped
 }
 

@@ -136,10 +136,11 @@ func (r *Recorder) fresh(ref corev1.ObjectReference, eventType, reason, message 
 func (r *Recorder) reference(o api.Object) corev1.ObjectReference {
 	ref := corev1.ObjectReference{Namespace: o.GetNamespace(), Name: o.GetName(), UID: o.GetUID(), ResourceVersion: o.GetResourceVersion()}
 	if r.catalog == nil {
-		ref.APIVersion, ref.Kind = cmp.Or(o.GetObjectKind().GroupVersionKind().GroupVersion().String(), "v1"),
-			reflect.TypeOf(o).Elem().Name()
+		ref.APIVersion = cmp.Or(o.GetObjectKind().GroupVersionKind().GroupVersion().String(), "v1")
+		ref.Kind = reflect.TypeOf(o).Elem().Name()
 	} else if k, ok := r.catalog.Kinds().Of(o); ok {
-		ref.APIVersion, ref.Kind = k.APIVersion(), k.Kind
+		ref.APIVersion = k.APIVersion()
+		ref.Kind = k.Kind
 	}
 	return ref
 }

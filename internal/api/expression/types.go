@@ -61,7 +61,8 @@ func CheckTypes(p *admissionv1.ValidatingAdmissionPolicy, kinds []Kind, params K
 		for _, v := range p.Spec.Variables {
 			Define(c, v, d) // a variable with a type error gets the dynamic type
 		}
-		compilers, checked = append(compilers, c), append(checked, k)
+		compilers = append(compilers, c)
+		checked = append(checked, k)
 	}
 	var out []admissionv1.ExpressionWarning
 	check := func(text string, at *field.Path) {

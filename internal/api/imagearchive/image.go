@@ -140,7 +140,8 @@ func (a *Archive) add(img Image, names []string) error {
 		}
 	}
 	if len(names) == 0 {
-		names, img.Digest = []string{""}, ""
+		names = []string{""}
+		img.Digest = ""
 	}
 	for _, img.Name = range names {
 		if !slices.ContainsFunc(a.Images, func(other Image) bool {
@@ -183,7 +184,8 @@ func (a *Archive) addLayout(d descriptor, entries []dockerEntry) error {
 // walk calls found for each image below d. It skips the platforms of an index whose files were not saved, unless that is
 // all of them. budget limits the number of documents.
 func (a *Archive) walk(d descriptor, budget *int, found func(manifestRaw, configRaw []byte) error) error {
-	if *budget--; *budget < 0 {
+	*budget--
+	if *budget < 0 {
 		return errors.New("its index has too many entries")
 	}
 	raw, err := a.document(blobFile(d.Digest))

@@ -122,7 +122,8 @@ func (l List) With(e Entry) List {
 	removed := 0
 	for i, old := range slices.Backward(l) {
 		if old.Removed {
-			if removed++; removed > maxRemoved {
+			removed++
+			if removed > maxRemoved {
 				return slices.Delete(l, i, i+1)
 			}
 		}

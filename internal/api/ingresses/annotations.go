@@ -165,7 +165,8 @@ func (in *ingress) readAnnotations() {
 	var failures []failure
 	var auth, canary string // one key of each group
 	for _, key := range slices.Sorted(maps.Keys(in.Annotations)) {
-		value, lower := strings.TrimSpace(in.Annotations[key]), strings.ToLower(key)
+		value := strings.TrimSpace(in.Annotations[key])
+		lower := strings.ToLower(key)
 		a, ok := supported[key]
 		switch {
 		case ok:
@@ -256,7 +257,8 @@ func (in *ingress) combine() {
 		return
 	}
 	size, err := checkRegexp(c.HeaderPattern, regexp.Compile)
-	if in.size += size; err != nil {
+	in.size += size
+	if err != nil {
 		c.HeaderPattern = "(" // invalid too, and ingressd need not compile what exceeds the limits
 		in.findings.add(reasonInvalid, "annotation %scanary-by-header-pattern is not a valid regular expression (%v), so requests "+
 			"with the header go to the main backend; correct it; the syntax is RE2", nginx, err)

@@ -46,7 +46,8 @@ func TestClasses(t *testing.T) {
 		for _, byField := range []bool{false, true} {
 			c := newCluster(t)
 			ing := c.ingress("a/x", "x/ web", "enable-cors: true")
-			if c.classes = classes; byField && tt.class != "" {
+			c.classes = classes
+			if byField && tt.class != "" {
 				ing.Spec.IngressClassName = &tt.class
 			} else if tt.class != "" {
 				ing.Annotations["kubernetes.io/ingress.class"] = tt.class
@@ -114,7 +115,8 @@ func TestSupportedAnnotations(t *testing.T) {
 		r := c.compile()
 		c.expectProblems(r)
 		want.Source = routing.Source{APIVersion: "networking.k8s.io/v1", Kind: "Ingress", Namespace: "a", Name: "x", UID: "a/x"}
-		if want.Path, want.Match = "/p", routing.Prefix; want.Redirect == nil {
+		want.Path, want.Match = "/p", routing.Prefix
+		if want.Redirect == nil {
 			want.Backend = "a/web:80"
 		}
 		if got := *r.Config.Hosts["x"].Routes[0]; !reflect.DeepEqual(got, want) {

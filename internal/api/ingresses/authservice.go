@@ -48,7 +48,8 @@ func (b *build) addAuthService(in *ingress, r *routing.Route) int {
 		return 0
 	}
 	auth := *r.ExternalAuth
-	auth.Addresses, r.ExternalAuth = b.addresses(svc), &auth
+	auth.Addresses = b.addresses(svc)
+	r.ExternalAuth = &auth
 	return len(auth.Addresses) * endpointSize
 }
 
@@ -65,7 +66,8 @@ func (b *build) addresses(svc *corev1.Service) (out []netip.Addr) {
 			}
 		}
 	}
-	if add(svc.Spec.ClusterIPs); len(out) == 0 {
+	add(svc.Spec.ClusterIPs)
+	if len(out) == 0 {
 		for _, s := range b.objects.Slices(svc.Namespace, svc.Name) {
 			for i := range s.Endpoints {
 				add(s.Endpoints[i].Addresses)

@@ -103,9 +103,11 @@ func endpoints(svc *corev1.Service, port string, all []*discoveryv1.EndpointSlic
 			continue
 		}
 		for j := range s.Endpoints {
-			e, rank := &s.Endpoints[j], 0
+			e := &s.Endpoints[j]
+			rank := 0
 			if c := e.Conditions; !valueOr(c.Ready, true) {
-				if rank = 2; !valueOr(c.Serving, true) || !valueOr(c.Terminating, false) {
+				rank = 2
+				if !valueOr(c.Serving, true) || !valueOr(c.Terminating, false) {
 					continue
 				}
 			}

@@ -81,28 +81,39 @@ func (b *build) mainRoute(in *ingress, r *rule) (entry, bool) {
 func (b *build) attach(in *ingress, own *routing.Route, main entry, ref *networkingv1.IngressBackend, where string) {
 	target := b.backend(in.Namespace, ref)
 	c := in.canary
-	c.Source, c.Backend, c.Affinity = in.route.Source, target.key, in.affinityFor(main.Route)
-	if c.IgnoreAffinity = c.IgnoreAffinity || main.in.canary.IgnoreAffinity; main.Affinity != nil && !c.IgnoreAffinity {
+	c.Source = in.route.Source
+	c.Backend = target.key
+	c.Affinity = in.affinityFor(main.Route)
+	c.IgnoreAffinity = c.IgnoreAffinity || main.in.canary.IgnoreAffinity
+	if main.Affinity != nil && !c.IgnoreAffinity {
 		c.Affinity = main.Affinity
 	}
 	var fault, remedy string
 	switch {
 	case main.Unavailable != "" || main.Redirect != nil:
-		fault, remedy = "the main route does not use its backend", "see the Ingress "+main.Source.Name
+		fault = "the main route does not use its backend"
+		remedy = "see the Ingress " + main.Source.Name
 	case main.Canary != nil:
-		fault, remedy = "the route already has the canary "+main.Canary.Source.Name, "remove one of them"
+		fault = "the route already has the canary " + main.Canary.Source.Name
+		remedy = "remove one of them"
 	case own.Unavailable != "":
-		fault, remedy = own.Unavailable, "correct its authentication"
+		fault = own.Unavailable
+		remedy = "correct its authentication"
 	case !covers(main.Route, own):
-		fault, remedy = "the main Ingress lacks its source ranges, authentication or forced HTTPS", "set them on the main Ingress"
+		fault = "the main Ingress lacks its source ranges, authentication or forced HTTPS"
+		remedy = "set them on the main Ingress"
 	case target.fault != "":
-		fault, remedy = target.fault, target.remedy
+		fault = target.fault
+		remedy = target.remedy
 	case target.key == main.Backend:
-		fault, remedy = "it has the main route's backend", "name another Service"
+		fault = "it has the main route's backend"
+		remedy = "name another Service"
 	case len(b.config.Backends[target.key].Endpoints) == 0:
-		fault, remedy = "its Service has no ready endpoints", "check the Service's pods"
+		fault = "its Service has no ready endpoints"
+		remedy = "check the Service's pods"
 	case !b.reserve(in.Namespace, routeSize+in.size+encodedSize(c.Affinity)):
-		fault, remedy = tooLarge, "remove some"
+		fault = tooLarge
+		remedy = "remove some"
 	}
 	if fault != "" {
 		b.problem(in, reasonCanary, "the canary for %q gets no requests: %s; %s", where, fault, remedy)

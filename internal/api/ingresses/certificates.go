@@ -94,7 +94,10 @@ func (b *build) offer(in *ingress, h *host, names []string) (faults []certificat
 		return append(faults, certificateFault{in: in, host: h, fault: "ACME issues " + name + " only through a DNS provider",
 			remedy: "list the hosts without a wildcard, or create the Secret " + routing.Namespace + "/" + routing.DNSProviderSecret})
 	case rank+managedRank > h.certificate:
-		h.certificate, h.KeyPair, h.Managed, h.CertificateSource = rank+managedRank, "", name, in.route.Source
+		h.certificate = rank + managedRank
+		h.KeyPair = ""
+		h.Managed = name
+		h.CertificateSource = in.route.Source
 	}
 	return faults
 }
@@ -105,7 +108,10 @@ func (b *build) offerKeyPair(in *ingress, h *host, p keyPair, rank int) []certif
 			return []certificateFault{{in: in, host: h, fault: tooLarge, remedy: "remove some"}}
 		}
 		b.config.KeyPairs[p.key] = p.KeyPair
-		h.certificate, h.KeyPair, h.Managed, h.CertificateSource = rank, p.key, "", in.route.Source
+		h.certificate = rank
+		h.KeyPair = p.key
+		h.Managed = ""
+		h.CertificateSource = in.route.Source
 		if rank == ownerRank+secretRank {
 			return nil // nothing can replace it
 		}

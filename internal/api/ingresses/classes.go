@@ -39,7 +39,8 @@ func foreign(name string, classes []*networkingv1.IngressClass) bool {
 // Warnings returns what the writer of an Ingress is told: the problems that do not depend on other objects, or that no
 // controller has the Ingress's class. enabled is the setting ingress.
 func Warnings(ing *networkingv1.Ingress, classes []*networkingv1.IngressClass, enabled bool) []string {
-	name, ours := classOf(ing), Ours(ing, classes)
+	name := classOf(ing)
+	ours := Ours(ing, classes)
 	switch {
 	case ours && enabled:
 		var out []string

@@ -126,15 +126,18 @@ func (c *Compiler) Compile(objects Objects) Result {
 		}
 		b.limit = min(share, b.limit*7/8)
 	}
-	out.Config, out.Problems = b.config, b.sortedProblems(list)
+	out.Config = b.config
+	out.Problems = b.sortedProblems(list)
 	return out
 }
 
 // fill builds the Config anew. It takes the old record of owners, and returns the new record.
 func (b *build) fill(list []*ingress, old map[string]string) map[string]string {
 	n := len(list)
-	b.hosts, b.backends = make(map[string]*host, n), make(map[backendRef]backend, n)
-	b.sizes, b.problems = map[string]int{}, map[*ingress]findings{}
+	b.hosts = make(map[string]*host, n)
+	b.backends = make(map[backendRef]backend, n)
+	b.sizes = map[string]int{}
+	b.problems = map[*ingress]findings{}
 	b.config = routing.Config{Options: b.options(), Hosts: make(map[string]*routing.Host, n),
 		Backends: make(map[string]*routing.Backend, n), KeyPairs: make(map[string]*routing.KeyPair, len(b.keyPairs.entries))}
 	record := b.assignHosts(list, old)

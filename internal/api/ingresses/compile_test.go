@@ -359,7 +359,8 @@ func TestMemosFollowTheObjects(t *testing.T) {
 		t.Error("the old key is served")
 	}
 	c.remove("a/x")
-	if c.compile(); len(c.compiler.ingresses.entries)+len(c.compiler.keyPairs.entries) > 0 {
+	c.compile()
+	if len(c.compiler.ingresses.entries)+len(c.compiler.keyPairs.entries) > 0 {
 		t.Error("unused objects stay in memory")
 	}
 }

@@ -40,7 +40,8 @@ func parse(ing *networkingv1.Ingress) *ingress {
 	named := map[string]bool{}
 	for _, r := range ing.Spec.Rules {
 		if !named[r.Host] {
-			named[r.Host], in.hosts = true, append(in.hosts, r.Host)
+			named[r.Host] = true
+			in.hosts = append(in.hosts, r.Host)
 		}
 		if r.HTTP != nil {
 			for i := range r.HTTP.Paths {
@@ -49,12 +50,14 @@ func parse(ing *networkingv1.Ingress) *ingress {
 		}
 	}
 	for _, r := range in.rules {
-		if in.pathSize += encodedSize(r.pattern, r.unavailable); in.sticky {
+		in.pathSize += encodedSize(r.pattern, r.unavailable)
+		if in.sticky {
 			in.pathSize += encodedSize(r.pattern) // the path of the cookie
 		}
 	}
 	if len(ing.Spec.Rules) == 0 {
-		named[routing.AnyHost], in.hosts = true, []string{routing.AnyHost}
+		named[routing.AnyHost] = true
+		in.hosts = []string{routing.AnyHost}
 	}
 	if !in.isCanary {
 		in.readTLS(named)
@@ -91,9 +94,11 @@ func (in *ingress) readTLS(named map[string]bool) {
 			case len(in.Spec.Rules) == 0:
 				in.hosts = append(in.hosts, name)
 			case named[wildcardOf(name)]:
-				in.hosts, in.viaTLS = append(in.hosts, name), append(in.viaTLS, wildcardOf(name))
+				in.hosts = append(in.hosts, name)
+				in.viaTLS = append(in.viaTLS, wildcardOf(name))
 			case named[routing.AnyHost]:
-				in.hosts, in.viaTLS = append(in.hosts, name), append(in.viaTLS, routing.AnyHost)
+				in.hosts = append(in.hosts, name)
+				in.viaTLS = append(in.viaTLS, routing.AnyHost)
 			default:
 				in.findings.add(reasonCertificate, "spec.tls: this Ingress serves no certificate for %s, since none of its rules has "+
 					"that host; add a rule, or remove the host", name)

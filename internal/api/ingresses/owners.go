@@ -59,7 +59,9 @@ func recordKey(name string) string { return strings.Replace(name, "*", "_", 1) }
 // assignHosts fills b.hosts, and returns the new record. A namespace keeps a recorded host while any of its Ingresses
 // names the host. A canary acquires no host.
 func (b *build) assignHosts(list []*ingress, old map[string]string) map[string]string {
-	record, sizes, total := make(map[string]string, len(old)), map[string]int{}, 0
+	record := make(map[string]string, len(old))
+	sizes := map[string]int{}
+	total := 0
 	cost := func(name, namespace string) int { return max(len(name)+len(namespace)+8, minRecordEntry) }
 	assign := func(name, namespace string) {
 		b.hosts[name] = &host{Host: &routing.Host{Namespaces: []string{namespace}}, name: name, owner: namespace}

@@ -52,7 +52,8 @@ func location(host, path string) string { return fmt.Sprintf("%s%.200s", host, p
 
 func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath) {
 	r := rule{host: host, spec: spec, path: cmp.Or(spec.Path, "/"), match: routing.Prefix}
-	specific, special := pathType(spec) == networkingv1.PathTypeImplementationSpecific, strings.ContainsAny(r.path, operators)
+	specific := pathType(spec) == networkingv1.PathTypeImplementationSpecific
+	special := strings.ContainsAny(r.path, operators)
 	switch {
 	case in.isCanary || in.pathSize > maxSize: // the path is never matched with requests
 	case len(r.path) > maxPath:
@@ -77,7 +78,8 @@ func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath) {
 		fallthrough
 	default:
 		// The paths of requests are decoded and cleaned before they are matched.
-		if r.path = decode(r.path); pathType(spec) == networkingv1.PathTypeExact {
+		r.path = decode(r.path)
+		if pathType(spec) == networkingv1.PathTypeExact {
 			r.match = routing.Exact
 		} else {
 			r.path = path.Clean(r.path)
@@ -119,7 +121,9 @@ func (in *ingress) addBroken(r rule, fault, remedy string) {
 		return
 	}
 	start := literalStart(r.path)
-	r.match, r.pattern, r.unavailable = routing.Regexp, regexp.QuoteMeta(start), fault
+	r.match = routing.Regexp
+	r.pattern = regexp.QuoteMeta(start)
+	r.unavailable = fault
 	in.findings.record(reasonPath, true, "%s and is protected, so paths that begin with %.200q answer 503; %s", fault, start, remedy)
 	in.rules = append(in.rules, r)
 }

@@ -128,7 +128,8 @@ func (b *build) addIngress(in *ingress, shared *routing.Route) {
 func (b *build) addDefault(h *host, in *ingress, shared *routing.Route) {
 	r := b.route(h, in, shared, nil, in.Spec.DefaultBackend)
 	if h.Default == nil {
-		h.Default, h.fallback = r, entry{Route: r, in: in}
+		h.Default = r
+		h.fallback = entry{Route: r, in: in}
 	} else if r.Backend != h.Default.Backend || in.protected() {
 		b.problem(in, reasonConflict, "spec.defaultBackend: %s has the default backend of the older Ingress %s/%s, which is served "+
 			"instead; remove one of them", describe(h.name), h.fallback.in.Namespace, h.fallback.in.Name)
@@ -152,7 +153,8 @@ func (b *build) route(h *host, in *ingress, shared *routing.Route, rule *rule, r
 		}
 	}
 	if rule != nil {
-		r.Path, r.Match = rule.pattern, rule.match
+		r.Path = rule.pattern
+		r.Match = rule.match
 		fail(rule.unavailable)
 	}
 	if in.authAtHost && !isExact(h.name) {
@@ -164,8 +166,10 @@ func (b *build) route(h *host, in *ingress, shared *routing.Route, rule *rule, r
 		return &r // manifests name any Service here, often a missing one
 	}
 	target := b.backend(in.Namespace, ref)
-	r.Backend, r.Affinity = target.key, in.affinityFor(&r)
-	if fail(target.fault); target.fault != "" {
+	r.Backend = target.key
+	r.Affinity = in.affinityFor(&r)
+	fail(target.fault)
+	if target.fault != "" {
 		b.outage(in, reasonBackend, "%s, so its routes answer 503; %s", target.fault, target.remedy)
 	}
 	return &r
@@ -178,7 +182,8 @@ func (in *ingress) affinityFor(r *routing.Route) *routing.Affinity {
 	}
 	a := in.affinity
 	if a.Path == "" {
-		if a.Path = r.Path; r.Path == "" || r.Match == routing.Regexp {
+		a.Path = r.Path
+		if r.Path == "" || r.Match == routing.Regexp {
 			a.Path = "/"
 		}
 	}

@@ -52,7 +52,8 @@ func (b *build) keyPair(namespace, name, host string) keyPair {
 }
 
 func parseKeyPair(s *corev1.Secret) keyPair {
-	cert, key := s.Data[corev1.TLSCertKey], s.Data[corev1.TLSPrivateKeyKey]
+	cert := s.Data[corev1.TLSCertKey]
+	key := s.Data[corev1.TLSPrivateKeyKey]
 	if len(cert)+len(key) > maxKeyPair {
 		return keyPair{fault: fmt.Sprintf("has a certificate and key of more than %d KiB", maxKeyPair>>10)}
 	}
@@ -114,7 +115,8 @@ var hashSyntax = regexp.MustCompile(`^(\$2[aby]\$(0[4-9]|1[0-4])\$[./A-Za-z0-9]{
 func parsePasswords(lines []string, unit string) passwords {
 	p := passwords{users: map[string]string{}}
 	for i, line := range lines {
-		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+		line = strings.TrimSpace(line)
+		if line == "" || line[0] == '#' {
 			continue
 		}
 		user, rest, _ := strings.Cut(line, ":")

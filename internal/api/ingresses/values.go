@@ -88,7 +88,8 @@ func seconds(to *time.Duration, v string) error {
 // items splits a list at commas, and drops empty items.
 func items(v string) (out []string) {
 	for item := range strings.SplitSeq(v, ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			out = append(out, item)
 		}
 	}
@@ -131,7 +132,8 @@ const (
 func example(v string) (*url.URL, error) {
 	err := text(new(string), v)
 	v = variable.ReplaceAllStringFunc(v, func(name string) string {
-		switch name = strings.Trim(name, "${}"); {
+		name = strings.Trim(name, "${}")
+		switch {
 		case !slices.Contains(strings.Fields(routing.Variables), name):
 			err = errors.New("may contain only the variables $" + strings.ReplaceAll(routing.Variables, " ", ", $"))
 		case name == "scheme":
@@ -172,7 +174,8 @@ func readAuthURL(o *options, v string) error {
 	case strings.Contains(u.Host, clientsHost):
 		return errors.New("lets the client choose the server, whose name may contain only the variable $host")
 	}
-	o.external.URL, o.authAtHost = v, strings.Contains(u.Host, matchedHost)
+	o.external.URL = v
+	o.authAtHost = strings.Contains(u.Host, matchedHost)
 	if !o.authAtHost {
 		o.authService = serviceOf(u.Hostname())
 	}

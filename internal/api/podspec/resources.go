@@ -102,10 +102,12 @@ func QOS(s *corev1.PodSpec) corev1.PodQOSClass {
 			all = append(all, &s.Containers[i].Resources)
 		}
 	}
-	guaranteed, best := len(all) > 0, true
+	guaranteed := len(all) > 0
+	best := true
 	for _, r := range all {
 		for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
-			limit, request := r.Limits[name], r.Requests[name]
+			limit := r.Limits[name]
+			request := r.Requests[name]
 			if !limit.IsZero() || !request.IsZero() {
 				best = false
 			}

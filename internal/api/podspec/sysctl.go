@@ -50,8 +50,10 @@ func CheckSysctls(s *corev1.PodSpec, allowed Sysctls) error {
 		return nil
 	}
 	for _, c := range s.SecurityContext.Sysctls {
-		name, why := DottedSysctl(c.Name), ""
-		network, ipc := Sysctls(networkSysctls).contains(name), Sysctls(ipcSysctls).contains(name)
+		name := DottedSysctl(c.Name)
+		why := ""
+		network := Sysctls(networkSysctls).contains(name)
+		ipc := Sysctls(ipcSysctls).contains(name)
 		switch {
 		case !network && !ipc:
 			why = "not allowlisted, and it would change the whole node: set it on the node instead"

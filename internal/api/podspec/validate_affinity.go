@@ -37,7 +37,8 @@ func checkNodeAffinity(errs *errorList, n *corev1.NodeAffinity, path *field.Path
 		checkNodeSelector(errs, r, path.Child(requiredTerms))
 	}
 	for i := range n.PreferredDuringSchedulingIgnoredDuringExecution {
-		t, at := &n.PreferredDuringSchedulingIgnoredDuringExecution[i], path.Child(preferredTerms).Index(i)
+		t := &n.PreferredDuringSchedulingIgnoredDuringExecution[i]
+		at := path.Child(preferredTerms).Index(i)
 		checkWeight(errs, t.Weight, at.Child("weight"))
 		checkNodeTerm(errs, &t.Preference, false, at.Child("preference"))
 	}
@@ -62,7 +63,8 @@ func checkWeight(errs *errorList, w int32, path *field.Path) {
 // checkNodeTerm checks a term. Values that no label can have are refused only if the term is required.
 func checkNodeTerm(errs *errorList, t *corev1.NodeSelectorTerm, required bool, path *field.Path) {
 	for i := range t.MatchExpressions {
-		r, at := &t.MatchExpressions[i], path.Child("matchExpressions").Index(i)
+		r := &t.MatchExpressions[i]
+		at := path.Child("matchExpressions").Index(i)
 		checkNodeValues(errs, r, at)
 		for j, value := range r.Values {
 			if required {
@@ -164,7 +166,8 @@ func (v *checker) spread(path *field.Path) {
 	}
 	seen := map[pair]bool{}
 	for i := range v.spec.TopologySpreadConstraints {
-		c, at := &v.spec.TopologySpreadConstraints[i], path.Index(i)
+		c := &v.spec.TopologySpreadConstraints[i]
+		at := path.Index(i)
 		if c.MaxSkew <= 0 {
 			v.errs.invalid(at.Child("maxSkew"), c.MaxSkew, "must be greater than zero")
 		}

@@ -18,7 +18,8 @@ func (v *checker) containers(path *field.Path) {
 	}
 	seen := map[string]bool{}
 	for i := range v.spec.Containers {
-		c, at := &v.spec.Containers[i], path.Index(i)
+		c := &v.spec.Containers[i]
+		at := path.Index(i)
 		v.container(c, at)
 		if seen[c.Name] {
 			v.errs.add(field.Duplicate(at.Child("name"), c.Name))
@@ -37,7 +38,8 @@ func (v *checker) initContainers(path *field.Path) {
 		seen[v.spec.Containers[i].Name] = true
 	}
 	for i := range v.spec.InitContainers {
-		c, at := &v.spec.InitContainers[i], path.Index(i)
+		c := &v.spec.InitContainers[i]
+		at := path.Index(i)
 		v.container(c, at)
 		if seen[c.Name] && c.Name != "" {
 			v.errs.add(field.Duplicate(at.Child("name"), c.Name))
@@ -76,7 +78,8 @@ func (v *checker) ephemeralContainers(path *field.Path) {
 	if len(v.spec.EphemeralContainers) == 0 {
 		return
 	}
-	seen, targets := map[string]bool{}, map[string]bool{}
+	seen := map[string]bool{}
+	targets := map[string]bool{}
 	for i := range v.spec.InitContainers {
 		seen[v.spec.InitContainers[i].Name] = true
 		targets[v.spec.InitContainers[i].Name] = true
@@ -86,7 +89,8 @@ func (v *checker) ephemeralContainers(path *field.Path) {
 		targets[v.spec.Containers[i].Name] = true
 	}
 	for i := range v.spec.EphemeralContainers {
-		e, at := &v.spec.EphemeralContainers[i], path.Index(i)
+		e := &v.spec.EphemeralContainers[i]
+		at := path.Index(i)
 		c := corev1.Container(e.EphemeralContainerCommon)
 		v.container(&c, at)
 		if seen[e.Name] {

@@ -22,7 +22,8 @@ const memoryDivisors = "1, 1k, 1M, 1G, 1T, 1P, 1E, 1Ki, 1Mi, 1Gi, 1Ti, 1Pi, 1Ei"
 
 func (v *checker) env(vars []corev1.EnvVar, path *field.Path) {
 	for i := range vars {
-		e, at := &vars[i], path.Index(i)
+		e := &vars[i]
+		at := path.Index(i)
 		if v.errs.required(at.Child("name"), e.Name) {
 			v.errs.msgs(at.Child("name"), e.Name, validation.IsRelaxedEnvVarName(e.Name))
 		}
@@ -33,7 +34,8 @@ func (v *checker) env(vars []corev1.EnvVar, path *field.Path) {
 }
 
 func (v *checker) envSource(e *corev1.EnvVar, path *field.Path) {
-	from, sources := e.ValueFrom, 0
+	from := e.ValueFrom
+	sources := 0
 	if from.FieldRef != nil {
 		sources++
 		checkFieldRef(v.errs, from.FieldRef, envPaths, path.Child("fieldRef"))
@@ -93,7 +95,8 @@ func checkKeyRef(errs *errorList, name, key string, path *field.Path) {
 
 func checkEnvFrom(errs *errorList, all []corev1.EnvFromSource, path *field.Path) {
 	for i, e := range all {
-		at, sources := path.Index(i), 0
+		at := path.Index(i)
+		sources := 0
 		if e.Prefix != "" {
 			errs.msgs(at.Child("prefix"), e.Prefix, validation.IsRelaxedEnvVarName(e.Prefix))
 		}

@@ -164,7 +164,8 @@ func (v *checker) profiles(annotations map[string]string, path *field.Path) {
 		same(corev1.SeccompPodAnnotationKey, string(p.Type), p.LocalhostProfile, path.Child("securityContext", "seccompProfile"))
 	}
 	visit(v.spec, path, func(c *corev1.Container, at *field.Path) {
-		own, at := ptr.Deref(c.SecurityContext, corev1.SecurityContext{}), at.Child("securityContext")
+		own := ptr.Deref(c.SecurityContext, corev1.SecurityContext{})
+		at = at.Child("securityContext")
 		if p := own.SeccompProfile; p != nil {
 			same(corev1.SeccompContainerAnnotationKeyPrefix+c.Name, string(p.Type), p.LocalhostProfile,
 				at.Child("seccompProfile"))

@@ -24,7 +24,8 @@ func (v *checker) os(path *field.Path) {
 			}
 		}
 	}
-	pod, at := ptr.Deref(s.SecurityContext, corev1.PodSecurityContext{}), path.Child("securityContext")
+	pod := ptr.Deref(s.SecurityContext, corev1.PodSecurityContext{})
+	at := path.Child("securityContext")
 	switch s.OS.Name {
 	case "":
 		v.errs.add(field.Required(path.Child("os", "name"), "os name cannot be empty"))

@@ -73,7 +73,8 @@ type action struct {
 func (v *checker) handler(a *action, path *field.Path) {
 	n := 0
 	count := func(name string) {
-		if n++; n > 1 {
+		n++
+		if n > 1 {
 			v.errs.add(field.Forbidden(path.Child(name), "may not specify more than 1 handler type"))
 		}
 	}

@@ -15,7 +15,8 @@ func (v *checker) resources(r *corev1.ResourceRequirements, path *field.Path) {
 	for _, c := range v.spec.ResourceClaims {
 		names[c.Name] = true
 	}
-	seen, named := map[corev1.ResourceClaim]bool{}, map[string]bool{}
+	seen := map[corev1.ResourceClaim]bool{}
+	named := map[string]bool{}
 	for i, c := range r.Claims {
 		at := path.Child("claims").Index(i)
 		switch {
@@ -29,7 +30,8 @@ func (v *checker) resources(r *corev1.ResourceRequirements, path *field.Path) {
 		if c.Request != "" {
 			v.errs.msgs(at.Child("request"), c.Request, utilvalidation.IsDNS1123Label(c.Request))
 		}
-		seen[c], named[c.Name] = true, true
+		seen[c] = true
+		named[c.Name] = true
 	}
 }
 
@@ -85,8 +87,10 @@ func checkAmounts(
 	errs *errorList, r *corev1.ResourceRequirements, path *field.Path, validName func(corev1.ResourceName,
 		*field.Path) field.ErrorList,
 ) {
-	limits, requests := path.Child("limits"), path.Child("requests")
-	huge, base := false, false
+	limits := path.Child("limits")
+	requests := path.Child("requests")
+	huge := false
+	base := false
 	note := func(name corev1.ResourceName) {
 		huge = huge || hugePages(name)
 		base = base || name == corev1.ResourceCPU || name == corev1.ResourceMemory

@@ -36,7 +36,9 @@ func checkGroupID(errs *errorList, id *int64, p *field.Path) {
 }
 
 func (v *checker) podSecurity(path *field.Path) {
-	s, sc, at := v.spec, v.spec.SecurityContext, path.Child("securityContext")
+	s := v.spec
+	sc := v.spec.SecurityContext
+	at := path.Child("securityContext")
 	if s.ShareProcessNamespace != nil && *s.ShareProcessNamespace && s.HostPID {
 		v.errs.invalid(path.Child("shareProcessNamespace"), true, "ShareProcessNamespace and HostPID cannot both be enabled")
 	}

@@ -13,7 +13,8 @@ import (
 func ValidateTolerations(all []corev1.Toleration, path *field.Path) field.ErrorList {
 	errs := &errorList{}
 	for i := range all {
-		t, at := &all[i], path.Index(i)
+		t := &all[i]
+		at := path.Index(i)
 		if t.Key != "" {
 			errs.add(metavalidation.ValidateLabelName(t.Key, at.Child("key"))...)
 		} else if t.Operator != corev1.TolerationOpExists {

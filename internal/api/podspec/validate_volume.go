@@ -19,7 +19,8 @@ const (
 
 func (v *checker) checkVolumes(p *field.Path) {
 	for i := range v.spec.Volumes {
-		vol, at := &v.spec.Volumes[i], p.Index(i)
+		vol := &v.spec.Volumes[i]
+		at := p.Index(i)
 		if v.errs.required(at.Child("name"), vol.Name) {
 			v.errs.msgs(at.Child("name"), vol.Name, validation.IsDNS1123Label(vol.Name))
 		}
@@ -194,7 +195,8 @@ func checkProjected(errs *errorList, s *corev1.ProjectedVolumeSource, p *field.P
 func checkProjection(errs *errorList, s *corev1.VolumeProjection, p *field.Path, taken paths) {
 	n := 0
 	count := func(name string) *field.Path {
-		if n++; n > 1 {
+		n++
+		if n > 1 {
 			errs.add(field.Forbidden(p.Child(name), "may not specify more than 1 volume type"))
 		}
 		return p.Child(name)
@@ -232,13 +234,16 @@ func checkProjection(errs *errorList, s *corev1.VolumeProjection, p *field.Path,
 }
 
 func (v *checker) mounts(c *corev1.Container, p *field.Path) {
-	devices, devicePaths := map[string]bool{}, map[string]bool{}
+	devices := map[string]bool{}
+	devicePaths := map[string]bool{}
 	for _, d := range c.VolumeDevices {
-		devices[d.Name], devicePaths[d.DevicePath] = true, true
+		devices[d.Name] = true
+		devicePaths[d.DevicePath] = true
 	}
 	seen := map[string]bool{}
 	for i := range c.VolumeMounts {
-		m, at := &c.VolumeMounts[i], p.Index(i)
+		m := &c.VolumeMounts[i]
+		at := p.Index(i)
 		v.errs.required(at.Child("name"), m.Name)
 		if v.volumes[m.Name] == nil {
 			v.errs.add(field.NotFound(at.Child("name"), m.Name))
@@ -306,11 +311,14 @@ func (v *checker) devices(c *corev1.Container, p *field.Path) {
 	if !ptr.Deref(v.spec.HostUsers, true) {
 		v.errs.add(field.Forbidden(p, "when `hostUsers` is false"))
 	}
-	mounted, mountPaths := map[string]bool{}, map[string]bool{}
+	mounted := map[string]bool{}
+	mountPaths := map[string]bool{}
 	for _, m := range c.VolumeMounts {
-		mounted[m.Name], mountPaths[m.MountPath] = true, true
+		mounted[m.Name] = true
+		mountPaths[m.MountPath] = true
 	}
-	names, devicePaths := map[string]bool{}, map[string]bool{}
+	names := map[string]bool{}
+	devicePaths := map[string]bool{}
 	for i, d := range c.VolumeDevices {
 		at := p.Index(i)
 		if mounted[d.Name] {

@@ -37,7 +37,8 @@ func lenient(text string) (netip.Addr, bool) {
 	}
 	parts := strings.Split(text, ".")
 	for i, p := range parts {
-		if p = strings.TrimLeft(p, "0"); p == "" && parts[i] != "" {
+		p = strings.TrimLeft(p, "0")
+		if p == "" && parts[i] != "" {
 			p = "0"
 		}
 		parts[i] = p

@@ -57,7 +57,9 @@ func (c Config) Apply(u Update) Config {
 	if u.Options != nil {
 		c.Options = *u.Options
 	}
-	c.Hosts, c.Backends, c.KeyPairs = apply(c.Hosts, u.Hosts), apply(c.Backends, u.Backends), apply(c.KeyPairs, u.KeyPairs)
+	c.Hosts = apply(c.Hosts, u.Hosts)
+	c.Backends = apply(c.Backends, u.Backends)
+	c.KeyPairs = apply(c.KeyPairs, u.KeyPairs)
 	return c
 }
 
@@ -68,7 +70,8 @@ func apply[T any](old, changes map[string]*T) map[string]*T {
 	out := make(map[string]*T, len(old))
 	maps.Copy(out, old)
 	for key, v := range changes {
-		if out[key] = v; v == nil {
+		out[key] = v
+		if v == nil {
 			delete(out, key)
 		}
 	}

@@ -27,7 +27,8 @@ func parseAddresses(text string) (Addresses, error) {
 			return "", err
 		}
 		for a := r.first; a.Compare(r.last) <= 0 && a.IsValid(); a = a.Next() {
-			if left--; left < 0 {
+			left--
+			if left < 0 {
 				return "", fmt.Errorf("more than %d addresses", maxAddresses)
 			}
 		}

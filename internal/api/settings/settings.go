@@ -223,7 +223,8 @@ func of(data map[string]string) Settings {
 // Check returns the errors in the ConfigMap.
 func Check(m *corev1.ConfigMap) (errs field.ErrorList) {
 	for _, name := range slices.Sorted(maps.Keys(m.Data)) {
-		at, text := field.NewPath("data").Key(name), m.Data[name]
+		at := field.NewPath("data").Key(name)
+		text := m.Data[name]
 		i := slices.IndexFunc(table, func(s setting) bool { return s.name == name })
 		if i < 0 {
 			errs = append(errs, field.Invalid(at, text, "no such setting; correct or remove it. The settings are "+names()))

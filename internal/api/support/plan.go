@@ -50,11 +50,13 @@ const (
 // compile returns the plans for the fields of t in or below which a finding is possible. The types of k8s.io/api are not
 // recursive.
 func compile(t reflect.Type, rules map[string][]rule) (out []plan) {
-	if t = element(t); t.Kind() != reflect.Struct || !strings.HasPrefix(t.PkgPath(), apiPackages) {
+	t = element(t)
+	if t.Kind() != reflect.Struct || !strings.HasPrefix(t.PkgPath(), apiPackages) {
 		return nil
 	}
 	for f := range t.Fields() {
-		p, name := plan{index: f.Index, below: compile(f.Type, rules)}, jsonName(f)
+		p := plan{index: f.Index, below: compile(f.Type, rules)}
+		name := jsonName(f)
 		if name != "" {
 			p.steps = []step{{name: name}}
 		}
@@ -64,7 +66,8 @@ func compile(t reflect.Type, rules map[string][]rule) (out []plan) {
 		}
 		if name == "metadata" {
 			annotations, _ := f.Type.FieldByName("Annotations")
-			p.index, p.steps = slices.Concat(f.Index, annotations.Index), append(p.steps, step{name: "annotations"})
+			p.index = slices.Concat(f.Index, annotations.Index)
+			p.steps = append(p.steps, step{name: "annotations"})
 		}
 		out = append(out, p)
 	}

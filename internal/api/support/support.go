@@ -76,7 +76,8 @@ type step struct {
 // walk checks a struct, a pointer to a struct or a list of structs.
 func (w *walker) walk(v reflect.Value, fields []plan) {
 	depth := len(w.steps)
-	switch v = reflect.Indirect(v); v.Kind() {
+	v = reflect.Indirect(v)
+	switch v.Kind() {
 	case reflect.Slice:
 		for i := range v.Len() {
 			w.steps = append(w.steps[:depth], step{index: i})

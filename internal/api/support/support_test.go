@@ -25,7 +25,8 @@ func uncovered(rows []row) (out []string) {
 	rules, seen := parse(rows), map[string]bool{}
 	var visit func(t reflect.Type)
 	visit = func(t reflect.Type) {
-		if t = element(t); t.Kind() != reflect.Struct || t.PkgPath() != corePackage {
+		t = element(t)
+		if t.Kind() != reflect.Struct || t.PkgPath() != corePackage {
 			return
 		}
 		for f := range t.Fields() {
@@ -52,7 +53,8 @@ func uncovered(rows []row) (out []string) {
 	// Of other kinds, the table has only the fields that are dropped.
 	var others func(t reflect.Type)
 	others = func(t reflect.Type) {
-		if t = element(t); t.Kind() == reflect.Struct && strings.HasPrefix(t.PkgPath(), apiPackages) {
+		t = element(t)
+		if t.Kind() == reflect.Struct && strings.HasPrefix(t.PkgPath(), apiPackages) {
 			for f := range t.Fields() {
 				if name := typeName(t) + "." + jsonName(f); len(rules[name]) == 1 && rules[name][0].verdict == Dropped {
 					seen[name] = true
@@ -136,7 +138,8 @@ func TestDropInOtherGroups(t *testing.T) {
 	if len(found) != 1 || found[0].Path.String() != "endpoints[1].deprecatedTopology" {
 		t.Fatalf("found %v", found)
 	}
-	if found[0].Drop(); s.Endpoints[1].DeprecatedTopology != nil {
+	found[0].Drop()
+	if s.Endpoints[1].DeprecatedTopology != nil {
 		t.Errorf("the field is still there: %+v", s)
 	}
 }

@@ -70,10 +70,12 @@ func automount(pod *corev1.Pod, account *corev1.ServiceAccount) bool {
 
 // mountAccess mounts the volume in containers that have no other mount at its path.
 func mountAccess(pod *corev1.Pod) {
-	name, there := "", false
+	name := ""
+	there := false
 	for _, v := range pod.Spec.Volumes {
 		if strings.HasPrefix(v.Name, accessVolume) {
-			name, there = v.Name, true
+			name = v.Name
+			there = true
 		}
 	}
 	if !there {
@@ -100,7 +102,8 @@ func mountsAt(c *corev1.Container, path string) bool {
 
 // accessOf returns the volume, with all defaults set.
 func accessOf(name string) corev1.Volume {
-	seconds, mode := int64(accessSeconds), int32(corev1.ProjectedVolumeSourceDefaultMode)
+	seconds := int64(accessSeconds)
+	mode := int32(corev1.ProjectedVolumeSourceDefaultMode)
 	return corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
 		DefaultMode: &mode,
 		Sources: []corev1.VolumeProjection{

@@ -117,7 +117,9 @@ func Only(admit func(r *Request) error) func(r *Request) ([]store.Change, error)
 // Admit runs the chain. It returns the changes that must be committed in the same command as the
 // object.
 func (c Chain) Admit(ctx context.Context, r *Request) ([]store.Change, error) {
-	r.Warnings, r.Annotations = nil, nil // discard the results of the previous attempt
+	// Discard the results of the previous attempt.
+	r.Warnings = nil
+	r.Annotations = nil
 	var all []store.Change
 	for _, p := range c {
 		if p.Call != nil {

@@ -30,12 +30,16 @@ func (r *Request) call(ctx context.Context, p Plugin) error {
 	if !ok && p.Wanted != nil && !p.Wanted(r) {
 		return nil
 	}
-	warnings, annotations := r.Warnings, r.Annotations
+	warnings := r.Warnings
+	annotations := r.Annotations
 	if !ok || !same(last.object, r.Object) || !same(last.old, r.Old) {
 		last = call{object: clone(r.Object), old: r.Old}
-		r.Warnings, r.Annotations = nil, nil
+		r.Warnings = nil
+		r.Annotations = nil
 		last.err = p.Call(ctx, r)
-		last.result, last.warnings, last.annotations = clone(r.Object), r.Warnings, r.Annotations
+		last.result = clone(r.Object)
+		last.warnings = r.Warnings
+		last.annotations = r.Annotations
 		if r.calls == nil {
 			r.calls = map[string]call{}
 		}
@@ -43,7 +47,8 @@ func (r *Request) call(ctx context.Context, p Plugin) error {
 	} else if r.Object != nil {
 		reflect.ValueOf(r.Object).Elem().Set(reflect.ValueOf(clone(last.result)).Elem())
 	}
-	r.Warnings, r.Annotations = append(warnings, last.warnings...), annotations
+	r.Warnings = append(warnings, last.warnings...)
+	r.Annotations = annotations
 	for key, value := range last.annotations {
 		r.Annotate(key, value)
 	}
@@ -56,7 +61,8 @@ func same(a, b api.Object) bool {
 	if a == nil || b == nil {
 		return a == nil && b == nil
 	}
-	a, b = clone(a), clone(b)
+	a = clone(a)
+	b = clone(b)
 	a.SetManagedFields(nil)
 	b.SetManagedFields(nil)
 	return equality.Semantic.DeepEqual(a, b)

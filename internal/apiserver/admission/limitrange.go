@@ -148,7 +148,8 @@ func checkClaim(item *corev1.LimitRangeItem, c *corev1.PersistentVolumeClaim) (e
 		errs = append(errs, atLeast(item, name, requests, nil))
 	}
 	for _, name := range slices.Sorted(maps.Keys(item.Max)) {
-		most, request := item.Max[name], requests[name]
+		most := item.Max[name]
+		request := requests[name]
 		if _, ok := requests[name]; !ok {
 			errs = append(errs, fmt.Errorf("maximum %s usage per %s is %s.  No request is specified", name, item.Type, &most))
 		} else if request.Cmp(most) > 0 {
@@ -204,7 +205,9 @@ func atMost(item *corev1.LimitRangeItem, name corev1.ResourceName, requests, lim
 }
 
 func ratio(item *corev1.LimitRangeItem, name corev1.ResourceName, requests, limits corev1.ResourceList) error {
-	most, request, limit := item.MaxLimitRequestRatio[name], requests[name], limits[name]
+	most := item.MaxLimitRequestRatio[name]
+	request := requests[name]
+	limit := limits[name]
 	refuse := func(format string, args ...any) error {
 		return fmt.Errorf("%s max limit to request ratio per %s is %s, but "+format, append([]any{name, item.Type, &most}, args...)...)
 	}

@@ -72,7 +72,8 @@ func balancerOwner(s *store.Snapshot, ip netip.Addr) string {
 		a, err := netip.ParseAddr(text)
 		return err == nil && a.Unmap() == ip
 	}
-	set, assigned := settings.Read(s), func(in corev1.LoadBalancerIngress) bool { return is(in.IP) }
+	set := settings.Read(s)
+	assigned := func(in corev1.LoadBalancerIngress) bool { return is(in.IP) }
 	for r := range s.Scan("services", "", api.Key{}) {
 		svc, err := store.Decode[*corev1.Service](s, r)
 		if err != nil || !slices.ContainsFunc(svc.Status.LoadBalancer.Ingress, assigned) {
@@ -157,7 +158,8 @@ func ownPod(r *Request) error {
 
 // ownVolume lets the node with a volume's data say that the data exist, and that it has released them.
 func ownVolume(r *Request) error {
-	v, old := r.Object.(*corev1.PersistentVolume), r.Old.(*corev1.PersistentVolume)
+	v := r.Object.(*corev1.PersistentVolume)
+	old := r.Old.(*corev1.PersistentVolume)
 	released := slices.DeleteFunc(slices.Clone(old.Finalizers), func(f string) bool { return f == claims.DataFinalizer })
 	switch {
 	case claims.Home(old) != r.Node:
@@ -172,7 +174,8 @@ func ownVolume(r *Request) error {
 
 // ownClaim lets a node report that it has grown a claim's file system, at most to the size of the volume.
 func ownClaim(r *Request) error {
-	c, old := r.Object.(*corev1.PersistentVolumeClaim), r.Old.(*corev1.PersistentVolumeClaim)
+	c := r.Object.(*corev1.PersistentVolumeClaim)
+	old := r.Old.(*corev1.PersistentVolumeClaim)
 	v, err := VolumeOf(r.Snapshot, old)
 	if err != nil || old.Status.Phase != corev1.ClaimBound {
 		return errors.New("modify claims that are not bound")

@@ -43,7 +43,10 @@ var nodeWrites = func() []NodeWrite {
 		return out
 	}
 	const leases, csiNodes = "leases.coordination.k8s.io", "csinodes.storage.k8s.io"
-	create, update, put, remove := []string{Create}, []string{Update}, []string{Create, Update}, []string{Delete}
+	create := []string{Create}
+	update := []string{Update}
+	put := []string{Create, Update}
+	remove := []string{Delete}
 	return []NodeWrite{
 		{"nodes", create, append(annotations(level.Annotation, assignment.CSINodeIDs), "metadata.labels", "spec.taints"), ownNode},
 		{"nodes", update, append(annotations(level.Annotation, assignment.CSINodeIDs), "metadata.labels"), ownNode},
@@ -88,7 +91,8 @@ func RestrictNode(r *Request) error {
 	if r.Node == "" || r.Kind.Computed {
 		return nil
 	}
-	resource, about := r.Kind.KeyResource(), r.Object
+	resource := r.Kind.KeyResource()
+	about := r.Object
 	if r.Subresource != "" {
 		resource += "/" + r.Subresource
 	}
@@ -157,7 +161,9 @@ func (w NodeWrite) others(path string, is, was reflect.Value, found func(path st
 func (w NodeWrite) otherEntries(path string, is, was reflect.Value, found func(path string, restore func())) {
 	added := slices.DeleteFunc(is.MapKeys(), func(key reflect.Value) bool { return was.MapIndex(key).IsValid() })
 	for _, key := range append(added, was.MapKeys()...) {
-		entry, a, b := path+"["+key.String()+"]", is.MapIndex(key), was.MapIndex(key)
+		entry := path + "[" + key.String() + "]"
+		a := is.MapIndex(key)
+		b := was.MapIndex(key)
 		if slices.Contains(w.Fields, entry) || a.IsValid() && b.IsValid() && equality.Semantic.DeepEqual(a.Interface(), b.Interface()) {
 			continue
 		}

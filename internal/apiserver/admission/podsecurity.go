@@ -175,14 +175,16 @@ func (p podSecurity) violation(level standards.LevelVersion, t *corev1.PodTempla
 // admitNamespace refuses newly invalid labels, and warns about the pods that violate a stricter level.
 func (p podSecurity) admitNamespace(r *Request, ns *corev1.Namespace) error {
 	levels, invalid := levelsOf(r.Snapshot, ns)
-	before, invalidBefore := levels, field.ErrorList(nil)
+	before := levels
+	invalidBefore := field.ErrorList(nil)
 	if r.Old != nil {
 		before, invalidBefore = levelsOf(r.Snapshot, r.Old)
 	}
 	if len(invalid) > 0 && !reflect.DeepEqual(invalid, invalidBefore) {
 		return apierr.Invalid("Namespace", ns.Name, invalid)
 	}
-	now, was := levels.Enforce, before.Enforce
+	now := levels.Enforce
+	was := before.Enforce
 	if now.Level != standards.LevelPrivileged && (now.Version != was.Version || standards.CompareLevels(now.Level, was.Level) > 0) {
 		r.Warnings = append(r.Warnings, p.reviewPods(r.Snapshot, ns.Name, now)...)
 	}

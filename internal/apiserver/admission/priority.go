@@ -45,7 +45,8 @@ func priority(r *Request) error {
 		return refuse("the integer value of priority (%d) must not be provided in pod spec; "+
 			"priority admission controller computed %d from the given PriorityClass name", *p, class.Value)
 	}
-	value, policy := class.Value, corev1.PreemptLowerPriority
+	value := class.Value
+	policy := corev1.PreemptLowerPriority
 	if class.PreemptionPolicy != nil {
 		policy = *class.PreemptionPolicy
 	}
@@ -53,7 +54,8 @@ func priority(r *Request) error {
 		return refuse("the string value of PreemptionPolicy (%s) must not be provided in pod spec; "+
 			"priority admission controller computed %s from the given PriorityClass name", *p, policy)
 	}
-	pod.Spec.Priority, pod.Spec.PreemptionPolicy = &value, &policy
+	pod.Spec.Priority = &value
+	pod.Spec.PreemptionPolicy = &policy
 	return nil
 }
 

@@ -73,7 +73,8 @@ func changeUsage(r *Request, namespace string) ([]store.Change, error) {
 		if !ok || r.Kind.KeyResource() == quotas && r.Old != nil && r.Old.GetUID() == q.UID {
 			continue // not counted yet, or the quota itself, which recount handles
 		}
-		now, before := uses(q, r.Kind.KeyResource(), r.Object), uses(q, r.Kind.KeyResource(), r.Old)
+		now := uses(q, r.Kind.KeyResource(), r.Object)
+		before := uses(q, r.Kind.KeyResource(), r.Old)
 		if r.Old != nil && maps.Equal(now, before) {
 			continue // most updates change no usage
 		}

@@ -11,7 +11,8 @@ func requester(r *Request) error {
 	if !ok || r.Operation != Create {
 		return nil
 	}
-	csr.Spec.Username, csr.Spec.UID = r.User.Name, r.User.UID
+	csr.Spec.Username = r.User.Name
+	csr.Spec.UID = r.User.UID
 	csr.Spec.Groups = append([]string(nil), r.User.Groups...)
 	csr.Spec.Extra = nil
 	if len(r.User.Extra) > 0 {

@@ -49,7 +49,8 @@ func checkResize(r *Request) error {
 			return apierr.Forbidden("pods", pod.Name, fmt.Errorf("node %s lacks the feature %s; upgrade its noded", node.Name, feature))
 		}
 	}
-	want, had := podspec.Requests(&pod.Spec), podspec.Requests(old)
+	want := podspec.Requests(&pod.Spec)
+	had := podspec.Requests(old)
 	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory} {
 		need := want[name]
 		if all, known := node.Status.Allocatable[name]; known && need.Cmp(all) > 0 && need.Cmp(had[name]) > 0 {

@@ -240,7 +240,8 @@ func attributeClasses(c *corev1.PersistentVolumeClaim) []string {
 	if m := c.Status.ModifyVolumeStatus; m != nil {
 		all = append(all, m.TargetVolumeAttributesClassName)
 	}
-	if all = slices.DeleteFunc(all, func(class string) bool { return class == "" }); len(all) == 0 {
+	all = slices.DeleteFunc(all, func(class string) bool { return class == "" })
+	if len(all) == 0 {
 		return []string{""}
 	}
 	return all
@@ -267,11 +268,13 @@ func crossesNamespaces(a *corev1.Affinity) bool {
 	var terms []corev1.PodAffinityTerm
 	var weighted []corev1.WeightedPodAffinityTerm
 	if p := a.PodAffinity; p != nil {
-		terms, weighted = append(terms, p.RequiredDuringSchedulingIgnoredDuringExecution...), append(weighted,
+		terms = append(terms, p.RequiredDuringSchedulingIgnoredDuringExecution...)
+		weighted = append(weighted,
 			p.PreferredDuringSchedulingIgnoredDuringExecution...)
 	}
 	if p := a.PodAntiAffinity; p != nil {
-		terms, weighted = append(terms, p.RequiredDuringSchedulingIgnoredDuringExecution...), append(weighted,
+		terms = append(terms, p.RequiredDuringSchedulingIgnoredDuringExecution...)
+		weighted = append(weighted,
 			p.PreferredDuringSchedulingIgnoredDuringExecution...)
 	}
 	for _, w := range weighted {

@@ -173,7 +173,8 @@ func (a *APIs) check(ctx context.Context) (revision uint64, wait time.Duration, 
 			served, problem := a.ask(ctx, snap, s.service)
 			mu.Lock()
 			defer mu.Unlock()
-			s.served, s.problem = served, problem
+			s.served = served
+			s.problem = problem
 			a.publish(states) // the other servers may need more time
 			return nil
 		})

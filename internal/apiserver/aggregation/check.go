@@ -78,7 +78,8 @@ func versionOf(gv schema.GroupVersion, list *metav1.APIResourceList) apidiscover
 	kindOf := func(r metav1.APIResource) *metav1.GroupVersionKind {
 		kind := metav1.GroupVersionKind{Group: r.Group, Version: r.Version, Kind: r.Kind}
 		if r.Version == "" {
-			kind.Group, kind.Version = gv.Group, gv.Version
+			kind.Group = gv.Group
+			kind.Version = gv.Version
 		}
 		return &kind
 	}
@@ -133,7 +134,8 @@ func (a *APIs) publish(states []*state) {
 		}
 		served := s.served
 		if served.Version == "" {
-			served.Version, served.Freshness = spec.Version, apidiscoveryv2.DiscoveryFreshnessStale
+			served.Version = spec.Version
+			served.Freshness = apidiscoveryv2.DiscoveryFreshnessStale
 			if i := slices.IndexFunc(last, func(l Served) bool { return l.Group == spec.Group && l.Version == spec.Version }); i >= 0 {
 				served = last[i]
 			}
@@ -141,7 +143,9 @@ func (a *APIs) publish(states []*state) {
 				served.Freshness = apidiscoveryv2.DiscoveryFreshnessStale
 			}
 		}
-		served.Group, served.GroupPriority, served.VersionPriority = spec.Group, spec.GroupPriorityMinimum, spec.VersionPriority
+		served.Group = spec.Group
+		served.GroupPriority = spec.GroupPriorityMinimum
+		served.VersionPriority = spec.VersionPriority
 		next = append(next, served)
 	}
 	if !reflect.DeepEqual(last, next) {
@@ -155,9 +159,12 @@ func (a *APIs) report(ctx context.Context, s *state) error {
 		Message: "all checks passed"}
 	switch {
 	case s.service.Spec.Service == nil:
-		now.Reason, now.Message = "Local", "Local APIServices are always available"
+		now.Reason = "Local"
+		now.Message = "Local APIServices are always available"
 	case s.problem != nil:
-		now.Status, now.Reason, now.Message = apiregv1.ConditionFalse, s.problem.reason, s.problem.message
+		now.Status = apiregv1.ConditionFalse
+		now.Reason = s.problem.reason
+		now.Message = s.problem.message
 	}
 	next := s.service.DeepCopy()
 	conditions := next.Status.Conditions
@@ -167,7 +174,8 @@ func (a *APIs) report(ctx context.Context, s *state) error {
 		i = len(conditions) - 1
 	}
 	last := conditions[i]
-	if now.LastTransitionTime = last.LastTransitionTime; now.Status != last.Status {
+	now.LastTransitionTime = last.LastTransitionTime
+	if now.Status != last.Status {
 		now.LastTransitionTime = metav1.Time{Time: time.Now().Truncate(time.Second)}
 	}
 	if now == last {

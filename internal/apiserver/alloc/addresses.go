@@ -15,7 +15,8 @@ import (
 
 // clusterIPs acquires an address for each family of a service.
 func (a *Allocator) clusterIPs(r *reservation, svc *corev1.Service) field.ErrorList {
-	spec, path := &svc.Spec, field.NewPath("spec", "clusterIPs")
+	spec := &svc.Spec
+	path := field.NewPath("spec", "clusterIPs")
 	if spec.Type == corev1.ServiceTypeExternalName || spec.ClusterIP == corev1.ClusterIPNone {
 		return nil
 	}

@@ -145,7 +145,8 @@ func reserve(s *store.Snapshot, obj api.Object) *reservation {
 // add adds a change, unless its record is already changed or kept.
 func (r *reservation) add(c store.Change) {
 	if !r.seen[c.Key] {
-		r.seen[c.Key], r.changes = true, append(r.changes, c)
+		r.seen[c.Key] = true
+		r.changes = append(r.changes, c)
 	}
 }
 

@@ -303,7 +303,8 @@ func TestDualStackNodeRanges(t *testing.T) {
 		t.Helper()
 		n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{PodCIDRs: given}}
 		changes, errs := b.a.Node(b.snapshot(), n)
-		if b.commit(changes); len(errs) > 0 || strings.Join(n.Spec.PodCIDRs, " ") != want || n.Spec.PodCIDR != n.Spec.PodCIDRs[0] {
+		b.commit(changes)
+		if len(errs) > 0 || strings.Join(n.Spec.PodCIDRs, " ") != want || n.Spec.PodCIDR != n.Spec.PodCIDRs[0] {
 			t.Errorf("%s: %v, %v; want %s", name, n.Spec.PodCIDRs, errs, want)
 		}
 		return n

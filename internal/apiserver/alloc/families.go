@@ -14,14 +14,16 @@ import (
 // Families completes ipFamilyPolicy and ipFamilies of a valid service from the cluster's families,
 // and rejects families that the cluster lacks.
 func (a *Allocator) Families(svc *corev1.Service) field.ErrorList {
-	spec, path := &svc.Spec, field.NewPath("spec")
+	spec := &svc.Spec
+	path := field.NewPath("spec")
 	if spec.Type == corev1.ServiceTypeExternalName {
 		return nil
 	}
 	if spec.ClusterIP == "" && len(spec.ClusterIPs) > 0 {
 		spec.ClusterIP = spec.ClusterIPs[0]
 	}
-	available, policy := a.cfg.Services.Families(), corev1.IPFamilyPolicySingleStack
+	available := a.cfg.Services.Families()
+	policy := corev1.IPFamilyPolicySingleStack
 	if spec.ClusterIP == corev1.ClusterIPNone && len(spec.Selector) == 0 {
 		// Its endpoints are written manually and may have any family.
 		available = union(available, []corev1.IPFamily{corev1.IPv4Protocol, corev1.IPv6Protocol})
@@ -42,7 +44,8 @@ func (a *Allocator) Families(svc *corev1.Service) field.ErrorList {
 		}
 		spec.IPFamilies = append(spec.IPFamilies, f)
 	}
-	spec.IPFamilyPolicy, spec.IPFamilies = &policy, union(spec.IPFamilies, available)
+	spec.IPFamilyPolicy = &policy
+	spec.IPFamilies = union(spec.IPFamilies, available)
 	if policy == corev1.IPFamilyPolicySingleStack {
 		spec.IPFamilies = spec.IPFamilies[:1]
 	}

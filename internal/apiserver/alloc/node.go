@@ -23,7 +23,8 @@ func nodeBits(ip netip.Addr) int {
 
 // Node allocates a pod range per IP family: the range in the node's spec, or else a free range.
 func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, field.ErrorList) {
-	r, path := reserve(s, n), field.NewPath("spec", "podCIDR")
+	r := reserve(s, n)
+	path := field.NewPath("spec", "podCIDR")
 	own := make(Ranges, len(a.cfg.Pods))
 	for _, text := range n.Spec.PodCIDRs {
 		p, err := netip.ParsePrefix(text)
@@ -52,7 +53,8 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 			}
 		}
 	}
-	n.Spec.PodCIDR, n.Spec.PodCIDRs = own[0].String(), own.Strings()
+	n.Spec.PodCIDR = own[0].String()
+	n.Spec.PodCIDRs = own.Strings()
 	return r.changes, nil
 }
 

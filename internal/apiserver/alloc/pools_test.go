@@ -57,7 +57,8 @@ func TestDeletedServiceCIDR(t *testing.T) {
 	if err := b.service(at("10.97.0.1"), at("10.97.0.1")); err != nil || !InUse(b.snapshot(), "more") {
 		t.Errorf("the service does not keep its address: %v", err)
 	}
-	if b.put(cidr("wider", "10.97.0.0/16")); InUse(b.snapshot(), "more") {
+	b.put(cidr("wider", "10.97.0.0/16"))
+	if InUse(b.snapshot(), "more") {
 		t.Error("the range is in use although another one has its addresses")
 	}
 }

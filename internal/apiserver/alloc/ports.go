@@ -23,7 +23,8 @@ func (a *Allocator) nodePorts(r *reservation, svc *corev1.Service) field.ErrorLi
 		return nil
 	}
 	var errs field.ErrorList
-	path, healthPath := field.NewPath("spec", "ports"), field.NewPath("spec", "healthCheckNodePort")
+	path := field.NewPath("spec", "ports")
+	healthPath := field.NewPath("spec", "healthCheckNodePort")
 	byNumber := map[int32]int32{} // TCP and UDP of the same port get the same node port
 	for i, p := range spec.Ports {
 		if p.NodePort != 0 {

@@ -60,7 +60,8 @@ func (r Ranges) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
 func (r *Ranges) UnmarshalText(text []byte) (err error) {
-	if *r = nil; len(text) > 0 {
+	*r = nil
+	if len(text) > 0 {
 		*r, err = ParseRanges(string(text))
 	}
 	return err

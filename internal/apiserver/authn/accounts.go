@@ -221,7 +221,8 @@ func (a *Accounts) keysOf(snap *store.Snapshot) (*satoken.KeySet, error) {
 	if err != nil {
 		return nil, apierr.Internal(err)
 	}
-	a.keys, a.keysFrom = s, r.Revision
+	a.keys = s
+	a.keysFrom = r.Revision
 	return s, nil
 }
 
@@ -366,10 +367,12 @@ func userOf(c satoken.Claims) api.User {
 		u.Extra[extraCredential] = []string{"JTI=" + c.ID}
 	}
 	if b.Pod != nil {
-		u.Extra[extraPodName], u.Extra[extraPodUID] = []string{b.Pod.Name}, []string{b.Pod.UID}
+		u.Extra[extraPodName] = []string{b.Pod.Name}
+		u.Extra[extraPodUID] = []string{b.Pod.UID}
 	}
 	if b.Node != nil {
-		u.Extra[extraNodeName], u.Extra[extraNodeUID] = []string{b.Node.Name}, []string{b.Node.UID}
+		u.Extra[extraNodeName] = []string{b.Node.Name}
+		u.Extra[extraNodeUID] = []string{b.Node.UID}
 	}
 	return u
 }
@@ -393,7 +396,8 @@ func (a *Accounts) Issue(snap *store.Snapshot, account *corev1.ServiceAccount, r
 	lasts := min(time.Duration(*r.Spec.ExpirationSeconds)*time.Second, longest)
 	want := satoken.Request{Issuer: a.cfg.Issuer, Audiences: r.Spec.Audiences, Bound: b, Now: now, Lasts: lasts}
 	if b.Pod != nil && lasts == asMounted && slices.Equal(r.Spec.Audiences, []string{a.cfg.Issuer}) {
-		want.Lasts, want.WarnAfter = longest, lasts
+		want.Lasts = longest
+		want.WarnAfter = lasts
 	}
 	token, err := keys.Sign(want)
 	if err != nil {

@@ -44,7 +44,8 @@ func modes(u, want api.User) []mode {
 	onlyName := want.UID == "" && len(want.Groups) == 0 && len(want.Extra) == 0
 	parts := targets(want)
 	for i := range parts {
-		parts[i].Group, parts[i].Version = authenticationGroup, "v1"
+		parts[i].Group = authenticationGroup
+		parts[i].Version = "v1"
 	}
 	_, _, wantsAccount := account(want.Name)
 	node, wantsNode := strings.CutPrefix(want.Name, nodePrefix)

@@ -33,7 +33,8 @@ func (a *Authenticator) impersonate(ctx context.Context, u api.User, h http.Head
 		return u, nil
 	}
 	if m, ok := a.constrained(ctx, u, want); ok {
-		want.Groups, want.Constraint = append(want.Groups, m.groups...), m.verb()
+		want.Groups = append(want.Groups, m.groups...)
+		want.Constraint = m.verb()
 	} else {
 		for _, t := range targets(want) {
 			if err := a.may(u, t); err != nil {

@@ -47,8 +47,11 @@ func ReadTokens(file string) (Tokens, error) {
 
 func parseTokens(b []byte) (Tokens, error) {
 	r := csv.NewReader(bytes.NewReader(b))
-	r.FieldsPerRecord, r.Comment, r.TrimLeadingSpace = -1, '#', true
-	out, lines := Tokens{}, map[[sha256.Size]byte]int{}
+	r.FieldsPerRecord = -1
+	r.Comment = '#'
+	r.TrimLeadingSpace = true
+	out := Tokens{}
+	lines := map[[sha256.Size]byte]int{}
 	for {
 		row, err := r.Read()
 		if errors.Is(err, io.EOF) {
@@ -68,7 +71,8 @@ func parseTokens(b []byte) (Tokens, error) {
 		if before, twice := lines[sum]; twice {
 			return nil, fmt.Errorf("line %d: same token as in line %d", line, before)
 		}
-		out[sum], lines[sum] = u, line
+		out[sum] = u
+		lines[sum] = line
 	}
 	if len(out) == 0 {
 		return nil, errors.New("the file contains no token")

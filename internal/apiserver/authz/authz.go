@@ -87,7 +87,8 @@ func (z *Authorizer) Decide(a Attributes) (allowed bool, reason string) {
 	}
 	node, isNode := NodeName(a.User)
 	if isNode {
-		if reason = z.nodeMay(a, node); reason == "" {
+		reason = z.nodeMay(a, node)
+		if reason == "" {
 			return true, ""
 		}
 	}

@@ -43,9 +43,12 @@ type grant struct {
 }
 
 func (g grant) String() string {
-	kind, where, role := "ClusterRoleBinding", "", "ClusterRole"
+	kind := "ClusterRoleBinding"
+	where := ""
+	role := "ClusterRole"
 	if g.binding.namespace != "" {
-		kind, where = "RoleBinding", "/"+g.binding.namespace
+		kind = "RoleBinding"
+		where = "/" + g.binding.namespace
 	}
 	if g.role.namespace != "" {
 		role = "Role"
@@ -143,13 +146,16 @@ func (ix *index) bind(binding name, ref rbacv1.RoleRef, subjects []rbacv1.Subjec
 		key := ""
 		switch s.Kind {
 		case rbacv1.UserKind:
-			key, g.subject = "u:"+s.Name, fmt.Sprintf("User %q", s.Name)
+			key = "u:" + s.Name
+			g.subject = fmt.Sprintf("User %q", s.Name)
 		case rbacv1.GroupKind:
-			key, g.subject = "g:"+s.Name, fmt.Sprintf("Group %q", s.Name)
+			key = "g:" + s.Name
+			g.subject = fmt.Sprintf("Group %q", s.Name)
 		case rbacv1.ServiceAccountKind:
 			ns := s.Namespace
 			ns = cmp.Or(ns, binding.namespace)
-			key, g.subject = "u:system:serviceaccount:"+ns+":"+s.Name, fmt.Sprintf("ServiceAccount %q", s.Name+"/"+ns)
+			key = "u:system:serviceaccount:" + ns + ":" + s.Name
+			g.subject = fmt.Sprintf("ServiceAccount %q", s.Name+"/"+ns)
 		default:
 			continue
 		}
@@ -200,7 +206,8 @@ func (ix *index) allows(a Attributes) (reason string, ok bool) {
 	ix.visit(a.User, a.Target.Namespace, func(g grant, rules []rbacv1.PolicyRule, _ bool) bool {
 		for _, r := range rules {
 			if Allows(r, a) {
-				reason, ok = g.String(), true
+				reason = g.String()
+				ok = true
 				return false
 			}
 		}

@@ -148,7 +148,8 @@ func (z *Authorizer) podsName(node string, key api.Key) bool {
 	}
 	seen := map[api.Key]bool{}
 	for r := range snap.ByField("pods", "spec.nodeName", node) {
-		if assignment.Reach(seen, []api.Key{r.Key}, snap.Lookup); seen[key] {
+		assignment.Reach(seen, []api.Key{r.Key}, snap.Lookup)
+		if seen[key] {
 			return true
 		}
 	}

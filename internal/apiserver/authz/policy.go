@@ -223,9 +223,11 @@ func (p *Policy) daemons() {
 func (p *Policy) own(all Roles) {
 	for _, who := range slices.Sorted(maps.Keys(all)) {
 		controller := strings.TrimPrefix(who, "system:serviceaccount:kube-system:")
-		name, to := "system:controller:"+controller, account(controller)
+		name := "system:controller:" + controller
+		to := account(controller)
 		if controller == who {
-			name, to = who, user(who)
+			name = who
+			to = user(who)
 		}
 		p.clusterRole(name, all[who]...)
 		p.clusterBinding(name, name, to)
@@ -288,7 +290,8 @@ func (p *Policy) Aggregate() error {
 				return err
 			}
 			if ok && len(rules) != len(r.Rules) {
-				r.Rules, changed = rules, true
+				r.Rules = rules
+				changed = true
 			}
 		}
 		if !changed {

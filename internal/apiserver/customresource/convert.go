@@ -56,7 +56,8 @@ func (c *converter) call(ctx context.Context, objects []api.Object, to *version)
 	review := &apiextensionsv1.ConversionReview{Request: &apiextensionsv1.ConversionRequest{
 		UID: uuid.NewUUID(), DesiredAPIVersion: to.kind.APIVersion(),
 	}}
-	review.APIVersion, review.Kind = apiextensionsv1.GroupName+"/"+c.reviewVersion(), "ConversionReview"
+	review.APIVersion = apiextensionsv1.GroupName + "/" + c.reviewVersion()
+	review.Kind = "ConversionReview"
 	for _, obj := range objects {
 		review.Request.Objects = append(review.Request.Objects, runtime.RawExtension{Object: obj})
 	}
@@ -94,7 +95,9 @@ func replace(obj *api.Dynamic, converted []byte, k *api.Kind) error {
 	if next.Name != obj.Name || next.Namespace != obj.Namespace || next.UID != obj.UID {
 		return errors.New("must have the same name, namespace and UID")
 	}
-	obj.Labels, obj.Annotations, obj.Content = next.Labels, next.Annotations, next.Content
+	obj.Labels = next.Labels
+	obj.Annotations = next.Annotations
+	obj.Content = next.Content
 	return nil
 }
 

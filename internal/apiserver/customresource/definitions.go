@@ -188,7 +188,9 @@ func (d *Definitions) read(r *api.Record, was *definition) (*definition, error) 
 		next.versions = kindsOf(crd, &next.record, d.schemas, d.hooks)
 	}
 	next.of = &apiextensionsv1.CustomResourceDefinition{Status: crd.Status}
-	next.of.UID, next.of.Generation, next.of.DeletionTimestamp = crd.UID, crd.Generation, crd.DeletionTimestamp
+	next.of.UID = crd.UID
+	next.of.Generation = crd.Generation
+	next.of.DeletionTimestamp = crd.DeletionTimestamp
 	return next, nil
 }
 

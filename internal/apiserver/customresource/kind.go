@@ -104,8 +104,11 @@ func newVersion(crd *apiextensionsv1.CustomResourceDefinition, v *apiextensionsv
 	if s := v.Subresources; s != nil && s.Status != nil {
 		k.Subresources = append(k.Subresources, api.StatusOnly()...)
 		k.StatusKeepsMeta = true
-		k.OnCreate, k.OnUpdate, k.OnStatus, k.SpecOf, k.ValidateStatus = clearStatus, keepStatus, onlyStatus,
-			withoutStatus, out.updateStatus
+		k.OnCreate = clearStatus
+		k.OnUpdate = keepStatus
+		k.OnStatus = onlyStatus
+		k.SpecOf = withoutStatus
+		k.ValidateStatus = out.updateStatus
 	}
 	if s := v.Subresources; s != nil && s.Scale != nil {
 		out.scale = s.Scale
@@ -167,7 +170,8 @@ func describeEmbedded(schema map[string]any) {
 		properties = map[string]any{}
 		schema["properties"] = properties
 	}
-	properties["apiVersion"], properties["kind"] = map[string]any{"type": "string"}, map[string]any{"type": "string"}
+	properties["apiVersion"] = map[string]any{"type": "string"}
+	properties["kind"] = map[string]any{"type": "string"}
 	properties["metadata"] = map[string]any{"type": "object", "x-kubernetes-preserve-unknown-fields": true}
 }
 
@@ -215,7 +219,8 @@ func (v *version) getScale(obj api.Object) (spec autoscalingv1.ScaleSpec, status
 	if p := v.scale.LabelSelectorPath; p != nil {
 		status.Selector, _ = valueAt[string](content, parts(*p))
 	}
-	spec.Replicas, status.Replicas = int32(wanted), int32(has)
+	spec.Replicas = int32(wanted)
+	status.Replicas = int32(has)
 	return spec, status
 }
 

@@ -114,7 +114,8 @@ func (l limited) run(value any) (result *validate.Result, stopped bool) {
 	}
 	var m messages
 	result = m.field("", l.schema, nil, "", strfmt.Default).Validate(value)
-	if stopped = m > maxMessages; stopped {
+	stopped = m > maxMessages
+	if stopped {
 		result.AddErrors(errors.New("validation stopped because there are too many errors"))
 	}
 	return result, stopped
@@ -129,7 +130,8 @@ func (m *messages) field(_ string, s *spec.Schema, root any, path string, f strf
 		return (*validate.SchemaValidator)(nil) // a nil validator checks nothing
 	}
 	return counted{validate.NewSchemaValidator(s, root, path, f, func(o *validate.SchemaValidatorOptions) {
-		o.NewValidatorForField, o.NewValidatorForIndex = m.field, m.item
+		o.NewValidatorForField = m.field
+		o.NewValidatorForIndex = m.item
 	}), m}
 }
 

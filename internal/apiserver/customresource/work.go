@@ -42,7 +42,8 @@ func (w *work) left(budget int64, value any, s *spec.Schema) int64 {
 		for name, v := range value {
 			var known bool
 			budget -= entryWork
-			if field, known = s.Properties[name]; known {
+			field, known = s.Properties[name]
+			if known {
 				budget = w.left(budget, v, &field)
 			} else if s.AdditionalProperties != nil {
 				budget = w.left(budget, v, s.AdditionalProperties.Schema)

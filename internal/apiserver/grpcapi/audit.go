@@ -128,7 +128,8 @@ func (r *recordedStream) begin(first any) {
 	}
 	r.begun = true
 	if t, verb := requested(r.call.Path, first); t != nil {
-		r.call.Target, r.call.Verb = r.a.versioned(*t), verb
+		r.call.Target = r.a.versioned(*t)
+		r.call.Verb = verb
 	}
 	if action, ok := streamAction(r.call.Path, first); ok && !r.identified {
 		if u, err := r.a.User(authn.WithAction(r.Context(), action)); err == nil {

@@ -100,7 +100,8 @@ func TestListFitsMessages(t *testing.T) {
 				t.Errorf("limit %d: a page of %d bytes, want at most 4 MiB", limit, size)
 			}
 			got, pages = got+len(p.GetItems()), pages+1
-			if req.ContinueToken = p.GetContinueToken(); req.ContinueToken == "" {
+			req.ContinueToken = p.GetContinueToken()
+			if req.ContinueToken == "" {
 				break
 			}
 			if p.GetRemainingItems() != int64(n-got) {

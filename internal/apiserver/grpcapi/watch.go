@@ -33,7 +33,8 @@ func (g *Service) Watch(r *wherryv1.WatchRequest, out grpc.ServerStreamingServer
 		Selection: sel, ResourceVersion: r.GetResourceVersion(), Bookmarks: r.GetBookmarks(),
 		ResourceVersionMatch: metav1.ResourceVersionMatch(r.GetResourceVersionMatch()),
 	}
-	if o.SendInitialEvents = r.InitialEvents; o.SendInitialEvents == nil && r.GetSendInitialEvents() {
+	o.SendInitialEvents = r.InitialEvents
+	if o.SendInitialEvents == nil && r.GetSendInitialEvents() {
 		o.SendInitialEvents = &r.SendInitialEvents
 	}
 	st, err := g.s.Watch(ctx, u, t, o)
@@ -47,7 +48,8 @@ func (g *Service) Watch(r *wherryv1.WatchRequest, out grpc.ServerStreamingServer
 		defer cancel()
 	}
 	k, _ := g.s.Kinds().Resource(t.Group, t.Version, t.Resource)
-	ended, unread := make(chan error, 1), make(chan struct{})
+	ended := make(chan error, 1)
+	unread := make(chan struct{})
 	// Send blocks until the call ends if the client does not read. So the handler
 	// does not wait for this goroutine, which ends after the handler returns.
 	go func() { ended <- guard.Call(g.s.Log(), func() error { return g.sendEvents(ctx, st, k, out, unread) }) }()

@@ -186,13 +186,16 @@ func KeepTimes(live, obj api.Object) {
 		defer obj.SetResourceVersion(rv)
 	}
 	obj.GetObjectKind().SetGroupVersionKind(live.GetObjectKind().GroupVersionKind())
-	was, is := live.GetManagedFields(), obj.GetManagedFields()
+	was := live.GetManagedFields()
+	is := obj.GetManagedFields()
 	if len(was) != len(is) {
 		return
 	}
 	for i := range is {
-		a, b := was[i], is[i]
-		a.Time, b.Time = nil, nil
+		a := was[i]
+		b := is[i]
+		a.Time = nil
+		b.Time = nil
 		if !equality.Semantic.DeepEqual(a, b) {
 			return
 		}
@@ -298,7 +301,8 @@ func (f *Fields) Restore(k *api.Kind, live, obj api.Object) error {
 	if err := f.Update(k, live, changed, writer, ""); err != nil {
 		return err
 	}
-	restored, owned := fieldpath.NewSet(), fieldpath.NewSet()
+	restored := fieldpath.NewSet()
+	owned := fieldpath.NewSet()
 	for _, e := range changed.GetManagedFields() {
 		if e.Manager == writer {
 			all, err := fieldSet(e)
@@ -319,7 +323,8 @@ func (f *Fields) Restore(k *api.Kind, live, obj api.Object) error {
 			appliers[i] = all
 		}
 	}
-	if restored = restored.Difference(owned); !restored.Empty() {
+	restored = restored.Difference(owned)
+	if !restored.Empty() {
 		for i, all := range appliers {
 			raw, err := all.Union(restored).ToJSON()
 			if err != nil {

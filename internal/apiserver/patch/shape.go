@@ -115,9 +115,11 @@ func appendShape(b []byte, v reflect.Value, t *value.TypeReflectCacheEntry, exac
 	case kind == reflect.Map:
 		return appendMapShape(b, v, exact)
 	case kind == reflect.Slice && v.Type().Elem().Kind() != reflect.Uint8:
-		b, t = binary.AppendUvarint(b, uint64(v.Len())), value.TypeReflectEntryOf(v.Type().Elem())
+		b = binary.AppendUvarint(b, uint64(v.Len()))
+		t = value.TypeReflectEntryOf(v.Type().Elem())
 		for i := range v.Len() {
-			if b, ok = appendShape(b, v.Index(i), t, true); !ok {
+			b, ok = appendShape(b, v.Index(i), t, true)
+			if !ok {
 				return nil, false
 			}
 		}
@@ -137,11 +139,13 @@ func appendShape(b []byte, v reflect.Value, t *value.TypeReflectCacheEntry, exac
 }
 
 func appendMapShape(b []byte, v reflect.Value, exact bool) (_ []byte, ok bool) {
-	keys, t := v.MapKeys(), value.TypeReflectEntryOf(v.Type().Elem())
+	keys := v.MapKeys()
+	t := value.TypeReflectEntryOf(v.Type().Elem())
 	slices.SortFunc(keys, func(x, y reflect.Value) int { return strings.Compare(x.String(), y.String()) })
 	b = binary.AppendUvarint(b, uint64(len(keys)))
 	for _, key := range keys {
-		if b, ok = appendShape(appendText(b, key.String()), v.MapIndex(key), t, exact); !ok {
+		b, ok = appendShape(appendText(b, key.String()), v.MapIndex(key), t, exact)
+		if !ok {
 			return nil, false
 		}
 	}

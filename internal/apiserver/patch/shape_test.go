@@ -127,7 +127,8 @@ func TestKnownShape(t *testing.T) {
 		if allocs := testing.AllocsPerRun(200, func() { create("a") }); allocs > 40 { // the library needs over 200
 			t.Errorf("a create of a known shape allocates %.0f times", allocs)
 		}
-		if create(strings.Repeat("x", maxSetBytes)); len(f.created.entries) != 1 {
+		create(strings.Repeat("x", maxSetBytes))
+		if len(f.created.entries) != 1 {
 			t.Errorf("%d shapes are cached, want only the small shape", len(f.created.entries))
 		}
 		for i := range maxShapes {

@@ -48,7 +48,8 @@ func strategic(obj, current runtime.Object, patch []byte, validation string) (wa
 func merge(before, changes map[string]any, schema runtime.Object) (after map[string]any, err error) {
 	defer func() {
 		if p := recover(); p != nil {
-			after, err = nil, apierr.BadRequest("the strategic merge patch does not fit the object: %v", p)
+			after = nil
+			err = apierr.BadRequest("the strategic merge patch does not fit the object: %v", p)
 		}
 	}()
 	after, err = strategicpatch.StrategicMergeMapPatch(before, changes, schema)

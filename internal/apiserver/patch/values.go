@@ -60,7 +60,8 @@ func badValue(v reflect.Value) (path, problem string) {
 			break
 		}
 		for i := range v.Len() {
-			if path, problem = badValue(v.Index(i)); problem != "" {
+			path, problem = badValue(v.Index(i))
+			if problem != "" {
 				return fmt.Sprintf("[%d]%s", i, path), problem
 			}
 		}
@@ -69,7 +70,8 @@ func badValue(v reflect.Value) (path, problem string) {
 			break
 		}
 		for entries := v.MapRange(); entries.Next(); {
-			if path, problem = badValue(entries.Value()); problem != "" {
+			path, problem = badValue(entries.Value())
+			if problem != "" {
 				return fmt.Sprintf("[%s]%s", entries.Key(), path), problem
 			}
 		}
@@ -92,7 +94,8 @@ func badStruct(v reflect.Value) (path, problem string) {
 	}
 	for i := range v.NumField() {
 		if f := v.Field(i); f.CanInterface() {
-			if path, problem = badValue(f); problem != "" {
+			path, problem = badValue(f)
+			if problem != "" {
 				name, _, _ := strings.Cut(v.Type().Field(i).Tag.Get("json"), ",")
 				return strings.TrimSuffix("."+name, ".") + path, problem // an embedded struct has no name
 			}

@@ -221,7 +221,8 @@ func (c *Client) newTransport(s Server, identity *tls.Certificate) (*http.Transp
 		t.TLSClientConfig.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return identity, nil }
 	}
 	if s.Service != nil {
-		t.Proxy, t.DialContext = nil, c.dialService
+		t.Proxy = nil
+		t.DialContext = c.dialService
 	}
 	return t, nil
 }

@@ -206,7 +206,8 @@ func StatusOf(err error) metav1.Status {
 	} else {
 		s = metav1.Status{Reason: metav1.StatusReason(k), Code: int32(k.HTTP()), Message: err.Error()}
 	}
-	s.TypeMeta, s.Status = meta, metav1.StatusFailure
+	s.TypeMeta = meta
+	s.Status = metav1.StatusFailure
 	if s.Code == 0 {
 		s.Code = int32(statusKind(s).HTTP())
 	}

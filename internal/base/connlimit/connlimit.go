@@ -60,7 +60,8 @@ func (l *listener) add(c *conn) (excess *conn) {
 		l.clients[c.client] = map[*conn]bool{}
 	}
 	l.clients[c.client][c] = true
-	if l.open++; l.open <= l.limit {
+	l.open++
+	if l.open <= l.limit {
 		return nil
 	}
 	most := 0
@@ -70,7 +71,8 @@ func (l *listener) add(c *conn) (excess *conn) {
 		}
 		for other := range conns {
 			if len(conns) > most || other.active.Load() < excess.active.Load() {
-				most, excess = len(conns), other
+				most = len(conns)
+				excess = other
 			}
 		}
 	}
@@ -97,7 +99,8 @@ func (c *conn) Close() error {
 	l.mu.Lock()
 	if conns := l.clients[c.client]; conns[c] {
 		l.open--
-		if delete(conns, c); len(conns) == 0 {
+		delete(conns, c)
+		if len(conns) == 0 {
 			delete(l.clients, c.client)
 		}
 	}

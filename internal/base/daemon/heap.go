@@ -101,7 +101,8 @@ func (k *tuner) percentFor(live uint64) int {
 
 // idle reports whether the program is idle now but has worked since memory was last returned.
 func (k *tuner) idle(s heapSample) bool {
-	since, worked := s.allocated-k.seen, s.allocated-k.freed
+	since := s.allocated - k.seen
+	worked := s.allocated - k.freed
 	k.seen = s.allocated
 	// In a large cluster, the heartbeats alone allocate more than Rest. A large heap is costly to collect, so that takes more work.
 	return since < k.Rest && worked >= k.Rest || since < s.live/8 && worked >= 2*s.live

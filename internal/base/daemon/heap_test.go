@@ -63,7 +63,8 @@ func TestLargeHeapRestsDespiteHeartbeats(t *testing.T) {
 	s := heapSample{live: 240}
 	rests := func(checks int, each uint64) (n int) {
 		for range checks {
-			if s.allocated += each; k.idle(s) {
+			s.allocated += each
+			if k.idle(s) {
 				k.freed = s.allocated
 				n++
 			}

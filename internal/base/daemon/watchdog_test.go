@@ -26,7 +26,8 @@ func TestWatch(t *testing.T) {
 			begin, checks := time.Now(), 0
 			var fed []float64
 			watch(ctx, 10*time.Second, func(context.Context) {
-				if checks++; checks == 2 {
+				checks++
+				if checks == 2 {
 					time.Sleep(4500 * time.Millisecond)
 				}
 			}, func() bool { return tt.disk }, func() { fed = append(fed, time.Since(begin).Seconds()) })

@@ -91,7 +91,8 @@ func (k Key) Seal(name string, plain []byte) ([]byte, error) {
 		return nil, ErrNoKey
 	}
 	out := make([]byte, headBytes+nonceBytes, len(plain)+Overhead)
-	out[0], out[1] = mark, recordFormat
+	out[0] = mark
+	out[1] = recordFormat
 	binary.BigEndian.PutUint32(out[2:], k.id)
 	nonce := out[headBytes:]
 	if _, err := rand.Read(nonce); err != nil {

@@ -10,7 +10,8 @@ func TestEndedContextWins(t *testing.T) {
 	cancel()
 	s := New()
 	for range 100 { // select chooses among ready cases at random
-		if s.Send(); Sleep(ctx, 0) || Wait(ctx, s, nil) {
+		s.Send()
+		if Sleep(ctx, 0) || Wait(ctx, s, nil) {
 			t.Fatal("a loop continues after its context has ended")
 		}
 	}

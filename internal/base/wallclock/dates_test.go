@@ -20,7 +20,8 @@ func TestDatesInTheFuture(t *testing.T) {
 	if got := d.Past("b", wrong, now); !got.Equal(wrong) {
 		t.Errorf("the same date of another object counts as %v", got)
 	}
-	if d.Past("b", wrong, now.Add(2*forgetAfter)); len(d.seen) > 0 {
+	d.Past("b", wrong, now.Add(2*forgetAfter))
+	if len(d.seen) > 0 {
 		t.Errorf("still remembered: %v", d.seen)
 	}
 }

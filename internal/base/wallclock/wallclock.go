@@ -27,7 +27,8 @@ func Sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 }
 
 func sleep(ctx context.Context, d time.Duration, wake <-chan struct{}, wall func() time.Time) {
-	began, date := time.Now(), wall()
+	began := time.Now()
+	date := wall()
 	for left := d; left > 0; left = d - time.Since(began) {
 		select {
 		case <-ctx.Done():

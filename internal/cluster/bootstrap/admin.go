@@ -136,7 +136,8 @@ func newAdmin(ca *pki.Authority, now time.Time) (userPart, error) {
 // replaceData replaces a value in base64. Editing the text preserves the fields that kubeconfig lacks.
 // One value may be the beginning of another, so only entire values match.
 func replaceData(text, old, next []byte) []byte {
-	from, to := base64.StdEncoding.AppendEncode(nil, old), base64.StdEncoding.AppendEncode(nil, next)
+	from := base64.StdEncoding.AppendEncode(nil, old)
+	to := base64.StdEncoding.AppendEncode(nil, next)
 	return regexp.MustCompile(`[A-Za-z0-9+/]+=*`).ReplaceAllFunc(text, func(value []byte) []byte {
 		if bytes.Equal(value, from) {
 			return to

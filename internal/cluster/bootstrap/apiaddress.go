@@ -41,7 +41,8 @@ func (a Admin) UseAPIAddress(url string) error {
 	context["cluster"] = usual
 	if url != "" {
 		added := maps.Clone(template)
-		added["server"], context["cluster"] = url, APIAddressCluster
+		added["server"] = url
+		context["cluster"] = APIAddressCluster
 		clusters = append(clusters, map[string]any{"name": APIAddressCluster, "cluster": added})
 	}
 	file["clusters"] = clusters

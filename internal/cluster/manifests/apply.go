@@ -29,7 +29,8 @@ func (s *syncer) applyAll(ctx context.Context, objects []object) (wanted map[api
 		return -slices.Index([]string{"CustomResourceDefinition", "Namespace"}, o.gvk.Kind)
 	}
 	slices.SortStableFunc(objects, func(a, b object) int { return cmp.Compare(order(a), order(b)) })
-	wanted, complete = map[api.Key]string{}, true
+	wanted = map[api.Key]string{}
+	complete = true
 	for _, o := range objects {
 		k, ok := s.API.Kinds().ByGVK(o.gvk)
 		if !ok || k.Unserved || k.Computed {
@@ -38,7 +39,8 @@ func (s *syncer) applyAll(ctx context.Context, objects []object) (wanted map[api
 				o.file, o.gvk.Kind, o.gvk.GroupVersion()))
 			continue
 		}
-		if o.namespace = cmp.Or(o.namespace, metav1.NamespaceDefault); !k.Namespaced {
+		o.namespace = cmp.Or(o.namespace, metav1.NamespaceDefault)
+		if !k.Namespaced {
 			o.namespace = ""
 		}
 		key := k.Stored().Key(o.namespace, o.name)

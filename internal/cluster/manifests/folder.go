@@ -79,7 +79,8 @@ func (f *folder) read(root string, watch func(dir string)) (objects []object, pr
 				walk(path, depth+1)
 			case slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(path)):
 				p := readFile(path, info, before[path])
-				if f.files[path] = p; p.err != nil {
+				f.files[path] = p
+				if p.err != nil {
 					problems = append(problems, fmt.Errorf("%s: %w", path, p.err))
 				}
 				objects = append(objects, p.objects...)

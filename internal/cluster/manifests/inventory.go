@@ -56,7 +56,8 @@ func (v *inventory) load() error {
 // set records an object, or forgets the object if uid is empty.
 func (v *inventory) set(key api.Key, uid types.UID) {
 	v.changed = v.changed || v.objects[key] != uid
-	if v.objects[key] = uid; uid == "" {
+	v.objects[key] = uid
+	if uid == "" {
 		delete(v.objects, key)
 	}
 }

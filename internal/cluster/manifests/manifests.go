@@ -98,14 +98,16 @@ func newSyncer(cfg Config) *syncer {
 func (s *syncer) sync(ctx context.Context, watch func(dir string)) (unfinished bool) {
 	objects, problems := s.folder.read(s.Dir, watch)
 	if s.folder.missing {
-		s.missing, s.reported = nil, nil
+		s.missing = nil
+		s.reported = nil
 		return false
 	}
 	if err := s.inventory.load(); err != nil {
 		problems = append(problems, err)
 	}
 	wanted, complete, failures := s.applyAll(ctx, objects)
-	if complete = complete && len(problems) == 0; complete {
+	complete = complete && len(problems) == 0
+	if complete {
 		failures = append(failures, s.removeOthers(ctx, wanted)...)
 	} else {
 		s.missing = nil
@@ -122,13 +124,15 @@ func (s *syncer) sync(ctx context.Context, watch func(dir string)) (unfinished b
 // report records an Event for each problem that has lasted for two passes. A conflict, an election or a definition that
 // is not yet established is over by then.
 func (s *syncer) report(problems []error, complete bool) {
-	before, now := s.reported, time.Now()
+	before := s.reported
+	now := time.Now()
 	s.reported = map[string]time.Time{}
 	for _, err := range problems {
 		last, seen := before[err.Error()]
 		if seen && now.Sub(last) >= reportInterval {
 			message := err.Error()
-			if last = now; !complete {
+			last = now
+			if !complete {
 				message += " (no object is removed until all files can be read)"
 			}
 			s.Log.Warn("apply manifest failed", "err", err)
@@ -140,7 +144,8 @@ func (s *syncer) report(problems []error, complete bool) {
 
 // removeOthers removes the objects of the inventory that have not been wanted for removalDelay.
 func (s *syncer) removeOthers(ctx context.Context, wanted map[api.Key]string) (problems []error) {
-	before, now := s.missing, time.Now()
+	before := s.missing
+	now := time.Now()
 	s.missing = map[api.Key]time.Time{}
 	for _, key := range slices.SortedFunc(maps.Keys(s.inventory.objects), compareKeys) {
 		if wanted[key] != "" {
@@ -150,7 +155,8 @@ func (s *syncer) removeOthers(ctx context.Context, wanted map[api.Key]string) (p
 		if !ok {
 			since = now
 		}
-		if s.missing[key] = since; now.Sub(since) < removalDelay {
+		s.missing[key] = since
+		if now.Sub(since) < removalDelay {
 			continue
 		}
 		if err := s.remove(ctx, key); err != nil {

@@ -21,7 +21,8 @@ import (
 // OpenRaft sets the member's ID and directory in c and opens the replica. If the data is damaged,
 // the member starts again with a new id.
 func (m *Member) OpenRaft(dataDir string, c raftstore.Config) (*raftstore.Store, error) {
-	c.ID, c.Dir = m.ID, m.RaftDir(dataDir)
+	c.ID = m.ID
+	c.Dir = m.RaftDir(dataDir)
 	err := m.missing(dataDir)
 	if err == nil {
 		var s *raftstore.Store
@@ -38,7 +39,8 @@ func (m *Member) OpenRaft(dataDir string, c raftstore.Config) (*raftstore.Store,
 		return nil, err
 	}
 	c.Logger.Error("this member's data is damaged; rebuilding it from the other members", "was", was, "member", m.ID, "err", m.Rebuilding)
-	c.ID, c.Dir = m.ID, m.RaftDir(dataDir)
+	c.ID = m.ID
+	c.Dir = m.RaftDir(dataDir)
 	return raftstore.Open(c)
 }
 
@@ -61,7 +63,9 @@ func (m Member) withNewID(dataDir string, why error) (Member, error) {
 	if m.ID, err = cluster.NewMemberID(m.Name); err != nil {
 		return m, err
 	}
-	m.Raft, m.Entered, m.Rebuilding = "raft-"+m.ID, false, why.Error()
+	m.Raft = "raft-" + m.ID
+	m.Entered = false
+	m.Rebuilding = why.Error()
 	return m, m.Rewrite(dataDir)
 }
 

@@ -73,7 +73,8 @@ func (m Member) Recover(dataDir string, keys *pki.KeyPair, address string, ask f
 // the member does not need recovery.
 func printState(out io.Writer, o *raftstore.Offline, m Member, revision uint64) error {
 	var dropped []string
-	voters, votes := 0, false
+	voters := 0
+	votes := false
 	for _, peer := range o.Members() {
 		if peer.Voter {
 			voters++

@@ -27,7 +27,8 @@ func (n New) Restore(b *statefile.Backup, dir string, trial bool) (r Restored, e
 	keyring := cluster.OpenKeyring(b.Keys)
 	b.State.Use(keyring)
 	snap := b.State.Snapshot()
-	r.Name, r.Level = n.Name, snap.Level()
+	r.Name = n.Name
+	r.Level = snap.Level()
 	if r.Settings, err = cluster.ReadSettings(snap); err != nil {
 		return r, err
 	}

@@ -94,14 +94,18 @@ func writeObject(ctx context.Context, w reconcile.Writer, s *store.Snapshot, wan
 		return err
 	}
 	next := old.DeepCopy()
-	next.Subsets, next.Labels = want.Subsets, want.Labels
+	next.Subsets = want.Subsets
+	next.Labels = want.Labels
 	_, err = w.Update(ctx, next)
 	return err
 }
 
 // slice returns the EndpointSlice for the members.
 func slice(list []netip.AddrPort) *discoveryv1.EndpointSlice {
-	yes, name, tcp, port := true, "https", corev1.ProtocolTCP, int32(list[0].Port())
+	yes := true
+	name := "https"
+	tcp := corev1.ProtocolTCP
+	port := int32(list[0].Port())
 	out := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{Namespace: metav1.NamespaceDefault, Name: service,
 			Labels: map[string]string{discoveryv1.LabelServiceName: service}},
@@ -128,7 +132,8 @@ func writeSlice(ctx context.Context, w reconcile.Writer, s *store.Snapshot, want
 		return nil
 	}
 	next := old.DeepCopy()
-	next.Endpoints, next.Ports = want.Endpoints, want.Ports
+	next.Endpoints = want.Endpoints
+	next.Ports = want.Ports
 	_, err = w.Update(ctx, next)
 	return err
 }

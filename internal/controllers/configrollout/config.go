@@ -53,7 +53,8 @@ func (c config) changedSince(value string) bool {
 }
 
 func configOf(s *store.Snapshot, namespace string, list []podspec.ConfigSource) (config, error) {
-	names, contents := sha256.New(), sha256.New()
+	names := sha256.New()
+	contents := sha256.New()
 	for _, r := range list {
 		fmt.Fprintf(names, "%s/%s\n", r.Resource, r.Name)
 		o, err := store.Get[api.Object](s, api.Key{Resource: r.Resource, Namespace: namespace, Name: r.Name})

@@ -111,14 +111,16 @@ func (c *controller) taken(s *store.Snapshot, of *apiextensionsv1.CustomResource
 		for _, resource := range append([]string{known.names.Plural, known.names.Singular}, known.names.ShortNames...) {
 			out["resource "+resource] = true
 		}
-		out["kind "+known.names.Kind], out["kind "+known.names.ListKind] = true, true
+		out["kind "+known.names.Kind] = true
+		out["kind "+known.names.ListKind] = true
 	}
 	return out, nil
 }
 
 // accept sets the accepted names and the conditions. A name that is taken keeps its former value.
 func accept(crd *apiextensionsv1.CustomResourceDefinition, taken map[string]bool) {
-	want, has := crd.Spec.Names, &crd.Status.AcceptedNames
+	want := crd.Spec.Names
+	has := &crd.Status.AcceptedNames
 	names := apiextensionsv1.CustomResourceDefinitionCondition{
 		Type: apiextensionsv1.NamesAccepted, Status: apiextensionsv1.ConditionTrue, Reason: "NoConflicts", Message: "no conflicts found",
 	}
@@ -126,7 +128,9 @@ func accept(crd *apiextensionsv1.CustomResourceDefinition, taken map[string]bool
 		if name == had || !taken[kind+" "+name] {
 			return true
 		}
-		names.Status, names.Reason, names.Message = apiextensionsv1.ConditionFalse, reason, fmt.Sprintf("%q is already in use", name)
+		names.Status = apiextensionsv1.ConditionFalse
+		names.Reason = reason
+		names.Message = fmt.Sprintf("%q is already in use", name)
 		return false
 	}
 	for _, n := range []struct {
@@ -180,7 +184,8 @@ func approve(crd *apiextensionsv1.CustomResourceDefinition) {
 	}
 	switch state {
 	case apihelpers.APIApproved:
-		c.Status, c.Reason = apiextensionsv1.ConditionTrue, "ApprovedAnnotation"
+		c.Status = apiextensionsv1.ConditionTrue
+		c.Reason = "ApprovedAnnotation"
 	case apihelpers.APIApprovalBypassed:
 		c.Reason = "UnapprovedAnnotation"
 	case apihelpers.APIApprovalMissing:

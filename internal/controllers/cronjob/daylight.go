@@ -40,7 +40,8 @@ func followDaylight(s cron.Schedule, text string) cron.Schedule {
 func (w wallClock) Next(after time.Time) time.Time {
 	reading := after.UTC().Add(w.offset(after))
 	for {
-		if reading = w.times.Next(reading); reading.IsZero() {
+		reading = w.times.Next(reading)
+		if reading.IsZero() {
 			return reading
 		}
 		if t := w.reached(reading); t.After(after) { // false only within a repeated hour
@@ -57,7 +58,8 @@ func (w wallClock) reached(reading time.Time) time.Time {
 		return t
 	}
 	change, _ := t.In(w.zone).ZoneBounds()
-	if t = reading.Add(-w.offset(t)); t.Before(change) {
+	t = reading.Add(-w.offset(t))
+	if t.Before(change) {
 		return change
 	}
 	return t

@@ -88,7 +88,8 @@ func (p *planner) observe() {
 	if t := s.LastSuccessfulTime; t != nil && wallclock.Ahead(t.Time, p.now) {
 		s.LastSuccessfulTime = nil
 	}
-	listed, exists := map[types.UID]bool{}, map[types.UID]bool{}
+	listed := map[types.UID]bool{}
+	exists := map[types.UID]bool{}
 	for _, r := range s.Active {
 		listed[r.UID] = true
 	}
@@ -121,7 +122,8 @@ func (p *planner) observe() {
 
 // start plans the latest run that is due, if any. Older runs are dropped.
 func (p *planner) start(schedule cron.Schedule) {
-	spec, from := &p.cron.Spec, p.cron.CreationTimestamp.Time
+	spec := &p.cron.Spec
+	from := p.cron.CreationTimestamp.Time
 	if t := p.do.status.LastScheduleTime; t != nil {
 		from = t.Time
 	}
@@ -159,7 +161,8 @@ func (p *planner) start(schedule cron.Schedule) {
 		return
 	}
 	if spec.ConcurrencyPolicy == batchv1.ReplaceConcurrent {
-		p.do.replace, p.active = p.active, nil
+		p.do.replace = p.active
+		p.active = nil
 	}
 	p.do.create = jobFor(p.cron, at)
 }

@@ -48,7 +48,8 @@ func (p *planner) schedule() (cron.Schedule, bool) {
 // times, capped at manyMissed+1.
 func latest(s cron.Schedule, from, now time.Time) (at time.Time, n int) {
 	for t := s.Next(from); n <= manyMissed && !t.After(now); t = s.Next(t) {
-		at, n = t, n+1
+		at = t
+		n = n + 1
 	}
 	if n <= manyMissed {
 		return at, n

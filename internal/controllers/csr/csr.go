@@ -130,7 +130,8 @@ func check(r *certificatesv1.CertificateSigningRequest) (*x509.CertificateReques
 			return nil, 0, fmt.Errorf("use of %s signer with %s group is not allowed", Signer, group)
 		}
 	}
-	usage, client := x509.KeyUsage(0), false
+	usage := x509.KeyUsage(0)
+	client := false
 	for _, u := range r.Spec.Usages {
 		switch u {
 		case certificatesv1.UsageDigitalSignature:

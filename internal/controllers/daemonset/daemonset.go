@@ -100,7 +100,8 @@ func (c *controller) reportEnded(set *appsv1.DaemonSet, p *corev1.Pod) {
 // stays counts.
 func status(s state) appsv1.DaemonSetStatus {
 	out := appsv1.DaemonSetStatus{ObservedGeneration: s.set.Generation}
-	rules, pods := rulesOf(&s.set.Spec.Template.Spec), s.byNode()
+	rules := rulesOf(&s.set.Spec.Template.Spec)
+	pods := s.byNode()
 	for _, n := range s.nodes {
 		here := pods[n.Name]
 		if !rules.on(n).starts {

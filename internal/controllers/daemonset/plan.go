@@ -105,7 +105,9 @@ type planner struct {
 // pods. Then an update replaces pods of older revisions within its bounds.
 func plan(s state) actions {
 	p := &planner{state: s}
-	rules, pods, exists := rulesOf(&s.set.Spec.Template.Spec), s.byNode(), map[string]bool{}
+	rules := rulesOf(&s.set.Spec.Template.Spec)
+	pods := s.byNode()
+	exists := map[string]bool{}
 	for _, n := range s.nodes {
 		exists[n.Name] = true
 		permits := rules.on(n)
@@ -147,7 +149,8 @@ func limits(set *appsv1.DaemonSet, desired int) (unavailable, surge int) {
 		}
 		return n
 	}
-	if surge = scaled(u.MaxSurge); surge > 0 {
+	surge = scaled(u.MaxSurge)
+	if surge > 0 {
 		return 0, surge
 	}
 	return max(scaled(u.MaxUnavailable), 1), 0
@@ -164,7 +167,8 @@ func (p *planner) surges() bool {
 
 // settle gives a node its pod, and removes the pods that have ended, are superfluous or may not stay.
 func (p *planner) settle(node string, permits access, pods []*corev1.Pod) {
-	at, surges := &site{node: node, starts: permits.starts}, p.surges()
+	at := &site{node: node, starts: permits.starts}
+	surges := p.surges()
 	for _, pod := range pods {
 		if podstate.Active(pod) {
 			at.running++
@@ -243,7 +247,8 @@ func (p *planner) serves(at *site) bool {
 // most. On a node where no new pod may start, an available pod stays until enough other pods are
 // available.
 func (p *planner) surge(most int) {
-	double, serving := 0, 0
+	double := 0
+	serving := 0
 	for _, at := range p.sites {
 		if at.running > 1 || at.old != nil && at.blocked {
 			double++

@@ -107,7 +107,8 @@ func (w *world) Create(ctx context.Context, obj api.Object) (api.Object, error) 
 		count, surge, beside := map[string]int{node: 1}, 0, false
 		for _, other := range list[*corev1.Pod](w, "pods") {
 			if at := nodeOf(other); podstate.Active(other) {
-				if count[at]++; count[at] == 2 {
+				count[at]++
+				if count[at] == 2 {
 					surge++
 				}
 			}
@@ -188,7 +189,8 @@ func (w *world) check(after string) {
 	for _, p := range list[*corev1.Pod](w, "pods") {
 		if podstate.Active(p) && podstate.Ready(p) {
 			at := p.Spec.NodeName + " " + p.Labels[hashLabel]
-			if ready[at]++; ready[at] > 1 {
+			ready[at]++
+			if ready[at] > 1 {
 				double++
 			}
 		}
@@ -225,7 +227,8 @@ func (w *world) live(p *corev1.Pod, mayFail bool) {
 		key := api.Key{Resource: "pods", Namespace: p.Namespace, Name: p.Name}
 		err = w.admin.Delete(ctx, key, metav1.DeleteOptions{GracePeriodSeconds: &zero})
 	case p.Spec.NodeName == "":
-		if err = nil; w.open(nodeOf(p)) {
+		err = nil
+		if w.open(nodeOf(p)) {
 			err = w.admin.Bind(ctx, p, nodeOf(p))
 		}
 	case podstate.Done(p), !mayFail && podstate.Ready(p):
@@ -264,7 +267,8 @@ func (w *world) disturb() string {
 		return "a label"
 	case 1:
 		change(w, n, func(n *corev1.Node) {
-			if n.Spec.Taints = nil; w.rand.IntN(4) == 0 {
+			n.Spec.Taints = nil
+			if w.rand.IntN(4) == 0 {
 				n.Spec.Taints = []corev1.Taint{{Key: "k", Effect: []corev1.TaintEffect{"NoSchedule", "NoExecute"}[w.rand.IntN(2)]}}
 			}
 		})
@@ -291,7 +295,8 @@ func (w *world) step() {
 			w.t.Fatal(err)
 		}
 	case n < 95:
-		if what = "a step of a pod"; len(pods) > 0 {
+		what = "a step of a pod"
+		if len(pods) > 0 {
 			w.live(pods[w.rand.IntN(len(pods))], true)
 		}
 	default:

@@ -143,7 +143,8 @@ func (c *controller) do(ctx context.Context, s *store.Snapshot, d *appsv1.Deploy
 		out.Annotations = do.annotations
 		write := c.write
 		if do.rollback != nil && do.rollback.template != nil {
-			out.Spec.Template, write = *do.rollback.template, c.restore
+			out.Spec.Template = *do.rollback.template
+			write = c.restore
 		}
 		if _, err := write.Update(ctx, out); err != nil {
 			return fmt.Errorf("write the revision: %w", err)

@@ -175,7 +175,8 @@ func (p *planner) ensureNew() error {
 	if err != nil {
 		return err
 	}
-	p.new, p.made = rs, true
+	p.new = rs
+	p.made = true
 	p.all = append(p.all, rs)
 	p.copyRevision()
 	if tracksProgress(p.d) {
@@ -260,7 +261,8 @@ func (p *planner) roll() (err error) {
 	if p.rest, err = p.held(); err != nil || p.rest > 0 {
 		return err
 	}
-	size, want := number(p.new.Spec.Replicas), number(p.d.Spec.Replicas)
+	size := number(p.new.Spec.Replicas)
+	want := number(p.d.Spec.Replicas)
 	switch room := p.room(p.new); {
 	case size > want:
 		p.resize(p.new, want)

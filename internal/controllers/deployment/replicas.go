@@ -63,8 +63,10 @@ func limits(d *appsv1.Deployment) (surge, unavailable int32) {
 // sameTemplate compares two templates without the hash label that this
 // controller adds.
 func sameTemplate(a, b *corev1.PodTemplateSpec) bool {
-	x, y := *a, *b
-	x.Labels, y.Labels = maps.Clone(a.Labels), maps.Clone(b.Labels)
+	x := *a
+	y := *b
+	x.Labels = maps.Clone(a.Labels)
+	y.Labels = maps.Clone(b.Labels)
 	delete(x.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
 	delete(y.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
 	return equality.Semantic.DeepEqual(&x, &y)

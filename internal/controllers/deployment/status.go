@@ -99,8 +99,12 @@ func (p *planner) notePause() {
 func (p *planner) count() appsv1.DeploymentStatus {
 	s := *p.d.Status.DeepCopy()
 	s.ObservedGeneration = p.d.Generation
-	s.Replicas, s.UpdatedReplicas, s.ReadyReplicas, s.AvailableReplicas = 0, 0, 0, 0
-	terminating, known := int32(0), true
+	s.Replicas = 0
+	s.UpdatedReplicas = 0
+	s.ReadyReplicas = 0
+	s.AvailableReplicas = 0
+	terminating := int32(0)
+	known := true
 	for _, rs := range p.all {
 		s.Replicas += rs.Status.Replicas
 		s.ReadyReplicas += rs.Status.ReadyReplicas

@@ -45,7 +45,9 @@ func count(b *policyv1.PodDisruptionBudget, pods []*corev1.Pod, scaleOf func(*co
 	if s.ExpectedPods, s.DesiredHealthy, out.unmanaged, err = expected(&b.Spec, pods, scaleOf); err != nil {
 		return result{}, err
 	}
-	s.ObservedGeneration, s.CurrentHealthy, s.DisruptedPods = b.Generation, 0, map[string]metav1.Time{}
+	s.ObservedGeneration = b.Generation
+	s.CurrentHealthy = 0
+	s.DisruptedPods = map[string]metav1.Time{}
 	for _, p := range pods {
 		if p.DeletionTimestamp != nil {
 			continue

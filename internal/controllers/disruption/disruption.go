@@ -146,7 +146,8 @@ func scaleOf(ctx context.Context, s *store.Snapshot, p *corev1.Pod) (*scale, err
 		}
 		spec, _ := k.Scale.Get(shown)
 		found = &scale{obj.GetUID(), spec.Replicas}
-		if ref = metav1.GetControllerOf(obj); ref != nil && ref.Kind != "Deployment" {
+		ref = metav1.GetControllerOf(obj)
+		if ref != nil && ref.Kind != "Deployment" {
 			break
 		}
 	}

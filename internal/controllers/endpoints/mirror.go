@@ -43,7 +43,8 @@ func Mirror(w reconcile.Writer) reconcile.Controller {
 			}
 			labels := map[string]string{}
 			maps.Copy(labels, of.Labels)
-			labels[discoveryv1.LabelServiceName], labels[discoveryv1.LabelManagedBy] = of.Name, mirroredBy
+			labels[discoveryv1.LabelServiceName] = of.Name
+			labels[discoveryv1.LabelManagedBy] = mirroredBy
 			return 0, write(ctx, w, of, corev1.SchemeGroupVersion.WithKind("Endpoints"), labels,
 				distribute(copied(of.DeepCopy().Subsets), labels, have))
 		},
@@ -71,7 +72,8 @@ func copied(subsets []corev1.EndpointSubset) []group {
 				family := api.FamilyOfText(a.IP)
 				at := slices.IndexFunc(out, func(g group) bool { return g.family == family && samePorts(g.ports, ports) })
 				if at < 0 {
-					at, out = len(out), append(out, group{family: family, ports: ports})
+					at = len(out)
+					out = append(out, group{family: family, ports: ports})
 				}
 				e := discoveryv1.Endpoint{
 					Addresses: []string{a.IP}, Conditions: discoveryv1.EndpointConditions{Ready: &ready},

@@ -103,7 +103,8 @@ func (o *objects) reconcile(ctx context.Context, s *store.Snapshot, key reconcil
 		return 0, nil
 	} else {
 		next := old.DeepCopy()
-		next.Subsets, next.Labels = want.DeepCopy().Subsets, want.Labels
+		next.Subsets = want.DeepCopy().Subsets
+		next.Labels = want.Labels
 		delete(next.Annotations, corev1.EndpointsOverCapacity)
 		for k, v := range want.Annotations {
 			metav1.SetMetaDataAnnotation(&next.ObjectMeta, k, v)
@@ -167,7 +168,8 @@ func subsets(parts []*discoveryv1.EndpointSlice, portless bool) []corev1.Endpoin
 		ports := objectPorts(p.Ports)
 		i := slices.IndexFunc(out, func(s corev1.EndpointSubset) bool { return equality.Semantic.DeepEqual(s.Ports, ports) })
 		if i < 0 {
-			i, out = len(out), append(out, corev1.EndpointSubset{Ports: ports})
+			i = len(out)
+			out = append(out, corev1.EndpointSubset{Ports: ports})
 		}
 		for j := range p.Endpoints {
 			e := &p.Endpoints[j]
@@ -230,7 +232,8 @@ func truncate(all []corev1.EndpointSubset) bool {
 	left := maxAddresses
 	cut := func(list *[]corev1.EndpointAddress) (more bool) {
 		n := min(left, len(*list))
-		more, *list = n < len(*list), (*list)[:n]
+		more = n < len(*list)
+		*list = (*list)[:n]
 		left -= n
 		return more
 	}

@@ -106,7 +106,8 @@ func portsOf(svc *corev1.Service, p *corev1.Pod) []discoveryv1.EndpointPort {
 		if !ok {
 			continue
 		}
-		name, proto := sp.Name, sp.Protocol
+		name := sp.Name
+		proto := sp.Protocol
 		out = append(out, discoveryv1.EndpointPort{Name: &name, Protocol: &proto, Port: &number, AppProtocol: sp.AppProtocol})
 	}
 	return out
@@ -128,7 +129,8 @@ func target(sp *corev1.ServicePort, p *corev1.Pod) (int32, bool) {
 
 // endpoint returns the endpoint for a pod.
 func endpoint(svc *corev1.Service, p *corev1.Pod, ip, zone string) discoveryv1.Endpoint {
-	serving, ending := podstate.Ready(p), p.DeletionTimestamp != nil
+	serving := podstate.Ready(p)
+	ending := p.DeletionTimestamp != nil
 	ready := svc.Spec.PublishNotReadyAddresses || serving && !ending
 	node := p.Spec.NodeName
 	e := discoveryv1.Endpoint{
@@ -249,7 +251,8 @@ func (a *actions) fill(g group, labels map[string]string, mine []*discoveryv1.En
 			a.remove = append(a.remove, s)
 		case !sameEndpoints(assigned[i], s.Endpoints) || !equality.Semantic.DeepEqual(labels, s.Labels):
 			next := s.DeepCopy()
-			next.Endpoints, next.Labels = assigned[i], labels
+			next.Endpoints = assigned[i]
+			next.Labels = labels
 			a.update = append(a.update, next)
 		}
 	}

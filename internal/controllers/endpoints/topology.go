@@ -88,7 +88,8 @@ func balance(endpoints []discoveryv1.Endpoint, cpu map[string]int64) {
 	var ready, moved []*discoveryv1.Endpoint
 	for i := range endpoints {
 		e := &endpoints[i]
-		if e.Hints = nil; *e.Conditions.Ready {
+		e.Hints = nil
+		if *e.Conditions.Ready {
 			ready = append(ready, e)
 		}
 	}
@@ -125,7 +126,8 @@ func shares(endpoints []*discoveryv1.Endpoint, zones []string, cpu map[string]in
 		total += cpu[zone]
 	}
 	n := int64(len(endpoints))
-	out, left := map[string]int64{}, n
+	out := map[string]int64{}
+	left := n
 	for _, zone := range zones {
 		out[zone] = (n*cpu[zone]*100 + total*maxLoad - 1) / (total * maxLoad) // rounded up
 		left -= out[zone]

@@ -27,7 +27,8 @@ func TestBalance(t *testing.T) {
 		var endpoints []discoveryv1.Endpoint
 		for _, zone := range c.zones {
 			e := discoveryv1.Endpoint{Hints: hints("", "", "former")}
-			if e.Conditions.Ready = new(zone != 'A'); zone != '?' {
+			e.Conditions.Ready = new(zone != 'A')
+			if zone != '?' {
 				e.Zone = new(string(zone))
 			}
 			endpoints = append(endpoints, e)

@@ -86,15 +86,21 @@ func (p *planner) limit(want int32) int32 {
 		p.condition(autoscalingv2.AbleToScale, true, "ScaleDownStabilized",
 			"recent recommendations were higher than current one, applying the highest recent recommendation")
 	}
-	most, mostReason, mostMessage := p.hpa.Spec.MaxReplicas, "TooManyReplicas",
-		"the desired replica count is more than the maximum replica count"
+	most := p.hpa.Spec.MaxReplicas
+	mostReason := "TooManyReplicas"
+	mostMessage := "the desired replica count is more than the maximum replica count"
 	if n := max(p.current, p.policyLimit(b.ScaleUp, 1)); n < most {
-		most, mostReason, mostMessage = n, "ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate"
+		most = n
+		mostReason = "ScaleUpLimit"
+		mostMessage = "the desired replica count is increasing faster than the maximum scale rate"
 	}
-	least, leastReason, leastMessage := ptr.Deref(p.hpa.Spec.MinReplicas, 1), "TooFewReplicas",
-		"the desired replica count is less than the minimum replica count"
+	least := ptr.Deref(p.hpa.Spec.MinReplicas, 1)
+	leastReason := "TooFewReplicas"
+	leastMessage := "the desired replica count is less than the minimum replica count"
 	if n := min(p.current, p.policyLimit(b.ScaleDown, -1)); n > least {
-		least, leastReason, leastMessage = n, "ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate"
+		least = n
+		leastReason = "ScaleDownLimit"
+		leastMessage = "the desired replica count is decreasing faster than the maximum scale rate"
 	}
 	switch {
 	case n > most:
@@ -111,7 +117,8 @@ func (p *planner) limit(want int32) int32 {
 // stabilize clamps the current replicas between the lowest proposal in the scale-up window and the
 // highest proposal in the scale-down window.
 func (p *planner) stabilize(want int32, b *autoscalingv2.HorizontalPodAutoscalerBehavior) int32 {
-	least, most := want, want
+	least := want
+	most := want
 	for _, e := range within(p.history.proposals, p.now, *b.ScaleUp.StabilizationWindowSeconds) {
 		least = min(least, e.n)
 	}

@@ -165,7 +165,8 @@ func (p *planner) replicasFor(m metric) (int32, autoscalingv2.MetricValueStatus,
 
 // tolerated reports whether the usage is so near to the target that nothing is scaled.
 func (p *planner) tolerated(ratio float64) bool {
-	up, down := tolerance, tolerance
+	up := tolerance
+	down := tolerance
 	if b := p.hpa.Spec.Behavior; b != nil {
 		if b.ScaleUp != nil && b.ScaleUp.Tolerance != nil {
 			up = b.ScaleUp.Tolerance.AsApproximateFloat64()
@@ -186,7 +187,8 @@ type loads []load
 func (l loads) average() (value, percent int64) {
 	var used, requested int64
 	for _, pod := range l {
-		used, requested = used+pod.used, requested+pod.requested
+		used = used + pod.used
+		requested = requested + pod.requested
 	}
 	if requested > 0 {
 		percent = used * 100 / requested

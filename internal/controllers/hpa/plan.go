@@ -61,7 +61,8 @@ type planner struct {
 func plan(s state) decision {
 	p := &planner{state: s, current: s.target.spec.Replicas}
 	p.status = *s.hpa.Status.DeepCopy()
-	p.status.CurrentReplicas, p.status.CurrentMetrics = p.current, nil
+	p.status.CurrentReplicas = p.current
+	p.status.CurrentMetrics = nil
 	p.replicas = p.current
 	p.condition(autoscalingv2.AbleToScale, true, "SucceededGetScale", "the HPA controller was able to get the target's current scale")
 	spec := &s.hpa.Spec
@@ -70,9 +71,11 @@ func plan(s state) decision {
 		p.condition(autoscalingv2.ScalingActive, false, "ScalingDisabled",
 			"scaling is disabled since the replica count of the target is zero")
 	case p.current > spec.MaxReplicas:
-		p.replicas, p.reason = spec.MaxReplicas, "Current number of replicas above Spec.MaxReplicas"
+		p.replicas = spec.MaxReplicas
+		p.reason = "Current number of replicas above Spec.MaxReplicas"
 	case p.current < least:
-		p.replicas, p.reason = least, "Current number of replicas below Spec.MinReplicas"
+		p.replicas = least
+		p.reason = "Current number of replicas below Spec.MinReplicas"
 	default:
 		if err := p.measure(); err != nil {
 			p.event(corev1.EventTypeWarning, "FailedComputeMetricsReplicas", err.Error())
@@ -117,18 +120,21 @@ func (p *planner) measure() error {
 	specs := p.hpa.Spec.Metrics
 	p.status.CurrentMetrics = make([]autoscalingv2.MetricStatus, len(specs))
 	var first *failure
-	failed, by := 0, ""
+	failed := 0
+	by := ""
 	for i := range specs {
 		n, name, err := p.evaluate(&specs[i], p.readings[i], &p.status.CurrentMetrics[i])
 		if err != nil {
 			p.event(corev1.EventTypeWarning, err.reason, err.cause.Error())
-			if failed++; first == nil {
+			failed++
+			if first == nil {
 				first = err
 			}
 			continue
 		}
 		if by == "" || n > p.proposal {
-			p.proposal, by = n, name
+			p.proposal = n
+			by = name
 		}
 	}
 	var err error
@@ -152,17 +158,22 @@ func (p *planner) measure() error {
 
 // checkSelector checks that the target selects pods that no other autoscaler scales.
 func (p *planner) checkSelector() error {
-	err, event, reason := p.target.selectorErr, "InvalidSelector", "InvalidSelector"
+	err := p.target.selectorErr
+	event := "InvalidSelector"
+	reason := "InvalidSelector"
 	message := ""
 	switch {
 	case errors.Is(err, errNoSelector):
-		event, message = "SelectorRequired", "the HPA target's scale is missing a selector"
+		event = "SelectorRequired"
+		message = "the HPA target's scale is missing a selector"
 	case err != nil:
 		message = err.Error()
 	case len(p.others) > 0:
 		all := slices.Sorted(slices.Values(append([]string{p.hpa.Namespace + "/" + p.hpa.Name}, p.others...)))
 		err = fmt.Errorf("pods by selector %v are controlled by multiple HPAs: %v", p.target.selector, all)
-		event, reason, message = "AmbiguousSelector", "AmbiguousSelector", err.Error()
+		event = "AmbiguousSelector"
+		reason = "AmbiguousSelector"
+		message = err.Error()
 	default:
 		return nil
 	}
@@ -192,7 +203,9 @@ func setCondition(s *autoscalingv2.HorizontalPodAutoscalerStatus, now time.Time,
 	if c.Status != status {
 		c.LastTransitionTime = *timeOf(now)
 	}
-	c.Status, c.Reason, c.Message = status, reason, message
+	c.Status = status
+	c.Reason = reason
+	c.Message = message
 }
 
 func timeOf(t time.Time) *metav1.Time { return &metav1.Time{Time: t.Truncate(time.Second)} }

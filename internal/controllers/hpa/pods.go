@@ -71,7 +71,8 @@ func (p *planner) group(m metric) (groups, error) {
 
 // starting reports whether a pod's CPU usage is caused by its startup rather than by load.
 func starting(pod *corev1.Pod, used *metricsv1beta1.PodMetrics, now time.Time) bool {
-	ready, began := podstate.Condition(pod, corev1.PodReady), pod.Status.StartTime
+	ready := podstate.Condition(pod, corev1.PodReady)
+	began := pod.Status.StartTime
 	if ready == nil || began == nil {
 		return true
 	}
@@ -94,7 +95,8 @@ func (m metric) usage(pod *metricsv1beta1.PodMetrics) (sum int64, ok bool) {
 		if !found {
 			return 0, false
 		}
-		sum, ok = sum+q.MilliValue(), true
+		sum = sum + q.MilliValue()
+		ok = true
 	}
 	return sum, ok
 }

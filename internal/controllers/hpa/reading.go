@@ -41,7 +41,8 @@ func (c *controller) readings(ctx context.Context, s *store.Snapshot, h *autosca
 		return out
 	}
 	for i := range out {
-		r, m := &out[i], &h.Spec.Metrics[i]
+		r := &out[i]
+		m := &h.Spec.Metrics[i]
 		switch m.Type {
 		case autoscalingv2.PodsMetricSourceType:
 			r.pods, r.err = c.podsMetric(ctx, h.Namespace, &m.Pods.Metric, t)

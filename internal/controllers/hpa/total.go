@@ -17,7 +17,8 @@ import (
 func (p *planner) replicasForTotal(total int64, t *autoscalingv2.MetricTarget) (int32, autoscalingv2.MetricValueStatus, error) {
 	var now autoscalingv2.MetricValueStatus
 	if t.AverageValue != nil && (t.Value == nil || t.Type != autoscalingv2.ValueMetricType) {
-		wanted, pods := float64(t.AverageValue.MilliValue()), float64(max(p.target.pods, 1))
+		wanted := float64(t.AverageValue.MilliValue())
+		pods := float64(max(p.target.pods, 1))
 		now.AverageValue = milli(math.Ceil(float64(total) / pods))
 		if p.current > 0 && p.target.pods > 0 && p.tolerated(float64(total)/(wanted*pods)) {
 			return p.target.pods, now, nil

@@ -62,6 +62,7 @@ func restorePins(s *store.Snapshot, svc *corev1.Service) error {
 	if err := json.Unmarshal([]byte(n.Annotations[key]), &p); err != nil {
 		return fmt.Errorf("annotation %s of namespace %s is invalid, remove it: %w", key, routing.Namespace, err)
 	}
-	svc.Spec.LoadBalancerIP, svc.Spec.LoadBalancerSourceRanges = p.IP, p.SourceRanges
+	svc.Spec.LoadBalancerIP = p.IP
+	svc.Spec.LoadBalancerSourceRanges = p.SourceRanges
 	return nil
 }

@@ -101,7 +101,8 @@ type report struct {
 // report records an Event for each problem that is new or due again. It returns the time until the next problem is due.
 func (c *controller) report(problems []ingresses.Problem) time.Duration {
 	var next wait
-	reported, now := make(map[report]time.Time, len(problems)), time.Now()
+	reported := make(map[report]time.Time, len(problems))
+	now := time.Now()
 	for _, p := range problems {
 		key := report{p.Ingress.UID, p.Reason, p.Message}
 		at, known := c.reported[key]

@@ -116,7 +116,8 @@ func (c *controller) ensure(ctx context.Context, have, want api.Object, complete
 		if have.GetDeletionTimestamp() != nil {
 			return have.GetUID(), nil
 		}
-		if next = have.DeepCopyObject().(api.Object); have.GetAnnotations()[hashAnnotation] != hash {
+		next = have.DeepCopyObject().(api.Object)
+		if have.GetAnnotations()[hashAnnotation] != hash {
 			overwrite(next, want)
 		}
 	}
@@ -148,14 +149,21 @@ func overwrite(obj, definition api.Object) {
 	case *rbacv1.RoleBinding:
 		obj.(*rbacv1.RoleBinding).Subjects = want.Subjects
 	case *corev1.Service:
-		to, from := &obj.(*corev1.Service).Spec, want.Spec
-		to.Type, to.Selector, to.Ports, to.ExternalTrafficPolicy = from.Type, from.Selector, from.Ports, from.ExternalTrafficPolicy
+		to := &obj.(*corev1.Service).Spec
+		from := want.Spec
+		to.Type = from.Type
+		to.Selector = from.Selector
+		to.Ports = from.Ports
+		to.ExternalTrafficPolicy = from.ExternalTrafficPolicy
 	case *appsv1.DaemonSet:
 		set := obj.(*appsv1.DaemonSet)
-		old, template := set.Spec.Template, &set.Spec.Template
+		old := set.Spec.Template
+		template := &set.Spec.Template
 		set.Spec = want.Spec
-		template.Labels, template.Annotations = labels.Merge(old.Labels, template.Labels), old.Annotations
-		template.Spec.NodeSelector, template.Spec.Tolerations = old.Spec.NodeSelector, old.Spec.Tolerations
+		template.Labels = labels.Merge(old.Labels, template.Labels)
+		template.Annotations = old.Annotations
+		template.Spec.NodeSelector = old.Spec.NodeSelector
+		template.Spec.Tolerations = old.Spec.Tolerations
 	}
 }
 

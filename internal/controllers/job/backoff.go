@@ -37,12 +37,14 @@ func (f failures) after(ended []*corev1.Pod) failures {
 	var success time.Time
 	for _, p := range ended {
 		if p.Status.Phase == corev1.PodSucceeded {
-			f, success = failures{}, latest(success, endTime(p))
+			f = failures{}
+			success = latest(success, endTime(p))
 		}
 	}
 	for _, p := range ended {
 		if t := endTime(p); p.Status.Phase != corev1.PodSucceeded && t.After(success) {
-			f.n, f.last = f.n+1, latest(f.last, t)
+			f.n = f.n + 1
+			f.last = latest(f.last, t)
 		}
 	}
 	return f

@@ -178,7 +178,8 @@ func (p *planner) record(result *batchv1.JobCondition) {
 		return
 	}
 	s := &p.do.status
-	s.Succeeded, s.CompletedIndexes = int32(p.succeeded), p.completed.String()
+	s.Succeeded = int32(p.succeeded)
+	s.CompletedIndexes = p.completed.String()
 	if p.spec.BackoffLimitPerIndex != nil {
 		s.FailedIndexes = new(p.failedIndexes.String())
 	}

@@ -143,7 +143,8 @@ func (c *controller) change(ctx context.Context, s *workload.Sync[*batchv1.Job],
 // countPods sets the numbers of pods that have not ended.
 func countPods(s *batchv1.JobStatus, pods []*corev1.Pod) {
 	s.Active = 0
-	ready, terminating := int32(0), int32(0)
+	ready := int32(0)
+	terminating := int32(0)
 	for _, p := range pods {
 		switch {
 		case podstate.Terminating(p):
@@ -155,5 +156,6 @@ func countPods(s *batchv1.JobStatus, pods []*corev1.Pod) {
 			}
 		}
 	}
-	s.Ready, s.Terminating = &ready, &terminating
+	s.Ready = &ready
+	s.Terminating = &terminating
 }

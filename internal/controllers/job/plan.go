@@ -72,7 +72,8 @@ type planner struct {
 // plan returns the next actions for a job that is not finished.
 func plan(s state) actions {
 	p := &planner{state: s, spec: &s.job.Spec, recorded: map[types.UID]bool{}, last: map[int]*corev1.Pod{}}
-	p.do.status, p.do.failures = *s.job.Status.DeepCopy(), s.before
+	p.do.status = *s.job.Status.DeepCopy()
+	p.do.failures = s.before
 	for _, pod := range s.pods {
 		if podstate.Active(pod) {
 			p.active = append(p.active, pod)
@@ -134,7 +135,8 @@ func (p *planner) scale() {
 	} else if p.succeeded > 0 {
 		want = len(p.active)
 	}
-	if p.do.discard = p.surplus(want); len(p.do.discard) > 0 {
+	p.do.discard = p.surplus(want)
+	if len(p.do.discard) > 0 {
 		return
 	}
 	taken := slices.Clone(p.active)

@@ -63,9 +63,11 @@ func (n newPod) complete(job *batchv1.Job, p *corev1.Pod) {
 	if job.Spec.BackoffLimitPerIndex == nil {
 		return
 	}
-	failed, ignored := 0, 0
+	failed := 0
+	ignored := 0
 	if n.last != nil {
-		failed, ignored = annotation(n.last, batchv1.JobIndexFailureCountAnnotation), annotation(n.last,
+		failed = annotation(n.last, batchv1.JobIndexFailureCountAnnotation)
+		ignored = annotation(n.last,
 			batchv1.JobIndexIgnoredFailureCountAnnotation)
 		if action, _ := handle(job.Spec.PodFailurePolicy, n.last); action == batchv1.PodFailurePolicyActionIgnore {
 			ignored++

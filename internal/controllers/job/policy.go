@@ -37,7 +37,8 @@ func handle(policy *batchv1.PodFailurePolicy, p *corev1.Pod) (batchv1.PodFailure
 func exited(p *corev1.Pod, r *batchv1.PodFailurePolicyOnExitCodesRequirement) *corev1.ContainerStatus {
 	for _, list := range [][]corev1.ContainerStatus{p.Status.ContainerStatuses, p.Status.InitContainerStatuses} {
 		for i := range list {
-			c, t := &list[i], list[i].State.Terminated
+			c := &list[i]
+			t := list[i].State.Terminated
 			if t == nil || t.ExitCode == 0 || r.ContainerName != nil && *r.ContainerName != c.Name {
 				continue
 			}
@@ -69,10 +70,12 @@ func satisfied(policy *batchv1.SuccessPolicy, succeeded indexes, completions int
 		return -1
 	}
 	return slices.IndexFunc(policy.Rules, func(r batchv1.SuccessPolicyRule) bool {
-		n, enough := succeeded.size(), 0
+		n := succeeded.size()
+		enough := 0
 		if r.SucceededIndexes != nil {
 			want := parse(*r.SucceededIndexes, completions)
-			n, enough = want.common(succeeded), want.size()
+			n = want.common(succeeded)
+			enough = want.size()
 		}
 		if r.SucceededCount != nil {
 			enough = int(*r.SucceededCount)

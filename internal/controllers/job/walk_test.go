@@ -275,7 +275,8 @@ func (w *world) finish() {
 		w.t.Fatalf("does not finish: %+v", j.Status)
 	}
 	for _, p := range w.pods() {
-		if w.reconcile(w.clean, p.Name); !podstate.Done(p) {
+		w.reconcile(w.clean, p.Name)
+		if !podstate.Done(p) {
 			w.t.Errorf("%s still runs", p.Name)
 		}
 	}

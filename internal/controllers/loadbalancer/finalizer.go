@@ -15,7 +15,8 @@ const finalizer = "service.kubernetes.io/load-balancer-cleanup"
 // finalize adds or removes the finalizer, and returns the updated service. enabled is false if the cluster's
 // services are left to another load balancer, which may use the same finalizer.
 func (c *controller) finalize(ctx context.Context, svc *corev1.Service, enabled bool) (*corev1.Service, error) {
-	i, want := slices.Index(svc.Finalizers, finalizer), enabled && managed(svc)
+	i := slices.Index(svc.Finalizers, finalizer)
+	want := enabled && managed(svc)
 	var next *corev1.Service
 	switch {
 	case want && i < 0:

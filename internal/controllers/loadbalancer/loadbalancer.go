@@ -140,10 +140,12 @@ func (c *controller) update(ctx context.Context, svc *corev1.Service, r result) 
 		ingress = append(ingress, corev1.LoadBalancerIngress{IP: a, IPMode: ptr.To(corev1.LoadBalancerIPModeVIP), Ports: portsOf(svc)})
 	}
 	same := func(a, b corev1.LoadBalancerIngress) bool { return a.IP == b.IP && slices.Equal(a.Ports, b.Ports) }
-	status, moved := svc.Status.DeepCopy(), !slices.EqualFunc(svc.Status.LoadBalancer.Ingress, ingress, same)
+	status := svc.Status.DeepCopy()
+	moved := !slices.EqualFunc(svc.Status.LoadBalancer.Ingress, ingress, same)
 	if hold(status, r.held) || moved {
 		next := svc.DeepCopy()
-		next.Status.LoadBalancer.Ingress, next.Status.Conditions = ingress, status.Conditions
+		next.Status.LoadBalancer.Ingress = ingress
+		next.Status.Conditions = status.Conditions
 		if _, err := c.write.UpdateStatus(ctx, next); err != nil {
 			return err
 		}

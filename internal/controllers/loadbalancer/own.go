@@ -28,7 +28,8 @@ func ownersOf(nodes []*corev1.Node) map[netip.Addr]string {
 // planNone removes node addresses from the status of services. Any other address there belongs to another load
 // balancer.
 func planNone(services []*corev1.Service, nodes []*corev1.Node) map[api.Key]result {
-	owners, results := ownersOf(nodes), map[api.Key]result{}
+	owners := ownersOf(nodes)
+	results := map[api.Key]result{}
 	for _, s := range services {
 		if managed(s) && slices.ContainsFunc(s.Status.LoadBalancer.Ingress, func(in corev1.LoadBalancerIngress) bool {
 			ip, err := netip.ParseAddr(in.IP)
@@ -83,7 +84,8 @@ func (p *pool) give(s *corev1.Service, r *result, ip netip.Addr) {
 
 // conflict returns why a service cannot have an address; empty if it can. Services of one namespace share an address on request.
 func (p *pool) conflict(s *corev1.Service, ip netip.Addr) string {
-	users, requests := p.users[ip], func(o *corev1.Service) bool { return requestOf(o).has(ip.String()) }
+	users := p.users[ip]
+	requests := func(o *corev1.Service) bool { return requestOf(o).has(ip.String()) }
 	switch {
 	case p.owners[ip] == "":
 		return ""
@@ -146,7 +148,8 @@ func (p *pool) request(s *corev1.Service, r *result) {
 		case !needs(s, r, api.FamilyOf(ip)):
 			why = "does not match spec.ipFamilies"
 		default:
-			if why = p.conflict(s, ip); why == "" {
+			why = p.conflict(s, ip)
+			if why == "" {
 				p.give(s, r, ip)
 			}
 		}

@@ -104,7 +104,8 @@ func plan(services []*corev1.Service, nodes []node, serves func(s *corev1.Servic
 			}
 		}
 		// A service that waits for one port gains no other.
-		if r.held = requested(s); slices.ContainsFunc(r.held, func(p familyPort) bool { return owners[p] != s }) {
+		r.held = requested(s)
+		if slices.ContainsFunc(r.held, func(p familyPort) bool { return owners[p] != s }) {
 			r.held = slices.DeleteFunc(held(s), func(p familyPort) bool { return owners[p] != s })
 		}
 		results[keyOf(s)] = r

@@ -96,14 +96,17 @@ func (c *controller) step(
 	}
 	k = k.Stored()
 	if p.version != k.Version {
-		p.version, p.after, p.done = k.Version, api.Key{}, 0
+		p.version = k.Version
+		p.after = api.Key{}
+		p.done = 0
 	}
 	if m.Status.ResourceVersion == "" {
 		m.Status.ResourceVersion = strconv.FormatUint(s.Revision(), 10)
 	}
 	var records []*api.Record
 	for r := range s.Scan(k.KeyResource(), "", p.after) {
-		if records = append(records, r); len(records) == batch {
+		records = append(records, r)
+		if len(records) == batch {
 			break
 		}
 	}
@@ -115,7 +118,8 @@ func (c *controller) step(
 		set(m, migrationv1.MigrationRunning, metav1.ConditionTrue, "Retrying", err.Error())
 		return 0, err
 	case len(records) > 0:
-		p.after, p.done = records[len(records)-1].Key, p.done+len(records)
+		p.after = records[len(records)-1].Key
+		p.done = p.done + len(records)
 		set(m, migrationv1.MigrationRunning, metav1.ConditionTrue, "Rewriting", "The objects are being stored in version "+k.Version)
 		return pause, nil
 	}

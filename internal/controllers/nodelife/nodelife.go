@@ -80,7 +80,8 @@ func New(w reconcile.Writer, events reconcile.Recorder, lastSeen func(node strin
 
 func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
 	shared, err := store.Get[*corev1.Node](s, api.Key{Resource: "nodes", Name: key.Name})
-	now, set := time.Now(), settings.Read(s)
+	now := time.Now()
+	set := settings.Read(s)
 	grace := set.NodeMonitorGracePeriod
 	if errors.Is(err, apierr.ErrNotFound) {
 		c.returned.Delete(key.Name)
@@ -167,16 +168,20 @@ func forget(n *corev1.Node, now time.Time) bool {
 	for _, t := range []corev1.NodeConditionType{corev1.NodeReady, corev1.NodeMemoryPressure, corev1.NodeDiskPressure,
 		corev1.NodePIDPressure} {
 		c := condition(n, t)
-		reason, message := "NodeStatusUnknown", "Kubelet stopped posting node status."
+		reason := "NodeStatusUnknown"
+		message := "Kubelet stopped posting node status."
 		if c == nil {
-			reason, message = "NodeStatusNeverUpdated", "Kubelet never posted node status."
+			reason = "NodeStatusNeverUpdated"
+			message = "Kubelet never posted node status."
 			n.Status.Conditions = append(n.Status.Conditions, corev1.NodeCondition{Type: t, LastHeartbeatTime: n.CreationTimestamp})
 			c = &n.Status.Conditions[len(n.Status.Conditions)-1]
 		}
 		if c.Status == corev1.ConditionUnknown {
 			continue
 		}
-		c.Status, c.Reason, c.Message = corev1.ConditionUnknown, reason, message
+		c.Status = corev1.ConditionUnknown
+		c.Reason = reason
+		c.Message = message
 		c.LastTransitionTime = metav1.Time{Time: now.Truncate(time.Second)}
 		changed = true
 	}
@@ -360,7 +365,8 @@ func until(pod *corev1.Pod, taints []corev1.Taint, set settings.Settings, now ti
 			}
 			end := added.Add(workload.Seconds(max(*tol.TolerationSeconds, 0)))
 			if !limited || end.Before(at) {
-				at, limited = end, true
+				at = end
+				limited = true
 			}
 		}
 		if !matched {

@@ -36,17 +36,20 @@ func (c *controller) updateStale(ctx context.Context, node *corev1.Node, now tim
 	lag, cause, known := c.lag(node.Name)
 	have := condition(node, conditionStale)
 	stamp := metav1.Time{Time: now.Truncate(time.Second)}
-	want, eventType := corev1.NodeCondition{Type: conditionStale, LastHeartbeatTime: stamp, LastTransitionTime: stamp},
-		corev1.EventTypeNormal
+	want := corev1.NodeCondition{Type: conditionStale, LastHeartbeatTime: stamp, LastTransitionTime: stamp}
+	eventType := corev1.EventTypeNormal
 	switch stale := have != nil && have.Status == corev1.ConditionTrue; {
 	case !stale && lag < staleAfter:
 		return false, staleAfter - lag, nil
 	case !stale:
-		want.Status, want.Reason, eventType = corev1.ConditionTrue, "AssignmentStale", corev1.EventTypeWarning
+		want.Status = corev1.ConditionTrue
+		want.Reason = "AssignmentStale"
+		eventType = corev1.EventTypeWarning
 		want.Message = fmt.Sprintf("Node %s has not applied its assignment for %v, and gets no new pods: %.*s", node.Name, staleAfter,
 			maxCause, cmp.Or(cause, "see the logs of noded and controld"))
 	case known && lag < staleAfter:
-		want.Status, want.Reason = corev1.ConditionFalse, "AssignmentApplied"
+		want.Status = corev1.ConditionFalse
+		want.Reason = "AssignmentApplied"
 		want.Message = fmt.Sprintf("Node %s keeps up with its assignment", node.Name)
 	default:
 		return false, recheckStale, nil

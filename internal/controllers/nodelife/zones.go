@@ -58,7 +58,8 @@ func (z *zones) update(s *store.Snapshot, name string, n *corev1.Node, now time.
 		if err != nil {
 			return err
 		}
-		z.nodes, z.turns = map[string]health{}, map[string]turn{}
+		z.nodes = map[string]health{}
+		z.turns = map[string]turn{}
 		for _, n := range all {
 			z.nodes[n.Name] = healthOf(n)
 		}
@@ -106,7 +107,8 @@ func (z *zones) mayEvict(n *corev1.Node, now time.Time, grace time.Duration) boo
 	case now.Before(last.next):
 		return last.node == n.Name // its taint may not have been stored
 	}
-	total, down := 0, 0
+	total := 0
+	down := 0
 	for name, h := range z.nodes {
 		if h.zone == zone {
 			total++

@@ -98,7 +98,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	var finished []*corev1.Pod
 	still := map[string]bool{}
 	for r := range s.Scan("pods", "", api.Key{}) {
-		node, phase := r.Index.Fields.Get("spec.nodeName"), corev1.PodPhase(r.Index.Fields.Get("status.phase"))
+		node := r.Index.Fields.Get("spec.nodeName")
+		phase := corev1.PodPhase(r.Index.Fields.Get("status.phase"))
 		at, there := s.Get(api.Key{Resource: "nodes", Name: node})
 		switch {
 		case r.Index.Deleting && (node == "" || there && outOfService(s, at)):

@@ -84,7 +84,8 @@ func publish(ctx context.Context, w reconcile.Writer, s *store.Snapshot, data ma
 	if next.Data == nil {
 		next.Data = map[string]string{}
 	}
-	if maps.Copy(next.Data, data); maps.Equal(next.Data, have.Data) {
+	maps.Copy(next.Data, data)
+	if maps.Equal(next.Data, have.Data) {
 		return nil
 	}
 	_, err = w.Update(ctx, next)

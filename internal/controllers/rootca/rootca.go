@@ -83,7 +83,8 @@ func ensure(ctx context.Context, w reconcile.Writer, s *store.Snapshot, namespac
 		return err
 	}
 	next := have.DeepCopy()
-	next.Data, next.BinaryData = data, nil
+	next.Data = data
+	next.BinaryData = nil
 	_, err = w.Update(ctx, next)
 	return err
 }

@@ -50,7 +50,8 @@ func wanted(set *appsv1.StatefulSet, ordinal int) bool {
 func newPod(set *appsv1.StatefulSet, r revision, ordinal int) *corev1.Pod {
 	p := kind.Pod(set, r.template)
 	p.Name = podName(set, ordinal)
-	p.Spec.Hostname, p.Spec.Subdomain = p.Name, set.Spec.ServiceName
+	p.Spec.Hostname = p.Name
+	p.Spec.Subdomain = set.Spec.ServiceName
 	p = identified(set, p)
 	p.Labels[appsv1.ControllerRevisionHashLabelKey] = r.name
 	return p
@@ -68,7 +69,8 @@ func identified(set *appsv1.StatefulSet, p *corev1.Pod) *corev1.Pod {
 		t := &set.Spec.VolumeClaimTemplates[i]
 		at := slices.IndexFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == t.Name })
 		if at < 0 {
-			at, p.Spec.Volumes = len(p.Spec.Volumes), append(p.Spec.Volumes, corev1.Volume{Name: t.Name})
+			at = len(p.Spec.Volumes)
+			p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: t.Name})
 		}
 		if v := &p.Spec.Volumes[at]; v.PersistentVolumeClaim == nil || v.PersistentVolumeClaim.ClaimName != claimName(t, p.Name) {
 			v.VolumeSource = corev1.VolumeSource{
@@ -84,7 +86,8 @@ func claimName(t *corev1.PersistentVolumeClaim, pod string) string { return t.Na
 // newClaim returns a pod's claim from one of the set's templates.
 func newClaim(set *appsv1.StatefulSet, t *corev1.PersistentVolumeClaim, p *corev1.Pod) *corev1.PersistentVolumeClaim {
 	c := t.DeepCopy()
-	c.Namespace, c.Name = set.Namespace, claimName(t, p.Name)
+	c.Namespace = set.Namespace
+	c.Name = claimName(t, p.Name)
 	if c.Labels == nil {
 		c.Labels = map[string]string{}
 	}

@@ -109,7 +109,8 @@ func (c *controller) sync(ctx context.Context, s *sync) (time.Duration, error) {
 		}
 	}
 	err = c.do(ctx, s, next)
-	now.pods, now.now = s.Pods, time.Now()
+	now.pods = s.Pods
+	now.now = time.Now()
 	set := s.Object.DeepCopy()
 	status, requeueAfter := now.status()
 	set.Status = status

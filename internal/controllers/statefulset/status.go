@@ -44,7 +44,9 @@ func (s *state) status() (appsv1.StatefulSetStatus, time.Duration) {
 	want := *s.set.Spec.Replicas
 	if s.set.Spec.UpdateStrategy.Type == appsv1.RollingUpdateStatefulSetStrategyType &&
 		out.Replicas == want && out.UpdatedReplicas == want && out.ReadyReplicas == want {
-		out.CurrentRevision, out.CurrentReplicas = out.UpdateRevision, out.UpdatedReplicas // the update is complete
+		// The update is complete.
+		out.CurrentRevision = out.UpdateRevision
+		out.CurrentReplicas = out.UpdatedReplicas
 	}
 	return out, requeueAfter
 }

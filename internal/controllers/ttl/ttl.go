@@ -57,7 +57,8 @@ func expired(s *store.Snapshot, now time.Time) (out []*api.Record, _ error) {
 	size := 0
 	for r := range s.Scan("events", "", api.Key{}) {
 		if r.Index.Fields.Get("type") == corev1.EventTypeWarning {
-			warnings, size = append(warnings, r), size+r.Len()
+			warnings = append(warnings, r)
+			size = size + r.Len()
 		} else if age, err := ageOf(s, r, now); err != nil {
 			return nil, err
 		} else if age >= Life {
@@ -69,7 +70,8 @@ func expired(s *store.Snapshot, now time.Time) (out []*api.Record, _ error) {
 	}
 	// Each namespace keeps its newest Warnings, so that a noisy namespace does not displace the Warnings of the others.
 	slices.SortStableFunc(warnings, func(a, b *api.Record) int { return cmp.Compare(b.Revision, a.Revision) })
-	used, depth := map[string]int{}, map[*api.Record]int{}
+	used := map[string]int{}
+	depth := map[*api.Record]int{}
 	for _, r := range warnings {
 		used[r.Namespace] += r.Len()
 		depth[r] = used[r.Namespace]
@@ -99,7 +101,8 @@ func ageOf(s *store.Snapshot, r *api.Record, now time.Time) (time.Duration, erro
 
 // last returns the time of an Event's last occurrence. It ignores the dates of a reporter whose clock is ahead.
 func last(e *corev1.Event, now time.Time) time.Time {
-	t, reported := e.CreationTimestamp.Time, []time.Time{e.LastTimestamp.Time, e.EventTime.Time}
+	t := e.CreationTimestamp.Time
+	reported := []time.Time{e.LastTimestamp.Time, e.EventTime.Time}
 	if e.Series != nil {
 		reported = append(reported, e.Series.LastObservedTime.Time)
 	}

@@ -64,7 +64,9 @@ func (c *controller) doClaim(
 		requeueAfter = retry
 	}
 	next := claim.DeepCopy()
-	next.Status.Phase, next.Status.AccessModes, next.Status.Capacity = p.phase, nil, nil
+	next.Status.Phase = p.phase
+	next.Status.AccessModes = nil
+	next.Status.Capacity = nil
 	return requeueAfter, c.claimStatus(ctx, claim, next)
 }
 
@@ -95,7 +97,8 @@ func (c *controller) bind(ctx context.Context, s *store.Snapshot, v *corev1.Pers
 		claim = obj.(*corev1.PersistentVolumeClaim)
 	}
 	next := claim.DeepCopy()
-	next.Status.Phase, next.Status.AccessModes = corev1.ClaimBound, v.Spec.AccessModes
+	next.Status.Phase = corev1.ClaimBound
+	next.Status.AccessModes = v.Spec.AccessModes
 	if claim.Status.Phase != corev1.ClaimBound { // once bound, the capacity is the size of the file system
 		next.Status.Capacity = v.Spec.Capacity
 		next.Status.CurrentVolumeAttributesClassName = v.Spec.VolumeAttributesClassName
@@ -124,7 +127,8 @@ func (c *controller) annotate(
 	if next.Annotations == nil {
 		next.Annotations = map[string]string{}
 	}
-	if change(next.Annotations); equality.Semantic.DeepEqual(next.Annotations, claim.Annotations) {
+	change(next.Annotations)
+	if equality.Semantic.DeepEqual(next.Annotations, claim.Annotations) {
 		return claim, nil
 	}
 	obj, err := c.write.Update(ctx, next)

@@ -190,15 +190,18 @@ func noRoom(s *store.Snapshot, c *corev1.PersistentVolumeClaim, volumes []*corev
 	if err != nil {
 		return nil, err
 	}
-	used, want := claims.LocalUsage(slices.Values(volumes)), c.Spec.Resources.Requests.Storage()
-	most, on := int64(-1), ""
+	used := claims.LocalUsage(slices.Values(volumes))
+	want := c.Spec.Resources.Requests.Storage()
+	most := int64(-1)
+	on := ""
 	for _, n := range nodes {
 		room, ok := claims.LocalRoom(n, used[n.Name])
 		if !ok || room >= claims.Bytes(want) {
 			return nil, nil
 		}
 		if room > most {
-			most, on = room, n.Name
+			most = room
+			on = n.Name
 		}
 	}
 	if on == "" {

@@ -21,7 +21,8 @@ func (c *controller) grow(
 	ctx context.Context, s *store.Snapshot, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim,
 	status *corev1.PersistentVolumeClaimStatus,
 ) error {
-	size, has := *claim.Spec.Resources.Requests.Storage(), claim.Status.Capacity.Storage()
+	size := *claim.Spec.Resources.Requests.Storage()
+	has := claim.Status.Capacity.Storage()
 	grows := size.Cmp(*has) > 0
 	if !grows {
 		size = *has

@@ -105,7 +105,9 @@ func (c *controller) volumePhase(ctx context.Context, v *corev1.PersistentVolume
 		return nil
 	}
 	next := v.DeepCopy()
-	next.Status.Phase, next.Status.Message, next.Status.Reason = phase, "", ""
+	next.Status.Phase = phase
+	next.Status.Message = ""
+	next.Status.Reason = ""
 	if e != nil {
 		next.Status.Message = e.message
 	}

@@ -20,7 +20,9 @@ func markUnused(s *store.Snapshot, claim *corev1.PersistentVolumeClaim) {
 	}
 	for r := range s.Scan("pods", claim.Namespace, api.Key{}) {
 		if p, err := store.Decode[*corev1.Pod](s, r); err == nil && needs(p, claim) {
-			want.Status, want.Reason, want.Message = corev1.ConditionFalse, "PodUsingPVC", "A pod is currently referencing this PVC"
+			want.Status = corev1.ConditionFalse
+			want.Reason = "PodUsingPVC"
+			want.Message = "A pod is currently referencing this PVC"
 			break
 		}
 	}

@@ -25,7 +25,8 @@ func (s *state) since(old *state) routing.Update {
 		from = old.config
 	}
 	u := routing.Diff(from, s.config)
-	u.Revision, u.Full = s.revision, old == nil
+	u.Revision = s.revision
+	u.Full = old == nil
 	return u
 }
 
@@ -57,7 +58,8 @@ func follow(ctx context.Context, source Source, snap *store.Snapshot) (*follower
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	var running sync.WaitGroup
-	f.ended, f.cause = ctx.Done(), func() error { return context.Cause(ctx) }
+	f.ended = ctx.Done()
+	f.cause = func() error { return context.Cause(ctx) }
 	f.stop = func() { cancel(nil); running.Wait() }
 	running.Go(func() {
 		defer w.Stop()
@@ -122,7 +124,8 @@ func (f *follower) compileLocked(snap *store.Snapshot) error {
 	if err != nil {
 		return err
 	}
-	f.reads, f.checked = reads, snap.Revision()
+	f.reads = reads
+	f.checked = snap.Revision()
 	old := f.state.Load().config
 	f.publishLocked(old.Apply(routing.Diff(old, result.Config)))
 	return nil

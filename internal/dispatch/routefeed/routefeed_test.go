@@ -215,7 +215,8 @@ func TestChanges(t *testing.T) {
 			t.Errorf("objects that no route uses have caused %+v", u)
 		}
 		m.put(&corev1.ConfigMap{}, `{metadata: {name: wherry, namespace: kube-system}, data: {ingress: "false"}}`)
-		if c.read(); len(c.config.Hosts) > 0 {
+		c.read()
+		if len(c.config.Hosts) > 0 {
 			t.Errorf("the ingress is off, but has the hosts %v", c.config.Hosts)
 		}
 		time.Sleep(routing.FeedKeepAlive * time.Second)

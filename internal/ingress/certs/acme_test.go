@@ -79,7 +79,8 @@ func newBed(t *testing.T) *bed {
 		case r.URL.Path == "/sign-me-up":
 			b.accounts.Add(1)
 		case strings.HasPrefix(r.URL.Path, "/finalize-order/"):
-			if b.issued.Add(1); b.cutAtIssue.Swap(false) {
+			b.issued.Add(1)
+			if b.cutAtIssue.Swap(false) {
 				b.api.down.Store(true)
 			}
 		}
@@ -142,7 +143,8 @@ func (b *bed) serves(name string, old *x509.Certificate) (leaf *x509.Certificate
 
 func (b *bed) hasIssued(want int64) {
 	b.Helper()
-	if settle(b.T, b.replicas...); b.issued.Load() != want {
+	settle(b.T, b.replicas...)
+	if b.issued.Load() != want {
 		b.Fatalf("%d certificates were issued, want %d", b.issued.Load(), want)
 	}
 }
@@ -162,7 +164,8 @@ func TestHTTP01(t *testing.T) {
 	b.event("Normal apps", name)
 
 	t.Log("new pods")
-	if b.run(cfg, "", "", ""); !b.replicas[0].leaf(name).Equal(leaf) {
+	b.run(cfg, "", "", "")
+	if !b.replicas[0].leaf(name).Equal(leaf) {
 		t.Error("the first handshake of a new pod gets another certificate")
 	}
 	b.hasIssued(1)
@@ -186,7 +189,8 @@ func TestHTTP01(t *testing.T) {
 		r.run(t)
 	}
 	b.serves(name, leaf)
-	if b.hasIssued(2); b.accounts.Load() != 1 {
+	b.hasIssued(2)
+	if b.accounts.Load() != 1 {
 		t.Errorf("%d accounts were registered", b.accounts.Load())
 	}
 }
@@ -220,7 +224,8 @@ func TestCertificateSurvivesLossOfAPIAndProcess(t *testing.T) {
 		}
 		return nil
 	})
-	if b.run(cfg, ""); !b.serves(name, nil).Equal(leaf) {
+	b.run(cfg, "")
+	if !b.serves(name, nil).Equal(leaf) {
 		t.Error("the certificate was lost")
 	}
 	b.hasIssued(1)

@@ -130,7 +130,9 @@ func (a *authority) use(pair routing.KeyPair) (*x509.Certificate, error) {
 		if !root.Leaf.IsCA {
 			return nil, errors.New("tls.crt is not the certificate of a CA")
 		}
-		a.pair, a.root, a.leaves = pair, &root, map[string]*tls.Certificate{}
+		a.pair = pair
+		a.root = &root
+		a.leaves = map[string]*tls.Certificate{}
 	}
 	return a.root.Leaf, nil
 }
@@ -195,7 +197,8 @@ func sign(template *x509.Certificate, issuer *tls.Certificate) (*tls.Certificate
 	if err != nil {
 		return nil, err
 	}
-	template.BasicConstraintsValid, template.ExtKeyUsage = true, []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
+	template.BasicConstraintsValid = true
+	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
 	if issuer == nil {
 		issuer = &tls.Certificate{Leaf: template, PrivateKey: key}
 	}

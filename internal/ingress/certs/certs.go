@@ -92,7 +92,8 @@ func New(cfg Config) *Store {
 		wanted:     &wanted{},
 		parsed:     map[*routing.KeyPair]*tls.Certificate{},
 	}
-	s.ca, s.acme = newAuthority(s), newOrderer(s)
+	s.ca = newAuthority(s)
+	s.acme = newOrderer(s)
 	if cfg.Registry != nil {
 		cfg.Registry.MustRegister(expiries{s})
 	}
@@ -115,7 +116,8 @@ func (s *Store) Apply(cfg routing.Config) {
 			delete(s.parsed, pair)
 		}
 	}
-	s.config, s.wanted = cfg, w
+	s.config = cfg
+	s.wanted = w
 }
 
 func wantedBy(cfg routing.Config) *wanted {
@@ -236,7 +238,9 @@ func (s *Store) parse(key string, pair *routing.KeyPair) *tls.Certificate {
 	if c, err := tls.X509KeyPair([]byte(pair.Certificate), []byte(pair.Key)); err != nil {
 		s.Log.Warn("parse key pair failed", "secret", key, "err", err)
 	} else {
-		c.Leaf, cert = nil, &c // handshakes do not need the parsed leaf
+		// Handshakes do not need the parsed leaf.
+		c.Leaf = nil
+		cert = &c
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -66,7 +66,8 @@ func TestSNI(t *testing.T) {
 		if leaf := r.leaf("www.a.com"); leaf.DNSNames[0] != "renewed" || len(r.parsed) != 2 || r.expiry("a/exact") != leaf.NotAfter.Unix() {
 			t.Errorf("after a change: %v, %d parsed key pairs, expiry %d", leaf.DNSNames, len(r.parsed), r.expiry("a/exact"))
 		}
-		if sleep(7 * day); r.requests.Load() != 0 {
+		sleep(7 * day)
+		if r.requests.Load() != 0 {
 			t.Errorf("%d requests without a managed name", r.requests.Load())
 		}
 	})
@@ -93,7 +94,8 @@ func TestIngressCA(t *testing.T) {
 			check(t, r.verify("x.apps.lan", roots))
 		}
 		synctest.Wait()
-		if check(t, api.event("Normal apps", "nas.home.arpa")); len(api.events) != 2 {
+		check(t, api.event("Normal apps", "nas.home.arpa"))
+		if len(api.events) != 2 {
 			t.Errorf("want one Event for each name: %q", api.events)
 		}
 
@@ -152,7 +154,8 @@ func TestDeletedIngressCA(t *testing.T) {
 		}
 		feed()
 		before := replicas[0].requests.Load()
-		if sleep(day); replicas[0].requests.Load() != before || api.event("Warning") == nil {
+		sleep(day)
+		if replicas[0].requests.Load() != before || api.event("Warning") == nil {
 			t.Errorf("%d requests without a change; Events %q", replicas[0].requests.Load()-before, api.events)
 		}
 		api.remove(routing.CASecret)
@@ -179,7 +182,8 @@ func TestLockOutlivesOnlyALivingHolder(t *testing.T) {
 		api.down.Store(true) // the holder could not have written either
 		sleep(5 * time.Minute)
 		api.down.Store(false)
-		if sleep(59 * time.Second); api.event(aboutToOrder) == nil {
+		sleep(59 * time.Second)
+		if api.event(aboutToOrder) == nil {
 			t.Error("the lock was taken from a holder that may be alive")
 		}
 		sleep(2 * time.Minute)
@@ -198,10 +202,12 @@ func TestRenewsAfterTwoThirdsAndCleansUp(t *testing.T) {
 		if got := r.leaf("used.example"); got.DNSNames[0] != "used.example" || r.expiry("used.example") != got.NotAfter.Unix() {
 			t.Errorf("the first handshake of a new pod gets %v; expiry %d", got.DNSNames, r.expiry("used.example"))
 		}
-		if synctest.Wait(); exists("expired.example") || !exists("unused.example") {
+		synctest.Wait()
+		if exists("expired.example") || !exists("unused.example") {
 			t.Error("only the expired Secret must be deleted at first")
 		}
-		if sleep(59 * time.Minute); api.event(aboutToOrder) == nil || exists("unused.example") {
+		sleep(59 * time.Minute)
+		if api.event(aboutToOrder) == nil || exists("unused.example") {
 			t.Errorf("an early renewal, or an expired Secret is left: %q", api.events)
 		}
 		sleep(2 * time.Minute)
@@ -209,7 +215,8 @@ func TestRenewsAfterTwoThirdsAndCleansUp(t *testing.T) {
 		r.Apply(routing.Config{})
 		sleep(32 * day)
 		before := r.requests.Load()
-		if sleep(7 * day); exists("used.example") || r.requests.Load() != before {
+		sleep(7 * day)
+		if exists("used.example") || r.requests.Load() != before {
 			t.Error("without names, the last Secret must be deleted, and requests must end")
 		}
 	})
@@ -234,7 +241,8 @@ func TestLimits(t *testing.T) {
 			continue
 		}
 		l.begin("", due[0], r.wanted, start.Add(at))
-		if orders[due[0]] = append(orders[due[0]], at); at < time.Hour && due[0] != "home.example" {
+		orders[due[0]] = append(orders[due[0]], at)
+		if at < time.Hour && due[0] != "home.example" {
 			firstHour++
 		}
 	}
@@ -271,23 +279,27 @@ func TestFloodOfChallenges(t *testing.T) {
 		handler := r.Challenges(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "route") }))
 		get := func(url, want string) {
 			w := httptest.NewRecorder()
-			if handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, url, nil)); w.Body.String() != want {
+			handler.ServeHTTP(w, httptest.NewRequest(http.MethodGet, url, nil))
+			if w.Body.String() != want {
 				t.Errorf("%s: %q, want %q", url, w.Body, want)
 			}
 		}
 		get("http://a.example/", "route")
-		if get("http://other.example"+challengePath+"x", "route"); r.requests.Load() != 0 {
+		get("http://other.example"+challengePath+"x", "route")
+		if r.requests.Load() != 0 {
 			t.Error("the API server was asked about a request that cannot be a challenge")
 		}
 		var wg sync.WaitGroup
 		for i := range 500 {
-			if sleep(10 * time.Millisecond); i == 260 {
+			sleep(10 * time.Millisecond)
+			if i == 260 {
 				api.putLedger(ledger{Challenge: challenge{"a.example", "token", "answer"}})
 				wg.Go(func() { get("http://A.example:80"+challengePath+"token", "answer") })
 			}
 			wg.Go(func() { get(fmt.Sprint("http://a.example", challengePath, i), "route") })
 		}
-		if wg.Wait(); r.requests.Load() > 12 {
+		wg.Wait()
+		if r.requests.Load() > 12 {
 			t.Errorf("%d reads in 5 s", r.requests.Load())
 		}
 		get("http://b.example"+challengePath+"token", "route")

@@ -53,7 +53,8 @@ func (s *Store) answer(ctx context.Context, name, token string) string {
 	if _, w := s.current(); !hasKey(w.acme, name) {
 		return ""
 	}
-	arrived, c := time.Now(), &s.challenges
+	arrived := time.Now()
+	c := &s.challenges
 	ctx, cancel := context.WithTimeout(ctx, challengeTimeout)
 	defer cancel()
 	select {

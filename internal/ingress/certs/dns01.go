@@ -179,7 +179,8 @@ func (s *dnsSolver) authoritative(ctx context.Context) (servers []nameserver, er
 		if err != nil {
 			return nil, err
 		}
-		if at, servers = delegation(answer, at, s.zone); len(servers) == 0 {
+		at, servers = delegation(answer, at, s.zone)
+		if len(servers) == 0 {
 			return nil, fmt.Errorf("found no delegation of %s; set the key nameservers in the Secret %s", s.zone, providerSecret)
 		}
 	}
@@ -200,7 +201,8 @@ func delegation(answer *dns.Msg, parent, zone string) (child string, servers []n
 				server.addresses = append(server.addresses, dns.Field(glue, 1))
 			}
 		}
-		child, servers = owner, append(servers, server)
+		child = owner
+		servers = append(servers, server)
 	}
 	return child, servers
 }

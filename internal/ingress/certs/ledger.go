@@ -57,7 +57,8 @@ func decodeLedger(secret kube.Secret) (l ledger) {
 		l = ledger{}
 	}
 	if l.Failures == nil || l.Hours == nil {
-		l.Failures, l.Hours = map[string]failure{}, map[string]hour{}
+		l.Failures = map[string]failure{}
+		l.Hours = map[string]hour{}
 	}
 	return l
 }
@@ -80,10 +81,13 @@ func (l ledger) prune(w *wanted, now time.Time) {
 func (l *ledger) begin(holder, name string, w *wanted, now time.Time) {
 	source := w.acme[name]
 	h := l.Hours[source.Namespace]
-	if h.Orders++; h.Orders == 1 {
+	h.Orders++
+	if h.Orders == 1 {
 		h.Start = now
 	}
-	l.Holder, l.Challenge, l.Hours[source.Namespace] = holder, challenge{}, h
+	l.Holder = holder
+	l.Challenge = challenge{}
+	l.Hours[source.Namespace] = h
 	l.Failures[name] = failure{l.Failures[name].Count + 1, now.Truncate(time.Millisecond), digest(digest(w.options), source)}
 }
 

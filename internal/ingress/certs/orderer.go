@@ -61,7 +61,8 @@ func newOrderer(s *Store) *orderer {
 func (o *orderer) sync(ctx context.Context, w *wanted) (time.Duration, error) {
 	o.events.forgetOthers(w.acme)
 	if len(w.acme) == 0 {
-		if o.client = nil; len(o.all()) == 0 {
+		o.client = nil
+		if len(o.all()) == 0 {
 			return never, nil
 		}
 	}
@@ -84,7 +85,9 @@ func (o *orderer) sync(ctx context.Context, w *wanted) (time.Duration, error) {
 	due, wait := o.due(ctx, w, decodeLedger(secret), now)
 	if len(due) == 0 {
 		if l.Holder != "" { // left by a crash or by a failed write
-			l.Holder, l.Challenge, l.Ended = "", challenge{}, l.Ended+1
+			l.Holder = ""
+			l.Challenge = challenge{}
+			l.Ended = l.Ended + 1
 			_, err := o.write(ctx, secret, l)
 			return o.poll, err
 		}
@@ -110,7 +113,8 @@ func (o *orderer) sync(ctx context.Context, w *wanted) (time.Duration, error) {
 	if err := o.list(ctx, w); err != nil {
 		return 0, err
 	}
-	if due, wait = o.due(ctx, w, l, now); len(due) == 0 {
+	due, wait = o.due(ctx, w, l, now)
+	if len(due) == 0 {
 		return wait, nil
 	}
 	l.begin(o.id, due[0], w, now)
@@ -129,7 +133,8 @@ func (o *orderer) refresh(ctx context.Context, w *wanted) (kube.Secret, ledger, 
 	l := decodeLedger(secret)
 	if err == nil && (l.Ended != o.ended || time.Since(o.listed) >= o.relist) {
 		if err = o.list(ctx, w); err == nil {
-			o.ended, o.listed = l.Ended, time.Now()
+			o.ended = l.Ended
+			o.listed = time.Now()
 		}
 	}
 	return secret, l, err
@@ -152,9 +157,11 @@ func (o *orderer) write(ctx context.Context, secret kube.Secret, l ledger) (bool
 func (o *orderer) due(ctx context.Context, w *wanted, l ledger, now time.Time) (due []string, wait time.Duration) {
 	l.prune(w, now)
 	maps.DeleteFunc(o.problems, func(name string, p problem) bool { return !p.at.Equal(l.Failures[name].At) })
-	wait, failing := o.idle, l.failing(w.acme)
+	wait = o.idle
+	failing := l.failing(w.acme)
 	for name, source := range w.acme {
-		c, f := o.certificate(name), l.Failures[name]
+		c := o.certificate(name)
+		f := l.Failures[name]
 		if c != nil && !c.deleted && string(c.Secret.Data[serverKey]) == w.options.Server && now.Before(c.renewAt) {
 			wait = min(wait, c.renewAt.Sub(now))
 			continue
@@ -197,7 +204,8 @@ func (o *orderer) order(ctx context.Context, w *wanted, name string, f failure, 
 	wg.Wait()
 	if err == nil {
 		all := maps.Clone(o.all())
-		c.Unstored, all[c.Secret.Name] = true, c
+		c.Unstored = true
+		all[c.Secret.Name] = c
 		o.setAll(all)
 		o.Log.Info("certificate issued", "name", name, "expires", c.expires)
 	} else if ctx.Err() == nil {
@@ -210,7 +218,10 @@ func (o *orderer) order(ctx context.Context, w *wanted, name string, f failure, 
 		return err // keep the lock, so that no other replica orders the same certificate
 	}
 	return o.holding(ctx, func(l *ledger) {
-		l.Holder, l.Heartbeats, l.Challenge, l.Ended = "", 0, challenge{}, l.Ended+1
+		l.Holder = ""
+		l.Heartbeats = 0
+		l.Challenge = challenge{}
+		l.Ended = l.Ended + 1
 		if c != nil && now.Before(c.renewAt) { // otherwise the server's dates would cause a loop of orders
 			delete(l.Failures, name)
 		}

@@ -40,7 +40,8 @@ func parseCertificate(secret kube.Secret) (*certificate, error) {
 	if err != nil {
 		return nil, fmt.Errorf("certificate %s: %w", secret.Name, err)
 	}
-	from, to := pair.Leaf.NotBefore, pair.Leaf.NotAfter
+	from := pair.Leaf.NotBefore
+	to := pair.Leaf.NotAfter
 	return &certificate{Secret: secret, tls: pair, expires: to, renewAt: to.Add(-to.Sub(from) / 3), asked: time.Now()}, nil
 }
 
@@ -77,7 +78,8 @@ func (o *orderer) restoreAll() {
 			o.Log.Warn("read saved certificate failed", "err", err)
 			continue
 		}
-		c.Unstored, all[c.Secret.Name] = s.Unstored, c
+		c.Unstored = s.Unstored
+		all[c.Secret.Name] = c
 	}
 	o.certificates.Store(&all)
 }
@@ -117,11 +119,13 @@ func (o *orderer) list(ctx context.Context, w *wanted) error {
 			}
 			o.Log.Warn("delete expired certificate failed", "secret", secret.Name, "err", err)
 		}
-		c.deleted, all[secret.Name] = false, c
+		c.deleted = false
+		all[secret.Name] = c
 	}
 	for name, c := range o.all() {
 		if all[name] == nil && used[name] {
-			c.deleted, all[name] = true, c
+			c.deleted = true
+			all[name] = c
 		}
 	}
 	o.setAll(all)
@@ -137,14 +141,16 @@ func (o *orderer) storeNew(ctx context.Context, w *wanted) error {
 		err := o.modify(ctx, c.Secret.Name, func(secret *kube.Secret) error {
 			// While this replica was cut off, another one may have stored a newer certificate.
 			if other, err := parseCertificate(*secret); err != nil || !other.tls.Leaf.NotBefore.After(c.tls.Leaf.NotBefore) {
-				secret.Labels, secret.Data = c.Secret.Labels, c.Secret.Data
+				secret.Labels = c.Secret.Labels
+				secret.Data = c.Secret.Data
 			}
 			return nil
 		})
 		if err != nil {
 			return fmt.Errorf("store the new certificate %s: %w", c.Secret.Name, err)
 		}
-		c.Unstored, o.unsaved = false, true
+		c.Unstored = false
+		o.unsaved = true
 		o.setAll(o.all())
 		for name, source := range w.acme {
 			if secretName(name) == c.Secret.Name {
@@ -159,7 +165,8 @@ func (o *orderer) storeNew(ctx context.Context, w *wanted) error {
 func (s *Store) read(ctx context.Context, name string) (kube.Secret, error) {
 	secret, err := s.API.Secret(ctx, name)
 	if errors.Is(err, kube.ErrNotFound) {
-		secret, err = kube.Secret{Metadata: kube.Metadata{Name: name}}, nil
+		secret = kube.Secret{Metadata: kube.Metadata{Name: name}}
+		err = nil
 	}
 	if secret.Data == nil {
 		secret.Data = map[string][]byte{}

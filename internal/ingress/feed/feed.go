@@ -126,7 +126,8 @@ func (f *Feed) advanceLocked(apply bool) {
 func (f *Feed) Wait(ctx context.Context, revision uint64) bool {
 	for {
 		f.mu.Lock()
-		done, advanced := f.applied && f.revision >= revision, f.advanced
+		done := f.applied && f.revision >= revision
+		advanced := f.advanced
 		f.mu.Unlock()
 		if done || !wake.Wait(ctx, advanced, nil) {
 			return done

@@ -42,7 +42,8 @@ type world struct {
 func (w *world) Stream(ctx context.Context, _ string) (io.ReadCloser, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.dials++; w.down {
+	w.dials++
+	if w.down {
 		return nil, errors.New("refused")
 	}
 	r, stream := io.Pipe()
@@ -63,7 +64,8 @@ func (w *world) Read(string) ([]byte, error) {
 func (w *world) Write(_ string, data []byte) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.writes++; w.full {
+	w.writes++
+	if w.full {
 		return syscall.ENOSPC
 	}
 	w.file = data
@@ -146,7 +148,8 @@ func (w *world) wantApplied(want ...string) {
 func (w *world) want(what string, counter *int, want int) {
 	w.t.Helper()
 	var got int
-	if w.locked(func() { got = *counter }); got != want {
+	w.locked(func() { got = *counter })
+	if got != want {
 		w.t.Errorf("%d %s, want %d", got, what, want)
 	}
 }

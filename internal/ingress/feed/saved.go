@@ -28,7 +28,8 @@ type file struct {
 
 // encode writes each key pair as a JSON value of its own. Encoding thousands of them at once would take several times their size.
 func (f file) encode() ([]byte, error) {
-	pairs, size := f.KeyPairs, 0
+	pairs := f.KeyPairs
+	size := 0
 	for key, pair := range pairs {
 		size += len(key) + len(pair.Certificate) + len(pair.Key)
 	}
@@ -63,7 +64,8 @@ func (f *Feed) load() bool {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.config, f.revision = routing.Config{}.Apply(saved.Update), saved.Revision
+	f.config = routing.Config{}.Apply(saved.Update)
+	f.revision = saved.Revision
 	return true
 }
 
@@ -92,7 +94,8 @@ func (f *Feed) keepSaved(ctx context.Context) {
 // save writes the configuration, and reports whether that succeeded.
 func (f *Feed) save() bool {
 	f.mu.Lock()
-	config, revision := f.config, f.revision
+	config := f.config
+	revision := f.revision
 	f.mu.Unlock()
 	u := routing.Diff(routing.Config{}, config)
 	u.Revision = revision

@@ -21,7 +21,8 @@ func (f *Feed) follow(ctx context.Context, saved bool) {
 	delay := backoff.Backoff{First: 100 * time.Millisecond, Last: 3 * time.Second}
 	var logged time.Time
 	for {
-		began, connected := time.Now(), false
+		began := time.Now()
+		connected := false
 		err := f.read(ctx, func(u routing.Update) error {
 			changed, err := f.take(u)
 			if err != nil {
@@ -32,7 +33,8 @@ func (f *Feed) follow(ctx context.Context, saved bool) {
 				f.unsaved.Send()
 			}
 			if !connected {
-				connected, logged = true, time.Time{}
+				connected = true
+				logged = time.Time{}
 				f.connected.Set(1)
 				f.cfg.Log.Info("connected to the control plane", "revision", u.Revision)
 			}

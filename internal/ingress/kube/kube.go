@@ -54,7 +54,8 @@ func New(server string, http *http.Client, token func() (string, error)) *Client
 // InCluster returns a client with the pod's service account. The token and the CA are read whenever they are needed: both
 // are rotated, and may be missing after a boot without the control plane.
 func InCluster() (*Client, error) {
-	host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
+	host := os.Getenv("KUBERNETES_SERVICE_HOST")
+	port := os.Getenv("KUBERNETES_SERVICE_PORT")
 	if host == "" || port == "" {
 		return nil, errors.New("KUBERNETES_SERVICE_HOST or KUBERNETES_SERVICE_PORT is not set; run this program in a pod")
 	}

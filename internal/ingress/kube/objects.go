@@ -43,9 +43,11 @@ func (c *Client) Secrets(ctx context.Context, selector string) ([]Secret, error)
 
 // PutSecret creates a Secret without a ResourceVersion, and otherwise replaces that version. It returns the stored Secret.
 func (c *Client) PutSecret(ctx context.Context, s Secret) (stored Secret, err error) {
-	method, path := http.MethodPost, secrets
+	method := http.MethodPost
+	path := secrets
 	if s.ResourceVersion != "" {
-		method, path = http.MethodPut, secrets+"/"+url.PathEscape(s.Name)
+		method = http.MethodPut
+		path = secrets + "/" + url.PathEscape(s.Name)
 	}
 	err = c.call(ctx, method, path, struct {
 		APIVersion string `json:"apiVersion"`

@@ -52,10 +52,14 @@ func (l *accessLog) flush() {
 	l.writing.Lock()
 	defer l.writing.Unlock()
 	l.mu.Lock()
-	batch, lines := l.pending, l.lines
-	l.pending, l.lines, l.scheduled = l.spare[:0], 0, false
+	batch := l.pending
+	lines := l.lines
+	l.pending = l.spare[:0]
+	l.lines = 0
+	l.scheduled = false
 	l.mu.Unlock()
-	if l.spare = batch; lines > 0 {
+	l.spare = batch
+	if lines > 0 {
 		if _, err := l.out.Write(batch); err != nil {
 			l.dropped.Add(lines)
 		}
@@ -93,7 +97,8 @@ func appendField(b []byte, key, value string) []byte {
 	if value == "" {
 		return b
 	}
-	b, value = append(b, key...), value[:min(len(value), maxValue)]
+	b = append(b, key...)
+	value = value[:min(len(value), maxValue)]
 	for i := range len(value) {
 		if c := value[i]; c <= ' ' || c > '~' || c == '"' || c == '=' || c == '\\' {
 			return strconv.AppendQuoteToASCII(b, value)

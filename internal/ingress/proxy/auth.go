@@ -156,7 +156,8 @@ func (x *exchange) expand(template, host string) (string, error) {
 	var out strings.Builder
 	for {
 		before, rest, found := strings.Cut(template, "$")
-		if out.WriteString(before); !found {
+		out.WriteString(before)
+		if !found {
 			return out.String(), nil
 		}
 		var name string

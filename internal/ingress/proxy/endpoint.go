@@ -50,7 +50,8 @@ func (b *backend) pick(preferred *endpoint, tried []*endpoint) *endpoint {
 	n := uint64(len(b.endpoints))
 	first := b.turn.Add(1)
 	for i := range n {
-		if e = b.endpoints[(first+i)%n]; slices.Contains(tried, e) {
+		e = b.endpoints[(first+i)%n]
+		if slices.Contains(tried, e) {
 			continue
 		}
 		if !e.isAvoided() {

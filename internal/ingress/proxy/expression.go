@@ -65,7 +65,8 @@ type meteredText struct {
 
 // ReadRune implements io.RuneReader.
 func (r *meteredText) ReadRune() (rune, int, error) {
-	if r.used += r.steps; r.text == "" || r.exhausted() {
+	r.used += r.steps
+	if r.text == "" || r.exhausted() {
 		return 0, 0, io.EOF
 	}
 	c, n := utf8.DecodeRuneInString(r.text)

@@ -57,7 +57,8 @@ func (x *exchange) forward() {
 
 // targetURL returns the path and query for the backend.
 func (x *exchange) targetURL() (*url.URL, error) {
-	path, in := x.path, x.in.URL
+	path := x.path
+	in := x.in.URL
 	if r := x.route; r.Rewrite != "" {
 		var groups []string
 		if r.regexp != nil {
@@ -78,7 +79,9 @@ func (x *exchange) targetURL() (*url.URL, error) {
 // prepare completes the outgoing request. ReverseProxy has already removed the headers that Connection names, so a client
 // cannot have ours removed.
 func (x *exchange) prepare(out *http.Request, target *url.URL) {
-	out.URL, out.Host, out.Trailer = target, x.authority(), nil
+	out.URL = target
+	out.Host = x.authority()
+	out.Trailer = nil
 	h := out.Header
 	delete(h, "Expect") // net/http answers it when the body is read
 	if protocol := h.Get("Upgrade"); protocol != "" && (!mayUpgrade(protocol) || isHTTP2(x.route.Protocol)) {
@@ -101,7 +104,8 @@ func (x *exchange) RoundTrip(out *http.Request) (*http.Response, error) {
 	var err error
 	for {
 		// Endpoints may have left since the request began. The route may have left too, with its backend.
-		if x.backend = x.proxy.table.Load().backends[key]; x.backend == nil {
+		x.backend = x.proxy.table.Load().backends[key]
+		if x.backend == nil {
 			x.backend = x.table.backends[key]
 		}
 		if x.backend == nil || len(x.backend.endpoints) == 0 {
@@ -117,8 +121,10 @@ func (x *exchange) RoundTrip(out *http.Request) (*http.Response, error) {
 		tried = append(tried, x.endpoint)
 
 		// Copy the request and its URL: a transport may still read a failed attempt's.
-		attempt, target := *out, *out.URL
-		attempt.URL, target.Host = &target, x.endpoint.address
+		attempt := *out
+		target := *out.URL
+		attempt.URL = &target
+		target.Host = x.endpoint.address
 		var body *requestBody
 		if out.Body != nil {
 			body = &requestBody{x: x, from: out.Body}
@@ -178,7 +184,8 @@ type requestBody struct {
 
 // Read implements io.Reader.
 func (b *requestBody) Read(p []byte) (int, error) {
-	if b.state.CompareAndSwap(bodyUnread, bodyStarted); b.state.Load() == bodyWithdrawn {
+	b.state.CompareAndSwap(bodyUnread, bodyStarted)
+	if b.state.Load() == bodyWithdrawn {
 		return 0, http.ErrBodyReadAfterClose
 	}
 	x := b.x
@@ -221,7 +228,8 @@ func (x *exchange) accept(res *http.Response) error {
 	if res.Header["Content-Type"] == nil {
 		x.Header()["Content-Type"] = nil // or net/http guesses one
 	}
-	res.Body, x.length = x.timeouts.watch(res.Body), res.ContentLength
+	res.Body = x.timeouts.watch(res.Body)
+	x.length = res.ContentLength
 	x.pin()
 	x.beginResponse(res.StatusCode)
 	return nil

@@ -80,7 +80,8 @@ func TestFullDuplex(t *testing.T) {
 			_ = control.EnableFullDuplex()
 			for buf := make([]byte, 10); ; {
 				n, err := r.Body.Read(buf)
-				if _, _ = w.Write(buf[:n]); err != nil || control.Flush() != nil {
+				_, _ = w.Write(buf[:n])
+				if err != nil || control.Flush() != nil {
 					return
 				}
 			}

@@ -11,12 +11,14 @@ import (
 // identifyClient finds the client's address and scheme. Behind trusted proxies, the client is the last address in
 // X-Forwarded-For that is not trusted: the client itself may have written the addresses before it.
 func (x *exchange) identifyClient(overTLS bool) {
-	x.client, x.scheme = parseAddress(x.in.RemoteAddr), "http"
+	x.client = parseAddress(x.in.RemoteAddr)
+	x.scheme = "http"
 	if overTLS {
 		x.scheme = "https"
 	}
 	x.forwardedFor = x.client.String()
-	if x.fromProxy = contains(x.table.trusted, x.client); !x.fromProxy {
+	x.fromProxy = contains(x.table.trusted, x.client)
+	if !x.fromProxy {
 		return
 	}
 	if scheme := strings.ToLower(x.in.Header.Get("X-Forwarded-Proto")); scheme == "http" || scheme == "https" {
@@ -26,7 +28,8 @@ func (x *exchange) identifyClient(overTLS bool) {
 	hops := []string{x.forwardedFor}
 	for list != "" && contains(x.table.trusted, x.client) {
 		comma := strings.LastIndexByte(list, ',')
-		x.client, list = parseAddress(strings.TrimSpace(list[comma+1:])), list[:max(comma, 0)]
+		x.client = parseAddress(strings.TrimSpace(list[comma+1:]))
+		list = list[:max(comma, 0)]
 		hops = append(hops, x.client.String())
 	}
 	slices.Reverse(hops)
@@ -51,7 +54,8 @@ func hasPrefix(name, prefix string) bool {
 		return false
 	}
 	for i := range len(prefix) {
-		a, b := rune(name[i]), rune(prefix[i])
+		a := rune(name[i])
+		b := rune(prefix[i])
 		if isAlphanumeric(a) != isAlphanumeric(b) || isAlphanumeric(a) && a|0x20 != b|0x20 {
 			return false
 		}
@@ -81,7 +85,8 @@ func (x *exchange) setForwarding(h http.Header, passOn bool) {
 	}
 	client, _, _ := strings.Cut(x.forwardedFor, ",")
 	values := []string{x.authority(), cmp.Or(x.port, port), x.forwardedFor, client, x.scheme} // one allocation for all
-	h["X-Forwarded-Host"], h["X-Forwarded-Port"] = values[0:1:1], values[1:2:2]
+	h["X-Forwarded-Host"] = values[0:1:1]
+	h["X-Forwarded-Port"] = values[1:2:2]
 	if passOn {
 		for name, sent := range x.in.Header {
 			if isForwarding(name) && isWord(name) && !strings.Contains(name, "_") {
@@ -89,7 +94,9 @@ func (x *exchange) setForwarding(h http.Header, passOn bool) {
 			}
 		}
 	}
-	h["X-Forwarded-For"], h["X-Real-Ip"], h["X-Forwarded-Proto"] = values[2:3:3], values[3:4:4], values[4:5:5]
+	h["X-Forwarded-For"] = values[2:3:3]
+	h["X-Real-Ip"] = values[3:4:4]
+	h["X-Forwarded-Proto"] = values[4:5:5]
 }
 
 // setIdentity replaces the headers that only external authentication may set.

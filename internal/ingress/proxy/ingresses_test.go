@@ -183,7 +183,8 @@ func TestIngressBackendsAndClasses(t *testing.T) {
 		} else if v.annotation != "" {
 			ing.Annotations["kubernetes.io/ingress.class"] = v.annotation
 		}
-		if c.classes = nil; v.defaultController != "" {
+		c.classes = nil
+		if v.defaultController != "" {
 			c.classes = append(c.classes, decode[networkingv1.IngressClass](t, isDefault, v.defaultController))
 		}
 		c.serve(ing)

@@ -124,7 +124,8 @@ func (c *collector) collectRoute(out chan<- prometheus.Metric, m *routeMetrics, 
 	labels := []string{m.labels.host, m.labels.path, m.labels.namespace, m.labels.ingress, strconv.FormatBool(canary)}
 	var total uint64
 	for i, n := range counts.classes {
-		if total += n; n > 0 {
+		total += n
+		if n > 0 {
 			out <- counter(c.requests, n, append(labels, strconv.Itoa(i+1)+"xx")...)
 		}
 	}

@@ -65,7 +65,8 @@ func New(cfg Config) *Proxy {
 		defer cancel()
 		return p.dial(ctx, address, true)
 	}
-	p.auth, p.authService = newTransport(routing.HTTP, connect), newTransport(routing.HTTP, connect)
+	p.auth = newTransport(routing.HTTP, connect)
+	p.authService = newTransport(routing.HTTP, connect)
 	p.table.Store(&table{})
 	if cfg.Registry != nil {
 		cfg.Registry.MustRegister(newCollector(p))

@@ -162,7 +162,8 @@ func FuzzMatch(f *testing.F) {
 					got = step(got)
 				}
 			}
-			if got = path.Clean(got) + "/"; strings.HasPrefix(got, "/admin/") || r.Rewrite != "" && !strings.HasPrefix(got, "/static/") {
+			got = path.Clean(got) + "/"
+			if strings.HasPrefix(got, "/admin/") || r.Rewrite != "" && !strings.HasPrefix(got, "/static/") {
 				t.Fatalf("%q is sent as %q, which a backend reads as %q", raw, p.Escaped, got)
 			}
 		}

@@ -119,7 +119,8 @@ func (s *Server) serveUDP(ctx context.Context, conn *net.UDPConn) {
 func (s *Server) serveTCP(ctx context.Context, conn net.Conn) {
 	defer conn.Close()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	framed, query := dns.Conn{Conn: conn}, make([]byte, maxMessage)
+	framed := dns.Conn{Conn: conn}
+	query := make([]byte, maxMessage)
 	for conn.SetDeadline(time.Now().Add(queryTimeout)) == nil {
 		n, err := framed.Read(query)
 		if err != nil {
@@ -144,7 +145,8 @@ func (s *Server) respond(query []byte, udpFrom netip.Addr) []byte {
 		return nil
 	}
 	m.SetReply(&req)
-	size, opt := dns.MinMsgSize, req.IsEdns0()
+	size := dns.MinMsgSize
+	opt := req.IsEdns0()
 	if opt != nil {
 		m.SetEdns0(maxMessage, opt.Do())
 		size = min(max(size, int(opt.UDPSize())), maxMessage)
@@ -165,7 +167,9 @@ func (s *Server) respond(query []byte, udpFrom netip.Addr) []byte {
 			size = len(query)
 		}
 		if m.Len() > size {
-			m.Truncated, m.Answer, m.Ns = true, nil, nil
+			m.Truncated = true
+			m.Answer = nil
+			m.Ns = nil
 		}
 		if m.Len() > size {
 			return nil

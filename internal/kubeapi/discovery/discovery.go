@@ -61,7 +61,8 @@ func Follow(catalog api.Catalog, aggregated func() *[]aggregation.Served) *Curre
 
 // Now returns the documents, which are built once for each state.
 func (c *Current) Now() *Documents {
-	kinds, aggregated := c.catalog.Kinds(), c.aggregated()
+	kinds := c.catalog.Kinds()
+	aggregated := c.aggregated()
 	if d := c.last.Load(); d != nil && d.of == kinds && d.aggregated == aggregated {
 		return d
 	}
@@ -245,7 +246,9 @@ func resources(k *api.Kind) []metav1.APIResource {
 	for _, s := range subresources(k) {
 		r := metav1.APIResource{Name: k.Resource + "/" + s.Name, Namespaced: k.Namespaced, Verbs: s.Verbs, Kind: k.Kind}
 		if s.Kind != "" {
-			r.Group, r.Version, r.Kind = s.Group, s.Version, s.Kind
+			r.Group = s.Group
+			r.Version = s.Version
+			r.Kind = s.Kind
 		}
 		out = append(out, r)
 	}

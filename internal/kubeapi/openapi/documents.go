@@ -75,7 +75,8 @@ func (d *Documents) refreshLocked() {
 			d.forgetLocked(path)
 		}
 	}
-	d.kinds, d.groups = now, groups
+	d.kinds = now
+	d.groups = groups
 }
 
 func (d *Documents) forgetLocked(path string) {

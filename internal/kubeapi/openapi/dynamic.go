@@ -33,7 +33,8 @@ func (s *shaper) dynamic(k *api.Kind, model string) {
 		n = schemaV2(n)
 	}
 	properties, _ := n["properties"].(node)
-	if properties = maps.Clone(properties); properties == nil {
+	properties = maps.Clone(properties)
+	if properties == nil {
 		properties = node{}
 	}
 	types := metav1.TypeMeta{}.SwaggerDoc()
@@ -72,7 +73,8 @@ func schemaV2(n node) node {
 				required = slices.DeleteFunc(slices.Clone(required), func(name any) bool { return name == field })
 			}
 		}
-		if out["properties"] = fields; len(required) > 0 {
+		out["properties"] = fields
+		if len(required) > 0 {
 			out["required"] = required
 		} else {
 			delete(out, "required")

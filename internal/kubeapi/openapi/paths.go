@@ -90,7 +90,8 @@ func optionGVKs(kinds []*api.Kind) []schema.GroupVersionKind {
 
 func (r *router) kind(k *api.Kind) {
 	model, list := r.s.kind(k)
-	root, base := "/"+groupPath(k)+"/", "/"+groupPath(k)+"/"
+	root := "/" + groupPath(k) + "/"
+	base := "/" + groupPath(k) + "/"
 	var inNamespace []param
 	if k.Namespaced {
 		base += "namespaces/{namespace}/"
@@ -141,7 +142,8 @@ func (r *router) sub(k *api.Kind, sub api.Subresource, model string, parent *rou
 			gvk = schema.GroupVersionKind{Group: sub.Group, Version: sub.Version, Kind: sub.Kind}
 		}
 		if gvk.Version == "" {
-			gvk.Group, gvk.Version = k.Group, k.Version
+			gvk.Group = k.Group
+			gvk.Version = k.Version
 		}
 		model = r.s.body(sub.New(), gvk)
 	case sub.Kind != "" || sub.Name == "log":
@@ -155,13 +157,20 @@ func (r *router) sub(k *api.Kind, sub api.Subresource, model string, parent *rou
 		var method, action, in string
 		switch verb {
 		case "get":
-			method, action = "get", "get"
+			method = "get"
+			action = "get"
 		case "create":
-			method, action, in = "post", "post", model
+			method = "post"
+			action = "post"
+			in = model
 		case "update":
-			method, action, in = "put", "put", model
+			method = "put"
+			action = "put"
+			in = model
 		case "patch":
-			method, action, in = "patch", "patch", patchModel
+			method = "patch"
+			action = "patch"
+			in = patchModel
 		default:
 			continue
 		}
@@ -175,7 +184,8 @@ func (r *router) sub(k *api.Kind, sub api.Subresource, model string, parent *rou
 		op.id += "For" + strings.ToUpper(method)
 		op.gvk = gvk
 		if model == "" {
-			op.params, op.in = streamParams(sub.Name), ""
+			op.params = streamParams(sub.Name)
+			op.in = ""
 		}
 		at.ops[method] = op
 	}
@@ -204,7 +214,8 @@ func (r *router) op(k *api.Kind, action, suffix, in, out string) *operation {
 		created: action == "post" || action == "put" || action == "patch",
 	}
 	objects, patches := media(k)
-	if o.media = objects; action == "patch" {
+	o.media = objects
+	if action == "patch" {
 		o.patch = patches
 	}
 	o.params = actionParams(action)

@@ -163,7 +163,8 @@ func (s *shaper) model(t reflect.Type) {
 	if t.Kind() != reflect.Struct || opaque(t) {
 		return
 	}
-	properties, required := node{}, []string{}
+	properties := node{}
+	required := []string{}
 	s.fields(t, name, properties, &required)
 	if len(properties) > 0 {
 		n["properties"] = properties

@@ -91,7 +91,8 @@ func (d *documentV2) current(catalog api.Catalog) (all parts, err error) {
 				return nil, fmt.Errorf("build OpenAPI v2 for %q: %w", path, err)
 			}
 		}
-		next[path], all = p, append(all, p)
+		next[path] = p
+		all = append(all, p)
 	}
 	d.parts = next
 	return all, nil
@@ -100,10 +101,12 @@ func (d *documentV2) current(catalog api.Catalog) (all parts, err error) {
 func newPart(kinds []*api.Kind) (*part, error) {
 	tree := tree2(kinds)
 	if kinds[0].Schema != nil { // shared types such as ObjectMeta are in the part of the built-in kinds
-		all, own := tree["definitions"].(node), node{}
+		all := tree["definitions"].(node)
+		own := node{}
 		for _, k := range kinds {
 			model := kindModel(k)
-			own[model], own[model+"List"] = all[model], all[model+"List"]
+			own[model] = all[model]
+			own[model+"List"] = all[model+"List"]
 		}
 		tree["definitions"] = own
 	}

@@ -34,7 +34,9 @@ func (r *Renderer) transcode(t *transcoder, b []byte, rec *api.Record, item bool
 	if l.class != classStruct {
 		return nil, false
 	}
-	t.message, t.out, t.failed = rec.AppendMessage(t.message[:0]), append(b, '{'), false
+	t.message = rec.AppendMessage(t.message[:0])
+	t.out = append(b, '{')
+	t.failed = false
 	if !item {
 		t.out = strconv.AppendQuote(append(t.out, `"kind":`...), k.Kind)
 		t.out = strconv.AppendQuote(append(t.out, `,"apiVersion":`...), k.APIVersion())

@@ -67,7 +67,9 @@ func (all layouts) of(t reflect.Type) *layout {
 	case t == reflect.TypeFor[metav1.FieldsV1]():
 		l.class = classFieldSet
 	case isMessage:
-		l.class, all[t] = classOpaque, l // registered first, since a type may contain itself
+		// Registered first, since a type may contain itself.
+		l.class = classOpaque
+		all[t] = l
 		if kind == reflect.Struct && !ownJSON && all.addMembers(l) {
 			l.class = classStruct
 		}
@@ -82,10 +84,12 @@ func (all layouts) of(t reflect.Type) *layout {
 	case kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8:
 		l.class = classBytes
 	case kind == reflect.Slice, kind == reflect.Map && t.Key().Kind() == reflect.String:
-		if l.class = classList; kind == reflect.Map {
+		l.class = classList
+		if kind == reflect.Map {
 			l.class = classMap
 		}
-		if l.elem = all.of(t.Elem()); l.elem == nil || l.elem.repeated() {
+		l.elem = all.of(t.Elem())
+		if l.elem == nil || l.elem.repeated() {
 			return nil
 		}
 	default:
@@ -118,23 +122,29 @@ func (all layouts) addMembers(l *layout) bool {
 // memberOf describes a field, and reports whether the field is supported.
 func (all layouts) memberOf(f reflect.StructField) (m member, ok bool) {
 	tag := strings.Split(f.Tag.Get("json"), ",")
-	name, options, t := tag[0], tag[1:], f.Type
-	if m.pointer = t.Kind() == reflect.Pointer; m.pointer {
+	name := tag[0]
+	options := tag[1:]
+	t := f.Type
+	m.pointer = t.Kind() == reflect.Pointer
+	if m.pointer {
 		t = t.Elem()
 	}
-	if m.layout = all.of(t); m.layout == nil || name == "-" || slices.Contains(options, "string") {
+	m.layout = all.of(t)
+	if m.layout == nil || name == "-" || slices.Contains(options, "string") {
 		return m, false
 	}
 	if name == "" {
 		return m, f.Anonymous && m.class == classStruct && !m.pointer
 	}
 	m.key = strconv.Quote(name) + ":"
-	omitEmpty, omitZero := slices.Contains(options, "omitempty"), slices.Contains(options, "omitzero")
+	omitEmpty := slices.Contains(options, "omitempty")
+	omitZero := slices.Contains(options, "omitzero")
 	if m.pointer {
 		m.omitEmpty = omitEmpty
 		return m, !omitZero && !m.repeated()
 	}
-	m.omitEmpty, m.omitZero = omitEmpty && t.Kind() != reflect.Struct, omitZero
+	m.omitEmpty = omitEmpty && t.Kind() != reflect.Struct
+	m.omitZero = omitZero
 	return m, (!omitZero || m.class == classTime) && (!m.omitEmpty || m.class != classOpaque)
 }
 

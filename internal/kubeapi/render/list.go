@@ -28,7 +28,8 @@ func revisionOf(p *api.Page) string {
 func (r *Renderer) Page(w io.Writer, f Form, p *api.Page) error {
 	if f.Media == api.MediaYAML || f.Pretty {
 		plain := f
-		plain.Media, plain.Pretty = api.MediaJSON, false
+		plain.Media = api.MediaJSON
+		plain.Pretty = false
 		return reshape(w, f, func(w io.Writer) error { return r.Page(w, plain, p) })
 	}
 	switch {

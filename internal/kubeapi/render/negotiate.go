@@ -121,7 +121,8 @@ func (c clause) form(can []As) (Form, bool) {
 	if as == Unconverted {
 		return f, true
 	}
-	f.As, f.Version = as, c.params["v"]
+	f.As = as
+	f.Version = c.params["v"]
 	known := c.params["g"] == "meta.k8s.io" && (f.Version == "v1" || f.Version == "v1beta1")
 	// A Table has no protobuf form.
 	return f, known && slices.Contains(can, as) && (as != Table || f.Media != api.MediaProtobuf)

@@ -88,7 +88,8 @@ func (r *Renderer) valueTable(f Form, k *api.Kind, v api.Value) (*metav1.Table, 
 // listTable returns the table of a page.
 func (r *Renderer) listTable(f Form, p *api.Page) (*metav1.Table, error) {
 	t := f.table(columns(p.Kind), revisionOf(p))
-	t.Continue, t.RemainingItemCount = p.Continue, p.Remaining
+	t.Continue = p.Continue
+	t.RemainingItemCount = p.Remaining
 	for _, rec := range p.Records {
 		obj, err := r.decode(rec)
 		if err != nil {

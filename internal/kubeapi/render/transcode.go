@@ -58,7 +58,8 @@ func (t *transcoder) members(l *layout, message []byte) {
 		f, rest := t.next(message)
 		if int(f.number) < len(l.byNumber) && l.byNumber[f.number] > 0 {
 			i := int(l.byNumber[f.number]) - 1
-			encoded, size := &t.fields[base+i], len(message)-len(rest)
+			encoded := &t.fields[base+i]
+			size := len(message) - len(rest)
 			switch {
 			case *encoded == nil:
 				*encoded = message[:size]
@@ -68,7 +69,8 @@ func (t *transcoder) members(l *layout, message []byte) {
 				t.failed = true
 			}
 		}
-		message, last = rest, f.number
+		message = rest
+		last = f.number
 	}
 	for i := range l.members {
 		if m, encoded := &l.members[i], t.fields[base+i]; encoded != nil || !m.omitEmpty {
@@ -191,7 +193,8 @@ func (t *transcoder) value(l *layout, f wireField) {
 // optional returns field 1 of a message, or a zero field if the message does not begin with it.
 func (t *transcoder) optional(message []byte) (f wireField, rest []byte) {
 	if len(message) > 0 {
-		if f, rest = t.next(message); f.number == 1 {
+		f, rest = t.next(message)
+		if f.number == 1 {
 			return f, rest
 		}
 	}
@@ -220,7 +223,8 @@ func (t *transcoder) text(s []byte) {
 
 func (t *transcoder) marshal(v any) {
 	b, err := json.Marshal(v)
-	t.out, t.failed = append(t.out, b...), t.failed || err != nil
+	t.out = append(t.out, b...)
+	t.failed = t.failed || err != nil
 }
 
 // unescaped holds the ASCII characters that encoding/json copies into a string as they are.
@@ -234,7 +238,8 @@ var unescaped = func() (set [256]bool) {
 // plainFieldSet reports whether b is valid JSON that encoding/json would copy as it is. It accepts only objects whose values
 // are objects, as in managedFields.
 func plainFieldSet(b []byte) bool {
-	depth, last := 0, byte(':')
+	depth := 0
+	last := byte(':')
 	for i := 0; i < len(b); i++ {
 		c := b[i]
 		switch {

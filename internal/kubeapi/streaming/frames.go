@@ -64,7 +64,8 @@ func (f *framed) next() error {
 	if size > maxControl {
 		return fmt.Errorf("a SPDY control frame of %d bytes exceeds the maximum of %d", size, maxControl)
 	}
-	f.out, f.body = f.head[:], size
+	f.out = f.head[:]
+	f.body = size
 	return nil
 }
 

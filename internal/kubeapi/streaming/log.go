@@ -33,7 +33,8 @@ func Log(w http.ResponseWriter, r *http.Request, from io.Reader) error {
 	send := func(b []byte) error {
 		kind := websocket.MessageBinary
 		if c.Subprotocol() == base64Log {
-			kind, b = websocket.MessageText, base64.StdEncoding.AppendEncode(nil, b)
+			kind = websocket.MessageText
+			b = base64.StdEncoding.AppendEncode(nil, b)
 		}
 		limited, cancel := context.WithTimeout(ctx, writeWait)
 		defer cancel()

@@ -70,7 +70,8 @@ func Answered(err error) bool {
 func offered(r *http.Request) (out []string) {
 	for _, line := range r.Header.Values("Sec-WebSocket-Protocol") {
 		for p := range strings.SplitSeq(line, ",") {
-			if p = strings.TrimSpace(p); p != "" {
+			p = strings.TrimSpace(p)
+			if p != "" {
 				out = append(out, p)
 			}
 		}
@@ -266,7 +267,8 @@ type channelWriter struct {
 func (w *channelWriter) Write(p []byte) (int, error) {
 	ctx, cancel := context.WithTimeout(w.c.ctx, writeWait)
 	defer cancel()
-	kind, msg := websocket.MessageBinary, make([]byte, 0, len(p)+1)
+	kind := websocket.MessageBinary
+	msg := make([]byte, 0, len(p)+1)
 	if w.c.base64 {
 		kind = websocket.MessageText
 		msg = base64.StdEncoding.AppendEncode(append(msg, '0'+w.channel), p)

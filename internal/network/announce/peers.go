@@ -27,7 +27,8 @@ func (ps *peers) set(nodes []netip.Addr, alive bool) {
 	for _, a := range nodes {
 		p := former[a]
 		if p == nil {
-			p, ps.changed = &peer{mac: link.Broadcast}, true
+			p = &peer{mac: link.Broadcast}
+			ps.changed = true
 			if !alive {
 				p.silent = vip.Patience + 1
 			}
@@ -43,8 +44,10 @@ func (ps *peers) alive(a netip.Addr) bool {
 // step calls probe for each peer that is due. A peer that has long been silent is probed only every vip.Repeat steps.
 func (ps *peers) step(probe func(netip.Addr, link.MAC)) {
 	for a, p := range ps.all {
-		if p.silent++; p.silent == vip.Patience+1 {
-			p.mac, ps.changed = link.Broadcast, true
+		p.silent++
+		if p.silent == vip.Patience+1 {
+			p.mac = link.Broadcast
+			ps.changed = true
 		}
 		if p.silent < vip.Repeat || p.silent%vip.Repeat == 0 {
 			probe(a, p.mac)
@@ -55,6 +58,7 @@ func (ps *peers) step(probe func(netip.Addr, link.MAC)) {
 func (ps *peers) answered(a netip.Addr, by link.MAC) {
 	if p := ps.all[a]; p != nil {
 		ps.changed = ps.changed || !ps.alive(a)
-		p.mac, p.silent = by, 0
+		p.mac = by
+		p.silent = 0
 	}
 }

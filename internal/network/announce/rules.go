@@ -31,7 +31,8 @@ func render(node netip.Addr, uplink string, addresses []Address) *nft.Table {
 	for _, a := range addresses {
 		all = append(all, a.IP)
 	}
-	to, arrived := nft.In("addresses", nft.Fields(nft.DestinationAddr)...), nft.Is(nft.InputLink, nft.IfName(uplink))
+	to := nft.In("addresses", nft.Fields(nft.DestinationAddr)...)
+	arrived := nft.Is(nft.InputLink, nft.IfName(uplink))
 	refuse := nft.Do(nft.Verdict{Action: nft.Jump, Chain: "refuse"})
 	hook := func(at nft.HookPoint, priority int, rules ...nft.Rule) nft.Chain {
 		return nft.Chain{Name: at.String(), Hook: &nft.Hook{Type: "filter", At: at, Priority: priority}, Rules: rules}
@@ -57,7 +58,8 @@ func addSpread(t *nft.Table, node netip.Addr, addresses []Address) {
 	addr := t.Family.AddrType()
 	nodes := nft.Set{Name: "nodes", Key: []nft.Type{addr, nft.TypeMark}, Value: []nft.Type{addr}}
 	flows := nft.Set{Name: "flows", Key: []nft.Type{addr, nft.TypePort, addr, nft.TypePort}, Value: []nft.Type{addr}, Dynamic: true}
-	accept, drop := nft.Do(nft.Verdict{Action: nft.Accept}), nft.Do(nft.Verdict{Action: nft.Drop})
+	accept := nft.Do(nft.Verdict{Action: nft.Accept})
+	drop := nft.Do(nft.Verdict{Action: nft.Drop})
 	rules := []nft.Rule{{nft.Established(), accept}}
 	tooBig := nft.ICMPType(3, 3)
 	if node.Is6() {

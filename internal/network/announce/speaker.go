@@ -86,7 +86,8 @@ func (a *speaker) apply(ctx context.Context, cfg Config) error {
 	if err := a.commit(ctx); err != nil {
 		return err
 	}
-	a.claims, a.applied = claims, true
+	a.claims = claims
+	a.applied = true
 	select {
 	case a.changed <- struct{}{}:
 	default:
@@ -154,7 +155,8 @@ func (a *speaker) commit(ctx context.Context) error {
 		in.addresses[i].Others = slices.DeleteFunc(slices.Clone(x.Others), func(o netip.Addr) bool { return !a.peers.alive(o) })
 	}
 	if !reflect.DeepEqual(in, a.input) {
-		a.input, a.rendered = in, render(in.node, in.uplink, in.addresses)
+		a.input = in
+		a.rendered = render(in.node, in.uplink, in.addresses)
 	}
 	err := a.table.Apply(ctx, a.rules, a.rendered)
 	a.peers.changed = err != nil

@@ -62,11 +62,14 @@ func addrFrom(m netlink.Addr) Address {
 	switch {
 	case a.Prefix.Bits() != 128 || m.Flags&labelFlags != labelFlags:
 	case m.Flags&unix.IFA_F_HOMEADDRESS != 0:
-		a.HostScope, a.Label = true, APILabel
+		a.HostScope = true
+		a.Label = APILabel
 	case m.Flags&unix.IFA_F_PERMANENT == 0:
-		a.HostScope, a.Label = true, ServiceLabel
+		a.HostScope = true
+		a.Label = ServiceLabel
 	case a.Link == Loopback:
-		a.HostScope, a.Label = true, ClusterLabel
+		a.HostScope = true
+		a.Label = ClusterLabel
 	}
 	return a
 }
@@ -96,7 +99,8 @@ func addrMessage(a Address) *netlink.Addr {
 	m.ValidLft = int((a.Lifetime + time.Second - 1) / time.Second)
 	m.PreferedLft = m.ValidLft
 	if a.Prefix.Addr().Is6() {
-		m.Label, m.Flags = "", unix.IFA_F_NODAD
+		m.Label = ""
+		m.Flags = unix.IFA_F_NODAD
 		if a.Prefix.IsSingleIP() {
 			m.Flags |= unix.IFA_F_NOPREFIXROUTE
 		}
@@ -105,7 +109,8 @@ func addrMessage(a Address) *netlink.Addr {
 		}
 		if a.HostScope {
 			forever := uint32(math.MaxUint32)
-			m.PreferedLft, m.ValidLft = 0, cmp.Or(m.ValidLft, int(forever))
+			m.PreferedLft = 0
+			m.ValidLft = cmp.Or(m.ValidLft, int(forever))
 		}
 	}
 	return m

@@ -41,7 +41,8 @@ func (p ARP) bytes() []byte {
 	if p.Reply {
 		operation = 2
 	}
-	sender, target := p.Sender.As4(), p.Target.As4()
+	sender := p.Sender.As4()
+	target := p.Target.As4()
 	b := binary.BigEndian.AppendUint16(arpHeader[:], operation)
 	b = append(append(b, p.SenderMAC[:]...), sender[:]...)
 	return append(append(b, p.TargetMAC[:]...), target[:]...)
@@ -145,9 +146,12 @@ func (c *ARPConn) Receive() (ARP, error) { return c.receive(true) }
 func (c *ARPConn) Pending() (ARP, error) { return c.receive(false) }
 
 func (c *ARPConn) receive(wait bool) (ARP, error) {
-	b, control := make([]byte, 128), make([]byte, 64)
+	b := make([]byte, 128)
+	control := make([]byte, 64)
 	for {
-		n, controlSize, err := 0, 0, error(nil)
+		n := 0
+		controlSize := 0
+		err := error(nil)
 		if rerr := c.raw.Read(func(fd uintptr) bool {
 			n, controlSize, _, _, err = unix.Recvmsg(int(fd), b, control, 0)
 			return !wait || err != unix.EAGAIN && err != unix.EINTR

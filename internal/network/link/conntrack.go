@@ -53,7 +53,8 @@ func (h *Handle) ForgetConnections(drop func(Connection) bool) error {
 	for _, m := range dropped {
 		// The addresses of the answers identify the connection. The client and the original destination may identify a
 		// new connection by now, if the client has reused its port.
-		r, attributes := request(nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, m[0]), m[nl.SizeofNfgenmsg:]
+		r := request(nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, m[0])
+		attributes := m[nl.SizeofNfgenmsg:]
 		r.AddData(nl.NewRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_REPLY, attribute(attributes, nl.CTA_TUPLE_REPLY)))
 		if zone := attribute(attributes, nl.CTA_ZONE); zone != nil {
 			r.AddData(nl.NewRtAttr(nl.CTA_ZONE, zone))
@@ -75,7 +76,8 @@ func connection(attributes []byte) (c Connection) {
 
 // tuple parses one direction of a connection.
 func tuple(attributes []byte) (protocol uint8, source, destination netip.AddrPort) {
-	addresses, ports := attribute(attributes, nl.CTA_TUPLE_IP), attribute(attributes, nl.CTA_TUPLE_PROTO)
+	addresses := attribute(attributes, nl.CTA_TUPLE_IP)
+	ports := attribute(attributes, nl.CTA_TUPLE_PROTO)
 	end := func(four, six, port uint16) netip.AddrPort {
 		a, ok := netip.AddrFromSlice(attribute(addresses, four))
 		if !ok {

@@ -107,12 +107,16 @@ func (h *Handle) state(index int) (netlink.LinkOperState, error) {
 // AddVeth creates a veth pair and returns the index of this end.
 func (h *Handle) AddVeth(v Veth) (index int, err error) {
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = v.Name, v.MTU, v.MAC
+	attrs.Name = v.Name
+	attrs.MTU = v.MTU
+	attrs.HardwareAddr = v.MAC
 	if v.Up {
 		attrs.Flags |= net.FlagUp
 	}
 	veth := netlink.NewVeth(attrs)
-	veth.PeerName, veth.PeerHardwareAddr, veth.PeerMTU = v.Peer, v.PeerMAC, uint32(v.MTU)
+	veth.PeerName = v.Peer
+	veth.PeerHardwareAddr = v.PeerMAC
+	veth.PeerMTU = uint32(v.MTU)
 	switch {
 	case v.PeerNetNSHandle != nil:
 		veth.PeerNamespace = netlink.NsFd(v.PeerNetNSHandle.ns.Fd())
@@ -143,7 +147,9 @@ func (h *Handle) AddBridge(name string) error {
 // AddVXLAN creates a VXLAN device without learning: SetForward sets the destinations.
 func (h *Handle) AddVXLAN(name string, mac net.HardwareAddr, mtu int, v VXLAN) error {
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU, attrs.HardwareAddr = name, mtu, mac
+	attrs.Name = name
+	attrs.MTU = mtu
+	attrs.HardwareAddr = mac
 	dev := &netlink.Vxlan{
 		LinkAttrs: attrs, VxlanId: int(v.VNI), Port: int(v.Port), SrcAddr: ipOf(v.Local),
 		VtepDevIndex: v.Device, Learning: false,

@@ -163,7 +163,8 @@ func TestInterruptedListing(t *testing.T) {
 	for _, interrupted := range []int{0, 1, listings - 1, listings} {
 		calls := 0
 		n, err := complete(func() (int, error) {
-			if calls++; calls <= interrupted {
+			calls++
+			if calls <= interrupted {
 				return 0, netlink.ErrDumpInterrupted
 			}
 			return calls, nil

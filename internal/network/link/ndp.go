@@ -44,9 +44,12 @@ func (c *ARPConn) group(target netip.Addr, to MAC) *unix.SockaddrInet6 {
 
 // ndpBytes returns an unsolicited advertisement for an announcement, and otherwise a solicitation.
 func (p ARP) ndpBytes() []byte {
-	b, option := []byte{solicitation, 7: 0}, byte(sourceMAC)
+	b := []byte{solicitation, 7: 0}
+	option := byte(sourceMAC)
 	if p.Sender == p.Target {
-		b[0], b[4], option = advertisement, flagOverride, targetMAC
+		b[0] = advertisement
+		b[4] = flagOverride
+		option = targetMAC
 	}
 	return append(append(append(b, p.Target.AsSlice()...), option, 1), p.SenderMAC[:]...)
 }

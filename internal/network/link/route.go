@@ -55,7 +55,8 @@ func (h *Handle) WatchRoutes(ctx context.Context, changed func(r Route, added bo
 	subscription, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var last error
-	ns, updates := netns.NsHandle(h.ns.Fd()), make(chan netlink.RouteUpdate)
+	ns := netns.NsHandle(h.ns.Fd())
+	updates := make(chan netlink.RouteUpdate)
 	opts := netlink.RouteSubscribeOptions{Namespace: &ns, ErrorCallback: func(err error) { last = err }}
 	if err := netlink.RouteSubscribeWithOptions(updates, subscription.Done(), opts); err != nil {
 		return fmt.Errorf("subscribe to changes of routes: %w", err)

@@ -108,9 +108,11 @@ func (o origin) mtu(ctx context.Context, to netip.Addr) (mtu int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	level, option := unix.IPPROTO_IP, unix.IP_MTU
+	level := unix.IPPROTO_IP
+	option := unix.IP_MTU
 	if to.Is6() {
-		level, option = unix.IPPROTO_IPV6, unix.IPV6_MTU
+		level = unix.IPPROTO_IPV6
+		option = unix.IPV6_MTU
 	}
 	cerr := raw.Control(func(fd uintptr) { mtu, err = unix.GetsockoptInt(int(fd), level, option) })
 	return mtu, errors.Join(cerr, err)
@@ -120,9 +122,13 @@ func (o origin) mtu(ctx context.Context, to netip.Addr) (mtu int, err error) {
 // smaller MTU, the kernel fragments the next request, so only a path that drops packets silently fails.
 func (o origin) ping(ctx context.Context, to netip.Addr, size int) error {
 	const echoHeader = 8
-	network, header, kind := "ip4:1", ipv4.HeaderLen, icmp.Type(ipv4.ICMPTypeEcho)
+	network := "ip4:1"
+	header := ipv4.HeaderLen
+	kind := icmp.Type(ipv4.ICMPTypeEcho)
 	if to.Is6() {
-		network, header, kind = "ip6:58", ipv6.HeaderLen, ipv6.ICMPTypeEchoRequest
+		network = "ip6:58"
+		header = ipv6.HeaderLen
+		kind = ipv6.ICMPTypeEchoRequest
 	}
 	c, err := o.dial(ctx, network, to.String())
 	if err != nil {

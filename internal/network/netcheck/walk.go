@@ -27,7 +27,8 @@ func (w *walk) run(ctx context.Context) []Result {
 	var results []Result
 	var probes []func() Verdict
 	add := func(hop, to string, probe func() Verdict) {
-		results, probes = append(results, Result{Hop: hop, To: to}), append(probes, probe)
+		results = append(results, Result{Hop: hop, To: to})
+		probes = append(probes, probe)
 	}
 	for _, a := range w.Addresses {
 		add("own address", a.String(), func() Verdict { return w.ownAddress(ctx, a) })
@@ -127,7 +128,8 @@ func fullSize(ctx context.Context, o origin, a netip.Addr) Verdict {
 		return passed()
 	}
 	o.timeout /= 10
-	good, bad := smallPacket, mtu
+	good := smallPacket
+	bad := mtu
 	for bad-good > 1 {
 		if size := (good + bad) / 2; o.ping(ctx, a, size) == nil {
 			good = size
@@ -200,7 +202,8 @@ func (w *walk) toServer(ctx context.Context) Verdict {
 	for _, own := range w.pod.addresses {
 		if i := slices.IndexFunc(addresses, sameFamily(own)); i >= 0 {
 			to := netip.AddrPortFrom(addresses[i], uint16(port))
-			if v = w.leaving(to, func(o origin) error { return o.connect(ctx, to) }); v.Status == Failed {
+			v = w.leaving(to, func(o origin) error { return o.connect(ctx, to) })
+			if v.Status == Failed {
 				break
 			}
 		}

@@ -39,9 +39,11 @@ func (c Config) objects() (out []Object) {
 func (c Config) closing(closed func(Object) bool) Config {
 	gone := func(name string) bool { return closed(Object{Name: name}) }
 	c.Policies = slices.DeleteFunc(slices.Clone(c.Policies), func(p Policy) bool { return gone(p.Name) })
-	c.Pods, c.Balancers = slices.Clone(c.Pods), slices.Clone(c.Balancers)
+	c.Pods = slices.Clone(c.Pods)
+	c.Balancers = slices.Clone(c.Balancers)
 	for i, p := range c.Pods { // an empty list stays different from nil
-		c.Pods[i].To, c.Pods[i].From = slices.DeleteFunc(slices.Clone(p.To), gone), slices.DeleteFunc(slices.Clone(p.From), gone)
+		c.Pods[i].To = slices.DeleteFunc(slices.Clone(p.To), gone)
+		c.Pods[i].From = slices.DeleteFunc(slices.Clone(p.From), gone)
 	}
 	for i, b := range c.Balancers {
 		if closed(Object{b.Name, true}) {
@@ -66,7 +68,8 @@ func (c Config) excess() map[Object]string {
 	for _, b := range c.Balancers {
 		parts = append(parts, nft.Part{Name: Object{b.Name, true}.String(), Size: ruleSize + setSize + 2*len(b.Sources)})
 	}
-	left, out := nft.Excess(parts, maxSize), map[Object]string{}
+	left := nft.Excess(parts, maxSize)
+	out := map[Object]string{}
 	for _, o := range c.objects() {
 		if left[o.String()] {
 			out[o] = "the node has no room for its rules; use fewer rules, port ranges and address ranges in this namespace"
@@ -83,7 +86,8 @@ func size(rules []Rule) (n int) {
 			n += 2 + 2*len(b.Except)
 		}
 		for _, p := range r.Ports {
-			if n += 1 + len(p.Named); p.Named == nil && (p.First == 0 || p.First != p.Last) {
+			n += 1 + len(p.Named)
+			if p.Named == nil && (p.First == 0 || p.First != p.Last) {
 				n += ruleSize
 			}
 		}

@@ -48,7 +48,8 @@ func Open(netNS string) (*Rules, error) {
 		return nil, errors.Join(err, conn.Close())
 	}
 	r := newRules(conn)
-	r.forget, r.close = links.ForgetConnections, func() error { return errors.Join(conn.Close(), links.Close()) }
+	r.forget = links.ForgetConnections
+	r.close = func() error { return errors.Join(conn.Close(), links.Close()) }
 	return r, nil
 }
 
@@ -80,7 +81,8 @@ func (r *Rules) Apply(ctx context.Context, cfg Config) error {
 	}
 	maps.Copy(closed, r.refused)
 	lostPeers(r.lost, r.last, accepted)
-	r.closed, r.last = closed, accepted
+	r.closed = closed
+	r.last = accepted
 	return r.revokeLocked()
 }
 
@@ -105,7 +107,8 @@ func (r *Rules) revokeLocked() error {
 	}
 	denies := r.last.denies()
 	if err := r.forget(func(c link.Connection) bool {
-		client, server := c.Source.Addr(), c.Server.Addr()
+		client := c.Source.Addr()
+		server := c.Server.Addr()
 		return (r.lost[client] || slices.Contains(attached, server)) && denies(to, c) || r.lost[server] && denies(from, c)
 	}); err != nil {
 		return fmt.Errorf("end the connections that network policies no longer allow: %w", err)

@@ -129,7 +129,8 @@ func (t *table) addPolicy(d direction, p Policy) {
 	chain := nft.Chain{Name: chainOf(d, p.Name)}
 	for i, r := range p.rules(d) {
 		name := fmt.Sprintf("%s-%d", chain.Name, i)
-		peers, ports := t.peers(d, name, r), t.ports(d, name, r)
+		peers := t.peers(d, name, r)
+		ports := t.ports(d, name, r)
 		verdict := nft.Verdict{Action: nft.Accept}
 		if len(peers) > 1 && len(ports) > 1 {
 			// Jump to a chain for the ports, instead of repeating them for each match of peers.
@@ -138,7 +139,8 @@ func (t *table) addPolicy(d direction, p Policy) {
 				both.Rules = append(both.Rules, slices.Concat(port, nft.Rule{nft.Do(verdict)}))
 			}
 			t.Chains = append(t.Chains, both)
-			ports, verdict = []nft.Rule{nil}, nft.Verdict{Action: nft.Jump, Chain: both.Name}
+			ports = []nft.Rule{nil}
+			verdict = nft.Verdict{Action: nft.Jump, Chain: both.Name}
 		}
 		for _, peer := range peers {
 			for _, port := range ports {
@@ -191,7 +193,8 @@ func (t *table) ports(d direction, name string, r Rule) []nft.Rule {
 			out = append(out, nft.Rule{nft.Is(nft.L4Proto, nft.Proto(p.Protocol)), nft.Between(nft.DestinationPort, p.First, p.Last)})
 		}
 	}
-	single.Elements, named.Elements = unique(single.Elements), unique(named.Elements)
+	single.Elements = unique(single.Elements)
+	named.Elements = unique(named.Elements)
 	return slices.Concat(out, t.match(single, nft.L4Proto, nft.DestinationPort), t.match(named, d.pod, nft.L4Proto, nft.DestinationPort))
 }
 

@@ -52,15 +52,19 @@ func (c Config) byName() map[string]Policy {
 
 // denies returns a function that reports whether the rules of a direction would drop a connection if it were new.
 func (c Config) denies() func(direction, link.Connection) bool {
-	policies, pods := c.byName(), map[netip.Addr]Pod{}
+	policies := c.byName()
+	pods := map[netip.Addr]Pod{}
 	for _, p := range c.Pods {
 		pods[p.Address] = p
 	}
 	return func(d direction, conn link.Connection) bool {
-		client, server := conn.Source.Addr(), conn.Server.Addr()
-		names, peer := pods[server].To, client
+		client := conn.Source.Addr()
+		server := conn.Server.Addr()
+		names := pods[server].To
+		peer := client
 		if d == from {
-			names, peer = pods[client].From, server
+			names = pods[client].From
+			peer = server
 		}
 		return client != server && names != nil && !slices.ContainsFunc(names, func(name string) bool {
 			return slices.ContainsFunc(policies[name].rules(d), func(r Rule) bool { return r.hasPeer(peer) && r.hasPort(conn) })

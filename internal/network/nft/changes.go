@@ -95,7 +95,8 @@ func (c *Changes) diffElements(was, s *Set) {
 		case !ok:
 			add = append(add, e)
 		case o != e:
-			del, add = append(del, o), append(add, e)
+			del = append(del, o)
+			add = append(add, e)
 		}
 		delete(old, e.Key)
 	}

@@ -300,14 +300,17 @@ func (b *batch) set(s *Set) *nftables.Set {
 		Table: b.table, Name: s.Name, KeyType: typeOf(s.Key), Concatenation: len(s.Key) > 1,
 		Timeout: s.Timeout, HasTimeout: s.Timeout > 0 || s.Dynamic, Dynamic: s.Dynamic, Interval: s.Ranges,
 	}
-	if n.Size = s.Size; s.Dynamic {
+	n.Size = s.Size
+	if s.Dynamic {
 		n.Size = s.size()
 	}
 	switch {
 	case s.Verdicts:
-		n.IsMap, n.DataType = true, nftables.TypeVerdict
+		n.IsMap = true
+		n.DataType = nftables.TypeVerdict
 	case len(s.Value) > 0:
-		n.IsMap, n.DataType = true, typeOf(s.Value)
+		n.IsMap = true
+		n.DataType = typeOf(s.Value)
 	}
 	return n
 }

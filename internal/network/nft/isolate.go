@@ -25,11 +25,14 @@ func Excess(parts []Part, limit int) map[string]bool {
 		size  int
 		parts []Part // the largest last
 	}
-	total, spaces := 0, map[string]*space{}
+	total := 0
+	spaces := map[string]*space{}
 	for _, p := range slices.SortedStableFunc(slices.Values(parts), func(a, b Part) int { return cmp.Compare(a.Size, b.Size) }) {
 		name, _, _ := strings.Cut(p.Name, "/")
 		s := cmp.Or(spaces[name], &space{})
-		spaces[name], s.size, s.parts = s, s.size+p.Size, append(s.parts, p)
+		spaces[name] = s
+		s.size = s.size + p.Size
+		s.parts = append(s.parts, p)
 		total += p.Size
 	}
 	left := map[string]bool{}
@@ -42,7 +45,9 @@ func Excess(parts []Part, limit int) map[string]bool {
 		}
 		s := spaces[name]
 		last := s.parts[len(s.parts)-1]
-		s.parts, s.size, total = s.parts[:len(s.parts)-1], s.size-last.Size, total-last.Size
+		s.parts = s.parts[:len(s.parts)-1]
+		s.size = s.size - last.Size
+		total = total - last.Size
 		left[last.Name] = true
 	}
 	return left
@@ -87,7 +92,9 @@ func (r Refused[K]) search(list []K, try func([]K) error) {
 // Try returns an error unless the kernel accepts changes that create a table. It commits them to a temporary table
 // without hooks, which no packet passes.
 func Try(ctx context.Context, kernel Committer, c Changes) error {
-	c.Table, c.Replace, c.AddChains = c.Table+"-trial", true, slices.Clone(c.AddChains)
+	c.Table = c.Table + "-trial"
+	c.Replace = true
+	c.AddChains = slices.Clone(c.AddChains)
 	for i := range c.AddChains {
 		c.AddChains[i].Hook = nil
 	}

@@ -33,7 +33,8 @@ func (o *Owned) Apply(ctx context.Context, kernel Committer, want *Table) (err e
 	if err := kernel.Commit(ctx, changes); err != nil {
 		return err
 	}
-	o.last, o.known = want, true
+	o.last = want
+	o.known = true
 	return nil
 }
 

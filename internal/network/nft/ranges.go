@@ -27,7 +27,8 @@ func (f Family) RangeSet(name string, blocks []Block) Set {
 		}
 		all = append(all, outline(edges)...)
 	}
-	s, sum := Set{Key: []Type{f.AddrType()}, Ranges: true}, sha256.New()
+	s := Set{Key: []Type{f.AddrType()}, Ranges: true}
+	sum := sha256.New()
 	for _, e := range outline(all) {
 		s.Elements = append(s.Elements, Element{Key: Addr(e.at)})
 		sum.Write(e.at.AsSlice())
@@ -58,13 +59,16 @@ func appendEdges(list []edge, p netip.Prefix, by int) []edge {
 // outline returns the edges of the disjoint ranges in which the number is positive. It sorts list.
 func outline(list []edge) (out []edge) {
 	slices.SortFunc(list, func(a, b edge) int { return a.at.Compare(b.at) })
-	count, inside := 0, 0
+	count := 0
+	inside := 0
 	for i, e := range list {
-		if count += e.by; i+1 < len(list) && list[i+1].at == e.at {
+		count += e.by
+		if i+1 < len(list) && list[i+1].at == e.at {
 			continue
 		}
 		if now := min(max(count, 0), 1); now != inside {
-			out, inside = append(out, edge{e.at, now - inside}), now
+			out = append(out, edge{e.at, now - inside})
+			inside = now
 		}
 	}
 	return out

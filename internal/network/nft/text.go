@@ -23,12 +23,15 @@ func (t *Table) String() string {
 }
 
 func writeSet(b *strings.Builder, s *Set) {
-	kind, value := "set", ""
+	kind := "set"
+	value := ""
 	switch {
 	case s.Verdicts:
-		kind, value = "map", " : verdict"
+		kind = "map"
+		value = " : verdict"
 	case len(s.Value) > 0:
-		kind, value = "map", " : "+typesText(s.Value)
+		kind = "map"
+		value = " : " + typesText(s.Value)
 	}
 	fmt.Fprintf(b, "\t%s %s {\n\t\ttype %s%s\n", kind, s.Name, typesText(s.Key), value)
 	if s.Dynamic {

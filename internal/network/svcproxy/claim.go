@@ -44,8 +44,10 @@ type input struct {
 }
 
 func newInput(f nft.Family, cfg Config, h host) *input {
-	cfg.ServiceCIDRs, cfg.LocalPodCIDRs = f.Prefixes(cfg.ServiceCIDRs), f.Prefixes(cfg.LocalPodCIDRs)
-	cfg.NodeAddresses, h.addresses = f.Addrs(cfg.NodeAddresses), f.Prefixes(h.addresses)
+	cfg.ServiceCIDRs = f.Prefixes(cfg.ServiceCIDRs)
+	cfg.LocalPodCIDRs = f.Prefixes(cfg.LocalPodCIDRs)
+	cfg.NodeAddresses = f.Addrs(cfg.NodeAddresses)
+	h.addresses = f.Prefixes(h.addresses)
 	return &input{Config: cfg, family: f, pods: podsOf(cfg.HostPorts), host: h, left: leaveOut(cfg.Services, maxTotal)}
 }
 

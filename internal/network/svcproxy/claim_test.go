@@ -197,7 +197,8 @@ func TestClaimedPorts(t *testing.T) {
 		}
 		got := ways(&fake)
 		slices.Sort(got)
-		if slices.Sort(want); !slices.Equal(got, want) {
+		slices.Sort(want)
+		if !slices.Equal(got, want) {
 			t.Errorf("got\n%q, want\n%q", got, want)
 		}
 	}
@@ -317,7 +318,8 @@ func TestSockets(t *testing.T) {
 		if err := look(func(f frontend) { got = append(got, f.String()) }); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
-		if slices.Sort(got); fmt.Sprint(got) != want {
+		slices.Sort(got)
+		if fmt.Sprint(got) != want {
 			t.Errorf("%s: %v, want %s", name, got, want)
 		}
 	}

@@ -19,7 +19,8 @@ func (p *Proxy) ForgetClients(ctx context.Context, addresses []netip.Addr) error
 		if !s.hasAffinity() {
 			continue
 		}
-		set, own := fixedSet(s.family, setAffinity), s.family.Addrs(addresses)
+		set := fixedSet(s.family, setAffinity)
+		own := s.family.Addrs(addresses)
 		if err := p.rules.DropElements(ctx, s.family, tableName, &set, func(e nft.Element) bool {
 			return slices.ContainsFunc(own, func(a netip.Addr) bool { return strings.HasPrefix(string(e.Key), string(nft.Addr(a))) })
 		}); err != nil {

@@ -51,11 +51,13 @@ type healthAnswer struct {
 // apply opens and closes ports. healthy says whether the service rules are up to date.
 func (h *healthPorts) apply(checks []HealthCheck, healthy bool) {
 	former := h.open
-	h.open, h.problems = map[uint16]*healthPort{}, nil
+	h.open = map[uint16]*healthPort{}
+	h.problems = nil
 	for _, c := range checks {
 		answer := &healthAnswer{Endpoints: c.Endpoints, Healthy: healthy}
 		answer.Service.Namespace, answer.Service.Name, _ = strings.Cut(c.Service, "/")
-		p, err := former[c.Port], error(nil)
+		p := former[c.Port]
+		err := error(nil)
 		if p == nil {
 			if p, err = h.listen(c.Port, answer); err != nil {
 				h.problems = append(h.problems, Problem{Service: c.Service, What: "healthCheckNodePort is not served: " + err.Error()})

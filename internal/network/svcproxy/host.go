@@ -143,7 +143,8 @@ func (o *observer) sockets(yield func(frontend)) error {
 	for _, family := range []byte{unix.AF_INET, unix.AF_INET6} {
 		for proto, state := range map[Protocol]int{TCP: listening, UDP: unconnected} {
 			request := make([]byte, 56) // struct inet_diag_req_v2
-			request[0], request[1] = family, byte(proto)
+			request[0] = family
+			request[1] = byte(proto)
 			binary.NativeEndian.PutUint32(request[4:], 1<<state)
 			if err := o.diag.SetDeadline(time.Now().Add(10 * time.Second)); err != nil {
 				return err
@@ -175,7 +176,8 @@ func (o *observer) sockets(yield func(frontend)) error {
 // families.
 func socketFrontend(proto Protocol, address []byte, port uint16) (frontend, bool) {
 	a, ok := netip.AddrFromSlice(address)
-	if a = a.Unmap(); a.IsUnspecified() {
+	a = a.Unmap()
+	if a.IsUnspecified() {
 		a = netip.Addr{}
 	}
 	return frontend{addr: a, proto: proto, port: port}, ok
@@ -191,9 +193,11 @@ func readSockets(yield func(frontend)) error {
 		} else if err != nil {
 			return err
 		}
-		proto, state := TCP, listening
+		proto := TCP
+		state := listening
 		if strings.HasPrefix(file, "udp") {
-			proto, state = UDP, unconnected
+			proto = UDP
+			state = unconnected
 		}
 		lines := bufio.NewScanner(f)
 		lines.Scan() // the heading

@@ -32,7 +32,8 @@ func (t *table) commitAccepted(ctx context.Context, all *input) error {
 // try returns an error unless the kernel accepts a table with only some of the objects.
 func (t *table) try(ctx context.Context, all *input, some []id) error {
 	empty := *all
-	empty.Services, empty.pods = Services{}, Services{}
+	empty.Services = Services{}
+	empty.pods = Services{}
 	next := empty
 	for _, i := range some {
 		if o := all.find(i); o != nil && o.pod {
@@ -43,6 +44,7 @@ func (t *table) try(ctx context.Context, all *input, some []id) error {
 	}
 	changes, _ := newState(&empty).advance(&next)
 	base := frame(&next)
-	changes.AddSets, changes.AddChains = slices.Concat(base.Sets, changes.AddSets), slices.Concat(base.Chains, changes.AddChains)
+	changes.AddSets = slices.Concat(base.Sets, changes.AddSets)
+	changes.AddChains = slices.Concat(base.Chains, changes.AddChains)
 	return nft.Try(ctx, t.rules, changes)
 }

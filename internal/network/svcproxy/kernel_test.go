@@ -224,7 +224,8 @@ func (r *rack) answers(ns, proto, to string, want ...string) {
 			r.t.Errorf("%s %s: %q, %v; want %q", proto, to, got, err, want)
 			return
 		}
-		if heard[got] = true; len(heard) == len(want) {
+		heard[got] = true
+		if len(heard) == len(want) {
 			return
 		}
 	}

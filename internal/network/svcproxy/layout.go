@@ -48,7 +48,8 @@ func fixedSet(f nft.Family, name string) nft.Set {
 
 // frame returns the table without any service.
 func frame(in *input) *nft.Table {
-	cfg, f := &in.Config, in.family
+	cfg := &in.Config
+	f := in.family
 	t := &nft.Table{Family: f, Name: tableName, Sets: []nft.Set{f.AddrSet(setUntranslated, cfg.Untranslated)}}
 	for _, name := range []string{setServices, setInside, setBalancers, setHairpin, setAffinity} {
 		t.Sets = append(t.Sets, fixedSet(f, name))
@@ -76,7 +77,8 @@ func frame(in *input) *nft.Table {
 // output returns the rules for the node's connections. A user's external IP must not divert the connections of Wherry's
 // daemons. All other frontends are translated for them too, because an image registry or a resolver may be a service.
 func output(cfg *Config) []nft.Rule {
-	own, translate := nft.HasMark(outbound.Mark), nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "from-node"})
+	own := nft.HasMark(outbound.Mark)
+	translate := nft.Do(nft.Verdict{Action: nft.GoTo, Chain: "from-node"})
 	rules := []nft.Rule{
 		{own, nft.ToLocal(), translate},
 		{own, nft.In(setBalancers, nft.Fields(nft.DestinationAddr, nft.L4Proto, nft.DestinationPort)...), translate},

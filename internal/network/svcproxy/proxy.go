@@ -73,7 +73,8 @@ func Open(ctx context.Context, opts Options) (*Proxy, error) {
 		return nil, errors.Join(fmt.Errorf("open service rules: %w", err), rules.Close(), links.Close())
 	}
 	p := newProxy(rules, links, o.look)
-	p.health.netNS, o.ignore = opts.NetNS, p.health.serves
+	p.health.netNS = opts.NetNS
+	o.ignore = p.health.serves
 	p.close = func() error { return errors.Join(rules.Close(), links.Close(), o.diag.Close()) }
 	return p, nil
 }
@@ -142,7 +143,8 @@ func (p *Proxy) Problems() []Problem {
 	add := func(of id, what string) {
 		problem := Problem{Service: of.name, What: what}
 		if of.pod {
-			problem.Service, problem.Pod = "", of.name
+			problem.Service = ""
+			problem.Pod = of.name
 		}
 		out = append(out, problem)
 	}

@@ -40,9 +40,11 @@ func (s Services) Len() int { return s.count }
 
 // Get returns the service with a name, or nil. The caller must not modify it.
 func (s Services) Get(name string) *Service {
-	t, hash := s.root, maphash.String(trieSeed, name)
+	t := s.root
+	hash := maphash.String(trieSeed, name)
 	for range trieDepth {
-		t, hash = t.child(hash), hash>>trieBits
+		t = t.child(hash)
+		hash = hash >> trieBits
 	}
 	return t.find(name)
 }
@@ -59,10 +61,12 @@ func (s Services) replace(name string, now *Service) Services {
 		return s
 	}
 	if was != nil {
-		s.count, s.elements = s.count-1, s.elements-was.size()
+		s.count = s.count - 1
+		s.elements = s.elements - was.size()
 	}
 	if now != nil {
-		s.count, s.elements = s.count+1, s.elements+now.size()
+		s.count = s.count + 1
+		s.elements = s.elements + now.size()
 	}
 	s.root = s.root.replace(maphash.String(trieSeed, name), trieDepth, was, now)
 	return s

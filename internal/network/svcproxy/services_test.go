@@ -43,7 +43,8 @@ func TestServices(t *testing.T) {
 			if before[name] == want[name] || was != previous.Get(name) || is != set.Get(name) {
 				t.Fatalf("round %d: wrong or repeated change from %v to %v", round, was, is)
 			}
-			if before[name] = want[name]; is == nil {
+			before[name] = want[name]
+			if is == nil {
 				delete(before, name)
 			}
 		}
@@ -73,7 +74,8 @@ func TestVersionsShareNodes(t *testing.T) {
 			}
 		}
 	}
-	if walk(before.root, after.root); differing != trieDepth+1 {
+	walk(before.root, after.root)
+	if differing != trieDepth+1 {
 		t.Errorf("%d nodes are not shared, want %d", differing, trieDepth+1)
 	}
 	if same := after.With(*after.Get("ns/s00001")); same != after {

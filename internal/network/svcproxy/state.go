@@ -65,7 +65,8 @@ func (s *state) advance(next *input) (nft.Changes, stale) {
 	}
 	for i := range pairs {
 		p := &pairs[i]
-		if st.replace(p.old, p.want); len(p.problems) > 0 {
+		st.replace(p.old, p.want)
+		if len(p.problems) > 0 {
 			s.problems[p.id()] = p.problems
 		}
 	}
@@ -272,7 +273,8 @@ func count[K comparable](m, before map[K]int, k K, by int) {
 	if _, noted := before[k]; !noted {
 		before[k] = m[k]
 	}
-	if m[k] += by; m[k] == 0 {
+	m[k] += by
+	if m[k] == 0 {
 		delete(m, k)
 	}
 }

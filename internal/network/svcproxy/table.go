@@ -58,10 +58,12 @@ func (t *table) commit(ctx context.Context, next *input) error {
 			t.state = nil
 		}
 	}
-	s, fresh := t.state, t.state == nil
+	s := t.state
+	fresh := t.state == nil
 	if fresh {
 		empty := *next
-		empty.Services, empty.pods = Services{}, Services{}
+		empty.Services = Services{}
+		empty.pods = Services{}
 		s = newState(&empty)
 	}
 	before := s.input

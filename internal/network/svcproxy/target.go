@@ -41,7 +41,9 @@ func (t target) insideTarget() target {
 
 // loopbackTarget returns the target for the node's connections to 127.0.0.1, to which the traffic policy Local does not apply.
 func (t target) loopbackTarget() target {
-	t.endpoints, t.fromInside, t.masquerade = firstOf(t.fromInside, t.endpoints), nil, true
+	t.endpoints = firstOf(t.fromInside, t.endpoints)
+	t.fromInside = nil
+	t.masquerade = true
 	return t
 }
 
@@ -69,7 +71,8 @@ func (t target) entries(yield func(set string, e nft.Element)) {
 	if len(t.fromInside) > 0 {
 		t.insideTarget().entries(yield)
 	}
-	key, verdicts := t.key(), setServices
+	key := t.key()
+	verdicts := setServices
 	if t.inside {
 		verdicts = setInside
 	}
@@ -108,7 +111,8 @@ func (s *input) targets(o *Service, problem func(string)) []target {
 			l.add(inside, cluster)
 		}
 		if p.NodePort != 0 {
-			outside.port, outside.rank = p.NodePort, rankNodePort
+			outside.port = p.NodePort
+			outside.rank = rankNodePort
 			l.add(outside, s.NodeAddresses)
 			if s.family == nft.IPv4 { // see loopback4
 				l.add(outside.loopbackTarget(), []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 0, 1})})
@@ -126,7 +130,8 @@ func (s *input) targets(o *Service, problem func(string)) []target {
 
 // addExternal adds the service's ports at the addresses that this node translates.
 func (s *input) addExternal(l *targetList, o *Service, addresses []netip.Addr, r rank, problem func(string)) {
-	if addresses = s.externalIPs(o, addresses, problem); len(addresses) == 0 {
+	addresses = s.externalIPs(o, addresses, problem)
+	if len(addresses) == 0 {
 		return
 	}
 	for i := range o.Ports {
@@ -149,7 +154,8 @@ type targetList struct {
 func (l *targetList) add(t target, at []netip.Addr) {
 	size := 1 + len(t.endpoints) + len(t.fromInside)
 	for _, a := range at {
-		if l.full = l.full || l.elements+size > maxElements; l.full {
+		l.full = l.full || l.elements+size > maxElements
+		if l.full {
 			return
 		}
 		l.elements += size
@@ -161,7 +167,8 @@ func (l *targetList) add(t target, at []netip.Addr) {
 // ways returns the targets of a service port, without an address yet: inside for clients that use a
 // cluster IP, outside for all other clients.
 func (s *input) ways(o *Service, p *Port, problem func(string)) (inside, outside target) {
-	ready, terminating := s.usable(p.Endpoints, problem), s.usable(p.Terminating, problem)
+	ready := s.usable(p.Endpoints, problem)
+	terminating := s.usable(p.Terminating, problem)
 	inside = target{
 		frontend: frontend{proto: p.Protocol, port: p.Port}, sticky: o.Affinity.Truncate(time.Second),
 		endpoints: firstOf(s.usable(p.Preferred, func(string) {}), ready, terminating),
@@ -172,7 +179,8 @@ func (s *input) ways(o *Service, p *Port, problem func(string)) (inside, outside
 		return inside, outside
 	}
 	local := inside
-	local.endpoints, local.drop = firstOf(only(ready, s.Local), only(terminating, s.Local)), len(inside.endpoints) > 0
+	local.endpoints = firstOf(only(ready, s.Local), only(terminating, s.Local))
+	local.drop = len(inside.endpoints) > 0
 	if o.ExternalLocal {
 		outside = local
 		outside.fromInside = inside.endpoints

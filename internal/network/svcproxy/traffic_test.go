@@ -63,7 +63,8 @@ type traffic struct {
 func (x *traffic) text(s string) string {
 	return regexp.MustCompile(`10(\.\d+){3}(:\d+)?`).ReplaceAllStringFunc(s, func(m string) string {
 		ip, port, ok := strings.Cut(m, ":")
-		if ip = x.family.addrs("%s", ip)[0].String(); ok {
+		ip = x.family.addrs("%s", ip)[0].String()
+		if ok {
 			return net.JoinHostPort(ip, port)
 		}
 		return ip
@@ -144,7 +145,8 @@ func TestTraffic(t *testing.T) {
 			for _, f := range tt.stack.pods {
 				x.family, x.near, x.far = families(f), "10.0.0.1", "10.0.0.1"
 				if tt.encap == network.EncapAlways {
-					if x.far = "10.244.1.0"; f == '6' { // IPv6 prefers the most similar address
+					x.far = "10.244.1.0"
+					if f == '6' { // IPv6 prefers the most similar address
 						x.near = x.far
 					}
 				}

@@ -57,7 +57,8 @@ func (c *Claim) Step() Action {
 	c.steps++
 	switch {
 	case !c.Held && c.steps > Patience+min(c.Rank, maxRank):
-		c.Held, c.steps = true, 0
+		c.Held = true
+		c.steps = 0
 		return Acquire
 	case !c.Held:
 		return Probe
@@ -82,7 +83,9 @@ func (c *Claim) Answered(by, own link.MAC) (lost bool) {
 		return false
 	}
 	lost = c.Held
-	c.Held, c.steps, c.Holder = false, 0, by
+	c.Held = false
+	c.steps = 0
+	c.Holder = by
 	return lost
 }
 
@@ -97,7 +100,9 @@ func (c *Claim) Asked(by link.MAC) {
 // Disconnected records that the link is down, and reports whether this machine must release the address.
 func (c *Claim) Disconnected() (lost bool) {
 	lost = c.Held
-	c.Held, c.steps, c.Holder = false, -settle, link.MAC{}
+	c.Held = false
+	c.steps = -settle
+	c.Holder = link.MAC{}
 	return lost
 }
 

@@ -54,7 +54,8 @@ func Hold(ctx context.Context, cfg Config) (err error) {
 		defer close(packets)
 		for failure == nil {
 			var p link.ARP
-			if p, failure = conn.Receive(); failure == nil && p.SenderMAC != conn.MAC {
+			p, failure = conn.Receive()
+			if failure == nil && p.SenderMAC != conn.MAC {
 				packets <- p
 			}
 		}

@@ -54,7 +54,8 @@ func Open(path string, secret []byte) (*Store, error) {
 // Load returns the data saved last, or nil if no checkpoint exists. If the file has another format
 // version or cannot be decrypted, Load returns an error and leaves the file unchanged.
 func (s *Store) Load() ([]byte, error) {
-	s.id, s.limit = nil, 0
+	s.id = nil
+	s.limit = 0
 	b, err := os.ReadFile(s.path)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
@@ -94,7 +95,9 @@ func (s *Store) Save(data []byte) error {
 	if err := removeIfExists(s.journalPath()); err != nil {
 		return fmt.Errorf("discard the checkpoint's journal: %w", err)
 	}
-	s.id, s.written, s.limit = nonce, 0, len(out)
+	s.id = nonce
+	s.written = 0
+	s.limit = len(out)
 	return nil
 }
 

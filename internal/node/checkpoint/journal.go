@@ -61,7 +61,8 @@ func (s *Store) Journal() (entries [][]byte, err error) {
 		return nil, fmt.Errorf("read the checkpoint's journal: %w", err)
 	}
 	for s.written = 0; len(b) >= s.written+lengthSize; {
-		size, rest := int64(binary.BigEndian.Uint32(b[s.written:])), b[s.written+lengthSize:]
+		size := int64(binary.BigEndian.Uint32(b[s.written:]))
+		rest := b[s.written+lengthSize:]
 		if size < int64(s.seal.NonceSize()) || size > int64(len(rest)) {
 			break
 		}
@@ -69,7 +70,8 @@ func (s *Store) Journal() (entries [][]byte, err error) {
 		if err != nil {
 			break
 		}
-		entries, s.written = append(entries, data), s.written+lengthSize+int(size)
+		entries = append(entries, data)
+		s.written = s.written + lengthSize + int(size)
 	}
 	return entries, nil
 }

@@ -53,7 +53,8 @@ func (m *Manager) allocate(
 ) (ids []string, isNew bool, err error) {
 	count := int(c.Requests[name])
 	m.mu.Lock()
-	r, had := m.resources[name], m.pods[podID][c.Name][name]
+	r := m.resources[name]
+	had := m.pods[podID][c.Name][name]
 	m.mu.Unlock()
 	if r == nil && count > 0 && m.forgot && strings.Contains(name, "/") && time.Since(m.opened) < returnWithin {
 		return nil, false, fmt.Errorf("%w of %s", ErrWaiting, name)
@@ -111,7 +112,10 @@ func (m *Manager) reserve(
 		return nil, nil, fmt.Errorf("wait for the devices of other pods: %w", ctx.Err())
 	}
 	m.mu.Lock()
-	p, files, healthy, waits := r.plugin, r.files, r.healthy(), m.waitsLocked(r)
+	p := r.plugin
+	files := r.files
+	healthy := r.healthy()
+	waits := m.waitsLocked(r)
 	free := slices.DeleteFunc(slices.Clone(healthy), m.usedLocked(r.name))
 	m.mu.Unlock()
 	reusable = slices.DeleteFunc(slices.Clone(reusable), func(id string) bool { return !slices.Contains(healthy, id) })
@@ -238,7 +242,8 @@ func (m *Manager) Prepare(ctx context.Context, podID, container string) (Options
 		} else if g.Options == nil {
 			continue // Allocate has not returned yet
 		}
-		all.CDI, all.Groups = append(all.CDI, g.Options.CDI...), append(all.Groups, g.Options.Groups...)
+		all.CDI = append(all.CDI, g.Options.CDI...)
+		all.Groups = append(all.Groups, g.Options.Groups...)
 		maps.Copy(all.Env, g.Options.Env)
 		all.Mounts = append(all.Mounts, g.Options.Mounts...)
 		all.Devices = append(all.Devices, g.Options.Devices...)

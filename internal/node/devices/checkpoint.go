@@ -39,7 +39,8 @@ func read(file string) (*checkpoint, error) {
 func (m *Manager) load() {
 	c, err := read(m.cfg.File)
 	copied, _ := read(m.cfg.Copy) // without a copy, the file counts
-	if c = cmp.Or(copied, c); err != nil {
+	c = cmp.Or(copied, c)
+	if err != nil {
 		m.forgot = c == nil
 		m.cfg.Log.Warn("the assignments of devices are damaged; writing them anew", "file", m.cfg.File, "lost", m.forgot, "err", err)
 	}

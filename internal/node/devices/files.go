@@ -74,7 +74,8 @@ func (m *Manager) refreshFiles() {
 		m.mu.Lock()
 		r := m.resourceLocked(name)
 		changed := r.files == nil || r.devices["0"] != (err == nil)
-		r.files, r.seen = &f, true
+		r.files = &f
+		r.seen = true
 		for id := range cmp.Or(f.Count, 1) {
 			r.devices[strconv.Itoa(id)] = err == nil
 		}

@@ -154,7 +154,8 @@ func (m *Manager) follow(ctx context.Context, p *plugin) {
 	if r.plugin != nil {
 		r.plugin.end()
 	}
-	r.plugin, p.end = p, end
+	r.plugin = p
+	p.end = end
 	m.mu.Unlock()
 	if err := m.save(); err != nil {
 		m.cfg.Log.Error("save the assignments of devices failed", "err", err)
@@ -191,7 +192,8 @@ func (m *Manager) left(p *plugin) {
 	if r.plugin != p {
 		return // the plug-in has been replaced
 	}
-	r.plugin, r.ended = nil, time.Now()
+	r.plugin = nil
+	r.ended = time.Now()
 	for id := range r.devices {
 		r.devices[id] = false
 	}

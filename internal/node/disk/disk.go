@@ -71,8 +71,10 @@ func (w *Watch) Wrote(err error) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	changed := (err == nil) != (w.lastErr == nil)
-	if w.lastErr = err; err != nil && !writable.Full(err) {
-		w.failure, w.failedAt = err, time.Now()
+	w.lastErr = err
+	if err != nil && !writable.Full(err) {
+		w.failure = err
+		w.failedAt = time.Now()
 	}
 	return changed
 }
@@ -105,9 +107,11 @@ func (w *Watch) probeLocked(dir string) string {
 	// The slash follows a symbolic link. A directory that cannot be read is skipped.
 	_ = filepath.WalkDir(dir+string(filepath.Separator)+".", func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
-			w.probes[dir], left = path, 0
+			w.probes[dir] = path
+			left = 0
 		}
-		if left--; left < 0 {
+		left--
+		if left < 0 {
 			return fs.SkipAll
 		}
 		return nil
@@ -131,7 +135,8 @@ func (w *Watch) reserveLocked() Problem {
 		err = removeReserve(dir)
 	case !full && !has:
 		if err = makeReserve(dir, size); err != nil && !writable.Full(err) {
-			w.failure, w.failedAt = err, time.Now()
+			w.failure = err
+			w.failedAt = time.Now()
 		}
 	}
 	if err != nil {

@@ -106,7 +106,8 @@ func TestNoInodes(t *testing.T) {
 	for i := range b.free(dir).inodes {
 		b.no(os.WriteFile(fmt.Sprint(dir, "/a/", i), nil, 0o600))
 	}
-	if b.is(NoInodes, false); b.free(dir).inodes < 32 {
+	b.is(NoInodes, false)
+	if b.free(dir).inodes < 32 {
 		t.Errorf("%d inodes were released", b.free(dir).inodes)
 	}
 	b.is(NoInodes, false)

@@ -110,7 +110,9 @@ func (m *Monitor) diskUsage(ctx context.Context, f filesystem, s signal) ([]usag
 			if d.Incomplete { // a pod must not gain by being too large to measure
 				n = max(n, all)
 			}
-			u.total, u.containers[container], failed = u.total+n, u.containers[container]+n, errors.Join(failed, err)
+			u.total = u.total + n
+			u.containers[container] = u.containers[container] + n
+			failed = errors.Join(failed, err)
 		}
 		add := func(root, dir, container string) {
 			if f.has(root) {
@@ -153,7 +155,8 @@ func (m *Monitor) explain(ctx context.Context, f filesystem, s signal, l level, 
 	}
 	var parts []string
 	add := func(n int64, who string, err error) {
-		if rest -= n; err == nil {
+		rest -= n
+		if err == nil {
 			parts = append(parts, amount(n)+" by "+who)
 		}
 	}

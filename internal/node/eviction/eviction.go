@@ -124,7 +124,9 @@ func (m *Monitor) Run(ctx context.Context) {
 func (m *Monitor) Conditions() []corev1.NodeCondition {
 	var memory, disk, pids state
 	if m != nil {
-		memory, disk, pids = m.memory.current(), m.disk.current(), m.pids.current()
+		memory = m.memory.current()
+		disk = m.disk.current()
+		pids = m.pids.current()
 	}
 	return []corev1.NodeCondition{
 		memory.condition(corev1.NodeMemoryPressure, "KubeletHasInsufficientMemory", "KubeletHasSufficientMemory",

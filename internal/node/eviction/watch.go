@@ -70,7 +70,8 @@ func newWatch(hold time.Duration, node Node, gauges func() ([]gauge, error)) *wa
 	list, _ := gauges() // the first check reports errors
 	for _, g := range list {
 		if l, err := g.read(); err == nil && l.low() && g.usage != nil {
-			w.lastLow, w.state.pressure = time.Now(), true
+			w.lastLow = time.Now()
+			w.state.pressure = true
 		}
 	}
 	return w
@@ -100,7 +101,8 @@ func (w *watch) check(ctx context.Context) {
 	low := map[string]bool{}
 	for _, g := range gauges {
 		l, err := g.read()
-		if failed = errors.Join(failed, err); err != nil || !l.low() {
+		failed = errors.Join(failed, err)
+		if err != nil || !l.low() {
 			continue
 		}
 		key := string(g.signal) + g.place
@@ -130,7 +132,8 @@ func (w *watch) relieve(ctx context.Context, g gauge, l level, key string) error
 		return g.trash.Relieve(time.Now())
 	}
 	// Each round evicts another pod or purges the trash for the only time, so the loop ends.
-	evicted, purged := map[types.UID]bool{}, false
+	evicted := map[types.UID]bool{}
+	purged := false
 	for ctx.Err() == nil {
 		l, err := w.collect(ctx, g, l)
 		if err != nil || !l.low() {
@@ -196,11 +199,13 @@ func (w *watch) giveUp(ctx context.Context, g gauge, l level, key string, pods [
 		for _, u := range pods {
 			sum += u.total
 		}
-		i.told, i.obstacle = time.Now(), g.explain(ctx, l, sum)
+		i.told = time.Now()
+		i.obstacle = g.explain(ctx, l, sum)
 		w.node.Log.Warn("pressure cannot be relieved", "signal", g.signal, "obstacle", i.obstacle)
 		w.node.Event(corev1.EventTypeWarning, "ReclaimFailed", i.obstacle)
 	}
-	i.tried, i.available = time.Now(), l.available
+	i.tried = time.Now()
+	i.available = l.available
 }
 
 // warn logs an error that must not keep the next step from being taken.

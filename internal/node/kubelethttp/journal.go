@@ -72,7 +72,10 @@ func (l nodeLogs) journal(w http.ResponseWriter, r *http.Request) error {
 	defer cancel()
 	out := &logAnswer{w: w, flush: http.NewResponseController(w).Flush}
 	cmd := exec.CommandContext(ctx, l.journalctl, args...)
-	cmd.Env, cmd.Stdout, cmd.Stderr, cmd.WaitDelay = []string{"LANG=C.UTF-8"}, out, out, time.Second
+	cmd.Env = []string{"LANG=C.UTF-8"}
+	cmd.Stdout = out
+	cmd.Stderr = out
+	cmd.WaitDelay = time.Second
 	err = cmd.Run()
 	_, exited := errors.AsType[*exec.ExitError](err)
 	switch {

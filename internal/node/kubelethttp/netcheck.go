@@ -21,7 +21,8 @@ const (
 func serveNetCheck(cfg Config, handle func(pattern string, h http.HandlerFunc)) {
 	step := func(path string, f func(context.Context, http.ResponseWriter, *http.Request) error) {
 		handle("POST "+path, func(w http.ResponseWriter, r *http.Request) {
-			end, rc := time.Now().Add(checkFor), http.NewResponseController(w)
+			end := time.Now().Add(checkFor)
+			rc := http.NewResponseController(w)
 			ctx, cancel := context.WithDeadline(r.Context(), end)
 			defer cancel()
 			err := errors.Join(rc.SetReadDeadline(end), rc.SetWriteDeadline(end))

@@ -72,7 +72,8 @@ func Logs(ctx context.Context, path string, ended <-chan struct{}, o Options, ou
 	for i, f := range files {
 		names[i] = f.Name()
 	}
-	c.first, c.read = before(names), 0
+	c.first = before(names)
+	c.read = 0
 	files = nil
 	return c.end(c.grow(ctx, newest, path, w, ended))
 }
@@ -282,14 +283,17 @@ func (c *copier) write(b []byte) error {
 // has only one entry, the file that was read has been deleted, possibly with some of its
 // successors; follows then reports the number of missing lines in the output.
 func (c *copier) follows(names []string) error {
-	was, known := c.first+c.read, c.first >= 0
-	c.first, c.read = before(names), 0
+	was := c.first + c.read
+	known := c.first >= 0
+	c.first = before(names)
+	c.read = 0
 	if len(names) > 1 {
 		return nil
 	}
 	first, _, ok := shim.RotatedLines(names[0])
 	if !ok {
-		c.first, known = -1, false
+		c.first = -1
+		known = false
 	}
 	if known && first <= was {
 		return nil
@@ -299,7 +303,8 @@ func (c *copier) follows(names []string) error {
 		text = fmt.Sprintf("[wherry: lines lost: %d; the log was rotated faster than it was read]\n", first-was)
 	}
 	if c.mid {
-		text, c.mid = "\n"+text, false
+		text = "\n" + text
+		c.mid = false
 	} else if c.o.Timestamps {
 		text = c.last.UTC().Format(time.RFC3339Nano) + " " + text
 	}
@@ -335,7 +340,8 @@ func (c *copier) grow(ctx context.Context, f *os.File, path string, w *watch, en
 				return errors.Join(err, next.Close())
 			}
 			_ = f.Close() // only read
-			f, rest = next, rest[:0]
+			f = next
+			rest = rest[:0]
 			r.Reset(f)
 			continue
 		}

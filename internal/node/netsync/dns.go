@@ -90,7 +90,8 @@ func (s *Syncer) ResolvConf(pod *corev1.Pod) (string, []string) {
 		Namespace: pod.Namespace, Domain: s.cluster.Domain, Servers: s.dnsAddressesLocked()}
 	s.mu.Unlock()
 	if c := pod.Spec.DNSConfig; c != nil {
-		cfg.Nameservers, cfg.Searches = c.Nameservers, c.Searches
+		cfg.Nameservers = c.Nameservers
+		cfg.Searches = c.Searches
 		for _, o := range c.Options {
 			cfg.Options = append(cfg.Options, dns.Option{Name: o.Name, Value: o.Value})
 		}

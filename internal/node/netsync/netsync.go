@@ -180,7 +180,8 @@ func (s *Syncer) watchRules(ctx context.Context, what string, watch func(context
 func (s *Syncer) SetCluster(c nodelink.Cluster) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.cluster, s.joined = c, true
+	s.cluster = c
+	s.joined = true
 	s.netChanged.Send()
 	s.proxyChanged.Send()
 }

@@ -21,7 +21,8 @@ func (s *Syncer) syncNetwork(ctx context.Context) {
 			Addresses: s.cfg.Addresses, Masquerade: true, ClusterCIDRs: prefixes(s.cluster.PodCIDR),
 			ServiceCIDRs: s.serviceRangesLocked(), LocalAddresses: s.dnsAddressesLocked(),
 		})
-		revision, unrouted := s.revision, s.view.UnroutedNodes()
+		revision := s.revision
+		unrouted := s.view.UnroutedNodes()
 		s.mu.Unlock()
 		before = s.report(before, nodeProblems(unrouted))
 		if !ok {
@@ -29,7 +30,8 @@ func (s *Syncer) syncNetwork(ctx context.Context) {
 			continue
 		}
 		err := s.cfg.Network.Apply(ctx, cfg)
-		if s.progress.tried(&s.progress.network, revision, err); err != nil {
+		s.progress.tried(&s.progress.network, revision, err)
+		if err != nil {
 			s.cfg.Log.Error("apply pod network failed", "err", err)
 			s.netChanged.Retry()
 			continue

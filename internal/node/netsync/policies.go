@@ -70,7 +70,8 @@ func (s *Syncer) applyPolicies(ctx context.Context) error {
 	s.applying.Lock() // an older state must not replace a newer one
 	defer s.applying.Unlock()
 	s.mu.Lock()
-	cfg, revision := s.view.Policies(s.addresses), s.revision
+	cfg := s.view.Policies(s.addresses)
+	revision := s.revision
 	cfg.Pods = append(cfg.Pods, s.isolateDeletedLocked()...)
 	cfg.Attached = slices.Clone(s.unchecked)
 	all := maps.Clone(s.served)
@@ -82,7 +83,8 @@ func (s *Syncer) applyPolicies(ctx context.Context) error {
 	cfg.Balancers = slices.SortedFunc(maps.Values(all), func(a, b netpolicy.Balancer) int { return strings.Compare(a.Name, b.Name) })
 	s.restricted = cfg.Pods
 	err := s.cfg.Policies.Apply(ctx, cfg)
-	if s.progress.tried(&s.progress.policies, revision, err); err != nil {
+	s.progress.tried(&s.progress.policies, revision, err)
+	if err != nil {
 		return err
 	}
 	s.mu.Lock()

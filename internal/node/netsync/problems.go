@@ -34,7 +34,8 @@ func (s *Syncer) report(before reported, problems []problem) reported {
 		if !logged {
 			s.cfg.Log.Warn("object not fully applied", "resource", p.resource, "name", p.name, "reason", p.reason, "what", p.message)
 		}
-		if now[p] = at; time.Since(at) < remindEvery {
+		now[p] = at
+		if time.Since(at) < remindEvery {
 			continue
 		}
 		namespace, name, _ := strings.Cut(p.name, "/")

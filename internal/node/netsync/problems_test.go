@@ -62,7 +62,8 @@ func TestEventsNamePolicies(t *testing.T) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		a, b := "networking.k8s.io large NetworkPolicyNotApplied", "networking.k8s.io refused NetworkPolicyNotApplied"
-		if slices.Sort(p.events); !slices.Equal(p.events, []string{a, a, b, b}) {
+		slices.Sort(p.events)
+		if !slices.Equal(p.events, []string{a, a, b, b}) {
 			t.Errorf("Events: %q", p.events)
 		}
 	})
@@ -119,7 +120,8 @@ func TestFailingPolicies(t *testing.T) {
 		t.Errorf("a pod without policies: %v; a selected pod: %v", free, selected)
 	}
 	is(0, "no memory")
-	if p.err = nil; attach("selected") != nil {
+	p.err = nil
+	if attach("selected") != nil {
 		t.Error("the selected pod is not attached")
 	}
 	is(2, "")

@@ -41,7 +41,8 @@ func (p *progress) tried(l *loop, revision uint64, err error) {
 	if err != nil {
 		l.problem = err.Error()
 	} else {
-		l.applied, l.problem = revision, ""
+		l.applied = revision
+		l.problem = ""
 	}
 }
 
@@ -51,7 +52,8 @@ func (s *Syncer) Applied() (revision uint64, problem string) {
 	p := &s.progress
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if problem = cmp.Or(p.network.problem, p.proxy.problem, p.policies.problem); problem != "" {
+	problem = cmp.Or(p.network.problem, p.proxy.problem, p.policies.problem)
+	if problem != "" {
 		return 0, problem
 	}
 	revision = p.revision

@@ -359,7 +359,8 @@ func (l *lab) wantValid(c net.PacketConn) {
 	l.check(c.SetReadDeadline(time.Now().Add(labPatience)))
 	for buf := make([]byte, 100); ; {
 		n, from, err := c.ReadFrom(buf)
-		if l.check(err); string(buf[:n]) == "valid" {
+		l.check(err)
+		if string(buf[:n]) == "valid" {
 			return
 		}
 		l.t.Errorf("a forged packet arrived: %s (%v)", buf[:n], from)

@@ -25,7 +25,8 @@ func (s *Syncer) syncProxy(ctx context.Context) {
 	for tick := time.Tick(repairEvery); wake.Wait(ctx, s.proxyChanged, tick); {
 		began := time.Now()
 		s.mu.Lock()
-		changed, s.changed = cmp.Or(changed, s.changed), time.Time{}
+		changed = cmp.Or(changed, s.changed)
+		s.changed = time.Time{}
 		local := svcproxy.Config{
 			ServiceCIDRs: s.serviceRangesLocked(), PodCIDRs: prefixes(s.cluster.PodCIDR),
 			NodeAddresses: s.cfg.Addresses, ControlPlane: addressPorts(s.members), LocalPodCIDRs: s.view.PodRanges(),
@@ -33,9 +34,12 @@ func (s *Syncer) syncProxy(ctx context.Context) {
 		}
 		cfg := s.view.Proxy(local)
 		held := announce.Config{Node: s.cfg.Addresses, Addresses: s.view.Addresses()}
-		oversized, restricted := s.view.OversizedServices(), s.view.Balancers()
+		oversized := s.view.OversizedServices()
+		restricted := s.view.Balancers()
 		s.served.add(restricted)
-		known, removed, revision := s.joined, s.removed, s.revision
+		known := s.joined
+		removed := s.removed
+		revision := s.revision
 		s.mu.Unlock()
 		if !known {
 			continue
@@ -49,7 +53,8 @@ func (s *Syncer) syncProxy(ctx context.Context) {
 			err = s.cfg.Proxy.Apply(ctx, cfg)
 		}
 		s.metrics.applied(began, changed, err)
-		if s.progress.tried(&s.progress.proxy, revision, err); err != nil {
+		s.progress.tried(&s.progress.proxy, revision, err)
+		if err != nil {
 			s.cfg.Log.Error("apply service rules failed", "err", err)
 			s.proxyChanged.Retry()
 			continue
@@ -100,7 +105,8 @@ const forgetPause = 20
 func (s *Syncer) forgetPods(ctx context.Context) {
 	for wake.Wait(ctx, s.podsEnded, nil) {
 		s.mu.Lock()
-		ended, pods := s.view.Ended(), prefixes(s.cluster.PodCIDR)
+		ended := s.view.Ended()
+		pods := prefixes(s.cluster.PodCIDR)
 		s.mu.Unlock()
 		// Skip hostNetwork pods: their address is the node's.
 		ended = slices.DeleteFunc(ended, func(a netip.Addr) bool {

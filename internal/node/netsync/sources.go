@@ -39,7 +39,8 @@ func (bs balancers) add(list []netpolicy.Balancer) {
 func union[T any, K comparable](a, b []T, key func(T) K) []T {
 	seen := map[K]bool{}
 	return slices.DeleteFunc(slices.Concat(a, b), func(x T) (repeated bool) {
-		repeated, seen[key(x)] = seen[key(x)], true
+		repeated = seen[key(x)]
+		seen[key(x)] = true
 		return repeated
 	})
 }

@@ -94,7 +94,8 @@ func TestBalancerIsNeverOpen(t *testing.T) {
 			var loops sync.WaitGroup
 			defer loops.Wait()
 			defer cancel()
-			if loops.Go(func() { s.syncProxy(ctx) }); policyLoop {
+			loops.Go(func() { s.syncProxy(ctx) })
+			if policyLoop {
 				loops.Go(func() { s.syncPolicies(ctx) })
 			}
 			for i, step := range []struct {

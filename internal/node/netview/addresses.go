@@ -47,9 +47,11 @@ func (v *View) poolAddresses() []announce.Address {
 	}
 	excluded := excludedFromBalancers(self)
 	for i := range out {
-		a, s := &out[i], combined(users[out[i].IP])
+		a := &out[i]
+		s := combined(users[out[i].IP])
 		a.Standby = excluded || s.ExternalLocal && servedPorts(self, s) == 0
-		if a.Shared = !excluded && s.ExternalLocal && s.Affinity == 0; a.Shared {
+		a.Shared = !excluded && s.ExternalLocal && s.Affinity == 0
+		if a.Shared {
 			a.Others = v.others(s, a.IP)
 		}
 	}
@@ -67,7 +69,8 @@ func combined(list []*svcproxy.Service) *svcproxy.Service {
 		out.Affinity = max(out.Affinity, s.Affinity)
 		for _, p := range s.Ports {
 			if s.ExternalLocal && len(p.Endpoints)+len(p.Terminating) > 0 {
-				out.ExternalLocal, out.Ports = true, append(out.Ports, p)
+				out.ExternalLocal = true
+				out.Ports = append(out.Ports, p)
 			}
 		}
 	}
@@ -112,7 +115,8 @@ func (v *View) rank(ip netip.Addr) int {
 		h.Write([]byte(node + " " + ip.String()))
 		return h.Sum64()
 	}
-	own, before := score(v.node), 0
+	own := score(v.node)
+	before := 0
 	for node := range v.nodes {
 		if cmp.Or(cmp.Compare(score(node), own), cmp.Compare(node, v.node)) < 0 {
 			before++

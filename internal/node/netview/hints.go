@@ -19,7 +19,8 @@ func (h *hints) add(endpoint netip.AddrPort, has *discoveryv1.EndpointHints) {
 	if has == nil {
 		has = &discoveryv1.EndpointHints{}
 	}
-	h.noNode, h.noZone = h.noNode || len(has.ForNodes) == 0, h.noZone || len(has.ForZones) == 0
+	h.noNode = h.noNode || len(has.ForNodes) == 0
+	h.noZone = h.noZone || len(has.ForZones) == 0
 	if slices.Contains(has.ForNodes, discoveryv1.ForNode{Name: h.node}) {
 		h.forNode = append(h.forNode, endpoint)
 	}

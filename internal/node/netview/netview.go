@@ -74,14 +74,25 @@ func New(node string) *View {
 
 // Reset removes all objects, before a full update.
 func (v *View) Reset() {
-	v.namespaces, v.services = map[string]bool{}, map[Name]*corev1.Service{}
-	v.owners, v.endpoints = map[Name]string{}, map[string]int{}
-	v.slices, v.nodes = map[Name]map[string]*discoveryv1.EndpointSlice{}, map[string]*corev1.Node{}
-	v.policies, v.restricted = map[Name]*networkingv1.NetworkPolicy{}, map[Name]*corev1.Service{}
-	v.pods, v.rendered, v.outdated = map[Name]*corev1.Pod{}, svcproxy.Services{}, map[Name]bool{}
-	v.peers, v.balancing, v.oversize = nil, nil, map[Name]bool{}
-	v.stale, v.spaces, v.clean = map[Name]bool{}, map[string]bool{}, false
-	v.balancers, v.ranges = map[Name]*corev1.Service{}, map[string][]netip.Prefix{}
+	v.namespaces = map[string]bool{}
+	v.services = map[Name]*corev1.Service{}
+	v.owners = map[Name]string{}
+	v.endpoints = map[string]int{}
+	v.slices = map[Name]map[string]*discoveryv1.EndpointSlice{}
+	v.nodes = map[string]*corev1.Node{}
+	v.policies = map[Name]*networkingv1.NetworkPolicy{}
+	v.restricted = map[Name]*corev1.Service{}
+	v.pods = map[Name]*corev1.Pod{}
+	v.rendered = svcproxy.Services{}
+	v.outdated = map[Name]bool{}
+	v.peers = nil
+	v.balancing = nil
+	v.oversize = map[Name]bool{}
+	v.stale = map[Name]bool{}
+	v.spaces = map[string]bool{}
+	v.clean = false
+	v.balancers = map[Name]*corev1.Service{}
+	v.ranges = map[string][]netip.Prefix{}
 	v.settings = settings.Default()
 }
 
@@ -90,8 +101,10 @@ type Change struct{ Network, Proxy, Records, Policies bool }
 
 // Add adds another change to c.
 func (c *Change) Add(other Change) {
-	c.Network, c.Proxy = c.Network || other.Network, c.Proxy || other.Proxy
-	c.Records, c.Policies = c.Records || other.Records, c.Policies || other.Policies
+	c.Network = c.Network || other.Network
+	c.Proxy = c.Proxy || other.Proxy
+	c.Records = c.Records || other.Records
+	c.Policies = c.Policies || other.Policies
 }
 
 // Put adds or replaces an object. The pods are the node's own, with the status that they have on the
@@ -106,7 +119,8 @@ func (v *View) Put(obj api.Object) Change {
 	case *corev1.Node:
 		changed := v.putNode(o)
 		if changed {
-			v.peers, v.balancing = nil, nil
+			v.peers = nil
+			v.balancing = nil
 		}
 		return Change{Network: changed, Proxy: changed}
 	case *corev1.Namespace:
@@ -138,7 +152,8 @@ func (v *View) Delete(key api.Key) Change {
 		return Change{Proxy: true, Records: true}
 	case "nodes":
 		delete(v.nodes, key.Name)
-		v.peers, v.balancing = nil, nil
+		v.peers = nil
+		v.balancing = nil
 		return Change{Network: true, Proxy: true}
 	case "namespaces":
 		v.deleteNamespace(key.Name)
@@ -160,7 +175,9 @@ func (v *View) Delete(key api.Key) Change {
 }
 
 func (v *View) setSettings(s settings.Settings) Change {
-	v.settings, v.peers, v.balancing = s, nil, nil
+	v.settings = s
+	v.peers = nil
+	v.balancing = nil
 	return Change{Network: true, Proxy: true}
 }
 
@@ -169,11 +186,14 @@ func (v *View) putService(s *corev1.Service) bool {
 	n := Name{s.Namespace, s.Name}
 	v.touch(n)
 	v.services[n] = s
-	if delete(v.balancers, n); s.Spec.Type == corev1.ServiceTypeLoadBalancer && proxied(s) {
-		v.balancers[n], v.balancing = s, nil
+	delete(v.balancers, n)
+	if s.Spec.Type == corev1.ServiceTypeLoadBalancer && proxied(s) {
+		v.balancers[n] = s
+		v.balancing = nil
 	}
 	was := v.restricted[n] != nil
-	if delete(v.restricted, n); len(sourceRanges(s)) > 0 {
+	delete(v.restricted, n)
+	if len(sourceRanges(s)) > 0 {
 		v.restricted[n] = s
 	}
 	return was || v.restricted[n] != nil
@@ -192,7 +212,8 @@ func (v *View) deleteService(namespace, name string) bool {
 
 // touch marks everything that is derived from a service as outdated.
 func (v *View) touch(n Name) {
-	v.outdated[n], v.stale[n] = true, true
+	v.outdated[n] = true
+	v.stale[n] = true
 	if v.balancers[n] != nil {
 		v.balancing = nil
 	}
@@ -227,7 +248,8 @@ func (v *View) deleteSlice(namespace, name string) {
 	delete(v.owners, Name{namespace, name})
 	n := Name{namespace, owner}
 	v.releaseEndpoints(v.slices[n][name])
-	if delete(v.slices[n], name); len(v.slices[n]) == 0 {
+	delete(v.slices[n], name)
+	if len(v.slices[n]) == 0 {
 		delete(v.slices, n)
 	}
 	v.touch(n)
@@ -236,7 +258,8 @@ func (v *View) deleteSlice(namespace, name string) {
 func (v *View) countEndpoints(s *discoveryv1.EndpointSlice, by int) {
 	for i := range s.Endpoints {
 		for _, a := range s.Endpoints[i].Addresses {
-			if v.endpoints[a] += by; v.endpoints[a] == 0 {
+			v.endpoints[a] += by
+			if v.endpoints[a] == 0 {
 				delete(v.endpoints, a)
 			}
 		}

@@ -534,7 +534,8 @@ func TestAddresses(t *testing.T) {
 		for node := range v.nodes {
 			v.node = node
 			rank := v.rank(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}))
-			if ranks[rank] = true; rank == 0 {
+			ranks[rank] = true
+			if rank == 0 {
 				first[node]++
 			}
 		}

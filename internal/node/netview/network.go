@@ -25,7 +25,8 @@ func (v *View) Network(base network.Config) (network.Config, bool) {
 	if self == nil {
 		return cfg, false
 	}
-	cfg.PodCIDRs, cfg.Clients = prefixes(self), v.settings.PodNetworkClients.Prefixes()
+	cfg.PodCIDRs = prefixes(self)
+	cfg.Clients = v.settings.PodNetworkClients.Prefixes()
 	cfg.Peers, _ = v.networkPeers()
 	return cfg, len(cfg.PodCIDRs) > 0
 }
@@ -39,7 +40,8 @@ func (v *View) UnroutedNodes() map[string]string {
 // networkPeers returns the other nodes, sorted by name. Two nodes with the same range would stop the pod network of all
 // nodes, so a range stays with this node, or else with the first node that has it.
 func (v *View) networkPeers() (peers []network.Peer, unrouted map[string]string) {
-	owners, unrouted := map[netip.Prefix]string{}, map[string]string{}
+	owners := map[netip.Prefix]string{}
+	unrouted = map[string]string{}
 	for _, r := range v.PodRanges() {
 		owners[r] = v.node
 	}
@@ -55,7 +57,8 @@ func (v *View) networkPeers() (peers []network.Peer, unrouted map[string]string)
 					"delete one of the two Node objects, so that the node registers with a new range", v.node, name, r, owner)
 				continue
 			}
-			owners[r], p.PodCIDRs = name, append(p.PodCIDRs, r)
+			owners[r] = name
+			p.PodCIDRs = append(p.PodCIDRs, r)
 		}
 		peers = append(peers, p)
 	}
@@ -161,7 +164,8 @@ func serviceVars(s *corev1.Service) []corev1.EnvVar {
 		}
 	}
 	for i, p := range s.Spec.Ports {
-		port, proto := strconv.Itoa(int(p.Port)), strings.ToLower(string(p.Protocol))
+		port := strconv.Itoa(int(p.Port))
+		proto := strings.ToLower(string(p.Protocol))
 		url := proto + "://" + net.JoinHostPort(ip, port)
 		if i == 0 {
 			out = append(out, corev1.EnvVar{Name: prefix + "_PORT", Value: url})

@@ -44,7 +44,8 @@ func (v *View) Proxy(local svcproxy.Config) svcproxy.Config {
 // render brings rendered up to date.
 func (v *View) render() {
 	for n := range v.outdated {
-		if delete(v.oversize, n); v.services[n] != nil && v.oversized(v.services[n]) {
+		delete(v.oversize, n)
+		if v.services[n] != nil && v.oversized(v.services[n]) {
 			v.oversize[n] = true
 		}
 		if s := v.services[n]; s != nil && proxied(s) {
@@ -70,7 +71,8 @@ func proxied(s *corev1.Service) bool {
 // healthChecks counts the ready endpoints on this node for each service with a healthCheckNodePort.
 func (v *View) healthChecks(cfg *svcproxy.Config) (out []svcproxy.HealthCheck) {
 	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
-		port, s := v.balancers[n].Spec.HealthCheckNodePort, v.rendered.Get(n.String())
+		port := v.balancers[n].Spec.HealthCheckNodePort
+		s := v.rendered.Get(n.String())
 		if port == 0 || len(s.ClusterIPs) == 0 {
 			continue
 		}
@@ -283,7 +285,8 @@ func (v *View) hostPorts() []svcproxy.HostPort {
 				targets := own
 				if a, err := netip.ParseAddr(port.HostIP); err == nil {
 					i := max(0, slices.IndexFunc(own, func(o netip.Addr) bool { return o.Is4() == a.Is4() }))
-					if targets = own[i : i+1]; !a.IsUnspecified() {
+					targets = own[i : i+1]
+					if !a.IsUnspecified() {
 						h.Address = a
 					}
 				}

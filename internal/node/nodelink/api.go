@@ -58,7 +58,8 @@ func (l *Link) Identify(ctx context.Context, certificate []byte) (authentication
 		return u, err
 	}
 	resp, err := wherryv1.NewClusterClient(conn).Identify(ctx, &wherryv1.IdentifyRequest{Certificate: certificate})
-	u.Username, u.Groups = resp.GetUser(), resp.GetGroups()
+	u.Username = resp.GetUser()
+	u.Groups = resp.GetGroups()
 	return u, apierr.FromGRPC(err)
 }
 

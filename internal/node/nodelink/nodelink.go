@@ -158,7 +158,8 @@ func (l *Link) Know(addresses []string, revision uint64) {
 			l.cfg.Members = append(l.cfg.Members, a)
 		}
 	}
-	l.revision, l.held = revision, revision > 0
+	l.revision = revision
+	l.held = revision > 0
 }
 
 // Run maintains a session with every member until ctx ends.
@@ -330,6 +331,8 @@ func (l *Link) apply(u Update) {
 	case !u.Full && !l.held:
 		return // a difference from a state that this node never had
 	}
-	l.revision, l.held, l.synced = u.Revision, true, l.synced || u.Full
+	l.revision = u.Revision
+	l.held = true
+	l.synced = l.synced || u.Full
 	l.cfg.Handler.Apply(u)
 }

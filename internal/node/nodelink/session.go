@@ -297,7 +297,8 @@ func (l *Link) heartbeat(sequence uint64) *wherryv1.SessionRequest {
 	}
 	if l.cfg.Applied != nil {
 		applied, problem := l.cfg.Applied()
-		h.Applied, h.Problem = applied, strings.ToValidUTF8(fmt.Sprintf("%.*s", maxProblem, problem), "?")
+		h.Applied = applied
+		h.Problem = strings.ToValidUTF8(fmt.Sprintf("%.*s", maxProblem, problem), "?")
 	}
 	return &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: h}}
 }
@@ -376,7 +377,8 @@ func (l *Link) enter(se *session, leader bool) bool {
 	l.mu.Lock()
 	l.live[se.addr] = se
 	if l.primary == nil {
-		l.primary, l.led = se, false
+		l.primary = se
+		l.led = false
 	}
 	l.wakeLocked()
 	l.mu.Unlock()
@@ -391,7 +393,8 @@ func (l *Link) lead(se *session, leader bool) bool {
 	defer l.mu.Unlock()
 	switch {
 	case leader && (l.primary != se || !l.led):
-		l.primary, l.led = se, true
+		l.primary = se
+		l.led = true
 		l.wakeLocked()
 	case !leader && l.primary == se:
 		l.led = false
@@ -406,7 +409,8 @@ func (l *Link) leave(se *session) {
 		delete(l.live, se.addr)
 	}
 	if l.primary == se {
-		l.primary, l.led = nil, false
+		l.primary = nil
+		l.led = false
 		for _, other := range l.live {
 			l.primary = other
 			break

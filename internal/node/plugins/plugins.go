@@ -205,7 +205,8 @@ func (w *watcher) register(ctx context.Context, socket string) (leave func(), er
 	if err != nil {
 		return nil, fmt.Errorf("ask for the plug-in's name: %w", err)
 	}
-	name, endpoint := info.GetName(), info.GetEndpoint()
+	name := info.GetName()
+	endpoint := info.GetEndpoint()
 	endpoint = cmp.Or(endpoint, socket)
 	handler := w.handlers[info.GetType()]
 	if handler == nil {

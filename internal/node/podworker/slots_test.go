@@ -39,10 +39,12 @@ func TestHangingStartsDelayOnlyTheirNamespace(t *testing.T) {
 			t.Fatalf("after %v: %v", time.Since(began), err)
 		}
 		release()
-		if time.Sleep(3 * slowStart); hanging.Load() != 2 {
+		time.Sleep(3 * slowStart)
+		if hanging.Load() != 2 {
 			t.Errorf("a namespace has %d starts at the same time", hanging.Load())
 		}
-		if starts.Wait(); len(s.node)+len(s.namespaces) > 0 {
+		starts.Wait()
+		if len(s.node)+len(s.namespaces) > 0 {
 			t.Errorf("left: %d slots, %v", len(s.node), s.namespaces)
 		}
 	})

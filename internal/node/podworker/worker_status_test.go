@@ -344,7 +344,8 @@ func TestRuntimeFails(t *testing.T) {
 		b.kill()
 		b.hook = func(r runtime.Runtime) runtime.Runtime {
 			fail := func() error {
-				if times--; times >= 0 {
+				times--
+				if times >= 0 {
 					return errors.New("it is ill")
 				}
 				return nil

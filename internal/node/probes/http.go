@@ -38,7 +38,8 @@ func (h HTTP) URL() string {
 	if err != nil { // a path that does not parse is sent unchanged
 		u = &url.URL{Path: h.Path}
 	}
-	u.Scheme, u.Host = h.Scheme, net.JoinHostPort(h.Host, strconv.Itoa(h.Port))
+	u.Scheme = h.Scheme
+	u.Host = net.JoinHostPort(h.Host, strconv.Itoa(h.Port))
 	return u.String()
 }
 

@@ -68,7 +68,9 @@ func Run(ctx context.Context, cfg Config, started time.Time, check Check, report
 		return
 	}
 	var row counter
-	first, eager, extra := time.Now(), cfg.Eager, false
+	first := time.Now()
+	eager := cfg.Eager
+	extra := false
 	for due := first; ; {
 		began := time.Now()
 		limited, cancel := context.WithTimeout(ctx, cfg.Timeout)
@@ -83,8 +85,10 @@ func Run(ctx context.Context, cfg Config, started time.Time, check Check, report
 			report(Outcome{Result: result, Output: output, Took: took, Settled: row.settled(cfg, result)})
 			due = began.Add(cfg.Period)
 		}
-		wait, pause := time.Until(due), extraPause(time.Since(first), took)
-		if extra = eager && pause+took < wait; extra {
+		wait := time.Until(due)
+		pause := extraPause(time.Since(first), took)
+		extra = eager && pause+took < wait
+		if extra {
 			wait = pause
 		}
 		if !wake.Sleep(ctx, wait) {
@@ -115,7 +119,8 @@ func (c *counter) settled(cfg Config, r Result) bool {
 		r = Success
 	}
 	if r != c.last {
-		c.last, c.n = r, 0
+		c.last = r
+		c.n = 0
 	}
 	c.n++
 	if r == Failure {

@@ -35,7 +35,8 @@ type step struct {
 
 // plan divides the period. Critical pods also get the time that ordinary ones do not use.
 func plan(cfg Config, pods []Pod) []step {
-	ordinary, critical := step{by: cfg.Period - cfg.Critical}, step{by: cfg.Period}
+	ordinary := step{by: cfg.Period - cfg.Critical}
+	critical := step{by: cfg.Period}
 	for _, p := range pods {
 		if p.Critical {
 			critical.pods = append(critical.pods, p)

@@ -28,21 +28,24 @@ func (m *Meter) Deleted(ctx context.Context, cgroup, dir string, inRoot bool) (D
 	var sum Disk
 	seen := map[[2]uint64]bool{}
 	for pid := range strings.FieldsSeq(pids) {
-		process, devices := beneath.Join("/proc", pid), []uint64{deviceOf(disk)}
+		process := beneath.Join("/proc", pid)
+		devices := []uint64{deviceOf(disk)}
 		if root, err := statCached(beneath.Join(process, "root")); err == nil && inRoot {
 			devices = append(devices, deviceOf(root))
 		}
 		for _, links := range []string{beneath.Join(process, "fd"), beneath.Join(process, "map_files")} {
 			entries, _ := os.ReadDir(links)
 			for _, e := range entries {
-				if sum.Incomplete = limited.Err() != nil; sum.Incomplete {
+				sum.Incomplete = limited.Err() != nil
+				if sum.Incomplete {
 					return sum, ctx.Err()
 				}
 				st, err := statCached(beneath.Join(links, e.Name()))
 				id := [2]uint64{deviceOf(st), st.Ino}
 				if err == nil && st.Nlink == 0 && slices.Contains(devices, id[0]) && !seen[id] {
 					seen[id] = true
-					sum.Bytes, sum.Inodes = sum.Bytes+int64(st.Blocks)*512, sum.Inodes+1
+					sum.Bytes = sum.Bytes + int64(st.Blocks)*512
+					sum.Inodes = sum.Inodes + 1
 				}
 			}
 		}

@@ -78,7 +78,8 @@ func (r *Reader) Details(path string) (Details, error) {
 	}
 	if !r.cpu.v2 {
 		ticks := r.cpu.optional(path, "cpuacct.stat")
-		d.User, d.System = field(ticks, "user")*tick, field(ticks, "system")*tick
+		d.User = field(ticks, "user") * tick
+		d.System = field(ticks, "system") * tick
 	}
 	if r.memory.v2 {
 		d.Peak = number(r.memory.optional(path, "memory.peak"))
@@ -86,7 +87,8 @@ func (r *Reader) Details(path string) (Details, error) {
 		d.Peak = number(r.memory.optional(path, "memory.max_usage_in_bytes"))
 		d.OOMKills = field(r.memory.optional(path, "memory.oom_control"), "oom_kill")
 	}
-	d.Threads, d.MaxThreads = number(r.pids.optional(path, "pids.current")), number(r.pids.optional(path, "pids.max"))
+	d.Threads = number(r.pids.optional(path, "pids.current"))
+	d.MaxThreads = number(r.pids.optional(path, "pids.max"))
 	if r.io.v2 {
 		d.IO = parseIO(r.io.optional(path, "io.stat"))
 	} else if bytes := r.io.optional(path, "blkio.throttle.io_service_bytes_recursive"); strings.Contains(bytes, ":") {
@@ -98,32 +100,44 @@ func (r *Reader) Details(path string) (Details, error) {
 // readCPU adds the times and the limit. stat is cpu.stat if it was read already.
 func (r *Reader) readCPU(d *Details, path, stat string) {
 	if r.cpu.v2 {
-		d.User, d.System = field(stat, "user_usec")*1000, field(stat, "system_usec")*1000
+		d.User = field(stat, "user_usec") * 1000
+		d.System = field(stat, "system_usec") * 1000
 	}
 	if r.quota.v2 {
 		quota, period, _ := strings.Cut(r.quota.optional(path, "cpu.max"), " ")
-		d.Quota, d.Period, d.ThrottledTime = number(quota), number(period), field(stat, "throttled_usec")*1000
+		d.Quota = number(quota)
+		d.Period = number(period)
+		d.ThrottledTime = field(stat, "throttled_usec") * 1000
 	} else {
 		d.Quota = number(r.quota.optional(path, "cpu.cfs_quota_us"))
 	}
 	if !r.quota.v2 && d.Quota > 0 {
 		stat = r.quota.optional(path, "cpu.stat")
-		d.Period, d.ThrottledTime = number(r.quota.optional(path, "cpu.cfs_period_us")), field(stat, "throttled_time")
+		d.Period = number(r.quota.optional(path, "cpu.cfs_period_us"))
+		d.ThrottledTime = field(stat, "throttled_time")
 	}
-	d.Periods, d.Throttled = field(stat, "nr_periods"), field(stat, "nr_throttled")
+	d.Periods = field(stat, "nr_periods")
+	d.Throttled = field(stat, "nr_throttled")
 }
 
 func (r *Reader) readMemory(d *Details, path, stat string) {
 	file := func(name string) string { return r.memory.optional(path, name) }
 	if r.memory.v2 {
-		d.RSS, d.Cache, d.Mapped = field(stat, "anon"), field(stat, "file"), field(stat, "file_mapped")
-		d.Faults, d.MajorFaults = field(stat, "pgfault"), field(stat, "pgmajfault")
-		d.Swap, d.Limit = number(file("memory.swap.current")), number(file("memory.max"))
+		d.RSS = field(stat, "anon")
+		d.Cache = field(stat, "file")
+		d.Mapped = field(stat, "file_mapped")
+		d.Faults = field(stat, "pgfault")
+		d.MajorFaults = field(stat, "pgmajfault")
+		d.Swap = number(file("memory.swap.current"))
+		d.Limit = number(file("memory.max"))
 		d.OOMKills = field(file("memory.events"), "oom_kill")
 		return
 	}
-	d.RSS, d.Cache, d.Mapped = field(stat, "total_rss"), field(stat, "total_cache"), field(stat, "total_mapped_file")
-	d.Faults, d.MajorFaults = field(stat, "total_pgfault"), field(stat, "total_pgmajfault")
+	d.RSS = field(stat, "total_rss")
+	d.Cache = field(stat, "total_cache")
+	d.Mapped = field(stat, "total_mapped_file")
+	d.Faults = field(stat, "total_pgfault")
+	d.MajorFaults = field(stat, "total_pgmajfault")
 	d.Swap = field(stat, "total_swap")
 	if limit := number(file("memory.limit_in_bytes")); limit < noLimit {
 		d.Limit = limit
@@ -162,7 +176,8 @@ func parseIO(text string) (out []IO) {
 func parseBlkio(bytes, operations string) (out []IO) {
 	for line := range strings.Lines(bytes) {
 		if device, _, ok := strings.Cut(line, " Read "); ok {
-			r, w := device+" Read", device+" Write"
+			r := device + " Read"
+			w := device + " Write"
 			if counters := (IO{device, field(operations, r), field(operations, w), field(bytes, r), field(bytes, w)}); counters.Reads+counters.Writes > 0 {
 				out = append(out, counters)
 			}
@@ -215,9 +230,12 @@ func ReadHost() (Host, error) {
 	if err != nil {
 		return h, err
 	}
-	h.Threads, h.MaxThreads = uint64(tasks.Used), uint64(tasks.Limit)
+	h.Threads = uint64(tasks.Used)
+	h.MaxThreads = uint64(tasks.Limit)
 	vm := optional("/proc", "vmstat")
-	h.Faults, h.MajorFaults, h.OOMKills = field(vm, "pgfault"), field(vm, "pgmajfault"), field(vm, "oom_kill")
+	h.Faults = field(vm, "pgfault")
+	h.MajorFaults = field(vm, "pgmajfault")
+	h.OOMKills = field(vm, "oom_kill")
 	h.Pressure = pressures(func(resource string) string { return optional("/proc/pressure", resource) })
 	return h, nil
 }

@@ -71,7 +71,8 @@ func TestTooDeepIsIncomplete(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := walk{device: st.Dev}
-	if w.add(t.Context(), root, maxDepth); !w.Incomplete || w.Inodes != 1 {
+	w.add(t.Context(), root, maxDepth)
+	if !w.Incomplete || w.Inodes != 1 {
 		t.Errorf("got %+v, want one inode and Incomplete", w.Disk)
 	}
 }

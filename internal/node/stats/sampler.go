@@ -37,12 +37,14 @@ type Sampler struct {
 func (s *Sampler) Take(all []Reading) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	last, rates := make(map[string]Usage, len(all)), make(map[string]Rate, len(all))
+	last := make(map[string]Usage, len(all))
+	rates := make(map[string]Rate, len(all))
 	for _, r := range all {
 		last[r.ID] = r.Usage
 		from, ok := s.last[r.ID]
 		if !ok && !r.Since.IsZero() && r.Time.Sub(r.Since) >= FirstWindow {
-			from, ok = Usage{Time: r.Since}, true
+			from = Usage{Time: r.Since}
+			ok = true
 		}
 		window := r.Time.Sub(from.Time)
 		if !ok || window <= 0 || r.CPU < from.CPU {
@@ -53,7 +55,8 @@ func (s *Sampler) Take(all []Reading) {
 			NanoCores: uint64(float64(r.CPU-from.CPU) / window.Seconds()),
 		}
 	}
-	s.last, s.rates = last, rates
+	s.last = last
+	s.rates = rates
 }
 
 // Rate returns the latest rate for an ID. ok is false if there are not enough readings yet.

@@ -102,11 +102,14 @@ func (r *Reader) usage(path string) (u Usage, cpuStat, memoryStat string, err er
 	} else {
 		u.CPU = number(file(r.cpu, "cpuacct.usage", ""))
 	}
-	total, inactive := "memory.usage_in_bytes", "total_inactive_file"
+	total := "memory.usage_in_bytes"
+	inactive := "total_inactive_file"
 	if r.memory.v2 {
-		total, inactive = "memory.current", "inactive_file"
+		total = "memory.current"
+		inactive = "inactive_file"
 	}
-	u.Memory, memoryStat = number(file(r.memory, total, "")), file(r.memory, "memory.stat", inactive)
+	u.Memory = number(file(r.memory, total, ""))
+	memoryStat = file(r.memory, "memory.stat", inactive)
 	u.WorkingSet = u.Memory - min(field(memoryStat, inactive), u.Memory)
 	if err != nil {
 		err = fmt.Errorf("read cgroup %s: %w", path, err)
@@ -134,16 +137,24 @@ func machine(proc string) (h Host, err error) {
 	if len(f) < 9 {
 		return h, fmt.Errorf("read the machine's processor time: %s/stat begins with %q", proc, first)
 	}
-	h.User, h.System = (number(f[1])+number(f[2]))*tick, (number(f[3])+number(f[6])+number(f[7]))*tick
-	h.CPU, h.Booted = h.User+h.System+number(f[8])*tick, time.Unix(int64(field(stat, "btime")), 0)
+	h.User = (number(f[1]) + number(f[2])) * tick
+	h.System = (number(f[3]) + number(f[6]) + number(f[7])) * tick
+	h.CPU = h.User + h.System + number(f[8])*tick
+	h.Booted = time.Unix(int64(field(stat, "btime")), 0)
 	info, err := read(filepath.Join(proc, "meminfo"))
 	if err != nil {
 		return h, fmt.Errorf("read the machine's memory: %w", err)
 	}
 	size := func(key string) uint64 { return field(info, key+":") << 10 }
-	h.Limit, h.Available, h.SwapFree = size("MemTotal"), size("MemAvailable"), size("SwapFree")
-	h.Memory, h.WorkingSet, h.Swap = h.Limit-size("MemFree"), h.Limit-h.Available, size("SwapTotal")-h.SwapFree
-	h.RSS, h.Cache, h.Mapped = size("AnonPages"), size("Cached"), size("Mapped")
+	h.Limit = size("MemTotal")
+	h.Available = size("MemAvailable")
+	h.SwapFree = size("SwapFree")
+	h.Memory = h.Limit - size("MemFree")
+	h.WorkingSet = h.Limit - h.Available
+	h.Swap = size("SwapTotal") - h.SwapFree
+	h.RSS = size("AnonPages")
+	h.Cache = size("Cached")
+	h.Mapped = size("Mapped")
 	return h, nil
 }
 
@@ -188,7 +199,8 @@ func readFile(dir int, name string, atOnce bool) (string, error) {
 		} else if err != nil {
 			return "", &fs.PathError{Op: "read", Path: name, Err: err}
 		}
-		if text.Write(buffer[:n]); n == 0 || atOnce && n < len(buffer)/2 {
+		text.Write(buffer[:n])
+		if n == 0 || atOnce && n < len(buffer)/2 {
 			break
 		}
 	}

@@ -244,7 +244,8 @@ func describeDrivers(node *corev1.Node, drivers []csi.Info) driverDescription {
 		}},
 		Spec: storagev1.CSINodeSpec{Drivers: []storagev1.CSINodeDriver{}},
 	}, node: nodeMeta{Labels: map[string]string{}, Annotations: map[string]string{}}}
-	labels, ids := maps.Clone(node.Labels), map[string]string{}
+	labels := maps.Clone(node.Labels)
+	ids := map[string]string{}
 	if labels == nil {
 		labels = map[string]string{}
 	}
@@ -258,7 +259,8 @@ func describeDrivers(node *corev1.Node, drivers []csi.Info) driverDescription {
 		}
 		for _, k := range keys {
 			if _, ok := labels[k]; !ok {
-				labels[k], d.node.Labels[k] = driver.Topology[k], driver.Topology[k]
+				labels[k] = driver.Topology[k]
+				d.node.Labels[k] = driver.Topology[k]
 			}
 		}
 		entry := storagev1.CSINodeDriver{Name: driver.Name, NodeID: driver.NodeID, TopologyKeys: keys}

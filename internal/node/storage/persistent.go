@@ -23,15 +23,22 @@ func Persistent(pv *corev1.PersistentVolume) (*volumes.Persistent, error) {
 	}
 	switch {
 	case pv.Spec.Local != nil:
-		p.Driver, p.Handle = local.PathsName, pv.Spec.Local.Path
+		p.Driver = local.PathsName
+		p.Handle = pv.Spec.Local.Path
 		if kind := pv.Spec.Local.FSType; kind != nil {
 			p.FSType = *kind
 		}
 	case pv.Spec.NFS != nil:
-		p.Driver, p.Attributes, p.ReadOnly = nfs.Name, NFSAttributes(pv.Spec.NFS), pv.Spec.NFS.ReadOnly
+		p.Driver = nfs.Name
+		p.Attributes = NFSAttributes(pv.Spec.NFS)
+		p.ReadOnly = pv.Spec.NFS.ReadOnly
 	case pv.Spec.CSI != nil:
 		s := pv.Spec.CSI
-		p.Driver, p.Handle, p.Attributes, p.FSType, p.ReadOnly = s.Driver, s.VolumeHandle, s.VolumeAttributes, s.FSType, s.ReadOnly
+		p.Driver = s.Driver
+		p.Handle = s.VolumeHandle
+		p.Attributes = s.VolumeAttributes
+		p.FSType = s.FSType
+		p.ReadOnly = s.ReadOnly
 	default:
 		return nil, fmt.Errorf(
 			"volume %s has a type for which Kubernetes has CSI drivers: install the driver and create the volume with spec.csi", pv.Name)

@@ -53,7 +53,8 @@ func quantity(bytes int64) *resource.Quantity {
 // reportRemoval logs and records each removal of a volume's data. The Event is about the volume, since the claim's
 // namespace may be gone.
 func (s *Storage) reportRemoval(stored local.Stored, why local.Reason) {
-	v, kind := Described(stored), corev1.EventTypeWarning
+	v := Described(stored)
+	kind := corev1.EventTypeWarning
 	if why == local.Expired || why == local.Purged {
 		kind = corev1.EventTypeNormal
 	}

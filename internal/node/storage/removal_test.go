@@ -99,7 +99,8 @@ func TestReclaim(t *testing.T) {
 
 	twin := retained.DeepCopy() // another object for the same data
 	twin.Name, twin.Spec.PersistentVolumeReclaimPolicy = "twin", corev1.PersistentVolumeReclaimDelete
-	if remove(twin); !own.Has(retained.Name) || s.DiscardVolume(t.Context(), retained) == nil {
+	remove(twin)
+	if !own.Has(retained.Name) || s.DiscardVolume(t.Context(), retained) == nil {
 		t.Error("the data of an existing volume were removed")
 	}
 

@@ -42,10 +42,13 @@ func volumeStats(now metav1.Time, name string, claim statsapi.PVCReference, s vo
 	number := func(n int64) *uint64 { return new(uint64(max(n, 0))) }
 	out := statsapi.FsStats{Time: now, CapacityBytes: number(s.Capacity)}
 	if s.Available+s.Used > 0 { // devices have only a size
-		out.AvailableBytes, out.UsedBytes = number(s.Available), number(s.Used)
+		out.AvailableBytes = number(s.Available)
+		out.UsedBytes = number(s.Used)
 	}
 	if s.Inodes > 0 {
-		out.Inodes, out.InodesFree, out.InodesUsed = number(s.Inodes), number(s.InodesFree), number(s.InodesUsed)
+		out.Inodes = number(s.Inodes)
+		out.InodesFree = number(s.InodesFree)
+		out.InodesUsed = number(s.InodesUsed)
 	}
 	return statsapi.VolumeStats{FsStats: out, Name: name, PVCRef: &claim}
 }

@@ -34,7 +34,8 @@ func (s *Storage) Run(ctx context.Context) {
 	var reminded reminder
 	for tick := time.Tick(volumesEvery); wake.Wait(ctx, s.volumesChanged, tick); {
 		s.mu.Lock()
-		grown, deleted := grownClaims(s.objects), deletedVolumes(s.objects, s.cfg.Node)
+		grown := grownClaims(s.objects)
+		deleted := deletedVolumes(s.objects, s.cfg.Node)
 		if !s.synced { // a volume may have been restored since the checkpoint was written
 			deleted = nil
 		}

@@ -232,7 +232,8 @@ func (c columns) files(fs stats.Filesystem) {
 		func(io stats.IO) uint64 { return io.ReadBytes })
 	traffic(telemetry.Counter("container_fs_writes_bytes_total", labelsOfDevice, "Bytes written to a block device."),
 		func(io stats.IO) uint64 { return io.WriteBytes })
-	measured, own := c.where(func(r row) bool { return r.disk != nil }), device(fs.Device)
+	measured := c.where(func(r row) bool { return r.disk != nil })
+	own := device(fs.Device)
 	measured.each(telemetry.Gauge("container_fs_usage_bytes", labelsOfDevice,
 		"Size of a container's writable layer. For the machine: used space of the file system with noded's data."),
 		func(r row) float64 { return float64(r.disk.Bytes) }, own)

@@ -74,9 +74,11 @@ func (m *Meter) Record(ctx context.Context) {
 func (m *Meter) sample(ctx context.Context, s snapshot) (map[subject]sample, []*wherryv1.ClaimUsage) {
 	ctx, cancel := context.WithTimeout(ctx, claimsTimeout)
 	defer cancel()
-	samples, next := map[subject]sample{}, map[string]counters{}
+	samples := map[subject]sample{}
+	next := map[string]counters{}
 	add := func(of subject, cgroup string, started time.Time, d stats.Details, links []stats.Interface, disk uint64) {
-		now, before := counters{at: d.Time, cpu: d.CPU}, cmp.Or(m.history.counters[cgroup], counters{at: started})
+		now := counters{at: d.Time, cpu: d.CPU}
+		before := cmp.Or(m.history.counters[cgroup], counters{at: started})
 		for _, l := range links { // the busiest interface, since bridges and tunnels repeat its traffic
 			now.network = max(now.network, l.Received.Bytes+l.Sent.Bytes)
 		}
@@ -87,7 +89,8 @@ func (m *Meter) sample(ctx context.Context, s snapshot) (map[subject]sample, []*
 			return float64(now-min(now, was)) / max(d.Time.Sub(before.at).Seconds(), 1)
 		}
 		sum := samples[of]
-		next[cgroup], samples[of] = now, sample{sum[0] + rate(now.cpu, before.cpu)/1e9, sum[1] + float64(max(d.WorkingSet, 1)),
+		next[cgroup] = now
+		samples[of] = sample{sum[0] + rate(now.cpu, before.cpu)/1e9, sum[1] + float64(max(d.WorkingSet, 1)),
 			sum[2] + float64(disk), sum[3] + rate(now.network, before.network)}
 	}
 	add(subject{}, Root, s.host.Booted, s.host.Details, s.network, s.fs.Used)
@@ -123,7 +126,8 @@ func percent(used, free *uint64) int32 {
 func (h *history) add(samples map[subject]sample, claims []*wherryv1.ClaimUsage) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.minute++; h.rings == nil {
+	h.minute++
+	if h.rings == nil {
 		h.rings = map[subject]*ring{{}: {}}
 	}
 	for of := range samples {
@@ -172,7 +176,9 @@ func (h *history) makeRoomLocked(running map[subject]sample) bool {
 
 // History returns the usage of a workload, or of the node for any other request, and the fill levels of all claims.
 func (m *Meter) History(request *wherryv1.GetHistoryRequest) *wherryv1.GetHistoryResponse {
-	h, of, out := &m.history, subject{}, &wherryv1.History{}
+	h := &m.history
+	of := subject{}
+	out := &wherryv1.History{}
 	if o := request.GetOf(); o.GetNamespace() != "" {
 		of = subject{o.GetKind(), o.GetNamespace(), o.GetName()}
 	}

@@ -53,7 +53,9 @@ func (m *Meter) completeNode(out *statsapi.NodeStats, s snapshot) error {
 		return err
 	}
 	h := s.host
-	out.IO, out.Swap, out.Network = inputOutput(h.Details), swap(h.Details), network(h.Time, s.network)
+	out.IO = inputOutput(h.Details)
+	out.Swap = swap(h.Details)
+	out.Network = network(h.Time, s.network)
 	out.Swap.SwapAvailableBytes = &h.SwapFree
 	out.Rlimit = &statsapi.RlimitStats{
 		Time: metav1.NewTime(h.Time), MaxPID: new(int64(h.MaxThreads)), NumOfRunningProcesses: new(int64(h.Threads)),
@@ -84,7 +86,9 @@ func (m *Meter) pod(p pod) statsapi.PodStats {
 }
 
 func (m *Meter) completePod(ctx context.Context, out *statsapi.PodStats, p pod, fs stats.Filesystem) {
-	out.IO, out.Swap, out.Network = inputOutput(p.Details), swap(p.Details), network(p.Time, p.network)
+	out.IO = inputOutput(p.Details)
+	out.Swap = swap(p.Details)
+	out.Network = network(p.Time, p.network)
 	total := stats.Disk{Time: p.Time}
 	directory := func(dir string, fs stats.Filesystem, counts bool) *statsapi.FsStats {
 		d, ok := m.cfg.Disks.Last(dir)
@@ -92,15 +96,18 @@ func (m *Meter) completePod(ctx context.Context, out *statsapi.PodStats, p pod, 
 			return nil
 		}
 		if counts {
-			total.Bytes, total.Inodes = total.Bytes+d.Bytes, total.Inodes+d.Inodes
+			total.Bytes = total.Bytes + d.Bytes
+			total.Inodes = total.Inodes + d.Inodes
 		}
 		return files(fs, d)
 	}
 	var processes uint64
 	for i, c := range p.containers {
 		containerStats := &out.Containers[i]
-		containerStats.IO, containerStats.Swap = inputOutput(c.Details), swap(c.Details)
-		containerStats.Rootfs, containerStats.Logs = directory(c.Upper, fs, true), directory(p.logsOf(c.Container), fs, true)
+		containerStats.IO = inputOutput(c.Details)
+		containerStats.Swap = swap(c.Details)
+		containerStats.Rootfs = directory(c.Upper, fs, true)
+		containerStats.Logs = directory(p.logsOf(c.Container), fs, true)
 		processes += m.cfg.Cgroups.Processes(c.Cgroup)
 	}
 	for _, v := range p.Spec.Volumes {
@@ -117,7 +124,8 @@ func (m *Meter) completePod(ctx context.Context, out *statsapi.PodStats, p pod, 
 		}
 	}
 	out.VolumeStats = append(out.VolumeStats, m.cfg.Claims(ctx, p.Pod.Pod)...)
-	out.EphemeralStorage, out.ProcessStats = files(fs, total), &statsapi.ProcessStats{ProcessCount: &processes}
+	out.EphemeralStorage = files(fs, total)
+	out.ProcessStats = &statsapi.ProcessStats{ProcessCount: &processes}
 }
 
 func (m *Meter) container(c container) statsapi.ContainerStats {

@@ -22,7 +22,8 @@ func newText(w io.Writer) *text { return &text{Writer: bufio.NewWriterSize(w, 32
 
 // family begins a family.
 func (t *text) family(f telemetry.Family) {
-	t.name, t.header = f.Name, "# HELP "+f.Name+" "+f.Help+"\n# TYPE "+f.Name+" "+f.Type+"\n"
+	t.name = f.Name
+	t.header = "# HELP " + f.Name + " " + f.Help + "\n# TYPE " + f.Name + " " + f.Type + "\n"
 }
 
 // sample writes a value with its labels, which come from labels, and with its time unless that is zero.
@@ -32,7 +33,8 @@ func (t *text) sample(value float64, at time.Time, labels ...string) {
 	separator := byte('{')
 	for _, l := range labels {
 		if l != "" {
-			b, separator = append(append(b, separator), l...), ','
+			b = append(append(b, separator), l...)
+			separator = ','
 		}
 	}
 	if separator == ',' {

@@ -99,7 +99,8 @@ func (m *Meter) Run(ctx context.Context) {
 		}
 		m.mu.Lock()
 		close(m.measured)
-		m.measured, m.rested = nil, time.Now().Add(min(time.Duration(files)*filePause, maxPause))
+		m.measured = nil
+		m.rested = time.Now().Add(min(time.Duration(files)*filePause, maxPause))
 		m.mu.Unlock()
 	}
 }
@@ -109,7 +110,8 @@ func (m *Meter) measureDirectories(ctx context.Context) (files int64, _ error) {
 	for _, p := range pods {
 		for _, dir := range p.directories() {
 			d, failed := m.cfg.Disks.Usage(ctx, dir, diskAge)
-			files, err = files+d.Inodes, cmp.Or(err, failed)
+			files = files + d.Inodes
+			err = cmp.Or(err, failed)
 		}
 	}
 	return files, err

@@ -166,12 +166,14 @@ func TestSlowDirectoriesDoNotHoldUpRequests(t *testing.T) {
 			return pods(ctx)
 		}
 		began := time.Now()
-		if m.awaitDirectories(t.Context()); time.Since(began) != diskWait {
+		m.awaitDirectories(t.Context())
+		if time.Since(began) != diskWait {
 			t.Errorf("waited %v", time.Since(began))
 		}
 		time.Sleep(9*time.Second + 3*filePause) // there are four files
 		m.awaitDirectories(t.Context())
-		if synctest.Wait(); walks != 1 {
+		synctest.Wait()
+		if walks != 1 {
 			t.Error("measured again without a pause")
 		}
 	})

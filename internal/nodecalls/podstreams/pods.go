@@ -102,12 +102,14 @@ func (p *Pods) Exec(stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherry
 	if start == nil {
 		return apierr.BadRequest("the first message must be start")
 	}
-	sub, options := "exec", runtime.Object(&corev1.PodExecOptions{
+	sub := "exec"
+	options := runtime.Object(&corev1.PodExecOptions{
 		Stdin: start.GetStdin(), Stdout: start.GetStdout(), Stderr: start.GetStderr(), TTY: start.GetTty(),
 		Container: start.GetContainer(), Command: start.GetCommand(),
 	})
 	if len(start.GetCommand()) == 0 {
-		sub, options = "attach", &corev1.PodAttachOptions{
+		sub = "attach"
+		options = &corev1.PodAttachOptions{
 			Stdin: start.GetStdin(), Stdout: start.GetStdout(), Stderr: start.GetStderr(), TTY: start.GetTty(),
 			Container: start.GetContainer(),
 		}

@@ -36,7 +36,8 @@ func (r *requests) serve(ctx context.Context) error {
 	transport := &http.Transport{
 		DialContext: func(context.Context, string, string) (net.Conn, error) {
 			conn := r.conn
-			if r.conn = nil; conn != nil {
+			r.conn = nil
+			if conn != nil {
 				return conn, nil
 			}
 			conn, err := r.dial(ctx)
@@ -83,7 +84,9 @@ func (r *requests) pass(ctx context.Context, transport *http.Transport, req *htt
 		}
 	}
 	to := req.WithContext(ctx)
-	to.URL.Scheme, to.URL.Host = "http", "backend" // a placeholder: the transport dials the backend itself
+	// A placeholder: the transport dials the backend itself.
+	to.URL.Scheme = "http"
+	to.URL.Host = "backend"
 	to.RequestURI = ""
 	if _, ok := to.Header["User-Agent"]; !ok {
 		to.Header.Set("User-Agent", "") // keep net/http from adding its default
@@ -114,7 +117,8 @@ func (r *requests) upgraded(resp *http.Response, out *bufio.Writer, in io.Reader
 	if !ok {
 		return errors.New("the upgraded connection is not writable")
 	}
-	resp.Body, resp.ContentLength = http.NoBody, 0
+	resp.Body = http.NoBody
+	resp.ContentLength = 0
 	if err := errors.Join(resp.Write(out), out.Flush()); err != nil {
 		return err
 	}
@@ -132,7 +136,8 @@ func (r *requests) upgraded(resp *http.Response, out *bufio.Writer, in io.Reader
 // refuse answers with a Status, as the HTTP API does. No further request is served.
 func (r *requests) refuse(why error) error {
 	st := apierr.StatusOf(why)
-	st.Kind, st.APIVersion = "Status", "v1"
+	st.Kind = "Status"
+	st.APIVersion = "v1"
 	b, err := json.Marshal(st)
 	if err != nil {
 		return err

@@ -62,7 +62,8 @@ func Send(ctx context.Context, addresses []string, token pki.Token, r *wherryv1.
 func Check(
 	ctx context.Context, addresses []string, token pki.Token, r *wherryv1.CheckJoinRequest,
 ) (answer *wherryv1.CheckJoinResponse, err error) {
-	r.Token, r.Level = token.Presented(), uint32(level.Newest)
+	r.Token = token.Presented()
+	r.Level = uint32(level.Newest)
 	err = first(ctx, addresses, token, func(ctx context.Context, cluster wherryv1.ClusterClient) (err error) {
 		answer, err = cluster.CheckJoin(ctx, r)
 		return err

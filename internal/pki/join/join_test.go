@@ -42,7 +42,8 @@ type electing struct {
 }
 
 func (e *electing) Join(context.Context, *wherryv1.JoinRequest, ...grpc.CallOption) (*wherryv1.JoinResponse, error) {
-	if e.asked++; e.asked <= len(e.errs) {
+	e.asked++
+	if e.asked <= len(e.errs) {
 		return nil, e.errs[e.asked-1]
 	}
 	return &wherryv1.JoinResponse{MemberId: "c2"}, nil

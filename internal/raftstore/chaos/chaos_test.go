@@ -188,7 +188,8 @@ func (c *cluster) restart(s *slot) {
 func (c *cluster) partition(chosen []*slot, alone bool) {
 	side := map[*slot]int{}
 	for i, s := range chosen {
-		if side[s] = 1; alone {
+		side[s] = 1
+		if alone {
 			side[s] = 1 + i
 		}
 	}

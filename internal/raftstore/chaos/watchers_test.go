@@ -84,7 +84,8 @@ func (ws *watchers) took(id int, at *slot, seen Seen) {
 	defer ws.mu.Unlock()
 	next := ws.read[id]
 	for _, e := range seen.Events {
-		if next++; e.Revision != next {
+		next++
+		if e.Revision != next {
 			ws.errs = append(ws.errs, fmt.Errorf("watcher %d on %s got revision %d, want %d", id, at.id, e.Revision, next))
 			next = e.Revision
 		}

@@ -118,7 +118,8 @@ func (s *Log) syncLoop() {
 
 func (s *Log) sync() {
 	s.waitMu.Lock()
-	number, broken := s.writes, s.broken
+	number := s.writes
+	broken := s.broken
 	s.waitMu.Unlock()
 	if broken != nil {
 		return
@@ -195,7 +196,8 @@ func (s *Log) waitFor(up <-chan struct{}, index uint64, counted bool) error {
 				}
 			}
 		}
-		moved, err := s.moved, s.broken
+		moved := s.moved
+		err := s.broken
 		done := len(s.pending) == 0 || s.pending[0].number > until
 		s.waitMu.Unlock()
 		if done || err != nil {
@@ -280,7 +282,8 @@ func (s *Log) toSync(logs []*raft.Log) {
 func (s *Log) keepLocked(l *raft.Log) {
 	if l.Index != s.next {
 		s.dropLocked()
-		s.first, s.next = l.Index, l.Index
+		s.first = l.Index
+		s.next = l.Index
 	}
 	s.cache[l.Index] = l
 	s.next++
@@ -294,7 +297,9 @@ func (s *Log) keepLocked(l *raft.Log) {
 
 func (s *Log) dropLocked() {
 	clear(s.cache)
-	s.first, s.next, s.bytes = 0, 0, 0
+	s.first = 0
+	s.next = 0
+	s.bytes = 0
 }
 
 // GetLog implements raft.LogStore.
@@ -351,5 +356,6 @@ func (s *Log) SinceSnapshot() (bytes, entries uint64) {
 func (s *Log) Snapshotted() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.written, s.entries = 0, 0
+	s.written = 0
+	s.entries = 0
 }

@@ -51,7 +51,8 @@ func (s *Snapshots) check(first, last uint64) error {
 			return err
 		}
 		if err != nil {
-			damaged, why = append(damaged, name), errors.Join(why, err)
+			damaged = append(damaged, name)
+			why = errors.Join(why, err)
 			continue
 		}
 		if err := r.Close(); err != nil {

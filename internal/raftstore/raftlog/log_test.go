@@ -171,7 +171,8 @@ func TestDamage(t *testing.T) {
 			}
 			l, _, err := raftlog.Open(disk, "/log", raftlog.Options{SegmentBytes: 4 << 10})
 			if err != nil {
-				if damaged++; !errors.Is(err, raftlog.ErrDamaged) && !errors.Is(err, raftlog.ErrNewer) ||
+				damaged++
+				if !errors.Is(err, raftlog.ErrDamaged) && !errors.Is(err, raftlog.ErrNewer) ||
 					!strings.Contains(err.Error(), name) {
 					t.Errorf("%s, byte %d: %v", name, at, err)
 				}

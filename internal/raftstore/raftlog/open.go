@@ -32,7 +32,8 @@ func Open(fs FS, dir string, options Options) (*Log, Found, error) {
 }
 
 func (l *Log) open() (found Found, err error) {
-	fs, dir := l.fs, l.dir
+	fs := l.fs
+	dir := l.dir
 	if err = fs.MkdirAll(dir); err != nil {
 		return found, err
 	}
@@ -73,7 +74,8 @@ func (l *Log) open() (found Found, err error) {
 	if err = now.file.Sync(); err != nil {
 		return found, err
 	}
-	if l.prepare(); !torn {
+	l.prepare()
+	if !torn {
 		return found, nil
 	}
 	found.Cut = fmt.Sprintf("%s was truncated at byte %d, after entry %d", now.name, now.end, l.last)
@@ -186,7 +188,8 @@ func (l *Log) rotate(need int64) (err error) {
 			}
 			l.setSynced(old, old.end)
 		}
-		h.seq, h.before = old.seq+1, old.end
+		h.seq = old.seq + 1
+		h.before = old.end
 		if l.last != 0 {
 			h.follows = l.last + 1
 		}

@@ -117,7 +117,8 @@ func openSegment(fs FS, dir, name string, seq uint64) (s *segment, err error) {
 	if s.seq != seq {
 		return nil, fmt.Errorf("%w: its header names segment %s", ErrDamaged, segmentName(s.seq))
 	}
-	s.end, s.synced = headBytes, headBytes
+	s.end = headBytes
+	s.synced = headBytes
 	return s, nil
 }
 

@@ -69,7 +69,8 @@ func (s *Stable) open(fs FS, path string, must bool) (err error) {
 		if err != nil {
 			reason = err
 		} else if number >= s.number {
-			s.number, s.values = number, values
+			s.number = number
+			s.values = values
 		}
 	}
 	if s.number == 0 {

@@ -9,7 +9,8 @@ import (
 func (l *Log) truncateIndex(index uint64) {
 	if index <= l.first {
 		index = 0 // entries before the first are already removed; clear all segments
-		l.first, l.last = 0, 0
+		l.first = 0
+		l.last = 0
 	} else {
 		l.last = min(l.last, index-1)
 	}

@@ -33,7 +33,8 @@ func (l *Log) sync() error {
 	l.syncing.Lock()
 	defer l.syncing.Unlock()
 	l.mu.RLock()
-	s, end := l.current(), l.current().end
+	s := l.current()
+	end := l.current().end
 	done := s.synced >= end
 	l.mu.RUnlock()
 	if done {

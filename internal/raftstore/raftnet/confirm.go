@@ -23,7 +23,8 @@ func (t *Transport) Committed(index uint64) {
 // majority agrees. Only answers to requests sent after the call count. (raft.VerifyLeader also
 // counts answers to earlier requests, which may be older than a new leader's first commit.)
 func (t *Transport) Confirm(ctx context.Context, term uint64, servers []raft.Server) error {
-	voters, yes := 0, 0
+	voters := 0
+	yes := 0
 	answers := make(chan error, len(servers))
 	for _, s := range servers {
 		if s.Suffrage != raft.Voter {

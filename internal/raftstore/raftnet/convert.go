@@ -20,7 +20,8 @@ type recipient struct{ member, cluster string }
 
 func (t recipient) headerOut(h raft.RPCHeader) *wherryv1.RaftHeader {
 	m := headerOut(h)
-	m.To, m.Cluster = t.member, t.cluster
+	m.To = t.member
+	m.Cluster = t.cluster
 	return m
 }
 
@@ -45,7 +46,9 @@ func appendOut(to recipient, r *raft.AppendEntriesRequest) []*wherryv1.AppendReq
 		PrevIndex: r.PrevLogEntry, PrevTerm: r.PrevLogTerm,
 		CommitIndex: min(r.LeaderCommitIndex, r.PrevLogEntry+uint64(len(r.Entries))),
 	}
-	out, last, size := []*wherryv1.AppendRequest{first}, first, 0
+	out := []*wherryv1.AppendRequest{first}
+	last := first
+	size := 0
 	for _, l := range r.Entries {
 		e := &wherryv1.RaftEntry{Index: l.Index, Term: l.Term, Type: uint32(l.Type), Data: l.Data}
 		if !l.AppendedAt.IsZero() {
@@ -54,7 +57,8 @@ func appendOut(to recipient, r *raft.AppendEntriesRequest) []*wherryv1.AppendReq
 		n := proto.Size(e)
 		if size > 0 && size+n > messageBytes {
 			last.More = true
-			last, size = &wherryv1.AppendRequest{}, 0
+			last = &wherryv1.AppendRequest{}
+			size = 0
 			out = append(out, last)
 		}
 		last.Entries = append(last.Entries, e)

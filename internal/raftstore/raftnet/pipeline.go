@@ -71,7 +71,9 @@ func (l *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	}
 	last := *req
 	if n := len(req.Entries); n > 0 {
-		last.PrevLogEntry, last.PrevLogTerm, last.Entries = req.Entries[n-1].Index, req.Entries[n-1].Term, nil
+		last.PrevLogEntry = req.Entries[n-1].Index
+		last.PrevLogTerm = req.Entries[n-1].Term
+		last.Entries = nil
 	}
 	l.last = &last
 	l.announced = max(l.announced, min(req.LeaderCommitIndex, last.PrevLogEntry, durable))

@@ -176,7 +176,8 @@ func (v *service) answer(
 ) error {
 	for a := range answers {
 		if err := v.t.cfg.Log.Wait(ctx.Done(), a.last); err != nil {
-			a.answer.Error, a.answer.Success = err.Error(), false
+			a.answer.Error = err.Error()
+			a.answer.Success = false
 		}
 		if err := stream.Send(a.answer); err != nil {
 			return err
@@ -218,7 +219,8 @@ func appendAnswer(resp any, err error) *wherryv1.AppendResponse {
 	}
 	m := appendResponseOut(r)
 	if err != nil {
-		m.Error, m.Success = err.Error(), false
+		m.Error = err.Error()
+		m.Success = false
 	}
 	return m
 }

@@ -113,7 +113,8 @@ func (s *appendStream) enqueue(c *appendCall) bool {
 	if s.ended {
 		return false
 	}
-	if s.queue = append(s.queue, c); len(s.queue) == 1 {
+	s.queue = append(s.queue, c)
+	if len(s.queue) == 1 {
 		s.timer.Reset(s.timeout)
 	}
 	return true
@@ -127,7 +128,8 @@ func (s *appendStream) dequeue() *appendCall {
 	}
 	c := s.queue[0]
 	s.queue[0] = nil
-	if s.queue = s.queue[1:]; len(s.queue) == 0 {
+	s.queue = s.queue[1:]
+	if len(s.queue) == 0 {
 		s.timer.Stop()
 	} else {
 		s.timer.Reset(s.timeout)
@@ -157,7 +159,8 @@ func (s *appendStream) receive() {
 	s.close()
 	s.mu.Lock()
 	rest := s.queue
-	s.queue, s.ended = nil, true
+	s.queue = nil
+	s.ended = true
 	s.timer.Stop()
 	s.mu.Unlock()
 	close(s.dead)

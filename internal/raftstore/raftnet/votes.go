@@ -35,7 +35,8 @@ var errSuperseded = errors.New("the election no longer needs this response")
 func (t *Transport) supersede(id string, order uint64, cancel context.CancelFunc) (q *question, ok bool) {
 	q = &question{order, cancel, time.Now()}
 	t.mu.Lock()
-	before, p := t.questions[id], t.peers[id]
+	before := t.questions[id]
+	p := t.peers[id]
 	if before != nil && before.order > order {
 		t.mu.Unlock()
 		return nil, false

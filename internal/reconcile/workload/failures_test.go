@@ -27,7 +27,8 @@ func TestFailures(t *testing.T) {
 	}
 	now = now.Add(time.Hour)
 	f.add(site{"agent", "n2"}, now)
-	if f.add(at, now); len(f.last) != 2 || f.wait(at, now) != s {
+	f.add(at, now)
+	if len(f.last) != 2 || f.wait(at, now) != s {
 		t.Errorf("after an hour, the delay is %v", f.wait(at, now))
 	}
 }

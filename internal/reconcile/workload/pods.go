@@ -83,7 +83,8 @@ func (s *Sync[T]) Create(
 			mu.Lock()
 			defer mu.Unlock()
 			if createErr != nil {
-				err, refused = errors.Join(err, createErr), cmp.Or(refused, p.Name)
+				err = errors.Join(err, createErr)
+				refused = cmp.Or(refused, p.Name)
 				return
 			}
 			s.Pods = append(s.Pods, obj.(*corev1.Pod))
@@ -118,7 +119,8 @@ func (s *Sync[T]) Delete(ctx context.Context, pods []*corev1.Pod) error {
 	pods = pods[:min(len(pods), Burst)]
 	var mu sync.Mutex
 	var err error
-	deleted, gone := map[types.UID]bool{}, map[types.UID]bool{}
+	deleted := map[types.UID]bool{}
+	gone := map[types.UID]bool{}
 	var refused string
 	reconcile.Each(ctx, len(pods), func(i int) {
 		p := pods[i]
@@ -131,7 +133,8 @@ func (s *Sync[T]) Delete(ctx context.Context, pods []*corev1.Pod) error {
 			gone[p.UID] = true
 			return
 		case deleteErr != nil:
-			err, refused = errors.Join(err, deleteErr), cmp.Or(refused, p.Name)
+			err = errors.Join(err, deleteErr)
+			refused = cmp.Or(refused, p.Name)
 			return
 		}
 		deleted[p.UID] = true
@@ -211,9 +214,13 @@ func (s *Sync[T]) failed(a action, pod string, err error) error {
 
 // event records an Event about a pod that was created or deleted or, if err is not nil, was refused.
 func (s *Sync[T]) event(a action, pod string, err error) {
-	kind, reason, text := corev1.EventTypeNormal, "Successful"+a.name, a.done+pod
+	kind := corev1.EventTypeNormal
+	reason := "Successful" + a.name
+	text := a.done + pod
 	if err != nil {
-		kind, reason, text = corev1.EventTypeWarning, "Failed"+a.name, a.failed+err.Error()
+		kind = corev1.EventTypeWarning
+		reason = "Failed" + a.name
+		text = a.failed + err.Error()
 	}
 	if s.kind.Message != nil {
 		text = s.kind.Message(s.Object, strings.ToLower(a.name), pod, err)

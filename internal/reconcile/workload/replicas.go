@@ -47,7 +47,8 @@ func (s *Sync[T]) replenish(ctx context.Context, missing int) error {
 	})
 	if missing > 0 && len(failed) > 0 && s.failing(failed[0].CreationTimestamp.Time) {
 		place := strconv.FormatInt(s.Object.GetGeneration(), 10)
-		if s.resume = s.ReplaceIn(place); s.resume > 0 {
+		s.resume = s.ReplaceIn(place)
+		if s.resume > 0 {
 			missing = 0
 		} else {
 			s.Replaced(place)
@@ -178,13 +179,17 @@ func (s *Sync[T]) ReplicaStatus(
 	old appsv1.ReplicaSetStatus, minReadySeconds int32, failure error,
 ) (appsv1.ReplicaSetStatus, time.Duration) {
 	now := time.Now()
-	out, requeueAfter := *old.DeepCopy(), s.resume
+	out := *old.DeepCopy()
+	requeueAfter := s.resume
 	out.ObservedGeneration = s.Object.GetGeneration()
 	active, rest := split(s.Pods, podstate.Active)
 	terminating, _ := split(rest, podstate.Terminating)
 	gone := int32(len(terminating))
 	out.TerminatingReplicas = &gone
-	out.Replicas, out.FullyLabeledReplicas, out.ReadyReplicas, out.AvailableReplicas = int32(len(active)), 0, 0, 0
+	out.Replicas = int32(len(active))
+	out.FullyLabeledReplicas = 0
+	out.ReadyReplicas = 0
+	out.AvailableReplicas = 0
 	template := labels.SelectorFromSet(s.kind.Template(s.Object).Labels)
 	for _, p := range active {
 		if template.Matches(labels.Set(p.Labels)) {
@@ -216,7 +221,8 @@ func withFailure(list []appsv1.ReplicaSetCondition, err error, now time.Time) []
 		case c.Type != appsv1.ReplicaSetReplicaFailure:
 			out = append(out, c)
 		case failed && c.Status == corev1.ConditionTrue && c.Reason == failure.Reason:
-			out, failed = append(out, c), false
+			out = append(out, c)
+			failed = false
 		}
 	}
 	if failed {

@@ -120,7 +120,8 @@ func (s *Sync[T]) claim(ctx context.Context) error {
 		}
 		all = append(all, p)
 	}
-	claimed, others := all, []*corev1.Pod(nil)
+	claimed := all
+	others := []*corev1.Pod(nil)
 	if s.kind.Claims != nil {
 		claimed, others = split(all, func(p *corev1.Pod) bool { return s.kind.Claims(s.Object, p) })
 	}

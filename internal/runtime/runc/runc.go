@@ -288,7 +288,8 @@ func (r *Runtime) StopContainer(
 	}
 	done := s.doneOf(containerID)
 	if sig == 0 {
-		if sig = s.stopSignal(containerID); sig == 0 {
+		sig = s.stopSignal(containerID)
+		if sig == 0 {
 			sig = syscall.SIGTERM
 		}
 	}
@@ -423,7 +424,8 @@ func (r *Runtime) lockID(id string) (unlock func()) {
 	return func() {
 		l.mu.Unlock()
 		r.mu.Lock()
-		if l.users--; l.users == 0 {
+		l.users--
+		if l.users == 0 {
 			delete(r.ids, id)
 		}
 		r.mu.Unlock()

@@ -50,7 +50,10 @@ func (r *Runtime) run(ctx context.Context, sandboxID, containerID string, config
 		return 0, errNoRunner
 	}
 	l := rec.Create.Launch
-	l.Format, l.Op, l.Exec, l.Result = shim.Format, shim.OpExec, config, &rec.Launched
+	l.Format = shim.Format
+	l.Op = shim.OpExec
+	l.Exec = config
+	l.Result = &rec.Launched
 	p, err := newPipes(st.Stdin != nil)
 	if err != nil {
 		return 0, err

@@ -118,8 +118,11 @@ func (s *sandbox) fromRecord(rec shim.Record) (*container, error) {
 }
 
 func (c *container) end(e shim.Exit) {
-	c.State, c.ExitCode, c.Signal = runtime.Exited, e.Code, syscall.Signal(e.Signal)
-	c.OOMKilled, c.FinishedAt = e.OOMKilled, e.FinishedAt
+	c.State = runtime.Exited
+	c.ExitCode = e.Code
+	c.Signal = syscall.Signal(e.Signal)
+	c.OOMKilled = e.OOMKilled
+	c.FinishedAt = e.FinishedAt
 	close(c.done)
 }
 
@@ -147,7 +150,9 @@ func (s *sandbox) connect(ctx context.Context) error {
 		return translate(err)
 	}
 	s.mu.Lock()
-	s.shim, s.pidns, s.watching = hello.PID, hello.PIDNS, nc
+	s.shim = hello.PID
+	s.pidns = hello.PIDNS
+	s.watching = nc
 	known := map[string]bool{}
 	for _, p := range all.Containers {
 		known[p.ID] = true
@@ -233,7 +238,9 @@ func (s *sandbox) lose() {
 			c.end(exit)
 			continue
 		}
-		c.State, c.ExitCode, c.FinishedAt = runtime.Lost, runtime.ExitLost, time.Now()
+		c.State = runtime.Lost
+		c.ExitCode = runtime.ExitLost
+		c.FinishedAt = time.Now()
 		close(c.done)
 	}
 }
@@ -307,7 +314,9 @@ func (s *sandbox) startContainer(ctx context.Context, cfg runtime.ContainerConfi
 		return none, fmt.Errorf("container %q: %w", cfg.ID, runtime.ErrExists)
 	}
 	s.mu.Lock()
-	pod, sandboxCfg, pidns := s.pod, s.cfg, s.pidns
+	pod := s.pod
+	sandboxCfg := s.cfg
+	pidns := s.pidns
 	s.mu.Unlock()
 	if cfg.FirstID != sandboxCfg.FirstID {
 		return none, fmt.Errorf("the pod was started with other user IDs than container %q needs; delete the pod: %w",
@@ -322,7 +331,8 @@ func (s *sandbox) startContainer(ctx context.Context, cfg runtime.ContainerConfi
 		if with.State != runtime.Running {
 			return none, fmt.Errorf("container %q: %w", cfg.PIDOf, runtime.ErrNotRunning)
 		}
-		pidns, ownPIDs = fmt.Sprintf("/proc/%d/ns/pid", with.PID), false
+		pidns = fmt.Sprintf("/proc/%d/ns/pid", with.PID)
+		ownPIDs = false
 	}
 	raw, err := json.Marshal(cfg)
 	if err != nil {

@@ -84,7 +84,8 @@ func (s *spare) take() *helper {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	h := s.idle
-	if s.idle = nil; h != nil {
+	s.idle = nil
+	if h != nil {
 		s.expiry.Stop()
 	}
 	return h
@@ -98,7 +99,8 @@ func (s *spare) put(h *helper) {
 		h.socket.Close()
 		return
 	}
-	s.idle, s.expiry = h, time.AfterFunc(s.life, s.drop)
+	s.idle = h
+	s.expiry = time.AfterFunc(s.life, s.drop)
 }
 
 func (s *spare) drop() {

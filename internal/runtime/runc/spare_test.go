@@ -109,7 +109,8 @@ func TestIdleHelperEnds(t *testing.T) {
 		if !first() {
 			t.Error("the helper has outlived its time")
 		}
-		if s.close(); !put()() {
+		s.close()
+		if !put()() {
 			t.Error("a helper was kept after close")
 		}
 	})

@@ -203,7 +203,8 @@ func (r *Runtime) spawnShim(args []string, files []uintptr, namespaces uintptr) 
 			return 0, err
 		}
 		defer dir.Close()
-		sys.UseCgroupFD, sys.CgroupFD = true, int(dir.Fd())
+		sys.UseCgroupFD = true
+		sys.CgroupFD = int(dir.Fd())
 		if pid, err := r.spawn(r.cfg.Podshim, args, attr); err == nil {
 			return pid, nil
 		}
@@ -255,7 +256,8 @@ func (s *sandbox) shimLogPath() string { return filepath.Join(s.dir, "shim.log")
 // shimLog returns the last output of a failed shim.
 func (s *sandbox) shimLog() string {
 	b, err := os.ReadFile(s.shimLogPath())
-	if b = bytes.TrimSpace(b); err != nil || len(b) == 0 {
+	b = bytes.TrimSpace(b)
+	if err != nil || len(b) == 0 {
 		return ""
 	}
 	return " (" + string(b[max(0, len(b)-500):]) + ")"
@@ -289,7 +291,8 @@ func (r *Runtime) remove(ctx context.Context, id string) error {
 			s.mu.Unlock()
 			return ctx.Err()
 		}
-		if clean = err == nil; !clean {
+		clean = err == nil
+		if !clean {
 			r.log.Warn("sandbox's shim does not stop its containers; killing them", "sandbox", id, "err", err)
 		}
 	}

@@ -125,7 +125,8 @@ func execEndsWithContext(e *env) {
 func attach(e *env) {
 	e.sandbox("p")
 	cfg := e.config("c", "cat")
-	cfg.Stdin, cfg.StdinOnce = true, true
+	cfg.Stdin = true
+	cfg.StdinOnce = true
 	if _, err := e.rt.StartContainer(e.ctx, "p", cfg); err != nil {
 		e.Fatal(err)
 	}

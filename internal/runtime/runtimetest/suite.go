@@ -81,8 +81,10 @@ const patience = 2 * time.Minute
 
 func (e *env) open() {
 	e.rt = e.host.Open(e.T)
-	e.newer, e.joined = make(chan struct{}), make(chan struct{})
-	events, joined := e.rt.Events(), e.joined
+	e.newer = make(chan struct{})
+	e.joined = make(chan struct{})
+	events := e.rt.Events()
+	joined := e.joined
 	go func() {
 		defer close(joined)
 		for ev := range events {

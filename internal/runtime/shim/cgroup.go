@@ -44,7 +44,8 @@ func FindCgroups() (Cgroups, error) {
 	for in := bufio.NewScanner(f); in.Scan(); {
 		// 36 35 98:0 /root /mount options … - type source superoptions
 		left, right, ok := strings.Cut(in.Text(), " - ")
-		a, b := strings.Fields(left), strings.Fields(right)
+		a := strings.Fields(left)
+		b := strings.Fields(right)
 		if !ok || len(a) < 5 || len(b) < 3 || seen[a[2]] {
 			continue
 		}
@@ -179,7 +180,8 @@ func (g Cgroups) Set(path string, l Limits) error {
 			}
 		}
 		for page, limit := range l.HugePages {
-			prefix, suffix := "hugetlb."+PageName(page), ".limit_in_bytes"
+			prefix := "hugetlb." + PageName(page)
+			suffix := ".limit_in_bytes"
 			if h.V2 {
 				suffix = ".max"
 			}

@@ -60,7 +60,9 @@ func ParseLine(b []byte) (Line, error) {
 		return Line{}, fmt.Errorf("log line %.80q is not `time stream tag text`", b)
 	}
 	if !ok3 {
-		tag, text = rest, nil // the line ends after its tag
+		// The line ends after its tag.
+		tag = rest
+		text = nil
 	}
 	t, err := time.Parse(time.RFC3339Nano, string(stamp))
 	if err != nil {
@@ -137,7 +139,9 @@ func (l *Log) openLocked() error {
 		f.Close()
 		return err
 	}
-	l.f, l.size, l.lines = f, info.Size(), 0
+	l.f = f
+	l.size = info.Size()
+	l.lines = 0
 	if l.size > 0 { // written by an earlier shim, or before an error
 		if b, err := os.ReadFile(l.path); err == nil {
 			l.lines = completeLines(b)
@@ -300,9 +304,11 @@ func (l *Lines) Append(out []byte, at time.Time) []byte {
 	}
 	for len(out) > 0 {
 		i := bytes.IndexByte(out, '\n')
-		text, complete := out, false
+		text := out
+		complete := false
 		if i >= 0 {
-			text, complete = out[:i], true
+			text = out[:i]
+			complete = true
 		}
 		if room := MaxLine - len(l.held); len(text) > room {
 			l.line(text[:room], at, true)

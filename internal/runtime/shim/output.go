@@ -51,7 +51,8 @@ func (o *Output) Read(p []byte) (n int, err error) {
 	ended := o.ended.Load()
 	if ended != nil && time.Since(*ended) > o.linger {
 		// The program's own bytes come first, and cannot be more than the buffer holds.
-		if err = syscall.EAGAIN; o.overdue <= o.capacity() {
+		err = syscall.EAGAIN
+		if o.overdue <= o.capacity() {
 			n, err = o.readBuffered(p)
 		}
 		o.overdue += n

@@ -18,7 +18,8 @@ import (
 func testConditions(t *testing.T, open Open) {
 	all := open(t, store.Limits{})
 	s := all[len(all)-1]
-	key, none := Key("a"), Key("none")
+	key := Key("a")
+	none := Key("none")
 	first := commit(t, s, Set(key, "1", store.Cond{Absent: true}))
 	second := commit(t, s, Set(key, "2", store.Cond{Revision: first, UID: "u-a"}))
 	if second != first+1 {
@@ -74,7 +75,9 @@ func testConditions(t *testing.T, open Open) {
 
 func testAllOrNothing(t *testing.T, open Open) {
 	s := open(t, store.Limits{})[0]
-	a, b, c := Key("a"), Key("b"), Key("c")
+	a := Key("a")
+	b := Key("b")
+	c := Key("c")
 	first := commit(t, s, Set(a, "1", store.Cond{}))
 	two := store.Command{Changes: []store.Change{
 		{Op: store.Put, Key: b, Record: Record(b, "1"), If: store.Cond{Absent: true}},

@@ -69,7 +69,8 @@ func history(t testing.TB, s store.Store, steps int) map[uint64]map[string]strin
 	states := map[uint64]map[string]string{}
 	for i := range steps {
 		var c store.Command
-		put, del := fmt.Sprint("k", i%7), fmt.Sprint("k", (i+3)%7)
+		put := fmt.Sprint("k", i%7)
+		del := fmt.Sprint("k", (i+3)%7)
 		value := strconv.Itoa(i)
 		c.Changes = append(c.Changes, store.Change{Op: store.Put, Key: Key(put), Record: Record(Key(put), value)})
 		if _, ok := state[del]; ok && i%3 == 0 {

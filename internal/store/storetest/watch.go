@@ -29,13 +29,15 @@ func testWatchFromAny(t *testing.T, open Open) {
 	start := snapshot(t, all[0], store.At{}).Revision()
 	var want []string
 	var revisions []uint64 // of each of want
-	value, at := map[string]string{}, map[string]uint64{}
+	value := map[string]string{}
+	at := map[string]uint64{}
 	for i := range 40 {
 		c := store.Command{}
 		var put, del string
 		put = fmt.Sprint("k", i%5)
 		c.Changes = append(c.Changes, store.Change{Op: store.Put, Key: Key(put), Record: Record(Key(put), strconv.Itoa(i))})
-		if del = fmt.Sprint("k", (i+2)%5); i%4 == 0 && at[del] != 0 {
+		del = fmt.Sprint("k", (i+2)%5)
+		if i%4 == 0 && at[del] != 0 {
 			c.Changes = append(c.Changes, store.Change{Op: store.Delete, Key: Key(del)})
 		}
 		revision := commit(t, all[i%len(all)], c)
@@ -43,11 +45,13 @@ func testWatchFromAny(t *testing.T, open Open) {
 		if at[put] != 0 {
 			line = fmt.Sprintf("%d update %s %d was %s@%d", revision, put, i, value[put], at[put])
 		}
-		value[put], at[put] = strconv.Itoa(i), revision
-		want, revisions = append(want, line), append(revisions, revision)
+		value[put] = strconv.Itoa(i)
+		at[put] = revision
+		want = append(want, line)
+		revisions = append(revisions, revision)
 		if len(c.Changes) == 2 {
-			want, revisions = append(want, fmt.Sprintf("%d delete %s %s@%d", revision, del, value[del], at[del])),
-				append(revisions, revision)
+			want = append(want, fmt.Sprintf("%d delete %s %s@%d", revision, del, value[del], at[del]))
+			revisions = append(revisions, revision)
 			at[del] = 0
 		}
 	}

@@ -94,7 +94,8 @@ func (b *body) ownBackoff() {
 }
 
 func (b *body) doublesDelay(loop ast.Node) {
-	clock, delays := b.nameOf("time"), map[string]bool{}
+	clock := b.nameOf("time")
+	delays := map[string]bool{}
 	ast.Inspect(loop, func(n ast.Node) bool {
 		if c, ok := n.(*ast.CallExpr); ok && len(c.Args) == 1 {
 			s, ok := c.Fun.(*ast.SelectorExpr)
@@ -113,7 +114,8 @@ func (b *body) doublesDelay(loop ast.Node) {
 			return true
 		}
 		for i, to := range a.Lhs {
-			d, value := types.ExprString(to), types.ExprString(a.Rhs[i])
+			d := types.ExprString(to)
+			value := types.ExprString(a.Rhs[i])
 			doubles := strings.HasPrefix(value, "min(2 * "+d+", ") || strings.HasPrefix(value, "min("+d+" * 2, ") ||
 				a.Tok == token.MUL_ASSIGN && value == "2"
 			if delays[d] && doubles {

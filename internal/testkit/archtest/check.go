@@ -153,7 +153,8 @@ func (c *checker) layers(f source, im imported) {
 // plane and the node do not import each other.
 func (c *checker) folders(f source, im imported) {
 	dir, ok := inside(im.path)
-	from, to := folder(f.dir), folder(dir)
+	from := folder(f.dir)
+	to := folder(dir)
 	if !ok || from == "" || from == to || c.testOnly(dir) {
 		return
 	}

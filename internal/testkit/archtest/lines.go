@@ -40,7 +40,8 @@ func (c *checker) longLines(f source) error {
 		}
 		line := file.Line(pos)
 		if tok == token.STRING && columns(lit) >= longString {
-			excused[line], excused[line+strings.Count(lit, "\n")] = true, true
+			excused[line] = true
+			excused[line+strings.Count(lit, "\n")] = true
 		}
 		lit, _, _ = strings.Cut(lit, "\n")
 		width[line] = columns(string(text[file.Offset(file.LineStart(line)):file.Offset(pos)]) + lit)

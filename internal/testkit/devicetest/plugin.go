@@ -41,7 +41,8 @@ func (p *Plugin) Set(id, health string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.devices == nil {
-		p.devices, p.changed = map[string]string{}, make(chan struct{})
+		p.devices = map[string]string{}
+		p.changed = make(chan struct{})
 	}
 	p.devices[id] = health
 	close(p.changed)

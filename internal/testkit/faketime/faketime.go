@@ -38,7 +38,8 @@ func Test(t *testing.T, f func(*testing.T)) {
 func enter() {
 	mu.Lock()
 	defer mu.Unlock()
-	if running++; running == 1 {
+	running++
+	if running == 1 {
 		procs = runtime.GOMAXPROCS(1)
 	}
 }
@@ -46,7 +47,8 @@ func enter() {
 func leave() {
 	mu.Lock()
 	defer mu.Unlock()
-	if running--; running == 0 {
+	running--
+	if running == 0 {
 		runtime.GOMAXPROCS(procs)
 	}
 }

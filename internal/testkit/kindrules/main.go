@@ -49,12 +49,15 @@ func main() {
 }
 
 func run(ctx context.Context) error {
-	table, in, out := kinds.Table(), json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
+	table := kinds.Table()
+	in := json.NewDecoder(os.Stdin)
+	out := json.NewEncoder(os.Stdout)
 	var served []schema.GroupVersionKind
 	checkers := map[*api.Kind]*support.Checker{}
 	for _, k := range table.All() {
 		if !k.Computed {
-			served, checkers[k] = append(served, k.GVK()), support.NewChecker(k.Stored().New())
+			served = append(served, k.GVK())
+			checkers[k] = support.NewChecker(k.Stored().New())
 		}
 	}
 	if err := out.Encode(served); err != nil {
@@ -95,7 +98,8 @@ func check(ctx context.Context, requested *api.Kind, c *support.Checker, r reque
 	k := requested.Stored()
 	prepare(k, obj, old, r.Subresource)
 	for _, f := range c.Check(obj) {
-		if v.Unsupported = v.Unsupported || f.Verdict == support.Refused; f.Verdict == support.Dropped {
+		v.Unsupported = v.Unsupported || f.Verdict == support.Refused
+		if f.Verdict == support.Dropped {
 			f.Drop()
 		}
 	}

@@ -39,7 +39,8 @@ func NewRegistry() *Registry {
 func (r *Registry) RequireLogin(user, password string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.user, r.password = user, password
+	r.user = user
+	r.password = password
 }
 
 // SetFault makes f handle every request from now on; f may pass it on to next. nil removes the
@@ -66,7 +67,9 @@ func (r *Registry) Requests(part string) []string {
 // ServeHTTP serves the registry's API.
 func (r *Registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r.mu.Lock()
-	fault, user, password := r.fault, r.user, r.password
+	fault := r.fault
+	user := r.user
+	password := r.password
 	r.requests = append(r.requests, req.Method+" "+req.URL.Path)
 	r.mu.Unlock()
 	if user != "" {

@@ -85,7 +85,8 @@ func Build(s Spec) (*Image, error) {
 		return nil, err
 	}
 	file = file.DeepCopy()
-	file.OS, file.Architecture = "linux", s.Arch
+	file.OS = "linux"
+	file.Architecture = s.Arch
 	if s.Arch == "" {
 		file.Architecture = runtime.GOARCH
 	}
@@ -151,14 +152,18 @@ func (f File) header() *tar.Header {
 	}
 	switch {
 	case f.Dir:
-		h.Typeflag, h.Name = tar.TypeDir, strings.TrimSuffix(f.Name, "/")+"/"
+		h.Typeflag = tar.TypeDir
+		h.Name = strings.TrimSuffix(f.Name, "/") + "/"
 	case f.Symlink != "":
-		h.Typeflag, h.Linkname = tar.TypeSymlink, f.Symlink
+		h.Typeflag = tar.TypeSymlink
+		h.Linkname = f.Symlink
 	case f.Hardlink != "":
-		h.Typeflag, h.Linkname = tar.TypeLink, f.Hardlink
+		h.Typeflag = tar.TypeLink
+		h.Linkname = f.Hardlink
 	}
 	if f.Mode == 0 {
-		if h.Mode = 0o644; f.Dir {
+		h.Mode = 0o644
+		if f.Dir {
 			h.Mode = 0o755
 		}
 	}

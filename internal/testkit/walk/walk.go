@@ -48,7 +48,8 @@ type Plan struct {
 func (p Plan) Run(t *testing.T, walk func(*testing.T, *Walk)) {
 	first := uint64(0)
 	if *onlySeed >= 0 {
-		first, p = uint64(*onlySeed), Plan{Seeds: uint64(*onlySeed) + 1, Replay: true}
+		first = uint64(*onlySeed)
+		p = Plan{Seeds: uint64(*onlySeed) + 1, Replay: true}
 	}
 	for seed := first; seed < p.Seeds && !t.Failed(); seed++ {
 		replay := p.Replay && seed == p.Seeds-1

@@ -209,9 +209,13 @@ func (d *Drivers) Stats(ctx context.Context, v volumes.Persistent, target string
 	for _, u := range resp.GetUsage() {
 		switch u.GetUnit() {
 		case csiapi.VolumeUsage_BYTES:
-			st.Capacity, st.Available, st.Used = u.GetTotal(), u.GetAvailable(), u.GetUsed()
+			st.Capacity = u.GetTotal()
+			st.Available = u.GetAvailable()
+			st.Used = u.GetUsed()
 		case csiapi.VolumeUsage_INODES:
-			st.Inodes, st.InodesFree, st.InodesUsed = u.GetTotal(), u.GetAvailable(), u.GetUsed()
+			st.Inodes = u.GetTotal()
+			st.InodesFree = u.GetAvailable()
+			st.InodesUsed = u.GetUsed()
 		}
 	}
 	return st, nil

@@ -59,7 +59,8 @@ func (d *Driver) Read(ctx context.Context, handle, mount string, pause time.Dura
 		if f, err = d.Clone(t); err == nil {
 			how = Snapshot
 		} else if f, err = d.temporary(); err == nil {
-			how, err = Frozen, d.copy(ctx, f, from, pause)
+			how = Frozen
+			err = d.copy(ctx, f, from, pause)
 		}
 		return err
 	})

@@ -121,7 +121,8 @@ func TestFreeze(t *testing.T) {
 		b.no(<-wrote)
 		return nil
 	})
-	if b.no(tree.Close()); !errors.Is(err, fs.ErrNotExist) {
+	b.no(tree.Close())
+	if !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the second noded has not removed the list of frozen volumes: %v", err)
 	}
 	b.reopen(b.d.o) // which has nothing to thaw

@@ -45,7 +45,8 @@ func (d *Driver) ready(restore bool) error {
 			return fmt.Errorf("%w: mount the disk that has %s (volume-dir), and noded continues by itself; if the disk is lost for good, "+
 				"mount a new disk in its place and run `mkdir -p %s`, or set another volume-dir", ErrNoDirectory, d.o.Dir, live)
 		}
-		if d.prepared = d.prepared && err == nil; d.prepared && d.recorded == d.current() {
+		d.prepared = d.prepared && err == nil
+		if d.prepared && d.recorded == d.current() {
 			return nil
 		}
 	} else if d.prepared {

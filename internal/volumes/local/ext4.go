@@ -152,7 +152,8 @@ func Damage(ctx context.Context, image *os.File) (string, error) {
 		readOnlyCompatibleAt, orphaned = 0x64, 0x10000
 		lastOrphanAt                   = 0xe8
 	)
-	b, le := make([]byte, 1024), binary.LittleEndian
+	b := make([]byte, 1024)
+	le := binary.LittleEndian
 	if _, err := image.ReadAt(b, superblock); err != nil && !errors.Is(err, io.EOF) {
 		return "", err
 	}

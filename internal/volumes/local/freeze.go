@@ -37,7 +37,10 @@ func (d *Driver) Frozen(trees []*Tree, do func() error) (paused time.Duration, e
 	if err := os.WriteFile(note, []byte(strings.Join(handles, "/")), 0o600); err != nil {
 		return 0, err
 	}
-	defer func(began time.Time) { paused, err = time.Since(began), errors.Join(err, os.Remove(note)) }(time.Now())
+	defer func(began time.Time) {
+		paused = time.Since(began)
+		err = errors.Join(err, os.Remove(note))
+	}(time.Now())
 	for _, t := range trees {
 		if failed := unix.IoctlSetInt(int(t.root.Fd()), fiFreeze, 0); failed == nil {
 			defer func() { err = errors.Join(err, t.thaw()) }()

@@ -78,7 +78,8 @@ func (b *bed) fill(limit int) (int, error) {
 	chunk := make([]byte, mib)
 	for n := 0; n < limit; {
 		m, err := f.Write(chunk)
-		if n += m; err != nil {
+		n += m
+		if err != nil {
 			return n, err
 		}
 	}
@@ -200,7 +201,8 @@ func TestTrashClock(t *testing.T) {
 			t.Fatalf("the volume is gone after %v", after)
 		}
 	}
-	if sweep(23*time.Hour + 30*time.Minute); sweep(24*time.Hour + 10*time.Minute) {
+	sweep(23*time.Hour + 30*time.Minute)
+	if sweep(24*time.Hour + 10*time.Minute) {
 		t.Error("the volume is still there after a day")
 	}
 	// The clock was a year ahead when the trash was emptied, and is corrected before the next volume is deleted.
@@ -357,7 +359,8 @@ func TestPaths(t *testing.T) {
 	}
 	b.overwrite(device, 0, make([]byte, blockSize)) // the superblock is lost, and the files are still there
 	err := (Paths{}).Stage(t.Context(), volumes.Persistent{Handle: device}, b.dir, volumes.User{})
-	if b.no(unmount(b.dir)); err == nil || !strings.Contains(err.Error(), "is not empty") {
+	b.no(unmount(b.dir))
+	if err == nil || !strings.Contains(err.Error(), "is not empty") {
 		t.Errorf("a damaged file system was formatted: %v", err)
 	}
 }

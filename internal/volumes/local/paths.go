@@ -168,7 +168,8 @@ func (p Paths) Expand(ctx context.Context, v volumes.Persistent, dir, target str
 	if !v.Block && !isMount(dir) {
 		return v.Size, nil
 	}
-	kind, mounted := cmp.Or(v.FSType, "ext4"), !v.Block
+	kind := cmp.Or(v.FSType, "ext4")
+	mounted := !v.Block
 	v.Block = true
 	device, err := p.Stats(ctx, v, target)
 	if err != nil {

@@ -97,7 +97,8 @@ func (d *Driver) Retire() (left int, err error) {
 		return 0, err
 	}
 	trash, err := d.Trash()
-	if left = len(live) + len(trash); err != nil || left > 0 {
+	left = len(live) + len(trash)
+	if err != nil || left > 0 {
 		return left, err
 	}
 	for _, file := range []string{d.o.Record, filepath.Join(d.o.Dir, clockFile)} {

@@ -308,7 +308,8 @@ func TestFullBtrfs(t *testing.T) {
 	_, err := b.fill(20 * mib)
 	b.no(err)
 	clone, how, err := b.d.Read(t.Context(), "pv", b.dir, time.Minute)
-	if b.no(errors.Join(err, clone.Close(), syncFS(disk))); how != Snapshot {
+	b.no(errors.Join(err, clone.Close(), syncFS(disk)))
+	if how != Snapshot {
 		t.Errorf("the copy is %s", how)
 	}
 	if err := os.WriteFile(filepath.Join(disk, "other"), make([]byte, 256*mib), 0o600); !errors.Is(err, unix.ENOSPC) {

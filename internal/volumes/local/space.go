@@ -105,7 +105,8 @@ func (d *Driver) freeAbove(marginPercent int64) (int64, error) {
 	if err := unix.Statfs(d.o.Dir, &st); err != nil {
 		return 0, err
 	}
-	free, onePercent := int64(st.Bavail)*st.Bsize, int64(st.Blocks)*st.Bsize/100
+	free := int64(st.Bavail) * st.Bsize
+	onePercent := int64(st.Blocks) * st.Bsize / 100
 	return free - onePercent*d.o.FreePercent - min(onePercent*marginPercent, maxMargin), nil
 }
 

@@ -179,7 +179,8 @@ func (d *Driver) list(kind string) ([]Stored, error) {
 		if !e.IsDir() {
 			continue
 		}
-		stored, dir := Stored{Handle: e.Name()}, d.dir(kind, e.Name())
+		stored := Stored{Handle: e.Name()}
+		dir := d.dir(kind, e.Name())
 		if fi, err := os.Lstat(filepath.Join(dir, imageFile)); errors.Is(err, fs.ErrNotExist) || err == nil && !fi.Mode().IsRegular() {
 			continue
 		} else if err == nil {

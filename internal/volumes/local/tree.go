@@ -43,7 +43,8 @@ func (d *Driver) Mount(ctx context.Context, handle string, options []string) (*T
 		return nil, err
 	}
 	d.trees.Store(t, handle)
-	t.handle, t.closed = handle, func() { d.trees.Delete(t) }
+	t.handle = handle
+	t.closed = func() { d.trees.Delete(t) }
 	return t, nil
 }
 

@@ -94,7 +94,8 @@ func (h *helpers) use(name string) *server {
 func (h *helpers) leave(name string, s *server) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if s.users--; s.users == 0 {
+	s.users--
+	if s.users == 0 {
 		delete(h.servers, name)
 	}
 }
@@ -106,7 +107,8 @@ func run(ctx context.Context, program string, args ...string) ([]byte, error) {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = exitTimeout // a daemon that mount started may hold the output open
 	var out, errs bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &errs
+	cmd.Stdout = &out
+	cmd.Stderr = &errs
 	err := cmd.Run()
 	if errors.Is(err, exec.ErrWaitDelay) {
 		err = nil

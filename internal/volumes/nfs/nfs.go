@@ -135,7 +135,9 @@ func (d *Driver) Stats(ctx context.Context, v volumes.Persistent, target string)
 	if _, err := fmt.Fscan(bytes.NewReader(out), &block, &blocks, &free, &available, &s.Inodes, &s.InodesFree); err != nil {
 		return s, fmt.Errorf("stat printed %q: %w", out, err)
 	}
-	s.Capacity, s.Available, s.Used = block*blocks, block*available, block*(blocks-free)
+	s.Capacity = block * blocks
+	s.Available = block * available
+	s.Used = block * (blocks - free)
 	s.InodesUsed = s.Inodes - s.InodesFree
 	return s, nil
 }
@@ -145,7 +147,8 @@ var hostPattern = regexp.MustCompile(`^[\w:\[][\w.:%\]-]*$`)
 
 // export returns what to mount, as SERVER:PATH.
 func export(v volumes.Persistent) (string, error) {
-	server, dir := v.Attributes[Server], v.Attributes[Path]
+	server := v.Attributes[Server]
+	dir := v.Attributes[Path]
 	switch {
 	case v.Block:
 		return "", errors.New("an nfs volume is a file system and cannot be used with volumeMode Block")

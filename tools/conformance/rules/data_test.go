@@ -153,7 +153,8 @@ func merged(doc, patch any) any {
 		maps.Copy(out, fields)
 	}
 	for name, change := range changes {
-		if out[name] = merged(out[name], change); change == nil {
+		out[name] = merged(out[name], change)
+		if change == nil {
 			delete(out, name)
 		}
 	}

@@ -88,7 +88,8 @@ func seenKey(t reflect.Type, field string) string {
 
 // learn records a value and all values below it.
 func (d *dictionary) learn(v reflect.Value, field string) {
-	if v = reflect.Indirect(v); !v.IsValid() || v.IsZero() {
+	v = reflect.Indirect(v)
+	if !v.IsValid() || v.IsZero() {
 		return
 	}
 	if text, key := string(encode(v.Interface())), seenKey(v.Type(), field); !slices.Contains(d.seen[key], text) {

@@ -15,7 +15,8 @@ var intended = sync.OnceValue(func() (out []*regexp.Regexp) {
 		panic(err)
 	}
 	for line := range strings.Lines(string(b)) {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+		line = strings.TrimSpace(line)
+		if line != "" && !strings.HasPrefix(line, "#") {
 			out = append(out, regexp.MustCompile("(?s)"+line))
 		}
 	}

@@ -31,7 +31,8 @@ const (
 var identifier = regexp.MustCompile(`^[_a-zA-Z][_a-zA-Z0-9]*$`)
 
 func validatePolicy(p *admissionv1.ValidatingAdmissionPolicy) field.ErrorList {
-	s, at := &p.Spec, field.NewPath("spec")
+	s := &p.Spec
+	at := field.NewPath("spec")
 	errs := validateFailure(s.FailurePolicy, at)
 	errs = append(errs, validateScope(s.ParamKind, s.MatchConstraints, s.MatchConditions, s.Variables, at)...)
 	if len(s.Validations) == 0 && len(s.AuditAnnotations) == 0 {
@@ -49,7 +50,8 @@ func validatePolicyStatus(p, _ *admissionv1.ValidatingAdmissionPolicy) field.Err
 	at := field.NewPath("status")
 	errs := metavalidation.ValidateConditions(p.Status.Conditions, at.Child("conditions"))
 	for i, w := range ptr.Deref(p.Status.TypeChecking, admissionv1.TypeChecking{}).ExpressionWarnings {
-		warningAt, ref := at.Child("typeChecking", "expressionWarnings").Index(i), strings.TrimSpace(w.FieldRef)
+		warningAt := at.Child("typeChecking", "expressionWarnings").Index(i)
+		ref := strings.TrimSpace(w.FieldRef)
 		errs = slices.Concat(errs, api.Required(warningAt.Child("warning"), w.Warning), api.Required(warningAt.Child("fieldRef"), ref))
 		if _, err := jsonpath.Parse("fieldRef", "{"+ref+"}"); err != nil {
 			errs = append(errs, field.Invalid(warningAt.Child("fieldRef"), ref, "must be a JSONPath: "+err.Error()))
@@ -103,7 +105,8 @@ func validateParamKind(k *admissionv1.ParamKind, at *field.Path) field.ErrorList
 	} else {
 		group, version, ok := strings.Cut(k.APIVersion, "/")
 		if !ok {
-			group, version = "", k.APIVersion
+			group = ""
+			version = k.APIVersion
 		}
 		if group != "" {
 			errs = append(errs, api.Invalid(at.Child("apiVersion"), k.APIVersion, utilvalidation.IsDNS1123Subdomain(group))...)
@@ -192,7 +195,8 @@ func validateAudit(policy string, all []admissionv1.AuditAnnotation, at *field.P
 }
 
 func validateMutatingPolicy(p *admissionv1.MutatingAdmissionPolicy) field.ErrorList {
-	s, at := &p.Spec, field.NewPath("spec")
+	s := &p.Spec
+	at := field.NewPath("spec")
 	errs := validateFailure(s.FailurePolicy, at)
 	errs = append(errs, validateScope(s.ParamKind, s.MatchConstraints, s.MatchConditions, s.Variables, at)...)
 	errs = append(errs, validateNoDelete(s.MatchConstraints, at.Child("matchConstraints"))...)
@@ -215,13 +219,15 @@ func validateMutation(m *admissionv1.Mutation, at *field.Path) field.ErrorList {
 	case "":
 		return field.ErrorList{field.Required(at.Child("patchType"), "")}
 	case admissionv1.PatchTypeApplyConfiguration:
-		expression, set := "", m.ApplyConfiguration != nil
+		expression := ""
+		set := m.ApplyConfiguration != nil
 		if set {
 			expression = m.ApplyConfiguration.Expression
 		}
 		return validateChange(m.PatchType, at, "applyConfiguration", set, expression, "jsonPatch", m.JSONPatch != nil)
 	case admissionv1.PatchTypeJSONPatch:
-		expression, set := "", m.JSONPatch != nil
+		expression := ""
+		set := m.JSONPatch != nil
 		if set {
 			expression = m.JSONPatch.Expression
 		}
@@ -268,7 +274,8 @@ func validateBinding(b *admissionv1.ValidatingAdmissionPolicyBinding) field.Erro
 }
 
 func validateMutatingBinding(b *admissionv1.MutatingAdmissionPolicyBinding) field.ErrorList {
-	s, at := &b.Spec, field.NewPath("spec")
+	s := &b.Spec
+	at := field.NewPath("spec")
 	return append(validateBound(s.PolicyName, s.ParamRef, s.MatchResources, at),
 		validateNoDelete(s.MatchResources, at.Child("matchResources"))...)
 }

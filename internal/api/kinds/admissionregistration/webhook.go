@@ -53,10 +53,13 @@ func MutatingWebhookConfiguration() *api.Kind {
 				h := &c.Webhooks[i]
 				plain := withoutMutation(h)
 				defaultWebhook(&plain)
-				h.ClientConfig, h.Rules, h.FailurePolicy, h.MatchPolicy = plain.ClientConfig, plain.Rules,
-					plain.FailurePolicy, plain.MatchPolicy
-				h.NamespaceSelector, h.ObjectSelector, h.TimeoutSeconds = plain.NamespaceSelector, plain.ObjectSelector,
-					plain.TimeoutSeconds
+				h.ClientConfig = plain.ClientConfig
+				h.Rules = plain.Rules
+				h.FailurePolicy = plain.FailurePolicy
+				h.MatchPolicy = plain.MatchPolicy
+				h.NamespaceSelector = plain.NamespaceSelector
+				h.ObjectSelector = plain.ObjectSelector
+				h.TimeoutSeconds = plain.TimeoutSeconds
 				api.SetDefault(&h.ReinvocationPolicy, admissionv1.NeverReinvocationPolicy)
 			}
 		}),

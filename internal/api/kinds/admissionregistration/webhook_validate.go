@@ -46,7 +46,8 @@ func validateWebhooks(hooks []admissionv1.ValidatingWebhook) field.ErrorList {
 	var errs field.ErrorList
 	seen := map[string]bool{}
 	for i := range hooks {
-		h, at := &hooks[i], field.NewPath("webhooks").Index(i)
+		h := &hooks[i]
+		at := field.NewPath("webhooks").Index(i)
 		errs = append(errs, validateWebhook(h, at)...)
 		errs = append(errs, validateReviewVersions(h.AdmissionReviewVersions, at.Child("admissionReviewVersions"))...)
 		if h.Name != "" && seen[h.Name] {
@@ -122,7 +123,8 @@ func validateClient(c *admissionv1.WebhookClientConfig, at *field.Path) field.Er
 		return validateURL(*c.URL, at.Child("url"))
 	}
 	var errs field.ErrorList
-	s, at := c.Service, at.Child("service")
+	s := c.Service
+	at = at.Child("service")
 	if s.Name == "" {
 		errs = append(errs, field.Required(at.Child("name"), "service name is required"))
 	}
@@ -253,7 +255,9 @@ func validateResources(all []string, at *field.Path) field.ErrorList {
 	if len(all) == 0 {
 		errs = append(errs, field.Required(at, ""))
 	}
-	wildSubs, wildResources, plain := map[string]bool{}, map[string]bool{}, false
+	wildSubs := map[string]bool{}
+	wildResources := map[string]bool{}
+	plain := false
 	for i, r := range all {
 		if r == "" {
 			errs = append(errs, field.Required(at.Index(i), ""))

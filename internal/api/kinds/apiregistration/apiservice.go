@@ -70,7 +70,8 @@ func APIService() *api.Kind {
 				if c.Type != apiregv1.Available {
 					continue
 				}
-				if state = string(c.Status); c.Status != apiregv1.ConditionTrue {
+				state = string(c.Status)
+				if c.Status != apiregv1.ConditionTrue {
 					state = fmt.Sprintf("%s (%s)", c.Status, c.Reason)
 				}
 			}

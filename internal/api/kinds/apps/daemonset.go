@@ -20,7 +20,8 @@ import (
 
 // DaemonSet returns the definition of the DaemonSet kind.
 func DaemonSet() *api.Kind {
-	spec, status := appsv1.DaemonSetSpec{}.SwaggerDoc(), appsv1.DaemonSetStatus{}.SwaggerDoc()
+	spec := appsv1.DaemonSetSpec{}.SwaggerDoc()
+	status := appsv1.DaemonSetStatus{}.SwaggerDoc()
 	return api.WithStatus(&api.Kind{
 		Group: "apps", Version: "v1", Kind: "DaemonSet",
 		Resource: "daemonsets", Singular: "daemonset",
@@ -47,7 +48,8 @@ func DaemonSet() *api.Kind {
 			api.AgeColumn(),
 		}, api.TemplateColumns(spec["selector"])...),
 		Cells: api.Row(func(d *appsv1.DaemonSet, now time.Time) []any {
-			s, st := &d.Spec.Template.Spec, &d.Status
+			s := &d.Spec.Template.Spec
+			st := &d.Status
 			return []any{
 				d.Name, int64(st.DesiredNumberScheduled), int64(st.CurrentNumberScheduled), int64(st.NumberReady),
 				int64(st.UpdatedNumberScheduled), int64(st.NumberAvailable), labels.FormatLabels(s.NodeSelector),
@@ -76,7 +78,8 @@ func defaultDaemonSet(d *appsv1.DaemonSet) {
 }
 
 func validateDaemonSet(d *appsv1.DaemonSet) field.ErrorList {
-	s, path := &d.Spec, field.NewPath("spec")
+	s := &d.Spec
+	path := field.NewPath("spec")
 	errs := metavalidation.ValidateLabelSelector(s.Selector, metavalidation.LabelSelectorValidationOptions{}, path.Child("selector"))
 	errs = append(errs, podspec.ValidateSwitch(d, podspec.RolloutOnConfig)...)
 	selector, err := metav1.LabelSelectorAsSelector(s.Selector)
@@ -108,7 +111,8 @@ func validateDaemonStrategy(u *appsv1.DaemonSetUpdateStrategy, path *field.Path)
 	if u.RollingUpdate == nil {
 		return field.ErrorList{field.Required(path, "")}
 	}
-	unavailable, surge := part(u.RollingUpdate.MaxUnavailable), part(u.RollingUpdate.MaxSurge)
+	unavailable := part(u.RollingUpdate.MaxUnavailable)
+	surge := part(u.RollingUpdate.MaxSurge)
 	errs := append(validatePart(unavailable, path.Child("maxUnavailable")), validatePart(surge, path.Child("maxSurge"))...)
 	errs = append(append(errs, notOverAll(unavailable, path.Child("maxUnavailable"))...), notOverAll(surge, path.Child("maxSurge"))...)
 	switch down, up := amount(unavailable) != 0, amount(surge) != 0; {
@@ -121,7 +125,8 @@ func validateDaemonStrategy(u *appsv1.DaemonSetUpdateStrategy, path *field.Path)
 }
 
 func validateDaemonSetStatus(d, old *appsv1.DaemonSet) field.ErrorList {
-	s, path := &d.Status, field.NewPath("status")
+	s := &d.Status
+	path := field.NewPath("status")
 	errs := notNegative(path,
 		named{"currentNumberScheduled", int64(s.CurrentNumberScheduled)},
 		named{"numberMisscheduled", int64(s.NumberMisscheduled)},

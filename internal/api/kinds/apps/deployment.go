@@ -64,7 +64,10 @@ func Deployment() *api.Kind {
 		},
 	}, func(d *appsv1.Deployment) *appsv1.DeploymentSpec { return &d.Spec },
 		func(d *appsv1.Deployment) *appsv1.DeploymentStatus { return &d.Status })
-	k.OnStatus = api.OnPair(func(d, old *appsv1.Deployment) { d.Spec, d.Labels = *old.Spec.DeepCopy(), maps.Clone(old.Labels) })
+	k.OnStatus = api.OnPair(func(d, old *appsv1.Deployment) {
+		d.Spec = *old.Spec.DeepCopy()
+		d.Labels = maps.Clone(old.Labels)
+	})
 	return k
 }
 

@@ -16,7 +16,8 @@ import (
 )
 
 func validateDeployment(d *appsv1.Deployment) field.ErrorList {
-	s, path := &d.Spec, field.NewPath("spec")
+	s := &d.Spec
+	path := field.NewPath("spec")
 	errs := notNegative(path, named{"replicas", int64(ptr.Deref(s.Replicas, 0))})
 	errs = append(errs, podspec.ValidateSwitch(d, podspec.AutoRollback)...)
 	errs = append(errs, podspec.ValidateSwitch(d, podspec.RolloutOnConfig)...)
@@ -57,7 +58,8 @@ func validateStrategy(s *appsv1.DeploymentStrategy, path *field.Path) field.Erro
 
 func validateRolling(r *appsv1.RollingUpdateDeployment, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
-	unavailable, surge := part(r.MaxUnavailable), part(r.MaxSurge)
+	unavailable := part(r.MaxUnavailable)
+	surge := part(r.MaxSurge)
 	errs = append(errs, validatePart(unavailable, path.Child("maxUnavailable"))...)
 	errs = append(errs, validatePart(surge, path.Child("maxSurge"))...)
 	if amount(unavailable) == 0 && amount(surge) == 0 {
@@ -106,7 +108,8 @@ func validateDeploymentUpdate(d, old *appsv1.Deployment) field.ErrorList {
 }
 
 func validateDeploymentStatus(d, old *appsv1.Deployment) field.ErrorList {
-	s, path := &d.Status, field.NewPath("status")
+	s := &d.Status
+	path := field.NewPath("status")
 	errs := notNegative(path,
 		named{"observedGeneration", s.ObservedGeneration},
 		named{"replicas", int64(s.Replicas)},

@@ -17,7 +17,8 @@ import (
 
 // ReplicaSet returns the definition of the ReplicaSet kind.
 func ReplicaSet() *api.Kind {
-	spec, status := appsv1.ReplicaSetSpec{}.SwaggerDoc(), appsv1.ReplicaSetStatus{}.SwaggerDoc()
+	spec := appsv1.ReplicaSetSpec{}.SwaggerDoc()
+	status := appsv1.ReplicaSetStatus{}.SwaggerDoc()
 	return api.WithStatus(&api.Kind{
 		Group: "apps", Version: "v1", Kind: "ReplicaSet",
 		Resource: "replicasets", Singular: "replicaset",
@@ -68,7 +69,8 @@ func ReplicaSet() *api.Kind {
 }
 
 func validateReplicaSet(r *appsv1.ReplicaSet) field.ErrorList {
-	s, path := &r.Spec, field.NewPath("spec")
+	s := &r.Spec
+	path := field.NewPath("spec")
 	errs := notNegative(path, named{"replicas", int64(ptr.Deref(s.Replicas, 0))}, named{"minReadySeconds", int64(s.MinReadySeconds)})
 	selector, more := validateSelector(s.Selector, "replicaset", path.Child("selector"))
 	errs = append(errs, more...)
@@ -76,7 +78,8 @@ func validateReplicaSet(r *appsv1.ReplicaSet) field.ErrorList {
 }
 
 func validateReplicaSetStatus(r, _ *appsv1.ReplicaSet) field.ErrorList {
-	s, path := &r.Status, field.NewPath("status")
+	s := &r.Status
+	path := field.NewPath("status")
 	errs := notNegative(path,
 		named{"replicas", int64(s.Replicas)},
 		named{"fullyLabeledReplicas", int64(s.FullyLabeledReplicas)},

@@ -17,7 +17,8 @@ import (
 )
 
 func validateStatefulSet(set *appsv1.StatefulSet) field.ErrorList {
-	s, path := &set.Spec, field.NewPath("spec")
+	s := &set.Spec
+	path := field.NewPath("spec")
 	errs := podspec.ValidateSwitch(set, podspec.RolloutOnConfig)
 	switch p := s.PodManagementPolicy; p {
 	case "":
@@ -95,7 +96,8 @@ func validateClaimTemplates(claims []corev1.PersistentVolumeClaim, path *field.P
 	var errs field.ErrorList
 	seen := map[string]bool{}
 	for i := range claims {
-		c, at := &claims[i], path.Index(i)
+		c := &claims[i]
+		at := path.Index(i)
 		name := at.Child("metadata", "name")
 		if c.Name == "" {
 			errs = append(errs, field.Required(name, ""))
@@ -120,9 +122,12 @@ func validateSetTemplate(s *appsv1.StatefulSetSpec, selector labels.Selector, pa
 	if selector != nil && !selector.Empty() && !selector.Matches(labels.Set(t.Labels)) {
 		errs = append(errs, field.Invalid(path.Child("metadata", "labels"), t.Labels, "`selector` does not match template `labels`"))
 	}
-	t.Spec.Hostname, t.Spec.Subdomain = "", "" // the controller sets them
+	// The controller sets them.
+	t.Spec.Hostname = ""
+	t.Spec.Subdomain = ""
 	t.Spec.Volumes = slices.Clone(t.Spec.Volumes)
-	has, claimed := map[string]bool{}, map[string]bool{}
+	has := map[string]bool{}
+	claimed := map[string]bool{}
 	for i := range s.VolumeClaimTemplates {
 		claimed[s.VolumeClaimTemplates[i].Name] = true
 	}
@@ -149,9 +154,12 @@ func validateSetTemplate(s *appsv1.StatefulSetSpec, selector labels.Selector, pa
 
 func validateStatefulSetUpdate(s, old *appsv1.StatefulSet) field.ErrorList {
 	is := s.Spec
-	is.Replicas, is.Template, is.UpdateStrategy, is.MinReadySeconds = old.Spec.Replicas, old.Spec.Template,
-		old.Spec.UpdateStrategy, old.Spec.MinReadySeconds
-	is.Ordinals, is.RevisionHistoryLimit = old.Spec.Ordinals, old.Spec.RevisionHistoryLimit
+	is.Replicas = old.Spec.Replicas
+	is.Template = old.Spec.Template
+	is.UpdateStrategy = old.Spec.UpdateStrategy
+	is.MinReadySeconds = old.Spec.MinReadySeconds
+	is.Ordinals = old.Spec.Ordinals
+	is.RevisionHistoryLimit = old.Spec.RevisionHistoryLimit
 	is.PersistentVolumeClaimRetentionPolicy = old.Spec.PersistentVolumeClaimRetentionPolicy
 	if equality.Semantic.DeepEqual(is, old.Spec) {
 		return nil
@@ -162,7 +170,8 @@ func validateStatefulSetUpdate(s, old *appsv1.StatefulSet) field.ErrorList {
 }
 
 func validateStatefulSetStatus(set, old *appsv1.StatefulSet) field.ErrorList {
-	s, path := &set.Status, field.NewPath("status")
+	s := &set.Status
+	path := field.NewPath("status")
 	parts := []named{
 		{"readyReplicas", int64(s.ReadyReplicas)}, {"currentReplicas", int64(s.CurrentReplicas)},
 		{"updatedReplicas", int64(s.UpdatedReplicas)}, {"availableReplicas", int64(s.AvailableReplicas)},

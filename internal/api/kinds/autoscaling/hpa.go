@@ -23,7 +23,8 @@ const (
 // HorizontalPodAutoscaler returns the definition of the kind in its storage
 // version.
 func HorizontalPodAutoscaler() *api.Kind {
-	spec, status := autoscalingv2.HorizontalPodAutoscalerSpec{}.SwaggerDoc(), autoscalingv2.HorizontalPodAutoscalerStatus{}.SwaggerDoc()
+	spec := autoscalingv2.HorizontalPodAutoscalerSpec{}.SwaggerDoc()
+	status := autoscalingv2.HorizontalPodAutoscalerStatus{}.SwaggerDoc()
 	return &api.Kind{
 		Group: "autoscaling", Version: "v2", Kind: "HorizontalPodAutoscaler",
 		Resource: "horizontalpodautoscalers", Singular: "horizontalpodautoscaler",
@@ -167,7 +168,8 @@ func averageOrPercent(t *autoscalingv2.MetricTarget, now *autoscalingv2.MetricVa
 	if t.AverageValue != nil {
 		return quantity(now.AverageValue) + "/" + quantity(t.AverageValue)
 	}
-	current, wanted := api.CellUnknown, "<auto>"
+	current := api.CellUnknown
+	wanted := "<auto>"
 	if now.AverageUtilization != nil {
 		current = fmt.Sprintf("%d%%", *now.AverageUtilization)
 	}

@@ -101,7 +101,8 @@ func (h *annotated) toAnnotations(meta *metav1.ObjectMeta) {
 func toV2(v1 *autoscalingv1.HorizontalPodAutoscaler) *autoscalingv2.HorizontalPodAutoscaler {
 	out := &autoscalingv2.HorizontalPodAutoscaler{ObjectMeta: v1.ObjectMeta}
 	h := fromAnnotations(&out.ObjectMeta)
-	s, st := &v1.Spec, &v1.Status
+	s := &v1.Spec
+	st := &v1.Status
 	out.Spec = autoscalingv2.HorizontalPodAutoscalerSpec{
 		ScaleTargetRef: autoscalingv2.CrossVersionObjectReference(s.ScaleTargetRef), MinReplicas: s.MinReplicas,
 		MaxReplicas: s.MaxReplicas, Behavior: h.behavior,
@@ -160,7 +161,8 @@ func cpuNow(m *autoscalingv2.MetricStatus) bool {
 
 func fromV2(v2 *autoscalingv2.HorizontalPodAutoscaler) *autoscalingv1.HorizontalPodAutoscaler {
 	out := &autoscalingv1.HorizontalPodAutoscaler{ObjectMeta: v2.ObjectMeta}
-	s, st := &v2.Spec, &v2.Status
+	s := &v2.Spec
+	st := &v2.Status
 	h := annotated{behavior: s.Behavior}
 	out.Spec = autoscalingv1.HorizontalPodAutoscalerSpec{
 		ScaleTargetRef: autoscalingv1.CrossVersionObjectReference(s.ScaleTargetRef), MinReplicas: s.MinReplicas, MaxReplicas: s.MaxReplicas,
@@ -179,7 +181,8 @@ func fromV2(v2 *autoscalingv2.HorizontalPodAutoscaler) *autoscalingv1.Horizontal
 	for i := range st.CurrentMetrics {
 		m := &st.CurrentMetrics[i]
 		if cpuNow(m) && out.Status.CurrentCPUUtilizationPercentage == nil {
-			if out.Status.CurrentCPUUtilizationPercentage = m.Resource.Current.AverageUtilization; m.Resource.Current.AverageValue == nil {
+			out.Status.CurrentCPUUtilizationPercentage = m.Resource.Current.AverageUtilization
+			if m.Resource.Current.AverageValue == nil {
 				continue // the v1 field holds the entire status
 			}
 		}

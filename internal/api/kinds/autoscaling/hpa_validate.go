@@ -24,7 +24,8 @@ const (
 )
 
 func validate(h *autoscalingv2.HorizontalPodAutoscaler) field.ErrorList {
-	s, at := &h.Spec, field.NewPath("spec")
+	s := &h.Spec
+	at := field.NewPath("spec")
 	var errs field.ErrorList
 	errs = append(errs, api.NotNegative(at.Child("minReplicas"), int64(ptr.Deref(s.MinReplicas, 1)))...)
 	if ptr.Deref(s.MinReplicas, 1) == 0 && !MeasuresWithoutPods(s) {
@@ -137,7 +138,8 @@ func validateMetric(m *autoscalingv2.MetricSpec, at *field.Path) field.ErrorList
 	} else if !slices.Contains(types, m.Type) {
 		errs = append(errs, field.NotSupported(at.Child("type"), m.Type, types))
 	}
-	c, sources := &metricCheck{}, 0
+	c := &metricCheck{}
+	sources := 0
 	var others field.ErrorList
 	for _, s := range []struct {
 		name  string

@@ -27,7 +27,8 @@ const (
 
 // CronJob returns the definition of the CronJob kind.
 func CronJob() *api.Kind {
-	spec, status := batchv1.CronJobSpec{}.SwaggerDoc(), batchv1.CronJobStatus{}.SwaggerDoc()
+	spec := batchv1.CronJobSpec{}.SwaggerDoc()
+	status := batchv1.CronJobStatus{}.SwaggerDoc()
 	return api.WithStatus(&api.Kind{
 		Group: "batch", Version: "v1", Kind: "CronJob",
 		Resource: "cronjobs", Singular: "cronjob",
@@ -63,7 +64,9 @@ func CronJob() *api.Kind {
 }
 
 func cronCells(c *batchv1.CronJob, now time.Time) []any {
-	last, zone, suspend := api.CellNone, api.CellNone, "<unset>"
+	last := api.CellNone
+	zone := api.CellNone
+	suspend := "<unset>"
 	if t := c.Status.LastScheduleTime; t != nil {
 		last = duration.HumanDuration(now.Sub(t.Time))
 	}
@@ -94,7 +97,8 @@ func defaultCronJob(c *batchv1.CronJob) {
 }
 
 func validateCronJob(c *batchv1.CronJob) field.ErrorList {
-	s, path := &c.Spec, field.NewPath("spec")
+	s := &c.Spec
+	path := field.NewPath("spec")
 	var errs field.ErrorList
 	if s.Schedule == "" {
 		errs = append(errs, field.Required(path.Child("schedule"), ""))
@@ -111,7 +115,8 @@ func validateCronJob(c *batchv1.CronJob) field.ErrorList {
 			batchv1.AllowConcurrent, batchv1.ForbidConcurrent, batchv1.ReplaceConcurrent,
 		}))
 	}
-	at, t := path.Child("jobTemplate", "spec"), &s.JobTemplate.Spec
+	at := path.Child("jobTemplate", "spec")
+	t := &s.JobTemplate.Spec
 	errs = append(errs, validateJobSpec(t, at)...)
 	if t.Selector != nil {
 		errs = append(errs, field.Invalid(at.Child("selector"), t.Selector, "`selector` will be auto-generated"))

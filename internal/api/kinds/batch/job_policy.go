@@ -122,7 +122,8 @@ func validateSuccessPolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList
 	}
 	all := int32(number(s.Completions))
 	for i := range s.SuccessPolicy.Rules {
-		r, at := &s.SuccessPolicy.Rules[i], path.Index(i)
+		r := &s.SuccessPolicy.Rules[i]
+		at := path.Index(i)
 		if r.SucceededCount == nil && r.SucceededIndexes == nil {
 			errs = append(errs, field.Required(at, "at least one of succeededCount or succeededIndexes must be specified"))
 		}
@@ -139,7 +140,8 @@ func validateSuccessPolicy(s *batchv1.JobSpec, path *field.Path) field.ErrorList
 		if r.SucceededCount == nil {
 			continue
 		}
-		n, count := *r.SucceededCount, at.Child("succeededCount")
+		n := *r.SucceededCount
+		count := at.Child("succeededCount")
 		errs = append(errs, notNegative(at, named{"succeededCount", int64(n)})...)
 		if n > all {
 			errs = append(errs,
@@ -159,7 +161,8 @@ func countIndexes(text string, all int32) (int32, error) {
 	if text == "" {
 		return 0, nil
 	}
-	total, last := int32(0), int32(-1)
+	total := int32(0)
+	last := int32(-1)
 	for _, part := range strings.Split(text, ",") {
 		from, to, err := readInterval(part, all)
 		if err != nil {
@@ -168,7 +171,8 @@ func countIndexes(text string, all int32) (int32, error) {
 		if from <= last {
 			return 0, fmt.Errorf("non-increasing order, previous: %d, current: %d", last, from)
 		}
-		total, last = total+to-from+1, to
+		total = total + to - from + 1
+		last = to
 	}
 	return total, nil
 }
@@ -190,7 +194,8 @@ func readInterval(text string, all int32) (from, to int32, err error) {
 		}
 		numbers[i] = int32(n)
 	}
-	from, to = numbers[0], numbers[len(numbers)-1]
+	from = numbers[0]
+	to = numbers[len(numbers)-1]
 	if len(numbers) == 2 && from >= to {
 		return 0, 0, fmt.Errorf("non-increasing order, previous: %d, current: %d", from, to)
 	}

@@ -17,7 +17,9 @@ import (
 // validateJobUpdate refuses changes of the work that a job does. Its parallelism
 // and whether it is suspended may change.
 func validateJobUpdate(j, old *batchv1.Job) field.ErrorList {
-	s, was, path := &j.Spec, &old.Spec, field.NewPath("spec")
+	s := &j.Spec
+	was := &old.Spec
+	path := field.NewPath("spec")
 	errs := validateCompletions(s, was, path.Child("completions"))
 	template := &was.Template
 	if ptr.Deref(was.Suspend, false) && (old.Status.StartTime == nil || is(old, batchv1.JobSuspended)) && old.Status.Active == 0 {
@@ -73,8 +75,9 @@ func withDirectives(t, from *corev1.PodTemplateSpec) *corev1.PodTemplateSpec {
 	case from.Spec.Affinity != nil:
 		out.Spec.Affinity = &corev1.Affinity{NodeAffinity: nodes}
 	}
-	out.Spec.NodeSelector, out.Spec.Tolerations, out.Spec.SchedulingGates = from.Spec.NodeSelector,
-		from.Spec.Tolerations, from.Spec.SchedulingGates
+	out.Spec.NodeSelector = from.Spec.NodeSelector
+	out.Spec.Tolerations = from.Spec.Tolerations
+	out.Spec.SchedulingGates = from.Spec.SchedulingGates
 	out.ObjectMeta = from.ObjectMeta
 	copyResources(out.Spec.Containers, from.Spec.Containers)
 	copyResources(out.Spec.InitContainers, from.Spec.InitContainers)
@@ -88,7 +91,8 @@ func copyResources(to, from []corev1.Container) {
 }
 
 func validateJobStatus(j, old *batchv1.Job) field.ErrorList {
-	s, path := &j.Status, field.NewPath("status")
+	s := &j.Status
+	path := field.NewPath("status")
 	errs := notNegative(path, named{"active", int64(s.Active)}, named{"succeeded", int64(s.Succeeded)}, named{"failed", int64(s.Failed)},
 		named{"ready", number(s.Ready)}, named{"terminating", number(s.Terminating)})
 	errs = append(errs, validateUncounted(s.UncountedTerminatedPods, path.Child("uncountedTerminatedPods"))...)
@@ -145,8 +149,10 @@ func validateUncounted(u *batchv1.UncountedTerminatedPods, path *field.Path) fie
 // validateConditions checks that a finished job stays finished, with one result.
 func validateConditions(j, old *batchv1.Job, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
-	complete, failed, target, met := is(j, batchv1.JobComplete), is(j, batchv1.JobFailed), is(j, batchv1.JobFailureTarget),
-		is(j, batchv1.JobSuccessCriteriaMet)
+	complete := is(j, batchv1.JobComplete)
+	failed := is(j, batchv1.JobFailed)
+	target := is(j, batchv1.JobFailureTarget)
+	met := is(j, batchv1.JobSuccessCriteriaMet)
 	for _, c := range []struct {
 		wrong bool
 		msg   string
@@ -173,8 +179,10 @@ func validateConditions(j, old *batchv1.Job, path *field.Path) field.ErrorList {
 
 func validateTimes(j, old *batchv1.Job, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
-	s, was := &j.Status, &old.Status
-	at, complete := path.Child("completionTime"), is(j, batchv1.JobComplete)
+	s := &j.Status
+	was := &old.Status
+	at := path.Child("completionTime")
+	complete := is(j, batchv1.JobComplete)
 	switch {
 	case s.CompletionTime != nil && !complete:
 		errs = append(errs, field.Invalid(at, s.CompletionTime, "cannot set completionTime when there is no Complete=True condition"))

@@ -29,7 +29,8 @@ const (
 )
 
 func validateJob(j *batchv1.Job) field.ErrorList {
-	s, path := &j.Spec, field.NewPath("spec")
+	s := &j.Spec
+	path := field.NewPath("spec")
 	errs := validateJobSpec(s, path)
 	if s.Selector == nil {
 		errs = append(errs, field.Required(path.Child("selector"), ""))
@@ -63,7 +64,8 @@ func validateGenerated(j *batchv1.Job) field.ErrorList {
 		return nil
 	}
 	var errs field.ErrorList
-	path, own := field.NewPath("spec", "template", "metadata", "labels"), ownLabels(j)
+	path := field.NewPath("spec", "template", "metadata", "labels")
+	own := ownLabels(j)
 	for _, name := range []string{oldUIDLabel, oldNameLabel, batchv1.ControllerUidLabel, batchv1.JobNameLabel} {
 		has, ok := s.Template.Labels[name]
 		switch want := own[name]; {
@@ -154,7 +156,9 @@ func validateMode(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 		}
 		return errs
 	}
-	all, failed, parallel := s.Completions, number(s.MaxFailedIndexes), number(s.Parallelism)
+	all := s.Completions
+	failed := number(s.MaxFailedIndexes)
+	parallel := number(s.Parallelism)
 	if all == nil {
 		errs = append(errs, field.Required(path.Child("completions"), fmt.Sprintf("when completion mode is %s", batchv1.IndexedCompletion)))
 	}

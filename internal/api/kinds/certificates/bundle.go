@@ -48,7 +48,8 @@ func ClusterTrustBundle() *api.Kind {
 }
 
 func validateBundle(b *certificatesv1.ClusterTrustBundle) (errs field.ErrorList) {
-	signer, meta := b.Spec.SignerName, field.NewPath("metadata")
+	signer := b.Spec.SignerName
+	meta := field.NewPath("metadata")
 	if b.GenerateName != "" {
 		errs = api.Invalid(meta.Child("generateName"), b.GenerateName, podspec.CheckBundleName(signer, b.GenerateName, true))
 	}
@@ -67,7 +68,8 @@ func validateAnchors(b *certificatesv1.ClusterTrustBundle) field.ErrorList {
 	if len(b.Spec.TrustBundle) > maxBundle {
 		return field.ErrorList{field.TooLong(at, "", maxBundle)}
 	}
-	blocks, seen := pemBlocks(b.Spec.TrustBundle), map[string]bool{}
+	blocks := pemBlocks(b.Spec.TrustBundle)
+	seen := map[string]bool{}
 	if len(blocks) == 0 {
 		return invalid(at, "must contain a CA's certificate in PEM format")
 	}

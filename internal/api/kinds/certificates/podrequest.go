@@ -62,7 +62,8 @@ func PodCertificateRequest() *api.Kind {
 			api.TextColumn("State", "Pending, or the signer's answer: Issued, Denied or Failed."),
 		}, api.Wide(api.TextColumn("UnverifiedUserAnnotations", doc["unverifiedUserAnnotations"]))...),
 		Cells: api.Row(func(r *podRequest, _ time.Time) []any {
-			s, state := &r.Spec, "Pending"
+			s := &r.Spec
+			state := "Pending"
 			for _, c := range r.Status.Conditions {
 				state = c.Type
 			}
@@ -81,7 +82,8 @@ func PodCertificateRequest() *api.Kind {
 }
 
 func validatePodRequest(r *podRequest) field.ErrorList {
-	s, at := &r.Spec, field.NewPath("spec")
+	s := &r.Spec
+	at := field.NewPath("spec")
 	errs := append(podspec.ValidateSignerName(s.SignerName, at.Child("signerName")),
 		podspec.ValidateUserAnnotations(s.UnverifiedUserAnnotations, at.Child("unverifiedUserAnnotations"))...)
 	for _, f := range []struct{ field, name, uid string }{
@@ -136,7 +138,8 @@ func validateStub(der []byte, spec *field.Path) field.ErrorList {
 // validateAnswer checks the status that a signer writes.
 func validateAnswer(r, old *podRequest) field.ErrorList {
 	const issued = certificatesv1.PodCertificateRequestConditionTypeIssued
-	at, conditions := field.NewPath("status"), r.Status.Conditions
+	at := field.NewPath("status")
+	conditions := r.Status.Conditions
 	errs := metavalidation.ValidateConditions(conditions, at.Child("conditions"))
 	for i, c := range conditions {
 		conditionAt := at.Child("conditions").Index(i)
@@ -164,7 +167,8 @@ func validateAnswer(r, old *podRequest) field.ErrorList {
 }
 
 func validateIssued(r *podRequest, at *field.Path) field.ErrorList {
-	s, chain := &r.Status, at.Child("certificateChain")
+	s := &r.Status
+	chain := at.Child("certificateChain")
 	if len(s.CertificateChain) > maxChain {
 		return field.ErrorList{field.TooLong(chain, "", maxChain)}
 	}
@@ -178,7 +182,8 @@ func validateIssued(r *podRequest, at *field.Path) field.ErrorList {
 			errs = append(errs, field.Required(at.Child([]string{"notBefore", "notAfter", "beginRefreshAt"}[i]), ""))
 		}
 	}
-	lifetime, most := leaf.NotAfter.Sub(leaf.NotBefore), time.Duration(*r.Spec.MaxExpirationSeconds)*time.Second
+	lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
+	most := time.Duration(*r.Spec.MaxExpirationSeconds) * time.Second
 	switch {
 	case len(errs) > 0:
 		return errs

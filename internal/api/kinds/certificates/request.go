@@ -57,7 +57,8 @@ func CertificateSigningRequest() *api.Kind {
 			api.TextColumn("Condition", certificatesv1.CertificateSigningRequestStatus{}.SwaggerDoc()["conditions"]),
 		},
 		Cells: api.Row(func(r request, now time.Time) []any {
-			signer, lasts := api.CellNone, api.CellNone
+			signer := api.CellNone
+			lasts := api.CellNone
 			if r.Spec.SignerName != "" {
 				signer = r.Spec.SignerName
 			}

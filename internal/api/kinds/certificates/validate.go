@@ -96,7 +96,8 @@ func validateStatus(r, old *certificatesv1.CertificateSigningRequest) field.Erro
 	blocks := 0
 	for rest := r.Status.Certificate; ; blocks++ {
 		var b *pem.Block
-		if b, rest = pem.Decode(rest); b == nil {
+		b, rest = pem.Decode(rest)
+		if b == nil {
 			break
 		}
 		if b.Type != "CERTIFICATE" {

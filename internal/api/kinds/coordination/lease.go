@@ -36,7 +36,8 @@ func Lease() *api.Kind {
 
 func validateLease(l *coordinationv1.Lease) field.ErrorList {
 	var errs field.ErrorList
-	s, path := &l.Spec, field.NewPath("spec")
+	s := &l.Spec
+	path := field.NewPath("spec")
 	if d := s.LeaseDurationSeconds; d != nil && *d <= 0 {
 		errs = append(errs, field.Invalid(path.Child("leaseDurationSeconds"), *d, "must be greater than 0"))
 	}

@@ -23,7 +23,8 @@ import (
 
 // PersistentVolumeClaim returns the definition of the PersistentVolumeClaim kind.
 func PersistentVolumeClaim() *api.Kind {
-	spec, status := corev1.PersistentVolumeClaimSpec{}.SwaggerDoc(), corev1.PersistentVolumeClaimStatus{}.SwaggerDoc()
+	spec := corev1.PersistentVolumeClaimSpec{}.SwaggerDoc()
+	status := corev1.PersistentVolumeClaimStatus{}.SwaggerDoc()
 	return &api.Kind{
 		Version: "v1", Kind: "PersistentVolumeClaim",
 		Resource: "persistentvolumeclaims", Singular: "persistentvolumeclaim",
@@ -85,9 +86,11 @@ func agreeDataSources(s *corev1.PersistentVolumeClaimSpec) {
 }
 
 func claimCells(c *corev1.PersistentVolumeClaim, now time.Time) []any {
-	capacity, access := "", ""
+	capacity := ""
+	access := ""
 	if c.Spec.VolumeName != "" {
-		capacity, access = amountOf(c.Status.Capacity), modes(c.Status.AccessModes)
+		capacity = amountOf(c.Status.Capacity)
+		access = modes(c.Status.AccessModes)
 	}
 	class, ok := c.Annotations[corev1.BetaStorageClassAnnotation]
 	if !ok && c.Spec.StorageClassName != nil {
@@ -103,7 +106,8 @@ func claimCells(c *corev1.PersistentVolumeClaim, now time.Time) []any {
 // when bound, to grow. The rest of its spec is immutable.
 func validateClaimUpdate(c, old *corev1.PersistentVolumeClaim) field.ErrorList {
 	var errs field.ErrorList
-	spec, was := field.NewPath("spec"), &old.Spec
+	spec := field.NewPath("spec")
+	was := &old.Spec
 	is := c.Spec.DeepCopy()
 	bound := old.Status.Phase == corev1.ClaimBound
 	if was.VolumeName == "" {
@@ -118,7 +122,8 @@ func validateClaimUpdate(c, old *corev1.PersistentVolumeClaim) field.ErrorList {
 	if now, retained := c.Annotations[key]; now != class && (retained || !getsClass) {
 		errs = append(errs, field.Invalid(field.NewPath("metadata", "annotations").Key(key), now, "field is immutable"))
 	}
-	size, had := is.Resources.Requests[corev1.ResourceStorage], was.Resources.Requests[corev1.ResourceStorage]
+	size := is.Resources.Requests[corev1.ResourceStorage]
+	had := was.Resources.Requests[corev1.ResourceStorage]
 	if bound && is.Resources.Requests != nil {
 		is.Resources.Requests[corev1.ResourceStorage] = had
 	}
@@ -142,7 +147,8 @@ func validateClaimUpdate(c, old *corev1.PersistentVolumeClaim) field.ErrorList {
 }
 
 func validateClaimStatus(c, _ *corev1.PersistentVolumeClaim) (errs field.ErrorList) {
-	s, path := &c.Status, field.NewPath("status")
+	s := &c.Status
+	path := field.NewPath("status")
 	key := func(name corev1.ResourceName, at *field.Path) {
 		errs = append(errs, api.Invalid(at, name, utilvalidation.IsQualifiedName(string(name)))...)
 		if !strings.Contains(string(name), "/") || strings.Contains(string(name), corev1.ResourceDefaultNamespacePrefix) {

@@ -27,15 +27,19 @@ func ComponentStatus() *api.Kind {
 			api.TextColumn("Error", "Why nothing was heard of it."),
 		},
 		Cells: api.Row(func(c *corev1.ComponentStatus, _ time.Time) []any {
-			status, message, failed := "Unknown", "", ""
+			status := "Unknown"
+			message := ""
+			failed := ""
 			for _, cond := range c.Conditions {
 				if cond.Type != corev1.ComponentHealthy {
 					continue
 				}
-				if status = "Unhealthy"; cond.Status == corev1.ConditionTrue {
+				status = "Unhealthy"
+				if cond.Status == corev1.ConditionTrue {
 					status = "Healthy"
 				}
-				message, failed = cond.Message, cond.Error
+				message = cond.Message
+				failed = cond.Error
 				break
 			}
 			return []any{c.Name, status, message, failed}

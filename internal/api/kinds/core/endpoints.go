@@ -86,7 +86,8 @@ func endpointList(subsets []corev1.EndpointSubset) string {
 func validateSubsets(subsets []corev1.EndpointSubset) field.ErrorList {
 	var errs field.ErrorList
 	for i := range subsets {
-		s, path := &subsets[i], field.NewPath("subsets").Index(i)
+		s := &subsets[i]
+		path := field.NewPath("subsets").Index(i)
 		if len(s.Addresses)+len(s.NotReadyAddresses) == 0 {
 			errs = append(errs, field.Required(path, "must specify `addresses` or `notReadyAddresses`"))
 		}

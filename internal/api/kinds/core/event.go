@@ -87,14 +87,16 @@ func eventValues(e *corev1.Event) map[string]string {
 }
 
 func eventCells(e *corev1.Event, now time.Time) []any {
-	first, last := e.FirstTimestamp, e.LastTimestamp
+	first := e.FirstTimestamp
+	last := e.LastTimestamp
 	if first.IsZero() {
 		first = metav1.Time(e.EventTime)
 	}
 	count := int64(1)
 	switch {
 	case e.Series != nil:
-		last, count = metav1.Time(e.Series.LastObservedTime), int64(e.Series.Count)
+		last = metav1.Time(e.Series.LastObservedTime)
+		count = int64(e.Series.Count)
 	case e.Count != 0:
 		count = int64(e.Count)
 	}
@@ -106,7 +108,8 @@ func eventCells(e *corev1.Event, now time.Time) []any {
 	if e.InvolvedObject.Name != "" {
 		target += "/" + e.InvolvedObject.Name
 	}
-	component, host := e.Source.Component, e.Source.Host
+	component := e.Source.Component
+	host := e.Source.Host
 	component = cmp.Or(component, e.ReportingController)
 	host = cmp.Or(host, e.ReportingInstance)
 	source := []string{component}
@@ -154,7 +157,8 @@ func validEventName(name string, prefix bool) []string {
 // validateEventNamespace checks that an event is in default if its object is cluster-scoped. An event in the older form must
 // otherwise be in the namespace of its object.
 func validateEventNamespace(e *corev1.Event) field.ErrorList {
-	of, newer := e.InvolvedObject.Namespace, !e.EventTime.IsZero()
+	of := e.InvolvedObject.Namespace
+	newer := !e.EventTime.IsZero()
 	if e.Namespace == cmp.Or(of, metav1.NamespaceDefault) || newer && (of != "" || e.Namespace == metav1.NamespaceSystem) {
 		return nil
 	}

@@ -49,7 +49,8 @@ func validateLimitRange(r *corev1.LimitRange) field.ErrorList {
 	var errs field.ErrorList
 	seen := map[corev1.LimitType]bool{}
 	for i := range r.Spec.Limits {
-		l, path := &r.Spec.Limits[i], field.NewPath("spec", "limits").Index(i)
+		l := &r.Spec.Limits[i]
+		path := field.NewPath("spec", "limits").Index(i)
 		errs = append(errs, validateLimitType(l.Type, path.Child("type"))...)
 		if seen[l.Type] {
 			errs = append(errs, field.Duplicate(path.Child("type"), l.Type))
@@ -116,8 +117,10 @@ func validateLimitOrder(l *corev1.LimitRangeItem, path *field.Path) field.ErrorL
 		name, text string
 		of         corev1.ResourceList
 	}
-	least, most := part{"min", "min value", l.Min}, part{"max", "max value", l.Max}
-	usual, request := part{"default", "default value", l.Default}, part{"defaultRequest", "default request value", l.DefaultRequest}
+	least := part{"min", "min value", l.Min}
+	most := part{"max", "max value", l.Max}
+	usual := part{"default", "default value", l.Default}
+	request := part{"defaultRequest", "default request value", l.DefaultRequest}
 	limit := usual
 	limit.text = "default limit value"
 	for _, name := range slices.Sorted(maps.Keys(names)) {

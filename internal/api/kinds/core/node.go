@@ -95,7 +95,8 @@ func nodeStatus(n *corev1.Node) string {
 		if c.Type != corev1.NodeReady {
 			continue
 		}
-		if status = "NotReady"; c.Status == corev1.ConditionTrue {
+		status = "NotReady"
+		if c.Status == corev1.ConditionTrue {
 			status = "Ready"
 		}
 	}

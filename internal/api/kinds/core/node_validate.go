@@ -59,7 +59,8 @@ func validateTaints(taints []corev1.Taint, path *field.Path) field.ErrorList {
 	}
 	seen := map[pair]bool{}
 	for i := range taints {
-		t, at := &taints[i], path.Index(i)
+		t := &taints[i]
+		at := path.Index(i)
 		errs = append(errs, metavalidation.ValidateLabelName(t.Key, at.Child("key"))...)
 		errs = append(errs, api.Invalid(at.Child("value"), t.Value, validation.IsValidLabelValue(t.Value))...)
 		errs = append(errs, podspec.ValidateTaintEffect(t.Effect, at.Child("effect"))...)

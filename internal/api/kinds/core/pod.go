@@ -74,7 +74,8 @@ func Pod() *api.Kind {
 // roundUpStatus rounds the quantities in a pod's status like the quantities in its spec.
 func roundUpStatus(s *corev1.PodStatus) {
 	round := func(allocated corev1.ResourceList, r *corev1.ResourceRequirements) {
-		if podspec.RoundUp(allocated); r != nil {
+		podspec.RoundUp(allocated)
+		if r != nil {
 			podspec.RoundUp(r.Requests, r.Limits)
 		}
 	}
@@ -113,7 +114,8 @@ func keepOfPod(p, old *corev1.Pod) {
 	}
 	for i, c := range s.Conditions {
 		if was := observed[c.Type]; len(was) > 0 {
-			s.Conditions[i].ObservedGeneration, observed[c.Type] = cmp.Or(c.ObservedGeneration, was[0]), was[1:]
+			s.Conditions[i].ObservedGeneration = cmp.Or(c.ObservedGeneration, was[0])
+			observed[c.Type] = was[1:]
 		}
 	}
 	if s.PodIP != "" && (len(s.PodIPs) == 0 || s.PodIPs[0].IP != s.PodIP) {

@@ -22,7 +22,8 @@ const (
 )
 
 func podColumns() []metav1.TableColumnDefinition {
-	spec, status := corev1.PodSpec{}.SwaggerDoc(), corev1.PodStatus{}.SwaggerDoc()
+	spec := corev1.PodSpec{}.SwaggerDoc()
+	status := corev1.PodStatus{}.SwaggerDoc()
 	return []metav1.TableColumnDefinition{
 		api.NameColumn(),
 		api.TextColumn("Ready", "How many of the pod's containers are ready, out of all that run side by side."),
@@ -123,7 +124,8 @@ func summarize(p *corev1.Pod) summary {
 		}
 	}
 	if initialized := s.addInit(p, sidecars); initialized || podCondition(p, corev1.PodInitialized) {
-		s.restarts, s.restarted = 0, metav1.Time{}
+		s.restarts = 0
+		s.restarted = metav1.Time{}
 		for _, c := range p.Status.InitContainerStatuses {
 			if sidecars[c.Name] {
 				s.count(&c)
@@ -165,7 +167,8 @@ func (s *summary) addInit(p *corev1.Pod, sidecars map[string]bool) bool {
 	for i := range p.Status.InitContainerStatuses {
 		c := &p.Status.InitContainerStatuses[i]
 		s.count(c)
-		ended, waiting := c.State.Terminated, c.State.Waiting
+		ended := c.State.Terminated
+		waiting := c.State.Waiting
 		switch {
 		case ended != nil && ended.ExitCode == 0:
 			continue
@@ -214,7 +217,8 @@ func (s *summary) addApps(p *corev1.Pod) {
 	if s.reason != reasonCompleted || !running {
 		return
 	}
-	if s.reason = "NotReady"; podCondition(p, corev1.PodReady) {
+	s.reason = "NotReady"
+	if podCondition(p, corev1.PodReady) {
 		s.reason = "Running"
 	}
 }

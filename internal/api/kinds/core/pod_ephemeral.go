@@ -28,7 +28,8 @@ func ValidateEphemeralUpdate(p, old *corev1.Pod) field.ErrorList {
 	if _, ok := old.Annotations[corev1.MirrorPodAnnotationKey]; ok {
 		errs = append(errs, field.Forbidden(field.NewPath(""), "static pods do not support ephemeral containers"))
 	}
-	path, now := field.NewPath("spec", "ephemeralContainers"), map[string]*corev1.EphemeralContainer{}
+	path := field.NewPath("spec", "ephemeralContainers")
+	now := map[string]*corev1.EphemeralContainer{}
 	for i := range p.Spec.EphemeralContainers {
 		now[p.Spec.EphemeralContainers[i].Name] = &p.Spec.EphemeralContainers[i]
 	}

@@ -26,7 +26,8 @@ func KeepForResize(obj, old *corev1.Pod) {
 	spec := old.Spec.DeepCopy()
 	take := func(to, from []corev1.Container) {
 		for i := range to {
-			to[i].Resources, to[i].ResizePolicy = from[i].Resources, from[i].ResizePolicy
+			to[i].Resources = from[i].Resources
+			to[i].ResizePolicy = from[i].ResizePolicy
 		}
 	}
 	take(spec.Containers, obj.Spec.Containers)
@@ -56,12 +57,15 @@ func ValidateResizeUpdate(p, old *corev1.Pod) field.ErrorList {
 	var none corev1.ResourceRequirements
 	errs = append(errs, resized(ptr.Deref(p.Spec.Resources, none), ptr.Deref(old.Spec.Resources, none), path, path)...)
 	for i := range p.Spec.InitContainers {
-		is, was, at := &p.Spec.InitContainers[i], &old.Spec.InitContainers[i], path.Child("initContainers").Index(i)
+		is := &p.Spec.InitContainers[i]
+		was := &old.Spec.InitContainers[i]
+		at := path.Child("initContainers").Index(i)
 		errs = append(errs, resized(is.Resources, was.Resources, at, at)...)
 		errs = append(errs, samePolicy(is, was, at)...)
 	}
 	for i := range p.Spec.Containers {
-		is, was := &p.Spec.Containers[i], &old.Spec.Containers[i]
+		is := &p.Spec.Containers[i]
+		was := &old.Spec.Containers[i]
 		errs = append(errs, resized(is.Resources, was.Resources, path.Child("containers").Index(i), path)...)
 		errs = append(errs, samePolicy(is, was, path)...)
 	}

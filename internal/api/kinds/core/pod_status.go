@@ -33,8 +33,12 @@ func validatePodStatus(p, old *corev1.Pod) field.ErrorList {
 			api.Invalid(path.Child("conditions").Index(i).Child("type"), c.Type, utilvalidation.IsQualifiedName(string(c.Type)))...)
 		errs = append(errs, api.NotNegative(path.Child("conditions").Index(i).Child("observedGeneration"), c.ObservedGeneration)...)
 	}
-	is, was, spec := &p.Status, &old.Status, &p.Spec
-	apps, inits, debuggers := path.Child("containerStatuses"), path.Child("initContainerStatuses"), path.Child("ephemeralContainerStatuses")
+	is := &p.Status
+	was := &old.Status
+	spec := &p.Spec
+	apps := path.Child("containerStatuses")
+	inits := path.Child("initContainerStatuses")
+	debuggers := path.Child("ephemeralContainerStatuses")
 	errs = slices.Concat(errs, validatePodAddresses(is, path),
 		validateClaimStatuses(is.ResourceClaimStatuses, spec, path.Child("resourceClaimStatuses")),
 		validateExtendedClaim(is.ExtendedResourceClaimStatus, spec, path.Child("extendedResourceClaimStatus")),
@@ -124,7 +128,8 @@ func validateContainerStatuses(
 	all []corev1.ContainerStatus, p *corev1.Pod, containers []corev1.Container, path *field.Path,
 ) (errs field.ErrorList) {
 	for i := range all {
-		s, at := &all[i], path.Index(i)
+		s := &all[i]
+		at := path.Index(i)
 		errs = append(errs, validateUser(s.User, &p.Spec, at)...)
 		for j, r := range s.AllocatedResourcesStatus {
 			at := at.Child("allocatedResourcesStatus").Index(j)

@@ -107,7 +107,8 @@ func validateAddedTolerations(is, was []corev1.Toleration, path *field.Path) fie
 		found := false
 		for _, n := range is {
 			t.TolerationSeconds = n.TolerationSeconds
-			if found = equality.Semantic.DeepEqual(t, n); found {
+			found = equality.Semantic.DeepEqual(t, n)
+			if found {
 				break
 			}
 		}
@@ -149,7 +150,8 @@ func mungePodSpec(s, old *corev1.PodSpec) *corev1.PodSpec {
 		m.TerminationGracePeriodSeconds = o
 	}
 	if len(old.SchedulingGates) > 0 && tightened(m, old) {
-		m.NodeSelector, m.Affinity = old.NodeSelector, old.Affinity
+		m.NodeSelector = old.NodeSelector
+		m.Affinity = old.Affinity
 	}
 	return m
 }
@@ -163,7 +165,8 @@ func tightened(s, old *corev1.PodSpec) bool {
 			return false
 		}
 	}
-	is, was := ptr.Deref(s.Affinity, corev1.Affinity{}), ptr.Deref(old.Affinity, corev1.Affinity{})
+	is := ptr.Deref(s.Affinity, corev1.Affinity{})
+	was := ptr.Deref(old.Affinity, corev1.Affinity{})
 	if equality.Semantic.DeepEqual(is.NodeAffinity, was.NodeAffinity) {
 		return equality.Semantic.DeepEqual(s.Affinity, old.Affinity)
 	}

@@ -20,7 +20,8 @@ import (
 // ReplicationController returns the definition of the kind, the predecessor of
 // ReplicaSet.
 func ReplicationController() *api.Kind {
-	spec, status := corev1.ReplicationControllerSpec{}.SwaggerDoc(), corev1.ReplicationControllerStatus{}.SwaggerDoc()
+	spec := corev1.ReplicationControllerSpec{}.SwaggerDoc()
+	status := corev1.ReplicationControllerStatus{}.SwaggerDoc()
 	return &api.Kind{
 		Version: "v1", Kind: "ReplicationController",
 		Resource: "replicationcontrollers", Singular: "replicationcontroller",
@@ -98,7 +99,8 @@ func defaultReplication(r *corev1.ReplicationController) {
 }
 
 func validateReplication(r *corev1.ReplicationController) field.ErrorList {
-	s, path := &r.Spec, field.NewPath("spec")
+	s := &r.Spec
+	path := field.NewPath("spec")
 	errs := notNegative(path, []counted{{"minReadySeconds", s.MinReadySeconds}, {"replicas", ptr.Deref(s.Replicas, 0)}})
 	if len(s.Selector) == 0 {
 		errs = append(errs, field.Required(path.Child("selector"), ""))
@@ -136,7 +138,8 @@ func notNegative(path *field.Path, numbers []counted) field.ErrorList {
 }
 
 func validateReplicationStatus(r, _ *corev1.ReplicationController) field.ErrorList {
-	s, path := &r.Status, field.NewPath("status")
+	s := &r.Status
+	path := field.NewPath("status")
 	parts := []counted{{"fullyLabeledReplicas", s.FullyLabeledReplicas}, {"readyReplicas", s.ReadyReplicas},
 		{"availableReplicas", s.AvailableReplicas}}
 	errs := notNegative(path, append([]counted{{"replicas", s.Replicas}}, parts...))

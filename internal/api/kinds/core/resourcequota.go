@@ -31,7 +31,8 @@ func ResourceQuota() *api.Kind {
 		OnStatus:     api.OnPair(func(q, old *corev1.ResourceQuota) { q.Spec = *old.Spec.DeepCopy() }),
 		Validate:     api.Check(validateQuota),
 		ValidateUpdate: api.CheckPair(func(q, old *corev1.ResourceQuota) field.ErrorList {
-			is, was := slices.Sorted(slices.Values(q.Spec.Scopes)), slices.Sorted(slices.Values(old.Spec.Scopes))
+			is := slices.Sorted(slices.Values(q.Spec.Scopes))
+			was := slices.Sorted(slices.Values(old.Spec.Scopes))
 			if slices.Equal(slices.Compact(is), slices.Compact(was)) {
 				return nil
 			}
@@ -55,7 +56,8 @@ func ResourceQuota() *api.Kind {
 func quotaCells(q *corev1.ResourceQuota, now time.Time) []any {
 	var requests, limits []string
 	for _, name := range podspec.ResourceNames(q.Status.Hard) {
-		used, hard := q.Status.Used[name], q.Status.Hard[name]
+		used := q.Status.Used[name]
+		hard := q.Status.Hard[name]
 		text := fmt.Sprintf("%s: %s/%s", name, used.String(), hard.String())
 		if strings.HasPrefix(string(name), "limits") {
 			limits = append(limits, text)

@@ -121,7 +121,8 @@ func dropSecond[T comparable](is, was []T) []T {
 
 // keepNodePorts gives each port without a node port the former node port of the same name, unless another port has taken it.
 func keepNodePorts(s, old *corev1.Service) {
-	had, taken := map[string]int32{}, map[int32]bool{}
+	had := map[string]int32{}
+	taken := map[int32]bool{}
 	for _, p := range old.Spec.Ports {
 		had[p.Name] = p.NodePort
 	}
@@ -154,10 +155,12 @@ func healthChecked(s *corev1.Service) bool {
 // dropByType clears fields that the new type does not use, unless they changed
 // together with the type; validation rejects such changes.
 func dropByType(s, old *corev1.Service) {
-	is, was := &s.Spec, &old.Spec
+	is := &s.Spec
+	was := &old.Spec
 	if is.Type == corev1.ServiceTypeExternalName && was.Type != corev1.ServiceTypeExternalName {
 		if is.ClusterIP == was.ClusterIP && (len(is.ClusterIPs) == 0 || slices.Equal(is.ClusterIPs, was.ClusterIPs)) {
-			is.ClusterIP, is.ClusterIPs = "", nil
+			is.ClusterIP = ""
+			is.ClusterIPs = nil
 		}
 		if slices.Equal(is.IPFamilies, was.IPFamilies) {
 			is.IPFamilies = nil

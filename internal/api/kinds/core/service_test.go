@@ -182,7 +182,8 @@ func TestIngressModeDefault(t *testing.T) {
 	s := &corev1.Service{}
 	in := []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}, {Hostname: "a.example"}}
 	s.Status.LoadBalancer.Ingress = in
-	if core.Service().Default(s); in[0].IPMode == nil || *in[0].IPMode != corev1.LoadBalancerIPModeVIP || in[1].IPMode != nil {
+	core.Service().Default(s)
+	if in[0].IPMode == nil || *in[0].IPMode != corev1.LoadBalancerIPModeVIP || in[1].IPMode != nil {
 		t.Errorf("ingress %v", in)
 	}
 }

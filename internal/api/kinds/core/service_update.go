@@ -31,7 +31,8 @@ func validateServiceUpdate(s, old *corev1.Service) field.ErrorList {
 // validateUnchangedAddresses allows only the second address to be added or removed.
 func validateUnchangedAddresses(s, old *corev1.Service, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
-	is, was := s.Spec.ClusterIPs, old.Spec.ClusterIPs
+	is := s.Spec.ClusterIPs
+	was := old.Spec.ClusterIPs
 	at := path.Child("clusterIPs")
 	switch {
 	case len(was) == 0 || was[0] == "":
@@ -42,7 +43,8 @@ func validateUnchangedAddresses(s, old *corev1.Service, path *field.Path) field.
 	case len(is) == 2 && len(was) == 2 && is[1] != was[1]:
 		errs = append(errs, field.Invalid(at.Index(1), is, "may not change once set"))
 	}
-	fams, had := s.Spec.IPFamilies, old.Spec.IPFamilies
+	fams := s.Spec.IPFamilies
+	had := old.Spec.IPFamilies
 	if len(fams) > 0 && len(had) > 0 && fams[0] != had[0] && !headless(s) {
 		errs = append(errs, field.Invalid(path.Child("ipFamilies").Index(0), fams, "may not change once set"))
 	}

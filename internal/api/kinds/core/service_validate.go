@@ -91,15 +91,18 @@ func (v *serviceCheck) externalName() {
 }
 
 func (v *serviceCheck) ports() {
-	spec, path := &v.s.Spec, v.path.Child("ports")
+	spec := &v.s.Spec
+	path := v.path.Child("ports")
 	names := map[string]bool{}
 	type where struct {
 		protocol corev1.Protocol
 		port     int32
 	}
-	ports, nodePorts := map[where]bool{}, map[where]bool{}
+	ports := map[where]bool{}
+	nodePorts := map[where]bool{}
 	for i := range spec.Ports {
-		p, at := &spec.Ports[i], path.Index(i)
+		p := &spec.Ports[i]
+		at := path.Index(i)
 		v.port(p, len(spec.Ports) > 1, names, at)
 		if p.NodePort != 0 {
 			if spec.Type == corev1.ServiceTypeClusterIP || spec.Type == corev1.ServiceTypeExternalName {
@@ -165,7 +168,8 @@ func (v *serviceCheck) protocol(p corev1.Protocol, at *field.Path) {
 }
 
 func (v *serviceCheck) affinity() {
-	spec, path := &v.s.Spec, v.path.Child("sessionAffinity")
+	spec := &v.s.Spec
+	path := v.path.Child("sessionAffinity")
 	switch spec.SessionAffinity {
 	case corev1.ServiceAffinityNone:
 		if spec.SessionAffinityConfig != nil {
@@ -268,7 +272,8 @@ func (v *serviceCheck) families() {
 }
 
 func (v *serviceCheck) clusterIPs() {
-	spec, path := &v.s.Spec, v.path.Child("clusterIPs")
+	spec := &v.s.Spec
+	path := v.path.Child("clusterIPs")
 	if spec.ClusterIP != "" && (len(spec.ClusterIPs) == 0 || spec.ClusterIPs[0] != spec.ClusterIP) {
 		v.invalid(path, spec.ClusterIPs, "first value must match `clusterIP`")
 	}

@@ -17,7 +17,8 @@ const unset = "<unset>"
 
 // PersistentVolume returns the definition of the PersistentVolume kind.
 func PersistentVolume() *api.Kind {
-	spec, status := corev1.PersistentVolumeSpec{}.SwaggerDoc(), corev1.PersistentVolumeStatus{}.SwaggerDoc()
+	spec := corev1.PersistentVolumeSpec{}.SwaggerDoc()
+	status := corev1.PersistentVolumeStatus{}.SwaggerDoc()
 	return &api.Kind{
 		Version: "v1", Kind: "PersistentVolume",
 		Resource: "persistentvolumes", Singular: "persistentvolume",
@@ -58,7 +59,8 @@ func PersistentVolume() *api.Kind {
 
 // phaseSince records the time of a phase change, unless the writer set it.
 func phaseSince(v, old *corev1.PersistentVolume) {
-	is, was := v.Status.LastPhaseTransitionTime, old.Status.LastPhaseTransitionTime
+	is := v.Status.LastPhaseTransitionTime
+	was := old.Status.LastPhaseTransitionTime
 	said := is != nil && !is.Equal(was)
 	switch {
 	case said:

@@ -17,7 +17,8 @@ import (
 )
 
 func validateVolume(v *corev1.PersistentVolume) field.ErrorList {
-	s, at := &v.Spec, field.NewPath("spec")
+	s := &v.Spec
+	at := field.NewPath("spec")
 	c := &serviceCheck{}
 	if len(s.AccessModes) == 0 {
 		c.add(field.Required(at.Child("accessModes"), ""))

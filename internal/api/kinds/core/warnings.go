@@ -187,7 +187,8 @@ func warnQuota(q, old *corev1.ResourceQuota) []string {
 	var out []string
 	for _, name := range []corev1.ResourceName{corev1.ResourceCPU, corev1.ResourceMemory, corev1.ResourceStorage,
 		corev1.ResourceEphemeralStorage} {
-		of, bare := "requests."+name, name == corev1.ResourceCPU || name == corev1.ResourceMemory
+		of := "requests." + name
+		bare := name == corev1.ResourceCPU || name == corev1.ResourceMemory
 		request, ok := q.Spec.Hard[of]
 		if !ok && bare {
 			of = name

@@ -81,7 +81,8 @@ func validateHintNames[T discoveryv1.ForZone | discoveryv1.ForNode](
 		return field.ErrorList{field.TooMany(path, len(hints), maxHints)}
 	}
 	for i, h := range hints {
-		at, name := path.Index(i).Child("name"), discoveryv1.ForZone(h).Name
+		at := path.Index(i).Child("name")
+		name := discoveryv1.ForZone(h).Name
 		if slices.Contains(hints[:i], h) {
 			errs = append(errs, field.Duplicate(at, name))
 		}
@@ -136,7 +137,8 @@ func validatePorts(ports []discoveryv1.EndpointPort, path *field.Path) field.Err
 	protocols := []corev1.Protocol{corev1.ProtocolSCTP, corev1.ProtocolTCP, corev1.ProtocolUDP}
 	seen := map[string]bool{}
 	for i, p := range ports {
-		at, name := path.Index(i), ""
+		at := path.Index(i)
+		name := ""
 		if p.Name != nil {
 			name = *p.Name
 		}

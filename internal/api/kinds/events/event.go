@@ -153,7 +153,8 @@ func validateUpdate(e, old *eventsv1.Event) field.ErrorList {
 		errs = append(errs, validation.ValidateImmutableField(f.is, f.was, field.NewPath(f.name))...)
 	}
 	// Times that differ only by the precision of their text form are equal.
-	is, was := metav1.Time{Time: e.EventTime.Time}, metav1.Time{Time: old.EventTime.Time}
+	is := metav1.Time{Time: e.EventTime.Time}
+	was := metav1.Time{Time: old.EventTime.Time}
 	if !is.Equal(&was) {
 		errs = append(errs, validation.ValidateImmutableField(e.EventTime, old.EventTime, field.NewPath("eventTime"))...)
 	}

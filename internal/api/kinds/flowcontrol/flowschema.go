@@ -49,7 +49,8 @@ func FlowSchema() *api.Kind {
 			api.TextColumn("MissingPL", "Whether the priority level that is named is not there."),
 		},
 		Cells: api.Row(func(f *flowv1.FlowSchema, now time.Time) []any {
-			method, missing := api.CellNone, "?"
+			method := api.CellNone
+			missing := "?"
 			if f.Spec.DistinguisherMethod != nil {
 				method = string(f.Spec.DistinguisherMethod.Type)
 			}
@@ -69,7 +70,8 @@ func FlowSchema() *api.Kind {
 
 func validateFlowSchema(f *flowv1.FlowSchema) field.ErrorList {
 	var errs field.ErrorList
-	s, at := &f.Spec, field.NewPath("spec")
+	s := &f.Spec
+	at := field.NewPath("spec")
 	order := at.Child("matchingPrecedence")
 	if s.MatchingPrecedence <= 0 {
 		errs = append(errs, field.Invalid(order, s.MatchingPrecedence, "must be a positive value"))
@@ -222,7 +224,8 @@ func validURL(url string) bool {
 func validateConditions[T any](all []T, typeOf func(T) string) (errs field.ErrorList) {
 	seen := map[string]bool{}
 	for i, c := range all {
-		at, name := field.NewPath("status", "conditions").Index(i).Child("type"), typeOf(c)
+		at := field.NewPath("status", "conditions").Index(i).Child("type")
+		name := typeOf(c)
 		errs = append(errs, api.Required(at, name)...)
 		if seen[name] {
 			errs = append(errs, field.Duplicate(at, name))

@@ -56,7 +56,9 @@ func PriorityLevelConfiguration() *api.Kind {
 					shares = int64(*l.NominalConcurrencyShares)
 				}
 				if q := l.LimitResponse.Queuing; q != nil {
-					queues, hand, length = int64(q.Queues), int64(q.HandSize), int64(q.QueueLengthLimit)
+					queues = int64(q.Queues)
+					hand = int64(q.HandSize)
+					length = int64(q.QueueLengthLimit)
 				}
 			}
 			return []any{p.Name, string(p.Spec.Type), shares, queues, hand, length, api.Age(p.CreationTimestamp, now)}
@@ -90,7 +92,8 @@ func defaultLevel(s *flowv1.PriorityLevelConfigurationSpec) {
 
 func validateLevel(p *flowv1.PriorityLevelConfiguration) field.ErrorList {
 	var errs field.ErrorList
-	s, at := &p.Spec, field.NewPath("spec")
+	s := &p.Spec
+	at := field.NewPath("spec")
 	if (p.Name == exempt) != (s.Type == flowv1.PriorityLevelEnablementExempt) {
 		errs = append(errs, field.Invalid(at.Child("type"), s.Type, "type must be 'Exempt' if and only if `name` is 'exempt'"))
 	}

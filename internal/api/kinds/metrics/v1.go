@@ -13,7 +13,8 @@ import (
 // NodeMetricsV1 returns the definition of NodeMetrics in version v1, which has the same fields as v1beta1.
 func NodeMetricsV1() *api.Kind {
 	k := NodeMetrics()
-	k.Version, k.New = "v1", func() api.Object { return &metricsv1.NodeMetrics{} }
+	k.Version = "v1"
+	k.New = func() api.Object { return &metricsv1.NodeMetrics{} }
 	k.Cells = api.Row(func(m *metricsv1.NodeMetrics, _ time.Time) []any { return cells(m.Name, m.Window, m.Usage) })
 	return k
 }
@@ -21,7 +22,8 @@ func NodeMetricsV1() *api.Kind {
 // PodMetricsV1 returns the definition of PodMetrics in version v1, which has the same fields as v1beta1.
 func PodMetricsV1() *api.Kind {
 	k := PodMetrics()
-	k.Version, k.New = "v1", func() api.Object { return &metricsv1.PodMetrics{} }
+	k.Version = "v1"
+	k.New = func() api.Object { return &metricsv1.PodMetrics{} }
 	k.Cells = api.Row(func(m *metricsv1.PodMetrics, _ time.Time) []any {
 		var usage []corev1.ResourceList
 		for _, c := range m.Containers {

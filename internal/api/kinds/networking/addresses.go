@@ -126,7 +126,8 @@ func ServiceCIDR() *api.Kind {
 }
 
 func validateServiceCIDR(c *networkingv1.ServiceCIDR) field.ErrorList {
-	at, cidrs := field.NewPath("spec", "cidrs"), c.Spec.CIDRs
+	at := field.NewPath("spec", "cidrs")
+	cidrs := c.Spec.CIDRs
 	switch {
 	case len(cidrs) == 0:
 		return field.ErrorList{field.Required(at, "at least one CIDR required")}

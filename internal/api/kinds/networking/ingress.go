@@ -39,7 +39,8 @@ func Ingress() *api.Kind {
 			api.AgeColumn(),
 		},
 		Cells: api.Row(func(i *networkingv1.Ingress, now time.Time) []any {
-			class, ports := api.CellNone, "80"
+			class := api.CellNone
+			ports := "80"
 			if i.Spec.IngressClassName != nil {
 				class = *i.Spec.IngressClassName
 			}

@@ -38,7 +38,8 @@ func validateNewIngress(i *networkingv1.Ingress) field.ErrorList {
 
 func validateIngress(i *networkingv1.Ingress) field.ErrorList {
 	var errs field.ErrorList
-	s, at := &i.Spec, field.NewPath("spec")
+	s := &i.Spec
+	at := field.NewPath("spec")
 	if len(s.Rules) == 0 && s.DefaultBackend == nil {
 		errs = append(errs, field.Invalid(at, s.Rules, "either `defaultBackend` or `rules` must be specified"))
 	}
@@ -205,8 +206,8 @@ func validateIngressClass(c *networkingv1.IngressClass) field.ErrorList {
 	}
 	at = field.NewPath("spec", "parameters")
 	errs = append(errs, validateLocalRef(&corev1.TypedLocalObjectReference{APIGroup: p.APIGroup, Kind: p.Kind, Name: p.Name}, at)...)
-	cluster, namespace := networkingv1.IngressClassParametersReferenceScopeCluster,
-		networkingv1.IngressClassParametersReferenceScopeNamespace
+	cluster := networkingv1.IngressClassParametersReferenceScopeCluster
+	namespace := networkingv1.IngressClassParametersReferenceScopeNamespace
 	switch {
 	case p.Scope == nil:
 		errs = append(errs, field.Required(at.Child("scope"), ""))

@@ -62,7 +62,8 @@ func defaultPorts(ports []networkingv1.NetworkPolicyPort) {
 }
 
 func validatePolicy(p *networkingv1.NetworkPolicy) field.ErrorList {
-	s, at := &p.Spec, field.NewPath("spec")
+	s := &p.Spec
+	at := field.NewPath("spec")
 	errs := validateSelector(&s.PodSelector, at.Child("podSelector"))
 	for i, r := range s.Ingress {
 		rule := at.Child("ingress").Index(i)
@@ -102,7 +103,8 @@ func validatePort(p *networkingv1.NetworkPolicyPort, at *field.Path) field.Error
 	if p.Protocol != nil && !slices.Contains(protocols, *p.Protocol) {
 		errs = append(errs, field.NotSupported(at.Child("protocol"), *p.Protocol, protocols))
 	}
-	port, end := at.Child("port"), at.Child("endPort")
+	port := at.Child("port")
+	end := at.Child("endPort")
 	switch {
 	case p.Port == nil && p.EndPort != nil:
 		errs = append(errs, field.Invalid(end, *p.EndPort, "may not be specified when `port` is not specified"))

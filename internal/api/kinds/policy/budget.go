@@ -19,7 +19,8 @@ const unset = "N/A"
 
 // PodDisruptionBudget returns the definition of the PodDisruptionBudget kind.
 func PodDisruptionBudget() *api.Kind {
-	spec, status := policyv1.PodDisruptionBudgetSpec{}.SwaggerDoc(), policyv1.PodDisruptionBudgetStatus{}.SwaggerDoc()
+	spec := policyv1.PodDisruptionBudgetSpec{}.SwaggerDoc()
+	status := policyv1.PodDisruptionBudgetStatus{}.SwaggerDoc()
 	return api.WithStatus(&api.Kind{
 		Group: "policy", Version: "v1", Kind: "PodDisruptionBudget",
 		Resource: "poddisruptionbudgets", Singular: "poddisruptionbudget",
@@ -54,7 +55,8 @@ func bound(v *intstr.IntOrString) string {
 }
 
 func validate(b *policyv1.PodDisruptionBudget) field.ErrorList {
-	s, path := &b.Spec, field.NewPath("spec")
+	s := &b.Spec
+	path := field.NewPath("spec")
 	var errs field.ErrorList
 	if s.MinAvailable != nil && s.MaxUnavailable != nil {
 		errs = append(errs, field.Invalid(path, *s, "minAvailable and maxUnavailable cannot be both set"))
@@ -87,7 +89,8 @@ func validateBound(v *intstr.IntOrString, path *field.Path) field.ErrorList {
 }
 
 func validateStatus(b, _ *policyv1.PodDisruptionBudget) field.ErrorList {
-	s, path := &b.Status, field.NewPath("status")
+	s := &b.Status
+	path := field.NewPath("status")
 	errs := metavalidation.ValidateConditions(s.Conditions, path.Child("conditions"))
 	for _, n := range []struct {
 		name  string

@@ -138,7 +138,10 @@ func ResourceSlice() *api.Kind {
 		Default: api.On(func(s *resourcev1.ResourceSlice) {
 			for i := range s.Spec.Devices {
 				for name, a := range s.Spec.Devices[i].Attributes { // lists of values are an alpha feature
-					a.BoolValues, a.IntValues, a.StringValues, a.VersionValues = nil, nil, nil, nil
+					a.BoolValues = nil
+					a.IntValues = nil
+					a.StringValues = nil
+					a.VersionValues = nil
 					s.Spec.Devices[i].Attributes[name] = a
 				}
 				for j := range s.Spec.Devices[i].Taints {

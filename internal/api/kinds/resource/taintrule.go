@@ -42,7 +42,8 @@ func DeviceTaintRule() *api.Kind {
 			api.AgeColumn(),
 		},
 		Cells: api.Row(func(r rule, now time.Time) []any {
-			t, added := r.Spec.Taint, ""
+			t := r.Spec.Taint
+			added := ""
 			if t.TimeAdded != nil {
 				added = api.Age(*t.TimeAdded, now)
 			}
@@ -51,7 +52,8 @@ func DeviceTaintRule() *api.Kind {
 	}, func(r rule) *resourcev1.DeviceTaintRuleSpec { return &r.Spec }, func(r rule) *resourcev1.DeviceTaintRuleStatus { return &r.Status })
 	k.OnUpdate = api.OnPair(func(r, old rule) {
 		r.Status = *old.Status.DeepCopy()
-		t, was := &r.Spec.Taint, &old.Spec.Taint
+		t := &r.Spec.Taint
+		was := &old.Spec.Taint
 		if t.TimeAdded == nil {
 			t.TimeAdded = was.TimeAdded.DeepCopy()
 		}

@@ -86,12 +86,14 @@ func validateLabel(name string, at *field.Path) field.ErrorList {
 
 func validateClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
-	devices, seen := at.Child("devices"), map[string]bool{}
+	devices := at.Child("devices")
+	seen := map[string]bool{}
 	errs = append(errs, api.MaxItems(devices.Child("requests"), len(s.Devices.Requests), maxRequests)...)
 	errs = append(errs, api.MaxItems(devices.Child("constraints"), len(s.Devices.Constraints), resourcev1.DeviceConstraintsMaxSize)...)
 	errs = append(errs, api.MaxItems(devices.Child("config"), len(s.Devices.Config), resourcev1.DeviceConfigMaxSize)...)
 	for i := range s.Devices.Requests {
-		r, requestAt := &s.Devices.Requests[i], devices.Child("requests").Index(i)
+		r := &s.Devices.Requests[i]
+		requestAt := devices.Child("requests").Index(i)
 		errs = append(errs, validateLabel(r.Name, requestAt.Child("name"))...)
 		if r.Name != "" && seen[r.Name] {
 			errs = append(errs, field.Duplicate(requestAt.Child("name"), r.Name))
@@ -152,7 +154,8 @@ func validateRequest(r *resourcev1.DeviceRequest, at *field.Path) field.ErrorLis
 	errs := api.MaxItems(at.Child("firstAvailable"), len(r.FirstAvailable), maxSubs)
 	seen := map[string]bool{}
 	for i := range r.FirstAvailable {
-		s, subrequestAt := &r.FirstAvailable[i], at.Child("firstAvailable").Index(i)
+		s := &r.FirstAvailable[i]
+		subrequestAt := at.Child("firstAvailable").Index(i)
 		errs = append(errs, validateLabel(s.Name, subrequestAt.Child("name"))...)
 		if seen[s.Name] {
 			errs = append(errs, field.Duplicate(subrequestAt.Child("name"), s.Name))
@@ -228,7 +231,8 @@ func validatePool(name string, at *field.Path) (errs field.ErrorList) {
 }
 
 func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
-	p, at := &s.Spec, field.NewPath("spec")
+	p := &s.Spec
+	at := field.NewPath("spec")
 	errs := api.ValidateDriverName(p.Driver, at.Child("driver"))
 	pool := at.Child("pool")
 	errs = append(errs, validatePool(p.Pool.Name, pool.Child("name"))...)
@@ -267,7 +271,8 @@ func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 	errs = append(errs, api.MaxItems(at.Child("devices"), len(p.Devices), most)...)
 	seen := map[string]bool{}
 	for i := range p.Devices {
-		d, deviceAt := &p.Devices[i], at.Child("devices").Index(i)
+		d := &p.Devices[i]
+		deviceAt := at.Child("devices").Index(i)
 		errs = append(errs, validateLabel(d.Name, deviceAt.Child("name"))...)
 		if d.Name != "" && seen[d.Name] {
 			errs = append(errs, field.Duplicate(deviceAt.Child("name"), d.Name))

@@ -18,7 +18,8 @@ var shareID = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 // validateAllocation checks the allocation of a claim. An allocation can be added or removed, but not changed.
 func validateAllocation(c *resourcev1.ResourceClaim, old *resourcev1.AllocationResult) field.ErrorList {
-	a, at := c.Status.Allocation, field.NewPath("status", "allocation")
+	a := c.Status.Allocation
+	at := field.NewPath("status", "allocation")
 	switch {
 	case a == nil:
 		return nil
@@ -74,7 +75,8 @@ func allocated(s *resourcev1.ResourceClaimStatus, d *resourcev1.AllocatedDeviceS
 func validateDeviceStatuses(s *resourcev1.ResourceClaimStatus) (errs field.ErrorList) {
 	seen := map[[4]string]bool{}
 	for i, d := range s.Devices {
-		at, id := field.NewPath("status", "devices").Index(i), [4]string{d.Driver, d.Pool, d.Device, ptr.Deref(d.ShareID, "")}
+		at := field.NewPath("status", "devices").Index(i)
+		id := [4]string{d.Driver, d.Pool, d.Device, ptr.Deref(d.ShareID, "")}
 		errs = append(errs, validateDeviceID(d.Driver, d.Pool, d.Device, d.ShareID, at)...)
 		if !allocated(s, &d) || seen[id] {
 			errs = append(errs, field.Invalid(at, d.Device, "must be an allocated device in the claim, and be listed once"))

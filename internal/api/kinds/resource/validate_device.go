@@ -35,7 +35,8 @@ func validateDevice(d *resourcev1.Device, ownPlace bool, at *field.Path) field.E
 		errs = append(append(errs, validateAttributeName(string(name), false, attributeAt)...), validateAttribute(d.Attributes[name], attributeAt)...)
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.Capacity)) {
-		capacityAt, c := at.Child("capacity").Key(string(name)), d.Capacity[name]
+		capacityAt := at.Child("capacity").Key(string(name))
+		c := d.Capacity[name]
 		errs = append(errs, validateAttributeName(string(name), false, capacityAt)...)
 		if c.RequestPolicy != nil && !ptr.Deref(d.AllowMultipleAllocations, false) {
 			errs = append(errs, field.Forbidden(capacityAt.Child("requestPolicy"), "allowMultipleAllocations must be true"))
@@ -82,7 +83,8 @@ func unsetOrTrue(value *bool, at *field.Path) field.ErrorList {
 // a full name must have.
 func validateAttributeName(name string, full bool, at *field.Path) (errs field.ErrorList) {
 	if domain, id, ok := strings.Cut(name, "/"); ok {
-		errs, name = api.ValidateDriverName(domain, at), id
+		errs = api.ValidateDriverName(domain, at)
+		name = id
 	} else if full {
 		errs = append(errs, field.Invalid(at, name, "must be a domain and a name, with a slash between them"))
 	}
@@ -139,7 +141,8 @@ func rangeFault(r *resourcev1.CapacityRequestPolicyRange, usual, capacity resour
 	if r.Step == nil {
 		return ""
 	}
-	least, step := r.Min.MilliValue(), r.Step.MilliValue()
+	least := r.Min.MilliValue()
+	step := r.Step.MilliValue()
 	if step <= 0 || least+step > capacity.MilliValue() || (usual.MilliValue()-least)%step != 0 ||
 		r.Max != nil && (most.MilliValue()-least)%step != 0 {
 		return "step must be positive, fit into the capacity, and lead from min to default and max"

@@ -67,7 +67,9 @@ func VolumeAttachment() *api.Kind {
 func validateAttachment(a *storagev1.VolumeAttachment) field.ErrorList {
 	at := field.NewPath("spec")
 	errs := api.ValidateDriverName(a.Spec.Attacher, at.Child("attacher"))
-	source, inline, name := at.Child("source"), a.Spec.Source.InlineVolumeSpec, a.Spec.Source.PersistentVolumeName
+	source := at.Child("source")
+	inline := a.Spec.Source.InlineVolumeSpec
+	name := a.Spec.Source.PersistentVolumeName
 	switch {
 	case inline == nil && name == nil:
 		errs = append(errs, field.Required(source, "must specify exactly one of inlineVolumeSpec and persistentVolumeName"))

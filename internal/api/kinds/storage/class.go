@@ -57,7 +57,10 @@ func StorageClass() *api.Kind {
 			api.AgeColumn(),
 		},
 		Cells: api.Row(func(c *storagev1.StorageClass, now time.Time) []any {
-			name, reclaim, mode, grow := c.Name, corev1.PersistentVolumeReclaimDelete, storagev1.VolumeBindingImmediate, false
+			name := c.Name
+			reclaim := corev1.PersistentVolumeReclaimDelete
+			mode := storagev1.VolumeBindingImmediate
+			grow := false
 			if c.Annotations[isDefault] == "true" || c.Annotations[isDefaultBeta] == "true" {
 				name += " (default)"
 			}

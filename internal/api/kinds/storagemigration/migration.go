@@ -58,7 +58,8 @@ func is(m *migration, t migrationv1.MigrationConditionType) bool {
 }
 
 func validate(m *migration) field.ErrorList {
-	r, at := m.Spec.Resource, field.NewPath("spec", "resource")
+	r := m.Spec.Resource
+	at := field.NewPath("spec", "resource")
 	errs := api.Required(at.Child("resource"), r.Resource)
 	if r.Resource != "" {
 		errs = api.Invalid(at.Child("resource"), r.Resource, utilvalidation.IsDNS1035Label(r.Resource))
@@ -71,7 +72,8 @@ func validate(m *migration) field.ErrorList {
 
 func validateStatus(m, old *migration) field.ErrorList {
 	const succeeded, failed = migrationv1.MigrationSucceeded, migrationv1.MigrationFailed
-	conditions, revision := field.NewPath("status", "conditions"), field.NewPath("status", "resourceVersion")
+	conditions := field.NewPath("status", "conditions")
+	revision := field.NewPath("status", "resourceVersion")
 	errs := metavalidation.ValidateConditions(m.Status.Conditions, conditions)
 	rv := m.Status.ResourceVersion
 	if _, err := resourceversion.CompareResourceVersion(rv, rv); rv != "" && err != nil {

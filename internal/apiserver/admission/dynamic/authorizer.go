@@ -18,7 +18,8 @@ type permissions struct{ authz *authz.Authorizer }
 func (p permissions) Authorize(_ context.Context, a authorizer.Attributes) (authorizer.Decision, string, error) {
 	asked := authz.Attributes{User: userOf(a.GetUser()), Verb: a.GetVerb(), Path: a.GetPath()}
 	if a.IsResourceRequest() {
-		asked.Path, asked.Target = "", api.Target{
+		asked.Path = ""
+		asked.Target = api.Target{
 			Group: a.GetAPIGroup(), Version: a.GetAPIVersion(), Resource: a.GetResource(), Subresource: a.GetSubresource(),
 			Namespace: a.GetNamespace(), Name: a.GetName(),
 		}

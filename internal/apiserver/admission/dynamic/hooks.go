@@ -177,7 +177,8 @@ func reviewOf(ctx context.Context, h *hook, r *request, v view) (*admission.Admi
 		return nil, err
 	}
 	asked := viewOf(r.Request, r.Requested)
-	kind, resource := metav1.GroupVersionKind(asked.kind), metav1.GroupVersionResource(asked.resource)
+	kind := metav1.GroupVersionKind(asked.kind)
+	resource := metav1.GroupVersionResource(asked.resource)
 	u := authenticationv1.UserInfo{Username: r.User.Name, UID: r.User.UID, Groups: r.User.Groups,
 		Extra: map[string]authenticationv1.ExtraValue{}}
 	for key, values := range r.User.Extra {

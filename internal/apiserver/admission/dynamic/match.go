@@ -45,7 +45,8 @@ func selector(s *metav1.LabelSelector) (labels.Selector, error) {
 // match returns the version in which the request must be reviewed. ok is false if the request does
 // not match.
 func (m *matcher) match(r *request) (v view, ok bool, err error) {
-	if v, ok = m.ruled(r); !ok {
+	v, ok = m.ruled(r)
+	if !ok {
 		return v, false, nil
 	}
 	if !m.object.Empty() && !selects(m.object, r.Object) && !selects(m.object, r.Old) {

@@ -33,7 +33,8 @@ type rounds struct {
 func (s *rounds) begin(number int, obj runtime.Object) {
 	s.number = number
 	if number == 0 {
-		s.seen, s.reinvoke = map[string]bool{}, map[string]bool{}
+		s.seen = map[string]bool{}
+		s.reinvoke = map[string]bool{}
 	} else if !equality.Semantic.DeepEqual(s.output, obj) {
 		s.changed()
 	}
@@ -191,7 +192,8 @@ func (r *request) change(ctx context.Context, v view, do func(current, next runt
 		if err != nil {
 			return false, err
 		}
-		current, next := r.Requested.ScaleOf(shown), &autoscalingv1.Scale{}
+		current := r.Requested.ScaleOf(shown)
+		next := &autoscalingv1.Scale{}
 		if err := do(current, next); err != nil || next.Spec.Replicas == current.Spec.Replicas {
 			return false, err
 		}

@@ -63,10 +63,12 @@ func newPolicy(name string, match *admissionv1.MatchResources, params *admission
 	if match == nil {
 		match = &admissionv1.MatchResources{}
 	}
-	if p.matcher, p.broken = newMatcher(*match); p.broken != nil {
+	p.matcher, p.broken = newMatcher(*match)
+	if p.broken != nil {
 		return p
 	}
-	if p.compiler, p.broken = expression.OfPolicy(); p.broken != nil {
+	p.compiler, p.broken = expression.OfPolicy()
+	if p.broken != nil {
 		return p
 	}
 	for _, v := range variables {
@@ -104,9 +106,14 @@ func bindingOf(obj api.Object) *binding {
 	var match *admissionv1.MatchResources
 	switch o := obj.(type) {
 	case *admissionv1.ValidatingAdmissionPolicyBinding:
-		b.policy, b.params, b.actions, match = o.Spec.PolicyName, o.Spec.ParamRef, o.Spec.ValidationActions, o.Spec.MatchResources
+		b.policy = o.Spec.PolicyName
+		b.params = o.Spec.ParamRef
+		b.actions = o.Spec.ValidationActions
+		match = o.Spec.MatchResources
 	case *admissionv1.MutatingAdmissionPolicyBinding:
-		b.policy, b.params, match = o.Spec.PolicyName, o.Spec.ParamRef, o.Spec.MatchResources
+		b.policy = o.Spec.PolicyName
+		b.params = o.Spec.ParamRef
+		match = o.Spec.MatchResources
 	}
 	if match == nil {
 		match = &admissionv1.MatchResources{}
@@ -217,7 +224,8 @@ func (b *binding) find(ctx context.Context, r *request, p *policy) ([]runtime.Ob
 	case !k.Namespaced && namespace != "":
 		return nil, errors.New("paramRef.namespace must not be provided for a cluster-scoped `paramKind`")
 	case k.Namespaced && namespace == "":
-		if namespace = r.attributes.GetNamespace(); namespace == "" {
+		namespace = r.attributes.GetNamespace()
+		if namespace == "" {
 			return nil, errors.New("cannot use namespaced paramRef in policy binding that matches cluster-scoped resources")
 		}
 	}

@@ -49,14 +49,17 @@ func newRequest(r *own.Request) *request {
 	if r.Object != nil {
 		object = r.Object
 	}
-	namespace, name := r.Namespace, r.Name
+	namespace := r.Namespace
+	name := r.Name
 	if object != nil {
-		namespace, name = object.GetNamespace(), object.GetName()
+		namespace = object.GetNamespace()
+		name = object.GetName()
 	}
 	if k.Resource == "namespaces" && k.Group == "" {
 		namespace = name
 	}
-	v, subresource := viewOf(r, k), r.Subresource
+	v := viewOf(r, k)
+	subresource := r.Subresource
 	if r.Scale {
 		subresource = "scale"
 	}
@@ -78,7 +81,8 @@ func viewOf(r *own.Request, k *api.Kind) view {
 	v := view{resource: schema.GroupVersionResource{Group: k.Group, Version: k.Version, Resource: k.Resource}, kind: k.GVK(), as: k}
 	switch {
 	case r.Body != nil:
-		v.kind, v.as = r.Body.GetObjectKind().GroupVersionKind(), nil
+		v.kind = r.Body.GetObjectKind().GroupVersionKind()
+		v.as = nil
 	case r.Scale:
 		v.kind = autoscalingv1.SchemeGroupVersion.WithKind("Scale")
 	}

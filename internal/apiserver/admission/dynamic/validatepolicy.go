@@ -30,8 +30,10 @@ func validatingPolicy(obj *admissionv1.ValidatingAdmissionPolicy) *policy {
 	if p.broken != nil {
 		return p
 	}
-	p.validations, p.annotations = s.Validations, s.AuditAnnotations
-	checks, messages := make([]cel.ExpressionAccessor, len(s.Validations)), make([]cel.ExpressionAccessor, len(s.Validations))
+	p.validations = s.Validations
+	p.annotations = s.AuditAnnotations
+	checks := make([]cel.ExpressionAccessor, len(s.Validations))
+	messages := make([]cel.ExpressionAccessor, len(s.Validations))
 	for i, v := range s.Validations {
 		checks[i] = expression.Check(v.Expression)
 		if v.MessageExpression != "" {
@@ -42,7 +44,8 @@ func validatingPolicy(obj *admissionv1.ValidatingAdmissionPolicy) *policy {
 	for i, a := range s.AuditAnnotations {
 		values[i] = expression.Annotation(a.ValueExpression)
 	}
-	p.checks, p.values = p.compile(checks, p.variables()), p.compile(values, p.variables())
+	p.checks = p.compile(checks, p.variables())
+	p.values = p.compile(values, p.variables())
 	p.messages = p.compile(messages, cel.OptionalVariableDeclarations{HasParams: p.params != nil})
 	return p
 }
@@ -146,7 +149,8 @@ func (r *request) forbidden(d *denial) error {
 	case metav1.StatusReasonRequestEntityTooLarge:
 		st.Code = http.StatusRequestEntityTooLarge
 	default:
-		st.Reason, st.Code = metav1.StatusReasonInvalid, http.StatusUnprocessableEntity
+		st.Reason = metav1.StatusReasonInvalid
+		st.Code = http.StatusUnprocessableEntity
 	}
 	st.Details.Causes = append(st.Details.Causes, metav1.StatusCause{Message: d.Error()})
 	return apierr.FromStatus(st)
@@ -214,7 +218,8 @@ func (p *Plugins) validateOne(ctx context.Context, r *request, u use, notes map[
 		text, _ := value.EvalResult.Value().(string)
 		key := u.policy.name + "/" + u.policy.annotations[i].Key
 		text = strings.TrimSpace(text)
-		if text = text[:min(len(text), maxAnnotation)]; text != "" && !slices.Contains(notes[key], text) {
+		text = text[:min(len(text), maxAnnotation)]
+		if text != "" && !slices.Contains(notes[key], text) {
 			notes[key] = append(notes[key], text)
 		}
 	}

@@ -43,7 +43,8 @@ func apr1(password, salt []byte) string {
 	}
 	sum = md5.Sum(input)
 	for round := range 1000 {
-		first, last := sum[:], password
+		first := sum[:]
+		last := password
 		if round%2 == 1 {
 			first, last = last, first
 		}

@@ -29,7 +29,8 @@ func (l *listener) Accept() (net.Conn, error) {
 	if s.conns == nil {
 		s.conns = map[*conn]bool{}
 	}
-	s.conns[c], s.accepted = true, time.Now()
+	s.conns[c] = true
+	s.accepted = time.Now()
 	return c, nil
 }
 
@@ -55,7 +56,8 @@ func (c *conn) Read(p []byte) (int, error) {
 		}
 	}
 	n, err := c.Conn.Read(p)
-	if n = c.framing.scan(p[:n]); n == 0 && c.framing.state == refused {
+	n = c.framing.scan(p[:n])
+	if n == 0 && c.framing.state == refused {
 		return 0, errAmbiguous
 	}
 	return n, err

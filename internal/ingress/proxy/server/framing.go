@@ -50,7 +50,8 @@ func (f *framing) scan(p []byte) int {
 		if len(line) > 2*maxHeaderBytes {
 			f.state = refused
 		} else if complete {
-			f.state, f.partial = f.next(bytes.TrimSuffix(line, []byte("\r"))), nil
+			f.state = f.next(bytes.TrimSuffix(line, []byte("\r")))
+			f.partial = nil
 		}
 		if f.state == refused {
 			return at

@@ -70,7 +70,8 @@ func (s *Server) Serve(ctx context.Context, logger *slog.Logger, ports ...Port) 
 	defer stop()
 
 	var wg sync.WaitGroup
-	servers, errs := make([]*http.Server, len(ports)), make([]error, len(ports))
+	servers := make([]*http.Server, len(ports))
+	errs := make([]error, len(ports))
 	for i, port := range ports {
 		servers[i] = s.newHTTPServer(requests, logger, port.Handler)
 		l := &listener{Listener: connlimit.Listener(port.Listener, maxConnections), server: s}

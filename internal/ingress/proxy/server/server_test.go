@@ -31,11 +31,13 @@ func TestOneClientCannotTakeAllStreams(t *testing.T) {
 		r := &http.Request{ProtoMajor: 2, RemoteAddr: peer}
 		var handler http.Handler
 		handler = s.limit(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-			if n++; n > 2*maxStreams {
+			n++
+			if n > 2*maxStreams {
 				return
 			}
 			w := httptest.NewRecorder()
-			if handler.ServeHTTP(w, r); w.Code == http.StatusServiceUnavailable {
+			handler.ServeHTTP(w, r)
+			if w.Code == http.StatusServiceUnavailable {
 				then()
 			}
 		}))

@@ -45,7 +45,8 @@ func (s *streams) release(client netip.Prefix) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.total--
-	if s.clients[client]--; s.clients[client] == 0 {
+	s.clients[client]--
+	if s.clients[client] == 0 {
 		delete(s.clients, client)
 	}
 }

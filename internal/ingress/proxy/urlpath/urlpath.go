@@ -99,13 +99,15 @@ func normaliseEscapes(raw string) (string, error) {
 	const hex = "0123456789ABCDEF"
 	out := make([]byte, 0, len(raw))
 	for raw != "" {
-		c, size := raw[0], 1
+		c := raw[0]
+		size := 1
 		if c == '%' {
 			n, err := strconv.ParseUint(raw[1:min(3, len(raw))], 16, 8)
 			if err != nil || len(raw) < 3 {
 				return "", errSyntax
 			}
-			c, size = byte(n), 3
+			c = byte(n)
+			size = 3
 		}
 		switch {
 		case c == 0 || c == '\r' || c == '\n':
@@ -148,7 +150,8 @@ func resolve(path string) (string, error) {
 	var segments []string
 	var isDirectory bool
 	for segment := range strings.SplitSeq(path, "/") {
-		switch isDirectory = segment == "" || segment == "." || segment == ".."; {
+		isDirectory = segment == "" || segment == "." || segment == ".."
+		switch {
 		case !isDirectory:
 			segments = append(segments, segment)
 		case segment == ".." && len(segments) == 0:

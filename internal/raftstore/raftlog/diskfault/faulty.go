@@ -66,7 +66,8 @@ func (f *Faulty) Syncs() int64 { return f.syncs.Load() }
 func (f *Faulty) sync() error {
 	f.syncs.Add(1)
 	f.mu.Lock()
-	awake, err := f.awake, f.broken
+	awake := f.awake
+	err := f.broken
 	f.mu.Unlock()
 	if d := time.Duration(f.delay.Load()); d > 0 {
 		timer := time.NewTimer(d)

@@ -102,7 +102,8 @@ func (m *Mem) Kill() {
 
 func (m *Mem) begin() {
 	m.life++
-	m.cut, m.left = false, -1
+	m.cut = false
+	m.left = -1
 	clear(m.locks)
 }
 

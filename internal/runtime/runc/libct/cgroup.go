@@ -51,7 +51,8 @@ func cgroupTree(l *shim.Launch, writable bool) (specs.Mount, error) {
 // bindCgroup creates a cgroup in a hierarchy, and mounts it in tree under the hierarchy's name.
 func bindCgroup(tree, hierarchy, cgroup string, flags uintptr) error {
 	name := filepath.Base(hierarchy)
-	source, target := beneath.Path(hierarchy, cgroup), beneath.Join(tree, name)
+	source := beneath.Path(hierarchy, cgroup)
+	target := beneath.Join(tree, name)
 	if err := os.Mkdir(source, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 		return err
 	}

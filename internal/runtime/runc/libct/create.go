@@ -133,7 +133,8 @@ func mountRoot(dir string, cfg runtime.ContainerConfig, users userNS) (string, e
 		return "", fmt.Errorf("create a mount namespace: %w", err)
 	}
 	rootfs := filepath.Join(dir, "rootfs")
-	upper, work := filepath.Join(dir, "upper"), filepath.Join(dir, "work")
+	upper := filepath.Join(dir, "upper")
+	work := filepath.Join(dir, "work")
 	for _, d := range []string{rootfs, upper, work} {
 		if err := os.Mkdir(d, 0o755); err != nil && !errors.Is(err, os.ErrExist) {
 			return "", err
@@ -250,7 +251,8 @@ func mountOverlay(target, writable string, layers []string, users userNS) error 
 		names[i] = escape(strings.TrimPrefix(strings.TrimPrefix(l, base), "/"))
 	}
 	if writable == "" { // without a writable layer, the kernel demands two layers; the mount point is empty
-		layers, names = append(slices.Clip(layers), target), append(names, escape(target))
+		layers = append(slices.Clip(layers), target)
+		names = append(names, escape(target))
 	}
 	if size := len(strings.Join(names, ":")) + len(writable) + len("lowerdir="); size >= os.Getpagesize() {
 		base = target + ".layers"
@@ -324,13 +326,16 @@ func env(vars []string, tty bool) []string {
 // setStreams passes on the streams that podshim gave this process.
 func setStreams(p *libcontainer.Process, tty bool, size *shim.Size) {
 	if !tty {
-		p.Stdin, p.Stdout, p.Stderr = os.Stdin, os.Stdout, os.Stderr
+		p.Stdin = os.Stdin
+		p.Stdout = os.Stdout
+		p.Stderr = os.Stderr
 		return
 	}
 	unix.CloseOnExec(consoleFD)
 	p.ConsoleSocket = os.NewFile(consoleFD, "console")
 	if size != nil {
-		p.ConsoleWidth, p.ConsoleHeight = size.Width, size.Height
+		p.ConsoleWidth = size.Width
+		p.ConsoleHeight = size.Height
 	}
 }
 

@@ -29,7 +29,8 @@ func addDevices(spec *specs.Spec, cfg runtime.ContainerConfig) error {
 		}
 	}
 	for _, d := range wanted {
-		target, access := d.Target, d.Access
+		target := d.Target
+		access := d.Access
 		target = cmp.Or(target, d.Source)
 		access = cmp.Or(access, "rwm")
 		var st unix.Stat_t
@@ -43,7 +44,8 @@ func addDevices(spec *specs.Spec, cfg runtime.ContainerConfig) error {
 		if !ok {
 			return shim.Errorf(shim.KindInvalid, "%s is not a device", d.Source)
 		}
-		major, minor := int64(unix.Major(st.Rdev)), int64(unix.Minor(st.Rdev))
+		major := int64(unix.Major(st.Rdev))
+		minor := int64(unix.Minor(st.Rdev))
 		mode := os.FileMode(st.Mode & 0o7777)
 		spec.Linux.Devices = append(spec.Linux.Devices, specs.LinuxDevice{
 			Path: target, Type: kind, Major: major, Minor: minor, FileMode: &mode, UID: &st.Uid, GID: &st.Gid,

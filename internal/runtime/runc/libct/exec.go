@@ -31,7 +31,9 @@ func execute(l *shim.Launch) (*shim.Launched, *libcontainer.Process, error) {
 		if err != nil {
 			return nil, nil, err
 		}
-		out.UID, out.GID, out.Groups = id.uid, id.gid, id.groups
+		out.UID = id.uid
+		out.GID = id.gid
+		out.Groups = id.groups
 	}
 	if err := handOverStreams(cfg.FirstID, identity{uid: out.UID, gid: out.GID, groups: out.Groups}); err != nil {
 		return nil, nil, err

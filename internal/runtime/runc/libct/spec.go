@@ -253,7 +253,8 @@ func resources(cfg runtime.ContainerConfig) *specs.LinuxResources {
 	if r.CPUQuota != 0 {
 		period := r.CPUPeriod
 		period = cmp.Or(period, 100_000)
-		cpu.Quota, cpu.Period = &r.CPUQuota, &period
+		cpu.Quota = &r.CPUQuota
+		cpu.Period = &period
 	}
 	if *cpu != (specs.LinuxCPU{}) {
 		out.CPU = cpu
@@ -344,7 +345,8 @@ func rlimits(wanted []runtime.Rlimit, warnings *[]string) ([]specs.POSIXRlimit, 
 		if err := unix.Getrlimit(kind, &now); err != nil {
 			return nil, err
 		}
-		soft, hard := w.Soft, w.Hard
+		soft := w.Soft
+		hard := w.Hard
 		if hard > now.Max && !has(unix.CAP_SYS_RESOURCE) {
 			*warnings = append(*warnings, fmt.Sprintf("limit %s: %d exceeds the maximum on this machine, %d", w.Name, hard, now.Max))
 			hard = now.Max

@@ -123,7 +123,8 @@ func (u userNS) confine(spec *specs.Spec, l *shim.Launch, cfg runtime.ContainerC
 		return nil
 	}
 	mapping := []specs.LinuxIDMapping{{HostID: cfg.FirstID, Size: runtime.IDs}}
-	spec.Linux.UIDMappings, spec.Linux.GIDMappings = mapping, mapping
+	spec.Linux.UIDMappings = mapping
+	spec.Linux.GIDMappings = mapping
 	spec.Linux.Namespaces = append(spec.Linux.Namespaces, specs.LinuxNamespace{Type: specs.UserNamespace})
 	if err := unix.Mount("stage", stage, "tmpfs", 0, "mode=755"); err != nil {
 		return fmt.Errorf("mount a tmpfs at %s: %w", stage, err)
@@ -145,7 +146,9 @@ func (u userNS) confine(spec *specs.Spec, l *shim.Launch, cfg runtime.ContainerC
 func (u userNS) stageMount(m *specs.Mount, at string, l *shim.Launch, cfg runtime.ContainerConfig) error {
 	switch {
 	case m.Type == "proc" && l.SharedProc != "":
-		m.Type, m.Source, m.Options = "bind", l.SharedProc, []string{"rbind"}
+		m.Type = "bind"
+		m.Source = l.SharedProc
+		m.Options = []string{"rbind"}
 	case m.Type == "proc", m.Type == "sysfs", m.Type == "mqueue":
 		// A user namespace may mount proc and sysfs only if it sees an instance of which no part is covered. It may not
 		// mount the message queues at all, because the pod's IPC namespace belongs to the host.
@@ -154,7 +157,9 @@ func (u userNS) stageMount(m *specs.Mount, at string, l *shim.Launch, cfg runtim
 		}
 		err := unix.Mount(m.Source, at, m.Type, unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "")
 		if m.Type == "mqueue" {
-			m.Type, m.Source, m.Options = "bind", at, []string{"rbind"}
+			m.Type = "bind"
+			m.Source = at
+			m.Options = []string{"rbind"}
 		}
 		return err
 	case m.Type != "bind":
