@@ -100,7 +100,7 @@ func (s *Store) Apply(ctx context.Context, cfg Config) (map[string]string, error
 		if err := ctx.Err(); err != nil {
 			return nil, cmp.Or(failed, err) // failed names the volume that took too long
 		}
-		p, err := s.one(ctx, cfg, v)
+		p, err := s.setUpVolume(ctx, cfg, v)
 		if err != nil {
 			failed = errors.Join(failed, fmt.Errorf("volume %q: %w", v.Name, err))
 			continue
@@ -110,7 +110,7 @@ func (s *Store) Apply(ctx context.Context, cfg Config) (map[string]string, error
 	return paths, failed
 }
 
-func (s *Store) one(ctx context.Context, cfg Config, v Volume) (string, error) {
+func (s *Store) setUpVolume(ctx context.Context, cfg Config, v Volume) (string, error) {
 	if err := beneath.Check(v.Name); err != nil {
 		return "", err
 	}

@@ -178,7 +178,8 @@ func parseBlkio(bytes, operations string) (out []IO) {
 		if device, _, ok := strings.Cut(line, " Read "); ok {
 			r := device + " Read"
 			w := device + " Write"
-			if counters := (IO{device, field(operations, r), field(operations, w), field(bytes, r), field(bytes, w)}); counters.Reads+counters.Writes > 0 {
+			counters := IO{device, field(operations, r), field(operations, w), field(bytes, r), field(bytes, w)}
+			if counters.Reads+counters.Writes > 0 {
 				out = append(out, counters)
 			}
 		}

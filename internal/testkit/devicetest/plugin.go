@@ -141,7 +141,8 @@ func (p *Plugin) Allocate(ctx context.Context, r *deviceapi.AllocateRequest) (*d
 				allocated.CdiDevices = append(allocated.CdiDevices, &deviceapi.CDIDevice{Name: p.CDIKind + "=" + id})
 				continue
 			}
-			allocated.Devices = append(allocated.Devices, &deviceapi.DeviceSpec{HostPath: p.Node, ContainerPath: "/dev/" + id, Permissions: "rw"})
+			spec := &deviceapi.DeviceSpec{HostPath: p.Node, ContainerPath: "/dev/" + id, Permissions: "rw"}
+			allocated.Devices = append(allocated.Devices, spec)
 		}
 		resp.ContainerResponses = append(resp.ContainerResponses, allocated)
 	}

@@ -115,7 +115,8 @@ func validateRules(r *flowv1.PolicyRulesWithSubjects, at *field.Path) field.Erro
 	for i, n := range r.NonResourceRules {
 		ruleAt := at.Child("nonResourceRules").Index(i)
 		errs = append(errs, validateVerbs(n.Verbs, ruleAt.Child("verbs"))...)
-		errs = append(errs, validateSet(n.NonResourceURLs, ruleAt.Child("nonResourceURLs"), "nonResourceURLs must contain at least one value",
+		errs = append(errs, validateSet(n.NonResourceURLs, ruleAt.Child("nonResourceURLs"),
+			"nonResourceURLs must contain at least one value",
 			"non-resource URLs")...)
 		for j, url := range n.NonResourceURLs {
 			if !slices.Contains(n.NonResourceURLs, wildcard) && !validURL(url) {

@@ -46,8 +46,10 @@ func validateAllocation(c *resourcev1.ResourceClaim, old *resourcev1.AllocationR
 	for i, config := range a.Devices.Config {
 		configAt := at.Child("devices", "config").Index(i)
 		errs = append(errs, slices.Concat(
-			api.OneOf(configAt.Child("source"), config.Source, resourcev1.AllocationConfigSourceClaim, resourcev1.AllocationConfigSourceClass),
-			validateNamed(config.Requests, requests, configAt.Child("requests")), validateConfiguration(&config.DeviceConfiguration, configAt))...)
+			api.OneOf(configAt.Child("source"), config.Source,
+				resourcev1.AllocationConfigSourceClaim, resourcev1.AllocationConfigSourceClass),
+			validateNamed(config.Requests, requests, configAt.Child("requests")),
+			validateConfiguration(&config.DeviceConfiguration, configAt))...)
 	}
 	return errs
 }

@@ -32,7 +32,8 @@ func validateDevice(d *resourcev1.Device, ownPlace bool, at *field.Path) field.E
 		validateBinding(d.BindingConditions, d.BindingFailureConditions, at), validatePlace(d.NodeSelector, d.AllNodes, at))
 	for _, name := range slices.Sorted(maps.Keys(d.Attributes)) {
 		attributeAt := at.Child("attributes").Key(string(name))
-		errs = append(append(errs, validateAttributeName(string(name), false, attributeAt)...), validateAttribute(d.Attributes[name], attributeAt)...)
+		errs = append(errs, validateAttributeName(string(name), false, attributeAt)...)
+		errs = append(errs, validateAttribute(d.Attributes[name], attributeAt)...)
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.Capacity)) {
 		capacityAt := at.Child("capacity").Key(string(name))
