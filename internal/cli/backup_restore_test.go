@@ -267,6 +267,7 @@ func twoClaimsInUse(t *testing.T) (answers, savedBackups) {
 	claim.Name = "logs"
 	claim.Spec.VolumeName = "pvc-c"
 	pv.Name = "pvc-c"
+	pv.Spec.CSI.VolumeHandle = "pvc-c"
 	pv.Spec.ClaimRef.Name = "logs"
 	cluster := inUse(true)
 	pods := cluster[podsPath].(corev1.PodList)
