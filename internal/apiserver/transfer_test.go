@@ -85,7 +85,9 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`).(
 			v := claims.LocalVolume(tt.name, claim, &storagev1.StorageClass{}, "n1")
 			metav1.SetMetaDataAnnotation(&v.ObjectMeta, claims.TransferAnnotation, tt.annotation)
 			_, err := c.api.As(admin).Create(t.Context(), v)
-			wants(t, err, apierr.ErrInvalid, "does not ask for the state")
+			if !errors.Is(err, apierr.ErrInvalid) || !strings.Contains(err.Error(), "does not ask for the state") {
+				t.Errorf("error %v, want Invalid because the request does not ask for the state", err)
+			}
 		})
 	}
 }
