@@ -54,7 +54,7 @@ func (c *converter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if c.hang.Load() {
 		<-r.Context().Done()
-		return
+		panic(http.ErrAbortHandler) // a return would send an empty response, which the client may still read
 	}
 	out := &apiextensionsv1.ConversionResponse{UID: review.Request.UID, Result: metav1.Status{Status: metav1.StatusSuccess}}
 	if c.fail.Load() {
