@@ -15,8 +15,8 @@ import (
 
 // Register adds the metrics of the backups in a store. They are the same on all members.
 func Register(r *prometheus.Registry, state store.Reader) {
-	gauge := func(name, help string, value func(*backupcatalog.Catalog, *backupcatalog.Entry) int64) {
-		telemetry.Gauge(name, "namespace persistentvolumeclaim", help).Read(r, func(emit telemetry.Emit) {
+	gauge := func(metric telemetry.Family, value func(*backupcatalog.Catalog, *backupcatalog.Entry) int64) {
+		metric.Read(r, func(emit telemetry.Emit) {
 			c := localCatalog(state)
 			if c == nil {
 				return
@@ -29,15 +29,14 @@ func Register(r *prometheus.Registry, state store.Reader) {
 			}
 		})
 	}
-	gauge("wherry_backup_last_success_timestamp_seconds",
-		"Unix time of the last consistent backup of a claim or, with empty labels, of the state; "+
-			"0 if there was none.",
+	gauge(telemetry.Gauge("wherry_backup_last_success_timestamp_seconds", "namespace persistentvolumeclaim",
+		"Unix time of the last consistent backup of a claim or, with empty labels, of the state; 0 if there was none."),
 		func(_ *backupcatalog.Catalog, e *backupcatalog.Entry) int64 { return e.Backup.Succeeded.Unix() })
-	gauge("wherry_restore_drill_last_success_timestamp_seconds",
-		"Unix time of the last successful drill of a claim or of the state; 0 if there was none.",
+	gauge(telemetry.Gauge("wherry_restore_drill_last_success_timestamp_seconds", "namespace persistentvolumeclaim",
+		"Unix time of the last successful drill of a claim or of the state; 0 if there was none."),
 		func(_ *backupcatalog.Catalog, e *backupcatalog.Entry) int64 { return e.Drill.Succeeded.Unix() })
-	gauge("wherry_backup_problems",
-		"Backups, drills and removals of old backups that have failed or are overdue.",
+	gauge(telemetry.Gauge("wherry_backup_problems", "namespace persistentvolumeclaim",
+		"Backups, drills and removals of old backups that have failed or are overdue."),
 		func(c *backupcatalog.Catalog, e *backupcatalog.Entry) int64 {
 			return int64(len(c.Problems(e, time.Now())))
 		})
