@@ -75,7 +75,7 @@ func newGrant(jobCtx context.Context, node string, files http.Handler) grant {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		return job.Answer(ctx, stream, first, files)
+		return job.Answer(ctx, interruptible{stream, ctx.Done()}, first, files)
 	}
 	return grant{node: node, answer: answer}
 }

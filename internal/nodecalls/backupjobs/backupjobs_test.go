@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
@@ -77,9 +78,14 @@ func newCluster(t *testing.T) *cluster {
 // runJob runs a job on n1 whose repository is in a directory of n2.
 func (c *cluster) runJob(t *testing.T, dir string, run func(id string)) {
 	t.Helper()
+	c.runJobWith(t, c.transport.Directory("n2", dir), run)
+}
+
+func (c *cluster) runJobWith(t *testing.T, files http.Handler, run func(id string)) {
+	t.Helper()
 	c.run = run
 	j := job.Job{Kind: job.Backup, Volumes: []job.Volume{{Object: &corev1.PersistentVolume{}, Repository: repository}}}
-	if _, err := c.transport.RunJob(t.Context(), "n1", j, c.transport.Directory("n2", dir)); err != nil {
+	if _, err := c.transport.RunJob(t.Context(), "n1", j, files); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -162,6 +168,58 @@ func TestOnlyTheRunningJobHasAccess(t *testing.T) {
 		ended <- id
 	})
 	check("after the job", <-ended, nodeUser("n1"), http.StatusBadGateway)
+}
+
+func TestRequestsEndWithTheirJob(t *testing.T) {
+	cases := []struct {
+		name  string
+		serve func(w http.ResponseWriter, r *http.Request) error
+	}{
+		{"the node sends nothing", func(_ http.ResponseWriter, r *http.Request) error {
+			_, err := io.ReadAll(r.Body)
+			return err
+		}},
+		{"the node reads nothing", func(w http.ResponseWriter, _ *http.Request) error {
+			_, err := w.Write(make([]byte, 32<<20)) // more than gRPC's largest window
+			return err
+		}},
+	}
+	for _, tt := range cases {
+		t.Run(tt.name, func(t *testing.T) {
+			c := newCluster(t)
+			began := make(chan struct{})
+			ended := make(chan error, 1)
+			files := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				close(began)
+				ended <- tt.serve(w, r)
+			})
+			stream, err := c.member.AccessRepository(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.runJobWith(t, files, func(id string) {
+				err := stream.Send(&wherryv1.AccessRepositoryRequest{
+					Target:        id,
+					Method:        http.MethodGet,
+					Path:          "/" + repository + "/config",
+					ContentLength: -1,
+				})
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				<-began
+			})
+			select {
+			case err := <-ended:
+				if !errors.Is(err, context.Canceled) {
+					t.Errorf("the transfer has ended with %v, want %v", err, context.Canceled)
+				}
+			case <-time.After(time.Minute):
+				t.Error("the request is still being served a minute after its job has ended")
+			}
+		})
+	}
 }
 
 func TestFaultyDirectoryIsNoticed(t *testing.T) {
