@@ -2,21 +2,26 @@ package openapi
 
 import "github.com/wherry-project/wherry/internal/api"
 
-// tree3 returns the v3 document for the kinds of one group and version.
-func tree3(kinds []*api.Kind) node {
-	s := newShaper(false)
-	r := newRouter(s, kinds)
+// tree returns the paths of a document. params and op give their parts the form of the document's version.
+func (r *router) tree(params func([]param) []any, op func(*operation) node) node {
 	paths := node{}
 	for _, at := range r.routes {
 		item := node{}
 		if len(at.params) > 0 {
-			item["parameters"] = params3(at.params)
+			item["parameters"] = params(at.params)
 		}
-		for method, op := range at.ops {
-			item[method] = s.op3(op)
+		for method, o := range at.ops {
+			item[method] = op(o)
 		}
 		paths[at.path] = item
 	}
+	return paths
+}
+
+// tree3 returns the v3 document for the kinds of one group and version.
+func tree3(kinds []*api.Kind) node {
+	s := newShaper(false)
+	paths := newRouter(s, kinds).tree(params3, s.op3)
 	return node{
 		"openapi":    "3.0.0",
 		"info":       info(),
@@ -81,18 +86,7 @@ func (s *shaper) op3(o *operation) node {
 // tree2 returns the v2 document for some kinds.
 func tree2(kinds []*api.Kind) node {
 	s := newShaper(true)
-	r := newRouter(s, kinds)
-	paths := node{}
-	for _, at := range r.routes {
-		item := node{}
-		if len(at.params) > 0 {
-			item["parameters"] = params2(at.params)
-		}
-		for method, op := range at.ops {
-			item[method] = s.op2(op)
-		}
-		paths[at.path] = item
-	}
+	paths := newRouter(s, kinds).tree(params2, s.op2)
 	return node{"swagger": "2.0", "info": info(), "paths": paths, "definitions": s.out}
 }
 

@@ -36,13 +36,9 @@ func proxyVerb(method string) string {
 // users allowed every verb on the proxy subresource may open a stream. Other users send HTTP
 // requests, which are authorized one by one.
 func (p *Pods) Connect(stream grpc.BidiStreamingServer[wherryv1.ConnectRequest, wherryv1.ConnectResponse]) error {
-	first, err := stream.Recv()
+	start, err := receiveStart(stream.Recv)
 	if err != nil {
 		return err
-	}
-	start := first.GetStart()
-	if start == nil {
-		return apierr.BadRequest("the first message must be start")
 	}
 	ctx := stream.Context()
 	u, err := p.Identify(ctx)

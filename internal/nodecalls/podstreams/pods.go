@@ -92,15 +92,23 @@ func sendAll(from io.Reader, send bytestream.Writer) error {
 	return err
 }
 
+// receiveStart returns the field start of a stream's first message.
+func receiveStart[S any, M interface{ GetStart() *S }](recv func() (M, error)) (*S, error) {
+	first, err := recv()
+	if err != nil {
+		return nil, err
+	}
+	if first.GetStart() == nil {
+		return nil, apierr.BadRequest("the first message must be start")
+	}
+	return first.GetStart(), nil
+}
+
 // Exec implements wherryv1.PodsServer.
 func (p *Pods) Exec(stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherryv1.ExecResponse]) error {
-	first, err := stream.Recv()
+	start, err := receiveStart(stream.Recv)
 	if err != nil {
 		return err
-	}
-	start := first.GetStart()
-	if start == nil {
-		return apierr.BadRequest("the first message must be start")
 	}
 	sub := "exec"
 	options := runtime.Object(&corev1.PodExecOptions{
@@ -190,13 +198,9 @@ func forwardInput(ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.
 
 // PortForward implements wherryv1.PodsServer.
 func (p *Pods) PortForward(stream grpc.BidiStreamingServer[wherryv1.PortForwardRequest, wherryv1.PortForwardResponse]) error {
-	first, err := stream.Recv()
+	start, err := receiveStart(stream.Recv)
 	if err != nil {
 		return err
-	}
-	start := first.GetStart()
-	if start == nil {
-		return apierr.BadRequest("the first message must be start")
 	}
 	if start.GetPort() < 1 || start.GetPort() > 65535 {
 		return apierr.BadRequest("port: %d: must be 1 to 65535", start.GetPort())
