@@ -36,7 +36,7 @@ func TestExternalAuth(t *testing.T) {
 			var status int
 			if _, err := fmt.Sscanf(r.Header.Get("Cookie"), "status=%d", &status); err != nil {
 				<-r.Context().Done()
-				return
+				panic(http.ErrAbortHandler) // a return would answer 200
 			}
 			for name, value := range map[string]string{
 				"Remote-User": "ann", "Other": "1", "Set-Cookie": "session=1", "WWW-Authenticate": "Bearer", "Location": "/next",

@@ -146,7 +146,7 @@ func TestStalledTransferIsGivenUp(t *testing.T) {
 			w.WriteHeader(http.StatusOK)
 			w.(http.Flusher).Flush()
 			<-r.Context().Done()
-			return
+			panic(http.ErrAbortHandler) // a return would complete the response, which the client may still read
 		}
 		next.ServeHTTP(w, r)
 	})

@@ -386,6 +386,7 @@ func TestCloseEndsPulls(t *testing.T) {
 	b.reg.SetFault(func(w http.ResponseWriter, r *http.Request, _ http.Handler) {
 		reached <- struct{}{}
 		<-r.Context().Done()
+		panic(http.ErrAbortHandler) // a return would answer 200
 	})
 	done := make(chan error)
 	go func() { _, err := b.Pull(t.Context(), b.host+"/app:1"); done <- err }()
