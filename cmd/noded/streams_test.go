@@ -153,7 +153,7 @@ func TestImages(t *testing.T) {
 	}
 	c.remove("p")
 	c.gone("p")
-	c.eventually(func() error {
+	testkit.RetryOnConflict(t, within, func() error { // the image is in use until the pod's files are gone
 		_, err := cl.RemoveImage(t.Context(), &wherryv1.RemoveImageRequest{Reference: "example.test/tool:1"})
 		return err
 	})

@@ -54,7 +54,7 @@ func asked(t testing.TB, name, signer string, subject pkix.Name, seconds int32,
 // decide approves or denies a request.
 func decide(c *cluster, name string, what certificatesv1.RequestConditionType) {
 	c.t.Helper()
-	testkit.Eventually(c.t, patience, func() error {
+	testkit.RetryOnConflict(c.t, patience, func() error {
 		r, err := get[*certificatesv1.CertificateSigningRequest](c, csrs, "", name)
 		if err != nil {
 			return err

@@ -151,17 +151,22 @@ func TestDefinitionsOfServedKinds(t *testing.T) {
 
 	define("example.com", "ones", "Same")
 	twos := define("example.com", "twos", "Same")
-	testkit.Eventually(t, patience, func() error { // a user takes the name by force
-		crd, err := get[*apiextensionsv1.CustomResourceDefinition](c, customresource.Resource, "", twos)
-		if err != nil || len(crd.Status.Conditions) == 0 {
-			return fmt.Errorf("no conditions, %v", err)
+	current := func() *apiextensionsv1.CustomResourceDefinition {
+		return must(get[*apiextensionsv1.CustomResourceDefinition](c, customresource.Resource, "", twos))
+	}
+	testkit.Eventually(t, patience, func() error {
+		if len(current().Status.Conditions) == 0 {
+			return errors.New("no conditions")
 		}
-		crd = crd.DeepCopy()
+		return nil
+	})
+	testkit.RetryOnConflict(t, patience, func() error { // a user takes the name by force
+		crd := current().DeepCopy()
 		crd.Status.AcceptedNames = crd.Spec.Names
 		for i := range crd.Status.Conditions {
 			crd.Status.Conditions[i].Status = apiextensionsv1.ConditionTrue
 		}
-		_, err = c.admin.UpdateStatus(t.Context(), crd)
+		_, err := c.admin.UpdateStatus(t.Context(), crd)
 		return err
 	})
 	define("example.com", "threes", "Other")

@@ -137,7 +137,7 @@ func TestVolumeMove(t *testing.T) {
 	d.mu.Unlock()
 	move := func(to string) {
 		t.Helper()
-		testkit.Eventually(t, patience, func() error {
+		testkit.RetryOnConflict(t, patience, func() error {
 			_, err := c.admin.Update(t.Context(), must(claims.Begin(volume(), to, claims.Transfer{Kind: claims.Move})))
 			return err
 		})
@@ -164,7 +164,7 @@ func TestVolumeMove(t *testing.T) {
 	c.event(name, "VolumeMoveFailed", "node "+to)
 	move(from) // cancels the move
 	settled(from, old)
-	testkit.Eventually(t, patience, func() error {
+	testkit.RetryOnConflict(t, patience, func() error {
 		n := must(get[*corev1.Node](c, "nodes", "", from)).DeepCopy()
 		n.Spec.Unschedulable = true
 		_, err := c.admin.Update(t.Context(), n)
@@ -186,7 +186,7 @@ func TestVolumeMove(t *testing.T) {
 		d.data = map[string]string{at: "rows"}
 	}
 	put(old)
-	testkit.Eventually(t, patience, func() error {
+	testkit.RetryOnConflict(t, patience, func() error {
 		v := volume().DeepCopy()
 		v.Annotations[claims.HasData], v.Annotations[claims.Copies] = "true", from+","+to
 		_, err := c.admin.Update(t.Context(), v)
@@ -230,7 +230,7 @@ func TestVolumeMove(t *testing.T) {
 		}
 		return nil
 	})
-	testkit.Eventually(t, patience, func() error { // controllers may change the volume meanwhile
+	testkit.RetryOnConflict(t, patience, func() error {
 		v := volume().DeepCopy()
 		v.Spec.NodeAffinity = claims.OnHost("n3")
 		if _, err := c.admin.Update(t.Context(), v); apierr.KindOf(err) != apierr.ErrInvalid {

@@ -3,6 +3,7 @@
 package testkit
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"go.uber.org/goleak"
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
@@ -117,4 +119,25 @@ func Until(t testing.TB, timeout time.Duration, cond func() error) error {
 			return err
 		}
 	}
+}
+
+// Retry is Eventually for an action instead of a condition. It repeats attempt only after an error for which
+// awaited reports true. Any other error fails the test at once, so that a later attempt cannot hide a fault.
+func Retry(t testing.TB, timeout time.Duration, awaited func(error) bool, attempt func() error) {
+	t.Helper()
+	Eventually(t, timeout, func() error {
+		t.Helper()
+		err := attempt()
+		if err != nil && !awaited(err) {
+			t.Fatalf("%v", err)
+		}
+		return err
+	})
+}
+
+// RetryOnConflict is Retry for an action that may fail with apierr.ErrConflict, such as an update of an object
+// that controllers write too.
+func RetryOnConflict(t testing.TB, timeout time.Duration, attempt func() error) {
+	t.Helper()
+	Retry(t, timeout, func(err error) bool { return errors.Is(err, apierr.ErrConflict) }, attempt)
 }

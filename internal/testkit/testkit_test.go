@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // verdict is a testing.TB that records a test's result.
@@ -115,5 +117,31 @@ func TestLoopback(t *testing.T) {
 	defer l.Close()
 	if _, err := net.Dial("tcp", Refusing(t)); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("connect to a refusing address: %v", err)
+	}
+}
+
+func TestRetryOnConflict(t *testing.T) {
+	conflict := apierr.New(apierr.ErrConflict, "modified")
+	cases := []struct {
+		name     string
+		results  []error
+		attempts int
+		fails    bool
+	}{
+		{"success", []error{nil}, 1, false},
+		{"conflicts", []error{conflict, conflict, nil}, 3, false},
+		{"another error", []error{conflict, errors.New("fault"), nil}, 2, true},
+	}
+	for _, tt := range cases {
+		attempts := 0
+		v := record(t, func(v *verdict) {
+			RetryOnConflict(v, time.Minute, func() error {
+				attempts++
+				return tt.results[attempts-1]
+			})
+		})
+		if failed := v.fatal != ""; attempts != tt.attempts || failed != tt.fails {
+			t.Errorf("%s: %d attempts, failed: %v; want %d, %v", tt.name, attempts, failed, tt.attempts, tt.fails)
+		}
 	}
 }
