@@ -280,6 +280,27 @@ func TestReadinessWhileEnding(t *testing.T) {
 	})
 }
 
+// slowStarts is a runtime on a busy node.
+type slowStarts struct{ runtime.Runtime }
+
+func (r slowStarts) StartContainer(
+	ctx context.Context, sandbox string, cfg runtime.ContainerConfig,
+) (runtime.Container, error) {
+	time.Sleep(stepTimeout / 2)
+	return r.Runtime.StartContainer(ctx, sandbox, cfg)
+}
+
+func TestInfoWaitsForSlowStartOfAnotherContainer(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		b.node.Runtime = slowStarts{b.rt}
+		w := b.run(podOf(corev1.RestartPolicyAlways, con("a", "serve"), con("b", "serve")))
+		time.Sleep(stepTimeout/2 + time.Second) // a runs, and b is being started
+		if info, err := w.Info(b.ctx, "a"); err != nil || !info.Running {
+			b.t.Errorf("got %+v, %v; want a running container", info, err)
+		}
+	})
+}
+
 func TestInfo(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"), con("b", "run", "5s", "fail"))
