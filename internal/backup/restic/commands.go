@@ -31,16 +31,6 @@ func (r Repository) ID(ctx context.Context) (string, error) {
 	return config.ID, err
 }
 
-// Init creates the repository.
-func (r Repository) Init(ctx context.Context) error {
-	return r.query(ctx, nil, "", "init", "--repository-version=2")
-}
-
-// AddKey lets another password open the repository.
-func (r Repository) AddKey(ctx context.Context, password string) error {
-	return r.query(ctx, nil, password+"\n", "key", "add")
-}
-
 // CurrentKey returns the ID of the key that the password opens.
 func (r Repository) CurrentKey(ctx context.Context) (string, error) {
 	var keys []struct {

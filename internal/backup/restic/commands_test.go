@@ -16,7 +16,7 @@ func TestForgetAndPrune(t *testing.T) {
 	testkit.NeedsRoot(t)
 	dir := t.TempDir()
 	r := Repository{Location: Location{Address: dir}, Name: "cluster", Password: "secret"}
-	if err := r.Init(t.Context()); err != nil {
+	if _, err := r.Create(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	backUp := func(text string) string {

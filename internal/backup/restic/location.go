@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"net/url"
 	"strings"
 
@@ -47,6 +46,16 @@ type server struct {
 	scheme      string
 	url         *url.URL
 	credentials credentials
+}
+
+// restURL returns the URL of a REST server, with the credentials.
+func (s server) restURL() *url.URL {
+	u := *s.url
+	if values := s.credentials.values; len(values) > 0 {
+		user := cmp.Or(values.Get(restUser), u.User.Username())
+		u.User = url.UserPassword(user, values.Get(restPassword))
+	}
+	return &u
 }
 
 var errAddress = errors.New("the repository must be /DIRECTORY, NODE:/DIRECTORY, sftp:USER@HOST:/DIRECTORY, " +
@@ -121,7 +130,8 @@ func Resolve(ctx context.Context, address, loginFile string) (l Location, finger
 	return l, fingerprints, nil
 }
 
-// connect adds the address and the credentials of a repository on a server to a command.
+// connect adds the address and the credentials of a repository on a server to a command. Secrets go into the
+// environment, never into files, which would share a root directory with the volume.
 func (l Location) connect(c *sandbox.Command, name string) error {
 	s, err := l.server()
 	if err != nil {
@@ -131,15 +141,13 @@ func (l Location) connect(c *sandbox.Command, name string) error {
 	values := s.credentials.values
 	switch {
 	case s.scheme == schemeSFTP:
-		maps.Copy(c.Files, sshFiles(s.credentials))
+		configureSSH(c, s.credentials)
 	case s.scheme == schemeS3:
 		for variable := range values {
 			c.Env = append(c.Env, variable+"="+values.Get(variable))
 		}
 	case len(values) > 0:
-		user := cmp.Or(values.Get(restUser), s.url.User.Username())
-		s.url.User = url.UserPassword(user, values.Get(restPassword))
-		address = "rest:" + s.url.String()
+		address = "rest:" + s.restURL().String()
 	}
 	if s.credentials.cas != "" {
 		c.Files["/cas"] = s.credentials.cas

@@ -75,6 +75,24 @@ func TestS3Credentials(t *testing.T) {
 	}
 }
 
+// TestNoSecretInFiles checks that a volume never shares the sandbox's root directory with credentials.
+func TestNoSecretInFiles(t *testing.T) {
+	const secret = "c2VjcmV0"
+	for _, l := range []Location{
+		{Address: "sftp:me@host:/path", Login: "-----BEGIN KEY-----\n" + secret + "\n-----END KEY-----\n"},
+		{Address: "s3:https://host/bucket", Login: "AWS_ACCESS_KEY_ID=me\nAWS_SECRET_ACCESS_KEY=" + secret},
+		{Address: "rest:https://host", Login: restPassword + "=" + secret},
+	} {
+		c := sandbox.Command{Files: map[string]string{}}
+		if err := l.connect(&c, "cluster"); err != nil {
+			t.Fatal(err)
+		}
+		if strings.Contains(fmt.Sprint(c.Files, c.Args), secret) || !strings.Contains(fmt.Sprint(c.Env), secret) {
+			t.Errorf("%s: got %+v, want the secret only in the environment", l.Address, c)
+		}
+	}
+}
+
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
@@ -93,7 +111,7 @@ func roundTrip(t *testing.T, address, login string, spoil func(login string) str
 	if _, err := r.ID(t.Context()); !errors.Is(err, ErrMissing) {
 		t.Errorf("before its creation: %v", err)
 	}
-	if err := r.Init(t.Context()); err != nil {
+	if _, err := r.Create(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	sum := must(r.Backup(t.Context(), Source{Stream: strings.NewReader("text"), File: "file", Tag: "tag"}))
@@ -154,7 +172,7 @@ func TestSFTP(t *testing.T) {
 		}
 	}()
 	login := string(pem.EncodeToMemory(must(ssh.MarshalPrivateKey(key, ""))))
-	roundTrip(t, "sftp://me@"+l.Addr().String()+"/"+t.TempDir(), login,
+	roundTrip(t, "sftp://me@"+l.Addr().String()+"/"+t.TempDir()+`/new/a"[b]*`, login,
 		func(string) string {
 			return login + hostKey + "=" + string(ssh.MarshalAuthorizedKey(user.PublicKey()))
 		})

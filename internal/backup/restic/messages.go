@@ -31,7 +31,7 @@ const exitIncomplete = 3
 const (
 	saysOutOfMemory = `fatal error: .*(out of memory|cannot allocate)|pthread_create failed`
 	saysPassword    = `wrong password or no key`
-	saysUnfinished  = `already contains keys|config or key .* is damaged|config cannot be loaded: ciphertext`
+	saysUnfinished  = `config or key .* is damaged|config cannot be loaded: ciphertext`
 	saysLocked      = `repository is already locked`
 	// SFTP has no code for a full disk.
 	saysFull    = `no space left|quota|insufficient storage|storage.*full|Write: sftp: "Failure"`

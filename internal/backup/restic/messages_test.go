@@ -27,8 +27,8 @@ func TestExplain(t *testing.T) {
 		{"a lock", exit(1, "repository is already locked by PID 1"), ErrLocked, "another restic"},
 		{"unreadable files", exit(3, "error: open /data/quota"), ErrIncomplete, "/data/quota"},
 		{
-			"an interrupted init", exit(1, "Fatal: repository already contains keys"), ErrUnfinished,
-			"contains keys",
+			"a key of another repository", exit(1, "Fatal: config or key 12ab is damaged"), ErrUnfinished,
+			"is damaged",
 		},
 		{"a full SFTP server", exit(1, `Save(<data/1>): Write: sftp: "Failure"`), ErrFull, "sftp"},
 		{

@@ -55,7 +55,7 @@ func (r Repository) run(ctx context.Context, c sandbox.Command) error {
 		c.Args = append(c.Args, "--no-cache")
 	}
 	if _, dir := r.Location.Directory(); dir != "" {
-		address, stop, err := serveOnLoopback(cmp.Or[http.Handler](r.Remote, restserver.Server(dir)), cancel)
+		address, stop, err := serveOnLoopback(r.directory(dir), cancel)
 		if err != nil {
 			return err
 		}
@@ -65,6 +65,11 @@ func (r Repository) run(ctx context.Context, c sandbox.Command) error {
 		return err
 	}
 	return r.explain(sandbox.Run(ctx, c))
+}
+
+// directory returns the handler that serves the location's directory.
+func (r Repository) directory(dir string) http.Handler {
+	return cmp.Or[http.Handler](r.Remote, restserver.Server(dir))
 }
 
 func (r Repository) environment() []string {
@@ -95,8 +100,7 @@ func (r Repository) runWithLock(ctx context.Context, c sandbox.Command) error {
 
 // query runs a short command at a normal priority, and decodes its output unless into is nil.
 func (r Repository) query(ctx context.Context, into any, stdin string, args ...string) error {
-	tooSlow := fmt.Errorf("%s does not answer within %v", r.Location.Address, queryTimeout)
-	ctx, cancel := context.WithTimeoutCause(ctx, queryTimeout, tooSlow)
+	ctx, cancel := r.withQueryTimeout(ctx)
 	defer cancel()
 	var out output
 	r.Background = nil
@@ -105,6 +109,11 @@ func (r Repository) query(ctx context.Context, into any, stdin string, args ...s
 		return err
 	}
 	return json.Unmarshal(out.text, into)
+}
+
+func (r Repository) withQueryTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	tooSlow := fmt.Errorf("%s does not answer within %v", r.Location.Address, queryTimeout)
+	return context.WithTimeoutCause(ctx, queryTimeout, tooSlow)
 }
 
 // output is a buffer of limited size.

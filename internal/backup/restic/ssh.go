@@ -9,25 +9,73 @@ import (
 	"fmt"
 	"net/url"
 	"os/exec"
+	"path"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/backup/sandbox"
 )
 
+// sshConfig makes ssh take its key from an agent, which gets it from the environment and ends with the sandbox.
 const sshConfig = `BatchMode yes
-IdentityFile /ssh/key
+IdentityAgent /ssh/agent
 UserKnownHostsFile /ssh/hosts
 StrictHostKeyChecking yes
 UpdateHostKeys no
 ConnectTimeout 30
 ServerAliveInterval 30
+Match exec "ssh-agent -a /ssh/agent && printenv SSH_KEY | SSH_AUTH_SOCK=/ssh/agent ssh-add -q -"
 `
 
-// sshFiles returns the files with which ssh in the sandbox logs in, and trusts only the given host keys.
-func sshFiles(c credentials) map[string]string {
-	return map[string]string{
-		"/etc/ssh/ssh_config": sshConfig,
-		"/ssh/key":            c.key,
-		"/ssh/hosts":          "* " + strings.Join(c.values[hostKey], "\n* ") + "\n",
+// configureSSH lets ssh in the sandbox log in, and trust only the given host keys.
+func configureSSH(c *sandbox.Command, login credentials) {
+	c.Env = append(c.Env, "SHELL=/bin/sh", "SSH_KEY="+login.key)
+	c.Files["/etc/ssh/ssh_config"] = sshConfig
+	c.Files["/ssh/hosts"] = "* " + strings.Join(login.values[hostKey], "\n* ") + "\n"
+}
+
+// uploadBySFTP creates the directories of a repository, and uploads its files.
+func uploadBySFTP(ctx context.Context, s server, repository string, files []file) error {
+	c := sandbox.Command{
+		Program: "sftp",
+		Args:    []string{"-b", "/batch", "-P", cmp.Or(s.url.Port(), "22")},
+		Files:   map[string]string{},
 	}
+	if user := s.url.User.Username(); user != "" {
+		c.Args = append(c.Args, "-o", "User="+user)
+	}
+	c.Args = append(c.Args, "["+s.url.Hostname()+"]")
+	configureSSH(&c, s.credentials)
+	dir := path.Join(strings.TrimPrefix(s.url.Path, "/"), repository)
+	batch := []string{"lcd /upload"}
+	for _, ancestor := range pathsTo(dir) {
+		batch = append(batch, "-mkdir "+quoteForSFTP(ancestor)) // the hyphen ignores that it exists
+	}
+	batch = append(batch, "cd "+quoteForSFTP(dir))
+	for _, kind := range []string{"data", "index", "keys", "locks", "snapshots"} {
+		batch = append(batch, "-mkdir "+kind)
+	}
+	for _, f := range files {
+		c.Files["/upload/"+f.name] = string(f.content)
+		batch = append(batch, "put -f "+f.name+" "+f.name)
+	}
+	c.Files["/batch"] = strings.Join(batch, "\n") + "\n"
+	return sandbox.Run(ctx, c)
+}
+
+// pathsTo returns the paths of a directory and its ancestors, from the top down.
+func pathsTo(dir string) []string {
+	if dir == "/" || dir == "." {
+		return nil
+	}
+	return append(pathsTo(path.Dir(dir)), dir)
+}
+
+// quoteForSFTP returns a path as one argument of a command of sftp, which is no option.
+func quoteForSFTP(name string) string {
+	if !path.IsAbs(name) {
+		name = "./" + name
+	}
+	return `"` + strings.ReplaceAll(name, `"`, `\"`) + `"`
 }
 
 // publicKey is a host key as known_hosts has it.

@@ -10,6 +10,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -40,18 +41,27 @@ type Config struct {
 	// ID identifies the state's repository, and so the location, whatever its address.
 	ID    string    `json:"id"`
 	Since time.Time `json:"since"`
-	// Passphrase opens all repositories. The nodes' passwords are derived from Seed.
+	// KeyID names the key for the state's Password, or is empty.
+	KeyID string `json:"keyID,omitempty"`
+	// Passphrase opens all repositories, for users. The nodes' passwords are derived from Seed.
 	Passphrase string `json:"passphrase"`
 	Seed       string `json:"seed"`
 }
 
-// Password returns the password that opens only the named repository.
+// Password returns the password that opens only the named repository, so it also authenticates that
+// repository. The passphrase cannot do that: it opens a node's repository under any name.
+//
+// The state's password depends on nothing but the passphrase, which is all that a restore has. No node gets it.
 func (c Config) Password(name string) string {
 	if name == job.StateRepository {
-		return c.Passphrase
+		return derive(strings.TrimSpace(c.Passphrase), "wherry state")
 	}
-	mac := hmac.New(sha256.New, []byte(c.Seed))
-	mac.Write([]byte(c.ID + "/" + name))
+	return derive(c.Seed, c.ID+"/"+name)
+}
+
+func derive(secret, purpose string) string {
+	mac := hmac.New(sha256.New, []byte(secret))
+	mac.Write([]byte(purpose))
 	return hex.EncodeToString(mac.Sum(nil))
 }
 
@@ -70,8 +80,10 @@ type Series struct {
 	// the state.
 	Claim *corev1.PersistentVolumeClaim `json:"claim,omitempty"`
 	Node  string                        `json:"node,omitempty"`
-	// KeyID names the key for Config.Password. It is empty until the repository exists.
-	KeyID string `json:"keyID,omitempty"`
+	// RepositoryID identifies a volume's repository, and KeyID its key for Config.Password. Both are empty
+	// until the repository exists.
+	RepositoryID string `json:"repositoryID,omitempty"`
+	KeyID        string `json:"keyID,omitempty"`
 	// Closed means that the volume continues in another series.
 	Closed bool `json:"closed,omitempty"`
 	// Locked means that a restic of this cluster may have died with a lock.

@@ -28,8 +28,10 @@ func TestRequestDuringAttemptStaysPending(t *testing.T) {
 
 func TestPasswordOpensOneRepository(t *testing.T) {
 	c := Config{ID: "disk", Seed: "seed", Passphrase: "secret"}
-	if got := c.Password(job.StateRepository); got != c.Passphrase {
-		t.Errorf("the state's password is %q, want the passphrase", got)
+	// Existing backups depend on it: printf 'wherry state' | openssl dgst -sha256 -hmac secret
+	const want = "8f21df66977a0d2f8030642e7b916ebdea40e4d885d54b3ab4f469b3223d74b0"
+	if got := c.Password(job.StateRepository); got != want {
+		t.Errorf("the state's password is %q, want %q", got, want)
 	}
 	for name, other := range map[string]string{
 		"the passphrase":   c.Passphrase,

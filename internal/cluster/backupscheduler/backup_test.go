@@ -1,6 +1,7 @@
 package backupscheduler
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -20,14 +21,9 @@ func TestFirstBackupCreatesRepository(t *testing.T) {
 		fault     fault
 	}{
 		{name: "without a fault"},
-		{name: "after init has failed", operation: "init", fault: fault{err: errInjected}},
+		{name: "after the creation has failed", operation: "create", fault: fault{err: errInjected}},
 		{
-			name: "after init was cut off", operation: "init",
-			fault: fault{err: errInjected, afterEffect: true},
-		},
-		{name: "after adding the key has failed", operation: "add key", fault: fault{err: errInjected}},
-		{
-			name: "after adding the key was cut off", operation: "add key",
+			name: "after its result was lost", operation: "create",
 			fault: fault{err: errInjected, afterEffect: true},
 		},
 	} {
@@ -39,10 +35,11 @@ func TestFirstBackupCreatesRepository(t *testing.T) {
 			b.inject(c.operation, fault{})
 			b.backUp(series, "second", fromClone)
 			b.says("the second attempt", b.entry(series).Backup.Error, "")
-			want := []string{passphrase, b.view().Password(series)}
+			want := []string{b.view().Password(series), passphrase}
 			if diff := cmp.Diff(want, b.repositories[series].passwords); diff != "" {
 				b.Errorf("passwords (-want +got):\n%s", diff)
 			}
+			b.equal("the recorded ID", b.entry(series).RepositoryID, b.repositories[series].id)
 		})
 	}
 }
@@ -81,10 +78,34 @@ func TestRepositoryIsNotCreated(t *testing.T) {
 func TestUnusableRepositoryIsAbandoned(t *testing.T) {
 	run(t, "for the next name", func(b *bed) {
 		series := b.addClaim("data", "n1")
-		b.inject("init", fault{err: restic.ErrUnfinished})
+		b.inject("create", fault{err: restic.ErrUnfinished})
 		b.backUp(series, "text", fromClone)
 		b.equal("the series is current", b.entry(series).Current(), false)
 		b.equal("the next series is current", b.entry(strings.TrimSuffix(series, "1")+"2").Current(), true)
+	})
+}
+
+func TestForeignRepositoryIsRefused(t *testing.T) {
+	current := func(b *bed) string {
+		entries := b.view().Claims()
+		return entries[slices.IndexFunc(entries, (*backupcatalog.Entry).Current)].Name
+	}
+	run(t, "and the next attempt takes another name", func(b *bed) {
+		series := b.addClaim("data", "n1")
+		b.repositories[series] = &fakeRepository{passwords: []string{passphrase}}
+		b.backUp(series, "text", fromClone)
+		b.says("the first attempt", b.entry(series).Backup.Error, "this cluster has not created")
+		b.equal("keys", len(b.repositories[series].passwords), 1)
+		b.backUp(current(b), "text", fromClone)
+		b.equal("snapshots under the next name", b.stored(current(b)), "1")
+	})
+	run(t, "but not for ever", func(b *bed) {
+		b.addClaim("data", "n1")
+		for range 2 * maxAbandoned {
+			b.repositories[current(b)] = &fakeRepository{}
+			b.backUp(current(b), "text", fromClone)
+		}
+		b.equal("series", len(b.view().Claims()), maxAbandoned+1)
 	})
 }
 
@@ -149,8 +170,18 @@ func TestDrill(t *testing.T) {
 		{name: "the backup is missing", arrange: backingUp(lostSnapshot), failure: "00000005 is missing"},
 		{
 			name:    "the passphrase no longer opens the repository",
-			arrange: func(b *bed, series string) { b.repositories[series].passwords[0] = "other" },
+			arrange: func(b *bed, series string) { b.repositories[series].passwords[1] = "other" },
 			failure: restic.ErrPassword.Error(),
+		},
+		{
+			name:    "the repository has another ID",
+			arrange: func(b *bed, series string) { b.repositories[series].id = "other" },
+			failure: "it has another ID",
+		},
+		{
+			name:    "only the passphrase opens the repository",
+			arrange: func(b *bed, series string) { b.repositories[series].passwords[0] = "other" },
+			failure: "has been replaced",
 		},
 		{
 			name: "the leader checks the backups of a deleted claim",

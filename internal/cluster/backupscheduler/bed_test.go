@@ -37,6 +37,8 @@ const (
 	shop = "shop"
 )
 
+var statePassword = backupcatalog.Config{Passphrase: passphrase}.Password(job.StateRepository)
+
 var kindTable = sync.OnceValue(kinds.Table)
 
 // bed is a scheduler in fake time, with a real store, and a fake location and fake nodes that keep state.
@@ -61,9 +63,12 @@ type bed struct {
 	cloneAge time.Duration
 	faults   map[string]fault // by operation
 	reasons  []string         // of the Events
-	// beforeForget and afterCommit, if not nil, are called with mu held.
-	beforeForget func(name string, r *fakeRepository, ids []string)
-	afterCommit  func(store.Command)
+	// given has the passwords that each node has got.
+	given map[string][]string
+	// These functions, if not nil, are called with mu held.
+	beforeOperation func()
+	beforeForget    func(name string, r *fakeRepository, ids []string)
+	afterCommit     func(store.Command)
 }
 
 // run runs a test with a bed that has the node n1, and in which backups are configured but not scheduled.
@@ -86,6 +91,7 @@ func newBed(t *testing.T) *bed {
 		repositories: map[string]*fakeRepository{},
 		disks:        map[string]map[string]string{},
 		down:         map[string]bool{},
+		given:        map[string][]string{},
 		faults:       map[string]fault{},
 	}
 	b.scheduler = b.newScheduler()
@@ -286,7 +292,7 @@ func (b *bed) listed(series string) string {
 func (b *bed) restoreControlPlane(at time.Time) error {
 	b.Helper()
 	b.stopLeader()
-	repo := fakeRestic{bed: b, name: job.StateRepository, password: passphrase}
+	repo := fakeRestic{bed: b, name: job.StateRepository, password: statePassword}
 	saved, err := states{repository: repo, kinds: kindTable()}.newest(b.Context(), at, nil)
 	if err != nil {
 		return err

@@ -37,17 +37,18 @@ func (a *Scheduler) ConfigureBackups(
 		Settings: settings.Read(v.snap).Backup,
 	}
 	c := &candidate{view: v, report: &wherryv1.ConfigureBackupsResponse{}}
-	id, err := c.adopt(ctx, r.GetAddress(), r.GetLogin())
+	identity, err := c.adopt(ctx, r.GetAddress(), r.GetLogin())
 	if err != nil {
 		return nil, apierr.BadRequest("%v\nnothing was changed", err)
 	}
 	first := backupcatalog.Config{Seed: rand.Text()}
 	err = record.Update(ctx, a.Store, backupcatalog.ConfigKey, first, func(stored *backupcatalog.Config) {
-		if stored.ID != id {
+		if stored.ID != identity.ID {
 			stored.Since = v.now
+			stored.KeyID = identity.KeyID
 		}
 		stored.Location = c.Location
-		stored.ID = id
+		stored.ID = identity.ID
 		stored.Passphrase = c.Passphrase
 	})
 	return c.report, err
@@ -59,37 +60,45 @@ type candidate struct {
 	report *wherryv1.ConfigureBackupsResponse
 }
 
-// adopt checks the location. Only then does it create the state's repository, whose ID it returns.
-func (c *candidate) adopt(ctx context.Context, address, login string) (id string, err error) {
+// adopt checks the location. Only then does it create the state's repository, unless that exists.
+func (c *candidate) adopt(ctx context.Context, address, login string) (restic.Identity, error) {
+	exists, err := c.check(ctx, address, login)
+	if err != nil {
+		return restic.Identity{}, err
+	}
+	if exists {
+		id, err := c.stateRepository().ID(ctx)
+		return restic.Identity{ID: id}, err
+	}
+	identity, err := c.stateRepository().Create(ctx, c.Passphrase)
+	if err != nil {
+		return restic.Identity{}, fmt.Errorf("create a repository in %s: %w", c.Location.Address, err)
+	}
+	c.report.Steps = append(c.report.Steps, "created a repository in "+c.Location.Address)
+	return identity, nil
+}
+
+// check sets c.Location, and tries it from all machines. exists says whether it has the state's repository.
+func (c *candidate) check(ctx context.Context, address, login string) (exists bool, err error) {
 	if strings.TrimSpace(c.Passphrase) == "" || strings.ContainsAny(c.Passphrase, "\x00\n") {
-		return "", errors.New("the passphrase must be one line of text")
+		return false, errors.New("the passphrase must be one line of text")
 	}
 	if err := c.resolve(ctx, address, login); err != nil {
-		return "", err
+		return false, err
 	}
 	probe := job.Job{Kind: job.Probe, Location: c.Location, Memory: c.Settings.Memory}
 	if node, dir := c.Location.Directory(); node == "" && dir != "" {
 		probe.Marker, err = restserver.Server(dir).Mark()
 		if err != nil {
-			return "", fmt.Errorf("%w, on all machines; or name the node that has it, as NODE:%s", err, dir)
+			return false, fmt.Errorf("%w, on all machines; or name the node that has it, as NODE:%s", err, dir)
 		}
 		defer os.Remove(probe.Marker)
 	}
-	repo := c.withPassphrase(job.StateRepository)
-	probe.Exists, err = c.inspect(ctx, repo)
+	probe.Exists, err = c.inspect(ctx)
 	if err != nil {
-		return "", err
+		return false, err
 	}
-	if err := c.probeAll(ctx, probe); err != nil {
-		return "", err
-	}
-	if !probe.Exists {
-		if err := repo.Init(ctx); err != nil {
-			return "", fmt.Errorf("create a repository in %s: %w", c.Location.Address, err)
-		}
-		c.report.Steps = append(c.report.Steps, "created a repository in "+c.Location.Address)
-	}
-	return repo.ID(ctx)
+	return probe.Exists, c.probeAll(ctx, probe)
 }
 
 // resolve sets c.Location from what the user has entered.
@@ -110,11 +119,12 @@ func (c *candidate) resolve(ctx context.Context, address, login string) error {
 }
 
 // inspect reports whether the state's repository exists. It refuses the repository of another cluster.
-func (c *candidate) inspect(ctx context.Context, repo repository) (exists bool, err error) {
-	list, err := repo.Snapshots(ctx)
+func (c *candidate) inspect(ctx context.Context) (exists bool, err error) {
+	list, err := c.stateRepository().Snapshots(ctx)
 	if errors.Is(err, restic.ErrMissing) {
 		return false, nil
 	} else if err != nil {
+		err = explainRefusal(ctx, err, c.withPassphrase(job.StateRepository))
 		return false, fmt.Errorf("open %s: %w", c.Location.Address, err)
 	}
 	for _, s := range list {

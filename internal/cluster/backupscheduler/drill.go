@@ -24,9 +24,12 @@ func (v view) tryRestore(ctx context.Context, e *backupcatalog.Entry) (note stri
 	if !ok {
 		return "", errors.New("there is no backup yet")
 	}
-	repo := v.withPassphrase(e.Name) // a user's restic must be able to open it too
+	repo := v.withOwnKey(e)
 	list, err := repo.Snapshots(ctx)
 	if err != nil {
+		return "", explainReplaced(err, e)
+	}
+	if err := v.checkPassphrase(ctx, e); err != nil {
 		return "", err
 	}
 	if !slices.ContainsFunc(list, func(s restic.Snapshot) bool { return s.ID == g.ID }) {
@@ -46,4 +49,17 @@ func (v view) tryRestore(ctx context.Context, e *backupcatalog.Entry) (note stri
 		})
 		return note, err
 	}
+}
+
+// checkPassphrase returns an error unless a user's restic would open the repository that was recorded.
+func (v view) checkPassphrase(ctx context.Context, e *backupcatalog.Entry) error {
+	recorded := e.RepositoryID
+	if e.Claim == nil {
+		recorded = v.ID
+	}
+	id, err := v.withPassphrase(e.Name).ID(ctx)
+	if err == nil && id != recorded {
+		return fmt.Errorf("the repository %s has been replaced: it has another ID", e.Name)
+	}
+	return err
 }

@@ -51,6 +51,7 @@ func (n fakeNodes) RunJob(ctx context.Context, node string, j job.Job, _ http.Ha
 	for i, v := range j.Volumes {
 		r := &results[i]
 		repo := fakeRestic{bed: n.bed, name: v.Repository, password: v.Password}
+		n.locked(func() { n.given[node] = append(n.given[node], v.Password) })
 		handle := claims.Handle(v.Object)
 		switch j.Kind {
 		case job.Backup:

@@ -37,8 +37,9 @@ type fakeSnapshot struct {
 
 // fakeRepository is the state of one repository.
 type fakeRepository struct {
-	id        string
-	passwords []string
+	// master names the master key, which a copy shares. passwords have a key file with it.
+	id, master string
+	passwords  []string
 	// snapshots are in the order of their creation. Their IDs count from 1.
 	snapshots []fakeSnapshot
 	created   int
@@ -83,6 +84,9 @@ func (b *bed) operate(ctx context.Context, operation string, effect func() error
 	}
 	var err error
 	b.locked(func() {
+		if b.beforeOperation != nil {
+			b.beforeOperation()
+		}
 		f := b.faults[operation]
 		if f.err == nil || f.afterEffect {
 			err = effect()
@@ -166,24 +170,22 @@ func (f fakeRestic) ID(ctx context.Context) (id string, err error) {
 	return id, err
 }
 
-func (f fakeRestic) Init(ctx context.Context) error {
-	return f.bed.operate(ctx, "init", func() error {
+func (f fakeRestic) Create(ctx context.Context, others ...string) (restic.Identity, error) {
+	r := &fakeRepository{id: rand.Text(), master: rand.Text(), passwords: append([]string{f.password}, others...)}
+	err := f.bed.operate(ctx, "create", func() error {
 		if f.bed.unmounted {
 			f.bed.Errorf("%s is created although the disk is not mounted", f.name)
 		}
 		if f.bed.repositories[f.name] != nil {
 			return errors.New("the repository exists")
 		}
-		f.bed.repositories[f.name] = &fakeRepository{id: rand.Text(), passwords: []string{f.password}}
+		f.bed.repositories[f.name] = r
 		return nil
 	})
-}
-
-func (f fakeRestic) AddKey(ctx context.Context, password string) error {
-	return f.use(ctx, "add key", func(r *fakeRepository) error {
-		r.passwords = append(r.passwords, password)
-		return nil
-	})
+	if err != nil {
+		return restic.Identity{}, err
+	}
+	return restic.Identity{ID: r.id, KeyID: "key0"}, nil
 }
 
 func (f fakeRestic) CurrentKey(ctx context.Context) (id string, err error) {

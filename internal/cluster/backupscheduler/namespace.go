@@ -8,7 +8,6 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -27,11 +26,15 @@ func (a *Scheduler) ReadNamespace(
 	if err != nil {
 		return err
 	}
+	if err := v.verify(ctx); err != nil {
+		return apierr.BadRequest("%v", err)
+	}
 	key := api.Key{Resource: "namespaces", Name: r.GetNamespace()}
 	saved := states{
-		repository: v.withPassphrase(job.StateRepository),
+		repository: v.stateRepository(),
 		address:    v.Location.Address,
 		kinds:      v.snap.Codec().Kinds(),
+		recorded:   v.State().Generations,
 	}
 	b, err := saved.newest(ctx, at, func(s *store.Snapshot) bool {
 		namespace, found := s.Get(key)
@@ -39,6 +42,9 @@ func (a *Scheduler) ReadNamespace(
 	})
 	if err != nil {
 		return apierr.BadRequest("namespace %q: %v", key.Name, err)
+	}
+	if b.Cluster != a.Cluster { // it has the same passphrase, and was swapped in after verify
+		return apierr.BadRequest("%s has the state of another cluster, %s", v.Location.Address, b.Cluster)
 	}
 	b.State.Use(a.Keyring(b.Keys))
 	snap := b.State.Snapshot()

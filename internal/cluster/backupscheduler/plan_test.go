@@ -90,7 +90,7 @@ func TestPlan(t *testing.T) {
 func TestRecordWithoutRepositoryIsDropped(t *testing.T) {
 	run(t, "when its claim is deleted", func(b *bed) {
 		series := b.addClaim("data", "n1")
-		b.inject("init", fault{err: errInjected})
+		b.inject("create", fault{err: errInjected})
 		b.backUp(series, "text", fromClone)
 		b.equal("tasks while the claim exists", planned(b.view(), series), "")
 		b.deleteClaim(series)

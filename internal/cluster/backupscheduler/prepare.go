@@ -3,6 +3,7 @@ package backupscheduler
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
@@ -21,43 +22,52 @@ func (v view) prepare(ctx context.Context, e *backupcatalog.Entry) (*backupcatal
 	}
 }
 
-// createRepository creates what is missing of a volume's repository. It never recreates a repository that
-// has had backups, because then KeyID is known.
+// maxAbandoned limits the names that a volume gives up by itself, since a server may claim to have them all.
+const maxAbandoned = 10
+
+// createRepository creates a volume's repository, unless that has been done but not recorded. It never
+// recreates a repository that has had backups, because then KeyID is known.
 func (v view) createRepository(ctx context.Context, e *backupcatalog.Entry) (*backupcatalog.Entry, error) {
 	// This opens the state's repository, whose damage is no reason to close the series.
 	if err := v.verify(ctx); err != nil {
 		return nil, err
 	}
-	keyID, err := v.ensureKey(ctx, e)
-	if errors.Is(err, restic.ErrUnfinished) {
-		return nil, errors.Join(err, v.abandon(ctx, e))
+	identity, err := v.openOrCreate(ctx, e)
+	if errors.Is(err, restic.ErrPassword) || errors.Is(err, restic.ErrUnfinished) {
+		taken := fmt.Errorf("%s has a repository %s that this cluster has not created, or not completely; "+
+			"`wherry backup now` tries another name", v.Location.Address, e.Name)
+		return nil, errors.Join(taken, v.abandon(ctx, e))
 	}
 	if err != nil {
 		return nil, err
 	}
-	return v.recordPrepared(ctx, e, keyID)
+	return v.recordPrepared(ctx, e, identity)
 }
 
-// ensureKey returns the ID of the node's key. It creates the repository and the key if they are missing.
-func (v view) ensureKey(ctx context.Context, e *backupcatalog.Entry) (string, error) {
-	keyID, err := v.withOwnKey(e).CurrentKey(ctx)
-	switch {
-	case errors.Is(err, restic.ErrMissing):
-		if err := v.withPassphrase(e.Name).Init(ctx); err != nil {
-			return "", err
-		}
-	case errors.Is(err, restic.ErrPassword): // an earlier attempt was cut off after Init
-	default:
-		return keyID, err
+// openOrCreate creates a missing repository. It accepts an existing one only if the series' password opens it.
+func (v view) openOrCreate(ctx context.Context, e *backupcatalog.Entry) (restic.Identity, error) {
+	repo := v.withOwnKey(e)
+	id, err := repo.ID(ctx)
+	if errors.Is(err, restic.ErrMissing) {
+		return repo.Create(ctx, v.Passphrase)
+	} else if err != nil {
+		return restic.Identity{}, err
 	}
-	if err := v.withPassphrase(e.Name).AddKey(ctx, v.Password(e.Name)); err != nil {
-		return "", err
-	}
-	return v.withOwnKey(e).CurrentKey(ctx)
+	keyID, err := repo.CurrentKey(ctx)
+	return restic.Identity{ID: id, KeyID: keyID}, err
 }
 
 // abandon closes a series whose repository is unusable, so that the next attempt takes another name.
 func (v view) abandon(ctx context.Context, e *backupcatalog.Entry) error {
+	abandoned := 0
+	for _, other := range v.Claims() {
+		if other.VolumeUID == e.VolumeUID && other.Closed && other.KeyID == "" {
+			abandoned++
+		}
+	}
+	if abandoned >= maxAbandoned {
+		return fmt.Errorf("%d names were taken already: check who writes to the location, and pass --new", abandoned)
+	}
 	return v.update(ctx, e, func(s *backupcatalog.Series) { s.Closed = true })
 }
 
@@ -66,21 +76,23 @@ func (v view) removeLocks(ctx context.Context, e *backupcatalog.Entry) (*backupc
 	if err := v.withOwnKey(e).Unlock(ctx, true); err != nil {
 		return nil, err
 	}
-	return v.recordPrepared(ctx, e, e.KeyID)
+	return v.recordPrepared(ctx, e, restic.Identity{ID: e.RepositoryID, KeyID: e.KeyID})
 }
 
 // recordPrepared records that a repository has a key and no lock, and returns a copy of e with that key.
 func (v view) recordPrepared(
-	ctx context.Context, e *backupcatalog.Entry, keyID string,
+	ctx context.Context, e *backupcatalog.Entry, identity restic.Identity,
 ) (*backupcatalog.Entry, error) {
 	err := v.update(ctx, e, func(s *backupcatalog.Series) {
-		s.KeyID = keyID
+		s.RepositoryID = identity.ID
+		s.KeyID = identity.KeyID
 		s.Locked = false
 	})
 	if err != nil {
 		return nil, err
 	}
 	prepared := *e
-	prepared.KeyID = keyID
+	prepared.RepositoryID = identity.ID
+	prepared.KeyID = identity.KeyID
 	return &prepared, nil
 }

@@ -5,6 +5,9 @@
 // Invariants: one task at a time works on a series. Requests and results are in the Raft state, so a new
 // leader repeats what was cut off. A repository is created only beside the state's repository that was
 // configured. Only removal.go removes backups.
+//
+// The location is not trusted: a node with the credentials can copy, swap and replay its files at any moment.
+// So each repository is read and written only with its own password, which opens no other repository.
 package backupscheduler
 
 import (

@@ -36,6 +36,9 @@ func (a *Scheduler) FindBackup(
 	if !g.Consistent {
 		resp.Warnings = append(resp.Warnings, "backup "+g.ID+" may not show one moment")
 	}
+	if recorded, ok := backupcatalog.Pick(e.Generations, at); ok && r.GetId() == "" && recorded.Time.After(g.Time) {
+		resp.Warnings = append(resp.Warnings, "the newer backup "+recorded.ID+" is missing from the repository")
+	}
 	withBackups := 0
 	for _, other := range v.Claims() {
 		if ofClaim(other) && len(other.Generations) > 0 {
@@ -82,11 +85,12 @@ func (v view) choose(
 
 // generations returns the generations that the repository of a series has now.
 func (v view) generations(ctx context.Context, e *backupcatalog.Entry) ([]backupcatalog.Generation, error) {
-	list, err := v.withPassphrase(e.Name).Snapshots(ctx)
-	if errors.Is(err, restic.ErrMissing) { // only this series is missing, or the disk
+	list, err := v.withOwnKey(e).Snapshots(ctx)
+	neverCreated := e.KeyID == "" && errors.Is(err, restic.ErrPassword)
+	if errors.Is(err, restic.ErrMissing) || neverCreated { // only this series is missing, or the disk
 		return nil, v.verify(ctx)
 	} else if err != nil {
-		return nil, err
+		return nil, explainReplaced(err, e)
 	}
 	all, _ := backupcatalog.Merge(e.Generations, list, v.now)
 	return all, nil

@@ -126,7 +126,10 @@ func TestFindBackup(t *testing.T) {
 			arrange: backingUp(firstPassOnly, firstPassOnly, firstPassOnly),
 			want:    "7", warning: "may not show one moment",
 		},
-		{name: "not a backup that is lost", arrange: backingUp(lostSnapshot), want: "4"},
+		{
+			name: "not a backup that is lost", arrange: backingUp(lostSnapshot), want: "4",
+			warning: "00000005 is missing",
+		},
 		{
 			name: "a backup that no leader has recorded", arrange: losingResults([]backupMode{fromClone}),
 			want: "5",
@@ -203,7 +206,8 @@ func TestConfigureRefuses(t *testing.T) {
 		{"an empty passphrase", address, " ", func(*bed) {}, "one line of text"},
 		{"an unknown node", "n9:/mnt", passphrase, func(*bed) {}, `no node is named "n9"`},
 		{"a wrong passphrase", address, passphrase, existing("other", "cluster=home"), "wrong passphrase"},
-		{"another cluster", address, passphrase, existing(passphrase, "cluster=office"), "another cluster"},
+		{"another cluster", address, passphrase, existing(statePassword, "cluster=office"), "another cluster"},
+		{"a volume's repository", address, passphrase, existing(passphrase, "cluster=home"), "has replaced it"},
 		{
 			"a node that cannot use the location", address, passphrase,
 			func(b *bed) { b.inject("probe", fault{err: errInjected}) }, "node n1: injected",

@@ -49,26 +49,31 @@ func (v view) saveState(ctx context.Context, e *backupcatalog.Entry) (job.Result
 		Snapshot: summary,
 		Used:     summary.Bytes,
 		Note:     fmt.Sprint("revision ", src.State.Revision()),
-	}, err
+	}, explainReplaced(err, e)
 }
 
-// ReadState reads a backup of the state: the newest up to a time that accept, if not nil, accepts. A zero
-// time means no limit.
+// ReadState reads the newest backup of the state up to a time. A zero time means no limit. It accepts only a
+// state that a cluster with this passphrase has written.
 func ReadState(
-	ctx context.Context, r restic.Repository, kinds api.Catalog, at time.Time, accept func(*store.Snapshot) bool,
+	ctx context.Context, location restic.Location, passphrase string, kinds api.Catalog, at time.Time,
 ) (*statefile.Backup, error) {
-	r.Name = job.StateRepository
-	return states{repository: r, address: r.Location.Address, kinds: kinds}.newest(ctx, at, accept)
+	withPassphrase := restic.Repository{Location: location, Name: job.StateRepository, Password: passphrase}
+	withOwnKey := withPassphrase
+	withOwnKey.Password = backupcatalog.Config{Passphrase: passphrase}.Password(job.StateRepository)
+	b, err := states{repository: withOwnKey, address: location.Address, kinds: kinds}.newest(ctx, at, nil)
+	return b, explainRefusal(ctx, err, withPassphrase)
 }
 
-// states reads the backups in the state's repository.
+// states reads the backups in the state's repository, which must be opened by its own key.
 type states struct {
 	repository repository
 	address    string
 	kinds      api.Catalog
+	// recorded has the generations that the catalog knows, if there is a catalog.
+	recorded []backupcatalog.Generation
 }
 
-// newest implements ReadState.
+// newest returns the newest state up to a time that accept, if not nil, accepts.
 func (s states) newest(
 	ctx context.Context, at time.Time, accept func(*store.Snapshot) bool,
 ) (*statefile.Backup, error) {
@@ -76,10 +81,14 @@ func (s states) newest(
 	if err != nil {
 		return nil, err
 	}
+	list = slices.DeleteFunc(list, func(snapshot restic.Snapshot) bool {
+		return !at.IsZero() && snapshot.Time.Truncate(time.Second).After(at)
+	})
+	if g, ok := backupcatalog.Pick(s.recorded, at); ok && isWithheld(g, list) {
+		return nil, fmt.Errorf("the state's backup of %s is missing from %s (--at selects an earlier backup)",
+			formatTime(g.Time), s.address)
+	}
 	for _, snapshot := range slices.Backward(list) {
-		if !at.IsZero() && snapshot.Time.Truncate(time.Second).After(at) {
-			continue
-		}
 		b, err := s.read(ctx, snapshot.ID)
 		if err != nil {
 			date := snapshot.Time.Format(time.RFC3339)
@@ -90,6 +99,11 @@ func (s states) newest(
 		}
 	}
 	return nil, apierr.New(apierr.ErrNotFound, "%s has no such backup of the cluster's state", s.address)
+}
+
+// isWithheld reports whether a list has neither a recorded generation nor a later backup.
+func isWithheld(g backupcatalog.Generation, list []restic.Snapshot) bool {
+	return !slices.ContainsFunc(list, func(s restic.Snapshot) bool { return s.ID == g.ID || s.Time.After(g.Time) })
 }
 
 func (s states) read(ctx context.Context, snapshot string) (*statefile.Backup, error) {

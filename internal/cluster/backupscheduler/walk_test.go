@@ -19,7 +19,7 @@ import (
 
 // operations are the names under which faults can be injected.
 var operations = []string{
-	"id", "init", "add key", "current key", "unlock", "snapshots", "backup", "dump", "check", "forget", "prune",
+	"id", "create", "current key", "unlock", "snapshots", "backup", "dump", "check", "forget", "prune",
 	"node backup", "node restore", "node drill", "has data", "commit",
 }
 

@@ -37,8 +37,7 @@ func (r Repository) Read(ctx context.Context, machine string, passphrase []byte)
 	if err != nil {
 		return nil, err
 	}
-	repository := restic.Repository{Location: location, Password: string(passphrase)}
-	b, err := backupscheduler.ReadState(ctx, repository, kinds.Table(), at, nil)
+	b, err := backupscheduler.ReadState(ctx, location, string(passphrase), kinds.Table(), at)
 	if err != nil {
 		return nil, err
 	}

@@ -19,9 +19,11 @@ import (
 func TestReadRepository(t *testing.T) {
 	testkit.NeedsRoot(t)
 	dir := t.TempDir()
-	r := restic.Repository{Location: restic.Location{Address: dir}, Name: job.StateRepository, Password: "secret"}
-	must(t, r.Init(t.Context()))
-	_, err := r.Backup(t.Context(), restic.Source{Stream: bytes.NewReader(savedState(t)), File: "state.gz", Tag: "tag"})
+	password := backupcatalog.Config{Passphrase: "secret"}.Password(job.StateRepository)
+	r := restic.Repository{Location: restic.Location{Address: dir}, Name: job.StateRepository, Password: password}
+	_, err := r.Create(t.Context())
+	must(t, err)
+	_, err = r.Backup(t.Context(), restic.Source{Stream: bytes.NewReader(savedState(t)), File: "state.gz", Tag: "tag"})
 	must(t, err)
 
 	_, err = Repository{Address: dir, At: "2000-01-01"}.Read(t.Context(), "c9", []byte("secret"))

@@ -71,7 +71,8 @@ func emptyRepository(t *testing.T, v job.Volume) fs.FS {
 	}
 	dir := t.TempDir()
 	r := restic.Repository{Location: restic.Location{Address: dir}, Name: v.Repository, Password: v.Password}
-	no(t, r.Init(t.Context()))
+	_, err := r.Create(t.Context())
+	no(t, err)
 	files := fstest.MapFS{}
 	for name, text := range contents(t, dir+"/"+v.Repository) {
 		files[name] = &fstest.MapFile{Data: []byte(text)}

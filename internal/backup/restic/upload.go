@@ -1,0 +1,113 @@
+package restic
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+)
+
+// maxResponse limits how much of a server's response is read, in bytes.
+const maxResponse = 16 << 10
+
+// upload writes the files of a new repository to the location, in their order. restic has no command for it.
+func (r Repository) upload(ctx context.Context, files []file) error {
+	ctx, cancel := r.withQueryTimeout(ctx)
+	defer cancel()
+	if _, dir := r.Location.Directory(); dir != "" {
+		return r.uploadToDirectory(ctx, dir, files)
+	}
+	s, err := r.Location.server()
+	if err != nil {
+		return err
+	}
+	if s.scheme == schemeSFTP {
+		return uploadBySFTP(ctx, s, r.Name, files)
+	}
+	client, err := newClient(s.credentials.cas)
+	if err != nil {
+		return err
+	}
+	defer client.CloseIdleConnections()
+	if s.scheme == schemeS3 {
+		return uploadToS3(ctx, client, s, r.Name, files)
+	}
+	return uploadByREST(ctx, client, s.restURL().JoinPath(r.Name), files)
+}
+
+func (r Repository) uploadToDirectory(ctx context.Context, dir string, files []file) error {
+	address, stop, err := serveOnLoopback(r.directory(dir), func(error) {}) // the response has the error
+	if err != nil {
+		return err
+	}
+	defer stop()
+	u, err := url.Parse(address)
+	if err != nil {
+		return err
+	}
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	return uploadByREST(ctx, client, u.JoinPath(r.Name), files)
+}
+
+// newClient returns a client that, like restic in its sandbox, uses no proxy, and trusts only the given CAs
+// if there are any.
+func newClient(cas string) (*http.Client, error) {
+	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	if cas != "" {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM([]byte(cas)) {
+			return nil, errors.New("--login-file: the certificates are not valid")
+		}
+	}
+	return &http.Client{Transport: &http.Transport{TLSClientConfig: config}}, nil
+}
+
+func uploadByREST(ctx context.Context, client *http.Client, repository *url.URL, files []file) error {
+	if err := post(ctx, client, repository.String()+"/?create=true", nil); err != nil {
+		return err
+	}
+	for _, f := range files {
+		if err := post(ctx, client, repository.JoinPath(f.name).String(), f.content); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func post(ctx context.Context, client *http.Client, address string, content []byte) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, address, bytes.NewReader(content))
+	if err != nil {
+		return err
+	}
+	request.Header.Set("Content-Type", "application/octet-stream")
+	answer, err := exchange(client, request)
+	if err != nil {
+		return err
+	}
+	if answer.status != http.StatusOK {
+		return fmt.Errorf("the server answers with status %d: %.400q", answer.status, bytes.TrimSpace(answer.body))
+	}
+	return nil
+}
+
+// response is a server's response with the beginning of its body.
+type response struct {
+	status int
+	header http.Header
+	body   []byte
+}
+
+func exchange(client *http.Client, request *http.Request) (response, error) {
+	r, err := client.Do(request) // its errors do not show the URL's password
+	if err != nil {
+		return response{}, err
+	}
+	defer r.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(r.Body, maxResponse))
+	return response{status: r.StatusCode, header: r.Header, body: body}, err
+}
