@@ -7,6 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"syscall"
+
+	"github.com/wherry-project/wherry/internal/base/mounts"
 )
 
 // Permissions that the volume's group gets in addition to a file's existing permissions.
@@ -18,7 +20,12 @@ const (
 // SetGroup applies an fsGroup to a mounted volume: the group gets ownership of all files, with read and write
 // permission. Unless always is set, nothing is changed if the volume's root already belongs to the group.
 func SetGroup(ctx context.Context, dir string, group int64, always bool) error {
-	root, err := os.OpenRoot(dir) // symbolic links that pods create cannot escape the volume
+	tree, err := mounts.OpenRestricted(dir)
+	if err != nil {
+		return err
+	}
+	defer tree.Close()
+	root, err := os.OpenRoot(mounts.PathOf(tree)) // symbolic links that pods create cannot escape the volume
 	if err != nil {
 		return err
 	}

@@ -145,7 +145,8 @@ func (r Repository) Restore(ctx context.Context, snapshot, device string) error 
 	if err != nil {
 		return err
 	}
-	args := []string{"restore", snapshot, "--target=/", "--verify", "--no-lock", "--quiet"}
+	// Another node may have made the snapshot, with files for the rest of the sandbox.
+	args := []string{"restore", snapshot, "--target=/", "--include=" + sandbox.Data, "--verify", "--no-lock", "--quiet"}
 	if v >= 15 {
 		args = append(args, "--sparse")
 	}

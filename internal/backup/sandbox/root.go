@@ -22,6 +22,10 @@ const (
 	shared = "/usr /bin /lib /lib64 /dev/null /dev/urandom /etc/ld.so.cache /etc/resolv.conf /etc/hosts " +
 		"/etc/ssl/certs /etc/pki/tls/certs /etc/pki/ca-trust /var/lib/ca-certificates"
 	restricted = unix.MS_NOSUID | unix.MS_NODEV | unix.MS_NOEXEC
+	// volumeFlags keep a program within the volume, although pods may replace its directories by links.
+	volumeFlags = restricted | unix.MS_NOSYMFOLLOW
+	// stNoSymFollow is ST_NOSYMFOLLOW of statfs(2).
+	stNoSymFollow = 0x2000
 	// hostname is the name by which restic finds the previous backup.
 	hostname = "wherry"
 )
@@ -111,14 +115,24 @@ func (c Command) mountVolume() error {
 	if err := os.Mkdir(newRoot+Data, 0o700); err != nil {
 		return err
 	}
-	err := unix.Mount(c.Device, newRoot+Data, "ext4", restricted, "")
+	err := unix.Mount(c.Device, newRoot+Data, "ext4", volumeFlags, "")
 	if errors.Is(err, unix.EBUSY) {
-		err = unix.Mount(c.Device, newRoot+Data, "ext4", restricted|unix.MS_RDONLY, "")
+		err = unix.Mount(c.Device, newRoot+Data, "ext4", volumeFlags|unix.MS_RDONLY, "")
 	}
 	if err == nil && !c.Writable {
-		err = unix.Mount("", newRoot+Data, "", unix.MS_BIND|unix.MS_REMOUNT|restricted|unix.MS_RDONLY, "")
+		err = unix.Mount("", newRoot+Data, "", unix.MS_BIND|unix.MS_REMOUNT|volumeFlags|unix.MS_RDONLY, "")
 	}
-	return os.NewSyscallError("mount "+c.Device, err)
+	if err != nil {
+		return os.NewSyscallError("mount "+c.Device, err)
+	}
+	var st unix.Statfs_t
+	if err := unix.Statfs(newRoot+Data, &st); err != nil {
+		return os.NewSyscallError("statfs", err)
+	}
+	if st.Flags&stNoSymFollow == 0 { // older kernels ignore the flag
+		return errors.New("the kernel lacks the mount option nosymfollow: upgrade to Linux 5.10 or later")
+	}
+	return nil
 }
 
 // dropCapabilities limits the programs that the thread starts. CAP_DAC_READ_SEARCH would open files outside

@@ -33,9 +33,11 @@ type Command struct {
 	// Program is searched in the PATH. Its package has the same name.
 	Program   string
 	Args, Env []string
-	// Files has the contents of files that exist only in the sandbox, by absolute path.
+	// Files has the contents of files that exist only in the sandbox, by absolute path. They share the root
+	// directory with the volume, so secrets belong in Env, which no path reaches.
 	Files map[string]string
 	// Device is a block device with an ext4 file system, or "". It is read-only unless Writable is set.
+	// The program can read and create its symbolic links, but cannot follow them.
 	Device   string
 	Writable bool
 	// Cache is a directory of the machine that the program may write to, or "".

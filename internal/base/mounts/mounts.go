@@ -1,4 +1,4 @@
-// Package mounts finds and detaches the mounts below a directory.
+// Package mounts finds and detaches the mounts below a directory, and makes restricted mounts.
 package mounts
 
 import (

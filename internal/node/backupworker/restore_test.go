@@ -38,15 +38,18 @@ func TestSparseFileLargerThanItsVolume(t *testing.T) {
 	no(t, os.Truncate(file, 32<<20))
 	no(t, os.Chown(file, 7, 8))
 	no(t, os.Symlink("dir/sparse", b.files[0]+"/link"))
-	want := b.read(0, "link")
+	want := b.read(0, "dir/sparse")
 	b.run(job.Backup)
 	b.run(job.Restore)
-	if b.read(0, "link") != want {
+	if b.read(0, "dir/sparse") != want {
 		t.Error("the restored file has another content")
 	}
-	if st := stat(t, b.files[0]+"/link"); st.Uid != 7 || st.Gid != 8 || st.Mode&0o777 != 0o640 {
+	if st := stat(t, b.files[0]+"/dir/sparse"); st.Uid != 7 || st.Gid != 8 || st.Mode&0o777 != 0o640 {
 		t.Errorf("the restored file has owner %d:%d and mode %o, want 7:8 and 640",
 			st.Uid, st.Gid, st.Mode&0o777)
+	}
+	if to, err := os.Readlink(b.files[0] + "/link"); to != "dir/sparse" {
+		t.Errorf("the restored link: got %q, %v; want dir/sparse", to, err)
 	}
 	b.job.Volumes[0].Object.Spec.Capacity[corev1.ResourceStorage] = resource.MustParse("64Mi")
 	if r := b.run(job.Drill); !strings.HasPrefix(r.Note, "read back") {

@@ -13,11 +13,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/mounts"
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Tree is the file system of an image, mounted for noded alone. The mount has no path and ends with noded. If pods use the
-// image too, both see the same files, and the pods can start and stop as usual.
+// image too, both see the same files, and the pods can start and stop as usual. The mount follows no symbolic links.
 type Tree struct {
 	handle       string
 	device, root *os.File
@@ -76,13 +77,13 @@ func mountTree(dev *os.File, options []string) (*Tree, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("mount %s: %w", dev.Name(), err), dev.Close())
 	}
-	return &Tree{device: dev, root: os.NewFile(uintptr(root), "volume"), closed: func() {}}, nil
+	return &Tree{device: dev, root: root, closed: func() {}}, nil
 }
 
-func mountDetached(device string, options []string) (root int, err error) {
+func mountDetached(device string, options []string) (root *os.File, err error) {
 	config, err := unix.Fsopen("ext4", unix.FSOPEN_CLOEXEC)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	defer unix.Close(config)
 	// A pod that starts meanwhile gets the file system with these options. The kernel refuses the options that concern only a mount.
@@ -94,21 +95,21 @@ func mountDetached(device string, options []string) (root int, err error) {
 		}
 	}
 	if err := cmp.Or(unix.FsconfigSetString(config, "source", device), unix.FsconfigCreate(config)); err != nil {
-		return 0, err
+		return nil, err
 	}
 	mount, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NOATIME)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	defer unix.Close(mount)
-	return unix.Openat(mount, ".", unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	return mounts.OpenDetached(mount, "volume")
 }
 
 // Device returns the path of the block device, which may be mounted a second time.
 func (t *Tree) Device() string { return t.device.Name() }
 
 // Path returns a path of the root directory that is valid in this process.
-func (t *Tree) Path() string { return fmt.Sprint("/proc/self/fd/", t.root.Fd()) }
+func (t *Tree) Path() string { return mounts.PathOf(t.root) }
 
 // Used returns the space that the files take, in bytes.
 func (t *Tree) Used() (int64, error) {
