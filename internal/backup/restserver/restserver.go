@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 )
 
 // Server is the path of a directory, which it never creates.
@@ -23,27 +24,47 @@ func (s Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "invalid path", http.StatusBadRequest)
 		return
 	}
-	repo := repository(filepath.Join(string(s), t.repository))
-	var err error
-	switch {
-	case r.Method == http.MethodPost && t.kind == "":
-		err = repo.create()
-	case r.Method == http.MethodPost && t.isFile():
-		err = repo.save(t, r.Body, r.ContentLength)
-	case r.Method == http.MethodDelete && t.id != "":
-		err = os.Remove(repo.path(t))
-	case isRead(r) && t.isFile():
-		http.ServeFile(w, r, repo.path(t))
-	case r.Method == http.MethodGet && t.kind != "":
-		err = serveList(w, repo, t)
-	default:
-		http.Error(w, "invalid method", http.StatusMethodNotAllowed)
-	}
-	if errors.Is(err, fs.ErrNotExist) && r.Method == http.MethodDelete {
+	err := s.serve(w, r, t)
+	if errors.Is(err, fs.ErrNotExist) && t.isFile() && r.Method != http.MethodPost {
 		http.NotFound(w, r)
 	} else if err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
+		http.Error(w, string(s)+": "+err.Error(), http.StatusInternalServerError)
 	}
+}
+
+func (s Server) serve(w http.ResponseWriter, r *http.Request, t target) error {
+	root, err := os.OpenRoot(string(s))
+	if err != nil {
+		return err
+	}
+	defer root.Close()
+	repo := repository{root: root, name: t.repository}
+	switch {
+	case r.Method == http.MethodPost && t.kind == "":
+		return repo.create()
+	case r.Method == http.MethodPost && t.isFile():
+		return repo.save(t, r.Body, r.ContentLength)
+	case r.Method == http.MethodDelete && t.id != "":
+		return root.Remove(repo.path(t))
+	case isRead(r) && t.isFile():
+		return serveFile(w, r, repo, t)
+	case r.Method == http.MethodGet && t.kind != "":
+		return serveList(w, repo, t)
+	default:
+		http.Error(w, "invalid method", http.StatusMethodNotAllowed)
+		return nil
+	}
+}
+
+func serveFile(w http.ResponseWriter, r *http.Request, repo repository, t target) error {
+	f, err := repo.open(t)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	w.Header().Set("Content-Type", "application/octet-stream")
+	http.ServeContent(w, r, "", time.Time{}, f)
+	return nil
 }
 
 func isRead(r *http.Request) bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }

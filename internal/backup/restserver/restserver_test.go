@@ -111,6 +111,52 @@ func TestSnapshotRemovesOnlyOldTemporaryFiles(t *testing.T) {
 	}
 }
 
+// TestLinksDoNotLeadOut checks what a node can put into a directory that all machines have mounted.
+func TestLinksDoNotLeadOut(t *testing.T) {
+	for _, c := range []struct{ name, link, to, request string }{
+		{"remove old files", "cluster/tmp", "", "POST /cluster/snapshots/" + id},
+		{"delete a file", "cluster/locks", "", "DELETE /cluster/locks/" + id},
+		{"read a file", "cluster/config", id, "GET /cluster/config"},
+		{"list a directory", "cluster/keys", "", "GET /cluster/keys/"},
+		{"write a file", "cluster/data", "", "POST /cluster/data/" + id},
+		{"create a repository", "a_b_c_1", "", "POST /a_b_c_1/"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			dir := t.TempDir()
+			outside := t.TempDir()
+			err := errors.Join(
+				os.Mkdir(dir+"/cluster", 0o700),
+				os.WriteFile(outside+"/"+id, []byte("text"), 0o600),
+				os.Chtimes(outside+"/"+id, time.Unix(1, 0), time.Unix(1, 0)),
+				os.Symlink(outside+"/"+c.to, dir+"/"+c.link),
+			)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if w := send(Server(dir), c.request, "text"); w.Code != http.StatusInternalServerError {
+				t.Errorf("%s: got %d %q, want 500", c.request, w.Code, w.Body)
+			}
+			if got, err := fs.Glob(os.DirFS(outside), "*"); len(got) != 1 || got[0] != id {
+				t.Errorf("files outside: got %v, %v; want only %s", got, err, id)
+			}
+		})
+	}
+}
+
+func TestPipesDoNotBlock(t *testing.T) {
+	dir := t.TempDir()
+	err := errors.Join(os.Mkdir(dir+"/cluster", 0o700),
+		unix.Mkfifo(dir+"/cluster/config", 0o600), unix.Mkfifo(dir+"/cluster/keys", 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, request := range []string{"GET /cluster/config", "GET /cluster/keys/", "POST /cluster/keys/" + id} {
+		if w := send(Server(dir), request, "text"); w.Code != http.StatusInternalServerError {
+			t.Errorf("%s: got %d %q, want 500", request, w.Code, w.Body)
+		}
+	}
+}
+
 func TestReserve(t *testing.T) {
 	for _, c := range []struct {
 		name string
