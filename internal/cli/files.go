@@ -124,7 +124,8 @@ func (a *completeArchive) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func runTar(ctx context.Context, in io.Reader, out io.Writer, args []string) error {
+// runTar runs GNU tar, which gets the files as its descriptors from 3 on.
+func runTar(ctx context.Context, in io.Reader, out io.Writer, args []string, files ...*os.File) error {
 	program, err := exec.LookPath("gtar") // its name on macOS
 	if err != nil {
 		program = "tar"
@@ -134,6 +135,7 @@ func runTar(ctx context.Context, in io.Reader, out io.Writer, args []string) err
 	cmd.Stdin = in
 	cmd.Stdout = out
 	cmd.Stderr = &messages
+	cmd.ExtraFiles = files
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("GNU tar on this machine: %w: %.1000s", err, strings.TrimSpace(messages.String()))
 	}
@@ -208,23 +210,5 @@ func (c *volumeCommands) writeArchive(ctx context.Context, to string, archive io
 			return cmp.Or(write(z), z.Close())
 		})
 	}
-	if err := os.MkdirAll(to, 0o700); err != nil {
-		return err
-	}
-	if err := runTar(ctx, archive, nil, volumedata.TarArgs("--extract", to, "--ignore-zeros")); err != nil {
-		return fmt.Errorf("%s is incomplete: %w", to, errors.Join(err, c.confine(to)))
-	}
-	return c.confine(to)
-}
-
-// confine closes a directory to other users if a pod has left a file in it that would give them privileges.
-func (c *volumeCommands) confine(dir string) error {
-	return filepath.Walk(dir+"/", func(name string, info fs.FileInfo, err error) error {
-		if err == nil && (info.IsDir() || info.Mode()&(fs.ModeDevice|fs.ModeSetuid|fs.ModeSetgid) == 0) {
-			return nil
-		}
-		fmt.Fprintf(c.ErrOut, "Warning: only you may enter %s, because %q may be a device or a setuid "+
-			"program\n", dir, name)
-		return cmp.Or(os.Chown(dir, os.Geteuid(), -1), os.Chmod(dir, 0o700), fs.SkipAll)
-	})
+	return c.extract(ctx, to, archive)
 }

@@ -94,30 +94,6 @@ func TestWriteArchiveToFile(t *testing.T) {
 	}
 }
 
-// TestConfine checks that a pod cannot hand a setuid program to the users of the exporting machine.
-func TestConfine(t *testing.T) {
-	for _, tt := range []struct {
-		name       string
-		file, want fs.FileMode
-	}{
-		{"an ordinary program", 0o755, 0o755},
-		{"setuid", 0o755 | fs.ModeSetuid, 0o700},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			c, out := testVolumeCommands("")
-			dir := t.TempDir()
-			checkError(t, os.Mkdir(filepath.Join(dir, "bin"), 0o755), "")
-			program := write(t, filepath.Join(dir, "bin", "sh"), "")
-			checkError(t, errors.Join(os.Chmod(dir, 0o755), os.Chmod(program, tt.file)), "")
-			checkError(t, c.confine(dir), "")
-			info, err := os.Stat(dir)
-			checkError(t, err, "")
-			checkEqual(t, "mode of the directory", info.Mode().Perm(), tt.want)
-			checkEqual(t, "a warning", strings.Contains(out.String(), "only you may enter"), tt.want == 0o700)
-		})
-	}
-}
-
 func TestExportOverwritesNothing(t *testing.T) {
 	server := fixedAPI(t, http.StatusNotFound, nil)
 	dir := t.TempDir()
