@@ -112,30 +112,33 @@ func (in *installation) loadIdentity() error {
 	return err
 }
 
-// enroll writes keys into the daemon's file, and runs the subcommand that gives the daemon its identity.
-// If that fails, the file is restored. A daemon with an identity keeps its file, unless the file was lost.
-func (in *installation) enroll(ctx context.Context, keys map[string]any, stdin string, args ...string) error {
+// enroll writes keys into the daemon's file, and runs the subcommand that gives the daemon its identity. It
+// returns the subcommand's output. If that fails, the file is restored. A daemon with an identity keeps its
+// file, unless the file was lost.
+func (in *installation) enroll(
+	ctx context.Context, keys map[string]any, stdin string, args ...string,
+) (output string, err error) {
 	if in.joined() && in.configured {
-		return nil
+		return "", nil
 	}
 	undo, err := configfile.Set(in.host.path(in.file()), keys)
 	if err != nil {
-		return err
+		return "", err
 	}
 	var failed error
 	if !in.joined() {
-		_, failed = in.host.execute(ctx, stdin, filepath.Join(in.host.Programs, in.program), args...)
+		output, failed = in.host.execute(ctx, stdin, filepath.Join(in.host.Programs, in.program), args...)
 	}
 	if err := in.load(); err != nil {
-		return cmp.Or(failed, err)
+		return "", cmp.Or(failed, err)
 	}
 	if in.joined() {
-		return failed // the file belongs to the identity, even if a later step has failed
+		return output, failed // the file belongs to the identity, even if a later step has failed
 	}
 	if failed == nil {
 		failed = fmt.Errorf("%s has stored no identity in %s", in.program, in.DataDir)
 	}
-	return errors.Join(failed, undo())
+	return "", errors.Join(failed, undo())
 }
 
 func (in *installation) joined() bool { return in.keys != nil }

@@ -124,8 +124,13 @@ func (j *job) startMember(ctx context.Context, stdin string, args ...string) (ad
 		"pod-cidr":          j.PodCIDR,
 		"service-cidr":      j.ServiceCIDR,
 	})
-	if err := j.member.enroll(ctx, keys, stdin, args...); err != nil {
+	output, err := j.member.enroll(ctx, keys, stdin, args...)
+	if err != nil {
 		return admin{}, err
+	}
+	if j.Restore != nil { // only the state's date shows that the repository withholds newer backups
+		summary, _, _ := strings.Cut(output, "\n")
+		fmt.Fprintln(j.Out, summary)
 	}
 	if err := j.member.start(ctx); err != nil {
 		return admin{}, err
@@ -190,7 +195,7 @@ func (j *job) startNode(ctx context.Context, token, members string) error {
 	if len(j.Taints) > 0 {
 		keys["node-taints"] = j.Taints
 	}
-	if err := j.node.enroll(ctx, keys, token, "join", members, "--token-file", "/dev/stdin"); err != nil {
+	if _, err := j.node.enroll(ctx, keys, token, "join", members, "--token-file", "/dev/stdin"); err != nil {
 		return err
 	}
 	if err := j.node.start(ctx); err != nil {
