@@ -67,7 +67,7 @@ func (b *backups) forget() *cobra.Command {
 		Use:   "forget CLAIM|SERIES",
 		Short: "Remove the backups of a deleted claim for good",
 		Args:  cobra.ExactArgs(1),
-		Long: "Remove the backups of the deleted claims with a name, which otherwise stay for ever. " +
+		Long: "Remove the backups of the deleted claims with a name, which otherwise stay. " +
 			"They cannot be brought back.\n\n" +
 			"The backups of an existing claim are removed only by the name of their series, " +
 			"which `wherry backup list CLAIM` shows.",

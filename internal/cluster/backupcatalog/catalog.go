@@ -136,6 +136,7 @@ func (c *Catalog) unusedName(
 func (c *Catalog) attach(e *Entry, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) {
 	e.Volume = v
 	e.Node = claims.Home(v)
+	e.Created = v.CreationTimestamp.Time
 	e.Claim = template(claim, v)
 	e.backups = c.State().backups
 	e.drill = c.State().drill

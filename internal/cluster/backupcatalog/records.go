@@ -80,6 +80,8 @@ type Series struct {
 	// the state.
 	Claim *corev1.PersistentVolumeClaim `json:"claim,omitempty"`
 	Node  string                        `json:"node,omitempty"`
+	// Created is when the volume was created.
+	Created time.Time `json:"created,omitzero"`
 	// RepositoryID identifies a volume's repository, and KeyID its key for Config.Password. Both are empty
 	// until the repository exists.
 	RepositoryID string `json:"repositoryID,omitempty"`
@@ -90,6 +92,8 @@ type Series struct {
 	Locked bool `json:"locked,omitempty"`
 	// Full means that the last backup found no space.
 	Full bool `json:"full,omitempty"`
+	// Withdrawn is when the last backup was cut off because a claim was deleted or had opted out, or zero.
+	Withdrawn time.Time `json:"withdrawn,omitzero"`
 	// Generations are in the order of their creation, whatever the clock said.
 	Generations []Generation `json:"generations,omitempty"`
 	Backup      Task         `json:"backup,omitzero"`

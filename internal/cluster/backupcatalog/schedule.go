@@ -2,6 +2,7 @@ package backupcatalog
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/robfig/cron/v3"
@@ -11,7 +12,8 @@ import (
 )
 
 const (
-	// minInterval limits how often the annotation of a user can cause a backup.
+	// minInterval limits how often a user can cause a backup of a volume. It also applies from the volume's
+	// creation, so that new volumes get no more backups than old ones.
 	minInterval = 30 * time.Minute
 	// retentionInterval is the least time between two removals of old generations.
 	retentionInterval = 12 * time.Hour
@@ -49,8 +51,20 @@ func (e *Entry) NextBackup(now time.Time) time.Time {
 
 // BackupDue reports whether the schedule or a failure calls for a backup.
 func (e *Entry) BackupDue(now time.Time) bool {
-	tooSoon := e.annotated && now.Sub(e.Backup.Tried).Abs() < minInterval
+	tooSoon := e.annotated && e.resting(now) || now.Sub(e.Withdrawn).Abs() < minInterval
 	return !tooSoon && e.Backup.due(e.backups, e.since, 5*time.Minute, now)
+}
+
+// resting reports whether the last attempt, or the creation of the volume, is less than minInterval ago.
+func (e *Entry) resting(now time.Time) bool {
+	last := cmp.Or(e.Backup.Tried, e.since)
+	return now.Sub(last).Abs() < minInterval || now.Sub(e.Withdrawn).Abs() < minInterval
+}
+
+// GroupMayStart reports whether the schedule of one volume may cause a backup of its group. Otherwise small
+// claims could take turns to pull a large claim into their backups.
+func GroupMayStart(group []*Entry, now time.Time) bool {
+	return !slices.ContainsFunc(group, func(e *Entry) bool { return e.resting(now) && !e.BackupDue(now) })
 }
 
 // DrillDue is like BackupDue for a drill.

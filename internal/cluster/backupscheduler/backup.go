@@ -44,9 +44,29 @@ func (v view) prepareVolume(ctx context.Context, e *backupcatalog.Entry) (*backu
 		return nil, errors.New("the claim was deleted")
 	case !v.settled(e):
 		return nil, errors.New("its data are still on their way: `wherry volume list` shows them")
-	default:
-		return v.prepare(ctx, e)
 	}
+	if e.KeyID == "" && !e.Backup.Pending() {
+		if err := v.CheckShare(e.Claim.Namespace); err != nil {
+			return nil, err
+		}
+	}
+	return v.prepare(ctx, e)
+}
+
+// backupGroup is backupVolumes as a task. It records a withdrawal, which would otherwise let a user start
+// the upload over and over.
+func (v view) backupGroup(ctx context.Context, group []*backupcatalog.Entry) error {
+	err := v.backupVolumes(ctx, group)
+	if !errors.Is(context.Cause(ctx), errObsolete) {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
+	defer cancel()
+	now := v.clock().Truncate(time.Second)
+	for _, e := range group {
+		err = errors.Join(err, v.update(ctx, e, func(s *backupcatalog.Series) { s.Withdrawn = now }))
+	}
+	return err
 }
 
 // finishBackup records a result. The backup has no data from after moment, which `restore --at` relies on.
@@ -56,6 +76,7 @@ func (v view) finishBackup(
 	return v.update(ctx, e, func(s *backupcatalog.Series) {
 		s.Claim = e.Claim
 		s.Node = e.Node
+		s.Withdrawn = time.Time{}
 		s.Full = r.Full
 		s.Locked = s.Locked || r.Full
 		if failed != nil || r.Snapshot.ID == "" {

@@ -28,6 +28,9 @@ const (
 // errWaiting means that a task has to wait for pods or nodes.
 var errWaiting = errors.New("waiting")
 
+// errObsolete is the cause with which an obsolete task is cancelled.
+var errObsolete = errors.New("the task is no longer wanted")
+
 // task is one piece of work. It records its own result; an error means that it has to be repeated.
 type task struct {
 	id string
@@ -42,7 +45,7 @@ type task struct {
 	obsolete func(view) bool
 
 	// The loop sets cancel and began when it starts the task.
-	cancel func()
+	cancel context.CancelCauseFunc
 	began  time.Time
 }
 
@@ -106,7 +109,7 @@ func (l *loop) step(ctx context.Context, wakeUp func()) (view, time.Duration, er
 	}
 	for _, t := range l.running {
 		if t.obsolete != nil && t.obsolete(v) {
-			t.cancel()
+			t.cancel(errObsolete)
 		}
 	}
 	nextMinute := v.now.Truncate(time.Minute).Add(time.Minute).Sub(v.now)
@@ -142,7 +145,7 @@ func (l *loop) admitLocked(ctx context.Context, t task) {
 	if t.urgent && l.delays[t.id].failures == 0 {
 		for _, other := range blockers {
 			if !other.urgent {
-				other.cancel()
+				other.cancel(nil)
 			}
 		}
 	}
@@ -182,10 +185,10 @@ func (l *loop) hasRoomLocked(node string) bool {
 
 func (l *loop) startLocked(ctx context.Context, t task) {
 	t.began = time.Now()
-	ctx, t.cancel = context.WithCancel(ctx)
+	ctx, t.cancel = context.WithCancelCause(ctx)
 	l.running[t.id] = t
 	l.tasks.Go(func() {
-		defer t.cancel()
+		defer t.cancel(nil)
 		l.finish(ctx, t, t.run(ctx))
 	})
 }

@@ -28,7 +28,7 @@ func plan(v view) []task {
 	for _, e := range v.Entries {
 		neverCreated := !e.Current() && !e.Closed && e.KeyID == ""
 		switch {
-		case e.Forget.Pending(), neverCreated:
+		case e.Forget.Pending(), neverCreated, v.ForgetDue(e, v.now):
 			tasks = append(tasks, seriesTask("forget", e, v.forget))
 		case e.Drill.Pending(), e.DrillDue(v.now) && v.settled(e):
 			tasks = append(tasks, seriesTask("drill", e, v.drill))
@@ -80,6 +80,9 @@ func planBackups(v view) []task {
 			continue
 		}
 		group := groupOf(v, e)
+		if !e.Backup.Pending() && !backupcatalog.GroupMayStart(group, v.now) {
+			continue
+		}
 		needs := []string{"backup of " + e.Claim.Namespace + " on " + e.Node}
 		for _, member := range group {
 			planned[member] = true
@@ -89,7 +92,7 @@ func planBackups(v view) []task {
 			id:       "backup " + e.Name,
 			node:     e.Node,
 			needs:    needs,
-			run:      func(ctx context.Context) error { return v.backupVolumes(ctx, group) },
+			run:      func(ctx context.Context) error { return v.backupGroup(ctx, group) },
 			obsolete: func(later view) bool { return withdrawn(group, later) },
 		})
 	}

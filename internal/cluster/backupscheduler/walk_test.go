@@ -88,7 +88,7 @@ func (w *walker) checkRemovalLocked(series string, r *fakeRepository, ids []stri
 			w.Errorf("%s: snapshot %s is removed, which a user has added", series, s.ID)
 		}
 	}
-	if w.forgetting[series] {
+	if w.forgetting[series] || w.hasSuccessorsLocked(series) {
 		return
 	}
 	if slices.Contains(ids, newestAcknowledged.ID) {
@@ -99,6 +99,25 @@ func (w *walker) checkRemovalLocked(series string, r *fakeRepository, ids []stri
 	if recognizable && slices.Contains(ids, newestGood.ID) {
 		w.Errorf("%s: %v are removed, and with them the newest good backup %s", series, ids, newestGood.ID)
 	}
+}
+
+// hasSuccessorsLocked reports whether a claim was deleted, and created again so often that its series may end.
+func (w *walker) hasSuccessorsLocked(series string) bool {
+	claim, uid := claimAndVolume(series)
+	later := map[int]bool{}
+	for name := range w.repositories {
+		if otherClaim, otherUID := claimAndVolume(name); otherClaim == claim && otherUID > uid {
+			later[otherUID] = true
+		}
+	}
+	return len(later) >= backupcatalog.Successors
+}
+
+// claimAndVolume returns the claim of a series, and the number in its volume's UID.
+func claimAndVolume(series string) (claim string, uid int) {
+	claim, rest, _ := strings.Cut(series, "_uid")
+	_, _ = fmt.Sscanf(rest, "%d", &uid) // the state has none
+	return claim, uid
 }
 
 func (w *walker) noteCommitLocked(c store.Command) {

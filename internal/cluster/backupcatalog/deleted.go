@@ -1,0 +1,90 @@
+package backupcatalog
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+)
+
+const (
+	// MaxDeleted is a namespace's share of series whose claims were deleted.
+	MaxDeleted = 50
+	// A claim is short-lived if all its backups are from the first shortLife of its volume. They stay for at
+	// least as long again.
+	shortLife = 7 * 24 * time.Hour
+	// Successors is how many later volumes with its name must have backups before a short-lived claim's go.
+	Successors = 5
+)
+
+// CheckShare returns an error if a namespace has used up its share of series of deleted claims. Removing the
+// oldest instead would let an editor destroy any backup.
+func (c *Catalog) CheckShare(namespace string) error {
+	deleted := 0
+	for _, e := range c.Claims() {
+		if e.KeyID != "" && e.Claim.Namespace == namespace && c.isDeleted(e) {
+			deleted++
+		}
+	}
+	if deleted < MaxDeleted {
+		return nil
+	}
+	return fmt.Errorf("namespace %s has the backups of %d deleted claims, so its new claims get no scheduled "+
+		"backups: remove some with `wherry backup forget`, or admit this claim with `wherry backup now`",
+		namespace, deleted)
+}
+
+// isDeleted reports whether the volume of a series is no longer backed up in any series.
+func (c *Catalog) isDeleted(e *Entry) bool {
+	continues := func(other *Entry) bool { return other.VolumeUID == e.VolumeUID && other.Current() }
+	return !e.Current() && !slices.ContainsFunc(c.Claims(), continues)
+}
+
+// ForgetDue reports whether a series is to be removed because its claim is created again and again. The first
+// series with the claim's name stays, and so do the latest, and those of claims that were not short-lived.
+func (c *Catalog) ForgetDue(e *Entry, now time.Time) bool {
+	if e.Current() || e.Created.IsZero() || !c.Settings.Retention {
+		return false
+	}
+	if e.Forget.Failures > 0 && !e.Forget.retryDue(time.Hour, now) {
+		return false
+	}
+	last := e.Created
+	if !e.Backup.Tried.IsZero() {
+		last = e.Backup.Tried
+	}
+	if last.Sub(e.Created).Abs() >= shortLife || now.Sub(last) < shortLife {
+		return false
+	}
+	earlier, later := c.namesakes(e)
+	return earlier > 0 && later >= Successors && c.isDeleted(e) && !c.isBeingRestored(e)
+}
+
+// namesakes counts the earlier and the later volumes with the claim name of e that have a good backup.
+func (c *Catalog) namesakes(e *Entry) (earlier, later int) {
+	counted := map[types.UID]bool{}
+	for _, other := range c.Claims() {
+		sameName := other.Claim.Namespace == e.Claim.Namespace && other.Claim.Name == e.Claim.Name
+		if !sameName || counted[other.VolumeUID] || !slices.ContainsFunc(other.Generations, Generation.good) {
+			continue
+		}
+		counted[other.VolumeUID] = true
+		switch {
+		case other.Created.Before(e.Created):
+			earlier++
+		case other.Created.After(e.Created):
+			later++
+		}
+	}
+	return earlier, later
+}
+
+// isBeingRestored reports whether a volume is waiting for a backup of a series.
+func (c *Catalog) isBeingRestored(source *Entry) bool {
+	return slices.ContainsFunc(c.Claims(), func(e *Entry) bool {
+		return e.Volume != nil && claims.Arriving(e.Volume) != "" && claims.TransferOf(e.Volume).Series == source.Name
+	})
+}
