@@ -202,7 +202,10 @@ func TestAuthCommands(t *testing.T) {
 		"get", "pods", "--as=x", "--token="+strings.TrimSpace(wherry(t, "-n", ns, "create", "token", "default")))
 	ok("created", "create", "rolebinding", "admins", "--clusterrole=admin", "--user=ada")
 	soon("yes", "auth", "can-i", "create", "roles", "--as=ada")
-	created(t, "", "-n", ns, "create", "role", "more", "--verb=get", "--resource=secrets", "--as=ada")
+	testkit.Retry(t, patience, mentions("forbidden"), func() error { // another member may lag behind
+		_, err := tryWherry(t, "", "-n", ns, "create", "role", "more", "--verb=get", "--resource=secrets", "--as=ada")
+		return err
+	})
 	never(`attempting to grant RBAC permissions not currently held`, "create", "role", "most", "--verb=get", "--resource=nodes", "--as=ada")
 	never(`attempting to grant RBAC permissions not currently held`, "create", "rolebinding", "most", "--clusterrole=cluster-admin",
 		"--user=ada", "--as=ada")

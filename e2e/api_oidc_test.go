@@ -77,8 +77,8 @@ func TestProviderInTheCluster(t *testing.T) {
 			})
 		}
 	}
-	created(t, "", "-n", ns, "create", "rolebinding", "eve", "--clusterrole=view", "--user=oidc:eve")
-	created(t, "", "-n", ns, "create", "service", "clusterip", "login", "--tcp=443")
+	wherry(t, "-n", ns, "create", "rolebinding", "eve", "--clusterrole=view", "--user=oidc:eve")
+	wherry(t, "-n", ns, "create", "service", "clusterip", "login", "--tcp=443")
 	answers(apierr.ErrUnavailable)
 	clientAddress, _, _ := net.SplitHostPort(upstream)
 	apply(t, ns, podYAML("login", "n2", busyboxImage,

@@ -7,7 +7,7 @@ import "testing"
 func TestResourceQuota(t *testing.T) {
 	t.Parallel()
 	ns := namespace(t)
-	created(t, "", "-n", ns, "create", "quota", "small", "--hard=pods=2")
+	wherry(t, "-n", ns, "create", "quota", "small", "--hard=pods=2")
 	apply(t, ns, `
 apiVersion: apps/v1
 kind: Deployment

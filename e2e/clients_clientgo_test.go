@@ -38,6 +38,7 @@ import (
 	watchtools "k8s.io/client-go/tools/watch"
 
 	"github.com/wherry-project/wherry/internal/testbed"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 const (
@@ -339,16 +340,10 @@ func forget(t *testing.T, k *kubernetes.Clientset, ns string, seen func(revision
 		list, err = k.CoreV1().ConfigMaps(ns).List(t.Context(), metav1.ListOptions{})
 		return err
 	})
-	eventually(t, func() error { // the leader may change in the meantime
-		_, err := k.CoreV1().ConfigMaps(ns).Create(t.Context(), big, metav1.CreateOptions{})
-		if apierrors.IsAlreadyExists(err) {
-			err = nil
-		}
-		return err
-	})
+	created(t, k.CoreV1().ConfigMaps(ns).Create, big)
 	for i := range 400 {
 		big.Data = map[string]string{"k": strings.Repeat(strconv.Itoa(i%10), 900<<10)}
-		eventually(t, func() error {
+		testkit.Retry(t, patience, outage, func() error {
 			made, err := k.CoreV1().ConfigMaps(ns).Update(t.Context(), big, metav1.UpdateOptions{})
 			if err != nil {
 				return err

@@ -12,6 +12,9 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/testbed"
@@ -97,18 +100,32 @@ func says(t testing.TB, want string, args ...string) (out string) {
 	return out
 }
 
-// created repeats a command that creates an object until the object exists. A leader
-// election may take away the response of an attempt that has created it.
-func created(t testing.TB, stdin string, args ...string) {
+// outage reports whether a request of client-go got no response, or a response that the cluster is unavailable
+// for now. That is how a leader election or the loss of a member shows.
+func outage(err error) bool {
+	if response := apierrors.APIStatus(nil); !errors.As(err, &response) {
+		return true
+	}
+	return apierrors.IsServiceUnavailable(err) || apierrors.IsTimeout(err) || apierrors.IsServerTimeout(err)
+}
+
+// mentions returns a function that reports whether the error of a command contains the text.
+func mentions(text string) func(error) bool {
+	return func(err error) bool { return strings.Contains(err.Error(), text) }
+}
+
+// created creates an object with the method Create of a client. It repeats the request only during an outage,
+// which may take away the response of an attempt that has created the object.
+func created[T any](t testing.TB, create func(context.Context, T, metav1.CreateOptions) (T, error), obj T) {
 	t.Helper()
-	eventually(t, func() error {
-		out, err := tryWherry(t, stdin, args...)
-		if err != nil && strings.Contains(err.Error(), "already exists") {
+	testkit.Retry(t, patience, outage, func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), attempt)
+		defer cancel()
+		_, err := create(ctx, obj, metav1.CreateOptions{})
+		if apierrors.IsAlreadyExists(err) {
 			return nil
-		} else if err != nil {
-			return fmt.Errorf("%w\n%s", err, out)
 		}
-		return nil
+		return err
 	})
 }
 
@@ -202,7 +219,7 @@ var notInNames = regexp.MustCompile(`[^a-z0-9]+`)
 func namespace(t testing.TB) string {
 	t.Helper()
 	name := strings.Trim(notInNames.ReplaceAllString(strings.ToLower(t.Name()), "-"), "-")
-	created(t, "", "create", "namespace", name)
+	created(t, kube(t, "").CoreV1().Namespaces().Create, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}})
 	// Wait for the objects that controllers create in every namespace, so that they do
 	// not interfere with the test's.
 	eventually(t, func() error {

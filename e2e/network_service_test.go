@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/wherry-project/wherry/internal/network/nft"
 	"github.com/wherry-project/wherry/internal/testbed"
@@ -378,8 +381,13 @@ spec: {podSelector: {matchLabels: {app: closed}}, policyTypes: [Egress]}
 		"many": `{"from":[{"ipBlock":{"cidr":"10.0.0.0/8","except":[` + strings.Join(except, ",") + `]}}],"ports":[{"port":9}]}`,
 		"wide": strings.Repeat(`,{"from":[{"namespaceSelector":{}}]}`, 40_000)[1:],
 	} {
-		created(t, `{"apiVersion":"networking.k8s.io/v1","kind":"NetworkPolicy","metadata":{"name":"`+name+
-			`"},"spec":{"podSelector":{"matchLabels":{"app":"db"}},"ingress":[`+rules+`]}}`, "-n", ns, "create", "-f", "-")
+		policy := &networkingv1.NetworkPolicy{}
+		policy.Name = name
+		spec := `{"podSelector":{"matchLabels":{"app":"db"}},"ingress":[` + rules + `]}`
+		if err := json.Unmarshal([]byte(spec), &policy.Spec); err != nil {
+			t.Fatal(err)
+		}
+		created(t, kube(t, "").NetworkingV1().NetworkPolicies(ns).Create, policy)
 	}
 	if out := says(t, "/wide isolates its pods", "-n", ns, "get", "events"); strings.Contains(out, "networkpolicy/many") {
 		t.Errorf("the policy with exceptions is not applied:\n%s", out)

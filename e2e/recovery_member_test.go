@@ -172,7 +172,10 @@ func TestLeaderCutOff(t *testing.T) { cutMember(t, leader(t)) }
 func cutMember(t *testing.T, cut string) {
 	breaks(t)
 	ns := namespace(t)
-	created(t, "", "-n", ns, "create", "configmap", "x", "--from-literal=v=old")
+	created(t, kube(t, "").CoreV1().ConfigMaps(ns).Create, &corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Name: "x"},
+		Data:       map[string]string{"v": "old"},
+	})
 	inside := kubeFrom(t, cut, cut).CoreV1().RESTClient() // a client on the disconnected machine
 	read := func(ctx context.Context, version string) (string, error) {
 		var c corev1.ConfigMap
@@ -295,7 +298,7 @@ func TestNoMajority(t *testing.T) {
 	if err := suite.Start(t.Context(), members[1], ""); err != nil {
 		t.Fatal(err)
 	}
-	created(t, "", "--server", "https://c1:6443", "-n", ns, "create", "configmap", "y")
+	created(t, kube(t, "c1").CoreV1().ConfigMaps(ns).Create, &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "y"}})
 }
 
 // TestMemberStopped stops a member with SIGTERM, as an upgrade does: writes must continue, and no

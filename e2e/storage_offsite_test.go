@@ -235,7 +235,8 @@ func TestOffsiteFaults(t *testing.T) {
 		d.sh(testbed.Client, "wherry backup now data-db-0")
 		b.write("unsaved")
 		b.duringRestore(fault)
-		d.soon(testbed.Client, "", "wherry", "backup", "restore", "data-db-0", "--evict")
+		b.awaitSessions() // the pod runs only after the interrupted restore has succeeded or failed
+		d.sh(testbed.Client, "wherry backup restore data-db-0 --evict")
 		d.has("db-0", name)
 	}
 	d.prints("\nfirst$", "wherry backup drill; wherry backup restore data-db-0 --as old --at "+first+"; "+exported("old"))
