@@ -1761,9 +1761,11 @@ func (x *RemoveNodeRequest) GetName() string {
 }
 
 type RemoveNodeResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The claims whose data are on that node, each as NAMESPACE/NAME.
+	StrandedClaims []string `protobuf:"bytes,1,rep,name=stranded_claims,json=strandedClaims,proto3" json:"stranded_claims,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RemoveNodeResponse) Reset() {
@@ -1794,6 +1796,13 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
 	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *RemoveNodeResponse) GetStrandedClaims() []string {
+	if x != nil {
+		return x.StrandedClaims
+	}
+	return nil
 }
 
 type TransferLeadershipRequest struct {
@@ -2399,8 +2408,10 @@ type VersionResponse struct {
 	Time int64 `protobuf:"varint,6,opt,name=time,proto3" json:"time,omitempty"`
 	// The member's authentication-config is invalid, so the member would not start again.
 	AuthenticationInvalid bool `protobuf:"varint,7,opt,name=authentication_invalid,json=authenticationInvalid,proto3" json:"authentication_invalid,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// Why the member cannot fetch the keys of an OpenID provider, or empty.
+	IssuerFailure string `protobuf:"bytes,8,opt,name=issuer_failure,json=issuerFailure,proto3" json:"issuer_failure,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VersionResponse) Reset() {
@@ -2480,6 +2491,13 @@ func (x *VersionResponse) GetAuthenticationInvalid() bool {
 		return x.AuthenticationInvalid
 	}
 	return false
+}
+
+func (x *VersionResponse) GetIssuerFailure() string {
+	if x != nil {
+		return x.IssuerFailure
+	}
+	return ""
 }
 
 type UpgradeRequest struct {
@@ -2771,8 +2789,9 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x16\n" +
 	"\x14RemoveMemberResponse\"'\n" +
 	"\x11RemoveNodeRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x14\n" +
-	"\x12RemoveNodeResponse\"+\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"=\n" +
+	"\x12RemoveNodeResponse\x12'\n" +
+	"\x0fstranded_claims\x18\x01 \x03(\tR\x0estrandedClaims\"+\n" +
 	"\x19TransferLeadershipRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x1c\n" +
 	"\x1aTransferLeadershipResponse\"\x0f\n" +
@@ -2803,7 +2822,7 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x10RotateCAResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x18\n" +
 	"\atrusted\x18\x02 \x01(\fR\atrusted\"\x10\n" +
-	"\x0eVersionRequest\"\xf1\x01\n" +
+	"\x0eVersionRequest\"\x98\x02\n" +
 	"\x0fVersionResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x14\n" +
 	"\x05level\x18\x02 \x01(\rR\x05level\x12\x1d\n" +
@@ -2812,7 +2831,8 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x0fdisk_unwritable\x18\x04 \x01(\tR\x0ediskUnwritable\x12\x1b\n" +
 	"\tdisk_slow\x18\x05 \x01(\tR\bdiskSlow\x12\x12\n" +
 	"\x04time\x18\x06 \x01(\x03R\x04time\x125\n" +
-	"\x16authentication_invalid\x18\a \x01(\bR\x15authenticationInvalid\"(\n" +
+	"\x16authentication_invalid\x18\a \x01(\bR\x15authenticationInvalid\x12%\n" +
+	"\x0eissuer_failure\x18\b \x01(\tR\rissuerFailure\"(\n" +
 	"\x0eUpgradeRequest\x12\x16\n" +
 	"\x06finish\x18\x01 \x01(\bR\x06finish\"\xa9\x01\n" +
 	"\x0fUpgradeResponse\x12\x14\n" +

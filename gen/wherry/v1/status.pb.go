@@ -79,13 +79,16 @@ type GetStatusResponse struct {
 	// The pods that have not ended.
 	Pods   *Count `protobuf:"bytes,6,opt,name=pods,proto3" json:"pods,omitempty"`
 	Claims *Count `protobuf:"bytes,7,opt,name=claims,proto3" json:"claims,omitempty"`
-	// The last backup of the state, or empty.
+	// The oldest among the last backups of the state and of the claims; empty if the state
+	// has no backup. claims_without_backup counts the claims that this leaves out.
 	LastBackup   string               `protobuf:"bytes,8,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"`
 	Certificates []*ServedCertificate `protobuf:"bytes,9,rep,name=certificates,proto3" json:"certificates,omitempty"`
 	// The namespaces whose pods the user may list; one empty name stands for all.
-	Namespaces    []string `protobuf:"bytes,10,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Namespaces []string `protobuf:"bytes,10,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
+	// The claims that should be backed up, and have never been.
+	ClaimsWithoutBackup int32 `protobuf:"varint,11,opt,name=claims_without_backup,json=claimsWithoutBackup,proto3" json:"claims_without_backup,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse) Reset() {
@@ -186,6 +189,13 @@ func (x *GetStatusResponse) GetNamespaces() []string {
 		return x.Namespaces
 	}
 	return nil
+}
+
+func (x *GetStatusResponse) GetClaimsWithoutBackup() int32 {
+	if x != nil {
+		return x.ClaimsWithoutBackup
+	}
+	return 0
 }
 
 type Count struct {
@@ -446,8 +456,9 @@ type Problem struct {
 	Severity string `protobuf:"bytes,2,opt,name=severity,proto3" json:"severity,omitempty"`
 	// One word for programs, such as CrashLoop.
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	Since  string `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
-	Cause  string `protobuf:"bytes,5,opt,name=cause,proto3" json:"cause,omitempty"`
+	// If no object records the beginning, this is when the member first noticed the problem.
+	Since string `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
+	Cause string `protobuf:"bytes,5,opt,name=cause,proto3" json:"cause,omitempty"`
 	// remedy is a shell command, in which words in capitals are to be replaced. advice
 	// introduces it.
 	Advice string `protobuf:"bytes,6,opt,name=advice,proto3" json:"advice,omitempty"`
@@ -693,7 +704,9 @@ func (x *ExplainRequest) GetName() string {
 type ExplainResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty if the object has no trouble.
-	Chains        []*Chain `protobuf:"bytes,1,rep,name=chains,proto3" json:"chains,omitempty"`
+	Chains []*Chain `protobuf:"bytes,1,rep,name=chains,proto3" json:"chains,omitempty"`
+	// No rule looks at objects of this kind, so it may have trouble without a chain.
+	Unexamined    bool `protobuf:"varint,2,opt,name=unexamined,proto3" json:"unexamined,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -733,6 +746,13 @@ func (x *ExplainResponse) GetChains() []*Chain {
 		return x.Chains
 	}
 	return nil
+}
+
+func (x *ExplainResponse) GetUnexamined() bool {
+	if x != nil {
+		return x.Unexamined
+	}
+	return false
 }
 
 // Chain begins with an object, and ends with the root cause.
@@ -1130,7 +1150,7 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"\x16wherry/v1/status.proto\x12\twherry.v1\"0\n" +
 	"\x10GetStatusRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xb4\x03\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xe8\x03\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\bproblems\x18\x01 \x03(\v2\x12.wherry.v1.ProblemR\bproblems\x12#\n" +
 	"\rproblem_count\x18\x02 \x01(\x05R\fproblemCount\x120\n" +
@@ -1146,7 +1166,8 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"namespaces\x18\n" +
 	" \x03(\tR\n" +
-	"namespaces\"3\n" +
+	"namespaces\x122\n" +
+	"\x15claims_without_backup\x18\v \x01(\x05R\x13claimsWithoutBackup\"3\n" +
 	"\x05Count\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x05R\x05ready\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\"m\n" +
@@ -1184,9 +1205,12 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\x0eExplainRequest\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\";\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\"[\n" +
 	"\x0fExplainResponse\x12(\n" +
-	"\x06chains\x18\x01 \x03(\v2\x10.wherry.v1.ChainR\x06chains\"1\n" +
+	"\x06chains\x18\x01 \x03(\v2\x10.wherry.v1.ChainR\x06chains\x12\x1e\n" +
+	"\n" +
+	"unexamined\x18\x02 \x01(\bR\n" +
+	"unexamined\"1\n" +
 	"\x05Chain\x12(\n" +
 	"\x05steps\x18\x01 \x03(\v2\x12.wherry.v1.ProblemR\x05steps\"7\n" +
 	"\x11GetHistoryRequest\x12\"\n" +

@@ -17,6 +17,15 @@ const MACAddresses = "wherry.dev/mac-addresses"
 // DiskUnwritable is the Node condition that is true while the node's disk is full, read-only or failing.
 const DiskUnwritable = "DiskUnwritable"
 
+// VolumeDirProblem is the Node condition that is true while the disk of the local volumes needs attention.
+const VolumeDirProblem = "VolumeDirProblem"
+
+// The reasons for which VolumeDirProblem is true.
+const (
+	VolumeDirMissing = "VolumeDirMissing"
+	VolumeDirFull    = "VolumeDirFull"
+)
+
 // RulesOmitted is the annotation of a NetworkPolicy that is too large for an assignment. The node gets the policy without
 // rules, so that it allows nothing. The value says why.
 const RulesOmitted = "wherry.dev/rules-omitted"

@@ -14,6 +14,9 @@ import (
 const (
 	// AutoRollback rolls a Deployment back when its rollout exceeds the progress deadline.
 	AutoRollback = "wherry.dev/auto-rollback"
+	// RolledBack names the ReplicaSet whose rollout has failed, and the ReplicaSet to which its Deployment has
+	// returned automatically. The second is not rolled back, so rollbacks cannot loop.
+	RolledBack = "wherry.dev/rolled-back"
 	// RolloutOnConfig restarts the pods of a workload when a ConfigMap or Secret of its template changes.
 	RolloutOnConfig = "wherry.dev/rollout-on-config"
 	// ConfigHash holds the hash of a workload's configuration; package configrollout sets it. The
@@ -23,6 +26,16 @@ const (
 	// StartAfter lists Services. A pod's containers start when these Services have ready endpoints.
 	StartAfter = "wherry.dev/start-after"
 )
+
+// WaitingForServices is the reason in the status and the Event of a pod that StartAfter makes wait.
+const WaitingForServices = "WaitingForServices"
+
+// LastRollback returns the two ReplicaSets in a Deployment's annotation RolledBack. restored is empty if
+// there was no revision to return to.
+func LastRollback(deployment metav1.Object) (failed, restored string) {
+	failed, restored, _ = strings.Cut(deployment.GetAnnotations()[RolledBack], " ")
+	return failed, restored
+}
 
 // Enabled reports whether an annotation of an object is "true".
 func Enabled(o metav1.Object, annotation string) bool {

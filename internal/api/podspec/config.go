@@ -10,32 +10,34 @@ type ConfigSource struct {
 	Resource, Name string
 	// Optional means that the containers start even if the object is missing.
 	Optional bool
+	// Keys has the keys that the pod names. It is empty if the pod takes all keys.
+	Keys []string
 }
 
 // ConfigSources returns the ConfigMaps and Secrets in the volumes and environment variables of a pod.
 // It omits pull secrets, which containers do not see.
 func ConfigSources(s *corev1.PodSpec) []ConfigSource {
 	var out []ConfigSource
-	add := func(resource, name string, optional *bool) {
-		out = append(out, ConfigSource{resource, name, ptr.Deref(optional, false)})
+	add := func(resource, name string, optional *bool, keys ...string) {
+		out = append(out, ConfigSource{resource, name, ptr.Deref(optional, false), keys})
 	}
 	for i := range s.Volumes {
 		v := &s.Volumes[i]
 		if v.ConfigMap != nil {
-			add("configmaps", v.ConfigMap.Name, v.ConfigMap.Optional)
+			add("configmaps", v.ConfigMap.Name, v.ConfigMap.Optional, keysOf(v.ConfigMap.Items)...)
 		}
 		if v.Secret != nil {
-			add("secrets", v.Secret.SecretName, v.Secret.Optional)
+			add("secrets", v.Secret.SecretName, v.Secret.Optional, keysOf(v.Secret.Items)...)
 		}
 		if v.Projected == nil {
 			continue
 		}
 		for _, p := range v.Projected.Sources {
 			if p.ConfigMap != nil {
-				add("configmaps", p.ConfigMap.Name, p.ConfigMap.Optional)
+				add("configmaps", p.ConfigMap.Name, p.ConfigMap.Optional, keysOf(p.ConfigMap.Items)...)
 			}
 			if p.Secret != nil {
-				add("secrets", p.Secret.Name, p.Secret.Optional)
+				add("secrets", p.Secret.Name, p.Secret.Optional, keysOf(p.Secret.Items)...)
 			}
 		}
 	}
@@ -49,11 +51,14 @@ func ConfigSources(s *corev1.PodSpec) []ConfigSource {
 			}
 		}
 		for _, e := range env {
-			if e.ValueFrom != nil && e.ValueFrom.ConfigMapKeyRef != nil {
-				add("configmaps", e.ValueFrom.ConfigMapKeyRef.Name, e.ValueFrom.ConfigMapKeyRef.Optional)
+			if e.ValueFrom == nil {
+				continue
 			}
-			if e.ValueFrom != nil && e.ValueFrom.SecretKeyRef != nil {
-				add("secrets", e.ValueFrom.SecretKeyRef.Name, e.ValueFrom.SecretKeyRef.Optional)
+			if ref := e.ValueFrom.ConfigMapKeyRef; ref != nil {
+				add("configmaps", ref.Name, ref.Optional, ref.Key)
+			}
+			if ref := e.ValueFrom.SecretKeyRef; ref != nil {
+				add("secrets", ref.Name, ref.Optional, ref.Key)
 			}
 		}
 	}
@@ -67,4 +72,12 @@ func ConfigSources(s *corev1.PodSpec) []ConfigSource {
 		environment(s.EphemeralContainers[i].EnvFrom, s.EphemeralContainers[i].Env)
 	}
 	return out
+}
+
+func keysOf(items []corev1.KeyToPath) []string {
+	var keys []string
+	for _, item := range items {
+		keys = append(keys, item.Key)
+	}
+	return keys
 }

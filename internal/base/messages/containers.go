@@ -28,6 +28,33 @@ func PullCause(message string) string {
 	return message
 }
 
+// PullObstacle is a cause of a failed pull that lies with the node, so that another image would not help.
+type PullObstacle string
+
+// The obstacles of a pull. The zero value stands for all other causes.
+const (
+	RegistryUnreachable PullObstacle = "the registry cannot be reached"
+	NoSpaceForImage     PullObstacle = "the node's disk is full"
+)
+
+// PullFailed is the message of a container in the state ErrImagePull. obstacle may be empty.
+func PullFailed(obstacle PullObstacle, cause error) string {
+	if obstacle == "" {
+		return cause.Error()
+	}
+	return fmt.Sprintf("%s: %v", obstacle, cause)
+}
+
+// ParsePullObstacle returns the obstacle in a [PullFailed], also within a [PullBackOff].
+func ParsePullObstacle(message string) PullObstacle {
+	switch first, _, _ := strings.Cut(PullCause(message), ": "); PullObstacle(first) {
+	case RegistryUnreachable, NoSpaceForImage:
+		return PullObstacle(first)
+	default:
+		return ""
+	}
+}
+
 // NamesImage reports whether the message of a waiting container is about an image. The container may wait for
 // its own image, or for that of a volume.
 func NamesImage(message, image string) bool {

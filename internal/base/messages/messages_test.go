@@ -91,6 +91,17 @@ func TestPullRoundTrip(t *testing.T) {
 	}
 }
 
+func TestPullObstacleRoundTrip(t *testing.T) {
+	for _, want := range []PullObstacle{"", RegistryUnreachable, NoSpaceForImage} {
+		failed := PullFailed(want, errors.New("pull web:1: it has failed"))
+		for _, message := range []string{failed, PullBackOff("web:1", failed)} {
+			if got := ParsePullObstacle(message); got != want {
+				t.Errorf("ParsePullObstacle(%q) = %q, want %q", message, got, want)
+			}
+		}
+	}
+}
+
 func TestMissingConfigRoundTrip(t *testing.T) {
 	tests := []struct {
 		name string

@@ -11,6 +11,9 @@ import (
 // they outlast a time without addresses. It is in the status, which the Service's author cannot write.
 const PortsHeldCondition = "wherry.dev/PortsHeld"
 
+// NoAddressCondition is the condition of a Service of the type LoadBalancer that says why it gets no address.
+const NoAddressCondition = "wherry.dev/NoAddress"
+
 // HeldPort is a port on the nodes' addresses of one IP family.
 type HeldPort struct {
 	Number   int32
