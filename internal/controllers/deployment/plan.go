@@ -89,6 +89,7 @@ func (p *planner) step() error {
 	p.notePause()
 	if auto(p.d) {
 		p.markComplete()
+		p.restartProgress()
 	}
 	switch {
 	case p.d.Spec.Paused:
@@ -161,8 +162,13 @@ func (p *planner) keepRevision() {
 	p.new.Spec.MinReadySeconds = p.d.Spec.MinReadySeconds
 	p.copyRevision()
 	if progressing(&p.d.Status) == nil && tracksProgress(p.d) {
-		p.progress(corev1.ConditionTrue, "FoundNewReplicaSet", fmt.Sprintf("Found new replica set %q", p.new.Name))
+		p.noteFound()
 	}
+}
+
+// noteFound begins the progress of a rollout whose ReplicaSet exists already.
+func (p *planner) noteFound() {
+	p.progress(corev1.ConditionTrue, "FoundNewReplicaSet", fmt.Sprintf("Found new replica set %q", p.new.Name))
 }
 
 // ensureNew plans the ReplicaSet of the current template if it does not exist.

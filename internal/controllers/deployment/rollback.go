@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -18,9 +17,6 @@ const (
 	// completeKey marks the ReplicaSets whose rollout was completed, in Deployments that roll back
 	// automatically.
 	completeKey = "wherry.dev/complete"
-	// rolledBackKey is a Deployment annotation that names the two ReplicaSets of the last automatic
-	// rollback. Neither is rolled back again, so rollbacks cannot loop.
-	rolledBackKey = "wherry.dev/rolled-back"
 	// causeKey is the description of a revision in `kubectl rollout history`.
 	causeKey = "kubernetes.io/change-cause"
 )
@@ -33,8 +29,10 @@ type rollback struct {
 
 func timedOut(what string) string { return what + " has timed out progressing." }
 
-// markComplete marks the ReplicaSet whose rollout is complete according to the status. If that
-// ReplicaSet was not involved in the last rollback, the rolledBackKey annotation is removed.
+func succeeded(what string) string { return what + " has successfully progressed." }
+
+// markComplete marks the ReplicaSet whose rollout is complete according to the status. Unless the last
+// rollback has restored that ReplicaSet, the record of the rollback is removed.
 func (p *planner) markComplete() {
 	c := progressing(&p.deployment.Status)
 	if c == nil || c.Reason != reasonDone {
@@ -44,8 +42,8 @@ func (p *planner) markComplete() {
 		if n := revision(rs); n > 0 && n == revision(p.deployment) && rs.Status.AvailableReplicas > 0 {
 			rs.Annotations = maps.Clone(rs.Annotations)
 			rs.Annotations[completeKey] = "true"
-			if last := p.d.Annotations[rolledBackKey]; last != "" && !slices.Contains(strings.Fields(last), rs.Name) {
-				delete(p.d.Annotations, rolledBackKey)
+			if failed, restored := podspec.LastRollback(p.d); failed != "" && restored != rs.Name {
+				delete(p.d.Annotations, podspec.RolledBack)
 				p.do.annotations = maps.Clone(p.d.Annotations)
 			}
 		}
@@ -55,7 +53,7 @@ func (p *planner) markComplete() {
 // rollBack plans the return to the last complete revision if the status shows that the rollout of the
 // current template has exceeded the progress deadline.
 func (p *planner) rollBack() {
-	if p.new == nil || p.made || slices.Contains(strings.Fields(p.d.Annotations[rolledBackKey]), p.new.Name) {
+	if p.new == nil || p.made || p.isLastResort() {
 		return
 	}
 	failed := fmt.Sprintf("ReplicaSet %q", p.new.Name)
@@ -70,11 +68,11 @@ func (p *planner) rollBack() {
 		failed, p.new.Status.AvailableReplicas, number(p.d.Spec.Replicas))
 	to := p.lastComplete()
 	if to == nil {
-		p.do.annotations[rolledBackKey] = p.new.Name
+		p.do.annotations[podspec.RolledBack] = p.new.Name
 		p.do.rollback = &rollback{reason: "DeploymentRollbackRevisionNotFound", message: why + ", and no revision was ever complete"}
 		return
 	}
-	p.do.annotations[rolledBackKey] = p.new.Name + " " + to.Name
+	p.do.annotations[podspec.RolledBack] = p.new.Name + " " + to.Name
 	if cause, ok := to.Annotations[causeKey]; ok {
 		p.do.annotations[causeKey] = cause
 	} else {
@@ -88,6 +86,26 @@ func (p *planner) rollBack() {
 	p.do.rollback = &rollback{
 		template: template, reason: "DeploymentRollback",
 		message: fmt.Sprintf("Rolled back to revision %d (ReplicaSet %q): %s", revision(to), to.Name, why),
+	}
+}
+
+// isLastResort reports whether the last rollback has ended at the current template: it has either restored
+// that template, or found no other.
+func (p *planner) isLastResort() bool {
+	failed, restored := podspec.LastRollback(p.d)
+	return p.new.Name == cmp.Or(restored, failed)
+}
+
+// restartProgress starts the progress deadline if the template is that of an earlier ReplicaSet, while the
+// status still shows the completion of another. With the strategy Recreate no number in the status
+// would reveal the rollout, so it would never time out.
+func (p *planner) restartProgress() {
+	c := progressing(&p.d.Status)
+	if p.new == nil || c == nil || c.Reason != reasonDone {
+		return
+	}
+	if c.Message != succeeded(fmt.Sprintf("ReplicaSet %q", p.new.Name)) {
+		p.noteFound()
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // TestRollBack checks which revision replaces a template whose rollout has timed out, if any.
@@ -29,9 +31,10 @@ func TestRollBack(t *testing.T) {
 		{"not if another template timed out", func(in *in) {
 			in.d.Status.Conditions[0].Message = timedOut(`ReplicaSet "web-other"`)
 		}, ""},
-		{"not twice", func(in *in) { in.d.Annotations[rolledBackKey] = in.sets[2].Name + " " + in.sets[0].Name }, ""},
-		{"not from the result of a rollback", func(in *in) { in.d.Annotations[rolledBackKey] = "web-bad " + in.sets[2].Name }, ""},
-		{"after the rollback of another template", func(in *in) { in.d.Annotations[rolledBackKey] = "web-bad " + in.sets[0].Name }, "a: "},
+		{"a second time", func(in *in) { in.d.Annotations[podspec.RolledBack] = in.sets[2].Name + " " + in.sets[0].Name }, "a: "},
+		{"not if there was nowhere to go", func(in *in) { in.d.Annotations[podspec.RolledBack] = in.sets[2].Name }, ""},
+		{"not from the result of a rollback", func(in *in) { in.d.Annotations[podspec.RolledBack] = "web-bad " + in.sets[2].Name }, ""},
+		{"after that of another template", func(in *in) { in.d.Annotations[podspec.RolledBack] = "web-bad " + in.sets[0].Name }, "a: "},
 		{"to the last complete one", func(in *in) {
 			in.sets[1].Annotations[completeKey], in.sets[1].Status.AvailableReplicas = "true", 0
 		}, "b: Rolled back to revision 2"},

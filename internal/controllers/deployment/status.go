@@ -168,7 +168,7 @@ func (p *planner) updateProgressing(s *appsv1.DeploymentStatus) {
 	}
 	switch {
 	case p.complete(s):
-		set(s, p.condition(appsv1.DeploymentProgressing, corev1.ConditionTrue, reasonDone, what+" has successfully progressed."))
+		set(s, p.condition(appsv1.DeploymentProgressing, corev1.ConditionTrue, reasonDone, succeeded(what)))
 	case advanced(&p.deployment.Status, s):
 		c := p.condition(appsv1.DeploymentProgressing, corev1.ConditionTrue, reasonUpdated, what+" is progressing.")
 		if was != nil && was.Status == corev1.ConditionTrue {
