@@ -1,6 +1,8 @@
 package node
 
 import (
+	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -203,12 +205,30 @@ func (d *describer) conditions() []corev1.NodeCondition {
 		ready.Message = "node is shutting down"
 	}
 	list := append(d.monitor.Conditions(), ready)
-	list = slices.Insert(list, 0, d.disk.condition()) // tools expect Ready to be last
+	list = slices.Insert(list, 0, d.disk.condition(), d.volumeDirCondition()) // tools expect Ready to be last
 	for i := range list {
 		list[i].LastHeartbeatTime = now
 		list[i].LastTransitionTime = now
 	}
 	return list
+}
+
+// volumeDirCondition says whether the disk of the local volumes is missing or full.
+func (d *describer) volumeDirCondition() corev1.NodeCondition {
+	c := corev1.NodeCondition{Type: assignment.VolumeDirProblem, Status: corev1.ConditionTrue}
+	switch err := d.local.Ready(); {
+	case errors.Is(err, local.ErrNoDirectory):
+		c.Reason = assignment.VolumeDirMissing
+		c.Message = err.Error()
+	case d.monitor.VolumeDirFull():
+		c.Reason = assignment.VolumeDirFull
+		c.Message = fmt.Sprintf("less than %d %% of the file system of volume-dir are free", eviction.MinFreeDisk)
+	default:
+		c.Status = corev1.ConditionFalse
+		c.Reason = "VolumeDirPresent"
+		c.Message = "volume-dir is present"
+	}
+	return c
 }
 
 func diskTotal(dir string) int64 {

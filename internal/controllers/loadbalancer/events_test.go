@@ -1,12 +1,15 @@
 package loadbalancer
 
 import (
+	"context"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -15,11 +18,23 @@ type counted int
 
 func (c *counted) Event(api.Object, string, string, string) { *c++ }
 
+// lastStatus remembers the last status that was written.
+type lastStatus struct {
+	reconcile.Writer
+	status corev1.ServiceStatus
+}
+
+func (w *lastStatus) UpdateStatus(_ context.Context, obj api.Object) (api.Object, error) {
+	w.status = obj.(*corev1.Service).Status
+	return obj, nil
+}
+
 // TestEvents checks that a Service gets one Event per problem, and that a recreated Service gets a new Event.
 func TestEvents(t *testing.T) {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
 	st, events := store.NewLocal(codec), new(counted)
-	controller := New(nil, events)
+	written := &lastStatus{}
+	controller := New(written, events)
 	s := &corev1.Service{Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer, Ports: []corev1.ServicePort{{Port: 80}}}}
 	s.Namespace, s.Name, s.Finalizers = "demo", "web", []string{finalizer}
 	k, _ := codec.Kinds().Of(s)
@@ -40,5 +55,8 @@ func TestEvents(t *testing.T) {
 		if want := []counted{1, 1, 1, 2}[i]; err != nil || *events != want {
 			t.Errorf("step %d: %d events, want %d, %v", i, *events, want, err)
 		}
+	}
+	if !meta.IsStatusConditionTrue(written.status.Conditions, messages.NoAddressCondition) {
+		t.Errorf("the status %+v does not say why the Service has no address", written.status)
 	}
 }

@@ -2,7 +2,9 @@ package loadbalancer
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
@@ -44,13 +46,30 @@ func hold(status *corev1.ServiceStatus, ports []familyPort) bool {
 	})
 }
 
-// release removes the record from a service that no longer gets addresses from this controller.
+// explain records in a status why a service gets no address, and reports whether the status has changed.
+func explain(status *corev1.ServiceStatus, r result) bool {
+	if len(r.addresses) > 0 || len(r.problems) == 0 {
+		return meta.RemoveStatusCondition(&status.Conditions, messages.NoAddressCondition)
+	}
+	return meta.SetStatusCondition(&status.Conditions, metav1.Condition{
+		Type:    messages.NoAddressCondition,
+		Status:  metav1.ConditionTrue,
+		Reason:  "SyncLoadBalancerFailed",
+		Message: fmt.Sprintf("%.1000s", strings.Join(r.problems, "; ")),
+	})
+}
+
+// release removes the conditions from a service that no longer gets addresses from this controller.
 func (c *controller) release(ctx context.Context, svc *corev1.Service) error {
-	if svc.DeletionTimestamp != nil || meta.FindStatusCondition(svc.Status.Conditions, messages.PortsHeldCondition) == nil {
+	if svc.DeletionTimestamp != nil || len(svc.Status.Conditions) == 0 {
 		return nil
 	}
 	next := svc.DeepCopy()
-	hold(&next.Status, nil)
+	held := hold(&next.Status, nil)
+	explained := explain(&next.Status, result{})
+	if !held && !explained {
+		return nil
+	}
 	_, err := c.write.UpdateStatus(ctx, next)
 	return err
 }

@@ -142,7 +142,9 @@ func (c *controller) update(ctx context.Context, svc *corev1.Service, r result) 
 	same := func(a, b corev1.LoadBalancerIngress) bool { return a.IP == b.IP && slices.Equal(a.Ports, b.Ports) }
 	status := svc.Status.DeepCopy()
 	moved := !slices.EqualFunc(svc.Status.LoadBalancer.Ingress, ingress, same)
-	if hold(status, r.held) || moved {
+	held := hold(status, r.held)
+	explained := explain(status, r)
+	if held || explained || moved {
 		next := svc.DeepCopy()
 		next.Status.LoadBalancer.Ingress = ingress
 		next.Status.Conditions = status.Conditions

@@ -138,9 +138,16 @@ func (m *Monitor) Conditions() []corev1.NodeCondition {
 	}
 }
 
+// VolumeDirFull reports whether the volumes have a file system of their own that is short of space.
+func (m *Monitor) VolumeDirFull() bool {
+	return m != nil && m.disk.current().lowWithoutPressure
+}
+
 // state is the content of a condition.
 type state struct {
 	pressure bool
+	// lowWithoutPressure means that a resource is low that pods do not need.
+	lowWithoutPressure bool
 	// obstacle says why the node cannot end the pressure by itself.
 	obstacle string
 	// failure says why a signal cannot be read.

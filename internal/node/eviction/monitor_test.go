@@ -142,8 +142,13 @@ func TestSeparateDisks(t *testing.T) {
 		}
 	}
 
+	check("False")
+	fullBefore := b.VolumeDirFull()
 	b.write(volumes+"/foreign", size(39))
 	check("False")
+	if fullBefore || !b.VolumeDirFull() {
+		t.Errorf("VolumeDirFull is %v for an empty disk, and %v for a full disk", fullBefore, b.VolumeDirFull())
+	}
 	b.write(data+"/volumes/writer/tmp/a", size(31))
 	check("False")
 	left("[false true true true true true]")

@@ -107,6 +107,7 @@ func (w *watch) check(ctx context.Context) {
 		}
 		key := string(g.signal) + g.place
 		low[key] = true
+		next.lowWithoutPressure = next.lowWithoutPressure || g.usage == nil
 		if err := w.relieve(ctx, g, l, key); err != nil && ctx.Err() == nil {
 			w.node.Log.Error("reclaim resource failed", "signal", g.signal, "place", g.place, "err", err)
 		}

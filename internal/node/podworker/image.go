@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
@@ -196,7 +197,7 @@ func (l *puller) recordPull(
 	if errors.Is(err, images.ErrInvalidName) {
 		reason = "InvalidImageName"
 	}
-	c.pullFail = worse(c.pullFail, reason, err.Error(), firstBackOff, lastBackOff)
+	c.pullFail = worse(c.pullFail, reason, messages.PullFailed(pullObstacle(err), err), firstBackOff, lastBackOff)
 	p.event(corev1.EventTypeWarning, "Failed", fmt.Sprintf("Failed to pull image %q: %v", ref, err))
 	p.event(corev1.EventTypeWarning, "Failed", "Error: "+reason)
 	l.retryWithNewLogins(p) // they may have changed during the pull
@@ -221,9 +222,21 @@ func denied(err error) bool {
 	return errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrUnauthorized)
 }
 
+// pullObstacle returns what has kept a pull from succeeding, if the image is not to blame.
+func pullObstacle(err error) messages.PullObstacle {
+	switch {
+	case writable.Full(err):
+		return messages.NoSpaceForImage
+	case errors.Is(err, apierr.ErrUnavailable), errors.Is(err, apierr.ErrTimeout):
+		return messages.RegistryUnreachable
+	default:
+		return ""
+	}
+}
+
 // because describes a failed pull in the Event about the image that is used instead.
 func because(err error) string {
-	if errors.Is(err, apierr.ErrUnavailable) || errors.Is(err, apierr.ErrTimeout) {
+	if pullObstacle(err) == messages.RegistryUnreachable {
 		return fmt.Sprintf("because its registry cannot be reached: %v", err)
 	}
 	return fmt.Sprintf("because the pull failed: %v", err)

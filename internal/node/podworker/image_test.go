@@ -4,7 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -12,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
@@ -170,5 +173,32 @@ func TestImageConfiguration(t *testing.T) {
 	cfg, err := w.starter.configs.container(t.Context(), w.record, &p.Spec.Containers[0], w.record.state.containers["a"])
 	if err != nil || !slices.Equal(cfg.Args, []string{"run"}) || !slices.Contains(cfg.Env, "HOSTNAME=0.0.0.0") || cfg.Cwd != "/srv" {
 		t.Errorf("got %q with %q in %q: %v", cfg.Args, cfg.Env, cfg.Cwd, err)
+	}
+}
+
+func TestStatusNamesTheObstacleOfAPull(t *testing.T) {
+	tests := []struct {
+		name string
+		err  error
+		want messages.PullObstacle
+	}{
+		{"DNS fails", apierr.Unavailable("no such host"), messages.RegistryUnreachable},
+		{"the disk is full", apierr.New(apierr.ErrInternal, "pull: %w", syscall.ENOSPC), messages.NoSpaceForImage},
+		{"the image is unknown", apierr.New(apierr.ErrNotFound, "no such image"), ""},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				b.imgs.change(func() { b.imgs.fail = tt.err })
+				p := pullingPod("p", corev1.PullAlways, "login")
+				b.run(p)
+				time.Sleep(time.Minute)
+				synctest.Wait()
+				message := b.status(p).ContainerStatuses[0].State.Waiting.Message
+				if got := messages.ParsePullObstacle(message); got != tt.want {
+					t.Errorf("after the error %v, the message is %q, want the obstacle %q", tt.err, message, tt.want)
+				}
+			})
+		})
 	}
 }

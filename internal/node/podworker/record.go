@@ -68,6 +68,7 @@ func (p *podRecord) setUp(reason string, err error) error {
 	p.state.problem = worse(p.state.problem, reason, err.Error(), 500*time.Millisecond, 30*time.Second)
 	waits := errors.Is(err, volumes.ErrWaiting) || errors.Is(err, devices.ErrWaiting)
 	if !waits || p.state.problem.times > quietTries {
+		p.state.problem.announced = true
 		p.event(corev1.EventTypeWarning, reason, err.Error())
 	}
 	return err

@@ -70,13 +70,10 @@ func (a admission) awaitServices(p *podRecord) {
 		}
 	}
 	if len(missing) > 0 && len(p.state.awaits) == 0 {
-		p.event(corev1.EventTypeNormal, waitingForServices, awaited(missing))
+		p.event(corev1.EventTypeNormal, podspec.WaitingForServices, awaited(missing))
 	}
 	p.state.awaits = missing
 }
-
-// waitingForServices is the reason in the status and Event of a pod that waits for Services.
-const waitingForServices = "WaitingForServices"
 
 func awaited(services []string) string {
 	return "Waiting for ready endpoints of the Services " + strings.Join(services, ", ")

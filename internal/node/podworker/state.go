@@ -84,6 +84,7 @@ type problem struct {
 	at, retryAt     time.Time
 	times           int
 	reported        bool // the status has reported that it is retried later
+	announced       bool // an Event has reported it
 	disrupted       bool // the pod fails through no fault of its own
 }
 

@@ -115,7 +115,7 @@ func containerStatus(
 		}
 	case len(s.awaits) > 0:
 		st.State.Waiting = &corev1.ContainerStateWaiting{
-			Reason:  waitingForServices,
+			Reason:  podspec.WaitingForServices,
 			Message: cut(awaited(s.awaits), messageLimit(pod)),
 		}
 	default:
@@ -277,7 +277,7 @@ func conditions(
 	init := condition(corev1.PodInitialized, initialized, "ContainersNotInitialized",
 		"containers with incomplete status: ["+strings.Join(uninitialized, " ")+"]")
 	if len(s.awaits) > 0 {
-		init = condition(corev1.PodInitialized, false, waitingForServices, awaited(s.awaits))
+		init = condition(corev1.PodInitialized, false, podspec.WaitingForServices, awaited(s.awaits))
 	}
 	switch st.Phase {
 	case corev1.PodFailed:
@@ -298,7 +298,7 @@ func conditions(
 	if s.halt != nil && podReady.Status == corev1.ConditionTrue { // remove it from services before it ends
 		podReady = condition(corev1.PodReady, false, nodeShutdown, shutdownMessage)
 	}
-	list := []corev1.PodCondition{condition(corev1.PodReadyToStartContainers, s.sandbox, "", ""), init, podReady, ready}
+	list := []corev1.PodCondition{setUpCondition(pod, s), init, podReady, ready}
 	// A pod that was created for this node never went through a scheduler.
 	list = append(list, condition(corev1.PodScheduled, true, "", ""))
 	if !podstate.TerminalPhase(st.Phase) {
@@ -325,6 +325,16 @@ func conditions(
 		list[i].LastTransitionTime = since(pod, s, list[i], now)
 	}
 	return list
+}
+
+// setUpCondition returns the condition PodReadyToStartContainers. Unlike an Event, it names a failure of the
+// set-up only while that failure lasts.
+func setUpCondition(pod *corev1.Pod, s *state) corev1.PodCondition {
+	const maxMessage = 1024
+	if p := s.problem; p != nil && p.announced && !ending(pod, s) && !over(pod, s) {
+		return condition(corev1.PodReadyToStartContainers, s.sandbox, p.reason, cut(p.message, maxMessage))
+	}
+	return condition(corev1.PodReadyToStartContainers, s.sandbox, "", "")
 }
 
 // disruption returns how the node has made a pod fail, or "".

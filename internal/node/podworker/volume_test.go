@@ -2,10 +2,14 @@ package podworker
 
 import (
 	"reflect"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
 // mountAll lets the pod's first container mount every volume.
@@ -39,6 +43,26 @@ func TestUnmountedVolumeIsNotSetUp(t *testing.T) {
 		b.workers["uid-1"].Refresh()
 		if !b.had("Started container look") {
 			t.Errorf("happened %v", b.events)
+		}
+	})
+}
+
+func TestFailedSetUpIsInTheStatusWhileItLasts(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := withSecret()
+		mountAll(p)
+		setUp := func() *corev1.PodCondition {
+			synctest.Wait()
+			return podstate.Condition(&corev1.Pod{Status: *b.status(p)}, corev1.PodReadyToStartContainers)
+		}
+		w := b.run(p)
+		if c := setUp(); c.Reason != failedMount || !strings.Contains(c.Message, `secret "s" not found`) {
+			t.Errorf("without the Secret, the condition is %+v, want the failure", c)
+		}
+		b.cl.secrets["demo/s"] = &corev1.Secret{}
+		w.Refresh()
+		if c := setUp(); c.Status != corev1.ConditionTrue || c.Message != "" {
+			t.Errorf("with the Secret, the condition is %+v, want no failure", c)
 		}
 	})
 }
