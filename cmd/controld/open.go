@@ -160,8 +160,8 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		As: func(u api.User) cluster.APIWriter { return d.api.As(u) }, Ask: d.dial.CheckHealth, Now: time.Now, Log: d.log,
 		LastHeartbeat: func(node string) (time.Time, bool) { return d.nodes.LastHeartbeat(node) },
 		FetchVersion:  d.dial.Version, Disk: d.diskState,
-		DataLevel:             func() level.Level { return d.membership.DataLevel() },
-		AuthenticationInvalid: func() bool { return d.providers != nil && d.providers.Invalid() },
+		DataLevel:      func() level.Level { return d.membership.DataLevel() },
+		Authentication: d.authenticationState,
 		RotateTokens: func(ctx context.Context, finish bool) (string, int, error) {
 			if finish {
 				return d.tokens.ForgetKeys(ctx, d.raft)

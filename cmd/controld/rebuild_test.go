@@ -161,7 +161,7 @@ func damagedLog(ctx context.Context, t *testing.T, client wherryv1.ClusterClient
 		t.Errorf("the rebuilt member lacks the state: %v", err)
 	}
 	testkit.Eventually(t, patience, func() error {
-		all, err := core.Events("").List(ctx, metav1.ListOptions{FieldSelector: "reason=MemberRebuilt"})
+		all, err := core.Events("kube-system").List(ctx, metav1.ListOptions{FieldSelector: "reason=MemberRebuilt"})
 		if err == nil && (len(all.Items) != 1 || all.Items[0].Type != corev1.EventTypeWarning ||
 			!strings.Contains(all.Items[0].Message, "controld c3")) {
 			err = fmt.Errorf("events %v", all.Items)

@@ -71,6 +71,14 @@ func (d *controld) holdAPIAddress(ctx context.Context, address netip.Addr, ready
 // diskState implements cluster.Config.Disk.
 func (d *controld) diskState() (unwritable, slow string) { return d.disk.State(d.raft.Writable()) }
 
+// authenticationState implements cluster.Config.Authentication.
+func (d *controld) authenticationState() (invalid bool, issuerFailure string) {
+	if d.providers == nil {
+		return false, ""
+	}
+	return d.providers.Invalid(), d.providers.Failure()
+}
+
 // recordDiskEvents runs the recorder of this member's Events, and feeds it the disk's reports.
 func (d *controld) recordDiskEvents(ctx context.Context) error {
 	reports := daemon.Ready("disk reports", func(ctx context.Context) error { return d.disk.Run(ctx, d.event) })
@@ -83,22 +91,25 @@ func (d *controld) self() api.User {
 	return api.User{Name: r.User, Groups: r.Groups}
 }
 
-// event records an Event about this member, on the namespace kube-system.
-func (d *controld) event(kind, reason, message string) {
+// memberEventSubject returns the object of the Events about members, which are not API objects.
+func memberEventSubject() *corev1.Namespace {
 	// Without a namespace, the Event would go to default. An error in a manifest may quote a Secret.
 	meta := metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: metav1.NamespaceSystem}
-	d.events.Event(&corev1.Namespace{ObjectMeta: meta}, kind, reason, "member "+d.member.Name+": "+message)
+	return &corev1.Namespace{ObjectMeta: meta}
 }
 
-// recordWarning records a warning Event and returns when it is stored. The Event is about the namespace
-// kube-system, because members are not API objects.
+// event records an Event about this member.
+func (d *controld) event(kind, reason, message string) {
+	d.events.Event(memberEventSubject(), kind, reason, "member "+d.member.Name+": "+message)
+}
+
+// recordWarning records a warning Event about a member, and returns when it is stored.
 func (d *controld) recordWarning(ctx context.Context, reason, message string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan error, 1)
 	e := events.New(d.api.As(d.self()), d.api.Codec().Catalog(), "controld", d.member.Name, d.log)
 	go func() { done <- e.Run(ctx) }()
-	about := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: metav1.NamespaceSystem}}
-	e.Event(about, corev1.EventTypeWarning, reason, message)
+	e.Event(memberEventSubject(), corev1.EventTypeWarning, reason, message)
 	cancel() // Run stores the recorded event before it returns
 	return <-done
 }

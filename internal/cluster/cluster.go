@@ -59,8 +59,9 @@ type Config struct {
 	DataLevel func() level.Level
 	// Disk says why this member's disk accepts no writes, and why it is slow. It may be nil.
 	Disk func() (unwritable, slow string)
-	// AuthenticationInvalid reports whether this member's authentication-config is invalid. It may be nil.
-	AuthenticationInvalid func() bool
+	// Authentication returns whether this member's authentication-config is invalid, and why the keys of one
+	// of its providers cannot be fetched. It may be nil.
+	Authentication func() (invalid bool, issuerFailure string)
 	// Identify authenticates the calling user, Peer the calling member or node.
 	Identify func(ctx context.Context) (api.User, error)
 	Peer     func(ctx context.Context) (pki.Peer, error)

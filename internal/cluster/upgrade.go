@@ -53,7 +53,9 @@ func (s *Server) Version(ctx context.Context, _ *wherryv1.VersionRequest) (*wher
 func (s *Server) OwnVersion() *wherryv1.VersionResponse {
 	r := &wherryv1.VersionResponse{Version: version.String(s.cfg.Version), Level: uint32(level.Newest),
 		DataLevel: uint32(s.cfg.DataLevel()), Time: s.cfg.Now().Unix()}
-	r.AuthenticationInvalid = s.cfg.AuthenticationInvalid != nil && s.cfg.AuthenticationInvalid()
+	if s.cfg.Authentication != nil {
+		r.AuthenticationInvalid, r.IssuerFailure = s.cfg.Authentication()
+	}
 	if s.cfg.Disk != nil {
 		r.DiskUnwritable, r.DiskSlow = s.cfg.Disk()
 	}

@@ -11,7 +11,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -46,6 +48,18 @@ type Issuers struct {
 
 // Invalid reports whether the last reload has failed, as New would.
 func (s *Issuers) Invalid() bool { return s.invalid.Load() }
+
+// Failure says why the keys of a provider cannot be fetched, or returns "". Of several such providers it
+// names the first by URL.
+func (s *Issuers) Failure() string {
+	all := *s.byURL.Load()
+	for _, url := range slices.Sorted(maps.Keys(all)) {
+		if last := all[url].keys.latest.Load(); last.err != nil && !last.at.IsZero() {
+			return strings.ToValidUTF8(fmt.Sprintf("%s: %.300s", url, last.err), "?")
+		}
+	}
+	return ""
+}
 
 // reloadEvery is how often the configuration is read.
 const reloadEvery = 10 * time.Second

@@ -228,6 +228,9 @@ func TestProviderComesAndGoes(t *testing.T) {
 		serve(1)
 		time.Sleep(fetchTimeout + longestRetry)
 		check("when the provider is up", 1, "", 0)
+		if got := s.Failure(); got != "" {
+			t.Errorf("the provider is up, but Failure = %q", got)
+		}
 		serve(2)
 		check("with a new key", 2, "", 0)
 		serve(3)
@@ -246,6 +249,9 @@ func TestProviderComesAndGoes(t *testing.T) {
 		time.Sleep(24 * time.Hour)
 		check("with an unknown key after a day", 9, apierr.ErrUnavailable, 0)
 		check("with a known key after a day", 3, "", 0)
+		if got := s.Failure(); !strings.HasSuffix(got, ": context deadline exceeded") {
+			t.Errorf("the provider hangs, but Failure = %q", got)
+		}
 	})
 }
 
