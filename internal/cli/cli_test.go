@@ -99,7 +99,7 @@ func (s *server) RemoveNode(_ context.Context, r *wherryv1.RemoveNodeRequest) (*
 	if r.GetName() != "n1" {
 		return nil, apierr.NotFound("nodes", r.GetName())
 	}
-	return &wherryv1.RemoveNodeResponse{}, nil
+	return &wherryv1.RemoveNodeResponse{StrandedClaims: []string{"shop/data"}}, nil
 }
 
 func (s *server) RotateTokenKey(context.Context, *wherryv1.RotateTokenKeyRequest) (*wherryv1.RotateTokenKeyResponse, error) {
@@ -321,7 +321,9 @@ func TestCommands(t *testing.T) {
 		{args: "cluster nodes remove", err: "accepts 1 arg"},
 		{args: "cluster nodes remove n9", err: `nodes "n9" not found`},
 		{args: "cluster nodes remove n1",
-			out: "node n1 removed; before it joins again, stop noded there and run `noded leave`, which keeps the data of its claims\n"},
+			out: "node n1 removed; before it joins again, stop noded there and run `noded leave`, which keeps the data of its claims\n" +
+				"It has the data of 1 claim. The pods wait until it joins again, or until you restore the data:\n" +
+				"  wherry -n shop backup restore data\n"},
 		{args: "cluster rotate-token-key", out: "new tokens are signed with key abc; tokens signed with 2 keys are accepted\n"},
 		{args: "image list",
 			alsoIn: "n1     web:latest      0123456789ab   3Mi    pulled\nn2     web@sha256:ff   ff             25Mi   pulled\n"},

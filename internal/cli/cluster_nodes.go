@@ -3,10 +3,13 @@ package cli
 import (
 	"context"
 	"fmt"
+	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/report"
 )
 
 func (c *clusterCommands) nodes() *cobra.Command {
@@ -28,7 +31,7 @@ func (c *clusterCommands) nodesRemove() *cobra.Command {
 		Args:  cobra.ExactArgs(1),
 		Long: "Remove a node from the cluster permanently: its certificate is no longer accepted, its " +
 			"connection is closed, and its Node object and its pods are deleted. Drain it first if it " +
-			"still works.\n\n" +
+			"still works. The command names the claims whose data stay behind on it.\n\n" +
 			"`wherry delete node` deletes only the Node object: the machine is still trusted, and " +
 			"registers again as soon as it can.",
 		Example: "  # Decommission n3\n" +
@@ -36,13 +39,28 @@ func (c *clusterCommands) nodesRemove() *cobra.Command {
 			"  wherry cluster nodes remove n3\n\n" +
 			"  # n4 was stolen\n  wherry cluster nodes remove n4",
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
-			if _, err := client.RemoveNode(ctx, &wherryv1.RemoveNodeRequest{Name: args[0]}); err != nil {
+			r, err := client.RemoveNode(ctx, &wherryv1.RemoveNodeRequest{Name: args[0]})
+			if err != nil {
 				return err
 			}
 			fmt.Fprintf(c.Out, "node %s removed; before it joins again, stop noded there "+
 				"and run `noded leave`, which keeps the data of its claims\n", args[0])
+			printStranded(c.Out, r.GetStrandedClaims())
 			return nil
 		}),
+	}
+}
+
+// printStranded names the claims whose data are on a removed node, each with the command that restores it.
+func printStranded(w io.Writer, claims []string) {
+	if len(claims) == 0 {
+		return
+	}
+	fmt.Fprintf(w, "It has the data of %s. The pods wait until it joins again, or until you restore the data:\n",
+		report.Count(len(claims), "claim"))
+	for _, claim := range claims {
+		namespace, name, _ := strings.Cut(claim, "/")
+		fmt.Fprintf(w, "  wherry -n %s backup restore %s\n", namespace, name)
 	}
 }
 

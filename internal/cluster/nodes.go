@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/record"
@@ -29,6 +32,10 @@ func (s *Server) RemoveNode(ctx context.Context, r *wherryv1.RemoveNodeRequest) 
 		return nil, err
 	}
 	name := r.GetName()
+	stranded, err := claimsOnNode(ctx, s.cfg.Store, name)
+	if err != nil {
+		return nil, err
+	}
 	known, err := s.identities.unpinNode(ctx, name)
 	if err != nil {
 		return nil, err
@@ -41,7 +48,32 @@ func (s *Server) RemoveNode(ctx context.Context, r *wherryv1.RemoveNodeRequest) 
 		return nil, err
 	}
 	s.cfg.Log.Info("node removed", "node", name)
-	return &wherryv1.RemoveNodeResponse{}, nil
+	return &wherryv1.RemoveNodeResponse{StrandedClaims: stranded}, nil
+}
+
+// claimsOnNode returns the claims whose data a node has, each as NAMESPACE/NAME, in order.
+func claimsOnNode(ctx context.Context, st store.Store, node string) ([]string, error) {
+	snap, err := st.Snapshot(ctx, store.At{Level: store.Linearizable})
+	if err != nil {
+		return nil, err
+	}
+	volumes, err := store.List[*corev1.PersistentVolume](snap, "persistentvolumes", "")
+	if err != nil {
+		return nil, err
+	}
+	var names []string
+	for _, v := range volumes {
+		ref := v.Spec.ClaimRef
+		if ref == nil || claims.Home(v) != node {
+			continue
+		}
+		claim, exists := snap.Get(api.Key{Resource: "persistentvolumeclaims", Namespace: ref.Namespace, Name: ref.Name})
+		if exists && claim.UID == string(ref.UID) {
+			names = append(names, ref.Namespace+"/"+ref.Name)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
 }
 
 // unpinNode deletes a node's pinned key and marks the key as removed. It reports whether the node

@@ -10,13 +10,16 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
 // echo is a Nodes service that answers every message. It does no authentication, which
@@ -103,6 +106,38 @@ func (b *bed) keepsPins() {
 			b.t.Error(err)
 		}
 	})
+}
+
+func TestRemovalNamesStrandedClaims(t *testing.T) {
+	b := newBed(t)
+	b.machine(b.token(node, 0), "n1")
+	admin := b.api.As(testcluster.Admin)
+	modes := []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
+	size := corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
+	for name, home := range map[string]string{"here": "n1", "elsewhere": "n2", "deleted": "n1"} {
+		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name}}
+		claim.Spec.AccessModes = modes
+		claim.Spec.Resources.Requests = size
+		ref := &corev1.ObjectReference{Namespace: "default", Name: name, UID: "of a former claim"}
+		if created := must(admin.Create(t.Context(), claim)); name != "deleted" {
+			ref.UID = created.GetUID()
+		}
+		onHome := corev1.NodeSelectorRequirement{Key: corev1.LabelHostname, Operator: "In", Values: []string{home}}
+		terms := []corev1.NodeSelectorTerm{{MatchExpressions: []corev1.NodeSelectorRequirement{onHome}}}
+		v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		v.Spec.AccessModes = modes
+		v.Spec.Capacity = size
+		v.Spec.ClaimRef = ref
+		v.Spec.CSI = &corev1.CSIPersistentVolumeSource{Driver: claims.LocalDriver, VolumeHandle: name}
+		v.Spec.NodeAffinity = &corev1.VolumeNodeAffinity{Required: &corev1.NodeSelector{NodeSelectorTerms: terms}}
+		must(admin.Create(t.Context(), v))
+	}
+
+	got := must(b.admin().RemoveNode(t.Context(), &wherryv1.RemoveNodeRequest{Name: "n1"})).GetStrandedClaims()
+
+	if len(got) != 1 || got[0] != "default/here" {
+		t.Errorf("the removal of n1 strands %q, want only default/here", got)
+	}
 }
 
 // TestRemovedNode checks that a removed node's certificate is rejected and its open
