@@ -72,8 +72,8 @@ func (b *build) mainRoute(in *ingress, r *rule) (entry, bool) {
 			return e, true
 		}
 	}
-	b.problem(in, reasonCanary, "the canary for %q gets no requests: the namespace has no other Ingress with the same host, path "+
-		"and pathType; create the main Ingress", location(r.host, r.path))
+	b.problem(in, ReasonCanaryAlone, "the canary for %q gets no requests: the namespace has no other Ingress with the same host, path "+
+		"and pathType; remove its canary annotations to promote it, or create the main Ingress", location(r.host, r.path))
 	return entry{}, false
 }
 
@@ -88,6 +88,7 @@ func (b *build) attach(in *ingress, own *routing.Route, main entry, ref *network
 	if main.Affinity != nil && !c.IgnoreAffinity {
 		c.Affinity = main.Affinity
 	}
+	reason := reasonCanary
 	var fault, remedy string
 	switch {
 	case main.Unavailable != "" || main.Redirect != nil:
@@ -106,9 +107,11 @@ func (b *build) attach(in *ingress, own *routing.Route, main entry, ref *network
 		fault = target.fault
 		remedy = target.remedy
 	case target.key == main.Backend:
+		reason = ReasonCanaryPromoted
 		fault = "it has the main route's backend"
-		remedy = "name another Service"
+		remedy = "delete it if it has been promoted, or name another Service"
 	case len(b.config.Backends[target.key].Endpoints) == 0:
+		reason = ReasonCanaryDown
 		fault = "its Service has no ready endpoints"
 		remedy = "check the Service's pods"
 	case !b.reserve(in.Namespace, routeSize+in.size+encodedSize(c.Affinity)):
@@ -116,7 +119,7 @@ func (b *build) attach(in *ingress, own *routing.Route, main entry, ref *network
 		remedy = "remove some"
 	}
 	if fault != "" {
-		b.problem(in, reasonCanary, "the canary for %q gets no requests: %s; %s", where, fault, remedy)
+		b.problem(in, reason, "the canary for %q gets no requests: %s; %s", where, fault, remedy)
 		return
 	}
 	main.Canary = &c

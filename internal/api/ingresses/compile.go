@@ -54,12 +54,23 @@ type Problem struct {
 // ReasonUnsupported is the reason of a Problem with an annotation that Wherry does not implement.
 const ReasonUnsupported = "UnsupportedAnnotation"
 
+// The reasons of Problems that have remedies of their own.
+const (
+	// ReasonHost means that a host belongs to another namespace.
+	ReasonHost = "HostNotOwned"
+	// ReasonCanaryAlone means that a canary has no main Ingress.
+	ReasonCanaryAlone = "CanaryWithoutMain"
+	// ReasonCanaryPromoted means that the main Ingress has the canary's backend.
+	ReasonCanaryPromoted = "CanaryPromoted"
+	// ReasonCanaryDown means that a canary's Service has no ready endpoints.
+	ReasonCanaryDown = "CanaryWithoutEndpoints"
+)
+
 // The other reasons of Problems.
 const (
 	reasonInvalid     = "InvalidAnnotation"
 	reasonPath        = "InvalidPath"
 	reasonConflict    = "PathConflict"
-	reasonHost        = "HostNotOwned"
 	reasonLimit       = "LimitExceeded"
 	reasonBackend     = "InvalidBackend"
 	reasonAuth        = "InvalidAuthSecret"

@@ -135,7 +135,7 @@ func (b *build) share(in *ingress) {
 func (b *build) admitted(in *ingress, name string) *host {
 	h := b.hosts[name]
 	if h != nil && !h.admits(in.Namespace) {
-		b.problem(in, reasonHost, "host %s belongs to the namespace %s, whose routes are served instead; use another host, or have "+
+		b.problem(in, ReasonHost, "host %s belongs to the namespace %s, whose routes are served instead; use another host, or have "+
 			"that namespace's Ingress annotated with %s: %s", name, h.owner, shareHosts, in.Namespace)
 		return nil
 	}
