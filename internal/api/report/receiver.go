@@ -1,6 +1,8 @@
 package report
 
 import (
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"net/mail"
 	"net/url"
@@ -39,7 +41,8 @@ var (
 		"or smtp://USER:PASSWORD@HOST?to=ADDRESS with special characters as %XX")
 	errType = errors.New("the type must be ntfy, slack, discord, webhook or heartbeat for an HTTP URL, " +
 		"and email for an SMTP URL")
-	errRecipients = errors.New("the URL must end with ?to=ADDRESS")
+	errRecipients  = errors.New("the URL must end with ?to=ADDRESS")
+	errFingerprint = errors.New("the fingerprint must be the SHA-256 hash of a certificate, in hexadecimal")
 )
 
 // Receiver is where alerts go.
@@ -49,6 +52,10 @@ type Receiver struct {
 	// From and To are the addresses of an e-mail.
 	From string
 	To   []string
+	// Hello is the name with which the sender greets the mail server, or "" for the default.
+	Hello string
+	// Fingerprint is the SHA-256 hash of the only certificate that the mail server may have, or nil.
+	Fingerprint []byte
 }
 
 // ParseReceiver checks a receiver. If kind is empty, the URL decides. The errors do not quote the URL.
@@ -90,7 +97,13 @@ func mailReceiver(u *url.URL) (Receiver, error) {
 	if err != nil || len(recipients) == 0 {
 		return Receiver{}, errRecipients
 	}
-	r := Receiver{Type: Email, URL: u}
+	r := Receiver{Type: Email, URL: u, Hello: query.Get("helo")}
+	if query.Has("fingerprint") {
+		r.Fingerprint, err = hex.DecodeString(strings.ReplaceAll(query.Get("fingerprint"), ":", ""))
+		if err != nil || len(r.Fingerprint) != sha256.Size {
+			return Receiver{}, errFingerprint
+		}
+	}
 	for _, a := range recipients {
 		r.To = append(r.To, a.Address)
 	}

@@ -75,10 +75,11 @@ func TestFormats(t *testing.T) {
 		{report.Slack, web, `\{"text":".*lt;!channel`},
 		{report.Discord, web, `"allowed_mentions":\{"parse":\[\]\},"content":".*node n0`},
 		{report.Webhook, web, `"problems":\[\{"resolved":false,"object":"node n0","severity":"critical"`},
+		{report.Webhook, web, `"message":"CRITICAL node n0[^"]*","priority":8`}, // for Gotify
 		{
 			kind:    report.Email,
-			address: "smtp://r?to=a+b@example.com",
-			want:    `RCPT TO:<a\+b@example.com>.*Subject: Wherry: node n0: NodeLost.*reboot`,
+			address: "smtp://r?to=a+b@example.com&helo=c1.example.com",
+			want:    `^EHLO c1.example.com\n.*RCPT TO:<a\+b@example.com>.*Subject: Wherry: node n0: NodeLost.*reboot`,
 		},
 	}
 	for _, tt := range tests {

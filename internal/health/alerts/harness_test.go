@@ -125,7 +125,7 @@ func (w *world) dial(_ context.Context, _, address string) (net.Conn, error) {
 		defer server.Close()
 		var text []byte
 		if strings.HasSuffix(address, ":587") {
-			text = receiveMail(textproto.NewConn(server))
+			text = receiveMail(textproto.NewConn(server), "220 ready")
 		} else if r, err := http.ReadRequest(bufio.NewReader(server)); err == nil {
 			text, _ = httputil.DumpRequest(r, true)
 			io.WriteString(server, "HTTP/1.1 204 No Content\r\n\r\n")
@@ -137,10 +137,11 @@ func (w *world) dial(_ context.Context, _, address string) (net.Conn, error) {
 	return client, nil
 }
 
-// receiveMail accepts every SMTP command, and returns all that the client has sent.
-func receiveMail(c *textproto.Conn) []byte {
+// receiveMail accepts every SMTP command, and returns all that the client has sent. It begins with a
+// banner, unless that is empty.
+func receiveMail(c *textproto.Conn, banner string) []byte {
 	var text []byte
-	for reply := "220 ready"; c.PrintfLine("%s", reply) == nil; reply = "250 ok" {
+	for reply := banner; reply == "" || c.PrintfLine("%s", reply) == nil; reply = "250 ok" {
 		line, _ := c.ReadLine()
 		text = append(text, line+"\n"...)
 		if line == "DATA" {

@@ -1,9 +1,11 @@
 package alerts
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -11,8 +13,9 @@ import (
 	"mime"
 	"mime/quotedprintable"
 	"net"
+	"net/netip"
 	"net/smtp"
-	"net/url"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -28,7 +31,7 @@ const (
 
 // mail sends a message by SMTP. The connection ends with ctx.
 func (s Sender) mail(ctx context.Context, r report.Receiver, m *message) error {
-	c, err := s.connectSMTP(ctx, r.URL)
+	c, err := s.connectSMTP(ctx, r)
 	if err != nil {
 		return err
 	}
@@ -76,7 +79,8 @@ func writeMail(w io.Writer, r report.Receiver, m *message) error {
 }
 
 // connectSMTP uses TLS if the server offers it, and logs in if the URL has a password.
-func (s Sender) connectSMTP(ctx context.Context, u *url.URL) (*smtp.Client, error) {
+func (s Sender) connectSMTP(ctx context.Context, r report.Receiver) (*smtp.Client, error) {
+	u := r.URL
 	implicitTLS := u.Scheme == "smtps" || u.Port() == implicitTLSPort
 	defaultPort := startTLSPort
 	if implicitTLS {
@@ -88,7 +92,7 @@ func (s Sender) connectSMTP(ctx context.Context, u *url.URL) (*smtp.Client, erro
 	}
 	context.AfterFunc(ctx, func() { raw.Close() })
 
-	config := &tls.Config{ServerName: u.Hostname(), MinVersion: tls.VersionTLS12}
+	config := mailTLS(r)
 	conn := raw
 	if implicitTLS {
 		conn = tls.Client(raw, config)
@@ -99,11 +103,15 @@ func (s Sender) connectSMTP(ctx context.Context, u *url.URL) (*smtp.Client, erro
 		return nil, fmt.Errorf("%s does not begin with TLS: %s", u.Host, advice)
 	}
 	if err != nil {
+		return nil, explainCertificate(err)
+	}
+	hostname, _ := os.Hostname() // without it, the address serves
+	if err := c.Hello(cmp.Or(r.Hello, greeting(hostname, raw.LocalAddr()))); err != nil {
 		return nil, err
 	}
 	if offered, _ := c.Extension("STARTTLS"); offered && !implicitTLS {
 		if err := c.StartTLS(config); err != nil {
-			return nil, err
+			return nil, explainCertificate(err)
 		}
 	}
 	if password, ok := u.User.Password(); ok {
@@ -112,6 +120,50 @@ func (s Sender) connectSMTP(ctx context.Context, u *url.URL) (*smtp.Client, erro
 		}
 	}
 	return c, nil
+}
+
+// greeting returns the name by which a client introduces itself (RFC 5321, 4.1.4): a fully qualified host name,
+// or else its address. Relays refuse names such as localhost.
+func greeting(hostname string, local net.Addr) string {
+	if strings.Contains(hostname, ".") && !strings.HasPrefix(hostname, "localhost.") {
+		return hostname
+	}
+	address, err := netip.ParseAddrPort(local.String())
+	if err != nil {
+		return "wherry.invalid"
+	}
+	ip := address.Addr().Unmap().WithZone("")
+	if ip.Is6() {
+		return "[IPv6:" + ip.String() + "]"
+	}
+	return "[" + ip.String() + "]"
+}
+
+// mailTLS trusts the certificate with the receiver's fingerprint or, without a fingerprint, the machine's CAs.
+func mailTLS(r report.Receiver) *tls.Config {
+	config := &tls.Config{ServerName: r.URL.Hostname(), MinVersion: tls.VersionTLS12}
+	if r.Fingerprint == nil {
+		return config
+	}
+	config.InsecureSkipVerify = true // VerifyConnection replaces the check
+	config.VerifyConnection = func(state tls.ConnectionState) error {
+		if got := sha256.Sum256(state.PeerCertificates[0].Raw); !bytes.Equal(got[:], r.Fingerprint) {
+			return fmt.Errorf("the certificate of %s has changed: its fingerprint is now %x", r.URL.Host, got)
+		}
+		return nil
+	}
+	return config
+}
+
+// explainCertificate adds to the error about an untrusted certificate how to trust it.
+func explainCertificate(err error) error {
+	refused, ok := errors.AsType[*tls.CertificateVerificationError](err)
+	if !ok || len(refused.UnverifiedCertificates) == 0 {
+		return err
+	}
+	fingerprint := sha256.Sum256(refused.UnverifiedCertificates[0].Raw)
+	return fmt.Errorf("the relay's certificate is not trusted; if it is your own, add &fingerprint=%x to the URL: %w",
+		fingerprint, refused.Err)
 }
 
 // login is the user and the password, as far as they have not been sent. It uses the mechanism PLAIN

@@ -15,7 +15,7 @@ const (
 	maxDetailed = 3
 )
 
-// message is one or several changes. It is the body for a generic webhook.
+// message is one or several changes.
 type message struct {
 	Title   string   `json:"title"`
 	Text    string   `json:"text"`

@@ -77,8 +77,24 @@ func newRequest(ctx context.Context, r report.Receiver, m *message) (*http.Reque
 			"allowed_mentions": map[string]any{"parse": []string{}},
 		})
 	default:
-		return jsonRequest(ctx, address, m)
+		return jsonRequest(ctx, address, newWebhookBody(m))
 	}
+}
+
+// webhookBody is a message with the fields that Gotify reads.
+type webhookBody struct {
+	*message
+	Message  string `json:"message"`
+	Priority int    `json:"priority"`
+}
+
+func newWebhookBody(m *message) webhookBody {
+	const normal, high = 5, 8 // on Gotify's scale, where 8 makes a phone vibrate
+	body := webhookBody{message: m, Message: m.Text, Priority: normal}
+	if m.urgent {
+		body.Priority = high
+	}
+	return body
 }
 
 // codeBlock returns a message as a block of code in Markdown. Users choose parts of the text, and in such a
