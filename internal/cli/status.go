@@ -122,7 +122,7 @@ func printSummary(w io.Writer, status *wherryv1.GetStatusResponse) {
 	switch {
 	case !status.GetHasLeader():
 	case len(members) > 0:
-		rows = append(rows, "Backup   "+report.Ago(status.GetLastBackup()))
+		rows = append(rows, "Backup   "+report.LastBackup(status))
 	default:
 		rows = append(rows, "This covers only the objects that you may read.")
 	}

@@ -160,12 +160,19 @@ func TestShowChains(t *testing.T) {
 	quiet := podProblem("p")
 	quiet.Severity = ""
 	tests := []struct {
-		name    string
-		chains  []*wherryv1.Chain
-		want    string
-		wantErr error
+		name       string
+		chains     []*wherryv1.Chain
+		unexamined bool
+		want       string
+		wantErr    error
 	}{
 		{name: "no trouble", want: "pod/p has no problem.\n"},
+		{
+			name:       "a kind without a rule",
+			unexamined: true,
+			want: "pod/p was not examined: there is no rule for its kind. " +
+				"`wherry describe` shows its status and its Events.\n",
+		},
 		{
 			name:   "an intended state",
 			chains: []*wherryv1.Chain{{Steps: []*wherryv1.Problem{quiet}}},
@@ -181,7 +188,8 @@ func TestShowChains(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			var out strings.Builder
-			err := showChains(t.Context(), printerTo(&out), "pod/p", tt.chains)
+			resp := &wherryv1.ExplainResponse{Chains: tt.chains, Unexamined: tt.unexamined}
+			err := showChains(t.Context(), printerTo(&out), "pod/p", resp)
 			if !errors.Is(err, tt.wantErr) || out.String() != tt.want {
 				t.Errorf("showChains(%v) printed %q, %v, want %q, %v",
 					tt.chains, &out, err, tt.want, tt.wantErr)

@@ -37,13 +37,18 @@ func whyCommand(s *session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return showChains(ctx, newProblemPrinter(s), subject, resp.GetChains())
+		return showChains(ctx, newProblemPrinter(s), subject, resp)
 	})
 }
 
 // showChains prints the chains of an object. It returns cmdutil.ErrExit if a root cause is a problem.
-func showChains(ctx context.Context, p problemPrinter, subject string, chains []*wherryv1.Chain) error {
-	if len(chains) == 0 {
+func showChains(ctx context.Context, p problemPrinter, subject string, resp *wherryv1.ExplainResponse) error {
+	chains := resp.GetChains()
+	switch {
+	case resp.GetUnexamined():
+		fmt.Fprintf(p.out, "%s was not examined: there is no rule for its kind. "+
+			"`wherry describe` shows its status and its Events.\n", subject)
+	case len(chains) == 0:
 		fmt.Fprintln(p.out, subject, "has no problem.")
 	}
 	var err error

@@ -2,7 +2,6 @@ package health
 
 import (
 	"context"
-	"slices"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -32,14 +31,19 @@ func (s *Server) Explain(ctx context.Context, request *wherryv1.ExplainRequest) 
 	if !exists(snap, found.Members, key) {
 		return nil, apierr.NotFound(key.Resource, key.Name)
 	}
-	return &wherryv1.ExplainResponse{Chains: found.Explain(may, key)}, nil
+	chains := found.Explain(may, key)
+	if len(chains) == 0 { // the troubles of a ReplicaSet or a Job are reported for its controller
+		chains = found.Explain(may, problems.Workload(snap, key))
+	}
+	unexamined := len(chains) == 0 && !problems.Examines(key.Resource)
+	return &wherryv1.ExplainResponse{Chains: chains, Unexamined: unexamined}, nil
 }
 
 // exists reports whether a key is that of the cluster, of a member, or of an object that the API serves.
 func exists(snap *store.Snapshot, members []problems.Member, key api.Key) bool {
 	if key.Resource == problems.Members {
-		named := func(m problems.Member) bool { return m.Name == key.Name }
-		return key.Name == "" || slices.ContainsFunc(members, named)
+		_, known := memberNamed(members, key.Name)
+		return key.Name == "" || known
 	}
 	_, served := snap.Codec().Kinds().ByKey(key.Resource)
 	_, stored := snap.Raw().Get(key)

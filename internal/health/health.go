@@ -44,20 +44,20 @@ type Server struct {
 	Authorize func(u api.User, t api.Target, verb string) error
 	Log       *slog.Logger
 
-	// mu allows one survey or search at a time, so it is held during their calls to other members. Those end
-	// after leaderTimeout and askTimeout, and only callers that need a new result wait for it.
-	mu sync.Mutex
-	// members is the result of the last survey, by name.
-	members map[string]problems.Member
-	last    search
+	survey survey
+
+	// mu allows one call of problems.Find at a time. It is never held while waiting for the network.
+	mu   sync.Mutex
+	last search
 }
 
-// Run surveys the members every minute until ctx ends, so that the beginning of their troubles is known.
+// Run searches every minute until ctx ends, so that the beginning of a problem is known even if no object
+// records it.
 func (s *Server) Run(ctx context.Context) error {
 	for wake.Sleep(ctx, time.Minute) {
-		s.mu.Lock()
-		s.surveyLocked(ctx)
-		s.mu.Unlock()
+		if _, _, err := s.find(ctx); err != nil && ctx.Err() == nil {
+			s.Log.Warn("search for problems failed", "err", err)
+		}
 	}
 	return nil
 }

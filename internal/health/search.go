@@ -17,23 +17,23 @@ const leaderTimeout = 5 * time.Second
 // search is one result of problems.Find.
 type search struct {
 	report *problems.Report
-	// began is before the facts were collected. took is the time of problems.Find alone.
+	// began is before the state was read. took is the time of problems.Find alone.
 	began time.Time
 	took  time.Duration
 }
 
-// find returns the current problems, and how long they took to compute. Callers that arrive during a search
-// share the next search.
+// find returns the current problems, and how long they took to compute. Each caller waits for the network by
+// itself. Callers that are ready during a search share the next search.
 func (s *Server) find(ctx context.Context) (*problems.Report, time.Duration, error) {
-	arrived := time.Now()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if err := ctx.Err(); err != nil {
+	hasLeader := s.catchUp(ctx)
+	if err := s.survey.run(ctx, s.Members(), s.Ask); err != nil {
 		return nil, 0, err
 	}
-	if !s.last.began.After(arrived) {
-		// A caller that leaves must not make members look lost.
-		next, err := s.searchLocked(context.WithoutCancel(ctx))
+	ready := time.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.last.began.After(ready) || s.last.report.NoLeader == hasLeader {
+		next, err := s.searchLocked(ctx, hasLeader)
 		if err != nil {
 			return nil, 0, err
 		}
@@ -42,9 +42,10 @@ func (s *Server) find(ctx context.Context) (*problems.Report, time.Duration, err
 	return s.last.report, s.last.took, nil
 }
 
-func (s *Server) searchLocked(ctx context.Context) (search, error) {
+// searchLocked searches this member's state, with the answers of the last survey.
+func (s *Server) searchLocked(ctx context.Context, hasLeader bool) (search, error) {
 	began := time.Now()
-	snap, hasLeader, err := s.newestSnapshot(ctx)
+	snap, err := s.localSnapshot(ctx)
 	if err != nil {
 		return search{}, err
 	}
@@ -54,7 +55,7 @@ func (s *Server) searchLocked(ctx context.Context) (search, error) {
 	}
 	facts := problems.Facts{
 		NoLeader:  !hasLeader,
-		Members:   s.surveyLocked(ctx),
+		Members:   s.survey.result(),
 		Nodes:     s.Nodes.Vitals(),
 		Receivers: alertState.Failures,
 	}
@@ -73,15 +74,12 @@ func (s *Server) searchLocked(ctx context.Context) (search, error) {
 	return search{report: found, began: began, took: time.Since(now)}, nil
 }
 
-// newestSnapshot returns the cluster's state or, if there is no leader, that of this member.
-func (s *Server) newestSnapshot(ctx context.Context) (snap *store.Snapshot, hasLeader bool, err error) {
-	election, cancel := context.WithTimeout(ctx, leaderTimeout)
+// catchUp waits until this member has the cluster's state. It returns false if there is no leader to ask.
+func (s *Server) catchUp(ctx context.Context) (hasLeader bool) {
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
-	if snap, err := s.Store.Snapshot(election, store.At{Level: store.Linearizable}); err == nil {
-		return snap, true, nil
-	}
-	snap, err = s.localSnapshot(ctx)
-	return snap, false, err
+	_, err := s.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+	return err == nil
 }
 
 func (s *Server) localSnapshot(ctx context.Context) (*store.Snapshot, error) {

@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"testing"
 	"time"
@@ -41,7 +42,7 @@ func TestTroubleOfMemberKeepsItsBeginning(t *testing.T) {
 				c.answer(tt.first)
 				time.Sleep(10*time.Minute + 30*time.Second)
 				c.answer(tt.second)
-				time.Sleep(10*time.Minute + 15*time.Second) // not during a survey, which holds a lock
+				time.Sleep(10*time.Minute + 15*time.Second)
 
 				since, err := time.Parse(time.RFC3339, c.problem(tt.reason).GetSince())
 				if got := since.Sub(start) / time.Minute; err != nil || got != tt.wantSince {
@@ -73,10 +74,34 @@ func TestCallerThatLeavesMakesNoMemberLookLost(t *testing.T) {
 			return c.ask(ctx, address)
 		}
 
-		found, _, err := c.find(ctx)
+		_, _, err := c.find(ctx)
 
-		if err != nil || !found.Members[0].Answers {
-			c.t.Errorf("find = %+v, %v, want a member that answers", found, err)
+		if members := c.survey.result(); !errors.Is(err, context.Canceled) || len(members) > 0 {
+			c.t.Errorf("find has recorded %+v and returned %v, want nothing and the caller's error", members, err)
+		}
+	})
+}
+
+func TestCallerDoesNotWaitForAnotherCallersNetwork(t *testing.T) {
+	inCluster(t, func(c *cluster) {
+		c.answer(nil)
+		var first sync.WaitGroup
+		first.Go(func() { c.status() })
+		time.Sleep(time.Second)
+		c.answer(&wherryv1.VersionResponse{Version: "v1"})
+		if !c.Server.mu.TryLock() {
+			c.t.Fatal("a lock is held while a member is being asked")
+		}
+		c.Server.mu.Unlock()
+
+		began := time.Now()
+		c.status()
+		if took := time.Since(began); took >= time.Second {
+			c.t.Errorf("the second call took %v, want it to end before the first", took)
+		}
+		first.Wait()
+		if members := c.survey.result(); !members[0].Answers {
+			c.t.Errorf("the older survey has replaced the newer: %+v", members)
 		}
 	})
 }

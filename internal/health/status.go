@@ -49,6 +49,7 @@ func (s *Server) GetStatus(
 	if may(api.Key{Resource: problems.Members}) {
 		resp.Members = v.members()
 		resp.LastBackup = formatTime(found.LastBackup)
+		resp.ClaimsWithoutBackup = found.ClaimsWithoutBackup
 	}
 	return resp, nil
 }

@@ -133,11 +133,12 @@ func TestExplain(t *testing.T) {
 		return &wherryv1.ExplainRequest{Resource: resource, Name: name}
 	}
 	tests := []struct {
-		name       string
-		user       string
-		request    *wherryv1.ExplainRequest
-		wantChains int
-		wantErr    error
+		name           string
+		user           string
+		request        *wherryv1.ExplainRequest
+		wantChains     int
+		wantUnexamined bool
+		wantErr        error
 	}{
 		{name: "a pod in trouble", user: "shop", request: pod("bad"), wantChains: 1},
 		{name: "the right to get suffices", user: "getter", request: pod("bad"), wantChains: 1},
@@ -146,6 +147,7 @@ func TestExplain(t *testing.T) {
 		{name: "a foreign pod", user: "blog", request: pod("bad"), wantErr: apierr.ErrForbidden},
 		{name: "a missing foreign pod", user: "blog", request: pod("gone"), wantErr: apierr.ErrForbidden},
 		{name: "no credentials", request: pod("bad"), wantErr: apierr.ErrUnauthorized},
+		{name: "a kind without a rule", user: "admin", request: clusterScoped("namespaces", "shop"), wantUnexamined: true},
 		{name: "the cluster", user: "admin", request: clusterScoped("members", "")},
 		{name: "a member", user: "admin", request: clusterScoped("members", "c1")},
 		{name: "a missing member", user: "admin", request: clusterScoped("members", "c9"), wantErr: apierr.ErrNotFound},
@@ -165,6 +167,9 @@ func TestExplain(t *testing.T) {
 				if !errors.Is(err, tt.wantErr) || len(resp.GetChains()) != tt.wantChains {
 					c.t.Errorf("Explain(%v) as %q = %v, %v, want %d chains, %v",
 						tt.request, tt.user, resp, err, tt.wantChains, tt.wantErr)
+				}
+				if got := resp.GetUnexamined(); got != tt.wantUnexamined {
+					c.t.Errorf("Explain(%v) says unexamined: %v, want %v", tt.request, got, tt.wantUnexamined)
 				}
 			})
 		})

@@ -68,6 +68,7 @@ func (s *Site) templateFuncs() template.FuncMap {
 		"sentence": report.Sentence,
 		"age":      report.Age,
 		"ago":      report.Ago,
+		"backedUp": report.LastBackup,
 		"since":    func(t metav1.Time) string { return report.Age(t.Format(time.RFC3339)) },
 		"count":    report.Count[int32],
 		"split":    strings.Split,

@@ -76,6 +76,15 @@ func Ago(text string) string {
 	return Age(text) + " ago"
 }
 
+// LastBackup says how far back the backups of the whole cluster reach, such as "6h ago; 1 claim never".
+func LastBackup(status *wherryv1.GetStatusResponse) string {
+	text := Ago(status.GetLastBackup())
+	if n := status.GetClaimsWithoutBackup(); n > 0 && status.GetLastBackup() != "" {
+		return text + "; " + Count(n, "claim") + " never"
+	}
+	return text
+}
+
 // Sentence turns a cause into a sentence. A cause that begins with a host name keeps its case.
 func Sentence(cause string) string {
 	word, _, _ := strings.Cut(cause, " ")

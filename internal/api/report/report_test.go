@@ -105,3 +105,23 @@ func TestInvalidReceiverIsNotQuoted(t *testing.T) {
 		})
 	}
 }
+
+func TestLastBackup(t *testing.T) {
+	then := time.Now().Add(-100 * 24 * time.Hour).Format(time.RFC3339)
+	tests := []struct {
+		name   string
+		status *wherryv1.GetStatusResponse
+		want   string
+	}{
+		{"everything has a backup", &wherryv1.GetStatusResponse{LastBackup: then}, "100d ago"},
+		{"a claim has none", &wherryv1.GetStatusResponse{LastBackup: then, ClaimsWithoutBackup: 1}, "100d ago; 1 claim never"},
+		{"nothing has a backup", &wherryv1.GetStatusResponse{ClaimsWithoutBackup: 1}, "never"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			if got := LastBackup(tt.status); got != tt.want {
+				t.Errorf("LastBackup(%v) = %q, want %q", tt.status, got, tt.want)
+			}
+		})
+	}
+}

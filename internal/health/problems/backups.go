@@ -31,7 +31,7 @@ func checkBackups(s *search) {
 		checkNoBackups(s)
 		return
 	}
-	s.LastBackup = catalog.Entries[0].Backup.Succeeded // the first entry is the cluster's state
+	dateBackups(s, catalog)
 	host, _ := catalog.Location.Directory()
 	for _, entry := range catalog.Entries {
 		key := clusterKey
@@ -46,6 +46,20 @@ func checkBackups(s *search) {
 			if f.Reason != backupcatalog.BackupNotConsistent {
 				blameBackupProblem(s, f, nodeKey(host))
 			}
+		}
+	}
+}
+
+// dateBackups records how far back the backups of the state and of all claims reach.
+func dateBackups(s *search, catalog *backupcatalog.Catalog) {
+	s.LastBackup = catalog.State().Backup.Succeeded
+	for _, entry := range catalog.Claims() {
+		switch last := entry.Backup.Succeeded; {
+		case !entry.Current(), entry.OptedOut():
+		case last.IsZero():
+			s.ClaimsWithoutBackup++
+		case last.Before(s.LastBackup):
+			s.LastBackup = last
 		}
 	}
 }
@@ -77,8 +91,9 @@ func blameBackupProblem(s *search, f *Finding, host api.Key) {
 	// If the cluster's state fails too, the repository is the cause.
 	f.blame(s.find(clusterKey, aspectBackup))
 	f.blame(s.find(clusterKey, f.Aspect))
-	if f.Key != clusterKey {
-		f.blame(s.failure(f.Key))
+	// The owner of a damaged claim must learn that its backups have trouble too.
+	if claim := s.failure(f.Key); claim != nil && claim.Reason != reasonClaimDamaged {
+		f.blame(claim)
 	}
 }
 

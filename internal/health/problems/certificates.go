@@ -120,7 +120,7 @@ func certificateTrouble(s *search, c hostCertificate) *Finding {
 	switch {
 	case c.leaf == nil:
 		f.Reason = "CertificateMissing"
-		f.Since = s.past(get[*networkingv1.Ingress](s, c.ingress).CreationTimestamp.Time)
+		f.Since = s.past(lastChange(get[*networkingv1.Ingress](s, c.ingress)))
 		f.Cause = c.host + " has no certificate yet, so browsers warn"
 		f.Quiet = s.recent(f.Since, 5*patience)
 		f.blame(s.failure(proxyKey))
@@ -155,7 +155,7 @@ func suggestCertificate(s *search, f *Finding, c hostCertificate) {
 	}
 	f.Advice = "The cluster keeps trying. Check the name's DNS record and port 80"
 	f.Remedy = wherry(c.ingress, "describe ingress/%s", c.ingress.Name)
-	if e := s.warning(get[*networkingv1.Ingress](s, c.ingress)); e.Reason == "CertificateFailed" {
+	if e := s.event(get[*networkingv1.Ingress](s, c.ingress), "CertificateFailed"); e.Message != "" {
 		f.quote(e)
 		f.Quiet = false
 	}

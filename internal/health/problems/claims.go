@@ -27,7 +27,6 @@ func checkClaims(s *search) {
 			s.add(&Finding{
 				Key:      key,
 				Reason:   "ClaimLost",
-				Since:    s.event(c, anyEvent).FirstTimestamp.Time,
 				Cause:    "its PersistentVolume was deleted",
 				Advice:   "`wherry volume list` shows whether a node still has the data. Otherwise restore them",
 				Remedy:   wherry(key, "backup restore %s", c.Name),
@@ -55,7 +54,7 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 	class, _ := claims.FindClass(className, func(name string) (*storagev1.StorageClass, error) { // never fails
 		return get[*storagev1.StorageClass](s, keyOf(storageClasses, "", name)), nil
 	})
-	f := &Finding{Key: key, Reason: "ClaimPending", Since: c.CreationTimestamp.Time}
+	f := &Finding{Key: key, Reason: "ClaimPending", Since: lastChange(c)}
 	switch e := s.event(c, anyEvent); {
 	case class == nil && className != "" && c.Spec.VolumeName == "":
 		f.Cause = fmt.Sprintf("its StorageClass %q does not exist", className)
@@ -123,7 +122,11 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 			Remedy:   wherry(key, "backup list %s", key.Name),
 			Critical: true,
 		})
-		f.quote(restoreEvent)
+		if transferFails {
+			f.refine(f.Cause+": "+transfer.Problem, volumeKey(v.Name))
+		} else {
+			f.quote(restoreEvent)
+		}
 	case transferFails:
 		reportFailingTransfer(s, key, v, transfer)
 	case recovering, claims.Arriving(v) != "":
@@ -157,7 +160,7 @@ func reportFailingTransfer(s *search, key api.Key, v *corev1.PersistentVolume, t
 // checkFileSystem reports errors of a volume's file system, until the pods that keep it mounted have ended.
 func checkFileSystem(s *search, key api.Key, c *corev1.PersistentVolumeClaim, node api.Key) {
 	e := s.event(c, "VolumeConditionAbnormal")
-	if !s.recent(e.LastTimestamp.Time, 15*time.Minute) { // the node repeats the Event at least every five minutes
+	if e.Reason == "" {
 		return
 	}
 	var users []string
@@ -179,12 +182,12 @@ func checkFileSystem(s *search, key api.Key, c *corev1.PersistentVolumeClaim, no
 	}
 	s.add(&Finding{
 		Key:      key,
-		Reason:   "ClaimDamaged",
+		Reason:   reasonClaimDamaged,
 		Since:    e.FirstTimestamp.Time,
 		Cause:    cause,
 		Advice:   "Check the node's disk with `dmesg`. The node repairs the volume when all its pods have stopped",
 		Remedy:   strings.Join(steps, "; "),
-		Parent:   s.find(node, aspectDisk),
+		Parent:   unwritableDisk(s, node),
 		Critical: true,
 		sources:  []api.Key{node, keyOf(pods, key.Namespace, "")},
 		brief:    cause,
@@ -219,7 +222,7 @@ func fullClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, usage *w
 	}
 	if c.Spec.Resources.Requests.Storage().Cmp(*size) > 0 {
 		f.Cause += ", and it has not grown yet"
-		f.quote(s.warning(c))
+		f.quote(s.event(c, "VolumeResizeFailed"))
 		f.suggest("Its Events say what it waits for", wherry(key, "describe %s", target(key)))
 	}
 	return f

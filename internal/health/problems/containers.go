@@ -14,65 +14,95 @@ import (
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
-// failingContainer returns the finding about the first container that cannot start or keeps ending, or nil.
-func (t troubledPod) failingContainer() *Finding {
+// failingContainers returns a finding for each reason for which containers cannot start or keep ending.
+func (t troubledPod) failingContainers() []*Finding {
+	var found []*Finding
 	for _, c := range containerStatuses(t.pod) {
-		waiting := ptr.Deref(c.State.Waiting, corev1.ContainerStateWaiting{})
-		switch waiting.Reason {
-		case "ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName", "ImageInspectError":
-			return t.imageMissing(c.Name, waiting.Message)
-		case "CreateContainerConfigError", "CreateContainerError":
-			return t.notCreated(c.Name, waiting.Message)
+		f := t.failingContainer(c)
+		if f == nil || slices.ContainsFunc(found, func(other *Finding) bool { return other.Reason == f.Reason }) {
+			continue
 		}
-		if crashing(t.search, c) {
-			return t.crashLoop(c)
+		if len(found) > 0 {
+			f.Aspect = Aspect(f.Reason)
 		}
+		found = append(found, f)
+	}
+	return found
+}
+
+// failingContainer returns the finding about a container that cannot start or keeps ending, or nil.
+func (t troubledPod) failingContainer(c corev1.ContainerStatus) *Finding {
+	waiting := ptr.Deref(c.State.Waiting, corev1.ContainerStateWaiting{})
+	switch waiting.Reason {
+	case "ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName", "ImageInspectError":
+		return t.imageMissing(c.Name, waiting.Message)
+	case "CreateContainerConfigError", "CreateContainerError":
+		return t.notCreated(c.Name, waiting.Message)
+	}
+	if crashing(t.search, c) {
+		return t.crashLoop(c)
 	}
 	return nil
 }
 
 func (t troubledPod) imageMissing(container, message string) *Finding {
 	const advice = "Check the registry and its login, or correct the name"
-	f := &Finding{Key: t.key, Reason: "ImagePull", Since: t.pod.CreationTimestamp.Time}
+	f := &Finding{Key: t.key, Reason: "ImagePull", Since: t.stuckSince()}
 	image := specOf(t.pod, container).Image
-	cause := messages.PullCause(message)
+	what := "the image " + image
+	t.suggestImage(f, advice, container)
 	for _, v := range t.pod.Spec.Volumes {
 		if v.Image != nil && v.Image.Reference != image && messages.NamesImage(message, v.Image.Reference) {
-			f.Cause = fmt.Sprintf("the image %s of volume %s cannot be pulled: %s", v.Image.Reference, v.Name, cause)
+			image = v.Image.Reference
+			what = "the image " + image + " of volume " + v.Name
 			t.suggestEdit(f, advice)
-			return f
+			break
 		}
 	}
-	f.Cause = fmt.Sprintf("the image %s cannot be pulled: %s", image, cause)
-	t.suggestImage(f, advice, container)
+	f.Cause = what + " cannot be pulled: " + messages.PullCause(message)
+	t.explainPullObstacle(f, image, messages.ParsePullObstacle(message))
 	return f
+}
+
+// explainPullObstacle replaces the remedy of a failed pull if the cause lies with the node.
+func (t troubledPod) explainPullObstacle(f *Finding, image string, obstacle messages.PullObstacle) {
+	node := nodeKey(t.pod.Spec.NodeName)
+	switch obstacle {
+	case messages.RegistryUnreachable:
+		f.Advice = "The node keeps trying. If the registry's name is right, check the node's DNS and network"
+		f.Remedy = shell("ssh %s curl -sSI %s", node.Name, "https://"+registryOf(image)+"/v2/")
+	case messages.NoSpaceForImage:
+		f.Advice = "The node keeps trying. Find out what fills its disk"
+		f.Remedy = shell(listLargeDirectories, node.Name)
+		f.blame(t.search.find(node, aspectDisk))
+	default:
+		return
+	}
+	f.refine(f.Cause, node) // the remedy names the node
+}
+
+// registryOf returns the host from which an image is pulled.
+func registryOf(image string) string {
+	first, _, hasPath := strings.Cut(image, "/")
+	isHost := strings.ContainsAny(first, ".:") || first == "localhost"
+	if !hasPath || !isHost || first == "docker.io" {
+		return "registry-1.docker.io"
+	}
+	return first
 }
 
 func (t troubledPod) notCreated(container, message string) *Finding {
+	if f := t.missingConfig(message); f != nil {
+		return f
+	}
 	f := &Finding{
 		Key:    t.key,
-		Reason: "InvalidConfig",
-		Since:  t.pod.CreationTimestamp.Time,
+		Reason: reasonInvalidConfig,
+		Since:  t.stuckSince(),
 		Cause:  fmt.Sprintf("container %s cannot be created: %s", container, messages.WithoutValues(message)),
 	}
 	t.suggestEdit(f, "Correct the manifest")
-	suggestMissingConfig(f, message)
 	return f
-}
-
-// suggestMissingConfig sets the reason and the remedy if a node's message names a missing ConfigMap or
-// Secret.
-func suggestMissingConfig(f *Finding, message string) {
-	missing, ok := messages.ParseMissingConfig(messages.WithoutValues(message))
-	if !ok {
-		return
-	}
-	command := "create configmap %s --from-literal=KEY=VALUE"
-	if missing.Kind == messages.Secret {
-		command = "create secret generic %s --from-literal=KEY=VALUE"
-	}
-	f.Reason = "MissingConfig"
-	f.suggest("Create it", wherry(f.Key, command, missing.Name))
 }
 
 // crashLoop says why a container keeps ending. It does not quote the termination message, which may be
@@ -89,7 +119,7 @@ func (t troubledPod) crashLoop(c corev1.ContainerStatus) *Finding {
 		Remedy: wherry(t.key, "logs %s -c %s", t.pod.Name, c.Name),
 		Log:    logOf(t.pod, c.Name),
 	}
-	if e := t.search.warning(t.pod); e.Reason == "BackOff" {
+	if e := t.search.event(t.pod, "BackOff"); e.Type == corev1.EventTypeWarning { // a pull's BackOff is Normal
 		f.Since = e.FirstTimestamp.Time
 	}
 	if c.State.Running != nil {

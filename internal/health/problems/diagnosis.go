@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
@@ -21,18 +23,37 @@ type troubledPod struct {
 	workload api.Key
 }
 
-// diagnose returns the pod's finding. nodeDown is the failure of its node, or nil.
-func (t troubledPod) diagnose(nodeDown *Finding) *Finding {
-	if t.pod.Status.Phase == corev1.PodFailed {
-		return t.failed()
+// diagnose returns the pod's findings: at least one, and at most one for each reason. nodeDown is the failure
+// of its node, or nil.
+func (t troubledPod) diagnose(nodeDown *Finding) []*Finding {
+	unavailableClaim, unwritableClaim := t.claimFindings()
+	if f := t.cannotRun(unavailableClaim, nodeDown); f != nil {
+		return []*Finding{f}
 	}
-	unavailableClaim, fullClaim := t.claimFindings()
+	found := t.failingContainers()
+	if len(found) == 0 {
+		found = append(found, t.unready())
+	}
+	for _, f := range found {
+		switch f.Reason { // the other reasons have nothing to do with writing
+		case reasonCrashLoop, reasonNotReady, reasonNotStarting, reasonInvalidConfig:
+			f.blame(unwritableDisk(t.search, nodeKey(t.pod.Spec.NodeName)))
+			f.blame(unwritableClaim)
+		}
+	}
+	return found
+}
+
+// cannotRun returns the finding of a pod whose containers do not matter, or nil.
+func (t troubledPod) cannotRun(unavailableClaim, nodeDown *Finding) *Finding {
 	switch {
+	case t.pod.Status.Phase == corev1.PodFailed:
+		return t.failed()
 	case unavailableClaim != nil:
 		return &Finding{
 			Key:    t.key,
 			Reason: "ClaimUnavailable",
-			Since:  t.unreadySince(),
+			Since:  t.stuckSince(),
 			Cause:  "it needs the claim " + unavailableClaim.Name,
 			Parent: unavailableClaim,
 		}
@@ -46,31 +67,43 @@ func (t troubledPod) diagnose(nodeDown *Finding) *Finding {
 		}
 	case t.pod.Spec.NodeName == "":
 		return t.unscheduled()
+	default:
+		return nil
 	}
-	f := t.failingContainer()
-	if f == nil {
-		f = t.unready()
-	}
-	if disk := t.search.find(nodeKey(t.pod.Spec.NodeName), aspectDisk); disk != nil && disk.Critical {
-		f.blame(disk)
-	}
-	f.blame(fullClaim)
-	return f
 }
 
-func (t troubledPod) unreadySince() time.Time {
+// stuckSince returns when the pod last took a step towards being ready, or ceased to be ready.
+func (t troubledPod) stuckSince() time.Time {
 	since := t.pod.CreationTimestamp.Time
-	if c := podstate.Condition(t.pod, corev1.PodReady); c != nil {
-		return later(since, c.LastTransitionTime.Time)
+	for _, c := range t.pod.Status.Conditions {
+		switch c.Type {
+		case corev1.PodScheduled, corev1.PodReadyToStartContainers, corev1.PodInitialized, corev1.PodReady:
+			since = later(since, c.LastTransitionTime.Time)
+		}
 	}
 	return since
+}
+
+// outdated reports whether the pod's Deployment or StatefulSet has changed, and is to replace the pod.
+func (t troubledPod) outdated() bool {
+	switch w := t.search.snap.Lookup(t.workload).(type) {
+	case *appsv1.Deployment:
+		set := t.search.snap.Lookup(keyOf(replicaSets, t.pod.Namespace, metav1.GetControllerOf(t.pod).Name))
+		return set != nil && set.GetAnnotations()[revisionAnnotation] != w.Annotations[revisionAnnotation]
+	case *appsv1.StatefulSet:
+		rolling := w.Spec.UpdateStrategy.RollingUpdate
+		partitioned := rolling != nil && ptr.Deref(rolling.Partition, 0) > 0
+		return !partitioned && t.pod.Labels[appsv1.StatefulSetRevisionLabel] != w.Status.UpdateRevision
+	default:
+		return false
+	}
 }
 
 func (t troubledPod) failed() *Finding {
 	return &Finding{
 		Key:    t.key,
 		Reason: "PodFailed",
-		Since:  t.unreadySince(),
+		Since:  t.stuckSince(),
 		Cause:  "it has failed, and no controller replaces it: " + cmp.Or(t.pod.Status.Message, describeExit(t.pod)),
 		Advice: "Delete it when you have seen why",
 		Remedy: wherry(t.key, "delete pod/%s", t.pod.Name),
@@ -78,16 +111,21 @@ func (t troubledPod) failed() *Finding {
 	}
 }
 
-// claimFindings returns a claim of the pod that does not work, and a claim that is full. Either may be nil.
-func (t troubledPod) claimFindings() (unavailable, full *Finding) {
+// claimFindings returns a claim that keeps the pod from running, and a claim that is full or damaged. Either may
+// be nil.
+func (t troubledPod) claimFindings() (unavailable, unwritable *Finding) {
 	for _, use := range claims.OfPod(t.pod) {
 		key := claimKey(t.pod.Namespace, use.Claim)
-		unavailable = cmp.Or(unavailable, t.search.failure(key))
+		if f := t.search.failure(key); f != nil && f.Reason == reasonClaimDamaged {
+			unwritable = f
+		} else {
+			unavailable = cmp.Or(unavailable, f)
+		}
 		if space := t.search.find(key, aspectSpace); space != nil && space.Critical {
-			full = space
+			unwritable = cmp.Or(unwritable, space)
 		}
 	}
-	return unavailable, full
+	return unavailable, unwritable
 }
 
 // suggestEdit suggests editing the pod's template.
@@ -118,6 +156,9 @@ func (t troubledPod) suggestChange(f *Finding, advice, command string) {
 	case kind == jobs, kind == pods:
 		advice += ". It cannot be changed, so delete it before you apply its manifest again"
 		command = wherry(t.key, "delete %s", target(t.workload))
+	case kind == statefulSets && t.outdated() && !podstate.Ready(t.pod):
+		advice = "Its StatefulSet has changed since, but waits for this pod. Replace it"
+		command = wherry(t.key, "delete pod/%s", t.pod.Name)
 	case kind == cronJobs:
 		command += " && " + wherry(t.key, "delete job/%s", metav1.GetControllerOf(t.pod).Name)
 	case kind == replicaSets, kind == replicationControllers, kind == statefulSets && !podstate.Ready(t.pod):

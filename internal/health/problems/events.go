@@ -2,6 +2,7 @@ package problems
 
 import (
 	"cmp"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -18,7 +19,7 @@ type eventQuery struct {
 	// namespace is that of the Event. Users of other namespaces can name any UID in their Events.
 	namespace string
 	uid       string
-	// filter is a type, a reason, or anyEvent.
+	// filter is a reason, or anyEvent.
 	filter string
 }
 
@@ -28,7 +29,7 @@ func indexEvents(snap *store.Snapshot) eventIndex {
 	index := eventIndex{}
 	for r := range snap.Scan(events, "", api.Key{}) {
 		fields := r.Index.Fields
-		for _, filter := range []string{anyEvent, fields.Get("type"), fields.Get("reason")} {
+		for _, filter := range []string{anyEvent, fields.Get("reason")} {
 			query := eventQuery{namespace: r.Namespace, uid: fields.Get("involvedObject.uid"), filter: filter}
 			if index[query] == nil || index[query].Revision <= r.Revision {
 				index[query] = r
@@ -38,7 +39,17 @@ func indexEvents(snap *store.Snapshot) eventIndex {
 	return index
 }
 
-// event returns the newest Event about an object, or an empty Event. filter is a type, a reason, or anyEvent.
+// eventLife returns for how long an Event describes the present. Warnings are stored for a week, but their
+// sources repeat them while the trouble lasts, most of them at least every ten minutes.
+func eventLife(reason string) time.Duration {
+	if reason == "CertificateFailed" || reason == "RestoreFailed" { // the next attempt may come a day later
+		return 25 * time.Hour
+	}
+	return 15 * time.Minute
+}
+
+// event returns the newest Event about an object if it still describes the present, and otherwise an empty
+// Event. filter is a reason, or anyEvent.
 func (s *search) event(obj metav1.Object, filter string) *corev1.Event {
 	query := eventQuery{
 		namespace: cmp.Or(obj.GetNamespace(), metav1.NamespaceDefault),
@@ -49,10 +60,18 @@ func (s *search) event(obj metav1.Object, filter string) *corev1.Event {
 	if r == nil {
 		return &corev1.Event{}
 	}
-	return cmp.Or(get[*corev1.Event](s, r.Key), &corev1.Event{})
+	e := get[*corev1.Event](s, r.Key)
+	if e == nil || !s.recent(lastSeen(e), eventLife(e.Reason)) {
+		return &corev1.Event{}
+	}
+	return e
 }
 
-// warning returns the newest Warning about an object, or an empty Event.
-func (s *search) warning(obj metav1.Object) *corev1.Event {
-	return s.event(obj, corev1.EventTypeWarning)
+// lastSeen returns when an Event last occurred, whichever of the two APIs of Events has written it.
+func lastSeen(e *corev1.Event) time.Time {
+	last := later(e.LastTimestamp.Time, e.EventTime.Time)
+	if e.Series != nil {
+		return later(last, e.Series.LastObservedTime.Time)
+	}
+	return last
 }

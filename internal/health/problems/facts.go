@@ -28,6 +28,8 @@ type Member struct {
 	Unwritable, Slow string
 	// AuthenticationInvalid means that it cannot load its authentication-config.
 	AuthenticationInvalid bool
+	// IssuerFailure says why it cannot fetch the keys of an OpenID provider.
+	IssuerFailure string
 	// Skew is how far its clock is ahead of the observer's.
 	Skew time.Duration
 	// Since is when the observer first saw the member in this state.

@@ -44,6 +44,10 @@ type Finding struct {
 	brief   string
 	// detail is the finding of the pod from which a workload has taken its cause.
 	detail *Finding
+	// outdated means that the pod is of an earlier revision than its workload.
+	outdated bool
+	// awaited is the Service for which the pod waits, if any.
+	awaited api.Key
 	// refusal is why admission refuses a workload's pods.
 	refusal messages.Refusal
 }
@@ -55,11 +59,12 @@ const (
 	// aspectWorking is whether the object works at all. It is the default.
 	aspectWorking Aspect = ""
 
-	// Of machines.
+	// Of machines. Ingresses have a config too.
 	aspectClock     Aspect = "clock"
 	aspectConfig    Aspect = "config"
 	aspectCordon    Aspect = "cordon"
 	aspectDisk      Aspect = "disk"
+	aspectIssuer    Aspect = "issuer"
 	aspectMemory    Aspect = "memory"
 	aspectNetwork   Aspect = "network"
 	aspectProcesses Aspect = "processes"
@@ -70,7 +75,7 @@ const (
 	aspectNodes   Aspect = "nodes"
 	aspectUpgrade Aspect = "upgrade"
 
-	// Of claims. The cluster's state has backups too.
+	// Of claims. The cluster's state has backups too, and nodes have space for claims.
 	aspectBackup    Aspect = "backup"
 	aspectDrill     Aspect = "drill"
 	aspectRetention Aspect = "retention"
@@ -79,8 +84,10 @@ const (
 	// Of other objects.
 	aspectAddress     Aspect = "address"
 	aspectCertificate Aspect = "certificate"
+	aspectCreation    Aspect = "creation"
 	aspectDeletion    Aspect = "deletion"
 	aspectResult      Aspect = "result"
+	aspectRollback    Aspect = "rollback"
 	aspectSchedule    Aspect = "schedule"
 )
 
@@ -90,10 +97,13 @@ const ReasonScaledToZero = "ScaledToZero"
 
 // The reasons by which one rule recognizes the findings of another.
 const (
-	reasonAPIDown     = "APIDown"
-	reasonCrashLoop   = "CrashLoop"
-	reasonNotReady    = "NotReady"
-	reasonPodsRefused = "PodsRefused"
+	reasonAPIDown       = "APIDown"
+	reasonClaimDamaged  = "ClaimDamaged"
+	reasonCrashLoop     = "CrashLoop"
+	reasonInvalidConfig = "InvalidConfig"
+	reasonNotStarting   = "NotStarting"
+	reasonNotReady      = "NotReady"
+	reasonPodsRefused   = "PodsRefused"
 )
 
 // Root returns the root cause.

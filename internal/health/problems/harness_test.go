@@ -67,9 +67,10 @@ func readYAML[T any](name string) T {
 }
 
 var (
-	healthy   = sync.OnceValue(func() patch { return readYAML[patch]("healthy.yaml") })
-	cases     = sync.OnceValue(func() map[string]patch { return readYAML[map[string]patch]("cases.yaml") })
-	kindTable = sync.OnceValue(kinds.Table)
+	healthy     = sync.OnceValue(func() patch { return readYAML[patch]("healthy.yaml") })
+	cases       = sync.OnceValue(func() map[string]patch { return readYAML[map[string]patch]("cases.yaml") })
+	kindTable   = sync.OnceValue(kinds.Table)
+	kindCatalog = sync.OnceValue(func() api.Catalog { return catalog.New(kindTable()) })
 )
 
 // merged returns the result of a merge patch. It changes neither argument.
@@ -100,7 +101,7 @@ func broken(t *testing.T, patches ...patch) *Report {
 	for name, fields := range cluster {
 		changes = append(changes, changesOf(name, fields)...)
 	}
-	st := store.NewLocal(api.NewCodec(catalog.New(kindTable()), 1<<20))
+	st := store.NewLocal(api.NewCodec(kindCatalog(), 1<<20))
 	must(st.Commit(t.Context(), store.Command{Changes: changes}))
 	snap := must(st.Snapshot(t.Context(), store.At{}))
 	return Find(snap, decodeAs[Facts](cluster["facts"]), noon)

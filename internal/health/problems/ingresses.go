@@ -2,6 +2,8 @@ package problems
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -32,63 +34,108 @@ func checkIngresses(s *search) {
 	if err != nil {
 		return
 	}
-	mistakes := firstMistakes(compiled.Problems)
+	mistakes := mistakesByIngress(compiled.Problems)
 	enabled := settings.Read(s.snap).Ingress.Enabled
 	for key, ing := range each[*networkingv1.Ingress](s, view.Ingresses, "") {
 		ours := enabled && ingresses.Ours(ing, classes)
-		mistake := mistakes[ing.UID]
-		if !ours {
-			warnings := ingresses.Warnings(ing, classes, enabled)
-			mistake = ingresses.Problem{Message: strings.Join(warnings, "; "), Outage: true}
+		list := mistakes[ing.UID]
+		if warnings := ingresses.Warnings(ing, classes, enabled); !ours && len(warnings) > 0 {
+			list = []ingresses.Problem{{Message: strings.Join(warnings, "; "), Outage: true}}
 		}
-		checkIngress(s, key, ing, ours, mistake)
+		if len(list) > 0 {
+			s.add(invalidIngress(s, key, ing, list))
+		}
+		checkBackends(s, key, ing)
+		checkIngressAddress(s, key, ing, ours)
 	}
 	checkCertificates(s, compiled.Config)
 }
 
-// firstMistakes returns the first problem of each Ingress. An annotation that Wherry ignores is no mistake.
-func firstMistakes(all []ingresses.Problem) map[types.UID]ingresses.Problem {
-	first := map[types.UID]ingresses.Problem{}
+// mistakesByIngress groups problems by their Ingress. An annotation that Wherry ignores is no mistake, and a
+// canary without pods has the finding of its Service.
+func mistakesByIngress(all []ingresses.Problem) map[types.UID][]ingresses.Problem {
+	mistakes := map[types.UID][]ingresses.Problem{}
 	for _, p := range all {
-		if _, seen := first[p.Ingress.UID]; !seen && p.Reason != ingresses.ReasonUnsupported {
-			first[p.Ingress.UID] = p
+		if p.Reason != ingresses.ReasonUnsupported && p.Reason != ingresses.ReasonCanaryDown {
+			mistakes[p.Ingress.UID] = append(mistakes[p.Ingress.UID], p)
 		}
 	}
-	return first
+	return mistakes
 }
 
-// checkIngress reports the worst trouble of an Ingress. ours means that ingressd serves it. mistake
-// may be empty.
-func checkIngress(s *search, key api.Key, ing *networkingv1.Ingress, ours bool, mistake ingresses.Problem) {
-	var backendDown *Finding
+// invalidIngress returns the finding of an Ingress that is not served as written. mistakes must not be empty.
+func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes []ingresses.Problem) *Finding {
+	f := &Finding{
+		Key:    key,
+		Aspect: aspectConfig,
+		Reason: "InvalidIngress",
+		Advice: "Create what is missing, or correct it",
+		Remedy: wherry(key, "edit ingress/%s", ing.Name),
+		Quiet:  s.recent(lastChange(ing), moment),
+	}
+	var causes []string
+	for _, m := range mistakes {
+		causes = append(causes, m.Message)
+		f.Critical = f.Critical || m.Outage
+		switch m.Reason {
+		case ingresses.ReasonHost:
+			f.Critical = true
+			f.Advice = "Unless the host's owner shares it, choose another"
+		case ingresses.ReasonCanaryAlone:
+			f.Advice = "To promote it, give it the tls and the protections that the main Ingress had. Then"
+			f.Remedy = promoteCanary(key, ing)
+		case ingresses.ReasonCanaryPromoted:
+			f.suggest("To finish its promotion", wherry(key, "delete ingress/%s", ing.Name))
+		}
+	}
+	f.Cause = strings.Join(causes, ". Also, ")
+	return f
+}
+
+// promoteCanary returns the command that removes the annotations that make an Ingress a canary.
+func promoteCanary(key api.Key, ing *networkingv1.Ingress) string {
+	command := wherry(key, "annotate ingress/%s", ing.Name)
+	for _, annotation := range slices.Sorted(maps.Keys(ing.Annotations)) {
+		prefix, name, _ := strings.Cut(annotation, "/")
+		isRead := prefix == "nginx.ingress.kubernetes.io" || prefix == "wherry.dev"
+		if isRead && strings.HasPrefix(name, "canary") {
+			command += " " + shellQuote(annotation+"-")
+		}
+	}
+	return command
+}
+
+// checkBackends reports an Ingress with a Service that does not answer.
+func checkBackends(s *search, key api.Key, ing *networkingv1.Ingress) {
+	var down *Finding
 	for _, name := range backendServices(ing) {
 		failure := s.failure(serviceKey(ing.Namespace, name))
 		markNeeded(failure)
-		backendDown = cmp.Or(backendDown, failure)
+		down = cmp.Or(down, failure)
 	}
-	proxyDown := s.find(proxyKey, aspectWorking, aspectAddress)
-	created := ing.CreationTimestamp.Time
-	f := &Finding{Key: key, Since: created, Quiet: s.recent(created, moment)}
-	switch {
-	case backendDown != nil:
-		f.Reason = "NoEndpoints"
-		f.Since = backendDown.Since
-		f.Cause = "its Service " + backendDown.Name + " does not answer"
-		f.Critical = true
-		f.blame(backendDown)
-	case mistake.Message != "":
-		f.Reason = "InvalidIngress"
-		f.Cause = mistake.Message
-		f.Critical = mistake.Outage
-		f.suggest("Create what is missing, or correct it", wherry(key, "edit ingress/%s", ing.Name))
+	if down == nil {
+		return
+	}
+	s.add(&Finding{
+		Key:      key,
+		Reason:   "NoEndpoints",
+		Since:    down.Since,
+		Cause:    "its Service " + down.Name + " does not answer",
+		Parent:   down,
+		Critical: true,
+	})
+}
+
+// checkIngressAddress reports an Ingress that clients cannot reach. ours means that ingressd serves it.
+func checkIngressAddress(s *search, key api.Key, ing *networkingv1.Ingress, ours bool) {
+	f := &Finding{Key: key, Aspect: aspectAddress, Reason: "NoAddress", Quiet: s.recent(lastChange(ing), moment)}
+	switch proxyDown := s.find(proxyKey, aspectWorking, aspectAddress); {
 	case ours && proxyDown != nil:
-		f.Reason = "NoAddress"
 		f.Since = proxyDown.Since
 		f.Cause = "the cluster's ingress proxy cannot be reached"
 		f.Critical = true
 		f.blame(proxyDown)
-	case len(ing.Status.LoadBalancer.Ingress) == 0:
-		f.Reason = "NoAddress"
+	case len(ing.Status.LoadBalancer.Ingress) == 0 && s.find(key, aspectConfig) == nil:
 		f.Cause = "its controller has given it no address"
 		f.suggest("Check that the controller of its class runs", wherry(key, "describe ingress/%s", ing.Name))
 	default:

@@ -15,7 +15,7 @@ import (
 func checkJobs(s *search) {
 	lastEnded := map[api.Key]*batchv1.Job{} // by CronJob
 	for key, j := range each[*batchv1.Job](s, jobs, "") {
-		switch owner := workloadOf(s, key, j); {
+		switch owner := workloadOf(s.snap, key, j); {
 		case outcome(j) == nil:
 			checkReplicas(s, replicated{owner, j, &j.Spec.Template, 1, j.Status.Active})
 		case owner == key:

@@ -3,7 +3,6 @@ package problems
 import (
 	"fmt"
 	"strings"
-	"time"
 )
 
 const restartControld = "ssh %s sudo systemctl restart controld"
@@ -47,51 +46,78 @@ func noLeader(members []Member) *Finding {
 	return f
 }
 
-// checkMembers reports the worst trouble of each member.
+// checkMembers reports the troubles of each member.
 func checkMembers(s *search) {
+	issuers := firstOfGroup[Aspect]{} // usually all members have the same providers
 	for _, m := range s.Members {
-		f := &Finding{Key: memberKey(m.Name), Since: m.Since}
-		switch {
-		case !m.Answers:
-			f.Reason = "MemberLost"
-			f.Cause = "it does not answer at " + m.Address + "; the cluster stops if half of its members are lost"
-			f.Advice = "If it is lost for good, run `wherry cluster members remove " + m.Name + "`. " +
-				"Otherwise switch it on, or start its daemon"
-			f.Remedy = shell(restartControld, m.Name)
-			f.blame(s.failure(nodeKey(m.Name)))
-		case m.Unwritable != "":
-			f.Aspect = aspectDisk
-			f.Reason = "MemberDiskFull"
-			f.Cause = m.Unwritable
-			f.Advice = "Find out what fills the disk"
-			f.Remedy = shell(listLargeDirectories, m.Name)
-			f.Critical = true
-			f.blame(s.find(nodeKey(m.Name), aspectDisk))
-		case m.AuthenticationInvalid:
-			f.Aspect = aspectConfig
-			f.Reason = "MemberConfigInvalid"
-			f.Cause = "its authentication-config is invalid, so it would not start again"
-			f.Advice = "Correct the file; the log names the mistake"
-			f.Remedy = shell("ssh %s sudo journalctl -u controld -g authentication-config", m.Name)
-		case m.Slow != "":
-			f.Aspect = aspectDisk
-			f.Reason = "MemberDiskSlow"
-			f.Cause = m.Slow
-			f.Advice = "Stop what keeps the disk busy, use an SSD, or look for disk errors"
-			f.Remedy = shell("ssh %s sudo dmesg --level=err,warn", m.Name)
-		default:
+		if !m.Answers {
+			s.add(lostMember(s, m))
 			continue
 		}
-		s.add(f)
+		checkMemberDisk(s, m)
+		if m.AuthenticationInvalid {
+			s.add(&Finding{
+				Key:    memberKey(m.Name),
+				Aspect: aspectConfig,
+				Reason: "MemberConfigInvalid",
+				Since:  m.Since,
+				Cause:  "its authentication-config is invalid, so it would not start again",
+				Advice: "Correct the file; the log names the mistake",
+				Remedy: shell("ssh %s sudo journalctl -u controld -g authentication-config", m.Name),
+			})
+		}
+		if m.IssuerFailure != "" {
+			issuers.add(aspectIssuer, s.add(&Finding{
+				Key:    memberKey(m.Name),
+				Aspect: aspectIssuer,
+				Reason: "IssuerUnreachable",
+				Since:  m.Since,
+				Cause:  "it cannot fetch the keys of an OpenID provider, so logins may fail: " + m.IssuerFailure,
+				Advice: "Start the provider, or correct the authentication-config. The member keeps trying",
+				Remedy: shell("ssh %s sudo journalctl -u controld -g OpenID", m.Name),
+			}))
+		}
 	}
+}
+
+func lostMember(s *search, m Member) *Finding {
+	return &Finding{
+		Key:    memberKey(m.Name),
+		Reason: "MemberLost",
+		Since:  m.Since,
+		Cause:  "it does not answer at " + m.Address + "; the cluster stops if half of its members are lost",
+		Advice: "If it is lost for good, run `wherry cluster members remove " + m.Name + "`. " +
+			"Otherwise switch it on, or start its daemon",
+		Remedy: shell(restartControld, m.Name),
+		Parent: s.failure(nodeKey(m.Name)),
+	}
+}
+
+func checkMemberDisk(s *search, m Member) {
+	f := &Finding{Key: memberKey(m.Name), Aspect: aspectDisk, Since: m.Since}
+	switch {
+	case m.Unwritable != "":
+		f.Reason = "MemberDiskFull"
+		f.Cause = m.Unwritable
+		f.Advice = "Find out what fills the disk"
+		f.Remedy = shell(listLargeDirectories, m.Name)
+		f.Critical = true
+		f.blame(s.find(nodeKey(m.Name), aspectDisk))
+	case m.Slow != "":
+		f.Reason = "MemberDiskSlow"
+		f.Cause = m.Slow
+		f.Advice = "Stop what keeps the disk busy, use an SSD, or look for disk errors"
+		f.Remedy = shell("ssh %s sudo dmesg --level=err,warn", m.Name)
+	default:
+		return
+	}
+	s.add(f)
 }
 
 // checkMemberCount reports a control plane of two members, which is less available than a single member.
 func checkMemberCount(s *search) {
 	var voters, answering int
-	var since time.Time
 	for _, m := range s.Members {
-		since = later(since, m.Since)
 		if m.Voter {
 			voters++
 		}
@@ -106,7 +132,6 @@ func checkMemberCount(s *search) {
 		Key:     clusterKey,
 		Aspect:  aspectMembers,
 		Reason:  "TwoMembers",
-		Since:   since,
 		Cause:   "it has two members, and stops if either fails",
 		Advice:  "Join a third member",
 		Remedy:  "wherry cluster token create --role control --print-join-command",

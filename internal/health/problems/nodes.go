@@ -2,14 +2,11 @@ package problems
 
 import (
 	"slices"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/placement"
 )
 
@@ -32,7 +29,6 @@ func checkNodes(s *search) {
 			s.add(downNode(s, n))
 		default:
 			checkNodeConditions(s, n)
-			checkVolumeDir(s, n)
 		}
 	}
 }
@@ -112,6 +108,19 @@ func conditionFinding(node string, c corev1.NodeCondition) *Finding {
 		f.Cause = "its disk is nearly full, so it gets no new pods: " + c.Message
 		f.Advice = "Find out what fills it"
 		f.Remedy = shell(listLargeDirectories, node)
+	case c.Type == assignment.VolumeDirProblem && c.Reason == assignment.VolumeDirMissing:
+		f.Aspect = aspectVolumes
+		f.Reason = c.Reason
+		f.Cause = "the disk with the data of its claims is not mounted"
+		f.Advice = "Mount it"
+		f.Remedy = shell("ssh %s sudo mount -a", node)
+		f.Critical = true
+	case c.Type == assignment.VolumeDirProblem && c.Reason == assignment.VolumeDirFull:
+		f.Aspect = aspectSpace
+		f.Reason = c.Reason
+		f.Cause = "its claims cannot grow, and it gets no new claims: " + c.Message
+		f.Advice = "Remove other files from that disk, or move or delete one of these claims"
+		f.Remedy = "wherry volume list -A"
 	case c.Type == corev1.NodeMemoryPressure:
 		f.Aspect = aspectMemory
 		f.Cause = "it is short of memory, and may evict pods: " + c.Message
@@ -124,6 +133,7 @@ func conditionFinding(node string, c corev1.NodeCondition) *Finding {
 		f.Remedy = shell("ssh %s systemd-cgtop -t -n 1", node)
 	case c.Type == corev1.NodeNetworkUnavailable, c.Reason == "AssignmentStale":
 		f.Aspect = aspectNetwork
+		f.Reason = "NodeNotReady"
 		f.Cause = "it cannot apply changes: " + c.Message
 		f.Advice = "Read its log"
 		f.Remedy = shell(readNodedLog, node)
@@ -134,23 +144,10 @@ func conditionFinding(node string, c corev1.NodeCondition) *Finding {
 	return f
 }
 
-// checkVolumeDir reports a node that has no room for volumes because their disk is not mounted.
-func checkVolumeDir(s *search, n *corev1.Node) {
-	if n.Annotations[claims.LocalCapacity] != "0" {
-		return
+// unwritableDisk returns the finding of a node that cannot write to its disk, or nil.
+func unwritableDisk(s *search, node api.Key) *Finding {
+	if f := s.find(node, aspectDisk); f != nil && f.Critical {
+		return f
 	}
-	e := s.warning(&metav1.ObjectMeta{UID: types.UID(n.Name)}) // a node's Events have its name as the UID
-	if e.Reason != "VolumeDirMissing" || !s.recent(e.LastTimestamp.Time, time.Hour) {
-		return
-	}
-	s.add(&Finding{
-		Key:      nodeKey(n.Name),
-		Aspect:   aspectVolumes,
-		Reason:   e.Reason,
-		Since:    e.FirstTimestamp.Time,
-		Cause:    "the disk with the data of its claims is not mounted",
-		Advice:   "Mount it",
-		Remedy:   shell("ssh %s sudo mount -a", n.Name),
-		Critical: true,
-	})
+	return nil
 }

@@ -1,20 +1,17 @@
 package problems
 
 import (
-	"cmp"
-	"fmt"
-	"slices"
-
 	"google.golang.org/protobuf/encoding/protowire"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/store"
 )
 
-// checkPods counts the pods, and reports those in trouble. Each of their workloads gets one finding, which is
-// that of its worst pod.
+// checkPods counts the pods, and reports those in trouble. Each of their workloads gets a finding for
+// each reason.
 func checkPods(s *search) {
 	scan := podScan{
 		search:  s,
@@ -26,8 +23,9 @@ func checkPods(s *search) {
 	}
 	for _, workload := range scan.workloads {
 		if workload.Resource != pods {
-			f := summarizePods(s, workload, scan.failing[workload])
-			f.Critical = !scan.serves(workload)
+			for _, f := range summarizePods(s, workload, scan.failing[workload]) {
+				f.Critical = !scan.serves(workload)
+			}
 		}
 	}
 }
@@ -70,12 +68,14 @@ func (c *podScan) visit(r *api.Record) {
 	if p == nil {
 		return
 	}
-	troubled := troubledPod{search: s, key: r.Key, pod: p, workload: workloadOf(s, r.Key, p)}
+	troubled := troubledPod{search: s, key: r.Key, pod: p, workload: workloadOf(s.snap, r.Key, p)}
 	if c.failing[troubled.workload] == nil {
 		c.workloads = append(c.workloads, troubled.workload)
 	}
-	f := s.add(troubled.diagnose(nodeDown))
-	c.failing[troubled.workload] = append(c.failing[troubled.workload], f)
+	for _, f := range troubled.diagnose(nodeDown) {
+		f.outdated = troubled.outdated()
+		c.failing[troubled.workload] = append(c.failing[troubled.workload], s.add(f))
+	}
 }
 
 // serves reports whether a workload has a ready pod, or needs none.
@@ -115,8 +115,19 @@ func statusOf(encoded []byte) *corev1.Pod {
 	return p
 }
 
+// Workload returns the object that gets the findings of a ReplicaSet or a Job. For other kinds it returns key.
+func Workload(snap *store.Snapshot, key api.Key) api.Key {
+	if key.Resource != replicaSets && key.Resource != jobs {
+		return key
+	}
+	if obj := snap.Lookup(key); obj != nil {
+		return workloadOf(snap, key, obj)
+	}
+	return key
+}
+
 // workloadOf returns the topmost built-in controller of an object, or the object itself.
-func workloadOf(s *search, key api.Key, obj api.Object) api.Key {
+func workloadOf(snap *store.Snapshot, key api.Key, obj api.Object) api.Key {
 	const maxDepth = 2 // as in Pod, ReplicaSet, Deployment
 	for range maxDepth {
 		ref := metav1.GetControllerOfNoCopy(obj)
@@ -124,7 +135,7 @@ func workloadOf(s *search, key api.Key, obj api.Object) api.Key {
 			break
 		}
 		ownerKey := keyOf(podstate.WorkloadResource(ref.Kind), key.Namespace, ref.Name)
-		owner := s.snap.Lookup(ownerKey)
+		owner := snap.Lookup(ownerKey)
 		if owner == nil || owner.GetUID() != ref.UID {
 			break
 		}
@@ -132,50 +143,4 @@ func workloadOf(s *search, key api.Key, obj api.Object) api.Key {
 		obj = owner
 	}
 	return key
-}
-
-// summarizePods adds the finding of a workload with pods in trouble. If a pod has a cause of its own, the
-// workload takes that cause and becomes the problem. Otherwise the workload is a consequence of a pod.
-func summarizePods(s *search, workload api.Key, failing []*Finding) *Finding {
-	worst := slices.MinFunc(failing, func(a, b *Finding) int {
-		return cmp.Or(cmp.Compare(podRank(a), podRank(b)), a.Since.Compare(b.Since))
-	})
-	summary := fmt.Sprintf("%d of its pods do not work", len(failing))
-	if len(failing) == 1 {
-		summary = "one of its pods does not work"
-	}
-	f := s.add(&Finding{Key: workload, Reason: "PodsUnavailable", Since: worst.Since, Cause: summary})
-	if worst.Parent != nil {
-		f.blame(worst)
-		return f
-	}
-	f.Reason = worst.Reason
-	f.Cause = "pod " + worst.Name + ": " + worst.Cause
-	f.suggest(worst.Advice, worst.Remedy)
-	f.Log = worst.Log
-	f.Quiet = worst.Quiet
-	f.sources = append(slices.Clone(worst.sources), worst.Key)
-	f.brief = summary
-	f.detail = worst
-	for _, pod := range failing {
-		pod.blame(f)
-	}
-	return f
-}
-
-// podRank is lower for a pod whose finding says more about its workload.
-func podRank(f *Finding) int {
-	const (
-		ownCause = iota
-		consequence
-		quiet
-	)
-	switch {
-	case f.Parent == nil && !f.Quiet:
-		return ownCause
-	case !f.Root().Quiet:
-		return consequence
-	default:
-		return quiet
-	}
 }

@@ -4,13 +4,18 @@
 // Each object in trouble gets a Finding, which points to the finding that causes it. A finding without such a
 // parent is a problem. The findings come from the rules, each of which is in the file named for its subject.
 //
+// A problem comes from the present state. An Event serves only where no object has the fact, and only while
+// its source keeps repeating it: see eventLife.
+//
 // To test a rule, add its fault to testdata/cases.yaml, and its rarer branches to testdata/edges.yaml. Then run
-// the tests with WHERRY_UPDATE=1, and read what has changed in the golden files.
+// the tests with WHERRY_UPDATE=1, and read what has changed in the golden files. A new reason also needs a
+// scenario in ../scenarios_test.go, which runs its remedy.
 package problems
 
 import (
 	"time"
 
+	"github.com/wherry-project/wherry/internal/api/ingresses/view"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -27,13 +32,28 @@ var rules = []func(*search){
 	checkWorkloads,
 	checkJobs,
 	groupByQuota,
+	checkAutoscalers,
 	checkServices,
+	blameAwaitedServices,
 	checkIngresses,
 	checkWebhooks,
 	checkAPIServices,
+	checkMigrations,
 	checkDeletions,
 	checkBackups,
 	checkReceivers,
+}
+
+// Examines reports whether a rule looks at the objects of a resource. A stuck deletion is noticed for all.
+func Examines(resource string) bool {
+	switch resource {
+	case Members, nodes, pods, volumeClaims, services, view.Ingresses, autoscalers, migrations,
+		deployments, replicaSets, replicationControllers, statefulSets, daemonSets, jobs, cronJobs,
+		apiServices, mutatingWebhooks, validatingWebhooks:
+		return true
+	default:
+		return false
+	}
 }
 
 // Find returns the findings in a snapshot.

@@ -1,83 +1,122 @@
 package problems
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // unready says why a pod is not ready although it has a working node and no container that fails.
 func (t troubledPod) unready() *Finding {
 	f := &Finding{
 		Key:    t.key,
-		Reason: "NotStarting",
-		Since:  t.unreadySince(),
+		Reason: reasonNotStarting,
+		Since:  t.stuckSince(),
 		Advice: "See what it waits for",
 		Remedy: wherry(t.key, "describe pod/%s", t.pod.Name),
 	}
-	warning := t.currentWarning()
 	running := t.pod.Status.Phase == corev1.PodRunning
 	isJob := t.workload.Resource == jobs || t.workload.Resource == cronJobs
 	// After a reboot a pod stays Running, also while its volumes or its network cannot be set up.
-	setupFails := warning.Reason == "FailedMount" || warning.Reason == "FailedCreatePodSandBox"
+	setUp := t.unmet(corev1.PodReadyToStartContainers)
 	var grace time.Duration
 	switch c := runningButUnready(t.pod); {
+	case setUp.Message != "":
+		f.Cause = "it does not start: " + messages.WithoutValues(setUp.Message)
+		f = cmp.Or(t.missingConfig(setUp.Message), f)
+		grace = moment
+	case t.unmet(corev1.PodInitialized).Reason == podspec.WaitingForServices:
+		t.explainWait(f)
+		grace = moment
 	case c != nil && running:
-		t.explainProbe(f, c.Name, warning)
+		f.Since = later(f.Since, c.State.Running.StartedAt.Time)
+		t.explainProbe(f, c.Name)
 		grace = patience + startupAllowance(t.pod, c)
 	case c != nil:
 		f.Cause = "its init container " + c.Name + " has not finished"
 		f.Remedy = wherry(t.key, "logs %s -c %s", t.pod.Name, c.Name)
 		f.Log = logOf(t.pod, c.Name)
 		grace = 5 * patience
-	case running && !setupFails && !isJob:
+	case running && !isJob:
 		f.Reason = reasonNotReady
 		f.Cause = "it is not ready"
 		grace = patience
-	case t.explainsStart(warning):
-		f.Cause = "it does not start"
-		f.quote(warning)
-		suggestMissingConfig(f, warning.Message)
-		grace = moment
 	default:
-		f.Cause = "it is still starting; perhaps its image is large"
+		f.Cause = "it is still starting"
+		if e := t.search.event(t.pod, anyEvent); e.Reason == "Pulling" {
+			f.quote(e)
+		}
 		grace = 10 * patience
 	}
-	f.Quiet = t.search.recent(f.Since, grace)
+	f.Quiet = f.Quiet || t.search.recent(f.Since, grace)
 	return f
 }
 
-// currentWarning returns the pod's newest Warning, or an empty Event if that is about an earlier trouble.
-func (t troubledPod) currentWarning() *corev1.Event {
-	e := t.search.warning(t.pod)
-	outdated := e.LastTimestamp.Time.Before(t.unreadySince().Add(-time.Minute))
-	if outdated || e.Reason == "FailedScheduling" || e.Reason == "NodeNotReady" {
-		return &corev1.Event{}
+// unmet returns a condition of the pod if it is false, and otherwise an empty condition.
+func (t troubledPod) unmet(kind corev1.PodConditionType) corev1.PodCondition {
+	if c := podstate.Condition(t.pod, kind); c != nil && c.Status == corev1.ConditionFalse {
+		return *c
 	}
-	return e
+	return corev1.PodCondition{}
 }
 
-// explainsStart reports whether a Warning says why the pod does not start, and may be quoted.
-func (t troubledPod) explainsStart(warning *corev1.Event) bool {
-	switch warning.Reason {
-	case "Unhealthy", "FailedPostStartHook", "FailedPreStopHook": // these may have the output of a program
-		return false
+// explainWait names a Service of the annotation start-after that has no ready endpoint.
+func (t troubledPod) explainWait(f *Finding) {
+	for _, name := range podspec.StartsAfter(t.pod) {
+		key := serviceKey(name.Namespace, name.Name)
+		svc := get[*corev1.Service](t.search, key)
+		if svc != nil && hasEndpoints(t.search, svc) {
+			continue
+		}
+		f.Reason = "WaitingForService"
+		f.Cause = "it waits for the Service " + name.String()
+		f.awaited = key
+		if svc == nil {
+			f.refine(f.Cause+", which does not exist", key)
+		}
+		const advice = "Start what belongs behind that Service, or take it out of " + podspec.StartAfter
+		if t.workload.Resource == pods {
+			f.suggest(advice, wherry(t.key, "annotate pod/%s %s", t.pod.Name, podspec.StartAfter+"-"))
+		} else {
+			t.suggestEdit(f, advice)
+		}
+		return
 	}
-	isNewest := warning.Reason == t.search.event(t.pod, anyEvent).Reason
-	return warning.Message != "" && isNewest
+	f.Cause = "it is about to start, now that its Services are ready"
+	f.Quiet = true
 }
 
-func (t troubledPod) explainProbe(f *Finding, container string, warning *corev1.Event) {
+// blameAwaitedServices makes the pods that wait for a Service, or their workloads, consequences of that Service.
+func blameAwaitedServices(s *search) {
+	for _, f := range s.Findings {
+		if f.awaited == (api.Key{}) {
+			continue
+		}
+		down := s.failure(f.awaited)
+		markNeeded(down)
+		if root := f.Root(); root == f || root.detail == f {
+			root.blame(down)
+		}
+	}
+}
+
+func (t troubledPod) explainProbe(f *Finding, container string) {
 	f.Reason = reasonNotReady
 	f.Cause = "container " + container + " runs, but its probe fails"
 	f.Advice = "Compare the probe's port and path with the program's log"
 	f.Remedy = wherry(t.key, "logs %s -c %s", t.pod.Name, container)
 	f.Log = logOf(t.pod, container)
 	// The output of a program stays out of alerts, like its log.
-	if warning.Reason == "Unhealthy" && !hasExecProbe(t.pod) {
-		f.quote(warning)
+	if e := t.search.event(t.pod, "Unhealthy"); !lastSeen(e).Before(f.Since) && !hasExecProbe(t.pod) {
+		f.quote(e)
 	}
 }
 

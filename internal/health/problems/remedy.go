@@ -59,6 +59,8 @@ var shortNames = map[string]string{
 	cronJobs:               "cronjob",
 	replicaSets:            "replicaset",
 	replicationControllers: "rc",
+	autoscalers:            "hpa",
+	migrations:             "storageversionmigration",
 	view.Ingresses:         "ingress",
 }
 

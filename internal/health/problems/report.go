@@ -13,8 +13,11 @@ type Report struct {
 	Findings     []*Finding
 	Certificates []*wherryv1.ServedCertificate
 	// Counts has the numbers of nodes, pods and claims, by keys without a name.
-	Counts     map[api.Key]*wherryv1.Count
-	LastBackup time.Time
+	Counts map[api.Key]*wherryv1.Count
+	// LastBackup is the oldest among the last backups of the state and of the claims, or zero if the state has
+	// none. It leaves out the ClaimsWithoutBackup.
+	LastBackup          time.Time
+	ClaimsWithoutBackup int32
 	// of has the findings by object.
 	of map[api.Key][]*Finding
 }

@@ -23,7 +23,7 @@ const maxCandidates = 100
 // unscheduled says why a pod has no node.
 func (t troubledPod) unscheduled() *Finding {
 	s := t.search
-	f := &Finding{Key: t.key, Reason: "Unschedulable", Since: t.pod.CreationTimestamp.Time}
+	f := &Finding{Key: t.key, Reason: "Unschedulable", Since: t.stuckSince()}
 	condition := podstate.Condition(t.pod, corev1.PodScheduled)
 	if condition == nil || condition.Reason != corev1.PodReasonUnschedulable {
 		f.Cause = fmt.Sprintf("the scheduler %q has not placed it", t.pod.Spec.SchedulerName)
@@ -141,8 +141,10 @@ func allowedNodes(s *search, rules []placement.Rules) []*corev1.Node {
 // problem only once a pod waits for the node, so its finding is added here.
 func reportClosedNode(s *search, n *corev1.Node, since time.Time) *Finding {
 	key := nodeKey(n.Name)
-	cause := s.find(key, aspectWorking, aspectDisk, aspectMemory, aspectProcesses, aspectNetwork, aspectCordon)
-	if cause != nil || !n.Spec.Unschedulable {
+	if !n.Spec.Unschedulable {
+		return s.find(key, aspectWorking, aspectDisk, aspectMemory, aspectProcesses, aspectNetwork)
+	}
+	if cause := s.find(key, aspectWorking, aspectCordon); cause != nil {
 		return cause
 	}
 	return s.add(&Finding{

@@ -155,3 +155,14 @@ func later(a, b time.Time) time.Time {
 	}
 	return b
 }
+
+// lastChange returns when an object was last written, apart from its status. A grace period begins then.
+func lastChange(obj api.Object) time.Time {
+	last := obj.GetCreationTimestamp().Time
+	for _, m := range obj.GetManagedFields() {
+		if m.Time != nil && m.Subresource != "status" {
+			last = later(last, m.Time.Time)
+		}
+	}
+	return last
+}

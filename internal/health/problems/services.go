@@ -7,11 +7,14 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // checkServices reports Services without a ready endpoint, and load balancers without an address.
@@ -44,23 +47,19 @@ func hasEndpoints(s *search, svc *corev1.Service) bool {
 
 // noEndpoints says why a Service has no ready endpoint.
 func noEndpoints(s *search, key api.Key, svc *corev1.Service) *Finding {
-	f := &Finding{
-		Key:    key,
-		Reason: "NoEndpoints",
-		Since:  s.past(svc.CreationTimestamp.Time),
-		Cause:  "it has no ready pod",
-	}
+	f := &Finding{Key: key, Reason: "NoEndpoints", Cause: "it has no ready pod"}
 	selector := labels.ValidatedSetSelector(svc.Spec.Selector)
 	podKey, pod := selectedPod(s, svc.Namespace, selector)
 	if pod != nil && s.failure(podKey) != nil {
+		f.Since = s.failure(podKey).Since
 		f.Critical = true
-		f.blame(s.failure(workloadOf(s, podKey, pod)))
+		f.blame(s.failure(workloadOf(s.snap, podKey, pod)))
 		return f
 	}
 	if pod != nil {
 		f.Cause = "its pods are ready, but have no port with the name of its targetPort"
 		f.Critical = true
-		f.Quiet = s.recent(later(f.Since, podstate.ReadySince(pod).Time), moment)
+		f.Quiet = s.recent(later(lastChange(svc), podstate.ReadySince(pod).Time), moment)
 		f.suggest("Correct the targetPort", wherry(key, "edit service/%s", svc.Name))
 		return f
 	}
@@ -73,7 +72,7 @@ func noEndpoints(s *search, key api.Key, svc *corev1.Service) *Finding {
 	f.Cause = "no pod has the labels of its selector, " + selector.String()
 	f.Advice = "`wherry get pods --show-labels` shows the labels. Correct the selector"
 	f.Remedy = wherry(key, "set selector service/%s KEY=VALUE", svc.Name)
-	f.Quiet = s.recent(f.Since, moment)
+	f.Quiet = s.recent(lastChange(svc), moment)
 	return f
 }
 
@@ -104,28 +103,32 @@ func selectedWorkload(s *search, svc *corev1.Service, selector labels.Selector) 
 }
 
 func noAddress(s *search, key api.Key, svc *corev1.Service) *Finding {
-	since := s.past(svc.CreationTimestamp.Time)
 	f := &Finding{
 		Key:      key,
 		Aspect:   aspectAddress,
 		Reason:   "NoAddress",
-		Since:    since,
 		Cause:    "it has no external address",
 		Advice:   "Choose a free port, or give Services their own addresses by the setting load-balancer-addresses",
 		Remedy:   wherry(key, "edit service/%s", svc.Name),
-		Parent:   s.failure(key),
 		Critical: true,
-		Quiet:    s.recent(since, moment),
+		Quiet:    s.recent(lastChange(svc), moment),
 	}
-	f.quote(s.warning(svc))
+	if c := meta.FindStatusCondition(svc.Status.Conditions, messages.NoAddressCondition); c != nil {
+		f.Since = c.LastTransitionTime.Time
+		f.Cause += ": " + c.Message
+	}
+	needsEndpoints := svc.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal
+	if needsEndpoints || !slices.ContainsFunc(s.allNodes, placement.NodeReady) {
+		f.blame(s.failure(key))
+	}
 	if class := svc.Spec.LoadBalancerClass; class != nil {
 		f.Advice = clip("Start the controller of its loadBalancerClass " + *class + ", or do without that class")
 	}
 	return f
 }
 
-// markNeeded records that an Ingress, a webhook or an API depends on a Service. A stopped workload behind the
-// Service is then a problem. failure is the Service's finding, or nil.
+// markNeeded records that an Ingress, a webhook, an API or a pod depends on a Service. A stopped workload
+// behind the Service is then a problem. failure is the Service's finding, or nil.
 func markNeeded(failure *Finding) {
 	if failure != nil && failure.Root().Reason == ReasonScaledToZero {
 		failure.Root().Quiet = false

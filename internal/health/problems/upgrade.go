@@ -25,7 +25,6 @@ func checkUpgrade(s *search) {
 		if m.Answers {
 			machines[m.Version] = "member " + m.Name
 			possible = max(possible, m.Level)
-			f.Since = later(f.Since, m.Since)
 		}
 	}
 	switch {

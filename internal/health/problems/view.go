@@ -121,7 +121,7 @@ func (r *Report) Explain(may MayRead, key api.Key) []*wherryv1.Chain {
 func chainFrom(f *Finding, may MayRead) *wherryv1.Chain {
 	chain := &wherryv1.Chain{Steps: []*wherryv1.Problem{f.describe(may)}}
 	for ; f.Parent != nil && may(f.Key); f = f.Parent {
-		if f.Resource == pods && f.Parent.detail != nil {
+		if f.Resource == pods && f.Parent.detail != nil && f.Parent.Parent == nil {
 			break // the workload would only repeat the cause of a pod
 		}
 		chain.Steps = append(chain.Steps, f.Parent.describe(may))

@@ -10,8 +10,12 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
+
+// revisionAnnotation numbers the ReplicaSets of a Deployment. The Deployment has the number of its template.
+const revisionAnnotation = "deployment.kubernetes.io/revision"
 
 // template is a workload with the labels of its pods.
 type template struct {
@@ -37,6 +41,7 @@ type replicated struct {
 func checkWorkloads(s *search) {
 	for key, d := range each[*appsv1.Deployment](s, deployments, "") {
 		checkRollout(s, key, d)
+		checkRollback(s, key, d)
 		checkReplicas(s, replicated{key, d, &d.Spec.Template, ptr.Deref(d.Spec.Replicas, 1), d.Status.Replicas})
 	}
 	for key, set := range each[*appsv1.StatefulSet](s, statefulSets, "") {
@@ -69,21 +74,17 @@ func checkReplicas(s *search, w replicated) {
 		reportUnknownNode(s, w.key, node)
 		return
 	}
-	if s.failure(w.key) != nil { // its pods show the cause
-		return
-	}
 	switch {
-	case w.wanted == 0:
+	case w.wanted == 0 && s.failure(w.key) == nil:
 		s.add(&Finding{
 			Key:    w.key,
 			Reason: ReasonScaledToZero,
-			Since:  s.event(w.object, anyEvent).LastTimestamp.Time,
 			Cause:  "it is scaled to 0 replicas",
 			Advice: "Start it",
 			Remedy: wherry(w.key, "scale %s --replicas=1", target(w.key)),
 			Quiet:  true,
 		})
-	case w.present < w.wanted:
+	case w.present < w.wanted && w.key.Resource != deployments: // checkRollout reads a condition instead
 		checkCreation(s, w)
 	}
 }
@@ -119,6 +120,7 @@ func checkCreation(s *search, w replicated) {
 	}
 	f := s.add(&Finding{
 		Key:      w.key,
+		Aspect:   refusalAspect(s, w.key),
 		Reason:   reasonPodsRefused,
 		Since:    e.FirstTimestamp.Time,
 		Cause:    "its pods cannot be created",
@@ -128,11 +130,20 @@ func checkCreation(s *search, w replicated) {
 	explainRefusal(f, e.Message)
 }
 
+// refusalAspect returns the aspect under which a refusal of new pods does not hide the trouble of existing pods.
+func refusalAspect(s *search, workload api.Key) Aspect {
+	if s.failure(workload) != nil {
+		return aspectCreation
+	}
+	return aspectWorking
+}
+
 // explainRefusal records why the API refuses what a workload creates, and sets the remedy.
 func explainRefusal(f *Finding, message string) {
 	f.refusal = messages.ParseRefusal(message)
 	if f.refusal.Quota != "" {
-		f.suggest("Adapt the workload's resources, or raise the quota", wherry(f.Key, "edit resourcequota"))
+		f.Advice = "Adapt the workload's resources, or raise the quota"
+		f.Remedy = wherry(f.Key, "edit resourcequota/%s", f.refusal.Quota)
 		return
 	}
 	f.suggest("Create what is missing, or correct the manifest", wherry(f.Key, "edit %s", target(f.Key)))
@@ -150,22 +161,23 @@ func groupByQuota(s *search) {
 
 // checkRollout reports what the conditions of a Deployment say.
 func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
-	if known := s.failure(key); known != nil {
+	known := s.failure(key)
+	if known != nil {
 		blameRollout(known, d)
-		return
 	}
 	refusal := deploymentCondition(d, appsv1.DeploymentReplicaFailure)
 	switch {
 	case refusal.Status == corev1.ConditionTrue:
 		f := s.add(&Finding{
 			Key:      key,
+			Aspect:   refusalAspect(s, key),
 			Reason:   reasonPodsRefused,
 			Since:    refusal.LastTransitionTime.Time,
 			Cause:    "its pods cannot be created: " + refusal.Message,
 			Critical: d.Status.ReadyReplicas == 0,
 		})
 		explainRefusal(f, refusal.Message)
-	case rolloutTimedOut(d):
+	case known == nil && rolloutTimedOut(d):
 		s.add(&Finding{
 			Key:    key,
 			Reason: "RolloutStuck",
@@ -190,6 +202,25 @@ func blameRollout(f *Finding, d *appsv1.Deployment) {
 	f.Cause = "its rollout is stuck at " + f.Cause
 	f.Quiet = false
 	f.suggest("The old pods still run. Correct the new revision, or go back", undoRollout(f.Key))
+}
+
+// checkRollback reports a Deployment that has the template to which it has returned automatically, and so
+// differs from its manifest.
+func checkRollback(s *search, key api.Key, d *appsv1.Deployment) {
+	failed, restored := podspec.LastRollback(d)
+	set := get[*appsv1.ReplicaSet](s, keyOf(replicaSets, d.Namespace, restored))
+	if set == nil || set.Annotations[revisionAnnotation] != d.Annotations[revisionAnnotation] {
+		return
+	}
+	s.add(&Finding{
+		Key:    key,
+		Aspect: aspectRollback,
+		Reason: "RolledBack",
+		Cause: "the rollout of ReplicaSet " + failed + " exceeded its deadline and was rolled back, " +
+			"so the last change is not in effect",
+		Advice: "Correct the manifest, and apply it. If it is to stay as it was before",
+		Remedy: wherry(key, "annotate deployment/%s %s", d.Name, podspec.RolledBack+"-"),
+	})
 }
 
 func rolloutTimedOut(d *appsv1.Deployment) bool {

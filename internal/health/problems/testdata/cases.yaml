@@ -9,6 +9,7 @@ member lost:
 member with a full disk: {facts: {members: [{<<: *c1, unwritable: "its disk is full"}]}}
 member with a slow disk: {facts: {members: [{<<: *c1, slow: "its disk took 3s for a write"}]}}
 member with an invalid authentication-config: {facts: {members: [{<<: *c1, authenticationInvalid: true}]}}
+member without its OpenID provider: {facts: {members: [{<<: *c1, issuerFailure: "https://id.example.com: connection refused"}]}}
 members are two: {facts: {members: [*c1, *c2]}}
 members without a majority: {facts: {noLeader: true, members: [*c1, {name: c2, voter: true}, *lost]}}
 members without a leader: {facts: {noLeader: true, members: [*c1, *c2, *lost]}}
@@ -24,6 +25,9 @@ node with disk pressure: {n1: {status: {conditions: [&ready {type: Ready, status
 node with memory pressure: {n1: {status: {conditions: [*ready, {type: MemoryPressure, status: "True", message: 50Mi free}]}}}
 node with too many processes: {n1: {status: {conditions: [*ready, {type: PIDPressure, status: "True", message: 9 free}]}}}
 node with a read-only disk: {n1: {status: {conditions: [*ready, {type: DiskUnwritable, status: "True", message: read-only file system}, *full]}}}
+node without its volume directory: {n1: {status: {conditions: [*ready, {type: VolumeDirProblem, status: "True", reason: VolumeDirMissing}]}}}
+node with a full volume directory:
+  n1: {status: {conditions: [*ready, {type: VolumeDirProblem, status: "True", reason: VolumeDirFull, message: less than 10 % are free}]}}
 node with a wrong clock: {facts: {nodes: {n1: {}, n2: {skew: 600000000000}}}}
 member with a wrong clock: {facts: {nodes: {n1: {skew: 600000000000}, n2: {skew: 600000000000}}}}
 
@@ -55,8 +59,22 @@ container without the image of its volume:
       conditions: null
       containerStatuses:
       - {name: main, state: {waiting: {reason: ImagePullBackOff, message: 'Back-off pulling image "model:1": ErrImagePull: not found'}}}
+container without a way to its registry:
+  pod:
+    status:
+      conditions: null
+      containerStatuses: [{name: main, state: {waiting: {reason: ErrImagePull, message: "the registry cannot be reached: no such host"}}}]
+container without space for its image:
+  pod:
+    status:
+      conditions: null
+      containerStatuses: [{name: main, state: {waiting: {reason: ErrImagePull, message: "the node's disk is full: no space left"}}}]
 container without its Secret:
   pod:
+    spec:
+      containers:
+      - name: main
+        env: [{valueFrom: {secretKeyRef: {name: login, key: user}}}, {valueFrom: {secretKeyRef: {name: login, key: password}}}]
     status:
       conditions: null
       containerStatuses: [{name: main, state: {waiting: {reason: CreateContainerConfigError, message: secret "login" not found}}}]
@@ -68,13 +86,23 @@ container fails its startup probe:
     status: {containerStatuses: [{name: main, state: *backoff, lastState: {terminated: {exitCode: 137}}}]}
 container not ready: {slice: null, pod: {status: &unready {conditions: null, containerStatuses: [{name: main, state: {running: {}}}]}}}
 pod without its ConfigMap:
-  pod: {status: {phase: Pending, conditions: null}}
-  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: FailedMount, lastTimestamp: *now,
-    message: configmap "site" not found}
+  pod: &unmounted
+    spec: &site {volumes: [{name: site, configMap: {name: site}}]}
+    status: {phase: Pending, conditions: [&failedMount {type: PodReadyToStartContainers, status: "False", message: configmap "site" not found}]}
 pod without its ConfigMap after a reboot:
-  pod: {status: {conditions: null, containerStatuses: [{name: main, state: {terminated: {exitCode: 137, reason: ContainerStatusUnknown}}}]}}
-  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: FailedMount, lastTimestamp: *now,
-    message: configmap "site" not found}
+  pod:
+    spec: *site
+    status: {conditions: [*failedMount], containerStatuses: [{name: main, state: {terminated: {exitCode: 137, reason: ContainerStatusUnknown}}}]}
+pod without a key of its ConfigMap:
+  pod:
+    spec: {volumes: [{name: site, configMap: {name: site, items: [{key: index.html}, {key: style.css}]}}]}
+    status: {phase: Pending, conditions: [{<<: *failedMount, message: references non-existent config key}]}
+  site: {kind: ConfigMap, metadata: {name: site}, data: {style.css: ""}}
+pod whose volume cannot be mounted: {pod: {status: {phase: Pending, conditions: [{<<: *failedMount, message: the NFS server does not answer}]}}}
+pod that waits for a Service:
+  pod:
+    metadata: {annotations: {wherry.dev/start-after: db}}
+    status: {phase: Pending, conditions: [{type: Initialized, status: "False", reason: WaitingForServices}]}
 pod failed: {bare: {kind: Pod, metadata: {name: bare}, status: &failed {phase: Failed, containerStatuses: [{name: main, state: {terminated: {exitCode: 2, reason: Error}}}]}}}
 pod too large:
   pod:
@@ -95,14 +123,16 @@ pods refused:
 pods for a node that does not exist: {deployment: {spec: {template: {spec: {nodeName: n9}}}}, pod: {status: {phase: Pending, conditions: null}}}
 pods refused for a ReplicaSet:
   bare: {kind: ReplicaSet, metadata: {name: bare}}
-  event: &refusal {kind: Event, metadata: {name: e}, involvedObject: {uid: ReplicaSet/bare}, reason: FailedCreate, message: serviceaccount "app" not found}
+  event: &refusal {kind: Event, metadata: {name: e}, involvedObject: {uid: ReplicaSet/bare}, reason: FailedCreate, lastTimestamp: *now,
+    message: serviceaccount "app" not found}
 pods refused for a ReplicationController:
   bare: {kind: ReplicationController, metadata: {name: bare}}
   event: {<<: *refusal, involvedObject: {uid: ReplicationController/bare}}
 pods refused by a forged Event:
   hook: {kind: ValidatingWebhookConfiguration, metadata: {name: policy}, webhooks: [{name: p.example.com}]}
   job: {kind: Job, metadata: {name: once}}
-  event: &forged {kind: Event, metadata: {name: e}, involvedObject: {uid: Job/once}, reason: FailedCreate, message: failed calling webhook "p.example.com"}
+  event: &forged {kind: Event, metadata: {name: e}, involvedObject: {uid: Job/once}, reason: FailedCreate, lastTimestamp: *now,
+    message: failed calling webhook "p.example.com"}
 job without its image:
   job: {kind: Job, metadata: {name: once}}
   run: &run
@@ -110,6 +140,26 @@ job without its image:
     metadata: {name: once-a, ownerReferences: [{kind: Job, name: once, uid: Job/once, controller: true}]}
     spec: {nodeName: n1, containers: [{name: main, image: typo}]}
     status: {containerStatuses: [{name: main, state: {waiting: {reason: ErrImagePull, message: not found}}}]}
+rollout that was rolled back: {deployment: {metadata: {annotations: {wherry.dev/rolled-back: web-2 web-1}}}}
+autoscaler without a request:
+  deployment: {spec: {template: {spec: {containers: [{name: main}]}}}}
+  autoscaler:
+    kind: HorizontalPodAutoscaler
+    metadata: {name: web}
+    spec: {scaleTargetRef: {kind: Deployment, name: web}, metrics: [{resource: {name: cpu, target: {averageUtilization: 80}}}]}
+    status: {conditions: [{type: ScalingActive, status: "False", message: missing request for cpu, lastTransitionTime: *earlier}]}
+autoscaler without its workload:
+  autoscaler:
+    kind: HorizontalPodAutoscaler
+    metadata: {name: web}
+    status: {conditions: [{type: AbleToScale, status: "False", message: deployment "wbe" not found, lastTransitionTime: *earlier}]}
+migration blocked:
+  migration:
+    kind: StorageVersionMigration
+    metadata: {name: widgets}
+    status: {conditions: [{type: Running, status: "True", reason: Retrying, message: a policy refuses it}]}
+migration failed:
+  migration: {kind: StorageVersionMigration, metadata: {name: widgets}, status: {conditions: [{type: Failed, status: "True", message: no such resource}]}}
 rollout without progress: {deployment: {status: {conditions: [{type: Progressing, reason: ProgressDeadlineExceeded}]}}}
 rollout of a crashing revision: {pod: *crashes, deployment: {status: {replicas: 2, readyReplicas: 1}}}
 job failed:
@@ -137,9 +187,19 @@ deletion of a claim in use: {claim: {metadata: {deletionTimestamp: *earlier, fin
 
 service with a wrong selector: {service: {spec: {selector: {app: wbe}}}, slice: null}
 service with a wrong port name: {slice: {ports: null}}
-service without an address: {service: {spec: {type: LoadBalancer}}}
+service without an address:
+  service: {spec: {type: LoadBalancer}, status: {conditions: [{type: wherry.dev/NoAddress, message: port 80/TCP is used}]}}
 ingress of a stopped workload: {deployment: &stopped {spec: {replicas: 0}}, pod: null, slice: null}
 ingress without its Service: {service: null}
+ingress with the host of another namespace:
+  owners: {kind: ConfigMap, metadata: {name: wherry-ingress-hosts, namespace: kube-system}, data: {shop.example.com: blog}}
+  owner:
+    kind: Ingress
+    metadata: {name: owner, namespace: blog}
+    spec: {rules: [{host: shop.example.com}]}
+    status: {loadBalancer: {ingress: [{ip: 10.0.0.1}]}}
+ingress that is a canary alone:
+  ingress: {metadata: {annotations: {nginx.ingress.kubernetes.io/canary: "true", nginx.ingress.kubernetes.io/canary-weight: "20"}}}
 ingress of an unknown class: {ingress: {spec: {ingressClassName: haproxy}}}
 ingress without an address: {ingress: {status: null}}
 certificate expires: {ingress: &tls {spec: {tls: [{hosts: [shop.example.com], secretName: tls}]}}, certificate: {days: 3}}
@@ -167,6 +227,8 @@ claim with errors:
   event: &abnormal {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, reason: VolumeConditionAbnormal, lastTimestamp: "2030-01-01T11:57:00Z"}
   pod: {status: {startTime: *earlier}}
 fine after the repair of a claim: {event: *abnormal, pod: {status: {startTime: "2030-01-01T11:58:00Z"}}}
+claim whose restore fails:
+  volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Restore","state":"Restoring","problem":"no repository"}'}}}
 restored cluster without a node: {recovery: {awaited: [n1], volumes: [v]}}
 restored cluster without its repository:
   recovery: {volumes: [v]}
@@ -196,6 +258,9 @@ fine: {}
 fine despite an Event from another namespace: {job: {kind: Job, metadata: {name: once, namespace: another}}, event: *forged}
 fine with backups and a certificate: {settings: null, series: {state: *good, claim: *good}, ingress: *tls, certificate: {days: 30}}
 fine while a pod starts: {slice: null, pod: {metadata: {creationTimestamp: *now}, status: *unready}}
+fine once the ConfigMap exists: {pod: *unmounted, site: {kind: ConfigMap, metadata: {name: site}}}
+fine while a pod starts after a long wait:
+  pod: {status: {phase: Pending, conditions: [{type: Initialized, status: "True", lastTransitionTime: *now}]}}
 fine while a pod ends: {pod: {metadata: {deletionTimestamp: *now}, status: *unready}}
 fine with a drained node: {n2: {spec: {unschedulable: true}}}
 fine with a stopped workload: {deployment: *stopped, pod: null, slice: null, ingress: null}

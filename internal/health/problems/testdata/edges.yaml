@@ -5,14 +5,12 @@ member that is no voter is lost without a leader:
 member shares the full disk of its node:
   like: node with disk pressure
   facts: {members: [{name: n1, voter: true, answers: true, unwritable: its disk is full}]}
+member with three troubles: {facts: {members: [{name: c1, answers: true, slow: slow, authenticationInvalid: true, issuerFailure: down}]}}
 node has just become not ready:
   n2: {status: {conditions: [{type: Ready, status: "False", lastTransitionTime: &now "2030-01-01T12:00:00Z"}]}}
 node has never reported: {n2: {status: {conditions: null}}}
 node with a stale assignment:
   n2: {status: {conditions: [&ready {type: Ready, status: "True"}, {type: AssignmentStale, reason: AssignmentStale, status: "True", message: behind}]}}
-node without its volume directory:
-  n1: {metadata: {annotations: {local.wherry.dev/capacity: "0"}}}
-  event: {kind: Event, metadata: {name: e, namespace: default}, involvedObject: {uid: n1}, type: Warning, reason: VolumeDirMissing, lastTimestamp: *now}
 node with another version:
   n2: {metadata: {annotations: {internal.wherry/level: "1"}}, status: {nodeInfo: {kubeletVersion: v0}}}
 node with a clock that is behind: {facts: {nodes: {n1: {}, n2: {skew: -600000000000}}}}
@@ -31,7 +29,7 @@ container is stopped by one of three checks:
   pod: {spec: {containers: [{name: main, startupProbe: {}, livenessProbe: {}, lifecycle: {postStart: {}}}]}}
 container crashes since its first back-off:
   like: container crashes
-  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: BackOff, firstTimestamp: &earlier "2030-01-01T11:00:00Z"}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: BackOff, lastTimestamp: *now, firstTimestamp: &earlier "2030-01-01T11:00:00Z"}
 container crashes on a disk that cannot be written:
   like: container crashes
   n1: {status: {conditions: [*ready, {type: DiskUnwritable, status: "True", message: full}]}}
@@ -55,12 +53,39 @@ init container does not finish:
   pod: {status: {phase: Pending, conditions: null, initContainerStatuses: [{name: init, state: {running: {}}}]}}
 pod with a readiness gate: {pod: {status: {conditions: null}}}
 pod starts slowly: {pod: {status: {phase: Pending, conditions: null}}}
-pod whose hook has failed:
-  like: pod without its ConfigMap
-  event: {reason: FailedPostStartHook, message: output of the hook}
-pod with an outdated Event:
-  like: pod without its ConfigMap
-  event: {lastTimestamp: "2029-01-01T00:00:00Z"}
+pod pulls its image:
+  pod: {status: {phase: Pending, conditions: null}}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, reason: Pulling, lastTimestamp: *now, message: 1 of 900 MB}
+pod waits for a Service after its ConfigMap has come:
+  like: pod that waits for a Service
+  site: {kind: ConfigMap, metadata: {name: site}}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: FailedMount, lastTimestamp: *now,
+    message: configmap "site" not found}
+pod waits for a stopped workload:
+  like: pod that waits for a Service
+  db: {kind: Deployment, metadata: {name: db}, spec: {replicas: 0, template: {metadata: {labels: {app: db}}}}}
+  dbService: {kind: Service, metadata: {name: db}, spec: {selector: {app: db}}}
+pod waits for its own Service: {like: pod that waits for a Service, pod: {metadata: {annotations: {wherry.dev/start-after: web}}}, slice: null}
+pod with two failing containers:
+  pod:
+    status:
+      conditions: null
+      containerStatuses:
+      - {name: proxy, state: {waiting: {reason: ErrImagePull, message: not found}}}
+      - {name: main, state: *backoff, lastState: {terminated: {exitCode: 3}}}
+pod of the new revision crashes while the old pod has no image:
+  like: container without its image
+  deployment: {metadata: {annotations: &second {deployment.kubernetes.io/revision: "2"}}}
+  newSet: {kind: ReplicaSet, metadata: {name: web-2, annotations: *second, ownerReferences: [{kind: Deployment, name: web, uid: Deployment/web, controller: true}]}}
+  newPod:
+    kind: Pod
+    metadata: {name: web-2-a, ownerReferences: [{kind: ReplicaSet, name: web-2, uid: ReplicaSet/web-2, controller: true}]}
+    spec: {nodeName: n1}
+    status: {phase: Running, containerStatuses: [{name: main, state: *backoff, lastState: {terminated: {exitCode: 3}}}]}
+pod of a StatefulSet that has changed:
+  like: container without its image
+  db: {kind: StatefulSet, metadata: {name: db}, status: {updateRevision: db-2}}
+  pod: {metadata: {ownerReferences: [{kind: StatefulSet, name: db, uid: StatefulSet/db, controller: true}]}}
 pod without an owner cannot be resized:
   like: container out of memory
   pod: {metadata: {ownerReferences: null}}
@@ -106,7 +131,7 @@ pods exceed two quotas:
   another: {status: {conditions: [{type: ReplicaFailure, status: "True", message: "exceeded quota: other"}]}}
 cronjob exceeds a quota:
   like: cronjob missed
-  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: CronJob/nightly}, reason: FailedCreate, message: "exceeded quota: jobs"}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: CronJob/nightly}, reason: FailedCreate, lastTimestamp: *now, message: "exceeded quota: jobs"}
 cronjob is suspended: {like: cronjob failed, cron: {spec: {suspend: true}}}
 cronjob has succeeded since: {like: cronjob failed, cron: {status: {lastSuccessfulTime: *earlier}}}
 job exceeds its deadline:
@@ -128,7 +153,7 @@ ingress behind a proxy without an address:
 certificate fails:
   like: certificate not issued
   ingress: {metadata: {creationTimestamp: *now}}
-  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Ingress/web}, type: Warning, reason: CertificateFailed, message: no DNS record}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Ingress/web}, type: Warning, reason: CertificateFailed, lastTimestamp: *now, message: no DNS record}
 webhook that is ignored:
   hook: {kind: ValidatingWebhookConfiguration, metadata: {name: policy}, webhooks: [{name: p.example.com, failurePolicy: Ignore, clientConfig: {service: {namespace: shop, name: gone}}}]}
 webhook at a URL fails:
@@ -138,6 +163,6 @@ webhook at a URL fails:
 claim is full and does not grow: {like: claim nearly full, claim: {spec: {resources: {requests: {storage: 2Gi}}}}}
 claim gets no volume:
   claim: {spec: {volumeName: null}, status: null}
-  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning, reason: ProvisioningFailed, message: too large}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning, reason: ProvisioningFailed, lastTimestamp: *now, message: too large}
 claim is being restored: {recovery: {volumes: [v]}}
 backups are not wanted for the namespace: {settings: null, namespace: {metadata: {annotations: {wherry.dev/backup-schedule: never}}}}

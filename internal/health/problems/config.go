@@ -1,0 +1,120 @@
+package problems
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/messages"
+)
+
+// maxKeys limits the keys that a remedy names.
+const maxKeys = 10
+
+// missingConfig compares what a pod needs with the ConfigMaps and Secrets that exist now. message is why the
+// node cannot go on with the pod. It returns nil if that has nothing to do with them.
+func (t troubledPod) missingConfig(message string) *Finding {
+	f := &Finding{Key: t.key, Reason: "MissingConfig", Since: t.stuckSince()}
+	sources := podspec.ConfigSources(&t.pod.Spec)
+	for _, source := range sources {
+		if source.Optional {
+			continue
+		}
+		key := keyOf(source.Resource, t.pod.Namespace, source.Name)
+		needed := neededKeys(sources, source)
+		if !t.search.exists(key) {
+			explainMissingObject(f, key, needed)
+			return f
+		}
+		if missing := missingKeys(t.search.snap.Lookup(key), needed); len(missing) > 0 {
+			explainMissingKeys(f, key, missing)
+			return f
+		}
+	}
+	named, isOutdated := messages.ParseMissingConfig(messages.WithoutValues(message))
+	isNamed := func(source podspec.ConfigSource) bool {
+		return source.Name == named.Name && configKind(source.Resource) == named.Kind
+	}
+	if !isOutdated || !slices.ContainsFunc(sources, isNamed) {
+		return nil
+	}
+	f.Reason = reasonNotStarting
+	f.Cause = fmt.Sprintf("it is about to start, now that the %s %q exists", named.Kind, named.Name)
+	f.Quiet = true
+	f.suggest("See what it waits for", wherry(t.key, "describe pod/%s", t.pod.Name))
+	return f
+}
+
+// neededKeys returns the keys that all required references to the object of one source name, in order.
+func neededKeys(sources []podspec.ConfigSource, of podspec.ConfigSource) []string {
+	var keys []string
+	for _, source := range sources {
+		if source.Resource == of.Resource && source.Name == of.Name && !source.Optional {
+			keys = append(keys, source.Keys...)
+		}
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys)
+}
+
+// missingKeys returns the keys that a ConfigMap or a Secret lacks. An object that cannot be read lacks none.
+func missingKeys(obj api.Object, keys []string) []string {
+	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
+		switch o := obj.(type) {
+		case *corev1.ConfigMap:
+			_, isText := o.Data[key]
+			_, isBinary := o.BinaryData[key]
+			return isText || isBinary
+		case *corev1.Secret:
+			_, has := o.Data[key]
+			return has
+		default:
+			return true
+		}
+	})
+}
+
+func explainMissingObject(f *Finding, object api.Key, keys []string) {
+	command := "create configmap %s"
+	if object.Resource == secrets {
+		command = "create secret generic %s"
+	}
+	if len(keys) == 0 {
+		keys = []string{"KEY"}
+	}
+	f.Cause = fmt.Sprintf("the %s %q does not exist", configKind(object.Resource), object.Name)
+	f.suggest("Create it", wherry(object, command, object.Name))
+	for _, key := range keys[:min(len(keys), maxKeys)] {
+		f.Remedy += " " + shellQuote("--from-literal="+key+"=VALUE")
+	}
+}
+
+func explainMissingKeys(f *Finding, object api.Key, keys []string) {
+	keys = keys[:min(len(keys), maxKeys)]
+	values := map[string]string{}
+	for _, key := range keys {
+		values[key] = "VALUE"
+	}
+	field := "data"
+	if object.Resource == secrets {
+		field = "stringData"
+	}
+	patch, _ := json.Marshal(map[string]any{field: values}) // strings always encode
+	kind := configKind(object.Resource)
+	f.Cause = fmt.Sprintf("the %s %q has no key %s", kind, object.Name, strings.Join(keys, ", "))
+	f.Advice = "Correct the manifest, or add what is missing"
+	f.Remedy = wherry(object, "patch %s -p %s", kind+"/"+object.Name, string(patch))
+}
+
+// configKind returns the kind of a resource as kubectl spells it.
+func configKind(resource string) string {
+	if resource == configMaps {
+		return messages.ConfigMap
+	}
+	return messages.Secret
+}
