@@ -72,6 +72,8 @@ func TestRemedies(t *testing.T) {
 		{"Unschedulable", "disk=ssd", app("web", "", "", "nodeSelector: {disk: ssd}")},
 		{"ImagePull", "example.test/typo", strings.Replace(app("web", "", "imagePullPolicy: Never", ""), "/busybox", "/typo", 1)},
 		{"MissingConfig", `secret "login"`, app("web", "", "envFrom: [{secretRef: {name: login}}]", "")},
+		{"MissingConfig", `configmap "app"`, app("web", "", "volumeMounts: [{name: app, mountPath: /app}]",
+			"volumes: [{name: app, configMap: {name: app, items: [{key: index.html, path: a}]}}]")},
 		{"OutOfMemory", "32Mi", app("web", "dd if=/dev/zero of=/dev/null bs=40M count=1 || exit", "resources: {limits: {memory: 32Mi}}",
 			"")},
 		{"RolloutStuck", "exit code 3", plain + rolled + app("web", "echo last $((6*7)); exit 3",
@@ -91,17 +93,17 @@ func TestRemedies(t *testing.T) {
 	for i, c := range slices.Backward(cases) {
 		d.sh(testbed.Client, inNamespace(fmt.Sprint("case", i), c.script))
 	}
-	d.says(testbed.Client, "| last 42", "sh", "-c", "! wherry why -n case6 deploy/web")
+	d.says(testbed.Client, "| last 42", "sh", "-c", "! wherry why -n case7 deploy/web")
 	d.sh(testbed.Client, "wherry user add ann --role view -n case0 >ann")
 	d.awaitProblem("case0", "Unschedulable")
 	d.says(testbed.Client, "1 problem\n\nCRITICAL deployment case0/web", "sh", "-c", "! wherry status --kubeconfig /var/tmp/ann")
 	d.fails("may not read", "wherry why --kubeconfig ann node/n1")
 	d.fails("cannot create", "wherry alerts test --kubeconfig ann")
 	page := d.page()
-	for path, want := range map[string]string{"": "wherry taint node n2", "Node/n1": "case6", "Deployment/case6/web": "Rollout history"} {
+	for path, want := range map[string]string{"": "wherry taint node n2", "Node/n1": "case7", "Deployment/case7/web": "Rollout history"} {
 		d.says(testbed.Client, want, "busybox", "wget", "-qO-", page+path)
 	}
-	blanks := strings.NewReplacer("AMOUNT", "10m", "NODE", "n1", "IMAGE", busyboxImage, "KEY=VALUE", "app=web")
+	blanks := strings.NewReplacer("AMOUNT", "10m", "NODE", "n1", "IMAGE", busyboxImage, "KEY=VALUE", "app=web", "VALUE", "a")
 	for i, c := range cases {
 		namespace := fmt.Sprint("case", i)
 		p := d.awaitProblem(namespace, c.reason)
@@ -118,6 +120,71 @@ func TestRemedies(t *testing.T) {
 	for i := range cases {
 		d.awaitProblem(fmt.Sprint("case", i), "")
 	}
+}
+
+// follow waits until a problem is the only one of a namespace, or of the cluster if that is "". It runs the
+// remedy, in which blanks replaces the words in capitals, and returns what that has printed.
+func (d *disaster) follow(reason, namespace string, blanks ...string) string {
+	d.Helper()
+	p := d.awaitProblem(namespace, reason)
+	d.Logf("%s\n%s: %s", p.GetCause(), p.GetAdvice(), p.GetRemedy())
+	remedy := strings.NewReplacer(blanks...).Replace(p.GetRemedy())
+	if remote, ok := strings.CutPrefix(remedy, "ssh "); ok {
+		host, command, _ := strings.Cut(remote, " ")
+		return d.sh(host, strings.TrimPrefix(command, "sudo "))
+	}
+	return d.sh(testbed.Client, remedy)
+}
+
+// TestStatusStorage runs the remedies that need real volumes and a real repository, and those of a pod whose
+// trouble changes.
+func TestStatusStorage(t *testing.T) {
+	needsQuiet(t)
+	t.Parallel()
+	options := testbed.Options{Name: "storage", Members: 1, Nodes: 2, NodeConfig: "volume-dir: /var/volumes\n"}
+	d := withBusybox(t, newBedWith(t, options))
+	const rolled = "wherry rollout status --timeout=5m deployment/db\n"
+	const isIntact = rolled + `test "$(wherry exec deployment/db -- cat /data/file)" = precious`
+
+	d.sh(testbed.Client, `wherry apply -f - <<<'{apiVersion: v1, kind: Pod,
+		metadata: {name: web, annotations: {wherry.dev/start-after: db}},
+		spec: {containers: [{name: web, image: `+busyboxImage+`, command: [sleep, "9999"], volumeMounts: [{name: app, mountPath: /app}]}],
+		terminationGracePeriodSeconds: 1, nodeName: n2, volumes: [{name: app, configMap: {name: app}}]}}'`)
+	d.follow("MissingConfig", "", "KEY=VALUE", "a=b")
+	d.follow("WaitingForService", "")
+	d.awaitProblem("", "")
+
+	// The volumes of n2 get a small disk of their own.
+	d.check(d.bed.Stop(t.Context(), "n2", ""))
+	d.sh("n2", `mkdir -p /var/disk /var/volumes /var/usb; mount -t tmpfs -o size=256m disk /var/disk; cp -a /var/volumes/. /var/disk
+		echo /var/disk /var/volumes none bind >fstab; mount -a -T fstab`)
+	d.start("n2")
+	d.sh("n2", "fallocate -l 250m /var/volumes/other")
+	d.follow("VolumeDirFull", "")
+	d.sh("n2", "rm /var/volumes/other; umount /var/volumes")
+	d.follow("VolumeDirMissing", "", "mount -a", "mount -a -T fstab") // the hosts share the machine's /etc/fstab
+	d.awaitProblem("", "")
+
+	d.sh(testbed.Client, `wherry cordon n2; wherry apply -f - <<<'{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data},
+		spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 64Mi}}}}'
+		`+app("db", "", "volumeMounts: [{name: data, mountPath: /data}]",
+		"volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]")+
+		rolled+"wherry exec deployment/db -- sh -c 'echo precious >/data/file'; wherry uncordon n2; echo secret >passphrase")
+	d.follow("NoBackups", "", "REPOSITORY", "n2:/var/usb --passphrase-file passphrase")
+	d.sh(testbed.Client, "wherry backup now")
+	d.awaitProblem("", "")
+
+	d.sh(testbed.Client, "wherry delete pvc/data --wait=false; wherry delete pod -l app=db; wherry wait --for=delete pvc/data")
+	d.says(testbed.Client, "deleted", "wherry", "volume", "list")
+	d.follow("MissingClaim", "")
+	d.sh(testbed.Client, isIntact+"; wherry backup now")
+	d.awaitProblem("", "")
+
+	d.check(d.bed.PowerOff(t.Context(), "n1"))
+	d.prints("wherry -n default backup restore data", "wherry cluster nodes remove n1")
+	d.follow("ClaimLost", "")
+	d.sh(testbed.Client, "wherry wait --timeout=5m --for=delete pod --field-selector spec.nodeName=n1\n"+isIntact)
+	d.awaitProblem("", "")
 }
 
 // page starts `wherry ui`, and returns its address.

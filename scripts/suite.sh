@@ -22,7 +22,7 @@ faults     | ROUNDS=100 SEED=            | faults on a testbed of 3 members and 
 rollout    | ROLLOUTS=20 RATE=2000       | rolling updates under load, also behind an Ingress: no request may fail
 healing    |                             | on a quiet machine: an address moves within 3 s, and pods are replaced within 20 s
 backup     | RUN=^TestOffsite            | PostgreSQL to S3 and back to blank machines; faults during backups and restores
-status     | RUN=                        | alerts over a power cut and a change of leader; the web page in Chromium
+status     | RUN=                        | alerts over a power cut and a change of leader; remedies for volumes; the web page in Chromium
 network    | LENGTH=300 PODS=1000        | endpoints that change under traffic; pods whose first packet is forbidden
 acme       |                             | certificates from pebble, by HTTP-01 and by DNS-01 with Knot
 dashboards |                             | Prometheus in a pod: the series of the usual dashboards have plausible values
@@ -92,7 +92,7 @@ suite_backup() {
 suite_status() {
 	$MAKE deps-test deps-browser build e2e/ui/node_modules/.package-lock.json
 	mkdir -p .cache/screenshots
-	for test in ${RUN:-TestStatusAlerts TestStatusPage}; do
+	for test in ${RUN:-TestStatusAlerts TestStatusStorage TestStatusPage}; do
 		WHERRY_SCREENSHOTS=$cache/screenshots gotest 30m "$test" ./e2e
 	done
 }

@@ -1,0 +1,146 @@
+package health_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
+)
+
+// scenario is the life of one problem. All functions but cause may be nil.
+type scenario struct {
+	name string
+	// want is the problem as OBJECT: REASON, and says is a part of its cause.
+	want, says string
+	// prepare changes the healthy cluster without harming it, and cause harms it.
+	prepare, cause func(*world)
+	// backdated means that cause pretends that the problem began earlier.
+	backdated bool
+
+	// blanks has pairs of a word in capitals and its replacement. edit is what the user does in an editor, for sed.
+	blanks []string
+	edit   string
+	// before and after are what the advice tells the user to do before and after the command.
+	before, after func(*world)
+}
+
+// TestRemedies causes each problem in a healthy cluster, and runs its remedy as it is printed. The problem
+// must be the only one, must not be older than its cause, and must end without another one beginning.
+func TestRemedies(t *testing.T) {
+	receiver := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/down" {
+			w.WriteHeader(http.StatusBadGateway)
+		}
+	}))
+	t.Cleanup(receiver.Close)
+	for _, s := range scenarios() {
+		t.Run(s.name, func(t *testing.T) {
+			t.Parallel()
+			faketime.Test(t, func(t *testing.T) { s.play(newWorld(t, receiver.URL)) })
+		})
+	}
+}
+
+func (s scenario) play(w *world) {
+	pass(10 * time.Second)
+	w.apply(deployment("web", "image: good", ""), service("web", ""))
+	w.do(s.prepare)
+	pass(3 * time.Minute)
+	if found := w.problems(); len(found) > 0 {
+		w.Fatalf("before the cause, the problems are %v", found)
+	}
+
+	caused := time.Now().Truncate(time.Second)
+	s.cause(w)
+	p := w.awaitOnly(s.want)
+	if !strings.Contains(p.GetCause(), s.says) {
+		w.Errorf("the cause is %q, want it to contain %q", p.GetCause(), s.says)
+	}
+	if since, _ := time.Parse(time.RFC3339, p.GetSince()); since.Before(caused) && !s.backdated {
+		w.Errorf("the problem is said to have begun %v before its cause", caused.Sub(since))
+	}
+
+	w.do(s.before)
+	if _, err := w.shell(strings.NewReplacer(s.blanks...).Replace(p.GetRemedy()), s.edit); err != nil {
+		w.Fatalf("the remedy of %v fails: %v", p, err)
+	}
+	w.do(s.after)
+	w.awaitEnd(s.want)
+}
+
+func (w *world) do(step func(*world)) {
+	if step != nil {
+		step(w)
+	}
+}
+
+func headline(p *wherryv1.Problem) string {
+	return report.Name(p.GetObject()) + ": " + p.GetReason()
+}
+
+// awaitOnly waits for a problem, and returns it a minute later. By then it must be the only problem.
+func (w *world) awaitOnly(want string) *wherryv1.Problem {
+	isWanted := func(p *wherryv1.Problem) bool { return headline(p) == want }
+	for deadline := time.Now().Add(20 * time.Minute); time.Now().Before(deadline); pass(15 * time.Second) {
+		if slices.ContainsFunc(w.problems(), isWanted) {
+			break
+		}
+	}
+	pass(time.Minute)
+	found := w.problems()
+	if len(found) != 1 || !isWanted(found[0]) {
+		w.Fatalf("the problems are %v, want only %s", found, want)
+	}
+	return found[0]
+}
+
+// awaitEnd waits until there has been no problem for three minutes. Until then only one may be shown.
+func (w *world) awaitEnd(want string) {
+	deadline := time.Now().Add(20 * time.Minute)
+	for lastSeen := time.Now(); time.Since(lastSeen) < 3*time.Minute; {
+		pass(5 * time.Second)
+		for _, p := range w.problems() {
+			if headline(p) != want || time.Now().After(deadline) {
+				w.Fatalf("after the remedy of %s, there is the problem %v", want, p)
+			}
+			lastSeen = time.Now()
+		}
+	}
+}
+
+// TestEveryReasonHasItsRemedyRun fails if the manual lists a reason for which neither a scenario nor an
+// end-to-end test runs the remedy.
+func TestEveryReasonHasItsRemedyRun(t *testing.T) {
+	tested := map[string]bool{}
+	for _, s := range scenarios() {
+		_, reason, _ := strings.Cut(s.want, ": ")
+		tested[reason] = true
+	}
+	// A row of the table in TestRemedies, or a call of follow.
+	onRealNodes := regexp.MustCompile(`(?m)^\t+(?:\{|d\.follow\()"(\w+)", `)
+	for _, match := range onRealNodes.FindAllStringSubmatch(readFile("../../e2e/recovery_status_test.go"), -1) {
+		tested[match[1]] = true
+	}
+
+	_, table, _ := strings.Cut(readFile("../../docs/status.md"), "| About | Reasons |\n")
+	table, _, _ = strings.Cut(table, "\n\n")
+	listed := regexp.MustCompile("`([A-Z]\\w+)`").FindAllStringSubmatch(table, -1)
+	if len(listed) == 0 {
+		t.Fatal("docs/status.md has no table of reasons")
+	}
+	for _, match := range listed {
+		if !tested[match[1]] {
+			t.Errorf("no test runs the remedy of %s: add a scenario to scenarios_test.go", match[1])
+		}
+	}
+}
+
+func readFile(path string) string { return string(must(os.ReadFile(path))) }

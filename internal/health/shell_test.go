@@ -1,0 +1,212 @@
+package health_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
+	corev1 "k8s.io/api/core/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cli"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/kubeapi"
+	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/testcluster"
+)
+
+// TestMain is the command wherry if the test program is called by that name.
+func TestMain(m *testing.M) {
+	if filepath.Base(os.Args[0]) == "wherry" {
+		cli.Main("v1", os.Args)
+	}
+	os.Exit(m.Run())
+}
+
+// prelude defines the commands that reach other machines. They only note their arguments.
+const prelude = `set -eo pipefail
+ssh() { echo "$*" >>~/ssh; }
+sudo() { ssh c1 sudo "$@"; }
+`
+
+const kubeconfig = `{apiVersion: v1, kind: Config, current-context: test,
+clusters: [{name: test, cluster: {server: "https://%s", insecure-skip-tls-verify: true}}],
+users: [{name: test, user: {token: admin}}],
+contexts: [{name: test, context: {cluster: test, user: test, namespace: elsewhere}}]}`
+
+// shell runs a script with bash and the real command wherry, whose editor is sed with the script edit. The
+// fake time stands still meanwhile.
+func (w *world) shell(script, edit string) (stdout string, err error) {
+	address := net.JoinHostPort(testkit.Loopback().String(), "7443") // the port of gRPC cannot be chosen
+	if w.machines.anyMemberAnswers() {
+		defer w.serve(address)()
+	}
+	bin := w.TempDir()
+	check(os.Symlink(must(os.Executable()), filepath.Join(bin, "wherry")))
+	w.writeFile("kubeconfig", fmt.Sprintf(kubeconfig, address))
+	w.writeFile("edit", edit)
+	w.writeFile("ssh", "")
+
+	cmd := exec.Command("timeout", "5m", "bash", "-c", prelude+script)
+	cmd.Dir = w.home
+	cmd.Env = []string{
+		"HOME=" + w.home,
+		"TMPDIR=" + w.home,
+		"PATH=" + bin + ":" + os.Getenv("PATH"),
+		"KUBECONFIG=kubeconfig",
+		"KUBE_EDITOR=sed -i -f edit",
+	}
+	var out, errOut strings.Builder
+	cmd.Stdout = &out
+	cmd.Stderr = &errOut
+	if err := cmd.Run(); err != nil {
+		return out.String(), fmt.Errorf("%s: %w\n%s%s", script, err, &out, &errOut)
+	}
+	for line := range strings.Lines(string(must(os.ReadFile(filepath.Join(w.home, "ssh"))))) {
+		host, command, _ := strings.Cut(strings.TrimSpace(line), " ")
+		err = errors.Join(err, w.machines.ssh(host, command))
+	}
+	return out.String(), err
+}
+
+func (w *world) writeFile(name, text string) {
+	check(os.WriteFile(filepath.Join(w.home, name), []byte(text), 0o600))
+}
+
+// problemsByCommand returns the problems that `wherry status` prints.
+func (w *world) problemsByCommand() []*wherryv1.Problem {
+	out, failure := w.shell("wherry status -o json", "") // problems make it fail
+	var status wherryv1.GetStatusResponse
+	if err := protojson.Unmarshal([]byte(out), &status); err != nil {
+		w.Fatal(errors.Join(err, failure))
+	}
+	return status.GetProblems()
+}
+
+// serve serves both APIs at an address until stop is called. A server that waits for the network keeps the
+// fake time from passing, so it runs only during a command.
+func (w *world) serve(address string) (stop func()) {
+	rest := kubeapi.New(kubeapi.Config{
+		API:       w.api,
+		User:      func(*http.Request) (api.User, error) { return testcluster.Admin, nil },
+		Authorize: w.api.Authorize,
+		Streams:   podLogs{store: w.store},
+		OpenAPI:   w.documents,
+		Registry:  prometheus.NewRegistry(),
+		Log:       discard,
+	})
+	rpc := grpc.NewServer(grpc.UnaryInterceptor(apierr.ServerUnary), grpc.StreamInterceptor(apierr.ServerStream))
+	wherryv1.RegisterStatusServer(rpc, w.status)
+	wherryv1.RegisterClusterServer(rpc, clusterService{})
+	wherryv1.RegisterBackupsServer(rpc, backupService{world: w})
+	handler := func(rw http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
+			rpc.ServeHTTP(rw, r)
+		} else {
+			rest.ServeHTTP(rw, r)
+		}
+	}
+	server := &httptest.Server{
+		Listener:    must(net.Listen("tcp", address)),
+		Config:      &http.Server{Handler: http.HandlerFunc(handler)},
+		EnableHTTP2: true,
+	}
+	server.StartTLS()
+	return func() {
+		server.CloseClientConnections()
+		server.Close()
+	}
+}
+
+// podLogs has a log for each container that exists.
+type podLogs struct {
+	api.PodStreams
+	store *store.Local
+}
+
+func (l podLogs) Logs(
+	_ context.Context, _ api.User, namespace, name string, o *corev1.PodLogOptions,
+) (io.ReadCloser, error) {
+	p, err := store.Get[*corev1.Pod](l.store.Mem().Snapshot(), api.Key{Resource: "pods", Namespace: namespace, Name: name})
+	if err != nil {
+		return nil, err
+	}
+	if o.Container != p.Spec.Containers[0].Name {
+		return nil, apierr.BadRequest("no such container")
+	}
+	return io.NopCloser(strings.NewReader("the log\n")), nil
+}
+
+// clusterService answers the commands that prepare a join or an upgrade.
+type clusterService struct {
+	wherryv1.UnimplementedClusterServer
+}
+
+func (clusterService) CreateToken(context.Context, *wherryv1.CreateTokenRequest) (*wherryv1.CreateTokenResponse, error) {
+	return &wherryv1.CreateTokenResponse{Token: "token"}, nil
+}
+
+func (clusterService) Members(context.Context, *wherryv1.MembersRequest) (*wherryv1.MembersResponse, error) {
+	return &wherryv1.MembersResponse{Members: []*wherryv1.Member{{Address: "c1:7443", Reachable: true}}}, nil
+}
+
+func (clusterService) Upgrade(context.Context, *wherryv1.UpgradeRequest) (*wherryv1.UpgradeResponse, error) {
+	return &wherryv1.UpgradeResponse{}, nil
+}
+
+// backupService lists the real catalog, and records that each requested task has succeeded.
+type backupService struct {
+	wherryv1.UnimplementedBackupsServer
+	world *world
+}
+
+func (b backupService) ListBackups(context.Context, *wherryv1.ListBackupsRequest) (*wherryv1.ListBackupsResponse, error) {
+	catalog, err := backupcatalog.Load(b.world.store.Mem().Snapshot())
+	if err != nil || catalog == nil {
+		return &wherryv1.ListBackupsResponse{}, err
+	}
+	list := &wherryv1.ListBackupsResponse{Address: "n2:/var/usb"}
+	for _, e := range catalog.Entries {
+		series := &wherryv1.BackupSeries{Name: e.Name, Current: true}
+		if e.Claim != nil {
+			series.Namespace = e.Claim.Namespace
+			series.Claim = e.Claim.Name
+		}
+		list.Series = append(list.Series, series)
+	}
+	return list, nil
+}
+
+func (b backupService) RunBackups(r *wherryv1.RunBackupsRequest, _ wherryv1.Backups_RunBackupsServer) error {
+	catalog := must(backupcatalog.Load(b.world.store.Mem().Snapshot()))
+	for _, e := range catalog.Entries {
+		if !slices.Contains(r.GetSeries(), e.Name) {
+			continue
+		}
+		task := &e.Backup
+		if r.GetTask() == wherryv1.BackupTask_BACKUP_TASK_DRILL {
+			task = &e.Drill
+		}
+		task.Finish(*task, time.Now(), "", nil)
+		b.world.commit(must(record.Put(catalog.Key(e.Name), e.Series, store.Cond{})))
+	}
+	return nil
+}
