@@ -50,6 +50,7 @@ test() {
 	need nft nftables "lists the rules of the pod network"
 	need ufw ufw "a firewall that the pod network has to pass"
 	need mkfs.ext4 e2fsprogs "creates the file systems of claims and of hosts with a small disk"
+	need nginx nginx "the proxy with which the ingress is compared"
 	need restic restic "stores the backups"
 	need mkfs.xfs xfsprogs "a disk that can clone the volumes for a backup"
 	need mkfs.btrfs btrfs-progs "a disk that copies on write"
@@ -126,7 +127,7 @@ fi
 echo "installing: ${missing[*]}" >&2
 export DEBIAN_FRONTEND=noninteractive
 apt-get update -qq
-# Prevent packages from starting services: the benchmark runs etcd and nginx itself.
+# Prevent packages from starting services: the benchmark and the tests run etcd and nginx themselves.
 policy=/usr/sbin/policy-rc.d
 if [[ ! -e $policy ]]; then
 	printf '#!/bin/sh\nexit 101\n' >"$policy"

@@ -108,18 +108,43 @@ func (s *serverPlugins) families(r *admission.Request) error {
 	return nil
 }
 
-// warnIngress warns about the parts of an Ingress that will not be served.
+// warnIngress warns about the parts of an Ingress, and the annotations of a Service, that will not be served.
 func warnIngress(r *admission.Request) error {
-	ing, ok := r.Object.(*networkingv1.Ingress)
-	if !ok || r.Subresource != "" || ing.DeletionTimestamp != nil {
+	ing, isIngress := r.Object.(*networkingv1.Ingress)
+	svc, isService := r.Object.(*corev1.Service)
+	if !isIngress && !isService || r.Subresource != "" || r.Object.GetDeletionTimestamp() != nil {
 		return nil
 	}
 	classes, err := store.List[*networkingv1.IngressClass](r.Snapshot, "ingressclasses.networking.k8s.io", "")
 	if err != nil {
 		return err
 	}
-	r.Warnings = append(r.Warnings, ingresses.Warnings(ing, classes, settings.Read(r.Snapshot).Ingress.Enabled)...)
-	return nil
+	enabled := settings.Read(r.Snapshot).Ingress.Enabled
+	var warnings []string
+	switch {
+	case isService && enabled:
+		warnings = ingresses.ServiceAdvice(svc, classes)
+	case isService:
+	case enabled && ingresses.Ours(ing, classes):
+		warnings, err = ingresses.Advice(ing, ingressNeighbours(r.Snapshot, classes))
+	default:
+		warnings = ingresses.Warnings(ing, classes, enabled)
+	}
+	r.Warnings = append(r.Warnings, warnings...)
+	return err
+}
+
+func ingressNeighbours(snap *store.Snapshot, classes []*networkingv1.IngressClass) ingresses.Neighbours {
+	n := ingresses.Neighbours{
+		Classes: classes,
+		Ingresses: func(namespace string) ([]*networkingv1.Ingress, error) {
+			return store.List[*networkingv1.Ingress](snap, "ingresses.networking.k8s.io", namespace)
+		},
+	}
+	if record, ok := snap.Lookup(ingresses.OwnersKey).(*corev1.ConfigMap); ok {
+		n.Owners = record.Data
+	}
+	return n
 }
 
 // allocate reserves the addresses, ports and ranges of an object.

@@ -136,9 +136,17 @@ func TestIngressWarnings(t *testing.T) {
 	ours.SetLabels(map[string]string{"a": "b"})
 	ours = warns("answer 503")(c.update(resource, ours, ""))
 	warns("")(c.update(resource, ours, "status"))
+	service := func(name string) (api.Value, error) {
+		return c.create("services", "demo", `{metadata: {name: `+name+`, annotations: `+
+			`{traefik.ingress.kubernetes.io/service.nativelb: "true"}}, spec: {clusterIP: None, ports: [{port: 80}]}}`)
+	}
+	warns("service.nativelb of the Service a is not supported")(service("a"))
+	c.must(c.create("configmaps", "kube-system", `{metadata: {name: wherry-ingress-hosts}, data: {app.test: shop}}`))
+	warns("belongs to the namespace shop")(c.create(resource, "demo", `{metadata: {name: login}, spec: {rules: [{host: app.test}]}}`))
 	warns("no traffic is routed")(create("b", "edge"))
 	warns("")(c.create("ingressclasses.networking.k8s.io", "", `{metadata: {name: edge}, spec: {controller: example.com/edge}}`))
 	warns("")(create("c", "edge"))
+	warns("")(service("c"))
 	c.must(c.create("configmaps", "kube-system", `{metadata: {name: wherry}, data: {ingress: "false"}}`))
 	warns("no traffic is routed")(create("d", "wherry"))
 }

@@ -35,6 +35,7 @@ type options struct {
 	size  int // what the annotations add to each route
 
 	useRegexp, sslRedirect       bool
+	rewriteTarget                string
 	managed, managedByDefault    bool
 	guests                       []string
 	authType, authSecret, realm  string
@@ -44,6 +45,7 @@ type options struct {
 	authService                  types.NamespacedName // what auth-url may name
 	permanent, temporal          routing.Redirect
 	sticky                       bool
+	forTraefik                   bool // by its class or its annotations
 	affinity                     routing.Affinity
 	isCanary, invalidCanaryValue bool
 	canary                       routing.Canary
@@ -82,6 +84,7 @@ var supported = map[string]struct {
 	nginx + "auth-method":           {closed, func(o *options, v string) error { return token(&o.external.Method, v) }},
 	nginx + "auth-signin":           {closed, func(o *options, v string) error { return link(&o.external.SignIn, v) }},
 	nginx + "auth-response-headers": {closed, readResponseHeaders},
+	nginx + "auth-snippet":          {closed, readAuthSnippet},
 
 	nginx + "ssl-redirect":            {ignored, func(o *options, v string) error { return boolean(&o.sslRedirect, v) }},
 	nginx + "force-ssl-redirect":      {closed, readHTTPSOnly},
@@ -92,7 +95,7 @@ var supported = map[string]struct {
 	nginx + "temporal-redirect":       {closed, func(o *options, v string) error { return link(&o.temporal.URL, v) }},
 	nginx + "temporal-redirect-code":  {ignored, func(o *options, v string) error { return integer(&o.temporal.Code, v, 300, 307) }},
 	nginx + "rewrite-target":          {closed, readRewrite},
-	nginx + "use-regex":               {closed, readUseRegexp},
+	nginx + "use-regex":               {closed, func(o *options, v string) error { return boolean(&o.useRegexp, v) }},
 
 	nginx + "backend-protocol":      {closed, readProtocol},
 	nginx + "proxy-body-size":       {ignored, readBodySize},
@@ -103,7 +106,7 @@ var supported = map[string]struct {
 
 	nginx + "affinity":                 {ignored, readAffinity},
 	nginx + "session-cookie-name":      {ignored, func(o *options, v string) error { return token(&o.affinity.Cookie, v) }},
-	nginx + "session-cookie-path":      {ignored, readCookiePath},
+	nginx + "session-cookie-path":      {ignored, func(o *options, v string) error { return cookiePath(&o.affinity.Path, v) }},
 	nginx + "session-cookie-expires":   {ignored, func(o *options, v string) error { return seconds(&o.affinity.MaxAge, v) }},
 	nginx + "session-cookie-max-age":   {ignored, func(o *options, v string) error { return seconds(&o.affinity.MaxAge, v) }},
 	nginx + "affinity-canary-behavior": {ignored, readCanaryBehavior},
@@ -167,6 +170,7 @@ func (in *ingress) readAnnotations() {
 	for _, key := range slices.Sorted(maps.Keys(in.Annotations)) {
 		value := strings.TrimSpace(in.Annotations[key])
 		lower := strings.ToLower(key)
+		in.forTraefik = in.forTraefik || strings.HasPrefix(key, traefik)
 		a, ok := supported[key]
 		switch {
 		case ok:
@@ -174,7 +178,7 @@ func (in *ingress) readAnnotations() {
 			if err := a.read(&in.options, value); err != nil {
 				fault := fmt.Sprintf("annotation %s: %.80q %v", key, value, err)
 				failures = append(failures, failure{a.invalid, reasonInvalid, fault, "correct it"})
-			} else if strings.HasPrefix(key, nginx+"auth-") {
+			} else if strings.HasPrefix(key, nginx+"auth-") && (value != "" || key != nginx+"auth-snippet") {
 				auth = key
 			} else if strings.Contains(key, "/canary-") {
 				canary = key
@@ -248,6 +252,7 @@ func (in *ingress) combine() {
 		in.route.Redirect = &in.permanent
 	}
 	_, explicit := in.Annotations[wherry+"certificates"]
+	in.forTraefik = in.forTraefik || classOf(in.Ingress) == "traefik"
 	in.managedByDefault = !explicit && !in.usesCertManager()
 	c := &in.canary
 	c.WeightTotal = max(c.WeightTotal, 100)

@@ -61,7 +61,7 @@ func TestClasses(t *testing.T) {
 				if enabled {
 					want = tt.on
 				}
-				if got := Warnings(ing, classes, enabled); len(got) != min(len(want), 1) || !strings.Contains(fmt.Sprint(got), want) {
+				if got := c.warnings(ing, enabled); len(got) != min(len(want), 1) || !strings.Contains(fmt.Sprint(got), want) {
 					t.Errorf("%+v, enabled %v: warnings %q, want %q", tt, enabled, got, want)
 				}
 			}
@@ -135,7 +135,7 @@ func TestUnusableAnnotations(t *testing.T) {
 			ing := c.ingress("a/x", append(strings.Split(annotations, "; "), "x/p web", "default web")...)
 			c.ingress("a/y", "x/ api")
 			r := c.expect(fmt.Sprintf("[] default>%s\nx[a] /p>%[1]s />a/api default>%[1]s", target), "a/x: "+message)
-			if got := Warnings(ing, nil, true); len(got) != 1 || len(r.Problems) != 1 || got[0] != r.Problems[0].Message {
+			if got := c.warnings(ing, true); len(got) != 1 || len(r.Problems) != 1 || got[0] != r.Problems[0].Message {
 				t.Errorf("warnings %q", got)
 			}
 		})
@@ -155,7 +155,8 @@ func TestUnusableAnnotations(t *testing.T) {
 		"auth-type: basic; auth-secret: b/users", "auth-type: basic; auth-secret: users; auth-signin: /in",
 		"auth-url: /auth", "auth-url: ", "auth-url: ftp://x", "auth-url: http://x/$cookie_a", "auth-url: http://$http_host/auth",
 		"auth-url: http://x$escaped_request_uri", "auth-url: http://x; auth-response-headers: a b",
-		"permanent-redirect: example.com", "rewrite-target: /$uri", "rewrite-target: https://y",
+		"permanent-redirect: example.com", "rewrite-target: /$uri", "rewrite-target: https://$1/",
+		"auth-url: http://x; auth-snippet: proxy_set_header X-Forwarded-Host other", "auth-url: http://x; auth-snippet: deny all",
 	} {
 		try(a, "503", "routes answer 503")
 	}
@@ -176,7 +177,7 @@ func TestProblemsAreLimited(t *testing.T) {
 	for i := range 100 {
 		parts = append(parts, fmt.Sprintf("a%d: x", i))
 	}
-	if got := Warnings(c.ingress("a/x", parts...), nil, true); len(got) != maxProblems || !strings.Contains(got[0], "503") {
+	if got := c.warnings(c.ingress("a/x", parts...), true); len(got) != maxProblems || !strings.Contains(got[0], "503") {
 		t.Errorf("warnings %q", got)
 	}
 }

@@ -37,9 +37,8 @@ func (b *build) addAuthService(in *ingress, r *routing.Route) int {
 	if svc == nil || svc.Spec.Type == corev1.ServiceTypeExternalName {
 		return 0
 	}
-	guests := items(svc.Annotations[shareAuth])
-	if svc.Namespace != in.Namespace && !slices.Contains(guests, in.Namespace) && !slices.Contains(guests, "*") &&
-		slices.ContainsFunc(b.objects.Policies(svc.Namespace), limitsIngress) {
+	shared := svc.Namespace == in.Namespace || lists(items(svc.Annotations[shareAuth]), in.Namespace)
+	if !shared && slices.ContainsFunc(b.objects.Policies(svc.Namespace), limitsIngress) {
 		r.Unavailable = "auth-url names the Service " + in.authService.String() + ", whose namespace has a NetworkPolicy"
 		if !in.isCanary {
 			b.outage(in, reasonAuthServer, "%s, so the Ingress's routes answer 503; have that Service annotated with %s: %s",

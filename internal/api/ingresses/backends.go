@@ -22,7 +22,11 @@ type backendRef struct {
 }
 
 // backend is a resolved backendRef. Unless it has a fault, key is in Config.Backends.
-type backend struct{ key, fault, remedy string }
+type backend struct {
+	key, fault, remedy string
+	service            *corev1.Service
+	port               corev1.ServicePort
+}
 
 func (b *build) service(namespace, name string) *corev1.Service {
 	svc, _ := b.objects.Lookup(api.Key{Resource: "services", Namespace: namespace, Name: name}).(*corev1.Service)
@@ -54,26 +58,26 @@ func (b *build) resolve(ref backendRef) backend {
 	external := svc != nil && svc.Spec.Type == corev1.ServiceTypeExternalName
 	switch {
 	case b.config.Backends[key] != nil:
-		return backend{key: key}
+		return backend{key: key, service: svc, port: port}
 	case svc == nil:
-		return backend{key, "the Service " + ref.Name + " does not exist", "create it in the Ingress's namespace"}
+		return backend{key: key, fault: "the Service " + ref.Name + " does not exist", remedy: "create it in the Ingress's namespace"}
 	case external && !b.settings.ExternalNames:
-		return backend{key, "the Service " + ref.Name + " is of the type ExternalName",
-			"an administrator can allow that with the cluster's setting ingress-external-names"}
+		return backend{key: key, fault: "the Service " + ref.Name + " is of the type ExternalName",
+			remedy: "an administrator can allow that with the cluster's setting ingress-external-names"}
 	case external && port.Port != 0:
 		number := cmp.Or(port.TargetPort.IntVal, port.Port)
 		list = []string{net.JoinHostPort(svc.Spec.ExternalName, strconv.Itoa(int(number)))}
 	case !found:
-		return backend{key, fmt.Sprintf("the Service %s has no TCP port %s", ref.Name, portName),
-			"name a port of the Service, not of its pods"}
+		return backend{key: key, fault: fmt.Sprintf("the Service %s has no TCP port %s", ref.Name, portName),
+			remedy: "name a port of the Service, not of its pods"}
 	default:
 		list = endpoints(svc, port.Name, b.objects.Slices(ref.namespace, ref.Name))
 	}
 	if !b.reserve(ref.namespace, backendSize+len(list)*endpointSize) {
-		return backend{key, "the Service " + ref.Name + " is not used: " + tooLarge, "remove some"}
+		return backend{key: key, fault: "the Service " + ref.Name + " is not used: " + tooLarge, remedy: "remove some"}
 	}
 	b.config.Backends[key] = &routing.Backend{Endpoints: list, External: external}
-	return backend{key: key}
+	return backend{key: key, service: svc, port: port}
 }
 
 // servicePort returns a TCP port of a Service, which may be nil. If the port is missing, the result has only its number.

@@ -106,6 +106,9 @@ func (b *build) attach(in *ingress, own *routing.Route, main entry, ref *network
 	case target.fault != "":
 		fault = target.fault
 		remedy = target.remedy
+	case b.serviceOptions(target.service).unavailable != "":
+		fault = b.serviceOptions(target.service).unavailable
+		remedy = "correct the Service's annotations"
 	case target.key == main.Backend:
 		reason = ReasonCanaryPromoted
 		fault = "it has the main route's backend"

@@ -9,9 +9,10 @@ import (
 
 // The ranks of certificates. The highest is served and, of equal ranks, the first.
 const (
-	managedRank = 1
-	secretRank  = 2
-	ownerRank   = 2 // added for the host's owner
+	borrowedRank = 1
+	managedRank  = 2
+	secretRank   = 3
+	ownerRank    = 2 // added for the host's owner
 )
 
 // certificateFault is a certificate that an Ingress asks for and does not get. It becomes a Problem when all Ingresses
@@ -47,7 +48,7 @@ func (b *build) addCertificates(in *ingress, faults []certificateFault) []certif
 			continue
 		}
 		var names []string // in spec.tls, the most specific first
-		for _, n := range [...]string{name, wildcardOf(name), routing.AnyHost} {
+		for _, n := range [...]string{name, routing.WildcardOf(name), routing.AnyHost} {
 			if in.secrets[n] != nil && !slices.Contains(names, n) {
 				names = append(names, n)
 			}
@@ -76,10 +77,14 @@ func (b *build) offer(in *ingress, h *host, names []string) (faults []certificat
 				continue
 			}
 			p := b.keyPair(in.Namespace, secret, h.name)
-			if p.fault == "" {
+			switch {
+			case p.fault == "" && (h.name == routing.AnyHost || in.lendsTo(h.owner)):
 				return b.offerKeyPair(in, h, p, rank+secretRank)
-			}
-			if p.fault != missing || !managed {
+			case p.fault == "": // the owner's routes would be served under the guest's certificate
+				faults = append(faults, certificateFault{in: in, host: h, optional: true,
+					fault:  "the host belongs to the namespace " + h.owner + ", which may not use the Secret " + secret,
+					remedy: "annotate this Ingress with " + shareHosts + ": " + h.owner})
+			case p.fault != missing || !managed:
 				faults = append(faults, certificateFault{in: in, host: h, fault: "the Secret " + secret + " " + p.fault,
 					remedy: "store a certificate for the host and its key in the Secret"})
 			}
@@ -87,7 +92,7 @@ func (b *build) offer(in *ingress, h *host, names []string) (faults []certificat
 	}
 	switch name := names[0]; {
 	case !managed && len(faults) == 0:
-		return []certificateFault{{in: in, host: h, fault: "secretName is empty", optional: true,
+		return []certificateFault{{in: in, host: h, fault: "secretName is empty" + b.defaultFault(h), optional: true,
 			remedy: "name a Secret, or list the host in spec.tls and set " + wherry + `certificates: "true"`}}
 	case !managed:
 	case isWildcard(name) && !FromCA(b.config.Options, name) && b.config.Options.ACME.DNS == nil:
@@ -97,6 +102,7 @@ func (b *build) offer(in *ingress, h *host, names []string) (faults []certificat
 		h.certificate = rank + managedRank
 		h.KeyPair = ""
 		h.Managed = name
+		h.offeredBy = in
 		h.CertificateSource = in.route.Source
 	}
 	return faults
@@ -111,6 +117,7 @@ func (b *build) offerKeyPair(in *ingress, h *host, p keyPair, rank int) []certif
 		h.certificate = rank
 		h.KeyPair = p.key
 		h.Managed = ""
+		h.offeredBy = in
 		h.CertificateSource = in.route.Source
 		if rank == ownerRank+secretRank {
 			return nil // nothing can replace it

@@ -36,25 +36,25 @@ func foreign(name string, classes []*networkingv1.IngressClass) bool {
 	})
 }
 
-// Warnings returns what the writer of an Ingress is told: the problems that do not depend on other objects, or that no
-// controller has the Ingress's class. enabled is the setting ingress.
+// Warnings returns a warning if no controller has an Ingress's class. enabled is the setting ingress. An Ingress that
+// Wherry serves has Advice instead.
 func Warnings(ing *networkingv1.Ingress, classes []*networkingv1.IngressClass, enabled bool) []string {
 	name := classOf(ing)
 	ours := Ours(ing, classes)
 	switch {
 	case ours && enabled:
-		var out []string
-		for _, f := range parse(ing).findings {
-			out = append(out, f.message)
-		}
-		return out
+		return nil
 	case foreign(name, classes):
 		return nil
-	case name == "" && slices.ContainsFunc(classes, func(c *networkingv1.IngressClass) bool { return c.Spec.Controller != Controller }):
+	case name == "" && hasOtherController(classes):
 		return nil // many controllers serve Ingresses without a class although their class is not the default
 	case ours:
 		return []string{"no traffic is routed: the cluster's setting ingress is false, and no other controller has the Ingress's class"}
 	}
 	return []string{fmt.Sprintf("no traffic is routed: no IngressClass %.253q exists; install its controller, or set "+
 		"spec.ingressClassName to %s", name, Class)}
+}
+
+func hasOtherController(classes []*networkingv1.IngressClass) bool {
+	return slices.ContainsFunc(classes, func(c *networkingv1.IngressClass) bool { return c.Spec.Controller != Controller })
 }

@@ -91,6 +91,7 @@ type Compiler struct {
 	ingresses          memo[*ingress]
 	keyPairs           memo[keyPair]
 	authFiles, authMap memo[passwords]
+	services           memo[*serviceOptions]
 }
 
 // build is the state of one call of Compile.
@@ -113,6 +114,7 @@ func (c *Compiler) Compile(objects Objects) Result {
 		c.keyPairs.sweep()
 		c.authFiles.sweep()
 		c.authMap.sweep()
+		c.services.sweep()
 	}()
 	b := &build{Compiler: c, objects: objects, settings: settings.Read(objects).Ingress}
 	out := Result{Owners: &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: OwnersKey.Namespace, Name: OwnersKey.Name}}}
@@ -124,8 +126,10 @@ func (c *Compiler) Compile(objects Objects) Result {
 	}
 	out.Served = served(objects)
 	list := make([]*ingress, len(out.Served))
+	withRegexps := regexpHostsOf(out.Served)
 	for i, ing := range out.Served {
-		list[i] = c.ingresses.get(ing, func() *ingress { return parse(ing) })
+		hosts := withRegexps.of(ing)
+		list[i] = c.ingresses.getVariant(ing, strings.Join(hosts, ","), func() *ingress { return parse(ing, hosts) })
 	}
 	// If the cluster's limit is exceeded, the largest namespaces get a lower limit. A second repetition is rare.
 	old := out.Owners.Data
@@ -176,7 +180,7 @@ func byName(a, b *networkingv1.Ingress) int {
 func (b *build) options() routing.Options {
 	s := b.settings
 	o := routing.Options{TrustedProxies: s.TrustedProxies.Prefixes(), Zone: s.Zone, CADomains: s.CADomains,
-		ACME: routing.ACME{Server: s.ACMEServer, Email: s.ACMEEmail, RootCAs: s.ACMERootCAs}}
+		ACME: routing.ACME{Server: s.ACMEServer, Email: s.ACMEEmail, RootCAs: s.ACMERootCAs, WeeklyLimit: int(s.ACMEWeeklyLimit)}}
 	secret, unreadable := b.secret(routing.Namespace, routing.DNSProviderSecret)
 	if unreadable || secret != nil && len(secret.Data) > 0 {
 		o.ACME.DNS = map[string]string{}
@@ -253,20 +257,24 @@ type memo[T any] struct {
 
 type memoEntry[T any] struct {
 	version string
+	variant string
 	used    bool
 	value   T
 }
 
-func (m *memo[T]) get(obj metav1.Object, compute func() T) T {
+func (m *memo[T]) get(obj metav1.Object, compute func() T) T { return m.getVariant(obj, "", compute) }
+
+// getVariant is get for a value that also depends on variant.
+func (m *memo[T]) getVariant(obj metav1.Object, variant string, compute func() T) T {
 	if obj.GetUID() == "" || obj.GetResourceVersion() == "" {
 		return compute()
 	}
 	e := m.entries[obj.GetUID()]
-	if e == nil || e.version != obj.GetResourceVersion() {
+	if e == nil || e.version != obj.GetResourceVersion() || e.variant != variant {
 		if m.entries == nil {
 			m.entries = map[types.UID]*memoEntry[T]{}
 		}
-		e = &memoEntry[T]{version: obj.GetResourceVersion(), value: compute()}
+		e = &memoEntry[T]{version: obj.GetResourceVersion(), variant: variant, value: compute()}
 		m.entries[obj.GetUID()] = e
 	}
 	e.used = true

@@ -300,6 +300,7 @@ func TestCertificatesOfSeveralIngresses(t *testing.T) {
 	c.ingress("b/x", "h.x/p web", "tls guest *.x", managed)
 	c.expect("h.x[a] />a/web", "b/x: belongs to")
 	c.ingress("a/x", "h.x/ web", shareHosts+": b")
+	c.ingress("b/x", "h.x/p web", "tls guest *.x", managed, shareHosts+": a")
 	c.expect("h.x[a b] secret=b/guest /p>b/web,https />a/web")
 	c.ingress("a/y", "h.x/q web", "tls - *.x", managed)
 	if r := c.expect("h.x[a b] managed=*.x /q>a/web,https /p>b/web,https />a/web,https",
@@ -340,7 +341,7 @@ func TestOptions(t *testing.T) {
 	want := routing.Options{TrustedProxies: prefixes("10.0.0.1"), Zone: "lan", CADomains: []string{"lan"},
 		CAVersion: c.secret("wherry-ingress/ingress-ca").ResourceVersion,
 		Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.2"), netip.MustParseAddr("fd00::1")},
-		ACME:      routing.ACME{Server: "https://ca", Email: "a@b.c", DNS: map[string]string{"provider": "cloudflare"}}}
+		ACME:      routing.ACME{Server: "https://ca", Email: "a@b.c", WeeklyLimit: 25, DNS: map[string]string{"provider": "cloudflare"}}}
 	if got := c.compile().Config.Options; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v", got)
 	}

@@ -184,6 +184,34 @@ func (c *cluster) compile() Result {
 	return r
 }
 
+// warnings returns what the writer of an Ingress is told. enabled is the setting ingress.
+func (c *cluster) warnings(ing *networkingv1.Ingress, enabled bool) []string {
+	c.Helper()
+	if !enabled || !Ours(ing, c.classes) {
+		return Warnings(ing, c.classes, enabled)
+	}
+	n := Neighbours{Classes: c.classes, Ingresses: func(namespace string) ([]*networkingv1.Ingress, error) {
+		elsewhere := func(other *networkingv1.Ingress) bool { return other.Namespace != namespace }
+		return slices.DeleteFunc(slices.Clone(c.ingresses), elsewhere), nil
+	}}
+	if record, ok := c.objects[OwnersKey].(*corev1.ConfigMap); ok {
+		n.Owners = record.Data
+	}
+	advice, err := Advice(ing, n)
+	if err != nil {
+		c.Fatal(err)
+	}
+	return advice
+}
+
+// expectWarning checks that the writer of an Ingress gets one warning with a text or, if the text is empty, no warning.
+func (c *cluster) expectWarning(ing *networkingv1.Ingress, text string) {
+	c.Helper()
+	if got := c.warnings(ing, true); len(got) != min(len(text), 1) || !strings.Contains(strings.Join(got, ""), text) {
+		c.Errorf("%s: warnings %q, want %q", ing.UID, got, text)
+	}
+}
+
 // expect compares the summary of the result. Each problem is "NAMESPACE/NAME: " and a part of the message.
 func (c *cluster) expect(want string, problems ...string) Result {
 	c.Helper()

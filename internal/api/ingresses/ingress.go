@@ -12,7 +12,7 @@ import (
 // maxSecrets limits the Secrets that are tried for one entry of spec.tls[].hosts.
 const maxSecrets = 8
 
-// ingress is what follows from an Ingress alone. It is not modified after parse.
+// ingress is what follows from an Ingress and from its namespace's regexpHosts. It is not modified after parse.
 type ingress struct {
 	*networkingv1.Ingress
 	options
@@ -28,7 +28,8 @@ type ingress struct {
 	findings findings
 }
 
-func parse(ing *networkingv1.Ingress) *ingress {
+// parse takes the sorted hosts on which the Ingress's namespace uses regular expressions.
+func parse(ing *networkingv1.Ingress, regexpHosts []string) *ingress {
 	in := &ingress{Ingress: ing}
 	in.readAnnotations()
 	in.route.Source = routing.Source{APIVersion: "networking.k8s.io/v1", Kind: "Ingress", Namespace: ing.Namespace, Name: ing.Name,
@@ -44,11 +45,13 @@ func parse(ing *networkingv1.Ingress) *ingress {
 			in.hosts = append(in.hosts, r.Host)
 		}
 		if r.HTTP != nil {
+			_, hostUsesRegexps := slices.BinarySearch(regexpHosts, r.Host)
 			for i := range r.HTTP.Paths {
-				in.addRule(r.Host, &r.HTTP.Paths[i])
+				in.addRule(r.Host, &r.HTTP.Paths[i], hostUsesRegexps)
 			}
 		}
 	}
+	in.addRedirectRules()
 	for _, r := range in.rules {
 		in.pathSize += encodedSize(r.pattern, r.unavailable)
 		if in.sticky {
@@ -77,7 +80,7 @@ func (in *ingress) readTLS(named map[string]bool) {
 	in.secrets = map[string][]string{}
 	covering := map[string]bool{}
 	for name := range named {
-		covering[wildcardOf(name)] = true
+		covering[routing.WildcardOf(name)] = true
 	}
 	for _, t := range in.Spec.TLS {
 		names := t.Hosts
@@ -93,9 +96,9 @@ func (in *ingress) readTLS(named map[string]bool) {
 			case len(list) > 0 || name == routing.AnyHost || named[name] || covering[name]:
 			case len(in.Spec.Rules) == 0:
 				in.hosts = append(in.hosts, name)
-			case named[wildcardOf(name)]:
+			case named[routing.WildcardOf(name)]:
 				in.hosts = append(in.hosts, name)
-				in.viaTLS = append(in.viaTLS, wildcardOf(name))
+				in.viaTLS = append(in.viaTLS, routing.WildcardOf(name))
 			case named[routing.AnyHost]:
 				in.hosts = append(in.hosts, name)
 				in.viaTLS = append(in.viaTLS, routing.AnyHost)

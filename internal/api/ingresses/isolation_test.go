@@ -32,18 +32,22 @@ func TestSizesBoundTheJSON(t *testing.T) {
 		"secret":   {"x/ web; auth-type: basic; auth-secret: " + wide},
 		"users":    {"x/ web; y/ web; z/ web; default web; auth-type: basic; auth-secret: users; auth-realm: " + wide},
 		"guests":   {"x/ web; y/ web; " + shareHosts + ": " + strings.Join(guests, ","), "x/a web"},
+		"service":  {"x/ sticky", "y/ closed"},
 		"key pair": {"x/ web; tls " + long + " x"},
 	} {
 		c := newCluster(t)
 		for _, service := range []string{"web", "next"} {
 			c.service(namespace+"/"+service, "{ports: [{port: 80}]}", "{ports: [{port: 80}], endpoints: [{addresses: [10.0.0.1]}]}")
 		}
+		c.service(namespace+"/sticky", "{ports: [{port: 80}]}").Annotations = map[string]string{
+			onService + "sticky.cookie": "true", onService + "sticky.cookie.path": "/" + wide}
+		c.service(namespace+"/closed", "{ports: [{port: 80}]}").Annotations = map[string]string{onService + "auth" + wide: "x"}
 		c.secret(namespace+"/users", "auth", control+":"+sha)
 		s := c.certificate(namespace+"/"+long, "x")
 		s.Data["tls.crt"] = append(s.Data["tls.crt"], control...)
 		var list []*ingress
 		for i, parts := range ingresses {
-			list = append(list, parse(c.ingress(fmt.Sprint(namespace, "/", long, i), strings.Split(parts, "; ")...)))
+			list = append(list, parse(c.ingress(fmt.Sprint(namespace, "/", long, i), strings.Split(parts, "; ")...), nil))
 		}
 		b := &build{Compiler: &c.compiler, objects: c, limit: maxSize}
 		b.fill(list, nil)

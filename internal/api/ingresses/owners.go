@@ -25,6 +25,14 @@ const (
 	maxGuests = 64
 )
 
+// The formats of the messages about hosts, which are both Warnings and Problems.
+const (
+	foreignHost = "host %s belongs to the namespace %s, whose routes are served instead; use another host, or have " +
+		"that namespace's Ingress annotated with " + shareHosts + ": %s"
+	reservedHost = "host %s is not served, since devices take their network settings from that name; use another " +
+		"host, or have an administrator enter it in the ConfigMap %s/%s"
+)
+
 // host is a routing.Host under construction.
 type host struct {
 	*routing.Host
@@ -35,24 +43,29 @@ type host struct {
 	blocked     []string          // the namespaces for which all paths answer 503
 	secured     []string          // the namespaces that ask for TLS
 	certificate int               // the rank of the chosen certificate
+	offeredBy   *ingress          // the Ingress with that certificate; nil if it is borrowed
+	// guestFits is set for a wildcard. It tells for each guest whether the guest's limit has room for blocking the host.
+	guestFits map[string]bool
 }
 
 func (h *host) admits(namespace string) bool {
-	return h.name == routing.AnyHost || slices.Contains(h.Namespaces, namespace) || slices.Contains(h.Namespaces, "*")
+	return h.name == routing.AnyHost || lists(h.Namespaces, namespace) && !h.lacksRoom(namespace)
+}
+
+func (h *host) lacksRoom(namespace string) bool {
+	fits, known := h.guestFits[namespace]
+	return known && !fits
+}
+
+// lists reports whether a list from an annotation for sharing includes a namespace.
+func lists(guests []string, namespace string) bool {
+	return slices.Contains(guests, namespace) || slices.Contains(guests, "*")
 }
 
 func isWildcard(name string) bool { return strings.HasPrefix(name, "*.") }
 
 // isExact reports whether a host stands for one name only.
 func isExact(name string) bool { return name != routing.AnyHost && !isWildcard(name) }
-
-// wildcardOf returns the wildcard that covers a name; empty if there is none.
-func wildcardOf(name string) string {
-	if dot := strings.IndexByte(name, '.'); dot > 0 && isExact(name) {
-		return "*" + name[dot:]
-	}
-	return ""
-}
 
 func recordKey(name string) string { return strings.Replace(name, "*", "_", 1) }
 
@@ -91,6 +104,8 @@ func (b *build) assignHosts(list []*ingress, old map[string]string) map[string]s
 		for _, name := range in.hosts {
 			switch size := cost(name, in.Namespace); {
 			case b.hosts[name] != nil:
+			case routing.IsReserved(name):
+				b.problem(in, ReasonHost, reservedHost, name, OwnersKey.Namespace, OwnersKey.Name)
 			case sizes[in.Namespace]+size > maxNamespaceRecord:
 				b.problem(in, reasonLimit, "host %s is not served: the namespace has too many hosts; remove some, or use a wildcard", name)
 			case total+size > maxRecord:
@@ -103,7 +118,25 @@ func (b *build) assignHosts(list []*ingress, old map[string]string) map[string]s
 	for _, in := range list {
 		b.share(in)
 	}
+	for _, in := range list {
+		b.reserveAsGuest(in)
+	}
 	return record
+}
+
+// reserveAsGuest counts the route with which refuse may have to block a wildcard of another namespace. Every guest needs
+// such a route of its own, so the record does not limit their number.
+func (b *build) reserveAsGuest(in *ingress) {
+	for _, name := range in.hosts {
+		h := b.hosts[name]
+		if h == nil || !isWildcard(name) || h.owner == in.Namespace || !h.admits(in.Namespace) || h.guestFits[in.Namespace] {
+			continue
+		}
+		if h.guestFits == nil {
+			h.guestFits = map[string]bool{}
+		}
+		h.guestFits[in.Namespace] = b.reserve(in.Namespace, routeSize)
+	}
 }
 
 // share admits other namespaces to the hosts that an Ingress names and that its namespace owns.
@@ -134,10 +167,13 @@ func (b *build) share(in *ingress) {
 // admitted returns a host if an Ingress may serve it. Otherwise it returns nil, and the Ingress has a Problem.
 func (b *build) admitted(in *ingress, name string) *host {
 	h := b.hosts[name]
-	if h != nil && !h.admits(in.Namespace) {
-		b.problem(in, ReasonHost, "host %s belongs to the namespace %s, whose routes are served instead; use another host, or have "+
-			"that namespace's Ingress annotated with %s: %s", name, h.owner, shareHosts, in.Namespace)
-		return nil
+	switch {
+	case h == nil || h.admits(in.Namespace):
+		return h
+	case h.lacksRoom(in.Namespace):
+		b.problem(in, reasonLimit, "host %s is not served: %s; remove some", name, tooLarge)
+	default:
+		b.problem(in, ReasonHost, foreignHost, name, h.owner, in.Namespace)
 	}
-	return h
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"path"
 	"regexp"
 	"regexp/syntax"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -50,16 +51,71 @@ func (r *rule) compare(other *rule) int {
 // location names a host and a path in messages.
 func location(host, path string) string { return fmt.Sprintf("%s%.200s", host, path) }
 
-func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath) {
+// regexpHosts has the hosts on which an Ingress turns regular expressions on. As in ingress-nginx, that applies to the
+// host's other Ingresses too, but only within a namespace: a guest must not change what the owner's paths mean.
+type regexpHosts map[namespacedHost]bool
+
+type namespacedHost struct{ namespace, host string }
+
+func regexpHostsOf(list []*networkingv1.Ingress) regexpHosts {
+	hosts := regexpHosts{}
+	for _, ing := range list {
+		useRegexp := isTrue(ing.Annotations[nginx+"use-regex"])
+		target := strings.TrimSpace(ing.Annotations[nginx+"rewrite-target"])
+		if isTrue(ing.Annotations[nginx+"canary"]) {
+			continue
+		}
+		needsRegexp := func(p networkingv1.HTTPIngressPath) bool { return useRegexp || rewrites(target, p.Path) }
+		for _, r := range ing.Spec.Rules {
+			if r.HTTP != nil && slices.ContainsFunc(r.HTTP.Paths, needsRegexp) {
+				hosts[namespacedHost{ing.Namespace, r.Host}] = true
+			}
+		}
+	}
+	return hosts
+}
+
+// of returns the hosts of an Ingress that are in the set, sorted.
+func (h regexpHosts) of(ing *networkingv1.Ingress) (names []string) {
+	for _, r := range ing.Spec.Rules {
+		if h[namespacedHost{ing.Namespace, r.Host}] {
+			names = append(names, r.Host)
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// rewrites reports whether a rewrite-target applies to the path of a rule. ingress-nginx skips a target that equals it.
+func rewrites(target, path string) bool { return target != "" && target != cmp.Or(path, "/") }
+
+// addRedirectRules makes an Ingress that redirects do so for its hosts without paths, with the lowest priority.
+func (in *ingress) addRedirectRules() {
+	if in.route.Redirect == nil || in.isCanary || in.Spec.DefaultBackend != nil {
+		return
+	}
+	hasPaths := map[string]bool{}
+	for _, r := range in.Spec.Rules {
+		hasPaths[r.Host] = hasPaths[r.Host] || r.HTTP != nil
+	}
+	for _, host := range in.hosts {
+		if !hasPaths[host] {
+			in.rules = append(in.rules, rule{host: host, spec: &networkingv1.HTTPIngressPath{}, pattern: "/", match: routing.Prefix})
+		}
+	}
+}
+
+func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath, hostUsesRegexps bool) {
 	r := rule{host: host, spec: spec, path: cmp.Or(spec.Path, "/"), match: routing.Prefix}
 	specific := pathType(spec) == networkingv1.PathTypeImplementationSpecific
 	special := strings.ContainsAny(r.path, operators)
+	useRegexp := in.useRegexp || rewrites(in.rewriteTarget, spec.Path)
 	switch {
 	case in.isCanary || in.pathSize > maxSize: // the path is never matched with requests
 	case len(r.path) > maxPath:
 		in.addBroken(r, fmt.Sprintf("is longer than %d bytes", maxPath), "shorten it")
 		return
-	case in.useRegexp && (specific || special):
+	case useRegexp && specific, (useRegexp || hostUsesRegexps) && special:
 		r.match = routing.Regexp
 		size, err := checkRegexp(r.path, routing.PathRegexp)
 		in.pathSize += size
@@ -68,7 +124,6 @@ func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath) {
 			return
 		}
 	case specific && special || strings.Contains(r.path, ".*") || strings.Contains(r.path, ".+"):
-		// In ingress-nginx, use-regex also applies to the other Ingresses of a host.
 		const fault, remedy = "looks like a regular expression", "if it is one, set " + nginx + `use-regex: "true"`
 		if in.protected() {
 			in.addBroken(r, fault, remedy)

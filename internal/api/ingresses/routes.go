@@ -49,6 +49,7 @@ func (b *build) addRoutes(list []*ingress) {
 	if h := b.hosts[routing.AnyHost]; h.Default == nil && len(catchAll) > 0 {
 		b.addDefault(h, catchAll[0].in, catchAll[0].Route)
 	}
+	b.borrowCertificates()
 	b.reportCertificates(faults)
 	for _, in := range mains {
 		for _, name := range in.hosts { // not in the order of the map, since the Problems of an Ingress are limited
@@ -63,7 +64,7 @@ func (b *build) addRoutes(list []*ingress) {
 		}
 	}
 	b.addCanaries(canaries)
-	if h := b.hosts[routing.AnyHost]; len(h.Routes) == 0 && h.Default == nil {
+	if h := b.hosts[routing.AnyHost]; len(h.Routes) == 0 && h.Default == nil && h.KeyPair == "" {
 		delete(b.config.Hosts, routing.AnyHost)
 	}
 }
@@ -130,7 +131,7 @@ func (b *build) addDefault(h *host, in *ingress, shared *routing.Route) {
 	if h.Default == nil {
 		h.Default = r
 		h.fallback = entry{Route: r, in: in}
-	} else if r.Backend != h.Default.Backend || in.protected() {
+	} else if r.Backend != h.Default.Backend || r.Redirect != nil || in.protected() {
 		b.problem(in, reasonConflict, "spec.defaultBackend: %s has the default backend of the older Ingress %s/%s, which is served "+
 			"instead; remove one of them", describe(h.name), h.fallback.in.Namespace, h.fallback.in.Name)
 	}
@@ -152,10 +153,15 @@ func (b *build) route(h *host, in *ingress, shared *routing.Route, rule *rule, r
 			r.Unavailable = reason
 		}
 	}
+	written := "/"
 	if rule != nil {
+		written = rule.spec.Path
 		r.Path = rule.pattern
 		r.Match = rule.match
 		fail(rule.unavailable)
+	}
+	if !rewrites(r.Rewrite, written) {
+		r.Rewrite = ""
 	}
 	if in.authAtHost && !isExact(h.name) {
 		const fault = "$host in auth-url lets the client choose the server, since the route is not for one host"
@@ -171,7 +177,9 @@ func (b *build) route(h *host, in *ingress, shared *routing.Route, rule *rule, r
 	fail(target.fault)
 	if target.fault != "" {
 		b.outage(in, reasonBackend, "%s, so its routes answer 503; %s", target.fault, target.remedy)
+		return &r
 	}
+	b.applyService(in, &r, target)
 	return &r
 }
 

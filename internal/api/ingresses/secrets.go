@@ -30,7 +30,6 @@ func (b *build) secret(namespace, name string) (s *corev1.Secret, unreadable boo
 type keyPair struct {
 	*routing.KeyPair
 	key   string // in Config.KeyPairs
-	names []string
 	size  int
 	fault string
 }
@@ -45,8 +44,8 @@ func (b *build) keyPair(namespace, name, host string) keyPair {
 		return keyPair{fault: missing}
 	}
 	p := b.keyPairs.get(s, func() keyPair { return parseKeyPair(s) })
-	if p.fault == "" && host != routing.AnyHost && !slices.Contains(p.names, host) && !slices.Contains(p.names, wildcardOf(host)) {
-		p.fault = fmt.Sprintf("has a certificate for other names (%.200q)", strings.Join(p.names, ", "))
+	if p.fault == "" && host != routing.AnyHost && !p.Covers(host) {
+		p.fault = fmt.Sprintf("has a certificate for other names (%.200q)", strings.Join(p.Names, ", "))
 	}
 	return p
 }
@@ -66,12 +65,12 @@ func parseKeyPair(s *corev1.Secret) keyPair {
 		names = []string{pair.Leaf.Subject.CommonName} // as ingress-nginx does
 	}
 	p := keyPair{KeyPair: &routing.KeyPair{Certificate: string(cert), Key: string(key)}, key: s.Namespace + "/" + s.Name}
-	p.size = encodedSize(p.KeyPair)
 	for _, name := range names {
 		if name != "" {
-			p.names = append(p.names, strings.ToLower(name))
+			p.Names = append(p.Names, strings.ToLower(name))
 		}
 	}
+	p.size = encodedSize(p.KeyPair)
 	return p
 }
 

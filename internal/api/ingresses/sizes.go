@@ -7,7 +7,8 @@ import (
 )
 
 // A size is an upper bound of the JSON that ingressd gets, and an estimate of the memory that it needs. Only the names and
-// owners of hosts, and the routes that block hosts, are not counted: a namespace must keep these, and the record limits them.
+// owners of hosts, their references to borrowed certificates, and one route that blocks each host are not counted: the record
+// limits them.
 const (
 	maxSize        = 16 << 20 // of a namespace
 	maxClusterSize = 32 << 20

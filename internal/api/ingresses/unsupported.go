@@ -28,6 +28,8 @@ func remedy(key string, e effect) string {
 		return "use " + meant + " instead"
 	case key == wherry+"certificate" || strings.HasSuffix(key, "router.tls.certresolver"):
 		return "list the hosts in spec.tls, and use " + wherry + `certificates: "true" instead`
+	case serviceAnnotations[key] != nil:
+		return "move it to the Service"
 	case e != closed:
 		return "remove it"
 	case strings.HasSuffix(key, "ssl-passthrough"):

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/http"
 	"net/netip"
 	"net/url"
 	"regexp"
@@ -65,6 +66,12 @@ func boolean(to *bool, v string) error {
 	}
 	*to = b
 	return nil
+}
+
+// isTrue reports whether the value of an annotation is a valid true.
+func isTrue(v string) bool {
+	on, err := strconv.ParseBool(strings.TrimSpace(v))
+	return err == nil && on
 }
 
 func integer(to *int, v string, least, most int) error {
@@ -213,34 +220,67 @@ func readEntryPoints(o *options, v string) error {
 	return nil
 }
 
+var groupReference = regexp.MustCompile(`\$[1-9]`)
+
 var rewriteSyntax = regexp.MustCompile(`^(/|\$[1-9])([^$#]|\$[1-9])*$`)
 
-// readRewrite also turns regular expressions on, as ingress-nginx does.
+// readRewrite reads a path, or a URL, to which nginx redirects.
 func readRewrite(o *options, v string) error {
-	if v == "" {
+	o.rewriteTarget = v
+	switch {
+	case v == "":
 		return nil
-	}
-	o.useRegexp = true
-	if !rewriteSyntax.MatchString(v) {
-		return errors.New("must be a path without variables other than $1 to $9")
+	case strings.HasPrefix(v, "http://"), strings.HasPrefix(v, "https://"), strings.HasPrefix(v, "$scheme"):
+		// A group may follow the host, but not be part of it: ingressd refuses a group there that does not begin a path.
+		if _, err := example(groupReference.ReplaceAllString(v, "/")); err != nil {
+			return err
+		}
+		o.route.Redirect = &routing.Redirect{Code: http.StatusFound, Rewrites: true}
+		return text(&o.route.Redirect.URL, v)
+	case !rewriteSyntax.MatchString(v):
+		return errors.New("must be a URL, or a path without variables other than $1 to $9")
 	}
 	return text(&o.route.Rewrite, v)
 }
 
-func readUseRegexp(o *options, v string) error {
-	var on bool
-	err := boolean(&on, v)
-	o.useRegexp = o.useRegexp || on
-	return err
+// authHeaders has the headers that ingressd sends to auth-url anyway, each with the values by which snippets ask for it.
+var authHeaders = map[string][]string{
+	"x-forwarded-host":   {"$http_host", "$best_http_host", "$host"},
+	"x-forwarded-method": {"$request_method"},
+	"x-forwarded-proto":  {"$scheme", "$pass_access_scheme"},
+	"x-forwarded-uri":    {"$request_uri"},
+	"x-forwarded-for":    {"$remote_addr"},
+	"x-real-ip":          {"$remote_addr"},
+	"x-original-method":  {"$request_method"},
+	"x-original-uri":     {"$request_uri"},
+	"x-original-url":     {"$scheme://$http_host$request_uri", "$scheme://$host$request_uri"},
+	"x-scheme":           {"$scheme", "$pass_access_scheme"},
+}
+
+var commentLine = regexp.MustCompile(`(?m)^\s*#.*$`)
+
+// readAuthSnippet accepts a snippet that asks only for what ingressd does anyway, as those of authentik and Authelia do.
+func readAuthSnippet(_ *options, v string) error {
+	for statement := range strings.SplitSeq(commentLine.ReplaceAllString(v, ""), ";") {
+		words := strings.Fields(statement)
+		if len(words) == 0 {
+			continue
+		}
+		if len(words) != 3 || words[0] != "proxy_set_header" ||
+			!slices.Contains(authHeaders[strings.ToLower(words[1])], strings.Trim(words[2], `"'`)) {
+			return errors.New("may only set the headers that the ingress sends anyway, such as X-Forwarded-Host")
+		}
+	}
+	return nil
 }
 
 func readProtocol(o *options, v string) error {
 	switch p := routing.Protocol(strings.ToUpper(v)); p {
-	case "", "HTTP", "AUTO_HTTP":
-	case routing.HTTPS, routing.GRPC, routing.GRPCS:
+	case "", "HTTP":
+	case routing.HTTPS, routing.GRPC, routing.GRPCS, routing.AutoHTTP:
 		o.route.Protocol = p
 	default:
-		return errors.New("must be HTTP, HTTPS, GRPC or GRPCS")
+		return errors.New("must be HTTP, HTTPS, AUTO_HTTP, GRPC or GRPCS")
 	}
 	return nil
 }
@@ -270,11 +310,11 @@ func readAffinity(o *options, v string) error {
 	return oneOf(new(string), v, "cookie")
 }
 
-func readCookiePath(o *options, v string) error {
+func cookiePath(to *string, v string) error {
 	if !strings.HasPrefix(v, "/") || strings.Contains(v, ";") {
 		return errors.New("must be an absolute path")
 	}
-	return text(&o.affinity.Path, v)
+	return text(to, v)
 }
 
 func readCanaryBehavior(o *options, v string) error {

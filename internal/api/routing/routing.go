@@ -50,6 +50,8 @@ type ACME struct {
 	RootCAs string `json:"rootCAs,omitempty"`
 	// DNS is the data of the Secret DNSProviderSecret. Without it, only HTTP-01 is used.
 	DNS map[string]string `json:"dns,omitempty"`
+	// WeeklyLimit is the number of new names for which a namespace gets certificates in seven days; 0 means no limit.
+	WeeklyLimit int `json:"weeklyLimit,omitempty"`
 }
 
 // Host has the routes and the certificate of one name.
@@ -66,7 +68,8 @@ type Host struct {
 	// Default takes the requests that no route matches. Its Path is not used.
 	Default *Route `json:"default,omitempty"`
 	// KeyPair is the key of the host's certificate in Config.KeyPairs. Managed is the name, perhaps a wildcard, for which
-	// ingressd obtains the certificate itself. At most one is set. With neither, a self-signed certificate is served.
+	// ingressd obtains the certificate itself. At most one is set. With neither, a self-signed certificate is served:
+	// the control plane has already decided whether the host may use the certificate of another host.
 	KeyPair string `json:"keyPair,omitempty"`
 	Managed string `json:"managed,omitempty"`
 	// CertificateSource is the object that asked for the certificate, and gets the Events about it.
@@ -111,7 +114,8 @@ type Route struct {
 	Redirect        *Redirect     `json:"redirect,omitempty"`
 	// MaxBody limits the body of a request, in bytes; 0 means no limit.
 	MaxBody int64 `json:"maxBody,omitempty"`
-	// Rewrite replaces the path. $1 to $9 stand for the groups of a Regexp match.
+	// Rewrite replaces the path. $1 to $9 stand for the groups of a Regexp match. If it has a query, the request's query
+	// is appended, unless Rewrite ends with a question mark.
 	Rewrite string `json:"rewrite,omitempty"`
 
 	Target
@@ -141,6 +145,8 @@ const (
 	HTTPS Protocol = "HTTPS"
 	GRPC  Protocol = "GRPC" // HTTP/2 without TLS
 	GRPCS Protocol = "GRPCS"
+	// AutoHTTP is HTTPS for the requests that came by HTTPS, and HTTP for the others.
+	AutoHTTP Protocol = "AUTO_HTTP"
 )
 
 // BasicAuth demands a password (RFC 7617).
@@ -168,6 +174,8 @@ type ExternalAuth struct {
 type Redirect struct {
 	URL  string `json:"url"`
 	Code int    `json:"code"`
+	// Rewrites means that URL treats groups and the query as Route.Rewrite does.
+	Rewrites bool `json:"rewrites,omitempty"`
 }
 
 // Affinity keeps a client at one endpoint, by a cookie.
@@ -212,4 +220,8 @@ type Backend struct {
 type KeyPair struct {
 	Certificate string `json:"certificate"`
 	Key         string `json:"key"`
+	// Names has the certificate's DNS names, in lower case.
+	Names []string `json:"names,omitempty"`
+	// Default marks the cluster's default certificate, under which the routes of all namespaces may be served.
+	Default bool `json:"default,omitempty"`
 }

@@ -19,6 +19,10 @@ type Ingress struct {
 	ACMEServer     string
 	ACMEEmail      string
 	ACMERootCAs    string
+	// ACMEWeeklyLimit is 0 for no limit.
+	ACMEWeeklyLimit int64
+	// DefaultCertificate is NAMESPACE/SECRET, or empty.
+	DefaultCertificate string
 }
 
 const boolean = "true or false"
@@ -40,6 +44,11 @@ func checked(valid func(string) bool, field func(*Settings) *string) func(*Setti
 }
 
 func isDomain(text string) bool { return len(validation.IsDNS1123Subdomain(text)) == 0 }
+
+func isSecretName(text string) bool {
+	namespace, name, _ := strings.Cut(text, "/")
+	return len(validation.IsDNS1123Label(namespace)) == 0 && isDomain(name)
+}
 
 func isHTTPS(text string) bool {
 	u, err := url.Parse(text)

@@ -142,6 +142,9 @@ var table = []setting{
 		checked(isDomain, func(s *Settings) *string { return &s.Ingress.Zone })},
 	{"ingress-certificates", "false", boolean, "Whether Ingresses without the annotation `wherry.dev/certificates` get certificates.",
 		flag(func(s *Settings) *bool { return &s.Ingress.Certificates })},
+	{"ingress-default-certificate", "", "a TLS Secret as NAMESPACE/NAME",
+		"The certificate for the hosts of all namespaces that have none of their own, usually a wildcard.",
+		checked(isSecretName, func(s *Settings) *string { return &s.Ingress.DefaultCertificate })},
 	{"ingress-ca-domains", "home.arpa,internal,lan,local,home,test", "domains, separated by commas",
 		"The domains whose certificates come from the ingress CA. All others come from the ACME server.",
 		func(to *Settings, _ setting, text string) bool {
@@ -155,6 +158,9 @@ var table = []setting{
 		}},
 	{"ingress-acme-email", "", "an email address", "The contact of the ACME account.",
 		checked(isEmail, func(s *Settings) *string { return &s.Ingress.ACMEEmail })},
+	{"ingress-acme-weekly-limit", "25", "0 to 1000",
+		"For how many new names a namespace gets certificates from the ACME server in seven days; 0 means no limit.",
+		value(integer, func(s *Settings) *int64 { return &s.Ingress.ACMEWeeklyLimit })},
 	{"ingress-acme-ca", "", "certificates in PEM", "The CA of a private ACME server's own certificate.",
 		checked(isCertificate, func(s *Settings) *string { return &s.Ingress.ACMERootCAs })},
 }

@@ -69,7 +69,7 @@ func (h held) Lookup(key api.Key) api.Object {
 }
 
 func TestRead(t *testing.T) {
-	ingress := Ingress{Enabled: true, CADomains: []string{"home.arpa", "internal", "lan", "local", "home", "test"},
+	ingress := Ingress{Enabled: true, ACMEWeeklyLimit: 25, CADomains: []string{"home.arpa", "internal", "lan", "local", "home", "test"},
 		ACMEServer: "https://acme-v02.api.letsencrypt.org/directory"}
 	backup := Backup{"0 3 * * *", "0 5 * * 0", true, 7, 4, 12, 30 * time.Second, 1 << 30}
 	usual := Settings{50 * time.Second, 300, 300, netip.Addr{}, "nodes", "", "", "", "", false, "privileged", ingress, "", backup,
@@ -89,7 +89,7 @@ func TestRead(t *testing.T) {
 			"ingress-acme-email": "ann@example.com", "registries": "a.test: {plain-http: true}"},
 			Settings{10 * time.Second, 60, 0, netip.Addr{}, "none", "10.0.0.9", "10.1.0.0/16", "10.2.0.1", "", true, "baseline",
 				Ingress{false, "10.3.0.1", true, "home.arpa", true, []string{"a.test", "lan"}, "https://ca.test/dir",
-					"ann@example.com", ""}, "a.test: {plain-http: true}", backup, 5 * time.Minute}},
+					"ann@example.com", "", 25, ""}, "a.test: {plain-http: true}", backup, 5 * time.Minute}},
 		"from another version": {map[string]string{"node-monitor-grace-period": "1ms", "new": "x", "load-balancer-addresses": "dhcp",
 			"default-not-ready-toleration-seconds": "60", "ingress": "no", "ingress-external-names": "yes", "ingress-ca-domains": "*",
 			"ingress-dns-zone": "a b", "ingress-acme-server": "ftp://ca", "ingress-acme-ca": "x", "registries": "a.test: {new: 1}"},
@@ -130,6 +130,8 @@ func TestCheck(t *testing.T) {
 		"no CA domain":        {"ingress-ca-domains: 'lan,'", "must be domains"},
 		"plain ACME":          {"ingress-acme-server: 'http://ca.test'", "must be an https URL"},
 		"no email":            {"ingress-acme-email: ann", "must be an email address"},
+		"default certificate": {"ingress-default-certificate: certs/wild.example", ""},
+		"no namespace":        {"ingress-default-certificate: wild", "must be a TLS Secret as NAMESPACE/NAME"},
 		"no PEM":              {"ingress-acme-ca: ca.crt", "must be certificates in PEM"},
 		"registries":          {`registries: '{docker.io: {mirrors: ["http://[fd00::1]:50/hub"]}, "a:50": {skip-verify: true}}'`, ""},
 		"registry as URL":     {`registries: '{"https://a.test": {}}'`, "https://a.test: name the registry as in an image's name"},

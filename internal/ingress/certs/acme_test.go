@@ -195,6 +195,17 @@ func TestHTTP01(t *testing.T) {
 	}
 }
 
+func TestWeeklyLimitOutlivesThePods(t *testing.T) {
+	b := newBed(t)
+	b.options.WeeklyLimit = 1
+	b.run(managed(b.options, "a.example.org"), "")
+	b.serves("a.example.org", nil)
+	b.hasIssued(1)
+	b.run(managed(b.options, "b.example.org"), "")
+	b.event("Warning apps", "b.example.org", "ingress-acme-weekly-limit")
+	b.hasIssued(1)
+}
+
 func TestRenewal(t *testing.T) {
 	b := newBed(t)
 	const name = "www.example.org"

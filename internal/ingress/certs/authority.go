@@ -39,10 +39,10 @@ type authority struct {
 	changed wake.Signal
 	loaded  latch
 	events  reporter
-	onDisk  routing.KeyPair
+	onDisk  rootPair
 
 	lock   sync.Mutex
-	pair   routing.KeyPair
+	pair   rootPair
 	root   *tls.Certificate
 	leaves map[string]*tls.Certificate
 }
@@ -105,7 +105,7 @@ func (a *authority) sync(ctx context.Context, w *wanted) (time.Duration, error) 
 	return a.idle, nil
 }
 
-func (a *authority) readOrCreate(ctx context.Context, domains []string) (routing.KeyPair, error) {
+func (a *authority) readOrCreate(ctx context.Context, domains []string) (rootPair, error) {
 	secret, err := a.API.Secret(ctx, routing.CASecret)
 	if errors.Is(err, kube.ErrNotFound) {
 		if secret, err = newCA(domains, time.Now()); err == nil {
@@ -115,11 +115,11 @@ func (a *authority) readOrCreate(ctx context.Context, domains []string) (routing
 			secret, err = a.API.Secret(ctx, routing.CASecret)
 		}
 	}
-	return routing.KeyPair{Certificate: string(secret.Data["tls.crt"]), Key: string(secret.Data["tls.key"])}, err
+	return rootPair{Certificate: string(secret.Data["tls.crt"]), Key: string(secret.Data["tls.key"])}, err
 }
 
 // use makes pair the CA, and returns its certificate. After an error, the former CA is still used.
-func (a *authority) use(pair routing.KeyPair) (*x509.Certificate, error) {
+func (a *authority) use(pair rootPair) (*x509.Certificate, error) {
 	a.lock.Lock()
 	defer a.lock.Unlock()
 	if a.root == nil || pair != a.pair {
@@ -213,4 +213,10 @@ func sign(template *x509.Certificate, issuer *tls.Certificate) (*tls.Certificate
 func keyPEM(key any) ([]byte, error) {
 	der, err := x509.MarshalPKCS8PrivateKey(key)
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), err
+}
+
+// rootPair is the CA's certificate and key, in PEM.
+type rootPair struct {
+	Certificate string `json:"certificate"`
+	Key         string `json:"key"`
 }

@@ -72,7 +72,9 @@ type Store struct {
 
 // wanted has the managed names, each with the object that gets its Events. It is never modified.
 type wanted struct {
-	ca, acme  map[string]routing.Source
+	ca, acme map[string]routing.Source
+	// askers has the namespaces that ask for each name, sorted. Several can ask for one wildcard.
+	askers    map[string][]string
 	caDomains []string
 	caVersion string
 	options   routing.ACME
@@ -121,7 +123,14 @@ func (s *Store) Apply(cfg routing.Config) {
 }
 
 func wantedBy(cfg routing.Config) *wanted {
-	w := &wanted{map[string]routing.Source{}, map[string]routing.Source{}, cfg.Options.CADomains, cfg.Options.CAVersion, cfg.Options.ACME}
+	w := &wanted{
+		ca:        map[string]routing.Source{},
+		acme:      map[string]routing.Source{},
+		askers:    map[string][]string{},
+		caDomains: cfg.Options.CADomains,
+		caVersion: cfg.Options.CAVersion,
+		options:   cfg.Options.ACME,
+	}
 	for _, host := range cfg.Hosts {
 		if host.Managed == "" {
 			continue
@@ -129,6 +138,10 @@ func wantedBy(cfg routing.Config) *wanted {
 		names := w.acme
 		if domainOf(host.Managed, w.caDomains) != "" {
 			names = w.ca
+		}
+		askers := w.askers[host.Managed]
+		if i, found := slices.BinarySearch(askers, host.CertificateSource.Namespace); !found {
+			w.askers[host.Managed] = slices.Insert(askers, i, host.CertificateSource.Namespace)
 		}
 		// All replicas must choose the same source for a name that several hosts share.
 		if other, ok := names[host.Managed]; !ok || host.CertificateSource.UID < other.UID {
@@ -181,19 +194,10 @@ func (s *Store) loop(ctx context.Context, changed wake.Signal, pass func(context
 	}
 }
 
-// GetCertificate is the function of that name in tls.Config. A host without a certificate gets the certificate of its
-// wildcard, or of routing.AnyHost, if the host admits the namespace that asked for that certificate.
+// GetCertificate is the function of that name in tls.Config.
 func (s *Store) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	cfg, w := s.current()
-	name := canonical(hello.ServerName)
-	_, parent, _ := strings.Cut(name, ".")
-	var first *routing.Host
-	for _, key := range [...]string{name, "*." + parent, routing.AnyHost} {
-		host := cfg.Hosts[key]
-		first = cmp.Or(first, host)
-		if host == nil || host != first && !admits(first, host.CertificateSource.Namespace) {
-			continue
-		}
+	if host := cfg.CertificateHost(canonical(hello.ServerName)); host != nil {
 		if cert, err := s.certificateOf(hello.Context(), cfg, w, host); cert != nil || err != nil {
 			return cert, err
 		}
@@ -202,10 +206,6 @@ func (s *Store) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, er
 }
 
 func canonical(name string) string { return strings.TrimSuffix(strings.ToLower(name), ".") }
-
-func admits(host *routing.Host, namespace string) bool {
-	return slices.Contains(host.Namespaces, namespace) || slices.Contains(host.Namespaces, "*")
-}
 
 // certificateOf returns nil if the host has no certificate.
 func (s *Store) certificateOf(ctx context.Context, cfg routing.Config, w *wanted, host *routing.Host) (*tls.Certificate, error) {

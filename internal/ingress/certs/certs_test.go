@@ -45,7 +45,7 @@ func TestSNI(t *testing.T) {
 			Hosts: map[string]*routing.Host{
 				"www.a.com":     {Namespaces: []string{"a"}, KeyPair: "a/exact"},
 				"*.a.com":       {Namespaces: []string{"a"}, KeyPair: "a/wild", CertificateSource: source("a")},
-				"own.a.com":     {Namespaces: []string{"a"}},
+				"own.a.com":     {Namespaces: []string{"a"}, KeyPair: "a/wild"},
 				"foreign.a.com": {Namespaces: []string{"b"}},
 				"shared.a.com":  {Namespaces: []string{"b", "a"}},
 				"open.a.com":    {Namespaces: []string{"b", "*"}},
@@ -55,8 +55,8 @@ func TestSNI(t *testing.T) {
 		r := newReplica(t, newAPI(), t.TempDir(), cfg).run(t)
 		const none = "ingress.invalid"
 		for name, want := range map[string]string{
-			"www.a.com": "exact", "WWW.a.com.": "exact", "x.a.com": "wild", "own.a.com": "wild", "shared.a.com": "wild",
-			"open.a.com": "wild", "foreign.a.com": none, "x.y.a.com": none, "a.com": none, "": none, "bad.b.com": none,
+			"www.a.com": "exact", "WWW.a.com.": "exact", "x.a.com": "wild", "own.a.com": "wild", "shared.a.com": none,
+			"open.a.com": none, "foreign.a.com": none, "x.y.a.com": none, "a.com": none, "": none, "bad.b.com": none,
 		} {
 			if got := r.leaf(name).DNSNames[0]; got != want {
 				t.Errorf("%q gets the certificate %s, want %s", name, got, want)
@@ -241,8 +241,8 @@ func TestLimits(t *testing.T) {
 			continue
 		}
 		l.begin("", due[0], r.wanted, start.Add(at))
-		orders[due[0]] = append(orders[due[0]], at)
-		if at < time.Hour && due[0] != "home.example" {
+		orders[due[0].name] = append(orders[due[0].name], at)
+		if at < time.Hour && due[0].name != "home.example" {
 			firstHour++
 		}
 	}
@@ -266,9 +266,51 @@ func TestLimits(t *testing.T) {
 		"a corrected clock": {r.wanted, end.Add(-90 * day), true},
 	} {
 		due, _ := r.acme.due(t.Context(), c.w, ledger{Failures: maps.Clone(l.Failures), Hours: maps.Clone(l.Hours)}, c.now)
-		if slices.Contains(due, "home.example") != c.due {
+		if slices.ContainsFunc(due, func(o order) bool { return o.name == "home.example" }) != c.due {
 			t.Errorf("after %s, due: %v; want home.example among them: %v", what, due, c.due)
 		}
+	}
+}
+
+// TestWeeklyLimit plays two weeks in which every order succeeds, and a namespace keeps asking for other names.
+func TestWeeklyLimit(t *testing.T) {
+	options := noServer
+	options.WeeklyLimit = 3
+	options.DNS = map[string]string{"zones": "example"}
+	api := newAPI()
+	r := newReplica(t, api, t.TempDir(), managed(options))
+	l := decodeLedger(api.get(ledgerSecret))
+	start := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	// ask returns the namespace against which an order for the name has counted, or "".
+	ask := func(at time.Duration, name string, namespaces ...string) string {
+		cfg := managed(options)
+		for _, namespace := range namespaces {
+			cfg.Hosts[namespace] = &routing.Host{Managed: name, CertificateSource: source(namespace)}
+		}
+		w := wantedBy(cfg)
+		due, _ := r.acme.due(t.Context(), w, l, start.Add(at))
+		if len(due) == 0 {
+			return ""
+		}
+		l.begin("", due[0], w, start.Add(at))
+		l.succeed(due[0], w, start.Add(at))
+		return due[0].namespace
+	}
+	var days []int
+	for i := range 14 {
+		if ask(time.Duration(i)*day, fmt.Sprint(i, ".example"), "greedy") != "" {
+			days = append(days, i)
+		}
+	}
+	if want := []int{0, 1, 2, 7, 8, 9}; !slices.Equal(days, want) {
+		t.Errorf("certificates on the days %v, want %v", days, want)
+	}
+	check(t, api.event("Warning greedy", "3 new names", "until 2030-01-08", "ingress-acme-weekly-limit"))
+	if got := ask(13*day, "*.example", "greedy", "shop"); got != "shop" {
+		t.Errorf("a wildcard for which shop asks too counts against %q, want shop", got)
+	}
+	if cause, _ := l.limit(order{name: "0.example", namespace: "greedy"}, options.WeeklyLimit, nil); cause != "" {
+		t.Errorf("a renewal meets the limit %q, want none", cause)
 	}
 }
 

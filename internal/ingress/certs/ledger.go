@@ -4,7 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
@@ -19,6 +21,8 @@ const (
 	// A namespace may start maxOrders orders per hour, and no order for a new name while maxFailing of its names fail.
 	maxOrders  = 30
 	maxFailing = 50
+	// week is the period of routing.ACME.WeeklyLimit, and of Let's Encrypt's limit for a registered domain.
+	week = 7 * day
 )
 
 var errLockLost = errors.New("another replica has taken the lock")
@@ -37,6 +41,8 @@ type ledger struct {
 	Failures map[string]failure `json:"failures"`
 	// Hours is keyed by namespace.
 	Hours map[string]hour `json:"hours"`
+	// Issued has the times, within the last week, at which each namespace got a certificate for a new name.
+	Issued map[string][]time.Time `json:"issued,omitempty"`
 }
 
 type failure struct {
@@ -60,6 +66,9 @@ func decodeLedger(secret kube.Secret) (l ledger) {
 		l.Failures = map[string]failure{}
 		l.Hours = map[string]hour{}
 	}
+	if l.Issued == nil {
+		l.Issued = map[string][]time.Time{}
+	}
 	return l
 }
 
@@ -75,20 +84,64 @@ func (l ledger) prune(w *wanted, now time.Time) {
 		return f.Input != digest(options, w.acme[name]) || wallclock.Ahead(f.At, now)
 	})
 	maps.DeleteFunc(l.Hours, func(_ string, h hour) bool { return now.Sub(h.Start) >= time.Hour || wallclock.Ahead(h.Start, now) })
+	for namespace, times := range l.Issued {
+		l.Issued[namespace] = slices.DeleteFunc(times, func(at time.Time) bool { return now.Sub(at) >= week || wallclock.Ahead(at, now) })
+	}
+	maps.DeleteFunc(l.Issued, func(_ string, times []time.Time) bool { return len(times) == 0 })
+}
+
+// order is a name that may be ordered, and the namespace against whose limits the order counts.
+type order struct {
+	name, namespace string
+	isNew           bool // the name has no certificate yet
+}
+
+// limit returns the cause and the description of the limit that forbids an order, or two empty strings. failing is the
+// result of the method of that name.
+func (l ledger) limit(o order, weekly int, failing map[string]int) (cause, text string) {
+	switch issued := l.Issued[o.namespace]; {
+	case l.Hours[o.namespace].Orders >= maxOrders:
+		return "orders", fmt.Sprintf("the namespace has had %d orders in an hour. Wait, or use a wildcard", maxOrders)
+	case !o.isNew:
+	case weekly > 0 && len(issued) >= weekly:
+		return "weekly", fmt.Sprintf("the namespace has had certificates for %d new names in seven days. Wait until %s, use a "+
+			"wildcard, or have the setting ingress-acme-weekly-limit raised", weekly, utc(issued[len(issued)-weekly].Add(week)))
+	case l.Failures[o.name].Count == 0 && failing[o.namespace] >= maxFailing:
+		return "failing", fmt.Sprintf("%d other names of the namespace fail. Correct or remove those names", maxFailing)
+	}
+	return "", ""
+}
+
+// orderFor returns the order for a name. It counts against a namespace within its limits, if one asks for the name: a
+// namespace at its limit must not keep a shared wildcard from the others.
+func (l ledger) orderFor(name string, isNew bool, w *wanted, failing map[string]int) order {
+	for _, namespace := range w.askers[name] {
+		o := order{name: name, namespace: namespace, isNew: isNew}
+		if cause, _ := l.limit(o, w.options.WeeklyLimit, failing); cause == "" {
+			return o
+		}
+	}
+	return order{name: name, namespace: w.acme[name].Namespace, isNew: isNew}
+}
+
+// succeed records that an order has brought a certificate.
+func (l *ledger) succeed(o order, w *wanted, now time.Time) {
+	if o.isNew && w.options.WeeklyLimit > 0 {
+		l.Issued[o.namespace] = append(l.Issued[o.namespace], now.Truncate(time.Second))
+	}
 }
 
 // begin records an order.
-func (l *ledger) begin(holder, name string, w *wanted, now time.Time) {
-	source := w.acme[name]
-	h := l.Hours[source.Namespace]
+func (l *ledger) begin(holder string, o order, w *wanted, now time.Time) {
+	h := l.Hours[o.namespace]
 	h.Orders++
 	if h.Orders == 1 {
 		h.Start = now
 	}
 	l.Holder = holder
 	l.Challenge = challenge{}
-	l.Hours[source.Namespace] = h
-	l.Failures[name] = failure{l.Failures[name].Count + 1, now.Truncate(time.Millisecond), digest(digest(w.options), source)}
+	l.Hours[o.namespace] = h
+	l.Failures[o.name] = failure{l.Failures[o.name].Count + 1, now.Truncate(time.Millisecond), digest(digest(w.options), w.acme[o.name])}
 }
 
 // retryAt returns the end of the back-off. The delay grows fourfold, since Let's Encrypt allows five failures per hour.

@@ -100,8 +100,8 @@ func (o *orderer) sync(ctx context.Context, w *wanted) (time.Duration, error) {
 	// The date of the ACME server decides, so that a wrong clock causes no orders.
 	date, err := o.client.date(ctx)
 	if err != nil {
-		for _, name := range due {
-			o.warn(ctx, w, name, "unreachable", fmt.Sprintf("the ACME server cannot be reached: %v. Check the connection, "+
+		for _, next := range due {
+			o.warn(ctx, w, next.name, "unreachable", fmt.Sprintf("the ACME server cannot be reached: %v. Check the connection, "+
 				"the node's clock, and the settings ingress-acme-server and ingress-acme-ca", err))
 		}
 		return 0, err
@@ -121,7 +121,7 @@ func (o *orderer) sync(ctx context.Context, w *wanted) (time.Duration, error) {
 	if ok, err := o.write(ctx, secret, l); !ok {
 		return o.poll, err
 	}
-	return 0, o.order(ctx, w, due[0], l.Failures[due[0]], now)
+	return 0, o.order(ctx, w, due[0], l.Failures[due[0].name], now)
 }
 
 // refresh returns the ledger, and brings the certificates up to date with it.
@@ -152,14 +152,14 @@ func (o *orderer) write(ctx context.Context, secret kube.Secret, l ledger) (bool
 	return err == nil, err
 }
 
-// due prunes l, and returns the names that may be ordered now, the most urgent first, and the time until the next name
+// due prunes l, and returns the orders that may be placed now, the most urgent first, and the time until the next name
 // is due. It reports why other names must wait.
-func (o *orderer) due(ctx context.Context, w *wanted, l ledger, now time.Time) (due []string, wait time.Duration) {
+func (o *orderer) due(ctx context.Context, w *wanted, l ledger, now time.Time) (due []order, wait time.Duration) {
 	l.prune(w, now)
 	maps.DeleteFunc(o.problems, func(name string, p problem) bool { return !p.at.Equal(l.Failures[name].At) })
 	wait = o.idle
 	failing := l.failing(w.acme)
-	for name, source := range w.acme {
+	for name := range w.acme {
 		c := o.certificate(name)
 		f := l.Failures[name]
 		if c != nil && !c.deleted && string(c.Secret.Data[serverKey]) == w.options.Server && now.Before(c.renewAt) {
@@ -174,28 +174,30 @@ func (o *orderer) due(ctx context.Context, w *wanted, l ledger, now time.Time) (
 			if p, ok := o.problems[name]; ok {
 				o.warnOfFailure(ctx, w, name, p, retryAt)
 			}
-		case l.Hours[source.Namespace].Orders >= maxOrders:
-			o.warn(ctx, w, name, "orders", fmt.Sprintf("the namespace has had %d orders in an hour. Wait, or use a wildcard", maxOrders))
-		case c == nil && f.Count == 0 && failing[source.Namespace] >= maxFailing:
-			o.warn(ctx, w, name, "failing", fmt.Sprintf("%d other names of the namespace fail. Correct or remove those names", maxFailing))
 		default:
-			due = append(due, name)
+			next := l.orderFor(name, c == nil, w, failing)
+			if cause, text := l.limit(next, w.options.WeeklyLimit, failing); cause != "" {
+				o.warn(ctx, w, name, cause, text)
+			} else {
+				due = append(due, next)
+			}
 		}
 	}
 	// The namespaces take turns. Within a namespace, renewals come first, and names that keep failing last.
-	rank := func(name string) []int {
+	rank := func(next order) []int {
 		isNew := 0
-		if o.certificate(name) == nil {
+		if next.isNew {
 			isNew = 1
 		}
-		return []int{l.Hours[w.acme[name].Namespace].Orders, isNew, l.Failures[name].Count}
+		return []int{l.Hours[next.namespace].Orders, isNew, l.Failures[next.name].Count}
 	}
-	slices.SortFunc(due, func(a, b string) int { return cmp.Or(slices.Compare(rank(a), rank(b)), cmp.Compare(a, b)) })
+	slices.SortFunc(due, func(a, b order) int { return cmp.Or(slices.Compare(rank(a), rank(b)), cmp.Compare(a.name, b.name)) })
 	return due, wait
 }
 
 // order obtains and stores a certificate, and releases the lock. f is the ledger's entry for the order.
-func (o *orderer) order(ctx context.Context, w *wanted, name string, f failure, now time.Time) error {
+func (o *orderer) order(ctx context.Context, w *wanted, placed order, f failure, now time.Time) error {
+	name := placed.name
 	var wg sync.WaitGroup
 	stop := make(chan struct{})
 	wg.Go(func() { o.heartbeat(ctx, stop) })
@@ -222,6 +224,9 @@ func (o *orderer) order(ctx context.Context, w *wanted, name string, f failure, 
 		l.Heartbeats = 0
 		l.Challenge = challenge{}
 		l.Ended = l.Ended + 1
+		if c != nil {
+			l.succeed(placed, w, now)
+		}
 		if c != nil && now.Before(c.renewAt) { // otherwise the server's dates would cause a loop of orders
 			delete(l.Failures, name)
 		}

@@ -41,7 +41,7 @@ func (x *exchange) checkPassword() bool {
 	auth := x.route.BasicAuth
 	var reason error
 	if user, password, sent := x.in.BasicAuth(); sent {
-		ok, err := x.proxy.passwords.Check(x.in.Context(), x.client, auth.Users, user, password)
+		ok, err := x.proxy.passwords.Check(x.in.Context(), x.route.Source.Namespace, x.client, auth.Users, user, password)
 		if err != nil {
 			return x.refuse(http.StatusTooManyRequests, err)
 		}
@@ -88,7 +88,7 @@ func (x *exchange) authResponse() (*http.Response, error) {
 	if strings.HasPrefix(host, "*") {
 		host = ""
 	}
-	target, err := x.expand(x.route.ExternalAuth.URL, host)
+	target, err := x.expand(x.route.ExternalAuth.URL, host, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -128,6 +128,7 @@ func (x *exchange) authHeader() http.Header {
 	x.setForwarding(h, false)
 	uri := x.requestURI()
 	h.Set("X-Original-Url", x.scheme+"://"+x.authority()+uri)
+	h.Set("X-Original-Uri", uri)
 	h.Set("X-Original-Method", x.in.Method)
 	h.Set("X-Auth-Request-Redirect", uri)
 	h.Set("X-Forwarded-Method", x.in.Method)
@@ -139,7 +140,7 @@ func (x *exchange) authHeader() http.Header {
 // signInURL returns the route's SignIn, with the parameter rd for the way back.
 func (x *exchange) signInURL() (string, error) {
 	template := x.route.ExternalAuth.SignIn
-	location, err := x.expand(template, x.authority())
+	location, err := x.expand(template, x.authority(), nil)
 	if strings.Contains(template, "?rd=") || strings.Contains(template, "&rd=") {
 		return location, err
 	}
@@ -150,15 +151,25 @@ func (x *exchange) signInURL() (string, error) {
 	return location + separator + "rd=" + url.QueryEscape(x.scheme+"://"+x.authority()+x.requestURI()), err
 }
 
-// expand replaces routing.Variables in a URL. Within the URL's own host, the variables that name a host stand for host,
-// which must not be empty then, and other values that a client chooses are errors.
-func (x *exchange) expand(template, host string) (string, error) {
+// expand replaces routing.Variables in a URL, and $1 to $9 unless groups is nil.
+// Within the URL's own host, the variables that name a host stand for host, which must not be empty then, and other
+// values that a client chooses are errors.
+func (x *exchange) expand(template, host string, groups []string) (string, error) {
 	var out strings.Builder
 	for {
 		before, rest, found := strings.Cut(template, "$")
 		out.WriteString(before)
 		if !found {
 			return out.String(), nil
+		}
+		if groups != nil && rest != "" && '1' <= rest[0] && rest[0] <= '9' {
+			value, err := group(groups, int(rest[0]-'0'), out.String())
+			if err != nil {
+				return "", err
+			}
+			out.WriteString(value)
+			template = rest[1:]
+			continue
 		}
 		var name string
 		name, template = cutVariable(rest)
@@ -173,8 +184,9 @@ func (x *exchange) expand(template, host string) (string, error) {
 				value = host
 			}
 		}
-		if name == "request_uri" && out.String() == "/" {
-			value = value[1:] // two slashes would begin a host
+		if name == "request_uri" && (out.Len() == 0 || out.String() == "/") { // two slashes would begin a host
+			out.Reset()
+			value = "/" + strings.TrimLeft(value, "/")
 		}
 		out.WriteString(value)
 	}

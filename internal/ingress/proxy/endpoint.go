@@ -145,7 +145,7 @@ func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Pr
 		return conn, err
 	}
 	name, _, _ := net.SplitHostPort(to.address) // dial has parsed it
-	config := &tls.Config{InsecureSkipVerify: true, ServerName: name}
+	config := &tls.Config{InsecureSkipVerify: true, ServerName: name, CipherSuites: backendCiphers()}
 	if isHTTP2(protocol) {
 		config.NextProtos = []string{"h2"}
 	}
@@ -155,6 +155,19 @@ func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Pr
 		return nil, err
 	}
 	return secure, nil
+}
+
+// backendCiphers returns Go's secure cipher suites, and the AES suites with RSA key exchange: nginx accepts these, and
+// old appliances have no others.
+func backendCiphers() []uint16 {
+	ids := []uint16{
+		tls.TLS_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_RSA_WITH_AES_256_GCM_SHA384,
+		tls.TLS_RSA_WITH_AES_128_CBC_SHA, tls.TLS_RSA_WITH_AES_256_CBC_SHA,
+	}
+	for _, suite := range tls.CipherSuites() {
+		ids = append(ids, suite.ID)
+	}
+	return ids
 }
 
 // dial connects by TCP. A restricted connection reaches neither this pod's private ports nor a cloud's metadata service.

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
 )
 
@@ -94,7 +95,30 @@ func (x *exchange) findRoute() bool {
 	if x.route, err = x.site.route(x.path); err != nil {
 		return x.refuse(http.StatusBadRequest, err)
 	}
-	return x.route != nil || x.refuse(http.StatusNotFound, nil)
+	if x.route == nil {
+		return x.refuse(http.StatusNotFound, nil)
+	}
+	if x.isMisdirected() {
+		return x.refuse(http.StatusMisdirectedRequest, errors.New("the connection has the certificate of another namespace"))
+	}
+	if unmerged, ok := urlpath.Unmerged(x.rawPath()); ok && x.site.preserves(unmerged, x.route) {
+		x.path = unmerged
+	}
+	return true
+}
+
+// isMisdirected lets HTTP/1 ask for another host than TLS did: browsers never do that, but proxies in front of us may.
+func (x *exchange) isMisdirected() bool {
+	name, overTLS := server.ServerName(x.in)
+	return overTLS && (x.in.ProtoMajor == 2 || name == x.host) && x.table.isMisdirected(name, x.host, x.route)
+}
+
+// rawPath returns the path as it was sent.
+func (x *exchange) rawPath() string {
+	if raw := x.in.URL.RawPath; raw != "" {
+		return raw
+	}
+	return cmp.Or(x.in.URL.EscapedPath(), "/")
 }
 
 func (x *exchange) parseTarget() (err error) {
@@ -106,11 +130,7 @@ func (x *exchange) parseTarget() (err error) {
 	if x.host, x.port, err = parseHost(x.in.Host); err != nil {
 		return err
 	}
-	raw := u.RawPath
-	if raw == "" {
-		raw = cmp.Or(u.EscapedPath(), "/")
-	}
-	x.path, err = urlpath.Parse(raw)
+	x.path, err = urlpath.Parse(x.rawPath())
 	return err
 }
 
@@ -173,12 +193,15 @@ func (x *exchange) admit() bool {
 		return x.refuse(http.StatusServiceUnavailable, errors.New(r.unavailable))
 	case contains(r.Deny, x.client) || len(r.Allow) > 0 && !contains(r.Allow, x.client):
 		return x.refuse(http.StatusForbidden, errors.New("the client's address is not allowed"))
-	case r.RedirectToHTTPS && x.scheme != "https" && !strings.HasPrefix(x.path.Decoded, "/.well-known/acme-challenge/"):
+	case r.RedirectToHTTPS && x.scheme != "https" && !x.isChallenge():
 		return x.redirect(http.StatusPermanentRedirect, "https://"+x.host+x.requestURI())
 	case r.BasicAuth != nil && !x.checkPassword(), r.ExternalAuth != nil && !x.askAuthServer():
 		return false
 	case r.Redirect != nil:
-		location, err := x.expand(r.Redirect.URL, x.authority())
+		location, err := x.redirectURL()
+		if errors.Is(err, errGroup) {
+			return x.refuse(http.StatusBadRequest, err)
+		}
 		if err != nil {
 			return x.refuse(http.StatusInternalServerError, err)
 		}
@@ -187,6 +210,11 @@ func (x *exchange) admit() bool {
 		return x.refuse(http.StatusRequestEntityTooLarge, errTooLarge)
 	}
 	return true
+}
+
+// isChallenge reports whether every reading of the path belongs to ACME's HTTP-01.
+func (x *exchange) isChallenge() bool {
+	return strings.HasPrefix(x.path.Decoded, "/.well-known/acme-challenge/") && !x.path.Irregular()
 }
 
 func contains(networks []netip.Prefix, ip netip.Addr) bool {

@@ -36,7 +36,7 @@ func TestStepsInOrder(t *testing.T) {
 		{"web", "", func() {}},
 	} {
 		b.apply(new(r))
-		a := b.do(http.MethodPost, "http://a.test:8080//x?y", strings.NewReader("four"))
+		a := b.do(http.MethodPost, "http://a.test:8080/./x?y", strings.NewReader("four"))
 		equal(t, "result", a.result(), step.want)
 		equal(t, "Location", a.Header.Get("Location"), step.location)
 		equal(t, "the reason is revealed", strings.Contains(a.body, "secret"), false)

@@ -13,12 +13,16 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
-	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
 const (
 	maxAttempts = 3
+	// flushInterval limits how long a part of a response with a length waits for the rest. A response without a length is
+	// passed on at once. Most responses are complete earlier, and take one write.
+	flushInterval = 5 * time.Millisecond
 	// statusClientClosed is logged, as by nginx, if the client's connection failed before the response.
 	statusClientClosed = 499
 )
@@ -51,29 +55,20 @@ func (x *exchange) forward() {
 	reverse := httputil.ReverseProxy{
 		Rewrite:   func(r *httputil.ProxyRequest) { x.prepare(r.Out, target) },
 		Transport: x, ModifyResponse: x.accept, ErrorHandler: x.fail, BufferPool: x, ErrorLog: x.proxy.errorLog,
+		FlushInterval: flushInterval,
 	}
 	reverse.ServeHTTP(x, in)
 }
 
-// targetURL returns the path and query for the backend.
-func (x *exchange) targetURL() (*url.URL, error) {
-	path := x.path
-	in := x.in.URL
-	if r := x.route; r.Rewrite != "" {
-		var groups []string
-		if r.regexp != nil {
-			groups = r.regexp.FindStringSubmatch(path.Decoded)
-		}
-		var err error
-		if path, err = urlpath.Rewrite(r.Rewrite, groups); err != nil {
-			return nil, err
-		}
+// protocol returns the protocol of the request to the endpoint.
+func (x *exchange) protocol() routing.Protocol {
+	switch {
+	case x.route.Protocol != routing.AutoHTTP:
+		return x.route.Protocol
+	case x.scheme == "https":
+		return routing.HTTPS
 	}
-	target := &url.URL{Scheme: "http", Opaque: path.Escaped, RawQuery: in.RawQuery, ForceQuery: in.ForceQuery} // Opaque is sent unchanged
-	if isTLS(x.route.Protocol) {
-		target.Scheme = "https"
-	}
-	return target, nil
+	return routing.HTTP
 }
 
 // prepare completes the outgoing request. ReverseProxy has already removed the headers that Connection names, so a client
@@ -136,7 +131,7 @@ func (x *exchange) RoundTrip(out *http.Request) (*http.Response, error) {
 			request, progress = traceSend(request)
 		}
 		var res *http.Response
-		if res, err = x.proxy.transport(x.endpoint, x.route.Protocol).RoundTrip(request); err == nil {
+		if res, err = x.proxy.transport(x.endpoint, x.protocol()).RoundTrip(request); err == nil {
 			return res, nil
 		}
 		if len(tried) == maxAttempts || out.Context().Err() != nil || !mayRepeat(out.Method, body, progress) {

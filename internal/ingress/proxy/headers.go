@@ -97,6 +97,8 @@ func (x *exchange) setForwarding(h http.Header, passOn bool) {
 	h["X-Forwarded-For"] = values[2:3:3]
 	h["X-Real-Ip"] = values[3:4:4]
 	h["X-Forwarded-Proto"] = values[4:5:5]
+	h["X-Forwarded-Scheme"] = values[4:5:5]
+	h["X-Scheme"] = values[4:5:5]
 }
 
 // setIdentity replaces the headers that only external authentication may set.

@@ -1,11 +1,7 @@
 package proxy
 
 import (
-	"crypto/ed25519"
-	"crypto/rand"
-	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"fmt"
 	"log/slog"
 	"net/netip"
@@ -204,16 +200,7 @@ func TestIngressTLS(t *testing.T) {
 		return ing
 	}
 	for _, host := range []string{"x.test", "y.test"} {
-		public, private, _ := ed25519.GenerateKey(rand.Reader)
-		template := &x509.Certificate{DNSNames: []string{host}, NotAfter: time.Now().AddDate(1, 0, 0)}
-		certificate, err := x509.CreateCertificate(rand.Reader, template, template, public, private)
-		check(t, err)
-		key, err := x509.MarshalPKCS8PrivateKey(private)
-		check(t, err)
-		c.add("secrets", host, &corev1.Secret{Type: corev1.SecretTypeTLS, Data: map[string][]byte{
-			"tls.crt": pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: certificate}),
-			"tls.key": pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
-		}})
+		c.add("secrets", host, tlsSecret(t, host))
 	}
 	state, err := statedir.Open(t.TempDir(), make([]byte, 32))
 	check(t, err)

@@ -81,6 +81,7 @@ func (p *Proxy) Apply(cfg routing.Config) {
 	old := p.table.Load()
 	next := newTable(cfg, old)
 	p.table.Store(next)
+	p.passwords.Retain(next.passwordNamespaces())
 	for to, e := range old.endpoints {
 		if next.endpoints[to] == nil {
 			e.closeIdle()

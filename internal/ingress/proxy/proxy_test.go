@@ -196,13 +196,13 @@ func TestAccessLog(t *testing.T) {
 			&routing.Route{Path: "/a", Source: routing.Source{Namespace: "shop", Name: "front"}, Target: web},
 		)
 		b.get("http://a.test/a?token=secret", "User-Agent: x\" status=500 \xff")
-		b.target("/%0Atime=forged", "a.test")
+		b.target("/%0Atime=forged%00", "a.test")
 		b.get("http://a.test/quiet")
 		time.Sleep(time.Second)
 		equal(t, "log", b.accessLines.String(), `time=2000-01-01T00:00:00.000Z client=0.0.0.0 method=GET scheme=http host=a.test path=/a `+
 			`protocol=HTTP/1.1 status=200 bytes=5 ms=7 namespace=shop ingress=front backend=web endpoint=10.0.0.1:3 `+
 			`agent="x\" status=500 \xff"`+"\n"+
-			`time=2000-01-01T00:00:00.007Z client=0.0.0.0 method=GET scheme=http host=a.test path="/\ntime=forged" `+
+			`time=2000-01-01T00:00:00.007Z client=0.0.0.0 method=GET scheme=http host=a.test path="/\ntime=forged\x00" `+
 			`protocol=HTTP/1.1 status=400 bytes=16 ms=0 error="malformed path"`+"\n")
 	})
 }

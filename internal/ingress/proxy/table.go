@@ -13,6 +13,7 @@ import (
 
 // table is a routing.Config, prepared for requests. Its maps never change.
 type table struct {
+	config    routing.Config
 	trusted   []netip.Prefix
 	cluster   []netip.Prefix
 	hosts     map[string]*host
@@ -39,6 +40,7 @@ type route struct {
 // newTable reuses the parts of old whose pointers in cfg are unchanged, and the endpoints that remain.
 func newTable(cfg routing.Config, old *table) *table {
 	t := &table{
+		config:    cfg,
 		trusted:   cfg.Options.TrustedProxies,
 		cluster:   cfg.Options.ClusterNetworks,
 		hosts:     make(map[string]*host, len(cfg.Hosts)),
@@ -121,7 +123,7 @@ func newRoute(host string, spec *routing.Route) *route {
 	default:
 		r.unavailable = "unsupported match " + string(spec.Match)
 	}
-	if !slices.Contains(protocols[:], spec.Protocol) {
+	if !slices.Contains(protocols[:], spec.Protocol) && spec.Protocol != routing.AutoHTTP {
 		r.unavailable = "unsupported protocol " + string(spec.Protocol)
 	}
 	return r
@@ -146,8 +148,11 @@ func (t *table) site(name string) site {
 	if name != routing.AnyHost {
 		s[0] = t.hosts[name]
 	}
-	if dot := strings.IndexByte(name, '.'); dot > 0 {
-		s[1] = t.hosts["*"+name[dot:]]
+	if s[0] == nil && routing.IsReserved(name) {
+		return site{}
+	}
+	if wildcard := routing.WildcardOf(name); wildcard != "" {
+		s[1] = t.hosts[wildcard]
 	}
 	return s
 }
@@ -170,7 +175,10 @@ func (s site) route(path urlpath.Path) (*route, error) {
 	} else if r == nil {
 		return nil, nil
 	}
-	namesParameter := r.regexp == nil && strings.Contains(r.path, ";")
+	if r.ExternalAuth != nil && path.Irregular() { // the authentication server may have rules for paths, which we cannot see
+		return nil, errAmbiguousPath
+	}
+	namesParameter := r.regexp == nil && strings.Contains(r.path, ";") && !path.Irregular()
 	for _, reading := range path.Readings {
 		if other := s.match(reading, &m); m.exhausted() {
 			return nil, errTooCostly
@@ -179,6 +187,15 @@ func (s site) route(path urlpath.Path) (*route, error) {
 		}
 	}
 	return r, nil
+}
+
+// preserves reports whether a path with empty segments may reach the backend of r, which is the route of the merged path.
+func (s site) preserves(unmerged urlpath.Path, r *route) bool {
+	if r.ExternalAuth != nil || r.Rewrite != "" || r.Redirect != nil && r.Redirect.Rewrites {
+		return false
+	}
+	other, err := s.route(unmerged)
+	return err == nil && other == r
 }
 
 func (s site) match(path string, m *meter) *route {
@@ -198,4 +215,41 @@ func (s site) match(path string, m *meter) *route {
 		}
 	}
 	return nil
+}
+
+// isMisdirected reports whether a request for a host came under a certificate that vouches for the host, although neither
+// the host nor the route's namespace may use it. A browser sends such requests over an open HTTP/2 connection to another
+// host, and the certificate of routing.AnyHost is served for the routes of all namespaces.
+func (t *table) isMisdirected(serverName, host string, r *route) bool {
+	key, pair := t.keyPair(serverName)
+	if pair == nil || pair.Default || !pair.Covers(host) || strings.HasPrefix(key, r.Source.Namespace+"/") {
+		return false
+	}
+	if t.config.CertificateHost(host) == t.config.Hosts[routing.AnyHost] {
+		return true
+	}
+	_, own := t.keyPair(host)
+	return own == nil || own.Certificate != pair.Certificate
+}
+
+// keyPair returns the Secret's certificate that is served for a name, or nil.
+func (t *table) keyPair(name string) (key string, pair *routing.KeyPair) {
+	h := t.config.CertificateHost(name)
+	if h == nil {
+		return "", nil
+	}
+	return h.KeyPair, t.config.KeyPairs[h.KeyPair]
+}
+
+// passwordNamespaces returns the namespaces that have a route with basic authentication.
+func (t *table) passwordNamespaces() map[string]bool {
+	namespaces := map[string]bool{}
+	for _, h := range t.hosts {
+		for _, r := range h.allRoutes() {
+			if r.BasicAuth != nil {
+				namespaces[r.Source.Namespace] = true
+			}
+		}
+	}
+	return namespaces
 }

@@ -44,7 +44,7 @@ func TestBackendGetsThePathThatWasMatched(t *testing.T) {
 
 		"/admin%2Fx": "400", "/%2fadmin": "400", `/admin\x`: "400", "/admin%5cx": "400", "/admin;x/y": "400", "/;/admin": "400",
 		"/x/..;/admin": "400", "/x%2F..%2Fadmin": "400", `/x\..\admin`: "400", "/;x%2Fadmin": "400", "/;a%2Fb/admin": "400",
-		"/..": "400", "/a%00": "400", "/a%0Ab": "400", "/a%2": "400", "*": "400", "http:admin": "400", "/a?b#c": "400",
+		"/..": "400", "/a%00": "400", "/admin%0Ab": "400", "/a%2": "400", "*": "400", "http:admin": "400", "/a?b#c": "400",
 
 		"/APP/a%2Fb%3Fc%20?q": "/a%2Fb%3Fc%20?q",
 		"/app":                "/",
@@ -56,12 +56,7 @@ func TestBackendGetsThePathThatWasMatched(t *testing.T) {
 
 		"/broken(/x": "503", "/future/x": "503",
 	} {
-		a := b.target(target, "a.test")
-		got := a.seen.URI
-		if a.StatusCode != 200 {
-			got = a.result()
-		}
-		equal(t, target, got, want)
+		equal(t, target, b.target(target, "a.test").pathOrStatus(), want)
 	}
 }
 
@@ -119,7 +114,8 @@ func TestApplyReusesWhatDidNotChange(t *testing.T) {
 // FuzzMatch checks that no kind of backend takes what it gets through an open route for a path below a protected route,
 // and that a rewritten path stays in its directory.
 func FuzzMatch(f *testing.F) {
-	for _, seed := range []string{"/a/../admin", "/admin%2fx", "/x/..;/admin", `/a\..\admin`, "/files../x", "/files/%2e;%2F", "/a%25/%61"} {
+	for _, seed := range []string{"/a/../admin", "/admin%2fx", "/x/..;/admin", `/a\..\admin`, "/files../x", "/files/%2e;%2F", "/a%25/%61",
+		"//a/admin", "/a//b", "/a//..%2Fadmin", "/a/b/..%2F..%2Fadmin", "/admin%0A", "/a/.%0D./admin"} {
 		f.Add(seed)
 	}
 	routes := []*routing.Route{
@@ -129,10 +125,13 @@ func FuzzMatch(f *testing.F) {
 	}
 	site := newTable(routing.Config{Hosts: map[string]*routing.Host{"": {Routes: routes}}}, &table{}).site("a.test")
 	parameters := regexp.MustCompile(`;[^/]*`)
+	authority := regexp.MustCompile(`^//+[^/]*`)
 	steps := []func(string) string{
+		func(p string) string { return authority.ReplaceAllString(p, "") },
 		func(p string) string { return parameters.ReplaceAllString(p, "") },
 		func(p string) string { p, _ = url.PathUnescape(p); return p },
 		func(p string) string { return strings.ReplaceAll(p, `\`, "/") },
+		strings.NewReplacer("\r", "", "\n", "").Replace,
 		func(p string) string { return parameters.ReplaceAllString(p, "") },
 	}
 	f.Fuzz(func(t *testing.T, raw string) {
@@ -146,6 +145,9 @@ func FuzzMatch(f *testing.F) {
 		r, err := site.route(p)
 		if err != nil || r.Route == routes[0] {
 			return
+		}
+		if unmerged, ok := urlpath.Unmerged(raw); ok && site.preserves(unmerged, r) {
+			p = unmerged
 		}
 		if r.Rewrite != "" {
 			if p, err = urlpath.Rewrite(r.Rewrite, r.regexp.FindStringSubmatch(p.Decoded)); err != nil {

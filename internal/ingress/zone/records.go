@@ -66,7 +66,8 @@ func (r *records) answer(m *dns.Msg, q dns.Question) {
 		return
 	}
 	served, exists := r.names[name]
-	served = served || r.names["*."+parent(name)] // as in an Ingress, and unlike in a zone file, for exactly one label
+	// As in an Ingress, and unlike in a zone file, a wildcard stands for exactly one label.
+	served = served || r.names["*."+parent(name)] && !routing.IsReserved(name)
 	header := dns.RR_Header{Name: q.Name, Rrtype: q.Qtype, Class: dns.ClassINET, Ttl: ttl}
 	switch {
 	case !served && !exists:

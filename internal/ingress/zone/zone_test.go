@@ -165,3 +165,23 @@ func TestListensOnlyWithZone(t *testing.T) {
 		})
 	}
 }
+
+func TestNoWildcardCoversWPAD(t *testing.T) {
+	c := config()
+	c.Hosts["*.home.arpa"] = &routing.Host{}
+	c.Hosts["wpad.granted.home.arpa"] = &routing.Host{}
+	for _, tt := range []struct {
+		name string
+		want int
+	}{
+		{"other.home.arpa.", dns.RcodeSuccess},
+		{"WPAD.home.arpa.", dns.RcodeNameError},
+		{"isatap.home.arpa.", dns.RcodeNameError},
+		{"wpad.apps.home.arpa.", dns.RcodeNameError},
+		{"wpad.granted.home.arpa.", dns.RcodeSuccess},
+	} {
+		if m, _, _ := ask(t, server(c), new(dns.Msg).SetQuestion(tt.name, dns.TypeA), home); m.Rcode != tt.want {
+			t.Errorf("%s: %s, want %s", tt.name, summary(m), dns.RcodeToString[tt.want])
+		}
+	}
+}

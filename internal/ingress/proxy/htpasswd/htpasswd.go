@@ -15,23 +15,33 @@ import (
 )
 
 const (
-	maxPassword = 255 // htpasswd's limit; the cost of $apr1$ grows with the length
-	maxVerified = 1024
+	maxPassword = 255  // htpasswd's limit; the cost of $apr1$ grows with the length
+	maxVerified = 1024 // of each namespace
 	maxWait     = 30 * time.Second
 	maxPause    = time.Second
+	// maxParallel is the number of namespaces whose passwords are checked at a time. One namespace cannot delay another.
+	maxParallel = 2
 )
 
 // ErrBusy means that too many passwords are waiting for their check.
 var ErrBusy = errors.New("too many passwords are waiting to be checked")
 
-// Checker remembers correct passwords, and checks the others one at a time. Clients take turns, so a client that guesses
-// passwords delays mostly itself.
+// Checker remembers correct passwords, and checks the others one at a time for each namespace. Namespaces take turns, and
+// so do the clients of a namespace. A namespace with costly hashes, or a client that guesses, delays mostly itself.
 type Checker struct {
 	matches func(hash, password string) bool
 	salt    string
 	seed    maphash.Seed
-	queues  [64]chan struct{} // a client always waits in the same queue
-	cpu     chan struct{}     // the head of each queue waits here
+	cpu     chan struct{} // the head of each namespace waits here
+
+	mu     sync.Mutex
+	shares map[string]*share // by namespace
+}
+
+// share is the state of one namespace.
+type share struct {
+	queues [64]chan struct{} // a client always waits in the same queue
+	turn   chan struct{}     // the head of each queue waits here
 
 	mu       sync.Mutex
 	verified map[[sha256.Size]byte]bool
@@ -39,51 +49,83 @@ type Checker struct {
 
 // NewChecker returns a Checker.
 func NewChecker() *Checker {
-	c := &Checker{
-		matches: matches, salt: rand.Text(), seed: maphash.MakeSeed(), cpu: make(chan struct{}, 1), verified: map[[sha256.Size]byte]bool{},
+	return &Checker{
+		matches: matches,
+		salt:    rand.Text(),
+		seed:    maphash.MakeSeed(),
+		cpu:     make(chan struct{}, maxParallel),
+		shares:  map[string]*share{},
 	}
-	for i := range c.queues {
-		c.queues[i] = make(chan struct{}, 1)
-	}
-	return c
 }
 
-// Check reports whether a password is the user's. users maps names to hashes.
-func (c *Checker) Check(ctx context.Context, client netip.Addr, users map[string]string, user, password string) (bool, error) {
+// Retain forgets all other namespaces.
+func (c *Checker) Retain(namespaces map[string]bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.shares, func(namespace string, _ *share) bool { return !namespaces[namespace] })
+}
+
+// share returns the share of a namespace, which it creates at the first call.
+func (c *Checker) share(namespace string) *share {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.shares[namespace]
+	if s == nil {
+		s = &share{turn: make(chan struct{}, 1), verified: map[[sha256.Size]byte]bool{}}
+		for i := range s.queues {
+			s.queues[i] = make(chan struct{}, 1)
+		}
+		c.shares[namespace] = s
+	}
+	return s
+}
+
+// Check reports whether a password is the user's. users maps names to hashes, and belongs to the namespace.
+func (c *Checker) Check(
+	ctx context.Context, namespace string, client netip.Addr, users map[string]string, user, password string,
+) (bool, error) {
 	if len(users) == 0 || len(password) > maxPassword {
 		return false, nil
 	}
+	s := c.share(namespace)
 	hash, known := users[user]
-	if !known {
-		hash = slices.Min(slices.Collect(maps.Values(users))) // so that the time of the answer does not reveal the names
-	}
 	id := sha256.Sum256([]byte(c.salt + hash + "\x00" + password))
-	if known && c.isVerified(id) {
+	if known && s.isVerified(id) {
 		return true, nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
 	network := netip.PrefixFrom(client, min(client.BitLen(), 64)).Masked()
-	queue := c.queues[maphash.Comparable(c.seed, network)%uint64(len(c.queues))]
+	queue := s.queues[maphash.Comparable(c.seed, network)%uint64(len(s.queues))]
 	if !acquire(ctx, queue) {
 		return false, ErrBusy
 	}
 	defer func() { <-queue }()
-	if known && c.isVerified(id) { // by a parallel request of the same client
+	if known && s.isVerified(id) { // by a parallel request of the same client
 		return true, nil
 	}
+	if !acquire(ctx, s.turn) {
+		return false, ErrBusy
+	}
 	if !acquire(ctx, c.cpu) {
+		<-s.turn
 		return false, ErrBusy
 	}
 	start := time.Now()
-	if !c.matches(hash, password) || !known {
-		time.AfterFunc(min(3*time.Since(start), maxPause), func() { <-c.cpu }) // wrong passwords get a quarter of a core
-		return false, nil
+	if !known {
+		hash = slices.Min(slices.Collect(maps.Values(users))) // so that the time of the answer does not reveal the names
 	}
-	c.remember(id)
-	<-c.cpu
-	return true, nil
+	correct := c.matches(hash, password) && known
+	if correct {
+		s.remember(id)
+	}
+	// Correct passwords pause too, since a namespace can have more of them than are remembered.
+	time.AfterFunc(min(3*time.Since(start), maxPause), func() {
+		<-c.cpu
+		<-s.turn
+	})
+	return correct, nil
 }
 
 func acquire(ctx context.Context, lock chan struct{}) bool {
@@ -95,17 +137,17 @@ func acquire(ctx context.Context, lock chan struct{}) bool {
 	}
 }
 
-func (c *Checker) isVerified(id [sha256.Size]byte) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.verified[id]
+func (s *share) isVerified(id [sha256.Size]byte) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.verified[id]
 }
 
-func (c *Checker) remember(id [sha256.Size]byte) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if len(c.verified) >= maxVerified {
-		clear(c.verified)
+func (s *share) remember(id [sha256.Size]byte) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.verified) >= maxVerified {
+		clear(s.verified)
 	}
-	c.verified[id] = true
+	s.verified[id] = true
 }

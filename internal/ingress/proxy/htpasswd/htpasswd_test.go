@@ -2,6 +2,7 @@ package htpasswd
 
 import (
 	"errors"
+	"fmt"
 	"hash/maphash"
 	"net/netip"
 	"strings"
@@ -67,7 +68,8 @@ func TestOnlyCorrectPasswordsAreRemembered(t *testing.T) {
 			var wg sync.WaitGroup
 			for range 3 {
 				wg.Go(func() {
-					ok, err := c.Check(t.Context(), netip.IPv6Loopback(), map[string]string{"ann": step.hash}, step.user, step.password)
+					users := map[string]string{"ann": step.hash}
+					ok, err := c.Check(t.Context(), "a", netip.IPv6Loopback(), users, step.user, step.password)
 					if ok != step.want || err != nil {
 						t.Errorf("%+v: got %v, %v", step, ok, err)
 					}
@@ -86,7 +88,7 @@ func TestGuessesNeitherBurnTheCPUNorLockOthersOut(t *testing.T) {
 		var computed, busy atomic.Int32
 		c, users := slowChecker(&computed), map[string]string{"ann": "right"}
 		queue := func(ip netip.Addr) uint64 {
-			return maphash.Comparable(c.seed, netip.PrefixFrom(ip, 32)) % uint64(len(c.queues))
+			return maphash.Comparable(c.seed, netip.PrefixFrom(ip, 32)) % uint64(len(c.share("a").queues))
 		}
 		attacker := netip.MustParseAddr("192.0.2.1")
 		user := attacker
@@ -96,19 +98,72 @@ func TestGuessesNeitherBurnTheCPUNorLockOthersOut(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 200 {
 			wg.Go(func() {
-				if _, err := c.Check(t.Context(), attacker, users, "ann", "wrong"); errors.Is(err, ErrBusy) {
+				if _, err := c.Check(t.Context(), "a", attacker, users, "ann", "wrong"); errors.Is(err, ErrBusy) {
 					busy.Add(1)
 				}
 			})
 		}
 		time.Sleep(time.Second)
 		start := time.Now()
-		if ok, err := c.Check(t.Context(), user, users, "ann", "right"); !ok || time.Since(start) > 10*cost {
+		if ok, err := c.Check(t.Context(), "a", user, users, "ann", "right"); !ok || time.Since(start) > 10*cost {
 			t.Errorf("the user got %v, %v after %v", ok, err, time.Since(start))
 		}
 		wg.Wait()
 		if spent := time.Duration(computed.Load()) * cost; spent > maxWait/3 || busy.Load() < 100 {
 			t.Errorf("%v were spent within %v, and %d guesses were refused", spent, maxWait, busy.Load())
+		}
+	})
+}
+
+// The hostile namespace has many addresses, and tries wrong passwords or more correct passwords than are remembered.
+func TestOneNamespaceDelaysNoOther(t *testing.T) {
+	for _, tt := range []struct{ name, suffix string }{{"wrong passwords", "x"}, {"correct passwords", ""}} {
+		t.Run(tt.name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				var computed atomic.Int32
+				c := slowChecker(&computed)
+				var wg sync.WaitGroup
+				for i := range 200 {
+					wg.Go(func() {
+						hash := fmt.Sprint(i)
+						client := netip.AddrFrom4([4]byte{192, 0, 2, byte(i)})
+						users := map[string]string{"eve": hash}
+						_, _ = c.Check(t.Context(), "hostile", client, users, "eve", hash+tt.suffix) // most are refused
+					})
+				}
+				time.Sleep(time.Second)
+				start := time.Now()
+				ok, err := c.Check(t.Context(), "shop", netip.MustParseAddr("192.0.2.1"), map[string]string{"ann": "right"}, "ann", "right")
+				if took := time.Since(start); !ok || took != cost {
+					t.Errorf("the other namespace's user got %v, %v after %v, want true after %v", ok, err, took, cost)
+				}
+				wg.Wait()
+				if spent := time.Duration(computed.Load()) * cost; spent > maxWait/3 {
+					t.Errorf("%v of CPU time were spent within %v, want about a quarter", spent, maxWait)
+				}
+			})
+		})
+	}
+}
+
+func TestOneNamespaceEvictsNoOthersPasswords(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		var computed atomic.Int32
+		c := slowChecker(&computed)
+		login := func(namespace, password string) {
+			if ok, err := c.Check(t.Context(), namespace, netip.IPv6Loopback(), map[string]string{"ann": password}, "ann", password); !ok {
+				t.Fatalf("password %q of %s: refused (%v)", password, namespace, err)
+			}
+		}
+		login("shop", "right")
+		for i := range maxVerified + 1 {
+			login("hostile", fmt.Sprint(i))
+		}
+		computed.Store(0)
+		c.Retain(map[string]bool{"shop": true})
+		login("shop", "right")
+		if computed.Load() != 0 || len(c.shares) != 1 {
+			t.Errorf("%d hashes were computed and %d namespaces are remembered, want 0 and 1", computed.Load(), len(c.shares))
 		}
 	})
 }

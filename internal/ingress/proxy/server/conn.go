@@ -4,6 +4,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+	"net/http"
+	"strings"
+	"sync"
 	"time"
 )
 
@@ -22,7 +25,9 @@ func (l *listener) Accept() (net.Conn, error) {
 	s := l.server
 	c := &conn{Conn: socket, socket: socket, server: s}
 	if l.tls != nil {
-		c.Conn = tls.Server(socket, l.tls) // the first Read makes the handshake
+		secure := tls.Server(socket, l.tls) // the first Read makes the handshake
+		c.Conn = secure
+		c.serverName = sync.OnceValue(func() string { return strings.ToLower(secure.ConnectionState().ServerName) })
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -40,6 +45,21 @@ type conn struct {
 	socket  net.Conn // below TLS
 	server  *Server
 	framing framing
+	// serverName is nil without TLS. It must not be called before the handshake.
+	serverName func() string
+}
+
+// connKey is the key of the conn in a request's context.
+type connKey struct{}
+
+// ServerName returns the name, in lower case, for which a request's client asked in the TLS handshake. It reports false
+// if the request did not come over TLS.
+func ServerName(r *http.Request) (string, bool) {
+	c, ok := r.Context().Value(connKey{}).(*conn)
+	if !ok || c.serverName == nil {
+		return "", false
+	}
+	return c.serverName(), true
 }
 
 // errAmbiguous makes net/http answer 400 and close the connection.

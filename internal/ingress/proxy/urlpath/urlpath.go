@@ -3,28 +3,31 @@ package urlpath
 
 import (
 	"errors"
-	"slices"
 	"strconv"
 	"strings"
 )
 
-// Path is a path without empty segments and dot segments.
+// Path is a path without dot segments.
 type Path struct {
 	// Escaped is the form for URLs. Reserved characters are escaped if the client escaped them, and unreserved ones never.
 	Escaped string
 	// Decoded is the form for matching. Its only escapes are %2F and %25.
 	Decoded string
-	// Readings lists what else servers make of Decoded: some take %2F or a backslash for a slash, and some drop the
-	// parameters that follow a semicolon. No reading has a dot segment.
+	// Readings lists what else servers make of Decoded; see readers.
 	Readings []string
+	// hiddenDots means that a reading has a dot segment, as that of /a/..%2Fb does.
+	hiddenDots bool
 }
+
+// Irregular reports whether a reading has a dot segment, or the path has a line end.
+func (p Path) Irregular() bool { return p.hiddenDots || strings.ContainsAny(p.Decoded, lineEnds) }
 
 var (
 	errSyntax = errors.New("malformed path")
 	errClimbs = errors.New("path has a dot segment that cannot be resolved")
 )
 
-// Parse normalises a path as it was sent.
+// Parse normalises a path as it was sent. The result has no empty segments.
 func Parse(raw string) (Path, error) {
 	if isNormal(raw) {
 		return Path{Escaped: raw, Decoded: raw}, nil
@@ -33,47 +36,81 @@ func Parse(raw string) (Path, error) {
 	if err != nil {
 		return Path{}, err
 	}
-	if escaped, err = resolve(escaped); err != nil {
-		return Path{}, err
+	resolved, ok := resolveDots(mergeSlashes(escaped))
+	if !ok {
+		return Path{}, errClimbs
 	}
-	return newPath(escaped)
+	return newPath(resolved)
+}
+
+// Unmerged is like Parse, but preserves empty segments, as in the key of an S3 object. It reports false if the path has
+// none, has dot segments too, or is invalid.
+func Unmerged(raw string) (Path, bool) {
+	if !strings.Contains(raw, "//") {
+		return Path{}, false
+	}
+	escaped, err := normaliseEscapes(raw)
+	if err != nil || hasDotSegment(escaped) {
+		return Path{}, false
+	}
+	path, err := newPath(escaped)
+	return path, err == nil
 }
 
 // Rewrite returns a target path in which $1 to $9 are replaced by groups[1] to groups[9], which are parts of a Decoded
 // path. A result with a dot segment is an error, so a client cannot leave the target's directory.
 func Rewrite(target string, groups []string) (Path, error) {
-	raw := []byte("/")
-	for i := 0; i < len(target); i++ {
-		if target[i] != '$' || i+1 == len(target) || target[i+1] < '1' || target[i+1] > '9' {
-			raw = append(raw, target[i])
-			continue
-		}
-		i++
-		if n := int(target[i] - '0'); n < len(groups) {
-			raw = append(raw, groups[n]...)
-		}
-	}
-	escaped, err := normaliseEscapes(string(raw))
+	escaped, err := normaliseEscapes("/" + Substitute(target, groups, func(group string) string { return group }))
 	if err != nil {
 		return Path{}, err
 	}
-	return newPath(mergeSlashes(escaped))
-}
-
-func newPath(escaped string) (Path, error) {
-	all := []string{decode(escaped)}
-	// Servers drop parameters before or after they decode.
-	for _, read := range []func(string) string{dropParameters, asSlash("%2F"), asSlash(`\`), dropParameters} {
-		for _, path := range all {
-			if reading := mergeSlashes(read(path)); !slices.Contains(all, reading) {
-				all = append(all, reading)
-			}
-		}
-	}
-	if slices.ContainsFunc(all, hasDotSegment) {
+	path, err := newPath(mergeSlashes(escaped))
+	if err == nil && path.hiddenDots {
 		return Path{}, errClimbs
 	}
-	return Path{Escaped: escaped, Decoded: all[0], Readings: all[1:]}, nil
+	return path, err
+}
+
+// Substitute replaces $1 to $9 in a text by what encode makes of groups[1] to groups[9].
+func Substitute(text string, groups []string, encode func(string) string) string {
+	var out []byte
+	for i := 0; i < len(text); i++ {
+		if text[i] != '$' || i+1 == len(text) || text[i+1] < '1' || text[i+1] > '9' {
+			out = append(out, text[i])
+			continue
+		}
+		i++
+		if n := int(text[i] - '0'); n < len(groups) {
+			out = append(out, encode(groups[n])...)
+		}
+	}
+	return string(out)
+}
+
+// Escape returns a part of a Decoded path in the form for the path of a URL.
+func Escape(part string) string { return escapeExcept(part, "%"+delimiters) }
+
+// EscapeQuery returns a part of a Decoded path in the form for the value of a parameter.
+func EscapeQuery(part string) string { return escapeExcept(part, "%/") }
+
+// delimiters has the reserved characters that a path may contain.
+const delimiters = "/!$&'()*+,;=:@[]"
+
+func escapeExcept(text, allowed string) string {
+	out := make([]byte, 0, len(text))
+	for _, c := range []byte(text) {
+		if isUnreserved(c) || strings.IndexByte(allowed, c) >= 0 {
+			out = append(out, c)
+		} else {
+			out = appendEscape(out, c)
+		}
+	}
+	return string(out)
+}
+
+func appendEscape(out []byte, c byte) []byte {
+	const hex = "0123456789ABCDEF"
+	return append(out, '%', hex[c>>4], hex[c&15])
 }
 
 func isUnreserved(c byte) bool {
@@ -91,12 +128,11 @@ func isNormal(path string) bool {
 }
 
 // normaliseEscapes decodes unreserved characters, and escapes the bytes that a URL must not contain. It refuses NUL, at
-// which C programs stop reading, and line ends, at which regular expressions stop matching.
+// which C programs stop reading.
 func normaliseEscapes(raw string) (string, error) {
 	if !strings.HasPrefix(raw, "/") {
 		return "", errSyntax
 	}
-	const hex = "0123456789ABCDEF"
 	out := make([]byte, 0, len(raw))
 	for raw != "" {
 		c := raw[0]
@@ -110,14 +146,14 @@ func normaliseEscapes(raw string) (string, error) {
 			size = 3
 		}
 		switch {
-		case c == 0 || c == '\r' || c == '\n':
+		case c == 0:
 			return "", errSyntax
 		case isUnreserved(c):
 			out = append(out, c)
-		case size == 3 || strings.IndexByte("/!$&'()*+,;=:@[]", c) >= 0:
+		case size == 3 || strings.IndexByte(delimiters, c) >= 0:
 			out = append(out, raw[:size]...)
 		default:
-			out = append(out, '%', hex[c>>4], hex[c&15])
+			out = appendEscape(out, c)
 		}
 		raw = raw[size:]
 	}
@@ -143,51 +179,4 @@ func decode(escaped string) string {
 		i += 2
 	}
 	return string(out)
-}
-
-// resolve removes empty segments and dot segments.
-func resolve(path string) (string, error) {
-	var segments []string
-	var isDirectory bool
-	for segment := range strings.SplitSeq(path, "/") {
-		isDirectory = segment == "" || segment == "." || segment == ".."
-		switch {
-		case !isDirectory:
-			segments = append(segments, segment)
-		case segment == ".." && len(segments) == 0:
-			return "", errClimbs
-		case segment == "..":
-			segments = segments[:len(segments)-1]
-		}
-	}
-	if isDirectory {
-		segments = append(segments, "")
-	}
-	return "/" + strings.Join(segments, "/"), nil
-}
-
-func hasDotSegment(path string) bool {
-	return strings.Contains(path+"/", "/./") || strings.Contains(path+"/", "/../")
-}
-
-func mergeSlashes(path string) string {
-	for strings.Contains(path, "//") {
-		path = strings.ReplaceAll(path, "//", "/")
-	}
-	return path
-}
-
-func asSlash(separator string) func(string) string {
-	return func(path string) string { return strings.ReplaceAll(path, separator, "/") }
-}
-
-func dropParameters(path string) string {
-	if !strings.Contains(path, ";") {
-		return path
-	}
-	segments := strings.Split(path, "/")
-	for i, segment := range segments {
-		segments[i], _, _ = strings.Cut(segment, ";")
-	}
-	return strings.Join(segments, "/")
 }

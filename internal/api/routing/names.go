@@ -1,0 +1,38 @@
+package routing
+
+import (
+	"slices"
+	"strings"
+)
+
+// WildcardOf returns the wildcard that covers a name, or "" if the name has one label or is a wildcard itself.
+func WildcardOf(name string) string {
+	label, parent, found := strings.Cut(name, ".")
+	if !found || label == "" || label == "*" {
+		return ""
+	}
+	return "*." + parent
+}
+
+// IsReserved reports whether devices look a name up to configure their own network: WPAD tells them a web proxy, and
+// ISATAP a router. No wildcard covers such a name, and only an administrator can give it to a namespace.
+func IsReserved(name string) bool {
+	label, _, _ := strings.Cut(name, ".")
+	return label == "wpad" || label == "isatap"
+}
+
+// CertificateHost returns the host whose certificate is served for a name in lower case. It returns nil if no host
+// applies.
+func (c Config) CertificateHost(name string) *Host {
+	for _, key := range [...]string{name, WildcardOf(name), AnyHost} {
+		if h := c.Hosts[key]; h != nil {
+			return h
+		}
+	}
+	return nil
+}
+
+// Covers reports whether the certificate is valid for a name in lower case, which may be a wildcard.
+func (p *KeyPair) Covers(name string) bool {
+	return slices.Contains(p.Names, name) || slices.Contains(p.Names, WildcardOf(name))
+}
