@@ -146,7 +146,7 @@ func (h *host) passphraseFile() string {
 
 // tokenFile creates a join token and returns the file that contains it. The leader may
 // change when a member has just joined.
-func tokenFile(t *testing.T, c wherryv1.ClusterClient, role wherryv1.Role) string {
+func tokenFile(t testing.TB, c wherryv1.ClusterClient, role wherryv1.Role) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "token")
 	testkit.Eventually(t, patience, func() error {

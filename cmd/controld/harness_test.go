@@ -51,7 +51,7 @@ const patience = 2 * time.Minute
 // host is a simulated machine. All hosts are on loopback, with different
 // addresses.
 type host struct {
-	t           *testing.T
+	t           testing.TB
 	name, dir   string
 	addr        netip.Addr
 	https, grpc uint16
@@ -59,11 +59,11 @@ type host struct {
 	log         *logBuffer
 }
 
-func newHost(t *testing.T, name string) *host {
+func newHost(t testing.TB, name string) *host {
 	return newHostAt(t, name, testkit.Loopback(), 6443, 7443)
 }
 
-func newHostAt(t *testing.T, name string, addr netip.Addr, httpsPort, grpcPort uint16) *host {
+func newHostAt(t testing.TB, name string, addr netip.Addr, httpsPort, grpcPort uint16) *host {
 	h := &host{t: t, name: name, dir: t.TempDir(), addr: addr, https: httpsPort, grpc: grpcPort}
 	// With the default heartbeat timeout, a busy machine causes elections, which may take away
 	// the response of a write.

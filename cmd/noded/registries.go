@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
@@ -32,7 +33,7 @@ func (r registry) addTo(cfg *images.Config, host string) error {
 		if access.CA, err = os.ReadFile(r.CAFile); err != nil {
 			return fmt.Errorf("ca-file: %w", err)
 		}
-		if !x509.NewCertPool().AppendCertsFromPEM(access.CA) {
+		if !certparse.AppendToPool(x509.NewCertPool(), access.CA) {
 			return fmt.Errorf("ca-file: %s contains no PEM certificate", r.CAFile)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/client-go/rest"
 
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -26,7 +27,7 @@ func (s *session) warnOfExpiry(r *rest.Config) {
 	if block == nil {
 		return
 	}
-	if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
+	if cert, err := certparse.Certificate(block.Bytes); err == nil {
 		if warning := expiry(cert, time.Now()); warning != "" {
 			s.warned.Do(func() { fmt.Fprintln(s.ErrOut, "Warning:", warning) })
 		}

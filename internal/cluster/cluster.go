@@ -22,6 +22,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/raftstore"
@@ -195,7 +196,7 @@ func (s *Server) Identify(ctx context.Context, r *wherryv1.IdentifyRequest) (*wh
 	if !u.Has(pki.NodesGroup) && !u.Has(pki.MastersGroup) {
 		return nil, apierr.Forbidden("", "", fmt.Errorf("user %q may not identify others: only nodes and administrators may", u.Name))
 	}
-	c, err := x509.ParseCertificate(r.GetCertificate())
+	c, err := certparse.Certificate(r.GetCertificate())
 	if err != nil {
 		return nil, apierr.BadRequest("certificate: %w", err)
 	}

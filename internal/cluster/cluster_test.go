@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/cost"
 )
 
 func TestJoinIsRefused(t *testing.T) {
@@ -38,6 +39,7 @@ func TestJoinIsRefused(t *testing.T) {
 	unknown := must(pki.NewToken(b.ca.Hash()))
 	wrong := nodes
 	wrong.Secret = unknown.Secret
+	largeKey := func(r *wherryv1.JoinRequest) { r.Csr = cost.Request(16 << 13) }
 	for _, tt := range []struct {
 		name   string
 		token  pki.Token
@@ -51,6 +53,8 @@ func TestJoinIsRefused(t *testing.T) {
 		{"malformed token", nodes, func(r *wherryv1.JoinRequest) { r.Token = "abc" }, node, "n2", "malformed join token",
 			apierr.ErrBadRequest},
 		{"unknown token", unknown, nil, node, "n2", "does not exist", apierr.ErrUnauthorized},
+		{"unknown token and a large key", unknown, largeKey, node, "n2", "does not exist", apierr.ErrUnauthorized},
+		{"a large key", nodes, largeKey, node, "n2", "unsupported RSA key of 131072 bits", apierr.ErrBadRequest},
 		{"wrong secret", wrong, nil, node, "n2", "wrong secret", apierr.ErrUnauthorized},
 		{"a node's token for a member", nodes, nil, asMember, "c2", "for joining as node, not as control", apierr.ErrUnauthorized},
 		{"a member's token for a node", members, nil, node, "n2", "for joining as control, not as node", apierr.ErrUnauthorized},

@@ -37,10 +37,6 @@ func (s *Server) Join(ctx context.Context, r *wherryv1.JoinRequest) (*wherryv1.J
 	if err != nil {
 		return nil, apierr.BadRequest("%w", err)
 	}
-	csr, err := pki.ParseCSR(r.GetCsr())
-	if err != nil {
-		return nil, apierr.BadRequest("%w", err)
-	}
 	if err := checkName(r.GetName()); err != nil {
 		return nil, err
 	}
@@ -50,7 +46,7 @@ func (s *Server) Join(ctx context.Context, r *wherryv1.JoinRequest) (*wherryv1.J
 		}
 	}
 	for range joinTries {
-		resp, err := s.signer.join(ctx, role, r, token, csr)
+		resp, err := s.signer.join(ctx, role, r, token)
 		if _, ok := errors.AsType[*store.CompareError](err); ok {
 			continue
 		}
@@ -73,6 +69,9 @@ func roleOf(r wherryv1.Role) (pki.Role, error) {
 }
 
 func checkName(name string) error {
+	if len(name) > validation.DNS1123SubdomainMaxLength { // before the regular expression reads it
+		return apierr.BadRequest("name: must have at most %d characters; set another with --name", validation.DNS1123SubdomainMaxLength)
+	}
 	if bad := validation.IsDNS1123Subdomain(name); len(bad) > 0 {
 		return apierr.BadRequest("name %q: %s; set another with --name", name, strings.Join(bad, ", "))
 	}
@@ -102,9 +101,7 @@ type signer struct {
 }
 
 // join makes one attempt: it reads one snapshot and commits one command.
-func (s *signer) join(
-	ctx context.Context, role pki.Role, r *wherryv1.JoinRequest, token pki.Token, csr pki.CSR,
-) (*wherryv1.JoinResponse, error) {
+func (s *signer) join(ctx context.Context, role pki.Role, r *wherryv1.JoinRequest, token pki.Token) (*wherryv1.JoinResponse, error) {
 	name := r.GetName()
 	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
@@ -116,6 +113,10 @@ func (s *signer) join(
 	}
 	if err := checkLevel(snap, r.GetLevel()); err != nil {
 		return nil, err
+	}
+	csr, err := pki.ParseCSR(r.GetCsr()) // after the token, since checking a signature is expensive
+	if err != nil {
+		return nil, apierr.BadRequest("%w", err)
 	}
 	pin, id, err := s.pin(ctx, snap, grant, name, csr)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/cost"
 )
 
 func addrs(in ...string) []netip.Addr {
@@ -452,7 +453,8 @@ func FuzzRespond(f *testing.F) {
 			return
 		}
 		for _, tcp := range []bool{false, true} {
-			m := s.respond(t.Context(), req, netip.Addr{})
+			var m *dns.Msg
+			cost.Bound(t, func() { m = s.respond(t.Context(), req, netip.Addr{}) })
 			if m == nil {
 				return
 			}

@@ -25,6 +25,8 @@ import (
 	"net"
 	"net/netip"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 // Lifetimes of certificates. Members and nodes renew theirs after two thirds of the
@@ -70,7 +72,7 @@ func NewAuthority(cluster string, now time.Time) (*Authority, error) {
 	if err != nil {
 		return nil, fmt.Errorf("sign the cluster CA: %w", err)
 	}
-	cert, err := x509.ParseCertificate(der)
+	cert, err := certparse.Certificate(der)
 	if err != nil {
 		return nil, fmt.Errorf("read the cluster CA back: %w", err)
 	}
@@ -181,7 +183,7 @@ func NewKey() (crypto.Signer, error) {
 }
 
 func parseKey(der []byte) (crypto.Signer, error) {
-	k, err := x509.ParsePKCS8PrivateKey(der)
+	k, err := certparse.PrivateKey(der)
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 // maxFormer is the number of replaced CAs that are kept. A machine that was off during
@@ -27,7 +29,7 @@ type CAs struct {
 
 // ParseCAs parses the result of [Authority.CAs].
 func ParseCAs(der []byte) (*CAs, error) {
-	all, err := x509.ParseCertificates(der)
+	all, err := certparse.Certificates(der)
 	if err != nil {
 		return nil, fmt.Errorf("cluster CA certificate: %w", err)
 	}

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 // The users and groups that Wherry's own programs act as.
@@ -135,7 +137,7 @@ type CSR struct {
 // ParseCSR parses a PKCS #10 request (DER) and checks that it is signed with its own
 // key.
 func ParseCSR(der []byte) (CSR, error) {
-	r, err := x509.ParseCertificateRequest(der)
+	r, err := certparse.Request(der)
 	if err != nil {
 		return CSR{}, fmt.Errorf("certificate request: %w", err)
 	}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
@@ -62,7 +63,7 @@ func SaveKeyPair(dir string, key crypto.Signer, cert, cas []byte) (*KeyPair, err
 	if err != nil {
 		return nil, err
 	}
-	if c, err := x509.ParseCertificate(cert); err != nil {
+	if c, err := certparse.Certificate(cert); err != nil {
 		return nil, err
 	} else if err := c.CheckSignatureFrom(known.current); err != nil {
 		return nil, fmt.Errorf("the certificate is not of this cluster's CA: %w", err)
@@ -119,7 +120,7 @@ func OpenKeyPair(dir string) (*KeyPair, error) {
 
 // use makes cert the certificate that is presented to peers.
 func (k *KeyPair) use(cert []byte) error {
-	leaf, err := x509.ParseCertificate(cert)
+	leaf, err := certparse.Certificate(cert)
 	if err != nil {
 		return err
 	}

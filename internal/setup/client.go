@@ -24,6 +24,7 @@ import (
 	clustersettings "github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/pki"
 )
@@ -96,7 +97,7 @@ func (in *installation) readKubeconfig() (kubeconfig, error) {
 func (k kubeconfig) trusts(check func(*x509.Certificate) error) bool {
 	for _, c := range k.Clusters {
 		for block, rest := pem.Decode(c.Cluster.CA); block != nil; block, rest = pem.Decode(rest) {
-			if ca, err := x509.ParseCertificate(block.Bytes); err == nil && check(ca) == nil {
+			if ca, err := certparse.Certificate(block.Bytes); err == nil && check(ca) == nil {
 				return true
 			}
 		}
@@ -119,7 +120,7 @@ func (in *installation) admin(ctx context.Context) (admin, error) {
 		return admin{}, fmt.Errorf(
 			"read the administrator's kubeconfig, which controld writes when it starts: %w", err)
 	}
-	user, err := tls.X509KeyPair(k.Users[0].User.Certificate, k.Users[0].User.Key)
+	user, err := certparse.KeyPair(k.Users[0].User.Certificate, k.Users[0].User.Key)
 	if err != nil {
 		return admin{}, fmt.Errorf("%s: %w", in.AdminKubeconfig, err)
 	}

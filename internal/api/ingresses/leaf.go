@@ -6,12 +6,14 @@ import (
 	"encoding/pem"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 // Leaf returns the first certificate in PEM, or nil.
 func Leaf(text []byte) *x509.Certificate {
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if cert, err := x509.ParseCertificate(block.Bytes); err == nil {
+		if cert, err := certparse.Certificate(block.Bytes); err == nil {
 			return cert
 		}
 	}

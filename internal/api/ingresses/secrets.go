@@ -1,7 +1,6 @@
 package ingresses
 
 import (
-	"crypto/tls"
 	"fmt"
 	"maps"
 	"regexp"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 const (
@@ -56,7 +56,7 @@ func parseKeyPair(s *corev1.Secret) keyPair {
 	if len(cert)+len(key) > maxKeyPair {
 		return keyPair{fault: fmt.Sprintf("has a certificate and key of more than %d KiB", maxKeyPair>>10)}
 	}
-	pair, err := tls.X509KeyPair(cert, key)
+	pair, err := certparse.KeyPair(cert, key)
 	if err != nil {
 		return keyPair{fault: fmt.Sprintf("has no valid tls.crt and tls.key (%.200s)", err)}
 	}

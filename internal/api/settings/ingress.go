@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 // Ingress has the settings whose names begin with "ingress".
@@ -60,4 +62,4 @@ func isEmail(text string) bool {
 	return user != "" && !strings.ContainsAny(user, " \t\r\n/") && isDomain(strings.ToLower(domain))
 }
 
-func isCertificate(text string) bool { return x509.NewCertPool().AppendCertsFromPEM([]byte(text)) }
+func isCertificate(text string) bool { return certparse.AppendToPool(x509.NewCertPool(), []byte(text)) }

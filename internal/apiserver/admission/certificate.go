@@ -2,7 +2,6 @@ package admission
 
 import (
 	"bytes"
-	"crypto/x509"
 	"encoding/pem"
 	"fmt"
 	"slices"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -68,7 +68,7 @@ func subject(r *Request) error {
 	if block == nil {
 		return nil
 	}
-	request, err := x509.ParseCertificateRequest(block.Bytes)
+	request, err := certparse.Request(block.Bytes)
 	if err != nil {
 		return nil
 	}

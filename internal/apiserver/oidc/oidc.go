@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
@@ -120,7 +121,10 @@ func (s *Issuers) User(ctx context.Context, token string) (u api.User, ours bool
 	if !ok {
 		return api.User{}, false, nil
 	}
-	u, err = i.authenticate(ctx, token, false)
+	err = certparse.CheckToken(token)
+	if err == nil {
+		u, err = i.authenticate(ctx, token, false)
+	}
 	if err != nil {
 		return api.User{}, true, fmt.Errorf("token of %s: %w", i.config.Issuer.URL, err)
 	}

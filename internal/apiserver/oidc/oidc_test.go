@@ -27,7 +27,9 @@ import (
 	"k8s.io/apiserver/pkg/apis/apiserver"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/cost"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
@@ -178,6 +180,9 @@ func TestForgedTokens(t *testing.T) {
 			if u, _, err := s.User(t.Context(), token); err == nil || errors.Is(err, apierr.ErrUnavailable) {
 				t.Errorf("%s: %v, %v", name, u, err)
 			}
+		}
+		if _, _, err := s.User(t.Context(), cost.Token(issuerURL, 64)); !errors.Is(err, certparse.ErrUnsupported) {
+			t.Errorf("a private key in the header: %v, want a refusal before the library parses it", err)
 		}
 		for _, token := range []string{"", "a.b.c", sign(t, jose.ES256, key(1), object{"iss": issuerURL + "/"})} {
 			if _, ours, err := s.User(t.Context(), token); ours || err != nil {
@@ -389,11 +394,16 @@ func TestFetch(t *testing.T) {
 	}
 	const service = "https://dex.auth.svc.cluster.local:5556"
 	discovery := func(issuer, keys string) string { return fmt.Sprintf(`{"issuer": %q, "jwks_uri": %q}`, issuer, keys) }
+	large, err := json.Marshal(jose.JSONWebKey{Key: cost.PublicKey(8200)})
+	if err != nil {
+		t.Fatal(err)
+	}
 	documents := map[string]string{
 		"/good": discovery(issuerURL, service+"/keys"), "/other": discovery("https://other", service+"/keys"),
 		"/plain": discovery(issuerURL, "http://dex.auth.svc/keys"), "/nokeys": discovery(issuerURL, service+"/good"),
 		"/large": strings.Repeat(" ", maxDocument) + discovery(issuerURL, service+"/keys"),
-		"/keys":  fmt.Sprintf(`{"keys": [{"kty": "new"}, {"kty": "oct", "k": "AAAA"}, {"use": "enc", %s, %s]}`, public[1:], public),
+		"/keys": fmt.Sprintf(`{"keys": [{"kty": "new"}, {"kty": "oct", "k": "AAAA"}, {"use": "enc", %s, %s, %s]}`,
+			public[1:], public, large),
 	}
 	srv := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/moved" {

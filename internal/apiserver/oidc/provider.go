@@ -20,6 +20,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"k8s.io/apiserver/pkg/apis/apiserver"
 
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 )
 
@@ -51,7 +52,7 @@ func newProvider(i apiserver.Issuer, cfg Config) *provider {
 	if i.CertificateAuthority != "" {
 		p.transport.TLSClientConfig.RootCAs = x509.NewCertPool()
 		// The certificates were validated, and an empty pool accepts nothing.
-		p.transport.TLSClientConfig.RootCAs.AppendCertsFromPEM([]byte(i.CertificateAuthority))
+		certparse.AppendToPool(p.transport.TLSClientConfig.RootCAs, []byte(i.CertificateAuthority))
 	}
 	return p
 }
@@ -118,7 +119,10 @@ func (p *provider) fetch(ctx context.Context) ([]crypto.PublicKey, error) {
 	var out []crypto.PublicKey
 	for _, raw := range set.Keys {
 		var key jose.JSONWebKey // a key of an unknown type must not make the other keys unusable
-		if key.UnmarshalJSON(raw) == nil && key.IsPublic() && (key.Use == "" || key.Use == "sig") {
+		if certparse.CheckWebKey(raw) != nil || key.UnmarshalJSON(raw) != nil {
+			continue
+		}
+		if certparse.CheckKey(key.Key) == nil && (key.Use == "" || key.Use == "sig") {
 			out = append(out, key.Key)
 		}
 	}

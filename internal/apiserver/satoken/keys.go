@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
+
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 // format is the format of the stored keys.
@@ -118,7 +120,7 @@ func Decode(b []byte) (*KeySet, error) {
 	}
 	s := &KeySet{}
 	for _, k := range d.Keys {
-		parsed, err := x509.ParsePKCS8PrivateKey(k.Private)
+		parsed, err := certparse.PrivateKey(k.Private)
 		private, ok := parsed.(*ecdsa.PrivateKey)
 		if err == nil && !ok {
 			err = fmt.Errorf("unexpected key type %T", parsed)

@@ -56,8 +56,11 @@ func (s *KeySet) VerifyLegacy(token string) (Legacy, error) {
 // Forgotten reports whether token is a Secret's token signed with a key that is no longer in the
 // set, so that it is no longer accepted.
 func (s *KeySet) Forgotten(token string) bool {
+	if len(token) > maxToken {
+		return false
+	}
 	t, err := jwt.ParseSigned(token, []jose.SignatureAlgorithm{Algorithm})
-	if err != nil || len(t.Headers) != 1 || len(token) > maxToken {
+	if err != nil || len(t.Headers) != 1 {
 		return false
 	}
 	var c legacyClaims

@@ -24,6 +24,7 @@ import (
 	kjson "sigs.k8s.io/json"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 const (
@@ -212,7 +213,7 @@ func (c *Client) newTransport(s Server, identity *tls.Certificate) (*http.Transp
 	}
 	if len(s.CABundle) > 0 {
 		t.TLSClientConfig.RootCAs = x509.NewCertPool()
-		if !t.TLSClientConfig.RootCAs.AppendCertsFromPEM(s.CABundle) {
+		if !certparse.AppendToPool(t.TLSClientConfig.RootCAs, s.CABundle) {
 			return nil, errors.New("caBundle contains no valid certificate; it must be PEM-encoded")
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 // maxResponse limits how much of a server's response is read, in bytes.
@@ -60,7 +62,7 @@ func newClient(cas string) (*http.Client, error) {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if cas != "" {
 		config.RootCAs = x509.NewCertPool()
-		if !config.RootCAs.AppendCertsFromPEM([]byte(cas)) {
+		if !certparse.AppendToPool(config.RootCAs, []byte(cas)) {
 			return nil, errors.New("--login-file: the certificates are not valid")
 		}
 	}

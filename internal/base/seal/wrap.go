@@ -7,10 +7,11 @@ import (
 	"crypto/hkdf"
 	"crypto/rand"
 	"crypto/sha256"
-	"crypto/x509"
 	"encoding/binary"
 	"errors"
 	"fmt"
+
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 // A wrapped key consists of a format byte, the key's number, the public half of an ephemeral key,
@@ -25,7 +26,7 @@ const (
 
 // PublicKey parses the public key of a member (PKIX DER), which must be an ECDSA key on P-256.
 func PublicKey(der []byte) (*ecdh.PublicKey, error) {
-	k, err := x509.ParsePKIXPublicKey(der)
+	k, err := certparse.PublicKey(der)
 	if err != nil {
 		return nil, fmt.Errorf("member's public key: %w", err)
 	}

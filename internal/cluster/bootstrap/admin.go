@@ -18,6 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -59,7 +60,7 @@ func (a Admin) Renew(hosts, users *pki.Authority, trusted []byte, now time.Time)
 	} else if err != nil {
 		return false, err
 	}
-	known, err := x509.ParseCertificates(append(hosts.CAs(), users.CAs()...))
+	known, err := certparse.Certificates(append(hosts.CAs(), users.CAs()...))
 	if err != nil {
 		return false, err
 	}
@@ -113,7 +114,7 @@ func signedBy(text []byte, cas []*x509.Certificate) *x509.Certificate {
 	if block == nil {
 		return nil
 	}
-	cert, err := x509.ParseCertificate(block.Bytes)
+	cert, err := certparse.Certificate(block.Bytes)
 	if err != nil || !slices.ContainsFunc(cas, func(ca *x509.Certificate) bool { return cert.CheckSignatureFrom(ca) == nil }) {
 		return nil
 	}

@@ -2,7 +2,6 @@ package csr
 
 import (
 	"context"
-	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"time"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -96,7 +96,7 @@ func expiry(text []byte) (time.Time, bool) {
 	if block == nil {
 		return time.Time{}, false
 	}
-	c, err := x509.ParseCertificate(block.Bytes)
+	c, err := certparse.Certificate(block.Bytes)
 	if err != nil {
 		return time.Time{}, false
 	}

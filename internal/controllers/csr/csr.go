@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -118,7 +119,7 @@ func check(r *certificatesv1.CertificateSigningRequest) (*x509.CertificateReques
 	if block == nil {
 		return nil, 0, errors.New("PEM block type must be CERTIFICATE REQUEST")
 	}
-	request, err := x509.ParseCertificateRequest(block.Bytes)
+	request, err := certparse.Request(block.Bytes)
 	if err == nil {
 		err = request.CheckSignature()
 	}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/ingress/kube"
 )
@@ -123,7 +124,7 @@ func (a *authority) use(pair rootPair) (*x509.Certificate, error) {
 	a.lock.Lock()
 	defer a.lock.Unlock()
 	if a.root == nil || pair != a.pair {
-		root, err := tls.X509KeyPair([]byte(pair.Certificate), []byte(pair.Key))
+		root, err := certparse.KeyPair([]byte(pair.Certificate), []byte(pair.Key))
 		if err != nil {
 			return nil, err
 		}
@@ -206,7 +207,7 @@ func sign(template *x509.Certificate, issuer *tls.Certificate) (*tls.Certificate
 	if err != nil {
 		return nil, err
 	}
-	leaf, err := x509.ParseCertificate(der)
+	leaf, err := certparse.Certificate(der)
 	return &tls.Certificate{Certificate: append([][]byte{der}, issuer.Certificate...), PrivateKey: key, Leaf: leaf}, err
 }
 

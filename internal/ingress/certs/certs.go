@@ -26,6 +26,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/ingress/kube"
 	"github.com/wherry-project/wherry/internal/ingress/statedir"
@@ -235,7 +236,7 @@ func (s *Store) parse(key string, pair *routing.KeyPair) *tls.Certificate {
 	if ok {
 		return cert
 	}
-	if c, err := tls.X509KeyPair([]byte(pair.Certificate), []byte(pair.Key)); err != nil {
+	if c, err := certparse.KeyPair([]byte(pair.Certificate), []byte(pair.Key)); err != nil {
 		s.Log.Warn("parse key pair failed", "secret", key, "err", err)
 	} else {
 		// Handshakes do not need the parsed leaf.

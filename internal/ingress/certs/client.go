@@ -21,6 +21,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/ingress/kube"
 )
 
@@ -43,7 +44,7 @@ func (c *client) issuer() *certmagic.ACMEIssuer {
 		c.orderer.Log.Warn("read the system's root certificates failed", "err", err)
 		roots = x509.NewCertPool()
 	}
-	roots.AppendCertsFromPEM([]byte(c.options.RootCAs))
+	certparse.AppendToPool(roots, []byte(c.options.RootCAs))
 	// The issuer uses nothing of the Config but the Storage. certmagic.New would start a cache with a scheduler.
 	c.lazy = certmagic.NewACMEIssuer(&certmagic.Config{Storage: storage{c.orderer}}, certmagic.ACMEIssuer{
 		CA: c.options.Server, TestCA: c.options.Server, Email: c.options.Email, Agreed: true, TrustedRoots: roots,
@@ -119,7 +120,7 @@ func newRequest(name string) (*x509.CertificateRequest, []byte, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	csr, err := x509.ParseCertificateRequest(der)
+	csr, err := certparse.Request(der)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -2,7 +2,6 @@ package certs
 
 import (
 	"context"
-	"crypto/x509"
 	"encoding/pem"
 	"maps"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/ingress/kube"
 )
@@ -89,7 +89,7 @@ func (e expiries) Collect(to chan<- prometheus.Metric) {
 
 func notAfter(chain string) float64 {
 	for block, rest := pem.Decode([]byte(chain)); block != nil; block, rest = pem.Decode(rest) {
-		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
+		if leaf, err := certparse.Certificate(block.Bytes); err == nil {
 			return float64(leaf.NotAfter.Unix())
 		}
 	}

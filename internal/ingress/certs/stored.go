@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/ingress/kube"
 )
 
@@ -36,7 +37,7 @@ type certificate struct {
 }
 
 func parseCertificate(secret kube.Secret) (*certificate, error) {
-	pair, err := tls.X509KeyPair(secret.Data[chainKey], secret.Data[keyKey])
+	pair, err := certparse.KeyPair(secret.Data[chainKey], secret.Data[keyKey])
 	if err != nil {
 		return nil, fmt.Errorf("certificate %s: %w", secret.Name, err)
 	}

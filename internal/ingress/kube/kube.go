@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 const (
@@ -73,7 +74,7 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 		return nil, err
 	}
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(ca)
+	certparse.AppendToPool(roots, ca)
 	// The probes notice within 6 s that a member's machine has lost power.
 	probes := net.KeepAliveConfig{Enable: true, Idle: 3 * time.Second, Interval: time.Second, Count: 3}
 	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: 5 * time.Second, KeepAliveConfig: probes}, Config: &tls.Config{RootCAs: roots}}

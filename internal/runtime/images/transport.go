@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 )
 
@@ -140,7 +141,7 @@ func (c *client) transport(req *http.Request) (*http.Transport, error) {
 		if err != nil {
 			conf.RootCAs = x509.NewCertPool()
 		}
-		if !conf.RootCAs.AppendCertsFromPEM(entry.CA) {
+		if !certparse.AppendToPool(conf.RootCAs, entry.CA) {
 			return nil, fmt.Errorf("the CA for %s contains no PEM certificate", host)
 		}
 	}

@@ -245,6 +245,7 @@ func (c *checker) body(f source) error {
 		b.ownFileCode()
 		b.parsedTexts()
 		b.oneTransport()
+		b.oneKeyParser()
 		if err := b.joinedPaths(); err != nil {
 			return err
 		}

@@ -90,7 +90,7 @@ func Wherry() Rules {
 			"testkit": {Tools, "apiserver cluster reconcile store api base"},
 		},
 		Layers: []string{
-			`base/atomicfile base/beneath base/bytestream base/connlimit base/crontab base/keyed
+			`base/atomicfile base/beneath base/bytestream base/certparse base/connlimit base/crontab base/keyed
 			base/guard base/messages base/mounts base/wallclock base/wake base/writable api/routing`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/level base/outbound base/seal base/telemetry base/version pki

@@ -15,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 const maxBundle = 1 << 20
@@ -105,5 +106,5 @@ func certificate(block *pem.Block) (*x509.Certificate, error) {
 	if block.Type != "CERTIFICATE" {
 		return nil, fmt.Errorf("has the type %q instead of CERTIFICATE", block.Type)
 	}
-	return x509.ParseCertificate(block.Bytes)
+	return certparse.Certificate(block.Bytes)
 }

@@ -24,6 +24,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 const (
@@ -113,7 +114,7 @@ func validateStub(der []byte, spec *field.Path) field.ErrorList {
 	} else if len(der) > maxStub {
 		return field.ErrorList{field.TooLong(at, "", maxStub)}
 	}
-	stub, err := x509.ParseCertificateRequest(der)
+	stub, err := certparse.Request(der)
 	if err != nil {
 		return invalid(at, "must be a PKCS #10 request in DER format: %v", err)
 	}
@@ -224,7 +225,7 @@ func leafOf(r *podRequest) (*x509.Certificate, error) {
 			return nil, fmt.Errorf("the email address %q: %w", address, err)
 		}
 	}
-	stub, err := x509.ParseCertificateRequest(r.Spec.StubPKCS10Request)
+	stub, err := certparse.Request(r.Spec.StubPKCS10Request)
 	if err != nil {
 		return nil, fmt.Errorf("read spec.stubPKCS10Request: %w", err)
 	}

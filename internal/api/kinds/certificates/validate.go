@@ -2,7 +2,6 @@ package certificates
 
 import (
 	"bytes"
-	"crypto/x509"
 	"encoding/pem"
 	"errors"
 	"fmt"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
 const (
@@ -71,7 +71,7 @@ func parse(text []byte) error {
 	if block == nil || block.Type != "CERTIFICATE REQUEST" {
 		return errors.New("PEM block type must be CERTIFICATE REQUEST")
 	}
-	request, err := x509.ParseCertificateRequest(block.Bytes)
+	request, err := certparse.Request(block.Bytes)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func validateStatus(r, old *certificatesv1.CertificateSigningRequest) field.Erro
 		if len(b.Headers) > 0 {
 			return append(errs, field.Invalid(at, "<certificate data>", "must not have PEM headers"))
 		}
-		if _, err := x509.ParseCertificate(b.Bytes); err != nil {
+		if _, err := certparse.Certificate(b.Bytes); err != nil {
 			return append(errs, field.Invalid(at, "<certificate data>", err.Error()))
 		}
 	}
