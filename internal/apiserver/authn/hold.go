@@ -30,16 +30,12 @@ type holding struct {
 	end    context.CancelCauseFunc
 }
 
-// afterExpiry is how long a request may outlast the token of an OpenID provider. Such tokens often expire after minutes,
-// which is too short for a shell or a database's dump. In Kubernetes, a watch lasts up to this long, and a shell forever.
-const afterExpiry = time.Hour
-
 var errExpired = errors.New("the token has expired; log in again")
 
 type holdingKey struct{}
 
 // Hold returns a context for a long-running request. It ends when a [Recheck] finds that the client's
-// credentials have been revoked, and some time after an OpenID provider's token has expired. Call Hold
+// credentials have been revoked, and when an OpenID provider's token expires. Call Hold
 // first and authenticate the user with the returned context, so that no revocation in between is
 // missed. Call release when the request has finished.
 //
@@ -75,7 +71,7 @@ func (a *Authenticator) holdToken(ctx context.Context, token string, expires tim
 		return nil
 	}
 	if h.token.CompareAndSwap(nil, new(token)) && !expires.IsZero() {
-		h.expiry.Store(time.AfterFunc(time.Until(expires.Add(afterExpiry)), func() { h.refuse(errExpired) }))
+		h.expiry.Store(time.AfterFunc(time.Until(expires), func() { h.refuse(errExpired) }))
 	}
 	return a.cfg.StillValid(token)
 }

@@ -56,7 +56,7 @@ func TestRevocationDuringAuthentication(t *testing.T) {
 	}
 }
 
-func TestStreamEndsAnHourAfterItsToken(t *testing.T) {
+func TestStreamEndsWithItsToken(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		expires := map[string]time.Time{"provider": time.Now().Add(5 * time.Minute)}
 		a := authn.New(authn.Config{
@@ -79,7 +79,7 @@ func TestStreamEndsAnHourAfterItsToken(t *testing.T) {
 		case <-time.After(24 * time.Hour):
 		}
 		err := authn.Revoked(person)
-		if !errors.Is(err, apierr.ErrUnauthorized) || time.Since(began) != 65*time.Minute || account.Err() != nil {
+		if !errors.Is(err, apierr.ErrUnauthorized) || time.Since(began) != 5*time.Minute || account.Err() != nil {
 			t.Errorf("after %v: %v; the other stream: %v", time.Since(began), err, account.Err())
 		}
 	})

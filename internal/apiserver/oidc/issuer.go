@@ -62,7 +62,7 @@ type attempt struct {
 type attemptKey struct{}
 
 // authenticate checks a token's signature, issuer, dates, audience and claims, and returns its user. If the
-// token was accepted before, it skips the signature and the expiry.
+// token was accepted before, it skips the signature.
 func (i *issuer) authenticate(ctx context.Context, token string, accepted bool) (api.User, error) {
 	a := &attempt{accepted: accepted}
 	response, ok, err := i.tokens.AuthenticateToken(context.WithValue(ctx, attemptKey{}, a), token)
@@ -83,10 +83,6 @@ func (i *issuer) VerifySignature(ctx context.Context, token string) ([]byte, err
 	payload, err := i.payload(ctx, token, a.accepted)
 	if err == nil {
 		a.expires, err = i.inspect(payload)
-	}
-	if err == nil && a.accepted && time.Until(a.expires) < time.Minute {
-		// The library cannot skip the expiry, and the rules must also apply to an expired token.
-		payload, err = withExpiry(payload, time.Now().Add(time.Minute))
 	}
 	a.err = err
 	return payload, err
@@ -116,16 +112,6 @@ func (i *issuer) inspect(payload []byte) (expires time.Time, _ error) {
 		return time.Time{}, errors.New("the claim exp must be a number")
 	}
 	return time.Unix(int64(seconds), 0), nil
-}
-
-// withExpiry returns a token's payload with another expiry.
-func withExpiry(payload []byte, expires time.Time) ([]byte, error) {
-	var claims map[string]json.RawMessage
-	if err := json.Unmarshal(payload, &claims); err != nil {
-		return nil, err
-	}
-	claims["exp"] = fmt.Append(nil, expires.Unix())
-	return json.Marshal(claims)
 }
 
 // user converts the library's user. Unlike Kubernetes, it refuses reserved names and an empty claim as the

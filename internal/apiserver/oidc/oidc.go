@@ -131,8 +131,8 @@ func (s *Issuers) User(ctx context.Context, token string) (u api.User, ours bool
 	return u, true, nil
 }
 
-// StillValid checks a token that User has accepted against the current configuration. It checks neither
-// the signature nor the expiry again, and does not block.
+// StillValid checks a token that User has accepted against the current configuration. It does not
+// check the signature again, and does not block.
 func (s *Issuers) StillValid(ctx context.Context, token string) error {
 	i, ok := (*s.byURL.Load())[claimedIssuer(token)]
 	if !ok {

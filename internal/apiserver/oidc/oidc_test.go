@@ -336,7 +336,7 @@ func TestReload(t *testing.T) {
 	})
 }
 
-func TestRulesApplyToExpiredTokens(t *testing.T) {
+func TestRulesApplyToAcceptedTokens(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := started(t, `claimValidationRules: [{claim: hd, requiredValue: home}], `+byEmail, firstKey)
 		for _, c := range []struct {
@@ -347,7 +347,7 @@ func TestRulesApplyToExpiredTokens(t *testing.T) {
 			{"the rule holds", "home", true},
 			{"the rule is broken", "away", false},
 		} {
-			err := s.StillValid(t.Context(), sign(t, jose.ES256, key(1), object{"exp": 1, "hd": c.hd}))
+			err := s.StillValid(t.Context(), sign(t, jose.ES256, key(1), object{"hd": c.hd}))
 			if (err == nil) != c.valid {
 				t.Errorf("%s: StillValid = %v, want valid: %v", c.name, err, c.valid)
 			}
