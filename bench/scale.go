@@ -141,7 +141,6 @@ func (d *bed) simulate(ctx context.Context, n int) (stop func() error, err error
 	ctx, cancel := context.WithCancel(ctx)
 	var nodes sync.WaitGroup
 	var failed atomic.Pointer[error] // of the last session that ended and did not recover
-	podIPs := new(atomic.Uint32)
 	stop = func() error {
 		err := failed.Load()
 		cancel()
@@ -152,7 +151,7 @@ func (d *bed) simulate(ctx context.Context, n int) (stop func() error, err error
 		return nil
 	}
 	err = each(ctx, n, func(i int) error {
-		node := &simNode{name: fmt.Sprintf("sim-%d", i), address: netip.AddrFrom4([4]byte{10, 32, byte(i >> 8), byte(i)}), podIPs: podIPs}
+		node := &simNode{name: fmt.Sprintf("sim-%d", i), address: netip.AddrFrom4([4]byte{10, 32, byte(i >> 8), byte(i)})}
 		var err error
 		if node.conn, err = d.joinNode(ctx, wherryv1.NewClusterClient(joining), token, node); err != nil {
 			return fmt.Errorf("%s joins: %w", node.name, err)

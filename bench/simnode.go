@@ -1,10 +1,10 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"net/netip"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -25,7 +25,8 @@ type simNode struct {
 	name    string
 	address netip.Addr
 	conn    *grpc.ClientConn // with the node's certificate
-	podIPs  *atomic.Uint32   // the last pod address that any node has used
+	podCIDR netip.Prefix     // a /24
+	started int              // pods
 	stream  grpc.BidiStreamingClient[wherryv1.SessionRequest, wherryv1.SessionResponse]
 	running map[string]uint64 // sequence of the last status, by the pod's UID
 }
@@ -105,8 +106,35 @@ func (n *simNode) run(ctx context.Context, welcomed func()) error {
 	}
 }
 
+// findRange takes the pod range from the node's own Node, if the delta has it.
+func (n *simNode) findRange(d *wherryv1.Delta) error {
+	for _, put := range d.GetPut() {
+		object := put.GetObject()
+		if n.podCIDR.IsValid() || !strings.HasSuffix(object.GetTypeUrl(), "core.v1.Node") {
+			continue
+		}
+		if !bytes.Contains(object.GetValue(), []byte(n.name)) {
+			continue // saves decoding most other nodes
+		}
+		obj, err := assignment.Decode(object)
+		if err != nil {
+			return err
+		}
+		if obj.GetName() != n.name {
+			continue
+		}
+		if n.podCIDR, err = netip.ParsePrefix(obj.(*corev1.Node).Spec.PodCIDR); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // apply reports new pods as running, and deleted pods as terminated.
 func (n *simNode) apply(d *wherryv1.Delta) error {
+	if err := n.findRange(d); err != nil {
+		return err
+	}
 	for _, put := range d.GetPut() {
 		if !strings.HasSuffix(put.GetObject().GetTypeUrl(), "core.v1.Pod") {
 			continue // do not spend time on what a real node decodes on its own processor
@@ -148,8 +176,10 @@ func (n *simNode) status(p *corev1.Pod, ended bool) *corev1.PodStatus {
 		ready = corev1.ConditionFalse
 		state = corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{Reason: "Completed", FinishedAt: now}}
 	} else {
-		id := n.podIPs.Add(1)
-		s.PodIP = netip.AddrFrom4([4]byte{10, 128 | byte(id>>16), byte(id >> 8), byte(id)}).String()
+		n.started++
+		address := n.podCIDR.Addr().As4()
+		address[3] = byte(n.started%254 + 1)
+		s.PodIP = netip.AddrFrom4(address).String()
 		s.PodIPs = []corev1.PodIP{{IP: s.PodIP}}
 	}
 	for _, c := range []corev1.PodConditionType{corev1.PodInitialized, corev1.ContainersReady, corev1.PodReady} {

@@ -35,7 +35,7 @@ func (f *fakeNetwork) Watch(ctx context.Context, _ func()) error {
 func (f *fakeNetwork) Attach(_ context.Context, cfg network.PodConfig) (network.Pod, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.applied == 0 {
+	if f.applied == 0 || len(f.cfg.PodCIDRs) == 0 {
 		return network.Pod{}, apierr.Unavailable("not configured yet")
 	}
 	if f.pods == nil {
@@ -44,9 +44,10 @@ func (f *fakeNetwork) Attach(_ context.Context, cfg network.PodConfig) (network.
 	if p, ok := f.pods[cfg.ID]; ok {
 		return p, nil
 	}
-	// The pods here use the loopback network, so that streams can reach them.
-	f.pods[cfg.ID] = network.Pod{ID: cfg.ID, NetNS: "/proc/self/ns/net",
-		Addresses: []netip.Addr{netip.AddrFrom4([4]byte{127, 0, 1, byte(len(f.pods) + 1)})}}
+	address := f.cfg.PodCIDRs[0].Addr().As4()
+	address[3] = byte(len(f.pods) + 2)
+	// The pods here use the test's network namespace, so that streams can reach them on loopback.
+	f.pods[cfg.ID] = network.Pod{ID: cfg.ID, NetNS: "/proc/self/ns/net", Addresses: []netip.Addr{netip.AddrFrom4(address)}}
 	return f.pods[cfg.ID], nil
 }
 

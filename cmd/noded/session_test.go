@@ -155,6 +155,17 @@ func TestStatusIsRepeatedUntilStored(t *testing.T) {
 	}
 }
 
+func TestPodWithRefusedStatusIsDeleted(t *testing.T) {
+	c := up(t, 1)
+	c.pod("p", "serve")
+	c.is("p", corev1.PodRunning, true)
+	c.mu.Lock()
+	c.refuse = apierr.Forbidden("pods", "p", errors.New("the address is outside the node's pod ranges"))
+	c.mu.Unlock()
+	c.remove("p")
+	c.gone("p")
+}
+
 func TestLeaderChangesAndLosses(t *testing.T) {
 	c := up(t, 3)
 	c.pod("one", "serve")

@@ -165,6 +165,10 @@ resources: {requests: {storage: 2Gi}}}}`, claim, volume)))
 	}
 	c.boundPod(`{metadata: {name: p}, spec: {containers: [{name: a, image: a}], volumes: [{name: a, persistentVolumeClaim: {claimName: data}},
 {name: b, persistentVolumeClaim: {claimName: ask}}, {name: c, persistentVolumeClaim: {claimName: far}}]}}`, "n1")
+	c.boundPod(`{metadata: {name: host}, spec: {hostNetwork: true, containers: [{name: a, image: a}]}}`, "n1")
+	const excluded = corev1.LabelNodeExcludeBalancers
+	wants(t, patch(admin, "nodes", "n1", "", `{"metadata": {"labels": {"`+excluded+`": "", "trusted": "no"}}}`), nil, "")
+	wants(t, patch(admin, "nodes", "n1", "status", `{"status": {"conditions": [{"type": "Of another", "status": "True"}]}}`), nil, "")
 	c.must(c.create(csiNodes, "", `{metadata: {name: n1}, spec: {drivers: []}}`))
 	theirs := c.must(c.create("events", "demo", `{metadata: {name: e}, involvedObject: {namespace: demo}, source: {host: n2}}`))
 	wants(t, patch(admin, "nodes", "n1", "", `{"spec": {"unschedulable": true}}`), nil, "")
@@ -173,6 +177,10 @@ resources: {requests: {storage: 2Gi}}}}`, claim, volume)))
 	const owner = `{"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "ConfigMap", "name": "x", "uid": "1"}]}}`
 	internal := func(ip string) string {
 		return `{"status": {"addresses": [{"type": "InternalIP", "address": "` + ip + `"}]}}`
+	}
+	podIP := func(ip string) string { return `{"status": {"podIP": "` + ip + `", "podIPs": [{"ip": "` + ip + `"}]}}` }
+	annotation := func(key, value string) string {
+		return `{"metadata": {"annotations": {"` + key + `": "` + value + `"}}}`
 	}
 	for _, tt := range []struct{ resource, name, sub, body, refusal string }{
 		{pvs, "data", "", `{"metadata": {"annotations": {"local.wherry.dev/has-data": "true"}}}`, ""},
@@ -192,6 +200,15 @@ resources: {requests: {storage: 2Gi}}}}`, claim, volume)))
 		{pvcs, "data", "status", `{"status": {"conditions": [{"type": "Resizing", "status": "True"}]}}`, "status.conditions"},
 		{"nodes", "n1", "", `{"metadata": {"labels": {"a.io/zone": "a"}, "annotations": {"csi.volume.kubernetes.io/nodeid": "{}"}}}`, ""},
 		{"nodes", "n1", "", `{"metadata": {"labels": {"kubernetes.io/hostname": "n2"}}}`, "anything but its name"},
+		{"nodes", "n1", "", `{"metadata": {"labels": {"` + excluded + `": null}}}`, "change or remove the following labels"},
+		{"nodes", "n1", "", `{"metadata": {"labels": {"trusted": "yes"}}}`, "change or remove the following labels"},
+		{"nodes", "n1", "status", annotation("wherry.dev/ports-in-use", "80/TCP,53/UDP"), ""},
+		{"nodes", "n1", "status", annotation("wherry.dev/ports-in-use", "80/TCP; reboot"), "into wherry.dev/ports-in-use"},
+		{"nodes", "n1", "status", annotation("local.wherry.dev/no-trash", strings.Repeat("a", 257)), "at most 256 bytes"},
+		{"nodes", "n1", "status", `{"status": {"capacity": {"cpu": "1e30"}}}`, "64 bits"},
+		{"nodes", "n1", "status", `{"status": {"images": [` + strings.Repeat("{},", 256) + `{}]}}`, "257 entries"},
+		{"nodes", "n1", "status", `{"status": {"conditions": [{"type": "Of the node", "status": "True"}]}}`, "NodeCondition.type"},
+		{"pods", "p", "status", `{"status": {"reason": "$(reboot)"}}`, "PodStatus.reason"},
 		{"nodes", "n1", "", `{"spec": {"unschedulable": false}}`, "modify spec"},
 		{"nodes", "n1", "", `{"metadata": {"finalizers": ["a.io/stay"]}}`, "metadata.finalizers"},
 		{"nodes", "n1", "status", internal("192.0.2.1"), ""},
@@ -200,7 +217,13 @@ resources: {requests: {storage: 2Gi}}}}`, claim, volume)))
 		{"nodes", "n1", "status", internal("10.96.0.10"), "the ServiceCIDR"},
 		{"nodes", "n1", "status", internal(address["n2"]), "the pod range of node n2"},
 		{"pods", "p", "status", `{"status": {"podIP": "` + address["n1"] + `"}}`, ""},
-		{"pods", "p", "status", `{"status": {"podIP": "` + address["n2"] + `"}}`, "the pod range of node n2"},
+		{"pods", "p", "status", `{"status": {"podIP": "` + address["n2"] + `"}}`, "outside the node's pod ranges"},
+		{"pods", "p", "status", podIP("127.0.0.1"), "outside the node's pod ranges"},
+		{"pods", "p", "status", podIP("192.0.2.7"), "outside the node's pod ranges"},
+		{"pods", "p", "status", podIP("192.0.2.1"), "outside the node's pod ranges"},
+		{"pods", "host", "status", podIP("192.0.2.1"), ""},
+		{"pods", "host", "status", podIP("192.0.2.7"), "the addresses of its node"},
+		{"pods", "host", "status", podIP("127.0.0.1"), "the addresses of its node"},
 		{"pods", "p", "status", `{"metadata": {"finalizers": ["a.io/stay"]}}`, "metadata.finalizers"},
 		{"pods", "p", "status", `{"metadata": {"annotations": {"a": "b"}}}`, "metadata.annotations"},
 		{leases, "n1", "", owner, "metadata.ownerReferences"},
@@ -219,6 +242,20 @@ resources: {requests: {storage: 2Gi}}}}`, claim, volume)))
 		if err := c.api.As(node("n1")).PutEvents(ctx, []*corev1.Event{e}); err == nil {
 			t.Errorf("the session stored the Event %+v", meta)
 		}
+	}
+}
+
+// TestFreeTextOfANodeIsShortened checks that a status is stored whatever the firmware or a pod has said.
+func TestFreeTextOfANodeIsShortened(t *testing.T) {
+	c, ctx := local(t), t.Context()
+	report := wanted("n1", nil)
+	_, err := c.api.As(node("n1")).RegisterNode(ctx, report)
+	wants(t, err, nil, "")
+	report.Status.NodeInfo.OSImage = "a\x1b[2J" + strings.Repeat("ä", 1000)
+	wants(t, c.api.As(node("n1")).ReportNode(ctx, report), nil, "")
+	got := c.snapshot().Lookup(api.Key{Resource: "nodes", Name: "n1"}).(*corev1.Node).Status.NodeInfo.OSImage
+	if want := "a [2J" + strings.Repeat("ä", 125); got != want {
+		t.Errorf("osImage is %q, want %q", got, want)
 	}
 }
 

@@ -279,7 +279,10 @@ func TestReportNode(t *testing.T) {
 					s.report, got, s.setHeartbeatTimes, s.change)
 			}
 		}
-		for _, s := range []struct{ value, want string }{{"1", "map[user:kept wherry.dev/ports-in-use:1]"}, {"", "map[user:kept]"}} {
+		for _, s := range []struct{ value, want string }{
+			{"1/TCP", "map[user:kept wherry.dev/ports-in-use:1/TCP]"},
+			{"", "map[user:kept]"},
+		} {
 			report := named("n1")
 			report.Annotations["wherry.dev/ports-in-use"] = s.value
 			report.Annotations["user"], report.Annotations["unknown"] = s.value, s.value
@@ -303,6 +306,7 @@ func TestReportPod(t *testing.T) {
 	both(t, func(t *testing.T, c *cluster) {
 		ctx := t.Context()
 		n1 := c.api.As(node("n1"))
+		c.must(c.create("nodes", "", `{metadata: {name: n1}, spec: {podCIDR: 10.244.0.0/24}}`))
 		pod := c.must(c.create("pods", "demo", aPod)).(*corev1.Pod).DeepCopy()
 		pod.Status.NominatedNodeName = "n7"
 		c.must(c.update("pods", pod, "status"))

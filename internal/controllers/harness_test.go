@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -60,8 +61,8 @@ type cluster struct {
 	// sick holds the images whose pods never become ready.
 	sick map[string]bool
 	// codes maps images whose pods end at once to their exit codes.
-	codes map[string]int32
-	next  int
+	codes   map[string]int32
+	started map[string]int // pods, by node
 	// rejects makes the nodes reject new pods, which rejected counts.
 	rejects  bool
 	rejected int
@@ -250,10 +251,30 @@ func (c *cluster) workOnce(ctx context.Context, as *apiserver.Direct, name strin
 		if err == nil {
 			err = c.work(ctx, as, p)
 		}
+		_, exists := c.store.Mem().Snapshot().Get(api.Key{Resource: "nodes", Name: name})
+		if !exists && errors.Is(err, apierr.ErrForbidden) {
+			continue // the Node was deleted meanwhile, and its pod range with it
+		}
 		if err != nil && !errors.Is(err, apierr.ErrNotFound) && !errors.Is(err, apierr.ErrConflict) && ctx.Err() == nil {
 			c.t.Error(err)
 		}
 	}
+}
+
+// nextAddress returns the next address of the pod range of a pod's node, or "" if the pod does not use it.
+func (c *cluster) nextAddress(p *corev1.Pod) string {
+	node := p.Spec.NodeName
+	n, ok := c.store.Mem().Snapshot().Lookup(api.Key{Resource: "nodes", Name: node}).(*corev1.Node)
+	if !ok || p.Spec.HostNetwork {
+		return ""
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.started == nil {
+		c.started = map[string]int{}
+	}
+	c.started[node]++
+	return fmt.Sprint(strings.TrimSuffix(n.Spec.PodCIDR, "0/24"), c.started[node]%254+1)
 }
 
 func (c *cluster) work(ctx context.Context, as *apiserver.Direct, p *corev1.Pod) error {
@@ -264,8 +285,6 @@ func (c *cluster) work(ctx context.Context, as *apiserver.Direct, p *corev1.Pod)
 	if rejects {
 		c.rejected++
 	}
-	c.next++
-	ip := fmt.Sprintf("10.245.%d.%d", c.next/250%250, c.next%250+1) // outside the ranges of all nodes
 	c.mu.Unlock()
 	if p.DeletionTimestamp != nil && p.Status.Phase == corev1.PodRunning {
 		code, ends = 143, true // by SIGTERM
@@ -288,7 +307,7 @@ func (c *cluster) work(ctx context.Context, as *apiserver.Direct, p *corev1.Pod)
 		}
 		now := metav1.Now()
 		return as.ReportPod(ctx, p.Namespace, p.Name, string(p.UID), &corev1.PodStatus{
-			Phase: corev1.PodRunning, PodIP: ip, HostIP: "192.0.2.9", StartTime: &now,
+			Phase: corev1.PodRunning, PodIP: c.nextAddress(p), HostIP: "192.0.2.9", StartTime: &now,
 			Conditions: []corev1.PodCondition{{Type: corev1.PodReady, Status: ready, LastTransitionTime: now}},
 		})
 	}

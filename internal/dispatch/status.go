@@ -243,7 +243,7 @@ func isRejection(err error) bool {
 }
 
 // write stores a status. If nothing of the pod is left on the node, it also deletes the object,
-// even if the status is invalid.
+// even if the status is invalid or refused.
 func (r *reports) write(ctx context.Context, m *wherryv1.PodStatus) error {
 	if m.GetStatus() != nil {
 		st := &corev1.PodStatus{}
@@ -251,7 +251,8 @@ func (r *reports) write(ctx context.Context, m *wherryv1.PodStatus) error {
 			return apierr.New(apierr.ErrInvalid, "pod_status.status: %v", err)
 		}
 		err := r.se.writer.ReportPod(ctx, m.GetNamespace(), m.GetName(), m.GetUid(), st)
-		if err != nil && (!m.GetTerminated() || !isRejection(err)) {
+		refused := errors.Is(err, apierr.ErrForbidden) && !apierr.IsForeign(err) // such as an address that the node has lost
+		if err != nil && (!m.GetTerminated() || !isRejection(err) && !refused) {
 			return err
 		}
 	}

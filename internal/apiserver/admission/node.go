@@ -41,6 +41,9 @@ func ownNode(r *Request) error {
 	if labels := restricted(node.Labels, old.Labels); len(labels) > 0 {
 		return fmt.Errorf("set the following labels: %s", strings.Join(labels, ", "))
 	}
+	if labels := overridden(node.Labels, old.Labels); len(labels) > 0 {
+		return fmt.Errorf("change or remove the following labels: %s", strings.Join(labels, ", "))
+	}
 	// This label attracts the volumes of the named node, with their pods and Secrets.
 	if host := node.Labels[corev1.LabelHostname]; host != old.Labels[corev1.LabelHostname] && host != r.Node {
 		return fmt.Errorf("set the label %s to anything but its name", corev1.LabelHostname)
@@ -137,23 +140,44 @@ func ownPod(r *Request) error {
 	if !ok {
 		return nil
 	}
-	for _, a := range pod.Status.PodIPs {
-		if slices.Contains(old.Status.PodIPs, a) {
+	self, ok := r.Snapshot.Lookup(api.Key{Resource: "nodes", Name: r.Node}).(*corev1.Node)
+	if !ok {
+		self = &corev1.Node{}
+	}
+	for _, text := range podIPs(pod) {
+		if slices.Contains(podIPs(old), text) {
 			continue
 		}
-		ip, err := netip.ParseAddr(a.IP)
-		if err != nil {
-			return fmt.Errorf("report %q in status.podIPs: %w", a.IP, err)
-		}
-		if self, ok := r.Snapshot.Lookup(api.Key{Resource: "nodes", Name: r.Node}).(*corev1.Node); ok &&
-			inRanges(self.Spec.PodCIDRs, ip) {
-			continue
-		}
-		if owner := rangeOwner(r.Snapshot, ip.Unmap()); owner != "" {
-			return fmt.Errorf("report %s in status.podIPs: the address belongs to %s", ip, owner)
+		ip, err := netip.ParseAddr(text)
+		switch {
+		case err != nil:
+			return fmt.Errorf("report %q in status.podIPs: %w", text, err)
+		case old.Spec.HostNetwork && !hasAddress(self, ip):
+			return fmt.Errorf("report %s in status.podIPs: a pod with hostNetwork has the addresses of its node", ip)
+		case !old.Spec.HostNetwork && !inRanges(self.Spec.PodCIDRs, ip):
+			return fmt.Errorf("report %s in status.podIPs: the address is outside the node's pod ranges %v", ip, self.Spec.PodCIDRs)
 		}
 	}
 	return nil
+}
+
+// podIPs returns the addresses in both fields of a pod's status.
+func podIPs(pod *corev1.Pod) []string {
+	var all []string
+	if pod.Status.PodIP != "" {
+		all = append(all, pod.Status.PodIP)
+	}
+	for _, a := range pod.Status.PodIPs {
+		all = append(all, a.IP)
+	}
+	return all
+}
+
+func hasAddress(node *corev1.Node, ip netip.Addr) bool {
+	return slices.ContainsFunc(node.Status.Addresses, func(a corev1.NodeAddress) bool {
+		own, err := netip.ParseAddr(a.Address)
+		return err == nil && own == ip && a.Type == corev1.NodeInternalIP // a node's name may look like an address
+	})
 }
 
 // ownVolume lets the node with a volume's data say that the data exist, and that it has released them.
@@ -225,7 +249,7 @@ func ownEvent(r *Request) error {
 	return nil
 }
 
-// restricted returns the changed labels that a node may not set.
+// restricted returns the new and changed labels that a node may not set.
 func restricted(is, was map[string]string) []string {
 	changed := map[string]bool{}
 	for key, value := range is {
@@ -233,13 +257,21 @@ func restricted(is, was map[string]string) []string {
 			changed[key] = true
 		}
 	}
-	for key := range was {
-		if _, ok := is[key]; !ok {
-			changed[key] = true
-		}
-	}
 	maps.DeleteFunc(changed, func(key string, _ bool) bool { return registration.Allowed(key) })
 	return slices.Sorted(maps.Keys(changed))
+}
+
+// overridden returns the labels that a node has removed, or changed although it does not maintain them. Any label may be an
+// administrator's, and keep pods and their Secrets away from the node.
+func overridden(is, was map[string]string) []string {
+	var keys []string
+	for key, old := range was {
+		if value, ok := is[key]; !ok || value != old && !registration.Builtin(key) {
+			keys = append(keys, key)
+		}
+	}
+	slices.Sort(keys)
+	return keys
 }
 
 // taintNewNode keeps pods off a new node until it is ready.

@@ -21,6 +21,7 @@ type NodeWrite struct {
 	Resource   string
 	Operations []string
 	// Fields lists the fields that may change, by their names in YAML. "[key]" selects one entry of a map.
+	// valueRules limits their values.
 	Fields []string
 	// check verifies that the object is the node's own, and that the new values are acceptable.
 	check func(r *Request) error
@@ -86,7 +87,7 @@ func findNodeWrite(resource, operation string) (NodeWrite, bool) {
 	return nodeWrites[i], true
 }
 
-// RestrictNode refuses a write of a node unless NodeWrites allows it.
+// RestrictNode refuses a write of a node unless NodeWrites allows it. It shortens free text that is too long.
 func RestrictNode(r *Request) error {
 	if r.Node == "" || r.Kind.Computed {
 		return nil
@@ -119,6 +120,9 @@ func RestrictNode(r *Request) error {
 			slices.Sort(changed)
 			return refuse(fmt.Errorf("modify %s", strings.Join(changed, ", ")))
 		}
+		if err := w.limitValues(r.Object, r.Old); err != nil {
+			return refuse(err)
+		}
 	}
 	if w.check != nil {
 		if err := w.check(r); err != nil {
@@ -147,7 +151,7 @@ func (w NodeWrite) others(path string, is, was reflect.Value, found func(path st
 	case listed(func(f string) bool { return f == path }):
 	case path == "" || below("."):
 		for i := range is.NumField() {
-			name, _, _ := strings.Cut(is.Type().Field(i).Tag.Get("json"), ",")
+			name := jsonName(is.Type().Field(i))
 			w.others(strings.Trim(path+"."+name, "."), is.Field(i), was.Field(i), found)
 		}
 	case below("["):
