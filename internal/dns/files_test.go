@@ -49,6 +49,24 @@ func TestForPod(t *testing.T) {
 	}
 }
 
+func TestForPodWithStubResolver(t *testing.T) {
+	for _, tt := range []struct {
+		name        string
+		hostNetwork bool
+		node, want  string
+	}{
+		{"systemd-resolved", false, "127.0.0.53", "10.96.0.10"},
+		{"local and other resolvers", false, "127.0.0.1 ::1 192.0.2.53", "10.96.0.10 192.0.2.53"},
+		{"the node's own network", true, "127.0.0.53", "127.0.0.53"},
+	} {
+		pod := PodConfig{Policy: Default, HostNetwork: tt.hostNetwork, Servers: addrs("10.96.0.10")}
+		c, _ := ForPod(pod, ResolvConf{Nameservers: strings.Fields(tt.node)})
+		if got := strings.Join(c.Nameservers, " "); got != tt.want {
+			t.Errorf("%s: the pod gets %q for %q, want %q", tt.name, got, tt.node, tt.want)
+		}
+	}
+}
+
 func TestForPodLimits(t *testing.T) {
 	p := PodConfig{Policy: None, Nameservers: []string{"1.1.1.1", "2.2.2.2", "3.3.3.3", "4.4.4.4"}}
 	for i := range 40 {

@@ -67,11 +67,25 @@ func ForPod(pod PodConfig, node ResolvConf) (ResolvConf, []string) {
 		c.Options = []string{"ndots:5"}
 	default:
 		c = ResolvConf{slices.Clone(node.Nameservers), slices.Clone(node.Searches), slices.Clone(node.Options)}
+		for i, server := range c.Nameservers {
+			c.Nameservers[i] = pod.reachable(server)
+		}
 	}
 	c.Nameservers = unique(append(c.Nameservers, pod.Nameservers...))
 	c.Searches = unique(append(c.Searches, pod.Searches...))
 	c.Options = mergeOptions(c.Options, pod.Options)
 	return c.limited()
+}
+
+// reachable returns a resolver of the node as the pod can reach it. A resolver on the node's loopback interface, such as
+// systemd-resolved's stub, is reached through the cluster's DNS server, which runs on the node and forwards to it.
+func (p PodConfig) reachable(server string) string {
+	a, err := netip.ParseAddr(server)
+	local := err == nil && (a.IsLoopback() || a.IsUnspecified())
+	if !local || p.HostNetwork || len(p.Servers) == 0 {
+		return server
+	}
+	return p.Servers[0].String()
 }
 
 // policy returns the effective policy.
