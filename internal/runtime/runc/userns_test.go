@@ -39,6 +39,7 @@ func TestUserNamespace(t *testing.T) {
 		c.Mounts = []runtime.Mount{
 			{Source: data, Target: "/data"}, {Source: data, Target: "/ro", ReadOnly: true},
 			{Type: runtime.MountImage, Layers: []string{layer}, Target: "/image"},
+			{Source: "/dev/null", Target: "/dev/net/tun"}, {Source: filepath.Join(data, "device"), Target: "/made"},
 		}
 	}
 	anna := func(c *runtime.ContainerConfig) { usual(c); c.User.Name = "anna" }
@@ -57,6 +58,8 @@ func TestUserNamespace(t *testing.T) {
 		{anna, "write /dev/stdout hello", "hello"},
 		{admin, "read /device", "open /device: permission denied"},
 		{admin, "read /data/device", "open /data/device: permission denied"},
+		{admin, "read /made", "open /made: permission denied"},
+		{usual, "write /dev/net/tun x", ""},
 		{admin, "remount /data", "<nil>"},
 		{admin, "remount /ro", "operation not permitted"},
 		{admin, "write /proc/sys/kernel/hostname x", "open /proc/sys/kernel/hostname: permission denied"},

@@ -116,8 +116,9 @@ const (
 // confine changes the spec for the user namespace, and prepares its mounts below stage.
 //
 // libcontainer could map the IDs of mounts itself, but would make them read-only inside the user namespace, where
-// CAP_SYS_ADMIN can undo that. The kernel locks the flags that a mount had before. All mounts get nodev: the pod's root
-// owns the device files in its image and its volumes, and a privileged container's cgroup allows every device.
+// CAP_SYS_ADMIN can undo that. The kernel locks the flags that a mount had before. All mounts but the host's devices
+// get nodev: the pod's root owns the device files in its image and its volumes, and a privileged container's cgroup
+// allows every device.
 func (u userNS) confine(spec *specs.Spec, l *shim.Launch, cfg runtime.ContainerConfig) error {
 	if u.first == 0 {
 		return nil
@@ -166,11 +167,13 @@ func (u userNS) stageMount(m *specs.Mount, at string, l *shim.Launch, cfg runtim
 		return nil
 	}
 	attributes := uint64(unix.MOUNT_ATTR_NODEV)
+	if isHostDevice(m.Source) {
+		attributes = 0 // the device keeps the host's owner, so the pod can use it only if every user can
+	} else if slices.ContainsFunc(cfg.Mounts, func(c runtime.Mount) bool { return c.Source == m.Source && !c.Shifted }) {
+		attributes |= unix.MOUNT_ATTR_IDMAP
+	}
 	if slices.Contains(m.Options, "ro") {
 		attributes |= unix.MOUNT_ATTR_RDONLY
-	}
-	if slices.ContainsFunc(cfg.Mounts, func(c runtime.Mount) bool { return c.Source == m.Source && !c.Shifted }) {
-		attributes |= unix.MOUNT_ATTR_IDMAP
 	}
 	if err := u.bind(m.Source, at, unix.AT_RECURSIVE, attributes); err != nil {
 		return err
@@ -180,6 +183,16 @@ func (u userNS) stageMount(m *specs.Mount, at string, l *shim.Launch, cfg runtim
 		return unix.MountSetattr(unix.AT_FDCWD, at, unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
 	}
 	return nil
+}
+
+// isHostDevice reports whether a path names a device file in the host's /dev. A pod may have created device files elsewhere.
+func isHostDevice(path string) bool {
+	path, err := filepath.EvalSymlinks(path)
+	if err != nil || !strings.HasPrefix(path, "/dev/") || strings.HasPrefix(path, "/dev/shm/") {
+		return false
+	}
+	info, err := os.Lstat(path)
+	return err == nil && info.Mode()&os.ModeDevice != 0
 }
 
 // join makes the container join the namespace. With the path in the spec, libcontainer would start two processes to read
