@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -47,6 +48,9 @@ const maxMessage = 8 << 20
 // running.
 func run(ctx context.Context, c config) (err error) {
 	debug.SetGCPercent(40) // trade CPU time for a smaller heap
+	// Users other than root read what noded and its shims create for pods: /etc/hosts, cgroups, directories of hostPath
+	// volumes. Private files have explicit modes.
+	syscall.Umask(0o022)
 	notify, err := daemon.NewNotifier()
 	if err != nil {
 		return err
