@@ -58,7 +58,7 @@ func (c *imageCommands) importFile(ctx context.Context, api wherryv1.ImagesClien
 func (c *imageCommands) importFrom(
 	ctx context.Context, api wherryv1.ImagesClient, in io.Reader, source string,
 ) error {
-	reading := c.progress("reading " + source)
+	reading := c.transfer("reading " + source)
 	defer reading.Done()
 	if !isRegularFile(in) { // Open reads a regular file in place
 		pipe := interruptible(ctx, in)
@@ -71,7 +71,7 @@ func (c *imageCommands) importFrom(
 	}
 	defer archive.Close()
 	reading.Done()
-	importing := c.progress("importing")
+	importing := c.transfer("importing")
 	defer importing.Done()
 	upload := &imageUpload{archive: archive, show: importing.Set}
 	r, err := upload.run(ctx, api, c.nodes)

@@ -20,6 +20,8 @@ const (
 	progressDelay = time.Second
 	// redrawInterval is the time between two updates of the status line.
 	redrawInterval = 250 * time.Millisecond
+	// printInterval is the time between two lines about a transfer, if there is no terminal.
+	printInterval = 5 * time.Second
 	// eraseLine moves the cursor to the start of its line, and clears the line.
 	eraseLine = "\r\x1b[K"
 )
@@ -99,6 +101,36 @@ func (l *statusLine) begin(label string) *progress {
 	return p
 }
 
+// transfer is progress for work that can take minutes. Without a terminal, it prints a line now and then.
+func (c *console) transfer(label string) *progress {
+	p := c.progress(label)
+	c.line.mu.Lock()
+	defer c.line.mu.Unlock()
+	if c.line.terminal == nil {
+		c.line.work = append(c.line.work, p)
+		p.timer = time.AfterFunc(printInterval, func() { p.print(c.raw.ErrOut) })
+	}
+	return p
+}
+
+func (p *progress) print(w io.Writer) {
+	p.line.mu.Lock()
+	defer p.line.mu.Unlock()
+	if slices.Contains(p.line.work, p) {
+		p.timer.Reset(printInterval)
+		fmt.Fprintln(w, p.textLocked())
+	}
+}
+
+func (p *progress) textLocked() string {
+	text := p.label
+	if p.detail != "" {
+		text += ": " + p.detail
+	}
+	text = strings.Join(strings.Fields(printable(text)), " ")
+	return fmt.Sprintf("[%v] %s", time.Since(p.began).Truncate(time.Second), text)
+}
+
 // Set replaces the text that follows the label, such as "12 MB of 80 MB".
 func (p *progress) Set(detail string) {
 	p.line.mu.Lock()
@@ -130,12 +162,7 @@ func (p *progress) draw() {
 	if i < len(l.work)-1 || l.midLine {
 		return
 	}
-	text := p.label
-	if p.detail != "" {
-		text += ": " + p.detail
-	}
-	text = strings.Join(strings.Fields(printable(text)), " ")
-	line := []rune(fmt.Sprintf("[%v] %s", time.Since(p.began).Truncate(time.Second), text))
+	line := []rune(p.textLocked())
 	line = line[:min(len(line), l.width()-1)] // a wrapped line could not be erased
 	fmt.Fprint(l.terminal, eraseLine+string(line))
 	l.drawn = true

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"k8s.io/cli-runtime/pkg/genericiooptions"
 
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -63,6 +64,25 @@ func TestStatusLine(t *testing.T) {
 			t.Fatal(err)
 		}
 		after(time.Minute, "Passphrase: \n")
+	})
+}
+
+func TestImportShowsProgressWithoutTerminal(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		var stderr strings.Builder
+		c := &imageCommands{session: &session{console: newConsole(genericiooptions.IOStreams{ErrOut: &stderr})}}
+		in, out := io.Pipe()
+		go func() {
+			time.Sleep(2*printInterval + time.Second)
+			out.CloseWithError(io.ErrUnexpectedEOF)
+		}()
+		if err := c.importFrom(t.Context(), nil, in, "standard input"); err == nil {
+			t.Fatal("a broken archive was imported")
+		}
+		time.Sleep(time.Minute)
+		if got, want := stderr.String(), "[5s] reading standard input\n[10s] reading standard input\n"; got != want {
+			t.Errorf("standard error is %q, want %q", got, want)
+		}
 	})
 }
 
