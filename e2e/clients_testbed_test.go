@@ -31,6 +31,7 @@ func TestTestbedCommand(t *testing.T) {
 			}
 			return err
 		})
+		b.run("exec", "client", "--", "wherry", "-n", "kube-system", "patch", "configmap", "wherry", "-p", `{"data":{"ingress":"false"}}`)
 		if out := b.run("status"); !strings.Contains(out, "c1") || !strings.Contains(out, "controld ready") {
 			t.Errorf("status: %s", out)
 		}

@@ -97,7 +97,7 @@ func (c *testbedCommands) steps() func(string) {
 }
 
 func (c *testbedCommands) up() *cobra.Command {
-	o := testbed.Options{}
+	o := testbed.Options{Settings: true}
 	var disk resource.QuantityValue
 	cmd := &cobra.Command{
 		Use:     "up",

@@ -108,14 +108,25 @@ func (b *clusterBuilder) joinAll(ctx context.Context, s *state, hosts ...Machine
 	return b.hosts.AwaitNodes(ctx, nodes...)
 }
 
-// token creates a join token. It repeats the request, because the cluster may elect a leader after
-// another member was added.
+// createSettings creates the empty ConfigMap with the cluster's settings, which the manual patches.
+func (b *clusterBuilder) createSettings(ctx context.Context, s *state) error {
+	_, err := b.onClient(ctx, s, "sh", "-c", "wherry -n kube-system get configmap wherry || wherry -n kube-system create configmap wherry")
+	return err
+}
+
+// token creates a join token.
 func (b *clusterBuilder) token(ctx context.Context, s *state, r Role) (string, error) {
 	role := map[Role]string{RoleMember: "control", RoleNode: "node"}[r]
+	return b.onClient(ctx, s, "wherry", "cluster", "token", "create", "--role", role)
+}
+
+// onClient runs a command on the client and returns its output. It repeats the command after a failure, because the cluster
+// may elect a leader after another member was added.
+func (b *clusterBuilder) onClient(ctx context.Context, s *state, argv ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, s.ReadyTimeout)
 	defer cancel()
 	for {
-		out, err := b.hosts.Exec(ctx, Client, "wherry", "cluster", "token", "create", "--role", role)
+		out, err := b.hosts.Exec(ctx, Client, argv...)
 		if err == nil {
 			return strings.TrimSpace(out), nil
 		}

@@ -78,6 +78,8 @@ type Options struct {
 	Disk int64
 	// HostsOnly makes the hosts but no cluster.
 	HostsOnly bool
+	// Settings creates the ConfigMap kube-system/wherry, without keys.
+	Settings bool
 	// MemberConfig and NodeConfig are lines of YAML added to controld.yaml and noded.yaml on every
 	// host.
 	MemberConfig, NodeConfig string

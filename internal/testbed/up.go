@@ -43,6 +43,9 @@ func Up(ctx context.Context, o Options) (*Testbed, error) {
 			return t, err
 		}
 	}
+	if o.Settings && !o.HostsOnly {
+		return t, t.builder.createSettings(ctx, s)
+	}
 	return t, nil
 }
 
