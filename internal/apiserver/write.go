@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -223,13 +224,17 @@ func (s *storeWriter) commit(
 }
 
 // priority returns the priority of a write on a full disk. The steps of a deletion come first. They include the release of a
-// claim's volume, and a Node's conditions tell what is wrong.
+// claim's volume. A Node's conditions tell what is wrong, but they change for as long as the disk stays full, and must
+// leave room for deletions.
 func priority(obj api.Object, key api.Key, changes []store.Change) store.Priority {
+	volume, isVolume := obj.(*corev1.PersistentVolume)
 	switch {
 	case slices.ContainsFunc(changes, func(c store.Change) bool { return c.Key == key && c.If.Absent }):
 		return store.PriorityCreate
-	case obj.GetDeletionTimestamp() != nil, key.Resource == "persistentvolumes", key.Resource == "nodes":
+	case obj.GetDeletionTimestamp() != nil, isVolume && volume.Status.Phase == corev1.VolumeReleased:
 		return store.PriorityDelete
+	case isVolume, key.Resource == "nodes":
+		return store.PriorityStatus
 	}
 	return store.PriorityUpdate
 }

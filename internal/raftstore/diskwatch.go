@@ -15,8 +15,6 @@ const (
 	healthyAfter = 30 * time.Second
 	// watchEvery is the interval at which watchDisk checks the disk.
 	watchEvery = 250 * time.Millisecond
-	// yieldEvery is how often a member with a full disk gives up leadership. The others' disks may be full too.
-	yieldEvery = 10 * time.Minute
 )
 
 // diskWatch measures how long writes and syncs take.
@@ -189,7 +187,7 @@ func (s *Store) leadElsewhere() {
 // watchDisk reports when the disk becomes slow or full, and when it recovers.
 func (s *Store) watchDisk() {
 	state := diskState{path: s.cfg.Dir}
-	var yielded time.Time
+	var yield yielding
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	for {
@@ -203,8 +201,8 @@ func (s *Store) watchDisk() {
 			report, ok := state.look(now, s.watch.take(now), s.refused.Swap(false) || full)
 			s.metrics.disk(state.now)
 			s.waitForVotes(now)
-			if full && s.leads() && now.Sub(yielded) > yieldEvery {
-				yielded = now
+			if full && s.leads() && yield.due(now) {
+				yield.attempted(now)
 				s.spawn(s.leadElsewhere)
 			}
 			if !ok {
@@ -216,7 +214,7 @@ func (s *Store) watchDisk() {
 				s.log.Info(report.Message, "path", report.Path)
 			}
 			if !report.Full {
-				yielded = time.Time{}
+				yield = yielding{}
 			}
 			if s.cfg.DiskReport != nil {
 				s.cfg.DiskReport(report)

@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"time"
 
+	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 	"github.com/wherry-project/wherry/internal/store"
@@ -35,6 +37,8 @@ func (s *Store) ration(batch []*proposal) (accepted []*proposal) {
 		switch store.Priority(binary.LittleEndian.Uint64(p.data[8:]) >> priorityShift) {
 		case store.PriorityUpdate:
 			keep = segment / 2
+		case store.PriorityStatus:
+			keep = segment / 4
 		case store.PriorityDelete:
 			keep = segment / 16
 		}
@@ -47,6 +51,20 @@ func (s *Store) ration(batch []*proposal) (accepted []*proposal) {
 	}
 	s.refuse(refused)
 	return accepted
+}
+
+// yielding says when a leader with a full disk gives up leadership. The others' disks may be full too, and each election
+// takes an entry of the reserve, so the attempts become rare.
+type yielding struct {
+	attempts int
+	next     time.Time
+}
+
+func (y *yielding) due(now time.Time) bool { return !now.Before(y.next) }
+
+func (y *yielding) attempted(now time.Time) {
+	y.next = now.Add(backoff.Delay(10*time.Minute, 6*time.Hour, y.attempts))
+	y.attempts++
 }
 
 // Writable returns why this replica's disk does not accept all writes, or nil. It writes nothing.

@@ -289,7 +289,7 @@ func TestReserveIsRationed(t *testing.T) {
 		t.Fatalf("no write of priority %d was refused", p)
 		return 0
 	}
-	for _, p := range []store.Priority{store.PriorityCreate, store.PriorityUpdate, store.PriorityDelete} {
+	for _, p := range []store.Priority{store.PriorityCreate, store.PriorityUpdate, store.PriorityStatus, store.PriorityDelete} {
 		if n := fill(p); n < 2 {
 			t.Errorf("only %d writes of priority %d were accepted", n, p)
 		}
@@ -303,6 +303,23 @@ func TestReserveIsRationed(t *testing.T) {
 	})
 	if err := c.leader().Writable(); err == nil || !strings.Contains(err.Error(), "is full") {
 		t.Errorf("Writable: %v", err)
+	}
+}
+
+func TestFullLeaderYieldsRarely(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	var y yielding
+	var began time.Time
+	for at := time.Duration(0); at < year; at += time.Minute {
+		if y.due(began.Add(at)) {
+			y.attempted(began.Add(at))
+		}
+		if at == time.Hour && y.attempts != 3 {
+			t.Errorf("%d attempts in the first hour, want 3", y.attempts)
+		}
+	}
+	if y.attempts > 1500 {
+		t.Errorf("%d attempts in a year, want at most 1500", y.attempts)
 	}
 }
 

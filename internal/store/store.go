@@ -134,6 +134,7 @@ type Priority uint8
 const (
 	PriorityCreate Priority = iota // refused at once
 	PriorityUpdate                 // accepted until half of the reserve is used
+	PriorityStatus                 // accepted until three quarters are used
 	PriorityDelete                 // accepted until the reserve is used up
 )
 
