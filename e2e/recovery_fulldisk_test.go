@@ -134,6 +134,8 @@ func TestFullAndFailingDisk(t *testing.T) {
 	wherry("exec", "kept", "--", "sh", "-c", "head -c 8000000 /dev/zero >/data/more && sync /data/more /data/file")
 	d.on("n1", "", "sh", "-c", "touch /proc/$(pgrep -of '^sh -c until')/root/dev/shm/end")
 	says("Failed 7", "get", "pod", "job", "-o", "jsonpath={.status.phase} {.status.containerStatuses[0].state.terminated.exitCode}")
+	d.on("n1", "", "sh", "-c", "kill -9 $(pgrep -of '^sh -c while sleep 1; do echo gone')")
+	says("1 true", "get", "pod", "gone", "-o", "jsonpath={.status.containerStatuses[0]['restartCount', 'ready']}")
 	wherry("delete", "--ignore-not-found", "configmap/big1", "pod/job", "pod/gone", "pvc/gone")
 	says("deleted", "volume", "list")
 	wherry("volume", "purge", "gone")

@@ -45,7 +45,7 @@ func (r *Runtime) run(ctx context.Context, sandboxID, containerID string, config
 	s.entering.RLock()
 	entered := sync.OnceFunc(s.entering.RUnlock)
 	defer entered()
-	rec, err := shim.ReadRecord(shim.ContainerDir(s.dir, containerID))
+	rec, err := shim.ReadRecord(s.containerDir(containerID))
 	if err != nil || s.traced {
 		return 0, errNoRunner
 	}

@@ -71,9 +71,8 @@ func (r *Runtime) shimsCgroup() string { return filepath.Join(r.cfg.CgroupRoot, 
 func (s *sandbox) load(pod shim.Pod) (damaged error) {
 	s.pod = pod
 	_ = json.Unmarshal(pod.Config, &s.cfg) // empty where pod could not be read
-	entries, _ := os.ReadDir(filepath.Join(s.dir, "containers"))
-	for _, e := range entries {
-		c, err := s.loadContainer(e.Name())
+	for _, id := range append(containersIn(s.dir), containersIn(s.runDir)...) {
+		c, err := s.loadContainer(id)
 		s.traced = s.traced || err != nil || c.tracer // the shim may be starting a container that has no record yet
 		switch {
 		case err == nil:
@@ -86,7 +85,7 @@ func (s *sandbox) load(pod shim.Pod) (damaged error) {
 }
 
 func (s *sandbox) loadContainer(id string) (*container, error) {
-	dir := shim.ContainerDir(s.dir, id)
+	dir := s.containerDir(id)
 	rec, err := shim.ReadRecord(dir)
 	if err != nil {
 		return nil, err
@@ -234,7 +233,7 @@ func (s *sandbox) lose() {
 		if c.State != runtime.Running {
 			continue
 		}
-		if exit, err := shim.ReadExit(shim.ContainerDir(s.dir, c.ID)); err == nil {
+		if exit, err := shim.ReadExit(s.containerDir(c.ID)); err == nil {
 			c.end(exit)
 			continue
 		}
@@ -338,16 +337,7 @@ func (s *sandbox) startContainer(ctx context.Context, cfg runtime.ContainerConfi
 	if err != nil {
 		return none, err
 	}
-	dir := shim.ContainerDir(s.dir, cfg.ID)
-	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
-		return none, err
-	}
-	// Remove what an earlier attempt left under this ID.
-	if err = os.Mkdir(dir, 0o700); errors.Is(err, fs.ErrExist) {
-		if err = os.RemoveAll(dir); err == nil {
-			err = os.Mkdir(dir, 0o700)
-		}
-	}
+	dir, err := s.makeContainerDir(cfg.ID)
 	if err != nil {
 		return none, err
 	}
@@ -379,7 +369,7 @@ func (s *sandbox) startContainer(ctx context.Context, cfg runtime.ContainerConfi
 	}})
 	if err != nil {
 		if ctx.Err() == nil && !errors.Is(err, runtime.ErrExists) && !errors.Is(err, runtime.ErrLost) {
-			_ = os.RemoveAll(dir) // the shim has cleaned up its part; the rest is removed with the sandbox
+			_ = s.removeContainerDir(cfg.ID) // the shim has cleaned up its part; the rest is removed with the sandbox
 		}
 		return none, err
 	}
@@ -430,7 +420,7 @@ func (s *sandbox) removeContainer(ctx context.Context, id string) error {
 		return err
 	}
 	if id != "" {
-		if err := os.RemoveAll(shim.ContainerDir(s.dir, id)); err != nil {
+		if err := s.removeContainerDir(id); err != nil {
 			return err
 		}
 	}

@@ -331,6 +331,11 @@ func (s *sandbox) removeRest(clean bool) error {
 			return err
 		}
 	}
+	for _, id := range containersIn(s.runDir) {
+		if err := s.removeContainerDir(id); err != nil {
+			return err
+		}
+	}
 	if err := os.RemoveAll(s.runDir); err != nil {
 		return err
 	}
