@@ -129,7 +129,7 @@ func TestCloneGivesWay(t *testing.T) {
 	if r.Error != "" || r.Inconsistent != "" || !strings.HasPrefix(r.Note, "in two passes") {
 		t.Fatalf("got %+v, want a consistent backup in two passes", r)
 	}
-	no(t, os.Remove(b.disk+"/filler"))
+	no(t, os.Truncate(b.disk+"/filler", 0)) // XFS frees the space of a removed file only later
 	b.job.Volumes[0].Snapshot = r.Snapshot.ID
 	b.run(job.Restore)
 	if got := b.read(0, "file"); got != "written later" {
