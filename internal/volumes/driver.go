@@ -84,6 +84,15 @@ type Checker interface {
 	Check(ctx context.Context, v Persistent) error
 }
 
+// Repairer is implemented by drivers that repair a volume when they stage it.
+type Repairer interface {
+	// NeedsRepair reports whether the volume that is staged at dir is damaged.
+	NeedsRepair(dir string) bool
+}
+
+// ErrNeedsRepair means that a pod has to wait until a damaged volume has been unmounted.
+var ErrNeedsRepair = errors.New("the volume's file system has had errors, and is repaired when nothing uses it")
+
 // Driver makes volumes available on this node. The Store serializes the calls for a volume and
 // retries them after errors, so every method must be idempotent. Every ctx has a deadline, which
 // the driver must observe even if a server does not answer.

@@ -187,6 +187,10 @@ func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, erro
 		if err := check(ctx, d, v); err != nil {
 			return "", err
 		}
+		if repairer, ok := d.(Repairer); ok && len(r.Uses) > 0 && repairer.NeedsRepair(r.Dir) {
+			// Pods that overlap would keep the volume staged for ever.
+			return "", &StageError{fmt.Errorf("%w: stop its other pods", ErrNeedsRepair)}
+		}
 		mine.Target = s.target(v, u.PodID)
 		r.Uses[u.PodID] = mine
 		if err := s.write(r); err != nil {

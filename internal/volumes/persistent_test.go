@@ -71,7 +71,7 @@ func (d *driver) took() string {
 }
 
 // withDriver returns a function that opens the same store again, as a restarted noded does.
-func withDriver(t *testing.T, d *driver) (reopen func() *Store) {
+func withDriver(t *testing.T, d Driver) (reopen func() *Store) {
 	dir := t.TempDir()
 	return func() *Store {
 		s, err := Open(Options{
@@ -210,5 +210,36 @@ func must[T any](v T, err error) func(*testing.T) T {
 			t.Fatal(err)
 		}
 		return v
+	}
+}
+
+// repairing is a driver whose volumes are damaged until they are staged again.
+type repairing struct {
+	driver
+	damaged bool
+}
+
+func (r *repairing) NeedsRepair(string) bool { return r.damaged }
+
+func (r *repairing) Stage(ctx context.Context, v Persistent, dir string, u User) error {
+	r.damaged = false
+	return r.driver.Stage(ctx, v, dir, u)
+}
+
+func TestSuccessorWaitsForRepair(t *testing.T) {
+	d := &repairing{}
+	s := withDriver(t, d)()
+	if _, err := s.Apply(t.Context(), claim("first", "pv")); err != nil {
+		t.Fatal(err)
+	}
+	d.damaged = true
+	if _, err := s.Apply(t.Context(), claim("successor", "pv")); !errors.Is(err, ErrNeedsRepair) {
+		t.Errorf("a pod joins a damaged volume: error %v, want ErrNeedsRepair", err)
+	}
+	if err := s.Remove(t.Context(), "first"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Apply(t.Context(), claim("successor", "pv")); err != nil || d.damaged {
+		t.Errorf("after the first pod's end: error %v, damaged: %v; want a repaired volume", err, d.damaged)
 	}
 }

@@ -132,6 +132,10 @@ func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) err
 	if err := mountDevice(dev.Name(), dir, "ext4", v.Options); err != nil {
 		return err
 	}
+	if found && hasErrors(dir) {
+		const holders = "a backup, or a container that sees the node's mounts, still has it mounted"
+		return errors.Join(fmt.Errorf("%w: %s", volumes.ErrNeedsRepair, holders), unmount(dir))
+	}
 	// e2fsck recreates lost+found. Rmdir fails, as intended, if the directory holds recovered files.
 	defer func() { _ = unix.Rmdir(filepath.Join(dir, "lost+found")) }()
 	err = d.resize(v, dev, dir, size)
@@ -199,6 +203,9 @@ func (d *Driver) fill(ctx context.Context, v volumes.Persistent, image, dir stri
 func prepareRoot(dir string) error {
 	return cmp.Or(os.Remove(filepath.Join(dir, "lost+found")), os.Chmod(dir, 0o777))
 }
+
+// NeedsRepair implements volumes.Repairer.
+func (*Driver) NeedsRepair(dir string) bool { return isMount(dir) && hasErrors(dir) }
 
 // Unstage implements volumes.Driver. The kernel detaches the loop device of a file system after the
 // last unmount.

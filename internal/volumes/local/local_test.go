@@ -364,3 +364,33 @@ func TestPaths(t *testing.T) {
 		t.Errorf("a damaged file system was formatted: %v", err)
 	}
 }
+
+// TestDamagedVolumeWaitsForItsLastMount has a pod that returns while a backup still reads its damaged volume.
+func TestDamagedVolumeWaitsForItsLastMount(t *testing.T) {
+	b := newBed(t)
+	v := volumes.Persistent{Name: "pv", Handle: "pv", FSType: "ext4", Size: 16 * mib}
+	b.use(v, volumes.User{})
+	backup, err := b.d.Mount(t.Context(), v.Handle, nil)
+	b.no(err)
+	var st unix.Stat_t
+	b.no(unix.Stat(b.dir, &st))
+	device, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev)))
+	b.no(err)
+	b.no(os.WriteFile(filepath.Join("/sys/fs/ext4", filepath.Base(device), "trigger_fs_error"), []byte("test"), 0))
+	testkit.Eventually(t, time.Minute, func() error { // the kernel records the error in the background
+		if !b.d.NeedsRepair(b.dir) {
+			return errors.New("the volume needs no repair")
+		}
+		return nil
+	})
+	b.release(v)
+	if err := b.d.Stage(t.Context(), v, b.dir, volumes.User{}); !errors.Is(err, volumes.ErrNeedsRepair) {
+		t.Errorf("stage while the volume is mounted: %v, want ErrNeedsRepair", err)
+	}
+	b.no(backup.Close())
+	b.hasLoops(0)
+	b.use(v, volumes.User{})
+	if b.d.NeedsRepair(b.dir) {
+		t.Error("the volume was not repaired")
+	}
+}
