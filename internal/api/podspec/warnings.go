@@ -33,6 +33,7 @@ func Warnings(at *field.Path, meta *metav1.ObjectMeta, s *corev1.PodSpec) []stri
 	w := &warner{at: at}
 	w.placement(s)
 	w.annotations(meta, s)
+	w.out = append(w.out, BackupWarnings(meta)...)
 	w.volumes(s.Volumes)
 	w.overlaps(s.Volumes)
 	w.hostAliases(s.HostAliases)

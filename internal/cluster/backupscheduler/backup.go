@@ -21,6 +21,7 @@ func (v view) backupVolumes(ctx context.Context, group []*backupcatalog.Entry) e
 			errs = append(errs, v.finishBackup(ctx, e, job.Result{}, v.now, err))
 			continue
 		}
+		v.reportIgnored(e)
 		ready = append(ready, prepared)
 		j.Volumes = append(j.Volumes, v.volume(e.Volume, prepared, ""))
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // Namespace returns the definition of the Namespace kind.
@@ -30,6 +31,7 @@ func Namespace() *api.Kind {
 		},
 		New:       func() api.Object { return &corev1.Namespace{} },
 		ValidName: validation.ValidateNamespaceName,
+		Warn:      api.Warn(func(n, _ *corev1.Namespace) []string { return podspec.BackupWarnings(&n.ObjectMeta) }),
 		Default: api.On(func(n *corev1.Namespace) {
 			setText(&n.Status.Phase, corev1.NamespaceActive)
 			if n.Name != "" {

@@ -173,7 +173,7 @@ func warnVolume(v, _ *corev1.PersistentVolume) []string {
 }
 
 func warnClaim(c, _ *corev1.PersistentVolumeClaim) []string {
-	var out []string
+	out := podspec.BackupWarnings(&c.ObjectMeta)
 	if _, old := c.Annotations[corev1.BetaStorageClassAnnotation]; old {
 		out = append(out, field.NewPath("metadata", "annotations").Key(corev1.BetaStorageClassAnnotation).String()+": "+storageClassOld)
 	}
