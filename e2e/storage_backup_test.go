@@ -135,18 +135,6 @@ func filesInAndOut(d *disaster) {
 	d.fails("do not fit", "tar -c in/holes | wherry volume import tiny - --size 16Mi")
 	d.fails("not found", "wherry get pvc tiny")
 
-	// A claim that only names a volume does not lead to its data.
-	d.wherry(`
-apiVersion: v1
-kind: PersistentVolumeClaim
-metadata: {name: forged, namespace: default, annotations: {pv.kubernetes.io/bind-completed: "yes"}}
-spec:
-  accessModes: [ReadWriteOnce]
-  resources: {requests: {storage: 16Mi}}
-  volumeName: `+d.sh(testbed.Client, "wherry get pvc files -o jsonpath={.spec.volumeName}"), "create", "-f", "-")
-	d.fails("not bound to it", "wherry -n default volume export forged -")
-	d.fails("not bound to it", "wherry -n default volume import forged in")
-
 	d.sh(testbed.Client, "wherry uncordon n2")
 	d.wherry(podYAML("copy", "n2", busyboxImage, "command: [sleep, '100000']", "volumeMounts: [{name: data, mountPath: /data}]",
 		"spec.volumes: [{name: data, persistentVolumeClaim: {claimName: copy}}]")+`

@@ -21,7 +21,7 @@ soak       | LENGTH=1200                 | full load on all processors for LENGT
 faults     | ROUNDS=100 SEED=            | faults on a testbed of 3 members and 2 nodes, under clients that count their writes
 rollout    | ROLLOUTS=20 RATE=2000       | rolling updates under load, also behind an Ingress: no request may fail
 healing    |                             | on a quiet machine: an address moves within 3 s, and pods are replaced within 20 s
-backup     | RUN=^TestOffsite            | PostgreSQL to S3 and back to blank machines; faults during backups and restores
+backup     | RUN=^TestOffsite            | PostgreSQL to S3 and back to blank machines; faults during backups and restores; each way back
 status     | RUN=                        | alerts over a power cut and a change of leader; remedies for volumes; the web page in Chromium
 network    | LENGTH=300 PODS=1000        | endpoints that change under traffic; pods whose first packet is forbidden
 acme       |                             | certificates from pebble, by HTTP-01 and by DNS-01 with Knot

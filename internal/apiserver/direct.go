@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -53,7 +54,11 @@ func (d *Direct) Create(ctx context.Context, obj api.Object) (api.Object, error)
 	if err != nil {
 		return nil, err
 	}
-	return d.object(d.s.Create(ctx, d.user, t, obj, api.WriteOptions{}))
+	var o api.WriteOptions
+	if len(obj.GetManagedFields()) > 0 { // the object has existed before
+		o.FieldManager = claims.RestoreManager
+	}
+	return d.object(d.s.Create(ctx, d.user, t, obj, o))
 }
 
 // Update implements reconcile.Writer.

@@ -13,7 +13,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/kinds/authentication"
+	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -165,10 +167,13 @@ func volumeIsFor(snap *store.Snapshot, pod *corev1.Pod, v corev1.Volume, audienc
 func claimIsFor(snap *store.Snapshot, namespace, name, audience string) (bool, error) {
 	claim, err := store.Get[*corev1.PersistentVolumeClaim](snap,
 		api.Key{Resource: "persistentvolumeclaims", Namespace: namespace, Name: name})
-	if err != nil || claim.Spec.VolumeName == "" {
+	if err != nil {
 		return false, apierr.IgnoreNotFound(err)
 	}
-	volume, err := store.Get[*corev1.PersistentVolume](snap, api.Key{Resource: "persistentvolumes", Name: claim.Spec.VolumeName})
+	volume, err := admission.VolumeOf(snap, claim)
+	if errors.Is(err, claims.ErrNoVolume) || errors.Is(err, claims.ErrForeignVolume) {
+		return false, nil
+	}
 	if err != nil || volume.Spec.CSI == nil {
 		return false, apierr.IgnoreNotFound(err)
 	}

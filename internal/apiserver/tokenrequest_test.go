@@ -18,13 +18,15 @@ func TestAudiencesOfNodes(t *testing.T) {
 	c.must(c.create("csidrivers.storage.k8s.io", "",
 		`{metadata: {name: inline.example}, spec: {volumeLifecycleModes: [Ephemeral], tokenRequests: [{audience: inline}]}}`))
 	c.must(c.create("csidrivers.storage.k8s.io", "", `{metadata: {name: disk.example}, spec: {tokenRequests: [{audience: disk}]}}`))
-	c.must(c.create("persistentvolumes", "",
-		`{metadata: {name: v}, spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], csi: {driver: `+
-			`disk.example, volumeHandle: h}}}`))
-	for _, claim := range []string{"data", "all-scratch"} {
-		c.must(c.create("persistentvolumeclaims", "demo",
-			`{metadata: {name: `+claim+`}, spec: {volumeName: v, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`))
+	const size = `accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}`
+	for _, name := range []string{"data", "all-scratch"} {
+		claim := c.must(c.create("persistentvolumeclaims", "demo",
+			`{metadata: {name: `+name+`}, spec: {volumeName: `+name+`, `+size+`}}`))
+		c.must(c.create("persistentvolumes", "",
+			`{metadata: {name: `+name+`}, spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], `+
+				`csi: {driver: disk.example, volumeHandle: h}, claimRef: {uid: `+string(claim.GetUID())+`}}}`))
 	}
+	c.must(c.create("persistentvolumeclaims", "demo", `{metadata: {name: forged}, spec: {volumeName: data, `+size+`}}`))
 	const spec = `nodeName: n1, serviceAccountName: app, containers: [{name: c, image: i}]`
 	for name, volumes := range map[string]string{
 		"all": `{name: t, projected: {sources: [{serviceAccountToken: {path: t, audience: vault}}]}}, {name: i, csi: {driver: ` +
@@ -32,6 +34,7 @@ func TestAudiencesOfNodes(t *testing.T) {
 			` {name: scratch, ephemeral: {volumeClaimTemplate: {spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: ` +
 			`1Gi}}}}}}`,
 		"claims": `{name: d, persistentVolumeClaim: {claimName: data}}`,
+		"forged": `{name: d, persistentVolumeClaim: {claimName: forged}}`,
 		"lost":   `{name: d, persistentVolumeClaim: {claimName: none}}, {name: i, csi: {driver: none.example}}`,
 	} {
 		c.must(c.create("pods", "demo", `{metadata: {name: `+name+`}, spec: {`+spec+`, automountServiceAccountToken: false, volumes: [`+
@@ -58,6 +61,7 @@ func TestAudiencesOfNodes(t *testing.T) {
 		{"all", "other", false},
 		{"claims", "disk", true},
 		{"claims", "inline", false},
+		{"forged", "disk", false},
 		{"lost", "disk", false},
 		{"lost", "granted", true},
 	} {

@@ -91,3 +91,38 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`).(
 		})
 	}
 }
+
+// TestReplacementNeedsRights checks that the right to create claims does not let an undelete delete a claim.
+func TestReplacementNeedsRights(t *testing.T) {
+	c := local(t)
+	const rbac = ".rbac.authorization.k8s.io"
+	c.must(c.create("clusterroles"+rbac, "", `{metadata: {name: volumes},
+rules: [{apiGroups: [""], verbs: [create, update], resources: [persistentvolumes, persistentvolumeclaims]}]}`))
+	c.must(c.create("clusterrolebindings"+rbac, "", `{metadata: {name: volumes},
+roleRef: {kind: ClusterRole, name: volumes}, subjects: [{kind: User, name: jane}]}`))
+	claim := c.read("persistentvolumeclaims", `{metadata: {namespace: demo, name: data},
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`).(*corev1.PersistentVolumeClaim)
+	request := claims.Transfer{Kind: claims.Undelete, Replaces: "uid", Claim: &corev1.PersistentVolumeClaimTemplate{}}
+	v, err := claims.Begin(claims.LocalVolume("pv", claim, &storagev1.StorageClass{}, "n1"), "n1", request)
+	wants(t, err, nil, "")
+	_, err = c.api.As(jane).Create(t.Context(), v)
+	if !errors.Is(err, apierr.ErrForbidden) || !strings.Contains(err.Error(), `delete resource "persistentvolumeclaims`) {
+		t.Errorf("error %v, want a refusal that names the deletion of claims", err)
+	}
+}
+
+// TestRestoredObjectKeepsItsManagers creates a claim as the transfer controller does.
+func TestRestoredObjectKeepsItsManagers(t *testing.T) {
+	c := local(t)
+	claim := c.read("persistentvolumeclaims", `{metadata: {namespace: demo, name: data, labels: {a: b},
+managedFields: [{manager: flux, operation: Apply, apiVersion: v1, fieldsType: FieldsV1,
+  fieldsV1: {"f:metadata": {"f:labels": {"f:a": {}}}}}]},
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`)
+	created, err := c.api.As(admin).Create(t.Context(), claim)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := created.GetManagedFields(); len(got) != 1 || got[0].Manager != "flux" {
+		t.Errorf("the managers are %+v, want only flux", got)
+	}
+}

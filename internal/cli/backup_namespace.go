@@ -2,42 +2,27 @@ package cli
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
 	policyv1 "k8s.io/api/policy/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// saved is an object from a backup.
-type saved struct {
-	unstructured.Unstructured
-	client dynamic.ResourceInterface
-	// former is the object as it was in the backup.
-	former *unstructured.Unstructured
-	// created means that this command has created the object.
-	created bool
-}
-
-func (s *saved) String() string { return strings.ToLower(s.GetKind()) + "/" + s.GetName() }
+const claimKind = "PersistentVolumeClaim"
 
 // requestTimeout limits the requests for the restores of a namespace.
 const requestTimeout = 5 * time.Minute
@@ -57,14 +42,19 @@ func dynamicClient(flags *genericclioptions.ConfigFlags) (dynamic.Interface, err
 // creates the other objects. No pod is created before its claims wait for their data, so the command may be
 // killed and repeated.
 func (r *restorer) restoreNamespace(ctx context.Context, client dynamic.Interface) error {
-	objects, err := r.readNamespace(ctx, client)
+	state, err := r.chooseState(ctx, client)
 	if err != nil {
 		return err
 	}
-	if len(objects) == 0 || objects[0].GetKind() != "Namespace" {
-		return fmt.Errorf("the backup does not have namespace %s", r.volumes.namespace)
+	fmt.Fprintln(r.volumes.out, "objects as of", localTime(state.time))
+	for _, resource := range state.unserved {
+		r.warn(resource + " are left out: install their CustomResourceDefinition, and repeat the command")
 	}
+	objects := state.objects
 	restores, err := r.planAll(ctx, objects)
+	if errors.Is(err, errAmbiguous) {
+		return fmt.Errorf("%w\nnothing was changed; give --from once for each of these claims", err)
+	}
 	if err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
@@ -92,22 +82,37 @@ func (r *restorer) restoreNamespace(ctx context.Context, client dynamic.Interfac
 	return failed
 }
 
-// planAll checks the restores of all claims that have a backup.
+// planAll checks the restores of all claims that have a copy.
 func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoration, error) {
+	if err := r.takeInventory(ctx); err != nil {
+		return nil, err
+	}
 	var restores []*restoration
+	var ambiguities error
+	unused := slices.DeleteFunc(slices.Clone(r.flags.from), func(name string) bool {
+		return strings.HasPrefix(name, objectsUpTo)
+	})
 	for _, o := range objects {
-		if o.GetKind() != "PersistentVolumeClaim" {
+		if o.GetKind() != claimKind {
 			continue
 		}
-		from, err := r.find(ctx, o.GetName())
-		if errors.Is(err, apierr.ErrNotFound) {
-			r.warn("claim " + o.GetName() + " has no backup; if it is missing, it gets an empty volume")
-			continue
-		}
+		c, err := r.listCopies(ctx, o.GetName(), true)
 		if err != nil {
 			return nil, err
 		}
-		planned, err := r.plan(ctx, from)
+		chosen := r.chooseInNamespace(c, o.former.GetUID())
+		unused = slices.DeleteFunc(unused, func(name string) bool { return name == chosen.name })
+		if chosen == (choice{}) {
+			if err := r.planWithoutCopy(ctx, c, o); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		planned, err := r.plan(ctx, c, chosen)
+		if errors.Is(err, errAmbiguous) {
+			ambiguities = errors.Join(ambiguities, err)
+			continue
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -116,7 +121,87 @@ func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoratio
 		}
 		restores = append(restores, planned)
 	}
-	return restores, nil
+	if len(unused) > 0 {
+		return nil, fmt.Errorf("--from %s: no claim has this copy, or its claim is given two", unused[0])
+	}
+	r.warnOfLaterClaims(objects)
+	return restores, ambiguities
+}
+
+// chooseInNamespace chooses a copy for a claim, which had a UID in the backup of the namespace.
+func (r *restorer) chooseInNamespace(c *copies, former types.UID) choice {
+	for _, name := range r.flags.from {
+		if _, exists := c.named(name); exists {
+			return choice{name: name}
+		}
+	}
+	survived := c.present != nil && c.present.Spec.ClaimRef.UID == former
+	switch {
+	case r.flags.at != "" && c.newestBackup != nil:
+		return choice{name: c.newestBackup.GetGeneration().GetId()}
+	case c.presentIsNewer(), survived && c.newestBackup == nil: // also when the command is repeated
+		return choice{}
+	default:
+		return c.chooseNewest()
+	}
+}
+
+// planWithoutCopy says what becomes of a claim that gets no copy. A claim on other storage returns to its
+// former volume, if that has been retained.
+func (r *restorer) planWithoutCopy(ctx context.Context, c *copies, o *saved) error {
+	if c.present != nil {
+		r.warn("claim " + c.claim + " keeps its present data, of which it has no backup")
+		return nil
+	}
+	former := &corev1.PersistentVolumeClaim{}
+	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.former.Object, former); err != nil {
+		return fmt.Errorf("read %v from the backup: %w", o, err)
+	}
+	pv, err := claims.VolumeOf(former, func(name string) (*corev1.PersistentVolume, error) {
+		return r.volumes.volume(ctx, name)
+	})
+	switch {
+	case err != nil && !lacksVolume(err):
+		return err
+	case err == nil && isReleased(pv):
+		o.retained = pv
+		return unstructured.SetNestedField(o.Object, pv.Name, "spec", "volumeName")
+	default:
+		r.warn("claim " + c.claim + " has no backup; if it is missing, it gets an empty volume")
+		return nil
+	}
+}
+
+// reserve lets the next claim with its former name have a released volume.
+func (r *restorer) reserve(ctx context.Context, released *corev1.PersistentVolume) error {
+	_, err := r.volumes.update(ctx, released.Name, func(pv *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
+		if !samePlace(pv, released) {
+			return nil, fmt.Errorf("volume %s has changed meanwhile: repeat the command", pv.Name)
+		}
+		pv.Spec.ClaimRef.UID = ""
+		return pv, nil
+	})
+	return err
+}
+
+// warnOfLaterClaims names the deleted claims that the backup of the namespace lacks.
+func (r *restorer) warnOfLaterClaims(objects []*saved) {
+	for i := range r.inventory.deleted {
+		d := deletedCopy(&r.inventory.deleted[i], "")
+		_, name := d.deleted.claim()
+		known := func(o *saved) bool {
+			if o.GetKind() != claimKind {
+				return false
+			}
+			_, isCopy := r.inventory.copiesOf(o.GetName(), nil, nil).named(d.name)
+			return isCopy
+		}
+		if name != "" && !slices.ContainsFunc(objects, known) {
+			r.warn(fmt.Sprintf("the backup lacks claim %s, whose data (%s old, %s) are on node %s: "+
+				"`wherry -n %s volume undelete %[1]s` brings it back",
+				name, d.age(), size(d.bytes), d.deleted.node, r.volumes.namespace))
+		}
+	}
 }
 
 // checkEvictions evicts pods in a dry run.
@@ -169,7 +254,7 @@ func (r *restorer) withdrawAll(ctx context.Context, restores []*restoration) err
 	defer cancel()
 	var failed error
 	for _, requested := range restores {
-		if requested.receipt.id != "" && len(requested.users) > 0 {
+		if requested.receipt.id != "" && len(requested.users) > 0 && requested.request.Kind == claims.Restore {
 			failed = errors.Join(failed, r.withdraw(ctx, requested))
 		}
 	}
@@ -201,9 +286,17 @@ func (r *restorer) withdraw(ctx context.Context, requested *restoration) error {
 }
 
 func (r *restorer) create(ctx context.Context, o *saved) error {
+	if o.retained != nil {
+		if err := r.reserve(ctx, o.retained); err != nil {
+			return fmt.Errorf("%v: %w", o, err)
+		}
+	}
 	err := o.create(ctx)
 	if o.created {
 		fmt.Fprintln(r.volumes.out, o, "created")
+	}
+	if o.created && len(o.reassigned) > 0 {
+		r.warn(fmt.Sprintf("%v gets new values for %s, because the former are taken", o, strings.Join(o.reassigned, ", ")))
 	}
 	if err != nil {
 		return fmt.Errorf("%v: %w", o, err)
@@ -224,185 +317,4 @@ func restoreOwners(ctx context.Context, objects []*saved) error {
 		}
 	}
 	return failed
-}
-
-// maxSavedObject limits one message with an object, in bytes.
-const maxSavedObject = 64 << 20
-
-// readNamespace returns the namespace and its objects, in the order of their creation.
-func (r *restorer) readNamespace(ctx context.Context, client dynamic.Interface) ([]*saved, error) {
-	request := &wherryv1.ReadNamespaceRequest{Namespace: r.volumes.namespace, At: r.flags.at}
-	stream, err := r.backups.ReadNamespace(ctx, request, grpc.MaxCallRecvMsgSize(maxSavedObject))
-	if err != nil {
-		return nil, err
-	}
-	var objects []*saved
-	var leftOut string
-	for {
-		message, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			slices.SortStableFunc(objects, func(a, b *saved) int { return rank(a.GetKind()) - rank(b.GetKind()) })
-			return objects, nil
-		}
-		if err != nil {
-			return nil, err
-		}
-		if len(objects) == 0 {
-			fmt.Fprintln(r.volumes.out, "objects as of", localTime(message.GetTime()))
-		}
-		if len(message.GetObject()) == 0 {
-			if leftOut != message.GetResource() {
-				leftOut = message.GetResource()
-				r.warn(leftOut + " are left out: install their CustomResourceDefinition, and repeat the command")
-			}
-			continue
-		}
-		o, err := decodeSaved(message, client)
-		if err != nil {
-			return nil, err
-		}
-		if !derived(o.former) {
-			objects = append(objects, o)
-		}
-	}
-}
-
-func decodeSaved(message *wherryv1.ReadNamespaceResponse, client dynamic.Interface) (*saved, error) {
-	o := &saved{}
-	if err := o.UnmarshalJSON(message.GetObject()); err != nil {
-		return nil, fmt.Errorf("read %s from the backup: %w", message.GetResource(), err)
-	}
-	resource := o.GroupVersionKind().GroupVersion().WithResource(message.GetResource())
-	o.client = client.Resource(resource).Namespace(o.GetNamespace())
-	o.former = o.DeepCopy()
-	unbind(&o.Unstructured)
-	return o, nil
-}
-
-// createdFirst has the kinds that pods and operators need, in order. An operator that came before them would
-// generate new passwords.
-var createdFirst = []string{
-	"Namespace", "LimitRange", "NetworkPolicy", "ServiceAccount", "Secret", "ConfigMap", "PersistentVolumeClaim",
-	"Role", "RoleBinding", "Service",
-}
-
-// rank returns the position of a kind in the order of creation. Quotas come last, so that they refuse
-// nothing.
-func rank(kind string) int {
-	if i := slices.Index(createdFirst, kind); i >= 0 {
-		return i
-	}
-	if kind == "ResourceQuota" {
-		return len(createdFirst) + 1
-	}
-	return len(createdFirst)
-}
-
-// derived reports whether an object is not to be restored, because it has ended or a controller creates it.
-func derived(o *unstructured.Unstructured) bool {
-	owner := metav1.GetControllerOf(o)
-	phase, _, _ := unstructured.NestedString(o.Object, "status", "phase")
-	active, _, _ := unstructured.NestedInt64(o.Object, "status", "active")
-	suspended, _, _ := unstructured.NestedBool(o.Object, "spec", "suspend")
-	switch o.GroupVersionKind().GroupKind().String() {
-	case "Event", "Lease.coordination.k8s.io", "PodCertificateRequest.certificates.k8s.io":
-		return true
-	case "Endpoints":
-		return o.GetLabels()["endpoints.kubernetes.io/managed-by"] != ""
-	case "Pod", "ReplicaSet.apps", "ControllerRevision.apps", "EndpointSlice.discovery.k8s.io":
-		return owner != nil || phase == "Succeeded" || phase == "Failed"
-	case "Job.batch":
-		return owner != nil || active == 0 && !suspended
-	case "PersistentVolumeClaim":
-		return owner != nil && owner.Kind == "Pod"
-	}
-	return o.GetDeletionTimestamp() != nil
-}
-
-// unbind removes what ties an object to its former life.
-func unbind(o *unstructured.Unstructured) {
-	remove := func(path ...string) { unstructured.RemoveNestedField(o.Object, path...) }
-	remove("status")
-	for _, field := range []string{"uid", "resourceVersion", "ownerReferences", "deletionTimestamp"} {
-		remove("metadata", field)
-	}
-	switch o.GroupVersionKind().GroupKind().String() {
-	case "Pod":
-		remove("spec", "nodeName")
-		remove("spec", "priority")
-		remove("spec", "ephemeralContainers")
-	case "PersistentVolumeClaim":
-		remove("spec", "volumeName")
-		remove("spec", "dataSource")
-		remove("spec", "dataSourceRef")
-		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Annotations: o.GetAnnotations()}}
-		o.SetAnnotations(claims.OwnAnnotations(claim))
-	case "Secret":
-		if o.Object["type"] == string(corev1.SecretTypeServiceAccountToken) {
-			remove("data")
-			remove("metadata", "annotations", corev1.ServiceAccountUIDKey)
-		}
-	case "Job.batch":
-		if manual, _, _ := unstructured.NestedBool(o.Object, "spec", "manualSelector"); !manual {
-			remove("spec", "selector")
-			remove("spec", "template", "metadata", "labels", "controller-uid")
-			remove("spec", "template", "metadata", "labels", batchv1.ControllerUidLabel)
-		}
-	}
-}
-
-// create creates the object unless it exists, and sets its UID.
-func (s *saved) create(ctx context.Context) error {
-	now, err := s.client.Get(ctx, s.GetName(), metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		now, err = s.post(ctx)
-		s.created = err == nil
-	}
-	if apierrors.IsAlreadyExists(err) {
-		now, err = s.client.Get(ctx, s.GetName(), metav1.GetOptions{})
-	}
-	if err != nil {
-		return err
-	}
-	s.SetUID(now.GetUID())
-	const pulls = "imagePullSecrets" // a controller creates the account "default" at once, without them
-	if s.GetKind() == "ServiceAccount" && s.Object[pulls] != nil && now.Object[pulls] == nil {
-		return s.patch(ctx, map[string]any{pulls: s.Object[pulls]})
-	}
-	return nil
-}
-
-func (s *saved) post(ctx context.Context) (*unstructured.Unstructured, error) {
-	created, err := s.client.Create(ctx, &s.Unstructured, metav1.CreateOptions{})
-	if s.GetKind() != "Service" || !apierrors.IsInvalid(err) {
-		return created, err
-	}
-	// Another Service may have got its address.
-	unstructured.RemoveNestedField(s.Object, "spec", "clusterIP")
-	unstructured.RemoveNestedField(s.Object, "spec", "clusterIPs")
-	return s.client.Create(ctx, &s.Unstructured, metav1.CreateOptions{})
-}
-
-// setOwners gives the object its former owners, as far as they exist. uids maps former UIDs to present UIDs.
-func (s *saved) setOwners(ctx context.Context, uids map[types.UID]types.UID) error {
-	var owners []metav1.OwnerReference
-	for _, o := range s.former.GetOwnerReferences() {
-		o.UID = uids[o.UID]
-		if o.UID != "" {
-			owners = append(owners, o)
-		}
-	}
-	if len(owners) == 0 {
-		return nil
-	}
-	return s.patch(ctx, map[string]any{"metadata": map[string]any{"ownerReferences": owners}})
-}
-
-func (s *saved) patch(ctx context.Context, change map[string]any) error {
-	text, err := json.Marshal(change)
-	if err != nil {
-		return err
-	}
-	_, err = s.client.Patch(ctx, s.GetName(), types.MergePatchType, text, metav1.PatchOptions{})
-	return err
 }

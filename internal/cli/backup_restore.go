@@ -7,32 +7,53 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 
-// restoreFlags holds the flags of `wherry backup restore`. at is in RFC 3339 once it has been parsed.
+// aboutCopies is a paragraph of the help of the commands that bring data back.
+const aboutCopies = "The command lists all copies of a claim's data, in the trash and in backups. If there " +
+	"is doubt which of them is wanted, it asks. Without a terminal, it then fails, and prints the command " +
+	"for each copy."
+
+// restoreFlags holds the flags of the commands that bring data back. at is in RFC 3339 once it has been
+// parsed.
 type restoreFlags struct {
-	at, id, as, node string
-	evict            bool
+	at, as, node string
+	// from has names of copies, at most one for each claim.
+	from  []string
+	evict bool
+}
+
+func (f *restoreFlags) addFrom(cmd *cobra.Command) {
+	cmd.Flags().StringSliceVar(&f.from, "from", nil,
+		"use this copy: a deleted volume, or the ID of a backup; for a namespace, one for each claim")
+}
+
+func (f *restoreFlags) addEvict(cmd *cobra.Command) {
+	cmd.Flags().BoolVar(&f.evict, "evict", false,
+		"evict the pods that use the claim, so that their controllers start them again")
 }
 
 var backupID = regexp.MustCompile(`^[0-9a-f]{8}$`)
 
-// parse returns the flags with --at as a time in RFC 3339 or, for a claim, as the ID of a backup.
+// parse returns the flags with --at as a time in RFC 3339 or, for a claim, as the name of a copy.
 func (f restoreFlags) parse(forClaim bool, now time.Time) (restoreFlags, error) {
 	if f.at == "" {
 		return f, nil
 	}
 	if forClaim && backupID.MatchString(f.at) {
-		f.id = f.at
+		f.from = append(f.from, f.at)
 		f.at = ""
 		return f, nil
 	}
@@ -40,6 +61,27 @@ func (f restoreFlags) parse(forClaim bool, now time.Time) (restoreFlags, error) 
 	f.at = at.Format(time.RFC3339)
 	return f, err
 }
+
+// String returns the flags that are set, each after a space.
+func (f restoreFlags) String() string {
+	var text strings.Builder
+	add := func(flag, value string) {
+		if value != "" {
+			fmt.Fprintf(&text, " --%s %s", flag, value)
+		}
+	}
+	add("at", f.at)
+	add("as", f.as)
+	add("node", f.node)
+	add("from", strings.Join(f.from, ","))
+	if f.evict {
+		text.WriteString(" --evict")
+	}
+	return text.String()
+}
+
+// target returns the name of the claim that gets the data of a claim.
+func (f restoreFlags) target(claim string) string { return cmp.Or(f.as, claim) }
 
 func (b *backups) restore() *cobra.Command {
 	var f restoreFlags
@@ -51,7 +93,8 @@ func (b *backups) restore() *cobra.Command {
 			"has been restored and verified. Pods wait meanwhile. The restore continues if the command " +
 			"is interrupted.\n\n" +
 			"Without a claim, restore a namespace: create its missing objects, and restore all its " +
-			"claims. Other objects that exist are left as they are.",
+			"claims. Other objects that exist are left as they are. A claim that was deleted gets its " +
+			"last data from the trash, unless --at or --from selects a backup.\n\n" + aboutCopies,
 		Example: "  # Look at last week's data beside the present data\n" +
 			"  wherry backup restore data --at 2030-01-02 --as old-data\n\n" +
 			"  # Go back to the newest backup, and restart the pods\n" +
@@ -67,7 +110,9 @@ func (b *backups) restore() *cobra.Command {
 				return err
 			}
 			r := newRestorer(b.v, b.client, parsed)
+			r.ask = b.asker()
 			if len(args) > 0 {
+				r.command += " " + args[0]
 				return r.restoreClaim(ctx, args[0])
 			}
 			objects, err := dynamicClient(b.flags)
@@ -83,28 +128,52 @@ func (b *backups) restore() *cobra.Command {
 	cmd.Flags().StringVar(&f.as, "as", "", "restore into the claim with this name")
 	cmd.Flags().StringVar(&f.node, "node", "",
 		"node for a new volume; default: the former node, or the node with the most free space")
-	cmd.Flags().BoolVar(&f.evict, "evict", false,
-		"evict the pods that use the claim, so that their controllers start them again")
+	f.addFrom(cmd)
+	f.addEvict(cmd)
 	return cmd
 }
 
-// restorer is one run of `wherry backup restore`.
+// source is the kind of copy that a command is made for.
+type source int
+
+const (
+	fromBackup source = iota
+	fromTrash
+)
+
+// restorer is one run of a command that brings data back.
 type restorer struct {
 	volumes *volumes
 	backups wherryv1.BackupsClient
 	flags   restoreFlags
+	prefers source
+	// command is the command line without its flags.
+	command string
+	// ask asks the user a question. It is nil without a terminal.
+	ask func(ctx context.Context, question string) (string, error)
+
+	inventory inventory
 	// successors maps former nodes to the nodes that get their volumes, which pods may need together.
 	successors map[string]string
 }
 
+// newRestorer returns a restorer for `wherry backup restore`.
 func newRestorer(v *volumes, backups wherryv1.BackupsClient, f restoreFlags) *restorer {
-	return &restorer{volumes: v, backups: backups, flags: f, successors: map[string]string{}}
+	return &restorer{
+		volumes:    v,
+		backups:    backups,
+		flags:      f,
+		command:    "backup restore",
+		successors: map[string]string{},
+	}
 }
 
-// restoration is a backup and the claim that is to get it.
+// restoration is a copy and the claim that is to get it.
 type restoration struct {
 	target
-	from *wherryv1.FindBackupResponse
+	request claims.Transfer
+	// result says what the claim has got, when it has.
+	result string
 	// users are the pods that have to be evicted.
 	users []corev1.Pod
 	// receipt is set once the restore has been requested.
@@ -114,31 +183,99 @@ type restoration struct {
 func (r *restorer) warn(warning string) { fmt.Fprintln(r.volumes.errOut, "Warning:", warning) }
 
 func (r *restorer) restoreClaim(ctx context.Context, claim string) error {
-	from, err := r.find(ctx, claim)
+	if len(r.flags.from) > 1 {
+		return errors.New("a claim can get only one copy")
+	}
+	if err := r.takeInventory(ctx); err != nil {
+		return err
+	}
+	c, err := r.listCopies(ctx, claim, r.prefers == fromBackup && len(r.flags.from) == 0)
 	if err != nil {
 		return err
 	}
-	planned, err := r.plan(ctx, from)
+	chosen := r.chooseForClaim(c)
+	if chosen == (choice{}) {
+		return r.noCopy(c)
+	}
+	planned, err := r.plan(ctx, c, chosen)
 	if err != nil {
 		return err
 	}
-	if err := r.request(ctx, planned); err != nil {
-		return err
+	return r.carryOut(ctx, planned)
+}
+
+func (r *restorer) chooseForClaim(c *copies) choice {
+	switch {
+	case len(r.flags.from) > 0:
+		return choice{name: r.flags.from[0]}
+	case r.flags.at != "":
+		return choice{name: c.newestBackup.GetGeneration().GetId()}
+	case r.prefers == fromTrash:
+		return c.chooseDeleted()
+	default:
+		return c.chooseBackup()
 	}
-	return r.await(ctx, planned)
 }
 
-func (r *restorer) find(ctx context.Context, claim string) (*wherryv1.FindBackupResponse, error) {
-	return r.backups.FindBackup(ctx, &wherryv1.FindBackupRequest{
-		Namespace: r.volumes.namespace,
-		Claim:     claim,
-		At:        r.flags.at,
-		Id:        r.flags.id,
-	})
+// noCopy returns the error for a claim without a copy to choose.
+func (r *restorer) noCopy(c *copies) error {
+	if r.prefers == fromTrash {
+		return notFound("data of a deleted claim "+r.volumes.namespace+"/"+c.claim, c.unlisted)
+	}
+	return errors.New("there is no such backup: `wherry backup list CLAIM` shows the backups")
 }
 
-// plan checks a restore, and changes nothing.
-func (r *restorer) plan(ctx context.Context, from *wherryv1.FindBackupResponse) (*restoration, error) {
+// listCopies finds and prints the copies of a claim. If findNewest is set, it asks the repository for the
+// backup that --at selects.
+func (r *restorer) listCopies(ctx context.Context, claim string, findNewest bool) (*copies, error) {
+	present, pv, err := r.volumes.local(ctx, claim)
+	if present == nil && !apierrors.IsNotFound(err) {
+		return nil, err
+	}
+	var newest *wherryv1.FindBackupResponse
+	if findNewest {
+		newest, err = r.find(ctx, claim, r.flags.at, "")
+		if apierr.IgnoreNotFound(err) != nil {
+			return nil, err
+		}
+	}
+	c := r.inventory.copiesOf(claim, pv, newest)
+	return c, c.print(r.volumes.errOut)
+}
+
+func (r *restorer) find(ctx context.Context, claim, at, id string) (*wherryv1.FindBackupResponse, error) {
+	request := &wherryv1.FindBackupRequest{Namespace: r.volumes.namespace, Claim: claim, At: at, Id: id}
+	return r.backups.FindBackup(ctx, request)
+}
+
+// plan lets the user settle a doubt, and checks that the claim can get the copy. It changes nothing.
+func (r *restorer) plan(ctx context.Context, c *copies, chosen choice) (_ *restoration, err error) {
+	name := chosen.name
+	if chosen.ambiguity != "" {
+		name, err = r.settle(ctx, c, chosen.ambiguity)
+		if err != nil {
+			return nil, err
+		}
+	}
+	listed, _ := c.named(name)
+	switch {
+	case listed.deleted != nil:
+		return r.planUndelete(ctx, listed, r.flags.target(c.claim))
+	case name == c.newestBackup.GetGeneration().GetId():
+		return r.planRestore(ctx, c.newestBackup)
+	case !backupID.MatchString(name):
+		return nil, fmt.Errorf("claim %s has no copy %s: `wherry volume adopt` takes the volume of another claim",
+			c.claim, name)
+	}
+	from, err := r.find(ctx, c.claim, "", name)
+	if err != nil {
+		return nil, err
+	}
+	return r.planRestore(ctx, from)
+}
+
+// planRestore checks the restore of a backup, and changes nothing.
+func (r *restorer) planRestore(ctx context.Context, from *wherryv1.FindBackupResponse) (*restoration, error) {
 	want := &corev1.PersistentVolumeClaim{}
 	if err := json.Unmarshal(from.GetClaim(), want); err != nil {
 		return nil, fmt.Errorf("read the claim of the backup: %w", err)
@@ -156,10 +293,20 @@ func (r *restorer) plan(ctx context.Context, from *wherryv1.FindBackupResponse) 
 	for _, warning := range from.GetWarnings() {
 		r.warn(warning)
 	}
-	if err := cmp.Or(t.accepts(claims.Restore), t.fit(from.GetGeneration().GetBytes())); err != nil {
+	g := from.GetGeneration()
+	if err := cmp.Or(t.accepts(claims.Restore), t.fit(g.GetBytes())); err != nil {
 		return nil, err
 	}
-	planned := &restoration{target: t, from: from}
+	planned := &restoration{
+		target: t,
+		request: claims.Transfer{
+			Kind:     claims.Restore,
+			Series:   from.GetSeries(),
+			Snapshot: g.GetId(),
+			Evict:    r.flags.evict && t.replaces,
+		},
+		result: "restored backup " + g.GetId() + " of " + localTime(g.GetTime()),
+	}
 	if !t.replaces { // without data, pods are only waiting
 		return planned, nil
 	}
@@ -173,13 +320,15 @@ func (r *restorer) plan(ctx context.Context, from *wherryv1.FindBackupResponse) 
 	return planned, nil
 }
 
+func (r *restorer) carryOut(ctx context.Context, planned *restoration) error {
+	if err := r.request(ctx, planned); err != nil {
+		return err
+	}
+	return r.await(ctx, planned)
+}
+
 func (r *restorer) request(ctx context.Context, planned *restoration) (err error) {
-	planned.receipt, err = r.volumes.submit(ctx, planned.target, claims.Transfer{
-		Kind:     claims.Restore,
-		Series:   planned.from.GetSeries(),
-		Snapshot: planned.from.GetGeneration().GetId(),
-		Evict:    r.flags.evict && planned.replaces,
-	})
+	planned.receipt, err = r.volumes.submit(ctx, planned.target, planned.request)
 	return err
 }
 
@@ -187,13 +336,12 @@ func (r *restorer) await(ctx context.Context, requested *restoration) error {
 	name := requested.claim.Name
 	defer r.volumes.line.begin("restore claim " + name).Done()
 	err := r.volumes.await(ctx, requested.receipt)
-	if requested.replaces && errors.Is(err, errGivenUp) {
+	if requested.replaces && requested.request.Kind == claims.Restore && errors.Is(err, errGivenUp) {
 		return fmt.Errorf("claim %s keeps its present data: the restore has %w", name, err)
 	}
 	if err != nil {
 		return transferError(ctx, "the restore of claim "+name, err)
 	}
-	g := requested.from.GetGeneration()
-	r.volumes.done(requested.target, "restored backup "+g.GetId()+" of "+localTime(g.GetTime()))
+	r.volumes.done(requested.target, requested.result)
 	return nil
 }

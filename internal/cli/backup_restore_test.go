@@ -27,6 +27,12 @@ type savedBackups struct {
 	objects []*wherryv1.ReadNamespaceResponse
 }
 
+func (savedBackups) ListBackups(
+	context.Context, *wherryv1.ListBackupsRequest, ...grpc.CallOption,
+) (*wherryv1.ListBackupsResponse, error) {
+	return &wherryv1.ListBackupsResponse{}, nil
+}
+
 func (s savedBackups) FindBackup(
 	_ context.Context, r *wherryv1.FindBackupRequest, _ ...grpc.CallOption,
 ) (*wherryv1.FindBackupResponse, error) {
@@ -96,6 +102,8 @@ func TestRestoreClaim(t *testing.T) {
 		{name: "during a move", cluster: []answers{withData(), during(claims.Move, "n2")}, err: "is being moved"},
 		{name: "during an import", cluster: []answers{withData(), during(claims.Import, "n1")}, err: "is being imported"},
 		{name: "the volume of another claim", cluster: []answers{withData(), forged()}, err: "not bound to it"},
+		{name: "retained data of another namespace", cluster: []answers{withoutVolume("victim", 0)},
+			err: "data of another namespace"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			v, api, printed := fakeVolumes(t, tt.cluster...)
@@ -148,21 +156,23 @@ func TestEndOfRestore(t *testing.T) {
 			v, api, printed := fakeVolumes(t, withData())
 			api.controller = tt.controller
 			wantError(t, newRestorer(v, savedBackups{}, restoreFlags{}).restoreClaim(t.Context(), "data"), tt.err)
-			if printed.Len() > 0 {
-				t.Errorf("printed %q, want nothing", printed)
+			if strings.Contains(printed.String(), "restored") {
+				t.Errorf("printed %q, want no success", printed)
 			}
 		})
 	}
 }
 
-// interrupter interrupts the command when it prints something.
+// interrupter interrupts the command when it prints a problem.
 type interrupter struct {
 	strings.Builder
 	cancel context.CancelFunc
 }
 
 func (i *interrupter) Write(p []byte) (int, error) {
-	i.cancel()
+	if strings.Contains(string(p), "trying again") {
+		i.cancel()
+	}
 	return i.Builder.Write(p)
 }
 
@@ -187,13 +197,13 @@ func TestRestoreFlags(t *testing.T) {
 		fails    bool
 	}{
 		{name: "the newest", forClaim: true},
-		{name: "an ID", at: "0123abcd", forClaim: true, want: restoreFlags{id: "0123abcd"}},
+		{name: "an ID", at: "0123abcd", forClaim: true, want: restoreFlags{from: []string{"0123abcd"}}},
 		{name: "an age", at: "36h", forClaim: true, want: restoreFlags{at: "2030-01-01T00:00:00Z"}},
 		{name: "a namespace has no ID", at: "0123abcd", fails: true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			got, err := restoreFlags{at: tt.at}.parse(tt.forClaim, now)
-			if (err != nil) != tt.fails || err == nil && got != tt.want {
+			if (err != nil) != tt.fails || err == nil && got.String() != tt.want.String() {
 				t.Errorf("--at %q: %+v, %v; want %+v, failure: %v", tt.at, got, err, tt.want, tt.fails)
 			}
 		})
@@ -230,7 +240,8 @@ func savedNamespace(t *testing.T) savedBackups {
 	add("v1", "PersistentVolumeClaim", "data", "")
 	add("v1", "PersistentVolumeClaim", "scratch", "")
 	add("v1", "Secret", "login", "ownerReferences: [{uid: former-db}, {uid: former-unknown}]")
-	s.objects = append(s.objects, &wherryv1.ReadNamespaceResponse{Resource: "widgets"})
+	s.objects = append(s.objects, &wherryv1.ReadNamespaceResponse{Resource: "widgets"},
+		&wherryv1.ReadNamespaceResponse{Resource: "quotausage.internal.wherry"})
 	return s
 }
 
@@ -250,6 +261,9 @@ func TestRestoreNamespace(t *testing.T) {
 	}
 	wantPrinted(t, printed, "claim scratch has no backup")
 	wantPrinted(t, printed, "widgets are left out")
+	if strings.Contains(printed.String(), "quotausage") {
+		t.Errorf("printed %q, want no word about the cluster's own records", printed)
+	}
 	wantPrinted(t, printed, "claim default/data on node n1: restored")
 }
 
@@ -350,7 +364,9 @@ func TestWhichObjectsAreRestored(t *testing.T) {
 			job + "spec: {suspend: true, manualSelector: true, selector: {}}"},
 		{"an ephemeral claim", claim + controlled, ""},
 		{"a claim", claim + `metadata: {uid: a, annotations: {pv.kubernetes.io/bind-completed: "yes", own: a}},
-			spec: {volumeName: pv, dataSource: {}}`, claim + "metadata: {annotations: {own: a}}, spec: {}"},
+			spec: {volumeName: pv, dataSource: {}}`, claim + "metadata: {annotations: {own: a}}, spec: {dataSource: {}}"},
+		{"the owners of fields", secret + "metadata: {managedFields: [{manager: flux}, {manager: a, subresource: status}]}",
+			secret + "metadata: {managedFields: [{manager: flux}]}"},
 		{"a deleted Secret", secret + `metadata: {deletionTimestamp: "2030-01-01T00:00:00Z"}`, ""},
 		{"an operator's Secret", secret + controlled + ", data: {a: b}", secret + "metadata: {}, data: {a: b}"},
 		{"a token", secret + "type: kubernetes.io/service-account-token, data: {a: b}",

@@ -26,7 +26,7 @@ import (
 )
 
 func (c *volumeCommands) volumeImport() *cobra.Command {
-	var node string
+	var f restoreFlags
 	var capacity resource.QuantityValue
 	cmd := &cobra.Command{
 		Use:   "import CLAIM DIRECTORY|TAR",
@@ -35,8 +35,8 @@ func (c *volumeCommands) volumeImport() *cobra.Command {
 		Long: "Fill a claim with the files of a directory on this machine, or of a tar archive, which " +
 			"may be compressed with gzip; - is standard input. Owners, modes, links, holes and extended " +
 			"attributes are preserved. A directory needs GNU tar.\n\n" +
-			"With --size, the command creates the claim if it is missing. No pod may use the claim " +
-			"meanwhile. Its former data go to the trash when the import is complete.",
+			"With --size, the command creates the claim if it is missing. Pods that use the claim must be " +
+			"stopped or evicted, and wait meanwhile. Its former data go to the trash when the import is complete.",
 		Example:           "  sudo wherry volume import data /var/lib/docker/volumes/app_data/_data --size 10Gi",
 		ValidArgsFunction: c.complete(claimsResource, ""),
 		RunE: run(func(ctx context.Context, args []string) error {
@@ -44,7 +44,7 @@ func (c *volumeCommands) volumeImport() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			t, err := v.importTarget(ctx, args[0], capacity.Quantity, node)
+			t, err := v.importTarget(ctx, args[0], capacity.Quantity, f.node, f.evict)
 			if err != nil {
 				return err
 			}
@@ -59,8 +59,9 @@ func (c *volumeCommands) volumeImport() *cobra.Command {
 		}),
 	}
 	cmd.Flags().Var(&capacity, "size", "size of the claim, if it has to be created, such as 10Gi")
-	cmd.Flags().StringVar(&node, "node", "",
+	cmd.Flags().StringVar(&f.node, "node", "",
 		"node for a new volume; default: the node with the most free space")
+	f.addEvict(cmd)
 	return cmd
 }
 
@@ -171,13 +172,13 @@ func (c *volumeCommands) volumeExport() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		_, pv, err := v.local(ctx, args[0])
+		claim, pv, err := v.local(ctx, args[0])
 		if err != nil {
 			return err
 		}
 		p := c.progress("export claim " + args[0])
 		defer p.Done()
-		archive, err := v.node(claims.Home(pv)).Export(ctx, pv.Name, *pause)
+		archive, err := v.node(claims.Home(pv)).Export(ctx, pv.Name, claim.UID, *pause)
 		if err != nil {
 			return err
 		}

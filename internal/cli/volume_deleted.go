@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // nodeTimeout is how long a node has to list its deleted volumes.
@@ -31,32 +32,16 @@ func (d *deleted) claim() (namespace, name string) {
 	if d.Spec.ClaimRef == nil {
 		return "", ""
 	}
-	return d.Spec.ClaimRef.Namespace, d.Spec.ClaimRef.Name
+	name = d.Spec.ClaimRef.Name
+	if metav1.HasAnnotation(d.ObjectMeta, claims.Replaced) {
+		name += claims.ReplacedSuffix
+	}
+	return d.Spec.ClaimRef.Namespace, name
 }
 
 // retained reports whether the data are outside the trash, and so stay until they are purged by the
 // volume's name.
 func (d *deleted) retained() bool { return d.DeletionTimestamp == nil }
-
-// lastOf returns the data of a claim that were deleted last, otherwise its retained data, otherwise nil.
-func lastOf(all []deleted, claim string) *deleted {
-	var last *deleted
-	for i := range all {
-		d := &all[i]
-		if _, name := d.claim(); name == claim && (last == nil || d.preferredTo(last)) {
-			last = d
-		}
-	}
-	return last
-}
-
-// preferredTo reports whether undelete takes d rather than other.
-func (d *deleted) preferredTo(other *deleted) bool {
-	if d.retained() {
-		return false
-	}
-	return other.retained() || other.DeletionTimestamp.Before(d.DeletionTimestamp)
-}
 
 // deleted returns the deleted volumes of a namespace, or of all namespaces if namespace is empty, the
 // oldest of each node first. Nodes that fail to list their volumes are reported, and returned as failed.
@@ -147,152 +132,44 @@ func (v *volumes) moving(ctx context.Context, d deleted) (bool, error) {
 	return err == nil && slices.Contains(claims.CopiesOf(pv), d.node), err
 }
 
-func (c *volumeCommands) volumeUndelete() *cobra.Command {
-	return &cobra.Command{
-		Use:   "undelete CLAIM",
-		Short: "Bring back a deleted claim with its data",
-		Args:  cobra.ExactArgs(1),
-		Long: "Create a deleted claim again, with the data that it had. The node keeps the data of a " +
-			"deleted claim for seven days, unless their space is needed before. `wherry volume list` " +
-			"shows what can be brought back. Of several claims with the same name, the one that was " +
-			"deleted last comes back. Retained data come back in the same way, with or without their " +
-			"PersistentVolume.",
-		RunE: run(func(ctx context.Context, args []string) error {
-			v, err := c.volumes()
-			if err != nil {
-				return err
-			}
-			node, err := v.undelete(ctx, args[0])
-			if err != nil {
-				return err
-			}
-			_, err = fmt.Fprintf(c.Out, "claim %s/%s is back on node %s\n", v.namespace, args[0], node)
-			return err
-		}),
+// trashTimeout is how long a command waits for the data of deleted claims to arrive in the trash.
+const trashTimeout = 30 * time.Second
+
+// awaitTrash waits until the volumes of the namespace's deleted claims are in the trash or retained. Until
+// then, nothing lists their data. It returns the nodes that are late.
+func (v *volumes) awaitTrash(ctx context.Context) ([]string, error) {
+	deadline := time.Now().Add(trashTimeout)
+	for {
+		late, err := v.leaving(ctx)
+		if err != nil || len(late) == 0 || time.Now().After(deadline) {
+			return late, err
+		}
+		wake.Sleep(ctx, followInterval)
 	}
 }
 
-// undelete brings a claim of the own namespace back, and returns its node.
-func (v *volumes) undelete(ctx context.Context, name string) (string, error) {
-	all, unlisted, err := v.deleted(ctx, v.namespace)
+// leaving returns the nodes of the namespace's volumes that have lost their claims, and are not released yet.
+func (v *volumes) leaving(ctx context.Context) ([]string, error) {
+	pvs, err := v.kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	last := lastOf(all, name)
-	if last == nil {
-		return "", notFound("data of a deleted claim "+v.namespace+"/"+name, unlisted)
-	}
-	return last.node, v.adopt(ctx, last, name)
-}
-
-func (c *volumeCommands) volumeAdopt() *cobra.Command {
-	return &cobra.Command{
-		Use:   "adopt VOLUME CLAIM",
-		Short: "Create a claim for data that no claim names",
-		Args:  cobra.ExactArgs(2),
-		Long: "Create a claim for a volume that `wherry volume list -A` shows without one: data from a " +
-			"former cluster, retained data, or data in the trash. The claim may have any name and " +
-			"namespace. Nothing is copied.",
-		Example: "  wherry volume adopt pvc-0b1c2d3e-… photos -n immich",
-		RunE: run(func(ctx context.Context, args []string) error {
-			v, err := c.volumes()
-			if err != nil {
-				return err
-			}
-			all, unlisted, err := v.deleted(ctx, "")
-			if err != nil {
-				return err
-			}
-			i := slices.IndexFunc(all, func(d deleted) bool { return d.Name == args[0] })
-			if i < 0 {
-				return notFound("a volume "+args[0]+" without a claim", unlisted)
-			}
-			if pv, err := v.volume(ctx, args[0]); err == nil && !isReleased(pv) {
-				return fmt.Errorf("the name %s is in use on node %s: `wherry volume purge -n NAMESPACE %[1]s` "+
-					"moves the data of node %[3]s to the trash, where they get a name of their own",
-					args[0], claims.Home(pv), all[i].node)
-			}
-			if err := v.adopt(ctx, &all[i], args[1]); err != nil {
-				return err
-			}
-			_, err = fmt.Fprintf(c.Out, "claim %s/%s has volume %s on node %s\n",
-				v.namespace, args[1], args[0], all[i].node)
-			return err
-		}),
-	}
-}
-
-// adopt gives data without a claim a claim of the own namespace.
-func (v *volumes) adopt(ctx context.Context, data *deleted, name string) error {
-	t, err := v.adoptionTarget(ctx, data, name)
+	list, err := v.kube.CoreV1().PersistentVolumeClaims(v.namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	var noRoom error
-	if t.volume.UID == "" && !data.retained() { // the trash has released the volume's unused space
-		_, noRoom = v.place(ctx, data.node, "", data.Spec.Capacity.Storage().Value())
+	var nodes []string
+	for i := range pvs.Items {
+		pv := &pvs.Items[i]
+		ref := pv.Spec.ClaimRef
+		if claims.LocalNode(pv) == "" || ref == nil || ref.Namespace != v.namespace || ref.UID == "" || isReleased(pv) {
+			continue
+		}
+		if !slices.ContainsFunc(list.Items, func(c corev1.PersistentVolumeClaim) bool { return c.UID == ref.UID }) {
+			nodes = append(nodes, claims.Home(pv))
+		}
 	}
-	r, err := v.submit(ctx, t, claims.Transfer{Kind: claims.Undelete, Trash: !data.retained()})
-	if err != nil {
-		return err
-	}
-	if err := v.await(ctx, r); err != nil {
-		return transferError(ctx, "the return of claim "+name, err)
-	}
-	if noRoom != nil { // no reason to refuse: the data are safer outside the trash
-		fmt.Fprintf(v.errOut,
-			"Warning: pods may be unable to mount the claim: %v; free space there, or use `wherry volume "+
-				"move %s NODE`\n",
-			noRoom, name)
-	}
-	return nil
-}
-
-// adoptionTarget checks that a claim can get the data, and changes nothing.
-func (v *volumes) adoptionTarget(ctx context.Context, data *deleted, name string) (target, error) {
-	claim, pv, err := v.local(ctx, name)
-	switch {
-	case err == nil && pv.Name == data.Name && claims.Home(pv) == data.node:
-		// A cluster that was restored from a backup may still have the claim.
-		return target{claim: claim, volume: pv, node: data.node}, nil
-	case claim != nil:
-		return target{}, fmt.Errorf(
-			"claim %s exists: stop its pods and delete it first, and its data can be brought back as well", name)
-	case !apierrors.IsNotFound(err):
-		return target{}, err
-	}
-	claim = data.newClaim(v.namespace, name)
-	if data.released {
-		return target{claim: claim, volume: &data.PersistentVolume, node: data.node}, nil
-	}
-	class, err := v.classOf(ctx, claim)
-	if err != nil {
-		return target{}, err
-	}
-	pv = claims.LocalVolume(data.Name, claim, class, data.node)
-	if data.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
-		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
-	}
-	return target{claim: claim, volume: pv, node: data.node}, nil
-}
-
-// newClaim returns a claim that fits the data.
-func (d *deleted) newClaim(namespace, name string) *corev1.PersistentVolumeClaim {
-	claim := &corev1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
-		Spec: corev1.PersistentVolumeClaimSpec{
-			AccessModes:      d.Spec.AccessModes,
-			StorageClassName: new(d.Spec.StorageClassName),
-			VolumeMode:       d.Spec.VolumeMode,
-			VolumeName:       d.Name,
-			Resources:        corev1.VolumeResourceRequirements{Requests: d.Spec.Capacity},
-		},
-	}
-	if len(d.Spec.AccessModes) == 0 { // the description on the disk is lost
-		claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
-		claim.Spec.StorageClassName = new(claims.LocalClass)
-	}
-	return claim
+	return nodes, nil
 }
 
 func (c *volumeCommands) volumePurge() *cobra.Command {
@@ -370,7 +247,11 @@ func (v *volumes) discard(ctx context.Context, d deleted) error {
 	if d.released {
 		return fmt.Errorf("volume %s still exists: run `wherry delete pv %[1]s` first", d.Name)
 	}
-	if err := v.node(d.node).Discard(ctx, &d.PersistentVolume); err != nil {
+	described := d.DeepCopy() // the node gets only the spec
+	if described.Spec.ClaimRef != nil {
+		_, described.Spec.ClaimRef.Name = d.claim()
+	}
+	if err := v.node(d.node).Discard(ctx, described); err != nil {
 		return err
 	}
 	fmt.Fprintf(v.out, "volume %s moved to the trash of node %s\n", d.Name, d.node)

@@ -44,7 +44,12 @@ func (v *volumes) target(
 	case claim.DeletionTimestamp != nil || claims.ForPod(claim):
 		return target{}, fmt.Errorf("claim %s is being deleted, or ends with its pod: choose another name",
 			want.Name)
-	case errors.Is(err, claims.ErrNoVolume), apierrors.IsNotFound(err):
+	case errors.Is(err, claims.ErrNoVolume):
+		return v.newVolume(ctx, claim, given, preferred)
+	case apierrors.IsNotFound(err):
+		if err := v.checkVolumeName(ctx, claim); err != nil {
+			return target{}, err
+		}
 		return v.newVolume(ctx, claim, given, preferred)
 	case err != nil:
 		return target{}, err
@@ -53,17 +58,41 @@ func (v *volumes) target(
 	}
 }
 
+// checkVolumeName refuses a claim that names a missing volume, if a node has data of another namespace under
+// that name. The claim's author may have chosen the name, and a new volume would give them the data.
+func (v *volumes) checkVolumeName(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
+	all, _, err := v.deleted(ctx, "") // a node that is missing here refuses by itself
+	if err != nil {
+		return err
+	}
+	for _, d := range all {
+		if namespace, _ := d.claim(); d.Name == claim.Spec.VolumeName && namespace != claim.Namespace {
+			return fmt.Errorf("claim %s: %w: node %s has data of another namespace under the name %s",
+				claim.Name, claims.ErrForeignVolume, d.node, d.Name)
+		}
+	}
+	return nil
+}
+
+// localClass returns the class of a claim, which must be able to have a local volume.
+func (v *volumes) localClass(
+	ctx context.Context, claim *corev1.PersistentVolumeClaim,
+) (*storagev1.StorageClass, error) {
+	class, err := v.classOf(ctx, claim)
+	if err == nil && class.Provisioner != "" && class.Provisioner != claims.LocalDriver {
+		err = fmt.Errorf("claim %s has the class %q, whose volumes are not on the disk of a node",
+			claim.Name, class.Name)
+	}
+	return class, err
+}
+
 // newVolume returns the target for a claim without a volume.
 func (v *volumes) newVolume(
 	ctx context.Context, claim *corev1.PersistentVolumeClaim, given, preferred string,
 ) (target, error) {
-	class, err := v.classOf(ctx, claim)
+	class, err := v.localClass(ctx, claim)
 	if err != nil {
 		return target{}, err
-	}
-	if class.Provisioner != "" && class.Provisioner != claims.LocalDriver {
-		return target{}, fmt.Errorf("claim %s has the class %q, whose volumes are not on the disk of a node",
-			claim.Name, class.Name)
 	}
 	node, err := v.place(ctx, given, preferred, claims.Bytes(claim.Spec.Resources.Requests.Storage()))
 	if err != nil {
@@ -107,7 +136,7 @@ func (v *volumes) existingVolume(
 
 // importTarget checks an import, and changes nothing. capacity is for a claim that does not exist.
 func (v *volumes) importTarget(
-	ctx context.Context, name string, capacity resource.Quantity, node string,
+	ctx context.Context, name string, capacity resource.Quantity, node string, evict bool,
 ) (target, error) {
 	want := &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Name: name},
@@ -131,9 +160,12 @@ func (v *volumes) importTarget(
 		return t, fmt.Errorf("claim %s does not exist: create it, or pass --size", name)
 	case t.node != claims.Home(t.volume):
 		return t, fmt.Errorf("the node of claim %s is gone: delete the claim, and pass --size", name)
+	case t.inUse && !evict:
+		return t, fmt.Errorf("claim %s is in use: stop its pods first, or use --evict if their controllers may "+
+			"start them again", name)
 	case t.inUse:
-		return t, fmt.Errorf("claim %s is in use: stop its pods first, for example with `wherry scale "+
-			"--replicas=0`", name)
+		users, err := v.users(ctx, name)
+		return t, cmp.Or(err, movable(name, users, evict))
 	default:
 		return t, nil
 	}

@@ -265,6 +265,17 @@ func forged() answers {
 	return answers{volumePath: pv}
 }
 
+// withoutVolume has the claim of boundClaim without its volume. Under that volume's name, n1 has data of a
+// namespace, as for trashed.
+func withoutVolume(namespace string, ago time.Duration) answers {
+	claim, _ := boundClaim()
+	data := trashed("pvc-b", "other", ago)
+	data.Spec.ClaimRef.Namespace = namespace
+	cluster := trash(data)
+	cluster[claimPath] = claim
+	return cluster
+}
+
 // lostNode has a cluster from which n1 was removed.
 func lostNode() answers {
 	return answers{
@@ -345,10 +356,16 @@ func TestVolumeImport(t *testing.T) {
 		{name: "a lost node", cluster: []answers{withData(), lostNode()}, err: "the node of claim data is gone"},
 		{name: "during a restore", cluster: []answers{withData(), during(claims.Restore, "n1")}, err: "is being restored"},
 		{name: "the volume of another claim", cluster: []answers{withData(), forged()}, err: "not bound to it"},
+		{name: "retained data of another namespace", cluster: []answers{withoutVolume("victim", 0)},
+			err: "data of another namespace"},
+		{name: "the trash of another namespace", cluster: []answers{withoutVolume("victim", time.Hour)},
+			err: "data of another namespace"},
+		{name: "the own retained data", cluster: []answers{withoutVolume("default", 0)}, writes: []string{
+			"POST volume: Import on n2, Receiving", "PUT volumefiles", "PUT volume: Import on n2, Done"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			v, api, _ := fakeVolumes(t, tt.cluster...)
-			to, err := v.importTarget(t.Context(), "data", resource.MustParse(cmp.Or(tt.size, "0")), "")
+			to, err := v.importTarget(t.Context(), "data", resource.MustParse(cmp.Or(tt.size, "0")), "", false)
 			if err == nil {
 				err = v.upload(t.Context(), to, strings.NewReader("archive"))
 			}
@@ -368,7 +385,7 @@ func (i interrupted) Read([]byte) (int, error) {
 
 func TestInterruptedImportFreesItsClaim(t *testing.T) {
 	v, _, _ := fakeVolumes(t, withData())
-	to, err := v.importTarget(t.Context(), "data", resource.Quantity{}, "")
+	to, err := v.importTarget(t.Context(), "data", resource.Quantity{}, "", false)
 	wantError(t, err, "")
 	ctx, cancel := context.WithCancel(t.Context())
 	wantError(t, v.upload(ctx, to, interrupted{cancel}), "canceled")
@@ -381,7 +398,7 @@ func TestInterruptedImportFreesItsClaim(t *testing.T) {
 func TestImportForLostVolumeNeverStartsEmpty(t *testing.T) {
 	claim, _ := boundClaim()
 	v, _, _ := fakeVolumes(t, answers{claimPath: claim})
-	to, err := v.importTarget(t.Context(), "data", resource.Quantity{}, "")
+	to, err := v.importTarget(t.Context(), "data", resource.Quantity{}, "", false)
 	if err != nil || to.volume.Annotations[claims.HasData] == "" {
 		t.Errorf("volume %v, error %v; want %s", to.volume, err, claims.HasData)
 	}
@@ -418,49 +435,6 @@ func releasedVolume() answers {
 	pv.Status.Phase = corev1.VolumeReleased
 	pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 	return answers{"persistentvolumes": corev1.PersistentVolumeList{Items: []corev1.PersistentVolume{*pv}}, volumePath: pv}
-}
-
-func TestVolumeUndelete(t *testing.T) {
-	deletedThrice := trash(trashed("pvc-a", "data", 2*time.Hour), trashed("pvc-b", "data", time.Hour),
-		trashed("pvc-c", "other", time.Minute), trashed("pvc-d", "data", 0))
-	for _, tt := range []struct {
-		name    string
-		cluster []answers
-		err     string
-		printed string
-		// write is for pvc-b.
-		write string
-	}{
-		{name: "the last of several", cluster: []answers{deletedThrice}, write: "POST volume: Undelete on n1, Undeleting"},
-		{name: "retained data", cluster: []answers{trash(trashed("pvc-b", "data", 0))},
-			write: "POST volume: Undelete on n1, Claiming"},
-		{name: "a released volume", cluster: []answers{releasedVolume()}, write: "PUT volume: Undelete on n1, Claiming"},
-		{name: "a restored cluster has the claim", cluster: []answers{deletedThrice, withData()},
-			write: "PUT volume: Undelete on n1, Undeleting"},
-		{name: "no room", cluster: []answers{deletedThrice, {"nodes/n1": readyNode("n1", 1)}},
-			write: "POST volume: Undelete on n1, Undeleting", printed: "needs 32Mi; free space there"},
-		{name: "the name is taken", cluster: []answers{trash(trashed("pvc-a", "data", time.Hour)), withData()},
-			err: "claim data exists"},
-		{name: "no data", err: "no node has data of a deleted claim default/data"},
-		{name: "a missing disk", cluster: []answers{{trashPath: apierr.Unavailable("no disk")}}, err: "may be on node n1"},
-	} {
-		t.Run(tt.name, func(t *testing.T) {
-			v, api, printed := fakeVolumes(t, tt.cluster...)
-			_, err := v.undelete(t.Context(), "data")
-			wantError(t, err, tt.err)
-			wantPrinted(t, printed, tt.printed)
-			if tt.err != "" {
-				api.wantWrites(t)
-				return
-			}
-			api.wantWrites(t, tt.write)
-			pv := api.request(t)
-			createsClaim := claims.TransferOf(pv).Claim != nil
-			if ref := pv.Spec.ClaimRef; pv.Name != "pvc-b" || ref.Name != "data" || createsClaim != (ref.UID == "") {
-				t.Errorf("volume %s for claim %+v, with a template: %v; want pvc-b for data", pv.Name, ref, createsClaim)
-			}
-		})
-	}
 }
 
 func TestVolumePurge(t *testing.T) {

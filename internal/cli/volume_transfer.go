@@ -19,6 +19,8 @@ import (
 const (
 	// followInterval is how often a command reads the state of its transfer.
 	followInterval = 250 * time.Millisecond
+	// evictionTimeout limits the wait for the pods that an import evicts.
+	evictionTimeout = 15 * time.Minute
 	// reportTimeout limits the report of an upload's end.
 	reportTimeout = 30 * time.Second
 )
@@ -30,13 +32,12 @@ type receipt struct{ volume, id string }
 // the rest, whatever becomes of the command.
 func (v *volumes) submit(ctx context.Context, t target, request claims.Transfer) (receipt, error) {
 	if t.claim.UID == "" {
+		request.Claim = &corev1.PersistentVolumeClaimTemplate{ObjectMeta: t.claim.ObjectMeta, Spec: t.claim.Spec}
+	}
+	if request.Claim != nil && request.Replaces == "" {
 		dryRun := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
 		if _, err := v.kube.CoreV1().PersistentVolumeClaims(v.namespace).Create(ctx, t.claim, dryRun); err != nil {
 			return receipt{}, err
-		}
-		request.Claim = &corev1.PersistentVolumeClaimTemplate{
-			ObjectMeta: metav1.ObjectMeta{Labels: t.claim.Labels, Annotations: t.claim.Annotations},
-			Spec:       t.claim.Spec,
 		}
 	}
 	pv, err := v.writeRequest(ctx, t, request)
@@ -65,7 +66,9 @@ func (v *volumes) writeRequest(
 		if !samePlace(pv, t.volume) {
 			return nil, fmt.Errorf("volume %s has changed meanwhile: repeat the command", pv.Name)
 		}
-		return claims.Begin(claims.Claimed(pv, t.claim), t.node, request)
+		next := claims.Claimed(pv, t.claim).DeepCopy()
+		delete(next.Annotations, claims.Replaced) // a retained volume may come back
+		return claims.Begin(next, t.node, request)
 	})
 }
 
@@ -165,16 +168,37 @@ func transferError(ctx context.Context, subject string, err error) error {
 // upload imports an archive. Sending it is the one step of a transfer that the command has to take itself.
 // If the command is killed before it has reported the end of that step, the controller asks the node.
 func (v *volumes) upload(ctx context.Context, t target, archive io.Reader) error {
-	r, err := v.submit(ctx, t, claims.Transfer{Kind: claims.Import})
+	r, err := v.submit(ctx, t, claims.Transfer{Kind: claims.Import, Evict: t.inUse})
 	if err != nil {
 		return err
 	}
-	failure := v.node(t.node).Import(ctx, t.volume, r.id, archive)
+	var failure error
+	if t.inUse {
+		failure = v.awaitEviction(ctx, t, r)
+	}
+	if failure == nil {
+		failure = v.node(t.node).Import(ctx, t.volume.Name, t.claim.UID, r.id, archive)
+	}
 	if err := errors.Join(failure, v.reportUpload(ctx, r, failure)); err != nil {
 		return err
 	}
 	if err := v.await(ctx, r); err != nil {
 		return transferError(ctx, "the import into claim "+t.claim.Name, err)
+	}
+	return nil
+}
+
+// awaitEviction waits until the pods that an import evicts have stopped.
+func (v *volumes) awaitEviction(ctx context.Context, t target, r receipt) error {
+	ctx, cancel := context.WithTimeout(ctx, evictionTimeout)
+	defer cancel()
+	err := v.follow(ctx, r, func(now claims.Transfer) bool { return now.Receives(r.id) })
+	for err == nil && apierrors.IsConflict(v.look(ctx, t.node, r.volume)) {
+		wake.Sleep(ctx, followInterval)
+		err = ctx.Err()
+	}
+	if err != nil {
+		return fmt.Errorf("stop the pods of claim %s: %w", t.claim.Name, err)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/dns"
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/podworker"
+	"github.com/wherry-project/wherry/internal/node/storage"
 )
 
 // clusterFacts provides the cluster's objects and settings to the pods' workers. The Syncer provides
@@ -18,6 +19,7 @@ import (
 type clusterFacts struct {
 	*netsync.Syncer
 	replica   *replica
+	storage   *storage.Storage
 	hostsFile string // the machine's
 	log       *slog.Logger
 }
@@ -41,6 +43,9 @@ func (f clusterFacts) Claim(namespace, name string) (*corev1.PersistentVolumeCla
 func (f clusterFacts) PersistentVolume(name string) (*corev1.PersistentVolume, bool) {
 	return get[*corev1.PersistentVolume](f.replica, "", name)
 }
+
+// CheckOwner implements podworker.Cluster.
+func (f clusterFacts) CheckOwner(v *corev1.PersistentVolume) error { return f.storage.CheckOwner(v) }
 
 // Self implements podworker.Cluster.
 func (f clusterFacts) Self() *corev1.Node {

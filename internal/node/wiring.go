@@ -147,7 +147,7 @@ func (n *Node) newShared() *podworker.Node {
 		Cgroups:         n.parts.Cgroups,
 		MaxRestartDelay: n.cfg.MaxRestartDelay,
 		LeaveTimeout:    n.cfg.LeaveTimeout,
-		Cluster:         clusterFacts{Syncer: n.Net, replica: n.replica, hostsFile: n.cfg.Hosts, log: n.log},
+		Cluster:         clusterFacts{Syncer: n.Net, replica: n.replica, storage: n.Storage, hostsFile: n.cfg.Hosts, log: n.log},
 		Token:           n.tokens.get,
 		LeaveServices:   n.leaveServices,
 		Log:             n.parts.Log,

@@ -63,7 +63,7 @@ func (s *storage) addVolumes(to map[string]bool, driver, namespace string, names
 		if c == nil {
 			continue
 		}
-		if v := s.volumes[volumeKey(c.Spec.VolumeName)]; v != nil {
+		if v := s.volumeOf(c); v != nil {
 			if v.Spec.CSI != nil && v.Spec.CSI.Driver == driver {
 				to[v.Spec.CSI.VolumeHandle] = true
 			}

@@ -20,14 +20,15 @@ func TestVolumeLimits(t *testing.T) {
 	v.classes[api.Key{Resource: classesResource, Name: "remote"}] = object[storagev1.StorageClass](t,
 		`{metadata: {name: remote}, provisioner: csi.test, volumeBindingMode: WaitForFirstConsumer}`)
 	for name, text := range map[string]string{
-		"mounted": `{metadata: {annotations: {pv.kubernetes.io/bind-completed: "yes"}}, spec: {volumeName: remote}}`,
+		"mounted": `{metadata: {uid: m, annotations: {pv.kubernetes.io/bind-completed: "yes"}}, spec: {volumeName: remote}}`,
 		"wanted":  `{spec: {storageClassName: remote}}`,
 	} {
 		c := object[corev1.PersistentVolumeClaim](t, text)
 		c.Namespace, c.Name = "default", name
 		v.claims[keyOf(c)] = c
 	}
-	v.volumes[volumeKey("remote")] = object[corev1.PersistentVolume](t, `{spec: {csi: {driver: csi.test, volumeHandle: h}}}`)
+	v.volumes[volumeKey("remote")] = object[corev1.PersistentVolume](t,
+		`{spec: {claimRef: {uid: m}, csi: {driver: csi.test, volumeHandle: h}}}`)
 	limit := func(node, count string) {
 		v.limits[api.Key{Resource: limitsResource, Name: node}] = object[storagev1.CSINode](t,
 			`{spec: {drivers: [{name: other.test, allocatable: {count: 0}}, {name: csi.test, allocatable: {count: `+count+`}}]}}`)

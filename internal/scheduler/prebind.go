@@ -122,7 +122,7 @@ func (v *View) ready(o *openClaim, node string) (bool, error) {
 		return false, fmt.Errorf("persistentvolumeclaim %q is being deleted", o.key.Name)
 	}
 	if claims.Bound(c) {
-		volume := v.volumes[volumeKey(c.Spec.VolumeName)]
+		volume := v.volumeOf(c)
 		n := v.nodes[node]
 		if volume == nil || n == nil || n.node == nil {
 			return false, fmt.Errorf("pv %q or node %q no longer exists", c.Spec.VolumeName, node)

@@ -105,7 +105,7 @@ func (s *storage) needsOf(pod *corev1.Pod) (*needs, string) {
 		case c.DeletionTimestamp != nil:
 			return nil, fmt.Sprintf("persistentvolumeclaim %q is being deleted", c.Name)
 		case claims.Bound(c):
-			v := s.volumes[volumeKey(c.Spec.VolumeName)]
+			v := s.volumeOf(c)
 			if v == nil {
 				return nil, fmt.Sprintf("persistentvolumeclaim %q bound to non-existent persistentvolume %q", c.Name, c.Spec.VolumeName)
 			}
@@ -267,4 +267,9 @@ func (s *storage) hasRoom(class *storagev1.StorageClass, c *corev1.PersistentVol
 		}
 	}
 	return false
+}
+
+// volumeOf returns the volume that is bound to a claim, or nil.
+func (s *storage) volumeOf(c *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
+	return claims.VolumeIn(c, func(name string) *corev1.PersistentVolume { return s.volumes[volumeKey(name)] })
 }

@@ -44,7 +44,8 @@ func storageView(t *testing.T, pods ...*corev1.Pod) *View {
 		"fixed":       `spec: {storageClassName: fixed, accessModes: [ReadWriteOnce], resources: {requests: {storage: 50}}}`,
 		"immediate":   `spec: {storageClassName: now, resources: {requests: {storage: 50}}}`,
 		"on-a":        `metadata: {` + bound + `}, spec: {volumeName: on-a}`,
-		"alone":       `metadata: {` + bound + `}, spec: {volumeName: on-a, accessModes: [ReadWriteOncePod]}`,
+		"alone":       `metadata: {` + bound + `}, spec: {volumeName: alone, accessModes: [ReadWriteOncePod]}`,
+		"forged":      `metadata: {` + bound + `}, spec: {volumeName: on-a}`,
 		"lost":        `metadata: {` + bound + `}, spec: {volumeName: none}`,
 		"deleted":     `metadata: {deletionTimestamp: "2030-01-01T00:00:00Z"}`,
 		"new-foreign": `spec: {storageClassName: local}`,
@@ -54,7 +55,9 @@ func storageView(t *testing.T, pods ...*corev1.Pod) *View {
 		v.claims[keyOf(c)] = c
 	}
 	for name, text := range map[string]string{
-		"on-a": `spec: {capacity: {storage: 300}, csi: {driver: local.wherry.dev, volumeHandle: x}, claimRef: {name: on-a}, nodeAffinity: {required:
+		"on-a": `spec: {capacity: {storage: 300}, csi: {driver: local.wherry.dev, volumeHandle: x}, claimRef: {uid: on-a}, nodeAffinity: {required:
+			{nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [a]}]}]}}}`,
+		"alone": `spec: {claimRef: {uid: alone}, nodeAffinity: {required:
 			{nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [a]}]}]}}}`,
 		"disk-b": `spec: {capacity: {storage: 100}, storageClassName: fixed, accessModes: [ReadWriteOnce], local: {path: /x}, nodeAffinity: {required:
 			{nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [b]}]}]}}}, status: {phase: Available}`,
@@ -86,6 +89,7 @@ func TestPodsWithClaims(t *testing.T) {
 		"no such claim":           {nil, uses("x"), none + `persistentvolumeclaim "x" not found.`},
 		"deleted claim":           {nil, uses("deleted"), none + `persistentvolumeclaim "deleted" is being deleted.`},
 		"lost volume":             {nil, uses("lost"), none + `persistentvolumeclaim "lost" bound to non-existent persistentvolume`},
+		"another claim's volume":  {nil, uses("forged"), none + `persistentvolumeclaim "forged" bound to non-existent`},
 		"bound at once":           {nil, uses("immediate"), none + "pod has unbound immediate PersistentVolumeClaims."},
 		"where the volume is":     {nil, uses("on-a"), "a"},
 		"where a volume fits":     {nil, uses("fixed"), "b"},

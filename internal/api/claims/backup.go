@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -93,11 +92,4 @@ func HookOf(p *corev1.Pod, phase string) (*Hook, error) {
 	}
 	h.Timeout = min(h.Timeout, MaxHookTimeout)
 	return h, nil
-}
-
-// OwnAnnotations returns the annotations of a claim that still apply when it is created again.
-func OwnAnnotations(c *corev1.PersistentVolumeClaim) map[string]string {
-	own := maps.Clone(c.Annotations)
-	maps.DeleteFunc(own, func(key, _ string) bool { return strings.Contains(key, ".kubernetes.io/") })
-	return own
 }

@@ -81,6 +81,20 @@ func VolumeOf(
 	return v, nil
 }
 
+// VolumeIn is VolumeOf for volumes in memory. find returns nil for a volume that does not exist, and so does
+// VolumeIn for a claim without a volume.
+func VolumeIn(
+	c *corev1.PersistentVolumeClaim, find func(name string) *corev1.PersistentVolume,
+) *corev1.PersistentVolume {
+	v, _ := VolumeOf(c, func(name string) (*corev1.PersistentVolume, error) { // every error means nil
+		if v := find(name); v != nil {
+			return v, nil
+		}
+		return nil, ErrNoVolume
+	})
+	return v
+}
+
 // Reserved reports whether v's claimRef points to c. A claimRef without a UID, as users write it to
 // pre-bind a volume, matches by name.
 func Reserved(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {

@@ -148,5 +148,5 @@ func LocalVolume(
 	if ModeOf(c.Spec.VolumeMode) == corev1.PersistentVolumeFilesystem {
 		v.Spec.CSI.FSType = "ext4"
 	}
-	return Claimed(v, c)
+	return WithSavedClaim(Claimed(v, c), c)
 }

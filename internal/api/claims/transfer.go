@@ -41,6 +41,7 @@ const (
 	Receiving  TransferState = "Receiving"  // the client uploads an archive to the node
 	Restoring  TransferState = "Restoring"  // the backup scheduler has the node restore a snapshot
 	Undeleting TransferState = "Undeleting" // the node takes the data out of its trash
+	Replacing  TransferState = "Replacing"  // the claim that has taken the name is deleted
 	Removing   TransferState = "Removing"   // a new volume got no data, and is deleted
 	Done       TransferState = "Done"
 	Failed     TransferState = "Failed"
@@ -62,6 +63,7 @@ var transitions = []transition{
 
 	{Copy, Copying, Done, Failed},
 
+	{Import, Evicting, Receiving, Failed},
 	{Import, Receiving, Claiming, Removing},
 	{Import, Claiming, Done, Failed},
 
@@ -69,8 +71,10 @@ var transitions = []transition{
 	{Restore, Evicting, Restoring, Failed},
 	{Restore, Restoring, Done, Failed},
 
-	{Undelete, Undeleting, Claiming, Removing},
-	{Undelete, Claiming, Done, Failed},
+	{Undelete, Undeleting, Replacing, Removing},
+	{Undelete, Replacing, Claiming, Failed},
+	{Undelete, Claiming, Evicting, Failed},
+	{Undelete, Evicting, Done, Failed},
 }
 
 // replaceable lists, for each kind of request, the kinds of unfinished transfers that it may replace.
@@ -100,7 +104,9 @@ type Transfer struct {
 	Snapshot string `json:"snapshot,omitempty"`
 	// Trash means that the data of an Undelete are in the trash.
 	Trash bool `json:"trash,omitempty"`
-	// Evict lets a Move or a Restore evict the pods that use the claim.
+	// Replaces is the UID of a claim that has taken the name, and that an Undelete deletes.
+	Replaces types.UID `json:"replaces,omitempty"`
+	// Evict lets the transfer evict the pods that use the claim.
 	Evict bool `json:"evict,omitempty"`
 	// Claim describes the claim to create. Its name and namespace are those of the volume's claimRef.
 	Claim *corev1.PersistentVolumeClaimTemplate `json:"claim,omitempty"`
@@ -152,6 +158,10 @@ func ValidateTransfer(v *corev1.PersistentVolume) field.ErrorList {
 	return field.ErrorList{field.Invalid(at, field.OmitValueType{}, problem)}
 }
 
+// Overwrites reports whether the transfer replaces the data below the pods that it evicts. It is given up if
+// a pod cannot be evicted, or it would replace the data whenever the pods stop next.
+func (t Transfer) Overwrites() bool { return t.Kind == Restore || t.Kind == Import }
+
 // Active reports whether the transfer has begun and not ended.
 func (t Transfer) Active() bool { return t.ID != "" && t.State != Done && t.State != Failed }
 
@@ -182,6 +192,8 @@ func (t Transfer) skips() bool {
 		return t.From == ""
 	case Undeleting:
 		return !t.Trash
+	case Replacing:
+		return t.Replaces == "" || t.Claim == nil
 	default:
 		return false
 	}

@@ -18,6 +18,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -65,19 +66,18 @@ func TarOutOfSpace(stderr string) bool {
 
 // Import gives a volume the files of a tar archive. Existing data move to the trash when the import is complete.
 // The node refuses the archive unless transfer is the ID of the import that the volume is waiting for.
-func (n Node) Import(ctx context.Context, v *corev1.PersistentVolume, transfer string, archive io.Reader) error {
-	about, err := json.Marshal(corev1.PersistentVolume{Spec: v.Spec})
-	if err != nil {
-		return err
-	}
-	query := url.Values{"volume": {string(about)}, "transfer": {transfer}}
-	return n.do(ctx, http.MethodPut, query, archive, FilesPath, v.Name)
+// claim is the UID of the volume's claim, if that exists.
+func (n Node) Import(ctx context.Context, volume string, claim types.UID, transfer string, archive io.Reader) error {
+	query := url.Values{"claim": {string(claim)}, "transfer": {transfer}}
+	return n.do(ctx, http.MethodPut, query, archive, FilesPath, volume)
 }
 
 // Export returns a volume's files as a tar archive. Pods that use the volume may be paused for up to pause.
 // Only io.EOF means that the archive is complete.
-func (n Node) Export(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, error) {
-	resp, err := n.send(ctx, http.MethodGet, url.Values{"pause": {pause.String()}}, nil, FilesPath, volume)
+// The node refuses a volume that is not bound to the claim with the UID.
+func (n Node) Export(ctx context.Context, volume string, claim types.UID, pause time.Duration) (io.ReadCloser, error) {
+	query := url.Values{"claim": {string(claim)}, "pause": {pause.String()}}
+	resp, err := n.send(ctx, http.MethodGet, query, nil, FilesPath, volume)
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"reflect"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
@@ -22,8 +23,8 @@ func authorizeTransfer(r *Request) error {
 	if old, ok := r.Old.(*corev1.PersistentVolume); ok && reflect.DeepEqual(delegated(old), wanted) {
 		return nil
 	}
-	for _, target := range wanted.creates {
-		if err := r.Authorize(target, "create"); err != nil {
+	for _, needed := range wanted.rights {
+		if err := r.Authorize(needed.target, needed.verb); err != nil {
 			why := fmt.Errorf("the annotation %s asks for more than the user may do: %v", claims.TransferAnnotation, err)
 			return apierr.Forbidden(r.Kind.KeyResource(), v.Name, why)
 		}
@@ -33,11 +34,17 @@ func authorizeTransfer(r *Request) error {
 
 // delegation is the part of a transfer that needs rights beyond those on volumes.
 type delegation struct {
-	// creates has the resources that the controller creates.
-	creates []api.Target
-	// The other fields say what it creates.
+	rights []right
+	// The other fields say what the controller creates and deletes.
 	id, claim string
 	template  *corev1.PersistentVolumeClaimTemplate
+	replaces  types.UID
+}
+
+// right is a verb on a resource.
+type right struct {
+	verb   string
+	target api.Target
 }
 
 func delegated(v *corev1.PersistentVolume) delegation {
@@ -45,23 +52,27 @@ func delegated(v *corev1.PersistentVolume) delegation {
 	if !t.Active() {
 		return delegation{}
 	}
-	d := delegation{id: t.ID, template: t.Claim}
+	d := delegation{id: t.ID, template: t.Claim, replaces: t.Replaces}
 	if t.Trash {
-		node := claims.Home(v)
-		d.creates = append(d.creates, api.Target{Version: "v1", Resource: "nodes", Subresource: "proxy", Name: node})
+		proxy := api.Target{Version: "v1", Resource: "nodes", Subresource: "proxy", Name: claims.Home(v)}
+		d.rights = append(d.rights, right{"create", proxy})
 	}
 	ref := v.Spec.ClaimRef
 	if ref == nil {
 		return d
 	}
 	d.claim = ref.Name
+	claim := api.Target{Version: "v1", Resource: "persistentvolumeclaims", Namespace: ref.Namespace}
 	if t.Claim != nil {
-		d.creates = append(d.creates,
-			api.Target{Version: "v1", Resource: "persistentvolumeclaims", Namespace: ref.Namespace})
+		d.rights = append(d.rights, right{"create", claim})
+	}
+	if t.Replaces != "" {
+		claim.Name = ref.Name
+		d.rights = append(d.rights, right{"update", claim}, right{"delete", claim})
 	}
 	if t.Evict {
-		d.creates = append(d.creates,
-			api.Target{Version: "v1", Resource: "pods", Subresource: "eviction", Namespace: ref.Namespace})
+		eviction := api.Target{Version: "v1", Resource: "pods", Subresource: "eviction", Namespace: ref.Namespace}
+		d.rights = append(d.rights, right{"create", eviction})
 	}
 	return d
 }

@@ -19,6 +19,7 @@ import (
 	"sigs.k8s.io/structured-merge-diff/v6/fieldpath"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -113,7 +114,7 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 
 // Update records in obj, which will replace live (nil for a create), the fields
 // that manager changed. Call it before admission, which adds fields that the
-// manager did not send.
+// manager did not send. claims.RestoreManager leaves the given owners as they are.
 func (f *Fields) Update(k *api.Kind, live, obj api.Object, manager, subresource string) error {
 	given := obj.GetManagedFields()
 	if reset(given) && (subresource == "" || live == nil) {
@@ -122,6 +123,9 @@ func (f *Fields) Update(k *api.Kind, live, obj api.Object, manager, subresource 
 	}
 	if tooWide(obj) || live != nil && tooWide(live) {
 		obj.SetManagedFields(nil)
+		return nil
+	}
+	if manager == claims.RestoreManager && len(given) > 0 {
 		return nil
 	}
 	tracked := live == nil || len(given) > 0 || len(live.GetManagedFields()) > 0

@@ -8,7 +8,6 @@ import (
 
 	"github.com/robfig/cron/v3"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -148,20 +147,10 @@ func (c *Catalog) attach(e *Entry, v *corev1.PersistentVolume, claim *corev1.Per
 
 // template returns what is needed to create a claim again, with the capacity of its volume.
 func template(claim *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
-	return &corev1.PersistentVolumeClaim{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace:   claim.Namespace,
-			Name:        claim.Name,
-			UID:         claim.UID,
-			Labels:      claim.Labels,
-			Annotations: claims.OwnAnnotations(claim),
-		},
-		Spec: corev1.PersistentVolumeClaimSpec{
-			AccessModes:      claim.Spec.AccessModes,
-			StorageClassName: new(claims.ClassOf(claim)),
-			Resources:        corev1.VolumeResourceRequirements{Requests: v.Spec.Capacity},
-		},
-	}
+	t := claims.Template(claim)
+	t.UID = claim.UID
+	t.Spec.Resources.Requests = v.Spec.Capacity
+	return t
 }
 
 // AnnotatedSchedule returns the schedule in the annotation of a claim or else of its namespace, or "".

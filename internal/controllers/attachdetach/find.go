@@ -32,6 +32,10 @@ func usersOf(s *store.Snapshot, v *corev1.PersistentVolume) (map[string][]*corev
 	if ref == nil {
 		return out, nil
 	}
+	key := api.Key{Resource: claimsResource, Namespace: ref.Namespace, Name: ref.Name}
+	if claim := s.Lookup(key); claim != nil && claim.GetUID() != ref.UID { // the pods use another volume
+		return out, nil
+	}
 	for r := range s.Scan("pods", ref.Namespace, api.Key{}) {
 		node := r.Index.Fields.Get("spec.nodeName")
 		if node == "" {

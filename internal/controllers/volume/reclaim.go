@@ -36,6 +36,10 @@ func (c *controller) volume(ctx context.Context, s *store.Snapshot, v *corev1.Pe
 	case claim.Spec.VolumeName == "":
 		return nil // the claim's reconciliation completes the binding
 	case claim.Spec.VolumeName == v.Name:
+		if next := claims.WithSavedClaim(v, claim); next != v {
+			_, err := c.write.Update(ctx, next)
+			return apierr.IgnoreNotFound(err) // the update triggers another round
+		}
 		return c.volumePhase(ctx, v, corev1.VolumeBound, nil)
 	case v.Annotations[claims.ProvisionedBy] != "" && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimDelete:
 		return c.release(ctx, v) // provisioned for this claim, which was bound to another volume

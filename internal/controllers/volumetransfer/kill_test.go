@@ -43,6 +43,21 @@ func (w *world) request(node string, t claims.Transfer) {
 	w.create(v)
 }
 
+// requestReplacement requests the undelete of "old", for a claim whose pod uses "since" on the node other.
+func (w *world) requestReplacement() {
+	name := w.name + "-since"
+	claim := w.create(newClaim(w.name, name)).(*corev1.PersistentVolumeClaim)
+	w.create(claims.LocalVolume(name, claim, localClass, w.other))
+	w.bind()
+	w.create(newPod(w.name, w.other, w.name))
+	w.disks[w.other].live[name] = "since"
+	w.disks[w.home].trash[w.name] = "old"
+	w.precious = []string{"old", "since"}
+	w.request(w.home, claims.Transfer{Kind: claims.Undelete, Trash: true, Evict: true, Replaces: claim.UID})
+}
+
+var replacedOutcome = outcome{State: claims.Done, Mounted: "old", Home: "old", Claim: true}
+
 // requestCopy requests a copy of a volume that has data on the node other.
 func (w *world) requestCopy(data string) {
 	name := w.name + "-source"
@@ -249,6 +264,23 @@ var scenarios = []struct {
 		outcome{State: claims.Done, Mounted: "new", Home: "new", Claim: true},
 	},
 	{
+		"import over data that are in use",
+		func(w *world) {
+			w.existing("old")
+			w.runPod(false)
+			w.request(w.home, claims.Transfer{Kind: claims.Import, Evict: true})
+			for range 5 {
+				if claims.TransferOf(w.volume()).State == claims.Evicting {
+					w.round()
+				}
+			}
+			w.upload("new")
+			w.update(claims.Advance(w.volume()))
+		},
+		[]string{"new"},
+		outcome{State: claims.Done, Mounted: "new", Home: "new", Claim: true},
+	},
+	{
 		"import over data, killed after the upload",
 		func(w *world) {
 			w.existing("old")
@@ -346,6 +378,12 @@ var scenarios = []struct {
 		outcome{State: claims.Done, Mounted: "old", Home: "old", Claim: true},
 	},
 	{
+		"undelete into a claim that was created again, and is in use on another node",
+		func(w *world) { w.requestReplacement() },
+		[]string{"since", "old"},
+		replacedOutcome,
+	},
+	{
 		"undelete of data that have expired",
 		func(w *world) { w.request(w.home, undeleteRequest) },
 		nil,
@@ -431,6 +469,42 @@ func TestMoveBackAtEveryStep(t *testing.T) {
 			if diff := cmp.Diff(want, w.outcome()); diff != "" {
 				w.fail("outcome (-want +got):\n%s", diff)
 			}
+		}
+	})
+}
+
+// TestApplyAtEveryStep creates the claim if it is missing, as a GitOps tool does, at each point of an
+// undelete. The claim must get the deleted data all the same.
+func TestApplyAtEveryStep(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		created := 0
+		for at := 1; ; at++ {
+			w := c.newWorld(t)
+			w.fault = clientActs
+			w.faultAt = at
+			w.act = func() {
+				if w.claim() == nil {
+					w.create(newClaim(w.name, ""))
+					created++
+				}
+			}
+			w.mountable = []string{"since", "old"}
+			w.requestReplacement()
+			w.settle()
+			if diff := cmp.Diff(replacedOutcome, w.outcome()); diff != "" {
+				w.fail("outcome (-want +got):\n%s", diff)
+			}
+			former, err := getVolume(w.snapshot(), w.name+"-since")
+			if err != nil || former.Annotations[claims.Replaced] == "" {
+				w.fail("the former volume is %v, %v; want it marked as replaced", former, err)
+			}
+			if w.points < at {
+				break
+			}
+		}
+		if created == 0 {
+			t.Error("the claim was never missing")
 		}
 	})
 }

@@ -20,7 +20,7 @@ type facts struct {
 	transfer claims.Transfer
 	// claim has the name in the volume's claimRef, but need not be bound to the volume. It may be nil.
 	claim *corev1.PersistentVolumeClaim
-	// pods are the unfinished pods on nodes that use the volume.
+	// pods are the unfinished pods on nodes that use the volume, or the claim that it replaces.
 	pods []*corev1.Pod
 	// homeLost means that the node with the data has left the cluster.
 	homeLost bool
@@ -34,7 +34,7 @@ func gather(s *store.Snapshot, v *corev1.PersistentVolume) facts {
 	}
 	key := api.Key{Resource: claimsResource, Namespace: ref.Namespace, Name: ref.Name}
 	f.claim, _ = s.Lookup(key).(*corev1.PersistentVolumeClaim)
-	if f.claim != nil && f.claim.UID != ref.UID { // the pods use another volume
+	if f.claim != nil && f.claim.UID != ref.UID && f.claim.UID != f.transfer.Replaces { // the pods use another volume
 		return f
 	}
 	for r := range s.Scan("pods", ref.Namespace, api.Key{}) {
@@ -60,6 +60,7 @@ const (
 	advance     action = "advance" // only record that the step is complete
 	giveUp      action = "give up"
 	createClaim action = "create the claim"
+	deleteClaim action = "delete the claim that has taken the name"
 	evictAll    action = "evict the pods"
 	evictLate   action = "evict the pods that have come late"
 	move        action = "copy the data from the former node"
@@ -110,6 +111,8 @@ func step(f facts) plan {
 	switch t.State {
 	case claims.Claiming:
 		return stepClaiming(f)
+	case claims.Replacing:
+		return stepReplacing(f)
 	case claims.Evicting:
 		return stepEvicting(f)
 	case claims.Moving:
@@ -145,6 +148,26 @@ func stepClaiming(f facts) plan {
 	}
 }
 
+// stepReplacing frees the claim's name. The volume is reserved for that name, so the next claim gets the
+// volume, whoever creates it.
+func stepReplacing(f facts) plan {
+	if isBound(f.volume) || f.claim == nil || f.claim.UID != f.transfer.Replaces {
+		return plan{action: advance}
+	}
+	mayGetVolume := f.claim.Spec.VolumeName == "" || f.claim.Spec.VolumeName == f.volume.Name
+	if mayGetVolume && !claims.Bound(f.claim) { // its deletion would release the volume
+		return stepClaiming(f)
+	}
+	for _, pod := range f.pods {
+		if f.claim.DeletionTimestamp == nil && pod.DeletionTimestamp == nil && metav1.GetControllerOf(pod) == nil {
+			return givingUp(uncontrolledPod, pod.Name)
+		}
+	}
+	return plan{action: deleteClaim}
+}
+
+const uncontrolledPod = "pod %s uses the claim, and has no controller that would start it again"
+
 // stepEvicting evicts each pod once. Its successor waits for the data, so it may stay.
 func stepEvicting(f facts) plan {
 	var pods []*corev1.Pod
@@ -154,8 +177,8 @@ func stepEvicting(f facts) plan {
 		case f.transfer.Kind == claims.Move && pod.Spec.NodeName == claims.LocalNode(f.volume):
 		case metav1.GetControllerOf(pod) != nil:
 			pods = append(pods, pod)
-		case f.transfer.Kind == claims.Restore:
-			return givingUp("pod %s uses the claim, and has no controller that would start it again", pod.Name)
+		case f.transfer.Overwrites():
+			return givingUp(uncontrolledPod, pod.Name)
 		}
 	}
 	return plan{action: evictAll, pods: pods, retryWithin: evictionRetry}

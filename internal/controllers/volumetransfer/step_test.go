@@ -66,6 +66,11 @@ func TestStep(t *testing.T) {
 	copies := func(f *facts) { claims.SetCopies(f.volume, []string{"n1", "n2"}) }
 	finalizer := func(f *facts) { f.volume.Finalizers = []string{claims.CopiesFinalizer} }
 	homeLost := func(f *facts) { f.homeLost = true }
+	replaces := func(f *facts) {
+		f.claim.UID = "present"
+		f.transfer.Replaces = "present"
+	}
+	claimBound := func(f *facts) { f.claim.Annotations = map[string]string{claims.BindCompleted: "yes"} }
 	evicts := func(f *facts) { f.transfer.Evict = true }
 
 	// The volume's node is n2. A move comes from n1.
@@ -98,6 +103,18 @@ func TestStep(t *testing.T) {
 		{"a restore evicts on its own node", claims.Restore, claims.Evicting,
 			[]edit{pod("a", "n2"), pod("b", "n2"), stopping}, evictAll, []string{"b"}},
 		{"a bare pod ends a restore", claims.Restore, claims.Evicting, []edit{pod("a", "n2"), bare}, giveUp, nil},
+
+		{"a bare pod ends an import", claims.Import, claims.Evicting, []edit{pod("a", "n2"), bare}, giveUp, nil},
+
+		{"the name is taken", claims.Undelete, claims.Replacing,
+			[]edit{claim("other"), claimBound, replaces, pod("a", "n1")}, deleteClaim, nil},
+		{"a bare pod keeps its claim", claims.Undelete, claims.Replacing,
+			[]edit{claim("other"), claimBound, replaces, pod("a", "n1"), bare}, giveUp, nil},
+		{"a pending claim gets the volume", claims.Undelete, claims.Replacing, []edit{claim(""), replaces}, wait, nil},
+		{"a pending claim names the volume", claims.Undelete, claims.Replacing, []edit{claim("pv"), replaces}, wait, nil},
+		{"the name is free", claims.Undelete, claims.Replacing, nil, advance, nil},
+		{"a later claim is not deleted", claims.Undelete, claims.Replacing,
+			[]edit{claim("other"), claimBound, replaces, ownClaim}, advance, nil},
 
 		{"no claim yet", claims.Undelete, claims.Claiming, nil, createClaim, nil},
 		{"the claim is not bound yet", claims.Undelete, claims.Claiming, []edit{claim("pv")}, wait, nil},

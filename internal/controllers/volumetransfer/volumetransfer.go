@@ -30,7 +30,8 @@ import (
 // Identity declares the controller's name, user, Event source and rights.
 var Identity = reconcile.NewIdentity("volume-transfer").
 	Allow("update delete", "", volumesResource).
-	Allow("create", "", claimsResource+" pods/eviction").
+	Allow("create update delete", "", claimsResource).
+	Allow("create", "", "pods/eviction").
 	Events("volume-transfer-controller")
 
 const (
@@ -208,6 +209,8 @@ func (c *controller) perform(ctx context.Context, s *store.Snapshot, f facts, p 
 		return nil, finalError{errors.New(p.reason)}
 	case createClaim:
 		return nil, c.createClaim(ctx, f)
+	case deleteClaim:
+		return nil, c.deleteClaim(ctx, s, f)
 	case evictAll:
 		return advanceUnless(c.evict(ctx, f, p.pods))
 	case evictLate:
@@ -290,6 +293,9 @@ func (c *controller) createClaim(ctx context.Context, f facts) error {
 			Name:        f.volume.Spec.ClaimRef.Name,
 			Labels:      f.transfer.Claim.Labels,
 			Annotations: f.transfer.Claim.Annotations,
+
+			OwnerReferences: f.transfer.Claim.OwnerReferences,
+			ManagedFields:   f.transfer.Claim.ManagedFields,
 		},
 		Spec: f.transfer.Claim.Spec,
 	}
@@ -299,6 +305,9 @@ func (c *controller) createClaim(ctx context.Context, f facts) error {
 		return errWaiting
 	}
 	err = fmt.Errorf("create claim %s/%s: %w", claim.Namespace, claim.Name, err)
+	if f.transfer.Replaces != "" && errors.Is(err, apierr.ErrForbidden) { // a quota may still count the former claim
+		return err
+	}
 	switch apierr.KindOf(err) {
 	case apierr.ErrForbidden, apierr.ErrInvalid, apierr.ErrBadRequest, apierr.ErrNotFound:
 		return finalError{err}
@@ -307,8 +316,7 @@ func (c *controller) createClaim(ctx context.Context, f facts) error {
 	}
 }
 
-// evict evicts pods. A refusal, as by a PodDisruptionBudget, ends a restore, which would otherwise replace
-// the data whenever the pods stop next.
+// evict evicts pods. A refusal, as by a PodDisruptionBudget, ends a restore or an import.
 func (c *controller) evict(ctx context.Context, f facts, pods []*corev1.Pod) error {
 	for _, pod := range pods {
 		err := c.write.Evict(ctx, pod)
@@ -316,7 +324,7 @@ func (c *controller) evict(ctx context.Context, f facts, pods []*corev1.Pod) err
 			continue // the pod is gone
 		}
 		err = fmt.Errorf("evict pod %s: %w", pod.Name, err)
-		if f.transfer.Kind == claims.Restore && !errors.Is(err, apierr.ErrUnavailable) {
+		if f.transfer.Overwrites() && !errors.Is(err, apierr.ErrUnavailable) {
 			return finalError{err}
 		}
 		return err

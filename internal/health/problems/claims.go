@@ -40,9 +40,16 @@ func checkClaims(s *search) {
 	}
 }
 
+// boundVolume returns the volume that is bound to a claim, or nil.
+func boundVolume(s *search, c *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
+	return claims.VolumeIn(c, func(name string) *corev1.PersistentVolume {
+		return get[*corev1.PersistentVolume](s, volumeKey(name))
+	})
+}
+
 // localVolume returns the volume of a claim if a node stores it, and otherwise nil.
 func localVolume(s *search, c *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
-	v := get[*corev1.PersistentVolume](s, volumeKey(c.Spec.VolumeName))
+	v := boundVolume(s, c)
 	if v == nil || claims.LocalNode(v) == "" {
 		return nil
 	}
@@ -175,18 +182,13 @@ func checkFileSystem(s *search, key api.Key, c *corev1.PersistentVolumeClaim, no
 		return
 	}
 	const cause = "its file system has had errors, and may refuse writes"
-	steps := []string{
-		wherry(node, "cordon %s", node.Name),
-		wherry(key, "delete pod ") + strings.Join(users, " "),
-		wherry(node, "uncordon %s", node.Name),
-	}
 	s.add(&Finding{
 		Key:      key,
 		Reason:   reasonClaimDamaged,
 		Since:    e.FirstTimestamp.Time,
 		Cause:    cause,
 		Advice:   "Check the node's disk with `dmesg`. The node repairs the volume when all its pods have stopped",
-		Remedy:   strings.Join(steps, "; "),
+		Remedy:   wherry(key, "delete pod ") + strings.Join(users, " "),
 		Parent:   unwritableDisk(s, node),
 		Critical: true,
 		sources:  []api.Key{node, keyOf(pods, key.Namespace, "")},

@@ -115,7 +115,7 @@ func (t troubledPod) volumeRules() []placement.Rules {
 		if claim == nil {
 			continue
 		}
-		if v := get[*corev1.PersistentVolume](t.search, volumeKey(claim.Spec.VolumeName)); v != nil {
+		if v := boundVolume(t.search, claim); v != nil {
 			rules = append(rules, placement.RulesOfVolume(v))
 		}
 	}

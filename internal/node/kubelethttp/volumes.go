@@ -10,6 +10,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -28,9 +29,10 @@ type Volumes interface {
 	// they may be paused.
 	OpenVolume(ctx context.Context, name string, pause time.Duration) (data io.WriterTo, how string, done func() error, err error)
 	// ImportVolume replaces a volume's files by the files of a tar archive, and ExportVolume writes such an archive.
-	// transfer is the ID of the import.
-	ImportVolume(ctx context.Context, v *corev1.PersistentVolume, transfer string, archive io.Reader) error
-	ExportVolume(ctx context.Context, name string, pause time.Duration, archive io.Writer) error
+	// Both refuse a volume that is not bound to the claim, unless the import creates the claim. transfer is the
+	// ID of the import.
+	ImportVolume(ctx context.Context, name string, claim types.UID, transfer string, archive io.Reader) error
+	ExportVolume(ctx context.Context, name string, claim types.UID, pause time.Duration, archive io.Writer) error
 	// DiscardVolume moves data to the trash that belong to no volume of this node.
 	DiscardVolume(ctx context.Context, v *corev1.PersistentVolume) error
 	// DeletedVolumes lists the volumes in the trash, and data without a volume. PurgeVolume removes a
@@ -49,7 +51,7 @@ func serveVolumes(v Volumes, handle func(pattern string, h http.HandlerFunc)) {
 		}
 		result(w, err)
 	})
-	handle("GET "+files+"/{name}", func(w http.ResponseWriter, r *http.Request) { sendVolume(w, r, v.ExportVolume) })
+	handle("GET "+files+"/{name}", func(w http.ResponseWriter, r *http.Request) { sendVolume(w, r, v) })
 	handle("PUT "+files+"/{name}", func(w http.ResponseWriter, r *http.Request) { receiveVolume(w, r, v) })
 	handle("DELETE "+volumes+"/{name}", func(w http.ResponseWriter, r *http.Request) {
 		about, err := described(r)
@@ -75,7 +77,7 @@ func result(w http.ResponseWriter, err error) {
 }
 
 // sendVolume responds with a volume's data. Without the parameter pause, no pod may use the volume.
-func sendVolume(w http.ResponseWriter, r *http.Request, write func(context.Context, string, time.Duration, io.Writer) error) {
+func sendVolume(w http.ResponseWriter, r *http.Request, v Volumes) {
 	pause := time.Duration(0)
 	if text := r.URL.Query().Get("pause"); text != "" {
 		var err error
@@ -91,12 +93,15 @@ func sendVolume(w http.ResponseWriter, r *http.Request, write func(context.Conte
 	}
 	w.Header().Set("Content-Type", "application/octet-stream")
 	out := &steadyWriter{Writer: w, rc: rc}
-	if err := write(r.Context(), r.PathValue("name"), pause, out); err != nil && !out.begun {
+	if err := v.ExportVolume(r.Context(), r.PathValue("name"), claimOf(r), pause, out); err != nil && !out.begun {
 		refuse(w, err)
 	} else if err != nil {
 		panic(http.ErrAbortHandler) // break the connection, so that the client notices that the data are incomplete
 	}
 }
+
+// claimOf returns the UID of the claim for which a request is made.
+func claimOf(r *http.Request) types.UID { return types.UID(r.URL.Query().Get("claim")) }
 
 // described returns the volume that a request names, with the spec from its parameter volume.
 func described(r *http.Request) (*corev1.PersistentVolume, error) {
@@ -115,10 +120,8 @@ func receiveVolume(w http.ResponseWriter, r *http.Request, v Volumes) {
 		refuse(w, apierr.Internal(err))
 		return
 	}
-	about, err := described(r)
-	if err == nil {
-		err = v.ImportVolume(r.Context(), about, r.URL.Query().Get("transfer"), steadyReader{r.Body, rc})
-	}
+	transfer := r.URL.Query().Get("transfer")
+	err := v.ImportVolume(r.Context(), r.PathValue("name"), claimOf(r), transfer, steadyReader{r.Body, rc})
 	result(w, err)
 	if err != nil && rc.Flush() == nil && rc.SetReadDeadline(time.Now().Add(discardFor)) == nil {
 		_, _ = io.Copy(io.Discard, r.Body) // the client has the reason

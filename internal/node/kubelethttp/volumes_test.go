@@ -15,6 +15,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -35,9 +36,9 @@ func (d *disk) OpenVolume(_ context.Context, name string, _ time.Duration) (io.W
 	return nil, "", func() error { return nil }, nil
 }
 
-func (d *disk) ExportVolume(_ context.Context, name string, pause time.Duration, archive io.Writer) error {
+func (d *disk) ExportVolume(_ context.Context, name string, claim types.UID, pause time.Duration, archive io.Writer) error {
 	d.pause = pause
-	if name != "data" && name != "torn" {
+	if name != "data" && name != "torn" || claim != "uid" {
 		return apierr.NotFound("persistentvolumes", name)
 	}
 	_, err := archive.Write(d.data)
@@ -47,9 +48,9 @@ func (d *disk) ExportVolume(_ context.Context, name string, pause time.Duration,
 	return err
 }
 
-func (d *disk) ImportVolume(_ context.Context, v *corev1.PersistentVolume, transfer string, archive io.Reader) (err error) {
-	if v.Name != "data" || v.Spec.StorageClassName != "local" || transfer != "id" {
-		return apierr.AlreadyExists("persistentvolumes", v.Name)
+func (d *disk) ImportVolume(_ context.Context, name string, claim types.UID, transfer string, archive io.Reader) (err error) {
+	if name != "data" || claim != "uid" || transfer != "id" {
+		return apierr.AlreadyExists("persistentvolumes", name)
 	}
 	d.data, err = io.ReadAll(archive)
 	return err
@@ -90,16 +91,12 @@ func TestVolumes(t *testing.T) {
 	n := volumedata.Node{Name: "n1", URL: &url.URL{Scheme: "http", Host: "n1", Path: "/"}, Transport: &http.Transport{
 		DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return inside.Dial(ctx) },
 	}}
-	volume := func(name string) *corev1.PersistentVolume {
-		spec := corev1.PersistentVolumeSpec{StorageClassName: "local"}
-		return &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: spec}
-	}
 	large := bytes.Repeat([]byte("rows"), 4<<20)
-	if err := n.Import(t.Context(), volume("data"), "id", bytes.NewReader(large)); err != nil {
+	if err := n.Import(t.Context(), "data", "uid", "id", bytes.NewReader(large)); err != nil {
 		t.Fatal(err)
 	}
 	read := func(name string) ([]byte, error) {
-		data, err := n.Export(t.Context(), name, time.Minute)
+		data, err := n.Export(t.Context(), name, "uid", time.Minute)
 		if err != nil {
 			return nil, err
 		}
@@ -127,7 +124,7 @@ func TestVolumes(t *testing.T) {
 		t.Errorf("an unknown path counts as a missing volume: %v", err)
 	}
 	// The reason of a refusal arrives although the client is still sending.
-	if err := n.Import(t.Context(), volume("other"), "id", bytes.NewReader(large)); !errors.Is(err, apierr.ErrAlreadyExists) {
+	if err := n.Import(t.Context(), "other", "uid", "id", bytes.NewReader(large)); !errors.Is(err, apierr.ErrAlreadyExists) {
 		t.Errorf("an existing volume: %v", err)
 	}
 	used := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: "data"}}

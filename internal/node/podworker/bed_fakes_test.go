@@ -217,6 +217,15 @@ func (f *fakeCluster) PersistentVolume(name string) (*corev1.PersistentVolume, b
 	v, ok := f.persistent[name]
 	return v, ok
 }
+
+// CheckOwner refuses the volume with the name "foreign".
+func (*fakeCluster) CheckOwner(v *corev1.PersistentVolume) error {
+	if v.Name == "foreign" {
+		return errors.New("the node has data of another namespace")
+	}
+	return nil
+}
+
 func (f *fakeCluster) Domain() string                         { return "cluster.local" }
 func (f *fakeCluster) ServiceEnv(*corev1.Pod) []corev1.EnvVar { return f.env }
 

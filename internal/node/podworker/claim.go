@@ -37,6 +37,9 @@ func (t volumeTranslator) claimed(v *corev1.Volume) (volumes.Volume, error) {
 	if state := claims.Arriving(pv); state != "" {
 		return volumes.Volume{}, fmt.Errorf("volume %q is %s", pv.Name, state)
 	}
+	if err := t.cluster.CheckOwner(pv); err != nil {
+		return volumes.Volume{}, err
+	}
 	out, err := t.source(pv, v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly)
 	out.Name = v.Name
 	return out, err

@@ -130,6 +130,8 @@ type Cluster interface {
 	// object is missing.
 	Claim(namespace, name string) (*corev1.PersistentVolumeClaim, bool)
 	PersistentVolume(name string) (*corev1.PersistentVolume, bool)
+	// CheckOwner returns an error if the node's data with the name of a volume are not that volume's.
+	CheckOwner(v *corev1.PersistentVolume) error
 	// Self returns the node's own object; nil if it is not known yet.
 	Self() *corev1.Node
 	// ServiceReady reports whether a Service has a ready endpoint.

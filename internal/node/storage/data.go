@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"slices"
+	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -57,6 +58,11 @@ func (s *Storage) OpenVolume(
 ) (io.WriterTo, string, func() error, error) {
 	if err := s.cfg.Local.Ready(); err != nil {
 		return nil, "", nil, dataError(name, err)
+	}
+	if v, ok := get[*corev1.PersistentVolume](s, "", name); ok {
+		if err := s.CheckOwner(v); err != nil {
+			return nil, "", nil, err
+		}
 	}
 	h, err := s.hold(ctx, name)
 	if err != nil {
@@ -135,7 +141,7 @@ func (s *Storage) WriteVolume(
 	case has && len(h.Pods) > 0: // without data, pods are only waiting
 		return s.used(name, h.Pods)
 	}
-	if err := s.cfg.Local.Write(name, size, data, claims.Renamed(v, claims.ReplacedSuffix)); err != nil {
+	if err := s.cfg.Local.Write(name, size, data, s.replacedDescription(v)); err != nil {
 		return dataError(name, err)
 	}
 	s.dataArrived(name)
@@ -190,14 +196,22 @@ func (s *Storage) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
 		Items:    []corev1.PersistentVolume{},
 	}
 	for _, t := range trash {
-		v := Described(t)
+		v := listed(t)
 		v.DeletionTimestamp = &metav1.Time{Time: cmp.Or(t.At, time.Now())}
 		out.Items = append(out.Items, *v)
 	}
 	for _, orphan := range orphans {
-		out.Items = append(out.Items, *Described(orphan))
+		out.Items = append(out.Items, *listed(orphan))
 	}
 	return out, nil
+}
+
+// listed returns data as DeletedVolumes lists them, with their size and the time of their last change.
+func listed(stored local.Stored) *corev1.PersistentVolume {
+	v := Described(stored)
+	metav1.SetMetaDataAnnotation(&v.ObjectMeta, claims.DataSize, strconv.FormatInt(stored.Size, 10))
+	v.Status.LastPhaseTransitionTime = &metav1.Time{Time: stored.Written}
+	return v
 }
 
 // orphans returns the data that belong to no volume of this node: retained data, and data that the cluster
@@ -226,7 +240,10 @@ func (s *Storage) markUsed(ctx context.Context) (failed error) {
 		if v.DeletionTimestamp != nil || claims.Home(v) != s.cfg.Node || !s.cfg.Local.Has(claims.Handle(v)) {
 			continue
 		}
-		failed = errors.Join(failed, s.cfg.Local.Describe(claims.Handle(v), corev1.PersistentVolume{Spec: v.Spec}))
+		if s.CheckOwner(v) != nil { // the volume's pods and transfers report that
+			continue
+		}
+		failed = errors.Join(failed, s.cfg.Local.Describe(claims.Handle(v), claims.Description(v)))
 		if metav1.HasAnnotation(v.ObjectMeta, claims.HasData) {
 			continue
 		}

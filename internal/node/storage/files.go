@@ -7,12 +7,12 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/backup/sandbox"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
@@ -23,6 +23,9 @@ func (s *Storage) MountVolume(ctx context.Context, v *corev1.PersistentVolume) (
 		return nil, err
 	}
 	defer h.Release()
+	if err := s.CheckOwner(v); err != nil {
+		return nil, err
+	}
 	return s.cfg.Local.Mount(ctx, claims.Handle(v), v.Spec.MountOptions)
 }
 
@@ -37,6 +40,9 @@ func (s *Storage) FillVolume(
 		return err
 	}
 	defer h.Release()
+	if err := s.CheckOwner(v); err != nil {
+		return err
+	}
 	handle := claims.Handle(v)
 	if origin != "" && s.cfg.Local.Origin(handle) == origin {
 		return nil
@@ -44,14 +50,12 @@ func (s *Storage) FillVolume(
 	if s.cfg.Local.Has(handle) && len(h.Pods) > 0 { // without data, pods are only waiting
 		return s.used(v.Name, h.Pods)
 	}
-	about := &corev1.PersistentVolume{Spec: v.Spec}
-	replaced := claims.Renamed(about, claims.ReplacedSuffix)
-	err = s.cfg.Local.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, replaced, write)
+	err = s.cfg.Local.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, s.replacedDescription(v), write)
 	if err != nil {
 		return err
 	}
 	s.dataArrived(v.Name)
-	return s.cfg.Local.Describe(handle, about)
+	return s.cfg.Local.Describe(handle, claims.Description(v))
 }
 
 // tarMemory limits tar, in bytes.
@@ -59,11 +63,14 @@ const tarMemory = 512 << 20
 
 // ImportVolume implements kubelethttp.Volumes.
 func (s *Storage) ImportVolume(
-	ctx context.Context, v *corev1.PersistentVolume, transfer string, archive io.Reader,
+	ctx context.Context, name string, claim types.UID, transfer string, archive io.Reader,
 ) error {
-	s.awaitTransfer(ctx, v.Name, transfer)
-	if err := s.checkImport(v.Name, transfer); err != nil {
-		return err
+	v := s.awaitVolume(ctx, name, func(v *corev1.PersistentVolume) bool { return claims.TransferOf(v).ID == transfer })
+	if v == nil || !claims.TransferOf(v).Receives(transfer) {
+		return importEnded(name)
+	}
+	if createsClaim := claims.TransferOf(v).Claim != nil; !createsClaim && !boundTo(v, claim) {
+		return foreignVolume(name)
 	}
 	err := s.FillVolume(ctx, v, "", func(t *local.Tree) error {
 		err := sandbox.Run(ctx, sandbox.Command{
@@ -77,11 +84,14 @@ func (s *Storage) ImportVolume(
 		if err != nil {
 			return err
 		}
-		return s.checkImport(v.Name, transfer) // it may have ended during the upload
+		if now, ok := get[*corev1.PersistentVolume](s, "", name); !ok || !claims.TransferOf(now).Receives(transfer) {
+			return importEnded(name) // during the upload
+		}
+		return nil
 	})
 	exit, exited := errors.AsType[*sandbox.ExitError](err)
 	switch {
-	case err == nil, errors.Is(err, apierr.ErrConflict):
+	case err == nil, errors.Is(err, apierr.ErrConflict), errors.Is(err, apierr.ErrForbidden):
 		return err
 	case exited && volumedata.TarOutOfSpace(exit.Stderr):
 		return apierr.New(apierr.ErrInvalid, "the files do not fit into %s, which holds one file for each 16 KiB: use a larger claim",
@@ -90,46 +100,19 @@ func (s *Storage) ImportVolume(
 	return apierr.New(apierr.ErrInvalid, "%w", err)
 }
 
-const (
-	// transferLag is how much later than its upload the node may learn of an import.
-	transferLag = 20 * time.Second
-	// transferPoll is how often the node looks for the import meanwhile.
-	transferPoll = 50 * time.Millisecond
-)
-
-// awaitTransfer waits until the node has seen a volume's transfer with an ID, for at most transferLag.
-func (s *Storage) awaitTransfer(ctx context.Context, volume, id string) {
-	ctx, cancel := context.WithTimeout(ctx, transferLag)
-	defer cancel()
-	for s.transferOf(volume).ID != id {
-		if !wake.Sleep(ctx, transferPoll) {
-			return
-		}
-	}
-}
-
-// checkImport returns a conflict unless a volume is waiting for the upload of the import with an ID.
-func (s *Storage) checkImport(volume, id string) error {
-	if s.transferOf(volume).Receives(id) {
-		return nil
-	}
+// importEnded returns the error for an upload that its volume is not waiting for.
+func importEnded(volume string) error {
 	return apierr.Conflict("persistentvolumes", volume,
 		errors.New("the import was given up or replaced, or has not reached the node: repeat the command"))
 }
 
-// transferOf returns the last transfer of a volume that the node has seen, or the zero value.
-func (s *Storage) transferOf(volume string) claims.Transfer {
-	v, ok := get[*corev1.PersistentVolume](s, "", volume)
-	if !ok {
-		return claims.Transfer{}
-	}
-	return claims.TransferOf(v)
-}
-
 // ExportVolume implements kubelethttp.Volumes.
 func (s *Storage) ExportVolume(
-	ctx context.Context, name string, pause time.Duration, archive io.Writer,
+	ctx context.Context, name string, claim types.UID, pause time.Duration, archive io.Writer,
 ) (err error) {
+	if s.awaitVolume(ctx, name, func(v *corev1.PersistentVolume) bool { return boundTo(v, claim) }) == nil {
+		return foreignVolume(name)
+	}
 	data, how, done, err := s.OpenVolume(ctx, name, pause)
 	if err != nil {
 		return err

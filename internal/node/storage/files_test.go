@@ -26,7 +26,7 @@ import (
 // importing returns a volume of the node n1 that is waiting for an upload.
 func importing(t *testing.T) *corev1.PersistentVolume {
 	t.Helper()
-	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "home", Name: "data"}}
+	claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "home", Name: "data", UID: "uid"}}
 	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("32Mi")}
 	v := claims.LocalVolume("pv", claim, &storagev1.StorageClass{}, "n1")
 	v, err := claims.Begin(v, "n1", claims.Transfer{Kind: claims.Import})
@@ -54,6 +54,8 @@ var errAdmitted = errors.New("admitted")
 
 func TestUploadNeedsItsImport(t *testing.T) {
 	own := importing(t)
+	foreign := own.DeepCopy()
+	foreign.Spec.ClaimRef.UID = "victim"
 	for _, tt := range []struct {
 		name string
 		// The node sees first at once, and later after a second. Both may be nil.
@@ -64,9 +66,10 @@ func TestUploadNeedsItsImport(t *testing.T) {
 		{name: "the volume waits for it", first: own, want: errAdmitted},
 		{name: "the node sees the volume late", later: own, want: errAdmitted, wait: time.Second},
 		{name: "the node sees the import late", first: importing(t), later: own, want: errAdmitted, wait: time.Second},
+		{name: "the volume is another claim's", first: foreign, want: apierr.ErrForbidden},
 		{name: "it was given up", first: claims.GiveUp(own, "too late"), want: apierr.ErrConflict},
-		{name: "it was replaced", first: importing(t), want: apierr.ErrConflict, wait: transferLag},
-		{name: "the volume is gone", want: apierr.ErrConflict, wait: transferLag},
+		{name: "it was replaced", first: importing(t), want: apierr.ErrConflict, wait: volumeLag},
+		{name: "the volume is gone", want: apierr.ErrConflict, wait: volumeLag},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
@@ -78,7 +81,7 @@ func TestUploadNeedsItsImport(t *testing.T) {
 					time.AfterFunc(time.Second, func() { s.see(tt.later) })
 				}
 				began := time.Now()
-				err := s.ImportVolume(t.Context(), own, claims.TransferOf(own).ID, strings.NewReader(""))
+				err := s.ImportVolume(t.Context(), own.Name, "uid", claims.TransferOf(own).ID, strings.NewReader(""))
 				if waited := time.Since(began).Truncate(time.Second); !errors.Is(err, tt.want) || waited != tt.wait {
 					t.Errorf("got %v after %v, want %v after %v", err, waited, tt.want, tt.wait)
 				}
@@ -116,7 +119,7 @@ func TestImportEndsDuringUpload(t *testing.T) {
 			s.see(v)
 			emptyArchive := bytes.NewReader(make([]byte, 10240))
 			upload := io.MultiReader(emptyArchive, atEnd(func() { s.see(tt.then) }))
-			err = s.ImportVolume(t.Context(), v, claims.TransferOf(v).ID, upload)
+			err = s.ImportVolume(t.Context(), v.Name, "uid", claims.TransferOf(v).ID, upload)
 			if has := disk.Has(v.Name); !errors.Is(err, tt.want) || has != (tt.want == nil) {
 				t.Errorf("got %v, and data: %v; want %v, and data only without an error", err, has, tt.want)
 			}

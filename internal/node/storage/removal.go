@@ -24,12 +24,14 @@ const remindEvery = 30 * time.Minute
 func Described(stored local.Stored) *corev1.PersistentVolume {
 	var about corev1.PersistentVolume
 	if err := json.Unmarshal(stored.About, &about); err != nil {
-		about.Spec = corev1.PersistentVolumeSpec{}
+		about = corev1.PersistentVolume{}
 	}
 	if about.Spec.Capacity == nil {
 		about.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: *quantity(stored.Capacity)}
 	}
-	return &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: stored.Handle}, Spec: about.Spec}
+	v := claims.Description(&about)
+	v.Name = stored.Handle
+	return v
 }
 
 // Removal describes the removal of a volume's data.
@@ -65,6 +67,9 @@ func (s *Storage) reportRemoval(stored local.Stored, why local.Reason) {
 // release moves the data of a deleted volume to the trash if its reclaim policy is Delete, and otherwise leaves them.
 func (s *Storage) release(ctx context.Context, v *corev1.PersistentVolume) error {
 	handle := claims.Handle(v)
+	if !claims.Owns(v, s.description(handle)) {
+		return nil
+	}
 	shared := slices.ContainsFunc(list[*corev1.PersistentVolume](s), func(o *corev1.PersistentVolume) bool {
 		return o.Name != v.Name && claims.Handle(o) == handle && claims.Home(o) == s.cfg.Node
 	})
@@ -73,7 +78,7 @@ func (s *Storage) release(ctx context.Context, v *corev1.PersistentVolume) error
 			return nil
 		}
 		if !shared { // the volume may have changed just before its deletion
-			if err := s.cfg.Local.Describe(handle, corev1.PersistentVolume{Spec: v.Spec}); err != nil && !writable.Full(err) {
+			if err := s.cfg.Local.Describe(handle, claims.Description(v)); err != nil && !writable.Full(err) {
 				return err
 			}
 		}
@@ -90,7 +95,7 @@ func (s *Storage) release(ctx context.Context, v *corev1.PersistentVolume) error
 		return s.used(v.Name, h.Pods)
 	}
 	had := s.cfg.Local.Has(handle)
-	if err := s.cfg.Local.Delete(handle, corev1.PersistentVolume{Spec: v.Spec}); err != nil || !had {
+	if err := s.cfg.Local.Delete(handle, claims.Description(v)); err != nil || !had {
 		return err
 	}
 	s.cfg.Log.Info("moved the data of a volume to the trash", "data", dataOf(v))

@@ -156,10 +156,18 @@ func list[T api.Object](s *Storage) []T {
 
 // volumeName returns the name of the PersistentVolume that a pod's volume uses, or "".
 func (s *Storage) volumeName(pod *corev1.Pod, v *corev1.Volume) string {
-	if c, ok := get[*corev1.PersistentVolumeClaim](s, pod.Namespace, claims.Of(pod, v)); ok {
-		return c.Spec.VolumeName
+	c, ok := get[*corev1.PersistentVolumeClaim](s, pod.Namespace, claims.Of(pod, v))
+	if !ok {
+		return ""
 	}
-	return ""
+	bound := claims.VolumeIn(c, func(name string) *corev1.PersistentVolume {
+		pv, _ := get[*corev1.PersistentVolume](s, "", name)
+		return pv
+	})
+	if bound == nil {
+		return ""
+	}
+	return bound.Name
 }
 
 // refreshPods refreshes the pods that have a matching volume.

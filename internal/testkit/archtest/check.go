@@ -246,6 +246,7 @@ func (c *checker) body(f source) error {
 		b.parsedTexts()
 		b.oneTransport()
 		b.oneKeyParser()
+		b.oneWayToVolumes()
 		if err := b.joinedPaths(); err != nil {
 			return err
 		}

@@ -35,6 +35,8 @@ type Stored struct {
 	Handle string
 	// At is when a volume in the trash was deleted, or later if the clock has jumped since. It is zero if About is missing.
 	At time.Time
+	// Written is when the data were last changed.
+	Written time.Time
 	// Size is the space on the disk, in bytes. In the trash, that is only the space that has been written.
 	Size int64
 	// Capacity is the size of the volume, in bytes.
@@ -60,6 +62,15 @@ func (d *Driver) Describe(handle string, about any) error {
 		return nil
 	}
 	return d.describe(handle, about)
+}
+
+// About returns the description of a volume, or nil if it cannot be read.
+func (d *Driver) About(handle string) json.RawMessage {
+	if !isName(handle) {
+		return nil
+	}
+	about, _ := os.ReadFile(filepath.Join(d.dir(liveDir, handle), aboutFile)) // new data have none yet
+	return about
 }
 
 func (d *Driver) describe(handle string, about any) error {
@@ -185,6 +196,7 @@ func (d *Driver) list(kind string) ([]Stored, error) {
 			continue
 		} else if err == nil {
 			stored.Capacity = fi.Size()
+			stored.Written = fi.ModTime()
 		}
 		if stored.Size, err = reserved(filepath.Join(dir, imageFile)); err != nil {
 			return nil, err

@@ -1,0 +1,115 @@
+package claims
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+const (
+	// SavedClaim is the annotation of a local volume with a copy of its claim, as JSON. An undelete creates
+	// the claim from that copy.
+	SavedClaim = LocalDriver + "/claim"
+	// Replaced marks a volume whose claim was given other data by an undelete.
+	Replaced = LocalDriver + "/replaced"
+	// DataSize is the annotation with the bytes that a volume takes on the disk, in a node's list of
+	// deleted volumes.
+	DataSize = LocalDriver + "/data-size"
+)
+
+// RestoreManager is the field manager of writes that bring an object back. It owns no fields: the object
+// gets the managedFields that the write has.
+const RestoreManager = "wherry-restore"
+
+// maxSavedClaim limits the annotation SavedClaim, in bytes.
+const maxSavedClaim = 32 << 10
+
+// Template returns a claim as its authors have written it, without what binds it to a volume. A claim that
+// is created from the template accepts the original manifest without a change.
+func Template(c *corev1.PersistentVolumeClaim) *corev1.PersistentVolumeClaim {
+	t := &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{
+			Namespace:   c.Namespace,
+			Name:        c.Name,
+			Labels:      c.Labels,
+			Annotations: OwnAnnotations(c),
+		},
+		Spec: *c.Spec.DeepCopy(),
+	}
+	t.Spec.VolumeName = ""
+	t.Spec.StorageClassName = new(ClassOf(c))
+	for _, entry := range c.ManagedFields {
+		if entry.Subresource == "" && entry.Manager != "kube-controller-manager" && entry.Manager != "kube-scheduler" {
+			t.ManagedFields = append(t.ManagedFields, entry)
+		}
+	}
+	return t
+}
+
+// OwnAnnotations returns the annotations of a claim that still apply when it is created again.
+func OwnAnnotations(c *corev1.PersistentVolumeClaim) map[string]string {
+	ofBinding := []string{"pv.kubernetes.io", "volume.kubernetes.io", "volume.beta.kubernetes.io"}
+	own := maps.Clone(c.Annotations)
+	maps.DeleteFunc(own, func(key, _ string) bool {
+		domain, _, _ := strings.Cut(key, "/")
+		return slices.Contains(ofBinding, domain) && key != corev1.BetaStorageClassAnnotation
+	})
+	return own
+}
+
+// WithSavedClaim returns a copy of v whose annotation SavedClaim describes c, or v if that is so already.
+// Only local volumes get the annotation.
+func WithSavedClaim(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
+	text, _ := json.Marshal(Template(c)) // API types always marshal
+	if LocalNode(v) == "" || ForPod(c) || len(text) > maxSavedClaim || v.Annotations[SavedClaim] == string(text) {
+		return v
+	}
+	next := v.DeepCopy()
+	metav1.SetMetaDataAnnotation(&next.ObjectMeta, SavedClaim, string(text))
+	return next
+}
+
+// SavedClaimOf returns the template of the claim that a volume had, or nil.
+func SavedClaimOf(v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
+	var c corev1.PersistentVolumeClaim
+	if err := json.Unmarshal([]byte(v.Annotations[SavedClaim]), &c); err != nil {
+		return nil
+	}
+	return Template(&c) // a node may have written the text
+}
+
+// Description returns what a node stores beside the data of a volume, so that they can be identified and
+// brought back when the volume is gone.
+func Description(v *corev1.PersistentVolume) *corev1.PersistentVolume {
+	d := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{UID: v.UID}, Spec: v.Spec}
+	for _, key := range []string{SavedClaim, TransferAnnotation, Replaced} {
+		if value, has := v.Annotations[key]; has {
+			metav1.SetMetaDataAnnotation(&d.ObjectMeta, key, value)
+		}
+	}
+	return d
+}
+
+// Owns reports whether v may use the data that a node stores under its name, with a description. The author
+// of a claim can choose the name of the volume that an import or a restore creates. So the data of another
+// namespace pass only to a volume that an administrator has written or adopted.
+func Owns(v, description *corev1.PersistentVolume) bool {
+	was := description.Spec.ClaimRef
+	is := v.Spec.ClaimRef
+	switch kind := TransferOf(v).Kind; {
+	case kind == "", kind == Undelete, description.UID == v.UID:
+		return true
+	default:
+		return was == nil || is == nil || was.Namespace == is.Namespace
+	}
+}
+
+// Chosen reports whether an administrator has chosen the data of a volume, by its last transfer.
+func Chosen(v *corev1.PersistentVolume) bool {
+	t := TransferOf(v)
+	return slices.Contains([]TransferKind{Import, Restore, Undelete}, t.Kind) && t.State != Failed
+}

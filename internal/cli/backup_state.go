@@ -1,0 +1,139 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	"k8s.io/client-go/dynamic"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// maxSavedObject limits one message with an object, in bytes.
+const maxSavedObject = 64 << 20
+
+// objectsUpTo begins the name of a copy of a namespace's objects, which ends with the time up to which
+// backups count.
+const objectsUpTo = "objects@"
+
+// savedState is a namespace as a backup of the cluster's state has it.
+type savedState struct {
+	// time is that of the backup, in RFC 3339.
+	time string
+	// objects begins with the namespace, and has the order of creation.
+	objects []*saved
+	// unserved has the resources whose objects are left out.
+	unserved []string
+}
+
+// chooseState returns the backup of the namespace that the flags select, or else the newest. If the namespace
+// in that backup was created anew and lacks something of its predecessor, the user has to choose.
+func (r *restorer) chooseState(ctx context.Context, client dynamic.Interface) (*savedState, error) {
+	for _, name := range r.flags.from {
+		if at, named := strings.CutPrefix(name, objectsUpTo); named {
+			return r.readState(ctx, client, at)
+		}
+	}
+	newest, err := r.readState(ctx, client, r.flags.at)
+	if err != nil || r.flags.at != "" {
+		return newest, err
+	}
+	created := newest.objects[0].former.GetCreationTimestamp().Time
+	if time.Since(created) > claims.KeepDeleted { // the search reads every older backup
+		return newest, nil
+	}
+	before := created.Add(-time.Second).UTC().Format(time.RFC3339)
+	earlier, err := r.readState(ctx, client, before)
+	if errors.Is(err, apierr.ErrBadRequest) { // no backup has a predecessor
+		return newest, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	missing := slices.IndexFunc(earlier.objects, func(o *saved) bool { return !newest.has(o) })
+	if missing < 0 {
+		return newest, nil
+	}
+	options := []option{
+		newest.option(time.Now().UTC().Format(time.RFC3339), "after it was created again"),
+		earlier.option(before, "before its deletion"),
+	}
+	ambiguity := fmt.Sprintf("namespace %s: it was deleted and created again, and its newest backup lacks the former %v",
+		r.volumes.namespace, earlier.objects[missing])
+	name, err := r.askFor(ctx, ambiguity, options, r.flags)
+	if err != nil {
+		return nil, err
+	}
+	if name == options[0].name {
+		return newest, nil
+	}
+	return earlier, nil
+}
+
+func (s *savedState) option(upTo, when string) option {
+	return option{objectsUpTo + upTo, fmt.Sprintf("%s old, %d objects, %s", report.Age(s.time), len(s.objects), when)}
+}
+
+// has reports whether the state has an object with the name of o. A Secret must have the same data, since it
+// may have been generated anew.
+func (s *savedState) has(o *saved) bool {
+	return slices.ContainsFunc(s.objects, func(own *saved) bool {
+		if own.String() != o.String() {
+			return false
+		}
+		return o.GetKind() != "Secret" || reflect.DeepEqual(own.Object["data"], o.Object["data"])
+	})
+}
+
+// readState reads the last backup of the namespace up to a time, which may be empty.
+func (r *restorer) readState(ctx context.Context, client dynamic.Interface, at string) (*savedState, error) {
+	request := &wherryv1.ReadNamespaceRequest{Namespace: r.volumes.namespace, At: at}
+	stream, err := r.backups.ReadNamespace(ctx, request, grpc.MaxCallRecvMsgSize(maxSavedObject))
+	if err != nil {
+		return nil, err
+	}
+	state := &savedState{}
+	for {
+		message, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+		if err := state.add(message, client); err != nil {
+			return nil, err
+		}
+	}
+	slices.SortStableFunc(state.objects, func(a, b *saved) int { return rank(a.GetKind()) - rank(b.GetKind()) })
+	if len(state.objects) == 0 || state.objects[0].GetKind() != "Namespace" {
+		return nil, fmt.Errorf("the backup does not have namespace %s", r.volumes.namespace)
+	}
+	return state, nil
+}
+
+func (s *savedState) add(message *wherryv1.ReadNamespaceResponse, client dynamic.Interface) error {
+	s.time = message.GetTime()
+	if strings.HasSuffix(message.GetResource(), ".internal.wherry") { // the cluster keeps these records itself
+		return nil
+	}
+	if len(message.GetObject()) == 0 {
+		s.unserved = slices.Compact(append(s.unserved, message.GetResource()))
+		return nil
+	}
+	o, err := decodeSaved(message, client)
+	if err == nil && !derived(o.former) {
+		s.objects = append(s.objects, o)
+	}
+	return err
+}

@@ -1,0 +1,197 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/claims"
+)
+
+// dataCopy is a copy of a claim's data: a deleted volume, or a backup.
+type dataCopy struct {
+	// name is what --from takes: the name of the volume, or the ID of the backup.
+	name  string
+	time  time.Time
+	bytes int64
+	// deleted is nil for a backup, and series is empty for a deleted volume.
+	deleted *deleted
+	series  string
+	// superseded is the suffix of data whose claim has lived on without them.
+	superseded string
+}
+
+func deletedCopy(d *deleted, superseded string) dataCopy {
+	c := dataCopy{name: d.Name, bytes: d.Spec.Capacity.Storage().Value(), deleted: d, superseded: superseded}
+	if bytes, err := strconv.ParseInt(d.Annotations[claims.DataSize], 10, 64); err == nil {
+		c.bytes = bytes
+	}
+	c.time = cmp.Or(d.DeletionTimestamp, d.Status.LastPhaseTransitionTime, &metav1.Time{}).Time
+	return c
+}
+
+func backupCopy(series string, g *wherryv1.BackupGeneration) dataCopy {
+	taken, _ := time.Parse(time.RFC3339, g.GetTime()) // from controld
+	return dataCopy{name: g.GetId(), time: taken, bytes: g.GetBytes(), series: series}
+}
+
+// volume returns what tells the volume of a backup from the other volumes of its claim: the name of the
+// series without its number. That ends with the volume's UID.
+func (c dataCopy) volume() string { return c.series[:max(strings.LastIndex(c.series, "_"), 0)] }
+
+// isOf reports whether c is a backup of a volume, which may be nil.
+func (c dataCopy) isOf(pv *corev1.PersistentVolume) bool {
+	return pv != nil && pv.UID != "" && strings.HasSuffix(c.volume(), "_"+string(pv.UID))
+}
+
+func (c dataCopy) age() string {
+	if c.time.IsZero() {
+		return "unknown"
+	}
+	return duration.HumanDuration(max(time.Since(c.time), 0))
+}
+
+// copies has all copies of one claim's data.
+type copies struct {
+	claim string
+	// present is the volume that the claim has now, or nil.
+	present *corev1.PersistentVolume
+	// all is sorted, the newest first.
+	all []dataCopy
+	// newestBackup is the backup that the cluster would restore, or nil.
+	newestBackup *wherryv1.FindBackupResponse
+	// unlisted are the nodes whose deleted volumes are unknown.
+	unlisted []string
+}
+
+// ofDeletedClaims returns the data that claims with the name had when they were deleted.
+func (c *copies) ofDeletedClaims() []dataCopy {
+	return slices.DeleteFunc(slices.Clone(c.all), func(d dataCopy) bool { return d.deleted == nil || d.superseded != "" })
+}
+
+// named returns the copy with a name.
+func (c *copies) named(name string) (dataCopy, bool) {
+	i := slices.IndexFunc(c.all, func(d dataCopy) bool { return d.name == name })
+	if i < 0 {
+		return dataCopy{}, false
+	}
+	return c.all[i], true
+}
+
+// describe says where a copy is, and how it came about.
+func (c *copies) describe(d dataCopy) string {
+	switch {
+	case d.isOf(c.present):
+		return "backup of the present volume"
+	case d.deleted == nil:
+		return "backup of a former volume, series " + d.series
+	}
+	place := "in the trash of node " + d.deleted.node
+	if d.deleted.retained() {
+		place = "retained on node " + d.deleted.node
+	}
+	switch d.superseded {
+	case claims.ReplacedSuffix:
+		return "replaced by other data, " + place
+	case claims.MovedSuffix:
+		return "left behind by a move, " + place
+	default:
+		return "deleted, " + place
+	}
+}
+
+// print lists the copies.
+func (c *copies) print(out io.Writer) error {
+	if len(c.all) == 0 {
+		return nil
+	}
+	fmt.Fprintf(out, "copies of claim %s:\n", c.claim)
+	w := newTable(out)
+	printRow(w, "  COPY", "AGE", "SIZE", "WHAT")
+	for _, d := range c.all {
+		printRow(w, "  "+d.name, d.age(), size(d.bytes), c.describe(d))
+	}
+	return w.Flush()
+}
+
+// inventory has the copies of all claims of a namespace.
+type inventory struct {
+	deleted  []deleted
+	unlisted []string
+	series   []*wherryv1.BackupSeries
+}
+
+// takeInventory asks the nodes for the deleted volumes of the own namespace, and the cluster for the backups.
+func (r *restorer) takeInventory(ctx context.Context) error {
+	v := r.volumes
+	late, err := v.awaitTrash(ctx)
+	if err != nil {
+		return err
+	}
+	gone, unlisted, err := v.deleted(ctx, v.namespace)
+	if err != nil {
+		return err
+	}
+	limited, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	list, err := r.backups.ListBackups(limited, &wherryv1.ListBackupsRequest{}, grpc.MaxCallRecvMsgSize(maxSavedObject))
+	if err != nil && (r.prefers == fromBackup || ctx.Err() != nil) {
+		return err
+	}
+	if err != nil { // the trash needs fewer rights than the backups
+		r.warn("the backups cannot be listed: " + err.Error())
+	}
+	r.inventory = inventory{
+		deleted:  gone,
+		unlisted: slices.Compact(slices.Sorted(slices.Values(append(unlisted, late...)))),
+		series: slices.DeleteFunc(list.GetSeries(), func(s *wherryv1.BackupSeries) bool {
+			return s.GetNamespace() != v.namespace
+		}),
+	}
+	return nil
+}
+
+// copiesOf returns the copies of a claim. present and newestBackup may be nil.
+func (in inventory) copiesOf(
+	claim string, present *corev1.PersistentVolume, newestBackup *wherryv1.FindBackupResponse,
+) *copies {
+	c := &copies{claim: claim, present: present, newestBackup: newestBackup, unlisted: in.unlisted}
+	for i := range in.deleted {
+		d := &in.deleted[i]
+		_, name := d.claim()
+		suffix, related := strings.CutPrefix(name, claim)
+		if !related || !slices.Contains([]string{"", claims.ReplacedSuffix, claims.MovedSuffix}, suffix) {
+			continue
+		}
+		next := deletedCopy(d, suffix)
+		if _, taken := c.named(next.name); taken {
+			next.name += "@" + d.node
+		}
+		c.all = append(c.all, next)
+	}
+	for _, s := range in.series {
+		if s.GetClaim() != claim {
+			continue
+		}
+		for _, g := range slices.Backward(s.GetGenerations()) {
+			c.all = append(c.all, backupCopy(s.GetName(), g))
+		}
+	}
+	// The repository may have backups that a restored cluster has not recorded.
+	if _, listed := c.named(newestBackup.GetGeneration().GetId()); newestBackup != nil && !listed {
+		c.all = append(c.all, backupCopy(newestBackup.GetSeries(), newestBackup.GetGeneration()))
+	}
+	slices.SortStableFunc(c.all, func(a, b dataCopy) int { return b.time.Compare(a.time) })
+	return c
+}

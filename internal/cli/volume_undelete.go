@@ -1,0 +1,236 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/claims"
+)
+
+func (c *volumeCommands) volumeUndelete() *cobra.Command {
+	var f restoreFlags
+	cmd := &cobra.Command{
+		Use:   "undelete CLAIM",
+		Short: "Bring back a deleted claim with its data",
+		Args:  cobra.ExactArgs(1),
+		Long: "Create a deleted claim again, with the data that it had. The node keeps the data of a " +
+			"deleted claim for seven days, unless their space is needed before. Retained data come back " +
+			"in the same way, with or without their PersistentVolume.\n\n" +
+			"If the claim has been created again meanwhile, for example by a GitOps tool, it gets the " +
+			"deleted data, and its present data go to the trash.\n\n" + aboutCopies,
+		Example: "  wherry volume undelete photos --evict",
+		RunE: run(func(ctx context.Context, args []string) error {
+			return c.withRestorer(f, func(r *restorer) error {
+				r.command = "volume undelete " + args[0]
+				return r.restoreClaim(ctx, args[0])
+			})
+		}),
+	}
+	f.addFrom(cmd)
+	f.addEvict(cmd)
+	return cmd
+}
+
+// withRestorer calls do with a restorer that prefers the trash.
+func (c *volumeCommands) withRestorer(f restoreFlags, do func(*restorer) error) error {
+	v, err := c.volumes()
+	if err != nil {
+		return err
+	}
+	conn, err := c.connect("")
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	r := newRestorer(v, wherryv1.NewBackupsClient(conn), f)
+	r.prefers = fromTrash
+	r.ask = c.asker()
+	return do(r)
+}
+
+func (c *volumeCommands) volumeAdopt() *cobra.Command {
+	var f restoreFlags
+	cmd := &cobra.Command{
+		Use:   "adopt VOLUME CLAIM",
+		Short: "Create a claim for data that no claim names",
+		Args:  cobra.ExactArgs(2),
+		Long: "Create a claim for a volume that `wherry volume list -A` shows without one: data from a " +
+			"former cluster, retained data, or data in the trash. The claim may have any name and " +
+			"namespace. Nothing is copied. If the claim exists, its present data go to the trash.",
+		Example: "  wherry volume adopt pvc-0b1c2d3e-… photos -n immich",
+		RunE: run(func(ctx context.Context, args []string) error {
+			return c.withRestorer(f, func(r *restorer) error { return r.adopt(ctx, args[0], args[1]) })
+		}),
+	}
+	f.addEvict(cmd)
+	return cmd
+}
+
+// adopt gives a claim of the own namespace the data of a volume of any namespace.
+func (r *restorer) adopt(ctx context.Context, volume, claim string) error {
+	v := r.volumes
+	if err := r.takeInventory(ctx); err != nil {
+		return err
+	}
+	if _, err := r.listCopies(ctx, claim, false); err != nil {
+		return err
+	}
+	all, unlisted, err := v.deleted(ctx, "")
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(all, func(d deleted) bool { return d.Name == volume })
+	if i < 0 {
+		return notFound("a volume "+volume+" without a claim", unlisted)
+	}
+	if pv, err := v.volume(ctx, volume); err == nil && !isReleased(pv) {
+		return fmt.Errorf("the name %s is in use on node %s: `wherry volume purge -n NAMESPACE %[1]s` "+
+			"moves the data of node %[3]s to the trash, where they get a name of their own",
+			volume, claims.Home(pv), all[i].node)
+	}
+	planned, err := r.planUndelete(ctx, deletedCopy(&all[i], ""), claim)
+	if err != nil {
+		return err
+	}
+	return r.carryOut(ctx, planned)
+}
+
+// planUndelete checks that a claim can get the data of a deleted volume, and changes nothing.
+func (r *restorer) planUndelete(ctx context.Context, from dataCopy, name string) (*restoration, error) {
+	v := r.volumes
+	data := from.deleted
+	planned := &restoration{
+		request: claims.Transfer{Kind: claims.Undelete, Trash: !data.retained()},
+		result:  "brought back volume " + data.Name + " of " + from.time.Local().Format(time.DateTime),
+	}
+	present, pv, err := v.local(ctx, name)
+	template := data.newClaim(v.namespace, name)
+	switch {
+	case err == nil && pv.Name == data.Name && claims.Home(pv) == data.node:
+		// A cluster that was restored from a backup may still have the claim.
+		planned.target = target{claim: present, volume: pv, node: data.node}
+		return planned, nil
+	case present == nil && apierrors.IsNotFound(err):
+	case present != nil && (err == nil || lacksVolume(err)):
+		if err := r.planReplacement(ctx, planned, present, pv); err != nil {
+			return nil, err
+		}
+		template = claims.Template(present)
+		template.OwnerReferences = present.OwnerReferences
+	default:
+		return nil, err
+	}
+	template.Spec.VolumeName = data.Name
+	planned.claim = template
+	planned.node = data.node
+	planned.volume, err = v.volumeFor(ctx, data, template)
+	if err != nil || data.retained() {
+		return planned, err
+	}
+	// The trash has released the volume's unused space. The data are safer outside it all the same.
+	if _, noRoom := v.place(ctx, data.node, "", planned.volume.Spec.Capacity.Storage().Value()); noRoom != nil {
+		r.warn(fmt.Sprintf("pods may be unable to mount the claim: %v; free space there, or use "+
+			"`wherry volume move %s NODE`", noRoom, name))
+	}
+	return planned, nil
+}
+
+// lacksVolume reports whether an error of volumes.local means that the claim has no data.
+func lacksVolume(err error) bool {
+	return errors.Is(err, claims.ErrNoVolume) || errors.Is(err, claims.ErrForeignVolume) || apierrors.IsNotFound(err)
+}
+
+// planReplacement checks that an undelete can replace a claim, whose volume pv may be nil.
+func (r *restorer) planReplacement(
+	ctx context.Context, planned *restoration, claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume,
+) error {
+	if claims.ForPod(claim) {
+		return fmt.Errorf("claim %s ends with its pod: choose another name", claim.Name)
+	}
+	if pv != nil {
+		if err := r.volumes.checkTrash(ctx, pv); err != nil {
+			return err
+		}
+	}
+	users, err := r.volumes.users(ctx, claim.Name)
+	if err != nil {
+		return err
+	}
+	planned.users = slices.DeleteFunc(users, func(p corev1.Pod) bool { return p.Spec.NodeName == "" })
+	if err := movable(claim.Name, planned.users, r.flags.evict); err != nil {
+		return err
+	}
+	planned.replaces = pv != nil && metav1.HasAnnotation(pv.ObjectMeta, claims.HasData)
+	planned.request.Replaces = claim.UID
+	planned.request.Evict = true // also a pod that starts from now on must not stay with the replaced data
+	return r.checkEvictions(ctx, planned.users)
+}
+
+// checkTrash returns an error if the data of a volume would be lost with its claim.
+func (v *volumes) checkTrash(ctx context.Context, pv *corev1.PersistentVolume) error {
+	node, err := v.kube.CoreV1().Nodes().Get(ctx, claims.Home(pv), metav1.GetOptions{})
+	if apierrors.IsNotFound(err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	why := node.Annotations[claims.NoTrash]
+	if why == "" || pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
+		return nil
+	}
+	return fmt.Errorf("the claim's present data would be lost, because node %s does not keep deleted data (%s): "+
+		"use `wherry volume adopt` with another name, or delete the claim first", node.Name, why)
+}
+
+// volumeFor returns the volume that gives a new claim deleted data.
+func (v *volumes) volumeFor(
+	ctx context.Context, data *deleted, claim *corev1.PersistentVolumeClaim,
+) (*corev1.PersistentVolume, error) {
+	if data.released {
+		return &data.PersistentVolume, nil
+	}
+	class, err := v.localClass(ctx, claim)
+	if err != nil {
+		return nil, err
+	}
+	pv := claims.LocalVolume(data.Name, claim, class, data.node)
+	if data.Spec.Capacity.Storage().Cmp(*pv.Spec.Capacity.Storage()) > 0 {
+		pv.Spec.Capacity = data.Spec.Capacity
+	}
+	if data.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
+		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
+	}
+	return pv, nil
+}
+
+// newClaim returns the claim that the data had, or a bare claim that fits them if the name is another.
+func (d *deleted) newClaim(namespace, name string) *corev1.PersistentVolumeClaim {
+	saved := claims.SavedClaimOf(&d.PersistentVolume)
+	if saved != nil && saved.Namespace == namespace && saved.Name == name {
+		return saved
+	}
+	claim := &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},
+		Spec: corev1.PersistentVolumeClaimSpec{
+			AccessModes:      d.Spec.AccessModes,
+			StorageClassName: new(d.Spec.StorageClassName),
+			VolumeMode:       d.Spec.VolumeMode,
+			Resources:        corev1.VolumeResourceRequirements{Requests: d.Spec.Capacity},
+		},
+	}
+	if len(d.Spec.AccessModes) == 0 { // the description on the disk is lost
+		claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
+		claim.Spec.StorageClassName = new(claims.LocalClass)
+	}
+	return claim
+}
