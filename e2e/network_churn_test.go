@@ -83,7 +83,7 @@ func (s *senders) ask(ns string, from net.Addr, address string) {
 	}
 	defer c.Close()
 	if tcp, ok := c.(*net.TCPConn); ok {
-		tcp.SetLinger(0) // frees the port at once
+		_ = tcp.SetLinger(0) // frees the port at once
 	}
 	if pod, _, err := exchange(c, time.Second); err == nil {
 		s.last.Store(pod, sent)
@@ -195,13 +195,13 @@ spec: {completions: %d, parallelism: 16, template: {spec: {restartPolicy: Never,
 		_, err := tryWherry(t, "", "-n", ns, "wait", "--for=condition=Complete", "job/closed")
 		return err
 	})
-	server.(*net.TCPListener).SetDeadline(time.Now().Add(100 * time.Millisecond))
+	_ = server.(*net.TCPListener).SetDeadline(time.Now().Add(100 * time.Millisecond))
 	if c, err := server.Accept(); err == nil {
 		t.Errorf("a pod has connected from %v", c.RemoteAddr())
 		c.Close()
 	}
 	apply(t, ns, podYAML("open", "", helloImage, args, "spec.restartPolicy: Never"))
-	outside.SetDeadline(time.Now().Add(2 * patience))
+	_ = outside.SetDeadline(time.Now().Add(2 * patience))
 	b := make([]byte, 100)
 	if n, _, err := outside.ReadFrom(b); string(b[:n]) != "open" {
 		t.Fatalf("the first packet is from %q, not from the pod without a policy: %v", b[:n], err)

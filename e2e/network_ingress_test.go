@@ -307,7 +307,7 @@ func (b *ingressBed) webSocket() {
 			c.CloseNow()
 		}
 	})}
-	go server.Serve(l)
+	go func() { _ = server.Serve(l) }()
 	defer server.Close()
 	b.wherry(fmt.Sprintf(echoYAML, b.address[testbed.Client]), "-n", "demo", "apply", "-f", "-")
 	b.publish("echo", "echo.home.arpa/*=echo:80")

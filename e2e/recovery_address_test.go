@@ -80,7 +80,7 @@ func TestNewAddress(t *testing.T) {
 		go func() { _, err := d.within(ctx, "c1", "", "noded"); ended <- err }()
 	}
 	run()
-	defer func() { stop(); <-ended }()
+	defer func() { stop(); _ = <-ended }()
 	d.reaches("here", "n1")
 
 	if err := d.bed.Renumber(t.Context(), "c1"); err != nil {

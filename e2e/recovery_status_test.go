@@ -208,9 +208,10 @@ func TestStatusAlerts(t *testing.T) {
 	d.check(err)
 	defer l.Close()
 	var titles, heartbeats lockedBuffer
-	go http.Serve(l, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	receiver := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		fmt.Fprintln(map[string]io.Writer{"/topic": &titles, "/ping": &heartbeats}[r.URL.Path], r.Header.Get("Title"))
-	}))
+	})
+	go func() { _ = http.Serve(l, receiver) }()
 	want := ""
 	expect := func(title string) {
 		t.Helper()

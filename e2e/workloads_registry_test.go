@@ -42,7 +42,7 @@ func TestRegistry(t *testing.T) {
 	b.push("hub/library/tiny:latest", spec)
 	for i, n := range []int{70_000_000, 30_000_000} {
 		body := make([]byte, n)
-		mathrand.NewChaCha8([32]byte{byte(i)}).Read(body)
+		_, _ = mathrand.NewChaCha8([32]byte{byte(i)}).Read(body)
 		spec.Layers, size = append(spec.Layers, testimage.Layer{{Name: fmt.Sprint("data", i), Body: body}}), size+int64(n)
 	}
 	spec.Plain = true
@@ -139,7 +139,7 @@ func newRegistryBed(t *testing.T, name string, nodes int) *registryBed {
 	l, err := b.bed.Listen(t.Context(), testbed.Client, "tcp", own+":5002")
 	b.check(err)
 	tokens := &http.Server{Handler: http.HandlerFunc(b.issue), TLSConfig: &tls.Config{Certificates: []tls.Certificate{b.key}}}
-	go tokens.ServeTLS(l, "", "") // until Close
+	go func() { _ = tokens.ServeTLS(l, "", "") }() // until Close
 	t.Cleanup(func() { tokens.Close() })
 
 	l, err = b.bed.Listen(t.Context(), testbed.Client, "tcp", b.host)
@@ -290,10 +290,10 @@ func (l *cutLine) forward(ctx context.Context, client *net.TCPConn, server net.C
 	l.mu.Lock()
 	l.open[client] = true
 	l.mu.Unlock()
-	client.SetLinger(0)              // a cut loses the bytes that are on their way
-	client.SetWriteBuffer(128 << 10) // about what a home's line holds
+	_ = client.SetLinger(0)              // a cut loses the bytes that are on their way
+	_ = client.SetWriteBuffer(128 << 10) // about what a home's line holds
 	go func() {
-		io.Copy(server, client)
+		_, _ = io.Copy(server, client)
 		server.Close()
 	}()
 	buffer := make([]byte, 32<<10)

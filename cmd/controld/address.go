@@ -29,7 +29,7 @@ func (c config) advertise() (netip.Addr, error) {
 // online is like advertise, but fails until the machine has the address to
 // listen on.
 func (c config) online() (netip.Addr, error) {
-	l, err := net.Listen("tcp", c.listen(0))
+	l, err := net.Listen("tcp", c.listen(0)) //nolint:noctx // an IP address needs no lookup
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {
 		return netip.Addr{}, fmt.Errorf("this machine does not have listen-address %s: %w", c.ListenAddress, err)
 	} else if err != nil {

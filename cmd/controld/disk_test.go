@@ -124,7 +124,7 @@ func TestDiskSlow(t *testing.T) {
 		return nil
 	})
 	disk.SetDelay(0)
-	<-written // whether or not it was in time
+	_ = <-written // whether or not it was in time
 	said := regexp.MustCompile(`^member c1: the disk of (\S+) is slow: a sync takes (\S+),`)
 	testkit.Eventually(t, patience, func() error {
 		list, err := core.Events(metav1.NamespaceSystem).List(ctx, metav1.ListOptions{FieldSelector: "reason=DiskSlow"})

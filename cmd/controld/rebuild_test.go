@@ -236,7 +236,7 @@ func (h *host) ends(t *testing.T, why ...string) {
 		}
 	case <-time.After(2 * patience):
 		_ = cmd.Process.Kill() // it may have exited already
-		<-ended
+		_ = <-ended
 		t.Errorf("%s does not end, want %q:\n%s", h.name, why, log)
 	}
 }

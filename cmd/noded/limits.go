@@ -112,7 +112,7 @@ func sizeConntrack(ctx context.Context, setting int64, log *slog.Logger) error {
 	err := network.SizeConntrack(entries, setting != 0)
 	for errors.Is(err, fs.ErrNotExist) {
 		if retry.Wait(ctx) != nil {
-			return nil
+			return nil //nolint:nilerr // the end of ctx is no failure
 		}
 		err = network.SizeConntrack(entries, setting != 0)
 	}

@@ -289,7 +289,7 @@ func renewCertificate(
 			break // a member on this machine has the address in its own certificate
 		}
 		if retry.Wait(ctx) != nil {
-			return nil
+			return nil //nolint:nilerr // the end of ctx is no failure
 		}
 		if !first { // the first attempt usually precedes the session
 			failed(err)

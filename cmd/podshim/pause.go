@@ -252,7 +252,7 @@ func execute(program int) error {
 	// From here on the Go runtime no longer works.
 	_, _, errno = syscall.RawSyscall6(sysExecveat, uintptr(program), uintptr(unsafe.Pointer(&path)),
 		uintptr(unsafe.Pointer(&args)), uintptr(unsafe.Pointer(&env)), emptyPath, 0)
-	syscall.RawSyscall(syscall.SYS_EXIT_GROUP, uintptr(errno), 0, 0)
+	_, _, _ = syscall.RawSyscall(syscall.SYS_EXIT_GROUP, uintptr(errno), 0, 0)
 	return errno
 }
 

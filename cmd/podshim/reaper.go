@@ -112,7 +112,7 @@ func (r *reaper) killGroup(pid int, sig syscall.Signal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, ok := r.running[pid]; ok {
-		syscall.Kill(-pid, sig)
-		syscall.Kill(pid, sig)
+		_ = syscall.Kill(-pid, sig)
+		_ = syscall.Kill(pid, sig)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
@@ -47,6 +48,14 @@ func NotNegative(at *field.Path, value int64) field.ErrorList {
 		return field.ErrorList{field.Invalid(at, value, "must be greater than or equal to 0")}
 	}
 	return nil
+}
+
+// PathSegmentName checks that a name, or the prefix of a generated name, can be one segment of a URL's path.
+func PathSegmentName(name string, prefix bool) []string {
+	if prefix {
+		return content.IsPathSegmentPrefix(name)
+	}
+	return content.IsPathSegmentName(name)
 }
 
 // ValidateDriverName checks the name of a storage or device driver.

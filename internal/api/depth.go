@@ -92,7 +92,7 @@ func (k *Kind) CheckDepth(mediaType string, body []byte) error {
 	}
 	_, raw, err := unwrapProtobuf(body)
 	if err != nil {
-		return nil
+		return nil //nolint:nilerr // the decoder reports it
 	}
 	return k.shape.checkDepth(raw)
 }

@@ -18,7 +18,7 @@ func TestMessageHasOneMetadata(t *testing.T) {
 		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: strings.Repeat("x", length)}, Spec: corev1.PodSpec{NodeName: "n1"}}
 		if length > 100 {
 			pod.ManagedFields = []metav1.ManagedFieldsEntry{{Manager: "m",
-				FieldsV1: &metav1.FieldsV1{Raw: []byte(`{"f:spec":{"` + strings.Repeat("f", 100) + `":{}}}`)}}}
+				FieldsV1: metav1.NewFieldsV1(`{"f:spec":{"` + strings.Repeat("f", 100) + `":{}}}`)}}
 		}
 		stored, err := pod.Marshal()
 		if err != nil {

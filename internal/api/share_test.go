@@ -18,9 +18,9 @@ func managedPod(i int) *corev1.Pod {
 	return &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("p", i), Namespace: "demo", ManagedFields: []metav1.ManagedFieldsEntry{
 			{Manager: "kube-controller-manager", Operation: "Update", APIVersion: "v1", FieldsType: "FieldsV1",
-				FieldsV1: &metav1.FieldsV1{Raw: []byte(set)}},
+				FieldsV1: metav1.NewFieldsV1(set)},
 			{Manager: "kubelet", Operation: "Update", APIVersion: "v1", FieldsType: "FieldsV1",
-				FieldsV1: &metav1.FieldsV1{Raw: []byte(ips)}, Subresource: "status"},
+				FieldsV1: metav1.NewFieldsV1(ips), Subresource: "status"},
 		}},
 		Spec: corev1.PodSpec{Containers: []corev1.Container{{Name: "a", Image: "a:1"}}},
 	}

@@ -62,7 +62,7 @@ func (s *reviewServer) tokenReview(ctx context.Context, _ api.User, obj api.Obje
 		return nil, err
 	case err != nil:
 		r.Status.Error = "[invalid bearer token, " + err.Error() + "]"
-		return r, nil
+		return r, nil //nolint:nilerr // the review reports it
 	}
 	r.Status.Authenticated = true
 	r.Status.User = userInfo(authn.Known(u))

@@ -138,7 +138,7 @@ func huge() []metav1.ManagedFieldsEntry {
 	field := `{"f:data":{"f:` + strings.Repeat("x", 2<<20) + `":{}}}`
 	now := metav1.Now()
 	return []metav1.ManagedFieldsEntry{{Manager: "m", Operation: "Update", APIVersion: "v1", Time: &now, FieldsType: "FieldsV1",
-		FieldsV1: &metav1.FieldsV1{Raw: []byte(field)}}}
+		FieldsV1: metav1.NewFieldsV1(field)}}
 }
 
 func TestCreateSetsGenerationAndDefaults(t *testing.T) {

@@ -93,8 +93,8 @@ func TestDelete(t *testing.T) {
 					if left, err := c.get("configmaps", "demo", "a"); err == nil {
 						free := left.DeepCopyObject().(*corev1.ConfigMap)
 						free.Finalizers = nil
-						c.update("configmaps", free, "")
-						c.delete("configmaps", "demo", "a", metav1.DeleteOptions{})
+						_, _ = c.update("configmaps", free, "")
+						_, _ = c.delete("configmaps", "demo", "a", metav1.DeleteOptions{})
 					}
 				}()
 				user, name := admin, "a"

@@ -26,7 +26,7 @@ func owners(obj api.Object) (out []string) {
 func fieldsOf(obj api.Object, manager string) string {
 	for _, m := range obj.GetManagedFields() {
 		if m.Manager == manager {
-			return string(m.FieldsV1.Raw)
+			return m.FieldsV1.GetRawString()
 		}
 	}
 	return ""

@@ -57,7 +57,7 @@ func TestManyIncrement(t *testing.T) {
 		for _, way := range ways {
 			t.Run(way.name, func(t *testing.T) {
 				c.must(c.create("configmaps", "demo", `metadata: {name: counter, annotations: {"n": "0"}}`))
-				defer c.delete("configmaps", "demo", "counter", metav1.DeleteOptions{})
+				defer func() { _, _ = c.delete("configmaps", "demo", "counter", metav1.DeleteOptions{}) }()
 				// Each write makes the other writers retry, so the work is quadratic: over a
 				// minute with the race detector on a busy machine.
 				ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)

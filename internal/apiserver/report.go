@@ -187,6 +187,7 @@ func (d *Direct) ReportPod(ctx context.Context, namespace, name, uid string, sta
 		pod := old.DeepCopyObject().(*corev1.Pod)
 		if string(pod.UID) != uid {
 			return nil, nil, apierr.Conflict("pods", name,
+				//nolint:staticcheck // Kubernetes' text
 				fmt.Errorf("Precondition failed: UID in precondition: %v, UID in object meta: %v", uid, pod.UID))
 		}
 		if podstate.Done(pod) && status.Phase != pod.Status.Phase {

@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"k8s.io/apimachinery/pkg/api/validation/path"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -209,7 +209,7 @@ func (s *Server) authorizedKind(u api.User, t api.Target, verb string) (*api.Kin
 func (s *Server) authorizedKindOfList(u api.User, t api.Target, sel api.Selection, verb string) (*api.Kind, error) {
 	asked := t
 	if asked.Name == "" && sel.Fields != nil {
-		if name, ok := sel.Fields.RequiresExactMatch("metadata.name"); ok && len(path.IsValidPathSegmentName(name)) == 0 {
+		if name, ok := sel.Fields.RequiresExactMatch("metadata.name"); ok && len(content.IsPathSegmentName(name)) == 0 {
 			asked.Name = name
 		}
 	}

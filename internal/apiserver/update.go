@@ -84,6 +84,7 @@ func (s *Server) put(ctx context.Context, u api.User, k *api.Kind, t api.Target,
 	}
 	if uid := object.GetUID(); uid != "" {
 		return nil, apierr.Conflict(k.KeyResource(), t.Name,
+			//nolint:staticcheck // Kubernetes' text
 			fmt.Errorf("Precondition failed: UID in precondition: %v, UID in object meta: ", uid))
 	}
 	obj := object.DeepCopyObject().(api.Object)
@@ -316,6 +317,7 @@ func preconditions(k *api.Kind, r *api.Record, old, obj api.Object, sub string) 
 		return apierr.Conflict(k.KeyResource(), r.Name, nil)
 	}
 	if uid := obj.GetUID(); uid != "" && uid != old.GetUID() {
+		//nolint:staticcheck // Kubernetes' text
 		return apierr.Conflict(k.KeyResource(), r.Name, fmt.Errorf("Precondition failed: UID in precondition: %v, UID in object meta: %v",
 			uid, old.GetUID()))
 	}

@@ -82,7 +82,7 @@ func TestUpdate(t *testing.T) {
 				name := "a"
 				before := c.must(c.create("configmaps", "demo",
 					fmt.Sprintf(`{metadata: {name: %s, annotations: {i: "%d"}}, data: {k: v}}`, name, i))).(*corev1.ConfigMap)
-				defer c.delete("configmaps", "demo", name, metav1.DeleteOptions{})
+				defer func() { _, _ = c.delete("configmaps", "demo", name, metav1.DeleteOptions{}) }()
 				target := c.at("configmaps", "demo", name, "")
 				if tt.target != nil {
 					tt.target(&target)
@@ -243,7 +243,7 @@ func TestPatch(t *testing.T) {
 		for _, tt := range tests {
 			t.Run(tt.name, func(t *testing.T) {
 				c.must(c.create("configmaps", "demo", `{metadata: {name: a}, data: {k: v}}`))
-				defer c.delete("configmaps", "demo", "a", metav1.DeleteOptions{})
+				defer func() { _, _ = c.delete("configmaps", "demo", "a", metav1.DeleteOptions{}) }()
 				name, user := "a", admin
 				if tt.to != "" {
 					name = tt.to

@@ -57,7 +57,7 @@ func TestValuesWithoutJSONAreRefused(t *testing.T) {
 		{"port of a probe, with managed fields",
 			deployment(func(d *appsv1.Deployment) { probe(d); d.ManagedFields = []metav1.ManagedFieldsEntry{{}} }), port},
 		{"managed fields that are not JSON", deployment(func(d *appsv1.Deployment) {
-			d.Spec.Template.ManagedFields = []metav1.ManagedFieldsEntry{{FieldsV1: &metav1.FieldsV1{Raw: []byte("{")}}}
+			d.Spec.Template.ManagedFields = []metav1.ManagedFieldsEntry{{FieldsV1: metav1.NewFieldsV1("{")}}
 		}), "spec.template.metadata.managedFields[0].fieldsV1: Invalid value: must be valid JSON"},
 		{"time of managed fields",
 			deployment(func(d *appsv1.Deployment) { d.ManagedFields = []metav1.ManagedFieldsEntry{{Time: &far}} }),

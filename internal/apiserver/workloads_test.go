@@ -100,8 +100,8 @@ func TestScaleOfEveryWorkload(t *testing.T) {
 // preserved in annotations.
 func TestAutoscalerInBothVersions(t *testing.T) {
 	c := local(t)
-	v1, v2 := api.Target{Group: "autoscaling", Version: "v1", Resource: "horizontalpodautoscalers", Namespace: "demo"}, api.Target{}
-	v2 = v1
+	v1 := api.Target{Group: "autoscaling", Version: "v1", Resource: "horizontalpodautoscalers", Namespace: "demo"}
+	v2 := v1
 	v2.Version = "v2"
 	old := &autoscalingv1.HorizontalPodAutoscaler{
 		ObjectMeta: metav1.ObjectMeta{Name: "h"},

@@ -178,7 +178,7 @@ func answering(servers []string) string {
 		if err != nil || !strings.Contains(u.Host, ":") {
 			continue
 		}
-		conn, err := net.DialTimeout("tcp", u.Host, answerTimeout)
+		conn, err := net.DialTimeout("tcp", u.Host, answerTimeout) //nolint:noctx // has a timeout
 		if err == nil {
 			conn.Close()
 			return s

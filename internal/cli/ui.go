@@ -63,11 +63,12 @@ func (u *uiServer) serve(ctx context.Context, _ []string) error {
 	fmt.Fprintln(u.Out, origin+site.Root)
 	fmt.Fprintln(u.ErrOut, "Serving the page at this address. Press Ctrl-C to stop.")
 	if browser := browserCommand(); u.openBrowser && browser != "" {
+		//nolint:noctx // the browser outlives the command
 		_ = exec.Command(browser, origin+site.Ticket()).Start() // otherwise the user opens the address
 	}
 	err = server.Serve(listener)
 	if ctx.Err() != nil {
-		return nil
+		return nil //nolint:nilerr // the end of ctx is no failure
 	}
 	return err
 }

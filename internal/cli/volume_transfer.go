@@ -212,7 +212,7 @@ func (v *volumes) reportUpload(ctx context.Context, r receipt, failure error) er
 		case !claims.TransferOf(pv).Receives(r.id):
 			return pv, nil
 		case failure != nil:
-			return claims.GiveUp(pv, failure.Error()), nil
+			return claims.GiveUp(pv, failure.Error()), nil //nolint:nilerr // the transfer records it
 		default:
 			return claims.Advance(pv), nil
 		}

@@ -282,9 +282,9 @@ func TestStatusOfOthersIsNotSent(t *testing.T) {
 	sent := func(s stream) string {
 		t.Helper()
 		for {
-			for _, p := range m.next(s).GetDelta().GetPut() {
+			if puts := m.next(s).GetDelta().GetPut(); len(puts) > 0 {
 				n := &corev1.Node{}
-				if err := api.FromAny(p.GetObject(), n); err != nil {
+				if err := api.FromAny(puts[0].GetObject(), n); err != nil {
 					t.Fatal(err)
 				}
 				return fmt.Sprintf("%s %s %s %s labels=%d images=%d", n.Name, n.UID, n.Spec.PodCIDR, n.Status.Addresses[0].Address,

@@ -33,7 +33,7 @@ func newUpstream(t testing.TB, answer func(req *dns.Msg, tcp bool) *dns.Msg) *fa
 		return func(w dns.ResponseWriter, req *dns.Msg) {
 			u.asked.Add(1)
 			if m := answer(req, overTCP); m != nil {
-				w.WriteMsg(m)
+				_ = w.WriteMsg(m)
 			}
 		}
 	}
@@ -42,9 +42,9 @@ func newUpstream(t testing.TB, answer func(req *dns.Msg, tcp bool) *dns.Msg) *fa
 	for _, s := range []*dns.Server{{PacketConn: udp, Handler: handler(false)}, {Listener: tcp, Handler: handler(true)}} {
 		started := make(chan struct{})
 		s.NotifyStartedFunc = func() { close(started) }
-		wg.Go(func() { s.ActivateAndServe() })
+		wg.Go(func() { _ = s.ActivateAndServe() })
 		<-started
-		t.Cleanup(func() { s.Shutdown() })
+		t.Cleanup(func() { _ = s.Shutdown() })
 	}
 	return u
 }

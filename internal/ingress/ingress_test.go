@@ -28,7 +28,7 @@ func start(t *testing.T, cfg *Config, updates <-chan routing.Update) (stop func(
 		for r.URL.Path == routing.FeedPath {
 			select {
 			case u := <-updates:
-				json.NewEncoder(w).Encode(u)
+				_ = json.NewEncoder(w).Encode(u)
 			case <-time.After(time.Second):
 				fmt.Fprintln(w)
 			case <-r.Context().Done():
@@ -84,7 +84,7 @@ func await(t *testing.T, url, want string) {
 
 func TestServesAndComesBackAlone(t *testing.T) {
 	testkit.Leaks(t)
-	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "page") }))
+	backend := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "page") }))
 	defer backend.Close()
 	cfg, updates := Config{StateDir: t.TempDir()}, make(chan routing.Update, 2)
 	stop := start(t, &cfg, updates)

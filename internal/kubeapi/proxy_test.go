@@ -51,10 +51,10 @@ func echo(page []byte) http.Handler {
 				w.Header().Set("Content-Encoding", "gzip")
 				z := gzip.NewWriter(w)
 				defer z.Close()
-				z.Write(page)
+				_, _ = z.Write(page)
 				return
 			}
-			w.Write(page)
+			_, _ = w.Write(page)
 			return
 		case r.URL.Path == "/moved":
 			w.Header().Set("Location", "/there/")

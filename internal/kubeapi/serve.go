@@ -45,7 +45,7 @@ func (s *Server) Run(ctx context.Context, ln net.Listener, t *tls.Config) error 
 	if err != nil {
 		err = errors.Join(fmt.Errorf("stop the Kubernetes API: %w", err), srv.Close())
 	}
-	<-served
+	_ = <-served
 	return errors.Join(err, s.streamsEnd(late))
 }
 

@@ -178,7 +178,7 @@ func TestStreams(t *testing.T) {
 		t.Errorf("forwarded %q, %v", b, err)
 	}
 	close(stop)
-	<-ended
+	_ = <-ended
 }
 
 // lostNode is a node whose connection breaks in the middle of a log.

@@ -15,7 +15,7 @@ import (
 func TestLife(t *testing.T) {
 	testkit.NeedsRoot(t)
 	path := filepath.Join(t.TempDir(), "run", "a")
-	t.Cleanup(func() { Delete(path) })
+	t.Cleanup(func() { _ = Delete(path) })
 	for i, want := range []bool{true, false} {
 		if made, err := Make(path); made != want || err != nil {
 			t.Fatalf("call %d of Make = %v, %v; want %v", i+1, made, err, want)
@@ -60,7 +60,7 @@ func TestLife(t *testing.T) {
 func TestHalfMade(t *testing.T) {
 	testkit.NeedsRoot(t)
 	path := filepath.Join(t.TempDir(), "a")
-	t.Cleanup(func() { Delete(path) })
+	t.Cleanup(func() { _ = Delete(path) })
 	if err := os.WriteFile(path, nil, 0o444); err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestGoexit(t *testing.T) {
 	if _, err := Make(path); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { Delete(path) })
+	t.Cleanup(func() { _ = Delete(path) })
 	if err := Do(path, func() error { runtime.Goexit(); return nil }); err == nil {
 		t.Error("no error")
 	}

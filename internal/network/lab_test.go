@@ -85,7 +85,7 @@ func (l *lab) attach(n *Network, id string) Pod {
 	if err != nil {
 		l.t.Fatal(err)
 	}
-	l.t.Cleanup(func() { netns.Delete(p.NetNS) })
+	l.t.Cleanup(func() { _ = netns.Delete(p.NetNS) })
 	return p
 }
 

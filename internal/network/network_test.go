@@ -240,7 +240,7 @@ func TestTakesOver(t *testing.T) {
 	if _, err := netns.Make(filepath.Join(dir, "half")); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { netns.Delete(filepath.Join(dir, "half")) })
+	t.Cleanup(func() { _ = netns.Delete(filepath.Join(dir, "half")) })
 	if _, err := n.links.AddVeth(link.Veth{Name: linkName("half"), Peer: "eth0", PeerNetNS: filepath.Join(dir, "half")}); err != nil {
 		t.Fatal(err)
 	}
@@ -324,8 +324,8 @@ func TestFirstPacket(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		client.WriteTo([]byte("?"), &net.UDPAddr{IP: p.Addresses[0].AsSlice(), Port: 80})
-		server.SetReadDeadline(time.Now().Add(time.Minute)) // a lost packet is not sent again
+		_, _ = client.WriteTo([]byte("?"), &net.UDPAddr{IP: p.Addresses[0].AsSlice(), Port: 80})
+		_ = server.SetReadDeadline(time.Now().Add(time.Minute)) // a lost packet is not sent again
 		if _, _, err := server.ReadFrom(make([]byte, 9)); err != nil {
 			t.Errorf("pod %d: %v", i, err)
 		}

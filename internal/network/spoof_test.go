@@ -81,7 +81,7 @@ func (l *lab) sendRaw(pod Pod, etherType uint16, packet []byte) {
 // wantHonest checks that the first packet to arrive is the valid one.
 func wantHonest(t *testing.T, c net.PacketConn) {
 	t.Helper()
-	c.SetReadDeadline(time.Now().Add(time.Minute))
+	_ = c.SetReadDeadline(time.Now().Add(time.Minute))
 	buf := make([]byte, 99)
 	if n, from, err := c.ReadFrom(buf); err != nil || string(buf[:n]) != "honest" {
 		t.Errorf("first packet %q from %v, %v; want the honest one", buf[:n], from, err)

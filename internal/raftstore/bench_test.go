@@ -109,7 +109,7 @@ func BenchmarkSoak(b *testing.B) {
 				select {
 				case <-stop:
 					return
-				default:
+				default: //nolint:staticcheck // keeps a processor busy
 				}
 			}
 		})

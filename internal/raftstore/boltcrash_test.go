@@ -75,7 +75,7 @@ type boltPower struct {
 func (p *boltPower) run(acks int, pause time.Duration) {
 	p.t.Helper()
 	child := startLife(p.t, p.disk, p.life)
-	defer child.end()
+	defer func() { _ = child.end() }()
 	ready, count := false, 0
 	record := func(e lifeEvent) {
 		switch e.what {

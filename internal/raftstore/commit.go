@@ -168,7 +168,6 @@ func (s *Store) propose() {
 			return
 		}
 		first := held
-		held = nil
 		if first == nil {
 			select {
 			case first = <-s.queue:

@@ -114,7 +114,7 @@ func (c Controller) feed(ctx context.Context, src Source, q *queue, log *slog.Lo
 		}
 		err := c.follow(ctx, src, q)
 		if ctx.Err() != nil {
-			return nil
+			return nil //nolint:nilerr // the end of ctx is no failure
 		}
 		if !errors.Is(err, apierr.ErrExpired) {
 			log.Warn("controller watch failed; restarting", "controller", c.Name, "err", err)

@@ -66,7 +66,7 @@ func (s *Scheduler) Run(ctx context.Context) error {
 		err := s.term(ctx)
 		switch {
 		case ctx.Err() != nil:
-			return nil
+			return nil //nolint:nilerr // the end of ctx is no failure
 		case errors.Is(err, apierr.ErrExpired):
 			pause = 0
 		default:

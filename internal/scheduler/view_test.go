@@ -224,8 +224,10 @@ func TestQueue(t *testing.T) {
 		t.Errorf("took %v", w)
 	}
 	q.due(start.Add(flushAfter))
-	if q.take(start) == nil || q.take(start) == nil {
-		t.Error("unschedulable pods were not retried after the flush interval")
+	for range 2 {
+		if q.take(start) == nil {
+			t.Error("an unschedulable pod was not retried after the flush interval")
+		}
 	}
 	q.drop("a")
 	q.drop("nobody")

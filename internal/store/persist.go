@@ -69,7 +69,7 @@ func (i *Image) Persist(w io.Writer) error {
 			break
 		}
 	}
-	out.Write(binary.LittleEndian.AppendUint32(nil, out.sum)) // Flush reports any error
+	_, _ = out.Write(binary.LittleEndian.AppendUint32(nil, out.sum)) // Flush reports any error
 	if err := out.Flush(); err != nil {
 		return fmt.Errorf("write snapshot: %w", err)
 	}

@@ -30,7 +30,7 @@ func (s *Snapshot) Get(key api.Key) (*api.Record, bool) {
 // namespace is empty, in all. If after is not zero, the scan starts after its namespace and name.
 func (s *Snapshot) Scan(resource, namespace string, after api.Key) iter.Seq[*api.Record] {
 	return func(yield func(*api.Record) bool) {
-		at := atLeast(resource, namespace, "")
+		at := atLeast(resource, namespace)
 		if after != (api.Key{}) {
 			after.Resource = resource
 			if begin := (api.Key{Resource: resource, Namespace: namespace}); compareKeys(&after, &begin) >= 0 {
@@ -46,11 +46,11 @@ func (s *Snapshot) Scan(resource, namespace string, after api.Key) iter.Seq[*api
 // Count returns the number of records that Scan would return.
 func (s *Snapshot) Count(resource, namespace string) int {
 	// Appending a zero byte gives the smallest string after a name or namespace.
-	end := atLeast(resource+"\x00", "", "")
+	end := atLeast(resource+"\x00", "")
 	if namespace != "" {
-		end = atLeast(resource, namespace+"\x00", "")
+		end = atLeast(resource, namespace+"\x00")
 	}
-	return s.state.records.rank(end) - s.state.records.rank(atLeast(resource, namespace, ""))
+	return s.state.records.rank(end) - s.state.records.rank(atLeast(resource, namespace))
 }
 
 // Resources returns the resources that have records, in order.
@@ -58,7 +58,7 @@ func (s *Snapshot) Resources() iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for last := ""; ; {
 			var next string
-			s.state.records.from(atLeast(last, "", ""), func(r *api.Record) bool {
+			s.state.records.from(atLeast(last, ""), func(r *api.Record) bool {
 				next = r.Resource
 				return false
 			})
@@ -111,7 +111,7 @@ func (s *Snapshot) ascend(index *tree[entry], value, resource string, yield func
 		})
 }
 
-func atLeast(resource, namespace, name string) func(*api.Record) bool {
-	key := api.Key{Resource: resource, Namespace: namespace, Name: name}
+func atLeast(resource, namespace string) func(*api.Record) bool {
+	key := api.Key{Resource: resource, Namespace: namespace}
 	return func(r *api.Record) bool { return compareKeys(&r.Key, &key) >= 0 }
 }

@@ -175,7 +175,7 @@ func cgroupProcesses(all []hierarchy, rel string) []int {
 	for _, h := range all {
 		_ = filepath.WalkDir(filepath.Join(h.Mount, rel), func(path string, d fs.DirEntry, err error) error {
 			if err != nil || d.Name() != "cgroup.procs" {
-				return nil
+				return nil //nolint:nilerr // a cgroup may be removed meanwhile
 			}
 			b, _ := os.ReadFile(path)
 			for f := range strings.FieldsSeq(string(b)) {

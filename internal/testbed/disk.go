@@ -60,6 +60,7 @@ func mountDisk(dir string) (string, error) {
 	if _, err := os.Stat(image); errors.Is(err, fs.ErrNotExist) {
 		return dir, nil
 	}
+	//nolint:noctx // a mount must not be cut short
 	return target, tool(exec.Command("mount", "--no-mtab", "-t", "ext4", "-o", "loop,noinit_itable,X-mount.mkdir", image, target))
 }
 

@@ -56,8 +56,8 @@ func (k *locker) lock(ctx context.Context, path string, how int) (func(), error)
 		err = unix.Flock(int(f.Fd()), how|unix.LOCK_NB)
 		if err == nil && sameFile(f, path) {
 			if how == unix.LOCK_EX {
-				f.Truncate(0)
-				f.WriteAt(fmt.Appendf(nil, "pid %d (%s)", os.Getpid(), strings.Join(os.Args, " ")), 0)
+				_ = f.Truncate(0)
+				_, _ = f.WriteAt(fmt.Appendf(nil, "pid %d (%s)", os.Getpid(), strings.Join(os.Args, " ")), 0)
 			}
 			return func() { f.Close() }, nil
 		}

@@ -140,7 +140,7 @@ func (e *emulator) boot(ctx context.Context, s *state, h hostState) error {
 }
 
 func awaitReady(ctx context.Context, ready *os.File) error {
-	stop := context.AfterFunc(ctx, func() { ready.SetReadDeadline(time.Now()) })
+	stop := context.AfterFunc(ctx, func() { _ = ready.SetReadDeadline(time.Now()) })
 	defer stop()
 	said, err := io.ReadAll(io.LimitReader(ready, 64<<10))
 	switch {

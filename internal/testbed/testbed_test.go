@@ -417,7 +417,7 @@ func greet(t *testing.T, bed *Testbed, host string, within time.Duration) (strin
 		return "", err
 	}
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(within))
+	_ = c.SetDeadline(time.Now().Add(within))
 	b, err := io.ReadAll(c)
 	return string(b), err
 }
@@ -491,8 +491,8 @@ func TestDownAfterCrash(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(after) // varies the moment of the kill
-		cmd.Process.Kill()
-		cmd.Wait()
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
 	}
 	for _, after := range []int{3, 8, 12, 16, 20, 25, 30, 40, 60, 90, 150} {
 		dir := t.TempDir()

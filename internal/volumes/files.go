@@ -326,7 +326,7 @@ func copyFile(from, to string) error {
 // create it, because these volumes are mounted read-only. The mount point survives updates of the files.
 func (s *Store) Mountpoint(volume, path, source string) error {
 	if !filepath.IsLocal(path) || strings.HasPrefix(path, "..") {
-		return fmt.Errorf("nothing can be mounted at %q in this volume: the name begins with ..", path)
+		return fmt.Errorf(`nothing can be mounted at %q in this volume: the name begins with ".."`, path)
 	}
 	dir := source == ""
 	if !dir {

@@ -29,7 +29,7 @@ func (s *Store) SubPath(_ context.Context, podID, mount, volume, sub string, fil
 		return "", fmt.Errorf("mount of a subPath: %w", err)
 	}
 	if filepath.IsAbs(sub) || !filepath.IsLocal(sub) {
-		return "", fmt.Errorf("%s must be relative and must not contain ..", messages.SubPath(sub))
+		return "", fmt.Errorf(`%s must be relative and must not contain ".."`, messages.SubPath(sub))
 	}
 	target := beneath.Join(s.pod(podID), subPaths, mount)
 	err := clearAt(target)

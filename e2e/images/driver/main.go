@@ -50,7 +50,7 @@ func run(ctx context.Context, args []string) error {
 	case len(args) == 3 && args[0] == "volumes":
 		return serveVolumes(ctx, args[1], args[2])
 	}
-	return errors.New(usage)
+	return errors.New(usage) //nolint:staticcheck // the usage is a text of its own
 }
 
 func serveVolumes(ctx context.Context, node, dir string) error {

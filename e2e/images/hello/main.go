@@ -74,7 +74,7 @@ func run(ctx context.Context, args []string) int {
 	case "end":
 		err = end(arg(1, ""))
 	case "dial":
-		err = dial(ctx, arg(1, ""))
+		dial(ctx, arg(1, ""))
 	case "answer":
 		err = answer(arg(1, "8080"))
 	case "knock":
@@ -111,9 +111,9 @@ func serve(ctx context.Context, port string, out io.Writer) error {
 		return err
 	}
 	mux := http.NewServeMux()
-	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "ok\n") })
-	mux.HandleFunc("/hostname", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, host+"\n") })
-	mux.HandleFunc("/client", func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.RemoteAddr+"\n") })
+	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "ok\n") })
+	mux.HandleFunc("/hostname", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, host+"\n") })
+	mux.HandleFunc("/client", func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, r.RemoteAddr+"\n") })
 	mux.HandleFunc("/", func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintf(w, "hello from %s\n", host)
 		if page := os.Getenv("PAGE"); page != "" {
@@ -303,7 +303,7 @@ func end(command string) error {
 }
 
 // dial reports whether a connection is accepted, is refused, or times out.
-func dial(ctx context.Context, address string) error {
+func dial(ctx context.Context, address string) {
 	begun := time.Now()
 	conn, err := (&net.Dialer{Timeout: 10 * time.Second}).DialContext(ctx, "tcp", address)
 	took := time.Since(begun)
@@ -316,7 +316,6 @@ func dial(ctx context.Context, address string) error {
 	default:
 		fmt.Printf("%v after %d ms\n", err, took.Milliseconds())
 	}
-	return nil
 }
 
 // lookup prints the answers, sorted, one per line. The type HOST resolves names as

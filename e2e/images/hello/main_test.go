@@ -14,7 +14,7 @@ import (
 )
 
 // output runs a command and returns its exit code and output.
-func output(t *testing.T, ctx context.Context, args ...string) (int, string) {
+func output(ctx context.Context, t *testing.T, args ...string) (int, string) {
 	t.Helper()
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -46,7 +46,7 @@ func TestServeAndFetch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	code, out := output(t, t.Context(), "fetch", "http://127.0.0.1:"+port+"/x")
+	code, out := output(t.Context(), t, "fetch", "http://127.0.0.1:"+port+"/x")
 	host, _ := os.Hostname()
 	if code != 0 || !strings.HasSuffix(out, "hello from "+host+"\nthe page\n") {
 		t.Errorf("%d: %q", code, out)
@@ -60,7 +60,7 @@ func TestServeAndFetch(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Error("the server did not stop")
 	}
-	if code, _ := output(t, t.Context(), "fetch", "http://"+testkit.Refusing(t), "200ms"); code != 1 {
+	if code, _ := output(t.Context(), t, "fetch", "http://"+testkit.Refusing(t), "200ms"); code != 1 {
 		t.Errorf("fetch from a closed port: exit code %d, want 1", code)
 	}
 }
@@ -78,7 +78,7 @@ func TestSmallCommands(t *testing.T) {
 		{t.Context(), "sleep 1ms", 0, ""}, {ended, "sleep", 0, ""}, {t.Context(), "lookup localhost", 0, "127.0.0.1\n"},
 		{t.Context(), "lookup x NONE", 1, ""},
 	} {
-		code, out := output(t, c.ctx, strings.Fields(c.args)...)
+		code, out := output(c.ctx, t, strings.Fields(c.args)...)
 		if code != c.code || !strings.HasPrefix(strings.TrimPrefix(out, "::1\n"), c.out) && !strings.HasPrefix(out, c.out) {
 			t.Errorf("%s: exit code %d, output %q; want %d, %q", c.args, code, out, c.code, c.out)
 		}

@@ -17,7 +17,7 @@ func answer(port string) error {
 	go func() {
 		for b := []byte{0}; ; {
 			if _, client, err := udp.ReadFrom(b); err == nil {
-				udp.WriteTo(line(client), client)
+				_, _ = udp.WriteTo(line(client), client)
 			}
 		}
 	}()
@@ -32,10 +32,11 @@ func answer(port string) error {
 		}
 		go func() {
 			defer c.Close()
-			for b := []byte{0}; ; c.Write(line(c.RemoteAddr())) {
-				if _, err := c.Read(b); err != nil {
+			for {
+				if _, err := c.Read([]byte{0}); err != nil {
 					return
 				}
+				_, _ = c.Write(line(c.RemoteAddr())) // the next read fails too
 			}
 		}()
 	}

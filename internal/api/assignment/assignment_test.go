@@ -47,7 +47,7 @@ func meta(name string) metav1.ObjectMeta {
 		Namespace: "demo", Name: name, UID: "u-1", Labels: map[string]string{"a": "b"},
 		Annotations: map[string]string{"last-applied": "{}"},
 		ManagedFields: []metav1.ManagedFieldsEntry{{Manager: "kubectl",
-			FieldsV1: &metav1.FieldsV1{Raw: []byte(`{"f:metadata":{"f:labels":{"f:application":{},"f:component":{}}}}`)}}},
+			FieldsV1: metav1.NewFieldsV1(`{"f:metadata":{"f:labels":{"f:application":{},"f:component":{}}}}`)}},
 	}
 }
 

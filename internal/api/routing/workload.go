@@ -34,11 +34,11 @@ const (
 )
 
 const (
-	// FeedPath is the path of the API server at which ingressd gets one Update per line. The first is full. An empty line
-	// follows every FeedKeepAlive seconds without an Update.
-	FeedPath      = "/wherry/v1/routing"
+	// FeedPath is the path of the API server at which ingressd gets one Update per line. The first is full.
+	FeedPath = "/wherry/v1/routing"
+	// FeedKeepAlive is the number of seconds without an Update after which the feed has an empty line.
 	FeedKeepAlive = 10
-	// AppliedPath, with the query revision=N, answers 200 as soon as new requests are routed by an Update with at least
-	// that revision.
+	// AppliedPath takes the query revision=N. It answers 200 as soon as new requests are routed by an Update with at
+	// least that revision.
 	AppliedPath = "/applied"
 )

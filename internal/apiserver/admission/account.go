@@ -103,7 +103,7 @@ func mountsAt(c *corev1.Container, path string) bool {
 // accessOf returns the volume, with all defaults set.
 func accessOf(name string) corev1.Volume {
 	seconds := int64(accessSeconds)
-	mode := int32(corev1.ProjectedVolumeSourceDefaultMode)
+	mode := corev1.ProjectedVolumeSourceDefaultMode
 	return corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{Projected: &corev1.ProjectedVolumeSource{
 		DefaultMode: &mode,
 		Sources: []corev1.VolumeProjection{

@@ -25,6 +25,7 @@ func authorizeTransfer(r *Request) error {
 	}
 	for _, needed := range wanted.rights {
 		if err := r.Authorize(needed.target, needed.verb); err != nil {
+			//nolint:errorlint // the error gets another status
 			why := fmt.Errorf("the annotation %s asks for more than the user may do: %v", claims.TransferAnnotation, err)
 			return apierr.Forbidden(r.Kind.KeyResource(), v.Name, why)
 		}

@@ -119,7 +119,7 @@ func (a *APIs) Run(ctx context.Context) error {
 			a.cfg.Log.Warn("check aggregated API servers failed", "err", err)
 		}
 		if err := a.rest(ctx, checked, wait); err != nil {
-			return nil
+			return nil //nolint:nilerr // the end of ctx is no failure
 		}
 	}
 }

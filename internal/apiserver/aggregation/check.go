@@ -14,7 +14,7 @@ import (
 
 	apidiscoveryv2 "k8s.io/api/apidiscovery/v2"
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/validation/path"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	apiregv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
@@ -116,7 +116,7 @@ func versionOf(gv schema.GroupVersion, list *metav1.APIResourceList) apidiscover
 
 // pathSegment reports whether a name from an API server is safe as one segment of a URL's path.
 func pathSegment(name string) bool {
-	return name != "" && len(path.IsValidPathSegmentName(name)) == 0 && !strings.ContainsFunc(name, unicode.IsControl)
+	return name != "" && len(content.IsPathSegmentName(name)) == 0 && !strings.ContainsFunc(name, unicode.IsControl)
 }
 
 // publish stores the results of a check. While a server's check is pending, its last known resources remain. If

@@ -71,13 +71,13 @@ func (d *Definitions) Run(ctx context.Context, log *slog.Logger) error {
 	for {
 		err := d.follow(ctx)
 		if ctx.Err() != nil {
-			return nil
+			return nil //nolint:nilerr // the end of ctx is no failure
 		}
 		if !errors.Is(err, apierr.ErrExpired) {
 			log.Warn("read custom resource definitions failed; retrying", "err", err)
 		}
 		if retry.Wait(ctx) != nil {
-			return nil
+			return nil //nolint:nilerr // the end of ctx is no failure
 		}
 	}
 }

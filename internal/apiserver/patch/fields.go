@@ -1,7 +1,6 @@
 package patch
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"maps"
@@ -334,7 +333,7 @@ func (f *Fields) Restore(k *api.Kind, live, obj api.Object) error {
 			if err != nil {
 				return fmt.Errorf("encode the fields of %s: %w", owners[i].Manager, err)
 			}
-			owners[i].FieldsV1 = &metav1.FieldsV1{Raw: raw}
+			owners[i].FieldsV1 = metav1.NewFieldsV1(string(raw))
 		}
 	}
 	obj.SetManagedFields(owners)
@@ -359,7 +358,7 @@ func fieldSet(e metav1.ManagedFieldsEntry) (*fieldpath.Set, error) {
 	if e.FieldsV1 == nil {
 		return set, nil
 	}
-	if err := set.FromJSON(bytes.NewReader(e.FieldsV1.Raw)); err != nil {
+	if err := set.FromJSON(e.FieldsV1.GetRawReader()); err != nil {
 		return nil, fmt.Errorf("decode the fields of %s: %w", e.Manager, err)
 	}
 	return set, nil

@@ -98,7 +98,7 @@ func TestApplyCreatesAndOwns(t *testing.T) {
 	if got, want := managers(next), []string{"me Apply ", "ctl Update status"}; !reflect.DeepEqual(got, want) {
 		t.Errorf("managers %q, want %q", got, want)
 	}
-	if got := string(next.ManagedFields[1].FieldsV1.Raw); got != `{"f:status":{"f:replicas":{}}}` {
+	if got := next.ManagedFields[1].FieldsV1.GetRawString(); got != `{"f:status":{"f:replicas":{}}}` {
 		t.Errorf("status fields %s", got)
 	}
 

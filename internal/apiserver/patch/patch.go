@@ -76,7 +76,7 @@ func patchInto(obj, current runtime.Object, pt types.PatchType, patch []byte, va
 	if err != nil {
 		return nil, fmt.Errorf("encode the object to patch: %w", err)
 	}
-	after, found, err := patchJSON(before, pt, patch, validation)
+	after, found, err := patchJSON(before, pt, patch)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func patchInto(obj, current runtime.Object, pt types.PatchType, patch []byte, va
 
 // patchJSON patches a JSON document. It also returns strict-decoding errors in
 // the patch.
-func patchJSON(doc []byte, pt types.PatchType, patch []byte, validation string) (after []byte, found []error, err error) {
+func patchJSON(doc []byte, pt types.PatchType, patch []byte) (after []byte, found []error, err error) {
 	if pt == types.JSONPatchType {
 		after, err = operations(doc, patch)
 		return after, nil, err

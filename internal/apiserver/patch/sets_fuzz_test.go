@@ -23,7 +23,7 @@ func FuzzFieldSets(f *testing.F) {
 		next.Spec.Paused = true
 		next.ManagedFields = []metav1.ManagedFieldsEntry{{
 			Manager: manager, APIVersion: version, Operation: metav1.ManagedFieldsOperationType(operation), Subresource: sub,
-			FieldsType: "FieldsV1", FieldsV1: &metav1.FieldsV1{Raw: set},
+			FieldsType: "FieldsV1", FieldsV1: metav1.NewFieldsV1(string(set)),
 		}}
 		if err := fields.Update(k, live, next, "other", ""); err != nil {
 			return

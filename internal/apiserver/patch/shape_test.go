@@ -92,7 +92,7 @@ func TestShapeOfAZeroTime(t *testing.T) {
 		if err := f.Update(k, nil, e, "m", ""); err != nil {
 			t.Fatal(err)
 		}
-		if owned := string(e.ManagedFields[0].FieldsV1.Raw); strings.Contains(owned, "firstTimestamp") == at.IsZero() {
+		if owned := e.ManagedFields[0].FieldsV1.GetRawString(); strings.Contains(owned, "firstTimestamp") == at.IsZero() {
 			t.Errorf("with the time %v, the creator owns %s", at, owned)
 		}
 	}
@@ -117,11 +117,11 @@ func TestKnownShape(t *testing.T) {
 			return pod.ManagedFields[0]
 		}
 		first := create("a")
-		want := string(first.FieldsV1.Raw)
-		clear(first.FieldsV1.Raw)
-		clear(create("a").FieldsV1.Raw)
+		want := first.FieldsV1.GetRawString()
+		clear(first.FieldsV1.GetRawBytes())
+		clear(create("a").FieldsV1.GetRawBytes())
 		time.Sleep(time.Hour)
-		if e := create("a"); !e.Time.Time.Equal(time.Now()) || string(e.FieldsV1.Raw) != want {
+		if e := create("a"); !e.Time.Time.Equal(time.Now()) || e.FieldsV1.GetRawString() != want {
 			t.Errorf("got %v at %v, want %s now", e.FieldsV1, e.Time, want)
 		}
 		if allocs := testing.AllocsPerRun(200, func() { create("a") }); allocs > 40 { // the library needs over 200

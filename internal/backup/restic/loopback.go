@@ -14,7 +14,7 @@ import (
 // serveOnLoopback offers a handler to restic alone, until stop is called. It calls failed for a server error,
 // since restic would retry for minutes and then not show the reason.
 func serveOnLoopback(h http.Handler, failed func(error)) (address string, stop func(), err error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := net.Listen("tcp", "127.0.0.1:0") //nolint:noctx // an IP address needs no lookup
 	if err != nil {
 		return "", nil, err
 	}

@@ -108,8 +108,7 @@ func TestKeep(t *testing.T) {
 		return gauge("/memory/classes/total:bytes") - gauge("/memory/classes/heap/released:bytes")
 	}
 	before := used()
-	runtime.KeepAlive(held)
-	held = nil
+	runtime.KeepAlive(held)        // the last use
 	garbage := make([]byte, 2<<20) // the program has worked since
 	runtime.KeepAlive(garbage)
 	eventually("memory given back", func() bool { return used()+80<<20 < before })

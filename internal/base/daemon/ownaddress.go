@@ -82,7 +82,7 @@ func AddressOf(all []Address, name string) (netip.Addr, error) {
 
 // DefaultSource returns the source address of the IPv4 default route, or the zero Addr.
 func DefaultSource() netip.Addr {
-	conn, err := net.Dial("udp4", "192.0.2.1:9") // sends no packet; it only looks up the route
+	conn, err := net.Dial("udp4", "192.0.2.1:9") //nolint:noctx // sends no packet; it only looks up the route
 	if err != nil {
 		return netip.Addr{}
 	}

@@ -84,7 +84,7 @@ func TestServersErrorIsUnchanged(t *testing.T) {
 		r.record(Dial, "c2:7443", errInjected)
 		return status.Error(codes.Unavailable, "no leader")
 	}))
-	go server.Serve(listener)
+	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
 	client := connect(t, []grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),

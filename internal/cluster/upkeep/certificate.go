@@ -39,7 +39,7 @@ func (c *Certificate) Run(ctx context.Context) error {
 			break
 		}
 		if retry.Wait(ctx) != nil {
-			return nil
+			return nil //nolint:nilerr // the end of ctx is no failure
 		}
 		failed(err)
 	}

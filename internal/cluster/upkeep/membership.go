@@ -108,7 +108,7 @@ func (m *Membership) Enter(ctx context.Context, ready func()) error {
 			m.cfg.Log.Warn("sd_notify failed", "err", err)
 		}
 		if retry.Wait(ctx) != nil {
-			return nil
+			return nil //nolint:nilerr // the end of ctx is no failure
 		}
 		m.cfg.Log.Warn("request admission to the cluster failed; retrying", "err", err)
 	}

@@ -112,7 +112,7 @@ func (c *controller) usage(
 	ctx context.Context, h *autoscalingv2.HorizontalPodAutoscaler, t *target,
 ) (map[string]*metricsv1beta1.PodMetrics, error) {
 	if t.selectorErr != nil || t.spec.Replicas == 0 {
-		return map[string]*metricsv1beta1.PodMetrics{}, nil
+		return map[string]*metricsv1beta1.PodMetrics{}, nil //nolint:nilerr // a condition reports it
 	}
 	var list metricsv1beta1.PodMetricsList
 	gv := metricsv1beta1.SchemeGroupVersion

@@ -38,6 +38,6 @@ func (c *controller) finalize(ctx context.Context, svc *corev1.Service, enabled 
 // addedHere reports whether this controller added the finalizer.
 func addedHere(svc *corev1.Service) bool {
 	return slices.ContainsFunc(svc.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
-		return m.Manager == "kube-controller-manager" && m.FieldsV1 != nil && bytes.Contains(m.FieldsV1.Raw, []byte(finalizer))
+		return m.Manager == "kube-controller-manager" && m.FieldsV1 != nil && bytes.Contains(m.FieldsV1.GetRawBytes(), []byte(finalizer))
 	})
 }

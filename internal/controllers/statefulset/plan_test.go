@@ -90,7 +90,7 @@ func members(set *appsv1.StatefulSet, text string) []*corev1.Pod {
 	for _, word := range strings.Fields(text) {
 		at := strings.IndexAny(word, "abc")
 		n := 0
-		fmt.Sscan(word[:at], &n)
+		_, _ = fmt.Sscan(word[:at], &n)
 		p := newPod(set, revision{word[at : at+1], template(word[at : at+1])}, n)
 		p.UID = types.UID(fmt.Sprint("pod ", n))
 		p.Spec.NodeName = "n1"

@@ -222,7 +222,7 @@ func (w *world) pass() {
 
 func (w *world) checkCreate(p *corev1.Pod) {
 	v, n := w.view(), -1
-	fmt.Sscanf(p.Name, "web-%d", &n)
+	_, _ = fmt.Sscanf(p.Name, "web-%d", &n)
 	if n < v.from || n >= v.to {
 		w.fail("%s is created, which nobody wants", p.Name)
 	}
@@ -250,7 +250,7 @@ func (w *world) checkCreate(p *corev1.Pod) {
 
 func (w *world) checkDelete(name string) {
 	v, n := w.view(), -1
-	fmt.Sscanf(name, "web-%d", &n)
+	_, _ = fmt.Sscanf(name, "web-%d", &n)
 	p := v.pods[n]
 	switch {
 	case p == nil, podstate.Done(p):

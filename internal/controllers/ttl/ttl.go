@@ -22,7 +22,8 @@ const (
 	// Life is how long an Event is kept after its last occurrence.
 	Life = time.Hour
 	// WarningLife is the same for a Warning, as long as all Warnings together have at most WarningBytes.
-	WarningLife  = 7 * 24 * time.Hour
+	WarningLife = 7 * 24 * time.Hour
+	// WarningBytes limits the size of the Warnings that outlast Life.
 	WarningBytes = 2 << 20
 	// every is the interval of the clean-up.
 	every = time.Minute

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -67,7 +68,7 @@ func (m *member) put(obj api.Object, format string, args ...any) uint64 {
 		m.t.Fatal(err)
 	}
 	// With their managed fields, the objects of 1,000 hosts do not fit into the codec's cache.
-	obj.SetManagedFields([]metav1.ManagedFieldsEntry{{Manager: obj.GetName(), FieldsV1: &metav1.FieldsV1{Raw: make([]byte, 1<<10)}}})
+	obj.SetManagedFields([]metav1.ManagedFieldsEntry{{Manager: obj.GetName(), FieldsV1: metav1.NewFieldsV1(strings.Repeat(" ", 1<<10))}})
 	k, _ := m.Mem().Snapshot().Codec().Kinds().Of(obj)
 	r, err := k.Record(obj)
 	if err != nil {

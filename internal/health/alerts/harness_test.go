@@ -89,7 +89,7 @@ func (w *world) elect() {
 	w.stop()
 	ctx, cancel := context.WithCancel(w.Context())
 	var running sync.WaitGroup
-	running.Go(func() { w.Sender.Run(ctx) })
+	running.Go(func() { _ = w.Sender.Run(ctx) })
 	w.stop = func() {
 		cancel()
 		running.Wait()
@@ -128,7 +128,7 @@ func (w *world) dial(_ context.Context, _, address string) (net.Conn, error) {
 			text = receiveMail(textproto.NewConn(server), "220 ready")
 		} else if r, err := http.ReadRequest(bufio.NewReader(server)); err == nil {
 			text, _ = httputil.DumpRequest(r, true)
-			io.WriteString(server, "HTTP/1.1 204 No Content\r\n\r\n")
+			_, _ = io.WriteString(server, "HTTP/1.1 204 No Content\r\n\r\n")
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -145,7 +145,7 @@ func receiveMail(c *textproto.Conn, banner string) []byte {
 		line, _ := c.ReadLine()
 		text = append(text, line+"\n"...)
 		if line == "DATA" {
-			c.PrintfLine("354 go on")
+			_ = c.PrintfLine("354 go on")
 			body, _ := c.ReadDotBytes()
 			text = append(text, body...)
 		}

@@ -3,6 +3,7 @@ package certs
 import (
 	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -104,7 +105,7 @@ func TestIngressCA(t *testing.T) {
 			{IPAddresses: []net.IP{net.IPv6loopback}}} {
 			forged.NotAfter = time.Now().Add(day)
 			_, err := must(sign(forged, first.ca.root)).Leaf.Verify(x509.VerifyOptions{Roots: roots})
-			if invalid, ok := err.(x509.CertificateInvalidError); !ok || invalid.Reason != x509.CANotAuthorizedForThisName {
+			if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); !ok || invalid.Reason != x509.CANotAuthorizedForThisName {
 				t.Errorf("certificate for %v %v: %v", forged.DNSNames, forged.IPAddresses, err)
 			}
 		}

@@ -165,7 +165,7 @@ func (s storage) Load(ctx context.Context, key string) ([]byte, error) {
 	secret, err := s.orderer.read(ctx, accountSecret)
 	if err != nil {
 		// Not wrapped: a missing file of the service account is an fs.ErrNotExist too.
-		return nil, fmt.Errorf("read the ACME account: %v", err)
+		return nil, fmt.Errorf("read the ACME account: %v", err) //nolint:errorlint // see above
 	}
 	if value, ok := secret.Data[accountKey(key)]; ok {
 		return value, nil

@@ -61,9 +61,9 @@ func newInternet(t *testing.T) *internet {
 		started := make(chan struct{})
 		s.NotifyStartedFunc, s.TsigSecret = func() { close(started) }, map[string]string{"acme.": tsigKey}
 		s.MsgAcceptFunc = func(dns.Header) dns.MsgAcceptAction { return dns.MsgAccept }
-		go s.ActivateAndServe()
+		go func() { _ = s.ActivateAndServe() }()
 		<-started
-		t.Cleanup(func() { s.Shutdown() })
+		t.Cleanup(func() { _ = s.Shutdown() })
 	}
 	return n
 }
@@ -71,7 +71,7 @@ func newInternet(t *testing.T) *internet {
 func (n *internet) listen() (all []*dns.Server, err error) {
 	var open []io.Closer
 	for i := 0; i < servers && err == nil; i++ {
-		handler := dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) { w.WriteMsg(n.answer(i, w, query)) })
+		handler := dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) { _ = w.WriteMsg(n.answer(i, w, query)) })
 		udp, tcp := &dns.Server{Handler: handler}, &dns.Server{Handler: handler, ReadTimeout: time.Minute}
 		if udp.PacketConn, err = net.ListenPacket("udp", n.address(i)); err == nil {
 			open = append(open, udp.PacketConn)

@@ -89,7 +89,7 @@ func (w *world) restart() {
 	})
 	ctx, cancel := context.WithCancel(w.t.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() { w.Run(ctx) })
+	wg.Go(func() { _ = w.Run(ctx) })
 	w.stop = func() { cancel(); wg.Wait() }
 	synctest.Wait()
 }

@@ -54,7 +54,7 @@ func TestSilenceEndsAStream(t *testing.T) {
 			go func() {
 				for range lines {
 					time.Sleep(pause)
-					w.Write([]byte("\n"))
+					_, _ = w.Write([]byte("\n"))
 				}
 			}()
 			return http.StatusOK, r

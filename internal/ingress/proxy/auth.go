@@ -55,7 +55,7 @@ func (x *exchange) checkPassword() bool {
 }
 
 func (x *exchange) askAuthServer() bool {
-	res, err := x.authResponse()
+	res, err := x.authResponse() //nolint:bodyclose // authResponse closes the body
 	if err != nil {
 		return x.refuse(http.StatusInternalServerError, fmt.Errorf("external authentication: %w", err))
 	}

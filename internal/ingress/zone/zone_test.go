@@ -142,7 +142,7 @@ func TestListensOnlyWithZone(t *testing.T) {
 	s := New(address, slog.New(slog.NewTextHandler(t.Output(), nil)))
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() { s.Run(ctx) })
+	wg.Go(func() { _ = s.Run(ctx) })
 	defer wg.Wait()
 	defer cancel()
 	for range 2 {

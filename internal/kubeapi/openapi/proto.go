@@ -141,11 +141,11 @@ func (w *wire) limits(multipleOf protowire.Number, n node) {
 	w.count(multipleOf+12, n["minProperties"])
 }
 
-// wrapped returns an encoder that wraps the message of encode in field num.
-func wrapped(num protowire.Number, encode func(node) []byte) func(node) []byte {
+// wrapped returns an encoder that wraps the message of encode in field 1.
+func wrapped(encode func(node) []byte) func(node) []byte {
 	return func(n node) []byte {
 		var w wire
-		w.message(num, encode(n))
+		w.message(1, encode(n))
 		return w
 	}
 }

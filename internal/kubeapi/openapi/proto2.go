@@ -26,7 +26,7 @@ func pathItem2(n node) []byte {
 	w.sub(4, n["post"], operation2)
 	w.sub(5, n["delete"], operation2)
 	w.sub(8, n["patch"], operation2)
-	w.each(9, n["parameters"], wrapped(1, parameter2))
+	w.each(9, n["parameters"], wrapped(parameter2))
 	w.extensions(10, n)
 	return w
 }
@@ -37,13 +37,13 @@ func operation2(n node) []byte {
 	w.text(5, n["operationId"])
 	w.texts(6, n["produces"])
 	w.texts(7, n["consumes"])
-	w.each(8, n["parameters"], wrapped(1, parameter2))
+	w.each(8, n["parameters"], wrapped(parameter2))
 	w.sub(9, n["responses"], func(n node) []byte {
 		var w wire
-		w.entries(1, n, wrapped(1, func(n node) []byte {
+		w.entries(1, n, wrapped(func(n node) []byte {
 			var w wire
 			w.text(1, n["description"])
-			w.sub(2, n["schema"], wrapped(1, schema2))
+			w.sub(2, n["schema"], wrapped(schema2))
 			return w
 		}))
 		return w
@@ -96,13 +96,13 @@ func schema2(n node) []byte {
 	for _, v := range values {
 		w.value(20, v)
 	}
-	w.sub(21, n["additionalProperties"], wrapped(1, schema2))
+	w.sub(21, n["additionalProperties"], wrapped(schema2))
 	if t, ok := n["type"]; ok {
 		var item wire
 		item.text(1, t)
 		w.message(22, item)
 	}
-	w.sub(23, n["items"], wrapped(1, schema2))
+	w.sub(23, n["items"], wrapped(schema2))
 	w.sub(25, n["properties"], map1(schema2))
 	w.extensions(31, n)
 	return w

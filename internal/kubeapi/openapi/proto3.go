@@ -28,7 +28,7 @@ func pathItem3(n node) []byte {
 	w.sub(6, n["post"], operation3)
 	w.sub(7, n["delete"], operation3)
 	w.sub(10, n["patch"], operation3)
-	w.each(13, n["parameters"], wrapped(1, parameter3))
+	w.each(13, n["parameters"], wrapped(parameter3))
 	w.extensions(14, n)
 	return w
 }
@@ -37,8 +37,8 @@ func operation3(n node) []byte {
 	var w wire
 	w.text(3, n["description"])
 	w.text(5, n["operationId"])
-	w.each(6, n["parameters"], wrapped(1, parameter3))
-	w.sub(7, n["requestBody"], wrapped(1, func(n node) []byte {
+	w.each(6, n["parameters"], wrapped(parameter3))
+	w.sub(7, n["requestBody"], wrapped(func(n node) []byte {
 		var w wire
 		w.sub(2, n["content"], content3)
 		w.flag(3, n["required"])
@@ -46,7 +46,7 @@ func operation3(n node) []byte {
 	}))
 	w.sub(8, n["responses"], func(n node) []byte {
 		var w wire
-		w.entries(2, n, wrapped(1, func(n node) []byte {
+		w.entries(2, n, wrapped(func(n node) []byte {
 			var w wire
 			w.text(1, n["description"])
 			w.sub(3, n["content"], content3)
@@ -103,9 +103,9 @@ func schema3(n node) []byte {
 	w.each(27, n["oneOf"], schemaOrRef3)
 	w.each(28, n["anyOf"], schemaOrRef3)
 	w.sub(29, n["not"], schema3)
-	w.sub(30, n["items"], wrapped(1, schemaOrRef3))
+	w.sub(30, n["items"], wrapped(schemaOrRef3))
 	w.sub(31, n["properties"], map1(schemaOrRef3))
-	w.sub(32, n["additionalProperties"], wrapped(1, schemaOrRef3))
+	w.sub(32, n["additionalProperties"], wrapped(schemaOrRef3))
 	w.fallback(33, n["default"])
 	w.text(34, n["description"])
 	w.text(35, n["format"])

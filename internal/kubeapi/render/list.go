@@ -125,6 +125,7 @@ const listPiece = 64 << 10
 func protoList(w io.Writer, f Form, p *api.Page) error {
 	gvk := p.Kind.GVK()
 	gvk.Kind = p.Kind.List()
+	//nolint:unparam // the function that replaces item can fail
 	item := func(b []byte, rec *api.Record) ([]byte, error) { return rec.AppendMessage(b), nil }
 	length := func(rec *api.Record) (int, error) { return rec.MessageLen(), nil }
 	if f.As == PartialList {

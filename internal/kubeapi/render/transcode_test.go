@@ -65,7 +65,7 @@ func TestTranscodedJSONIsThatOfTheObject(t *testing.T) {
 				}
 			},
 			func(e *metav1.ManagedFieldsEntry, c randfill.Continue) { c.FillNoCustom(e) },
-			func(f *metav1.FieldsV1, c randfill.Continue) { f.Raw = []byte(sets[c.Intn(len(sets))]) },
+			func(f *metav1.FieldsV1, c randfill.Continue) { f.SetRawString(sets[c.Intn(len(sets))]) },
 		)
 	}
 	complete := testkit.Objects(1).NilChance(0).NumElements(1, 1).MaxDepth(100) // sets every field, each to another value
@@ -107,7 +107,7 @@ func TestIrregularMessages(t *testing.T) {
 		`{`, `}`, `{}}`, `{}{}`, `{},"a":{}`, `{"a"}`, `{"a":}`, `{"a":{},}`, `{"a""b":{}}`, `{"a":{}"b":{}}`, `{{}}`, `{"a}`, `{"a\":{}}`,
 		`{"\x":{}}`, "{\"\n\":{}}", `{:{}}`, `{,"a":{}}`, `{"a":{}`, `"a"`,
 	} {
-		meta := metav1.ObjectMeta{ManagedFields: []metav1.ManagedFieldsEntry{{FieldsV1: &metav1.FieldsV1{Raw: []byte(set)}}}}
+		meta := metav1.ObjectMeta{ManagedFields: []metav1.ManagedFieldsEntry{{FieldsV1: metav1.NewFieldsV1(set)}}}
 		sameJSON(t, r, stored(t, k, &corev1.ConfigMap{ObjectMeta: meta}))
 	}
 }
@@ -117,7 +117,7 @@ func TestJSONListDoesNotAllocateForItsItems(t *testing.T) {
 	r := New(api.NewCodec(api.NewKinds(k), 0), time.Now)
 	page, now := &api.Page{Kind: k}, metav1.Unix(1<<30, 0)
 	for i := range 1000 {
-		set := &metav1.FieldsV1{Raw: []byte(`{"f:data":{".":{},"f:v":{}}}`)}
+		set := metav1.NewFieldsV1(`{"f:data":{".":{},"f:v":{}}}`)
 		page.Records = append(page.Records, stored(t, k, &corev1.ConfigMap{
 			ObjectMeta: metav1.ObjectMeta{
 				Name: fmt.Sprint("c", i), CreationTimestamp: now, ManagedFields: []metav1.ManagedFieldsEntry{{Time: &now, FieldsV1: set}},

@@ -79,7 +79,7 @@ func TestLogOverWebSocket(t *testing.T) {
 		resp.StatusCode != 400 {
 		t.Errorf("another protocol: %v %v", resp, err)
 	}
-	<-done
+	_ = <-done
 }
 
 // TestLogEndsWithItsClient checks that following a silent log ends when the client disconnects, and
@@ -96,7 +96,7 @@ func TestLogEndsWithItsClient(t *testing.T) {
 	}
 	c.CloseNow()
 	select {
-	case <-done:
+	case <-done: //nolint:errcheck // only the end matters
 	case <-time.After(time.Minute):
 		t.Fatal("the log did not end when its client disconnected")
 	}
@@ -104,7 +104,7 @@ func TestLogEndsWithItsClient(t *testing.T) {
 
 	r, w = io.Pipe()
 	go func() {
-		io.WriteString(w, "half a line")
+		_, _ = io.WriteString(w, "half a line")
 		w.CloseWithError(errors.New("the node went away"))
 	}()
 	if c, _, err = websocket.Dial(t.Context(), url, nil); err != nil {
@@ -122,5 +122,5 @@ func TestLogEndsWithItsClient(t *testing.T) {
 		}
 		got += string(b)
 	}
-	<-done
+	_ = <-done
 }

@@ -120,7 +120,7 @@ func match(half map[string]*pair, s opened) *pair {
 	p := half[id]
 	if p == nil {
 		if len(half) >= maxForwards {
-			s.Reset()
+			_ = s.Reset()
 			return nil
 		}
 		p = &pair{since: time.Now()}
@@ -132,7 +132,7 @@ func match(half map[string]*pair, s opened) *pair {
 	case kind == asError && p.err == nil:
 		p.err = s.Stream
 	default:
-		s.Reset()
+		_ = s.Reset()
 		return nil
 	}
 	if p.data == nil || p.err == nil {
@@ -157,7 +157,7 @@ func drop(p *pair) {
 		p.err.Close()
 	}
 	if p.data != nil {
-		p.data.Reset()
+		_ = p.data.Reset()
 	}
 }
 
@@ -180,7 +180,7 @@ func carry(ctx context.Context, p *pair, dial Dial) {
 	defer conn.Close()
 	stop := context.AfterFunc(ctx, func() {
 		conn.Close()
-		p.data.Reset()
+		_ = p.data.Reset()
 	})
 	defer stop()
 	defer p.err.Close()

@@ -164,7 +164,7 @@ func await(ctx context.Context, incoming <-chan opened, want map[string]bool) (m
 		case s := <-incoming:
 			kind := s.Headers().Get(streamType)
 			if !want[kind] || by[kind] != nil {
-				s.Reset()
+				_ = s.Reset()
 				continue
 			}
 			select {

@@ -275,7 +275,7 @@ func TestPortForward(t *testing.T) {
 			}
 			go func() {
 				defer c.Close()
-				io.Copy(c, c)
+				_, _ = io.Copy(c, c)
 			}()
 		}
 	}()
@@ -327,7 +327,7 @@ func TestPortForward(t *testing.T) {
 			default:
 			}
 			close(stop)
-			<-ended
+			_ = <-ended
 			if errs.Len() > 0 {
 				t.Errorf("the client complains: %s", errs.String())
 			}
@@ -363,7 +363,7 @@ func roundTrip(t *testing.T, port uint16, data string) string {
 	}
 	defer c.Close()
 	go func() {
-		io.WriteString(c, data)
+		_, _ = io.WriteString(c, data)
 	}()
 	got := make([]byte, len(data))
 	if len(data) == 0 {
@@ -380,7 +380,7 @@ func FuzzFrames(f *testing.F) {
 		return 0, err
 	}
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		streaming.Exec(w, r, streaming.Options{Stdin: true, Stdout: true, TTY: true}, run)
+		_ = streaming.Exec(w, r, streaming.Options{Stdin: true, Stdout: true, TTY: true}, run)
 	}))
 	f.Cleanup(srv.Close)
 	f.Add(0, []byte("\x00hello"))

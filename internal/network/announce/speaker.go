@@ -248,7 +248,7 @@ func (a *speaker) serve(ctx context.Context) error {
 			}
 		}
 		err = errors.Join(err, a.shut(false))
-		<-received
+		_ = <-received
 		return err
 	}
 }

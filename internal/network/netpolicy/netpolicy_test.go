@@ -52,7 +52,7 @@ func newNode(t *testing.T, podRange string) *node {
 	t.Cleanup(func() {
 		left, _ := os.ReadDir(dir)
 		for _, p := range left {
-			netns.Delete(filepath.Join(dir, p.Name()))
+			_ = netns.Delete(filepath.Join(dir, p.Name()))
 		}
 		pods.Close()
 	})

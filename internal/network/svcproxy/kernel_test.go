@@ -124,7 +124,7 @@ func (r *rack) pod(node int, name string) network.Pod {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	r.t.Cleanup(func() { netns.Delete(p.NetNS) })
+	r.t.Cleanup(func() { _ = netns.Delete(p.NetNS) })
 	r.serve(p.NetNS, "", name)
 	return p
 }
@@ -170,7 +170,7 @@ func (r *rack) serveAt(ns, address, name string) {
 			if err != nil {
 				return
 			}
-			pc.WriteTo([]byte(answer(from)), from)
+			_, _ = pc.WriteTo([]byte(answer(from)), from)
 		}
 	}()
 	r.t.Cleanup(func() { ln.Close(); pc.Close(); <-done; <-done })

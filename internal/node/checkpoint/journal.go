@@ -73,5 +73,5 @@ func (s *Store) Journal() (entries [][]byte, err error) {
 		entries = append(entries, data)
 		s.written = s.written + lengthSize + int(size)
 	}
-	return entries, nil
+	return entries, nil //nolint:nilerr // a crash may leave an incomplete entry
 }

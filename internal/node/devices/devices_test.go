@@ -67,7 +67,7 @@ func (b *bed) serve(p *devicetest.Plugin, socket string) (stop func()) {
 	go func() { done <- p.Serve(ctx, filepath.Join(b.dir, "plugins"), socket) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
-		<-done
+		_ = <-done
 	})
 	b.t.Cleanup(stop)
 	return stop

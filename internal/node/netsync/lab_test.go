@@ -110,7 +110,7 @@ func newLab(t *testing.T, encap network.Encapsulation) *lab {
 			n.pod = p.NetNS
 			return err
 		})
-		t.Cleanup(func() { netns.Delete(n.pod) })
+		t.Cleanup(func() { _ = netns.Delete(n.pod) })
 	}
 	return l
 }
@@ -218,7 +218,7 @@ func (l *lab) serve(ns, address, name string) {
 	serving.Go(func() {
 		buf := make([]byte, 100)
 		for _, from, err := pc.ReadFrom(buf); err == nil; _, from, err = pc.ReadFrom(buf) {
-			pc.WriteTo([]byte(name), from)
+			_, _ = pc.WriteTo([]byte(name), from)
 		}
 	})
 	l.t.Cleanup(func() { ln.Close(); pc.Close(); serving.Wait() })

@@ -132,7 +132,7 @@ func TestIncompleteDataNeverLookComplete(t *testing.T) {
 	}
 	defer torn.Close()
 	begun := bytestream.NewReader(func() ([]byte, error) {
-		<-d.written
+		_ = <-d.written
 		return nil, io.EOF
 	})
 	if err := c.Write(t.Context(), volume("data"), 100, io.MultiReader(begun, torn)); err == nil {

@@ -74,6 +74,7 @@ func (w Waiter) askApplied(ctx context.Context, p *corev1.Pod, revision uint64) 
 	if err := request.Write(conn); err != nil {
 		return err
 	}
+	//nolint:bodyclose // conn is closed
 	response, err := http.ReadResponse(bufio.NewReader(io.LimitReader(conn, maxAppliedAnswer)), request)
 	if err == nil && response.StatusCode != http.StatusOK {
 		err = fmt.Errorf("the answer is %q", response.Status)

@@ -160,7 +160,7 @@ func portOf(svc *corev1.Service, port string) (string, error) {
 	}
 	n, err := strconv.ParseInt(port, 10, 32)
 	if err != nil {
-		return port, nil
+		return port, nil //nolint:nilerr // the port has a name
 	}
 	for _, p := range svc.Spec.Ports {
 		if int64(p.Port) == n {

@@ -74,7 +74,7 @@ func limited(t *testing.T) net.Conn {
 		_ = client.Close()
 		cancel()
 		select {
-		case <-done:
+		case <-done: //nolint:errcheck // only the end matters
 		case <-time.After(time.Minute):
 			t.Error("the connection is still served")
 		}

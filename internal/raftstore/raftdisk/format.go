@@ -53,6 +53,7 @@ func readFormat(fs raftlog.FS, dir, member, cluster string) (directory, error) {
 	}
 	var d directory
 	if err := json.Unmarshal(b, &d); err != nil || d.Format < 1 {
+		//nolint:errorlint // err may be nil
 		return d, fmt.Errorf("raft data: %s cannot be read (%v); %w", path, err, ErrDamaged)
 	}
 	switch {

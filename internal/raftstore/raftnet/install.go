@@ -38,7 +38,7 @@ func (v *service) InstallSnapshot(
 	watched := make(chan struct{})
 	defer close(watched)
 	go v.watch(in, watched, data)
-	r, err := submitAs[*raft.InstallSnapshotResponse](v, stream.Context(), m.GetHeader().GetHeader(), snapshotIn(m.GetHeader()), data)
+	r, err := submitAs[*raft.InstallSnapshotResponse](stream.Context(), v, m.GetHeader().GetHeader(), snapshotIn(m.GetHeader()), data)
 	if err != nil {
 		return err
 	}

@@ -80,7 +80,7 @@ func (v *service) submit(ctx context.Context, command any, data io.Reader) (any,
 	}
 }
 
-func submitAs[T any](v *service, ctx context.Context, h *wherryv1.RaftHeader, command any, data io.Reader) (T, error) {
+func submitAs[T any](ctx context.Context, v *service, h *wherryv1.RaftHeader, command any, data io.Reader) (T, error) {
 	var none T
 	if err := v.authorize(ctx); err != nil {
 		return none, err
@@ -229,8 +229,8 @@ func appendAnswer(resp any, err error) *wherryv1.AppendResponse {
 func (v *service) Vote(ctx context.Context, m *wherryv1.VoteRequest) (*wherryv1.VoteResponse, error) {
 	h := headerIn(m.GetHeader())
 	h.Addr = candidate(m.GetHeader())
-	r, err := submitAs[*raft.RequestVoteResponse](v, ctx, m.GetHeader(), &raft.RequestVoteRequest{
-		RPCHeader: h, Term: m.GetTerm(), Candidate: h.Addr,
+	r, err := submitAs[*raft.RequestVoteResponse](ctx, v, m.GetHeader(), &raft.RequestVoteRequest{
+		RPCHeader: h, Term: m.GetTerm(), Candidate: h.Addr, //nolint:staticcheck // Raft still reads it
 		LastLogIndex: m.GetLastIndex(), LastLogTerm: m.GetLastTerm(), LeadershipTransfer: m.GetLeadershipTransfer(),
 	}, nil)
 	if err != nil {
@@ -241,7 +241,7 @@ func (v *service) Vote(ctx context.Context, m *wherryv1.VoteRequest) (*wherryv1.
 
 // PreVote implements wherryv1.RaftServer.
 func (v *service) PreVote(ctx context.Context, m *wherryv1.PreVoteRequest) (*wherryv1.PreVoteResponse, error) {
-	r, err := submitAs[*raft.RequestPreVoteResponse](v, ctx, m.GetHeader(), &raft.RequestPreVoteRequest{
+	r, err := submitAs[*raft.RequestPreVoteResponse](ctx, v, m.GetHeader(), &raft.RequestPreVoteRequest{
 		RPCHeader: headerIn(m.GetHeader()), Term: m.GetTerm(),
 		LastLogIndex: m.GetLastIndex(), LastLogTerm: m.GetLastTerm(),
 	}, nil)
@@ -254,7 +254,7 @@ func (v *service) PreVote(ctx context.Context, m *wherryv1.PreVoteRequest) (*whe
 
 // TimeoutNow implements wherryv1.RaftServer.
 func (v *service) TimeoutNow(ctx context.Context, m *wherryv1.TimeoutNowRequest) (*wherryv1.TimeoutNowResponse, error) {
-	r, err := submitAs[*raft.TimeoutNowResponse](v, ctx, m.GetHeader(), &raft.TimeoutNowRequest{RPCHeader: headerIn(m.GetHeader())}, nil)
+	r, err := submitAs[*raft.TimeoutNowResponse](ctx, v, m.GetHeader(), &raft.TimeoutNowRequest{RPCHeader: headerIn(m.GetHeader())}, nil)
 	if err != nil {
 		return nil, err
 	}

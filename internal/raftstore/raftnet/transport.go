@@ -80,8 +80,8 @@ func (t *Transport) Close() {
 		p.close()
 	}
 	t.wg.Wait()
-	t.handling.Lock() // later heartbeats find that the store is closed
-	t.handling.Unlock()
+	t.handling.Lock()   // later heartbeats find that the store is closed
+	t.handling.Unlock() //nolint:staticcheck // the lock waits for the handlers
 }
 
 // Consumer implements raft.Transport.

@@ -21,7 +21,7 @@ func BenchmarkPull(b *testing.B) {
 		layer := testimage.Layer{{Name: fmt.Sprintf("d%d", l), Dir: true}}
 		for f := range 500 {
 			body := make([]byte, 20<<10)
-			random.Read(body[:len(body)*8/10]) // the rest compresses well
+			_, _ = random.Read(body[:len(body)*8/10]) // the rest compresses well
 			layer = append(layer, testimage.File{Name: fmt.Sprintf("d%d/f%d", l, f), Body: body})
 		}
 		spec.Layers = append(spec.Layers, layer)

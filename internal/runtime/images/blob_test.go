@@ -35,7 +35,7 @@ func TestCorruptedBlobIsRefused(t *testing.T) {
 			}
 			rec := httptest.NewRecorder()
 			next.ServeHTTP(rec, r)
-			w.Write(spoil(rec.Body.Bytes()))
+			_, _ = w.Write(spoil(rec.Body.Bytes()))
 		})
 		if _, err := b.Pull(t.Context(), b.host+"/app:1"); err == nil || !strings.Contains(err.Error(), layer) {
 			t.Errorf("%s blob: %v", what, err)
@@ -101,7 +101,7 @@ func TestInterruptedPull(t *testing.T) {
 		rec := httptest.NewRecorder()
 		next.ServeHTTP(rec, r)
 		w.Header().Set("Content-Length", rec.Header().Get("Content-Length"))
-		w.Write(rec.Body.Bytes()[:10])
+		_, _ = w.Write(rec.Body.Bytes()[:10])
 		w.(http.Flusher).Flush()
 		close(reached)
 		<-r.Context().Done()
@@ -219,11 +219,11 @@ func TestLayerIsUnpackedWhileItArrives(t *testing.T) {
 		}
 		rec := httptest.NewRecorder()
 		next.ServeHTTP(rec, r)
-		w.Write(rec.Body.Next(rec.Body.Len() - 1))
+		_, _ = w.Write(rec.Body.Next(rec.Body.Len() - 1))
 		w.(http.Flusher).Flush()
 		select {
 		case flip := <-last:
-			w.Write([]byte{rec.Body.Bytes()[0] ^ flip})
+			_, _ = w.Write([]byte{rec.Body.Bytes()[0] ^ flip})
 		case <-r.Context().Done():
 		}
 	})

@@ -95,7 +95,7 @@ func TestFullAndReadOnlyDisk(t *testing.T) {
 	must(0, b.Close())(t)
 	b.dir = t.TempDir()
 	must(0, unix.Mount("tmpfs", b.dir, "tmpfs", 0, "size=1m,nr_inodes=200"))(t)
-	defer unix.Unmount(b.dir, unix.MNT_DETACH)
+	defer func() { _ = unix.Unmount(b.dir, unix.MNT_DETACH) }()
 	b.open(t)
 	ids := b.pullSome(t, "a:1", "b:1", "c:1")
 	must(0, b.Close())(t)
@@ -114,7 +114,7 @@ func TestFullAndReadOnlyDisk(t *testing.T) {
 	fill := func() {
 		for range 300 {
 			files++
-			os.WriteFile(b.disk.path(fmt.Sprint("filler", files)), make([]byte, 64<<10), 0o600) // fails once the disk is full
+			_ = os.WriteFile(b.disk.path(fmt.Sprint("filler", files)), make([]byte, 64<<10), 0o600) // fails once the disk is full
 		}
 	}
 	fill()

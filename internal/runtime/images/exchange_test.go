@@ -54,7 +54,7 @@ func TestBlobIsOneRequestAndNotDecoded(t *testing.T) {
 	b.reg.SetFault(func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 		w.Header().Set("Content-Encoding", "zstd")
 		w.Header().Set("Content-Length", "100")
-		io.WriteString(w, "start")
+		_, _ = io.WriteString(w, "start")
 	})
 	body := must(repositoryAt(t, b.host+"/app").blob(t.Context(), descriptor{Digest: digestOf(nil)}))(t)
 	defer body.Close()

@@ -54,7 +54,7 @@ func (d *disk) readLayer(chain string) (*layer, error) {
 		return nil, fmt.Errorf("%s has format %d, but %w", path, l.Format, errNewer)
 	}
 	if err != nil || !validDigest(l.Chain) || !validDigest(l.Blob) || !validDigest(l.Diff) {
-		return nil, nil
+		return nil, nil //nolint:nilerr // a damaged layer counts as missing
 	}
 	if l.Chain != chain {
 		return nil, fmt.Errorf("%s belongs to layer chain %s, not %s, although their names have the same prefix", path, l.Chain, chain)
@@ -140,7 +140,7 @@ func unpack(ctx context.Context, blob io.Reader, dir, diff string) (bare []strin
 func apply(ctx context.Context, u *unpacker, r *recorder) (int64, error) {
 	bytes, err := archive.Apply(ctx, u.root, r,
 		archive.WithFilter(func(h *tar.Header) (bool, error) {
-			if _, err := u.filter(h); err != nil {
+			if err := u.filter(h); err != nil {
 				return false, err
 			}
 			return r.entry(h)

@@ -203,7 +203,7 @@ func TestSlowPeerIsGivenUp(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		trickle := &peer{spoil: func(ctx context.Context, w io.Writer) error {
 			for i := 0; i < 1000 && ctx.Err() == nil; i++ {
-				w.Write([]byte("x"))
+				_, _ = w.Write([]byte("x"))
 				time.Sleep(time.Second)
 			}
 			return ctx.Err()

@@ -113,7 +113,7 @@ func usualTime(t time.Time) bool { return t.Unix() >= 0 && t.Unix() < 1<<31 }
 
 func (r *recorder) note(name string, size int64) {
 	_ = binary.Write(r.out, binary.NativeEndian, note{int64(len(r.raw)), int64(len(name)), size})
-	r.out.Write(append(r.raw, name...))
+	_, _ = r.out.Write(append(r.raw, name...))
 	r.raw = r.raw[:0]
 }
 
@@ -123,12 +123,12 @@ func (r *recorder) write(h *tar.Header) (bool, error) {
 	dir, base := path.Split(r.name)
 	if r.at == nil || dir != r.dir {
 		if err := r.enter(dir); err != nil {
-			return false, nil // Apply creates or resolves the directory
+			return false, nil //nolint:nilerr // Apply creates or resolves the directory
 		}
 	}
 	fd, err := unix.Openat(int(r.at.Fd()), base, unix.O_WRONLY|unix.O_CREAT|unix.O_EXCL|unix.O_CLOEXEC, 0o600)
 	if err != nil {
-		return false, nil // Apply replaces what is there, or reports the error
+		return false, nil //nolint:nilerr // Apply replaces what is there, or reports the error
 	}
 	f := os.NewFile(uintptr(fd), r.name)
 	n, err := io.CopyBuffer(writerFunc(f.Write), io.LimitReader(r.in, h.Size), r.buffer)

@@ -274,7 +274,7 @@ func TestTooManyRequests(t *testing.T) {
 
 func noise(n int) []byte {
 	out := make([]byte, n)
-	rand.NewChaCha8([32]byte{}).Read(out)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(out)
 	return out
 }
 
@@ -308,7 +308,7 @@ func (l *cutLine) serve(w http.ResponseWriter, r *http.Request, next http.Handle
 	w.WriteHeader(part.Code)
 	n := min(l.every, int64(part.Body.Len()))
 	l.sent.Add(n)
-	io.CopyN(w, part.Body, n)
+	_, _ = io.CopyN(w, part.Body, n)
 }
 
 func TestBrokenTransferResumes(t *testing.T) {

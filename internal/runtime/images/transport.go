@@ -44,7 +44,7 @@ func (c *client) do(req *http.Request) (*http.Response, error) {
 		}
 		to, err := resp.Location()
 		if resp.StatusCode/100 != 3 || err != nil || req.Body != nil {
-			return resp, nil
+			return resp, nil //nolint:nilerr // this is no redirect
 		}
 		resp.Body.Close()
 		next := req.Clone(req.Context())

@@ -107,7 +107,7 @@ func TestDamagedLayerIsRepaired(t *testing.T) {
 	}
 	for i, step := range []struct{ damage, repair func() }{
 		{func() { os.Remove(app) }, pull},
-		{func() { os.Chmod(app, 0o600) }, pull},
+		{func() { _ = os.Chmod(app, 0o600) }, pull},
 		{func() { put(t, app, "pr0gram") }, pull},
 		{func() { put(t, filepath.Join(img.Layers[0], "..", layerFile), "{"); rot() }, pull},
 		{func() { put(t, filepath.Join(img.Layers[0], "..", recipeFile), "x") }, verify},
@@ -188,13 +188,13 @@ func TestEndlessHeadersAreRefused(t *testing.T) {
 func TestNamesOfALayerAreLimited(t *testing.T) {
 	u := newUnpacker("/layer")
 	long := strings.Repeat("x", 4000)
-	if _, err := u.filter(&tar.Header{Name: long + "/" + long}); err == nil {
+	if err := u.filter(&tar.Header{Name: long + "/" + long}); err == nil {
 		t.Error("a name that no path can have was accepted")
 	}
 	for range maxNames / len(long) {
 		must(u.whiteout(nil, "/layer/.wh."+long))(t)
 	}
-	if _, err := u.filter(&tar.Header{Name: "next"}); err == nil {
+	if err := u.filter(&tar.Header{Name: "next"}); err == nil {
 		t.Error("the whiteouts may take any amount of memory")
 	}
 }

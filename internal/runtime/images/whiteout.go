@@ -43,13 +43,13 @@ func newUnpacker(root string) *unpacker {
 	return &unpacker{root: root, listed: map[string]bool{}, passed: map[string]bool{}}
 }
 
-// filter accepts every entry, but removes extended attributes with which a layer could control
-// overlayfs.
-func (u *unpacker) filter(h *tar.Header) (bool, error) {
+// filter limits the names of a layer, and removes extended attributes with which a layer could
+// control overlayfs.
+func (u *unpacker) filter(h *tar.Header) error {
 	if len(h.Name) > unix.PathMax {
-		return false, fmt.Errorf("the name %.100q has more than %d bytes", h.Name, unix.PathMax)
+		return fmt.Errorf("the name %.100q has more than %d bytes", h.Name, unix.PathMax)
 	} else if u.names > maxNames {
-		return false, errors.New("the layer has too many directories and whiteouts: split it into several layers")
+		return errors.New("the layer has too many directories and whiteouts: split it into several layers")
 	}
 	for k := range h.PAXRecords {
 		name := strings.TrimPrefix(k, "SCHILY.xattr.")
@@ -66,7 +66,7 @@ func (u *unpacker) filter(h *tar.Header) (bool, error) {
 		u.passed[dir] = true
 		u.charge(h.Name)
 	}
-	return true, nil
+	return nil
 }
 
 // whiteout marks opaque directories and records other whiteouts for finish. It reports whether the

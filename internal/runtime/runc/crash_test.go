@@ -43,7 +43,7 @@ func noded(t *testing.T, cfg Config, sb runtime.SandboxConfig, ct runtime.Contai
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { cmd.Process.Kill() })
+	t.Cleanup(func() { _ = cmd.Process.Kill() })
 	line, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil {
 		t.Fatal(err)
@@ -60,7 +60,7 @@ func kill9(t *testing.T, cmd *exec.Cmd) {
 	if err := cmd.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}
-	cmd.Wait()
+	_ = cmd.Wait()
 }
 
 func ctr(t testing.TB, id string, args ...string) runtime.ContainerConfig {
@@ -301,7 +301,7 @@ func TestHalfAStartIsRemoved(t *testing.T) {
 			must(t, s.r.groups.Create(s.pod.Cgroup+"/half"))
 			cmd := exec.Command("sleep", "1000")
 			must(t, cmd.Start())
-			go cmd.Wait()
+			go func() { _ = cmd.Wait() }()
 			for _, h := range s.r.groups.Hierarchies {
 				if h.V2 || contains(h.Controllers, "pids") {
 					must(t, os.WriteFile(filepath.Join(h.Mount, s.pod.Cgroup, "half", "cgroup.procs"),

@@ -196,7 +196,7 @@ func (p *pipes) pump(w io.Writer, out *shim.Output) error {
 			}
 		}
 		if err != nil { // EOF, or the pipe was closed
-			return nil
+			return nil //nolint:nilerr // the runner has ended
 		}
 		if n == len(buf) && n < shim.MaxChunk {
 			buf = make([]byte, shim.MaxChunk)

@@ -279,7 +279,7 @@ func TestProcessIsNotItsPid(t *testing.T) {
 	if err := p.Kill(20 * time.Second); err != nil {
 		t.Error(err)
 	}
-	<-waited
+	_ = <-waited
 	if alive(p) {
 		t.Error("still alive")
 	}
@@ -338,7 +338,7 @@ func TestCgroup(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	go cmd.Wait()
+	go func() { _ = cmd.Wait() }()
 	if err := g.Join(path, cmd.Process.Pid); err != nil {
 		t.Fatal(err)
 	}

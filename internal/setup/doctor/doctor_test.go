@@ -52,7 +52,7 @@ func process(name, namespace, table, socket string) files {
 func compressed(text string) string {
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
-	z.Write([]byte(text))
+	_, _ = z.Write([]byte(text))
 	z.Close()
 	return b.String()
 }

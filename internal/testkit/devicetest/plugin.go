@@ -63,7 +63,7 @@ func (p *Plugin) Serve(ctx context.Context, dir, socket string) error {
 	go func() { served <- s.Serve(l) }()
 	if err := p.register(ctx, dir, socket); err != nil {
 		s.Stop()
-		<-served
+		_ = <-served
 		return fmt.Errorf("register: %w", err)
 	}
 	return <-served

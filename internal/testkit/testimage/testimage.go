@@ -64,7 +64,7 @@ type File struct {
 
 // Build builds an image.
 func Build(s Spec) (*Image, error) {
-	img := v1.Image(empty.Image)
+	img := empty.Image
 	if s.Base != nil {
 		img = s.Base.img
 	}

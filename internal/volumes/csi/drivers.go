@@ -66,8 +66,9 @@ type GroupPolicy int
 const (
 	// GroupIfDisk applies the fsGroup to volumes that have a file system type and that only one node mounts.
 	GroupIfDisk GroupPolicy = iota
-	// GroupAlways applies the fsGroup to all volumes. GroupNever never applies it.
+	// GroupAlways applies the fsGroup to all volumes.
 	GroupAlways
+	// GroupNever never applies the fsGroup.
 	GroupNever
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	admissionv1 "k8s.io/api/admissionregistration/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/api/validation"
-	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
@@ -144,7 +144,7 @@ func validateNamed(r *admissionv1.NamedRuleWithOperations, at *field.Path) field
 	var errs field.ErrorList
 	for i, name := range r.ResourceNames {
 		nameAt := at.Child("resourceNames").Index(i)
-		errs = append(errs, api.Invalid(nameAt, name, path.ValidatePathSegmentName(name, false))...)
+		errs = append(errs, api.Invalid(nameAt, name, content.IsPathSegmentName(name))...)
 		if slices.Contains(r.ResourceNames[:i], name) {
 			errs = append(errs, field.Duplicate(nameAt, name))
 		}
@@ -311,7 +311,7 @@ func validateParamRef(r *admissionv1.ParamRef, at *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	const both = "name and selector are mutually exclusive"
 	if r.Name != "" {
-		errs = append(errs, api.Invalid(at.Child("name"), r.Name, path.ValidatePathSegmentName(r.Name, false))...)
+		errs = append(errs, api.Invalid(at.Child("name"), r.Name, content.IsPathSegmentName(r.Name))...)
 		if r.Selector != nil {
 			errs = append(errs, field.Forbidden(at.Child("name"), both))
 		}

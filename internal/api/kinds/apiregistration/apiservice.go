@@ -5,7 +5,6 @@ import (
 	"strings"
 	"time"
 
-	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -51,7 +50,7 @@ func APIService() *api.Kind {
 		OnUpdate:        api.OnPair(func(s, old *apiregv1.APIService) { s.Status = *old.Status.DeepCopy() }),
 		OnStatus:        api.OnPair(func(s, old *apiregv1.APIService) { s.Spec = *old.Spec.DeepCopy() }),
 		StatusKeepsMeta: true,
-		ValidName:       path.ValidatePathSegmentName,
+		ValidName:       api.PathSegmentName,
 		Validate:        api.Check(validateService),
 		ValidateStatus:  api.CheckPair(validateStatus),
 		Columns: []metav1.TableColumnDefinition{

@@ -7,7 +7,7 @@ import (
 
 	autoscalingv2 "k8s.io/api/autoscaling/v2"
 	"k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/apimachinery/pkg/api/validation/path"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
@@ -78,7 +78,7 @@ func validateReference(r autoscalingv2.CrossVersionObjectReference, at *field.Pa
 	var errs field.ErrorList
 	for _, p := range []struct{ name, value string }{{"kind", r.Kind}, {"name", r.Name}} {
 		errs = append(errs, api.Required(at.Child(p.name), p.value)...)
-		errs = append(errs, api.Invalid(at.Child(p.name), p.value, path.IsValidPathSegmentName(p.value))...)
+		errs = append(errs, api.Invalid(at.Child(p.name), p.value, content.IsPathSegmentName(p.value))...)
 	}
 	if _, err := schema.ParseGroupVersion(r.APIVersion); err != nil {
 		errs = append(errs, field.Invalid(at.Child("apiVersion"), r.APIVersion, err.Error()))
@@ -214,7 +214,7 @@ func (c *metricCheck) metric(m autoscalingv2.MetricIdentifier, at *field.Path) {
 		c.add(field.Required(at.Child("name"), "must specify a metric name"))
 		return
 	}
-	for _, msg := range path.IsValidPathSegmentName(m.Name) {
+	for _, msg := range content.IsPathSegmentName(m.Name) {
 		c.add(field.Invalid(at.Child("name"), m.Name, msg))
 	}
 }

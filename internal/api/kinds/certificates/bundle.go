@@ -9,7 +9,6 @@ import (
 
 	certificatesv1 "k8s.io/api/certificates/v1"
 	"k8s.io/apimachinery/pkg/api/validation"
-	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
@@ -29,7 +28,7 @@ func ClusterTrustBundle() *api.Kind {
 		Verbs:         api.AllVerbs(),
 		NeedsRevision: true,
 		New:           func() api.Object { return &certificatesv1.ClusterTrustBundle{} },
-		ValidName:     path.ValidatePathSegmentName, // the remaining rules depend on the signer
+		ValidName:     api.PathSegmentName, // the remaining rules depend on the signer
 		Validate:      api.Check(validateBundle),
 		ValidateUpdate: api.CheckPair(func(b, old bundle) field.ErrorList {
 			errs := validation.ValidateImmutableField(b.Spec.SignerName, old.Spec.SignerName, field.NewPath("spec", "signerName"))

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	certificatesv1 "k8s.io/api/certificates/v1"
-	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
@@ -33,7 +32,7 @@ func CertificateSigningRequest() *api.Kind {
 			{Name: "status", Verbs: verbs},
 		},
 		New:       func() api.Object { return &certificatesv1.CertificateSigningRequest{} },
-		ValidName: path.ValidatePathSegmentName,
+		ValidName: api.PathSegmentName,
 		OnCreate: api.On(func(r request) {
 			r.Status = certificatesv1.CertificateSigningRequestStatus{}
 		}),

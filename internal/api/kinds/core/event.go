@@ -7,7 +7,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
@@ -151,7 +150,7 @@ func validEventName(name string, prefix bool) []string {
 	if len(name) > utilvalidation.DNS1123SubdomainMaxLength {
 		return []string{utilvalidation.MaxLenError(utilvalidation.DNS1123SubdomainMaxLength)}
 	}
-	return path.ValidatePathSegmentName(name, prefix)
+	return api.PathSegmentName(name, prefix)
 }
 
 // validateEventNamespace checks that an event is in default if its object is cluster-scoped. An event in the older form must

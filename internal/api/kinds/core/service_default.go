@@ -19,7 +19,7 @@ func defaultService(s *corev1.Service) {
 	} else if spec.SessionAffinity == corev1.ServiceAffinityClientIP {
 		c := spec.SessionAffinityConfig
 		if c == nil || c.ClientIP == nil || c.ClientIP.TimeoutSeconds == nil {
-			timeout := int32(corev1.DefaultClientIPServiceAffinitySeconds)
+			timeout := corev1.DefaultClientIPServiceAffinitySeconds
 			spec.SessionAffinityConfig = &corev1.SessionAffinityConfig{ClientIP: &corev1.ClientIPConfig{TimeoutSeconds: &timeout}}
 		}
 	}
@@ -70,9 +70,9 @@ func headless(s *corev1.Service) bool {
 	return len(s.Spec.ClusterIPs) == 1 && s.Spec.ClusterIPs[0] == corev1.ClusterIPNone
 }
 
-func familyOf(ip string) (corev1.IPFamily, bool) {
-	a, err := netip.ParseAddr(ip)
-	return api.FamilyOf(a), err == nil
+func familyOf(ip string) corev1.IPFamily {
+	a, _ := netip.ParseAddr(ip) // validation reports an invalid address
+	return api.FamilyOf(a)
 }
 
 // keepOfService keeps the status and all allocated values that the new object

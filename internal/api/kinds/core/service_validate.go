@@ -292,13 +292,13 @@ func (v *serviceCheck) clusterIPs() {
 			v.add(errs...)
 			continue
 		}
-		f, _ := familyOf(ip)
+		f := familyOf(ip)
 		if i < len(spec.IPFamilies) && spec.IPFamilies[i] != f &&
 			(spec.IPFamilies[i] == corev1.IPv4Protocol || spec.IPFamilies[i] == corev1.IPv6Protocol) {
 			v.invalid(at, ip, fmt.Sprintf("expected an %s value as indicated by `ipFamilies[%d]`", spec.IPFamilies[i], i))
 		}
 		if i == 1 {
-			if first, _ := familyOf(spec.ClusterIPs[0]); first == f {
+			if familyOf(spec.ClusterIPs[0]) == f {
 				v.invalid(path, spec.ClusterIPs, "may specify no more than one IP for each IP family")
 			}
 		}

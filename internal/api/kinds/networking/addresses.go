@@ -8,7 +8,7 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
-	"k8s.io/apimachinery/pkg/api/validation/path"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
@@ -76,7 +76,7 @@ func validateParent(p *networkingv1.ParentReference) field.ErrorList {
 	}{{"resource", p.Resource, true}, {"name", p.Name, true}, {"namespace", p.Namespace, false}} {
 		switch {
 		case f.value != "":
-			errs = append(errs, api.Invalid(at.Child(f.name), f.value, path.IsValidPathSegmentName(f.value))...)
+			errs = append(errs, api.Invalid(at.Child(f.name), f.value, content.IsPathSegmentName(f.value))...)
 		case f.needed:
 			errs = append(errs, field.Required(at.Child(f.name), ""))
 		}

@@ -7,8 +7,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/api/validation"
-	"k8s.io/apimachinery/pkg/api/validation/path"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	netutils "k8s.io/utils/net"
@@ -170,7 +170,7 @@ func validateLocalRef(r *corev1.TypedLocalObjectReference, at *field.Path) field
 		if f.value == "" {
 			errs = append(errs, field.Required(at.Child(f.name), f.name+" is required"))
 		} else {
-			errs = append(errs, api.Invalid(at.Child(f.name), f.value, path.IsValidPathSegmentName(f.value))...)
+			errs = append(errs, api.Invalid(at.Child(f.name), f.value, content.IsPathSegmentName(f.value))...)
 		}
 	}
 	return errs

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	policyv1 "k8s.io/api/policy/v1"
-	pathvalidation "k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/util/intstr"
@@ -28,7 +27,7 @@ func PodDisruptionBudget() *api.Kind {
 		Namespaced:     true,
 		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &policyv1.PodDisruptionBudget{} },
-		ValidName:      pathvalidation.ValidatePathSegmentName,
+		ValidName:      api.PathSegmentName,
 		Validate:       api.Check(validate),
 		ValidateStatus: api.CheckPair(validateStatus),
 		Columns: []metav1.TableColumnDefinition{

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	rbacv1 "k8s.io/api/rbac/v1"
+	"k8s.io/apimachinery/pkg/api/validate/content"
 	"k8s.io/apimachinery/pkg/api/validation"
-	"k8s.io/apimachinery/pkg/api/validation/path"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
@@ -23,7 +23,7 @@ func RoleBinding() *api.Kind {
 		Namespaced:     true,
 		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &rbacv1.RoleBinding{} },
-		ValidName:      path.ValidatePathSegmentName,
+		ValidName:      api.PathSegmentName,
 		Default: api.On(func(b *rbacv1.RoleBinding) {
 			defaultBinding(&b.RoleRef, b.Subjects)
 		}),
@@ -48,7 +48,7 @@ func ClusterRoleBinding() *api.Kind {
 		CreateOnUpdate: true,
 		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &rbacv1.ClusterRoleBinding{} },
-		ValidName:      path.ValidatePathSegmentName,
+		ValidName:      api.PathSegmentName,
 		Default: api.On(func(b *rbacv1.ClusterRoleBinding) {
 			defaultBinding(&b.RoleRef, b.Subjects)
 		}),
@@ -85,7 +85,7 @@ func validateRef(ref *rbacv1.RoleRef, kinds []string) field.ErrorList {
 	if ref.Name == "" {
 		return append(errs, field.Required(at.Child("name"), ""))
 	}
-	return append(errs, api.Invalid(at.Child("name"), ref.Name, path.ValidatePathSegmentName(ref.Name, false))...)
+	return append(errs, api.Invalid(at.Child("name"), ref.Name, content.IsPathSegmentName(ref.Name))...)
 }
 
 func sameRef(is, was rbacv1.RoleRef) field.ErrorList {

@@ -2,7 +2,6 @@ package rbac
 
 import (
 	rbacv1 "k8s.io/api/rbac/v1"
-	"k8s.io/apimachinery/pkg/api/validation/path"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
@@ -24,7 +23,7 @@ func Role() *api.Kind {
 		Namespaced:     true,
 		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &rbacv1.Role{} },
-		ValidName:      path.ValidatePathSegmentName,
+		ValidName:      api.PathSegmentName,
 		Validate: api.Check(func(r *rbacv1.Role) field.ErrorList {
 			return validateRules(r.Rules, true)
 		}),
@@ -39,7 +38,7 @@ func ClusterRole() *api.Kind {
 		CreateOnUpdate: true,
 		Verbs:          api.AllVerbs(),
 		New:            func() api.Object { return &rbacv1.ClusterRole{} },
-		ValidName:      path.ValidatePathSegmentName,
+		ValidName:      api.PathSegmentName,
 		Validate: api.Check(func(r *rbacv1.ClusterRole) field.ErrorList {
 			return append(validateRules(r.Rules, false), validateAggregation(r.AggregationRule)...)
 		}),

@@ -269,7 +269,7 @@ func mountOverlay(target, writable string, layers []string, users userNS) error 
 	if err := unix.Chdir(base); err != nil {
 		return fmt.Errorf("image layers in %s: %w", base, err)
 	}
-	defer unix.Chdir("/")
+	defer func() { _ = unix.Chdir("/") }()
 	opts := "lowerdir=" + strings.Join(names, ":") + writable
 	err = unix.Mount("overlay", target, "overlay", 0, opts)
 	if errors.Is(err, unix.EINVAL) { // kernels before 5.10 do not support volatile

@@ -65,7 +65,7 @@ func hostDevices() ([]runtime.Device, error) {
 	err := filepath.WalkDir("/dev", func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
-			return nil // removed meanwhile
+			return nil //nolint:nilerr // removed meanwhile
 		case d.IsDir():
 			switch path {
 			case "/dev/pts", "/dev/shm", "/dev/fd", "/dev/mqueue", "/dev/.lxc", "/dev/.lxd-mounts", "/dev/.udev":

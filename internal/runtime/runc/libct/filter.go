@@ -113,7 +113,7 @@ func addRule(f *libseccomp.ScmpFilter, call *configs.Syscall, deflt libseccomp.S
 	}
 	nr, err := libseccomp.GetSyscallFromName(call.Name)
 	if err != nil {
-		return nil // unknown to this libseccomp: the default action applies
+		return nil //nolint:nilerr // unknown to this libseccomp: the default action applies
 	}
 	var conds []libseccomp.ScmpCondition
 	seen := map[uint]bool{}

@@ -47,10 +47,8 @@ func Main() int {
 	slowMonitor()
 	_ = os.Setenv("GOMAXPROCS", "1") // for the init, which would otherwise stop its runtime to change the value
 	if len(os.Args) == 2 && os.Args[1] == shim.RunnerArg {
-		if err := serve(); err != nil {
-			return 1
-		}
-		return 0
+		_ = serve() // noded needs no reason: it starts another runner
+		return 1
 	}
 	unix.CloseOnExec(requestFD)
 	unix.CloseOnExec(resultFD)
