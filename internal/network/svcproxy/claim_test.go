@@ -274,6 +274,25 @@ func TestLeaveOut(t *testing.T) {
 }
 
 // TestSockets finds the same programs through netlink and through /proc.
+// TestUnreadableSocketsAreAnError checks that the ports of the host's programs do not count as free then.
+func TestUnreadableSocketsAreAnError(t *testing.T) {
+	ns := testkit.ScratchNetNS(t)
+	links, err := link.Open(ns.Path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer links.Close()
+	o, err := newObserver(ns.Path, links)
+	if err != nil {
+		t.Fatal(err)
+	}
+	o.diag.Close()
+	o.ns = ns.Path + "-missing"
+	if h, err := o.look(); err == nil {
+		t.Errorf("without sock_diag and /proc/net: got %+v, want an error", h)
+	}
+}
+
 func TestSockets(t *testing.T) {
 	ns := testkit.ScratchNetNS(t)
 	var open []io.Closer

@@ -117,7 +117,7 @@ func (o *observer) look() (host, error) {
 			o.seen[f] = now
 		}
 	}
-	if err := o.sockets(see); err != nil { // the kernel does not support sock_diag
+	if err = o.sockets(see); err != nil { // the kernel does not support sock_diag
 		err = netns.Do(o.ns, func() error { return readSockets(see) })
 	}
 	if err != nil {
