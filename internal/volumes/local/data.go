@@ -27,6 +27,9 @@ const (
 	Frozen = "frozen"
 )
 
+// replacesFile is an empty file beside an image that is complete, and for which the volume's former data go to the trash.
+const replacesFile = "replaces"
+
 // ErrBusy means that a backup has mounted the volume.
 var ErrBusy = errors.New("a backup is reading it")
 
@@ -131,6 +134,11 @@ func (d *Driver) replace(handle string, size int64, about any, write func(image 
 	}
 	if err := write(f); err != nil {
 		return err
+	}
+	if d.Has(handle) {
+		if err := os.WriteFile(filepath.Join(fresh, replacesFile), nil, 0o600); err != nil {
+			return err
+		}
 	}
 	if err := atomicfile.Sync(fresh); err != nil {
 		return err

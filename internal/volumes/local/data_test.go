@@ -99,6 +99,44 @@ func TestData(t *testing.T) {
 	}
 }
 
+func TestKilledWhileDataAreReplaced(t *testing.T) {
+	tests := []struct {
+		name string
+		// undone is the number of the replacement's two renames that noded has not reached.
+		undone    int
+		wantSize  int64
+		wantTrash int
+	}{
+		{"before the former data are in the trash", 2, 16 * mib, 0},
+		{"between the renames", 1, 24 * mib, 1},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			b := newBed(t)
+			b.no(b.write("pv", 16, 16))
+			b.no(b.write("pv", 24, 24))
+			trash, err := b.d.Trash()
+			b.no(err)
+			b.no(os.Rename(b.d.dir(liveDir, "pv"), b.d.dir(newDir, "pv")))
+			if tt.undone == 2 {
+				b.no(b.d.Undelete(trash[0].Handle))
+				b.no(os.Rename(b.d.dir(liveDir, trash[0].Handle), b.d.dir(liveDir, "pv")))
+			}
+
+			b.reopen(b.d.o)
+			if live, err := b.d.Volumes(); err != nil || len(live) != 1 || live[0].Capacity != tt.wantSize {
+				t.Errorf("volumes: got %v, %v; want the data of %d bytes", live, err, tt.wantSize)
+			}
+			if trash, err := b.d.Trash(); err != nil || len(trash) != tt.wantTrash {
+				t.Errorf("trash: got %v, %v; want %d volumes", trash, err, tt.wantTrash)
+			}
+			if left, err := os.ReadDir(filepath.Join(b.d.o.Dir, newDir)); err != nil || len(left) != 0 {
+				t.Errorf("%v is left, %v", left, err)
+			}
+		})
+	}
+}
+
 // TestFreeze freezes a volume and kills noded, and copies a volume that is too large for the time or the disk.
 func TestFreeze(t *testing.T) {
 	b := newBed(t)

@@ -46,7 +46,7 @@ func (d *Driver) remove(kind string, v Stored, why Reason) error {
 	if why != incomplete {
 		d.removed(v, why)
 	}
-	for _, name := range []string{aboutFile, "." + aboutFile + ".new", "."} {
+	for _, name := range []string{aboutFile, "." + aboutFile + ".new", replacesFile, "."} {
 		err := os.Remove(beneath.Path(dir, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTEMPTY) {
 			return err
@@ -63,8 +63,15 @@ func (d *Driver) begin(handle string) (string, error) {
 	return d.dir(newDir, handle), os.Mkdir(d.dir(newDir, handle), 0o700)
 }
 
-// abort removes an incomplete volume.
+// abort removes an incomplete volume. If the former data are in the trash already, it completes the replacement
+// instead, or the volume's only data would expire there.
 func (d *Driver) abort(handle string) error {
+	fresh := d.dir(newDir, handle)
+	_, noImage := os.Lstat(filepath.Join(fresh, imageFile))
+	_, noMark := os.Lstat(filepath.Join(fresh, replacesFile))
+	if noImage == nil && noMark == nil && !d.Has(handle) {
+		return rename(fresh, d.dir(liveDir, handle))
+	}
 	return d.remove(newDir, Stored{Handle: handle}, incomplete)
 }
 
