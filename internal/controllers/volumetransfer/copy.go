@@ -77,6 +77,9 @@ func (c *controller) clone(ctx context.Context, s *store.Snapshot, f facts) (cha
 	if err != nil {
 		return nil, fmt.Errorf("copy the data source: %w", err)
 	}
+	if !sameNamespace(source, v) {
+		return nil, finalError{errors.New("copy the data source: its volume no longer belongs to this namespace")}
+	}
 	noted := c.notes.get(v.Name, f.transfer.ID)
 	pause := clonePause
 	if noted.tooLarge { // do not pause its pods over and over
@@ -97,6 +100,12 @@ func (c *controller) clone(ctx context.Context, s *store.Snapshot, f facts) (cha
 		c.notes.put(v.Name, noted)
 	}
 	return nil, fmt.Errorf("copy the data source: %w", err)
+}
+
+// sameNamespace reports whether the claims of two volumes are in one namespace. While a copy waits, an
+// administrator may give its source to another claim.
+func sameNamespace(a, b *volume) bool {
+	return a.Spec.ClaimRef != nil && b.Spec.ClaimRef != nil && a.Spec.ClaimRef.Namespace == b.Spec.ClaimRef.Namespace
 }
 
 // copy writes the data of source to the node of v. It returns errWaiting if too many copies are running, or

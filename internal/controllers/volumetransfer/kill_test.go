@@ -545,6 +545,22 @@ func TestDeletedClaimEndsRestore(t *testing.T) {
 	})
 }
 
+func TestCopyEndsWhenItsSourceChangesNamespace(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		w := newCluster(t).newWorld(t)
+		w.requestCopy("foreign")
+		source, err := getVolume(w.snapshot(), w.name+"-source")
+		w.check(err)
+		source = source.DeepCopy()
+		source.Spec.ClaimRef.Namespace = "other"
+		w.update(source)
+		w.settle()
+		if diff := cmp.Diff(outcome{State: claims.Failed, Claim: true}, w.outcome()); diff != "" {
+			t.Errorf("outcome (-want +got):\n%s", diff)
+		}
+	})
+}
+
 func TestLargeSourceIsPausedOnce(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newCluster(t).newWorld(t)
