@@ -126,3 +126,19 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`)
 		t.Errorf("the managers are %+v, want only flux", got)
 	}
 }
+
+func TestMoveCannotBeForgotten(t *testing.T) {
+	c := local(t)
+	claim := c.read("persistentvolumeclaims", `{metadata: {namespace: demo, name: data},
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`).(*corev1.PersistentVolumeClaim)
+	v, err := claims.Begin(claims.LocalVolume("v", claim, &storagev1.StorageClass{}, "n1"), "n2", claims.Transfer{Kind: claims.Move})
+	wants(t, err, nil, "")
+	created, err := c.api.As(admin).Create(t.Context(), v)
+	wants(t, err, nil, "")
+	v = created.(*corev1.PersistentVolume).DeepCopy()
+	delete(v.Annotations, claims.TransferAnnotation)
+	_, err = c.api.As(admin).Update(t.Context(), v)
+	if !errors.Is(err, apierr.ErrInvalid) || !strings.Contains(err.Error(), "wherry volume move CLAIM n1") {
+		t.Errorf("error %v, want Invalid with the command that cancels the move", err)
+	}
+}

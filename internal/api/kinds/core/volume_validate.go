@@ -165,6 +165,10 @@ func validateVolumeUpdate(v, old *corev1.PersistentVolume) field.ErrorList {
 		errs = append(errs, field.Invalid(field.NewPath("nodeAffinity"), v.Spec.NodeAffinity,
 			"field is immutable, except for updating from beta label to GA"))
 	}
+	if from := claims.MovingFrom(old); from != "" && transfer.ID == "" && claims.Home(v) != from {
+		errs = append(errs, field.Forbidden(field.NewPath("metadata", "annotations").Key(claims.TransferAnnotation),
+			fmt.Sprintf("the data are still on node %[1]s; to cancel the move, run `wherry volume move CLAIM %[1]s`", from)))
+	}
 	return errs
 }
 
