@@ -31,9 +31,13 @@ type Refusal struct {
 	Webhook string
 }
 
+// refusalPrefix matches what a controller and the API server write before a reason. Later parts of a message may
+// quote a tenant's strings.
+const refusalPrefix = `^(?:[-.\w ]+(?:"[-\w]+")?: )?(?:[.\w]+ "[-.\w]*" is forbidden: |Internal error occurred: )?`
+
 var (
-	quotaRefusal   = regexp.MustCompile(`(exceeded|failed) quota: ([-.\w]+)`)
-	webhookFailure = regexp.MustCompile(`failed calling webhook "([^"]+)"`)
+	quotaRefusal   = regexp.MustCompile(refusalPrefix + `(exceeded|failed) quota: ([-.\w]+)`)
+	webhookFailure = regexp.MustCompile(refusalPrefix + `failed calling webhook "([^"]+)"`)
 )
 
 // ParseRefusal reads the message of an Event FailedCreate, or of the condition ReplicaFailure.

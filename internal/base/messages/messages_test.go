@@ -55,6 +55,8 @@ func TestRefusalRoundTrip(t *testing.T) {
 		{"request not specified", QuotaUnspecified("small", "cpu for: main"), Refusal{Quota: "small"}},
 		{"webhook down", WebhookFailed("p.example.com", errors.New(`Post "/"`)), Refusal{Webhook: "p.example.com"}},
 		{"webhook denies", `admission webhook "p.example.com" denied the request`, Refusal{}},
+		{"webhook quotes a tenant", `admission webhook "p" denied the request: exceeded quota: q`, Refusal{}},
+		{"Pod Security quotes a tenant", `violates PodSecurity "baseline:latest": "failed calling webhook "p""`, Refusal{}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -63,6 +65,21 @@ func TestRefusalRoundTrip(t *testing.T) {
 				t.Errorf("ParseRefusal(%q) (-want +got):\n%s", event, diff)
 			}
 		})
+	}
+}
+
+func TestRefusalAfterThePrefixesOfControllers(t *testing.T) {
+	for _, prefix := range []string{
+		"",
+		"Error creating: ",
+		"Error creating job: ",
+		"create Claim data-db-0 for Pod db-0 in StatefulSet db failed error: ",
+		`create the claim of the ephemeral volume "scratch": `,
+	} {
+		message := prefix + "Internal error occurred: " + WebhookFailed("p.example.com", errors.New("refused"))
+		if got := ParseRefusal(message); got.Webhook != "p.example.com" {
+			t.Errorf("ParseRefusal(%q) = %+v, want the webhook", message, got)
+		}
 	}
 }
 
