@@ -83,7 +83,7 @@ func TestTokenServiceAndRedirectAtPrivateAddresses(t *testing.T) {
 		case r.FormValue("service") != "a, b" || r.FormValue("scope") != "repository:team/app:pull":
 			w.WriteHeader(http.StatusTeapot)
 		case r.Header.Get("Authorization") == me.basic():
-			fmt.Fprintf(w, `{"token":"t%d"}`, issued.Add(1))
+			fmt.Fprintf(w, `{"token":"t%d", "expires_in":"300", "issued_at":""}`, issued.Add(1))
 		case r.PostFormValue("refresh_token") == "refresh":
 			fmt.Fprintf(w, `{"access_token":"t%d"}`, issued.Add(1))
 		default:

@@ -1,9 +1,12 @@
 package images
 
 import (
+	"bytes"
 	"context"
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"regexp"
 	"strings"
@@ -149,6 +152,22 @@ func (s *tokenService) RoundTrip(req *http.Request) (*http.Response, error) {
 		s.err = refused
 		return nil, s.err
 	}
-	resp.Body = http.MaxBytesReader(nil, resp.Body, maxTokenResponse)
-	return resp, nil
+	defer resp.Body.Close()
+	tokens, err := onlyTokens(io.LimitReader(resp.Body, maxTokenResponse))
+	if err != nil {
+		return nil, err
+	}
+	return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(bytes.NewReader(tokens))}, nil
+}
+
+// onlyTokens drops the other fields of a token service's response. containerd fails if their format is wrong.
+func onlyTokens(response io.Reader) ([]byte, error) {
+	var tokens struct {
+		Token       string `json:"token"`
+		AccessToken string `json:"access_token"`
+	}
+	if err := json.NewDecoder(response).Decode(&tokens); err != nil {
+		return nil, err
+	}
+	return json.Marshal(tokens)
 }
