@@ -70,6 +70,8 @@ type Backend struct {
 	Address string
 	// Noded is set if the target is noded itself.
 	Noded bool
+	// Namespace is that of the pod or the service, and empty for a node.
+	Namespace string
 }
 
 // ProxyOptions returns the options of a request for a path behind the proxy subresource of pods, services or

@@ -35,7 +35,13 @@ func (e notConnectedError) Unwrap() []error { return []error{e.error, ErrNotConn
 // node's current session. A call waits up to Config.Wait for a session, but fails at once if the node is
 // known to be lost. Errors are those of package apierr. Callers must not trust the answers.
 func (s *Server) Client(node string) wherryv1.NodeClient {
-	return wherryv1.NewNodeClient(nodeConn{s, node})
+	return s.ClientFor(node, "")
+}
+
+// ClientFor is like Client, for calls that the users of a namespace cause. They count against its share of the
+// node's tunnel.
+func (s *Server) ClientFor(node, namespace string) wherryv1.NodeClient {
+	return wherryv1.NewNodeClient(nodeConn{s, node, namespace})
 }
 
 // Prepare begins to open the tunnel to a node, if the node has a session, and does not wait. A caller that
@@ -45,16 +51,17 @@ func (s *Server) Prepare(node string) {
 	if se == nil {
 		return
 	}
-	if t, err := se.acquire(); err == nil { // the call reports the error
+	if t, err := se.acquire(""); err == nil { // the call reports the error
 		t.client.Connect()
-		t.release()
+		t.release("")
 	}
 }
 
 // nodeConn sends calls through the tunnel to a node.
 type nodeConn struct {
-	s    *Server
-	node string
+	s         *Server
+	node      string
+	namespace string
 }
 
 func (c nodeConn) acquire(ctx context.Context) (*tunnel, error) {
@@ -62,7 +69,7 @@ func (c nodeConn) acquire(ctx context.Context) (*tunnel, error) {
 	if err != nil {
 		return nil, err
 	}
-	return se.acquire()
+	return se.acquire(c.namespace)
 }
 
 // Invoke implements grpc.ClientConnInterface.
@@ -71,7 +78,7 @@ func (c nodeConn) Invoke(ctx context.Context, method string, request, answer any
 	if err != nil {
 		return err
 	}
-	defer t.release()
+	defer t.release(c.namespace)
 	return t.explain(ctx, t.client.Invoke(ctx, method, request, answer, options...))
 }
 
@@ -83,7 +90,7 @@ func (c nodeConn) NewStream(
 	if err != nil {
 		return nil, err
 	}
-	release := sync.OnceFunc(t.release)
+	release := sync.OnceFunc(func() { t.release(c.namespace) })
 	options = append(slices.Clip(options), grpc.OnFinish(func(error) { release() }))
 	stream, err := t.client.NewStream(ctx, desc, method, options...)
 	if err != nil {

@@ -310,6 +310,35 @@ func TestCallsAreLimited(t *testing.T) {
 	testkit.Eventually(t, patience, func() error { return m.call(t.Context(), "a") })
 }
 
+func TestNamespacesShareATunnel(t *testing.T) {
+	m := newMember(t, n1())
+	m.connectNode()
+	ctx, hangUp := context.WithCancel(t.Context())
+	defer hangUp()
+	take := func(namespace string) (streams int) {
+		for ; streams <= 512; streams++ {
+			if _, err := m.nodes.ClientFor("n1", namespace).Dial(ctx); err != nil {
+				break
+			}
+		}
+		return streams
+	}
+	if first, second := take("a"), take("b"); first != 224 || second != 112 {
+		t.Errorf("two namespaces got %d and %d streams, want 224 and 112", first, second)
+	}
+	for i := range 20 {
+		take(fmt.Sprint("other-", i))
+	}
+	if err := m.call(t.Context(), "a"); err != nil {
+		t.Errorf("a call of the cluster, after the namespaces have taken all they can: %v", err)
+	}
+	hangUp()
+	testkit.Eventually(t, patience, func() error {
+		_, err := m.nodes.ClientFor("n1", "a").HasImage(t.Context(), &wherryv1.HasImageRequest{})
+		return err
+	})
+}
+
 func TestTunnelIsRefused(t *testing.T) {
 	for _, tt := range []struct {
 		name string

@@ -27,6 +27,8 @@ const (
 	idleTimeout = 30 * time.Second
 	// maxCalls bounds the concurrent calls in a tunnel.
 	maxCalls = 512
+	// reservedCalls of them are left for the calls of the cluster itself.
+	reservedCalls = 64
 	// maxAnswer bounds each message of a node, and maxTrailer its errors, in bytes.
 	maxAnswer  = 4 << 20
 	maxTrailer = 1 << 20
@@ -46,13 +48,14 @@ type tunnel struct {
 	cause error // set before ended is closed
 
 	// Guarded by session.mu.
-	calls int
-	idle  *time.Timer // runs while there is no call
+	calls       int
+	byNamespace map[string]int // the calls on behalf of each namespace
+	idle        *time.Timer    // runs while there is no call
 }
 
 // newTunnel returns a tunnel that connects at its first call.
 func newTunnel(se *session) (*tunnel, error) {
-	t := &tunnel{se: se, arrived: make(chan net.Conn, 1), ended: make(chan struct{})}
+	t := &tunnel{se: se, arrived: make(chan net.Conn, 1), ended: make(chan struct{}), byNamespace: map[string]int{}}
 	var err error
 	t.client, err = grpc.NewClient("passthrough:///node",
 		grpc.WithContextDialer(t.dial),
@@ -147,8 +150,9 @@ func (s *Server) tunnelTo(node string) *tunnel {
 	return se.tunnel
 }
 
-// acquire returns the session's tunnel, which stays open until release is called.
-func (se *session) acquire() (*tunnel, error) {
+// acquire returns the session's tunnel, which stays open until release is called. A namespace may have as many
+// calls as are left for the other namespaces; "" stands for the cluster itself.
+func (se *session) acquire(namespace string) (*tunnel, error) {
 	se.mu.Lock()
 	defer se.mu.Unlock()
 	if se.ended {
@@ -165,16 +169,25 @@ func (se *session) acquire() (*tunnel, error) {
 	if t.calls >= maxCalls {
 		return nil, apierr.Unavailable("node %q already serves %d calls and streams for this member", se.node, maxCalls)
 	}
+	if has := t.byNamespace[namespace]; namespace != "" && has >= maxCalls-reservedCalls-t.calls {
+		return nil, apierr.Unavailable("node %q is too busy for another stream of namespace %q, which has %d there: close some",
+			se.node, namespace, has)
+	}
 	t.calls++
+	t.byNamespace[namespace]++
 	t.stopIdleLocked()
 	return t, nil
 }
 
 // release ends a call. After the last call, the tunnel is closed unless another call begins in time.
-func (t *tunnel) release() {
+func (t *tunnel) release(namespace string) {
 	t.se.mu.Lock()
 	defer t.se.mu.Unlock()
 	t.calls--
+	t.byNamespace[namespace]--
+	if t.byNamespace[namespace] == 0 {
+		delete(t.byNamespace, namespace)
+	}
 	if t.calls == 0 && !t.hasEnded() {
 		t.idle = time.AfterFunc(cmp.Or(t.se.s.cfg.Idle, idleTimeout), t.closeIfIdle)
 	}

@@ -28,15 +28,19 @@ func (s *Streams) Backend(ctx context.Context, resource, namespace, name, port s
 	if err != nil {
 		return api.Backend{}, err
 	}
+	var b api.Backend
 	switch resource {
 	case "pods":
-		return podBackend(snap, namespace, name, port)
+		b, err = podBackend(snap, namespace, name, port)
 	case "services":
-		return s.serviceBackend(snap, namespace, name, port)
+		b, err = s.serviceBackend(snap, namespace, name, port)
 	case "nodes":
 		return nodeBackend(snap, name, port)
+	default:
+		return api.Backend{}, apierr.BadRequest("%s have no proxy; pods, services and nodes do", resource)
 	}
-	return api.Backend{}, apierr.BadRequest("%s have no proxy; pods, services and nodes do", resource)
+	b.Namespace = namespace
+	return b, err
 }
 
 // DialBackend implements api.Backends.
@@ -45,7 +49,7 @@ func (s *Streams) DialBackend(ctx context.Context, b api.Backend) (net.Conn, err
 	if b.Noded {
 		open = &wherryv1.DialStart{Noded: true}
 	}
-	return s.dial(ctx, b.Node, open)
+	return s.dial(ctx, b.Node, b.Namespace, open)
 }
 
 // DialService connects to a ready endpoint of a service port.

@@ -17,12 +17,12 @@ import (
 const linger = 10 * time.Second
 
 // dial opens a connection from within a pod, from a node, or to the node's noded. The connection outlives
-// ctx.
-func (s *Streams) dial(ctx context.Context, node string, start *wherryv1.DialStart) (net.Conn, error) {
+// ctx, and counts against the share of namespace.
+func (s *Streams) dial(ctx context.Context, node, namespace string, start *wherryv1.DialStart) (net.Conn, error) {
 	call, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, cancel)
 	defer stop()
-	stream, err := s.Nodes.Client(node).Dial(call)
+	stream, err := s.Nodes.ClientFor(node, namespace).Dial(call)
 	if err == nil {
 		err = ignoreEnd(stream.Send(&wherryv1.DialRequest{Start: start}))
 	}

@@ -21,10 +21,10 @@ import (
 // oneNode is a cluster in which every name leads to the same node.
 type oneNode struct{ client wherryv1.NodeClient }
 
-func (n oneNode) Client(string) wherryv1.NodeClient { return n.client }
-func (oneNode) Prepare(string)                      {}
-func (oneNode) Connected(string) bool               { return true }
-func (oneNode) Nodes() []string                     { return []string{"n1"} }
+func (n oneNode) ClientFor(_, _ string) wherryv1.NodeClient { return n.client }
+func (oneNode) Prepare(string)                              {}
+func (oneNode) Connected(string) bool                       { return true }
+func (oneNode) Nodes() []string                             { return []string{"n1"} }
 
 // fakeNode serves Dial with a function, after it has reported that the connection is established.
 type fakeNode struct {

@@ -29,7 +29,7 @@ func (s *Streams) Exec(ctx context.Context, _ api.User, r api.ExecRequest) (int,
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := s.Nodes.Client(p.Spec.NodeName).Exec(ctx)
+	stream, err := s.Nodes.ClientFor(p.Spec.NodeName, r.Namespace).Exec(ctx)
 	if err != nil {
 		return 0, err
 	}

@@ -26,7 +26,7 @@ var _ api.PodStreams = (*Streams)(nil)
 
 // Nodes calls the nodes. dispatch.Server provides it.
 type Nodes interface {
-	Client(node string) wherryv1.NodeClient
+	ClientFor(node, namespace string) wherryv1.NodeClient
 	Prepare(node string)
 	Connected(node string) bool
 	Nodes() []string
@@ -134,7 +134,8 @@ func (s *Streams) Logs(ctx context.Context, _ api.User, namespace, pod string, o
 		r.SinceTime = o.SinceTime.UTC().Format(time.RFC3339)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	stream, err := s.Nodes.Client(p.Spec.NodeName).Logs(ctx, &wherryv1.NodeLogsRequest{PodUid: string(p.UID), Request: r})
+	node := s.Nodes.ClientFor(p.Spec.NodeName, namespace)
+	stream, err := node.Logs(ctx, &wherryv1.NodeLogsRequest{PodUid: string(p.UID), Request: r})
 	if err != nil {
 		cancel()
 		return nil, err
@@ -209,5 +210,5 @@ func (s *Streams) Dial(ctx context.Context, _ api.User, namespace, pod string, p
 		return nil, err
 	}
 	addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(int(port)))
-	return s.dial(ctx, p.Spec.NodeName, &wherryv1.DialStart{PodUid: string(p.UID), Address: addr})
+	return s.dial(ctx, p.Spec.NodeName, namespace, &wherryv1.DialStart{PodUid: string(p.UID), Address: addr})
 }
