@@ -130,7 +130,7 @@ func (s *Server) await(ctx context.Context, node string) (*session, error) {
 	if se := s.session(node); se != nil && s.sendsHeartbeats(node) {
 		return se, nil
 	}
-	if err := s.checkNotLost(ctx, node); err != nil {
+	if err := s.CheckNotLost(ctx, node); err != nil {
 		return nil, err
 	}
 	late := time.NewTimer(s.cfg.Wait)
@@ -161,9 +161,12 @@ func (s *Server) sendsHeartbeats(node string) bool {
 	return ok && time.Since(at) <= missed*s.cfg.Heartbeat()
 }
 
-// checkNotLost returns an error if the node life cycle controller has given a node up, or if the node has
-// neither an object nor a session.
-func (s *Server) checkNotLost(ctx context.Context, node string) error {
+// CheckNotLost returns the error with which a call would fail at once: the node is silent and the node life cycle
+// controller has given it up, or the node has neither an object nor a session.
+func (s *Server) CheckNotLost(ctx context.Context, node string) error {
+	if s.Connected(node) && s.sendsHeartbeats(node) {
+		return nil
+	}
 	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
 		return err
@@ -174,7 +177,7 @@ func (s *Server) checkNotLost(ctx context.Context, node string) error {
 		return notConnected("node %q is not in the cluster", node)
 	case exists && Lost(object):
 		return notConnected("node %q is lost: it has stopped sending heartbeats; "+
-			"is noded running there and can it reach the control plane?", node)
+			"check that noded runs there and can reach the control plane", node)
 	}
 	return nil
 }

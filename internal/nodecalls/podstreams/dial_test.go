@@ -22,6 +22,7 @@ import (
 type oneNode struct{ client wherryv1.NodeClient }
 
 func (n oneNode) ClientFor(_, _ string) wherryv1.NodeClient { return n.client }
+func (oneNode) CheckNotLost(context.Context, string) error  { return nil }
 func (oneNode) Prepare(string)                              {}
 func (oneNode) Connected(string) bool                       { return true }
 func (oneNode) Nodes() []string                             { return []string{"n1"} }

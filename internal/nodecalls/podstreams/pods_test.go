@@ -23,6 +23,17 @@ import (
 
 // podsClient serves the Pods service over a store with two pods whose nodes have no session.
 func podsClient(t *testing.T, may func(verb, sub string) error) wherryv1.PodsClient {
+	pods := &podstreams.Pods{
+		Streams:   withoutNodes(t),
+		Identify:  func(context.Context) (api.User, error) { return api.User{Name: "joe"}, nil },
+		Authorize: func(_ api.User, a api.Target, verb string) error { return may(verb, a.Resource+"/"+a.Subresource) },
+	}
+	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterPodsServer(srv, pods) })
+	return wherryv1.NewPodsClient(conn)
+}
+
+// withoutNodes has the pods "waiting" and "placed". The node of the second has left the cluster.
+func withoutNodes(t *testing.T) *podstreams.Streams {
 	k := core.Pod()
 	codec := api.NewCodec(api.NewKinds(k), 0)
 	s := store.NewLocal(codec)
@@ -41,13 +52,15 @@ func podsClient(t *testing.T, may func(verb, sub string) error) wherryv1.PodsCli
 		}
 	}
 	nodes := dispatch.New(dispatch.Config{Store: s, Log: slog.New(slog.DiscardHandler)})
-	pods := &podstreams.Pods{
-		Streams:   &podstreams.Streams{Store: s, Nodes: nodes},
-		Identify:  func(context.Context) (api.User, error) { return api.User{Name: "joe"}, nil },
-		Authorize: func(_ api.User, a api.Target, verb string) error { return may(verb, a.Resource+"/"+a.Subresource) },
+	return &podstreams.Streams{Store: s, Nodes: nodes}
+}
+
+// TestUnreachableNodeIsReportedBeforeTheUpgrade matters for port-forward, which only drops a connection that fails.
+func TestUnreachableNodeIsReportedBeforeTheUpgrade(t *testing.T) {
+	err := withoutNodes(t).Ready(t.Context(), api.User{}, "default", "placed", nil)
+	if !errors.Is(err, dispatch.ErrNotConnected) {
+		t.Errorf("got %v, want ErrNotConnected", err)
 	}
-	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterPodsServer(srv, pods) })
-	return wherryv1.NewPodsClient(conn)
 }
 
 // These functions call the service and return the error up to the first answer.

@@ -28,6 +28,7 @@ var _ api.PodStreams = (*Streams)(nil)
 type Nodes interface {
 	ClientFor(node, namespace string) wherryv1.NodeClient
 	Prepare(node string)
+	CheckNotLost(ctx context.Context, node string) error
 	Connected(node string) bool
 	Nodes() []string
 }
@@ -100,11 +101,15 @@ func container(p *corev1.Pod, name string) (string, error) {
 // Ready implements api.PodStreams.
 func (s *Streams) Ready(ctx context.Context, _ api.User, namespace, pod string, name *string) error {
 	p, err := s.pod(ctx, namespace, pod)
-	if err != nil || name == nil {
+	if err != nil {
 		return err
 	}
-	_, err = container(p, *name)
-	return err
+	if name != nil {
+		if _, err := container(p, *name); err != nil {
+			return err
+		}
+	}
+	return s.Nodes.CheckNotLost(ctx, p.Spec.NodeName)
 }
 
 // Logs implements api.PodStreams.
