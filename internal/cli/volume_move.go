@@ -69,9 +69,12 @@ func (v *volumes) move(ctx context.Context, name, to string, evict bool, timeout
 	case err == nil:
 		return nil
 	case ctx.Err() != nil:
+		back := fmt.Sprintf("wherry volume move %s %s", name, claims.Home(t.volume))
+		if evict { // the pods' successors are waiting on the new node
+			back += " --evict"
+		}
 		return fmt.Errorf("the move of claim %s continues without this command: "+
-			"`wherry volume list` shows it, and `wherry volume move %[1]s %s` cancels it: %w",
-			name, claims.Home(t.volume), err)
+			"`wherry volume list` shows it, and `%s` cancels it: %w", name, back, err)
 	default:
 		return fmt.Errorf("move claim %s to node %s: %w", name, to, err)
 	}
@@ -129,7 +132,13 @@ func (v *volumes) warnOfMissingSource(ctx context.Context, t target) error {
 	if err != nil {
 		return err
 	}
-	if lost || apierrors.IsNotFound(v.look(ctx, home, t.volume.Name)) {
+	if !lost {
+		err = v.look(ctx, home, t.volume.Name)
+	}
+	if apierrors.IsServiceUnavailable(err) {
+		fmt.Fprintf(v.errOut, "the move waits for node %s, which has the data: %v\n", home, err)
+	}
+	if lost || apierrors.IsNotFound(err) {
 		fmt.Fprintf(v.errOut,
 			"node %s does not have the data of claim %s: the move uses the copy on node %s, which may be "+
 				"older\n",

@@ -332,6 +332,15 @@ func TestRepeatedMoveFollowsTheFirst(t *testing.T) {
 	api.wantWrites(t)
 }
 
+func TestMoveFromALostNode(t *testing.T) {
+	v, api, output := fakeVolumes(t, withData(), inUse(true), answers{dataPath: apierr.Unavailable("lost")})
+	api.controller = func(pv *corev1.PersistentVolume) *corev1.PersistentVolume { return pv }
+	wantError(t, v.move(t.Context(), "data", "n2", true, time.Millisecond), "`wherry volume move data n1 --evict` cancels it")
+	if want := "the move waits for node n1"; !strings.Contains(output.String(), want) {
+		t.Errorf("output %q, want %q", output, want)
+	}
+}
+
 func TestVolumeImport(t *testing.T) {
 	full := answers{"PUT nodes/n1/proxy/volumefiles/pvc-b": apierr.New(apierr.ErrInvalid, "the files do not fit")}
 	quota := answers{"POST " + claimsPath: apierr.Forbidden(claimsResource, "data", errors.New("exceeded quota"))}

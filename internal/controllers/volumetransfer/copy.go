@@ -74,6 +74,10 @@ func (c *controller) clone(ctx context.Context, s *store.Snapshot, f facts) (cha
 		return claims.Advance, nil
 	}
 	source, err := getVolume(s, f.transfer.Source)
+	if errors.Is(err, apierr.ErrNotFound) {
+		return nil, fmt.Errorf("the claim in dataSource was deleted: bring it back with `wherry volume undelete`, "+
+			"or delete this copy: %w", err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("copy the data source: %w", err)
 	}

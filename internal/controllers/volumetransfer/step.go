@@ -1,6 +1,7 @@
 package volumetransfer
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -143,8 +144,12 @@ func stepClaiming(f facts) plan {
 	case f.claim.Spec.VolumeName == "" && claims.Mismatch(f.volume, f.claim) == "":
 		// Someone else has created the claim, which gets the volume that is reserved for it.
 		return plan{action: wait}
-	default:
+	case f.transfer.Kind == claims.Restore: // the volume has no data yet
 		return givingUp("claim %s exists, and cannot get this volume", f.claim.Name)
+	default:
+		why := cmp.Or(claims.Mismatch(f.volume, f.claim), "it has another volume")
+		return givingUp("claim %[1]s exists, and cannot get this volume (%[2]s): the data are retained, and "+
+			"`wherry volume adopt %[3]s NAME` gives them to a claim", f.claim.Name, why, f.volume.Name)
 	}
 }
 
