@@ -85,7 +85,7 @@ func (h *host) command(args ...string) *exec.Cmd {
 		h.t.Fatal(err)
 	}
 	cmd := exec.Command(exe, append(args, "--config", filepath.Join(h.dir, "controld.yaml"))...)
-	cmd.Env = append(os.Environ(), asControld+"=1")
+	cmd.Env = append(os.Environ(), asControld+"=1", "GOGC=") // controld tunes its heap only without GOGC
 	return cmd
 }
 
