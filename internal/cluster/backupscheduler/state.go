@@ -98,7 +98,8 @@ func (s states) newest(
 			return b, nil
 		}
 	}
-	return nil, apierr.New(apierr.ErrNotFound, "%s has no such backup of the cluster's state", s.address)
+	return nil, apierr.New(apierr.ErrNotFound, "%s has no such backup of the cluster's state; "+
+		"a claim with a backup of its own can still be restored by its name", s.address)
 }
 
 // isWithheld reports whether a list has neither a recorded generation nor a later backup.
