@@ -56,7 +56,8 @@ func checkIngresses(s *search) {
 func mistakesByIngress(all []ingresses.Problem) map[types.UID][]ingresses.Problem {
 	mistakes := map[types.UID][]ingresses.Problem{}
 	for _, p := range all {
-		if p.Reason != ingresses.ReasonUnsupported && p.Reason != ingresses.ReasonCanaryDown {
+		ignored := p.Reason == ingresses.ReasonUnsupported && !p.Outage
+		if !ignored && p.Reason != ingresses.ReasonCanaryDown {
 			mistakes[p.Ingress.UID] = append(mistakes[p.Ingress.UID], p)
 		}
 	}
