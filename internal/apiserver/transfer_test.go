@@ -1,6 +1,7 @@
 package apiserver_test
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
@@ -140,5 +141,24 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`).(
 	_, err = c.api.As(admin).Update(t.Context(), v)
 	if !errors.Is(err, apierr.ErrInvalid) || !strings.Contains(err.Error(), "wherry volume move CLAIM n1") {
 		t.Errorf("error %v, want Invalid with the command that cancels the move", err)
+	}
+}
+
+func TestRestoreStoresNoMalformedManagers(t *testing.T) {
+	c := local(t)
+	for i, fields := range []string{"{", "{} x"} {
+		obj := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: fmt.Sprint("c", i)}}
+		obj.ManagedFields = []metav1.ManagedFieldsEntry{{
+			Manager:    "flux",
+			Operation:  metav1.ManagedFieldsOperationApply,
+			APIVersion: "v1",
+			FieldsType: "FieldsV1",
+			FieldsV1:   metav1.NewFieldsV1(fields),
+		}}
+		created, err := c.api.As(admin).Create(t.Context(), obj)
+		wants(t, err, nil, "")
+		if _, err := json.Marshal(created); err != nil {
+			t.Errorf("with the fields %q, the stored object has no JSON form: %v", fields, err)
+		}
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
@@ -193,6 +194,8 @@ func nodeOf(u api.User) string {
 // use the names of their Kubernetes counterparts.
 func manager(u api.User, o api.WriteOptions) string {
 	switch {
+	case o.FieldManager == claims.RestoreManager && nodeOf(u) != "": // a node restores nothing
+		return "kubelet"
 	case o.FieldManager != "":
 		return o.FieldManager
 	case nodeOf(u) != "":

@@ -113,7 +113,8 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 
 // Update records in obj, which will replace live (nil for a create), the fields
 // that manager changed. Call it before admission, which adds fields that the
-// manager did not send. claims.RestoreManager leaves the given owners as they are.
+// manager did not send. claims.RestoreManager leaves the given owners as they are, if they
+// are well-formed: every client can use that name.
 func (f *Fields) Update(k *api.Kind, live, obj api.Object, manager, subresource string) error {
 	given := obj.GetManagedFields()
 	if reset(given) && (subresource == "" || live == nil) {
@@ -124,7 +125,7 @@ func (f *Fields) Update(k *api.Kind, live, obj api.Object, manager, subresource 
 		obj.SetManagedFields(nil)
 		return nil
 	}
-	if manager == claims.RestoreManager && len(given) > 0 {
+	if manager == claims.RestoreManager && subresource == "" && len(given) > 0 && !slices.ContainsFunc(given, malformed) {
 		return nil
 	}
 	tracked := live == nil || len(given) > 0 || len(live.GetManagedFields()) > 0
@@ -139,6 +140,15 @@ func (f *Fields) Update(k *api.Kind, live, obj api.Object, manager, subresource 
 		return f.created.track(k, obj, manager, subresource, func() error { return f.compare(k, nil, obj, manager, subresource) })
 	}
 	return f.compare(k, live, obj, manager, subresource)
+}
+
+// malformed reports whether the field set of an entry cannot be read, or would break a JSON list.
+func malformed(e metav1.ManagedFieldsEntry) bool {
+	if e.FieldsV1 == nil {
+		return false
+	}
+	_, err := fieldSet(e)
+	return err != nil || badJSON(reflect.ValueOf(*e.FieldsV1)) != ""
 }
 
 // compare gives manager the fields in which obj differs from live, or from an empty object if live is nil.
