@@ -193,8 +193,8 @@ func (r *restorer) warnOfLaterClaims(objects []*saved) {
 			if o.GetKind() != claimKind {
 				return false
 			}
-			_, isCopy := r.inventory.copiesOf(o.GetName(), nil, nil).named(d.name)
-			return isCopy
+			same := func(other dataCopy) bool { return other.deleted == d.deleted }
+			return slices.ContainsFunc(r.inventory.copiesOf(o.GetName(), nil, nil).all, same)
 		}
 		if name != "" && !slices.ContainsFunc(objects, known) {
 			r.warn(fmt.Sprintf("the backup lacks claim %s, whose data (%s old, %s) are on node %s: "+

@@ -162,6 +162,17 @@ func (r *restorer) takeInventory(ctx context.Context) error {
 	return nil
 }
 
+// nodesWith returns the nodes that have a deleted volume with a name.
+func nodesWith(all []deleted, name string) []string {
+	var nodes []string
+	for i := range all {
+		if all[i].Name == name && !slices.Contains(nodes, all[i].node) {
+			nodes = append(nodes, all[i].node)
+		}
+	}
+	return nodes
+}
+
 // copiesOf returns the copies of a claim. present and newestBackup may be nil.
 func (in inventory) copiesOf(
 	claim string, present *corev1.PersistentVolume, newestBackup *wherryv1.FindBackupResponse,
@@ -175,7 +186,7 @@ func (in inventory) copiesOf(
 			continue
 		}
 		next := deletedCopy(d, suffix)
-		if _, taken := c.named(next.name); taken {
+		if backupID.MatchString(d.Name) || len(nodesWith(in.deleted, d.Name)) > 1 { // a node chooses its names
 			next.name += "@" + d.node
 		}
 		c.all = append(c.all, next)

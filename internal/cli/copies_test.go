@@ -228,7 +228,11 @@ func TestVolumeUndelete(t *testing.T) {
 		{name: "from the trash", cluster: []answers{ownData}, write: "POST volume: Undelete on n1, Undeleting"},
 		{name: "retained data", cluster: []answers{trash(trashed("pvc-b", "data", 0))},
 			write: "POST volume: Undelete on n1, Claiming"},
-		{name: "a released volume", cluster: []answers{releasedVolume()}, write: "PUT volume: Undelete on n1, Claiming"},
+		{name: "a released volume", cluster: []answers{releasedVolume(), {dataPath: struct{}{}}},
+			write: "PUT volume: Undelete on n1, Claiming"},
+		{name: "a released volume whose data are gone", cluster: []answers{releasedVolume()}, err: "are not available on node n1"},
+		{name: "no room for both volumes", cluster: []answers{formerData, withData(), {"nodes/n1": readyNode("n1", 1)}},
+			err: "no room for both"},
 		{name: "a restored cluster has the claim", cluster: []answers{ownData, withData()},
 			write: "PUT volume: Undelete on n1, Undeleting"},
 		{name: "no room", cluster: []answers{ownData, {"nodes/n1": readyNode("n1", 1)}},
@@ -259,6 +263,26 @@ func TestVolumeUndelete(t *testing.T) {
 				t.Errorf("request %+v for claim %+v, want one for data that replaces %q", request, ref, tt.replaces)
 			}
 		})
+	}
+}
+
+func TestNodeCannotTakeTheNameOfACopy(t *testing.T) {
+	on := func(node, name string) deleted {
+		return deleted{PersistentVolume: deletedData(name, "data", time.Hour, ""), node: node}
+	}
+	in := inventory{
+		deleted: []deleted{on("hostile", "0000000a"), on("hostile", "pvc-a"), on("n1", "pvc-a")},
+		series:  []*wherryv1.BackupSeries{backupOf("volume", "0000000a", 30*time.Hour)},
+	}
+	c := in.copiesOf("data", nil, nil)
+	if got, ok := c.named("0000000a"); !ok || got.deleted != nil {
+		t.Errorf("the ID of a backup names %+v, want the backup", got)
+	}
+	if got, ok := c.named("pvc-a"); ok {
+		t.Errorf("a name that two nodes list names the copy on node %s, want none", got.deleted.node)
+	}
+	if _, ok := c.named("pvc-a@n1"); !ok {
+		t.Error("pvc-a@n1 names no copy")
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -88,7 +89,11 @@ func (r *restorer) adopt(ctx context.Context, volume, claim string) error {
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(all, func(d deleted) bool { return d.Name == volume })
+	volume, node, _ := strings.Cut(volume, "@")
+	if nodes := nodesWith(all, volume); node == "" && len(nodes) > 1 {
+		return fmt.Errorf("the nodes %s each have a volume %s: choose one as %[2]s@NODE", strings.Join(nodes, " and "), volume)
+	}
+	i := slices.IndexFunc(all, func(d deleted) bool { return d.Name == volume && (node == "" || d.node == node) })
 	if i < 0 {
 		return notFound("a volume "+volume+" without a claim", unlisted)
 	}
@@ -112,6 +117,12 @@ func (r *restorer) planUndelete(ctx context.Context, from dataCopy, name string)
 		request: claims.Transfer{Kind: claims.Undelete, Trash: !data.retained()},
 		result:  "brought back volume " + data.Name + " of " + from.time.Local().Format(time.DateTime),
 	}
+	if data.released { // no node has listed the data
+		if err := v.look(ctx, data.node, data.Name); err != nil && !apierrors.IsConflict(err) && hasData(&data.PersistentVolume) {
+			return nil, fmt.Errorf("the data of the retained volume %s are not available on node %s: %w; "+
+				"--from selects another copy", data.Name, data.node, err)
+		}
+	}
 	present, pv, err := v.local(ctx, name)
 	template := data.newClaim(v.namespace, name)
 	switch {
@@ -133,15 +144,29 @@ func (r *restorer) planUndelete(ctx context.Context, from dataCopy, name string)
 	planned.claim = template
 	planned.node = data.node
 	planned.volume, err = v.volumeFor(ctx, data, template)
-	if err != nil || data.retained() {
+	if err != nil || data.released { // a released volume has kept its space
 		return planned, err
 	}
 	// The trash has released the volume's unused space. The data are safer outside it all the same.
-	if _, noRoom := v.place(ctx, data.node, "", planned.volume.Spec.Capacity.Storage().Value()); noRoom != nil {
+	_, noRoom := v.place(ctx, data.node, "", planned.volume.Spec.Capacity.Storage().Value())
+	switch {
+	case noRoom == nil:
+	case planned.replaces && claims.Home(pv) == data.node && !isRetained(pv): // the node would purge them for room
+		return nil, fmt.Errorf("the claim's present data could be lost, because the node has no room for both volumes: %w; "+
+			"free space there, or first use `wherry volume move %s NODE`", noRoom, name)
+	case !data.retained():
 		r.warn(fmt.Sprintf("pods may be unable to mount the claim: %v; free space there, or use "+
 			"`wherry volume move %s NODE`", noRoom, name))
 	}
 	return planned, nil
+}
+
+func hasData(pv *corev1.PersistentVolume) bool {
+	return metav1.HasAnnotation(pv.ObjectMeta, claims.HasData)
+}
+
+func isRetained(pv *corev1.PersistentVolume) bool {
+	return pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
 }
 
 // lacksVolume reports whether an error of volumes.local means that the claim has no data.
@@ -169,7 +194,7 @@ func (r *restorer) planReplacement(
 	if err := movable(claim.Name, planned.users, r.flags.evict); err != nil {
 		return err
 	}
-	planned.replaces = pv != nil && metav1.HasAnnotation(pv.ObjectMeta, claims.HasData)
+	planned.replaces = pv != nil && hasData(pv)
 	planned.request.Replaces = claim.UID
 	planned.request.Evict = true // also a pod that starts from now on must not stay with the replaced data
 	return r.checkEvictions(ctx, planned.users)
@@ -185,7 +210,7 @@ func (v *volumes) checkTrash(ctx context.Context, pv *corev1.PersistentVolume) e
 		return err
 	}
 	why := node.Annotations[claims.NoTrash]
-	if why == "" || pv.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
+	if why == "" || isRetained(pv) {
 		return nil
 	}
 	return fmt.Errorf("the claim's present data would be lost, because node %s does not keep deleted data (%s): "+

@@ -14,6 +14,8 @@ func TestNodeCannotChooseURL(t *testing.T) {
 		switch r.URL.Path {
 		case "/proxy/deletedvolumes":
 			fmt.Fprint(w, `{"items": [{"metadata": {"name": "../../configmaps/a"}}, {"metadata": {"name": "good"}}, {},
+				{"metadata": {"name": "a$(reboot)"}}, {"metadata": {"name": "a@n2"}},
+				{"metadata": {"name": "a"}, "spec": {"claimRef": {"name": "in-every-namespace"}}},
 				{"metadata": {"name": "a"}, "spec": {"claimRef": {"name": "\u001b[2J"}}}]}`)
 		case "/proxy/deletedvolumes/moved":
 			http.Redirect(w, r, "/configmaps/a", http.StatusTemporaryRedirect)

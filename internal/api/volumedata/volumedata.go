@@ -4,13 +4,13 @@
 package volumedata
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -109,11 +109,15 @@ func (n Node) Deleted(ctx context.Context) ([]corev1.PersistentVolume, error) {
 	return validOnly(n.Name, list.Items)
 }
 
+// plainName matches the names that a shell reads literally. Commands that users paste contain them.
+var plainName = regexp.MustCompile(`^\w[-.:+=,\w]*$`)
+
 // validOnly removes the volumes with invalid names from a node's list, and reports one of them.
 func validOnly(node string, list []corev1.PersistentVolume) (valid []corev1.PersistentVolume, err error) {
 	for _, v := range list {
 		ref := ptr.Deref(v.Spec.ClaimRef, corev1.ObjectReference{})
-		if validName(v.Name) && validName(cmp.Or(ref.Namespace, v.Name)) && validName(cmp.Or(ref.Name, v.Name)) {
+		unclaimed := ref.Namespace == "" && ref.Name == ""
+		if plainName.MatchString(v.Name) && (unclaimed || plainName.MatchString(ref.Namespace) && plainName.MatchString(ref.Name)) {
 			valid = append(valid, v)
 		} else {
 			err = fmt.Errorf("node %s lists an invalid name: volume %q of claim %q", node, v.Name, ref.Namespace+"/"+ref.Name)
