@@ -148,6 +148,7 @@ deletion of a pod on a lost node: {like: node lost, pod: {metadata: {deletionTim
 service of another load balancer: {service: {spec: {type: LoadBalancer, loadBalancerClass: example.com/lb}}}
 service whose pods come and go: {pod: null, slice: null}
 ingress with a harmless mistake: {ingress: {metadata: {annotations: {nginx.ingress.kubernetes.io/proxy-read-timeout: soon}}}}
+ingress with a snippet: {ingress: {metadata: {annotations: {nginx.ingress.kubernetes.io/server-snippet: deny all;}}}}
 ingress behind a proxy without an address:
   proxy: {kind: Service, metadata: {name: ingressd, namespace: wherry-ingress}, spec: {type: LoadBalancer}}
 certificate fails:
