@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 )
@@ -46,7 +47,7 @@ func (v view) prepareVolume(ctx context.Context, e *backupcatalog.Entry) (*backu
 	case !v.settled(e):
 		return nil, errors.New("its data are still on their way: `wherry volume list` shows them")
 	}
-	if e.KeyID == "" && !e.Backup.Pending() {
+	if e.KeyID == "" && !e.Backup.Pending() && !claims.Chosen(e.Volume) { // an administrator has admitted chosen data
 		if err := v.CheckShare(e.Claim.Namespace); err != nil {
 			return nil, err
 		}

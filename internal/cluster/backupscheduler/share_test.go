@@ -209,6 +209,13 @@ func TestShareOfDeletedClaims(t *testing.T) {
 		b.backUp(admitted, "text", fromClone)
 		b.says("on request", b.entry(admitted).Backup.Error, "")
 
+		restored := b.addClaim("restored", "n1")
+		v := b.entry(restored).Volume.DeepCopy()
+		v.Annotations[claims.TransferAnnotation] = `{"id": "a", "kind": "Undelete", "state": "Done"}`
+		b.put("persistentvolumes", v)
+		b.backUp(restored, "text", fromClone)
+		b.says("a claim that was brought back", b.entry(restored).Backup.Error, "")
+
 		b.do(view.forget, deleted[0])
 		next := b.addClaim("next", "n1")
 		b.backUp(next, "text", fromClone)
