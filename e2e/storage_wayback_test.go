@@ -192,7 +192,7 @@ spec:
 // roundTrip applies objects of every kind, on the server's side and on the client's. After a backup, check
 // deletes and restores them.
 func roundTrip(d *disaster) (check func()) {
-	text, err := os.ReadFile("testdata/everykind.yaml")
+	text, err := os.ReadFile("testdata/wayback/everykind.yaml")
 	d.check(err)
 	d.wherry(gadgetDefinition, "apply", "-f", "-")
 	d.sh(testbed.Client, "wherry wait --timeout=5m --for=condition=Established crd/gadgets.example.com")
