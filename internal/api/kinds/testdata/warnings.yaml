@@ -114,3 +114,5 @@
 - object: {apiVersion: resource.k8s.io/v1, kind: ResourceSlice, metadata: {name: a}, spec: {driver: A.b, allNodes: true, pool: {name: a, resourceSliceCount: 1}}}
   was: {metadata: {name: a}}
   want: ['spec.driver: driver names should be lowercase; "A.b" contains uppercase characters']
+- object: {apiVersion: v1, kind: Namespace, metadata: {name: a, labels: {velero.io/exclude-from-backup: "true"}}}
+  want: ["`wherry backup` ignores velero.io/exclude-from-backup: to leave a claim out, annotate it or its namespace with wherry.dev/backup-schedule=never"]
