@@ -115,16 +115,18 @@ func warnIngress(r *admission.Request) error {
 	if !isIngress && !isService || r.Subresource != "" || r.Object.GetDeletionTimestamp() != nil {
 		return nil
 	}
+	enabled := settings.Read(r.Snapshot).Ingress.Enabled
+	if isService && !enabled {
+		return nil
+	}
 	classes, err := store.List[*networkingv1.IngressClass](r.Snapshot, "ingressclasses.networking.k8s.io", "")
 	if err != nil {
 		return err
 	}
-	enabled := settings.Read(r.Snapshot).Ingress.Enabled
 	var warnings []string
 	switch {
-	case isService && enabled:
-		warnings = ingresses.ServiceAdvice(svc, classes)
 	case isService:
+		warnings = ingresses.ServiceAdvice(svc, classes)
 	case enabled && ingresses.Ours(ing, classes):
 		warnings, err = ingresses.Advice(ing, ingressNeighbours(r.Snapshot, classes))
 	default:

@@ -64,8 +64,11 @@ func OwnAnnotations(c *corev1.PersistentVolumeClaim) map[string]string {
 // WithSavedClaim returns a copy of v whose annotation SavedClaim describes c, or v if that is so already.
 // Only local volumes get the annotation.
 func WithSavedClaim(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
+	if LocalNode(v) == "" || ForPod(c) {
+		return v
+	}
 	text, _ := json.Marshal(Template(c)) // API types always marshal
-	if LocalNode(v) == "" || ForPod(c) || len(text) > maxSavedClaim || v.Annotations[SavedClaim] == string(text) {
+	if len(text) > maxSavedClaim || v.Annotations[SavedClaim] == string(text) {
 		return v
 	}
 	next := v.DeepCopy()

@@ -24,12 +24,13 @@ func IsReserved(name string) bool {
 // CertificateHost returns the host whose certificate is served for a name in lower case. It returns nil if no host
 // applies.
 func (c Config) CertificateHost(name string) *Host {
-	for _, key := range [...]string{name, WildcardOf(name), AnyHost} {
-		if h := c.Hosts[key]; h != nil {
-			return h
-		}
+	if h := c.Hosts[name]; h != nil {
+		return h
 	}
-	return nil
+	if h := c.Hosts[WildcardOf(name)]; h != nil {
+		return h
+	}
+	return c.Hosts[AnyHost]
 }
 
 // Covers reports whether the certificate is valid for a name in lower case, which may be a wildcard.
