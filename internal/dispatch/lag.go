@@ -71,7 +71,7 @@ func (l *lag) compute() {
 func (l *lag) computed(revision uint64, empty bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.computing = (time.Time{})
+	l.computing = time.Time{}
 	if empty {
 		return
 	}

@@ -129,7 +129,7 @@ func (c *call) frames(ctx context.Context, stream api.Stream, f render.Form, k *
 				}
 				frames = append(frames, b)
 				events = events[1:]
-				size = size + len(b)
+				size += len(b)
 				f.NoHeaders = true // column definitions are sent only once
 			}
 			if err := to.write(frames); err != nil {

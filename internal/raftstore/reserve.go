@@ -44,7 +44,7 @@ func (s *Store) ration(batch []*proposal) (accepted []*proposal) {
 		}
 		if size := int64(len(p.data)); left-size >= keep {
 			accepted = append(accepted, p)
-			left = left - size
+			left -= size
 		} else {
 			refused = append(refused, p)
 		}

@@ -34,7 +34,7 @@ func (a *Scheduler) FindBackup(
 	}
 	resp := &wherryv1.FindBackupResponse{Series: e.Name, Generation: describe(g), Node: e.Node}
 	if !g.Consistent {
-		resp.Warnings = append(resp.Warnings, "backup "+g.ID+" may not show one moment")
+		resp.Warnings = append(resp.Warnings, "backup "+g.ID+" may not be crash-consistent")
 	}
 	if recorded, ok := backupcatalog.Pick(e.Generations, at); ok && r.GetId() == "" && recorded.Time.After(g.Time) {
 		resp.Warnings = append(resp.Warnings, "the newer backup "+recorded.ID+" is missing from the repository")

@@ -124,7 +124,7 @@ func TestFindBackup(t *testing.T) {
 		{
 			name:    "no much older consistent backup",
 			arrange: backingUp(firstPassOnly, firstPassOnly, firstPassOnly),
-			want:    "7", warning: "may not show one moment",
+			want:    "7", warning: "may not be crash-consistent",
 		},
 		{
 			name: "not a backup that is lost", arrange: backingUp(lostSnapshot), want: "4",

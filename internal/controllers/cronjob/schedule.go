@@ -49,7 +49,7 @@ func (p *planner) schedule() (cron.Schedule, bool) {
 func latest(s cron.Schedule, from, now time.Time) (at time.Time, n int) {
 	for t := s.Next(from); n <= manyMissed && !t.After(now); t = s.Next(t) {
 		at = t
-		n = n + 1
+		n++
 	}
 	if n <= manyMissed {
 		return at, n

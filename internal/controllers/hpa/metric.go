@@ -187,8 +187,8 @@ type loads []load
 func (l loads) average() (value, percent int64) {
 	var used, requested int64
 	for _, pod := range l {
-		used = used + pod.used
-		requested = requested + pod.requested
+		used += pod.used
+		requested += pod.requested
 	}
 	if requested > 0 {
 		percent = used * 100 / requested

@@ -95,7 +95,7 @@ func (m metric) usage(pod *metricsv1beta1.PodMetrics) (sum int64, ok bool) {
 		if !found {
 			return 0, false
 		}
-		sum = sum + q.MilliValue()
+		sum += q.MilliValue()
 		ok = true
 	}
 	return sum, ok

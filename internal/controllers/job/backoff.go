@@ -43,7 +43,7 @@ func (f failures) after(ended []*corev1.Pod) failures {
 	}
 	for _, p := range ended {
 		if t := endTime(p); p.Status.Phase != corev1.PodSucceeded && t.After(success) {
-			f.n = f.n + 1
+			f.n++
 			f.last = latest(f.last, t)
 		}
 	}

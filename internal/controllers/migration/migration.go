@@ -119,7 +119,7 @@ func (c *controller) step(
 		return 0, err
 	case len(records) > 0:
 		p.after = records[len(records)-1].Key
-		p.done = p.done + len(records)
+		p.done += len(records)
 		set(m, migrationv1.MigrationRunning, metav1.ConditionTrue, "Rewriting", "The objects are being stored in version "+k.Version)
 		return pause, nil
 	}

@@ -59,7 +59,7 @@ func expired(s *store.Snapshot, now time.Time) (out []*api.Record, _ error) {
 	for r := range s.Scan("events", "", api.Key{}) {
 		if r.Index.Fields.Get("type") == corev1.EventTypeWarning {
 			warnings = append(warnings, r)
-			size = size + r.Len()
+			size += r.Len()
 		} else if age, err := ageOf(s, r, now); err != nil {
 			return nil, err
 		} else if age >= Life {

@@ -138,7 +138,7 @@ func getVolume(s *store.Snapshot, name string) (*corev1.PersistentVolume, error)
 // errWaiting means that a step cannot be completed yet, although nothing is wrong.
 var errWaiting = errors.New("waiting")
 
-// finalError is a failure of a step that no retry mends.
+// finalError is a failure of a step that a retry cannot repair.
 type finalError struct{ error }
 
 func (c *controller) reconcile(

@@ -87,7 +87,7 @@ func (o *orderer) sync(ctx context.Context, w *wanted) (time.Duration, error) {
 		if l.Holder != "" { // left by a crash or by a failed write
 			l.Holder = ""
 			l.Challenge = challenge{}
-			l.Ended = l.Ended + 1
+			l.Ended++
 			_, err := o.write(ctx, secret, l)
 			return o.poll, err
 		}
@@ -223,7 +223,7 @@ func (o *orderer) order(ctx context.Context, w *wanted, placed order, f failure,
 		l.Holder = ""
 		l.Heartbeats = 0
 		l.Challenge = challenge{}
-		l.Ended = l.Ended + 1
+		l.Ended++
 		if c != nil {
 			l.succeed(placed, w, now)
 		}

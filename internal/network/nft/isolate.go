@@ -31,7 +31,7 @@ func Excess(parts []Part, limit int) map[string]bool {
 		name, _, _ := strings.Cut(p.Name, "/")
 		s := cmp.Or(spaces[name], &space{})
 		spaces[name] = s
-		s.size = s.size + p.Size
+		s.size += p.Size
 		s.parts = append(s.parts, p)
 		total += p.Size
 	}
@@ -46,8 +46,8 @@ func Excess(parts []Part, limit int) map[string]bool {
 		s := spaces[name]
 		last := s.parts[len(s.parts)-1]
 		s.parts = s.parts[:len(s.parts)-1]
-		s.size = s.size - last.Size
-		total = total - last.Size
+		s.size -= last.Size
+		total -= last.Size
 		left[last.Name] = true
 	}
 	return left

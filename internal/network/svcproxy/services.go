@@ -44,7 +44,7 @@ func (s Services) Get(name string) *Service {
 	hash := maphash.String(trieSeed, name)
 	for range trieDepth {
 		t = t.child(hash)
-		hash = hash >> trieBits
+		hash >>= trieBits
 	}
 	return t.find(name)
 }
@@ -61,12 +61,12 @@ func (s Services) replace(name string, now *Service) Services {
 		return s
 	}
 	if was != nil {
-		s.count = s.count - 1
-		s.elements = s.elements - was.size()
+		s.count--
+		s.elements -= was.size()
 	}
 	if now != nil {
-		s.count = s.count + 1
-		s.elements = s.elements + now.size()
+		s.count++
+		s.elements += now.size()
 	}
 	s.root = s.root.replace(maphash.String(trieSeed, name), trieDepth, was, now)
 	return s

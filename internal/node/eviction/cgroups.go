@@ -89,7 +89,7 @@ func (m *Monitor) cgroupGauge(s signal, parent string, read func() (level, error
 	return g
 }
 
-// measure calls one for each pod. The sandbox is zero if the pod has none.
+// measure calls measurePod for each pod. The sandbox is zero if the pod has none.
 func (m *Monitor) measure(ctx context.Context, measurePod func(*usage, runtime.Sandbox) error) ([]usage, error) {
 	list, err := m.node.Runtime.List(ctx)
 	if err != nil {

@@ -110,8 +110,8 @@ func (m *Monitor) diskUsage(ctx context.Context, f filesystem, s signal) ([]usag
 			if d.Incomplete { // a pod must not gain by being too large to measure
 				n = max(n, all)
 			}
-			u.total = u.total + n
-			u.containers[container] = u.containers[container] + n
+			u.total += n
+			u.containers[container] += n
 			failed = errors.Join(failed, err)
 		}
 		add := func(root, dir, container string) {

@@ -147,7 +147,7 @@ func (s *starter) recordStartError(
 	s.scheduleRestart(p, c)
 }
 
-// dropOld removes the runs before the newest stepCtx, which is kept for its status and log.
+// dropOld removes the runs before the newest run, which is kept for its status and log.
 func (s *starter) dropOld(ctx context.Context, p *podRecord, c *container) error {
 	old := c.last
 	if old == nil || old.ID == "" || c.current == nil || c.current.ID == old.ID {

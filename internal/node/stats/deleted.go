@@ -44,8 +44,8 @@ func (m *Meter) Deleted(ctx context.Context, cgroup, dir string, inRoot bool) (D
 				id := [2]uint64{deviceOf(st), st.Ino}
 				if err == nil && st.Nlink == 0 && slices.Contains(devices, id[0]) && !seen[id] {
 					seen[id] = true
-					sum.Bytes = sum.Bytes + int64(st.Blocks)*512
-					sum.Inodes = sum.Inodes + 1
+					sum.Bytes += int64(st.Blocks) * 512
+					sum.Inodes++
 				}
 			}
 		}

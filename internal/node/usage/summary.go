@@ -96,8 +96,8 @@ func (m *Meter) completePod(ctx context.Context, out *statsapi.PodStats, p pod, 
 			return nil
 		}
 		if counts {
-			total.Bytes = total.Bytes + d.Bytes
-			total.Inodes = total.Inodes + d.Inodes
+			total.Bytes += d.Bytes
+			total.Inodes += d.Inodes
 		}
 		return files(fs, d)
 	}

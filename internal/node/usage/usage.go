@@ -110,7 +110,7 @@ func (m *Meter) measureDirectories(ctx context.Context) (files int64, _ error) {
 	for _, p := range pods {
 		for _, dir := range p.directories() {
 			d, failed := m.cfg.Disks.Usage(ctx, dir, diskAge)
-			files = files + d.Inodes
+			files += d.Inodes
 			err = cmp.Or(err, failed)
 		}
 	}
