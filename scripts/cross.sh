@@ -15,7 +15,14 @@ arm64) triplet=aarch64-linux-gnu ;;
 	;;
 esac
 
-if [[ ! -d $dir ]]; then
+if [[ ! -d $dir ]] && ! grep -qsx ID=debian /etc/os-release; then
+	# Ubuntu's mirrors have only one of the two architectures each, so take the package of Debian 12.
+	rm -rf "$dir.new"
+	mkdir -p "$(dirname "$dir")"
+	mmdebstrap --quiet --mode=chrootless --variant=extract --skip=check/qemu --architectures="$arch" --include=libseccomp-dev \
+		--aptopt='Acquire::Retries "5"' bookworm "$dir.new"
+	mv "$dir.new" "$dir"
+elif [[ ! -d $dir ]]; then
 	work=$(mktemp -d)
 	mkdir -p "$work"/{state,cache} "$(dirname "$dir")"
 	apt=(apt-get -qq -o Dir::State="$work/state" -o Dir::State::status=/dev/null -o Dir::Cache="$work/cache"

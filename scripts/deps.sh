@@ -1,9 +1,12 @@
 #!/usr/bin/env bash
 # Installs the missing packages that Wherry needs for building and testing, and
-# prints why each is needed. If none is missing, it does not use the network.
+# prints why each is needed. If none is missing, it does not use the network. The names
+# are those of Debian and Ubuntu. Without root it uses sudo, if that needs no password.
 #
-# usage: scripts/deps.sh build|cross|test|bench|browser|registry|vm|vagrant|conformance …
+# usage: scripts/deps.sh build|cross|test|bench|browser|registry|vm|vagrant|conformance|pull|site …
 set -euo pipefail
+
+export PATH=$PATH:/usr/sbin:/sbin
 
 go_wanted=1.26
 missing=()
@@ -22,9 +25,15 @@ need() {
 
 # static PATH PACKAGE REASON: PATH is a statically linked program.
 static() {
-	[[ -e $1 && $(ldd "$1" 2>&1) == *"not a dynamic"* ]] && return
+	[[ -e $1 && $(ldd "$1" 2>&1) =~ "not a dynamic"|"statically linked" ]] && return
 	echo "$2: $3" >&2
 	missing+=("$2")
+}
+
+# need_debian REASON: mmdebstrap installs Debian 12, whose keys other systems lack.
+need_debian() {
+	need mmdebstrap mmdebstrap "$1"
+	need /usr/share/keyrings/debian-archive-keyring.gpg debian-archive-keyring "verifies Debian's packages"
 }
 
 build() {
@@ -40,6 +49,7 @@ cross() {
 	[[ $(uname -m) == x86_64 ]] || arch=amd64 triplet=x86_64-linux-gnu
 	need "$triplet-gcc" "gcc-${triplet/_/-}" "compiles podrun for $arch"
 	need "/usr/$triplet/lib/libc.a" "libc6-dev-$arch-cross" "the static C library for $arch"
+	grep -qsx ID=debian /etc/os-release || need_debian "downloads libseccomp for $arch"
 }
 
 test() {
@@ -58,7 +68,7 @@ test() {
 	need /usr/lib/openssh/sftp-server openssh-sftp-server "their other end"
 	need losetup mount "finds the loop devices of those hosts"
 	need systemd-nspawn systemd-container "hosts with a real systemd, on which the package is tested"
-	need mmdebstrap mmdebstrap "the Debian on them"
+	need_debian "the Debian on them"
 	need ip iproute2 "their network"
 	need pgrep procps "finds their first process"
 }
@@ -81,7 +91,7 @@ registry() {
 vm() {
 	need qemu-system-x86_64 qemu-system-x86 "the virtual machines"
 	need qemu-img qemu-utils "their disks"
-	need mmdebstrap mmdebstrap "the Debian on them"
+	need_debian "the Debian on them"
 	need mke2fs e2fsprogs "its disk image"
 	need dnsmasq dnsmasq-base "their router"
 	need ip iproute2 "their network"
@@ -100,43 +110,55 @@ vagrant() {
 }
 
 conformance() {
-	need mmdebstrap mmdebstrap "the Debian in the test images"
+	need_debian "the Debian in the test images"
 	static /bin/bash-static bash-static "the shell in the smallest of them"
 }
 
-if ! command -v go >/dev/null; then
+pull() {
+	need skopeo skopeo "downloads images, since a testbed cannot reach a registry"
+}
+
+site() {
+	need mkdocs mkdocs "makes a web site of the manual"
+	need /usr/share/doc/mkdocs-material mkdocs-material "its theme, with navigation and search"
+}
+
+if [[ $* != site ]] && ! command -v go >/dev/null; then
 	echo "Go is not installed: get $go_wanted or newer from https://go.dev/dl/ and put it on the PATH" >&2
 	exit 1
 fi
 
 for group in "$@"; do
 	case $group in
-	build | cross | test | bench | browser | registry | vm | vagrant | conformance) "$group" ;;
+	build | cross | test | bench | browser | registry | vm | vagrant | conformance | pull | site) "$group" ;;
 	*)
-		echo "usage: $0 build|cross|test|bench|browser|registry|vm|vagrant|conformance …" >&2
+		echo "usage: $0 build|cross|test|bench|browser|registry|vm|vagrant|conformance|pull|site …" >&2
 		exit 2
 		;;
 	esac
 done
 ((${#missing[@]} == 0)) && exit 0
 
-if ! command -v apt-get >/dev/null || ((EUID != 0)); then
+root=()
+((EUID == 0)) || root=(sudo --non-interactive)
+if ! command -v apt-get >/dev/null || ! "${root[@]}" true 2>/dev/null; then
 	echo "install these first (as root, with apt-get or your system's own tool): ${missing[*]}" >&2
 	exit 1
 fi
 echo "installing: ${missing[*]}" >&2
-export DEBIAN_FRONTEND=noninteractive
-apt-get update -qq
+# On Ubuntu, needrestart would restart the machine's services, and a new machine may still be updating itself.
+apt=("${root[@]}" env DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 apt-get -qq -o DPkg::Lock::Timeout=600)
+"${apt[@]}" update
 # Prevent packages from starting services: the benchmark and the tests run etcd and nginx themselves.
 policy=/usr/sbin/policy-rc.d
 if [[ ! -e $policy ]]; then
-	printf '#!/bin/sh\nexit 101\n' >"$policy"
-	chmod +x "$policy"
-	trap 'rm -f "$policy"' EXIT
+	printf '#!/bin/sh\nexit 101\n' | "${root[@]}" tee "$policy" >/dev/null
+	"${root[@]}" chmod +x "$policy"
+	trap '"${root[@]}" rm -f "$policy"' EXIT
 fi
-apt-get install -qq -y --no-install-recommends "${missing[@]}" >/dev/null
+"${apt[@]}" install -y --no-install-recommends "${missing[@]}" >/dev/null
 for server in nginx docker-registry; do
 	if [[ " ${missing[*]} " == *" $server "* ]] && command -v systemctl >/dev/null; then
-		systemctl --quiet disable "$server" # or it would take its port at the next boot
+		"${root[@]}" systemctl --quiet disable "$server" # or it would take its port at the next boot
 	fi
 done

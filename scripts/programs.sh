@@ -32,6 +32,14 @@ apt=(apt-get -qq -o Dir::State="$dir/state" -o Dir::State::status=/dev/null -o D
 for package in *.deb; do
 	dpkg -x "$package" "$dir/root"
 done
+# Since Debian 13 and Ubuntu 24.04, the dynamic loader is below /usr, and another package links to it from the path in the programs.
+for loader in "$dir"/root/usr/lib{,64}/ld-linux*; do
+	path=${loader#"$dir/root/usr"}
+	if [[ -L $loader || -e $loader ]] && [[ ! -L $dir/root$path && ! -e $dir/root$path ]]; then
+		mkdir -p "$dir/root${path%/*}"
+		ln -s "/usr$path" "$dir/root$path"
+	fi
+done
 tar -C "$dir/root" --exclude=./usr/share/{doc,locale,man,zoneinfo/posix,zoneinfo/right} --exclude=gconv --exclude=bitcode \
 	-cf - . | gzip -1 >"$file.new"
 mv "$file.new" "$file"
