@@ -69,3 +69,36 @@ func TestAppExamples(t *testing.T) {
 		})
 	}
 }
+
+// TestApps runs each application of examples/apps with its own images, until its Deployments are available.
+func TestApps(t *testing.T) {
+	images := os.Getenv("WHERRY_APP_IMAGES")
+	if images == "" {
+		t.Skip("$WHERRY_APP_IMAGES is not set; `make suite NAME=apps` downloads the images and sets it")
+	}
+	// The claims reserve more than a small machine has free, so the node gets a sparse disk.
+	bed := newBedWith(t, testbed.Options{Name: "apps", Members: 1, Nodes: 1, Disk: 64 << 30})
+	if err := bed.Load(t.Context(), must(filepath.Glob(filepath.Join(images, "*.tar")))(t)...); err != nil {
+		t.Fatal(err)
+	}
+	// The first lines of a manifest ask the user for its Secret. A testbed has no NAS.
+	secret := regexp.MustCompile(`(?m)^#.* create secret generic (\S+)`)
+	nas := regexp.MustCompile(`nfs: \{.*?\}`)
+	for _, file := range must(filepath.Glob("../examples/apps/*.yaml"))(t) {
+		app := strings.TrimSuffix(filepath.Base(file), ".yaml")
+		t.Run(app, func(t *testing.T) {
+			d := &disaster{T: t, bed: bed}
+			manifest := nas.ReplaceAllString(string(must(os.ReadFile(file))(t)), "emptyDir: {}")
+			d.wherry(manifest, "apply", "-f", "-")
+			for _, m := range secret.FindAllStringSubmatch(manifest, -1) {
+				d.wherry("", "-n", app, "create", "secret", "generic", m[1], "--from-literal=password=only-for-this-test")
+			}
+			_, err := d.try(testbed.Client, "", "wherry", "-n", app, "wait", "deployment", "--all", "--for=condition=Available",
+				"--timeout="+patience.String())
+			if err != nil {
+				t.Error(err)
+				t.Log(d.try(testbed.Client, "", "sh", "-c", "wherry -n $0 describe pods; wherry -n $0 logs --selector=app --tail=50", app))
+			}
+		})
+	}
+}

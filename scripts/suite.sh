@@ -4,7 +4,9 @@
 #
 # usage: scripts/suite.sh              prints the table
 #        scripts/suite.sh NAME         runs one suite
-#        scripts/suite.sh all|NAME…    runs several, also after a failure, with their logs in .cache/suites
+#        scripts/suite.sh all|NAME…    runs several, also after a failure, with their logs in .cache/suites;
+#                                      all leaves out those that need the Internet
+#        scripts/suite.sh --matrix     prints the names for the nightly workflow
 set -euo pipefail
 cd "$(dirname "$0")/.."
 trap 'exit 130' INT
@@ -32,6 +34,9 @@ upgrade    | FROM=                       | an upgrade from the previous release 
 vm         | VM=.cache/vm RUN=           | the package on virtual machines, whose images are in VM: boots, power cuts, Docker, arm64
 vagrant    | VM=.cache/vm                | the Vagrantfile with libvirt, on emulated machines
 rules      | RUN= MUTATIONS= SEED= V=    | defaults, validation and warnings of the kind RUN beside Kubernetes; V=1 prints the objects
+apps       | RUN=                        | needs the Internet: the applications in examples/apps with their real images
+csi        | FOCUS=                      | needs the Internet: the tests of Kubernetes with its CSI hostpath driver
+vuln       |                             | needs the Internet: govulncheck finds no known vulnerability that the programs can reach
 '
 
 # gotest TIMEOUT PATTERN PACKAGE… [FLAG…]
@@ -172,6 +177,32 @@ suite_rules() {
 		-kindrules "$cache/tools/kindrules" -api "$api" ${MUTATIONS:+-mutations "$MUTATIONS"} ${SEED:+-seed "$SEED"}
 }
 
+suite_apps() {
+	local images
+	$MAKE deps-test deps-pull build
+	mapfile -t images < <(sed -n 's/^ *image: //p' examples/apps/*.yaml)
+	scripts/pull.sh "$cache/images/apps" "${images[@]}"
+	WHERRY_APP_IMAGES=$cache/images/apps gotest 60m "^TestApps$/$RUN" ./e2e
+}
+
+# The tests with a label Feature need more than the driver, such as the snapshot controller.
+suite_csi() {
+	local manifests images
+	$MAKE deps-pull
+	"$GO" -C tools/conformance mod download k8s.io/kubernetes
+	manifests=$("$GO" -C tools/conformance list -m -f '{{.Dir}}' k8s.io/kubernetes)/test/e2e/testing-manifests/storage-csi/hostpath
+	mapfile -t images < <(grep -rhoP 'image: \K\S+/sig-storage/\S+' "$manifests" | sort -u)
+	scripts/pull.sh "$cache/images/csi" "${images[@]}"
+	$MAKE conformance IMAGES="$cache/images/csi" FOCUS="Driver: csi-hostpath.*$FOCUS" \
+		LABELS='sig-storage && Feature: isEmpty && !Disruptive && !Serial && !Slow && !Flaky'
+}
+
+suite_vuln() {
+	$MAKE deps-build
+	CGO_ENABLED=0 "$GO" -C tools/vuln build -o "$cache/tools/" tool
+	"$cache/tools/govulncheck" -tags "$TAGS" ./cmd/...
+}
+
 # field NAME N prints column N of a suite's row.
 field() {
 	awk -F ' *[|] *' -v name="$1" -v n="$2" '$1 == name { print $n }' <<<"$table"
@@ -206,8 +237,11 @@ run_each() {
 	return $code
 }
 
-if [[ $* == all ]]; then
-	mapfile -t names < <(awk 'NF { print $1 }' <<<"$table")
+if [[ $* == --matrix ]]; then
+	echo "suites=[$(awk 'NF { print "\"" $1 "\"" }' <<<"$table" | paste -sd ,)]"
+	exit
+elif [[ $* == all ]]; then
+	mapfile -t names < <(awk 'NF && !/needs the Internet/ { print $1 }' <<<"$table")
 	set -- "${names[@]}"
 fi
 for name; do
