@@ -1,0 +1,50 @@
+version: 2
+updates:
+  - package-ecosystem: gomod
+    # bench/ imports the main module, so the two change together.
+    directories: [/, /bench]
+    schedule:
+      interval: weekly
+    cooldown:
+      default-days: 7
+    commit-message:
+      prefix: deps
+    groups:
+      go:
+        patterns: ['*']
+    ignore:
+      # A new minor version of Kubernetes is a new API, which needs more than a new go.mod.
+      - dependency-name: k8s.io/*
+        update-types: [version-update:semver-major, version-update:semver-minor]
+
+  # The other modules below tools/ follow the version of Kubernetes.
+  - package-ecosystem: gomod
+    directories: [/tools, /tools/check, /tools/lint, /tools/package, /tools/vuln]
+    schedule:
+      interval: monthly
+    cooldown:
+      default-days: 7
+    commit-message:
+      prefix: tools
+    # Go lists the modules of tools as indirect.
+    allow:
+      - {dependency-name: github.com/bufbuild/buf, dependency-type: all}
+      - {dependency-name: github.com/golangci/golangci-lint/*, dependency-type: all}
+      - {dependency-name: github.com/goreleaser/nfpm/*, dependency-type: all}
+      - {dependency-name: golang.org/x/vuln, dependency-type: all}
+      - {dependency-name: honnef.co/go/tools, dependency-type: all}
+    groups:
+      tools:
+        patterns: ['*']
+
+  - package-ecosystem: github-actions
+    directory: /
+    schedule:
+      interval: monthly
+    cooldown:
+      default-days: 7
+    commit-message:
+      prefix: workflows
+    groups:
+      actions:
+        patterns: ['*']
