@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"unicode"
 
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -28,6 +29,8 @@ type valueRule struct {
 	singleLine bool
 	// entries is the greatest length of a list or map, or 0 if it follows the number of pods, containers or volumes.
 	entries int
+	// anyQuantity accepts quantities beyond 64 bits.
+	anyQuantity bool
 	// checkedElsewhere is set if validation, or the check of the NodeWrite, limits the field's content.
 	checkedElsewhere bool
 }
@@ -40,6 +43,9 @@ var valueRules = func() map[string]valueRule {
 	name := matching(512, `[-\w./:]*`)
 	names := name
 	names.entries = 256
+	// A pod's resources repeat its spec, which may have any number of them, of any size.
+	podResources := name
+	podResources.anyQuantity = true
 	rules := map[string]valueRule{}
 	for _, row := range []struct {
 		rule   valueRule
@@ -60,8 +66,9 @@ var valueRules = func() map[string]valueRule {
 			VolumeMountStatus.name VolumeMountStatus.recursiveReadOnly ResourceStatus.name ResourceHealth.health
 			Event.type Event.reason Event.reportingComponent Event.reportingInstance EventSource.component EventSource.host
 			LeaseSpec.holderIdentity OwnerReference.apiVersion OwnerReference.kind OwnerReference.name OwnerReference.uid`},
-		{names, `NodeStatus.capacity NodeStatus.allocatable NodeStatus.declaredFeatures PodStatus.allocatedResources
-			ContainerStatus.allocatedResources ResourceRequirements.limits ResourceRequirements.requests`},
+		{names, `NodeStatus.capacity NodeStatus.allocatable NodeStatus.declaredFeatures`},
+		{podResources, `PodStatus.allocatedResources ContainerStatus.allocatedResources
+			ResourceRequirements.limits ResourceRequirements.requests`},
 		{valueRule{bytes: 256, singleLine: true}, `NodeSystemInfo.machineID NodeSystemInfo.systemUUID NodeSystemInfo.bootID
 			NodeSystemInfo.kernelVersion NodeSystemInfo.osImage NodeSystemInfo.containerRuntimeVersion NodeSystemInfo.kubeletVersion
 			NodeSystemInfo.kubeProxyVersion NodeSystemInfo.operatingSystem NodeSystemInfo.architecture`},
@@ -132,11 +139,10 @@ func (v *valueWalk) object(w NodeWrite, obj api.Object) {
 func fieldAt(value reflect.Value, path string) (_ reflect.Value, field string) {
 	path, key, isEntry := strings.Cut(strings.TrimSuffix(path, "]"), "[")
 	for name := range strings.SplitSeq(path, ".") {
-		t := value.Type()
-		field = t.Name() + "." + name
-		for i := range t.NumField() {
-			if jsonName(t.Field(i)) == name {
+		for i, f := range fieldsOf(value.Type()) {
+			if f.name == name {
 				value = value.Field(i)
+				field = f.key
 				break
 			}
 		}
@@ -146,6 +152,25 @@ func fieldAt(value reflect.Value, path string) (_ reflect.Value, field string) {
 	}
 	return value, field
 }
+
+// structField has a field's name in JSON, which may be empty, and its key in valueRules.
+type structField struct{ name, key string }
+
+// fieldsOf returns the fields of a struct by their index. It reads the tags of each type once.
+var fieldsOf = func() func(reflect.Type) []structField {
+	var known sync.Map
+	return func(t reflect.Type) []structField {
+		if fields, ok := known.Load(t); ok {
+			return fields.([]structField)
+		}
+		var fields []structField
+		for f := range t.Fields() {
+			fields = append(fields, structField{name: jsonName(f), key: t.Name() + "." + jsonName(f)})
+		}
+		known.Store(t, fields)
+		return fields
+	}
+}()
 
 func jsonName(f reflect.StructField) string {
 	name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
@@ -177,26 +202,22 @@ func (v *valueWalk) value(value reflect.Value, field string) {
 			v.value(entry, field)
 		}
 	case value.Type() == reflect.TypeFor[resource.Quantity]():
-		v.quantity(value.Interface().(resource.Quantity), field)
+		v.quantity(value.Interface().(resource.Quantity), field, rule)
 	case kind == reflect.Struct:
 		v.fields(value)
 	}
 }
 
 func (v *valueWalk) fields(value reflect.Value) {
-	t := value.Type()
-	for i := range t.NumField() {
-		if value.Field(i).IsZero() {
-			continue
-		}
-		if name := jsonName(t.Field(i)); name != "" { // the fields of a time have no name
-			v.value(value.Field(i), t.Name()+"."+name)
+	for i, f := range fieldsOf(value.Type()) {
+		if f.name != "" { // the fields of a time have no name
+			v.value(value.Field(i), f.key)
 		}
 	}
 }
 
-func (v *valueWalk) quantity(q resource.Quantity, field string) {
-	if size := q.AsApproximateFloat64(); math.Abs(size) > math.MaxInt64 {
+func (v *valueWalk) quantity(q resource.Quantity, field string, rule valueRule) {
+	if size := q.AsApproximateFloat64(); !rule.anyQuantity && math.Abs(size) > math.MaxInt64 {
 		v.refuse(field, fmt.Sprint(size), "a quantity must fit into 64 bits")
 	}
 }

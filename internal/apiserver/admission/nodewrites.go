@@ -150,9 +150,8 @@ func (w NodeWrite) others(path string, is, was reflect.Value, found func(path st
 	switch {
 	case listed(func(f string) bool { return f == path }):
 	case path == "" || below("."):
-		for i := range is.NumField() {
-			name := jsonName(is.Type().Field(i))
-			w.others(strings.Trim(path+"."+name, "."), is.Field(i), was.Field(i), found)
+		for i, f := range fieldsOf(is.Type()) {
+			w.others(strings.Trim(path+"."+f.name, "."), is.Field(i), was.Field(i), found)
 		}
 	case below("["):
 		w.otherEntries(path, is, was, found)
