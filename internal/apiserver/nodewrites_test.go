@@ -306,3 +306,37 @@ func TestMetricsHaveNoAPIService(t *testing.T) {
 	_, err = c.get("apiservices.apiregistration.k8s.io", "", "v1beta1.metrics.k8s.io")
 	wants(t, err, apierr.ErrNotFound, "")
 }
+
+// TestStatusMayRepeatAnyResourcesOfTheSpec checks that no valid pod is left without a status.
+func TestStatusMayRepeatAnyResourcesOfTheSpec(t *testing.T) {
+	c := local(t)
+	limits := "cpu: '1e30', memory: '1e400'"
+	for i := range 300 {
+		limits += fmt.Sprintf(", a.io/r%d: 1", i)
+	}
+	pod := c.boundPod(`{metadata: {name: p}, spec: {containers: [{name: a, image: a, resources: {limits: {`+limits+`}}}]}}`, "n1")
+	resources := pod.Spec.Containers[0].Resources
+	status := &corev1.PodStatus{
+		Phase:              corev1.PodFailed,
+		AllocatedResources: resources.Requests,
+		Resources:          &resources,
+		ContainerStatuses:  []corev1.ContainerStatus{{Name: "a", AllocatedResources: resources.Requests, Resources: &resources}},
+	}
+	wants(t, c.api.As(node("n1")).ReportPod(t.Context(), "demo", "p", string(pod.UID), status), nil, "")
+}
+
+// TestReadyStaysTheLastCondition reports a further condition, as noded does after an upgrade.
+func TestReadyStaysTheLastCondition(t *testing.T) {
+	c := local(t)
+	report := wanted("n1", nil)
+	_, err := c.api.As(node("n1")).RegisterNode(t.Context(), report)
+	wants(t, err, nil, "")
+	for _, added := range []corev1.NodeConditionType{corev1.NodeReady, corev1.NodeDiskPressure, "New"} {
+		report.Status.Conditions = slices.Insert(report.Status.Conditions, 0, corev1.NodeCondition{Type: added, Status: "True"})
+		wants(t, c.api.As(node("n1")).ReportNode(t.Context(), report), nil, "")
+	}
+	got := c.snapshot().Lookup(api.Key{Resource: "nodes", Name: "n1"}).(*corev1.Node).Status.Conditions
+	if len(got) != 3 || got[2].Type != corev1.NodeReady {
+		t.Errorf("the conditions are %+v, want three with Ready as the last", got)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -161,6 +162,11 @@ func mergeNodeConditions(old, reported []corev1.NodeCondition) []corev1.NodeCond
 		if _, ok := mine[c.Type]; ok {
 			out = append(out, c)
 		}
+	}
+	// Tools expect Ready to be last, also after a new version of noded has added a condition.
+	if i := slices.IndexFunc(out, func(c corev1.NodeCondition) bool { return c.Type == corev1.NodeReady }); i >= 0 {
+		ready := out[i]
+		out = append(slices.Delete(out, i, i+1), ready)
 	}
 	return out
 }
