@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
@@ -58,5 +59,35 @@ func TestEvents(t *testing.T) {
 	}
 	if !meta.IsStatusConditionTrue(written.status.Conditions, messages.NoAddressCondition) {
 		t.Errorf("the status %+v does not say why the Service has no address", written.status)
+	}
+}
+
+// TestFormerLoadBalancerLosesItsConditions begins where the finalizer is gone, and the write of the status has failed.
+func TestFormerLoadBalancerLosesItsConditions(t *testing.T) {
+	codec := api.NewCodec(kinds.Table(), 1<<20)
+	for _, condition := range []string{messages.NoAddressCondition, messages.PortsHeldCondition} {
+		s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "web"}}
+		s.Spec.Type = corev1.ServiceTypeClusterIP
+		s.Status.Conditions = []metav1.Condition{{Type: condition, Status: metav1.ConditionTrue}}
+		k, _ := codec.Kinds().Of(s)
+		r, err := k.Record(s)
+		if err != nil {
+			t.Fatal(err)
+		}
+		st := store.NewLocal(codec)
+		if _, err := st.Commit(t.Context(), store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}}); err != nil {
+			t.Fatal(err)
+		}
+		snap, err := st.Snapshot(t.Context(), store.At{Level: store.Any})
+		if err != nil {
+			t.Fatal(err)
+		}
+		written := &lastStatus{status: s.Status}
+
+		_, err = New(written, new(counted)).Reconcile(t.Context(), snap, reconcile.Key{})
+
+		if err != nil || len(written.status.Conditions) > 0 {
+			t.Errorf("%s: the conditions are %+v (%v), want none", condition, written.status.Conditions, err)
+		}
 	}
 }

@@ -67,10 +67,12 @@ func serviceChanged(e store.Event, s *store.Snapshot) bool {
 	})
 }
 
-// relevant reports whether a service has ports on nodes, their record or the finalizer.
+// relevant reports whether a service has ports on nodes, or the finalizer or a condition of this controller.
 func relevant(s *corev1.Service) bool {
 	return s.Spec.Type == corev1.ServiceTypeLoadBalancer || s.Spec.Type == corev1.ServiceTypeNodePort ||
-		slices.Contains(s.Finalizers, finalizer) || meta.FindStatusCondition(s.Status.Conditions, messages.PortsHeldCondition) != nil
+		slices.Contains(s.Finalizers, finalizer) ||
+		meta.FindStatusCondition(s.Status.Conditions, messages.PortsHeldCondition) != nil ||
+		meta.FindStatusCondition(s.Status.Conditions, messages.NoAddressCondition) != nil
 }
 
 func nodeChanged(e store.Event, s *store.Snapshot) bool {
