@@ -39,7 +39,7 @@ func TestUserNamespace(t *testing.T) {
 		c.Mounts = []runtime.Mount{
 			{Source: data, Target: "/data"}, {Source: data, Target: "/ro", ReadOnly: true},
 			{Type: runtime.MountImage, Layers: []string{layer}, Target: "/image"},
-			{Source: "/dev/null", Target: "/dev/net/tun"}, {Source: filepath.Join(data, "device"), Target: "/made"},
+			{Source: "/dev/null", Target: "/dev/other"}, {Source: filepath.Join(data, "device"), Target: "/made"},
 		}
 	}
 	anna := func(c *runtime.ContainerConfig) { usual(c); c.User.Name = "anna" }
@@ -59,7 +59,7 @@ func TestUserNamespace(t *testing.T) {
 		{admin, "read /device", "open /device: permission denied"},
 		{admin, "read /data/device", "open /data/device: permission denied"},
 		{admin, "read /made", "open /made: permission denied"},
-		{usual, "write /dev/net/tun x", ""},
+		{usual, "write /dev/other x", ""},
 		{admin, "remount /data", "<nil>"},
 		{admin, "remount /ro", "operation not permitted"},
 		{admin, "write /proc/sys/kernel/hostname x", "open /proc/sys/kernel/hostname: permission denied"},
@@ -94,6 +94,42 @@ func TestUserNamespace(t *testing.T) {
 		if !errors.Is(err, runtime.ErrInvalid) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %q", err, want)
 		}
+	}
+}
+
+// TestTunInUserNamespace does not depend on the mode of the host's device, which is 0600 on machines without udev.
+func TestTunInUserNamespace(t *testing.T) {
+	const tun = "/dev/net/tun"
+	var before, after unix.Stat_t
+	testkit.Needs(t, unix.Stat(tun, &before) == nil, "needs "+tun)
+	p := newUserPod(t, runtime.SandboxConfig{})
+	for _, tt := range []struct {
+		name   string
+		change func(*runtime.ContainerConfig)
+	}{
+		{"hostPath", func(c *runtime.ContainerConfig) { c.Mounts = []runtime.Mount{{Source: tun, Target: tun}} }},
+		{"resource", func(c *runtime.ContainerConfig) { c.Devices = []runtime.Device{{Source: tun}} }},
+		{"privileged", func(c *runtime.ContainerConfig) { c.Privileged = true }},
+	} {
+		asAnna := func(c *runtime.ContainerConfig) {
+			c.FirstID = firstID
+			c.User.Name = "anna"
+			tt.change(c)
+		}
+		// The driver gives this error until an interface is attached.
+		if got, _ := p.run(asAnna, "write", tun, "x"); !strings.Contains(got, unix.EBADFD.Error()) {
+			t.Errorf("%s: a write gives %q, want %q", tt.name, got, unix.EBADFD)
+		}
+		if got, _ := p.run(asAnna, "owner", tun); strings.TrimSpace(got) != "0:0" {
+			t.Errorf("%s: the owner is %q, want the pod's root", tt.name, got)
+		}
+	}
+	if got, _ := p.run(func(c *runtime.ContainerConfig) { c.FirstID = firstID }, "read", tun); !strings.Contains(got, "no such file") {
+		t.Errorf("a container that has not asked for the device: %q", got)
+	}
+	must(t, unix.Stat(tun, &after))
+	if after.Dev != before.Dev || after.Mode != before.Mode || after.Uid != before.Uid {
+		t.Errorf("the host's device has changed from %+v to %+v", before, after)
 	}
 }
 

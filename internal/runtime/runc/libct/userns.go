@@ -134,6 +134,9 @@ func (u userNS) confine(spec *specs.Spec, l *shim.Launch, cfg runtime.ContainerC
 		return err
 	}
 	spec.Root.Path = stagedRoot
+	if err := u.coverTun(); err != nil {
+		return fmt.Errorf("prepare %s for the user namespace: %w", tunPath, err)
+	}
 	for i := range spec.Mounts {
 		m := &spec.Mounts[i]
 		if err := u.stageMount(m, beneath.Join(stage, strconv.Itoa(i)), l, cfg); err != nil {
@@ -141,6 +144,29 @@ func (u userNS) confine(spec *specs.Spec, l *shim.Launch, cfg runtime.ContainerC
 		}
 	}
 	return nil
+}
+
+const tunPath = "/dev/net/tun"
+
+// coverTun covers tunPath, in podrun's own mount namespace, with a device file that all of the pod's users can open. So a
+// container that gets the device can use it whatever its mode is on the host. The device needs no protection by a mode, since
+// the kernel demands CAP_NET_ADMIN in the network namespace. Other devices keep the host's owner and mode.
+func (u userNS) coverTun() error {
+	info, err := os.Lstat(tunPath)
+	if errors.Is(err, os.ErrNotExist) || err == nil && info.Mode()&os.ModeCharDevice == 0 {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	const major, minor = 10, 200
+	file := filepath.Join(stage, "tun")
+	if err := unix.Mknod(file, unix.S_IFCHR, int(unix.Mkdev(major, minor))); err != nil {
+		return os.NewSyscallError("mknod", err)
+	}
+	if err := errors.Join(os.Chown(file, u.first, u.first), os.Chmod(file, 0o666)); err != nil {
+		return err
+	}
+	return os.NewSyscallError("mount", unix.Mount(file, tunPath, "", unix.MS_BIND, ""))
 }
 
 // stageMount prepares one mount at the path at.
