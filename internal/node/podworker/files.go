@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -112,20 +113,29 @@ func mounts(spec *corev1.Container, target string) bool {
 	return false
 }
 
-// terminationMount returns the mount of the file for a container's termination message.
-func (f podFiles) terminationMount(spec *corev1.Container, id string) (runtime.Mount, error) {
+// terminationMounts returns the mount of the file for a container's termination message. If the disk is too full for the
+// file, the container runs without it.
+func (f podFiles) terminationMounts(spec *corev1.Container, id string) ([]runtime.Mount, error) {
 	file := f.terminationFile(id)
+	switch err := f.createForAll(file); {
+	case writable.Full(err):
+		return nil, nil
+	case err != nil:
+		return nil, fmt.Errorf("create the termination message file: %w", err)
+	}
+	return []runtime.Mount{{Source: file, Target: absolute(spec.TerminationMessagePath)}}, nil
+}
+
+// createForAll creates an empty file that any user of an image can write.
+func (f podFiles) createForAll(file string) error {
 	if err := f.mkdir(filepath.Dir(file)); err != nil {
-		return runtime.Mount{}, fmt.Errorf("create the directory of termination messages: %w", err)
+		return err
 	}
 	out, err := os.OpenFile(file, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o666)
-	if err == nil {
-		err = errors.Join(out.Chmod(0o666), out.Close()) // any user of the image writes it
-	}
 	if err != nil {
-		return runtime.Mount{}, fmt.Errorf("create the termination message file: %w", err)
+		return err
 	}
-	return runtime.Mount{Source: file, Target: absolute(spec.TerminationMessagePath)}, nil
+	return errors.Join(out.Chmod(0o666), out.Close())
 }
 
 func (f podFiles) terminationFile(id string) string {

@@ -19,11 +19,11 @@ func (b configBuilder) mount(
 ) error {
 	cfg.Mounts = append(cfg.Mounts, b.files.etcMounts(spec)...)
 	if spec.TerminationMessagePath != "" {
-		m, err := b.files.terminationMount(spec, cfg.ID)
+		message, err := b.files.terminationMounts(spec, cfg.ID)
 		if err != nil {
 			return err
 		}
-		cfg.Mounts = append(cfg.Mounts, m)
+		cfg.Mounts = append(cfg.Mounts, message...)
 	}
 	for i, vm := range spec.VolumeMounts {
 		sub := vm.SubPath

@@ -7,7 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // failSaves makes the writes of a pod's status to the disk fail until the returned function is called.
@@ -73,4 +76,27 @@ func TestEndOnFullDisk(t *testing.T) {
 		b.removed(p, w)
 		b.nothingInMemory()
 	})
+}
+
+func TestTerminationFileDoesNotBlockAStartOnFullDisk(t *testing.T) {
+	testkit.NeedsRoot(t)
+	root := t.TempDir()
+	if err := unix.Mount("tmpfs", root, "tmpfs", 0, "size=1m,nr_inodes=4"); err != nil { // with the root and two directories
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := unix.Unmount(root, unix.MNT_DETACH); err != nil {
+			t.Error(err)
+		}
+	})
+	files := podFiles{root: root, dir: filepath.Join(root, "pod")}
+	spec := &corev1.Container{TerminationMessagePath: corev1.TerminationMessagePathDefault}
+	for _, tt := range []struct {
+		id   string
+		want int
+	}{{"a-0", 1}, {"a-1", 0}} {
+		if got, err := files.terminationMounts(spec, tt.id); err != nil || len(got) != tt.want {
+			t.Errorf("%s: %v, %v, want %d mounts", tt.id, got, err, tt.want)
+		}
+	}
 }

@@ -19,6 +19,8 @@ import (
 const (
 	// startBytes is ample disk space for the start of a container.
 	startBytes = 1 << 20
+	// startInodes is the same for inodes.
+	startInodes = 64
 	// inMemory has the options of the tmpfs. Its content counts as the container's memory.
 	inMemory = "mode=700,size=64m"
 )
@@ -63,10 +65,15 @@ func (s *sandbox) makeContainerDir(id string) (string, error) {
 	return dir, nil
 }
 
-// tryAllocating returns an error if a directory has no room for startBytes. The free space alone does not tell: root may use more.
+// tryAllocating returns an error if a directory has no room for a start. The free space alone does not tell: root may use more.
 func tryAllocating(dir string) error {
 	var st unix.Statfs_t
-	if unix.Statfs(dir, &st) == nil && st.Bavail*uint64(st.Bsize) >= startBytes {
+	switch err := unix.Statfs(dir, &st); {
+	case err != nil:
+		return err
+	case st.Files > 0 && st.Ffree < startInodes: // btrfs has no fixed number
+		return unix.ENOSPC
+	case st.Bavail*uint64(st.Bsize) >= startBytes:
 		return nil
 	}
 	fd, err := unix.Open(dir, unix.O_TMPFILE|unix.O_WRONLY|unix.O_CLOEXEC, 0o600)

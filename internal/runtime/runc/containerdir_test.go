@@ -2,6 +2,7 @@ package runc
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -15,17 +16,26 @@ import (
 )
 
 func TestContainerStartsOnFullDisk(t *testing.T) {
+	t.Run("no space", func(t *testing.T) { startOnFullDisk(t, 4<<20) })
+	t.Run("no inodes", func(t *testing.T) { startOnFullDisk(t, 0) })
+}
+
+// startOnFullDisk fills the disk with files of a size, and then starts containers.
+func startOnFullDisk(t *testing.T, fileSize int) {
 	testkit.NeedsRoot(t)
 	cfg := newConfig(t)
 	must(t, os.MkdirAll(cfg.StateDir, 0o700))
-	must(t, unix.Mount("tmpfs", cfg.StateDir, "tmpfs", 0, "size=4m"))
+	must(t, unix.Mount("tmpfs", cfg.StateDir, "tmpfs", 0, "size=4m,nr_inodes=200"))
 	t.Cleanup(func() { must(t, unix.Unmount(cfg.StateDir, unix.MNT_DETACH)) })
 	p := &pod{T: t, r: mustOpen(t, cfg), logs: t.TempDir()}
 	t.Cleanup(func() { p.r.Close() })
 	_, err := p.r.StartSandbox(t.Context(), runtime.SandboxConfig{ID: "p", LogDir: p.logs})
 	must(t, err)
 	t.Cleanup(func() { must(t, p.r.RemoveSandbox(context.Background(), "p")) })
-	if err := os.WriteFile(filepath.Join(cfg.StateDir, "p", "hog"), make([]byte, 4<<20), 0o600); !writable.Full(err) {
+	for i := 0; err == nil && i < 200; i++ {
+		err = os.WriteFile(filepath.Join(cfg.StateDir, "p", fmt.Sprint("hog", i)), make([]byte, fileSize), 0o600)
+	}
+	if !writable.Full(err) {
 		t.Fatalf("fill the disk: %v", err)
 	}
 	out, ended := p.run(nil, "write", "/file", "x")
@@ -33,7 +43,7 @@ func TestContainerStartsOnFullDisk(t *testing.T) {
 		t.Errorf("a write to the writable layer: %q, exit code %d", out, ended.ExitCode)
 	}
 	must(t, p.r.RemoveContainer(t.Context(), "p", ended.ID))
-	running := p.start(nil, "stubborn")
+	running := p.start(func(c *runtime.ContainerConfig) { c.LogPath = filepath.Join(cfg.StateDir, "p", "0.log") }, "stubborn")
 
 	p.r.Close()
 	p.r = mustOpen(t, cfg)

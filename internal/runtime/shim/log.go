@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -107,7 +108,7 @@ const (
 
 // OpenLog opens the log at path for appending. It creates the log and its directory if necessary. A
 // file contains at most maxSize bytes, and at most maxFiles files are kept, including the newest; 0
-// selects the defaults.
+// selects the defaults. If the disk is too full for a new file, Write creates the log later.
 func OpenLog(path string, maxSize int64, maxFiles int) (*Log, error) {
 	if maxSize <= 0 {
 		maxSize = DefaultLogSize
@@ -126,7 +127,10 @@ func OpenLog(path string, maxSize int64, maxFiles int) (*Log, error) {
 	if len(old) > 0 {
 		_, l.first, _ = RotatedLines(old[len(old)-1])
 	}
-	return l, l.openLocked()
+	if err := l.openLocked(); err != nil && !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
+		return nil, err
+	}
+	return l, nil
 }
 
 func (l *Log) openLocked() error {
