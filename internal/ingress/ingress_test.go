@@ -22,8 +22,9 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-// start runs ingressd with a control plane that sends the updates of a channel. It fills in cfg, except for StateDir.
-func start(t *testing.T, cfg *Config, updates <-chan routing.Update) (stop func()) {
+// start runs ingressd with a control plane that sends the updates of a channel. It fills in cfg, except for StateDir,
+// and for Log if that is set.
+func start(t testing.TB, cfg *Config, updates <-chan routing.Update) (stop func()) {
 	api := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for r.URL.Path == routing.FeedPath {
 			select {
@@ -44,7 +45,10 @@ func start(t *testing.T, cfg *Config, updates <-chan routing.Update) (stop func(
 	}
 	cfg.API = kube.New(api.URL, api.Client(), func() (string, error) { return "token", nil })
 	cfg.Key, cfg.Registry = make([]byte, 32), prometheus.NewRegistry()
-	cfg.Log, cfg.AccessLog = slog.New(slog.NewTextHandler(t.Output(), nil)), io.Discard
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.NewTextHandler(t.Output(), nil))
+	}
+	cfg.AccessLog = io.Discard
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- Run(ctx, *cfg) }()
@@ -72,7 +76,7 @@ func get(url string) string {
 	return fmt.Sprintf("status %d: %s (%v)", resp.StatusCode, body, err)
 }
 
-func await(t *testing.T, url, want string) {
+func await(t testing.TB, url, want string) {
 	t.Helper()
 	testkit.Eventually(t, 2*time.Minute, func() error {
 		if got := get(url); !strings.Contains(got, want) {

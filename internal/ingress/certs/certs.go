@@ -17,6 +17,7 @@ import (
 	"log/slog"
 	"maps"
 	"net"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -63,6 +64,7 @@ type Store struct {
 	ca         *authority
 	acme       *orderer
 	challenges challenges
+	signing    *signing
 	selfSigned func() (*tls.Certificate, error)
 
 	mu     sync.Mutex
@@ -91,6 +93,7 @@ func New(cfg Config) *Store {
 			httpPort: routing.HTTPPort, resolver: net.DefaultResolver, dnsPort: "53",
 		},
 		challenges: challenges{turn: make(chan struct{}, 1)},
+		signing:    newSigning(max(1, runtime.GOMAXPROCS(0)/2)),
 		selfSigned: sync.OnceValues(selfSigned),
 		wanted:     &wanted{},
 		parsed:     map[*routing.KeyPair]*tls.Certificate{},
@@ -241,6 +244,8 @@ func (s *Store) parse(key string, pair *routing.KeyPair) *tls.Certificate {
 	} else {
 		// Handshakes do not need the parsed leaf.
 		c.Leaf = nil
+		namespace, _, _ := strings.Cut(key, "/")
+		c.PrivateKey = s.signing.limited(namespace, c.PrivateKey)
 		cert = &c
 	}
 	s.mu.Lock()
