@@ -51,10 +51,13 @@ type Server struct {
 	last search
 }
 
-// Run searches every minute until ctx ends, so that the beginning of a problem is known even if no object
-// records it.
+// Run searches about every minute until ctx ends, so that the beginning of a problem is known even if no object
+// records it. Followers search too, because every member answers from its own searches. Writes cause no search.
 func (s *Server) Run(ctx context.Context) error {
 	for wake.Sleep(ctx, time.Minute) {
+		if !s.searchIsDue() {
+			continue
+		}
 		if _, _, err := s.find(ctx); err != nil && ctx.Err() == nil {
 			s.Log.Warn("search for problems failed", "err", err)
 		}

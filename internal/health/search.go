@@ -11,8 +11,12 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// leaderTimeout is how long an election may take.
-const leaderTimeout = 5 * time.Second
+const (
+	// leaderTimeout is how long an election may take.
+	leaderTimeout = 5 * time.Second
+	// maxPause is the longest time between two searches that nobody has asked for.
+	maxPause = 10 * time.Minute
+)
 
 // search is one result of problems.Find.
 type search struct {
@@ -20,6 +24,14 @@ type search struct {
 	// began is before the state was read. took is the time of problems.Find alone.
 	began time.Time
 	took  time.Duration
+}
+
+// searchIsDue reports whether Run should search. It leaves the work to users and alerts if these search anyway, and
+// takes a thousandth of a processor in a large cluster.
+func (s *Server) searchIsDue() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return time.Since(s.last.began) >= min(max(1000*s.last.took, time.Minute), maxPause)
 }
 
 // find returns the current problems, and how long they took to compute. Each caller waits for the network by

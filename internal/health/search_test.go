@@ -4,8 +4,12 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	coordinationv1 "k8s.io/api/coordination/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/health/alerts"
@@ -144,4 +148,52 @@ func TestProblemWithoutRecordedBeginningKeepsItsAge(t *testing.T) {
 			c.t.Errorf("the problem began at %q, and an hour later at %q", first, second)
 		}
 	})
+}
+
+func TestSearchesThatNobodyAsksFor(t *testing.T) {
+	lease := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "operator"}}
+	took := func(d time.Duration) func(*cluster) {
+		return func(c *cluster) {
+			c.Server.mu.Lock()
+			defer c.Server.mu.Unlock()
+			c.last.took = d
+		}
+	}
+	tests := []struct {
+		name string
+		// step runs every seven seconds for 21 minutes, which is 180 times.
+		step func(*cluster)
+		want int64
+	}{
+		{"an operator renews its Lease", func(c *cluster) { c.put("leases.coordination.k8s.io", lease) }, 21},
+		{"a user asks anyway", func(c *cluster) { c.status() }, 180},
+		{"a search takes 300 ms", took(300 * time.Millisecond), 5},
+		{"a search takes a minute", took(time.Minute), 3},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			inCluster(t, func(c *cluster) {
+				var searches atomic.Int64
+				c.Members = func() []problems.Member {
+					searches.Add(1)
+					return c.members()
+				}
+				ctx, cancel := context.WithCancel(c.t.Context())
+				var running sync.WaitGroup
+				running.Go(func() { _ = c.Run(ctx) })
+
+				time.Sleep(time.Second / 2)
+				for range 180 {
+					tt.step(c)
+					time.Sleep(7 * time.Second)
+				}
+				cancel()
+				running.Wait()
+
+				if got := searches.Load(); got != tt.want {
+					c.t.Errorf("%d searches, want %d", got, tt.want)
+				}
+			})
+		})
+	}
 }

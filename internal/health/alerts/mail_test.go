@@ -65,11 +65,11 @@ func relay(t *testing.T, config *tls.Config, implicitTLS bool) (address string, 
 
 // offerSTARTTLS leads a client to the handshake, and returns what it has sent.
 func offerSTARTTLS(c *textproto.Conn) string {
-	c.PrintfLine("220 ready")
+	_ = c.PrintfLine("220 ready")
 	hello, _ := c.ReadLine()
-	c.PrintfLine("250-relay\r\n250 STARTTLS")
+	_ = c.PrintfLine("250-relay\r\n250 STARTTLS")
 	command, _ := c.ReadLine()
-	c.PrintfLine("220 go on")
+	_ = c.PrintfLine("220 go on")
 	return hello + "\n" + command + "\n"
 }
 
