@@ -73,14 +73,11 @@ func (n Neighbours) sharedHosts(owner, guest string) (map[string]bool, error) {
 	list, err := n.served(owner)
 	hosts := map[string]bool{}
 	for _, ing := range list {
-		if isTrue(ing.Annotations[nginx+"canary"]) || !lists(items(ing.Annotations[shareHosts]), guest) {
+		if ing.Annotations[shareHosts] == "" { // most Ingresses need not be parsed
 			continue
 		}
-		for _, r := range ing.Spec.Rules {
-			hosts[r.Host] = true
-		}
-		for _, t := range ing.Spec.TLS {
-			for _, name := range t.Hosts {
+		if in := parse(ing, nil); lists(in.hostGuests(), guest) {
+			for _, name := range in.hosts {
 				hosts[name] = true
 			}
 		}

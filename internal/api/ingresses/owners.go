@@ -139,17 +139,22 @@ func (b *build) reserveAsGuest(in *ingress) {
 	}
 }
 
+// hostGuests returns the namespaces that an Ingress admits to its hosts. A canary admits none.
+func (in *ingress) hostGuests() []string {
+	if in.isCanary {
+		return nil
+	}
+	return in.guests
+}
+
 // share admits other namespaces to the hosts that an Ingress names and that its namespace owns.
 func (b *build) share(in *ingress) {
-	if in.isCanary || len(in.guests) == 0 {
-		return
-	}
 	for _, name := range in.hosts {
 		h := b.hosts[name]
 		if h == nil || h.owner != in.Namespace {
 			continue
 		}
-		for _, guest := range in.guests {
+		for _, guest := range in.hostGuests() {
 			switch {
 			case h.admits(guest):
 			case len(h.Namespaces) > maxGuests:
