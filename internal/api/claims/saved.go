@@ -103,8 +103,10 @@ func Description(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 func Owns(v, description *corev1.PersistentVolume) bool {
 	was := description.Spec.ClaimRef
 	is := v.Spec.ClaimRef
-	switch kind := TransferOf(v).Kind; {
-	case kind == "", kind == Undelete, description.UID == v.UID:
+	kind := TransferOf(v).Kind
+	byHand := kind == "" && !metav1.HasAnnotation(v.ObjectMeta, ProvisionedBy) // a transfer's annotation can be removed
+	switch {
+	case byHand, kind == Undelete, description.UID == v.UID:
 		return true
 	default:
 		return was == nil || is == nil || was.Namespace == is.Namespace

@@ -56,6 +56,7 @@ func TestOwns(t *testing.T) {
 		kind       TransferKind
 		namespace  string
 		sameVolume bool
+		byHand     bool
 		want       bool
 	}{
 		{name: "an import over data of the namespace", kind: Import, namespace: "shop", want: true},
@@ -63,7 +64,9 @@ func TestOwns(t *testing.T) {
 		{name: "a restore over foreign data", kind: Restore, namespace: "victim"},
 		{name: "a move to foreign data", kind: Move, namespace: "victim"},
 		{name: "adopted data", kind: Undelete, namespace: "victim", want: true},
-		{name: "a volume that was written by hand", namespace: "victim", want: true},
+		{name: "a volume that was written by hand", namespace: "victim", byHand: true, want: true},
+		{name: "an import over foreign data whose annotation was removed", namespace: "victim"},
+		{name: "a deleted volume that was created again", namespace: "shop", want: true},
 		{name: "a volume that was given another claim", kind: Import, namespace: "victim", sameVolume: true, want: true},
 		{name: "data without a description", kind: Import, want: true},
 	} {
@@ -71,6 +74,9 @@ func TestOwns(t *testing.T) {
 			v := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{UID: "new"}}
 			v.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "shop"}
 			v = with(v, Transfer{Kind: tt.kind})
+			if !tt.byHand {
+				v.Annotations[ProvisionedBy] = LocalDriver
+			}
 			description := &corev1.PersistentVolume{}
 			if tt.namespace != "" {
 				description.Spec.ClaimRef = &corev1.ObjectReference{Namespace: tt.namespace}
