@@ -2,6 +2,7 @@ package apiserver
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -54,11 +55,34 @@ func (d *Direct) Create(ctx context.Context, obj api.Object) (api.Object, error)
 	if err != nil {
 		return nil, err
 	}
-	var o api.WriteOptions
-	if len(obj.GetManagedFields()) > 0 { // the object has existed before
+	return d.object(d.s.Create(ctx, d.user, t, obj, api.WriteOptions{}))
+}
+
+// Recreate creates an object that has existed before. If it has managedFields, they stay as they are.
+func (d *Direct) Recreate(ctx context.Context, obj api.Object) error {
+	return d.recreate(ctx, obj, api.WriteOptions{})
+}
+
+// CheckRecreate returns the error with which Recreate would fail once the present object with the name has
+// been deleted. It changes nothing.
+func (d *Direct) CheckRecreate(ctx context.Context, obj api.Object) error {
+	err := d.recreate(ctx, obj, api.WriteOptions{DryRun: true})
+	if errors.Is(err, apierr.ErrAlreadyExists) { // the name is checked after admission
+		return nil
+	}
+	return err
+}
+
+func (d *Direct) recreate(ctx context.Context, obj api.Object, o api.WriteOptions) error {
+	t, err := d.target(obj, "")
+	if err != nil {
+		return err
+	}
+	if len(obj.GetManagedFields()) > 0 {
 		o.FieldManager = claims.RestoreManager
 	}
-	return d.object(d.s.Create(ctx, d.user, t, obj, o))
+	_, err = d.s.Create(ctx, d.user, t, obj, o)
+	return err
 }
 
 // Update implements reconcile.Writer.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -11,6 +12,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
@@ -112,19 +114,35 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`).(
 	}
 }
 
-// TestRestoredObjectKeepsItsManagers creates a claim as the transfer controller does.
+// TestRestoredObjectKeepsItsManagers creates a claim as the transfer controller does, and as a StatefulSet
+// does whose template has managedFields.
 func TestRestoredObjectKeepsItsManagers(t *testing.T) {
 	c := local(t)
-	claim := c.read("persistentvolumeclaims", `{metadata: {namespace: demo, name: data, labels: {a: b},
+	claim := func(name string) api.Object {
+		return c.read("persistentvolumeclaims", `{metadata: {namespace: demo, name: `+name+`, labels: {a: b},
 managedFields: [{manager: flux, operation: Apply, apiVersion: v1, fieldsType: FieldsV1,
   fieldsV1: {"f:metadata": {"f:labels": {"f:a": {}}}}}]},
 spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`)
-	created, err := c.api.As(admin).Create(t.Context(), claim)
+	}
+	direct := c.api.As(admin)
+	wants(t, direct.CheckRecreate(t.Context(), claim("data")), nil, "")
+	wants(t, direct.Recreate(t.Context(), claim("data")), nil, "")
+	wants(t, direct.CheckRecreate(t.Context(), claim("data")), nil, "")
+	target := api.Target{Version: "v1", Resource: "persistentvolumeclaims", Namespace: "demo"}
+	restored, err := direct.List(t.Context(), target, api.Selection{})
+	if err != nil || len(restored) != 1 {
+		t.Fatalf("the claims are %v, %v; want one", restored, err)
+	}
+	if got := restored[0].GetManagedFields(); len(got) != 1 || got[0].Manager != "flux" {
+		t.Errorf("the managers of the restored claim are %+v, want only flux", got)
+	}
+	created, err := direct.Create(t.Context(), claim("new"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := created.GetManagedFields(); len(got) != 1 || got[0].Manager != "flux" {
-		t.Errorf("the managers are %+v, want only flux", got)
+	isCreator := func(e metav1.ManagedFieldsEntry) bool { return e.Manager == admin.Name }
+	if got := created.GetManagedFields(); !slices.ContainsFunc(got, isCreator) {
+		t.Errorf("the managers of the new claim are %+v, want its creator among them", got)
 	}
 }
 

@@ -165,11 +165,23 @@ func (v *volumes) leaving(ctx context.Context) ([]string, error) {
 		if claims.LocalNode(pv) == "" || ref == nil || ref.Namespace != v.namespace || ref.UID == "" || isReleased(pv) {
 			continue
 		}
-		if !slices.ContainsFunc(list.Items, func(c corev1.PersistentVolumeClaim) bool { return c.UID == ref.UID }) {
+		if claimIn(list.Items, pv) == nil {
 			nodes = append(nodes, claims.Home(pv))
 		}
 	}
 	return nodes, nil
+}
+
+// claimIn returns the claim of a list to which a volume is bound, or nil.
+func claimIn(list []corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
+	return claims.ClaimOf(pv, func(namespace, name string) *corev1.PersistentVolumeClaim {
+		for i := range list {
+			if list[i].Namespace == namespace && list[i].Name == name {
+				return &list[i]
+			}
+		}
+		return nil
+	})
 }
 
 func (c *volumeCommands) volumePurge() *cobra.Command {

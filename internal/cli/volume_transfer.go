@@ -34,9 +34,11 @@ func (v *volumes) submit(ctx context.Context, t target, request claims.Transfer)
 	if t.claim.UID == "" {
 		request.Claim = &corev1.PersistentVolumeClaimTemplate{ObjectMeta: t.claim.ObjectMeta, Spec: t.claim.Spec}
 	}
-	if request.Claim != nil && request.Replaces == "" {
+	if request.Claim != nil {
 		dryRun := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
-		if _, err := v.kube.CoreV1().PersistentVolumeClaims(v.namespace).Create(ctx, t.claim, dryRun); err != nil {
+		_, err := v.kube.CoreV1().PersistentVolumeClaims(v.namespace).Create(ctx, t.claim, dryRun)
+		onlyTaken := request.Replaces != "" && apierrors.IsAlreadyExists(err) // the name is checked after admission
+		if err != nil && !onlyTaken {
 			return receipt{}, err
 		}
 	}

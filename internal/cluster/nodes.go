@@ -61,15 +61,15 @@ func claimsOnNode(ctx context.Context, st store.Store, node string) ([]string, e
 	if err != nil {
 		return nil, err
 	}
+	find := func(namespace, name string) *corev1.PersistentVolumeClaim {
+		key := api.Key{Resource: "persistentvolumeclaims", Namespace: namespace, Name: name}
+		claim, _ := snap.Lookup(key).(*corev1.PersistentVolumeClaim)
+		return claim
+	}
 	var names []string
 	for _, v := range volumes {
-		ref := v.Spec.ClaimRef
-		if ref == nil || claims.Home(v) != node {
-			continue
-		}
-		claim, exists := snap.Get(api.Key{Resource: "persistentvolumeclaims", Namespace: ref.Namespace, Name: ref.Name})
-		if exists && claim.UID == string(ref.UID) {
-			names = append(names, ref.Namespace+"/"+ref.Name)
+		if claim := claims.ClaimOf(v, find); claim != nil && claims.Home(v) == node {
+			names = append(names, claim.Namespace+"/"+claim.Name)
 		}
 	}
 	slices.Sort(names)

@@ -95,6 +95,21 @@ func VolumeIn(
 	return v
 }
 
+// ClaimOf leads from a volume to the claim to which it is bound, or returns nil. A later claim with the same
+// name does not count. find returns nil for a claim that does not exist.
+func ClaimOf(
+	v *corev1.PersistentVolume, find func(namespace, name string) *corev1.PersistentVolumeClaim,
+) *corev1.PersistentVolumeClaim {
+	ref := v.Spec.ClaimRef
+	if ref == nil || ref.UID == "" {
+		return nil
+	}
+	if c := find(ref.Namespace, ref.Name); c != nil && c.UID == ref.UID {
+		return c
+	}
+	return nil
+}
+
 // Reserved reports whether v's claimRef points to c. A claimRef without a UID, as users write it to
 // pre-bind a volume, matches by name.
 func Reserved(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {

@@ -14,7 +14,7 @@ import (
 )
 
 // TransferAnnotation holds the last request for a volume's data (move, copy, import, restore or undelete)
-// and its state, as JSON. Pods wait until the state is Done or Failed.
+// and its state, as JSON. Pods wait while the data are Arriving.
 const TransferAnnotation = LocalDriver + "/transfer"
 
 // TransferKind says where the data of a transfer come from.
@@ -106,6 +106,8 @@ type Transfer struct {
 	Trash bool `json:"trash,omitempty"`
 	// Replaces is the UID of a claim that has taken the name, and that an Undelete deletes.
 	Replaces types.UID `json:"replaces,omitempty"`
+	// Users are the UIDs of the pods that may have mounted the volume of that claim. Replacing records them.
+	Users []types.UID `json:"users,omitempty"`
 	// Evict lets the transfer evict the pods that use the claim.
 	Evict bool `json:"evict,omitempty"`
 	// Claim describes the claim to create. Its name and namespace are those of the volume's claimRef.
@@ -208,6 +210,7 @@ func (t Transfer) enter(state TransferState) Transfer {
 	}
 	if !t.Active() {
 		t.Claim = nil
+		t.Users = nil
 	}
 	return t
 }
@@ -223,9 +226,9 @@ func with(v *corev1.PersistentVolume, t Transfer) *corev1.PersistentVolume {
 // Begin returns a copy of v with a new transfer, which brings the data to a node. Only a Move, and a Restore
 // of a volume whose node is lost, may name another node than Home. A Move to Home cancels an unfinished Move.
 func Begin(v *corev1.PersistentVolume, node string, t Transfer) (*corev1.PersistentVolume, error) {
-	if state := Arriving(v); state != "" {
-		if old := TransferOf(v); old.State == Removing || !slices.Contains(replaceable[t.Kind], old.Kind) {
-			return nil, fmt.Errorf("volume %s is %s", v.Name, state)
+	if old := TransferOf(v); old.activity() != "" {
+		if old.State == Removing || !slices.Contains(replaceable[t.Kind], old.Kind) {
+			return nil, fmt.Errorf("volume %s is %s", v.Name, old.activity())
 		}
 	}
 	first := slices.IndexFunc(transitions, func(row transition) bool { return row.kind == t.Kind })
@@ -262,6 +265,16 @@ func Advance(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 		next.Annotations[HasData] = "true"
 	}
 	return next
+}
+
+// WithUsers returns a copy of v whose transfer records the pods of the claim that it has replaced.
+func WithUsers(v *corev1.PersistentVolume, pods []*corev1.Pod) *corev1.PersistentVolume {
+	t := TransferOf(v)
+	t.Users = nil
+	for _, pod := range pods {
+		t.Users = append(t.Users, pod.UID)
+	}
+	return with(v, t)
 }
 
 // Delay returns a copy of v whose transfer has to repeat its present step.
@@ -302,6 +315,15 @@ func shorten(problem string) string {
 // meanwhile.
 func Arriving(v *corev1.PersistentVolume) string {
 	t := TransferOf(v)
+	if t.Kind == Undelete && t.State == Evicting {
+		// The data are there, and a PodDisruptionBudget allows the next eviction only when a new pod is ready.
+		return ""
+	}
+	return t.activity()
+}
+
+// activity says what an unfinished transfer does to its volume, or returns "".
+func (t Transfer) activity() string {
 	if !t.Active() {
 		return ""
 	}

@@ -161,6 +161,17 @@ func TestRequestDuringTransfer(t *testing.T) {
 	}
 }
 
+func TestPodsStartWhileAnUndeleteEvicts(t *testing.T) {
+	v := begin(t, volumeFor(""), "n1", Transfer{Kind: Undelete, Claim: template, Replaces: "present", Evict: true})
+	v = Advance(Advance(v))
+	if state := TransferOf(v).State; state != Evicting || Arriving(v) != "" {
+		t.Errorf("in state %s: Arriving = %q; want Evicting, and that pods start", state, Arriving(v))
+	}
+	if _, err := Begin(v, "n2", Transfer{Kind: Move}); err == nil {
+		t.Error("a move replaces the undelete, whose pods are then never evicted")
+	}
+}
+
 func TestRedirectedMoveKeepsItsSource(t *testing.T) {
 	v := volumeFor("uid")
 	for _, node := range []string{"n2", "n3"} {
@@ -221,6 +232,35 @@ func TestVolumeOf(t *testing.T) {
 			})
 			if !errors.Is(err, tt.want) || (got != nil) != (tt.want == nil) {
 				t.Errorf("VolumeOf = %v, %v; want error %v", got, err, tt.want)
+			}
+		})
+	}
+}
+
+func TestClaimOf(t *testing.T) {
+	available := volumeFor("")
+	available.Spec.ClaimRef = nil
+	for _, tt := range []struct {
+		name   string
+		claim  *corev1.PersistentVolumeClaim
+		volume *corev1.PersistentVolume
+		found  bool
+	}{
+		{"bound", claimWith("uid", "pv"), volumeFor("uid"), true},
+		{"a deleted claim", nil, volumeFor("uid"), false},
+		{"another claim with the same name", claimWith("other", "pv"), volumeFor("uid"), false},
+		{"a volume that is only reserved", claimWith("", "pv"), volumeFor(""), false},
+		{"an available volume", claimWith("uid", "pv"), available, false},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			got := ClaimOf(tt.volume, func(namespace, name string) *corev1.PersistentVolumeClaim {
+				if namespace != "shop" || name != "data" {
+					return nil
+				}
+				return tt.claim
+			})
+			if (got != nil) != tt.found {
+				t.Errorf("ClaimOf = %v, want a claim: %v", got, tt.found)
 			}
 		})
 	}

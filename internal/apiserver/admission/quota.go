@@ -82,7 +82,7 @@ func changeUsage(r *Request, namespace string) ([]store.Change, error) {
 		if err != nil {
 			return nil, err
 		}
-		add, err := charge(r, q, used, now, before)
+		add, err := charge(r, q, withoutNamesake(r, q, used), now, before)
 		if err != nil {
 			return nil, apierr.Forbidden(r.Kind.KeyResource(), r.Object.GetName(), err)
 		}
@@ -91,6 +91,25 @@ func changeUsage(r *Request, namespace string) ([]store.Change, error) {
 		}
 	}
 	return changes, nil
+}
+
+// withoutNamesake returns the counters that a write is checked against. A dry run of a create leaves out the
+// object that has the name, so that it tells whether the new object could replace the present one.
+func withoutNamesake(r *Request, q *corev1.ResourceQuota, used map[string]int64) map[string]int64 {
+	if !r.DryRun || r.Operation != Create || r.Object == nil {
+		return used
+	}
+	present := r.Snapshot.Lookup(r.Kind.Key(r.Object.GetNamespace(), r.Object.GetName()))
+	if present == nil {
+		return used
+	}
+	rest := maps.Clone(used)
+	for name, n := range uses(q, r.Kind.KeyResource(), present) {
+		if _, limited := rest[string(name)]; limited {
+			rest[string(name)] -= n
+		}
+	}
+	return rest
 }
 
 // charge returns the amounts that r adds to a quota's counters, or an error if the quota refuses the

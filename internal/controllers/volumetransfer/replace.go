@@ -2,9 +2,11 @@ package volumetransfer
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -18,6 +20,11 @@ import (
 // and their node releases the former volume only then.
 func (c *controller) deleteClaim(ctx context.Context, s *store.Snapshot, f facts) error {
 	claim := f.claim
+	if claim.DeletionTimestamp == nil {
+		if err := c.write.CheckRecreate(ctx, requestedClaim(f)); err != nil {
+			return finalIfRefused(fmt.Errorf("claim %s stays as it is, because it could not be created again: %w", claim.Name, err))
+		}
+	}
 	former, err := claims.VolumeOf(claim, func(name string) (*volume, error) { return getVolume(s, name) })
 	if err == nil && !metav1.HasAnnotation(former.ObjectMeta, claims.Replaced) {
 		marked := former.DeepCopy()
@@ -41,4 +48,35 @@ func (c *controller) deleteClaim(ctx context.Context, s *store.Snapshot, f facts
 		return fmt.Errorf("delete the present claim %s/%s: %w", claim.Namespace, claim.Name, err)
 	}
 	return errWaiting
+}
+
+// stranded returns the pods that are to be evicted because an undelete has deleted their claim. It leaves
+// their successors out, which get the undeleted data.
+func stranded(f facts) []*corev1.Pod {
+	t := f.transfer
+	intact := f.claim != nil && f.claim.UID == t.Replaces && f.claim.DeletionTimestamp == nil
+	if t.Kind != claims.Undelete || !t.Evict || t.State == claims.Undeleting || t.State == claims.Replacing && intact {
+		return nil
+	}
+	var pods []*corev1.Pod
+	for _, pod := range f.pods {
+		hadClaim := t.State == claims.Replacing || slices.Contains(t.Users, pod.UID)
+		misplaced := ownClaim(f) != nil && pod.Spec.NodeName != claims.LocalNode(f.volume) // scheduled for the former volume
+		if (hadClaim || misplaced) && pod.DeletionTimestamp == nil && metav1.GetControllerOf(pod) != nil {
+			pods = append(pods, pod)
+		}
+	}
+	return pods
+}
+
+// evictStranded evicts the stranded pods after a step has failed, because their writes would go to the trash.
+// It returns the failure, which is not final while such a pod is left.
+func (c *controller) evictStranded(ctx context.Context, f facts, failure error) error {
+	if f.transfer.State == claims.Evicting && !errors.As(failure, &finalError{}) { // the step has just tried
+		return failure
+	}
+	if err := c.evict(ctx, f, stranded(f)); err != nil {
+		return fmt.Errorf("%s; %w", failure.Error(), err)
+	}
+	return failure
 }

@@ -21,7 +21,8 @@ type facts struct {
 	transfer claims.Transfer
 	// claim has the name in the volume's claimRef, but need not be bound to the volume. It may be nil.
 	claim *corev1.PersistentVolumeClaim
-	// pods are the unfinished pods on nodes that use the volume, or the claim that it replaces.
+	// pods are the unfinished pods on nodes that use the volume. If the transfer replaces a claim, they are
+	// all such pods that name the claim.
 	pods []*corev1.Pod
 	// homeLost means that the node with the data has left the cluster.
 	homeLost bool
@@ -35,7 +36,7 @@ func gather(s *store.Snapshot, v *corev1.PersistentVolume) facts {
 	}
 	key := api.Key{Resource: claimsResource, Namespace: ref.Namespace, Name: ref.Name}
 	f.claim, _ = s.Lookup(key).(*corev1.PersistentVolumeClaim)
-	if f.claim != nil && f.claim.UID != ref.UID && f.claim.UID != f.transfer.Replaces { // the pods use another volume
+	if f.claim != nil && f.claim.UID != ref.UID && f.transfer.Replaces == "" { // the pods use another volume
 		return f
 	}
 	for r := range s.Scan("pods", ref.Namespace, api.Key{}) {
@@ -62,6 +63,7 @@ const (
 	giveUp      action = "give up"
 	createClaim action = "create the claim"
 	deleteClaim action = "delete the claim that has taken the name"
+	recordUsers action = "record the pods of the deleted claim"
 	evictAll    action = "evict the pods"
 	evictLate   action = "evict the pods that have come late"
 	move        action = "copy the data from the former node"
@@ -157,7 +159,7 @@ func stepClaiming(f facts) plan {
 // volume, whoever creates it.
 func stepReplacing(f facts) plan {
 	if isBound(f.volume) || f.claim == nil || f.claim.UID != f.transfer.Replaces {
-		return plan{action: advance}
+		return plan{action: recordUsers}
 	}
 	mayGetVolume := f.claim.Spec.VolumeName == "" || f.claim.Spec.VolumeName == f.volume.Name
 	if mayGetVolume && !claims.Bound(f.claim) { // its deletion would release the volume
@@ -173,8 +175,11 @@ func stepReplacing(f facts) plan {
 
 const uncontrolledPod = "pod %s uses the claim, and has no controller that would start it again"
 
-// stepEvicting evicts each pod once. Its successor waits for the data, so it may stay.
+// stepEvicting evicts each pod once. Its successor waits for the data or gets them, so it may stay.
 func stepEvicting(f facts) plan {
+	if f.transfer.Kind == claims.Undelete {
+		return plan{action: evictAll, pods: stranded(f), retryWithin: evictionRetry}
+	}
 	var pods []*corev1.Pod
 	for _, pod := range f.pods {
 		switch {
@@ -220,7 +225,12 @@ func isBound(v *corev1.PersistentVolume) bool {
 
 // claimDeleted reports whether the claim to which the volume was bound is gone.
 func claimDeleted(f facts) bool {
-	return isBound(f.volume) && (f.claim == nil || f.claim.UID != f.volume.Spec.ClaimRef.UID)
+	return isBound(f.volume) && ownClaim(f) == nil
+}
+
+// ownClaim returns the claim to which the volume is bound, or nil.
+func ownClaim(f facts) *corev1.PersistentVolumeClaim {
+	return claims.ClaimOf(f.volume, func(_, _ string) *corev1.PersistentVolumeClaim { return f.claim })
 }
 
 // isDeleted reports whether the deletion of a volume ends its transfer. A deleted volume stays usable while

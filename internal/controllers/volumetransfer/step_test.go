@@ -112,9 +112,9 @@ func TestStep(t *testing.T) {
 			[]edit{claim("other"), claimBound, replaces, pod("a", "n1"), bare}, giveUp, nil},
 		{"a pending claim gets the volume", claims.Undelete, claims.Replacing, []edit{claim(""), replaces}, wait, nil},
 		{"a pending claim names the volume", claims.Undelete, claims.Replacing, []edit{claim("pv"), replaces}, wait, nil},
-		{"the name is free", claims.Undelete, claims.Replacing, nil, advance, nil},
+		{"the name is free", claims.Undelete, claims.Replacing, nil, recordUsers, nil},
 		{"a later claim is not deleted", claims.Undelete, claims.Replacing,
-			[]edit{claim("other"), claimBound, replaces, ownClaim}, advance, nil},
+			[]edit{claim("other"), claimBound, replaces, ownClaim}, recordUsers, nil},
 
 		{"no claim yet", claims.Undelete, claims.Claiming, nil, createClaim, nil},
 		{"the claim is not bound yet", claims.Undelete, claims.Claiming, []edit{claim("pv")}, wait, nil},

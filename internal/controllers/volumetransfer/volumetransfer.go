@@ -7,7 +7,8 @@
 // restores snapshots, and the client of an import uploads its archive.
 //
 // Invariants: every action can be repeated. No pod starts while data are arriving. No action removes data,
-// and a copy goes to the trash only when the volume's own node has been seen to have the data.
+// and a copy goes to the trash only when the volume's own node has been seen to have the data. An undelete
+// that has deleted a claim does not end, not even as failed, before it has evicted that claim's pods.
 package volumetransfer
 
 import (
@@ -51,7 +52,8 @@ const (
 
 // Writer is what the controller needs of the API. apiserver.Direct provides it.
 type Writer interface {
-	Create(ctx context.Context, obj api.Object) (api.Object, error)
+	Recreate(ctx context.Context, obj api.Object) error
+	CheckRecreate(ctx context.Context, obj api.Object) error
 	Update(ctx context.Context, obj api.Object) (api.Object, error)
 	Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error
 	Evict(ctx context.Context, pod *corev1.Pod) error
@@ -171,7 +173,7 @@ func (c *controller) reconcile(
 	case errors.Is(err, errWaiting):
 		return pollInterval, nil
 	default:
-		return p.retryWithin, c.fail(ctx, v, err)
+		return p.retryWithin, c.fail(ctx, v, c.evictStranded(ctx, f, err))
 	}
 }
 
@@ -203,6 +205,8 @@ func (c *controller) perform(ctx context.Context, s *store.Snapshot, f facts, p 
 	switch p.action {
 	case advance:
 		return claims.Advance, nil
+	case recordUsers:
+		return func(v *volume) *volume { return claims.Advance(claims.WithUsers(v, f.pods)) }, nil
 	case wait:
 		return nil, errWaiting
 	case giveUp:
@@ -285,8 +289,8 @@ var failureReasons = map[claims.TransferKind]string{
 	claims.Undelete: "VolumeUndeleteFailed",
 }
 
-// createClaim creates the claim of a transfer. The step is complete when the claim has been bound.
-func (c *controller) createClaim(ctx context.Context, f facts) error {
+// requestedClaim returns the claim that a transfer creates.
+func requestedClaim(f facts) *corev1.PersistentVolumeClaim {
 	claim := &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace:   f.volume.Spec.ClaimRef.Namespace,
@@ -300,14 +304,25 @@ func (c *controller) createClaim(ctx context.Context, f facts) error {
 		Spec: f.transfer.Claim.Spec,
 	}
 	claim.Spec.VolumeName = f.volume.Name
-	_, err := c.write.Create(ctx, claim)
+	return claim.DeepCopy() // the API takes ownership
+}
+
+// createClaim creates the claim of a transfer. The step is complete when the claim has been bound.
+func (c *controller) createClaim(ctx context.Context, f facts) error {
+	claim := requestedClaim(f)
+	err := c.write.Recreate(ctx, claim)
 	if err == nil || errors.Is(err, apierr.ErrAlreadyExists) {
 		return errWaiting
 	}
 	err = fmt.Errorf("create claim %s/%s: %w", claim.Namespace, claim.Name, err)
-	if f.transfer.Replaces != "" && errors.Is(err, apierr.ErrForbidden) { // a quota may still count the former claim
+	if f.transfer.Replaces != "" && errors.Is(err, apierr.ErrForbidden) { // the pods have no other claim to return to
 		return err
 	}
+	return finalIfRefused(err)
+}
+
+// finalIfRefused makes an error final if it means that the API has refused an object.
+func finalIfRefused(err error) error {
 	switch apierr.KindOf(err) {
 	case apierr.ErrForbidden, apierr.ErrInvalid, apierr.ErrBadRequest, apierr.ErrNotFound:
 		return finalError{err}

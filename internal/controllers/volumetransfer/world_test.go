@@ -264,11 +264,12 @@ type faultyWriter struct {
 	api   *apiserver.Direct
 }
 
-func (f faultyWriter) Create(ctx context.Context, obj api.Object) (api.Object, error) {
-	return obj, f.world.effect(ctx, func() error {
-		_, err := f.api.Create(ctx, obj)
-		return err
-	})
+func (f faultyWriter) Recreate(ctx context.Context, obj api.Object) error {
+	return f.world.effect(ctx, func() error { return f.api.Recreate(ctx, obj) })
+}
+
+func (f faultyWriter) CheckRecreate(ctx context.Context, obj api.Object) error {
+	return f.world.effect(ctx, func() error { return f.api.CheckRecreate(ctx, obj) })
 }
 
 func (f faultyWriter) Update(ctx context.Context, obj api.Object) (api.Object, error) {
