@@ -107,13 +107,12 @@ func (c *Catalog) attachVolumes(s *store.Snapshot) error {
 
 // claimOf returns the claim of a local volume, or nil if the volume is not backed up.
 func claimOf(s *store.Snapshot, v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
-	ref := v.Spec.ClaimRef
-	if ref == nil || claims.LocalNode(v) == "" {
-		return nil
-	}
-	key := api.Key{Resource: "persistentvolumeclaims", Namespace: ref.Namespace, Name: ref.Name}
-	claim, _ := s.Lookup(key).(*corev1.PersistentVolumeClaim)
-	if claim == nil || claim.UID != ref.UID || claims.ForPod(claim) {
+	claim := claims.ClaimOf(v, func(namespace, name string) *corev1.PersistentVolumeClaim {
+		key := api.Key{Resource: "persistentvolumeclaims", Namespace: namespace, Name: name}
+		claim, _ := s.Lookup(key).(*corev1.PersistentVolumeClaim)
+		return claim
+	})
+	if claim == nil || claims.LocalNode(v) == "" || claims.ForPod(claim) {
 		return nil
 	}
 	return claim
@@ -136,6 +135,7 @@ func (c *Catalog) attach(e *Entry, v *corev1.PersistentVolume, claim *corev1.Per
 	e.Volume = v
 	e.Node = claims.Home(v)
 	e.Created = v.CreationTimestamp.Time
+	e.Chosen = e.Chosen || claims.Chosen(v) // the volume shows only its last transfer
 	e.Claim = template(claim, v)
 	e.backups = c.State().backups
 	e.drill = c.State().drill

@@ -18,6 +18,8 @@ const (
 	shortLife = 7 * 24 * time.Hour
 	// Successors is how many later volumes with its name must have backups before a short-lived claim's go.
 	Successors = 5
+	// A later volume does not count if the claim's data were more than maxShrinkage times as large.
+	maxShrinkage = 2
 )
 
 // CheckShare returns an error if a namespace has used up its share of series of deleted claims. Removing the
@@ -45,6 +47,8 @@ func (c *Catalog) isDeleted(e *Entry) bool {
 
 // ForgetDue reports whether a series is to be removed because its claim is created again and again. The first
 // series with the claim's name stays, and so do the latest, and those of claims that were not short-lived.
+// An editor can create later claims at will, so they never displace data that an administrator has chosen, or
+// far more data than they have. CheckShare limits what stays.
 func (c *Catalog) ForgetDue(e *Entry, now time.Time) bool {
 	if e.Current() || e.Created.IsZero() || !c.Settings.Retention {
 		return false
@@ -60,26 +64,44 @@ func (c *Catalog) ForgetDue(e *Entry, now time.Time) bool {
 		return false
 	}
 	earlier, later := c.namesakes(e)
-	return earlier > 0 && later >= Successors && c.isDeleted(e) && !c.isBeingRestored(e)
+	return earlier > 0 && later >= Successors && c.isDeleted(e) && !c.isChosen(e) && !c.isBeingRestored(e)
 }
 
-// namesakes counts the earlier and the later volumes with the claim name of e that have a good backup.
+// isChosen reports whether any series of the volume of e has recorded chosen data.
+func (c *Catalog) isChosen(e *Entry) bool {
+	return slices.ContainsFunc(c.Claims(), func(other *Entry) bool { return other.VolumeUID == e.VolumeUID && other.Chosen })
+}
+
+// mayDisplace reports whether s has a good backup that is not far smaller than any backup of former. Backups
+// whose sizes are all unknown are never displaced.
+func (s *Series) mayDisplace(former *Series) bool {
+	var largest int64
+	for _, g := range former.Generations {
+		largest = max(largest, g.Bytes)
+	}
+	if largest == 0 && len(former.Generations) > 0 {
+		return false
+	}
+	return slices.ContainsFunc(s.Generations, func(g Generation) bool {
+		return g.good() && g.Bytes >= (largest+maxShrinkage-1)/maxShrinkage
+	})
+}
+
+// namesakes counts the volumes with the claim name of e: the earlier that have a good backup, and the later
+// that may displace e.
 func (c *Catalog) namesakes(e *Entry) (earlier, later int) {
-	counted := map[types.UID]bool{}
+	before := map[types.UID]bool{}
+	after := map[types.UID]bool{}
 	for _, other := range c.Claims() {
-		sameName := other.Claim.Namespace == e.Claim.Namespace && other.Claim.Name == e.Claim.Name
-		if !sameName || counted[other.VolumeUID] || !slices.ContainsFunc(other.Generations, Generation.good) {
-			continue
-		}
-		counted[other.VolumeUID] = true
 		switch {
-		case other.Created.Before(e.Created):
-			earlier++
-		case other.Created.After(e.Created):
-			later++
+		case other.Claim.Namespace != e.Claim.Namespace || other.Claim.Name != e.Claim.Name:
+		case other.Created.Before(e.Created) && slices.ContainsFunc(other.Generations, Generation.good):
+			before[other.VolumeUID] = true
+		case other.Created.After(e.Created) && other.mayDisplace(&e.Series):
+			after[other.VolumeUID] = true
 		}
 	}
-	return earlier, later
+	return len(before), len(after)
 }
 
 // isBeingRestored reports whether a volume is waiting for a backup of a series.

@@ -82,6 +82,8 @@ type Series struct {
 	Node  string                        `json:"node,omitempty"`
 	// Created is when the volume was created.
 	Created time.Time `json:"created,omitzero"`
+	// Chosen means that an administrator has restored, undeleted or imported the volume's data.
+	Chosen bool `json:"chosen,omitempty"`
 	// RepositoryID identifies a volume's repository, and KeyID its key for Config.Password. Both are empty
 	// until the repository exists.
 	RepositoryID string `json:"repositoryID,omitempty"`

@@ -78,6 +78,7 @@ func (v view) finishBackup(
 	return v.update(ctx, e, func(s *backupcatalog.Series) {
 		s.Claim = e.Claim
 		s.Node = e.Node
+		s.Chosen = s.Chosen || e.Chosen
 		s.Withdrawn = time.Time{}
 		s.Full = r.Full
 		s.Locked = s.Locked || r.Full

@@ -81,6 +81,7 @@ func (n fakeNodes) backupLocked(to *fakeRepository, node, handle string, r *job.
 	}
 	now := n.clock()
 	r.Age = n.cloneAge
+	r.Used = int64(len(content))
 	switch n.mode {
 	case inTwoPasses:
 		to.add(now, job.FirstPass, "inconsistent", false)

@@ -146,6 +146,49 @@ func TestSeriesOfRecreatedClaimEnd(t *testing.T) {
 			},
 		},
 		{
+			name: "a claim that was brought back stays", after: 400 * day, want: "++-+++++",
+			arrange: func(b *bed) []string {
+				all := append(shortLives(b, "data", 1), b.addClaim("data", "n1"))
+				b.backUp(all[1], "text", fromClone)
+				for _, kind := range []claims.TransferKind{claims.Undelete, claims.Move} {
+					v := b.entry(all[1]).Volume.DeepCopy()
+					v.Annotations[claims.TransferAnnotation] = fmt.Sprintf(`{"id": "a", "kind": %q, "state": "Done"}`, kind)
+					b.put("persistentvolumes", v)
+					b.backUp(all[1], "text", fromClone)
+				}
+				b.deleteClaim(all[1])
+				return append(all, shortLives(b, "data", 6)...)
+			},
+		},
+		{
+			name: "far smaller claims displace nothing", after: 400 * day, want: "++-+++++",
+			arrange: func(b *bed) []string {
+				all := append(shortLives(b, "data", 1), b.addClaim("data", "n1"))
+				b.backUp(all[1], "text text", fromClone)
+				b.backUp(all[1], "t", fromClone) // the editor empties it first
+				b.deleteClaim(all[1])
+				return append(all, shortLives(b, "data", 6)...)
+			},
+		},
+		{
+			name: "claims of half the size do", after: 400 * day, want: "+-+++++",
+			arrange: func(b *bed) []string {
+				all := append(shortLives(b, "data", 1), b.addClaim("data", "n1"))
+				b.backUp(all[1], "texttext", fromClone)
+				b.deleteClaim(all[1])
+				return append(all, shortLives(b, "data", 5)...)
+			},
+		},
+		{
+			name: "a claim of unknown size stays", after: 400 * day, want: "++-+++++",
+			arrange: func(b *bed) []string {
+				all := append(shortLives(b, "data", 1), b.addClaim("data", "n1"))
+				b.backUp(all[1], "", fromClone)
+				b.deleteClaim(all[1])
+				return append(all, shortLives(b, "data", 6)...)
+			},
+		},
+		{
 			name: "the source of a restore stays", after: 400 * day, want: "++-+++++",
 			arrange: func(b *bed) []string {
 				all := eight(b)

@@ -62,6 +62,7 @@ func TestWalk(t *testing.T) {
 		w.addNode("n2", "10Gi")
 		w.addClaim("a", "n1")
 		w.addClaim("b", "n2")
+		shortLives(w.bed, "c", backupcatalog.Successors+3) // the steps rarely create a claim so often
 		w.set("backup-schedule", "0 3 * * *", "backup-drill-schedule", "0 5 * * 0", "backup-keep-daily", "1")
 		w.lead()
 		for i := 0; i < 250 && !t.Failed(); i++ {
@@ -88,7 +89,7 @@ func (w *walker) checkRemovalLocked(series string, r *fakeRepository, ids []stri
 			w.Errorf("%s: snapshot %s is removed, which a user has added", series, s.ID)
 		}
 	}
-	if w.forgetting[series] || w.hasSuccessorsLocked(series) {
+	if w.forgetting[series] || w.mayEndLocked(series) {
 		return
 	}
 	if slices.Contains(ids, newestAcknowledged.ID) {
@@ -101,16 +102,22 @@ func (w *walker) checkRemovalLocked(series string, r *fakeRepository, ids []stri
 	}
 }
 
-// hasSuccessorsLocked reports whether a claim was deleted, and created again so often that its series may end.
-func (w *walker) hasSuccessorsLocked(series string) bool {
+// mayEndLocked reports whether a claim was deleted, and created again so often that its series may end. The
+// series of the first volume with the claim's name never does.
+func (w *walker) mayEndLocked(series string) bool {
 	claim, uid := claimAndVolume(series)
+	isFirst := true
 	later := map[int]bool{}
 	for name := range w.repositories {
-		if otherClaim, otherUID := claimAndVolume(name); otherClaim == claim && otherUID > uid {
+		switch otherClaim, otherUID := claimAndVolume(name); {
+		case otherClaim != claim:
+		case otherUID < uid:
+			isFirst = false
+		case otherUID > uid:
 			later[otherUID] = true
 		}
 	}
-	return len(later) >= backupcatalog.Successors
+	return !isFirst && len(later) >= backupcatalog.Successors
 }
 
 // claimAndVolume returns the claim of a series, and the number in its volume's UID.
