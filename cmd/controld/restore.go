@@ -23,7 +23,8 @@ func restoreCommand() *cobra.Command {
 			"The other controlds join again with `controld leave` and `controld join`. " +
 			"Run it on one machine only, and never while any controld of the cluster is running. " +
 			"It fails if the data directory already contains a cluster's data.\n\n" +
-			"With --repository, the state comes from the scheduled backups, and the cluster restores its claims as their nodes join.",
+			"With --repository, the state comes from the scheduled backups, which the command lists. " +
+			"The cluster restores its claims as their nodes join.",
 		Example: "  controld restore backup.wherry && controld\n  controld restore backup.wherry --passphrase-file -",
 	}
 	var from restoreFlags
@@ -34,7 +35,7 @@ func restoreCommand() *cobra.Command {
 		"repository of the scheduled backups; a directory must be on this machine")
 	f.StringVar(&from.repository.LoginFile, "login-file", "", "file with the login for the repository")
 	f.StringVar(&from.repository.At, "at", "",
-		"use the repository's last backups up to this time; default: the newest")
+		"use the repository's last backups up to this time, or the state with this ID; default: the newest")
 	withConfig(cmd, func(ctx context.Context, cfg config, args []string) error {
 		if err := member.RefuseData(cfg.DataDir); err != nil {
 			return err
@@ -75,5 +76,5 @@ func (f restoreFlags) read(ctx context.Context, cfg config, args []string) (*sta
 	if err != nil {
 		return nil, err
 	}
-	return f.repository.Read(ctx, cfg.Name, passphrase)
+	return f.repository.Read(ctx, cfg.Name, passphrase, os.Stdout)
 }

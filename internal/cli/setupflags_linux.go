@@ -63,7 +63,8 @@ func createCommand(s *session) *cobra.Command {
 			"machine like `wherry doctor`, starts the daemons, waits until the node is Ready, and prints " +
 			"the line with which further nodes join. It needs root and systemd, and may be repeated.\n\n" +
 			"With --restore, the command brings back a cluster of which no member is left, from the " +
-			"repository of `wherry backup configure`. The claims are restored as the nodes join.",
+			"repository of `wherry backup configure`, and lists all backups of its state. The claims are " +
+			"restored as the nodes join.",
 		Example: "  sudo wherry cluster create\n\n" +
 			"  # With one address for the API of all members\n" +
 			"  sudo wherry cluster create --api-address 192.168.1.250\n\n" +
@@ -75,7 +76,7 @@ func createCommand(s *session) *cobra.Command {
 	cmd.Flags().StringVar(&m.restore, "restore", "",
 		"repository from which the cluster is restored; a directory must be on this machine")
 	cmd.Flags().StringVar(&m.loginFile, "login-file", "", "file with the login for that repository")
-	cmd.Flags().StringVar(&m.at, "at", "", "restore the last backups up to this time; default: the newest")
+	cmd.Flags().StringVar(&m.at, "at", "", "restore the last backups up to this time, or the state with this ID; default: the newest")
 	m.passphraseFile = passphraseFlag(cmd.Flags())
 	return cmd
 }

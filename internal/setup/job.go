@@ -128,8 +128,8 @@ func (j *job) startMember(ctx context.Context, stdin string, args ...string) (ad
 	if err != nil {
 		return admin{}, err
 	}
-	if j.Restore != nil { // only the state's date shows that the repository withholds newer backups
-		summary, _, _ := strings.Cut(output, "\n")
+	if j.Restore != nil { // only the list of backups shows that the repository withholds newer ones
+		summary, _, _ := strings.Cut(output, "\n\n") // the rest is advice for a start by hand
 		fmt.Fprintln(j.Out, summary)
 	}
 	if err := j.member.start(ctx); err != nil {

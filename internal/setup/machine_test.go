@@ -293,7 +293,7 @@ func (m *machine) simulate(_ context.Context, stdin, program string, args ...str
 	switch filepath.Base(program) + " " + args[0] {
 	case "controld init", "controld restore":
 		m.becomeMember(m.cluster.ca, m.settings(memberFile).Name)
-		return "cluster as of DATE\nnext: start controld\n", nil
+		return "copies\ncluster as of DATE\n\nnext: start controld\n", nil
 	case "controld join":
 		m.becomeMember(m.cluster.ca, m.settings(memberFile).Name, args[1])
 	case "noded join":

@@ -195,7 +195,7 @@ func TestInvitation(t *testing.T) {
 	address := strings.Replace(m.cluster.address, "127.0.0.1", "192.168.1.5", 1)
 	wantEqual(t, "invitation", got, Invitation{Address: address, Token: got.Token, Kubeconfig: kubeconfigFile})
 	wantEqual(t, "output", m.out.String(),
-		"cluster as of DATE\nmember box is running at "+address+"\nnode box is Ready at 192.168.1.5\n")
+		"copies\ncluster as of DATE\nmember box is running at "+address+"\nnode box is Ready at 192.168.1.5\n")
 	m.cluster.with(func() {
 		wantEqual(t, "tokens", slices.Collect(maps.Keys(m.cluster.tokens)), []string{token.ID})
 		wantEqual(t, "seconds of validity", m.cluster.tokens[token.ID].GetTtlSeconds(), int64(24*3600))

@@ -70,6 +70,24 @@ func (r Repository) Snapshots(ctx context.Context) ([]Snapshot, error) {
 	return list, nil
 }
 
+// Sizes returns the size of a file in each snapshot that has it, by the snapshot's ID.
+func (r Repository) Sizes(ctx context.Context, file string) (map[string]int64, error) {
+	var found []struct {
+		Snapshot string
+		Matches  []struct{ Size int64 }
+	}
+	if err := r.query(ctx, &found, "", "find", "--json", "--no-lock", "--quiet", file); err != nil {
+		return nil, err
+	}
+	sizes := map[string]int64{}
+	for _, f := range found {
+		if len(f.Snapshot) >= IDLength && len(f.Matches) > 0 {
+			sizes[f.Snapshot[:IDLength]] = f.Matches[0].Size
+		}
+	}
+	return sizes, nil
+}
+
 // Unlock removes stale locks, or all locks.
 func (r Repository) Unlock(ctx context.Context, all bool) error {
 	return r.query(ctx, nil, "", "unlock", fmt.Sprint("--remove-all=", all))

@@ -22,7 +22,8 @@ type file struct {
 //
 // A key holds the master key of the repository that restic has opened, and whoever writes to the location
 // chooses which repository that is. So all keys are made in a private directory, and then uploaded. The key
-// of r.Password is the last file: a repository that this password opens is complete.
+// of r.Password is the last file: a repository that this password opens is complete. Create never
+// adds to the remains of another repository: it fails with ErrUnfinished.
 func (r Repository) Create(ctx context.Context, others ...string) (Identity, error) {
 	identity, files, err := r.draft(ctx, others)
 	if err != nil {

@@ -3,7 +3,9 @@ package restic
 import (
 	"errors"
 	"net/http"
+	"os"
 	"path"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -30,7 +32,7 @@ func TestCreateOnlyUploads(t *testing.T) {
 			if keysRead {
 				t.Errorf("%s is uploaded after keys were read from the location", request.URL.Path)
 			}
-		} else if strings.Contains(request.URL.Path, "/keys/") {
+		} else if strings.HasSuffix(path.Dir(path.Clean(request.URL.Path)), "/keys") {
 			keysRead = true
 		}
 		restserver.Server(dir).ServeHTTP(w, request)
@@ -51,5 +53,28 @@ func TestCreateOnlyUploads(t *testing.T) {
 	want := []string{"/cluster/", "/cluster/config", "/cluster/keys", "/cluster/keys/" + identity.KeyID}
 	if diff := cmp.Diff(want, uploads); diff != "" {
 		t.Errorf("uploads (-want +got):\n%s", diff)
+	}
+}
+
+// TestCreateRefusesPartialRepository has a repository that lacks only its config. With a new config, its
+// backups would count as garbage.
+func TestCreateRefusesPartialRepository(t *testing.T) {
+	testkit.NeedsRoot(t)
+	dir := t.TempDir()
+	keys := filepath.Join(dir, "cluster", "keys")
+	if err := os.MkdirAll(keys, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	key := filepath.Join(keys, strings.Repeat("a", 64))
+	if err := os.WriteFile(key, []byte("{}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r := Repository{Location: Location{Address: dir}, Name: "cluster", Password: "own"}
+	if _, err := r.Create(t.Context()); !errors.Is(err, ErrUnfinished) {
+		t.Errorf("got %v, want %v", err, ErrUnfinished)
+	}
+	files := append(must(filepath.Glob(dir+"/cluster/config")), must(filepath.Glob(dir+"/cluster/*/*"))...)
+	if diff := cmp.Diff([]string{key}, files); diff != "" {
+		t.Errorf("files (-want +got):\n%s", diff)
 	}
 }

@@ -114,6 +114,9 @@ func roundTrip(t *testing.T, address, login string, spoil func(login string) str
 	if _, err := r.Create(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+	if err := r.upload(t.Context(), []file{{name: "config"}}); !errors.Is(err, errHasKeys) {
+		t.Errorf("an upload beside its keys: %v", err)
+	}
 	sum := must(r.Backup(t.Context(), Source{Stream: strings.NewReader("text"), File: "file", Tag: "tag"}))
 	if got := dump(t, r, sum.ID); got != "text" {
 		t.Errorf("read %q, want %q", got, "text")

@@ -55,6 +55,9 @@ func uploadToS3(ctx context.Context, client *http.Client, s server, repository s
 	if b.region == "" {
 		b.findRegion(ctx)
 	}
+	if err := b.refuseKeys(ctx, path.Join(prefix, repository, "keys")+"/"); err != nil {
+		return err
+	}
 	for _, f := range files {
 		if err := b.put(ctx, path.Join(prefix, repository, f.name), f.content); err != nil {
 			return err
@@ -80,6 +83,29 @@ func (b *bucket) findRegion(ctx context.Context) {
 // isRegion reports whether a server's text can be a region, and so a part of a host name.
 func isRegion(text string) bool {
 	return text != "" && strings.Trim(text, "abcdefghijklmnopqrstuvwxyz0123456789-_") == ""
+}
+
+// refuseKeys returns errHasKeys if a directory has a file. Some servers also list the directory itself.
+func (b *bucket) refuseKeys(ctx context.Context, dir string) error {
+	query := "list-type=2&max-keys=2&prefix=" + strings.ReplaceAll(escapePath(dir), "/", "%2F") // sorted, as it is signed
+	body, err := b.call(ctx, http.MethodGet, "", query, nil)
+	if refusal, ok := errors.AsType[*s3Error](err); ok && refusal.Code == "NoSuchBucket" {
+		return nil
+	}
+	var list struct {
+		XMLName xml.Name `xml:"ListBucketResult"`
+		Names   []string `xml:"Contents>Key"`
+	}
+	if err == nil {
+		err = xml.Unmarshal(body, &list)
+	}
+	if err != nil {
+		return fmt.Errorf("list the keys: %w", err)
+	}
+	if slices.ContainsFunc(list.Names, func(name string) bool { return name != dir }) {
+		return errHasKeys
+	}
+	return nil
 }
 
 func (b *bucket) put(ctx context.Context, key string, content []byte) error {

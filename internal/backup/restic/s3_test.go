@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -44,32 +45,54 @@ func TestSignature(t *testing.T) {
 func TestUploadToS3(t *testing.T) {
 	const (
 		locate = "GET /home?location= us-east-1"
+		list   = "GET /home?list-type=2&max-keys=2&prefix=a%2Bb%2Fcluster%2Fkeys%2F "
 		put    = "PUT /home/a%2Bb/cluster/config "
 	)
 	refusal := func(code, more string) string { return "<Error><Code>" + code + "</Code>" + more + "</Error>" }
+	listing := func(key string) string {
+		if key != "" {
+			key = "<Contents><Key>" + key + "</Key></Contents>"
+		}
+		return "<ListBucketResult>" + key + "</ListBucketResult>"
+	}
 	for _, c := range []struct {
 		name, login string
 		// answers are the bodies of the first responses.
 		answers, want []string
 		failure       string
 	}{
-		{name: "a region in the login", login: "AWS_DEFAULT_REGION=here", want: []string{put + "here"}},
 		{
-			name: "the bucket's location", answers: []string{"<LocationConstraint>far</LocationConstraint>"},
-			want: []string{locate, put + "far"},
+			name: "a region in the login", login: "AWS_DEFAULT_REGION=here", answers: []string{listing("")},
+			want: []string{list + "here", put + "here"},
+		},
+		{
+			name: "the bucket's location", answers: []string{"<LocationConstraint>far</LocationConstraint>", listing("")},
+			want: []string{locate, list + "far", put + "far"},
 		},
 		{
 			name:    "a region in a refusal",
-			answers: []string{refusal("AccessDenied", ""), refusal("PermanentRedirect", "<Region>far</Region>")},
-			want:    []string{locate, put + "us-east-1", put + "far"},
+			answers: []string{refusal("AccessDenied", ""), refusal("PermanentRedirect", "<Region>far</Region>"), listing("")},
+			want:    []string{locate, list + "us-east-1", list + "far", put + "far"},
 		},
 		{
-			name: "a missing bucket", answers: []string{refusal("NoSuchBucket", ""), refusal("NoSuchBucket", "")},
-			want: []string{locate, put + "us-east-1", "PUT /home us-east-1", put + "us-east-1"},
+			name: "a missing bucket", answers: slices.Repeat([]string{refusal("NoSuchBucket", "")}, 3),
+			want: []string{locate, list + "us-east-1", put + "us-east-1", "PUT /home us-east-1", put + "us-east-1"},
 		},
 		{
-			name: "a refusal", answers: []string{"", refusal("AccessDenied", "")},
-			want: []string{locate, put + "us-east-1"}, failure: "AccessDenied",
+			name: "a refusal", answers: []string{"", listing(""), refusal("AccessDenied", "")},
+			want: []string{locate, list + "us-east-1", put + "us-east-1"}, failure: "AccessDenied",
+		},
+		{
+			name: "an empty directory", answers: []string{"", listing("a+b/cluster/keys/")},
+			want: []string{locate, list + "us-east-1", put + "us-east-1"},
+		},
+		{
+			name: "a key is there", answers: []string{"", listing("a+b/cluster/keys/0a1b")},
+			want: []string{locate, list + "us-east-1"}, failure: "has keys",
+		},
+		{
+			name: "no listing", answers: []string{"", "<html></html>"},
+			want: []string{locate, list + "us-east-1"}, failure: "list the keys",
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {

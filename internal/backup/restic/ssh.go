@@ -1,6 +1,7 @@
 package restic
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/sha256"
@@ -35,18 +36,8 @@ func configureSSH(c *sandbox.Command, login credentials) {
 
 // uploadBySFTP creates the directories of a repository, and uploads its files.
 func uploadBySFTP(ctx context.Context, s server, repository string, files []file) error {
-	c := sandbox.Command{
-		Program: "sftp",
-		Args:    []string{"-b", "/batch", "-P", cmp.Or(s.url.Port(), "22")},
-		Files:   map[string]string{},
-	}
-	if user := s.url.User.Username(); user != "" {
-		c.Args = append(c.Args, "-o", "User="+user)
-	}
-	c.Args = append(c.Args, "["+s.url.Hostname()+"]")
-	configureSSH(&c, s.credentials)
 	dir := path.Join(strings.TrimPrefix(s.url.Path, "/"), repository)
-	batch := []string{"lcd /upload"}
+	var batch []string
 	for _, ancestor := range pathsTo(dir) {
 		batch = append(batch, "-mkdir "+quoteForSFTP(ancestor)) // the hyphen ignores that it exists
 	}
@@ -54,12 +45,42 @@ func uploadBySFTP(ctx context.Context, s server, repository string, files []file
 	for _, kind := range []string{"data", "index", "keys", "locks", "snapshots"} {
 		batch = append(batch, "-mkdir "+kind)
 	}
+	var out output
+	prepare := sftpCommand(s, append(batch, "ls -1 keys"))
+	prepare.Stdout = &out
+	if err := sandbox.Run(ctx, prepare); err != nil {
+		return err
+	}
+	if listsKey(out.text) {
+		return errHasKeys
+	}
+	batch = []string{"lcd /upload", "cd " + quoteForSFTP(dir)}
 	for _, f := range files {
-		c.Files["/upload/"+f.name] = string(f.content)
 		batch = append(batch, "put -f "+f.name+" "+f.name)
 	}
-	c.Files["/batch"] = strings.Join(batch, "\n") + "\n"
-	return sandbox.Run(ctx, c)
+	put := sftpCommand(s, batch)
+	for _, f := range files {
+		put.Files["/upload/"+f.name] = string(f.content)
+	}
+	return sandbox.Run(ctx, put)
+}
+
+// listsKey reports whether the output of sftp, which repeats each command after a prompt, names a key.
+func listsKey(printed []byte) bool { return bytes.Contains(printed, []byte("\nkeys/")) }
+
+// sftpCommand returns the command that runs a batch on a server.
+func sftpCommand(s server, batch []string) sandbox.Command {
+	c := sandbox.Command{
+		Program: "sftp",
+		Args:    []string{"-b", "/batch", "-P", cmp.Or(s.url.Port(), "22")},
+		Files:   map[string]string{"/batch": strings.Join(batch, "\n") + "\n"},
+	}
+	if user := s.url.User.Username(); user != "" {
+		c.Args = append(c.Args, "-o", "User="+user)
+	}
+	c.Args = append(c.Args, "["+s.url.Hostname()+"]")
+	configureSSH(&c, s.credentials)
+	return c
 }
 
 // pathsTo returns the paths of a directory and its ancestors, from the top down.

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,7 +18,12 @@ import (
 // maxResponse limits how much of a server's response is read, in bytes.
 const maxResponse = 16 << 10
 
+// errHasKeys means that a repository has lost its config, or is being copied. The config is the first file of an
+// upload, so these keys are not from a creation that was cut off.
+var errHasKeys = fmt.Errorf("%w: it has keys but no config; bring its config back, or use another address", ErrUnfinished)
+
 // upload writes the files of a new repository to the location, in their order. restic has no command for it.
+// It fails with errHasKeys if the repository has any key.
 func (r Repository) upload(ctx context.Context, files []file) error {
 	ctx, cancel := r.withQueryTimeout(ctx)
 	defer cancel()
@@ -73,10 +79,33 @@ func uploadByREST(ctx context.Context, client *http.Client, repository *url.URL,
 	if err := post(ctx, client, repository.String()+"/?create=true", nil); err != nil {
 		return err
 	}
+	if err := refuseKeysByREST(ctx, client, repository); err != nil {
+		return err
+	}
 	for _, f := range files {
 		if err := post(ctx, client, repository.JoinPath(f.name).String(), f.content); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+func refuseKeysByREST(ctx context.Context, client *http.Client, repository *url.URL) error {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, repository.String()+"/keys/", nil)
+	if err != nil {
+		return err
+	}
+	request.Header.Set("Accept", "application/vnd.x.restic.rest.v2")
+	answer, err := exchange(client, request)
+	if err != nil || answer.status == http.StatusNotFound {
+		return err
+	}
+	var keys []json.RawMessage
+	if answer.status != http.StatusOK || json.Unmarshal(answer.body, &keys) != nil {
+		return fmt.Errorf("list the keys: %w", answer.refusal())
+	}
+	if len(keys) > 0 {
+		return errHasKeys
 	}
 	return nil
 }
@@ -92,7 +121,7 @@ func post(ctx context.Context, client *http.Client, address string, content []by
 		return err
 	}
 	if answer.status != http.StatusOK {
-		return fmt.Errorf("the server answers with status %d: %.400q", answer.status, bytes.TrimSpace(answer.body))
+		return answer.refusal()
 	}
 	return nil
 }
@@ -102,6 +131,10 @@ type response struct {
 	status int
 	header http.Header
 	body   []byte
+}
+
+func (r response) refusal() error {
+	return fmt.Errorf("the server answers with status %d: %.400q", r.status, bytes.TrimSpace(r.body))
 }
 
 func exchange(client *http.Client, request *http.Request) (response, error) {

@@ -7,7 +7,6 @@ import (
 	"os"
 	"strings"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -78,6 +77,8 @@ func TestHostileLocationWithRestic(t *testing.T) {
 	objects, err := readShop(b)
 	b.says("a restore of the namespace", messageOf(err), "has another repository than before")
 	b.equal("it has a forged object", strings.Contains(objects, forged), false)
-	_, err = ReadState(b.Context(), b.view().Location, passphrase, kindTable(), time.Time{})
+	_, err = ListStates(b.Context(), b.view().Location, passphrase)
 	b.says("a restore of the cluster", messageOf(err), "somebody has replaced it")
+	_, err = ReadState(b.Context(), b.view().Location, passphrase, kindTable(), snapshots[0].Name()[:restic.IDLength])
+	b.equal("the forged state is refused by its ID too", errors.Is(err, restic.ErrPassword), true)
 }

@@ -52,16 +52,42 @@ func (v view) saveState(ctx context.Context, e *backupcatalog.Entry) (job.Result
 	}, explainReplaced(err, e)
 }
 
-// ReadState reads the newest backup of the state up to a time. A zero time means no limit. It accepts only a
-// state that a cluster with this passphrase has written.
+// SavedState is a backup of the state.
+type SavedState struct {
+	ID   string
+	Time time.Time
+	// Bytes is 0 if the size is unknown.
+	Bytes int64
+}
+
+// ListStates lists the backups of the state, the oldest first. It accepts only a repository that a cluster
+// with this passphrase has created.
+func ListStates(ctx context.Context, location restic.Location, passphrase string) ([]SavedState, error) {
+	r := openStates(location, passphrase)
+	snapshots, err := r.Snapshots(ctx)
+	if err != nil {
+		r.Password = passphrase
+		return nil, explainRefusal(ctx, err, r)
+	}
+	sizes, _ := r.Sizes(ctx, "/"+stateFile) // one damaged backup must not prevent the restore of another
+	var list []SavedState
+	for _, s := range snapshots {
+		list = append(list, SavedState{ID: s.ID, Time: s.Time.Truncate(time.Second), Bytes: sizes[s.ID]})
+	}
+	return list, nil
+}
+
+// ReadState reads a backup that ListStates has listed.
 func ReadState(
-	ctx context.Context, location restic.Location, passphrase string, kinds api.Catalog, at time.Time,
+	ctx context.Context, location restic.Location, passphrase string, kinds api.Catalog, id string,
 ) (*statefile.Backup, error) {
-	withPassphrase := restic.Repository{Location: location, Name: job.StateRepository, Password: passphrase}
-	withOwnKey := withPassphrase
-	withOwnKey.Password = backupcatalog.Config{Passphrase: passphrase}.Password(job.StateRepository)
-	b, err := states{repository: withOwnKey, address: location.Address, kinds: kinds}.newest(ctx, at, nil)
-	return b, explainRefusal(ctx, err, withPassphrase)
+	return states{repository: openStates(location, passphrase), kinds: kinds}.read(ctx, id)
+}
+
+// openStates returns the state's repository, opened by its own key.
+func openStates(location restic.Location, passphrase string) restic.Repository {
+	password := backupcatalog.Config{Passphrase: passphrase}.Password(job.StateRepository)
+	return restic.Repository{Location: location, Name: job.StateRepository, Password: password}
 }
 
 // states reads the backups in the state's repository, which must be opened by its own key.

@@ -2,11 +2,14 @@ package restore
 
 import (
 	"context"
+	"fmt"
+	"io"
 	"strings"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/backupscheduler"
@@ -18,14 +21,16 @@ type Repository struct {
 	Address string
 	// LoginFile has the credentials for the repository, if it needs any.
 	LoginFile string
-	// At is the time of the latest backup to use, as statefile.ParseTime takes it. Empty means the newest.
+	// At is the ID of the backup to use, or the time of the latest, as statefile.ParseTime takes it. Empty
+	// means the newest.
 	At string
 }
 
 // Read reads the state from the repository, and changes it so that the cluster recovers its volumes from
-// there. machine is the name of the member that restores.
-func (r Repository) Read(ctx context.Context, machine string, passphrase []byte) (*statefile.Backup, error) {
-	at, err := statefile.ParseTime(r.At, time.Now())
+// there. machine is the name of the member that restores. Read lists all backups of the state: to out, or in
+// its error.
+func (r Repository) Read(ctx context.Context, machine string, passphrase []byte, out io.Writer) (*statefile.Backup, error) {
+	wanted, err := parseSelection(r.At, time.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -37,10 +42,20 @@ func (r Repository) Read(ctx context.Context, machine string, passphrase []byte)
 	if err != nil {
 		return nil, err
 	}
-	b, err := backupscheduler.ReadState(ctx, location, string(passphrase), kinds.Table(), at)
+	all, err := backupscheduler.ListStates(ctx, location, string(passphrase))
 	if err != nil {
 		return nil, err
 	}
+	chosen, at, found := wanted.choose(all)
+	listing := describeStates(all, chosen.ID, time.Now())
+	if !found {
+		return nil, apierr.New(apierr.ErrNotFound, "%s%s has no such backup of the cluster's state", listing, location.Address)
+	}
+	b, err := backupscheduler.ReadState(ctx, location, string(passphrase), kinds.Table(), chosen.ID)
+	if err != nil {
+		return nil, fmt.Errorf("%sread backup %s (--at selects another): %w", listing, chosen.ID, err)
+	}
+	fmt.Fprint(out, listing)
 	keyring := cluster.OpenKeyring(b.Keys)
 	b.State.Use(keyring)
 	command, err := backupcatalog.Restored(b.State.Snapshot(), at, func(former restic.Location) restic.Location {

@@ -3,7 +3,9 @@ package restore
 import (
 	"bytes"
 	"errors"
-	"io"
+	"fmt"
+	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -23,17 +25,23 @@ func TestReadRepository(t *testing.T) {
 	r := restic.Repository{Location: restic.Location{Address: dir}, Name: job.StateRepository, Password: password}
 	_, err := r.Create(t.Context())
 	must(t, err)
-	_, err = r.Backup(t.Context(), restic.Source{Stream: bytes.NewReader(savedState(t)), File: "state.gz", Tag: "tag"})
+	state := savedState(t)
+	saved, err := r.Backup(t.Context(), restic.Source{Stream: bytes.NewReader(state), File: "state.gz", Tag: "tag"})
 	must(t, err)
+	row := regexp.MustCompile(fmt.Sprintf(`\n  %s +\w+ +%dKi `, saved.ID, (len(state)+1023)/1024))
 
-	_, err = Repository{Address: dir, At: "2000-01-01"}.Read(t.Context(), "c9", []byte("secret"))
-	if !errors.Is(err, apierr.ErrNotFound) {
-		t.Errorf("a time before the backup: got %v, want NotFound", err)
+	var printed strings.Builder
+	_, err = Repository{Address: dir, At: "2000-01-01"}.Read(t.Context(), "c9", []byte("secret"), &printed)
+	if !errors.Is(err, apierr.ErrNotFound) || !row.MatchString(err.Error()) {
+		t.Errorf("a time before the backup: got %v, want NotFound with %q", err, row)
 	}
 
 	at := time.Date(2200, 1, 2, 0, 0, 0, 0, time.UTC)
-	b, err := Repository{Address: dir, At: at.Format(time.RFC3339)}.Read(t.Context(), "c9", []byte("secret"))
+	b, err := Repository{Address: dir, At: at.Format(time.RFC3339)}.Read(t.Context(), "c9", []byte("secret"), &printed)
 	must(t, err)
+	if !row.MatchString(printed.String()) {
+		t.Errorf("printed %q, want %q", &printed, row)
+	}
 	config, _, err := record.Read[backupcatalog.Config](b.State.Snapshot(), backupcatalog.ConfigKey)
 	must(t, err)
 	if got, want := config.Location.Address, "c9:"+dir; got != want {
@@ -44,5 +52,9 @@ func TestReadRepository(t *testing.T) {
 	if !recovery.At.Equal(at) {
 		t.Errorf("the volumes are recovered as of %v, want %v", recovery.At, at)
 	}
-	must(t, Cluster(b, newTarget(t), io.Discard))
+	printed.Reset()
+	must(t, Cluster(b, newTarget(t), &printed))
+	if result, _, _ := strings.Cut(printed.String(), "\n\n"); strings.Contains(result, "\n") {
+		t.Errorf("the first paragraph is %q, want only the result, which `wherry cluster create` passes on", result)
+	}
 }

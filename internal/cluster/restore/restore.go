@@ -45,7 +45,7 @@ func Cluster(b *statefile.Backup, to Target, out io.Writer) error {
 	if err := r.Save(to.DataDir); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "cluster %s restored: %d objects as of %s (revision %d); revisions continue from %d\n",
+	fmt.Fprintf(out, "cluster %s restored: %d objects as of %s (revision %d); revisions continue from %d\n\n",
 		b.Cluster, b.Objects, b.Created.Format(time.RFC3339), b.Revision, r.Revision)
 	if wrote {
 		fmt.Fprintf(out, "an administrator's kubeconfig is %s\n", to.Admin.File)
