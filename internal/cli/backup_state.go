@@ -54,18 +54,20 @@ func (r *restorer) chooseState(ctx context.Context, client dynamic.Interface) (*
 	}
 	before := created.Add(-time.Second).UTC().Format(time.RFC3339)
 	earlier, err := r.readState(ctx, client, before)
-	if errors.Is(err, apierr.ErrBadRequest) { // no backup has a predecessor
+	if errors.Is(err, apierr.ErrNotFound) { // no backup has a predecessor
 		return newest, nil
 	}
+	now := time.Now().UTC().Format(time.RFC3339)
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("look for an earlier namespace with this name: %w; `--from %s%s` uses the newest backup "+
+			"without that check", err, objectsUpTo, now)
 	}
 	missing := slices.IndexFunc(earlier.objects, func(o *saved) bool { return !newest.has(o) })
 	if missing < 0 {
 		return newest, nil
 	}
 	options := []option{
-		newest.option(time.Now().UTC().Format(time.RFC3339), "after it was created again"),
+		newest.option(now, "after it was created again"),
 		earlier.option(before, "before its deletion"),
 	}
 	ambiguity := fmt.Sprintf("namespace %s: it was deleted and created again, and its newest backup lacks the former %v",

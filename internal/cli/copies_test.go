@@ -241,6 +241,10 @@ func TestVolumeUndelete(t *testing.T) {
 			write: "POST volume: Undelete on n1, Undeleting", printed: "in the trash, as data-replaced"},
 		{name: "the new claim's pods are evicted", cluster: []answers{formerData, withData(), inUse(true)}, evict: true,
 			replaces: "old", write: "POST volume: Undelete on n1, Undeleting"},
+		{name: "a dry run finds only the name taken", replaces: "old", write: "POST volume: Undelete on n1, Undeleting",
+			cluster: []answers{formerData, withData(), {"POST " + claimsPath: apierr.AlreadyExists(claimsResource, "data")}}},
+		{name: "the claim could not be created again", err: "exceeded quota",
+			cluster: []answers{formerData, withData(), {"POST " + claimsPath: apierr.New(apierr.ErrForbidden, "exceeded quota")}}},
 		{name: "the new claim is in use", cluster: []answers{formerData, withData(), inUse(true)}, err: "use --evict"},
 		{name: "the new claim's data would be lost", cluster: []answers{formerData, withData(), {"nodes/n1": noTrash}},
 			err: "would be lost"},
@@ -261,6 +265,47 @@ func TestVolumeUndelete(t *testing.T) {
 			ref := pv.Spec.ClaimRef
 			if ref.Name != "data" || (request.Claim != nil) != (ref.UID == "") || request.Replaces != tt.replaces {
 				t.Errorf("request %+v for claim %+v, want one for data that replaces %q", request, ref, tt.replaces)
+			}
+		})
+	}
+}
+
+func TestVolumeAdopt(t *testing.T) {
+	foreign := trashed("pvc-a", "photos", time.Hour)
+	foreign.Spec.ClaimRef.Namespace = "other"
+	onBoth := answers{trashPath: trash(foreign)[trashPath], "nodes/n2/proxy/deletedvolumes": trash(foreign)[trashPath]}
+	const onN1 = "POST volume: Undelete on n1, Undeleting"
+	for _, tt := range []struct {
+		name, volume string
+		cluster      []answers
+		err, write   string
+		replaces     types.UID
+	}{
+		{name: "data of another namespace", volume: "pvc-a", cluster: []answers{trash(foreign)}, write: onN1},
+		{name: "for a claim that exists", volume: "pvc-a", cluster: []answers{trash(foreign), withData()},
+			write: onN1, replaces: "old"},
+		{name: "for a claim that is in use", volume: "pvc-a", cluster: []answers{trash(foreign), withData(), inUse(true)},
+			err: "use --evict"},
+		{name: "two nodes have the name", volume: "pvc-a", cluster: []answers{onBoth}, err: "choose one as pvc-a@NODE"},
+		{name: "the chosen node", volume: "pvc-a@n2", cluster: []answers{onBoth}, write: "POST volume: Undelete on n2, Undeleting"},
+		{name: "a node without the data", volume: "pvc-a@n2", cluster: []answers{trash(foreign)}, err: "no node has a volume pvc-a"},
+		{name: "the name is in use", volume: "pvc-b", cluster: []answers{trash(trashed("pvc-b", "photos", 0)), withData()},
+			err: "the name pvc-b is in use"},
+		{name: "a node is down", volume: "pvc-a", cluster: []answers{{trashPath: apierr.Unavailable("down")}}, err: "may be on node n1"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			v, api, _ := fakeVolumes(t, tt.cluster...)
+			wantError(t, undeleter(v, restoreFlags{}).adopt(t.Context(), tt.volume, "data"), tt.err)
+			if tt.err != "" {
+				api.wantWrites(t)
+				return
+			}
+			api.wantWrites(t, tt.write)
+			pv := api.request(t)
+			ref := pv.Spec.ClaimRef
+			got := claims.TransferOf(pv).Replaces
+			if pv.Name != "pvc-a" || ref.Namespace != "default" || ref.Name != "data" || got != tt.replaces {
+				t.Errorf("volume %s for %+v replaces %q, want pvc-a for default/data and %q", pv.Name, ref, got, tt.replaces)
 			}
 		})
 	}
@@ -323,12 +368,17 @@ func TestClaimReturnsToItsRetainedVolume(t *testing.T) {
 type recreated struct {
 	savedBackups
 	earlier savedBackups
+	// failure is the error for the earlier backups, or nil.
+	failure error
 }
 
 func (s recreated) ReadNamespace(
 	ctx context.Context, r *wherryv1.ReadNamespaceRequest, _ ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[wherryv1.ReadNamespaceResponse], error) {
 	if at, err := time.Parse(time.RFC3339, r.GetAt()); err == nil && time.Since(at) > time.Hour {
+		if s.failure != nil {
+			return nil, s.failure
+		}
 		return s.earlier.ReadNamespace(ctx, r)
 	}
 	return s.savedBackups.ReadNamespace(ctx, r)
@@ -347,15 +397,20 @@ func TestObjectsOfRecreatedNamespace(t *testing.T) {
 	for _, tt := range []struct {
 		name, newest string
 		from         []string
+		failure      error
 		want, err    string
 	}{
 		{name: "nothing is lost", newest: "former", want: "former"},
 		{name: "a password was generated anew", newest: "generated", err: "backup restore --from " + before + " "},
 		{name: "the printed command", newest: "generated", from: []string{before}, want: "former"},
+		{name: "no predecessor", newest: "generated", failure: apierr.New(apierr.ErrNotFound, "no backup"), want: "generated"},
+		{name: "an unreadable backup", newest: "generated", failure: apierr.BadRequest("damaged"), err: "damaged; `--from objects@"},
+		{name: "the newest all the same", newest: "generated", failure: apierr.BadRequest("damaged"),
+			from: []string{objectsUpTo + time.Now().Format(time.RFC3339)}, want: "generated"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			v, api, _ := fakeVolumes(t)
-			r := newRestorer(v, recreated{withSecret(tt.newest), withSecret("former")}, restoreFlags{from: tt.from})
+			r := newRestorer(v, recreated{withSecret(tt.newest), withSecret("former"), tt.failure}, restoreFlags{from: tt.from})
 			state, err := r.chooseState(t.Context(), dynamic.NewForConfigOrDie(api.config))
 			wantError(t, err, tt.err)
 			if err != nil {

@@ -90,7 +90,7 @@ func (c *volumeCommands) lastBackups(ctx context.Context) map[string]string {
 	return columns
 }
 
-// list returns the rows of the claims, and then those of the data without a claim.
+// list returns the rows of the present and future claims, and then those of the data without a claim.
 func (v *volumes) list(ctx context.Context) ([]volumeRow, error) {
 	core := v.kube.CoreV1()
 	list, err := core.PersistentVolumeClaims(v.namespace).List(ctx, metav1.ListOptions{})
@@ -113,6 +113,7 @@ func (v *volumes) list(ctx context.Context) ([]volumeRow, error) {
 	for i := range list.Items {
 		rows = append(rows, claimRow(&list.Items[i], pvs.Items, pods.Items))
 	}
+	rows = append(rows, futureClaimRows(v.namespace, pvs.Items)...)
 	for _, d := range gone {
 		namespace, name := d.claim()
 		rows = append(rows, volumeRow{
@@ -156,6 +157,26 @@ func claimRow(
 		row.status = "moving from " + from
 	}
 	return row
+}
+
+// futureClaimRows returns the rows of the claims that transfers have yet to create, in a namespace or in all.
+func futureClaimRows(namespace string, pvs []corev1.PersistentVolume) []volumeRow {
+	var rows []volumeRow
+	for i := range pvs {
+		pv := &pvs[i]
+		ref := pv.Spec.ClaimRef
+		if ref == nil || ref.UID != "" || claims.Arriving(pv) == "" || namespace != "" && ref.Namespace != namespace {
+			continue
+		}
+		rows = append(rows, volumeRow{
+			namespace: ref.Namespace,
+			claim:     ref.Name,
+			node:      claims.LocalNode(pv),
+			size:      pv.Spec.Capacity.Storage().String(),
+			status:    claims.Arriving(pv) + ", as a new claim",
+		})
+	}
+	return rows
 }
 
 // status says how long the data stay.

@@ -85,6 +85,10 @@ func (f *fakeAPI) answer(r *http.Request, body []byte) any {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	at := strings.TrimPrefix(r.URL.Path, "/api/v1/")
+	if pods, ok := f.answers[strings.Replace(at, "/volumefiles/", "/volumes/", 1)].(*stoppingPods); ok && pods.looks > 0 {
+		pods.looks--
+		return apierr.Conflict("persistentvolumes", path.Base(at), nil)
+	}
 	if r.Method == http.MethodGet {
 		if answer, ok := f.answers[at]; ok {
 			return answer
@@ -384,6 +388,55 @@ func TestVolumeImport(t *testing.T) {
 	}
 }
 
+// stoppingPods is the answer of a node whose pods use a volume for a number of further requests.
+type stoppingPods struct{ looks int }
+
+// TestImportEvicts checks that the upload begins only when the pods have been evicted and have stopped.
+func TestImportEvicts(t *testing.T) {
+	refuse := func(pv *corev1.PersistentVolume) *corev1.PersistentVolume {
+		return claims.GiveUp(pv, "the budget forbids it")
+	}
+	for _, tt := range []struct {
+		name       string
+		controlled bool
+		controller func(*corev1.PersistentVolume) *corev1.PersistentVolume
+		err        string
+		writes     []string
+	}{
+		{name: "the pods stop", controlled: true, controller: completeTransfer, writes: []string{
+			"PUT volume: Import on n1, Evicting", "PUT volumefiles", "PUT volume: Import on n1, Done"}},
+		{name: "a refused eviction", controlled: true, controller: refuse, err: "stop the pods of claim data: failed: the budget",
+			writes: []string{"PUT volume: Import on n1, Evicting", "PUT volume: Import on n1, Failed"}},
+		{name: "a bare pod", err: "has no controller"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			v, api, _ := fakeVolumes(t, withData(), inUse(tt.controlled), answers{dataPath: &stoppingPods{looks: 2}})
+			api.controller = tt.controller
+			to, err := v.importTarget(t.Context(), "data", resource.Quantity{}, "", true)
+			if err == nil {
+				err = v.upload(t.Context(), to, strings.NewReader("archive"))
+			}
+			wantError(t, err, tt.err)
+			api.wantWrites(t, tt.writes...)
+		})
+	}
+}
+
+// TestImportInterruptedDuringEviction checks that the pods' successors do not wait for an upload that never comes.
+func TestImportInterruptedDuringEviction(t *testing.T) {
+	v, api, _ := fakeVolumes(t, withData(), inUse(true))
+	to, err := v.importTarget(t.Context(), "data", resource.Quantity{}, "", true)
+	wantError(t, err, "")
+	r, err := v.submit(t.Context(), to, claims.Transfer{Kind: claims.Import, Evict: true})
+	wantError(t, err, "")
+	ctx, cancel := context.WithTimeout(t.Context(), followInterval)
+	defer cancel()
+	failure := v.awaitEviction(ctx, to, r)
+	wantError(t, failure, "stop the pods of claim data")
+	wantError(t, v.reportUpload(ctx, r, failure), "")
+	api.wantWrites(t, "PUT volume: Import on n1, Evicting", "PUT volume: Import on n1, Failed")
+}
+
 // interrupted is an archive whose reader interrupts the command.
 type interrupted struct{ cancel context.CancelFunc }
 
@@ -495,6 +548,12 @@ func TestVolumeList(t *testing.T) {
 			"persistentvolumes": map[string]any{"items": []any{a[volumePath]}},
 		}
 	}
+	importFor := func(namespace string) *corev1.PersistentVolume {
+		pv := during(claims.Import, "n1")[volumePath].(*corev1.PersistentVolume)
+		pv.Spec.ClaimRef = &corev1.ObjectReference{Namespace: namespace, Name: "data"}
+		return pv
+	}
+	newClaims := answers{"persistentvolumes": map[string]any{"items": []any{importFor("default"), importFor("other")}}}
 	for _, tt := range []struct {
 		name         string
 		cluster      []answers
@@ -504,6 +563,7 @@ func TestVolumeList(t *testing.T) {
 		{"used", []answers{listed(withData()), inUse(true)}, "n1", "used by db-0"},
 		{"moving", []answers{listed(during(claims.Move, "n2"))}, "n2", "moving from n1"},
 		{"importing", []answers{listed(during(claims.Import, "n1"))}, "n1", "being imported"},
+		{"importing for a new claim", []answers{newClaims}, "n1", "being imported, as a new claim"},
 		{"the volume of another claim", []answers{listed(forged())}, "-", "its volume is lost"},
 		{"released", []answers{releasedVolume()}, "n1", "retained, volume pvc-b"},
 	} {

@@ -2,6 +2,7 @@ package backupscheduler
 
 import (
 	"encoding/json"
+	"errors"
 	"slices"
 
 	"google.golang.org/grpc"
@@ -13,7 +14,8 @@ import (
 )
 
 // ReadNamespace implements wherryv1.BackupsServer. It sends a namespace and its objects from the newest
-// backup of the state in which the namespace was not being deleted.
+// backup of the state in which the namespace was not being deleted. NotFound means that all backups were
+// read, and none has the namespace.
 func (a *Scheduler) ReadNamespace(
 	r *wherryv1.ReadNamespaceRequest, out grpc.ServerStreamingServer[wherryv1.ReadNamespaceResponse],
 ) error {
@@ -40,6 +42,9 @@ func (a *Scheduler) ReadNamespace(
 		namespace, found := s.Get(key)
 		return found && !namespace.Index.Deleting
 	})
+	if errors.Is(err, apierr.ErrNotFound) {
+		return apierr.New(apierr.ErrNotFound, "namespace %q: %v", key.Name, err)
+	}
 	if err != nil {
 		return apierr.BadRequest("namespace %q: %v", key.Name, err)
 	}

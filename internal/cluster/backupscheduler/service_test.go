@@ -186,6 +186,10 @@ func TestReadNamespace(t *testing.T) {
 		b.equal("objects", strings.Join(objects, " "), "Namespace/shop ConfigMap/wanted")
 		err := b.scheduler.ReadNamespace(&wherryv1.ReadNamespaceRequest{Namespace: "other"}, out)
 		b.says("another namespace", messageOf(err), "has no such backup")
+		b.equal("its kind", apierr.KindOf(err), apierr.ErrNotFound)
+		b.inject("dump", fault{err: errInjected})
+		err = b.scheduler.ReadNamespace(&wherryv1.ReadNamespaceRequest{Namespace: "other"}, out)
+		b.equal("the kind of error for an unreadable backup", apierr.KindOf(err), apierr.ErrBadRequest)
 	})
 }
 
