@@ -59,6 +59,7 @@ func (d *controld) grpcServer() *grpc.Server {
 	wherryv1.RegisterClusterServer(s, d.cluster)
 	wherryv1.RegisterBackupsServer(s, d.backups)
 	wherryv1.RegisterStatusServer(s, d.status)
+	wherryv1.RegisterDiagnosticsServer(s, d.newDiagnostics())
 	d.health = grpcapi.NewHealth(d.current, d.alive)
 	healthv1.RegisterHealthServer(s, d.health)
 	descriptors.Register(s)

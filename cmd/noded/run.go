@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
+	"github.com/wherry-project/wherry/internal/api/diagnostics"
 	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -132,6 +133,8 @@ func run(ctx context.Context, c config) (err error) {
 		CacheDir: filepath.Join(c.VolumeDir, ".backup-cache"), HooksDir: filepath.Join(c.RunDir, "hooks"),
 	}
 	n.Service.Backups = nodeservice.NewBackups(jobs.RunJob)
+	self := diagnostics.Self{Daemon: diagnostics.Noded, Version: version, Settings: c, Stderr: "/proc/self/fd/2"}
+	n.Service.Diagnostics.Reader = diagnostics.NewReader(self)
 	running := []daemon.Part{
 		daemon.Debug(filepath.Join(c.RunDir, "noded-debug.sock"), nil),
 		// The grace period lets the node finish removing a pod: the kernel may need 10 s to kill the pod's processes, and

@@ -113,7 +113,7 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 	root.Long = "wherry controls a Wherry cluster: all of kubectl's commands, and the cluster's own."
 	s := newSession(c, flags)
 	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
-		statusCommand(s), whyCommand(s), uiCommand(s), alertsCommand(s),
+		statusCommand(s), whyCommand(s), uiCommand(s), alertsCommand(s), reportCommand(s, version),
 		clusterCommand(s), userCommand(s), doctorCommand(s), backupCommand(s), volumeCommand(s),
 		ingressCommand(s), netCommand(s), imageCommand(s), testbedCommand(c),
 	}}}
@@ -131,7 +131,7 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 
 // isOwn reports whether name is one of Wherry's own commands.
 func isOwn(name string) bool {
-	const names = "status why ui alerts cluster user doctor backup volume ingress net image testbed"
+	const names = "status why ui alerts report cluster user doctor backup volume ingress net image testbed"
 	return slices.Contains(strings.Fields(names), name)
 }
 

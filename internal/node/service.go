@@ -10,7 +10,7 @@ import (
 )
 
 // newService connects the service that the members call to the node's parts. The caller of New adds the
-// backups.
+// backups and the diagnostics.
 func (n *Node) newService() nodeservice.Service {
 	return nodeservice.Service{
 		Streams: nodeservice.Streams{

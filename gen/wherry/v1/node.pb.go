@@ -763,6 +763,95 @@ func (x *HistoryResponse) GetResponse() *GetHistoryResponse {
 	return nil
 }
 
+type NodeDiagnoseRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// controld or noded.
+	Daemon        string `protobuf:"bytes,1,opt,name=daemon,proto3" json:"daemon,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeDiagnoseRequest) Reset() {
+	*x = NodeDiagnoseRequest{}
+	mi := &file_wherry_v1_node_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeDiagnoseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeDiagnoseRequest) ProtoMessage() {}
+
+func (x *NodeDiagnoseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeDiagnoseRequest.ProtoReflect.Descriptor instead.
+func (*NodeDiagnoseRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *NodeDiagnoseRequest) GetDaemon() string {
+	if x != nil {
+		return x.Daemon
+	}
+	return ""
+}
+
+type NodeDiagnoseResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Response      *DiagnoseResponse      `protobuf:"bytes,1,opt,name=response,proto3" json:"response,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeDiagnoseResponse) Reset() {
+	*x = NodeDiagnoseResponse{}
+	mi := &file_wherry_v1_node_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeDiagnoseResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeDiagnoseResponse) ProtoMessage() {}
+
+func (x *NodeDiagnoseResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeDiagnoseResponse.ProtoReflect.Descriptor instead.
+func (*NodeDiagnoseResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *NodeDiagnoseResponse) GetResponse() *DiagnoseResponse {
+	if x != nil {
+		return x.Response
+	}
+	return nil
+}
+
 type NodeListImagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -771,7 +860,7 @@ type NodeListImagesRequest struct {
 
 func (x *NodeListImagesRequest) Reset() {
 	*x = NodeListImagesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[14]
+	mi := &file_wherry_v1_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -783,7 +872,7 @@ func (x *NodeListImagesRequest) String() string {
 func (*NodeListImagesRequest) ProtoMessage() {}
 
 func (x *NodeListImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[14]
+	mi := &file_wherry_v1_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -796,7 +885,7 @@ func (x *NodeListImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeListImagesRequest.ProtoReflect.Descriptor instead.
 func (*NodeListImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{14}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{16}
 }
 
 type NodeListImagesResponse struct {
@@ -808,7 +897,7 @@ type NodeListImagesResponse struct {
 
 func (x *NodeListImagesResponse) Reset() {
 	*x = NodeListImagesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[15]
+	mi := &file_wherry_v1_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -820,7 +909,7 @@ func (x *NodeListImagesResponse) String() string {
 func (*NodeListImagesResponse) ProtoMessage() {}
 
 func (x *NodeListImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[15]
+	mi := &file_wherry_v1_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -833,7 +922,7 @@ func (x *NodeListImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeListImagesResponse.ProtoReflect.Descriptor instead.
 func (*NodeListImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{15}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *NodeListImagesResponse) GetImages() []*NodeImage {
@@ -852,7 +941,7 @@ type NodePullImageRequest struct {
 
 func (x *NodePullImageRequest) Reset() {
 	*x = NodePullImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[16]
+	mi := &file_wherry_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -864,7 +953,7 @@ func (x *NodePullImageRequest) String() string {
 func (*NodePullImageRequest) ProtoMessage() {}
 
 func (x *NodePullImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[16]
+	mi := &file_wherry_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -877,7 +966,7 @@ func (x *NodePullImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePullImageRequest.ProtoReflect.Descriptor instead.
 func (*NodePullImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{16}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NodePullImageRequest) GetReference() string {
@@ -896,7 +985,7 @@ type NodePullImageResponse struct {
 
 func (x *NodePullImageResponse) Reset() {
 	*x = NodePullImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[17]
+	mi := &file_wherry_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -908,7 +997,7 @@ func (x *NodePullImageResponse) String() string {
 func (*NodePullImageResponse) ProtoMessage() {}
 
 func (x *NodePullImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[17]
+	mi := &file_wherry_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -921,7 +1010,7 @@ func (x *NodePullImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePullImageResponse.ProtoReflect.Descriptor instead.
 func (*NodePullImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{17}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *NodePullImageResponse) GetImages() []*NodeImage {
@@ -943,7 +1032,7 @@ type NodeRemoveImageRequest struct {
 
 func (x *NodeRemoveImageRequest) Reset() {
 	*x = NodeRemoveImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[18]
+	mi := &file_wherry_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1044,7 @@ func (x *NodeRemoveImageRequest) String() string {
 func (*NodeRemoveImageRequest) ProtoMessage() {}
 
 func (x *NodeRemoveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[18]
+	mi := &file_wherry_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1057,7 @@ func (x *NodeRemoveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRemoveImageRequest.ProtoReflect.Descriptor instead.
 func (*NodeRemoveImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NodeRemoveImageRequest) GetReference() string {
@@ -995,7 +1084,7 @@ type NodeRemoveImageResponse struct {
 
 func (x *NodeRemoveImageResponse) Reset() {
 	*x = NodeRemoveImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[19]
+	mi := &file_wherry_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1007,7 +1096,7 @@ func (x *NodeRemoveImageResponse) String() string {
 func (*NodeRemoveImageResponse) ProtoMessage() {}
 
 func (x *NodeRemoveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[19]
+	mi := &file_wherry_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1020,7 +1109,7 @@ func (x *NodeRemoveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRemoveImageResponse.ProtoReflect.Descriptor instead.
 func (*NodeRemoveImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *NodeRemoveImageResponse) GetFound() bool {
@@ -1038,7 +1127,7 @@ type NodePruneImagesRequest struct {
 
 func (x *NodePruneImagesRequest) Reset() {
 	*x = NodePruneImagesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[20]
+	mi := &file_wherry_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1050,7 +1139,7 @@ func (x *NodePruneImagesRequest) String() string {
 func (*NodePruneImagesRequest) ProtoMessage() {}
 
 func (x *NodePruneImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[20]
+	mi := &file_wherry_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1063,7 +1152,7 @@ func (x *NodePruneImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePruneImagesRequest.ProtoReflect.Descriptor instead.
 func (*NodePruneImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 type NodePruneImagesResponse struct {
@@ -1077,7 +1166,7 @@ type NodePruneImagesResponse struct {
 
 func (x *NodePruneImagesResponse) Reset() {
 	*x = NodePruneImagesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[21]
+	mi := &file_wherry_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1089,7 +1178,7 @@ func (x *NodePruneImagesResponse) String() string {
 func (*NodePruneImagesResponse) ProtoMessage() {}
 
 func (x *NodePruneImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[21]
+	mi := &file_wherry_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1102,7 +1191,7 @@ func (x *NodePruneImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePruneImagesResponse.ProtoReflect.Descriptor instead.
 func (*NodePruneImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NodePruneImagesResponse) GetImages() []*NodeImage {
@@ -1129,7 +1218,7 @@ type NodeVerifyImagesRequest struct {
 
 func (x *NodeVerifyImagesRequest) Reset() {
 	*x = NodeVerifyImagesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[22]
+	mi := &file_wherry_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1141,7 +1230,7 @@ func (x *NodeVerifyImagesRequest) String() string {
 func (*NodeVerifyImagesRequest) ProtoMessage() {}
 
 func (x *NodeVerifyImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[22]
+	mi := &file_wherry_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1154,7 +1243,7 @@ func (x *NodeVerifyImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeVerifyImagesRequest.ProtoReflect.Descriptor instead.
 func (*NodeVerifyImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *NodeVerifyImagesRequest) GetReferences() []string {
@@ -1173,7 +1262,7 @@ type NodeVerifyImagesResponse struct {
 
 func (x *NodeVerifyImagesResponse) Reset() {
 	*x = NodeVerifyImagesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[23]
+	mi := &file_wherry_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1185,7 +1274,7 @@ func (x *NodeVerifyImagesResponse) String() string {
 func (*NodeVerifyImagesResponse) ProtoMessage() {}
 
 func (x *NodeVerifyImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[23]
+	mi := &file_wherry_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1198,7 +1287,7 @@ func (x *NodeVerifyImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeVerifyImagesResponse.ProtoReflect.Descriptor instead.
 func (*NodeVerifyImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NodeVerifyImagesResponse) GetImages() []*VerifiedImage {
@@ -1217,7 +1306,7 @@ type NodeExportImageRequest struct {
 
 func (x *NodeExportImageRequest) Reset() {
 	*x = NodeExportImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[24]
+	mi := &file_wherry_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1229,7 +1318,7 @@ func (x *NodeExportImageRequest) String() string {
 func (*NodeExportImageRequest) ProtoMessage() {}
 
 func (x *NodeExportImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[24]
+	mi := &file_wherry_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1242,7 +1331,7 @@ func (x *NodeExportImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExportImageRequest.ProtoReflect.Descriptor instead.
 func (*NodeExportImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NodeExportImageRequest) GetReference() string {
@@ -1261,7 +1350,7 @@ type NodeExportImageResponse struct {
 
 func (x *NodeExportImageResponse) Reset() {
 	*x = NodeExportImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[25]
+	mi := &file_wherry_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1273,7 +1362,7 @@ func (x *NodeExportImageResponse) String() string {
 func (*NodeExportImageResponse) ProtoMessage() {}
 
 func (x *NodeExportImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[25]
+	mi := &file_wherry_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1286,7 +1375,7 @@ func (x *NodeExportImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExportImageResponse.ProtoReflect.Descriptor instead.
 func (*NodeExportImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NodeExportImageResponse) GetData() []byte {
@@ -1305,7 +1394,7 @@ type HasImageRequest struct {
 
 func (x *HasImageRequest) Reset() {
 	*x = HasImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[26]
+	mi := &file_wherry_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1317,7 +1406,7 @@ func (x *HasImageRequest) String() string {
 func (*HasImageRequest) ProtoMessage() {}
 
 func (x *HasImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[26]
+	mi := &file_wherry_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1330,7 +1419,7 @@ func (x *HasImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasImageRequest.ProtoReflect.Descriptor instead.
 func (*HasImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *HasImageRequest) GetReference() string {
@@ -1352,7 +1441,7 @@ type HasImageResponse struct {
 
 func (x *HasImageResponse) Reset() {
 	*x = HasImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[27]
+	mi := &file_wherry_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1364,7 +1453,7 @@ func (x *HasImageResponse) String() string {
 func (*HasImageResponse) ProtoMessage() {}
 
 func (x *HasImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[27]
+	mi := &file_wherry_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1377,7 +1466,7 @@ func (x *HasImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasImageResponse.ProtoReflect.Descriptor instead.
 func (*HasImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *HasImageResponse) GetId() string {
@@ -1404,7 +1493,7 @@ type ReadBlobRequest struct {
 
 func (x *ReadBlobRequest) Reset() {
 	*x = ReadBlobRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[28]
+	mi := &file_wherry_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1416,7 +1505,7 @@ func (x *ReadBlobRequest) String() string {
 func (*ReadBlobRequest) ProtoMessage() {}
 
 func (x *ReadBlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[28]
+	mi := &file_wherry_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1429,7 +1518,7 @@ func (x *ReadBlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobRequest.ProtoReflect.Descriptor instead.
 func (*ReadBlobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReadBlobRequest) GetImageId() string {
@@ -1455,7 +1544,7 @@ type ReadBlobResponse struct {
 
 func (x *ReadBlobResponse) Reset() {
 	*x = ReadBlobResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[29]
+	mi := &file_wherry_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1467,7 +1556,7 @@ func (x *ReadBlobResponse) String() string {
 func (*ReadBlobResponse) ProtoMessage() {}
 
 func (x *ReadBlobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[29]
+	mi := &file_wherry_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1480,7 +1569,7 @@ func (x *ReadBlobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobResponse.ProtoReflect.Descriptor instead.
 func (*ReadBlobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReadBlobResponse) GetData() []byte {
@@ -1499,7 +1588,7 @@ type MissingLayersRequest struct {
 
 func (x *MissingLayersRequest) Reset() {
 	*x = MissingLayersRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[30]
+	mi := &file_wherry_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1511,7 +1600,7 @@ func (x *MissingLayersRequest) String() string {
 func (*MissingLayersRequest) ProtoMessage() {}
 
 func (x *MissingLayersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[30]
+	mi := &file_wherry_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1524,7 +1613,7 @@ func (x *MissingLayersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLayersRequest.ProtoReflect.Descriptor instead.
 func (*MissingLayersRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *MissingLayersRequest) GetImages() []*ArchivedImage {
@@ -1544,7 +1633,7 @@ type MissingLayersResponse struct {
 
 func (x *MissingLayersResponse) Reset() {
 	*x = MissingLayersResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[31]
+	mi := &file_wherry_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1556,7 +1645,7 @@ func (x *MissingLayersResponse) String() string {
 func (*MissingLayersResponse) ProtoMessage() {}
 
 func (x *MissingLayersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[31]
+	mi := &file_wherry_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1569,7 +1658,7 @@ func (x *MissingLayersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLayersResponse.ProtoReflect.Descriptor instead.
 func (*MissingLayersResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *MissingLayersResponse) GetArchitecture() string {
@@ -1598,7 +1687,7 @@ type StageImageRequest struct {
 
 func (x *StageImageRequest) Reset() {
 	*x = StageImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[32]
+	mi := &file_wherry_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1610,7 +1699,7 @@ func (x *StageImageRequest) String() string {
 func (*StageImageRequest) ProtoMessage() {}
 
 func (x *StageImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[32]
+	mi := &file_wherry_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1623,7 +1712,7 @@ func (x *StageImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageImageRequest.ProtoReflect.Descriptor instead.
 func (*StageImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *StageImageRequest) GetImage() *ArchivedImage {
@@ -1650,7 +1739,7 @@ type StageImageResponse struct {
 
 func (x *StageImageResponse) Reset() {
 	*x = StageImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[33]
+	mi := &file_wherry_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1662,7 +1751,7 @@ func (x *StageImageResponse) String() string {
 func (*StageImageResponse) ProtoMessage() {}
 
 func (x *StageImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[33]
+	mi := &file_wherry_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1675,7 +1764,7 @@ func (x *StageImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageImageResponse.ProtoReflect.Descriptor instead.
 func (*StageImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *StageImageResponse) GetWant() string {
@@ -1698,7 +1787,7 @@ type FetchImportsRequest struct {
 
 func (x *FetchImportsRequest) Reset() {
 	*x = FetchImportsRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[34]
+	mi := &file_wherry_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1710,7 +1799,7 @@ func (x *FetchImportsRequest) String() string {
 func (*FetchImportsRequest) ProtoMessage() {}
 
 func (x *FetchImportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[34]
+	mi := &file_wherry_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1723,7 +1812,7 @@ func (x *FetchImportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImportsRequest.ProtoReflect.Descriptor instead.
 func (*FetchImportsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *FetchImportsRequest) GetRevision() uint64 {
@@ -1756,7 +1845,7 @@ type FetchImportsResponse struct {
 
 func (x *FetchImportsResponse) Reset() {
 	*x = FetchImportsResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[35]
+	mi := &file_wherry_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1768,7 +1857,7 @@ func (x *FetchImportsResponse) String() string {
 func (*FetchImportsResponse) ProtoMessage() {}
 
 func (x *FetchImportsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[35]
+	mi := &file_wherry_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1781,7 +1870,7 @@ func (x *FetchImportsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImportsResponse.ProtoReflect.Descriptor instead.
 func (*FetchImportsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *FetchImportsResponse) GetImages() []*NodeImage {
@@ -1802,7 +1891,7 @@ type ReadVolumeRequest struct {
 
 func (x *ReadVolumeRequest) Reset() {
 	*x = ReadVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[36]
+	mi := &file_wherry_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1814,7 +1903,7 @@ func (x *ReadVolumeRequest) String() string {
 func (*ReadVolumeRequest) ProtoMessage() {}
 
 func (x *ReadVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[36]
+	mi := &file_wherry_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1827,7 +1916,7 @@ func (x *ReadVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ReadVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReadVolumeRequest) GetName() string {
@@ -1855,7 +1944,7 @@ type ReadVolumeResponse struct {
 
 func (x *ReadVolumeResponse) Reset() {
 	*x = ReadVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[37]
+	mi := &file_wherry_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1867,7 +1956,7 @@ func (x *ReadVolumeResponse) String() string {
 func (*ReadVolumeResponse) ProtoMessage() {}
 
 func (x *ReadVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[37]
+	mi := &file_wherry_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1880,7 +1969,7 @@ func (x *ReadVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ReadVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ReadVolumeResponse) GetConsistency() string {
@@ -1909,7 +1998,7 @@ type WriteVolumeRequest struct {
 
 func (x *WriteVolumeRequest) Reset() {
 	*x = WriteVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[38]
+	mi := &file_wherry_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1921,7 +2010,7 @@ func (x *WriteVolumeRequest) String() string {
 func (*WriteVolumeRequest) ProtoMessage() {}
 
 func (x *WriteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[38]
+	mi := &file_wherry_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1934,7 +2023,7 @@ func (x *WriteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*WriteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WriteVolumeRequest) GetVolume() *anypb.Any {
@@ -1966,7 +2055,7 @@ type WriteVolumeResponse struct {
 
 func (x *WriteVolumeResponse) Reset() {
 	*x = WriteVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[39]
+	mi := &file_wherry_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1978,7 +2067,7 @@ func (x *WriteVolumeResponse) String() string {
 func (*WriteVolumeResponse) ProtoMessage() {}
 
 func (x *WriteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[39]
+	mi := &file_wherry_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1991,7 +2080,7 @@ func (x *WriteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*WriteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 type DiscardVolumeRequest struct {
@@ -2004,7 +2093,7 @@ type DiscardVolumeRequest struct {
 
 func (x *DiscardVolumeRequest) Reset() {
 	*x = DiscardVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[40]
+	mi := &file_wherry_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2016,7 +2105,7 @@ func (x *DiscardVolumeRequest) String() string {
 func (*DiscardVolumeRequest) ProtoMessage() {}
 
 func (x *DiscardVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[40]
+	mi := &file_wherry_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2029,7 +2118,7 @@ func (x *DiscardVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DiscardVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DiscardVolumeRequest) GetVolume() *anypb.Any {
@@ -2047,7 +2136,7 @@ type DiscardVolumeResponse struct {
 
 func (x *DiscardVolumeResponse) Reset() {
 	*x = DiscardVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[41]
+	mi := &file_wherry_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2059,7 +2148,7 @@ func (x *DiscardVolumeResponse) String() string {
 func (*DiscardVolumeResponse) ProtoMessage() {}
 
 func (x *DiscardVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[41]
+	mi := &file_wherry_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2072,7 +2161,7 @@ func (x *DiscardVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DiscardVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 type ListDeletedVolumesRequest struct {
@@ -2083,7 +2172,7 @@ type ListDeletedVolumesRequest struct {
 
 func (x *ListDeletedVolumesRequest) Reset() {
 	*x = ListDeletedVolumesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[42]
+	mi := &file_wherry_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2095,7 +2184,7 @@ func (x *ListDeletedVolumesRequest) String() string {
 func (*ListDeletedVolumesRequest) ProtoMessage() {}
 
 func (x *ListDeletedVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[42]
+	mi := &file_wherry_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2108,7 +2197,7 @@ func (x *ListDeletedVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeletedVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListDeletedVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 type ListDeletedVolumesResponse struct {
@@ -2121,7 +2210,7 @@ type ListDeletedVolumesResponse struct {
 
 func (x *ListDeletedVolumesResponse) Reset() {
 	*x = ListDeletedVolumesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[43]
+	mi := &file_wherry_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2133,7 +2222,7 @@ func (x *ListDeletedVolumesResponse) String() string {
 func (*ListDeletedVolumesResponse) ProtoMessage() {}
 
 func (x *ListDeletedVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[43]
+	mi := &file_wherry_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2146,7 +2235,7 @@ func (x *ListDeletedVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeletedVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListDeletedVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListDeletedVolumesResponse) GetVolume() *anypb.Any {
@@ -2165,7 +2254,7 @@ type UndeleteVolumeRequest struct {
 
 func (x *UndeleteVolumeRequest) Reset() {
 	*x = UndeleteVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[44]
+	mi := &file_wherry_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2177,7 +2266,7 @@ func (x *UndeleteVolumeRequest) String() string {
 func (*UndeleteVolumeRequest) ProtoMessage() {}
 
 func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[44]
+	mi := &file_wherry_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2190,7 +2279,7 @@ func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UndeleteVolumeRequest) GetName() string {
@@ -2208,7 +2297,7 @@ type UndeleteVolumeResponse struct {
 
 func (x *UndeleteVolumeResponse) Reset() {
 	*x = UndeleteVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[45]
+	mi := &file_wherry_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2309,7 @@ func (x *UndeleteVolumeResponse) String() string {
 func (*UndeleteVolumeResponse) ProtoMessage() {}
 
 func (x *UndeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[45]
+	mi := &file_wherry_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2322,7 @@ func (x *UndeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 type RunBackupJobRequest struct {
@@ -2259,7 +2348,7 @@ type RunBackupJobRequest struct {
 
 func (x *RunBackupJobRequest) Reset() {
 	*x = RunBackupJobRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[46]
+	mi := &file_wherry_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2271,7 +2360,7 @@ func (x *RunBackupJobRequest) String() string {
 func (*RunBackupJobRequest) ProtoMessage() {}
 
 func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[46]
+	mi := &file_wherry_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2284,7 +2373,7 @@ func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobRequest.ProtoReflect.Descriptor instead.
 func (*RunBackupJobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RunBackupJobRequest) GetId() string {
@@ -2365,7 +2454,7 @@ type BackupJobVolume struct {
 
 func (x *BackupJobVolume) Reset() {
 	*x = BackupJobVolume{}
-	mi := &file_wherry_v1_node_proto_msgTypes[47]
+	mi := &file_wherry_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2377,7 +2466,7 @@ func (x *BackupJobVolume) String() string {
 func (*BackupJobVolume) ProtoMessage() {}
 
 func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[47]
+	mi := &file_wherry_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2390,7 +2479,7 @@ func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobVolume.ProtoReflect.Descriptor instead.
 func (*BackupJobVolume) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *BackupJobVolume) GetVolume() *anypb.Any {
@@ -2438,7 +2527,7 @@ type RunBackupJobResponse struct {
 
 func (x *RunBackupJobResponse) Reset() {
 	*x = RunBackupJobResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[48]
+	mi := &file_wherry_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2450,7 +2539,7 @@ func (x *RunBackupJobResponse) String() string {
 func (*RunBackupJobResponse) ProtoMessage() {}
 
 func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[48]
+	mi := &file_wherry_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2463,7 +2552,7 @@ func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupJobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RunBackupJobResponse) GetResults() []*BackupJobResult {
@@ -2501,7 +2590,7 @@ type BackupJobResult struct {
 
 func (x *BackupJobResult) Reset() {
 	*x = BackupJobResult{}
-	mi := &file_wherry_v1_node_proto_msgTypes[49]
+	mi := &file_wherry_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2513,7 +2602,7 @@ func (x *BackupJobResult) String() string {
 func (*BackupJobResult) ProtoMessage() {}
 
 func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[49]
+	mi := &file_wherry_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2526,7 +2615,7 @@ func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobResult.ProtoReflect.Descriptor instead.
 func (*BackupJobResult) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *BackupJobResult) GetError() string {
@@ -2625,7 +2714,7 @@ type AccessRepositoryRequest struct {
 
 func (x *AccessRepositoryRequest) Reset() {
 	*x = AccessRepositoryRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[50]
+	mi := &file_wherry_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2637,7 +2726,7 @@ func (x *AccessRepositoryRequest) String() string {
 func (*AccessRepositoryRequest) ProtoMessage() {}
 
 func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[50]
+	mi := &file_wherry_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2650,7 +2739,7 @@ func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryRequest.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *AccessRepositoryRequest) GetTarget() string {
@@ -2711,7 +2800,7 @@ type AccessRepositoryResponse struct {
 
 func (x *AccessRepositoryResponse) Reset() {
 	*x = AccessRepositoryResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[51]
+	mi := &file_wherry_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2723,7 +2812,7 @@ func (x *AccessRepositoryResponse) String() string {
 func (*AccessRepositoryResponse) ProtoMessage() {}
 
 func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[51]
+	mi := &file_wherry_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2736,7 +2825,7 @@ func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryResponse.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AccessRepositoryResponse) GetStatus() int32 {
@@ -2778,7 +2867,7 @@ var File_wherry_v1_node_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_node_proto_rawDesc = "" +
 	"\n" +
-	"\x14wherry/v1/node.proto\x12\twherry.v1\x1a\x19google/protobuf/any.proto\x1a\x16wherry/v1/images.proto\x1a\x14wherry/v1/pods.proto\x1a\x16wherry/v1/status.proto\"\\\n" +
+	"\x14wherry/v1/node.proto\x12\twherry.v1\x1a\x19google/protobuf/any.proto\x1a\x1bwherry/v1/diagnostics.proto\x1a\x16wherry/v1/images.proto\x1a\x14wherry/v1/pods.proto\x1a\x16wherry/v1/status.proto\"\\\n" +
 	"\x0fNodeLogsRequest\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x120\n" +
 	"\arequest\x18\x02 \x01(\v2\x16.wherry.v1.LogsRequestR\arequest\"&\n" +
@@ -2822,7 +2911,11 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\x0eHistoryRequest\x126\n" +
 	"\arequest\x18\x01 \x01(\v2\x1c.wherry.v1.GetHistoryRequestR\arequest\"L\n" +
 	"\x0fHistoryResponse\x129\n" +
-	"\bresponse\x18\x01 \x01(\v2\x1d.wherry.v1.GetHistoryResponseR\bresponse\"\x17\n" +
+	"\bresponse\x18\x01 \x01(\v2\x1d.wherry.v1.GetHistoryResponseR\bresponse\"-\n" +
+	"\x13NodeDiagnoseRequest\x12\x16\n" +
+	"\x06daemon\x18\x01 \x01(\tR\x06daemon\"O\n" +
+	"\x14NodeDiagnoseResponse\x127\n" +
+	"\bresponse\x18\x01 \x01(\v2\x1b.wherry.v1.DiagnoseResponseR\bresponse\"\x17\n" +
 	"\x15NodeListImagesRequest\"F\n" +
 	"\x16NodeListImagesResponse\x12,\n" +
 	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"4\n" +
@@ -2946,13 +3039,14 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\fcontent_type\x18\x02 \x01(\tR\vcontentType\x12%\n" +
 	"\x0econtent_length\x18\x03 \x01(\tR\rcontentLength\x12#\n" +
 	"\rcontent_range\x18\x04 \x01(\tR\fcontentRange\x12\x12\n" +
-	"\x04data\x18\x05 \x01(\fR\x04data2\xa8\x0e\n" +
+	"\x04data\x18\x05 \x01(\fR\x04data2\xf5\x0e\n" +
 	"\x04Node\x12A\n" +
 	"\x04Logs\x12\x1a.wherry.v1.NodeLogsRequest\x1a\x1b.wherry.v1.NodeLogsResponse0\x01\x12C\n" +
 	"\x04Exec\x12\x1a.wherry.v1.NodeExecRequest\x1a\x1b.wherry.v1.NodeExecResponse(\x010\x01\x12;\n" +
 	"\x04Dial\x12\x16.wherry.v1.DialRequest\x1a\x17.wherry.v1.DialResponse(\x010\x01\x12:\n" +
 	"\x05Usage\x12\x17.wherry.v1.UsageRequest\x1a\x18.wherry.v1.UsageResponse\x12@\n" +
-	"\aHistory\x12\x19.wherry.v1.HistoryRequest\x1a\x1a.wherry.v1.HistoryResponse\x12Q\n" +
+	"\aHistory\x12\x19.wherry.v1.HistoryRequest\x1a\x1a.wherry.v1.HistoryResponse\x12K\n" +
+	"\bDiagnose\x12\x1e.wherry.v1.NodeDiagnoseRequest\x1a\x1f.wherry.v1.NodeDiagnoseResponse\x12Q\n" +
 	"\n" +
 	"ListImages\x12 .wherry.v1.NodeListImagesRequest\x1a!.wherry.v1.NodeListImagesResponse\x12N\n" +
 	"\tPullImage\x12\x1f.wherry.v1.NodePullImageRequest\x1a .wherry.v1.NodePullImageResponse\x12T\n" +
@@ -2989,7 +3083,7 @@ func file_wherry_v1_node_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_node_proto_rawDescData
 }
 
-var file_wherry_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_wherry_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
 var file_wherry_v1_node_proto_goTypes = []any{
 	(*NodeLogsRequest)(nil),            // 0: wherry.v1.NodeLogsRequest
 	(*NodeLogsResponse)(nil),           // 1: wherry.v1.NodeLogsResponse
@@ -3005,131 +3099,137 @@ var file_wherry_v1_node_proto_goTypes = []any{
 	(*ContainerUsage)(nil),             // 11: wherry.v1.ContainerUsage
 	(*HistoryRequest)(nil),             // 12: wherry.v1.HistoryRequest
 	(*HistoryResponse)(nil),            // 13: wherry.v1.HistoryResponse
-	(*NodeListImagesRequest)(nil),      // 14: wherry.v1.NodeListImagesRequest
-	(*NodeListImagesResponse)(nil),     // 15: wherry.v1.NodeListImagesResponse
-	(*NodePullImageRequest)(nil),       // 16: wherry.v1.NodePullImageRequest
-	(*NodePullImageResponse)(nil),      // 17: wherry.v1.NodePullImageResponse
-	(*NodeRemoveImageRequest)(nil),     // 18: wherry.v1.NodeRemoveImageRequest
-	(*NodeRemoveImageResponse)(nil),    // 19: wherry.v1.NodeRemoveImageResponse
-	(*NodePruneImagesRequest)(nil),     // 20: wherry.v1.NodePruneImagesRequest
-	(*NodePruneImagesResponse)(nil),    // 21: wherry.v1.NodePruneImagesResponse
-	(*NodeVerifyImagesRequest)(nil),    // 22: wherry.v1.NodeVerifyImagesRequest
-	(*NodeVerifyImagesResponse)(nil),   // 23: wherry.v1.NodeVerifyImagesResponse
-	(*NodeExportImageRequest)(nil),     // 24: wherry.v1.NodeExportImageRequest
-	(*NodeExportImageResponse)(nil),    // 25: wherry.v1.NodeExportImageResponse
-	(*HasImageRequest)(nil),            // 26: wherry.v1.HasImageRequest
-	(*HasImageResponse)(nil),           // 27: wherry.v1.HasImageResponse
-	(*ReadBlobRequest)(nil),            // 28: wherry.v1.ReadBlobRequest
-	(*ReadBlobResponse)(nil),           // 29: wherry.v1.ReadBlobResponse
-	(*MissingLayersRequest)(nil),       // 30: wherry.v1.MissingLayersRequest
-	(*MissingLayersResponse)(nil),      // 31: wherry.v1.MissingLayersResponse
-	(*StageImageRequest)(nil),          // 32: wherry.v1.StageImageRequest
-	(*StageImageResponse)(nil),         // 33: wherry.v1.StageImageResponse
-	(*FetchImportsRequest)(nil),        // 34: wherry.v1.FetchImportsRequest
-	(*FetchImportsResponse)(nil),       // 35: wherry.v1.FetchImportsResponse
-	(*ReadVolumeRequest)(nil),          // 36: wherry.v1.ReadVolumeRequest
-	(*ReadVolumeResponse)(nil),         // 37: wherry.v1.ReadVolumeResponse
-	(*WriteVolumeRequest)(nil),         // 38: wherry.v1.WriteVolumeRequest
-	(*WriteVolumeResponse)(nil),        // 39: wherry.v1.WriteVolumeResponse
-	(*DiscardVolumeRequest)(nil),       // 40: wherry.v1.DiscardVolumeRequest
-	(*DiscardVolumeResponse)(nil),      // 41: wherry.v1.DiscardVolumeResponse
-	(*ListDeletedVolumesRequest)(nil),  // 42: wherry.v1.ListDeletedVolumesRequest
-	(*ListDeletedVolumesResponse)(nil), // 43: wherry.v1.ListDeletedVolumesResponse
-	(*UndeleteVolumeRequest)(nil),      // 44: wherry.v1.UndeleteVolumeRequest
-	(*UndeleteVolumeResponse)(nil),     // 45: wherry.v1.UndeleteVolumeResponse
-	(*RunBackupJobRequest)(nil),        // 46: wherry.v1.RunBackupJobRequest
-	(*BackupJobVolume)(nil),            // 47: wherry.v1.BackupJobVolume
-	(*RunBackupJobResponse)(nil),       // 48: wherry.v1.RunBackupJobResponse
-	(*BackupJobResult)(nil),            // 49: wherry.v1.BackupJobResult
-	(*AccessRepositoryRequest)(nil),    // 50: wherry.v1.AccessRepositoryRequest
-	(*AccessRepositoryResponse)(nil),   // 51: wherry.v1.AccessRepositoryResponse
-	(*LogsRequest)(nil),                // 52: wherry.v1.LogsRequest
-	(*ExecRequest)(nil),                // 53: wherry.v1.ExecRequest
-	(*ExecResponse)(nil),               // 54: wherry.v1.ExecResponse
-	(*GetHistoryRequest)(nil),          // 55: wherry.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),         // 56: wherry.v1.GetHistoryResponse
-	(*NodeImage)(nil),                  // 57: wherry.v1.NodeImage
-	(*VerifiedImage)(nil),              // 58: wherry.v1.VerifiedImage
-	(*ArchivedImage)(nil),              // 59: wherry.v1.ArchivedImage
-	(*anypb.Any)(nil),                  // 60: google.protobuf.Any
+	(*NodeDiagnoseRequest)(nil),        // 14: wherry.v1.NodeDiagnoseRequest
+	(*NodeDiagnoseResponse)(nil),       // 15: wherry.v1.NodeDiagnoseResponse
+	(*NodeListImagesRequest)(nil),      // 16: wherry.v1.NodeListImagesRequest
+	(*NodeListImagesResponse)(nil),     // 17: wherry.v1.NodeListImagesResponse
+	(*NodePullImageRequest)(nil),       // 18: wherry.v1.NodePullImageRequest
+	(*NodePullImageResponse)(nil),      // 19: wherry.v1.NodePullImageResponse
+	(*NodeRemoveImageRequest)(nil),     // 20: wherry.v1.NodeRemoveImageRequest
+	(*NodeRemoveImageResponse)(nil),    // 21: wherry.v1.NodeRemoveImageResponse
+	(*NodePruneImagesRequest)(nil),     // 22: wherry.v1.NodePruneImagesRequest
+	(*NodePruneImagesResponse)(nil),    // 23: wherry.v1.NodePruneImagesResponse
+	(*NodeVerifyImagesRequest)(nil),    // 24: wherry.v1.NodeVerifyImagesRequest
+	(*NodeVerifyImagesResponse)(nil),   // 25: wherry.v1.NodeVerifyImagesResponse
+	(*NodeExportImageRequest)(nil),     // 26: wherry.v1.NodeExportImageRequest
+	(*NodeExportImageResponse)(nil),    // 27: wherry.v1.NodeExportImageResponse
+	(*HasImageRequest)(nil),            // 28: wherry.v1.HasImageRequest
+	(*HasImageResponse)(nil),           // 29: wherry.v1.HasImageResponse
+	(*ReadBlobRequest)(nil),            // 30: wherry.v1.ReadBlobRequest
+	(*ReadBlobResponse)(nil),           // 31: wherry.v1.ReadBlobResponse
+	(*MissingLayersRequest)(nil),       // 32: wherry.v1.MissingLayersRequest
+	(*MissingLayersResponse)(nil),      // 33: wherry.v1.MissingLayersResponse
+	(*StageImageRequest)(nil),          // 34: wherry.v1.StageImageRequest
+	(*StageImageResponse)(nil),         // 35: wherry.v1.StageImageResponse
+	(*FetchImportsRequest)(nil),        // 36: wherry.v1.FetchImportsRequest
+	(*FetchImportsResponse)(nil),       // 37: wherry.v1.FetchImportsResponse
+	(*ReadVolumeRequest)(nil),          // 38: wherry.v1.ReadVolumeRequest
+	(*ReadVolumeResponse)(nil),         // 39: wherry.v1.ReadVolumeResponse
+	(*WriteVolumeRequest)(nil),         // 40: wherry.v1.WriteVolumeRequest
+	(*WriteVolumeResponse)(nil),        // 41: wherry.v1.WriteVolumeResponse
+	(*DiscardVolumeRequest)(nil),       // 42: wherry.v1.DiscardVolumeRequest
+	(*DiscardVolumeResponse)(nil),      // 43: wherry.v1.DiscardVolumeResponse
+	(*ListDeletedVolumesRequest)(nil),  // 44: wherry.v1.ListDeletedVolumesRequest
+	(*ListDeletedVolumesResponse)(nil), // 45: wherry.v1.ListDeletedVolumesResponse
+	(*UndeleteVolumeRequest)(nil),      // 46: wherry.v1.UndeleteVolumeRequest
+	(*UndeleteVolumeResponse)(nil),     // 47: wherry.v1.UndeleteVolumeResponse
+	(*RunBackupJobRequest)(nil),        // 48: wherry.v1.RunBackupJobRequest
+	(*BackupJobVolume)(nil),            // 49: wherry.v1.BackupJobVolume
+	(*RunBackupJobResponse)(nil),       // 50: wherry.v1.RunBackupJobResponse
+	(*BackupJobResult)(nil),            // 51: wherry.v1.BackupJobResult
+	(*AccessRepositoryRequest)(nil),    // 52: wherry.v1.AccessRepositoryRequest
+	(*AccessRepositoryResponse)(nil),   // 53: wherry.v1.AccessRepositoryResponse
+	(*LogsRequest)(nil),                // 54: wherry.v1.LogsRequest
+	(*ExecRequest)(nil),                // 55: wherry.v1.ExecRequest
+	(*ExecResponse)(nil),               // 56: wherry.v1.ExecResponse
+	(*GetHistoryRequest)(nil),          // 57: wherry.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),         // 58: wherry.v1.GetHistoryResponse
+	(*DiagnoseResponse)(nil),           // 59: wherry.v1.DiagnoseResponse
+	(*NodeImage)(nil),                  // 60: wherry.v1.NodeImage
+	(*VerifiedImage)(nil),              // 61: wherry.v1.VerifiedImage
+	(*ArchivedImage)(nil),              // 62: wherry.v1.ArchivedImage
+	(*anypb.Any)(nil),                  // 63: google.protobuf.Any
 }
 var file_wherry_v1_node_proto_depIdxs = []int32{
-	52, // 0: wherry.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	53, // 1: wherry.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
-	54, // 2: wherry.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
+	54, // 0: wherry.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	55, // 1: wherry.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
+	56, // 2: wherry.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
 	5,  // 3: wherry.v1.DialRequest.start:type_name -> wherry.v1.DialStart
 	9,  // 4: wherry.v1.UsageResponse.node:type_name -> wherry.v1.Usage
 	10, // 5: wherry.v1.UsageResponse.pods:type_name -> wherry.v1.PodUsage
 	11, // 6: wherry.v1.PodUsage.containers:type_name -> wherry.v1.ContainerUsage
 	9,  // 7: wherry.v1.ContainerUsage.usage:type_name -> wherry.v1.Usage
-	55, // 8: wherry.v1.HistoryRequest.request:type_name -> wherry.v1.GetHistoryRequest
-	56, // 9: wherry.v1.HistoryResponse.response:type_name -> wherry.v1.GetHistoryResponse
-	57, // 10: wherry.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
-	57, // 11: wherry.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
-	57, // 12: wherry.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
-	58, // 13: wherry.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
-	59, // 14: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
-	59, // 15: wherry.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
-	57, // 16: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
-	60, // 17: wherry.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
-	60, // 18: wherry.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
-	60, // 19: wherry.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
-	47, // 20: wherry.v1.RunBackupJobRequest.volumes:type_name -> wherry.v1.BackupJobVolume
-	60, // 21: wherry.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
-	49, // 22: wherry.v1.RunBackupJobResponse.results:type_name -> wherry.v1.BackupJobResult
-	0,  // 23: wherry.v1.Node.Logs:input_type -> wherry.v1.NodeLogsRequest
-	2,  // 24: wherry.v1.Node.Exec:input_type -> wherry.v1.NodeExecRequest
-	4,  // 25: wherry.v1.Node.Dial:input_type -> wherry.v1.DialRequest
-	7,  // 26: wherry.v1.Node.Usage:input_type -> wherry.v1.UsageRequest
-	12, // 27: wherry.v1.Node.History:input_type -> wherry.v1.HistoryRequest
-	14, // 28: wherry.v1.Node.ListImages:input_type -> wherry.v1.NodeListImagesRequest
-	16, // 29: wherry.v1.Node.PullImage:input_type -> wherry.v1.NodePullImageRequest
-	18, // 30: wherry.v1.Node.RemoveImage:input_type -> wherry.v1.NodeRemoveImageRequest
-	20, // 31: wherry.v1.Node.PruneImages:input_type -> wherry.v1.NodePruneImagesRequest
-	22, // 32: wherry.v1.Node.VerifyImages:input_type -> wherry.v1.NodeVerifyImagesRequest
-	24, // 33: wherry.v1.Node.ExportImage:input_type -> wherry.v1.NodeExportImageRequest
-	26, // 34: wherry.v1.Node.HasImage:input_type -> wherry.v1.HasImageRequest
-	28, // 35: wherry.v1.Node.ReadBlob:input_type -> wherry.v1.ReadBlobRequest
-	30, // 36: wherry.v1.Node.MissingLayers:input_type -> wherry.v1.MissingLayersRequest
-	32, // 37: wherry.v1.Node.StageImage:input_type -> wherry.v1.StageImageRequest
-	34, // 38: wherry.v1.Node.FetchImports:input_type -> wherry.v1.FetchImportsRequest
-	36, // 39: wherry.v1.Node.ReadVolume:input_type -> wherry.v1.ReadVolumeRequest
-	38, // 40: wherry.v1.Node.WriteVolume:input_type -> wherry.v1.WriteVolumeRequest
-	40, // 41: wherry.v1.Node.DiscardVolume:input_type -> wherry.v1.DiscardVolumeRequest
-	42, // 42: wherry.v1.Node.ListDeletedVolumes:input_type -> wherry.v1.ListDeletedVolumesRequest
-	44, // 43: wherry.v1.Node.UndeleteVolume:input_type -> wherry.v1.UndeleteVolumeRequest
-	46, // 44: wherry.v1.Node.RunBackupJob:input_type -> wherry.v1.RunBackupJobRequest
-	50, // 45: wherry.v1.Node.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
-	50, // 46: wherry.v1.JobRepositories.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
-	1,  // 47: wherry.v1.Node.Logs:output_type -> wherry.v1.NodeLogsResponse
-	3,  // 48: wherry.v1.Node.Exec:output_type -> wherry.v1.NodeExecResponse
-	6,  // 49: wherry.v1.Node.Dial:output_type -> wherry.v1.DialResponse
-	8,  // 50: wherry.v1.Node.Usage:output_type -> wherry.v1.UsageResponse
-	13, // 51: wherry.v1.Node.History:output_type -> wherry.v1.HistoryResponse
-	15, // 52: wherry.v1.Node.ListImages:output_type -> wherry.v1.NodeListImagesResponse
-	17, // 53: wherry.v1.Node.PullImage:output_type -> wherry.v1.NodePullImageResponse
-	19, // 54: wherry.v1.Node.RemoveImage:output_type -> wherry.v1.NodeRemoveImageResponse
-	21, // 55: wherry.v1.Node.PruneImages:output_type -> wherry.v1.NodePruneImagesResponse
-	23, // 56: wherry.v1.Node.VerifyImages:output_type -> wherry.v1.NodeVerifyImagesResponse
-	25, // 57: wherry.v1.Node.ExportImage:output_type -> wherry.v1.NodeExportImageResponse
-	27, // 58: wherry.v1.Node.HasImage:output_type -> wherry.v1.HasImageResponse
-	29, // 59: wherry.v1.Node.ReadBlob:output_type -> wherry.v1.ReadBlobResponse
-	31, // 60: wherry.v1.Node.MissingLayers:output_type -> wherry.v1.MissingLayersResponse
-	33, // 61: wherry.v1.Node.StageImage:output_type -> wherry.v1.StageImageResponse
-	35, // 62: wherry.v1.Node.FetchImports:output_type -> wherry.v1.FetchImportsResponse
-	37, // 63: wherry.v1.Node.ReadVolume:output_type -> wherry.v1.ReadVolumeResponse
-	39, // 64: wherry.v1.Node.WriteVolume:output_type -> wherry.v1.WriteVolumeResponse
-	41, // 65: wherry.v1.Node.DiscardVolume:output_type -> wherry.v1.DiscardVolumeResponse
-	43, // 66: wherry.v1.Node.ListDeletedVolumes:output_type -> wherry.v1.ListDeletedVolumesResponse
-	45, // 67: wherry.v1.Node.UndeleteVolume:output_type -> wherry.v1.UndeleteVolumeResponse
-	48, // 68: wherry.v1.Node.RunBackupJob:output_type -> wherry.v1.RunBackupJobResponse
-	51, // 69: wherry.v1.Node.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
-	51, // 70: wherry.v1.JobRepositories.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
-	47, // [47:71] is the sub-list for method output_type
-	23, // [23:47] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	57, // 8: wherry.v1.HistoryRequest.request:type_name -> wherry.v1.GetHistoryRequest
+	58, // 9: wherry.v1.HistoryResponse.response:type_name -> wherry.v1.GetHistoryResponse
+	59, // 10: wherry.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseResponse
+	60, // 11: wherry.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
+	60, // 12: wherry.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
+	60, // 13: wherry.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
+	61, // 14: wherry.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
+	62, // 15: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
+	62, // 16: wherry.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
+	60, // 17: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
+	63, // 18: wherry.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
+	63, // 19: wherry.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
+	63, // 20: wherry.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
+	49, // 21: wherry.v1.RunBackupJobRequest.volumes:type_name -> wherry.v1.BackupJobVolume
+	63, // 22: wherry.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
+	51, // 23: wherry.v1.RunBackupJobResponse.results:type_name -> wherry.v1.BackupJobResult
+	0,  // 24: wherry.v1.Node.Logs:input_type -> wherry.v1.NodeLogsRequest
+	2,  // 25: wherry.v1.Node.Exec:input_type -> wherry.v1.NodeExecRequest
+	4,  // 26: wherry.v1.Node.Dial:input_type -> wherry.v1.DialRequest
+	7,  // 27: wherry.v1.Node.Usage:input_type -> wherry.v1.UsageRequest
+	12, // 28: wherry.v1.Node.History:input_type -> wherry.v1.HistoryRequest
+	14, // 29: wherry.v1.Node.Diagnose:input_type -> wherry.v1.NodeDiagnoseRequest
+	16, // 30: wherry.v1.Node.ListImages:input_type -> wherry.v1.NodeListImagesRequest
+	18, // 31: wherry.v1.Node.PullImage:input_type -> wherry.v1.NodePullImageRequest
+	20, // 32: wherry.v1.Node.RemoveImage:input_type -> wherry.v1.NodeRemoveImageRequest
+	22, // 33: wherry.v1.Node.PruneImages:input_type -> wherry.v1.NodePruneImagesRequest
+	24, // 34: wherry.v1.Node.VerifyImages:input_type -> wherry.v1.NodeVerifyImagesRequest
+	26, // 35: wherry.v1.Node.ExportImage:input_type -> wherry.v1.NodeExportImageRequest
+	28, // 36: wherry.v1.Node.HasImage:input_type -> wherry.v1.HasImageRequest
+	30, // 37: wherry.v1.Node.ReadBlob:input_type -> wherry.v1.ReadBlobRequest
+	32, // 38: wherry.v1.Node.MissingLayers:input_type -> wherry.v1.MissingLayersRequest
+	34, // 39: wherry.v1.Node.StageImage:input_type -> wherry.v1.StageImageRequest
+	36, // 40: wherry.v1.Node.FetchImports:input_type -> wherry.v1.FetchImportsRequest
+	38, // 41: wherry.v1.Node.ReadVolume:input_type -> wherry.v1.ReadVolumeRequest
+	40, // 42: wherry.v1.Node.WriteVolume:input_type -> wherry.v1.WriteVolumeRequest
+	42, // 43: wherry.v1.Node.DiscardVolume:input_type -> wherry.v1.DiscardVolumeRequest
+	44, // 44: wherry.v1.Node.ListDeletedVolumes:input_type -> wherry.v1.ListDeletedVolumesRequest
+	46, // 45: wherry.v1.Node.UndeleteVolume:input_type -> wherry.v1.UndeleteVolumeRequest
+	48, // 46: wherry.v1.Node.RunBackupJob:input_type -> wherry.v1.RunBackupJobRequest
+	52, // 47: wherry.v1.Node.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
+	52, // 48: wherry.v1.JobRepositories.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
+	1,  // 49: wherry.v1.Node.Logs:output_type -> wherry.v1.NodeLogsResponse
+	3,  // 50: wherry.v1.Node.Exec:output_type -> wherry.v1.NodeExecResponse
+	6,  // 51: wherry.v1.Node.Dial:output_type -> wherry.v1.DialResponse
+	8,  // 52: wherry.v1.Node.Usage:output_type -> wherry.v1.UsageResponse
+	13, // 53: wherry.v1.Node.History:output_type -> wherry.v1.HistoryResponse
+	15, // 54: wherry.v1.Node.Diagnose:output_type -> wherry.v1.NodeDiagnoseResponse
+	17, // 55: wherry.v1.Node.ListImages:output_type -> wherry.v1.NodeListImagesResponse
+	19, // 56: wherry.v1.Node.PullImage:output_type -> wherry.v1.NodePullImageResponse
+	21, // 57: wherry.v1.Node.RemoveImage:output_type -> wherry.v1.NodeRemoveImageResponse
+	23, // 58: wherry.v1.Node.PruneImages:output_type -> wherry.v1.NodePruneImagesResponse
+	25, // 59: wherry.v1.Node.VerifyImages:output_type -> wherry.v1.NodeVerifyImagesResponse
+	27, // 60: wherry.v1.Node.ExportImage:output_type -> wherry.v1.NodeExportImageResponse
+	29, // 61: wherry.v1.Node.HasImage:output_type -> wherry.v1.HasImageResponse
+	31, // 62: wherry.v1.Node.ReadBlob:output_type -> wherry.v1.ReadBlobResponse
+	33, // 63: wherry.v1.Node.MissingLayers:output_type -> wherry.v1.MissingLayersResponse
+	35, // 64: wherry.v1.Node.StageImage:output_type -> wherry.v1.StageImageResponse
+	37, // 65: wherry.v1.Node.FetchImports:output_type -> wherry.v1.FetchImportsResponse
+	39, // 66: wherry.v1.Node.ReadVolume:output_type -> wherry.v1.ReadVolumeResponse
+	41, // 67: wherry.v1.Node.WriteVolume:output_type -> wherry.v1.WriteVolumeResponse
+	43, // 68: wherry.v1.Node.DiscardVolume:output_type -> wherry.v1.DiscardVolumeResponse
+	45, // 69: wherry.v1.Node.ListDeletedVolumes:output_type -> wherry.v1.ListDeletedVolumesResponse
+	47, // 70: wherry.v1.Node.UndeleteVolume:output_type -> wherry.v1.UndeleteVolumeResponse
+	50, // 71: wherry.v1.Node.RunBackupJob:output_type -> wherry.v1.RunBackupJobResponse
+	53, // 72: wherry.v1.Node.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
+	53, // 73: wherry.v1.JobRepositories.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
+	49, // [49:74] is the sub-list for method output_type
+	24, // [24:49] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_node_proto_init() }
@@ -3137,6 +3237,7 @@ func file_wherry_v1_node_proto_init() {
 	if File_wherry_v1_node_proto != nil {
 		return
 	}
+	file_wherry_v1_diagnostics_proto_init()
 	file_wherry_v1_images_proto_init()
 	file_wherry_v1_pods_proto_init()
 	file_wherry_v1_status_proto_init()
@@ -3146,7 +3247,7 @@ func file_wherry_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_node_proto_rawDesc), len(file_wherry_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   52,
+			NumMessages:   54,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -24,6 +24,7 @@ const (
 	Node_Dial_FullMethodName               = "/wherry.v1.Node/Dial"
 	Node_Usage_FullMethodName              = "/wherry.v1.Node/Usage"
 	Node_History_FullMethodName            = "/wherry.v1.Node/History"
+	Node_Diagnose_FullMethodName           = "/wherry.v1.Node/Diagnose"
 	Node_ListImages_FullMethodName         = "/wherry.v1.Node/ListImages"
 	Node_PullImage_FullMethodName          = "/wherry.v1.Node/PullImage"
 	Node_RemoveImage_FullMethodName        = "/wherry.v1.Node/RemoveImage"
@@ -65,6 +66,8 @@ type NodeClient interface {
 	Usage(ctx context.Context, in *UsageRequest, opts ...grpc.CallOption) (*UsageResponse, error)
 	// History returns the usage of the last 24 hours.
 	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryResponse, error)
+	// Diagnose describes a daemon of the node's machine, for a bug report.
+	Diagnose(ctx context.Context, in *NodeDiagnoseRequest, opts ...grpc.CallOption) (*NodeDiagnoseResponse, error)
 	ListImages(ctx context.Context, in *NodeListImagesRequest, opts ...grpc.CallOption) (*NodeListImagesResponse, error)
 	PullImage(ctx context.Context, in *NodePullImageRequest, opts ...grpc.CallOption) (*NodePullImageResponse, error)
 	RemoveImage(ctx context.Context, in *NodeRemoveImageRequest, opts ...grpc.CallOption) (*NodeRemoveImageResponse, error)
@@ -170,6 +173,16 @@ func (c *nodeClient) History(ctx context.Context, in *HistoryRequest, opts ...gr
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(HistoryResponse)
 	err := c.cc.Invoke(ctx, Node_History_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeClient) Diagnose(ctx context.Context, in *NodeDiagnoseRequest, opts ...grpc.CallOption) (*NodeDiagnoseResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(NodeDiagnoseResponse)
+	err := c.cc.Invoke(ctx, Node_Diagnose_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -422,6 +435,8 @@ type NodeServer interface {
 	Usage(context.Context, *UsageRequest) (*UsageResponse, error)
 	// History returns the usage of the last 24 hours.
 	History(context.Context, *HistoryRequest) (*HistoryResponse, error)
+	// Diagnose describes a daemon of the node's machine, for a bug report.
+	Diagnose(context.Context, *NodeDiagnoseRequest) (*NodeDiagnoseResponse, error)
 	ListImages(context.Context, *NodeListImagesRequest) (*NodeListImagesResponse, error)
 	PullImage(context.Context, *NodePullImageRequest) (*NodePullImageResponse, error)
 	RemoveImage(context.Context, *NodeRemoveImageRequest) (*NodeRemoveImageResponse, error)
@@ -482,6 +497,9 @@ func (UnimplementedNodeServer) Usage(context.Context, *UsageRequest) (*UsageResp
 }
 func (UnimplementedNodeServer) History(context.Context, *HistoryRequest) (*HistoryResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method History not implemented")
+}
+func (UnimplementedNodeServer) Diagnose(context.Context, *NodeDiagnoseRequest) (*NodeDiagnoseResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Diagnose not implemented")
 }
 func (UnimplementedNodeServer) ListImages(context.Context, *NodeListImagesRequest) (*NodeListImagesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListImages not implemented")
@@ -615,6 +633,24 @@ func _Node_History_Handler(srv interface{}, ctx context.Context, dec func(interf
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(NodeServer).History(ctx, req.(*HistoryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Node_Diagnose_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(NodeDiagnoseRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).Diagnose(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_Diagnose_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).Diagnose(ctx, req.(*NodeDiagnoseRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -896,6 +932,10 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "History",
 			Handler:    _Node_History_Handler,
+		},
+		{
+			MethodName: "Diagnose",
+			Handler:    _Node_Diagnose_Handler,
 		},
 		{
 			MethodName: "ListImages",

@@ -6,6 +6,7 @@ import (
 	"context"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/diagnostics"
 	"github.com/wherry-project/wherry/internal/node/usage"
 )
 
@@ -15,6 +16,7 @@ type Service struct {
 
 	Streams
 	Meters
+	Diagnostics
 	Images
 	Volumes
 	*Backups
@@ -36,4 +38,18 @@ func (m Meters) Usage(context.Context, *wherryv1.UsageRequest) (*wherryv1.UsageR
 // History implements wherryv1.NodeServer.
 func (m Meters) History(_ context.Context, r *wherryv1.HistoryRequest) (*wherryv1.HistoryResponse, error) {
 	return &wherryv1.HistoryResponse{Response: m.Meter.History(r.GetRequest())}, nil
+}
+
+// Diagnostics serves the machine's part of a bug report.
+type Diagnostics struct {
+	Reader *diagnostics.Reader
+}
+
+// Diagnose implements wherryv1.NodeServer.
+func (d Diagnostics) Diagnose(ctx context.Context, r *wherryv1.NodeDiagnoseRequest) (*wherryv1.NodeDiagnoseResponse, error) {
+	answer, err := d.Reader.Read(ctx, r.GetDaemon())
+	if err != nil {
+		return nil, err
+	}
+	return &wherryv1.NodeDiagnoseResponse{Response: answer}, nil
 }

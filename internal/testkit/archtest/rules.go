@@ -99,7 +99,7 @@ func Wherry() Rules {
 			// The model.
 			`base/configfile pki/join backup/restic
 			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support
-			api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
+			api/diagnostics api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
 			// Contracts and mechanisms.
 			`api/assignment api/catalog api/imports api/kinds/* api/settings api/volumedata backup/job
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
@@ -120,7 +120,7 @@ func Wherry() Rules {
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed ingress scheduler
 			kubeapi/discovery kubeapi/openapi kubeapi/render kubeapi/streaming
 			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink
-			health/problems setup testbed ui`,
+			cli/bugreport cluster/diagnose health/problems setup testbed ui`,
 			// Parts of the assemblies.
 			`cluster/member cluster/peers health/alerts node/netsync node/storage nodecalls/*`,
 			`node/podworker`,

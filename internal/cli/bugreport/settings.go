@@ -1,0 +1,101 @@
+package bugreport
+
+import (
+	"errors"
+	"regexp"
+	"strings"
+
+	"sigs.k8s.io/yaml"
+)
+
+// harmlessSetting lists the settings of controld, of noded, of a registry and of the cluster whose values are shown.
+var harmlessSetting = listed(`name, advertise-address, advertise-interface, data-dir, log-level
+
+	server-names, admin-kubeconfig, pod-cidr, service-cidr, cluster-domain, listen-address, https-port, grpc-port, rollout-hold
+	heartbeat-timeout, election-timeout, cache-mib, log, audit-log, audit-policy, audit-log-max-mib, audit-log-max-files
+	audit-log-max-days, token-auth-file, authentication-config, debug-socket
+
+	node-labels, node-taints, run-dir, log-dir, volume-dir, volume-trash-size, kubelet-dir, cgroup-root, podshim, podrun
+	resolv-conf, dns-upstream, max-pods, max-restart-delay, leave-services-timeout, journal-queries, reserved-memory
+	reserved-pids, pod-max-pids, conntrack-max, pressure-hold, image-max-age, shutdown-grace-period
+	shutdown-grace-period-critical-pods
+
+	mirrors, plain-http, skip-verify, ca-file
+
+	node-monitor-grace-period, default-unreachable-toleration-seconds, default-not-ready-toleration-seconds
+	allowed-unsafe-sysctls, default-user-namespaces, default-pod-security-level, api-address, load-balancer
+	load-balancer-addresses, external-ips, pod-network-clients, alert-grace-period, backup-schedule, backup-drill-schedule
+	backup-keep-daily, backup-keep-weekly, backup-keep-monthly, backup-retention, backup-max-pause, backup-memory-limit, ingress
+	ingress-trusted-proxies, ingress-external-names, ingress-dns-zone, ingress-certificates, ingress-default-certificate
+	ingress-ca-domains, ingress-acme-server, ingress-acme-weekly-limit`)
+
+// settingKey matches the names of settings and of registries.
+var settingKey = regexp.MustCompile(`^([\w.-]{1,253}|\[[0-9a-f:]+\])(:\d+)?$`)
+
+// filterSettingsFile filters settings in YAML or JSON, and returns YAML.
+func filterSettingsFile(text string) (string, error) {
+	var settings map[string]any
+	if yaml.Unmarshal([]byte(text), &settings) != nil {
+		return "", errors.New("the settings are not valid YAML") // the decoder's error may quote a value
+	}
+	return encodeSettings(settings)
+}
+
+func encodeSettings(settings map[string]any) (string, error) {
+	text, err := yaml.Marshal(filterSettings(settings))
+	return string(text), err
+}
+
+// filterSettings returns the settings without the values that are not known to be harmless.
+func filterSettings(settings map[string]any) map[string]any {
+	out := map[string]any{}
+	for key, value := range settings {
+		switch {
+		case !settingKey.MatchString(key):
+			out[removed] = removed
+		case key == "registries":
+			out[key] = filterRegistries(value)
+		case harmlessSetting(key), value == nil, value == "":
+			out[key] = filterValue(value)
+		default:
+			out[key] = removed
+		}
+	}
+	return out
+}
+
+func filterRegistries(value any) any {
+	registries, _ := value.(map[string]any)
+	if text, ok := value.(string); ok && yaml.Unmarshal([]byte(text), &registries) != nil { // the cluster's setting is a text
+		return removed
+	}
+	out := map[string]any{}
+	for host, registry := range registries {
+		if !settingKey.MatchString(host) {
+			host = removed
+		}
+		settings, _ := registry.(map[string]any)
+		out[host] = filterSettings(settings)
+	}
+	return out
+}
+
+func filterValue(value any) any {
+	switch v := value.(type) {
+	case nil, bool, float64:
+		return v
+	case string:
+		if strings.ContainsAny(v, "@?") { // an address without a scheme may have credentials too
+			return removed
+		}
+		return shortenURLs(v)
+	case []any:
+		out := make([]any, len(v))
+		for i, item := range v {
+			out[i] = filterValue(item)
+		}
+		return out
+	default:
+		return removed
+	}
+}

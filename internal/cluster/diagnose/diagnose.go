@@ -1,0 +1,89 @@
+// Package diagnose implements wherry.v1.Diagnostics. It passes an administrator's request to a member or a node, and
+// needs no leader.
+package diagnose
+
+import (
+	"context"
+	"fmt"
+
+	"google.golang.org/grpc"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/pki"
+)
+
+// Server implements wherryv1.DiagnosticsServer.
+type Server struct {
+	wherryv1.UnimplementedDiagnosticsServer
+
+	// Identify authenticates the calling user, Peer the calling member.
+	Identify func(ctx context.Context) (api.User, error)
+	Peer     func(ctx context.Context) (pki.Peer, error)
+	// Read describes a daemon of this machine.
+	Read func(ctx context.Context, daemon string) (*wherryv1.DiagnoseResponse, error)
+	// Name is this member's name. Members returns the addresses of all members by their names.
+	Name    string
+	Members func() map[string]string
+	Connect func(address string, options ...grpc.DialOption) (*grpc.ClientConn, error)
+	Node    func(name string) wherryv1.NodeClient
+}
+
+// Diagnose implements wherryv1.DiagnosticsServer.
+func (s *Server) Diagnose(ctx context.Context, r *wherryv1.DiagnoseRequest) (*wherryv1.DiagnoseResponse, error) {
+	if err := s.authorize(ctx, r); err != nil {
+		return nil, err
+	}
+	switch {
+	case r.GetMember() != "" && r.GetNode() != "":
+		return nil, apierr.BadRequest("member, node: set at most one of them")
+	case r.GetNode() != "":
+		return s.askNode(ctx, r.GetNode(), r.GetDaemon())
+	case r.GetMember() != "" && r.GetMember() != s.Name:
+		return s.askMember(ctx, r.GetMember(), r.GetDaemon())
+	default:
+		return s.Read(ctx, r.GetDaemon())
+	}
+}
+
+// authorize admits administrators, and a member that forwards a request for this machine.
+func (s *Server) authorize(ctx context.Context, r *wherryv1.DiagnoseRequest) error {
+	if p, err := s.Peer(ctx); err == nil && p.Role == pki.Member && r.GetMember() == "" && r.GetNode() == "" {
+		return nil
+	}
+	u, err := s.Identify(ctx)
+	if err != nil {
+		return err
+	}
+	if !u.Has(pki.MastersGroup) {
+		return apierr.Forbidden("", "",
+			fmt.Errorf("user %q may not read the daemons' logs and settings: only the group %s may", u.Name, pki.MastersGroup))
+	}
+	return nil
+}
+
+func (s *Server) askNode(ctx context.Context, name, daemon string) (*wherryv1.DiagnoseResponse, error) {
+	answer, err := s.Node(name).Diagnose(ctx, &wherryv1.NodeDiagnoseRequest{Daemon: daemon})
+	if err != nil {
+		return nil, err
+	}
+	if answer.GetResponse() == nil {
+		return nil, apierr.Unavailable("node %q has sent an empty answer", name)
+	}
+	return answer.GetResponse(), nil
+}
+
+func (s *Server) askMember(ctx context.Context, name, daemon string) (*wherryv1.DiagnoseResponse, error) {
+	address, ok := s.Members()[name]
+	if !ok {
+		return nil, apierr.NotFound("members", name)
+	}
+	conn, err := s.Connect(address)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	answer, err := wherryv1.NewDiagnosticsClient(conn).Diagnose(ctx, &wherryv1.DiagnoseRequest{Daemon: daemon})
+	return answer, apierr.FromGRPC(err)
+}
