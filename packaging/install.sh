@@ -43,7 +43,7 @@ missing() {
 
 install_all() {
 	local file to created
-	[[ -x $TREE/usr/bin/noded ]] || fail "$TREE/usr/bin/noded is missing: run \`make install\`, or the install.sh of the .tar.gz"
+	[[ -f $TREE/usr/bin/noded ]] || fail "$TREE/usr/bin/noded is missing: run \`make install\`, or the install.sh of the .tar.gz"
 	! packaged || fail "/usr/bin/noded exists, and a copy in $PREFIX would hide it: upgrade the package instead, or remove it first"
 	[[ $PREFIX == /* ]] || fail "PREFIX=$PREFIX: must be an absolute path"
 	created=$(missing "${list#"$DESTDIR"}")

@@ -3,7 +3,7 @@
 # prints why each is needed. If none is missing, it does not use the network. The names
 # are those of Debian and Ubuntu. Without root it uses sudo, if that needs no password.
 #
-# usage: scripts/deps.sh build|cross|test|bench|browser|registry|vm|vagrant|conformance|pull|site …
+# usage: scripts/deps.sh build|cross|release|test|bench|browser|registry|vm|vagrant|conformance|pull|site …
 set -euo pipefail
 
 export PATH=$PATH:/usr/sbin:/sbin
@@ -52,6 +52,19 @@ cross() {
 	grep -qsx ID=debian /etc/os-release || need_debian "downloads libseccomp for $arch"
 }
 
+signing() {
+	need gpg gpg "signs a release"
+	need gpg-agent gpg-agent "holds the key meanwhile"
+}
+
+release() {
+	signing
+	need apt-ftparchive apt-utils "writes the index of the apt repository"
+	need rpmsign rpm "signs the .rpm"
+	need createrepo_c createrepo-c "writes the index of the dnf repository"
+	need jq jq "adds the C libraries to the SBOM of podrun"
+}
+
 test() {
 	need /etc/ssl/certs/ca-certificates.crt ca-certificates "the Go modules come over HTTPS"
 	static /bin/busybox busybox-static "the programs inside the test images"
@@ -71,6 +84,9 @@ test() {
 	need_debian "the Debian on them"
 	need ip iproute2 "their network"
 	need pgrep procps "finds their first process"
+	signing
+	need gpgv gpgv "install.sh verifies a release with it"
+	need curl curl "install.sh downloads a release with it"
 }
 
 bench() {
@@ -130,9 +146,9 @@ fi
 
 for group in "$@"; do
 	case $group in
-	build | cross | test | bench | browser | registry | vm | vagrant | conformance | pull | site) "$group" ;;
+	build | cross | release | test | bench | browser | registry | vm | vagrant | conformance | pull | site) "$group" ;;
 	*)
-		echo "usage: $0 build|cross|test|bench|browser|registry|vm|vagrant|conformance|pull|site …" >&2
+		echo "usage: $0 build|cross|release|test|bench|browser|registry|vm|vagrant|conformance|pull|site …" >&2
 		exit 2
 		;;
 	esac

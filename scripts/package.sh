@@ -8,6 +8,7 @@
 #   tree           OUT/{usr,etc}, the files that every other way of installing copies
 #   deb, rpm, tar  the packages
 #   client         a .tar.gz with wherry alone
+#   licences       LICENSES.txt, for all programs below SOURCE
 # VERSION overrides scripts/version.sh. NATIVE is a directory of programs that run on this
 # machine, if those of SOURCE do not. COMPRESSION=none makes a .deb quickly. NFPM names nfpm.
 set -euo pipefail
@@ -19,7 +20,7 @@ native=$(realpath "${NATIVE:-$source}")
 cd "$(dirname "$0")/.."
 umask 022
 export LC_ALL=C TZ=UTC
-export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 1)}
+export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(scripts/version.sh time)}
 programs=(controld noded ingressd wherry podshim podrun)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -31,6 +32,8 @@ if [[ ! $version =~ ^[0-9][0-9A-Za-z.+~]*$ ]]; then
 	echo "VERSION=${VERSION:-}: must be like v0.2.0 or v0.2.0-rc1" >&2
 	exit 1
 fi
+# GitHub renames the files of a release that contain a tilde.
+label=${version/'~'/-}
 
 # put MODE FILE writes standard input to a file.
 put() { install -D -m "$1" /dev/stdin "$2"; }
@@ -143,22 +146,27 @@ for format; do
 		stage "$out"
 		;;
 	deb | rpm)
-		file=$out/wherry_${version}_$arch.$format
+		file=$out/wherry_${label}_$arch.$format
 		nfpm_config "$format" >"$work/nfpm.yaml"
 		ARCH=$arch PACKAGE_VERSION=$version "${NFPM:-.cache/tools/nfpm}" package -f "$work/nfpm.yaml" -p "$format" -t "$file" >/dev/null
 		echo "$file"
 		;;
 	tar)
-		archive "wherry_${version}_linux_$arch" -C "$PWD/packaging" install.sh host.sh -C "$tree" etc usr
+		archive "wherry_${label}_linux_$arch" -C "$PWD/packaging" install.sh host.sh -C "$tree" etc usr
 		;;
 	client)
 		program=$(echo "$source"/wherry*)
 		licences "$program" >"$work/LICENSES.txt"
-		archive "wherry-cli_${version}_$(built GOOS "$program")_$(built GOARCH "$program")" \
+		archive "wherry-cli_${label}_$(built GOOS "$program")_$(built GOARCH "$program")" \
 			-C "$source" "$(basename "$program")" -C "$work" LICENSES.txt
 		;;
+	licences)
+		mapfile -t files < <(find "$source" -type f)
+		licences "${files[@]}" >"$out/LICENSES.txt"
+		echo "$out/LICENSES.txt"
+		;;
 	*)
-		echo "unknown format $format: use tree, deb, rpm, tar or client" >&2
+		echo "unknown format $format: use tree, deb, rpm, tar, client or licences" >&2
 		exit 2
 		;;
 	esac

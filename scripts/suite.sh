@@ -16,6 +16,7 @@ cache=$PWD/.cache
 table='
 demo       |                             | the demo of the README
 package    |                             | the packages for all architectures
+release    | ARCH=                       | two releases with equal bytes; install.sh, upgrades and forgeries with apt, dnf and neither
 fuzz       | FUZZTIME=10s RUN=           | each fuzz target in turn
 chaos      | ROUNDS=200 SEED=            | faults in the Raft cluster, under checked clients
 crash      | CUTS=1000 SEED=0            | power cuts under the log, a replica and a cluster; elections on very slow disks
@@ -50,6 +51,12 @@ suite_demo() {
 
 suite_package() {
 	$MAKE package
+}
+
+suite_release() {
+	$MAKE deps-test deps-release .cache/tools/nfpm .cache/release-root.tar
+	scripts/test-releases.sh "$cache/releases"
+	WHERRY_RELEASES=$cache/releases WHERRY_HOST_ROOT=$cache/release-root.tar gotest 60m '^TestRelease$' ./e2e/systemd
 }
 
 suite_fuzz() {
