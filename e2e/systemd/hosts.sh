@@ -114,6 +114,7 @@ up)
 lan)
 	groups=("${@:5}")
 	mount -t tmpfs tmpfs /run
+	echo 0 >/proc/sys/net/ipv4/ip_forward # inherited from this machine, where Docker turns it on
 	ip link add lan up type bridge
 	ip address add 10.97.0.254/24 dev lan
 	for ((n = 1; n <= $4; n++)); do

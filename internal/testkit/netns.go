@@ -2,6 +2,7 @@ package testkit
 
 import (
 	"fmt"
+	"os"
 	"path/filepath"
 	"runtime"
 	"testing"
@@ -32,6 +33,9 @@ func ScratchNetNS(t testing.TB) NetNS {
 	})
 	if err := n.Do(loUp); err != nil {
 		t.Fatalf("set lo up: %v", err)
+	}
+	if err := n.Do(resetInherited); err != nil {
+		t.Fatalf("reset the inherited sysctls: %v", err)
 	}
 	return n
 }
@@ -74,6 +78,17 @@ func onThread(fn func() error) error {
 		done <- fn()
 	}()
 	return <-done
+}
+
+// resetInherited restores the kernel's defaults. A new namespace inherits the machine's IPv4 settings, in which Docker turns
+// on forwarding, and systemd the reverse path filter.
+func resetInherited() error {
+	for _, name := range []string{"ip_forward", "conf/all/rp_filter", "conf/default/rp_filter", "conf/lo/rp_filter"} {
+		if err := os.WriteFile("/proc/sys/net/ipv4/"+name, []byte("0"), 0); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func loUp() error {
