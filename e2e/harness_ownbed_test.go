@@ -69,6 +69,13 @@ func withBusybox(t *testing.T, bed *testbed.Testbed) *disaster {
 	t.Helper()
 	d := &disaster{T: t, bed: bed}
 	d.connect()
+	d.check(bed.Load(t.Context(), busyboxArchive(t)))
+	return d
+}
+
+// busyboxArchive returns the path of an archive with the busybox image.
+func busyboxArchive(t *testing.T) string {
+	t.Helper()
 	busybox, err := testimage.Busybox()
 	if err != nil {
 		t.Fatal(err)
@@ -77,10 +84,7 @@ func withBusybox(t *testing.T, bed *testbed.Testbed) *disaster {
 	if err := testimage.WriteFile(file, testimage.WriteOCI, map[string]*testimage.Image{busyboxImage: busybox}); err != nil {
 		t.Fatal(err)
 	}
-	if err := bed.Load(t.Context(), file); err != nil {
-		t.Fatal(err)
-	}
-	return d
+	return file
 }
 
 func (d *disaster) connect() {
@@ -138,6 +142,27 @@ func (d *disaster) says(host, want string, argv ...string) {
 		}
 		return err
 	})
+}
+
+// awaitSession waits until a node answers calls. A restored cluster lists its nodes as Ready before that.
+func (d *disaster) awaitSession(node string) {
+	d.Helper()
+	d.soon(testbed.Client, "", "wherry", "get", "--raw", "/api/v1/nodes/"+node+"/proxy/deletedvolumes")
+}
+
+// awaitTrash waits until the volumes of deleted claims are gone. Their data are then in the trash.
+func (d *disaster) awaitTrash(volumes ...string) {
+	d.Helper()
+	d.wherry("", append([]string{"wait", "--timeout=5m", "--for=delete", "pv"}, volumes...)...)
+}
+
+// gitOps has the flags with which a GitOps tool applies manifests.
+const gitOps = " --server-side --force-conflicts --field-manager=gitops"
+
+// reapply applies manifests as a GitOps tool does, which tries again while the cluster recovers.
+func (d *disaster) reapply(namespace, manifests string) {
+	d.Helper()
+	d.soon(testbed.Client, manifests, strings.Fields("wherry apply -f - -n "+namespace+gitOps)...)
 }
 
 func (d *disaster) start(host string) {

@@ -59,11 +59,14 @@ func (d *disaster) lose(hosts ...string) {
 	}
 }
 
-// rejoin makes lost members join again.
-func (d *disaster) rejoin(at string, hosts ...string) {
+// rejoin makes lost members join again. Before each join, it applies the manifests, unless they are empty.
+func (d *disaster) rejoin(at, manifests string, hosts ...string) {
 	d.Helper()
 	token := d.soon(testbed.Client, "", "wherry", "cluster", "token", "create", "--role", "control")
 	for _, h := range hosts {
+		if manifests != "" {
+			d.reapply("default", manifests)
+		}
 		// The leader may change while the previous member gets its vote.
 		d.soon(h, token, "sh", "-c", "umask 077; cat >/run/token; controld join "+at+":7443 --token-file /run/token")
 		d.start(h)
@@ -169,10 +172,10 @@ func (d *disaster) ahead() {
 
 // TestDisaster loses two of three members permanently and continues with the third.
 // Then it loses all three with their disks and restores the cluster from a backup. The
-// pods must keep running in both cases.
+// pods must keep running in both cases, while their manifests are applied between the steps.
 func TestDisaster(t *testing.T) {
 	d := newDisaster(t)
-	d.wherry(secretPods, "apply", "-f", "-")
+	d.wherry(secretPods, strings.Fields("apply -f -"+gitOps)...)
 	before := d.pods()
 	pod := slices.Sorted(maps.Keys(before))[0]
 	d.words(pod)
@@ -201,7 +204,7 @@ func TestDisaster(t *testing.T) {
 	d.start("c1")
 	d.written("after-recovery")
 	t.Logf("two of three lost: the next write came after %v", time.Since(began).Round(time.Millisecond))
-	d.rejoin("c1", "c2", "c3")
+	d.rejoin("c1", secretPods, "c2", "c3")
 	same()
 	d.hidden()
 
@@ -231,7 +234,7 @@ func TestDisaster(t *testing.T) {
 		return err
 	})
 	same()
-	d.rejoin("c1", "c2", "c3")
+	d.rejoin("c1", secretPods, "c2", "c3")
 	same()
 	// The nodes must follow new changes: one pod is deleted, and another is created.
 	eventually(t, func() error {

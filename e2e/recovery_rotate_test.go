@@ -73,7 +73,7 @@ func TestRotateCA(t *testing.T) {
 		}
 		return err
 	})
-	d.soon(testbed.Client, "", "wherry", "cluster", "rotate-ca", "--finish") // with the new certificate, which controld must know
+	d.wherry("", "cluster", "rotate-ca", "--finish") // with the new certificate, which controld must accept at once
 	eventually(t, func() error {
 		if _, err := old.CoreV1().Nodes().List(t.Context(), metav1.ListOptions{}); !apierrors.IsUnauthorized(err) {
 			return fmt.Errorf("the old administrator's certificate: %w", err)

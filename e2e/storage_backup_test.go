@@ -148,8 +148,9 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 32Mi}}, dat
 	d.prints(`^\./ ./fifo ./file ./hard ./holes ./soft ./tagged$`, "wherry volume export copy - 2>/dev/null | tar -t | xargs")
 	volume := d.sh(testbed.Client, "wherry get pvc copy -o jsonpath={.spec.volumeName}")
 	d.sh(testbed.Client, "wherry delete pod/copy pvc/copy")
+	d.awaitTrash(volume)
 	d.says(testbed.Client, "volume "+volume, "wherry", "volume", "list")
-	d.soon(testbed.Client, "", "wherry", "volume", "adopt", volume, "adopted")
+	d.volume(unlistedNode, "adopt", volume, "adopted")
 	d.sh(testbed.Client, exported("adopted")+`; wherry volume export adopted out
 		list() { (cd $1; stat -c '%N %F %u %g %a %h %s %Y' *; cksum file holes); }; diff <(list in) <(list out)
 		(($(stat -c %b out/holes) < 1000 && $(stat -c %a out) == 700))`)

@@ -60,7 +60,7 @@ func needsOffsite(t *testing.T) {
 }
 
 // TestOffsiteRestore backs up two PostgreSQL servers under load, on ext4 and on XFS, and then wipes every machine. One node returns
-// under its name, and the other under a new name.
+// under its name, and the other under a new name. The manifests are applied between the steps.
 func TestOffsiteRestore(t *testing.T) {
 	needsOffsite(t)
 	needsPrograms(t)
@@ -114,13 +114,23 @@ func TestOffsiteRestore(t *testing.T) {
 	d.sh("c1", strings.Replace(restore, "echo secret", "echo other", 1)+"2>&1 | grep 'wrong passphrase; nothing was changed'")
 	d.sh("c1", restore)
 	d.start("c1")
+	for _, db := range databases { // before an apply would create them
+		d.soon(testbed.Client, "", "wherry", "-n", db.namespace, "get", "secret/login", "service/postgres", "sts/postgres", "pod/client")
+	}
+	reapply := func() {
+		for _, db := range databases {
+			d.reapply(db.namespace, postgresYAML("n1"))
+		}
+	}
+	reapply()
 	token := d.soon(testbed.Client, "", "wherry", "cluster", "token", "create", "--role", "node")
 	d.on("n1", token, "sh", "-c", "umask 077; cat >/run/token; noded join c1:7443 --token-file /run/token")
 	d.start("n1")
+	reapply()
 	_, err = d.bed.Add(t.Context(), testbed.RoleNode)
 	d.check(err)
 	for i, db := range databases {
-		eventually(t, func() error { // before start applies the manifests again, or adds any row
+		eventually(t, func() error { // before start adds any row
 			out, err := db.sh(rows[i], `cat >/tmp/all; psql "$DB" -Atq -c 'CREATE TEMP TABLE a (n bigint)' -c '\copy a FROM /tmp/all' \
 				-c 'SELECT count(*) FROM a JOIN rows USING (n)'`)
 			if want := strings.Count(rows[i], "\n"); err == nil && out != fmt.Sprintln(want) {

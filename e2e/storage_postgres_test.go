@@ -204,7 +204,8 @@ func TestPostgres(t *testing.T) {
 		t.Fatal(err)
 	}
 	blank := &postgres{disaster: &disaster{T: t, bed: bed}, namespace: "default", rows: strings.Count(rows, "\n")}
-	blank.soon(testbed.Client, "", "wherry", "volume", "import", "data-postgres-0", file, "--size=512Mi")
+	const noRoomYet = "no node that is ready has" // the new node may not have reported its space
+	blank.volume(noRoomYet, "import", "data-postgres-0", file, "--size=512Mi")
 	blank.start("n1", rows)
 	blank.check("the import")
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/testbed"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // database is a StatefulSet whose pod has a claim.
@@ -37,6 +38,18 @@ func (d *disaster) refuses(words string, args ...string) {
 	if err == nil || !strings.Contains(err.Error(), words) {
 		d.Errorf("%q: %v %s, want %q", args, err, out, words)
 	}
+}
+
+// unlistedNode is what a command prints if a node has not listed its deleted volumes in time.
+const unlistedNode = "deleted volumes on node"
+
+// volume runs a command of `wherry volume`. It repeats the command only after an error with the awaited text.
+func (d *disaster) volume(awaited string, args ...string) {
+	d.Helper()
+	testkit.Retry(d, patience, mentions(awaited), func() error {
+		_, err := d.try(testbed.Client, "", append([]string{"wherry", "volume"}, args...)...)
+		return err
+	})
 }
 
 // has waits until a pod reads the wanted content from a file on its claim.
@@ -125,14 +138,12 @@ func TestVolumeSafety(t *testing.T) {
 	volume("undelete", "data-db-0-replaced")
 
 	d.on(testbed.Client, "", "wherry", "delete", "statefulset/db", "pod/old", "pvc/data-db-0", "pvc/old")
+	d.awaitTrash(strings.TrimSpace(pv), old)
 	d.says(testbed.Client, "deleted, kept until", "wherry", "volume", "list")
-	eventually(t, func() error {
-		_, err := d.try(testbed.Client, "", "wherry", "volume", "undelete", "data-db-0")
-		return err
-	})
-	d.on(testbed.Client, database, "wherry", "apply", "-f", "-")
+	d.volume(unlistedNode, "undelete", "data-db-0")
+	d.wherry(database, strings.Fields("apply -f -"+gitOps)...)
 	d.has("db-0", "two")
-	d.soon(testbed.Client, "", "wherry", "volume", "purge", "old")
+	d.volume(unlistedNode, "purge", "old")
 	d.says(testbed.Client, "removed the data of claim default/old", "wherry", "get", "events", "--field-selector=reason=VolumeDataRemoved")
 	d.says(testbed.Client, "copy from before a move", "wherry", "volume", "list")
 
@@ -168,6 +179,7 @@ func TestVolumeSafety(t *testing.T) {
 	}
 	d.on("c1", "a passphrase\n", "wherry", "cluster", "restore", "/etc/wherry/backup", secret)
 	d.start("c1")
+	d.reapply("default", database)
 	for _, n := range nodes {
 		if err := d.bed.PowerOn(t.Context(), n); err != nil {
 			t.Fatal(err)
@@ -176,7 +188,9 @@ func TestVolumeSafety(t *testing.T) {
 	if err := d.bed.AwaitNodes(t.Context(), nodes...); err != nil {
 		t.Fatal(err)
 	}
-	d.soon(testbed.Client, "", "wherry", "volume", "import", "data-db-0", latest)
+	d.reapply("default", database)
+	const noSession = "if the machine is lost for good" // the restored state has the nodes as Ready before they connect
+	d.volume(noSession, "import", "data-db-0", latest)
 	d.has("db-0", "two")
 
 	// The claim's node is removed, and the other node has a copy.
@@ -184,6 +198,7 @@ func TestVolumeSafety(t *testing.T) {
 	to = map[string]string{"n1": "n2", "n2": "n1"}[from]
 	d.on(to, d.on(from, "", "sh", "-c", "sync; cat "+dir+"/image"), "sh", "-c", "mkdir "+dir+"; cat >"+dir+"/image")
 	d.on(testbed.Client, "", "wherry", "cluster", "nodes", "remove", from)
+	d.reapply("default", database)
 	d.refuses("the node of claim data-db-0 is gone", "import", "data-db-0", latest)
 	out := d.on(testbed.Client, "", "sh", "-c", "wherry volume move data-db-0 "+to+" --evict 2>&1")
 	if !strings.Contains(out, "which may be older") {

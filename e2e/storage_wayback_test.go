@@ -33,13 +33,16 @@ spec:
       volumes: [{name: data, persistentVolumeClaim: {claimName: photos}}]
 `
 
-// gitOps has the flags with which a GitOps tool applies manifests.
-const gitOps = " --server-side --force-conflicts --field-manager=gitops"
-
 // site is a namespace whose manifests a GitOps tool applies.
 type site struct {
 	*disaster
 	name, manifests string
+}
+
+// in returns the site for a subtest.
+func (s site) in(t *testing.T) site {
+	s.disaster = &disaster{T: t, bed: s.bed}
+	return s
 }
 
 // run runs a script whose commands use the namespace, which need not exist.
@@ -66,6 +69,12 @@ func (s site) sync() {
 func (s site) matches(flags string) {
 	s.Helper()
 	s.soon(testbed.Client, s.manifests, strings.Fields("wherry diff -f - -n "+s.name+flags)...)
+}
+
+// awaitPod waits until a pod of a workload is running.
+func (s site) awaitPod(workload string) {
+	s.Helper()
+	s.soon(testbed.Client, "", "wherry", "-n", s.name, "exec", workload, "--", "true")
 }
 
 // write waits for the pod of photos, and writes its file.
@@ -120,15 +129,14 @@ func followManual(d *disaster, prefix string, procedures []procedure, backUp fun
 		for _, v := range variants {
 			t.Run(v.testName, func(t *testing.T) {
 				t.Parallel()
-				s := v.site
-				s.disaster = &disaster{T: t, bed: d.bed}
+				s := v.site.in(t)
 				s.write("newest")
 				names := s.run(`echo volume=$(wherry get pvc photos -o jsonpath={.spec.volumeName})
 					echo backup=$(wherry backup list photos 2>/dev/null | awk 'NR == 2 { print $3 }')`)
 				for i, step := range v.steps {
 					if i == v.applyAt {
 						s.sync()
-						s.soon(testbed.Client, "", "wherry", "-n", s.name, "exec", "deploy/photos", "--", "true")
+						s.awaitPod("deploy/photos")
 					}
 					t.Log(s.run(names + "\n" + step))
 				}
@@ -168,14 +176,16 @@ func TestOffsiteWayBack(t *testing.T) {
 	d.sh(testbed.Client, unscheduled)
 	d.sh(testbed.Client, "wherry backup configure --passphrase-file - n1:/var/usb <<<secret")
 	const deleteNamespace = "wherry delete namespace $(wherry get pvc photos -o jsonpath={.metadata.namespace})"
-	const purge = "; until wherry volume purge photos; do sleep 1; ((SECONDS < 300)); done"
-	checkKinds := roundTrip(d)
+	const purge = "; wherry wait --timeout=5m --for=delete pv/$volume; wherry volume purge photos"
+	d.wherry(gadgetDefinition, "apply", "-f", "-")
+	d.sh(testbed.Client, "wherry wait --timeout=5m --for=condition=Established crd/gadgets.example.com")
+	t.Run("every kind on the server's side", func(t *testing.T) { roundTripOnServer(everyKind(t, d, "server-side")) })
+	t.Run("every kind on the client's side", func(t *testing.T) { roundTripOnClient(everyKind(t, d, "client-side")) })
 	followManual(d, "backup", []procedure{
 		{"a namespace was deleted", []string{deleteNamespace, "wherry backup restore --evict"}, "newest"},
 		{"a claim was deleted long ago", []string{deleteApplication + purge, "wherry backup restore photos --evict"}, "saved"},
 		{"a program has destroyed its data", []string{"true", "wherry backup restore photos --at $backup --evict"}, "saved"},
 	}, func() { d.sh(testbed.Client, "wherry backup now") })
-	checkKinds()
 }
 
 const gadgetDefinition = `
@@ -189,46 +199,51 @@ spec:
   versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
 `
 
-// roundTrip applies objects of every kind, on the server's side and on the client's. After a backup, check
-// deletes and restores them.
-func roundTrip(d *disaster) (check func()) {
-	text, err := os.ReadFile("testdata/wayback/everykind.yaml")
-	d.check(err)
-	d.wherry(gadgetDefinition, "apply", "-f", "-")
-	d.sh(testbed.Client, "wherry wait --timeout=5m --for=condition=Established crd/gadgets.example.com")
+// everyKind returns a site whose manifests have objects of every kind. Its namespace exists, and is empty.
+func everyKind(t *testing.T, d *disaster, name string) site {
+	s := site{d, name, string(must(os.ReadFile("testdata/wayback/everykind.yaml"))(t))}.in(t)
 	transient := []string{"Event", "Lease", "PodCertificateRequest"}
-	served := d.sh(testbed.Client, "wherry api-resources --namespaced --verbs=create,list --no-headers | awk '{ print $NF }'")
+	served := s.run("wherry api-resources --namespaced --verbs=create,list --no-headers | awk '{ print $NF }'")
 	for kind := range strings.FieldsSeq(served) {
-		if !slices.Contains(transient, kind) && !strings.Contains(string(text), "\nkind: "+kind+"\n") {
-			d.Errorf("everykind.yaml lacks the kind %s", kind)
+		if !slices.Contains(transient, kind) && !strings.Contains(s.manifests, "\nkind: "+kind+"\n") {
+			t.Errorf("everykind.yaml lacks the kind %s", kind)
 		}
 	}
-	server := site{d, "server-side", string(text)}
-	client := site{d, "client-side", string(text)}
-	server.sync()
-	client.run("wherry create namespace client-side; wherry wait --timeout=5m --for=create serviceaccount/default")
-	client.send("apply")
-	for _, s := range []site{server, client} {
-		s.run("wherry wait --timeout=5m --for=condition=Ready pod/a")
-	}
-	return func() {
-		port := server.run("wherry get service a -o jsonpath={.spec.ports[1].nodePort}")
-		d.sh(testbed.Client, "wherry delete namespace server-side client-side")
-		d.sh(testbed.Client, "wherry -n default create service nodeport taker --tcp=80 --node-port="+port)
-		// One claim comes from the trash, and the other from its backup.
-		d.prints(`service/a gets new values for .*spec.ports\[1\].nodePort`, "wherry backup restore -n server-side")
-		client.run("wherry backup restore --at 2999-01-01")
+	s.run("wherry create namespace " + name + "; wherry wait --timeout=5m --for=create serviceaccount/default")
+	return s
+}
 
-		server.matches(gitOps)
-		client.matches("")
-		server.manifests = regexp.MustCompile(`(?m)^.* # later\n`).ReplaceAllString(server.manifests, "")
-		server.manifests = strings.ReplaceAll(server.manifests, `keep: "1"`, `keep: "2"`)
-		server.send("apply --server-side --field-manager=gitops") // without a conflict
-		left := regexp.MustCompile(`drop|hostNetwork|DEBUG|automountServiceAccountToken`).FindAllString(server.send("get -o yaml"), -1)
-		if len(left) > 0 {
-			d.Errorf("the fields %q were removed from the manifests, and have stayed", left)
-		}
+// backUpAndDelete backs up the site of everyKind, and deletes its namespace.
+func (s site) backUpAndDelete() {
+	s.Helper()
+	s.run("wherry wait --timeout=5m --for=condition=Ready pod/a; wherry backup now a; wherry backup now cluster")
+	s.run("wherry delete --timeout=5m namespace " + s.name)
+}
+
+// roundTripOnServer restores objects that were applied on the server's side. The claim comes from the trash.
+func roundTripOnServer(s site) {
+	s.sync()
+	port := s.run("wherry get service a -o jsonpath={.spec.ports[1].nodePort}")
+	s.backUpAndDelete()
+	s.sh(testbed.Client, "wherry -n default create service nodeport taker --tcp=80 --node-port="+port)
+	s.prints(`(?s)service/a gets new values for [^\n]*spec.ports\[1\].nodePort.*brought back volume`, "wherry backup restore -n "+s.name)
+	s.matches(gitOps)
+
+	s.manifests = regexp.MustCompile(`(?m)^.* # later\n`).ReplaceAllString(s.manifests, "")
+	s.manifests = strings.ReplaceAll(s.manifests, `keep: "1"`, `keep: "2"`)
+	s.send("apply --server-side --field-manager=gitops") // without a conflict
+	left := regexp.MustCompile(`drop|hostNetwork|DEBUG|automountServiceAccountToken`).FindAllString(s.send("get -o yaml"), -1)
+	if len(left) > 0 {
+		s.Errorf("the fields %q were removed from the manifests, and have stayed", left)
 	}
+}
+
+// roundTripOnClient restores objects that were applied on the client's side. The claim comes from its backup.
+func roundTripOnClient(s site) {
+	s.send("apply")
+	s.backUpAndDelete()
+	s.prints("restored backup", "wherry backup restore --at 2999-01-01 -n "+s.name)
+	s.matches("")
 }
 
 // TestForgedClaims has claims that name the volume of another namespace, also when only its data are left.

@@ -44,7 +44,7 @@ func (v view) recover(ctx context.Context) error {
 		next.Awaited = append(next.Awaited, n.Name)
 	}
 	for _, e := range v.Claims() {
-		if !v.Recovering(e) {
+		if !v.Recovering(e) && !r.stranded(e) {
 			continue
 		}
 		err := r.recoverVolume(ctx, e)
@@ -108,6 +108,17 @@ func (r *recovery) deleteAwaited(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
+// stranded reports whether an unused volume is on a node of the backup that has left the cluster. Those nodes
+// count as ready at first, so the claims that an apply creates meanwhile get their volumes there.
+func (r *recovery) stranded(e *backupcatalog.Entry) bool {
+	return e.Volume != nil && unused(e.Volume) && slices.Contains(r.Recovery.Nodes, e.Node) && !r.hasNode(e.Node)
+}
+
+// unused reports whether no node has reported data of a volume, and none are on their way.
+func unused(v *corev1.PersistentVolume) bool {
+	return !metav1.HasAnnotation(v.ObjectMeta, claims.HasData) && !claims.TransferOf(v).Active()
+}
+
 // recoverVolume requests the restore of a volume if its data are lost.
 func (r *recovery) recoverVolume(ctx context.Context, e *backupcatalog.Entry) error {
 	if !r.hasNode(e.Node) {
@@ -136,19 +147,23 @@ func (r *recovery) hasData(ctx context.Context, e *backupcatalog.Entry) (bool, e
 	return r.Transport.HasData(ctx, e.Node, claims.Handle(e.Volume))
 }
 
-// requestRestore marks a volume to be restored on a node from its newest backup, if it has any.
+// requestRestore marks a volume to be restored on a node from its newest backup. An unused volume without
+// backups only moves there.
 func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry, node string) error {
 	sameVolume := func(other *backupcatalog.Entry) bool { return other.VolumeUID == e.VolumeUID }
 	source, g, err := r.choose(ctx, r.Recovery.At, "", sameVolume)
-	if errors.Is(err, apierr.ErrNotFound) {
+	request := claims.Transfer{Kind: claims.Move}
+	switch {
+	case err == nil:
+		request = claims.Transfer{Kind: claims.Restore, Series: source.Name, Snapshot: g.ID}
+	case !errors.Is(err, apierr.ErrNotFound):
+		return err
+	case node == e.Node || !unused(e.Volume):
 		r.Event(e.Claim, corev1.EventTypeWarning, "RestoreFailed",
 			"the volume has no backup: delete the claim and its pods to begin with an empty volume, "+
 				"or use `wherry backup restore` or `wherry volume import`")
 		return nil
-	} else if err != nil {
-		return err
 	}
-	request := claims.Transfer{Kind: claims.Restore, Series: source.Name, Snapshot: g.ID}
 	volume, err := claims.Begin(e.Volume, node, request)
 	if err != nil {
 		return err

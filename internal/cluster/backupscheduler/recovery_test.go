@@ -10,6 +10,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
@@ -265,4 +266,33 @@ func TestRestoreCancelsRetention(t *testing.T) {
 		b.equal("data", b.read(target), "n1:night 1")
 		b.equal("snapshots after the restore", b.stored(series), "3 4")
 	})
+}
+
+// The nodes of a restored state count as ready at first, so new claims get volumes on them.
+func TestRecoveryOfVolumeThatIsNewerThanTheState(t *testing.T) {
+	for _, c := range []struct {
+		name    string
+		hasData bool
+		node    string
+	}{
+		{name: "an unused volume leaves the lost node", node: "n2"},
+		{name: "data are never exchanged for an empty volume", hasData: true, node: "n1"},
+	} {
+		run(t, c.name, func(b *bed) {
+			beforeDisaster(b)
+			b.no(b.restoreControlPlane(time.Time{}))
+			series := b.addClaim("later", "n1")
+			if c.hasData {
+				used := b.entry(series).Volume.DeepCopy()
+				used.Annotations[claims.HasData] = "true"
+				b.put("persistentvolumes", used)
+			}
+			b.loseNode("n1")
+			b.addNode("n2", "10Gi")
+			b.lead()
+			pass(3 * time.Minute)
+			b.equal("node", claims.LocalNode(b.entry(series).Volume), c.node)
+			b.equal("the recovery is unfinished", b.view().Recovery != nil, false)
+		})
+	}
 }
