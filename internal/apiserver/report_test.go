@@ -118,9 +118,9 @@ func TestHeartbeatsCostNothing(t *testing.T) {
 		}
 		report := named(name)
 		report.Status.Conditions = []corev1.NodeCondition{
+			{Type: corev1.NodeDiskPressure, Status: corev1.ConditionUnknown, LastHeartbeatTime: metav1.Unix(1000, 0)},
 			{Type: corev1.NodeReady, Status: corev1.ConditionTrue, LastHeartbeatTime: metav1.Unix(1000, 0),
 				LastTransitionTime: metav1.Unix(1000, 0)},
-			{Type: corev1.NodeDiskPressure, Status: corev1.ConditionUnknown, LastHeartbeatTime: metav1.Unix(1000, 0)},
 		}
 		if err := c.api.As(node(name)).ReportNode(ctx, report); err != nil {
 			t.Fatal(err)
@@ -150,7 +150,8 @@ func TestHeartbeatsCostNothing(t *testing.T) {
 				}
 			}
 			conditions, renewed := n.(*corev1.Node).Status.Conditions, l.(*coordinationv1.Lease).Spec.RenewTime
-			text := fmt.Sprint(conditions[0].LastHeartbeatTime.Unix(), " ", conditions[1].LastHeartbeatTime.Unix())
+			unknown, ready := conditions[0], conditions[1]
+			text := fmt.Sprint(ready.LastHeartbeatTime.Unix(), " ", unknown.LastHeartbeatTime.Unix())
 			if heard[name].Equal(renewed.Time) {
 				text += " renewed"
 			}
