@@ -105,6 +105,9 @@ func TestSetup(t *testing.T) {
 	lostAfter("10m") // a node that stalls must not count as lost, since it could then be replaced
 	h1.says("wherry get node h1 -o jsonpath={.spec.taints}", `"first"`)
 	h1.says("wherry doctor", "no problems")
+	h1.await(`rm -f /tmp/report; wherry report /tmp/report; tar -C /tmp -xzf /tmp/report; cd /tmp/wherry-report
+		grep 'msg="controld started"' controld/h1/log.txt && grep 'msg="noded started"' noded/h1/log.txt &&
+		grep 'systemd.*Started' noded/h1/log.txt && grep 'no problems' controld/h1/doctor.txt`)
 
 	before = h2.state()
 	_, token, _ := strings.Cut(line, "<<<")
