@@ -27,8 +27,9 @@ const (
 )
 
 const (
-	// MaxLog limits the bytes of a log, and MaxText those of the other texts.
-	MaxLog  = 1 << 20
+	// MaxLog limits a log, in bytes.
+	MaxLog = 1 << 20
+	// MaxText limits each other text, in bytes.
 	MaxText = 64 << 10
 	// maxLines limits the entries that are read from the journal.
 	maxLines = "5000"
