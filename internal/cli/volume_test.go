@@ -429,16 +429,22 @@ func TestImportInterruptedDuringEviction(t *testing.T) {
 	wantError(t, err, "")
 	r, err := v.submit(t.Context(), to, claims.Transfer{Kind: claims.Import, Evict: true})
 	wantError(t, err, "")
-	ctx, cancel := context.WithTimeout(t.Context(), followInterval)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+	v.transport = interrupted{cancel}
 	failure := v.awaitEviction(ctx, to, r)
 	wantError(t, failure, "stop the pods of claim data")
 	wantError(t, v.reportUpload(ctx, r, failure), "")
 	api.wantWrites(t, "PUT volume: Import on n1, Evicting", "PUT volume: Import on n1, Failed")
 }
 
-// interrupted is an archive whose reader interrupts the command.
+// interrupted is an archive, or a transport to the nodes, that interrupts the command when it is used.
 type interrupted struct{ cancel context.CancelFunc }
+
+func (i interrupted) RoundTrip(*http.Request) (*http.Response, error) {
+	i.cancel()
+	return nil, context.Canceled
+}
 
 func (i interrupted) Read([]byte) (int, error) {
 	i.cancel()

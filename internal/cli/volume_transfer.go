@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -199,7 +200,7 @@ func (v *volumes) awaitEviction(ctx context.Context, t target, r receipt) error 
 		wake.Sleep(ctx, followInterval)
 		err = ctx.Err()
 	}
-	if err != nil {
+	if err := cmp.Or(err, ctx.Err()); err != nil { // the end of ctx also ends a look
 		return fmt.Errorf("stop the pods of claim %s: %w", t.claim.Name, err)
 	}
 	return nil
