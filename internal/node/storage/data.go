@@ -141,7 +141,11 @@ func (s *Storage) WriteVolume(
 	case has && len(h.Pods) > 0: // without data, pods are only waiting
 		return s.used(name, h.Pods)
 	}
-	if err := s.cfg.Local.Write(name, size, data, s.replacedDescription(v)); err != nil {
+	replaced, err := s.replacedDescription(v)
+	if err != nil {
+		return err
+	}
+	if err := s.cfg.Local.Write(name, size, data, replaced); err != nil {
 		return dataError(name, err)
 	}
 	s.dataArrived(name)

@@ -50,7 +50,11 @@ func (s *Storage) FillVolume(
 	if s.cfg.Local.Has(handle) && len(h.Pods) > 0 { // without data, pods are only waiting
 		return s.used(v.Name, h.Pods)
 	}
-	err = s.cfg.Local.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, s.replacedDescription(v), write)
+	replaced, err := s.replacedDescription(v)
+	if err != nil {
+		return err
+	}
+	err = s.cfg.Local.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, replaced, write)
 	if err != nil {
 		return err
 	}

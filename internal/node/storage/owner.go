@@ -51,23 +51,37 @@ var errForeignData = errors.New("the node has data of another namespace under th
 	"delete the claim, or hand the data over with `wherry volume adopt`")
 
 // CheckOwner returns an error if the data that the node stores under the name of a volume are not that
-// volume's. Nothing may read, replace or describe such data on behalf of the volume.
+// volume's, or if their description cannot be read. Nothing may read, replace or describe such data on behalf of
+// the volume.
 func (s *Storage) CheckOwner(v *corev1.PersistentVolume) error {
-	if claims.Handle(v) == "" || claims.Owns(v, s.description(claims.Handle(v))) {
+	if claims.Handle(v) == "" {
 		return nil
 	}
-	return apierr.Forbidden("persistentvolumes", v.Name, errForeignData)
+	stored, err := s.description(claims.Handle(v))
+	if err == nil && !claims.Owns(v, stored) {
+		return apierr.Forbidden("persistentvolumes", v.Name, errForeignData)
+	}
+	return err
 }
 
 // description returns the description of the data with a name. It is empty if there is none.
-func (s *Storage) description(handle string) *corev1.PersistentVolume {
-	return Described(local.Stored{Handle: handle, About: s.cfg.Local.About(handle)})
+func (s *Storage) description(handle string) (*corev1.PersistentVolume, error) {
+	about, err := s.cfg.Local.About(handle)
+	if err != nil {
+		return nil, apierr.Unavailable("find the owner of the data of volume %s: %w", handle, err)
+	}
+	return Described(local.Stored{Handle: handle, About: about}), nil
 }
 
 // replacedDescription returns the description for data that new data of a volume push into the trash.
-func (s *Storage) replacedDescription(v *corev1.PersistentVolume) *corev1.PersistentVolume {
-	if stored := s.description(v.Name); !claims.Owns(v, stored) {
-		return claims.Description(stored)
+func (s *Storage) replacedDescription(v *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
+	stored, err := s.description(v.Name)
+	switch {
+	case err != nil:
+		return nil, err
+	case !claims.Owns(v, stored):
+		return claims.Description(stored), nil
+	default:
+		return claims.Renamed(claims.Description(v), claims.ReplacedSuffix), nil
 	}
-	return claims.Renamed(claims.Description(v), claims.ReplacedSuffix)
 }

@@ -68,9 +68,45 @@ func TestRetainedDataOfAnotherNamespace(t *testing.T) {
 	if err := errors.Join(s.markUsed(ctx), s.release(ctx, taker)); err != nil {
 		t.Fatal(err)
 	}
-	for _, described := range []*corev1.PersistentVolume{s.description(taker.Name), s.replacedDescription(taker)} {
+	stored, err := s.description(taker.Name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	replaced, err := s.replacedDescription(taker)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, described := range []*corev1.PersistentVolume{stored, replaced} {
 		if got := dataOf(described); !strings.Contains(got, "victim/photos") {
 			t.Errorf("the data are those of %s, want victim/photos", got)
 		}
+	}
+}
+
+func TestUnreadableDescriptionGivesNoDataAway(t *testing.T) {
+	dir := t.TempDir()
+	disk, err := local.Open(local.Options{Dir: dir, TrashFor: time.Hour, TrashSize: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	v := importing(t)
+	v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete
+	at := filepath.Join(dir, "volumes", v.Name)
+	err = errors.Join(os.MkdirAll(filepath.Join(at, "about.json"), 0o700), os.WriteFile(filepath.Join(at, "image"), []byte("data"), 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+	around := &surroundings{}
+	s := New(Config{Node: "n1", Volumes: around, Local: disk, Link: around, Events: around})
+	s.see(v)
+
+	if err := s.CheckOwner(v); !errors.Is(err, apierr.ErrUnavailable) {
+		t.Errorf("a pod: %v, want a refusal", err)
+	}
+	if err := s.release(t.Context(), v); !errors.Is(err, apierr.ErrUnavailable) || !disk.Has(v.Name) {
+		t.Errorf("the deletion: %v, want a refusal that leaves the data", err)
+	}
+	if _, err := s.replacedDescription(v); !errors.Is(err, apierr.ErrUnavailable) {
+		t.Errorf("a replacement: %v, want a refusal", err)
 	}
 }

@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -67,8 +68,10 @@ func (s *Storage) reportRemoval(stored local.Stored, why local.Reason) {
 // release moves the data of a deleted volume to the trash if its reclaim policy is Delete, and otherwise leaves them.
 func (s *Storage) release(ctx context.Context, v *corev1.PersistentVolume) error {
 	handle := claims.Handle(v)
-	if !claims.Owns(v, s.description(handle)) {
+	if err := s.CheckOwner(v); errors.Is(err, errForeignData) {
 		return nil
+	} else if err != nil {
+		return err
 	}
 	shared := slices.ContainsFunc(list[*corev1.PersistentVolume](s), func(o *corev1.PersistentVolume) bool {
 		return o.Name != v.Name && claims.Handle(o) == handle && claims.Home(o) == s.cfg.Node

@@ -67,9 +67,10 @@ func (d *Driver) begin(handle string) (string, error) {
 // instead, or the volume's only data would expire there.
 func (d *Driver) abort(handle string) error {
 	fresh := d.dir(newDir, handle)
-	_, noImage := os.Lstat(filepath.Join(fresh, imageFile))
-	_, noMark := os.Lstat(filepath.Join(fresh, replacesFile))
-	if noImage == nil && noMark == nil && !d.Has(handle) {
+	_, imageErr := os.Lstat(filepath.Join(fresh, imageFile))
+	_, markErr := os.Lstat(filepath.Join(fresh, replacesFile))
+	complete := imageErr == nil && markErr == nil
+	if complete && !d.Has(handle) {
 		return rename(fresh, d.dir(liveDir, handle))
 	}
 	return d.remove(newDir, Stored{Handle: handle}, incomplete)

@@ -64,13 +64,16 @@ func (d *Driver) Describe(handle string, about any) error {
 	return d.describe(handle, about)
 }
 
-// About returns the description of a volume, or nil if it cannot be read.
-func (d *Driver) About(handle string) json.RawMessage {
+// About returns the description of a volume, or nil if it has none.
+func (d *Driver) About(handle string) (json.RawMessage, error) {
 	if !isName(handle) {
-		return nil
+		return nil, nil
 	}
-	about, _ := os.ReadFile(filepath.Join(d.dir(liveDir, handle), aboutFile)) // new data have none yet
-	return about
+	about, err := os.ReadFile(filepath.Join(d.dir(liveDir, handle), aboutFile))
+	if errors.Is(err, fs.ErrNotExist) { // new data have none yet
+		return nil, nil
+	}
+	return about, err
 }
 
 func (d *Driver) describe(handle string, about any) error {
