@@ -8,11 +8,15 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/mounts"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -91,8 +95,8 @@ func TestExportIsClosedMeanwhile(t *testing.T) {
 	_, err := to.Write(append(volumeArchive(t, tar.Header{Name: "./sh", Mode: 0o4755}), make([]byte, record)...))
 	checkError(t, err, "")
 	testkit.Eventually(t, time.Minute, func() error {
-		if files, err := fs.Glob(os.DirFS(dir), "*"); len(files) == 0 {
-			return errors.Join(errors.New("tar has not begun"), err)
+		if files, err := fs.Glob(os.DirFS(dir), "*/sh"); len(files) == 0 {
+			return errors.Join(errors.New("tar has not extracted the program"), err)
 		}
 		return nil
 	})
@@ -111,4 +115,27 @@ func TestExportFollowsNoLink(t *testing.T) {
 		tar.Header{Name: "./link/file", Mode: 0o644},
 	)
 	checkError(t, c.writeArchive(t.Context(), t.TempDir(), bytes.NewReader(archive)), "is incomplete")
+}
+
+// TestExportWithoutRootMovesReadOnlyDirectories needs moveUp to change their modes, and to restore them.
+func TestExportWithoutRootMovesReadOnlyDirectories(t *testing.T) {
+	testkit.NeedsRoot(t)
+	const user = 70
+	dir := t.TempDir()
+	checkError(t, os.Chown(dir, user, user), "")
+	opened, err := os.Open(dir) // the user may be unable to enter the parents
+	checkError(t, err, "")
+	defer opened.Close()
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread() // the thread ends with the goroutine
+		at := mounts.PathOf(opened)
+		staging := filepath.Join(at, "staging")
+		done <- errors.Join(unix.Setfsuid(user), os.Mkdir(staging, 0o700), os.Mkdir(staging+"/locked", 0o500), moveUp(staging, at))
+	}()
+	checkError(t, <-done, "")
+	checkEqual(t, "access to the moved directory", accessTo(t, dir+"/locked"), access{Owner: user, Mode: 0o500})
+	files, err := fs.Glob(os.DirFS(dir), "*")
+	checkError(t, err, "")
+	checkEqual(t, "files", files, []string{"locked"})
 }

@@ -46,12 +46,16 @@ func exposed(backend string) routing.Update {
 	for i := range 100 {
 		routes = append(routes, &routing.Route{Path: fmt.Sprint("/regexp/.*(a?){500}", i), Match: routing.Regexp, Target: web})
 	}
+	fallback := &routing.Route{Target: web}
+	for _, r := range append(slices.Clip(routes), fallback) {
+		r.ConnectTimeout = 10 * time.Minute // a busy machine must not turn an answer into 504
+	}
 	return routing.Update{
 		Revision: 1,
 		Full:     true,
 		Options:  &routing.Options{Zone: "home.arpa", ACME: routing.ACME{Server: "none://acme"}},
 		Hosts: map[string]*routing.Host{
-			routing.AnyHost: {Routes: routes, Default: &routing.Route{Target: web}},
+			routing.AnyHost: {Routes: routes, Default: fallback},
 			"*.home.arpa":   {Namespaces: []string{"*"}},
 			"acme.test":     {Namespaces: []string{"*"}, Managed: "acme.test"},
 		},
