@@ -42,7 +42,7 @@ func output(ctx context.Context, limit int, program string, args ...string) ([]b
 	cmd.Env = []string{"LANG=C.UTF-8", "PATH=" + os.Getenv("PATH")}
 	cmd.Stdout = out
 	cmd.Stderr = out
-	cmd.WaitDelay = time.Second
+	cmd.WaitDelay = 5 * time.Second // it also limits the reading of the last output, which a busy machine delays
 	err := cmd.Run()
 	if err != nil && ctx.Err() != nil {
 		err = fmt.Errorf("%s did not finish: %w", filepath.Base(program), ctx.Err())
