@@ -19,7 +19,7 @@ updates:
 
   # The other modules below tools/ follow the version of Kubernetes.
   - package-ecosystem: gomod
-    directories: [/tools, /tools/check, /tools/lint, /tools/package, /tools/vuln]
+    directories: [/tools, /tools/check, /tools/lint, /tools/package, /tools/sbom, /tools/vuln]
     schedule:
       interval: monthly
     cooldown:
@@ -29,6 +29,7 @@ updates:
     # Go lists the modules of tools as indirect.
     allow:
       - {dependency-name: github.com/bufbuild/buf, dependency-type: all}
+      - {dependency-name: github.com/CycloneDX/cyclonedx-gomod, dependency-type: all}
       - {dependency-name: github.com/golangci/golangci-lint/*, dependency-type: all}
       - {dependency-name: github.com/goreleaser/nfpm/*, dependency-type: all}
       - {dependency-name: golang.org/x/vuln, dependency-type: all}

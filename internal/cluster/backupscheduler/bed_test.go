@@ -293,7 +293,7 @@ func (b *bed) restoreControlPlane(at time.Time) error {
 	b.Helper()
 	b.stopLeader()
 	repo := fakeRestic{bed: b, name: job.StateRepository, password: statePassword}
-	saved, err := states{repository: repo, kinds: kindTable()}.newest(b.Context(), at, nil)
+	saved, err := states{repository: repo, kinds: kindTable()}.newest(b.Context(), at, func(*store.Snapshot) bool { return true })
 	if err != nil {
 		return err
 	}

@@ -99,7 +99,7 @@ type states struct {
 	recorded []backupcatalog.Generation
 }
 
-// newest returns the newest state up to a time that accept, if not nil, accepts.
+// newest returns the newest state up to a time that accept accepts.
 func (s states) newest(
 	ctx context.Context, at time.Time, accept func(*store.Snapshot) bool,
 ) (*statefile.Backup, error) {
@@ -120,7 +120,7 @@ func (s states) newest(
 			date := snapshot.Time.Format(time.RFC3339)
 			return nil, fmt.Errorf("read the state of %s (--at selects an earlier backup): %w", date, err)
 		}
-		if accept == nil || accept(b.State.Snapshot()) {
+		if accept(b.State.Snapshot()) {
 			return b, nil
 		}
 	}

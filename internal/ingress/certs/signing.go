@@ -10,7 +10,8 @@ import (
 )
 
 const (
-	// maxCheapPrime is a prime of an ordinary RSA key of 2,048 bits. Twice the size takes at least eight times as long.
+	// maxCheapPrime is the largest prime, in bits, of an RSA key of 2,048 bits. A signature with twice the size takes at
+	// least eight times as long.
 	maxCheapPrime = 1024 + 64
 	// Limits of the handshakes that wait for the costly keys of one namespace.
 	maxWaiting = 256
