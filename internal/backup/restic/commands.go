@@ -225,6 +225,9 @@ func (r Repository) Forget(ctx context.Context, snapshots []string) error {
 // Prune removes the data that no snapshot needs. On a full repository it removes what it can without writing
 // data.
 func (r Repository) Prune(ctx context.Context) error {
+	if err := r.checkDuplicates(ctx); err != nil {
+		return err
+	}
 	err := r.runWithLock(ctx, sandbox.Command{Args: []string{"prune", "--quiet"}})
 	if !errors.Is(err, ErrFull) {
 		return err
