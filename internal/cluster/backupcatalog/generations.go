@@ -28,13 +28,16 @@ const (
 	preferConsistent = 50 * time.Hour
 )
 
-// Add adds the newest generation. A full record drops its oldest generation, which Merge finds again later.
-// It never drops the newest good generation, because only the record knows for certain which one that is.
+// Add adds the newest generation. A full record drops a generation that was only found, or else its oldest, which
+// Merge finds again later. It never drops the newest good generation, because only the record knows for certain
+// which one that is.
 func (s *Series) Add(g Generation) {
 	list := append(slices.Clone(s.Generations), g)
 	if len(list) > maxGenerations {
 		drop := 0
-		if list[0].good() && !slices.ContainsFunc(list[1:], Generation.good) {
+		if found := slices.IndexFunc(s.Generations, func(g Generation) bool { return g.Found }); found >= 0 {
+			drop = found
+		} else if list[0].good() && !slices.ContainsFunc(list[1:], Generation.good) {
 			drop = 1
 		}
 		list = slices.Delete(list, drop, drop+1)
@@ -79,6 +82,25 @@ func Merge(
 		}
 	}
 	return merged, superseded
+}
+
+// Recorded returns the generations that a leader has recorded.
+func Recorded(list []Generation) []Generation {
+	return filter(list, func(g Generation) bool { return !g.Found })
+}
+
+// Lost returns the recorded generation that Pick would choose, if it is not among those that are present.
+func Lost(known, present []Generation, at time.Time) (Generation, bool) {
+	want, ok := Pick(Recorded(known), at)
+	if !ok || slices.ContainsFunc(present, func(g Generation) bool { return g.ID == want.ID }) {
+		return Generation{}, false
+	}
+	return want, true
+}
+
+// Insert returns a copy of a list with another generation, which is placed by its time.
+func Insert(list []Generation, g Generation) []Generation {
+	return slices.Insert(slices.Clone(list), positionOf(g.Time, list), g)
 }
 
 // positionOf returns the index after the last generation that is not later than t.

@@ -166,6 +166,16 @@ func TestFullRecordKeepsNewestConsistentGeneration(t *testing.T) {
 	}
 }
 
+// A node can fill the record with snapshots of its own.
+func TestFullRecordDropsFoundGenerationsFirst(t *testing.T) {
+	s := Series{Generations: []Generation{{ID: "oldest", Consistent: true}}}
+	s.Generations = append(s.Generations, slices.Repeat([]Generation{{ID: "found", Found: true}}, maxGenerations-1)...)
+	s.Add(Generation{ID: "newest", Consistent: true})
+	if got := ids(filter(s.Generations, Generation.good)); got != "oldest newest" || len(s.Generations) != maxGenerations {
+		t.Errorf("recorded %q among %d generations, want %q among %d", got, len(s.Generations), "oldest newest", maxGenerations)
+	}
+}
+
 func TestMerge(t *testing.T) {
 	snapshot := func(id, tag, parent string, after time.Duration) restic.Snapshot {
 		return restic.Snapshot{ID: id, Tags: []string{tag}, Parent: parent, Time: start.Add(after)}

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -77,6 +78,23 @@ func TestLongBackupSharesItsNode(t *testing.T) {
 			if started := slices.Contains(offer(t, l, next), next.id); started != step.starts {
 				t.Fatalf("%s: started is %v, want %v", step.name, started, step.starts)
 			}
+		}
+	})
+}
+
+func TestStalledDrillHoldsUpOnlyItsNode(t *testing.T) {
+	run(t, "not the state, nor another node", func(b *bed) {
+		b.addNode("n2", "10Gi")
+		stalled := b.addClaim("a", "n1")
+		other := b.addClaim("c", "n2")
+		b.request(wherryv1.BackupTask_BACKUP_TASK_DRILL, job.StateRepository, stalled, b.addClaim("b", "n1"), other)
+		tasks := plan(b.view())
+		for i := range tasks {
+			tasks[i].run = endless
+		}
+		want := []string{"drill " + job.StateRepository, "drill " + stalled, "drill " + other}
+		if diff := cmp.Diff(want, offer(b.T, newTestLoop(b.T), tasks...)); diff != "" {
+			b.Errorf("running tasks (-want +got):\n%s", diff)
 		}
 	})
 }
@@ -152,6 +170,18 @@ func TestWithdrawnBackupIsCancelled(t *testing.T) {
 		pass(time.Minute)
 		b.equal("snapshots", b.stored(series), "1 2 3 4")
 		b.says("the result", b.entry(series).Backup.Error, "the claim was deleted")
+	})
+}
+
+// Otherwise the repeated attempt would blame a deletion of the claim.
+func TestTakenNameDoesNotWithdrawBackup(t *testing.T) {
+	run(t, "although it closes the series", func(b *bed) {
+		series := b.addClaim("data", "n1")
+		group := []*backupcatalog.Entry{b.entry(series)}
+		b.repositories[series] = b.repositories[job.StateRepository]
+		b.backUp(series, "text", fromClone)
+		b.says("the result", b.entry(series).Backup.Error, "this cluster has not created")
+		b.equal("withdrawn", withdrawn(group, b.view()), false)
 	})
 }
 

@@ -31,7 +31,7 @@ func plan(v view) []task {
 		case e.Forget.Pending(), neverCreated, v.ForgetDue(e, v.now):
 			tasks = append(tasks, seriesTask("forget", e, v.forget))
 		case e.Drill.Pending(), e.DrillDue(v.now) && v.settled(e):
-			tasks = append(tasks, seriesTask("drill", e, v.drill))
+			tasks = append(tasks, drillTask(v, e))
 		case v.Settings.Retention && e.RetentionDue(v.now) && v.settled(e):
 			tasks = append(tasks, seriesTask("retention", e, v.retain))
 		}
@@ -48,6 +48,15 @@ func seriesTask(
 		needs: []string{kind, e.Name},
 		run:   func(ctx context.Context) error { return run(ctx, e) },
 	}
+}
+
+// drillTask returns the drill of a series. Each node has its own turn, since a node can stall a job for good.
+func drillTask(v view, e *backupcatalog.Entry) task {
+	t := seriesTask("drill", e, v.drill)
+	if e.Volume != nil {
+		t.needs = []string{"drill on " + e.Node, e.Name}
+	}
+	return t
 }
 
 // catalogUnsaved reports whether volumes have backups that no backup of the state lists.
@@ -103,7 +112,8 @@ func planBackups(v view) []task {
 func withdrawn(group []*backupcatalog.Entry, later view) bool {
 	return slices.ContainsFunc(group, func(was *backupcatalog.Entry) bool {
 		is := later.Find(was.Name)
-		return was.Current() && (is == nil || !is.Current() || is.OptedOut() && !was.OptedOut())
+		abandoned := is != nil && is.Closed && is.KeyID == "" // by the backup itself, which has yet to record why
+		return was.Current() && !abandoned && (is == nil || !is.Current() || is.OptedOut() && !was.OptedOut())
 	})
 }
 

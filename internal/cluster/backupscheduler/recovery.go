@@ -151,11 +151,14 @@ func (r *recovery) hasData(ctx context.Context, e *backupcatalog.Entry) (bool, e
 // backups only moves there.
 func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry, node string) error {
 	sameVolume := func(other *backupcatalog.Entry) bool { return other.VolumeUID == e.VolumeUID }
-	source, g, err := r.choose(ctx, r.Recovery.At, "", sameVolume)
+	c, err := r.choose(ctx, r.Recovery.At, "", sameVolume)
 	request := claims.Transfer{Kind: claims.Move}
 	switch {
 	case err == nil:
-		request = claims.Transfer{Kind: claims.Restore, Series: source.Name, Snapshot: g.ID}
+		request = claims.Transfer{Kind: claims.Restore, Series: c.source.Name, Snapshot: c.generation.ID}
+		for _, warning := range c.suspicions() {
+			r.Event(e.Claim, corev1.EventTypeWarning, "BackupSuspect", warning)
+		}
 	case !errors.Is(err, apierr.ErrNotFound):
 		return err
 	case node == e.Node || !unused(e.Volume):

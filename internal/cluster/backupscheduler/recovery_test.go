@@ -50,6 +50,11 @@ func TestRecovery(t *testing.T) {
 			data:    "n1:a2 n1:b1", nodes: "n1", event: "Restored",
 		},
 		{
+			name:    "a backup that only the repository vouches for is reported",
+			arrange: func(b *bed) { b.addNode("n1", "10Gi") },
+			data:    "n1:a2 n1:b1", nodes: "n1", event: "BackupSuspect",
+		},
+		{
 			name: "a time limits the backups", ago: time.Hour,
 			arrange: func(b *bed) { b.addNode("n1", "10Gi") },
 			data:    "n1:a1 n1:b1", nodes: "n1",

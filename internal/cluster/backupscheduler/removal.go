@@ -3,6 +3,7 @@ package backupscheduler
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
@@ -70,6 +71,11 @@ func (v view) remove(ctx context.Context, e *backupcatalog.Entry, choose selecti
 	all, superseded := backupcatalog.Merge(e.Generations, list, v.now)
 	retained, expired := choose(all)
 	expired = append(expired, superseded...)
+	// The record of the newest backup stays, because only that lets drills and restores notice its loss.
+	if lost, ok := backupcatalog.Lost(e.Generations, all, time.Time{}); ok {
+		all = backupcatalog.Insert(all, lost)
+		retained = backupcatalog.Insert(retained, lost)
+	}
 	mayHaveRemains := e.Locked || e.Full || e.Retention.Failures > 0 || e.Forget.Pending()
 	if len(expired) == 0 && !mayHaveRemains {
 		return v.setGenerations(ctx, e, all, false)

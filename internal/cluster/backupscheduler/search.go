@@ -28,24 +28,20 @@ func (a *Scheduler) FindBackup(
 	ofClaim := func(e *backupcatalog.Entry) bool {
 		return e.Claim.Namespace == r.GetNamespace() && e.Claim.Name == r.GetClaim()
 	}
-	e, g, err := v.choose(ctx, at, r.GetId(), ofClaim)
+	c, err := v.choose(ctx, at, r.GetId(), ofClaim)
 	if err != nil {
 		return nil, err
 	}
-	resp := &wherryv1.FindBackupResponse{Series: e.Name, Generation: describe(g), Node: e.Node}
-	if !g.Consistent {
-		resp.Warnings = append(resp.Warnings, "backup "+g.ID+" may not be crash-consistent")
+	e := c.source
+	resp := &wherryv1.FindBackupResponse{Series: e.Name, Generation: describe(c.generation), Node: e.Node}
+	if !c.generation.Consistent {
+		resp.Warnings = append(resp.Warnings, "backup "+c.generation.ID+" may not be crash-consistent")
 	}
-	if recorded, ok := backupcatalog.Pick(e.Generations, at); ok && r.GetId() == "" && recorded.Time.After(g.Time) {
-		resp.Warnings = append(resp.Warnings, "the newer backup "+recorded.ID+" is missing from the repository")
+	resp.Warnings = append(resp.Warnings, c.suspicions()...)
+	ofOtherVolume := func(other *backupcatalog.Entry) bool {
+		return ofClaim(other) && other.VolumeUID != e.VolumeUID && len(other.Generations) > 0
 	}
-	withBackups := 0
-	for _, other := range v.Claims() {
-		if ofClaim(other) && len(other.Generations) > 0 {
-			withBackups++
-		}
-	}
-	if withBackups > 1 && r.GetAt() == "" && r.GetId() == "" {
+	if slices.ContainsFunc(v.Claims(), ofOtherVolume) && r.GetAt() == "" && r.GetId() == "" {
 		warning := "earlier volumes of " + e.Subject() + " have backups too, which --at selects"
 		resp.Warnings = append(resp.Warnings, warning)
 	}
@@ -53,34 +49,56 @@ func (a *Scheduler) FindBackup(
 	return resp, err
 }
 
+// choice is a backup to restore.
+type choice struct {
+	source     *backupcatalog.Entry
+	generation backupcatalog.Generation
+	// lost is the newest backup that could have been chosen if the location had it, or zero.
+	lost backupcatalog.Generation
+}
+
+// suspicions returns the signs that somebody may have steered the choice.
+func (c choice) suspicions() (warnings []string) {
+	if c.lost.Time.After(c.generation.Time) {
+		warnings = append(warnings, "the newer backup "+c.lost.ID+" is missing from the repository")
+	}
+	if c.generation.Found {
+		warnings = append(warnings, "no leader has recorded backup "+c.generation.ID+
+			": any node that has had the repository's password may have made it")
+	}
+	return warnings
+}
+
 // choose returns the backup to restore among the matching series: the generation with an ID, or else the
 // newest up to a time.
-func (v view) choose(
-	ctx context.Context, at time.Time, id string, match func(*backupcatalog.Entry) bool,
-) (source *backupcatalog.Entry, best backupcatalog.Generation, err error) {
+func (v view) choose(ctx context.Context, at time.Time, id string, match func(*backupcatalog.Entry) bool) (choice, error) {
+	var c choice
 	for _, e := range v.Claims() {
 		if !match(e) || !e.Current() && len(e.Generations) == 0 {
 			continue
 		}
 		all, err := v.generations(ctx, e)
-		if err != nil && e.Closed { // probably closed because it is damaged
-			continue
-		} else if err != nil {
-			return nil, best, apierr.BadRequest("read the backups of %s: %v", e.Subject(), err)
+		if err != nil && !e.Closed { // a series is often closed because it is damaged
+			return choice{}, apierr.BadRequest("read the backups of %s: %v", e.Subject(), err)
+		}
+		if lost, ok := backupcatalog.Lost(e.Generations, all, at); ok && id == "" && lost.Time.After(c.lost.Time) {
+			c.lost = lost
 		}
 		if id != "" {
 			all = slices.DeleteFunc(all, func(g backupcatalog.Generation) bool { return g.ID != id })
+		} else if !e.Current() { // a former node can add snapshots with any date, even beforehand
+			all = backupcatalog.Recorded(all)
 		}
-		if g, ok := backupcatalog.Pick(all, at); ok && !g.Time.Before(best.Time) {
-			source = e
-			best = g
+		if g, ok := backupcatalog.Pick(all, at); ok && !g.Time.Before(c.generation.Time) {
+			c.source = e
+			c.generation = g
 		}
 	}
-	if source == nil {
+	if c.source == nil {
 		const message = "there is no such backup: `wherry backup list CLAIM` shows the backups"
-		return nil, best, apierr.New(apierr.ErrNotFound, message)
+		return choice{}, apierr.New(apierr.ErrNotFound, message)
 	}
-	return source, best, nil
+	return c, nil
 }
 
 // generations returns the generations that the repository of a series has now.

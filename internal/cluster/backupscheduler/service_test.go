@@ -107,6 +107,21 @@ func TestRequestOutlastsItsLeader(t *testing.T) {
 	})
 }
 
+// continuing closes a series, backs its volume up to the next series, and then calls attack.
+func continuing(attack func(b *bed, closed, next string)) func(*bed, string) {
+	return func(b *bed, series string) {
+		b.request(wherryv1.BackupTask_BACKUP_TASK_CLOSE, series)
+		next := strings.TrimSuffix(series, "1") + "2"
+		b.backUp(next, "next", fromClone)
+		attack(b, series, next)
+	}
+}
+
+// forgingInClosed adds the newest snapshot of all, as a node can that has had the password.
+func forgingInClosed(b *bed, closed, _ string) {
+	b.repositories[closed].add(b.clock().Add(time.Minute), job.Consistent, forged, true)
+}
+
 func TestFindBackup(t *testing.T) {
 	for _, c := range []struct {
 		name    string
@@ -132,7 +147,35 @@ func TestFindBackup(t *testing.T) {
 		},
 		{
 			name: "a backup that no leader has recorded", arrange: losingResults([]backupMode{fromClone}),
-			want: "5",
+			want: "5", warning: "no leader has recorded backup 00000005",
+		},
+		{name: "of the next series, without a warning", arrange: continuing(func(*bed, string, string) {}), want: "1"},
+		{name: "not an addition to a closed series", arrange: continuing(forgingInClosed), want: "1"},
+		{name: "nor up to a time", arrange: continuing(forgingInClosed), ago: -day, want: "1"},
+		{
+			name: "unless it is named", arrange: continuing(forgingInClosed), id: snapshotID(5), want: "5",
+			warning: "no leader has recorded",
+		},
+		{
+			name: "not an addition to the series of a deleted claim",
+			arrange: func(b *bed, series string) {
+				b.deleteClaim(series)
+				forgingInClosed(b, series, "")
+			},
+			want: "4",
+		},
+		{
+			name:    "the newest series is hidden",
+			arrange: continuing(func(b *bed, _, next string) { delete(b.repositories, next) }),
+			want:    "4", warning: "00000001 is missing",
+		},
+		{
+			name: "the newest backup was hidden from retention too",
+			arrange: func(b *bed, series string) {
+				b.repositories[series].drop(snapshotID(4))
+				b.do(view.retain, series)
+			},
+			want: "3", warning: "00000004 is missing",
 		},
 		{name: "of a deleted claim", arrange: (*bed).deleteClaim, want: "4"},
 		{
