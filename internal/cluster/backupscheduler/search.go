@@ -55,12 +55,18 @@ type choice struct {
 	generation backupcatalog.Generation
 	// lost is the newest backup that could have been chosen if the location had it, or zero.
 	lost backupcatalog.Generation
+	// untrusted is the newest backup that could have been chosen if a leader had recorded it, or zero.
+	untrusted backupcatalog.Generation
 }
 
 // suspicions returns the signs that somebody may have steered the choice.
 func (c choice) suspicions() (warnings []string) {
 	if c.lost.Time.After(c.generation.Time) {
 		warnings = append(warnings, "the newer backup "+c.lost.ID+" is missing from the repository")
+	}
+	if c.untrusted.Time.After(c.generation.Time) {
+		warnings = append(warnings, "the newer backup "+c.untrusted.ID+
+			" is passed over, because no leader has recorded it: --from selects it")
 	}
 	if c.generation.Found {
 		warnings = append(warnings, "no leader has recorded backup "+c.generation.ID+
@@ -87,6 +93,9 @@ func (v view) choose(ctx context.Context, at time.Time, id string, match func(*b
 		if id != "" {
 			all = slices.DeleteFunc(all, func(g backupcatalog.Generation) bool { return g.ID != id })
 		} else if !e.Current() { // a former node can add snapshots with any date, even beforehand
+			if g, ok := backupcatalog.Pick(all, at); ok && g.Found && g.Time.After(c.untrusted.Time) {
+				c.untrusted = g
+			}
 			all = backupcatalog.Recorded(all)
 		}
 		if g, ok := backupcatalog.Pick(all, at); ok && !g.Time.Before(c.generation.Time) {

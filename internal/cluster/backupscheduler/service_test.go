@@ -150,8 +150,8 @@ func TestFindBackup(t *testing.T) {
 			want: "5", warning: "no leader has recorded backup 00000005",
 		},
 		{name: "of the next series, without a warning", arrange: continuing(func(*bed, string, string) {}), want: "1"},
-		{name: "not an addition to a closed series", arrange: continuing(forgingInClosed), want: "1"},
-		{name: "nor up to a time", arrange: continuing(forgingInClosed), ago: -day, want: "1"},
+		{name: "not an addition to a closed series", arrange: continuing(forgingInClosed), want: "1", warning: "00000005 is passed over"},
+		{name: "nor up to a time", arrange: continuing(forgingInClosed), ago: -2 * day, want: "1", warning: "00000005 is passed over"},
 		{
 			name: "unless it is named", arrange: continuing(forgingInClosed), id: snapshotID(5), want: "5",
 			warning: "no leader has recorded",
@@ -162,7 +162,7 @@ func TestFindBackup(t *testing.T) {
 				b.deleteClaim(series)
 				forgingInClosed(b, series, "")
 			},
-			want: "4",
+			want: "4", warning: "00000005 is passed over",
 		},
 		{
 			name:    "the newest series is hidden",
