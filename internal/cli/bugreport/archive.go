@@ -55,7 +55,7 @@ func (a *archive) add(name, text string, err error) {
 func (a *archive) lack(what string, why error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.missing = append(a.missing, printable(singleLine(what+": "+shortenURLs(why.Error()))))
+	a.missing = append(a.missing, printable(singleLine(what+": "+withoutCredentials(why.Error()))))
 }
 
 const notice = `The report has no Secret, token, key, value of a variable or pod's log: a text that could quote them is

@@ -68,7 +68,7 @@ func Write(ctx context.Context, w io.Writer, cfg Config) (contents string, err e
 	c := &collector{Config: cfg, out: newArchive(w)}
 	complete := false
 	if cfg.NoCluster != nil {
-		c.out.lack("the cluster", cfg.NoCluster)
+		c.out.lack("the cluster", summarizeError(cfg.NoCluster))
 	} else {
 		complete = c.addCluster(ctx)
 	}
@@ -100,7 +100,7 @@ func (c *collector) addCluster(ctx context.Context) bool {
 // addStatus returns the names of the members.
 func (c *collector) addStatus(ctx context.Context) (members []string) {
 	status, err := c.Cluster.Status.GetStatus(ctx, &wherryv1.GetStatusRequest{})
-	c.out.add("status.txt", formatStatus(status), err)
+	c.out.add("status.txt", formatStatus(status), summarizeError(err))
 	for _, m := range status.GetMembers() {
 		members = append(members, m.GetName())
 	}
@@ -116,7 +116,7 @@ func eachPage(list func(metav1.ListOptions) (next string, err error)) error {
 	for range maxPages {
 		next, err := list(options)
 		if err != nil || next == "" {
-			return err
+			return summarizeError(err)
 		}
 		options = metav1.ListOptions{Continue: next, Limit: pageSize}
 	}
@@ -192,7 +192,7 @@ func (c *collector) addSettings(ctx context.Context) {
 	if apierrors.IsNotFound(err) {
 		m = &corev1.ConfigMap{} // all settings have their defaults
 	} else if err != nil {
-		c.out.lack(name, err)
+		c.out.lack(name, summarizeError(err))
 		return
 	}
 	values := map[string]any{}

@@ -30,6 +30,8 @@ type world struct {
 
 	members, nodes []string
 	events         []corev1.Event
+	// err fails every call but Diagnose.
+	err error
 	// answer replaces the answers of the daemons.
 	answer func(context.Context, *wherryv1.DiagnoseRequest) (*wherryv1.DiagnoseResponse, error)
 }
@@ -44,10 +46,17 @@ func newWorld() *world {
 		event("kubelet", "Failed", `Error: subPath "MARKER"`),
 		event("an-operator", "Created", "Created the password MARKER"),
 		event("kubelet", "Created", "Created container: main"),
+		event("kubelet", "Pulled", `Container image "a", imported on this machine, is used because the pull failed: MARKER`),
+		event("kubelet", "ErrImageNeverPull", `Container image "ann:MARKER@r.test/a:1" is not present`),
+		event("password=MARKER", "the login MARKER was refused", ""),
+		{Type: "a MARKER", InvolvedObject: corev1.ObjectReference{Kind: "a MARKER", Namespace: "a MARKER", Name: "ann:MARKER@db"}},
 	}}
 }
 
 func (w *world) GetStatus(context.Context, *wherryv1.GetStatusRequest, ...grpc.CallOption) (*wherryv1.GetStatusResponse, error) {
+	if w.err != nil {
+		return nil, w.err
+	}
 	status := &wherryv1.GetStatusResponse{ProblemCount: 3, Problems: []*wherryv1.Problem{
 		{Reason: "NoMajority", Cause: "only 1 of 3 members answer"},
 		{Reason: "AlertsFailing", Cause: "lookup MARKER.example.com: no such host", Advice: "MARKER", Remedy: "MARKER"},
@@ -90,17 +99,24 @@ type (
 	nodeClient struct {
 		coreclient.NodeInterface
 		names []string
+		err   error
 	}
 	eventClient struct {
 		coreclient.EventInterface
 		all []corev1.Event
+		err error
 	}
-	settingsClient struct{ coreclient.ConfigMapInterface }
+	settingsClient struct {
+		coreclient.ConfigMapInterface
+		err error
+	}
 )
 
-func (w *world) Nodes() coreclient.NodeInterface               { return nodeClient{names: w.nodes} }
-func (w *world) Events(string) coreclient.EventInterface       { return eventClient{all: w.events} }
-func (*world) ConfigMaps(string) coreclient.ConfigMapInterface { return settingsClient{} }
+func (w *world) Nodes() coreclient.NodeInterface { return nodeClient{names: w.nodes, err: w.err} }
+func (w *world) Events(string) coreclient.EventInterface {
+	return eventClient{all: w.events, err: w.err}
+}
+func (w *world) ConfigMaps(string) coreclient.ConfigMapInterface { return settingsClient{err: w.err} }
 
 var errNoLeader = errors.New("no leader")
 
@@ -116,7 +132,7 @@ func (c nodeClient) List(_ context.Context, o metav1.ListOptions) (*corev1.NodeL
 			list.Items[i].Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
 		}
 	}
-	return list, nil
+	return list, c.err
 }
 
 func (c eventClient) List(_ context.Context, o metav1.ListOptions) (*corev1.EventList, error) {
@@ -129,10 +145,10 @@ func (c eventClient) List(_ context.Context, o metav1.ListOptions) (*corev1.Even
 	if to < len(c.all) {
 		list.Continue = strconv.Itoa(to)
 	}
-	return list, nil
+	return list, c.err
 }
 
-func (settingsClient) Get(_ context.Context, _ string, o metav1.GetOptions) (*corev1.ConfigMap, error) {
+func (c settingsClient) Get(_ context.Context, _ string, o metav1.GetOptions) (*corev1.ConfigMap, error) {
 	if o.ResourceVersion != "0" {
 		return nil, errNoLeader
 	}
@@ -141,7 +157,7 @@ func (settingsClient) Get(_ context.Context, _ string, o metav1.GetOptions) (*co
 		"ingress-acme-server": "https://acme.test/MARKER",
 		"ingress-acme-email":  "MARKER",
 		"registries":          "r.test: {mirrors: ['https://u:MARKER@m.test'], password: MARKER}",
-	}}, nil
+	}}, c.err
 }
 
 func (w *world) config() Config {
@@ -204,6 +220,8 @@ func TestPlantedMarkers(t *testing.T) {
 		"nodes.txt", "Ready=True",
 		"events.txt", "Created container: main",
 		"events.txt", "[removed; mentions: readiness probe]",
+		"events.txt", "[removed; mentions: imported on this machine]",
+		"events.txt", "an-operator",
 		"settings.yaml", `backup-keep-daily: "3"`,
 		"settings.yaml", "r.test:",
 		"controld/c1/log.txt", "pod=a/b",
@@ -248,6 +266,26 @@ func TestWithoutCluster(t *testing.T) {
 		"README.txt", "local/noded/settings.yaml: the settings are not valid YAML",
 		"local/noded/log.txt", "pod step failed",
 	)
+}
+
+// client-go quotes a kubeconfig in its errors, and a proxy may answer with anything.
+func TestErrorsOfClientsQuoteCredentials(t *testing.T) {
+	w := newWorld()
+	cfg := w.config()
+	cfg.NoCluster = errors.New(`error loading config file "config": duplicate name "a" in list: [{a { [] [] MARKER}}]`)
+	expect(t, written(t, cfg), "README.txt", "the cluster: [removed; mentions: error loading config file]")
+
+	w.err = errors.New("getting credentials: exec: executable login --secret MARKER failed")
+	files := written(t, w.config())
+	for _, name := range []string{"status.txt", "nodes.txt", "events.txt", "settings.yaml"} {
+		expect(t, files, "README.txt", name+": [removed; mentions: getting credentials]")
+	}
+
+	w.err = nil
+	w.answer = func(context.Context, *wherryv1.DiagnoseRequest) (*wherryv1.DiagnoseResponse, error) {
+		return nil, errors.New(`node "n1" is lost: MARKER`)
+	}
+	expect(t, written(t, w.config()), "README.txt", "noded/n1/: [removed; mentions: is lost]")
 }
 
 func TestHostileNode(t *testing.T) {

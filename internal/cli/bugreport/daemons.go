@@ -96,7 +96,7 @@ func (c *collector) ask(ctx context.Context, r *wherryv1.DiagnoseRequest) (*wher
 	case err != nil && limited.Err() != nil:
 		return nil, fmt.Errorf("no answer within %v", c.Timeout)
 	}
-	return answer, err
+	return answer, summarizeError(err)
 }
 
 // addLocal adds what this machine knows without the cluster.

@@ -1,6 +1,9 @@
 package bugreport
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 func TestLog(t *testing.T) {
 	const journal = "2030-01-02T15:04:05.000001+00:00 "
@@ -36,6 +39,12 @@ func TestLog(t *testing.T) {
 			line: `msg="request handler panicked" panic=MARKER stack="main.f(0x1)\n\tmain.go:1 +0x1\nMARKER"`,
 			want: `msg="request handler panicked" panic=[removed] stack="main.f(…)\n\tmain.go:1\n[removed]"`,
 		},
+		{name: "digest", line: "msg=a image=r.test:5000/a:1@sha256:0123"},
+		{name: "login in an image", line: "msg=a image=ann:MARKER@r.test/a@sha256:0123", want: "msg=a image=[removed]"},
+		{name: "login in a key", line: "noded: registries.ann:MARKER@r.test: invalid", want: "noded: [removed] invalid"},
+		{name: "space in a login", line: `msg=waiting err="ftp://ann:MARKER 1@h"`, want: `msg=waiting err="ftp://[removed] [removed]"`},
+		{name: "IPv6", line: "msg=waiting err=https://[fd00::1]:6443"},
+		{name: "message of net/http", line: `msg="http: panic serving 10.0.0.1:1: MARKER"`, want: "msg=[removed]"},
 		{name: "exit", line: `noded: max-pods: "MARKER" is invalid`, want: "noded: max-pods: [removed] is invalid"},
 		{name: "YAML", line: "noded: yaml: line 3: unknown anchor 'MARKER'", want: "noded: yaml: line 3: [removed]"},
 		{
@@ -60,19 +69,25 @@ max-pods: 50
 password: MARKER
 data-dir: {nested: MARKER}
 "MARKER as a key": 1
-dns-upstream: [10.0.0.1]
+dns-upstream: [10.0.0.1, [nested]]
 registries:
   user:MARKER@a.test: {}
+  a.test: {password: first,second, password:123456, registries: {c.test: {}}}
   b.test:5000: {plain-http: true, username: MARKER, password: MARKER, mirrors: ["https://m.test/MARKER", "u:MARKER@m.test"]}
 `)
 	const want = `'[removed]': '[removed]'
 data-dir: '[removed]'
 dns-upstream:
 - 10.0.0.1
+- '[removed]'
 max-pods: 50
 password: '[removed]'
 registries:
   '[removed]': {}
+  a.test:
+    '[removed]': '[removed]'
+    password: '[removed]'
+    registries: '[removed]'
   b.test:5000:
     mirrors:
     - https://m.test/[removed]
@@ -83,5 +98,20 @@ registries:
 `
 	if err != nil || got != want {
 		t.Errorf("got\n%s%v\nwant\n%s", got, err, want)
+	}
+}
+
+// With aliases, a node's answer of 64 KiB would take gigabytes.
+func TestSettingsWithAliases(t *testing.T) {
+	long := strings.Repeat("x", 1000)
+	aliases := strings.Repeat(", *a", 1000)
+	cases := []struct{ name, file string }{
+		{"in the file", "name: [&a " + long + aliases + "]"},
+		{"escaped in the text of registries", `registries: "r.test: {mirrors: [\x26a ` + long + aliases + `]}"`},
+	}
+	for _, c := range cases {
+		if got, err := filterSettingsFile(c.file); len(got) > len(c.file) {
+			t.Errorf("%s: %d bytes have become %d: %v", c.name, len(c.file), len(got), err)
+		}
 	}
 }

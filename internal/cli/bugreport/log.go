@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// harmlessAttribute lists the attributes of log records that are names, addresses and numbers. Messages are constants.
+// harmlessAttribute lists the attributes of log records that are names, addresses, numbers and constants.
 var harmlessAttribute = listed(`time, level, msg, version, member, node, pod, container, sandbox, namespace, name, uid, object
 	resource, controller, group, part, step, task, check, webhook, plugin, type, endpoint, socket, image, images, volume, role
 	address, addresses, listed, tried, https, grpc, range, peers, mac, resolvers, rules, dir, file, signal, place, reason, for
@@ -52,6 +52,8 @@ var (
 	// traceLine matches the harmless beginning of the lines that Go prints about a crash.
 	traceLine = regexp.MustCompile(`^(goroutine \d+ [\w= ]*\[[\w ,().]+|\s*\S+\.(go|s):\d+|created by [\w./*()\[\]-]+|` +
 		`fatal error: [\w :-]+|panic: runtime error: [a-z ]+|SIG[A-Z]+: [a-z ]+|\[signal SIG[A-Z]+|-- Boot [0-9a-f]+ --)\]?`)
+	// httpMessage matches the messages of net/http, the only ones that are not constants.
+	httpMessage = regexp.MustCompile(`^http\w*: `)
 	// callLine matches a function in a stack trace. Its arguments may be parts of a key.
 	callLine = regexp.MustCompile(`^([\w./*()\[\]-]+)\((0x[0-9a-f]+|[{}?_., ])*\)$`)
 )
@@ -121,6 +123,8 @@ func filterRecord(line string) string {
 
 func filterAttribute(message, key, value string) string {
 	switch {
+	case key == "msg" && httpMessage.MatchString(value):
+		return summarize(value)
 	case key == "stack":
 		var lines []string
 		for line := range strings.SplitSeq(value, "\n") {

@@ -76,8 +76,9 @@ var ownSource = listed(`kubelet, controld, default-scheduler, node-controller, d
 	replication-controller, statefulset-controller, daemonset-controller, job-controller, cronjob-controller, service-controller
 	persistentvolume-controller, attachdetach-controller, config-rollout-controller`)
 
-// harmlessEvent lists the reasons whose messages consist of fixed text, names and numbers.
-var harmlessEvent = listed(`Scheduled, Preempted, Pulled, Created, Started, Killing, BackOff, SandboxChanged, OOMKilled, Evicted
+// harmlessEvent lists the reasons whose messages consist of fixed text, names and numbers. Pulled is not among them:
+// if a former image is used, it quotes the registry's answer.
+var harmlessEvent = listed(`Scheduled, Preempted, Created, Started, Killing, BackOff, SandboxChanged, OOMKilled, Evicted
 	ErrImageNeverPull, DeadlineExceeded, EvictionThresholdMet, ReclaimFailed, NodeNotReady, TaintManagerEviction, DiskFull
 	DiskSlow, DiskWell, MemberRebuilt, APIAddressFailed, ScalingReplicaSet, SuccessfulCreate, SuccessfulDelete, SuccessfulUpdate
 	Completed, SawCompletedJob, BackoffLimitExceeded, MissSchedule, JobAlreadyActive, ConfigChanged, EnsuredLoadBalancer
@@ -100,8 +101,8 @@ func newEventRow(e *corev1.Event) eventRow {
 	source := cmp.Or(e.Source.Component, e.ReportingController)
 	about := e.InvolvedObject
 	return eventRow{last: last, cells: []string{
-		last.UTC().Format(time.RFC3339), strconv.Itoa(int(count)), e.Type, e.Reason, source,
-		about.Kind + " " + strings.TrimPrefix(about.Namespace+"/"+about.Name, "/"),
+		last.UTC().Format(time.RFC3339), strconv.Itoa(int(count)), filterName(e.Type), filterName(e.Reason), filterName(source),
+		filterName(about.Kind) + " " + filterName(strings.TrimPrefix(about.Namespace+"/"+about.Name, "/")),
 		filter(e.Message, ownSource(source) && harmlessEvent(e.Reason)),
 	}}
 }

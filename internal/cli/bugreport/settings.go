@@ -18,7 +18,7 @@ var harmlessSetting = listed(`name, advertise-address, advertise-interface, data
 	node-labels, node-taints, run-dir, log-dir, volume-dir, volume-trash-size, kubelet-dir, cgroup-root, podshim, podrun
 	resolv-conf, dns-upstream, max-pods, max-restart-delay, leave-services-timeout, journal-queries, reserved-memory
 	reserved-pids, pod-max-pids, conntrack-max, pressure-hold, image-max-age, shutdown-grace-period
-	shutdown-grace-period-critical-pods
+	shutdown-grace-period-critical-pods, devices
 
 	mirrors, plain-http, skip-verify, ca-file
 
@@ -29,20 +29,40 @@ var harmlessSetting = listed(`name, advertise-address, advertise-interface, data
 	ingress-trusted-proxies, ingress-external-names, ingress-dns-zone, ingress-certificates, ingress-default-certificate
 	ingress-ca-domains, ingress-acme-server, ingress-acme-weekly-limit`)
 
-// settingKey matches the names of settings and of registries.
-var settingKey = regexp.MustCompile(`^([\w.-]{1,253}|\[[0-9a-f:]+\])(:\d+)?$`)
+var (
+	settingName  = regexp.MustCompile(`^[a-z]+(-[a-z]+){0,9}$`)
+	registryName = regexp.MustCompile(`^([\w.-]{1,253}|\[[0-9a-f:]+\])(:\d+)?$`)
+	anchor       = regexp.MustCompile(`&[\w-]`)
+	alias        = regexp.MustCompile(`\*[\w-]`)
+)
 
 // filterSettingsFile filters settings in YAML or JSON, and returns YAML.
 func filterSettingsFile(text string) (string, error) {
-	var settings map[string]any
-	if yaml.Unmarshal([]byte(text), &settings) != nil {
-		return "", errors.New("the settings are not valid YAML") // the decoder's error may quote a value
+	settings, err := decodeSettings(text)
+	if err != nil {
+		return "", err
 	}
 	return encodeSettings(settings)
 }
 
+// decodeSettings refuses aliases, with which a small text can take gigabytes of memory.
+func decodeSettings(text string) (map[string]any, error) {
+	if anchor.MatchString(text) && alias.MatchString(text) {
+		return nil, errors.New("the settings may contain YAML aliases, which a report does not expand")
+	}
+	var settings map[string]any
+	if yaml.Unmarshal([]byte(text), &settings) != nil {
+		return nil, errors.New("the settings are not valid YAML") // the decoder's error may quote a value
+	}
+	return settings, nil
+}
+
 func encodeSettings(settings map[string]any) (string, error) {
-	text, err := yaml.Marshal(filterSettings(settings))
+	filtered := filterSettings(settings)
+	if registries := settings["registries"]; registries != nil && registries != "" {
+		filtered["registries"] = filterRegistries(registries)
+	}
+	text, err := yaml.Marshal(filtered)
 	return string(text), err
 }
 
@@ -51,12 +71,14 @@ func filterSettings(settings map[string]any) map[string]any {
 	out := map[string]any{}
 	for key, value := range settings {
 		switch {
-		case !settingKey.MatchString(key):
-			out[removed] = removed
-		case key == "registries":
-			out[key] = filterRegistries(value)
-		case harmlessSetting(key), value == nil, value == "":
+		case harmlessSetting(key):
 			out[key] = filterValue(value)
+		case key == "registries" && value == nil:
+			out[key] = nil
+		case value == nil, !settingName.MatchString(key): // in {password: a,b}, b is a key without a value
+			out[removed] = removed
+		case value == "":
+			out[key] = ""
 		default:
 			out[key] = removed
 		}
@@ -66,12 +88,16 @@ func filterSettings(settings map[string]any) map[string]any {
 
 func filterRegistries(value any) any {
 	registries, _ := value.(map[string]any)
-	if text, ok := value.(string); ok && yaml.Unmarshal([]byte(text), &registries) != nil { // the cluster's setting is a text
-		return removed
+	if text, ok := value.(string); ok { // the cluster's setting is a text
+		decoded, err := decodeSettings(text)
+		if err != nil {
+			return removed
+		}
+		registries = decoded
 	}
 	out := map[string]any{}
 	for host, registry := range registries {
-		if !settingKey.MatchString(host) {
+		if !registryName.MatchString(host) {
 			host = removed
 		}
 		settings, _ := registry.(map[string]any)
@@ -80,7 +106,20 @@ func filterRegistries(value any) any {
 	return out
 }
 
+// filterValue filters a scalar or a list of scalars.
 func filterValue(value any) any {
+	list, ok := value.([]any)
+	if !ok {
+		return filterScalar(value)
+	}
+	out := make([]any, len(list))
+	for i, item := range list {
+		out[i] = filterScalar(item)
+	}
+	return out
+}
+
+func filterScalar(value any) any {
 	switch v := value.(type) {
 	case nil, bool, float64:
 		return v
@@ -89,12 +128,6 @@ func filterValue(value any) any {
 			return removed
 		}
 		return shortenURLs(v)
-	case []any:
-		out := make([]any, len(v))
-		for i, item := range v {
-			out[i] = filterValue(item)
-		}
-		return out
 	default:
 		return removed
 	}

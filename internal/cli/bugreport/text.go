@@ -1,6 +1,7 @@
 package bugreport
 
 import (
+	"errors"
 	"regexp"
 	"slices"
 	"strings"
@@ -25,6 +26,10 @@ var knownCauses = []string{
 	"already exists", "not found", "forbidden", "unauthorized", "too many requests", "is invalid", "exceeded quota",
 	"the object has been modified", "failed calling webhook", "denied the request", "violates podsecurity", "no leader",
 	"liveness probe", "readiness probe", "startup probe", "errimagepull", "imagepullbackoff", "cannot be pulled", "keeps ending",
+	"already present", "successfully pulled", "imported on this machine", "as it ran on this machine before",
+
+	"no kubeconfig found", "error loading config file", "invalid configuration", "does not use TLS", "getting credentials",
+	"is lost", "has no session", "busy with another report",
 }
 
 // summarize replaces a text that may quote anything. No byte of the result comes from the text.
@@ -32,7 +37,7 @@ func summarize(text string) string {
 	lower := strings.ToLower(text)
 	var found []string
 	for _, cause := range knownCauses {
-		if strings.Contains(lower, cause) {
+		if strings.Contains(lower, strings.ToLower(cause)) {
 			found = append(found, cause)
 		}
 	}
@@ -46,35 +51,62 @@ func summarize(text string) string {
 	}
 }
 
+// summarizeError is for the errors of clients, which may quote the kubeconfig or the answer of a proxy.
+func summarizeError(err error) error {
+	if err == nil {
+		return nil
+	}
+	return errors.New(summarize(err.Error()))
+}
+
+var namePattern = regexp.MustCompile(`^[\w./:-]*$`)
+
+// filterName is for the fields of an Event that should be names. The API accepts any text in them.
+func filterName(text string) string {
+	return filter(text, namePattern.MatchString(text))
+}
+
 // filter returns a text that is known to be harmless, and the summary of any other text.
 func filter(text string, harmless bool) string {
 	if harmless {
-		return shortenURLs(text)
+		return withoutCredentials(text)
 	}
 	return summarize(text)
 }
 
 var (
 	urlPattern  = regexp.MustCompile(`://\S+`)
-	hostPattern = regexp.MustCompile(`^://[\w.:\[\]-]*`)
+	hostPattern = regexp.MustCompile(`^://([\w.-]*|\[[\w.:]*\])(:\d+)?([/?#]|$)`)
+	wordWithAt  = regexp.MustCompile(`[^\s"]*@[^\s"]*`)
+	digest      = regexp.MustCompile(`@sha\d+:`)
 	// An unterminated quotation extends to the end of its line.
 	quotation = regexp.MustCompile(`"(\\.|[^"\\\n])*"?`)
 	yamlError = regexp.MustCompile(`(yaml:( line \d+:)?) .*`)
 )
+
+// withoutCredentials shortens URLs, and removes words such as USER:PASSWORD@HOST/IMAGE.
+func withoutCredentials(text string) string {
+	return wordWithAt.ReplaceAllStringFunc(shortenURLs(text), func(word string) string {
+		if strings.Contains(digest.ReplaceAllString(word, ""), "@") {
+			return removed
+		}
+		return word
+	})
+}
 
 // shortenURLs removes everything but the scheme and the host from the URLs of a text. The end of a password cannot be
 // recognized, so a URL with credentials loses its host too.
 func shortenURLs(text string) string {
 	return urlPattern.ReplaceAllStringFunc(text, func(match string) string {
 		url := strings.TrimRight(match, `"',.:;)`)
-		host := hostPattern.FindString(url)
+		host := strings.TrimRight(hostPattern.FindString(url), "?#")
 		switch {
-		case strings.Contains(url, "@"):
+		case host == "", strings.Contains(url, "@"):
 			return "://" + removed + match[len(url):]
 		case host == url:
 			return match
 		default:
-			return host + "/" + removed + match[len(url):]
+			return strings.TrimSuffix(host, "/") + "/" + removed + match[len(url):]
 		}
 	})
 }
@@ -82,7 +114,7 @@ func shortenURLs(text string) string {
 // withoutQuotations is for Wherry's errors about a machine, which may quote a file with settings.
 func withoutQuotations(text string) string {
 	text = yamlError.ReplaceAllString(text, "$1 "+removed)
-	return shortenURLs(quotation.ReplaceAllString(text, removed))
+	return withoutCredentials(quotation.ReplaceAllString(text, removed))
 }
 
 // printable replaces invalid UTF-8 and the characters that control a terminal, except line breaks and tabs.
