@@ -17,10 +17,11 @@ esac
 
 if [[ ! -d $dir ]] && ! grep -qsx ID=debian /etc/os-release; then
 	# Ubuntu's mirrors have only one of the two architectures each, so take the package of Debian 12.
+	# mmdebstrap 1.4 refuses this mode to root because of the packages' scripts, but extracting runs no script.
 	rm -rf "$dir.new"
 	mkdir -p "$(dirname "$dir")"
-	mmdebstrap --quiet --mode=chrootless --variant=extract --skip=check/qemu --architectures="$arch" --include=libseccomp-dev \
-		--aptopt='Acquire::Retries "5"' bookworm "$dir.new"
+	mmdebstrap --quiet --mode=chrootless --variant=extract --skip=check/qemu,check/chrootless --architectures="$arch" \
+		--include=libseccomp-dev --aptopt='Acquire::Retries "5"' bookworm "$dir.new"
 	mv "$dir.new" "$dir"
 elif [[ ! -d $dir ]]; then
 	work=$(mktemp -d)

@@ -61,7 +61,7 @@ page() {
 		'.SH NAME' "$name \\- $summary" '.SH DESCRIPTION'
 	roff <<<"$text"
 	echo '.SH COMMANDS'
-	[[ $name != wherry ]] || echo 'The commands that are not described here are those of kubectl: see \fBwherry COMMAND \-\-help\fR.'
+	[[ $name != wherry ]] || printf '%s\n' 'The commands that are not described here are those of kubectl: see \fBwherry COMMAND \-\-help\fR.'
 	for sub in $(commands "$heading" <<<"$text"); do
 		describe "$sub"
 	done

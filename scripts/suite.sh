@@ -158,7 +158,7 @@ suite_vm() {
 	$MAKE deps-test deps-vm deps-cross build .cache/tools/nfpm .cache/conformance/e2e.test
 	scripts/vm-image.sh "$VM" crowded
 	ARCH=arm64 scripts/vm-image.sh "$VM" stock
-	scripts/cross.sh arm64 .cache/cross/libseccomp-arm64 $MAKE build BIN=.cache/cross/linux-arm64
+	scripts/cross.sh arm64 .cache/cross/libseccomp-arm64 "$MAKE" build BIN=.cache/cross/linux-arm64
 	rm -rf "$VM/packages"
 	amd64=$(deb bin)
 	arm64=$(deb .cache/cross/linux-arm64)

@@ -19,6 +19,7 @@ if [[ -z ${UNSHARED:-} ]]; then
 	[[ $ARCH == amd64 ]] && exec unshare --mount "$0" "$@"
 	coproc holder { exec unshare --user sh -c 'echo ready; cat'; }
 	read -r -u "${holder[0]}"
+	# shellcheck disable=SC2154 # coproc sets holder_PID
 	for map in uid_map gid_map; do echo '0 0 65536' >"/proc/$holder_PID/$map"; done
 	nsenter --user --target "$holder_PID" unshare --mount --pid --fork --mount-proc "$0" "$@"
 	exit

@@ -27,6 +27,7 @@ cgroups() {
 # make_cgroup DIR creates a cgroup with all the controllers that its parent can give.
 make_cgroup() {
 	local file controller
+	# shellcheck disable=SC2013 # the file is one line of words
 	for controller in $(cat "${1%/*}/cgroup.controllers" 2>/dev/null); do
 		echo "+$controller" 2>/dev/null >"${1%/*}/cgroup.subtree_control" || true
 	done
