@@ -17,7 +17,6 @@ updates:
       - dependency-name: k8s.io/*
         update-types: [version-update:semver-major, version-update:semver-minor]
 
-  # The other modules below tools/ follow the version of Kubernetes.
   - package-ecosystem: gomod
     directories: [/tools, /tools/check, /tools/lint, /tools/package, /tools/sbom, /tools/vuln]
     schedule:
@@ -30,6 +29,7 @@ updates:
     allow:
       - {dependency-name: github.com/bufbuild/buf, dependency-type: all}
       - {dependency-name: github.com/CycloneDX/cyclonedx-gomod, dependency-type: all}
+      - {dependency-name: github.com/fullstorydev/grpcurl, dependency-type: all}
       - {dependency-name: github.com/golangci/golangci-lint/*, dependency-type: all}
       - {dependency-name: github.com/goreleaser/nfpm/*, dependency-type: all}
       - {dependency-name: golang.org/x/vuln, dependency-type: all}
@@ -37,6 +37,15 @@ updates:
     groups:
       tools:
         patterns: ['*']
+
+  # These modules are updated by hand, with the version of Kubernetes. The limit leaves them only security updates.
+  - package-ecosystem: gomod
+    directories: [/e2e/operator, /tools/conformance, /tools/metricsserver, /tools/sampleapi]
+    schedule:
+      interval: monthly
+    open-pull-requests-limit: 0
+    commit-message:
+      prefix: tools
 
   - package-ecosystem: github-actions
     directory: /

@@ -3,6 +3,7 @@ package reference
 import (
 	"io/fs"
 	"os"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -51,6 +52,30 @@ func TestWorkflows(t *testing.T) {
 		if privileged != "" && (file != ".github/workflows/release.yml" || strings.Contains(text, "pull_request")) {
 			t.Errorf("%s has %q: only the release, which no pull request starts, may have secrets or write", file, privileged)
 		}
+	}
+}
+
+func TestDependabotListsEveryModule(t *testing.T) {
+	root := os.DirFS(Root(t))
+	config, err := fs.ReadFile(root, ".github/dependabot.yml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	listed := submatches(`(/[\w/]*)`, strings.Join(submatches(`\bdirectories: (.*)`, string(config)), " "))
+	var modules []string
+	for _, pattern := range []string{"go.mod", "[a-z]*/go.mod", "[a-z]*/*/go.mod"} {
+		files, err := fs.Glob(root, pattern)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, file := range files {
+			modules = append(modules, path.Dir("/"+file))
+		}
+	}
+	slices.Sort(listed)
+	slices.Sort(modules)
+	if !slices.Equal(listed, modules) {
+		t.Errorf(".github/dependabot.yml lists the directories %v, but the modules are in %v", listed, modules)
 	}
 }
 
