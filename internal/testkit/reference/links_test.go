@@ -21,6 +21,8 @@ var (
 	notProse = regexp.MustCompile("(?s)```.*?```|<!--.*?-->")
 	// localLink matches the file and the anchor of a link without a scheme.
 	localLink = regexp.MustCompile(`\]\(([^):#\s]*)(?:#([^)]*))?\)`)
+	// otherLink matches the forms of links that neither this test nor scripts/site.py follows.
+	otherLink = regexp.MustCompile(`(?m)\]\([^)\s]+ "|^\[[^]]+\]: \S|<(a href|img src)=`)
 )
 
 // TestLinks checks the links of all pages, and that the navigation has every page of the manual.
@@ -41,6 +43,9 @@ func TestLinkFaults(t *testing.T) {
 		{"absolute path", listed, "# A\n[x](/a.md)", "docs/a.md: the link ](/a.md) leads nowhere"},
 		{"missing anchor", listed, "# A\n[x](README.md#b)", "docs/a.md: the link ](README.md#b) leads nowhere"},
 		{"anchor in a code block", listed, "# A\n[x](#b)\n```\n# b\n```", "docs/a.md: the link ](#b) leads nowhere"},
+		{"link with a title", listed, `# A [x](b.md "B")`, `docs/a.md: ](b.md ": write links as [text](target)`},
+		{"reference link", listed, "# A\n[x][b]\n\n[b]: b.md", "docs/a.md: [b]: b: write links as [text](target)"},
+		{"link in HTML", listed, `# A <a href="b.md">x</a>`, "docs/a.md: <a href=: write links as [text](target)"},
 		{"page above the headings", "# Manual\n[A](a.md)\n## Use\n", "# A", "docs/a.md: no section of docs/README.md links to this page"},
 		{"page without a title", listed, "text", "docs/a.md: the navigation needs a title in the first line"},
 	} {
@@ -69,6 +74,9 @@ func linkFaults(t *testing.T, root fs.FS) (faults []string) {
 			if err != nil || path.IsAbs(link[1]) || link[2] != "" && !hasHeading(pages[target], link[2]) {
 				faults = append(faults, fmt.Sprintf("%s: the link %s leads nowhere", file, link[0]))
 			}
+		}
+		for _, link := range otherLink.FindAllString(pages[file], -1) {
+			faults = append(faults, fmt.Sprintf("%s: %s: write links as [text](target)", file, link))
 		}
 		switch {
 		case !strings.HasPrefix(file, "docs/"):
