@@ -43,6 +43,9 @@ func dynamicClient(flags *genericclioptions.ConfigFlags) (dynamic.Interface, err
 // killed and repeated.
 func (r *restorer) restoreNamespace(ctx context.Context, client dynamic.Interface) error {
 	state, err := r.chooseState(ctx, client)
+	if err != nil && !errors.Is(err, errAmbiguous) && ctx.Err() == nil {
+		r.warnOfTrash(ctx)
+	}
 	if err != nil {
 		return err
 	}
@@ -100,6 +103,13 @@ func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoratio
 		if err != nil {
 			return nil, err
 		}
+		if c.deleting {
+			return nil, r.volumes.errDeleting(ctx, c.claim, c.present)
+		}
+		c.presentLost, err = r.dataLost(ctx, c.present)
+		if err != nil {
+			return nil, err
+		}
 		chosen := r.chooseInNamespace(c, o.former.GetUID())
 		unused = slices.DeleteFunc(unused, func(name string) bool { return name == chosen.name })
 		if chosen == (choice{}) {
@@ -125,6 +135,7 @@ func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoratio
 		return nil, fmt.Errorf("--from %s: no claim has this copy, or its claim is given two", unused[0])
 	}
 	r.warnOfLaterClaims(objects)
+	r.warnOfOtherBackups(objects)
 	return restores, ambiguities
 }
 
@@ -149,6 +160,10 @@ func (r *restorer) chooseInNamespace(c *copies, former types.UID) choice {
 // planWithoutCopy says what becomes of a claim that gets no copy. A claim on other storage returns to its
 // former volume, if that has been retained.
 func (r *restorer) planWithoutCopy(ctx context.Context, c *copies, o *saved) error {
+	if c.presentLost {
+		r.warn("claim " + c.claim + " has no backup, and the cluster has lost its data")
+		return nil
+	}
 	if c.present != nil {
 		r.warn("claim " + c.claim + " keeps its present data, of which it has no backup")
 		return nil
@@ -184,6 +199,28 @@ func (r *restorer) reserve(ctx context.Context, released *corev1.PersistentVolum
 	return err
 }
 
+// warnOfTrash names the deleted claims of a namespace whose backup is missing or cannot be read.
+func (r *restorer) warnOfTrash(ctx context.Context) {
+	gone, _, err := r.volumes.deleted(ctx, r.volumes.namespace)
+	if err != nil {
+		r.warn("the trash cannot be listed: " + err.Error())
+		return
+	}
+	for i := range gone {
+		if _, name := gone[i].claim(); name != "" {
+			r.warn("the cluster still has the deleted claim " + r.describeDeleted(&gone[i]))
+		}
+	}
+}
+
+// describeDeleted names the claim of deleted data, and the command that brings it back.
+func (r *restorer) describeDeleted(data *deleted) string {
+	_, name := data.claim()
+	d := deletedCopy(data, "")
+	return fmt.Sprintf("%s, whose data (%s old, %s) are on node %s: `wherry -n %s volume undelete %[1]s` brings it back",
+		name, d.age(), size(d.bytes), data.node, r.volumes.namespace)
+}
+
 // warnOfLaterClaims names the deleted claims that the backup of the namespace lacks.
 func (r *restorer) warnOfLaterClaims(objects []*saved) {
 	for i := range r.inventory.deleted {
@@ -197,9 +234,28 @@ func (r *restorer) warnOfLaterClaims(objects []*saved) {
 			return slices.ContainsFunc(r.inventory.copiesOf(o.GetName(), nil, nil).all, same)
 		}
 		if name != "" && !slices.ContainsFunc(objects, known) {
-			r.warn(fmt.Sprintf("the backup lacks claim %s, whose data (%s old, %s) are on node %s: "+
-				"`wherry -n %s volume undelete %[1]s` brings it back",
-				name, d.age(), size(d.bytes), d.deleted.node, r.volumes.namespace))
+			r.warn("the backup lacks claim " + r.describeDeleted(d.deleted))
+		}
+	}
+}
+
+// warnOfOtherBackups names the claims that the backup of the namespace lacks, and of which only backups are left.
+func (r *restorer) warnOfOtherBackups(objects []*saved) {
+	seen := map[string]bool{}
+	for _, o := range objects {
+		if o.GetKind() == claimKind {
+			seen[o.GetName()] = true
+		}
+	}
+	for _, s := range r.inventory.series {
+		name := s.GetClaim()
+		if seen[name] || len(s.GetGenerations()) == 0 {
+			continue
+		}
+		seen[name] = true
+		if len(r.inventory.copiesOf(name, nil, nil).ofDeletedClaims()) == 0 {
+			r.warn(fmt.Sprintf("this backup of the namespace lacks claim %s, which has backups of its own: "+
+				"`wherry -n %s backup restore %[1]s` restores it, and --at selects other objects", name, r.volumes.namespace))
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -193,6 +194,9 @@ func (r *restorer) restoreClaim(ctx context.Context, claim string) error {
 	if err != nil {
 		return err
 	}
+	if c.deleting && r.flags.as == "" && len(r.flags.from) == 0 {
+		return r.volumes.errDeleting(ctx, claim, c.present)
+	}
 	chosen := r.chooseForClaim(c)
 	if chosen == (choice{}) {
 		return r.noCopy(c)
@@ -240,7 +244,22 @@ func (r *restorer) listCopies(ctx context.Context, claim string, findNewest bool
 		}
 	}
 	c := r.inventory.copiesOf(claim, pv, newest)
+	c.deleting = pv != nil && present.DeletionTimestamp != nil
 	return c, c.print(r.volumes.errOut)
+}
+
+// dataLost reports whether the data of a volume, which may be nil, are certainly gone: its node has left the
+// cluster, or says that it lacks them.
+func (r *restorer) dataLost(ctx context.Context, pv *corev1.PersistentVolume) (bool, error) {
+	if pv == nil || !hasData(pv) || claims.TransferOf(pv).Active() {
+		return false, nil
+	}
+	node := claims.Home(pv)
+	removed, err := r.volumes.lost(ctx, node)
+	if err != nil || removed || slices.Contains(r.inventory.unlisted, node) {
+		return removed, err
+	}
+	return apierrors.IsNotFound(r.volumes.look(ctx, node, pv.Name)), nil
 }
 
 func (r *restorer) find(ctx context.Context, claim, at, id string) (*wherryv1.FindBackupResponse, error) {

@@ -67,6 +67,10 @@ type copies struct {
 	claim string
 	// present is the volume that the claim has now, or nil.
 	present *corev1.PersistentVolume
+	// deleting means that the claim was deleted, but still has that volume.
+	deleting bool
+	// presentLost means that no node has the data of that volume. Only the restore of a namespace checks it.
+	presentLost bool
 	// all is sorted, the newest first.
 	all []dataCopy
 	// newestBackup is the backup that the cluster would restore, or nil.

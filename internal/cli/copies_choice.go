@@ -33,6 +33,9 @@ const severalClaims = "several claims have had this name, and the later may have
 // chooseDeleted chooses among the data of deleted claims.
 func (c *copies) chooseDeleted() choice {
 	candidates := c.ofDeletedClaims()
+	if len(candidates) == 0 && len(c.unlisted) > 0 {
+		return c.otherwise("node " + strings.Join(c.unlisted, " or ") + " may have the deleted data, but does not answer")
+	}
 	if len(candidates) == 0 {
 		return c.otherwise("the trash has no deleted claim with this name")
 	}
@@ -109,7 +112,7 @@ func (c *copies) continuesBackup(d dataCopy) bool {
 
 // presentIsNewer reports whether the claim has undeleted or imported data that no backup has yet.
 func (c *copies) presentIsNewer() bool {
-	if !c.presentIsChosen() || claims.TransferOf(c.present).Kind == claims.Restore {
+	if c.presentLost || !c.presentIsChosen() || claims.TransferOf(c.present).Kind == claims.Restore {
 		return false
 	}
 	return !slices.ContainsFunc(c.all, func(d dataCopy) bool { return d.isOf(c.present) })

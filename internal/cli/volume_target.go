@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -41,6 +42,8 @@ func (v *volumes) target(
 		return v.newVolume(ctx, claim, given, preferred)
 	case claim == nil:
 		return target{}, err
+	case claim.DeletionTimestamp != nil && pv != nil:
+		return target{}, v.errDeleting(ctx, claim.Name, pv)
 	case claim.DeletionTimestamp != nil || claims.ForPod(claim):
 		return target{}, fmt.Errorf("claim %s is being deleted, or ends with its pod: choose another name",
 			want.Name)
@@ -56,6 +59,35 @@ func (v *volumes) target(
 	default:
 		return v.existingVolume(ctx, claim, pv, given, preferred)
 	}
+}
+
+// errDeleting returns the error for a claim that was deleted, but still has the volume pv. Its data are newer
+// than every copy, and reach the trash only when its pods have ended.
+func (v *volumes) errDeleting(ctx context.Context, claim string, pv *corev1.PersistentVolume) error {
+	users, err := v.users(ctx, claim)
+	if err != nil {
+		return err
+	}
+	var names []string
+	for i := range users {
+		if users[i].Spec.NodeName != "" {
+			names = append(names, users[i].Name)
+		}
+	}
+	if len(names) == 0 {
+		return fmt.Errorf("claim %s is being deleted: repeat the command when it is gone", claim)
+	}
+	why, err := v.whyNoTrash(ctx, pv)
+	if err != nil {
+		return err
+	}
+	if why != "" {
+		return fmt.Errorf("claim %s is being deleted, and its data will be lost when its pods end, because node %s does not "+
+			"keep deleted data (%s): save them now with `wherry -n %s volume export %[1]s FILE.tar`",
+			claim, claims.Home(pv), why, v.namespace)
+	}
+	return fmt.Errorf("claim %s is being deleted, and its pods still have its newest data: move these to the trash with "+
+		"`wherry -n %s delete pod %s`, then repeat the command", claim, v.namespace, strings.Join(names, " "))
 }
 
 // checkVolumeName refuses a claim that names a missing volume, if a node has data of another namespace under
@@ -212,7 +244,8 @@ func (v *volumes) classOf(
 // done says that the claim has its data.
 func (v *volumes) done(t target, what string) {
 	if t.replaces {
-		what += "; its former data are in the trash, as " + t.claim.Name + claims.ReplacedSuffix
+		what += fmt.Sprintf("; its former data are in the trash, as %s%s; `wherry -n %s volume undelete %[1]s` can put them back",
+			t.claim.Name, claims.ReplacedSuffix, v.namespace)
 	}
 	fmt.Fprintf(v.out, "claim %s/%s on node %s: %s\n", v.namespace, t.claim.Name, t.node, what)
 }

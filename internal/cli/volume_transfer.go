@@ -38,6 +38,10 @@ func (v *volumes) submit(ctx context.Context, t target, request claims.Transfer)
 	if request.Claim != nil {
 		dryRun := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
 		_, err := v.kube.CoreV1().PersistentVolumeClaims(v.namespace).Create(ctx, t.claim, dryRun)
+		if apierrors.IsNotFound(err) {
+			return receipt{}, fmt.Errorf("claim %s: %w: apply the namespace's manifest, or run `wherry create namespace %s`",
+				t.claim.Name, err, v.namespace)
+		}
 		onlyTaken := request.Replaces != "" && apierrors.IsAlreadyExists(err) // the name is checked after admission
 		if err != nil && !onlyTaken {
 			return receipt{}, err

@@ -194,7 +194,11 @@ func (r *restorer) planReplacement(
 	if err := movable(claim.Name, planned.users, r.flags.evict); err != nil {
 		return err
 	}
-	planned.replaces = pv != nil && hasData(pv)
+	lost, err := r.dataLost(ctx, pv)
+	if err != nil {
+		return err
+	}
+	planned.replaces = pv != nil && hasData(pv) && !lost
 	planned.request.Replaces = claim.UID
 	planned.request.Evict = true // also a pod that starts from now on must not stay with the replaced data
 	return r.checkEvictions(ctx, planned.users)
@@ -202,19 +206,24 @@ func (r *restorer) planReplacement(
 
 // checkTrash returns an error if the data of a volume would be lost with its claim.
 func (v *volumes) checkTrash(ctx context.Context, pv *corev1.PersistentVolume) error {
-	node, err := v.kube.CoreV1().Nodes().Get(ctx, claims.Home(pv), metav1.GetOptions{})
-	if apierrors.IsNotFound(err) {
-		return nil
-	}
-	if err != nil {
+	why, err := v.whyNoTrash(ctx, pv)
+	if err != nil || why == "" {
 		return err
 	}
-	why := node.Annotations[claims.NoTrash]
-	if why == "" || isRetained(pv) {
-		return nil
-	}
 	return fmt.Errorf("the claim's present data would be lost, because node %s does not keep deleted data (%s): "+
-		"use `wherry volume adopt` with another name, or delete the claim first", node.Name, why)
+		"use `wherry volume adopt` with another name, or delete the claim first", claims.Home(pv), why)
+}
+
+// whyNoTrash returns why the node of a volume would remove the data with their claim, or an empty string.
+func (v *volumes) whyNoTrash(ctx context.Context, pv *corev1.PersistentVolume) (string, error) {
+	node, err := v.kube.CoreV1().Nodes().Get(ctx, claims.Home(pv), metav1.GetOptions{})
+	if apierrors.IsNotFound(err) || isRetained(pv) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	return node.Annotations[claims.NoTrash], nil
 }
 
 // volumeFor returns the volume that gives a new claim deleted data.
