@@ -119,7 +119,7 @@ func (t troubledPod) crashLoop(c corev1.ContainerStatus) *Finding {
 		Remedy: wherry(t.key, "logs %s -c %s", t.pod.Name, c.Name),
 		Log:    logOf(t.pod, c.Name),
 	}
-	if e := t.search.event(t.pod, "BackOff"); e.Type == corev1.EventTypeWarning { // a pull's BackOff is Normal
+	if e := t.search.event(t.pod, "BackOff"); e.Type == corev1.EventTypeWarning {
 		f.Since = e.FirstTimestamp.Time
 	}
 	if c.State.Running != nil {

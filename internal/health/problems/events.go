@@ -19,7 +19,7 @@ type eventQuery struct {
 	// namespace is that of the Event. Users of other namespaces can name any UID in their Events.
 	namespace string
 	uid       string
-	// filter is a reason, or anyEvent.
+	// filter is the reason of a Warning, or anyEvent.
 	filter string
 }
 
@@ -29,7 +29,11 @@ func indexEvents(snap *store.Snapshot) eventIndex {
 	index := eventIndex{}
 	for r := range snap.Scan(events, "", api.Key{}) {
 		fields := r.Index.Fields
-		for _, filter := range []string{anyEvent, fields.Get("reason")} {
+		filters := []string{anyEvent}
+		if fields.Get("type") != corev1.EventTypeNormal { // the BackOff of a pull must not hide that of a crash
+			filters = append(filters, fields.Get("reason"))
+		}
+		for _, filter := range filters {
 			query := eventQuery{namespace: r.Namespace, uid: fields.Get("involvedObject.uid"), filter: filter}
 			if index[query] == nil || index[query].Revision <= r.Revision {
 				index[query] = r
@@ -49,7 +53,7 @@ func eventLife(reason string) time.Duration {
 }
 
 // event returns the newest Event about an object if it still describes the present, and otherwise an empty
-// Event. filter is a reason, or anyEvent.
+// Event. filter is the reason of a Warning, or anyEvent.
 func (s *search) event(obj metav1.Object, filter string) *corev1.Event {
 	query := eventQuery{
 		namespace: cmp.Or(obj.GetNamespace(), metav1.NamespaceDefault),

@@ -91,6 +91,9 @@ func checkNodeConditions(s *search, n *corev1.Node) {
 	}
 }
 
+// pressureHold begins the advice for the conditions that outlast their cause.
+const pressureHold = "The node reports this until five minutes (pressure-hold) after the shortage. "
+
 // conditionFinding returns nil unless a condition of a node means trouble.
 func conditionFinding(node string, c corev1.NodeCondition) *Finding {
 	f := &Finding{Key: nodeKey(node), Reason: string(c.Type), Since: c.LastTransitionTime.Time}
@@ -106,7 +109,7 @@ func conditionFinding(node string, c corev1.NodeCondition) *Finding {
 	case c.Type == corev1.NodeDiskPressure:
 		f.Aspect = aspectDisk
 		f.Cause = "its disk is nearly full, so it gets no new pods: " + c.Message
-		f.Advice = "Find out what fills it"
+		f.Advice = pressureHold + "Find out what fills it"
 		f.Remedy = shell(listLargeDirectories, node)
 	case c.Type == assignment.VolumeDirProblem && c.Reason == assignment.VolumeDirMissing:
 		f.Aspect = aspectVolumes
@@ -124,12 +127,12 @@ func conditionFinding(node string, c corev1.NodeCondition) *Finding {
 	case c.Type == corev1.NodeMemoryPressure:
 		f.Aspect = aspectMemory
 		f.Cause = "it is short of memory, and may evict pods: " + c.Message
-		f.Advice = "Limit or move the largest pods"
+		f.Advice = pressureHold + "Limit or move the largest pods"
 		f.Remedy = "wherry top pods -A --sort-by=memory"
 	case c.Type == corev1.NodePIDPressure:
 		f.Aspect = aspectProcesses
 		f.Cause = "it is short of process IDs: " + c.Message
-		f.Advice = "Find the pod with the most processes"
+		f.Advice = pressureHold + "Find the pod with the most processes"
 		f.Remedy = shell("ssh %s systemd-cgtop -t -n 1", node)
 	case c.Type == corev1.NodeNetworkUnavailable, c.Reason == "AssignmentStale":
 		f.Aspect = aspectNetwork

@@ -30,6 +30,10 @@ container is stopped by one of three checks:
 container crashes since its first back-off:
   like: container crashes
   event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: BackOff, lastTimestamp: *now, firstTimestamp: &earlier "2030-01-01T11:00:00Z"}
+container crashes while another backs off from its pull:
+  like: container crashes
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: BackOff, lastTimestamp: *now, firstTimestamp: *earlier}
+  pull: {kind: Event, metadata: {name: f}, involvedObject: {uid: Pod/web-1-a}, type: Normal, reason: BackOff, lastTimestamp: *now, firstTimestamp: *now}
 container crashes on a disk that cannot be written:
   like: container crashes
   n1: {status: {conditions: [*ready, {type: DiskUnwritable, status: "True", message: full}]}}
