@@ -96,8 +96,8 @@ func resizeMounted(dir string, size int64) error {
 	case 0:
 		return nil
 	case unix.EPERM:
-		return fmt.Errorf(
-			"noded lacks the capability CAP_SYS_RESOURCE, so the volume grows only while no pod uses it: restart its pods: %w", e)
+		return fmt.Errorf("noded lacks the capability CAP_SYS_RESOURCE, so the volume grows only while no pod uses it: "+
+			"scale its workload to 0, wait until the pods are gone, and scale it back: %w", e)
 	default:
 		return fmt.Errorf("grow the file system at %s: %w", dir, e)
 	}

@@ -113,6 +113,9 @@ func TestVolume(t *testing.T) {
 		if !errors.Is(err, unix.EPERM) || !strings.Contains(err.Error(), "CAP_SYS_RESOURCE") {
 			t.Fatalf("online expansion returned %v, want an error that names the missing capability", err)
 		}
+		if !strings.Contains(err.Error(), "scale its workload to 0") { // a restarted pod may overlap with its successor
+			t.Errorf("online expansion returned %v, want a remedy that stops all pods", err)
+		}
 		b.release(v)
 		b.use(v, volumes.User{})
 	} else if err != nil || size != v.Size {
