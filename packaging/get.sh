@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs Wherry, and starts nothing. With apt or dnf, it adds the signed repository and installs
+# Installs Wherry, and does not start it. With apt or dnf, it adds the signed repository and installs
 # the package. Elsewhere it verifies the archive, and installs its files below /usr/local.
 # The shell reads up to the last brace before it runs anything, so a partial download does nothing.
 {
@@ -11,6 +11,7 @@ key='@KEY@'
 fail() { echo "install.sh: $*" >&2; exit 1; }
 has() { command -v "$1" >/dev/null; }
 unverified() { fail "nothing was installed: $url is unreachable, or is not signed with the key in this script"; }
+failed() { fail "the installation failed: see above; a wrong checksum means that the package was damaged or changed"; }
 
 # at_least OFFERED WANTED fails unless the offered version is the wanted one, or newer.
 at_least() {
@@ -27,28 +28,33 @@ with_apt() {
 	set -- -o Dir::Etc::SourceList="$tmp/wherry.list" -o Dir::Etc::SourceParts=/dev/null \
 		-o Dir::State::Lists="$tmp/lists" -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache=
 	apt-get -qq "$@" -o APT::Update::Error-Mode=any update || unverified
+	version=$(LC_ALL=C apt-cache "$@" policy wherry | awk '/Candidate: [0-9]/ { print $2 }')
+	at_least "$version" "$oldest"
 
 	install -D -m 644 key.asc /etc/apt/keyrings/wherry.asc
 	entry /etc/apt/keyrings/wherry.asc >/etc/apt/sources.list.d/wherry.list
 	apt-get -qq update || echo "install.sh: continuing without the repositories that failed" >&2
-	at_least "$(LC_ALL=C apt-cache policy wherry | awk '/Candidate: [0-9]/ { print $2 }')" "$oldest"
-	apt-get install -y wherry
+	apt-get install -y -o DPkg::Lock::Timeout=300 "wherry=$version" || failed
 }
 
 with_dnf() {
 	entry() { printf '%s\n' '[wherry]' name=Wherry "baseurl=$url/rpm" gpgcheck=1 repo_gpgcheck=1 "gpgkey=file://$1"; }
 	entry "$tmp/key.asc" >wherry.repo
-	dnf -qy --setopt=reposdir="$tmp" --setopt=cachedir="$tmp/cache" --setopt=wherry.skip_if_unavailable=0 makecache || unverified
+	set -- -qy --setopt=reposdir="$tmp" --setopt=cachedir="$tmp/cache" --setopt=wherry.skip_if_unavailable=0
+	dnf "$@" makecache || unverified
+	at_least "$(dnf "$@" repoquery --queryformat '%{version}\n' wherry | head -n 1)" "$oldest"
 
 	install -D -m 644 key.asc /etc/pki/rpm-gpg/RPM-GPG-KEY-wherry
 	mkdir -p /etc/yum.repos.d
 	entry /etc/pki/rpm-gpg/RPM-GPG-KEY-wherry >/etc/yum.repos.d/wherry.repo
-	dnf install -y --refresh --best "wherry >= $oldest"
+	rm -rf /var/cache/dnf/wherry-*/pubring /var/cache/libdnf5/wherry-*/pubring # or dnf would still trust a former key
+	dnf install -y --refresh --best "wherry >= $oldest" || failed
 }
 
 with_archive() {
-	for tool in curl gpgv tar; do has $tool || fail "$tool is missing: install it first"; done
-	fetch() { curl -fsSL --connect-timeout 30 --speed-time 60 -o "$1" "$url/archive/$1"; }
+	for tool in bash curl gpgv gzip tar; do has $tool || fail "$tool is missing: install it first"; done
+	# With the limit of 512 MB, an endless download cannot fill the disk.
+	fetch() (ulimit -f 1000000 && curl -fsSL --connect-timeout 30 --speed-time 60 -o "$1" "$url/archive/$1")
 	sed '/^-----/d; /^=/d' key.asc | base64 -d >key.gpg
 	{ fetch SHA256SUMS && fetch SHA256SUMS.asc && gpgv -q --keyring "$tmp/key.gpg" SHA256SUMS.asc SHA256SUMS; } || unverified
 

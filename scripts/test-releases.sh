@@ -5,7 +5,7 @@
 # usage: scripts/test-releases.sh DIR
 #
 #   DIR/first    0.1.0, from a clone
-#   DIR/again    0.1.0, from a source archive, which must know its version without git
+#   DIR/again    0.1.0, from a source archive, which must know its version without git; with another umask and time zone
 #   DIR/next     0.1.1, for this machine's architecture
 #   DIR/foreign  the same, signed with another key
 # With ARCH, the first two are made only for that architecture.
@@ -45,7 +45,7 @@ release "$clone" first VERSION=0.1.0 ${ARCH:+"ARCH=$ARCH"}
 git -C "$clone" -c tag.gpgSign=false tag v0.1.0
 mkdir -p "$archive"
 git -C "$clone" archive v0.1.0 | tar -x -C "$archive"
-release "$archive" again ${ARCH:+"ARCH=$ARCH"}
+(umask 077 && TZ=JST-9 release "$archive" again ${ARCH:+"ARCH=$ARCH"})
 
 # The signature is a part of the packages in repository/rpm, and so of the checksums in repodata.
 diff --recursive --brief --exclude SHA256SUMS.asc --exclude InRelease --exclude rpm "$out/first" "$out/again"

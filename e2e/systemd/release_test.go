@@ -1,6 +1,7 @@
 package systemd
 
 import (
+	"cmp"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -34,7 +35,7 @@ func systems() []system {
 	const withoutApt = "mv /usr/bin/apt-get /usr/bin/apt-get.off"
 	return []system{{
 		name:    "apt",
-		prepare: "rm /etc/apt/sources.list",
+		prepare: "rm /etc/apt/sources.list /usr/bin/gpg",
 		file:    "apt/pool/*_" + runtime.GOARCH + ".deb",
 		corrupt: "Hash Sum mismatch",
 		upgrade: "apt-get update --error-on=any; apt-get upgrade -y",
@@ -54,7 +55,7 @@ func systems() []system {
 		remove:  "dnf remove -y wherry",
 	}, {
 		name:    "archive",
-		prepare: withoutApt + "; rm /usr/bin/dnf",
+		prepare: withoutApt + "; rm /usr/bin/dnf /usr/bin/gpg",
 		file:    "archive/*_" + runtime.GOARCH + ".tar.gz",
 		corrupt: "does not match its signed checksum",
 		upgrade: getWherry,
@@ -71,7 +72,14 @@ func TestRelease(t *testing.T) {
 		t.Skip("`make suite NAME=release` runs this test")
 	}
 	testkit.NeedsRoot(t)
-	t.Run("contents", func(t *testing.T) { checkContents(t, filepath.Join(releases, "first")) })
+	first := filepath.Join(releases, "first")
+	t.Run("contents", func(t *testing.T) { checkContents(t, first) })
+	for _, arch := range strings.Fields(cmp.Or(os.Getenv("ARCH"), "amd64 arm64")) {
+		t.Run(arch, func(t *testing.T) {
+			checkPackages(t, first, arch)
+			checkSBOMs(t, first, arch)
+		})
+	}
 
 	dir := t.TempDir()
 	hosts := startHosts(t, dir, os.Getenv("WHERRY_HOST_ROOT"), len(systems()))
@@ -91,20 +99,21 @@ func TestRelease(t *testing.T) {
 
 // install installs the first release, after the host has refused forgeries.
 func (s system) install(h host) {
-	const absent = `! ls /usr/bin/noded 2>/dev/null && ! ls /usr/local/bin/noded 2>/dev/null`
+	const absent = `[[ ! -e /usr/bin/noded && ! -e /usr/local/bin/noded ]]`
+	const untouched = absent + ` && [[ -z $(find /etc -iname '*wherry*') ]]`
 	h.publish("foreign")
 	h.fails(getWherry, "is not signed with the key in this script")
-	h.run(absent + ` && [[ -z $(find /etc -iname '*wherry*') ]]`)
+	h.run(untouched)
 
 	h.publish("first")
-	h.fails("sh /mnt/next/install.sh", "0.1.1") // a replay of the first release
-	h.run(absent)
+	h.fails("sh /mnt/next/install.sh", "offers 0.1.0 for this machine, and 0.1.1 or newer is needed") // a replay
+	h.run(untouched)
 	h.changeByte(s.file)
 	h.fails(getWherry, s.corrupt)
 	h.run(absent)
 
 	h.publish("first")
-	h.says("curl -fsSL http://127.0.0.1:8080/install.sh | sh", "next: wherry cluster create")
+	h.says("umask 077; curl -fsSL http://127.0.0.1:8080/install.sh | sh", "next: wherry cluster create")
 	h.run(getWherry) // a repetition is harmless
 	switch s.name {
 	case "apt":
@@ -117,7 +126,7 @@ func (s system) install(h host) {
 	}
 }
 
-// live starts a pod, which must survive forgeries, the upgrade and the way back. Then it removes Wherry.
+// live starts a pod, which must survive forgeries, the upgrade, the way back and a new key. Then it removes Wherry.
 func (s system) live(h host) {
 	h.run("wherry cluster create")
 	h.await("wherry image import /mnt/busybox.tar")
@@ -156,11 +165,17 @@ func (s system) live(h host) {
 	}
 	runs("0.1.1")
 
-	// These are the commands of docs/packages.md.
-	h.run(`cd /mnt/first; gpg --dearmor <wherry.asc >/tmp/wherry.gpg
-		gpgv --keyring /tmp/wherry.gpg SHA256SUMS.asc SHA256SUMS; sha256sum --check --ignore-missing SHA256SUMS
-		` + s.back)
+	h.run("cd /mnt/first; " + s.back)
 	runs("0.1.0")
+
+	// After the script of a new key has run, the former key no longer counts.
+	h.publish("foreign")
+	h.run("sh /mnt/foreign/install.sh")
+	runs("0.1.1")
+	if s.name != "archive" {
+		h.publish("next")
+		h.fails(s.upgrade, s.foreign)
+	}
 
 	h.run(s.remove)
 	h.await("! pidof sleep noded controld podshim && [[ ! -e /usr/bin/noded && ! -e /usr/local/bin/noded && ! -e /var/lib/wherry/noded ]]")
@@ -207,7 +222,7 @@ func shareReleases(t *testing.T, releases, dir string) {
 	}
 }
 
-// checkContents checks the licences and the SBOMs of a release, and that its checksums omit no file.
+// checkContents checks the licences and notes of a release, and that its checksums omit no file.
 func checkContents(t *testing.T, dist string) {
 	if _, err := command(t, []string{"LC_ALL=C"}, "bash", "-ec", `cd "$0"
 		diff <(cut -c67- SHA256SUMS) <(ls | grep -v -e ^SHA256SUMS -e ^repository)
@@ -216,6 +231,23 @@ func checkContents(t *testing.T, dist string) {
 		if grep -rlI 'PRIVATE KEY BLOCK' .; then exit 1; fi`, dist); err != nil {
 		t.Error(err)
 	}
+}
+
+// checkPackages checks that the packages of an architecture have the version, and that both repositories list them.
+func checkPackages(t *testing.T, dist, arch string) {
+	if _, err := command(t, nil, "bash", "-exc", `cd "$0"; machine=$(sed 's/amd64/x86_64/; s/arm64/aarch64/' <<<$1)
+		[[ $(dpkg-deb --show --showformat '${Version} ${Architecture}' wherry_0.1.0_$1.deb) == "0.1.0 $1" ]]
+		[[ $(rpm --query --queryformat '%{VERSION} %{ARCH}' --package wherry_0.1.0_$1.rpm) == "0.1.0 $machine" ]]
+		[[ $(grep ^Filename: repository/apt/dists/stable/main/binary-$1/Packages) == "Filename: pool/wherry_0.1.0_$1.deb" ]]
+		grep -q " main/binary-$1/Packages$" repository/apt/dists/stable/InRelease
+		zgrep -qF wherry_0.1.0_$1.rpm repository/rpm/repodata/*-primary.xml.gz
+		[[ -s repository/archive/wherry_0.1.0_linux_$1.tar.gz ]]`, dist, arch); err != nil {
+		t.Error(err)
+	}
+}
+
+// checkSBOMs checks the version and one dependency in the SBOM of each program.
+func checkSBOMs(t *testing.T, dist, arch string) {
 	type component struct{ Name, Version string }
 	for program, dependency := range map[string]string{
 		"controld": "github.com/hashicorp/raft", "noded": "github.com/google/nftables", "wherry": "k8s.io/kubectl",
@@ -225,7 +257,7 @@ func checkContents(t *testing.T, dist string) {
 			Metadata   struct{ Component component }
 			Components []component
 		}
-		data, err := os.ReadFile(filepath.Join(dist, program+"_0.1.0_linux_"+runtime.GOARCH+".cdx.json"))
+		data, err := os.ReadFile(filepath.Join(dist, program+"_0.1.0_linux_"+arch+".cdx.json"))
 		if err == nil {
 			err = json.Unmarshal(data, &sbom)
 		}
