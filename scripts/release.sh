@@ -48,7 +48,11 @@ printf '%s\n' batch yes quiet 'pinentry-mode error' 'digest-algo SHA256' >"$GNUP
 gpg --import <<<"$secret" || fail "WHERRY_SIGNING_KEY: must be an ASCII-armoured secret OpenPGP key"
 fingerprint=$(gpg --list-secret-keys --with-colons | awk -F: 'last == "sec" { print $10 } { last = $1 }')
 [[ $fingerprint =~ ^[0-9A-F]+$ ]] || fail "WHERRY_SIGNING_KEY: must hold exactly one secret key"
-gpg --detach-sign </dev/null >/dev/null || fail "WHERRY_SIGNING_KEY cannot sign: the key must have no passphrase, and must not have expired"
+# Installed machines keep their copy of the key, and would refuse all upgrades after its last day.
+expiring=$(gpg --list-secret-keys --with-colons | awk -F: '($1 == "sec" || $1 == "ssb" && $12 ~ /s/) && $7 != ""')
+[[ -z $expiring ]] ||
+	fail "WHERRY_SIGNING_KEY must never expire: run \`gpg --quick-set-expire $fingerprint never\`, with '*' at the end for subkeys"
+gpg --detach-sign </dev/null >/dev/null || fail "WHERRY_SIGNING_KEY cannot sign: the key must have no passphrase"
 
 # sign FILE writes FILE.asc.
 sign() { gpg --armor --detach-sign "$1"; }

@@ -25,12 +25,12 @@ type project struct {
 
 // helpers are the shell functions of the tests' scripts.
 const helpers = `
-# keygen NAME [PASSPHRASE] writes a secret key to NAME.key.
+# [EXPIRY=2y] keygen NAME [PASSPHRASE] writes a secret key to NAME.key.
 keygen() (
 	export GNUPGHOME=$(mktemp -d)
 	trap 'gpgconf --kill gpg-agent; rm -rf "$GNUPGHOME"' EXIT
 	set -- "$1" --batch --quiet --pinentry-mode loopback --passphrase "${2:-}"
-	gpg "${@:2}" --quick-generate-key "$1@example.test" ed25519 sign never
+	gpg "${@:2}" --quick-generate-key "$1@example.test" ed25519 sign "${EXPIRY:-never}"
 	gpg "${@:2}" --armor --export-secret-keys >"$1.key"
 )
 
@@ -69,7 +69,7 @@ func newProject(t *testing.T) project {
 		t.Fatal(err)
 	}
 	p := project{t: t, dir: dir, url: server.URL}
-	p.run(fmt.Sprintf(`(cd %q; cp --parents .gitattributes go.mod packaging/get.sh scripts/{release,version}.sh "$OLDPWD")
+	p.run(fmt.Sprintf(`(cd %q; cp --parents .gitattributes go.mod docs/packages.md packaging/get.sh scripts/{release,version}.sh "$OLDPWD")
 		keygen project`, sources))
 	return p
 }
@@ -132,6 +132,7 @@ func TestInstallRefuses(t *testing.T) {
 		{"downgrade", "program prefix/bin/noded 'noded version v0.3.0'", "0.3.0 or newer is needed"},
 		{"another architecture", "GOARCH=riscv64 publish 0.2.0 project", "offers no version for this machine"},
 		{"missing gpgv", "rm bin/gpgv", "gpgv is missing"},
+		{"missing bash", "rm bin/bash", "bash is missing"},
 		{"not root", "program bin/id 1000", "as root"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -155,6 +156,21 @@ func TestPartialScript(t *testing.T) {
 		[[ -e ran ]]`)
 }
 
+// TestEarlierVersion runs the commands with which the manual verifies a downloaded package.
+func TestEarlierVersion(t *testing.T) {
+	p := newProject(t)
+	p.run(`sed -n '/^package=/,/sudo apt/p' docs/packages.md >commands.sh
+		for version in 0.1.0 0.1.1; do
+			mkdir $version; echo genuine >$version/wherry_${version}_amd64.deb
+			VERSION=$version WHERRY_SIGNING_KEY=$(<project.key) scripts/release.sh $version installer checksums
+		done`)
+	const verify = `; sudo() { : >../installed; }; . ../commands.sh`
+	// The checksums of another release are signed too, but do not list the package.
+	p.refuses("cd 0.1.1; echo forged >wherry_0.1.0_amd64.deb"+verify, "")
+	p.refuses("cp -r 0.1.0 changed; cd changed; echo forged >wherry_0.1.0_amd64.deb"+verify, "")
+	p.run("cd 0.1.0" + verify + "; [[ -e ../installed ]]")
+}
+
 func TestReleaseRefuses(t *testing.T) {
 	p := newProject(t)
 	p.run(`keygen second; keygen locked secret; printf '## 0.2.0\n- A change.\n' >CHANGELOG.md; publish 0.2.0 project`)
@@ -172,6 +188,7 @@ func TestReleaseRefuses(t *testing.T) {
 		{"WHERRY_SIGNING_KEY=$(<www/wherry.asc)", "exactly one secret key"},
 		{"WHERRY_SIGNING_KEY=$(cat project.key second.key)", "exactly one secret key"},
 		{"WHERRY_SIGNING_KEY=$(<locked.key)", "must have no passphrase"},
+		{"EXPIRY=2y keygen mortal; WHERRY_SIGNING_KEY=$(<mortal.key)", "must never expire"},
 		{"git init --quiet", "from a clean checkout"},
 	} {
 		p.refuses(good+c.change+check, c.want)
