@@ -107,14 +107,16 @@ nfpm_config() {
 		path=$(basename "$path" .sh)
 		hook "$path" >"$work/$path"
 	done
+	echo "recommends: [ca-certificates, restic]"
+	# The package for NFS is only suggested, because it starts rpcbind on an open port.
 	case $1 in
 	deb)
-		echo "recommends: [ca-certificates, nfs-common, restic]"
+		echo "suggests: [nfs-common]"
 		echo "scripts: {postinstall: $work/deb-postinst, preremove: $work/deb-prerm, postremove: $work/deb-postrm}"
 		echo "deb: {compression: ${COMPRESSION:-gzip}}"
 		;;
 	rpm)
-		echo "recommends: [ca-certificates, nfs-utils, restic]"
+		echo "suggests: [nfs-utils]"
 		echo "scripts: {preremove: $work/rpm-preun, postremove: $work/rpm-postun}"
 		echo "rpm: {buildhost: reproducible, scripts: {posttrans: $work/rpm-posttrans}}"
 		;;
