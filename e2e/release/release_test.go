@@ -14,6 +14,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // project is a directory with the scripts of a release, a key, and a web server for its directory www.
@@ -213,9 +215,9 @@ func TestNotes(t *testing.T) {
 // TestVersionOfSourceArchive unpacks the archives inside the clone, whose version they must not take.
 func TestVersionOfSourceArchive(t *testing.T) {
 	p := newProject(t)
-	if !strings.Contains(p.run("cat scripts/version.sh"), "$Format:") {
-		t.Skip("these sources are from an archive, in which git has filled in scripts/version.sh")
-	}
+	_, err := os.Stat("../../.git")
+	fromArchive := err != nil && !strings.Contains(p.run("cat scripts/version.sh"), "$Format:")
+	testkit.Needs(t, !fromArchive, "these sources are from an archive, in which git has filled in scripts/version.sh")
 	got := p.run(`git init --quiet; git config user.name test; git config user.email test@example.test
 		export GIT_AUTHOR_DATE='1700000000 +0000' GIT_COMMITTER_DATE='1700000000 +0000'
 		git add .gitattributes scripts; git commit --quiet -m first; git commit --quiet --allow-empty -m second
