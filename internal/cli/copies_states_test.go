@@ -27,8 +27,6 @@ func beingDeleted() answers {
 func TestDeletedClaimThatPodsStillUse(t *testing.T) {
 	const endPods = "`wherry -n default delete pod db-0`"
 	older := trash(deletedData("first", "data", 72*time.Hour, ""))
-	noTrash := readyNode("n1", 100)
-	noTrash.Annotations[claims.NoTrash] = "its disk is nearly full"
 	for _, tt := range []struct {
 		name    string
 		cluster []answers
@@ -41,7 +39,7 @@ func TestDeletedClaimThatPodsStillUse(t *testing.T) {
 			flags: restoreFlags{evict: true}, err: endPods},
 		{name: "restore", cluster: []answers{inUse(true)}, flags: restoreFlags{evict: true}, err: endPods},
 		{name: "a named backup", cluster: []answers{inUse(true)}, flags: restoreFlags{from: []string{"0000000c"}}, err: endPods},
-		{name: "no trash", cluster: []answers{inUse(true), {"nodes/n1": noTrash}}, prefers: fromTrash,
+		{name: "no trash", cluster: []answers{inUse(true), withoutTrash()}, prefers: fromTrash,
 			err: "`wherry -n default volume export data FILE.tar`"},
 		{name: "the pods have ended", prefers: fromTrash, err: "repeat the command when it is gone"},
 		{name: "a named volume", cluster: []answers{inUse(true), older}, prefers: fromTrash,

@@ -213,8 +213,6 @@ func TestAmbiguityIsSettledByTheUser(t *testing.T) {
 func TestVolumeUndelete(t *testing.T) {
 	ownData := trash(trashed("pvc-b", "data", time.Hour), trashed("pvc-c", "other", time.Minute))
 	formerData := trash(trashed("pvc-a", "data", time.Hour))
-	noTrash := readyNode("n1", 100)
-	noTrash.Annotations[claims.NoTrash] = "its disk is nearly full"
 	for _, tt := range []struct {
 		name    string
 		cluster []answers
@@ -246,7 +244,7 @@ func TestVolumeUndelete(t *testing.T) {
 		{name: "the claim could not be created again", err: "exceeded quota",
 			cluster: []answers{formerData, withData(), {"POST " + claimsPath: apierr.New(apierr.ErrForbidden, "exceeded quota")}}},
 		{name: "the new claim is in use", cluster: []answers{formerData, withData(), inUse(true)}, err: "use --evict"},
-		{name: "the new claim's data would be lost", cluster: []answers{formerData, withData(), {"nodes/n1": noTrash}},
+		{name: "the new claim's data would be lost", cluster: []answers{formerData, withData(), withoutTrash()},
 			err: "would be lost"},
 		{name: "no data", err: "no node has data of a deleted claim default/data"},
 		{name: "a missing disk", cluster: []answers{{trashPath: apierr.Unavailable("no disk")}}, err: "may be on node n1"},

@@ -280,6 +280,13 @@ func withoutVolume(namespace string, ago time.Duration) answers {
 	return cluster
 }
 
+// withoutTrash has a cluster in which n1 does not keep deleted data.
+func withoutTrash() answers {
+	node := readyNode("n1", 100)
+	node.Annotations[claims.NoTrash] = "its disk is nearly full"
+	return answers{"nodes/n1": node}
+}
+
 // lostNode has a cluster from which n1 was removed.
 func lostNode() answers {
 	return answers{
