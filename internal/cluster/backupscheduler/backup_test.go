@@ -169,6 +169,15 @@ func TestDrill(t *testing.T) {
 		},
 		{name: "the backup is missing", arrange: backingUp(lostSnapshot), failure: "00000005 is missing"},
 		{
+			name: "a later snapshot does not make up for the recorded backup",
+			arrange: func(b *bed, series string) {
+				b.repositories[series].add(b.clock().Add(time.Minute), job.Consistent, forged, true)
+				b.repositories[series].drop(snapshotID(4))
+				b.do(view.retain, series)
+			},
+			failure: "00000004 is missing",
+		},
+		{
 			name:    "the passphrase no longer opens the repository",
 			arrange: func(b *bed, series string) { b.repositories[series].passwords[1] = "other" },
 			failure: restic.ErrPassword.Error(),

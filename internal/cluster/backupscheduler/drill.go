@@ -1,6 +1,7 @@
 package backupscheduler
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,8 +33,12 @@ func (v view) tryRestore(ctx context.Context, e *backupcatalog.Entry) (note stri
 	if err := v.checkPassphrase(ctx, e); err != nil {
 		return "", err
 	}
-	if !slices.ContainsFunc(list, func(s restic.Snapshot) bool { return s.ID == g.ID }) {
-		return "", fmt.Errorf("backup %s is missing or damaged", g.ID)
+	// A snapshot that was only found does not make up for the loss of the newest recorded backup.
+	recorded, _ := backupcatalog.Pick(backupcatalog.Recorded(e.Generations), time.Time{})
+	for _, id := range []string{g.ID, cmp.Or(recorded.ID, g.ID)} {
+		if !slices.ContainsFunc(list, func(s restic.Snapshot) bool { return s.ID == id }) {
+			return "", fmt.Errorf("backup %s is missing or damaged", id)
+		}
 	}
 	switch {
 	case e.Volume != nil:
