@@ -16,6 +16,8 @@ type Recovery struct {
 	Nodes []string `json:"nodes"`
 	// Awaited are the Nodes that have not connected since: a blank machine may join under such a name.
 	Awaited []string `json:"awaited"`
+	// Saved names the volumes in the backup.
+	Saved []string `json:"saved"`
 	// Volumes names the volumes whose data may be lost.
 	Volumes []string `json:"volumes"`
 	// At is the time that the user asked for, or zero.
@@ -51,7 +53,8 @@ func Restored(
 		return store.Command{}, err
 	}
 	nodes := namesOf(s, "nodes")
-	recovery := Recovery{Nodes: nodes, Awaited: nodes, Volumes: namesOf(s, "persistentvolumes"), At: at}
+	volumes := namesOf(s, "persistentvolumes")
+	recovery := Recovery{Nodes: nodes, Awaited: nodes, Saved: volumes, Volumes: volumes, At: at}
 	putRecovery, err := record.Put(RecoveryKey, recovery, store.Cond{})
 	if err != nil {
 		return store.Command{}, err

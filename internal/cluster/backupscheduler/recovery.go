@@ -39,7 +39,7 @@ func (v view) recover(ctx context.Context) error {
 	if r.allReplaced() {
 		errs = append(errs, r.deleteAwaited(ctx))
 	}
-	next := backupcatalog.Recovery{Nodes: v.Recovery.Nodes, At: v.Recovery.At}
+	next := backupcatalog.Recovery{Nodes: v.Recovery.Nodes, Saved: v.Recovery.Saved, At: v.Recovery.At}
 	for _, n := range r.awaited {
 		next.Awaited = append(next.Awaited, n.Name)
 	}
@@ -111,12 +111,14 @@ func (r *recovery) deleteAwaited(ctx context.Context) error {
 // stranded reports whether an unused volume is on a node of the backup that has left the cluster. Those nodes
 // count as ready at first, so the claims that an apply creates meanwhile get their volumes there.
 func (r *recovery) stranded(e *backupcatalog.Entry) bool {
-	return e.Volume != nil && unused(e.Volume) && slices.Contains(r.Recovery.Nodes, e.Node) && !r.hasNode(e.Node)
+	return e.Volume != nil && r.unused(e.Volume) && slices.Contains(r.Recovery.Nodes, e.Node) && !r.hasNode(e.Node)
 }
 
-// unused reports whether no node has reported data of a volume, and none are on their way.
-func unused(v *corev1.PersistentVolume) bool {
-	return !metav1.HasAnnotation(v.ObjectMeta, claims.HasData) && !claims.TransferOf(v).Active()
+// unused reports whether a volume certainly has no data, and none are on their way. That is never certain for a
+// volume of the backup, which pods may have used since.
+func (r *recovery) unused(v *corev1.PersistentVolume) bool {
+	isNew := !slices.Contains(r.Recovery.Saved, v.Name)
+	return isNew && !metav1.HasAnnotation(v.ObjectMeta, claims.HasData) && !claims.TransferOf(v).Active()
 }
 
 // recoverVolume requests the restore of a volume if its data are lost.
@@ -152,16 +154,16 @@ func (r *recovery) hasData(ctx context.Context, e *backupcatalog.Entry) (bool, e
 func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry, node string) error {
 	sameVolume := func(other *backupcatalog.Entry) bool { return other.VolumeUID == e.VolumeUID }
 	c, err := r.choose(ctx, r.Recovery.At, "", sameVolume)
+	for _, warning := range c.suspicions() {
+		r.Event(e.Claim, corev1.EventTypeWarning, "BackupSuspect", warning)
+	}
 	request := claims.Transfer{Kind: claims.Move}
 	switch {
 	case err == nil:
 		request = claims.Transfer{Kind: claims.Restore, Series: c.source.Name, Snapshot: c.generation.ID}
-		for _, warning := range c.suspicions() {
-			r.Event(e.Claim, corev1.EventTypeWarning, "BackupSuspect", warning)
-		}
 	case !errors.Is(err, apierr.ErrNotFound):
 		return err
-	case node == e.Node || !unused(e.Volume):
+	case node == e.Node || !r.unused(e.Volume):
 		r.Event(e.Claim, corev1.EventTypeWarning, "RestoreFailed",
 			"the volume has no backup: delete the claim and its pods to begin with an empty volume, "+
 				"or use `wherry backup restore` or `wherry volume import`")

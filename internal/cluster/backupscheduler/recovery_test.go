@@ -130,6 +130,14 @@ func TestRecovery(t *testing.T) {
 			},
 			data: "n1: n1:", nodes: "n1", event: "RestoreFailed",
 		},
+		{
+			name: "a hidden repository is reported",
+			arrange: func(b *bed) {
+				b.addNode("n1", "10Gi")
+				maps.DeleteFunc(b.repositories, func(name string, _ *fakeRepository) bool { return strings.HasPrefix(name, shop) })
+			},
+			data: "n1: n1:", nodes: "n1", event: "BackupSuspect",
+		},
 	} {
 		run(t, c.name, func(b *bed) {
 			first, second := beforeDisaster(b)
@@ -300,4 +308,22 @@ func TestRecoveryOfVolumeThatIsNewerThanTheState(t *testing.T) {
 			b.equal("the recovery is unfinished", b.view().Recovery != nil, false)
 		})
 	}
+}
+
+// A pod may have written to a volume after the state's backup, in which the volume is still unused.
+func TestRecoveryDoesNotEmptyVolumeOfTheState(t *testing.T) {
+	run(t, "also while it waits for other volumes", func(b *bed) {
+		series := b.addClaim("unused", "n1")
+		b.addNode("n3", "10Gi")
+		b.addClaim("waiting", "n3")
+		beforeDisaster(b)
+		b.no(b.restoreControlPlane(time.Time{}))
+		b.inject("has data", fault{err: errInjected})
+		b.loseNode("n1")
+		b.addNode("n2", "10Gi")
+		b.lead()
+		pass(10 * time.Minute)
+		b.equal("node", claims.LocalNode(b.entry(series).Volume), "n1")
+		b.equal("the recovery is unfinished", b.view().Recovery != nil, true)
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"slices"
+	"strings"
 	"time"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -76,7 +77,7 @@ func (c choice) suspicions() (warnings []string) {
 }
 
 // choose returns the backup to restore among the matching series: the generation with an ID, or else the
-// newest up to a time.
+// newest up to a time. With ErrNotFound, the choice still has its suspicions.
 func (v view) choose(ctx context.Context, at time.Time, id string, match func(*backupcatalog.Entry) bool) (choice, error) {
 	var c choice
 	for _, e := range v.Claims() {
@@ -105,7 +106,7 @@ func (v view) choose(ctx context.Context, at time.Time, id string, match func(*b
 	}
 	if c.source == nil {
 		const message = "there is no such backup: `wherry backup list CLAIM` shows the backups"
-		return choice{}, apierr.New(apierr.ErrNotFound, message)
+		return c, apierr.New(apierr.ErrNotFound, "%s", strings.Join(append([]string{message}, c.suspicions()...), "; "))
 	}
 	return c, nil
 }

@@ -177,6 +177,11 @@ func TestFindBackup(t *testing.T) {
 			},
 			want: "3", warning: "00000004 is missing",
 		},
+		{
+			name:    "the only series is hidden",
+			arrange: func(b *bed, series string) { delete(b.repositories, series) },
+			refusal: "00000004 is missing",
+		},
 		{name: "of a deleted claim", arrange: (*bed).deleteClaim, want: "4"},
 		{
 			name: "of the newer volume of a claim",
