@@ -14,12 +14,16 @@ import (
 type Config struct {
 	Options Options
 	// Hosts is keyed by a name in lower case, by a wildcard such as "*.example.com", which matches one label, or by
-	// AnyHost.
+	// AnyHost. The hosts of Gateways' listeners are keyed by HostKey.
 	Hosts map[string]*Host
 	// Backends is keyed by "NAMESPACE/SERVICE:PORT".
 	Backends map[string]*Backend
 	// KeyPairs is keyed by "NAMESPACE/SECRET".
 	KeyPairs map[string]*KeyPair
+	// Ports is keyed by the pod port.
+	Ports map[uint16]*Port
+	// Names is keyed by a name in Options.Zone, or by a wildcard there, which matches one or more labels.
+	Names map[string]*Name
 }
 
 // AnyHost is the key of the routes without a host.
@@ -93,16 +97,22 @@ const (
 	Exact  Match = "Exact"  // byte for byte
 	Prefix Match = "Prefix" // by elements between slashes; a final slash is ignored
 	Regexp Match = "Regexp" // see PathRegexp
+	Whole  Match = "Whole"  // see WholeRegexp
 )
 
 // Route says what happens to the requests for a path. The steps are, in this order: Unavailable, Deny and Allow,
 // RedirectToHTTPS, BasicAuth, ExternalAuth, Redirect, MaxBody, Rewrite, and the choice between Backend and Canary.
+//
+// The route of a listener has Filters instead of Redirect and Rewrite, and Backends instead of Target, Canary and Protocol.
 type Route struct {
 	Source Source `json:"source"`
 	Path   string `json:"path,omitempty"`
 	Match  Match  `json:"match,omitempty"`
 	// Unavailable is the reason for which the route answers 503. Clients are not told the reason.
 	Unavailable string `json:"unavailable,omitempty"`
+	// Invalid is the reason for which the route answers 500, as the Gateway API demands. It is checked after Unavailable.
+	Invalid    string      `json:"invalid,omitempty"`
+	Conditions *Conditions `json:"conditions,omitempty"`
 
 	// A client must be in no network of Deny and, unless Allow is empty, in a network of Allow. Others get 403.
 	Allow []netip.Prefix `json:"allow,omitempty"`
@@ -127,6 +137,11 @@ type Route struct {
 	ReadTimeout    time.Duration `json:"readTimeout,omitempty"`
 	SendTimeout    time.Duration `json:"sendTimeout,omitempty"`
 	NoAccessLog    bool          `json:"noAccessLog,omitempty"`
+
+	Filters *Filters `json:"filters,omitempty"`
+	// Without Backends and without a redirect, the route of a listener answers 500.
+	Backends []WeightedBackend `json:"backends,omitempty"`
+	Limits   *Limits           `json:"limits,omitempty"`
 }
 
 // Target is a backend, and how its endpoint is chosen.
@@ -168,6 +183,20 @@ type ExternalAuth struct {
 	SignIn string `json:"signIn,omitempty"`
 	// ResponseHeaders are removed from the client's request, and copied into it from the server's answer.
 	ResponseHeaders []string `json:"responseHeaders,omitempty"`
+	// Check, if set, replaces URL, Addresses, Method and SignIn.
+	Check *AuthCheck `json:"check,omitempty"`
+}
+
+// AuthCheck asks a backend as the Gateway API's filter ExternalAuth does: with the request's method, host and query, and
+// without a body. 200 admits the request, and the client gets any other answer.
+type AuthCheck struct {
+	// Backend and Verify are as in WeightedBackend.
+	Backend string `json:"backend"`
+	Verify  bool   `json:"verify,omitempty"`
+	// PathPrefix is put before the request's path.
+	PathPrefix string `json:"pathPrefix,omitempty"`
+	// RequestHeaders are sent besides Authorization and the X-Forwarded-* headers.
+	RequestHeaders []string `json:"requestHeaders,omitempty"`
 }
 
 // Redirect answers every request with a redirect. URL may contain the nginx variables in Variables.
@@ -212,8 +241,11 @@ type Backend struct {
 	// Endpoints has "HOST:PORT", sorted: the ready endpoints or, if there are none, those that are terminating but
 	// serving. HOST is an address, or the name of an ExternalName Service.
 	Endpoints []string `json:"endpoints,omitempty"`
-	// External marks an ExternalName Service. It cannot lead to a loopback or link-local address, or to StatusPort.
+	// External marks an ExternalName Service. It cannot lead to a loopback or link-local address, to StatusPort, or to a
+	// pod port of a Gateway in ingressd's own pods.
 	External bool `json:"external,omitempty"`
+	// TLS applies only to the routes that ask to verify the backend.
+	TLS *BackendTLS `json:"tls,omitempty"`
 }
 
 // KeyPair is a certificate chain and its private key, in PEM.

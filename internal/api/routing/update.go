@@ -17,19 +17,27 @@ type Update struct {
 	Hosts    map[string]*Host    `json:"hosts,omitempty"`
 	Backends map[string]*Backend `json:"backends,omitempty"`
 	KeyPairs map[string]*KeyPair `json:"keyPairs,omitempty"`
+	Ports    map[uint16]*Port    `json:"ports,omitempty"`
+	Names    map[string]*Name    `json:"names,omitempty"`
 }
 
 // Diff returns the update that turns from into to. Its Revision and Full are not set.
 func Diff(from, to Config) Update {
-	u := Update{Hosts: diff(from.Hosts, to.Hosts), Backends: diff(from.Backends, to.Backends), KeyPairs: diff(from.KeyPairs, to.KeyPairs)}
+	u := Update{
+		Hosts:    diff(from.Hosts, to.Hosts),
+		Backends: diff(from.Backends, to.Backends),
+		KeyPairs: diff(from.KeyPairs, to.KeyPairs),
+		Ports:    diff(from.Ports, to.Ports),
+		Names:    diff(from.Names, to.Names),
+	}
 	if !reflect.DeepEqual(from.Options, to.Options) {
 		u.Options = &to.Options
 	}
 	return u
 }
 
-func diff[T any](from, to map[string]*T) map[string]*T {
-	changes := map[string]*T{}
+func diff[K comparable, T any](from, to map[K]*T) map[K]*T {
+	changes := map[K]*T{}
 	for key, v := range to {
 		if !reflect.DeepEqual(from[key], v) {
 			changes[key] = v
@@ -45,7 +53,7 @@ func diff[T any](from, to map[string]*T) map[string]*T {
 
 // Empty reports whether the update changes nothing but the revision.
 func (u Update) Empty() bool {
-	return !u.Full && u.Options == nil && len(u.Hosts)+len(u.Backends)+len(u.KeyPairs) == 0
+	return !u.Full && u.Options == nil && len(u.Hosts)+len(u.Backends)+len(u.KeyPairs)+len(u.Ports)+len(u.Names) == 0
 }
 
 // Apply returns c with an update. Entries that the update does not name keep their pointers, so callers can use the
@@ -60,14 +68,16 @@ func (c Config) Apply(u Update) Config {
 	c.Hosts = apply(c.Hosts, u.Hosts)
 	c.Backends = apply(c.Backends, u.Backends)
 	c.KeyPairs = apply(c.KeyPairs, u.KeyPairs)
+	c.Ports = apply(c.Ports, u.Ports)
+	c.Names = apply(c.Names, u.Names)
 	return c
 }
 
-func apply[T any](old, changes map[string]*T) map[string]*T {
+func apply[K comparable, T any](old, changes map[K]*T) map[K]*T {
 	if len(changes) == 0 {
 		return old
 	}
-	out := make(map[string]*T, len(old))
+	out := make(map[K]*T, len(old))
 	maps.Copy(out, old)
 	for key, v := range changes {
 		out[key] = v
