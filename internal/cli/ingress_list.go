@@ -87,7 +87,7 @@ func (o *ingressObjects) unrouted(enabled bool) (out []ingresses.Problem) {
 				message = "not listed, since you may not read the IngressClass that says who serves it; " +
 					"check spec.ingressClassName"
 			}
-			out = append(out, ingresses.Problem{Ingress: ing, Message: message})
+			out = append(out, ingresses.Problem{Object: ing, Message: message})
 		}
 	}
 	return out
@@ -105,8 +105,8 @@ func (c *ingressCommands) printRoutes(rows [][]string, problems []ingresses.Prob
 	}
 	heading := "\nProblems:\n"
 	for _, p := range problems {
-		if namespace == metav1.NamespaceAll || p.Ingress.Namespace == namespace {
-			fmt.Fprintf(w, "%s  %s/%s: %s\n", heading, p.Ingress.Namespace, p.Ingress.Name, p.Message)
+		if namespace == metav1.NamespaceAll || p.Object.GetNamespace() == namespace {
+			fmt.Fprintf(w, "%s  %s/%s: %s\n", heading, p.Object.GetNamespace(), p.Object.GetName(), p.Message)
 			heading = ""
 		}
 	}

@@ -32,6 +32,7 @@ type ingressObjects struct {
 }
 
 func (o *ingressObjects) Ingresses() []*networkingv1.Ingress    { return o.ingresses }
+func (o *ingressObjects) Custom(string) []*api.Dynamic          { return nil }
 func (o *ingressObjects) Classes() []*networkingv1.IngressClass { return o.classes }
 
 func (o *ingressObjects) Slices(namespace, service string) []*discoveryv1.EndpointSlice {

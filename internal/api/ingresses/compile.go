@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/api/settings"
 )
@@ -25,7 +26,9 @@ import (
 type Objects interface {
 	Ingresses() []*networkingv1.Ingress
 	Classes() []*networkingv1.IngressClass
-	// Lookup returns a Service, a Secret or a ConfigMap, or nil if the object is missing.
+	// Custom returns the objects of a custom resource in all namespaces, or nil if the resource is not defined.
+	Custom(resource string) []*api.Dynamic
+	// Lookup returns a Service, a Secret, a ConfigMap, a Namespace or ingressd's DaemonSet, or nil if the object is missing.
 	Lookup(api.Key) api.Object
 	Slices(namespace, service string) []*discoveryv1.EndpointSlice
 	Policies(namespace string) []*networkingv1.NetworkPolicy
@@ -41,13 +44,24 @@ type Result struct {
 	Owners *corev1.ConfigMap
 	// Problems is sorted by namespace, name, reason and message.
 	Problems []Problem
+
+	// Gateways has the Gateways that need a Service, the oldest first. It is empty if the setting ingress is false.
+	Gateways []gateways.Gateway
+	// IngressGateway is the element of Gateways that the setting ingress-gateway names, or nil. While the setting is not
+	// empty, ingressd's own Service must not exist.
+	IngressGateway *gateways.Gateway
+	// Attachments has an entry for each route and each of Wherry's Gateways that the route names.
+	Attachments []gateways.Attachment
+	// Statuses returns the statuses of the Gateway API's objects that must be written. It is never nil.
+	Statuses func() []gateways.Status
 }
 
-// Problem is a part of an Ingress that is not served as written. Message says what is served instead, and the remedy.
+// Problem is a part of an object that is not served as written. Message says what is served instead, and the remedy.
 type Problem struct {
-	Ingress         *networkingv1.Ingress
+	// Object is an Ingress, or an *api.Dynamic of the Gateway API.
+	Object          api.Object
 	Reason, Message string
-	// Outage means that requests are answered with 503 because of the problem.
+	// Outage means that requests fail because of the problem.
 	Outage bool
 }
 
@@ -118,6 +132,7 @@ func (c *Compiler) Compile(objects Objects) Result {
 	}()
 	b := &build{Compiler: c, objects: objects, settings: settings.Read(objects).Ingress}
 	out := Result{Owners: &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: OwnersKey.Namespace, Name: OwnersKey.Name}}}
+	out.Statuses = func() []gateways.Status { return nil }
 	if record, ok := objects.Lookup(OwnersKey).(*corev1.ConfigMap); ok {
 		out.Owners.Data = record.Data
 	}
@@ -173,8 +188,8 @@ func served(objects Objects) []*networkingv1.Ingress {
 	return list
 }
 
-func byName(a, b *networkingv1.Ingress) int {
-	return cmp.Or(strings.Compare(a.Namespace, b.Namespace), strings.Compare(a.Name, b.Name))
+func byName(a, b metav1.Object) int {
+	return cmp.Or(strings.Compare(a.GetNamespace(), b.GetNamespace()), strings.Compare(a.GetName(), b.GetName()))
 }
 
 func (b *build) options() routing.Options {
@@ -245,7 +260,7 @@ func (b *build) sortedProblems(list []*ingress) (out []Problem) {
 		}
 	}
 	slices.SortFunc(out, func(a, b Problem) int {
-		return cmp.Or(byName(a.Ingress, b.Ingress), strings.Compare(a.Reason, b.Reason), strings.Compare(a.Message, b.Message))
+		return cmp.Or(byName(a.Object, b.Object), strings.Compare(a.Reason, b.Reason), strings.Compare(a.Message, b.Message))
 	})
 	return out
 }

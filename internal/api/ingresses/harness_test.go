@@ -49,6 +49,7 @@ func newCluster(t testing.TB) *cluster {
 }
 
 func (c *cluster) Ingresses() []*networkingv1.Ingress    { return c.ingresses }
+func (c *cluster) Custom(string) []*api.Dynamic          { return nil }
 func (c *cluster) Classes() []*networkingv1.IngressClass { return c.classes }
 func (c *cluster) Lookup(key api.Key) api.Object         { return c.objects[key] }
 
@@ -228,13 +229,13 @@ func (c *cluster) expectProblems(r Result, problems ...string) {
 	var got []string
 	ok := len(r.Problems) == len(problems)
 	for i, p := range r.Problems {
-		got = append(got, string(p.Ingress.UID)+": "+p.Message)
+		got = append(got, string(p.Object.GetUID())+": "+p.Message)
 		if want := strings.Contains(p.Message, "answer 503"); p.Outage != want {
 			c.Errorf("problem %q: Outage = %v, want %v", p.Message, p.Outage, want)
 		}
 		if ok {
 			name, part, _ := strings.Cut(problems[i], ": ")
-			ok = name == string(p.Ingress.UID) && strings.Contains(p.Message, part)
+			ok = name == string(p.Object.GetUID()) && strings.Contains(p.Message, part)
 		}
 	}
 	if !ok {

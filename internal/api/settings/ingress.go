@@ -25,6 +25,8 @@ type Ingress struct {
 	ACMEWeeklyLimit int64
 	// DefaultCertificate is NAMESPACE/SECRET, or empty.
 	DefaultCertificate string
+	// Gateway is the NAMESPACE/NAME of the Gateway that serves the Ingresses, or empty.
+	Gateway string
 }
 
 const boolean = "true or false"
@@ -47,7 +49,7 @@ func checked(valid func(string) bool, field func(*Settings) *string) func(*Setti
 
 func isDomain(text string) bool { return len(validation.IsDNS1123Subdomain(text)) == 0 }
 
-func isSecretName(text string) bool {
+func isObjectName(text string) bool {
 	namespace, name, _ := strings.Cut(text, "/")
 	return len(validation.IsDNS1123Label(namespace)) == 0 && isDomain(name)
 }

@@ -144,7 +144,10 @@ var table = []setting{
 		flag(func(s *Settings) *bool { return &s.Ingress.Certificates })},
 	{"ingress-default-certificate", "", "a TLS Secret as NAMESPACE/NAME",
 		"The certificate for the hosts of all namespaces that have none of their own, usually a wildcard.",
-		checked(isSecretName, func(s *Settings) *string { return &s.Ingress.DefaultCertificate })},
+		checked(isObjectName, func(s *Settings) *string { return &s.Ingress.DefaultCertificate })},
+	{"ingress-gateway", "", "a Gateway as NAMESPACE/NAME",
+		"The Gateway whose ports 80 and 443 also serve the Ingresses, which then need no address of their own.",
+		checked(isObjectName, func(s *Settings) *string { return &s.Ingress.Gateway })},
 	{"ingress-ca-domains", "home.arpa,internal,lan,local,home,test", "domains, separated by commas",
 		"The domains whose certificates come from the ingress CA. All others come from the ACME server.",
 		func(to *Settings, _ setting, text string) bool {

@@ -87,7 +87,7 @@ func noAddress(s *store.Snapshot, set settings.Settings, served []*networkingv1.
 	}
 	message := fmt.Sprintf("Service %s/%s has no address, so no request from outside arrives; %s", routing.Namespace, routing.Name, why)
 	for _, ing := range served {
-		out = append(out, ingresses.Problem{Ingress: ing, Reason: "NoAddress", Message: message})
+		out = append(out, ingresses.Problem{Object: ing, Reason: "NoAddress", Message: message})
 	}
 	return out
 }
@@ -104,10 +104,10 @@ func (c *controller) report(problems []ingresses.Problem) time.Duration {
 	reported := make(map[report]time.Time, len(problems))
 	now := time.Now()
 	for _, p := range problems {
-		key := report{p.Ingress.UID, p.Reason, p.Message}
+		key := report{p.Object.GetUID(), p.Reason, p.Message}
 		at, known := c.reported[key]
 		if !known || now.Sub(at) >= repeat {
-			c.events.Event(p.Ingress, corev1.EventTypeWarning, p.Reason, p.Message)
+			c.events.Event(p.Object, corev1.EventTypeWarning, p.Reason, p.Message)
 			at = now
 		}
 		reported[key] = at

@@ -58,7 +58,7 @@ func mistakesByIngress(all []ingresses.Problem) map[types.UID][]ingresses.Proble
 	for _, p := range all {
 		ignored := p.Reason == ingresses.ReasonUnsupported && !p.Outage
 		if !ignored && p.Reason != ingresses.ReasonCanaryDown {
-			mistakes[p.Ingress.UID] = append(mistakes[p.Ingress.UID], p)
+			mistakes[p.Object.GetUID()] = append(mistakes[p.Object.GetUID()], p)
 		}
 	}
 	return mistakes

@@ -33,6 +33,7 @@ type cluster struct {
 }
 
 func (c *cluster) Ingresses() []*networkingv1.Ingress            { return c.list }
+func (c *cluster) Custom(string) []*api.Dynamic                  { return nil }
 func (c *cluster) Classes() []*networkingv1.IngressClass         { return c.classes }
 func (c *cluster) Lookup(key api.Key) api.Object                 { return c.objects[key] }
 func (c *cluster) Policies(string) []*networkingv1.NetworkPolicy { return nil }

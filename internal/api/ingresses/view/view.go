@@ -128,6 +128,10 @@ func (o *objects) Classes() []*networkingv1.IngressClass {
 	return decodeAll[*networkingv1.IngressClass](o, o.snapshot.Scan(Classes, "", api.Key{}))
 }
 
+func (o *objects) Custom(resource string) []*api.Dynamic {
+	return decodeAll[*api.Dynamic](o, o.list(resource, ""))
+}
+
 func (o *objects) Slices(namespace, service string) []*discoveryv1.EndpointSlice {
 	o.reads[api.Key{Resource: Slices, Namespace: namespace, Name: service}] = true
 	return decodeAll[*discoveryv1.EndpointSlice](o, o.snapshot.EndpointSlices(namespace, service))
