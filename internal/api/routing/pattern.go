@@ -14,8 +14,8 @@ func PathRegexp(path string) (*regexp.Regexp, error) {
 	return regexp.Compile("(?i)^(?:" + path + ")")
 }
 
-// WholeRegexp compiles an expression of the Gateway API. It must match the whole text, and case counts.
-func WholeRegexp(expression string) (*regexp.Regexp, error) {
+// FullRegexp compiles an expression of the Gateway API. It must match the whole text, and case counts.
+func FullRegexp(expression string) (*regexp.Regexp, error) {
 	if _, err := regexp.Compile(expression); err != nil {
 		return nil, err
 	}

@@ -74,8 +74,8 @@ type ClientValidation struct {
 	Optional bool `json:"optional,omitempty"`
 }
 
-// Name is a name of the home zone that a Gateway serves. It takes precedence over an Ingress's host of the same name.
-type Name struct {
+// ZoneName is a name of the home zone that a Gateway serves. It takes precedence over an Ingress's host of the same name.
+type ZoneName struct {
 	// Addresses is empty while the Gateway has none.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 }

@@ -23,7 +23,7 @@ type Config struct {
 	// Ports is keyed by the pod port.
 	Ports map[uint16]*Port
 	// Names is keyed by a name in Options.Zone, or by a wildcard there, which matches one or more labels.
-	Names map[string]*Name
+	Names map[string]*ZoneName
 }
 
 // AnyHost is the key of the routes without a host.
@@ -97,7 +97,7 @@ const (
 	Exact  Match = "Exact"  // byte for byte
 	Prefix Match = "Prefix" // by elements between slashes; a final slash is ignored
 	Regexp Match = "Regexp" // see PathRegexp
-	Whole  Match = "Whole"  // see WholeRegexp
+	Full   Match = "Full"   // see FullRegexp
 )
 
 // Route says what happens to the requests for a path. The steps are, in this order: Unavailable, Deny and Allow,

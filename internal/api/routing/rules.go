@@ -17,7 +17,7 @@ type Conditions struct {
 type ValueMatch struct {
 	Name  string `json:"name"`
 	Value string `json:"value"`
-	// Regexp means that Value is an expression; see WholeRegexp.
+	// Regexp means that Value is an expression; see FullRegexp.
 	Regexp bool `json:"regexp,omitempty"`
 }
 

@@ -12,13 +12,13 @@ type Update struct {
 	// Revision is the revision of the cluster's state that the result reflects.
 	Revision uint64 `json:"revision"`
 	// Full means that the update is the difference to an empty Config.
-	Full     bool                `json:"full,omitempty"`
-	Options  *Options            `json:"options,omitempty"`
-	Hosts    map[string]*Host    `json:"hosts,omitempty"`
-	Backends map[string]*Backend `json:"backends,omitempty"`
-	KeyPairs map[string]*KeyPair `json:"keyPairs,omitempty"`
-	Ports    map[uint16]*Port    `json:"ports,omitempty"`
-	Names    map[string]*Name    `json:"names,omitempty"`
+	Full     bool                 `json:"full,omitempty"`
+	Options  *Options             `json:"options,omitempty"`
+	Hosts    map[string]*Host     `json:"hosts,omitempty"`
+	Backends map[string]*Backend  `json:"backends,omitempty"`
+	KeyPairs map[string]*KeyPair  `json:"keyPairs,omitempty"`
+	Ports    map[uint16]*Port     `json:"ports,omitempty"`
+	Names    map[string]*ZoneName `json:"names,omitempty"`
 }
 
 // Diff returns the update that turns from into to. Its Revision and Full are not set.
