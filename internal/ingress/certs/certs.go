@@ -136,23 +136,31 @@ func wantedBy(cfg routing.Config) *wanted {
 		options:   cfg.Options.ACME,
 	}
 	for _, host := range cfg.Hosts {
-		if host.Managed == "" {
-			continue
-		}
-		names := w.acme
-		if domainOf(host.Managed, w.caDomains) != "" {
-			names = w.ca
-		}
-		askers := w.askers[host.Managed]
-		if i, found := slices.BinarySearch(askers, host.CertificateSource.Namespace); !found {
-			w.askers[host.Managed] = slices.Insert(askers, i, host.CertificateSource.Namespace)
-		}
-		// All replicas must choose the same source for a name that several hosts share.
-		if other, ok := names[host.Managed]; !ok || host.CertificateSource.UID < other.UID {
-			names[host.Managed] = host.CertificateSource
+		w.add(host.Managed, host.CertificateSource)
+	}
+	for _, port := range cfg.Ports {
+		for _, l := range port.Listeners {
+			w.add(l.Managed, l.CertificateSource)
 		}
 	}
 	return w
+}
+
+func (w *wanted) add(name string, source routing.Source) {
+	if name == "" {
+		return
+	}
+	names := w.acme
+	if domainOf(name, w.caDomains) != "" {
+		names = w.ca
+	}
+	if i, found := slices.BinarySearch(w.askers[name], source.Namespace); !found {
+		w.askers[name] = slices.Insert(w.askers[name], i, source.Namespace)
+	}
+	// All replicas must choose the same source for a name that several hosts share.
+	if other, ok := names[name]; !ok || source.UID < other.UID {
+		names[name] = source
+	}
 }
 
 // domainOf returns the longest of the domains that contains name, or "".
@@ -198,33 +206,92 @@ func (s *Store) loop(ctx context.Context, changed wake.Signal, pass func(context
 	}
 }
 
-// GetCertificate is the function of that name in tls.Config.
+// GetCertificate is the function of that name in tls.Config, for the hosts of Ingresses.
 func (s *Store) GetCertificate(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 	cfg, w := s.current()
-	if host := cfg.CertificateHost(canonical(hello.ServerName)); host != nil {
-		if cert, err := s.certificateOf(hello.Context(), cfg, w, host); cert != nil || err != nil {
+	host := cfg.CertificateHost(serverName(hello))
+	if host == nil {
+		return s.selfSigned()
+	}
+	if cert := s.keyPair(cfg, host.KeyPair); cert != nil {
+		return cert, nil
+	}
+	if cert, err := s.managed(hello.Context(), w, host.Managed); cert != nil || err != nil {
+		return cert, err
+	}
+	return s.selfSigned()
+}
+
+// ListenerCertificate returns the certificate for a handshake at a listener of a pod port. See routing.Listener for the rule.
+func (s *Store) ListenerCertificate(podPort uint16, l *routing.Listener, hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	if l.Unavailable != "" {
+		return nil, errors.New("the listener is unavailable: " + l.Unavailable)
+	}
+	cfg, w := s.current()
+	name := serverName(hello)
+	nameless := *hello
+	nameless.ServerName = "" // with a name, SupportsCertificate would parse the leaf in every handshake
+	for _, key := range l.KeyPairs {
+		if pair := cfg.KeyPairs[key]; pair == nil || !pair.Covers(name) {
+			continue
+		}
+		if cert := s.keyPair(cfg, key); cert != nil && nameless.SupportsCertificate(cert) == nil {
+			return cert, nil
+		}
+	}
+	var managed []string
+	for _, key := range []string{name, routing.WildcardOf(name)} { // the certificate of a wider wildcard is not valid for name
+		if host := cfg.Hosts[routing.HostKey(podPort, l.Hostname, key)]; host != nil {
+			managed = append(managed, host.Managed)
+		}
+	}
+	for _, m := range append(managed, l.Managed) {
+		if cert, err := s.managed(hello.Context(), w, m); cert != nil || err != nil {
 			return cert, err
+		}
+	}
+	for _, key := range l.KeyPairs {
+		if cert := s.keyPair(cfg, key); cert != nil {
+			return cert, nil
 		}
 	}
 	return s.selfSigned()
 }
 
+// KeyPair returns the certificate with a key of routing.Config.KeyPairs, or nil if it is missing or invalid.
+func (s *Store) KeyPair(key string) *tls.Certificate {
+	cfg, _ := s.current()
+	return s.keyPair(cfg, key)
+}
+
+func (s *Store) keyPair(cfg routing.Config, key string) *tls.Certificate {
+	if pair := cfg.KeyPairs[key]; pair != nil {
+		return s.parse(key, pair)
+	}
+	return nil
+}
+
+// serverName treats a name with a slash as no name. crypto/tls accepts such a name, and it could be the key of a listener's host.
+func serverName(hello *tls.ClientHelloInfo) string {
+	if strings.Contains(hello.ServerName, "/") {
+		return ""
+	}
+	return canonical(hello.ServerName)
+}
+
 func canonical(name string) string { return strings.TrimSuffix(strings.ToLower(name), ".") }
 
-// certificateOf returns nil if the host has no certificate.
-func (s *Store) certificateOf(ctx context.Context, cfg routing.Config, w *wanted, host *routing.Host) (*tls.Certificate, error) {
-	if pair := cfg.KeyPairs[host.KeyPair]; pair != nil {
-		return s.parse(host.KeyPair, pair), nil
-	}
-	if hasKey(w.ca, host.Managed) {
+// managed returns nil if the managed name has no certificate.
+func (s *Store) managed(ctx context.Context, w *wanted, name string) (*tls.Certificate, error) {
+	if hasKey(w.ca, name) {
 		s.await(ctx, s.ca.loaded)
-		return s.ca.leaf(host.Managed, time.Now())
+		return s.ca.leaf(name, time.Now())
 	}
-	if hasKey(w.acme, host.Managed) {
-		if s.acme.certificate(host.Managed) == nil {
+	if hasKey(w.acme, name) {
+		if s.acme.certificate(name) == nil {
 			s.await(ctx, s.acme.loaded)
 		}
-		if c := s.acme.certificate(host.Managed); c != nil {
+		if c := s.acme.certificate(name); c != nil {
 			return &c.tls, nil
 		}
 	}
