@@ -19,9 +19,15 @@ const (
 // records is the content of the zone. Names are in lower case and end with a dot.
 type records struct {
 	origin string
-	// names has true for the names with addresses, and false for the other names above them.
-	names     map[string]bool
+	// names has the hosts and wildcards, and nil for the other names above them.
+	names map[string]*host
+}
+
+// host is a name or wildcard that an Ingress or a Gateway serves.
+type host struct {
 	addresses []netip.Addr
+	// anyDepth means that a wildcard stands for one or more labels, as in a Gateway. In an Ingress it stands for one.
+	anyDepth bool
 }
 
 // newRecords returns the records of a configuration, or nil if it has no zone.
@@ -29,27 +35,49 @@ func newRecords(c routing.Config) *records {
 	if c.Options.Zone == "" {
 		return nil
 	}
-	r := &records{origin: c.Options.Zone + ".", names: map[string]bool{}, addresses: c.Options.Addresses}
-	r.add(r.server())
-	for host := range c.Hosts {
-		if name := host + "."; name == r.origin || strings.HasSuffix(name, "."+r.origin) {
-			r.add(name)
+	r := &records{origin: c.Options.Zone + ".", names: map[string]*host{}}
+	ingress := &host{addresses: c.Options.Addresses}
+	for key := range c.Hosts {
+		if _, onListener := routing.HostOf(key); !onListener {
+			r.add(key+".", ingress)
 		}
 	}
+	for name, n := range c.Names {
+		r.add(name+".", &host{addresses: n.Addresses, anyDepth: true})
+	}
+	r.add(r.server(), ingress) // a Gateway's addresses do not lead to this server
 	return r
 }
 
 // server returns the name of the zone's name server.
 func (r *records) server() string { return "ns." + r.origin }
 
-func (r *records) add(name string) {
-	r.names[name] = true
-	for name != r.origin {
+// add ignores a name outside the zone.
+func (r *records) add(name string, h *host) {
+	if name != r.origin && !strings.HasSuffix(name, "."+r.origin) {
+		return
+	}
+	r.names[name] = h
+	for len(name) > len(r.origin) {
 		name = parent(name)
 		if _, exists := r.names[name]; !exists {
-			r.names[name] = false
+			r.names[name] = nil
 		}
 	}
+}
+
+// find returns the most specific host for a name in the zone, or nil.
+func (r *records) find(name string) *host {
+	if h := r.names[name]; h != nil || routing.IsReserved(name) {
+		return h
+	}
+	for depth := 1; len(name) > len(r.origin); depth++ {
+		name = parent(name)
+		if h := r.names["*."+name]; h != nil && (depth == 1 || h.anyDepth) {
+			return h
+		}
+	}
+	return nil
 }
 
 // parent returns a name without its first label.
@@ -65,12 +93,11 @@ func (r *records) answer(m *dns.Msg, q dns.Question) {
 		m.Rcode = dns.RcodeRefused
 		return
 	}
-	served, exists := r.names[name]
-	// As in an Ingress, and unlike in a zone file, a wildcard stands for exactly one label.
-	served = served || r.names["*."+parent(name)] && !routing.IsReserved(name)
+	_, exists := r.names[name]
+	h := r.find(name)
 	header := dns.RR_Header{Name: q.Name, Rrtype: q.Qtype, Class: dns.ClassINET, Ttl: ttl}
 	switch {
-	case !served && !exists:
+	case h == nil && !exists:
 		m.Rcode = dns.RcodeNameError
 	case q.Qtype == dns.TypeANY: // RFC 8482
 		header.Rrtype = dns.TypeHINFO
@@ -79,12 +106,14 @@ func (r *records) answer(m *dns.Msg, q dns.Question) {
 		m.Answer = []dns.RR{r.soa()}
 	case q.Qtype == dns.TypeNS && name == r.origin:
 		m.Answer = []dns.RR{&dns.NS{Hdr: header, Ns: r.server()}}
-	case served && (q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA):
-		if len(r.addresses) == 0 { // not known yet; an empty answer would be cached
+	case h != nil && (q.Qtype == dns.TypeA || q.Qtype == dns.TypeAAAA):
+		// A host's address is not known yet, and an empty answer would be cached. The server's name has no address for
+		// as long as Gateways have them all, and a lasting SERVFAIL would make resolvers avoid the server.
+		if len(h.addresses) == 0 && name != r.server() {
 			m.Rcode = dns.RcodeServerFailure
 			return
 		}
-		m.Answer = r.addressRecords(header)
+		m.Answer = h.addressRecords(header)
 	}
 	m.Authoritative = true
 	if len(m.Answer) == 0 {
@@ -92,8 +121,8 @@ func (r *records) answer(m *dns.Msg, q dns.Question) {
 	}
 }
 
-func (r *records) addressRecords(header dns.RR_Header) (out []dns.RR) {
-	for _, a := range r.addresses {
+func (h *host) addressRecords(header dns.RR_Header) (out []dns.RR) {
+	for _, a := range h.addresses {
 		if header.Rrtype == dns.TypeA && a.Is4() {
 			out = append(out, &dns.A{Hdr: header, A: a.AsSlice()})
 		} else if header.Rrtype == dns.TypeAAAA && a.Is6() {

@@ -185,3 +185,46 @@ func TestNoWildcardCoversWPAD(t *testing.T) {
 		}
 	}
 }
+
+func TestNamesOfGateways(t *testing.T) {
+	const ingress, gateway, noData, noName = "NOERROR 192.168.1.2 192.168.1.3", "NOERROR 192.168.1.9", "NOERROR SOA", "NXDOMAIN SOA"
+	c := config()
+	c.Hosts["*.both.home.arpa"] = &routing.Host{}
+	c.Hosts["*.narrow.lab.home.arpa"] = &routing.Host{}
+	c.Hosts["exact.lab.home.arpa"] = &routing.Host{}
+	c.Hosts[routing.HostKey(10300, "", "key.hidden.home.arpa")] = &routing.Host{}
+	c.Names = map[string]*routing.ZoneName{"pending.lab.home.arpa": {}, "*.public.lab.home.arpa": {Addresses: []netip.Addr{public}}}
+	for _, name := range []string{"web", "route.apps", "*.both", "*.lab", "ns"} {
+		c.Names[name+".home.arpa"] = &routing.ZoneName{Addresses: []netip.Addr{home}}
+	}
+	c.Names["outside.example"] = &routing.ZoneName{Addresses: []netip.Addr{home}}
+	onlyGateways := c
+	onlyGateways.Options.Addresses = nil
+	for _, tt := range []struct{ name, want, withoutIngressAddress string }{
+		{"web", gateway, gateway},
+		{"route.apps", gateway, gateway},
+		{"other.apps", ingress, "SERVFAIL"},
+		{"x.both", gateway, gateway},
+		{"lab", noData, noData},
+		{"x.lab", gateway, gateway},
+		{"x.y.z.lab", gateway, gateway},
+		{"exact.lab", ingress, "SERVFAIL"},
+		{"x.narrow.lab", ingress, "SERVFAIL"},
+		{"x.y.narrow.lab", gateway, gateway},
+		{"x.y.public.lab", "NOERROR 203.0.113.9", "NOERROR 203.0.113.9"},
+		{"pending.lab", "SERVFAIL", "SERVFAIL"},
+		{"wpad.lab", noName, noName},
+		{"wpad.x.lab", noName, noName},
+		{"hidden", noName, noName},
+		{"10300:/key.hidden", noName, noName},
+		{"ns", ingress, noData},
+	} {
+		req := new(dns.Msg).SetQuestion(tt.name+".home.arpa.", dns.TypeA)
+		if m, _, _ := ask(t, server(c), req, home); summary(m) != tt.want {
+			t.Errorf("%s: %s, want %s", tt.name, summary(m), tt.want)
+		}
+		if m, _, _ := ask(t, server(onlyGateways), req, home); summary(m) != tt.withoutIngressAddress {
+			t.Errorf("%s without an address for Ingresses: %s, want %s", tt.name, summary(m), tt.withoutIngressAddress)
+		}
+	}
+}
