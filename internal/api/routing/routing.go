@@ -33,7 +33,8 @@ const AnyHost = ""
 type Options struct {
 	// TrustedProxies lists the clients whose X-Forwarded-* headers are believed.
 	TrustedProxies []netip.Prefix `json:"trustedProxies,omitempty"`
-	// ClusterNetworks has the ranges of pods and Services, if any route has ExternalAuth. See ExternalAuth.Addresses.
+	// ClusterNetworks has the ranges of pods and Services, if any route has ExternalAuth or Config has Ports. See
+	// ExternalAuth.Addresses and Backend.External.
 	ClusterNetworks []netip.Prefix `json:"clusterNetworks,omitempty"`
 	// Zone is the DNS zone, without a final dot, for whose hosts ingressd answers with Addresses. Empty means no DNS.
 	Zone      string       `json:"zone,omitempty"`
