@@ -20,10 +20,10 @@ func ingressCommand(s *session) *cobra.Command {
 	c := &ingressCommands{session: s}
 	root := &cobra.Command{
 		Use:     "ingress",
-		Short:   "Show the URLs that Ingresses serve, and the ingress CA",
-		Example: "  wherry ingress list -A\n  wherry ingress ca > wherry-ingress-ca.crt",
+		Short:   "Show what Ingresses and Gateways serve; install the Gateway API",
+		Example: "  wherry ingress list -A\n  wherry ingress ca > wherry-ingress-ca.crt\n  wherry ingress install-gateway-api",
 	}
-	root.AddCommand(c.list(), c.ca())
+	root.AddCommand(c.list(), c.ca(), c.install())
 	return root
 }
 
@@ -45,8 +45,8 @@ func (c *ingressCommands) ca() *cobra.Command {
 			switch {
 			case apierrors.IsNotFound(err):
 				return errors.New("the ingress CA does not exist yet: it is created when an Ingress with the " +
-					`annotation wherry.dev/certificates: "true" lists a host such as app.home.arpa in spec.tls ` +
-					"(see the setting ingress-ca-domains)")
+					`annotation wherry.dev/certificates: "true" lists a host such as app.home.arpa in spec.tls, ` +
+					"or a Gateway's listener for such a host has that option in tls.options (see the setting ingress-ca-domains)")
 			case apierrors.IsForbidden(err):
 				return fmt.Errorf("ask an administrator for the output of `wherry ingress ca`: "+
 					"you may not read the Secret %s/%s", routing.Namespace, routing.CASecret)

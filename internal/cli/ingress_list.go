@@ -63,14 +63,18 @@ func routeWarnings(objects *ingressObjects, result ingresses.Result, enabled boo
 	}
 	switch {
 	case !enabled:
-		const format = `the ingress is off; to turn it on, remove ingress: "false" from the ConfigMap %s/%s`
-		warnings = append(warnings, fmt.Sprintf(format, settings.Key.Namespace, settings.Key.Name))
+		warnings = append(warnings, ingressOff())
 	case len(result.Served) > 0 && !slices.ContainsFunc(result.Served, hasAddress):
 		const format = "the Service %s/%s has no address, so no request from outside arrives; " +
 			"if that lasts, the Events of an Ingress say why: wherry describe ingress"
 		warnings = append(warnings, fmt.Sprintf(format, routing.Namespace, routing.Name))
 	}
 	return warnings
+}
+
+func ingressOff() string {
+	const format = `the ingress is off; to turn it on, remove ingress: "false" from the ConfigMap %s/%s`
+	return fmt.Sprintf(format, settings.Key.Namespace, settings.Key.Name)
 }
 
 // hasAddress reads the copy of the Service's addresses that every reader of an Ingress may see.

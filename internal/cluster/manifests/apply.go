@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/types"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -22,6 +23,15 @@ const (
 	// hashAnnotation identifies the text from which an object of a manifest folder was last applied.
 	hashAnnotation = "wherry.dev/manifest-hash"
 )
+
+// missingKind returns the problem of an object whose kind the cluster does not store.
+func missingKind(o object) error {
+	remedy := "add the definition"
+	if o.gvk.Group == gatewayv1.GroupName {
+		remedy = "add the kinds of " + gatewayv1.GroupVersion.String() + " with `wherry ingress install-gateway-api`"
+	}
+	return fmt.Errorf("%s: the cluster stores no kind %s in %s: correct the file, or %s", o.file, o.gvk.Kind, o.gvk.GroupVersion(), remedy)
+}
 
 // applyAll applies the objects, and returns the file of each. complete is false if the key of an object is unknown.
 func (s *syncer) applyAll(ctx context.Context, objects []object) (wanted map[api.Key]string, complete bool, problems []error) {
@@ -35,8 +45,7 @@ func (s *syncer) applyAll(ctx context.Context, objects []object) (wanted map[api
 		k, ok := s.API.Kinds().ByGVK(o.gvk)
 		if !ok || k.Unserved || k.Computed {
 			complete = false
-			problems = append(problems, fmt.Errorf("%s: the cluster stores no kind %s in %s: correct the file, or add the definition",
-				o.file, o.gvk.Kind, o.gvk.GroupVersion()))
+			problems = append(problems, missingKind(o))
 			continue
 		}
 		o.namespace = cmp.Or(o.namespace, metav1.NamespaceDefault)

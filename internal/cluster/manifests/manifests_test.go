@@ -119,6 +119,15 @@ func withCluster(t *testing.T, test func(c *testCluster, c1 *syncer)) {
 	})
 }
 
+func TestMissingGatewayKindNamesTheCommand(t *testing.T) {
+	withCluster(t, func(c *testCluster, c1 *syncer) {
+		c.write(c1, "a.yaml", "{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: a}}")
+		c.write(c1, "b.yaml", "{apiVersion: networking.istio.io/v1, kind: Gateway, metadata: {name: b}}")
+		c.settle(c1)
+		c.expectEvent("wherry ingress install-gateway-api")
+	})
+}
+
 func TestApplyChangeRemove(t *testing.T) {
 	withCluster(t, func(c *testCluster, c1 *syncer) {
 		c.write(c1, "sub/a.yaml", configMap("a", "p: one, q: one")+"---\n# nothing\n"+configMap("b", "p: one"))

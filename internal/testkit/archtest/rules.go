@@ -54,6 +54,7 @@ func Wherry() Rules {
 		kubectl  = "k8s.io/kubectl k8s.io/cli-runtime "
 		runc     = "github.com/opencontainers/runc "
 		nodeOnly = "github.com/google/nftables github.com/google/go-containerregistry github.com/containerd/containerd "
+		embedded = Module + "/internal/cli/definitions "
 	)
 	return Rules{
 		Folders: map[string]Folder{
@@ -120,7 +121,7 @@ func Wherry() Rules {
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed ingress scheduler
 			kubeapi/discovery kubeapi/openapi kubeapi/render kubeapi/streaming
 			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink
-			cli/bugreport cluster/diagnose health/problems setup testbed ui`,
+			cli/bugreport cli/definitions cluster/diagnose health/problems setup testbed ui`,
 			// Parts of the assemblies.
 			`cluster/member cluster/peers health/alerts node/netsync node/storage nodecalls/*`,
 			`node/podworker`,
@@ -156,7 +157,7 @@ func Wherry() Rules {
 		Programs: map[string]Links{
 			"controld": {
 				Forbidden: `.*/v\d+(alpha|beta)\d+ k8s.io/client-go/(kubernetes|informers|listers|discovery|applyconfigurations) ` +
-					kubectl + runc + nodeOnly,
+					kubectl + runc + nodeOnly + embedded,
 				// Served, or read by the autoscaler.
 				Except: `k8s.io/api/admissionregistration/v1beta1 k8s.io/metrics/pkg/apis ` +
 					// Imported by batch/v1, CEL, client-go/rest and k8s.io/apiserver's core.
@@ -170,7 +171,7 @@ func Wherry() Rules {
 			"noded": {
 				Forbidden: `github.com/google/cel-go cel.dev k8s.io/apiserver k8s.io/client-go github.com/hashicorp/raft
 					go.opentelemetry.io/otel/(sdk|exporters) go.opentelemetry.io/proto
-					github.com/google/go-containerregistry ` + kubectl + runc,
+					github.com/google/go-containerregistry ` + kubectl + runc + embedded,
 			},
 			"wherry":   {Forbidden: `k8s.io/pod-security-admission github.com/containerd/containerd ` + runc},
 			"ingressd": {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc go.opentelemetry.io`},
