@@ -35,7 +35,7 @@ const ingressNamespace = "wherry-ingress"
 // TestIngress follows ingressd from the first Ingress of a cluster to the last. With $WHERRY_QUIET, as in `make suite NAME=rollout`, it
 // makes more rollouts and changes.
 func TestIngress(t *testing.T) {
-	b := newIngressBed(t)
+	b := newIngressBed(t, "ingress")
 	for _, step := range []struct {
 		name string
 		run  func(*ingressBed)
@@ -70,9 +70,9 @@ type ingressBed struct {
 	quiet   bool
 }
 
-func newIngressBed(t *testing.T) *ingressBed {
+func newIngressBed(t *testing.T, name string) *ingressBed {
 	t.Parallel()
-	bed := newBedWith(t, testbed.Options{Name: "ingress", Members: 1, Nodes: 2, NodeConfig: "leave-services-timeout: 30s\n"})
+	bed := newBedWith(t, testbed.Options{Name: name, Members: 1, Nodes: 2, NodeConfig: "leave-services-timeout: 30s\n"})
 	b := &ingressBed{disaster: &disaster{T: t, bed: bed}}
 	b.address, b.roots, b.quiet = map[string]string{}, x509.NewCertPool(), os.Getenv("WHERRY_QUIET") != ""
 	b.connect()
@@ -348,12 +348,18 @@ func (b *ingressBed) rollouts() {
 	b.wherry("", "-n", "demo", "patch", "deployment", "hello", "-p", `{"spec": {"template": {"spec": {"terminationGracePeriodSeconds": 120,
 		"containers": [{"name": "hello", "readinessProbe": {"timeoutSeconds": 60}}]}}}}`)
 	b.wherry("", "-n", "demo", "rollout", "status", "deployment/hello", "--timeout=5m")
+	var visits []visit
+	for _, url := range []string{"http://hello.home.arpa/", "https://secure.home.arpa/"} {
+		for _, node := range nodes {
+			visits = append(visits, visit{from: testbed.Client, to: node, url: url})
+		}
+	}
 	for _, r := range []struct {
 		namespace, name string
 		times           int
 	}{{"demo", "deployment/hello", b.times(1, 10)}, {ingressNamespace, "daemonset/ingressd", b.times(1, 3)}} {
 		for range r.times {
-			answers, err := b.underLoad(func() { b.replacePods(r.namespace, r.name) })
+			answers, err := b.underLoad(visits, func() { b.replacePods(r.namespace, r.name) })
 			if err != nil || answers == 0 {
 				b.Fatalf("rollout of %s: %d answers, and these failures: %v", r.name, answers, err)
 			}
@@ -376,15 +382,15 @@ func (b *ingressBed) replacePods(namespace, name string) {
 	})
 }
 
-// underLoad calls change while clients send requests to both nodes, over HTTP and HTTPS. Most keep their connections alive. They
+// underLoad calls change while twelve clients repeat the visits. Most keep their connections alive. They
 // use POST, which neither they nor the proxy may repeat once it was sent. The error has each client's first failure.
-func (b *ingressBed) underLoad(change func()) (int64, error) {
+func (b *ingressBed) underLoad(visits []visit, change func()) (int64, error) {
 	var answers atomic.Int64
 	var clients sync.WaitGroup
 	ctx, stop := context.WithCancel(b.Context())
 	failures := make([]error, 12)
 	for i := range failures {
-		v := visit{from: testbed.Client, to: nodes[i%2], url: []string{"http://hello.home.arpa/", "https://secure.home.arpa/"}[i/2%2]}
+		v := visits[i%len(visits)]
 		c := b.client(v)
 		c.Transport.(*http.Transport).DisableKeepAlives = i < 2
 		c.Transport.(*http.Transport).ForceAttemptHTTP2 = i >= 8
