@@ -25,12 +25,12 @@ const (
 // ingressRun collects the results of the part ingress.
 type ingressRun struct {
 	*bench
-	rates, memory, changes table
+	rates, routes, memory, changes table
 }
 
 // ingress measures ingressd beside nginx and Traefik. Each scheme gets a new cluster, so that each has its own peak of memory.
 func (b *bench) ingress(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 15*time.Minute+10*time.Duration(b.rounds)*b.cell)
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Minute+13*time.Duration(b.rounds)*b.cell)
 	defer cancel()
 	r := &ingressRun{bench: b}
 	r.rates = table{
@@ -42,6 +42,12 @@ func (b *bench) ingress(ctx context.Context) error {
 			ingressHosts, ingressClients, r.rounds, r.duration()),
 		head: []string{"response", "proxy", "requests", "CPU a request", "ingressd's rate ÷ this", "goal"},
 	}
+	r.routes = table{
+		title: "Requests through a Gateway",
+		about: "A second cluster has an HTTPRoute for each host, and no Ingress. It gets the same load, with responses of 1 KiB, " +
+			"in turn with the proxies of the first cluster.",
+		head: []string{"proxy", "requests", "CPU a request", "the HTTPRoutes' rate ÷ this", "goal"},
+	}
 	r.memory = table{
 		title: "Memory of the proxies",
 		about: "Under load is the median PSS at the ends of the rounds. The peak is the kernel's high-water mark of resident memory since " +
@@ -51,8 +57,8 @@ func (b *bench) ingress(ctx context.Context) error {
 	}
 	r.changes = table{
 		title: "Changes of a route",
-		about: fmt.Sprintf("A change is one of %d patches that give an Ingress a new host, from before the API's request until the "+
-			"first response from the backend.", routeChanges),
+		about: fmt.Sprintf("A change is one of %d patches that give an Ingress a new host, or of as many new HTTPRoutes, from before "+
+			"the API's request until the first response from the backend.", routeChanges),
 		head: []string{"", "p50", "max", "goal for p50"},
 	}
 	if b.traefik == "" {
@@ -63,7 +69,7 @@ func (b *bench) ingress(ctx context.Context) error {
 			return err
 		}
 	}
-	for _, t := range []*table{&r.rates, &r.memory, &r.changes} {
+	for _, t := range []*table{&r.rates, &r.routes, &r.memory, &r.changes} {
 		b.out.show(t)
 	}
 	return nil
@@ -96,9 +102,21 @@ func (r *ingressRun) measure(ctx context.Context, secure bool) (err error) {
 			return err
 		}
 	}
+	if err := r.measureChanges(ctx, d, name); err != nil || secure {
+		return err
+	}
+	return r.measureRoutes(ctx, d)
+}
+
+// measureChanges adds the rows for changes of a route, and then those for memory.
+func (r *ingressRun) measureChanges(ctx context.Context, d *ingressBed, name string) error {
+	change := d.changeRoute
+	if d.routes {
+		change = d.addRoute
+	}
 	var took samples
 	for i := range routeChanges {
-		delay, err := d.changeRoute(ctx, fmt.Sprintf("new%d.bench.test", i))
+		delay, err := change(ctx, fmt.Sprintf("new%d.bench.test", i))
 		if err = errors.Join(err, pause(ctx, 100*time.Millisecond)); err != nil {
 			return err
 		}
@@ -111,7 +129,7 @@ func (r *ingressRun) measure(ctx context.Context, secure bool) (err error) {
 			return err
 		}
 		verdict := ""
-		if i == 0 && !secure {
+		if i == 0 && d.keys == nil {
 			verdict = goal(peak <= 40<<20, "≤ 40 MiB")
 		}
 		r.memory.add(name, p.name, mebi(int64(median(p.resident))), mebi(peak), verdict)
@@ -119,16 +137,16 @@ func (r *ingressRun) measure(ctx context.Context, secure bool) (err error) {
 	return nil
 }
 
-// compare loads the proxies in turn with responses of one size.
-func (r *ingressRun) compare(ctx context.Context, d *ingressBed, size int) error {
-	costs := make([][]float64, len(d.proxies))
-	rates, err := inTurn(r.rounds, len(d.proxies), func(i int) (float64, error) {
-		p := d.proxies[i]
+// load loads proxies in turn with responses of one size. It returns the rate and the CPU time a request, by proxy and round.
+func (r *ingressRun) load(ctx context.Context, proxies []*proxy, size int) (rates, costs [][]float64, err error) {
+	costs = make([][]float64, len(proxies))
+	rates, err = inTurn(r.rounds, len(proxies), func(i int) (float64, error) {
+		p := proxies[i]
 		before, err := p.cpuTime()
 		if err != nil {
 			return 0, err
 		}
-		requests, took, err := d.wrk(ctx, p, size, r.duration())
+		requests, took, err := p.bed.wrk(ctx, p, size, r.duration())
 		if err != nil {
 			return 0, fmt.Errorf("load %s: %w", p.name, err)
 		}
@@ -141,6 +159,12 @@ func (r *ingressRun) compare(ctx context.Context, d *ingressBed, size int) error
 		costs[i] = append(costs[i], float64(after-before)/float64(requests))
 		return float64(requests) / took.Seconds(), err
 	})
+	return rates, costs, err
+}
+
+// compare adds the rows for responses of one size.
+func (r *ingressRun) compare(ctx context.Context, d *ingressBed, size int) error {
+	rates, costs, err := r.load(ctx, d.proxies, size)
 	if err != nil {
 		return err
 	}

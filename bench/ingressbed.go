@@ -35,6 +35,7 @@ const backendPort = 8080
 type ingressBed struct {
 	*bed
 	keys    *hostKeys // nil for plain HTTP
+	routes  bool      // HTTPRoutes in place of Ingresses, and no peers
 	proxies []*proxy  // ingressd is the first
 	backend *process
 	peers   sync.WaitGroup
@@ -74,8 +75,10 @@ func (d *ingressBed) start(ctx context.Context, b *bench) error {
 	if err := d.startIngressd(ctx); err != nil {
 		return err
 	}
-	if err := d.startPeers(ctx, w, backend, b.traefik); err != nil {
-		return err
+	if !d.routes {
+		if err := d.startPeers(ctx, w, backend, b.traefik); err != nil {
+			return err
+		}
 	}
 	for _, p := range d.proxies {
 		if err := each(ctx, ingressHosts, func(i int) error {
@@ -130,16 +133,21 @@ func (d *ingressBed) startBackend(ctx context.Context, w *podWatch, procs *spawn
 	return pod, err
 }
 
-// startIngressd creates the Ingresses, and waits until the cluster has made ingressd's pod.
-func (d *ingressBed) startIngressd(ctx context.Context) error {
+// startIngressd creates the Ingresses or HTTPRoutes, and waits until the cluster has made ingressd's pod.
+func (d *ingressBed) startIngressd(ctx context.Context) (err error) {
+	if d.routes {
+		err = d.createGateway(ctx)
+	} else {
+		changing := newIngress("changing", "old.bench.test", "s0")
+		_, err = d.kube.NetworkingV1().Ingresses(podNamespace).Create(ctx, changing, metav1.CreateOptions{})
+	}
+	if err != nil {
+		return err
+	}
 	if err := each(ctx, ingressHosts, func(i int) error { return d.createHost(ctx, i) }); err != nil {
 		return err
 	}
-	if _, err := d.kube.NetworkingV1().Ingresses(podNamespace).Create(ctx, newIngress("changing", "old.bench.test", "s0"),
-		metav1.CreateOptions{}); err != nil {
-		return err
-	}
-	p := &proxy{name: routing.Name, port: map[string]int{"http": 80, "https": 443}[d.scheme()]}
+	p := &proxy{name: routing.Name, port: map[string]int{"http": 80, "https": 443}[d.scheme()], bed: d}
 	d.proxies = append(d.proxies, p)
 	return until(ctx, func() (bool, error) {
 		pods, err := d.kube.CoreV1().Pods(routing.Namespace).List(ctx, metav1.ListOptions{})
@@ -150,11 +158,14 @@ func (d *ingressBed) startIngressd(ctx context.Context) error {
 	})
 }
 
-// createHost creates a host's Service, Secret and Ingress.
+// createHost creates a host's Service, Secret, and Ingress or HTTPRoute.
 func (d *ingressBed) createHost(ctx context.Context, i int) error {
 	service := newService(fmt.Sprint("s", i), "backend", 80)
 	if _, err := d.kube.CoreV1().Services(podNamespace).Create(ctx, service, metav1.CreateOptions{}); err != nil {
 		return err
+	}
+	if d.routes {
+		return d.createRoute(ctx, service.Name, hostName(i), service.Name)
 	}
 	ingress := newIngress(service.Name, hostName(i), service.Name)
 	if d.keys != nil {

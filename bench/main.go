@@ -50,7 +50,7 @@ func parts() []part {
 	return []part{
 		{"kubernetes", "what users wait for, and memory, beside Kubernetes on one node; needs -kubernetes", (*bench).kubernetes},
 		{"pods", "pod created → Running, beside the kernel's and libcontainer's floor", (*bench).pods},
-		{"ingress", "requests per second and memory of ingressd, beside nginx and Traefik; changes of a route", (*bench).ingress},
+		{"ingress", "requests per second and memory of ingressd, beside nginx and Traefik; HTTPRoutes; changes of a route", (*bench).ingress},
 		{"scale", "the control plane with simulated nodes and their pods", (*bench).scale},
 	}
 }

@@ -21,6 +21,7 @@ import (
 type proxy struct {
 	name     string // of its processes
 	port     int    // on the node
+	bed      *ingressBed
 	pod      *corev1.Pod
 	pids     []int
 	shims    []int     // the podshim that writes its log, if there is one
@@ -110,7 +111,7 @@ func (d *ingressBed) startPeers(ctx context.Context, w *podWatch, backend *corev
 
 // startPeer runs a command on the node, in the network of a new pod that has a Service like ingressd's.
 func (d *ingressBed) startPeer(ctx context.Context, w *podWatch, argv ...string) (err error) {
-	p := &proxy{name: filepath.Base(argv[0]), port: 80 + len(d.proxies)}
+	p := &proxy{name: filepath.Base(argv[0]), port: 80 + len(d.proxies), bed: d}
 	if p.pod, err = d.startSleeper(ctx, w, p.name); err != nil {
 		return err
 	}
