@@ -28,6 +28,7 @@ backup     | RUN=^TestOffsite            | PostgreSQL to S3 and back to blank ma
 status     | RUN=                        | alerts over a power cut and a change of leader; remedies for volumes; the web page in Chromium
 network    | LENGTH=300 PODS=1000        | endpoints that change under traffic; pods whose first packet is forbidden
 acme       |                             | certificates from pebble, by HTTP-01 and by DNS-01 with Knot
+gateway    | RUN= CHANNEL= KEEP=         | the conformance tests of the Gateway API, into docs/; Gateways under faults and attacks
 dashboards |                             | Prometheus in a pod: the series of the usual dashboards have plausible values
 registry   |                             | pulls from docker-registry: over a line that is cut, and with the registry off
 operators  | RUN=                        | helm, operators, metrics-server and kube-state-metrics; custom resources beside Kubernetes
@@ -119,6 +120,21 @@ suite_acme() {
 	$MAKE deps-test build
 	scripts/acme.sh "$cache/acme"
 	WHERRY_ACME=$cache/acme gotest 30m '^TestACME$' ./e2e
+}
+
+# RUN selects conformance tests or, if it begins with Test, Wherry's own. KEEP=1 keeps the testbeds of the former until the next run.
+suite_gateway() {
+	local module older
+	$MAKE deps-test build .cache/gateway/conformance.test
+	if [[ $RUN != Test* ]]; then
+		module=$("$GO" -C tools/gateway list -m -f '{{.Dir}}' sigs.k8s.io/gateway-api)
+		"$GO" run ./e2e/gatewayapi -dir .cache/gateway -module "$module" -version "$(scripts/version.sh)" \
+			-run "$RUN" -channel "$CHANNEL" ${KEEP:+-keep}
+	fi
+	if [[ -z $RUN || $RUN == Test* ]]; then
+		older=$("$GO" -C / mod download -json sigs.k8s.io/gateway-api@v1.2.1 | sed -n 's/.*"Dir": "\(.*\)",/\1/p')
+		WHERRY_OLDER_GATEWAY_API=$older gotest 60m "${RUN:-^TestGateway(Isolation|Definitions|Tenants)$}" ./e2e
+	fi
 }
 
 suite_dashboards() {
