@@ -3,7 +3,6 @@ package certs
 import (
 	"crypto/x509"
 	"errors"
-	"fmt"
 	"io"
 	"log"
 	"net"
@@ -106,7 +105,7 @@ func (b *bed) start(cfg routing.Config, dirs ...string) (replicas []*replica) {
 		const short = 50 * time.Millisecond
 		r.tuning = tuning{
 			firstLoad: patience, idle: short, poll: short, retry: short, relist: time.Hour, lease: b.lease, renewalInfo: time.Hour,
-			propagation: patience, httpPort: b.port, resolver: b.dns.resolver(), dnsPort: b.dns.port,
+			propagation: time.Hour, resweep: short, httpPort: b.port, resolver: b.dns.resolver(), dnsPort: b.dns.port, dnsTimeout: patience,
 		}
 		replicas = append(replicas, r)
 	}
@@ -271,10 +270,8 @@ func TestFailureAndRemedies(t *testing.T) {
 func TestDNS01(t *testing.T) {
 	b := newBed(t)
 	secret := func(key string) routing.ACME {
-		options := b.options
-		options.DNS = map[string]string{
-			"provider": "rfc2136", "zones": zone, "server": b.dns.address(primary), "key_name": "acme", "key": key,
-		}
+		options := b.withProvider("")
+		options.DNS["key"] = key
 		return options
 	}
 	b.run(managed(secret("d3Jvbmc="), "*.home.example.com"), "", "", "")
@@ -286,14 +283,7 @@ func TestDNS01(t *testing.T) {
 	}
 	b.serves("x.home.example.com", nil)
 	b.hasIssued(1)
-	testkit.Eventually(t, patience, func() error {
-		b.dns.mu.Lock()
-		defer b.dns.mu.Unlock()
-		if len(b.dns.records) > 0 {
-			return fmt.Errorf("records are left: %v", b.dns.records)
-		}
-		return nil
-	})
+	b.hasValues()
 
 	b.closed.Store(false)
 	for _, r := range b.replicas {

@@ -2,7 +2,7 @@
 // a self-signed one.
 //
 // Managed certificates come from the ingress CA or from an ACME server. Every replica signs its own leaves with the CA
-// that all replicas share. ACME certificates are Secrets, and one replica at a time orders one of them. certmagic
+// that all replicas share. ACME certificates are Secrets, and one replica at a time orders them. certmagic
 // registers the account and performs the order. This package decides when to order, because certmagic's own scheduler
 // takes an unreachable storage for an empty one, and stores a certificate and its key in separate writes.
 package certs
@@ -50,11 +50,13 @@ type tuning struct {
 	relist      time.Duration // between lists of the certificates
 	lease       time.Duration // without a heartbeat, after which a lock is free
 	retry       time.Duration // after the first failed order
+	resweep     time.Duration // after a failure to delete a DNS record
 	renewalInfo time.Duration // between questions to the ACME server about one certificate
 	propagation time.Duration // the longest wait for a DNS record
 	httpPort    int           // at which the process serves Challenges
 	resolver    *net.Resolver
 	dnsPort     string
+	dnsTimeout  time.Duration
 }
 
 // Store has the certificates. Its methods are safe for concurrent use.
@@ -90,7 +92,8 @@ func New(cfg Config) *Store {
 		tuning: tuning{
 			settle: 10 * time.Second, firstLoad: 5 * time.Second, idle: time.Minute, poll: 2 * time.Second, relist: 10 * time.Minute,
 			lease: time.Minute, retry: 30 * time.Second, renewalInfo: 6 * time.Hour, propagation: 3 * time.Minute,
-			httpPort: routing.HTTPPort, resolver: net.DefaultResolver, dnsPort: "53",
+			resweep: 10 * time.Minute, httpPort: routing.HTTPPort,
+			resolver: net.DefaultResolver, dnsPort: "53", dnsTimeout: 2 * time.Second,
 		},
 		challenges: challenges{turn: make(chan struct{}, 1)},
 		signing:    newSigning(max(1, runtime.GOMAXPROCS(0)/2)),
@@ -184,6 +187,7 @@ func (s *Store) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { s.loop(ctx, s.ca.changed, s.ca.sync) })
 	s.loop(ctx, s.acme.changed, s.acme.sync)
+	s.acme.close(ctx)
 	wg.Wait()
 	return nil
 }

@@ -241,7 +241,8 @@ func TestLimits(t *testing.T) {
 			at += 30 * time.Second
 			continue
 		}
-		l.begin("", due[0], r.wanted, start.Add(at))
+		l.begin(due[0], r.wanted, start.Add(at))
+		l.end(due[0].name, r.wanted, false)
 		orders[due[0].name] = append(orders[due[0].name], at)
 		if at < time.Hour && due[0].name != "home.example" {
 			firstHour++
@@ -293,8 +294,8 @@ func TestWeeklyLimit(t *testing.T) {
 		if len(due) == 0 {
 			return ""
 		}
-		l.begin("", due[0], w, start.Add(at))
-		l.succeed(due[0], w, start.Add(at))
+		l.begin(due[0], w, start.Add(at))
+		l.end(name, w, true)
 		return due[0].namespace
 	}
 	var days []int
@@ -336,7 +337,7 @@ func TestFloodOfChallenges(t *testing.T) {
 		for i := range 500 {
 			sleep(10 * time.Millisecond)
 			if i == 260 {
-				api.putLedger(ledger{Challenge: challenge{"a.example", "token", "answer"}})
+				api.putLedger(ledger{Challenges: map[string]challenge{"a.example": {"token", "answer"}}})
 				wg.Go(func() { get("http://A.example:80"+challengePath+"token", "answer") })
 			}
 			wg.Go(func() { get(fmt.Sprint("http://a.example", challengePath, i), "route") })
@@ -350,7 +351,7 @@ func TestFloodOfChallenges(t *testing.T) {
 }
 
 func TestProviders(t *testing.T) {
-	p, err := newProvider(map[string]string{"provider": "cloudflare\n", "zones": "a.com", "api_token": "secret\n"})
+	p, err := newProvider(map[string]string{"provider": "cloudflare\n", "zones": "a.com", "domains": "b.com", "api_token": "secret\n"})
 	if cf, ok := p.(*cloudflare.Provider); !ok || cf.APIToken != "secret" {
 		t.Errorf("%v, %v", p, err)
 	}

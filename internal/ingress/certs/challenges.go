@@ -20,7 +20,6 @@ const (
 
 // challenge is an HTTP-01 challenge (RFC 8555, 8.3).
 type challenge struct {
-	Name   string `json:"name"`
 	Token  string `json:"token"`
 	Answer string `json:"answer"`
 }
@@ -29,7 +28,7 @@ type challenge struct {
 type challenges struct {
 	turn  chan struct{}
 	began time.Time
-	last  challenge
+	last  map[string]challenge
 }
 
 // Challenges answers the HTTP-01 challenge of any replica's order, and passes all other requests to next.
@@ -63,7 +62,7 @@ func (s *Store) answer(ctx context.Context, name, token string) string {
 	case <-ctx.Done():
 		return ""
 	}
-	known := func() bool { return c.last.Name == name && c.last.Token == token }
+	known := func() bool { return hasKey(c.last, name) && c.last[name].Token == token }
 	if !known() && !c.began.After(arrived) && wake.Sleep(ctx, time.Until(c.began.Add(readInterval))) {
 		c.began = time.Now()
 		// Other requests depend on this read, so the client must not be able to cancel it.
@@ -72,13 +71,13 @@ func (s *Store) answer(ctx context.Context, name, token string) string {
 		if secret, err := s.read(ctx, ledgerSecret); err != nil {
 			s.Log.Debug("read challenge failed", "err", err)
 		} else {
-			c.last = decodeLedger(secret).Challenge
+			c.last = decodeLedger(secret).Challenges
 		}
 	}
 	if !known() {
 		return ""
 	}
-	return c.last.Answer
+	return c.last[name].Answer
 }
 
 func hasKey[V any](m map[string]V, key string) bool {

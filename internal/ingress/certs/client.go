@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/caddyserver/certmagic"
+	"github.com/mholt/acmez/v3"
 	"github.com/mholt/acmez/v3/acme"
 	"go.uber.org/zap"
 
@@ -78,19 +79,44 @@ func (c *client) date(ctx context.Context) (time.Time, error) {
 	return time.Now(), nil
 }
 
-// obtain orders a certificate with a new key. The caller holds the lock.
+// obtain orders a certificate with a new key. Its error names the remedy. The caller holds the lock, and has called issuer.
 func (c *client) obtain(ctx context.Context, name string) (*certificate, error) {
 	ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 	defer cancel()
-	issuer := c.issuer()
-	issuer.DNS01Solver = nil
-	if zone := zoneOf(name, c.options.DNS); zone != "" {
-		solver, err := newDNSSolver(c.orderer.Store, zone, c.options.DNS)
-		if err != nil {
-			return nil, err
-		}
-		issuer.DNS01Solver = solver
+	const openPort = "Make sure that the name resolves to an address whose port 80 leads to the ingress"
+	if !usesDNS01(name, c.options.DNS) {
+		cert, err := c.issue(ctx, name, nil)
+		return cert, withRemedy(err, openPort+", or set up DNS-01 in the Secret "+providerSecret)
 	}
+	solver, err := newDNSSolver(c.orderer, name, c.options.DNS)
+	if err != nil {
+		return nil, withRemedy(err, "Check the Secret "+providerSecret)
+	}
+	unusable := solver.locate(ctx)
+	switch {
+	case unusable == nil:
+		cert, err := c.issue(ctx, name, solver)
+		return cert, withRemedy(err, "Check the Secret "+providerSecret)
+	case strings.HasPrefix(name, "*."):
+		return nil, unusable
+	}
+	// A domain that is named for its wildcard may have public names without a CNAME.
+	cert, err := c.issue(ctx, name, nil)
+	return cert, withRemedy(err, fmt.Sprintf("%s. HTTP-01 was used because %v", openPort, unusable))
+}
+
+// withRemedy returns nil for nil. It shortens the text of err, which comes from other servers.
+func withRemedy(err error, remedy string) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%.600s. %s", err.Error(), remedy)
+}
+
+// issue uses HTTP-01 if solver is nil.
+func (c *client) issue(ctx context.Context, name string, solver acmez.Solver) (*certificate, error) {
+	issuer := *c.lazy // each order has its own solver, and all share the connections
+	issuer.DNS01Solver = solver
 	if err := issuer.PreCheck(ctx, []string{name}, false); err != nil {
 		return nil, err
 	}
@@ -139,7 +165,7 @@ func (c *client) renewalTime(ctx context.Context, cert *certificate) (time.Time,
 }
 
 // storage is the certmagic.Storage of an issuer, which keeps accounts and HTTP-01 challenges there. The issuer runs only
-// under the ledger's lock, so it needs no locks of its own.
+// under the ledger's lock, so its own lock, for the registration of an account, concerns only this process.
 type storage struct{ orderer *orderer }
 
 func isChallenge(key string) bool { return strings.Contains(key, "/challenge_tokens/") }
@@ -153,7 +179,7 @@ func (s storage) Store(ctx context.Context, key string, value []byte) error {
 		if err := json.Unmarshal(value, &c); err != nil {
 			return err
 		}
-		return s.orderer.holding(ctx, func(l *ledger) { l.Challenge = challenge{c.Identifier.Value, c.Token, c.KeyAuthorization} })
+		return s.orderer.holding(ctx, func(l *ledger) { l.Challenges[c.Identifier.Value] = challenge{c.Token, c.KeyAuthorization} })
 	}
 	return s.orderer.modify(ctx, accountSecret, func(secret *kube.Secret) error {
 		secret.Data[accountKey(key)] = value
@@ -175,7 +201,7 @@ func (s storage) Load(ctx context.Context, key string) ([]byte, error) {
 
 func (s storage) Delete(ctx context.Context, key string) error {
 	if isChallenge(key) {
-		return nil // the release of the lock removes it
+		return nil // the end of the order removes it
 	}
 	return s.orderer.modify(ctx, accountSecret, func(secret *kube.Secret) error {
 		delete(secret.Data, accountKey(key))
@@ -197,5 +223,16 @@ func (storage) Stat(context.Context, string) (certmagic.KeyInfo, error) {
 	return certmagic.KeyInfo{}, errors.ErrUnsupported
 }
 
-func (storage) Lock(context.Context, string) error   { return nil }
-func (storage) Unlock(context.Context, string) error { return nil }
+func (s storage) Lock(ctx context.Context, _ string) error {
+	select {
+	case s.orderer.registering <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (s storage) Unlock(context.Context, string) error {
+	<-s.orderer.registering
+	return nil
+}

@@ -7,14 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/caddyserver/certmagic"
 	"github.com/libdns/cloudflare"
-	"github.com/libdns/libdns"
 	"github.com/mholt/acmez/v3/acme"
 	"github.com/miekg/dns"
 
@@ -22,10 +20,16 @@ import (
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
-const providerSecret = routing.Namespace + "/" + routing.DNSProviderSecret
+const (
+	providerSecret = routing.Namespace + "/" + routing.DNSProviderSecret
+	// challengeLabel begins the name of each record that Wherry adds. So nobody who controls a CNAME can make Wherry
+	// add a value to a record with another purpose, such as a DKIM key.
+	challengeLabel = "_acme-challenge."
+	maxCNAMEs      = 8
+)
 
 // providers returns an empty libdns provider for each value of the key "provider". The Secret's keys other than provider,
-// zones and nameservers are the provider's fields, by their names in JSON.
+// zones, domains and nameservers are the provider's fields, by their names in JSON.
 func providers() map[string]certmagic.DNSProvider {
 	return map[string]certmagic.DNSProvider{
 		"cloudflare": &cloudflare.Provider{},
@@ -41,7 +45,7 @@ func newProvider(secret map[string]string) (certmagic.DNSProvider, error) {
 	}
 	fields := map[string]string{}
 	for key, value := range secret {
-		if key != "provider" && key != "zones" && key != "nameservers" {
+		if key != "provider" && key != "zones" && key != "domains" && key != "nameservers" {
 			fields[key] = strings.TrimSpace(value)
 		}
 	}
@@ -59,183 +63,177 @@ func newProvider(secret map[string]string) (certmagic.DNSProvider, error) {
 
 func list(text string) []string { return strings.Fields(strings.ReplaceAll(text, ",", " ")) }
 
+func listOfNames(text string) []string {
+	names := list(text)
+	for i, name := range names {
+		names[i] = canonical(name)
+	}
+	return names
+}
+
 // zoneOf returns the provider's zone that contains name, or "". The zones are configured, because a resolver at home may
 // have a zone of its own in front of the public one.
 func zoneOf(name string, secret map[string]string) string {
-	zones := list(secret["zones"])
-	for i, zone := range zones {
-		zones[i] = canonical(zone)
+	return domainOf(canonical(name), listOfNames(secret["zones"]))
+}
+
+// usesDNS01 reports whether the administrator has named a domain that contains a managed name. For other names no CNAME
+// is followed: anybody can point the CNAME of a foreign name into the provider's zones.
+func usesDNS01(name string, secret map[string]string) bool {
+	if domains := listOfNames(secret["domains"]); len(domains) > 0 {
+		return domainOf(name, domains) != ""
 	}
-	return domainOf(name, zones)
+	return zoneOf(name, secret) != ""
 }
 
 // dnsSolver is the acmez.Solver for one DNS-01 order.
 type dnsSolver struct {
-	*Store
+	orderer  *orderer
+	secret   map[string]string
+	servers  nameservers
 	provider certmagic.DNSProvider
-	zone     string   // with a final dot
-	servers  []string // configured instead of the zone's delegation
+	record   record // locate sets its Zone and Name, and Present the rest
+	added    bool   // the provider has confirmed the record
 }
 
-func newDNSSolver(s *Store, zone string, secret map[string]string) (*dnsSolver, error) {
+func newDNSSolver(o *orderer, name string, secret map[string]string) (*dnsSolver, error) {
+	servers := nameservers{resolver: o.resolver, port: o.dnsPort, timeout: o.dnsTimeout}
+	for _, server := range list(secret["nameservers"]) {
+		servers.configured = append(servers.configured, nameserver{name: server})
+	}
 	provider, err := newProvider(secret)
-	return &dnsSolver{s, provider, dns.Fqdn(zone), list(secret["nameservers"])}, err
+	return &dnsSolver{orderer: o, secret: secret, servers: servers, provider: provider, record: record{Order: name}}, err
 }
 
-func (s *dnsSolver) record(c acme.Challenge) []libdns.Record {
-	name := libdns.RelativeName(dns.Fqdn(c.DNS01TXTRecordName()), s.zone)
-	return []libdns.Record{libdns.TXT{Name: name, TTL: time.Minute, Text: c.DNS01KeyAuthorization()}}
+// locate finds the name at which the ACME server will look for the record. Its error names the remedy.
+func (s *dnsSolver) locate(ctx context.Context) error {
+	first := challengeLabel + strings.TrimPrefix(s.record.Order, "*.")
+	last, err := s.follow(ctx, dns.Fqdn(first))
+	zone := zoneOf(last, s.secret)
+	switch {
+	case err != nil:
+	case zone != "" && strings.HasPrefix(last, challengeLabel) && !strings.Contains(last, `\`): // an escaped dot ends no label
+		s.record.Zone = dns.Fqdn(zone)
+		s.record.Name = last
+		return nil
+	case canonical(last) == first:
+		err = fmt.Errorf("%s has no CNAME", first)
+	default:
+		err = fmt.Errorf("the CNAME %s leads to %s", first, canonical(last))
+	}
+	// The Event goes to a tenant, so it does not list the zones.
+	return fmt.Errorf("%w. For DNS-01, %s must be a CNAME for a name that begins with %s and is in a zone under the key zones of the "+
+		"Secret %s", err, first, canonical(challengeLabel), providerSecret)
 }
 
+// follow returns the end of the chain of CNAMEs that begins at name.
+func (s *dnsSolver) follow(ctx context.Context, name string) (string, error) {
+	for range maxCNAMEs + 1 {
+		target, err := s.servers.cname(ctx, name)
+		writable := zoneOf(name, s.secret) != ""
+		switch {
+		case err != nil && !writable:
+			return "", err
+		case err != nil: // a router that blocks DNS must not stop the orders that need no CNAME
+			s.orderer.Log.Warn("look up CNAME failed", "record", name, "err", err)
+			return name, nil
+		case target == "" || writable && s.fromWildcard(ctx, name, target):
+			return name, nil
+		}
+		name = target
+	}
+	return "", fmt.Errorf("the CNAMEs form a loop, or a chain of more than %d", maxCNAMEs)
+}
+
+// fromWildcard reports whether the CNAME of a name comes from a wildcard, over which a record at that name takes precedence.
+func (s *dnsSolver) fromWildcard(ctx context.Context, name, target string) bool {
+	_, parent, _ := strings.Cut(name, ".")
+	sibling, err := s.servers.cname(ctx, "_wherry-probe."+parent)
+	return err == nil && sibling == target
+}
+
+// Present notes the record in the ledger first, so that any replica can remove it after a crash.
 func (s *dnsSolver) Present(ctx context.Context, c acme.Challenge) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if _, err := s.provider.AppendRecords(ctx, s.zone, s.record(c)); err != nil {
-		return fmt.Errorf("add a record to the zone %s: %w", s.zone, err)
+	r := s.record
+	r.Value = c.DNS01KeyAuthorization()
+	r.At = time.Now().Truncate(time.Second)
+	var known bool
+	if err := s.orderer.holding(ctx, func(l *ledger) { known = l.note(r) }); err != nil {
+		return fmt.Errorf("note the record in the Secret %s: %w", ledgerSecret, err)
 	}
+	s.record = r
+	s.added = false
+	if known { // the ACME server has repeated a challenge, and a provider may refuse a duplicate
+		if _, err := s.provider.DeleteRecords(ctx, r.Zone, r.libdns()); err != nil {
+			return fmt.Errorf("delete a record from the zone %s: %w", r.Zone, err)
+		}
+	}
+	if _, err := s.provider.AppendRecords(ctx, r.Zone, r.libdns()); err != nil {
+		return fmt.Errorf("add a record to the zone %s: %w", r.Zone, err)
+	}
+	s.added = true
 	return nil
 }
 
-// CleanUp gets a context that never ends. It logs its error, since certmagic's log is discarded.
-func (s *dnsSolver) CleanUp(ctx context.Context, c acme.Challenge) error {
+// CleanUp gets a context that never ends. It logs its error, since certmagic's log is discarded. A record that it leaves
+// in the ledger is swept later.
+func (s *dnsSolver) CleanUp(ctx context.Context, _ acme.Challenge) error {
+	r := s.record
+	if r.Value == "" {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, cleanUpTimeout)
 	defer cancel()
-	if _, err := s.provider.DeleteRecords(ctx, s.zone, s.record(c)); err != nil {
-		s.Log.Warn("delete DNS record failed", "record", c.DNS01TXTRecordName(), "err", err)
+	deleted, err := s.provider.DeleteRecords(ctx, r.Zone, r.libdns())
+	if err == nil && s.added && len(deleted) == 0 { // Cloudflare's provider drops the error of its search
+		err = errors.New("the provider has not found the record")
+	}
+	if err == nil {
+		err = s.orderer.holding(ctx, func(l *ledger) { l.forget(r) })
+	}
+	if err != nil {
+		s.orderer.Log.Warn("delete DNS record failed", "record", r.Name, "err", err)
 	}
 	return nil
 }
 
 // Wait waits until all authoritative servers have the record. If they cannot confirm it in time, the order continues:
 // a router may block DNS to the Internet, while the ACME server sees the record.
-func (s *dnsSolver) Wait(ctx context.Context, c acme.Challenge) error {
-	limited, cancel := context.WithTimeout(ctx, s.propagation)
+func (s *dnsSolver) Wait(ctx context.Context, _ acme.Challenge) error {
+	limited, cancel := context.WithTimeout(ctx, s.orderer.propagation)
 	defer cancel()
 	var pending []nameserver
 	for {
 		var err error
 		if len(pending) == 0 {
-			pending, err = s.authoritative(limited)
+			pending, err = s.servers.authoritative(limited, s.record.Zone)
 		}
 		pending = slices.DeleteFunc(pending, func(server nameserver) bool {
-			missing := s.confirm(limited, server, c)
+			missing := s.confirm(limited, server)
 			err = errors.Join(err, missing)
 			return missing == nil
 		})
 		if err == nil {
 			return nil
 		}
-		if !wake.Sleep(limited, s.poll) {
-			s.Log.Warn("confirm DNS record failed", "record", c.DNS01TXTRecordName(), "err", err)
+		if !wake.Sleep(limited, s.orderer.poll) {
+			s.orderer.Log.Warn("confirm DNS record failed", "record", s.record.Name, "err", err)
 			return ctx.Err()
 		}
 	}
 }
 
-func (s *dnsSolver) confirm(ctx context.Context, server nameserver, c acme.Challenge) error {
-	answer, err := s.ask(ctx, server, dns.Fqdn(c.DNS01TXTRecordName()), dns.TypeTXT)
+func (s *dnsSolver) confirm(ctx context.Context, server nameserver) error {
+	answer, err := s.servers.ask(ctx, server, s.record.Name, dns.TypeTXT)
 	if err != nil {
 		return err
 	}
 	for _, rr := range answer.Answer {
-		if txt, ok := rr.(*dns.TXT); ok && strings.Join(txt.Txt, "") == c.DNS01KeyAuthorization() {
+		if txt, ok := rr.(*dns.TXT); ok && strings.Join(txt.Txt, "") == s.record.Value {
 			return nil
 		}
 	}
 	return fmt.Errorf("%s lacks the record", server.name)
-}
-
-// nameserver is a DNS server. Without addresses, its name is resolved.
-type nameserver struct {
-	name      string // HOST or HOST:PORT
-	addresses []string
-}
-
-// authoritative returns at least one server. It follows the delegations from the top-level domain down, so that the
-// local resolver's view of the zone does not matter.
-func (s *dnsSolver) authoritative(ctx context.Context) (servers []nameserver, err error) {
-	for _, name := range s.servers {
-		servers = append(servers, nameserver{name: name})
-	}
-	if len(servers) > 0 {
-		return servers, nil
-	}
-	labels := dns.SplitDomainName(s.zone)
-	at := dns.Fqdn(labels[len(labels)-1])
-	top, err := s.resolver.LookupNS(ctx, at)
-	if err != nil {
-		return nil, err
-	}
-	for _, ns := range top {
-		servers = append(servers, nameserver{name: ns.Host})
-	}
-	for at != s.zone {
-		var answer *dns.Msg
-		for _, server := range servers {
-			if answer, err = s.ask(ctx, server, s.zone, dns.TypeNS); err == nil {
-				break
-			}
-		}
-		if err != nil {
-			return nil, err
-		}
-		at, servers = delegation(answer, at, s.zone)
-		if len(servers) == 0 {
-			return nil, fmt.Errorf("found no delegation of %s; set the key nameservers in the Secret %s", s.zone, providerSecret)
-		}
-	}
-	return servers, nil
-}
-
-// delegation returns the zone and the servers that an answer names, if that zone is below parent and contains zone.
-func delegation(answer *dns.Msg, parent, zone string) (child string, servers []nameserver) {
-	for _, rr := range slices.Concat(answer.Answer, answer.Ns) {
-		ns, ok := rr.(*dns.NS)
-		owner := dns.CanonicalName(rr.Header().Name)
-		if !ok || len(owner) <= len(parent) || !dns.IsSubDomain(owner, zone) || child != "" && owner != child {
-			continue
-		}
-		server := nameserver{name: ns.Ns}
-		for _, glue := range answer.Extra {
-			if h := glue.Header(); strings.EqualFold(h.Name, ns.Ns) && (h.Rrtype == dns.TypeA || h.Rrtype == dns.TypeAAAA) {
-				server.addresses = append(server.addresses, dns.Field(glue, 1))
-			}
-		}
-		child = owner
-		servers = append(servers, server)
-	}
-	return child, servers
-}
-
-// ask returns the first answer from one of the server's addresses.
-func (s *dnsSolver) ask(ctx context.Context, server nameserver, name string, qtype uint16) (answer *dns.Msg, err error) {
-	host, port := splitPort(server.name, s.dnsPort)
-	addresses := server.addresses
-	if len(addresses) == 0 {
-		if addresses, err = s.resolver.LookupHost(ctx, host); err != nil {
-			return nil, err
-		}
-	}
-	query := new(dns.Msg).SetQuestion(name, qtype).SetEdns0(1232, false)
-	query.RecursionDesired = false
-	for _, address := range addresses {
-		address = net.JoinHostPort(address, port)
-		if answer, _, err = new(dns.Client).ExchangeContext(ctx, query, address); err == nil && answer.Truncated {
-			answer, _, err = (&dns.Client{Net: "tcp"}).ExchangeContext(ctx, query, address)
-		}
-		if err == nil && answer.Rcode != dns.RcodeSuccess && answer.Rcode != dns.RcodeNameError {
-			err = fmt.Errorf("%s answers %s", server.name, dns.RcodeToString[answer.Rcode])
-		}
-		if err == nil {
-			break
-		}
-	}
-	return answer, err
-}
-
-func splitPort(address, defaultPort string) (host, port string) {
-	if host, port, err := net.SplitHostPort(address); err == nil {
-		return host, port
-	}
-	return address, defaultPort
 }

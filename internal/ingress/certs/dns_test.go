@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -25,7 +26,7 @@ const (
 const (
 	home      = iota // the resolver, with a view of its own of example.com
 	topLevel         // com
-	registrar        // example.com
+	registrar        // example.com, and all other domains in com
 	primary          // zone
 	secondary        // zone, after a delay; also pebble's resolver
 	servers
@@ -36,13 +37,19 @@ type internet struct {
 	hosts [servers]string
 	port  string
 
-	mu      sync.Mutex
-	records []dns.RR
-	lag     int // the secondary hides the records until it has been asked so many times without recursion
+	mu       sync.Mutex
+	records  []dns.RR
+	cnames   map[string]string // at the registrar or in zone; a key may be a wildcard
+	added    []string          // the names of all records that were ever added
+	stuck    string            // the secondary never has the records whose names contain this text
+	blocked  bool              // the top-level servers refuse to answer, and the home resolver knows the CNAMEs
+	noDelete bool              // the primary fails to delete
+	// The secondary hides a new name until it has been asked for it so many times without recursion.
+	lag map[string]int
 }
 
 func newInternet(t *testing.T) *internet {
-	n := &internet{}
+	n := &internet{cnames: map[string]string{}, lag: map[string]int{}}
 	for i := range n.hosts {
 		n.hosts[i] = testkit.Loopback().String()
 	}
@@ -107,28 +114,58 @@ func (n *internet) answer(server int, w dns.ResponseWriter, query *dns.Msg) *dns
 			return m.SetRcode(query, dns.RcodeNotAuth)
 		}
 		for _, change := range query.Ns {
-			n.records = slices.DeleteFunc(n.records, func(r dns.RR) bool { return dns.Field(r, 1) == dns.Field(change, 1) })
-			if change.Header().Class == dns.ClassINET {
-				n.records, n.lag = append(n.records, change), 3
+			h := change.Header()
+			if h.Class != dns.ClassINET && n.noDelete {
+				m.Rcode = dns.RcodeServerFailure
+				break
+			}
+			n.records = slices.DeleteFunc(n.records, func(r dns.RR) bool {
+				return r.Header().Name == h.Name && (h.Class == dns.ClassANY || dns.Field(r, 1) == dns.Field(change, 1))
+			})
+			if h.Class == dns.ClassINET {
+				n.records = append(n.records, change)
+				n.added = append(n.added, h.Name)
+				if !hasKey(n.lag, h.Name) {
+					n.lag[h.Name] = 3
+				}
 			}
 		}
 		return m.SetTsig("acme.", dns.HmacSHA256, 300, time.Now().Unix())
+	case server == topLevel && n.blocked:
+		m.Rcode = dns.RcodeRefused
+	case q.Qtype == dns.TypeCNAME && (server == home && n.blocked || server == registrar && !dns.IsSubDomain(zone, q.Name) ||
+		server >= primary):
+		if target := n.cnameLocked(q.Name); target != "" {
+			known = []dns.RR{rr("%s CNAME %s", q.Name, target)}
+		}
 	case server == home:
 		known = []dns.RR{
 			rr("com. NS ns.registry.net."), rr("ns.registry.net. A %s", n.hosts[topLevel]), rr("ns.other.net. A %s", n.hosts[secondary]),
 			rr("example.com. NS router.lan."), rr("%s NS router.lan.", zone), rr("router.lan. A %s", n.hosts[home]),
 		}
 	case server == topLevel:
-		m.Ns, m.Extra = []dns.RR{rr("example.com. NS ns.example.com.")}, []dns.RR{rr("ns.example.com. A %s", n.hosts[registrar])}
+		labels := dns.SplitDomainName(q.Name)
+		m.Authoritative = false
+		m.Ns = []dns.RR{rr("%s.com. NS ns.example.com.", labels[len(labels)-2])}
+		m.Extra = []dns.RR{rr("ns.example.com. A %s", n.hosts[registrar])}
 	case server == registrar:
+		m.Authoritative = false
 		m.Ns = []dns.RR{rr("%s NS ns.%[1]s", zone), rr("%s NS ns.other.net.", zone)}
 		m.Extra = []dns.RR{rr("ns.%s A %s", zone, n.hosts[primary])}
 	case q.Qtype == dns.TypeA:
 		known = []dns.RR{rr("%s A 127.0.0.1", q.Name)}
-	case server == primary || n.lag == 0:
+	case server == secondary && n.stuck != "" && strings.Contains(q.Name, n.stuck):
+	case server == secondary && query.RecursionDesired:
+		for i := 0; i < 20 && n.cnameLocked(q.Name) != ""; i++ {
+			q.Name = n.cnameLocked(q.Name)
+		}
+		if n.lag[q.Name] == 0 {
+			known = n.records
+		}
+	case server == primary || n.lag[q.Name] == 0:
 		known = n.records
-	case !query.RecursionDesired:
-		n.lag--
+	default:
+		n.lag[q.Name]--
 	}
 	for _, r := range known {
 		if r.Header().Name == q.Name && r.Header().Rrtype == q.Qtype {
@@ -136,4 +173,39 @@ func (n *internet) answer(server int, w dns.ResponseWriter, query *dns.Msg) *dns
 		}
 	}
 	return m
+}
+
+// cnameLocked applies a wildcard only to a name without records of its own.
+func (n *internet) cnameLocked(name string) string {
+	if hasKey(n.cnames, name) || slices.ContainsFunc(n.records, func(r dns.RR) bool { return r.Header().Name == name }) {
+		return n.cnames[name]
+	}
+	for pattern, target := range n.cnames {
+		if suffix, ok := strings.CutPrefix(pattern, "*"); ok && strings.HasSuffix(name, suffix) {
+			return target
+		}
+	}
+	return ""
+}
+
+// locked runs f while no server answers.
+func (n *internet) locked(f func()) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	f()
+}
+
+func (n *internet) addTXT(name, value string) {
+	n.locked(func() { n.records = append(n.records, must(dns.NewRR(name+" TXT "+value))) })
+}
+
+// values returns the TXT values of all names, sorted.
+func (n *internet) values() (all []string) {
+	n.locked(func() {
+		for _, r := range n.records {
+			all = append(all, dns.Field(r, 1))
+		}
+	})
+	slices.Sort(all)
+	return all
 }

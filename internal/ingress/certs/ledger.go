@@ -21,20 +21,27 @@ const (
 	// A namespace may start maxOrders orders per hour, and no order for a new name while maxFailing of its names fail.
 	maxOrders  = 30
 	maxFailing = 50
+	// At most maxRunning orders run at a time, and maxRunningPerNamespace for one namespace. Half of the places are
+	// reserved for the namespaces without a running order.
+	maxRunning             = 16
+	maxRunningPerNamespace = 4
 	// week is the period of routing.ACME.WeeklyLimit, and of Let's Encrypt's limit for a registered domain.
 	week = 7 * day
 )
 
 var errLockLost = errors.New("another replica has taken the lock")
 
-// ledger is the content of ledgerSecret: the lock that a replica holds during an order, and the history that limits
-// orders across replicas and restarts.
+// ledger is the content of ledgerSecret: the lock that a replica holds while it has orders running, and the history that
+// limits orders across replicas and restarts.
 type ledger struct {
 	// Holder identifies the process with the lock. It keeps the lock by counting Heartbeats.
 	Holder     string `json:"holder,omitempty"`
 	Heartbeats int    `json:"heartbeats,omitempty"`
-	// Challenge is the HTTP-01 challenge of the holder's order.
-	Challenge challenge `json:"challenge,omitzero"`
+	// Running has the holder's orders, and Challenges their HTTP-01 challenges. Both are keyed by name.
+	Running    map[string]placed    `json:"running,omitempty"`
+	Challenges map[string]challenge `json:"challenges,omitempty"`
+	// Records has the TXT values that may be in the DNS, the oldest first.
+	Records []record `json:"records,omitempty"`
 	// Ended counts the orders that have ended. When it changes, the replicas list the certificates.
 	Ended int `json:"ended,omitempty"`
 	// Failures is keyed by name. An order counts as failed until it succeeds, so a crashing process backs off too.
@@ -43,6 +50,13 @@ type ledger struct {
 	Hours map[string]hour `json:"hours"`
 	// Issued has the times, within the last week, at which each namespace got a certificate for a new name.
 	Issued map[string][]time.Time `json:"issued,omitempty"`
+}
+
+// placed is an order that has begun.
+type placed struct {
+	Namespace string    `json:"namespace"`
+	IsNew     bool      `json:"isNew,omitempty"`
+	At        time.Time `json:"at"`
 }
 
 type failure struct {
@@ -68,6 +82,12 @@ func decodeLedger(secret kube.Secret) (l ledger) {
 	}
 	if l.Issued == nil {
 		l.Issued = map[string][]time.Time{}
+	}
+	if l.Running == nil {
+		l.Running = map[string]placed{}
+	}
+	if l.Challenges == nil {
+		l.Challenges = map[string]challenge{}
 	}
 	return l
 }
@@ -112,34 +132,78 @@ func (l ledger) limit(o order, weekly int, failing map[string]int) (cause, text 
 	return "", ""
 }
 
+// runningIn counts the running orders of a namespace: all, and those for new names.
+func (l ledger) runningIn(namespace string) (all, newNames int) {
+	for _, p := range l.Running {
+		if p.Namespace != namespace {
+			continue
+		}
+		all++
+		if p.IsNew {
+			newNames++
+		}
+	}
+	return all, newNames
+}
+
+// hasRoom reports whether an order may start beside the running ones. Any of them may succeed, so each reserves its place
+// within the weekly limit.
+func (l ledger) hasRoom(o order, weekly int) bool {
+	all, newNames := l.runningIn(o.namespace)
+	switch {
+	case o.isNew && weekly > 0 && len(l.Issued[o.namespace])+newNames >= weekly:
+		return false
+	case all == 0:
+		return len(l.Running) < maxRunning
+	default:
+		return all < maxRunningPerNamespace && len(l.Running) < maxRunning/2
+	}
+}
+
 // orderFor returns the order for a name. It counts against a namespace within its limits, if one asks for the name: a
 // namespace at its limit must not keep a shared wildcard from the others.
 func (l ledger) orderFor(name string, isNew bool, w *wanted, failing map[string]int) order {
+	best := order{name: name, namespace: w.acme[name].Namespace, isNew: isNew}
 	for _, namespace := range w.askers[name] {
 		o := order{name: name, namespace: namespace, isNew: isNew}
-		if cause, _ := l.limit(o, w.options.WeeklyLimit, failing); cause == "" {
+		if cause, _ := l.limit(o, w.options.WeeklyLimit, failing); cause != "" {
+			continue
+		}
+		if l.hasRoom(o, w.options.WeeklyLimit) {
 			return o
 		}
+		best = o
 	}
-	return order{name: name, namespace: w.acme[name].Namespace, isNew: isNew}
+	return best
 }
 
-// succeed records that an order has brought a certificate.
-func (l *ledger) succeed(o order, w *wanted, now time.Time) {
-	if o.isNew && w.options.WeeklyLimit > 0 {
-		l.Issued[o.namespace] = append(l.Issued[o.namespace], now.Truncate(time.Second))
+// end records that a running order has ended, and whether the name has a certificate now.
+func (l *ledger) end(name string, w *wanted, hasCertificate bool) {
+	if p := l.Running[name]; hasCertificate && p.IsNew && w.options.WeeklyLimit > 0 {
+		l.Issued[p.Namespace] = append(l.Issued[p.Namespace], p.At.Truncate(time.Second))
+		slices.SortFunc(l.Issued[p.Namespace], time.Time.Compare)
+	}
+	delete(l.Running, name)
+	delete(l.Challenges, name)
+	l.Ended++
+}
+
+// releaseIfIdle releases the lock unless an order is running.
+func (l *ledger) releaseIfIdle() {
+	if len(l.Running) == 0 {
+		l.Holder = ""
+		l.Heartbeats = 0
 	}
 }
 
 // begin records an order.
-func (l *ledger) begin(holder string, o order, w *wanted, now time.Time) {
+func (l *ledger) begin(o order, w *wanted, now time.Time) {
 	h := l.Hours[o.namespace]
 	h.Orders++
 	if h.Orders == 1 {
 		h.Start = now
 	}
-	l.Holder = holder
-	l.Challenge = challenge{}
+	l.Running[o.name] = placed{Namespace: o.namespace, IsNew: o.isNew, At: now}
 	l.Hours[o.namespace] = h
 	l.Failures[o.name] = failure{l.Failures[o.name].Count + 1, now.Truncate(time.Millisecond), digest(digest(w.options), w.acme[o.name])}
 }
@@ -184,6 +248,26 @@ func (o *orderer) holding(ctx context.Context, change func(*ledger)) error {
 		change(&l)
 		return l.encode(secret)
 	})
+}
+
+// update changes the ledger, and takes the lock if secret, the version that was read, shows another holder or none. It
+// reports false if another replica was first.
+func (o *orderer) update(ctx context.Context, secret kube.Secret, change func(*ledger)) (bool, error) {
+	o.mayHold = true
+	var err error
+	if l := decodeLedger(secret); l.Holder == o.id {
+		err = o.holding(ctx, change) // the running orders and the heartbeat may have written newer versions
+	} else {
+		l.Holder = o.id
+		change(&l)
+		if err = l.encode(&secret); err == nil {
+			_, err = o.API.PutSecret(ctx, secret)
+		}
+	}
+	if errors.Is(err, kube.ErrConflict) || errors.Is(err, errLockLost) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // heartbeat keeps the lock until stop is closed. A write is never cancelled by stop, since it could still be applied

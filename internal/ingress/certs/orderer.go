@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -24,14 +23,21 @@ const (
 	cleanUpTimeout = 15 * time.Second
 )
 
-// orderer keeps the certificates of the ACME server. Only its loop uses the fields after writing.
+// orderer keeps the certificates of the ACME server. Only its loop uses the fields after registering.
 type orderer struct {
 	*Store
 	id           string
 	changed      wake.Signal
 	loaded       latch
 	certificates atomic.Pointer[map[string]*certificate]
-	writing      sync.Mutex // orders this process's writes to the ledger
+	writing      sync.Mutex    // orders this process's writes to the ledger
+	registering  chan struct{} // filled while an order registers the account
+
+	running       map[string]*job // by name
+	stopHeartbeat func()          // set while running has jobs
+	mayHold       bool            // the ledger may name this process as the holder
+	nextSweep     time.Time
+	sweptWith     string // a digest of the options of the last sweep that failed
 
 	events   reporter
 	started  time.Time
@@ -51,18 +57,19 @@ type problem struct {
 func newOrderer(s *Store) *orderer {
 	o := &orderer{
 		Store: s, id: rand.Text(), changed: wake.New(), loaded: newLatch(), events: newReporter(s), started: time.Now(),
-		problems: map[string]problem{},
+		registering: make(chan struct{}, 1), running: map[string]*job{}, problems: map[string]problem{},
 	}
 	o.restoreAll()
 	return o
 }
 
-// sync reads the shared state, and performs at most one order.
+// sync reads the shared state, records the orders that have ended, and starts those that are due.
 func (o *orderer) sync(ctx context.Context, w *wanted) (time.Duration, error) {
 	o.events.forgetOthers(w.acme)
+	o.collect(ctx, w)
 	if len(w.acme) == 0 {
 		o.client = nil
-		if len(o.all()) == 0 {
+		if len(o.all()) == 0 && !o.mayHold && w.options.DNS == nil { // with a provider, a crash may have left records
 			return never, nil
 		}
 	}
@@ -72,25 +79,62 @@ func (o *orderer) sync(ctx context.Context, w *wanted) (time.Duration, error) {
 		o.watch = lockWatch{} // the holder may have been unable to write, too
 		return 0, err
 	}
-	if len(w.acme) == 0 {
+	o.mayHold = l.Holder == o.id
+	switch {
+	case !o.mayHold && len(o.running) > 0: // another replica may place the same orders
+		o.abort()
+		return 0, nil
+	case !o.mayHold && l.Holder != "" && !o.watch.abandoned(secret.ResourceVersion, o.lease):
+		return o.poll, nil
+	case o.hasEnded(l) || l.Holder != "" && len(o.running) == 0 || len(o.leftovers(w, l)) > 0:
+		return o.tidy(ctx, w, secret)
+	case len(w.acme) == 0 && len(l.Records) > 0:
+		return o.resweep, nil
+	case len(w.acme) == 0:
 		return day, nil // only to delete the certificates when they have expired
 	}
 	if o.client == nil || digest(o.client.options) != digest(w.options) {
 		o.client = &client{orderer: o, options: w.options}
 	}
-	if l.Holder != "" && l.Holder != o.id && !o.watch.abandoned(secret.ResourceVersion, o.lease) {
-		return o.poll, nil
+	return o.place(ctx, w, secret)
+}
+
+// tidy records the end of the ledger's orders that are not running here, deletes the DNS records that orders have left,
+// and releases the lock if it can. The orders may be those of a replica that has died.
+func (o *orderer) tidy(ctx context.Context, w *wanted, secret kube.Secret) (time.Duration, error) {
+	l := decodeLedger(secret)
+	if l.Holder != o.id && len(l.Running) > 0 { // the holder may have stored a certificate without counting it in the ledger
+		if err := o.list(ctx, w); err != nil {
+			return 0, err
+		}
 	}
+	leftovers := o.leftovers(w, l)
+	ok, err := o.update(ctx, secret, func(l *ledger) {
+		o.recordEnds(l, w)
+		if len(leftovers) == 0 {
+			l.releaseIfIdle()
+		}
+	})
+	if !ok {
+		return o.poll, err
+	}
+	if len(leftovers) == 0 {
+		return 0, nil
+	}
+	done := o.sweep(ctx, w, leftovers)
+	return 0, o.holding(ctx, func(l *ledger) {
+		for _, r := range done {
+			l.forget(r)
+		}
+		l.releaseIfIdle()
+	})
+}
+
+// place starts the orders that are due.
+func (o *orderer) place(ctx context.Context, w *wanted, secret kube.Secret) (time.Duration, error) {
 	now := time.Now()
 	due, wait := o.due(ctx, w, decodeLedger(secret), now)
 	if len(due) == 0 {
-		if l.Holder != "" { // left by a crash or by a failed write
-			l.Holder = ""
-			l.Challenge = challenge{}
-			l.Ended++
-			_, err := o.write(ctx, secret, l)
-			return o.poll, err
-		}
 		o.askForRenewalInfo(ctx, w)
 		return wait, nil
 	}
@@ -109,19 +153,32 @@ func (o *orderer) sync(ctx context.Context, w *wanted) (time.Duration, error) {
 	if date.Sub(now).Abs() > 5*time.Minute {
 		now = date
 	}
-	// A replica that died may have stored a certificate without counting it in the ledger.
+	// A replica that has lost the lock may have stored a certificate without counting it in the ledger.
 	if err := o.list(ctx, w); err != nil {
 		return 0, err
 	}
-	due, wait = o.due(ctx, w, l, now)
-	if len(due) == 0 {
+	plan := decodeLedger(secret)
+	var orders []order
+	for due, wait = o.due(ctx, w, plan, now); len(due) > 0; due, wait = o.due(ctx, w, plan, now) {
+		plan.begin(due[0], w, now)
+		orders = append(orders, due[0])
+	}
+	if len(orders) == 0 {
 		return wait, nil
 	}
-	l.begin(o.id, due[0], w, now)
-	if ok, err := o.write(ctx, secret, l); !ok {
+	ok, err := o.update(ctx, secret, func(l *ledger) {
+		l.prune(w, now)
+		for _, next := range orders {
+			l.begin(next, w, now)
+		}
+	})
+	if !ok {
 		return o.poll, err
 	}
-	return 0, o.order(ctx, w, due[0], l.Failures[due[0].name], now)
+	for _, next := range orders {
+		o.start(ctx, next.name, plan.Failures[next.name])
+	}
+	return wait, nil
 }
 
 // refresh returns the ledger, and brings the certificates up to date with it.
@@ -140,18 +197,6 @@ func (o *orderer) refresh(ctx context.Context, w *wanted) (kube.Secret, ledger, 
 	return secret, l, err
 }
 
-// write replaces the version of the ledger that was read. It reports false if another replica was first.
-func (o *orderer) write(ctx context.Context, secret kube.Secret, l ledger) (bool, error) {
-	err := l.encode(&secret)
-	if err == nil {
-		_, err = o.API.PutSecret(ctx, secret)
-	}
-	if errors.Is(err, kube.ErrConflict) {
-		return false, nil
-	}
-	return err == nil, err
-}
-
 // due prunes l, and returns the orders that may be placed now, the most urgent first, and the time until the next name
 // is due. It reports why other names must wait.
 func (o *orderer) due(ctx context.Context, w *wanted, l ledger, now time.Time) (due []order, wait time.Duration) {
@@ -162,13 +207,15 @@ func (o *orderer) due(ctx context.Context, w *wanted, l ledger, now time.Time) (
 	for name := range w.acme {
 		c := o.certificate(name)
 		f := l.Failures[name]
-		if c != nil && !c.deleted && string(c.Secret.Data[serverKey]) == w.options.Server && now.Before(c.renewAt) {
+		if c.isCurrent(w, now) {
 			wait = min(wait, c.renewAt.Sub(now))
 			continue
 		}
 		switch retryAt := f.retryAt(o.retry); {
-		case strings.HasPrefix(name, "*.") && zoneOf(name, w.options.DNS) == "":
-			o.warn(ctx, w, name, "wildcard", "a wildcard needs DNS-01. List its zone under the key zones of the Secret "+providerSecret)
+		case hasKey(l.Running, name):
+		case strings.HasPrefix(name, "*.") && !usesDNS01(name, w.options.DNS):
+			o.warn(ctx, w, name, "wildcard", "a wildcard needs DNS-01. An administrator must list its domain in the Secret "+providerSecret+
+				": under the key domains or, if that key is missing, under zones")
 		case now.Before(retryAt):
 			wait = min(wait, retryAt.Sub(now))
 			if p, ok := o.problems[name]; ok {
@@ -178,7 +225,7 @@ func (o *orderer) due(ctx context.Context, w *wanted, l ledger, now time.Time) (
 			next := l.orderFor(name, c == nil, w, failing)
 			if cause, text := l.limit(next, w.options.WeeklyLimit, failing); cause != "" {
 				o.warn(ctx, w, name, cause, text)
-			} else {
+			} else if l.hasRoom(next, w.options.WeeklyLimit) {
 				due = append(due, next)
 			}
 		}
@@ -189,48 +236,11 @@ func (o *orderer) due(ctx context.Context, w *wanted, l ledger, now time.Time) (
 		if next.isNew {
 			isNew = 1
 		}
-		return []int{l.Hours[next.namespace].Orders, isNew, l.Failures[next.name].Count}
+		running, _ := l.runningIn(next.namespace)
+		return []int{running, l.Hours[next.namespace].Orders, isNew, l.Failures[next.name].Count}
 	}
 	slices.SortFunc(due, func(a, b order) int { return cmp.Or(slices.Compare(rank(a), rank(b)), cmp.Compare(a.name, b.name)) })
 	return due, wait
-}
-
-// order obtains and stores a certificate, and releases the lock. f is the ledger's entry for the order.
-func (o *orderer) order(ctx context.Context, w *wanted, placed order, f failure, now time.Time) error {
-	name := placed.name
-	var wg sync.WaitGroup
-	stop := make(chan struct{})
-	wg.Go(func() { o.heartbeat(ctx, stop) })
-	c, err := o.client.obtain(ctx, name)
-	close(stop)
-	wg.Wait()
-	if err == nil {
-		all := maps.Clone(o.all())
-		c.Unstored = true
-		all[c.Secret.Name] = c
-		o.setAll(all)
-		o.Log.Info("certificate issued", "name", name, "expires", c.expires)
-	} else if ctx.Err() == nil {
-		o.problems[name] = problem{f.At, err.Error()}
-		o.warnOfFailure(ctx, w, name, o.problems[name], f.retryAt(o.retry))
-	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanUpTimeout)
-	defer cancel()
-	if err := o.storeNew(ctx, w); err != nil {
-		return err // keep the lock, so that no other replica orders the same certificate
-	}
-	return o.holding(ctx, func(l *ledger) {
-		l.Holder = ""
-		l.Heartbeats = 0
-		l.Challenge = challenge{}
-		l.Ended++
-		if c != nil {
-			l.succeed(placed, w, now)
-		}
-		if c != nil && now.Before(c.renewAt) { // otherwise the server's dates would cause a loop of orders
-			delete(l.Failures, name)
-		}
-	})
 }
 
 // askForRenewalInfo lets the ACME server move one renewal forward (RFC 9773), as it does before it revokes a certificate.
@@ -254,12 +264,8 @@ func (o *orderer) askForRenewalInfo(ctx context.Context, w *wanted) {
 }
 
 func (o *orderer) warnOfFailure(ctx context.Context, w *wanted, name string, p problem, retryAt time.Time) {
-	remedy := "Make sure that the name resolves to an address whose port 80 leads to the ingress, or set up DNS-01 in the Secret "
-	if zoneOf(name, w.options.DNS) != "" {
-		remedy = "Check the Secret "
-	}
-	o.warn(ctx, w, name, p.at.String(), fmt.Sprintf("%.600s. %s%s. The next order is at %s, or soon after you delete the Secret %s/%s",
-		p.text, remedy, providerSecret, utc(retryAt), routing.Namespace, ledgerSecret))
+	o.warn(ctx, w, name, p.at.String(), fmt.Sprintf("%s. The next order is at %s, or soon after you delete the Secret %s/%s",
+		p.text, utc(retryAt), routing.Namespace, ledgerSecret))
 }
 
 func (o *orderer) warn(ctx context.Context, w *wanted, name, cause, text string) {

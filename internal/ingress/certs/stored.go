@@ -46,6 +46,11 @@ func parseCertificate(secret kube.Secret) (*certificate, error) {
 	return &certificate{Secret: secret, tls: pair, expires: to, renewAt: to.Add(-to.Sub(from) / 3), asked: time.Now()}, nil
 }
 
+// isCurrent reports whether the certificate, which may be nil, needs no order.
+func (c *certificate) isCurrent(w *wanted, now time.Time) bool {
+	return c != nil && !c.deleted && string(c.Secret.Data[serverKey]) == w.options.Server && now.Before(c.renewAt)
+}
+
 // secretName returns the name of the Secret with the certificate for a managed name.
 func secretName(name string) string {
 	secret := "certificate-" + name
