@@ -12,15 +12,29 @@ import (
 // could then block the port. Instead it closes a connection of the client with the most connections: the connection
 // that has been quiet for the longest time. A client is an IPv4 address or an IPv6 /64.
 func Listener(l net.Listener, limit int) net.Listener {
-	return &listener{Listener: l, limit: limit, clients: map[netip.Prefix]map[*conn]bool{}}
+	return new(Pool).Listener(l, limit, limit)
+}
+
+// Pool bounds the connections of several listeners together. Its zero value is ready.
+type Pool struct {
+	mu   sync.Mutex
+	busy map[*listener]bool // the listeners that have connections
+	open int
+}
+
+// Listener is like the function Listener. In addition, if a new connection brings the pool above total, the listener with
+// the most connections closes one. A flood at one listener therefore does not lock the clients of another out.
+func (p *Pool) Listener(l net.Listener, limit, total int) net.Listener {
+	return &listener{Listener: l, pool: p, limit: limit, total: total, clients: map[netip.Prefix]map[*conn]bool{}}
 }
 
 type listener struct {
 	net.Listener
-	limit int
-	clock atomic.Uint64 // orders the activity of connections
+	pool         *Pool
+	limit, total int
+	clock        atomic.Uint64 // orders the activity of connections
 
-	mu      sync.Mutex
+	// These are guarded by pool.mu.
 	clients map[netip.Prefix]map[*conn]bool
 	open    int
 }
@@ -30,7 +44,11 @@ type conn struct {
 	l      *listener
 	client netip.Prefix
 	active atomic.Uint64 // the listener's clock at the last activity
+	closed atomic.Pointer[func()]
 }
+
+// AfterClose arranges for f to be called when c, which must come from a listener of this package, is closed later.
+func AfterClose(c net.Conn, f func()) { c.(*conn).closed.Store(&f) }
 
 // Accept implements net.Listener.
 func (l *listener) Accept() (net.Conn, error) {
@@ -52,18 +70,37 @@ func clientOf(a net.Addr) netip.Prefix {
 	return netip.PrefixFrom(ip, min(ip.BitLen(), 64)).Masked()
 }
 
-// add registers a connection. If the listener is over its limit, add returns the connection to close.
+// add registers a connection. If a limit is exceeded, add unregisters the connection to close, and returns it.
 func (l *listener) add(c *conn) (excess *conn) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	p := l.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	if l.clients[c.client] == nil {
 		l.clients[c.client] = map[*conn]bool{}
 	}
+	if p.busy == nil {
+		p.busy = map[*listener]bool{}
+	}
 	l.clients[c.client][c] = true
 	l.open++
-	if l.open <= l.limit {
+	p.busy[l] = true
+	p.open++
+	if l.open <= l.limit && p.open <= l.total {
 		return nil
 	}
+	fullest := l
+	for other := range p.busy {
+		if l.open <= l.limit && other.open > fullest.open {
+			fullest = other
+		}
+	}
+	excess = fullest.quietestLocked()
+	excess.removeLocked()
+	return excess
+}
+
+// quietestLocked returns the quietest connection of the clients with the most connections.
+func (l *listener) quietestLocked() (excess *conn) {
 	most := 0
 	for _, conns := range l.clients {
 		if len(conns) < most {
@@ -93,17 +130,33 @@ func (c *conn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
+// NetConn returns the underlying connection.
+func (c *conn) NetConn() net.Conn { return c.Conn }
+
 // Close implements net.Conn.
 func (c *conn) Close() error {
-	l := c.l
-	l.mu.Lock()
-	if conns := l.clients[c.client]; conns[c] {
-		l.open--
-		delete(conns, c)
-		if len(conns) == 0 {
-			delete(l.clients, c.client)
-		}
+	c.l.pool.mu.Lock()
+	c.removeLocked()
+	c.l.pool.mu.Unlock()
+	if f := c.closed.Swap(nil); f != nil {
+		defer (*f)()
 	}
-	l.mu.Unlock()
 	return c.Conn.Close()
+}
+
+func (c *conn) removeLocked() {
+	l := c.l
+	conns := l.clients[c.client]
+	if !conns[c] {
+		return
+	}
+	l.open--
+	l.pool.open--
+	delete(conns, c)
+	if len(conns) == 0 {
+		delete(l.clients, c.client)
+	}
+	if l.open == 0 {
+		delete(l.pool.busy, l)
+	}
 }

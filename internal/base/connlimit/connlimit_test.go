@@ -56,3 +56,33 @@ func TestQuietestConnectionOfLargestClientIsClosed(t *testing.T) {
 	connect(2)
 	closed(0, 2, 3)
 }
+
+func TestFullPoolClosesAtTheFullestListener(t *testing.T) {
+	var pool Pool
+	listeners := map[string]net.Listener{}
+	for _, name := range []string{"flooded", "quiet"} {
+		raw, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer raw.Close()
+		listeners[name] = pool.Listener(raw, 4, 5)
+	}
+	var closed []int
+	for i, name := range []string{"quiet", "flooded", "flooded", "flooded", "flooded", "quiet", "flooded"} {
+		client, err := net.Dial("tcp", listeners[name].Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		server, err := listeners[name].Accept()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer server.Close()
+		AfterClose(server, func() { closed = append(closed, i) })
+	}
+	if want := []int{1, 2}; !slices.Equal(closed, want) {
+		t.Errorf("closed are %v, want %v", closed, want)
+	}
+}
