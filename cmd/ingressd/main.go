@@ -1,5 +1,5 @@
-// Ingressd serves Ingresses. It is not started by hand: while an Ingress exists, the cluster runs it as a DaemonSet, from
-// an image that noded makes of the program beside it. It writes the access log to standard output, and its own log to
+// Ingressd serves Ingresses and Gateways. It is not started by hand: while one exists, the cluster runs it as a DaemonSet,
+// from an image that noded makes of the program beside it. It writes the access log to standard output, and its own log to
 // standard error.
 //
 // It accepts certificates with a negative serial number, which the backends of some appliances have.

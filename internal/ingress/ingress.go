@@ -1,5 +1,5 @@
-// Package ingress assembles ingressd, the reverse proxy that serves Ingresses: feed gets the configuration and passes it
-// to proxy, certs and zone.
+// Package ingress assembles ingressd, the reverse proxy that serves Ingresses and Gateways: feed gets the configuration
+// and passes it to proxy, certs and zone.
 package ingress
 
 import (
@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -31,7 +32,7 @@ type Config struct {
 	// Key seals the files in StateDir and the affinity cookies. All replicas have the same key.
 	Key      []byte
 	StateDir string
-	// HTTP, HTTPS, DNS and Status are the addresses to listen on, as HOST:PORT.
+	// HTTP, HTTPS, DNS and Status are the addresses to listen on, as HOST:PORT. The ports of Gateways get the host of HTTP.
 	HTTP, HTTPS, DNS, Status string
 
 	Log       *slog.Logger
@@ -45,6 +46,10 @@ func Run(ctx context.Context, cfg Config) error {
 	if err != nil {
 		return fmt.Errorf("open the state directory: %w", err)
 	}
+	host, _, err := net.SplitHostPort(cfg.HTTP)
+	if err != nil {
+		return err
+	}
 	var plain, secure, status net.Listener
 	for l, address := range map[*net.Listener]string{&plain: cfg.HTTP, &secure: cfg.HTTPS, &status: cfg.Status} {
 		if *l, err = new(net.ListenConfig).Listen(ctx, "tcp", address); err != nil {
@@ -53,7 +58,13 @@ func Run(ctx context.Context, cfg Config) error {
 		defer (*l).Close()
 	}
 	certificates := certs.New(certs.Config{API: cfg.API, State: state, Log: cfg.Log, Registry: cfg.Registry})
-	requests := proxy.New(proxy.Config{Log: cfg.Log, AccessLog: cfg.AccessLog, Registry: cfg.Registry, Key: cfg.Key})
+	requests := proxy.New(proxy.Config{
+		Log: cfg.Log, AccessLog: cfg.AccessLog, Registry: cfg.Registry, Key: cfg.Key, Certificates: certificates,
+		Listen: func(podPort uint16) (net.Listener, error) {
+			return new(net.ListenConfig).Listen(context.WithoutCancel(ctx), "tcp", net.JoinHostPort(host, strconv.Itoa(int(podPort))))
+		},
+	})
+	defer requests.Close()
 	names := zone.New(cfg.DNS, cfg.Log)
 	routes := feed.New(feed.Config{API: cfg.API, State: state, Log: cfg.Log, Registry: cfg.Registry, Apply: func(c routing.Config) {
 		certificates.Apply(c) // first, so that a new host is not served without its certificate

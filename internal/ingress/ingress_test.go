@@ -122,3 +122,25 @@ func TestServesAndComesBackAlone(t *testing.T) {
 		t.Errorf("the first request after a start without the control plane: %s", got)
 	}
 }
+
+func TestGatewayPortFollowsTheRevision(t *testing.T) {
+	testkit.Leaks(t)
+	cfg, updates := Config{StateDir: t.TempDir()}, make(chan routing.Update, 1)
+	start(t, &cfg, updates)
+	host := netip.MustParseAddrPort(cfg.HTTP).Addr()
+	podPort := testkit.FreePort(t, host)
+	for i, c := range []struct {
+		protocol     routing.ListenerProtocol // empty removes the port
+		scheme, want string
+	}{{routing.ListenerHTTP, "http", "status 404"}, {routing.ListenerHTTPS, "https", "status 404"}, {"", "http", "connection refused"}} {
+		u := routing.Update{Revision: uint64(i + 1), Full: true}
+		if c.protocol != "" {
+			u.Ports = map[uint16]*routing.Port{podPort: {Number: 80, Listeners: []*routing.Listener{{Protocol: c.protocol}}}}
+		}
+		updates <- u
+		await(t, fmt.Sprint("http://", cfg.Status, routing.AppliedPath, "?revision=", u.Revision), "status 200")
+		if got := get(c.scheme + "://" + netip.AddrPortFrom(host, podPort).String()); !strings.Contains(got, c.want) {
+			t.Errorf("protocol %q, once the revision is applied: %s, want %s", c.protocol, got, c.want)
+		}
+	}
+}

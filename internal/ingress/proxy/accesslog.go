@@ -3,6 +3,7 @@ package proxy
 import (
 	"cmp"
 	"io"
+	"net/netip"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -30,10 +31,12 @@ type accessLog struct {
 }
 
 func (l *accessLog) add(x *exchange, took time.Duration) {
-	if l.out == nil {
-		return
+	if l.out != nil {
+		l.addLine(x.appendLine(make([]byte, 0, 512), took))
 	}
-	line := x.appendLine(make([]byte, 0, 512), took)
+}
+
+func (l *accessLog) addLine(line []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(l.pending) > maxPending {
@@ -68,8 +71,7 @@ func (l *accessLog) flush() {
 
 // appendLine formats the exchange as logfmt. It omits the query and the referrer, which often contain secrets.
 func (x *exchange) appendLine(b []byte, took time.Duration) []byte {
-	b = x.start.UTC().AppendFormat(append(b, "time="...), "2006-01-02T15:04:05.000Z")
-	b = x.client.AppendTo(append(b, " client="...))
+	b = appendStart(b, x.start, x.client)
 	b = appendField(b, " method=", x.in.Method)
 	b = appendField(b, " scheme=", x.scheme)
 	b = appendField(b, " host=", cmp.Or(x.host, x.in.Host))
@@ -78,10 +80,7 @@ func (x *exchange) appendLine(b []byte, took time.Duration) []byte {
 	b = strconv.AppendInt(append(b, " status="...), int64(x.status), 10)
 	b = strconv.AppendInt(append(b, " bytes="...), x.sent, 10)
 	b = strconv.AppendInt(append(b, " ms="...), took.Milliseconds(), 10)
-	if x.route != nil {
-		b = appendField(b, " namespace=", x.route.Source.Namespace)
-		b = appendField(b, " ingress=", x.route.Source.Name)
-	}
+	b = appendRoute(b, x.gateway, x.route)
 	if x.endpoint != nil {
 		b = appendField(b, " backend=", x.backend.key)
 		b = appendField(b, " endpoint=", x.endpoint.address)
@@ -91,6 +90,47 @@ func (x *exchange) appendLine(b []byte, took time.Duration) []byte {
 		b = appendField(b, " error=", x.err.Error())
 	}
 	return append(b, '\n')
+}
+
+// appendLine formats the finished stream as logfmt.
+func (s *stream) appendLine(b []byte) []byte {
+	b = appendStart(b, s.start, s.client)
+	b = appendField(b, " host=", s.name)
+	b = appendField(b, " port=", s.port.number)
+	b = appendField(b, " protocol=", string(s.listener.Protocol))
+	b = strconv.AppendInt(append(b, " received="...), s.received, 10)
+	b = strconv.AppendInt(append(b, " bytes="...), s.sent, 10)
+	b = strconv.AppendInt(append(b, " ms="...), time.Since(s.start).Milliseconds(), 10)
+	b = appendRoute(b, s.port, s.route)
+	b = appendField(b, " backend=", s.backend)
+	if s.endpoint != nil {
+		b = appendField(b, " endpoint=", s.endpoint.address)
+	}
+	if s.err != nil {
+		b = appendField(b, " error=", s.err.Error())
+	}
+	return append(b, '\n')
+}
+
+func appendStart(b []byte, start time.Time, client netip.Addr) []byte {
+	b = start.UTC().AppendFormat(append(b, "time="...), "2006-01-02T15:04:05.000Z")
+	return client.AppendTo(append(b, " client="...))
+}
+
+// appendRoute accepts a nil port and a nil route.
+func appendRoute(b []byte, p *port, r *route) []byte {
+	if p != nil {
+		b = appendField(b, " gateway=", p.gateway)
+	}
+	if r == nil {
+		return b
+	}
+	b = appendField(b, " kind=", r.metrics.labels.kind)
+	b = appendField(b, " namespace=", r.Source.Namespace)
+	if r.metrics.labels.gateway == "" {
+		return appendField(b, " ingress=", r.Source.Name)
+	}
+	return appendField(b, " route=", r.Source.Name)
 }
 
 func appendField(b []byte, key, value string) []byte {

@@ -5,7 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
+	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -13,6 +13,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
 const (
@@ -21,8 +23,30 @@ const (
 	sentFrom = "wherry-ingress"
 )
 
-// reach keeps a connection out of the cluster's networks, except for the addresses of one Service.
+var errAuthLoop = errors.New("the URL leads to a route that needs external authentication itself; use the URL of a Service")
+
+// authWay separates the connections to the servers of external authentication. A connection that one route was allowed to
+// open must not serve a route that has merely arrived at the same name, as by $host, or through another Gateway.
+type authWay struct {
+	toService bool
+	gateway   routing.Source
+}
+
+func (p *Proxy) authTransport(w authWay) (*http.Transport, error) {
+	return p.auth.get(w, func() (*http.Transport, error) {
+		return newTransport(routing.HTTP, func(ctx context.Context, _, address string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+			defer cancel()
+			return p.dial(ctx, address, true)
+		}), nil
+	})
+}
+
+// reach keeps a connection out of the cluster's networks, except for the addresses of one Service, and out of the other
+// Gateways of a table. Its zero value allows everything.
 type reach struct {
+	table   *table
+	gateway routing.Source
 	cluster []netip.Prefix
 	service []netip.Addr
 }
@@ -30,11 +54,18 @@ type reach struct {
 // reachKey is the key of a reach in the context of dial.
 type reachKey struct{}
 
-func (r reach) check(to netip.Addr) error {
-	if contains(r.cluster, to) && !slices.Contains(r.service, to) {
+func (r reach) check(address string) error {
+	if to := parseAddress(address); contains(r.cluster, to) && !slices.Contains(r.service, to) {
 		return errors.New("the URL leads to a pod or a cluster IP; name the Service as NAME.NAMESPACE.svc")
 	}
-	return nil
+	if r.table == nil {
+		return nil
+	}
+	to, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return err
+	}
+	return r.table.checkGateways(to, r.gateway)
 }
 
 func (x *exchange) checkPassword() bool {
@@ -55,6 +86,9 @@ func (x *exchange) checkPassword() bool {
 }
 
 func (x *exchange) askAuthServer() bool {
+	if x.route.ExternalAuth.Check != nil {
+		return x.askAuthBackend()
+	}
 	res, err := x.authResponse() //nolint:bodyclose // authResponse closes the body
 	if err != nil {
 		return x.refuse(http.StatusInternalServerError, fmt.Errorf("external authentication: %w", err))
@@ -81,7 +115,7 @@ func (x *exchange) askAuthServer() bool {
 // authResponse returns the answer of the authentication server, with its body closed.
 func (x *exchange) authResponse() (*http.Response, error) {
 	if x.in.Header.Get("X-Sent-From") == sentFrom {
-		return nil, errors.New("the URL leads to a route that needs external authentication itself; use the URL of a Service")
+		return nil, errAuthLoop
 	}
 	// A client that could choose the server's host or port would choose a server that admits everybody.
 	host := x.route.host
@@ -92,7 +126,10 @@ func (x *exchange) authResponse() (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	allowed := reach{x.table.cluster, x.route.ExternalAuth.Addresses}
+	allowed := reach{table: x.table, cluster: x.table.cluster, service: x.route.ExternalAuth.Addresses}
+	if x.gateway != nil {
+		allowed.gateway = x.gateway.Gateway
+	}
 	ctx, cancel := context.WithTimeout(context.WithValue(x.in.Context(), reachKey{}, allowed), authTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, cmp.Or(x.route.ExternalAuth.Method, http.MethodGet), target, nil)
@@ -100,18 +137,15 @@ func (x *exchange) authResponse() (*http.Response, error) {
 		return nil, errors.New("malformed URL or method") // err would log the client's query
 	}
 	req.Header = x.authHeader()
-	transport := x.proxy.auth
-	if len(allowed.service) > 0 {
-		transport = x.proxy.authService
+	transport, err := x.proxy.authTransport(authWay{len(allowed.service) > 0, allowed.gateway})
+	if err != nil {
+		return nil, err
 	}
 	res, err := transport.RoundTrip(req)
 	if err != nil {
 		return nil, err
 	}
-	defer res.Body.Close()
-	if res.StatusCode != http.StatusSwitchingProtocols {
-		_, _ = io.CopyN(io.Discard, res.Body, 64<<10) // only so that the connection can be reused
-	}
+	discard(res)
 	return res, nil
 }
 

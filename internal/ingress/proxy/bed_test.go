@@ -48,6 +48,7 @@ type bed struct {
 	registry      *prometheus.Registry
 	client        *http.Client // HTTP/1
 	backends      map[string]*routing.Backend
+	gateways      gatewaySide
 }
 
 type network interface {
@@ -67,12 +68,17 @@ func withFakeClock(t *testing.T, test func(*testing.T, *bed)) {
 
 func startBed(t *testing.T, n network) *bed {
 	b := &bed{t: t, net: n, stopped: make(chan error, 1), registry: prometheus.NewRegistry(), backends: map[string]*routing.Backend{}}
-	b.Proxy = New(Config{Log: slog.New(slog.DiscardHandler), AccessLog: &b.accessLines, Registry: b.registry, Key: []byte("key")})
+	b.Proxy = New(Config{
+		Log: slog.New(slog.DiscardHandler), AccessLog: &b.accessLines, Registry: b.registry, Key: []byte("key"),
+		Listen: b.gateways.listen, Certificates: &b.gateways,
+	})
+	b.gateways.open = func() net.Listener { return n.listen(t) }
 	b.dial = func(ctx context.Context, address string, _ bool) (net.Conn, error) { return n.dial(ctx, address) }
 	public, private, _ := ed25519.GenerateKey(rand.Reader)
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{}, &x509.Certificate{}, public, private)
 	check(t, err)
 	b.certificate = &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}
+	b.gateways.fallback = b.certificate
 
 	plain, secure := n.listen(t), n.listen(t)
 	b.plain, b.secure = plain.Addr().String(), secure.Addr().String()
@@ -324,6 +330,8 @@ func (l patientListener) Accept() (net.Conn, error) {
 }
 
 type patientConn struct{ net.Conn }
+
+func (c patientConn) NetConn() net.Conn { return c.Conn }
 
 func (c patientConn) SetReadDeadline(at time.Time) error {
 	if at.Year() > 2000 { // net/http interrupts a Read by a deadline in 1970

@@ -96,8 +96,11 @@ func (b *backend) affinityTokens(key []byte) *tokens {
 
 // affinity returns the value of the client's cookie for a target, or "".
 func (x *exchange) affinity(target routing.Target) string {
+	if target.Affinity == nil {
+		return ""
+	}
 	b := x.table.backends[target.Backend]
-	if target.Affinity == nil || b == nil {
+	if b == nil {
 		return ""
 	}
 	for _, cookie := range x.in.CookiesNamed(target.Affinity.Cookie) {
@@ -136,6 +139,9 @@ func (x *exchange) pin() {
 }
 
 func (x *exchange) target() routing.Target {
+	if x.share != nil {
+		return x.share.Target
+	}
 	if x.toCanary {
 		return x.route.Canary.Target
 	}

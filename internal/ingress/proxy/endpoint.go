@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -35,6 +36,7 @@ func isTLS(p routing.Protocol) bool   { return p == routing.HTTPS || p == routin
 type backend struct {
 	key       string
 	spec      *routing.Backend
+	policy    *routing.BackendTLS // equals spec.TLS, and keeps its pointer, and so its connections, while its value stays
 	endpoints []*endpoint
 	turn      atomic.Uint64
 	tokens    atomic.Pointer[tokens]
@@ -71,9 +73,47 @@ type destination struct {
 // endpoint has its own connections, so none survives it: a new pod may get the same address.
 type endpoint struct {
 	destination
-	failed     atomic.Pointer[time.Time] // nil after a successful connection
-	transports [len(protocols)]atomic.Pointer[http.Transport]
+	failed     atomic.Pointer[time.Time]                      // nil after a successful connection
+	transports [len(protocols)]atomic.Pointer[http.Transport] // for the ways that have only a protocol
+	others     transports[way]
 }
+
+// transports has connection pools that must stay apart. Its zero value is empty.
+type transports[K comparable] struct {
+	mu    sync.Mutex
+	byKey map[K]*http.Transport
+}
+
+func (s *transports[K]) get(key K, create func() (*http.Transport, error)) (*http.Transport, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t := s.byKey[key]; t != nil {
+		return t, nil
+	}
+	t, err := create()
+	if err != nil {
+		return nil, err
+	}
+	if s.byKey == nil {
+		s.byKey = map[K]*http.Transport{}
+	}
+	s.byKey[key] = t
+	return t, nil
+}
+
+// retain drops the transports that are not wanted, and closes their idle connections.
+func (s *transports[K]) retain(wanted func(K) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for key, t := range s.byKey {
+		if !wanted(key) {
+			delete(s.byKey, key)
+			t.CloseIdleConnections()
+		}
+	}
+}
+
+func (s *transports[K]) closeIdle() { s.retain(func(K) bool { return false }) }
 
 func (e *endpoint) isAvoided() bool {
 	failed := e.failed.Load()
@@ -82,6 +122,7 @@ func (e *endpoint) isAvoided() bool {
 
 // closeIdle closes the idle connections. The connections in use close when they become idle, or after their idle timeout.
 func (e *endpoint) closeIdle() {
+	e.others.closeIdle()
 	for i := range e.transports {
 		if t := e.transports[i].Load(); t != nil {
 			t.CloseIdleConnections()
@@ -95,20 +136,39 @@ type connectTimeoutKey struct{}
 // errConnect marks the errors after which no byte of a request was sent.
 var errConnect = errors.New("connect")
 
-func (p *Proxy) transport(e *endpoint, protocol routing.Protocol) *http.Transport {
-	slot := &e.transports[slices.Index(protocols[:], protocol)]
-	if slot.Load() == nil {
-		slot.CompareAndSwap(nil, newTransport(protocol, func(ctx context.Context, _, _ string) (net.Conn, error) {
-			conn, err := p.connect(ctx, e.destination, protocol)
+func (p *Proxy) transport(e *endpoint, w way) (*http.Transport, error) {
+	if w != (way{protocol: w.protocol}) {
+		return e.others.get(w, func() (*http.Transport, error) {
+			config, err := p.clientConfig(w)
 			if err != nil {
-				e.failed.Store(new(time.Now()))
-				return nil, fmt.Errorf("%w: %w", errConnect, err)
+				return nil, err
 			}
-			e.failed.Store(nil)
-			return conn, nil
-		}))
+			return p.transportTo(e, w, config), nil
+		})
 	}
-	return slot.Load()
+	slot := &e.transports[slices.Index(protocols[:], w.protocol)]
+	if slot.Load() == nil {
+		slot.CompareAndSwap(nil, p.transportTo(e, w, nil))
+	}
+	return slot.Load(), nil
+}
+
+func (p *Proxy) transportTo(e *endpoint, w way, config *tls.Config) *http.Transport {
+	return newTransport(w.protocol, func(ctx context.Context, _, _ string) (net.Conn, error) { return p.connectTo(ctx, e, w, config) })
+}
+
+// connectTo takes the result of clientConfig, and records whether the endpoint is reachable.
+func (p *Proxy) connectTo(ctx context.Context, e *endpoint, w way, config *tls.Config) (net.Conn, error) {
+	if e.external {
+		ctx = context.WithValue(ctx, reachKey{}, reach{table: p.table.Load(), gateway: w.gateway})
+	}
+	conn, err := p.connect(ctx, e.destination, w.protocol, config)
+	if err != nil {
+		e.failed.Store(new(time.Now()))
+		return nil, fmt.Errorf("%w: %w", errConnect, err)
+	}
+	e.failed.Store(nil)
+	return conn, nil
 }
 
 // newTransport returns a transport whose connect also makes the TLS handshake, if the protocol has one.
@@ -136,7 +196,7 @@ func newTransport(protocol routing.Protocol, connect func(ctx context.Context, n
 	return t
 }
 
-func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Protocol) (net.Conn, error) {
+func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Protocol, config *tls.Config) (net.Conn, error) {
 	timeout, _ := ctx.Value(connectTimeoutKey{}).(time.Duration)
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(timeout, connectTimeout))
 	defer cancel()
@@ -144,10 +204,12 @@ func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Pr
 	if err != nil || !isTLS(protocol) {
 		return conn, err
 	}
-	name, _, _ := net.SplitHostPort(to.address) // dial has parsed it
-	config := &tls.Config{InsecureSkipVerify: true, ServerName: name, CipherSuites: backendCiphers()}
-	if isHTTP2(protocol) {
-		config.NextProtos = []string{"h2"}
+	if config == nil {
+		name, _, _ := net.SplitHostPort(to.address) // dial has parsed it
+		config = &tls.Config{InsecureSkipVerify: true, ServerName: name, CipherSuites: backendCiphers()}
+		if isHTTP2(protocol) {
+			config.NextProtos = []string{"h2"}
+		}
 	}
 	secure := tls.Client(conn, config)
 	if err := secure.HandshakeContext(ctx); err != nil {
@@ -176,7 +238,7 @@ func dial(ctx context.Context, address string, restricted bool) (net.Conn, error
 	if restricted {
 		allowed, _ := ctx.Value(reachKey{}).(reach)
 		d.Control = func(_, resolved string, _ syscall.RawConn) error {
-			return cmp.Or(allowed.check(parseAddress(resolved)), checkDestination(resolved))
+			return cmp.Or(allowed.check(resolved), checkDestination(resolved))
 		}
 	}
 	return d.DialContext(ctx, "tcp", address)

@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
 )
@@ -33,15 +34,26 @@ type exchange struct {
 	site       site
 	route      *route
 
+	gateway     *port     // nil on the ports of the Ingresses
+	listener    *listener // nil for an Ingress
+	share       *routing.WeightedBackend
+	filters     []*routing.Filters // of the route, then of share
+	filterSlots [2]*routing.Filters
+
 	identity http.Header // the answer of external authentication
 	cookies  []string    // for the client
 
-	toCanary bool
-	backend  *backend
-	endpoint *endpoint
-	timeouts *timeouts   // nil if the route has none
-	bodyRead atomic.Bool // to its end
-	received atomic.Int64
+	toCanary  bool
+	backend   *backend
+	endpoint  *endpoint
+	timeouts  *timeouts   // nil if the route has none
+	bodyRead  atomic.Bool // to its end
+	bodyBegun atomic.Bool
+	received  atomic.Int64
+
+	requestDeadline, attemptDeadline deadline
+	recording                        *recording
+	awaitingBody                     int // mirrors
 
 	status int
 	length int64 // announced by the endpoint
@@ -59,9 +71,10 @@ func (x *exchange) Write(p []byte) (int, error) {
 // Unwrap serves http.ResponseController.
 func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
 
-// beginResponse adds the headers that every response needs.
-func (x *exchange) beginResponse(status int) {
+// beginResponse adds the headers that every response needs, and applies the filters to h.
+func (x *exchange) beginResponse(status int, h http.Header) {
 	x.status = status
+	x.filterResponse(h)
 	if len(x.cookies) > 0 {
 		x.Header()["Set-Cookie"] = x.cookies
 	}
@@ -73,8 +86,12 @@ func (x *exchange) beginResponse(status int) {
 // refuse answers with a status, and returns false. Only the access log gets the reason.
 func (x *exchange) refuse(status int, reason error) bool {
 	x.err = reason
-	x.beginResponse(status)
-	http.Error(x, strconv.Itoa(status)+" "+http.StatusText(status), status)
+	x.beginResponse(status, x.Header())
+	if x.wantsGRPCStatus() {
+		x.refuseGRPC(status)
+	} else {
+		http.Error(x, strconv.Itoa(status)+" "+http.StatusText(status), status)
+	}
 	return false
 }
 
@@ -83,28 +100,41 @@ func (x *exchange) redirect(status int, location string) bool {
 	return x.refuse(status, nil)
 }
 
-func (x *exchange) findRoute() bool {
+func (x *exchange) findRoute(socket *portID) bool {
 	if x.in.Method == http.MethodConnect {
 		return x.refuse(http.StatusMethodNotAllowed, nil)
 	}
 	if err := x.parseTarget(); err != nil {
 		return x.refuse(http.StatusBadRequest, err)
 	}
-	x.site = x.table.site(x.host)
+	if socket != nil && !x.findListener(*socket) {
+		return false
+	}
+	if x.listener == nil {
+		x.site = x.table.site(x.host)
+	}
 	var err error
-	if x.route, err = x.site.route(x.path); err != nil {
+	if x.route, err = x.routeOf(x.path); err != nil {
 		return x.refuse(http.StatusBadRequest, err)
 	}
 	if x.route == nil {
 		return x.refuse(http.StatusNotFound, nil)
 	}
-	if x.isMisdirected() {
+	if x.listener == nil && x.isMisdirected() {
 		return x.refuse(http.StatusMisdirectedRequest, errors.New("the connection has the certificate of another namespace"))
 	}
-	if unmerged, ok := urlpath.Unmerged(x.rawPath()); ok && x.site.preserves(unmerged, x.route) {
+	if unmerged, ok := urlpath.Unmerged(x.rawPath()); ok && preserves(unmerged, x.route, x.routeOf) {
 		x.path = unmerged
 	}
 	return true
+}
+
+func (x *exchange) routeOf(path urlpath.Path) (*route, error) {
+	if x.listener == nil {
+		return x.site.route(path)
+	}
+	m := matcher{listener: x.listener, name: x.host, request: x.in}
+	return m.route(path)
 }
 
 // isMisdirected lets HTTP/1 ask for another host than TLS did: browsers never do that, but proxies in front of us may.
@@ -178,24 +208,39 @@ func (x *exchange) authority() string {
 }
 
 // requestURI returns the normalised path and the query.
-func (x *exchange) requestURI() string {
+func (x *exchange) requestURI() string { return x.withQuery(x.path.Escaped) }
+
+func (x *exchange) withQuery(path string) string {
 	if x.in.URL.RawQuery == "" {
-		return x.path.Escaped
+		return path
 	}
-	return x.path.Escaped + "?" + x.in.URL.RawQuery
+	return path + "?" + x.in.URL.RawQuery
 }
+
+var errClientAddress = errors.New("the client's address is not allowed")
 
 // admit applies the route's steps that precede forwarding, in the order that routing.Route gives.
 func (x *exchange) admit() bool {
 	r := x.route
+	if x.listener != nil {
+		x.chooseShare()
+	}
 	switch {
 	case r.unavailable != "":
 		return x.refuse(http.StatusServiceUnavailable, errors.New(r.unavailable))
-	case contains(r.Deny, x.client) || len(r.Allow) > 0 && !contains(r.Allow, x.client):
-		return x.refuse(http.StatusForbidden, errors.New("the client's address is not allowed"))
+	case r.Invalid != "":
+		return x.refuse(http.StatusInternalServerError, errors.New(r.Invalid))
+	case !r.allows(x.client):
+		return x.refuse(http.StatusForbidden, errClientAddress)
 	case r.RedirectToHTTPS && x.scheme != "https" && !x.isChallenge():
 		return x.redirect(http.StatusPermanentRedirect, "https://"+x.host+x.requestURI())
+	case x.isPreflight():
+		x.beginResponse(http.StatusNoContent, x.Header())
+		x.WriteHeader(http.StatusNoContent)
+		return false
 	case r.BasicAuth != nil && !x.checkPassword(), r.ExternalAuth != nil && !x.askAuthServer():
+		return false
+	case x.listener != nil && !x.admitShare():
 		return false
 	case r.Redirect != nil:
 		location, err := x.redirectURL()

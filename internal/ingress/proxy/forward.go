@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 const (
@@ -52,6 +54,16 @@ func (x *exchange) forward() {
 		defer x.timeouts.stop()
 		in = in.WithContext(ctx)
 	}
+	if x.listener != nil {
+		if limits := x.route.Limits; limits != nil && limits.Request > 0 {
+			in, x.requestDeadline = x.withDeadline(in, limits.Request-time.Since(x.start), errRequestTimeout)
+		}
+		defer func() {
+			x.attemptDeadline.end()
+			x.requestDeadline.end()
+			x.endCopies()
+		}()
+	}
 	reverse := httputil.ReverseProxy{
 		Rewrite:   func(r *httputil.ProxyRequest) { x.prepare(r.Out, target) },
 		Transport: x, ModifyResponse: x.accept, ErrorHandler: x.fail, BufferPool: x, ErrorLog: x.proxy.errorLog,
@@ -63,6 +75,8 @@ func (x *exchange) forward() {
 // protocol returns the protocol of the request to the endpoint.
 func (x *exchange) protocol() routing.Protocol {
 	switch {
+	case x.share != nil:
+		return x.share.Protocol
 	case x.route.Protocol != routing.AutoHTTP:
 		return x.route.Protocol
 	case x.scheme == "https":
@@ -79,7 +93,7 @@ func (x *exchange) prepare(out *http.Request, target *url.URL) {
 	out.Trailer = nil
 	h := out.Header
 	delete(h, "Expect") // net/http answers it when the body is read
-	if protocol := h.Get("Upgrade"); protocol != "" && (!mayUpgrade(protocol) || isHTTP2(x.route.Protocol)) {
+	if protocol := h.Get("Upgrade"); protocol != "" && (!mayUpgrade(protocol) || isHTTP2(x.protocol())) {
 		delete(h, "Upgrade")
 		delete(h, "Connection")
 	}
@@ -87,6 +101,7 @@ func (x *exchange) prepare(out *http.Request, target *url.URL) {
 		delete(h, "Authorization")
 	}
 	x.setForwarding(h, x.fromProxy)
+	x.filterRequest(out)
 	if x.route.ExternalAuth != nil {
 		x.setIdentity(h)
 	}
@@ -94,50 +109,94 @@ func (x *exchange) prepare(out *http.Request, target *url.URL) {
 
 // RoundTrip tries endpoints until one answers.
 func (x *exchange) RoundTrip(out *http.Request) (*http.Response, error) {
-	key := x.target().Backend
-	tried := make([]*endpoint, 0, maxAttempts)
-	var err error
-	for {
-		// Endpoints may have left since the request began. The route may have left too, with its backend.
-		x.backend = x.proxy.table.Load().backends[key]
-		if x.backend == nil {
-			x.backend = x.table.backends[key]
-		}
-		if x.backend == nil || len(x.backend.endpoints) == 0 {
-			return nil, errNoEndpoints
-		}
-		x.endpoint = x.backend.pick(x.pinnedEndpoint(x.backend), tried)
-		if errors.Is(err, errConnect) && slices.Contains(tried, x.endpoint) {
+	if x.listener != nil {
+		if err := x.beginCopies(out); err != nil {
 			return nil, err
 		}
+	}
+	tried := make([]*endpoint, 0, maxAttempts)
+	var unreachable error // ends the attempts unless another endpoint remains
+	for {
+		way, err := x.chooseEndpoint(tried)
 		if err != nil {
+			return nil, err
+		}
+		if unreachable != nil && slices.Contains(tried, x.endpoint) {
+			return nil, unreachable
+		}
+		transport, err := x.proxy.transport(x.endpoint, way)
+		if err != nil {
+			return nil, err
+		}
+		if len(tried) > 0 {
 			x.proxy.retries.Add(1)
 		}
 		tried = append(tried, x.endpoint)
 
-		// Copy the request and its URL: a transport may still read a failed attempt's.
-		attempt := *out
-		target := *out.URL
-		attempt.URL = &target
-		target.Host = x.endpoint.address
-		var body *requestBody
-		if out.Body != nil {
-			body = &requestBody{x: x, from: out.Body}
-			attempt.Body = body
+		request, body, progress := x.newAttempt(out, way)
+		res, err := transport.RoundTrip(request)
+		if err != nil && errors.Is(context.Cause(request.Context()), errAttemptTimeout) {
+			err = errAttemptTimeout
 		}
-		request := &attempt
-		var progress *sendProgress
-		if body == nil && !isSafe(out.Method) {
-			request, progress = traceSend(request)
-		}
-		var res *http.Response
-		if res, err = x.proxy.transport(x.endpoint, x.protocol()).RoundTrip(request); err == nil {
+		unreachable = nil
+		switch {
+		case x.wantsRetry(len(tried), res, err) && out.Context().Err() == nil && x.withdraw(body):
+			if err == nil {
+				res.Body.Close()
+			}
+			x.attemptDeadline.end()
+			if !wake.Sleep(out.Context(), max(x.route.Limits.Backoff, minBackoff)) {
+				return nil, context.Cause(out.Context())
+			}
+		case err == nil:
 			return res, nil
-		}
-		if len(tried) == maxAttempts || out.Context().Err() != nil || !mayRepeat(out.Method, body, progress) {
+		case errors.Is(err, errConnect) && len(tried) < maxAttempts && request.Context().Err() == nil && x.withdraw(body):
+			unreachable = err
+		case len(tried) >= maxAttempts || x.retries() > 0 || request.Context().Err() != nil || !mayRepeat(out.Method, body, progress):
 			return nil, err
 		}
 	}
+}
+
+// chooseEndpoint sets the backend and the endpoint of the next attempt.
+func (x *exchange) chooseEndpoint(tried []*endpoint) (way, error) {
+	// Endpoints may have left since the request began. The route may have left too, with its backend.
+	key := x.target().Backend
+	b := x.proxy.table.Load().backends[key]
+	if b == nil {
+		b = x.table.backends[key]
+	}
+	w, err := x.table.wayTo(b, x.gateway, x.protocol(), x.share != nil && x.share.Verify)
+	if err == nil {
+		x.backend = b
+		x.endpoint = b.pick(x.pinnedEndpoint(b), tried)
+	}
+	return w, err
+}
+
+// newAttempt returns the request to the endpoint. body is nil unless the request reads from the client.
+func (x *exchange) newAttempt(out *http.Request, w way) (request *http.Request, body *requestBody, progress *sendProgress) {
+	request = addressed(out, x.endpoint, w)
+	if data, complete := x.recording.body(); complete {
+		request.Body = io.NopCloser(bytes.NewReader(data))
+	} else if out.Body != nil {
+		body = &requestBody{x: x, from: out.Body}
+		request.Body = body
+	}
+	if body == nil && !isSafe(out.Method) {
+		request, progress = traceSend(request)
+	}
+	if limits := x.route.Limits; limits != nil && limits.Attempt > 0 {
+		x.attemptDeadline.end()
+		request, x.attemptDeadline = x.withDeadline(request, limits.Attempt, errAttemptTimeout)
+	}
+	return request, body, progress
+}
+
+// withdraw takes the body from an attempt for the next one. It returns false if a part of the body is lost.
+func (x *exchange) withdraw(body *requestBody) bool {
+	_, complete := x.recording.body()
+	return body == nil || complete || body.state.CompareAndSwap(bodyUnread, bodyWithdrawn)
 }
 
 // mayRepeat reports whether a failed request was not sent, or does no harm if it arrives twice.
@@ -184,6 +243,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 		return 0, http.ErrBodyReadAfterClose
 	}
 	x := b.x
+	x.bodyBegun.Store(true)
 	x.timeouts.sending(false) // waiting for the client is not the endpoint's fault
 	n, err := b.from.Read(p)
 	x.timeouts.sending(true)
@@ -195,6 +255,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	case err != nil:
 		return n, errClientBody
 	}
+	x.recording.add(p[:n], err == io.EOF)
 	return n, err
 }
 
@@ -217,16 +278,18 @@ func (x *exchange) accept(res *http.Response) error {
 		if x.bodyRemains() { // the transport and the new protocol would both read the client's connection
 			return errors.New("the endpoint switched protocols before the end of the request")
 		}
+		x.requestDeadline.lift()
+		x.attemptDeadline.lift()
 	} else {
 		x.closeIfBodyRemains()
-	}
-	if res.Header["Content-Type"] == nil {
-		x.Header()["Content-Type"] = nil // or net/http guesses one
 	}
 	res.Body = x.timeouts.watch(res.Body)
 	x.length = res.ContentLength
 	x.pin()
-	x.beginResponse(res.StatusCode)
+	x.beginResponse(res.StatusCode, res.Header)
+	if res.Header["Content-Type"] == nil {
+		x.Header()["Content-Type"] = nil // or net/http guesses one
+	}
 	return nil
 }
 
@@ -247,6 +310,12 @@ func (x *exchange) fail(_ http.ResponseWriter, out *http.Request, err error) {
 	x.closeIfBodyRemains()
 	var netErr net.Error
 	switch {
+	case errors.Is(context.Cause(out.Context()), errRequestTimeout):
+		x.refuse(http.StatusGatewayTimeout, errRequestTimeout)
+	case errors.Is(err, errAttemptTimeout):
+		x.refuse(http.StatusGatewayTimeout, err)
+	case errors.Is(err, errInvalidBackend):
+		x.refuse(http.StatusInternalServerError, err)
 	case errors.Is(err, errNoEndpoints):
 		x.refuse(http.StatusServiceUnavailable, err)
 	case errors.Is(err, errTooLarge):

@@ -79,12 +79,12 @@ func (x *exchange) setForwarding(h http.Header, passOn bool) {
 			delete(h, name)
 		}
 	}
-	port := "80"
-	if x.scheme == "https" {
-		port = "443"
+	port := cmp.Or(x.port, defaultPort(x.scheme))
+	if x.listener != nil {
+		port = x.listenerPort()
 	}
 	client, _, _ := strings.Cut(x.forwardedFor, ",")
-	values := []string{x.authority(), cmp.Or(x.port, port), x.forwardedFor, client, x.scheme} // one allocation for all
+	values := []string{x.authority(), port, x.forwardedFor, client, x.scheme} // one allocation for all
 	h["X-Forwarded-Host"] = values[0:1:1]
 	h["X-Forwarded-Port"] = values[1:2:2]
 	if passOn {
@@ -103,14 +103,15 @@ func (x *exchange) setForwarding(h http.Header, passOn bool) {
 
 // setIdentity replaces the headers that only external authentication may set.
 func (x *exchange) setIdentity(h http.Header) {
-	for _, name := range x.route.ExternalAuth.ResponseHeaders {
+	names := x.identityHeaders()
+	for _, name := range names {
 		for sent := range h {
 			if sameName(sent, name) {
 				delete(h, sent)
 			}
 		}
 	}
-	for _, name := range x.route.ExternalAuth.ResponseHeaders {
+	for _, name := range names {
 		if values := x.identity.Values(name); len(values) > 0 {
 			h[http.CanonicalHeaderKey(name)] = values
 		}

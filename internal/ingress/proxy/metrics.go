@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -14,34 +15,55 @@ import (
 var durationBuckets = [...]float64{0.005, 0.025, 0.1, 0.5, 2.5, 10}
 
 // routeLabels come from the table, never from a request, so clients cannot add series.
-type routeLabels struct{ host, path, namespace, ingress string }
+// gateway and kind are empty for an Ingress.
+type routeLabels struct{ host, path, namespace, name, gateway, kind string }
+
+// maxVariants bounds the series of a route whose backends keep changing.
+const maxVariants = 64
 
 // routeMetrics is part of the table, and so ends with its route.
 type routeMetrics struct {
 	labels routeLabels
 
-	mu     sync.Mutex
-	counts map[bool]*counts // by whether the canary got the requests
+	mu       sync.Mutex
+	variants []variant
+}
+
+// variant has the counts for a value of the label canary or, on a Gateway, of the label backend.
+type variant struct {
+	label string
+	counts
+}
+
+func (m *routeMetrics) countsLocked(label string) *counts {
+	for i := range m.variants {
+		if m.variants[i].label == label {
+			return &m.variants[i].counts
+		}
+	}
+	if len(m.variants) >= maxVariants && label != "" {
+		return m.countsLocked("")
+	}
+	m.variants = append(m.variants, variant{label: label})
+	return &m.variants[len(m.variants)-1].counts
 }
 
 type counts struct {
-	classes        [5]uint64 // 1xx to 5xx
-	buckets        [len(durationBuckets)]uint64
-	seconds        float64
-	received, sent int64
+	classes           [5]uint64 // 1xx to 5xx
+	buckets           [len(durationBuckets)]uint64
+	seconds           float64
+	received, sent    int64
+	forwarded, failed uint64 // streams
 }
 
 func (m *routeMetrics) observe(x *exchange, took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.counts == nil {
-		m.counts = map[bool]*counts{}
+	label := strconv.FormatBool(x.toCanary)
+	if x.listener != nil {
+		label = x.target().Backend
 	}
-	c := m.counts[x.toCanary]
-	if c == nil {
-		c = new(counts)
-		m.counts[x.toCanary] = c
-	}
+	c := m.countsLocked(label)
 	c.classes[min(max(x.status/100, 1), 5)-1]++
 	c.seconds += took.Seconds()
 	c.received += x.received.Load()
@@ -53,32 +75,64 @@ func (m *routeMetrics) observe(x *exchange, took time.Duration) {
 	}
 }
 
-func (m *routeMetrics) snapshot(canary bool) (_ counts, used bool) {
+func (m *routeMetrics) observeStream(s *stream) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if c := m.counts[canary]; c != nil {
-		return *c, true
+	c := m.countsLocked(s.backend)
+	c.received += s.received
+	c.sent += s.sent
+	if s.connected {
+		c.forwarded++
+	} else {
+		c.failed++
 	}
-	return counts{}, false
+}
+
+func (m *routeMetrics) snapshot() []variant {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.variants)
 }
 
 // collector reads the metrics from the current table.
 type collector struct {
 	proxy                                   *Proxy
-	requests, duration, received, sent      *prometheus.Desc
+	ingresses, gateways                     routeDescs
 	unrouted, retries, dropped, connections *prometheus.Desc
+	streams, mirrors, ports                 *prometheus.Desc
 }
+
+type routeDescs struct{ requests, duration, received, sent *prometheus.Desc }
 
 func newCollector(p *Proxy) *collector {
 	const route = "host path namespace ingress canary"
+	const gatewayRoute = "gateway kind namespace route host path backend"
 	return &collector{
 		proxy: p,
-		requests: telemetry.Counter("wherry_ingress_requests_total", route+" code",
-			"Finished requests, by route and class of status.").Desc(),
-		duration: telemetry.Histogram("wherry_ingress_request_duration_seconds", route,
-			"Time from a request's headers to the end of its response.").Desc(),
-		received: telemetry.Counter("wherry_ingress_request_bytes_total", route, "Bytes of request bodies.").Desc(),
-		sent:     telemetry.Counter("wherry_ingress_response_bytes_total", route, "Bytes of response bodies.").Desc(),
+		ingresses: routeDescs{
+			requests: telemetry.Counter("wherry_ingress_requests_total", route+" code",
+				"Finished requests, by route and class of status.").Desc(),
+			duration: telemetry.Histogram("wherry_ingress_request_duration_seconds", route,
+				"Time from a request's headers to the end of its response.").Desc(),
+			received: telemetry.Counter("wherry_ingress_request_bytes_total", route, "Bytes of request bodies.").Desc(),
+			sent:     telemetry.Counter("wherry_ingress_response_bytes_total", route, "Bytes of response bodies.").Desc(),
+		},
+		gateways: routeDescs{
+			requests: telemetry.Counter("wherry_gateway_requests_total", gatewayRoute+" code",
+				"Finished requests of HTTPRoutes and GRPCRoutes, by class of status.").Desc(),
+			duration: telemetry.Histogram("wherry_gateway_request_duration_seconds", gatewayRoute,
+				"Time from a request's headers to the end of its response.").Desc(),
+			received: telemetry.Counter("wherry_gateway_request_bytes_total", gatewayRoute,
+				"Bytes of request bodies, and bytes from the clients of finished streams.").Desc(),
+			sent: telemetry.Counter("wherry_gateway_response_bytes_total", gatewayRoute,
+				"Bytes of response bodies, and bytes to the clients of finished streams.").Desc(),
+		},
+		streams: telemetry.Counter("wherry_gateway_streams_total", gatewayRoute+" result",
+			"Finished connections of TCPRoutes and TLSRoutes. The result is forwarded, or failed if no endpoint was reached.").Desc(),
+		mirrors: telemetry.Counter("wherry_gateway_mirrors_dropped_total", "",
+			"Copies of requests that exceeded a limit or got no answer from their mirror.").Desc(),
+		ports: telemetry.Gauge("wherry_gateway_port_open", "gateway port",
+			"1 if ingressd listens for a port of a Gateway, 0 while it fails to open the port.").Desc(),
 		unrouted: telemetry.Counter("wherry_ingress_unrouted_requests_total", "",
 			"Requests that were malformed or matched no route.").Desc(),
 		retries: telemetry.Counter("wherry_ingress_retries_total", "",
@@ -92,7 +146,11 @@ func newCollector(p *Proxy) *collector {
 
 // Describe implements prometheus.Collector.
 func (c *collector) Describe(out chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.requests, c.duration, c.received, c.sent, c.unrouted, c.retries, c.dropped, c.connections} {
+	all := []*prometheus.Desc{c.unrouted, c.retries, c.dropped, c.connections, c.streams, c.mirrors, c.ports}
+	for _, d := range []routeDescs{c.ingresses, c.gateways} {
+		all = append(all, d.requests, d.duration, d.received, d.sent)
+	}
+	for _, d := range all {
 		out <- d
 	}
 }
@@ -103,39 +161,57 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	out <- counter(c.unrouted, p.unrouted.Load())
 	out <- counter(c.retries, p.retries.Load())
 	out <- counter(c.dropped, p.accessLog.dropped.Load())
+	out <- counter(c.mirrors, p.mirrors.dropped.Load())
 	out <- prometheus.MustNewConstMetric(c.connections, prometheus.GaugeValue, float64(p.server.Connections()))
-	seen := map[*routeMetrics]bool{} // routes that differ only in their Match share their metrics
-	for _, h := range p.table.Load().hosts {
-		for _, r := range h.allRoutes() {
-			if !seen[r.metrics] {
-				seen[r.metrics] = true
-				c.collectRoute(out, r.metrics, false)
-				c.collectRoute(out, r.metrics, true)
+	t := p.table.Load()
+	c.collectPorts(out, t)
+	for l, m := range t.metrics {
+		for _, v := range m.snapshot() {
+			if l.gateway == "" {
+				c.collectRoute(out, c.ingresses, v.counts, l.host, l.path, l.namespace, l.name, v.label)
+			} else {
+				c.collectRoute(out, c.gateways, v.counts, l.gateway, l.kind, l.namespace, l.name, l.host, l.path, v.label)
 			}
 		}
 	}
 }
 
-func (c *collector) collectRoute(out chan<- prometheus.Metric, m *routeMetrics, canary bool) {
-	counts, used := m.snapshot(canary)
-	if !used {
-		return
+func (c *collector) collectPorts(out chan<- prometheus.Metric, t *table) {
+	open := map[[2]string]float64{} // a duplicate series would fail the scrape
+	for _, p := range t.ports {
+		labels := [2]string{p.gateway, p.number}
+		open[labels] = 0
+		if c.proxy.sockets.isOpen(p.id) {
+			open[labels] = 1
+		}
 	}
-	labels := []string{m.labels.host, m.labels.path, m.labels.namespace, m.labels.ingress, strconv.FormatBool(canary)}
+	for labels, value := range open {
+		out <- prometheus.MustNewConstMetric(c.ports, prometheus.GaugeValue, value, labels[:]...)
+	}
+}
+
+func (c *collector) collectRoute(out chan<- prometheus.Metric, d routeDescs, counts counts, labels ...string) {
+	out <- counter(d.received, counts.received, labels...)
+	out <- counter(d.sent, counts.sent, labels...)
+	if counts.forwarded+counts.failed > 0 {
+		out <- counter(c.streams, counts.forwarded, append(labels, "forwarded")...)
+		out <- counter(c.streams, counts.failed, append(labels, "failed")...)
+	}
 	var total uint64
 	for i, n := range counts.classes {
 		total += n
 		if n > 0 {
-			out <- counter(c.requests, n, append(labels, strconv.Itoa(i+1)+"xx")...)
+			out <- counter(d.requests, n, append(labels, strconv.Itoa(i+1)+"xx")...)
 		}
+	}
+	if total == 0 {
+		return
 	}
 	buckets := map[float64]uint64{}
 	for i, bound := range durationBuckets {
 		buckets[bound] = counts.buckets[i]
 	}
-	out <- prometheus.MustNewConstHistogram(c.duration, total, counts.seconds, buckets, labels...)
-	out <- counter(c.received, counts.received, labels...)
-	out <- counter(c.sent, counts.sent, labels...)
+	out <- prometheus.MustNewConstHistogram(d.duration, total, counts.seconds, buckets, labels...)
 }
 
 func counter[N int64 | uint64](d *prometheus.Desc, n N, labels ...string) prometheus.Metric {

@@ -19,6 +19,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/htpasswd"
+	"github.com/wherry-project/wherry/internal/ingress/proxy/quota"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
 )
 
@@ -31,6 +32,9 @@ type Config struct {
 	Registry prometheus.Registerer
 	// Key makes the values of affinity cookies. All replicas must have the same key.
 	Key []byte
+	// Listen opens a pod port of a Gateway. Listen and Certificates are needed only if a routing.Config has Ports.
+	Listen       func(podPort uint16) (net.Listener, error)
+	Certificates Certificates
 }
 
 // Proxy routes requests. Until the first Apply, it has no routes.
@@ -41,9 +45,15 @@ type Proxy struct {
 	server    server.Server
 	accessLog accessLog
 	passwords *htpasswd.Checker
-	// These lead to the servers of external authentication. A connection that one route was allowed to open to a Service
-	// must not serve a route that has merely arrived at the same name, as by $host.
-	auth, authService *http.Transport
+	auth      transports[authWay]
+	sockets   sockets
+	mirrors   mirrors
+	recorded  *quota.Quota // bytes of request bodies
+
+	certificates Certificates
+	// Serve sets these before it accepts a connection.
+	getCertificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
+	wrap           func(http.Handler) http.Handler
 
 	dial func(ctx context.Context, address string, restricted bool) (net.Conn, error)
 	intN func(int) int
@@ -59,14 +69,10 @@ func New(cfg Config) *Proxy {
 	p := &Proxy{
 		log: cfg.Log, errorLog: slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug), key: cfg.Key,
 		accessLog: accessLog{out: cfg.AccessLog}, passwords: htpasswd.NewChecker(), dial: dial, intN: rand.IntN,
+		certificates: cfg.Certificates, recorded: quota.New(maxAllRecorded),
+		mirrors: mirrors{slots: quota.New(maxMirrored), cancels: map[*http.Request]context.CancelFunc{}},
 	}
-	connect := func(ctx context.Context, _, address string) (net.Conn, error) {
-		ctx, cancel := context.WithTimeout(ctx, connectTimeout)
-		defer cancel()
-		return p.dial(ctx, address, true)
-	}
-	p.auth = newTransport(routing.HTTP, connect)
-	p.authService = newTransport(routing.HTTP, connect)
+	p.sockets = sockets{proxy: p, listen: cfg.Listen, byPort: map[portID]*server.Socket{}}
 	p.table.Store(&table{})
 	if cfg.Registry != nil {
 		cfg.Registry.MustRegister(newCollector(p))
@@ -74,51 +80,63 @@ func New(cfg Config) *Proxy {
 	return p
 }
 
-// Apply makes cfg the configuration of all requests that begin afterwards. Open requests continue.
+// Apply makes cfg the configuration of all requests that begin afterwards. Open requests continue. When Apply returns,
+// the ports of cfg are open, except those that have failed and are being retried.
 func (p *Proxy) Apply(cfg routing.Config) {
 	p.applying.Lock()
 	defer p.applying.Unlock()
 	old := p.table.Load()
 	next := newTable(cfg, old)
 	p.table.Store(next)
+	p.sockets.sync()
+	p.auth.retain(func(w authWay) bool { return next.hasGateway(w.gateway) })
 	p.passwords.Retain(next.passwordNamespaces())
 	for to, e := range old.endpoints {
 		if next.endpoints[to] == nil {
 			e.closeIdle()
+		} else {
+			e.others.retain(next.isCurrent)
 		}
 	}
 }
 
-// Serve serves both listeners until ctx ends, and then lets clients finish for at most 25 s. wrap, unless it is nil, is put
-// around the handler of the plain listener.
+// Close closes the ports of Gateways, for a Proxy that may never have served.
+func (p *Proxy) Close() { p.sockets.close() }
+
+// Serve serves both listeners and the ports of Gateways until ctx ends, and then lets clients finish for at most 25 s.
+// getCertificate serves the Ingresses. wrap, unless it is nil, is put around the handler of each plain HTTP port.
 func (p *Proxy) Serve(
 	ctx context.Context, plain, secure net.Listener,
 	getCertificate func(*tls.ClientHelloInfo) (*tls.Certificate, error), wrap func(http.Handler) http.Handler,
 ) error {
-	var handler http.Handler = p
-	if wrap != nil {
-		handler = wrap(p)
+	p.getCertificate = getCertificate
+	p.wrap = wrap
+	if wrap == nil {
+		p.wrap = func(h http.Handler) http.Handler { return h }
 	}
-	overTLS := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { p.serve(w, r, true) })
+	overTLS := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { p.serve(w, r, true, nil) })
 	err := p.server.Serve(ctx, p.log,
-		server.Port{Listener: plain, Handler: handler}, server.Port{Listener: secure, Handler: overTLS, GetCertificate: getCertificate})
+		server.Port{Listener: plain, Handler: p.wrap(p)},
+		server.Port{Listener: secure, Handler: overTLS, GetCertificate: p.ingressCertificate})
+	p.Close()
+	p.mirrors.stop()
 	for _, e := range p.table.Load().endpoints {
 		e.closeIdle()
 	}
-	p.auth.CloseIdleConnections()
-	p.authService.CloseIdleConnections()
+	p.auth.closeIdle()
 	p.accessLog.flush()
 	return err
 }
 
-// ServeHTTP serves a request.
-func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) { p.serve(w, r, r.TLS != nil) }
+// ServeHTTP serves a request for an Ingress.
+func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) { p.serve(w, r, r.TLS != nil, nil) }
 
-func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, overTLS bool) {
+// serve takes a nil socket for the ports of the Ingresses.
+func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, overTLS bool, socket *portID) {
 	x := &exchange{ResponseWriter: w, proxy: p, table: p.table.Load(), in: r, start: time.Now()}
 	defer x.record() // also if ReverseProxy aborts the response by a panic
 	x.identifyClient(overTLS)
-	if x.findRoute() && x.admit() {
+	if x.findRoute(socket) && x.admit() {
 		x.forward()
 	}
 }

@@ -13,9 +13,14 @@ var errGroup = errors.New("the path cannot be rewritten")
 // targetURL returns the path and query for the backend.
 func (x *exchange) targetURL() (*url.URL, error) {
 	path := x.path
-	target := &url.URL{Scheme: "http", RawQuery: x.in.URL.RawQuery, ForceQuery: x.in.URL.ForceQuery}
-	if isTLS(x.protocol()) {
-		target.Scheme = "https"
+	target := &url.URL{RawQuery: x.in.URL.RawQuery, ForceQuery: x.in.URL.ForceQuery}
+	for _, f := range x.filters {
+		if f.Rewrite != nil && f.Rewrite.Path != nil {
+			var err error
+			if path, err = x.changedPath(f.Rewrite); err != nil {
+				return nil, err
+			}
+		}
 	}
 	if template := x.route.Rewrite; template != "" {
 		groups, err := x.groups()

@@ -3,9 +3,12 @@ package proxy
 import (
 	"cmp"
 	"errors"
+	"math/rand/v2"
 	"net/netip"
+	"reflect"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
@@ -19,21 +22,30 @@ type table struct {
 	hosts     map[string]*host
 	backends  map[string]*backend
 	endpoints map[destination]*endpoint // backends share them
+	ports     map[uint16]*port
+	gateways  map[routing.Source]bool
+	policies  map[*routing.BackendTLS]bool
+	metrics   map[routeLabels]*routeMetrics // routes with the same labels share them
 }
 
 type host struct {
 	spec         *routing.Host
+	name         string // without the listener
+	gateway      string // as in port; empty for Ingresses
 	routes       []*route
+	index        *index // nil for Ingresses, and if the routes are few
 	defaultRoute *route
 }
 
 type route struct {
 	*routing.Route
-	host        string // the key in table.hosts
+	host        string // as host.name
 	path        string // in the form of urlpath.Path.Decoded; without a final slash for Prefix
 	regexp      *expression
 	unavailable string
 	canary      *canary
+	values      []valueMatch
+	turn        atomic.Uint64 // see nextShare
 	metrics     *routeMetrics
 }
 
@@ -46,18 +58,20 @@ func newTable(cfg routing.Config, old *table) *table {
 		hosts:     make(map[string]*host, len(cfg.Hosts)),
 		backends:  make(map[string]*backend, len(cfg.Backends)),
 		endpoints: make(map[destination]*endpoint, len(old.endpoints)),
+		ports:     make(map[uint16]*port, len(cfg.Ports)),
+		gateways:  map[routing.Source]bool{},
+		policies:  map[*routing.BackendTLS]bool{},
+		metrics:   make(map[routeLabels]*routeMetrics, len(old.metrics)),
 	}
-	for key, spec := range cfg.Hosts {
-		h := old.hosts[key]
-		if h == nil || h.spec != spec {
-			h = newHost(key, spec, h)
-		}
-		t.hosts[key] = h
-	}
+	t.addHosts(old)
 	for key, spec := range cfg.Backends {
 		b := old.backends[key]
 		if b == nil || b.spec != spec {
-			b = &backend{key: key, spec: spec}
+			policy := spec.TLS
+			if b != nil && reflect.DeepEqual(b.policy, policy) {
+				policy = b.policy
+			}
+			b = &backend{key: key, spec: spec, policy: policy}
 			for _, address := range spec.Endpoints {
 				to := destination{address, spec.External}
 				t.endpoints[to] = cmp.Or(t.endpoints[to], old.endpoints[to], &endpoint{destination: to})
@@ -65,6 +79,7 @@ func newTable(cfg routing.Config, old *table) *table {
 			}
 		}
 		t.backends[key] = b
+		t.policies[b.policy] = true
 		for _, e := range b.endpoints {
 			t.endpoints[e.destination] = e
 		}
@@ -72,24 +87,59 @@ func newTable(cfg routing.Config, old *table) *table {
 	return t
 }
 
-// newHost continues the metrics of old, which may be nil.
-func newHost(key string, spec *routing.Host, old *host) *host {
-	metrics := map[routeLabels]*routeMetrics{}
-	if old != nil {
-		for _, r := range old.allRoutes() {
-			metrics[r.metrics.labels] = r.metrics
+// addHosts adds the ports, and the hosts of their listeners and of the Ingresses.
+func (t *table) addHosts(old *table) {
+	type place struct {
+		gateway string
+		hosts   byName[host]
+	}
+	places := map[string]place{} // by the start of the hosts' keys
+	for podPort, spec := range t.config.Ports {
+		p := newPort(podPort, spec, old.ports[podPort])
+		t.ports[podPort] = p
+		t.gateways[spec.Gateway] = true
+		for _, l := range p.listeners {
+			places[routing.HostKey(podPort, l.Hostname, "")] = place{p.gateway, l.hosts}
 		}
 	}
+	for key, spec := range t.config.Hosts {
+		name, onListener := routing.HostOf(key)
+		at, found := places[strings.TrimSuffix(key, name)]
+		if onListener && !found {
+			continue
+		}
+		h := old.hosts[key]
+		if h == nil || h.spec != spec || h.gateway != at.gateway {
+			h = t.newHost(name, at.gateway, spec, old)
+		}
+		for _, r := range h.allRoutes() {
+			t.metrics[r.metrics.labels] = r.metrics
+		}
+		t.hosts[key] = h
+		if onListener {
+			at.hosts.add(name, h)
+		}
+	}
+}
+
+// newHost continues the metrics of old.
+func (t *table) newHost(name, gateway string, spec *routing.Host, old *table) *host {
 	prepare := func(spec *routing.Route) *route {
-		r := newRoute(key, spec)
-		labels := routeLabels{key, spec.Path, spec.Source.Namespace, spec.Source.Name}
-		r.metrics = cmp.Or(metrics[labels], &routeMetrics{labels: labels})
-		metrics[labels] = r.metrics
+		r := newRoute(name, spec)
+		labels := routeLabels{host: name, path: spec.Path, namespace: spec.Source.Namespace, name: spec.Source.Name, gateway: gateway}
+		if gateway != "" {
+			labels.kind = spec.Source.Kind
+		}
+		r.metrics = cmp.Or(t.metrics[labels], old.metrics[labels], &routeMetrics{labels: labels})
+		t.metrics[labels] = r.metrics
 		return r
 	}
-	h := &host{spec: spec}
+	h := &host{spec: spec, name: name, gateway: gateway}
 	for _, r := range spec.Routes {
 		h.routes = append(h.routes, prepare(r))
+	}
+	if gateway != "" && len(h.routes) >= indexFrom {
+		h.index = newIndex(h.routes)
 	}
 	if spec.Default != nil {
 		h.defaultRoute = prepare(spec.Default)
@@ -120,15 +170,29 @@ func newRoute(host string, spec *routing.Route) *route {
 		if r.regexp, err = newExpression(routing.PathRegexp(spec.Path)); err != nil {
 			r.unavailable = err.Error()
 		}
+	case routing.Full:
+		var err error
+		if r.regexp, err = newExpression(routing.FullRegexp(spec.Path)); err != nil {
+			r.unavailable = err.Error()
+		}
 	default:
 		r.unavailable = "unsupported match " + string(spec.Match)
 	}
+	if spec.Conditions != nil {
+		r.prepareConditions()
+	}
+	r.turn.Store(rand.Uint64())
 	if !slices.Contains(protocols[:], spec.Protocol) && spec.Protocol != routing.AutoHTTP {
 		r.unavailable = "unsupported protocol " + string(spec.Protocol)
 	}
 	return r
 }
 
+func (r *route) allows(client netip.Addr) bool {
+	return !contains(r.Deny, client) && (len(r.Allow) == 0 || contains(r.Allow, client))
+}
+
+// matches needs a meter only if the route has an expression.
 func (r *route) matches(path string, m *meter) bool {
 	switch {
 	case r.regexp != nil:
@@ -169,19 +233,28 @@ var errAmbiguousPath = errors.New("backends could read the path as that of anoth
 // could then reach a protected path through an unprotected route.
 func (s site) route(path urlpath.Path) (*route, error) {
 	var m meter
-	r := s.match(path.Decoded, &m)
-	if m.exhausted() {
-		return nil, errTooCostly
-	} else if r == nil {
-		return nil, nil
+	return resolve(path, func(reading string) (*route, error) {
+		r := s.match(reading, &m)
+		if m.exhausted() {
+			return nil, errTooCostly
+		}
+		return r, nil
+	})
+}
+
+// resolve returns the route that match gives for all readings of a path.
+func resolve(path urlpath.Path, match func(reading string) (*route, error)) (*route, error) {
+	r, err := match(path.Decoded)
+	if r == nil {
+		return nil, err
 	}
 	if r.ExternalAuth != nil && path.Irregular() { // the authentication server may have rules for paths, which we cannot see
 		return nil, errAmbiguousPath
 	}
 	namesParameter := r.regexp == nil && strings.Contains(r.path, ";") && !path.Irregular()
 	for _, reading := range path.Readings {
-		if other := s.match(reading, &m); m.exhausted() {
-			return nil, errTooCostly
+		if other, err := match(reading); err != nil {
+			return nil, err
 		} else if other != r && (!namesParameter || strings.Contains(reading, ";")) {
 			return nil, errAmbiguousPath
 		}
@@ -189,12 +262,17 @@ func (s site) route(path urlpath.Path) (*route, error) {
 	return r, nil
 }
 
+// needsMergedPath reports whether a path with empty segments must not reach the route's backend.
+func (r *route) needsMergedPath() bool {
+	return r.ExternalAuth != nil || r.Rewrite != "" || r.Redirect != nil && r.Redirect.Rewrites || r.changesPath()
+}
+
 // preserves reports whether a path with empty segments may reach the backend of r, which is the route of the merged path.
-func (s site) preserves(unmerged urlpath.Path, r *route) bool {
-	if r.ExternalAuth != nil || r.Rewrite != "" || r.Redirect != nil && r.Redirect.Rewrites {
+func preserves(unmerged urlpath.Path, r *route, find func(urlpath.Path) (*route, error)) bool {
+	if r.needsMergedPath() {
 		return false
 	}
-	other, err := s.route(unmerged)
+	other, err := find(unmerged)
 	return err == nil && other == r
 }
 

@@ -146,7 +146,7 @@ func FuzzMatch(f *testing.F) {
 		if err != nil || r.Route == routes[0] {
 			return
 		}
-		if unmerged, ok := urlpath.Unmerged(raw); ok && site.preserves(unmerged, r) {
+		if unmerged, ok := urlpath.Unmerged(raw); ok && preserves(unmerged, r, site.route) {
 			p = unmerged
 		}
 		if r.Rewrite != "" {

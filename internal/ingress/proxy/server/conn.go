@@ -29,6 +29,11 @@ func (l *listener) Accept() (net.Conn, error) {
 		c.Conn = secure
 		c.serverName = sync.OnceValue(func() string { return strings.ToLower(secure.ConnectionState().ServerName) })
 	}
+	s.track(c)
+	return c, nil
+}
+
+func (s *Server) track(c *conn) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.conns == nil {
@@ -36,7 +41,9 @@ func (l *listener) Accept() (net.Conn, error) {
 	}
 	s.conns[c] = true
 	s.accepted = time.Now()
-	return c, nil
+	if c.owner != nil {
+		c.owner.open.Add(1)
+	}
 }
 
 // conn is the plain text of a client's connection.
@@ -44,6 +51,8 @@ type conn struct {
 	net.Conn
 	socket  net.Conn // below TLS
 	server  *Server
+	owner   *Socket // nil for a Port
+	tag     any
 	framing framing
 	// serverName is nil without TLS. It must not be called before the handshake.
 	serverName func() string
@@ -60,6 +69,14 @@ func ServerName(r *http.Request) (string, bool) {
 		return "", false
 	}
 	return c.serverName(), true
+}
+
+// Tag returns the Tag of a request's Session, or nil.
+func Tag(r *http.Request) any {
+	if c, ok := r.Context().Value(connKey{}).(*conn); ok {
+		return c.tag
+	}
+	return nil
 }
 
 // errAmbiguous makes net/http answer 400 and close the connection.
@@ -96,6 +113,9 @@ func (c *conn) Close() error {
 	err := c.Conn.Close()
 	c.server.mu.Lock()
 	defer c.server.mu.Unlock()
+	if c.owner != nil && c.server.conns[c] {
+		c.owner.open.Add(-1)
+	}
 	delete(c.server.conns, c)
 	return err
 }

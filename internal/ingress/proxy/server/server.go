@@ -20,11 +20,12 @@ import (
 )
 
 const (
-	maxConnections = 4096 // of each listener
-	maxHeaderBytes = 32 << 10
-	headerTimeout  = 10 * time.Second // for a connection's first request, this includes the TLS handshake
-	idleTimeout    = 2 * time.Minute
-	stallTimeout   = 5 * time.Minute // for each read of an HTTP/1 body, and for each write
+	maxConnections    = 4096 // of each listener
+	maxAllConnections = 8192
+	maxHeaderBytes    = 32 << 10
+	headerTimeout     = 10 * time.Second // for a connection's first request, this includes the TLS handshake
+	idleTimeout       = 2 * time.Minute
+	stallTimeout      = 5 * time.Minute // for each read of an HTTP/1 body, and for each write
 
 	// The steps of a shutdown end at these times after its start, or earlier if no client is left.
 	stopAccepting = 3 * time.Second
@@ -42,13 +43,19 @@ type Port struct {
 
 // Server serves ports. Its zero value is ready, and serves once.
 type Server struct {
-	draining atomic.Bool
-	handlers atomic.Int64 // that are running
-	streams  streams
+	draining           atomic.Bool
+	handlers           atomic.Int64 // that are running
+	streams            streams      // of the Ports
+	allStreams         atomic.Int64
+	pool               connlimit.Pool
+	accepting, workers sync.WaitGroup
 
 	mu       sync.Mutex
 	conns    map[*conn]bool
 	accepted time.Time // of the newest connection
+	sockets  map[*Socket]bool
+	start    func(*Socket) // set by Serve, and called with mu held
+	closed   bool          // no socket starts
 }
 
 // Draining reports whether the server is shutting down. Handlers must then answer with "Connection: close", which HTTP/2
@@ -69,16 +76,16 @@ func (s *Server) Serve(ctx context.Context, logger *slog.Logger, ports ...Port) 
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 
-	var wg sync.WaitGroup
+	s.startSockets(requests, logger)
 	servers := make([]*http.Server, len(ports))
 	errs := make([]error, len(ports))
 	for i, port := range ports {
-		servers[i] = s.newHTTPServer(requests, logger, port.Handler)
-		l := &listener{Listener: connlimit.Listener(port.Listener, maxConnections), server: s}
+		servers[i] = newHTTPServer(requests, logger, s.limit(port.Handler))
+		l := &listener{Listener: s.pool.Listener(port.Listener, maxConnections, maxAllConnections), server: s}
 		if port.GetCertificate != nil {
 			l.tls = &tls.Config{GetCertificate: port.GetCertificate, NextProtos: []string{"h2", "http/1.1"}}
 		}
-		wg.Go(func() {
+		s.accepting.Go(func() {
 			if err := servers[i].Serve(l); ctx.Err() == nil {
 				errs[i] = fmt.Errorf("serve %s: %w", l.Addr(), err)
 				stop()
@@ -93,27 +100,53 @@ func (s *Server) Serve(ctx context.Context, logger *slog.Logger, ports ...Port) 
 	for _, port := range ports {
 		_ = port.Listener.Close() // a listener that failed is closed already
 	}
-	wg.Wait()
+	sockets := s.closeSockets()
+	s.accepting.Wait()
 	// Shutdown drops requests that it has not read yet, so the last connections get time to send theirs.
 	waitUntil(start.Add(closeIdle), s.isUnused)
-	for _, srv := range servers {
-		wg.Go(func() { _ = srv.Shutdown(requests) }) // fails only after abort
+	for _, srv := range append(servers, sockets...) {
+		s.workers.Go(func() { _ = srv.Shutdown(requests) }) // fails only after abort
 	}
 	waitUntil(start.Add(closeAll), s.isUnused) // Shutdown does not wait for WebSockets
 	abort()
-	s.closeConns()
-	wg.Wait()
+	s.closeConns(func(*conn) bool { return true })
+	s.workers.Wait()
 	waitUntil(time.Now().Add(time.Second), s.isUnused)
 	return errors.Join(errs...)
 }
 
-func (s *Server) newHTTPServer(ctx context.Context, logger *slog.Logger, handler http.Handler) *http.Server {
+// startSockets starts the sockets that were added, and makes Add start further ones.
+func (s *Server) startSockets(ctx context.Context, logger *slog.Logger) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.start = func(k *Socket) {
+		ctx, abort := context.WithCancel(ctx)
+		k.startLocked(ctx, newHTTPServer(ctx, logger, s.limitBy(&k.streams, k.handler)), abort)
+	}
+	for k := range s.sockets {
+		s.start(k)
+	}
+}
+
+// closeSockets ends the accepting at all sockets, and returns their servers.
+func (s *Server) closeSockets() (servers []*http.Server) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	for k := range s.sockets {
+		_ = k.listener.Close() // Remove may have closed it
+		servers = append(servers, k.http)
+	}
+	return servers
+}
+
+func newHTTPServer(ctx context.Context, logger *slog.Logger, handler http.Handler) *http.Server {
 	// TLS ends in conn, so net/http recognises HTTP/2 on every port by the client's preface.
 	var protocols http.Protocols
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
 	return &http.Server{
-		Handler:           s.limit(handler),
+		Handler:           handler,
 		Protocols:         &protocols,
 		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: 128, MaxReadFrameSize: 16 << 10},
 		MaxHeaderBytes:    maxHeaderBytes,
@@ -130,17 +163,21 @@ func (s *Server) newHTTPServer(ctx context.Context, logger *slog.Logger, handler
 	}
 }
 
-func (s *Server) limit(next http.Handler) http.Handler {
+func (s *Server) limit(next http.Handler) http.Handler { return s.limitBy(&s.streams, next) }
+
+func (s *Server) limitBy(streams *streams, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		s.handlers.Add(1)
 		defer s.handlers.Add(-1)
 		if r.ProtoMajor == 2 {
 			client := clientOf(r)
-			if !s.streams.acquire(client) {
+			if !streams.acquire(client, maxAllStreams-int(s.allStreams.Load())) {
 				http.Error(w, "too many open requests", http.StatusServiceUnavailable)
 				return
 			}
-			defer s.streams.release(client)
+			defer streams.release(client)
+			s.allStreams.Add(1)
+			defer s.allStreams.Add(-1)
 		}
 		next.ServeHTTP(w, r)
 	})
@@ -155,11 +192,13 @@ func (s *Server) isDeserted() bool {
 	return len(s.conns) == 0 && time.Since(s.accepted) > time.Second
 }
 
-func (s *Server) closeConns() {
+func (s *Server) closeConns(chosen func(*conn) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for c := range s.conns {
-		_ = c.socket.Close() // the connection's goroutine sees the error
+		if chosen(c) {
+			_ = c.socket.Close() // the connection's goroutine sees the error
+		}
 	}
 }
 

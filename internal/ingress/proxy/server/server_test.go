@@ -3,6 +3,8 @@ package server
 import (
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -50,5 +52,20 @@ func TestOneClientCannotTakeAllStreams(t *testing.T) {
 	})
 	if greedy != busyStreams || neighbour != 0 || other != fairStreams || s.streams.total+len(s.streams.clients) != 0 {
 		t.Errorf("got %d, %d and %d streams, and %d remain", greedy, neighbour, other, s.streams.total)
+	}
+}
+
+func TestSocketsLeaveStreamsToOthers(t *testing.T) {
+	var got []int
+	free := maxAllStreams
+	for range 3 {
+		var s streams
+		for s.acquire(netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 0, byte(s.total >> 8), byte(s.total)}), 32), free) {
+			free--
+		}
+		got = append(got, s.total)
+	}
+	if want := []int{4096, 2048, 1024}; !slices.Equal(got, want) {
+		t.Errorf("three sockets got %v streams, want %v", got, want)
 	}
 }

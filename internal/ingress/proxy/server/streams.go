@@ -6,11 +6,13 @@ import (
 	"sync"
 )
 
-// Above busyStreams, a client gets at most fairStreams. Above maxStreams, no client gets a stream.
+// Above busyStreams, a client gets at most fairStreams. Above maxStreams, no client gets a stream. These apply
+// to each Socket, and to all Ports together. maxAllStreams applies to the server.
 const (
-	busyStreams = 2048
-	fairStreams = 16
-	maxStreams  = 4096
+	busyStreams   = 2048
+	fairStreams   = 16
+	maxStreams    = 4096
+	maxAllStreams = 8192
 )
 
 // streams bounds the open HTTP/2 requests. The limit of connections bounds those of HTTP/1.
@@ -27,10 +29,11 @@ func clientOf(r *http.Request) netip.Prefix {
 	return netip.PrefixFrom(ip, min(ip.BitLen(), 64)).Masked()
 }
 
-func (s *streams) acquire(client netip.Prefix) bool {
+// acquire takes no more streams than the server has free, so that other sockets always find some.
+func (s *streams) acquire(client netip.Prefix, free int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.total >= maxStreams || s.total >= busyStreams && s.clients[client] >= fairStreams {
+	if s.total >= min(maxStreams, free) || s.total >= busyStreams && s.clients[client] >= fairStreams {
 		return false
 	}
 	if s.clients == nil {

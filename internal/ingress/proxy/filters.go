@@ -1,0 +1,207 @@
+package proxy
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"math/bits"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/ingress/proxy/cors"
+	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+)
+
+// nextShare returns a backend by the weights, or nil. Multiples of the golden ratio spread the turns evenly, so that few
+// requests already divide as the weights say.
+func (r *route) nextShare() *routing.WeightedBackend {
+	const goldenRatio = 0x9e3779b97f4a7c15
+	if len(r.Backends) == 1 {
+		return &r.Backends[0]
+	}
+	var total uint64
+	for i := range r.Backends {
+		total += uint64(r.Backends[i].Weight)
+	}
+	position, _ := bits.Mul64(r.turn.Add(goldenRatio), total)
+	for i := range r.Backends {
+		weight := uint64(r.Backends[i].Weight)
+		if position < weight {
+			return &r.Backends[i]
+		}
+		position -= weight
+	}
+	return nil
+}
+
+func checkShare(share *routing.WeightedBackend) error {
+	switch {
+	case share == nil:
+		return errors.New("the rule has no backends")
+	case share.Invalid != "":
+		return errors.New(share.Invalid)
+	}
+	return nil
+}
+
+// chooseShare sets the backend of a listener's route, and the filters that apply.
+func (x *exchange) chooseShare() {
+	r := x.route
+	if i := slices.IndexFunc(r.Backends, func(b routing.WeightedBackend) bool { return x.affinity(b.Target) != "" }); i >= 0 {
+		x.share = &r.Backends[i]
+	} else {
+		x.share = r.nextShare()
+	}
+	x.filters = x.filterSlots[:0]
+	if r.Filters != nil {
+		x.filters = append(x.filters, r.Filters)
+	}
+	if x.share != nil && x.share.Filters != nil {
+		x.filters = append(x.filters, x.share.Filters)
+	}
+}
+
+// changesPath reports whether a filter of the route may build a path from the request's.
+func (r *route) changesPath() bool {
+	changes := func(f *routing.Filters) bool {
+		return f != nil && (f.Rewrite != nil && f.Rewrite.Path != nil || f.Redirect != nil && f.Redirect.Path != nil)
+	}
+	return changes(r.Filters) || slices.ContainsFunc(r.Backends, func(b routing.WeightedBackend) bool { return changes(b.Filters) })
+}
+
+func (x *exchange) isPreflight() bool {
+	return slices.ContainsFunc(x.filters, func(f *routing.Filters) bool { return f.CORS != nil }) && cors.IsPreflight(x.in)
+}
+
+// admitShare answers if a filter redirects, or if the backend is invalid.
+func (x *exchange) admitShare() bool {
+	for _, f := range x.filters {
+		if f.Redirect == nil {
+			continue
+		}
+		location, err := x.location(f.Redirect)
+		if err != nil {
+			return x.refuse(http.StatusBadRequest, err)
+		}
+		return x.redirect(cmp.Or(f.Redirect.Code, http.StatusFound), location)
+	}
+	if err := checkShare(x.share); err != nil {
+		return x.refuse(http.StatusInternalServerError, err)
+	}
+	return true
+}
+
+func (x *exchange) location(r *routing.URLRedirect) (string, error) {
+	host := cmp.Or(r.Hostname, x.host)
+	if host == "" {
+		return "", errHost
+	}
+	path, err := x.changedPath(&r.URLChange)
+	if err != nil {
+		return "", err
+	}
+	scheme := cmp.Or(r.Scheme, x.scheme)
+	port := defaultPort(scheme)
+	if r.Port != 0 {
+		port = strconv.Itoa(int(r.Port))
+	} else if r.Scheme == "" {
+		port = x.listenerPort()
+	}
+	if port != defaultPort(scheme) {
+		host += ":" + port
+	}
+	return scheme + "://" + host + x.withQuery(path.Escaped), nil
+}
+
+func defaultPort(scheme string) string {
+	if scheme == "https" {
+		return "443"
+	}
+	return "80"
+}
+
+// listenerPort returns the port to which the client connected.
+func (x *exchange) listenerPort() string {
+	if (x.scheme == "https") != (x.gateway.id.kind == tlsPort) { // a trusted proxy has changed the scheme
+		return cmp.Or(x.port, defaultPort(x.scheme))
+	}
+	return x.gateway.number
+}
+
+// changedPath fails if the rest of the request's path could leave the new prefix.
+func (x *exchange) changedPath(change *routing.URLChange) (urlpath.Path, error) {
+	if change.Path == nil {
+		return x.path, nil
+	}
+	path := *change.Path
+	if change.Prefix && x.route.regexp == nil {
+		rest := x.path.Escaped // which has the same slashes as the decoded path that was matched
+		for range strings.Count(x.route.path, "/") {
+			rest = rest[1+len(firstSegment(rest)):]
+		}
+		path = strings.TrimSuffix(path, "/") + rest
+	}
+	return urlpath.Rewrite("$1", []string{"", path})
+}
+
+func (x *exchange) filterRequest(out *http.Request) {
+	for _, f := range x.filters {
+		if changes := f.RequestHeaders; changes != nil {
+			// The client must not get around a filter by another spelling.
+			maps.DeleteFunc(out.Header, func(name string, _ []string) bool { return replaces(changes, name) })
+			changeHeaders(out.Header, changes)
+			out.Host = cmp.Or(out.Header.Get("Host"), out.Host)
+			delete(out.Header, "Host")
+		}
+		if f.Rewrite != nil {
+			out.Host = cmp.Or(f.Rewrite.Hostname, out.Host)
+		}
+	}
+}
+
+func replaces(changes *routing.HeaderChanges, name string) bool {
+	return !isFraming(name) && (slices.ContainsFunc(changes.Set, func(h routing.Header) bool { return sameName(h.Name, name) }) ||
+		slices.ContainsFunc(changes.Remove, func(removed string) bool { return sameName(removed, name) }))
+}
+
+func (x *exchange) filterResponse(h http.Header) {
+	for _, f := range x.filters {
+		if f.CORS != nil {
+			cors.Apply(f.CORS, x.in, h)
+		}
+		if f.ResponseHeaders != nil {
+			changeHeaders(h, f.ResponseHeaders)
+		}
+	}
+}
+
+// changeHeaders skips the headers that frame a message, although the control plane sends none.
+func changeHeaders(h http.Header, changes *routing.HeaderChanges) {
+	for _, field := range changes.Set {
+		if !isFraming(field.Name) {
+			h.Set(field.Name, field.Value)
+		}
+	}
+	for _, field := range changes.Add {
+		if !isFraming(field.Name) {
+			h[field.Name] = append(slices.Clip(h[field.Name]), field.Value) // headers may share an array
+		}
+	}
+	for _, name := range changes.Remove {
+		if !isFraming(name) {
+			h.Del(name)
+		}
+	}
+}
+
+// isFraming reports whether a header delimits a message or controls a connection.
+func isFraming(name string) bool {
+	switch http.CanonicalHeaderKey(name) {
+	case "Content-Length", "Transfer-Encoding", "Trailer", "Te", "Connection", "Proxy-Connection", "Keep-Alive", "Upgrade":
+		return true
+	}
+	return false
+}

@@ -1,0 +1,45 @@
+package proxy
+
+import (
+	"net/http"
+	"strings"
+)
+
+func isGRPC(r *http.Request) bool {
+	return strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc")
+}
+
+// wantsGRPCStatus reports whether a refusal must be a gRPC status.
+func (x *exchange) wantsGRPCStatus() bool {
+	if x.route == nil {
+		return x.gateway != nil && isGRPC(x.in)
+	}
+	return x.route.Conditions != nil && x.route.Conditions.GRPC
+}
+
+// refuseGRPC answers with the gRPC status that corresponds to an HTTP status.
+func (x *exchange) refuseGRPC(status int) {
+	h := x.Header()
+	h.Set("Content-Type", "application/grpc")
+	h.Set("Grpc-Status", grpcCode(status))
+	h.Set("Grpc-Message", http.StatusText(status))
+	x.WriteHeader(http.StatusOK)
+}
+
+func grpcCode(status int) string {
+	switch status {
+	case http.StatusGatewayTimeout:
+		return "4" // DeadlineExceeded
+	case http.StatusForbidden:
+		return "7" // PermissionDenied
+	case http.StatusRequestEntityTooLarge, http.StatusTooManyRequests:
+		return "8" // ResourceExhausted
+	case http.StatusNotFound:
+		return "12" // Unimplemented
+	case http.StatusBadRequest:
+		return "13" // Internal
+	case http.StatusUnauthorized:
+		return "16" // Unauthenticated
+	}
+	return "14" // Unavailable
+}

@@ -1,0 +1,204 @@
+package proxy
+
+import (
+	"cmp"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+)
+
+const (
+	// maxAllSteps limits the sum of the namespaces' meters.
+	maxAllSteps = 4 * maxSteps
+	// indexFrom is the number of routes from which a listener's host has an index.
+	indexFrom = 16
+)
+
+// valueMatch is a routing.ValueMatch of a header or of a query parameter.
+type valueMatch struct {
+	routing.ValueMatch
+	inQuery bool
+	regexp  *expression
+}
+
+// prepareConditions makes the route unavailable if an expression is invalid. That condition then always holds.
+func (r *route) prepareConditions() {
+	add := func(specs []routing.ValueMatch, inQuery bool) {
+		for _, spec := range specs {
+			v := valueMatch{ValueMatch: spec, inQuery: inQuery}
+			if spec.Regexp {
+				var err error
+				if v.regexp, err = newExpression(routing.FullRegexp(spec.Value)); err != nil {
+					r.unavailable = err.Error()
+					continue
+				}
+			}
+			r.values = append(r.values, v)
+		}
+	}
+	add(r.Conditions.Headers, false)
+	add(r.Conditions.Query, true)
+}
+
+// index finds the routes of a host that can match a path. It has ascending positions in host.routes.
+type index struct {
+	bySegment map[string][]int32 // by the first segment of the path
+	general   []int32
+}
+
+func newIndex(routes []*route) *index {
+	x := &index{bySegment: map[string][]int32{}}
+	for i, r := range routes {
+		if segment := firstSegment(r.path); segment != "" && r.regexp == nil {
+			x.bySegment[segment] = append(x.bySegment[segment], int32(i))
+		} else {
+			x.general = append(x.general, int32(i))
+		}
+	}
+	return x
+}
+
+func firstSegment(path string) string {
+	segment, _, _ := strings.Cut(strings.TrimPrefix(path, "/"), "/")
+	return segment
+}
+
+// first returns the first route that can match a path and is accepted, or nil.
+func (h *host) first(path string, accept func(*route) bool) *route {
+	if h.index == nil {
+		for _, r := range h.routes {
+			if accept(r) {
+				return r
+			}
+		}
+		return nil
+	}
+	a := h.index.bySegment[firstSegment(path)]
+	b := h.index.general
+	for len(a)+len(b) > 0 {
+		if len(a) == 0 || len(b) > 0 && b[0] < a[0] {
+			a, b = b, a
+		}
+		if r := h.routes[a[0]]; accept(r) {
+			return r
+		}
+		a = a[1:]
+	}
+	return nil
+}
+
+// matcher matches a request against the routes of a listener.
+//
+// The routes of many namespaces can apply to one name, so each namespace has a meter of its own. A namespace that exhausts
+// its meter loses the request, to another namespace's route if one matches.
+type matcher struct {
+	listener *listener
+	name     string
+	request  *http.Request
+
+	steps     int  // of all namespaces
+	exhausted bool // some namespace's meter is
+	// These are filled on demand.
+	joined, query map[string]string
+}
+
+// meters is keyed by namespace. It is no field of matcher, since it could not stay on the stack then.
+type meters map[string]meter
+
+// route is like site.route.
+func (m *matcher) route(path urlpath.Path) (*route, error) {
+	used := meters{}
+	return resolve(path, func(reading string) (*route, error) {
+		for h := range m.listener.hostsOf(m.name) {
+			if r := h.first(reading, func(r *route) bool { return m.accepts(r, reading, used) }); r != nil {
+				return r, nil
+			}
+		}
+		if m.exhausted {
+			return nil, errTooCostly
+		}
+		return nil, nil
+	})
+}
+
+func (m *matcher) accepts(r *route, path string, used meters) bool {
+	namespace := r.Source.Namespace
+	if r.regexp == nil && !r.matches(path, nil) {
+		return false
+	}
+	if m.exhausted && used[namespace].used > maxSteps { // a skipped route might have protected the request
+		return false
+	}
+	if c := r.Conditions; c != nil && (c.GRPC && !isGRPC(m.request) || c.Method != "" && c.Method != m.request.Method) {
+		return false
+	}
+	if r.regexp != nil && !m.matches(r.regexp, path, namespace, used) {
+		return false
+	}
+	for i := range r.values {
+		v := &r.values[i]
+		value, sent := m.value(v)
+		if !sent || v.regexp == nil && value != v.Value || v.regexp != nil && !m.matches(v.regexp, value, namespace, used) {
+			return false
+		}
+	}
+	return true
+}
+
+func (m *matcher) matches(e *expression, text, namespace string, used meters) bool {
+	own := used[namespace]
+	if m.steps > maxAllSteps {
+		own.used = maxSteps + 1
+	}
+	before := own.used
+	matched := own.matches(e, text)
+	m.steps += own.used - before
+	used[namespace] = own
+	m.exhausted = m.exhausted || own.exhausted()
+	return matched && !own.exhausted()
+}
+
+func (m *matcher) value(v *valueMatch) (value string, sent bool) {
+	if v.inQuery {
+		if m.query == nil {
+			m.query = firstValues(m.request.URL.RawQuery)
+		}
+		value, sent = m.query[v.Name]
+		return value, sent
+	}
+	switch values := m.request.Header[v.Name]; {
+	case v.Name == "Host":
+		return m.request.Host, true
+	case len(values) == 0:
+		return "", false
+	case len(values) == 1:
+		return values[0], true
+	case m.joined[v.Name] == "":
+		if m.joined == nil {
+			m.joined = map[string]string{}
+		}
+		m.joined[v.Name] = strings.Join(values, ",")
+	}
+	return m.joined[v.Name], true
+}
+
+// firstValues returns the first value of each parameter. Unlike url.ParseQuery, it drops no parameter that a backend
+// might read: a semicolon is part of the value, and a text with a malformed escape stays as it is.
+func firstValues(query string) map[string]string {
+	decode := func(text string) string {
+		decoded, _ := url.QueryUnescape(text) // empty after an error
+		return cmp.Or(decoded, text)
+	}
+	values := map[string]string{}
+	for pair := range strings.SplitSeq(query, "&") {
+		name, value, _ := strings.Cut(pair, "=")
+		name = decode(name)
+		if _, seen := values[name]; !seen {
+			values[name] = decode(value)
+		}
+	}
+	return values
+}

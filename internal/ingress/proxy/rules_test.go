@@ -1,0 +1,432 @@
+package proxy
+
+import (
+	"crypto/tls"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+)
+
+func filtered(r *routing.Route, f routing.Filters) *routing.Route {
+	r.Filters = &f
+	return r
+}
+
+func TestConditions(t *testing.T) {
+	for _, padding := range []int{0, indexFrom} {
+		b := newBed(t)
+		when := func(path, name string, c routing.Conditions) *routing.Route {
+			r := rule(path, b.echo(name))
+			r.Conditions = &c
+			return r
+		}
+		full := rule("/v[0-9]", b.echo("full"))
+		full.Match = routing.Full
+		routes := []*routing.Route{
+			when("/admin", "admin", routing.Conditions{Headers: []routing.ValueMatch{{Name: "Role", Value: "a,b"}}}),
+			when("/", "put", routing.Conditions{Method: "PUT"}),
+			when("/q", "query", routing.Conditions{Query: []routing.ValueMatch{{Name: "a b", Value: "x.;", Regexp: true}}}),
+			when("/broken", "broken", routing.Conditions{Query: []routing.ValueMatch{{Name: "a", Value: "(", Regexp: true}}}),
+			full, rule("/v1", b.echo("v1")), rule("/", b.echo("rest")),
+		}
+		for range padding {
+			routes = append(routes, rule("/never"))
+		}
+		b.serveRules(routes...)
+		for _, c := range []struct{ method, target, headers, want string }{
+			{"GET", "/admin", "Role: a|Role: b", "admin"}, {"PUT", "/admin", "Role: a,b", "admin"}, {"GET", "/admin", "Role: a", "rest"},
+			{"GET", "/admin%2Fx", "Role: a,b", "400"}, {"GET", "/admin%2Fx", "", "rest"}, {"PUT", "/q?a+b=xy;", "", "put"},
+			{"GET", "/q?a+b=x%79;&a+b=z", "", "query"}, {"GET", "/q?a+b=z&a+b=xy;", "", "rest"}, {"GET", "/q?a+b=xy;z", "", "rest"},
+			{"GET", "/v1", "", "full"}, {"GET", "/V1", "", "rest"}, {"GET", "/v1/a", "", "v1"}, {"GET", "/broken", "", "503"},
+		} {
+			a := b.do(c.method, "http://a.test"+c.target, nil, strings.Split(c.headers, "|")...)
+			equal(t, fmt.Sprint(padding, c), a.result(), c.want)
+		}
+	}
+}
+
+func listenerWith(routes ...*routing.Route) *listener {
+	p := new(bed).plan()
+	p.port(1, "home", 80, "HTTP")
+	p.host(1, "", "", routes...)
+	return newTable(p.Config, &table{}).ports[1].listeners[""]
+}
+
+func TestCostlyRoutesStopOnlyTheirNamespace(t *testing.T) {
+	in := func(namespace string, match routing.Match, path string) *routing.Route {
+		return &routing.Route{Source: routing.Source{Namespace: namespace}, Match: match, Path: path}
+	}
+	costly := in("evil", routing.Full, `/(?:.*a?){300}N`)
+	l := listenerWith(costly, costly, costly, costly, in("evil", routing.Prefix, "/"), in("victim", routing.Full, "/a+"))
+	find := func(path string) (*route, error) {
+		m := matcher{listener: l, name: "a.test", request: &http.Request{}}
+		defer func() { equal(t, "steps are bounded", m.steps < maxSteps*5/4, true) }()
+		return m.route(urlpath.Path{Decoded: path})
+	}
+	long := "/" + strings.Repeat("a", 1000)
+	r, err := find(long)
+	check(t, err)
+	equal(t, "namespace", r.Source.Namespace, "victim")
+	_, err = find(long + "b")
+	equal(t, "a path that only the costly namespace serves", err, errTooCostly)
+}
+
+func TestLookupDoesNotAllocate(t *testing.T) {
+	var routes []*routing.Route
+	for i := range 1000 {
+		routes = append(routes, rule(fmt.Sprint("/app", i)))
+	}
+	x := &exchange{listener: listenerWith(routes...), host: "a.b.test", in: &http.Request{}}
+	equal(t, "allocations", testing.AllocsPerRun(100, func() {
+		if r, _ := x.routeOf(urlpath.Path{Decoded: "/app999/x"}); r.Route != routes[999] {
+			t.Error("wrong route")
+		}
+	}), 0)
+}
+
+// FuzzFirstValues compares with net/url, for the queries that it accepts.
+func FuzzFirstValues(f *testing.F) {
+	for _, seed := range []string{"a=1&a=2", "a+b=%41&&=c&d", "a=%zz;b"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, query string) {
+		got := firstValues(query)
+		want, err := url.ParseQuery(query)
+		for name, values := range want {
+			if err == nil && name != "" && got[name] != values[0] {
+				t.Fatalf("%q: %q is %q, want %q", query, name, got[name], values[0])
+			}
+		}
+	})
+}
+
+func TestHeaderFilters(t *testing.T) {
+	b := newBed(t)
+	r := filtered(rule("/", b.echo("web")), routing.Filters{
+		RequestHeaders: &routing.HeaderChanges{
+			Set: []routing.Header{
+				{Name: "X-Set", Value: "route"}, {Name: "X-User", Value: "forged"}, {Name: "Host", Value: "inner"},
+				{Name: "Upgrade", Value: "h2c"},
+			},
+			Add:    []routing.Header{{Name: "X-Add", Value: "route"}, {Name: "X_user", Value: "forged"}},
+			Remove: []string{"X-Remove"},
+		},
+		ResponseHeaders: &routing.HeaderChanges{Set: []routing.Header{{Name: "X-Out", Value: "1"}, {Name: "Content-Length", Value: "1"}}},
+	})
+	r.Backends[0].Filters = &routing.Filters{RequestHeaders: &routing.HeaderChanges{Add: []routing.Header{{Name: "X-Add", Value: "share"}}}}
+	r.ExternalAuth = &routing.ExternalAuth{
+		URL:             "http://" + b.endpoint(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("X-User", "ann") }),
+		ResponseHeaders: []string{"X-User"},
+	}
+	b.serveRules(r)
+	a := b.get("http://a.test:1/", "X-Set: client", "X_Set: client", "X-Add: client", "X-Remove: 1", "X_Remove: 1", "Connection: X-Set")
+	equalHeaders(t, "request", a.seen.Header, map[string]string{
+		"X-Set": "route", "X_set": "", "X-Add": "client|route|share", "X-Remove": "", "X_remove": "", "X-User": "ann", "X_user": "",
+		"Upgrade": "", "X-Forwarded-Port": "8000",
+	})
+	equal(t, "Host", a.seen.Host, "inner")
+	equal(t, "response", a.Header.Get("X-Out"), "1")
+}
+
+func TestRewritesAndRedirects(t *testing.T) {
+	b := newBed(t)
+	web := b.echo("web")
+	rewrite := func(from, to string, prefix bool) *routing.Route {
+		return filtered(rule(from, web), routing.Filters{Rewrite: &routing.URLChange{Path: &to, Prefix: prefix, Hostname: "inner"}})
+	}
+	redirect := func(from string, to routing.URLRedirect) *routing.Route {
+		to.Code = http.StatusSeeOther
+		return filtered(rule(from), routing.Filters{Redirect: &to})
+	}
+	b.serveRules(
+		rewrite("/a/b/", "/x$1/", true), rewrite("/strip", "/", true), rewrite("/full", "/one", false),
+		redirect("/same", routing.URLRedirect{URLChange: routing.URLChange{Hostname: "b.test"}}),
+		redirect("/tls", routing.URLRedirect{Scheme: "https"}), redirect("/80", routing.URLRedirect{Port: 80}),
+		redirect("/both", routing.URLRedirect{Scheme: "https", Port: 8443, URLChange: routing.URLChange{Path: new(""), Prefix: true}}),
+		rule("/none"), rewrite("/", "/root", true))
+	for target, want := range map[string]string{
+		"/a/b": "inner/x$1", "/a/%62/c%2Fd?q": "inner/x$1/c%2Fd?q", "/strip": "inner/", "/strip//c/": "inner/c/", "/full/c": "inner/one",
+		"/other": "inner/root/other", "/a/b/c%2F..%2Fd": "400", "/none": "500",
+		"/same?q": "303http://b.test:8000/same?q", "/tls": "303https://a.test/tls", "/80": "303http://a.test/80",
+		"/both//evil.test": "303https://a.test:8443/evil.test",
+	} {
+		a := b.get("http://a.test" + target)
+		got := a.seen.Host + a.seen.URI
+		if a.StatusCode != http.StatusOK {
+			got = a.result() + a.Header.Get("Location")
+		}
+		equal(t, target, got, want)
+	}
+}
+
+func TestPreflightPrecedesAuthentication(t *testing.T) {
+	b := newBed(t)
+	r := filtered(rule("/", b.echo("web")), routing.Filters{CORS: &routing.CORS{AllowOrigins: []string{"*"}}})
+	r.BasicAuth = &routing.BasicAuth{}
+	b.serveRules(r)
+	for method, want := range map[string]string{"OPTIONS": "204", "GET": "401"} {
+		a := b.do(method, "http://a.test", nil, "Origin: https://b.test", "Access-Control-Request-Method: PUT")
+		equal(t, method, a.result()+a.Header.Get("Access-Control-Allow-Origin"), want+"https://b.test")
+	}
+}
+
+func TestWeightsAndAffinity(t *testing.T) {
+	b := newBed(t)
+	r := rule("/", b.echo("a"), b.echo("b"), routing.Target{}, b.backend("empty"))
+	r.Backends[0].Weight = 7
+	r.Backends[1].Affinity = &routing.Affinity{Cookie: "c"}
+	r.Backends[2].Invalid = "no such Service"
+	b.serveRules(r)
+	counts := map[string]int{}
+	var cookie string
+	for range 100 {
+		a := b.get("http://a.test")
+		counts[a.result()]++
+		if a.result() == "b" {
+			cookie, _, _ = strings.Cut(a.Header.Get("Set-Cookie"), ";")
+		}
+	}
+	for result, want := range map[string]int{"a": 70, "b": 10, "500": 10, "503": 10} {
+		if got := counts[result]; got < want-4 || got > want+4 {
+			t.Errorf("%s came %d times, want about %d", result, got, want)
+		}
+	}
+	for range 10 {
+		equal(t, "with a cookie", b.get("http://a.test", "Cookie: "+cookie).result(), "b")
+	}
+}
+
+func TestGRPCRoute(t *testing.T) {
+	b := newBed(t)
+	l := b.net.listen(t)
+	srv := &http.Server{Handler: echo("h2c"), Protocols: new(http.Protocols)}
+	srv.Protocols.SetUnencryptedHTTP2(true)
+	go func() { _ = srv.Serve(l) }()
+	defer srv.Close()
+	served, denied, invalid := rule("/served", b.backend("h2c", l.Addr().String())), rule("/denied"), rule("/invalid")
+	served.Backends[0].Protocol = routing.GRPC
+	denied.Deny = networks("127.0.0.0/8")
+	invalid.Invalid = "unknown filter"
+	for _, r := range []*routing.Route{served, denied, invalid} {
+		r.Conditions = &routing.Conditions{GRPC: true}
+	}
+	b.serveRules(served, denied, invalid)
+	b.client = b.clientAt(1, true, nil)
+	for path, want := range map[string]string{"/served": "h2c ", "/denied": "200 7", "/invalid": "200 14", "/unknown": "200 12"} {
+		a := b.do("POST", "http://a.test"+path, strings.NewReader("x"), "Content-Type: application/grpc+proto")
+		equal(t, path, a.result()+" "+a.Header.Get("Grpc-Status"), want)
+	}
+	equal(t, "no gRPC", b.get("http://a.test/served").result(), "404")
+}
+
+func TestTimeoutsOfRules(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		slow := b.backend("slow", b.endpoint(slowly("slow", 10*time.Second)))
+		limited := func(path string, to routing.Target, limits routing.Limits) *routing.Route {
+			r := rule(path, to)
+			r.Limits = &limits
+			return r
+		}
+		b.serveRules(
+			limited("/request", slow, routing.Limits{Request: 2 * time.Second}),
+			limited("/attempt", slow, routing.Limits{Attempt: 2 * time.Second}),
+			limited("/retry", slow, routing.Limits{Attempt: 2 * time.Second, Retries: 1, Backoff: time.Second}),
+			limited("/both", slow, routing.Limits{Request: 4 * time.Second, Attempt: 2 * time.Second, Retries: 9}),
+			limited("/none", slow, routing.Limits{}),
+			limited("/ws", b.backend("ws", b.endpoint(echoWebSocket)), routing.Limits{Request: time.Second, Attempt: time.Second}))
+		const stalled = " HTTP/1.1\nHost: a\nContent-Length: 9\n\nabc"
+		const complete = " HTTP/1.1\nHost: a\n\n"
+		for request, want := range map[string]string{
+			"GET /request" + complete: "504 2s", "GET /attempt" + complete: "504 2s", "GET /retry" + complete: "504 5s",
+			"GET /both" + complete: "504 4s", "GET /none" + complete: "slow 10s",
+			"PUT /request" + stalled: "504 2s", "PUT /attempt" + stalled: "504 2s", "PUT /both" + stalled: "504 4s",
+		} {
+			start := time.Now()
+			got := b.open(b.address(1)).ask(request).result()
+			equal(t, request, fmt.Sprint(got, " ", time.Since(start).Round(time.Second)), want)
+		}
+		roundTrip := b.webSocket("ws://a.test/ws")
+		time.Sleep(time.Minute)
+		check(t, roundTrip())
+	})
+}
+
+func TestRetriesOfRules(t *testing.T) {
+	b := newBed(t)
+	var failures, attempts atomic.Int64
+	r := rule("/", b.backend("web", b.endpoint(func(w http.ResponseWriter, r *http.Request) {
+		attempts.Add(1)
+		if failures.Add(-1) < 0 {
+			echo("web")(w, r)
+			return
+		}
+		_, _ = io.Copy(io.Discard, r.Body)
+		if r.URL.Path == "/abort" {
+			panic(http.ErrAbortHandler)
+		}
+		w.WriteHeader(map[string]int{"/": 500, "/other": 503}[r.URL.Path])
+	})))
+	r.Limits = &routing.Limits{Retries: 3, RetryCodes: []int{500}}
+	b.serveRules(r)
+	for _, c := range []struct {
+		name, path string
+		failures   int64
+		body       io.Reader
+		want       string
+	}{
+		{"no body", "/", 3, nil, "web 4 "},
+		{"too many failures", "/", 4, nil, "500 4 "},
+		{"another code", "/other", 1, nil, "503 1 "},
+		{"body", "/", 2, strings.NewReader("abc"), "web 3 abc"},
+		{"chunked body", "/", 2, io.MultiReader(strings.NewReader("abc")), "web 3 abc"},
+		{"reset", "/abort", 1, strings.NewReader("abc"), "web 2 abc"},
+		{"large body", "/", 1, strings.NewReader(strings.Repeat("a", maxRecorded+1)), "500 1 "},
+		{"large chunked body", "/", 1, io.MultiReader(strings.NewReader(strings.Repeat("a", maxRecorded+1))), "500 1 "},
+	} {
+		failures.Store(c.failures)
+		attempts.Store(0)
+		a := b.do("POST", "http://a.test"+c.path, c.body)
+		equal(t, c.name, fmt.Sprint(a.result(), " ", attempts.Load(), " ", a.seen.Body), c.want)
+	}
+}
+
+func TestMirrors(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, b *bed) {
+		copies := make(chan string, 2*maxMirrored)
+		b.backend("mirror", b.endpoint(func(_ http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			copies <- fmt.Sprint(r.Host, r.RequestURI, " ", r.Header.Get("X-Set"), " ", string(body))
+			<-r.Context().Done()
+		}))
+		f := routing.Filters{
+			RequestHeaders: &routing.HeaderChanges{Set: []routing.Header{{Name: "X-Set", Value: "set"}}},
+			Mirrors:        []routing.Mirror{{Backend: "mirror", Numerator: 1, Denominator: 1}, {Backend: "mirror", Denominator: 1}},
+		}
+		other := filtered(rule("/other", b.echo("other")), f)
+		other.Source.Namespace = "other"
+		b.serveRules(other, filtered(rule("/", b.echo("web")), f))
+		start := time.Now()
+		equal(t, "body", b.do("POST", "http://a.test/a?b", strings.NewReader("abc")).seen.Body, "abc")
+		equal(t, "copy", <-copies, "a.test/a?b set abc")
+		equal(t, "large body", len(b.do("POST", "http://a.test", strings.NewReader(strings.Repeat("a", 1<<17))).seen.Body), 1<<17)
+		for range maxMirrored / 2 {
+			b.get("http://a.test")
+		}
+		b.get("http://a.test/other")
+		equal(t, "delay", time.Since(start), 0)
+		time.Sleep(time.Second)
+		equal(t, "further copies", len(copies), maxMirrored/2)
+		b.awaitMetric("wherry_gateway_mirrors_dropped_total", 2)
+		time.Sleep(mirrorTimeout)
+		b.get("http://a.test")
+		time.Sleep(time.Second)
+		equal(t, "copies after the timeout", len(copies), maxMirrored/2+1)
+	})
+}
+
+func TestAuthCheck(t *testing.T) {
+	b := newBed(t)
+	b.backend("auth", b.endpoint(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("X-User", "ann")
+		w.Header().Set("X-Extra", "extra")
+		switch r.Header.Get("Authorization") {
+		case "good":
+		case "odd":
+			w.WriteHeader(http.StatusNoContent)
+		default:
+			w.Header().Set("Location", "/login")
+			w.WriteHeader(http.StatusFound)
+			echo("auth")(w, r)
+		}
+	}))
+	checked := func(path, backend string, headers ...string) *routing.Route {
+		r := rule(path, b.echo("web"))
+		r.ExternalAuth = &routing.ExternalAuth{
+			ResponseHeaders: headers,
+			Check:           &routing.AuthCheck{Backend: backend, PathPrefix: "/check/", RequestHeaders: []string{"cookie"}},
+		}
+		return r
+	}
+	b.serveRules(checked("/all", "auth"), checked("/missing", "missing"), checked("/", "auth", "X-User"))
+	a := b.do("PUT", "http://a.test/x?y", strings.NewReader("abc"), "Cookie: c", "X-Other: o")
+	equal(t, "refusal", a.result()+a.Header.Get("Location"), "302/login")
+	equal(t, "question", fmt.Sprint(a.seen.Method, " ", a.seen.Host, a.seen.URI, a.seen.Body), "PUT a.test/check/x?y")
+	equalHeaders(t, "question", a.seen.Header, map[string]string{"Cookie": "c", "X-Other": "", "X-Forwarded-Host": "a.test"})
+	for path, extra := range map[string]string{"/": "", "/all": "extra"} {
+		a = b.get("http://a.test"+path, "Authorization: good", "X-User: forged")
+		equalHeaders(t, path, a.seen.Header, map[string]string{"X-User": "ann", "X-Extra": extra, "Date": ""})
+	}
+	equal(t, "another 2xx", b.get("http://a.test", "Authorization: odd").result(), "204")
+	equal(t, "no server", b.get("http://a.test/missing", "Authorization: good").result(), "500")
+}
+
+func TestBackendTLS(t *testing.T) {
+	b := newBed(t)
+	ca := issue(t, nil, "ca")
+	address := b.serveOn(tls.NewListener(b.net.listen(t), &tls.Config{
+		Certificates: []tls.Certificate{*issue(t, ca, "server", "web.test", "spiffe://test/web")}, ClientAuth: tls.RequestClientCert,
+	}), func(w http.ResponseWriter, r *http.Request) {
+		name := r.TLS.ServerName
+		for _, c := range r.TLS.PeerCertificates {
+			name += "+" + c.Subject.CommonName
+		}
+		echo(name)(w, r)
+	}).Addr
+	cases := []struct {
+		name   string
+		policy *routing.BackendTLS
+		want   string
+	}{
+		{"good", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(ca)}, "web.test"},
+		{"name", &routing.BackendTLS{ServerName: "other.test", CAs: pemOf(ca)}, "502"},
+		{"ca", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(issue(t, nil, "ca"))}, "502"},
+		{"empty", &routing.BackendTLS{ServerName: "web.test"}, "502"},
+		{"dns", &routing.BackendTLS{ServerName: "sni.test", DNSNames: []string{"x.test", "web.test"}, CAs: pemOf(ca)}, "sni.test"},
+		{"uri", &routing.BackendTLS{ServerName: "sni.test", URIs: []string{"spiffe://test/web"}, CAs: pemOf(ca)}, "sni.test"},
+		{"sans", &routing.BackendTLS{ServerName: "web.test", URIs: []string{"spiffe://test/other"}, CAs: pemOf(ca)}, "502"},
+		{"missing", nil, "500"},
+	}
+	var routes []*routing.Route
+	for _, c := range cases {
+		b.backends[c.name] = &routing.Backend{Endpoints: []string{address}, TLS: c.policy}
+		r := rule("/"+c.name, routing.Target{Backend: c.name})
+		r.Backends[0].Protocol = routing.HTTPS
+		r.Backends[0].Verify = true
+		routes = append(routes, r)
+	}
+	p := b.plan()
+	for podPort, keyPair := range map[uint16]string{1: "", 2: "net/client", 3: "net/missing"} {
+		p.port(podPort, "home", podPort, "HTTP").BackendKeyPair = keyPair
+		p.host(podPort, "", "", routes...)
+	}
+	p.Hosts[""] = &routing.Host{Default: &routing.Route{Protocol: routing.HTTPS, Target: routing.Target{Backend: "ca"}}}
+	useKeyPair := func(name string) {
+		b.gateways.keyPairs.Store("net/client", issue(t, ca, name))
+		p.KeyPairs = map[string]*routing.KeyPair{"net/client": {Certificate: name}}
+		p.apply()
+	}
+	useKeyPair("first")
+	equal(t, "Ingress, which does not verify", b.get("http://a.test").StatusCode, http.StatusOK)
+	at := func(podPort uint16, path string) string {
+		return resultAt(b.clientAt(podPort, false, nil), "http://a.test/"+path, "")
+	}
+	for _, c := range cases {
+		equal(t, c.name, at(1, c.name), c.want)
+	}
+	equal(t, "client certificate", at(2, "good"), "web.test+first")
+	equal(t, "no client certificate", at(1, "good"), "web.test")
+	equal(t, "missing client certificate", at(3, "good"), "500")
+	useKeyPair("second")
+	equal(t, "renewed client certificate", at(2, "good"), "web.test+second")
+	b.backends["good"] = b.backends["ca"]
+	p.apply()
+	equal(t, "changed CA", at(2, "good"), "502")
+}

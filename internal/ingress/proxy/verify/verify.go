@@ -1,0 +1,73 @@
+// Package verify configures TLS to check the certificates of backends and of clients.
+package verify
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/certparse"
+)
+
+// Backend returns the configuration of a client that accepts only the servers that policy describes. It shows own, unless
+// that is nil, to the servers that ask for a certificate.
+func Backend(policy *routing.BackendTLS, own *tls.Certificate) *tls.Config {
+	var roots *x509.CertPool // nil means those of the system
+	if !policy.SystemCAs {
+		roots = pool(policy.CAs)
+	}
+	config := &tls.Config{
+		ServerName:         policy.ServerName,
+		InsecureSkipVerify: true, // crypto/tls can check no other name than ServerName
+		VerifyConnection:   func(state tls.ConnectionState) error { return check(state.PeerCertificates, roots, policy) },
+	}
+	if own != nil {
+		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil }
+	}
+	return config
+}
+
+func check(chain []*x509.Certificate, roots *x509.CertPool, policy *routing.BackendTLS) error {
+	if len(chain) == 0 {
+		return errors.New("the endpoint sent no certificate")
+	}
+	leaf := chain[0]
+	intermediates := x509.NewCertPool()
+	for _, c := range chain[1:] {
+		intermediates.AddCert(c)
+	}
+	if _, err := leaf.Verify(x509.VerifyOptions{Roots: roots, Intermediates: intermediates}); err != nil {
+		return err
+	}
+	if len(policy.DNSNames)+len(policy.URIs) == 0 {
+		return leaf.VerifyHostname(policy.ServerName)
+	}
+	if slices.ContainsFunc(policy.DNSNames, func(name string) bool { return leaf.VerifyHostname(name) == nil }) ||
+		slices.ContainsFunc(leaf.URIs, func(u *url.URL) bool { return slices.Contains(policy.URIs, u.String()) }) {
+		return nil
+	}
+	return fmt.Errorf("the endpoint's certificate has none of the subjectAltNames %q", slices.Concat(policy.DNSNames, policy.URIs))
+}
+
+// Clients makes a server ask for client certificates, unless policy is nil.
+func Clients(config *tls.Config, policy *routing.ClientValidation) {
+	if policy == nil {
+		return
+	}
+	config.ClientCAs = pool(policy.CAs)
+	config.ClientAuth = tls.RequireAndVerifyClientCert
+	if policy.Optional {
+		config.ClientAuth = tls.RequestClientCert
+	}
+}
+
+// pool trusts nobody if the text has no certificate.
+func pool(pem string) *x509.CertPool {
+	p := x509.NewCertPool()
+	certparse.AppendToPool(p, []byte(pem))
+	return p
+}
