@@ -41,7 +41,7 @@ const (
 // Programmed repeats both.
 const AddressCondition = "wherry.dev/AddressAssigned"
 
-// Gateway is an accepted Gateway of one of Wherry's classes, with what its Service needs.
+// Gateway is a Gateway of one of Wherry's classes, with what its Service needs.
 type Gateway struct {
 	*gatewayv1.Gateway
 	// Ports has the TCP ports of the accepted listeners, those of ListenerSets included, in ascending order.
@@ -50,6 +50,9 @@ type Gateway struct {
 	Addresses []netip.Addr
 	// SourceRanges limits the clients, unless it is empty.
 	SourceRanges []netip.Prefix
+	// Unchanged marks a Gateway that has turned invalid. It serves nothing, but keeps its Service and its address: the other
+	// fields repeat what that Service has.
+	Unchanged bool
 }
 
 // ServiceName returns the name of a Gateway's LoadBalancer Service in routing.Namespace. The name depends on the UID, so a

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/wherry-project/wherry/internal/api/ingresses/patterns"
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
@@ -51,7 +52,7 @@ func Advice(ing *networkingv1.Ingress, n Neighbours) ([]string, error) {
 
 // regexpHosts returns the argument of parse. Most Ingresses have no path that depends on it, and cost no list.
 func (n Neighbours) regexpHosts(ing *networkingv1.Ingress) ([]string, error) {
-	isSpecial := func(p networkingv1.HTTPIngressPath) bool { return strings.ContainsAny(p.Path, operators) }
+	isSpecial := func(p networkingv1.HTTPIngressPath) bool { return strings.ContainsAny(p.Path, patterns.Operators) }
 	hasSpecial := func(r networkingv1.IngressRule) bool {
 		return r.HTTP != nil && slices.ContainsFunc(r.HTTP.Paths, isSpecial)
 	}

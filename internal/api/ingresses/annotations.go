@@ -11,6 +11,9 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/wherry-project/wherry/internal/api/gateways"
+	"github.com/wherry-project/wherry/internal/api/gateways/routes"
+	"github.com/wherry-project/wherry/internal/api/ingresses/patterns"
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
@@ -20,12 +23,10 @@ const (
 	traefik = "traefik.ingress.kubernetes.io/"
 	wherry  = "wherry.dev/"
 
-	// shareHosts is the annotation by which an Ingress lists the namespaces that may use its hosts too.
+	// shareHosts is the annotation by which an Ingress or a route lists the namespaces that may use its hosts too.
 	shareHosts = wherry + "share-hosts-with"
 	// canaryBySource is the annotation by which a canary Ingress lists the networks whose requests it gets.
 	canaryBySource = wherry + "canary-by-source-range"
-	// managedCertificates is the annotation by which an Ingress asks for certificates for the hosts in spec.tls.
-	managedCertificates = wherry + "certificates"
 )
 
 // options has the values of an Ingress's annotations.
@@ -120,8 +121,17 @@ var supported = map[string]struct {
 	nginx + "canary-weight-total":      {noCanary, func(o *options, v string) error { return integer(&o.canary.WeightTotal, v, 0, 1e9) }},
 	canaryBySource:                     {noCanary, func(o *options, v string) error { return networks(&o.canary.SourceRanges, v) }},
 
-	managedCertificates: {ignored, func(o *options, v string) error { return boolean(&o.managed, v) }},
-	shareHosts:          {ignored, readGuests},
+	gateways.ManagedOption: {ignored, func(o *options, v string) error { return boolean(&o.managed, v) }},
+	shareHosts:             {ignored, readGuests},
+}
+
+// appliesToRoute reports whether a supported annotation has an effect on a route of the Gateway API. The others have fields there.
+func appliesToRoute(kind, key string) bool {
+	if strings.HasSuffix(key, "list-source-range") || key == shareHosts || key == nginx+"enable-access-log" || key == nginx+"satisfy" {
+		return true
+	}
+	forRequests := []string{nginx + "proxy-body-size", nginx + "force-ssl-redirect", traefik + "router.tls", traefik + "router.entrypoints"}
+	return (kind == routes.HTTP || kind == routes.GRPC) && (strings.HasPrefix(key, nginx+"auth-") || slices.Contains(forRequests, key))
 }
 
 // The annotations that are not supported are sorted by these expressions.
@@ -173,6 +183,13 @@ func (in *ingress) readAnnotations() {
 		in.forTraefik = in.forTraefik || strings.HasPrefix(key, traefik)
 		a, ok := supported[key]
 		switch {
+		case ok && in.routeKind != "" && !appliesToRoute(in.routeKind, key):
+			fault := "annotation " + key + " does not apply to the kind " + in.routeKind
+			if mightProtect(lower, value) {
+				failures = append(failures, failure{closed, ReasonUnsupported, fault, remedy("", closed)})
+			} else {
+				failures = append(failures, failure{ignored, ReasonUnsupported, fault, "remove it, and use the fields of the spec"})
+			}
 		case ok:
 			in.size += 4 * len(value)
 			if err := a.read(&in.options, value); err != nil {
@@ -220,7 +237,7 @@ func (in *ingress) apply(e effect, fault string) string {
 		in.invalidCanaryValue = true
 		return "the canary gets no requests"
 	case e == closed:
-		return "the Ingress's routes answer 503"
+		return in.closure()
 	}
 	return "it is ignored"
 }
@@ -233,7 +250,7 @@ func (in *ingress) combineAuth(key string) error {
 	in.authSecret = strings.TrimPrefix(in.authSecret, in.Namespace+"/")
 	switch {
 	case strings.Contains(in.authSecret, "/"):
-		return errors.New("annotation " + nginx + "auth-secret names a Secret outside the Ingress's namespace")
+		return errors.New("annotation " + nginx + "auth-secret names a Secret outside the " + in.kind() + "'s namespace")
 	case (in.authType == "") != (in.authSecret == ""):
 		return errors.New("the annotations " + nginx + "auth-type and auth-secret must be set together")
 	case in.external.URL == "" && (in.external.SignIn != "" || in.external.Method != "" || len(in.external.ResponseHeaders) > 0):
@@ -261,7 +278,7 @@ func (in *ingress) combine() {
 		c.HeaderPattern = ""
 		return
 	}
-	size, err := checkRegexp(c.HeaderPattern, regexp.Compile)
+	size, err := patterns.Check(c.HeaderPattern, regexp.Compile)
 	in.size += size
 	if err != nil {
 		c.HeaderPattern = "(" // invalid too, and ingressd need not compile what exceeds the limits

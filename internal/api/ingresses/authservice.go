@@ -41,8 +41,8 @@ func (b *build) addAuthService(in *ingress, r *routing.Route) int {
 	if !shared && slices.ContainsFunc(b.objects.Policies(svc.Namespace), limitsIngress) {
 		r.Unavailable = "auth-url names the Service " + in.authService.String() + ", whose namespace has a NetworkPolicy"
 		if !in.isCanary {
-			b.outage(in, reasonAuthServer, "%s, so the Ingress's routes answer 503; have that Service annotated with %s: %s",
-				r.Unavailable, shareAuth, in.Namespace)
+			b.outage(in, reasonAuthServer, "%s, so %s; have that Service annotated with %s: %s",
+				r.Unavailable, in.closure(), shareAuth, in.Namespace)
 		}
 		return 0
 	}

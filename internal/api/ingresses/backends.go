@@ -16,6 +16,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
+const createService = "create it in the Ingress's namespace"
+
 type backendRef struct {
 	namespace string
 	networkingv1.IngressServiceBackend
@@ -60,7 +62,7 @@ func (b *build) resolve(ref backendRef) backend {
 	case b.config.Backends[key] != nil:
 		return backend{key: key, service: svc, port: port}
 	case svc == nil:
-		return backend{key: key, fault: "the Service " + ref.Name + " does not exist", remedy: "create it in the Ingress's namespace"}
+		return backend{key: key, fault: "the Service " + ref.Name + " does not exist", remedy: createService}
 	case external && !b.settings.ExternalNames:
 		return backend{key: key, fault: "the Service " + ref.Name + " is of the type ExternalName",
 			remedy: "an administrator can allow that with the cluster's setting ingress-external-names"}

@@ -17,7 +17,7 @@ func (in *ingress) lendsTo(namespace string) bool {
 func (b *build) borrowCertificates() {
 	catchAll := b.hosts[routing.AnyHost]
 	for name, h := range b.hosts {
-		if h == catchAll || h.certificate > 0 {
+		if h == catchAll || h.certificate > 0 || h.routesOnly {
 			continue
 		}
 		var wildcard *host

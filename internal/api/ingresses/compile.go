@@ -1,11 +1,11 @@
-// Package ingresses compiles Ingresses, and the Services and Secrets that they name, into the configuration of ingressd.
+// Package ingresses compiles Ingresses, the Gateways and routes that package gateways has resolved, and the Services and
+// Secrets that they name, into the configuration of ingressd.
 // The result depends only on the objects, so all members and the command line compute the same.
 package ingresses
 
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -14,10 +14,10 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/gateways"
+	"github.com/wherry-project/wherry/internal/api/ingresses/memo"
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/api/settings"
 )
@@ -28,7 +28,8 @@ type Objects interface {
 	Classes() []*networkingv1.IngressClass
 	// Custom returns the objects of a custom resource in all namespaces, or nil if the resource is not defined.
 	Custom(resource string) []*api.Dynamic
-	// Lookup returns a Service, a Secret, a ConfigMap, a Namespace or ingressd's DaemonSet, or nil if the object is missing.
+	// Lookup returns a Service, a Secret, a ConfigMap, a Namespace, ingressd's DaemonSet or a CustomResourceDefinition, or nil
+	// if the object is missing.
 	Lookup(api.Key) api.Object
 	Slices(namespace, service string) []*discoveryv1.EndpointSlice
 	Policies(namespace string) []*networkingv1.NetworkPolicy
@@ -78,6 +79,8 @@ const (
 	ReasonCanaryPromoted = "CanaryPromoted"
 	// ReasonCanaryDown means that a canary's Service has no ready endpoints.
 	ReasonCanaryDown = "CanaryWithoutEndpoints"
+	// ReasonHostShared means that the routes of two namespaces are merged on one host.
+	ReasonHostShared = "HostShared"
 )
 
 // The other reasons of Problems.
@@ -85,7 +88,9 @@ const (
 	reasonInvalid     = "InvalidAnnotation"
 	reasonPath        = "InvalidPath"
 	reasonConflict    = "PathConflict"
-	reasonLimit       = "LimitExceeded"
+	reasonLimit       = gateways.ReasonLimit
+	reasonGateway     = "IngressGatewayMissing"
+	reasonPolicy      = "UnsupportedPolicy"
 	reasonBackend     = "InvalidBackend"
 	reasonAuth        = "InvalidAuthSecret"
 	reasonAuthServer  = "AuthServerNotShared"
@@ -102,10 +107,11 @@ type Compiler struct {
 	// assumes that the Secret is valid, and leaves its contents empty.
 	Unreadable func(api.Key) bool
 
-	ingresses          memo[*ingress]
-	keyPairs           memo[keyPair]
-	authFiles, authMap memo[passwords]
-	services           memo[*serviceOptions]
+	resolver           gateways.Resolver
+	ingresses          memo.Table[*ingress] // also of routes
+	keyPairs           memo.Table[keyPair]
+	authFiles, authMap memo.Table[passwords]
+	services           memo.Table[*serviceOptions]
 }
 
 // build is the state of one call of Compile.
@@ -119,20 +125,28 @@ type build struct {
 	sizes    map[string]int // by namespace
 	limit    int            // of each size
 	problems map[*ingress]findings
+
+	model  *gateways.Model
+	routes []*route // the oldest first
+	// listenerProblems has the Problems of Gateways and ListenerSets that depend on the limit.
+	listenerProblems []Problem
+	attachments      []gateways.Attachment
 }
 
 // Compile returns what ingressd must serve, and what is wrong with the Ingresses.
 func (c *Compiler) Compile(objects Objects) Result {
 	defer func() {
-		c.ingresses.sweep()
-		c.keyPairs.sweep()
-		c.authFiles.sweep()
-		c.authMap.sweep()
-		c.services.sweep()
+		c.ingresses.Sweep()
+		c.keyPairs.Sweep()
+		c.authFiles.Sweep()
+		c.authMap.Sweep()
+		c.services.Sweep()
 	}()
 	b := &build{Compiler: c, objects: objects, settings: settings.Read(objects).Ingress}
 	out := Result{Owners: &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: OwnersKey.Namespace, Name: OwnersKey.Name}}}
-	out.Statuses = func() []gateways.Status { return nil }
+	b.model = c.resolver.Resolve(objects, gateways.Environment{Enabled: b.settings.Enabled, Unreadable: c.Unreadable,
+		KeyPairFault: func(key api.Key) string { return b.keyPair(key.Namespace, key.Name, routing.AnyHost).fault }})
+	out.Statuses = b.model.Statuses
 	if record, ok := objects.Lookup(OwnersKey).(*corev1.ConfigMap); ok {
 		out.Owners.Data = record.Data
 	}
@@ -144,8 +158,9 @@ func (c *Compiler) Compile(objects Objects) Result {
 	withRegexps := regexpHostsOf(out.Served)
 	for i, ing := range out.Served {
 		hosts := withRegexps.of(ing)
-		list[i] = c.ingresses.getVariant(ing, strings.Join(hosts, ","), func() *ingress { return parse(ing, hosts) })
+		list[i] = c.ingresses.GetVariant(ing, strings.Join(hosts, ","), func() *ingress { return parse(ing, hosts) })
 	}
+	b.readRoutes()
 	// If the cluster's limit is exceeded, the largest namespaces get a lower limit. A second repetition is rare.
 	old := out.Owners.Data
 	for b.limit = maxSize; ; {
@@ -158,20 +173,34 @@ func (c *Compiler) Compile(objects Objects) Result {
 	}
 	out.Config = b.config
 	out.Problems = b.sortedProblems(list)
+	out.Attachments = b.attachments
+	for _, g := range b.model.Instances {
+		if g.NeedsService {
+			out.Gateways = append(out.Gateways, g.Gateway)
+		}
+	}
+	if g := b.ingressGateway(); g != nil {
+		out.IngressGateway = &g.Gateway
+	}
 	return out
 }
 
 // fill builds the Config anew. It takes the old record of owners, and returns the new record.
 func (b *build) fill(list []*ingress, old map[string]string) map[string]string {
-	n := len(list)
+	n := len(list) + len(b.routes)
 	b.hosts = make(map[string]*host, n)
 	b.backends = make(map[backendRef]backend, n)
 	b.sizes = map[string]int{}
 	b.problems = map[*ingress]findings{}
 	b.config = routing.Config{Options: b.options(), Hosts: make(map[string]*routing.Host, n),
-		Backends: make(map[string]*routing.Backend, n), KeyPairs: make(map[string]*routing.KeyPair, len(b.keyPairs.entries))}
-	record := b.assignHosts(list, old)
+		Backends: make(map[string]*routing.Backend, n), KeyPairs: make(map[string]*routing.KeyPair, b.keyPairs.Len())}
+	claimants := slices.Clip(list)
+	for _, r := range b.routes {
+		claimants = append(claimants, r.ingress)
+	}
+	record := b.assignHosts(claimants, old)
 	b.addRoutes(list)
+	b.addGateways(list)
 	return record
 }
 
@@ -208,7 +237,11 @@ func (b *build) options() routing.Options {
 	if ca, _ := b.secret(routing.Namespace, routing.CASecret); ca != nil {
 		o.CAVersion = ca.ResourceVersion
 	}
-	if svc := b.service(routing.Namespace, routing.Name); svc != nil {
+	if s.Gateway != "" {
+		if g := b.ingressGateway(); g != nil {
+			o.Addresses = g.Assigned
+		}
+	} else if svc := b.service(routing.Namespace, routing.Name); svc != nil {
 		for _, in := range svc.Status.LoadBalancer.Ingress {
 			if a, err := netip.ParseAddr(in.IP); err == nil {
 				o.Addresses = append(o.Addresses, a)
@@ -259,47 +292,20 @@ func (b *build) sortedProblems(list []*ingress) (out []Problem) {
 			out = append(out, Problem{in.Ingress, f.reason, f.message, f.outage})
 		}
 	}
-	slices.SortFunc(out, func(a, b Problem) int {
+	for _, r := range b.routes {
+		if len(r.Parents) == 0 { // another controller serves it
+			continue
+		}
+		for _, f := range slices.Concat(r.findings, b.problems[r.ingress]) {
+			out = append(out, Problem{r.Object, f.reason, f.message, f.outage})
+		}
+	}
+	for _, p := range b.model.Problems {
+		out = append(out, Problem{p.Object, p.Reason, p.Message, p.Outage})
+	}
+	out = append(out, b.listenerProblems...)
+	slices.SortStableFunc(out, func(a, b Problem) int {
 		return cmp.Or(byName(a.Object, b.Object), strings.Compare(a.Reason, b.Reason), strings.Compare(a.Message, b.Message))
 	})
 	return out
-}
-
-// memo keeps a value for each version of an object that was used since the last sweep.
-type memo[T any] struct {
-	entries map[types.UID]*memoEntry[T]
-}
-
-type memoEntry[T any] struct {
-	version string
-	variant string
-	used    bool
-	value   T
-}
-
-func (m *memo[T]) get(obj metav1.Object, compute func() T) T { return m.getVariant(obj, "", compute) }
-
-// getVariant is get for a value that also depends on variant.
-func (m *memo[T]) getVariant(obj metav1.Object, variant string, compute func() T) T {
-	if obj.GetUID() == "" || obj.GetResourceVersion() == "" {
-		return compute()
-	}
-	e := m.entries[obj.GetUID()]
-	if e == nil || e.version != obj.GetResourceVersion() || e.variant != variant {
-		if m.entries == nil {
-			m.entries = map[types.UID]*memoEntry[T]{}
-		}
-		e = &memoEntry[T]{version: obj.GetResourceVersion(), variant: variant, value: compute()}
-		m.entries[obj.GetUID()] = e
-	}
-	e.used = true
-	return e.value
-}
-
-func (m *memo[T]) sweep() {
-	maps.DeleteFunc(m.entries, func(_ types.UID, e *memoEntry[T]) bool {
-		unused := !e.used
-		e.used = false
-		return unused
-	})
 }

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/wherry-project/wherry/internal/api/ingresses/patterns"
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
@@ -69,7 +70,7 @@ func TestInvalidRegexp(t *testing.T) {
 		"/a(/|$)(?!b)": "/a", "/ab?(": "/a", "/aä*(": "/a", "/a+(": "/a", "/a.b(": "/a", "/?(": "/", "/a(?!b)|/c": "/", `/a\(|/b\)(`: "/",
 		"/a[(]|/b[)](": "/", "/a)|(b": "/", "/" + strings.Repeat("a", 2000): "/",
 	} {
-		if got := literalStart(expr); got != want {
+		if got := patterns.LiteralStart(expr); got != want {
 			t.Errorf("%.20s begins with %q, want %q", expr, got, want)
 		}
 	}
@@ -361,7 +362,7 @@ func TestMemosFollowTheObjects(t *testing.T) {
 	}
 	c.remove("a/x")
 	c.compile()
-	if len(c.compiler.ingresses.entries)+len(c.compiler.keyPairs.entries) > 0 {
+	if c.compiler.ingresses.Len()+c.compiler.keyPairs.Len() > 0 {
 		t.Error("unused objects stay in memory")
 	}
 }

@@ -35,6 +35,8 @@ type cluster struct {
 	ingresses []*networkingv1.Ingress
 	classes   []*networkingv1.IngressClass
 	policies  map[string][]*networkingv1.NetworkPolicy
+	custom    map[string][]*api.Dynamic
+	podPorts  int // the number that were assigned
 	objects   map[api.Key]api.Object
 	slices    map[[2]string][]*discoveryv1.EndpointSlice
 }
@@ -49,7 +51,7 @@ func newCluster(t testing.TB) *cluster {
 }
 
 func (c *cluster) Ingresses() []*networkingv1.Ingress    { return c.ingresses }
-func (c *cluster) Custom(string) []*api.Dynamic          { return nil }
+func (c *cluster) Custom(resource string) []*api.Dynamic { return c.custom[resource] }
 func (c *cluster) Classes() []*networkingv1.IngressClass { return c.classes }
 func (c *cluster) Lookup(key api.Key) api.Object         { return c.objects[key] }
 
@@ -178,11 +180,20 @@ func (c *cluster) compile() Result {
 	c.Helper()
 	r := c.compiler.Compile(c)
 	slices.Reverse(c.ingresses)
-	if fresh := new(Compiler).Compile(c); !reflect.DeepEqual(r, fresh) || !reflect.DeepEqual(r, c.compiler.Compile(c)) {
+	for _, list := range c.custom {
+		slices.Reverse(list)
+	}
+	if fresh := new(Compiler).Compile(c); !sameResult(r, fresh) || !sameResult(r, c.compiler.Compile(c)) {
 		c.Errorf("the results differ:\n%s\n%s", summary(r.Config), summary(fresh.Config))
 	}
 	c.objects[OwnersKey] = r.Owners
 	return r
+}
+
+func sameResult(a, b Result) bool {
+	sameStatuses := reflect.DeepEqual(a.Statuses(), b.Statuses())
+	a.Statuses, b.Statuses = nil, nil
+	return sameStatuses && reflect.DeepEqual(a, b)
 }
 
 // warnings returns what the writer of an Ingress is told. enabled is the setting ingress.

@@ -1,11 +1,13 @@
 package ingresses
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/wherry-project/wherry/internal/api/gateways/routes"
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
@@ -13,8 +15,14 @@ import (
 const maxSecrets = 8
 
 // ingress is what follows from an Ingress and from its namespace's regexpHosts. It is not modified after parse.
+// For a route of the Gateway API, it has what the route has in common with an Ingress: metadata, annotations and hosts.
 type ingress struct {
 	*networkingv1.Ingress
+	// routeKind is empty for an Ingress.
+	routeKind string
+	// retains has the hosts of a route, and the names in its spec that no listener accepts. A namespace keeps these too if they
+	// are recorded for it, so that it loses no host while a Gateway is replaced.
+	retains []string
 	options
 	rules []rule
 	// hosts has the hosts of the rules, which may include AnyHost. The names in spec.tls follow if they are served by a
@@ -66,6 +74,20 @@ func parse(ing *networkingv1.Ingress, regexpHosts []string) *ingress {
 		in.readTLS(named)
 	}
 	return in
+}
+
+// kind names the object in messages.
+func (in *ingress) kind() string { return cmp.Or(in.routeKind, "Ingress") }
+
+// closure says in messages that all requests are refused.
+func (in *ingress) closure() string {
+	switch in.routeKind {
+	case "":
+		return "the Ingress's routes answer 503"
+	case routes.HTTP, routes.GRPC:
+		return "the route's requests answer 503"
+	}
+	return "the route's connections are closed"
 }
 
 // readTLS reads spec.tls. named has the hosts of the rules.

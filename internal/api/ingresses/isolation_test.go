@@ -8,6 +8,7 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
@@ -49,7 +50,7 @@ func TestSizesBoundTheJSON(t *testing.T) {
 		for i, parts := range ingresses {
 			list = append(list, parse(c.ingress(fmt.Sprint(namespace, "/", long, i), strings.Split(parts, "; ")...), nil))
 		}
-		b := &build{Compiler: &c.compiler, objects: c, limit: maxSize}
+		b := &build{model: &gateways.Model{}, Compiler: &c.compiler, objects: c, limit: maxSize}
 		b.fill(list, nil)
 		data, err := json.Marshal(routing.Diff(routing.Config{}, b.config))
 		if err != nil || len(data) > b.sizes[namespace] {

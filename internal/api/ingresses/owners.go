@@ -46,6 +46,9 @@ type host struct {
 	offeredBy   *ingress          // the Ingress with that certificate; nil if it is borrowed
 	// guestFits is set for a wildcard. It tells for each guest whether the guest's limit has room for blocking the host.
 	guestFits map[string]bool
+	// routesOnly means that routes of the Gateway API name the host, and no Ingress that may serve it.
+	routesOnly      bool
+	ownerHasIngress bool
 }
 
 func (h *host) admits(namespace string) bool {
@@ -70,7 +73,7 @@ func isExact(name string) bool { return name != routing.AnyHost && !isWildcard(n
 func recordKey(name string) string { return strings.Replace(name, "*", "_", 1) }
 
 // assignHosts fills b.hosts, and returns the new record. A namespace keeps a recorded host while any of its Ingresses
-// names the host. A canary acquires no host.
+// or routes names the host. A canary acquires no host.
 func (b *build) assignHosts(list []*ingress, old map[string]string) map[string]string {
 	record := make(map[string]string, len(old))
 	sizes := map[string]int{}
@@ -85,6 +88,11 @@ func (b *build) assignHosts(list []*ingress, old map[string]string) map[string]s
 	b.hosts[routing.AnyHost] = &host{Host: &routing.Host{}}
 	var claimants []*ingress
 	for _, in := range list {
+		for _, name := range in.retains {
+			if b.hosts[name] == nil && old[recordKey(name)] == in.Namespace {
+				assign(name, in.Namespace)
+			}
+		}
 		unrecorded := false
 		for _, name := range in.hosts {
 			if b.hosts[name] == nil && old[recordKey(name)] == in.Namespace {
@@ -106,6 +114,9 @@ func (b *build) assignHosts(list []*ingress, old map[string]string) map[string]s
 			case b.hosts[name] != nil:
 			case routing.IsReserved(name):
 				b.problem(in, ReasonHost, reservedHost, name, OwnersKey.Namespace, OwnersKey.Name)
+			case in.routeKind != "" && (sizes[in.Namespace]+size > maxNamespaceRecord || total+size > maxRecord):
+				b.problem(in, reasonLimit, "host %s gets no owner, no name in the home zone and no managed certificate: there are too "+
+					"many hosts; remove some, or use a wildcard", name)
 			case sizes[in.Namespace]+size > maxNamespaceRecord:
 				b.problem(in, reasonLimit, "host %s is not served: the namespace has too many hosts; remove some, or use a wildcard", name)
 			case total+size > maxRecord:
@@ -119,9 +130,31 @@ func (b *build) assignHosts(list []*ingress, old map[string]string) map[string]s
 		b.share(in)
 	}
 	for _, in := range list {
-		b.reserveAsGuest(in)
+		if in.routeKind == "" {
+			b.reserveAsGuest(in)
+		}
 	}
+	b.markRouteHosts(list)
 	return record
+}
+
+// markRouteHosts tells the hosts of routes from those of Ingresses, which would hide them on the ingress-gateway.
+func (b *build) markRouteHosts(list []*ingress) {
+	for _, in := range list {
+		for _, name := range in.retains {
+			if h := b.hosts[name]; h != nil {
+				h.routesOnly = true
+			}
+		}
+	}
+	for _, in := range list {
+		for _, name := range in.hosts {
+			if h := b.hosts[name]; h != nil && in.routeKind == "" && !in.isCanary && h.admits(in.Namespace) {
+				h.routesOnly = false
+				h.ownerHasIngress = h.ownerHasIngress || h.owner == in.Namespace
+			}
+		}
+	}
 }
 
 // reserveAsGuest counts the route with which refuse may have to block a wildcard of another namespace. Every guest needs

@@ -2,30 +2,19 @@ package ingresses
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"net/url"
 	"path"
 	"regexp"
-	"regexp/syntax"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/wherry-project/wherry/internal/api/ingresses/patterns"
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
-const (
-	maxPath = 2048
-	// These limit the length of a regular expression, and the instructions of its program.
-	maxExpression   = 1024
-	maxInstructions = 4096
-	instructionSize = 100
-	// operators has the characters that make a path a regular expression. The dot is also common in plain paths.
-	operators = `\+*?()|[]{}^$`
-)
+const maxPath = 2048
 
 // rule is a path of an Ingress.
 type rule struct {
@@ -108,7 +97,7 @@ func (in *ingress) addRedirectRules() {
 func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath, hostUsesRegexps bool) {
 	r := rule{host: host, spec: spec, path: cmp.Or(spec.Path, "/"), match: routing.Prefix}
 	specific := pathType(spec) == networkingv1.PathTypeImplementationSpecific
-	special := strings.ContainsAny(r.path, operators)
+	special := strings.ContainsAny(r.path, patterns.Operators)
 	useRegexp := in.useRegexp || rewrites(in.rewriteTarget, spec.Path)
 	switch {
 	case in.isCanary || in.pathSize > maxSize: // the path is never matched with requests
@@ -117,7 +106,7 @@ func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath, host
 		return
 	case useRegexp && specific, (useRegexp || hostUsesRegexps) && special:
 		r.match = routing.Regexp
-		size, err := checkRegexp(r.path, routing.PathRegexp)
+		size, err := patterns.Check(r.path, routing.PathRegexp)
 		in.pathSize += size
 		if err != nil {
 			in.addBroken(r, fmt.Sprintf("is not a valid regular expression (%v)", err), "correct it; the syntax is RE2")
@@ -133,7 +122,7 @@ func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath, host
 		fallthrough
 	default:
 		// The paths of requests are decoded and cleaned before they are matched.
-		r.path = decode(r.path)
+		r.path = patterns.Decode(r.path)
 		if pathType(spec) == networkingv1.PathTypeExact {
 			r.match = routing.Exact
 		} else {
@@ -142,22 +131,6 @@ func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath, host
 	}
 	r.pattern = r.path
 	in.rules = append(in.rules, r)
-}
-
-var escape = regexp.MustCompile(`%([0-9A-Fa-f]{2})?`)
-
-// decode returns a path whose only escapes are %2F and %25.
-func decode(path string) string {
-	return escape.ReplaceAllStringFunc(path, func(e string) string {
-		switch c, err := url.PathUnescape(e); {
-		case err != nil || c == "%":
-			return "%25"
-		case c == "/":
-			return "%2F"
-		default:
-			return c
-		}
-	})
 }
 
 func pathType(spec *networkingv1.HTTPIngressPath) networkingv1.PathType {
@@ -175,66 +148,10 @@ func (in *ingress) addBroken(r rule, fault, remedy string) {
 		in.findings.add(reasonPath, "%s, so the host's other routes get its requests; %s", fault, remedy)
 		return
 	}
-	start := literalStart(r.path)
+	start := patterns.LiteralStart(r.path)
 	r.match = routing.Regexp
 	r.pattern = regexp.QuoteMeta(start)
 	r.unavailable = fault
 	in.findings.record(reasonPath, true, "%s and is protected, so paths that begin with %.200q answer 503; %s", fault, start, remedy)
 	in.rules = append(in.rules, r)
-}
-
-var plainGroup = regexp.MustCompile(`\([^()\\\[]*\)`)
-
-// literalStart returns a text with which every match of an expression begins. The expression need not be valid.
-func literalStart(expr string) string {
-	if len(expr) > maxExpression {
-		return "/"
-	}
-	outer := expr
-	for plainGroup.MatchString(outer) {
-		outer = plainGroup.ReplaceAllString(outer, "")
-	}
-	if strings.Contains(outer, "|") {
-		return "/"
-	}
-	end := strings.IndexAny(expr, operators+".")
-	if end < 0 {
-		return expr
-	}
-	if strings.ContainsAny(expr[end:end+1], "*?{") { // the character before is optional
-		_, n := utf8.DecodeLastRuneInString(expr[:end])
-		end -= n
-	}
-	return cmp.Or(expr[:end], "/")
-}
-
-// checkRegexp returns the memory that a compiled expression takes. It compiles only expressions within the limits.
-func checkRegexp(expr string, compile func(string) (*regexp.Regexp, error)) (int, error) {
-	if len(expr) > maxExpression {
-		return 0, fmt.Errorf("longer than %d bytes", maxExpression)
-	}
-	tree, err := syntax.Parse(expr, syntax.Perl)
-	if e, ok := errors.AsType[*syntax.Error](err); ok {
-		return 0, fmt.Errorf("%s: %.40q", e.Code, e.Expr) // quoted, since a Warning must be one line
-	} else if err != nil {
-		return 0, err
-	}
-	n := instructions(tree)
-	if n > maxInstructions {
-		return 0, errors.New("too complex")
-	}
-	_, err = compile(expr)
-	return n * instructionSize, err
-}
-
-// instructions estimates the length of an expression's program.
-func instructions(re *syntax.Regexp) int {
-	n := 1 + len(re.Rune)
-	if re.Op == syntax.OpCharClass {
-		n = 1 + len(re.Rune)/16
-	}
-	for _, sub := range re.Sub {
-		n += instructions(sub)
-	}
-	return n * max(1, re.Min, re.Max)
 }

@@ -8,6 +8,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
+const clientChoosesServer = "$host in auth-url lets the client choose the server, since the route is not for one host"
+
 // entry is a route and its origin. The rule of a default backend is nil.
 type entry struct {
 	*routing.Route
@@ -86,8 +88,7 @@ func (b *build) sharedRoute(in *ingress) (*routing.Route, int) {
 	}
 	r.Unavailable = "the Secret " + in.authSecret + " for basic authentication " + p.fault
 	if !in.isCanary {
-		b.outage(in, reasonAuth, "%s, so the Ingress's routes answer 503; create the Secret from a file that `htpasswd -B` wrote",
-			r.Unavailable)
+		b.outage(in, reasonAuth, "%s, so %s; create the Secret from a file that `htpasswd -B` wrote", r.Unavailable, in.closure())
 	}
 	return &r, size
 }
@@ -164,9 +165,9 @@ func (b *build) route(h *host, in *ingress, shared *routing.Route, rule *rule, r
 		r.Rewrite = ""
 	}
 	if in.authAtHost && !isExact(h.name) {
-		const fault = "$host in auth-url lets the client choose the server, since the route is not for one host"
-		fail(fault)
-		b.outage(in, reasonInvalid, "%s, so the routes of %s answer 503; name the server in auth-url", fault, describe(h.name))
+		fail(clientChoosesServer)
+		b.outage(in, reasonInvalid, "%s, so the routes of %s answer 503; name the server in auth-url", clientChoosesServer,
+			describe(h.name))
 	}
 	if r.Redirect != nil {
 		return &r // manifests name any Service here, often a missing one
@@ -200,6 +201,9 @@ func (in *ingress) affinityFor(r *routing.Route) *routing.Affinity {
 
 // finish orders the routes of a host, resolves their conflicts, and adds the host to the Config.
 func (b *build) finish(h *host) {
+	if h.routesOnly {
+		return
+	}
 	b.config.Hosts[h.name] = h.Host
 	slices.SortStableFunc(h.entries, func(x, y entry) int { return x.rule.compare(y.rule) })
 	retained := h.entries[:0]

@@ -43,7 +43,7 @@ func (b *build) keyPair(namespace, name, host string) keyPair {
 	} else if s == nil {
 		return keyPair{fault: missing}
 	}
-	p := b.keyPairs.get(s, func() keyPair { return parseKeyPair(s) })
+	p := b.keyPairs.Get(s, func() keyPair { return parseKeyPair(s) })
 	if p.fault == "" && host != routing.AnyHost && !p.Covers(host) {
 		p.fault = fmt.Sprintf("has a certificate for other names (%.200q)", strings.Join(p.Names, ", "))
 	}
@@ -89,7 +89,7 @@ func (b *build) passwords(in *ingress) passwords {
 	case s == nil:
 		return passwords{fault: missing}
 	case in.authMap:
-		return b.authMap.get(s, func() passwords {
+		return b.authMap.Get(s, func() passwords {
 			var lines []string
 			for _, user := range slices.Sorted(maps.Keys(s.Data)) {
 				lines = append(lines, user+":"+string(s.Data[user]))
@@ -97,7 +97,7 @@ func (b *build) passwords(in *ingress) passwords {
 			return parsePasswords(lines, "key")
 		})
 	default:
-		return b.authFiles.get(s, func() passwords {
+		return b.authFiles.Get(s, func() passwords {
 			if len(s.Data["auth"]) == 0 {
 				return passwords{fault: `has no key "auth"`}
 			}

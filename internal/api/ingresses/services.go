@@ -74,7 +74,7 @@ func parseService(svc *corev1.Service) *serviceOptions {
 }
 
 func (b *build) serviceOptions(svc *corev1.Service) *serviceOptions {
-	return b.services.get(svc, func() *serviceOptions { return parseService(svc) })
+	return b.services.Get(svc, func() *serviceOptions { return parseService(svc) })
 }
 
 // applyService completes a route by the annotations of its Service. Those of the Ingress take precedence.

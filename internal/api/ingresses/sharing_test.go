@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
@@ -108,7 +109,7 @@ func TestGuestsOfWildcardsAreWithinTheLimit(t *testing.T) {
 	}
 	list := []*ingress{parse(c.ingress("a/owner", append(rules, shareHosts+": *")...), nil)}
 	measure := func() int {
-		b := &build{Compiler: &c.compiler, objects: c, limit: limit}
+		b := &build{model: &gateways.Model{}, Compiler: &c.compiler, objects: c, limit: limit}
 		b.fill(list, nil)
 		data, err := json.Marshal(routing.Diff(routing.Config{}, b.config))
 		if err != nil {

@@ -1,4 +1,4 @@
-// Package view compiles the Ingresses in a snapshot of the store, and records which objects the result depends on.
+// Package view compiles the Ingresses and Gateways in a snapshot of the store, and records which objects the result depends on.
 package view
 
 import (
@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -54,7 +55,7 @@ func (c *Compiler) Compile(s Snapshot) (ingresses.Result, Reads, error) {
 	n := len(c.decoded)
 	o := &objects{snapshot: s, reads: make(Reads, n), known: c.decoded, decoded: make(map[version]api.Object, n)}
 	result := c.compiler.Compile(o)
-	if hasExternalAuth(result.Config) {
+	if len(result.Config.Ports) > 0 || hasExternalAuth(result.Config) {
 		result.Config.Options.ClusterNetworks = o.networks()
 	}
 	c.decoded = o.decoded
@@ -89,6 +90,9 @@ func (r Reads) Affected(codec *api.Codec, before, after *api.Record) bool {
 	case nodes:
 		return r[api.Key{Resource: nodes}] && (before == nil || after == nil || !samePodRanges(codec, before, after))
 	default:
+		if r[api.Key{Resource: key.Resource}] { // a custom resource
+			return before == nil || after == nil || !maps.Equal(before.Index.Labels, after.Index.Labels) || !sameRules(codec, before, after)
+		}
 		return r[key]
 	}
 }
@@ -97,7 +101,7 @@ func (r Reads) hasSlice(slice *api.Record) bool {
 	return slice != nil && r[api.Key{Resource: Slices, Namespace: slice.Namespace, Name: slice.Index.Labels[discoveryv1.LabelServiceName]}]
 }
 
-// sameRules reports whether two versions of an Ingress have the same spec and annotations.
+// sameRules reports whether two versions of an Ingress or a custom object have the same spec and annotations.
 func sameRules(codec *api.Codec, before, after *api.Record) bool {
 	a, err1 := codec.Decode(before)
 	b, err2 := codec.Decode(after)
@@ -129,7 +133,29 @@ func (o *objects) Classes() []*networkingv1.IngressClass {
 }
 
 func (o *objects) Custom(resource string) []*api.Dynamic {
-	return decodeAll[*api.Dynamic](o, o.list(resource, ""))
+	records := o.list(resource, "")
+	if _, served := o.snapshot.Codec().Kinds().ByKey(resource); served {
+		return decodeAll[*api.Dynamic](o, records)
+	}
+	// The objects of a definition that is not served, for a moment or for good, must neither fail the compilation of all
+	// routes nor lose their effect: they may be protections.
+	var list []*api.Dynamic
+	for r := range records {
+		obj := &api.Dynamic{}
+		err := r.Readable()
+		if err == nil {
+			err = obj.Unmarshal(r.Full())
+		}
+		if err != nil {
+			o.err = err
+			continue
+		}
+		_, group, _ := strings.Cut(resource, ".")
+		obj.APIVersion = group + "/" + obj.APIVersion
+		obj.ResourceVersion = r.ResourceVersion()
+		list = append(list, obj)
+	}
+	return list
 }
 
 func (o *objects) Slices(namespace, service string) []*discoveryv1.EndpointSlice {
