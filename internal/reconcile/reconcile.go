@@ -74,7 +74,8 @@ type Controller struct {
 	// call. After an error, the retry comes after the back-off or requeueAfter, whichever is
 	// shorter.
 	Reconcile func(ctx context.Context, s *store.Snapshot, key Key) (requeueAfter time.Duration, err error)
-	// Metrics may be nil.
+	// Trigger and Metrics may be nil.
+	Trigger *Trigger
 	Metrics *Metrics
 }
 
@@ -87,6 +88,9 @@ type Source interface {
 // Run runs the controller until ctx ends, and then returns nil.
 func (c Controller) Run(ctx context.Context, src Source, log *slog.Logger) error {
 	q := newQueue(c.Metrics.of(c.Name))
+	if c.Trigger != nil {
+		c.Trigger.attach(q)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	workers := max(c.Workers, 1)
