@@ -9,11 +9,13 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"slices"
 	"strconv"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/store"
@@ -34,7 +36,7 @@ type Waiter struct {
 // up to a revision. It does not wait for nodes that are not present, nor for pods that cannot be reached.
 func (w Waiter) Await(ctx context.Context, namespace string, revision uint64, present func(node string) bool) error {
 	snap, err := w.Store.Snapshot(ctx, store.At{Level: store.Any})
-	if err != nil || snap.Count("ingresses.networking.k8s.io", namespace) == 0 {
+	if err != nil || !mayHaveBackends(snap, namespace) {
 		return err
 	}
 	pods, err := store.List[*corev1.Pod](snap, "pods", routing.Namespace)
@@ -55,6 +57,16 @@ func (w Waiter) Await(ctx context.Context, namespace string, revision uint64, pr
 	}
 	asking.Wait()
 	return ctx.Err()
+}
+
+// mayHaveBackends reports whether ingressd may send requests to the pods of a namespace. The route of another namespace
+// needs a ReferenceGrant for that.
+func mayHaveBackends(snap *store.Snapshot, namespace string) bool {
+	resources := []string{
+		"ingresses.networking.k8s.io",
+		gateways.HTTPRoutes, gateways.GRPCRoutes, gateways.TLSRoutes, gateways.TCPRoutes, gateways.ReferenceGrants,
+	}
+	return slices.ContainsFunc(resources, func(resource string) bool { return snap.Count(resource, namespace) > 0 })
 }
 
 // askApplied requests routing.AppliedPath from a pod.

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -105,5 +106,22 @@ func TestAwait(t *testing.T) {
 	want := []string{"10.244.0.1:10254/applied?revision=7", "10.244.0.6:10254/applied?revision=7"}
 	if !slices.Equal(got, want) || len(asked) > 0 {
 		t.Errorf("the questions are %v and %d more, want %v", got, len(asked), want)
+	}
+}
+
+// TestBackendsOfRoutes checks that routes and ReferenceGrants make the pods of their own namespace wait.
+func TestBackendsOfRoutes(t *testing.T) {
+	for _, resource := range []string{
+		gateways.HTTPRoutes, gateways.GRPCRoutes, gateways.TLSRoutes, gateways.TCPRoutes, gateways.ReferenceGrants,
+	} {
+		state := store.NewLocal(api.NewCodec(kinds.Table(), 0))
+		r := &api.Record{Key: api.Key{Resource: resource, Namespace: "demo", Name: "web"}}
+		if _, err := state.Commit(t.Context(), store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}}); err != nil {
+			t.Fatal(err)
+		}
+		snap := state.Mem().Snapshot()
+		if own, other := mayHaveBackends(snap, "demo"), mayHaveBackends(snap, "other"); !own || other {
+			t.Errorf("%s: own namespace %v, other namespace %v; want true, false", resource, own, other)
+		}
 	}
 }
