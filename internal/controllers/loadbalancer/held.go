@@ -67,7 +67,8 @@ func (c *controller) release(ctx context.Context, svc *corev1.Service) error {
 	next := svc.DeepCopy()
 	held := hold(&next.Status, nil)
 	explained := explain(&next.Status, result{})
-	if !held && !explained {
+	assigned := setAddressCondition(svc, &next.Status, result{})
+	if !held && !explained && !assigned {
 		return nil
 	}
 	_, err := c.write.UpdateStatus(ctx, next)

@@ -17,6 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/messages"
@@ -25,7 +26,11 @@ import (
 )
 
 // Identity declares the controller's name, user, Event source and rights.
-var Identity = reconcile.NewIdentity("service").Allow("update", "", "services services/status").Events("service-controller")
+var Identity = reconcile.NewIdentity("service").
+	Allow("update", "", "services services/status").
+	Allow("create", "", "configmaps").
+	Allow("update", "", "configmaps", gateways.ReservationsKey.Name).
+	Events("service-controller")
 
 type controller struct {
 	write  reconcile.Writer
@@ -51,9 +56,13 @@ func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 			{Resource: "services", Keys: when(serviceChanged)},
 			{Resource: "nodes", Keys: when(nodeChanged)},
 			{Resource: "endpointslices.discovery.k8s.io", Keys: when(sliceChanged)},
-			{Resource: "configmaps", Keys: when(func(e store.Event, _ *store.Snapshot) bool { return e.Key() == settings.Key })},
+			{Resource: "configmaps", Keys: when(configChanged)},
 		},
 	}
+}
+
+func configChanged(e store.Event, _ *store.Snapshot) bool {
+	return e.Key() == settings.Key || e.Key() == gateways.ReservationsKey
 }
 
 // serviceChanged reports whether the service is relevant, or was before its change.
@@ -111,28 +120,43 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	if err != nil {
 		return 0, err
 	}
+	reserved, err := readReservations(s)
+	if err != nil {
+		return 0, err
+	}
 	var results map[api.Key]result
 	set := settings.Read(s)
 	switch {
 	case set.LoadBalancer == settings.LoadBalancerNone:
 		results = planNone(services, nodes)
 	case set.LoadBalancerAddresses != "":
-		results = planOwn(services, nodes, set.LoadBalancerAddresses)
+		results = planOwn(services, nodes, set.LoadBalancerAddresses, reserved, time.Now().UTC().Truncate(time.Second))
 	default:
-		results = plan(services, usable(nodes), func(svc *corev1.Service, node string) bool { return serves(s, svc, node) })
+		results = planNodes(services, usable(nodes), func(svc *corev1.Service, node string) bool { return serves(s, svc, node) }, reserved)
 	}
 	maps.DeleteFunc(c.reported, func(key api.Key, _ string) bool { _, ok := results[key]; return !ok })
-	var failed error
+	unrecorded := c.record(ctx, s, reserved) // a Gateway's address is recorded before it is served
+	if errors.Is(unrecorded, apierr.ErrConflict) {
+		return 0, unrecorded
+	}
+	failed := unrecorded
+	var retry time.Duration
 	for _, svc := range services {
 		svc, err = c.finalize(ctx, svc, set.LoadBalancer != settings.LoadBalancerNone)
 		failed = errors.Join(failed, apierr.IgnoreNotFound(err))
 		if r, ok := results[keyOf(svc)]; ok {
+			if unrecorded != nil && isGateway(svc) {
+				r = withhold(svc, r, unrecorded)
+			}
+			if r.retry > 0 && (retry == 0 || r.retry < retry) {
+				retry = r.retry
+			}
 			failed = errors.Join(failed, apierr.IgnoreNotFound(c.update(ctx, svc, r)))
 		} else {
 			failed = errors.Join(failed, apierr.IgnoreNotFound(c.release(ctx, svc)))
 		}
 	}
-	return 0, failed
+	return retry, failed
 }
 
 // update writes a service's addresses and ports, and reports its problems if they are new.
@@ -146,7 +170,8 @@ func (c *controller) update(ctx context.Context, svc *corev1.Service, r result) 
 	moved := !slices.EqualFunc(svc.Status.LoadBalancer.Ingress, ingress, same)
 	held := hold(status, r.held)
 	explained := explain(status, r)
-	if held || explained || moved {
+	assigned := setAddressCondition(svc, status, r)
+	if held || explained || assigned || moved {
 		next := svc.DeepCopy()
 		next.Status.LoadBalancer.Ingress = ingress
 		next.Status.Conditions = status.Conditions

@@ -1,14 +1,17 @@
 package loadbalancer
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/settings"
 )
 
@@ -43,28 +46,37 @@ func planNone(services []*corev1.Service, nodes []*corev1.Node) map[api.Key]resu
 
 // planOwn gives each service of type LoadBalancer an address per IP family. Existing addresses are kept,
 // then requests are granted, then free addresses are assigned. The nodes decide which node
-// holds an address.
-func planOwn(services []*corev1.Service, nodes []*corev1.Node, addresses settings.Addresses) map[api.Key]result {
+// holds an address. planOwn brings the reservations up to date.
+func planOwn(
+	services []*corev1.Service, nodes []*corev1.Node, addresses settings.Addresses, all reservations, now time.Time,
+) map[api.Key]result {
 	services = slices.SortedFunc(slices.Values(services), older)
 	services = slices.DeleteFunc(services, func(s *corev1.Service) bool { return !managed(s) })
 	p := &pool{
 		addresses: addresses, owners: ownersOf(nodes), users: map[netip.Addr][]*corev1.Service{},
-		rest: map[corev1.IPFamily][]netip.Addr{},
+		rest: map[corev1.IPFamily][]netip.Addr{}, reservations: all, named: map[netip.Addr]bool{}, now: now,
 	}
 	for ip := range addresses.All() {
-		p.rest[api.FamilyOf(ip)] = append(p.rest[api.FamilyOf(ip)], ip)
+		switch r, reserved := all[reservationKey(ip)]; {
+		case !reserved:
+			p.rest[api.FamilyOf(ip)] = append(p.rest[api.FamilyOf(ip)], ip)
+		case r.Automatic:
+			p.automatic = append(p.automatic, ip)
+		}
 	}
+	slices.SortStableFunc(p.automatic, func(a, b netip.Addr) int { return p.releasedAt(a).Compare(p.releasedAt(b)) })
 	results := map[api.Key]result{}
 	for _, s := range services { // the record decides again if the pool is removed
 		results[keyOf(s)] = result{held: held(s)}
 	}
-	for _, step := range []func(*corev1.Service, *result){p.keep, p.request, p.fill} {
+	for _, step := range []func(*corev1.Service, *result){p.keep, p.requestReserved, p.request, p.regain, p.fill} {
 		for _, s := range services {
 			r := results[keyOf(s)]
 			step(s, &r)
 			results[keyOf(s)] = r
 		}
 	}
+	p.expire()
 	return results
 }
 
@@ -74,10 +86,16 @@ type pool struct {
 	owners    map[netip.Addr]string
 	users     map[netip.Addr][]*corev1.Service
 	rest      map[corev1.IPFamily][]netip.Addr // the addresses that fill has not tried yet
+
+	reservations reservations
+	automatic    []netip.Addr        // the addresses with an automatic reservation, in the order of their release
+	named        map[netip.Addr]bool // by Gateways
+	now          time.Time
 }
 
 func (p *pool) give(s *corev1.Service, r *result, ip netip.Addr) {
-	p.owners[ip] = fmt.Sprintf("service %s/%s", s.Namespace, s.Name)
+	p.owners[ip] = describeService(s)
+	p.reserve(s, ip)
 	p.users[ip] = append(p.users[ip], s)
 	r.addresses = ordered(s, append(r.addresses, ip.String()))
 }
@@ -89,7 +107,8 @@ func (p *pool) conflict(s *corev1.Service, ip netip.Addr) string {
 	switch {
 	case p.owners[ip] == "":
 		return ""
-	case len(users) == 0 || users[0].Namespace != s.Namespace || !requests(s) && !slices.ContainsFunc(users, requests):
+	case slices.ContainsFunc(users, func(o *corev1.Service) bool { return !mayShare(s, o) }),
+		len(users) == 0 || users[0].Namespace != s.Namespace || !requests(s) && !slices.ContainsFunc(users, requests):
 		return fmt.Sprintf("belongs to %s: use another address", p.owners[ip])
 	}
 	ports := map[corev1.PortStatus]bool{}
@@ -121,7 +140,13 @@ func needs(s *corev1.Service, r *result, f corev1.IPFamily) bool {
 // acceptsAny reports whether a service accepts any address of a family.
 func acceptsAny(s *corev1.Service, f corev1.IPFamily) bool {
 	texts := requestOf(s).texts
-	return len(texts) == 0 || len(s.Spec.IPFamilies) > 1 && !hasFamily(texts, f)
+	return len(texts) == 0 || len(s.Spec.IPFamilies) > 1 && !hasFamily(texts, f) && !declines(s, f)
+}
+
+// declines reports whether a service must get no address of a family: a Gateway that names addresses gets no others.
+func declines(s *corev1.Service, f corev1.IPFamily) bool {
+	texts := requestOf(s).texts
+	return isGateway(s) && len(texts) > 0 && !hasFamily(texts, f)
 }
 
 // keep reserves the addresses that a service already has in its status.
@@ -131,6 +156,21 @@ func (p *pool) keep(s *corev1.Service, r *result) {
 		f := api.FamilyOf(ip)
 		if err == nil && p.addresses.Contains(ip) && needs(s, r, f) && (acceptsAny(s, f) || requestOf(s).has(ip.String())) &&
 			p.conflict(s, ip) == "" {
+			p.give(s, r, ip)
+		}
+	}
+}
+
+// requestReserved gives a Gateway the addresses that it requests and that are reserved for it, before older services ask.
+func (p *pool) requestReserved(s *corev1.Service, r *result) {
+	if !isGateway(s) {
+		return
+	}
+	for _, text := range requestOf(s).texts {
+		ip, _ := netip.ParseAddr(text) // the pool does not contain an invalid address
+		p.named[ip] = true
+		if p.addresses.Contains(ip) && p.reservations[reservationKey(ip)].Owner == gateways.Of(s) &&
+			needs(s, r, api.FamilyOf(ip)) && p.conflict(s, ip) == "" {
 			p.give(s, r, ip)
 		}
 	}
@@ -148,9 +188,11 @@ func (p *pool) request(s *corev1.Service, r *result) {
 		case !needs(s, r, api.FamilyOf(ip)):
 			why = "does not match spec.ipFamilies"
 		default:
-			why = p.conflict(s, ip)
+			why = cmp.Or(p.conflict(s, ip), p.reserved(s, ip))
 			if why == "" {
 				p.give(s, r, ip)
+			} else {
+				p.contest(s, ip)
 			}
 		}
 		if why != "" {
@@ -165,14 +207,37 @@ func (p *pool) fill(s *corev1.Service, r *result) {
 		if !needs(s, r, f) || !acceptsAny(s, f) {
 			continue
 		}
-		i := slices.IndexFunc(p.rest[f], func(ip netip.Addr) bool { return p.owners[ip] == "" })
-		if i < 0 {
-			p.rest[f] = nil
-			r.problems = append(r.problems,
-				fmt.Sprintf("the cluster's setting load-balancer-addresses (%s) has no free %s address: add more", p.addresses, f))
-			continue
+		switch age := p.now.Sub(s.CreationTimestamp.Time); {
+		case isGateway(s) && age >= 0 && age < settle:
+			r.retry = settle - age
+		case isGateway(s) && len(p.reservations) >= maxReservations:
+			r.problems = append(r.problems, "no address can be reserved: "+recordFull())
+		default:
+			p.giveFree(s, r, f)
 		}
+	}
+}
+
+func (p *pool) giveFree(s *corev1.Service, r *result, f corev1.IPFamily) {
+	if i := slices.IndexFunc(p.rest[f], p.unused); i >= 0 {
 		p.give(s, r, p.rest[f][i])
 		p.rest[f] = p.rest[f][i+1:]
+		return
 	}
+	p.rest[f] = nil
+	ip, wait := p.lastResort(s, f)
+	if ip.IsValid() {
+		p.give(s, r, ip)
+		return
+	}
+	r.retry = cmp.Or(r.retry, wait)
+	why := fmt.Sprintf("the cluster's setting load-balancer-addresses (%s) has no free %s address: add more", p.addresses, f)
+	for ip := range p.addresses.All() {
+		key := reservationKey(ip)
+		if reserved, ok := p.reservations[key]; ok && api.FamilyOf(ip) == f && p.unused(ip) {
+			why += fmt.Sprintf(", or release the address %s, which is reserved for %s: %s", ip, reserved.Owner, releaseCommand(key))
+			break
+		}
+	}
+	r.problems = append(r.problems, why)
 }

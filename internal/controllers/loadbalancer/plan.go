@@ -6,11 +6,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
@@ -31,6 +33,10 @@ type result struct {
 	problems []string
 	// held lists the ports of the nodes that belong to the service.
 	held []familyPort
+	// retry is the time after which the service may get an address although nothing has changed, or 0.
+	retry time.Duration
+	// withheld explains why a Gateway does not get its planned addresses yet.
+	withheld string
 }
 
 // familyPort is a port, such as 80/TCP, on the nodes' addresses of one family.
@@ -77,15 +83,24 @@ func portsOf(s *corev1.Service) (out []corev1.PortStatus) {
 // plan returns the result for each service of type LoadBalancer. A port stays with the service that has it, also as a
 // node port, and also while the service has no address. A free port goes to the oldest service that can use it.
 // serves reports whether a node has ready endpoints of a service.
-func plan(services []*corev1.Service, nodes []node, serves func(s *corev1.Service, node string) bool) map[api.Key]result {
+func plan(
+	services []*corev1.Service, nodes []node, serves func(s *corev1.Service, node string) bool, reserved reservation,
+) map[api.Key]result {
 	services = slices.SortedFunc(slices.Values(services), older)
 	balancers := slices.DeleteFunc(slices.Clone(services), func(s *corev1.Service) bool { return !managed(s) })
 	owners := portOwners{}
+	results := map[api.Key]result{}
 	for _, s := range balancers {
-		for _, p := range held(s) {
+		ports := held(s)
+		if why := reserved.refusal(s); why != "" {
+			ports = slices.DeleteFunc(ports, func(p familyPort) bool { return isGateway(s) || slices.Contains(reserved.Ports, p.Number) })
+			results[keyOf(s)] = result{problems: []string{why}, held: ports}
+		}
+		for _, p := range ports {
 			owners[p] = cmp.Or(owners[p], s)
 		}
 	}
+	balancers = slices.DeleteFunc(balancers, func(s *corev1.Service) bool { return reserved.refusal(s) != "" })
 	for _, s := range balancers {
 		owners.keep(s)
 	}
@@ -95,7 +110,6 @@ func plan(services []*corev1.Service, nodes []node, serves func(s *corev1.Servic
 		}
 		owners.claim(s, corev1.ProtocolTCP, s.Spec.HealthCheckNodePort, s.Spec.IPFamilies...)
 	}
-	results := map[api.Key]result{}
 	for _, s := range balancers {
 		r := assign(s, nodes, owners, serves)
 		if len(r.addresses) > 0 {
@@ -118,8 +132,12 @@ const portAdvice = "set load-balancer-addresses in the cluster's settings to giv
 func assign(s *corev1.Service, nodes []node, owners portOwners, serves func(*corev1.Service, string) bool) result {
 	for _, p := range requested(s) {
 		if owner := owners[p]; owner != nil && owner != s {
-			return result{problems: []string{fmt.Sprintf("port %s belongs to service %s/%s: %s",
-				portName(corev1.Protocol(p.Protocol), p.Number), owner.Namespace, owner.Name, portAdvice)}}
+			why := fmt.Sprintf("port %s belongs to %s: %s",
+				portName(corev1.Protocol(p.Protocol), p.Number), describeService(owner), portAdvice)
+			if isGateway(s) && isIngressd(owner) {
+				why += ", or set ingress-gateway to " + gateways.Of(s)
+			}
+			return result{problems: []string{why}}
 		}
 	}
 	want := requestOf(s)
@@ -139,6 +157,9 @@ func assign(s *corev1.Service, nodes []node, owners portOwners, serves func(*cor
 			r.addresses = append(r.addresses, n.addresses...)
 		}
 	}
+	if isGateway(s) && len(want.texts) > 0 { // not the node's address of the other family
+		r.addresses = slices.DeleteFunc(r.addresses, func(a string) bool { return !want.has(a) })
+	}
 	for _, port := range slices.Sorted(maps.Keys(used)) {
 		r.problems = append(r.problems, fmt.Sprintf("port %s is used by a program or a host port on %s",
 			port, strings.Join(used[port], ", ")))
@@ -155,7 +176,7 @@ func assign(s *corev1.Service, nodes []node, owners portOwners, serves func(*cor
 		}
 	}
 	for _, f := range s.Spec.IPFamilies {
-		if len(r.addresses) > 0 && !hasFamily(r.addresses, f) {
+		if len(r.addresses) > 0 && !hasFamily(r.addresses, f) && !declines(s, f) {
 			r.problems = append(r.problems, fmt.Sprintf("no available node has an %s address", f))
 		}
 	}

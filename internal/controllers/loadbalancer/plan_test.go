@@ -61,7 +61,7 @@ func TestPlan(t *testing.T) {
 		"not balanced": {nodes, `{type: ClusterIP, ports: [{port: 80}]}`, ""},
 	} {
 		services := parse(t, tt.services)
-		if text := describe(services, plan(services, tt.nodes, serves)); text != tt.want {
+		if text := describe(services, plan(services, tt.nodes, serves, reservation{})); text != tt.want {
 			t.Errorf("%s:\n got %s\nwant %s", name, text, tt.want)
 		}
 	}
@@ -75,7 +75,7 @@ func TestHeldPorts(t *testing.T) {
 	hold(&services[0].Status, []familyPort{portIn("IPv4", "TCP", 80), portIn("IPv4", "TCP", 79)})
 	hold(&services[2].Status, []familyPort{portIn("IPv6", "TCP", 80)})
 	hold(&services[3].Status, []familyPort{portIn("IPv4", "TCP", 81)})
-	results := plan(services, nil, nil)
+	results := plan(services, nil, nil, reservation{})
 	for i, want := range []string{"[80/TCP (IPv4)]", "[]", "[80/TCP (IPv6)]", "[81/TCP (IPv4)]", "[83/TCP (IPv4)]", "[]"} {
 		if got := fmt.Sprint(results[keyOf(services[i])].held); got != want {
 			t.Errorf("service %d holds %s, want %s", i, got, want)
@@ -164,7 +164,8 @@ func TestPlanOwn(t *testing.T) {
 		"others": {"{type: NodePort}; {loadBalancerClass: example.com/x}", ""},
 	} {
 		services := parse(t, tt.services)
-		if text := describe(services, planOwn(services, []*corev1.Node{node}, "10.0.0.1-10.0.0.3")); text != tt.want {
+		results := planOwn(services, []*corev1.Node{node}, "10.0.0.1-10.0.0.3", reservations{}, time.Now())
+		if text := describe(services, results); text != tt.want {
 			t.Errorf("%s:\n got %s\nwant %s", name, text, tt.want)
 		}
 	}
@@ -178,7 +179,7 @@ func TestNoSharingBetweenNamespaces(t *testing.T) {
 	services := parse(t, "{loadBalancerIP: 10.0.0.3, ports: [{port: 81}]}; {ports: [{port: 80}]} = 10.0.0.3")
 	services[0].Namespace = "other"
 	want := "0: ! spec.loadBalancerIP 10.0.0.3 belongs to service other/1: use another address; 1: 10.0.0.3"
-	if got := describe(services, planOwn(services, nil, "10.0.0.1-10.0.0.3")); got != want {
+	if got := describe(services, planOwn(services, nil, "10.0.0.1-10.0.0.3", reservations{}, time.Now())); got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 }
@@ -188,7 +189,7 @@ func TestPlanOwnPerFamily(t *testing.T) {
 		"{} = fd00::3; {loadBalancerIP: 'fd00::3'}; {ipFamilies: [IPv4, IPv6]} @ metallb.io/loadBalancerIPs=fd00::3, 10.0.0.6")
 	want := "0: fd00::2 10.0.0.2; 1: 10.0.0.1 fd00::1; 2: 10.0.0.3; 3: ! spec.loadBalancerIP fd00::3 does not match spec.ipFamilies; " +
 		"4: 10.0.0.6 fd00::3"
-	if got := describe(services, planOwn(services, nil, "10.0.0.0/29,fd00::/126")); got != want {
+	if got := describe(services, planOwn(services, nil, "10.0.0.0/29,fd00::/126", reservations{}, time.Now())); got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 }

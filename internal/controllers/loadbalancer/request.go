@@ -19,6 +19,14 @@ const maxRequested = 3
 
 // requestOf reads MetalLB's annotations, which charts use and which can name an address of each family, or else spec.loadBalancerIP.
 func requestOf(s *corev1.Service) request {
+	r := writtenRequest(s)
+	if isGateway(s) { // the user has not written this Service
+		r.field = "address"
+	}
+	return r
+}
+
+func writtenRequest(s *corev1.Service) request {
 	for _, key := range []string{"metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"} {
 		if texts := strings.Fields(strings.ReplaceAll(s.Annotations[key], ",", " ")); len(texts) > 0 {
 			return request{"annotation " + key, texts[:min(len(texts), maxRequested)]}
