@@ -30,7 +30,7 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 	return append(parts, controllers.All(controllers.Config{
 		Source: d.raft, API: d.api, LastSeen: d.nodes.LastSeen, Nodes: d.nodes, Metrics: d.aggregated,
 		RolloutHold:     d.cfg.RolloutHold.std(),
-		EmptyAggregated: d.aggregated.Empty, Lag: d.nodes.Lag,
+		EmptyAggregated: d.aggregated.Empty, Lag: d.nodes.Lag, Domain: d.member.Settings.Domain,
 		Serving: d.serving, Fixtures: bootstrap.Fixtures(d.cfg.bootstrap(d.member.Settings, d.api.Kinds())),
 		CA: d.cluster.TrustedCAs, Schemas: d.openapi.V3, Authority: d.cluster.UserAuthority,
 		Tokens: d.tokens, Queues: d.queues, Scheduler: d.scheduler, Host: d.member.Name, Log: d.log,

@@ -93,6 +93,8 @@ type Config struct {
 	// Queues and Scheduler receive the metrics of the loops. They may be nil.
 	Queues    *reconcile.Metrics
 	Scheduler *scheduler.Metrics
+	// Domain is the cluster's DNS domain.
+	Domain string
 	// Host is the name of this member in Events.
 	Host string
 	Log  *slog.Logger
@@ -170,7 +172,7 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{endpoints.ObjectsIdentity, func(w writer, _ recorder) { add(endpoints.Objects(w)) }},
 		{endpoints.MirrorIdentity, func(w writer, _ recorder) { add(endpoints.Mirror(w)) }},
 		{loadbalancer.Identity, func(w writer, r recorder) { add(loadbalancer.New(w, r)) }},
-		{ingress.Identity, func(w writer, r recorder) { add(ingress.New(w, r)) }},
+		{ingress.Identity, func(w writer, r recorder) { add(ingress.New(w, r, cfg.Domain)...) }},
 		{servicecidr.Identity, func(w writer, _ recorder) { add(servicecidr.New(w), servicecidr.Addresses(w)) }},
 		{namespace.Identity, func(w writer, _ recorder) {
 			add(namespace.New(w, func(ctx context.Context, name string) (map[string]int, error) {

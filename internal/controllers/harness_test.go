@@ -110,6 +110,7 @@ func stoppedCluster(t testing.TB, wrap func(store.Store) store.Store, more func(
 		Source: st, Tokens: c.tokens, API: c.api, LastSeen: c.lastSeen, Metrics: aggregated, EmptyAggregated: aggregated.Empty,
 		CA:        func(*store.Snapshot) (string, error) { return "the certificate", nil },
 		Schemas:   documents.V3,
+		Domain:    "cluster.test",
 		Lag:       func(string) (time.Duration, string, bool) { return 0, "", true },
 		Authority: func(*store.Snapshot) (*pki.Authority, error) { return c.ca, nil }, Host: "test", Log: slog.New(slog.DiscardHandler),
 		Fixtures: bootstrap.Fixtures(testcluster.Bootstrap(codec.Kinds())),

@@ -1,17 +1,20 @@
-// Package ingress runs ingressd while an Ingress needs it. It also maintains the IngressClass, the record of which namespace owns
-// which host, and the statuses and Events of the Ingresses.
+// Package ingress runs ingressd while an Ingress or a Gateway needs it. It also maintains the classes, the Gateways' Services, the
+// record of which namespace owns which host, and the statuses and Events of Ingresses, Gateways and routes.
 package ingress
 
 import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/ingresses"
 	"github.com/wherry-project/wherry/internal/api/ingresses/view"
 	"github.com/wherry-project/wherry/internal/api/routing"
@@ -24,9 +27,11 @@ import (
 // ingress-controller, which must not get these rights.
 var Identity = reconcile.NewIdentity("wherry-ingress").
 	Allow("create", "", "namespaces serviceaccounts secrets services configmaps").
-	Allow("update delete", "", "serviceaccounts services", routing.Name, dnsService).
+	Allow("update delete", "", "serviceaccounts", routing.Name).
+	Allow("update delete", "", "services"). // the names of Gateways' Services are not known in advance
 	Allow("update delete", "", "secrets", routing.KeySecret).
 	Allow("update delete", "", "configmaps", ingresses.OwnersKey.Name).
+	Allow("update", "", "configmaps", counterKey.Name).
 	Allow("update", "", "namespaces", routing.Namespace).
 	Allow("create", "apps", "daemonsets").
 	Allow("update delete", "apps", "daemonsets", routing.Name).
@@ -35,28 +40,50 @@ var Identity = reconcile.NewIdentity("wherry-ingress").
 	Allow("create", "networking.k8s.io", "ingressclasses").
 	Allow("delete", "networking.k8s.io", "ingressclasses", ingresses.Class).
 	Allow("update", "networking.k8s.io", "ingresses/status").
+	Allow("update delete escalate", rbacv1.GroupName, "clusterroles", viewRole, editRole, adminRole).
+	Allow("create", gatewayv1.GroupName, "gatewayclasses").
+	Allow("delete", gatewayv1.GroupName, "gatewayclasses", gateways.Class).
+	Allow("update", gatewayv1.GroupName, "gatewayclasses/status gateways/status listenersets/status httproutes/status "+
+		"grpcroutes/status tlsroutes/status tcproutes/status udproutes/status backendtlspolicies/status").
 	Events("ingress-controller")
 
 // linger is how long ingressd stays without an Ingress, so that deleting and recreating the only Ingress keeps the address.
 // It does not stay while another Service waits for its ports.
 const linger = 30 * time.Second
 
-// controller has a single key, so only inputs is used concurrently.
+// recheckPause is the least time between a compilation and the next that only a status has caused.
+const recheckPause = time.Second
+
+// recheckKey asks for a compilation that is not urgent. The zero key asks for one at once.
+var recheckKey = reconcile.Key{Name: "recheck"}
+
+// controller has a single worker, so only inputs, trigger and tasks are used concurrently.
 type controller struct {
 	write    reconcile.Writer
 	events   reconcile.Recorder
+	domain   string
 	inputs   inputs
+	trigger  reconcile.Trigger
+	tasks    *taskQueue
 	compiler view.Compiler
-	// unused is the time since which no Ingress is served, and pending the time since which Ingresses have no address. They are
-	// zero otherwise.
-	unused, pending time.Time
-	reported        map[report]time.Time
+	compiled time.Time
+	// unused is the time since which ingressd serves nothing, noIngress the time since which it serves no Ingress, and pending
+	// the time since which Ingresses have no address. They are zero otherwise.
+	unused, noIngress, pending time.Time
+	reported                   map[report]time.Time
+	// granted has the pod ports that were taken from the counter, and that no Service has yet.
+	granted map[servicePort]int32
 }
 
-// New returns the controller.
-func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
-	c := &controller{write: w, events: events}
-	return reconcile.Controller{Name: Identity.Name, Inputs: c.inputs.list(), Reconcile: c.reconcile}
+// New returns two controllers. The first plans everything and writes ingressd's objects; the second writes into the users'
+// namespaces. domain is the cluster's DNS domain.
+func New(w reconcile.Writer, events reconcile.Recorder, domain string) []reconcile.Controller {
+	c := &controller{write: w, events: events, domain: domain}
+	c.tasks = &taskQueue{events: events, recheck: func() { c.trigger.Add(recheckKey) }}
+	return []reconcile.Controller{
+		{Name: Identity.Name, Inputs: c.inputs.list(), Trigger: &c.trigger, Reconcile: c.reconcile},
+		{Name: Identity.Name + "-status", Trigger: &c.tasks.trigger, Workers: taskWorkers, Reconcile: c.tasks.reconcile},
+	}
 }
 
 // wait is the time until the next reconciliation; 0 means none.
@@ -81,41 +108,94 @@ func since(began *time.Time, holds bool) time.Duration {
 	return time.Since(*began)
 }
 
-func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconcile.Key) (time.Duration, error) {
+func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
+	if key == recheckKey {
+		if left := recheckPause - time.Since(c.compiled); left > 0 {
+			return left, nil
+		}
+		c.trigger.Add(reconcile.Key{})
+		return 0, nil
+	}
+	if err := awaitDefinitions(ctx, s); err != nil {
+		return 0, err
+	}
 	result, reads, err := c.compiler.Compile(s)
 	if err != nil {
 		return 0, err
 	}
+	c.compiled = time.Now()
 	var next wait
 	if c.inputs.follow(reads, s.Revision()) {
 		next.within(time.Millisecond)
 	}
 	set := settings.Read(s)
-	unrecorded := c.record(ctx, s, result.Owners)
-	failed := errors.Join(unrecorded, c.class(ctx, s, set.Ingress.Enabled))
-	unsaved := c.savePins(ctx, s)
-	switch unused := since(&c.unused, len(result.Served) == 0); {
-	case unsaved != nil: // no Service is removed before its pins are saved
-		failed = errors.Join(failed, unsaved)
-	case len(result.Served) > 0:
-		failed = errors.Join(failed, c.deploy(ctx, s, set.Ingress.Zone != ""))
-	case !set.Ingress.Enabled || unused >= linger || inTheWay(s, set):
-		failed = errors.Join(failed, c.remove(ctx, s, removable()...))
-	case len(existing(s, removable())) > 0:
-		next.within(linger - unused)
+	created, classErr := c.gatewayClass(ctx, s, set.Ingress.Enabled)
+	if created { // the result lacks the Gateways of that class, whose Services must stay
+		return time.Millisecond, nil
 	}
-	addresses := addressesOf(s)
-	problems := result.Problems
+	addresses := addressesOf(s, set, result)
+	aliases, taken := c.aliasTasks(s, result.Gateways)
+	unrecorded := c.record(ctx, s, result.Owners)
+	if unrecorded == nil { // a status changes the resourceVersion, which decides about a host until the host is recorded
+		statuses, err := c.ingressTasks(s, result.Served, addresses)
+		if err != nil {
+			return 0, err
+		}
+		c.tasks.replace(slices.Concat(aliases, c.statusTasks(s, result.Statuses()), statuses), s.Revision())
+	}
+	unwritten, workloadErr := c.workload(ctx, s, set, result, &next)
+	failed := errors.Join(unrecorded, classErr, workloadErr, c.class(ctx, s, set.Ingress.Enabled), c.userRoles(ctx, s, set.Ingress.Enabled))
+	problems := slices.Concat(result.Problems, taken, unwritten)
 	pending := len(result.Served) > 0 && len(addresses) == 0
 	if waited := since(&c.pending, pending); pending {
 		next.within(startup - waited)
 		problems = append(problems, noAddress(s, set, result.Served, waited)...)
 	}
 	next.within(c.report(problems))
-	if unrecorded == nil { // a status changes the resourceVersion, which decides about a host until the host is recorded
-		failed = errors.Join(failed, c.statuses(ctx, s, result.Served, addresses))
-	}
 	return time.Duration(next), failed
+}
+
+// workload writes or removes ingressd's objects and all Services that lead to it. It returns the problems of the Gateways whose
+// Service could not be written.
+func (c *controller) workload(
+	ctx context.Context, s *store.Snapshot, set settings.Settings, result ingresses.Result, next *wait,
+) ([]ingresses.Problem, error) {
+	needed := len(result.Served) > 0 || len(result.Gateways) > 0
+	unused := since(&c.unused, !needed)
+	noIngress := since(&c.noIngress, len(result.Served) == 0)
+	// A new Gateway of the same name can only get the address after the old Service is gone.
+	failed := reconcile.DeleteAll(ctx, c.write, obsoleteServices(s, result.Gateways))
+	if err := c.savePins(ctx, s); err != nil { // no Service is removed before its pins are saved
+		return nil, errors.Join(failed, err)
+	}
+	retire := func(idle time.Duration, keys ...api.Key) {
+		switch {
+		case len(existing(s, keys)) == 0:
+		case !set.Ingress.Enabled || idle >= linger || inTheWay(s, set):
+			failed = errors.Join(failed, c.remove(ctx, s, keys...))
+		default:
+			next.within(linger - idle)
+		}
+	}
+	if !needed {
+		retire(unused, removable()...)
+		return nil, failed
+	}
+	switch {
+	case set.Ingress.Gateway != "":
+		failed = errors.Join(failed, c.remove(ctx, s, serviceKey))
+	case len(result.Served) == 0:
+		retire(noIngress, serviceKey)
+	}
+	if r, ok := s.Get(namespaceKey); ok && r.Index.Deleting {
+		return nil, failed // it is created again when it is gone
+	}
+	failed = errors.Join(failed, c.deploy(ctx, s, len(result.Served) > 0 && set.Ingress.Gateway == "", set.Ingress.Zone != ""))
+	if _, ok := s.Get(namespaceKey); !ok {
+		return nil, failed // the creation of the namespace causes the next call
+	}
+	problems, err := c.gatewayServices(ctx, s, result.Gateways)
+	return problems, errors.Join(failed, err)
 }
 
 // record stores the owners of the hosts. A record without hosts is deleted.

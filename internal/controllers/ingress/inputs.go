@@ -3,13 +3,16 @@ package ingress
 import (
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/ingresses/view"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/reconcile"
@@ -24,15 +27,19 @@ type inputs struct {
 }
 
 func (in *inputs) list() (out []reconcile.Input) {
-	own := append(removable(), namespaceKey, settings.Key)
+	own := slices.Concat(removable(), userRoleKeys(), []api.Key{namespaceKey, settings.Key})
+	custom := customResources()
 	keys := func(e store.Event, s *store.Snapshot) []reconcile.Key {
 		if slices.Contains(own, e.Key()) || concerns(e, s) || in.affected(e, s) {
 			return []reconcile.Key{{}}
 		}
+		if slices.Contains(custom, e.Key().Resource) { // a status has changed, perhaps by another writer
+			return []reconcile.Key{recheckKey}
+		}
 		return nil
 	}
 	// EndpointSlices change often, and only the routes depend on them.
-	resources := []string{view.Ingresses, view.Classes, view.Policies, "nodes"}
+	resources := append([]string{view.Ingresses, view.Classes, view.Policies, "nodes", definitions}, custom...)
 	for _, key := range own { // they include a Service, a Secret and a ConfigMap
 		resources = append(resources, key.Resource)
 	}
@@ -71,7 +78,14 @@ func concerns(e store.Event, s *store.Snapshot) bool {
 		_, running := s.Get(daemonSetKey)
 		return running && decode[corev1.Node](s, e.Old).Status.NodeInfo.KubeletVersion !=
 			decode[corev1.Node](s, e.New).Status.NodeInfo.KubeletVersion
+	case definitions:
+		return strings.HasSuffix(key.Name, "."+gatewayv1.GroupName)
+	case gateways.Classes:
+		return e.Old == nil || e.New == nil
 	case "services":
+		if strings.HasPrefix(key.Name, servicePrefix) {
+			return true
+		}
 		own, exists := s.Lookup(serviceKey).(*corev1.Service)
 		return exists && slices.ContainsFunc([]*api.Record{e.Old, e.New}, func(r *api.Record) bool {
 			other := decode[corev1.Service](s, r)

@@ -40,7 +40,8 @@ func inNamespace(resource, name string) api.Key {
 	return api.Key{Resource: resource, Namespace: routing.Namespace, Name: name}
 }
 
-// removable returns the objects that exist only while an Ingress is served. The namespace stays, with the certificates and the CA.
+// removable returns the objects that exist only while an Ingress or a Gateway is served. The namespace stays, with the
+// certificates and the CA.
 func removable() []api.Key {
 	return []api.Key{serviceKey, dnsServiceKey, daemonSetKey, secretKey, bindingKey, roleKey, clusterBindingKey, clusterRoleKey, accountKey}
 }

@@ -49,10 +49,7 @@ func (c *controller) class(ctx context.Context, s *store.Snapshot, enabled bool)
 }
 
 // deploy writes ingressd's objects. The pods come after their rights and their key, and the Service after the pods.
-func (c *controller) deploy(ctx context.Context, s *store.Snapshot, dns bool) error {
-	if r, ok := s.Get(namespaceKey); ok && r.Index.Deleting {
-		return nil // it is created again when it is gone
-	}
+func (c *controller) deploy(ctx context.Context, s *store.Snapshot, forIngresses, dns bool) error {
 	nodes, err := store.List[*corev1.Node](s, "nodes", "")
 	if err != nil {
 		return err
@@ -93,7 +90,9 @@ func (c *controller) deploy(ctx context.Context, s *store.Snapshot, dns bool) er
 	ensure(bindingKey, &rbacv1.RoleBinding{ObjectMeta: meta(bindingKey), RoleRef: ref("Role"), Subjects: subjects()})
 	keyUID = ensure(secretKey, &corev1.Secret{ObjectMeta: meta(secretKey), Immutable: new(true)})
 	ensure(daemonSetKey, daemonSet())
-	ensure(serviceKey, service(serviceKey, port("http", corev1.ProtocolTCP, 80), port("https", corev1.ProtocolTCP, 443)))
+	if forIngresses {
+		ensure(serviceKey, service(serviceKey, port("http", corev1.ProtocolTCP, 80), port("https", corev1.ProtocolTCP, 443)))
+	}
 	if dns { // a node on which port 53 is taken is left out of a whole Service
 		ensure(dnsServiceKey, service(dnsServiceKey, port("dns", corev1.ProtocolUDP, 53), port("dns-tcp", corev1.ProtocolTCP, 53)))
 	} else if err == nil {

@@ -1,0 +1,193 @@
+package ingress
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways"
+	"github.com/wherry-project/wherry/internal/api/ingresses"
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+const (
+	// servicePrefix begins the names of both Services of a Gateway.
+	servicePrefix = "gateway-"
+	// addressesAnnotation asks a load balancer for an address of each family.
+	addressesAnnotation = "metallb.io/loadBalancerIPs"
+	reasonNotWritten    = "ServiceNotWritten"
+)
+
+func gatewayServiceKey(g gateways.Gateway) api.Key {
+	return inNamespace("services", gateways.ServiceName(g.Gateway))
+}
+
+// stored returns the stored form of a Gateway.
+func stored(s *store.Snapshot, g gateways.Gateway) api.Object {
+	return s.Lookup(api.Key{Resource: gateways.Gateways, Namespace: g.Namespace, Name: g.Name})
+}
+
+// obsoleteServices returns the LoadBalancer Services of the Gateways that are not in the list.
+func obsoleteServices(s *store.Snapshot, list []gateways.Gateway) (out []*api.Record) {
+	wanted := map[api.Key]bool{}
+	for _, g := range list {
+		wanted[gatewayServiceKey(g)] = true
+	}
+	for r := range s.Scan("services", routing.Namespace, api.Key{}) {
+		if !wanted[r.Key] && strings.HasPrefix(r.Name, servicePrefix) && gateways.Of(decode[corev1.Service](s, r)) != "" {
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
+// assignedPodPorts returns the pod ports of the Gateways' Services, and the set of all pod ports that Services use. A pod port that
+// occurs twice, after an edit by hand, counts as assigned to neither port.
+func assignedPodPorts(services []*corev1.Service) (assigned map[servicePort]int32, used map[int32]bool) {
+	assigned = map[servicePort]int32{}
+	used = map[int32]bool{}
+	first := map[int32]servicePort{}
+	for _, svc := range services {
+		for _, p := range svc.Spec.Ports {
+			switch n := p.TargetPort.IntVal; {
+			case !isPodPort(n) || !strings.HasPrefix(svc.Name, servicePrefix):
+			case used[n]:
+				delete(assigned, first[n])
+			default:
+				used[n] = true
+				first[n] = servicePort{svc.Name, p.Port}
+				assigned[first[n]] = n
+			}
+		}
+	}
+	return assigned, used
+}
+
+// portsOf returns the ports that a Gateway's Service must have. have may be nil. A Service needs a port, so a Gateway without valid
+// listeners retains its former ports, and thereby its address. ingressd does not listen there.
+func portsOf(g gateways.Gateway, have *corev1.Service) []int32 {
+	if len(g.Ports) > 0 || have == nil {
+		return g.Ports
+	}
+	var out []int32
+	for _, p := range have.Spec.Ports {
+		out = append(out, p.Port)
+	}
+	return out
+}
+
+// gatewayServices writes the Gateways' LoadBalancer Services. It returns a problem for each that it could not write.
+func (c *controller) gatewayServices(ctx context.Context, s *store.Snapshot, list []gateways.Gateway) ([]ingresses.Problem, error) {
+	services, err := store.List[*corev1.Service](s, "services", routing.Namespace)
+	if err != nil {
+		return nil, err
+	}
+	assigned, used := assignedPodPorts(services)
+	// Fixed addresses go first, so that no other Gateway gets them meanwhile.
+	list = slices.Clone(list)
+	slices.SortStableFunc(list, func(a, b gateways.Gateway) int { return len(b.Addresses) - len(a.Addresses) })
+	var wanted []servicePort
+	for _, g := range list {
+		key := gatewayServiceKey(g)
+		have, _ := s.Lookup(key).(*corev1.Service)
+		for _, number := range portsOf(g, have) {
+			if p := (servicePort{key.Name, number}); assigned[p] == 0 {
+				wanted = append(wanted, p)
+			}
+		}
+	}
+	ungranted := c.grant(ctx, s, wanted, used)
+	for p, n := range c.granted {
+		assigned[p] = n
+	}
+	failed := ungranted
+	var problems []ingresses.Problem
+	for _, g := range list {
+		have, _ := s.Lookup(gatewayServiceKey(g)).(*corev1.Service)
+		want, complete := gatewayService(g, have, assigned)
+		err := c.put(ctx, have, want)
+		if err == nil {
+			maps.DeleteFunc(c.granted, func(p servicePort, _ int32) bool { return p.service == want.Name })
+		}
+		failed = errors.Join(failed, err)
+		if !complete {
+			err = errors.Join(err, ungranted)
+		}
+		obj := stored(s, g)
+		if err != nil && obj != nil && !errors.Is(err, apierr.ErrConflict) && !errors.Is(err, apierr.ErrAlreadyExists) {
+			message := fmt.Sprintf("Service %s/%s does not follow the Gateway: %v", want.Namespace, want.Name, err)
+			problems = append(problems, ingresses.Problem{Object: obj, Reason: reasonNotWritten, Message: message})
+		}
+	}
+	return problems, failed
+}
+
+// put creates or updates a Service. have may be nil.
+func (c *controller) put(ctx context.Context, have, want *corev1.Service) (err error) {
+	switch {
+	case len(want.Spec.Ports) == 0:
+	case have == nil:
+		_, err = c.write.Create(ctx, want)
+	case have.DeletionTimestamp == nil && !equality.Semantic.DeepEqual(have, want):
+		_, err = c.write.Update(ctx, want)
+	}
+	return err
+}
+
+// gatewayService returns the Service of a Gateway, with the fields of have that others may set. have may be nil. It leaves out the
+// ports without a pod port, and reports whether there were none.
+func gatewayService(g gateways.Gateway, have *corev1.Service, podPorts map[servicePort]int32) (_ *corev1.Service, complete bool) {
+	definition := service(gatewayServiceKey(g))
+	svc := definition
+	if have != nil {
+		svc = have.DeepCopy()
+	}
+	setInfrastructure(&svc.ObjectMeta, g, func(string) bool { return true })
+	for key, value := range selector() {
+		metav1.SetMetaDataLabel(&svc.ObjectMeta, key, value)
+	}
+	spec := &svc.Spec
+	spec.Type = definition.Spec.Type
+	spec.Selector = selector()
+	spec.ExternalTrafficPolicy = definition.Spec.ExternalTrafficPolicy
+	spec.AllocateLoadBalancerNodePorts = new(false)
+	spec.Ports = nil
+	numbers := portsOf(g, have)
+	for _, number := range numbers {
+		if target := podPorts[servicePort{svc.Name, number}]; target != 0 {
+			spec.Ports = append(spec.Ports, corev1.ServicePort{
+				Name:       fmt.Sprint("tcp-", number),
+				Protocol:   corev1.ProtocolTCP,
+				Port:       number,
+				TargetPort: intstr.FromInt32(target),
+			})
+		}
+	}
+	spec.LoadBalancerSourceRanges = texts(g.SourceRanges)
+	spec.LoadBalancerIP = ""
+	delete(svc.Annotations, addressesAnnotation)
+	if addresses := texts(g.Addresses); len(addresses) == 1 {
+		spec.LoadBalancerIP = addresses[0]
+	} else if len(addresses) > 1 {
+		svc.Annotations[addressesAnnotation] = strings.Join(addresses, ",")
+	}
+	return svc, len(spec.Ports) == len(numbers)
+}
+
+func texts[T fmt.Stringer](list []T) (out []string) {
+	for _, value := range list {
+		out = append(out, value.String())
+	}
+	return out
+}
