@@ -108,8 +108,11 @@ func (s *serverPlugins) families(r *admission.Request) error {
 	return nil
 }
 
-// warnIngress warns about the parts of an Ingress, and the annotations of a Service, that will not be served.
+// warnIngress warns about the parts of an Ingress or a route, and the annotations of a Service, that will not be served.
 func warnIngress(r *admission.Request) error {
+	if route, ok := r.Object.(*api.Dynamic); ok && r.Subresource == "" && route.DeletionTimestamp == nil {
+		r.Warnings = append(r.Warnings, ingresses.RouteAdvice(r.Kind.KeyResource(), route, r.Snapshot.Lookup)...)
+	}
 	ing, isIngress := r.Object.(*networkingv1.Ingress)
 	svc, isService := r.Object.(*corev1.Service)
 	if !isIngress && !isService || r.Subresource != "" || r.Object.GetDeletionTimestamp() != nil {

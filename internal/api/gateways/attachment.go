@@ -1,9 +1,11 @@
 package gateways
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -13,9 +15,15 @@ import (
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
-// maxPairs limits the pairs of a listener and a host name that are examined for the routes of one namespace. The namespace's
-// size limit admits far fewer.
-const maxPairs = 1 << 17
+// maxEffort limits the work for the routes of one namespace, in pairs of a listener and a host name that are compared. A
+// reference to a parent or a backend counts as referenceEffort pairs. The namespace's size limit admits fewer routes.
+const (
+	maxEffort       = 1 << 18
+	referenceEffort = 8
+)
+
+var excess = routes.Faultf(ReasonLimit, "the namespace's routes have too many parents, host names and backends, so the route is "+
+	"not served; remove some")
 
 // ReasonLimit is the reason for an object that exceeds a limit.
 const ReasonLimit = "LimitExceeded"
@@ -79,18 +87,19 @@ func (m *Model) readRoutes() {
 	if !m.env.Enabled {
 		return
 	}
-	pairs := map[string]int{} // by namespace
+	effort := map[string]int{} // by namespace
 	for _, r := range m.Routes {
+		effort[r.Object.Namespace] += referenceEffort * (len(r.Spec.Parents) + len(r.Spec.References))
 		for i, ref := range r.Spec.Parents {
 			repeats := func(earlier gatewayv1.ParentReference) bool { return sameParent(earlier, ref, r.Object.Namespace) }
 			if !slices.ContainsFunc(r.Spec.Parents[:i], repeats) {
-				m.addParent(r, ref, pairs)
+				m.addParent(r, ref, effort)
 			}
 		}
 	}
 }
 
-func (m *Model) addParent(r *Route, ref gatewayv1.ParentReference, pairs map[string]int) {
+func (m *Model) addParent(r *Route, ref gatewayv1.ParentReference, effort map[string]int) {
 	namespace := r.Object.Namespace
 	group := or(ref.Group, gatewayv1.GroupName)
 	key := parentKey{or(ref.Kind, kindGateway), or(ref.Namespace, namespace), string(ref.Name)}
@@ -101,7 +110,7 @@ func (m *Model) addParent(r *Route, ref gatewayv1.ParentReference, pairs map[str
 		return
 	}
 	owner, exists := m.parents[key]
-	if !exists {
+	if !exists && effort[namespace] <= maxEffort {
 		m.report(r.Object, routes.Faultf(gatewayv1.RouteReasonNoMatchingParent, "the %s %s/%s does not exist, so it does not serve "+
 			"the route; correct the name and the namespace in spec.parentRefs", key.kind, key.namespace, key.name), true)
 	}
@@ -117,11 +126,10 @@ func (m *Model) addParent(r *Route, ref gatewayv1.ParentReference, pairs map[str
 	if ref.SectionName != nil {
 		listeners = 1
 	}
-	pairs[namespace] += listeners * len(r.Spec.Hostnames)
-	if pairs[namespace] > maxPairs {
+	effort[namespace] += listeners * len(r.Spec.Hostnames)
+	if effort[namespace] > maxEffort {
 		r.Excess = true
-		p.refusal = routes.Faultf(ReasonLimit, "the namespace's routes have too many host names and listeners, so the route is not "+
-			"served; remove some")
+		p.refusal = excess
 	} else {
 		p.refusal = m.attach(r, p, owner)
 	}
@@ -170,6 +178,27 @@ func (m *Model) attach(r *Route, p *Parent, owner *parent) routes.Fault {
 func (l *Listener) Admits(hostname string) bool {
 	_, ok := Intersect(l.Hostname, hostname)
 	return ok
+}
+
+// Serves reports whether a route names a Gateway of one of Wherry's classes, or a ListenerSet of such a Gateway.
+func Serves(namespace string, route *routes.Spec, lookup func(api.Key) api.Object) bool {
+	field := func(resource, namespace, name string, path ...string) string {
+		obj, ok := lookup(api.Key{Resource: resource, Namespace: namespace, Name: name}).(*api.Dynamic)
+		if !ok {
+			return ""
+		}
+		value, _, _ := unstructured.NestedString(obj.Content, append([]string{"spec"}, path...)...) // empty if it is no text
+		return value
+	}
+	return slices.ContainsFunc(route.Parents, func(ref gatewayv1.ParentReference) bool {
+		key := parentKey{or(ref.Kind, kindGateway), or(ref.Namespace, namespace), string(ref.Name)}
+		if key.kind == kindSet {
+			key = parentKey{kindGateway, cmp.Or(field(ListenerSets, key.namespace, key.name, "parentRef", "namespace"), key.namespace),
+				field(ListenerSets, key.namespace, key.name, "parentRef", "name")}
+		}
+		class := field(Gateways, key.namespace, key.name, "gatewayClassName")
+		return key.kind == kindGateway && field(Classes, "", class, "controllerName") == Controller
+	})
 }
 
 // complete returns a reference with its defaults.

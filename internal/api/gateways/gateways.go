@@ -81,6 +81,6 @@ type Attachment struct {
 	// HostKeys has the keys of routing.Config.Hosts under which the route is served. It is empty if no listener has
 	// accepted the route, or if the Gateway has no Service yet.
 	HostKeys []string
-	// Services has the Services that the route's rules name as backends.
+	// Services has the Services that the route's rules name as backends. It is empty if the route exceeds a limit.
 	Services []api.Key
 }

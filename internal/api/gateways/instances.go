@@ -48,6 +48,8 @@ type Instance struct {
 // Socket is a port of a Gateway.
 type Socket struct {
 	Number uint16
+	// Namespace is that of the Gateway or, if it lacks the port, of the oldest ListenerSet that has it.
+	Namespace string
 	// PodPort is 0 while the Service lacks the port.
 	PodPort uint16
 	// Listeners has those that take names, the most specific first.
@@ -164,12 +166,22 @@ func (g *Instance) readSourceRanges() routes.Fault {
 	return routes.Fault{}
 }
 
-// checkParameters accepts a Gateway with another implementation's parameters, unless they keep clients out.
+// knownParameters lists the groups and kinds by which other implementations configure their proxies' pods and Services.
+var knownParameters = []string{"gateway.envoyproxy.io/EnvoyProxy", "gateway.kgateway.dev/GatewayParameters",
+	"agentgateway.dev/AgentgatewayParameters", "gateway.nginx.org/NginxProxy", "cilium.io/CiliumGatewayClassConfig",
+	"gateway-operator.konghq.com/GatewayConfiguration", "/ConfigMap"}
+
+// checkParameters accepts a Gateway with another implementation's parameters, unless they keep clients out. The standard
+// demands that a Gateway with parameters of an unknown kind is refused.
 func (m *Model) checkParameters(g *Instance) routes.Fault {
 	if g.Spec.Infrastructure == nil || g.Spec.Infrastructure.ParametersRef == nil {
 		return routes.Fault{}
 	}
 	ref := g.Spec.Infrastructure.ParametersRef
+	if !slices.Contains(knownParameters, string(ref.Group)+"/"+string(ref.Kind)) {
+		return routes.Faultf(gatewayv1.GatewayReasonInvalidParameters, "spec.infrastructure.parametersRef has the unknown kind %s, "+
+			"so nothing is served; remove it, since Wherry has no parameters", ref.Kind)
+	}
 	limits := func(p *api.Dynamic) bool {
 		return p.Namespace == g.Namespace && p.Name == ref.Name && protections.LimitsClients(p.Content)
 	}

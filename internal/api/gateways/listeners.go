@@ -186,7 +186,7 @@ func (m *Model) place(l *Listener) {
 	g := l.Gateway
 	s := g.socket(l.port)
 	if s == nil {
-		s = &Socket{Number: uint16(l.port)}
+		s = &Socket{Number: uint16(l.port), Namespace: l.Object.Namespace}
 		g.Sockets = append(g.Sockets, s)
 	}
 	for _, other := range s.Listeners {

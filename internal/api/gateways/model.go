@@ -44,6 +44,16 @@ func Resources() []string {
 	return list
 }
 
+// RouteKind returns the kind of a resource's objects if they are routes, and otherwise "".
+func RouteKind(resource string) string {
+	for _, k := range routeKinds {
+		if k.resource == resource {
+			return k.kind
+		}
+	}
+	return ""
+}
+
 // Objects is what Resolve reads.
 type Objects interface {
 	// Custom returns the objects of one of the Resources.

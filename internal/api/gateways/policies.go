@@ -137,6 +137,9 @@ func (m *Model) linkPolicies() {
 	}
 	used := map[use]bool{}
 	for _, r := range m.Routes {
+		if !slices.ContainsFunc(r.Parents, func(p *Parent) bool { return len(p.Listeners) > 0 }) {
+			continue
+		}
 		for _, ref := range r.Spec.References {
 			key, fault := m.Service(r, ref, "")
 			for _, p := range r.Parents {

@@ -7,6 +7,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways"
+	"github.com/wherry-project/wherry/internal/api/gateways/routes"
 	"github.com/wherry-project/wherry/internal/api/ingresses/patterns"
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
@@ -48,6 +51,31 @@ func Advice(ing *networkingv1.Ingress, n Neighbours) ([]string, error) {
 		}
 	}
 	return list.messages(), nil
+}
+
+// RouteAdvice returns what the writer of a custom object is told, if it is a route of one of Wherry's Gateways: the problems of
+// its annotations and its rules. The route's status and Events tell those that depend on other objects.
+func RouteAdvice(resource string, obj *api.Dynamic, lookup func(api.Key) api.Object) []string {
+	kind := gateways.RouteKind(resource)
+	if kind == "" {
+		return nil
+	}
+	spec := routes.Parse(kind, "", obj.Content["spec"])
+	if !gateways.Serves(obj.Namespace, spec, lookup) {
+		return nil
+	}
+	list := parseRoute(&gateways.Route{Object: obj, Source: routing.Source{Kind: kind}, Spec: spec}, nil).findings
+	for _, rule := range spec.Rules {
+		if rule.Fault.Exists() {
+			list.add(rule.Fault.Reason, "%s", rule.Fault.Message)
+		}
+		for _, m := range rule.Matches {
+			if m.Broken != "" {
+				list.add(reasonPath, "%s, so the match is not served; correct it; the syntax is RE2", m.Broken)
+			}
+		}
+	}
+	return list.messages()
 }
 
 // regexpHosts returns the argument of parse. Most Ingresses have no path that depends on it, and cost no list.

@@ -246,6 +246,9 @@ func (h *listenerHost) blocked(namespace string) bool {
 func (b *build) addAttachments(r *route, served bool) {
 	a := gateways.Attachment{Route: r.Object}
 	for _, rule := range r.Spec.Rules {
+		if !served { // the namespace may have any number of such routes
+			break
+		}
 		for _, backend := range rule.Backends {
 			if key, fault := b.model.Service(r.Route, backend.Ref, ""); !fault.Exists() && !slices.Contains(a.Services, key) {
 				a.Services = append(a.Services, key)

@@ -186,7 +186,8 @@ func TestGatewayRoutes(t *testing.T) {
 
 		{"a home with two Gateways", []string{
 			`Gateway net/external: annotations: {external-dns.alpha.kubernetes.io/target: e.example.com}, gatewayClassName: wherry,
-				infrastructure: {annotations: {lbipam.cilium.io/ips: 192.168.1.9}, parametersRef: {group: g, kind: EnvoyProxy, name: e}},
+				infrastructure: {annotations: {lbipam.cilium.io/ips: 192.168.1.9},
+				parametersRef: {group: gateway.envoyproxy.io, kind: EnvoyProxy, name: e}},
 				listeners: [{name: http, port: 80, protocol: HTTP}, {name: https, port: 443, ` + secure + "}]",
 			"ClientTrafficPolicy net/all: targetSelectors: [{kind: Gateway}], tls: {minVersion: '1.2'}",
 			"BackendTrafficPolicy net/all: targetSelectors: [{kind: Gateway}], compression: [{type: Gzip}]",
@@ -303,7 +304,9 @@ func TestGatewayAddresses(t *testing.T) {
 		{"addresses: [{type: Hostname, value: x}]", "", "!Accepted=UnsupportedAddress !Programmed=Invalid"},
 		{"annotations: {lbipam.cilium.io/ips: '${IP}'}", "", "!Accepted=UnsupportedAddress !Programmed=Invalid"},
 		{"addresses: [{value: 10.0.0.1}, {value: 10.0.0.2}]", "", "!Programmed=AddressNotUsable"},
-		{"infrastructure: {parametersRef: {group: g, kind: EnvoyProxy, name: lan}}", "", "!Accepted=InvalidParameters !Programmed=Invalid"},
+		{"infrastructure: {parametersRef: {group: gateway.envoyproxy.io, kind: EnvoyProxy, name: lan}}", "",
+			"!Accepted=InvalidParameters !Programmed=Invalid"},
+		{"infrastructure: {parametersRef: {group: x, kind: Unknown, name: x}}", "", "!Accepted=InvalidParameters !Programmed=Invalid"},
 		{"frontendValidation: {}", "", "!Accepted=Invalid !Programmed=Invalid"},
 	} {
 		c := newGatewayCluster(t)
@@ -541,6 +544,69 @@ func TestLargeRoutesDisturbOnlyTheirNamespace(t *testing.T) {
 	for host, want := range (states{"h0": "b/web", "h1": "503", "h2": "503", "elsewhere": "a/web"}) {
 		if got := answer(r, host); got != want {
 			t.Errorf("with a refused protected route, %s answers %s, want %s", host, got, want)
+		}
+	}
+}
+
+func TestManyReferencesStopOnlyTheirNamespace(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.settle()
+	backends := "{backendRefs: [" + strings.Repeat("{name: web, port: 80}, ", 16) + "]}, "
+	c.apply("HTTPRoute a/template: " + onEdge + ", hostnames: [many], rules: [" + strings.Repeat(backends, 16) + "]")
+	template := c.drop("HTTPRoute a/template")
+	for i := range 140 {
+		id := fmt.Sprint("HTTPRoute a/r", i)
+		c.apply(id + ": ")
+		c.find(id).Content["spec"] = template.Content["spec"]
+	}
+	c.apply("HTTPRoute b/app: " + onEdge + ", hostnames: [b], rules: [{" + toWeb + "}]")
+	r := c.compiler.Compile(c)
+	stopped := slices.ContainsFunc(r.Problems, func(p Problem) bool { return strings.Contains(p.Message, "too many parents") })
+	if got := listenerSummary(r.Config); !stopped || !strings.Contains(got, "edge:80:/b />b/web") ||
+		slices.ContainsFunc(r.Problems, func(p Problem) bool { return p.Object.GetNamespace() == "b" }) {
+		t.Errorf("the limit applies: %v; hosts: %.200s", stopped, got)
+	}
+}
+
+// The CAs of a port count against the Gateway's namespace, not against that of a ListenerSet on the port.
+func TestFullNamespaceCannotStopClientValidation(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.secret("net/ca", "ca.crt", string(c.certificate("a/tls", "x").Data["tls.crt"]))
+	c.apply(edge("{name: s, port: 443, "+secure+"}", "allowedListeners: {namespaces: {from: All}}",
+		`tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: Secret, name: ca}]}}}}`),
+		"ListenerSet a/set: parentRef: {name: edge, namespace: net}, listeners: [{name: l, port: 443, hostname: x, "+secure+"}]")
+	c.settle()
+	b := &build{Compiler: &c.compiler, objects: c, limit: maxSize, sizes: map[string]int{"a": maxSize}}
+	b.config.KeyPairs = map[string]*routing.KeyPair{}
+	b.model = c.compiler.resolver.Resolve(c, gateways.Environment{Enabled: true, KeyPairFault: func(api.Key) string { return "" }})
+	b.addGateways(nil)
+	port := b.config.Ports[routing.FirstPodPort]
+	if port.ClientValidation.CAs == "" || port.Listeners[0].Unavailable == "" || port.Listeners[1].Unavailable != "" {
+		t.Errorf("validation %+v, listeners %+v and %+v", port.ClientValidation, port.Listeners[0], port.Listeners[1])
+	}
+}
+
+func TestRouteAdvice(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.apply("Gateway net/theirs: gatewayClassName: theirs", "ListenerSet a/set: parentRef: {name: edge, namespace: net}")
+	for resource, list := range c.custom {
+		for _, obj := range list {
+			c.put(resource, obj)
+		}
+	}
+	const broken = ", rules: [{filters: [{type: JWT}]}]"
+	for _, tt := range []struct{ fields, want string }{
+		{plainApp[17:], ""},
+		{onEdge + broken, `the filter "JWT" is not supported`},
+		{"parentRefs: [{kind: ListenerSet, name: set}]" + broken, "answer 500"},
+		{"parentRefs: [{name: theirs, namespace: net}, {name: missing}]" + broken, ""},
+		{onEdge + ", annotations: {allowlist-source-range: lan}", "the route's requests answer 503"},
+		{onEdge + `, rules: [{matches: [{headers: [{type: RegularExpression, name: h, value: "("}]}]}]`, "not a valid regular expression"},
+	} {
+		c.apply("HTTPRoute a/app: " + tt.fields)
+		got := RouteAdvice(gateways.HTTPRoutes, c.find("HTTPRoute a/app"), c.Lookup)
+		if len(got) != min(len(tt.want), 1) || !strings.Contains(strings.Join(got, ""), tt.want) {
+			t.Errorf("%s: advice %q, want %q", tt.fields, got, tt.want)
 		}
 	}
 }

@@ -55,8 +55,12 @@ func (b *build) addPorts(g *gateways.Instance, listeners map[*gateways.Listener]
 		port := &routing.Port{Gateway: g.Source, Number: s.Number, Addresses: g.Reachable, ClientValidation: s.Validation}
 		if g.BackendKeyPair.Name != "" {
 			port.BackendKeyPair = b.addKeyPair(g.Namespace, g.BackendKeyPair)
+			if port.BackendKeyPair == "" {
+				b.listenerProblem(g.Object, true, reasonLimit, "the backends of port %d get no client certificate: %s; remove some",
+					s.Number, tooLarge)
+			}
 		}
-		if v := s.Validation; v != nil && !b.reserve(s.Listeners[0].Object.Namespace, len(v.CAs)+len(v.CAs)/8) {
+		if v := s.Validation; v != nil && !b.reserve(s.Namespace, len(v.CAs)+len(v.CAs)/8) {
 			port.ClientValidation = &routing.ClientValidation{Optional: v.Optional}
 			b.listenerProblem(g.Object, true, reasonLimit, "port %d trusts no client certificate: %s; remove some", s.Number, tooLarge)
 		}
