@@ -1,6 +1,7 @@
 package controllers_test
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -8,12 +9,17 @@ import (
 	"testing"
 	"time"
 
+	admissionv1 "k8s.io/api/admissionregistration/v1"
+	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	apiextensionsv1 "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/gateways"
+	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/apiserver/customresource"
 	"github.com/wherry-project/wherry/internal/cli/definitions"
 )
@@ -86,5 +92,202 @@ func TestGatewayAPIComesAndGoes(t *testing.T) {
 		}
 		pass(10 * time.Second)
 		is(t, "rights after the definitions", rights(), "")
+	})
+}
+
+// gateway creates a Gateway in the namespace default, with a listener on port 80 for all namespaces, and waits for its address.
+func (c *cluster) gateway(name, more string) {
+	c.t.Helper()
+	c.make(&api.Dynamic{}, fmt.Sprintf(`{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: %s, namespace: default},
+		spec: {gatewayClassName: wherry, listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}], %s}}`,
+		name, more))
+	pass(5 * time.Second)
+}
+
+func (c *cluster) route(namespace, name, gateway string) {
+	c.t.Helper()
+	c.make(&api.Dynamic{}, fmt.Sprintf(`{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s, namespace: %s},
+		spec: {parentRefs: [{name: %s, namespace: default}], hostnames: [%[1]s.test], rules: [{backendRefs: [{name: %[1]s, port: 80}]}]}}`,
+		name, namespace, gateway))
+}
+
+// typed returns a custom resource as its Go type.
+func typed[T any](c *cluster, resource, namespace, name string) (out T) {
+	c.t.Helper()
+	if err := json.Unmarshal(must(json.Marshal(must(get[*api.Dynamic](c, resource, namespace, name)))), &out); err != nil {
+		c.t.Fatal(err)
+	}
+	return out
+}
+
+// programmed returns the reason of a Gateway's condition Programmed, and its addresses.
+func (c *cluster) programmed(name string) string {
+	c.t.Helper()
+	status := typed[gatewayv1.Gateway](c, gateways.Gateways, "default", name).Status
+	text := meta.FindStatusCondition(status.Conditions, "Programmed").Reason
+	for _, a := range status.Addresses {
+		text += " " + a.Value
+	}
+	return text
+}
+
+func (c *cluster) accepted(namespace, route string) bool {
+	c.t.Helper()
+	parents := typed[gatewayv1.HTTPRoute](c, gateways.HTTPRoutes, namespace, route).Status.Parents
+	return len(parents) == 1 && meta.IsStatusConditionTrue(parents[0].Conditions, "Accepted")
+}
+
+// services returns the names of a namespace's Services, with the Gateway's name for a Gateway's Service.
+func (c *cluster) services(namespace string) string {
+	var out []string
+	for _, s := range list[*corev1.Service](c, "services", namespace) {
+		out = append(out, cmp.Or(gateways.Of(s), s.Name))
+	}
+	return strings.Join(out, " ")
+}
+
+// expectIdle checks that a new leader changes no Service, ConfigMap or object of the Gateway API.
+func (c *cluster) expectIdle() {
+	c.t.Helper()
+	pass(5 * time.Second)
+	before := c.store.Mem().Snapshot().Revision()
+	c.resign()
+	c.lead()
+	pass(time.Minute)
+	for _, resource := range append(gateways.Resources(), "services", "configmaps") {
+		for r := range c.store.Mem().Snapshot().Scan(resource, "", api.Key{}) {
+			if r.Revision > before {
+				c.t.Errorf("%s was written in an idle cluster", r.Key)
+			}
+		}
+	}
+}
+
+func (c *cluster) warned(name, reason string) bool {
+	return slices.ContainsFunc(list[*corev1.Event](c, "events", ""), func(e *corev1.Event) bool {
+		return e.InvolvedObject.Name == name && e.Reason == reason && e.Type == corev1.EventTypeWarning
+	})
+}
+
+// TestGateways follows Gateways and their Services from the definitions' creation to their deletion.
+func TestGateways(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		const fixed = "addresses: [{value: 192.0.2.240}]"
+		set := map[string]string{"load-balancer-addresses": "192.0.2.240-192.0.2.249"}
+		c.nodeWith("n1", "192.0.2.11", "v1")
+		c.configure(set)
+		c.installGatewayAPI(nil)
+		c.make(&corev1.Service{}, `{metadata: {name: gateway-internal, namespace: default}, spec: {ports: [{port: 1}]}}`)
+		c.gateway("external", fixed+", infrastructure: {labels: {a: b}, annotations: {c: d}}")
+		c.gateway("internal", "")
+		c.route("default", "web", "external")
+		pass(2 * time.Second)
+		is(t, "external", c.programmed("external"), "Programmed 192.0.2.240")
+		is(t, "internal", c.programmed("internal"), "Programmed 192.0.2.241")
+		is(t, "the route is accepted", c.accepted("default", "web"), true)
+		is(t, "a Warning about the wait for an automatic address", c.warned("internal", "AddressNotAssigned"), false)
+		is(t, "Services", c.services(routing.Namespace), "default/external default/internal")
+		is(t, "the Gateway knows that its name is taken", c.warned("internal", "ServiceNameTaken"), true)
+		is(t, "the user's Service", must(get[*corev1.Service](c, "services", "default", "gateway-internal")).Spec.Type, "ClusterIP")
+		alias := func() string {
+			s := must(get[*corev1.Service](c, "services", "default", "gateway-external"))
+			fields := []string{s.Labels[gatewayv1.GatewayNameLabelKey], s.Labels["a"], s.Annotations["c"], s.Spec.ExternalName}
+			return strings.Join(fields, " ")
+		}
+		target := func() string {
+			return gateways.ServiceName(new(typed[gatewayv1.Gateway](c, gateways.Gateways, "default", "external"))) +
+				".wherry-ingress.svc.cluster.test"
+		}
+		is(t, "the alias", alias(), "external b d "+target())
+		c.expectIdle()
+
+		uid := list[*corev1.Service](c, "services", routing.Namespace)[0].UID
+		c.delete(gateways.Classes, "", gateways.Class)
+		pass(time.Second)
+		is(t, "the Service after the class was deleted", list[*corev1.Service](c, "services", routing.Namespace)[0].UID, uid)
+
+		c.gateway("copy", fixed)
+		c.delete(gateways.Gateways, "default", "external")
+		c.gateway("other", "")
+		is(t, "the Gateway that was waiting", c.programmed("copy"), "AddressNotUsable")
+		is(t, "a new Gateway", c.programmed("other"), "Programmed 192.0.2.242")
+		for _, address := range []string{"{type: Hostname, value: typo}", "{value: 192.0.2.240}"} {
+			change(c, gateways.Gateways, "default", "copy", func(g *api.Dynamic) {
+				var value any
+				if err := yaml.Unmarshal([]byte(address), &value); err != nil {
+					t.Fatal(err)
+				}
+				g.Content["spec"].(map[string]any)["addresses"] = []any{value}
+			})
+			pass(5 * time.Second)
+			svc := list[*corev1.Service](c, "services", routing.Namespace)[0]
+			is(t, "the Service of a Gateway with "+address,
+				fmt.Sprint(svc.Spec.LoadBalancerIP, svc.Status.LoadBalancer.Ingress), "192.0.2.240[]")
+		}
+		c.gateway("external", fixed)
+		is(t, "external, created again", c.programmed("external"), "Programmed 192.0.2.240")
+		is(t, "its alias", alias(), "external   "+target())
+
+		c.ingress("shop", "wherry")
+		is(t, "the Ingress's own address", c.addressesOf("shop"), "192.0.2.243")
+		set["ingress-gateway"] = "default/internal"
+		c.configure(set)
+		pass(time.Second)
+		is(t, "the Ingress's address on a Gateway", c.addressesOf("shop"), "192.0.2.241")
+		is(t, "Services", c.services(routing.Namespace), "default/copy default/external default/internal default/other")
+
+		c.deleteIngress("shop")
+		for _, resource := range []string{gateways.Gateways, gateways.Classes, gateways.HTTPRoutes} {
+			c.delete(customresource.Resource, "", resource)
+		}
+		pass(40 * time.Second)
+		is(t, "objects after the definitions", c.ingressd(), "namespaces")
+		is(t, "the users' Services", c.services("default"), "gateway-internal kubernetes")
+	})
+}
+
+// TestGatewaysOnTheNodes checks that the internal Gateway does not inherit the nodes' addresses, and that refused statuses in one
+// namespace disturb no other. Its definitions lack a field of the status, and refuse another.
+func TestGatewaysOnTheNodes(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.nodeWith("n1", "192.0.2.11", "v1")
+		c.installGatewayAPI(func(d *apiextensionsv1.CustomResourceDefinition) {
+			for i, v := range d.Spec.Versions {
+				d.Spec.Versions[i].Storage = v.Name == "v1beta1"
+				d.Spec.Versions[i].Served = v.Name == "v1"
+				switch status := v.Schema.OpenAPIV3Schema.Properties["status"].Properties; d.Name {
+				case gateways.Gateways:
+					delete(status, "listeners")
+				case gateways.Classes:
+					status["supportedFeatures"] = apiextensionsv1.JSONSchemaProps{Type: "string"}
+				}
+			}
+		})
+		class := typed[gatewayv1.GatewayClass](c, gateways.Classes, "", gateways.Class)
+		is(t, "the class is accepted", meta.IsStatusConditionTrue(class.Status.Conditions, "Accepted"), true)
+		c.gateway("external", "")
+		c.gateway("internal", "")
+		is(t, "external", c.programmed("external"), "Programmed 192.0.2.11")
+		c.delete(gateways.Gateways, "default", "external")
+		pass(5 * time.Second)
+		is(t, "internal", c.programmed("internal"), "AddressNotAssigned")
+		c.gateway("external", "")
+		is(t, "external, created again", c.programmed("external"), "Programmed 192.0.2.11")
+
+		c.make(&corev1.Namespace{}, `{metadata: {name: closed}}`)
+		c.make(&admissionv1.ValidatingAdmissionPolicy{}, `{metadata: {name: closed}, spec: {matchConstraints: {resourceRules: [{
+			apiGroups: ["*"], apiVersions: ["*"], operations: [UPDATE], resources: [httproutes/status]}]},
+			validations: [{expression: "request.namespace != 'closed'"}]}}`)
+		c.make(&admissionv1.ValidatingAdmissionPolicyBinding{}, `{metadata: {name: closed},
+			spec: {policyName: closed, validationActions: [Deny]}}`)
+		c.route("closed", "refused", "external")
+		c.route("default", "web", "external")
+		pass(5 * time.Second)
+		is(t, "the route in the other namespace is accepted", c.accepted("default", "web"), true)
+		is(t, "the refusal is reported", c.warned("refused", "StatusNotWritten"), true)
+		c.delete("validatingadmissionpolicybindings.admissionregistration.k8s.io", "", "closed")
+		pass(10 * time.Second)
+		is(t, "the refused route is accepted in the end", c.accepted("closed", "refused"), true)
+		c.expectIdle()
 	})
 }

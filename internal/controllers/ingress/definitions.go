@@ -27,13 +27,6 @@ const (
 
 var gatewayClassKey = api.Key{Resource: gateways.Classes, Name: gateways.Class}
 
-func customResources() []string {
-	return []string{
-		gateways.Classes, gateways.Gateways, gateways.ListenerSets, gateways.HTTPRoutes, gateways.GRPCRoutes, gateways.TLSRoutes,
-		gateways.TCPRoutes, gateways.UDPRoutes, gateways.ReferenceGrants, gateways.BackendTLSPolicies,
-	}
-}
-
 func definitionKey(resource string) api.Key { return api.Key{Resource: definitions, Name: resource} }
 
 // defined reports whether a resource has a definition that is not being deleted.
@@ -57,7 +50,7 @@ func awaitDefinitions(ctx context.Context, s *store.Snapshot) error {
 	if _, ok := s.Get(definitionKey(gateways.Classes)); !ok {
 		return nil
 	}
-	for _, resource := range customResources() {
+	for _, resource := range gateways.Resources() {
 		if _, ok := s.Codec().Kinds().ByKey(resource); ok || !defined(s, resource) {
 			continue
 		}

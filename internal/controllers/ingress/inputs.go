@@ -28,7 +28,7 @@ type inputs struct {
 
 func (in *inputs) list() (out []reconcile.Input) {
 	own := slices.Concat(removable(), userRoleKeys(), []api.Key{namespaceKey, settings.Key})
-	custom := customResources()
+	custom := gateways.Resources()
 	keys := func(e store.Event, s *store.Snapshot) []reconcile.Key {
 		if slices.Contains(own, e.Key()) || concerns(e, s) || in.affected(e, s) {
 			return []reconcile.Key{{}}

@@ -175,14 +175,21 @@ func gatewayService(g gateways.Gateway, have *corev1.Service, podPorts map[servi
 		}
 	}
 	spec.LoadBalancerSourceRanges = texts(g.SourceRanges)
-	spec.LoadBalancerIP = ""
+	if !g.Unchanged { // an invalid Gateway that waits for a fixed address must not get an automatic address
+		requestAddresses(svc, texts(g.Addresses))
+	}
+	return svc, len(spec.Ports) == len(numbers)
+}
+
+// requestAddresses uses the field for a single address, since more load balancers know it than the annotation.
+func requestAddresses(svc *corev1.Service, addresses []string) {
+	svc.Spec.LoadBalancerIP = ""
 	delete(svc.Annotations, addressesAnnotation)
-	if addresses := texts(g.Addresses); len(addresses) == 1 {
-		spec.LoadBalancerIP = addresses[0]
+	if len(addresses) == 1 {
+		svc.Spec.LoadBalancerIP = addresses[0]
 	} else if len(addresses) > 1 {
 		svc.Annotations[addressesAnnotation] = strings.Join(addresses, ",")
 	}
-	return svc, len(spec.Ports) == len(numbers)
 }
 
 func texts[T fmt.Stringer](list []T) (out []string) {

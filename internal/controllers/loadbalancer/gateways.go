@@ -189,9 +189,9 @@ func withhold(s *corev1.Service, r result, why error) result {
 }
 
 // setAddressCondition records in the status of a Gateway's Service whether it has its addresses, and reports whether the
-// status has changed.
+// status has changed. A Service that only waits to settle has no condition, since nothing is wrong with it.
 func setAddressCondition(s *corev1.Service, status *corev1.ServiceStatus, r result) bool {
-	if !isGateway(s) || len(r.addresses) == 0 && len(r.problems) == 0 && r.withheld == "" && r.retry == 0 {
+	if !isGateway(s) || len(r.addresses) == 0 && len(r.problems) == 0 && r.withheld == "" {
 		return meta.RemoveStatusCondition(&status.Conditions, gateways.AddressCondition)
 	}
 	c := metav1.Condition{
@@ -209,8 +209,6 @@ func setAddressCondition(s *corev1.Service, status *corev1.ServiceStatus, r resu
 		c.Status = metav1.ConditionTrue
 		c.Reason = "Assigned"
 		c.Message = ""
-	case len(r.problems) == 0:
-		c.Message = "the load balancer is about to assign an address"
 	}
 	c.Message = fmt.Sprintf("%.1000s", c.Message)
 	return meta.SetStatusCondition(&status.Conditions, c)

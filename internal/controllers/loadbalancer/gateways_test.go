@@ -122,7 +122,7 @@ func TestAddressesOfGateways(t *testing.T) {
 		}},
 		{"a fixed address goes only to a Service that names it", "10.0.0.1", []string{
 			"+A:80=10.0.0.1 => A=10.0.0.1",
-			"-A +B:80 +web:80 => B=NotAssigned web=",
+			"-A +B:80 +web:80 3s => B=NotAssigned web=",
 			"+A:80 24h => B=NotAssigned web= A=NotAssigned",
 			"+C:80=10.0.0.1 => B=NotAssigned web= A=NotAssigned C=10.0.0.1",
 			"-C -web -A => B=NotAssigned",
@@ -141,8 +141,8 @@ func TestAddressesOfGateways(t *testing.T) {
 			"-Z +B:80=10.0.0.1 1s +Z:80=10.0.0.1 => B=NotUsable Z=10.0.0.1",
 		}},
 		{"fixed addresses of the same apply go first", pool, []string{
-			"+A:80 => A=NotAssigned",
-			"1s +B:80=10.0.0.1 => A=NotAssigned B=10.0.0.1",
+			"+A:80 => A=",
+			"1s +B:80=10.0.0.1 => A= B=10.0.0.1",
 			"2s => A=10.0.0.2 B=10.0.0.1",
 		}},
 		{"automatic addresses", "10.0.0.1-10.0.0.2", []string{

@@ -166,6 +166,8 @@ func assign(s *corev1.Service, nodes []node, owners portOwners, serves func(*cor
 	}
 	if len(r.addresses) == 0 && len(r.problems) == 0 {
 		switch {
+		case isGateway(s) && local && !slices.ContainsFunc(nodes, func(n node) bool { return serves(s, n.name) }):
+			r.problems = []string{"ingressd is not ready on any node; if that lasts, run: wherry describe pods -n " + s.Namespace}
 		case len(want.texts) > 0:
 			r.problems = []string{fmt.Sprintf("%s %s is not the address of a ready node, and the cluster's setting "+
 				"load-balancer-addresses is empty", want.field, strings.Join(want.texts, ","))}
