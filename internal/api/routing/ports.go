@@ -18,8 +18,8 @@ type Port struct {
 	Gateway Source `json:"gateway"`
 	// Number is the port to which clients connect, at the Gateway's addresses.
 	Number uint16 `json:"number"`
-	// Addresses has the cluster IPs and the load balancer addresses of the Gateway's Service. ExternalName backends and
-	// the URLs of external authentication reach them at Number only for the requests that came through the same Gateway.
+	// Addresses has the cluster IPs and the load balancer addresses of the Gateway's Service. No ExternalName backend
+	// reaches them at Number, and a URL of external authentication only for the requests that came through the same Gateway.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 	// Listeners are all ListenerHTTP, or one ListenerTCP, or any of the kinds that use TLS. Their host names differ, and
 	// the most specific is first: exact names, then wildcards by length, then AnyHost. The first listener that matches a

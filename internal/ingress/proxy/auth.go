@@ -42,11 +42,11 @@ func (p *Proxy) authTransport(w authWay) (*http.Transport, error) {
 	})
 }
 
-// reach keeps a connection out of the cluster's networks, except for the addresses of one Service, and out of the other
+// reach keeps a connection out of the cluster's networks, except for the addresses of one Service, and out of the
 // Gateways of a table. Its zero value allows everything.
 type reach struct {
 	table   *table
-	gateway routing.Source
+	exempt  *routing.Source // see checkGateways
 	cluster []netip.Prefix
 	service []netip.Addr
 }
@@ -65,7 +65,7 @@ func (r reach) check(address string) error {
 	if err != nil {
 		return err
 	}
-	return r.table.checkGateways(to, r.gateway)
+	return r.table.checkGateways(to, r.exempt)
 }
 
 func (x *exchange) checkPassword() bool {
@@ -126,10 +126,11 @@ func (x *exchange) authResponse() (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	allowed := reach{table: x.table, cluster: x.table.cluster, service: x.route.ExternalAuth.Addresses}
+	var own routing.Source // the server may be behind the same Gateway
 	if x.gateway != nil {
-		allowed.gateway = x.gateway.Gateway
+		own = x.gateway.Gateway
 	}
+	allowed := reach{table: x.table, exempt: &own, cluster: x.table.cluster, service: x.route.ExternalAuth.Addresses}
 	ctx, cancel := context.WithTimeout(context.WithValue(x.in.Context(), reachKey{}, allowed), authTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, cmp.Or(x.route.ExternalAuth.Method, http.MethodGet), target, nil)
@@ -137,7 +138,7 @@ func (x *exchange) authResponse() (*http.Response, error) {
 		return nil, errors.New("malformed URL or method") // err would log the client's query
 	}
 	req.Header = x.authHeader()
-	transport, err := x.proxy.authTransport(authWay{len(allowed.service) > 0, allowed.gateway})
+	transport, err := x.proxy.authTransport(authWay{len(allowed.service) > 0, own})
 	if err != nil {
 		return nil, err
 	}

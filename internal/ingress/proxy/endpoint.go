@@ -160,7 +160,7 @@ func (p *Proxy) transportTo(e *endpoint, w way, config *tls.Config) *http.Transp
 // connectTo takes the result of clientConfig, and records whether the endpoint is reachable.
 func (p *Proxy) connectTo(ctx context.Context, e *endpoint, w way, config *tls.Config) (net.Conn, error) {
 	if e.external {
-		ctx = context.WithValue(ctx, reachKey{}, reach{table: p.table.Load(), gateway: w.gateway})
+		ctx = context.WithValue(ctx, reachKey{}, reach{table: p.table.Load()})
 	}
 	conn, err := p.connect(ctx, e.destination, w.protocol, config)
 	if err != nil {

@@ -356,7 +356,7 @@ func TestNoWayIntoAnotherGateway(t *testing.T) {
 		return dial(context.WithoutCancel(ctx), address, false)
 	}
 	service := netip.MustParseAddrPort(b.endpoint(echo("service")))
-	pod := netip.MustParseAddrPort(b.endpoint(echo("pod")))
+	pod := netip.AddrPortFrom(service.Addr(), 3)
 	b.backends["service"] = &routing.Backend{Endpoints: []string{service.String()}, External: true}
 	b.backends["pod"] = &routing.Backend{Endpoints: []string{pod.String()}, External: true}
 	auth := rule("/auth", b.echo("web"))
@@ -366,16 +366,19 @@ func TestNoWayIntoAnotherGateway(t *testing.T) {
 	p.port(1, "internal", service.Port(), "HTTP").Addresses = []netip.Addr{service.Addr()}
 	p.port(2, "external", 80, "HTTP")
 	p.port(pod.Port(), "internal", 81, "HTTP")
+	b.backends["outside"] = &routing.Backend{Endpoints: []string{b.endpoint(echo("outside"))}, External: true}
 	for podPort := range p.Ports {
-		p.host(podPort, "", "", auth, rule("/pod", routing.Target{Backend: "pod"}), rule("/", routing.Target{Backend: "service"}))
+		p.host(podPort, "", "", auth, rule("/pod", routing.Target{Backend: "pod"}),
+			rule("/outside", routing.Target{Backend: "outside"}), rule("/", routing.Target{Backend: "service"}))
 	}
 	p.Hosts[""] = &routing.Host{Default: &routing.Route{Target: routing.Target{Backend: "service"}}}
 	p.apply()
 	for _, c := range []struct{ path, internal, external string }{
-		{"/", "service", "502"}, {"/auth", "web", "500"}, {"/pod", "502", "502"},
+		{"/", "502", "502"}, {"/auth", "web", "500"}, {"/pod", "502", "502"}, {"/outside", "outside", "outside"},
 	} {
 		equal(t, "internal "+c.path, resultAt(b.clientAt(1, false, nil), "http://a.test"+c.path, ""), c.internal)
 		equal(t, "then external "+c.path, resultAt(b.clientAt(2, false, nil), "http://a.test"+c.path, ""), c.external)
 	}
 	equal(t, "Ingress", b.get("http://a.test").result(), "502")
+	b.awaitLog("port 3 of pods and cluster IPs is not allowed")
 }

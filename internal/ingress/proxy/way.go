@@ -23,8 +23,6 @@ type way struct {
 	// keyPair is the key of the client certificate. version changes with the certificate.
 	keyPair string
 	version *routing.KeyPair
-	// gateway is the Gateway through which the request came, if that decides where the connection may lead.
-	gateway routing.Source
 }
 
 // wayTo returns the way to the endpoints of a backend. from is nil for the ports of the Ingresses.
@@ -37,9 +35,6 @@ func (t *table) wayTo(b *backend, from *port, protocol routing.Protocol, verifie
 		return w, fmt.Errorf("%w: no settings to verify its certificate", errInvalidBackend)
 	case b == nil || len(b.endpoints) == 0:
 		return w, errNoEndpoints
-	}
-	if from != nil && b.spec.External {
-		w.gateway = from.Gateway
 	}
 	if !verified {
 		return w, nil
@@ -58,7 +53,7 @@ func (t *table) wayTo(b *backend, from *port, protocol routing.Protocol, verifie
 
 // isCurrent reports whether new requests can still take a way.
 func (t *table) isCurrent(w way) bool {
-	return (w.policy == nil || t.policies[w.policy]) && w.version == t.config.KeyPairs[w.keyPair] && t.hasGateway(w.gateway)
+	return (w.policy == nil || t.policies[w.policy]) && w.version == t.config.KeyPairs[w.keyPair]
 }
 
 // hasGateway accepts the zero Source, which stands for the Ingresses.
@@ -85,15 +80,15 @@ func (p *Proxy) clientConfig(w way) (*tls.Config, error) {
 	return config, nil
 }
 
-// checkGateways keeps a connection that is made for the requests of one Gateway, or of the Ingresses, out of the other
-// Gateways. It would carry the internet's requests to the routes of the LAN.
-func (t *table) checkGateways(to netip.AddrPort, from routing.Source) error {
+// checkGateways keeps a connection out of the Gateways: it could carry the internet's requests to the routes of the LAN, or
+// form a loop. Unless it is nil, exempt names a Gateway whose addresses are allowed; the zero Source names that of the Ingresses.
+func (t *table) checkGateways(to netip.AddrPort, exempt *routing.Source) error {
 	ip := to.Addr().Unmap().WithZone("")
 	if t.ports[to.Port()] != nil && (len(t.cluster) == 0 || contains(t.cluster, ip)) {
 		return fmt.Errorf("port %d of pods and cluster IPs is not allowed, since a Gateway has it in ingressd's pods", to.Port())
 	}
 	for _, p := range t.ports {
-		own := p.Gateway == from || p.Ingresses && from == routing.Source{}
+		own := exempt != nil && (p.Gateway == *exempt || p.Ingresses && *exempt == routing.Source{})
 		if !own && p.Number == to.Port() && slices.Contains(p.Addresses, ip) {
 			return fmt.Errorf("the address belongs to the Gateway %s; name the application's Service instead", p.gateway)
 		}
