@@ -29,19 +29,23 @@ import (
 	"k8s.io/client-go/util/keyutil"
 
 	"github.com/wherry-project/wherry/internal/testbed"
+	"github.com/wherry-project/wherry/internal/testkit/dnstest"
 )
 
 const (
 	// acmeLife is the life of pebble's certificates. They are renewed after two thirds of it.
 	acmeLife = 150 * time.Second
 	acmeTSIG = "YSBrZXkgZm9yIG9uZSB0ZXN0YmVkLCBub3Qgc2VjcmV0"
+	// acmeTarget is the target of all CNAMEs at _acme-challenge. It has a TXT value that Wherry has not added.
+	acmeTarget       = "_acme-challenge.shared.example.com."
+	acmeForeignValue = "foreign"
 )
 
 var (
 	acmeNodes = []string{"n1", "n2", "n3"}
 	// Each name of example.org resolves to one node, so replicas must answer the challenges of other replicas. No name of
-	// example.com resolves to a node.
-	acmeNames = []string{"n1.example.org", "n2.example.org", "n3.example.org", "*.apps.example.com"}
+	// example.com or example.net resolves to a node. Only example.com takes updates, and CNAMEs lead there from example.net.
+	acmeNames = []string{"n1.example.org", "n2.example.org", "n3.example.org", "*.apps.example.com", "*.example.net", "www.example.net"}
 )
 
 // TestACME runs pebble and Knot on the client host of a cluster with three nodes.
@@ -54,10 +58,12 @@ func TestACME(t *testing.T) {
 	b.startServers(programs)
 	defer func() {
 		if t.Failed() {
-			t.Log(b.try(testbed.Client, "", "sh", "-c", "wherry --request-timeout=20s get pods,events -A -o wide; "+
+			t.Log(b.try(testbed.Client, "", "sh", "-c", "wherry --request-timeout=20s get pods,services,events -A -o wide; "+
 				"wherry --request-timeout=20s -n wherry-ingress logs -l app.kubernetes.io/name=ingressd --prefix --tail=30"))
 		}
 	}()
+	b.wherry("", "create", "ingress", "stuck", "--rule=stuck.example.com/*=web:80,tls", "--annotation=wherry.dev/certificates=true")
+	waiting := b.awaitStuckOrder()
 	for i, name := range acmeNames { // a namespace may order only 30 certificates per hour
 		namespace := fmt.Sprint("app", i)
 		b.wherry("", "create", "namespace", namespace)
@@ -66,7 +72,10 @@ func TestACME(t *testing.T) {
 	}
 	first := b.awaitCertificates(nil)
 	b.says(testbed.Client, "*.apps.example.com has a new certificate", "wherry", "-n", "app3", "describe", "ingress", "web")
-	t.Log("issued")
+	if now := b.awaitStuckOrder(); now != waiting {
+		t.Errorf("the stuck order has ended before the others: its value is %s, and was %s", now, waiting)
+	}
+	t.Log("issued beside a stuck order")
 
 	b.actAsCertManager()
 	t.Log("the challenge of cert-manager's solver has passed")
@@ -75,6 +84,7 @@ func TestACME(t *testing.T) {
 	issued := b.checkIssuedOnce()
 	t.Log("renewed")
 
+	b.awaitStuckOrder() // the power cut leaves its value in the zone
 	for _, host := range append([]string{"c1"}, acmeNodes...) {
 		b.check(b.bed.PowerOff(t.Context(), host))
 	}
@@ -91,12 +101,20 @@ func TestACME(t *testing.T) {
 
 	b.check(b.bed.PowerOn(t.Context(), "c1"))
 	b.start("c1")
+	b.wherry("", "delete", "ingress", "stuck")
 	b.awaitCertificates(retained)
 	t.Logf("renewed again; %d certificates were issued", len(b.checkIssuedOnce()))
+
+	b.awaitOnlyForeignValue()
+	t.Log("only the foreign TXT value is left")
+
+	b.orderForGateway()
+	t.Log("issued for a Gateway's listeners")
 }
 
 type acmeBed struct {
 	*disaster
+	knot   dnstest.Server
 	server string       // pebble's directory
 	client *http.Client // trusts pebble's HTTPS
 	roots  *x509.CertPool
@@ -120,8 +138,11 @@ func (b *acmeBed) startServers(programs string) {
 	b.check(err)
 	const dir = "/var/lib/acme/"
 	for name, content := range map[string]string{
-		"example.org.zone": org + "ns 60 A " + own + "\n",
-		"example.com.zone": apex + "ns 60 A " + own + "\n",
+		"example.org.zone": org + "ns 60 A " + own + "\nhop 60 CNAME " + acmeTarget + "\ninside 60 A " + externalAddress + "\n",
+		// Knot never answers with a record below the delegation stuck, so an order for that name waits for its record.
+		"example.com.zone": apex + "ns 60 A " + own + "\nstuck 60 NS ns\n" + acmeTarget + " 60 TXT " + acmeForeignValue + "\n",
+		"example.net.zone": apex + "ns 60 A " + own + "\n_acme-challenge 60 CNAME hop.example.org.\n" +
+			"_acme-challenge.www 60 CNAME " + acmeTarget + "\n_acme-challenge.lan 60 CNAME " + acmeTarget + "\n",
 		"knot.conf": fmt.Sprintf(`
 server:
   listen: %[1]s@53
@@ -137,13 +158,17 @@ acl:
     key: ingress
     action: update
     update-type: TXT
+  - id: test
+    address: %[1]s
+    action: transfer
 template:
   - id: default
     storage: %[2]s
 zone:
   - domain: example.org
+  - domain: example.net
   - domain: example.com
-    acl: challenges
+    acl: [challenges, test]
 `, own, dir, acmeTSIG),
 		"tls.crt": string(chain), "tls.key": string(key),
 		"pebble.json": fmt.Sprintf(`{"pebble": {"listenAddress": "%[1]s:14000", "managementListenAddress": "%[1]s:15000", "httpPort": 80,
@@ -154,8 +179,12 @@ zone:
 	}
 	b.serve("server started", []string{"LD_LIBRARY_PATH=" + filepath.Join(programs, "lib")},
 		filepath.Join(programs, "knotd"), "-c", dir+"knot.conf")
+	b.knot = func() (net.Conn, error) { return b.bed.Dial(b.Context(), testbed.Client, "tcp", own+":53") }
+	resolver, err := b.bed.Listen(b.Context(), testbed.Client, "tcp", own+":5300")
+	b.check(err)
+	b.knot.ServeResolver(b, resolver) // pebble follows no CNAME itself
 	b.log = b.serve("ACME directory available", []string{"PEBBLE_VA_NOSLEEP=1", "PEBBLE_WFE_NONCEREJECT=0", "PEBBLE_AUTHZREUSE=0"},
-		filepath.Join(programs, "pebble"), "-config", dir+"pebble.json", "-dnsserver", own+":53")
+		filepath.Join(programs, "pebble"), "-config", dir+"pebble.json", "-dnsserver", own+":5300")
 
 	trusted := x509.NewCertPool()
 	trusted.AppendCertsFromPEM(chain)
@@ -173,7 +202,7 @@ zone:
 	b.wherry("", "create", "namespace", "wherry-ingress")
 	b.wherry("", "-n", "wherry-ingress", "create", "secret", "generic", "dns-provider", "--from-literal=provider=rfc2136",
 		"--from-literal=zones=example.com", "--from-literal=nameservers="+own, "--from-literal=server="+own,
-		"--from-literal=key_name=ingress", "--from-literal=key="+acmeTSIG)
+		"--from-literal=domains=example.com,example.net", "--from-literal=key_name=ingress", "--from-literal=key="+acmeTSIG)
 }
 
 // askPebble returns a page of pebble's management interface.
@@ -191,11 +220,13 @@ func (b *acmeBed) askPebble(path string) (page []byte) {
 }
 
 // served returns the certificate that all nodes serve for a name. It must be pebble's, but may have expired.
-func (b *acmeBed) served(name string) (leaf *x509.Certificate, err error) {
+func (b *acmeBed) served(name string) (*x509.Certificate, error) { return b.servedAt(acmeNodes, name) }
+
+func (b *acmeBed) servedAt(hosts []string, name string) (leaf *x509.Certificate, err error) {
 	name = strings.Replace(name, "*", "any", 1)
 	ctx, cancel := context.WithTimeout(b.Context(), attempt/4) // a node drops packets for a service that it does not know yet
 	defer cancel()
-	for _, node := range acmeNodes {
+	for _, node := range hosts {
 		raw, err := b.bed.Dial(ctx, testbed.Client, "tcp", node+":443")
 		if err != nil {
 			return nil, err
@@ -255,6 +286,91 @@ func (b *acmeBed) checkIssuedOnce() (all []*x509.Certificate) {
 		b.Errorf("pebble's log names only %d certificates", len(all))
 	}
 	return all
+}
+
+// awaitValues waits until the TXT values of example.com are as wanted.
+func (b *acmeBed) awaitValues(wanted func([]string) bool) {
+	b.Helper()
+	eventually(b, func() error {
+		values, err := b.knot.TXTValues("example.com")
+		if err == nil && !wanted(values) {
+			time.Sleep(500 * time.Millisecond)
+			return fmt.Errorf("example.com has the TXT values %q", values)
+		}
+		return err
+	})
+}
+
+// awaitStuckOrder returns the TXT value for which the order for stuck.example.com is waiting.
+func (b *acmeBed) awaitStuckOrder() (value string) {
+	b.Helper()
+	b.awaitValues(func(values []string) bool {
+		i := slices.IndexFunc(values, func(v string) bool { return strings.HasPrefix(v, "_acme-challenge.stuck.") })
+		if i >= 0 {
+			value = values[i]
+		}
+		return i >= 0
+	})
+	return value
+}
+
+func (b *acmeBed) awaitOnlyForeignValue() {
+	b.Helper()
+	b.awaitValues(func(values []string) bool { return slices.Equal(values, []string{acmeTarget + " " + acmeForeignValue}) })
+}
+
+// orderForGateway gets certificates for an internal Gateway. The public DNS has the external Gateway's address for its
+// route's name, and no address for its wildcard.
+func (b *acmeBed) orderForGateway() {
+	b.wherry("", "delete", "ingresses", "--all", "-A")
+	b.wherry("", "-n", "kube-system", "patch", "configmap", "wherry", "-p", `{"data": {"load-balancer-addresses": "`+gatewayPool+`"}}`)
+	b.wherry("", "ingress", "install-gateway-api", "--timeout=10m")
+	b.wherry(fmt.Sprintf(`---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: external}
+spec:
+  gatewayClassName: wherry
+  addresses: [{value: %s}]
+  listeners:
+  - {name: http, protocol: HTTP, port: 80, hostname: public.example.org}
+  - {name: https, protocol: HTTPS, port: 443, tls: {options: {wherry.dev/certificates: "true"}}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: internal}
+spec:
+  gatewayClassName: wherry
+  addresses: [{value: %s}]
+  listeners:
+  - {name: wildcard, protocol: HTTPS, port: 443, hostname: "*.lan.example.net", tls: {options: {wherry.dev/certificates: "true"}}}
+  - {name: others, protocol: HTTPS, port: 443, tls: {options: {wherry.dev/certificates: "true"}}}
+`, externalAddress, internalAddress), "apply", "-f", "-")
+	b.wherry("", "wait", "--for=condition=Programmed", "--timeout=5m", "gateway/external", "gateway/internal")
+	b.wherry(`---
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: inside}
+spec:
+  parentRefs: [{name: internal, sectionName: others}]
+  hostnames: [inside.example.org]
+  rules: [{backendRefs: [{name: web, port: 80}]}]
+`, "apply", "-f", "-")
+	for _, name := range []string{"*.lan.example.net", "inside.example.org"} {
+		eventually(b, func() error {
+			_, err := b.servedAt([]string{internalAddress}, name)
+			if err != nil {
+				time.Sleep(500 * time.Millisecond) // handshakes are expensive
+			}
+			return err
+		})
+		_, err := b.servedAt([]string{externalAddress}, name)
+		if _, ok := errors.AsType[x509.HostnameError](err); !ok {
+			b.Errorf("%s at the external Gateway: %v, want a certificate for another name", name, err)
+		}
+	}
+	b.says(testbed.Client, "*.lan.example.net has a new certificate", "wherry", "events", "--for=gateway/internal")
+	b.says(testbed.Client, "inside.example.org has a new certificate", "wherry", "events", "--for=httproute/inside")
 }
 
 // actAsCertManager gets a certificate for an Ingress, with the objects that cert-manager creates.
