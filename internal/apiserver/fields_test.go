@@ -11,6 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -113,6 +115,30 @@ func TestUnsafeSysctlsWarn(t *testing.T) {
 	c.must(c.create("configmaps", "kube-system", `{metadata: {name: wherry}, data: {allowed-unsafe-sysctls: net.ipv4.ip_forward}}`))
 	if got := warnings("b"); got != "" {
 		t.Errorf("warnings %q", got)
+	}
+}
+
+func TestRouteWarnings(t *testing.T) {
+	const group = "gateway.networking.k8s.io"
+	custom := func(kind, resource string) *api.Kind {
+		return &api.Kind{Group: group, Version: "v1", Kind: kind, Resource: resource, Namespaced: kind != "GatewayClass",
+			Verbs: []string{"create"}, New: func() api.Object { return &api.Dynamic{} }}
+	}
+	table, err := kinds.Table().With(custom("GatewayClass", "gatewayclasses"), custom("Gateway", "gateways"),
+		custom("HTTPRoute", "httproutes"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	codec := api.NewCodec(table, 16<<20)
+	c := open(t, codec, store.NewLocal(codec), apiserver.Config{})
+	c.must(c.create("gatewayclasses."+group, "", `{metadata: {name: wherry}, spec: {controllerName: wherry.dev/gateway}}`))
+	c.must(c.create("gateways."+group, "demo", `{metadata: {name: ours}, spec: {gatewayClassName: wherry}}`))
+	for gateway, want := range map[string]int{"ours": 1, "theirs": 0} {
+		v, err := c.create("httproutes."+group, "demo", `{metadata: {name: `+gateway+`}, `+
+			`spec: {parentRefs: [{name: `+gateway+`}], rules: [{filters: [{type: JWT}]}]}}`)
+		if err != nil || len(v.Warnings) != want {
+			t.Errorf("a route of the Gateway %s: warnings %q, error %v; want %d warnings", gateway, v.Warnings, err, want)
+		}
 	}
 }
 

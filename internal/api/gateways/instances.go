@@ -166,11 +166,6 @@ func (g *Instance) readSourceRanges() routes.Fault {
 	return routes.Fault{}
 }
 
-// knownParameters lists the groups and kinds by which other implementations configure their proxies' pods and Services.
-var knownParameters = []string{"gateway.envoyproxy.io/EnvoyProxy", "gateway.kgateway.dev/GatewayParameters",
-	"agentgateway.dev/AgentgatewayParameters", "gateway.nginx.org/NginxProxy", "cilium.io/CiliumGatewayClassConfig",
-	"gateway-operator.konghq.com/GatewayConfiguration", "/ConfigMap"}
-
 // checkParameters accepts a Gateway with another implementation's parameters, unless they keep clients out. The standard
 // demands that a Gateway with parameters of an unknown kind is refused.
 func (m *Model) checkParameters(g *Instance) routes.Fault {
@@ -178,21 +173,41 @@ func (m *Model) checkParameters(g *Instance) routes.Fault {
 		return routes.Fault{}
 	}
 	ref := g.Spec.Infrastructure.ParametersRef
-	if !slices.Contains(knownParameters, string(ref.Group)+"/"+string(ref.Kind)) {
+	content, known := m.parameters(g.Namespace, ref)
+	switch {
+	case !known:
 		return routes.Faultf(gatewayv1.GatewayReasonInvalidParameters, "spec.infrastructure.parametersRef has the unknown kind %s, "+
 			"so nothing is served; remove it, since Wherry has no parameters", ref.Kind)
-	}
-	limits := func(p *api.Dynamic) bool {
-		return p.Namespace == g.Namespace && p.Name == ref.Name && protections.LimitsClients(p.Content)
-	}
-	if ref.Kind == "EnvoyProxy" && len(g.SourceRanges) == 0 && slices.ContainsFunc(m.objects.Custom(protections.EnvoyProxies), limits) {
-		return routes.Faultf(gatewayv1.GatewayReasonInvalidParameters, "the EnvoyProxy %s admits only some clients and is not applied, "+
+	case len(g.SourceRanges) == 0 && protections.LimitsClients(content):
+		return routes.Faultf(gatewayv1.GatewayReasonInvalidParameters, "the %s %s admits only some clients and is not applied, "+
 			"so nothing is served; list their networks in the annotation %s of spec.infrastructure",
-			ref.Name, corev1.AnnotationLoadBalancerSourceRangesKey)
+			ref.Kind, ref.Name, corev1.AnnotationLoadBalancerSourceRangesKey)
 	}
 	m.report(g.Object, routes.Faultf(ReasonIgnored, "spec.infrastructure.parametersRef is ignored, since Wherry has no parameters; "+
 		"remove it, and put a fixed address into spec.addresses"), false)
 	return routes.Fault{}
+}
+
+// parameters returns the content of another implementation's parameters, or nil, and whether their kind is known.
+func (m *Model) parameters(namespace string, ref *gatewayv1.LocalParametersReference) (content any, known bool) {
+	if ref.Group == "" && ref.Kind == "ConfigMap" {
+		if obj, ok := m.objects.Lookup(api.Key{Resource: "configmaps", Namespace: namespace, Name: ref.Name}).(*corev1.ConfigMap); ok {
+			return obj.Data, true
+		}
+		return nil, true
+	}
+	for _, k := range protections.Parameters {
+		if k.Group != string(ref.Group) || k.Kind != string(ref.Kind) {
+			continue
+		}
+		for _, obj := range m.objects.Custom(k.Resource) {
+			if obj.Namespace == namespace && obj.Name == ref.Name {
+				return obj.Content["spec"], true
+			}
+		}
+		return nil, true
+	}
+	return nil, false
 }
 
 func (m *Model) readBackendKeyPair(g *Instance) {

@@ -34,11 +34,14 @@ var routeKinds = []struct{ kind, resource string }{
 
 // Resources returns the custom resources that Resolve may read: those of the Gateway API, and other implementations' policies.
 func Resources() []string {
-	list := []string{Classes, Gateways, ListenerSets, ReferenceGrants, BackendTLSPolicies, protections.EnvoyProxies}
+	list := []string{Classes, Gateways, ListenerSets, ReferenceGrants, BackendTLSPolicies}
 	for _, k := range routeKinds {
 		list = append(list, k.resource)
 	}
 	for _, k := range protections.Kinds {
+		list = append(list, k.Resource)
+	}
+	for _, k := range protections.Parameters {
 		list = append(list, k.Resource)
 	}
 	return list

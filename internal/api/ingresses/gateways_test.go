@@ -307,11 +307,15 @@ func TestGatewayAddresses(t *testing.T) {
 		{"infrastructure: {parametersRef: {group: gateway.envoyproxy.io, kind: EnvoyProxy, name: lan}}", "",
 			"!Accepted=InvalidParameters !Programmed=Invalid"},
 		{"infrastructure: {parametersRef: {group: x, kind: Unknown, name: x}}", "", "!Accepted=InvalidParameters !Programmed=Invalid"},
+		{"infrastructure: {parametersRef: {group: '', kind: ConfigMap, name: lan}}", "", "!Accepted=InvalidParameters !Programmed=Invalid"},
+		{"infrastructure: {parametersRef: {group: '', kind: ConfigMap, name: gone}}", "[] []", ""},
 		{"frontendValidation: {}", "", "!Accepted=Invalid !Programmed=Invalid"},
 	} {
 		c := newGatewayCluster(t)
 		c.apply(edge(listener, tt.fields), plainApp,
 			"EnvoyProxy net/lan: provider: {kubernetes: {envoyService: {loadBalancerSourceRanges: [10.0.0.0/8]}}}")
+		c.put("configmaps", &corev1.ConfigMap{ObjectMeta: c.meta("net/lan"),
+			Data: states{"service": "spec: {loadBalancerSourceRanges: []}"}})
 		got := ""
 		for _, g := range c.settle().Gateways {
 			got = fmt.Sprint(g.Addresses, g.SourceRanges)

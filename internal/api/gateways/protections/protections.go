@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/labels"
 )
 
@@ -189,14 +188,19 @@ func (s Set) Of(subject Subject) (name string) {
 	return name
 }
 
-// EnvoyProxies is the resource of Envoy Gateway's parameters.
-const EnvoyProxies = "envoyproxies.gateway.envoyproxy.io"
+// Parameters lists the kinds by which other implementations configure their proxies' pods and Services. Resource is as in api.Key.
+var Parameters = []struct{ Group, Kind, Resource string }{
+	{"gateway.envoyproxy.io", "EnvoyProxy", "envoyproxies.gateway.envoyproxy.io"},
+	{"gateway.kgateway.dev", "GatewayParameters", "gatewayparameters.gateway.kgateway.dev"},
+	{"agentgateway.dev", "AgentgatewayParameters", "agentgatewayparameters.agentgateway.dev"},
+	{"gateway.nginx.org", "NginxProxy", "nginxproxies.gateway.nginx.org"},
+}
 
-// LimitsClients reports whether the content of an EnvoyProxy admits only some clients to the Gateway's Service.
-func LimitsClients(content map[string]any) bool {
-	service, _, err := unstructured.NestedFieldNoCopy(content, "spec", "provider", "kubernetes", "envoyService")
-	data, encodeErr := json.Marshal(service)
-	return err != nil || encodeErr != nil || sourceRanges.Match(data)
+// LimitsClients reports whether parameters, which may also be the data of Istio's ConfigMap, admit only some clients to the
+// Gateway's Service.
+func LimitsClients(parameters any) bool {
+	data, err := json.Marshal(parameters)
+	return err != nil || sourceRanges.Match(data)
 }
 
 var sourceRanges = regexp.MustCompile(`(?i)source-?ranges`)
