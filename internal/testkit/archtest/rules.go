@@ -109,7 +109,7 @@ func Wherry() Rules {
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats
 			runtime runtime/apparmor runtime/images volumes volumes/sparse`,
 			// Engines.
-			`api/events api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
+			`api/events api/gateways/unserved api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/statefile cluster/record
 			apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
 			network/netcheck node/devices node/plugins node/usage
