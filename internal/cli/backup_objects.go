@@ -18,6 +18,8 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/gateways"
+	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
 // saved is an object from a backup.
@@ -84,6 +86,11 @@ func derived(o *unstructured.Unstructured) bool {
 		return owner != nil || active == 0 && !suspended
 	case "PersistentVolumeClaim":
 		return owner != nil && owner.Kind == "Pod"
+	case "Service":
+		// The cluster deletes a Gateway's Service that comes before its Gateway, and must choose the pod ports itself.
+		if o.GetAnnotations()[gateways.ServiceAnnotation] != "" && (owner != nil || o.GetNamespace() == routing.Namespace) {
+			return true
+		}
 	}
 	return o.GetDeletionTimestamp() != nil
 }
