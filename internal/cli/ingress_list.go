@@ -5,7 +5,9 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
+	"io"
 	"maps"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +17,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways/unserved"
 	"github.com/wherry-project/wherry/internal/api/ingresses"
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/api/settings"
@@ -25,7 +29,7 @@ func (c *ingressCommands) list() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "list",
 		Aliases:           []string{"ls"},
-		Short:             "List URLs with their backends, ready endpoints, canaries and certificates",
+		Short:             "List the URLs of Ingresses and routes, with their Gateways, backends and certificates",
 		Args:              cobra.NoArgs,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: run(func(ctx context.Context, _ []string) error {
@@ -44,10 +48,7 @@ func (c *ingressCommands) list() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			enabled := settings.Read(objects).Ingress.Enabled
-			c.warnAll(routeWarnings(objects, result, enabled))
-			problems := slices.Concat(result.Problems, objects.unrouted(enabled))
-			return c.printRoutes(routeTable{result.Config, objects}.rows(namespace), problems, namespace)
+			return c.printList(objects, result)
 		}),
 	}
 	cmd.Flags().BoolVarP(&all, "all-namespaces", "A", false, "list the URLs of all namespaces")
@@ -65,9 +66,12 @@ func routeWarnings(objects *ingressObjects, result ingresses.Result, enabled boo
 	case !enabled:
 		warnings = append(warnings, ingressOff())
 	case len(result.Served) > 0 && !slices.ContainsFunc(result.Served, hasAddress):
-		const format = "the Service %s/%s has no address, so no request from outside arrives; " +
-			"if that lasts, the Events of an Ingress say why: wherry describe ingress"
-		warnings = append(warnings, fmt.Sprintf(format, routing.Namespace, routing.Name))
+		entry := "Service " + routing.Namespace + "/" + routing.Name
+		if g := result.IngressGateway; g != nil {
+			entry = "Gateway " + g.Namespace + "/" + g.Name
+		}
+		warnings = append(warnings, "the "+entry+" has no address, so no request from outside arrives; "+
+			"if that lasts, the Events of an Ingress say why: wherry describe ingress")
 	}
 	return warnings
 }
@@ -97,25 +101,87 @@ func (o *ingressObjects) unrouted(enabled bool) (out []ingresses.Problem) {
 	return out
 }
 
-func (c *ingressCommands) printRoutes(rows [][]string, problems []ingresses.Problem, namespace string) error {
-	w := newTable(c.Out)
-	if len(rows) == 0 {
-		fmt.Fprintln(c.ErrOut, "No URLs are served")
+// printList prints the tables of Ingresses, Gateways and routes, and then the problems.
+func (c *ingressCommands) printList(objects *ingressObjects, result ingresses.Result) error {
+	namespace := objects.namespace
+	enabled := settings.Read(objects).Ingress.Enabled
+	warnings := routeWarnings(objects, result, enabled)
+	t := routeTable{result.Config, objects}
+	problems := slices.Concat(result.Problems, objects.unrouted(enabled))
+	var gatewayRows, routeRows [][]string
+	if objects.gatewaysHidden {
+		rows, reported, err := objects.reportedRoutes(namespace)
+		if err != nil {
+			return err
+		}
+		if len(rows)+len(reported) > 0 {
+			warnings = append(warnings, "routes are listed by their statuses, since you may not read all that their Gateways "+
+				"depend on; `wherry status` has all their problems")
+		}
+		routeRows = rows
+		problems = append(slices.DeleteFunc(problems, ofGatewayAPI), reported...)
 	} else {
-		fmt.Fprintln(w, "NAMESPACE\tINGRESS\tURL\tBACKEND\tREADY\tCANARY\tCERTIFICATE")
+		gatewayRows = t.gatewayRows(result, namespace)
+		routeRows = t.listenerRows(namespace)
+		problems = append(problems, objects.unserved(enabled)...)
 	}
-	for _, r := range rows {
-		fmt.Fprintln(w, strings.Join(r, "\t"))
+	c.warnAll(warnings)
+	ingressRows := t.rows(namespace)
+	if len(ingressRows)+len(routeRows) == 0 {
+		fmt.Fprintln(c.ErrOut, "No URLs are served")
 	}
-	heading := "\nProblems:\n"
-	for _, p := range problems {
-		if namespace == metav1.NamespaceAll || p.Object.GetNamespace() == namespace {
-			fmt.Fprintf(w, "%s  %s/%s: %s\n", heading, p.Object.GetNamespace(), p.Object.GetName(), p.Message)
-			heading = ""
+	w := newTable(c.Out)
+	gap := ""
+	for _, table := range []struct {
+		heading string
+		rows    [][]string
+	}{{ingressesHeading, ingressRows}, {gatewaysHeading, gatewayRows}, {routesHeading, routeRows}} {
+		if len(table.rows) > 0 {
+			fmt.Fprintln(w, gap+table.heading) // after an empty line, the columns are aligned anew
+			gap = "\n"
+		}
+		for _, row := range table.rows {
+			printRow(w, row...)
 		}
 	}
+	printProblems(w, problems, namespace)
 	return w.Flush()
 }
+
+func printProblems(w io.Writer, problems []ingresses.Problem, namespace string) {
+	heading := "\nProblems:\n"
+	for _, p := range problems {
+		if !inNamespace(p.Object.GetNamespace(), namespace) {
+			continue
+		}
+		name := path.Join(p.Object.GetNamespace(), p.Object.GetName())
+		if obj, ok := p.Object.(*api.Dynamic); ok {
+			name = strings.ToLower(obj.Kind) + " " + name
+		}
+		fmt.Fprintf(w, "%s  %s: %s\n", heading, name, p.Message)
+		heading = ""
+	}
+}
+
+func ofGatewayAPI(p ingresses.Problem) bool {
+	_, custom := p.Object.(*api.Dynamic)
+	return custom
+}
+
+// unserved returns a Problem for each Gateway and route that no controller serves. enabled is the setting ingress.
+func (o *ingressObjects) unserved(enabled bool) (out []ingresses.Problem) {
+	for _, found := range unserved.Find(o.Custom, enabled) {
+		out = append(out, ingresses.Problem{Object: found.Dynamic, Message: strings.TrimSuffix(found.Message+"; "+found.Remedy, "; ")})
+	}
+	return out
+}
+
+// inNamespace reports whether an object's namespace is the one that is shown, which may be all.
+func inNamespace(namespace, shown string) bool {
+	return shown == metav1.NamespaceAll || namespace == shown
+}
+
+const ingressesHeading = "NAMESPACE\tINGRESS\tURL\tBACKEND\tREADY\tCANARY\tCERTIFICATE"
 
 // routeTable describes the routes of a Config.
 type routeTable struct {
@@ -123,12 +189,15 @@ type routeTable struct {
 	objects *ingressObjects
 }
 
-// rows returns a row for each route of a namespace: by host, and then in the order in which routes are
+// rows returns a row for each route of a namespace's Ingresses: by host, and then in the order in which routes are
 // matched.
 func (t routeTable) rows(namespace string) (rows [][]string) {
-	shown := func(s routing.Source) bool { return namespace == metav1.NamespaceAll || s.Namespace == namespace }
+	shown := func(s routing.Source) bool { return inNamespace(s.Namespace, namespace) }
 	managed := ingresses.Managed(pointers(t.objects.managed))
 	for _, name := range slices.Sorted(maps.Keys(t.Hosts)) {
+		if _, onListener := routing.HostOf(name); onListener {
+			continue
+		}
 		h := t.Hosts[name]
 		for _, r := range append(slices.Clip(h.Routes), h.Default) {
 			if r == nil || !shown(r.Source) && (r.Canary == nil || !shown(r.Canary.Source)) {
@@ -159,15 +228,15 @@ func (t routeTable) transport(
 }
 
 func routePath(r *routing.Route) string {
-	path := strconv.Quote(r.Path) // a tab or a line break would forge cells
-	path = path[1 : len(path)-1]
+	text := strconv.Quote(r.Path) // shows tabs and line breaks
+	text = text[1 : len(text)-1]
 	switch r.Match {
 	case routing.Prefix:
-		return path
+		return text
 	case routing.Exact:
-		return path + " (exact)"
-	case routing.Regexp:
-		return strings.ReplaceAll(path, `\\`, `\`) + " (regexp)"
+		return text + " (exact)"
+	case routing.Regexp, routing.Full:
+		return strings.ReplaceAll(text, `\\`, `\`) + " (regexp)"
 	}
 	return " (default)"
 }

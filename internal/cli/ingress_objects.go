@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -12,6 +11,8 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways"
+	"github.com/wherry-project/wherry/internal/api/gateways/unserved"
 	"github.com/wherry-project/wherry/internal/api/ingresses"
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/api/settings"
@@ -19,21 +20,34 @@ import (
 
 // ingressObjects has what the user may read of the objects from which routes are compiled.
 type ingressObjects struct {
+	namespace string // that is shown
 	ingresses []*networkingv1.Ingress
 	classes   []*networkingv1.IngressClass
 	objects   map[api.Key]api.Object // nil for an object that is missing or forbidden
 	slices    map[[2]string][]*discoveryv1.EndpointSlice
-	policies  map[string][]*networkingv1.NetworkPolicy // by namespace
+	policies  map[string][]*networkingv1.NetworkPolicy     // by namespace
+	custom    map[string][]*api.Dynamic                    // by resource
+	versions  map[string][]metav1.GroupVersionForDiscovery // by group
 	managed   []corev1.Secret
 	forbidden map[api.Key]bool
 	// partial means that the user may not read some objects that decide which routes are served.
 	partial bool
-	wanted  []api.Key // looked up, but not read yet
+	// gatewaysHidden means that the user may not read all that the compiler needs for Gateways, apart from certificates.
+	gatewaysHidden bool
+	wanted         []api.Key // looked up, but not read yet; a key without a name stands for a list
 }
 
 func (o *ingressObjects) Ingresses() []*networkingv1.Ingress    { return o.ingresses }
-func (o *ingressObjects) Custom(string) []*api.Dynamic          { return nil }
 func (o *ingressObjects) Classes() []*networkingv1.IngressClass { return o.classes }
+
+func (o *ingressObjects) Custom(resource string) []*api.Dynamic {
+	list, read := o.custom[resource]
+	if !read {
+		o.custom[resource] = nil
+		o.wanted = append(o.wanted, api.Key{Resource: resource})
+	}
+	return list
+}
 
 func (o *ingressObjects) Slices(namespace, service string) []*discoveryv1.EndpointSlice {
 	return o.slices[[2]string{namespace, service}]
@@ -62,6 +76,9 @@ func compileRoutes(
 	ctx context.Context, kube kubernetes.Interface, namespace string,
 ) (*ingressObjects, ingresses.Result, error) {
 	o := &ingressObjects{
+		namespace: namespace,
+		custom:    map[string][]*api.Dynamic{},
+		versions:  map[string][]metav1.GroupVersionForDiscovery{},
 		objects:   map[api.Key]api.Object{},
 		forbidden: map[api.Key]bool{},
 		policies:  map[string][]*networkingv1.NetworkPolicy{},
@@ -69,8 +86,11 @@ func compileRoutes(
 	if err := o.listAll(ctx, kube, namespace); err != nil {
 		return nil, ingresses.Result{}, err
 	}
+	for _, resource := range append(unserved.RouteResources(), gateways.Classes, gateways.Gateways, gateways.ListenerSets) {
+		o.Custom(resource) // also those that the compiler will not ask for
+	}
 	// Only the Secrets that Compile asks for are read. Each round reads at least one of the objects that the
-	// Ingresses name.
+	// Ingresses, Gateways and routes name.
 	compiler := ingresses.Compiler{Unreadable: func(key api.Key) bool { return o.forbidden[key] }}
 	for {
 		result := compiler.Compile(o)
@@ -97,6 +117,7 @@ func (o *ingressObjects) listAll(ctx context.Context, kube kubernetes.Interface,
 	err := o.list(ctx, kube, metav1.NamespaceAll)
 	if apierrors.IsForbidden(err) && namespace != metav1.NamespaceAll {
 		o.partial = true
+		o.gatewaysHidden = true
 		err = o.list(ctx, kube, namespace)
 	}
 	if err != nil {
@@ -150,7 +171,7 @@ func (o *ingressObjects) list(ctx context.Context, kube kubernetes.Interface, na
 	return nil
 }
 
-// get reads a Secret, a ConfigMap, or the NetworkPolicies of a namespace.
+// get reads an object or a list that the compiler has asked for.
 func (o *ingressObjects) get(ctx context.Context, kube kubernetes.Interface, key api.Key) (err error) {
 	var obj api.Object
 	switch key.Resource {
@@ -162,15 +183,23 @@ func (o *ingressObjects) get(ctx context.Context, kube kubernetes.Interface, key
 		}
 	case "secrets":
 		obj, err = kube.CoreV1().Secrets(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
-	default:
+	case "configmaps":
 		obj, err = kube.CoreV1().ConfigMaps(key.Namespace).Get(ctx, key.Name, metav1.GetOptions{})
+	case "namespaces":
+		obj, err = kube.CoreV1().Namespaces().Get(ctx, key.Name, metav1.GetOptions{})
+		o.gatewaysHidden = o.gatewaysHidden || apierrors.IsForbidden(err)
+	default:
+		if key.Name != "" {
+			return nil // only statuses depend on ingressd's DaemonSet and on definitions
+		}
+		return o.listCustom(ctx, kube, key.Resource)
 	}
 	switch {
 	case err == nil:
 		o.objects[key] = obj
 	case apierrors.IsForbidden(err):
 		o.forbidden[key] = true
-		o.partial = o.partial || slices.Contains([]api.Key{settings.Key, ingresses.OwnersKey}, key)
+		o.partial = o.partial || key == settings.Key || key == ingresses.OwnersKey
 	case !apierrors.IsNotFound(err):
 		return err
 	}

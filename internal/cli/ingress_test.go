@@ -36,6 +36,9 @@ func pemPair(t *testing.T, name string, year int) (cert, key string) {
 	return encode("CERTIFICATE", der), encode("PRIVATE KEY", keyDER)
 }
 
+// forbidden stands for an object that the user may not read.
+const forbidden = "FORBIDDEN"
+
 // fixedAPI serves objects in YAML by their paths. Other paths get the status otherwise.
 func fixedAPI(t *testing.T, otherwise int, objects map[string]string) string {
 	t.Setenv("HOME", t.TempDir())
@@ -44,6 +47,10 @@ func fixedAPI(t *testing.T, otherwise int, objects map[string]string) string {
 		text, ok := objects[r.URL.Path]
 		if !ok {
 			w.WriteHeader(otherwise)
+			return
+		}
+		if text == forbidden {
+			w.WriteHeader(http.StatusForbidden)
 			return
 		}
 		body, err := yaml.YAMLToJSON([]byte(text))

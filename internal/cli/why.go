@@ -21,7 +21,7 @@ func whyCommand(s *session) *cobra.Command {
 		Short: "Follow the trouble of an object to its root cause",
 		Long: "Follow the trouble of an object to its root cause, and show the remedy. " +
 			"The exit code is 1 if the object has a problem.",
-		Example:           "  wherry why ingress/photos -n home\n  wherry why node/n2\n  wherry why member/c1",
+		Example:           "  wherry why ingress/photos -n home\n  wherry why httproute/photos -n home\n  wherry why node/n2\n  wherry why member/c1",
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: utilcompletion.ResourceTypeAndNameCompletionFunc(cmdutil.NewFactory(s.flags)),
 	}
