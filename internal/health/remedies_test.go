@@ -20,6 +20,8 @@ type scenario struct {
 	name string
 	// want is the problem as OBJECT: REASON, and says is a part of its cause.
 	want, says string
+	// affects is an object among its consequences, or empty.
+	affects string
 	// prepare changes the healthy cluster without harming it, and cause harms it.
 	prepare, cause func(*world)
 	// backdated means that cause pretends that the problem began earlier.
@@ -63,6 +65,10 @@ func (s scenario) play(w *world) {
 	p := w.awaitOnly(s.want)
 	if !strings.Contains(p.GetCause(), s.says) {
 		w.Errorf("the cause is %q, want it to contain %q", p.GetCause(), s.says)
+	}
+	isAffected := func(o *wherryv1.Subject) bool { return report.Name(o) == s.affects }
+	if s.affects != "" && !slices.ContainsFunc(p.GetConsequences(), isAffected) {
+		w.Errorf("the consequences are %v, want %s among them", p.GetConsequences(), s.affects)
 	}
 	if since, _ := time.Parse(time.RFC3339, p.GetSince()); since.Before(caused) && !s.backdated {
 		w.Errorf("the problem is said to have begun %v before its cause", caused.Sub(since))

@@ -20,7 +20,7 @@ import (
 func scenarios() []scenario {
 	return slices.Concat(
 		memberScenarios(), nodeScenarios(), podScenarios(), workloadScenarios(),
-		networkScenarios(), storageScenarios(), otherScenarios(),
+		networkScenarios(), gatewayScenarios(), storageScenarios(), otherScenarios(),
 	)
 }
 

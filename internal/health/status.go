@@ -7,7 +7,6 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/ingresses/view"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/store"
@@ -108,7 +107,8 @@ func (v statusView) members() []*wherryv1.MemberState {
 func (v statusView) certificates() []*wherryv1.ServedCertificate {
 	var shown []*wherryv1.ServedCertificate
 	for _, c := range v.report.Certificates {
-		if len(shown) < maxProblems && v.shows(view.Ingresses, c.GetIngress().GetNamespace()) {
+		owner := c.GetIngress()
+		if len(shown) < maxProblems && v.shows(problems.RoutingResource(owner.GetKind()), owner.GetNamespace()) {
 			shown = append(shown, c)
 		}
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
+	"github.com/wherry-project/wherry/internal/apiserver/customresource"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
@@ -81,6 +82,7 @@ func newWorld(t *testing.T, receiver string) *world {
 		home:      t.TempDir(),
 		receiver:  receiver,
 	}
+	custom := customresource.Follow(w.store, served, webhook.New(nil))
 	w.machines = newMachines(t, w.store)
 	usage := apiserver.Computed{List: w.machines.podMetrics}
 	tokens := authn.NewAccounts(authn.AccountsConfig{State: w.store, Issuer: "https://test"})
@@ -108,6 +110,7 @@ func newWorld(t *testing.T, receiver string) *world {
 		Log:       discard,
 	}
 	w.start(append(w.controlLoops(tokens),
+		daemon.Ready("custom resources", func(ctx context.Context) error { return custom.Run(ctx, discard) }),
 		daemon.Ready("events of nodes", w.machines.events.Run),
 		daemon.Ready("machines", w.machines.run),
 		daemon.Ready("status", w.status.Run),

@@ -1,26 +1,26 @@
 package problems
 
 import (
+	"cmp"
 	"crypto/x509"
-	"maps"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	networkingv1 "k8s.io/api/networking/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/ingresses"
-	"github.com/wherry-project/wherry/internal/api/ingresses/view"
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
 // hostCertificate is the certificate with which ingressd serves a host.
 type hostCertificate struct {
-	host    string
-	ingress api.Key
+	host string
+	// owner is the Ingress, the Gateway, the ListenerSet or the route that has asked for the certificate.
+	owner api.Key
 	// leaf is nil if the host has no certificate yet.
 	leaf *x509.Certificate
 	// issuer says for people where the certificate comes from.
@@ -35,51 +35,67 @@ type hostCertificate struct {
 func checkCertificates(s *search, config routing.Config) {
 	groups := firstOfGroup[string]{}
 	for _, c := range hostCertificates(s, config) {
-		s.Certificates = append(s.Certificates, c.served())
+		s.Certificates = append(s.Certificates, c.served(s.kindOf(c.owner)))
 		f := certificateTrouble(s, c)
 		if f == nil {
 			continue
 		}
 		suggestCertificate(s, f, c)
-		f.blame(s.find(c.ingress, aspectCertificate))
+		f.blame(s.find(c.owner, aspectCertificate))
 		groups.add(c.source, f)
 		s.add(f)
 	}
 }
 
-// hostCertificates returns the certificates of the hosts that are served with TLS, sorted by host.
+// hostCertificates returns the certificates of the hosts and listeners that are served with TLS, sorted by host.
 func hostCertificates(s *search, config routing.Config) []hostCertificate {
 	managed := managedCertificates(s)
+	root := ingressCA(s) // its certificates are issued on demand, and last while it does
 	var list []hostCertificate
-	for _, name := range slices.Sorted(maps.Keys(config.Hosts)) {
-		host := config.Hosts[name]
-		route := host.Default
-		if len(host.Routes) > 0 {
-			route = host.Routes[0]
-		}
-		if route == nil {
-			continue
-		}
-		c := hostCertificate{host: name, ingress: keyOf(view.Ingresses, route.Source.Namespace, route.Source.Name)}
+	add := func(host string, owner routing.Source, keyPair, managedName string) {
+		c := hostCertificate{host: host, owner: sourceKey(owner)}
 		switch {
-		case host.KeyPair != "":
-			c.leaf = ingresses.Leaf([]byte(config.KeyPairs[host.KeyPair].Certificate))
-			c.secret = path.Base(host.KeyPair)
+		case keyPair != "":
+			c.leaf = ingresses.Leaf([]byte(config.KeyPairs[keyPair].Certificate))
+			c.secret = path.Base(keyPair)
 			c.issuer = "Secret " + c.secret
-			c.source = host.KeyPair
-		case host.Managed == "":
-			continue
-		case ingresses.FromCA(config.Options, host.Managed):
-			c.leaf = ingressCA(s) // its certificates are issued on demand, and last while it does
+			c.source = keyPair
+		case managedName == "":
+			return
+		case ingresses.FromCA(config.Options, managedName):
+			c.leaf = root
 			c.issuer = "ingress CA"
 		default:
-			c.leaf = managed[host.Managed]
+			c.leaf = managed[managedName]
 			c.issuer = "ACME"
-			c.source = host.Managed
+			c.source = managedName
 		}
 		list = append(list, c)
 	}
-	return list
+	for key, host := range config.Hosts {
+		switch name, onListener := routing.HostOf(key); {
+		case onListener:
+			add(name, host.CertificateSource, "", host.Managed)
+		case len(host.Routes) > 0:
+			add(name, host.Routes[0].Source, host.KeyPair, host.Managed)
+		case host.Default != nil:
+			add(name, host.Default.Source, host.KeyPair, host.Managed)
+		}
+	}
+	for _, port := range config.Ports {
+		for _, l := range port.Listeners {
+			owner := cmp.Or(l.CertificateSource, port.Gateway)
+			add(l.Hostname, owner, "", l.Managed)
+			for _, keyPair := range l.KeyPairs {
+				add(cmp.Or(l.Hostname, "*"), owner, keyPair, "")
+			}
+		}
+	}
+	order := func(a, b hostCertificate) int {
+		return cmp.Or(strings.Compare(a.host, b.host), compareKeys(a.owner, b.owner), strings.Compare(a.source, b.source))
+	}
+	slices.SortFunc(list, order)
+	return slices.CompactFunc(list, func(a, b hostCertificate) bool { return order(a, b) == 0 })
 }
 
 // managedCertificates returns the certificates that ingressd has obtained by ACME.
@@ -102,10 +118,10 @@ func ingressCA(s *search) *x509.Certificate {
 	return ingresses.Leaf(secret.Data[corev1.TLSCertKey])
 }
 
-func (c hostCertificate) served() *wherryv1.ServedCertificate {
+func (c hostCertificate) served(kind string) *wherryv1.ServedCertificate {
 	served := &wherryv1.ServedCertificate{
 		Host:    c.host,
-		Ingress: &wherryv1.Subject{Kind: "Ingress", Namespace: c.ingress.Namespace, Name: c.ingress.Name},
+		Ingress: &wherryv1.Subject{Kind: kind, Namespace: c.owner.Namespace, Name: c.owner.Name},
 		Issuer:  c.issuer,
 	}
 	if c.leaf != nil {
@@ -116,14 +132,14 @@ func (c hostCertificate) served() *wherryv1.ServedCertificate {
 
 // certificateTrouble returns a finding without a remedy, or nil if a certificate is in order.
 func certificateTrouble(s *search, c hostCertificate) *Finding {
-	f := &Finding{Key: c.ingress, Aspect: aspectCertificate}
+	f := &Finding{Key: c.owner, Aspect: aspectCertificate}
 	switch {
 	case c.leaf == nil:
 		f.Reason = "CertificateMissing"
-		f.Since = s.past(lastChange(get[*networkingv1.Ingress](s, c.ingress)))
+		f.Since = s.past(lastChange(s.snap.Lookup(c.owner)))
 		f.Cause = c.host + " has no certificate yet, so browsers warn"
 		f.Quiet = s.recent(f.Since, 5*patience)
-		f.blame(s.failure(proxyKey))
+		f.blame(cmp.Or(s.failure(proxyKey), s.failure(keyOf(daemonSets, routing.Namespace, routing.Name))))
 	case s.now.Before(expiryNotice(c.leaf)):
 		return nil
 	case s.now.Before(c.leaf.NotAfter):
@@ -154,8 +170,8 @@ func suggestCertificate(s *search, f *Finding, c hostCertificate) {
 		return
 	}
 	f.Advice = "The cluster keeps trying. Check the name's DNS record and port 80"
-	f.Remedy = wherry(c.ingress, "describe ingress/%s", c.ingress.Name)
-	if e := s.event(get[*networkingv1.Ingress](s, c.ingress), "CertificateFailed"); e.Message != "" {
+	f.Remedy = wherry(c.owner, "describe %s", strings.ToLower(s.kindOf(c.owner))+"/"+c.owner.Name)
+	if e := s.event(s.snap.Lookup(c.owner), "CertificateFailed"); e.Message != "" {
 		f.quote(e)
 		f.Quiet = false
 	}

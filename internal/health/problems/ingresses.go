@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/ingresses"
 	"github.com/wherry-project/wherry/internal/api/ingresses/view"
 	"github.com/wherry-project/wherry/internal/api/routing"
@@ -20,9 +21,9 @@ import (
 // proxyKey is the Service of ingressd.
 var proxyKey = serviceKey(routing.Namespace, routing.Name)
 
-// checkIngresses reports the Ingresses that are not served as written, and then checks their certificates.
+// checkIngresses reports the Gateways, routes and Ingresses that are not served as written, and then checks their certificates.
 func checkIngresses(s *search) {
-	if s.snap.Count(view.Ingresses, "") == 0 {
+	if s.snap.Count(view.Ingresses, "") == 0 && !usesGateways(s) {
 		return
 	}
 	// Either step fails only while this member lacks an encryption key, which it gets within moments.
@@ -34,8 +35,13 @@ func checkIngresses(s *search) {
 	if err != nil {
 		return
 	}
-	mistakes := mistakesByIngress(compiled.Problems)
+	mistakes := mistakesByObject(compiled.Problems)
 	enabled := settings.Read(s.snap).Ingress.Enabled
+	checkGateways(s, compiled, enabled)
+	entry := proxyKey
+	if g := compiled.IngressGateway; g != nil {
+		entry = gatewayKey(g)
+	}
 	for key, ing := range each[*networkingv1.Ingress](s, view.Ingresses, "") {
 		ours := enabled && ingresses.Ours(ing, classes)
 		list := mistakes[ing.UID]
@@ -45,18 +51,18 @@ func checkIngresses(s *search) {
 		if len(list) > 0 {
 			s.add(invalidIngress(s, key, ing, list))
 		}
-		checkBackends(s, key, ing)
-		checkIngressAddress(s, key, ing, ours)
+		checkBackends(s, key, backendServices(ing))
+		checkIngressAddress(s, key, ing, ours, entry)
 	}
 	checkCertificates(s, compiled.Config)
 }
 
-// mistakesByIngress groups problems by their Ingress. An annotation that Wherry ignores is no mistake, and a
-// canary without pods has the finding of its Service.
-func mistakesByIngress(all []ingresses.Problem) map[types.UID][]ingresses.Problem {
+// mistakesByObject groups problems by their object. An annotation or a field that Wherry ignores is no mistake, and
+// a canary without pods has the finding of its Service.
+func mistakesByObject(all []ingresses.Problem) map[types.UID][]ingresses.Problem {
 	mistakes := map[types.UID][]ingresses.Problem{}
 	for _, p := range all {
-		ignored := p.Reason == ingresses.ReasonUnsupported && !p.Outage
+		ignored := (p.Reason == ingresses.ReasonUnsupported || p.Reason == gateways.ReasonIgnored) && !p.Outage
 		if !ignored && p.Reason != ingresses.ReasonCanaryDown {
 			mistakes[p.Object.GetUID()] = append(mistakes[p.Object.GetUID()], p)
 		}
@@ -106,11 +112,11 @@ func promoteCanary(key api.Key, ing *networkingv1.Ingress) string {
 	return command
 }
 
-// checkBackends reports an Ingress with a Service that does not answer.
-func checkBackends(s *search, key api.Key, ing *networkingv1.Ingress) {
+// checkBackends reports an Ingress or a route with a Service that does not answer.
+func checkBackends(s *search, key api.Key, backends []api.Key) {
 	var down *Finding
-	for _, name := range backendServices(ing) {
-		failure := s.failure(serviceKey(ing.Namespace, name))
+	for _, backend := range backends {
+		failure := s.failure(backend)
 		markNeeded(failure)
 		down = cmp.Or(down, failure)
 	}
@@ -127,10 +133,11 @@ func checkBackends(s *search, key api.Key, ing *networkingv1.Ingress) {
 	})
 }
 
-// checkIngressAddress reports an Ingress that clients cannot reach. ours means that ingressd serves it.
-func checkIngressAddress(s *search, key api.Key, ing *networkingv1.Ingress, ours bool) {
+// checkIngressAddress reports an Ingress that clients cannot reach. ours means that ingressd serves it, at the
+// addresses of entry, which is a Service or a Gateway.
+func checkIngressAddress(s *search, key api.Key, ing *networkingv1.Ingress, ours bool, entry api.Key) {
 	f := &Finding{Key: key, Aspect: aspectAddress, Reason: "NoAddress", Quiet: s.recent(lastChange(ing), moment)}
-	switch proxyDown := s.find(proxyKey, aspectWorking, aspectAddress); {
+	switch proxyDown := s.find(entry, aspectWorking, aspectAddress); {
 	case ours && proxyDown != nil:
 		f.Since = proxyDown.Since
 		f.Cause = "the cluster's ingress proxy cannot be reached"
@@ -145,11 +152,11 @@ func checkIngressAddress(s *search, key api.Key, ing *networkingv1.Ingress, ours
 	s.add(f)
 }
 
-// backendServices returns the names of the Services of an Ingress.
-func backendServices(ing *networkingv1.Ingress) []string {
-	var names []string
+// backendServices returns the Services of an Ingress.
+func backendServices(ing *networkingv1.Ingress) []api.Key {
+	var keys []api.Key
 	if b := ing.Spec.DefaultBackend; b != nil && b.Service != nil {
-		names = append(names, b.Service.Name)
+		keys = append(keys, serviceKey(ing.Namespace, b.Service.Name))
 	}
 	for _, rule := range ing.Spec.Rules {
 		if rule.HTTP == nil {
@@ -157,9 +164,9 @@ func backendServices(ing *networkingv1.Ingress) []string {
 		}
 		for _, p := range rule.HTTP.Paths {
 			if p.Backend.Service != nil {
-				names = append(names, p.Backend.Service.Name)
+				keys = append(keys, serviceKey(ing.Namespace, p.Backend.Service.Name))
 			}
 		}
 	}
-	return names
+	return keys
 }

@@ -13,6 +13,7 @@
 package problems
 
 import (
+	"slices"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api/ingresses/view"
@@ -52,7 +53,7 @@ func Examines(resource string) bool {
 		apiServices, mutatingWebhooks, validatingWebhooks:
 		return true
 	default:
-		return false
+		return slices.Contains(gatewayResources, resource)
 	}
 }
 

@@ -127,8 +127,8 @@ func noAddress(s *search, key api.Key, svc *corev1.Service) *Finding {
 	return f
 }
 
-// markNeeded records that an Ingress, a webhook, an API or a pod depends on a Service. A stopped workload
-// behind the Service is then a problem. failure is the Service's finding, or nil.
+// markNeeded records that an Ingress, a route, a webhook, an API or a pod depends on a Service. A stopped
+// workload behind the Service is then a problem. failure is the Service's finding, or nil.
 func markNeeded(failure *Finding) {
 	if failure != nil && failure.Root().Reason == ReasonScaledToZero {
 		failure.Root().Quiet = false

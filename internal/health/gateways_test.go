@@ -1,0 +1,147 @@
+package health_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways"
+	"github.com/wherry-project/wherry/internal/cli/definitions"
+	"github.com/wherry-project/wherry/internal/testkit/testcluster"
+)
+
+// installGatewayAPI creates the definitions that the scenarios need.
+func installGatewayAPI(w *world) {
+	for _, d := range must(definitions.Standard()) {
+		if slices.Contains([]string{gateways.Classes, gateways.Gateways, gateways.HTTPRoutes}, d.GetName()) {
+			w.apply(string(must(d.MarshalJSON())))
+		}
+	}
+}
+
+// applyGatewayAPI is apply for Gateways and routes in the namespace default.
+func (w *world) applyGatewayAPI(manifests ...string) {
+	w.Helper()
+	for _, manifest := range manifests {
+		var obj unstructured.Unstructured
+		check(yaml.Unmarshal([]byte(strings.ReplaceAll(manifest, "\t", " ")), &obj.Object))
+		obj.SetAPIVersion(gatewayv1.GroupVersion.String())
+		target := api.Target{
+			Group:     gatewayv1.GroupName,
+			Version:   "v1",
+			Resource:  strings.ToLower(obj.GetKind()) + "s",
+			Namespace: "default",
+			Name:      obj.GetName(),
+		}
+		options := api.WriteOptions{FieldManager: "tool"}
+		_, err := w.api.Patch(w.Context(), testcluster.Admin, target, types.ApplyPatchType, must(json.Marshal(obj.Object)), options)
+		if err != nil {
+			w.Fatalf("apply %s: %v", manifest, err)
+		}
+		pass(time.Second)
+	}
+}
+
+func gatewayManifest(name, spec string) string {
+	return fmt.Sprintf(`{kind: Gateway, metadata: {name: %s}, spec: {gatewayClassName: wherry, %s}}`, name, spec)
+}
+
+func gatewayScenarios() []scenario {
+	const (
+		plain  = "listeners: [{name: http, protocol: HTTP, port: 80}]"
+		secure = "listeners: [{name: https, protocol: HTTPS, port: 443, tls: {certificateRefs: [{name: tls}]}}]"
+		route  = `{kind: HTTPRoute, metadata: {name: web}, spec: {parentRefs: [{name: home}], hostnames: [shop.example.com],
+			rules: [{backendRefs: [{name: web, port: 8080}]}]}}`
+	)
+	withRoute := func(w *world) {
+		installGatewayAPI(w)
+		w.applyGatewayAPI(gatewayManifest("home", plain), route)
+	}
+	withCertificate := func(w *world) {
+		installGatewayAPI(w)
+		w.apply(tlsSecret(60))
+		w.applyGatewayAPI(gatewayManifest("home", secure), route)
+	}
+	changing := func(manifests ...string) func(*world) {
+		return func(w *world) { w.applyGatewayAPI(manifests...) }
+	}
+	return []scenario{
+		{
+			name:    "a Gateway has the class of a controller that is not there",
+			want:    "gateway default/home: InvalidGateway",
+			says:    "GatewayClass envoy does not exist",
+			affects: "httproute default/web",
+			prepare: installGatewayAPI,
+			cause:   changing(strings.Replace(gatewayManifest("home", plain), "wherry", "envoy", 1), route),
+		},
+		{
+			name:    "a second Gateway has no pool",
+			want:    "gateway default/second: NoAddress",
+			prepare: withRoute,
+			affects: "httproute default/web",
+			cause:   changing(gatewayManifest("second", plain), strings.Replace(route, "name: home", "name: second", 1)),
+			blanks:  []string{"FIRST-LAST", "192.0.2.100-192.0.2.109"},
+		},
+		{
+			name:    "the Service of a route has a mistake in its name",
+			want:    "httproute default/web: InvalidRoute",
+			says:    "wbe",
+			prepare: withRoute,
+			cause:   changing(strings.Replace(route, "name: web, port", "name: wbe, port", 1)),
+			edit:    "s/name: wbe/name: web/",
+		},
+		{
+			name:    "the ingress is turned off under a Gateway",
+			want:    "gateway default/home: InvalidGateway",
+			says:    "the ingress is off",
+			prepare: withRoute,
+			cause:   applying(settings(`ingress: "false"`)),
+		},
+		{
+			name: "the address of a Gateway is outside the pool",
+			want: "gateway default/home: NoAddress",
+			says: "192.0.2.200",
+			prepare: func(w *world) {
+				w.apply(settings("load-balancer-addresses: 192.0.2.100-192.0.2.109"))
+				installGatewayAPI(w)
+			},
+			cause: changing(gatewayManifest("home", "addresses: [{value: 192.0.2.200}], "+plain)),
+			edit:  "s/192.0.2.200/192.0.2.100/",
+		},
+		{
+			name:    "the Secret of a listener has a mistake in its name",
+			want:    "gateway default/home: InvalidGateway",
+			affects: "httproute default/web",
+			prepare: withCertificate,
+			cause:   changing(gatewayManifest("home", strings.Replace(secure, "name: tls", "name: tsl", 1))),
+			edit:    "s/name: tsl/name: tls/",
+		},
+		{
+			name:    "the workload of a route is stopped",
+			want:    "deployment default/web: ScaledToZero",
+			affects: "httproute default/web",
+			prepare: withRoute,
+			cause:   applying(strings.Replace(deployment("web", "image: good", ""), "spec: {", "spec: {replicas: 0, ", 1)),
+		},
+		{
+			name:      "the certificate of a listener has expired",
+			want:      "gateway default/home: CertificateExpired",
+			prepare:   withCertificate,
+			cause:     func(w *world) { w.apply(tlsSecret(-1)) },
+			backdated: true,
+			before: func(w *world) {
+				certificate, key := keyPair(89)
+				w.writeFile("CERT", certificate)
+				w.writeFile("KEY", key)
+			},
+		},
+	}
+}

@@ -1,0 +1,272 @@
+package problems
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/gateways"
+	"github.com/wherry-project/wherry/internal/api/gateways/unserved"
+	"github.com/wherry-project/wherry/internal/api/ingresses"
+	"github.com/wherry-project/wherry/internal/api/ingresses/view"
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/api/settings"
+)
+
+// gatewayResources has the resources of the Gateway API that the rules examine, parents first.
+var gatewayResources = slices.Concat(
+	[]string{gateways.Classes, gateways.Gateways, gateways.ListenerSets}, unserved.RouteResources(), []string{gateways.BackendTLSPolicies})
+
+// RoutingResource returns the resource of the kind Ingress, or of a kind of the Gateway API that can ask for a certificate.
+func RoutingResource(kind string) string {
+	if kind == "Ingress" {
+		return view.Ingresses
+	}
+	return strings.ToLower(kind) + "s." + gatewayv1.GroupName
+}
+
+func sourceKey(source routing.Source) api.Key {
+	return keyOf(RoutingResource(source.Kind), source.Namespace, source.Name)
+}
+
+func gatewayKey(g *gateways.Gateway) api.Key { return keyOf(gateways.Gateways, g.Namespace, g.Name) }
+
+// usesGateways reports whether the cluster has any object that checkGateways examines, apart from classes.
+func usesGateways(s *search) bool {
+	return slices.ContainsFunc(gatewayResources[1:], func(resource string) bool { return s.snap.Count(resource, "") > 0 })
+}
+
+// checkGateways reports the Gateways and routes that are not served as written, or that clients cannot reach.
+func checkGateways(s *search, compiled ingresses.Result, enabled bool) {
+	objects := map[string][]*api.Dynamic{}
+	mistakes := mistakesByObject(compiled.Problems)
+	for _, g := range compiled.Gateways {
+		if !g.Unchanged { // its own addresses are valid, so only the load balancer can have refused them
+			mistakes[g.UID] = slices.DeleteFunc(mistakes[g.UID], lacksAddress)
+		}
+	}
+	for _, resource := range gatewayResources {
+		for key, obj := range each[*api.Dynamic](s, resource, "") {
+			objects[resource] = append(objects[resource], obj)
+			if list := mistakes[obj.UID]; len(list) > 0 {
+				s.add(misconfigured(s, key, obj, list))
+			}
+		}
+	}
+	for _, o := range unserved.Find(func(resource string) []*api.Dynamic { return objects[resource] }, enabled) {
+		if s.failure(o.Key) == nil {
+			s.add(notServed(s, o))
+		}
+	}
+	for i := range compiled.Gateways {
+		checkGatewayAddress(s, &compiled.Gateways[i])
+	}
+	checkRoutes(s, compiled)
+}
+
+// lacksAddress reports whether a problem is one that checkGatewayAddress reports with a better remedy.
+func lacksAddress(p ingresses.Problem) bool {
+	reason := gatewayv1.GatewayConditionReason(p.Reason)
+	return reason == gatewayv1.GatewayReasonAddressNotAssigned || reason == gatewayv1.GatewayReasonAddressNotUsable
+}
+
+// editRemedy returns the command that edits an object of the Gateway API.
+func editRemedy(s *search, key api.Key) string {
+	return wherry(key, "edit %s", strings.ToLower(s.kindOf(key))+"/"+key.Name)
+}
+
+func invalidReason(key api.Key) string {
+	if slices.Contains([]string{gateways.Classes, gateways.Gateways, gateways.ListenerSets}, key.Resource) {
+		return "InvalidGateway"
+	}
+	return "InvalidRoute"
+}
+
+// misconfigured returns the finding of an object that is not served as written.
+func misconfigured(s *search, key api.Key, obj *api.Dynamic, mistakes []ingresses.Problem) *Finding {
+	f := &Finding{
+		Key:    key,
+		Aspect: aspectConfig,
+		Reason: invalidReason(key),
+		Advice: "Create what is missing, or correct it",
+		Remedy: editRemedy(s, key),
+		Quiet:  s.recent(lastChange(obj), moment),
+	}
+	var causes []string
+	for _, m := range mistakes {
+		causes = append(causes, m.Message)
+		f.Critical = f.Critical || m.Outage
+	}
+	f.Cause = strings.Join(causes, ". Also, ")
+	return f
+}
+
+// notServed returns the finding of an object for which no controller is responsible.
+func notServed(s *search, o unserved.Object) *Finding {
+	f := &Finding{
+		Key:      o.Key,
+		Reason:   invalidReason(o.Key),
+		Cause:    o.Message,
+		Critical: true,
+		Quiet:    s.recent(lastChange(o.Dynamic), moment),
+	}
+	switch o.Cause {
+	case unserved.NoController:
+		const patch = `{"spec":{"gatewayClassName":"` + gateways.Class + `"}}`
+		f.suggest("Start the controller of that class, or let Wherry serve it",
+			wherry(o.Key, "patch gateway/%s --type=merge -p %s", o.Name, patch))
+	case unserved.IngressOff:
+		f.suggest("To turn it on", settingRemedy(s, "ingress", "true"))
+	case unserved.ParentMissing:
+		f.suggest("Create it, or correct spec.parentRef", editRemedy(s, o.Key))
+	case unserved.ParentUnserved:
+		f.blame(s.failure(o.Parent))
+	}
+	return f
+}
+
+// settingRemedy returns the command that changes a setting of the cluster.
+func settingRemedy(s *search, name, value string) string {
+	if !s.exists(settings.Key) {
+		return wherry(settings.Key, "create configmap %s --from-literal=%s", settings.Key.Name, name+"="+value)
+	}
+	return wherry(settings.Key, "patch configmap %s -p %s", settings.Key.Name, `{"data":{"`+name+`":"`+value+`"}}`)
+}
+
+// checkGatewayAddress reports a Gateway that clients cannot reach. The cluster writes a Gateway's Service, so only the
+// Gateway's finding has a remedy, and the Service's finding becomes its consequence.
+func checkGatewayAddress(s *search, g *gateways.Gateway) {
+	key := gatewayKey(g)
+	svcKey := serviceKey(routing.Namespace, gateways.ServiceName(g.Gateway))
+	svc := get[*corev1.Service](s, svcKey)
+	f := &Finding{
+		Key:      key,
+		Aspect:   aspectAddress,
+		Reason:   "NoAddress",
+		Cause:    "it has no address",
+		Advice:   "Its conditions and Events say why",
+		Remedy:   wherry(key, "describe gateway/%s", g.Name),
+		Critical: true,
+		Quiet:    s.recent(lastChange(get[*api.Dynamic](s, key)), moment),
+	}
+	if svc == nil {
+		if s.find(key, aspectConfig) == nil {
+			s.add(f)
+		}
+		return
+	}
+	refusal := meta.FindStatusCondition(svc.Status.Conditions, gateways.AddressCondition)
+	refused := refusal != nil && refusal.Status == metav1.ConditionFalse
+	switch proxyDown := s.failure(svcKey); {
+	case refused && refusal.Reason == string(gatewayv1.GatewayReasonAddressNotUsable):
+		f.Since = refusal.LastTransitionTime.Time
+		f.Cause += ": " + refusal.Message
+		f.suggest("Choose a free address of the setting load-balancer-addresses", editRemedy(s, key))
+	case proxyDown != nil:
+		f.Since = proxyDown.Since
+		f.Cause = "the cluster's ingress proxy cannot be reached"
+		f.blame(proxyDown)
+	case refused:
+		f.Since = refusal.LastTransitionTime.Time
+		f.Cause += ": " + refusal.Message
+		f.suggest("Name free addresses of your network, enough for all Gateways and load balancers",
+			settingRemedy(s, "load-balancer-addresses", "FIRST-LAST"))
+	case len(svc.Status.LoadBalancer.Ingress) > 0:
+		return
+	}
+	s.add(f)
+	if ofService := s.find(svcKey, aspectAddress); ofService != nil {
+		ofService.blame(f)
+	}
+}
+
+// checkRoutes reports the routes whose Gateway or Service does not answer.
+func checkRoutes(s *search, compiled ingresses.Result) {
+	backends := servicesByRoute(compiled.Config)
+	for _, key := range slices.SortedFunc(maps.Keys(backends), compareKeys) {
+		checkBackends(s, key, backends[key])
+	}
+	resources := map[string]string{} // by UID
+	for _, resource := range unserved.RouteResources() {
+		for r := range s.snap.Scan(resource, "", api.Key{}) {
+			resources[r.UID] = resource
+		}
+	}
+	closed := closedListeners(compiled.Config)
+	for _, a := range compiled.Attachments {
+		key := keyOf(resources[string(a.Route.UID)], a.Route.Namespace, a.Route.Name)
+		if down := s.find(a.Gateway, aspectAddress); down != nil {
+			addConsequence(s, key, down, "its Gateway "+a.Gateway.Name+" cannot be reached")
+		}
+		onClosed := func(hostKey string) bool {
+			host, _ := routing.HostOf(hostKey)
+			return closed[strings.TrimSuffix(hostKey, host)]
+		}
+		if len(a.HostKeys) > 0 && !slices.ContainsFunc(a.HostKeys, onClosed) {
+			continue
+		}
+		for _, parent := range append(unserved.Parents(a.Route), a.Gateway) {
+			mistake := s.find(parent, aspectConfig)
+			if mistake != nil && mistake.Critical && (parent == a.Gateway || parent.Resource == gateways.ListenerSets) {
+				addConsequence(s, key, mistake, "its listener in the "+mistake.Kind+" "+parent.Name+" serves nothing")
+			}
+		}
+	}
+}
+
+// addConsequence gives a route a finding that follows from a finding of its parent, unless the route has a finding of that aspect.
+func addConsequence(s *search, route api.Key, cause *Finding, text string) {
+	if s.find(route, cause.Aspect) == nil {
+		s.add(&Finding{
+			Key:      route,
+			Aspect:   cause.Aspect,
+			Reason:   cause.Reason,
+			Since:    cause.Since,
+			Cause:    text,
+			Parent:   cause,
+			Critical: true,
+		})
+	}
+}
+
+// closedListeners returns the listeners that serve nothing, by the key of their AnyHost.
+func closedListeners(config routing.Config) map[string]bool {
+	closed := map[string]bool{}
+	for podPort, port := range config.Ports {
+		for _, l := range port.Listeners {
+			closed[routing.HostKey(podPort, l.Hostname, routing.AnyHost)] = l.Unavailable != ""
+		}
+	}
+	return closed
+}
+
+func compareKeys(a, b api.Key) int { return strings.Compare(a.String(), b.String()) }
+
+// servicesByRoute returns the Services to which each route sends requests, sorted. A backend with the weight 0, or without
+// its ReferenceGrant, is not among them.
+func servicesByRoute(config routing.Config) map[api.Key][]api.Key {
+	used := map[api.Key][]api.Key{}
+	for _, host := range config.Hosts {
+		for _, r := range host.Routes {
+			for _, b := range r.Backends {
+				namespace, rest, found := strings.Cut(b.Backend, "/")
+				name, _, _ := strings.Cut(rest, ":")
+				if found && b.Invalid == "" {
+					route := sourceKey(r.Source)
+					used[route] = append(used[route], serviceKey(namespace, name))
+				}
+			}
+		}
+	}
+	for route, list := range used {
+		slices.SortFunc(list, compareKeys)
+		used[route] = slices.Compact(list)
+	}
+	return used
+}
