@@ -23,9 +23,10 @@ type address struct {
 	URL string
 }
 
-// addLinks gives applications the addresses of their Ingresses and load balancers.
+// addLinks gives applications the addresses of their Ingresses, routes and load balancers.
 func (v *view) addLinks(ctx context.Context, namespace string, apps []*application) {
 	byService := v.ingressAddresses(ctx, namespace)
+	v.addRouteAddresses(ctx, namespace, byService)
 	for _, s := range list(ctx, v, v.clients.Kube.CoreV1().Services(namespace).List, unfiltered).Items {
 		if len(s.Spec.Selector) == 0 {
 			continue
