@@ -25,15 +25,15 @@ const (
 
 var errAuthLoop = errors.New("the URL leads to a route that needs external authentication itself; use the URL of a Service")
 
-// authWay separates the connections to the servers of external authentication. A connection that one route was allowed to
+// authPoolKey separates the connections to the servers of external authentication. A connection that one route was allowed to
 // open must not serve a route that has merely arrived at the same name, as by $host, or through another Gateway.
-type authWay struct {
+type authPoolKey struct {
 	toService bool
 	gateway   routing.Source
 }
 
-func (p *Proxy) authTransport(w authWay) (*http.Transport, error) {
-	return p.auth.get(w, func() (*http.Transport, error) {
+func (p *Proxy) authTransport(k authPoolKey) (*http.Transport, error) {
+	return p.auth.get(k, func() (*http.Transport, error) {
 		return newTransport(routing.HTTP, func(ctx context.Context, _, address string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 			defer cancel()
@@ -138,7 +138,7 @@ func (x *exchange) authResponse() (*http.Response, error) {
 		return nil, errors.New("malformed URL or method") // err would log the client's query
 	}
 	req.Header = x.authHeader()
-	transport, err := x.proxy.authTransport(authWay{len(allowed.service) > 0, own})
+	transport, err := x.proxy.authTransport(authPoolKey{len(allowed.service) > 0, own})
 	if err != nil {
 		return nil, err
 	}

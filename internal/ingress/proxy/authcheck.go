@@ -51,7 +51,7 @@ func (x *exchange) checkResponse() (*http.Response, []byte, error) {
 		return nil, nil, errAuthLoop
 	}
 	b := x.table.backends[check.Backend]
-	way, err := x.table.wayTo(b, x.gateway, routing.HTTP, check.Verify)
+	method, err := x.table.connectMethodFor(b, x.gateway, routing.HTTP, check.Verify)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -71,7 +71,7 @@ func (x *exchange) checkResponse() (*http.Response, []byte, error) {
 	})
 	ctx, cancel := context.WithTimeout(x.in.Context(), authTimeout)
 	defer cancel()
-	res, err := x.proxy.send(req.WithContext(ctx), b, way)
+	res, err := x.proxy.send(req.WithContext(ctx), b, method)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -74,8 +74,8 @@ type destination struct {
 type endpoint struct {
 	destination
 	failed     atomic.Pointer[time.Time]                      // nil after a successful connection
-	transports [len(protocols)]atomic.Pointer[http.Transport] // for the ways that have only a protocol
-	others     transports[way]
+	transports [len(protocols)]atomic.Pointer[http.Transport] // by protocol, without verification
+	verified   transports[connectMethod]
 }
 
 // transports has connection pools that must stay apart. Its zero value is empty.
@@ -122,7 +122,7 @@ func (e *endpoint) isAvoided() bool {
 
 // closeIdle closes the idle connections. The connections in use close when they become idle, or after their idle timeout.
 func (e *endpoint) closeIdle() {
-	e.others.closeIdle()
+	e.verified.closeIdle()
 	for i := range e.transports {
 		if t := e.transports[i].Load(); t != nil {
 			t.CloseIdleConnections()
@@ -136,33 +136,33 @@ type connectTimeoutKey struct{}
 // errConnect marks the errors after which no byte of a request was sent.
 var errConnect = errors.New("connect")
 
-func (p *Proxy) transport(e *endpoint, w way) (*http.Transport, error) {
-	if w != (way{protocol: w.protocol}) {
-		return e.others.get(w, func() (*http.Transport, error) {
-			config, err := p.clientConfig(w)
+func (p *Proxy) transport(e *endpoint, m connectMethod) (*http.Transport, error) {
+	if m != (connectMethod{protocol: m.protocol}) {
+		return e.verified.get(m, func() (*http.Transport, error) {
+			config, err := p.clientConfig(m)
 			if err != nil {
 				return nil, err
 			}
-			return p.transportTo(e, w, config), nil
+			return p.transportTo(e, m, config), nil
 		})
 	}
-	slot := &e.transports[slices.Index(protocols[:], w.protocol)]
+	slot := &e.transports[slices.Index(protocols[:], m.protocol)]
 	if slot.Load() == nil {
-		slot.CompareAndSwap(nil, p.transportTo(e, w, nil))
+		slot.CompareAndSwap(nil, p.transportTo(e, m, nil))
 	}
 	return slot.Load(), nil
 }
 
-func (p *Proxy) transportTo(e *endpoint, w way, config *tls.Config) *http.Transport {
-	return newTransport(w.protocol, func(ctx context.Context, _, _ string) (net.Conn, error) { return p.connectTo(ctx, e, w, config) })
+func (p *Proxy) transportTo(e *endpoint, m connectMethod, config *tls.Config) *http.Transport {
+	return newTransport(m.protocol, func(ctx context.Context, _, _ string) (net.Conn, error) { return p.connectTo(ctx, e, m, config) })
 }
 
 // connectTo takes the result of clientConfig, and records whether the endpoint is reachable.
-func (p *Proxy) connectTo(ctx context.Context, e *endpoint, w way, config *tls.Config) (net.Conn, error) {
+func (p *Proxy) connectTo(ctx context.Context, e *endpoint, m connectMethod, config *tls.Config) (net.Conn, error) {
 	if e.external {
 		ctx = context.WithValue(ctx, reachKey{}, reach{table: p.table.Load()})
 	}
-	conn, err := p.connect(ctx, e.destination, w.protocol, config)
+	conn, err := p.connect(ctx, e.destination, m.protocol, config)
 	if err != nil {
 		e.failed.Store(new(time.Now()))
 		return nil, fmt.Errorf("%w: %w", errConnect, err)

@@ -117,14 +117,14 @@ func (x *exchange) RoundTrip(out *http.Request) (*http.Response, error) {
 	tried := make([]*endpoint, 0, maxAttempts)
 	var unreachable error // ends the attempts unless another endpoint remains
 	for {
-		way, err := x.chooseEndpoint(tried)
+		method, err := x.chooseEndpoint(tried)
 		if err != nil {
 			return nil, err
 		}
 		if unreachable != nil && slices.Contains(tried, x.endpoint) {
 			return nil, unreachable
 		}
-		transport, err := x.proxy.transport(x.endpoint, way)
+		transport, err := x.proxy.transport(x.endpoint, method)
 		if err != nil {
 			return nil, err
 		}
@@ -133,7 +133,7 @@ func (x *exchange) RoundTrip(out *http.Request) (*http.Response, error) {
 		}
 		tried = append(tried, x.endpoint)
 
-		request, body, progress := x.newAttempt(out, way)
+		request, body, progress := x.newAttempt(out, method)
 		res, err := transport.RoundTrip(request)
 		if err != nil && errors.Is(context.Cause(request.Context()), errAttemptTimeout) {
 			err = errAttemptTimeout
@@ -159,24 +159,24 @@ func (x *exchange) RoundTrip(out *http.Request) (*http.Response, error) {
 }
 
 // chooseEndpoint sets the backend and the endpoint of the next attempt.
-func (x *exchange) chooseEndpoint(tried []*endpoint) (way, error) {
+func (x *exchange) chooseEndpoint(tried []*endpoint) (connectMethod, error) {
 	// Endpoints may have left since the request began. The route may have left too, with its backend.
 	key := x.target().Backend
 	b := x.proxy.table.Load().backends[key]
 	if b == nil {
 		b = x.table.backends[key]
 	}
-	w, err := x.table.wayTo(b, x.gateway, x.protocol(), x.share != nil && x.share.Verify)
+	method, err := x.table.connectMethodFor(b, x.gateway, x.protocol(), x.share != nil && x.share.Verify)
 	if err == nil {
 		x.backend = b
 		x.endpoint = b.pick(x.pinnedEndpoint(b), tried)
 	}
-	return w, err
+	return method, err
 }
 
 // newAttempt returns the request to the endpoint. body is nil unless the request reads from the client.
-func (x *exchange) newAttempt(out *http.Request, w way) (request *http.Request, body *requestBody, progress *sendProgress) {
-	request = addressed(out, x.endpoint, w)
+func (x *exchange) newAttempt(out *http.Request, m connectMethod) (request *http.Request, body *requestBody, progress *sendProgress) {
+	request = addressed(out, x.endpoint, m)
 	if data, complete := x.recording.body(); complete {
 		request.Body = io.NopCloser(bytes.NewReader(data))
 	} else if out.Body != nil {

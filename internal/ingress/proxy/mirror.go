@@ -87,13 +87,13 @@ func (x *exchange) mirrorTo(chosen []routing.Mirror, out *http.Request) func(bod
 		}
 		for _, m := range chosen {
 			b := x.table.backends[m.Backend]
-			way, err := x.table.wayTo(b, x.gateway, m.Protocol, m.Verify)
+			method, err := x.table.connectMethodFor(b, x.gateway, m.Protocol, m.Verify)
 			if err != nil {
 				p.mirrors.dropped.Add(1)
 				continue
 			}
 			p.mirrors.start(x.route.Source.Namespace, r, func(r *http.Request) error {
-				res, err := p.send(r, b, way)
+				res, err := p.send(r, b, method)
 				if err == nil {
 					discard(res)
 				}

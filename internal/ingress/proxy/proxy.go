@@ -45,7 +45,7 @@ type Proxy struct {
 	server    server.Server
 	accessLog accessLog
 	passwords *htpasswd.Checker
-	auth      transports[authWay]
+	auth      transports[authPoolKey]
 	sockets   sockets
 	mirrors   mirrors
 	recorded  *quota.Quota // bytes of request bodies
@@ -89,13 +89,13 @@ func (p *Proxy) Apply(cfg routing.Config) {
 	next := newTable(cfg, old)
 	p.table.Store(next)
 	p.sockets.sync()
-	p.auth.retain(func(w authWay) bool { return next.hasGateway(w.gateway) })
+	p.auth.retain(func(k authPoolKey) bool { return next.hasGateway(k.gateway) })
 	p.passwords.Retain(next.passwordNamespaces())
 	for to, e := range old.endpoints {
 		if next.endpoints[to] == nil {
 			e.closeIdle()
 		} else {
-			e.others.retain(next.isCurrent)
+			e.verified.retain(next.isCurrent)
 		}
 	}
 }

@@ -95,17 +95,17 @@ func (s *stream) admit() (*routing.WeightedBackend, error) {
 
 func (s *stream) connect(ctx context.Context, to *routing.WeightedBackend) (conn net.Conn, err error) {
 	b := s.table.backends[to.Backend]
-	way, err := s.table.wayTo(b, s.port, routing.HTTP, to.Verify)
+	method, err := s.table.connectMethodFor(b, s.port, routing.HTTP, to.Verify)
 	if err != nil {
 		return nil, err
 	}
-	config, err := s.proxy.clientConfig(way)
+	config, err := s.proxy.clientConfig(method)
 	if err != nil {
 		return nil, err
 	}
 	err = b.try(func(e *endpoint) (err error) {
 		s.endpoint = e
-		conn, err = s.proxy.connectTo(ctx, e, way, config)
+		conn, err = s.proxy.connectTo(ctx, e, method, config)
 		return err
 	})
 	return conn, err

@@ -15,9 +15,9 @@ import (
 // errInvalidBackend marks the errors that answer 500.
 var errInvalidBackend = errors.New("invalid backend")
 
-// way is everything that decides how a connection to an endpoint is made. Requests share connections only if their ways
-// are equal.
-type way struct {
+// connectMethod has everything that decides how a connection to an endpoint is made. It is also the key of the
+// endpoint's connection pools.
+type connectMethod struct {
 	protocol routing.Protocol
 	policy   *routing.BackendTLS // nil without verification
 	// keyPair is the key of the client certificate. version changes with the certificate.
@@ -25,35 +25,35 @@ type way struct {
 	version *routing.KeyPair
 }
 
-// wayTo returns the way to the endpoints of a backend. from is nil for the ports of the Ingresses.
-func (t *table) wayTo(b *backend, from *port, protocol routing.Protocol, verified bool) (way, error) {
-	w := way{protocol: protocol}
+// connectMethodFor returns how to connect to the endpoints of a backend. from is nil for the ports of the Ingresses.
+func (t *table) connectMethodFor(b *backend, from *port, protocol routing.Protocol, verified bool) (connectMethod, error) {
+	m := connectMethod{protocol: protocol}
 	switch {
 	case !slices.Contains(protocols[:], protocol):
-		return w, fmt.Errorf("%w: unsupported protocol %s", errInvalidBackend, protocol)
+		return m, fmt.Errorf("%w: unsupported protocol %s", errInvalidBackend, protocol)
 	case b != nil && verified && b.policy == nil:
-		return w, fmt.Errorf("%w: no settings to verify its certificate", errInvalidBackend)
+		return m, fmt.Errorf("%w: no settings to verify its certificate", errInvalidBackend)
 	case b == nil || len(b.endpoints) == 0:
-		return w, errNoEndpoints
+		return m, errNoEndpoints
 	}
 	if !verified {
-		return w, nil
+		return m, nil
 	}
-	w.policy = b.policy
-	w.protocol = routing.HTTPS
+	m.policy = b.policy
+	m.protocol = routing.HTTPS
 	if isHTTP2(protocol) {
-		w.protocol = routing.GRPCS
+		m.protocol = routing.GRPCS
 	}
 	if from != nil {
-		w.keyPair = from.BackendKeyPair
-		w.version = t.config.KeyPairs[w.keyPair]
+		m.keyPair = from.BackendKeyPair
+		m.version = t.config.KeyPairs[m.keyPair]
 	}
-	return w, nil
+	return m, nil
 }
 
-// isCurrent reports whether new requests can still take a way.
-func (t *table) isCurrent(w way) bool {
-	return (w.policy == nil || t.policies[w.policy]) && w.version == t.config.KeyPairs[w.keyPair]
+// isCurrent reports whether new requests can still use a connectMethod.
+func (t *table) isCurrent(m connectMethod) bool {
+	return (m.policy == nil || t.policies[m.policy]) && m.version == t.config.KeyPairs[m.keyPair]
 }
 
 // hasGateway accepts the zero Source, which stands for the Ingresses.
@@ -61,20 +61,20 @@ func (t *table) hasGateway(gateway routing.Source) bool {
 	return gateway == routing.Source{} || t.gateways[gateway]
 }
 
-// clientConfig returns the TLS configuration of a way, or nil if it verifies nothing.
-func (p *Proxy) clientConfig(w way) (*tls.Config, error) {
-	if w.policy == nil {
+// clientConfig returns the TLS configuration of a connectMethod, or nil if it verifies nothing.
+func (p *Proxy) clientConfig(m connectMethod) (*tls.Config, error) {
+	if m.policy == nil {
 		return nil, nil
 	}
 	var own *tls.Certificate
-	if w.keyPair != "" {
-		own = p.certificates.KeyPair(w.keyPair)
+	if m.keyPair != "" {
+		own = p.certificates.KeyPair(m.keyPair)
 		if own == nil {
-			return nil, fmt.Errorf("%w: the Gateway's client certificate %s is missing or invalid", errInvalidBackend, w.keyPair)
+			return nil, fmt.Errorf("%w: the Gateway's client certificate %s is missing or invalid", errInvalidBackend, m.keyPair)
 		}
 	}
-	config := verify.Backend(w.policy, own)
-	if isHTTP2(w.protocol) {
+	config := verify.Backend(m.policy, own)
+	if isHTTP2(m.protocol) {
 		config.NextProtos = []string{"h2"}
 	}
 	return config, nil
@@ -110,13 +110,13 @@ func (b *backend) try(connect func(*endpoint) error) (err error) {
 }
 
 // send sends one of ingressd's own requests to a backend. A request with a body needs GetBody.
-func (p *Proxy) send(r *http.Request, b *backend, w way) (res *http.Response, err error) {
+func (p *Proxy) send(r *http.Request, b *backend, m connectMethod) (res *http.Response, err error) {
 	err = b.try(func(e *endpoint) error {
-		transport, err := p.transport(e, w)
+		transport, err := p.transport(e, m)
 		if err != nil {
 			return err
 		}
-		attempt := addressed(r, e, w)
+		attempt := addressed(r, e, m)
 		if r.GetBody != nil {
 			if attempt.Body, err = r.GetBody(); err != nil {
 				return err
@@ -129,13 +129,13 @@ func (p *Proxy) send(r *http.Request, b *backend, w way) (res *http.Response, er
 }
 
 // addressed returns a copy of a request for an endpoint. A transport may still read the request of a failed attempt.
-func addressed(r *http.Request, e *endpoint, w way) *http.Request {
+func addressed(r *http.Request, e *endpoint, m connectMethod) *http.Request {
 	attempt := *r
 	target := *r.URL
 	attempt.URL = &target
 	target.Host = e.address
 	target.Scheme = "http"
-	if isTLS(w.protocol) {
+	if isTLS(m.protocol) {
 		target.Scheme = "https"
 	}
 	return &attempt
