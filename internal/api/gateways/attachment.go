@@ -55,7 +55,7 @@ type Outcome struct {
 
 // Parent is a route's reference to a Gateway or a ListenerSet.
 type Parent struct {
-	Gateway *Instance
+	Gateway *Resolved
 	// Listeners has those that accept the route.
 	Listeners []*Listener
 

@@ -34,7 +34,7 @@ type parentKey struct{ kind, namespace, name string }
 type parent struct {
 	kind      string
 	object    *api.Dynamic
-	gateway   *Instance
+	gateway   *Resolved
 	listeners []*Listener
 	refusal   routes.Fault // why a ListenerSet adds no listeners
 }
@@ -45,7 +45,7 @@ type Listener struct {
 	// Object is the Gateway or the ListenerSet, and Source identifies it.
 	Object   *api.Dynamic
 	Source   routing.Source
-	Gateway  *Instance
+	Gateway  *Resolved
 	Protocol routing.ListenerProtocol
 	Hostname string
 	// Socket is nil unless the listener takes its names.
@@ -94,7 +94,7 @@ func CompareHostnames(a, b string) int {
 // readSets adds the listeners of ListenerSets to their Gateways. The older of two conflicting listeners wins.
 func (m *Model) readSets() {
 	type guest struct {
-		gateway   *Instance
+		gateway   *Resolved
 		namespace string
 	}
 	listeners := map[guest]int{}
@@ -133,7 +133,7 @@ func (m *Model) readSets() {
 	}
 }
 
-func (m *Model) admitSet(g *Instance, namespace string) routes.Fault {
+func (m *Model) admitSet(g *Resolved, namespace string) routes.Fault {
 	spec := ptr.Deref(ptr.Deref(g.Spec.AllowedListeners, gatewayv1.AllowedListeners{}).Namespaces, gatewayv1.ListenerNamespaces{})
 	switch {
 	case !m.allows(newNamespaces(g.Namespace, ptr.Deref(spec.From, gatewayv1.NamespacesFromNone), spec.Selector), namespace):
@@ -146,14 +146,14 @@ func (m *Model) admitSet(g *Instance, namespace string) routes.Fault {
 	return routes.Fault{}
 }
 
-func (g *Instance) socket(port int32) *Socket {
+func (g *Resolved) socket(port int32) *Socket {
 	if i := slices.IndexFunc(g.Sockets, func(s *Socket) bool { return int32(s.Number) == port }); i >= 0 {
 		return g.Sockets[i]
 	}
 	return nil
 }
 
-func (g *Instance) newPorts(list []gatewayv1.Listener) int {
+func (g *Resolved) newPorts(list []gatewayv1.Listener) int {
 	ports := map[int32]bool{}
 	for _, l := range list {
 		if g.socket(l.Port) == nil {

@@ -87,10 +87,10 @@ type Problem struct {
 // Model has the objects of Wherry's classes, validated and linked. Its user completes the outcome of each Route, and then
 // asks for the Statuses.
 type Model struct {
-	// Instances and Routes are sorted by age, the oldest first. Routes includes those of other controllers.
-	Instances []*Instance
-	Routes    []*Route
-	Problems  []Problem
+	// Gateways and Routes are sorted by age, the oldest first. Routes includes those of other controllers.
+	Gateways []*Resolved
+	Routes   []*Route
+	Problems []Problem
 
 	*Resolver
 	objects     Objects

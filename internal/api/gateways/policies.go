@@ -27,7 +27,7 @@ type BackendPolicy struct {
 	tls       routing.BackendTLS // without CAs
 	bundles   []string
 	services  []policyTarget // without ports
-	ancestors []*Instance
+	ancestors []*Resolved
 	// refusal and unresolved fail the connections. misplaced only means that a target is not the policy's.
 	refusal, unresolved, misplaced routes.Fault
 }
@@ -62,7 +62,7 @@ func (m *Model) readPolicies() {
 	for _, obj := range m.oldestFirst(BackendTLSPolicies) {
 		p := &BackendPolicy{Object: obj}
 		m.policies = append(m.policies, p)
-		if len(m.Instances) == 0 {
+		if len(m.Gateways) == 0 {
 			continue
 		}
 		d := specOf(&m.policySpecs, obj)
@@ -133,7 +133,7 @@ func (m *Model) linkPolicies() {
 	}
 	type use struct {
 		service policyTarget
-		gateway *Instance
+		gateway *Resolved
 	}
 	used := map[use]bool{}
 	for _, r := range m.Routes {
@@ -150,7 +150,7 @@ func (m *Model) linkPolicies() {
 		}
 	}
 	for _, p := range m.policies {
-		for _, g := range m.Instances {
+		for _, g := range m.Gateways {
 			if slices.ContainsFunc(p.services, func(t policyTarget) bool { return used[use{t, g}] }) {
 				p.ancestors = append(p.ancestors, g)
 			}

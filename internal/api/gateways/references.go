@@ -136,7 +136,7 @@ func (m *Model) authorities(
 }
 
 // frontendValidation returns what the Gateway demands of the clients of a port, or nil.
-func (g *Instance) frontendValidation(port int32) *gatewayv1.FrontendTLSValidation {
+func (g *Resolved) frontendValidation(port int32) *gatewayv1.FrontendTLSValidation {
 	if g.Spec.TLS == nil || g.Spec.TLS.Frontend == nil {
 		return nil
 	}

@@ -24,7 +24,7 @@ func (m *Model) Statuses() (out []Status) {
 		out = update(out, obj, func(old gatewayv1.GatewayClassStatus) gatewayv1.GatewayClassStatus { return m.classStatus(obj, old) })
 	}
 	attached := m.attachedRoutes()
-	for _, g := range m.Instances {
+	for _, g := range m.Gateways {
 		out = update(out, g.Object, func(old gatewayv1.GatewayStatus) gatewayv1.GatewayStatus { return m.gatewayStatus(g, old, attached) })
 	}
 	for _, p := range m.sets {
@@ -171,7 +171,7 @@ func (r *Route) status(old gatewayv1.RouteStatus) gatewayv1.RouteStatus {
 }
 
 // waiting says why a port of a Gateway does not answer yet.
-func (m *Model) waiting(g *Instance, sockets ...*Socket) routes.Fault {
+func (m *Model) waiting(g *Resolved, sockets ...*Socket) routes.Fault {
 	switch {
 	case g.refusal.Exists():
 		return routes.Faultf(gatewayv1.GatewayReasonInvalid, "%s", g.refusal.Message)
@@ -197,7 +197,7 @@ func (p *parent) accepted(refusal routes.Fault) metav1.Condition {
 	return c
 }
 
-func (m *Model) gatewayStatus(g *Instance, old gatewayv1.GatewayStatus, attached map[*Listener]int32) gatewayv1.GatewayStatus {
+func (m *Model) gatewayStatus(g *Resolved, old gatewayv1.GatewayStatus, attached map[*Listener]int32) gatewayv1.GatewayStatus {
 	unresolved := g.unresolved
 	for _, l := range g.own.listeners {
 		if l.unresolved.Exists() {

@@ -237,7 +237,7 @@ func (in *ingress) apply(e effect, fault string) string {
 		in.invalidCanaryValue = true
 		return "the canary gets no requests"
 	case e == closed:
-		return in.closure()
+		return in.outageText()
 	}
 	return "it is ignored"
 }

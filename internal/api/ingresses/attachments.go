@@ -115,8 +115,8 @@ func parseRoute(r *gateways.Route, hosts []string) *ingress {
 	return in
 }
 
-// guarded reports whether the route refuses some requests, or might be meant to.
-func (r *route) guarded() bool {
+// mightRefuse reports whether the route refuses some requests, or might be meant to.
+func (r *route) mightRefuse() bool {
 	return r.protected() || r.Protection != "" || slices.ContainsFunc(r.Spec.Rules, func(rule routes.Rule) bool { return rule.Protects() })
 }
 
@@ -128,7 +128,7 @@ func (b *build) addListenerRoutes(listeners map[*gateways.Listener]*listener) {
 		if len(r.Parents) == 0 {
 			continue
 		}
-		if r.Excess && r.guarded() {
+		if r.Excess && r.mightRefuse() {
 			blocks[r.Namespace] = maxBlocks + 1
 		}
 		shared, size := b.sharedRoute(r.ingress)
@@ -142,7 +142,7 @@ func (b *build) addListenerRoutes(listeners map[*gateways.Listener]*listener) {
 		}
 		b.addAttachments(r, served)
 	}
-	for _, g := range b.model.Instances {
+	for _, g := range b.model.Gateways {
 		for _, s := range g.Sockets {
 			for _, spec := range s.Listeners {
 				b.finishListener(spec, listeners[spec], blocks)
@@ -188,7 +188,7 @@ func (b *build) addListenerRoute(r *route, shared *routing.Route, listeners map[
 func (b *build) closedOn(r *route, p place, l *listener) string {
 	switch {
 	case l.protection != "":
-		fault := routes.Faultf(gatewayv1.RouteReasonUnsupportedValue, "%s, so %s there; %s", l.protection, r.closure(), l.remedy)
+		fault := routes.Faultf(gatewayv1.RouteReasonUnsupportedValue, "%s, so %s there; %s", l.protection, r.outageText(), l.remedy)
 		if r.Closed == nil {
 			r.Closed = map[*gateways.Listener]routes.Fault{}
 		}
@@ -223,7 +223,7 @@ func withoutVerification(r *routing.Route) *routing.Route {
 // of its namespace, nor less specific hosts. The routes of other namespaces on the same host are not disturbed.
 func (b *build) refuseRoute(r *route, listeners map[*gateways.Listener]*listener, blocks map[string]int) {
 	r.Refusal = routes.Faultf(reasonLimit, "the route is not served: %s; remove some", tooLarge)
-	if r.guarded() {
+	if r.mightRefuse() {
 		r.Refusal = routes.Faultf(reasonLimit, "the route is protected and cannot be served, so its hosts answer 503: %s; remove some",
 			tooLarge)
 		for _, p := range r.places {
@@ -286,7 +286,7 @@ func (b *build) finishListener(spec *gateways.Listener, l *listener, blocks map[
 			if h.blocked(c.from.Namespace) || blocks[c.from.Namespace] > maxBlocks {
 				c.Route = unavailable(c.Route, tooLarge)
 				b.outage(c.from.ingress, reasonLimit, "a protected route of the namespace cannot be served, so %s: %s; remove some",
-					c.from.closure(), tooLarge)
+					c.from.outageText(), tooLarge)
 			}
 			out.Routes = append(out.Routes, c.Route)
 		}

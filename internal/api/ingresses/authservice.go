@@ -42,7 +42,7 @@ func (b *build) addAuthService(in *ingress, r *routing.Route) int {
 		r.Unavailable = "auth-url names the Service " + in.authService.String() + ", whose namespace has a NetworkPolicy"
 		if !in.isCanary {
 			b.outage(in, reasonAuthServer, "%s, so %s; have that Service annotated with %s: %s",
-				r.Unavailable, in.closure(), shareAuth, in.Namespace)
+				r.Unavailable, in.outageText(), shareAuth, in.Namespace)
 		}
 		return 0
 	}

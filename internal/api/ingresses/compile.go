@@ -174,7 +174,7 @@ func (c *Compiler) Compile(objects Objects) Result {
 	out.Config = b.config
 	out.Problems = b.sortedProblems(list)
 	out.Attachments = b.attachments
-	for _, g := range b.model.Instances {
+	for _, g := range b.model.Gateways {
 		if g.NeedsService {
 			out.Gateways = append(out.Gateways, g.Gateway)
 		}

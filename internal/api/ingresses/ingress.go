@@ -79,8 +79,8 @@ func parse(ing *networkingv1.Ingress, regexpHosts []string) *ingress {
 // kind names the object in messages.
 func (in *ingress) kind() string { return cmp.Or(in.routeKind, "Ingress") }
 
-// closure says in messages that all requests are refused.
-func (in *ingress) closure() string {
+// outageText returns the clause by which a message says that all requests are refused.
+func (in *ingress) outageText() string {
 	switch in.routeKind {
 	case "":
 		return "the Ingress's routes answer 503"

@@ -23,8 +23,8 @@ type listener struct {
 }
 
 // ingressGateway returns the Gateway that the setting ingress-gateway names, or nil.
-func (b *build) ingressGateway() *gateways.Instance {
-	for _, g := range b.model.Instances {
+func (b *build) ingressGateway() *gateways.Resolved {
+	for _, g := range b.model.Gateways {
 		if g.NeedsService && b.settings.Gateway == g.Namespace+"/"+g.Name {
 			return g
 		}
@@ -37,7 +37,7 @@ func (b *build) addGateways(list []*ingress) {
 	b.listenerProblems = nil
 	b.attachments = nil
 	listeners := map[*gateways.Listener]*listener{}
-	for _, g := range b.model.Instances {
+	for _, g := range b.model.Gateways {
 		b.addPorts(g, listeners)
 	}
 	b.shareGateway(list)
@@ -49,7 +49,7 @@ func (b *build) listenerProblem(obj *api.Dynamic, outage bool, reason, format st
 	b.listenerProblems = append(b.listenerProblems, Problem{obj, reason, fmt.Sprintf(format, args...), outage})
 }
 
-func (b *build) addPorts(g *gateways.Instance, listeners map[*gateways.Listener]*listener) {
+func (b *build) addPorts(g *gateways.Resolved, listeners map[*gateways.Listener]*listener) {
 	annotation := protectingAnnotation(g.Annotations)
 	for _, s := range g.Sockets {
 		port := &routing.Port{Gateway: g.Source, Number: s.Number, Addresses: g.Reachable, ClientValidation: s.Validation}

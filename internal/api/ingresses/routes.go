@@ -88,7 +88,7 @@ func (b *build) sharedRoute(in *ingress) (*routing.Route, int) {
 	}
 	r.Unavailable = "the Secret " + in.authSecret + " for basic authentication " + p.fault
 	if !in.isCanary {
-		b.outage(in, reasonAuth, "%s, so %s; create the Secret from a file that `htpasswd -B` wrote", r.Unavailable, in.closure())
+		b.outage(in, reasonAuth, "%s, so %s; create the Secret from a file that `htpasswd -B` wrote", r.Unavailable, in.outageText())
 	}
 	return &r, size
 }

@@ -16,7 +16,7 @@ func (b *build) translate(r *route, shared *routing.Route) []candidate {
 	base := *shared
 	if r.Protection != "" && base.Unavailable == "" {
 		base.Unavailable = "the " + r.Protection + " protects the route and is not applied"
-		b.outage(r.ingress, reasonPolicy, "%s, so %s; %s", base.Unavailable, r.closure(), replacePolicy)
+		b.outage(r.ingress, reasonPolicy, "%s, so %s; %s", base.Unavailable, r.outageText(), replacePolicy)
 	}
 	if base.Unavailable != "" {
 		r.Refusal = routes.Faultf(gatewayv1.RouteReasonUnsupportedValue, "%s", b.firstOutage(r.ingress, base.Unavailable))

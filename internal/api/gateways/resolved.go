@@ -22,8 +22,8 @@ import (
 var addressAnnotations = []string{"metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs", "lbipam.cilium.io/ips",
 	"io.cilium/lb-ipam-ips", "kube-vip.io/loadbalancerIPs"}
 
-// Instance is a Gateway of one of Wherry's classes.
-type Instance struct {
+// Resolved is a Gateway of one of Wherry's classes, with its listeners and the state of its Service.
+type Resolved struct {
 	Gateway
 	Object *api.Dynamic
 	Source routing.Source
@@ -58,11 +58,11 @@ type Socket struct {
 }
 
 // Key returns the Gateway's key.
-func (g *Instance) Key() api.Key {
+func (g *Resolved) Key() api.Key {
 	return api.Key{Resource: Gateways, Namespace: g.Namespace, Name: g.Name}
 }
 
-func (g *Instance) invalid() routes.Fault { return cmp.Or(g.refusal, g.unusable) }
+func (g *Resolved) invalid() routes.Fault { return cmp.Or(g.refusal, g.unusable) }
 
 func (m *Model) readGateways() {
 	for _, obj := range m.oldestFirst(Gateways) {
@@ -72,10 +72,10 @@ func (m *Model) readGateways() {
 		if !slices.ContainsFunc(m.classes, func(c *api.Dynamic) bool { return c.Name == string(d.spec.GatewayClassName) }) {
 			continue
 		}
-		g := &Instance{Object: obj, Source: sourceOf(kindGateway, obj)}
+		g := &Resolved{Object: obj, Source: sourceOf(kindGateway, obj)}
 		g.Gateway.Gateway = &gatewayv1.Gateway{TypeMeta: obj.TypeMeta, ObjectMeta: obj.ObjectMeta, Spec: d.spec}
 		g.own = &parent{kind: kindGateway, object: obj, gateway: g}
-		m.Instances = append(m.Instances, g)
+		m.Gateways = append(m.Gateways, g)
 		if !m.env.Enabled {
 			g.refusal = disabled
 			continue
@@ -99,7 +99,7 @@ func notUnderstood[R ~string](reason R, err error) routes.Fault {
 }
 
 // annotation returns the first of some annotations in spec.infrastructure or, failing that, on the Gateway.
-func (g *Instance) annotation(keys ...string) (key, value string) {
+func (g *Resolved) annotation(keys ...string) (key, value string) {
 	for _, key := range keys {
 		if infra := g.Spec.Infrastructure; infra != nil {
 			if value, ok := infra.Annotations[gatewayv1.AnnotationKey(key)]; ok {
@@ -115,7 +115,7 @@ func (g *Instance) annotation(keys ...string) (key, value string) {
 	return "", ""
 }
 
-func (g *Instance) readAddresses() routes.Fault {
+func (g *Resolved) readAddresses() routes.Fault {
 	field := "spec.addresses"
 	var list []string
 	for _, a := range g.Spec.Addresses {
@@ -149,7 +149,7 @@ func (g *Instance) readAddresses() routes.Fault {
 	return routes.Fault{}
 }
 
-func (g *Instance) readSourceRanges() routes.Fault {
+func (g *Resolved) readSourceRanges() routes.Fault {
 	key, value := g.annotation(corev1.AnnotationLoadBalancerSourceRangesKey)
 	if key == "" {
 		return routes.Fault{}
@@ -168,7 +168,7 @@ func (g *Instance) readSourceRanges() routes.Fault {
 
 // checkParameters accepts a Gateway with another implementation's parameters, unless they keep clients out. The standard
 // demands that a Gateway with parameters of an unknown kind is refused.
-func (m *Model) checkParameters(g *Instance) routes.Fault {
+func (m *Model) checkParameters(g *Resolved) routes.Fault {
 	if g.Spec.Infrastructure == nil || g.Spec.Infrastructure.ParametersRef == nil {
 		return routes.Fault{}
 	}
@@ -210,7 +210,7 @@ func (m *Model) parameters(namespace string, ref *gatewayv1.LocalParametersRefer
 	return nil, false
 }
 
-func (m *Model) readBackendKeyPair(g *Instance) {
+func (m *Model) readBackendKeyPair(g *Resolved) {
 	if t := g.Spec.TLS; t != nil && t.Backend != nil && t.Backend.ClientCertificateRef != nil {
 		g.BackendKeyPair, g.unresolved = m.keyPair(g.own, *t.Backend.ClientCertificateRef,
 			string(gatewayv1.GatewayReasonInvalidClientCertificateRef), "spec.tls.backend", "backends get no client certificate")
@@ -221,7 +221,7 @@ func (m *Model) readBackendKeyPair(g *Instance) {
 // readServices completes the Gateways, whose listeners are all known, by their Services.
 func (m *Model) readServices() {
 	users := map[uint16]int{} // by pod port
-	for _, g := range m.Instances {
+	for _, g := range m.Gateways {
 		if len(g.Sockets) == 0 {
 			g.refusal = cmp.Or(g.refusal, routes.Faultf(gatewayv1.GatewayReasonListenersNotValid, "no listener is valid"))
 		}
@@ -239,7 +239,7 @@ func (m *Model) readServices() {
 		}
 		g.readAssigned(svc)
 		if g.invalid().Exists() {
-			g.keep(svc, slices.Sorted(maps.Keys(podPorts)))
+			g.retainService(svc, slices.Sorted(maps.Keys(podPorts)))
 			continue
 		}
 		g.NeedsService = true
@@ -253,7 +253,7 @@ func (m *Model) readServices() {
 			g.Ports = append(g.Ports, int32(s.Number))
 		}
 	}
-	for _, g := range m.Instances {
+	for _, g := range m.Gateways {
 		for _, s := range g.Sockets {
 			if users[s.PodPort] > 1 {
 				g.pending = routes.Faultf(gatewayv1.GatewayReasonNoResources, "port %d shares its targetPort with another port, so it "+
@@ -264,10 +264,10 @@ func (m *Model) readServices() {
 			}
 		}
 	}
-	m.ready = len(m.Instances) > 0 && m.ingressdReady()
+	m.ready = len(m.Gateways) > 0 && m.ingressdReady()
 }
 
-func (g *Instance) readAssigned(svc *corev1.Service) {
+func (g *Resolved) readAssigned(svc *corev1.Service) {
 	for _, in := range svc.Status.LoadBalancer.Ingress {
 		if a, err := netip.ParseAddr(in.IP); err == nil {
 			g.Assigned = append(g.Assigned, a)
@@ -293,8 +293,8 @@ func (g *Instance) readAssigned(svc *corev1.Service) {
 	}
 }
 
-// keep makes an invalid Gateway serve nothing, and ask for the Service that it has: a typing error must not cost its address.
-func (g *Instance) keep(svc *corev1.Service, ports []uint16) {
+// retainService makes an invalid Gateway serve nothing, and ask for the Service that it has: a typo must not cost its address.
+func (g *Resolved) retainService(svc *corev1.Service, ports []uint16) {
 	for _, s := range g.Sockets {
 		for _, l := range s.Listeners {
 			l.Socket = nil
