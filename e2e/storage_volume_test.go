@@ -10,7 +10,7 @@ import (
 )
 
 // TestVolumes mounts volumes nested in any order, a single key of a Secret that is
-// created late, and an image that declares a volume.
+// created late, and an image that declares a volume. It then looks for volumes as a backup agent does.
 func TestVolumes(t *testing.T) {
 	t.Parallel()
 	spec := must(testimage.BusyboxSpec())(t)
@@ -62,4 +62,22 @@ func TestVolumes(t *testing.T) {
 	}
 	apply(t, ns, maps("two"))
 	eventually(t, func() error { return files("two") })
+
+	// A backup agent finds the emptyDir of a pod, and a directory even for a pod without volumes.
+	apply(t, ns, podYAML("agent", "n1", busyboxImage, `command: [sleep, "100000"]`,
+		"volumeMounts: [{name: pods, mountPath: /pods, mountPropagation: HostToContainer}]",
+		"spec.volumes: [{name: pods, hostPath: {path: /var/lib/kubelet/pods}}]"))
+	awaitReady(t, ns, "agent")
+	apply(t, ns, podYAML("bare", "n1", helloImage, "args: [sleep]", "spec.automountServiceAccountToken: false"))
+	apply(t, ns, podYAML("later", "n1", busyboxImage, `command: [sh, -c, "echo written >/scratch/file && sleep 100000"]`,
+		"volumeMounts: [{name: scratch, mountPath: /scratch}]", "spec.volumes: [{name: scratch, emptyDir: {}}]"))
+	awaitReady(t, ns, "bare", "later")
+	dirOf := func(pod string) string {
+		return "/pods/" + wherry(t, "-n", ns, "get", "pod", pod, "-o", "jsonpath={.metadata.uid}")
+	}
+	later := dirOf("later")
+	says(t, "written", "-n", ns, "exec", "agent", "--", "sh", "-c",
+		"test -d "+dirOf("bare")+" && cat "+dirOf("mounts")+"/volumes/*/scratch/all "+later+"/volumes/*/scratch/file")
+	wherry(t, "-n", ns, "delete", "pod", "later", "--grace-period=1")
+	says(t, "gone", "-n", ns, "exec", "agent", "--", "sh", "-c", "test -e "+later+" || echo gone")
 }

@@ -90,6 +90,9 @@ func project(t *testing.T, dir string, sources ...corev1.VolumeProjection) *proj
 }
 
 func (p *projection) Apply(_ context.Context, cfg volumes.Config) (map[string]string, error) {
+	if len(cfg.Volumes) == 0 { // the certificate is not there yet
+		return nil, nil
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.files = cfg.Volumes[0].Files

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
@@ -24,7 +23,8 @@ const onePod = "ReadWriteOncePod"
 const callTimeout = 2 * time.Minute
 
 // record is the Store's state for a persistent volume that is staged on the node. Records are
-// stored in RunDir, so a reboot removes them together with the mounts that they describe.
+// stored in RunDir, so a reboot removes them together with the mounts that they describe. Open
+// rebuilds those of CSI drivers.
 type record struct {
 	Volume Persistent
 	// Dir is the staging directory; Staged means that Stage has succeeded.
@@ -34,7 +34,12 @@ type record struct {
 	Uses map[string]use
 }
 
-// use is one pod's use of a volume. Done means that Publish has succeeded.
+// describes reports whether the record is that of v, and not of another volume with its name.
+func (r *record) describes(v Persistent) bool {
+	return r.Volume.Driver == v.Driver && r.Volume.Handle == v.Handle
+}
+
+// use is one pod's use of a volume. Done means that Publish has succeeded. Target is empty for a leftoverID.
 type use struct {
 	Target string
 	Done   bool
@@ -154,7 +159,7 @@ func (s *Store) InUse() ([]Persistent, error) {
 
 // publish makes a persistent volume available to a pod, and returns its path. The record is written
 // before each driver call, so that unpublish can undo the call even if noded is killed during it.
-func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, error) {
+func (s *Store) publish(ctx context.Context, v Persistent, nameInPod string, u User) (string, error) {
 	if err := errors.Join(beneath.Check(v.Name), beneath.Check(driverDir(v))); err != nil {
 		return "", fmt.Errorf("persistent volume %q of driver %q: %w", v.Name, v.Driver, err)
 	}
@@ -167,10 +172,17 @@ func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, erro
 	if err != nil {
 		return "", err
 	}
-	if r == nil {
-		r = &record{Volume: v, Dir: s.stageDir(v), Uses: map[string]use{}}
+	if r != nil {
+		delete(r.Uses, leftoverID(v.Name))
 	}
-	if r.Volume.Driver != v.Driver || r.Volume.Handle != v.Handle {
+	switch {
+	case r != nil && r.describes(v):
+		if !r.Staged { // a rebuilt record has only a part of the volume
+			r.Volume = v
+		}
+	case r == nil, len(r.Uses) == 0:
+		r = &record{Volume: v, Uses: map[string]use{}}
+	default:
 		return "", fmt.Errorf("pods of this node still use another volume with the name %q", v.Name)
 	}
 	d, err := s.driver(v.Driver)
@@ -191,11 +203,11 @@ func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, erro
 			// Pods that overlap would keep the volume staged for ever.
 			return "", &StageError{fmt.Errorf("%w: stop its other pods", ErrNeedsRepair)}
 		}
-		mine.Target = s.target(v, u.PodID)
-		r.Uses[u.PodID] = mine
-		if err := s.write(r); err != nil {
+		mine.Target = s.target(v, u.PodID, nameInPod)
+		if err := s.addUse(r, d, u.PodID, mine.Target); err != nil {
 			return "", err
 		}
+		s.removeFormerTarget(v, u.PodID)
 	}
 	u.Shared = len(r.Uses) > 1
 	if u.Shared && v.Access == onePod {
@@ -227,6 +239,27 @@ func (s *Store) publish(ctx context.Context, v Persistent, u User) (string, erro
 	mine.Done = true
 	r.Uses[u.PodID] = mine
 	return mine.Target, s.write(r)
+}
+
+// addUse records a new user of a volume, and gives a new record its staging directory. No two volumes get the same path.
+func (s *Store) addUse(r *record, d Driver, podID, target string) error {
+	s.paths.Lock()
+	defer s.paths.Unlock()
+	all, err := s.records()
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(all, func(other *record) bool { return other.Uses[podID].Target == target }) {
+		return errors.New("an inline volume of the pod has the name of one of its PersistentVolumes: rename the inline volume")
+	}
+	if r.Dir == "" {
+		_, describes := d.(Describer)
+		if r.Dir, err = s.stageDir(r.Volume, describes, all); err != nil {
+			return err
+		}
+	}
+	r.Uses[podID] = use{Target: target}
+	return s.write(r)
 }
 
 // check returns why a driver cannot provide a volume now, or nil.
@@ -285,8 +318,10 @@ func (s *Store) unpublish(ctx context.Context, name, podID string) error {
 	if err := s.write(r); err != nil {
 		return err
 	}
-	if err := d.Unpublish(ctx, r.Volume, mine.Target); err != nil {
-		return err
+	if mine.Target != "" {
+		if err := d.Unpublish(ctx, r.Volume, mine.Target); err != nil {
+			return err
+		}
 	}
 	if len(r.Uses) == 1 {
 		if err := d.Unstage(ctx, r.Volume, r.Dir); err != nil {
@@ -358,48 +393,4 @@ func (s *Store) driver(name string) (Driver, error) {
 		return nil, fmt.Errorf("this node has no volume driver %q", name)
 	}
 	return s.opts.Driver(name)
-}
-
-// The paths are the kubelet's: other node agents look for volumes there.
-
-func (s *Store) stageDir(v Persistent) string {
-	return beneath.Join(s.opts.Mounts, "plugins", "kubernetes.io", "csi", driverDir(v), v.Name, "globalmount")
-}
-
-func driverDir(v Persistent) string { return strings.ReplaceAll(v.Driver, "/", "~") }
-
-func (s *Store) target(v Persistent, podID string) string {
-	if v.Block {
-		return beneath.Join(s.mounts(podID), "volumeDevices", "kubernetes.io~csi", v.Name)
-	}
-	return beneath.Join(s.mounts(podID), "volumes", "kubernetes.io~csi", v.Name, "mount")
-}
-
-// removeMountpoints removes leftover mount points: empty directories, empty files and device files.
-// It never removes data.
-func removeMountpoints(dir string) error {
-	entries, err := os.ReadDir(dir)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	for _, e := range entries {
-		at := filepath.Join(dir, e.Name())
-		if e.IsDir() {
-			if err := removeMountpoints(at); err != nil {
-				return err
-			}
-			continue
-		}
-		if fi, err := e.Info(); err != nil {
-			return err
-		} else if fi.Mode().IsRegular() && fi.Size() > 0 {
-			return fmt.Errorf("%s is a file with content; move it away", at)
-		}
-		if err := os.Remove(at); err != nil {
-			return err
-		}
-	}
-	return os.Remove(dir)
 }

@@ -59,6 +59,8 @@ type Options struct {
 	// Mounts is the directory below which persistent volumes are mounted, in the layout of the
 	// kubelet's /var/lib/kubelet.
 	Mounts string
+	// ShowEmptyDirs mounts each Empty volume below Mounts too, for backup agents.
+	ShowEmptyDirs bool
 	// RunDir holds the records of mounted volumes. It must be empty after a reboot.
 	RunDir string
 	// Driver returns a driver by name, or an error that says why it is unavailable. If Driver is
@@ -71,16 +73,22 @@ type Store struct {
 	opts  Options
 	mu    sync.Mutex
 	locks map[string]*lock // by name of the persistent volume
+	// paths is held while a volume gets its paths.
+	paths sync.Mutex
 }
 
-// Open returns a store.
+// Open returns a store. After a reboot, the store knows the volumes of CSI drivers that pods had before.
 func Open(o Options) (*Store, error) {
 	for _, dir := range []string{o.Dir, filepath.Join(o.Mounts, "pods"), o.RunDir} {
 		if err := os.MkdirAll(dir, 0o750); err != nil {
 			return nil, fmt.Errorf("create the directories of volumes: %w", err)
 		}
 	}
-	return &Store{opts: o, locks: map[string]*lock{}}, nil
+	s := &Store{opts: o, locks: map[string]*lock{}}
+	if err := s.rebuild(); err != nil {
+		return nil, fmt.Errorf("find the volumes of CSI drivers: %w", err)
+	}
+	return s, nil
 }
 
 func (s *Store) pod(id string) string { return beneath.Join(s.opts.Dir, id) }
@@ -89,7 +97,8 @@ func (s *Store) pod(id string) string { return beneath.Join(s.opts.Dir, id) }
 func (s *Store) mounts(id string) string { return beneath.Join(s.opts.Mounts, "pods", id) }
 
 // Apply creates or updates a pod's volumes to match cfg and returns the path of each. It changes
-// only what differs.
+// only what differs. Even a pod without volumes gets a directory below Options.Mounts, by which
+// agents recognize the kubelet's layout.
 func (s *Store) Apply(ctx context.Context, cfg Config) (map[string]string, error) {
 	if err := beneath.Check(cfg.PodID); err != nil {
 		return nil, fmt.Errorf("pod id %w", err)
@@ -107,7 +116,10 @@ func (s *Store) Apply(ctx context.Context, cfg Config) (map[string]string, error
 		}
 		paths[v.Name] = p
 	}
-	return paths, failed
+	if failed != nil {
+		return paths, failed
+	}
+	return paths, os.MkdirAll(s.mounts(cfg.PodID), 0o750)
 }
 
 func (s *Store) setUpVolume(ctx context.Context, cfg Config, v Volume) (string, error) {
@@ -119,11 +131,14 @@ func (s *Store) setUpVolume(ctx context.Context, cfg Config, v Volume) (string, 
 	case v.Host != nil:
 		return v.Host.Path, v.Host.check()
 	case v.Empty != nil:
-		return dir, scratch(dir, *v.Empty, 0o777, cfg.FSGroup)
+		if err := scratch(dir, *v.Empty, 0o777, cfg.FSGroup); err != nil || !s.opts.ShowEmptyDirs {
+			return dir, err
+		}
+		return dir, s.showEmptyDir(cfg.PodID, v.Name, dir)
 	case v.Files != nil:
 		return dir, v.Files.write(dir, cfg.FSGroup)
 	case v.Persistent != nil:
-		path, err := s.publish(ctx, *v.Persistent, cfg.User)
+		path, err := s.publish(ctx, *v.Persistent, v.Name, cfg.User)
 		if err != nil && v.Persistent.Block {
 			err = &BlockError{err}
 		}
@@ -141,6 +156,9 @@ func (s *Store) Remove(ctx context.Context, podID string) error {
 	}
 	dir := s.pod(podID)
 	if _, err := os.Lstat(dir); err == nil { // first, since subPaths keep persistent volumes busy
+		if err := s.unmountEmptyDirs(podID); err != nil {
+			return fmt.Errorf("remove volumes: %w", err)
+		}
 		if err := mounts.Detach(dir); err != nil {
 			return fmt.Errorf("remove volumes: %w", err)
 		}
@@ -159,7 +177,7 @@ func (s *Store) Remove(ctx context.Context, podID string) error {
 	return nil
 }
 
-// List returns the ids of the pods with volumes here, sorted.
+// List returns the ids of the pods with volumes here, sorted. They include each leftoverID.
 func (s *Store) List() ([]string, error) {
 	list, err := s.records()
 	if err != nil {

@@ -168,7 +168,9 @@ type timedVolumes struct {
 }
 
 func (v timedVolumes) Apply(ctx context.Context, cfg volumes.Config) (_ map[string]string, err error) {
-	defer v.record("volume_mount", time.Now(), &err)
+	if len(cfg.Volumes) > 0 {
+		defer v.record("volume_mount", time.Now(), &err)
+	}
 	return v.Volumes.Apply(ctx, cfg)
 }
 

@@ -134,7 +134,7 @@ func (v *podVolumes) apply(ctx context.Context, p *podRecord, starting ...*corev
 	// After a failure the other volumes are still updated: a token in them may expire soon.
 	cfg, failed := v.translator(p).config(ctx, used)
 	paths := map[string]string{}
-	if len(cfg.Volumes) > 0 {
+	if v.store != nil { // also without volumes, for the pod's directory
 		var err error
 		paths, err = v.store.Apply(ctx, cfg)
 		if err != nil {

@@ -126,6 +126,9 @@ func (b *bed) use(t *testing.T, v volumes.Persistent, u volumes.User) error {
 			t.Error(err)
 		}
 	})
+	if err := os.MkdirAll(b.stage(), 0o750); err != nil {
+		return err
+	}
 	if err := b.drivers.Stage(t.Context(), v, b.stage(), u); err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package csi
 
 import (
+	"bytes"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -149,23 +150,30 @@ func groupApplies(v volumes.Persistent, u volumes.User, p GroupPolicy) bool {
 }
 
 // podData describes a pod's volume, as the kubelet does.
-func (d *Drivers) podData(v volumes.Persistent) map[string]string {
+func (d *Drivers) podData(v volumes.Persistent) volumes.Description {
 	mode := "Persistent"
 	if v.Inline {
-		mode = "Ephemeral"
+		mode = volumes.ModeInline
 	}
-	return map[string]string{
-		"specVolID": v.Name, "volumeHandle": v.Handle, "driverName": v.Driver, "nodeName": d.cfg.Node, "volumeLifecycleMode": mode,
-	}
+	return volumes.Description{Name: v.Name, Handle: v.Handle, Driver: v.Driver, Node: d.cfg.Node, Mode: mode}
 }
 
-// writeData writes the description of a volume beside its mount point.
-func writeData(mount string, data map[string]string) error {
+// writeData writes the description of a volume beside its mount point. It syncs the file, which has to be complete
+// before the driver acts. A temporary file would be one more thing that a power cut can leave.
+func writeData(mount string, data volumes.Description) error {
 	b, err := json.Marshal(data)
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(dataPath(mount), b, 0o600)
+	if old, err := os.ReadFile(dataPath(mount)); err == nil && bytes.Equal(old, b) {
+		return nil
+	}
+	f, err := os.OpenFile(dataPath(mount), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(b)
+	return errors.Join(err, f.Sync(), f.Close())
 }
 
 func removeData(mount string) error {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -35,10 +36,11 @@ func (d *Drivers) Stage(ctx context.Context, v volumes.Persistent, dir string, u
 		return err
 	}
 	attached, err := d.attached(ctx, v)
-	if err != nil || !can[canStage] {
+	if err != nil || !can[canStage] && !v.Block { // a block device has no other description
 		return err
 	}
-	if err := writeData(dir, map[string]string{"driverName": v.Driver, "volumeHandle": v.Handle}); err != nil {
+	err = writeData(dir, volumes.Description{Driver: v.Driver, Name: v.Name, Handle: v.Handle})
+	if err != nil || !can[canStage] {
 		return err
 	}
 	_, err = drv.NodeStageVolume(ctx, &csiapi.NodeStageVolumeRequest{
@@ -57,11 +59,18 @@ func (d *Drivers) Unstage(ctx context.Context, v volumes.Persistent, dir string)
 		return errors.Join(unmount(dir), removeData(dir))
 	}
 	drv, can, err := d.find(ctx, v.Driver)
-	if err != nil || !can[canStage] {
+	if err != nil {
 		return err
 	}
-	if _, err := drv.NodeUnstageVolume(ctx, &csiapi.NodeUnstageVolumeRequest{VolumeId: v.Handle, StagingTargetPath: dir}); err != nil {
-		return failed("unstage", v, err)
+	if can[canStage] {
+		_, err := drv.NodeUnstageVolume(ctx, &csiapi.NodeUnstageVolumeRequest{VolumeId: v.Handle, StagingTargetPath: dir})
+		if err != nil && status.Code(err) != codes.NotFound { // the volume may have been deleted while the node was off
+			return failed("unstage", v, err)
+		}
+	}
+	// Remove fails if the volume is still mounted, and the description then stays.
+	if err := os.Remove(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("CSI driver %s has unstaged volume %s, but %w", v.Driver, v.Handle, err)
 	}
 	return removeData(dir)
 }
@@ -229,7 +238,9 @@ func failed(what string, v volumes.Persistent, err error) error {
 	return fmt.Errorf("CSI driver %s could not %s volume %s: %w", v.Driver, what, v.Handle, err)
 }
 
-// dataFile is where the kubelet describes a volume, for drivers that look it up after a restart.
-const dataFile = "vol_data.json"
+// DescribesVolumes implements volumes.Describer.
+func (d *Drivers) DescribesVolumes() {}
 
-func dataPath(mount string) string { return filepath.Join(filepath.Dir(mount), dataFile) }
+func dataPath(mount string) string {
+	return beneath.Join(filepath.Dir(mount), volumes.DescriptionFile)
+}

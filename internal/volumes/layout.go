@@ -1,0 +1,195 @@
+package volumes
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/beneath"
+)
+
+// The paths below Options.Mounts are the kubelet's, because drivers and backup agents look for volumes there.
+const (
+	csiPlugin      = "kubernetes.io~csi"
+	emptyDirPlugin = "kubernetes.io~empty-dir"
+	csiMount       = "mount"
+	stagingRoot    = "plugins/kubernetes.io/csi"
+	stagingMount   = "globalmount"
+)
+
+// Describer is implemented by drivers that write a Description of each volume.
+type Describer interface{ DescribesVolumes() }
+
+func driverDir(v Persistent) string { return strings.ReplaceAll(v.Driver, "/", "~") }
+
+// isCSI reports whether the API has a volume as one of the type csi.
+func isCSI(v Persistent) bool { return !strings.Contains(v.Driver, "/") }
+
+// target returns where a pod gets a volume. nameInPod is the volume's name in the pod's spec.
+func (s *Store) target(v Persistent, podID, nameInPod string) string {
+	name := v.Name
+	if v.Inline {
+		name = nameInPod
+	}
+	plugin := csiPlugin
+	if !isCSI(v) {
+		plugin = driverDir(v)
+	}
+	switch {
+	case v.Block:
+		return beneath.Join(s.mounts(podID), "volumeDevices", plugin, name)
+	case isCSI(v):
+		return beneath.Join(s.mounts(podID), "volumes", plugin, name, csiMount)
+	default:
+		return beneath.Join(s.mounts(podID), "volumes", plugin, name)
+	}
+}
+
+// removeFormerTarget removes the empty mount point that a volume had when all drivers shared the directory of CSI. An
+// agent that found the volume's name twice would refuse it.
+func (s *Store) removeFormerTarget(v Persistent, podID string) {
+	if !isCSI(v) && !v.Inline {
+		dir := beneath.Join(s.mounts(podID), "volumes", csiPlugin, v.Name)
+		_ = unix.Rmdir(filepath.Join(dir, csiMount)) // usually there is none
+		_ = unix.Rmdir(dir)
+	}
+}
+
+// stageDir returns the staging directory for a volume that has no record. It has the volume's name, or for a CSI driver
+// the hash of its handle. A CSI volume keeps a directory with its name that is left from before a reboot, and gets such a
+// directory if another PersistentVolume with the same handle is staged. others are the records of the node.
+func (s *Store) stageDir(v Persistent, describes bool, others []*record) (string, error) {
+	root := beneath.Path(s.opts.Mounts, stagingRoot)
+	named := beneath.Join(root, driverDir(v), v.Name, stagingMount)
+	if !describes || v.Inline {
+		return named, nil
+	}
+	hashed := beneath.Join(root, driverDir(v), hash(v.Handle), stagingMount)
+	candidates := []string{hashed, named}
+	if _, err := os.Lstat(filepath.Dir(named)); err == nil {
+		slices.Reverse(candidates)
+	}
+	for _, dir := range candidates {
+		d, err := readDescription(filepath.Dir(dir))
+		if err != nil {
+			return "", err
+		}
+		taken := slices.ContainsFunc(others, func(r *record) bool { return r.Dir == dir })
+		if !taken && (d == nil || d.Handle == v.Handle) {
+			return dir, nil
+		}
+	}
+	return "", fmt.Errorf("the staging directories %s and %s belong to other volumes", hashed, named)
+}
+
+func hash(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }
+
+func (s *Store) shownEmptyDirs(podID string) string {
+	return beneath.Join(s.mounts(podID), "volumes", emptyDirPlugin)
+}
+
+// showEmptyDir mounts an emptyDir a second time, where the kubelet has it. A symbolic link would lead nowhere in an
+// agent's container.
+func (s *Store) showEmptyDir(podID, name, dir string) error {
+	shown := beneath.Join(s.shownEmptyDirs(podID), name)
+	if is, err := isMount(shown); err == nil && is {
+		return nil
+	}
+	if err := beneath.MkdirAll(s.opts.Mounts, shown, 0o750); err != nil {
+		return err
+	}
+	if err := unix.Mount(dir, shown, "", unix.MS_BIND, ""); err != nil {
+		return fmt.Errorf("mount at %s: %w", shown, err)
+	}
+	return nil
+}
+
+// unmountEmptyDirs unmounts what showEmptyDir has mounted for a pod.
+func (s *Store) unmountEmptyDirs(podID string) error {
+	entries, err := os.ReadDir(s.shownEmptyDirs(podID))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		shown := beneath.Join(s.shownEmptyDirs(podID), e.Name())
+		if err := unix.Unmount(shown, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) {
+			return fmt.Errorf("unmount %s: %w", shown, err)
+		}
+	}
+	return nil
+}
+
+// removeMountpoints removes a directory with leftover mount points: empty directories, empty files and device files. It
+// fails at a file with content, and at a mount, which it never enters.
+func removeMountpoints(dir string) error {
+	parent, err := os.Open(filepath.Dir(dir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer parent.Close()
+	return removeMountpointsAt(parent, filepath.Base(dir))
+}
+
+func removeMountpointsAt(parent *os.File, name string) error {
+	path := beneath.Join(parent.Name(), name)
+	how := &unix.OpenHow{Flags: unix.O_PATH | unix.O_NOFOLLOW | unix.O_CLOEXEC, Resolve: unix.RESOLVE_NO_XDEV}
+	fd, err := unix.Openat2(int(parent.Fd()), name, how)
+	switch {
+	case errors.Is(err, unix.ENOENT):
+		return nil
+	case errors.Is(err, unix.EXDEV):
+		return fmt.Errorf("%s is still mounted", path)
+	case err != nil:
+		return &os.PathError{Op: "open", Path: path, Err: err}
+	}
+	entry := os.NewFile(uintptr(fd), path)
+	defer entry.Close()
+	st, err := entry.Stat()
+	flags := 0
+	switch {
+	case err != nil:
+		return err
+	case st.IsDir():
+		if err := removeEntries(entry); err != nil {
+			return err
+		}
+		flags = unix.AT_REMOVEDIR
+	case st.Mode().IsRegular() && st.Size() > 0:
+		return fmt.Errorf("%s is a file with content; move it away", path)
+	}
+	if err := unix.Unlinkat(int(parent.Fd()), name, flags); err != nil {
+		return &os.PathError{Op: "remove", Path: path, Err: err}
+	}
+	return nil
+}
+
+// removeEntries empties a directory that was opened with O_PATH.
+func removeEntries(handle *os.File) error {
+	fd, err := unix.Openat(int(handle.Fd()), ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return &os.PathError{Op: "open", Path: handle.Name(), Err: err}
+	}
+	dir := os.NewFile(uintptr(fd), handle.Name())
+	defer dir.Close()
+	names, err := dir.Readdirnames(0)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if err := removeMountpointsAt(dir, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,188 @@
+package volumes
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/beneath"
+)
+
+// DescriptionFile is the name of the file with a Description. It is beside the volume's mount point.
+const DescriptionFile = "vol_data.json"
+
+// Description says which volume of a CSI driver belongs at a mount point, in the kubelet's format. Unlike a record, it
+// survives a reboot. A block device has one only beside its staging directory.
+type Description struct {
+	// Attachment is set only by a kubelet.
+	Attachment string `json:"attachmentID,omitempty"`
+	Driver     string `json:"driverName"`
+	Node       string `json:"nodeName,omitempty"`
+	Name       string `json:"specVolID,omitempty"`
+	Handle     string `json:"volumeHandle"`
+	// Mode is Persistent, or ModeInline.
+	Mode string `json:"volumeLifecycleMode,omitempty"`
+}
+
+// ModeInline is the Mode of an inline volume.
+const ModeInline = "Ephemeral"
+
+// readDescription returns the description in a directory, or nil. It removes a file that a power cut has left incomplete.
+func readDescription(dir string) (*Description, error) {
+	path := filepath.Join(dir, DescriptionFile)
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	d := &Description{}
+	if json.Unmarshal(b, d) != nil {
+		_ = unix.Unlink(path) // a file that stays is reported when its directory is removed
+		return nil, nil
+	}
+	return d, nil
+}
+
+// leftoverID returns the ID of a pod that does not exist, and that stands in as the user of a staged volume without pods.
+// List returns that ID, so the volume is unstaged like those of any deleted pod.
+func leftoverID(volume string) string { return "staged-" + hash(volume)[:32] }
+
+// rebuilder restores the records that a reboot has removed. Drivers keep state of their own, so they have to be told
+// about the end of a volume even if its mounts are gone.
+type rebuilder struct {
+	store *Store
+	// records has all records by name, and changed those that have to be written.
+	records map[string]*record
+	changed map[*record]bool
+}
+
+// rebuild adds the volumes that have a Description to the records, as neither staged nor published. It calls no driver.
+func (s *Store) rebuild() error {
+	list, err := s.records()
+	if err != nil {
+		return err
+	}
+	b := rebuilder{store: s, records: map[string]*record{}, changed: map[*record]bool{}}
+	for _, r := range list {
+		b.records[r.Volume.Name] = r
+	}
+	// The pods come first: if two volumes have had one name, the volume that a pod waits for gets the record.
+	if err := b.each("pods/*/volumes/"+csiPlugin+"/*", b.addPublished); err != nil {
+		return err
+	}
+	if err := b.each(stagingRoot+"/*/*", b.addStaged); err != nil {
+		return err
+	}
+	if err := b.each("pods/*/volumeDevices/"+csiPlugin+"/*", b.addDevice); err != nil {
+		return err
+	}
+	return b.save(list)
+}
+
+// each visits the paths that match a pattern below Options.Mounts. It does not touch the matches, which may be mounts of
+// a server that does not answer.
+func (b rebuilder) each(pattern string, visit func(path string, elements []string) error) error {
+	matches, err := fs.Glob(os.DirFS(b.store.opts.Mounts), pattern)
+	if err != nil {
+		return err
+	}
+	for _, match := range matches {
+		if err := visit(beneath.Path(b.store.opts.Mounts, match), strings.Split(match, "/")); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// recordOf returns the record of a described volume, which may be new. It returns nil if the description is not valid, or
+// if the name belongs to another volume.
+func (b rebuilder) recordOf(d *Description) *record {
+	v := Persistent{Name: d.Name, Driver: d.Driver, Handle: d.Handle, Inline: d.Mode == ModeInline}
+	if beneath.Check(v.Name) != nil || beneath.Check(v.Driver) != nil || v.Handle == "" {
+		return nil
+	}
+	r := b.records[v.Name]
+	if r == nil {
+		r = &record{Volume: v, Uses: map[string]use{}}
+		b.records[v.Name] = r
+		b.changed[r] = true
+	}
+	if !r.describes(v) {
+		return nil
+	}
+	return r
+}
+
+func (b rebuilder) addUse(r *record, podID, target string) {
+	if _, known := r.Uses[podID]; !known {
+		r.Uses[podID] = use{Target: target}
+		b.changed[r] = true
+	}
+}
+
+func (b rebuilder) addPublished(dir string, elements []string) error {
+	d, err := readDescription(dir)
+	if d == nil || d.Attachment != "" {
+		return err
+	}
+	if r := b.recordOf(d); r != nil {
+		b.addUse(r, elements[1], filepath.Join(dir, csiMount))
+	}
+	return nil
+}
+
+func (b rebuilder) addStaged(dir string, _ []string) error {
+	d, err := readDescription(dir)
+	if d == nil {
+		return err
+	}
+	if name := filepath.Base(dir); d.Name == "" && name != hash(d.Handle) { // otherwise it is a kubelet's
+		d.Name = name
+	}
+	if r := b.recordOf(d); r != nil && r.Dir == "" {
+		r.Dir = filepath.Join(dir, stagingMount)
+	}
+	return nil
+}
+
+func (b rebuilder) addDevice(target string, elements []string) error {
+	if r := b.records[filepath.Base(target)]; b.changed[r] {
+		r.Volume.Block = true
+		b.addUse(r, elements[1], target)
+	}
+	return nil
+}
+
+// save completes and writes the changed records. known are the records that existed before.
+func (b rebuilder) save(known []*record) error {
+	for r := range b.changed {
+		known = append(known, r)
+	}
+	for r := range b.changed {
+		sharesHandle := func(other *record) bool { return len(other.Uses) > 0 && other.describes(r.Volume) }
+		if len(r.Uses) == 0 {
+			if slices.ContainsFunc(known, sharesHandle) {
+				continue // unstaging could take the storage from the pods of the other volume
+			}
+			r.Uses[leftoverID(r.Volume.Name)] = use{}
+		}
+		var err error
+		if r.Dir == "" { // its driver does not stage
+			r.Dir, err = b.store.stageDir(r.Volume, true, known)
+		}
+		if err != nil {
+			return err
+		}
+		if err := b.store.write(r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
