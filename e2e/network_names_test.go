@@ -113,7 +113,7 @@ func unknown(t *testing.T, ns, name string) {
 }
 
 // TestOtherNames checks that names outside the cluster are resolved by the node's
-// resolver.
+// resolver, or by that of their domain.
 func TestOtherNames(t *testing.T) {
 	seen, stop := serveNames(t, suite.Testbed)
 	ns := namespace(t)
@@ -142,12 +142,27 @@ spec: {type: ExternalName, externalName: there.example.test}
 	if len(seen()) == 0 {
 		t.Error("the resolver was not asked")
 	}
+
+	// That resolver has stopped, so only the domain's own can say that a name does not exist.
+	vpn := strings.Replace(upstream, ":5353", ":5354", 1)
+	serveNamesAt(t, suite.Testbed, vpn)
+	forward := func(value string) {
+		wherry(t, "-n", "kube-system", "patch", "configmap", "wherry", "-p", `{"data":{"dns-forward":`+value+`}}`)
+	}
+	forward(`"vpn.test=` + vpn + `"`)
+	unknown(t, ns, "nobody.vpn.test.")
+	forward("null")
 }
 
 // serveNames runs a resolver on the client host that knows there.example.test.
 func serveNames(t *testing.T, bed *testbed.Testbed) (seen func() []string, stop func()) {
 	t.Helper()
-	conn, err := bed.ListenPacket(t.Context(), testbed.Client, "udp", upstream)
+	return serveNamesAt(t, bed, upstream)
+}
+
+func serveNamesAt(t *testing.T, bed *testbed.Testbed, address string) (seen func() []string, stop func()) {
+	t.Helper()
+	conn, err := bed.ListenPacket(t.Context(), testbed.Client, "udp", address)
 	if err != nil {
 		t.Fatal(err)
 	}

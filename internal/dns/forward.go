@@ -31,6 +31,8 @@ type forwarder struct {
 	cfg       Config
 	cache     *cache
 	upstreams atomic.Pointer[[]*upstream]
+	// domains has the upstreams that replace the others below a domain, by its lower-case name with a final dot.
+	domains atomic.Pointer[map[string][]*upstream]
 
 	mu      sync.Mutex
 	flights map[question]*flight
@@ -67,13 +69,35 @@ func newForwarder(cfg Config) *forwarder {
 	}
 }
 
-// set replaces the upstreams. An upstream that remains keeps its state.
+// set replaces the upstreams.
 func (f *forwarder) set(addrs []netip.AddrPort) {
+	var old []*upstream
+	if p := f.upstreams.Load(); p != nil {
+		old = *p
+	}
+	next := renew(old, addrs)
+	f.upstreams.Store(&next)
+}
+
+// setDomains replaces the upstreams of domains.
+func (f *forwarder) setDomains(addrs map[string][]netip.AddrPort) {
+	var old map[string][]*upstream
+	if p := f.domains.Load(); p != nil {
+		old = *p
+	}
+	next := map[string][]*upstream{}
+	for domain, list := range addrs {
+		name := dns.CanonicalName(domain)
+		next[name] = renew(old[name], list)
+	}
+	f.domains.Store(&next)
+}
+
+// renew returns the upstreams at addrs. An upstream that remains keeps its state.
+func renew(old []*upstream, addrs []netip.AddrPort) []*upstream {
 	known := map[netip.AddrPort]*upstream{}
-	if old := f.upstreams.Load(); old != nil {
-		for _, u := range *old {
-			known[u.addr] = u
-		}
+	for _, u := range old {
+		known[u.addr] = u
 	}
 	var next []*upstream
 	for _, a := range addrs {
@@ -83,10 +107,29 @@ func (f *forwarder) set(addrs []netip.AddrPort) {
 		}
 		next = append(next, u)
 	}
-	f.upstreams.Store(&next)
+	return next
 }
 
-// available reports whether there is an upstream to ask.
+// upstreamsOf returns the upstreams of the longest domain that contains a lower-case name, and otherwise the general
+// upstreams. It reports whether the name is forwarded at all.
+func (f *forwarder) upstreamsOf(name string) ([]*upstream, bool) {
+	if domains := f.domains.Load(); domains != nil && len(*domains) > 0 {
+		for _, label := range dns.Split(name) {
+			if list, ok := (*domains)[name[label:]]; ok {
+				return list, true
+			}
+		}
+	}
+	return *f.upstreams.Load(), f.available()
+}
+
+// forwards reports whether questions about a name are forwarded.
+func (f *forwarder) forwards(name string) bool {
+	_, ok := f.upstreamsOf(strings.ToLower(name))
+	return ok
+}
+
+// available reports whether there is a general upstream.
 func (f *forwarder) available() bool { return len(*f.upstreams.Load()) > 0 }
 
 func (f *forwarder) stats() Stats {
@@ -113,14 +156,15 @@ func (f *forwarder) ask(ctx context.Context, req *dns.Msg, q dns.Question, from 
 	defer f.release(from)
 	ctx, cancel := context.WithTimeout(ctx, f.cfg.Timeout)
 	defer cancel()
+	upstreams, _ := f.upstreamsOf(key.name)
 	fl, first := f.join(key)
-	if !first && f.isUpstream(from) {
+	if !first && isAmong(upstreams, from) {
 		f.failures.Add(1)
 		return nil, errLoop
 	}
 	if first {
 		f.forwarded.Add(1)
-		fl.msg, fl.err = f.resolve(ctx, key, q)
+		fl.msg, fl.err = f.resolve(ctx, upstreams, key, q)
 		f.mu.Lock()
 		delete(f.flights, key)
 		f.mu.Unlock()
@@ -174,8 +218,8 @@ func (f *forwarder) join(key question) (*flight, bool) {
 	return fl, true
 }
 
-func (f *forwarder) isUpstream(a netip.Addr) bool {
-	for _, u := range *f.upstreams.Load() {
+func isAmong(upstreams []*upstream, a netip.Addr) bool {
+	for _, u := range upstreams {
 		if u.addr.Addr() == a && !a.IsLoopback() {
 			return true
 		}
@@ -186,11 +230,11 @@ func (f *forwarder) isUpstream(a netip.Addr) bool {
 // resolve asks the upstreams in order, recently failed upstreams last, for at most two rounds,
 // until one answers or ctx ends. A failure answer such as SERVFAIL is used only if no upstream has
 // a better answer.
-func (f *forwarder) resolve(ctx context.Context, key question, q dns.Question) (*dns.Msg, error) {
+func (f *forwarder) resolve(ctx context.Context, upstreams []*upstream, key question, q dns.Question) (*dns.Msg, error) {
 	var poor *dns.Msg
 	var errs []error
 	for range 2 {
-		for _, u := range f.order(time.Now()) {
+		for _, u := range order(upstreams, time.Now()) {
 			m, err := f.exchange(ctx, u, key, q)
 			if ctx.Err() != nil && err != nil {
 				errs = append(errs, err)
@@ -220,9 +264,9 @@ func (f *forwarder) resolve(ctx context.Context, key question, q dns.Question) (
 }
 
 // order returns the upstreams in the order in which to ask them.
-func (f *forwarder) order(now time.Time) []*upstream {
+func order(upstreams []*upstream, now time.Time) []*upstream {
 	var up, down []*upstream
-	for _, u := range *f.upstreams.Load() {
+	for _, u := range upstreams {
 		if u.down.Load() > now.UnixNano() {
 			down = append(down, u)
 		} else {

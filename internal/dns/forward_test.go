@@ -408,3 +408,39 @@ func TestOneClientLeavesSlotsToOthers(t *testing.T) {
 		t.Errorf("one client takes %d of 8 slots, and %d are free", taken, f.free)
 	}
 }
+
+func TestForwardByDomain(t *testing.T) {
+	answering := func(address string) *fakeUpstream { return newUpstream(t, says("any. 300 IN A "+address)) }
+	general, home, lab := answering("192.0.2.1"), answering("192.0.2.2"), answering("192.0.2.3")
+	refusing := newUpstream(t, rcode(dns.RcodeRefused))
+	s := forwarding(t, Config{Cache: -1}, general)
+	s.SetDomains(map[string][]netip.AddrPort{
+		"Home.arpa":     {home.addr},
+		"lab.home.arpa": {refusing.addr, lab.addr},
+		"local":         {home.addr},
+		"vpn":           {refusing.addr},
+		"loop":          s.Addresses(),
+	})
+	expect := func(name, want string) {
+		t.Helper()
+		if got := words(ask(t, s, name, dns.TypeA)); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: got %q, want %q", name, got, want)
+		}
+	}
+	const answer = "NOERROR: 300 IN A "
+	expect("nas.HOME.arpa.", answer+"192.0.2.2")
+	expect("home.arpa.", answer+"192.0.2.2")
+	expect("a.b.lab.home.arpa.", answer+"192.0.2.3")
+	expect("myhome.arpa.", answer+"192.0.2.1")
+	expect(`my\.home.arpa.`, answer+"192.0.2.1")
+	expect(".", answer+"192.0.2.1")
+	expect("missing.default.svc.cluster.local.", "NXDOMAIN")
+	expect("private.vpn.", "REFUSED") // the general upstream must not learn these two names
+	expect("private.loop.", "SERVFAIL")
+
+	s.SetUpstreams(nil)
+	expect("nas.home.arpa.", answer+"192.0.2.2")
+	expect("example.org.", "REFUSED")
+	s.SetDomains(nil)
+	expect("nas.home.arpa.", "REFUSED")
+}

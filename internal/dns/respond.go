@@ -112,12 +112,12 @@ func (s *Server) question(ctx context.Context, m, req *dns.Msg, from netip.Addr)
 			m.Answer = answer
 			return
 		}
-		if !s.forward.available() {
+		if !s.forward.forwards(q.Name) {
 			m.Rcode = dns.RcodeNameError
 			return
 		}
 	}
-	if !s.forward.available() {
+	if !s.forward.forwards(q.Name) {
 		m.Rcode = dns.RcodeRefused
 		return
 	}
@@ -206,7 +206,7 @@ func (s *Server) cluster(ctx context.Context, m, req *dns.Msg, labels []string, 
 // chaseOutside completes an answer with the upstreams' records for target. It reports whether m
 // still needs the cluster zone's authority section.
 func (s *Server) chaseOutside(ctx context.Context, m, req *dns.Msg, target string, from netip.Addr) bool {
-	if !s.forward.available() {
+	if !s.forward.forwards(target) {
 		return true
 	}
 	q := req.Question[0]

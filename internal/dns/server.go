@@ -226,7 +226,24 @@ func (s *Server) SetRecords(r *Records) {
 // SetUpstreams replaces the upstream resolvers. It omits addresses of this server itself and
 // returns them.
 func (s *Server) SetUpstreams(upstreams []netip.AddrPort) []netip.AddrPort {
-	var use, own []netip.AddrPort
+	use, own := s.withoutSelf(upstreams)
+	s.forward.set(use)
+	return own
+}
+
+// SetDomains replaces the resolvers that are asked about a domain and the names below it, instead of the upstream resolvers.
+// The longest domain applies, and the cluster's own names are never forwarded. It omits addresses of this server itself; a
+// domain that is left without a resolver gets SERVFAIL.
+func (s *Server) SetDomains(resolvers map[string][]netip.AddrPort) {
+	use := map[string][]netip.AddrPort{}
+	for domain, list := range resolvers {
+		use[domain], _ = s.withoutSelf(list)
+	}
+	s.forward.setDomains(use)
+}
+
+// withoutSelf separates the addresses of this server from the other resolvers.
+func (s *Server) withoutSelf(upstreams []netip.AddrPort) (use, own []netip.AddrPort) {
 	for _, u := range upstreams {
 		if s.listensOn(u) {
 			own = append(own, u)
@@ -234,8 +251,7 @@ func (s *Server) SetUpstreams(upstreams []netip.AddrPort) []netip.AddrPort {
 		}
 		use = append(use, netip.AddrPortFrom(u.Addr().Unmap(), u.Port()))
 	}
-	s.forward.set(use)
-	return own
+	return use, own
 }
 
 // listensOn reports whether this server listens on a.

@@ -43,6 +43,7 @@ type Settings struct {
 	Registries                          Registries
 	Backup                              Backup
 	AlertGracePeriod                    time.Duration
+	DNSForward                          DNSForward
 }
 
 // LoadBalancerNone is the value of LoadBalancer with which Wherry provides no load balancers.
@@ -106,6 +107,13 @@ var table = []setting{
 		networks(func(s *Settings) *Networks { return &s.ExternalIPs })},
 	{"pod-network-clients", "", someNetworks, "The machines, besides the nodes, that may send packets to pods and cluster IPs.",
 		networks(func(s *Settings) *Networks { return &s.PodNetworkClients })},
+	{"dns-forward", "", "up to 64 entries such as home.arpa=192.168.1.1 or corp.example=10.8.0.1:5353, separated by commas",
+		"The resolvers that answer for a domain, instead of the nodes' own ([network.md](network.md#forwarding-by-domain)).",
+		func(to *Settings, _ setting, text string) bool {
+			to.DNSForward = DNSForward(text)
+			_, valid := to.DNSForward.Resolvers()
+			return valid
+		}},
 	{registriesName, "", "YAML that maps a registry's HOST[:PORT] to `mirrors`, `ca`, `plain-http` and `skip-verify`",
 		"How the nodes reach image registries. Logins belong in the Secret `kube-system/wherry-registries`.",
 		func(to *Settings, _ setting, text string) bool {

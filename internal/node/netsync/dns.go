@@ -17,6 +17,7 @@ func (s *Syncer) startDNS(ctx context.Context) {
 	defer s.mu.Unlock()
 	if s.dns != nil {
 		s.dns.SetUpstreams(s.upstreams()) // DHCP may have changed the node's resolvers
+		s.dns.SetDomains(s.view.DNSForward())
 		return
 	}
 	listen := s.dnsListenLocked()
@@ -32,6 +33,7 @@ func (s *Syncer) startDNS(ctx context.Context) {
 	if own := server.SetUpstreams(s.upstreams()); len(own) > 0 {
 		s.cfg.Log.Warn("ignoring upstream resolvers that point to this DNS server", "resolvers", own)
 	}
+	server.SetDomains(s.view.DNSForward())
 	server.SetRecords(s.view.Records())
 	s.dns = server
 	s.group.Go(func() {

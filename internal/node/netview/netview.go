@@ -181,6 +181,12 @@ func (v *View) setSettings(s settings.Settings) Change {
 	return Change{Network: true, Proxy: true}
 }
 
+// DNSForward returns the resolvers of the domains in the cluster's settings.
+func (v *View) DNSForward() map[string][]netip.AddrPort {
+	resolvers, _ := v.settings.DNSForward.Resolvers() // the settings have only valid values
+	return resolvers
+}
+
 // putService adds or replaces a service and reports whether that affects the source ranges of load balancers.
 func (v *View) putService(s *corev1.Service) bool {
 	n := Name{s.Namespace, s.Name}
