@@ -73,7 +73,7 @@ func TestNewAddress(t *testing.T) {
 	d.automatic("c1", "controld")
 	// A node on the controld's machine.
 	token := d.soon(testbed.Client, "", "wherry", "cluster", "token", "create", "--role", "node")
-	d.on("c1", token, "sh", "-c", "umask 077; cat >/run/token; noded join 127.0.0.1:7443 --name here --token-file /run/token")
+	d.on("c1", token, "sh", "-c", "umask 077; cat >/run/token; noded join 127.0.0.1:7443 --name c1 --token-file /run/token")
 	ctx, stop := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	run := func() {
@@ -81,7 +81,9 @@ func TestNewAddress(t *testing.T) {
 	}
 	run()
 	defer func() { stop(); _ = <-ended }()
-	d.reaches("here", "n1")
+	d.reaches("c1", "n1")
+	d.says("c1", "[c1]", "wherry", "get", "nodes", "-l", "node-role.kubernetes.io/control-plane", "-o",
+		"jsonpath=[{.items[*].metadata.name}]")
 
 	if err := d.bed.Renumber(t.Context(), "c1"); err != nil {
 		t.Fatal(err)
@@ -92,7 +94,7 @@ func TestNewAddress(t *testing.T) {
 		t.Errorf("noded ended with %v, want an error about its new address", err)
 	}
 	run()
-	d.reaches("here", "n1")
+	d.reaches("c1", "n1")
 	d.says("c1", "10.99.17.1", "wherry", "get", "nodes", "-o", "wide")
 	d.says("c1", "10.99.17.1:7443", "wherry", "cluster", "members")
 	other := d.soon("c1", "", "wherry", "cluster", "kubeconfig")

@@ -24,6 +24,7 @@ func (d *controld) parts() []daemon.Part {
 		daemon.Ready("CA", d.followCA),
 		daemon.Ready("administrator's kubeconfig", d.kubeconfig.Run),
 		daemon.Ready("member.json", d.membership.Maintain),
+		daemon.Ready("label of the node", func(ctx context.Context) error { return d.cluster.LabelNode(ctx, d.nodes.AwaitLocal) }),
 		daemon.Ready("relay of heartbeats", d.relay),
 		daemon.Ready("events of the disk", d.recordDiskEvents),
 		daemon.Ready("aggregated APIs", d.aggregated.Run),

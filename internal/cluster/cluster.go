@@ -43,6 +43,7 @@ type Members interface {
 // node, and writes the bindings of users.
 type APIWriter interface {
 	Create(ctx context.Context, obj api.Object) (api.Object, error)
+	Update(ctx context.Context, obj api.Object) (api.Object, error)
 	Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error
 }
 

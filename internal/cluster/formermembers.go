@@ -12,13 +12,16 @@ import (
 const formerMembersEvery = 30 * time.Second
 
 // RemoveFormerMembers removes members without an identity from Raft. A member lacks its identity if
-// it was asked to remove itself, or if its removal was interrupted. RemoveFormerMembers runs on the
-// leader until ctx ends.
+// it was asked to remove itself, or if its removal was interrupted. RemoveFormerMembers also takes
+// the label of the control plane from their nodes. It runs on the leader until ctx ends.
 func (s *Server) RemoveFormerMembers(ctx context.Context) error {
 	for ctx.Err() == nil {
 		from, err := s.roster.removeFormerMembers(ctx)
 		if err != nil && ctx.Err() == nil {
 			s.cfg.Log.Warn("removed member is still in the Raft configuration; retrying", "err", err)
+		}
+		if err := s.unlabelFormerMembers(ctx); err != nil && ctx.Err() == nil {
+			s.cfg.Log.Warn("remove the label of a former member's node failed; retrying", "err", err)
 		}
 		s.roster.awaitIdentities(ctx, from)
 	}
