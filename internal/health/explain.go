@@ -35,7 +35,7 @@ func (s *Server) Explain(ctx context.Context, request *wherryv1.ExplainRequest) 
 	if len(chains) == 0 { // the troubles of a ReplicaSet or a Job are reported for its controller
 		chains = found.Explain(may, problems.Workload(snap, key))
 	}
-	unexamined := len(chains) == 0 && !problems.Examines(key.Resource)
+	unexamined := len(chains) == 0 && !problems.Examines(key.Resource) && !problems.ReportsReadiness(snap, key)
 	return &wherryv1.ExplainResponse{Chains: chains, Unexamined: unexamined}, nil
 }
 

@@ -579,5 +579,6 @@ func otherScenarios() []scenario {
 			cause:  heartbeatTo("/down"),
 			before: heartbeatTo("/up"),
 		},
+		unreadyCustomResource(),
 	}
 }

@@ -71,6 +71,9 @@ func (s *Server) searchLocked(ctx context.Context, hasLeader bool) (search, erro
 		Nodes:     s.Nodes.Vitals(),
 		Receivers: alertState.Failures,
 	}
+	if s.last.report != nil {
+		facts.UnreadyBefore = s.last.report.Unready
+	}
 	now := time.Now()
 	var found *problems.Report
 	// The alerts search on the leader, where a panic about one odd object would keep restarting all

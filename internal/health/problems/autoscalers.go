@@ -24,7 +24,7 @@ func checkAutoscalers(s *search) {
 			Since:  c.LastTransitionTime.Time,
 			Cause:  "it cannot scale its workload: " + c.Message,
 			Advice: "Provide its metrics, or correct it",
-			Remedy: wherry(key, "edit %s", target(key)),
+			Remedy: s.changing(key, wherry(key, "edit %s", target(key))),
 			Quiet:  s.recent(c.LastTransitionTime.Time, patience), // new pods have no metrics yet
 		})
 		switch container, name := missingRequest(h, s.snap.Lookup(workload)); {
@@ -32,7 +32,8 @@ func checkAutoscalers(s *search) {
 			f.Advice = "Correct its scaleTargetRef"
 		case container != "":
 			f.Advice = "A target in per cent needs a request"
-			f.Remedy = wherry(key, "set resources %s -c %s %s", target(workload), container, "--requests="+name+"=AMOUNT")
+			command := wherry(key, "set resources %s -c %s %s", target(workload), container, "--requests="+name+"=AMOUNT")
+			f.Remedy = s.changing(workload, command)
 		default:
 			f.blame(s.failure(workload)) // pods that do not run have no metrics
 		}

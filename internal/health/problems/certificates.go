@@ -166,7 +166,8 @@ func expiryNotice(leaf *x509.Certificate) time.Time {
 func suggestCertificate(s *search, f *Finding, c hostCertificate) {
 	if c.secret != "" {
 		const replace = "create secret tls %s --cert=CERT --key=KEY --dry-run=client -o yaml | wherry apply -f -"
-		f.suggest("Replace it", wherry(keyOf(secrets, path.Dir(c.source), c.secret), replace, c.secret))
+		secret := keyOf(secrets, path.Dir(c.source), c.secret)
+		f.suggest("Replace it", s.changingOr(secret, "It needs a new certificate", wherry(secret, replace, c.secret)))
 		return
 	}
 	f.Advice = "The cluster keeps trying. Check the name's DNS record and port 80"

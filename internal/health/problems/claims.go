@@ -62,17 +62,26 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 		return get[*storagev1.StorageClass](s, keyOf(storageClasses, "", name)), nil
 	})
 	f := &Finding{Key: key, Reason: "ClaimPending", Since: lastChange(c)}
+	recreate := s.changingOr(key, "It has no data yet, and has to be created anew with a correct spec",
+		wherry(key, "delete pvc/%s", c.Name))
 	switch e := s.event(c, anyEvent); {
 	case class == nil && className != "" && c.Spec.VolumeName == "":
 		f.Cause = fmt.Sprintf("its StorageClass %q does not exist", className)
 		f.Advice = "It has no data yet. Remove storageClassName from its manifest. " +
 			"Before you apply that again, delete it"
-		f.Remedy = wherry(key, "delete pvc/%s", c.Name)
+		f.Remedy = recreate
+	case restoresSnapshot(s, c, class): // a driver warns while it waits for the snapshot, and whenever a call times out
+		f.Cause = "it is being restored from the snapshot " + c.Spec.DataSource.Name
+		if e.Type == corev1.EventTypeWarning {
+			f.quote(e)
+		}
+		f.suggest("Wait for the end, or check the driver of its class", wherry(key, "describe pvc/%s", c.Name))
+		f.Quiet = s.recent(f.Since, restorePatience)
 	case e.Type == corev1.EventTypeWarning:
 		f.Cause = "it gets no volume"
 		f.quote(e)
 		f.Advice = "It has no data yet. Correct its manifest. Before you apply that again, delete it"
-		f.Remedy = wherry(key, "delete pvc/%s", c.Name)
+		f.Remedy = recreate
 	case waitsForPod(c, class):
 		return
 	default:
@@ -82,6 +91,28 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 		f.Quiet = s.recent(f.Since, patience)
 	}
 	s.add(f)
+}
+
+// restorePatience is how long a driver may take to restore a snapshot.
+const restorePatience = time.Hour
+
+// restoresSnapshot reports whether a driver has been asked to fill a claim from a VolumeSnapshot that exists and has not
+// failed. class may be nil.
+func restoresSnapshot(s *search, c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) bool {
+	const group = "snapshot.storage.k8s.io"
+	source := c.Spec.DataSource
+	if source == nil || source.Kind != "VolumeSnapshot" || ptr.Deref(source.APIGroup, "") != group {
+		return false
+	}
+	if class == nil || class.Provisioner == claims.LocalDriver || waitsForPod(c, class) {
+		return false
+	}
+	snapshot := customObject(s.snap, keyOf("volumesnapshots."+group, c.Namespace, source.Name))
+	if snapshot == nil {
+		return false
+	}
+	status, _ := snapshot.Content["status"].(map[string]any)
+	return status["error"] == nil
 }
 
 // waitsForPod reports whether a claim gets its volume only when a pod needs it. class may be nil.
@@ -219,7 +250,7 @@ func fullClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, usage *w
 		Since:    time.Unix(usage.GetFullSince(), 0),
 		Cause:    fmt.Sprintf("it is %d %% full (size: %s)", usage.GetPercent(), size),
 		Advice:   "Delete files, or enlarge it",
-		Remedy:   wherry(key, "patch pvc/%s -p %s", c.Name, patch),
+		Remedy:   s.changing(key, wherry(key, "patch pvc/%s -p %s", c.Name, patch)),
 		Critical: usage.GetPercent() >= 99,
 	}
 	if c.Spec.Resources.Requests.Storage().Cmp(*size) > 0 {

@@ -32,7 +32,7 @@ func (t troubledPod) missingConfig(message string) *Finding {
 			return f
 		}
 		if missing := missingKeys(t.search.snap.Lookup(key), needed); len(missing) > 0 {
-			explainMissingKeys(f, key, missing)
+			explainMissingKeys(t.search, f, key, missing)
 			return f
 		}
 	}
@@ -94,7 +94,7 @@ func explainMissingObject(f *Finding, object api.Key, keys []string) {
 	}
 }
 
-func explainMissingKeys(f *Finding, object api.Key, keys []string) {
+func explainMissingKeys(s *search, f *Finding, object api.Key, keys []string) {
 	keys = keys[:min(len(keys), maxKeys)]
 	values := map[string]string{}
 	for _, key := range keys {
@@ -108,7 +108,7 @@ func explainMissingKeys(f *Finding, object api.Key, keys []string) {
 	kind := configKind(object.Resource)
 	f.Cause = fmt.Sprintf("the %s %q has no key %s", kind, object.Name, strings.Join(keys, ", "))
 	f.Advice = "Correct the manifest, or add what is missing"
-	f.Remedy = wherry(object, "patch %s -p %s", kind+"/"+object.Name, string(patch))
+	f.Remedy = s.changingOr(object, "Add what is missing", wherry(object, "patch %s -p %s", kind+"/"+object.Name, string(patch)))
 }
 
 // configKind returns the kind of a resource as kubectl spells it.

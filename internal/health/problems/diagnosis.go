@@ -106,7 +106,7 @@ func (t troubledPod) failed() *Finding {
 		Since:  t.stuckSince(),
 		Cause:  "it has failed, and no controller replaces it: " + cmp.Or(t.pod.Status.Message, describeExit(t.pod)),
 		Advice: "Delete it when you have seen why",
-		Remedy: wherry(t.key, "delete pod/%s", t.pod.Name),
+		Remedy: t.search.changingOr(t.key, "Remove the cause", wherry(t.key, "delete pod/%s", t.pod.Name)),
 		Log:    logOfFailure(t.pod),
 	}
 }
@@ -143,7 +143,7 @@ func (t troubledPod) suggestResources(f *Finding, advice, container, flag string
 func (t troubledPod) suggestImage(f *Finding, advice, container string) {
 	command := wherry(t.key, "set image %s %s=IMAGE", target(t.workload), container)
 	if t.workload.Resource == pods {
-		f.suggest(advice, command)
+		f.suggest(advice, t.search.changing(t.workload, command))
 		return
 	}
 	t.suggestChange(f, advice, command)
@@ -154,15 +154,16 @@ func (t troubledPod) suggestImage(f *Finding, advice, container string) {
 func (t troubledPod) suggestChange(f *Finding, advice, command string) {
 	switch kind := t.workload.Resource; {
 	case kind == jobs, kind == pods:
-		advice += ". It cannot be changed, so delete it before you apply its manifest again"
-		command = wherry(t.key, "delete %s", target(t.workload))
+		command = t.search.changingOr(t.workload, advice, wherry(t.key, "delete %s", target(t.workload)))
+		f.suggest(advice+". It cannot be changed, so delete it before you apply its manifest again", command)
+		return
 	case kind == statefulSets && t.outdated() && !podstate.Ready(t.pod):
-		advice = "Its StatefulSet has changed since, but waits for this pod. Replace it"
-		command = wherry(t.key, "delete pod/%s", t.pod.Name)
+		f.suggest("Its StatefulSet has changed since, but waits for this pod. Replace it", wherry(t.key, "delete pod/%s", t.pod.Name))
+		return
 	case kind == cronJobs:
 		command += " && " + wherry(t.key, "delete job/%s", metav1.GetControllerOf(t.pod).Name)
 	case kind == replicaSets, kind == replicationControllers, kind == statefulSets && !podstate.Ready(t.pod):
 		command += " && " + wherry(t.key, "delete pod/%s", t.pod.Name)
 	}
-	f.suggest(advice, command)
+	f.suggest(advice, t.search.changing(t.workload, command))
 }

@@ -14,6 +14,8 @@ import (
 
 const repairOrDelete = "Repair its server or, if that was uninstalled, delete it"
 
+const repairOrUninstall = "Repair its server, or uninstall it"
+
 // checkAPIServices reports the aggregated APIs that are down.
 func checkAPIServices(s *search) {
 	for key, a := range each[*apiregistrationv1.APIService](s, apiServices, "") {
@@ -32,7 +34,7 @@ func checkAPIServices(s *search) {
 				Since:  c.LastTransitionTime.Time,
 				Cause:  "its server does not answer: " + c.Message,
 				Advice: repairOrDelete,
-				Remedy: wherry(key, "delete apiservice/%s", a.Name),
+				Remedy: s.changingOr(key, repairOrUninstall, wherry(key, "delete apiservice/%s", a.Name)),
 				Parent: serviceDown,
 			})
 		}
@@ -104,7 +106,7 @@ func webhookTrouble(s *search, w webhook, serviceDown *Finding, refused []*Findi
 		Key:      key,
 		Reason:   "WebhookDown",
 		Advice:   repairOrDelete,
-		Remedy:   wherry(key, "delete %s", object),
+		Remedy:   s.changingOr(key, repairOrUninstall, wherry(key, "delete %s", object)),
 		Critical: ptr.Deref(w.policy, admissionv1.Fail) == admissionv1.Fail,
 	}
 	// Users can forge Events, so only a refusal that quotes none is evidence.

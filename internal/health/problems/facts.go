@@ -16,6 +16,8 @@ type Facts struct {
 	Nodes map[string]assignment.Vitals
 	// Receivers has the receivers of alerts that fail, by the names of their Secrets.
 	Receivers map[string]Failure
+	// UnreadyBefore is Unready of the previous report.
+	UnreadyBefore map[string]Failure
 }
 
 // Member is what a member says about itself.

@@ -46,6 +46,8 @@ type Finding struct {
 	detail *Finding
 	// outdated means that the pod is of an earlier revision than its workload.
 	outdated bool
+	// spare means that the finding is quiet only while nothing needs its Service.
+	spare bool
 	// awaited is the Service for which the pod waits, if any.
 	awaited api.Key
 	// refusal is why admission refuses a workload's pods.

@@ -77,7 +77,7 @@ func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes 
 		Aspect: aspectConfig,
 		Reason: "InvalidIngress",
 		Advice: "Create what is missing, or correct it",
-		Remedy: wherry(key, "edit ingress/%s", ing.Name),
+		Remedy: s.changing(key, wherry(key, "edit ingress/%s", ing.Name)),
 		Quiet:  s.recent(lastChange(ing), moment),
 	}
 	var causes []string
@@ -90,9 +90,11 @@ func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes 
 			f.Advice = "Unless the host's owner shares it, choose another"
 		case ingresses.ReasonCanaryAlone:
 			f.Advice = "To promote it, give it the tls and the protections that the main Ingress had. Then"
-			f.Remedy = promoteCanary(key, ing)
+			const promote = "To promote it, give it the tls and the protections that the main Ingress had, and remove its canary annotations"
+			f.Remedy = s.changingOr(key, promote, promoteCanary(key, ing))
 		case ingresses.ReasonCanaryPromoted:
-			f.suggest("To finish its promotion", wherry(key, "delete ingress/%s", ing.Name))
+			remedy := s.changingOr(key, "To finish its promotion, it has to go", wherry(key, "delete ingress/%s", ing.Name))
+			f.suggest("To finish its promotion", remedy)
 		}
 	}
 	f.Cause = strings.Join(causes, ". Also, ")

@@ -48,7 +48,7 @@ func checkEndedJob(s *search, key api.Key, j *batchv1.Job) {
 	if outcome(j).Type == batchv1.JobFailed {
 		f := reportFailedJob(s, key, j, "it")
 		f.Advice = "Remove the cause. Before you run the Job again, delete it"
-		f.Remedy = wherry(key, "delete job/%s", j.Name)
+		f.Remedy = s.changingOr(key, "Remove the cause", wherry(key, "delete job/%s", j.Name))
 	}
 }
 
@@ -126,10 +126,11 @@ func checkSchedule(s *search, key api.Key, c *batchv1.CronJob) {
 		f.suggest("If that run hangs, end it", wherry(key, "delete job/%s", c.Status.Active[0].Name))
 	case e.Reason == failedCreate:
 		f.quote(e)
-		explainRefusal(f, e.Message)
+		explainRefusal(s, f, e.Message)
 	default:
 		const patch = `{"spec":{"startingDeadlineSeconds":null}}`
-		f.suggest("Let it start late", wherry(key, "patch cronjob/%s -p %s", c.Name, patch))
+		command := wherry(key, "patch cronjob/%s -p %s", c.Name, patch)
+		f.suggest("Let it start late", s.changingOr(key, "Remove its startingDeadlineSeconds", command))
 	}
 }
 

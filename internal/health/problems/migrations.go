@@ -19,7 +19,7 @@ func checkMigrations(s *search) {
 				Since:  failed.LastTransitionTime.Time,
 				Cause:  "it has failed: " + failed.Message,
 				Advice: "Remove the cause. Before you create the migration again, delete it",
-				Remedy: wherry(key, "delete %s", target(key)),
+				Remedy: s.changingOr(key, "Remove the cause", wherry(key, "delete %s", target(key))),
 			})
 		case running != nil && running.Status == metav1.ConditionTrue && running.Reason == "Retrying":
 			s.add(&Finding{

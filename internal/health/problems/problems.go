@@ -9,7 +9,8 @@
 //
 // To test a rule, add its fault to testdata/cases.yaml, and its rarer branches to testdata/edges.yaml. Then run
 // the tests with WHERRY_UPDATE=1, and read what has changed in the golden files. A new reason also needs a
-// scenario in ../scenarios_test.go, which runs its remedy.
+// scenario in ../scenarios_test.go, which runs its remedy. A remedy that edits or deletes an object has to pass
+// through search.changing.
 package problems
 
 import (
@@ -40,9 +41,12 @@ var rules = []func(*search){
 	checkWebhooks,
 	checkAPIServices,
 	checkMigrations,
+	checkCustomResources,
+	blameDependents,
 	checkDeletions,
 	checkBackups,
 	checkReceivers,
+	redirectRemedies,
 }
 
 // Examines reports whether a rule looks at the objects of a resource. A stuck deletion is noticed for all.

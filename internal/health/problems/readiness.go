@@ -84,7 +84,7 @@ func (t troubledPod) explainWait(f *Finding) {
 		}
 		const advice = "Start what belongs behind that Service, or take it out of " + podspec.StartAfter
 		if t.workload.Resource == pods {
-			f.suggest(advice, wherry(t.key, "annotate pod/%s %s", t.pod.Name, podspec.StartAfter+"-"))
+			f.suggest(advice, t.search.changing(t.key, wherry(t.key, "annotate pod/%s %s", t.pod.Name, podspec.StartAfter+"-")))
 		} else {
 			t.suggestEdit(f, advice)
 		}

@@ -18,6 +18,8 @@ type Report struct {
 	// none. It leaves out the ClaimsWithoutBackup.
 	LastBackup          time.Time
 	ClaimsWithoutBackup int32
+	// Unready has the custom resources that have failed and have not been ready since, by UID.
+	Unready map[string]Failure
 	// of has the findings by object.
 	of map[api.Key][]*Finding
 }

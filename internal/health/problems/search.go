@@ -6,6 +6,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -34,19 +35,26 @@ type search struct {
 	events func() eventIndex
 	// templates has the workloads that the rules have visited, by namespace.
 	templates map[string][]template
+	// kinds indexes the stored kinds at its first call.
+	kinds func() map[schema.GroupKind]*api.Kind
+	// changes has the remedies that change an object.
+	changes map[string]change
 }
 
 func newSearch(snap *store.Snapshot, facts Facts, now time.Time) *search {
 	s := &search{
 		Report: &Report{
-			Facts:  facts,
-			Counts: map[api.Key]*wherryv1.Count{},
-			of:     map[api.Key][]*Finding{},
+			Facts:   facts,
+			Counts:  map[api.Key]*wherryv1.Count{},
+			Unready: map[string]Failure{},
+			of:      map[api.Key][]*Finding{},
 		},
 		snap:      snap,
 		now:       now,
 		events:    sync.OnceValue(func() eventIndex { return indexEvents(snap) }),
 		templates: map[string][]template{},
+		kinds:     sync.OnceValue(func() map[schema.GroupKind]*api.Kind { return storedKinds(snap) }),
+		changes:   map[string]change{},
 	}
 	for _, n := range each[*corev1.Node](s, nodes, "") {
 		s.allNodes = append(s.allNodes, n)

@@ -60,7 +60,7 @@ func noEndpoints(s *search, key api.Key, svc *corev1.Service) *Finding {
 		f.Cause = "its pods are ready, but have no port with the name of its targetPort"
 		f.Critical = true
 		f.Quiet = s.recent(later(lastChange(svc), podstate.ReadySince(pod).Time), moment)
-		f.suggest("Correct the targetPort", wherry(key, "edit service/%s", svc.Name))
+		f.suggest("Correct the targetPort", s.changing(key, wherry(key, "edit service/%s", svc.Name)))
 		return f
 	}
 	if workload, ok := selectedWorkload(s, svc, selector); ok { // its pods come and go
@@ -71,8 +71,14 @@ func noEndpoints(s *search, key api.Key, svc *corev1.Service) *Finding {
 	}
 	f.Cause = "no pod has the labels of its selector, " + selector.String()
 	f.Advice = "`wherry get pods --show-labels` shows the labels. Correct the selector"
-	f.Remedy = wherry(key, "set selector service/%s KEY=VALUE", svc.Name)
+	f.Remedy = s.changing(key, wherry(key, "set selector service/%s KEY=VALUE", svc.Name))
 	f.Quiet = s.recent(lastChange(svc), moment)
+	if owner, ok := s.owner(key); ok && ofOperator(s.snap, owner.Resource) { // such as a database's Service for its replicas
+		f.Cause += "; its operator may keep it for later"
+		f.Advice = "If it is needed, it has to get pods"
+		f.spare = !f.Quiet
+		f.Quiet = true
+	}
 	return f
 }
 
@@ -109,7 +115,7 @@ func noAddress(s *search, key api.Key, svc *corev1.Service) *Finding {
 		Reason:   "NoAddress",
 		Cause:    "it has no external address",
 		Advice:   "Choose a free port, or give Services their own addresses by the setting load-balancer-addresses",
-		Remedy:   wherry(key, "edit service/%s", svc.Name),
+		Remedy:   s.changing(key, wherry(key, "edit service/%s", svc.Name)),
 		Critical: true,
 		Quiet:    s.recent(lastChange(svc), moment),
 	}
@@ -130,7 +136,7 @@ func noAddress(s *search, key api.Key, svc *corev1.Service) *Finding {
 // markNeeded records that an Ingress, a route, a webhook, an API or a pod depends on a Service. A stopped
 // workload behind the Service is then a problem. failure is the Service's finding, or nil.
 func markNeeded(failure *Finding) {
-	if failure != nil && failure.Root().Reason == ReasonScaledToZero {
+	if failure != nil && (failure.Root().Reason == ReasonScaledToZero || failure.spare) {
 		failure.Root().Quiet = false
 	}
 }

@@ -3,7 +3,8 @@ package problems
 import (
 	"strings"
 
-	"github.com/wherry-project/wherry/internal/api"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -15,16 +16,13 @@ const Silence = "wherry.dev/silence"
 // silenced reports whether an annotation silences a problem.
 func silenced(snap *store.Snapshot, f *Finding) bool {
 	if f.Resource == Members {
-		return silences(snap.Lookup(settings.Key), f.Reason)
+		return silences(metadataOf(snap, settings.Key), f.Reason)
 	}
-	return silences(snap.Lookup(f.Key), f.Reason) || silences(snap.Lookup(namespaceKey(f.Namespace)), f.Reason)
+	return silences(metadataOf(snap, f.Key), f.Reason) || silences(metadataOf(snap, namespaceKey(f.Namespace)), f.Reason)
 }
 
-// silences reports whether an object, which may be nil, silences a reason.
-func silences(obj api.Object, reason string) bool {
-	if obj == nil {
-		return false
-	}
+// silences reports whether an object silences a reason.
+func silences(obj *metav1.ObjectMeta, reason string) bool {
 	for word := range strings.SplitSeq(obj.GetAnnotations()[Silence], ",") {
 		if strings.EqualFold(word, "true") || strings.EqualFold(strings.TrimSpace(word), reason) {
 			return true

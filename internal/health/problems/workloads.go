@@ -81,7 +81,7 @@ func checkReplicas(s *search, w replicated) {
 			Reason: ReasonScaledToZero,
 			Cause:  "it is scaled to 0 replicas",
 			Advice: "Start it",
-			Remedy: wherry(w.key, "scale %s --replicas=1", target(w.key)),
+			Remedy: s.changing(w.key, wherry(w.key, "scale %s --replicas=1", target(w.key))),
 			Quiet:  true,
 		})
 	case w.present < w.wanted && w.key.Resource != deployments: // checkRollout reads a condition instead
@@ -97,7 +97,7 @@ func reportUnknownNode(s *search, workload api.Key, node string) {
 		Reason:   "Unschedulable",
 		Cause:    "its nodeName " + node + " is not a node",
 		Advice:   "Correct or remove it",
-		Remedy:   wherry(workload, "edit %s", target(workload)),
+		Remedy:   s.changing(workload, wherry(workload, "edit %s", target(workload))),
 		Critical: true,
 	}
 	known := s.failure(workload)
@@ -127,7 +127,7 @@ func checkCreation(s *search, w replicated) {
 		Critical: w.present == 0,
 	})
 	f.quote(e)
-	explainRefusal(f, e.Message)
+	explainRefusal(s, f, e.Message)
 }
 
 // refusalAspect returns the aspect under which a refusal of new pods does not hide the trouble of existing pods.
@@ -139,14 +139,15 @@ func refusalAspect(s *search, workload api.Key) Aspect {
 }
 
 // explainRefusal records why the API refuses what a workload creates, and sets the remedy.
-func explainRefusal(f *Finding, message string) {
+func explainRefusal(s *search, f *Finding, message string) {
 	f.refusal = messages.ParseRefusal(message)
 	if f.refusal.Quota != "" {
 		f.Advice = "Adapt the workload's resources, or raise the quota"
-		f.Remedy = wherry(f.Key, "edit resourcequota/%s", f.refusal.Quota)
+		quota := keyOf("resourcequotas", f.Namespace, f.refusal.Quota)
+		f.Remedy = s.changing(quota, wherry(f.Key, "edit resourcequota/%s", f.refusal.Quota))
 		return
 	}
-	f.suggest("Create what is missing, or correct the manifest", wherry(f.Key, "edit %s", target(f.Key)))
+	f.suggest("Create what is missing, or correct the manifest", s.changing(f.Key, wherry(f.Key, "edit %s", target(f.Key))))
 }
 
 // groupByQuota makes one problem of the workloads that exceed the same quota.
@@ -163,7 +164,7 @@ func groupByQuota(s *search) {
 func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
 	known := s.failure(key)
 	if known != nil {
-		blameRollout(known, d)
+		blameRollout(s, known, d)
 	}
 	refusal := deploymentCondition(d, appsv1.DeploymentReplicaFailure)
 	switch {
@@ -176,7 +177,7 @@ func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
 			Cause:    "its pods cannot be created: " + refusal.Message,
 			Critical: d.Status.ReadyReplicas == 0,
 		})
-		explainRefusal(f, refusal.Message)
+		explainRefusal(s, f, refusal.Message)
 	case known == nil && rolloutTimedOut(d):
 		s.add(&Finding{
 			Key:    key,
@@ -184,14 +185,14 @@ func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
 			Since:  deploymentCondition(d, appsv1.DeploymentProgressing).LastTransitionTime.Time,
 			Cause:  "its rollout makes no progress",
 			Advice: "Go back to the previous revision",
-			Remedy: undoRollout(key),
+			Remedy: undoRollout(s, key),
 		})
 	}
 }
 
 // blameRollout turns the finding that a Deployment has from its pods into a stuck rollout, if the new pods
 // fail by themselves while the old pods serve.
-func blameRollout(f *Finding, d *appsv1.Deployment) {
+func blameRollout(s *search, f *Finding, d *appsv1.Deployment) {
 	oldPodsServe := d.Status.UpdatedReplicas < d.Status.Replicas && d.Status.ReadyReplicas > 0
 	podsFail := f.Reason == reasonCrashLoop || f.Reason == reasonNotReady && !f.Quiet
 	stuck := podsFail || rolloutTimedOut(d)
@@ -201,7 +202,7 @@ func blameRollout(f *Finding, d *appsv1.Deployment) {
 	f.Reason = "RolloutStuck"
 	f.Cause = "its rollout is stuck at " + f.Cause
 	f.Quiet = false
-	f.suggest("The old pods still run. Correct the new revision, or go back", undoRollout(f.Key))
+	f.suggest("The old pods still run. Correct the new revision, or go back", undoRollout(s, f.Key))
 }
 
 // checkRollback reports a Deployment that has the template to which it has returned automatically, and so
@@ -219,7 +220,7 @@ func checkRollback(s *search, key api.Key, d *appsv1.Deployment) {
 		Cause: "the rollout of ReplicaSet " + failed + " exceeded its deadline and was rolled back, " +
 			"so the last change is not in effect",
 		Advice: "Correct the manifest, and apply it. If it is to stay as it was before",
-		Remedy: wherry(key, "annotate deployment/%s %s", d.Name, podspec.RolledBack+"-"),
+		Remedy: s.changingOr(key, "Correct the manifest", wherry(key, "annotate deployment/%s %s", d.Name, podspec.RolledBack+"-")),
 	})
 }
 
@@ -227,8 +228,8 @@ func rolloutTimedOut(d *appsv1.Deployment) bool {
 	return deploymentCondition(d, appsv1.DeploymentProgressing).Reason == "ProgressDeadlineExceeded"
 }
 
-func undoRollout(deployment api.Key) string {
-	return wherry(deployment, "rollout undo deployment/%s", deployment.Name)
+func undoRollout(s *search, deployment api.Key) string {
+	return s.changing(deployment, wherry(deployment, "rollout undo deployment/%s", deployment.Name))
 }
 
 // deploymentCondition returns a condition, which is empty if the Deployment lacks it.

@@ -137,7 +137,7 @@ job without its image:
   job: {kind: Job, metadata: {name: once}}
   run: &run
     kind: Pod
-    metadata: {name: once-a, ownerReferences: [{kind: Job, name: once, uid: Job/once, controller: true}]}
+    metadata: {name: once-a, ownerReferences: [{apiVersion: batch/v1, kind: Job, name: once, uid: Job/once, controller: true}]}
     spec: {nodeName: n1, containers: [{name: main, image: typo}]}
     status: {containerStatuses: [{name: main, state: {waiting: {reason: ErrImagePull, message: not found}}}]}
 rollout that was rolled back: {deployment: {metadata: {annotations: {wherry.dev/rolled-back: web-2 web-1}}}}
@@ -167,10 +167,10 @@ job failed:
   run: {kind: Pod, metadata: {name: once-a, ownerReferences: [{uid: Job/once}]}, status: *failed}
 cronjob failed:
   cron: {kind: CronJob, metadata: {name: nightly}, spec: &nightly {schedule: 0 3 * * *, timeZone: UTC}, status: {lastScheduleTime: *earlier}}
-  job: {kind: Job, metadata: {name: nightly-1, ownerReferences: [{kind: CronJob, name: nightly, uid: CronJob/nightly, controller: true}]}, status: *gaveUp}
+  job: {kind: Job, metadata: {name: nightly-1, ownerReferences: [{apiVersion: batch/v1, kind: CronJob, name: nightly, uid: CronJob/nightly, controller: true}]}, status: *gaveUp}
 cronjob without its image:
   cron: {kind: CronJob, metadata: {name: nightly}, spec: *nightly}
-  job: {kind: Job, metadata: {name: once, ownerReferences: [{kind: CronJob, name: nightly, uid: CronJob/nightly, controller: true}]}}
+  job: {kind: Job, metadata: {name: once, ownerReferences: [{apiVersion: batch/v1, kind: CronJob, name: nightly, uid: CronJob/nightly, controller: true}]}}
   run: *run
 cronjob missed: {cron: {kind: CronJob, metadata: {name: nightly}, spec: *nightly}}
 cronjob blocked: {cron: {kind: CronJob, metadata: {name: nightly}, spec: {<<: *nightly, concurrencyPolicy: Forbid}, status: {active: [{name: nightly-1}]}}}

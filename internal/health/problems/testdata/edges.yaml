@@ -80,16 +80,16 @@ pod with two failing containers:
 pod of the new revision crashes while the old pod has no image:
   like: container without its image
   deployment: {metadata: {annotations: &second {deployment.kubernetes.io/revision: "2"}}}
-  newSet: {kind: ReplicaSet, metadata: {name: web-2, annotations: *second, ownerReferences: [{kind: Deployment, name: web, uid: Deployment/web, controller: true}]}}
+  newSet: {kind: ReplicaSet, metadata: {name: web-2, annotations: *second, ownerReferences: [{apiVersion: apps/v1, kind: Deployment, name: web, uid: Deployment/web, controller: true}]}}
   newPod:
     kind: Pod
-    metadata: {name: web-2-a, ownerReferences: [{kind: ReplicaSet, name: web-2, uid: ReplicaSet/web-2, controller: true}]}
+    metadata: {name: web-2-a, ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: web-2, uid: ReplicaSet/web-2, controller: true}]}
     spec: {nodeName: n1}
     status: {phase: Running, containerStatuses: [{name: main, state: *backoff, lastState: {terminated: {exitCode: 3}}}]}
 pod of a StatefulSet that has changed:
   like: container without its image
   db: {kind: StatefulSet, metadata: {name: db}, status: {updateRevision: db-2}}
-  pod: {metadata: {ownerReferences: [{kind: StatefulSet, name: db, uid: StatefulSet/db, controller: true}]}}
+  pod: {metadata: {ownerReferences: [{apiVersion: apps/v1, kind: StatefulSet, name: db, uid: StatefulSet/db, controller: true}]}}
 pod without an owner cannot be resized:
   like: container out of memory
   pod: {metadata: {ownerReferences: null}}
@@ -102,11 +102,11 @@ pod of a ReplicaSet without an owner:
 pod of a StatefulSet:
   like: container without its image
   db: {kind: StatefulSet, metadata: {name: db}}
-  pod: {metadata: {ownerReferences: [{kind: StatefulSet, name: db, uid: StatefulSet/db, controller: true}]}}
+  pod: {metadata: {ownerReferences: [{apiVersion: apps/v1, kind: StatefulSet, name: db, uid: StatefulSet/db, controller: true}]}}
 pods crash but one serves:
   like: container out of memory
   pod: {status: {conditions: null}}
-  second: {kind: Pod, metadata: &sibling {name: web-1-b, ownerReferences: [{kind: ReplicaSet, name: web-1, uid: ReplicaSet/web-1, controller: true}]}, spec: {nodeName: n2}, status: {phase: Running, conditions: [*ready]}}
+  second: {kind: Pod, metadata: &sibling {name: web-1-b, ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: web-1, uid: ReplicaSet/web-1, controller: true}]}, spec: {nodeName: n2}, status: {phase: Running, conditions: [*ready]}}
 pods with an own cause come before those of a lost node:
   like: container crashes
   n2: {status: {conditions: [{type: Ready, status: Unknown, lastTransitionTime: *earlier}]}}

@@ -28,10 +28,10 @@ deployment:
   metadata: {name: web}
   spec: {template: {metadata: {labels: {app: web}}}}
   status: {replicas: 1, updatedReplicas: 1}
-set: {kind: ReplicaSet, metadata: {name: web-1, ownerReferences: [{kind: Deployment, name: web, uid: Deployment/web, controller: true}]}}
+set: {kind: ReplicaSet, metadata: {name: web-1, ownerReferences: [{apiVersion: apps/v1, kind: Deployment, name: web, uid: Deployment/web, controller: true}]}}
 pod:
   kind: Pod
-  metadata: {name: web-1-a, labels: {app: web}, ownerReferences: [{kind: ReplicaSet, name: web-1, uid: ReplicaSet/web-1, controller: true}]}
+  metadata: {name: web-1-a, labels: {app: web}, ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: web-1, uid: ReplicaSet/web-1, controller: true}]}
   spec:
     nodeName: n1
     containers: [{name: main, image: "web:1", resources: {limits: {memory: 64Mi}, requests: {cpu: 1}}}]

@@ -1,0 +1,246 @@
+package problems
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+func operatorKind(group, name, resource string) *api.Kind {
+	return &api.Kind{
+		Group: group, Version: "v1", Kind: name, Resource: resource, Namespaced: name != "Tenant",
+		Schema: func() map[string]any { return nil },
+		New:    func() api.Object { return &api.Dynamic{} },
+	}
+}
+
+var operatorKinds = sync.OnceValue(func() *api.Kinds {
+	return must(kindTable().With(
+		operatorKind("kustomize.toolkit.fluxcd.io", "Kustomization", "kustomizations"),
+		operatorKind("helm.toolkit.fluxcd.io", "HelmRelease", "helmreleases"),
+		operatorKind("argoproj.io", "Application", "applications"),
+		operatorKind("cert-manager.io", "Certificate", "certificates"),
+		operatorKind("snapshot.storage.k8s.io", "VolumeSnapshot", "volumesnapshots"),
+		operatorKind("example.com", "Database", "databases"),
+		operatorKind("example.com", "Stack", "stacks"),
+		operatorKind("example.com", "Tenant", "tenants"),
+	))
+})
+
+// withOperators is like broken for patches with custom resources, which have an apiVersion.
+func withOperators(t *testing.T, patches ...patch) (*store.Snapshot, Facts) {
+	cluster := healthy()
+	for _, p := range patches {
+		cluster = merged(cluster, p).(patch)
+	}
+	var changes []store.Change
+	for name, fields := range cluster {
+		meta := decodeAs[metav1.TypeMeta](fields)
+		kind, known := operatorKinds().ByGVK(schema.FromAPIVersionAndKind(meta.APIVersion, meta.Kind))
+		if name == "certificate" {
+			wanted := decodeAs[struct {
+				Days        int
+				Annotations map[string]string
+			}](fields)
+			secret := keyPair(wanted.Days)
+			secret.Annotations = wanted.Annotations
+			changes = append(changes, putObject(secret))
+			continue
+		}
+		if !known || kind.Schema == nil {
+			changes = append(changes, changesOf(name, fields)...)
+			continue
+		}
+		obj := decodeAs[*api.Dynamic](fields)
+		obj.UID = types.UID(kind.Kind + "/" + obj.Name)
+		if kind.Namespaced && obj.Namespace == "" {
+			obj.Namespace = "shop"
+		}
+		r := must(kind.Record(obj))
+		changes = append(changes, store.Change{Op: store.Put, Key: r.Key, Record: r})
+	}
+	st := store.NewLocal(api.NewCodec(operatorKinds(), 1<<20))
+	must(st.Commit(t.Context(), store.Command{Changes: changes}))
+	return must(st.Snapshot(t.Context(), store.At{})), decodeAs[Facts](cluster["facts"])
+}
+
+func findWithOperators(t *testing.T, patches ...patch) *Report {
+	snap, facts := withOperators(t, patches...)
+	return Find(snap, facts, noon)
+}
+
+// TestOperators compares the findings of each case in testdata/operators.yaml with testdata/operators.txt.
+func TestOperators(t *testing.T) {
+	want := openGolden(t, "operators.txt")
+	for name, fault := range readYAML[map[string]patch]("operators.yaml") {
+		t.Run(name, func(t *testing.T) {
+			like, _ := fault["like"].(string)
+			if like != "" && cases()[like] == nil {
+				t.Fatalf("cases.yaml has no case %q", like)
+			}
+			delete(fault, "like")
+			want.compare(t, name, formatFindings(findWithOperators(t, orEmpty(cases()[like]), fault)))
+		})
+	}
+}
+
+func orEmpty(p patch) patch {
+	if p == nil {
+		return patch{}
+	}
+	return p
+}
+
+// TestNoRemedyChangesAManagedObject lets Flux, and then an operator, manage all objects of every case.
+func TestNoRemedyChangesAManagedObject(t *testing.T) {
+	managers := patch{
+		"kustomization": patch{"apiVersion": "kustomize.toolkit.fluxcd.io/v1", "kind": "Kustomization", "metadata": patch{"name": "apps"}},
+		"tenant":        patch{"apiVersion": "example.com/v1", "kind": "Tenant", "metadata": patch{"name": "all"}},
+	}
+	marks := map[string]patch{
+		"Flux": {"labels": patch{"kustomize.toolkit.fluxcd.io/name": "apps", "kustomize.toolkit.fluxcd.io/namespace": "shop"}},
+		"an operator": {
+			"ownerReferences": []any{patch{"apiVersion": "example.com/v1", "kind": "Tenant", "name": "all", "uid": "Tenant/all"}},
+		},
+	}
+	changes := regexp.MustCompile(`^wherry (-n \S+ )?(edit|patch|delete|set|scale|annotate|rollout|apply|replace) `)
+	// Changing the owner is right. So are restarting pods, ending a run, and removing the finalizer of what is deleted anyway.
+	allowed := regexp.MustCompile(`edit tenants|^(ClaimDamaged|StuckTerminating): |^CronJobMissed: .* delete job/`)
+	for manager, mark := range marks {
+		redirected := 0
+		for name, fault := range allFaults() {
+			marked := maps.Clone(managers)
+			for _, quota := range []string{"small", "other", "jobs"} { // the cases only name them
+				marked["quota "+quota] = patch{"kind": "ResourceQuota", "metadata": merged(mark, patch{"name": quota})}
+			}
+			for entry, fields := range merged(healthy(), fault).(patch) {
+				object, _ := fields.(patch)
+				if meta, ok := object["metadata"].(patch); ok && meta["ownerReferences"] == nil {
+					marked[entry] = patch{"metadata": mark}
+				}
+			}
+			for _, f := range findWithOperators(t, fault, marked).Findings {
+				if strings.Contains(f.Remedy, "kustomizations") || strings.Contains(f.Remedy, "tenants") {
+					redirected++
+				}
+				replacesPod := strings.HasPrefix(f.Advice, "Its StatefulSet has changed")
+				if changes.MatchString(f.Remedy) && !allowed.MatchString(f.Reason+": "+f.Remedy) && !replacesPod {
+					t.Errorf("case %q with %s: the remedy of %s is %s", name, manager, report.Name(f.subject()), f.Remedy)
+				}
+			}
+		}
+		if redirected < 30 {
+			t.Errorf("only %d remedies lead to %s", redirected, manager)
+		}
+	}
+}
+
+// allFaults returns the cases of cases.yaml and edges.yaml that have only built-in kinds.
+func allFaults() map[string]patch {
+	all := maps.Clone(cases())
+	for name, fault := range readYAML[map[string]patch]("edges.yaml") {
+		like, _ := fault["like"].(string)
+		delete(fault, "like")
+		all[name] = merged(merged(healthy(), orEmpty(cases()[like])), fault).(patch)
+		for entry := range healthy() {
+			if _, stays := all[name][entry]; !stays {
+				all[name][entry] = nil
+			}
+		}
+	}
+	maps.DeleteFunc(all, func(_ string, fault patch) bool {
+		text := fmt.Sprint(fault)
+		return strings.Contains(text, "kind:Gateway") || strings.Contains(text, "Route")
+	})
+	return all
+}
+
+// TestFailureOutlastsItsAttempts: the controller resets the condition's time with each attempt.
+func TestFailureOutlastsItsAttempts(t *testing.T) {
+	steps := []struct {
+		status string
+		want   string
+	}{
+		{"Unknown", ""},
+		{"False", ""},
+		{"Unknown", ""},
+		{"False", "2m0s: it is not ready: step 3"},
+		{"Unknown", "3m0s: its controller is trying again after a failure: step 3"},
+		{"True", ""},
+		{"False", ""},
+	}
+	var before map[string]Failure
+	for i, step := range steps {
+		now := noon.Add(time.Duration(i) * time.Minute)
+		ready := patch{"type": "Ready", "status": step.status, "message": fmt.Sprint("step ", i), "lastTransitionTime": now}
+		snap, facts := withOperators(t, patch{"database": patch{
+			"apiVersion": "example.com/v1", "kind": "Database", "metadata": patch{"name": "db"},
+			"status": patch{"conditions": []any{ready}},
+		}})
+		facts.UnreadyBefore = before
+		r := Find(snap, facts, now)
+		before = r.Unready
+		got := ""
+		for _, p := range r.Problems(Everything, "") {
+			got += fmt.Sprint(now.Sub(p.Root.Since), ": ", p.Cause)
+		}
+		if got != step.want {
+			t.Errorf("in minute %d, with Ready=%s: %q, want %q", i, step.status, got, step.want)
+		}
+	}
+}
+
+// manyCustomObjects returns a cluster with 150 definitions, and some healthy objects of 2 KiB for each.
+func manyCustomObjects(t testing.TB, each int) *store.Snapshot {
+	var custom []*api.Kind
+	for i := range 150 {
+		custom = append(custom, operatorKind("example.com", fmt.Sprint("Kind", i), fmt.Sprint("kinds", i)))
+	}
+	st := store.NewLocal(api.NewCodec(must(kindTable().With(custom...)), 1<<20))
+	content := patch{
+		"spec": patch{"values": strings.Repeat(`"status":"False","type":"Ready" `, 50)},
+		"status": patch{"conditions": []any{
+			patch{"type": "Stalled", "status": "False"}, patch{"type": "Ready", "status": "True"},
+			patch{"type": "Issuing", "status": "False"},
+		}},
+	}
+	for _, kind := range custom {
+		var changes []store.Change
+		for i := range each {
+			meta := metav1.ObjectMeta{Namespace: "shop", Name: fmt.Sprint("o", i)}
+			r := must(kind.Record(&api.Dynamic{ObjectMeta: meta, Content: content}))
+			changes = append(changes, store.Change{Op: store.Put, Key: r.Key, Record: r})
+		}
+		must(st.Commit(t.Context(), store.Command{Changes: changes}))
+	}
+	return must(st.Snapshot(t.Context(), store.At{}))
+}
+
+func TestReadyObjectsAreNotDecoded(t *testing.T) {
+	allocations := func(each int) float64 {
+		snap := manyCustomObjects(t, each)
+		return testing.AllocsPerRun(3, func() { Find(snap, Facts{}, noon) })
+	}
+	if few, many := allocations(1), allocations(21); many-few > 3000 {
+		t.Errorf("a search allocates %v times with 150 objects, and %v times with 3000 more", few, many)
+	}
+}
+
+func BenchmarkCustomResources(b *testing.B) {
+	snap := manyCustomObjects(b, 100)
+	for b.Loop() {
+		Find(snap, Facts{}, noon)
+	}
+}

@@ -1,0 +1,98 @@
+# Cases with custom resources, in the form of edges.yaml. operators.txt has all findings of each case.
+resource fails:
+  kustomization: &failing
+    apiVersion: kustomize.toolkit.fluxcd.io/v1
+    kind: Kustomization
+    metadata: {name: bad}
+    status: &unready
+      conditions:
+      - {type: Reconciling, status: "True"}
+      - {type: Ready, status: "False", message: "Service/web: port 99999 is invalid", lastTransitionTime: &earlier "2030-01-01T11:00:00Z"}
+resource has just failed:
+  kustomization: {<<: *failing, status: {conditions: [{type: Ready, status: "False", reason: Fetching, lastTransitionTime: &now "2030-01-01T12:00:00Z"}]}}
+resource is suspended: {kustomization: {<<: *failing, spec: {suspend: true}}}
+resource is ready:
+  kustomization: {<<: *failing, status: {conditions: [{type: Stalled, status: "False"}, {type: Ready, status: "True"}]}}
+resource only mentions a condition:
+  kustomization: {<<: *failing, spec: {waitFor: {type: Ready, status: "False"}}, status: {conditions: [7, {type: [Ready]}]}}
+resource has a condition with odd fields: {kustomization: {<<: *failing, status: {conditions: [{type: Ready, status: "False", message: 7}]}}}
+
+workload below two resources crashes:
+  like: container crashes
+  deployment: {metadata: {ownerReferences: &ofDatabase [{apiVersion: example.com/v1beta1, kind: Database, name: db, uid: Database/db, controller: true}]}}
+  database: &owned
+    apiVersion: example.com/v1
+    kind: Database
+    metadata: {name: db, ownerReferences: &ofStack [{apiVersion: example.com/v1, kind: Stack, name: all, uid: Stack/all}]}
+  stack: &stack {apiVersion: example.com/v1, kind: Stack, metadata: {name: all}, status: *unready}
+resource fails because of another: {database: {<<: *owned, status: *unready}, stack: *stack}
+resources own each other:
+  database: {<<: *owned, status: *unready}
+  stack: {<<: *stack, metadata: {name: all, ownerReferences: *ofDatabase}}
+silenced dependent does not hide its owner:
+  database: {<<: *owned, metadata: {name: db, ownerReferences: *ofStack, annotations: {wherry.dev/silence: "true"}}, status: *unready}
+  stack: *stack
+dependent does not hide an owner without a namespace:
+  database: {<<: *owned, metadata: {name: db, ownerReferences: [{apiVersion: example.com/v1, kind: Tenant, name: t, uid: Tenant/t}]}, status: *unready}
+  tenant: {apiVersion: example.com/v1, kind: Tenant, metadata: {name: t}, status: *unready}
+
+pod of an operator is out of memory:
+  like: container out of memory
+  pod: {metadata: {ownerReferences: *ofDatabase}}
+  database: &database {apiVersion: example.com/v1, kind: Database, metadata: {name: db}}
+pod of an operator that Flux configures:
+  like: container out of memory
+  pod: {metadata: {ownerReferences: *ofDatabase}}
+  database: {<<: *database, metadata: {name: db, labels: &flux {kustomize.toolkit.fluxcd.io/name: apps, kustomize.toolkit.fluxcd.io/namespace: flux-system}}}
+  kustomization: &apps {apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: apps, namespace: flux-system}}
+stopped by Flux: {deployment: {metadata: {labels: *flux}, spec: &stopped {replicas: 0}}, kustomization: *apps}
+stopped by a Kustomization that is gone: {deployment: {metadata: {labels: *flux}, spec: *stopped}}
+stopped and left alone by Flux:
+  deployment: {metadata: {labels: *flux, annotations: {kustomize.toolkit.fluxcd.io/reconcile: disabled}}, spec: *stopped}
+  kustomization: *apps
+stopped by a HelmRelease:
+  deployment:
+    metadata:
+      labels: {helm.toolkit.fluxcd.io/name: web, helm.toolkit.fluxcd.io/namespace: shop}
+      annotations: &helm {meta.helm.sh/release-name: web, meta.helm.sh/release-namespace: shop}
+    spec: *stopped
+  release: {apiVersion: helm.toolkit.fluxcd.io/v1, kind: HelmRelease, metadata: {name: web}}
+stopped by helm: {deployment: {metadata: {annotations: *helm}, spec: *stopped}}
+stopped by a release with a forged name: {deployment: {metadata: {annotations: {<<: *helm, meta.helm.sh/release-name: --debug}}, spec: *stopped}}
+stopped by Argo CD: {deployment: {metadata: {annotations: {argocd.argoproj.io/tracking-id: "team_shop:apps/Deployment:shop/web"}}, spec: *stopped}}
+stopped by Argo CD with its label:
+  deployment: &instance {metadata: {labels: {app.kubernetes.io/instance: shop}}, spec: *stopped}
+  application: &application
+    apiVersion: argoproj.io/v1
+    kind: Application
+    metadata: {name: shop, namespace: argocd}
+    status: {resources: [{kind: Deployment, namespace: shop, name: web}]}
+stopped beside an Application with the name of its instance: {deployment: *instance, application: {<<: *application, status: null}}
+certificate of cert-manager has expired:
+  ingress: {spec: {tls: [{hosts: [shop.example.com], secretName: tls}]}}
+  certificate: {days: -1, annotations: {cert-manager.io/certificate-name: shop}}
+  issued: {apiVersion: cert-manager.io/v1, kind: Certificate, metadata: {name: shop}}
+
+Service of an operator selects no pod:
+  replicas: {kind: Service, metadata: {name: db-ro, ownerReferences: *ofDatabase}, spec: {selector: {role: replica}}}
+  database: *database
+Service of an operator selects no pod, but an Ingress needs it:
+  service: {metadata: {ownerReferences: *ofDatabase}, spec: {selector: {app: replica}}}
+  slice: null
+  database: *database
+
+claim is being restored:
+  class: &csi {provisioner: csi.example.com, volumeBindingMode: Immediate}
+  claim: &restoring
+    metadata: {creationTimestamp: "2030-01-01T11:30:00Z"}
+    spec: &fromSnapshot {volumeName: null, dataSource: {apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: monday}}
+    status: null
+  pod: &pending {spec: {nodeName: null}, status: {phase: Pending, conditions: [{type: PodScheduled, reason: Unschedulable}]}}
+  slice: null
+  snapshot: &snapshot {apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: monday}}
+  event: &waiting {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning, reason: ProvisioningFailed,
+    message: the snapshot is not ready, lastTimestamp: *now}
+claim is being restored for days: {class: *csi, claim: {spec: *fromSnapshot, status: null}, pod: null, snapshot: *snapshot}
+claim from a missing snapshot: {class: *csi, claim: *restoring, pod: null, event: *waiting}
+claim from a failed snapshot: {class: *csi, claim: *restoring, pod: null, event: *waiting, snapshot: {<<: *snapshot, status: {error: {message: full}}}}
+claim of the class local from a snapshot: {claim: *restoring, pod: null, event: *waiting, snapshot: *snapshot}
