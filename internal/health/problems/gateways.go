@@ -78,7 +78,7 @@ func lacksAddress(p ingresses.Problem) bool {
 
 // editRemedy returns the command that edits an object of the Gateway API.
 func editRemedy(s *search, key api.Key) string {
-	return wherry(key, "edit %s", strings.ToLower(s.kindOf(key))+"/"+key.Name)
+	return s.changing(key, wherry(key, "edit %s", strings.ToLower(s.kindOf(key))+"/"+key.Name))
 }
 
 func invalidReason(key api.Key) string {
@@ -120,7 +120,7 @@ func notServed(s *search, o unserved.Object) *Finding {
 	case unserved.NoController:
 		const patch = `{"spec":{"gatewayClassName":"` + gateways.Class + `"}}`
 		f.suggest("Start the controller of that class, or let Wherry serve it",
-			wherry(o.Key, "patch gateway/%s --type=merge -p %s", o.Name, patch))
+			s.changing(o.Key, wherry(o.Key, "patch gateway/%s --type=merge -p %s", o.Name, patch)))
 	case unserved.IngressOff:
 		f.suggest("To turn it on", settingRemedy(s, "ingress", "true"))
 	case unserved.ParentMissing:
@@ -136,7 +136,8 @@ func settingRemedy(s *search, name, value string) string {
 	if !s.exists(settings.Key) {
 		return wherry(settings.Key, "create configmap %s --from-literal=%s", settings.Key.Name, name+"="+value)
 	}
-	return wherry(settings.Key, "patch configmap %s -p %s", settings.Key.Name, `{"data":{"`+name+`":"`+value+`"}}`)
+	command := wherry(settings.Key, "patch configmap %s -p %s", settings.Key.Name, `{"data":{"`+name+`":"`+value+`"}}`)
+	return s.changingOr(settings.Key, "The setting "+name+" has to be "+value, command)
 }
 
 // checkGatewayAddress reports a Gateway that clients cannot reach. The cluster writes a Gateway's Service, so only the

@@ -33,6 +33,7 @@ var operatorKinds = sync.OnceValue(func() *api.Kinds {
 		operatorKind("argoproj.io", "Application", "applications"),
 		operatorKind("cert-manager.io", "Certificate", "certificates"),
 		operatorKind("snapshot.storage.k8s.io", "VolumeSnapshot", "volumesnapshots"),
+		operatorKind("gateway.networking.k8s.io", "Gateway", "gateways"),
 		operatorKind("example.com", "Database", "databases"),
 		operatorKind("example.com", "Stack", "stacks"),
 		operatorKind("example.com", "Tenant", "tenants"),

@@ -68,6 +68,14 @@ stopped by Argo CD with its label:
     metadata: {name: shop, namespace: argocd}
     status: {resources: [{kind: Deployment, namespace: shop, name: web}]}
 stopped beside an Application with the name of its instance: {deployment: *instance, application: {<<: *application, status: null}}
+Gateway of Flux has an unknown class:
+  gateway:
+    apiVersion: gateway.networking.k8s.io/v1
+    kind: Gateway
+    metadata: {name: home, labels: *flux, creationTimestamp: *earlier}
+    spec: {gatewayClassName: traefik}
+    status: *unready
+  kustomization: *apps
 certificate of cert-manager has expired:
   ingress: {spec: {tls: [{hosts: [shop.example.com], secretName: tls}]}}
   certificate: {days: -1, annotations: {cert-manager.io/certificate-name: shop}}
