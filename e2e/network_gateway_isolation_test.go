@@ -460,7 +460,9 @@ func (b gatewayBed) victimsServe() {
 	b.Helper()
 	name := fmt.Sprint("new-", time.Now().UnixNano())
 	b.put("home", routeYAML(name, "{name: internal}", name+".home.arpa", ruleTo("external")))
+	begun := time.Now()
 	b.answersAt(innerAddress, "http://"+name+".home.arpa/", publicPage)
+	b.Logf("a new route answered after %v", time.Since(begun).Round(time.Millisecond))
 	for url, want := range map[string]string{"http://" + internalName + "/login": internalPage, "http://" + publicName + "/": publicPage} {
 		if got := b.reply(innerAddress, url); got != want {
 			b.Errorf("%s answers with %q, want %q", url, got, want)

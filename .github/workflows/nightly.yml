@@ -56,6 +56,7 @@ jobs:
           path: |
             /tmp/logs
             .cache/conformance/report
+            .cache/gateway/*/*
           include-hidden-files: true
           if-no-files-found: ignore
 

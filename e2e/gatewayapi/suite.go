@@ -19,7 +19,7 @@ import (
 const (
 	limit   = time.Hour // for one testbed
 	project = "https://github.com/wherry-project/wherry"
-	// The load balancer assigns the lowest free address of the pool, so the usable address stays free.
+	// The load balancer assigns addresses from the low end of the pool, so the usable address stays free.
 	pool, usableAddress, unusableAddress = "10.99.200.0/24", "10.99.200.250", "203.0.113.1"
 )
 
