@@ -42,6 +42,7 @@ type Route struct {
 	// Outcome is set by the Model's user.
 	Outcome
 	services []gatewayv1.ParentReference // the parents of a mesh
+	checked  *statusCheck
 }
 
 // Outcome is what serving a route has shown.
@@ -75,6 +76,7 @@ func (m *Model) readRoutes() {
 	for _, k := range routeKinds {
 		for _, obj := range m.objects.Custom(k.resource) {
 			r := &Route{Object: obj, Source: sourceOf(k.kind, obj), Spec: &routes.Spec{}}
+			r.checked = m.statusChecks.Get(obj, func() *statusCheck { return &statusCheck{} })
 			if len(m.classes) > 0 { // otherwise, only an old status is of interest
 				r.Spec = m.routeSpecs.GetForSpec(obj, func() *routes.Spec {
 					return routes.Parse(k.kind, k.kind+"/"+obj.Namespace+"/"+obj.Name, obj.Content["spec"])

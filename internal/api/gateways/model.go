@@ -114,6 +114,7 @@ type Resolver struct {
 	grantSpecs   memo.Table[*decoded[gatewayv1.ReferenceGrantSpec]]
 	policySpecs  memo.Table[*decoded[gatewayv1.BackendTLSPolicySpec]]
 	routeSpecs   memo.Table[*routes.Spec]
+	statusChecks memo.Table[*statusCheck]
 	foreign      memo.Table[*protections.Policy]
 	bundles      memo.Table[bundle]
 }
@@ -140,6 +141,7 @@ func (r *Resolver) Resolve(objects Objects, env Environment) *Model {
 		r.grantSpecs.Sweep()
 		r.policySpecs.Sweep()
 		r.routeSpecs.Sweep()
+		r.statusChecks.Sweep()
 		r.foreign.Sweep()
 		r.bundles.Sweep()
 	}()

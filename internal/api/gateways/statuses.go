@@ -18,7 +18,8 @@ import (
 // maxParents is the definition's limit.
 const maxParents = 32
 
-// Statuses returns the statuses that differ from the stored ones. It reads neither the Objects nor the Resolver.
+// Statuses returns the statuses that differ from the stored ones. It does not read the Objects. It is not for concurrent use,
+// also not with the Statuses of another Model of the same Resolver.
 func (m *Model) Statuses() (out []Status) {
 	for _, obj := range m.classes {
 		out = update(out, obj, func(old gatewayv1.GatewayClassStatus) gatewayv1.GatewayClassStatus { return m.classStatus(obj, old) })
@@ -33,7 +34,7 @@ func (m *Model) Statuses() (out []Status) {
 		})
 	}
 	for _, r := range m.Routes {
-		out = update(out, r.Object, r.status)
+		out = append(out, r.statusChange()...)
 	}
 	for _, p := range m.policies {
 		out = update(out, p.Object, p.status)
@@ -95,7 +96,7 @@ func sameEntries[T any](a, b []T) bool {
 			return !slices.ContainsFunc(y, func(other T) bool { return equality.Semantic.DeepEqual(entry, other) })
 		})
 	}
-	return len(a) == len(b) && within(a, b) && within(b, a)
+	return len(a) == len(b) && (equality.Semantic.DeepEqual(a, b) || within(a, b) && within(b, a))
 }
 
 func (r *Route) refusalBy(p *Parent) routes.Fault {
@@ -123,6 +124,35 @@ func (m *Model) attachedRoutes() map[*Listener]int32 {
 		}
 	}
 	return counts
+}
+
+// statusCheck is the last comparison of a route's stored status with the wanted one. A comparison takes up to milliseconds, so
+// repeating it for unchanged routes would let one namespace delay the statuses of all.
+type statusCheck struct {
+	causes []statusCause
+	change []Status // empty if the stored status is right
+}
+
+// statusCause is a part of what a route's status depends on, besides the object itself.
+type statusCause struct {
+	parent gatewayv1.ParentReference
+	fault  routes.Fault
+}
+
+// statusChange returns the route's next status, if it differs from the stored one.
+func (r *Route) statusChange() []Status {
+	causes := make([]statusCause, 0, 2+len(r.Parents)+len(r.services))
+	causes = append(causes, statusCause{fault: r.Unresolved}, statusCause{fault: r.Partial})
+	for _, p := range r.Parents {
+		causes = append(causes, statusCause{p.ref, r.refusalBy(p)})
+	}
+	for _, ref := range r.services {
+		causes = append(causes, statusCause{parent: ref})
+	}
+	if !slices.Equal(causes, r.checked.causes) {
+		*r.checked = statusCheck{causes, update(nil, r.Object, r.status)}
+	}
+	return r.checked.change
 }
 
 func (r *Route) status(old gatewayv1.RouteStatus) gatewayv1.RouteStatus {

@@ -115,6 +115,12 @@ func (c *cluster) gatewayService(g gateways.Gateway) *corev1.Service {
 	return svc
 }
 
+func (c *cluster) setStatus(obj *api.Dynamic, status any) {
+	c.revision++
+	obj.ResourceVersion = fmt.Sprint(c.revision)
+	obj.Content["status"] = convert[map[string]any](c, status)
+}
+
 // settle does the controller's work: it creates the Gateways' Services and writes the statuses. Nothing may be left to write.
 func (c *cluster) settle() Result {
 	c.Helper()
@@ -134,7 +140,7 @@ func (c *cluster) settle() Result {
 		c.put("services", svc)
 	}
 	for _, s := range c.compile().Statuses() {
-		s.Object.Content["status"] = convert[map[string]any](c, s.Value)
+		c.setStatus(s.Object, s.Value)
 	}
 	r := c.compile()
 	for _, s := range r.Statuses() {

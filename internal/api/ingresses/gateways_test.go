@@ -343,7 +343,7 @@ func TestGatewayWaitsForItsService(t *testing.T) {
 		t.Helper()
 		r := c.compile()
 		for _, s := range r.Statuses() {
-			s.Object.Content["status"] = convert[map[string]any](t, s.Value)
+			c.setStatus(s.Object, s.Value)
 		}
 		if got := c.conditions("Gateway net/edge"); len(r.Config.Ports) != ports || !strings.HasPrefix(got, "!Programmed="+reason) {
 			t.Errorf("%s: %d ports and %q, want %d and %s", step, len(r.Config.Ports), got, ports, reason)
@@ -419,6 +419,7 @@ func TestStatusesOfOtherControllersStay(t *testing.T) {
 	own := status["parents"].([]any)[0].(map[string]any)
 	own["conditions"].([]any)[0].(map[string]any)["lastTransitionTime"] = "2020-01-01T00:00:00Z"
 	status["parents"] = []any{own, fromYAML[any](t, "{parentRef: {name: theirs}, controllerName: example.com/x, conditions: []}")}
+	c.setStatus(c.find("HTTPRoute a/app"), status)
 	if list := c.compile().Statuses(); len(list) > 0 {
 		t.Errorf("another controller's entry causes a write: %+v", list)
 	}
@@ -569,6 +570,26 @@ func TestManyReferencesStopOnlyTheirNamespace(t *testing.T) {
 	if got := listenerSummary(r.Config); !stopped || !strings.Contains(got, "edge:80:/b />b/web") ||
 		slices.ContainsFunc(r.Problems, func(p Problem) bool { return p.Object.GetNamespace() == "b" }) {
 		t.Errorf("the limit applies: %v; hosts: %.200s", stopped, got)
+	}
+}
+
+// The controller asks for the statuses after every change in any namespace.
+func TestUnchangedRoutesCostTheStatusWriterNothing(t *testing.T) {
+	c := newGatewayCluster(t)
+	allocations := func() float64 {
+		r := c.settle()
+		return testing.AllocsPerRun(3, func() { r.Statuses() })
+	}
+	before := allocations()
+	var parents []string
+	for i := range 32 {
+		parents = append(parents, fmt.Sprintf("{name: edge, namespace: net, sectionName: s%d}", i))
+	}
+	for i := range 20 {
+		c.apply(fmt.Sprintf("HTTPRoute a/r%d: parentRefs: [%s]", i, strings.Join(parents, ", ")))
+	}
+	if more := allocations() - before; more > 20*10 {
+		t.Errorf("20 routes whose statuses are written cause %v allocations", more)
 	}
 }
 
