@@ -53,8 +53,9 @@ func (v *view) addRouteAddresses(ctx context.Context, namespace string, byServic
 		for _, rule := range route.Spec.Rules {
 			links := ruleAddresses(sites, rule.Matches)
 			for _, ref := range rule.BackendRefs {
-				if ptr.Deref(ref.Kind, "Service") == "Service" && ptr.Deref(ref.Weight, 1) > 0 {
-					service := referredName(ref.Namespace, ref.Name, route.Namespace)
+				// Any namespace can name another's Service, and must not put its links on that application.
+				service := referredName(ref.Namespace, ref.Name, route.Namespace)
+				if ptr.Deref(ref.Kind, "Service") == "Service" && ptr.Deref(ref.Weight, 1) > 0 && service.Namespace == route.Namespace {
 					byService[service] = append(byService[service], links...)
 				}
 			}

@@ -99,6 +99,9 @@ httproutes:
   status: &accepted {parents: [{parentRef: {namespace: network, name: home}, conditions: &yes [{type: Accepted, status: "True"}]}]}
 - {metadata: {name: nameless}, spec: {rules: &toWeb [{backendRefs: [{name: web}]}]}, status: *accepted}
 - {metadata: {name: hidden}, spec: {hostnames: [hidden.example], rules: *toWeb}, status: {parents: [{parentRef: {name: other}, conditions: *yes}]}}
+- metadata: {name: foreign, namespace: other}
+  spec: {hostnames: [foreign.example], rules: [{backendRefs: [{name: web, namespace: shop}]}]}
+  status: *accepted
 - {metadata: {name: refused}, spec: {hostnames: [refused.example], rules: *toWeb}, status: {parents: [{parentRef: {name: other}}]}}
 persistentvolumeclaims:
 - {metadata: {name: data}, status: {phase: Bound, capacity: {storage: 1Gi}}}
