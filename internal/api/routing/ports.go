@@ -27,7 +27,7 @@ type Port struct {
 	Listeners []*Listener `json:"listeners,omitempty"`
 	// Ingresses means that the port also serves the hosts of Ingresses, with their own certificates and whatever the
 	// host names of the listeners. For each name the more specific host counts (the name, a wildcard, AnyHost) and, if
-	// both are equally specific, that of the Ingresses.
+	// both are equally specific, that of the Ingresses. A listener's host counts on all ports of its Gateway.
 	Ingresses bool `json:"ingresses,omitempty"`
 	// ClientValidation applies to each ListenerHTTPS, and to the Ingresses on the port.
 	ClientValidation *ClientValidation `json:"clientValidation,omitempty"`

@@ -105,13 +105,21 @@ func (t *table) port(id portID) *port {
 // listener does.
 func (t *table) owner(p *port, name string) (l *listener, ingresses bool) {
 	l = p.listeners.first(name)
-	if !p.Ingresses || l == nil {
-		return l, p.Ingresses
+	if !p.Ingresses {
+		return l, false
 	}
 	rank := noHost
-	for h := range l.hostsOf(name) {
-		rank = max(rankOf(h.name), rankOf(l.Hostname)) // a host without a name stands for the listener's
-		break
+	if h := t.routed.first(name); h != nil { // or any namespace's catch-all Ingress would get the host on the other port
+		rank = rankOf(h.name)
+	}
+	if l == nil && rank == noHost {
+		return nil, true
+	}
+	if l != nil {
+		for h := range l.hostsOf(name) {
+			rank = max(rank, rankOf(h.name), rankOf(l.Hostname)) // a host without a name stands for the listener's
+			break
+		}
 	}
 	for _, h := range t.site(name) {
 		if h != nil && rankOf(h.name) >= rank {

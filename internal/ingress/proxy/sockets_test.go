@@ -116,6 +116,31 @@ func TestPortWithIngresses(t *testing.T) {
 	equal(t, "after the Ingress is deleted", b.get("https://both.test").result(), "route")
 }
 
+// A browser begins with plain HTTP, where most homes have only a redirect.
+func TestIngressDoesNotGetARoutesHostOnAnotherPort(t *testing.T) {
+	b := newBed(t)
+	p := b.plan()
+	p.port(1, "home", 80, "HTTP *.test").Ingresses = true
+	p.port(2, "home", 443, "HTTPS").Ingresses = true
+	p.port(3, "other", 80, "HTTP")
+	p.host(1, "*.test", "*.test", rule("/", b.echo("redirect")))
+	for _, name := range []string{"nas.test", "both.test", "nas.example", "*.apps.example", ""} {
+		p.host(2, "", name, rule("/", b.echo("route")))
+	}
+	p.host(3, "", "elsewhere.test", rule("/", b.echo("route")))
+	for _, name := range []string{"both.test", "*.test", ""} {
+		p.Hosts[name] = &routing.Host{Namespaces: []string{""}, Default: &routing.Route{Target: b.echo("ingress")}}
+	}
+	p.apply()
+	b.client = b.clientAt(1, false, nil)
+	for name, want := range map[string]string{
+		"nas.test": "redirect", "nas.example": "404", "x.apps.example": "404",
+		"both.test": "ingress", "free.test": "ingress", "free.example": "ingress", "elsewhere.test": "ingress",
+	} {
+		equal(t, name, b.get("http://"+name).result(), want)
+	}
+}
+
 const getRoot = "GET / HTTP/1.1\nHost: a\n\n"
 
 // slowly echoes after a time.

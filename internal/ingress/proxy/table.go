@@ -23,6 +23,7 @@ type table struct {
 	backends  map[string]*backend
 	endpoints map[destination]*endpoint // backends share them
 	ports     map[uint16]*port
+	routed    byName[host] // the hosts on all ports of the Gateway that also serves the Ingresses, except AnyHost
 	gateways  map[routing.Source]bool
 	policies  map[*routing.BackendTLS]bool
 	metrics   map[routeLabels]*routeMetrics // routes with the same labels share them
@@ -59,6 +60,7 @@ func newTable(cfg routing.Config, old *table) *table {
 		backends:  make(map[string]*backend, len(cfg.Backends)),
 		endpoints: make(map[destination]*endpoint, len(old.endpoints)),
 		ports:     make(map[uint16]*port, len(cfg.Ports)),
+		routed:    byName[host]{},
 		gateways:  map[routing.Source]bool{},
 		policies:  map[*routing.BackendTLS]bool{},
 		metrics:   make(map[routeLabels]*routeMetrics, len(old.metrics)),
@@ -94,10 +96,14 @@ func (t *table) addHosts(old *table) {
 		hosts   byName[host]
 	}
 	places := map[string]place{} // by the start of the hosts' keys
+	var shared string            // the Gateway that also serves the Ingresses
 	for podPort, spec := range t.config.Ports {
 		p := newPort(podPort, spec, old.ports[podPort])
 		t.ports[podPort] = p
 		t.gateways[spec.Gateway] = true
+		if spec.Ingresses {
+			shared = p.gateway
+		}
 		for _, l := range p.listeners {
 			places[routing.HostKey(podPort, l.Hostname, "")] = place{p.gateway, l.hosts}
 		}
@@ -118,6 +124,9 @@ func (t *table) addHosts(old *table) {
 		t.hosts[key] = h
 		if onListener {
 			at.hosts.add(name, h)
+			if at.gateway == shared && name != routing.AnyHost {
+				t.routed.add(name, h)
+			}
 		}
 	}
 }
@@ -186,6 +195,11 @@ func newRoute(host string, spec *routing.Route) *route {
 		r.unavailable = "unsupported protocol " + string(spec.Protocol)
 	}
 	return r
+}
+
+// protects reports whether the route refuses some requests, or might be meant to.
+func (r *route) protects() bool {
+	return len(r.Allow)+len(r.Deny) > 0 || r.BasicAuth != nil || r.ExternalAuth != nil || r.unavailable != "" || r.Invalid != ""
 }
 
 func (r *route) allows(client netip.Addr) bool {
