@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"cmp"
+	"errors"
 	"net/http"
 	"net/url"
 	"strings"
@@ -101,17 +102,22 @@ type matcher struct {
 
 	steps     int  // of all namespaces
 	exhausted bool // some namespace's meter is
+	// passed is the first protected route that the request misses only in our reading of its method, headers or query.
+	passed *route
 	// These are filled on demand.
 	joined, query map[string]string
+	unclear       map[fieldName]bool
 }
 
 // meters is keyed by namespace. It is no field of matcher, since it could not stay on the stack then.
 type meters map[string]meter
 
-// route is like site.route.
+var errAmbiguousRequest = errors.New("backends could read the method, a header or a parameter as that of a protected route")
+
+// route is like site.route. It also fails if a backend could take the request for one that a protected route matches.
 func (m *matcher) route(path urlpath.Path) (*route, error) {
 	used := meters{}
-	return resolve(path, func(reading string) (*route, error) {
+	r, err := resolve(path, func(reading string) (*route, error) {
 		for h := range m.listener.hostsOf(m.name) {
 			if r := h.first(reading, func(r *route) bool { return m.accepts(r, reading, used) }); r != nil {
 				return r, nil
@@ -122,6 +128,10 @@ func (m *matcher) route(path urlpath.Path) (*route, error) {
 		}
 		return nil, nil
 	})
+	if r != nil && m.passed != nil && (r.Source != m.passed.Source || !r.protects()) {
+		return nil, errAmbiguousRequest
+	}
+	return r, err
 }
 
 func (m *matcher) accepts(r *route, path string, used meters) bool {
@@ -132,7 +142,12 @@ func (m *matcher) accepts(r *route, path string, used meters) bool {
 	if m.exhausted && used[namespace].used > maxSteps { // a skipped route might have protected the request
 		return false
 	}
-	if c := r.Conditions; c != nil && (c.GRPC && !isGRPC(m.request) || c.Method != "" && c.Method != m.request.Method) {
+	c := r.Conditions
+	if c != nil && c.GRPC && !isGRPC(m.request) {
+		return false
+	}
+	certain := c == nil || c.Method == "" || c.Method == m.request.Method
+	if !certain && (!r.protects() || !passesFor(m.request.Method, c.Method)) {
 		return false
 	}
 	if r.regexp != nil && !m.matches(r.regexp, path, namespace, used) {
@@ -142,10 +157,70 @@ func (m *matcher) accepts(r *route, path string, used meters) bool {
 		v := &r.values[i]
 		value, sent := m.value(v)
 		if !sent || v.regexp == nil && value != v.Value || v.regexp != nil && !m.matches(v.regexp, value, namespace, used) {
-			return false
+			if !r.protects() || !m.isUnclear(v) {
+				return false
+			}
+			certain = false
 		}
 	}
-	return true
+	if !certain && m.passed == nil {
+		m.passed = r
+	}
+	return certain
+}
+
+// passesFor reports whether backends may handle one method as another. Many ignore case, and most handle HEAD as GET.
+func passesFor(sent, method string) bool {
+	return strings.EqualFold(sent, method) || method == http.MethodGet && strings.EqualFold(sent, http.MethodHead)
+}
+
+// fieldName is the name of a query parameter, or the result of cgiName for a header.
+type fieldName struct {
+	name    string
+	inQuery bool
+}
+
+// isUnclear reports whether backends disagree about the value of a header or a parameter of the request: it is repeated, has
+// a look-alike, or is next to a semicolon, which some take for a separator.
+func (m *matcher) isUnclear(v *valueMatch) bool {
+	if m.unclear == nil {
+		m.unclear = unclearFields(m.request)
+	}
+	if v.inQuery {
+		return m.unclear[fieldName{v.Name, true}]
+	}
+	unclear, sent := m.unclear[fieldName{name: cgiName(v.Name)}]
+	return unclear || sent && m.request.Header[v.Name] == nil
+}
+
+// unclearFields has an entry for each header and parameter.
+func unclearFields(r *http.Request) map[fieldName]bool {
+	fields := map[fieldName]bool{}
+	add := func(name fieldName, unclear bool) {
+		_, repeated := fields[name]
+		fields[name] = repeated || unclear
+	}
+	for name, values := range r.Header {
+		add(fieldName{name: cgiName(name)}, len(values) > 1)
+	}
+	for pair := range strings.SplitSeq(r.URL.RawQuery, "&") {
+		divided := strings.Contains(pair, ";")
+		for part := range strings.SplitSeq(pair, ";") {
+			name, _, _ := strings.Cut(part, "=")
+			add(fieldName{decodeQuery(name), true}, divided)
+		}
+	}
+	return fields
+}
+
+// cgiName returns the same text for the canonical names of headers that sameName takes for one.
+func cgiName(name string) string {
+	return strings.Map(func(c rune) rune {
+		if isAlphanumeric(c) {
+			return c | 0x20
+		}
+		return '_'
+	}, name)
 }
 
 func (m *matcher) matches(e *expression, text, namespace string, used meters) bool {
@@ -188,17 +263,18 @@ func (m *matcher) value(v *valueMatch) (value string, sent bool) {
 // firstValues returns the first value of each parameter. Unlike url.ParseQuery, it drops no parameter that a backend
 // might read: a semicolon is part of the value, and a text with a malformed escape stays as it is.
 func firstValues(query string) map[string]string {
-	decode := func(text string) string {
-		decoded, _ := url.QueryUnescape(text) // empty after an error
-		return cmp.Or(decoded, text)
-	}
 	values := map[string]string{}
 	for pair := range strings.SplitSeq(query, "&") {
 		name, value, _ := strings.Cut(pair, "=")
-		name = decode(name)
+		name = decodeQuery(name)
 		if _, seen := values[name]; !seen {
-			values[name] = decode(value)
+			values[name] = decodeQuery(value)
 		}
 	}
 	return values
+}
+
+func decodeQuery(text string) string {
+	decoded, _ := url.QueryUnescape(text) // empty after an error
+	return cmp.Or(decoded, text)
 }

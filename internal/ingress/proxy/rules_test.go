@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"strings"
 	"sync/atomic"
@@ -50,6 +51,36 @@ func TestConditions(t *testing.T) {
 			a := b.do(c.method, "http://a.test"+c.target, nil, strings.Split(c.headers, "|")...)
 			equal(t, fmt.Sprint(padding, c), a.result(), c.want)
 		}
+	}
+}
+
+func TestAmbiguousRequestDoesNotPassAProtectedRoute(t *testing.T) {
+	b := newBed(t)
+	protected := func(path string, c routing.Conditions) *routing.Route {
+		r := rule(path, b.echo("protected"))
+		r.Source.Name = "protected"
+		r.Allow = []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
+		r.Conditions = &c
+		return r
+	}
+	admin := []routing.ValueMatch{{Name: "X-Do", Value: "admin"}}
+	b.serveRules(
+		protected("/post", routing.Conditions{Method: "POST"}), protected("/get", routing.Conditions{Method: "GET"}),
+		protected("/query", routing.Conditions{Query: admin}), protected("/header", routing.Conditions{Headers: admin}),
+		protected("/both", routing.Conditions{Method: "POST", Headers: admin}),
+		protected("/own", routing.Conditions{Method: "GET", Query: admin}), protected("/own", routing.Conditions{}),
+		rule("/", b.echo("open")))
+	for _, c := range []struct{ method, target, headers, want string }{
+		{"POST", "/post", "", "403"}, {"post", "/post", "", "400"}, {"GET", "/post", "", "open"}, {"HEAD", "/get", "", "400"},
+		{"GET", "/query?X-Do=admin&X-Do=x", "", "403"}, {"GET", "/query?X-Do=x&X-D%6f=admin", "", "400"},
+		{"GET", "/query?a=1;X-Do=admin", "", "400"}, {"GET", "/query?X-Do=admin;a=1", "", "400"},
+		{"GET", "/query?X-Do=x&a=1&a=2;3", "", "open"},
+		{"GET", "/header", "X-Do: admin|X-Do: admin", "400"}, {"GET", "/header", "X_Do: admin", "400"},
+		{"GET", "/header", "X-Do: x|A_B: 1|C: 1|C: 2", "open"}, {"GET", "/both", "X_Do: admin", "open"},
+		{"GET", "/own?X-Do=x&X-Do=admin", "", "403"},
+	} {
+		a := b.do(c.method, "http://a.test"+c.target, nil, strings.Split(c.headers, "|")...)
+		equal(t, fmt.Sprint(c), a.result(), c.want)
 	}
 }
 
