@@ -11,7 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/gateways/protections"
 	"github.com/wherry-project/wherry/internal/api/gateways/routes"
-	"github.com/wherry-project/wherry/internal/api/ingresses/memo"
+	"github.com/wherry-project/wherry/internal/api/memo"
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/gateways"
-	"github.com/wherry-project/wherry/internal/api/ingresses/memo"
+	"github.com/wherry-project/wherry/internal/api/memo"
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/api/settings"
 )
@@ -133,7 +133,7 @@ type build struct {
 	attachments      []gateways.Attachment
 }
 
-// Compile returns what ingressd must serve, and what is wrong with the Ingresses.
+// Compile returns what ingressd must serve, and what is wrong with the Ingresses, Gateways and routes.
 func (c *Compiler) Compile(objects Objects) Result {
 	defer func() {
 		c.ingresses.Sweep()
