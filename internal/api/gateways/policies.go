@@ -125,8 +125,7 @@ func (m *Model) readValidation(p *BackendPolicy, v gatewayv1.BackendTLSPolicyVal
 	return routes.Fault{}
 }
 
-// linkPolicies finds the Gateways whose routes lead to the Services of each policy. Only policies with such a Gateway concern
-// Wherry.
+// linkPolicies finds the Gateways that apply each policy. Only policies with such a Gateway concern Wherry.
 func (m *Model) linkPolicies() {
 	if len(m.byTarget) == 0 {
 		return
@@ -137,13 +136,13 @@ func (m *Model) linkPolicies() {
 	}
 	used := map[use]bool{}
 	for _, r := range m.Routes {
-		if !slices.ContainsFunc(r.Parents, func(p *Parent) bool { return len(p.Listeners) > 0 }) {
+		if !slices.ContainsFunc(r.Parents, (*Parent).appliesPolicies) {
 			continue
 		}
 		for _, ref := range r.Spec.References {
 			key, fault := m.Service(r, ref, "")
 			for _, p := range r.Parents {
-				if !fault.Exists() && len(p.Listeners) > 0 {
+				if !fault.Exists() && p.appliesPolicies() {
 					used[use{policyTarget{key.Namespace, key.Name, ""}, p.Gateway}] = true
 				}
 			}
@@ -160,6 +159,12 @@ func (m *Model) linkPolicies() {
 			m.report(p.Object, p.misplaced, false)
 		}
 	}
+}
+
+// appliesPolicies reports whether BackendTLSPolicies apply to the route on any listener of the parent. They do not apply where
+// the client's bytes are forwarded as they are.
+func (p *Parent) appliesPolicies() bool {
+	return slices.ContainsFunc(p.Listeners, func(l *Listener) bool { return l.Protocol == routing.ListenerHTTP || l.EndsTLS() })
 }
 
 func (p *BackendPolicy) status(old gatewayv1.PolicyStatus) gatewayv1.PolicyStatus {
