@@ -199,7 +199,8 @@ func Serves(namespace string, route *routes.Spec, lookup func(api.Key) api.Objec
 				field(ListenerSets, key.namespace, key.name, "parentRef", "name")}
 		}
 		class := field(Gateways, key.namespace, key.name, "gatewayClassName")
-		return key.kind == kindGateway && field(Classes, "", class, "controllerName") == Controller
+		isGateway := key.kind == kindGateway && or(ref.Group, gatewayv1.GroupName) == gatewayv1.GroupName
+		return isGateway && field(Classes, "", class, "controllerName") == Controller
 	})
 }
 

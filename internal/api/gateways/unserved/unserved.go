@@ -17,7 +17,7 @@ import (
 
 // RouteResources returns the resources of all kinds of routes.
 func RouteResources() []string {
-	return []string{gateways.HTTPRoutes, gateways.GRPCRoutes, gateways.TLSRoutes, gateways.TCPRoutes, gateways.UDPRoutes}
+	return slices.DeleteFunc(gateways.Resources(), func(resource string) bool { return gateways.RouteKind(resource) == "" })
 }
 
 // Cause is why an object is not served.
