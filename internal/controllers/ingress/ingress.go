@@ -47,7 +47,7 @@ var Identity = reconcile.NewIdentity("wherry-ingress").
 		"grpcroutes/status tlsroutes/status tcproutes/status udproutes/status backendtlspolicies/status").
 	Events("ingress-controller")
 
-// linger is how long ingressd stays without an Ingress, so that deleting and recreating the only Ingress keeps the address.
+// linger is how long ingressd stays without an Ingress or a Gateway, so that deleting and recreating the only Ingress keeps the address.
 // It does not stay while another Service waits for its ports.
 const linger = 30 * time.Second
 

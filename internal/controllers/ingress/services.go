@@ -74,19 +74,6 @@ func assignedPodPorts(services []*corev1.Service) (assigned map[servicePort]int3
 	return assigned, used
 }
 
-// portsOf returns the ports that a Gateway's Service must have. have may be nil. A Service needs a port, so a Gateway without valid
-// listeners retains its former ports, and thereby its address. ingressd does not listen there.
-func portsOf(g gateways.Gateway, have *corev1.Service) []int32 {
-	if len(g.Ports) > 0 || have == nil {
-		return g.Ports
-	}
-	var out []int32
-	for _, p := range have.Spec.Ports {
-		out = append(out, p.Port)
-	}
-	return out
-}
-
 // gatewayServices writes the Gateways' LoadBalancer Services. It returns a problem for each that it could not write.
 func (c *controller) gatewayServices(ctx context.Context, s *store.Snapshot, list []gateways.Gateway) ([]ingresses.Problem, error) {
 	services, err := store.List[*corev1.Service](s, "services", routing.Namespace)
@@ -100,8 +87,7 @@ func (c *controller) gatewayServices(ctx context.Context, s *store.Snapshot, lis
 	var wanted []servicePort
 	for _, g := range list {
 		key := gatewayServiceKey(g)
-		have, _ := s.Lookup(key).(*corev1.Service)
-		for _, number := range portsOf(g, have) {
+		for _, number := range g.Ports {
 			if p := (servicePort{key.Name, number}); assigned[p] == 0 {
 				wanted = append(wanted, p)
 			}
@@ -133,7 +119,7 @@ func (c *controller) gatewayServices(ctx context.Context, s *store.Snapshot, lis
 	return problems, failed
 }
 
-// put creates or updates a Service. have may be nil.
+// put creates or updates a Service, unless want has no port, which the API would refuse. have may be nil.
 func (c *controller) put(ctx context.Context, have, want *corev1.Service) (err error) {
 	switch {
 	case len(want.Spec.Ports) == 0:
@@ -146,7 +132,7 @@ func (c *controller) put(ctx context.Context, have, want *corev1.Service) (err e
 }
 
 // gatewayService returns the Service of a Gateway, with the fields of have that others may set. have may be nil. It leaves out the
-// ports without a pod port, and reports whether there were none.
+// ports without a pod port, and reports whether every port has one.
 func gatewayService(g gateways.Gateway, have *corev1.Service, podPorts map[servicePort]int32) (_ *corev1.Service, complete bool) {
 	definition := service(gatewayServiceKey(g))
 	svc := definition
@@ -163,8 +149,7 @@ func gatewayService(g gateways.Gateway, have *corev1.Service, podPorts map[servi
 	spec.ExternalTrafficPolicy = definition.Spec.ExternalTrafficPolicy
 	spec.AllocateLoadBalancerNodePorts = new(false)
 	spec.Ports = nil
-	numbers := portsOf(g, have)
-	for _, number := range numbers {
+	for _, number := range g.Ports {
 		if target := podPorts[servicePort{svc.Name, number}]; target != 0 {
 			spec.Ports = append(spec.Ports, corev1.ServicePort{
 				Name:       fmt.Sprint("tcp-", number),
@@ -178,7 +163,7 @@ func gatewayService(g gateways.Gateway, have *corev1.Service, podPorts map[servi
 	if !g.Unchanged { // an invalid Gateway that waits for a fixed address must not get an automatic address
 		requestAddresses(svc, texts(g.Addresses))
 	}
-	return svc, len(spec.Ports) == len(numbers)
+	return svc, len(spec.Ports) == len(g.Ports)
 }
 
 // requestAddresses uses the field for a single address, since more load balancers know it than the annotation.

@@ -85,7 +85,7 @@ func TestPodPortsAreNotReused(t *testing.T) {
 	expect("without a port", st.snapshot(), gateway("a", 443), "443>32000", false)
 	expect("with the port back", st.snapshot(), gateway("a", 80, 443), "80>10300 443>32000", false)
 	revision := st.snapshot().Revision()
-	expect("without valid listeners", st.snapshot(), gateway("a"), "80>10300 443>32000", false)
+	expect("again", st.snapshot(), gateway("a", 80, 443), "80>10300 443>32000", false)
 	if now := st.snapshot().Revision(); now != revision {
 		t.Errorf("%d writes without a change", now-revision)
 	}
