@@ -53,7 +53,7 @@ type exchange struct {
 
 	requestDeadline, attemptDeadline deadline
 	recording                        *recording
-	awaitingBody                     int // mirrors
+	awaitingBody                     int // the number of mirrors that need the recording
 
 	status int
 	length int64 // announced by the endpoint

@@ -101,7 +101,7 @@ type matcher struct {
 	request  *http.Request
 
 	steps     int  // of all namespaces
-	exhausted bool // some namespace's meter is
+	exhausted bool // some namespace has exhausted its meter
 	// passed is the first protected route that the request misses only in our reading of its method, headers or query.
 	passed *route
 	// These are filled on demand.

@@ -1,0 +1,87 @@
+package proxy
+
+import (
+	"crypto/tls"
+	"io"
+	"log"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+)
+
+// verifiedCase is a policy for a backend whose certificate is for web.test.
+type verifiedCase struct {
+	name   string
+	policy *routing.BackendTLS
+	passes bool
+}
+
+// mutualTLS returns the configuration of a backend that demands the key pair net/client, and policies for that backend.
+func (b *bed) mutualTLS() (*tls.Config, []verifiedCase) {
+	ca := issue(b.t, nil, "ca")
+	b.gateways.keyPairs.Store("net/client", issue(b.t, ca, "client"))
+	config := &tls.Config{Certificates: []tls.Certificate{*issue(b.t, ca, "server", "web.test")}, ClientAuth: tls.RequireAnyClientCert}
+	return config, []verifiedCase{
+		{"good", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(ca)}, true},
+		{"name", &routing.BackendTLS{ServerName: "other.test", CAs: pemOf(ca)}, false},
+		{"ca", &routing.BackendTLS{ServerName: "web.test", CAs: pemOf(issue(b.t, nil, "ca"))}, false},
+		{"missing", nil, false},
+	}
+}
+
+func TestStreamVerifiesItsBackend(t *testing.T) {
+	b := newBed(t)
+	config, cases := b.mutualTLS()
+	endpoints := b.backends[b.summing("tls", config).Backend].Endpoints
+	p := b.plan()
+	p.port(1, "home", 443, "TLS").BackendKeyPair = "net/client"
+	for _, c := range cases {
+		b.backends[c.name] = &routing.Backend{Endpoints: endpoints, TLS: c.policy}
+		r := rule("", routing.Target{Backend: c.name})
+		r.Backends[0].Protocol = routing.HTTPS
+		r.Backends[0].Verify = true
+		p.host(1, "", c.name+".test", r)
+	}
+	p.apply()
+	for _, c := range cases {
+		want := ""
+		if c.passes {
+			want = "tls:hi"
+		}
+		equal(t, c.name, b.sum(1, c.name+".test"), want)
+	}
+}
+
+func TestGRPCVerifiesItsBackend(t *testing.T) {
+	b := newBed(t)
+	config, cases := b.mutualTLS()
+	l := b.net.listen(t)
+	srv := &http.Server{Handler: echo("h2"), TLSConfig: config, Protocols: new(http.Protocols), ErrorLog: log.New(io.Discard, "", 0)}
+	srv.Protocols.SetHTTP2(true)
+	go func() { _ = srv.ServeTLS(l, "", "") }()
+	defer srv.Close()
+	var routes []*routing.Route
+	for _, c := range cases {
+		b.backends[c.name] = &routing.Backend{Endpoints: []string{l.Addr().String()}, TLS: c.policy}
+		r := rule("/"+c.name, routing.Target{Backend: c.name})
+		r.Conditions = &routing.Conditions{GRPC: true}
+		r.Backends[0].Protocol = routing.GRPCS
+		r.Backends[0].Verify = true
+		routes = append(routes, r)
+	}
+	p := b.plan()
+	p.port(1, "home", 80, "HTTP").BackendKeyPair = "net/client"
+	p.host(1, "", "", routes...)
+	p.apply()
+	b.client = b.clientAt(1, true, nil)
+	for _, c := range cases {
+		want := "200 14" // Unavailable
+		if c.passes {
+			want = "h2 "
+		}
+		a := b.do("POST", "http://a.test/"+c.name, strings.NewReader("x"), "Content-Type: application/grpc")
+		equal(t, c.name, a.result()+" "+a.Header.Get("Grpc-Status"), want)
+	}
+}
