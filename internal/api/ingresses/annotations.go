@@ -13,8 +13,8 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/gateways/routes"
-	"github.com/wherry-project/wherry/internal/api/ingresses/patterns"
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/api/routing/patterns"
 )
 
 // The prefixes of the supported annotations.

@@ -15,7 +15,9 @@ import (
 const maxSecrets = 8
 
 // ingress is what follows from an Ingress and from its namespace's regexpHosts. It is not modified after parse.
-// For a route of the Gateway API, it has what the route has in common with an Ingress: metadata, annotations and hosts.
+//
+// A route of the Gateway API has an ingress too, so that both share the annotations, the owners of hosts and the problems. Its
+// embedded Ingress has only the route's metadata, and must not leave the package.
 type ingress struct {
 	*networkingv1.Ingress
 	// routeKind is empty for an Ingress.

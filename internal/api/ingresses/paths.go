@@ -10,8 +10,8 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
-	"github.com/wherry-project/wherry/internal/api/ingresses/patterns"
 	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/api/routing/patterns"
 )
 
 const maxPath = 2048

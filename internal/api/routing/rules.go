@@ -1,6 +1,9 @@
 package routing
 
-import "time"
+import (
+	"net/textproto"
+	"time"
+)
 
 // Conditions are what a request must fulfil, besides the path, to match a route. All must hold.
 type Conditions struct {
@@ -67,6 +70,15 @@ type HeaderChanges struct {
 	Set    []Header `json:"set,omitempty"`
 	Add    []Header `json:"add,omitempty"`
 	Remove []string `json:"remove,omitempty"`
+}
+
+// IsFraming reports whether a header delimits a message or controls a connection.
+func IsFraming(name string) bool {
+	switch textproto.CanonicalMIMEHeaderKey(name) {
+	case "Content-Length", "Transfer-Encoding", "Trailer", "Te", "Connection", "Proxy-Connection", "Keep-Alive", "Upgrade":
+		return true
+	}
+	return false
 }
 
 // Header is a field of a request or a response.

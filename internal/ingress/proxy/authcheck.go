@@ -23,7 +23,7 @@ func (x *exchange) askAuthBackend() bool {
 	if err != nil {
 		return x.refuse(http.StatusInternalServerError, fmt.Errorf("external authentication: %w", err))
 	}
-	maps.DeleteFunc(res.Header, func(name string, _ []string) bool { return isFraming(name) })
+	maps.DeleteFunc(res.Header, func(name string, _ []string) bool { return routing.IsFraming(name) })
 	x.cookies = res.Header["Set-Cookie"]
 	if res.StatusCode == http.StatusOK {
 		x.identity = res.Header

@@ -163,7 +163,7 @@ func (x *exchange) filterRequest(out *http.Request) {
 }
 
 func replaces(changes *routing.HeaderChanges, name string) bool {
-	return !isFraming(name) && (slices.ContainsFunc(changes.Set, func(h routing.Header) bool { return sameName(h.Name, name) }) ||
+	return !routing.IsFraming(name) && (slices.ContainsFunc(changes.Set, func(h routing.Header) bool { return sameName(h.Name, name) }) ||
 		slices.ContainsFunc(changes.Remove, func(removed string) bool { return sameName(removed, name) }))
 }
 
@@ -181,27 +181,18 @@ func (x *exchange) filterResponse(h http.Header) {
 // changeHeaders skips the headers that frame a message, although the control plane sends none.
 func changeHeaders(h http.Header, changes *routing.HeaderChanges) {
 	for _, field := range changes.Set {
-		if !isFraming(field.Name) {
+		if !routing.IsFraming(field.Name) {
 			h.Set(field.Name, field.Value)
 		}
 	}
 	for _, field := range changes.Add {
-		if !isFraming(field.Name) {
+		if !routing.IsFraming(field.Name) {
 			h[field.Name] = append(slices.Clip(h[field.Name]), field.Value) // headers may share an array
 		}
 	}
 	for _, name := range changes.Remove {
-		if !isFraming(name) {
+		if !routing.IsFraming(name) {
 			h.Del(name)
 		}
 	}
-}
-
-// isFraming reports whether a header delimits a message or controls a connection.
-func isFraming(name string) bool {
-	switch http.CanonicalHeaderKey(name) {
-	case "Content-Length", "Transfer-Encoding", "Trailer", "Te", "Connection", "Proxy-Connection", "Keep-Alive", "Upgrade":
-		return true
-	}
-	return false
 }

@@ -39,8 +39,6 @@ type Auth struct {
 var (
 	token    = regexp.MustCompile("^[-!#$%&'*+.^_`|~0-9A-Za-z]{1,256}$")
 	hostname = regexp.MustCompile(`^[-.a-z0-9]{0,253}$`)
-	// framing has the headers that belong to a message's framing or to one connection.
-	framing = []string{"Connection", "Content-Length", "Keep-Alive", "Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
 )
 
 func httpFilters(list []gatewayv1.GRPCRouteFilter) (out []gatewayv1.HTTPRouteFilter) {
@@ -120,7 +118,7 @@ func (p *parser) headerChanges(f *gatewayv1.HTTPHeaderFilter, request bool) (*ro
 		switch {
 		case !token.MatchString(name) || strings.ContainsFunc(value, isControl):
 			err = fmt.Errorf("has an invalid name or value in the header %.80q", name)
-		case slices.Contains(framing, name) || request && name == "Host" && !set:
+		case routing.IsFraming(name) || request && name == "Host" && !set:
 			p.notice("%s: the header %s is managed by the ingress, so its change is ignored; remove it from the filter", p.field, name)
 		default:
 			return true
