@@ -132,6 +132,27 @@ func gatewayScenarios() []scenario {
 			cause:   applying(strings.Replace(deployment("web", "image: good", ""), "spec: {", "spec: {replicas: 0, ", 1)),
 		},
 		{
+			name:    "the Gateway that serves the Ingresses loses its address",
+			want:    "gateway default/home: NoAddress",
+			affects: "ingress default/web",
+			prepare: func(w *world) {
+				w.apply(settings("load-balancer-addresses: 192.0.2.100-192.0.2.109, ingress-gateway: default/home"))
+				withRoute(w)
+				w.apply(ingress("name: web", "web", ""))
+			},
+			cause: changing(gatewayManifest("home", "addresses: [{value: 192.0.2.200}], "+plain)),
+			edit:  "s/192.0.2.200/192.0.2.100/",
+		},
+		{
+			name:    "the certificate of a route is not issued",
+			want:    "httproute default/web: CertificateMissing",
+			says:    "shop.example.com",
+			prepare: installGatewayAPI,
+			cause: changing(gatewayManifest("home", strings.Replace(secure, "certificateRefs: [{name: tls}]",
+				`options: {wherry.dev/certificates: "true"}`, 1)), route),
+			after: storeIssuedCertificate,
+		},
+		{
 			name:      "the certificate of a listener has expired",
 			want:      "gateway default/home: CertificateExpired",
 			prepare:   withCertificate,

@@ -354,6 +354,13 @@ func workloadScenarios() []scenario {
 	}
 }
 
+// storeIssuedCertificate stores a certificate of shop.example.com as ingressd does.
+func storeIssuedCertificate(w *world) {
+	certificate, _ := keyPair(89)
+	w.apply(fmt.Sprintf(`{kind: Secret, metadata: {name: issued, namespace: %s, labels: {%s: "true"}}, stringData: {value: %q}}`,
+		routing.Namespace, routing.CertificateLabel, certificate))
+}
+
 func networkScenarios() []scenario {
 	const (
 		withTLS = "tls: [{hosts: [shop.example.com], secretName: tls}]"
@@ -424,12 +431,7 @@ func networkScenarios() []scenario {
 			want:    "ingress default/web: CertificateMissing",
 			prepare: applying(settings(`ingress-certificates: "true"`), ingress("name: web", "web", "")),
 			cause:   applying(ingress("name: web", "web", withTLS)),
-			after: func(w *world) { // as ingressd stores it
-				certificate, _ := keyPair(89)
-				w.apply(fmt.Sprintf(`{kind: Secret, metadata: {name: issued, namespace: %s, labels: {%s: "true"}},
-					stringData: {value: %q}}`,
-					routing.Namespace, routing.CertificateLabel, certificate))
-			},
+			after:   storeIssuedCertificate,
 		},
 		{
 			name:      "a certificate expires soon",
