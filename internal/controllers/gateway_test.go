@@ -24,11 +24,11 @@ import (
 	"github.com/wherry-project/wherry/internal/cli/definitions"
 )
 
-// installGatewayAPI creates the definitions of classes, Gateways and HTTPRoutes. adjust may be nil.
+// installGatewayAPI creates the definitions of classes, Gateways, ListenerSets and HTTPRoutes. adjust may be nil.
 func (c *cluster) installGatewayAPI(adjust func(*apiextensionsv1.CustomResourceDefinition)) {
 	c.t.Helper()
 	for _, u := range must(definitions.Standard()) {
-		if !slices.Contains([]string{gateways.Classes, gateways.Gateways, gateways.HTTPRoutes}, u.GetName()) {
+		if !slices.Contains([]string{gateways.Classes, gateways.Gateways, gateways.ListenerSets, gateways.HTTPRoutes}, u.GetName()) {
 			continue
 		}
 		definition := &apiextensionsv1.CustomResourceDefinition{}
@@ -253,7 +253,7 @@ func TestGatewaysOnTheNodes(t *testing.T) {
 		c.nodeWith("n1", "192.0.2.11", "v1")
 		c.installGatewayAPI(func(d *apiextensionsv1.CustomResourceDefinition) {
 			for i, v := range d.Spec.Versions {
-				d.Spec.Versions[i].Storage = v.Name == "v1beta1"
+				d.Spec.Versions[i].Storage = v.Name == "v1beta1" || len(d.Spec.Versions) == 1
 				d.Spec.Versions[i].Served = v.Name == "v1"
 				switch status := v.Schema.OpenAPIV3Schema.Properties["status"].Properties; d.Name {
 				case gateways.Gateways:
@@ -289,5 +289,53 @@ func TestGatewaysOnTheNodes(t *testing.T) {
 		pass(10 * time.Second)
 		is(t, "the refused route is accepted in the end", c.accepted("closed", "refused"), true)
 		c.expectIdle()
+	})
+}
+
+// TestGatewaysThatAreNoLongerServed checks that no status goes on claiming an address or a programmed listener.
+func TestGatewaysThatAreNoLongerServed(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		set := map[string]string{"load-balancer-addresses": "192.0.2.240-192.0.2.249"}
+		c.nodeWith("n1", "192.0.2.11", "v1")
+		c.configure(set)
+		c.installGatewayAPI(nil)
+		c.gateway("edge", "addresses: [{value: 192.0.2.240}], allowedListeners: {namespaces: {from: Same}}")
+		c.make(&api.Dynamic{}, `{apiVersion: gateway.networking.k8s.io/v1, kind: ListenerSet, metadata: {name: set, namespace: default},
+			spec: {parentRef: {name: edge}, listeners: [{name: http, port: 81, protocol: HTTP}]}}`)
+		expect := func(when, want string) {
+			t.Helper()
+			pass(5 * time.Second)
+			conditions := typed[gatewayv1.ListenerSet](c, gateways.ListenerSets, "default", "set").Status.Conditions
+			got := "ListenerSet " + string(meta.FindStatusCondition(conditions, "Programmed").Status)
+			if _, err := get[*api.Dynamic](c, gateways.Gateways, "default", "edge"); err == nil {
+				got += ", Gateway " + c.programmed("edge")
+			}
+			is(t, "the statuses "+when, got, want)
+		}
+		const served = "ListenerSet True, Gateway Programmed 192.0.2.240"
+		expect("at first", served)
+
+		c.configure(map[string]string{"ingress": "false"})
+		pass(5 * time.Second)
+		is(t, "the Gateway while the ingress is off", c.programmed("edge"), "Invalid")
+		c.configure(set)
+		expect("after the ingress was off", served)
+
+		createClass := func() {
+			c.make(&api.Dynamic{}, `{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: mine},
+				spec: {controllerName: `+gateways.Controller+`}}`)
+		}
+		createClass()
+		change(c, gateways.Gateways, "default", "edge", func(g *api.Dynamic) {
+			g.Content["spec"].(map[string]any)["gatewayClassName"] = "mine"
+		})
+		expect("with the user's class", served)
+		c.delete(gateways.Classes, "", "mine")
+		expect("without the class", "ListenerSet Unknown, Gateway Pending")
+		c.expectIdle()
+		createClass()
+		expect("with the class again", served)
+		c.delete(gateways.Gateways, "default", "edge")
+		expect("without the Gateway", "ListenerSet Unknown")
 	})
 }

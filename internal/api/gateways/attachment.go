@@ -77,7 +77,7 @@ func (m *Model) readRoutes() {
 		for _, obj := range m.objects.Custom(k.resource) {
 			r := &Route{Object: obj, Source: sourceOf(k.kind, obj), Spec: &routes.Spec{}}
 			r.checked = m.statusChecks.Get(obj, func() *statusCheck { return &statusCheck{} })
-			if len(m.classes) > 0 { // otherwise, only an old status is of interest
+			if m.hasClass() { // otherwise, only an old status is of interest
 				r.Spec = m.routeSpecs.GetForSpec(obj, func() *routes.Spec {
 					return routes.Parse(k.kind, k.kind+"/"+obj.Namespace+"/"+obj.Name, obj.Content["spec"])
 				})

@@ -42,9 +42,12 @@ var disabled = routes.Faultf(gatewayv1.GatewayReasonPending,
 	"the cluster's setting ingress is false, so nothing is served; set it to true")
 
 func (m *Model) readClasses() {
+	// While Class is missing, the controller is about to create it, or the ingress is off. Its Gateways remain Wherry's.
+	m.ownsClass = map[string]bool{Class: len(m.objects.Custom(Gateways)) > 0}
 	for _, obj := range m.objects.Custom(Classes) {
 		spec, _ := obj.Content["spec"].(map[string]any)
-		if spec["controllerName"] != Controller {
+		m.ownsClass[obj.Name] = spec["controllerName"] == Controller
+		if !m.ownsClass[obj.Name] {
 			continue
 		}
 		m.classes = append(m.classes, obj)
@@ -52,7 +55,7 @@ func (m *Model) readClasses() {
 			m.report(obj, routes.Faultf(ReasonIgnored, "spec.parametersRef is ignored, since Wherry has no parameters; remove it"), false)
 		}
 	}
-	if len(m.classes) == 0 {
+	if !m.hasClass() {
 		return
 	}
 	slices.SortFunc(m.classes, byAge)
@@ -63,6 +66,8 @@ func (m *Model) readClasses() {
 		m.report(obj, m.versionFault(), false)
 	}
 }
+
+func (m *Model) hasClass() bool { return len(m.classes) > 0 || m.ownsClass[Class] }
 
 // versionFault tells whether the definitions may have fields that Wherry does not know.
 func (m *Model) versionFault() routes.Fault {

@@ -96,6 +96,7 @@ type Model struct {
 	objects     Objects
 	env         Environment
 	classes     []*api.Dynamic
+	ownsClass   map[string]bool // by name
 	installed   definitions
 	ready       bool // whether any ingressd is ready
 	sets        []*parent
@@ -147,7 +148,7 @@ func (r *Resolver) Resolve(objects Objects, env Environment) *Model {
 	}()
 	m := &Model{Resolver: r, objects: objects, env: env, parents: map[parentKey]*parent{}, reported: map[*api.Dynamic][]routes.Fault{}}
 	m.readClasses()
-	if len(m.classes) > 0 {
+	if m.hasClass() {
 		m.readGrants()
 		m.readProtections()
 		m.readGateways()

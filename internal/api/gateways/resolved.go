@@ -69,7 +69,7 @@ func (m *Model) readGateways() {
 		d := specOf(&m.gatewaySpecs, obj)
 		key := parentKey{kindGateway, obj.Namespace, obj.Name}
 		m.parents[key] = nil
-		if !slices.ContainsFunc(m.classes, func(c *api.Dynamic) bool { return c.Name == string(d.spec.GatewayClassName) }) {
+		if !m.ownsClass[string(d.spec.GatewayClassName)] {
 			continue
 		}
 		g := &Resolved{Object: obj, Source: sourceOf(kindGateway, obj)}

@@ -435,6 +435,21 @@ func TestStatusesOfOtherControllersStay(t *testing.T) {
 	}
 }
 
+// TestMissingClass checks that no port closes between the deletion of the class wherry and its creation by the controller.
+func TestMissingClass(t *testing.T) {
+	c := newGatewayCluster(t)
+	c.apply(plainApp)
+	before := c.settle().Config
+	c.drop("GatewayClass /wherry")
+	if r := c.compile(); !routing.Diff(before, r.Config).Empty() || len(r.Gateways) != 1 || len(r.Statuses()) > 0 {
+		t.Errorf("without the class: %d Gateways, changes %+v, statuses %+v", len(r.Gateways), routing.Diff(before, r.Config), r.Statuses())
+	}
+	c.apply("GatewayClass /wherry: controllerName: example.com/other")
+	if r := c.compile(); len(r.Gateways)+len(r.Config.Ports) > 0 {
+		t.Errorf("the Gateway of another controller's class wherry is served: %+v", r.Gateways)
+	}
+}
+
 func TestClassStatus(t *testing.T) {
 	c := newGatewayCluster(t)
 	define := func(version, channel string) (features []string) {

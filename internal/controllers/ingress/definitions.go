@@ -12,7 +12,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/gateways"
-	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -64,12 +63,11 @@ func awaitDefinitions(ctx context.Context, s *store.Snapshot) error {
 	return nil
 }
 
-// gatewayClass creates or deletes the GatewayClass, and reports whether the class is newer than the snapshot. It leaves alone a
-// class of that name that belongs to another controller.
-func (c *controller) gatewayClass(ctx context.Context, s *store.Snapshot, enabled bool) (created bool, err error) {
+// gatewayClass creates or deletes the GatewayClass. It leaves alone a class of that name that belongs to another controller.
+func (c *controller) gatewayClass(ctx context.Context, s *store.Snapshot, enabled bool) (err error) {
 	k, served := servedKind(s.Codec().Kinds(), gateways.Classes)
 	if !served || !defined(s, gateways.Classes) {
-		return false, nil
+		return nil
 	}
 	switch have, exists := s.Lookup(gatewayClassKey).(*api.Dynamic); {
 	case enabled && !exists:
@@ -78,13 +76,12 @@ func (c *controller) gatewayClass(ctx context.Context, s *store.Snapshot, enable
 			ObjectMeta: metav1.ObjectMeta{Name: gateways.Class},
 			Content:    map[string]any{"spec": map[string]any{"controllerName": gateways.Controller}},
 		})
-		return err == nil || errors.Is(err, apierr.ErrAlreadyExists), err
 	case !enabled && exists:
 		if spec, _ := have.Content["spec"].(map[string]any); spec["controllerName"] == gateways.Controller {
 			err = c.remove(ctx, s, gatewayClassKey)
 		}
 	}
-	return false, err
+	return err
 }
 
 func userRoleKeys() (out []api.Key) {

@@ -129,10 +129,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		next.within(time.Millisecond)
 	}
 	set := settings.Read(s)
-	created, classErr := c.gatewayClass(ctx, s, set.Ingress.Enabled)
-	if created { // the result lacks the Gateways of that class, whose Services must stay
-		return time.Millisecond, nil
-	}
+	classErr := c.gatewayClass(ctx, s, set.Ingress.Enabled)
 	addresses := addressesOf(s, set, result)
 	aliases, taken := c.aliasTasks(s, result.Gateways)
 	unrecorded := c.record(ctx, s, result.Owners)
@@ -141,7 +138,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		if err != nil {
 			return 0, err
 		}
-		c.tasks.replace(slices.Concat(aliases, c.statusTasks(s, result.Statuses()), statuses), s.Revision())
+		ofGateways := c.statusTasks(s, slices.Concat(result.Statuses(), abandonedStatuses(s)))
+		c.tasks.replace(slices.Concat(aliases, ofGateways, statuses), s.Revision())
 	}
 	unwritten, workloadErr := c.workload(ctx, s, set, result, &next)
 	failed := errors.Join(unrecorded, classErr, workloadErr, c.class(ctx, s, set.Ingress.Enabled), c.userRoles(ctx, s, set.Ingress.Enabled))

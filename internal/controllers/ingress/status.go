@@ -177,8 +177,8 @@ func eachCondition(value any, visit func(map[string]any)) {
 
 // writtenHere reports whether this controller wrote the status. The addresses do not tell: they may be those of the nodes, which
 // another ingress controller has too.
-func writtenHere(ing *networkingv1.Ingress) bool {
-	return slices.ContainsFunc(ing.ManagedFields, func(m metav1.ManagedFieldsEntry) bool {
+func writtenHere(obj api.Object) bool {
+	return slices.ContainsFunc(obj.GetManagedFields(), func(m metav1.ManagedFieldsEntry) bool {
 		return m.Manager == "kube-controller-manager" && m.Subresource == "status"
 	})
 }
