@@ -12,7 +12,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// lookupTimeout limits each way to look a CNAME up.
+// lookupTimeout limits each of the three lookups of cname.
 const lookupTimeout = 15 * time.Second
 
 // nameserver is a DNS server. Without addresses, its name is resolved.
@@ -72,11 +72,11 @@ func (n nameservers) cname(ctx context.Context, name string) (string, error) {
 	if target, err := n.cnameFrom(ctx, ".", n.configured, name); err == nil {
 		return target, nil
 	}
-	at, servers, delegated := n.topLevel(ctx, name)
-	if delegated == nil {
+	at, servers, delegationErr := n.topLevel(ctx, name)
+	if delegationErr == nil {
 		var target string
-		target, delegated = n.cnameFrom(ctx, at, servers, name)
-		if delegated == nil {
+		target, delegationErr = n.cnameFrom(ctx, at, servers, name)
+		if delegationErr == nil {
 			return target, nil
 		}
 	}
@@ -84,7 +84,7 @@ func (n nameservers) cname(ctx context.Context, name string) (string, error) {
 	defer cancel()
 	target, err := n.resolver.LookupCNAME(ctx, name)
 	if err != nil { // also "not found", which may be true only of the local view
-		return "", fmt.Errorf("look up the CNAME of %s: %w", canonical(name), delegated)
+		return "", fmt.Errorf("look up the CNAME of %s: %w", canonical(name), delegationErr)
 	}
 	target = dns.CanonicalName(target)
 	if target == name {
