@@ -282,6 +282,9 @@ func (b *build) finishListener(spec *gateways.Listener, l *listener, blocks map[
 		h := l.hosts[name]
 		out := &routing.Host{}
 		b.warnOfSharing(name, h.candidates)
+		if !spec.Managed && len(l.KeyPairs) > 0 {
+			b.warnOfCertificate(spec, l, name, h.candidates)
+		}
 		for _, c := range b.winners(name, h.candidates) {
 			if h.blocked(c.from.Namespace) || blocks[c.from.Namespace] > maxBlocks {
 				c.Route = unavailable(c.Route, tooLarge)
@@ -353,16 +356,37 @@ func (b *build) warnOfSharing(name string, list []candidate) {
 	}
 }
 
+// lacksCertificate reports whether a listener gets the connections for a name that its own certificates do not cover.
+func (b *build) lacksCertificate(spec *gateways.Listener, l *listener, name string) bool {
+	if name == routing.AnyHost || b.hasCertificate(l.Listener, name) {
+		return false
+	}
+	taker := slices.IndexFunc(spec.Socket.Listeners, func(other *gateways.Listener) bool {
+		return routing.HostnameMatches(other.Hostname, name)
+	})
+	return spec.Socket.Listeners[taker] == spec
+}
+
+// warnOfCertificate tells the routes of a host if the listener's Secrets have only certificates for other names.
+func (b *build) warnOfCertificate(spec *gateways.Listener, l *listener, name string, list []candidate) {
+	unreadable := func(key string) bool { return b.config.KeyPairs[key].Certificate == "" }
+	if isWildcard(name) || !b.lacksCertificate(spec, l, name) || slices.ContainsFunc(l.KeyPairs, unreadable) {
+		return
+	}
+	for i, c := range list {
+		if i == 0 || list[i-1].from != c.from {
+			b.problem(c.from.ingress, reasonCertificate, "no certificate of the listener %s is valid for %s, so clients get a "+
+				"certificate error; use another name, or have a certificate for it added to the %s %s/%s", spec.Name, name,
+				spec.Source.Kind, spec.Source.Namespace, spec.Source.Name)
+		}
+	}
+}
+
 // manageCertificate asks for a certificate for a host that the listener's own certificates do not cover. Only the host's
 // owner and its guests get one.
 func (b *build) manageCertificate(spec *gateways.Listener, l *listener, name string, out *routing.Host) {
 	h := b.hosts[name]
-	if h == nil || name == routing.AnyHost || b.hasCertificate(l.Listener, name) || !b.issuable(name) {
-		return
-	}
-	if taker := slices.IndexFunc(spec.Socket.Listeners, func(other *gateways.Listener) bool {
-		return routing.HostnameMatches(other.Hostname, name)
-	}); spec.Socket.Listeners[taker] != spec {
+	if h == nil || !b.lacksCertificate(spec, l, name) || !b.issuable(name) {
 		return
 	}
 	if i := slices.IndexFunc(out.Routes, func(r *routing.Route) bool { return h.admits(r.Source.Namespace) }); i >= 0 {

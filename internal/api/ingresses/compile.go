@@ -81,6 +81,8 @@ const (
 	ReasonCanaryDown = "CanaryWithoutEndpoints"
 	// ReasonHostShared means that the routes of two namespaces are merged on one host.
 	ReasonHostShared = "HostShared"
+	// ReasonGatewayMissing is for an Ingress that the Gateway of the setting ingress-gateway does not serve.
+	ReasonGatewayMissing = "IngressGatewayMissing"
 )
 
 // The other reasons of Problems.
@@ -89,7 +91,6 @@ const (
 	reasonPath        = "InvalidPath"
 	reasonConflict    = "PathConflict"
 	reasonLimit       = gateways.ReasonLimit
-	reasonGateway     = "IngressGatewayMissing"
 	reasonPolicy      = "UnsupportedPolicy"
 	reasonBackend     = "InvalidBackend"
 	reasonAuth        = "InvalidAuthSecret"

@@ -377,6 +377,7 @@ func TestSelectorFollowsLabels(t *testing.T) {
 
 func TestTLSOfClientsAndBackends(t *testing.T) {
 	c := newGatewayCluster(t)
+	c.certificate("net/tls", "x")
 	ca := c.certificate("a/ca", "ca").Data
 	for _, name := range []string{"a/ca", "net/ca"} {
 		c.put("configmaps", &corev1.ConfigMap{ObjectMeta: c.meta(name), Data: states{"ca.crt": string(ca["tls.crt"]) +
@@ -478,6 +479,7 @@ func TestClassStatus(t *testing.T) {
 
 func TestRoutesOwnTheirHosts(t *testing.T) {
 	c := newGatewayCluster(t)
+	c.certificate("net/tls", "x.home.arpa", "x.org")
 	c.settings("{ingress-dns-zone: home.arpa, ingress-gateway: net/edge}")
 	edgeText := edge("{name: http, port: 80, protocol: HTTP, " + fromAll + "}, {name: s, port: 443, " + secure + "}")
 	route := func(name, gateway, path string) string {

@@ -173,15 +173,15 @@ func (b *build) shareGateway(list []*ingress) {
 		const start = "the setting ingress-gateway names the Gateway %s, which "
 		switch usesTLS := len(in.Spec.TLS) > 0; {
 		case g == nil || len(g.Sockets) == 0:
-			b.outage(in, reasonGateway, start+"is missing, invalid or of another class, so the Ingress is not served; create or "+
+			b.outage(in, ReasonGatewayMissing, start+"is missing, invalid or of another class, so the Ingress is not served; create or "+
 				"correct the Gateway, or clear the setting", b.settings.Gateway)
 		case !secure && (usesTLS || !plain):
-			b.outage(in, reasonGateway, start+"has no HTTPS listener on port 443, so the Ingress is not served there; add one",
+			b.outage(in, ReasonGatewayMissing, start+"has no HTTPS listener on port 443, so the Ingress is not served there; add one",
 				b.settings.Gateway)
 		case !plain:
 			findings := b.problems[in]
-			findings.record(reasonGateway, !usesTLS, start+"has no HTTP listener on port 80, so the Ingress is not served there; add one",
-				b.settings.Gateway)
+			findings.record(ReasonGatewayMissing, !usesTLS, start+"has no HTTP listener on port 80, so the Ingress is not served "+
+				"there; add one", b.settings.Gateway)
 			b.problems[in] = findings
 		}
 	}
