@@ -21,7 +21,7 @@ import (
 // installGatewayAPI creates the definitions that the scenarios need.
 func installGatewayAPI(w *world) {
 	for _, d := range must(definitions.Standard()) {
-		if slices.Contains([]string{gateways.Classes, gateways.Gateways, gateways.HTTPRoutes}, d.GetName()) {
+		if slices.Contains([]string{gateways.Classes, gateways.Gateways, gateways.HTTPRoutes, gateways.BackendTLSPolicies}, d.GetName()) {
 			w.apply(string(must(d.MarshalJSON())))
 		}
 	}
@@ -37,7 +37,7 @@ func (w *world) applyGatewayAPI(manifests ...string) {
 		target := api.Target{
 			Group:     gatewayv1.GroupName,
 			Version:   "v1",
-			Resource:  strings.ToLower(obj.GetKind()) + "s",
+			Resource:  strings.Replace(strings.ToLower(obj.GetKind())+"s", "policys", "policies", 1),
 			Namespace: "default",
 			Name:      obj.GetName(),
 		}
@@ -115,6 +115,48 @@ func gatewayScenarios() []scenario {
 			},
 			cause: changing(gatewayManifest("home", "addresses: [{value: 192.0.2.200}], "+plain)),
 			edit:  "s/192.0.2.200/192.0.2.100/",
+		},
+		{
+			name:    "a Gateway has a fixed address, and there is no pool",
+			want:    "gateway default/home: NoAddress",
+			says:    "192.0.2.200",
+			prepare: installGatewayAPI,
+			cause:   changing(gatewayManifest("home", "addresses: [{value: 192.0.2.200}], "+plain)),
+			blanks:  []string{"FIRST-LAST", "192.0.2.200-192.0.2.209"},
+		},
+		{
+			name:    "a Gateway has the ports that an Ingress needs",
+			want:    "service wherry-ingress/ingressd: NoAddress",
+			affects: "ingress default/old",
+			prepare: withRoute,
+			cause:   applying(ingress("name: old", "web", "")),
+			blanks:  []string{"FIRST-LAST", "192.0.2.100-192.0.2.109"},
+		},
+		{
+			name: "the setting ingress-gateway has a mistake",
+			want: "ingress default/old: InvalidIngress",
+			says: "default/hmoe",
+			prepare: func(w *world) {
+				w.apply(settings("ingress-gateway: default/home"))
+				withRoute(w)
+				w.apply(ingress("name: old", "web", ""))
+			},
+			cause:     applying(settings("ingress-gateway: default/hmoe")),
+			backdated: true,
+			blanks:    []string{"NAMESPACE/NAME", "default/home"},
+		},
+		{
+			name:    "the CA of a route's backend is missing",
+			want:    "backendtlspolicy default/web: InvalidRoute",
+			affects: "httproute default/web",
+			prepare: func(w *world) {
+				withRoute(w)
+				certificate, _ := keyPair(60)
+				w.apply(fmt.Sprintf(`{kind: ConfigMap, metadata: {name: web-ca}, data: {ca.crt: %q}}`, certificate))
+			},
+			cause: changing(`{kind: BackendTLSPolicy, metadata: {name: web}, spec: {targetRefs: [{group: "", kind: Service, name: web}],
+				validation: {hostname: shop.example.com, caCertificateRefs: [{group: "", kind: ConfigMap, name: wbe-ca}]}}}`),
+			edit: "s/wbe-ca/web-ca/",
 		},
 		{
 			name:    "the Secret of a listener has a mistake in its name",

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -67,7 +68,19 @@ func checkGateways(s *search, compiled ingresses.Result, enabled bool) {
 	for i := range compiled.Gateways {
 		checkGatewayAddress(s, &compiled.Gateways[i])
 	}
+	// Without a pool, a Gateway may have the ports that the Ingresses need. The cluster writes their Service, too.
+	if f := s.find(proxyKey, aspectAddress); f != nil && f.Parent == nil && len(compiled.Gateways) > 0 && !hasPool(s) {
+		suggestPool(s, f)
+	}
 	checkRoutes(s, compiled)
+	checkBackendPolicies(s, compiled.Config, objects[gateways.BackendTLSPolicies])
+}
+
+func hasPool(s *search) bool { return settings.Read(s.snap).LoadBalancerAddresses != "" }
+
+func suggestPool(s *search, f *Finding) {
+	f.suggest("Name free addresses of your network, enough for all Gateways and load balancers, and including their fixed addresses",
+		settingRemedy(s, "load-balancer-addresses", "FIRST-LAST"))
 }
 
 // lacksAddress reports whether a problem is one that checkGatewayAddress reports with a better remedy.
@@ -165,7 +178,7 @@ func checkGatewayAddress(s *search, g *gateways.Gateway) {
 	refusal := meta.FindStatusCondition(svc.Status.Conditions, gateways.AddressCondition)
 	refused := refusal != nil && refusal.Status == metav1.ConditionFalse
 	switch proxyDown := s.failure(svcKey); {
-	case refused && refusal.Reason == string(gatewayv1.GatewayReasonAddressNotUsable):
+	case refused && refusal.Reason == string(gatewayv1.GatewayReasonAddressNotUsable) && hasPool(s):
 		f.Since = refusal.LastTransitionTime.Time
 		f.Cause += ": " + refusal.Message
 		f.suggest("Choose a free address of the setting load-balancer-addresses", editRemedy(s, key))
@@ -176,8 +189,7 @@ func checkGatewayAddress(s *search, g *gateways.Gateway) {
 	case refused:
 		f.Since = refusal.LastTransitionTime.Time
 		f.Cause += ": " + refusal.Message
-		f.suggest("Name free addresses of your network, enough for all Gateways and load balancers",
-			settingRemedy(s, "load-balancer-addresses", "FIRST-LAST"))
+		suggestPool(s, f)
 	case len(svc.Status.LoadBalancer.Ingress) > 0:
 		return
 	}
@@ -221,7 +233,37 @@ func checkRoutes(s *search, compiled ingresses.Result) {
 	}
 }
 
-// addConsequence gives a route a finding that follows from a finding of its parent, unless the route has a finding of that aspect.
+// checkBackendPolicies reports the routes whose requests fail because the BackendTLSPolicy of their Service is invalid.
+func checkBackendPolicies(s *search, config routing.Config, policies []*api.Dynamic) {
+	invalid := map[api.Key]*Finding{} // by Service
+	for _, policy := range policies {
+		f := s.find(keyOf(gateways.BackendTLSPolicies, policy.Namespace, policy.Name), aspectConfig)
+		if f == nil || !f.Critical {
+			continue
+		}
+		targets, _, _ := unstructured.NestedSlice(policy.Content, "spec", "targetRefs") // empty if it is no list
+		for _, target := range targets {
+			fields, _ := target.(map[string]any)
+			name, _ := fields["name"].(string)
+			invalid[serviceKey(policy.Namespace, name)] = f
+		}
+	}
+	if len(invalid) == 0 {
+		return
+	}
+	for _, host := range slices.Sorted(maps.Keys(config.Hosts)) {
+		for _, r := range config.Hosts[host].Routes {
+			for _, b := range r.Backends {
+				service := serviceOf(b)
+				if backend := config.Backends[b.Backend]; b.Verify && backend != nil && backend.TLS == nil && invalid[service] != nil {
+					addConsequence(s, sourceKey(r.Source), invalid[service], "its Service "+service.Name+" cannot be verified")
+				}
+			}
+		}
+	}
+}
+
+// addConsequence gives a route a finding that follows from a finding of another object, unless it has one of that aspect.
 func addConsequence(s *search, route api.Key, cause *Finding, text string) {
 	if s.find(route, cause.Aspect) == nil {
 		s.add(&Finding{
@@ -249,6 +291,13 @@ func closedListeners(config routing.Config) map[string]bool {
 
 func compareKeys(a, b api.Key) int { return strings.Compare(a.String(), b.String()) }
 
+// serviceOf returns the Service of a backend. The name is empty if it has none.
+func serviceOf(b routing.WeightedBackend) api.Key {
+	namespace, rest, _ := strings.Cut(b.Backend, "/")
+	name, _, _ := strings.Cut(rest, ":")
+	return serviceKey(namespace, name)
+}
+
 // servicesByRoute returns the Services to which each route sends requests, sorted. A backend with the weight 0, or without
 // its ReferenceGrant, is not among them.
 func servicesByRoute(config routing.Config) map[api.Key][]api.Key {
@@ -256,11 +305,9 @@ func servicesByRoute(config routing.Config) map[api.Key][]api.Key {
 	for _, host := range config.Hosts {
 		for _, r := range host.Routes {
 			for _, b := range r.Backends {
-				namespace, rest, found := strings.Cut(b.Backend, "/")
-				name, _, _ := strings.Cut(rest, ":")
-				if found && b.Invalid == "" {
+				if service := serviceOf(b); service.Name != "" && b.Invalid == "" {
 					route := sourceKey(r.Source)
-					used[route] = append(used[route], serviceKey(namespace, name))
+					used[route] = append(used[route], service)
 				}
 			}
 		}

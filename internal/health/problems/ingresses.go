@@ -49,7 +49,7 @@ func checkIngresses(s *search) {
 			list = []ingresses.Problem{{Message: strings.Join(warnings, "; "), Outage: true}}
 		}
 		if len(list) > 0 {
-			s.add(invalidIngress(s, key, ing, list))
+			s.add(invalidIngress(s, key, ing, list, compiled.IngressGateway))
 		}
 		checkBackends(s, key, backendServices(ing))
 		checkIngressAddress(s, key, ing, ours, entry)
@@ -70,8 +70,9 @@ func mistakesByObject(all []ingresses.Problem) map[types.UID][]ingresses.Problem
 	return mistakes
 }
 
-// invalidIngress returns the finding of an Ingress that is not served as written. mistakes must not be empty.
-func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes []ingresses.Problem) *Finding {
+// invalidIngress returns the finding of an Ingress that is not served as written. mistakes must not be empty. shared is
+// the Gateway that the setting ingress-gateway names, or nil.
+func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes []ingresses.Problem, shared *gateways.Gateway) *Finding {
 	f := &Finding{
 		Key:    key,
 		Aspect: aspectConfig,
@@ -88,6 +89,12 @@ func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes 
 		case ingresses.ReasonHost:
 			f.Critical = true
 			f.Advice = "Unless the host's owner shares it, choose another"
+		case ingresses.ReasonGatewayMissing:
+			if shared == nil {
+				f.suggest("Create that Gateway, or name another", settingRemedy(s, "ingress-gateway", "NAMESPACE/NAME"))
+			} else {
+				f.suggest("Correct the Gateway", editRemedy(s, gatewayKey(shared)))
+			}
 		case ingresses.ReasonCanaryAlone:
 			f.Advice = "To promote it, give it the tls and the protections that the main Ingress had. Then"
 			const promote = "To promote it, give it the tls and the protections that the main Ingress had, and remove its canary annotations"
