@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/gateways"
+	"github.com/wherry-project/wherry/internal/api/gateways/routes"
 	"github.com/wherry-project/wherry/internal/api/ingresses"
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
@@ -42,8 +43,9 @@ func (t routeTable) gatewayRows(result ingresses.Result, namespace string) (rows
 		for _, port := range g.Ports {
 			ports = append(ports, strconv.Itoa(int(port)))
 		}
+		none := fmt.Sprintf("none; see `wherry why gateway/%s -n %s`", g.Name, g.Namespace)
 		rows = append(rows, []string{
-			g.Namespace, g.Name, cmp.Or(strings.Join(addresses, ","), "none; see `wherry status`"), cmp.Or(strings.Join(ports, ","), "-"),
+			g.Namespace, g.Name, cmp.Or(strings.Join(addresses, ","), none), cmp.Or(strings.Join(ports, ","), "-"),
 		})
 	}
 	slices.SortFunc(rows, slices.Compare)
@@ -139,6 +141,16 @@ func (t routeTable) shares(r *routing.Route) (backends, ready string) {
 	for _, b := range r.Backends {
 		total += b.Weight
 	}
+	status := func(code string) string {
+		if r.Source.Kind == routes.TCP || r.Source.Kind == routes.TLS {
+			return "closed"
+		}
+		return code
+	}
+	invalid := func(b routing.WeightedBackend) bool {
+		backend := t.Backends[b.Backend]
+		return b.Invalid != "" || b.Verify && backend != nil && backend.TLS == nil
+	}
 	var names, counts []string
 	for _, b := range r.Backends {
 		name := cmp.Or(strings.TrimPrefix(b.Backend, r.Source.Namespace+"/"), "-")
@@ -146,8 +158,8 @@ func (t routeTable) shares(r *routing.Route) (backends, ready string) {
 			name += fmt.Sprintf(" %.4g%%", 100*float64(b.Weight)/float64(total))
 		}
 		count := "0"
-		if b.Invalid != "" {
-			count = "500"
+		if invalid(b) {
+			count = status("500")
 		} else if backend := t.Backends[b.Backend]; backend != nil {
 			count = strconv.Itoa(len(backend.Endpoints))
 		}
@@ -155,16 +167,15 @@ func (t routeTable) shares(r *routing.Route) (backends, ready string) {
 		counts = append(counts, count)
 	}
 	backends = cmp.Or(strings.Join(names, ", "), "-")
-	invalid := func(b routing.WeightedBackend) bool { return b.Invalid != "" }
 	switch {
 	case r.Unavailable != "":
-		return backends, "503, see below"
+		return backends, status("503") + ", see below"
 	case r.Invalid != "":
-		return backends, "500, see below"
+		return backends, status("500") + ", see below"
 	case r.Filters != nil && r.Filters.Redirect != nil:
 		return redirectText(r.Filters.Redirect), "-"
 	case len(r.Backends) == 0:
-		return backends, "500"
+		return backends, status("500")
 	case slices.ContainsFunc(r.Backends, invalid):
 		return backends, strings.Join(counts, ", ") + ", see below"
 	}

@@ -12,6 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api/gateways"
+	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
 const (
@@ -153,5 +154,24 @@ shop|httproute/web|net/home|shop.example.com/a|gone:80|0|?
 				}
 			}
 		})
+	}
+}
+
+func TestIngressListShowsHowARouteFails(t *testing.T) {
+	table := routeTable{Config: routing.Config{Backends: map[string]*routing.Backend{"shop/web:80": {}}}}
+	missing := []routing.WeightedBackend{{Weight: 1, Invalid: "missing"}}
+	unverifiable := []routing.WeightedBackend{{Weight: 1, Target: routing.Target{Backend: "shop/web:80"}, Verify: true}}
+	for _, tt := range []struct {
+		route routing.Route
+		want  string
+	}{
+		{routing.Route{Source: routing.Source{Kind: "TCPRoute"}, Backends: missing}, "closed, see below"},
+		{routing.Route{Source: routing.Source{Kind: "TLSRoute"}, Unavailable: "protected"}, "closed, see below"},
+		{routing.Route{Source: routing.Source{Kind: "GRPCRoute"}, Unavailable: "protected"}, "503, see below"},
+		{routing.Route{Source: routing.Source{Kind: "HTTPRoute"}, Backends: unverifiable}, "500, see below"},
+	} {
+		if _, ready := table.shares(&tt.route); ready != tt.want {
+			t.Errorf("a %s is listed as %q, want %q", tt.route.Source.Kind, ready, tt.want)
+		}
 	}
 }
