@@ -45,7 +45,7 @@ func readDescription(dir string) (*Description, error) {
 	d := &Description{}
 	if json.Unmarshal(b, d) != nil {
 		_ = unix.Unlink(path) // a file that stays is reported when its directory is removed
-		return nil, nil
+		return nil, nil       //nolint:nilerr // an incomplete file describes no volume
 	}
 	return d, nil
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
-// ServiceAnnotation, on the Services that the cluster creates for a Gateway, has the Gateway's NAMESPACE/NAME.
+// ServiceAnnotation marks the Services that the cluster creates for a Gateway. Its value is the Gateway's NAMESPACE/NAME.
 const ServiceAnnotation = "wherry.dev/gateway"
 
 // ReservationsKey is the key of the ConfigMap in which the load balancer records the addresses of Gateways.
