@@ -424,10 +424,14 @@ func TestGatewayTenants(t *testing.T) {
 	})
 }
 
-// attack creates objects as the attacker.
-func (b gatewayBed) attack(manifests string) {
+// attack creates HTTPRoutes as the attacker, as fast as the API accepts them.
+func (b gatewayBed) attack(routes string) {
 	b.Helper()
-	b.wherry(manifests, "--as="+attacker, "-n", attacker, "create", "-f", "-")
+	for route := range strings.SplitSeq(strings.TrimSuffix(routes, "---"), "---") {
+		b.must(b.kube.CoreV1().RESTClient().Post().AbsPath("/apis/gateway.networking.k8s.io/v1/namespaces", attacker, "httproutes").
+			SetHeader("Impersonate-User", attacker).SetHeader("Content-Type", "application/yaml").
+			Body([]byte(route)).Do(b.Context()).Error())
+	}
 }
 
 func (b gatewayBed) attackRights() {
@@ -541,12 +545,16 @@ func (b gatewayBed) attackBySize() {
 		match := fmt.Sprintf(`{matches: [{path: {type: RegularExpression, value: "/(.*a){20}%d"}}]}`, i)
 		small.WriteString(routeYAML(fmt.Sprint("small-", i), victimGateway, publicName, match))
 	}
+	begun := time.Now()
 	b.attack(small.String())
+	b.Logf("small routes were created after %v", time.Since(begun).Round(time.Second))
+	b.victimsServe()
 	for i := range 70 {
 		b.attack(routeYAML(fmt.Sprint("xl-", i), victimGateway, fmt.Sprintf("xl-%d.example", i), strings.Repeat(large, 16)))
 	}
-	b.says(testbed.Client, "False", "wherry", "-n", attacker, "get", "httproute", "xl-69", "-o", "jsonpath={.status..status}")
+	b.Logf("large routes were created after %v", time.Since(begun).Round(time.Second))
 	b.victimsServe()
+	b.says(testbed.Client, "False", "wherry", "-n", attacker, "get", "httproute", "xl-69", "-o", "jsonpath={.status..status}")
 	restarts := b.wherry("", "-n", ingressNamespace, "get", "pods", "-o", "jsonpath={..restartCount}")
 	if restarts != "0 0" {
 		b.Errorf("the pods of ingressd have restarted %s times", restarts)

@@ -144,7 +144,6 @@ func (b gatewayBed) sees(p *prober, want outcome) {
 
 // neverSawInternal fails the test if a probe has ever seen the internal Gateway.
 func (b gatewayBed) neverSawInternal(p *prober) {
-	b.Helper()
 	for _, probe := range p.probes {
 		if n := probe.counts[internalSeen].Load(); n > 0 {
 			b.Errorf("%s showed the internal Gateway %d times, by %s", p.address, n, probe.way)
