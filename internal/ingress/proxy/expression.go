@@ -1,11 +1,14 @@
 package proxy
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"regexp"
 	"regexp/syntax"
 	"unicode/utf8"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
 // maxSteps limits the work of regular expressions for the path of a request, and again for a header. A step is an
@@ -34,6 +37,36 @@ func newExpression(re *regexp.Regexp, err error) (*expression, error) {
 		return nil, err
 	}
 	return &expression{re, len(program.Inst) * (1 + re.NumSubexp()/16)}, nil // in a rewrite, a step copies the groups
+}
+
+// expressionKey is the source of an expression. full selects routing.FullRegexp, and otherwise routing.PathRegexp.
+type expressionKey struct {
+	text string
+	full bool
+}
+
+// expressionCache compiles the expressions of a host, unless its previous version has them. A host may have thousands, and all
+// other changes wait while it is prepared.
+type expressionCache struct {
+	previous, used map[expressionKey]*expression
+}
+
+func (c *expressionCache) compile(key expressionKey) (e *expression, err error) {
+	e = cmp.Or(c.used[key], c.previous[key])
+	if e == nil {
+		compile := routing.PathRegexp
+		if key.full {
+			compile = routing.FullRegexp
+		}
+		if e, err = newExpression(compile(key.text)); err != nil {
+			return nil, err
+		}
+	}
+	if c.used == nil {
+		c.used = map[expressionKey]*expression{}
+	}
+	c.used[key] = e
+	return e, nil
 }
 
 // meter counts steps. It counts only the characters that an expression reads, since most expressions fail early.

@@ -26,13 +26,13 @@ type valueMatch struct {
 }
 
 // prepareConditions makes the route unavailable if an expression is invalid. That condition then always holds.
-func (r *route) prepareConditions() {
+func (r *route) prepareConditions(expressions *expressionCache) {
 	add := func(specs []routing.ValueMatch, inQuery bool) {
 		for _, spec := range specs {
 			v := valueMatch{ValueMatch: spec, inQuery: inQuery}
 			if spec.Regexp {
 				var err error
-				if v.regexp, err = newExpression(routing.FullRegexp(spec.Value)); err != nil {
+				if v.regexp, err = expressions.compile(expressionKey{spec.Value, true}); err != nil {
 					r.unavailable = err.Error()
 					continue
 				}

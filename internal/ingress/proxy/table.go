@@ -36,6 +36,7 @@ type host struct {
 	routes       []*route
 	index        *index // nil for Ingresses, and if the routes are few
 	defaultRoute *route
+	expressions  map[expressionKey]*expression
 }
 
 type route struct {
@@ -116,7 +117,7 @@ func (t *table) addHosts(old *table) {
 		}
 		h := old.hosts[key]
 		if h == nil || h.spec != spec || h.gateway != at.gateway {
-			h = t.newHost(name, at.gateway, spec, old)
+			h = t.newHost(name, at.gateway, spec, old, h)
 		}
 		for _, r := range h.allRoutes() {
 			t.metrics[r.metrics.labels] = r.metrics
@@ -131,10 +132,14 @@ func (t *table) addHosts(old *table) {
 	}
 }
 
-// newHost continues the metrics of old.
-func (t *table) newHost(name, gateway string, spec *routing.Host, old *table) *host {
+// newHost continues the metrics of old, and reuses the expressions of previous, which may be nil.
+func (t *table) newHost(name, gateway string, spec *routing.Host, old *table, previous *host) *host {
+	var expressions expressionCache
+	if previous != nil {
+		expressions.previous = previous.expressions
+	}
 	prepare := func(spec *routing.Route) *route {
-		r := newRoute(name, spec)
+		r := newRoute(name, spec, &expressions)
 		labels := routeLabels{host: name, path: spec.Path, namespace: spec.Source.Namespace, name: spec.Source.Name, gateway: gateway}
 		if gateway != "" {
 			labels.kind = spec.Source.Kind
@@ -153,6 +158,7 @@ func (t *table) newHost(name, gateway string, spec *routing.Host, old *table) *h
 	if spec.Default != nil {
 		h.defaultRoute = prepare(spec.Default)
 	}
+	h.expressions = expressions.used
 	return h
 }
 
@@ -163,7 +169,7 @@ func (h *host) allRoutes() []*route {
 	return append(slices.Clip(h.routes), h.defaultRoute)
 }
 
-func newRoute(host string, spec *routing.Route) *route {
+func newRoute(host string, spec *routing.Route, expressions *expressionCache) *route {
 	r := &route{Route: spec, host: host, path: spec.Path, unavailable: spec.Unavailable, canary: newCanary(spec.Canary)}
 	if p, err := urlpath.Parse(spec.Path); err == nil {
 		r.path = p.Decoded
@@ -174,21 +180,16 @@ func newRoute(host string, spec *routing.Route) *route {
 	// A route that this version cannot serve still takes the requests below its path: it might protect them.
 	switch spec.Match {
 	case routing.Exact, routing.Prefix, "":
-	case routing.Regexp:
+	case routing.Regexp, routing.Full:
 		var err error
-		if r.regexp, err = newExpression(routing.PathRegexp(spec.Path)); err != nil {
-			r.unavailable = err.Error()
-		}
-	case routing.Full:
-		var err error
-		if r.regexp, err = newExpression(routing.FullRegexp(spec.Path)); err != nil {
+		if r.regexp, err = expressions.compile(expressionKey{spec.Path, spec.Match == routing.Full}); err != nil {
 			r.unavailable = err.Error()
 		}
 	default:
 		r.unavailable = "unsupported match " + string(spec.Match)
 	}
 	if spec.Conditions != nil {
-		r.prepareConditions()
+		r.prepareConditions(expressions)
 	}
 	r.turn.Store(rand.Uint64())
 	if !slices.Contains(protocols[:], spec.Protocol) && spec.Protocol != routing.AutoHTTP {

@@ -171,3 +171,29 @@ func FuzzMatch(f *testing.F) {
 		}
 	})
 }
+
+// Otherwise each change of a host with many expressions would delay the changes of all other hosts.
+func TestChangedHostKeepsItsExpressions(t *testing.T) {
+	config := func(paths ...string) routing.Config {
+		h := &routing.Host{}
+		for _, path := range paths {
+			conditions := &routing.Conditions{Headers: []routing.ValueMatch{{Name: "A", Value: "a+", Regexp: true}}}
+			h.Routes = append(h.Routes, &routing.Route{Match: routing.Full, Path: path, Conditions: conditions},
+				&routing.Route{Match: routing.Regexp, Path: path})
+		}
+		return routing.Config{Hosts: map[string]*routing.Host{"a.test": h}}
+	}
+	old := newTable(config("/kept.", "/removed."), &table{})
+	next := newTable(config("/kept.", "/added."), old).hosts["a.test"]
+	before, after := old.hosts["a.test"].routes, next.routes
+	if after[0].regexp != before[0].regexp || after[1].regexp != before[1].regexp ||
+		after[0].values[0].regexp != before[0].values[0].regexp {
+		t.Error("an unchanged expression was compiled again")
+	}
+	if after[0].regexp.MatchString("/kept1/more") || !after[1].regexp.MatchString("/kept1/more") {
+		t.Error("the same text has one expression for both kinds of match")
+	}
+	if len(next.expressions) != 5 {
+		t.Errorf("the host holds %d expressions, want the 5 that it uses", len(next.expressions))
+	}
+}
