@@ -95,7 +95,9 @@ func openHost(ctx context.Context, c config, metrics *prometheus.Registry, log *
 		}
 	}
 	h.csi = csi.New()
-	if h.volumes, err = volumes.Open(volumeOptions(c, h.local, h.csi)); err != nil {
+	options := volumeOptions(c, h.local, h.csi)
+	options.Log = log
+	if h.volumes, err = volumes.Open(options); err != nil {
 		return h, err
 	}
 	h.devices, err = devices.Open(deviceConfig(c, log))

@@ -77,12 +77,14 @@ func (s *Store) stageDir(v Persistent, describes bool, others []*record) (string
 		slices.Reverse(candidates)
 	}
 	for _, dir := range candidates {
+		if slices.ContainsFunc(others, func(r *record) bool { return r.Dir == dir }) {
+			continue // its driver may be writing the description, which readDescription would remove
+		}
 		d, err := readDescription(filepath.Dir(dir))
 		if err != nil {
 			return "", err
 		}
-		taken := slices.ContainsFunc(others, func(r *record) bool { return r.Dir == dir })
-		if !taken && (d == nil || d.Handle == v.Handle) {
+		if d == nil || d.Handle == v.Handle {
 			return dir, nil
 		}
 	}
@@ -99,6 +101,11 @@ func (s *Store) shownEmptyDirs(podID string) string {
 // agent's container.
 func (s *Store) showEmptyDir(podID, name, dir string) error {
 	shown := beneath.Join(s.shownEmptyDirs(podID), name)
+	if isDeleted(shown) {
+		if err := unmountShown(shown); err != nil {
+			return err
+		}
+	}
 	if is, err := isMount(shown); err == nil && is {
 		return nil
 	}
@@ -111,8 +118,8 @@ func (s *Store) showEmptyDir(podID, name, dir string) error {
 	return nil
 }
 
-// unmountEmptyDirs unmounts what showEmptyDir has mounted for a pod.
-func (s *Store) unmountEmptyDirs(podID string) error {
+// unmountEmptyDirs unmounts what showEmptyDir has mounted for a pod, at the paths that match.
+func (s *Store) unmountEmptyDirs(podID string, matches func(shown string) bool) error {
 	entries, err := os.ReadDir(s.shownEmptyDirs(podID))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -121,11 +128,33 @@ func (s *Store) unmountEmptyDirs(podID string) error {
 	}
 	for _, e := range entries {
 		shown := beneath.Join(s.shownEmptyDirs(podID), e.Name())
-		if err := unix.Unmount(shown, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) {
-			return fmt.Errorf("unmount %s: %w", shown, err)
+		if !matches(shown) {
+			continue
+		}
+		if err := unmountShown(shown); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+func unmountShown(shown string) error {
+	if err := unix.Unmount(shown, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil && !errors.Is(err, unix.EINVAL) {
+		return fmt.Errorf("unmount %s: %w", shown, err)
+	}
+	return nil
+}
+
+// isDeleted reports whether a path is a bind mount of a directory that has been deleted. Reading such a directory fails on
+// every file system, while its link count is not reliable.
+func isDeleted(shown string) bool {
+	dir, err := os.Open(shown)
+	if err != nil {
+		return false
+	}
+	defer dir.Close()
+	_, err = dir.Readdirnames(1)
+	return errors.Is(err, unix.ENOENT)
 }
 
 // removeMountpoints removes a directory with leftover mount points: empty directories, empty files and device files. It

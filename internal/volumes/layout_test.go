@@ -171,3 +171,47 @@ func TestTwoVolumesNeverShareAPath(t *testing.T) {
 		t.Errorf("Apply returned %v, want an error that asks for another name", err)
 	}
 }
+
+// TestEmptyDirWasDeletedByHand: someone has freed space in the data directory, or removed it before `noded clean`.
+func TestEmptyDirWasDeletedByHand(t *testing.T) {
+	testkit.NeedsRoot(t)
+	s := open(t)
+	detachAtEnd(t, s)
+	s.opts.ShowEmptyDirs = true
+	scratch := Volume{Name: "disk", Empty: &Empty{}}
+	apply(t, s, scratch)
+	noError(t, os.RemoveAll(s.pod("pod-1")))
+
+	path := apply(t, s, scratch)["disk"]
+	noError(t, os.WriteFile(filepath.Join(path, "new"), []byte("1"), 0o600))
+	if got := shows(t, lookFor(t, s, "disk")[0]); got != "new=1" {
+		t.Errorf("the agent sees %q, want the new directory", got)
+	}
+
+	noError(t, os.RemoveAll(s.pod("pod-1")))
+	noError(t, s.Remove(t.Context(), "pod-1"))
+}
+
+func TestEmptyDirOfAKubeletStaysMounted(t *testing.T) {
+	testkit.NeedsRoot(t)
+	s := open(t)
+	detachAtEnd(t, s)
+	dir := filepath.Join(s.shownEmptyDirs("pod-1"), "memory")
+	noError(t, os.MkdirAll(dir, 0o750), unix.Mount("tmpfs", dir, "tmpfs", 0, "size=4096"))
+	if err := s.Remove(t.Context(), "pod-1"); err == nil || !mounted(dir) {
+		t.Errorf("Remove returned %v, want an error and the mount to stay", err)
+	}
+}
+
+// TestDescriptionOfAnotherVolumeStays: the file is empty while the driver of that volume writes it.
+func TestDescriptionOfAnotherVolumeStays(t *testing.T) {
+	s := open(t)
+	v := Persistent{Name: "second", Driver: "csi.test", Handle: "shared"}
+	first := &record{Dir: must(s.stageDir(v, true, nil))(t)}
+	file := filepath.Join(filepath.Dir(first.Dir), DescriptionFile)
+	noError(t, os.MkdirAll(first.Dir, 0o750), os.WriteFile(file, nil, 0o600))
+	must(s.stageDir(v, true, []*record{first}))(t)
+	if _, err := os.Stat(file); err != nil {
+		t.Error(err)
+	}
+}

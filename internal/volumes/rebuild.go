@@ -3,6 +3,7 @@ package volumes
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -63,50 +64,53 @@ type rebuilder struct {
 	changed map[*record]bool
 }
 
-// rebuild adds the volumes that have a Description to the records, as neither staged nor published. It calls no driver.
-func (s *Store) rebuild() error {
+// rebuild adds the volumes that have a Description to the records, as neither staged nor published. It calls no driver. It
+// returns an error for each volume that it has left out.
+func (s *Store) rebuild() []error {
 	list, err := s.records()
 	if err != nil {
-		return err
+		return []error{err} // a volume that is in use could be taken for a leftover
 	}
 	b := rebuilder{store: s, records: map[string]*record{}, changed: map[*record]bool{}}
 	for _, r := range list {
 		b.records[r.Volume.Name] = r
 	}
 	// The pods come first: if two volumes have had one name, the volume that a pod waits for gets the record.
-	if err := b.each("pods/*/volumes/"+csiPlugin+"/*", b.addPublished); err != nil {
-		return err
+	failed := b.each("pods/*/volumes/"+csiPlugin+"/*", b.addPublished)
+	failed = append(failed, b.each(stagingRoot+"/*/*", b.addStaged)...)
+	failed = append(failed, b.each("pods/*/volumeDevices/"+csiPlugin+"/*", b.addDevice)...)
+	for r := range b.changed {
+		list = append(list, r)
 	}
-	if err := b.each(stagingRoot+"/*/*", b.addStaged); err != nil {
-		return err
-	}
-	if err := b.each("pods/*/volumeDevices/"+csiPlugin+"/*", b.addDevice); err != nil {
-		return err
-	}
-	return b.save(list)
-}
-
-// each visits the paths that match a pattern below Options.Mounts. It does not touch the matches, which may be mounts of
-// a server that does not answer.
-func (b rebuilder) each(pattern string, visit func(path string, elements []string) error) error {
-	matches, err := fs.Glob(os.DirFS(b.store.opts.Mounts), pattern)
-	if err != nil {
-		return err
-	}
-	for _, match := range matches {
-		if err := visit(beneath.Path(b.store.opts.Mounts, match), strings.Split(match, "/")); err != nil {
-			return err
+	for r := range b.changed {
+		if err := b.save(r, list); err != nil {
+			failed = append(failed, fmt.Errorf("volume %q: %w", r.Volume.Name, err))
 		}
 	}
-	return nil
+	return failed
 }
 
-// recordOf returns the record of a described volume, which may be new. It returns nil if the description is not valid, or
-// if the name belongs to another volume.
-func (b rebuilder) recordOf(d *Description) *record {
+// each visits all paths that match a pattern below Options.Mounts, and returns the errors. It does not touch the matches,
+// which may be mounts of a server that does not answer.
+func (b rebuilder) each(pattern string, visit func(path string, elements []string) error) []error {
+	matches, err := fs.Glob(os.DirFS(b.store.opts.Mounts), pattern)
+	if err != nil {
+		return []error{err}
+	}
+	var failed []error
+	for _, match := range matches {
+		if err := visit(beneath.Path(b.store.opts.Mounts, match), strings.Split(match, "/")); err != nil {
+			failed = append(failed, err)
+		}
+	}
+	return failed
+}
+
+// recordOf returns the record of the volume that is described in dir. The record may be new.
+func (b rebuilder) recordOf(dir string, d *Description) (*record, error) {
 	v := Persistent{Name: d.Name, Driver: d.Driver, Handle: d.Handle, Inline: d.Mode == ModeInline}
 	if beneath.Check(v.Name) != nil || beneath.Check(v.Driver) != nil || v.Handle == "" {
-		return nil
+		return nil, fmt.Errorf("%s in %s names no volume", DescriptionFile, dir)
 	}
 	r := b.records[v.Name]
 	if r == nil {
@@ -115,9 +119,9 @@ func (b rebuilder) recordOf(d *Description) *record {
 		b.changed[r] = true
 	}
 	if !r.describes(v) {
-		return nil
+		return nil, fmt.Errorf("%s in %s: another volume has the name %q", DescriptionFile, dir, v.Name)
 	}
-	return r
+	return r, nil
 }
 
 func (b rebuilder) addUse(r *record, podID, target string) {
@@ -132,9 +136,11 @@ func (b rebuilder) addPublished(dir string, elements []string) error {
 	if d == nil || d.Attachment != "" {
 		return err
 	}
-	if r := b.recordOf(d); r != nil {
-		b.addUse(r, elements[1], filepath.Join(dir, csiMount))
+	r, err := b.recordOf(dir, d)
+	if err != nil {
+		return err
 	}
+	b.addUse(r, elements[1], filepath.Join(dir, csiMount))
 	return nil
 }
 
@@ -143,10 +149,17 @@ func (b rebuilder) addStaged(dir string, _ []string) error {
 	if d == nil {
 		return err
 	}
-	if name := filepath.Base(dir); d.Name == "" && name != hash(d.Handle) { // otherwise it is a kubelet's
-		d.Name = name
+	if d.Name == "" {
+		d.Name = filepath.Base(dir)
+		if d.Name == hash(d.Handle) { // a kubelet's
+			return nil
+		}
 	}
-	if r := b.recordOf(d); r != nil && r.Dir == "" {
+	r, err := b.recordOf(dir, d)
+	if err != nil {
+		return err
+	}
+	if r.Dir == "" {
 		r.Dir = filepath.Join(dir, stagingMount)
 	}
 	return nil
@@ -160,29 +173,21 @@ func (b rebuilder) addDevice(target string, elements []string) error {
 	return nil
 }
 
-// save completes and writes the changed records. known are the records that existed before.
-func (b rebuilder) save(known []*record) error {
-	for r := range b.changed {
-		known = append(known, r)
-	}
-	for r := range b.changed {
+// save completes and writes a changed record. all are the records of the node.
+func (b rebuilder) save(r *record, all []*record) error {
+	if len(r.Uses) == 0 {
 		sharesHandle := func(other *record) bool { return len(other.Uses) > 0 && other.describes(r.Volume) }
-		if len(r.Uses) == 0 {
-			if slices.ContainsFunc(known, sharesHandle) {
-				continue // unstaging could take the storage from the pods of the other volume
-			}
-			r.Uses[leftoverID(r.Volume.Name)] = use{}
+		if slices.ContainsFunc(all, sharesHandle) {
+			return nil // unstaging could take the storage from the pods of the other volume
 		}
-		var err error
-		if r.Dir == "" { // its driver does not stage
-			r.Dir, err = b.store.stageDir(r.Volume, true, known)
-		}
+		r.Uses[leftoverID(r.Volume.Name)] = use{}
+	}
+	if r.Dir == "" { // its driver does not stage
+		dir, err := b.store.stageDir(r.Volume, true, all)
 		if err != nil {
 			return err
 		}
-		if err := b.store.write(r); err != nil {
-			return err
-		}
+		r.Dir = dir
 	}
-	return nil
+	return b.store.write(r)
 }

@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -66,6 +67,8 @@ type Options struct {
 	// Driver returns a driver by name, or an error that says why it is unavailable. If Driver is
 	// nil, there are no drivers.
 	Driver func(name string) (Driver, error)
+	// Log is told about the volumes that Open cannot recover. It may be nil.
+	Log *slog.Logger
 }
 
 // Store manages the volumes of all pods of a node.
@@ -77,7 +80,8 @@ type Store struct {
 	paths sync.Mutex
 }
 
-// Open returns a store. After a reboot, the store knows the volumes of CSI drivers that pods had before.
+// Open returns a store. After a reboot, the store knows the volumes of CSI drivers that pods had before. It logs and
+// skips a volume that it cannot recover, which must not keep the other pods from running.
 func Open(o Options) (*Store, error) {
 	for _, dir := range []string{o.Dir, filepath.Join(o.Mounts, "pods"), o.RunDir} {
 		if err := os.MkdirAll(dir, 0o750); err != nil {
@@ -85,8 +89,9 @@ func Open(o Options) (*Store, error) {
 		}
 	}
 	s := &Store{opts: o, locks: map[string]*lock{}}
-	if err := s.rebuild(); err != nil {
-		return nil, fmt.Errorf("find the volumes of CSI drivers: %w", err)
+	log := cmp.Or(o.Log, slog.New(slog.DiscardHandler))
+	for _, err := range s.rebuild() {
+		log.Error("recover a CSI volume failed; its pod may stay Terminating", "err", err)
 	}
 	return s, nil
 }
@@ -154,18 +159,7 @@ func (s *Store) Remove(ctx context.Context, podID string) error {
 	if err := beneath.Check(podID); err != nil {
 		return fmt.Errorf("pod id %w", err)
 	}
-	dir := s.pod(podID)
-	if _, err := os.Lstat(dir); err == nil { // first, since subPaths keep persistent volumes busy
-		if err := s.unmountEmptyDirs(podID); err != nil {
-			return fmt.Errorf("remove volumes: %w", err)
-		}
-		if err := mounts.Detach(dir); err != nil {
-			return fmt.Errorf("remove volumes: %w", err)
-		}
-		if err := os.RemoveAll(dir); err != nil {
-			return fmt.Errorf("remove volumes: %w", err)
-		}
-	} else if !errors.Is(err, os.ErrNotExist) {
+	if err := s.removeOwn(podID); err != nil { // first, since subPaths keep persistent volumes busy
 		return fmt.Errorf("remove volumes: %w", err)
 	}
 	if err := s.unpublishAll(ctx, podID); err != nil {
@@ -175,6 +169,23 @@ func (s *Store) Remove(ctx context.Context, podID string) error {
 		return fmt.Errorf("remove mount points: %w", err)
 	}
 	return nil
+}
+
+// removeOwn removes the volumes that end with a pod.
+func (s *Store) removeOwn(podID string) error {
+	dir := s.pod(podID)
+	if _, err := os.Lstat(dir); errors.Is(err, os.ErrNotExist) {
+		return s.unmountEmptyDirs(podID, isDeleted) // any other mount may be a kubelet's
+	} else if err != nil {
+		return err
+	}
+	if err := s.unmountEmptyDirs(podID, func(string) bool { return true }); err != nil {
+		return err
+	}
+	if err := mounts.Detach(dir); err != nil {
+		return err
+	}
+	return os.RemoveAll(dir)
 }
 
 // List returns the ids of the pods with volumes here, sorted. They include each leftoverID.
