@@ -107,7 +107,12 @@ func restoresSnapshot(s *search, c *corev1.PersistentVolumeClaim, class *storage
 	if class == nil || class.Provisioner == claims.LocalDriver || waitsForPod(c, class) {
 		return false
 	}
-	snapshot := customObject(s.snap, keyOf("volumesnapshots."+group, c.Namespace, source.Name))
+	key := keyOf("volumesnapshots."+group, c.Namespace, source.Name)
+	return s.usableSnapshots.get(key, func() bool { return isUsableSnapshot(customObject(s.snap, key)) })
+}
+
+// isUsableSnapshot reports whether a VolumeSnapshot, which may be nil, has no error.
+func isUsableSnapshot(snapshot *api.Dynamic) bool {
 	if snapshot == nil {
 		return false
 	}

@@ -141,7 +141,10 @@ func blameDependents(s *search) {
 	for _, f := range s.Findings { // without those that the loop adds, which the chains cover
 		root := f.Root()
 		summarized := f.Parent != nil && f.Parent.detail != nil // its workload stands for it
-		if f.Aspect != aspectWorking || root.Quiet || summarized && f.Resource == pods || silenced(s.snap, root) {
+		if f.Aspect != aspectWorking || root.Quiet || summarized && f.Resource == pods {
+			continue
+		}
+		if s.silencedRoots.get(root, func() bool { return silenced(s.snap, root) }) {
 			continue
 		}
 		cause := f

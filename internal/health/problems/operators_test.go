@@ -239,6 +239,64 @@ func TestReadyObjectsAreNotDecoded(t *testing.T) {
 	}
 }
 
+// TestLargeObjectIsDecodedOnce: otherwise a tenant with one large object and many small ones could delay everybody's alerts.
+func TestLargeObjectIsDecodedOnce(t *testing.T) {
+	const entries = 5000
+	large := patch{}
+	for i := range entries {
+		large[fmt.Sprint("key", i)] = "value"
+	}
+	custom := func(apiVersion, kind string, fields patch) patch {
+		return merged(patch{"apiVersion": apiVersion, "kind": kind, "metadata": patch{"name": "large"}}, fields).(patch)
+	}
+	ownedBy := func(name string) []any {
+		return []any{patch{"apiVersion": "example.com/v1", "kind": "Stack", "name": name, "uid": "Stack/" + name}}
+	}
+	claim := func(meta, spec patch) patch {
+		return patch{"kind": "PersistentVolumeClaim", "metadata": meta, "spec": spec}
+	}
+	withoutClass := patch{"storageClassName": "missing"}
+	tests := []struct {
+		name           string
+		cluster, small patch
+	}{
+		{"an owner", patch{
+			"large": custom("example.com/v1", "Stack", patch{"metadata": patch{"annotations": large, "ownerReferences": ownedBy("gone")}}),
+		}, claim(patch{"ownerReferences": ownedBy("large")}, withoutClass)},
+		{"an Application", patch{
+			"large": custom("argoproj.io/v1", "Application", patch{"spec": large}),
+		}, claim(patch{"labels": patch{"app.kubernetes.io/instance": "large"}}, withoutClass)},
+		{"a snapshot", patch{
+			"large": custom("snapshot.storage.k8s.io/v1", "VolumeSnapshot", patch{"spec": large}),
+			"csi":   patch{"kind": "StorageClass", "metadata": patch{"name": "csi"}, "provisioner": "csi.example.com"},
+		}, claim(patch{}, patch{
+			"storageClassName": "csi",
+			"dataSource":       patch{"apiGroup": "snapshot.storage.k8s.io", "kind": "VolumeSnapshot", "name": "large"},
+		})},
+		{"a root cause", merged(cases()["container crashes"], patch{"deployment": patch{"metadata": patch{"annotations": large}}}).(patch),
+			patch{"kind": "Service", "spec": patch{"selector": patch{"app": "web"}}}},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			allocations := func(count int) float64 {
+				small := patch{}
+				for i := range count {
+					name := fmt.Sprint("small", i)
+					small[name] = merged(tt.small, patch{"metadata": patch{"name": name}})
+				}
+				snap, facts := withOperators(t, tt.cluster, small)
+				if found := len(Find(snap, facts, noon).Findings); found < count {
+					t.Fatalf("%d objects have %d findings", count, found)
+				}
+				return testing.AllocsPerRun(1, func() { Find(snap, facts, noon) })
+			}
+			if each := (allocations(21) - allocations(1)) / 20; each > entries/2 {
+				t.Errorf("each small object costs %v allocations", each)
+			}
+		})
+	}
+}
+
 func BenchmarkCustomResources(b *testing.B) {
 	snap := manyCustomObjects(b, 100)
 	for b.Loop() {

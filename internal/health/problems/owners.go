@@ -52,21 +52,26 @@ func (s *search) owners(key api.Key) []api.Key {
 
 // owner returns the controller of an object or else, since not all operators set that flag, a custom resource that owns it.
 func (s *search) owner(key api.Key) (owner api.Key, found bool) {
+	owner = s.directOwners.get(key, func() api.Key { return s.readOwner(key) })
+	return owner, owner.Name != ""
+}
+
+// readOwner is owner without the cache. It returns the zero key if there is no owner.
+func (s *search) readOwner(key api.Key) (owner api.Key) {
 	if r, exists := s.snap.Raw().Get(key); !exists || len(r.Index.Owners) == 0 {
-		return owner, false
+		return owner
 	}
 	for _, ref := range metadataOf(s.snap, key).OwnerReferences {
 		candidate, exists := s.resolve(key.Namespace, ref)
 		switch {
 		case !exists:
 		case ref.Controller != nil && *ref.Controller:
-			return candidate, true
-		case !found && ofOperator(s.snap, candidate.Resource):
+			return candidate
+		case owner.Name == "" && ofOperator(s.snap, candidate.Resource):
 			owner = candidate
-			found = true
 		}
 	}
-	return owner, found
+	return owner
 }
 
 // resolve returns the object that a reference in a namespace names, and reports whether it exists. The reference may have a
@@ -114,18 +119,12 @@ func (s *search) changingOr(object api.Key, advice, remedy string) string {
 // redirectRemedies replaces the remedies that change an object which an operator or a tool manages. That program would
 // undo the change, so the remedy leads to the place from which the object comes.
 func redirectRemedies(s *search) {
-	managers := map[api.Key]*manager{}
 	for _, f := range s.Findings {
 		c, changes := s.changes[f.Remedy]
 		if !changes {
 			continue
 		}
-		m, known := managers[c.object]
-		if !known {
-			m = managerOf(s, c.object)
-			managers[c.object] = m
-		}
-		if m != nil {
+		if m := managerOf(s, c.object); m != nil {
 			f.suggest(cmp.Or(c.advice, f.Advice)+". "+m.advice, m.remedy)
 		}
 	}
@@ -148,13 +147,12 @@ func managerOf(s *search, object api.Key) *manager {
 		top = custom // not the Ingress that has asked for a Certificate, or the Namespace that owns a database
 	}
 	subject := strings.ToLower(s.kindOf(top)) + " " + top.Name
-	m := toolOf(s, top, subject)
+	m := s.tools.get(top, func() *manager { return toolOf(s, top, subject) })
 	switch {
 	case custom.Name == "":
 		return m
 	case m != nil:
-		m.advice = "It belongs to the " + subject + ". " + m.advice
-		return m
+		return &manager{"It belongs to the " + subject + ". " + m.advice, m.remedy}
 	default:
 		advice := "Its operator would undo a direct change, so change the " + subject + ", which owns it"
 		return &manager{advice, wherry(top, "edit %s", target(top))}
@@ -221,21 +219,34 @@ func argoApplication(s *search, key api.Key, meta *metav1.ObjectMeta) string {
 	return strings.Replace(instance, "_", "/", 1)
 }
 
+// listed is an entry among the resources of an Application.
+type listed struct{ kind, namespace, name string }
+
 // applicationLists reports whether an Application with a name has an object among its resources.
 func applicationLists(s *search, name string, key api.Key) bool {
-	isObject := func(entry any) bool {
-		fields, _ := entry.(map[string]any)
-		namespace, _ := fields["namespace"].(string)
-		return fields["kind"] == s.kindOf(key) && fields["name"] == key.Name && namespace == key.Namespace
-	}
-	for r := range s.snap.Scan(argoApplications, "", api.Key{}) {
+	resources := s.listedBy.get(name, func() map[listed]bool { return resourcesOfApplications(s.snap, name) })
+	return resources[listed{s.kindOf(key), key.Namespace, key.Name}]
+}
+
+// resourcesOfApplications returns the resources of the Applications with a name, in all namespaces.
+func resourcesOfApplications(snap *store.Snapshot, name string) map[listed]bool {
+	resources := map[listed]bool{}
+	for r := range snap.Scan(argoApplications, "", api.Key{}) {
 		if r.Name != name {
 			continue
 		}
-		if application := customObject(s.snap, r.Key); application != nil &&
-			slices.ContainsFunc(listAt(application, "status", "resources"), isObject) {
-			return true
+		application := customObject(snap, r.Key)
+		if application == nil {
+			continue
+		}
+		for _, entry := range listAt(application, "status", "resources") {
+			fields, _ := entry.(map[string]any)
+			var l listed
+			l.kind, _ = fields["kind"].(string)
+			l.namespace, _ = fields["namespace"].(string)
+			l.name, _ = fields["name"].(string)
+			resources[l] = true
 		}
 	}
-	return false
+	return resources
 }

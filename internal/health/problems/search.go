@@ -39,6 +39,30 @@ type search struct {
 	kinds func() map[schema.GroupKind]*api.Kind
 	// changes has the remedies that change an object.
 	changes map[string]change
+
+	// Many findings may lead to one large object, so the search decodes it only once for each of these questions.
+	directOwners    answers[api.Key, api.Key]
+	tools           answers[api.Key, *manager]
+	usableSnapshots answers[api.Key, bool]
+	listedBy        answers[string, map[listed]bool]
+	silencedRoots   answers[*Finding, bool]
+}
+
+// answers caches the results of a function. The zero value is ready for use.
+type answers[K comparable, V any] struct{ known map[K]V }
+
+// get returns the result for a key. It calls compute only the first time.
+func (a *answers[K, V]) get(key K, compute func() V) V {
+	value, known := a.known[key]
+	if known {
+		return value
+	}
+	value = compute()
+	if a.known == nil {
+		a.known = map[K]V{}
+	}
+	a.known[key] = value
+	return value
 }
 
 func newSearch(snap *store.Snapshot, facts Facts, now time.Time) *search {
