@@ -42,7 +42,11 @@ func TestMain(m *testing.M) {
 }
 
 // prelude defines the commands that reach other machines. They only note their arguments.
+//
+// It also lifts client-go's limit of 32 seconds for a discovery request. The first `edit` or `apply` makes the server build all
+// OpenAPI documents, which can take longer than that with the race detector on a busy machine.
 const prelude = `set -eo pipefail
+wherry() { command wherry --request-timeout=15m "$@"; }
 ssh() { echo "$*" >>~/ssh; }
 sudo() { ssh c1 sudo "$@"; }
 `
@@ -65,7 +69,7 @@ func (w *world) shell(script, edit string) (stdout string, err error) {
 	w.writeFile("edit", edit)
 	w.writeFile("ssh", "")
 
-	cmd := exec.Command("timeout", "5m", "bash", "-c", prelude+script)
+	cmd := exec.Command("timeout", "20m", "bash", "-c", prelude+script)
 	cmd.Dir = w.home
 	cmd.Env = []string{
 		"HOME=" + w.home,
