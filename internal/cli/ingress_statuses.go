@@ -71,7 +71,7 @@ func (r *reportedRoute) parents(namespace string) (accepted, messages []string) 
 			continue
 		}
 		if meta.IsStatusConditionTrue(p.Conditions, string(gatewayv1.RouteConditionAccepted)) {
-			key, _ := unserved.ParentKey(p.ParentRef, namespace)
+			key, _ := gateways.ParentKey(p.ParentRef, namespace)
 			accepted = appendNew(accepted, key.Namespace+"/"+key.Name)
 		}
 		for _, c := range p.Conditions {

@@ -18,6 +18,7 @@ import (
 	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/api/routing"
 )
 
@@ -47,24 +48,21 @@ func (v *view) addRouteAddresses(ctx context.Context, namespace string, byServic
 	if len(routes) == 0 {
 		return
 	}
-	gateways := list(ctx, v, gatewayLister[gatewayv1.GatewayList](v, metav1.NamespaceAll, "gateways"), unfiltered).Items
+	known := list(ctx, v, gatewayLister[gatewayv1.GatewayList](v, metav1.NamespaceAll, "gateways"), unfiltered).Items
 	for _, route := range routes {
-		sites := routeSites(&route, gateways)
+		sites := routeSites(&route, known)
 		for _, rule := range route.Spec.Rules {
 			links := ruleAddresses(sites, rule.Matches)
 			for _, ref := range rule.BackendRefs {
 				// Any namespace can name another's Service, and must not put its links on that application.
-				service := referredName(ref.Namespace, ref.Name, route.Namespace)
-				if ptr.Deref(ref.Kind, "Service") == "Service" && ptr.Deref(ref.Weight, 1) > 0 && service.Namespace == route.Namespace {
+				local := ref.Namespace == nil || string(*ref.Namespace) == route.Namespace
+				if ptr.Deref(ref.Kind, "Service") == "Service" && ptr.Deref(ref.Weight, 1) > 0 && local {
+					service := types.NamespacedName{Namespace: route.Namespace, Name: string(ref.Name)}
 					byService[service] = append(byService[service], links...)
 				}
 			}
 		}
 	}
-}
-
-func referredName(namespace *gatewayv1.Namespace, name gatewayv1.ObjectName, own string) types.NamespacedName {
-	return types.NamespacedName{Namespace: string(ptr.Deref(namespace, gatewayv1.Namespace(own))), Name: string(name)}
 }
 
 // ruleAddresses returns the path of a rule's first match at each site.
@@ -80,7 +78,7 @@ func ruleAddresses(sites []url.URL, matches []gatewayv1.HTTPRouteMatch) (links [
 }
 
 // routeSites returns the scheme and the host of each name under which a parent has accepted a route.
-func routeSites(route *gatewayv1.HTTPRoute, gateways []gatewayv1.Gateway) (sites []url.URL) {
+func routeSites(route *gatewayv1.HTTPRoute, known []gatewayv1.Gateway) (sites []url.URL) {
 	hosts := route.Spec.Hostnames
 	if len(hosts) == 0 {
 		hosts = []gatewayv1.Hostname{routing.AnyHost}
@@ -91,7 +89,7 @@ func routeSites(route *gatewayv1.HTTPRoute, gateways []gatewayv1.Gateway) (sites
 			if !meta.IsStatusConditionTrue(parent.Conditions, string(gatewayv1.RouteConditionAccepted)) {
 				continue
 			}
-			for _, site := range parentSites(string(host), parent.ParentRef, route.Namespace, gateways) {
+			for _, site := range parentSites(string(host), parent.ParentRef, route.Namespace, known) {
 				if site.Host != "" && !strings.HasPrefix(site.Host, "*") && best.Scheme != "https" {
 					best = site
 				}
@@ -104,20 +102,20 @@ func routeSites(route *gatewayv1.HTTPRoute, gateways []gatewayv1.Gateway) (sites
 	return sites
 }
 
-// parentSites returns a host of a route at each listener of a parent. It assumes HTTPS if the parent is not among gateways,
-// which the user may not be allowed to read.
-func parentSites(host string, ref gatewayv1.ParentReference, namespace string, gateways []gatewayv1.Gateway) (sites []url.URL) {
-	name := referredName(ref.Namespace, ref.Name, namespace)
-	i := slices.IndexFunc(gateways, func(g gatewayv1.Gateway) bool { return g.Namespace == name.Namespace && g.Name == name.Name })
-	if i < 0 || ptr.Deref(ref.Kind, "Gateway") != "Gateway" {
+// parentSites returns a host of a route at each listener of a parent. It assumes HTTPS if the parent is not among the known
+// Gateways, which the user may not be allowed to read.
+func parentSites(host string, ref gatewayv1.ParentReference, namespace string, known []gatewayv1.Gateway) (sites []url.URL) {
+	key, _ := gateways.ParentKey(ref, namespace)
+	i := slices.IndexFunc(known, func(g gatewayv1.Gateway) bool { return g.Namespace == key.Namespace && g.Name == key.Name })
+	if i < 0 || key.Resource != gateways.Gateways {
 		return []url.URL{{Scheme: "https", Host: host}}
 	}
-	for _, l := range gateways[i].Spec.Listeners {
+	for _, l := range known[i].Spec.Listeners {
 		hostname := string(ptr.Deref(l.Hostname, routing.AnyHost))
 		selected := ptr.Deref(ref.SectionName, l.Name) == l.Name && ptr.Deref(ref.Port, l.Port) == l.Port
 		speaksHTTP := l.Protocol == gatewayv1.HTTPProtocolType || l.Protocol == gatewayv1.HTTPSProtocolType
 		if selected && speaksHTTP && (host == routing.AnyHost || routing.HostnameMatches(hostname, host)) {
-			sites = append(sites, listenerSite(&gateways[i], l, cmp.Or(host, hostname)))
+			sites = append(sites, listenerSite(&known[i], l, cmp.Or(host, hostname)))
 		}
 	}
 	return sites

@@ -1,12 +1,9 @@
 package gateways
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -103,18 +100,17 @@ func (m *Model) readRoutes() {
 
 func (m *Model) addParent(r *Route, ref gatewayv1.ParentReference, effort map[string]int) {
 	namespace := r.Object.Namespace
-	group := or(ref.Group, gatewayv1.GroupName)
-	key := parentKey{or(ref.Kind, kindGateway), or(ref.Namespace, namespace), string(ref.Name)}
-	if key.kind == "Service" && (group == "" || group == "core") {
+	if isService(ref) {
 		r.services = append(r.services, ref)
 	}
-	if group != gatewayv1.GroupName || key.kind != kindGateway && key.kind != kindSet {
+	key, ok := ParentKey(ref, namespace)
+	if !ok {
 		return
 	}
 	owner, exists := m.parents[key]
 	if !exists && effort[namespace] <= maxEffort {
 		m.report(r.Object, routes.Faultf(gatewayv1.RouteReasonNoMatchingParent, "the %s %s/%s does not exist, so it does not serve "+
-			"the route; correct the name and the namespace in spec.parentRefs", key.kind, key.namespace, key.name), true)
+			"the route; correct the name and the namespace in spec.parentRefs", or(ref.Kind, kindGateway), key.Namespace, key.Name), true)
 	}
 	if owner == nil {
 		return
@@ -180,41 +176,4 @@ func (m *Model) attach(r *Route, p *Parent, owner *parent) routes.Fault {
 func (l *Listener) Admits(hostname string) bool {
 	_, ok := Intersect(l.Hostname, hostname)
 	return ok
-}
-
-// Serves reports whether a route names a Gateway of one of Wherry's classes, or a ListenerSet of such a Gateway.
-func Serves(namespace string, route *routes.Spec, lookup func(api.Key) api.Object) bool {
-	field := func(resource, namespace, name string, path ...string) string {
-		obj, ok := lookup(api.Key{Resource: resource, Namespace: namespace, Name: name}).(*api.Dynamic)
-		if !ok {
-			return ""
-		}
-		value, _, _ := unstructured.NestedString(obj.Content, append([]string{"spec"}, path...)...) // empty if it is no text
-		return value
-	}
-	return slices.ContainsFunc(route.Parents, func(ref gatewayv1.ParentReference) bool {
-		key := parentKey{or(ref.Kind, kindGateway), or(ref.Namespace, namespace), string(ref.Name)}
-		if key.kind == kindSet {
-			key = parentKey{kindGateway, cmp.Or(field(ListenerSets, key.namespace, key.name, "parentRef", "namespace"), key.namespace),
-				field(ListenerSets, key.namespace, key.name, "parentRef", "name")}
-		}
-		class := field(Gateways, key.namespace, key.name, "gatewayClassName")
-		isGateway := key.kind == kindGateway && or(ref.Group, gatewayv1.GroupName) == gatewayv1.GroupName
-		return isGateway && field(Classes, "", class, "controllerName") == Controller
-	})
-}
-
-// complete returns a reference with its defaults.
-func complete(ref gatewayv1.ParentReference, namespace string) gatewayv1.ParentReference {
-	ref.Group = new(gatewayv1.Group(or(ref.Group, gatewayv1.GroupName)))
-	ref.Kind = new(gatewayv1.Kind(or(ref.Kind, kindGateway)))
-	ref.Namespace = new(gatewayv1.Namespace(or(ref.Namespace, namespace)))
-	return ref
-}
-
-// sameParent reports whether two references of an object in a namespace mean the same.
-func sameParent(a, b gatewayv1.ParentReference, namespace string) bool {
-	return a.Name == b.Name && or(a.Namespace, namespace) == or(b.Namespace, namespace) &&
-		or(a.Group, gatewayv1.GroupName) == or(b.Group, gatewayv1.GroupName) && or(a.Kind, kindGateway) == or(b.Kind, kindGateway) &&
-		or(a.SectionName, "") == or(b.SectionName, "") && ptr.Equal(a.Port, b.Port)
 }

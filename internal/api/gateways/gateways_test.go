@@ -93,3 +93,23 @@ func TestServes(t *testing.T) {
 		}
 	}
 }
+
+func TestParentKey(t *testing.T) {
+	for _, tt := range []struct {
+		name string
+		ref  gatewayv1.ParentReference
+		want api.Key
+	}{
+		{"defaults", gatewayv1.ParentReference{}, api.Key{Resource: Gateways, Namespace: "own"}},
+		{"a namespace", gatewayv1.ParentReference{Namespace: new(gatewayv1.Namespace("b"))}, api.Key{Resource: Gateways, Namespace: "b"}},
+		{"a ListenerSet", gatewayv1.ParentReference{Kind: new(gatewayv1.Kind(kindSet))}, api.Key{Resource: ListenerSets, Namespace: "own"}},
+		{"another kind", gatewayv1.ParentReference{Kind: new(gatewayv1.Kind("Service"))}, api.Key{Namespace: "own"}},
+		{"another group", gatewayv1.ParentReference{Group: new(gatewayv1.Group(""))}, api.Key{Namespace: "own"}},
+	} {
+		tt.ref.Name = "edge"
+		tt.want.Name = "edge"
+		if got, ok := ParentKey(tt.ref, "own"); got != tt.want || ok != (tt.want.Resource != "") {
+			t.Errorf("%s: got %+v and %v, want %+v", tt.name, got, ok, tt.want)
+		}
+	}
+}

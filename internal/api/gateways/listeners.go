@@ -28,8 +28,6 @@ const (
 	maxGuestPorts     = 16
 )
 
-type parentKey struct{ kind, namespace, name string }
-
 // parent is a Gateway or a ListenerSet, as the owner of listeners.
 type parent struct {
 	kind      string
@@ -102,10 +100,12 @@ func (m *Model) readSets() {
 	for _, obj := range m.oldestFirst(ListenerSets) {
 		d := specOf(&m.setSpecs, obj)
 		ref := d.spec.ParentRef
-		key := parentKey{kindSet, obj.Namespace, obj.Name}
+		key := api.Key{Resource: ListenerSets, Namespace: obj.Namespace, Name: obj.Name}
 		m.parents[key] = nil
-		owner := m.parents[parentKey{kindGateway, or(ref.Namespace, obj.Namespace), string(ref.Name)}]
-		if owner == nil || or(ref.Group, gatewayv1.GroupName) != gatewayv1.GroupName || or(ref.Kind, kindGateway) != kindGateway {
+		ownerKey, _ := ParentKey(gatewayv1.ParentReference{Group: ref.Group, Kind: ref.Kind, Namespace: ref.Namespace, Name: ref.Name},
+			obj.Namespace)
+		owner := m.parents[ownerKey]
+		if owner == nil || ownerKey.Resource != Gateways {
 			continue
 		}
 		g := owner.gateway

@@ -100,7 +100,7 @@ type Model struct {
 	installed   definitions
 	ready       bool // whether any ingressd is ready
 	sets        []*parent
-	parents     map[parentKey]*parent // nil for the Gateways of other controllers, and for their ListenerSets
+	parents     map[api.Key]*parent // nil for the Gateways of other controllers, and for their ListenerSets
 	grants      map[grantKey]bool
 	policies    []*BackendPolicy
 	byTarget    map[policyTarget]*BackendPolicy
@@ -146,7 +146,7 @@ func (r *Resolver) Resolve(objects Objects, env Environment) *Model {
 		r.foreign.Sweep()
 		r.bundles.Sweep()
 	}()
-	m := &Model{Resolver: r, objects: objects, env: env, parents: map[parentKey]*parent{}, reported: map[*api.Dynamic][]routes.Fault{}}
+	m := &Model{Resolver: r, objects: objects, env: env, parents: map[api.Key]*parent{}, reported: map[*api.Dynamic][]routes.Fault{}}
 	m.readClasses()
 	if m.hasClass() {
 		m.readGrants()

@@ -67,7 +67,7 @@ func (g *Resolved) invalid() routes.Fault { return cmp.Or(g.refusal, g.unusable)
 func (m *Model) readGateways() {
 	for _, obj := range m.oldestFirst(Gateways) {
 		d := specOf(&m.gatewaySpecs, obj)
-		key := parentKey{kindGateway, obj.Namespace, obj.Name}
+		key := api.Key{Resource: Gateways, Namespace: obj.Namespace, Name: obj.Name}
 		m.parents[key] = nil
 		if !m.ownsClass[string(d.spec.GatewayClassName)] {
 			continue

@@ -27,6 +27,17 @@ const (
 	toWeb  = "backendRefs: [{name: web, port: 80}]"
 )
 
+type states = map[string]string
+
+const (
+	appRoute  = "HTTPRoute a/app: " + onEdge + ", hostnames: [x], "
+	plainApp  = appRoute + "rules: [{" + toWeb + "}]"
+	allowList = "annotations: {allowlist-source-range: 10.0.0.0/8}, "
+	secure    = "protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}, " + fromAll
+	grant     = "from: [{group: gateway.networking.k8s.io, "
+	refused   = "edge(!Accepted=UnsupportedValue)"
+)
+
 // newGatewayCluster returns a cluster with Wherry's class, the Secret net/tls, and the Gateway net/edge with port 80.
 func newGatewayCluster(t testing.TB) *cluster {
 	c := newCluster(t)
@@ -260,4 +271,21 @@ func (c *cluster) expectGateways(want expectation) Result {
 		c.Errorf("problems %q, want %q\n%+v", got, want.problems, r.Problems)
 	}
 	return r
+}
+
+// gatewayCase is a set of objects, as for apply, and the state that they cause in a new cluster.
+type gatewayCase struct {
+	name    string
+	objects []string
+	want    expectation
+}
+
+func runGatewayCases(t *testing.T, cases []gatewayCase) {
+	for _, tt := range cases {
+		t.Run(tt.name, func(t *testing.T) {
+			c := newGatewayCluster(t)
+			c.apply(tt.objects...)
+			c.expectGateways(tt.want)
+		})
+	}
 }

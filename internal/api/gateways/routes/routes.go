@@ -187,14 +187,9 @@ func (p *parser) readHTTP(value any) error {
 	var spec gatewayv1.HTTPRouteSpec
 	err := Decode(value, &spec)
 	p.readCommon(spec.CommonRouteSpec, spec.Hostnames)
-	for i, rule := range atLeastOne(spec.Rules) {
-		p.field = fmt.Sprintf("spec.rules[%d]", i)
-		var matches []Match
-		for _, m := range atLeastOne(rule.Matches) {
-			matches = append(matches, p.httpMatch(m))
-		}
-		p.addRule(&rule, matches)
-	}
+	readRules(p, spec.Rules, p.httpMatch, func(r gatewayv1.HTTPRouteRule) (gatewayv1.HTTPRouteRule, []gatewayv1.HTTPRouteMatch) {
+		return r, r.Matches
+	})
 	return err
 }
 
@@ -202,20 +197,30 @@ func (p *parser) readGRPC(value any) error {
 	var spec gatewayv1.GRPCRouteSpec
 	err := Decode(value, &spec)
 	p.readCommon(spec.CommonRouteSpec, spec.Hostnames)
-	for i, rule := range atLeastOne(spec.Rules) {
-		p.field = fmt.Sprintf("spec.rules[%d]", i)
-		var matches []Match
-		for _, m := range atLeastOne(rule.Matches) {
-			matches = append(matches, p.grpcMatch(m))
-		}
-		asHTTP := gatewayv1.HTTPRouteRule{Filters: httpFilters(rule.Filters), SessionPersistence: rule.SessionPersistence}
-		for _, b := range rule.BackendRefs {
-			ref := gatewayv1.HTTPBackendRef{BackendRef: b.BackendRef, Filters: httpFilters(b.Filters)}
-			asHTTP.BackendRefs = append(asHTTP.BackendRefs, ref)
-		}
-		p.addRule(&asHTTP, matches)
-	}
+	readRules(p, spec.Rules, p.grpcMatch, splitGRPC)
 	return err
+}
+
+// readRules adds the rules of a route for requests. split returns what a rule does, in the terms of HTTP, and its matches.
+func readRules[R, M any](p *parser, rules []R, translate func(M) Match, split func(R) (gatewayv1.HTTPRouteRule, []M)) {
+	for i, rule := range atLeastOne(rules) {
+		p.field = fmt.Sprintf("spec.rules[%d]", i)
+		actions, specs := split(rule)
+		var matches []Match
+		for _, m := range atLeastOne(specs) {
+			matches = append(matches, translate(m))
+		}
+		p.addRule(&actions, matches)
+	}
+}
+
+func splitGRPC(rule gatewayv1.GRPCRouteRule) (gatewayv1.HTTPRouteRule, []gatewayv1.GRPCRouteMatch) {
+	actions := gatewayv1.HTTPRouteRule{Filters: httpFilters(rule.Filters), SessionPersistence: rule.SessionPersistence}
+	for _, b := range rule.BackendRefs {
+		ref := gatewayv1.HTTPBackendRef{BackendRef: b.BackendRef, Filters: httpFilters(b.Filters)}
+		actions.BackendRefs = append(actions.BackendRefs, ref)
+	}
+	return actions, rule.Matches
 }
 
 // readStream reads a TLSRoute, or a TCPRoute or UDPRoute, whose fields are a subset.

@@ -8,7 +8,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -138,23 +137,11 @@ func Parents(obj *api.Dynamic) (keys []api.Key) {
 		refs = append(refs, *typed.Spec.ParentRef)
 	}
 	for _, ref := range refs {
-		if key, ok := ParentKey(ref, obj.Namespace); ok && !slices.Contains(keys, key) {
+		if key, ok := gateways.ParentKey(ref, obj.Namespace); ok && !slices.Contains(keys, key) {
 			keys = append(keys, key)
 		}
 	}
 	return keys
-}
-
-// ParentKey returns the key of a parent of an object in a namespace. ok is false unless it is a Gateway or a ListenerSet.
-func ParentKey(ref gatewayv1.ParentReference, namespace string) (key api.Key, ok bool) {
-	key = api.Key{Namespace: string(ptr.Deref(ref.Namespace, gatewayv1.Namespace(namespace))), Name: string(ref.Name)}
-	switch ptr.Deref(ref.Kind, "Gateway") {
-	case "Gateway":
-		key.Resource = gateways.Gateways
-	case "ListenerSet":
-		key.Resource = gateways.ListenerSets
-	}
-	return key, key.Resource != "" && ptr.Deref(ref.Group, gatewayv1.GroupName) == gatewayv1.GroupName
 }
 
 // decode reports whether an object fits a type. It does under all published definitions.
