@@ -5,6 +5,10 @@ import "sync"
 
 // Quota lets no namespace hold more than remains free. A namespace therefore gets at most half, and always leaves some to
 // the others.
+//
+// The pool of package kubeapi has a weaker rule: it compares with what is free before the request, so a single large
+// response can take all that is left. Quota compares with what is free afterwards: a refused copy fails no request, and
+// a tenant must not be able to use up what the others need.
 type Quota struct {
 	mu   sync.Mutex
 	free int
