@@ -127,6 +127,7 @@ func TestGatewayPortFollowsTheRevision(t *testing.T) {
 	testkit.Leaks(t)
 	cfg, updates := Config{StateDir: t.TempDir()}, make(chan routing.Update, 1)
 	start(t, &cfg, updates)
+	await(t, "http://"+cfg.Status+"/livez", "status 200") // until then, the port of cfg.HTTP looks free
 	host := netip.MustParseAddrPort(cfg.HTTP).Addr()
 	podPort := testkit.FreePort(t, host)
 	for i, c := range []struct {

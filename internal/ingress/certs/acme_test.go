@@ -105,7 +105,8 @@ func (b *bed) start(cfg routing.Config, dirs ...string) (replicas []*replica) {
 		const short = 50 * time.Millisecond
 		r.tuning = tuning{
 			firstLoad: patience, idle: short, poll: short, retry: short, relist: time.Hour, lease: b.lease, renewalInfo: time.Hour,
-			propagation: time.Hour, resweep: short, httpPort: b.port, resolver: b.dns.resolver(), dnsPort: b.dns.port, dnsTimeout: patience,
+			propagation: time.Hour, resweep: short, httpPort: b.port, resolver: b.dns.resolver(), dnsPort: b.dns.port,
+			dnsTimeout: patience, cnameLookup: patience,
 		}
 		replicas = append(replicas, r)
 	}

@@ -56,7 +56,8 @@ type tuning struct {
 	httpPort    int           // at which the process serves Challenges
 	resolver    *net.Resolver
 	dnsPort     string
-	dnsTimeout  time.Duration
+	dnsTimeout  time.Duration // of each query
+	cnameLookup time.Duration // the limit of each of the three ways to find a CNAME
 }
 
 // Store has the certificates. Its methods are safe for concurrent use.
@@ -93,7 +94,7 @@ func New(cfg Config) *Store {
 			settle: 10 * time.Second, firstLoad: 5 * time.Second, idle: time.Minute, poll: 2 * time.Second, relist: 10 * time.Minute,
 			lease: time.Minute, retry: 30 * time.Second, renewalInfo: 6 * time.Hour, propagation: 3 * time.Minute,
 			resweep: 10 * time.Minute, httpPort: routing.HTTPPort,
-			resolver: net.DefaultResolver, dnsPort: "53", dnsTimeout: 2 * time.Second,
+			resolver: net.DefaultResolver, dnsPort: "53", dnsTimeout: 2 * time.Second, cnameLookup: 15 * time.Second,
 		},
 		challenges: challenges{turn: make(chan struct{}, 1)},
 		signing:    newSigning(max(1, runtime.GOMAXPROCS(0)/2)),

@@ -97,7 +97,7 @@ type dnsSolver struct {
 }
 
 func newDNSSolver(o *orderer, name string, secret map[string]string) (*dnsSolver, error) {
-	servers := nameservers{resolver: o.resolver, port: o.dnsPort, timeout: o.dnsTimeout}
+	servers := nameservers{resolver: o.resolver, port: o.dnsPort, timeout: o.dnsTimeout, lookup: o.cnameLookup}
 	for _, server := range list(secret["nameservers"]) {
 		servers.configured = append(servers.configured, nameserver{name: server})
 	}

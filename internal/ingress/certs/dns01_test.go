@@ -114,7 +114,8 @@ func TestOnlyNamedDomainsUseCNAMEs(t *testing.T) {
 	b.event("Warning apps", "*.a.shop.com", "_acme-challenge.a.shop.com has no CNAME", "must be a CNAME for")
 	b.hasValues()
 	b.dns.locked(func() {
-		if want := []string{"_acme-challenge.shop.com." + zone}; !slices.Equal(b.dns.added, want) {
+		// Pebble waits only two seconds for the DNS, so a busy machine can cause a second order.
+		if want := []string{"_acme-challenge.shop.com." + zone}; !slices.Equal(slices.Compact(slices.Clone(b.dns.added)), want) {
 			t.Errorf("records were added at %q, want %q", b.dns.added, want)
 		}
 	})

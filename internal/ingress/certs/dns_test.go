@@ -79,7 +79,7 @@ func (n *internet) listen() (all []*dns.Server, err error) {
 	var open []io.Closer
 	for i := 0; i < servers && err == nil; i++ {
 		handler := dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) { _ = w.WriteMsg(n.answer(i, w, query)) })
-		udp, tcp := &dns.Server{Handler: handler}, &dns.Server{Handler: handler, ReadTimeout: time.Minute}
+		udp, tcp := &dns.Server{Handler: handler}, &dns.Server{Handler: handler, ReadTimeout: patience}
 		if udp.PacketConn, err = net.ListenPacket("udp", n.address(i)); err == nil {
 			open = append(open, udp.PacketConn)
 			if tcp.Listener, err = net.Listen("tcp", n.address(i)); err == nil {
@@ -95,10 +95,21 @@ func (n *internet) listen() (all []*dns.Server, err error) {
 
 func (n *internet) address(server int) string { return net.JoinHostPort(n.hosts[server], n.port) }
 
+// resolver returns a resolver that waits with patience, instead of the five seconds of resolv.conf.
 func (n *internet) resolver() *net.Resolver {
-	return &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, network, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, network, n.address(home))
+	return &net.Resolver{PreferGo: true, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		conn, err := new(net.Dialer).DialContext(context.WithoutCancel(ctx), "udp", n.address(home))
+		if err != nil {
+			return nil, err
+		}
+		return patientConn{conn.(*net.UDPConn)}, nil
 	}}
+}
+
+type patientConn struct{ *net.UDPConn }
+
+func (c patientConn) SetDeadline(time.Time) error {
+	return c.UDPConn.SetDeadline(time.Now().Add(patience))
 }
 
 func (n *internet) answer(server int, w dns.ResponseWriter, query *dns.Msg) *dns.Msg {

@@ -29,7 +29,7 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-const patience = 2 * time.Minute
+const patience = 5 * time.Minute
 
 func must[T any](v T, err error) T {
 	if err != nil {

@@ -12,9 +12,6 @@ import (
 	"github.com/miekg/dns"
 )
 
-// lookupTimeout limits each of the three lookups of cname.
-const lookupTimeout = 15 * time.Second
-
 // nameserver is a DNS server. Without addresses, its name is resolved.
 type nameserver struct {
 	name      string // HOST or HOST:PORT
@@ -27,6 +24,7 @@ type nameservers struct {
 	resolver   *net.Resolver
 	port       string
 	timeout    time.Duration // of each query
+	lookup     time.Duration // limits each of the three lookups of cname
 	configured []nameserver  // instead of a zone's delegation
 }
 
@@ -80,7 +78,7 @@ func (n nameservers) cname(ctx context.Context, name string) (string, error) {
 			return target, nil
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, n.lookup)
 	defer cancel()
 	target, err := n.resolver.LookupCNAME(ctx, name)
 	if err != nil { // also "not found", which may be true only of the local view
@@ -95,7 +93,7 @@ func (n nameservers) cname(ctx context.Context, name string) (string, error) {
 
 // cnameFrom begins at the servers of the zone at. Each delegation leads to a longer part of name, so the loop ends.
 func (n nameservers) cnameFrom(ctx context.Context, at string, servers []nameserver, name string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, n.lookup)
 	defer cancel()
 	for {
 		answer, err := n.askAny(ctx, servers, name, dns.TypeCNAME)

@@ -34,8 +34,8 @@ type authPoolKey struct {
 
 func (p *Proxy) authTransport(k authPoolKey) (*http.Transport, error) {
 	return p.auth.get(k, func() (*http.Transport, error) {
-		return newTransport(routing.HTTP, func(ctx context.Context, _, address string) (net.Conn, error) {
-			ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+		return p.newTransport(routing.HTTP, func(ctx context.Context, _, address string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, p.wait.connect)
 			defer cancel()
 			return p.dial(ctx, address, true)
 		}), nil
@@ -131,7 +131,7 @@ func (x *exchange) authResponse() (*http.Response, error) {
 		own = x.gateway.Gateway
 	}
 	allowed := reach{table: x.table, exempt: &own, cluster: x.table.cluster, service: x.route.ExternalAuth.Addresses}
-	ctx, cancel := context.WithTimeout(context.WithValue(x.in.Context(), reachKey{}, allowed), authTimeout)
+	ctx, cancel := context.WithTimeout(context.WithValue(x.in.Context(), reachKey{}, allowed), x.proxy.wait.auth)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, cmp.Or(x.route.ExternalAuth.Method, http.MethodGet), target, nil)
 	if err != nil {

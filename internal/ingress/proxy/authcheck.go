@@ -69,7 +69,7 @@ func (x *exchange) checkResponse() (*http.Response, []byte, error) {
 		listed := slices.ContainsFunc(check.RequestHeaders, func(wanted string) bool { return strings.EqualFold(wanted, name) })
 		return !listed && !isForwarding(name) && name != "Authorization" && name != "X-Sent-From"
 	})
-	ctx, cancel := context.WithTimeout(x.in.Context(), authTimeout)
+	ctx, cancel := context.WithTimeout(x.in.Context(), x.proxy.wait.auth)
 	defer cancel()
 	res, err := x.proxy.send(req.WithContext(ctx), b, method)
 	if err != nil {

@@ -72,6 +72,9 @@ func startBed(t *testing.T, n network) *bed {
 		Log: slog.New(slog.DiscardHandler), AccessLog: &b.accessLines, Registry: b.registry, Key: []byte("key"),
 		Listen: b.gateways.listen, Certificates: &b.gateways,
 	})
+	if _, onRealClock := n.(loopback); onRealClock {
+		b.wait = waits{connect: time.Hour, handshake: time.Hour, auth: time.Hour}
+	}
 	b.gateways.open = func() net.Listener { return n.listen(t) }
 	b.dial = func(ctx context.Context, address string, _ bool) (net.Conn, error) { return n.dial(ctx, address) }
 	public, private, _ := ed25519.GenerateKey(rand.Reader)

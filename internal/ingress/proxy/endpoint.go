@@ -154,7 +154,7 @@ func (p *Proxy) transport(e *endpoint, m connectMethod) (*http.Transport, error)
 }
 
 func (p *Proxy) transportTo(e *endpoint, m connectMethod, config *tls.Config) *http.Transport {
-	return newTransport(m.protocol, func(ctx context.Context, _, _ string) (net.Conn, error) { return p.connectTo(ctx, e, m, config) })
+	return p.newTransport(m.protocol, func(ctx context.Context, _, _ string) (net.Conn, error) { return p.connectTo(ctx, e, m, config) })
 }
 
 // connectTo takes the result of clientConfig, and records whether the endpoint is reachable.
@@ -172,11 +172,11 @@ func (p *Proxy) connectTo(ctx context.Context, e *endpoint, m connectMethod, con
 }
 
 // newTransport returns a transport whose connect also makes the TLS handshake, if the protocol has one.
-func newTransport(protocol routing.Protocol, connect func(ctx context.Context, network, address string) (net.Conn, error)) *http.Transport {
+func (p *Proxy) newTransport(protocol routing.Protocol, connect func(context.Context, string, string) (net.Conn, error)) *http.Transport {
 	t := &http.Transport{
 		DialContext:            connect,
 		TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // for authentication servers, as in ingress-nginx
-		TLSHandshakeTimeout:    connectTimeout,
+		TLSHandshakeTimeout:    p.wait.connect,
 		Protocols:              new(http.Protocols),
 		DisableCompression:     true,
 		MaxIdleConnsPerHost:    1024,
@@ -198,7 +198,7 @@ func newTransport(protocol routing.Protocol, connect func(ctx context.Context, n
 
 func (p *Proxy) connect(ctx context.Context, to destination, protocol routing.Protocol, config *tls.Config) (net.Conn, error) {
 	timeout, _ := ctx.Value(connectTimeoutKey{}).(time.Duration)
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(timeout, connectTimeout))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(timeout, p.wait.connect))
 	defer cancel()
 	conn, err := p.dial(ctx, to.address, to.external)
 	if err != nil || !isTLS(protocol) {

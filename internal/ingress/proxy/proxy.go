@@ -57,11 +57,19 @@ type Proxy struct {
 
 	dial func(ctx context.Context, address string, restricted bool) (net.Conn, error)
 	intN func(int) int
+	wait waits
 
 	applying sync.Mutex
 	table    atomic.Pointer[table]
 
 	unrouted, retries atomic.Uint64
+}
+
+// waits has the time limits for other parties. Tests on the real clock raise them.
+type waits struct {
+	connect   time.Duration // to an endpoint, with the TLS handshake, unless the route has a ConnectTimeout
+	handshake time.Duration // with the client of a stream
+	auth      time.Duration // for the answer of an authentication server
 }
 
 // New returns a Proxy.
@@ -71,6 +79,7 @@ func New(cfg Config) *Proxy {
 		accessLog: accessLog{out: cfg.AccessLog}, passwords: htpasswd.NewChecker(), dial: dial, intN: rand.IntN,
 		certificates: cfg.Certificates, recorded: quota.New(maxAllRecorded),
 		mirrors: mirrors{slots: quota.New(maxMirrored), cancels: map[*http.Request]context.CancelFunc{}},
+		wait:    waits{connect: connectTimeout, handshake: handshakeTimeout, auth: authTimeout},
 	}
 	p.sockets = sockets{proxy: p, listen: cfg.Listen, byPort: map[portID]*server.Socket{}}
 	p.table.Store(&table{})

@@ -56,7 +56,7 @@ func (s *stream) forward(ctx context.Context, c net.Conn) error {
 	}
 	if s.listener.Protocol == routing.ListenerTLS {
 		secure := tls.Server(c, s.proxy.serverConfig(s.port, s.listener.Listener))
-		handshake, cancel := context.WithTimeout(ctx, handshakeTimeout)
+		handshake, cancel := context.WithTimeout(ctx, s.proxy.wait.handshake)
 		defer cancel()
 		if err := secure.HandshakeContext(handshake); err != nil {
 			return err
