@@ -30,6 +30,7 @@ var (
 type forwarder struct {
 	cfg       Config
 	cache     *cache
+	send      func(ctx context.Context, network string, u *upstream, m *dns.Msg) (*dns.Msg, error) // once, except in tests
 	upstreams atomic.Pointer[[]*upstream]
 	// domains has the upstreams that replace the others below a domain, by its lower-case name with a final dot.
 	domains atomic.Pointer[map[string][]*upstream]
@@ -65,7 +66,7 @@ type flight struct {
 func newForwarder(cfg Config) *forwarder {
 	return &forwarder{
 		cfg: cfg, free: max(1, cfg.Forwards), waiting: map[netip.Addr]int{},
-		cache: newCache(cfg.Cache), flights: map[question]*flight{},
+		cache: newCache(cfg.Cache), flights: map[question]*flight{}, send: once,
 	}
 }
 
@@ -287,15 +288,15 @@ func (f *forwarder) exchange(ctx context.Context, u *upstream, key question, q d
 	m.CheckingDisabled = key.cd
 	m.Question = []dns.Question{q}
 	m.SetEdns0(ednsUDP, key.do)
-	got, err := once(ctx, "udp", u, m)
+	got, err := f.send(ctx, "udp", u, m)
 	if err == nil && (got.Rcode == dns.RcodeFormatError || got.Rcode == dns.RcodeNotImplemented) && got.IsEdns0() == nil {
 		m.Extra = nil
-		got, err = once(ctx, "udp", u, m)
+		got, err = f.send(ctx, "udp", u, m)
 	}
 	if err != nil || !got.Truncated {
 		return got, err
 	}
-	if full, err := once(ctx, "tcp", u, m); err == nil {
+	if full, err := f.send(ctx, "tcp", u, m); err == nil {
 		return full, nil
 	}
 	return got, nil

@@ -1,9 +1,11 @@
 package dns
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -13,7 +15,11 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
+
+// patience is generous, for busy machines.
+const patience = 5 * time.Minute
 
 // fakeUpstream answers on loopback with a function; a nil result sends nothing.
 type fakeUpstream struct {
@@ -39,7 +45,9 @@ func newUpstream(t testing.TB, answer func(req *dns.Msg, tcp bool) *dns.Msg) *fa
 	}
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait) // runs last, after both servers were told to stop
-	for _, s := range []*dns.Server{{PacketConn: udp, Handler: handler(false)}, {Listener: tcp, Handler: handler(true)}} {
+	for _, s := range []*dns.Server{
+		{PacketConn: udp, Handler: handler(false)}, {Listener: tcp, Handler: handler(true), ReadTimeout: patience},
+	} {
 		started := make(chan struct{})
 		s.NotifyStartedFunc = func() { close(started) }
 		wg.Go(func() { _ = s.ActivateAndServe() })
@@ -82,7 +90,7 @@ func silent(*dns.Msg, bool) *dns.Msg { return nil }
 
 // quick is for tests in which one upstream never answers. With other upstreams, the short timeout
 // could cause retries on a busy machine.
-func quick() Config { return Config{Attempt: 100 * time.Millisecond, Timeout: 20 * time.Second} }
+func quick() Config { return Config{Attempt: 100 * time.Millisecond, Timeout: patience} }
 
 // forwarding runs a server that forwards to upstreams.
 func forwarding(t testing.TB, cfg Config, ups ...*fakeUpstream) *Server {
@@ -91,7 +99,7 @@ func forwarding(t testing.TB, cfg Config, ups ...*fakeUpstream) *Server {
 		cfg.Upstreams = append(cfg.Upstreams, u.addr)
 	}
 	if cfg.Attempt == 0 {
-		cfg.Attempt, cfg.Timeout = 20*time.Second, 40*time.Second
+		cfg.Attempt, cfg.Timeout = patience, 2*patience
 	}
 	return serve(t, cfg, cluster())
 }
@@ -125,30 +133,74 @@ func TestForward(t *testing.T) {
 	}
 }
 
+// simulation is a forwarder whose upstreams need no sockets, so that it can run in fake time.
+type simulation struct {
+	*forwarder
+	asked []int // by upstream
+}
+
+func simulate(answers ...func(*dns.Msg, bool) *dns.Msg) *simulation {
+	s := &simulation{newForwarder(Config{Attempt: time.Second, Timeout: time.Minute, Cache: 8}), make([]int, len(answers))}
+	var addrs []netip.AddrPort
+	for i := range answers {
+		addrs = append(addrs, netip.AddrPortFrom(netip.IPv6Loopback(), uint16(i)))
+	}
+	s.set(addrs)
+	s.send = func(ctx context.Context, network string, u *upstream, req *dns.Msg) (*dns.Msg, error) {
+		s.asked[u.addr.Port()]++
+		if m := answers[u.addr.Port()](req, network == "tcp"); m != nil {
+			return m, nil
+		}
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return s
+}
+
+// answer returns the words of the answer for a name, or "failed".
+func (s *simulation) answer(ctx context.Context, name string) string {
+	req := new(dns.Msg).SetQuestion(name, dns.TypeA)
+	m, err := s.ask(ctx, req, req.Question[0], netip.Addr{})
+	if err != nil {
+		return "failed"
+	}
+	return words(m)
+}
+
 func TestFailover(t *testing.T) {
-	dead := newUpstream(t, silent)
-	live := newUpstream(t, says("a.test. 0 IN A 192.0.2.2"))
-	s := forwarding(t, Config{Attempt: 5 * time.Second, Timeout: time.Minute}, dead, live)
-	if m := ask(t, s, "a.test.", dns.TypeA); words(m) != "NOERROR: 0 IN A 192.0.2.2" {
-		t.Errorf("got %s", words(m))
-	}
-	if m := ask(t, s, "a.test.", dns.TypeA); m.Rcode != dns.RcodeSuccess || dead.asked.Load() != 1 || live.asked.Load() != 2 {
-		t.Errorf("the dead upstream was asked first again: %s, asked %d and %d times", words(m), dead.asked.Load(), live.asked.Load())
-	}
+	faketime.Test(t, func(t *testing.T) {
+		s := simulate(silent, says("a.test. 0 IN A 192.0.2.2"))
+		for _, step := range []struct {
+			name  string
+			after time.Duration
+			asked []int
+		}{
+			{"at first", 0, []int{1, 1}},
+			{"while the dead upstream is tried last", downFor - time.Second, []int{1, 2}},
+			{"afterwards", time.Second, []int{2, 3}},
+		} {
+			time.Sleep(step.after)
+			if got := s.answer(t.Context(), "a.test."); got != "NOERROR: 0 IN A 192.0.2.2" || !slices.Equal(s.asked, step.asked) {
+				t.Errorf("%s: got %s; the upstreams were asked %v times, want %v", step.name, got, s.asked, step.asked)
+			}
+		}
+	})
+}
+
+func TestSilentUpstreamsAreAskedTwice(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		s := simulate(silent, silent)
+		if got := s.answer(t.Context(), "a.test."); got != "failed" || !slices.Equal(s.asked, []int{2, 2}) {
+			t.Errorf("got %s; the upstreams were asked %v times", got, s.asked)
+		}
+	})
 }
 
 func TestNobodyAnswers(t *testing.T) {
-	a, b := newUpstream(t, silent), newUpstream(t, silent)
-	s := forwarding(t, quick(), a, b)
+	s := forwarding(t, quick(), newUpstream(t, silent), newUpstream(t, silent))
 	if m := ask(t, s, "a.test.", dns.TypeA); m.Rcode != dns.RcodeServerFailure {
 		t.Errorf("got %s", words(m))
 	}
-	testkit.Eventually(t, time.Minute, func() error { // the last caller may be notified late
-		if a.asked.Load() != 2 || b.asked.Load() != 2 {
-			return fmt.Errorf("asked %d and %d", a.asked.Load(), b.asked.Load())
-		}
-		return nil
-	})
 	if st := s.Stats(); st.Failures != 1 || st.Forwarded != 1 {
 		t.Errorf("%+v", st)
 	}
@@ -236,16 +288,17 @@ func TestCache(t *testing.T) {
 		"could not find out":  {rcode(dns.RcodeServerFailure), false},
 		"refused, with a SOA": {rcode(dns.RcodeRefused, soa), false},
 	} {
-		up := newUpstream(t, c.answer)
-		s := forwarding(t, Config{}, up)
-		first := words(ask(t, s, "a.test.", dns.TypeA))
-		before := up.asked.Load()
-		if second := words(ask(t, s, "A.TEST.", dns.TypeA)); second != first {
-			t.Errorf("%s: first %s, then %s", name, first, second)
-		}
-		if cached := up.asked.Load() == before; cached != c.cached {
-			t.Errorf("%s: cached is %v, want %v", name, cached, c.cached)
-		}
+		faketime.Test(t, func(t *testing.T) { // a cached answer ages
+			s := simulate(c.answer)
+			first := s.answer(t.Context(), "a.test.")
+			before := s.asked[0]
+			if second := s.answer(t.Context(), "A.TEST."); second != first || first == "failed" {
+				t.Errorf("%s: first %s, then %s", name, first, second)
+			}
+			if cached := s.asked[0] == before; cached != c.cached {
+				t.Errorf("%s: cached is %v, want %v", name, cached, c.cached)
+			}
+		})
 	}
 }
 
@@ -303,13 +356,13 @@ func TestSameQuestionIsAskedOnce(t *testing.T) {
 		wg.Go(func() {
 			q := new(dns.Msg)
 			q.SetQuestion("a.test.", dns.TypeA)
-			c := dns.Client{Timeout: time.Minute}
+			c := dns.Client{Timeout: patience}
 			if m, _, err := c.Exchange(q, s.Addresses()[0].String()); err != nil || m.Rcode != dns.RcodeSuccess {
 				t.Errorf("%v, %v", m, err)
 			}
 		})
 	}
-	testkit.Eventually(t, time.Minute, func() error {
+	testkit.Eventually(t, patience, func() error {
 		s.forward.mu.Lock()
 		defer s.forward.mu.Unlock()
 		for _, fl := range s.forward.flights {
@@ -332,7 +385,7 @@ func TestForwardsAreBounded(t *testing.T) {
 	s := forwarding(t, Config{Forwards: 1}, up)
 	done := make(chan *dns.Msg)
 	go func() { done <- ask(t, s, "slow.test.", dns.TypeA) }()
-	testkit.Eventually(t, time.Minute, func() error {
+	testkit.Eventually(t, patience, func() error {
 		if up.asked.Load() == 0 {
 			return errors.New("the upstream was not asked")
 		}
