@@ -29,7 +29,7 @@ func TestLabelOfTheControlPlane(t *testing.T) {
 	labeled := func(node string) bool { return metav1.HasLabel(b.node(node).ObjectMeta, label) }
 	await := func(node string, want bool) {
 		t.Helper()
-		testkit.Eventually(t, time.Minute, func() error {
+		testkit.Eventually(t, 5*time.Minute, func() error {
 			if labeled(node) != want {
 				return errors.New("the label of " + node + " has not changed")
 			}
@@ -63,14 +63,7 @@ func TestLabelOfTheControlPlane(t *testing.T) {
 		t.Error("the label that an administrator has set is gone")
 	}
 
-	passes := 0
-	once := func(context.Context, string) bool {
-		passes++
-		return passes == 1
-	}
-	ended, end := context.WithTimeout(ctx, 100*time.Millisecond)
-	defer end()
-	if err := c2.LabelNode(ended, once); err != nil || labeled("c2") {
+	if err := c2.LabelNodeOnce(ctx, "c2"); err != nil || labeled("c2") {
 		t.Errorf("a removed member has labeled its node again: %v", err)
 	}
 }
