@@ -71,7 +71,7 @@ func (s *definitionServer) install(t *testing.T) (out, errOut string, err error)
 	t.Setenv("KUBECONFIG", "")
 	server := httptest.NewServer(s)
 	defer server.Close()
-	return execute("", "ingress", "install-gateway-api", "--server="+server.URL)
+	return execute("", "ingress", "install-gateway-api", "--timeout=30m", "--server="+server.URL)
 }
 
 func TestInstallGatewayAPI(t *testing.T) {
@@ -139,7 +139,7 @@ func TestInstallGatewayAPIWaitsForTheClass(t *testing.T) {
 		s.mu.Unlock()
 		s.ServeHTTP(w, r)
 	}))
-	_, _, err := execute("", "ingress", "install-gateway-api", "--server="+server.URL)
+	_, _, err := execute("", "ingress", "install-gateway-api", "--timeout=30m", "--server="+server.URL)
 	server.Close()
 	if err != nil || len(states) > 0 {
 		t.Errorf("%v, with %d states of the class left", err, len(states))

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/encoding/protojson"
+	"k8s.io/client-go/tools/clientcmd"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -17,7 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/dialerr"
 )
 
-// statusTimeout limits a question about problems.
+// statusTimeout limits a question about problems, unless --request-timeout is set.
 const statusTimeout = 30 * time.Second
 
 // statusCall is the body of a command that calls the Status service.
@@ -38,6 +40,12 @@ func (s *session) onStatus(cmd *cobra.Command, call statusCall) *cobra.Command {
 	return cmd
 }
 
+// statusLimit returns the time limit for a question about problems.
+func (s *session) statusLimit() (time.Duration, error) {
+	limit, err := clientcmd.ParseTimeout(*s.flags.Timeout)
+	return cmp.Or(limit, statusTimeout), err
+}
+
 func statusCommand(s *session) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "status",
@@ -51,6 +59,12 @@ func statusCommand(s *session) *cobra.Command {
 		"json, or wide for the details of all problems, including those that are silenced")
 	cmd.Flags().BoolP("all-namespaces", "A", true, "look at all namespaces, unless -n names one")
 	return s.onStatus(cmd, func(ctx context.Context, client wherryv1.StatusClient, _ []string) error {
+		limit, err := s.statusLimit()
+		if err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
 		return showStatus(ctx, client, newProblemPrinter(s), *s.flags.Namespace, *output)
 	})
 }
@@ -60,8 +74,6 @@ func showStatus(ctx context.Context, client wherryv1.StatusClient, p problemPrin
 	if output != "" && output != "wide" && output != "json" {
 		return fmt.Errorf("--output must be json or wide, not %q", output)
 	}
-	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
-	defer cancel()
 	status, err := getStatus(ctx, client, namespace)
 	if err != nil {
 		return err

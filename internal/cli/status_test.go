@@ -135,6 +135,17 @@ func TestShowStatus(t *testing.T) {
 	}
 }
 
+func TestRequestTimeoutLimitsStatusAndWhy(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	_, address, kubeconfig := serve(t)
+	for _, command := range []string{"status", "why cluster"} {
+		args := append(strings.Fields(command), "--request-timeout=1ns", "--kubeconfig", kubeconfig, "--grpc-address", address)
+		if _, _, err := execute("", args...); err == nil || !strings.Contains(err.Error(), "deadline exceeded") {
+			t.Errorf("%s: %v, want an error about the deadline", command, err)
+		}
+	}
+}
+
 func TestOnlyFailedDialIsUnreachable(t *testing.T) {
 	cause := errors.New("no route")
 	tests := []struct {

@@ -31,7 +31,11 @@ func whyCommand(s *session) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+		limit, err := s.statusLimit()
+		if err != nil {
+			return err
+		}
+		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
 		resp, err := client.Explain(ctx, request)
 		if err != nil {

@@ -44,7 +44,8 @@ func TestMain(m *testing.M) {
 // prelude defines the commands that reach other machines. They only note their arguments.
 //
 // It also lifts client-go's limit of 32 seconds for a discovery request. The first `edit` or `apply` makes the server build all
-// OpenAPI documents, which can take longer than that with the race detector on a busy machine.
+// OpenAPI documents, which can take longer than that with the race detector on a busy machine. The same flag lifts the limit
+// of `status` and `why`.
 const prelude = `set -eo pipefail
 wherry() { command wherry --request-timeout=15m "$@"; }
 ssh() { echo "$*" >>~/ssh; }
