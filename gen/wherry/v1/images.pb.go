@@ -21,6 +21,58 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// ImagePull says when a node pulls an image.
+type ImagePull int32
+
+const (
+	// Never.
+	ImagePull_IMAGE_PULL_UNSPECIFIED ImagePull = 0
+	// If the node lacks the image, or would not give it to a pod with the request's logins.
+	ImagePull_IMAGE_PULL_MISSING ImagePull = 1
+	ImagePull_IMAGE_PULL_ALWAYS  ImagePull = 2
+)
+
+// Enum value maps for ImagePull.
+var (
+	ImagePull_name = map[int32]string{
+		0: "IMAGE_PULL_UNSPECIFIED",
+		1: "IMAGE_PULL_MISSING",
+		2: "IMAGE_PULL_ALWAYS",
+	}
+	ImagePull_value = map[string]int32{
+		"IMAGE_PULL_UNSPECIFIED": 0,
+		"IMAGE_PULL_MISSING":     1,
+		"IMAGE_PULL_ALWAYS":      2,
+	}
+)
+
+func (x ImagePull) Enum() *ImagePull {
+	p := new(ImagePull)
+	*p = x
+	return p
+}
+
+func (x ImagePull) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ImagePull) Descriptor() protoreflect.EnumDescriptor {
+	return file_wherry_v1_images_proto_enumTypes[0].Descriptor()
+}
+
+func (ImagePull) Type() protoreflect.EnumType {
+	return &file_wherry_v1_images_proto_enumTypes[0]
+}
+
+func (x ImagePull) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ImagePull.Descriptor instead.
+func (ImagePull) EnumDescriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{0}
+}
+
 type ListImagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for all nodes.
@@ -819,6 +871,514 @@ func (x *PullImageResponse) GetWarnings() []string {
 	return nil
 }
 
+type InspectImageRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// A name or a whole ID.
+	Reference string    `protobuf:"bytes,2,opt,name=reference,proto3" json:"reference,omitempty"`
+	Pull      ImagePull `protobuf:"varint,3,opt,name=pull,proto3,enum=wherry.v1.ImagePull" json:"pull,omitempty"`
+	// Logins for the pull, each in the format of a pull secret's .dockerconfigjson. They
+	// are tried before the node's and the cluster's.
+	DockerConfigs [][]byte `protobuf:"bytes,4,rep,name=docker_configs,json=dockerConfigs,proto3" json:"docker_configs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectImageRequest) Reset() {
+	*x = InspectImageRequest{}
+	mi := &file_wherry_v1_images_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectImageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectImageRequest) ProtoMessage() {}
+
+func (x *InspectImageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectImageRequest.ProtoReflect.Descriptor instead.
+func (*InspectImageRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *InspectImageRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *InspectImageRequest) GetReference() string {
+	if x != nil {
+		return x.Reference
+	}
+	return ""
+}
+
+func (x *InspectImageRequest) GetPull() ImagePull {
+	if x != nil {
+		return x.Pull
+	}
+	return ImagePull_IMAGE_PULL_UNSPECIFIED
+}
+
+func (x *InspectImageRequest) GetDockerConfigs() [][]byte {
+	if x != nil {
+		return x.DockerConfigs
+	}
+	return nil
+}
+
+type InspectImageResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// How much of the layers is on the node.
+	DoneBytes     int64         `protobuf:"varint,1,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
+	TotalBytes    int64         `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	Image         *ImageDetails `protobuf:"bytes,3,opt,name=image,proto3" json:"image,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectImageResponse) Reset() {
+	*x = InspectImageResponse{}
+	mi := &file_wherry_v1_images_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectImageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectImageResponse) ProtoMessage() {}
+
+func (x *InspectImageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectImageResponse.ProtoReflect.Descriptor instead.
+func (*InspectImageResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *InspectImageResponse) GetDoneBytes() int64 {
+	if x != nil {
+		return x.DoneBytes
+	}
+	return 0
+}
+
+func (x *InspectImageResponse) GetTotalBytes() int64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *InspectImageResponse) GetImage() *ImageDetails {
+	if x != nil {
+		return x.Image
+	}
+	return nil
+}
+
+// ImageDetails is what an image says about itself. The image's author chooses all of it.
+type ImageDetails struct {
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Image        *NodeImage             `protobuf:"bytes,1,opt,name=image,proto3" json:"image,omitempty"`
+	Os           string                 `protobuf:"bytes,2,opt,name=os,proto3" json:"os,omitempty"`
+	Architecture string                 `protobuf:"bytes,3,opt,name=architecture,proto3" json:"architecture,omitempty"`
+	Variant      string                 `protobuf:"bytes,4,opt,name=variant,proto3" json:"variant,omitempty"`
+	// USER or USER:GROUP, as names or numbers.
+	User       string   `protobuf:"bytes,5,opt,name=user,proto3" json:"user,omitempty"`
+	Entrypoint []string `protobuf:"bytes,6,rep,name=entrypoint,proto3" json:"entrypoint,omitempty"`
+	Cmd        []string `protobuf:"bytes,7,rep,name=cmd,proto3" json:"cmd,omitempty"`
+	// NAME=value.
+	Env        []string `protobuf:"bytes,8,rep,name=env,proto3" json:"env,omitempty"`
+	WorkingDir string   `protobuf:"bytes,9,opt,name=working_dir,json=workingDir,proto3" json:"working_dir,omitempty"`
+	// Such as 80/tcp.
+	ExposedPorts []string          `protobuf:"bytes,10,rep,name=exposed_ports,json=exposedPorts,proto3" json:"exposed_ports,omitempty"`
+	Volumes      []string          `protobuf:"bytes,11,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	StopSignal   string            `protobuf:"bytes,12,opt,name=stop_signal,json=stopSignal,proto3" json:"stop_signal,omitempty"`
+	Labels       map[string]string `protobuf:"bytes,13,rep,name=labels,proto3" json:"labels,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The command that runs a CMD-SHELL health check; empty means /bin/sh -c.
+	Shell       []string          `protobuf:"bytes,14,rep,name=shell,proto3" json:"shell,omitempty"`
+	Healthcheck *ImageHealthcheck `protobuf:"bytes,15,opt,name=healthcheck,proto3" json:"healthcheck,omitempty"`
+	// The entries of /etc/passwd and /etc/group, in their order.
+	Users         []*ImageUser  `protobuf:"bytes,16,rep,name=users,proto3" json:"users,omitempty"`
+	Groups        []*ImageGroup `protobuf:"bytes,17,rep,name=groups,proto3" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImageDetails) Reset() {
+	*x = ImageDetails{}
+	mi := &file_wherry_v1_images_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImageDetails) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImageDetails) ProtoMessage() {}
+
+func (x *ImageDetails) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImageDetails.ProtoReflect.Descriptor instead.
+func (*ImageDetails) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ImageDetails) GetImage() *NodeImage {
+	if x != nil {
+		return x.Image
+	}
+	return nil
+}
+
+func (x *ImageDetails) GetOs() string {
+	if x != nil {
+		return x.Os
+	}
+	return ""
+}
+
+func (x *ImageDetails) GetArchitecture() string {
+	if x != nil {
+		return x.Architecture
+	}
+	return ""
+}
+
+func (x *ImageDetails) GetVariant() string {
+	if x != nil {
+		return x.Variant
+	}
+	return ""
+}
+
+func (x *ImageDetails) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *ImageDetails) GetEntrypoint() []string {
+	if x != nil {
+		return x.Entrypoint
+	}
+	return nil
+}
+
+func (x *ImageDetails) GetCmd() []string {
+	if x != nil {
+		return x.Cmd
+	}
+	return nil
+}
+
+func (x *ImageDetails) GetEnv() []string {
+	if x != nil {
+		return x.Env
+	}
+	return nil
+}
+
+func (x *ImageDetails) GetWorkingDir() string {
+	if x != nil {
+		return x.WorkingDir
+	}
+	return ""
+}
+
+func (x *ImageDetails) GetExposedPorts() []string {
+	if x != nil {
+		return x.ExposedPorts
+	}
+	return nil
+}
+
+func (x *ImageDetails) GetVolumes() []string {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *ImageDetails) GetStopSignal() string {
+	if x != nil {
+		return x.StopSignal
+	}
+	return ""
+}
+
+func (x *ImageDetails) GetLabels() map[string]string {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
+}
+
+func (x *ImageDetails) GetShell() []string {
+	if x != nil {
+		return x.Shell
+	}
+	return nil
+}
+
+func (x *ImageDetails) GetHealthcheck() *ImageHealthcheck {
+	if x != nil {
+		return x.Healthcheck
+	}
+	return nil
+}
+
+func (x *ImageDetails) GetUsers() []*ImageUser {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *ImageDetails) GetGroups() []*ImageGroup {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+// ImageHealthcheck is a Dockerfile's HEALTHCHECK. 0 stands for Docker's default.
+type ImageHealthcheck struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// NONE; CMD and the arguments; or CMD-SHELL and a command line.
+	Test               []string `protobuf:"bytes,1,rep,name=test,proto3" json:"test,omitempty"`
+	IntervalNanos      int64    `protobuf:"varint,2,opt,name=interval_nanos,json=intervalNanos,proto3" json:"interval_nanos,omitempty"`
+	TimeoutNanos       int64    `protobuf:"varint,3,opt,name=timeout_nanos,json=timeoutNanos,proto3" json:"timeout_nanos,omitempty"`
+	StartPeriodNanos   int64    `protobuf:"varint,4,opt,name=start_period_nanos,json=startPeriodNanos,proto3" json:"start_period_nanos,omitempty"`
+	StartIntervalNanos int64    `protobuf:"varint,5,opt,name=start_interval_nanos,json=startIntervalNanos,proto3" json:"start_interval_nanos,omitempty"`
+	Retries            int32    `protobuf:"varint,6,opt,name=retries,proto3" json:"retries,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
+func (x *ImageHealthcheck) Reset() {
+	*x = ImageHealthcheck{}
+	mi := &file_wherry_v1_images_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImageHealthcheck) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImageHealthcheck) ProtoMessage() {}
+
+func (x *ImageHealthcheck) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImageHealthcheck.ProtoReflect.Descriptor instead.
+func (*ImageHealthcheck) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *ImageHealthcheck) GetTest() []string {
+	if x != nil {
+		return x.Test
+	}
+	return nil
+}
+
+func (x *ImageHealthcheck) GetIntervalNanos() int64 {
+	if x != nil {
+		return x.IntervalNanos
+	}
+	return 0
+}
+
+func (x *ImageHealthcheck) GetTimeoutNanos() int64 {
+	if x != nil {
+		return x.TimeoutNanos
+	}
+	return 0
+}
+
+func (x *ImageHealthcheck) GetStartPeriodNanos() int64 {
+	if x != nil {
+		return x.StartPeriodNanos
+	}
+	return 0
+}
+
+func (x *ImageHealthcheck) GetStartIntervalNanos() int64 {
+	if x != nil {
+		return x.StartIntervalNanos
+	}
+	return 0
+}
+
+func (x *ImageHealthcheck) GetRetries() int32 {
+	if x != nil {
+		return x.Retries
+	}
+	return 0
+}
+
+type ImageUser struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Uid           uint32                 `protobuf:"varint,2,opt,name=uid,proto3" json:"uid,omitempty"`
+	Gid           uint32                 `protobuf:"varint,3,opt,name=gid,proto3" json:"gid,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImageUser) Reset() {
+	*x = ImageUser{}
+	mi := &file_wherry_v1_images_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImageUser) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImageUser) ProtoMessage() {}
+
+func (x *ImageUser) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImageUser.ProtoReflect.Descriptor instead.
+func (*ImageUser) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ImageUser) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ImageUser) GetUid() uint32 {
+	if x != nil {
+		return x.Uid
+	}
+	return 0
+}
+
+func (x *ImageUser) GetGid() uint32 {
+	if x != nil {
+		return x.Gid
+	}
+	return 0
+}
+
+type ImageGroup struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Gid           uint32                 `protobuf:"varint,2,opt,name=gid,proto3" json:"gid,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImageGroup) Reset() {
+	*x = ImageGroup{}
+	mi := &file_wherry_v1_images_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImageGroup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImageGroup) ProtoMessage() {}
+
+func (x *ImageGroup) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_images_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImageGroup.ProtoReflect.Descriptor instead.
+func (*ImageGroup) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ImageGroup) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ImageGroup) GetGid() uint32 {
+	if x != nil {
+		return x.Gid
+	}
+	return 0
+}
+
 type PruneImagesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Nodes         []string               `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
@@ -828,7 +1388,7 @@ type PruneImagesRequest struct {
 
 func (x *PruneImagesRequest) Reset() {
 	*x = PruneImagesRequest{}
-	mi := &file_wherry_v1_images_proto_msgTypes[14]
+	mi := &file_wherry_v1_images_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +1400,7 @@ func (x *PruneImagesRequest) String() string {
 func (*PruneImagesRequest) ProtoMessage() {}
 
 func (x *PruneImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_images_proto_msgTypes[14]
+	mi := &file_wherry_v1_images_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +1413,7 @@ func (x *PruneImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneImagesRequest.ProtoReflect.Descriptor instead.
 func (*PruneImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_images_proto_rawDescGZIP(), []int{14}
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PruneImagesRequest) GetNodes() []string {
@@ -875,7 +1435,7 @@ type PruneImagesResponse struct {
 
 func (x *PruneImagesResponse) Reset() {
 	*x = PruneImagesResponse{}
-	mi := &file_wherry_v1_images_proto_msgTypes[15]
+	mi := &file_wherry_v1_images_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -887,7 +1447,7 @@ func (x *PruneImagesResponse) String() string {
 func (*PruneImagesResponse) ProtoMessage() {}
 
 func (x *PruneImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_images_proto_msgTypes[15]
+	mi := &file_wherry_v1_images_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -900,7 +1460,7 @@ func (x *PruneImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PruneImagesResponse.ProtoReflect.Descriptor instead.
 func (*PruneImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_images_proto_rawDescGZIP(), []int{15}
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PruneImagesResponse) GetImages() []*NodeImage {
@@ -935,7 +1495,7 @@ type VerifyImagesRequest struct {
 
 func (x *VerifyImagesRequest) Reset() {
 	*x = VerifyImagesRequest{}
-	mi := &file_wherry_v1_images_proto_msgTypes[16]
+	mi := &file_wherry_v1_images_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -947,7 +1507,7 @@ func (x *VerifyImagesRequest) String() string {
 func (*VerifyImagesRequest) ProtoMessage() {}
 
 func (x *VerifyImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_images_proto_msgTypes[16]
+	mi := &file_wherry_v1_images_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -960,7 +1520,7 @@ func (x *VerifyImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyImagesRequest.ProtoReflect.Descriptor instead.
 func (*VerifyImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_images_proto_rawDescGZIP(), []int{16}
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *VerifyImagesRequest) GetNodes() []string {
@@ -987,7 +1547,7 @@ type VerifyImagesResponse struct {
 
 func (x *VerifyImagesResponse) Reset() {
 	*x = VerifyImagesResponse{}
-	mi := &file_wherry_v1_images_proto_msgTypes[17]
+	mi := &file_wherry_v1_images_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -999,7 +1559,7 @@ func (x *VerifyImagesResponse) String() string {
 func (*VerifyImagesResponse) ProtoMessage() {}
 
 func (x *VerifyImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_images_proto_msgTypes[17]
+	mi := &file_wherry_v1_images_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1012,7 +1572,7 @@ func (x *VerifyImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyImagesResponse.ProtoReflect.Descriptor instead.
 func (*VerifyImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_images_proto_rawDescGZIP(), []int{17}
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *VerifyImagesResponse) GetImages() []*VerifiedImage {
@@ -1041,7 +1601,7 @@ type VerifiedImage struct {
 
 func (x *VerifiedImage) Reset() {
 	*x = VerifiedImage{}
-	mi := &file_wherry_v1_images_proto_msgTypes[18]
+	mi := &file_wherry_v1_images_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1053,7 +1613,7 @@ func (x *VerifiedImage) String() string {
 func (*VerifiedImage) ProtoMessage() {}
 
 func (x *VerifiedImage) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_images_proto_msgTypes[18]
+	mi := &file_wherry_v1_images_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1066,7 +1626,7 @@ func (x *VerifiedImage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifiedImage.ProtoReflect.Descriptor instead.
 func (*VerifiedImage) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_images_proto_rawDescGZIP(), []int{18}
+	return file_wherry_v1_images_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *VerifiedImage) GetImage() *NodeImage {
@@ -1144,7 +1704,59 @@ const file_wherry_v1_images_proto_rawDesc = "" +
 	"\treference\x18\x02 \x01(\tR\treference\"]\n" +
 	"\x11PullImageResponse\x12,\n" +
 	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\x12\x1a\n" +
-	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"*\n" +
+	"\bwarnings\x18\x02 \x03(\tR\bwarnings\"\x98\x01\n" +
+	"\x13InspectImageRequest\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1c\n" +
+	"\treference\x18\x02 \x01(\tR\treference\x12(\n" +
+	"\x04pull\x18\x03 \x01(\x0e2\x14.wherry.v1.ImagePullR\x04pull\x12%\n" +
+	"\x0edocker_configs\x18\x04 \x03(\fR\rdockerConfigs\"\x85\x01\n" +
+	"\x14InspectImageResponse\x12\x1d\n" +
+	"\n" +
+	"done_bytes\x18\x01 \x01(\x03R\tdoneBytes\x12\x1f\n" +
+	"\vtotal_bytes\x18\x02 \x01(\x03R\n" +
+	"totalBytes\x12-\n" +
+	"\x05image\x18\x03 \x01(\v2\x17.wherry.v1.ImageDetailsR\x05image\"\x89\x05\n" +
+	"\fImageDetails\x12*\n" +
+	"\x05image\x18\x01 \x01(\v2\x14.wherry.v1.NodeImageR\x05image\x12\x0e\n" +
+	"\x02os\x18\x02 \x01(\tR\x02os\x12\"\n" +
+	"\farchitecture\x18\x03 \x01(\tR\farchitecture\x12\x18\n" +
+	"\avariant\x18\x04 \x01(\tR\avariant\x12\x12\n" +
+	"\x04user\x18\x05 \x01(\tR\x04user\x12\x1e\n" +
+	"\n" +
+	"entrypoint\x18\x06 \x03(\tR\n" +
+	"entrypoint\x12\x10\n" +
+	"\x03cmd\x18\a \x03(\tR\x03cmd\x12\x10\n" +
+	"\x03env\x18\b \x03(\tR\x03env\x12\x1f\n" +
+	"\vworking_dir\x18\t \x01(\tR\n" +
+	"workingDir\x12#\n" +
+	"\rexposed_ports\x18\n" +
+	" \x03(\tR\fexposedPorts\x12\x18\n" +
+	"\avolumes\x18\v \x03(\tR\avolumes\x12\x1f\n" +
+	"\vstop_signal\x18\f \x01(\tR\n" +
+	"stopSignal\x12;\n" +
+	"\x06labels\x18\r \x03(\v2#.wherry.v1.ImageDetails.LabelsEntryR\x06labels\x12\x14\n" +
+	"\x05shell\x18\x0e \x03(\tR\x05shell\x12=\n" +
+	"\vhealthcheck\x18\x0f \x01(\v2\x1b.wherry.v1.ImageHealthcheckR\vhealthcheck\x12*\n" +
+	"\x05users\x18\x10 \x03(\v2\x14.wherry.v1.ImageUserR\x05users\x12-\n" +
+	"\x06groups\x18\x11 \x03(\v2\x15.wherry.v1.ImageGroupR\x06groups\x1a9\n" +
+	"\vLabelsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xec\x01\n" +
+	"\x10ImageHealthcheck\x12\x12\n" +
+	"\x04test\x18\x01 \x03(\tR\x04test\x12%\n" +
+	"\x0einterval_nanos\x18\x02 \x01(\x03R\rintervalNanos\x12#\n" +
+	"\rtimeout_nanos\x18\x03 \x01(\x03R\ftimeoutNanos\x12,\n" +
+	"\x12start_period_nanos\x18\x04 \x01(\x03R\x10startPeriodNanos\x120\n" +
+	"\x14start_interval_nanos\x18\x05 \x01(\x03R\x12startIntervalNanos\x12\x18\n" +
+	"\aretries\x18\x06 \x01(\x05R\aretries\"C\n" +
+	"\tImageUser\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
+	"\x03gid\x18\x03 \x01(\rR\x03gid\"2\n" +
+	"\n" +
+	"ImageGroup\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03gid\x18\x02 \x01(\rR\x03gid\"*\n" +
 	"\x12PruneImagesRequest\x12\x14\n" +
 	"\x05nodes\x18\x01 \x03(\tR\x05nodes\"\x80\x01\n" +
 	"\x13PruneImagesResponse\x12,\n" +
@@ -1163,7 +1775,11 @@ const file_wherry_v1_images_proto_rawDesc = "" +
 	"\rVerifiedImage\x12*\n" +
 	"\x05image\x18\x01 \x01(\v2\x14.wherry.v1.NodeImageR\x05image\x12\x18\n" +
 	"\adamaged\x18\x02 \x01(\bR\adamaged\x12!\n" +
-	"\frepair_error\x18\x03 \x01(\tR\vrepairError2\xfa\x04\n" +
+	"\frepair_error\x18\x03 \x01(\tR\vrepairError*V\n" +
+	"\tImagePull\x12\x1a\n" +
+	"\x16IMAGE_PULL_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12IMAGE_PULL_MISSING\x10\x01\x12\x15\n" +
+	"\x11IMAGE_PULL_ALWAYS\x10\x022\xcd\x05\n" +
 	"\x06Images\x12I\n" +
 	"\n" +
 	"ListImages\x12\x1c.wherry.v1.ListImagesRequest\x1a\x1d.wherry.v1.ListImagesResponse\x12Q\n" +
@@ -1172,7 +1788,8 @@ const file_wherry_v1_images_proto_rawDesc = "" +
 	"LoadImages\x12\x1c.wherry.v1.LoadImagesRequest\x1a\x1d.wherry.v1.LoadImagesResponse(\x010\x01\x12N\n" +
 	"\vExportImage\x12\x1d.wherry.v1.ExportImageRequest\x1a\x1e.wherry.v1.ExportImageResponse0\x01\x12L\n" +
 	"\vRemoveImage\x12\x1d.wherry.v1.RemoveImageRequest\x1a\x1e.wherry.v1.RemoveImageResponse\x12F\n" +
-	"\tPullImage\x12\x1b.wherry.v1.PullImageRequest\x1a\x1c.wherry.v1.PullImageResponse\x12L\n" +
+	"\tPullImage\x12\x1b.wherry.v1.PullImageRequest\x1a\x1c.wherry.v1.PullImageResponse\x12Q\n" +
+	"\fInspectImage\x12\x1e.wherry.v1.InspectImageRequest\x1a\x1f.wherry.v1.InspectImageResponse0\x01\x12L\n" +
 	"\vPruneImages\x12\x1d.wherry.v1.PruneImagesRequest\x1a\x1e.wherry.v1.PruneImagesResponse\x12O\n" +
 	"\fVerifyImages\x12\x1e.wherry.v1.VerifyImagesRequest\x1a\x1f.wherry.v1.VerifyImagesResponseB9Z7github.com/wherry-project/wherry/gen/wherry/v1;wherryv1b\x06proto3"
 
@@ -1188,58 +1805,76 @@ func file_wherry_v1_images_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_images_proto_rawDescData
 }
 
-var file_wherry_v1_images_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_wherry_v1_images_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_wherry_v1_images_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_wherry_v1_images_proto_goTypes = []any{
-	(*ListImagesRequest)(nil),    // 0: wherry.v1.ListImagesRequest
-	(*ListImagesResponse)(nil),   // 1: wherry.v1.ListImagesResponse
-	(*NodeImage)(nil),            // 2: wherry.v1.NodeImage
-	(*ImportImagesRequest)(nil),  // 3: wherry.v1.ImportImagesRequest
-	(*ImportImagesResponse)(nil), // 4: wherry.v1.ImportImagesResponse
-	(*LoadImagesRequest)(nil),    // 5: wherry.v1.LoadImagesRequest
-	(*ArchivedImage)(nil),        // 6: wherry.v1.ArchivedImage
-	(*LoadImagesResponse)(nil),   // 7: wherry.v1.LoadImagesResponse
-	(*ExportImageRequest)(nil),   // 8: wherry.v1.ExportImageRequest
-	(*ExportImageResponse)(nil),  // 9: wherry.v1.ExportImageResponse
-	(*RemoveImageRequest)(nil),   // 10: wherry.v1.RemoveImageRequest
-	(*RemoveImageResponse)(nil),  // 11: wherry.v1.RemoveImageResponse
-	(*PullImageRequest)(nil),     // 12: wherry.v1.PullImageRequest
-	(*PullImageResponse)(nil),    // 13: wherry.v1.PullImageResponse
-	(*PruneImagesRequest)(nil),   // 14: wherry.v1.PruneImagesRequest
-	(*PruneImagesResponse)(nil),  // 15: wherry.v1.PruneImagesResponse
-	(*VerifyImagesRequest)(nil),  // 16: wherry.v1.VerifyImagesRequest
-	(*VerifyImagesResponse)(nil), // 17: wherry.v1.VerifyImagesResponse
-	(*VerifiedImage)(nil),        // 18: wherry.v1.VerifiedImage
+	(ImagePull)(0),               // 0: wherry.v1.ImagePull
+	(*ListImagesRequest)(nil),    // 1: wherry.v1.ListImagesRequest
+	(*ListImagesResponse)(nil),   // 2: wherry.v1.ListImagesResponse
+	(*NodeImage)(nil),            // 3: wherry.v1.NodeImage
+	(*ImportImagesRequest)(nil),  // 4: wherry.v1.ImportImagesRequest
+	(*ImportImagesResponse)(nil), // 5: wherry.v1.ImportImagesResponse
+	(*LoadImagesRequest)(nil),    // 6: wherry.v1.LoadImagesRequest
+	(*ArchivedImage)(nil),        // 7: wherry.v1.ArchivedImage
+	(*LoadImagesResponse)(nil),   // 8: wherry.v1.LoadImagesResponse
+	(*ExportImageRequest)(nil),   // 9: wherry.v1.ExportImageRequest
+	(*ExportImageResponse)(nil),  // 10: wherry.v1.ExportImageResponse
+	(*RemoveImageRequest)(nil),   // 11: wherry.v1.RemoveImageRequest
+	(*RemoveImageResponse)(nil),  // 12: wherry.v1.RemoveImageResponse
+	(*PullImageRequest)(nil),     // 13: wherry.v1.PullImageRequest
+	(*PullImageResponse)(nil),    // 14: wherry.v1.PullImageResponse
+	(*InspectImageRequest)(nil),  // 15: wherry.v1.InspectImageRequest
+	(*InspectImageResponse)(nil), // 16: wherry.v1.InspectImageResponse
+	(*ImageDetails)(nil),         // 17: wherry.v1.ImageDetails
+	(*ImageHealthcheck)(nil),     // 18: wherry.v1.ImageHealthcheck
+	(*ImageUser)(nil),            // 19: wherry.v1.ImageUser
+	(*ImageGroup)(nil),           // 20: wherry.v1.ImageGroup
+	(*PruneImagesRequest)(nil),   // 21: wherry.v1.PruneImagesRequest
+	(*PruneImagesResponse)(nil),  // 22: wherry.v1.PruneImagesResponse
+	(*VerifyImagesRequest)(nil),  // 23: wherry.v1.VerifyImagesRequest
+	(*VerifyImagesResponse)(nil), // 24: wherry.v1.VerifyImagesResponse
+	(*VerifiedImage)(nil),        // 25: wherry.v1.VerifiedImage
+	nil,                          // 26: wherry.v1.ImageDetails.LabelsEntry
 }
 var file_wherry_v1_images_proto_depIdxs = []int32{
-	2,  // 0: wherry.v1.ListImagesResponse.images:type_name -> wherry.v1.NodeImage
-	2,  // 1: wherry.v1.ImportImagesResponse.images:type_name -> wherry.v1.NodeImage
-	6,  // 2: wherry.v1.LoadImagesRequest.images:type_name -> wherry.v1.ArchivedImage
-	4,  // 3: wherry.v1.LoadImagesResponse.result:type_name -> wherry.v1.ImportImagesResponse
-	2,  // 4: wherry.v1.PullImageResponse.images:type_name -> wherry.v1.NodeImage
-	2,  // 5: wherry.v1.PruneImagesResponse.images:type_name -> wherry.v1.NodeImage
-	18, // 6: wherry.v1.VerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
-	2,  // 7: wherry.v1.VerifiedImage.image:type_name -> wherry.v1.NodeImage
-	0,  // 8: wherry.v1.Images.ListImages:input_type -> wherry.v1.ListImagesRequest
-	3,  // 9: wherry.v1.Images.ImportImages:input_type -> wherry.v1.ImportImagesRequest
-	5,  // 10: wherry.v1.Images.LoadImages:input_type -> wherry.v1.LoadImagesRequest
-	8,  // 11: wherry.v1.Images.ExportImage:input_type -> wherry.v1.ExportImageRequest
-	10, // 12: wherry.v1.Images.RemoveImage:input_type -> wherry.v1.RemoveImageRequest
-	12, // 13: wherry.v1.Images.PullImage:input_type -> wherry.v1.PullImageRequest
-	14, // 14: wherry.v1.Images.PruneImages:input_type -> wherry.v1.PruneImagesRequest
-	16, // 15: wherry.v1.Images.VerifyImages:input_type -> wherry.v1.VerifyImagesRequest
-	1,  // 16: wherry.v1.Images.ListImages:output_type -> wherry.v1.ListImagesResponse
-	4,  // 17: wherry.v1.Images.ImportImages:output_type -> wherry.v1.ImportImagesResponse
-	7,  // 18: wherry.v1.Images.LoadImages:output_type -> wherry.v1.LoadImagesResponse
-	9,  // 19: wherry.v1.Images.ExportImage:output_type -> wherry.v1.ExportImageResponse
-	11, // 20: wherry.v1.Images.RemoveImage:output_type -> wherry.v1.RemoveImageResponse
-	13, // 21: wherry.v1.Images.PullImage:output_type -> wherry.v1.PullImageResponse
-	15, // 22: wherry.v1.Images.PruneImages:output_type -> wherry.v1.PruneImagesResponse
-	17, // 23: wherry.v1.Images.VerifyImages:output_type -> wherry.v1.VerifyImagesResponse
-	16, // [16:24] is the sub-list for method output_type
-	8,  // [8:16] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	3,  // 0: wherry.v1.ListImagesResponse.images:type_name -> wherry.v1.NodeImage
+	3,  // 1: wherry.v1.ImportImagesResponse.images:type_name -> wherry.v1.NodeImage
+	7,  // 2: wherry.v1.LoadImagesRequest.images:type_name -> wherry.v1.ArchivedImage
+	5,  // 3: wherry.v1.LoadImagesResponse.result:type_name -> wherry.v1.ImportImagesResponse
+	3,  // 4: wherry.v1.PullImageResponse.images:type_name -> wherry.v1.NodeImage
+	0,  // 5: wherry.v1.InspectImageRequest.pull:type_name -> wherry.v1.ImagePull
+	17, // 6: wherry.v1.InspectImageResponse.image:type_name -> wherry.v1.ImageDetails
+	3,  // 7: wherry.v1.ImageDetails.image:type_name -> wherry.v1.NodeImage
+	26, // 8: wherry.v1.ImageDetails.labels:type_name -> wherry.v1.ImageDetails.LabelsEntry
+	18, // 9: wherry.v1.ImageDetails.healthcheck:type_name -> wherry.v1.ImageHealthcheck
+	19, // 10: wherry.v1.ImageDetails.users:type_name -> wherry.v1.ImageUser
+	20, // 11: wherry.v1.ImageDetails.groups:type_name -> wherry.v1.ImageGroup
+	3,  // 12: wherry.v1.PruneImagesResponse.images:type_name -> wherry.v1.NodeImage
+	25, // 13: wherry.v1.VerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
+	3,  // 14: wherry.v1.VerifiedImage.image:type_name -> wherry.v1.NodeImage
+	1,  // 15: wherry.v1.Images.ListImages:input_type -> wherry.v1.ListImagesRequest
+	4,  // 16: wherry.v1.Images.ImportImages:input_type -> wherry.v1.ImportImagesRequest
+	6,  // 17: wherry.v1.Images.LoadImages:input_type -> wherry.v1.LoadImagesRequest
+	9,  // 18: wherry.v1.Images.ExportImage:input_type -> wherry.v1.ExportImageRequest
+	11, // 19: wherry.v1.Images.RemoveImage:input_type -> wherry.v1.RemoveImageRequest
+	13, // 20: wherry.v1.Images.PullImage:input_type -> wherry.v1.PullImageRequest
+	15, // 21: wherry.v1.Images.InspectImage:input_type -> wherry.v1.InspectImageRequest
+	21, // 22: wherry.v1.Images.PruneImages:input_type -> wherry.v1.PruneImagesRequest
+	23, // 23: wherry.v1.Images.VerifyImages:input_type -> wherry.v1.VerifyImagesRequest
+	2,  // 24: wherry.v1.Images.ListImages:output_type -> wherry.v1.ListImagesResponse
+	5,  // 25: wherry.v1.Images.ImportImages:output_type -> wherry.v1.ImportImagesResponse
+	8,  // 26: wherry.v1.Images.LoadImages:output_type -> wherry.v1.LoadImagesResponse
+	10, // 27: wherry.v1.Images.ExportImage:output_type -> wherry.v1.ExportImageResponse
+	12, // 28: wherry.v1.Images.RemoveImage:output_type -> wherry.v1.RemoveImageResponse
+	14, // 29: wherry.v1.Images.PullImage:output_type -> wherry.v1.PullImageResponse
+	16, // 30: wherry.v1.Images.InspectImage:output_type -> wherry.v1.InspectImageResponse
+	22, // 31: wherry.v1.Images.PruneImages:output_type -> wherry.v1.PruneImagesResponse
+	24, // 32: wherry.v1.Images.VerifyImages:output_type -> wherry.v1.VerifyImagesResponse
+	24, // [24:33] is the sub-list for method output_type
+	15, // [15:24] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_images_proto_init() }
@@ -1252,13 +1887,14 @@ func file_wherry_v1_images_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_images_proto_rawDesc), len(file_wherry_v1_images_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   19,
+			NumEnums:      1,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_wherry_v1_images_proto_goTypes,
 		DependencyIndexes: file_wherry_v1_images_proto_depIdxs,
+		EnumInfos:         file_wherry_v1_images_proto_enumTypes,
 		MessageInfos:      file_wherry_v1_images_proto_msgTypes,
 	}.Build()
 	File_wherry_v1_images_proto = out.File

@@ -25,6 +25,7 @@ const (
 	Images_ExportImage_FullMethodName  = "/wherry.v1.Images/ExportImage"
 	Images_RemoveImage_FullMethodName  = "/wherry.v1.Images/RemoveImage"
 	Images_PullImage_FullMethodName    = "/wherry.v1.Images/PullImage"
+	Images_InspectImage_FullMethodName = "/wherry.v1.Images/InspectImage"
 	Images_PruneImages_FullMethodName  = "/wherry.v1.Images/PruneImages"
 	Images_VerifyImages_FullMethodName = "/wherry.v1.Images/VerifyImages"
 )
@@ -51,6 +52,9 @@ type ImagesClient interface {
 	ExportImage(ctx context.Context, in *ExportImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportImageResponse], error)
 	RemoveImage(ctx context.Context, in *RemoveImageRequest, opts ...grpc.CallOption) (*RemoveImageResponse, error)
 	PullImage(ctx context.Context, in *PullImageRequest, opts ...grpc.CallOption) (*PullImageResponse, error)
+	// InspectImage describes an image on one node, which pulls it first if the request
+	// says so. The last response has the image; the others report the pull's progress.
+	InspectImage(ctx context.Context, in *InspectImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[InspectImageResponse], error)
 	// PruneImages removes the images that are neither imported nor used by a pod.
 	PruneImages(ctx context.Context, in *PruneImagesRequest, opts ...grpc.CallOption) (*PruneImagesResponse, error)
 	// VerifyImages compares images with their digests and repairs damaged layers.
@@ -140,6 +144,25 @@ func (c *imagesClient) PullImage(ctx context.Context, in *PullImageRequest, opts
 	return out, nil
 }
 
+func (c *imagesClient) InspectImage(ctx context.Context, in *InspectImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[InspectImageResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Images_ServiceDesc.Streams[3], Images_InspectImage_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[InspectImageRequest, InspectImageResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Images_InspectImageClient = grpc.ServerStreamingClient[InspectImageResponse]
+
 func (c *imagesClient) PruneImages(ctx context.Context, in *PruneImagesRequest, opts ...grpc.CallOption) (*PruneImagesResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PruneImagesResponse)
@@ -182,6 +205,9 @@ type ImagesServer interface {
 	ExportImage(*ExportImageRequest, grpc.ServerStreamingServer[ExportImageResponse]) error
 	RemoveImage(context.Context, *RemoveImageRequest) (*RemoveImageResponse, error)
 	PullImage(context.Context, *PullImageRequest) (*PullImageResponse, error)
+	// InspectImage describes an image on one node, which pulls it first if the request
+	// says so. The last response has the image; the others report the pull's progress.
+	InspectImage(*InspectImageRequest, grpc.ServerStreamingServer[InspectImageResponse]) error
 	// PruneImages removes the images that are neither imported nor used by a pod.
 	PruneImages(context.Context, *PruneImagesRequest) (*PruneImagesResponse, error)
 	// VerifyImages compares images with their digests and repairs damaged layers.
@@ -213,6 +239,9 @@ func (UnimplementedImagesServer) RemoveImage(context.Context, *RemoveImageReques
 }
 func (UnimplementedImagesServer) PullImage(context.Context, *PullImageRequest) (*PullImageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PullImage not implemented")
+}
+func (UnimplementedImagesServer) InspectImage(*InspectImageRequest, grpc.ServerStreamingServer[InspectImageResponse]) error {
+	return status.Error(codes.Unimplemented, "method InspectImage not implemented")
 }
 func (UnimplementedImagesServer) PruneImages(context.Context, *PruneImagesRequest) (*PruneImagesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PruneImages not implemented")
@@ -320,6 +349,17 @@ func _Images_PullImage_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Images_InspectImage_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(InspectImageRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ImagesServer).InspectImage(m, &grpc.GenericServerStream[InspectImageRequest, InspectImageResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Images_InspectImageServer = grpc.ServerStreamingServer[InspectImageResponse]
+
 func _Images_PruneImages_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PruneImagesRequest)
 	if err := dec(in); err != nil {
@@ -399,6 +439,11 @@ var Images_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "ExportImage",
 			Handler:       _Images_ExportImage_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "InspectImage",
+			Handler:       _Images_InspectImage_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -1020,6 +1020,127 @@ func (x *NodePullImageResponse) GetImages() []*NodeImage {
 	return nil
 }
 
+type NodeInspectImageRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
+	Pull          ImagePull              `protobuf:"varint,2,opt,name=pull,proto3,enum=wherry.v1.ImagePull" json:"pull,omitempty"`
+	DockerConfigs [][]byte               `protobuf:"bytes,3,rep,name=docker_configs,json=dockerConfigs,proto3" json:"docker_configs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeInspectImageRequest) Reset() {
+	*x = NodeInspectImageRequest{}
+	mi := &file_wherry_v1_node_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeInspectImageRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeInspectImageRequest) ProtoMessage() {}
+
+func (x *NodeInspectImageRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeInspectImageRequest.ProtoReflect.Descriptor instead.
+func (*NodeInspectImageRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *NodeInspectImageRequest) GetReference() string {
+	if x != nil {
+		return x.Reference
+	}
+	return ""
+}
+
+func (x *NodeInspectImageRequest) GetPull() ImagePull {
+	if x != nil {
+		return x.Pull
+	}
+	return ImagePull_IMAGE_PULL_UNSPECIFIED
+}
+
+func (x *NodeInspectImageRequest) GetDockerConfigs() [][]byte {
+	if x != nil {
+		return x.DockerConfigs
+	}
+	return nil
+}
+
+type NodeInspectImageResponse struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	DoneBytes  int64                  `protobuf:"varint,1,opt,name=done_bytes,json=doneBytes,proto3" json:"done_bytes,omitempty"`
+	TotalBytes int64                  `protobuf:"varint,2,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	// Only in the last message.
+	Image         *ImageDetails `protobuf:"bytes,3,opt,name=image,proto3" json:"image,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeInspectImageResponse) Reset() {
+	*x = NodeInspectImageResponse{}
+	mi := &file_wherry_v1_node_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeInspectImageResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeInspectImageResponse) ProtoMessage() {}
+
+func (x *NodeInspectImageResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeInspectImageResponse.ProtoReflect.Descriptor instead.
+func (*NodeInspectImageResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *NodeInspectImageResponse) GetDoneBytes() int64 {
+	if x != nil {
+		return x.DoneBytes
+	}
+	return 0
+}
+
+func (x *NodeInspectImageResponse) GetTotalBytes() int64 {
+	if x != nil {
+		return x.TotalBytes
+	}
+	return 0
+}
+
+func (x *NodeInspectImageResponse) GetImage() *ImageDetails {
+	if x != nil {
+		return x.Image
+	}
+	return nil
+}
+
 type NodeRemoveImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A name, or at least 12 digits of an ID.
@@ -1032,7 +1153,7 @@ type NodeRemoveImageRequest struct {
 
 func (x *NodeRemoveImageRequest) Reset() {
 	*x = NodeRemoveImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[20]
+	mi := &file_wherry_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1044,7 +1165,7 @@ func (x *NodeRemoveImageRequest) String() string {
 func (*NodeRemoveImageRequest) ProtoMessage() {}
 
 func (x *NodeRemoveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[20]
+	mi := &file_wherry_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1057,7 +1178,7 @@ func (x *NodeRemoveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRemoveImageRequest.ProtoReflect.Descriptor instead.
 func (*NodeRemoveImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *NodeRemoveImageRequest) GetReference() string {
@@ -1084,7 +1205,7 @@ type NodeRemoveImageResponse struct {
 
 func (x *NodeRemoveImageResponse) Reset() {
 	*x = NodeRemoveImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[21]
+	mi := &file_wherry_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1096,7 +1217,7 @@ func (x *NodeRemoveImageResponse) String() string {
 func (*NodeRemoveImageResponse) ProtoMessage() {}
 
 func (x *NodeRemoveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[21]
+	mi := &file_wherry_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1109,7 +1230,7 @@ func (x *NodeRemoveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRemoveImageResponse.ProtoReflect.Descriptor instead.
 func (*NodeRemoveImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NodeRemoveImageResponse) GetFound() bool {
@@ -1127,7 +1248,7 @@ type NodePruneImagesRequest struct {
 
 func (x *NodePruneImagesRequest) Reset() {
 	*x = NodePruneImagesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[22]
+	mi := &file_wherry_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1260,7 @@ func (x *NodePruneImagesRequest) String() string {
 func (*NodePruneImagesRequest) ProtoMessage() {}
 
 func (x *NodePruneImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[22]
+	mi := &file_wherry_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1273,7 @@ func (x *NodePruneImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePruneImagesRequest.ProtoReflect.Descriptor instead.
 func (*NodePruneImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 type NodePruneImagesResponse struct {
@@ -1166,7 +1287,7 @@ type NodePruneImagesResponse struct {
 
 func (x *NodePruneImagesResponse) Reset() {
 	*x = NodePruneImagesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[23]
+	mi := &file_wherry_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1178,7 +1299,7 @@ func (x *NodePruneImagesResponse) String() string {
 func (*NodePruneImagesResponse) ProtoMessage() {}
 
 func (x *NodePruneImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[23]
+	mi := &file_wherry_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1191,7 +1312,7 @@ func (x *NodePruneImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePruneImagesResponse.ProtoReflect.Descriptor instead.
 func (*NodePruneImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NodePruneImagesResponse) GetImages() []*NodeImage {
@@ -1218,7 +1339,7 @@ type NodeVerifyImagesRequest struct {
 
 func (x *NodeVerifyImagesRequest) Reset() {
 	*x = NodeVerifyImagesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[24]
+	mi := &file_wherry_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1230,7 +1351,7 @@ func (x *NodeVerifyImagesRequest) String() string {
 func (*NodeVerifyImagesRequest) ProtoMessage() {}
 
 func (x *NodeVerifyImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[24]
+	mi := &file_wherry_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1243,7 +1364,7 @@ func (x *NodeVerifyImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeVerifyImagesRequest.ProtoReflect.Descriptor instead.
 func (*NodeVerifyImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NodeVerifyImagesRequest) GetReferences() []string {
@@ -1262,7 +1383,7 @@ type NodeVerifyImagesResponse struct {
 
 func (x *NodeVerifyImagesResponse) Reset() {
 	*x = NodeVerifyImagesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[25]
+	mi := &file_wherry_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1274,7 +1395,7 @@ func (x *NodeVerifyImagesResponse) String() string {
 func (*NodeVerifyImagesResponse) ProtoMessage() {}
 
 func (x *NodeVerifyImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[25]
+	mi := &file_wherry_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1287,7 +1408,7 @@ func (x *NodeVerifyImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeVerifyImagesResponse.ProtoReflect.Descriptor instead.
 func (*NodeVerifyImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NodeVerifyImagesResponse) GetImages() []*VerifiedImage {
@@ -1306,7 +1427,7 @@ type NodeExportImageRequest struct {
 
 func (x *NodeExportImageRequest) Reset() {
 	*x = NodeExportImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[26]
+	mi := &file_wherry_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1318,7 +1439,7 @@ func (x *NodeExportImageRequest) String() string {
 func (*NodeExportImageRequest) ProtoMessage() {}
 
 func (x *NodeExportImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[26]
+	mi := &file_wherry_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1331,7 +1452,7 @@ func (x *NodeExportImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExportImageRequest.ProtoReflect.Descriptor instead.
 func (*NodeExportImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *NodeExportImageRequest) GetReference() string {
@@ -1350,7 +1471,7 @@ type NodeExportImageResponse struct {
 
 func (x *NodeExportImageResponse) Reset() {
 	*x = NodeExportImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[27]
+	mi := &file_wherry_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1362,7 +1483,7 @@ func (x *NodeExportImageResponse) String() string {
 func (*NodeExportImageResponse) ProtoMessage() {}
 
 func (x *NodeExportImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[27]
+	mi := &file_wherry_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1375,7 +1496,7 @@ func (x *NodeExportImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExportImageResponse.ProtoReflect.Descriptor instead.
 func (*NodeExportImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NodeExportImageResponse) GetData() []byte {
@@ -1394,7 +1515,7 @@ type HasImageRequest struct {
 
 func (x *HasImageRequest) Reset() {
 	*x = HasImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[28]
+	mi := &file_wherry_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1406,7 +1527,7 @@ func (x *HasImageRequest) String() string {
 func (*HasImageRequest) ProtoMessage() {}
 
 func (x *HasImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[28]
+	mi := &file_wherry_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1419,7 +1540,7 @@ func (x *HasImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasImageRequest.ProtoReflect.Descriptor instead.
 func (*HasImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *HasImageRequest) GetReference() string {
@@ -1441,7 +1562,7 @@ type HasImageResponse struct {
 
 func (x *HasImageResponse) Reset() {
 	*x = HasImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[29]
+	mi := &file_wherry_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1453,7 +1574,7 @@ func (x *HasImageResponse) String() string {
 func (*HasImageResponse) ProtoMessage() {}
 
 func (x *HasImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[29]
+	mi := &file_wherry_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1466,7 +1587,7 @@ func (x *HasImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasImageResponse.ProtoReflect.Descriptor instead.
 func (*HasImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *HasImageResponse) GetId() string {
@@ -1493,7 +1614,7 @@ type ReadBlobRequest struct {
 
 func (x *ReadBlobRequest) Reset() {
 	*x = ReadBlobRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[30]
+	mi := &file_wherry_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1505,7 +1626,7 @@ func (x *ReadBlobRequest) String() string {
 func (*ReadBlobRequest) ProtoMessage() {}
 
 func (x *ReadBlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[30]
+	mi := &file_wherry_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1518,7 +1639,7 @@ func (x *ReadBlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobRequest.ProtoReflect.Descriptor instead.
 func (*ReadBlobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReadBlobRequest) GetImageId() string {
@@ -1544,7 +1665,7 @@ type ReadBlobResponse struct {
 
 func (x *ReadBlobResponse) Reset() {
 	*x = ReadBlobResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[31]
+	mi := &file_wherry_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1556,7 +1677,7 @@ func (x *ReadBlobResponse) String() string {
 func (*ReadBlobResponse) ProtoMessage() {}
 
 func (x *ReadBlobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[31]
+	mi := &file_wherry_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1569,7 +1690,7 @@ func (x *ReadBlobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobResponse.ProtoReflect.Descriptor instead.
 func (*ReadBlobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ReadBlobResponse) GetData() []byte {
@@ -1588,7 +1709,7 @@ type MissingLayersRequest struct {
 
 func (x *MissingLayersRequest) Reset() {
 	*x = MissingLayersRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[32]
+	mi := &file_wherry_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1600,7 +1721,7 @@ func (x *MissingLayersRequest) String() string {
 func (*MissingLayersRequest) ProtoMessage() {}
 
 func (x *MissingLayersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[32]
+	mi := &file_wherry_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1613,7 +1734,7 @@ func (x *MissingLayersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLayersRequest.ProtoReflect.Descriptor instead.
 func (*MissingLayersRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *MissingLayersRequest) GetImages() []*ArchivedImage {
@@ -1633,7 +1754,7 @@ type MissingLayersResponse struct {
 
 func (x *MissingLayersResponse) Reset() {
 	*x = MissingLayersResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[33]
+	mi := &file_wherry_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1645,7 +1766,7 @@ func (x *MissingLayersResponse) String() string {
 func (*MissingLayersResponse) ProtoMessage() {}
 
 func (x *MissingLayersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[33]
+	mi := &file_wherry_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1658,7 +1779,7 @@ func (x *MissingLayersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLayersResponse.ProtoReflect.Descriptor instead.
 func (*MissingLayersResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *MissingLayersResponse) GetArchitecture() string {
@@ -1687,7 +1808,7 @@ type StageImageRequest struct {
 
 func (x *StageImageRequest) Reset() {
 	*x = StageImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[34]
+	mi := &file_wherry_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1699,7 +1820,7 @@ func (x *StageImageRequest) String() string {
 func (*StageImageRequest) ProtoMessage() {}
 
 func (x *StageImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[34]
+	mi := &file_wherry_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1712,7 +1833,7 @@ func (x *StageImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageImageRequest.ProtoReflect.Descriptor instead.
 func (*StageImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StageImageRequest) GetImage() *ArchivedImage {
@@ -1739,7 +1860,7 @@ type StageImageResponse struct {
 
 func (x *StageImageResponse) Reset() {
 	*x = StageImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[35]
+	mi := &file_wherry_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1751,7 +1872,7 @@ func (x *StageImageResponse) String() string {
 func (*StageImageResponse) ProtoMessage() {}
 
 func (x *StageImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[35]
+	mi := &file_wherry_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1764,7 +1885,7 @@ func (x *StageImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageImageResponse.ProtoReflect.Descriptor instead.
 func (*StageImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *StageImageResponse) GetWant() string {
@@ -1787,7 +1908,7 @@ type FetchImportsRequest struct {
 
 func (x *FetchImportsRequest) Reset() {
 	*x = FetchImportsRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[36]
+	mi := &file_wherry_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1799,7 +1920,7 @@ func (x *FetchImportsRequest) String() string {
 func (*FetchImportsRequest) ProtoMessage() {}
 
 func (x *FetchImportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[36]
+	mi := &file_wherry_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1812,7 +1933,7 @@ func (x *FetchImportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImportsRequest.ProtoReflect.Descriptor instead.
 func (*FetchImportsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *FetchImportsRequest) GetRevision() uint64 {
@@ -1845,7 +1966,7 @@ type FetchImportsResponse struct {
 
 func (x *FetchImportsResponse) Reset() {
 	*x = FetchImportsResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[37]
+	mi := &file_wherry_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1857,7 +1978,7 @@ func (x *FetchImportsResponse) String() string {
 func (*FetchImportsResponse) ProtoMessage() {}
 
 func (x *FetchImportsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[37]
+	mi := &file_wherry_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1870,7 +1991,7 @@ func (x *FetchImportsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImportsResponse.ProtoReflect.Descriptor instead.
 func (*FetchImportsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *FetchImportsResponse) GetImages() []*NodeImage {
@@ -1891,7 +2012,7 @@ type ReadVolumeRequest struct {
 
 func (x *ReadVolumeRequest) Reset() {
 	*x = ReadVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[38]
+	mi := &file_wherry_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1903,7 +2024,7 @@ func (x *ReadVolumeRequest) String() string {
 func (*ReadVolumeRequest) ProtoMessage() {}
 
 func (x *ReadVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[38]
+	mi := &file_wherry_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1916,7 +2037,7 @@ func (x *ReadVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ReadVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReadVolumeRequest) GetName() string {
@@ -1944,7 +2065,7 @@ type ReadVolumeResponse struct {
 
 func (x *ReadVolumeResponse) Reset() {
 	*x = ReadVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[39]
+	mi := &file_wherry_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1956,7 +2077,7 @@ func (x *ReadVolumeResponse) String() string {
 func (*ReadVolumeResponse) ProtoMessage() {}
 
 func (x *ReadVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[39]
+	mi := &file_wherry_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1969,7 +2090,7 @@ func (x *ReadVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ReadVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReadVolumeResponse) GetConsistency() string {
@@ -1998,7 +2119,7 @@ type WriteVolumeRequest struct {
 
 func (x *WriteVolumeRequest) Reset() {
 	*x = WriteVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[40]
+	mi := &file_wherry_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2010,7 +2131,7 @@ func (x *WriteVolumeRequest) String() string {
 func (*WriteVolumeRequest) ProtoMessage() {}
 
 func (x *WriteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[40]
+	mi := &file_wherry_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2023,7 +2144,7 @@ func (x *WriteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*WriteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *WriteVolumeRequest) GetVolume() *anypb.Any {
@@ -2055,7 +2176,7 @@ type WriteVolumeResponse struct {
 
 func (x *WriteVolumeResponse) Reset() {
 	*x = WriteVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[41]
+	mi := &file_wherry_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2067,7 +2188,7 @@ func (x *WriteVolumeResponse) String() string {
 func (*WriteVolumeResponse) ProtoMessage() {}
 
 func (x *WriteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[41]
+	mi := &file_wherry_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2080,7 +2201,7 @@ func (x *WriteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*WriteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 type DiscardVolumeRequest struct {
@@ -2093,7 +2214,7 @@ type DiscardVolumeRequest struct {
 
 func (x *DiscardVolumeRequest) Reset() {
 	*x = DiscardVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[42]
+	mi := &file_wherry_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2105,7 +2226,7 @@ func (x *DiscardVolumeRequest) String() string {
 func (*DiscardVolumeRequest) ProtoMessage() {}
 
 func (x *DiscardVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[42]
+	mi := &file_wherry_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2118,7 +2239,7 @@ func (x *DiscardVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DiscardVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DiscardVolumeRequest) GetVolume() *anypb.Any {
@@ -2136,7 +2257,7 @@ type DiscardVolumeResponse struct {
 
 func (x *DiscardVolumeResponse) Reset() {
 	*x = DiscardVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[43]
+	mi := &file_wherry_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2148,7 +2269,7 @@ func (x *DiscardVolumeResponse) String() string {
 func (*DiscardVolumeResponse) ProtoMessage() {}
 
 func (x *DiscardVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[43]
+	mi := &file_wherry_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2161,7 +2282,7 @@ func (x *DiscardVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DiscardVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 type ListDeletedVolumesRequest struct {
@@ -2172,7 +2293,7 @@ type ListDeletedVolumesRequest struct {
 
 func (x *ListDeletedVolumesRequest) Reset() {
 	*x = ListDeletedVolumesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[44]
+	mi := &file_wherry_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2184,7 +2305,7 @@ func (x *ListDeletedVolumesRequest) String() string {
 func (*ListDeletedVolumesRequest) ProtoMessage() {}
 
 func (x *ListDeletedVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[44]
+	mi := &file_wherry_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2197,7 +2318,7 @@ func (x *ListDeletedVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeletedVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListDeletedVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 type ListDeletedVolumesResponse struct {
@@ -2210,7 +2331,7 @@ type ListDeletedVolumesResponse struct {
 
 func (x *ListDeletedVolumesResponse) Reset() {
 	*x = ListDeletedVolumesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[45]
+	mi := &file_wherry_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2222,7 +2343,7 @@ func (x *ListDeletedVolumesResponse) String() string {
 func (*ListDeletedVolumesResponse) ProtoMessage() {}
 
 func (x *ListDeletedVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[45]
+	mi := &file_wherry_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2235,7 +2356,7 @@ func (x *ListDeletedVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeletedVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListDeletedVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListDeletedVolumesResponse) GetVolume() *anypb.Any {
@@ -2254,7 +2375,7 @@ type UndeleteVolumeRequest struct {
 
 func (x *UndeleteVolumeRequest) Reset() {
 	*x = UndeleteVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[46]
+	mi := &file_wherry_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2266,7 +2387,7 @@ func (x *UndeleteVolumeRequest) String() string {
 func (*UndeleteVolumeRequest) ProtoMessage() {}
 
 func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[46]
+	mi := &file_wherry_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2279,7 +2400,7 @@ func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *UndeleteVolumeRequest) GetName() string {
@@ -2297,7 +2418,7 @@ type UndeleteVolumeResponse struct {
 
 func (x *UndeleteVolumeResponse) Reset() {
 	*x = UndeleteVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[47]
+	mi := &file_wherry_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2309,7 +2430,7 @@ func (x *UndeleteVolumeResponse) String() string {
 func (*UndeleteVolumeResponse) ProtoMessage() {}
 
 func (x *UndeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[47]
+	mi := &file_wherry_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2322,7 +2443,7 @@ func (x *UndeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 type RunBackupJobRequest struct {
@@ -2348,7 +2469,7 @@ type RunBackupJobRequest struct {
 
 func (x *RunBackupJobRequest) Reset() {
 	*x = RunBackupJobRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[48]
+	mi := &file_wherry_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2360,7 +2481,7 @@ func (x *RunBackupJobRequest) String() string {
 func (*RunBackupJobRequest) ProtoMessage() {}
 
 func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[48]
+	mi := &file_wherry_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2373,7 +2494,7 @@ func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobRequest.ProtoReflect.Descriptor instead.
 func (*RunBackupJobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RunBackupJobRequest) GetId() string {
@@ -2454,7 +2575,7 @@ type BackupJobVolume struct {
 
 func (x *BackupJobVolume) Reset() {
 	*x = BackupJobVolume{}
-	mi := &file_wherry_v1_node_proto_msgTypes[49]
+	mi := &file_wherry_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2466,7 +2587,7 @@ func (x *BackupJobVolume) String() string {
 func (*BackupJobVolume) ProtoMessage() {}
 
 func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[49]
+	mi := &file_wherry_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2479,7 +2600,7 @@ func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobVolume.ProtoReflect.Descriptor instead.
 func (*BackupJobVolume) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *BackupJobVolume) GetVolume() *anypb.Any {
@@ -2527,7 +2648,7 @@ type RunBackupJobResponse struct {
 
 func (x *RunBackupJobResponse) Reset() {
 	*x = RunBackupJobResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[50]
+	mi := &file_wherry_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2539,7 +2660,7 @@ func (x *RunBackupJobResponse) String() string {
 func (*RunBackupJobResponse) ProtoMessage() {}
 
 func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[50]
+	mi := &file_wherry_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2552,7 +2673,7 @@ func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupJobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RunBackupJobResponse) GetResults() []*BackupJobResult {
@@ -2590,7 +2711,7 @@ type BackupJobResult struct {
 
 func (x *BackupJobResult) Reset() {
 	*x = BackupJobResult{}
-	mi := &file_wherry_v1_node_proto_msgTypes[51]
+	mi := &file_wherry_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2602,7 +2723,7 @@ func (x *BackupJobResult) String() string {
 func (*BackupJobResult) ProtoMessage() {}
 
 func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[51]
+	mi := &file_wherry_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2615,7 +2736,7 @@ func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobResult.ProtoReflect.Descriptor instead.
 func (*BackupJobResult) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *BackupJobResult) GetError() string {
@@ -2714,7 +2835,7 @@ type AccessRepositoryRequest struct {
 
 func (x *AccessRepositoryRequest) Reset() {
 	*x = AccessRepositoryRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[52]
+	mi := &file_wherry_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2726,7 +2847,7 @@ func (x *AccessRepositoryRequest) String() string {
 func (*AccessRepositoryRequest) ProtoMessage() {}
 
 func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[52]
+	mi := &file_wherry_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2739,7 +2860,7 @@ func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryRequest.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AccessRepositoryRequest) GetTarget() string {
@@ -2800,7 +2921,7 @@ type AccessRepositoryResponse struct {
 
 func (x *AccessRepositoryResponse) Reset() {
 	*x = AccessRepositoryResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[53]
+	mi := &file_wherry_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2812,7 +2933,7 @@ func (x *AccessRepositoryResponse) String() string {
 func (*AccessRepositoryResponse) ProtoMessage() {}
 
 func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[53]
+	mi := &file_wherry_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2825,7 +2946,7 @@ func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryResponse.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AccessRepositoryResponse) GetStatus() int32 {
@@ -2922,7 +3043,17 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\x14NodePullImageRequest\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\tR\treference\"E\n" +
 	"\x15NodePullImageResponse\x12,\n" +
-	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"O\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"\x88\x01\n" +
+	"\x17NodeInspectImageRequest\x12\x1c\n" +
+	"\treference\x18\x01 \x01(\tR\treference\x12(\n" +
+	"\x04pull\x18\x02 \x01(\x0e2\x14.wherry.v1.ImagePullR\x04pull\x12%\n" +
+	"\x0edocker_configs\x18\x03 \x03(\fR\rdockerConfigs\"\x89\x01\n" +
+	"\x18NodeInspectImageResponse\x12\x1d\n" +
+	"\n" +
+	"done_bytes\x18\x01 \x01(\x03R\tdoneBytes\x12\x1f\n" +
+	"\vtotal_bytes\x18\x02 \x01(\x03R\n" +
+	"totalBytes\x12-\n" +
+	"\x05image\x18\x03 \x01(\v2\x17.wherry.v1.ImageDetailsR\x05image\"O\n" +
 	"\x16NodeRemoveImageRequest\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\tR\treference\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"/\n" +
@@ -3039,7 +3170,7 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\fcontent_type\x18\x02 \x01(\tR\vcontentType\x12%\n" +
 	"\x0econtent_length\x18\x03 \x01(\tR\rcontentLength\x12#\n" +
 	"\rcontent_range\x18\x04 \x01(\tR\fcontentRange\x12\x12\n" +
-	"\x04data\x18\x05 \x01(\fR\x04data2\xf5\x0e\n" +
+	"\x04data\x18\x05 \x01(\fR\x04data2\xd0\x0f\n" +
 	"\x04Node\x12A\n" +
 	"\x04Logs\x12\x1a.wherry.v1.NodeLogsRequest\x1a\x1b.wherry.v1.NodeLogsResponse0\x01\x12C\n" +
 	"\x04Exec\x12\x1a.wherry.v1.NodeExecRequest\x1a\x1b.wherry.v1.NodeExecResponse(\x010\x01\x12;\n" +
@@ -3049,7 +3180,8 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\bDiagnose\x12\x1e.wherry.v1.NodeDiagnoseRequest\x1a\x1f.wherry.v1.NodeDiagnoseResponse\x12Q\n" +
 	"\n" +
 	"ListImages\x12 .wherry.v1.NodeListImagesRequest\x1a!.wherry.v1.NodeListImagesResponse\x12N\n" +
-	"\tPullImage\x12\x1f.wherry.v1.NodePullImageRequest\x1a .wherry.v1.NodePullImageResponse\x12T\n" +
+	"\tPullImage\x12\x1f.wherry.v1.NodePullImageRequest\x1a .wherry.v1.NodePullImageResponse\x12Y\n" +
+	"\fInspectImage\x12\".wherry.v1.NodeInspectImageRequest\x1a#.wherry.v1.NodeInspectImageResponse0\x01\x12T\n" +
 	"\vRemoveImage\x12!.wherry.v1.NodeRemoveImageRequest\x1a\".wherry.v1.NodeRemoveImageResponse\x12T\n" +
 	"\vPruneImages\x12!.wherry.v1.NodePruneImagesRequest\x1a\".wherry.v1.NodePruneImagesResponse\x12W\n" +
 	"\fVerifyImages\x12\".wherry.v1.NodeVerifyImagesRequest\x1a#.wherry.v1.NodeVerifyImagesResponse\x12V\n" +
@@ -3083,7 +3215,7 @@ func file_wherry_v1_node_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_node_proto_rawDescData
 }
 
-var file_wherry_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_wherry_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_wherry_v1_node_proto_goTypes = []any{
 	(*NodeLogsRequest)(nil),            // 0: wherry.v1.NodeLogsRequest
 	(*NodeLogsResponse)(nil),           // 1: wherry.v1.NodeLogsResponse
@@ -3105,131 +3237,139 @@ var file_wherry_v1_node_proto_goTypes = []any{
 	(*NodeListImagesResponse)(nil),     // 17: wherry.v1.NodeListImagesResponse
 	(*NodePullImageRequest)(nil),       // 18: wherry.v1.NodePullImageRequest
 	(*NodePullImageResponse)(nil),      // 19: wherry.v1.NodePullImageResponse
-	(*NodeRemoveImageRequest)(nil),     // 20: wherry.v1.NodeRemoveImageRequest
-	(*NodeRemoveImageResponse)(nil),    // 21: wherry.v1.NodeRemoveImageResponse
-	(*NodePruneImagesRequest)(nil),     // 22: wherry.v1.NodePruneImagesRequest
-	(*NodePruneImagesResponse)(nil),    // 23: wherry.v1.NodePruneImagesResponse
-	(*NodeVerifyImagesRequest)(nil),    // 24: wherry.v1.NodeVerifyImagesRequest
-	(*NodeVerifyImagesResponse)(nil),   // 25: wherry.v1.NodeVerifyImagesResponse
-	(*NodeExportImageRequest)(nil),     // 26: wherry.v1.NodeExportImageRequest
-	(*NodeExportImageResponse)(nil),    // 27: wherry.v1.NodeExportImageResponse
-	(*HasImageRequest)(nil),            // 28: wherry.v1.HasImageRequest
-	(*HasImageResponse)(nil),           // 29: wherry.v1.HasImageResponse
-	(*ReadBlobRequest)(nil),            // 30: wherry.v1.ReadBlobRequest
-	(*ReadBlobResponse)(nil),           // 31: wherry.v1.ReadBlobResponse
-	(*MissingLayersRequest)(nil),       // 32: wherry.v1.MissingLayersRequest
-	(*MissingLayersResponse)(nil),      // 33: wherry.v1.MissingLayersResponse
-	(*StageImageRequest)(nil),          // 34: wherry.v1.StageImageRequest
-	(*StageImageResponse)(nil),         // 35: wherry.v1.StageImageResponse
-	(*FetchImportsRequest)(nil),        // 36: wherry.v1.FetchImportsRequest
-	(*FetchImportsResponse)(nil),       // 37: wherry.v1.FetchImportsResponse
-	(*ReadVolumeRequest)(nil),          // 38: wherry.v1.ReadVolumeRequest
-	(*ReadVolumeResponse)(nil),         // 39: wherry.v1.ReadVolumeResponse
-	(*WriteVolumeRequest)(nil),         // 40: wherry.v1.WriteVolumeRequest
-	(*WriteVolumeResponse)(nil),        // 41: wherry.v1.WriteVolumeResponse
-	(*DiscardVolumeRequest)(nil),       // 42: wherry.v1.DiscardVolumeRequest
-	(*DiscardVolumeResponse)(nil),      // 43: wherry.v1.DiscardVolumeResponse
-	(*ListDeletedVolumesRequest)(nil),  // 44: wherry.v1.ListDeletedVolumesRequest
-	(*ListDeletedVolumesResponse)(nil), // 45: wherry.v1.ListDeletedVolumesResponse
-	(*UndeleteVolumeRequest)(nil),      // 46: wherry.v1.UndeleteVolumeRequest
-	(*UndeleteVolumeResponse)(nil),     // 47: wherry.v1.UndeleteVolumeResponse
-	(*RunBackupJobRequest)(nil),        // 48: wherry.v1.RunBackupJobRequest
-	(*BackupJobVolume)(nil),            // 49: wherry.v1.BackupJobVolume
-	(*RunBackupJobResponse)(nil),       // 50: wherry.v1.RunBackupJobResponse
-	(*BackupJobResult)(nil),            // 51: wherry.v1.BackupJobResult
-	(*AccessRepositoryRequest)(nil),    // 52: wherry.v1.AccessRepositoryRequest
-	(*AccessRepositoryResponse)(nil),   // 53: wherry.v1.AccessRepositoryResponse
-	(*LogsRequest)(nil),                // 54: wherry.v1.LogsRequest
-	(*ExecRequest)(nil),                // 55: wherry.v1.ExecRequest
-	(*ExecResponse)(nil),               // 56: wherry.v1.ExecResponse
-	(*GetHistoryRequest)(nil),          // 57: wherry.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),         // 58: wherry.v1.GetHistoryResponse
-	(*DiagnoseResponse)(nil),           // 59: wherry.v1.DiagnoseResponse
-	(*NodeImage)(nil),                  // 60: wherry.v1.NodeImage
-	(*VerifiedImage)(nil),              // 61: wherry.v1.VerifiedImage
-	(*ArchivedImage)(nil),              // 62: wherry.v1.ArchivedImage
-	(*anypb.Any)(nil),                  // 63: google.protobuf.Any
+	(*NodeInspectImageRequest)(nil),    // 20: wherry.v1.NodeInspectImageRequest
+	(*NodeInspectImageResponse)(nil),   // 21: wherry.v1.NodeInspectImageResponse
+	(*NodeRemoveImageRequest)(nil),     // 22: wherry.v1.NodeRemoveImageRequest
+	(*NodeRemoveImageResponse)(nil),    // 23: wherry.v1.NodeRemoveImageResponse
+	(*NodePruneImagesRequest)(nil),     // 24: wherry.v1.NodePruneImagesRequest
+	(*NodePruneImagesResponse)(nil),    // 25: wherry.v1.NodePruneImagesResponse
+	(*NodeVerifyImagesRequest)(nil),    // 26: wherry.v1.NodeVerifyImagesRequest
+	(*NodeVerifyImagesResponse)(nil),   // 27: wherry.v1.NodeVerifyImagesResponse
+	(*NodeExportImageRequest)(nil),     // 28: wherry.v1.NodeExportImageRequest
+	(*NodeExportImageResponse)(nil),    // 29: wherry.v1.NodeExportImageResponse
+	(*HasImageRequest)(nil),            // 30: wherry.v1.HasImageRequest
+	(*HasImageResponse)(nil),           // 31: wherry.v1.HasImageResponse
+	(*ReadBlobRequest)(nil),            // 32: wherry.v1.ReadBlobRequest
+	(*ReadBlobResponse)(nil),           // 33: wherry.v1.ReadBlobResponse
+	(*MissingLayersRequest)(nil),       // 34: wherry.v1.MissingLayersRequest
+	(*MissingLayersResponse)(nil),      // 35: wherry.v1.MissingLayersResponse
+	(*StageImageRequest)(nil),          // 36: wherry.v1.StageImageRequest
+	(*StageImageResponse)(nil),         // 37: wherry.v1.StageImageResponse
+	(*FetchImportsRequest)(nil),        // 38: wherry.v1.FetchImportsRequest
+	(*FetchImportsResponse)(nil),       // 39: wherry.v1.FetchImportsResponse
+	(*ReadVolumeRequest)(nil),          // 40: wherry.v1.ReadVolumeRequest
+	(*ReadVolumeResponse)(nil),         // 41: wherry.v1.ReadVolumeResponse
+	(*WriteVolumeRequest)(nil),         // 42: wherry.v1.WriteVolumeRequest
+	(*WriteVolumeResponse)(nil),        // 43: wherry.v1.WriteVolumeResponse
+	(*DiscardVolumeRequest)(nil),       // 44: wherry.v1.DiscardVolumeRequest
+	(*DiscardVolumeResponse)(nil),      // 45: wherry.v1.DiscardVolumeResponse
+	(*ListDeletedVolumesRequest)(nil),  // 46: wherry.v1.ListDeletedVolumesRequest
+	(*ListDeletedVolumesResponse)(nil), // 47: wherry.v1.ListDeletedVolumesResponse
+	(*UndeleteVolumeRequest)(nil),      // 48: wherry.v1.UndeleteVolumeRequest
+	(*UndeleteVolumeResponse)(nil),     // 49: wherry.v1.UndeleteVolumeResponse
+	(*RunBackupJobRequest)(nil),        // 50: wherry.v1.RunBackupJobRequest
+	(*BackupJobVolume)(nil),            // 51: wherry.v1.BackupJobVolume
+	(*RunBackupJobResponse)(nil),       // 52: wherry.v1.RunBackupJobResponse
+	(*BackupJobResult)(nil),            // 53: wherry.v1.BackupJobResult
+	(*AccessRepositoryRequest)(nil),    // 54: wherry.v1.AccessRepositoryRequest
+	(*AccessRepositoryResponse)(nil),   // 55: wherry.v1.AccessRepositoryResponse
+	(*LogsRequest)(nil),                // 56: wherry.v1.LogsRequest
+	(*ExecRequest)(nil),                // 57: wherry.v1.ExecRequest
+	(*ExecResponse)(nil),               // 58: wherry.v1.ExecResponse
+	(*GetHistoryRequest)(nil),          // 59: wherry.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),         // 60: wherry.v1.GetHistoryResponse
+	(*DiagnoseResponse)(nil),           // 61: wherry.v1.DiagnoseResponse
+	(*NodeImage)(nil),                  // 62: wherry.v1.NodeImage
+	(ImagePull)(0),                     // 63: wherry.v1.ImagePull
+	(*ImageDetails)(nil),               // 64: wherry.v1.ImageDetails
+	(*VerifiedImage)(nil),              // 65: wherry.v1.VerifiedImage
+	(*ArchivedImage)(nil),              // 66: wherry.v1.ArchivedImage
+	(*anypb.Any)(nil),                  // 67: google.protobuf.Any
 }
 var file_wherry_v1_node_proto_depIdxs = []int32{
-	54, // 0: wherry.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	55, // 1: wherry.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
-	56, // 2: wherry.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
+	56, // 0: wherry.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	57, // 1: wherry.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
+	58, // 2: wherry.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
 	5,  // 3: wherry.v1.DialRequest.start:type_name -> wherry.v1.DialStart
 	9,  // 4: wherry.v1.UsageResponse.node:type_name -> wherry.v1.Usage
 	10, // 5: wherry.v1.UsageResponse.pods:type_name -> wherry.v1.PodUsage
 	11, // 6: wherry.v1.PodUsage.containers:type_name -> wherry.v1.ContainerUsage
 	9,  // 7: wherry.v1.ContainerUsage.usage:type_name -> wherry.v1.Usage
-	57, // 8: wherry.v1.HistoryRequest.request:type_name -> wherry.v1.GetHistoryRequest
-	58, // 9: wherry.v1.HistoryResponse.response:type_name -> wherry.v1.GetHistoryResponse
-	59, // 10: wherry.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseResponse
-	60, // 11: wherry.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
-	60, // 12: wherry.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
-	60, // 13: wherry.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
-	61, // 14: wherry.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
-	62, // 15: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
-	62, // 16: wherry.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
-	60, // 17: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
-	63, // 18: wherry.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
-	63, // 19: wherry.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
-	63, // 20: wherry.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
-	49, // 21: wherry.v1.RunBackupJobRequest.volumes:type_name -> wherry.v1.BackupJobVolume
-	63, // 22: wherry.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
-	51, // 23: wherry.v1.RunBackupJobResponse.results:type_name -> wherry.v1.BackupJobResult
-	0,  // 24: wherry.v1.Node.Logs:input_type -> wherry.v1.NodeLogsRequest
-	2,  // 25: wherry.v1.Node.Exec:input_type -> wherry.v1.NodeExecRequest
-	4,  // 26: wherry.v1.Node.Dial:input_type -> wherry.v1.DialRequest
-	7,  // 27: wherry.v1.Node.Usage:input_type -> wherry.v1.UsageRequest
-	12, // 28: wherry.v1.Node.History:input_type -> wherry.v1.HistoryRequest
-	14, // 29: wherry.v1.Node.Diagnose:input_type -> wherry.v1.NodeDiagnoseRequest
-	16, // 30: wherry.v1.Node.ListImages:input_type -> wherry.v1.NodeListImagesRequest
-	18, // 31: wherry.v1.Node.PullImage:input_type -> wherry.v1.NodePullImageRequest
-	20, // 32: wherry.v1.Node.RemoveImage:input_type -> wherry.v1.NodeRemoveImageRequest
-	22, // 33: wherry.v1.Node.PruneImages:input_type -> wherry.v1.NodePruneImagesRequest
-	24, // 34: wherry.v1.Node.VerifyImages:input_type -> wherry.v1.NodeVerifyImagesRequest
-	26, // 35: wherry.v1.Node.ExportImage:input_type -> wherry.v1.NodeExportImageRequest
-	28, // 36: wherry.v1.Node.HasImage:input_type -> wherry.v1.HasImageRequest
-	30, // 37: wherry.v1.Node.ReadBlob:input_type -> wherry.v1.ReadBlobRequest
-	32, // 38: wherry.v1.Node.MissingLayers:input_type -> wherry.v1.MissingLayersRequest
-	34, // 39: wherry.v1.Node.StageImage:input_type -> wherry.v1.StageImageRequest
-	36, // 40: wherry.v1.Node.FetchImports:input_type -> wherry.v1.FetchImportsRequest
-	38, // 41: wherry.v1.Node.ReadVolume:input_type -> wherry.v1.ReadVolumeRequest
-	40, // 42: wherry.v1.Node.WriteVolume:input_type -> wherry.v1.WriteVolumeRequest
-	42, // 43: wherry.v1.Node.DiscardVolume:input_type -> wherry.v1.DiscardVolumeRequest
-	44, // 44: wherry.v1.Node.ListDeletedVolumes:input_type -> wherry.v1.ListDeletedVolumesRequest
-	46, // 45: wherry.v1.Node.UndeleteVolume:input_type -> wherry.v1.UndeleteVolumeRequest
-	48, // 46: wherry.v1.Node.RunBackupJob:input_type -> wherry.v1.RunBackupJobRequest
-	52, // 47: wherry.v1.Node.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
-	52, // 48: wherry.v1.JobRepositories.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
-	1,  // 49: wherry.v1.Node.Logs:output_type -> wherry.v1.NodeLogsResponse
-	3,  // 50: wherry.v1.Node.Exec:output_type -> wherry.v1.NodeExecResponse
-	6,  // 51: wherry.v1.Node.Dial:output_type -> wherry.v1.DialResponse
-	8,  // 52: wherry.v1.Node.Usage:output_type -> wherry.v1.UsageResponse
-	13, // 53: wherry.v1.Node.History:output_type -> wherry.v1.HistoryResponse
-	15, // 54: wherry.v1.Node.Diagnose:output_type -> wherry.v1.NodeDiagnoseResponse
-	17, // 55: wherry.v1.Node.ListImages:output_type -> wherry.v1.NodeListImagesResponse
-	19, // 56: wherry.v1.Node.PullImage:output_type -> wherry.v1.NodePullImageResponse
-	21, // 57: wherry.v1.Node.RemoveImage:output_type -> wherry.v1.NodeRemoveImageResponse
-	23, // 58: wherry.v1.Node.PruneImages:output_type -> wherry.v1.NodePruneImagesResponse
-	25, // 59: wherry.v1.Node.VerifyImages:output_type -> wherry.v1.NodeVerifyImagesResponse
-	27, // 60: wherry.v1.Node.ExportImage:output_type -> wherry.v1.NodeExportImageResponse
-	29, // 61: wherry.v1.Node.HasImage:output_type -> wherry.v1.HasImageResponse
-	31, // 62: wherry.v1.Node.ReadBlob:output_type -> wherry.v1.ReadBlobResponse
-	33, // 63: wherry.v1.Node.MissingLayers:output_type -> wherry.v1.MissingLayersResponse
-	35, // 64: wherry.v1.Node.StageImage:output_type -> wherry.v1.StageImageResponse
-	37, // 65: wherry.v1.Node.FetchImports:output_type -> wherry.v1.FetchImportsResponse
-	39, // 66: wherry.v1.Node.ReadVolume:output_type -> wherry.v1.ReadVolumeResponse
-	41, // 67: wherry.v1.Node.WriteVolume:output_type -> wherry.v1.WriteVolumeResponse
-	43, // 68: wherry.v1.Node.DiscardVolume:output_type -> wherry.v1.DiscardVolumeResponse
-	45, // 69: wherry.v1.Node.ListDeletedVolumes:output_type -> wherry.v1.ListDeletedVolumesResponse
-	47, // 70: wherry.v1.Node.UndeleteVolume:output_type -> wherry.v1.UndeleteVolumeResponse
-	50, // 71: wherry.v1.Node.RunBackupJob:output_type -> wherry.v1.RunBackupJobResponse
-	53, // 72: wherry.v1.Node.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
-	53, // 73: wherry.v1.JobRepositories.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
-	49, // [49:74] is the sub-list for method output_type
-	24, // [24:49] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	59, // 8: wherry.v1.HistoryRequest.request:type_name -> wherry.v1.GetHistoryRequest
+	60, // 9: wherry.v1.HistoryResponse.response:type_name -> wherry.v1.GetHistoryResponse
+	61, // 10: wherry.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseResponse
+	62, // 11: wherry.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
+	62, // 12: wherry.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
+	63, // 13: wherry.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
+	64, // 14: wherry.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
+	62, // 15: wherry.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
+	65, // 16: wherry.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
+	66, // 17: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
+	66, // 18: wherry.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
+	62, // 19: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
+	67, // 20: wherry.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
+	67, // 21: wherry.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
+	67, // 22: wherry.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
+	51, // 23: wherry.v1.RunBackupJobRequest.volumes:type_name -> wherry.v1.BackupJobVolume
+	67, // 24: wherry.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
+	53, // 25: wherry.v1.RunBackupJobResponse.results:type_name -> wherry.v1.BackupJobResult
+	0,  // 26: wherry.v1.Node.Logs:input_type -> wherry.v1.NodeLogsRequest
+	2,  // 27: wherry.v1.Node.Exec:input_type -> wherry.v1.NodeExecRequest
+	4,  // 28: wherry.v1.Node.Dial:input_type -> wherry.v1.DialRequest
+	7,  // 29: wherry.v1.Node.Usage:input_type -> wherry.v1.UsageRequest
+	12, // 30: wherry.v1.Node.History:input_type -> wherry.v1.HistoryRequest
+	14, // 31: wherry.v1.Node.Diagnose:input_type -> wherry.v1.NodeDiagnoseRequest
+	16, // 32: wherry.v1.Node.ListImages:input_type -> wherry.v1.NodeListImagesRequest
+	18, // 33: wherry.v1.Node.PullImage:input_type -> wherry.v1.NodePullImageRequest
+	20, // 34: wherry.v1.Node.InspectImage:input_type -> wherry.v1.NodeInspectImageRequest
+	22, // 35: wherry.v1.Node.RemoveImage:input_type -> wherry.v1.NodeRemoveImageRequest
+	24, // 36: wherry.v1.Node.PruneImages:input_type -> wherry.v1.NodePruneImagesRequest
+	26, // 37: wherry.v1.Node.VerifyImages:input_type -> wherry.v1.NodeVerifyImagesRequest
+	28, // 38: wherry.v1.Node.ExportImage:input_type -> wherry.v1.NodeExportImageRequest
+	30, // 39: wherry.v1.Node.HasImage:input_type -> wherry.v1.HasImageRequest
+	32, // 40: wherry.v1.Node.ReadBlob:input_type -> wherry.v1.ReadBlobRequest
+	34, // 41: wherry.v1.Node.MissingLayers:input_type -> wherry.v1.MissingLayersRequest
+	36, // 42: wherry.v1.Node.StageImage:input_type -> wherry.v1.StageImageRequest
+	38, // 43: wherry.v1.Node.FetchImports:input_type -> wherry.v1.FetchImportsRequest
+	40, // 44: wherry.v1.Node.ReadVolume:input_type -> wherry.v1.ReadVolumeRequest
+	42, // 45: wherry.v1.Node.WriteVolume:input_type -> wherry.v1.WriteVolumeRequest
+	44, // 46: wherry.v1.Node.DiscardVolume:input_type -> wherry.v1.DiscardVolumeRequest
+	46, // 47: wherry.v1.Node.ListDeletedVolumes:input_type -> wherry.v1.ListDeletedVolumesRequest
+	48, // 48: wherry.v1.Node.UndeleteVolume:input_type -> wherry.v1.UndeleteVolumeRequest
+	50, // 49: wherry.v1.Node.RunBackupJob:input_type -> wherry.v1.RunBackupJobRequest
+	54, // 50: wherry.v1.Node.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
+	54, // 51: wherry.v1.JobRepositories.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
+	1,  // 52: wherry.v1.Node.Logs:output_type -> wherry.v1.NodeLogsResponse
+	3,  // 53: wherry.v1.Node.Exec:output_type -> wherry.v1.NodeExecResponse
+	6,  // 54: wherry.v1.Node.Dial:output_type -> wherry.v1.DialResponse
+	8,  // 55: wherry.v1.Node.Usage:output_type -> wherry.v1.UsageResponse
+	13, // 56: wherry.v1.Node.History:output_type -> wherry.v1.HistoryResponse
+	15, // 57: wherry.v1.Node.Diagnose:output_type -> wherry.v1.NodeDiagnoseResponse
+	17, // 58: wherry.v1.Node.ListImages:output_type -> wherry.v1.NodeListImagesResponse
+	19, // 59: wherry.v1.Node.PullImage:output_type -> wherry.v1.NodePullImageResponse
+	21, // 60: wherry.v1.Node.InspectImage:output_type -> wherry.v1.NodeInspectImageResponse
+	23, // 61: wherry.v1.Node.RemoveImage:output_type -> wherry.v1.NodeRemoveImageResponse
+	25, // 62: wherry.v1.Node.PruneImages:output_type -> wherry.v1.NodePruneImagesResponse
+	27, // 63: wherry.v1.Node.VerifyImages:output_type -> wherry.v1.NodeVerifyImagesResponse
+	29, // 64: wherry.v1.Node.ExportImage:output_type -> wherry.v1.NodeExportImageResponse
+	31, // 65: wherry.v1.Node.HasImage:output_type -> wherry.v1.HasImageResponse
+	33, // 66: wherry.v1.Node.ReadBlob:output_type -> wherry.v1.ReadBlobResponse
+	35, // 67: wherry.v1.Node.MissingLayers:output_type -> wherry.v1.MissingLayersResponse
+	37, // 68: wherry.v1.Node.StageImage:output_type -> wherry.v1.StageImageResponse
+	39, // 69: wherry.v1.Node.FetchImports:output_type -> wherry.v1.FetchImportsResponse
+	41, // 70: wherry.v1.Node.ReadVolume:output_type -> wherry.v1.ReadVolumeResponse
+	43, // 71: wherry.v1.Node.WriteVolume:output_type -> wherry.v1.WriteVolumeResponse
+	45, // 72: wherry.v1.Node.DiscardVolume:output_type -> wherry.v1.DiscardVolumeResponse
+	47, // 73: wherry.v1.Node.ListDeletedVolumes:output_type -> wherry.v1.ListDeletedVolumesResponse
+	49, // 74: wherry.v1.Node.UndeleteVolume:output_type -> wherry.v1.UndeleteVolumeResponse
+	52, // 75: wherry.v1.Node.RunBackupJob:output_type -> wherry.v1.RunBackupJobResponse
+	55, // 76: wherry.v1.Node.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
+	55, // 77: wherry.v1.JobRepositories.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
+	52, // [52:78] is the sub-list for method output_type
+	26, // [26:52] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_node_proto_init() }
@@ -3247,7 +3387,7 @@ func file_wherry_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_node_proto_rawDesc), len(file_wherry_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   54,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

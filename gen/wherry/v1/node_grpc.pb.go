@@ -27,6 +27,7 @@ const (
 	Node_Diagnose_FullMethodName           = "/wherry.v1.Node/Diagnose"
 	Node_ListImages_FullMethodName         = "/wherry.v1.Node/ListImages"
 	Node_PullImage_FullMethodName          = "/wherry.v1.Node/PullImage"
+	Node_InspectImage_FullMethodName       = "/wherry.v1.Node/InspectImage"
 	Node_RemoveImage_FullMethodName        = "/wherry.v1.Node/RemoveImage"
 	Node_PruneImages_FullMethodName        = "/wherry.v1.Node/PruneImages"
 	Node_VerifyImages_FullMethodName       = "/wherry.v1.Node/VerifyImages"
@@ -70,6 +71,8 @@ type NodeClient interface {
 	Diagnose(ctx context.Context, in *NodeDiagnoseRequest, opts ...grpc.CallOption) (*NodeDiagnoseResponse, error)
 	ListImages(ctx context.Context, in *NodeListImagesRequest, opts ...grpc.CallOption) (*NodeListImagesResponse, error)
 	PullImage(ctx context.Context, in *NodePullImageRequest, opts ...grpc.CallOption) (*NodePullImageResponse, error)
+	// InspectImage reports the progress of the pull, if any, and then describes the image.
+	InspectImage(ctx context.Context, in *NodeInspectImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[NodeInspectImageResponse], error)
 	RemoveImage(ctx context.Context, in *NodeRemoveImageRequest, opts ...grpc.CallOption) (*NodeRemoveImageResponse, error)
 	PruneImages(ctx context.Context, in *NodePruneImagesRequest, opts ...grpc.CallOption) (*NodePruneImagesResponse, error)
 	VerifyImages(ctx context.Context, in *NodeVerifyImagesRequest, opts ...grpc.CallOption) (*NodeVerifyImagesResponse, error)
@@ -209,6 +212,25 @@ func (c *nodeClient) PullImage(ctx context.Context, in *NodePullImageRequest, op
 	return out, nil
 }
 
+func (c *nodeClient) InspectImage(ctx context.Context, in *NodeInspectImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[NodeInspectImageResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[3], Node_InspectImage_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[NodeInspectImageRequest, NodeInspectImageResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_InspectImageClient = grpc.ServerStreamingClient[NodeInspectImageResponse]
+
 func (c *nodeClient) RemoveImage(ctx context.Context, in *NodeRemoveImageRequest, opts ...grpc.CallOption) (*NodeRemoveImageResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(NodeRemoveImageResponse)
@@ -241,7 +263,7 @@ func (c *nodeClient) VerifyImages(ctx context.Context, in *NodeVerifyImagesReque
 
 func (c *nodeClient) ExportImage(ctx context.Context, in *NodeExportImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[NodeExportImageResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[3], Node_ExportImage_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[4], Node_ExportImage_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -270,7 +292,7 @@ func (c *nodeClient) HasImage(ctx context.Context, in *HasImageRequest, opts ...
 
 func (c *nodeClient) ReadBlob(ctx context.Context, in *ReadBlobRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadBlobResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[4], Node_ReadBlob_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[5], Node_ReadBlob_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -299,7 +321,7 @@ func (c *nodeClient) MissingLayers(ctx context.Context, in *MissingLayersRequest
 
 func (c *nodeClient) StageImage(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StageImageRequest, StageImageResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[5], Node_StageImage_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[6], Node_StageImage_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -322,7 +344,7 @@ func (c *nodeClient) FetchImports(ctx context.Context, in *FetchImportsRequest, 
 
 func (c *nodeClient) ReadVolume(ctx context.Context, in *ReadVolumeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadVolumeResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[6], Node_ReadVolume_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[7], Node_ReadVolume_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -341,7 +363,7 @@ type Node_ReadVolumeClient = grpc.ServerStreamingClient[ReadVolumeResponse]
 
 func (c *nodeClient) WriteVolume(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteVolumeRequest, WriteVolumeResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[7], Node_WriteVolume_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[8], Node_WriteVolume_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -364,7 +386,7 @@ func (c *nodeClient) DiscardVolume(ctx context.Context, in *DiscardVolumeRequest
 
 func (c *nodeClient) ListDeletedVolumes(ctx context.Context, in *ListDeletedVolumesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListDeletedVolumesResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[8], Node_ListDeletedVolumes_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[9], Node_ListDeletedVolumes_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -403,7 +425,7 @@ func (c *nodeClient) RunBackupJob(ctx context.Context, in *RunBackupJobRequest, 
 
 func (c *nodeClient) AccessRepository(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AccessRepositoryRequest, AccessRepositoryResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[9], Node_AccessRepository_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[10], Node_AccessRepository_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -439,6 +461,8 @@ type NodeServer interface {
 	Diagnose(context.Context, *NodeDiagnoseRequest) (*NodeDiagnoseResponse, error)
 	ListImages(context.Context, *NodeListImagesRequest) (*NodeListImagesResponse, error)
 	PullImage(context.Context, *NodePullImageRequest) (*NodePullImageResponse, error)
+	// InspectImage reports the progress of the pull, if any, and then describes the image.
+	InspectImage(*NodeInspectImageRequest, grpc.ServerStreamingServer[NodeInspectImageResponse]) error
 	RemoveImage(context.Context, *NodeRemoveImageRequest) (*NodeRemoveImageResponse, error)
 	PruneImages(context.Context, *NodePruneImagesRequest) (*NodePruneImagesResponse, error)
 	VerifyImages(context.Context, *NodeVerifyImagesRequest) (*NodeVerifyImagesResponse, error)
@@ -506,6 +530,9 @@ func (UnimplementedNodeServer) ListImages(context.Context, *NodeListImagesReques
 }
 func (UnimplementedNodeServer) PullImage(context.Context, *NodePullImageRequest) (*NodePullImageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PullImage not implemented")
+}
+func (UnimplementedNodeServer) InspectImage(*NodeInspectImageRequest, grpc.ServerStreamingServer[NodeInspectImageResponse]) error {
+	return status.Error(codes.Unimplemented, "method InspectImage not implemented")
 }
 func (UnimplementedNodeServer) RemoveImage(context.Context, *NodeRemoveImageRequest) (*NodeRemoveImageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveImage not implemented")
@@ -690,6 +717,17 @@ func _Node_PullImage_Handler(srv interface{}, ctx context.Context, dec func(inte
 	}
 	return interceptor(ctx, in, info, handler)
 }
+
+func _Node_InspectImage_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(NodeInspectImageRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(NodeServer).InspectImage(m, &grpc.GenericServerStream[NodeInspectImageRequest, NodeInspectImageResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_InspectImageServer = grpc.ServerStreamingServer[NodeInspectImageResponse]
 
 func _Node_RemoveImage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(NodeRemoveImageRequest)
@@ -999,6 +1037,11 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 			Handler:       _Node_Dial_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
+		},
+		{
+			StreamName:    "InspectImage",
+			Handler:       _Node_InspectImage_Handler,
+			ServerStreams: true,
 		},
 		{
 			StreamName:    "ExportImage",

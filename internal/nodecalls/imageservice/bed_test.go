@@ -38,6 +38,8 @@ type node struct {
 	inUse, isolated, old bool
 	// wants replaces the layers for which the node asks.
 	wants []string
+	// inspection has the responses of InspectImage.
+	inspection []*wherryv1.NodeInspectImageResponse
 
 	mu sync.Mutex
 	// image is the ID of the node's image, or empty.

@@ -42,6 +42,7 @@ func TestEachMethodNeedsItsVerb(t *testing.T) {
 		{"prune", "delete", func(c *cluster) error {
 			return errorOf(c.images.PruneImages(c.Context(), &wherryv1.PruneImagesRequest{}))
 		}},
+		{"inspect", "get", func(c *cluster) error { return errorOf(c.inspect(wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED)) }},
 		{"export", "get", func(c *cluster) error {
 			stream, err := c.images.ExportImage(c.Context(), &wherryv1.ExportImageRequest{})
 			c.check(err)

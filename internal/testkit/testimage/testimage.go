@@ -45,7 +45,13 @@ type Spec struct {
 	Labels     map[string]string
 	Arch       string // default runtime.GOARCH
 	Plain      bool   // uncompressed layers
+
+	Healthcheck  *Healthcheck
+	ExposedPorts map[string]struct{}
 }
+
+// Healthcheck is a Dockerfile's HEALTHCHECK.
+type Healthcheck = v1.HealthConfig
 
 // Layer lists the entries of a layer's tar, in order. Whiteouts are files named .wh.NAME.
 type Layer []File
@@ -93,6 +99,7 @@ func Build(s Spec) (*Image, error) {
 	file.Config = v1.Config{
 		Entrypoint: s.Entrypoint, Cmd: s.Cmd, Env: s.Env, WorkingDir: s.WorkingDir,
 		User: s.User, StopSignal: s.StopSignal, Labels: s.Labels, Volumes: map[string]struct{}{},
+		Healthcheck: s.Healthcheck, ExposedPorts: s.ExposedPorts,
 	}
 	for _, v := range s.Volumes {
 		file.Config.Volumes[v] = struct{}{}

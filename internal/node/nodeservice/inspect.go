@@ -1,0 +1,111 @@
+package nodeservice
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/runtime/images"
+)
+
+// progressEvery is the interval between two reports of a pull's progress.
+const progressEvery = 500 * time.Millisecond
+
+// InspectImage implements wherryv1.NodeServer.
+func (s Images) InspectImage(r *wherryv1.NodeInspectImageRequest, stream wherryv1.Node_InspectImageServer) error {
+	ref := r.GetReference()
+	if r.GetPull() != wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED {
+		img, err := s.obtainWithProgress(r, stream)
+		if err != nil {
+			return s.failed(err)
+		}
+		ref = img.ID // another pull may move the tag
+	}
+	d, err := s.Store.Inspect(ref)
+	if err != nil {
+		return s.failed(err)
+	}
+	return stream.Send(&wherryv1.NodeInspectImageResponse{Image: imageDetails(d)})
+}
+
+// obtainWithProgress calls obtain, and reports its progress. It sends nothing once it has returned.
+func (s Images) obtainWithProgress(r *wherryv1.NodeInspectImageRequest, stream wherryv1.Node_InspectImageServer) (images.Image, error) {
+	var group sync.WaitGroup
+	defer group.Wait()
+	ctx, cancel := context.WithCancel(stream.Context())
+	defer cancel()
+	group.Go(func() {
+		for tick := time.Tick(progressEvery); wake.Wait(ctx, nil, tick); {
+			done, total := s.Store.Progress(r.GetReference())
+			if total > 0 && stream.Send(&wherryv1.NodeInspectImageResponse{DoneBytes: done, TotalBytes: total}) != nil {
+				return // the stream's context ends too
+			}
+		}
+	})
+	return s.obtain(ctx, r)
+}
+
+// obtain returns the image that a pod with the request's logins and pull policy would get.
+func (s Images) obtain(ctx context.Context, r *wherryv1.NodeInspectImageRequest) (images.Image, error) {
+	ref := r.GetReference()
+	var logins []images.Auth
+	for i, config := range r.GetDockerConfigs() {
+		auths, err := images.ParseLogins(config, "")
+		if err != nil {
+			return images.Image{}, apierr.BadRequest("docker_configs[%d]: %v", i, err)
+		}
+		logins = append(logins, auths...)
+	}
+	if r.GetPull() == wherryv1.ImagePull_IMAGE_PULL_MISSING {
+		if s.Store.Awaits(ref) {
+			defer s.Changed.Send()
+			return s.Store.FetchImport(ctx, ref, false)
+		}
+		if img, ok := s.Store.Lookup(ref); ok && s.Store.Permits(img, logins...) {
+			return img, nil
+		}
+	}
+	defer s.Changed.Send()
+	return s.Store.Pull(ctx, ref, logins...)
+}
+
+// imageDetails returns the details of an image in their API form.
+func imageDetails(d images.Details) *wherryv1.ImageDetails {
+	c := d.Config
+	out := &wherryv1.ImageDetails{
+		Image:        nodeImages(d.Image)[0],
+		Os:           d.OS,
+		Architecture: d.Architecture,
+		Variant:      d.Variant,
+		User:         c.User,
+		Entrypoint:   c.Entrypoint,
+		Cmd:          c.Cmd,
+		Env:          c.Env,
+		WorkingDir:   c.WorkingDir,
+		ExposedPorts: c.ExposedPorts,
+		Volumes:      c.Volumes,
+		StopSignal:   c.StopSignal,
+		Labels:       c.Labels,
+		Shell:        d.Shell,
+	}
+	if h := d.Healthcheck; h != nil {
+		out.Healthcheck = &wherryv1.ImageHealthcheck{
+			Test:               h.Test,
+			IntervalNanos:      h.Interval.Nanoseconds(),
+			TimeoutNanos:       h.Timeout.Nanoseconds(),
+			StartPeriodNanos:   h.StartPeriod.Nanoseconds(),
+			StartIntervalNanos: h.StartInterval.Nanoseconds(),
+			Retries:            h.Retries,
+		}
+	}
+	for _, u := range d.Users {
+		out.Users = append(out.Users, &wherryv1.ImageUser{Name: u.Name, Uid: u.ID, Gid: u.GID})
+	}
+	for _, g := range d.Groups {
+		out.Groups = append(out.Groups, &wherryv1.ImageGroup{Name: g.Name, Gid: g.ID})
+	}
+	return out
+}
