@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -122,6 +123,9 @@ func bound(old api.Object, b *corev1.Binding) (*corev1.Pod, error) {
 	pod.Spec.NodeName = b.Target.Name
 	for key, v := range b.Annotations {
 		metav1.SetMetaDataAnnotation(&pod.ObjectMeta, key, v)
+	}
+	if errs := podspec.ValidateOptionsUpdate(pod.Annotations, old.GetAnnotations()); len(errs) > 0 {
+		return nil, apierr.Invalid("Binding", pod.Name, errs)
 	}
 	for key, v := range b.Labels {
 		metav1.SetMetaDataLabel(&pod.ObjectMeta, key, v)

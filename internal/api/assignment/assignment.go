@@ -15,6 +15,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // Audience says which nodes get the objects of a kind, and may read them.
@@ -68,6 +69,7 @@ var table = newIndex(
 		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp",
 		"metadata.labels", "spec", "status.loadBalancer",
 		"metadata.annotations[" + corev1.AnnotationLoadBalancerSourceRangesKey + "]",
+		"metadata.annotations[" + podspec.DNSAliases + "]",
 	}},
 	Kind{Resource: "endpointslices.discovery.k8s.io", New: empty[discoveryv1.EndpointSlice], Fields: []string{
 		"metadata.name", "metadata.namespace", "metadata.labels", "addressType", "ports",

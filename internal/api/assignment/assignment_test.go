@@ -79,6 +79,7 @@ func TestFieldsThatAreSent(t *testing.T) {
 
 	service := &corev1.Service{ObjectMeta: meta("web")}
 	service.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey] = "10.0.0.0/8"
+	service.Annotations["wherry.dev/dns-aliases"] = "my_web"
 	sent := service.DeepCopy()
 	delete(sent.Annotations, "last-applied")
 	sent.ManagedFields = nil

@@ -25,6 +25,10 @@ func ValidateAnnotations(all map[string]string, s *corev1.PodSpec, path *field.P
 		switch value := all[key]; {
 		case key == corev1.MirrorPodAnnotationKey && s.NodeName == "":
 			errs.invalid(path.Key(key), value, "must set spec.nodeName if mirror pod annotation is set")
+		case key == ContainerOptions:
+			if _, err := OptionsOf(all, s); err != nil {
+				errs.invalid(path.Key(key), field.OmitValueType{}, "%v", err)
+			}
 		case key == corev1.PodDeletionCost:
 			if n, err := strconv.ParseInt(value, 10, 32); err != nil || n >= 0 && value[0] != '-' && value != strconv.Itoa(int(n)) {
 				errs.invalid(path.Key(key), value, "must be a 32bit integer")

@@ -106,6 +106,9 @@ var table = []row{
 		"metadata[batch.kubernetes.io/job-completion-index] metadata[kubernetes.io/config.mirror] metadata[wherry.dev/start-after]", ""},
 	{Works, "Service", "metadata[service.beta.kubernetes.io/load-balancer-source-ranges] metadata[metallb.io/loadBalancerIPs] " +
 		"metadata[metallb.universe.tf/loadBalancerIPs]", ""},
+	{Works, pods, "metadata[wherry.dev/container-options]",
+		"[Devices, ulimits and the stop signal](annotations.md#devices-ulimits-and-the-stop-signal), under Pod Security."},
+	{Works, "Service", "metadata[wherry.dev/dns-aliases]", "[Further names](network.md#aliases) within the namespace."},
 	{Works, "PersistentVolumeClaim", "metadata[volume.kubernetes.io/selected-node] metadata[volume.kubernetes.io/storage-provisioner] " +
 		"metadata[pv.kubernetes.io/bind-completed]", ""},
 	{Works, "PersistentVolume", "metadata[pv.kubernetes.io/provisioned-by] metadata[pv.kubernetes.io/bound-by-controller]", ""},

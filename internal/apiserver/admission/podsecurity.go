@@ -160,7 +160,11 @@ func (p podSecurity) warn(r *Request, level standards.LevelVersion, t *corev1.Po
 }
 
 func (p podSecurity) evaluate(level standards.LevelVersion, meta *metav1.ObjectMeta, spec corev1.PodSpec) policy.AggregateCheckResult {
-	return policy.AggregateCheckResults(p.checks.EvaluatePod(level, meta, &spec))
+	results := p.checks.EvaluatePod(level, meta, &spec)
+	if level.Level != standards.LevelPrivileged {
+		results = append(results, checkOptions(meta.Annotations, &spec)...)
+	}
+	return policy.AggregateCheckResults(results)
 }
 
 // violation describes how a pod violates a level. It returns "" if the pod complies.

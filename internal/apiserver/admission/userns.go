@@ -41,7 +41,7 @@ func needsHostUsers(snap *store.Snapshot, pod *corev1.Pod) bool {
 		slices.ContainsFunc(sc.SupplementalGroups, func(g int64) bool { return highID(&g) })) {
 		return true
 	}
-	return s.HostNetwork || s.HostPID || s.HostIPC ||
+	return s.HostNetwork || s.HostPID || s.HostIPC || hasHostDevices(pod) ||
 		slices.ContainsFunc(slices.Concat(s.InitContainers, s.Containers), usesHost) ||
 		slices.ContainsFunc(s.Volumes, func(v corev1.Volume) bool { return foreignVolume(snap, pod.Namespace, &v) })
 }

@@ -19,9 +19,11 @@ func warnTemplate(meta, old *metav1.ObjectMeta, t *corev1.PodTemplateSpec) []str
 		return nil
 	}
 	out := podspec.Warnings(field.NewPath("spec", "template"), &t.ObjectMeta, &t.Spec)
-	if _, ok := meta.Annotations[podspec.StartAfter]; ok {
-		out = append(out, fmt.Sprintf("metadata.annotations[%s]: has no effect here; set it in spec.template.metadata.annotations",
-			podspec.StartAfter))
+	for _, key := range []string{podspec.StartAfter, podspec.ContainerOptions} {
+		if _, ok := meta.Annotations[key]; ok {
+			out = append(out,
+				fmt.Sprintf("metadata.annotations[%s]: has no effect here; set it in spec.template.metadata.annotations", key))
+		}
 	}
 	return out
 }

@@ -20,6 +20,7 @@ func validatePodStatus(p, old *corev1.Pod) field.ErrorList {
 	errs := slices.Concat(validateMirror(p, old), api.NotNegative(path.Child("observedGeneration"), p.Status.ObservedGeneration),
 		podspec.ValidateAnnotations(p.Annotations, &p.Spec, field.NewPath("metadata", "annotations")),
 		validateAppArmorUpdate(p.Annotations, old.Annotations),
+		podspec.ValidateOptionsUpdate(p.Annotations, old.Annotations),
 		validation.ValidateImmutableField(p.Status.QOSClass, old.Status.QOSClass, path.Child("qosClass")))
 	if n := p.Status.NominatedNodeName; n != "" {
 		errs = append(errs, api.Invalid(path.Child("nominatedNodeName"), n, validation.NameIsDNSSubdomain(n, false))...)

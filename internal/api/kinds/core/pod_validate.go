@@ -54,6 +54,7 @@ func validatePodUpdate(p, old *corev1.Pod) field.ErrorList {
 	errs = append(errs, validateOpenedGates(p.Spec.SchedulingGates, old.Spec.SchedulingGates, path.Child("schedulingGates"))...)
 	errs = append(errs, validateMirror(p, old)...)
 	errs = append(errs, validateAppArmorUpdate(p.Annotations, old.Annotations)...)
+	errs = append(errs, podspec.ValidateOptionsUpdate(p.Annotations, old.Annotations)...)
 	munged := mungePodSpec(&p.Spec, &old.Spec)
 	if !equality.Semantic.DeepEqual(*munged, old.Spec) {
 		errs = append(errs, field.Forbidden(path, fmt.Sprintf("%s\n%v", mayChange, diff.Diff(*munged, old.Spec))))

@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
 // maxAffinityTimeout is the maximum session affinity timeout: one day, in
@@ -30,6 +31,7 @@ func validateService(s *corev1.Service) field.ErrorList {
 	v.families()
 	v.traffic()
 	v.balancer()
+	v.aliases()
 	return v.errs
 }
 
@@ -43,6 +45,12 @@ func (v *serviceCheck) add(errs ...*field.Error) { v.errs = append(v.errs, errs.
 
 func (v *serviceCheck) invalid(path *field.Path, value any, msg string) {
 	v.add(field.Invalid(path, value, msg))
+}
+
+func (v *serviceCheck) aliases() {
+	if _, err := podspec.ParseDNSAliases(v.s.Annotations[podspec.DNSAliases]); err != nil {
+		v.invalid(field.NewPath("metadata", "annotations").Key(podspec.DNSAliases), field.OmitValueType{}, err.Error())
+	}
 }
 
 func (v *serviceCheck) byType() {

@@ -261,6 +261,9 @@ bad:
 - {status: true, set: {status: {podIPs: [{ip: x}]}}, want: "status.podIPs[0]: Invalid value"}
 - {set: {metadata: {annotations: {wherry.dev/start-after: "db.shared.svc"}}}, want: "metadata.annotations[wherry.dev/start-after]: Invalid value", text: 'such as "db,cache.shared"'}
 - {set: {metadata: {annotations: {wherry.dev/start-after: "a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a,a"}}}, want: "metadata.annotations[wherry.dev/start-after]: Invalid value", text: lists 33 Services; at most 32}
+- {set: {metadata: {annotations: {wherry.dev/container-options: '{"d": {}}'}}}, want: "metadata.annotations[wherry.dev/container-options]: Invalid value", text: use the name of a container}
+- {update: true, set: {metadata: {annotations: {wherry.dev/container-options: '{}'}}}, want: "metadata.annotations[wherry.dev/container-options]: Forbidden", text: create the pod again}
+- {status: true, set: {metadata: {annotations: {wherry.dev/container-options: '{}'}}}, want: "metadata.annotations[wherry.dev/container-options]: Forbidden", text: create the pod again}
 - {status: true, was: {status: {qosClass: BestEffort}}, set: {status: {qosClass: Guaranteed}}, want: "status.qosClass: Invalid value", text: immutable}
 - {status: true, set: {metadata: {annotations: {container.apparmor.security.beta.kubernetes.io/c: unconfined}}}, want: "metadata.annotations[container.apparmor.security.beta.kubernetes.io/c]: Forbidden"}
 - {status: true, was: {status: {ephemeralContainerStatuses: [{name: e, state: {terminated: {exitCode: 1}}}]}}, set: {status: {ephemeralContainerStatuses: [{name: e, state: {running: {}}}]}}, want: "status.ephemeralContainerStatuses[0].state: Forbidden"}
@@ -278,6 +281,7 @@ base: {apiVersion: v1, kind: Service, metadata: {name: web, namespace: shop}, sp
 bad:
 - {set: {metadata: {name: a.b}}, want: "metadata.name: Invalid value", text: a DNS-1035 label must consist of}
 - {set: {spec: {ports: null}}, want: "spec.ports: Required value"}
+- {set: {metadata: {annotations: {wherry.dev/dns-aliases: "a b"}}}, want: "metadata.annotations[wherry.dev/dns-aliases]: Invalid value", text: separated by commas}
 - {set: {spec: {ports: [{port: 0, targetPort: 1}]}}, want: "spec.ports[0].port: Invalid value"}
 - {set: {spec: {ports: [{port: 80}, {port: 81}]}}, want: "spec.ports[0].name: Required value; spec.ports[1].name: Required value"}
 - {set: {spec: {ports: [{port: 80, name: a}, {port: 81, name: a}]}}, want: "spec.ports[1].name: Duplicate value"}
