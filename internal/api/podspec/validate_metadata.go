@@ -29,6 +29,8 @@ func ValidateAnnotations(all map[string]string, s *corev1.PodSpec, path *field.P
 			if _, err := OptionsOf(all, s); err != nil {
 				errs.invalid(path.Key(key), field.OmitValueType{}, "%v", err)
 			}
+		case key == CopyImageFiles:
+			checkImageFiles(errs, value, s, path.Key(key))
 		case key == corev1.PodDeletionCost:
 			if n, err := strconv.ParseInt(value, 10, 32); err != nil || n >= 0 && value[0] != '-' && value != strconv.Itoa(int(n)) {
 				errs.invalid(path.Key(key), value, "must be a 32bit integer")

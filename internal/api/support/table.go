@@ -109,6 +109,10 @@ var table = []row{
 	{Works, pods, "metadata[wherry.dev/container-options]",
 		"[Devices, ulimits and the stop signal](annotations.md#devices-ulimits-and-the-stop-signal), under Pod Security."},
 	{Works, "Service", "metadata[wherry.dev/dns-aliases]", "[Further names](network.md#aliases) within the namespace."},
+	{Works, pods, "metadata[wherry.dev/copy-image-files]",
+		"[Fills an empty volume](storage.md#starting-with-the-images-files) from the image. Every level of Pod Security allows it."},
+	{Works, "PersistentVolumeClaim", "metadata[wherry.dev/grow]",
+		"A claim of the class `local` [grows by itself](storage.md#growing-automatically)."},
 	{Works, "PersistentVolumeClaim", "metadata[volume.kubernetes.io/selected-node] metadata[volume.kubernetes.io/storage-provisioner] " +
 		"metadata[pv.kubernetes.io/bind-completed]", ""},
 	{Works, "PersistentVolume", "metadata[pv.kubernetes.io/provisioned-by] metadata[pv.kubernetes.io/bound-by-controller]", ""},

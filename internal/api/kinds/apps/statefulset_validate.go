@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -92,11 +93,11 @@ func validateRetention(p *appsv1.StatefulSetPersistentVolumeClaimRetentionPolicy
 	return errs
 }
 
-func validateClaimTemplates(claims []corev1.PersistentVolumeClaim, path *field.Path) field.ErrorList {
+func validateClaimTemplates(templates []corev1.PersistentVolumeClaim, path *field.Path) field.ErrorList {
 	var errs field.ErrorList
 	seen := map[string]bool{}
-	for i := range claims {
-		c := &claims[i]
+	for i := range templates {
+		c := &templates[i]
 		at := path.Index(i)
 		name := at.Child("metadata", "name")
 		if c.Name == "" {
@@ -109,6 +110,7 @@ func validateClaimTemplates(claims []corev1.PersistentVolumeClaim, path *field.P
 		}
 		seen[c.Name] = true
 		errs = append(errs, podspec.ValidateClaimSpec(&c.Spec, at.Child("spec"))...)
+		errs = append(errs, claims.ValidateGrow(c, at.Child("metadata"))...)
 	}
 	return errs
 }

@@ -45,7 +45,8 @@ func PersistentVolumeClaim() *api.Kind {
 		}),
 		OnStatus: api.OnPair(func(c, old *corev1.PersistentVolumeClaim) { c.Spec = *old.Spec.DeepCopy() }),
 		Validate: api.Check(func(c *corev1.PersistentVolumeClaim) field.ErrorList {
-			return append(podspec.ValidateClaimSpec(&c.Spec, field.NewPath("spec")), claims.ValidateSchedule(c.Annotations)...)
+			errs := append(podspec.ValidateClaimSpec(&c.Spec, field.NewPath("spec")), claims.ValidateSchedule(c.Annotations)...)
+			return append(errs, claims.ValidateGrow(c, field.NewPath("metadata"))...)
 		}),
 		ValidateUpdate: api.CheckPair(validateClaimUpdate),
 		ValidateStatus: api.CheckPair(validateClaimStatus),

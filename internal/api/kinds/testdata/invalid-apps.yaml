@@ -72,6 +72,7 @@ bad:
 - {set: {spec: {selector: {matchLabels: {a: c}}}}, want: "spec.template.metadata.labels: Invalid value"}
 - {set: {spec: {template: {spec: {restartPolicy: Never}}}}, want: "spec.template.spec.restartPolicy: Unsupported value"}
 - {set: {spec: {template: {spec: {activeDeadlineSeconds: 1}}}}, want: "spec.template.spec.activeDeadlineSeconds: Forbidden", text: activeDeadlineSeconds in StatefulSet is not Supported}
+- {set: {spec: {volumeClaimTemplates: [{metadata: {name: data, annotations: {wherry.dev/grow: "0Gi"}}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]}}, want: "spec.volumeClaimTemplates[0].metadata.annotations[wherry.dev/grow]: Invalid value"}
 - {set: {spec: {volumeClaimTemplates: null}}, want: "spec.template.spec.containers[0].volumeMounts[0].name: Not found"}
 - {set: {spec: {volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce]}}]}}, want: "spec.volumeClaimTemplates[0].spec.resources[storage]: Required value"}
 - {set: {spec: {serviceName: "A"}}, want: "spec.serviceName: Invalid value"}

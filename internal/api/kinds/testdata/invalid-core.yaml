@@ -170,6 +170,9 @@ bad:
 - {set: {spec: {dataSourceRef: {kind: Pod, name: p}}}, want: "spec.dataSource: Invalid value; spec.dataSourceRef: Invalid value", text: must be 'PersistentVolumeClaim' when referencing the default apiGroup}
 - {set: {spec: {dataSourceRef: {kind: PersistentVolumeClaim, name: ""}}}, want: "spec.dataSource.name: Required value; spec.dataSourceRef.name: Required value"}
 - {set: {spec: {dataSource: {kind: PersistentVolumeClaim, name: a}, dataSourceRef: {kind: PersistentVolumeClaim, name: b}}}, want: "spec: Invalid value", text: must match dataSourceRef}
+- {set: {metadata: {annotations: {wherry.dev/grow: "yes"}}}, want: "metadata.annotations[wherry.dev/grow]: Invalid value", text: 'such as "200Gi"'}
+- {set: {metadata: {annotations: {wherry.dev/grow: "200"}}}, want: "metadata.annotations[wherry.dev/grow]: Invalid value", text: 'such as "200Gi"'}
+- {set: {metadata: {annotations: {wherry.dev/grow: "1e99"}}}, want: "metadata.annotations[wherry.dev/grow]: Invalid value", text: 'such as "200Gi"'}
 - {update: true, set: {spec: {accessModes: [ReadWriteMany]}}, want: "spec: Forbidden", text: spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims}
 - {update: true, set: {spec: {resources: {requests: {storage: 3Gi}}}}, want: "spec: Forbidden", text: spec is immutable after creation except}
 - {update: true, was: {status: {phase: Bound, capacity: {storage: 2Gi}}}, set: {spec: {resources: {requests: {storage: 1Gi}}}}, want: "spec.resources.requests.storage: Forbidden", text: field can not be less than status.capacity}
