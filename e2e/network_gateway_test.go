@@ -84,11 +84,15 @@ func (m gatewayManual) commands(b gatewayBed, title string, count int) []string 
 	return blocks
 }
 
+// run lifts the time limits that a busy machine can exceed: that of the installation, and client-go's 32 seconds for the
+// OpenAPI documents, which the server builds at the first request.
 func (m gatewayManual) run(b gatewayBed, commands string) string {
 	b.Helper()
-	ctx, cancel := context.WithTimeout(b.Context(), patience)
+	ctx, cancel := context.WithTimeout(b.Context(), 4*patience)
 	defer cancel()
-	out, err := b.within(ctx, testbed.Client, "", "sh", "-ec", `cd "$0"; `+commands, m.dir)
+	const prelude = `cd "$0"; wherry() { command wherry --request-timeout=15m "$@"; }; `
+	commands = strings.ReplaceAll(commands, "install-gateway-api", "install-gateway-api --timeout=10m")
+	out, err := b.within(ctx, testbed.Client, "", "sh", "-ec", prelude+commands, m.dir)
 	b.must(err)
 	return out
 }
@@ -104,7 +108,8 @@ func (m gatewayManual) manifests(b gatewayBed) {
 			b.Errorf("the page differs from examples/gateways/%s", name)
 		}
 	}
-	b.wherry(strings.ReplaceAll(strings.Join(others, "---\n"), ", namespace: network}", "}"), "create", "--dry-run=server", "-f", "-")
+	b.wherry(strings.ReplaceAll(strings.Join(others, "---\n"), ", namespace: network}", "}"),
+		"create", "--request-timeout=15m", "--dry-run=server", "-f", "-")
 }
 
 func (m gatewayManual) home(b gatewayBed) {
