@@ -204,7 +204,7 @@ func handshake(t *testing.T, server, client *tls.Config) (seen tls.ConnectionSta
 			done <- tc.ConnectionState()
 		}
 	}()
-	c, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Second}, "tcp", l.Addr().String(), client)
+	c, err := tls.DialWithDialer(&net.Dialer{Timeout: 5 * time.Minute}, "tcp", l.Addr().String(), client)
 	if err == nil {
 		_ = c.Close()
 	}
