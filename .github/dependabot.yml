@@ -12,6 +12,8 @@ updates:
     groups:
       go:
         patterns: ['*']
+        # A new version may have new keys, each of which needs a row in internal/cli/compose/keys.
+        exclude-patterns: [github.com/compose-spec/compose-go/*]
     ignore:
       # A new minor version of Kubernetes is a new API, which needs more than a new go.mod.
       - dependency-name: k8s.io/*

@@ -93,11 +93,12 @@ func Wherry() Rules {
 		Layers: []string{
 			`base/atomicfile base/beneath base/bytestream base/certparse base/connlimit base/crontab base/keyed
 			base/guard base/messages base/mounts base/wallclock base/wake base/writable api/routing
-			api/gateways/protections api/memo api/routing/patterns`,
+			api/gateways/protections api/memo api/routing/patterns
+			cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/level base/outbound base/seal base/telemetry base/version pki
 			api/gateways/routes apiserver/descriptors apiserver/satoken backup/restserver backup/sandbox
-			netns network/link network/nft runtime/shim`,
+			netns network/link network/nft runtime/shim cli/compose/traefik`,
 			// The model.
 			`base/configfile pki/join backup/restic
 			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support
@@ -122,7 +123,7 @@ func Wherry() Rules {
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed ingress scheduler
 			kubeapi/discovery kubeapi/openapi kubeapi/render kubeapi/streaming
 			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink
-			cli/bugreport cli/definitions cluster/diagnose health/problems setup testbed ui`,
+			cli/bugreport cli/compose/translate cli/definitions cluster/diagnose health/problems setup testbed ui`,
 			// Parts of the assemblies.
 			`cluster/member cluster/peers health/alerts node/netsync node/storage nodecalls/*`,
 			`node/podworker`,
@@ -150,6 +151,7 @@ func Wherry() Rules {
 			"github.com/hashicorp/raft":             "raftstore raftstore/raftdisk raftstore/raftnet",
 			"github.com/opencontainers/runc":        "runtime/runc/libct",
 			"sigs.k8s.io/structured-merge-diff":     "apiserver/patch",
+			"github.com/compose-spec/compose-go":    "cli cli/compose/*",
 			"k8s.io/kubectl":                        "cli",
 			"gopkg.in/natefinch/lumberjack.v2":      "apiserver/audit",
 			Module + "/internal/raftstore/raftdisk": "raftstore",

@@ -1,0 +1,193 @@
+package project
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// Kind is the type of a local path.
+type Kind int
+
+// The kinds of paths.
+const (
+	Missing Kind = iota
+	RegularFile
+	Directory
+	// Special is a socket, a device or a pipe.
+	Special
+	// Inaccessible means that the user may not look at the path.
+	Inaccessible
+)
+
+// Path describes a path of this machine.
+type Path struct {
+	Kind Kind
+	// Relative means that the Compose file names the path relative to its directory, or to the user's home.
+	Relative bool
+	// Resolved is the path without symbolic links, if it exists.
+	Resolved string
+	// Small means that Files has all the contents: they are readable regular files that fit into a Secret. Only relative
+	// paths, secrets and configs are read.
+	Small bool
+	Files []File
+}
+
+// File is a regular file. Name is its path within a directory, or its base name if it is the Path itself.
+type File struct {
+	Name       string
+	Data       []byte
+	Executable bool
+}
+
+// The limits of a Path that is Small.
+const (
+	maxBytes   = 1 << 20
+	maxEntries = 256
+)
+
+// inspect describes the paths that p names. unresolved loads the project with its paths as they are written.
+func inspect(p *types.Project, unresolved func() (*types.Project, error)) (map[string]Path, error) {
+	paths := map[string]Path{}
+	if binds := bindSources(p); len(binds) > 0 {
+		written, err := unresolved()
+		if err != nil {
+			return nil, err
+		}
+		relative := map[string]bool{}
+		asWritten := bindSources(written)
+		for mount, source := range binds {
+			relative[source] = relative[source] || !filepath.IsAbs(asWritten[mount])
+		}
+		for source, isRelative := range relative {
+			path := describe(source, isRelative)
+			path.Relative = isRelative
+			paths[source] = path
+		}
+	}
+	var files []string
+	for _, s := range p.Secrets {
+		files = append(files, s.File)
+	}
+	for _, c := range p.Configs {
+		files = append(files, c.File)
+	}
+	for _, file := range files {
+		if file != "" {
+			file = filepath.Clean(file)
+			path := describe(file, true)
+			path.Relative = paths[file].Relative
+			paths[file] = path
+		}
+	}
+	return paths, nil
+}
+
+// mountID identifies a mount. hook is 0 for the service's own container.
+type mountID struct {
+	service, target string
+	hook            int
+}
+
+func bindSources(p *types.Project) map[mountID]string {
+	sources := map[mountID]string{}
+	for name, s := range p.AllServices() {
+		lists := [][]types.ServiceVolumeConfig{s.Volumes}
+		for _, hook := range s.PreStart {
+			lists = append(lists, hook.Volumes)
+		}
+		for i, list := range lists {
+			for _, v := range list {
+				if v.Type == types.VolumeTypeBind {
+					sources[mountID{name, v.Target, i}] = filepath.Clean(v.Source)
+				}
+			}
+		}
+	}
+	return sources
+}
+
+func describe(path string, read bool) Path {
+	resolved, err := filepath.EvalSymlinks(path)
+	var info fs.FileInfo
+	if err == nil {
+		info, err = os.Stat(resolved)
+	}
+	out := Path{Resolved: resolved}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		out.Kind = Missing
+	case err != nil:
+		out.Kind = Inaccessible
+	case info.IsDir():
+		out.Kind = Directory
+		if read {
+			out.Files, out.Small = readDirectory(resolved)
+		}
+	case info.Mode().IsRegular():
+		out.Kind = RegularFile
+		if !read {
+			break
+		}
+		if file, ok := readFile(resolved, filepath.Base(path), maxBytes); ok {
+			out.Files = []File{file}
+			out.Small = true
+		}
+	default:
+		out.Kind = Special
+	}
+	return out
+}
+
+// readDirectory returns the files below dir, and reports whether they are small. It follows no symbolic link, which could
+// lead to a file that the project does not name.
+func readDirectory(dir string) (files []File, small bool) {
+	room := maxBytes
+	entries := 0
+	tooMuch := errors.New("not small")
+	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
+		entries++
+		switch {
+		case err != nil:
+			return err
+		case entries > maxEntries || strings.HasPrefix(name, ".."): // a Secret's volume reserves such names
+			return tooMuch
+		case d.IsDir():
+			return nil
+		case !d.Type().IsRegular():
+			return tooMuch
+		}
+		file, ok := readFile(filepath.Join(dir, name), name, room)
+		if !ok {
+			return tooMuch
+		}
+		room -= len(file.Data)
+		files = append(files, file)
+		return nil
+	})
+	if err != nil {
+		return nil, false
+	}
+	return slices.Clip(files), true
+}
+
+// readFile reports whether a file can be read, and has at most limit bytes.
+func readFile(path, name string, limit int) (File, bool) {
+	f, err := os.Open(path)
+	if err != nil {
+		return File{}, false
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil || info.Size() > int64(limit) {
+		return File{}, false
+	}
+	data, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
+	return File{Name: name, Data: data, Executable: info.Mode()&0o100 != 0}, err == nil && len(data) <= limit
+}

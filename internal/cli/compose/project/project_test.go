@@ -1,0 +1,143 @@
+package project
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+)
+
+// enter writes the files into a new directory My.App, and makes it the current one.
+func enter(t *testing.T, files map[string]string) string {
+	dir := filepath.Join(t.TempDir(), "My.App")
+	for name, text := range files {
+		path := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(text), 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Chdir(dir)
+	return dir
+}
+
+func load(t *testing.T, o Options) *Project {
+	t.Helper()
+	p, err := Load(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+func TestLoad(t *testing.T) {
+	dir := enter(t, map[string]string{
+		"compose.yaml":          "services: {web: {image: 'web:${TAG}'}, debug: {image: debug, profiles: [tools]}}",
+		"compose.override.yaml": "services: {db: {image: db}}",
+		".env":                  "TAG=1",
+		"other.env":             "TAG=2\nCOMPOSE_PROJECT_NAME=other\nCOMPOSE_PROFILES=tools",
+		"sub/empty":             "",
+	})
+	t.Chdir(filepath.Join(dir, "sub"))
+	for _, c := range []struct {
+		name    string
+		options Options
+		want    string
+	}{
+		{"the parent's files", Options{}, "myapp db web:1"},
+		{"-f omits the override", Options{Files: []string{"../compose.yaml"}}, "myapp web:1"},
+		{"the environment wins", Options{Environ: []string{"TAG=3"}, Name: "given"}, "given db web:3"},
+		{"--env-file", Options{EnvFiles: []string{"../other.env"}}, "other db debug web:2"},
+		{"COMPOSE_ENV_FILES", Options{Environ: []string{"COMPOSE_ENV_FILES=../other.env"}}, "other db debug web:2"},
+		{"--profile", Options{Profiles: []string{"tools"}}, "myapp db debug web:1"},
+		{"a named service", Options{Services: []string{"debug"}}, "myapp db debug web:1"},
+		{"-f -", Options{Files: []string{"-"}, Stdin: strings.NewReader("services: {a: {image: a, volumes: [.:/a]}}")}, "sub a"},
+	} {
+		p := load(t, c.options)
+		got := p.Name
+		for _, name := range p.ServiceNames() {
+			got += " " + p.Services[name].Image
+		}
+		if got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestLoadFails(t *testing.T) {
+	for name, file := range map[string]string{
+		"an unknown key":       "services: {a: {image: a, privilleged: true}}",
+		"a path as a name":     "services: {../a: {image: a}}",
+		"a missing env_file":   "services: {a: {image: a, env_file: missing}}",
+		"a required variable":  "services: {a: {image: '${A:?}'}}",
+		"a loop":               "services: {a: {image: a, depends_on: [b]}, b: {image: a, depends_on: [a]}}",
+		"a name that is taken": "services: {a: {image: a, container_name: cc}, b: {image: a, container_name: cc}}",
+		"no target":            "services: {a: {image: a, volumes: [{type: tmpfs}]}}",
+	} {
+		enter(t, map[string]string{"compose.yaml": file})
+		if _, err := Load(t.Context(), Options{}); err == nil {
+			t.Errorf("%s: no error", name)
+		}
+	}
+	enter(t, map[string]string{"other": ""})
+	if _, err := Load(t.Context(), Options{}); !errors.Is(err, ErrNoFile) {
+		t.Errorf("without a file: got %v, want ErrNoFile", err)
+	}
+}
+
+func TestConfig(t *testing.T) {
+	enter(t, map[string]string{
+		"compose.yaml": "services: {a: {image: a$UNSET, network_mode: none, env_file: [{path: raw, format: raw}]}}\nvolumes: {unused: }",
+		"raw":          "# comment\nA='$B'\n",
+	})
+	p := load(t, Options{})
+	got, err := p.Config("yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	const want = "name: myapp\nservices:\n  a:\n    environment:\n      A: '''$$B'''\n    image: a\n    network_mode: none\n"
+	if diff := cmp.Diff(want, string(got)); diff != "" {
+		t.Error(diff)
+	}
+	if want := []string{`The "UNSET" variable is not set. Defaulting to a blank string.`}; !slices.Equal(p.Warnings, want) {
+		t.Errorf("got the warnings %q, want %q", p.Warnings, want)
+	}
+}
+
+func TestPaths(t *testing.T) {
+	dir := enter(t, map[string]string{
+		"compose.yaml": `
+include: [part/compose.yaml]
+services:
+  a: {image: a, volumes: ["./conf:/1", "./file:/2", "./large:/3", "./linked:/4", "../missing:/5", "$DIR/absolute:/6", "/dev/null:/7"]}
+secrets: {s: {file: ./secret}}`,
+		"part/compose.yaml": "services: {b: {image: a, volumes: ['./own:/1']}}",
+		"conf/sub/a":        "a", "file": "f", "large/a": strings.Repeat("x", maxBytes), "large/b": "x", "linked/a": "a",
+		"absolute": "a", "secret": "s", "part/own": "o",
+	})
+	if err := os.Symlink("../secret", "linked/b"); err != nil {
+		t.Fatal(err)
+	}
+	got := load(t, Options{Environ: []string{"DIR=" + dir}}).Paths
+	for key, path := range got {
+		path.Resolved = ""
+		got[key] = path
+	}
+	want := map[string]Path{
+		dir + "/conf":                  {Kind: Directory, Relative: true, Small: true, Files: []File{{Name: "sub/a", Data: []byte("a")}}},
+		dir + "/file":                  {Kind: RegularFile, Relative: true, Small: true, Files: []File{{Name: "file", Data: []byte("f")}}},
+		dir + "/part/own":              {Kind: RegularFile, Relative: true, Small: true, Files: []File{{Name: "own", Data: []byte("o")}}},
+		dir + "/secret":                {Kind: RegularFile, Small: true, Files: []File{{Name: "secret", Data: []byte("s")}}},
+		dir + "/large":                 {Kind: Directory, Relative: true},
+		dir + "/linked":                {Kind: Directory, Relative: true},
+		filepath.Dir(dir) + "/missing": {Kind: Missing, Relative: true},
+		dir + "/absolute":              {Kind: RegularFile},
+		"/dev/null":                    {Kind: Special},
+	}
+	if diff := cmp.Diff(want, got); diff != "" {
+		t.Error(diff)
+	}
+}

@@ -1,0 +1,71 @@
+package traefik
+
+import (
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// maxMiddlewares limits the middlewares of a router, including those in chains, which may form a loop.
+const maxMiddlewares = 64
+
+func (d *reader) readMiddlewares(r *Route, list []string, budget *int) {
+	for _, name := range list {
+		if *budget == 0 {
+			r.close("it has more than %d middlewares", maxMiddlewares)
+			return
+		}
+		*budget--
+		o := maps.Clone(d.middlewares[strings.TrimSuffix(strings.ToLower(name), "@docker")])
+		if o == nil {
+			r.close("the labels have no single definition of the middleware %s", name)
+			continue
+		}
+		chain := o.list("chain.middlewares")
+		d.readMiddlewares(r, chain, budget)
+		if len(chain) > 0 && len(o) == 0 {
+			continue
+		}
+		if supported := len(o) > 0 && readMiddleware(r, o); !supported || len(o) > 0 {
+			r.close("the middleware %s is not supported as it is written", name)
+		}
+	}
+}
+
+// readMiddleware applies the options that it knows and removes them. It reports whether their values are supported.
+func readMiddleware(r *Route, o options) bool {
+	kind, _, _ := strings.Cut(slices.Min(slices.Collect(maps.Keys(o))), ".")
+	switch kind {
+	case "redirectscheme":
+		r.redirect = true
+		delete(o, kind+".permanent")
+		port := o.take(kind + ".port")
+		return o.take(kind+".scheme") == "https" && (port == "" || port == "443")
+	case "ipallowlist", "ipwhitelist":
+		first := r.allow == nil
+		r.allow = o.list(kind + ".sourcerange")
+		return first && len(r.allow) > 0 && !slices.ContainsFunc(r.allow, isNoNetwork)
+	case "basicauth":
+		first := r.Users == nil
+		r.Users = o.list(kind + ".users")
+		r.realm = o.take(kind + ".realm")
+		delete(o, kind+".removeheader")
+		return first && len(r.Users) > 0 && !slices.ContainsFunc(r.Users, isNoUser)
+	case "compress": // changes nothing that a client may do
+		maps.DeleteFunc(o, func(option, _ string) bool { return option == kind || strings.HasPrefix(option, kind+".") })
+		return true
+	}
+	return false
+}
+
+func isNoNetwork(text string) bool {
+	_, prefixErr := netip.ParsePrefix(text)
+	_, addrErr := netip.ParseAddr(text)
+	return prefixErr != nil && addrErr != nil
+}
+
+func isNoUser(line string) bool {
+	name, hash, _ := strings.Cut(line, ":")
+	return name == "" || hash == "" || strings.ContainsAny(line, "\r\n")
+}

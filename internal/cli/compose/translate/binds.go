@@ -1,0 +1,142 @@
+package translate
+
+import (
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+
+	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
+)
+
+// below returns the path of child within dir, and reports whether child is dir or lies below it.
+func below(dir, child string) (string, bool) {
+	rel, err := filepath.Rel(dir, child)
+	return filepath.ToSlash(rel), err == nil && filepath.IsLocal(rel)
+}
+
+// keyOf returns the key of a bind mount's source in Choices. It is the same in each copy of the project's directory.
+func (s *storage) keyOf(source string) string {
+	if rel, _ := below(s.project.WorkingDir, source); s.project.Paths[source].Relative {
+		return rel
+	}
+	return source
+}
+
+// pathOf is the inverse of keyOf.
+func (s *storage) pathOf(key string) string {
+	if filepath.IsAbs(key) {
+		return key
+	}
+	return filepath.Join(s.project.WorkingDir, key)
+}
+
+func (s *storage) chooseBinds() {
+	writable := map[string]bool{}
+	for _, name := range sortedKeys(s.services) {
+		mounts := s.mountsOf(name)
+		for _, hook := range s.services[name].PreStart {
+			mounts = slices.Concat(mounts, ownMounts(name, hook.ContainerSpec))
+		}
+		for _, m := range mounts {
+			if m.Type == types.VolumeTypeBind && !s.isDockerSocket(m.Source) {
+				writable[m.Source] = writable[m.Source] || !m.ReadOnly
+			}
+		}
+	}
+	sources := sortedKeys(writable) // parents come first
+	for _, dir := range s.facts.Copy {
+		if !slices.ContainsFunc(sources, func(source string) bool { return covers(dir, source) }) {
+			s.about("").refuse("--copy", "no service mounts "+dir, "name the source of a bind mount")
+		}
+	}
+	s.out.Choices = map[string]Choice{}
+	maps.Copy(s.out.Choices, s.facts.Choices)
+	for _, source := range sources {
+		d := s.decide(source, writable[source])
+		s.binds[source] = d
+		// An empty Secret stands in for a missing path only until the path exists.
+		if d.problem == "" && (d.Place != InSecret || s.project.Paths[source].Kind != project.Missing) {
+			s.out.Choices[s.keyOf(source)] = d.Choice
+		}
+	}
+}
+
+func covers(dir, source string) bool {
+	_, ok := below(dir, source)
+	return ok
+}
+
+func (s *storage) isDockerSocket(source string) bool {
+	return slices.ContainsFunc([]string{source, s.project.Paths[source].Resolved}, func(p string) bool {
+		return slices.Contains([]string{"docker.sock", "podman.sock", "containerd.sock"}, filepath.Base(p))
+	})
+}
+
+// decide chooses the place of a bind mount's data. Data never move unless Facts.Copy says so.
+func (s *storage) decide(source string, writable bool) decision {
+	local := s.project.Paths[source]
+	key := s.keyOf(source)
+	old, recorded := s.facts.Choices[key]
+	if old == (Choice{InClaim, key}) && local.Kind == project.RegularFile {
+		// The claim is the directory that stood in for a missing file.
+		old = Choice{}
+		recorded = false
+	}
+	copied := slices.ContainsFunc(s.facts.Copy, func(dir string) bool { return covers(dir, source) })
+	here := local.Relative || s.facts.Local // source is a path of this machine
+	parent, nested := s.enclosing(source, InClaim)
+	parentIsOld := s.facts.Choices[parent].Place == InClaim
+	switch {
+	case old.Place == InClaim || old.Place == FileInClaim:
+		return decision{Choice: old}
+	case copied && !s.facts.Local && (!here || old.Place == OnNode):
+		return decision{problem: "--copy cannot read " + source + ", which is on the node", remedy: "run the command on the node"}
+	case nested && here && (!recorded || copied && !parentIsOld):
+		return decision{Choice: s.out.Choices[parent]}
+	case copied:
+		return upload(source, key, local, local.Small && !writable)
+	case old.Place == InSecret && !local.Small:
+		return decision{problem: source + " is missing, or no longer fits into a Secret",
+			remedy: "restore it, or add --copy " + quote(source)}
+	case old.Place == InSecret, old.Place == OnNode && !s.facts.Local:
+		return decision{Choice: old}
+	case s.facts.Local || !here:
+		return decision{Choice: Choice{OnNode, source}}
+	}
+	if parent, ok := s.enclosing(source, OnNode); ok {
+		rel, _ := below(s.pathOf(parent), source)
+		return decision{Choice: Choice{OnNode, path.Join(s.out.Choices[parent].Path, rel)}}
+	}
+	return upload(source, key, local, local.Small && local.Kind == project.RegularFile ||
+		!writable && (local.Small || local.Kind == project.Missing))
+}
+
+// enclosing returns the key of the nearest parent of source whose data have the place.
+func (s *storage) enclosing(source string, place Place) (key string, ok bool) {
+	for dir := filepath.Dir(source); dir != source; dir = filepath.Dir(source) {
+		if rel, _ := below(s.project.WorkingDir, dir); s.out.Choices[rel].Place == place {
+			return rel, true
+		}
+		if s.facts.Local && s.out.Choices[dir].Place == place {
+			return dir, true
+		}
+		source = dir
+	}
+	return "", false
+}
+
+// upload decides for a path whose data go into the cluster.
+func upload(source, key string, local project.Path, secret bool) decision {
+	switch {
+	case local.Kind == project.Special || local.Kind == project.Inaccessible:
+		return decision{problem: source + " is no readable file or directory", remedy: "mount it by its absolute path on the node"}
+	case secret:
+		return decision{Choice: Choice{Place: InSecret}}
+	case local.Kind == project.RegularFile:
+		return decision{Choice: Choice{FileInClaim, key}}
+	}
+	return decision{Choice: Choice{InClaim, key}}
+}

@@ -1,0 +1,222 @@
+package translate
+
+import (
+	"cmp"
+	"fmt"
+	"hash/crc32"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/cli/compose/names"
+	"github.com/wherry-project/wherry/internal/cli/compose/traefik"
+)
+
+const (
+	// maxPorts limits the host ports of a project, since each is an entry of its pod.
+	maxPorts = 4096
+	// Ports that the file leaves to Docker are chosen from here up, above those that Linux gives to outgoing connections.
+	firstChosenPort = 61001
+	lastPort        = 65535
+)
+
+// hostPort is a port that a pod has on the node.
+type hostPort struct {
+	corev1.ContainerPort
+	pod *pod
+}
+
+// conflicts reports whether two ports cannot both be served. An empty HostIP stands for all addresses.
+func (h hostPort) conflicts(other hostPort) bool {
+	return h.HostPort == other.HostPort && h.Protocol == other.Protocol &&
+		(h.HostIP == other.HostIP || h.HostIP == "" || other.HostIP == "")
+}
+
+// publishPorts gives the pods their host ports: first those that the file names, and then the others.
+func publishPorts(t *translation, pods []*pod) {
+	var wanted, taken []hostPort
+	for _, p := range pods {
+		wanted = append(wanted, p.wantedPorts()...)
+	}
+	if len(wanted) > maxPorts {
+		t.about(wanted[maxPorts].pod.members[0].Name).refuse("ports", fmt.Sprintf("the project publishes more than %d ports", maxPorts),
+			"use `network_mode: host`")
+		return
+	}
+	for _, h := range filter(wanted, func(h hostPort) bool { return h.HostPort != 0 }) {
+		i := slices.IndexFunc(taken, h.conflicts)
+		switch {
+		case i < 0:
+			taken = append(taken, h)
+		case taken[i].pod != h.pod || taken[i].ContainerPort.ContainerPort != h.ContainerPort.ContainerPort:
+			t.about(h.pod.members[0].Name).refuse("ports",
+				fmt.Sprintf("%s publishes the port %d already", taken[i].pod.members[0].Name, h.HostPort), "choose another port")
+		case h.HostIP == "":
+			taken[i] = h
+		}
+	}
+	for _, h := range filter(wanted, func(h hostPort) bool { return h.HostPort == 0 }) {
+		const count = lastPort - firstChosenPort + 1 // more than maxPorts
+		n := crc32.ChecksumIEEE(fmt.Appendf(nil, "%s/%s/%d", t.facts.Namespace, h.pod.name, h.ContainerPort.ContainerPort)) % count
+		for ; h.HostPort == 0 || slices.ContainsFunc(taken, h.conflicts); n++ {
+			h.HostPort = firstChosenPort + int32(n%count)
+		}
+		taken = append(taken, h)
+	}
+	for _, p := range pods {
+		// The node serves the host ports of regular containers. All containers of a pod have one network.
+		c := &p.spec.Containers[0]
+		for _, h := range filter(taken, func(h hostPort) bool { return h.pod == p }) {
+			c.Ports = append(c.Ports, h.ContainerPort)
+		}
+		// Only the node reaches a port on its loopback address, and the node needs no rule.
+		if open := filter(c.Ports, func(p corev1.ContainerPort) bool { return !net.ParseIP(p.HostIP).IsLoopback() }); len(open) > 0 {
+			rule := networkingv1.NetworkPolicyIngressRule{Ports: ranges(open)}
+			p.addPolicy("published", networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{rule}})
+		}
+	}
+}
+
+// wantedPorts returns the ports that the pod publishes. HostPort is 0 where any port will do.
+func (p *pod) wantedPorts() []hostPort {
+	for _, s := range p.members[1:] {
+		if len(s.Ports) > 0 {
+			p.about(s.Name).refuse("ports", "the service has no network of its own", "move the ports to "+p.members[0].Name)
+		}
+	}
+	s := p.members[0]
+	r := p.about(s.Name)
+	var out []hostPort
+	for _, config := range s.Ports {
+		port, ok := parsePort(config)
+		switch {
+		case p.spec.HostNetwork:
+			r.warn("ports", "ignored, because all ports of the service are those of its node", "")
+		case p.isolated:
+			r.warn("ports", "ignored, because the service has no network that leads outside", "")
+		case !ok:
+			r.refuse("ports", fmt.Sprintf("%s:%d/%s is invalid", config.Published, config.Target, config.Protocol), "correct it")
+		case p.replicas() > 1 && (port.HostPort == 0 || strings.Contains(config.Published, "-")):
+			r.warn("ports", "ignored, because replicas cannot have host ports", "route requests to them with Traefik's labels")
+		case p.replicas() > 1:
+			r.refuse("ports", "replicas cannot share the host port "+config.Published, "route requests to them with Traefik's labels")
+		default:
+			out = append(out, hostPort{port, p})
+		}
+	}
+	return out
+}
+
+func parsePort(config types.ServicePortConfig) (corev1.ContainerPort, bool) {
+	first, _, _ := strings.Cut(config.Published, "-")
+	published, err := strconv.ParseUint(cmp.Or(first, "0"), 10, 16)
+	port := corev1.ContainerPort{
+		ContainerPort: int32(config.Target),
+		HostPort:      int32(published),
+		Protocol:      corev1.Protocol(strings.ToUpper(cmp.Or(config.Protocol, "tcp"))),
+	}
+	address, addressErr := netip.ParseAddr(cmp.Or(strings.Trim(config.HostIP, "[]"), "0.0.0.0"))
+	if addressErr == nil && !address.IsUnspecified() {
+		port.HostIP = address.String()
+	}
+	known := slices.Contains([]corev1.Protocol{corev1.ProtocolTCP, corev1.ProtocolUDP, corev1.ProtocolSCTP}, port.Protocol)
+	return port, err == nil && addressErr == nil && known && config.Target > 0 && config.Target <= lastPort
+}
+
+// ranges returns the containers' ports for a policy, with adjacent ports as one range.
+func ranges(ports []corev1.ContainerPort) []networkingv1.NetworkPolicyPort {
+	ports = slices.SortedFunc(slices.Values(ports), func(a, b corev1.ContainerPort) int {
+		return cmp.Or(cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.ContainerPort, b.ContainerPort))
+	})
+	var out []networkingv1.NetworkPolicyPort
+	for i, p := range ports {
+		switch {
+		case i == 0 || p.Protocol != ports[i-1].Protocol || p.ContainerPort > ports[i-1].ContainerPort+1:
+			out = append(out, networkingv1.NetworkPolicyPort{Protocol: &p.Protocol, Port: new(intstr.FromInt32(p.ContainerPort))})
+		case p.ContainerPort > ports[i-1].ContainerPort:
+			out[len(out)-1].EndPort = &p.ContainerPort
+		}
+	}
+	return out
+}
+
+// exposedPorts returns the TCP ports that a service or its image declares.
+func (t *translation) exposedPorts(s types.ServiceConfig) []int32 {
+	declared := slices.Concat(s.Expose, t.facts.Images[ImageName(t.project.Name, s)].Ports)
+	for _, p := range s.Ports {
+		declared = append(declared, fmt.Sprintf("%d/%s", p.Target, cmp.Or(p.Protocol, "tcp")))
+	}
+	var ports []int32
+	for _, text := range declared {
+		if n, err := strconv.ParseUint(strings.TrimSuffix(text, "/tcp"), 10, 16); err == nil && n > 0 {
+			ports = append(ports, int32(n))
+		}
+	}
+	return ports
+}
+
+// addRoutes turns Traefik's labels into Ingresses.
+func (t *translation) addRoutes() {
+	var containers []traefik.Container
+	for _, name := range sortedKeys(t.all) {
+		s := t.all[name]
+		containers = append(containers, traefik.Container{Name: name, Labels: s.Labels, Ports: t.exposedPorts(s), Skipped: !t.runs(name)})
+	}
+	routes, warnings := traefik.Routes(t.project.Name, containers)
+	t.out.Warnings = append(t.out.Warnings, warnings...)
+	backends := map[*pod][]corev1.ContainerPort{}
+	ingressNames := names.Set{}
+	for _, r := range routes {
+		p := t.podOf[r.Container]
+		service := p.name // has no ports, so a route without a backend answers 503 even without its annotation
+		if backend := t.podOf[r.Backend]; backend != nil {
+			service = backend.routedService()
+			backends[backend] = append(backends[backend], corev1.ContainerPort{ContainerPort: r.Port, Protocol: corev1.ProtocolTCP})
+		}
+		secret := ""
+		if len(r.Users) > 0 {
+			secret = p.addSecret("auth", map[string]string{"auth": strings.Join(r.Users, "\n") + "\n"})
+		}
+		ingress := r.Ingress(service, secret)
+		meta := p.objectMeta(ingressNames.Take(r.Name, r.Container+"/"+r.Name))
+		meta.Annotations = ingress.Annotations
+		ingress.ObjectMeta = meta
+		p.support = append(p.support, ingress)
+	}
+	for p, ports := range backends {
+		p.admitIngress(ports)
+	}
+}
+
+// routedService returns the name of the Service for Ingresses, which has only ready pods.
+func (p *pod) routedService() string { return p.names.Take(p.name+"-http", "/"+p.name) }
+
+func (p *pod) admitIngress(ports []corev1.ContainerPort) {
+	service := &corev1.Service{
+		TypeMeta:   core("Service"),
+		ObjectMeta: p.objectMeta(p.routedService()),
+		Spec:       corev1.ServiceSpec{Selector: p.selector()},
+	}
+	for _, port := range ports {
+		n := port.ContainerPort
+		if !slices.ContainsFunc(service.Spec.Ports, func(other corev1.ServicePort) bool { return other.Port == n }) {
+			service.Spec.Ports = append(service.Spec.Ports,
+				corev1.ServicePort{Name: fmt.Sprint("port-", n), Port: n, TargetPort: intstr.FromInt32(n)})
+		}
+	}
+	p.support = append(p.support, service)
+	ingressd := &metav1.LabelSelector{MatchLabels: map[string]string{corev1.LabelMetadataName: routing.Namespace}}
+	p.addPolicy("routed", networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{{
+		From:  []networkingv1.NetworkPolicyPeer{{NamespaceSelector: ingressd}},
+		Ports: ranges(ports),
+	}}})
+}
