@@ -14,6 +14,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
 )
 
 func (b *backups) list() *cobra.Command {
@@ -23,7 +24,8 @@ func (b *backups) list() *cobra.Command {
 		Short:             "List the backups",
 		ValidArgsFunction: b.complete(claimsResource),
 		Long: "List the last backup and drill of the cluster's state and of each claim, " +
-			"and what has failed. With the name of a claim, or with `cluster` for the state, list its generations.",
+			"what has failed, and the bind mounts of Compose projects, which are not backed up. " +
+			"With the name of a claim, or with `cluster` for the state, list its generations.",
 		RunE: b.connected(b.printList),
 	}
 	cmd.Flags().BoolP("all-namespaces", "A", true, "list all namespaces, unless -n names one")
@@ -32,6 +34,9 @@ func (b *backups) list() *cobra.Command {
 
 // printList prints the series, or the generations of the named series.
 func (b *backups) printList(ctx context.Context, names []string) error {
+	if len(names) == 0 { // also if there are no backups to list
+		defer b.warnOfBindMounts(ctx)
+	}
 	list, err := b.selected(ctx, names)
 	if err != nil {
 		return err
@@ -50,6 +55,15 @@ func (b *backups) printList(ctx context.Context, names []string) error {
 		b.warnAll(s.GetProblems())
 	}
 	return nil
+}
+
+// warnOfBindMounts names the data of Compose projects that no backup has.
+func (b *backups) warnOfBindMounts(ctx context.Context) {
+	warnings, err := deploy.Unprotected(ctx, b.v.kube, *b.flags.Namespace)
+	if err != nil && ctx.Err() == nil {
+		warnings = append(warnings, "the bind mounts of Compose projects, which are not backed up, cannot be listed: "+err.Error())
+	}
+	b.warnAll(warnings)
 }
 
 func printSeries(w io.Writer, list []*wherryv1.BackupSeries) {

@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
@@ -141,6 +143,10 @@ func TestBackupTasks(t *testing.T) {
 }
 
 func TestBackupList(t *testing.T) {
+	const record = `{"project": "mail", "mounts": [{"service": "imap", "node": "n1", "hostPath": "/srv/mail"}]}`
+	v, _, _ := fakeVolumes(t, answers{"namespaces/mail/configmaps": &corev1.ConfigMapList{Items: []corev1.ConfigMap{
+		{ObjectMeta: metav1.ObjectMeta{Namespace: "mail"}, Data: map[string]string{"record.json": record}},
+	}}})
 	for _, c := range []struct {
 		name, namespace string
 		args            []string
@@ -153,6 +159,8 @@ func TestBackupList(t *testing.T) {
 			"",
 			"Repository: n1:/mnt",
 			"Warning: it has failed",
+			"Warning: /srv/mail on node n1, which service imap of project mail writes, is not backed up; to turn it into a claim, " +
+				"run in the project's directory on that node: `wherry compose -p mail up -d --copy /srv/mail`",
 		}},
 		{name: "generations of all volumes of a claim", args: []string{"data"}, want: []string{
 			"TIME ID SIZE CONSISTENT SERIES",
@@ -163,7 +171,9 @@ func TestBackupList(t *testing.T) {
 		}},
 	} {
 		var out strings.Builder
-		if err := backupsIn(c.namespace, &fakeCatalog{}, &out).printList(t.Context(), c.args); err != nil {
+		b := backupsIn(c.namespace, &fakeCatalog{}, &out)
+		b.v.kube = v.kube
+		if err := b.printList(t.Context(), c.args); err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
 		var got []string

@@ -43,6 +43,9 @@ func Main(version string, args []string) {
 	// As in kubectl's main: the level of -v must be set before the commands are
 	// created.
 	verbosity := cmd.GetLogVerbosity(args)
+	if len(args) > 1 && args[1] == "compose" { // -v belongs to `down`, or to a container's command
+		verbosity = "0"
+	}
 	logs.GlogSetter(verbosity) //nolint:errcheck // the flag itself reports an invalid level
 	if verbosity == "0" {
 		quietDiscovery()
@@ -85,6 +88,8 @@ func fallback(getenv func(string) string, admin string) string {
 func New(version string, streams genericiooptions.IOStreams, args []string) *cobra.Command {
 	c := newConsole(streams)
 	root := rootCommand(c, version, streams, args)
+	// As in Docker, `compose -f FILE logs -f` has two flags -f, so each command parses the flags that follow it.
+	root.TraverseChildren = isCompose(root, args[1:])
 	sub, _, err := root.Find(args[1:])
 	if err != nil || c.line.terminal == nil || !slices.Contains(waiting, sub.CommandPath()) {
 		return root // other commands, such as exec, need the terminal itself
@@ -113,7 +118,7 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 	root.Long = "wherry controls a Wherry cluster: all of kubectl's commands, and the cluster's own."
 	s := newSession(c, flags)
 	groups := templates.CommandGroups{{Message: "Wherry's Own Commands:", Commands: []*cobra.Command{
-		statusCommand(s), whyCommand(s), uiCommand(s), alertsCommand(s), reportCommand(s, version),
+		composeCommand(s), statusCommand(s), whyCommand(s), uiCommand(s), alertsCommand(s), reportCommand(s, version),
 		clusterCommand(s), userCommand(s), doctorCommand(s), backupCommand(s), volumeCommand(s),
 		ingressCommand(s), netCommand(s), imageCommand(s), testbedCommand(c),
 	}}}
@@ -131,7 +136,7 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 
 // isOwn reports whether name is one of Wherry's own commands.
 func isOwn(name string) bool {
-	const names = "status why ui alerts report cluster user doctor backup volume ingress net image testbed"
+	const names = "compose status why ui alerts report cluster user doctor backup volume ingress net image testbed"
 	return slices.Contains(strings.Fields(names), name)
 }
 

@@ -94,7 +94,7 @@ func Wherry() Rules {
 			`base/atomicfile base/beneath base/bytestream base/certparse base/connlimit base/crontab base/keyed
 			base/guard base/messages base/mounts base/wallclock base/wake base/writable api/routing
 			api/gateways/protections api/memo api/routing/patterns
-			cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
+			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/level base/outbound base/seal base/telemetry base/version pki
 			api/gateways/routes apiserver/descriptors apiserver/satoken backup/restserver backup/sandbox
@@ -125,7 +125,7 @@ func Wherry() Rules {
 			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink
 			cli/bugreport cli/compose/translate cli/definitions cluster/diagnose health/problems setup testbed ui`,
 			// Parts of the assemblies.
-			`cluster/member cluster/peers health/alerts node/netsync node/storage nodecalls/*`,
+			`cli/compose/deploy cluster/member cluster/peers health/alerts node/netsync node/storage nodecalls/*`,
 			`node/podworker`,
 			`node/eviction node/imagesync`,
 			`node/nodeservice`,

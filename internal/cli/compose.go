@@ -1,0 +1,221 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/loader"
+	"github.com/spf13/cobra"
+	"k8s.io/client-go/rest"
+	utilexec "k8s.io/client-go/util/exec"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
+	"github.com/wherry-project/wherry/internal/cli/compose/docker"
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+// composeCommands holds what the commands below `wherry compose` share.
+type composeCommands struct {
+	*session
+	address string // --grpc-address
+	files   project.Options
+}
+
+func composeCommand(s *session) *cobra.Command {
+	c := &composeCommands{session: s}
+	root := &cobra.Command{
+		Use:   "compose",
+		Short: "Run applications from Docker Compose files",
+		Long: "Run applications from unmodified Docker Compose files, with the commands and flags of `docker compose`. " +
+			"A project is a namespace, and runs on one node. Its named volumes are claims, so `wherry backup` backs them up.\n\n" +
+			"As with Docker, the flags that select the project come before the command. The namespace has the project's name; " +
+			"-n names another, which may exist already. These commands need the administrator's kubeconfig.",
+		Example:               "  wherry compose up -d\n  wherry compose -f photos.yaml logs -f server",
+		DisableFlagsInUseLine: true,
+		RunE:                  func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	f := root.Flags()
+	f.StringArrayVarP(&c.files.Files, "file", "f", nil, "Compose files; - is standard input; default: compose.yaml here or in a parent")
+	f.StringVarP(&c.files.Name, "project-name", "p", "", "project name; default: the file's `name`, or the name of its directory")
+	f.StringVar(&c.files.Directory, "project-directory", "", "directory of relative paths; default: that of the first file")
+	f.StringArrayVar(&c.files.EnvFiles, "env-file", nil, "files with variables; default: .env")
+	f.StringArrayVar(&c.files.Profiles, "profile", nil, "profiles to enable")
+	grpcAddressFlag(root.PersistentFlags(), &c.address)
+	root.AddCommand(c.up(), c.down(), c.ps(), c.logs(), c.exec(), c.runOnce(), c.restart(), c.stop(), c.start(),
+		c.pull(), c.config(), c.convert(), c.ls())
+	return root
+}
+
+// isCompose reports whether args, without the program's name, call `wherry compose`.
+func isCompose(root *cobra.Command, args []string) bool {
+	sub, _, err := root.Find(args)
+	return err == nil && strings.HasPrefix(sub.CommandPath()+" ", root.Name()+" compose ")
+}
+
+// load reads the project's files. The profiles of the named services are enabled.
+func (c *composeCommands) load(ctx context.Context, services []string) (*project.Project, error) {
+	o := c.files
+	o.Services = services
+	o.Environ = os.Environ()
+	o.Stdin = c.In
+	file, err := project.Load(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	c.warnAll(file.Warnings)
+	return file, nil
+}
+
+// withFile is run for a command that needs the project's files and the cluster. services returns the services among the
+// arguments.
+func (c *composeCommands) withFile(
+	services func(args []string) []string, f func(context.Context, *deploy.Project, *project.Project, []string) error,
+) func(*cobra.Command, []string) error {
+	return run(func(ctx context.Context, args []string) error {
+		file, err := c.load(ctx, services(args))
+		if err != nil {
+			return err
+		}
+		return c.open(file.Name, func(p *deploy.Project) error { return f(ctx, p, file, args) })
+	})
+}
+
+// withName is withFile for a command for which the project's name is enough. The file is then nil.
+func (c *composeCommands) withName(
+	services func(args []string) []string, f func(context.Context, *deploy.Project, *project.Project, []string) error,
+) func(*cobra.Command, []string) error {
+	return run(func(ctx context.Context, args []string) error {
+		name := c.files.Name
+		var file *project.Project
+		if name == "" || len(c.files.Files) > 0 {
+			var err error
+			file, err = c.load(ctx, services(args))
+			name = os.Getenv("COMPOSE_PROJECT_NAME")
+			if err == nil {
+				name = file.Name
+			} else if name == "" || !errors.Is(err, project.ErrNoFile) {
+				return err
+			}
+		}
+		if name != loader.NormalizeProjectName(name) {
+			return loader.InvalidProjectNameErr(name)
+		}
+		return c.open(name, func(p *deploy.Project) error { return f(ctx, p, file, args) })
+	})
+}
+
+func allArguments(args []string) []string  { return args }
+func firstArgument(args []string) []string { return args[:1] }
+
+// open calls do with the project of a name in the cluster.
+func (c *composeCommands) open(name string, do func(*deploy.Project) error) error {
+	kube, err := c.kubeClient()
+	if err != nil {
+		return err
+	}
+	objects, err := dynamicClient(c.flags)
+	if err != nil {
+		return err
+	}
+	conn, err := c.connect(c.address)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	images := wherryv1.NewImagesClient(conn)
+	p := &deploy.Project{
+		Name:          name,
+		Namespace:     translate.Namespace(name),
+		Kube:          kube,
+		Dynamic:       objects,
+		Images:        images,
+		ClusterDomain: c.clusterDomain,
+		ImportImage: func(ctx context.Context, node string, archive io.Reader) error {
+			return (&imageCommands{session: c.session, nodes: []string{node}}).importFrom(ctx, images, archive, "the image")
+		},
+		ImportFiles: c.importFiles,
+		Machine:     deploy.ThisMachine(),
+		Engine:      docker.Find(),
+		Out:         c.aboveLine().Out,
+		ErrOut:      c.ErrOut,
+		Progress:    func(label string) deploy.Progress { return c.transfer(label) },
+		Ask:         c.asker(),
+	}
+	if named := *c.flags.Namespace; named != "" {
+		p.Namespace = named
+		p.Named = true
+	}
+	return do(p)
+}
+
+// clusterDomain reads the cluster's DNS domain from the server's certificate. It returns "" if that lacks the domain.
+func (s *session) clusterDomain(ctx context.Context) (string, error) {
+	config, err := s.flags.ToRESTConfig()
+	if err != nil {
+		return "", err
+	}
+	client, err := rest.HTTPClientFor(config)
+	if err != nil {
+		return "", err
+	}
+	server, _, err := rest.DefaultServerUrlFor(config)
+	if err != nil {
+		return "", err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, server.JoinPath("version").String(), nil)
+	if err != nil {
+		return "", err
+	}
+	response, err := client.Do(request)
+	if err != nil {
+		return "", err
+	}
+	defer response.Body.Close()
+	if response.TLS == nil {
+		return "", nil
+	}
+	for _, name := range response.TLS.PeerCertificates[0].DNSNames {
+		if domain, ok := strings.CutPrefix(name, "kubernetes.default.svc."); ok {
+			return domain, nil
+		}
+	}
+	return "", nil
+}
+
+// exitInterrupted is the exit code of a shell's command after SIGINT.
+const exitInterrupted = 130
+
+// exitWith returns the error that ends the process with a code and no message, or nil for 0.
+func exitWith(code int) error {
+	if code == 0 {
+		return nil
+	}
+	return utilexec.CodeExitError{Err: errors.New(""), Code: code}
+}
+
+// graceFlag adds the flag --timeout, and returns a function that returns its value, or nil if it was not given.
+func graceFlag(cmd *cobra.Command) func() *int64 {
+	seconds := cmd.Flags().Int64P("timeout", "t", 0, "seconds after which stopping containers are killed; default: stop_grace_period")
+	return func() *int64 {
+		if !cmd.Flags().Changed("timeout") {
+			return nil
+		}
+		return seconds
+	}
+}
+
+// checkChoice returns an error unless a flag has one of the allowed values.
+func checkChoice(flag, value string, allowed ...string) error {
+	if !slices.Contains(allowed, value) {
+		return fmt.Errorf("--%s must be one of %s, not %q", flag, strings.Join(allowed, ", "), value)
+	}
+	return nil
+}

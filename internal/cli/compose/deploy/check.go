@@ -1,0 +1,293 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+const (
+	enforceLabel = "pod-security.kubernetes.io/enforce"
+	// standIn takes the dry runs for a namespace that does not exist yet. It always exists, and has the cluster's defaults.
+	standIn = metav1.NamespacePublic
+	// concurrency limits the requests in flight.
+	concurrency = 16
+)
+
+// check translates the project with the images that are known, and returns all refusals at once.
+func (p *plan) check(ctx context.Context, also Refusals) error {
+	p.translate(false)
+	p.refusals = nil
+	p.warnings = nil
+	for _, f := range p.result.Refusals {
+		p.refusals.add("%v", f)
+	}
+	complete := len(p.refusals) == 0
+	p.refusals = append(p.refusals, also...)
+	if err := p.arrange(); err != nil {
+		return err
+	}
+	templates, err := p.newTemplates()
+	if err != nil {
+		return err
+	}
+	missing, err := p.checkNamespaces(ctx)
+	if err != nil {
+		return err
+	}
+	p.checkOwners()
+	if err := p.planData(ctx); err != nil {
+		return err
+	}
+	if err := p.checkPods(ctx, templates, missing); err != nil {
+		return err
+	}
+	if complete {
+		if err := p.dryRun(ctx, missing); err != nil {
+			return err
+		}
+	}
+	if len(p.refusals) > 0 {
+		return Refusals(unique(p.refusals))
+	}
+	return nil
+}
+
+// checkNamespaces returns the names of the namespaces that Up has to create.
+func (p *plan) checkNamespaces(ctx context.Context) ([]string, error) {
+	var missing []string
+	if p.namespace == nil {
+		missing = append(missing, p.Namespace)
+	} else if len(p.result.SharedNamespaces) > 0 && !p.owns(p.namespace) {
+		p.refusals.add("an external network admits only the namespaces of Compose projects: run `wherry label namespace %s %s=%s`",
+			p.Namespace, translate.ProjectLabel, p.label())
+	}
+	for _, shared := range p.result.SharedNamespaces {
+		live, err := optional(p.Kube.CoreV1().Namespaces().Get(ctx, shared.Name, metav1.GetOptions{}))
+		switch {
+		case err != nil:
+			return nil, err
+		case live == nil:
+			missing = append(missing, shared.Name)
+		case !metav1.HasLabel(live.ObjectMeta, translate.SharedNetworkLabel):
+			p.refusals.add("namespace %s exists, and is not that of a shared network: give the network another name", shared.Name)
+		default:
+			if err := p.list(ctx, p.state, key{kind: serviceKind, namespace: shared.Name}, ""); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if p.stored != nil || p.Named {
+		return missing, nil
+	}
+	others, err := records(ctx, p.Kube, metav1.NamespaceAll)
+	for _, other := range others {
+		if other.Project == p.Name {
+			p.refusals.add("project %s has its data in namespace %s: pass `-n %[2]s`, or `-n %[3]s` for a second, empty instance",
+				p.Name, other.namespace, p.Namespace)
+		}
+	}
+	return missing, err
+}
+
+func (p *plan) allObjects() []*object {
+	all := slices.Clone(p.support)
+	for _, w := range p.wanted {
+		all = append(all, w.object)
+	}
+	return all
+}
+
+func (p *plan) checkOwners() {
+	for _, o := range p.allObjects() {
+		switch live := p.objects[keyOf(o)]; {
+		case live == nil:
+		case !p.owns(live):
+			p.refusals.add("%v exists, and is not of this project: rename the service, or delete that object", keyOf(o))
+		case live.GetDeletionTimestamp() != nil:
+			p.refusals.add("%v is being deleted: repeat the command when it is gone", keyOf(o))
+		}
+	}
+}
+
+// checkPods checks what the node and Pod Security will say to new pods.
+func (p *plan) checkPods(ctx context.Context, templates []*workload, missing []string) error {
+	if len(templates) == 0 {
+		return nil
+	}
+	stored, err := optional(p.Kube.CoreV1().ConfigMaps(settings.Key.Namespace).Get(ctx, settings.Key.Name, metav1.GetOptions{}))
+	if err != nil {
+		return err
+	}
+	cluster := settings.Of(cmp.Or(stored, &corev1.ConfigMap{}))
+	p.checkSysctls(templates, cluster.AllowedUnsafeSysctls, stored != nil)
+	level := cluster.DefaultPodSecurityLevel
+	if p.namespace != nil {
+		level = cmp.Or(p.namespace.Labels[enforceLabel], level)
+	}
+	for _, w := range templates {
+		if level == "privileged" {
+			break
+		}
+		if err := p.checkPodSecurity(ctx, w, dryRunNamespace(p.Namespace, missing)); err != nil {
+			return err
+		}
+	}
+	return p.checkHostPorts(ctx, filter(templates, func(w *workload) bool { return !w.has(p.oneOff) }))
+}
+
+func (p *plan) checkSysctls(templates []*workload, allowed podspec.Sysctls, hasSettings bool) {
+	var needed, services []string
+	for _, w := range templates {
+		spec := w.template.Spec.DeepCopy()
+		if spec.SecurityContext == nil {
+			continue
+		}
+		for _, sysctl := range spec.SecurityContext.Sysctls {
+			spec.SecurityContext.Sysctls = []corev1.Sysctl{sysctl}
+			if err := podspec.CheckSysctls(spec, podspec.Sysctls(sysctl.Name)); err != nil {
+				p.refusals.add("services.%s.sysctls: %v", w.Services[0].Name, err)
+			} else if podspec.CheckSysctls(spec, allowed) != nil {
+				needed = append(needed, podspec.DottedSysctl(sysctl.Name))
+				services = append(services, w.Services[0].Name)
+			}
+		}
+	}
+	if len(needed) == 0 {
+		return
+	}
+	const setting = "allowed-unsafe-sysctls"
+	list := strings.Join(unique(needed), ",")
+	value := strings.TrimPrefix(string(allowed)+","+list, ",")
+	command := []string{"create", "configmap", settings.Key.Name, "--from-literal=" + setting + "=" + value}
+	if hasSettings {
+		patch, _ := json.Marshal(map[string]any{"data": map[string]string{setting: value}}) // strings always marshal
+		command = []string{"patch", "configmap", settings.Key.Name, "-p", string(patch)}
+	}
+	p.refusals.add("services.%s.sysctls: the cluster does not allow %s; to allow that for all pods, run `wherry -n %s %s`",
+		strings.Join(unique(services), ","), list, settings.Key.Namespace, shellLine(command...))
+}
+
+func (p *plan) checkPodSecurity(ctx context.Context, w *workload, namespace string) error {
+	pod := &corev1.Pod{ObjectMeta: w.template.ObjectMeta, Spec: w.template.Spec}
+	pod.GenerateName = w.GetName() + "-"
+	_, err := p.Kube.CoreV1().Pods(namespace).Create(ctx, pod, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})
+	if !isRefusal(err) {
+		return err
+	}
+	remedy := fmt.Sprintf("wherry label namespace %s --overwrite %s=privileged", p.Namespace, enforceLabel)
+	if p.namespace == nil {
+		remedy = fmt.Sprintf("wherry create namespace %s && %s %s=%s", p.Namespace, remedy, translate.ProjectLabel, p.label())
+	}
+	p.refusals.add("services.%s: %v; to lift Pod Security for this project, run `%s`", w.Services[0].Name, err, remedy)
+	return nil
+}
+
+func isRefusal(err error) bool {
+	return apierrors.IsInvalid(err) || apierrors.IsForbidden(err) || apierrors.IsBadRequest(err) ||
+		apierrors.IsRequestEntityTooLargeError(err)
+}
+
+func hostPorts(spec *corev1.PodSpec) []corev1.ContainerPort {
+	var ports []corev1.ContainerPort
+	for _, c := range containers(spec) {
+		ports = append(ports, filter(c.Ports, func(port corev1.ContainerPort) bool { return port.HostPort != 0 })...)
+	}
+	return ports
+}
+
+func overlap(a, b corev1.ContainerPort) bool {
+	anyAddress := func(ip string) bool { return ip == "" || net.ParseIP(ip).IsUnspecified() }
+	return a.HostPort == b.HostPort && cmp.Or(a.Protocol, corev1.ProtocolTCP) == cmp.Or(b.Protocol, corev1.ProtocolTCP) &&
+		(a.HostIP == b.HostIP || anyAddress(a.HostIP) || anyAddress(b.HostIP))
+}
+
+// checkHostPorts refuses a port that a pod has which is going to stay.
+func (p *plan) checkHostPorts(ctx context.Context, templates []*workload) error {
+	templates = filter(templates, func(w *workload) bool { return len(hostPorts(&w.template.Spec)) > 0 })
+	if len(templates) == 0 {
+		return nil
+	}
+	list, err := p.Kube.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + p.node.Name})
+	if err != nil {
+		return err
+	}
+	for i := range list.Items {
+		pod := &list.Items[i]
+		own := pod.Namespace == p.Namespace && p.owns(pod)
+		if !podstate.Active(pod) || own && !slices.ContainsFunc(p.retained, func(w *workload) bool { return w.controls(pod) }) {
+			continue
+		}
+		for _, w := range templates {
+			for _, port := range hostPorts(&w.template.Spec) {
+				if slices.ContainsFunc(hostPorts(&pod.Spec), func(taken corev1.ContainerPort) bool { return overlap(port, taken) }) {
+					p.refusals.add("services.%s.ports: port %d of node %s is already allocated to pod %s/%s; publish another port",
+						w.Services[0].Name, port.HostPort, p.node.Name, pod.Namespace, pod.Name)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func dryRunNamespace(namespace string, missing []string) string {
+	if slices.Contains(missing, namespace) {
+		return standIn
+	}
+	return namespace
+}
+
+// dryRun has the API check all writes.
+func (p *plan) dryRun(ctx context.Context, missing []string) error {
+	var mu sync.Mutex
+	var refusals Refusals
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(concurrency)
+	try := func(what string, write func() error) {
+		g.Go(func() error {
+			err := write()
+			if isRefusal(err) {
+				mu.Lock()
+				defer mu.Unlock()
+				refusals.add("%s: %v", what, err)
+			}
+			if isRefusal(err) || apierrors.IsAlreadyExists(err) { // the name is checked last
+				return nil
+			}
+			return err
+		})
+	}
+	dry := []string{metav1.DryRunAll}
+	for _, o := range filter(p.allObjects(), p.differs) {
+		moved := o.DeepCopy()
+		moved.SetNamespace(dryRunNamespace(o.GetNamespace(), missing))
+		try(keyOf(o).String(), func() error { return p.write(ctx, moved, dry) })
+	}
+	for _, f := range p.fills {
+		claim := f.claim.DeepCopy()
+		claim.Namespace = dryRunNamespace(p.Namespace, missing)
+		try("claim "+claim.Name, func() error {
+			_, err := p.Kube.CoreV1().PersistentVolumeClaims(claim.Namespace).Create(ctx, claim, metav1.CreateOptions{DryRun: dry})
+			return err
+		})
+	}
+	err := g.Wait()
+	slices.Sort(refusals)
+	p.refusals = append(p.refusals, refusals...)
+	return err
+}

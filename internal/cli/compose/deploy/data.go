@@ -1,0 +1,388 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/cli/compose/docker"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+// All stands for all volumes in UpOptions.Import and UpOptions.Empty.
+const All = "*"
+
+// fill is a claim to create, or to fill again.
+type fill struct {
+	claim *corev1.PersistentVolumeClaim
+	// path is the local directory or file with its data. Without it, the claim is empty or has a dataSource.
+	path string
+	// bind means that path is the source of a bind mount, which the file still names.
+	bind bool
+}
+
+// decision is what the flags say about data that could be left behind.
+type decision int
+
+const (
+	undecided decision = iota
+	doImport
+	startEmpty
+)
+
+// decide returns the decision for data with some names, and whether the user has given one of the names.
+func (o UpOptions) decide(names ...string) (_ decision, byName bool) {
+	lists := func(list []string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return name != "" && slices.Contains(list, name) })
+	}
+	switch {
+	case lists(o.Import):
+		return doImport, true
+	case lists(o.Empty):
+		return startEmpty, true
+	case slices.Contains(o.Import, All):
+		return doImport, false
+	case slices.Contains(o.Empty, All):
+		return startEmpty, false
+	default:
+		return undecided, false
+	}
+}
+
+// mounts returns the selected services' mounts as the record has them.
+func (p *plan) mounts() []mount {
+	var all []mount
+	for _, t := range p.result.Mounts {
+		m := mount{Service: t.Service, Target: t.Target, ReadOnly: t.ReadOnly, HostPath: t.HostPath, Claim: t.Claim, SubPath: t.SubPath}
+		if t.HostPath != "" {
+			m.Node = p.node.Name
+			m.ByOptions = t.Source == ""
+		}
+		for _, c := range p.result.Claims {
+			if c.Object.Name == t.Claim {
+				m.Volume = c.DockerName
+				m.Disposable = t.Source == "" && c.From == "" && !c.External
+			}
+		}
+		if m.HostPath != "" || m.Claim != "" {
+			all = append(all, m)
+		}
+	}
+	return all
+}
+
+// former returns where a mount had its data at the last Up, if that is another place, and the data may still be there.
+func (p *plan) former(m mount) (mount, bool) {
+	for _, old := range p.record.Mounts {
+		hasData := p.claims[old.Claim] != nil || old.HostPath != "" && !old.ReadOnly && !isSystemPath(old.HostPath)
+		if old.Service == m.Service && old.Target == m.Target && old.source() != m.source() && hasData {
+			return old, true
+		}
+	}
+	return mount{}, false
+}
+
+// planData decides where each claim gets its data. It refuses whatever would start a service without the data that it had.
+func (p *plan) planData(ctx context.Context) error {
+	p.fills = nil
+	mounts := p.mounts()
+	inventory := sync.OnceValues(func() (docker.Inventory, error) {
+		var names []string
+		for _, c := range p.result.Claims {
+			if c.DockerName != "" {
+				names = append(names, c.DockerName)
+			}
+		}
+		return p.Engine.Inventory(ctx, p.Name, names)
+	})
+	for _, c := range p.result.Claims {
+		live := p.claims[c.Object.Name]
+		if live != nil {
+			if err := p.checkClaim(ctx, c, live); err != nil {
+				return err
+			}
+		}
+		if live == nil || slices.Contains(p.record.Filling, live.Name) {
+			p.planClaim(c, filter(mounts, func(m mount) bool { return m.Claim == c.Object.Name }), inventory)
+		} else {
+			p.warnOfLocalChanges(c)
+		}
+	}
+	for _, m := range mounts {
+		p.checkMount(m)
+	}
+	p.checkReaders()
+	p.warnOfUnusedClaims()
+	return errors.Join(p.checkRoom(ctx), ctx.Err())
+}
+
+// checkClaim checks a claim that exists.
+func (p *plan) checkClaim(ctx context.Context, c translate.Claim, live *corev1.PersistentVolumeClaim) error {
+	switch {
+	case live.DeletionTimestamp != nil:
+		p.refusals.add("claim %s is being deleted: `wherry -n %s volume undelete %[1]s` says how to keep its data", live.Name, p.Namespace)
+	case !p.owns(live) && !c.External && !p.owns(p.namespace):
+		p.refusals.add("claim %s exists, and is not of this project: rename the volume, or declare it as external", live.Name)
+	}
+	if p.record.Node == p.node.Name && slices.ContainsFunc(p.record.Mounts, func(m mount) bool { return m.Claim == live.Name }) &&
+		!slices.ContainsFunc(p.wanted, p.replacesPods) {
+		return nil
+	}
+	pv, err := p.volumeOf(ctx, live)
+	if pv == nil || err != nil {
+		return err
+	}
+	if node := claims.LocalNode(pv); node != "" && node != p.node.Name {
+		p.refusals.add("claim %s is on node %s, not on %s: pass `--node %[2]s`, or run `wherry compose down` and "+
+			"`wherry -n %[4]s volume move %[1]s %[3]s`", live.Name, node, p.node.Name, p.Namespace)
+	}
+	return nil
+}
+
+// planClaim plans a claim that is missing, or whose import was interrupted. mounts are its mounts.
+func (p *plan) planClaim(c translate.Claim, mounts []mount, inventory func() (docker.Inventory, error)) {
+	name := c.Object.Name
+	flagName := cmp.Or(c.Volume, name)
+	choice, byName := p.options.decide(name, c.Volume, c.DockerName)
+	exists := p.claims[name] != nil
+	wasUsed := slices.ContainsFunc(p.record.Mounts, func(m mount) bool { return m.Claim == name })
+	var old mount
+	var moved bool
+	for _, m := range mounts {
+		if !moved {
+			old, moved = p.former(m)
+		}
+	}
+	switch {
+	case wasUsed && !exists && !byName:
+		p.refusals.add("claim %s, which had the data of service %s, is gone: bring it back with `wherry -n %s volume undelete %[1]s` or "+
+			"`wherry -n %[3]s backup restore %[1]s`, or pass --empty=%[4]s", name, mounts[0].Service, p.Namespace, flagName)
+	case c.From != "" && !(choice == startEmpty && byName):
+		p.planUpload(c, old, choice)
+	case exists && choice != doImport:
+	case choice == startEmpty && (byName || !c.External):
+		p.fills = append(p.fills, fill{claim: c.Object})
+	case moved && choice == doImport:
+		p.planMove(c, old, mounts)
+	case moved:
+		p.refusals.add("service %s had %s in %s, and volume %s would be empty: pass --import=%[4]s to copy the data, or --empty=%[4]s",
+			old.Service, old.Target, old.source(), flagName)
+	default:
+		p.planFromDocker(c, mounts, inventory)
+	}
+}
+
+// planUpload plans the claim of a bind mount. old is the mount's former place, if it had one.
+func (p *plan) planUpload(c translate.Claim, old mount, choice decision) {
+	switch {
+	case choice == startEmpty:
+	case old.HostPath != "" && !(p.local && old.Node == p.node.Name && within(old.HostPath, c.From)):
+		p.refusals.add("service %s has %s in %s, but claim %s would get %s of this machine: run the command where the data are, "+
+			"or pass --empty", old.Service, old.Target, old.source(), c.Object.Name, c.From)
+		return
+	case old.Claim != "" && !hasFiles(c.From):
+		p.refusals.add("service %s had %s in %s, and %s is empty: fill it with `wherry -n %s volume export %s %[4]s`, or pass --empty",
+			old.Service, old.Target, old.source(), c.From, p.Namespace, old.Claim)
+		return
+	}
+	if isMissing(c.From) {
+		p.addEmpty(c)
+		return
+	}
+	p.addImport(c, fill{claim: c.Object, path: c.From, bind: true})
+}
+
+func (p *plan) addEmpty(c translate.Claim) {
+	if p.claims[c.Object.Name] == nil {
+		p.fills = append(p.fills, fill{claim: c.Object})
+	}
+}
+
+func (p *plan) addImport(c translate.Claim, f fill) {
+	bytes, err := measure(f.path)
+	if err != nil {
+		p.refusals.add("the data for claim %s cannot be read: %v; use sudo, or fill the claim with `wherry -n %s volume import %[1]s`",
+			c.Object.Name, err, p.Namespace)
+		return
+	}
+	c.Fit(bytes)
+	if size := c.Object.Spec.Resources.Requests.Storage(); p.claims[c.Object.Name] == nil && bytes > size.Value() {
+		p.refusals.add("claim %s would have %v, but %s has %v: raise --size", c.Object.Name, size, f.path, quantity(bytes))
+	}
+	p.fills = append(p.fills, f)
+}
+
+func quantity(bytes int64) *resource.Quantity {
+	return resource.NewQuantity((max(bytes, 0)+1<<20-1)>>20<<20, resource.BinarySI)
+}
+
+// planMove plans a claim that gets the data of a mount's former place.
+func (p *plan) planMove(c translate.Claim, old mount, mounts []mount) {
+	source := p.claims[old.Claim]
+	switch {
+	case old.SubPath != "" || slices.ContainsFunc(mounts, func(m mount) bool { return m.SubPath != "" }):
+		p.refusals.add("--import cannot copy %s into a part of claim %s: use `wherry volume export` and `wherry volume import`",
+			old.source(), c.Object.Name)
+	case source != nil && p.claims[c.Object.Name] == nil:
+		requests := c.Object.Spec.Resources.Requests
+		if size := source.Spec.Resources.Requests.Storage(); size.Cmp(*requests.Storage()) > 0 {
+			requests[corev1.ResourceStorage] = *size
+		}
+		c.Object.Spec.DataSource = &corev1.TypedLocalObjectReference{Kind: "PersistentVolumeClaim", Name: source.Name}
+		p.fills = append(p.fills, fill{claim: c.Object})
+	case source != nil:
+	case !p.local || old.Node != p.node.Name:
+		p.refusals.add("--import cannot read %s: run the command on that node", old.source())
+	default:
+		p.addImport(c, fill{claim: c.Object, path: old.HostPath})
+	}
+}
+
+// planFromDocker plans a claim that may have a predecessor in this machine's Docker.
+func (p *plan) planFromDocker(c translate.Claim, mounts []mount, inventory func() (docker.Inventory, error)) {
+	name := cmp.Or(c.Volume, c.Object.Name)
+	choice, byName := p.options.decide(c.Object.Name, c.Volume, c.DockerName)
+	all, err := inventory()
+	if err != nil {
+		p.refusals.add("Docker may have data for volume %s, but %v: use sudo, or pass --empty=%[1]s", name, err)
+		return
+	}
+	volume, found := all.Named[c.DockerName]
+	for _, m := range mounts {
+		if !found {
+			volume, found = all.Mounted[m.Service][m.Target]
+		}
+	}
+	switch {
+	case !found && p.claims[c.Object.Name] != nil:
+	case !found && c.External:
+		p.refusals.add("external volume %s not found: create claim %s with `wherry -n %s volume import`, or pass --empty=%[1]s",
+			name, c.Object.Name, p.Namespace)
+	case !found && byName:
+		p.refusals.add("--import=%s: Docker has no such volume on this machine", name)
+	case !found:
+		if choice == doImport {
+			p.warnings = append(p.warnings, fmt.Sprintf("volume %s starts empty: Docker has no such volume on this machine", name))
+		}
+		p.addEmpty(c)
+	case choice != doImport:
+		p.refusals.add("Docker has the volume %s on this machine: pass --import=%s to copy its data, or --empty=%[2]s to start without them",
+			volume.Name, name)
+	case len(volume.Running) > 0:
+		p.refusals.add("Docker's volume %s is in use: stop %s first, for example with `docker compose stop`",
+			volume.Name, strings.Join(volume.Running, ", "))
+	default:
+		p.addImport(c, fill{claim: c.Object, path: volume.Dir})
+	}
+}
+
+// checkMount checks a mount whose data Up does not bring.
+func (p *plan) checkMount(m mount) {
+	old, moved := p.former(m)
+	choice, _ := p.options.decide(m.Service, m.Claim)
+	isNew := !slices.ContainsFunc(p.record.Mounts, func(r mount) bool { return r.source() == m.source() })
+	switch {
+	case m.ReadOnly || isSystemPath(m.HostPath):
+	case moved && choice != startEmpty && p.leavesData(old, m):
+		p.refusals.add("service %s had %s in %s, and would leave these data behind: if %s has what it needs, pass --empty=%[1]s",
+			m.Service, m.Target, old.source(), m.source())
+	case isNew && m.HostPath != "" && !p.local && hasFiles(m.HostPath):
+		p.warnings = append(p.warnings, fmt.Sprintf("service %s gets %s, not the files of this machine; --copy %s sends them",
+			m.Service, m.source(), shellLine(m.HostPath)))
+	}
+	if !isNew && !m.ReadOnly && !isSystemPath(m.HostPath) {
+		p.checkOrphans(m)
+	}
+}
+
+// leavesData reports whether data may stay behind when a mount changes to a host path, or to a claim that exists.
+func (p *plan) leavesData(old, m mount) bool {
+	if m.Claim != "" {
+		claim := p.claims[m.Claim]
+		filled := slices.ContainsFunc(p.fills, func(f fill) bool { return f.claim.Name == m.Claim })
+		return claim != nil && !filled && (old.Claim == "" || claims.SourceOf(claim) != old.Claim)
+	}
+	visible := p.local && old.Node == p.node.Name
+	return !visible || !isEmpty(old.HostPath) && !(isMissing(old.HostPath) && hasFiles(m.HostPath))
+}
+
+// checkOrphans refuses a new service beside an orphan with the same data, as after the service has been renamed.
+func (p *plan) checkOrphans(m mount) {
+	if live, _ := find(p.workloads, m.Service); live != nil {
+		return
+	}
+	for _, orphan := range orphansOf(p.retained, p.known()) {
+		shares := func(old mount) bool { return orphan.has(old.Service) && !old.ReadOnly && old.source() == m.source() }
+		if slices.ContainsFunc(p.record.Mounts, shares) {
+			p.refusals.add("service %s would write to %s beside %s, which the file no longer has: pass --remove-orphans",
+				m.Service, m.source(), orphan.Services[0].Name)
+		}
+	}
+}
+
+// usesSource reports whether a workload mounts data that are about to be copied.
+func (p *plan) usesSource(w *workload) bool {
+	return slices.ContainsFunc(p.fills, func(f fill) bool {
+		copied := func(v corev1.Volume) bool { return p.local && v.HostPath != nil && within(v.HostPath.Path, f.path) }
+		return mountsClaim(&w.template.Spec, claims.SourceOf(f.claim)) || slices.ContainsFunc(w.template.Spec.Volumes, copied)
+	})
+}
+
+// checkReaders refuses a copy of data that a service would continue to use.
+func (p *plan) checkReaders() {
+	for _, w := range filter(p.retained, p.usesSource) {
+		p.refusals.add("service %s also uses the data that are to be copied: include it in this `up`, or remove it", w.Services[0].Name)
+	}
+}
+
+func (p *plan) warnOfLocalChanges(c translate.Claim) {
+	uploaded, recorded := p.record.Uploaded[c.Object.Name]
+	if recorded && c.From != "" && changedSince(c.From, uploaded) {
+		p.warnings = append(p.warnings, fmt.Sprintf("%s has changed since it was copied to claim %s, which the services use; "+
+			"`wherry -n %s volume import %[2]s --evict` replaces the claim's data", c.From, c.Object.Name, p.Namespace))
+	}
+}
+
+// warnOfUnusedClaims names the claims that no service mounts, when a claim is about to start empty.
+func (p *plan) warnOfUnusedClaims() {
+	if !slices.ContainsFunc(p.fills, func(f fill) bool { return f.path == "" && f.claim.Spec.DataSource == nil }) {
+		return
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.claims)) {
+		used := slices.ContainsFunc(p.full.Claims, func(c translate.Claim) bool { return c.Object.Name == name })
+		if !used && p.owns(p.claims[name]) && len(p.options.Services) == 0 {
+			p.warnings = append(p.warnings, fmt.Sprintf("claim %s stays with its data, but none of these services uses it", name))
+		}
+	}
+}
+
+// checkRoom refuses new claims that do not fit on the node.
+func (p *plan) checkRoom(ctx context.Context) error {
+	var needed int64
+	for _, f := range p.fills {
+		if class := claims.ClassOf(f.claim); p.claims[f.claim.Name] == nil && (class == "" || class == claims.LocalClass) {
+			needed += claims.Bytes(f.claim.Spec.Resources.Requests.Storage())
+		}
+	}
+	if needed == 0 {
+		return nil
+	}
+	used, err := p.volumeUsage(ctx)
+	if err != nil {
+		return err
+	}
+	if room, known := claims.LocalRoom(p.node, used[p.node.Name]); known && room < needed {
+		p.refusals.add("node %s has %v left for volumes, and the new claims reserve %v: let them start smaller, such as with `--size 1Gi`",
+			p.node.Name, quantity(room), quantity(needed))
+	}
+	return nil
+}

@@ -1,0 +1,277 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	"golang.org/x/sync/errgroup"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cli/compose/docker"
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+// parallelPulls limits the images that are pulled at once.
+const parallelPulls = 4
+
+// need is an image that the services need.
+type need struct {
+	image   string
+	service types.ServiceConfig
+	// buildable means that the service has a build section for the image.
+	buildable bool
+	// pull and build say how the node gets the image. With both, it is built if the pull fails.
+	pull, build bool
+}
+
+// needs returns the images of the selected services. If several services have an image, one that builds it stands for all.
+func (p *plan) needs() []need {
+	var all []need
+	for _, w := range p.result.Workloads {
+		for _, s := range w.Services {
+			config := p.file.Services[s.Name]
+			for i, image := range s.Images {
+				n := need{image: image, service: config, buildable: i == 0 && config.Build != nil}
+				at := slices.IndexFunc(all, func(other need) bool { return other.image == image })
+				if at < 0 {
+					all = append(all, n)
+				} else if n.buildable && !all[at].buildable {
+					all[at] = n
+				}
+			}
+		}
+	}
+	return all
+}
+
+// findImages reads the images that the node has. It returns those to pull or build, and the refusals for those that it
+// cannot get.
+func (p *plan) findImages(ctx context.Context) ([]need, Refusals, error) {
+	var mu sync.Mutex
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(concurrency)
+	for _, n := range p.needs() {
+		g.Go(func() error {
+			image, err := p.inspect(ctx, n.image, wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED, func(string) {})
+			if errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrBadRequest) { // the translation refuses a bad name
+				return nil
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			p.images[n.image] = image
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return nil, nil, err
+	}
+	var pending []need
+	var refusals Refusals
+	for _, n := range p.needs() {
+		_, present := p.images[n.image]
+		n.pull, n.build = p.howToGet(n, present)
+		switch {
+		case n.build && !n.pull && p.Engine.Program == "":
+			refusals.add("services.%s.build: %v; install one, or build the image %s elsewhere and load it with `wherry image import`",
+				n.service.Name, docker.ErrMissing, n.image)
+		case n.pull || n.build:
+			pending = append(pending, n)
+		case !present:
+			refusals.add("services.%s.image: node %s lacks %s, which may be neither pulled nor built; load it with `wherry image import`",
+				n.service.Name, p.node.Name, n.image)
+		}
+	}
+	return pending, refusals, nil
+}
+
+func (p *plan) howToGet(n need, present bool) (pull, build bool) {
+	policy, interval, _ := n.service.GetPullPolicy() // the schema has checked it
+	if p.options.Pull != "policy" {
+		policy = cmp.Or(p.options.Pull, policy)
+	}
+	mayBuild := n.buildable && !p.options.NoBuild
+	mayPull := policy != types.PullPolicyNever && policy != types.PullPolicyBuild && (n.service.Image != "" || !n.buildable)
+	if mayBuild && (p.options.Build || policy == types.PullPolicyBuild) {
+		return false, true
+	}
+	due := policy == types.PullPolicyAlways || policy == types.PullPolicyRefresh && time.Since(p.record.Pulled[n.image]) > interval
+	return mayPull && (due || !present), mayBuild && !present
+}
+
+// getImages pulls and builds images, and reads their configurations.
+func (p *plan) getImages(ctx context.Context, pending []need) error {
+	failures := make([]error, len(pending))
+	images := make([]translate.Image, len(pending))
+	var g errgroup.Group
+	g.SetLimit(parallelPulls)
+	for i, n := range pending {
+		if n.pull {
+			g.Go(func() error {
+				images[i], failures[i] = p.pull(ctx, n.image)
+				return nil
+			})
+		}
+	}
+	_ = g.Wait() // the errors are in failures
+	for i, n := range pending {
+		if n.build && (!n.pull || failures[i] != nil) && ctx.Err() == nil {
+			pullErr := failures[i]
+			images[i], failures[i] = p.build(ctx, n)
+			if failures[i] != nil {
+				failures[i] = errors.Join(pullErr, failures[i])
+			}
+		}
+		if failures[i] != nil {
+			continue
+		}
+		p.images[n.image] = images[i]
+		if policy, _, _ := n.service.GetPullPolicy(); policy == types.PullPolicyRefresh {
+			p.record.Pulled = with(p.record.Pulled, n.image, time.Now())
+		}
+	}
+	return cmp.Or(ctx.Err(), errors.Join(failures...))
+}
+
+func with(times map[string]time.Time, name string, t time.Time) map[string]time.Time {
+	if times == nil {
+		times = map[string]time.Time{}
+	}
+	times[name] = t
+	return times
+}
+
+func (p *plan) pull(ctx context.Context, name string) (translate.Image, error) {
+	report := func(event string) {
+		if !p.options.QuietPull {
+			p.printf(" Image %s  %s", name, event)
+		}
+	}
+	report("Pulling")
+	progress := p.Progress("pulling " + name)
+	defer progress.Done()
+	mode := wherryv1.ImagePull_IMAGE_PULL_ALWAYS
+	if _, present := p.images[name]; !present && p.options.Pull != types.PullPolicyAlways {
+		mode = wherryv1.ImagePull_IMAGE_PULL_MISSING // also finds an imported image on other nodes
+	}
+	image, err := p.inspect(ctx, name, mode, progress.Set)
+	if err == nil {
+		report("Pulled")
+	}
+	return image, err
+}
+
+func (p *plan) build(ctx context.Context, n need) (translate.Image, error) {
+	p.printf(" Image %s  Building", n.image)
+	platform := "linux/" + p.node.Status.NodeInfo.Architecture
+	err := p.Engine.Build(ctx, p.file.Project, n.service, n.image, platform, p.ErrOut)
+	if err == nil {
+		err = p.Engine.Save(ctx, n.image, func(archive io.Reader) error { return p.ImportImage(ctx, p.node.Name, archive) })
+	}
+	if err != nil {
+		return translate.Image{}, fmt.Errorf("build service %s: %w", n.service.Name, err)
+	}
+	p.printf(" Image %s  Built", n.image)
+	return p.inspect(ctx, n.image, wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED, func(string) {})
+}
+
+func (p *plan) inspect(ctx context.Context, name string, pull wherryv1.ImagePull, show func(string)) (translate.Image, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := p.Images.InspectImage(ctx, &wherryv1.InspectImageRequest{Node: p.node.Name, Reference: name, Pull: pull})
+	for err == nil {
+		var m *wherryv1.InspectImageResponse
+		m, err = stream.Recv()
+		if m.GetImage() != nil {
+			return imageOf(m.GetImage()), nil
+		}
+		show(fmt.Sprintf("%d MB of %d MB", m.GetDoneBytes()/1e6, m.GetTotalBytes()/1e6))
+	}
+	return translate.Image{}, fmt.Errorf("image %s on node %s: %w", name, p.node.Name, err)
+}
+
+func imageOf(d *wherryv1.ImageDetails) translate.Image {
+	check := d.GetHealthcheck()
+	image := translate.Image{
+		ID:      d.GetImage().GetId(),
+		User:    d.GetUser(),
+		Cmd:     d.GetCmd(),
+		Shell:   d.GetShell(),
+		Volumes: d.GetVolumes(),
+		Ports:   d.GetExposedPorts(),
+		Health: translate.Health{
+			Test:        check.GetTest(),
+			Interval:    time.Duration(check.GetIntervalNanos()),
+			Timeout:     time.Duration(check.GetTimeoutNanos()),
+			StartPeriod: time.Duration(check.GetStartPeriodNanos()),
+			Retries:     int(check.GetRetries()),
+		},
+		Users:  map[string]translate.User{},
+		Groups: map[string]int64{},
+	}
+	for _, u := range slices.Backward(d.GetUsers()) { // the first entry of a name counts
+		image.Users[u.GetName()] = translate.User{UID: int64(u.GetUid()), GID: int64(u.GetGid())}
+	}
+	for _, g := range slices.Backward(d.GetGroups()) {
+		image.Groups[g.GetName()] = int64(g.GetGid())
+	}
+	return image
+}
+
+// PullOptions has the flags of Pull.
+type PullOptions struct {
+	UpOptions
+	IgnoreBuildable, IgnoreFailures bool
+}
+
+// Pull pulls the images of the selected services on the project's node. It leaves out those that are only built.
+func (p *Project) Pull(ctx context.Context, file *project.Project, o PullOptions) error {
+	o.Pull = types.PullPolicyAlways
+	pl, err := p.newPlan(ctx, file, o.UpOptions)
+	if err != nil {
+		return err
+	}
+	var pending []need
+	for _, n := range pl.needs() {
+		policy := n.service.PullPolicy
+		n.pull = policy != types.PullPolicyNever && policy != types.PullPolicyBuild &&
+			!(n.buildable && (o.IgnoreBuildable || n.service.Image == ""))
+		if n.pull {
+			pending = append(pending, n)
+		} else if !o.QuietPull {
+			p.printf(" Image %s  Skipped", n.image)
+		}
+	}
+	err = pl.getImages(ctx, pending)
+	if err != nil && o.IgnoreFailures && ctx.Err() == nil {
+		p.warn("%v", err)
+		return nil
+	}
+	return err
+}
+
+// Convert translates a project for its node, with the images that the node has or pulls.
+func (p *Project) Convert(ctx context.Context, file *project.Project, o UpOptions) (*translate.Result, error) {
+	o.NoBuild = true
+	pl, err := p.newPlan(ctx, file, o)
+	if err != nil {
+		return nil, err
+	}
+	pending, _, err := pl.findImages(ctx) // the translation warns of the images that are missing
+	if err != nil {
+		return nil, err
+	}
+	if err := pl.getImages(ctx, pending); err != nil {
+		return nil, err
+	}
+	pl.translate(true)
+	return pl.result, nil
+}

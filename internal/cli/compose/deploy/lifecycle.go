@@ -1,0 +1,220 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/wherry-project/wherry/internal/api/podstate"
+)
+
+// readWorkloads is read for the commands that need no other objects.
+func (p *Project) readWorkloads(ctx context.Context) (*state, error) {
+	return p.read(ctx, deploymentKind, jobKind)
+}
+
+// Stop stops the named services, or all services, the dependents first. grace, unless it is nil, limits the seconds until
+// they are killed.
+func (p *Project) Stop(ctx context.Context, services []string, grace *int64) error {
+	s, err := p.readWorkloads(ctx)
+	if err != nil {
+		return err
+	}
+	return p.stopAll(ctx, running(s.workloads, services), grace)
+}
+
+func (p *Project) stopAll(ctx context.Context, all []*workload, grace *int64) error {
+	return inOrder(ctx, all, dependents(all), func(ctx context.Context, w *workload) error {
+		if err := p.stop(ctx, w, grace); err != nil {
+			return err
+		}
+		p.report(w, "Stopped")
+		return nil
+	})
+}
+
+// stop returns when no container of the workload runs.
+func (p *Project) stop(ctx context.Context, w *workload, grace *int64) error {
+	if !w.stopped && !w.ended() {
+		if err := p.setRunning(ctx, w, false); err != nil {
+			return fmt.Errorf("stop %v: %w", w.key(), err)
+		}
+		w.stopped = true
+	}
+	return p.awaitGone(ctx, grace, func(pod *corev1.Pod) bool { return w.controls(pod) && !podstate.Done(pod) })
+}
+
+func (p *Project) setRunning(ctx context.Context, w *workload, run bool) error {
+	field := fmt.Sprintf(`"suspend": %v`, !run)
+	switch {
+	case w.GetKind() == jobKind:
+	case run:
+		field = fmt.Sprintf(`"replicas": %d`, w.Replicas)
+	default:
+		field = `"replicas": 0`
+	}
+	patch := []byte(`{"spec": {` + field + `}}`)
+	_, err := p.client(w.key()).Patch(ctx, w.GetName(), types.MergePatchType, patch, metav1.PatchOptions{FieldManager: fieldManager})
+	return err
+}
+
+// remove deletes a workload, and returns when its pods are gone.
+func (p *Project) remove(ctx context.Context, w *workload, grace *int64) error {
+	if err := p.delete(ctx, w.object); err != nil {
+		return err
+	}
+	return p.awaitGone(ctx, grace, w.controls)
+}
+
+func (p *Project) delete(ctx context.Context, o *object) error {
+	err := p.client(keyOf(o)).Delete(ctx, o.GetName(), metav1.DeleteOptions{
+		Preconditions:     metav1.NewUIDPreconditions(string(o.GetUID())),
+		PropagationPolicy: new(metav1.DeletePropagationBackground),
+	})
+	if err := unlessGone(err); err != nil {
+		return fmt.Errorf("delete %v: %w", keyOf(o), err)
+	}
+	return nil
+}
+
+// Start starts the named services and their dependencies, or all services, as the last Up has left them.
+func (p *Project) Start(ctx context.Context, services []string) error {
+	s, err := p.readDeployed(ctx, services)
+	if err != nil {
+		return err
+	}
+	chosen := running(s.workloads, services)
+	edges := prerequisites(s.workloads)
+	for i := 0; i < len(chosen); i++ { // the list grows
+		chosen = unique(append(chosen, edges[chosen[i]]...))
+	}
+	return p.startAll(ctx, s, chosen, services)
+}
+
+func unique[T comparable](list []T) []T {
+	var out []T
+	for _, v := range list {
+		if !slices.Contains(out, v) {
+			out = append(out, v)
+		}
+	}
+	return out
+}
+
+// readDeployed is readWorkloads for commands that fail if a named service, or the project, is not in the cluster.
+func (p *Project) readDeployed(ctx context.Context, services []string) (*state, error) {
+	s, err := p.readWorkloads(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range services {
+		if w, _ := find(s.workloads, name); w == nil {
+			return nil, fmt.Errorf("service %q has no container: run `wherry compose up`", name)
+		}
+	}
+	if len(s.workloads) == 0 {
+		return nil, errors.New("the project has no containers: run `wherry compose up`")
+	}
+	return s, nil
+}
+
+// Restart stops and starts the named services, or all services. With dependents, it includes the services whose
+// depends_on asks for that.
+func (p *Project) Restart(ctx context.Context, services []string, dependents bool, grace *int64) error {
+	s, err := p.readDeployed(ctx, services)
+	if err != nil {
+		return err
+	}
+	chosen := running(s.workloads, services)
+	for i := 0; dependents && i < len(chosen); i++ { // the list grows
+		restarted := chosen[i]
+		chosen = append(chosen, filter(s.workloads, func(w *workload) bool {
+			return w.restartsWith(restarted) && !slices.Contains(chosen, w)
+		})...)
+	}
+	// A pod that was merely deleted would get its successor while it still writes to their volumes.
+	if err := p.stopAll(ctx, chosen, grace); err != nil {
+		return err
+	}
+	return p.startAll(ctx, s, chosen, services)
+}
+
+// restartsWith reports whether the workload depends on another with `restart: true`.
+func (w *workload) restartsWith(other *workload) bool {
+	return slices.ContainsFunc(w.DependsOn, func(d dependency) bool { return d.Restart && other.has(d.Service) })
+}
+
+// finishedOf returns the Jobs that have succeeded and need not run again: other services depend on them, and none of
+// these starts.
+func finishedOf(all []*workload, named []string, succeeded, starts func(*workload) bool) map[*workload]bool {
+	edges := dependents(all)
+	var isFinished func(w *workload) bool
+	isFinished = func(w *workload) bool {
+		runs := func(dependent *workload) bool {
+			return starts(dependent) || succeeded(dependent) && !isFinished(dependent)
+		}
+		return succeeded(w) && !starts(w) && !w.has(named...) && len(edges[w]) > 0 && !slices.ContainsFunc(edges[w], runs)
+	}
+	finished := map[*workload]bool{}
+	for _, w := range all {
+		finished[w] = isFinished(w)
+	}
+	return finished
+}
+
+// startAll starts the workloads that are stopped, and runs ended Jobs again.
+func (p *Project) startAll(ctx context.Context, s *state, all []*workload, named []string) error {
+	starts := func(w *workload) bool { return w.stopped || w.failed }
+	finished := finishedOf(all, named, func(w *workload) bool { return w.succeeded }, starts)
+	writes := map[*workload]func(context.Context) error{}
+	for _, w := range all {
+		switch {
+		case finished[w]:
+		case w.ended():
+			writes[w] = func(ctx context.Context) error { return p.replace(ctx, w, withoutRun(w.object), nil) }
+		case w.stopped:
+			writes[w] = func(ctx context.Context) error { return p.resume(ctx, w, nil) }
+		}
+	}
+	return (&starter{Project: p, all: all, before: s.pods, writes: writes, finished: finished}).run(ctx)
+}
+
+// resume starts a workload again, when its former pods have stopped.
+func (p *Project) resume(ctx context.Context, w *workload, grace *int64) error {
+	if err := p.stop(ctx, w, grace); err != nil {
+		return err
+	}
+	return p.setRunning(ctx, w, true)
+}
+
+// replace removes a Job, whose template cannot change, and creates its successor.
+func (p *Project) replace(ctx context.Context, old *workload, next *object, grace *int64) error {
+	if err := p.remove(ctx, old, grace); err != nil {
+		return err
+	}
+	_, err := p.client(keyOf(next)).Create(ctx, next, metav1.CreateOptions{FieldManager: fieldManager})
+	return err
+}
+
+// withoutRun returns a Job without the fields that tie it to one run.
+func withoutRun(job *object) *object {
+	next := &object{Object: map[string]any{"spec": job.DeepCopy().Object["spec"]}}
+	next.SetGroupVersionKind(job.GroupVersionKind())
+	next.SetNamespace(job.GetNamespace())
+	next.SetName(job.GetName())
+	next.SetLabels(job.GetLabels())
+	next.SetAnnotations(job.GetAnnotations())
+	unstructured.RemoveNestedField(next.Object, "spec", "selector")
+	unstructured.RemoveNestedField(next.Object, "spec", "suspend")
+	for _, label := range []string{batchv1.ControllerUidLabel, "controller-uid"} {
+		unstructured.RemoveNestedField(next.Object, "spec", "template", "metadata", "labels", label)
+	}
+	return next
+}

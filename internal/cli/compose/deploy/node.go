@@ -1,0 +1,125 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+)
+
+// Machine identifies a running system. Cloned machines share an ID, and containers share the BootID of their host.
+type Machine struct{ ID, BootID string }
+
+// ThisMachine returns the machine of this process. It is the zero value on other systems than Linux.
+func ThisMachine() Machine {
+	line := func(file string) string {
+		text, _ := os.ReadFile(file) // without the file, this machine is no node
+		return strings.TrimSpace(string(text))
+	}
+	return Machine{ID: line("/etc/machine-id"), BootID: line("/proc/sys/kernel/random/boot_id")}
+}
+
+func (m Machine) is(n *corev1.Node) bool {
+	return m.BootID != "" && m == Machine{n.Status.NodeInfo.MachineID, n.Status.NodeInfo.BootID}
+}
+
+func isReady(n *corev1.Node) bool {
+	return slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+func address(n *corev1.Node) string {
+	for _, a := range n.Status.Addresses {
+		if a.Type == corev1.NodeInternalIP {
+			return a.Address
+		}
+	}
+	return ""
+}
+
+// chooseNode returns the named node, or else the recorded node, the node of the namespace's claims, this machine, or the
+// node with the most room for volumes.
+func (p *Project) chooseNode(ctx context.Context, s *state, named string) (*corev1.Node, error) {
+	name := cmp.Or(named, s.record.Node)
+	for _, claim := range slices.Sorted(maps.Keys(s.claims)) {
+		if name != "" {
+			break
+		}
+		pv, err := p.volumeOf(ctx, s.claims[claim])
+		if err != nil {
+			return nil, err
+		}
+		if pv != nil {
+			name = claims.LocalNode(pv)
+		}
+	}
+	if name == "" {
+		return p.bestNode(ctx)
+	}
+	node, err := optional(p.Kube.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{}))
+	switch {
+	case err != nil:
+		return nil, err
+	case node == nil:
+		return nil, fmt.Errorf("the cluster has no node %s: choose one of `wherry get nodes` with --node", name)
+	case !isReady(node):
+		return nil, fmt.Errorf("node %s is not ready: see `wherry why node/%[1]s`, or choose another with --node", name)
+	default:
+		return node, nil
+	}
+}
+
+func (p *Project) bestNode(ctx context.Context) (*corev1.Node, error) {
+	list, err := p.Kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	var usable []*corev1.Node
+	for i := range list.Items {
+		n := &list.Items[i]
+		if p.Machine.is(n) { // also if it cannot run pods now: another node would not have the project's directory
+			return n, nil
+		}
+		repels := slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule })
+		if isReady(n) && !n.Spec.Unschedulable && !repels {
+			usable = append(usable, n)
+		}
+	}
+	if len(usable) == 0 {
+		return nil, errors.New("no node is ready for pods: see `wherry status`")
+	}
+	used, err := p.volumeUsage(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return slices.MaxFunc(usable, func(a, b *corev1.Node) int {
+		roomA, _ := claims.LocalRoom(a, used[a.Name])
+		roomB, _ := claims.LocalRoom(b, used[b.Name])
+		return cmp.Compare(roomA, roomB)
+	}), nil
+}
+
+// volumeUsage returns the bytes of each node's volumes, without the imports that a killed Up has left.
+func (p *Project) volumeUsage(ctx context.Context) (map[string]int64, error) {
+	list, err := p.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	var counted []*corev1.PersistentVolume
+	for i := range list.Items {
+		if ref := list.Items[i].Spec.ClaimRef; ref == nil || ref.Namespace != p.Namespace || ref.UID != "" {
+			counted = append(counted, &list.Items[i])
+		}
+	}
+	return claims.LocalUsage(slices.Values(counted)), nil
+}

@@ -1,0 +1,106 @@
+package deploy
+
+import (
+	"context"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+// users are the workloads and pods that stay as they are, and so keep the objects that they were created with.
+type users struct {
+	workloads []*workload
+	pods      []*corev1.Pod
+}
+
+func (u users) templates() []corev1.PodTemplateSpec {
+	var all []corev1.PodTemplateSpec
+	for _, w := range u.workloads {
+		all = append(all, w.template)
+	}
+	for _, pod := range u.pods {
+		all = append(all, corev1.PodTemplateSpec{ObjectMeta: pod.ObjectMeta, Spec: pod.Spec})
+	}
+	return all
+}
+
+// need reports whether an object belongs to one of the users, is a Secret that one reads, or is a policy that isolates one.
+func (u users) need(o *object) bool {
+	owner := o.GetLabels()[translate.ServiceLabel]
+	if slices.ContainsFunc(u.workloads, func(w *workload) bool { return w.GetName() == owner }) {
+		return true
+	}
+	return slices.ContainsFunc(u.templates(), func(t corev1.PodTemplateSpec) bool {
+		return o.GetKind() == secretKind && readsSecret(&t.Spec, o.GetName()) || o.GetKind() == policyKind && selects(o, t.Labels)
+	})
+}
+
+// useClaim reports whether one of the users mounts a claim.
+func (u users) useClaim(name string) bool {
+	return slices.ContainsFunc(u.templates(), func(t corev1.PodTemplateSpec) bool { return mountsClaim(&t.Spec, name) })
+}
+
+func mountsClaim(spec *corev1.PodSpec, name string) bool {
+	return slices.ContainsFunc(spec.Volumes, func(v corev1.Volume) bool {
+		return v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ClaimName == name
+	})
+}
+
+func readsSecret(spec *corev1.PodSpec, name string) bool {
+	var names []string
+	for _, v := range spec.Volumes {
+		if v.Secret != nil {
+			names = append(names, v.Secret.SecretName)
+		}
+		if v.Projected == nil {
+			continue
+		}
+		for _, source := range v.Projected.Sources {
+			if source.Secret != nil {
+				names = append(names, source.Secret.Name)
+			}
+		}
+	}
+	for _, c := range containers(spec) {
+		for _, from := range c.EnvFrom {
+			if from.SecretRef != nil {
+				names = append(names, from.SecretRef.Name)
+			}
+		}
+		for _, variable := range c.Env {
+			if from := variable.ValueFrom; from != nil && from.SecretKeyRef != nil {
+				names = append(names, from.SecretKeyRef.Name)
+			}
+		}
+	}
+	return slices.Contains(names, name)
+}
+
+// selects reports whether a NetworkPolicy applies to pods with some labels. An unreadable policy is taken to apply.
+func selects(o *object, podLabels map[string]string) bool {
+	var policy networkingv1.NetworkPolicy
+	if runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &policy) != nil {
+		return true
+	}
+	selector, err := metav1.LabelSelectorAsSelector(&policy.Spec.PodSelector)
+	return err != nil || selector.Matches(labels.Set(podLabels))
+}
+
+// prune deletes the project's Services, Ingresses, policies and Secrets that are neither wanted nor needed.
+func (p *Project) prune(ctx context.Context, s *state, wanted []*object, staying users) error {
+	var g errgroup.Group
+	for k, o := range s.objects {
+		isWanted := slices.ContainsFunc(wanted, func(other *object) bool { return keyOf(other) == k })
+		if !isWorkload(o) && p.owns(o) && len(o.GetOwnerReferences()) == 0 && !isWanted && !staying.need(o) {
+			g.Go(func() error { return p.delete(ctx, o) })
+		}
+	}
+	return g.Wait()
+}

@@ -1,0 +1,195 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/duration"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+// Container is a row of `ps`. Its fields have Docker's names.
+type Container struct {
+	// ID is the name of the pod. A stopped service has none.
+	ID                                     string
+	Name, Image, Command, Project, Service string
+	RunningFor                             string
+	// State is created, running, restarting, removing or exited. Health is starting, healthy, unhealthy or empty.
+	State, Health, Status string
+	ExitCode              int
+	Ports                 string
+}
+
+// Containers lists the containers of the named services, or of all services, by name.
+func (p *Project) Containers(ctx context.Context, services []string) ([]Container, error) {
+	s, err := p.readWorkloads(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var rows []Container
+	for _, w := range s.workloads {
+		for _, service := range w.Services {
+			all := instances(w, service, s.pods)
+			for _, c := range all {
+				rows = append(rows, p.describe(c, time.Now()))
+			}
+			if len(all) == 0 && w.Replicas > 0 {
+				rows = append(rows, p.describeWithoutPod(w, service))
+			}
+		}
+	}
+	for _, pod := range filter(s.pods, p.isOneOff) {
+		rows = append(rows, p.describe(p.oneOffInstance(pod), time.Now()))
+	}
+	slices.SortFunc(rows, func(a, b Container) int { return cmp.Compare(a.Name, b.Name) })
+	return filter(rows, func(c Container) bool { return len(services) == 0 || slices.Contains(services, c.Service) }), nil
+}
+
+func (p *Project) describeWithoutPod(w *workload, s service) Container {
+	pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{CreationTimestamp: w.GetCreationTimestamp()}, Spec: w.template.Spec}
+	row := p.describe(instance{service: s, pod: pod, index: 1}, time.Now())
+	if w.stopped || w.ended() {
+		row.State = "exited"
+		row.Status = "Exited"
+	}
+	return row
+}
+
+func (p *Project) describe(c instance, now time.Time) Container {
+	since := func(t metav1.Time) string { return duration.HumanDuration(now.Sub(t.Time)) }
+	spec := cmp.Or(container(&c.pod.Spec, c.Container), &corev1.Container{})
+	row := Container{
+		ID:         c.pod.Name,
+		Name:       p.containerName(c.service, c.index),
+		Image:      spec.Image,
+		Command:    strings.Join(slices.Concat(spec.Command, spec.Args), " "),
+		Project:    p.Name,
+		Service:    c.Name,
+		RunningFor: since(c.pod.CreationTimestamp) + " ago",
+	}
+	run := c.status.State.Running
+	exit := c.exit()
+	switch {
+	case podstate.Terminating(c.pod):
+		row.State = "removing"
+		row.Status = "Stopping"
+	case run != nil:
+		row.State = "running"
+		row.Health = c.health(spec, now.Sub(run.StartedAt.Time))
+		row.Status = "Up " + since(run.StartedAt) + healthSuffixes[row.Health]
+		row.Ports = published(spec)
+	case exit != nil:
+		row.State = "restarting"
+		verb := "Restarting"
+		if c.isOver() {
+			row.State = "exited"
+			verb = "Exited"
+		}
+		row.ExitCode = int(exit.ExitCode)
+		row.Status = fmt.Sprintf("%s (%d) %s ago", verb, exit.ExitCode, since(exit.FinishedAt))
+	default:
+		row.State = "created"
+		row.Status = strings.TrimSuffix("Created: "+cmp.Or(c.pod.Status.Reason, c.delay()), ": ")
+	}
+	return row
+}
+
+var healthSuffixes = map[string]string{"starting": " (health: starting)", "healthy": " (healthy)", "unhealthy": " (unhealthy)"}
+
+func (c instance) health(spec *corev1.Container, age time.Duration) string {
+	switch {
+	case spec.ReadinessProbe == nil:
+		return ""
+	case c.status.Ready:
+		return "healthy"
+	case age < c.Unhealthy && podstate.NeverReady(c.pod):
+		return "starting"
+	default:
+		return "unhealthy"
+	}
+}
+
+func published(c *corev1.Container) string {
+	var ports []string
+	for _, port := range c.Ports {
+		text := fmt.Sprintf("%d/%s", port.ContainerPort, strings.ToLower(string(port.Protocol)))
+		if port.HostPort != 0 {
+			text = net.JoinHostPort(cmp.Or(port.HostIP, "0.0.0.0"), strconv.Itoa(int(port.HostPort))) + "->" + text
+		}
+		ports = append(ports, text)
+	}
+	return strings.Join(ports, ", ")
+}
+
+// Running returns the pod and the container of a service's replica with an index, counted from 1.
+func (p *Project) Running(ctx context.Context, name string, index int) (pod, container string, err error) {
+	s, err := p.readWorkloads(ctx)
+	if err != nil {
+		return "", "", err
+	}
+	if w, service := find(s.workloads, name); w != nil {
+		for _, c := range instances(w, service, s.pods) {
+			if c.index == index && c.status.State.Running != nil {
+				return c.pod.Name, c.Container, nil
+			}
+		}
+	}
+	if index != 1 {
+		return "", "", fmt.Errorf("service %q is not running container #%d", name, index)
+	}
+	return "", "", fmt.Errorf("service %q is not running", name)
+}
+
+// Summary is a row of `ls`.
+type Summary struct {
+	Name, Status, ConfigFiles, Namespace, Node string
+	Running                                    bool `json:"-"`
+}
+
+// List returns the projects in a namespace, or in all namespaces.
+func List(ctx context.Context, kube kubernetes.Interface, namespace string) ([]Summary, error) {
+	all, err := records(ctx, kube, namespace)
+	if err != nil {
+		return nil, err
+	}
+	pods, err := kube.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{LabelSelector: translate.ProjectLabel})
+	if err != nil {
+		return nil, err
+	}
+	var rows []Summary
+	for _, r := range all {
+		counts := map[string]int{}
+		for i := range pods.Items {
+			if pod := &pods.Items[i]; pod.Namespace == r.namespace {
+				counts[cmp.Or(phaseStates[pod.Status.Phase], "exited")]++
+			}
+		}
+		var states []string
+		for _, state := range slices.Sorted(maps.Keys(counts)) {
+			states = append(states, fmt.Sprintf("%s(%d)", state, counts[state]))
+		}
+		rows = append(rows, Summary{
+			Name:        r.Project,
+			Status:      cmp.Or(strings.Join(states, ", "), "down"),
+			ConfigFiles: strings.Join(r.Last.Files, ","),
+			Namespace:   r.namespace,
+			Node:        r.Node,
+			Running:     counts["running"]+counts["created"] > 0,
+		})
+	}
+	return rows, nil
+}
+
+var phaseStates = map[corev1.PodPhase]string{corev1.PodPending: "created", corev1.PodRunning: "running"}

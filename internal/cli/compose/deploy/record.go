@@ -1,0 +1,233 @@
+package deploy
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+// The ConfigMap with the record, and its key.
+const (
+	recordName = "wherry-compose"
+	recordKey  = "record.json"
+)
+
+// record is what later commands need to know of earlier ones.
+type record struct {
+	Project string `json:"project"`
+	Node    string `json:"node"`
+	// Named means that Compose did not create the namespace.
+	Named bool `json:"named,omitempty"`
+	// Last is the origin of the last `up`, and OnNode that of the last `up` on the project's node.
+	Last   Origin `json:"last,omitzero"`
+	OnNode Origin `json:"onNode,omitzero"`
+
+	Skip                []string                    `json:"skip,omitempty"`
+	WithoutDockerSocket bool                        `json:"withoutDockerSocket,omitempty"`
+	Choices             map[string]translate.Choice `json:"choices,omitempty"`
+
+	// Granted lists the privileges and host paths that the user has seen.
+	Granted []string `json:"granted,omitempty"`
+	// Mounts says where the services have their data. It outlives `down`.
+	Mounts []mount `json:"mounts,omitempty"`
+	// Filling lists the claims whose import has begun, and that no pod has used. They may be older than their source.
+	Filling []string `json:"filling,omitempty"`
+	// Uploaded has the times at which claims were filled from bind mounts, and Pulled the times at which images with a
+	// pull_policy such as daily were pulled.
+	Uploaded map[string]time.Time `json:"uploaded,omitempty"`
+	Pulled   map[string]time.Time `json:"pulled,omitempty"`
+}
+
+// Origin has the flags that select a project's files.
+type Origin struct {
+	Directory string   `json:"directory,omitempty"`
+	Files     []string `json:"files,omitempty"`
+	EnvFiles  []string `json:"envFiles,omitempty"`
+	Profiles  []string `json:"profiles,omitempty"`
+}
+
+// mount is a service's mount of a claim or of a path on a node.
+type mount struct {
+	Service  string `json:"service"`
+	Target   string `json:"target"`
+	ReadOnly bool   `json:"readOnly,omitempty"`
+
+	Node     string `json:"node,omitempty"`
+	HostPath string `json:"hostPath,omitempty"`
+	// ByOptions means that HostPath is the device in a volume's driver_opts.
+	ByOptions bool `json:"byOptions,omitempty"`
+
+	Claim   string `json:"claim,omitempty"`
+	SubPath string `json:"subPath,omitempty"`
+	// Volume is Docker's name of a named volume.
+	Volume string `json:"volume,omitempty"`
+	// Disposable means that Docker's `down -v` would remove the data: they are no bind mount and no external volume.
+	Disposable bool `json:"disposable,omitempty"`
+}
+
+// source names the place of the data.
+func (m mount) source() string {
+	if m.Claim == "" {
+		return m.HostPath + " on node " + m.Node
+	}
+	return "claim " + path.Join(m.Claim, m.SubPath)
+}
+
+func decodeRecord(stored *corev1.ConfigMap) (record, error) {
+	var r record
+	if err := json.Unmarshal([]byte(stored.Data[recordKey]), &r); err != nil {
+		return r, fmt.Errorf("ConfigMap %s/%s is not the record of a Compose project: %w; correct it, or choose another namespace",
+			stored.Namespace, stored.Name, err)
+	}
+	return r, nil
+}
+
+// save stores s.record. It fails if another command has changed the record since s was read.
+func (p *Project) save(ctx context.Context, s *state) error {
+	text, err := json.MarshalIndent(s.record, "", "  ")
+	if err != nil {
+		return err
+	}
+	client := p.Kube.CoreV1().ConfigMaps(p.Namespace)
+	next := &corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Name: recordName, Labels: map[string]string{translate.ProjectLabel: p.label()}},
+		Data:       map[string]string{recordKey: string(text)},
+	}
+	switch {
+	case s.stored == nil:
+		next, err = client.Create(ctx, next, metav1.CreateOptions{FieldManager: fieldManager})
+	case s.stored.Data[recordKey] == string(text):
+		return nil
+	default:
+		next.ObjectMeta = s.stored.ObjectMeta
+		next, err = client.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager})
+	}
+	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) {
+		return fmt.Errorf("another command is changing project %s: repeat this command afterwards", p.Name)
+	}
+	if err != nil {
+		return fmt.Errorf("record the project: %w", err)
+	}
+	s.stored = next
+	return nil
+}
+
+// located is a record with its namespace.
+type located struct {
+	record
+	namespace string
+}
+
+// records returns the records in a namespace, or in all namespaces. It leaves out those that are damaged.
+func records(ctx context.Context, kube kubernetes.Interface, namespace string) ([]located, error) {
+	list, err := kube.CoreV1().ConfigMaps(namespace).List(ctx, metav1.ListOptions{
+		LabelSelector: translate.ProjectLabel,
+		FieldSelector: "metadata.name=" + recordName,
+	})
+	if err != nil {
+		return nil, err
+	}
+	var all []located
+	for i := range list.Items {
+		if r, err := decodeRecord(&list.Items[i]); err == nil {
+			all = append(all, located{r, list.Items[i].Namespace})
+		}
+	}
+	return all, nil
+}
+
+// Unprotected returns a warning for each writable bind mount of the projects in a namespace, or in all namespaces.
+func Unprotected(ctx context.Context, kube kubernetes.Interface, namespace string) ([]string, error) {
+	all, err := records(ctx, kube, namespace)
+	var warnings []string
+	for _, r := range all {
+		warnings = append(warnings, r.unprotected()...)
+	}
+	return warnings, err
+}
+
+// systemPaths have no data of applications.
+var systemPaths = strings.Fields("/dev /proc /sys /run /var/run /lib/modules /etc/localtime /etc/timezone /etc/machine-id")
+
+func isSystemPath(name string) bool {
+	if within(name, "/run/media") { // where desktops mount disks
+		return false
+	}
+	return slices.ContainsFunc(systemPaths, func(dir string) bool { return within(name, dir) })
+}
+
+func (r located) unprotected() []string {
+	var warnings, seen []string
+	for _, m := range r.Mounts {
+		if m.HostPath == "" || m.ReadOnly || isSystemPath(m.HostPath) || slices.Contains(seen, m.source()) {
+			continue
+		}
+		seen = append(seen, m.source())
+		text := fmt.Sprintf("%s, which service %s of project %s writes, is not backed up", m.source(), m.Service, r.Project)
+		step := "run"
+		flags := []string{"--copy", m.HostPath}
+		if m.ByOptions {
+			step = "remove the volume's driver_opts, and run"
+			flags = []string{"--import"}
+		}
+		if r.OnNode.Directory == "" {
+			step += " in the project's directory"
+		}
+		if m.HostPath != "/" {
+			text += fmt.Sprintf("; to turn it into a claim, %s on that node: `%s`", step, r.upCommand(flags))
+		}
+		warnings = append(warnings, text)
+	}
+	return warnings
+}
+
+// upCommand returns the command line of an `up` of the project, with more flags.
+func (r located) upCommand(flags []string) string {
+	words := []string{"wherry", "compose", "-p", r.Project}
+	flag := func(name string, values ...string) {
+		for _, value := range values {
+			words = append(words, name, value)
+		}
+	}
+	if r.namespace != translate.Namespace(r.Project) || r.Named {
+		flag("-n", r.namespace)
+	}
+	if o := r.OnNode; o.Directory != "" && (len(o.Files) == 0 || path.Dir(o.Files[0]) != o.Directory) {
+		flag("--project-directory", o.Directory)
+	}
+	flag("-f", r.OnNode.Files...)
+	flag("--env-file", r.OnNode.EnvFiles...)
+	flag("--profile", r.Last.Profiles...)
+	return shellLine(slices.Concat(words, []string{"up", "-d"}, flags)...)
+}
+
+var plainWord = regexp.MustCompile(`^[\w./:=,@+-]+$`)
+
+// shellLine quotes words for a shell.
+func shellLine(words ...string) string {
+	var quoted []string
+	for _, word := range words {
+		if !plainWord.MatchString(word) {
+			word = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		}
+		quoted = append(quoted, word)
+	}
+	return strings.Join(quoted, " ")
+}
+
+// within reports whether a clean path is dir, or below it.
+func within(name, dir string) bool {
+	return name == dir || dir != "" && strings.HasPrefix(name, strings.TrimSuffix(dir, "/")+"/")
+}

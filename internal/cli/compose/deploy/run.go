@@ -1,0 +1,211 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+const (
+	// runLabel names the workload of which a pod of `wherry compose run` is a copy.
+	runLabel = "compose.wherry.dev/run"
+	// runAnnotation names the Compose service of a pod of `wherry compose run`.
+	runAnnotation = "compose.wherry.dev/run-service"
+)
+
+// RunOptions has the flags of Run. The file's service has the command, and all other settings of the container.
+type RunOptions struct {
+	UpOptions
+	Service string
+	// Name is the name of the pod. The default is random.
+	Name string
+	// Stdin means that the caller attaches to the container's input, and ServicePorts that the ports are published.
+	Stdin, TTY, ServicePorts bool
+}
+
+func (p *Project) isOneOff(pod *corev1.Pod) bool {
+	return p.owns(pod) && metav1.HasLabel(pod.ObjectMeta, runLabel)
+}
+
+func (p *Project) oneOffInstance(pod *corev1.Pod) instance {
+	s := service{Name: pod.Annotations[runAnnotation], Container: pod.Spec.Containers[0].Name, Alias: p.Name + "-" + pod.Name}
+	return instance{service: s, pod: pod, index: 1, status: containerStatus(pod, s.Container)}
+}
+
+// oneOffSupport returns the objects that a one-off pod needs. The pod lacks the label by which Services would select
+// it, so it gets copies of the policies that select by that label.
+func oneOffSupport(t translate.Workload) []translate.Object {
+	var all []translate.Object
+	for _, o := range t.Support {
+		switch o := o.(type) {
+		case *corev1.Secret:
+			all = append(all, o)
+		case *networkingv1.NetworkPolicy:
+			policy := o.DeepCopy()
+			policy.Name += ".run"
+			delete(policy.Labels, translate.ServiceLabel)
+			policy.Spec.PodSelector = metav1.LabelSelector{MatchLabels: map[string]string{runLabel: t.Name}}
+			all = append(all, policy)
+		}
+	}
+	return all
+}
+
+// Run starts a service's dependencies, and then a one-off pod of the service. It returns the pod, also with an error if it
+// has created it.
+func (p *Project) Run(ctx context.Context, file *project.Project, o RunOptions) (*corev1.Pod, error) {
+	o.Services = []string{o.Service}
+	pl, err := p.newPlan(ctx, file, o.UpOptions)
+	if err != nil {
+		return nil, err
+	}
+	if t, _, found := pl.result.Find(o.Service); found && len(t.Services) > 1 {
+		return nil, fmt.Errorf("service %s shares its pod with others, so it cannot run alone: use `wherry compose exec`", o.Service)
+	}
+	pl.oneOff = o.Service
+	if err := pl.complete(ctx); err != nil {
+		return nil, err
+	}
+	t, _, found := pl.result.Find(o.Service)
+	if !found {
+		return nil, fmt.Errorf("no such service: %s", o.Service)
+	}
+	w, err := pl.workloadOf(t)
+	if err != nil {
+		return nil, err
+	}
+	if err := pl.carryOut(ctx); err != nil {
+		return nil, err
+	}
+	if err := p.awaitAccount(ctx); err != nil {
+		return nil, err
+	}
+	pod, err := p.Kube.CoreV1().Pods(p.Namespace).Create(ctx, oneOffPod(w, o), metav1.CreateOptions{FieldManager: fieldManager})
+	if err != nil {
+		return nil, err
+	}
+	progress := p.Progress("starting " + pod.Name)
+	defer progress.Done()
+	began := time.Now()
+	return pod, p.watchOneOff(ctx, pod, func(c instance) (bool, error) {
+		progress.Set(c.delay())
+		started, err := c.meets(types.ServiceConditionStarted, time.Since(began))
+		if err != nil {
+			return false, fmt.Errorf("container %s %w", c.Alias, err)
+		}
+		return started, nil
+	})
+}
+
+func (p *plan) awaitForOneOff(ctx context.Context, s *starter) error {
+	t, _, _ := p.result.Find(p.oneOff)
+	w, err := p.workloadOf(t)
+	if err != nil {
+		return err
+	}
+	return s.awaitDependencies(ctx, w)
+}
+
+// awaitAccount waits until a new namespace accepts pods.
+func (p *Project) awaitAccount(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, placementLimit)
+	defer cancel()
+	retry := backoff.Backoff{First: 10 * time.Millisecond, Last: time.Second}
+	for {
+		account, err := optional(p.Kube.CoreV1().ServiceAccounts(p.Namespace).Get(ctx, "default", metav1.GetOptions{}))
+		if account != nil || err != nil {
+			return err
+		}
+		if err := retry.Wait(ctx); err != nil {
+			return fmt.Errorf("wait for the service account of namespace %s: %w", p.Namespace, err)
+		}
+	}
+}
+
+func oneOffPod(w *workload, o RunOptions) *corev1.Pod {
+	template := w.template.DeepCopy()
+	pod := &corev1.Pod{ObjectMeta: template.ObjectMeta, Spec: template.Spec}
+	pod.Name = o.Name
+	pod.GenerateName = w.GetName() + "-run-"
+	delete(pod.Labels, translate.ServiceLabel)
+	delete(pod.Annotations, podspec.StartAfter)
+	pod.Labels[runLabel] = w.GetName()
+	pod.Annotations[runAnnotation] = o.Service
+	pod.Spec.RestartPolicy = corev1.RestartPolicyNever
+	c := &pod.Spec.Containers[0]
+	c.ReadinessProbe = nil
+	c.Stdin = o.Stdin
+	c.StdinOnce = o.Stdin
+	c.TTY = o.TTY
+	if !o.ServicePorts {
+		c.Ports = nil
+	}
+	return pod
+}
+
+func (p *Project) watchOneOff(ctx context.Context, pod *corev1.Pod, check func(instance) (bool, error)) error {
+	return p.watchPods(ctx, func(pods []*corev1.Pod) (bool, error) {
+		i := slices.IndexFunc(pods, func(other *corev1.Pod) bool { return other.UID == pod.UID })
+		if i < 0 {
+			return false, fmt.Errorf("pod %s was deleted", pod.Name)
+		}
+		return check(p.oneOffInstance(pods[i]))
+	})
+}
+
+// CopyOutput copies a one-off pod's output from its start. With follow, it continues until the container ends.
+func (p *Project) CopyOutput(ctx context.Context, pod *corev1.Pod, follow bool, to io.Writer) error {
+	options := &corev1.PodLogOptions{Container: pod.Spec.Containers[0].Name, Follow: follow}
+	stream, err := p.Kube.CoreV1().Pods(p.Namespace).GetLogs(pod.Name, options).Stream(ctx)
+	if err != nil {
+		return err
+	}
+	defer stream.Close()
+	_, err = io.Copy(to, stream)
+	return cmp.Or(ctx.Err(), err)
+}
+
+// ExitCode waits for the end of a one-off pod.
+func (p *Project) ExitCode(ctx context.Context, pod *corev1.Pod) (int, error) {
+	var code int
+	err := p.watchOneOff(ctx, pod, func(c instance) (bool, error) {
+		exit := c.exit()
+		if exit == nil && podstate.Done(c.pod) {
+			return false, errors.New("the pod has failed: " + c.pod.Status.Message)
+		}
+		if exit != nil {
+			code = int(exit.ExitCode)
+		}
+		return exit != nil, nil
+	})
+	return code, err
+}
+
+// StillRuns reports whether a one-off pod continues for a minute, as opposed to having just ended.
+func (p *Project) StillRuns(ctx context.Context, pod *corev1.Pod) bool {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	_, err := p.ExitCode(ctx, pod)
+	return err != nil
+}
+
+// DeletePod deletes a one-off pod, and does not wait for it.
+func (p *Project) DeletePod(ctx context.Context, pod *corev1.Pod) error {
+	options := metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(pod.UID))}
+	return unlessGone(p.Kube.CoreV1().Pods(p.Namespace).Delete(ctx, pod.Name, options))
+}

@@ -1,0 +1,278 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/compose-spec/compose-go/v2/types"
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/podstate"
+)
+
+const (
+	// startLimit is how long a container may take to start, and completionLimit how long a dependency may run, unless the
+	// user sets a limit.
+	startLimit      = 30 * time.Minute
+	completionLimit = 24 * time.Hour
+	// placementLimit is how long a pod may fit on no node, or be missing.
+	placementLimit = 2 * time.Minute
+)
+
+// fatalReasons are the reasons of a waiting container that need the user.
+var fatalReasons = []string{
+	"ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName", "CreateContainerError", "RunContainerError", "StartError",
+}
+
+// starter starts workloads as their dependencies allow.
+type starter struct {
+	*Project
+	all []*workload
+	// before has the pods from before the first write.
+	before []*corev1.Pod
+	// writes has the step that starts a workload. A workload without one is left as it is.
+	writes map[*workload]func(context.Context) error
+	// finished has the workloads that have succeeded, and do not run again.
+	finished map[*workload]bool
+	grace    *int64
+
+	conditions sync.Map // from a dependency's service and condition to a function that waits for it once
+}
+
+func (s *starter) run(ctx context.Context) error {
+	return inOrder(ctx, s.all, prerequisites(s.all), func(ctx context.Context, w *workload) error {
+		write := s.writes[w]
+		if write == nil && s.finished[w] {
+			return nil
+		}
+		event := "Running"
+		if write != nil {
+			event = "Started"
+			if err := s.awaitDependencies(ctx, w); err != nil {
+				return err
+			}
+			if err := write(ctx); err != nil {
+				return fmt.Errorf("%v: %w", w.key(), err)
+			}
+		}
+		for _, service := range w.Services {
+			if err := s.await(ctx, w, service, types.ServiceConditionStarted); err != nil {
+				return err
+			}
+		}
+		s.report(w, event)
+		return nil
+	})
+}
+
+func (s *starter) awaitDependencies(ctx context.Context, w *workload) error {
+	var g errgroup.Group
+	for _, d := range w.DependsOn {
+		other, service := find(s.all, d.Service)
+		if other == nil || d.Condition == types.ServiceConditionStarted {
+			continue
+		}
+		g.Go(func() error {
+			err := s.awaitOnce(ctx, other, service, d.Condition)
+			switch {
+			case err == nil || ctx.Err() != nil:
+				return err
+			case d.Optional:
+				s.warn("optional dependency failed to start: %v", err)
+				return nil
+			default:
+				return fmt.Errorf("dependency failed to start: %w", err)
+			}
+		})
+	}
+	return g.Wait()
+}
+
+// awaitHealthy waits until all services are healthy or have ended well, and those that others await have completed.
+func (s *starter) awaitHealthy(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for _, w := range s.all {
+		for _, service := range w.Services {
+			condition := readyOrCompleted
+			if s.awaitsCompletion(service) {
+				condition = types.ServiceConditionCompletedSuccessfully
+			}
+			g.Go(func() error { return s.awaitOnce(ctx, w, service, condition) })
+		}
+	}
+	return g.Wait()
+}
+
+// readyOrCompleted is the condition of --wait.
+const readyOrCompleted = "ready_or_completed"
+
+func (s *starter) awaitsCompletion(of service) bool {
+	return slices.ContainsFunc(s.all, func(w *workload) bool {
+		return slices.ContainsFunc(w.DependsOn, func(d dependency) bool {
+			return d.Service == of.Name && d.Condition == types.ServiceConditionCompletedSuccessfully && !d.Optional
+		})
+	})
+}
+
+func (s *starter) awaitOnce(ctx context.Context, w *workload, of service, condition string) error {
+	wait, _ := s.conditions.LoadOrStore([2]string{of.Name, condition}, sync.OnceValue(func() error {
+		s.reportService(w, of, "Waiting")
+		if err := s.await(ctx, w, of, condition); err != nil {
+			return err
+		}
+		event := "Healthy"
+		if condition == types.ServiceConditionCompletedSuccessfully || s.finished[w] {
+			event = "Exited"
+		}
+		s.reportService(w, of, event)
+		return nil
+	}))
+	return wait.(func() error)()
+}
+
+// await waits until all containers of a service meet a condition.
+func (s *starter) await(ctx context.Context, w *workload, of service, condition string) error {
+	if s.finished[w] {
+		return nil
+	}
+	progress := s.Progress("waiting for " + of.Name)
+	defer progress.Done()
+	began := time.Now()
+	hadPod := began
+	var culprit *instance
+	check := func(pods []*corev1.Pod) (bool, error) {
+		current := filter(pods, func(pod *corev1.Pod) bool { return s.isCurrent(w, pod) })
+		met := 0
+		for i, pod := range current {
+			c := instance{service: of, pod: pod, index: i + 1, status: containerStatus(pod, of.Container)}
+			ok, err := c.meets(condition, time.Since(began))
+			if err != nil {
+				culprit = &c
+				return false, fmt.Errorf("container %s %w", s.containerName(of, c.index), err)
+			}
+			if ok {
+				met++
+			} else {
+				progress.Set(c.delay())
+			}
+		}
+		for _, pod := range filter(pods, w.controls) {
+			if podstate.Done(pod) && !slices.Contains(current, pod) {
+				continue
+			}
+			hadPod = time.Now()
+			if err := s.shorten(ctx, pod, s.grace); err != nil {
+				return false, err
+			}
+		}
+		if time.Since(hadPod) > placementLimit || len(current) < w.Replicas && time.Since(began) > startLimit {
+			return false, fmt.Errorf("service %s lacks a pod: see `wherry why %s/%s -n %s`",
+				of.Name, strings.ToLower(w.GetKind()), w.GetName(), s.Namespace)
+		}
+		return met >= w.Replicas, nil
+	}
+	if s.writes[w] == nil {
+		if done, err := check(s.before); done && err == nil {
+			return nil
+		}
+	}
+	err := s.watchPods(ctx, check)
+	if err != nil && culprit != nil {
+		return fmt.Errorf("%w%s", err, s.logTail(ctx, *culprit))
+	}
+	return err
+}
+
+// isCurrent reports whether a pod is one whose fate counts for a workload.
+func (s *starter) isCurrent(w *workload, pod *corev1.Pod) bool {
+	if !w.controls(pod) || pod.DeletionTimestamp != nil || pod.Annotations[hashAnnotation] != w.hash() {
+		return false
+	}
+	endedBefore := slices.ContainsFunc(s.before, func(old *corev1.Pod) bool { return old.UID == pod.UID && podstate.Done(old) })
+	replaced := w.GetKind() == deploymentKind ||
+		pod.Status.Phase == corev1.PodFailed && pod.Spec.RestartPolicy != corev1.RestartPolicyNever
+	return !endedBefore || !replaced
+}
+
+// meets reports whether a container meets a condition. It returns an error if the container will not, or has had its
+// time.
+func (c instance) meets(condition string, waited time.Duration) (bool, error) {
+	exit := c.exit()
+	if err := c.startFailure(waited); err != nil {
+		return false, err
+	}
+	succeeded := c.isOver() && exit.ExitCode == 0
+	crashed := c.isOver() || exit != nil && c.waitingReason() == "CrashLoopBackOff"
+	switch {
+	case condition == types.ServiceConditionStarted:
+		return c.status.State.Running != nil || exit != nil, nil
+	case condition == types.ServiceConditionCompletedSuccessfully && waited > completionLimit:
+		return false, fmt.Errorf("has not completed after %v", completionLimit)
+	case succeeded && condition != types.ServiceConditionHealthy:
+		return true, nil
+	case crashed:
+		return false, fmt.Errorf("exited (%d)", exit.ExitCode)
+	case condition == types.ServiceConditionCompletedSuccessfully:
+		return false, nil
+	case c.status.Ready:
+		return true, nil
+	case waited > cmp.Or(c.Unhealthy, startLimit):
+		return false, fmt.Errorf("is unhealthy after %v", cmp.Or(c.Unhealthy, startLimit))
+	default:
+		return false, nil
+	}
+}
+
+// startFailure returns why a container cannot start, or nil.
+func (c instance) startFailure(waited time.Duration) error {
+	for _, s := range slices.Concat(c.pod.Status.InitContainerStatuses, c.pod.Status.ContainerStatuses) {
+		other := instance{status: s}
+		exit := other.exit()
+		switch {
+		case exit != nil && exit.Reason == "StartError":
+			return fmt.Errorf("cannot start: %s", exit.Message)
+		case slices.Contains(fatalReasons, other.waitingReason()):
+			return fmt.Errorf("cannot start: %s: %s", s.State.Waiting.Reason, s.State.Waiting.Message)
+		case s.Name != c.Container && other.waitingReason() == "CrashLoopBackOff" && c.pod.Status.Phase == corev1.PodPending:
+			return fmt.Errorf("cannot start, because %s fails: see `wherry -n %s logs %s -c %[1]s`", s.Name, c.pod.Namespace, c.pod.Name)
+		}
+	}
+	switch {
+	case c.status.State.Running != nil || c.exit() != nil:
+		return nil
+	case podstate.Done(c.pod):
+		return fmt.Errorf("cannot start: pod %s has failed: %s %s", c.pod.Name, c.pod.Status.Reason, c.pod.Status.Message)
+	case c.pod.Spec.NodeName == "" && waited > placementLimit, waited > startLimit:
+		return fmt.Errorf("has not started: %s; see `wherry why pod/%s -n %s`", c.delay(), c.pod.Name, c.pod.Namespace)
+	default:
+		return nil
+	}
+}
+
+func (c instance) waitingReason() string {
+	if w := c.status.State.Waiting; w != nil {
+		return w.Reason
+	}
+	return ""
+}
+
+// delay says what a container is waiting for.
+func (c instance) delay() string {
+	scheduled := podstate.Condition(c.pod, corev1.PodScheduled)
+	switch waiting := c.status.State.Waiting; {
+	case scheduled != nil && scheduled.Status == corev1.ConditionFalse:
+		return scheduled.Message
+	case waiting != nil:
+		return strings.TrimSuffix(waiting.Reason+": "+waiting.Message, ": ")
+	case c.status.State.Running != nil && !c.status.Ready:
+		return "not healthy yet"
+	default:
+		return string(c.pod.Status.Phase)
+	}
+}

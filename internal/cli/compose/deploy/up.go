@@ -1,0 +1,406 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+// UpOptions has the flags of Up.
+type UpOptions struct {
+	Origin Origin
+	// Services is empty for all services.
+	Services []string
+	NoDeps   bool
+
+	// Node, Skip and WithoutDockerSocket are recorded. Their zero values keep the recorded values.
+	Node                string
+	Skip                []string
+	WithoutDockerSocket *bool
+
+	// Copy lists the absolute paths whose bind mounts move into the cluster.
+	Copy []string
+	// Sizes has the sizes of new claims by name, and DefaultSize, unless it is zero, the size of the others.
+	Sizes       map[string]resource.Quantity
+	DefaultSize resource.Quantity
+	// Import and Empty list volumes, or All.
+	Import, Empty []string
+
+	// Pull replaces the services' pull_policy, unless it is empty or "policy".
+	Pull                      string
+	Build, NoBuild, QuietPull bool
+
+	ForceRecreate, RemoveOrphans, DryRun, Yes bool
+	// Wait waits until the services are healthy. WaitTimeout, unless it is 0, limits their start and that wait.
+	Wait        bool
+	WaitTimeout time.Duration
+	// Grace, unless it is nil, limits the seconds that a container has to stop.
+	Grace *int64
+}
+
+// Facts returns what the options say about a translation.
+func (o UpOptions) Facts() translate.Facts {
+	return translate.Facts{Skip: o.Skip, WithoutDockerSocket: ptr.Deref(o.WithoutDockerSocket, false), Copy: o.Copy, Sizes: o.Sizes}
+}
+
+// SetDefaultSize gives DefaultSize to the claims without a size of their own.
+func (o UpOptions) SetDefaultSize(r *translate.Result) {
+	for i, c := range r.Claims {
+		if !c.Sized && !o.DefaultSize.IsZero() {
+			c.Object.Spec.Resources.Requests[corev1.ResourceStorage] = o.DefaultSize
+			r.Claims[i].Sized = true
+		}
+	}
+}
+
+// Up creates or updates the selected services, and returns their names when their containers have started. If it returns
+// Refusals, it has changed nothing but the node's images.
+func (p *Project) Up(ctx context.Context, file *project.Project, o UpOptions) ([]string, error) {
+	pl, err := p.newPlan(ctx, file, o)
+	if err != nil {
+		return nil, err
+	}
+	if err := pl.complete(ctx); err != nil {
+		return nil, err
+	}
+	if o.DryRun {
+		pl.reportChanges()
+		return nil, nil
+	}
+	return pl.selected(), pl.carryOut(ctx)
+}
+
+func (p *plan) selected() []string {
+	var names []string
+	for _, w := range p.result.Workloads {
+		for _, s := range w.Services {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}
+
+// complete gets the images, checks everything, and shows the user what is about to happen.
+func (p *plan) complete(ctx context.Context) error {
+	pending, refusals, err := p.findImages(ctx)
+	if err != nil {
+		return err
+	}
+	if err := p.check(ctx, refusals); err != nil {
+		return err
+	}
+	if len(pending) > 0 && !p.options.DryRun {
+		if err := p.getImages(ctx, pending); err != nil {
+			return err
+		}
+		if err := p.check(ctx, nil); err != nil {
+			return err
+		}
+	}
+	for _, f := range p.result.Warnings {
+		p.warn("%v", f)
+	}
+	for _, text := range unique(p.warnings) {
+		p.warn("%s", text)
+	}
+	if last := p.record.Last.Directory; last != "" && last != p.options.Origin.Directory {
+		p.warn("project %s was last started from %s; if this is another application, give it a name of its own with -p", p.Name, last)
+	}
+	p.warnOfOrphans(orphansOf(p.retained, p.known()))
+	return p.showAccess(ctx)
+}
+
+func (p *plan) reportChanges() {
+	for _, f := range p.fills {
+		p.printf(" Volume %s  Would be created", f.claim.Name)
+	}
+	for _, w := range p.obsolete {
+		p.report(w, "Would be removed")
+	}
+	for _, w := range filter(p.wanted, p.replacesPods) {
+		p.report(w, "Would be created")
+	}
+}
+
+// carryOut changes the cluster. After each step, the cluster is in a state from which a new plan continues.
+func (p *plan) carryOut(ctx context.Context) error {
+	if err := p.createNamespaces(ctx); err != nil {
+		return err
+	}
+	if err := p.removeAll(ctx, p.obsolete, p.options.Grace); err != nil {
+		return err
+	}
+	staying := users{workloads: filter(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) })}
+	if slices.ContainsFunc(p.pods, func(pod *corev1.Pod) bool { return p.isLeftover(pod, p.workloads) }) {
+		if err := p.awaitLeftovers(ctx, staying, p.options.Grace); err != nil {
+			return err
+		}
+	}
+	if err := p.fillClaims(ctx); err != nil {
+		return err
+	}
+	p.recordResult()
+	if err := p.save(ctx, p.state); err != nil {
+		return err
+	}
+	if err := p.writeSupport(ctx); err != nil {
+		return err
+	}
+	if err := p.start(ctx); err != nil {
+		return err
+	}
+	if err := p.pruneSupport(ctx); err != nil {
+		return err
+	}
+	for _, text := range (located{p.record, p.Namespace}).unprotected() {
+		p.warn("%s", text)
+	}
+	return p.warnOfHostPorts(ctx)
+}
+
+func (p *plan) createNamespaces(ctx context.Context) error {
+	all := slices.Clone(p.result.SharedNamespaces)
+	if p.namespace == nil {
+		all = append(all, p.result.Namespace)
+	}
+	for _, namespace := range all {
+		_, err := p.Kube.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{FieldManager: fieldManager})
+		if err != nil && (namespace == p.result.Namespace || !apierrors.IsAlreadyExists(err)) {
+			return err
+		}
+	}
+	p.record.Project = p.Name
+	p.record.Node = p.node.Name
+	p.record.Named = p.namespace != nil && !p.owns(p.namespace)
+	return nil
+}
+
+// fillClaims creates the new claims. Services that use the data to copy are stopped first.
+func (p *plan) fillClaims(ctx context.Context) error {
+	readers := filter(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) && p.usesSource(w) })
+	if err := p.stopAll(ctx, readers, p.options.Grace); err != nil {
+		return err
+	}
+	var g errgroup.Group
+	g.SetLimit(concurrency)
+	for _, f := range filter(p.fills, func(f fill) bool { return f.path == "" }) {
+		g.Go(func() error {
+			client := p.Kube.CoreV1().PersistentVolumeClaims(p.Namespace)
+			_, err := client.Create(ctx, f.claim, metav1.CreateOptions{FieldManager: fieldManager})
+			if err == nil {
+				p.printf(" Volume %s  Created", f.claim.Name)
+			}
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	for _, f := range filter(p.fills, func(f fill) bool { return f.path != "" }) {
+		name := f.claim.Name
+		p.record.Filling = unique(append(p.record.Filling, name))
+		if err := p.save(ctx, p.state); err != nil {
+			return err
+		}
+		if f.bind {
+			p.record.Uploaded = with(p.record.Uploaded, name, time.Now())
+		}
+		if err := p.ImportFiles(ctx, f.claim, p.node.Name, f.path); err != nil {
+			return fmt.Errorf("copy %s to claim %s: %w", f.path, name, err)
+		}
+		p.printf(" Volume %s  Copied from %s", name, f.path)
+	}
+	return nil
+}
+
+// recordResult notes where the services are going to have their data.
+func (p *plan) recordResult() {
+	r := &p.record
+	selected := p.selected()
+	r.Mounts = append(filter(r.Mounts, func(m mount) bool {
+		removed := p.options.RemoveOrphans && !slices.Contains(p.known(), m.Service)
+		return !slices.Contains(selected, m.Service) && !removed
+	}), p.mounts()...)
+	slices.SortStableFunc(r.Mounts, func(a, b mount) int { return cmp.Compare(a.Service, b.Service) })
+	r.Filling = filter(r.Filling, func(claim string) bool {
+		return !slices.ContainsFunc(r.Mounts, func(m mount) bool { return m.Claim == claim })
+	})
+	r.Choices = p.result.Choices
+	r.Skip = p.options.Skip
+	r.WithoutDockerSocket = *p.options.WithoutDockerSocket
+	r.Last = p.options.Origin
+	if p.local {
+		r.OnNode = p.options.Origin
+	}
+}
+
+// write creates or updates an object. A Job is only created.
+func (p *plan) write(ctx context.Context, o *object, dryRun []string) error {
+	client := p.client(keyOf(o))
+	live := p.workload(keyOf(o))
+	var err error
+	switch {
+	case !isWorkload(o):
+		_, err = client.Apply(ctx, o.GetName(), o, metav1.ApplyOptions{FieldManager: fieldManager, Force: true, DryRun: dryRun})
+	case live == nil || o.GetKind() == jobKind || slices.Contains(p.obsolete, live):
+		_, err = client.Create(ctx, o, metav1.CreateOptions{FieldManager: fieldManager, DryRun: dryRun})
+	default: // server-side apply rejects a container port with two host ports
+		next := o.DeepCopy()
+		next.SetUID(live.GetUID())
+		next.SetLabels(merged(live.GetLabels(), o.GetLabels()))
+		next.SetAnnotations(merged(live.GetAnnotations(), o.GetAnnotations()))
+		_, err = client.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager, DryRun: dryRun})
+	}
+	return err
+}
+
+func merged(a, b map[string]string) map[string]string {
+	all := map[string]string{}
+	maps.Copy(all, a)
+	maps.Copy(all, b)
+	return all
+}
+
+// writeSupport writes all but the workloads, so that no pod starts without its policies.
+func (p *plan) writeSupport(ctx context.Context) error {
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(concurrency)
+	for _, o := range filter(p.support, p.differs) {
+		g.Go(func() error {
+			if err := p.write(ctx, o, nil); err != nil {
+				return fmt.Errorf("%v: %w", keyOf(o), err)
+			}
+			return nil
+		})
+	}
+	return g.Wait()
+}
+
+// pruneSupport deletes the objects that the file no longer has.
+func (p *plan) pruneSupport(ctx context.Context) error {
+	staying := users{workloads: p.retained, pods: filter(p.pods, p.isOneOff)}
+	return p.prune(ctx, p.state, p.support, staying)
+}
+
+// start writes the workloads in the order of their dependencies.
+func (p *plan) start(ctx context.Context) error {
+	if limit := p.options.WaitTimeout; limit > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, limit, fmt.Errorf("application not healthy after %v", limit))
+		defer cancel()
+	}
+	recreated := map[*workload]bool{}
+	for _, w := range p.wanted { // each after its dependencies
+		forced := p.options.ForceRecreate && (len(p.options.Services) == 0 || w.has(p.options.Services...))
+		recreated[w] = p.predecessor(w) != nil && (forced || p.replacesPods(w) ||
+			slices.ContainsFunc(p.wanted, func(other *workload) bool { return recreated[other] && w.restartsWith(other) }))
+	}
+	starts := func(w *workload) bool {
+		live := p.predecessor(w)
+		return live == nil || recreated[w] || live.failed || live.stopped && w.Replicas > 0
+	}
+	succeeded := func(w *workload) bool { return p.predecessor(w) != nil && p.predecessor(w).succeeded }
+	named := p.options.Services
+	if t, _, found := p.result.Find(p.oneOff); found {
+		named = nil
+		for _, d := range t.DependsOn {
+			named = append(named, d.Service)
+		}
+	}
+	s := &starter{
+		Project:  p.Project,
+		all:      p.wanted,
+		before:   p.pods,
+		writes:   map[*workload]func(context.Context) error{},
+		finished: finishedOf(p.wanted, named, succeeded, starts),
+		grace:    p.options.Grace,
+	}
+	for _, w := range p.wanted {
+		live := p.predecessor(w)
+		switch {
+		case starts(w) || live.succeeded && !s.finished[w] || w.GetKind() == deploymentKind && p.differs(w.object):
+			s.writes[w] = func(ctx context.Context) error { return p.writeWorkload(ctx, w, recreated[w]) }
+		case live.GetAnnotations()[hashAnnotation] != w.GetAnnotations()[hashAnnotation]:
+			if err := p.patchMetadata(ctx, w); err != nil {
+				return err
+			}
+		}
+	}
+	err := s.run(ctx)
+	if err == nil && p.oneOff != "" {
+		err = p.awaitForOneOff(ctx, s)
+	}
+	if err == nil && p.options.Wait {
+		err = s.awaitHealthy(ctx)
+	}
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+func (p *plan) writeWorkload(ctx context.Context, w *workload, recreate bool) error {
+	live := p.predecessor(w)
+	if recreate {
+		p.report(w, "Recreate")
+	}
+	var err error
+	switch {
+	case live == nil:
+	case w.GetKind() == jobKind:
+		err = p.remove(ctx, live, p.options.Grace)
+	case live.stopped || recreate && !p.replacesPods(w): // with a new template, the controller waits for the former pods
+		err = p.stop(ctx, live, p.options.Grace)
+	}
+	if err != nil {
+		return err
+	}
+	return p.write(ctx, w.object, nil)
+}
+
+// patchMetadata updates a Job that keeps its pods.
+func (p *plan) patchMetadata(ctx context.Context, w *workload) error {
+	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"labels": w.GetLabels(), "annotations": w.GetAnnotations()}})
+	if err != nil {
+		return err
+	}
+	_, err = p.client(w.key()).Patch(ctx, w.GetName(), types.MergePatchType, patch, metav1.PatchOptions{FieldManager: fieldManager})
+	return err
+}
+
+// warnOfHostPorts passes on what the node has said about the ports of new pods, as when the ingress has port 80.
+func (p *plan) warnOfHostPorts(ctx context.Context) error {
+	if !slices.ContainsFunc(p.wanted, func(w *workload) bool { return p.replacesPods(w) && len(hostPorts(&w.template.Spec)) > 0 }) {
+		return nil
+	}
+	events, err := p.Kube.CoreV1().Events(p.Namespace).List(ctx, metav1.ListOptions{FieldSelector: "reason=HostPortNotServed"})
+	if err != nil {
+		return err
+	}
+	pods, err := p.Kube.CoreV1().Pods(p.Namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	current := podsByName(pods)
+	for _, e := range events.Items {
+		if current[e.InvolvedObject.Name] != nil {
+			p.warn("pod %s: %s", e.InvolvedObject.Name, e.Message)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,86 @@
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+)
+
+func TestComposeWithoutCluster(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("KUBECONFIG", "")
+	dir := t.TempDir()
+	for name, text := range map[string]string{
+		".env": "TAG=1",
+		"compose.yaml": `{name: shop, volumes: {data: {}}, services: {web: {image: "web:${TAG}", restart: always, volumes: [data:/data]},
+			proxy: {image: traefik, profiles: [edge], volumes: [/var/run/docker.sock:/s], gpus: all}}}`,
+	} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	const needsCluster = "no kubeconfig found"
+	for _, c := range []struct{ args, output, failure string }{
+		{args: "config", output: "image: web:1"},
+		{args: "--profile edge config --images", output: "traefik\nweb:1\n"},
+		{args: "-p blog config --format json", output: `"name": "blog_data"`},
+		{args: "convert --size 1Gi", output: "storage: 1Gi"},
+		{args: "-n other convert --scale web=3", output: "replicas: 3"},
+		{args: "convert", output: "HEALTHCHECK"},
+		{args: "--profile edge convert --skip proxy", output: "kind: Deployment"},
+		{args: "convert proxy", failure: "cannot be converted:\n  - services.proxy.gpus"},
+		{args: "convert --size data=lots", failure: "--size data=lots"},
+		{args: "--typo config", failure: "unknown flag"},
+		{args: "donw", failure: "wherry compose down"},
+		{args: "logs absent", failure: "no such service: absent"},
+		{args: "up -d --exit-code-from web", failure: "none of the others can be"},
+		// These letters are also those of the flags before the command, or of kubectl's.
+		{args: "-n other logs -f -n 5 -t web", failure: needsCluster},
+		{args: "down -v -t 1", failure: needsCluster},
+		{args: "exec -it web ls -l --help", failure: needsCluster},
+		{args: "run --rm -u 1 -e A=b web grep -v x", failure: needsCluster},
+	} {
+		out, errOut, err := execute("", append([]string{"compose", "-f", filepath.Join(dir, "compose.yaml")}, strings.Fields(c.args)...)...)
+		if (err != nil) != (c.failure != "") || err != nil && !strings.Contains(err.Error(), c.failure) {
+			t.Errorf("%s: got the error %v, want %q", c.args, err, c.failure)
+		}
+		if !strings.Contains(out+errOut, c.output) {
+			t.Errorf("%s: the output lacks %q:\n%s%s", c.args, c.output, out, errOut)
+		}
+	}
+}
+
+func TestExecWrapsItsCommand(t *testing.T) {
+	t.Setenv("HERE", "1")
+	f := processFlags{env: []string{"A=b c", "HERE", "UNSET_VARIABLE"}, workdir: "/srv"}
+	want := []string{"sh", "-c", `cd -- "$0" && exec "$@"`, "/srv", "env", "A=b c", "HERE=1", "ls"}
+	if diff := cmp.Diff(want, f.wrap([]string{"--", "ls"})); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestSettleImportsEndsOnlyTheUploadsOfItsClaim(t *testing.T) {
+	_, pv := boundClaim()
+	pv, err := claims.Begin(pv, "n1", claims.Transfer{Kind: claims.Import})
+	if err != nil {
+		t.Fatal(err)
+	}
+	list := &corev1.PersistentVolumeList{Items: []corev1.PersistentVolume{*pv}}
+	v, api, _ := fakeVolumes(t, answers{volumePath: pv, "persistentvolumes": list})
+	if err := v.settleImports(t.Context(), "other"); err != nil {
+		t.Fatal(err)
+	}
+	api.wantWrites(t)
+	if err := v.settleImports(t.Context(), "data"); err != nil {
+		t.Fatal(err)
+	}
+	if got := claims.TransferOf(api.request(t)); got.State != claims.Failed {
+		t.Errorf("the upload is %s, want Failed", got.State)
+	}
+}
