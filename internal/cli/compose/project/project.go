@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -39,6 +40,8 @@ type Project struct {
 	ResolvedDir string
 	// Paths describes the sources of bind mounts and the files of secrets and configs on this machine, by absolute path.
 	Paths map[string]Path
+	// EnvFiles has the env_files of each service and its hooks, whose variables are now in their environments. They are in Paths.
+	EnvFiles map[string][]string
 	// Warnings has the loader's warnings, such as those about unset variables.
 	Warnings []string
 }
@@ -66,6 +69,7 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 	if err != nil {
 		return nil, err
 	}
+	envFiles := envFilesOf(loaded)
 	if loaded, err = resolve(loaded, o.Services); err != nil {
 		return nil, err
 	}
@@ -78,7 +82,28 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Project{Project: loaded, ResolvedDir: describe(loaded.WorkingDir, false).Resolved, Paths: paths}, nil
+	for _, list := range envFiles {
+		for _, file := range list {
+			if _, known := paths[file]; !known {
+				paths[file] = describe(file, false)
+			}
+		}
+	}
+	return &Project{Project: loaded, ResolvedDir: describe(loaded.WorkingDir, false).Resolved, Paths: paths, EnvFiles: envFiles}, nil
+}
+
+func envFilesOf(p *types.Project) map[string][]string {
+	out := map[string][]string{}
+	for name, s := range p.AllServices() {
+		files := s.EnvFiles
+		for _, hook := range s.PreStart {
+			files = slices.Concat(files, hook.EnvFiles)
+		}
+		for _, file := range files {
+			out[name] = append(out[name], filepath.Clean(file.Path))
+		}
+	}
+	return out
 }
 
 // maxInput limits a file on the standard input.

@@ -69,7 +69,7 @@ func TestLoad(t *testing.T) {
 
 func TestLoadFails(t *testing.T) {
 	for name, file := range map[string]string{
-		"an unknown key":       "services: {a: {image: a, privilleged: true}}",
+		"an unknown key":       "services: {a: {image: a, unknown: true}}",
 		"a path as a name":     "services: {../a: {image: a}}",
 		"a missing env_file":   "services: {a: {image: a, env_file: missing}}",
 		"a required variable":  "services: {a: {image: '${A:?}'}}",

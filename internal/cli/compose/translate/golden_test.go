@@ -55,7 +55,7 @@ func TestGolden(t *testing.T) {
 				r := Project(p, goldenFacts())
 				var out strings.Builder
 				for _, f := range r.Warnings {
-					out.WriteString(fmt.Sprintln("#", f))
+					fmt.Fprintln(&out, "#", f)
 				}
 				return strings.ReplaceAll(out.String(), p.WorkingDir, ".") + manifests(t, r)
 			}
@@ -75,13 +75,15 @@ func TestGolden(t *testing.T) {
 					t.Fatal(diff)
 				}
 			}
-			create(t, Project(p, goldenFacts()))
+			if warnings := create(t, Project(p, goldenFacts())); len(warnings) > 0 {
+				t.Errorf("the API warns: %q", warnings)
+			}
 		})
 	}
 }
 
 // create writes the printed objects, and a pod of each workload, to an API server, which must accept them.
-func create(t *testing.T, r *Result) {
+func create(t *testing.T, r *Result) (warnings []string) {
 	t.Helper()
 	if len(r.Refusals) > 0 {
 		t.Fatalf("refused: %v", r.Refusals)
@@ -92,9 +94,11 @@ func create(t *testing.T, r *Result) {
 		gvk := o.GetObjectKind().GroupVersionKind()
 		kind, _ := codec.Kinds().ByGVK(gvk)
 		target := api.Target{Group: gvk.Group, Version: gvk.Version, Resource: kind.Resource, Namespace: o.GetNamespace()}
-		if _, err := server.Create(t.Context(), testcluster.Admin, target, o, api.WriteOptions{}); err != nil {
+		value, err := server.Create(t.Context(), testcluster.Admin, target, o, api.WriteOptions{})
+		if err != nil {
 			t.Errorf("create %s %s: %v", gvk.Kind, o.GetName(), err)
 		}
+		warnings = append(warnings, value.Warnings...)
 	}
 	objects := r.Objects()
 	for i, text := range strings.Split(manifests(t, r), "\n---\n") {
@@ -112,4 +116,5 @@ func create(t *testing.T, r *Result) {
 		pod.Name, pod.Namespace = w.Name, r.Namespace.Name
 		write(pod)
 	}
+	return warnings
 }

@@ -263,6 +263,14 @@ func (c *container) mountBind(s *storage, m mount) {
 	}
 }
 
+// checkRead warns if the contents of a file from outside the project's directory go into the container.
+func (c *container) checkRead(key, file string) {
+	if !covers(c.pod.project.WorkingDir, file) {
+		c.warn(key, "the service gets the contents of "+file+", which is outside the project's directory", "")
+	}
+	c.checkLink(key, file)
+}
+
 // checkLink warns if a path of the project's directory is a symbolic link to another place.
 func (c *container) checkLink(key, source string) {
 	p := c.pod.project
@@ -293,8 +301,9 @@ func (c *container) mountUploaded(s *storage, m mount, choice Choice) {
 	name = s.addClaim(source, name, claim).Object.Name
 	exists := s.existing(name) != nil
 	switch {
-	case exists && s.project.Paths[m.Source].Kind != project.Missing:
-		c.warn("volumes", m.Target+" is in the claim "+name+", so changes of "+m.Source+" do not reach it", "use `wherry volume import`")
+	case exists && s.facts.Choices[s.keyOf(m.Source)] != choice && s.project.Paths[m.Source].Kind != project.Missing:
+		c.warn("volumes", m.Target+" is a part of the claim "+name+", which was filled earlier, so "+m.Source+" is not sent",
+			"use `wherry volume import`")
 	case exists:
 	case claim.From == "":
 		c.warn("volumes", root+" does not exist, so the claim "+name+" starts empty", "")

@@ -106,7 +106,7 @@ func (p *pod) addDependencies(s types.ServiceConfig) {
 		case other == p:
 		case other == nil && d.Required && !slices.Contains(p.facts.Skip, name):
 			r.refuse("depends_on", "the service "+name+" is not enabled", "enable its profile with --profile")
-		case other == nil:
+		case other == nil || other.replicas() == 0:
 		case slices.Contains(dependenciesFirst(other.after, func(p *pod) []*pod { return p.after }), p):
 			r.warn("depends_on", "the service starts before "+name+", which waits for a service in the same pod", "")
 		case d.Condition == types.ServiceConditionCompletedSuccessfully && len(other.members) > 1:
@@ -116,6 +116,23 @@ func (p *pod) addDependencies(s types.ServiceConfig) {
 			p.dependsOn = append(p.dependsOn, Dependency{
 				Service: name, Workload: other.name, Condition: d.Condition, Required: d.Required, Restart: d.Restart,
 			})
+		}
+	}
+}
+
+// checkHealthConditions warns of each service that a member awaits as healthy, although it has no health check.
+func (p *pod) checkHealthConditions() {
+	for _, s := range p.members {
+		for name, d := range s.DependsOn {
+			other := p.podOf[name]
+			if other == nil || d.Condition != types.ServiceConditionHealthy {
+				continue
+			}
+			i := slices.IndexFunc(other.results, func(r Service) bool { return r.Name == name })
+			if _, known := p.facts.Images[other.results[i].Images[0]]; known && other.results[i].UnhealthyAfter == 0 {
+				p.about(s.Name).warn("depends_on", name+" has no health check, so it counts as healthy once it runs",
+					"give it a `healthcheck`")
+			}
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -23,7 +24,7 @@ func (p *pod) addSecret(purpose string, data map[string]string) string {
 	parts := []string{p.name}
 	for _, key := range sortedKeys(data) {
 		parts = append(parts, key, data[key])
-		if utf8.ValidString(data[key]) {
+		if utf8.ValidString(data[key]) && !strings.Contains(data[key], "\x00") {
 			secret.StringData[key] = data[key]
 		} else {
 			secret.Data[key] = []byte(data[key])
@@ -51,6 +52,11 @@ func secretKeys(list []string) []string {
 }
 
 func (c *container) addEnvironment() {
+	for _, file := range c.pod.project.EnvFiles[c.service] {
+		if c.prefix == "" && c.pod.project.Paths[file].Kind != project.Missing { // the list includes the hooks' files
+			c.checkRead("env_file", file)
+		}
+	}
 	variables := filter(sortedKeys(c.config.Environment), func(name string) bool { return c.config.Environment[name] != nil })
 	if len(variables) == 0 {
 		return
@@ -139,7 +145,7 @@ func (c *container) mountSecret(key, dir string, ref types.FileReferenceConfig, 
 	missing := ""
 	if source.File != "" {
 		contents = c.pod.project.Paths[filepath.Clean(source.File)]
-		c.checkLink(key, filepath.Clean(source.File))
+		c.checkRead(key, filepath.Clean(source.File))
 		if contents.Kind == project.Missing {
 			missing = "the file " + source.File + " does not exist"
 		}

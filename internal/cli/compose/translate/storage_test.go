@@ -1,6 +1,7 @@
 package translate
 
 import (
+	"fmt"
 	"os"
 	"path"
 	"path/filepath"
@@ -92,6 +93,16 @@ func places(r *Result) string {
 		out = append(out, text)
 	}
 	return strings.Join(out, " ")
+}
+
+func TestNewMountWithinOldClaimWarns(t *testing.T) {
+	const file = "services: {a: {image: i, volumes: ['./data:/a', %s]}}"
+	facts := after(Project(load(t, fmt.Sprintf(file, ""), "data/a", "a"), withImage()))
+	for mount, want := range map[string]string{"": "", "'./data/new:/b'": "a.volumes"} {
+		if r := Project(load(t, fmt.Sprintf(file, mount), "data/new", "n"), facts); keysOf(r.Warnings) != want {
+			t.Errorf("with %q: got the warnings %q, want %q", mount, r.Warnings, want)
+		}
+	}
 }
 
 func TestFilesThatComeAndGo(t *testing.T) {

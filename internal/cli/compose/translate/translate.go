@@ -81,6 +81,7 @@ func Project(p *project.Project, f Facts) *Result {
 	publishPorts(t, pods)
 	t.addRoutes()
 	for _, pod := range pods {
+		pod.checkHealthConditions()
 		t.out.Workloads = append(t.out.Workloads, pod.workload())
 	}
 	storage.checkSizes()

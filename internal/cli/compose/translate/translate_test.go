@@ -88,12 +88,15 @@ func TestFindings(t *testing.T) {
 		{"networks: {default: {ipv4_address: 10.0.0.2}}", "command: 10.0.0.20", "", "a.networks.default.ipv4_address"},
 		{"networks: {default: {ipv4_address: 10.0.0.2}}", "environment: [A=10.0.0.2:53]",
 			"a.networks.default.ipv4_address", "a.networks.default.ipv4_address"},
+		{"env_file: [/dev/null, {path: /missing, required: false}]", "depends_on: {a: {condition: service_healthy}}",
+			"", "a.env_file b.depends_on"},
+		{"secrets: [outside]", "", "a.secrets", "a.secrets"},
 		{"secrets: [missing]", "secrets: [unset]", "a.secrets b.secrets", ""},
 		{"volumes: ['cifs:/a']", "extra_hosts: ['h:host-gateway']", ".volumes.cifs.driver_opts", "b.extra_hosts"},
 	} {
 		r := Project(load(t, fmt.Sprintf(`
 services: {a: {image: i, %s}, b: {image: i, %s}}
-secrets: {missing: {file: ./missing}, unset: {environment: UNSET}}
+secrets: {missing: {file: ./missing}, unset: {environment: UNSET}, outside: {file: ../outside}}
 volumes: {cifs: {driver_opts: {type: cifs}}, unused: {driver: other}}`, c.a, c.b)), withImage())
 		if keysOf(r.Refusals) != c.refusals || keysOf(r.Warnings) != c.warnings {
 			t.Errorf("{%s} and {%s}: got the refusals %q and the warnings %q, want %q and %q",
@@ -189,6 +192,23 @@ services:
 	facts.Skip = []string{"other", "vpn", "typo"}
 	if got, want := keysOf(Project(p, facts).Refusals), ".--skip app.network_mode"; got != want {
 		t.Errorf("with --skip: got the refusals %q, want %q", got, want)
+	}
+}
+
+func TestNobodyWaitsForServiceWithoutReplicas(t *testing.T) {
+	r := Project(load(t, "services: {a: {image: i, scale: 0}, b: {image: i, depends_on: {a: {condition: service_healthy}}}}"), Facts{})
+	if w, _, _ := r.Find("b"); len(w.DependsOn)+len(template(w).Annotations) > 0 {
+		t.Errorf("b waits: %v, %v", w.DependsOn, template(w).Annotations)
+	}
+}
+
+func TestIngressClosesUnsupportedRouter(t *testing.T) {
+	const file = `services: {a: {image: i, expose: [80], labels: [traefik.http.routers.a.rule=Host("a"), traefik.http.routers.a.%s]}}`
+	for label, closed := range map[string]bool{"middlewares=sso@file": true, "tls=true": false} {
+		warnings := create(t, Project(load(t, fmt.Sprintf(file, label)), withImage()))
+		if got := strings.Contains(fmt.Sprint(warnings), "answer 503"); got != closed {
+			t.Errorf("%s: the API warns %q", label, warnings)
+		}
 	}
 }
 
