@@ -304,6 +304,15 @@ func workloadScenarios() []scenario {
 			cause: applying(deployment("web", "image: crash", "")),
 		},
 		{
+			name:    "a bad manifest is rolled back",
+			want:    "deployment default/app: RolledBack",
+			prepare: applying(rollingBack("good")),
+			cause: func(w *world) {
+				w.apply(rollingBack("typo"))
+				pass(time.Minute)
+			},
+		},
+		{
 			name:    "a tool applies a bad manifest twice",
 			want:    "deployment default/app: RolledBack",
 			prepare: applying(rollingBack("good")),

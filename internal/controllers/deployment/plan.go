@@ -57,6 +57,8 @@ type planner struct {
 	made bool               // new must be created
 	rest time.Duration      // until the rollout may continue
 	do   actions
+	// abandoned is the ReplicaSet of the template if it has failed twice. new is then the ReplicaSet that runs instead.
+	abandoned *appsv1.ReplicaSet
 }
 
 // plan computes the next actions. It is a pure function of the state.
@@ -88,6 +90,7 @@ func (p *planner) step() error {
 	}
 	p.notePause()
 	if auto(p.d) {
+		p.followReapplied()
 		p.markComplete()
 		p.restartProgress()
 	}
@@ -458,7 +461,7 @@ func (p *planner) saturated() bool {
 
 // cleanUp deletes old ReplicaSets above the revision history limit.
 func (p *planner) cleanUp() {
-	if p.d.Spec.RevisionHistoryLimit == nil {
+	if p.d.Spec.RevisionHistoryLimit == nil || p.abandoned != nil {
 		return
 	}
 	var alive []*appsv1.ReplicaSet

@@ -95,7 +95,7 @@ func revision(o metav1.Object) int64 {
 func copied(key string) bool {
 	switch key {
 	case corev1.LastAppliedConfigAnnotation, revisionKey, historyKey, desiredKey, maxKey, appsv1.DeprecatedRollbackTo,
-		podspec.RolledBack, podspec.ConfigHash:
+		podspec.RolledBack, podspec.ConfigHash, reappliedKey:
 		return false
 	}
 	return true

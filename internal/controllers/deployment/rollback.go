@@ -23,7 +23,7 @@ const (
 
 // rollback replaces a template whose rollout has exceeded the progress deadline.
 type rollback struct {
-	template        *corev1.PodTemplateSpec // nil: there is no revision to return to
+	template        *corev1.PodTemplateSpec // nil: the template stays
 	reason, message string                  // of the Event
 }
 
@@ -53,14 +53,10 @@ func (p *planner) markComplete() {
 // rollBack plans the return to the last complete revision if the status shows that the rollout of the
 // current template has exceeded the progress deadline.
 func (p *planner) rollBack() {
-	if p.new == nil || p.made || p.isLastResort() {
+	if p.new == nil || p.made || p.isLastResort() || !p.newTimedOut() || p.d.Annotations[reappliedKey] != "" {
 		return
 	}
 	failed := fmt.Sprintf("ReplicaSet %q", p.new.Name)
-	c := progressing(&p.deployment.Status)
-	if c == nil || c.Reason != reasonTooLate || c.Message != timedOut(failed) {
-		return // the condition may still show the rollout of an earlier template
-	}
 	if p.do.annotations == nil {
 		p.do.annotations = maps.Clone(p.d.Annotations)
 	}
@@ -87,6 +83,13 @@ func (p *planner) rollBack() {
 		template: template, reason: "DeploymentRollback",
 		message: fmt.Sprintf("Rolled back to revision %d (ReplicaSet %q): %s", revision(to), to.Name, why),
 	}
+}
+
+// newTimedOut reports whether the stored status shows that the new ReplicaSet has exceeded the progress deadline. The
+// condition may still show the rollout of an earlier template.
+func (p *planner) newTimedOut() bool {
+	c := progressing(&p.deployment.Status)
+	return c != nil && c.Reason == reasonTooLate && c.Message == timedOut(fmt.Sprintf("ReplicaSet %q", p.new.Name))
 }
 
 // isLastResort reports whether the last rollback has ended at the current template: it has either restored

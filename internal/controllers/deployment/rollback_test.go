@@ -31,7 +31,11 @@ func TestRollBack(t *testing.T) {
 		{"not if another template timed out", func(in *in) {
 			in.d.Status.Conditions[0].Message = timedOut(`ReplicaSet "web-other"`)
 		}, ""},
-		{"a second time", func(in *in) { in.d.Annotations[podspec.RolledBack] = in.sets[2].Name + " " + in.sets[0].Name }, "a: "},
+		{"only the pods a second time", func(in *in) {
+			in.d.Annotations[podspec.RolledBack] = in.sets[2].Name + " " + in.sets[0].Name
+			in.d.Annotations[reappliedKey] = in.sets[2].Name
+		}, "c: Returned to the pods of"},
+		{"not at once when another attempt is asked for", func(in *in) { in.d.Annotations[reappliedKey] = in.sets[2].Name }, ""},
 		{"not if there was nowhere to go", func(in *in) { in.d.Annotations[podspec.RolledBack] = in.sets[2].Name }, ""},
 		{"not from the result of a rollback", func(in *in) { in.d.Annotations[podspec.RolledBack] = "web-bad " + in.sets[2].Name }, ""},
 		{"after that of another template", func(in *in) { in.d.Annotations[podspec.RolledBack] = "web-bad " + in.sets[0].Name }, "a: "},

@@ -1,6 +1,7 @@
 package deployment
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -115,8 +116,8 @@ func (p *planner) count() appsv1.DeploymentStatus {
 			terminating += *rs.Status.TerminatingReplicas
 		}
 	}
-	if p.new != nil {
-		s.UpdatedReplicas = p.new.Status.Replicas
+	if current := cmp.Or(p.abandoned, p.new); current != nil {
+		s.UpdatedReplicas = current.Status.Replicas
 	}
 	s.TerminatingReplicas = nil
 	if known {
@@ -157,6 +158,9 @@ func (p *planner) updateProgressing(s *appsv1.DeploymentStatus) {
 	if !tracksProgress(p.d) {
 		drop(s, appsv1.DeploymentProgressing)
 		return
+	}
+	if p.abandoned != nil {
+		return // the rollout of the template remains a failure
 	}
 	was := progressing(&p.d.Status)
 	if s.Replicas == s.UpdatedReplicas && was != nil && was.Reason == reasonDone {

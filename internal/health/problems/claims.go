@@ -207,10 +207,12 @@ func checkFileSystem(s *search, key api.Key, c *corev1.PersistentVolumeClaim, no
 		return
 	}
 	var users []string
+	var keys []api.Key
 	stillMounted := false
-	for _, p := range each[*corev1.Pod](s, pods, key.Namespace) {
+	for pod, p := range each[*corev1.Pod](s, pods, key.Namespace) {
 		if claims.InUse(c, p) && !podstate.Done(p) {
 			users = append(users, p.Name)
+			keys = append(keys, pod)
 			stillMounted = stillMounted || p.Status.StartTime.Before(&e.LastTimestamp)
 		}
 	}
@@ -224,7 +226,7 @@ func checkFileSystem(s *search, key api.Key, c *corev1.PersistentVolumeClaim, no
 		Since:    e.FirstTimestamp.Time,
 		Cause:    cause,
 		Advice:   "Check the node's disk with `dmesg`. The node repairs the volume when all its pods have stopped",
-		Remedy:   wherry(key, "delete pod ") + strings.Join(users, " "),
+		Remedy:   s.ending("", wherry(key, "delete pod ")+strings.Join(users, " "), keys...),
 		Parent:   unwritableDisk(s, node),
 		Critical: true,
 		sources:  []api.Key{node, keyOf(pods, key.Namespace, "")},

@@ -23,7 +23,7 @@ func ofOperator(snap *store.Snapshot, resource string) bool {
 // ReportsReadiness reports whether an object is a custom resource with the condition Ready, which checkCustomResources reads.
 func ReportsReadiness(snap *store.Snapshot, key api.Key) bool {
 	obj := customObject(snap, key)
-	return obj != nil && readinessOf(obj) != nil
+	return obj != nil && readinessOf(key, obj) != nil
 }
 
 // customObject returns a custom resource as it is stored, or nil. Unlike Lookup, it never waits for a conversion webhook, and
@@ -44,9 +44,13 @@ func checkCustomResources(s *search) {
 		if !ofOperator(s.snap, resource) {
 			continue
 		}
+		worthDecoding := mayBeUnready
+		if resource == argoApplications {
+			worthDecoding = applicationMayBeUnready
+		}
 		for r := range s.snap.Scan(resource, "", api.Key{}) {
 			buffer = r.AppendTo(buffer[:0])
-			if r.Index.Deleting || !mayBeUnready(buffer) {
+			if r.Index.Deleting || !worthDecoding(buffer) {
 				continue
 			}
 			if obj := customObject(s.snap, r.Key); obj != nil {
@@ -81,9 +85,24 @@ func (c condition) text(field string) string {
 }
 
 // readinessOf returns the condition Ready, or nil.
-func readinessOf(obj *api.Dynamic) condition {
+func readinessOf(key api.Key, obj *api.Dynamic) condition {
+	if key.Resource == argoApplications {
+		return applicationReadiness(obj)
+	}
+	ready := conditionOf(obj, "Ready")
+	// After a remediation, a HelmRelease's Ready says only that the rollback has succeeded. Released has the failure.
+	if key.Resource == fluxReleases && ready.text("status") == "False" && strings.HasSuffix(ready.text("reason"), "Succeeded") {
+		if released := conditionOf(obj, "Released"); released.text("status") == "False" {
+			ready["message"] = clip(released.text("message")) + "; " + ready.text("message")
+		}
+	}
+	return ready
+}
+
+// conditionOf returns the condition of a type, or nil.
+func conditionOf(obj *api.Dynamic, conditionType string) condition {
 	for _, entry := range listAt(obj, "status", "conditions") {
-		if c, _ := entry.(map[string]any); c["type"] == "Ready" {
+		if c, _ := entry.(map[string]any); c["type"] == conditionType {
 			return c
 		}
 	}
@@ -100,7 +119,7 @@ func listAt(obj *api.Dynamic, path ...string) []any {
 // checkReadiness reports a custom resource by its condition Ready. Some controllers set the condition to Unknown for each
 // attempt, which resets its time. So a failure lasts from the first search that has seen it until the object is ready.
 func checkReadiness(s *search, key api.Key, obj *api.Dynamic) {
-	c := readinessOf(obj)
+	c := readinessOf(key, obj)
 	if c == nil || c.text("status") == "True" {
 		return
 	}

@@ -156,8 +156,8 @@ func explainHeldClaim(s *search, f *Finding) {
 		}
 		f.refine(f.Cause+"; pod "+p.Name+" uses it", r.Key)
 		f.blame(s.find(r.Key, aspectDeletion))
-		f.Advice = "The claim's data are deleted as soon as that pod ends. If you want that"
-		f.Remedy = wherry(f.Key, "delete pod/%s", p.Name)
+		const warning = "The claim's data are deleted as soon as that pod ends"
+		f.suggest(warning+". If you want that", s.ending(warning, wherry(f.Key, "delete pod/%s", p.Name), r.Key))
 		return
 	}
 }

@@ -158,7 +158,8 @@ func (t troubledPod) suggestChange(f *Finding, advice, command string) {
 		f.suggest(advice+". It cannot be changed, so delete it before you apply its manifest again", command)
 		return
 	case kind == statefulSets && t.outdated() && !podstate.Ready(t.pod):
-		f.suggest("Its StatefulSet has changed since, but waits for this pod. Replace it", wherry(t.key, "delete pod/%s", t.pod.Name))
+		command = t.search.ending("", wherry(t.key, "delete pod/%s", t.pod.Name), t.key)
+		f.suggest("Its StatefulSet has changed since, but waits for this pod. Replace it", command)
 		return
 	case kind == cronJobs:
 		command += " && " + wherry(t.key, "delete job/%s", metav1.GetControllerOf(t.pod).Name)

@@ -42,6 +42,8 @@ type Finding struct {
 	// sources are the other objects from which Cause has details. A user who may not read them gets brief.
 	sources []api.Key
 	brief   string
+	// unverified replaces the advice and the remedy for some users, unless it is nil.
+	unverified *unverifiedRemedy
 	// detail is the finding of the pod from which a workload has taken its cause.
 	detail *Finding
 	// outdated means that the pod is of an earlier revision than its workload.
@@ -52,6 +54,12 @@ type Finding struct {
 	awaited api.Key
 	// refusal is why admission refuses a workload's pods.
 	refusal messages.Refusal
+}
+
+// unverifiedRemedy is the remedy for a user who may not read all of sources. It does not reveal whether they exist.
+type unverifiedRemedy struct {
+	sources        []api.Key
+	advice, remedy string
 }
 
 // Aspect is a respect in which an object can be in trouble.

@@ -123,7 +123,8 @@ func checkSchedule(s *search, key api.Key, c *batchv1.CronJob) {
 	case len(c.Status.Active) > 0 && c.Spec.ConcurrencyPolicy == batchv1.ForbidConcurrent:
 		f.Cause += ", because the previous run has not ended"
 		f.Quiet = s.now.Sub(due) < time.Hour
-		f.suggest("If that run hangs, end it", wherry(key, "delete job/%s", c.Status.Active[0].Name))
+		run := keyOf(jobs, key.Namespace, c.Status.Active[0].Name)
+		f.suggest("If that run hangs, end it", s.ending("", wherry(key, "delete job/%s", run.Name), run))
 	case e.Reason == failedCreate:
 		f.quote(e)
 		explainRefusal(s, f, e.Message)

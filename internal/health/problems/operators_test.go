@@ -104,46 +104,77 @@ func orEmpty(p patch) patch {
 	return p
 }
 
-// TestNoRemedyChangesAManagedObject lets Flux, and then an operator, manage all objects of every case.
+// TestNoRemedyChangesAManagedObject lets Flux, Argo CD and an operator manage all objects of every case.
 func TestNoRemedyChangesAManagedObject(t *testing.T) {
-	managers := patch{
+	programs := patch{
 		"kustomization": patch{"apiVersion": "kustomize.toolkit.fluxcd.io/v1", "kind": "Kustomization", "metadata": patch{"name": "apps"}},
 		"tenant":        patch{"apiVersion": "example.com/v1", "kind": "Tenant", "metadata": patch{"name": "all"}},
 	}
-	marks := map[string]patch{
-		"Flux": {"labels": patch{"kustomize.toolkit.fluxcd.io/name": "apps", "kustomize.toolkit.fluxcd.io/namespace": "shop"}},
-		"an operator": {
-			"ownerReferences": []any{patch{"apiVersion": "example.com/v1", "kind": "Tenant", "name": "all", "uid": "Tenant/all"}},
+	marks := map[string]func(name any) patch{
+		"Flux": func(any) patch {
+			return patch{"labels": patch{"kustomize.toolkit.fluxcd.io/name": "apps", "kustomize.toolkit.fluxcd.io/namespace": "shop"}}
+		},
+		"Argo CD": func(name any) patch {
+			return patch{"annotations": patch{"argocd.argoproj.io/tracking-id": fmt.Sprint("apps:group/Kind:shop/", name)}}
+		},
+		"an operator": func(any) patch {
+			tenant := patch{"apiVersion": "example.com/v1", "kind": "Tenant", "name": "all", "uid": "Tenant/all"}
+			return patch{"ownerReferences": []any{tenant}}
 		},
 	}
 	changes := regexp.MustCompile(`^wherry (-n \S+ )?(edit|patch|delete|set|scale|annotate|rollout|apply|replace) `)
-	// Changing the owner is right. So are restarting pods, ending a run, and removing the finalizer of what is deleted anyway.
-	allowed := regexp.MustCompile(`edit tenants|^(ClaimDamaged|StuckTerminating): |^CronJobMissed: .* delete job/`)
+	leadsToManager := regexp.MustCompile(`kustomizations|tenants|^argocd `)
+	// Changing the owner is right. So is removing the finalizer of what is deleted anyway.
+	allowed := regexp.MustCompile(`edit tenants|/metadata/finalizers/`)
+	// Unless an operator is above it, a built-in controller may lose a pod or a run.
+	ends := regexp.MustCompile(`^(ClaimDamaged|StuckTerminating): .* delete pod|^CronJobMissed: .* delete job/|Its StatefulSet has changed`)
 	for manager, mark := range marks {
 		redirected := 0
 		for name, fault := range allFaults() {
-			marked := maps.Clone(managers)
+			marked := maps.Clone(programs)
 			for _, quota := range []string{"small", "other", "jobs"} { // the cases only name them
-				marked["quota "+quota] = patch{"kind": "ResourceQuota", "metadata": merged(mark, patch{"name": quota})}
+				marked["quota "+quota] = patch{"kind": "ResourceQuota", "metadata": merged(mark(quota), patch{"name": quota})}
 			}
 			for entry, fields := range merged(healthy(), fault).(patch) {
 				object, _ := fields.(patch)
 				if meta, ok := object["metadata"].(patch); ok && meta["ownerReferences"] == nil {
-					marked[entry] = patch{"metadata": mark}
+					marked[entry] = patch{"metadata": mark(meta["name"])}
 				}
 			}
 			for _, f := range findWithOperators(t, fault, marked).Findings {
-				if strings.Contains(f.Remedy, "kustomizations") || strings.Contains(f.Remedy, "tenants") {
+				if leadsToManager.MatchString(f.Remedy) {
 					redirected++
 				}
-				replacesPod := strings.HasPrefix(f.Advice, "Its StatefulSet has changed")
-				if changes.MatchString(f.Remedy) && !allowed.MatchString(f.Reason+": "+f.Remedy) && !replacesPod {
+				mayEnd := manager != "an operator" && ends.MatchString(f.Reason+": "+f.Advice+": "+f.Remedy)
+				if changes.MatchString(f.Remedy) && !allowed.MatchString(f.Remedy) && !mayEnd {
 					t.Errorf("case %q with %s: the remedy of %s is %s", name, manager, report.Name(f.subject()), f.Remedy)
 				}
 			}
 		}
 		if redirected < 30 {
 			t.Errorf("only %d remedies lead to %s", redirected, manager)
+		}
+	}
+}
+
+// TestRemedyDoesNotRevealWhatExists: a tenant sets Flux's labels to guess the names of objects in another namespace.
+func TestRemedyDoesNotRevealWhatExists(t *testing.T) {
+	for group, kind := range map[string]string{"kustomize.toolkit.fluxcd.io": "Kustomization", "helm.toolkit.fluxcd.io": "HelmRelease"} {
+		guess := patch{"deployment": patch{
+			"metadata": patch{"labels": patch{group + "/name": "secret", group + "/namespace": "other"}},
+			"spec":     patch{"replicas": 0},
+		}}
+		meta := patch{"name": "secret", "namespace": "other"}
+		guessed := patch{"guessed": patch{"apiVersion": group + "/v1", "kind": kind, "metadata": meta}}
+		remedy := func(may MayRead, patches ...patch) string {
+			step := findWithOperators(t, patches...).Explain(may, keyOf(deployments, "shop", "web"))[0].GetSteps()[0]
+			return step.GetAdvice() + ": " + step.GetRemedy()
+		}
+		if right, wrong := remedy(inShop, guess, guessed), remedy(inShop, guess); right != wrong {
+			t.Errorf("a tenant gets %q if the %s exists, and otherwise %q", right, kind, wrong)
+		}
+		if right, wrong := remedy(Everything, guess, guessed), remedy(Everything, guess); right == wrong {
+			t.Errorf("an administrator gets %q whether the %s exists or not", right, kind)
 		}
 	}
 }

@@ -102,6 +102,8 @@ type change struct {
 	object api.Key
 	// advice replaces the finding's if the object is managed, unless it is empty.
 	advice string
+	// ends means that the remedy only ends a pod or a Job, and leaves the desired state as it is.
+	ends bool
 }
 
 // changing returns a remedy that changes an object, and notes that for redirectRemedies. Pass the whole remedy.
@@ -112,8 +114,35 @@ func (s *search) changing(object api.Key, remedy string) string {
 // changingOr is like changing for a remedy whose advice makes no sense without it, as for a deletion. It takes the advice
 // for a managed object.
 func (s *search) changingOr(object api.Key, advice, remedy string) string {
-	s.changes[remedy] = change{object, advice}
+	s.changes[remedy] = change{object: object, advice: advice}
 	return remedy
+}
+
+// ending is like changingOr for a remedy that ends pods or Jobs. A built-in controller expects that, and the tool that has
+// applied the controller does not notice. But an operator may have to act first, as for the primary of a database.
+func (s *search) ending(advice, remedy string, objects ...api.Key) string {
+	for _, object := range objects {
+		if top := s.origin(object); top == object || ofOperator(s.snap, top.Resource) {
+			s.changes[remedy] = change{object: object, advice: advice, ends: true}
+			if top != object {
+				break
+			}
+		}
+	}
+	return remedy
+}
+
+// origin returns the topmost custom resource among the owners of an object, or else the topmost owner, or else the object.
+// So it is not the Ingress that has asked for a Certificate, or the Namespace that owns a database.
+func (s *search) origin(object api.Key) api.Key {
+	top := object
+	var custom api.Key
+	for _, top = range s.owners(object) {
+		if ofOperator(s.snap, top.Resource) {
+			custom = top
+		}
+	}
+	return cmp.Or(custom, top)
 }
 
 // redirectRemedies replaces the remedies that change an object which an operator or a tool manages. That program would
@@ -124,8 +153,13 @@ func redirectRemedies(s *search) {
 		if !changes {
 			continue
 		}
-		if m := managerOf(s, c.object); m != nil {
-			f.suggest(cmp.Or(c.advice, f.Advice)+". "+m.advice, m.remedy)
+		advice := cmp.Or(c.advice, f.Advice) + ". "
+		m := managersOf(s, c)
+		if m.assumed != nil {
+			f.unverified = &unverifiedRemedy{sources: m.named, advice: advice + m.assumed.advice, remedy: m.assumed.remedy}
+		}
+		if m.verified != nil {
+			f.suggest(advice+m.verified.advice, m.verified.remedy)
 		}
 	}
 }
@@ -133,30 +167,36 @@ func redirectRemedies(s *search) {
 // manager says how to change an object that a program manages.
 type manager struct{ advice, remedy string }
 
-// managerOf returns the manager of an object, or nil. It is that of the topmost owner, or else that owner itself if it is a
-// custom resource.
-func managerOf(s *search, object api.Key) *manager {
-	top := object
-	var custom api.Key
-	for _, top = range s.owners(object) {
-		if ofOperator(s.snap, top.Resource) {
-			custom = top
-		}
-	}
-	if custom.Name != "" {
-		top = custom // not the Ingress that has asked for a Certificate, or the Namespace that owns a database
-	}
+// managers has the manager of an object for two kinds of users. Either may be nil.
+type managers struct {
+	// named are the objects that the marks of tools name. The marks stay when a tool lets an object go.
+	named []api.Key
+	// verified ignores the marks whose object does not exist. assumed does not, and is for users who may not read
+	// the named objects: they could otherwise set marks to find out which objects exist.
+	verified, assumed *manager
+}
+
+// managersOf returns the managers of the object that a remedy changes.
+func managersOf(s *search, c change) managers {
+	top := s.origin(c.object)
 	subject := strings.ToLower(s.kindOf(top)) + " " + top.Name
-	m := s.tools.get(top, func() *manager { return toolOf(s, top, subject) })
-	switch {
-	case custom.Name == "":
-		return m
-	case m != nil:
-		return &manager{"It belongs to the " + subject + ". " + m.advice, m.remedy}
-	default:
+	operated := top != c.object && ofOperator(s.snap, top.Resource)
+	if operated && c.ends {
+		advice := "The " + subject + " owns the " + strings.ToLower(s.kindOf(c.object)) + ", so leave that to its operator"
+		return managers{verified: &manager{advice, wherry(top, "describe %s", target(top))}}
+	}
+	tools := s.tools.get(top, func() managers { return toolsOf(s, top, subject) })
+	if !operated {
+		return tools
+	}
+	throughOperator := func(tool *manager) *manager {
+		if tool != nil {
+			return &manager{"It belongs to the " + subject + ". " + tool.advice, tool.remedy}
+		}
 		advice := "Its operator would undo a direct change, so change the " + subject + ", which owns it"
 		return &manager{advice, wherry(top, "edit %s", target(top))}
 	}
+	return managers{named: tools.named, verified: throughOperator(tools.verified), assumed: throughOperator(tools.assumed)}
 }
 
 // The custom resources of the tools.
@@ -167,9 +207,8 @@ const (
 	managedCertificate = "certificates.cert-manager.io"
 )
 
-// toolOf returns the tool that has marked an object as its own, or nil. The marks stay when a tool lets an object go, so
-// they count only while the object that they name exists, as far as the cluster can tell.
-func toolOf(s *search, key api.Key, subject string) *manager {
+// toolsOf returns the tool that has marked an object as its own.
+func toolsOf(s *search, key api.Key, subject string) managers {
 	meta := metadataOf(s.snap, key)
 	byFlux := func(resource, group string) api.Key {
 		return keyOf(resource, meta.Labels[group+"/namespace"], meta.Labels[group+"/name"])
@@ -178,23 +217,33 @@ func toolOf(s *search, key api.Key, subject string) *manager {
 	kustomization := byFlux(fluxKustomizations, "kustomize.toolkit.fluxcd.io")
 	certificate := keyOf(managedCertificate, key.Namespace, meta.Annotations["cert-manager.io/certificate-name"])
 	chart := api.Key{Namespace: meta.Annotations["meta.helm.sh/release-namespace"], Name: meta.Annotations["meta.helm.sh/release-name"]}
+	application := argoApplication(s, key, meta)
 	describe := func(source api.Key) string { return wherry(source, "describe %s", target(source)) }
-	switch application := argoApplication(s, key, meta); {
-	case s.exists(release):
-		return &manager{"Flux manages the " + subject + ", so make the change in the values of its HelmRelease", describe(release)}
-	case s.exists(kustomization) && meta.Annotations["kustomize.toolkit.fluxcd.io/reconcile"] != "disabled":
-		return &manager{"Flux manages the " + subject + ", so make the change in the source that its Kustomization names",
-			describe(kustomization)}
-	case application != "":
-		return &manager{"Argo CD manages the " + subject + ", so make the change in the source that its Application names",
-			shell("argocd app get %s", application)}
-	case key.Resource == secrets && s.exists(certificate):
-		return &manager{"The " + subject + " is written by cert-manager, so look at its Certificate", describe(certificate)}
-	case isName(chart.Namespace) && isName(chart.Name):
-		return &manager{"A chart has installed the " + subject + ", so make the change by `helm upgrade`. To see its values",
-			shell("helm -n %s get values %s", chart.Namespace, chart.Name)}
-	default:
-		return nil
+	tool := func(exists func(api.Key) bool) *manager {
+		switch {
+		case exists(release):
+			return &manager{"Flux manages the " + subject + ", so make the change in the values of its HelmRelease", describe(release)}
+		case exists(kustomization) && meta.Annotations["kustomize.toolkit.fluxcd.io/reconcile"] != "disabled":
+			return &manager{"Flux manages the " + subject + ", so make the change in the source that its Kustomization names",
+				describe(kustomization)}
+		case application != "":
+			return &manager{"Argo CD manages the " + subject + ", so make the change in the source that its Application names",
+				shell("argocd app get %s", application)}
+		case key.Resource == secrets && exists(certificate):
+			return &manager{"The " + subject + " is written by cert-manager, so look at its Certificate", describe(certificate)}
+		case isName(chart.Namespace) && isName(chart.Name):
+			return &manager{"A chart has installed the " + subject + ", so make the change by `helm upgrade`. To see its values",
+				shell("helm -n %s get values %s", chart.Namespace, chart.Name)}
+		default:
+			return nil
+		}
+	}
+	mayExist := func(source api.Key) bool { return isName(source.Namespace) && isName(source.Name) }
+	named := slices.DeleteFunc([]api.Key{release, kustomization, certificate}, func(source api.Key) bool { return !mayExist(source) })
+	return managers{
+		named:    named,
+		verified: tool(func(source api.Key) bool { return mayExist(source) && s.exists(source) }),
+		assumed:  tool(mayExist),
 	}
 }
 

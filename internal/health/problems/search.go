@@ -42,7 +42,7 @@ type search struct {
 
 	// Many findings may lead to one large object, so the search decodes it only once for each of these questions.
 	directOwners    answers[api.Key, api.Key]
-	tools           answers[api.Key, *manager]
+	tools           answers[api.Key, managers]
 	usableSnapshots answers[api.Key, bool]
 	listedBy        answers[string, map[listed]bool]
 	silencedRoots   answers[*Finding, bool]

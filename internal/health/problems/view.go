@@ -169,6 +169,10 @@ func (f *Finding) describe(may MayRead) *wherryv1.Problem {
 		p.Advice = f.Advice
 		p.Remedy = f.Remedy
 		p.Log = f.Log
+		if u := f.unverified; u != nil && !may.all(u.sources) {
+			p.Advice = u.advice
+			p.Remedy = u.remedy
+		}
 	case f.detail != nil && may(f.detail.Key):
 		p.Cause = "pod " + f.detail.Name + ": " + f.detail.brief
 	default:

@@ -163,7 +163,8 @@ func groupByQuota(s *search) {
 // checkRollout reports what the conditions of a Deployment say.
 func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
 	known := s.failure(key)
-	if known != nil {
+	rollsOut := !runsRestored(s, d)
+	if known != nil && rollsOut {
 		blameRollout(s, known, d)
 	}
 	refusal := deploymentCondition(d, appsv1.DeploymentReplicaFailure)
@@ -178,7 +179,7 @@ func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
 			Critical: d.Status.ReadyReplicas == 0,
 		})
 		explainRefusal(s, f, refusal.Message)
-	case known == nil && rolloutTimedOut(d):
+	case known == nil && rollsOut && rolloutTimedOut(d):
 		s.add(&Finding{
 			Key:    key,
 			Reason: "RolloutStuck",
@@ -205,23 +206,35 @@ func blameRollout(s *search, f *Finding, d *appsv1.Deployment) {
 	f.suggest("The old pods still run. Correct the new revision, or go back", undoRollout(s, f.Key))
 }
 
-// checkRollback reports a Deployment that has the template to which it has returned automatically, and so
-// differs from its manifest.
-func checkRollback(s *search, key api.Key, d *appsv1.Deployment) {
-	failed, restored := podspec.LastRollback(d)
+// runsRestored reports whether a Deployment runs the ReplicaSet to which it has returned automatically.
+func runsRestored(s *search, d *appsv1.Deployment) bool {
+	_, restored := podspec.LastRollback(d)
 	set := get[*appsv1.ReplicaSet](s, keyOf(replicaSets, d.Namespace, restored))
-	if set == nil || set.Annotations[revisionAnnotation] != d.Annotations[revisionAnnotation] {
+	return set != nil && set.Annotations[revisionAnnotation] == d.Annotations[revisionAnnotation]
+}
+
+// checkRollback reports a Deployment whose pods differ from its manifest because of an automatic rollback.
+func checkRollback(s *search, key api.Key, d *appsv1.Deployment) {
+	if !runsRestored(s, d) {
 		return
 	}
-	s.add(&Finding{
+	failed, _ := podspec.LastRollback(d)
+	f := s.add(&Finding{
 		Key:    key,
 		Aspect: aspectRollback,
 		Reason: "RolledBack",
 		Cause: "the rollout of ReplicaSet " + failed + " exceeded its deadline and was rolled back, " +
 			"so the last change is not in effect",
-		Advice: "Correct the manifest, and apply it. If it is to stay as it was before",
-		Remedy: s.changingOr(key, "Correct the manifest", wherry(key, "annotate deployment/%s %s", d.Name, podspec.RolledBack+"-")),
 	})
+	const advice = "Correct the manifest, and apply it. If it is to stay as it was before"
+	const correct = "Correct the manifest, or remove the annotation " + podspec.RolledBack
+	if rolloutTimedOut(d) && d.Status.UpdatedReplicas == 0 { // the failed template was applied again, and has stayed
+		undo := wherry(key, "rollout undo deployment/%s --to-revision=%s", d.Name, d.Annotations[revisionAnnotation])
+		f.suggest(advice, s.changingOr(key, correct+" to try again", undo))
+		return
+	}
+	forget := wherry(key, "annotate deployment/%s %s", d.Name, podspec.RolledBack+"-")
+	f.suggest(advice, s.changingOr(key, correct+" if you have reverted the change", forget))
 }
 
 func rolloutTimedOut(d *appsv1.Deployment) bool {

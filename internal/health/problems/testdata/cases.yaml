@@ -173,7 +173,9 @@ cronjob without its image:
   job: {kind: Job, metadata: {name: once, ownerReferences: [{apiVersion: batch/v1, kind: CronJob, name: nightly, uid: CronJob/nightly, controller: true}]}}
   run: *run
 cronjob missed: {cron: {kind: CronJob, metadata: {name: nightly}, spec: *nightly}}
-cronjob blocked: {cron: {kind: CronJob, metadata: {name: nightly}, spec: {<<: *nightly, concurrencyPolicy: Forbid}, status: {active: [{name: nightly-1}]}}}
+cronjob blocked:
+  cron: {kind: CronJob, metadata: {name: nightly}, spec: {<<: *nightly, concurrencyPolicy: Forbid}, status: {active: [{name: nightly-1}]}}
+  job: {kind: Job, metadata: {name: nightly-1, ownerReferences: [{apiVersion: batch/v1, kind: CronJob, name: nightly, uid: CronJob/nightly, controller: true}]}}
 deletion of a namespace held by a finalizer:
   namespace: {metadata: {deletionTimestamp: *earlier}}
   held:

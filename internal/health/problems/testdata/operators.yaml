@@ -16,6 +16,31 @@ resource is ready:
 resource only mentions a condition:
   kustomization: {<<: *failing, spec: {waitFor: {type: Ready, status: "False"}}, status: {conditions: [7, {type: [Ready]}]}}
 resource has a condition with odd fields: {kustomization: {<<: *failing, status: {conditions: [{type: Ready, status: "False", message: 7}]}}}
+HelmRelease was rolled back:
+  release:
+    apiVersion: helm.toolkit.fluxcd.io/v1
+    kind: HelmRelease
+    metadata: {name: web}
+    status:
+      conditions:
+      - {type: Ready, status: "False", reason: RollbackSucceeded, message: the rollback succeeded, lastTransitionTime: *earlier}
+      - {type: Released, status: "False", reason: UpgradeFailed, message: the upgrade timed out}
+
+Application is healthy but out of sync:
+  application: &app
+    apiVersion: argoproj.io/v1
+    kind: Application
+    metadata: {name: shop, namespace: argocd}
+    status: {health: &healthy {status: Healthy}, sync: &behind {status: OutOfSync}, conditions: [{type: OrphanedResourceWarning, message: Error}]}
+Application is degraded: {application: {<<: *app, status: {health: {status: Degraded, lastTransitionTime: *earlier}}}}
+Application is progressing: {application: {<<: *app, status: {health: {status: Progressing, lastTransitionTime: *earlier}}}}
+Application cannot read its source:
+  application: {<<: *app, status: {health: *healthy, conditions: [7, {type: ComparisonError, message: no such path, lastTransitionTime: *earlier}]}}
+Application has failed to sync:
+  application: {<<: *app, status: {health: *healthy, sync: *behind, operationState: &refused {phase: Failed, message: invalid port, startedAt: *earlier}}}
+Application retries its sync:
+  application: {<<: *app, status: {health: *healthy, sync: *behind, operationState: {<<: *refused, phase: Running, retryCount: 3}}}
+Application is in sync after a failed sync: {application: {<<: *app, status: {health: *healthy, sync: {status: Synced}, operationState: *refused}}}
 
 workload below two resources crashes:
   like: container crashes
@@ -46,6 +71,13 @@ pod of an operator that Flux configures:
   database: {<<: *database, metadata: {name: db, labels: &flux {kustomize.toolkit.fluxcd.io/name: apps, kustomize.toolkit.fluxcd.io/namespace: flux-system}}}
   kustomization: &apps {apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: apps, namespace: flux-system}}
 stopped by Flux: {deployment: {metadata: {labels: *flux}, spec: &stopped {replicas: 0}}, kustomization: *apps}
+rolled back under Flux: {like: rollout that was rolled back, deployment: {metadata: {labels: *flux}}, kustomization: *apps}
+rolled back twice under Flux:
+  like: rollout that was rolled back
+  deployment:
+    metadata: {labels: *flux}
+    status: {updatedReplicas: 0, conditions: [{type: Progressing, status: "False", reason: ProgressDeadlineExceeded}]}
+  kustomization: *apps
 stopped by a Kustomization that is gone: {deployment: {metadata: {labels: *flux}, spec: *stopped}}
 stopped and left alone by Flux:
   deployment: {metadata: {labels: *flux, annotations: {kustomize.toolkit.fluxcd.io/reconcile: disabled}}, spec: *stopped}
