@@ -59,7 +59,7 @@ type ContainerConfig struct {
 	// OOMScoreAdj is the OOM score adjustment, from -1000 to 1000. If the machine does not permit
 	// such a low value, the lowest permitted value is used, with a warning.
 	OOMScoreAdj *int `json:"oomScoreAdj,omitempty"`
-	// Rlimits are identified by name ("nofile"). If the machine does not permit such a high limit,
+	// Rlimits apply to the program and to Exec. If the machine does not permit such a high limit,
 	// the highest permitted limit is used, with a warning.
 	Rlimits []Rlimit `json:"rlimits,omitempty"`
 
@@ -170,6 +170,8 @@ type Rlimit struct {
 	Name string `json:"name"`
 	Soft uint64 `json:"soft"`
 	Hard uint64 `json:"hard"`
+	// NoRaise keeps the limit within the runtime's own hard limit, even if the runtime may raise it.
+	NoRaise bool `json:"noRaise,omitempty"`
 }
 
 // ContainerState is the state of a container.

@@ -594,7 +594,39 @@ func TestLackOfPrivilegeIsAWarning(t *testing.T) {
 	}, "exit", "0")
 	var own unix.Rlimit
 	must(t, unix.Getrlimit(unix.RLIMIT_NOFILE, &own))
-	if warned := strings.Contains(fmt.Sprint(c.Warnings), "limit nofile"); c.ExitCode != 0 || warned != (!capable && own.Max < 1<<30) {
+	if capable {
+		text, err := os.ReadFile("/proc/sys/fs/nr_open")
+		must(t, err)
+		_, err = fmt.Sscan(string(text), &own.Max)
+		must(t, err)
+	}
+	if warned := strings.Contains(fmt.Sprint(c.Warnings), "limit nofile"); c.ExitCode != 0 || warned != (own.Max < 1<<30) {
 		t.Errorf("raised nofile above %d: %+v", own.Max, c)
+	}
+}
+
+func TestRlimitsApply(t *testing.T) {
+	p := newPod(t, runtime.SandboxConfig{})
+	var own unix.Rlimit
+	must(t, unix.Getrlimit(unix.RLIMIT_MSGQUEUE, &own))
+	got, _ := p.run(func(c *runtime.ContainerConfig) {
+		c.Rlimits = []runtime.Rlimit{{Name: "locks", Soft: 7, Hard: 9}, {Name: "msgqueue", Soft: 5, Hard: 1 << 60, NoRaise: true}}
+	}, "read", "/proc/self/limits")
+	got = strings.Join(strings.Fields(got), " ")
+	for _, want := range []string{"Max file locks 7 9 ", fmt.Sprintf("Max msgqueue size 5 %d ", min(own.Max, 1<<60))} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the limits lack %q: %s", want, got)
+		}
+	}
+}
+
+func TestPrivilegedContainerGetsItsOwnDevices(t *testing.T) {
+	p := newPod(t, runtime.SandboxConfig{})
+	got, c := p.run(func(c *runtime.ContainerConfig) {
+		c.Privileged = true
+		c.Devices = []runtime.Device{{Source: "/dev/null", Target: "/dev/ttyUSB7"}}
+	}, "read", "/dev/ttyUSB7")
+	if c.ExitCode != 0 || got != "" {
+		t.Errorf("read the device: %q, exit code %d", got, c.ExitCode)
 	}
 }

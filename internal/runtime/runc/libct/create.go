@@ -57,7 +57,7 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 	if err := mountImages(l.Dir, cfg.Mounts, users); err != nil {
 		return nil, err
 	}
-	spec, err := newSpec(l, cfg, rootfs, users, &out.Warnings)
+	spec, err := newSpec(l, cfg, rootfs, users)
 	if err != nil {
 		return nil, err
 	}
@@ -73,6 +73,9 @@ func create(l *shim.Launch) (_ *shim.Launched, err error) {
 	}
 	users.join(config)
 	config.AppArmorProfile = cfg.AppArmor
+	if config.Rlimits, err = rlimits(cfg.Rlimits, &out.Warnings); err != nil {
+		return nil, err
+	}
 	if err := setSeccomp(config, l.Cache, cfg, spec); err != nil {
 		return nil, err
 	}

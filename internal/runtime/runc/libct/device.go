@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/opencontainers/runtime-spec/specs-go"
@@ -18,24 +19,27 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
-// addDevices adds the configured devices of the host to a container; a privileged container gets
-// all of them.
+// addDevices adds the configured devices of the host to a container; a privileged container also gets
+// those that hostDevices lists.
 func addDevices(spec *specs.Spec, cfg runtime.ContainerConfig) error {
 	wanted := cfg.Devices
 	if cfg.Privileged {
-		var err error
-		if wanted, err = hostDevices(); err != nil {
+		all, err := hostDevices()
+		if err != nil {
 			return fmt.Errorf("list the host's devices: %w", err)
 		}
+		wanted = slices.Concat(wanted, slices.DeleteFunc(all, func(d runtime.Device) bool {
+			return slices.ContainsFunc(cfg.Devices, func(c runtime.Device) bool { return cmp.Or(c.Target, c.Source) == d.Source })
+		}))
 	}
-	for _, d := range wanted {
+	for i, d := range wanted {
 		target := d.Target
 		access := d.Access
 		target = cmp.Or(target, d.Source)
 		access = cmp.Or(access, "rwm")
 		var st unix.Stat_t
 		if err := unix.Stat(d.Source, &st); err != nil {
-			if cfg.Privileged && errors.Is(err, unix.ENOENT) {
+			if i >= len(cfg.Devices) && errors.Is(err, unix.ENOENT) {
 				continue // removed since it was listed
 			}
 			return shim.Errorf(shim.KindInvalid, "device %s: %v", d.Source, err)

@@ -22,7 +22,7 @@ import (
 )
 
 // newSpec returns the container's OCI specification.
-func newSpec(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, users userNS, warnings *[]string) (*specs.Spec, error) {
+func newSpec(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, users userNS) (*specs.Spec, error) {
 	caps, err := capabilities(cfg)
 	if err != nil {
 		return nil, err
@@ -59,8 +59,7 @@ func newSpec(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, users u
 	if err := addDevices(spec, cfg); err != nil {
 		return nil, err
 	}
-	spec.Process.Rlimits, err = rlimits(cfg.Rlimits, warnings)
-	return spec, err
+	return spec, nil
 }
 
 func maskedPaths() []string {
@@ -330,41 +329,6 @@ func capName(name string) (string, error) {
 		return "", shim.Errorf(shim.KindInvalid, "unknown capability %q", strings.TrimPrefix(name, "CAP_"))
 	}
 	return name, nil
-}
-
-// rlimits reduces the limits to what this machine permits.
-func rlimits(wanted []runtime.Rlimit, warnings *[]string) ([]specs.POSIXRlimit, error) {
-	var out []specs.POSIXRlimit
-	for _, w := range wanted {
-		name := "RLIMIT_" + strings.ToUpper(w.Name)
-		kind, ok := rlimitKinds()[name]
-		if !ok {
-			return nil, shim.Errorf(shim.KindInvalid, "unknown limit %q", w.Name)
-		}
-		var now unix.Rlimit
-		if err := unix.Getrlimit(kind, &now); err != nil {
-			return nil, err
-		}
-		soft := w.Soft
-		hard := w.Hard
-		if hard > now.Max && !has(unix.CAP_SYS_RESOURCE) {
-			*warnings = append(*warnings, fmt.Sprintf("limit %s: %d exceeds the maximum on this machine, %d", w.Name, hard, now.Max))
-			hard = now.Max
-			soft = min(soft, hard)
-		}
-		out = append(out, specs.POSIXRlimit{Type: name, Soft: soft, Hard: hard})
-	}
-	return out, nil
-}
-
-func rlimitKinds() map[string]int {
-	return map[string]int{
-		"RLIMIT_AS": unix.RLIMIT_AS, "RLIMIT_CORE": unix.RLIMIT_CORE, "RLIMIT_CPU": unix.RLIMIT_CPU, "RLIMIT_DATA": unix.RLIMIT_DATA,
-		"RLIMIT_FSIZE": unix.RLIMIT_FSIZE, "RLIMIT_LOCKS": unix.RLIMIT_LOCKS, "RLIMIT_MEMLOCK": unix.RLIMIT_MEMLOCK,
-		"RLIMIT_MSGQUEUE": unix.RLIMIT_MSGQUEUE, "RLIMIT_NICE": unix.RLIMIT_NICE, "RLIMIT_NOFILE": unix.RLIMIT_NOFILE,
-		"RLIMIT_NPROC": unix.RLIMIT_NPROC, "RLIMIT_RSS": unix.RLIMIT_RSS, "RLIMIT_RTPRIO": unix.RLIMIT_RTPRIO,
-		"RLIMIT_RTTIME": unix.RLIMIT_RTTIME, "RLIMIT_SIGPENDING": unix.RLIMIT_SIGPENDING, "RLIMIT_STACK": unix.RLIMIT_STACK,
-	}
 }
 
 // has reports whether this process has a capability.
