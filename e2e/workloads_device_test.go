@@ -82,3 +82,35 @@ devices:
 	d.on("n1", "", "rm", "-r", "/run/serial")
 	d.says(testbed.Client, `"example.test/stick":"0"`, "wherry", "get", "node", "n1", "-o", "jsonpath={.status.allocatable}")
 }
+
+// TestContainerOptions gives a container a device of the node, a ulimit and a stop signal, which an update cannot change.
+func TestContainerOptions(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t)
+	const options = `{"main": {"devices": [{"hostPath": "/dev/zero", "path": "/dev/stick"}], "stopSignal": "SIGUSR1", ` +
+		`"ulimits": {"nofile": {"soft": 123, "hard": 456}}}}`
+	const limits = "echo $(ulimit -Sn) of $(ulimit -Hn)"
+	pod := func(name string) string {
+		text := podYAML(name, "n1", busyboxImage, "spec.restartPolicy: Never",
+			`command: [sh, -c, "trap 'exit 42' USR1; head -c 3 /dev/stick | wc -c; `+limits+`; while :; do sleep 0.1; done"]`,
+			"livenessProbe: {exec: {command: [test, '!', -e, /stop]}, periodSeconds: 1, timeoutSeconds: 300, failureThreshold: 1, "+
+				"terminationGracePeriodSeconds: 300}")
+		return strings.Replace(text, "  labels:", "  annotations: {wherry.dev/container-options: '"+options+"'}\n  labels:", 1)
+	}
+	apply(t, ns, pod("user"))
+	says(t, "3\n123 of 456\n", "-n", ns, "logs", "user")
+	if got := wherry(t, "-n", ns, "exec", "user", "--", "sh", "-c", limits); got != "123 of 456\n" {
+		t.Errorf("an exec has the limits %q", got)
+	}
+	refused(t, "", []string{"-n", ns, "annotate", "pod", "user", "--overwrite", "wherry.dev/container-options={}"}, "create the pod again")
+	_, _ = tryWherry(t, "", "-n", ns, "exec", "user", "--", "touch", "/stop") // the container may end before the exec does
+	says(t, "42", "-n", ns, "get", "pod", "user", "-o", "jsonpath={.status.containerStatuses[0].state.terminated.exitCode}")
+	wherry(t, "label", "namespace", ns, "pod-security.kubernetes.io/enforce=baseline")
+	eventually(t, func() error { // the next member may not have the label yet
+		_, err := tryWherry(t, pod("second"), "-n", ns, "create", "--dry-run=server", "-f", "-")
+		if err == nil || !mentions("host devices")(err) {
+			return errors.Join(errors.New("baseline has not refused the device"), err)
+		}
+		return nil
+	})
+}

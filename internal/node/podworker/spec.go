@@ -11,9 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
-	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/utils/ptr"
@@ -205,8 +203,7 @@ func (b configBuilder) container(
 	if len(cfg.Args) == 0 {
 		return cfg, errors.New("no command specified")
 	}
-	cfg.StopSignal, err = stopSignal(img.Config.StopSignal)
-	if err != nil {
+	if err := applyOptions(p.pod, img.Config.StopSignal, &cfg); err != nil {
 		return cfg, err
 	}
 	own := spec.Resources
@@ -278,32 +275,6 @@ func arguments(spec *corev1.Container, img images.ContainerConfig, env *environm
 		}
 	}
 	return slices.Concat(command, args), nil
-}
-
-// The real-time signals, as programs with the C library count them.
-const firstRealTime, lastRealTime = 34, 64
-
-// stopSignal returns the signal with a name such as SIGQUIT, quit, 3 or SIGRTMIN+3; 0 for "".
-func stopSignal(name string) (syscall.Signal, error) {
-	short := strings.TrimPrefix(strings.ToUpper(name), "SIG")
-	if s := unix.SignalNum("SIG" + short); s != 0 || name == "" {
-		return s, nil
-	}
-	base := 0
-	least := 1
-	if rest, ok := strings.CutPrefix(short, "RTMIN"); ok {
-		base = firstRealTime
-		least = firstRealTime
-		short = cmp.Or(rest, "0")
-	} else if rest, ok := strings.CutPrefix(short, "RTMAX"); ok {
-		base = lastRealTime
-		least = firstRealTime
-		short = cmp.Or(rest, "0")
-	}
-	if n, err := strconv.Atoi(short); err == nil && base+n >= least && base+n <= lastRealTime {
-		return syscall.Signal(base + n), nil
-	}
-	return 0, fmt.Errorf("stop signal %q of the image is not a signal", name)
 }
 
 // limits converts requests and limits to cgroup settings.
