@@ -87,6 +87,44 @@ spec: {type: ExternalName, externalName: there.example.test}
 	})
 }
 
+// TestDNSAliases resolves the aliases of Services with Go's resolver and with glibc's, in their namespace and in another.
+func TestDNSAliases(t *testing.T) {
+	t.Parallel()
+	ns := namespace(t)
+	service := func(name, aliases, spec string) string {
+		const format = "apiVersion: v1\nkind: Service\nmetadata: {name: %s, annotations: {wherry.dev/dns-aliases: %q}}\nspec: %s\n---\n"
+		return fmt.Sprintf(format, name, aliases, spec)
+	}
+	apply(t, ns, service("go", "my_db,DB,db.local,app.example.com,both,glibc", "{clusterIP: None, selector: {app: client}}")+
+		service("glibc", "both", "{clusterIP: None, selector: {app: glibc}}")+
+		podYAML("client", "n1", helloImage, "args: [sleep]")+podYAML("glibc", "n2", busyboxImage, `command: [sleep, "100000"]`)+
+		podYAML("host", "n2", helloImage, "args: [sleep]", "spec.hostNetwork: true", "spec.dnsPolicy: ClusterFirstWithHostNet"))
+	awaitReady(t, ns, "client", "glibc", "host")
+	ip := func(pod string) string {
+		return wherry(t, "-n", ns, "get", "pod", pod, "-o", "jsonpath={.status.podIP}")
+	}
+	client, glibc := ip("client"), ip("glibc")
+	resolves := func(ns, pod, name string, want ...string) {
+		says(t, strings.Join(slices.Sorted(slices.Values(want)), "\n")+"\n", "-n", ns, "exec", pod, "--", "/hello", "lookup", name, "HOST")
+	}
+	resolves(ns, "client", "both", client, glibc)
+	resolves(ns, "client", "glibc", glibc)
+	resolves(ns, "host", "my_db", client)
+	for _, name := range []string{"my_db", "DB", "db.local", "app.example.com"} {
+		resolves(ns, "client", name, client)
+		says(t, "("+client+")", "-n", ns, "exec", "glibc", "--", "ping", "-c", "1", name)
+	}
+	refused(t, service("bad", "a b", "{clusterIP: None}"), []string{"-n", ns, "apply", "-f", "-"}, "separated by commas")
+	t.Run("other", func(t *testing.T) {
+		other := namespace(t)
+		apply(t, other, podYAML("client", "n1", helloImage, "args: [sleep]")+
+			podYAML("member", "n1", helloImage, "args: [sleep]", "spec.dnsConfig: {searches: ["+ns+".svc.cluster.local]}"))
+		awaitReady(t, other, "client", "member")
+		resolves(other, "member", "my_db", client)
+		unknown(t, other, "my_db."+ns+".svc.cluster.local.")
+	})
+}
+
 // lookUp resolves a name in the pod client.
 func lookUp(t *testing.T, ns, name, kind string) (string, error) {
 	t.Helper()

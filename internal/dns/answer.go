@@ -31,6 +31,7 @@ type zone struct {
 	r      *Records
 	cfg    *Config
 	self   []netip.Addr // addresses at which this server is reached
+	from   netip.Addr   // the client
 	name   string       // the name asked for, as spelt in the question
 	domain string       // the domain as spelt in name, with a trailing dot
 	qtype  uint16
@@ -64,7 +65,10 @@ func (z *zone) answer(labels []string) result {
 	case "dns":
 		return z.nameserver(labels[1:])
 	case "svc":
-		return z.services(labels[1:])
+		if r := z.services(labels[1:]); r.rcode != dns.RcodeNameError {
+			return r
+		}
+		return z.alias(labels[1:])
 	case "pod":
 		return z.podNames(labels[1:])
 	}

@@ -7,10 +7,11 @@
 //
 // Case does not matter. ZONE is the cluster domain.
 //
-//	name     = service | host "." service | port "." service | pod | reverse | other
+//	name     = service | host "." service | port "." service | alias | pod | reverse | other
 //	service  = SERVICE "." NAMESPACE ".svc." ZONE
 //	host     = HOSTNAME | dashed       dashed only for an endpoint without a host name
 //	port     = "_" PORTNAME "._" ( "tcp" | "udp" | "sctp" )
+//	alias    = ALIAS "." NAMESPACE ".svc." ZONE       ALIAS may have several labels
 //	pod      = dashed "." NAMESPACE ".pod." ZONE
 //	dashed   = an address with "-" for each "." or ":", and "0" after a final "-"
 //	reverse  = 4 bytes ".in-addr.arpa" | 32 hex digits ".ip6.arpa", the last one first
@@ -37,6 +38,9 @@
 // A name without records of the requested type gets an empty answer, and so does a name on the way
 // to others, such as default.svc.ZONE. All other names in the zone get NXDOMAIN, including a
 // headless service without ready endpoints. Unknown reverse names are forwarded.
+//
+// An alias has the addresses of all services of the namespace that list it. It exists only for the
+// clients that [Config.Searches] accepts, and only where it hides no name of a service.
 //
 // # Answers
 //
@@ -69,6 +73,9 @@ type Config struct {
 	Forwards  int              // concurrent questions to upstreams; default 512
 	Cache     int              // cached upstream answers; default 2048, negative disables the cache
 	Metrics   *Metrics         // may be nil
+	// Searches reports whether a client has a namespace in its search list, and so gets the namespace's
+	// aliases. It is called only for the name of an alias. If it is nil, no client gets any.
+	Searches func(client netip.Addr, namespace string) bool
 }
 
 // PodNames selects how a-b-c-d.N.pod.Z is answered.
@@ -86,7 +93,8 @@ type Service struct {
 	Namespace, Name string
 	ClusterIPs      []netip.Addr
 	Headless        bool
-	ExternalName    string // if set, all other fields except Namespace and Name are ignored
+	Aliases         []string
+	ExternalName    string // if set, all other fields except Namespace, Name and Aliases are ignored
 	Ports           []Port // unused if the service is headless
 	Endpoints       []Endpoint
 	PublishNotReady bool

@@ -140,6 +140,9 @@ func (s *Server) fastReply(b, msg []byte) []byte {
 		return nil
 	}
 	all, exists, ok := c.records.lookup(below)
+	if !exists && c.records.hasAlias(below) {
+		return nil
+	}
 	records, size := all.ofType(q.qtype)
 	if !ok || len(msg)+len(records) > q.limit { // a reply with the SOA record always fits
 		return nil

@@ -18,6 +18,8 @@ type Records struct {
 	pods       tree[Pod]      // "namespace/name"
 	reverse    tree[struct{}] // address, "s" for a service or "e" for an endpoint, name below the domain
 	podIPs     tree[struct{}] // "namespace/", address, name
+	aliases    tree[struct{}] // "alias.namespace/", the service's name
+	aliasKeys  tree[[]string] // "namespace/name" of a service that has aliases, to its keys in aliases
 }
 
 // service is a service prepared for answering.
@@ -41,11 +43,27 @@ type host struct {
 }
 
 func emptyRecords() *Records {
-	return &Records{newTree[struct{}](), newTree[*service](), newTree[Pod](), newTree[struct{}](), newTree[struct{}]()}
+	return &Records{
+		namespaces: newTree[struct{}](),
+		services:   newTree[*service](),
+		pods:       newTree[Pod](),
+		reverse:    newTree[struct{}](),
+		podIPs:     newTree[struct{}](),
+		aliases:    newTree[struct{}](),
+		aliasKeys:  newTree[[]string](),
+	}
 }
 
 func (r *Records) clone() *Records {
-	return &Records{r.namespaces.clone(), r.services.clone(), r.pods.clone(), r.reverse.clone(), r.podIPs.clone()}
+	return &Records{
+		namespaces: r.namespaces.clone(),
+		services:   r.services.clone(),
+		pods:       r.pods.clone(),
+		reverse:    r.reverse.clone(),
+		podIPs:     r.podIPs.clone(),
+		aliases:    r.aliases.clone(),
+		aliasKeys:  r.aliasKeys.clone(),
+	}
 }
 
 // NewRecords returns the records of a whole cluster.
@@ -89,6 +107,12 @@ func (e *Edit) PutService(s Service) {
 	for _, key := range c.reverseKeys() {
 		e.r.reverse.put(key, struct{}{})
 	}
+	if keys := c.aliasKeys(s.Aliases); len(keys) > 0 {
+		e.r.aliasKeys.put(c.key, keys)
+		for _, key := range keys {
+			e.r.aliases.put(key, struct{}{})
+		}
+	}
 }
 
 // DeleteService removes a service.
@@ -96,6 +120,10 @@ func (e *Edit) DeleteService(namespace, name string) {
 	if old, ok := e.r.services.delete(objectKey(namespace, name)); ok {
 		for _, key := range old.reverseKeys() {
 			e.r.reverse.delete(key)
+		}
+		keys, _ := e.r.aliasKeys.delete(old.key)
+		for _, key := range keys {
+			e.r.aliases.delete(key)
 		}
 	}
 }

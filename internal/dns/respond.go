@@ -171,6 +171,7 @@ func (s *Server) cluster(ctx context.Context, m, req *dns.Msg, labels []string, 
 		return
 	}
 	m.Authoritative = true
+	z.from = from
 	r := z.answer(labels)
 	m.Rcode = r.rcode
 	m.Answer = r.answer

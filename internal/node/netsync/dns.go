@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/netip"
 	"os"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -24,7 +25,7 @@ func (s *Syncer) startDNS(ctx context.Context) {
 	if listen == nil {
 		return
 	}
-	server, err := dns.Open(dns.Config{Domain: s.cluster.Domain, Listen: listen, Metrics: s.queries})
+	server, err := dns.Open(dns.Config{Domain: s.cluster.Domain, Listen: listen, Metrics: s.queries, Searches: s.searches})
 	if err != nil {
 		s.cfg.Log.Error("start DNS server failed", "err", err)
 		s.netChanged.Retry()
@@ -45,6 +46,21 @@ func (s *Syncer) startDNS(ctx context.Context) {
 			s.netChanged.Retry()
 		}
 	})
+}
+
+// searches implements dns.Config.Searches. Only the first query after a change takes the lock, so a pod's queries cannot
+// hold up the node's rules.
+func (s *Syncer) searches(client netip.Addr, namespace string) bool {
+	all := s.searched.Load()
+	if all == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.searched.Load() == nil {
+			s.searched.Store(new(s.view.Searches(s.addresses, s.dnsAddressesLocked(), s.cluster.Domain)))
+		}
+		all = s.searched.Load()
+	}
+	return slices.Contains((*all)[client], namespace)
 }
 
 // dnsAddressesLocked returns the address of the cluster's DNS server, or nil until it is known.

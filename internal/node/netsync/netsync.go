@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -125,6 +126,8 @@ type Syncer struct {
 	unchecked []netip.Addr            // of the pods that were attached since the policies were last applied
 	served    balancers               // the restricted load balancers that the service rules may have
 	dns       *dns.Server             // nil while it is not running
+	// searched is the result of view.Searches, or nil while it is outdated. It is read without mu.
+	searched atomic.Pointer[map[netip.Addr][]string]
 
 	netChanged, proxyChanged, policiesChanged, podsEnded wake.Signal
 	group                                                sync.WaitGroup
@@ -182,6 +185,7 @@ func (s *Syncer) SetCluster(c nodelink.Cluster) {
 	defer s.mu.Unlock()
 	s.cluster = c
 	s.joined = true
+	s.searched.Store(nil)
 	s.netChanged.Send()
 	s.proxyChanged.Send()
 }
@@ -209,6 +213,7 @@ func (s *Syncer) Apply(u nodelink.Update, local func(*corev1.Pod) *corev1.Pod) b
 	defer s.mu.Unlock()
 	var c netview.Change
 	s.revision = u.Revision
+	s.searched.Store(nil)
 	if u.Full {
 		s.view.Reset()
 		c = netview.Change{Network: true, Proxy: true, Records: true, Policies: true}

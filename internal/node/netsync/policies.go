@@ -29,6 +29,7 @@ func (s *Syncer) Attach(ctx context.Context, cfg network.PodConfig) (network.Pod
 		return slices.ContainsFunc(list, func(a netip.Addr) bool { return slices.Contains(p.Addresses, a) })
 	})
 	s.addresses[p.ID] = p.Addresses
+	s.searched.Store(nil)
 	s.mu.Unlock()
 	err = s.applyPolicies(ctx)
 	if err != nil || len(s.cfg.Policies.Closed()) > 0 {
@@ -59,6 +60,7 @@ func (s *Syncer) Detach(ctx context.Context, id string) error {
 	}
 	s.mu.Lock()
 	delete(s.addresses, id)
+	s.searched.Store(nil)
 	s.mu.Unlock()
 	s.policiesChanged.Send()
 	return nil

@@ -2,10 +2,12 @@ package netview
 
 import (
 	"net/netip"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/dns"
 )
 
@@ -51,6 +53,7 @@ func (v *View) record(s *corev1.Service) dns.Service {
 		Namespace: s.Namespace, Name: s.Name, ClusterIPs: addresses(s.Spec.ClusterIPs),
 		Headless: s.Spec.ClusterIP == corev1.ClusterIPNone, PublishNotReady: s.Spec.PublishNotReadyAddresses,
 	}
+	out.Aliases, _ = podspec.ParseDNSAliases(s.Annotations[podspec.DNSAliases]) // the API refuses invalid values
 	if s.Spec.Type == corev1.ServiceTypeExternalName {
 		out.ExternalName = s.Spec.ExternalName
 		return out
@@ -91,6 +94,32 @@ func endpoints(slice *discoveryv1.EndpointSlice) []dns.Endpoint {
 				endpoint.Hostname = *e.Hostname
 			}
 			out = append(out, endpoint)
+		}
+	}
+	return out
+}
+
+// Searches returns the namespaces whose aliases each client of the DNS server gets: the pod's own, and those in its search
+// list. addresses has the attached pods, by UID. Pods in the node's network cannot be told apart: they all ask from the
+// server's own addresses.
+func (v *View) Searches(addresses map[string][]netip.Addr, server []netip.Addr, domain string) map[netip.Addr][]string {
+	out := map[netip.Addr][]string{}
+	suffix := ".svc." + strings.ToLower(strings.TrimSuffix(domain, "."))
+	for _, p := range v.pods {
+		namespaces := []string{p.Namespace}
+		if c := p.Spec.DNSConfig; c != nil {
+			for _, search := range c.Searches {
+				if namespace, ok := strings.CutSuffix(strings.TrimSuffix(search, "."), suffix); ok {
+					namespaces = append(namespaces, namespace)
+				}
+			}
+		}
+		clients := addresses[string(p.UID)]
+		if p.Spec.HostNetwork {
+			clients = server
+		}
+		for _, a := range clients {
+			out[a] = append(out[a], namespaces...)
 		}
 	}
 	return out
