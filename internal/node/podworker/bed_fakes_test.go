@@ -263,5 +263,8 @@ func (f fakeVolumes) Apply(_ context.Context, cfg volumes.Config) (map[string]st
 func (f fakeVolumes) SubPath(_ context.Context, podID, mount, volume, sub string, files bool) (string, error) {
 	return volume + "/" + sub, nil
 }
+
+func (f fakeVolumes) Fill(context.Context, volumes.Fill) (int, error) { return 0, nil }
+
 func (f fakeVolumes) Mountpoint(volume, path, source string) error { return nil }
 func (f fakeVolumes) Remove(context.Context, string) error         { return nil }

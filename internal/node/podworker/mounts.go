@@ -26,13 +26,9 @@ func (b configBuilder) mount(
 		cfg.Mounts = append(cfg.Mounts, message...)
 	}
 	for i, vm := range spec.VolumeMounts {
-		sub := vm.SubPath
-		if vm.SubPathExpr != "" {
-			var err error
-			sub, err = env.expand(fmt.Sprintf("subPathExpr of volumeMount %q", vm.Name), vm.SubPathExpr)
-			if err != nil {
-				return err
-			}
+		sub, err := subPathOf(&vm, env)
+		if err != nil {
+			return err
 		}
 		if v := p.state.imageVolume(vm.Name); v != nil {
 			cfg.Labels[v.name] = v.image.ID
@@ -49,7 +45,6 @@ func (b configBuilder) mount(
 			return fmt.Errorf("volumeMounts %q: volume not found", vm.Name)
 		}
 		if sub != "" {
-			var err error
 			source, err = b.volumes.store.SubPath(ctx, p.uid(), fmt.Sprintf("%s-%d", spec.Name, i),
 				source, sub, readOnly(p.pod, vm.Name))
 			if err != nil {
@@ -75,6 +70,14 @@ func (b configBuilder) mount(
 		cfg.Mounts = append(cfg.Mounts, m)
 	}
 	return nil
+}
+
+// subPathOf returns the part of its volume that a mount shows, or "" for the whole volume.
+func subPathOf(vm *corev1.VolumeMount, env *environment) (string, error) {
+	if vm.SubPathExpr == "" {
+		return vm.SubPath, nil
+	}
+	return env.expand(fmt.Sprintf("subPathExpr of volumeMount %q", vm.Name), vm.SubPathExpr)
 }
 
 // recursive reports whether the mounts below a volume are read-only too.

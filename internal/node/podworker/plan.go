@@ -161,7 +161,7 @@ func stopAll(pod *corev1.Pod, s *state) step {
 }
 
 // advance returns the next due step of a container: the init containers in order, then the app
-// containers, each after the postStart hook of its predecessor.
+// containers, each after the postStart hook of its predecessor and the copy of that container's files.
 func advance(pod *corev1.Pod, s *state, now time.Time) step {
 	wait := step{kind: waitFor}
 	for _, spec := range ephemeral(pod) {
@@ -194,7 +194,7 @@ func advance(pod *corev1.Pod, s *state, now time.Time) step {
 			return next
 		}
 		wait = sooner(wait, next)
-		if c.hooking {
+		if c.hooking || c.cancelFill != nil {
 			return wait
 		}
 	}
@@ -206,7 +206,7 @@ func oneContainer(pod *corev1.Pod, spec *corev1.Container, s *state, now time.Ti
 	c := s.containers[spec.Name]
 	idle := step{kind: waitFor}
 	until := func(t time.Time) step { return step{kind: waitFor, delay: t.Sub(now)} }
-	if c.stopping != nil || c.pulling {
+	if c.stopping != nil || c.pulling || c.cancelFill != nil {
 		return idle
 	}
 	if c.current.running() {
@@ -388,7 +388,7 @@ func end(pod *corev1.Pod, s *state, now time.Time) step {
 		busy = busy || c.stopping != nil
 	}
 	switch {
-	case busy, !ending(pod, s) && !over(pod, s): // a halted pod stays as it is
+	case busy, s.filling(), !ending(pod, s) && !over(pod, s): // a halted pod stays as it is
 		return step{kind: waitFor}
 	case !s.cleaned:
 		return step{kind: teardown}

@@ -24,6 +24,7 @@ type starter struct {
 	files   podFiles
 	volumes *podVolumes
 	configs configBuilder
+	filler  filler
 	hooks   hookRunner
 	report  func(*podRecord) // reports the status at once
 	log     *slog.Logger
@@ -45,6 +46,10 @@ func (s *starter) start(ctx context.Context, p *podRecord, c *container) error {
 	spec := p.spec(c.name)
 	if err := s.volumes.addFor(stepCtx, p, spec); err != nil {
 		p.cannot(c, "CreateContainerConfigError", err)
+		return nil
+	}
+	if needsFill(p.pod, spec, c) {
+		s.filler.fill(ctx, p, spec, c)
 		return nil
 	}
 	cfg, err := s.configs.container(stepCtx, p, spec, c)

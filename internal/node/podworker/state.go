@@ -116,6 +116,9 @@ type container struct {
 	bounds *corev1.ResourceRequirements
 	// config is why the container cannot be created.
 	config *problem
+	// cancelFill is set while the image's files are copied into the container's volumes; filled means that this has succeeded.
+	cancelFill context.CancelFunc
+	filled     bool
 	// hooking means that the postStart hook runs.
 	hooking bool
 	// kill is why a container must be stopped although the pod continues; stopping is the stop in

@@ -26,6 +26,8 @@ type Volumes interface {
 	// Mountpoint creates a mount point in such a volume for source, a file or directory of the
 	// node; "" means a directory. Updates of the files keep it.
 	Mountpoint(volume, path, source string) error
+	// Fill copies files into a volume if it is empty, and returns their number.
+	Fill(ctx context.Context, f volumes.Fill) (int, error)
 	// Remove removes a pod's volumes; it is no error if there are none.
 	Remove(ctx context.Context, podID string) error
 }

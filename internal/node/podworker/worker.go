@@ -132,6 +132,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		files:   w.files,
 		volumes: w.volumes,
 		configs: configs,
+		filler:  filler{images: n.Images, volumes: w.volumes, configs: configs, tasks: w.tasks},
 		hooks:   hooks,
 		report:  w.reporter.report,
 		log:     w.log,
@@ -260,6 +261,7 @@ func (w *Worker) catchUp(ctx context.Context) {
 	for _, c := range p.state.containers {
 		c.current.closeEnded()
 	}
+	cancelFills(p)
 	w.prober.sync(ctx, p)
 	w.admission.awaitServices(p)
 }

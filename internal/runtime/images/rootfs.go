@@ -65,18 +65,24 @@ func (i Image) Path(name string) (string, error) {
 // findDir returns the uppermost directory called name in lowers. It returns "" if that is not a
 // directory or is reached through a symbolic link.
 func findDir(lowers []string, name string) (string, error) {
+	at, err := findDirs(lowers, name)
+	if err != nil || len(at) == 0 {
+		return "", err
+	}
+	return at[0], nil
+}
+
+// findDirs is like findDir, but returns all directories that are merged at name, topmost first.
+func findDirs(lowers []string, name string) ([]string, error) {
 	at := lowers
 	for _, el := range elements(name) {
 		_, below, err := step(at, el)
 		if err != nil {
-			return "", err
+			return nil, err
 		}
 		at = below
 	}
-	if len(at) == 0 {
-		return "", nil
-	}
-	return at[0], nil
+	return at, nil
 }
 
 // step looks up el in the merged directories at, topmost first. It returns either the file, or the
