@@ -164,7 +164,7 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{statefulset.Identity, func(w writer, r recorder) { add(statefulset.New(w, r)) }},
 		{hpa.Identity, func(w writer, r recorder) { add(hpa.New(w, cfg.Metrics, r)) }},
 		{configrollout.Identity, func(w writer, r recorder) { add(configrollout.New(w.KeepOwners(), r, configrollout.Settle)...) }},
-		{volume.Identity, func(w writer, r recorder) { add(volume.New(w, r)) }},
+		{volume.Identity, func(w writer, r recorder) { add(volume.New(w, w.KeepOwners(), r)) }},
 		{volume.EphemeralIdentity, func(w writer, r recorder) { add(volume.Ephemeral(w, r)) }},
 		{attachdetach.Identity, func(w writer, r recorder) { add(attachdetach.New(w, r)) }},
 		{volumetransfer.Identity, func(w writer, r recorder) { add(volumetransfer.New(cfg.Source, w, r, cfg.Nodes)) }},

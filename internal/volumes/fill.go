@@ -173,7 +173,7 @@ func endCopy(dir *os.File) error {
 	case err != nil:
 		return &os.PathError{Op: "stat", Path: stagingDir, Err: err}
 	case st.Mode&unix.S_IFMT != unix.S_IFDIR || st.Uid != 0:
-		return fmt.Errorf("the volume has an entry %s that does not belong to the node: rename it in a pod that copies no files", stagingDir)
+		return fmt.Errorf("the volume has an entry %s that the node has not made: rename it in a pod that copies no files", stagingDir)
 	}
 	if err := moveIntoPlace(dir); err != nil {
 		return err

@@ -363,31 +363,6 @@ func (s *Store) Expand(ctx context.Context, v Persistent) (int64, error) {
 	return 0, nil
 }
 
-// Stats measures a pod's persistent volumes and returns the results by Persistent.Name. A volume that
-// cannot be measured is omitted, and reported in the error.
-func (s *Store) Stats(ctx context.Context, podID string) (map[string]Stats, error) {
-	list, err := s.records()
-	if err != nil {
-		return nil, err
-	}
-	out := map[string]Stats{}
-	for _, r := range list {
-		mine, ok := r.Uses[podID]
-		if !ok || !mine.Done {
-			continue
-		}
-		d, driverErr := s.driver(r.Volume.Driver)
-		if driverErr == nil {
-			out[r.Volume.Name], driverErr = d.Stats(ctx, r.Volume, mine.Target)
-		}
-		if driverErr != nil {
-			delete(out, r.Volume.Name)
-			err = errors.Join(err, fmt.Errorf("measure volume %q: %w", r.Volume.Name, driverErr))
-		}
-	}
-	return out, err
-}
-
 func (s *Store) driver(name string) (Driver, error) {
 	if s.opts.Driver == nil {
 		return nil, fmt.Errorf("this node has no volume driver %q", name)

@@ -243,3 +243,15 @@ func TestSuccessorWaitsForRepair(t *testing.T) {
 		t.Errorf("after the first pod's end: error %v, damaged: %v; want a repaired volume", err, d.damaged)
 	}
 }
+
+func TestUsageOfMountedVolumesOnly(t *testing.T) {
+	s := withDriver(t, &driver{})()
+	measured := func() bool { return must(s.Usage(t.Context(), "data"))(t) != nil }
+	before := measured()
+	must(s.Apply(t.Context(), claim("pod-1", "data")))(t)
+	during := measured()
+	noError(t, s.Remove(t.Context(), "pod-1"))
+	if after := measured(); before || !during || after {
+		t.Errorf("measured before, during and after its use: %t, %t, %t", before, during, after)
+	}
+}

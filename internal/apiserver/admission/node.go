@@ -196,7 +196,8 @@ func ownVolume(r *Request) error {
 	return nil
 }
 
-// ownClaim lets a node report that it has grown a claim's file system, at most to the size of the volume.
+// ownClaim lets a node report that it has grown a claim's file system, at most to the size of the volume, and that
+// a claim that grows by itself is nearly full.
 func ownClaim(r *Request) error {
 	c := r.Object.(*corev1.PersistentVolumeClaim)
 	old := r.Old.(*corev1.PersistentVolumeClaim)
@@ -211,7 +212,12 @@ func ownClaim(r *Request) error {
 	if grown := size.Cmp(*old.Status.Capacity.Storage()); grown < 0 || grown > 0 && size.Cmp(*v.Spec.Capacity.Storage()) > 0 {
 		return errors.New("lower status.capacity, or raise it above the capacity of the volume")
 	}
+	mayCallFull := claims.Home(v) == r.Node && claims.Grows(old) && claims.NearlyFullOf(old) == nil
 	for _, is := range c.Status.Conditions {
+		if mayCallFull && claims.IsNearlyFull(is) && is.Status == corev1.ConditionTrue && is.Reason == "" && is.Message == "" {
+			mayCallFull = false
+			continue
+		}
 		if !slices.ContainsFunc(old.Status.Conditions, func(was corev1.PersistentVolumeClaimCondition) bool {
 			return equality.Semantic.DeepEqual(is, was)
 		}) {

@@ -109,14 +109,45 @@ func UsersOf(s *store.Snapshot, c *corev1.PersistentVolumeClaim) []string {
 	return names
 }
 
+// warnOfIdleGrowth warns about a new annotation claims.Grow that the claim's class cannot serve.
+func warnOfIdleGrowth(r *Request, c *corev1.PersistentVolumeClaim) error {
+	if old, ok := r.Old.(*corev1.PersistentVolumeClaim); !claims.Grows(c) || ok && claims.Grows(old) {
+		return nil
+	}
+	class, err := StorageClassOf(r.Snapshot, c)
+	if err == nil && (class == nil || class.Provisioner != claims.LocalDriver) {
+		r.Warnings = append(r.Warnings, fmt.Sprintf("metadata.annotations[%s]: has no effect; use a StorageClass with the provisioner %s",
+			claims.Grow, claims.LocalDriver))
+	}
+	return err
+}
+
+// keepGrownSize undoes a smaller request that validation would refuse, if the claim grows by itself. Its manifest can
+// then be applied again.
+func keepGrownSize(r *Request, c, old *corev1.PersistentVolumeClaim) {
+	size, has := c.Spec.Resources.Requests[corev1.ResourceStorage]
+	grown := old.Spec.Resources.Requests.Storage()
+	if !has || !claims.Grows(c) || size.Sign() <= 0 || size.Cmp(*grown) >= 0 || size.Cmp(*old.Status.Capacity.Storage()) > 0 {
+		return
+	}
+	c.Spec.Resources.Requests[corev1.ResourceStorage] = grown.DeepCopy()
+	r.Warnings = append(r.Warnings, fmt.Sprintf(
+		"spec.resources.requests.storage: stays at %s, since claim %q has grown and cannot shrink; write that size into its manifest",
+		grown, c.Name))
+}
+
 // growClaim rejects the expansion of a claim unless its class allows expansion. Validation
 // rejects shrinking.
 func growClaim(r *Request) error {
 	c, ok := r.Object.(*corev1.PersistentVolumeClaim)
-	if !ok || r.Operation != Update || r.Subresource != "" {
+	if !ok || r.Subresource != "" {
 		return nil
 	}
+	if err := warnOfIdleGrowth(r, c); err != nil || r.Operation != Update {
+		return err
+	}
 	old := r.Old.(*corev1.PersistentVolumeClaim)
+	keepGrownSize(r, c, old)
 	if c.Spec.Resources.Requests.Storage().Cmp(*old.Spec.Resources.Requests.Storage()) <= 0 {
 		return nil
 	}

@@ -26,7 +26,10 @@ func (c *controller) doClaim(
 	var err error
 	switch {
 	case p.bind != nil:
-		if err := c.bind(ctx, s, p.bind, claim); err != nil || !waitsForRoom(p.bind, claim) {
+		if err := c.bind(ctx, s, p.bind, claim); err != nil {
+			return 0, err
+		}
+		if blocked, err := c.growFull(ctx, s, p.bind, claim); err != nil || !blocked && !waitsForRoom(p.bind, claim) {
 			return 0, err
 		}
 		return retry, nil

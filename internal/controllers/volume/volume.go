@@ -37,13 +37,15 @@ const remind = 10 * time.Minute
 
 type controller struct {
 	write    reconcile.Writer
+	resize   reconcile.Writer
 	events   reconcile.Recorder
 	selected selections
 }
 
-// New returns the controller.
-func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
-	c := &controller{write: w, events: events, selected: selections{last: map[types.UID]time.Time{}}}
+// New returns the controller. It raises the requests of claims through resize, which must not become the owner of
+// the field: the next server-side apply of the claim would fail.
+func New(w, resize reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
+	c := &controller{write: w, resize: resize, events: events, selected: selections{last: map[types.UID]time.Time{}}}
 	return reconcile.Controller{
 		Name: Identity.Name, Reconcile: c.reconcile, Workers: 4,
 		Inputs: []reconcile.Input{

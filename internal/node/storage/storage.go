@@ -31,6 +31,8 @@ type Volumes interface {
 	Hold(ctx context.Context, name string) (*volumes.Held, error)
 	// Stats measures a pod's persistent volumes, by name.
 	Stats(ctx context.Context, podID string) (map[string]volumes.Stats, error)
+	// Usage measures a persistent volume, or returns nil if no pod has it mounted.
+	Usage(ctx context.Context, name string) (*volumes.Stats, error)
 	// InUse returns the persistent volumes that pods use or are about to use.
 	InUse() ([]volumes.Persistent, error)
 }
@@ -70,12 +72,19 @@ type Storage struct {
 	synced  bool               // objects are from the control plane, not from a checkpoint
 
 	volumesChanged wake.Signal // claims or persistent volumes have changed
+	growingChanged wake.Signal // the same, for watchLevels
 	driversChanged wake.Signal // CSI drivers or the node's own Node have changed
 }
 
 // New returns a Storage without an assignment.
 func New(cfg Config) *Storage {
-	s := &Storage{cfg: cfg, objects: assignment.Objects{}, volumesChanged: wake.New(), driversChanged: wake.New()}
+	s := &Storage{
+		cfg:            cfg,
+		objects:        assignment.Objects{},
+		volumesChanged: wake.New(),
+		growingChanged: wake.New(),
+		driversChanged: wake.New(),
+	}
 	if cfg.CSI != nil {
 		cfg.CSI.Use(csi.Config{Node: cfg.Node, Policy: s.driverPolicy, Attached: s.attachment, Changed: s.driversChanged.Send})
 	}
@@ -102,6 +111,7 @@ func (s *Storage) Apply(u nodelink.Update, synced bool) (progressed []api.Key) {
 			continue
 		case *corev1.PersistentVolume, *corev1.PersistentVolumeClaim:
 			s.volumesChanged.Send()
+			s.growingChanged.Send()
 		case *storagev1.VolumeAttachment:
 			progressed = append(progressed, api.Key{Resource: "persistentvolumes", Name: ptr.Deref(o.Spec.Source.PersistentVolumeName, "")})
 		case *corev1.Node:

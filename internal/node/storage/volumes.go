@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/bits"
 	"slices"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -28,8 +29,11 @@ const (
 	volumeTimeout = 30 * time.Second
 )
 
-// Run grows the volumes of expanded claims and removes the data of deleted volumes, until ctx ends.
+// Run reports nearly full claims, grows the volumes of expanded claims and removes the data of deleted volumes, until ctx ends.
 func (s *Storage) Run(ctx context.Context) {
+	var levels sync.WaitGroup
+	defer levels.Wait()
+	levels.Go(func() { s.watchLevels(ctx) })
 	failed := map[string]time.Time{} // volumes that could not be grown
 	var reminded reminder
 	for tick := time.Tick(volumesEvery); wake.Wait(ctx, s.volumesChanged, tick); {
@@ -69,12 +73,13 @@ func (s *Storage) logVolume(ctx context.Context, what, volume string, err error)
 	}
 }
 
-// growth is a claim whose volume has grown since the node reported its size.
+// growth is a claim that grows, with its volume.
 type growth struct {
 	claim  *corev1.PersistentVolumeClaim
 	volume *corev1.PersistentVolume
 }
 
+// grownClaims returns the claims whose volumes have grown since the node reported their sizes.
 func grownClaims(objects assignment.Objects) []growth {
 	getVolume := func(name string) (*corev1.PersistentVolume, error) {
 		if v, ok := assignment.Get[*corev1.PersistentVolume](objects, "", name); ok {
@@ -120,14 +125,13 @@ func (s *Storage) growVolume(ctx context.Context, g growth) error {
 		capacity = *want
 	}
 	left := slices.DeleteFunc(slices.Clone(g.claim.Status.Conditions), func(c corev1.PersistentVolumeClaimCondition) bool {
-		return c.Type == corev1.PersistentVolumeClaimFileSystemResizePending || c.Type == corev1.PersistentVolumeClaimResizing
+		return c.Type == corev1.PersistentVolumeClaimFileSystemResizePending || c.Type == corev1.PersistentVolumeClaimResizing ||
+			claims.IsNearlyFull(c)
 	})
-	t := &wherryv1.Target{Version: "v1", Resource: "persistentvolumeclaims", Namespace: g.claim.Namespace,
-		Name: g.claim.Name, Subresource: "status"}
-	return s.cfg.Link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_MERGE, map[string]any{
-		"metadata": map[string]any{"uid": g.claim.UID, "resourceVersion": g.claim.ResourceVersion},
-		"status": map[string]any{"capacity": corev1.ResourceList{corev1.ResourceStorage: capacity},
-			"conditions": left, "allocatedResourceStatuses": nil},
+	return s.patchClaimStatus(ctx, g.claim, map[string]any{
+		"capacity":                  corev1.ResourceList{corev1.ResourceStorage: capacity},
+		"conditions":                left,
+		"allocatedResourceStatuses": nil,
 	})
 }
 

@@ -1,0 +1,103 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/volumes"
+)
+
+const (
+	// levelsEvery is how often the claims that grow by themselves are measured.
+	levelsEvery = 2 * time.Second
+	// A claim is nearly full from fullLevel on, and until it is below roomyLevel. The gap limits the writes.
+	fullLevel  = 0.75
+	roomyLevel = 0.70
+)
+
+// watchLevels maintains the condition claims.NearlyFull, until ctx ends. It sleeps while no claim grows by itself.
+func (s *Storage) watchLevels(ctx context.Context) {
+	for wake.Wait(ctx, s.growingChanged, nil) {
+		for growing := s.growingClaims(); len(growing) > 0; growing = s.growingClaims() {
+			pause := levelsEvery
+			for _, g := range growing {
+				if err := s.reportLevel(ctx, g); err != nil && !errors.Is(err, apierr.ErrConflict) {
+					s.logVolume(ctx, "report the fill level of a claim failed", g.volume.Name, err)
+					pause = volumesEvery
+				}
+			}
+			if !wake.Sleep(ctx, pause) {
+				return
+			}
+		}
+	}
+}
+
+// growingClaims returns the claims that grow by themselves and whose data are on this node.
+func (s *Storage) growingClaims() (out []growth) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range all[*corev1.PersistentVolumeClaim](s.objects) {
+		if !claims.Grows(c) || c.Status.Phase != corev1.ClaimBound {
+			continue
+		}
+		v := claims.VolumeIn(c, func(name string) *corev1.PersistentVolume {
+			v, _ := assignment.Get[*corev1.PersistentVolume](s.objects, "", name)
+			return v
+		})
+		if v != nil && claims.Home(v) == s.cfg.Node {
+			out = append(out, growth{c, v})
+		}
+	}
+	return out
+}
+
+// reportLevel adds or removes a claim's condition. The write fails if the claim has changed since before the
+// measurement, so a level of the former size cannot make the claim grow again.
+func (s *Storage) reportLevel(ctx context.Context, g growth) error {
+	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
+	defer cancel()
+	st, err := s.cfg.Volumes.Usage(ctx, g.volume.Name)
+	if err != nil || st == nil {
+		return err
+	}
+	conditions := slices.Clone(g.claim.Status.Conditions)
+	switch reported := claims.NearlyFullOf(g.claim) != nil; {
+	case !reported && fillLevel(st) >= fullLevel:
+		conditions = append(conditions, corev1.PersistentVolumeClaimCondition{
+			Type:               claims.NearlyFull,
+			Status:             corev1.ConditionTrue,
+			LastTransitionTime: metav1.Now(),
+		})
+	case reported && fillLevel(st) < roomyLevel:
+		conditions = slices.DeleteFunc(conditions, claims.IsNearlyFull)
+	default:
+		return nil
+	}
+	return s.patchClaimStatus(ctx, g.claim, map[string]any{"conditions": conditions})
+}
+
+// fillLevel returns the used part of a volume's bytes or of its inodes, whichever is larger.
+func fillLevel(st *volumes.Stats) float64 {
+	part := func(used, free int64) float64 { return float64(used) / float64(max(used+free, 1)) }
+	return max(part(st.Used, st.Available), part(st.InodesUsed, st.InodesFree))
+}
+
+// patchClaimStatus changes fields of a claim's status, unless the claim has changed.
+func (s *Storage) patchClaimStatus(ctx context.Context, c *corev1.PersistentVolumeClaim, status map[string]any) error {
+	t := &wherryv1.Target{Version: "v1", Resource: "persistentvolumeclaims", Namespace: c.Namespace, Name: c.Name, Subresource: "status"}
+	return s.cfg.Link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_MERGE, map[string]any{
+		"metadata": map[string]any{"uid": c.UID, "resourceVersion": c.ResourceVersion},
+		"status":   status,
+	})
+}

@@ -1,0 +1,119 @@
+package storage
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
+	"github.com/wherry-project/wherry/internal/volumes"
+)
+
+// gauge is a volume with a fill level, and the API that stores the conditions of its claim.
+type gauge struct {
+	Volumes
+	mu       sync.Mutex
+	stats    *volumes.Stats
+	measured int
+	written  [][]corev1.PersistentVolumeClaimCondition
+}
+
+func (g *gauge) Usage(context.Context, string) (*volumes.Stats, error) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.measured++
+	return g.stats, nil
+}
+
+func (*gauge) Expand(_ context.Context, v volumes.Persistent) (int64, error) { return v.Size, nil }
+
+func (g *gauge) Patch(_ context.Context, _ *wherryv1.Target, _ wherryv1.PatchType, patch any) error {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	status := patch.(map[string]any)["status"].(map[string]any)
+	g.written = append(g.written, status["conditions"].([]corev1.PersistentVolumeClaimCondition))
+	return nil
+}
+
+func gaugedClaim(annotation string, reported bool) growth {
+	c := &corev1.PersistentVolumeClaim{
+		ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "data", UID: "u", Annotations: map[string]string{claims.Grow: annotation}},
+		Spec:       corev1.PersistentVolumeClaimSpec{VolumeName: "pv"},
+		Status:     corev1.PersistentVolumeClaimStatus{Phase: corev1.ClaimBound},
+	}
+	if reported {
+		c.Status.Conditions = []corev1.PersistentVolumeClaimCondition{{Type: claims.NearlyFull}}
+	}
+	return growth{c, claims.LocalVolume("pv", c, &storagev1.StorageClass{}, "n1")}
+}
+
+func TestFillLevels(t *testing.T) {
+	used := func(percent int64) *volumes.Stats { return &volumes.Stats{Used: percent, Available: 100 - percent} }
+	for _, tt := range []struct {
+		name, annotation string
+		reported         bool
+		stats            *volumes.Stats
+		want             string
+	}{
+		{"without the annotation", "false", false, used(99), "not measured"},
+		{"roomy", "true", false, used(74), "no write"},
+		{"bytes", "true", false, used(75), "added"},
+		{"inodes", "9Gi", false, &volumes.Stats{Used: 1, Available: 99, InodesUsed: 3, InodesFree: 1}, "added"},
+		{"still full", "true", true, used(70), "no write"},
+		{"files were deleted", "true", true, used(69), "removed"},
+		{"not mounted", "true", true, nil, "no write"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
+				g := &gauge{stats: tt.stats}
+				s := New(Config{Node: "n1", Volumes: g, Link: g, Log: slog.New(slog.DiscardHandler)})
+				pair := gaugedClaim(tt.annotation, tt.reported)
+				s.objects = assignment.Objects{assignment.KeyOf(pair.claim): pair.claim, assignment.KeyOf(pair.volume): pair.volume}
+				s.growingChanged.Send()
+				go s.watchLevels(t.Context())
+				time.Sleep(5 * time.Second)
+				synctest.Wait()
+				g.mu.Lock()
+				defer g.mu.Unlock()
+				got := "removed"
+				switch {
+				case g.measured == 0:
+					got = "not measured"
+				case g.measured != 3:
+					t.Errorf("%d measurements in five seconds, want 3", g.measured)
+				case len(g.written) == 0:
+					got = "no write"
+				case len(g.written[0]) == 1:
+					got = "added"
+				}
+				if got != tt.want {
+					t.Errorf("got %q, want %q", got, tt.want)
+				}
+			})
+		})
+	}
+}
+
+// TestGrowthEndsNearlyFull checks that the level of the former size goes with the write of the new size.
+func TestGrowthEndsNearlyFull(t *testing.T) {
+	g := &gauge{}
+	pair := gaugedClaim("true", true)
+	pair.volume.Spec.Capacity[corev1.ResourceStorage] = resource.MustParse("2Gi")
+	if err := New(Config{Node: "n1", Volumes: g, Link: g}).growVolume(t.Context(), pair); err != nil {
+		t.Fatal(err)
+	}
+	if len(g.written) != 1 || len(g.written[0]) != 0 {
+		t.Errorf("wrote the conditions %v, want one write without any", g.written)
+	}
+}
