@@ -95,10 +95,8 @@ func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoratio
 	unused := slices.DeleteFunc(slices.Clone(r.flags.from), func(name string) bool {
 		return strings.HasPrefix(name, objectsUpTo)
 	})
-	for _, o := range objects {
-		if o.GetKind() != claimKind {
-			continue
-		}
+	databases := primaries{}
+	for _, o := range claimsAmong(objects) {
 		c, err := r.listCopies(ctx, o.GetName(), true)
 		if err != nil {
 			return nil, err
@@ -112,14 +110,25 @@ func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoratio
 		}
 		chosen := r.chooseInNamespace(c, o.former.GetUID())
 		unused = slices.DeleteFunc(unused, func(name string) bool { return name == chosen.name })
+		if databases.clones(o) && !slices.Contains(r.flags.from, chosen.name) {
+			if err := r.omitReplica(c, o, databases[databaseOf(o)]); err != nil {
+				return nil, err
+			}
+			continue
+		}
 		if chosen == (choice{}) {
+			databases.record(o, dataWithoutCopy(c))
 			if err := r.planWithoutCopy(ctx, c, o); err != nil {
 				return nil, err
 			}
 			continue
 		}
+		if err := r.checkDatabaseGone(ctx, o, objects); err != nil {
+			return nil, err
+		}
 		planned, err := r.plan(ctx, c, chosen)
 		if errors.Is(err, errAmbiguous) {
+			databases.record(o, primaryPresent) // nothing changes, and the user need not choose for its replicas yet
 			ambiguities = errors.Join(ambiguities, err)
 			continue
 		}
@@ -129,6 +138,7 @@ func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoratio
 		if err := r.checkEvictions(ctx, planned.users); err != nil {
 			return nil, err
 		}
+		databases.recordPlan(o, planned)
 		restores = append(restores, planned)
 	}
 	if len(unused) > 0 {
@@ -342,6 +352,9 @@ func (r *restorer) withdraw(ctx context.Context, requested *restoration) error {
 }
 
 func (r *restorer) create(ctx context.Context, o *saved) error {
+	if o.omitted {
+		return nil
+	}
 	if o.retained != nil {
 		if err := r.reserve(ctx, o.retained); err != nil {
 			return fmt.Errorf("%v: %w", o, err)
@@ -360,7 +373,8 @@ func (r *restorer) create(ctx context.Context, o *saved) error {
 	return nil
 }
 
-// restoreOwners gives the objects that were created their former owners.
+// restoreOwners gives the objects that were created their former owners. Claims get none: an operator recognizes restored
+// data by a claim without an owner, and adopts it.
 func restoreOwners(ctx context.Context, objects []*saved) error {
 	uids := map[types.UID]types.UID{}
 	for _, o := range objects {
@@ -368,7 +382,7 @@ func restoreOwners(ctx context.Context, objects []*saved) error {
 	}
 	var failed error
 	for _, o := range objects {
-		if o.created {
+		if o.created && o.GetKind() != claimKind {
 			failed = errors.Join(failed, o.setOwners(ctx, uids))
 		}
 	}

@@ -30,6 +30,8 @@ type saved struct {
 	former *unstructured.Unstructured
 	// created means that this command has created the object.
 	created bool
+	// omitted means that this command must not create the object.
+	omitted bool
 	// reassigned has the fields of a Service whose former values another Service has got.
 	reassigned []string
 	// retained is the released volume to which a claim returns, or nil.
@@ -69,13 +71,26 @@ func rank(kind string) int {
 	return len(createdFirst)
 }
 
+// requestKinds has the custom resources that ask for one action. Restored without its status, each would order a certificate or
+// make a backup again.
+var requestKinds = []string{
+	"CertificateRequest.cert-manager.io", "Order.acme.cert-manager.io", "Challenge.acme.cert-manager.io", "Backup.postgresql.cnpg.io",
+}
+
+// solverLabel marks the objects by which cert-manager answers one challenge.
+const solverLabel = "acme.cert-manager.io/http01-solver"
+
 // derived reports whether an object is not to be restored, because it has ended or a controller creates it.
 func derived(o *unstructured.Unstructured) bool {
 	owner := metav1.GetControllerOf(o)
 	phase, _, _ := unstructured.NestedString(o.Object, "status", "phase")
 	active, _, _ := unstructured.NestedInt64(o.Object, "status", "active")
 	suspended, _, _ := unstructured.NestedBool(o.Object, "spec", "suspend")
-	switch o.GroupVersionKind().GroupKind().String() {
+	kind := o.GroupVersionKind().GroupKind().String()
+	if slices.Contains(requestKinds, kind) || owner != nil && o.GetLabels()[solverLabel] != "" {
+		return true
+	}
+	switch kind {
 	case "Event", "Lease.coordination.k8s.io", "PodCertificateRequest.certificates.k8s.io":
 		return true
 	case "Endpoints":
@@ -240,7 +255,11 @@ func (s *saved) setOwners(ctx context.Context, uids map[types.UID]types.UID) err
 	if len(owners) == 0 {
 		return nil
 	}
-	return s.patch(ctx, map[string]any{"metadata": map[string]any{"ownerReferences": owners}})
+	err := s.patch(ctx, map[string]any{"metadata": map[string]any{"ownerReferences": owners}})
+	if apierrors.IsNotFound(err) { // an operator replaces the objects that it finds without an owner
+		return nil
+	}
+	return err
 }
 
 func (s *saved) patch(ctx context.Context, change map[string]any) error {
