@@ -167,6 +167,7 @@ func suggestCertificate(s *search, f *Finding, c hostCertificate) {
 	if c.secret != "" {
 		const replace = "create secret tls %s --cert=CERT --key=KEY --dry-run=client -o yaml | wherry apply -f -"
 		secret := keyOf(secrets, path.Dir(c.source), c.secret)
+		f.keyPairs = []api.Key{secret}
 		f.suggest("Replace it", s.changingOr(secret, "It needs a new certificate", wherry(secret, replace, c.secret)))
 		return
 	}

@@ -124,7 +124,8 @@ func checkReadiness(s *search, key api.Key, obj *api.Dynamic) {
 		return
 	}
 	changed, _ := time.Parse(time.RFC3339, c.text("lastTransitionTime")) // the zero time stands for the present
-	failure := Failure{Error: clip(cmp.Or(c.text("message"), c.text("reason"), "no message")), Since: s.past(changed)}
+	message := cmp.Or(c.text("message"), c.text("reason"), "no message")
+	failure := Failure{Error: clip(withPhase(message, obj)), Since: s.past(changed)}
 	earlier, failedEarlier := s.UnreadyBefore[string(obj.UID)]
 	fails := c.text("status") == "False"
 	f := &Finding{
@@ -153,6 +154,20 @@ func checkReadiness(s *search, key api.Key, obj *api.Dynamic) {
 		f.Quiet = s.recent(f.Since, patience)
 	}
 	s.add(f)
+}
+
+// withPhase adds the phase of a custom resource to a message. CloudNativePG's condition says only "Cluster Is Not Ready".
+func withPhase(message string, obj *api.Dynamic) string {
+	phase, _, _ := unstructured.NestedString(obj.Content, "status", "phase")
+	reason, _, _ := unstructured.NestedString(obj.Content, "status", "phaseReason")
+	switch {
+	case phase == "":
+		return message
+	case reason == "":
+		return message + " (phase: " + phase + ")"
+	default:
+		return message + " (phase: " + phase + ": " + reason + ")"
+	}
 }
 
 // blameDependents leads from each custom resource to a problem of an object that it owns, directly or through others.

@@ -52,6 +52,8 @@ type Finding struct {
 	spare bool
 	// awaited is the Service for which the pod waits, if any.
 	awaited api.Key
+	// keyPairs are the Secrets of which one causes the trouble, if only a certificate does.
+	keyPairs []api.Key
 	// refusal is why admission refuses a workload's pods.
 	refusal messages.Refusal
 }

@@ -117,6 +117,9 @@ func misconfigured(s *search, key api.Key, obj *api.Dynamic, mistakes []ingresse
 		f.Critical = f.Critical || m.Outage
 	}
 	f.Cause = strings.Join(causes, ". Also, ")
+	if onlyCertificates(mistakes) {
+		f.keyPairs = listenerKeyPairs(obj)
+	}
 	return f
 }
 

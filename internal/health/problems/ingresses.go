@@ -105,6 +105,9 @@ func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes 
 		}
 	}
 	f.Cause = strings.Join(causes, ". Also, ")
+	if onlyCertificates(mistakes) {
+		f.keyPairs = ingressKeyPairs(ing)
+	}
 	return f
 }
 

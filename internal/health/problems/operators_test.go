@@ -20,7 +20,7 @@ import (
 
 func operatorKind(group, name, resource string) *api.Kind {
 	return &api.Kind{
-		Group: group, Version: "v1", Kind: name, Resource: resource, Namespaced: name != "Tenant",
+		Group: group, Version: "v1", Kind: name, Resource: resource, Namespaced: name != "Tenant" && name != "GatewayClass",
 		Schema: func() map[string]any { return nil },
 		New:    func() api.Object { return &api.Dynamic{} },
 	}
@@ -32,6 +32,9 @@ var operatorKinds = sync.OnceValue(func() *api.Kinds {
 		operatorKind("helm.toolkit.fluxcd.io", "HelmRelease", "helmreleases"),
 		operatorKind("argoproj.io", "Application", "applications"),
 		operatorKind("cert-manager.io", "Certificate", "certificates"),
+		operatorKind("cert-manager.io", "CertificateRequest", "certificaterequests"),
+		operatorKind("acme.cert-manager.io", "Challenge", "challenges"),
+		operatorKind("gateway.networking.k8s.io", "GatewayClass", "gatewayclasses"),
 		operatorKind("snapshot.storage.k8s.io", "VolumeSnapshot", "volumesnapshots"),
 		operatorKind("gateway.networking.k8s.io", "Gateway", "gateways"),
 		operatorKind("example.com", "Database", "databases"),

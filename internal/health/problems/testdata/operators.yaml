@@ -10,6 +10,8 @@ resource fails:
       - {type: Ready, status: "False", message: "Service/web: port 99999 is invalid", lastTransitionTime: &earlier "2030-01-01T11:00:00Z"}
 resource has just failed:
   kustomization: {<<: *failing, status: {conditions: [{type: Ready, status: "False", reason: Fetching, lastTransitionTime: &now "2030-01-01T12:00:00Z"}]}}
+resource has a phase:
+  kustomization: {<<: *failing, status: {<<: *unready, phase: Unrecoverable, phaseReason: no claim exists}}
 resource is suspended: {kustomization: {<<: *failing, spec: {suspend: true}}}
 resource is ready:
   kustomization: {<<: *failing, status: {conditions: [{type: Stalled, status: "False"}, {type: Ready, status: "True"}]}}
@@ -112,6 +114,56 @@ certificate of cert-manager has expired:
   ingress: {spec: {tls: [{hosts: [shop.example.com], secretName: tls}]}}
   certificate: {days: -1, annotations: {cert-manager.io/certificate-name: shop}}
   issued: {apiVersion: cert-manager.io/v1, kind: Certificate, metadata: {name: shop}}
+certificate waits for a challenge:
+  ingress: &secured {spec: {tls: [{hosts: [shop.example.com], secretName: tls}]}}
+  issued: &unissued
+    apiVersion: cert-manager.io/v1
+    kind: Certificate
+    metadata: {name: shop}
+    spec: {secretName: tls}
+    status: {conditions: [{type: Ready, status: "False", message: Issuing, lastTransitionTime: *earlier}]}
+  request: &request
+    apiVersion: cert-manager.io/v1
+    kind: CertificateRequest
+    metadata: {name: shop-1, ownerReferences: [{apiVersion: cert-manager.io/v1, kind: Certificate, name: shop, uid: Certificate/shop}]}
+    status: {conditions: [{type: Ready, status: "False", message: pending, lastTransitionTime: *earlier}]}
+  challenge: &challenge
+    apiVersion: acme.cert-manager.io/v1
+    kind: Challenge
+    metadata:
+      name: shop-1-1
+      creationTimestamp: *earlier
+      ownerReferences: [{apiVersion: cert-manager.io/v1, kind: CertificateRequest, name: shop-1, uid: CertificateRequest/shop-1}]
+    status: {state: pending, reason: no such host}
+certificate has passed its challenge: {challenge: {<<: *challenge, status: {state: valid, reason: authorized}}}
+certificate has a new challenge: {challenge: {<<: *challenge, metadata: {name: shop-1-1, creationTimestamp: *now}}}
+certificate is not renewed:
+  ingress: *secured
+  certificate: {days: 3}
+  issued: {<<: *unissued, status: {conditions: [{type: Ready, status: "True"}]}}
+  request: *request
+certificate is being issued:
+  ingress: *secured
+  issued: {<<: *unissued, status: {conditions: [{type: Ready, status: "False", message: Issuing, lastTransitionTime: *now}]}}
+certificate is in an unknown state:
+  ingress: *secured
+  issued: {<<: *unissued, status: {conditions: [{type: Ready, status: Unknown, lastTransitionTime: *earlier}]}}
+certificate fails for another Secret: {ingress: *secured, issued: {<<: *unissued, spec: {secretName: other}}}
+certificate fails beside another mistake: {ingress: *secured, issued: *unissued, service: null, slice: null}
+certificate of a Gateway fails:
+  gateway class:
+    apiVersion: gateway.networking.k8s.io/v1
+    kind: GatewayClass
+    metadata: {name: wherry}
+    spec: {controllerName: wherry.dev/gateway}
+  gateway:
+    apiVersion: gateway.networking.k8s.io/v1
+    kind: Gateway
+    metadata: {name: home, creationTimestamp: *earlier}
+    spec:
+      gatewayClassName: wherry
+      listeners: [{name: https, protocol: HTTPS, port: 443, tls: {certificateRefs: [{name: tls}]}}]
+  issued: *unissued
 
 Service of an operator selects no pod:
   replicas: {kind: Service, metadata: {name: db-ro, ownerReferences: *ofDatabase}, spec: {selector: {role: replica}}}
