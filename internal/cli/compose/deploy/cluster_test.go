@@ -243,7 +243,7 @@ func (c *cluster) controlWorkload(o *object, deleted bool) {
 		case !metav1.IsControlledBy(pod, o):
 		case deleted || w.stopped:
 			c.objects[path].SetDeletionTimestamp(new(metav1.Now()))
-		case pod.Annotations[hashAnnotation] != w.hash(): // the strategy Recreate waits
+		case pod.Annotations[hashKey] != w.hash(): // the strategy Recreate waits
 			delete(c.objects, path)
 		case pod.DeletionTimestamp == nil:
 			has = true

@@ -206,7 +206,7 @@ func (p *plan) workloadOf(t translate.Workload) (*workload, error) {
 	if err != nil {
 		return nil, err
 	}
-	metav1.SetMetaDataAnnotation(&template.ObjectMeta, hashAnnotation, hash)
+	metav1.SetMetaDataAnnotation(&template.ObjectMeta, hashKey, hash)
 	metav1.SetMetaDataLabel(&template.ObjectMeta, translate.ProjectLabel, p.label())
 	for _, s := range t.Services {
 		alias := p.file.Services[s.Name].ContainerName
@@ -225,19 +225,12 @@ func (p *plan) workloadOf(t translate.Workload) (*workload, error) {
 	if err != nil {
 		return nil, err
 	}
-	annotate(typed, servicesAnnotation, string(text))
+	typed.SetAnnotations(merged(typed.GetAnnotations(), map[string]string{servicesAnnotation: string(text)}))
 	o, err := hashed(typed)
 	if err != nil {
 		return nil, err
 	}
 	return parseWorkload(o)
-}
-
-func annotate(o metav1.Object, name, value string) {
-	annotations := map[string]string{}
-	maps.Copy(annotations, o.GetAnnotations())
-	annotations[name] = value
-	o.SetAnnotations(annotations)
 }
 
 func hashOf(v any) (string, error) {
@@ -265,7 +258,7 @@ func hashed(typed translate.Object) (*object, error) {
 	delete(fields, "status")
 	o := &object{Object: fields}
 	hash, err := hashOf(fields)
-	annotate(o, hashAnnotation, hash)
+	o.SetLabels(merged(o.GetLabels(), map[string]string{hashKey: hash})) // the ingress warns of annotations that it does not know
 	return o, err
 }
 

@@ -191,7 +191,7 @@ func (s *starter) await(ctx context.Context, w *workload, of service, condition 
 
 // isCurrent reports whether a pod is one whose fate counts for a workload.
 func (s *starter) isCurrent(w *workload, pod *corev1.Pod) bool {
-	if !w.controls(pod) || pod.DeletionTimestamp != nil || pod.Annotations[hashAnnotation] != w.hash() {
+	if !w.controls(pod) || pod.DeletionTimestamp != nil || pod.Annotations[hashKey] != w.hash() {
 		return false
 	}
 	endedBefore := slices.ContainsFunc(s.before, func(old *corev1.Pod) bool { return old.UID == pod.UID && podstate.Done(old) })

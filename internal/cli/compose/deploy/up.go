@@ -335,7 +335,7 @@ func (p *plan) start(ctx context.Context) error {
 		switch {
 		case starts(w) || live.succeeded && !s.finished[w] || w.GetKind() == deploymentKind && p.differs(w.object):
 			s.writes[w] = func(ctx context.Context) error { return p.writeWorkload(ctx, w, recreated[w]) }
-		case live.GetAnnotations()[hashAnnotation] != w.GetAnnotations()[hashAnnotation]:
+		case live.GetLabels()[hashKey] != w.GetLabels()[hashKey]:
 			if err := p.patchMetadata(ctx, w); err != nil {
 				return err
 			}

@@ -23,8 +23,8 @@ const (
 	// servicesAnnotation describes the Compose services of a Deployment or Job, as JSON, for the commands that work
 	// without the Compose file.
 	servicesAnnotation = "compose.wherry.dev/services"
-	// hashAnnotation has a hash of an object or a pod template as `wherry compose up` has applied it.
-	hashAnnotation = "compose.wherry.dev/hash"
+	// hashKey has a hash of what `wherry compose up` has applied: a label of an object, and an annotation of a pod.
+	hashKey = "compose.wherry.dev/hash"
 )
 
 // description is the value of servicesAnnotation.
@@ -123,7 +123,7 @@ func (w *workload) key() key { return keyOf(w.object) }
 
 func (w *workload) ended() bool { return w.succeeded || w.failed }
 
-func (w *workload) hash() string { return w.template.Annotations[hashAnnotation] }
+func (w *workload) hash() string { return w.template.Annotations[hashKey] }
 
 // has reports whether the workload runs one of the services.
 func (w *workload) has(names ...string) bool {
