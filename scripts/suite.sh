@@ -25,6 +25,7 @@ faults     | ROUNDS=100 SEED=            | faults on a testbed of 3 members and 
 rollout    | ROLLOUTS=20 RATE=2000       | rolling updates under load, also behind an Ingress: no request may fail
 healing    |                             | on a quiet machine: an address moves within 3 s, and pods are replaced within 20 s
 backup     | RUN=^TestOffsite            | PostgreSQL to S3 and back to blank machines; faults during backups and restores; each way back
+compose    | RUN=^TestCompose            | Compose files: PostgreSQL over reboots and restores, killed commands, networks; the speed of up
 status     | RUN=                        | alerts over a power cut and a change of leader; remedies for volumes; the web page in Chromium
 network    | LENGTH=300 PODS=1000        | endpoints that change under traffic; pods whose first packet is forbidden
 acme       |                             | certificates from pebble, by HTTP-01 and by DNS-01 with Knot
@@ -100,6 +101,11 @@ suite_healing() {
 suite_backup() {
 	$MAKE deps-test build .cache/programs.tar.gz .cache/tools/nfpm .cache/host-root.tar
 	WHERRY_OFFSITE=1 gotest 60m "$RUN" ./e2e ./e2e/systemd
+}
+
+suite_compose() {
+	$MAKE deps-test build .cache/programs.tar.gz
+	WHERRY_COMPOSE=1 gotest 60m "$RUN" ./e2e
 }
 
 suite_status() {
