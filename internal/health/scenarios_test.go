@@ -8,11 +8,14 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/store"
 )
 
 // scenarios returns all scenarios. Each begins with the Deployment and the Service web. The remedies that need
@@ -461,6 +464,19 @@ func networkScenarios() []scenario {
 	}
 }
 
+// fillClaimAtItsLimit lets the claim data grow up to its present size, and reports it as nearly full.
+func fillClaimAtItsLimit(w *world) {
+	c := lookup[*corev1.PersistentVolumeClaim](w, "PersistentVolumeClaim", "data").DeepCopy()
+	metav1.SetMetaDataAnnotation(&c.ObjectMeta, claims.Grow, "1Gi")
+	c.Status.Conditions = append(c.Status.Conditions, corev1.PersistentVolumeClaimCondition{
+		Type:               claims.NearlyFull,
+		Status:             corev1.ConditionTrue,
+		LastTransitionTime: metav1.Now(),
+	})
+	r := must(kindNamed("PersistentVolumeClaim").Record(c))
+	w.commit(store.Change{Op: store.Put, Key: r.Key, Record: r})
+}
+
 func storageScenarios() []scenario {
 	const ofState, ofClaim = true, false
 	longAgo := func() time.Time { return time.Now().AddDate(0, 0, -30) }
@@ -469,6 +485,13 @@ func storageScenarios() []scenario {
 			name:  "the class of a claim does not exist",
 			want:  "claim default/data: ClaimPending",
 			cause: applying(claim("storageClassName: longhorn")),
+		},
+		{
+			name:    "a nearly full claim is at the limit of its growth",
+			want:    "claim default/data: ClaimCannotGrow",
+			says:    "limits it to 1Gi",
+			prepare: withBackups,
+			cause:   fillClaimAtItsLimit,
 		},
 		{
 			name:    "data are being restored",

@@ -183,7 +183,45 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 		})
 	default:
 		checkFileSystem(s, key, c, node)
+		checkGrowth(s, key, c, node)
 	}
+}
+
+// checkGrowth reports a nearly full claim that should grow by itself, but cannot.
+func checkGrowth(s *search, key api.Key, c *corev1.PersistentVolumeClaim, node api.Key) {
+	full := claims.NearlyFullOf(c)
+	if full == nil || !claims.Grows(c) {
+		return
+	}
+	size := c.Status.Capacity.Storage()
+	f := &Finding{
+		Key:    key,
+		Aspect: aspectGrowth,
+		Reason: "ClaimCannotGrow",
+		Since:  full.LastTransitionTime.Time,
+		Cause:  fmt.Sprintf("it is nearly full (size: %s), and cannot grow", size),
+	}
+	failure := s.event(c, "VolumeResizeFailed")
+	switch {
+	case full.Reason == claims.GrowthLimitReached:
+		f.suggest("Delete files, or raise the limit",
+			s.changing(key, wherry(key, "annotate --overwrite pvc/%s %s", c.Name, claims.Grow+"="+doubled(size))))
+	case full.Reason == claims.GrowthNoRoom:
+		f.suggest("Delete files, free space on the node, or move the claim to another node", wherry(key, "volume list"))
+	case full.Reason != "":
+		f.suggest("Delete files, or raise the limit that refuses it", wherry(key, "describe quota,limits"))
+	case claims.Resizing(c) && failure.Reason != "" && !lastSeen(failure).Before(f.Since):
+		f.quote(failure)
+		f.suggest("Its Events say what it waits for", wherry(key, "describe %s", target(key)))
+	default:
+		return
+	}
+	if full.Reason == claims.GrowthNoRoom {
+		f.refine(f.Cause+": "+full.Message, node)
+	} else if full.Message != "" {
+		f.Cause = clip(f.Cause + ": " + full.Message)
+	}
+	s.add(f)
 }
 
 // reportFailingTransfer reports a move, copy, import or undelete whose last attempt has failed.

@@ -90,6 +90,7 @@ const (
 	// Of claims. The cluster's state has backups too, and nodes have space for claims.
 	aspectBackup    Aspect = "backup"
 	aspectDrill     Aspect = "drill"
+	aspectGrowth    Aspect = "growth"
 	aspectRetention Aspect = "retention"
 	aspectSpace     Aspect = "space"
 

@@ -225,6 +225,18 @@ claim of an unknown class: {claim: {spec: {volumeName: null, storageClassName: l
 claim without a volume: {claim: {spec: {volumeName: null, storageClassName: ""}, status: null}, pod: *pending}
 claim nearly full: {facts: {nodes: {n1: &nearly {fullClaims: [{namespace: shop, name: data, percent: 93}]}}}}
 claim so full that its pod crashes: {facts: {nodes: {n1: {fullClaims: [{namespace: shop, name: data, percent: 100}]}}}, pod: *crashes}
+claim at the limit of its growth:
+  claim:
+    metadata: &grows {annotations: {wherry.dev/grow: 1Gi}}
+    status: {conditions: [&full {type: wherry.dev/NearlyFull, lastTransitionTime: "2030-01-01T11:50:00Z", reason: LimitReached, message: its annotation wherry.dev/grow limits it to 1Gi}]}
+claim that a quota keeps from growing:
+  claim: {metadata: *grows, status: {conditions: [{<<: *full, reason: Refused, message: "a request for 1056Mi is refused: exceeded quota"}]}}
+claim that has no room to grow:
+  claim: {metadata: *grows, status: {conditions: [{<<: *full, reason: NoRoom, message: node n1 has only 1Mi of free space for volumes}]}}
+claim that its node fails to grow:
+  claim: &growing {metadata: *grows, spec: {resources: {requests: {storage: 2Gi}}}, status: {conditions: [{type: wherry.dev/NearlyFull, lastTransitionTime: "2030-01-01T11:50:00Z"}]}}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, reason: VolumeResizeFailed, message: no capability, lastTimestamp: "2030-01-01T11:57:00Z"}
+fine while a claim grows: {claim: *growing}
 claim with errors:
   event: &abnormal {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, reason: VolumeConditionAbnormal, lastTimestamp: "2030-01-01T11:57:00Z"}
   pod: {status: {startTime: *earlier}}

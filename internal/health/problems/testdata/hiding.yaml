@@ -8,13 +8,13 @@
   hidden: [ClockSkew, DiskPressure, DiskUnwritable, MemoryPressure, PIDPressure, VolumeDirFull, VolumeDirMissing, NodeLost]
 - why: A claim is in one state at a time, and its backups need its data.
   shown: &claimDown [NodeLost, NoNodes, VolumeDirMissing, ClaimLost, ClaimPending, MissingClaim, RestoreFailed, TransferFailed]
-  hidden: [ClaimDamaged, ClaimFull, ClaimLost, RestoreFailed, TransferFailed, BackupFailed, DrillFailed, NoBackups]
+  hidden: [ClaimCannotGrow, ClaimDamaged, ClaimFull, ClaimLost, RestoreFailed, TransferFailed, BackupFailed, DrillFailed, NoBackups]
 - why: A pod without its claim does not get as far as its containers.
   shown: *claimDown
   hidden: [CrashLoop, ImagePull, InvalidConfig, MissingConfig, NodeCordoned, NotReady, NotStarting, OutOfMemory, Unschedulable, WaitingForService]
 - why: A claim that is being deleted has only that problem.
   shown: [StuckTerminating]
-  hidden: [ClaimDamaged, ClaimLost, ClaimPending, NoBackups, RestoreFailed, TransferFailed]
+  hidden: [ClaimCannotGrow, ClaimDamaged, ClaimLost, ClaimPending, NoBackups, RestoreFailed, TransferFailed]
 - why: Programs fail, and volumes get errors, if they cannot write.
   shown: [ClaimDamaged, ClaimFull, DiskUnwritable]
   hidden: [ClaimDamaged, CrashLoop, InvalidConfig, NotReady, NotStarting, Unschedulable]
