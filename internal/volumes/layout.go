@@ -84,7 +84,7 @@ func (s *Store) stageDir(v Persistent, describes bool, others []*record) (string
 		if err != nil {
 			return "", err
 		}
-		if d == nil || d.Handle == v.Handle {
+		if d == nil || d.Handle == v.Handle && !s.isUnreadable(d.Name) {
 			return dir, nil
 		}
 	}

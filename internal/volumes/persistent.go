@@ -2,7 +2,6 @@ package volumes
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,7 +11,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
@@ -90,71 +88,6 @@ func (s *Store) lock(ctx context.Context, name string) (unlock func(), err error
 type lock struct {
 	held  chan struct{}
 	users int
-}
-
-func (s *Store) record(name string) string { return beneath.Join(s.opts.RunDir, name) }
-
-// read returns the record of a volume; nil if it is not in use.
-func (s *Store) read(name string) (*record, error) {
-	b, err := os.ReadFile(s.record(name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil // documented
-	} else if err != nil {
-		return nil, err
-	}
-	r := &record{}
-	if err := json.Unmarshal(b, r); err != nil {
-		return nil, fmt.Errorf("read the record %s: %w", s.record(name), err)
-	}
-	return r, nil
-}
-
-// write saves a record, or removes it once the volume has no users.
-func (s *Store) write(r *record) error {
-	at := s.record(r.Volume.Name)
-	if len(r.Uses) == 0 {
-		if err := os.Remove(at); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
-	}
-	b, err := json.Marshal(r)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Options{NoSync: true, TempDir: s.opts.RunDir}.Write(at, b, 0o600)
-}
-
-// records returns the volumes that are in use on the node.
-func (s *Store) records() ([]*record, error) {
-	entries, err := os.ReadDir(s.opts.RunDir)
-	if err != nil {
-		return nil, fmt.Errorf("list persistent volumes: %w", err)
-	}
-	var out []*record
-	for _, e := range entries {
-		if e.Name()[0] == '.' {
-			continue
-		}
-		r, err := s.read(e.Name())
-		if err != nil {
-			return nil, err
-		}
-		if r != nil {
-			out = append(out, r)
-		}
-	}
-	return out, nil
-}
-
-// InUse returns the persistent volumes that pods of this node use, or are about to.
-func (s *Store) InUse() ([]Persistent, error) {
-	list, err := s.records()
-	var out []Persistent
-	for _, r := range list {
-		out = append(out, r.Volume)
-	}
-	return out, err
 }
 
 // publish makes a persistent volume available to a pod, and returns its path. The record is written
@@ -249,12 +182,12 @@ func (s *Store) addUse(r *record, d Driver, podID, target string) error {
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(all, func(other *record) bool { return other.Uses[podID].Target == target }) {
+	if slices.ContainsFunc(all.readable, func(other *record) bool { return other.Uses[podID].Target == target }) {
 		return errors.New("an inline volume of the pod has the name of one of its PersistentVolumes: rename the inline volume")
 	}
 	if r.Dir == "" {
 		_, describes := d.(Describer)
-		if r.Dir, err = s.stageDir(r.Volume, describes, all); err != nil {
+		if r.Dir, err = s.stageDir(r.Volume, describes, all.readable); err != nil {
 			return err
 		}
 	}
@@ -277,11 +210,8 @@ func check(ctx context.Context, d Driver, v Persistent) error {
 
 // unpublishAll ends a pod's use of its persistent volumes. Volumes that only this pod used are
 // unstaged. An error for one volume does not stop the release of the remaining volumes.
-func (s *Store) unpublishAll(ctx context.Context, podID string) error {
-	list, err := s.records()
-	if err != nil {
-		return err
-	}
+func (s *Store) unpublishAll(ctx context.Context, podID string, list []*record) error {
+	var err error
 	for _, r := range list {
 		if _, ok := r.Uses[podID]; ok {
 			if unpublishErr := s.unpublish(ctx, r.Volume.Name, podID); unpublishErr != nil {

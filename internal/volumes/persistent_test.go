@@ -167,7 +167,7 @@ func TestVolumeThatHangs(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	hung := make(chan error)
 	go func() { _, err := s.Apply(ctx, claim("a", "slow")); hung <- err }()
-	for len(must(s.records())(t)) == 0 {
+	for len(must(s.InUse())(t)) == 0 {
 		time.Sleep(time.Millisecond)
 	}
 	if _, err := s.Apply(t.Context(), claim("b", "pv")); err != nil {

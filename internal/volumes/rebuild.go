@@ -67,10 +67,11 @@ type rebuilder struct {
 // rebuild adds the volumes that have a Description to the records, as neither staged nor published. It calls no driver. It
 // returns an error for each volume that it has left out.
 func (s *Store) rebuild() []error {
-	list, err := s.records()
-	if err != nil {
+	found, err := s.records()
+	if err = errors.Join(err, found.unreadable); err != nil {
 		return []error{err} // a volume that is in use could be taken for a leftover
 	}
+	list := found.readable
 	b := rebuilder{store: s, records: map[string]*record{}, changed: map[*record]bool{}}
 	for _, r := range list {
 		b.records[r.Volume.Name] = r

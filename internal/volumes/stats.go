@@ -14,7 +14,7 @@ func (s *Store) Stats(ctx context.Context, podID string) (map[string]Stats, erro
 		return nil, err
 	}
 	out := map[string]Stats{}
-	for _, r := range list {
+	for _, r := range list.readable {
 		mine, ok := r.Uses[podID]
 		if !ok || !mine.Done {
 			continue

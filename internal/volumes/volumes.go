@@ -162,11 +162,16 @@ func (s *Store) Remove(ctx context.Context, podID string) error {
 	if err := s.removeOwn(podID); err != nil { // first, since subPaths keep persistent volumes busy
 		return fmt.Errorf("remove volumes: %w", err)
 	}
-	if err := s.unpublishAll(ctx, podID); err != nil {
+	list, err := s.records()
+	if err != nil {
 		return err
 	}
+	if err := s.unpublishAll(ctx, podID, list.readable); err != nil {
+		return err
+	}
+	// A volume whose record is unreadable is still mounted here, if this pod uses it.
 	if err := removeMountpoints(s.mounts(podID)); err != nil {
-		return fmt.Errorf("remove mount points: %w", err)
+		return errors.Join(fmt.Errorf("remove mount points: %w", err), list.unreadable)
 	}
 	return nil
 }
@@ -195,7 +200,7 @@ func (s *Store) List() ([]string, error) {
 		return nil, err
 	}
 	found := map[string]bool{}
-	for _, r := range list {
+	for _, r := range list.readable {
 		for id := range r.Uses {
 			found[id] = true
 		}

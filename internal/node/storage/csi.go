@@ -58,16 +58,17 @@ func inUseName(v volumes.Persistent) corev1.UniqueVolumeName {
 	return corev1.UniqueVolumeName("kubernetes.io/csi/" + v.Driver + "^" + v.Handle)
 }
 
-// VolumesInUse returns the volumes that must stay attached to this node.
+// VolumesInUse returns the volumes that must stay attached to this node. While it cannot tell them all, it only adds volumes
+// to those in the node's status.
 func (s *Storage) VolumesInUse() []corev1.UniqueVolumeName {
+	var out []corev1.UniqueVolumeName
 	used, err := s.cfg.Volumes.InUse()
 	if err != nil {
 		s.cfg.Log.Error("list volumes in use failed", "err", err)
 		if self, ok := get[*corev1.Node](s, "", s.cfg.Node); ok {
-			return self.Status.VolumesInUse
+			out = slices.Clone(self.Status.VolumesInUse)
 		}
 	}
-	var out []corev1.UniqueVolumeName
 	for _, v := range used {
 		if p, ok := s.driverPolicy(v.Driver); !v.Inline && !slices.Contains([]string{local.Name, local.PathsName, nfs.Name}, v.Driver) &&
 			(!ok || p.Attach) {
@@ -75,7 +76,7 @@ func (s *Storage) VolumesInUse() []corev1.UniqueVolumeName {
 		}
 	}
 	slices.Sort(out)
-	return out
+	return slices.Compact(out)
 }
 
 // attachment returns the attachment metadata of a volume. It fails until the Node's status lists the volume as in use,

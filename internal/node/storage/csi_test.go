@@ -45,6 +45,31 @@ func TestAttachment(t *testing.T) {
 	}
 }
 
+// partlyKnown is a store of volumes in which one record is unreadable.
+type partlyKnown struct {
+	Volumes
+	known []volumes.Persistent
+}
+
+func (p partlyKnown) InUse() ([]volumes.Persistent, error) { return p.known, errors.New("unreadable") }
+
+// TestUnreadableRecordLetsOtherVolumesAttach: a new volume is mounted only when the node's status lists it.
+func TestUnreadableRecordLetsOtherVolumesAttach(t *testing.T) {
+	added := volumes.Persistent{Driver: "d", Handle: "added"}
+	old := volumes.Persistent{Driver: "d", Handle: "old"}
+	unknown := volumes.Persistent{Driver: "d", Handle: "unknown"}
+	s := New(Config{Node: "n1", Volumes: partlyKnown{known: []volumes.Persistent{old, added}}, Log: slog.New(slog.DiscardHandler)})
+	self := &corev1.Node{}
+	self.Name = "n1"
+	self.Status.VolumesInUse = []corev1.UniqueVolumeName{inUseName(old), inUseName(unknown)}
+	s.Apply(nodelink.Update{Put: []api.Object{self}}, true)
+
+	want := []corev1.UniqueVolumeName{inUseName(added), inUseName(old), inUseName(unknown)}
+	if got := s.VolumesInUse(); !slices.Equal(got, want) {
+		t.Errorf("in use: %v, want %v", got, want)
+	}
+}
+
 // TestVolumeLimitIsUpdated checks that a driver is asked for its limit when it has no room for a volume, and periodically.
 func TestVolumeLimitIsUpdated(t *testing.T) {
 	var asked atomic.Int32
