@@ -64,7 +64,13 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 	f := &Finding{Key: key, Reason: "ClaimPending", Since: lastChange(c)}
 	recreate := s.changingOr(key, "It has no data yet, and has to be created anew with a correct spec",
 		wherry(key, "delete pvc/%s", c.Name))
+	retained := predecessorsVolume(s, c)
 	switch e := s.event(c, anyEvent); {
+	case retained != nil:
+		f.Cause = fmt.Sprintf("its volume %s is still reserved for a deleted claim with the same name", retained.Name)
+		const unreserve = `[{"op":"remove","path":"/spec/claimRef/uid"}]`
+		f.suggest("The volume has that claim's data. To give them to this claim, remove the former claim's UID",
+			wherry(volumeKey(retained.Name), "patch pv/%s --type=json -p %s", retained.Name, unreserve))
 	case class == nil && className != "" && c.Spec.VolumeName == "":
 		f.Cause = fmt.Sprintf("its StorageClass %q does not exist", className)
 		f.Advice = "It has no data yet. Remove storageClassName from its manifest. " +
@@ -91,6 +97,25 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 		f.Quiet = s.recent(f.Since, patience)
 	}
 	s.add(f)
+}
+
+// predecessorsVolume returns the volume that a claim names, if it was retained for a deleted claim with the same name. Otherwise it
+// returns nil. A tool that restores a namespace creates such claims.
+func predecessorsVolume(s *search, c *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
+	if c.Spec.VolumeName == "" {
+		return nil
+	}
+	for _, v := range each[*corev1.PersistentVolume](s, volumes, "") {
+		retained := v.DeletionTimestamp == nil && v.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain
+		former := v.Spec.ClaimRef
+		if v.Name != c.Spec.VolumeName || !retained || former == nil {
+			continue
+		}
+		if former.Namespace == c.Namespace && former.Name == c.Name && former.UID != "" && former.UID != c.UID {
+			return v
+		}
+	}
+	return nil
 }
 
 // restorePatience is how long a driver may take to restore a snapshot.

@@ -169,5 +169,11 @@ claim is full and does not grow: {like: claim nearly full, claim: {spec: {resour
 claim gets no volume:
   claim: {spec: {volumeName: null}, status: null}
   event: {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning, reason: ProvisioningFailed, lastTimestamp: *now, message: too large}
+claim names the retained volume of its predecessor:
+  claim: {status: null}
+  volume: {spec: {persistentVolumeReclaimPolicy: Retain, claimRef: {uid: former}}}
+claim names the retained volume of another namespace:
+  claim: {status: null}
+  volume: {spec: {persistentVolumeReclaimPolicy: Retain, claimRef: {namespace: other, uid: former}}}
 claim is being restored: {recovery: {volumes: [v]}}
 backups are not wanted for the namespace: {settings: null, namespace: {metadata: {annotations: {wherry.dev/backup-schedule: never}}}}
