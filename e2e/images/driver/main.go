@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"syscall"
 
+	csiapi "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc"
 	deviceapi "k8s.io/kubelet/pkg/apis/deviceplugin/v1beta1"
 	registerapi "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
@@ -54,7 +55,7 @@ func run(ctx context.Context, args []string) error {
 }
 
 func serveVolumes(ctx context.Context, node, dir string) error {
-	d := &csitest.Driver{Dir: dir, Node: node, Topology: map[string]string{topologyKey: node}, MaxVolumes: 1}
+	d := &csitest.Driver{Dir: dir, Node: node, Topology: map[string]string{topologyKey: node}, MaxVolumes: 1, Before: logTeardown}
 	c, err := newController(d, node)
 	if err != nil {
 		return err
@@ -69,6 +70,17 @@ func serveVolumes(ctx context.Context, node, dir string) error {
 	}()
 	go c.run(ctx)
 	return <-failed
+}
+
+// logTeardown prints the calls that end the use of a volume.
+func logTeardown(_ context.Context, request any) error {
+	switch r := request.(type) {
+	case *csiapi.NodeUnpublishVolumeRequest:
+		fmt.Println("unpublish", r.GetVolumeId(), r.GetTargetPath())
+	case *csiapi.NodeUnstageVolumeRequest:
+		fmt.Println("unstage", r.GetVolumeId(), r.GetStagingTargetPath())
+	}
+	return nil
 }
 
 // serve serves on a Unix socket until ctx ends.
