@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -118,6 +119,23 @@ func (c *cluster) admit(entry string) bool {
 	return true
 }
 
+// RoundTrip answers in the client's goroutine. A server could carry out a cancelled request after the command has returned.
+func (c *cluster) RoundTrip(r *http.Request) (*http.Response, error) {
+	request := *r
+	if request.Body == nil {
+		request.Body = http.NoBody
+	}
+	defer request.Body.Close()
+	if err := r.Context().Err(); err != nil {
+		return nil, err
+	}
+	recorder := httptest.NewRecorder()
+	c.ServeHTTP(recorder, &request)
+	response := recorder.Result()
+	response.Request = r
+	return response, nil
+}
+
 func (c *cluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	c.mu.Lock()
@@ -201,7 +219,12 @@ func (c *cluster) serve(r *http.Request, path string, body []byte) any {
 	case !c.admit(verb + " " + path):
 		return apierrors.NewBadRequest("killed")
 	case verb == "delete" && o.GetKind() == "Pod":
+		var options metav1.DeleteOptions
+		if err := json.Unmarshal(body, &options); err != nil {
+			return apierrors.NewBadRequest(err.Error())
+		}
 		o.SetDeletionTimestamp(new(metav1.Now()))
+		o.SetDeletionGracePeriodSeconds(options.GracePeriodSeconds)
 	case verb == "delete":
 		delete(c.objects, path)
 	default:

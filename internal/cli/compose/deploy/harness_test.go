@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -46,9 +45,8 @@ func newWorld(t *testing.T) *world {
 	c.put(nodeManifest("n1", ""))
 	c.put(nodeManifest("n2", ""))
 	c.put("{apiVersion: v1, kind: Namespace, metadata: {name: kube-public}}")
-	server := httptest.NewServer(c)
-	t.Cleanup(server.Close)
-	config := &rest.Config{Host: server.URL, QPS: -1, ContentConfig: rest.ContentConfig{ContentType: "application/json"}}
+	config := &rest.Config{Host: "http://cluster.test", Transport: c, QPS: -1}
+	config.ContentType = "application/json"
 	w := &world{cluster: c, dir: t.TempDir(), ids: map[string]string{"app": "1"}}
 	w.Project = &Project{
 		Name: "shop", Namespace: "shop",

@@ -81,9 +81,6 @@ func (s *storage) existing(name string) *corev1.PersistentVolumeClaim {
 	return nil
 }
 
-// localClass is the StorageClass whose volumes can be filled, and grow by themselves.
-const localClass = "local"
-
 // addClaim adds c as the claim for a source, unless the source has one already, and returns the source's claim.
 func (s *storage) addClaim(source, name string, c Claim) Claim {
 	if s.claimOf[source] == "" {
@@ -106,7 +103,7 @@ func (s *storage) addClaim(source, name string, c Claim) Claim {
 		Spec: corev1.PersistentVolumeClaimSpec{
 			AccessModes:      []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
 			Resources:        corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: size}},
-			StorageClassName: new(localClass),
+			StorageClassName: new(claims.LocalClass),
 		},
 	}
 	c.Object.Annotations = map[string]string{SourceAnnotation: source, claims.Grow: "true"}
@@ -120,8 +117,8 @@ func (s *storage) fillable(name string) bool {
 	if c == nil {
 		return true
 	}
-	class := *cmp.Or(c.Spec.StorageClassName, new(localClass))
-	return (class == localClass || class == "local-path") && !slices.Contains(c.Spec.AccessModes, corev1.ReadWriteMany)
+	class := *cmp.Or(c.Spec.StorageClassName, new(claims.LocalClass))
+	return (class == claims.LocalClass || class == claims.LocalPathClass) && !slices.Contains(c.Spec.AccessModes, corev1.ReadWriteMany)
 }
 
 func (s *storage) checkSizes() {
