@@ -236,11 +236,7 @@ func (c *composeCommands) down() *cobra.Command {
 		if file != nil {
 			o.Services = append([]string{}, file.ServiceNames()...)
 			o.Known = slices.AppendSeq([]string{}, maps.Keys(file.AllServices()))
-			for _, v := range file.Volumes {
-				if v.External {
-					o.External = append(o.External, v.Name)
-				}
-			}
+			o.Declared = declaredVolumes(file)
 		}
 		if len(services) > 0 {
 			o.Services = services
@@ -249,6 +245,17 @@ func (c *composeCommands) down() *cobra.Command {
 		return p.Down(ctx, o)
 	})
 	return cmd
+}
+
+// declaredVolumes returns the value of deploy.DownOptions.Declared, which is not nil even if the file has no volumes.
+func declaredVolumes(file *project.Project) []string {
+	names := []string{}
+	for _, v := range file.Volumes {
+		if !v.External {
+			names = append(names, v.Name)
+		}
+	}
+	return names
 }
 
 func (c *composeCommands) pull() *cobra.Command {

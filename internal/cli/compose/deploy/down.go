@@ -24,15 +24,22 @@ type DownOptions struct {
 	// Known lists the services of the file. The others are orphans. It is nil without a file.
 	Known         []string
 	RemoveOrphans bool
-	// Volumes sends the claims of the services' volumes to the trash, except those with Docker's names in External.
-	Volumes  bool
-	External []string
+	// Volumes sends the claims of the services' volumes to the trash.
+	Volumes bool
+	// Declared has Docker's names of the file's volumes that are not external. Other named volumes stay. It is nil without a file.
+	Declared []string
 	Yes      bool
 	Grace    *int64
 }
 
 func (o DownOptions) removes(service string) bool {
 	return o.Services == nil || slices.Contains(o.Services, service) || o.RemoveOrphans && !slices.Contains(o.Known, service)
+}
+
+// discards reports whether `down -v` may delete the claim of a mount.
+func (o DownOptions) discards(m mount) bool {
+	declared := o.Declared == nil || m.Volume == "" || slices.Contains(o.Declared, m.Volume)
+	return m.Disposable && declared && o.removes(m.Service)
 }
 
 // Down removes services with their objects. The namespace, the record and the claims stay.
@@ -123,7 +130,7 @@ func disposable(mounts []mount, o DownOptions) []string {
 	agreed := map[string]bool{}
 	for _, m := range mounts {
 		if before, seen := agreed[m.Claim]; m.Claim != "" && (before || !seen) {
-			agreed[m.Claim] = m.Disposable && o.removes(m.Service) && !slices.Contains(o.External, m.Volume)
+			agreed[m.Claim] = o.discards(m)
 		}
 	}
 	return filter(slices.Sorted(maps.Keys(agreed)), func(claim string) bool { return agreed[claim] })

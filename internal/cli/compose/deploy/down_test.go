@@ -53,7 +53,8 @@ volumes: {data: {}, outside: {external: true}, later: {}, manual: {}, busy: {}, 
 	w.up(fmt.Sprintf(file, ""), UpOptions{})
 	w.put(`{apiVersion: v1, kind: Pod, metadata: {name: visitor, namespace: shop},
 		spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: busy}}]}}`)
-	w.must(w.Down(t.Context(), DownOptions{Volumes: true, External: []string{"shop_later"}}))
+	declared := []string{"shop_data", "shop_manual", "shop_busy", "shop_former"} // later has become external, or has left the file
+	w.must(w.Down(t.Context(), DownOptions{Volumes: true, Declared: declared}))
 	w.has(claimsResource, "busy", "files", "former", "later", "manual", "outside")
 	w.printed("`wherry -n shop volume undelete data`", "Volume files  Kept")
 	w.inSequence(w.up(fmt.Sprintf(file, ""), UpOptions{}), "create persistentvolumeclaims/shop/data")
