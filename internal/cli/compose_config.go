@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
 	"github.com/wherry-project/wherry/internal/cli/compose/manifest"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
@@ -85,7 +83,7 @@ func (c *composeCommands) writeOutput(file string, text []byte) error {
 		_, err := c.aboveLine().Out.Write(text)
 		return err
 	}
-	return atomicfile.Options{TempDir: filepath.Dir(file)}.Stream(file, 0o600, func(w io.Writer) error {
+	return writeOutputFile(file, 0o600, func(w io.Writer) error {
 		_, err := w.Write(text)
 		return err
 	})

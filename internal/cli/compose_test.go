@@ -1,15 +1,18 @@
 package cli
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/compose-spec/compose-go/v2/types"
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
 
 func TestComposeWithoutCluster(t *testing.T) {
@@ -53,6 +56,36 @@ func TestComposeWithoutCluster(t *testing.T) {
 		if !strings.Contains(out+errOut, c.output) {
 			t.Errorf("%s: the output lacks %q:\n%s%s", c.args, c.output, out, errOut)
 		}
+	}
+}
+
+func TestOutputReplacesOnlyRegularFiles(t *testing.T) {
+	t.Chdir(t.TempDir())
+	err := errors.Join(os.WriteFile("compose.yaml", []byte("{name: shop, services: {web: {image: web}}}"), 0o600),
+		os.WriteFile("old", nil, 0o644), os.Symlink("old", "stdout"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, _, err = execute("", "compose", "config", "-o", "stdout")
+	wantError(t, err, "is not a regular file")
+	if _, err := os.Readlink("stdout"); err != nil {
+		t.Errorf("the link was replaced: %v", err)
+	}
+	_, _, err = execute("", "compose", "config", "-o", "old")
+	wantError(t, err, "")
+	if text, err := os.ReadFile("old"); err != nil || !strings.Contains(string(text), "image: web") {
+		t.Errorf("the file has %q, %v; want the project", text, err)
+	}
+}
+
+func TestDownDiscardsOnlyDeclaredVolumes(t *testing.T) {
+	file := &project.Project{Project: &types.Project{Volumes: types.Volumes{"nas": {Name: "nas", External: true}}}}
+	if got := declaredVolumes(file); got == nil || len(got) > 0 {
+		t.Errorf("got %#v, want an empty list: nil would stand for all volumes", got)
+	}
+	file.Volumes["data"] = types.VolumeConfig{Name: "shop_data"}
+	if diff := cmp.Diff([]string{"shop_data"}, declaredVolumes(file)); diff != "" {
+		t.Errorf("(-want +got):\n%s", diff)
 	}
 }
 

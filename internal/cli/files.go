@@ -12,7 +12,6 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -22,7 +21,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/volumedata"
-	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 func (c *volumeCommands) volumeImport() *cobra.Command {
@@ -199,14 +197,13 @@ func (c *volumeCommands) writeArchive(ctx context.Context, to string, archive io
 		_, err := io.Copy(w, archive)
 		return err
 	}
-	file := atomicfile.Options{TempDir: filepath.Dir(to)}
 	switch {
 	case to == "-":
 		return write(c.raw.Out)
 	case strings.HasSuffix(to, ".tar"):
-		return file.Stream(to, 0o600, write)
+		return writeOutputFile(to, 0o600, write)
 	case strings.HasSuffix(to, ".tar.gz"), strings.HasSuffix(to, ".tgz"):
-		return file.Stream(to, 0o600, func(w io.Writer) error {
+		return writeOutputFile(to, 0o600, func(w io.Writer) error {
 			z := gzip.NewWriter(w)
 			return cmp.Or(write(z), z.Close())
 		})

@@ -6,14 +6,12 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/imagearchive"
-	"github.com/wherry-project/wherry/internal/base/atomicfile"
 )
 
 const chunk = 256 << 10 // bytes of an archive per message
@@ -227,6 +225,5 @@ func receive(stream grpc.ServerStreamingClient[wherryv1.ExportImageResponse], ou
 // receiveFile writes the received archive to path atomically: after an error there is
 // no partial file.
 func receiveFile(stream grpc.ServerStreamingClient[wherryv1.ExportImageResponse], path string) error {
-	file := atomicfile.Options{TempDir: filepath.Dir(path)}
-	return file.Stream(path, 0o644, func(w io.Writer) error { return receive(stream, w) })
+	return writeOutputFile(path, 0o644, func(w io.Writer) error { return receive(stream, w) })
 }
