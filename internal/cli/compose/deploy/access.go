@@ -5,8 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"path/filepath"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
@@ -20,35 +20,66 @@ type access struct {
 	service, text string
 	// harmless means a path within the project's directory, or the time zone.
 	harmless bool
+	// once means that the user's consent is not recorded.
+	once bool
 }
 
-// showAccess prints the host paths and privileges of new pods, and the local files that the cluster gets. If there is a
-// terminal, the user has to agree to those that no earlier Up has shown.
-func (p *plan) showAccess(ctx context.Context) error {
-	templates, err := p.newTemplates()
+func (a access) String() string { return oneLine(a.service + ": " + a.text) }
+
+// oneLine keeps a text from adding lines to the output, or from pushing other lines off the screen.
+func oneLine(text string) string { return strings.ReplaceAll(text, "\n", `\n`) }
+
+// showAccess prints the host paths and privileges of new pods, the local files that the cluster gets, and what the builds
+// among the pending images can reach. If there is a terminal, the user has to agree to all that no earlier Up has shown.
+// A second call prints only what has been added since.
+func (p *plan) showAccess(ctx context.Context, pending []need) error {
+	all, err := p.allAccess(pending)
 	if err != nil {
 		return err
 	}
-	var all []access
-	for _, w := range templates {
-		all = slices.Concat(all, p.accessOf(w), p.filesSent(w))
-	}
-	ask := false
-	for i, a := range unique(all) {
+	all = filter(unique(all), func(a access) bool { return !slices.Contains(p.shown, a) })
+	p.shown = append(p.shown, all...)
+	asked := filter(all, p.needsConsent)
+	for i, a := range slices.Concat(filter(all, func(a access) bool { return !p.needsConsent(a) }), asked) {
 		if i == 0 {
 			p.printf("On node %s, the services get:", p.node.Name)
 		}
-		line := a.service + ": " + a.text
-		p.printf("  %s", line)
-		if !a.harmless && !slices.Contains(p.record.Granted, line) {
-			p.record.Granted = append(p.record.Granted, line)
-			ask = true
-		}
+		p.printf("  %v", a)
 	}
-	if !ask || p.options.Yes || p.options.DryRun {
+	for _, a := range filter(asked, func(a access) bool { return !a.once }) {
+		p.record.Granted = append(p.record.Granted, a.String())
+	}
+	if len(asked) == 0 || p.options.Yes || p.options.DryRun {
 		return nil
 	}
 	return p.confirm(ctx, "Continue?")
+}
+
+func (p *plan) needsConsent(a access) bool {
+	return !a.harmless && (a.once || !slices.Contains(p.record.Granted, a.String()))
+}
+
+func (p *plan) allAccess(pending []need) ([]access, error) {
+	templates, err := p.newTemplates()
+	if err != nil {
+		return nil, err
+	}
+	const everyService = "all services"
+	all := slices.Concat(filter(p.outside(everyService, "the settings in", p.file.Inputs), p.needsConsent), p.imports())
+	if last, now := p.record.Last.Directory, p.options.Origin.Directory; last != "" && last != now {
+		text := fmt.Sprintf("the data of the project %s that was last started from %q, for the files in %q", p.Name, last, now)
+		all = append(all, access{service: everyService, text: text})
+	}
+	for _, w := range templates {
+		all = slices.Concat(all, p.accessOf(w), p.filesSent(w))
+	}
+	for _, w := range p.wanted { // a symbolic link can appear while the template stays the same
+		all = append(all, filter(p.accessOf(w), p.needsConsent)...)
+	}
+	for _, n := range filter(pending, func(n need) bool { return n.build }) {
+		all = append(all, p.buildAccess(n)...)
+	}
+	return all, nil
 }
 
 func (p *plan) accessOf(w *workload) []access {
@@ -77,6 +108,12 @@ func (p *plan) accessOf(w *workload) []access {
 			}
 		}
 	}
+	t, _, _ := p.result.Find(w.Services[0].Name)
+	for _, o := range t.Support {
+		if o.GetLabels()[translate.OwnerLabel] != "" {
+			all = append(all, access{service: w.Services[0].Name, text: "the services of other projects in " + o.GetNamespace()})
+		}
+	}
 	return all
 }
 
@@ -92,11 +129,18 @@ func privileges(spec *corev1.PodSpec, c corev1.Container, options podspec.Option
 	add(spec.HostNetwork, "the node's network")
 	add(spec.HostPID, "the node's processes")
 	add(spec.HostIPC, "the node's IPC")
+	add(ptr.Deref(spec.HostUsers, false), "the node's users")
 	for _, capability := range ptr.Deref(security.Capabilities, corev1.Capabilities{}).Add {
 		add(true, fmt.Sprintf("capability %s", capability))
 	}
 	add(security.SeccompProfile != nil && security.SeccompProfile.Type == corev1.SeccompProfileTypeUnconfined, "all system calls")
 	add(security.AppArmorProfile != nil && security.AppArmorProfile.Type == corev1.AppArmorProfileTypeUnconfined, "no AppArmor profile")
+	if profile := security.AppArmorProfile; profile != nil && profile.LocalhostProfile != nil {
+		add(true, fmt.Sprintf("AppArmor profile %q", *profile.LocalhostProfile))
+	}
+	for _, name := range slices.Sorted(maps.Keys(options.Ulimits)) {
+		add(options.Ulimits[name].Raises(name), "a raised limit "+name)
+	}
 	add(ptr.Deref(security.ProcMount, "") == corev1.UnmaskedProcMount, "all of /proc")
 	for _, device := range options.Devices {
 		add(true, fmt.Sprintf("device %q", device.HostPath))
@@ -109,58 +153,37 @@ func (p *plan) hostPathAccess(service, path string, m corev1.VolumeMount) access
 	if p.local {
 		a = p.localAccess(service, "host path", path)
 	}
+	if a.harmless && hasLink(path, p.file.Home) { // the node follows it later, and has another /proc/self
+		a.harmless = false
+		a.text += ", through a symbolic link"
+	}
 	a.harmless = a.harmless || m.ReadOnly && (path == "/etc/localtime" || path == "/etc/timezone")
 	if m.ReadOnly {
 		a.text += ", read-only"
 	} else {
 		a.text += ", writable"
 	}
+	if writer := p.writerAbove(path); writer != "" {
+		a.harmless = false
+		a.text += ", which service " + writer + " can replace by a link to any path of the node"
+	}
 	return a
 }
 
-// localAccess describes a path of this machine, with the place to which its symbolic links lead.
-func (p *plan) localAccess(service, what, path string) access {
-	a := access{service: service, text: fmt.Sprintf("%s %q", what, path)}
-	resolved := resolve(path)
-	if resolved != path {
-		a.text += fmt.Sprintf(", which leads to %q", resolved)
+// writerAbove returns a service that can write to a parent of a host path, or "". One that has the root gains nothing by a link.
+func (p *plan) writerAbove(path string) string {
+	all := slices.Clone(p.record.Mounts)
+	for _, m := range p.full.Mounts {
+		all = append(all, mount{Service: m.Service, ReadOnly: m.ReadOnly, HostPath: m.HostPath})
 	}
-	a.harmless = within(filepath.ToSlash(resolved), filepath.ToSlash(resolve(p.file.WorkingDir)))
-	return a
-}
-
-// resolve follows the symbolic links in the part of a path that exists.
-func resolve(path string) string {
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		return resolved
-	}
-	if parent := filepath.Dir(path); parent != path {
-		return filepath.Join(resolve(parent), filepath.Base(path))
-	}
-	return path
-}
-
-// filesSent returns the local files of which a workload gets copies.
-func (p *plan) filesSent(w *workload) []access {
-	var all []access
-	for _, m := range p.result.Mounts {
-		uploads := slices.ContainsFunc(p.fills, func(f fill) bool { return f.bind && f.claim.Name == m.Claim })
-		if w.has(m.Service) && (m.Place == translate.InSecret || uploads) {
-			all = append(all, p.localAccess(m.Service, "a copy of", m.Source))
+	var writers []string
+	for _, m := range all {
+		if !m.ReadOnly && m.HostPath != "/" && m.HostPath != path && within(path, m.HostPath) {
+			writers = append(writers, m.Service)
 		}
 	}
-	for _, s := range w.Services {
-		files := map[string]bool{}
-		for _, ref := range p.file.Services[s.Name].Secrets {
-			files[p.file.Secrets[ref.Source].File] = true
-		}
-		for _, ref := range p.file.Services[s.Name].Configs {
-			files[p.file.Configs[ref.Source].File] = true
-		}
-		delete(files, "")
-		for _, file := range slices.Sorted(maps.Keys(files)) {
-			all = append(all, p.localAccess(s.Name, "a copy of", file))
-		}
+	if len(writers) == 0 {
+		return ""
 	}
-	return all
+	return slices.Min(writers)
 }

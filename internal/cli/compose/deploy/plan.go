@@ -46,6 +46,7 @@ type plan struct {
 	fills              []fill
 	refusals           Refusals
 	warnings           []string
+	shown              []access
 }
 
 // newPlan reads the state and chooses the node.

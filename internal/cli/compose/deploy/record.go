@@ -13,6 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
@@ -130,7 +131,8 @@ type located struct {
 	namespace string
 }
 
-// records returns the records in a namespace, or in all namespaces. It leaves out those that are damaged.
+// records returns the records in a namespace, or in all namespaces. It leaves out those that are damaged, and those
+// of a project that the namespace does not name: any tenant can write a ConfigMap, but only an administrator a namespace.
 func records(ctx context.Context, kube kubernetes.Interface, namespace string) ([]located, error) {
 	list, err := kube.CoreV1().ConfigMaps(namespace).List(ctx, metav1.ListOptions{
 		LabelSelector: translate.ProjectLabel,
@@ -141,11 +143,36 @@ func records(ctx context.Context, kube kubernetes.Interface, namespace string) (
 	}
 	var all []located
 	for i := range list.Items {
-		if r, err := decodeRecord(&list.Items[i]); err == nil {
-			all = append(all, located{r, list.Items[i].Namespace})
+		r, err := decodeRecord(&list.Items[i])
+		if err != nil {
+			continue
+		}
+		home, err := optional(kube.CoreV1().Namespaces().Get(ctx, list.Items[i].Namespace, metav1.GetOptions{}))
+		if err != nil {
+			return nil, err
+		}
+		if home != nil && namesProject(home, r.Project) {
+			all = append(all, located{r, home.Name})
 		}
 	}
 	return all, nil
+}
+
+func namesProject(namespace *corev1.Namespace, project string) bool {
+	value := translate.ProjectLabelValue(project)
+	return value != "" && (namespace.Labels[translate.ProjectLabel] == value || namespace.Annotations[translate.ProjectLabel] == value)
+}
+
+// annotateNamespace names the project in a namespace that Compose did not create. The label would also admit the
+// namespace's pods to shared networks, and make -n unnecessary.
+func (p *plan) annotateNamespace(ctx context.Context) error {
+	if namesProject(p.namespace, p.Name) {
+		return nil
+	}
+	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: %q}}}`, translate.ProjectLabel, p.label())
+	options := metav1.PatchOptions{FieldManager: fieldManager}
+	_, err := p.Kube.CoreV1().Namespaces().Patch(ctx, p.Namespace, types.MergePatchType, patch, options)
+	return err
 }
 
 // Unprotected returns a warning for each writable bind mount of the projects in a namespace, or in all namespaces.
@@ -188,7 +215,7 @@ func (r located) unprotected() []string {
 		if m.HostPath != "/" {
 			text += fmt.Sprintf("; to turn it into a claim, %s on that node: `%s`", step, r.upCommand(flags))
 		}
-		warnings = append(warnings, text)
+		warnings = append(warnings, oneLine(text))
 	}
 	return warnings
 }

@@ -105,6 +105,11 @@ func (p *plan) complete(ctx context.Context) error {
 		return err
 	}
 	if len(pending) > 0 && !p.options.DryRun {
+		if slices.ContainsFunc(pending, func(n need) bool { return n.build }) { // a build runs the project's code
+			if err := p.showAccess(ctx, pending); err != nil {
+				return err
+			}
+		}
 		if err := p.getImages(ctx, pending); err != nil {
 			return err
 		}
@@ -122,7 +127,7 @@ func (p *plan) complete(ctx context.Context) error {
 		p.warn("project %s was last started from %s; if this is another application, give it a name of its own with -p", p.Name, last)
 	}
 	p.warnOfOrphans(orphansOf(p.retained, p.known()))
-	return p.showAccess(ctx)
+	return p.showAccess(ctx, pending)
 }
 
 func (p *plan) reportChanges() {
@@ -187,6 +192,9 @@ func (p *plan) createNamespaces(ctx context.Context) error {
 	p.record.Project = p.Name
 	p.record.Node = p.node.Name
 	p.record.Named = p.namespace != nil && !p.owns(p.namespace)
+	if p.record.Named {
+		return p.annotateNamespace(ctx)
+	}
 	return nil
 }
 

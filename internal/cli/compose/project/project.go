@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -42,6 +41,11 @@ type Project struct {
 	Paths map[string]Path
 	// EnvFiles has the env_files of each service and its hooks, whose variables are now in their environments. They are in Paths.
 	EnvFiles map[string][]string
+	// Inputs has the files that the project, not the user, has made the loader read: .env, and those of include, extends
+	// and label_file.
+	Inputs []string
+	// Home is the directory that the user has chosen. It is WorkingDir, unless COMPOSE_FILE in .env has moved that.
+	Home string
 	// Warnings has the loader's warnings, such as those about unset variables.
 	Warnings []string
 }
@@ -70,6 +74,10 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 		return nil, err
 	}
 	envFiles := envFilesOf(loaded)
+	read, home, err := files.inputsOf(loaded)
+	if err != nil {
+		return nil, err
+	}
 	if loaded, err = resolve(loaded, o.Services); err != nil {
 		return nil, err
 	}
@@ -89,7 +97,14 @@ func Load(ctx context.Context, o Options) (p *Project, err error) {
 			}
 		}
 	}
-	return &Project{Project: loaded, ResolvedDir: describe(loaded.WorkingDir, false).Resolved, Paths: paths, EnvFiles: envFiles}, nil
+	return &Project{
+		Project:     loaded,
+		ResolvedDir: describe(loaded.WorkingDir, false).Resolved,
+		Paths:       paths,
+		EnvFiles:    envFiles,
+		Inputs:      read,
+		Home:        home,
+	}, nil
 }
 
 func envFilesOf(p *types.Project) map[string][]string {
@@ -100,7 +115,7 @@ func envFilesOf(p *types.Project) map[string][]string {
 			files = slices.Concat(files, hook.EnvFiles)
 		}
 		for _, file := range files {
-			out[name] = append(out[name], filepath.Clean(file.Path))
+			out[name] = append(out[name], file.Path) // as the loader opens it
 		}
 	}
 	return out

@@ -1,0 +1,41 @@
+package docker
+
+import (
+	"path/filepath"
+	"strings"
+
+	"github.com/compose-spec/compose-go/v2/types"
+)
+
+// Needs returns the local paths that the build of an image reads, and those of its arguments that reach further: into
+// the network, the user's keys, other images or other paths. An argument counts unless it is known to be harmless.
+func Needs(p *types.Project, b *types.BuildConfig, image string) (paths, arguments []string) {
+	context := func(argument, source string) {
+		if filepath.IsAbs(source) && source == filepath.Clean(source) {
+			paths = append(paths, source)
+		} else if !strings.HasPrefix(source, "docker-image://") {
+			arguments = append(arguments, argument)
+		}
+	}
+	all := buildArgs(p, b, image, "")
+	last := len(all) - 1
+	context(all[last], all[last])
+	for _, argument := range all[1 : last-1] {
+		switch name, value, _ := strings.Cut(argument, "="); name {
+		case "--target", "--no-cache-filter", "--add-host", "--build-arg", "--label", "--shm-size", "--no-cache", "--pull":
+		case "--file":
+			if value != "-" {
+				context(argument, value)
+			}
+		case "--build-context":
+			_, source, _ := strings.Cut(value, "=")
+			context(argument, source)
+		default:
+			fromRegistry := name == "--cache-from" && !strings.Contains(value, "=")
+			if !fromRegistry && argument != "--tag="+image && argument != "--network=none" && argument != "--network=default" {
+				arguments = append(arguments, argument)
+			}
+		}
+	}
+	return paths, arguments
+}
