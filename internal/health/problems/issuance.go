@@ -77,7 +77,8 @@ func ingressKeyPairs(ing *networkingv1.Ingress) []api.Key {
 	return keys
 }
 
-// listenerKeyPairs returns the Secrets that the listeners of a Gateway or a ListenerSet name.
+// listenerKeyPairs returns the Secrets that the listeners of a Gateway or a ListenerSet name in its own namespace. Anyone
+// can name a Secret of another namespace, and would learn that its Certificate fails.
 func listenerKeyPairs(obj *api.Dynamic) []api.Key {
 	var keys []api.Key
 	for _, entry := range listAt(obj, "spec", "listeners") {
@@ -87,7 +88,9 @@ func listenerKeyPairs(obj *api.Dynamic) []api.Key {
 			fields, _ := ref.(map[string]any)
 			namespace, _ := fields["namespace"].(string)
 			name, _ := fields["name"].(string)
-			keys = append(keys, keyOf(secrets, cmp.Or(namespace, obj.Namespace), name))
+			if cmp.Or(namespace, obj.Namespace) == obj.Namespace {
+				keys = append(keys, keyOf(secrets, obj.Namespace, name))
+			}
 		}
 	}
 	return keys

@@ -151,7 +151,7 @@ certificate is in an unknown state:
 certificate fails for another Secret: {ingress: *secured, issued: {<<: *unissued, spec: {secretName: other}}}
 certificate fails beside another mistake: {ingress: *secured, issued: *unissued, service: null, slice: null}
 certificate of a Gateway fails:
-  gateway class:
+  gateway class: &ownClass
     apiVersion: gateway.networking.k8s.io/v1
     kind: GatewayClass
     metadata: {name: wherry}
@@ -163,6 +163,16 @@ certificate of a Gateway fails:
     spec:
       gatewayClassName: wherry
       listeners: [{name: https, protocol: HTTPS, port: 443, tls: {certificateRefs: [{name: tls}]}}]
+  issued: *unissued
+certificate fails that a foreign Gateway names without a grant:
+  gateway class: *ownClass
+  gateway:
+    apiVersion: gateway.networking.k8s.io/v1
+    kind: Gateway
+    metadata: {name: probe, namespace: prober, creationTimestamp: *earlier}
+    spec:
+      gatewayClassName: wherry
+      listeners: [{name: https, protocol: HTTPS, port: 443, tls: {certificateRefs: [{name: missing}, {name: tls, namespace: shop}]}}]
   issued: *unissued
 
 Service of an operator selects no pod:
