@@ -9,9 +9,11 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/compose-spec/compose-go/v2/loader"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"k8s.io/client-go/rest"
 	utilexec "k8s.io/client-go/util/exec"
 
@@ -51,6 +53,7 @@ func composeCommand(s *session) *cobra.Command {
 	grpcAddressFlag(root.PersistentFlags(), &c.address)
 	root.AddCommand(c.up(), c.down(), c.ps(), c.logs(), c.exec(), c.runOnce(), c.restart(), c.stop(), c.start(),
 		c.pull(), c.config(), c.convert(), c.ls())
+	refuseUnsupported(root)
 	return root
 }
 
@@ -115,6 +118,9 @@ func (c *composeCommands) withName(
 func allArguments(args []string) []string  { return args }
 func firstArgument(args []string) []string { return args[:1] }
 
+// portWait covers the time for which a node keeps a port for a program that has ended, such as Docker's proxy.
+const portWait = 20 * time.Second
+
 // open calls do with the project of a name in the cluster.
 func (c *composeCommands) open(name string, do func(*deploy.Project) error) error {
 	kube, err := c.kubeClient()
@@ -149,6 +155,7 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 		Progress:    func(label string) deploy.Progress { return c.transfer(label) },
 		Ask:         c.asker(),
 	}
+	p.PortWait = portWait
 	if named := *c.flags.Namespace; named != "" {
 		p.Namespace = named
 		p.Named = true
@@ -210,6 +217,12 @@ func graceFlag(cmd *cobra.Command) func() *int64 {
 		}
 		return seconds
 	}
+}
+
+// freeVerbosityLetter hides kubectl's flag -v from a command, which needs the letter.
+func freeVerbosityLetter(f *pflag.FlagSet) {
+	f.Int("v", 0, "")
+	f.Lookup("v").Hidden = true
 }
 
 // checkChoice returns an error unless a flag has one of the allowed values.

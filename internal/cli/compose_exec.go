@@ -41,7 +41,6 @@ func (p *processFlags) add(cmd *cobra.Command) {
 	f.BoolP("tty", "t", true, "") // the default, for the habit of -it
 	f.Lookup("tty").Hidden = true
 	f.StringArrayVarP(&p.env, "env", "e", nil, "variables, as NAME=VALUE, or as NAME for its value here")
-	f.StringVarP(&p.user, "user", "u", "", "user of the command")
 	f.StringVarP(&p.workdir, "workdir", "w", "", "working directory of the command")
 }
 
@@ -83,13 +82,8 @@ func (c *composeCommands) exec() *cobra.Command {
 	}
 	var f processFlags
 	f.add(cmd)
-	cmd.Flags().Lookup("user").Usage = "not supported: use `run -u`"
 	index := cmd.Flags().Int("index", 1, "container of a service with several")
 	cmd.RunE = c.withName(firstArgument, func(ctx context.Context, p *deploy.Project, _ *project.Project, args []string) error {
-		if f.user != "" {
-			return fmt.Errorf("a command in a running container has the container's user: use `wherry compose run -u %s %s …`, "+
-				"or a program of the image such as runuser", f.user, args[0])
-		}
 		o := exec.ExecOptions{StreamOptions: c.streamOptions(f), Executor: &exec.DefaultRemoteExecutor{}, PodClient: p.Kube.CoreV1()}
 		o.Namespace = p.Namespace
 		o.Command = f.wrap(args[1:])
@@ -142,9 +136,12 @@ func (c *composeCommands) runOnce() *cobra.Command {
 	remove := flags.Bool("rm", false, "delete the pod when the command has ended")
 	detach := flags.BoolP("detach", "d", false, "print the pod's name, and return when it has started")
 	entrypoint := flags.String("entrypoint", "", "replaces the image's entrypoint")
+	flags.StringVarP(&f.user, "user", "u", "", "user of the command")
+	published := flags.StringArrayP("publish", "p", nil, "ports to publish, as in the file's ports")
 	flags.StringVar(&o.Name, "name", "", "name of the pod")
 	flags.BoolVarP(&o.ServicePorts, "service-ports", "P", false, "publish the service's ports")
 	cmd.MarkFlagsMutuallyExclusive("rm", "detach")
+	cmd.MarkFlagsMutuallyExclusive("publish", "service-ports")
 	cmd.RunE = c.withFile(firstArgument, func(ctx context.Context, p *deploy.Project, file *project.Project, args []string) (err error) {
 		s := f.applyTo(file.Services[args[0]], args[1:])
 		if flags.Changed("entrypoint") {
@@ -154,6 +151,12 @@ func (c *composeCommands) runOnce() *cobra.Command {
 			}
 			s.Entrypoint = append(types.ShellCommand{}, words...)
 			s.Command = args[1:]
+		}
+		if len(*published) > 0 {
+			o.ServicePorts = true
+			if s.Ports, err = parsePorts(*published); err != nil {
+				return err
+			}
 		}
 		file.Services[s.Name] = s
 		if o.UpOptions, err = t.options(c, file, nil); err != nil {
@@ -179,6 +182,18 @@ func (c *composeCommands) runOnce() *cobra.Command {
 		return cmp.Or(p.DeletePod(ctx, pod), err)
 	})
 	return cmd
+}
+
+func parsePorts(texts []string) ([]types.ServicePortConfig, error) {
+	var all []types.ServicePortConfig
+	for _, text := range texts {
+		ports, err := types.ParsePortConfig(text)
+		if err != nil {
+			return nil, fmt.Errorf("--publish %s: %w; write [ADDRESS:]HOST_PORT:PORT[/PROTOCOL]", text, err)
+		}
+		all = append(all, ports...)
+	}
+	return all, nil
 }
 
 func (p *processFlags) applyTo(s types.ServiceConfig, command []string) types.ServiceConfig {

@@ -43,6 +43,14 @@ func TestComposeWithoutCluster(t *testing.T) {
 		{args: "donw", failure: "wherry compose down"},
 		{args: "logs absent", failure: "no such service: absent"},
 		{args: "up -d --exit-code-from web", failure: "none of the others can be"},
+		{args: "exec -u root web id", failure: "--user is not supported: the command has the container's user"},
+		{args: "run -v /a:/b web", failure: "--volume is not supported: set the key"},
+		{args: "--dry-run down", failure: "only `up --dry-run` exists"},
+		{args: "down --dry-run", failure: "only `up --dry-run` exists"},
+		{args: "--progress plain up", failure: "--progress is not supported"},
+		{args: "rm -fsv web", failure: "use `down SERVICE`"},
+		{args: "run -p 8080:80 web", failure: needsCluster},
+		{args: "up --no-start --no-recreate --dry-run", failure: needsCluster},
 		// These letters are also those of the flags before the command, or of kubectl's.
 		{args: "-n other logs -f -n 5 -t web", failure: needsCluster},
 		{args: "down -v -t 1", failure: needsCluster},
@@ -86,6 +94,23 @@ func TestDownDiscardsOnlyDeclaredVolumes(t *testing.T) {
 	file.Volumes["data"] = types.VolumeConfig{Name: "shop_data"}
 	if diff := cmp.Diff([]string{"shop_data"}, declaredVolumes(file)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
+	}
+}
+
+func TestManualListsWhatComposeRefuses(t *testing.T) {
+	manual, err := os.ReadFile("../../docs/from-compose.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, u := range unsupportedByCompose() {
+		row := "| `" + strings.ReplaceAll(u.commands, " ", "`, `") + "` |"
+		for entry := range strings.FieldsSeq(u.flags) {
+			row += " `--" + strings.ReplaceAll(strings.TrimSuffix(entry, "="), ",", "`/`-") + "`"
+		}
+		row += " | " + u.remedy + " |\n"
+		if !strings.Contains(string(manual), row) {
+			t.Errorf("docs/from-compose.md lacks the row\n%s", row)
+		}
 	}
 }
 

@@ -145,6 +145,9 @@ func (c *composeCommands) up() *cobra.Command {
 	f.StringArrayVar(&t.Copy, "copy", nil, "turn the bind mounts at or below this path into claims, which are backed up")
 	f.BoolVar(&t.NoBuild, "no-build", false, "build no image, even if it is missing")
 	f.BoolVar(&t.ForceRecreate, "force-recreate", false, "replace the pods even if nothing has changed")
+	f.BoolVar(&t.RecreateDeps, "always-recreate-deps", false, "replace the pods of the named services' dependencies")
+	f.BoolVar(&t.NoRecreate, "no-recreate", false, "start the services that exist as they are, even if the file has changed")
+	f.BoolVar(&t.NoStart, "no-start", false, "create the services, and leave them stopped")
 	f.BoolVar(&t.DryRun, "dry-run", false, "only check; pull and build no image")
 	f.BoolVar(&t.Wait, "wait", false, "wait until the services are running or healthy; implies -d")
 	waitTimeout := f.Uint("wait-timeout", 0, "seconds that the services may take to start, and with --wait to become healthy")
@@ -158,6 +161,10 @@ func (c *composeCommands) up() *cobra.Command {
 	f.BoolVar(&a.Timestamps, "timestamps", false, "show timestamps")
 	addLogFormat(cmd, &a.LogOptions, &a.noColor)
 	cmd.MarkFlagsMutuallyExclusive("build", "no-build")
+	cmd.MarkFlagsMutuallyExclusive("no-start", "wait")
+	for _, changing := range []string{"force-recreate", "always-recreate-deps", "copy", "scale"} {
+		cmd.MarkFlagsMutuallyExclusive("no-recreate", changing)
+	}
 	for _, attached := range []string{"attach", "abort-on-container-exit", "abort-on-container-failure", "exit-code-from"} {
 		cmd.MarkFlagsMutuallyExclusive("detach", attached)
 		cmd.MarkFlagsMutuallyExclusive("wait", attached)
@@ -173,7 +180,7 @@ func (c *composeCommands) up() *cobra.Command {
 			return fmt.Errorf("--exit-code-from: no such service: %s", a.exitCodeFrom)
 		}
 		started, err := p.Up(ctx, file, o)
-		if err != nil || a.detach || o.Wait || len(started) == 0 {
+		if err != nil || a.detach || o.Wait || o.NoStart || len(started) == 0 {
 			return err
 		}
 		if len(a.Services) == 0 {
@@ -225,8 +232,7 @@ func (c *composeCommands) down() *cobra.Command {
 	}
 	var o deploy.DownOptions
 	f := cmd.Flags()
-	f.Int("v", 0, "") // frees the letter of kubectl's flag
-	f.Lookup("v").Hidden = true
+	freeVerbosityLetter(f)
 	f.BoolVarP(&o.Volumes, "volumes", "v", false, "move the data of the volumes to the trash")
 	f.BoolVar(&o.RemoveOrphans, "remove-orphans", false, "also remove the services that the file no longer has")
 	f.BoolVarP(&o.Yes, "yes", "y", false, "do not ask before data go to the trash")

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -16,7 +15,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
@@ -51,6 +49,7 @@ func (p *plan) check(ctx context.Context, also Refusals) error {
 		return err
 	}
 	p.checkOwners()
+	p.checkExisting()
 	if err := p.planData(ctx); err != nil {
 		return err
 	}
@@ -148,7 +147,7 @@ func (p *plan) checkPods(ctx context.Context, templates []*workload, missing []s
 			return err
 		}
 	}
-	return p.checkHostPorts(ctx, filter(templates, func(w *workload) bool { return !w.has(p.oneOff) }))
+	return p.checkHostPorts(ctx, filter(templates, func(w *workload) bool { return p.publishes || !w.has(p.oneOff) }))
 }
 
 func (p *plan) checkSysctls(templates []*workload, allowed podspec.Sysctls, hasSettings bool) {
@@ -201,48 +200,6 @@ func (p *plan) checkPodSecurity(ctx context.Context, w *workload, namespace stri
 func isRefusal(err error) bool {
 	return apierrors.IsInvalid(err) || apierrors.IsForbidden(err) || apierrors.IsBadRequest(err) ||
 		apierrors.IsRequestEntityTooLargeError(err)
-}
-
-func hostPorts(spec *corev1.PodSpec) []corev1.ContainerPort {
-	var ports []corev1.ContainerPort
-	for _, c := range containers(spec) {
-		ports = append(ports, filter(c.Ports, func(port corev1.ContainerPort) bool { return port.HostPort != 0 })...)
-	}
-	return ports
-}
-
-func overlap(a, b corev1.ContainerPort) bool {
-	anyAddress := func(ip string) bool { return ip == "" || net.ParseIP(ip).IsUnspecified() }
-	return a.HostPort == b.HostPort && cmp.Or(a.Protocol, corev1.ProtocolTCP) == cmp.Or(b.Protocol, corev1.ProtocolTCP) &&
-		(a.HostIP == b.HostIP || anyAddress(a.HostIP) || anyAddress(b.HostIP))
-}
-
-// checkHostPorts refuses a port that a pod has which is going to stay.
-func (p *plan) checkHostPorts(ctx context.Context, templates []*workload) error {
-	templates = filter(templates, func(w *workload) bool { return len(hostPorts(&w.template.Spec)) > 0 })
-	if len(templates) == 0 {
-		return nil
-	}
-	list, err := p.Kube.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + p.node.Name})
-	if err != nil {
-		return err
-	}
-	for i := range list.Items {
-		pod := &list.Items[i]
-		own := pod.Namespace == p.Namespace && p.owns(pod)
-		if !podstate.Active(pod) || own && !slices.ContainsFunc(p.retained, func(w *workload) bool { return w.controls(pod) }) {
-			continue
-		}
-		for _, w := range templates {
-			for _, port := range hostPorts(&w.template.Spec) {
-				if slices.ContainsFunc(hostPorts(&pod.Spec), func(taken corev1.ContainerPort) bool { return overlap(port, taken) }) {
-					p.refusals.add("services.%s.ports: port %d of node %s is already allocated to pod %s/%s; publish another port",
-						w.Services[0].Name, port.HostPort, p.node.Name, pod.Namespace, pod.Name)
-				}
-			}
-		}
-	}
-	return nil
 }
 
 func dryRunNamespace(namespace string, missing []string) string {

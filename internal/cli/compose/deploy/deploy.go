@@ -10,6 +10,7 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/dynamic"
@@ -43,6 +44,8 @@ type Project struct {
 
 	Machine Machine
 	Engine  docker.Engine
+	// PortWait limits the wait for a port that a program of the node has.
+	PortWait time.Duration
 
 	// Out gets the output of containers, and ErrOut all messages.
 	Out, ErrOut io.Writer

@@ -65,6 +65,9 @@ func (p *plan) findImages(ctx context.Context) ([]need, Refusals, error) {
 			if errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrBadRequest) { // the translation refuses a bad name
 				return nil
 			}
+			if err == nil && p.logins.mayLack(n.image) { // asks no registry if all pods may use the image
+				image, err = p.obtain(ctx, n.image, wherryv1.ImagePull_IMAGE_PULL_MISSING, func(string) {})
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			p.images[n.image] = image
@@ -162,7 +165,7 @@ func (p *plan) pull(ctx context.Context, name string) (translate.Image, error) {
 	if _, present := p.images[name]; !present && p.options.Pull != types.PullPolicyAlways {
 		mode = wherryv1.ImagePull_IMAGE_PULL_MISSING // also finds an imported image on other nodes
 	}
-	image, err := p.inspect(ctx, name, mode, progress.Set)
+	image, err := p.obtain(ctx, name, mode, progress.Set)
 	if err == nil {
 		report("Pulled")
 	}
@@ -183,10 +186,13 @@ func (p *plan) build(ctx context.Context, n need) (translate.Image, error) {
 	return p.inspect(ctx, n.image, wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED, func(string) {})
 }
 
-func (p *plan) inspect(ctx context.Context, name string, pull wherryv1.ImagePull, show func(string)) (translate.Image, error) {
+func (p *plan) inspect(
+	ctx context.Context, name string, pull wherryv1.ImagePull, show func(string), dockerConfigs ...[]byte,
+) (translate.Image, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := p.Images.InspectImage(ctx, &wherryv1.InspectImageRequest{Node: p.node.Name, Reference: name, Pull: pull})
+	request := &wherryv1.InspectImageRequest{Node: p.node.Name, Reference: name, Pull: pull, DockerConfigs: dockerConfigs}
+	stream, err := p.Images.InspectImage(ctx, request)
 	for err == nil {
 		var m *wherryv1.InspectImageResponse
 		m, err = stream.Recv()

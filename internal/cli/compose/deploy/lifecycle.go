@@ -173,17 +173,22 @@ func finishedOf(all []*workload, named []string, succeeded, starts func(*workloa
 func (p *Project) startAll(ctx context.Context, s *state, all []*workload, named []string) error {
 	starts := func(w *workload) bool { return w.stopped || w.failed }
 	finished := finishedOf(all, named, func(w *workload) bool { return w.succeeded }, starts)
-	writes := map[*workload]func(context.Context) error{}
-	for _, w := range all {
+	st := &starter{Project: p, all: all, before: s.pods, writes: map[*workload]func(context.Context) error{}, finished: finished}
+	st.restartAll(all)
+	return st.run(ctx)
+}
+
+// restartAll adds the steps that start live workloads as they are.
+func (s *starter) restartAll(live []*workload) {
+	for _, w := range live {
 		switch {
-		case finished[w]:
+		case s.finished[w]:
 		case w.ended():
-			writes[w] = func(ctx context.Context) error { return p.replace(ctx, w, withoutRun(w.object), nil) }
+			s.writes[w] = func(ctx context.Context) error { return s.replace(ctx, w, withoutRun(w.object), nil) }
 		case w.stopped:
-			writes[w] = func(ctx context.Context) error { return p.resume(ctx, w, nil) }
+			s.writes[w] = func(ctx context.Context) error { return s.resume(ctx, w, nil) }
 		}
 	}
-	return (&starter{Project: p, all: all, before: s.pods, writes: writes, finished: finished}).run(ctx)
 }
 
 // resume starts a workload again, when its former pods have stopped.

@@ -30,14 +30,19 @@ type plan struct {
 	options UpOptions
 	// oneOff is the service that Run starts in a pod of its own. Its workload stays as it is.
 	oneOff string
+	// publishes means that the one-off pod has host ports.
+	publishes bool
 
 	node   *corev1.Node
 	local  bool // the node is this machine
 	domain string
 	images map[string]translate.Image
+	logins *logins
 
 	// result has the selected services, and full all services.
 	result, full *translate.Result
+	// existing has the selected workloads that NoRecreate leaves as they are. They are not in result.
+	existing []*workload
 	// support has all objects but the workloads and the claims.
 	support []*object
 	wanted  []*workload
@@ -67,6 +72,7 @@ func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOption
 	}
 	o.WithoutDockerSocket = cmp.Or(o.WithoutDockerSocket, &s.record.WithoutDockerSocket)
 	pl := &plan{Project: p, state: s, file: file, options: o, node: node, local: p.Machine.is(node), images: map[string]translate.Image{}}
+	pl.logins = p.loginsOf(s)
 	pl.translate(false)
 	if len(pl.full.SharedNamespaces) > 0 {
 		pl.domain, err = p.ClusterDomain(ctx)
@@ -100,13 +106,16 @@ func (p *plan) translate(draft bool) {
 		}
 	}
 	p.result = p.full.Only(selected, !p.options.NoDeps)
+	if p.options.NoRecreate {
+		p.separateExisting()
+	}
 }
 
 // arrange turns the translation into the objects to write, and sorts the cluster's workloads by their fate.
 func (p *plan) arrange() error {
 	p.support = nil
 	p.wanted = nil
-	typed := slices.Clone(p.result.Networks)
+	typed := slices.Concat(p.result.Networks, p.loginSupport())
 	for _, t := range p.result.Workloads {
 		if p.runsOneOff(t) {
 			typed = append(typed, oneOffSupport(t)...)
@@ -199,9 +208,12 @@ func (p *plan) workloadOf(t translate.Workload) (*workload, error) {
 	case *batchv1.Job:
 		d.Replicas = int(ptr.Deref(o.Spec.Parallelism, 1))
 		template = &o.Spec.Template
-		immutable = o.Spec
+		immutable = &o.Spec
 	default:
 		return nil, fmt.Errorf("service %s has become a %T", t.Name, typed)
+	}
+	if p.needsLogin(t) {
+		template.Spec.ImagePullSecrets = append(template.Spec.ImagePullSecrets, corev1.LocalObjectReference{Name: loginsSecret})
 	}
 	hash, err := hashOf(immutable)
 	if err != nil {

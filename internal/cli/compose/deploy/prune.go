@@ -55,6 +55,9 @@ func mountsClaim(spec *corev1.PodSpec, name string) bool {
 
 func readsSecret(spec *corev1.PodSpec, name string) bool {
 	var names []string
+	for _, ref := range spec.ImagePullSecrets {
+		names = append(names, ref.Name)
+	}
 	for _, v := range spec.Volumes {
 		if v.Secret != nil {
 			names = append(names, v.Secret.SecretName)

@@ -78,6 +78,7 @@ func (p *Project) Run(ctx context.Context, file *project.Project, o RunOptions) 
 		return nil, fmt.Errorf("service %s shares its pod with others, so it cannot run alone: use `wherry compose exec`", o.Service)
 	}
 	pl.oneOff = o.Service
+	pl.publishes = o.ServicePorts
 	if err := pl.complete(ctx); err != nil {
 		return nil, err
 	}

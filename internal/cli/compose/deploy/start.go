@@ -223,7 +223,8 @@ func (c instance) meets(condition string, waited time.Duration) (bool, error) {
 	case c.status.Ready:
 		return true, nil
 	case waited > cmp.Or(c.Unhealthy, startLimit):
-		return false, fmt.Errorf("is unhealthy after %v", cmp.Or(c.Unhealthy, startLimit))
+		return false, fmt.Errorf("is unhealthy after %v (`wherry -n %s events --for pod/%s` has the output of its check)",
+			cmp.Or(c.Unhealthy, startLimit), c.pod.Namespace, c.pod.Name)
 	default:
 		return false, nil
 	}

@@ -46,6 +46,10 @@ type UpOptions struct {
 	Build, NoBuild, QuietPull bool
 
 	ForceRecreate, RemoveOrphans, DryRun, Yes bool
+	// NoRecreate leaves the services that exist as they are, but starts them. NoStart starts no service.
+	NoRecreate, NoStart bool
+	// RecreateDeps is ForceRecreate for the dependencies of Services.
+	RecreateDeps bool
 	// Wait waits until the services are healthy. WaitTimeout, unless it is 0, limits their start and that wait.
 	Wait        bool
 	WaitTimeout time.Duration
@@ -82,7 +86,7 @@ func (p *Project) Up(ctx context.Context, file *project.Project, o UpOptions) ([
 		pl.reportChanges()
 		return nil, nil
 	}
-	return pl.selected(), pl.carryOut(ctx)
+	return append(pl.selected(), serviceNames(pl.existing)...), pl.carryOut(ctx)
 }
 
 func (p *plan) selected() []string {
@@ -314,9 +318,15 @@ func (p *plan) start(ctx context.Context) error {
 	}
 	recreated := map[*workload]bool{}
 	for _, w := range p.wanted { // each after its dependencies
-		forced := p.options.ForceRecreate && (len(p.options.Services) == 0 || w.has(p.options.Services...))
+		forced := p.options.RecreateDeps
+		if len(p.options.Services) == 0 || w.has(p.options.Services...) {
+			forced = p.options.ForceRecreate
+		}
 		recreated[w] = p.predecessor(w) != nil && (forced || p.replacesPods(w) ||
 			slices.ContainsFunc(p.wanted, func(other *workload) bool { return recreated[other] && w.restartsWith(other) }))
+	}
+	if p.options.NoStart {
+		return p.createStopped(ctx, recreated)
 	}
 	starts := func(w *workload) bool {
 		live := p.predecessor(w)
@@ -330,12 +340,13 @@ func (p *plan) start(ctx context.Context) error {
 			named = append(named, d.Service)
 		}
 	}
+	all := slices.Concat(p.wanted, p.existing)
 	s := &starter{
 		Project:  p.Project,
-		all:      p.wanted,
+		all:      all,
 		before:   p.pods,
 		writes:   map[*workload]func(context.Context) error{},
-		finished: finishedOf(p.wanted, named, succeeded, starts),
+		finished: finishedOf(all, named, succeeded, starts),
 		grace:    p.options.Grace,
 	}
 	for _, w := range p.wanted {
@@ -349,6 +360,7 @@ func (p *plan) start(ctx context.Context) error {
 			}
 		}
 	}
+	s.restartAll(p.existing)
 	err := s.run(ctx)
 	if err == nil && p.oneOff != "" {
 		err = p.awaitForOneOff(ctx, s)

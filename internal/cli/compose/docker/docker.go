@@ -26,11 +26,13 @@ type Engine struct {
 	// VolumeDirs are the directories in which engines keep their volumes. They are read also if Program answers,
 	// because it may be the other engine, or talk to another daemon.
 	VolumeDirs []string
+	// ConfigFile is the path of the user's config.json, which has the logins.
+	ConfigFile string
 }
 
 // Find returns the engine of this machine. Docker is preferred.
 func Find() Engine {
-	e := Engine{VolumeDirs: []string{"/var/lib/docker/volumes", "/var/lib/containers/storage/volumes"}}
+	e := Engine{VolumeDirs: []string{"/var/lib/docker/volumes", "/var/lib/containers/storage/volumes"}, ConfigFile: configFile()}
 	for _, name := range []string{"podman", "docker"} {
 		if path, err := exec.LookPath(name); err == nil {
 			e.Program = path

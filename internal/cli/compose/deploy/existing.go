@@ -1,0 +1,69 @@
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+)
+
+func serviceNames(all []*workload) []string {
+	var names []string
+	for _, w := range all {
+		for _, s := range w.Services {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}
+
+// separateExisting takes the services that exist out of the result, so that their objects and their recorded mounts stay.
+func (p *plan) separateExisting() {
+	selected := p.selected()
+	p.existing = filter(p.workloads, func(w *workload) bool { return w.has(selected...) })
+	names := serviceNames(p.existing)
+	missing := filter(selected, func(name string) bool { return !slices.Contains(names, name) })
+	p.result = p.full.Only(append(missing, ""), false) // an empty list would select all services
+}
+
+// checkExisting refuses a new service that would replace the pod of an existing one.
+func (p *plan) checkExisting() {
+	for _, w := range p.existing {
+		if w.has(p.selected()...) {
+			p.refusals.add("services.%s: a new service has to replace its pod; leave out --no-recreate", w.Services[0].Name)
+		}
+	}
+}
+
+// createStopped writes the new and changed workloads as Stop would leave them. Unchanged services continue to run.
+func (p *plan) createStopped(ctx context.Context, recreated map[*workload]bool) error {
+	return inOrder(ctx, p.wanted, dependents(p.wanted), func(ctx context.Context, w *workload) error {
+		live := p.predecessor(w)
+		if live != nil && !recreated[w] && !(live.stopped && live.GetLabels()[hashKey] != w.GetLabels()[hashKey]) {
+			return nil
+		}
+		next := w.DeepCopy()
+		var err error
+		if w.GetKind() == jobKind {
+			err = unstructured.SetNestedField(next.Object, true, "spec", "suspend")
+		} else {
+			err = unstructured.SetNestedField(next.Object, int64(0), "spec", "replicas")
+		}
+		switch {
+		case err != nil || live == nil:
+		case w.GetKind() == jobKind:
+			err = p.remove(ctx, live, p.options.Grace)
+		default:
+			err = p.stop(ctx, live, p.options.Grace)
+		}
+		if err == nil {
+			err = p.write(ctx, next, nil)
+		}
+		if err != nil {
+			return fmt.Errorf("%v: %w", w.key(), err)
+		}
+		p.report(w, "Created")
+		return nil
+	})
+}

@@ -1,0 +1,140 @@
+package deploy
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+
+	"github.com/distribution/reference"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/cli/compose/docker"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+// loginsSecret names the image pull secret of a project. Because of the dot, no Compose file can mount it.
+const loginsSecret = "wherry-compose.logins"
+
+// logins has the credentials with which the node pulls a project's private images. A login of this user goes to the
+// cluster only for a repository that the node cannot pull without it.
+type logins struct {
+	local func() (docker.Logins, error)
+
+	mu sync.Mutex
+	// used has the entries of loginsSecret, by repository. added lists those that this command has set.
+	used  map[string]docker.Login
+	added []string
+}
+
+func (p *Project) loginsOf(s *state) *logins {
+	l := &logins{local: sync.OnceValues(p.Engine.Logins), used: map[string]docker.Login{}}
+	o := s.objects[key{secretKind, p.Namespace, loginsSecret}]
+	if o == nil || !p.owns(o) {
+		return l
+	}
+	var secret corev1.Secret
+	var config docker.Logins
+	err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.Object, &secret)
+	if err == nil && json.Unmarshal(secret.Data[corev1.DockerConfigJsonKey], &config) == nil && config.Auths != nil {
+		l.used = config.Auths // a damaged Secret is written anew
+	}
+	return l
+}
+
+// repositoryOf returns the registry of an image, and its full name without tag and digest. Both are empty for a bad name.
+func repositoryOf(image string) (registry, repository string) {
+	name, err := reference.ParseNormalizedNamed(image)
+	if err != nil {
+		return "", ""
+	}
+	return reference.Domain(name), name.Name()
+}
+
+func (l *logins) get(image string) docker.Login {
+	_, repository := repositoryOf(image)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.used[repository]
+}
+
+func (l *logins) set(image string, login docker.Login) {
+	_, repository := repositoryOf(image)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.used[repository] = login
+	l.added = append(l.added, repository)
+}
+
+// mayLack reports whether pods may need a login of this user for an image that the node has, as after `pull` or `down`.
+func (l *logins) mayLack(image string) bool {
+	registry, _ := repositoryOf(image)
+	local, err := l.local()
+	return err == nil && local.Has(registry) && l.get(image) == docker.Login{}
+}
+
+func dockerConfig(byRepository map[string]docker.Login) []byte {
+	text, _ := json.Marshal(docker.Logins{Auths: byRepository}) // strings always marshal
+	return text
+}
+
+// obtain has the node pull an image. If the cluster's and the project's logins do not suffice, it tries the user's.
+func (p *plan) obtain(ctx context.Context, name string, mode wherryv1.ImagePull, show func(string)) (translate.Image, error) {
+	registry, repository := repositoryOf(name)
+	try := func(login docker.Login) (translate.Image, error) {
+		if login == (docker.Login{}) {
+			return p.inspect(ctx, name, mode, show)
+		}
+		return p.inspect(ctx, name, mode, show, dockerConfig(map[string]docker.Login{repository: login}))
+	}
+	stored := p.logins.get(name)
+	image, pullErr := try(stored)
+	if pullErr == nil || ctx.Err() != nil {
+		return image, pullErr
+	}
+	local, err := p.logins.local()
+	if err != nil {
+		return image, errors.Join(pullErr, err)
+	}
+	if !local.Has(registry) {
+		return image, fmt.Errorf("%w\n  (for a private image, it is enough to run `docker login %s` as this user)", pullErr, registry)
+	}
+	login, err := local.Get(ctx, registry)
+	if err != nil || login == stored {
+		return image, errors.Join(pullErr, err)
+	}
+	if image, err = try(login); err == nil {
+		p.logins.set(name, login)
+	}
+	return image, err
+}
+
+// needsLogin reports whether one of a workload's images is pulled with a login of the project.
+func (p *plan) needsLogin(t translate.Workload) bool {
+	return slices.ContainsFunc(t.Services, func(s translate.Service) bool {
+		return slices.ContainsFunc(s.Images, func(image string) bool { return p.logins.get(image) != docker.Login{} })
+	})
+}
+
+// loginSupport returns the image pull secret, if a selected service needs it.
+func (p *plan) loginSupport() []translate.Object {
+	if !slices.ContainsFunc(p.result.Workloads, p.needsLogin) {
+		return nil
+	}
+	for _, repository := range p.logins.added {
+		p.warnings = append(p.warnings,
+			fmt.Sprintf("%s needs your Docker login, which the Secret %s/%s holds until `down`", repository, p.Namespace, loginsSecret))
+	}
+	labels := map[string]string{translate.ProjectLabel: p.label()}
+	return []translate.Object{&corev1.Secret{
+		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: secretKind},
+		ObjectMeta: metav1.ObjectMeta{Name: loginsSecret, Namespace: p.Namespace, Labels: labels},
+		Type:       corev1.SecretTypeDockerConfigJson,
+		Data:       map[string][]byte{corev1.DockerConfigJsonKey: dockerConfig(p.logins.used)},
+	}}
+}

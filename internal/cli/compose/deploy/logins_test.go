@@ -1,0 +1,61 @@
+package deploy
+
+import (
+	"context"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// privateImages gives the image registry.test/private only to its login, also when the node has it.
+type privateImages struct{ nodeImages }
+
+func (n privateImages) InspectImage(
+	ctx context.Context, r *wherryv1.InspectImageRequest, _ ...grpc.CallOption,
+) (grpc.ServerStreamingClient[wherryv1.InspectImageResponse], error) {
+	const login = `{"auths":{"registry.test/private":{"auth":"good"}}}`
+	hasLogin := len(r.GetDockerConfigs()) > 0
+	if hasLogin && string(r.GetDockerConfigs()[0]) != login {
+		n.w.t.Errorf("the pull of %s has the logins %q", r.GetReference(), r.GetDockerConfigs())
+	}
+	if r.GetReference() == "registry.test/private" && r.GetPull() != wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED && !hasLogin {
+		return nil, apierr.BadRequest("401 Unauthorized")
+	}
+	return n.nodeImages.InspectImage(ctx, r)
+}
+
+func TestLoginGoesOnlyWhereItIsNeeded(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.Images = privateImages{nodeImages{w: w}}
+	const file = "services: {secret: {image: registry.test/private}, open: {image: registry.test/public}}"
+	w.ids["registry.test/public"] = "pulled"
+	w.refused(w.tryUp(file, UpOptions{}), "401", "`docker login registry.test`")
+
+	config := filepath.Join(t.TempDir(), "config.json")
+	w.write(config, `{"auths": {"registry.test": {"auth": "good"}, "other.test": {"auth": "other"}}}`)
+	w.Engine.ConfigFile = config
+	w.must(w.Pull(t.Context(), w.load(file), PullOptions{}))
+	w.up(file, UpOptions{})
+	w.printed("registry.test/private needs your Docker login")
+	w.has("secrets", loginsSecret)
+	for _, path := range w.paths("pods/") {
+		if got := w.pod(path).Spec.ImagePullSecrets; (len(got) > 0) != strings.Contains(path, "secret") {
+			t.Errorf("%s has the pull secrets %v", path, got)
+		}
+	}
+
+	w.Engine.ConfigFile = "" // another machine
+	for _, services := range [][]string{nil, {"open"}} {
+		if log := w.up(file, UpOptions{Services: services}); len(log) > 0 {
+			t.Errorf("up %q without the login has written %q", services, log)
+		}
+	}
+	w.must(w.Down(t.Context(), DownOptions{}))
+	w.has("secrets")
+}

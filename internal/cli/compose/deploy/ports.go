@@ -1,0 +1,153 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+)
+
+func hostPorts(spec *corev1.PodSpec) []corev1.ContainerPort {
+	var ports []corev1.ContainerPort
+	for _, c := range containers(spec) {
+		ports = append(ports, filter(c.Ports, func(port corev1.ContainerPort) bool { return port.HostPort != 0 })...)
+	}
+	return ports
+}
+
+func anyAddress(ip string) bool { return ip == "" || net.ParseIP(ip).IsUnspecified() }
+
+func overlap(a, b corev1.ContainerPort) bool {
+	return a.HostPort == b.HostPort && cmp.Or(a.Protocol, corev1.ProtocolTCP) == cmp.Or(b.Protocol, corev1.ProtocolTCP) &&
+		(a.HostIP == b.HostIP || anyAddress(a.HostIP) || anyAddress(b.HostIP))
+}
+
+// publishedPort is a host port of a new pod.
+type publishedPort struct {
+	corev1.ContainerPort
+	service string
+}
+
+func (p publishedPort) overlaps(taken []corev1.ContainerPort) bool {
+	return slices.ContainsFunc(taken, func(other corev1.ContainerPort) bool { return overlap(p.ContainerPort, other) })
+}
+
+func (p *plan) refusePort(port publishedPort, owner, remedy string) {
+	p.refusals.add("services.%s.ports: port %d of node %s is already allocated to %s; %s",
+		port.service, port.HostPort, p.node.Name, owner, remedy)
+}
+
+// checkHostPorts refuses the ports that the node would not serve, because a pod that is going to stay, a Service or a
+// program has them.
+func (p *plan) checkHostPorts(ctx context.Context, templates []*workload) error {
+	var ports []publishedPort
+	for _, w := range templates {
+		for _, port := range hostPorts(&w.template.Spec) {
+			ports = append(ports, publishedPort{port, w.Services[0].Name})
+		}
+	}
+	if len(ports) == 0 {
+		return nil
+	}
+	if err := p.checkServicePorts(ctx, ports); err != nil {
+		return err
+	}
+	list, err := p.Kube.CoreV1().Pods(metav1.NamespaceAll).List(ctx, metav1.ListOptions{FieldSelector: "spec.nodeName=" + p.node.Name})
+	if err != nil {
+		return err
+	}
+	// The node reports the ports of programs and of pods alike, and without their addresses.
+	unexplained := filter(ports, func(port publishedPort) bool { return anyAddress(port.HostIP) })
+	for i := range list.Items {
+		pod := &list.Items[i]
+		taken := hostPorts(&pod.Spec)
+		own := pod.Namespace == p.Namespace && p.owns(pod)
+		stays := !own || p.isOneOff(pod) || slices.ContainsFunc(p.retained, func(w *workload) bool { return w.controls(pod) })
+		unexplained = filter(unexplained, func(port publishedPort) bool {
+			return !port.overlaps(taken) && (stays || !pod.Spec.HostNetwork)
+		})
+		for _, port := range ports {
+			if stays && podstate.Active(pod) && port.overlaps(taken) {
+				p.refusePort(port, "pod "+pod.Namespace+"/"+pod.Name, "publish another port")
+			}
+		}
+	}
+	return p.checkProgramPorts(ctx, unexplained)
+}
+
+// checkServicePorts refuses node ports, and the ports of load balancers on the node's addresses.
+func (p *plan) checkServicePorts(ctx context.Context, ports []publishedPort) error {
+	list, err := p.Kube.CoreV1().Services(metav1.NamespaceAll).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	for i := range list.Items {
+		s := &list.Items[i]
+		taken := p.portsOnNode(s)
+		for _, port := range ports {
+			switch {
+			case !port.overlaps(taken):
+			case s.Namespace == routing.Namespace:
+				p.refusePort(port, "the cluster's ingress", "publish another port, or route requests to the service with Traefik's labels")
+			default:
+				p.refusePort(port, "Service "+s.Namespace+"/"+s.Name, "publish another port")
+			}
+		}
+	}
+	return nil
+}
+
+func (p *plan) portsOnNode(s *corev1.Service) []corev1.ContainerPort {
+	var taken []corev1.ContainerPort
+	for _, port := range s.Spec.Ports {
+		taken = append(taken, corev1.ContainerPort{HostPort: port.NodePort, Protocol: port.Protocol})
+		for _, at := range s.Status.LoadBalancer.Ingress {
+			if slices.ContainsFunc(p.node.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Address == at.IP }) {
+				taken = append(taken, corev1.ContainerPort{HostIP: at.IP, HostPort: port.Port, Protocol: port.Protocol})
+			}
+		}
+	}
+	return taken
+}
+
+// checkProgramPorts refuses the ports that the node still reports as used after PortWait.
+func (p *plan) checkProgramPorts(ctx context.Context, ports []publishedPort) error {
+	usedOn := func(n *corev1.Node) []publishedPort {
+		used := strings.Split(n.Annotations[assignment.PortsInUse], ",")
+		return filter(ports, func(port publishedPort) bool {
+			return slices.Contains(used, fmt.Sprintf("%d/%s", port.HostPort, cmp.Or(port.Protocol, corev1.ProtocolTCP)))
+		})
+	}
+	busy := usedOn(p.node)
+	if len(busy) == 0 {
+		return nil
+	}
+	progress := p.Progress(fmt.Sprintf("waiting for port %d to become free", busy[0].HostPort))
+	defer progress.Done()
+	retry := backoff.Backoff{First: 100 * time.Millisecond, Last: time.Second}
+	for began := time.Now(); len(busy) > 0 && time.Since(began) < p.PortWait; {
+		if err := retry.Wait(ctx); err != nil {
+			return err
+		}
+		node, err := p.Kube.CoreV1().Nodes().Get(ctx, p.node.Name, metav1.GetOptions{})
+		if err != nil {
+			return err
+		}
+		busy = usedOn(node)
+	}
+	for _, port := range busy {
+		p.refusePort(port, "a program of the node", "stop the program, which `ss -ltup` names there, or publish another port")
+	}
+	return nil
+}
