@@ -143,10 +143,12 @@ func TestBackupTasks(t *testing.T) {
 }
 
 func TestBackupList(t *testing.T) {
+	const projectLabel = "compose.wherry.dev/project"
 	const record = `{"project": "mail", "mounts": [{"service": "imap", "node": "n1", "hostPath": "/srv/mail"}]}`
+	namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "mail", Labels: map[string]string{projectLabel: "mail"}}}
 	v, _, _ := fakeVolumes(t, answers{"namespaces/mail/configmaps": &corev1.ConfigMapList{Items: []corev1.ConfigMap{
 		{ObjectMeta: metav1.ObjectMeta{Namespace: "mail"}, Data: map[string]string{"record.json": record}},
-	}}})
+	}}, "namespaces/mail": namespace})
 	for _, c := range []struct {
 		name, namespace string
 		args            []string
