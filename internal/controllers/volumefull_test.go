@@ -151,6 +151,7 @@ func TestOnlyAnnotatedClaimsAreNearlyFull(t *testing.T) {
 		g := newGrowingClaim(c, "4Gi")
 		for name, edit := range map[string]func(*corev1.PersistentVolumeClaim){
 			"twice":          func(c *corev1.PersistentVolumeClaim) { addNearlyFull(c); addNearlyFull(c) },
+			"with a reason":  func(c *corev1.PersistentVolumeClaim) { addNearlyFull(c); claims.NearlyFullOf(c).Reason = "X" },
 			"with a message": func(c *corev1.PersistentVolumeClaim) { addNearlyFull(c); claims.NearlyFullOf(c).Message = "x" },
 		} {
 			if err := g.reportStatus(edit); err == nil {

@@ -130,6 +130,7 @@ func TestFill(t *testing.T) {
 			want: emptyListing + "./a 644 0:0 1 one\n"},
 		{name: "fsGroup", image: "printf one >a; chmod 400 a; chmod 700 .", group: new(int64(5)),
 			want: ". d 2770 0:5\n./a 660 0:5 1 one\n"},
+		{name: "fsGroup of a link", image: "ln -s a l", group: new(int64(5)), want: ". d 2777 0:5\n./l 0:5 a\n"},
 		{name: "subPath", volume: "printf mine >a", subPath: "s", image: "printf one >a; chown 7 .",
 			want: emptyListing + "./a 644 0:0 1 mine\n./s d 777 7:0\n./s/a 644 0:0 1 one\n"},
 		{name: "subPath is a file", volume: ": >s", subPath: "s", image: imageScript, want: emptyListing + "./s 644 0:0 1 \n"},
@@ -195,6 +196,26 @@ func TestFillAfterKill(t *testing.T) {
 	}
 }
 
+// TestFillOfLargeFile copies a file of several chunks.
+func TestFillOfLargeFile(t *testing.T) {
+	volume, image := scripted(t, ""), scripted(t, fmt.Sprintf("truncate -s %d a; printf end >>a", copyChunk))
+	mustFill(t, Fill{Volume: volume, From: treeOf(image, nil)})
+	runIn(t, volume, "cmp a '"+image+"/a'")
+}
+
+func TestFillNeedsInodes(t *testing.T) {
+	dir := must(os.Open(t.TempDir()))(t)
+	defer dir.Close()
+	var st unix.Statfs_t
+	noError(t, unix.Fstatfs(int(dir.Fd()), &st))
+	if st.Files == 0 {
+		t.Skip("the file system has no limit of inodes")
+	}
+	if err := (treeSize{inodes: 1 << 63}).fitsInto(dir); err == nil || !strings.Contains(err.Error(), "enlarge") {
+		t.Errorf("got %v, want the advice to enlarge the volume", err)
+	}
+}
+
 func TestFillYieldsToWriter(t *testing.T) {
 	volume := scripted(t, "")
 	n := mustFill(t, Fill{Volume: volume, From: whileCopying(scripted(t, imageScript), volume, func(string) error {
@@ -236,7 +257,9 @@ func TestFillRefuses(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			volume := scripted(t, tt.volume)
 			inside, beyond := listing(t, volume), listing(t, outside)
-			_, err := open(t).Fill(t.Context(), Fill{Volume: volume, SubPath: tt.subPath, From: treeOf(scripted(t, tt.image), nil)})
+			// Without the check of its size, the large image would fill the machine's disk.
+			image := whileCopying(scripted(t, tt.image), volume, func(string) error { return errors.New("the copy has begun") })
+			_, err := open(t).Fill(t.Context(), Fill{Volume: volume, SubPath: tt.subPath, From: image})
 			if err == nil || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("got %v, want an error with %q", err, tt.want)
 			}

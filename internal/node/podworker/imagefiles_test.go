@@ -27,6 +27,9 @@ type slowVolumes struct {
 
 func (s slowVolumes) Fill(ctx context.Context, f volumes.Fill) (int, error) {
 	s.b.note(fmt.Sprintf("fill %s/%s, files %t", filepath.Base(f.Volume), f.SubPath, f.From != nil))
+	if f.FSGroup != nil {
+		s.b.note(fmt.Sprint("for group ", *f.FSGroup))
+	}
 	if s.b.exists("full") == 0 {
 		return 0, errors.New("no space")
 	}
@@ -92,6 +95,16 @@ func TestContainersWaitForImageFiles(t *testing.T) {
 	})
 }
 
+func TestCopyGetsFSGroup(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := b.filledPod(con("a", "serve"))
+		p.Spec.SecurityContext = &corev1.PodSecurityContext{FSGroup: new(int64(5))}
+		b.run(p)
+		time.Sleep(11 * time.Minute)
+		b.inOrder("for group 5", "Started container a")
+	})
+}
+
 func TestDeletionCancelsCopyBeforeVolumesGo(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		p := b.filledPod(con("a", "serve"))
@@ -127,6 +140,7 @@ func TestVolumesThatAreNeverFilled(t *testing.T) {
 		{"hostPath", corev1.PersistentVolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/x"}}, corev1.ReadWriteOnce, "hostPath"},
 		{"nfs", corev1.PersistentVolumeSource{NFS: &corev1.NFSVolumeSource{}}, corev1.ReadWriteOnce, "several nodes"},
 		{"shared", corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{}}, corev1.ReadWriteMany, "several nodes"},
+		{"read-only", corev1.PersistentVolumeSource{CSI: &corev1.CSIPersistentVolumeSource{}}, corev1.ReadOnlyMany, "several nodes"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			inBubble(t, func(b *bed) {

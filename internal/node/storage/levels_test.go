@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"sync"
 	"testing"
@@ -27,6 +28,7 @@ type gauge struct {
 	stats    *volumes.Stats
 	measured int
 	written  [][]corev1.PersistentVolumeClaimCondition
+	metadata any // of the last write
 }
 
 func (g *gauge) Usage(context.Context, string) (*volumes.Stats, error) {
@@ -41,6 +43,7 @@ func (*gauge) Expand(_ context.Context, v volumes.Persistent) (int64, error) { r
 func (g *gauge) Patch(_ context.Context, _ *wherryv1.Target, _ wherryv1.PatchType, patch any) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	g.metadata = patch.(map[string]any)["metadata"]
 	status := patch.(map[string]any)["status"].(map[string]any)
 	g.written = append(g.written, status["conditions"].([]corev1.PersistentVolumeClaimCondition))
 	return nil
@@ -102,6 +105,28 @@ func TestFillLevels(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// TestLevelIsOfOneVersion checks that a level which was measured before a claim grew cannot make it grow again.
+func TestLevelIsOfOneVersion(t *testing.T) {
+	g := &gauge{stats: &volumes.Stats{Used: 1}}
+	pair := gaugedClaim("true", false)
+	pair.claim.ResourceVersion = "7"
+	if err := New(Config{Node: "n1", Volumes: g, Link: g}).reportLevel(t.Context(), pair); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := fmt.Sprint(g.metadata), "map[resourceVersion:7 uid:u]"; got != want {
+		t.Errorf("the write has the preconditions %s, want %s", got, want)
+	}
+}
+
+func TestOnlyOwnVolumesAreMeasured(t *testing.T) {
+	pair := gaugedClaim("true", false)
+	s := New(Config{Node: "n2"})
+	s.objects = assignment.Objects{assignment.KeyOf(pair.claim): pair.claim, assignment.KeyOf(pair.volume): pair.volume}
+	if got := s.growingClaims(); len(got) > 0 {
+		t.Errorf("n2 measures %d volumes of n1", len(got))
 	}
 }
 
