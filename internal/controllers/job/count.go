@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/wherry-project/wherry/internal/api/jobs"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
@@ -46,8 +47,8 @@ const (
 	running outcome = iota
 	succeeded
 	failed
-	// ignored is a failure that a policy ignores, or the end of a pod without a
-	// valid index.
+	// ignored is a failure that a policy ignores, the end of a pod without a
+	// valid index, or a success that jobs.ReplaceDeletedPods rules out.
 	ignored
 )
 
@@ -56,6 +57,8 @@ func (p *planner) outcome(pod *corev1.Pod) outcome {
 	case pod.Status.Phase != corev1.PodSucceeded && !p.hasFailed(pod):
 		return running
 	case p.indexed() && !p.valid(indexOf(pod)):
+		return ignored
+	case pod.Status.Phase == corev1.PodSucceeded && pod.DeletionTimestamp != nil && p.job.Annotations[jobs.ReplaceDeletedPods] == "true":
 		return ignored
 	case pod.Status.Phase == corev1.PodSucceeded:
 		return succeeded

@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
+	"github.com/wherry-project/wherry/internal/api/jobs"
 	"github.com/wherry-project/wherry/internal/api/kinds/batch"
 )
 
@@ -137,6 +138,23 @@ func say(j *batchv1.Job, do actions) string {
 		add("again in %v", do.requeueAfter)
 	}
 	return strings.Join(out, "; ")
+}
+
+// TestDrainEndsNoServer has a server that exits with 0 on SIGTERM.
+func TestDrainEndsNoServer(t *testing.T) {
+	const complete = "count a; SuccessCriteriaMet=True CompletionsReached: Reached expected number of succeeded pods"
+	for _, tt := range []struct{ annotation, pods, want string }{
+		{"true", "a Running deleted=1", ""},
+		{"true", "a Succeeded deleted=1", "create 1; count a"},
+		{"true", "a Succeeded", complete},
+		{"", "a Succeeded deleted=1", complete},
+	} {
+		j := jobOf(t, "{podReplacementPolicy: Failed}", "{}")
+		j.Annotations = map[string]string{jobs.ReplaceDeletedPods: tt.annotation}
+		if got := say(j, plan(state{job: j, pods: podsOf(t, tt.pods), now: epoch})); got != tt.want {
+			t.Errorf("%s, with the annotation %q: got %q, want %q", tt.pods, tt.annotation, got, tt.want)
+		}
+	}
 }
 
 func TestPlan(t *testing.T) {

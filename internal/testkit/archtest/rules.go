@@ -93,7 +93,7 @@ func Wherry() Rules {
 		Layers: []string{
 			`base/atomicfile base/beneath base/bytestream base/certparse base/connlimit base/crontab base/keyed
 			base/guard base/messages base/mounts base/wallclock base/wake base/writable api/routing
-			api/gateways/protections api/memo api/routing/patterns
+			api/gateways/protections api/jobs api/memo api/routing/patterns
 			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/level base/outbound base/seal base/telemetry base/version pki

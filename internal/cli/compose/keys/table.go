@@ -57,7 +57,7 @@ func serviceKeys() []row {
 			"A readiness probe, merged with the image's `HEALTHCHECK`. It runs more often until its first success.", "", ""},
 		{works, "restart deploy.restart_policy deploy.restart_policy.{condition,max_attempts}",
 			"`always` and `unless-stopped` give a Deployment. The others give a Job, which restarts after a failure or a reboot " +
-				"unless the value is `no`.", "", ""},
+				"unless the value is `no`. A number of restarts is ignored, with a warning.", "", ""},
 
 		{warns, "logging", "the node stores and rotates the logs", "", ""},
 		{warns, "develop", "there is no `compose watch`", "", ""},

@@ -17,6 +17,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api/jobs"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 )
@@ -142,7 +143,7 @@ func (p *pod) place(s types.ServiceConfig, c corev1.Container) {
 		r.refuse("scale", "services that share a network run once", "remove it")
 	}
 	owner := s.Name == p.members[0].Name
-	policy, _ := restartPolicy(r, s)
+	policy := restartPolicy(r, s)
 	switch {
 	case awaitedBy(joiners, s.Name, types.ServiceConditionCompletedSuccessfully):
 		c.ReadinessProbe = nil
@@ -203,8 +204,8 @@ func (p *pod) annotate() {
 	}
 }
 
-// restartPolicy returns a service's policy, and for OnFailure the number of restarts.
-func restartPolicy(r reporter, s types.ServiceConfig) (corev1.RestartPolicy, int32) {
+// restartPolicy returns a service's policy. A Job's limit of restarts is of no use: reboots count, so they would end a server.
+func restartPolicy(r reporter, s types.ServiceConfig) corev1.RestartPolicy {
 	value, count, limited := strings.Cut(s.Restart, ":")
 	if s.Deploy != nil && s.Deploy.RestartPolicy != nil {
 		policy := s.Deploy.RestartPolicy
@@ -216,20 +217,20 @@ func restartPolicy(r reporter, s types.ServiceConfig) (corev1.RestartPolicy, int
 	}
 	switch value {
 	case types.RestartPolicyAlways, types.RestartPolicyUnlessStopped, "any":
-		return corev1.RestartPolicyAlways, 0
+		return corev1.RestartPolicyAlways
 	case types.RestartPolicyNo, "none":
-		return corev1.RestartPolicyNever, 0
+		return corev1.RestartPolicyNever
 	case types.RestartPolicyOnFailure, "":
 		n, err := strconv.ParseUint(count, 10, 31)
-		if !limited || err == nil && n == 0 {
-			return corev1.RestartPolicyOnFailure, math.MaxInt32
+		if err == nil && n > 0 {
+			r.warn("restart", "the number of restarts is ignored, because reboots would count too", "")
 		}
-		if err == nil {
-			return corev1.RestartPolicyOnFailure, int32(n)
+		if !limited || err == nil {
+			return corev1.RestartPolicyOnFailure
 		}
 	}
 	r.refuse("restart", "the policy is invalid", "use no, always, unless-stopped, on-failure or on-failure:NUMBER")
-	return corev1.RestartPolicyNever, 0
+	return corev1.RestartPolicyNever
 }
 
 func (p *pod) workload() Workload {
@@ -242,10 +243,9 @@ func (p *pod) workload() Workload {
 	}
 	out := Workload{Name: p.name, Support: p.support, Services: p.results, DependsOn: p.dependsOn}
 	owner := p.members[0]
-	policy, restarts := restartPolicy(p.about(owner.Name), owner)
+	policy := restartPolicy(p.about(owner.Name), owner)
 	if awaitedBy(slices.Collect(maps.Values(p.all)), owner.Name, types.ServiceConditionCompletedSuccessfully) {
 		policy = corev1.RestartPolicyNever
-		restarts = 0
 	}
 	if policy == corev1.RestartPolicyAlways || len(p.members) > 1 {
 		out.Object = &appsv1.Deployment{
@@ -261,6 +261,11 @@ func (p *pod) workload() Workload {
 		return out
 	}
 	p.spec.RestartPolicy = policy
+	var restarts int32
+	if policy == corev1.RestartPolicyOnFailure {
+		restarts = math.MaxInt32
+		meta.Annotations[jobs.ReplaceDeletedPods] = "true"
+	}
 	// With the policy Failed, a pod has ended before its successor opens the same data.
 	spec := batchv1.JobSpec{BackoffLimit: &restarts, PodReplacementPolicy: new(batchv1.Failed), Template: p.template}
 	if n := p.replicas(); n != 1 {

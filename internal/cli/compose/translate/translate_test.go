@@ -108,6 +108,8 @@ volumes: {cifs: {driver_opts: {type: cifs}}, unused: {driver: other}}`, c.a, c.b
 func TestSettings(t *testing.T) {
 	for _, c := range []struct{ keys, want string }{
 		{"", `"backoffLimit":2147483647`},
+		{"", `"compose.wherry.dev/replace-deleted-pods":"true"`},
+		{"restart: 'on-failure:2'", `"backoffLimit":2147483647`},
 		{"restart: 'no'", `"restartPolicy":"Never"`},
 		{"deploy: {restart_policy: {condition: any}}", `"kind":"Deployment"`},
 		{"scale: 0", `"parallelism":0`},

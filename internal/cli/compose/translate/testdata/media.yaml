@@ -1,4 +1,5 @@
 # volumes.nas.driver_opts: the data are on 192.0.2.2, and are not backed up
+# services.2player.restart: the number of restarts is ignored, because reboots would count too
 # services.worker.logging: ignored, because the node stores and rotates the logs
 # services.worker.network_mode: the service can still reach its node and the DNS
 # services.worker.volumes: each replica has its own /scratch, which ends with its pod; use a named volume for data that must last
@@ -80,8 +81,10 @@ metadata:
   labels:
     compose.wherry.dev/project: media
     compose.wherry.dev/service: 2player
+  annotations:
+    compose.wherry.dev/replace-deleted-pods: "true"
 spec:
-  backoffLimit: 3
+  backoffLimit: 2147483647
   podReplacementPolicy: Failed
   template:
     metadata:
