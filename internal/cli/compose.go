@@ -148,12 +148,20 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 			return (&imageCommands{session: c.session, nodes: []string{node}}).importFrom(ctx, images, archive, "the image")
 		},
 		ImportFiles: c.importFiles,
-		Machine:     deploy.ThisMachine(),
-		Engine:      docker.Find(),
-		Out:         c.aboveLine().Out,
-		ErrOut:      c.ErrOut,
-		Progress:    func(label string) deploy.Progress { return c.transfer(label) },
-		Ask:         c.asker(),
+		DeletedClaims: func(ctx context.Context, namespace string) ([]string, error) {
+			v, err := c.volumes()
+			if err != nil {
+				return nil, err
+			}
+			v.namespace = namespace
+			return newRestorer(v, wherryv1.NewBackupsClient(conn), restoreFlags{}).claimsWithCopies(ctx)
+		},
+		Machine:  deploy.ThisMachine(),
+		Engine:   docker.Find(),
+		Out:      c.aboveLine().Out,
+		ErrOut:   c.ErrOut,
+		Progress: func(label string) deploy.Progress { return c.transfer(label) },
+		Ask:      c.asker(),
 	}
 	p.PortWait = portWait
 	if named := *c.flags.Namespace; named != "" {

@@ -166,6 +166,24 @@ func (r *restorer) takeInventory(ctx context.Context) error {
 	return nil
 }
 
+// claimsWithCopies returns the names of the own namespace's claims that have deleted volumes or backups.
+func (r *restorer) claimsWithCopies(ctx context.Context) ([]string, error) {
+	if err := r.takeInventory(ctx); err != nil {
+		return nil, err
+	}
+	var names []string
+	for i := range r.inventory.deleted {
+		_, name := r.inventory.deleted[i].claim()
+		names = append(names, name)
+	}
+	for _, s := range r.inventory.series {
+		if len(s.GetGenerations()) > 0 {
+			names = append(names, s.GetClaim())
+		}
+	}
+	return names, nil
+}
+
 // nodesWith returns the nodes that have a deleted volume with a name.
 func nodesWith(all []deleted, name string) []string {
 	var nodes []string

@@ -115,6 +115,7 @@ func (p *plan) planData(ctx context.Context) error {
 			p.planClaim(c, filter(mounts, func(m mount) bool { return m.Claim == c.Object.Name }), inventory)
 		} else {
 			p.warnOfLocalChanges(c)
+			p.warnOfIdleImport(c)
 		}
 	}
 	for _, m := range mounts {
@@ -122,7 +123,7 @@ func (p *plan) planData(ctx context.Context) error {
 	}
 	p.checkReaders()
 	p.warnOfUnusedClaims()
-	return errors.Join(p.checkRoom(ctx), ctx.Err())
+	return errors.Join(p.checkUnrecorded(ctx), p.checkRoom(ctx), ctx.Err())
 }
 
 // checkClaim checks a claim that exists.
@@ -168,7 +169,7 @@ func (p *plan) planClaim(c translate.Claim, mounts []mount, inventory func() (do
 			"`wherry -n %[3]s backup restore %[1]s`, or pass --empty=%[4]s", name, mounts[0].Service, p.Namespace, flagName)
 	case c.From != "" && !(choice == startEmpty && byName):
 		p.planUpload(c, old, choice)
-	case exists && choice != doImport:
+	case exists && (choice == startEmpty || choice == undecided && moved): // checkMount decides
 	case choice == startEmpty && (byName || !c.External):
 		p.fills = append(p.fills, fill{claim: c.Object})
 	case moved && choice == doImport:
@@ -298,6 +299,9 @@ func (p *plan) checkMount(m mount) {
 	case isNew && m.HostPath != "" && !p.local && hasFiles(m.HostPath):
 		p.warnings = append(p.warnings, fmt.Sprintf("service %s gets %s, not the files of this machine; --copy %s sends them",
 			m.Service, m.source(), shellLine(m.HostPath)))
+	case !isNew && m.HostPath != "" && !m.ByOptions && p.local && isMissing(m.HostPath):
+		p.warnings = append(p.warnings, fmt.Sprintf("%s, which had data of service %s, is gone, so the service gets an empty directory",
+			m.HostPath, m.Service))
 	}
 	if !isNew && !m.ReadOnly && !isSystemPath(m.HostPath) {
 		p.checkOrphans(m)
@@ -309,7 +313,8 @@ func (p *plan) leavesData(old, m mount) bool {
 	if m.Claim != "" {
 		claim := p.claims[m.Claim]
 		filled := slices.ContainsFunc(p.fills, func(f fill) bool { return f.claim.Name == m.Claim })
-		return claim != nil && !filled && (old.Claim == "" || claims.SourceOf(claim) != old.Claim)
+		awaitsCopy := claim != nil && old.Claim != "" && claims.SourceOf(claim) == old.Claim && claim.Spec.VolumeName == ""
+		return claim != nil && !filled && !awaitsCopy
 	}
 	visible := p.local && old.Node == p.node.Name
 	return !visible || !isEmpty(old.HostPath) && !(isMissing(old.HostPath) && hasFiles(m.HostPath))
@@ -349,6 +354,14 @@ func (p *plan) warnOfLocalChanges(c translate.Claim) {
 	if recorded && c.From != "" && changedSince(c.From, uploaded) {
 		p.warnings = append(p.warnings, fmt.Sprintf("%s has changed since it was copied to claim %s, which the services use; "+
 			"`wherry -n %s volume import %[2]s --evict` replaces the claim's data", c.From, c.Object.Name, p.Namespace))
+	}
+}
+
+// warnOfIdleImport warns of --import for a claim that exists, as after a trial with --empty.
+func (p *plan) warnOfIdleImport(c translate.Claim) {
+	if choice, _ := p.options.decide(c.Object.Name, c.Volume, c.DockerName); choice == doImport && c.From == "" {
+		p.warnings = append(p.warnings, fmt.Sprintf("--import copies nothing into claim %s, which exists; "+
+			"`wherry -n %s volume import %[1]s DIRECTORY --evict` replaces its data", c.Object.Name, p.Namespace))
 	}
 }
 

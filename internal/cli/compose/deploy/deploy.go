@@ -41,6 +41,8 @@ type Project struct {
 	// ImportFiles fills a claim on a node from a local directory or file. A new claim appears only with all its data. The
 	// former data of an existing claim go to the trash.
 	ImportFiles func(ctx context.Context, claim *corev1.PersistentVolumeClaim, node, path string) error
+	// DeletedClaims returns the names of a namespace's claims that have data in the trash or in a backup.
+	DeletedClaims func(ctx context.Context, namespace string) ([]string, error)
 
 	Machine Machine
 	Engine  docker.Engine

@@ -53,6 +53,7 @@ func newWorld(t *testing.T) *world {
 		Kube: kubernetes.NewForConfigOrDie(config), Dynamic: dynamic.NewForConfigOrDie(config), Images: nodeImages{w: w},
 		ClusterDomain: func(context.Context) (string, error) { return "cluster.test", nil },
 		ImportFiles:   w.importFiles,
+		DeletedClaims: func(context.Context, string) ([]string, error) { return nil, nil },
 		Machine:       Machine{"n1", "n1"},
 		Engine:        docker.Engine{VolumeDirs: []string{t.TempDir()}},
 		Out:           &w.output, ErrOut: &w.output,

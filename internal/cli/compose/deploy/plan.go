@@ -60,6 +60,9 @@ func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOption
 	if err != nil {
 		return nil, err
 	}
+	if s.stored == nil {
+		p.rebuildRecord(s)
+	}
 	node, err := p.chooseNode(ctx, s, o.Node)
 	if err != nil {
 		return nil, err

@@ -116,13 +116,27 @@ func (p *Project) save(ctx context.Context, s *state) error {
 		next, err = client.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager})
 	}
 	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) {
-		return fmt.Errorf("another command is changing project %s: repeat this command afterwards", p.Name)
+		return p.overtaken()
 	}
 	if err != nil {
 		return fmt.Errorf("record the project: %w", err)
 	}
 	s.stored = next
 	return nil
+}
+
+// checkRecord fails if another command has changed the record since s was read. A plan that has waited could otherwise return
+// a service to data that have moved since.
+func (p *Project) checkRecord(ctx context.Context, s *state) error {
+	now, err := optional(p.Kube.CoreV1().ConfigMaps(p.Namespace).Get(ctx, recordName, metav1.GetOptions{}))
+	if err == nil && ((now == nil) != (s.stored == nil) || now != nil && now.Data[recordKey] != s.stored.Data[recordKey]) {
+		return p.overtaken()
+	}
+	return err
+}
+
+func (p *Project) overtaken() error {
+	return fmt.Errorf("another command is changing project %s: repeat this command afterwards", p.Name)
 }
 
 // located is a record with its namespace.

@@ -148,6 +148,9 @@ func (p *plan) reportChanges() {
 
 // carryOut changes the cluster. After each step, the cluster is in a state from which a new plan continues.
 func (p *plan) carryOut(ctx context.Context) error {
+	if err := p.checkRecord(ctx, p.state); err != nil {
+		return err
+	}
 	if err := p.createNamespaces(ctx); err != nil {
 		return err
 	}
@@ -375,6 +378,9 @@ func (p *plan) start(ctx context.Context) error {
 }
 
 func (p *plan) writeWorkload(ctx context.Context, w *workload, recreate bool) error {
+	if err := p.checkRecord(ctx, p.state); err != nil { // its dependencies may have taken long
+		return err
+	}
 	live := p.predecessor(w)
 	if recreate {
 		p.report(w, "Recreate")

@@ -5,11 +5,28 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
+
+// The SourceAnnotation of a claim that was filled from a bind mount has one of these prefixes before Choice.Path.
+const (
+	directorySource = "directory:"
+	fileSource      = "file:"
+)
+
+// ChoiceOf returns the choice for which a claim was created, and reports whether the claim is that of a bind mount.
+func ChoiceOf(claim *corev1.PersistentVolumeClaim) (Choice, bool) {
+	if key, ok := strings.CutPrefix(claim.Annotations[SourceAnnotation], fileSource); ok {
+		return Choice{FileInClaim, key}, true
+	}
+	key, ok := strings.CutPrefix(claim.Annotations[SourceAnnotation], directorySource)
+	return Choice{InClaim, key}, ok
+}
 
 // below returns the path of child within dir, and reports whether child is dir or lies below it.
 func below(dir, child string) (string, bool) {

@@ -286,10 +286,10 @@ func (c *container) mountUploaded(s *storage, m mount, choice Choice) {
 	if local, inspected := s.project.Paths[root]; !inspected || local.Kind == project.Missing {
 		claim.From = ""
 	}
-	source := "directory:" + choice.Path
+	source := directorySource + choice.Path
 	vm := volumeMount(m)
 	if claim.FromFile {
-		source = "file:" + choice.Path
+		source = fileSource + choice.Path
 		vm.SubPath = filepath.Base(root)
 	} else if rel, _ := below(root, m.Source); rel != "." {
 		vm.SubPath = rel

@@ -1,0 +1,113 @@
+package deploy
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+// rebuildRecord stands in for a record that was deleted. The claims say which bind mounts were copied, and the workloads
+// where the services have their data.
+func (p *Project) rebuildRecord(s *state) {
+	r := &s.record
+	r.Choices = map[string]translate.Choice{}
+	for _, claim := range s.claims {
+		if choice, copied := translate.ChoiceOf(claim); copied && p.owns(claim) {
+			r.Choices[choice.Path] = choice
+		}
+	}
+	for _, w := range s.workloads {
+		node := w.template.Spec.NodeSelector[corev1.LabelHostname]
+		if node != "" {
+			r.Node = node
+		}
+		for _, service := range w.Services {
+			r.Mounts = append(r.Mounts, mountsOf(&w.template.Spec, service, node)...)
+		}
+	}
+}
+
+// mountsOf returns a service's mounts of claims and host paths.
+func mountsOf(spec *corev1.PodSpec, s service, node string) []mount {
+	c := container(spec, s.Container)
+	if c == nil {
+		return nil
+	}
+	var all []mount
+	for _, vm := range c.VolumeMounts {
+		m := mount{Service: s.Name, Target: vm.MountPath, ReadOnly: vm.ReadOnly}
+		i := slices.IndexFunc(spec.Volumes, func(v corev1.Volume) bool { return v.Name == vm.Name })
+		switch {
+		case i >= 0 && spec.Volumes[i].HostPath != nil:
+			m.Node = node
+			m.HostPath = spec.Volumes[i].HostPath.Path
+		case i >= 0 && spec.Volumes[i].PersistentVolumeClaim != nil:
+			m.Claim = spec.Volumes[i].PersistentVolumeClaim.ClaimName
+			m.SubPath = vm.SubPath
+		default:
+			continue
+		}
+		all = append(all, m)
+	}
+	return all
+}
+
+// checkUnrecorded refuses a new claim whose data may be in a place that the record does not know. With a flag for
+// the claim, the user has said where its data come from.
+func (p *plan) checkUnrecorded(ctx context.Context) error {
+	fresh := filter(p.result.Claims, func(c translate.Claim) bool {
+		choice, _ := p.options.decide(c.Object.Name, c.Volume, c.DockerName)
+		i := slices.IndexFunc(p.fills, func(f fill) bool { return f.claim.Name == c.Object.Name })
+		return i >= 0 && p.claims[c.Object.Name] == nil && p.fills[i].claim.Spec.DataSource == nil &&
+			choice != startEmpty && (choice != doImport || p.fills[i].path == "")
+	})
+	if len(fresh) == 0 {
+		return nil
+	}
+	if err := p.checkDeleted(ctx, fresh); err != nil {
+		return err
+	}
+	return p.checkOtherProjects(ctx, fresh)
+}
+
+// checkDeleted refuses the claims that went with the record, as when the namespace was deleted.
+func (p *plan) checkDeleted(ctx context.Context, fresh []translate.Claim) error {
+	if p.stored != nil {
+		return nil
+	}
+	deleted, err := p.DeletedClaims(ctx, p.Namespace)
+	if err != nil {
+		return fmt.Errorf("look for the data of deleted claims: %w; --empty starts without them", err)
+	}
+	for _, c := range fresh {
+		if slices.Contains(deleted, c.Object.Name) {
+			p.refusals.add("claim %s was deleted, but the trash or a backup has its data: bring them back with `wherry backup restore "+
+				"--namespace %s`, or pass --empty; after that, `wherry -n %[2]s volume undelete %[1]s --evict` gets them from the trash",
+				c.Object.Name, p.Namespace)
+		}
+	}
+	return nil
+}
+
+// checkOtherProjects refuses a volume that another project has under the same name. Docker would give both the same data,
+// as after a project has been renamed.
+func (p *plan) checkOtherProjects(ctx context.Context, fresh []translate.Claim) error {
+	others, err := records(ctx, p.Kube, metav1.NamespaceAll)
+	for _, c := range fresh {
+		for _, other := range others {
+			i := slices.IndexFunc(other.Mounts, func(m mount) bool { return m.Volume != "" && m.Volume == c.DockerName })
+			if i >= 0 && other.Project != p.Name {
+				p.refusals.add("project %s has the volume %s, and projects share no volumes: pass `-p %[1]s` if this is that project, "+
+					"or copy the data with `wherry -n %[3]s volume export %[4]s` and `wherry -n %[5]s volume import %[6]s`, "+
+					"or pass --empty=%[2]s",
+					other.Project, c.DockerName, other.namespace, other.Mounts[i].Claim, p.Namespace, c.Object.Name)
+			}
+		}
+	}
+	return err
+}

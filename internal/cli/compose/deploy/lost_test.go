@@ -1,0 +1,126 @@
+package deploy
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const recordPath = "configmaps/shop/" + recordName
+
+func TestCopiedDirectoryStaysInItsClaimWithoutRecord(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.up(database("./a:/d"), UpOptions{Copy: []string{w.write("a/rows", "1")}})
+	w.must(w.Down(t.Context(), DownOptions{}))
+	delete(w.objects, recordPath)
+	w.up(database("./a:/d"), UpOptions{})
+	if !mountsClaim(&w.pod(w.paths("pods/")[0]).Spec, "a") {
+		t.Error("the service has returned to the directory from before the copy")
+	}
+}
+
+func TestWorkloadsKnowTheirDataWithoutRecord(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ name, before, after, machine, refusal string }{
+		{"renamed volume", "data:/d", "other:/d", "n1", "--import=other"},
+		{"another machine", "./a:/d", "./a:/d", "n2", "run the command where the data are"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			w := newWorld(t)
+			w.write("a/rows", "1")
+			w.up(database(c.before), UpOptions{})
+			delete(w.objects, recordPath)
+			w.Machine = Machine{c.machine, c.machine}
+			w.refused(w.tryUp(database(c.after), UpOptions{}), c.refusal)
+			w.Machine = Machine{"n1", "n1"}
+			if log := w.up(database(c.before), UpOptions{}); !slices.Equal(log, []string{"create " + recordPath}) {
+				t.Errorf("the unchanged file has written %q, want only the record", log)
+			}
+		})
+	}
+}
+
+func TestDeletedNamespaceStartsNoEmptyVolume(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.DeletedClaims = func(context.Context, string) ([]string, error) { return []string{"data"}, nil }
+	for _, o := range []UpOptions{{}, {Import: []string{All}}} {
+		w.refused(w.tryUp(database("data:/d"), o), "backup restore --namespace shop", "--empty")
+	}
+	w.up(database("data:/d"), UpOptions{Empty: []string{All}})
+	w.must(w.Down(t.Context(), DownOptions{Volumes: true}))
+	w.up(database("data:/d"), UpOptions{}) // the user has asked for this deletion
+}
+
+func TestRenamedProjectStartsNoEmptyVolume(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	const file = "services: {db: {image: app, volumes: [data:/d]}}\nvolumes: {data: {name: rows}}"
+	w.up(file, UpOptions{})
+	w.must(w.Down(t.Context(), DownOptions{}))
+	w.Name, w.Namespace = "store", "store"
+	w.refused(w.tryUp(file, UpOptions{}), "project shop has the volume rows", "--empty=rows")
+	w.up(file, UpOptions{Empty: []string{"rows"}})
+}
+
+func TestFormerCopyMayBeOutOfDate(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.up(database("other:/d"), UpOptions{})
+	w.up(database("data:/d"), UpOptions{Import: []string{All}})
+	w.bind("n1")
+	w.up(database("other:/d"), UpOptions{Empty: []string{"db"}})
+	w.refused(w.tryUp(database("data:/d"), UpOptions{}), "had /d in claim other")
+}
+
+// Docker may have run again since the killed command.
+func TestImportOfAKilledUpNeedsAFlag(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.dockerHas("shop_data")
+	w.left = 3 // namespace, record, import
+	if err := w.tryUp(database("data:/d"), UpOptions{Import: []string{All}}); err == nil {
+		t.Fatal("the command was not killed")
+	}
+	w.left = -1
+	w.has(claimsResource, "data")
+	w.refused(w.tryUp(database("data:/d"), UpOptions{}), "--import=data")
+	w.up(database("data:/d"), UpOptions{Empty: []string{All}})
+}
+
+func TestImportAfterATrialWarns(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.dockerHas("shop_data")
+	w.up(database("data:/d"), UpOptions{Empty: []string{All}})
+	w.up(database("data:/d"), UpOptions{Import: []string{All}})
+	w.printed("--import copies nothing into claim data")
+}
+
+func TestVanishedDirectoryWarns(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.write("a/rows", "1")
+	w.up(database("./a:/d"), UpOptions{})
+	w.must(os.RemoveAll(filepath.Join(w.dir, "a")))
+	w.up(database("./a:/d"), UpOptions{})
+	w.printed("which had data of service db, is gone")
+}
+
+// The first command has made its plan, and is busy with a pull or a question, when the second moves the data.
+func TestSlowUpDoesNotUndoACopy(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	dir := w.write("a/rows", "1")
+	w.up(database("./a:/d"), UpOptions{})
+	changed := w.load(strings.Replace(database("./a:/d"), "restart:", "tty: true, restart:", 1))
+	slow, err := w.newPlan(t.Context(), changed, UpOptions{Origin: Origin{Directory: changed.WorkingDir, Files: changed.ComposeFiles}})
+	w.must(err)
+	w.must(slow.complete(t.Context()))
+	w.up(database("./a:/d"), UpOptions{Copy: []string{dir}})
+	w.refused(slow.carryOut(t.Context()), "another command")
+}
