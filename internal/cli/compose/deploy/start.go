@@ -21,7 +21,7 @@ const (
 	// user sets a limit.
 	startLimit      = 30 * time.Minute
 	completionLimit = 24 * time.Hour
-	// placementLimit is how long a pod may fit on no node, or be missing.
+	// placementLimit is how long a pod may be missing, fit on no node, or lack a part of its configuration.
 	placementLimit = 2 * time.Minute
 )
 
@@ -244,12 +244,13 @@ func (c instance) startFailure(waited time.Duration) error {
 			return fmt.Errorf("cannot start, because %s fails: see `wherry -n %s logs %s -c %[1]s`", s.Name, c.pod.Namespace, c.pod.Name)
 		}
 	}
+	blocked := c.pod.Spec.NodeName == "" || c.waitingReason() == "CreateContainerConfigError"
 	switch {
 	case c.status.State.Running != nil || c.exit() != nil:
 		return nil
 	case podstate.Done(c.pod):
 		return fmt.Errorf("cannot start: pod %s has failed: %s %s", c.pod.Name, c.pod.Status.Reason, c.pod.Status.Message)
-	case c.pod.Spec.NodeName == "" && waited > placementLimit, waited > startLimit:
+	case blocked && waited > placementLimit, waited > startLimit:
 		return fmt.Errorf("has not started: %s; see `wherry why pod/%s -n %s`", c.delay(), c.pod.Name, c.pod.Namespace)
 	default:
 		return nil
