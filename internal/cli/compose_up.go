@@ -32,8 +32,8 @@ type translationFlags struct {
 func (t *translationFlags) add(cmd *cobra.Command) {
 	t.cmd = cmd
 	f := cmd.Flags()
-	f.StringSliceVar(&t.Skip, "skip", nil, "services to leave out, such as a reverse proxy; recorded until --skip= replaces it")
-	f.BoolVar(&t.withoutSocket, "without-docker-socket", false, "drop the mounts of Docker's socket; recorded")
+	f.StringSliceVar(&t.Skip, "skip", nil, "services to leave out, such as a reverse proxy; up records them until --skip= replaces them")
+	f.BoolVar(&t.withoutSocket, "without-docker-socket", false, "drop the mounts of Docker's socket; up records this")
 	f.StringSliceVar(&t.sizes, "size", nil, "first size of new claims, as SIZE or VOLUME=SIZE; default: 5Gi, or twice their data")
 	f.StringSliceVar(&t.scales, "scale", nil, "number of a service's containers, as SERVICE=NUMBER")
 }

@@ -179,7 +179,7 @@ func (p *plan) checkSysctls(templates []*workload, allowed podspec.Sysctls, hasS
 		command = []string{"patch", "configmap", settings.Key.Name, "-p", string(patch)}
 	}
 	p.refusals.add("services.%s.sysctls: the cluster does not allow %s; to allow that for all pods, run `wherry -n %s %s`",
-		strings.Join(unique(services), ","), list, settings.Key.Namespace, shellLine(command...))
+		strings.Join(unique(services), ","), list, settings.Key.Namespace, translate.ShellLine(command...))
 }
 
 func (p *plan) checkPodSecurity(ctx context.Context, w *workload, namespace string) error {

@@ -298,7 +298,7 @@ func (p *plan) checkMount(m mount) {
 			m.Service, m.Target, old.source(), m.source())
 	case isNew && m.HostPath != "" && !p.local && hasFiles(m.HostPath):
 		p.warnings = append(p.warnings, fmt.Sprintf("service %s gets %s, not the files of this machine; --copy %s sends them",
-			m.Service, m.source(), shellLine(m.HostPath)))
+			m.Service, m.source(), translate.ShellLine(m.HostPath)))
 	case !isNew && m.HostPath != "" && !m.ByOptions && p.local && isMissing(m.HostPath):
 		p.warnings = append(p.warnings, fmt.Sprintf("%s, which had data of service %s, is gone, so the service gets an empty directory",
 			m.HostPath, m.Service))

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/placement"
 )
 
 // Machine identifies a running system. Cloned machines share an ID, and containers share the BootID of their host.
@@ -30,12 +31,6 @@ func ThisMachine() Machine {
 
 func (m Machine) is(n *corev1.Node) bool {
 	return m.BootID != "" && m == Machine{n.Status.NodeInfo.MachineID, n.Status.NodeInfo.BootID}
-}
-
-func isReady(n *corev1.Node) bool {
-	return slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
 }
 
 func address(n *corev1.Node) string {
@@ -72,7 +67,7 @@ func (p *Project) chooseNode(ctx context.Context, s *state, named string) (*core
 		return nil, err
 	case node == nil:
 		return nil, fmt.Errorf("the cluster has no node %s: choose one of `wherry get nodes` with --node", name)
-	case !isReady(node):
+	case !placement.NodeReady(node):
 		return nil, fmt.Errorf("node %s is not ready: see `wherry why node/%[1]s`, or choose another with --node", name)
 	default:
 		return node, nil
@@ -91,7 +86,7 @@ func (p *Project) bestNode(ctx context.Context) (*corev1.Node, error) {
 			return n, nil
 		}
 		repels := slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule })
-		if isReady(n) && !n.Spec.Unschedulable && !repels {
+		if placement.NodeReady(n) && !n.Spec.Unschedulable && !repels {
 			usable = append(usable, n)
 		}
 	}

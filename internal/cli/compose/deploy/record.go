@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -251,21 +250,7 @@ func (r located) upCommand(flags []string) string {
 	flag("-f", r.OnNode.Files...)
 	flag("--env-file", r.OnNode.EnvFiles...)
 	flag("--profile", r.Last.Profiles...)
-	return shellLine(slices.Concat(words, []string{"up", "-d"}, flags)...)
-}
-
-var plainWord = regexp.MustCompile(`^[\w./:=,@+-]+$`)
-
-// shellLine quotes words for a shell.
-func shellLine(words ...string) string {
-	var quoted []string
-	for _, word := range words {
-		if !plainWord.MatchString(word) {
-			word = "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-		}
-		quoted = append(quoted, word)
-	}
-	return strings.Join(quoted, " ")
+	return translate.ShellLine(slices.Concat(words, []string{"up", "-d"}, flags)...)
 }
 
 // within reports whether a clean path is dir, or below it.

@@ -21,7 +21,7 @@ func serviceKeys() []row {
 		{works, "sysctls", "The pod's sysctls. Unsafe ones need the setting `allowed-unsafe-sysctls`.", "", ""},
 		{works, "userns_mode uts", "Only `host`.", "", ""},
 		{works, "init pid ipc", "`init` shares the pod's process namespace. `pid` and `ipc` may be `host`, " +
-			"or `service:` with a service of the same pod. `container:` is refused.", "", ""},
+			"or name a service or container of the same pod.", "", ""},
 		{works, "cpus cpu_quota cpu_period mem_limit deploy deploy.resources deploy.resources.limits deploy.resources.limits.{cpus,memory}",
 			"Limits. As in Docker, a limit reserves nothing.", "", ""},
 		{works, "mem_reservation deploy.resources.reservations deploy.resources.reservations.{cpus,memory}",

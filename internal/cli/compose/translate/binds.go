@@ -117,7 +117,7 @@ func (s *storage) decide(source string, writable bool) decision {
 		return upload(source, key, local, local.Small && !writable)
 	case old.Place == InSecret && !local.Small:
 		return decision{problem: source + " is missing, or no longer fits into a Secret",
-			remedy: "restore it, or add --copy " + quote(source)}
+			remedy: "restore it, or add --copy " + ShellLine(source)}
 	case old.Place == InSecret, old.Place == OnNode && !s.facts.Local:
 		return decision{Choice: old}
 	case s.facts.Local || !here:

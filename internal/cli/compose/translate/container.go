@@ -221,9 +221,9 @@ func (c *container) handler(key string, hooks []types.ServiceHook) *corev1.Lifec
 		if len(words) > 0 {
 			words = slices.Insert(words, 0, "env")
 		}
-		step := quote(append(words, h.Command...)...)
+		step := ShellLine(append(words, h.Command...)...)
 		if h.WorkingDir != "" {
-			step = "(cd " + quote(h.WorkingDir) + " && " + step + ")"
+			step = "(cd " + ShellLine(h.WorkingDir) + " && " + step + ")"
 		}
 		steps = append(steps, step)
 	}
@@ -238,10 +238,11 @@ func isRoot(user string) bool {
 	return slices.Contains([]string{"", "0", "root", "0:0", "root:root"}, user)
 }
 
-var plainWord = regexp.MustCompile(`^[\w./:-]+$`)
+// plainWord needs no quotes. Only a flag may have =, because a shell could take another such word for an assignment.
+var plainWord = regexp.MustCompile(`^([\w./:-]+|-[\w./:=,-]+)$`)
 
-// quote returns the words as a command for a shell.
-func quote(words ...string) string {
+// ShellLine returns the words as a command for a shell.
+func ShellLine(words ...string) string {
 	var out []string
 	for _, w := range words {
 		if !plainWord.MatchString(w) {

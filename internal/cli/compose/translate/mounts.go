@@ -231,7 +231,7 @@ func (c *container) mountBind(s *storage, m mount) {
 			c.warn("volumes", "Docker's socket is not mounted at "+m.Target, "")
 		} else {
 			c.refuse("volumes", "there is no Docker socket to mount at "+m.Target,
-				"leave the service out with --skip "+quote(c.service)+", or only the mount with --without-docker-socket")
+				"leave the service out with --skip "+ShellLine(c.service)+", or only the mount with --without-docker-socket")
 		}
 		return
 	}
@@ -254,7 +254,7 @@ func (c *container) mountBind(s *storage, m mount) {
 		if local.Kind == project.Missing {
 			c.warn("volumes", m.Source+" does not exist, so "+m.Target+" is an empty directory", "")
 		} else if !m.ReadOnly {
-			c.warn("volumes", m.Target+" is a read-only copy of "+m.Source, "if the service writes to it, add --copy "+quote(m.Source))
+			c.warn("volumes", m.Target+" is a read-only copy of "+m.Source, "if the service writes to it, add --copy "+ShellLine(m.Source))
 		}
 		c.mountFiles(filepath.Base(m.Source), local, m.Target, nil)
 		c.record(m, Mount{Place: InSecret})
