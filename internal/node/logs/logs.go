@@ -17,7 +17,7 @@ import (
 
 // Options select the part of a log to read.
 type Options struct {
-	// Follow continues until the container has ended or ctx ends.
+	// Follow continues until the container has ended or ctx ends. Without it, the copy ends where the log ended at its start.
 	Follow bool
 	// Since omits earlier lines.
 	Since time.Time
@@ -54,17 +54,22 @@ func Logs(ctx context.Context, path string, ended <-chan struct{}, o Options, ou
 		return err
 	}
 	defer func() { closeAll(files) }()
+	parts, err := contents(files)
+	if err != nil {
+		return err
+	}
 	if o.Tail >= 0 {
-		total, err := count(ctx, files, o.Since)
+		total, err := count(ctx, parts, o.Since)
 		if err != nil {
 			return err
 		}
 		c.skip = max(total-o.Tail, 0)
 	}
-	for _, f := range files[:len(files)-1] {
-		if err := c.file(ctx, f); err != nil {
-			return c.end(err)
-		}
+	if !o.Follow {
+		return c.end(c.parts(ctx, parts))
+	}
+	if err := c.parts(ctx, parts[:len(parts)-1]); err != nil {
+		return c.end(err)
 	}
 	closeAll(files[:len(files)-1])
 	newest := files[len(files)-1]
@@ -148,24 +153,29 @@ func closeAll(files []*os.File) {
 	}
 }
 
-// count returns the number of whole lines in the files that are not older than since, and rewinds
-// the files.
-func count(ctx context.Context, files []*os.File, since time.Time) (int64, error) {
+// contents returns the bytes that each file has now.
+func contents(files []*os.File) ([]*io.SectionReader, error) {
+	var parts []*io.SectionReader
+	for _, f := range files {
+		info, err := f.Stat()
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, io.NewSectionReader(f, 0, info.Size()))
+	}
+	return parts, nil
+}
+
+// count returns the number of whole lines in the parts that are not older than since.
+func count(ctx context.Context, parts []*io.SectionReader, since time.Time) (int64, error) {
 	n := int64(0)
 	c := &copier{o: Options{Since: since}, each: func(l shim.Line) {
 		if !l.Partial {
 			n++
 		}
 	}}
-	for _, f := range files {
-		if err := c.file(ctx, f); err != nil {
-			return 0, err
-		}
-		if _, err := f.Seek(0, io.SeekStart); err != nil {
-			return 0, err
-		}
-	}
-	return n, nil
+	err := c.parts(ctx, parts)
+	return n, err
 }
 
 // copier writes the lines of a log that its options select.
@@ -191,10 +201,15 @@ func (c *copier) end(err error) error {
 	return errors.Join(err, c.out.Flush())
 }
 
-// file copies a file that no longer grows.
-func (c *copier) file(ctx context.Context, f *os.File) error {
-	_, err := c.lines(ctx, bufio.NewReaderSize(f, readSize), nil)
-	return err
+// parts copies each part from its beginning.
+func (c *copier) parts(ctx context.Context, parts []*io.SectionReader) error {
+	for _, part := range parts {
+		r := bufio.NewReaderSize(io.NewSectionReader(part, 0, part.Size()), readSize)
+		if _, err := c.lines(ctx, r, nil); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // lines copies whole lines until the end of r and returns the incomplete line that remains.
@@ -311,8 +326,7 @@ func (c *copier) follows(names []string) error {
 	return c.write([]byte(text))
 }
 
-// grow copies the newest file. With a watch, it also copies what is appended to it and its
-// successors. It closes f.
+// grow copies the newest file, what is appended to it, and its successors. It closes f.
 func (c *copier) grow(ctx context.Context, f *os.File, path string, w *watch, ended <-chan struct{}) error {
 	defer func() { _ = f.Close() }() // only read
 	var rest []byte
@@ -322,9 +336,6 @@ func (c *copier) grow(ctx context.Context, f *os.File, path string, w *watch, en
 	for {
 		if rest, err = c.lines(ctx, r, rest); err != nil {
 			return err
-		}
-		if w == nil {
-			return nil
 		}
 		next, names, err := successor(f, path)
 		if err != nil {

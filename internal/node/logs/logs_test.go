@@ -110,6 +110,29 @@ func TestLogs(t *testing.T) {
 	}
 }
 
+// growingOutput makes the container write a line whenever the reader gets some.
+type growingOutput struct {
+	log   *log
+	lines int
+}
+
+func (g *growingOutput) Write(b []byte) (int, error) {
+	g.log.line("later", false)
+	g.lines += bytes.Count(b, []byte("\n"))
+	return len(b), nil
+}
+
+func TestTailOmitsLinesThatArriveDuringTheCopy(t *testing.T) {
+	l := newLog(t, 0, 5)
+	for range 100 {
+		l.line(strings.Repeat("x", writeSize/10), false)
+	}
+	out := &growingOutput{log: l}
+	if err := Logs(t.Context(), l.path, nil, Options{Tail: 50, Limit: -1}, out); err != nil || out.lines != 50 {
+		t.Errorf("got %d lines and %v, want 50 lines", out.lines, err)
+	}
+}
+
 func TestNoLog(t *testing.T) {
 	for _, path := range []string{filepath.Join(t.TempDir(), "none", "0.log"), filepath.Join(t.TempDir(), "0.log")} {
 		for _, follow := range []bool{false, true} {
