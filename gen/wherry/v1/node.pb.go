@@ -2005,7 +2005,9 @@ type ReadVolumeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// How long pods that use the volume may be paused. With 0, no pod may use it.
-	PauseNanos    int64 `protobuf:"varint,2,opt,name=pause_nanos,json=pauseNanos,proto3" json:"pause_nanos,omitempty"`
+	PauseNanos int64 `protobuf:"varint,2,opt,name=pause_nanos,json=pauseNanos,proto3" json:"pause_nanos,omitempty"`
+	// The handle of a snapshot to read. The other fields are then empty.
+	Snapshot      string `protobuf:"bytes,3,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2052,6 +2054,13 @@ func (x *ReadVolumeRequest) GetPauseNanos() int64 {
 		return x.PauseNanos
 	}
 	return 0
+}
+
+func (x *ReadVolumeRequest) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
 }
 
 type ReadVolumeResponse struct {
@@ -2446,6 +2455,495 @@ func (*UndeleteVolumeResponse) Descriptor() ([]byte, []int) {
 	return file_wherry_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
+// NodeSnapshot is a snapshot of a volume on the node's disk.
+type NodeSnapshot struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Handle string                 `protobuf:"bytes,1,opt,name=handle,proto3" json:"handle,omitempty"`
+	// The name of the PersistentVolume, and its claim when the snapshot was taken.
+	Volume         string `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
+	ClaimNamespace string `protobuf:"bytes,3,opt,name=claim_namespace,json=claimNamespace,proto3" json:"claim_namespace,omitempty"`
+	ClaimName      string `protobuf:"bytes,4,opt,name=claim_name,json=claimName,proto3" json:"claim_name,omitempty"`
+	// The moment that the snapshot shows, in nanoseconds since 1970.
+	TimeUnixNano int64 `protobuf:"varint,5,opt,name=time_unix_nano,json=timeUnixNano,proto3" json:"time_unix_nano,omitempty"`
+	// The size of the smallest volume that can take the data.
+	SizeBytes int64 `protobuf:"varint,6,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	// By how much the snapshot reduces the node's space for volumes.
+	UsedBytes int64 `protobuf:"varint,7,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
+	// How the data were kept consistent, and for how long writes were blocked.
+	Consistency   string `protobuf:"bytes,8,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	PausedNanos   int64  `protobuf:"varint,9,opt,name=paused_nanos,json=pausedNanos,proto3" json:"paused_nanos,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeSnapshot) Reset() {
+	*x = NodeSnapshot{}
+	mi := &file_wherry_v1_node_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeSnapshot) ProtoMessage() {}
+
+func (x *NodeSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeSnapshot.ProtoReflect.Descriptor instead.
+func (*NodeSnapshot) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{50}
+}
+
+func (x *NodeSnapshot) GetHandle() string {
+	if x != nil {
+		return x.Handle
+	}
+	return ""
+}
+
+func (x *NodeSnapshot) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *NodeSnapshot) GetClaimNamespace() string {
+	if x != nil {
+		return x.ClaimNamespace
+	}
+	return ""
+}
+
+func (x *NodeSnapshot) GetClaimName() string {
+	if x != nil {
+		return x.ClaimName
+	}
+	return ""
+}
+
+func (x *NodeSnapshot) GetTimeUnixNano() int64 {
+	if x != nil {
+		return x.TimeUnixNano
+	}
+	return 0
+}
+
+func (x *NodeSnapshot) GetSizeBytes() int64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *NodeSnapshot) GetUsedBytes() int64 {
+	if x != nil {
+		return x.UsedBytes
+	}
+	return 0
+}
+
+func (x *NodeSnapshot) GetConsistency() string {
+	if x != nil {
+		return x.Consistency
+	}
+	return ""
+}
+
+func (x *NodeSnapshot) GetPausedNanos() int64 {
+	if x != nil {
+		return x.PausedNanos
+	}
+	return 0
+}
+
+type TakeSnapshotRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A file name that is never used for another snapshot.
+	Handle string `protobuf:"bytes,1,opt,name=handle,proto3" json:"handle,omitempty"`
+	// A k8s.io.api.core.v1.PersistentVolume.
+	Volume *anypb.Any `protobuf:"bytes,2,opt,name=volume,proto3" json:"volume,omitempty"`
+	// How long pods that use the volume may be paused. With 0, no pod may use it.
+	PauseNanos int64 `protobuf:"varint,3,opt,name=pause_nanos,json=pauseNanos,proto3" json:"pause_nanos,omitempty"`
+	// The total size of the cluster's volumes on the node, which the node may not know yet.
+	ClaimedBytes  int64 `protobuf:"varint,4,opt,name=claimed_bytes,json=claimedBytes,proto3" json:"claimed_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TakeSnapshotRequest) Reset() {
+	*x = TakeSnapshotRequest{}
+	mi := &file_wherry_v1_node_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TakeSnapshotRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TakeSnapshotRequest) ProtoMessage() {}
+
+func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TakeSnapshotRequest.ProtoReflect.Descriptor instead.
+func (*TakeSnapshotRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *TakeSnapshotRequest) GetHandle() string {
+	if x != nil {
+		return x.Handle
+	}
+	return ""
+}
+
+func (x *TakeSnapshotRequest) GetVolume() *anypb.Any {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
+func (x *TakeSnapshotRequest) GetPauseNanos() int64 {
+	if x != nil {
+		return x.PauseNanos
+	}
+	return 0
+}
+
+func (x *TakeSnapshotRequest) GetClaimedBytes() int64 {
+	if x != nil {
+		return x.ClaimedBytes
+	}
+	return 0
+}
+
+type TakeSnapshotResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      *NodeSnapshot          `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TakeSnapshotResponse) Reset() {
+	*x = TakeSnapshotResponse{}
+	mi := &file_wherry_v1_node_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TakeSnapshotResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TakeSnapshotResponse) ProtoMessage() {}
+
+func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TakeSnapshotResponse.ProtoReflect.Descriptor instead.
+func (*TakeSnapshotResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *TakeSnapshotResponse) GetSnapshot() *NodeSnapshot {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
+type DeleteSnapshotRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Handle        string                 `protobuf:"bytes,1,opt,name=handle,proto3" json:"handle,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteSnapshotRequest) Reset() {
+	*x = DeleteSnapshotRequest{}
+	mi := &file_wherry_v1_node_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteSnapshotRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteSnapshotRequest) ProtoMessage() {}
+
+func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
+func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *DeleteSnapshotRequest) GetHandle() string {
+	if x != nil {
+		return x.Handle
+	}
+	return ""
+}
+
+type DeleteSnapshotResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteSnapshotResponse) Reset() {
+	*x = DeleteSnapshotResponse{}
+	mi := &file_wherry_v1_node_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteSnapshotResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteSnapshotResponse) ProtoMessage() {}
+
+func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteSnapshotResponse.ProtoReflect.Descriptor instead.
+func (*DeleteSnapshotResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{54}
+}
+
+type ListSnapshotsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSnapshotsRequest) Reset() {
+	*x = ListSnapshotsRequest{}
+	mi := &file_wherry_v1_node_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSnapshotsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSnapshotsRequest) ProtoMessage() {}
+
+func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
+func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{55}
+}
+
+type ListSnapshotsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      *NodeSnapshot          `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSnapshotsResponse) Reset() {
+	*x = ListSnapshotsResponse{}
+	mi := &file_wherry_v1_node_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSnapshotsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSnapshotsResponse) ProtoMessage() {}
+
+func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
+func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{56}
+}
+
+func (x *ListSnapshotsResponse) GetSnapshot() *NodeSnapshot {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
+type RevertVolumeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A k8s.io.api.core.v1.PersistentVolume.
+	Volume *anypb.Any `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// The handle of the snapshot.
+	Snapshot string `protobuf:"bytes,2,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	// Identifies the request. The call does nothing if the request has been carried out.
+	Id            string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevertVolumeRequest) Reset() {
+	*x = RevertVolumeRequest{}
+	mi := &file_wherry_v1_node_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevertVolumeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevertVolumeRequest) ProtoMessage() {}
+
+func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevertVolumeRequest.ProtoReflect.Descriptor instead.
+func (*RevertVolumeRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{57}
+}
+
+func (x *RevertVolumeRequest) GetVolume() *anypb.Any {
+	if x != nil {
+		return x.Volume
+	}
+	return nil
+}
+
+func (x *RevertVolumeRequest) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *RevertVolumeRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type RevertVolumeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevertVolumeResponse) Reset() {
+	*x = RevertVolumeResponse{}
+	mi := &file_wherry_v1_node_proto_msgTypes[58]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevertVolumeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevertVolumeResponse) ProtoMessage() {}
+
+func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[58]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevertVolumeResponse.ProtoReflect.Descriptor instead.
+func (*RevertVolumeResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{58}
+}
+
 type RunBackupJobRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Names the job in calls of JobRepositories.
@@ -2469,7 +2967,7 @@ type RunBackupJobRequest struct {
 
 func (x *RunBackupJobRequest) Reset() {
 	*x = RunBackupJobRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[50]
+	mi := &file_wherry_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2481,7 +2979,7 @@ func (x *RunBackupJobRequest) String() string {
 func (*RunBackupJobRequest) ProtoMessage() {}
 
 func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[50]
+	mi := &file_wherry_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2494,7 +2992,7 @@ func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobRequest.ProtoReflect.Descriptor instead.
 func (*RunBackupJobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RunBackupJobRequest) GetId() string {
@@ -2575,7 +3073,7 @@ type BackupJobVolume struct {
 
 func (x *BackupJobVolume) Reset() {
 	*x = BackupJobVolume{}
-	mi := &file_wherry_v1_node_proto_msgTypes[51]
+	mi := &file_wherry_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2587,7 +3085,7 @@ func (x *BackupJobVolume) String() string {
 func (*BackupJobVolume) ProtoMessage() {}
 
 func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[51]
+	mi := &file_wherry_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2600,7 +3098,7 @@ func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobVolume.ProtoReflect.Descriptor instead.
 func (*BackupJobVolume) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *BackupJobVolume) GetVolume() *anypb.Any {
@@ -2648,7 +3146,7 @@ type RunBackupJobResponse struct {
 
 func (x *RunBackupJobResponse) Reset() {
 	*x = RunBackupJobResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[52]
+	mi := &file_wherry_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2660,7 +3158,7 @@ func (x *RunBackupJobResponse) String() string {
 func (*RunBackupJobResponse) ProtoMessage() {}
 
 func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[52]
+	mi := &file_wherry_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2673,7 +3171,7 @@ func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupJobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RunBackupJobResponse) GetResults() []*BackupJobResult {
@@ -2711,7 +3209,7 @@ type BackupJobResult struct {
 
 func (x *BackupJobResult) Reset() {
 	*x = BackupJobResult{}
-	mi := &file_wherry_v1_node_proto_msgTypes[53]
+	mi := &file_wherry_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2723,7 +3221,7 @@ func (x *BackupJobResult) String() string {
 func (*BackupJobResult) ProtoMessage() {}
 
 func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[53]
+	mi := &file_wherry_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2736,7 +3234,7 @@ func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobResult.ProtoReflect.Descriptor instead.
 func (*BackupJobResult) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *BackupJobResult) GetError() string {
@@ -2835,7 +3333,7 @@ type AccessRepositoryRequest struct {
 
 func (x *AccessRepositoryRequest) Reset() {
 	*x = AccessRepositoryRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[54]
+	mi := &file_wherry_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2847,7 +3345,7 @@ func (x *AccessRepositoryRequest) String() string {
 func (*AccessRepositoryRequest) ProtoMessage() {}
 
 func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[54]
+	mi := &file_wherry_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2860,7 +3358,7 @@ func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryRequest.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *AccessRepositoryRequest) GetTarget() string {
@@ -2921,7 +3419,7 @@ type AccessRepositoryResponse struct {
 
 func (x *AccessRepositoryResponse) Reset() {
 	*x = AccessRepositoryResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[55]
+	mi := &file_wherry_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2933,7 +3431,7 @@ func (x *AccessRepositoryResponse) String() string {
 func (*AccessRepositoryResponse) ProtoMessage() {}
 
 func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[55]
+	mi := &file_wherry_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2946,7 +3444,7 @@ func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryResponse.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *AccessRepositoryResponse) GetStatus() int32 {
@@ -3099,11 +3597,12 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\x05names\x18\x02 \x03(\tR\x05names\x12\x16\n" +
 	"\x06staged\x18\x03 \x01(\bR\x06staged\"D\n" +
 	"\x14FetchImportsResponse\x12,\n" +
-	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"H\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"d\n" +
 	"\x11ReadVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1f\n" +
 	"\vpause_nanos\x18\x02 \x01(\x03R\n" +
-	"pauseNanos\"J\n" +
+	"pauseNanos\x12\x1a\n" +
+	"\bsnapshot\x18\x03 \x01(\tR\bsnapshot\"J\n" +
 	"\x12ReadVolumeResponse\x12 \n" +
 	"\vconsistency\x18\x01 \x01(\tR\vconsistency\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"u\n" +
@@ -3121,7 +3620,39 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\x06volume\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x06volume\"+\n" +
 	"\x15UndeleteVolumeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"\x18\n" +
-	"\x16UndeleteVolumeResponse\"\x9a\x02\n" +
+	"\x16UndeleteVolumeResponse\"\xaf\x02\n" +
+	"\fNodeSnapshot\x12\x16\n" +
+	"\x06handle\x18\x01 \x01(\tR\x06handle\x12\x16\n" +
+	"\x06volume\x18\x02 \x01(\tR\x06volume\x12'\n" +
+	"\x0fclaim_namespace\x18\x03 \x01(\tR\x0eclaimNamespace\x12\x1d\n" +
+	"\n" +
+	"claim_name\x18\x04 \x01(\tR\tclaimName\x12$\n" +
+	"\x0etime_unix_nano\x18\x05 \x01(\x03R\ftimeUnixNano\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\x06 \x01(\x03R\tsizeBytes\x12\x1d\n" +
+	"\n" +
+	"used_bytes\x18\a \x01(\x03R\tusedBytes\x12 \n" +
+	"\vconsistency\x18\b \x01(\tR\vconsistency\x12!\n" +
+	"\fpaused_nanos\x18\t \x01(\x03R\vpausedNanos\"\xa1\x01\n" +
+	"\x13TakeSnapshotRequest\x12\x16\n" +
+	"\x06handle\x18\x01 \x01(\tR\x06handle\x12,\n" +
+	"\x06volume\x18\x02 \x01(\v2\x14.google.protobuf.AnyR\x06volume\x12\x1f\n" +
+	"\vpause_nanos\x18\x03 \x01(\x03R\n" +
+	"pauseNanos\x12#\n" +
+	"\rclaimed_bytes\x18\x04 \x01(\x03R\fclaimedBytes\"K\n" +
+	"\x14TakeSnapshotResponse\x123\n" +
+	"\bsnapshot\x18\x01 \x01(\v2\x17.wherry.v1.NodeSnapshotR\bsnapshot\"/\n" +
+	"\x15DeleteSnapshotRequest\x12\x16\n" +
+	"\x06handle\x18\x01 \x01(\tR\x06handle\"\x18\n" +
+	"\x16DeleteSnapshotResponse\"\x16\n" +
+	"\x14ListSnapshotsRequest\"L\n" +
+	"\x15ListSnapshotsResponse\x123\n" +
+	"\bsnapshot\x18\x01 \x01(\v2\x17.wherry.v1.NodeSnapshotR\bsnapshot\"o\n" +
+	"\x13RevertVolumeRequest\x12,\n" +
+	"\x06volume\x18\x01 \x01(\v2\x14.google.protobuf.AnyR\x06volume\x12\x1a\n" +
+	"\bsnapshot\x18\x02 \x01(\tR\bsnapshot\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\"\x16\n" +
+	"\x14RevertVolumeResponse\"\x9a\x02\n" +
 	"\x13RunBackupJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x18\n" +
@@ -3170,7 +3701,7 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\fcontent_type\x18\x02 \x01(\tR\vcontentType\x12%\n" +
 	"\x0econtent_length\x18\x03 \x01(\tR\rcontentLength\x12#\n" +
 	"\rcontent_range\x18\x04 \x01(\tR\fcontentRange\x12\x12\n" +
-	"\x04data\x18\x05 \x01(\fR\x04data2\xd0\x0f\n" +
+	"\x04data\x18\x05 \x01(\fR\x04data2\x9f\x12\n" +
 	"\x04Node\x12A\n" +
 	"\x04Logs\x12\x1a.wherry.v1.NodeLogsRequest\x1a\x1b.wherry.v1.NodeLogsResponse0\x01\x12C\n" +
 	"\x04Exec\x12\x1a.wherry.v1.NodeExecRequest\x1a\x1b.wherry.v1.NodeExecResponse(\x010\x01\x12;\n" +
@@ -3198,6 +3729,10 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\rDiscardVolume\x12\x1f.wherry.v1.DiscardVolumeRequest\x1a .wherry.v1.DiscardVolumeResponse\x12c\n" +
 	"\x12ListDeletedVolumes\x12$.wherry.v1.ListDeletedVolumesRequest\x1a%.wherry.v1.ListDeletedVolumesResponse0\x01\x12U\n" +
 	"\x0eUndeleteVolume\x12 .wherry.v1.UndeleteVolumeRequest\x1a!.wherry.v1.UndeleteVolumeResponse\x12O\n" +
+	"\fTakeSnapshot\x12\x1e.wherry.v1.TakeSnapshotRequest\x1a\x1f.wherry.v1.TakeSnapshotResponse\x12U\n" +
+	"\x0eDeleteSnapshot\x12 .wherry.v1.DeleteSnapshotRequest\x1a!.wherry.v1.DeleteSnapshotResponse\x12T\n" +
+	"\rListSnapshots\x12\x1f.wherry.v1.ListSnapshotsRequest\x1a .wherry.v1.ListSnapshotsResponse0\x01\x12O\n" +
+	"\fRevertVolume\x12\x1e.wherry.v1.RevertVolumeRequest\x1a\x1f.wherry.v1.RevertVolumeResponse\x12O\n" +
 	"\fRunBackupJob\x12\x1e.wherry.v1.RunBackupJobRequest\x1a\x1f.wherry.v1.RunBackupJobResponse\x12_\n" +
 	"\x10AccessRepository\x12\".wherry.v1.AccessRepositoryRequest\x1a#.wherry.v1.AccessRepositoryResponse(\x010\x012r\n" +
 	"\x0fJobRepositories\x12_\n" +
@@ -3215,7 +3750,7 @@ func file_wherry_v1_node_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_node_proto_rawDescData
 }
 
-var file_wherry_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_wherry_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_wherry_v1_node_proto_goTypes = []any{
 	(*NodeLogsRequest)(nil),            // 0: wherry.v1.NodeLogsRequest
 	(*NodeLogsResponse)(nil),           // 1: wherry.v1.NodeLogsResponse
@@ -3267,109 +3802,130 @@ var file_wherry_v1_node_proto_goTypes = []any{
 	(*ListDeletedVolumesResponse)(nil), // 47: wherry.v1.ListDeletedVolumesResponse
 	(*UndeleteVolumeRequest)(nil),      // 48: wherry.v1.UndeleteVolumeRequest
 	(*UndeleteVolumeResponse)(nil),     // 49: wherry.v1.UndeleteVolumeResponse
-	(*RunBackupJobRequest)(nil),        // 50: wherry.v1.RunBackupJobRequest
-	(*BackupJobVolume)(nil),            // 51: wherry.v1.BackupJobVolume
-	(*RunBackupJobResponse)(nil),       // 52: wherry.v1.RunBackupJobResponse
-	(*BackupJobResult)(nil),            // 53: wherry.v1.BackupJobResult
-	(*AccessRepositoryRequest)(nil),    // 54: wherry.v1.AccessRepositoryRequest
-	(*AccessRepositoryResponse)(nil),   // 55: wherry.v1.AccessRepositoryResponse
-	(*LogsRequest)(nil),                // 56: wherry.v1.LogsRequest
-	(*ExecRequest)(nil),                // 57: wherry.v1.ExecRequest
-	(*ExecResponse)(nil),               // 58: wherry.v1.ExecResponse
-	(*GetHistoryRequest)(nil),          // 59: wherry.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),         // 60: wherry.v1.GetHistoryResponse
-	(*DiagnoseResponse)(nil),           // 61: wherry.v1.DiagnoseResponse
-	(*NodeImage)(nil),                  // 62: wherry.v1.NodeImage
-	(ImagePull)(0),                     // 63: wherry.v1.ImagePull
-	(*ImageDetails)(nil),               // 64: wherry.v1.ImageDetails
-	(*VerifiedImage)(nil),              // 65: wherry.v1.VerifiedImage
-	(*ArchivedImage)(nil),              // 66: wherry.v1.ArchivedImage
-	(*anypb.Any)(nil),                  // 67: google.protobuf.Any
+	(*NodeSnapshot)(nil),               // 50: wherry.v1.NodeSnapshot
+	(*TakeSnapshotRequest)(nil),        // 51: wherry.v1.TakeSnapshotRequest
+	(*TakeSnapshotResponse)(nil),       // 52: wherry.v1.TakeSnapshotResponse
+	(*DeleteSnapshotRequest)(nil),      // 53: wherry.v1.DeleteSnapshotRequest
+	(*DeleteSnapshotResponse)(nil),     // 54: wherry.v1.DeleteSnapshotResponse
+	(*ListSnapshotsRequest)(nil),       // 55: wherry.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),      // 56: wherry.v1.ListSnapshotsResponse
+	(*RevertVolumeRequest)(nil),        // 57: wherry.v1.RevertVolumeRequest
+	(*RevertVolumeResponse)(nil),       // 58: wherry.v1.RevertVolumeResponse
+	(*RunBackupJobRequest)(nil),        // 59: wherry.v1.RunBackupJobRequest
+	(*BackupJobVolume)(nil),            // 60: wherry.v1.BackupJobVolume
+	(*RunBackupJobResponse)(nil),       // 61: wherry.v1.RunBackupJobResponse
+	(*BackupJobResult)(nil),            // 62: wherry.v1.BackupJobResult
+	(*AccessRepositoryRequest)(nil),    // 63: wherry.v1.AccessRepositoryRequest
+	(*AccessRepositoryResponse)(nil),   // 64: wherry.v1.AccessRepositoryResponse
+	(*LogsRequest)(nil),                // 65: wherry.v1.LogsRequest
+	(*ExecRequest)(nil),                // 66: wherry.v1.ExecRequest
+	(*ExecResponse)(nil),               // 67: wherry.v1.ExecResponse
+	(*GetHistoryRequest)(nil),          // 68: wherry.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),         // 69: wherry.v1.GetHistoryResponse
+	(*DiagnoseResponse)(nil),           // 70: wherry.v1.DiagnoseResponse
+	(*NodeImage)(nil),                  // 71: wherry.v1.NodeImage
+	(ImagePull)(0),                     // 72: wherry.v1.ImagePull
+	(*ImageDetails)(nil),               // 73: wherry.v1.ImageDetails
+	(*VerifiedImage)(nil),              // 74: wherry.v1.VerifiedImage
+	(*ArchivedImage)(nil),              // 75: wherry.v1.ArchivedImage
+	(*anypb.Any)(nil),                  // 76: google.protobuf.Any
 }
 var file_wherry_v1_node_proto_depIdxs = []int32{
-	56, // 0: wherry.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	57, // 1: wherry.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
-	58, // 2: wherry.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
+	65, // 0: wherry.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	66, // 1: wherry.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
+	67, // 2: wherry.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
 	5,  // 3: wherry.v1.DialRequest.start:type_name -> wherry.v1.DialStart
 	9,  // 4: wherry.v1.UsageResponse.node:type_name -> wherry.v1.Usage
 	10, // 5: wherry.v1.UsageResponse.pods:type_name -> wherry.v1.PodUsage
 	11, // 6: wherry.v1.PodUsage.containers:type_name -> wherry.v1.ContainerUsage
 	9,  // 7: wherry.v1.ContainerUsage.usage:type_name -> wherry.v1.Usage
-	59, // 8: wherry.v1.HistoryRequest.request:type_name -> wherry.v1.GetHistoryRequest
-	60, // 9: wherry.v1.HistoryResponse.response:type_name -> wherry.v1.GetHistoryResponse
-	61, // 10: wherry.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseResponse
-	62, // 11: wherry.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
-	62, // 12: wherry.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
-	63, // 13: wherry.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
-	64, // 14: wherry.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
-	62, // 15: wherry.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
-	65, // 16: wherry.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
-	66, // 17: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
-	66, // 18: wherry.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
-	62, // 19: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
-	67, // 20: wherry.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
-	67, // 21: wherry.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
-	67, // 22: wherry.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
-	51, // 23: wherry.v1.RunBackupJobRequest.volumes:type_name -> wherry.v1.BackupJobVolume
-	67, // 24: wherry.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
-	53, // 25: wherry.v1.RunBackupJobResponse.results:type_name -> wherry.v1.BackupJobResult
-	0,  // 26: wherry.v1.Node.Logs:input_type -> wherry.v1.NodeLogsRequest
-	2,  // 27: wherry.v1.Node.Exec:input_type -> wherry.v1.NodeExecRequest
-	4,  // 28: wherry.v1.Node.Dial:input_type -> wherry.v1.DialRequest
-	7,  // 29: wherry.v1.Node.Usage:input_type -> wherry.v1.UsageRequest
-	12, // 30: wherry.v1.Node.History:input_type -> wherry.v1.HistoryRequest
-	14, // 31: wherry.v1.Node.Diagnose:input_type -> wherry.v1.NodeDiagnoseRequest
-	16, // 32: wherry.v1.Node.ListImages:input_type -> wherry.v1.NodeListImagesRequest
-	18, // 33: wherry.v1.Node.PullImage:input_type -> wherry.v1.NodePullImageRequest
-	20, // 34: wherry.v1.Node.InspectImage:input_type -> wherry.v1.NodeInspectImageRequest
-	22, // 35: wherry.v1.Node.RemoveImage:input_type -> wherry.v1.NodeRemoveImageRequest
-	24, // 36: wherry.v1.Node.PruneImages:input_type -> wherry.v1.NodePruneImagesRequest
-	26, // 37: wherry.v1.Node.VerifyImages:input_type -> wherry.v1.NodeVerifyImagesRequest
-	28, // 38: wherry.v1.Node.ExportImage:input_type -> wherry.v1.NodeExportImageRequest
-	30, // 39: wherry.v1.Node.HasImage:input_type -> wherry.v1.HasImageRequest
-	32, // 40: wherry.v1.Node.ReadBlob:input_type -> wherry.v1.ReadBlobRequest
-	34, // 41: wherry.v1.Node.MissingLayers:input_type -> wherry.v1.MissingLayersRequest
-	36, // 42: wherry.v1.Node.StageImage:input_type -> wherry.v1.StageImageRequest
-	38, // 43: wherry.v1.Node.FetchImports:input_type -> wherry.v1.FetchImportsRequest
-	40, // 44: wherry.v1.Node.ReadVolume:input_type -> wherry.v1.ReadVolumeRequest
-	42, // 45: wherry.v1.Node.WriteVolume:input_type -> wherry.v1.WriteVolumeRequest
-	44, // 46: wherry.v1.Node.DiscardVolume:input_type -> wherry.v1.DiscardVolumeRequest
-	46, // 47: wherry.v1.Node.ListDeletedVolumes:input_type -> wherry.v1.ListDeletedVolumesRequest
-	48, // 48: wherry.v1.Node.UndeleteVolume:input_type -> wherry.v1.UndeleteVolumeRequest
-	50, // 49: wherry.v1.Node.RunBackupJob:input_type -> wherry.v1.RunBackupJobRequest
-	54, // 50: wherry.v1.Node.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
-	54, // 51: wherry.v1.JobRepositories.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
-	1,  // 52: wherry.v1.Node.Logs:output_type -> wherry.v1.NodeLogsResponse
-	3,  // 53: wherry.v1.Node.Exec:output_type -> wherry.v1.NodeExecResponse
-	6,  // 54: wherry.v1.Node.Dial:output_type -> wherry.v1.DialResponse
-	8,  // 55: wherry.v1.Node.Usage:output_type -> wherry.v1.UsageResponse
-	13, // 56: wherry.v1.Node.History:output_type -> wherry.v1.HistoryResponse
-	15, // 57: wherry.v1.Node.Diagnose:output_type -> wherry.v1.NodeDiagnoseResponse
-	17, // 58: wherry.v1.Node.ListImages:output_type -> wherry.v1.NodeListImagesResponse
-	19, // 59: wherry.v1.Node.PullImage:output_type -> wherry.v1.NodePullImageResponse
-	21, // 60: wherry.v1.Node.InspectImage:output_type -> wherry.v1.NodeInspectImageResponse
-	23, // 61: wherry.v1.Node.RemoveImage:output_type -> wherry.v1.NodeRemoveImageResponse
-	25, // 62: wherry.v1.Node.PruneImages:output_type -> wherry.v1.NodePruneImagesResponse
-	27, // 63: wherry.v1.Node.VerifyImages:output_type -> wherry.v1.NodeVerifyImagesResponse
-	29, // 64: wherry.v1.Node.ExportImage:output_type -> wherry.v1.NodeExportImageResponse
-	31, // 65: wherry.v1.Node.HasImage:output_type -> wherry.v1.HasImageResponse
-	33, // 66: wherry.v1.Node.ReadBlob:output_type -> wherry.v1.ReadBlobResponse
-	35, // 67: wherry.v1.Node.MissingLayers:output_type -> wherry.v1.MissingLayersResponse
-	37, // 68: wherry.v1.Node.StageImage:output_type -> wherry.v1.StageImageResponse
-	39, // 69: wherry.v1.Node.FetchImports:output_type -> wherry.v1.FetchImportsResponse
-	41, // 70: wherry.v1.Node.ReadVolume:output_type -> wherry.v1.ReadVolumeResponse
-	43, // 71: wherry.v1.Node.WriteVolume:output_type -> wherry.v1.WriteVolumeResponse
-	45, // 72: wherry.v1.Node.DiscardVolume:output_type -> wherry.v1.DiscardVolumeResponse
-	47, // 73: wherry.v1.Node.ListDeletedVolumes:output_type -> wherry.v1.ListDeletedVolumesResponse
-	49, // 74: wherry.v1.Node.UndeleteVolume:output_type -> wherry.v1.UndeleteVolumeResponse
-	52, // 75: wherry.v1.Node.RunBackupJob:output_type -> wherry.v1.RunBackupJobResponse
-	55, // 76: wherry.v1.Node.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
-	55, // 77: wherry.v1.JobRepositories.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
-	52, // [52:78] is the sub-list for method output_type
-	26, // [26:52] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	68, // 8: wherry.v1.HistoryRequest.request:type_name -> wherry.v1.GetHistoryRequest
+	69, // 9: wherry.v1.HistoryResponse.response:type_name -> wherry.v1.GetHistoryResponse
+	70, // 10: wherry.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseResponse
+	71, // 11: wherry.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
+	71, // 12: wherry.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
+	72, // 13: wherry.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
+	73, // 14: wherry.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
+	71, // 15: wherry.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
+	74, // 16: wherry.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
+	75, // 17: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
+	75, // 18: wherry.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
+	71, // 19: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
+	76, // 20: wherry.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
+	76, // 21: wherry.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
+	76, // 22: wherry.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
+	76, // 23: wherry.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
+	50, // 24: wherry.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.v1.NodeSnapshot
+	50, // 25: wherry.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.v1.NodeSnapshot
+	76, // 26: wherry.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
+	60, // 27: wherry.v1.RunBackupJobRequest.volumes:type_name -> wherry.v1.BackupJobVolume
+	76, // 28: wherry.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
+	62, // 29: wherry.v1.RunBackupJobResponse.results:type_name -> wherry.v1.BackupJobResult
+	0,  // 30: wherry.v1.Node.Logs:input_type -> wherry.v1.NodeLogsRequest
+	2,  // 31: wherry.v1.Node.Exec:input_type -> wherry.v1.NodeExecRequest
+	4,  // 32: wherry.v1.Node.Dial:input_type -> wherry.v1.DialRequest
+	7,  // 33: wherry.v1.Node.Usage:input_type -> wherry.v1.UsageRequest
+	12, // 34: wherry.v1.Node.History:input_type -> wherry.v1.HistoryRequest
+	14, // 35: wherry.v1.Node.Diagnose:input_type -> wherry.v1.NodeDiagnoseRequest
+	16, // 36: wherry.v1.Node.ListImages:input_type -> wherry.v1.NodeListImagesRequest
+	18, // 37: wherry.v1.Node.PullImage:input_type -> wherry.v1.NodePullImageRequest
+	20, // 38: wherry.v1.Node.InspectImage:input_type -> wherry.v1.NodeInspectImageRequest
+	22, // 39: wherry.v1.Node.RemoveImage:input_type -> wherry.v1.NodeRemoveImageRequest
+	24, // 40: wherry.v1.Node.PruneImages:input_type -> wherry.v1.NodePruneImagesRequest
+	26, // 41: wherry.v1.Node.VerifyImages:input_type -> wherry.v1.NodeVerifyImagesRequest
+	28, // 42: wherry.v1.Node.ExportImage:input_type -> wherry.v1.NodeExportImageRequest
+	30, // 43: wherry.v1.Node.HasImage:input_type -> wherry.v1.HasImageRequest
+	32, // 44: wherry.v1.Node.ReadBlob:input_type -> wherry.v1.ReadBlobRequest
+	34, // 45: wherry.v1.Node.MissingLayers:input_type -> wherry.v1.MissingLayersRequest
+	36, // 46: wherry.v1.Node.StageImage:input_type -> wherry.v1.StageImageRequest
+	38, // 47: wherry.v1.Node.FetchImports:input_type -> wherry.v1.FetchImportsRequest
+	40, // 48: wherry.v1.Node.ReadVolume:input_type -> wherry.v1.ReadVolumeRequest
+	42, // 49: wherry.v1.Node.WriteVolume:input_type -> wherry.v1.WriteVolumeRequest
+	44, // 50: wherry.v1.Node.DiscardVolume:input_type -> wherry.v1.DiscardVolumeRequest
+	46, // 51: wherry.v1.Node.ListDeletedVolumes:input_type -> wherry.v1.ListDeletedVolumesRequest
+	48, // 52: wherry.v1.Node.UndeleteVolume:input_type -> wherry.v1.UndeleteVolumeRequest
+	51, // 53: wherry.v1.Node.TakeSnapshot:input_type -> wherry.v1.TakeSnapshotRequest
+	53, // 54: wherry.v1.Node.DeleteSnapshot:input_type -> wherry.v1.DeleteSnapshotRequest
+	55, // 55: wherry.v1.Node.ListSnapshots:input_type -> wherry.v1.ListSnapshotsRequest
+	57, // 56: wherry.v1.Node.RevertVolume:input_type -> wherry.v1.RevertVolumeRequest
+	59, // 57: wherry.v1.Node.RunBackupJob:input_type -> wherry.v1.RunBackupJobRequest
+	63, // 58: wherry.v1.Node.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
+	63, // 59: wherry.v1.JobRepositories.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
+	1,  // 60: wherry.v1.Node.Logs:output_type -> wherry.v1.NodeLogsResponse
+	3,  // 61: wherry.v1.Node.Exec:output_type -> wherry.v1.NodeExecResponse
+	6,  // 62: wherry.v1.Node.Dial:output_type -> wherry.v1.DialResponse
+	8,  // 63: wherry.v1.Node.Usage:output_type -> wherry.v1.UsageResponse
+	13, // 64: wherry.v1.Node.History:output_type -> wherry.v1.HistoryResponse
+	15, // 65: wherry.v1.Node.Diagnose:output_type -> wherry.v1.NodeDiagnoseResponse
+	17, // 66: wherry.v1.Node.ListImages:output_type -> wherry.v1.NodeListImagesResponse
+	19, // 67: wherry.v1.Node.PullImage:output_type -> wherry.v1.NodePullImageResponse
+	21, // 68: wherry.v1.Node.InspectImage:output_type -> wherry.v1.NodeInspectImageResponse
+	23, // 69: wherry.v1.Node.RemoveImage:output_type -> wherry.v1.NodeRemoveImageResponse
+	25, // 70: wherry.v1.Node.PruneImages:output_type -> wherry.v1.NodePruneImagesResponse
+	27, // 71: wherry.v1.Node.VerifyImages:output_type -> wherry.v1.NodeVerifyImagesResponse
+	29, // 72: wherry.v1.Node.ExportImage:output_type -> wherry.v1.NodeExportImageResponse
+	31, // 73: wherry.v1.Node.HasImage:output_type -> wherry.v1.HasImageResponse
+	33, // 74: wherry.v1.Node.ReadBlob:output_type -> wherry.v1.ReadBlobResponse
+	35, // 75: wherry.v1.Node.MissingLayers:output_type -> wherry.v1.MissingLayersResponse
+	37, // 76: wherry.v1.Node.StageImage:output_type -> wherry.v1.StageImageResponse
+	39, // 77: wherry.v1.Node.FetchImports:output_type -> wherry.v1.FetchImportsResponse
+	41, // 78: wherry.v1.Node.ReadVolume:output_type -> wherry.v1.ReadVolumeResponse
+	43, // 79: wherry.v1.Node.WriteVolume:output_type -> wherry.v1.WriteVolumeResponse
+	45, // 80: wherry.v1.Node.DiscardVolume:output_type -> wherry.v1.DiscardVolumeResponse
+	47, // 81: wherry.v1.Node.ListDeletedVolumes:output_type -> wherry.v1.ListDeletedVolumesResponse
+	49, // 82: wherry.v1.Node.UndeleteVolume:output_type -> wherry.v1.UndeleteVolumeResponse
+	52, // 83: wherry.v1.Node.TakeSnapshot:output_type -> wherry.v1.TakeSnapshotResponse
+	54, // 84: wherry.v1.Node.DeleteSnapshot:output_type -> wherry.v1.DeleteSnapshotResponse
+	56, // 85: wherry.v1.Node.ListSnapshots:output_type -> wherry.v1.ListSnapshotsResponse
+	58, // 86: wherry.v1.Node.RevertVolume:output_type -> wherry.v1.RevertVolumeResponse
+	61, // 87: wherry.v1.Node.RunBackupJob:output_type -> wherry.v1.RunBackupJobResponse
+	64, // 88: wherry.v1.Node.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
+	64, // 89: wherry.v1.JobRepositories.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
+	60, // [60:90] is the sub-list for method output_type
+	30, // [30:60] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_node_proto_init() }
@@ -3387,7 +3943,7 @@ func file_wherry_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_node_proto_rawDesc), len(file_wherry_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   56,
+			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

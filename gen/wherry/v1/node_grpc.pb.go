@@ -42,6 +42,10 @@ const (
 	Node_DiscardVolume_FullMethodName      = "/wherry.v1.Node/DiscardVolume"
 	Node_ListDeletedVolumes_FullMethodName = "/wherry.v1.Node/ListDeletedVolumes"
 	Node_UndeleteVolume_FullMethodName     = "/wherry.v1.Node/UndeleteVolume"
+	Node_TakeSnapshot_FullMethodName       = "/wherry.v1.Node/TakeSnapshot"
+	Node_DeleteSnapshot_FullMethodName     = "/wherry.v1.Node/DeleteSnapshot"
+	Node_ListSnapshots_FullMethodName      = "/wherry.v1.Node/ListSnapshots"
+	Node_RevertVolume_FullMethodName       = "/wherry.v1.Node/RevertVolume"
 	Node_RunBackupJob_FullMethodName       = "/wherry.v1.Node/RunBackupJob"
 	Node_AccessRepository_FullMethodName   = "/wherry.v1.Node/AccessRepository"
 )
@@ -100,6 +104,16 @@ type NodeClient interface {
 	ListDeletedVolumes(ctx context.Context, in *ListDeletedVolumesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListDeletedVolumesResponse], error)
 	// UndeleteVolume takes a volume's data out of the trash.
 	UndeleteVolume(ctx context.Context, in *UndeleteVolumeRequest, opts ...grpc.CallOption) (*UndeleteVolumeResponse, error)
+	// TakeSnapshot stores a crash-consistent copy of a volume on the node's disk. If the
+	// snapshot exists already, the call only describes it.
+	TakeSnapshot(ctx context.Context, in *TakeSnapshotRequest, opts ...grpc.CallOption) (*TakeSnapshotResponse, error)
+	// DeleteSnapshot removes a snapshot for good. A missing snapshot is no error.
+	DeleteSnapshot(ctx context.Context, in *DeleteSnapshotRequest, opts ...grpc.CallOption) (*DeleteSnapshotResponse, error)
+	// ListSnapshots streams the node's complete snapshots.
+	ListSnapshots(ctx context.Context, in *ListSnapshotsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListSnapshotsResponse], error)
+	// RevertVolume gives a volume that no pod uses the data of a snapshot, and moves the
+	// former data to the trash.
+	RevertVolume(ctx context.Context, in *RevertVolumeRequest, opts ...grpc.CallOption) (*RevertVolumeResponse, error)
 	// RunBackupJob backs up, restores or drills volumes, or probes the location of the
 	// backups. The job ends with the call.
 	RunBackupJob(ctx context.Context, in *RunBackupJobRequest, opts ...grpc.CallOption) (*RunBackupJobResponse, error)
@@ -413,6 +427,55 @@ func (c *nodeClient) UndeleteVolume(ctx context.Context, in *UndeleteVolumeReque
 	return out, nil
 }
 
+func (c *nodeClient) TakeSnapshot(ctx context.Context, in *TakeSnapshotRequest, opts ...grpc.CallOption) (*TakeSnapshotResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(TakeSnapshotResponse)
+	err := c.cc.Invoke(ctx, Node_TakeSnapshot_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeClient) DeleteSnapshot(ctx context.Context, in *DeleteSnapshotRequest, opts ...grpc.CallOption) (*DeleteSnapshotResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteSnapshotResponse)
+	err := c.cc.Invoke(ctx, Node_DeleteSnapshot_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeClient) ListSnapshots(ctx context.Context, in *ListSnapshotsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListSnapshotsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[10], Node_ListSnapshots_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ListSnapshotsRequest, ListSnapshotsResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_ListSnapshotsClient = grpc.ServerStreamingClient[ListSnapshotsResponse]
+
+func (c *nodeClient) RevertVolume(ctx context.Context, in *RevertVolumeRequest, opts ...grpc.CallOption) (*RevertVolumeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RevertVolumeResponse)
+	err := c.cc.Invoke(ctx, Node_RevertVolume_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *nodeClient) RunBackupJob(ctx context.Context, in *RunBackupJobRequest, opts ...grpc.CallOption) (*RunBackupJobResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RunBackupJobResponse)
@@ -425,7 +488,7 @@ func (c *nodeClient) RunBackupJob(ctx context.Context, in *RunBackupJobRequest, 
 
 func (c *nodeClient) AccessRepository(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AccessRepositoryRequest, AccessRepositoryResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[10], Node_AccessRepository_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[11], Node_AccessRepository_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -490,6 +553,16 @@ type NodeServer interface {
 	ListDeletedVolumes(*ListDeletedVolumesRequest, grpc.ServerStreamingServer[ListDeletedVolumesResponse]) error
 	// UndeleteVolume takes a volume's data out of the trash.
 	UndeleteVolume(context.Context, *UndeleteVolumeRequest) (*UndeleteVolumeResponse, error)
+	// TakeSnapshot stores a crash-consistent copy of a volume on the node's disk. If the
+	// snapshot exists already, the call only describes it.
+	TakeSnapshot(context.Context, *TakeSnapshotRequest) (*TakeSnapshotResponse, error)
+	// DeleteSnapshot removes a snapshot for good. A missing snapshot is no error.
+	DeleteSnapshot(context.Context, *DeleteSnapshotRequest) (*DeleteSnapshotResponse, error)
+	// ListSnapshots streams the node's complete snapshots.
+	ListSnapshots(*ListSnapshotsRequest, grpc.ServerStreamingServer[ListSnapshotsResponse]) error
+	// RevertVolume gives a volume that no pod uses the data of a snapshot, and moves the
+	// former data to the trash.
+	RevertVolume(context.Context, *RevertVolumeRequest) (*RevertVolumeResponse, error)
 	// RunBackupJob backs up, restores or drills volumes, or probes the location of the
 	// backups. The job ends with the call.
 	RunBackupJob(context.Context, *RunBackupJobRequest) (*RunBackupJobResponse, error)
@@ -575,6 +648,18 @@ func (UnimplementedNodeServer) ListDeletedVolumes(*ListDeletedVolumesRequest, gr
 }
 func (UnimplementedNodeServer) UndeleteVolume(context.Context, *UndeleteVolumeRequest) (*UndeleteVolumeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UndeleteVolume not implemented")
+}
+func (UnimplementedNodeServer) TakeSnapshot(context.Context, *TakeSnapshotRequest) (*TakeSnapshotResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method TakeSnapshot not implemented")
+}
+func (UnimplementedNodeServer) DeleteSnapshot(context.Context, *DeleteSnapshotRequest) (*DeleteSnapshotResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteSnapshot not implemented")
+}
+func (UnimplementedNodeServer) ListSnapshots(*ListSnapshotsRequest, grpc.ServerStreamingServer[ListSnapshotsResponse]) error {
+	return status.Error(codes.Unimplemented, "method ListSnapshots not implemented")
+}
+func (UnimplementedNodeServer) RevertVolume(context.Context, *RevertVolumeRequest) (*RevertVolumeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RevertVolume not implemented")
 }
 func (UnimplementedNodeServer) RunBackupJob(context.Context, *RunBackupJobRequest) (*RunBackupJobResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RunBackupJob not implemented")
@@ -931,6 +1016,71 @@ func _Node_UndeleteVolume_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Node_TakeSnapshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TakeSnapshotRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).TakeSnapshot(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_TakeSnapshot_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).TakeSnapshot(ctx, req.(*TakeSnapshotRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Node_DeleteSnapshot_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteSnapshotRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).DeleteSnapshot(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_DeleteSnapshot_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).DeleteSnapshot(ctx, req.(*DeleteSnapshotRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Node_ListSnapshots_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ListSnapshotsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(NodeServer).ListSnapshots(m, &grpc.GenericServerStream[ListSnapshotsRequest, ListSnapshotsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_ListSnapshotsServer = grpc.ServerStreamingServer[ListSnapshotsResponse]
+
+func _Node_RevertVolume_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RevertVolumeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).RevertVolume(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_RevertVolume_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).RevertVolume(ctx, req.(*RevertVolumeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Node_RunBackupJob_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RunBackupJobRequest)
 	if err := dec(in); err != nil {
@@ -1016,6 +1166,18 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Node_UndeleteVolume_Handler,
 		},
 		{
+			MethodName: "TakeSnapshot",
+			Handler:    _Node_TakeSnapshot_Handler,
+		},
+		{
+			MethodName: "DeleteSnapshot",
+			Handler:    _Node_DeleteSnapshot_Handler,
+		},
+		{
+			MethodName: "RevertVolume",
+			Handler:    _Node_RevertVolume_Handler,
+		},
+		{
 			MethodName: "RunBackupJob",
 			Handler:    _Node_RunBackupJob_Handler,
 		},
@@ -1072,6 +1234,11 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "ListDeletedVolumes",
 			Handler:       _Node_ListDeletedVolumes_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ListSnapshots",
+			Handler:       _Node_ListSnapshots_Handler,
 			ServerStreams: true,
 		},
 		{

@@ -135,7 +135,7 @@ var table = []setting{
 		value(integer, func(s *Settings) *int64 { return &s.Backup.Monthly })},
 	{"backup-retention", "true", boolean, "Whether older backups are removed. Turn it off for an append-only server.",
 		flag(func(s *Settings) *bool { return &s.Backup.Retention })},
-	{"backup-max-pause", "30s", "1ms to 10m", "How long a backup may block the writes to a volume on a disk that cannot clone files.",
+	{"backup-max-pause", "30s", "1ms to 10m", "How long a backup or snapshot may block the writes to a volume that cannot be cloned.",
 		value(time.ParseDuration, func(s *Settings) *time.Duration { return &s.Backup.MaxPause })},
 	{"backup-memory-limit", "1Gi", "512Mi to 64Gi", "The memory that one restic process may take.",
 		value(size, func(s *Settings) *int64 { return &s.Backup.Memory })},

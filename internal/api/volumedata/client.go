@@ -21,7 +21,7 @@ import (
 const stallTimeout = 2 * time.Minute
 
 // Client is how the control plane reaches the data of the volumes on one node. Its errors name the node, and
-// are of kind NotFound only if the node lacks the volume.
+// are of kind NotFound only if the node lacks the volume or the snapshot.
 type Client struct {
 	Name string
 	Node wherryv1.NodeClient
@@ -31,8 +31,13 @@ type Client struct {
 // up to pause; if pods use it and pause is 0, Read returns an error of kind Conflict. Only io.EOF means that
 // the data are complete.
 func (c Client) Read(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, string, error) {
+	return c.read(ctx, "volume "+volume, &wherryv1.ReadVolumeRequest{Name: volume, PauseNanos: int64(pause)})
+}
+
+// read implements Read and ReadSnapshot. what names the data in errors.
+func (c Client) read(ctx context.Context, what string, r *wherryv1.ReadVolumeRequest) (io.ReadCloser, string, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	stream, err := c.Node.ReadVolume(ctx, &wherryv1.ReadVolumeRequest{Name: volume, PauseNanos: int64(pause)})
+	stream, err := c.Node.ReadVolume(ctx, r)
 	var first *wherryv1.ReadVolumeResponse
 	if err == nil {
 		first, err = stream.Recv()
@@ -45,7 +50,7 @@ func (c Client) Read(ctx context.Context, volume string, pause time.Duration) (i
 		stall := time.AfterFunc(stallTimeout, cancel)
 		m, err := stream.Recv()
 		if !stall.Stop() {
-			return nil, c.failed(apierr.Unavailable("no data of volume %s have arrived for %v", volume, stallTimeout))
+			return nil, c.failed(apierr.Unavailable("no data of %s have arrived for %v", what, stallTimeout))
 		}
 		if errors.Is(err, io.EOF) {
 			return nil, io.EOF

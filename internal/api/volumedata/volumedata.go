@@ -129,7 +129,8 @@ func validOnly(node string, list []corev1.PersistentVolume) (valid []corev1.Pers
 // missesSomethingElse reports whether a Status says that something other than a volume is missing, such as
 // the node. That says nothing about the volume.
 func missesSomethingElse(st metav1.Status) bool {
-	return st.Reason == metav1.StatusReasonNotFound && (st.Details == nil || st.Details.Kind != "persistentvolumes")
+	aboutData := st.Details != nil && (st.Details.Kind == "persistentvolumes" || st.Details.Kind == SnapshotResource)
+	return st.Reason == metav1.StatusReasonNotFound && !aboutData
 }
 
 // validName reports whether a name is safe to print, and as one segment of a URL's path.

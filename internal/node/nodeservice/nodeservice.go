@@ -19,6 +19,7 @@ type Service struct {
 	Diagnostics
 	Images
 	Volumes
+	Snapshots
 	*Backups
 }
 
