@@ -118,6 +118,215 @@ func (x *NodeLogsResponse) GetData() []byte {
 	return nil
 }
 
+type NodeListEndedPodsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NamespaceUid  string                 `protobuf:"bytes,1,opt,name=namespace_uid,json=namespaceUid,proto3" json:"namespace_uid,omitempty"`
+	Request       *ListEndedPodsRequest  `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeListEndedPodsRequest) Reset() {
+	*x = NodeListEndedPodsRequest{}
+	mi := &file_wherry_v1_node_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeListEndedPodsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeListEndedPodsRequest) ProtoMessage() {}
+
+func (x *NodeListEndedPodsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeListEndedPodsRequest.ProtoReflect.Descriptor instead.
+func (*NodeListEndedPodsRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *NodeListEndedPodsRequest) GetNamespaceUid() string {
+	if x != nil {
+		return x.NamespaceUid
+	}
+	return ""
+}
+
+func (x *NodeListEndedPodsRequest) GetRequest() *ListEndedPodsRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+type NodeListEndedPodsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// As in ListEndedPodsResponse.
+	Pods          []*EndedPod `protobuf:"bytes,1,rep,name=pods,proto3" json:"pods,omitempty"`
+	More          bool        `protobuf:"varint,2,opt,name=more,proto3" json:"more,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeListEndedPodsResponse) Reset() {
+	*x = NodeListEndedPodsResponse{}
+	mi := &file_wherry_v1_node_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeListEndedPodsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeListEndedPodsResponse) ProtoMessage() {}
+
+func (x *NodeListEndedPodsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeListEndedPodsResponse.ProtoReflect.Descriptor instead.
+func (*NodeListEndedPodsResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *NodeListEndedPodsResponse) GetPods() []*EndedPod {
+	if x != nil {
+		return x.Pods
+	}
+	return nil
+}
+
+func (x *NodeListEndedPodsResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
+type NodeEndedLogsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	NamespaceUid  string                 `protobuf:"bytes,1,opt,name=namespace_uid,json=namespaceUid,proto3" json:"namespace_uid,omitempty"`
+	PodUid        string                 `protobuf:"bytes,2,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
+	Request       *LogsRequest           `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeEndedLogsRequest) Reset() {
+	*x = NodeEndedLogsRequest{}
+	mi := &file_wherry_v1_node_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeEndedLogsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeEndedLogsRequest) ProtoMessage() {}
+
+func (x *NodeEndedLogsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeEndedLogsRequest.ProtoReflect.Descriptor instead.
+func (*NodeEndedLogsRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *NodeEndedLogsRequest) GetNamespaceUid() string {
+	if x != nil {
+		return x.NamespaceUid
+	}
+	return ""
+}
+
+func (x *NodeEndedLogsRequest) GetPodUid() string {
+	if x != nil {
+		return x.PodUid
+	}
+	return ""
+}
+
+func (x *NodeEndedLogsRequest) GetRequest() *LogsRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+type NodeEndedLogsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeEndedLogsResponse) Reset() {
+	*x = NodeEndedLogsResponse{}
+	mi := &file_wherry_v1_node_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeEndedLogsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeEndedLogsResponse) ProtoMessage() {}
+
+func (x *NodeEndedLogsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeEndedLogsResponse.ProtoReflect.Descriptor instead.
+func (*NodeEndedLogsResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *NodeEndedLogsResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 type NodeExecRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Only in the first message.
@@ -129,7 +338,7 @@ type NodeExecRequest struct {
 
 func (x *NodeExecRequest) Reset() {
 	*x = NodeExecRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[2]
+	mi := &file_wherry_v1_node_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -141,7 +350,7 @@ func (x *NodeExecRequest) String() string {
 func (*NodeExecRequest) ProtoMessage() {}
 
 func (x *NodeExecRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[2]
+	mi := &file_wherry_v1_node_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -154,7 +363,7 @@ func (x *NodeExecRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExecRequest.ProtoReflect.Descriptor instead.
 func (*NodeExecRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{2}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *NodeExecRequest) GetPodUid() string {
@@ -180,7 +389,7 @@ type NodeExecResponse struct {
 
 func (x *NodeExecResponse) Reset() {
 	*x = NodeExecResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[3]
+	mi := &file_wherry_v1_node_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -192,7 +401,7 @@ func (x *NodeExecResponse) String() string {
 func (*NodeExecResponse) ProtoMessage() {}
 
 func (x *NodeExecResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[3]
+	mi := &file_wherry_v1_node_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -205,7 +414,7 @@ func (x *NodeExecResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExecResponse.ProtoReflect.Descriptor instead.
 func (*NodeExecResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{3}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NodeExecResponse) GetResponse() *ExecResponse {
@@ -227,7 +436,7 @@ type DialRequest struct {
 
 func (x *DialRequest) Reset() {
 	*x = DialRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[4]
+	mi := &file_wherry_v1_node_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -239,7 +448,7 @@ func (x *DialRequest) String() string {
 func (*DialRequest) ProtoMessage() {}
 
 func (x *DialRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[4]
+	mi := &file_wherry_v1_node_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -252,7 +461,7 @@ func (x *DialRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DialRequest.ProtoReflect.Descriptor instead.
 func (*DialRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{4}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DialRequest) GetStart() *DialStart {
@@ -292,7 +501,7 @@ type DialStart struct {
 
 func (x *DialStart) Reset() {
 	*x = DialStart{}
-	mi := &file_wherry_v1_node_proto_msgTypes[5]
+	mi := &file_wherry_v1_node_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -304,7 +513,7 @@ func (x *DialStart) String() string {
 func (*DialStart) ProtoMessage() {}
 
 func (x *DialStart) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[5]
+	mi := &file_wherry_v1_node_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -317,7 +526,7 @@ func (x *DialStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DialStart.ProtoReflect.Descriptor instead.
 func (*DialStart) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{5}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DialStart) GetPodUid() string {
@@ -352,7 +561,7 @@ type DialResponse struct {
 
 func (x *DialResponse) Reset() {
 	*x = DialResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[6]
+	mi := &file_wherry_v1_node_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -364,7 +573,7 @@ func (x *DialResponse) String() string {
 func (*DialResponse) ProtoMessage() {}
 
 func (x *DialResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[6]
+	mi := &file_wherry_v1_node_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -377,7 +586,7 @@ func (x *DialResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DialResponse.ProtoReflect.Descriptor instead.
 func (*DialResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{6}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DialResponse) GetData() []byte {
@@ -402,7 +611,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[7]
+	mi := &file_wherry_v1_node_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -414,7 +623,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[7]
+	mi := &file_wherry_v1_node_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -427,7 +636,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{7}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{11}
 }
 
 // UsageResponse contains the node's latest measurements. It lacks pods that have not
@@ -442,7 +651,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[8]
+	mi := &file_wherry_v1_node_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -454,7 +663,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[8]
+	mi := &file_wherry_v1_node_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -467,7 +676,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{8}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UsageResponse) GetNode() *Usage {
@@ -498,7 +707,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_wherry_v1_node_proto_msgTypes[9]
+	mi := &file_wherry_v1_node_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -510,7 +719,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[9]
+	mi := &file_wherry_v1_node_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -523,7 +732,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{9}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Usage) GetTimeUnixNano() int64 {
@@ -567,7 +776,7 @@ type PodUsage struct {
 
 func (x *PodUsage) Reset() {
 	*x = PodUsage{}
-	mi := &file_wherry_v1_node_proto_msgTypes[10]
+	mi := &file_wherry_v1_node_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -579,7 +788,7 @@ func (x *PodUsage) String() string {
 func (*PodUsage) ProtoMessage() {}
 
 func (x *PodUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[10]
+	mi := &file_wherry_v1_node_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -592,7 +801,7 @@ func (x *PodUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodUsage.ProtoReflect.Descriptor instead.
 func (*PodUsage) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{10}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PodUsage) GetNamespace() string {
@@ -633,7 +842,7 @@ type ContainerUsage struct {
 
 func (x *ContainerUsage) Reset() {
 	*x = ContainerUsage{}
-	mi := &file_wherry_v1_node_proto_msgTypes[11]
+	mi := &file_wherry_v1_node_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -645,7 +854,7 @@ func (x *ContainerUsage) String() string {
 func (*ContainerUsage) ProtoMessage() {}
 
 func (x *ContainerUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[11]
+	mi := &file_wherry_v1_node_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -658,7 +867,7 @@ func (x *ContainerUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerUsage.ProtoReflect.Descriptor instead.
 func (*ContainerUsage) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{11}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ContainerUsage) GetName() string {
@@ -684,7 +893,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[12]
+	mi := &file_wherry_v1_node_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -696,7 +905,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[12]
+	mi := &file_wherry_v1_node_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -709,7 +918,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{12}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HistoryRequest) GetRequest() *GetHistoryRequest {
@@ -728,7 +937,7 @@ type HistoryResponse struct {
 
 func (x *HistoryResponse) Reset() {
 	*x = HistoryResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[13]
+	mi := &file_wherry_v1_node_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -740,7 +949,7 @@ func (x *HistoryResponse) String() string {
 func (*HistoryResponse) ProtoMessage() {}
 
 func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[13]
+	mi := &file_wherry_v1_node_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -753,7 +962,7 @@ func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
 func (*HistoryResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{13}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HistoryResponse) GetResponse() *GetHistoryResponse {
@@ -773,7 +982,7 @@ type NodeDiagnoseRequest struct {
 
 func (x *NodeDiagnoseRequest) Reset() {
 	*x = NodeDiagnoseRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[14]
+	mi := &file_wherry_v1_node_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -785,7 +994,7 @@ func (x *NodeDiagnoseRequest) String() string {
 func (*NodeDiagnoseRequest) ProtoMessage() {}
 
 func (x *NodeDiagnoseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[14]
+	mi := &file_wherry_v1_node_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -798,7 +1007,7 @@ func (x *NodeDiagnoseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDiagnoseRequest.ProtoReflect.Descriptor instead.
 func (*NodeDiagnoseRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{14}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NodeDiagnoseRequest) GetDaemon() string {
@@ -817,7 +1026,7 @@ type NodeDiagnoseResponse struct {
 
 func (x *NodeDiagnoseResponse) Reset() {
 	*x = NodeDiagnoseResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[15]
+	mi := &file_wherry_v1_node_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -829,7 +1038,7 @@ func (x *NodeDiagnoseResponse) String() string {
 func (*NodeDiagnoseResponse) ProtoMessage() {}
 
 func (x *NodeDiagnoseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[15]
+	mi := &file_wherry_v1_node_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -842,7 +1051,7 @@ func (x *NodeDiagnoseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDiagnoseResponse.ProtoReflect.Descriptor instead.
 func (*NodeDiagnoseResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{15}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *NodeDiagnoseResponse) GetResponse() *DiagnoseResponse {
@@ -860,7 +1069,7 @@ type NodeListImagesRequest struct {
 
 func (x *NodeListImagesRequest) Reset() {
 	*x = NodeListImagesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[16]
+	mi := &file_wherry_v1_node_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -872,7 +1081,7 @@ func (x *NodeListImagesRequest) String() string {
 func (*NodeListImagesRequest) ProtoMessage() {}
 
 func (x *NodeListImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[16]
+	mi := &file_wherry_v1_node_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -885,7 +1094,7 @@ func (x *NodeListImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeListImagesRequest.ProtoReflect.Descriptor instead.
 func (*NodeListImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{16}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{20}
 }
 
 type NodeListImagesResponse struct {
@@ -897,7 +1106,7 @@ type NodeListImagesResponse struct {
 
 func (x *NodeListImagesResponse) Reset() {
 	*x = NodeListImagesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[17]
+	mi := &file_wherry_v1_node_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -909,7 +1118,7 @@ func (x *NodeListImagesResponse) String() string {
 func (*NodeListImagesResponse) ProtoMessage() {}
 
 func (x *NodeListImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[17]
+	mi := &file_wherry_v1_node_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -922,7 +1131,7 @@ func (x *NodeListImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeListImagesResponse.ProtoReflect.Descriptor instead.
 func (*NodeListImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{17}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *NodeListImagesResponse) GetImages() []*NodeImage {
@@ -941,7 +1150,7 @@ type NodePullImageRequest struct {
 
 func (x *NodePullImageRequest) Reset() {
 	*x = NodePullImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[18]
+	mi := &file_wherry_v1_node_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -953,7 +1162,7 @@ func (x *NodePullImageRequest) String() string {
 func (*NodePullImageRequest) ProtoMessage() {}
 
 func (x *NodePullImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[18]
+	mi := &file_wherry_v1_node_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -966,7 +1175,7 @@ func (x *NodePullImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePullImageRequest.ProtoReflect.Descriptor instead.
 func (*NodePullImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{18}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *NodePullImageRequest) GetReference() string {
@@ -985,7 +1194,7 @@ type NodePullImageResponse struct {
 
 func (x *NodePullImageResponse) Reset() {
 	*x = NodePullImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[19]
+	mi := &file_wherry_v1_node_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -997,7 +1206,7 @@ func (x *NodePullImageResponse) String() string {
 func (*NodePullImageResponse) ProtoMessage() {}
 
 func (x *NodePullImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[19]
+	mi := &file_wherry_v1_node_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1010,7 +1219,7 @@ func (x *NodePullImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePullImageResponse.ProtoReflect.Descriptor instead.
 func (*NodePullImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{19}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NodePullImageResponse) GetImages() []*NodeImage {
@@ -1031,7 +1240,7 @@ type NodeInspectImageRequest struct {
 
 func (x *NodeInspectImageRequest) Reset() {
 	*x = NodeInspectImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[20]
+	mi := &file_wherry_v1_node_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1043,7 +1252,7 @@ func (x *NodeInspectImageRequest) String() string {
 func (*NodeInspectImageRequest) ProtoMessage() {}
 
 func (x *NodeInspectImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[20]
+	mi := &file_wherry_v1_node_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1056,7 +1265,7 @@ func (x *NodeInspectImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInspectImageRequest.ProtoReflect.Descriptor instead.
 func (*NodeInspectImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{20}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *NodeInspectImageRequest) GetReference() string {
@@ -1092,7 +1301,7 @@ type NodeInspectImageResponse struct {
 
 func (x *NodeInspectImageResponse) Reset() {
 	*x = NodeInspectImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[21]
+	mi := &file_wherry_v1_node_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1104,7 +1313,7 @@ func (x *NodeInspectImageResponse) String() string {
 func (*NodeInspectImageResponse) ProtoMessage() {}
 
 func (x *NodeInspectImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[21]
+	mi := &file_wherry_v1_node_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1117,7 +1326,7 @@ func (x *NodeInspectImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeInspectImageResponse.ProtoReflect.Descriptor instead.
 func (*NodeInspectImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{21}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NodeInspectImageResponse) GetDoneBytes() int64 {
@@ -1153,7 +1362,7 @@ type NodeRemoveImageRequest struct {
 
 func (x *NodeRemoveImageRequest) Reset() {
 	*x = NodeRemoveImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[22]
+	mi := &file_wherry_v1_node_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1165,7 +1374,7 @@ func (x *NodeRemoveImageRequest) String() string {
 func (*NodeRemoveImageRequest) ProtoMessage() {}
 
 func (x *NodeRemoveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[22]
+	mi := &file_wherry_v1_node_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1178,7 +1387,7 @@ func (x *NodeRemoveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRemoveImageRequest.ProtoReflect.Descriptor instead.
 func (*NodeRemoveImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{22}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NodeRemoveImageRequest) GetReference() string {
@@ -1205,7 +1414,7 @@ type NodeRemoveImageResponse struct {
 
 func (x *NodeRemoveImageResponse) Reset() {
 	*x = NodeRemoveImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[23]
+	mi := &file_wherry_v1_node_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1217,7 +1426,7 @@ func (x *NodeRemoveImageResponse) String() string {
 func (*NodeRemoveImageResponse) ProtoMessage() {}
 
 func (x *NodeRemoveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[23]
+	mi := &file_wherry_v1_node_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1230,7 +1439,7 @@ func (x *NodeRemoveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRemoveImageResponse.ProtoReflect.Descriptor instead.
 func (*NodeRemoveImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{23}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NodeRemoveImageResponse) GetFound() bool {
@@ -1248,7 +1457,7 @@ type NodePruneImagesRequest struct {
 
 func (x *NodePruneImagesRequest) Reset() {
 	*x = NodePruneImagesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[24]
+	mi := &file_wherry_v1_node_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1260,7 +1469,7 @@ func (x *NodePruneImagesRequest) String() string {
 func (*NodePruneImagesRequest) ProtoMessage() {}
 
 func (x *NodePruneImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[24]
+	mi := &file_wherry_v1_node_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1273,7 +1482,7 @@ func (x *NodePruneImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePruneImagesRequest.ProtoReflect.Descriptor instead.
 func (*NodePruneImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{24}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{28}
 }
 
 type NodePruneImagesResponse struct {
@@ -1287,7 +1496,7 @@ type NodePruneImagesResponse struct {
 
 func (x *NodePruneImagesResponse) Reset() {
 	*x = NodePruneImagesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[25]
+	mi := &file_wherry_v1_node_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1299,7 +1508,7 @@ func (x *NodePruneImagesResponse) String() string {
 func (*NodePruneImagesResponse) ProtoMessage() {}
 
 func (x *NodePruneImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[25]
+	mi := &file_wherry_v1_node_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1312,7 +1521,7 @@ func (x *NodePruneImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePruneImagesResponse.ProtoReflect.Descriptor instead.
 func (*NodePruneImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{25}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *NodePruneImagesResponse) GetImages() []*NodeImage {
@@ -1339,7 +1548,7 @@ type NodeVerifyImagesRequest struct {
 
 func (x *NodeVerifyImagesRequest) Reset() {
 	*x = NodeVerifyImagesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[26]
+	mi := &file_wherry_v1_node_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1351,7 +1560,7 @@ func (x *NodeVerifyImagesRequest) String() string {
 func (*NodeVerifyImagesRequest) ProtoMessage() {}
 
 func (x *NodeVerifyImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[26]
+	mi := &file_wherry_v1_node_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1364,7 +1573,7 @@ func (x *NodeVerifyImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeVerifyImagesRequest.ProtoReflect.Descriptor instead.
 func (*NodeVerifyImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *NodeVerifyImagesRequest) GetReferences() []string {
@@ -1383,7 +1592,7 @@ type NodeVerifyImagesResponse struct {
 
 func (x *NodeVerifyImagesResponse) Reset() {
 	*x = NodeVerifyImagesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[27]
+	mi := &file_wherry_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1395,7 +1604,7 @@ func (x *NodeVerifyImagesResponse) String() string {
 func (*NodeVerifyImagesResponse) ProtoMessage() {}
 
 func (x *NodeVerifyImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[27]
+	mi := &file_wherry_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1408,7 +1617,7 @@ func (x *NodeVerifyImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeVerifyImagesResponse.ProtoReflect.Descriptor instead.
 func (*NodeVerifyImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *NodeVerifyImagesResponse) GetImages() []*VerifiedImage {
@@ -1427,7 +1636,7 @@ type NodeExportImageRequest struct {
 
 func (x *NodeExportImageRequest) Reset() {
 	*x = NodeExportImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[28]
+	mi := &file_wherry_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1439,7 +1648,7 @@ func (x *NodeExportImageRequest) String() string {
 func (*NodeExportImageRequest) ProtoMessage() {}
 
 func (x *NodeExportImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[28]
+	mi := &file_wherry_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1452,7 +1661,7 @@ func (x *NodeExportImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExportImageRequest.ProtoReflect.Descriptor instead.
 func (*NodeExportImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *NodeExportImageRequest) GetReference() string {
@@ -1471,7 +1680,7 @@ type NodeExportImageResponse struct {
 
 func (x *NodeExportImageResponse) Reset() {
 	*x = NodeExportImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[29]
+	mi := &file_wherry_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1692,7 @@ func (x *NodeExportImageResponse) String() string {
 func (*NodeExportImageResponse) ProtoMessage() {}
 
 func (x *NodeExportImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[29]
+	mi := &file_wherry_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1705,7 @@ func (x *NodeExportImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExportImageResponse.ProtoReflect.Descriptor instead.
 func (*NodeExportImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *NodeExportImageResponse) GetData() []byte {
@@ -1515,7 +1724,7 @@ type HasImageRequest struct {
 
 func (x *HasImageRequest) Reset() {
 	*x = HasImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[30]
+	mi := &file_wherry_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1527,7 +1736,7 @@ func (x *HasImageRequest) String() string {
 func (*HasImageRequest) ProtoMessage() {}
 
 func (x *HasImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[30]
+	mi := &file_wherry_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1540,7 +1749,7 @@ func (x *HasImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasImageRequest.ProtoReflect.Descriptor instead.
 func (*HasImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *HasImageRequest) GetReference() string {
@@ -1562,7 +1771,7 @@ type HasImageResponse struct {
 
 func (x *HasImageResponse) Reset() {
 	*x = HasImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[31]
+	mi := &file_wherry_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1574,7 +1783,7 @@ func (x *HasImageResponse) String() string {
 func (*HasImageResponse) ProtoMessage() {}
 
 func (x *HasImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[31]
+	mi := &file_wherry_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1587,7 +1796,7 @@ func (x *HasImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasImageResponse.ProtoReflect.Descriptor instead.
 func (*HasImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *HasImageResponse) GetId() string {
@@ -1614,7 +1823,7 @@ type ReadBlobRequest struct {
 
 func (x *ReadBlobRequest) Reset() {
 	*x = ReadBlobRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[32]
+	mi := &file_wherry_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1626,7 +1835,7 @@ func (x *ReadBlobRequest) String() string {
 func (*ReadBlobRequest) ProtoMessage() {}
 
 func (x *ReadBlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[32]
+	mi := &file_wherry_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1639,7 +1848,7 @@ func (x *ReadBlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobRequest.ProtoReflect.Descriptor instead.
 func (*ReadBlobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ReadBlobRequest) GetImageId() string {
@@ -1665,7 +1874,7 @@ type ReadBlobResponse struct {
 
 func (x *ReadBlobResponse) Reset() {
 	*x = ReadBlobResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[33]
+	mi := &file_wherry_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1677,7 +1886,7 @@ func (x *ReadBlobResponse) String() string {
 func (*ReadBlobResponse) ProtoMessage() {}
 
 func (x *ReadBlobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[33]
+	mi := &file_wherry_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1690,7 +1899,7 @@ func (x *ReadBlobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobResponse.ProtoReflect.Descriptor instead.
 func (*ReadBlobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ReadBlobResponse) GetData() []byte {
@@ -1709,7 +1918,7 @@ type MissingLayersRequest struct {
 
 func (x *MissingLayersRequest) Reset() {
 	*x = MissingLayersRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[34]
+	mi := &file_wherry_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1721,7 +1930,7 @@ func (x *MissingLayersRequest) String() string {
 func (*MissingLayersRequest) ProtoMessage() {}
 
 func (x *MissingLayersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[34]
+	mi := &file_wherry_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1734,7 +1943,7 @@ func (x *MissingLayersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLayersRequest.ProtoReflect.Descriptor instead.
 func (*MissingLayersRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *MissingLayersRequest) GetImages() []*ArchivedImage {
@@ -1754,7 +1963,7 @@ type MissingLayersResponse struct {
 
 func (x *MissingLayersResponse) Reset() {
 	*x = MissingLayersResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[35]
+	mi := &file_wherry_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1766,7 +1975,7 @@ func (x *MissingLayersResponse) String() string {
 func (*MissingLayersResponse) ProtoMessage() {}
 
 func (x *MissingLayersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[35]
+	mi := &file_wherry_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1779,7 +1988,7 @@ func (x *MissingLayersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLayersResponse.ProtoReflect.Descriptor instead.
 func (*MissingLayersResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *MissingLayersResponse) GetArchitecture() string {
@@ -1808,7 +2017,7 @@ type StageImageRequest struct {
 
 func (x *StageImageRequest) Reset() {
 	*x = StageImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[36]
+	mi := &file_wherry_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +2029,7 @@ func (x *StageImageRequest) String() string {
 func (*StageImageRequest) ProtoMessage() {}
 
 func (x *StageImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[36]
+	mi := &file_wherry_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +2042,7 @@ func (x *StageImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageImageRequest.ProtoReflect.Descriptor instead.
 func (*StageImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *StageImageRequest) GetImage() *ArchivedImage {
@@ -1860,7 +2069,7 @@ type StageImageResponse struct {
 
 func (x *StageImageResponse) Reset() {
 	*x = StageImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[37]
+	mi := &file_wherry_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1872,7 +2081,7 @@ func (x *StageImageResponse) String() string {
 func (*StageImageResponse) ProtoMessage() {}
 
 func (x *StageImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[37]
+	mi := &file_wherry_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1885,7 +2094,7 @@ func (x *StageImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageImageResponse.ProtoReflect.Descriptor instead.
 func (*StageImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *StageImageResponse) GetWant() string {
@@ -1908,7 +2117,7 @@ type FetchImportsRequest struct {
 
 func (x *FetchImportsRequest) Reset() {
 	*x = FetchImportsRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[38]
+	mi := &file_wherry_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1920,7 +2129,7 @@ func (x *FetchImportsRequest) String() string {
 func (*FetchImportsRequest) ProtoMessage() {}
 
 func (x *FetchImportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[38]
+	mi := &file_wherry_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1933,7 +2142,7 @@ func (x *FetchImportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImportsRequest.ProtoReflect.Descriptor instead.
 func (*FetchImportsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *FetchImportsRequest) GetRevision() uint64 {
@@ -1966,7 +2175,7 @@ type FetchImportsResponse struct {
 
 func (x *FetchImportsResponse) Reset() {
 	*x = FetchImportsResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[39]
+	mi := &file_wherry_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1978,7 +2187,7 @@ func (x *FetchImportsResponse) String() string {
 func (*FetchImportsResponse) ProtoMessage() {}
 
 func (x *FetchImportsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[39]
+	mi := &file_wherry_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1991,7 +2200,7 @@ func (x *FetchImportsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImportsResponse.ProtoReflect.Descriptor instead.
 func (*FetchImportsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *FetchImportsResponse) GetImages() []*NodeImage {
@@ -2014,7 +2223,7 @@ type ReadVolumeRequest struct {
 
 func (x *ReadVolumeRequest) Reset() {
 	*x = ReadVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[40]
+	mi := &file_wherry_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2026,7 +2235,7 @@ func (x *ReadVolumeRequest) String() string {
 func (*ReadVolumeRequest) ProtoMessage() {}
 
 func (x *ReadVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[40]
+	mi := &file_wherry_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2039,7 +2248,7 @@ func (x *ReadVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ReadVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ReadVolumeRequest) GetName() string {
@@ -2074,7 +2283,7 @@ type ReadVolumeResponse struct {
 
 func (x *ReadVolumeResponse) Reset() {
 	*x = ReadVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[41]
+	mi := &file_wherry_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2086,7 +2295,7 @@ func (x *ReadVolumeResponse) String() string {
 func (*ReadVolumeResponse) ProtoMessage() {}
 
 func (x *ReadVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[41]
+	mi := &file_wherry_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2099,7 +2308,7 @@ func (x *ReadVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ReadVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ReadVolumeResponse) GetConsistency() string {
@@ -2128,7 +2337,7 @@ type WriteVolumeRequest struct {
 
 func (x *WriteVolumeRequest) Reset() {
 	*x = WriteVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[42]
+	mi := &file_wherry_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2140,7 +2349,7 @@ func (x *WriteVolumeRequest) String() string {
 func (*WriteVolumeRequest) ProtoMessage() {}
 
 func (x *WriteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[42]
+	mi := &file_wherry_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2153,7 +2362,7 @@ func (x *WriteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*WriteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *WriteVolumeRequest) GetVolume() *anypb.Any {
@@ -2185,7 +2394,7 @@ type WriteVolumeResponse struct {
 
 func (x *WriteVolumeResponse) Reset() {
 	*x = WriteVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[43]
+	mi := &file_wherry_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2197,7 +2406,7 @@ func (x *WriteVolumeResponse) String() string {
 func (*WriteVolumeResponse) ProtoMessage() {}
 
 func (x *WriteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[43]
+	mi := &file_wherry_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2210,7 +2419,7 @@ func (x *WriteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*WriteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 type DiscardVolumeRequest struct {
@@ -2223,7 +2432,7 @@ type DiscardVolumeRequest struct {
 
 func (x *DiscardVolumeRequest) Reset() {
 	*x = DiscardVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[44]
+	mi := &file_wherry_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2235,7 +2444,7 @@ func (x *DiscardVolumeRequest) String() string {
 func (*DiscardVolumeRequest) ProtoMessage() {}
 
 func (x *DiscardVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[44]
+	mi := &file_wherry_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2248,7 +2457,7 @@ func (x *DiscardVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DiscardVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DiscardVolumeRequest) GetVolume() *anypb.Any {
@@ -2266,7 +2475,7 @@ type DiscardVolumeResponse struct {
 
 func (x *DiscardVolumeResponse) Reset() {
 	*x = DiscardVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[45]
+	mi := &file_wherry_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2278,7 +2487,7 @@ func (x *DiscardVolumeResponse) String() string {
 func (*DiscardVolumeResponse) ProtoMessage() {}
 
 func (x *DiscardVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[45]
+	mi := &file_wherry_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2291,7 +2500,7 @@ func (x *DiscardVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DiscardVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 type ListDeletedVolumesRequest struct {
@@ -2302,7 +2511,7 @@ type ListDeletedVolumesRequest struct {
 
 func (x *ListDeletedVolumesRequest) Reset() {
 	*x = ListDeletedVolumesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[46]
+	mi := &file_wherry_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2314,7 +2523,7 @@ func (x *ListDeletedVolumesRequest) String() string {
 func (*ListDeletedVolumesRequest) ProtoMessage() {}
 
 func (x *ListDeletedVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[46]
+	mi := &file_wherry_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2327,7 +2536,7 @@ func (x *ListDeletedVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeletedVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListDeletedVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 type ListDeletedVolumesResponse struct {
@@ -2340,7 +2549,7 @@ type ListDeletedVolumesResponse struct {
 
 func (x *ListDeletedVolumesResponse) Reset() {
 	*x = ListDeletedVolumesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[47]
+	mi := &file_wherry_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2352,7 +2561,7 @@ func (x *ListDeletedVolumesResponse) String() string {
 func (*ListDeletedVolumesResponse) ProtoMessage() {}
 
 func (x *ListDeletedVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[47]
+	mi := &file_wherry_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2365,7 +2574,7 @@ func (x *ListDeletedVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeletedVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListDeletedVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListDeletedVolumesResponse) GetVolume() *anypb.Any {
@@ -2384,7 +2593,7 @@ type UndeleteVolumeRequest struct {
 
 func (x *UndeleteVolumeRequest) Reset() {
 	*x = UndeleteVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[48]
+	mi := &file_wherry_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2396,7 +2605,7 @@ func (x *UndeleteVolumeRequest) String() string {
 func (*UndeleteVolumeRequest) ProtoMessage() {}
 
 func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[48]
+	mi := &file_wherry_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2409,7 +2618,7 @@ func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *UndeleteVolumeRequest) GetName() string {
@@ -2427,7 +2636,7 @@ type UndeleteVolumeResponse struct {
 
 func (x *UndeleteVolumeResponse) Reset() {
 	*x = UndeleteVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[49]
+	mi := &file_wherry_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2439,7 +2648,7 @@ func (x *UndeleteVolumeResponse) String() string {
 func (*UndeleteVolumeResponse) ProtoMessage() {}
 
 func (x *UndeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[49]
+	mi := &file_wherry_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2452,7 +2661,7 @@ func (x *UndeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 // NodeSnapshot is a snapshot of a volume on the node's disk.
@@ -2478,7 +2687,7 @@ type NodeSnapshot struct {
 
 func (x *NodeSnapshot) Reset() {
 	*x = NodeSnapshot{}
-	mi := &file_wherry_v1_node_proto_msgTypes[50]
+	mi := &file_wherry_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2490,7 +2699,7 @@ func (x *NodeSnapshot) String() string {
 func (*NodeSnapshot) ProtoMessage() {}
 
 func (x *NodeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[50]
+	mi := &file_wherry_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2503,7 +2712,7 @@ func (x *NodeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSnapshot.ProtoReflect.Descriptor instead.
 func (*NodeSnapshot) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *NodeSnapshot) GetHandle() string {
@@ -2585,7 +2794,7 @@ type TakeSnapshotRequest struct {
 
 func (x *TakeSnapshotRequest) Reset() {
 	*x = TakeSnapshotRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[51]
+	mi := &file_wherry_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2597,7 +2806,7 @@ func (x *TakeSnapshotRequest) String() string {
 func (*TakeSnapshotRequest) ProtoMessage() {}
 
 func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[51]
+	mi := &file_wherry_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2610,7 +2819,7 @@ func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *TakeSnapshotRequest) GetHandle() string {
@@ -2650,7 +2859,7 @@ type TakeSnapshotResponse struct {
 
 func (x *TakeSnapshotResponse) Reset() {
 	*x = TakeSnapshotResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[52]
+	mi := &file_wherry_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2662,7 +2871,7 @@ func (x *TakeSnapshotResponse) String() string {
 func (*TakeSnapshotResponse) ProtoMessage() {}
 
 func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[52]
+	mi := &file_wherry_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2675,7 +2884,7 @@ func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *TakeSnapshotResponse) GetSnapshot() *NodeSnapshot {
@@ -2694,7 +2903,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[53]
+	mi := &file_wherry_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2706,7 +2915,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[53]
+	mi := &file_wherry_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2719,7 +2928,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DeleteSnapshotRequest) GetHandle() string {
@@ -2737,7 +2946,7 @@ type DeleteSnapshotResponse struct {
 
 func (x *DeleteSnapshotResponse) Reset() {
 	*x = DeleteSnapshotResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[54]
+	mi := &file_wherry_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2749,7 +2958,7 @@ func (x *DeleteSnapshotResponse) String() string {
 func (*DeleteSnapshotResponse) ProtoMessage() {}
 
 func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[54]
+	mi := &file_wherry_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2762,7 +2971,7 @@ func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 type ListSnapshotsRequest struct {
@@ -2773,7 +2982,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[55]
+	mi := &file_wherry_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2785,7 +2994,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[55]
+	mi := &file_wherry_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2798,7 +3007,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 type ListSnapshotsResponse struct {
@@ -2810,7 +3019,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[56]
+	mi := &file_wherry_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2822,7 +3031,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[56]
+	mi := &file_wherry_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2835,7 +3044,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshot() *NodeSnapshot {
@@ -2859,7 +3068,7 @@ type RevertVolumeRequest struct {
 
 func (x *RevertVolumeRequest) Reset() {
 	*x = RevertVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[57]
+	mi := &file_wherry_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2871,7 +3080,7 @@ func (x *RevertVolumeRequest) String() string {
 func (*RevertVolumeRequest) ProtoMessage() {}
 
 func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[57]
+	mi := &file_wherry_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2884,7 +3093,7 @@ func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RevertVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RevertVolumeRequest) GetVolume() *anypb.Any {
@@ -2916,7 +3125,7 @@ type RevertVolumeResponse struct {
 
 func (x *RevertVolumeResponse) Reset() {
 	*x = RevertVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[58]
+	mi := &file_wherry_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2928,7 +3137,7 @@ func (x *RevertVolumeResponse) String() string {
 func (*RevertVolumeResponse) ProtoMessage() {}
 
 func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[58]
+	mi := &file_wherry_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2941,7 +3150,7 @@ func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertVolumeResponse.ProtoReflect.Descriptor instead.
 func (*RevertVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 type RunBackupJobRequest struct {
@@ -2967,7 +3176,7 @@ type RunBackupJobRequest struct {
 
 func (x *RunBackupJobRequest) Reset() {
 	*x = RunBackupJobRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[59]
+	mi := &file_wherry_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2979,7 +3188,7 @@ func (x *RunBackupJobRequest) String() string {
 func (*RunBackupJobRequest) ProtoMessage() {}
 
 func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[59]
+	mi := &file_wherry_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2992,7 +3201,7 @@ func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobRequest.ProtoReflect.Descriptor instead.
 func (*RunBackupJobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RunBackupJobRequest) GetId() string {
@@ -3073,7 +3282,7 @@ type BackupJobVolume struct {
 
 func (x *BackupJobVolume) Reset() {
 	*x = BackupJobVolume{}
-	mi := &file_wherry_v1_node_proto_msgTypes[60]
+	mi := &file_wherry_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3085,7 +3294,7 @@ func (x *BackupJobVolume) String() string {
 func (*BackupJobVolume) ProtoMessage() {}
 
 func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[60]
+	mi := &file_wherry_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3098,7 +3307,7 @@ func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobVolume.ProtoReflect.Descriptor instead.
 func (*BackupJobVolume) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *BackupJobVolume) GetVolume() *anypb.Any {
@@ -3146,7 +3355,7 @@ type RunBackupJobResponse struct {
 
 func (x *RunBackupJobResponse) Reset() {
 	*x = RunBackupJobResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[61]
+	mi := &file_wherry_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3158,7 +3367,7 @@ func (x *RunBackupJobResponse) String() string {
 func (*RunBackupJobResponse) ProtoMessage() {}
 
 func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[61]
+	mi := &file_wherry_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3171,7 +3380,7 @@ func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupJobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *RunBackupJobResponse) GetResults() []*BackupJobResult {
@@ -3209,7 +3418,7 @@ type BackupJobResult struct {
 
 func (x *BackupJobResult) Reset() {
 	*x = BackupJobResult{}
-	mi := &file_wherry_v1_node_proto_msgTypes[62]
+	mi := &file_wherry_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3221,7 +3430,7 @@ func (x *BackupJobResult) String() string {
 func (*BackupJobResult) ProtoMessage() {}
 
 func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[62]
+	mi := &file_wherry_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3234,7 +3443,7 @@ func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobResult.ProtoReflect.Descriptor instead.
 func (*BackupJobResult) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *BackupJobResult) GetError() string {
@@ -3333,7 +3542,7 @@ type AccessRepositoryRequest struct {
 
 func (x *AccessRepositoryRequest) Reset() {
 	*x = AccessRepositoryRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[63]
+	mi := &file_wherry_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3345,7 +3554,7 @@ func (x *AccessRepositoryRequest) String() string {
 func (*AccessRepositoryRequest) ProtoMessage() {}
 
 func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[63]
+	mi := &file_wherry_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3358,7 +3567,7 @@ func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryRequest.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AccessRepositoryRequest) GetTarget() string {
@@ -3419,7 +3628,7 @@ type AccessRepositoryResponse struct {
 
 func (x *AccessRepositoryResponse) Reset() {
 	*x = AccessRepositoryResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[64]
+	mi := &file_wherry_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3431,7 +3640,7 @@ func (x *AccessRepositoryResponse) String() string {
 func (*AccessRepositoryResponse) ProtoMessage() {}
 
 func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[64]
+	mi := &file_wherry_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3444,7 +3653,7 @@ func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryResponse.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AccessRepositoryResponse) GetStatus() int32 {
@@ -3491,6 +3700,18 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x120\n" +
 	"\arequest\x18\x02 \x01(\v2\x16.wherry.v1.LogsRequestR\arequest\"&\n" +
 	"\x10NodeLogsResponse\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"z\n" +
+	"\x18NodeListEndedPodsRequest\x12#\n" +
+	"\rnamespace_uid\x18\x01 \x01(\tR\fnamespaceUid\x129\n" +
+	"\arequest\x18\x02 \x01(\v2\x1f.wherry.v1.ListEndedPodsRequestR\arequest\"X\n" +
+	"\x19NodeListEndedPodsResponse\x12'\n" +
+	"\x04pods\x18\x01 \x03(\v2\x13.wherry.v1.EndedPodR\x04pods\x12\x12\n" +
+	"\x04more\x18\x02 \x01(\bR\x04more\"\x86\x01\n" +
+	"\x14NodeEndedLogsRequest\x12#\n" +
+	"\rnamespace_uid\x18\x01 \x01(\tR\fnamespaceUid\x12\x17\n" +
+	"\apod_uid\x18\x02 \x01(\tR\x06podUid\x120\n" +
+	"\arequest\x18\x03 \x01(\v2\x16.wherry.v1.LogsRequestR\arequest\"+\n" +
+	"\x15NodeEndedLogsResponse\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\"\\\n" +
 	"\x0fNodeExecRequest\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x120\n" +
@@ -3701,9 +3922,11 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\fcontent_type\x18\x02 \x01(\tR\vcontentType\x12%\n" +
 	"\x0econtent_length\x18\x03 \x01(\tR\rcontentLength\x12#\n" +
 	"\rcontent_range\x18\x04 \x01(\tR\fcontentRange\x12\x12\n" +
-	"\x04data\x18\x05 \x01(\fR\x04data2\x9f\x12\n" +
+	"\x04data\x18\x05 \x01(\fR\x04data2\xcd\x13\n" +
 	"\x04Node\x12A\n" +
-	"\x04Logs\x12\x1a.wherry.v1.NodeLogsRequest\x1a\x1b.wherry.v1.NodeLogsResponse0\x01\x12C\n" +
+	"\x04Logs\x12\x1a.wherry.v1.NodeLogsRequest\x1a\x1b.wherry.v1.NodeLogsResponse0\x01\x12Z\n" +
+	"\rListEndedPods\x12#.wherry.v1.NodeListEndedPodsRequest\x1a$.wherry.v1.NodeListEndedPodsResponse\x12P\n" +
+	"\tEndedLogs\x12\x1f.wherry.v1.NodeEndedLogsRequest\x1a .wherry.v1.NodeEndedLogsResponse0\x01\x12C\n" +
 	"\x04Exec\x12\x1a.wherry.v1.NodeExecRequest\x1a\x1b.wherry.v1.NodeExecResponse(\x010\x01\x12;\n" +
 	"\x04Dial\x12\x16.wherry.v1.DialRequest\x1a\x17.wherry.v1.DialResponse(\x010\x01\x12:\n" +
 	"\x05Usage\x12\x17.wherry.v1.UsageRequest\x1a\x18.wherry.v1.UsageResponse\x12@\n" +
@@ -3750,182 +3973,195 @@ func file_wherry_v1_node_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_node_proto_rawDescData
 }
 
-var file_wherry_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
+var file_wherry_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
 var file_wherry_v1_node_proto_goTypes = []any{
 	(*NodeLogsRequest)(nil),            // 0: wherry.v1.NodeLogsRequest
 	(*NodeLogsResponse)(nil),           // 1: wherry.v1.NodeLogsResponse
-	(*NodeExecRequest)(nil),            // 2: wherry.v1.NodeExecRequest
-	(*NodeExecResponse)(nil),           // 3: wherry.v1.NodeExecResponse
-	(*DialRequest)(nil),                // 4: wherry.v1.DialRequest
-	(*DialStart)(nil),                  // 5: wherry.v1.DialStart
-	(*DialResponse)(nil),               // 6: wherry.v1.DialResponse
-	(*UsageRequest)(nil),               // 7: wherry.v1.UsageRequest
-	(*UsageResponse)(nil),              // 8: wherry.v1.UsageResponse
-	(*Usage)(nil),                      // 9: wherry.v1.Usage
-	(*PodUsage)(nil),                   // 10: wherry.v1.PodUsage
-	(*ContainerUsage)(nil),             // 11: wherry.v1.ContainerUsage
-	(*HistoryRequest)(nil),             // 12: wherry.v1.HistoryRequest
-	(*HistoryResponse)(nil),            // 13: wherry.v1.HistoryResponse
-	(*NodeDiagnoseRequest)(nil),        // 14: wherry.v1.NodeDiagnoseRequest
-	(*NodeDiagnoseResponse)(nil),       // 15: wherry.v1.NodeDiagnoseResponse
-	(*NodeListImagesRequest)(nil),      // 16: wherry.v1.NodeListImagesRequest
-	(*NodeListImagesResponse)(nil),     // 17: wherry.v1.NodeListImagesResponse
-	(*NodePullImageRequest)(nil),       // 18: wherry.v1.NodePullImageRequest
-	(*NodePullImageResponse)(nil),      // 19: wherry.v1.NodePullImageResponse
-	(*NodeInspectImageRequest)(nil),    // 20: wherry.v1.NodeInspectImageRequest
-	(*NodeInspectImageResponse)(nil),   // 21: wherry.v1.NodeInspectImageResponse
-	(*NodeRemoveImageRequest)(nil),     // 22: wherry.v1.NodeRemoveImageRequest
-	(*NodeRemoveImageResponse)(nil),    // 23: wherry.v1.NodeRemoveImageResponse
-	(*NodePruneImagesRequest)(nil),     // 24: wherry.v1.NodePruneImagesRequest
-	(*NodePruneImagesResponse)(nil),    // 25: wherry.v1.NodePruneImagesResponse
-	(*NodeVerifyImagesRequest)(nil),    // 26: wherry.v1.NodeVerifyImagesRequest
-	(*NodeVerifyImagesResponse)(nil),   // 27: wherry.v1.NodeVerifyImagesResponse
-	(*NodeExportImageRequest)(nil),     // 28: wherry.v1.NodeExportImageRequest
-	(*NodeExportImageResponse)(nil),    // 29: wherry.v1.NodeExportImageResponse
-	(*HasImageRequest)(nil),            // 30: wherry.v1.HasImageRequest
-	(*HasImageResponse)(nil),           // 31: wherry.v1.HasImageResponse
-	(*ReadBlobRequest)(nil),            // 32: wherry.v1.ReadBlobRequest
-	(*ReadBlobResponse)(nil),           // 33: wherry.v1.ReadBlobResponse
-	(*MissingLayersRequest)(nil),       // 34: wherry.v1.MissingLayersRequest
-	(*MissingLayersResponse)(nil),      // 35: wherry.v1.MissingLayersResponse
-	(*StageImageRequest)(nil),          // 36: wherry.v1.StageImageRequest
-	(*StageImageResponse)(nil),         // 37: wherry.v1.StageImageResponse
-	(*FetchImportsRequest)(nil),        // 38: wherry.v1.FetchImportsRequest
-	(*FetchImportsResponse)(nil),       // 39: wherry.v1.FetchImportsResponse
-	(*ReadVolumeRequest)(nil),          // 40: wherry.v1.ReadVolumeRequest
-	(*ReadVolumeResponse)(nil),         // 41: wherry.v1.ReadVolumeResponse
-	(*WriteVolumeRequest)(nil),         // 42: wherry.v1.WriteVolumeRequest
-	(*WriteVolumeResponse)(nil),        // 43: wherry.v1.WriteVolumeResponse
-	(*DiscardVolumeRequest)(nil),       // 44: wherry.v1.DiscardVolumeRequest
-	(*DiscardVolumeResponse)(nil),      // 45: wherry.v1.DiscardVolumeResponse
-	(*ListDeletedVolumesRequest)(nil),  // 46: wherry.v1.ListDeletedVolumesRequest
-	(*ListDeletedVolumesResponse)(nil), // 47: wherry.v1.ListDeletedVolumesResponse
-	(*UndeleteVolumeRequest)(nil),      // 48: wherry.v1.UndeleteVolumeRequest
-	(*UndeleteVolumeResponse)(nil),     // 49: wherry.v1.UndeleteVolumeResponse
-	(*NodeSnapshot)(nil),               // 50: wherry.v1.NodeSnapshot
-	(*TakeSnapshotRequest)(nil),        // 51: wherry.v1.TakeSnapshotRequest
-	(*TakeSnapshotResponse)(nil),       // 52: wherry.v1.TakeSnapshotResponse
-	(*DeleteSnapshotRequest)(nil),      // 53: wherry.v1.DeleteSnapshotRequest
-	(*DeleteSnapshotResponse)(nil),     // 54: wherry.v1.DeleteSnapshotResponse
-	(*ListSnapshotsRequest)(nil),       // 55: wherry.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),      // 56: wherry.v1.ListSnapshotsResponse
-	(*RevertVolumeRequest)(nil),        // 57: wherry.v1.RevertVolumeRequest
-	(*RevertVolumeResponse)(nil),       // 58: wherry.v1.RevertVolumeResponse
-	(*RunBackupJobRequest)(nil),        // 59: wherry.v1.RunBackupJobRequest
-	(*BackupJobVolume)(nil),            // 60: wherry.v1.BackupJobVolume
-	(*RunBackupJobResponse)(nil),       // 61: wherry.v1.RunBackupJobResponse
-	(*BackupJobResult)(nil),            // 62: wherry.v1.BackupJobResult
-	(*AccessRepositoryRequest)(nil),    // 63: wherry.v1.AccessRepositoryRequest
-	(*AccessRepositoryResponse)(nil),   // 64: wherry.v1.AccessRepositoryResponse
-	(*LogsRequest)(nil),                // 65: wherry.v1.LogsRequest
-	(*ExecRequest)(nil),                // 66: wherry.v1.ExecRequest
-	(*ExecResponse)(nil),               // 67: wherry.v1.ExecResponse
-	(*GetHistoryRequest)(nil),          // 68: wherry.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),         // 69: wherry.v1.GetHistoryResponse
-	(*DiagnoseResponse)(nil),           // 70: wherry.v1.DiagnoseResponse
-	(*NodeImage)(nil),                  // 71: wherry.v1.NodeImage
-	(ImagePull)(0),                     // 72: wherry.v1.ImagePull
-	(*ImageDetails)(nil),               // 73: wherry.v1.ImageDetails
-	(*VerifiedImage)(nil),              // 74: wherry.v1.VerifiedImage
-	(*ArchivedImage)(nil),              // 75: wherry.v1.ArchivedImage
-	(*anypb.Any)(nil),                  // 76: google.protobuf.Any
+	(*NodeListEndedPodsRequest)(nil),   // 2: wherry.v1.NodeListEndedPodsRequest
+	(*NodeListEndedPodsResponse)(nil),  // 3: wherry.v1.NodeListEndedPodsResponse
+	(*NodeEndedLogsRequest)(nil),       // 4: wherry.v1.NodeEndedLogsRequest
+	(*NodeEndedLogsResponse)(nil),      // 5: wherry.v1.NodeEndedLogsResponse
+	(*NodeExecRequest)(nil),            // 6: wherry.v1.NodeExecRequest
+	(*NodeExecResponse)(nil),           // 7: wherry.v1.NodeExecResponse
+	(*DialRequest)(nil),                // 8: wherry.v1.DialRequest
+	(*DialStart)(nil),                  // 9: wherry.v1.DialStart
+	(*DialResponse)(nil),               // 10: wherry.v1.DialResponse
+	(*UsageRequest)(nil),               // 11: wherry.v1.UsageRequest
+	(*UsageResponse)(nil),              // 12: wherry.v1.UsageResponse
+	(*Usage)(nil),                      // 13: wherry.v1.Usage
+	(*PodUsage)(nil),                   // 14: wherry.v1.PodUsage
+	(*ContainerUsage)(nil),             // 15: wherry.v1.ContainerUsage
+	(*HistoryRequest)(nil),             // 16: wherry.v1.HistoryRequest
+	(*HistoryResponse)(nil),            // 17: wherry.v1.HistoryResponse
+	(*NodeDiagnoseRequest)(nil),        // 18: wherry.v1.NodeDiagnoseRequest
+	(*NodeDiagnoseResponse)(nil),       // 19: wherry.v1.NodeDiagnoseResponse
+	(*NodeListImagesRequest)(nil),      // 20: wherry.v1.NodeListImagesRequest
+	(*NodeListImagesResponse)(nil),     // 21: wherry.v1.NodeListImagesResponse
+	(*NodePullImageRequest)(nil),       // 22: wherry.v1.NodePullImageRequest
+	(*NodePullImageResponse)(nil),      // 23: wherry.v1.NodePullImageResponse
+	(*NodeInspectImageRequest)(nil),    // 24: wherry.v1.NodeInspectImageRequest
+	(*NodeInspectImageResponse)(nil),   // 25: wherry.v1.NodeInspectImageResponse
+	(*NodeRemoveImageRequest)(nil),     // 26: wherry.v1.NodeRemoveImageRequest
+	(*NodeRemoveImageResponse)(nil),    // 27: wherry.v1.NodeRemoveImageResponse
+	(*NodePruneImagesRequest)(nil),     // 28: wherry.v1.NodePruneImagesRequest
+	(*NodePruneImagesResponse)(nil),    // 29: wherry.v1.NodePruneImagesResponse
+	(*NodeVerifyImagesRequest)(nil),    // 30: wherry.v1.NodeVerifyImagesRequest
+	(*NodeVerifyImagesResponse)(nil),   // 31: wherry.v1.NodeVerifyImagesResponse
+	(*NodeExportImageRequest)(nil),     // 32: wherry.v1.NodeExportImageRequest
+	(*NodeExportImageResponse)(nil),    // 33: wherry.v1.NodeExportImageResponse
+	(*HasImageRequest)(nil),            // 34: wherry.v1.HasImageRequest
+	(*HasImageResponse)(nil),           // 35: wherry.v1.HasImageResponse
+	(*ReadBlobRequest)(nil),            // 36: wherry.v1.ReadBlobRequest
+	(*ReadBlobResponse)(nil),           // 37: wherry.v1.ReadBlobResponse
+	(*MissingLayersRequest)(nil),       // 38: wherry.v1.MissingLayersRequest
+	(*MissingLayersResponse)(nil),      // 39: wherry.v1.MissingLayersResponse
+	(*StageImageRequest)(nil),          // 40: wherry.v1.StageImageRequest
+	(*StageImageResponse)(nil),         // 41: wherry.v1.StageImageResponse
+	(*FetchImportsRequest)(nil),        // 42: wherry.v1.FetchImportsRequest
+	(*FetchImportsResponse)(nil),       // 43: wherry.v1.FetchImportsResponse
+	(*ReadVolumeRequest)(nil),          // 44: wherry.v1.ReadVolumeRequest
+	(*ReadVolumeResponse)(nil),         // 45: wherry.v1.ReadVolumeResponse
+	(*WriteVolumeRequest)(nil),         // 46: wherry.v1.WriteVolumeRequest
+	(*WriteVolumeResponse)(nil),        // 47: wherry.v1.WriteVolumeResponse
+	(*DiscardVolumeRequest)(nil),       // 48: wherry.v1.DiscardVolumeRequest
+	(*DiscardVolumeResponse)(nil),      // 49: wherry.v1.DiscardVolumeResponse
+	(*ListDeletedVolumesRequest)(nil),  // 50: wherry.v1.ListDeletedVolumesRequest
+	(*ListDeletedVolumesResponse)(nil), // 51: wherry.v1.ListDeletedVolumesResponse
+	(*UndeleteVolumeRequest)(nil),      // 52: wherry.v1.UndeleteVolumeRequest
+	(*UndeleteVolumeResponse)(nil),     // 53: wherry.v1.UndeleteVolumeResponse
+	(*NodeSnapshot)(nil),               // 54: wherry.v1.NodeSnapshot
+	(*TakeSnapshotRequest)(nil),        // 55: wherry.v1.TakeSnapshotRequest
+	(*TakeSnapshotResponse)(nil),       // 56: wherry.v1.TakeSnapshotResponse
+	(*DeleteSnapshotRequest)(nil),      // 57: wherry.v1.DeleteSnapshotRequest
+	(*DeleteSnapshotResponse)(nil),     // 58: wherry.v1.DeleteSnapshotResponse
+	(*ListSnapshotsRequest)(nil),       // 59: wherry.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),      // 60: wherry.v1.ListSnapshotsResponse
+	(*RevertVolumeRequest)(nil),        // 61: wherry.v1.RevertVolumeRequest
+	(*RevertVolumeResponse)(nil),       // 62: wherry.v1.RevertVolumeResponse
+	(*RunBackupJobRequest)(nil),        // 63: wherry.v1.RunBackupJobRequest
+	(*BackupJobVolume)(nil),            // 64: wherry.v1.BackupJobVolume
+	(*RunBackupJobResponse)(nil),       // 65: wherry.v1.RunBackupJobResponse
+	(*BackupJobResult)(nil),            // 66: wherry.v1.BackupJobResult
+	(*AccessRepositoryRequest)(nil),    // 67: wherry.v1.AccessRepositoryRequest
+	(*AccessRepositoryResponse)(nil),   // 68: wherry.v1.AccessRepositoryResponse
+	(*LogsRequest)(nil),                // 69: wherry.v1.LogsRequest
+	(*ListEndedPodsRequest)(nil),       // 70: wherry.v1.ListEndedPodsRequest
+	(*EndedPod)(nil),                   // 71: wherry.v1.EndedPod
+	(*ExecRequest)(nil),                // 72: wherry.v1.ExecRequest
+	(*ExecResponse)(nil),               // 73: wherry.v1.ExecResponse
+	(*GetHistoryRequest)(nil),          // 74: wherry.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),         // 75: wherry.v1.GetHistoryResponse
+	(*DiagnoseResponse)(nil),           // 76: wherry.v1.DiagnoseResponse
+	(*NodeImage)(nil),                  // 77: wherry.v1.NodeImage
+	(ImagePull)(0),                     // 78: wherry.v1.ImagePull
+	(*ImageDetails)(nil),               // 79: wherry.v1.ImageDetails
+	(*VerifiedImage)(nil),              // 80: wherry.v1.VerifiedImage
+	(*ArchivedImage)(nil),              // 81: wherry.v1.ArchivedImage
+	(*anypb.Any)(nil),                  // 82: google.protobuf.Any
 }
 var file_wherry_v1_node_proto_depIdxs = []int32{
-	65, // 0: wherry.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	66, // 1: wherry.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
-	67, // 2: wherry.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
-	5,  // 3: wherry.v1.DialRequest.start:type_name -> wherry.v1.DialStart
-	9,  // 4: wherry.v1.UsageResponse.node:type_name -> wherry.v1.Usage
-	10, // 5: wherry.v1.UsageResponse.pods:type_name -> wherry.v1.PodUsage
-	11, // 6: wherry.v1.PodUsage.containers:type_name -> wherry.v1.ContainerUsage
-	9,  // 7: wherry.v1.ContainerUsage.usage:type_name -> wherry.v1.Usage
-	68, // 8: wherry.v1.HistoryRequest.request:type_name -> wherry.v1.GetHistoryRequest
-	69, // 9: wherry.v1.HistoryResponse.response:type_name -> wherry.v1.GetHistoryResponse
-	70, // 10: wherry.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseResponse
-	71, // 11: wherry.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
-	71, // 12: wherry.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
-	72, // 13: wherry.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
-	73, // 14: wherry.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
-	71, // 15: wherry.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
-	74, // 16: wherry.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
-	75, // 17: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
-	75, // 18: wherry.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
-	71, // 19: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
-	76, // 20: wherry.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
-	76, // 21: wherry.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
-	76, // 22: wherry.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
-	76, // 23: wherry.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
-	50, // 24: wherry.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.v1.NodeSnapshot
-	50, // 25: wherry.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.v1.NodeSnapshot
-	76, // 26: wherry.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
-	60, // 27: wherry.v1.RunBackupJobRequest.volumes:type_name -> wherry.v1.BackupJobVolume
-	76, // 28: wherry.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
-	62, // 29: wherry.v1.RunBackupJobResponse.results:type_name -> wherry.v1.BackupJobResult
-	0,  // 30: wherry.v1.Node.Logs:input_type -> wherry.v1.NodeLogsRequest
-	2,  // 31: wherry.v1.Node.Exec:input_type -> wherry.v1.NodeExecRequest
-	4,  // 32: wherry.v1.Node.Dial:input_type -> wherry.v1.DialRequest
-	7,  // 33: wherry.v1.Node.Usage:input_type -> wherry.v1.UsageRequest
-	12, // 34: wherry.v1.Node.History:input_type -> wherry.v1.HistoryRequest
-	14, // 35: wherry.v1.Node.Diagnose:input_type -> wherry.v1.NodeDiagnoseRequest
-	16, // 36: wherry.v1.Node.ListImages:input_type -> wherry.v1.NodeListImagesRequest
-	18, // 37: wherry.v1.Node.PullImage:input_type -> wherry.v1.NodePullImageRequest
-	20, // 38: wherry.v1.Node.InspectImage:input_type -> wherry.v1.NodeInspectImageRequest
-	22, // 39: wherry.v1.Node.RemoveImage:input_type -> wherry.v1.NodeRemoveImageRequest
-	24, // 40: wherry.v1.Node.PruneImages:input_type -> wherry.v1.NodePruneImagesRequest
-	26, // 41: wherry.v1.Node.VerifyImages:input_type -> wherry.v1.NodeVerifyImagesRequest
-	28, // 42: wherry.v1.Node.ExportImage:input_type -> wherry.v1.NodeExportImageRequest
-	30, // 43: wherry.v1.Node.HasImage:input_type -> wherry.v1.HasImageRequest
-	32, // 44: wherry.v1.Node.ReadBlob:input_type -> wherry.v1.ReadBlobRequest
-	34, // 45: wherry.v1.Node.MissingLayers:input_type -> wherry.v1.MissingLayersRequest
-	36, // 46: wherry.v1.Node.StageImage:input_type -> wherry.v1.StageImageRequest
-	38, // 47: wherry.v1.Node.FetchImports:input_type -> wherry.v1.FetchImportsRequest
-	40, // 48: wherry.v1.Node.ReadVolume:input_type -> wherry.v1.ReadVolumeRequest
-	42, // 49: wherry.v1.Node.WriteVolume:input_type -> wherry.v1.WriteVolumeRequest
-	44, // 50: wherry.v1.Node.DiscardVolume:input_type -> wherry.v1.DiscardVolumeRequest
-	46, // 51: wherry.v1.Node.ListDeletedVolumes:input_type -> wherry.v1.ListDeletedVolumesRequest
-	48, // 52: wherry.v1.Node.UndeleteVolume:input_type -> wherry.v1.UndeleteVolumeRequest
-	51, // 53: wherry.v1.Node.TakeSnapshot:input_type -> wherry.v1.TakeSnapshotRequest
-	53, // 54: wherry.v1.Node.DeleteSnapshot:input_type -> wherry.v1.DeleteSnapshotRequest
-	55, // 55: wherry.v1.Node.ListSnapshots:input_type -> wherry.v1.ListSnapshotsRequest
-	57, // 56: wherry.v1.Node.RevertVolume:input_type -> wherry.v1.RevertVolumeRequest
-	59, // 57: wherry.v1.Node.RunBackupJob:input_type -> wherry.v1.RunBackupJobRequest
-	63, // 58: wherry.v1.Node.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
-	63, // 59: wherry.v1.JobRepositories.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
-	1,  // 60: wherry.v1.Node.Logs:output_type -> wherry.v1.NodeLogsResponse
-	3,  // 61: wherry.v1.Node.Exec:output_type -> wherry.v1.NodeExecResponse
-	6,  // 62: wherry.v1.Node.Dial:output_type -> wherry.v1.DialResponse
-	8,  // 63: wherry.v1.Node.Usage:output_type -> wherry.v1.UsageResponse
-	13, // 64: wherry.v1.Node.History:output_type -> wherry.v1.HistoryResponse
-	15, // 65: wherry.v1.Node.Diagnose:output_type -> wherry.v1.NodeDiagnoseResponse
-	17, // 66: wherry.v1.Node.ListImages:output_type -> wherry.v1.NodeListImagesResponse
-	19, // 67: wherry.v1.Node.PullImage:output_type -> wherry.v1.NodePullImageResponse
-	21, // 68: wherry.v1.Node.InspectImage:output_type -> wherry.v1.NodeInspectImageResponse
-	23, // 69: wherry.v1.Node.RemoveImage:output_type -> wherry.v1.NodeRemoveImageResponse
-	25, // 70: wherry.v1.Node.PruneImages:output_type -> wherry.v1.NodePruneImagesResponse
-	27, // 71: wherry.v1.Node.VerifyImages:output_type -> wherry.v1.NodeVerifyImagesResponse
-	29, // 72: wherry.v1.Node.ExportImage:output_type -> wherry.v1.NodeExportImageResponse
-	31, // 73: wherry.v1.Node.HasImage:output_type -> wherry.v1.HasImageResponse
-	33, // 74: wherry.v1.Node.ReadBlob:output_type -> wherry.v1.ReadBlobResponse
-	35, // 75: wherry.v1.Node.MissingLayers:output_type -> wherry.v1.MissingLayersResponse
-	37, // 76: wherry.v1.Node.StageImage:output_type -> wherry.v1.StageImageResponse
-	39, // 77: wherry.v1.Node.FetchImports:output_type -> wherry.v1.FetchImportsResponse
-	41, // 78: wherry.v1.Node.ReadVolume:output_type -> wherry.v1.ReadVolumeResponse
-	43, // 79: wherry.v1.Node.WriteVolume:output_type -> wherry.v1.WriteVolumeResponse
-	45, // 80: wherry.v1.Node.DiscardVolume:output_type -> wherry.v1.DiscardVolumeResponse
-	47, // 81: wherry.v1.Node.ListDeletedVolumes:output_type -> wherry.v1.ListDeletedVolumesResponse
-	49, // 82: wherry.v1.Node.UndeleteVolume:output_type -> wherry.v1.UndeleteVolumeResponse
-	52, // 83: wherry.v1.Node.TakeSnapshot:output_type -> wherry.v1.TakeSnapshotResponse
-	54, // 84: wherry.v1.Node.DeleteSnapshot:output_type -> wherry.v1.DeleteSnapshotResponse
-	56, // 85: wherry.v1.Node.ListSnapshots:output_type -> wherry.v1.ListSnapshotsResponse
-	58, // 86: wherry.v1.Node.RevertVolume:output_type -> wherry.v1.RevertVolumeResponse
-	61, // 87: wherry.v1.Node.RunBackupJob:output_type -> wherry.v1.RunBackupJobResponse
-	64, // 88: wherry.v1.Node.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
-	64, // 89: wherry.v1.JobRepositories.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
-	60, // [60:90] is the sub-list for method output_type
-	30, // [30:60] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	69, // 0: wherry.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	70, // 1: wherry.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
+	71, // 2: wherry.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
+	69, // 3: wherry.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	72, // 4: wherry.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
+	73, // 5: wherry.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
+	9,  // 6: wherry.v1.DialRequest.start:type_name -> wherry.v1.DialStart
+	13, // 7: wherry.v1.UsageResponse.node:type_name -> wherry.v1.Usage
+	14, // 8: wherry.v1.UsageResponse.pods:type_name -> wherry.v1.PodUsage
+	15, // 9: wherry.v1.PodUsage.containers:type_name -> wherry.v1.ContainerUsage
+	13, // 10: wherry.v1.ContainerUsage.usage:type_name -> wherry.v1.Usage
+	74, // 11: wherry.v1.HistoryRequest.request:type_name -> wherry.v1.GetHistoryRequest
+	75, // 12: wherry.v1.HistoryResponse.response:type_name -> wherry.v1.GetHistoryResponse
+	76, // 13: wherry.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseResponse
+	77, // 14: wherry.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
+	77, // 15: wherry.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
+	78, // 16: wherry.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
+	79, // 17: wherry.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
+	77, // 18: wherry.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
+	80, // 19: wherry.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
+	81, // 20: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
+	81, // 21: wherry.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
+	77, // 22: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
+	82, // 23: wherry.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
+	82, // 24: wherry.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
+	82, // 25: wherry.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
+	82, // 26: wherry.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
+	54, // 27: wherry.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.v1.NodeSnapshot
+	54, // 28: wherry.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.v1.NodeSnapshot
+	82, // 29: wherry.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
+	64, // 30: wherry.v1.RunBackupJobRequest.volumes:type_name -> wherry.v1.BackupJobVolume
+	82, // 31: wherry.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
+	66, // 32: wherry.v1.RunBackupJobResponse.results:type_name -> wherry.v1.BackupJobResult
+	0,  // 33: wherry.v1.Node.Logs:input_type -> wherry.v1.NodeLogsRequest
+	2,  // 34: wherry.v1.Node.ListEndedPods:input_type -> wherry.v1.NodeListEndedPodsRequest
+	4,  // 35: wherry.v1.Node.EndedLogs:input_type -> wherry.v1.NodeEndedLogsRequest
+	6,  // 36: wherry.v1.Node.Exec:input_type -> wherry.v1.NodeExecRequest
+	8,  // 37: wherry.v1.Node.Dial:input_type -> wherry.v1.DialRequest
+	11, // 38: wherry.v1.Node.Usage:input_type -> wherry.v1.UsageRequest
+	16, // 39: wherry.v1.Node.History:input_type -> wherry.v1.HistoryRequest
+	18, // 40: wherry.v1.Node.Diagnose:input_type -> wherry.v1.NodeDiagnoseRequest
+	20, // 41: wherry.v1.Node.ListImages:input_type -> wherry.v1.NodeListImagesRequest
+	22, // 42: wherry.v1.Node.PullImage:input_type -> wherry.v1.NodePullImageRequest
+	24, // 43: wherry.v1.Node.InspectImage:input_type -> wherry.v1.NodeInspectImageRequest
+	26, // 44: wherry.v1.Node.RemoveImage:input_type -> wherry.v1.NodeRemoveImageRequest
+	28, // 45: wherry.v1.Node.PruneImages:input_type -> wherry.v1.NodePruneImagesRequest
+	30, // 46: wherry.v1.Node.VerifyImages:input_type -> wherry.v1.NodeVerifyImagesRequest
+	32, // 47: wherry.v1.Node.ExportImage:input_type -> wherry.v1.NodeExportImageRequest
+	34, // 48: wherry.v1.Node.HasImage:input_type -> wherry.v1.HasImageRequest
+	36, // 49: wherry.v1.Node.ReadBlob:input_type -> wherry.v1.ReadBlobRequest
+	38, // 50: wherry.v1.Node.MissingLayers:input_type -> wherry.v1.MissingLayersRequest
+	40, // 51: wherry.v1.Node.StageImage:input_type -> wherry.v1.StageImageRequest
+	42, // 52: wherry.v1.Node.FetchImports:input_type -> wherry.v1.FetchImportsRequest
+	44, // 53: wherry.v1.Node.ReadVolume:input_type -> wherry.v1.ReadVolumeRequest
+	46, // 54: wherry.v1.Node.WriteVolume:input_type -> wherry.v1.WriteVolumeRequest
+	48, // 55: wherry.v1.Node.DiscardVolume:input_type -> wherry.v1.DiscardVolumeRequest
+	50, // 56: wherry.v1.Node.ListDeletedVolumes:input_type -> wherry.v1.ListDeletedVolumesRequest
+	52, // 57: wherry.v1.Node.UndeleteVolume:input_type -> wherry.v1.UndeleteVolumeRequest
+	55, // 58: wherry.v1.Node.TakeSnapshot:input_type -> wherry.v1.TakeSnapshotRequest
+	57, // 59: wherry.v1.Node.DeleteSnapshot:input_type -> wherry.v1.DeleteSnapshotRequest
+	59, // 60: wherry.v1.Node.ListSnapshots:input_type -> wherry.v1.ListSnapshotsRequest
+	61, // 61: wherry.v1.Node.RevertVolume:input_type -> wherry.v1.RevertVolumeRequest
+	63, // 62: wherry.v1.Node.RunBackupJob:input_type -> wherry.v1.RunBackupJobRequest
+	67, // 63: wherry.v1.Node.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
+	67, // 64: wherry.v1.JobRepositories.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
+	1,  // 65: wherry.v1.Node.Logs:output_type -> wherry.v1.NodeLogsResponse
+	3,  // 66: wherry.v1.Node.ListEndedPods:output_type -> wherry.v1.NodeListEndedPodsResponse
+	5,  // 67: wherry.v1.Node.EndedLogs:output_type -> wherry.v1.NodeEndedLogsResponse
+	7,  // 68: wherry.v1.Node.Exec:output_type -> wherry.v1.NodeExecResponse
+	10, // 69: wherry.v1.Node.Dial:output_type -> wherry.v1.DialResponse
+	12, // 70: wherry.v1.Node.Usage:output_type -> wherry.v1.UsageResponse
+	17, // 71: wherry.v1.Node.History:output_type -> wherry.v1.HistoryResponse
+	19, // 72: wherry.v1.Node.Diagnose:output_type -> wherry.v1.NodeDiagnoseResponse
+	21, // 73: wherry.v1.Node.ListImages:output_type -> wherry.v1.NodeListImagesResponse
+	23, // 74: wherry.v1.Node.PullImage:output_type -> wherry.v1.NodePullImageResponse
+	25, // 75: wherry.v1.Node.InspectImage:output_type -> wherry.v1.NodeInspectImageResponse
+	27, // 76: wherry.v1.Node.RemoveImage:output_type -> wherry.v1.NodeRemoveImageResponse
+	29, // 77: wherry.v1.Node.PruneImages:output_type -> wherry.v1.NodePruneImagesResponse
+	31, // 78: wherry.v1.Node.VerifyImages:output_type -> wherry.v1.NodeVerifyImagesResponse
+	33, // 79: wherry.v1.Node.ExportImage:output_type -> wherry.v1.NodeExportImageResponse
+	35, // 80: wherry.v1.Node.HasImage:output_type -> wherry.v1.HasImageResponse
+	37, // 81: wherry.v1.Node.ReadBlob:output_type -> wherry.v1.ReadBlobResponse
+	39, // 82: wherry.v1.Node.MissingLayers:output_type -> wherry.v1.MissingLayersResponse
+	41, // 83: wherry.v1.Node.StageImage:output_type -> wherry.v1.StageImageResponse
+	43, // 84: wherry.v1.Node.FetchImports:output_type -> wherry.v1.FetchImportsResponse
+	45, // 85: wherry.v1.Node.ReadVolume:output_type -> wherry.v1.ReadVolumeResponse
+	47, // 86: wherry.v1.Node.WriteVolume:output_type -> wherry.v1.WriteVolumeResponse
+	49, // 87: wherry.v1.Node.DiscardVolume:output_type -> wherry.v1.DiscardVolumeResponse
+	51, // 88: wherry.v1.Node.ListDeletedVolumes:output_type -> wherry.v1.ListDeletedVolumesResponse
+	53, // 89: wherry.v1.Node.UndeleteVolume:output_type -> wherry.v1.UndeleteVolumeResponse
+	56, // 90: wherry.v1.Node.TakeSnapshot:output_type -> wherry.v1.TakeSnapshotResponse
+	58, // 91: wherry.v1.Node.DeleteSnapshot:output_type -> wherry.v1.DeleteSnapshotResponse
+	60, // 92: wherry.v1.Node.ListSnapshots:output_type -> wherry.v1.ListSnapshotsResponse
+	62, // 93: wherry.v1.Node.RevertVolume:output_type -> wherry.v1.RevertVolumeResponse
+	65, // 94: wherry.v1.Node.RunBackupJob:output_type -> wherry.v1.RunBackupJobResponse
+	68, // 95: wherry.v1.Node.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
+	68, // 96: wherry.v1.JobRepositories.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
+	65, // [65:97] is the sub-list for method output_type
+	33, // [33:65] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_node_proto_init() }
@@ -3943,7 +4179,7 @@ func file_wherry_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_node_proto_rawDesc), len(file_wherry_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   65,
+			NumMessages:   69,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -20,6 +20,8 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Node_Logs_FullMethodName               = "/wherry.v1.Node/Logs"
+	Node_ListEndedPods_FullMethodName      = "/wherry.v1.Node/ListEndedPods"
+	Node_EndedLogs_FullMethodName          = "/wherry.v1.Node/EndedLogs"
 	Node_Exec_FullMethodName               = "/wherry.v1.Node/Exec"
 	Node_Dial_FullMethodName               = "/wherry.v1.Node/Dial"
 	Node_Usage_FullMethodName              = "/wherry.v1.Node/Usage"
@@ -60,6 +62,10 @@ const (
 type NodeClient interface {
 	// Logs streams a container's log.
 	Logs(ctx context.Context, in *NodeLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[NodeLogsResponse], error)
+	// ListEndedPods returns the ended pods of a namespace whose logs the node has.
+	ListEndedPods(ctx context.Context, in *NodeListEndedPodsRequest, opts ...grpc.CallOption) (*NodeListEndedPodsResponse, error)
+	// EndedLogs streams a log of such a pod.
+	EndedLogs(ctx context.Context, in *NodeEndedLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[NodeEndedLogsResponse], error)
 	// Exec runs a command in a container, or attaches to its main process. The first
 	// request is start, and the last response is the exit code.
 	Exec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[NodeExecRequest, NodeExecResponse], error)
@@ -150,9 +156,38 @@ func (c *nodeClient) Logs(ctx context.Context, in *NodeLogsRequest, opts ...grpc
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_LogsClient = grpc.ServerStreamingClient[NodeLogsResponse]
 
+func (c *nodeClient) ListEndedPods(ctx context.Context, in *NodeListEndedPodsRequest, opts ...grpc.CallOption) (*NodeListEndedPodsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(NodeListEndedPodsResponse)
+	err := c.cc.Invoke(ctx, Node_ListEndedPods_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeClient) EndedLogs(ctx context.Context, in *NodeEndedLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[NodeEndedLogsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[1], Node_EndedLogs_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[NodeEndedLogsRequest, NodeEndedLogsResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_EndedLogsClient = grpc.ServerStreamingClient[NodeEndedLogsResponse]
+
 func (c *nodeClient) Exec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[NodeExecRequest, NodeExecResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[1], Node_Exec_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[2], Node_Exec_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -165,7 +200,7 @@ type Node_ExecClient = grpc.BidiStreamingClient[NodeExecRequest, NodeExecRespons
 
 func (c *nodeClient) Dial(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[DialRequest, DialResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[2], Node_Dial_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[3], Node_Dial_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -228,7 +263,7 @@ func (c *nodeClient) PullImage(ctx context.Context, in *NodePullImageRequest, op
 
 func (c *nodeClient) InspectImage(ctx context.Context, in *NodeInspectImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[NodeInspectImageResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[3], Node_InspectImage_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[4], Node_InspectImage_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -277,7 +312,7 @@ func (c *nodeClient) VerifyImages(ctx context.Context, in *NodeVerifyImagesReque
 
 func (c *nodeClient) ExportImage(ctx context.Context, in *NodeExportImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[NodeExportImageResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[4], Node_ExportImage_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[5], Node_ExportImage_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -306,7 +341,7 @@ func (c *nodeClient) HasImage(ctx context.Context, in *HasImageRequest, opts ...
 
 func (c *nodeClient) ReadBlob(ctx context.Context, in *ReadBlobRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadBlobResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[5], Node_ReadBlob_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[6], Node_ReadBlob_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -335,7 +370,7 @@ func (c *nodeClient) MissingLayers(ctx context.Context, in *MissingLayersRequest
 
 func (c *nodeClient) StageImage(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[StageImageRequest, StageImageResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[6], Node_StageImage_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[7], Node_StageImage_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -358,7 +393,7 @@ func (c *nodeClient) FetchImports(ctx context.Context, in *FetchImportsRequest, 
 
 func (c *nodeClient) ReadVolume(ctx context.Context, in *ReadVolumeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadVolumeResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[7], Node_ReadVolume_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[8], Node_ReadVolume_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -377,7 +412,7 @@ type Node_ReadVolumeClient = grpc.ServerStreamingClient[ReadVolumeResponse]
 
 func (c *nodeClient) WriteVolume(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteVolumeRequest, WriteVolumeResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[8], Node_WriteVolume_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[9], Node_WriteVolume_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -400,7 +435,7 @@ func (c *nodeClient) DiscardVolume(ctx context.Context, in *DiscardVolumeRequest
 
 func (c *nodeClient) ListDeletedVolumes(ctx context.Context, in *ListDeletedVolumesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListDeletedVolumesResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[9], Node_ListDeletedVolumes_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[10], Node_ListDeletedVolumes_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -449,7 +484,7 @@ func (c *nodeClient) DeleteSnapshot(ctx context.Context, in *DeleteSnapshotReque
 
 func (c *nodeClient) ListSnapshots(ctx context.Context, in *ListSnapshotsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListSnapshotsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[10], Node_ListSnapshots_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[11], Node_ListSnapshots_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -488,7 +523,7 @@ func (c *nodeClient) RunBackupJob(ctx context.Context, in *RunBackupJobRequest, 
 
 func (c *nodeClient) AccessRepository(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AccessRepositoryRequest, AccessRepositoryResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[11], Node_AccessRepository_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Node_ServiceDesc.Streams[12], Node_AccessRepository_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -509,6 +544,10 @@ type Node_AccessRepositoryClient = grpc.BidiStreamingClient[AccessRepositoryRequ
 type NodeServer interface {
 	// Logs streams a container's log.
 	Logs(*NodeLogsRequest, grpc.ServerStreamingServer[NodeLogsResponse]) error
+	// ListEndedPods returns the ended pods of a namespace whose logs the node has.
+	ListEndedPods(context.Context, *NodeListEndedPodsRequest) (*NodeListEndedPodsResponse, error)
+	// EndedLogs streams a log of such a pod.
+	EndedLogs(*NodeEndedLogsRequest, grpc.ServerStreamingServer[NodeEndedLogsResponse]) error
 	// Exec runs a command in a container, or attaches to its main process. The first
 	// request is start, and the last response is the exit code.
 	Exec(grpc.BidiStreamingServer[NodeExecRequest, NodeExecResponse]) error
@@ -582,6 +621,12 @@ type UnimplementedNodeServer struct{}
 
 func (UnimplementedNodeServer) Logs(*NodeLogsRequest, grpc.ServerStreamingServer[NodeLogsResponse]) error {
 	return status.Error(codes.Unimplemented, "method Logs not implemented")
+}
+func (UnimplementedNodeServer) ListEndedPods(context.Context, *NodeListEndedPodsRequest) (*NodeListEndedPodsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListEndedPods not implemented")
+}
+func (UnimplementedNodeServer) EndedLogs(*NodeEndedLogsRequest, grpc.ServerStreamingServer[NodeEndedLogsResponse]) error {
+	return status.Error(codes.Unimplemented, "method EndedLogs not implemented")
 }
 func (UnimplementedNodeServer) Exec(grpc.BidiStreamingServer[NodeExecRequest, NodeExecResponse]) error {
 	return status.Error(codes.Unimplemented, "method Exec not implemented")
@@ -698,6 +743,35 @@ func _Node_Logs_Handler(srv interface{}, stream grpc.ServerStream) error {
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_LogsServer = grpc.ServerStreamingServer[NodeLogsResponse]
+
+func _Node_ListEndedPods_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(NodeListEndedPodsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).ListEndedPods(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_ListEndedPods_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).ListEndedPods(ctx, req.(*NodeListEndedPodsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Node_EndedLogs_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(NodeEndedLogsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(NodeServer).EndedLogs(m, &grpc.GenericServerStream[NodeEndedLogsRequest, NodeEndedLogsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Node_EndedLogsServer = grpc.ServerStreamingServer[NodeEndedLogsResponse]
 
 func _Node_Exec_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(NodeServer).Exec(&grpc.GenericServerStream[NodeExecRequest, NodeExecResponse]{ServerStream: stream})
@@ -1114,6 +1188,10 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*NodeServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
+			MethodName: "ListEndedPods",
+			Handler:    _Node_ListEndedPods_Handler,
+		},
+		{
 			MethodName: "Usage",
 			Handler:    _Node_Usage_Handler,
 		},
@@ -1186,6 +1264,11 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Logs",
 			Handler:       _Node_Logs_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "EndedLogs",
+			Handler:       _Node_EndedLogs_Handler,
 			ServerStreams: true,
 		},
 		{

@@ -184,6 +184,428 @@ func (x *LogsResponse) GetData() []byte {
 	return nil
 }
 
+// ListEndedPodsRequest selects the pods that match all fields that are set.
+type ListEndedPodsRequest struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Namespace string                 `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Pod       string                 `protobuf:"bytes,2,opt,name=pod,proto3" json:"pod,omitempty"`
+	// KIND/NAME with the kind in lower case, such as deployment/web.
+	Workload      string `protobuf:"bytes,3,opt,name=workload,proto3" json:"workload,omitempty"`
+	LabelSelector string `protobuf:"bytes,4,opt,name=label_selector,json=labelSelector,proto3" json:"label_selector,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListEndedPodsRequest) Reset() {
+	*x = ListEndedPodsRequest{}
+	mi := &file_wherry_v1_pods_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListEndedPodsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListEndedPodsRequest) ProtoMessage() {}
+
+func (x *ListEndedPodsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_pods_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListEndedPodsRequest.ProtoReflect.Descriptor instead.
+func (*ListEndedPodsRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ListEndedPodsRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+func (x *ListEndedPodsRequest) GetPod() string {
+	if x != nil {
+		return x.Pod
+	}
+	return ""
+}
+
+func (x *ListEndedPodsRequest) GetWorkload() string {
+	if x != nil {
+		return x.Workload
+	}
+	return ""
+}
+
+func (x *ListEndedPodsRequest) GetLabelSelector() string {
+	if x != nil {
+		return x.LabelSelector
+	}
+	return ""
+}
+
+type ListEndedPodsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Node  string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	// At most 200, the newest first.
+	Pods []*EndedPod `protobuf:"bytes,2,rep,name=pods,proto3" json:"pods,omitempty"`
+	// The node has older pods that match, too.
+	More bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
+	// Why the node has not answered, or empty.
+	Error         string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListEndedPodsResponse) Reset() {
+	*x = ListEndedPodsResponse{}
+	mi := &file_wherry_v1_pods_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListEndedPodsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListEndedPodsResponse) ProtoMessage() {}
+
+func (x *ListEndedPodsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_pods_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListEndedPodsResponse.ProtoReflect.Descriptor instead.
+func (*ListEndedPodsResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ListEndedPodsResponse) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ListEndedPodsResponse) GetPods() []*EndedPod {
+	if x != nil {
+		return x.Pods
+	}
+	return nil
+}
+
+func (x *ListEndedPodsResponse) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
+}
+
+func (x *ListEndedPodsResponse) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+// EndedPod is a pod that has ended or was deleted. Its node describes it.
+type EndedPod struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Uid   string                 `protobuf:"bytes,2,opt,name=uid,proto3" json:"uid,omitempty"`
+	// The pod's controller, and then the controller's own, each as KIND/NAME.
+	Workloads []string `protobuf:"bytes,3,rep,name=workloads,proto3" json:"workloads,omitempty"`
+	// In seconds since 1970, by the node's clock.
+	EndTime int64 `protobuf:"varint,4,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	// One word, such as Evicted, Completed or Deleted.
+	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The containers that have run, init containers first.
+	Containers []*EndedContainer `protobuf:"bytes,6,rep,name=containers,proto3" json:"containers,omitempty"`
+	// The container whose log is shown if the user names no container.
+	DefaultContainer string `protobuf:"bytes,7,opt,name=default_container,json=defaultContainer,proto3" json:"default_container,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *EndedPod) Reset() {
+	*x = EndedPod{}
+	mi := &file_wherry_v1_pods_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndedPod) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndedPod) ProtoMessage() {}
+
+func (x *EndedPod) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_pods_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndedPod.ProtoReflect.Descriptor instead.
+func (*EndedPod) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *EndedPod) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *EndedPod) GetUid() string {
+	if x != nil {
+		return x.Uid
+	}
+	return ""
+}
+
+func (x *EndedPod) GetWorkloads() []string {
+	if x != nil {
+		return x.Workloads
+	}
+	return nil
+}
+
+func (x *EndedPod) GetEndTime() int64 {
+	if x != nil {
+		return x.EndTime
+	}
+	return 0
+}
+
+func (x *EndedPod) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *EndedPod) GetContainers() []*EndedContainer {
+	if x != nil {
+		return x.Containers
+	}
+	return nil
+}
+
+func (x *EndedPod) GetDefaultContainer() string {
+	if x != nil {
+		return x.DefaultContainer
+	}
+	return ""
+}
+
+// EndedContainer describes the last run of a container.
+type EndedContainer struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Image    string                 `protobuf:"bytes,2,opt,name=image,proto3" json:"image,omitempty"`
+	ExitCode int32                  `protobuf:"varint,3,opt,name=exit_code,json=exitCode,proto3" json:"exit_code,omitempty"`
+	// Such as Error or OOMKilled; empty if the end of the run is unknown.
+	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Restarts      int32  `protobuf:"varint,5,opt,name=restarts,proto3" json:"restarts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndedContainer) Reset() {
+	*x = EndedContainer{}
+	mi := &file_wherry_v1_pods_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndedContainer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndedContainer) ProtoMessage() {}
+
+func (x *EndedContainer) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_pods_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndedContainer.ProtoReflect.Descriptor instead.
+func (*EndedContainer) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *EndedContainer) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *EndedContainer) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *EndedContainer) GetExitCode() int32 {
+	if x != nil {
+		return x.ExitCode
+	}
+	return 0
+}
+
+func (x *EndedContainer) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *EndedContainer) GetRestarts() int32 {
+	if x != nil {
+		return x.Restarts
+	}
+	return 0
+}
+
+type EndedLogsRequest struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Node   string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
+	PodUid string                 `protobuf:"bytes,2,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
+	// The container is required, and follow has no effect.
+	Request       *LogsRequest `protobuf:"bytes,3,opt,name=request,proto3" json:"request,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndedLogsRequest) Reset() {
+	*x = EndedLogsRequest{}
+	mi := &file_wherry_v1_pods_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndedLogsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndedLogsRequest) ProtoMessage() {}
+
+func (x *EndedLogsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_pods_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndedLogsRequest.ProtoReflect.Descriptor instead.
+func (*EndedLogsRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *EndedLogsRequest) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *EndedLogsRequest) GetPodUid() string {
+	if x != nil {
+		return x.PodUid
+	}
+	return ""
+}
+
+func (x *EndedLogsRequest) GetRequest() *LogsRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+type EndedLogsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EndedLogsResponse) Reset() {
+	*x = EndedLogsResponse{}
+	mi := &file_wherry_v1_pods_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EndedLogsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EndedLogsResponse) ProtoMessage() {}
+
+func (x *EndedLogsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_pods_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EndedLogsResponse.ProtoReflect.Descriptor instead.
+func (*EndedLogsResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *EndedLogsResponse) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 type ExecRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Types that are valid to be assigned to Request:
@@ -199,7 +621,7 @@ type ExecRequest struct {
 
 func (x *ExecRequest) Reset() {
 	*x = ExecRequest{}
-	mi := &file_wherry_v1_pods_proto_msgTypes[2]
+	mi := &file_wherry_v1_pods_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -211,7 +633,7 @@ func (x *ExecRequest) String() string {
 func (*ExecRequest) ProtoMessage() {}
 
 func (x *ExecRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_pods_proto_msgTypes[2]
+	mi := &file_wherry_v1_pods_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -224,7 +646,7 @@ func (x *ExecRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecRequest.ProtoReflect.Descriptor instead.
 func (*ExecRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{2}
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ExecRequest) GetRequest() isExecRequest_Request {
@@ -316,7 +738,7 @@ type ExecStart struct {
 
 func (x *ExecStart) Reset() {
 	*x = ExecStart{}
-	mi := &file_wherry_v1_pods_proto_msgTypes[3]
+	mi := &file_wherry_v1_pods_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -328,7 +750,7 @@ func (x *ExecStart) String() string {
 func (*ExecStart) ProtoMessage() {}
 
 func (x *ExecStart) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_pods_proto_msgTypes[3]
+	mi := &file_wherry_v1_pods_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -341,7 +763,7 @@ func (x *ExecStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecStart.ProtoReflect.Descriptor instead.
 func (*ExecStart) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{3}
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ExecStart) GetNamespace() string {
@@ -410,7 +832,7 @@ type TerminalSize struct {
 
 func (x *TerminalSize) Reset() {
 	*x = TerminalSize{}
-	mi := &file_wherry_v1_pods_proto_msgTypes[4]
+	mi := &file_wherry_v1_pods_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -422,7 +844,7 @@ func (x *TerminalSize) String() string {
 func (*TerminalSize) ProtoMessage() {}
 
 func (x *TerminalSize) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_pods_proto_msgTypes[4]
+	mi := &file_wherry_v1_pods_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -435,7 +857,7 @@ func (x *TerminalSize) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TerminalSize.ProtoReflect.Descriptor instead.
 func (*TerminalSize) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{4}
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TerminalSize) GetWidth() uint32 {
@@ -466,7 +888,7 @@ type ExecResponse struct {
 
 func (x *ExecResponse) Reset() {
 	*x = ExecResponse{}
-	mi := &file_wherry_v1_pods_proto_msgTypes[5]
+	mi := &file_wherry_v1_pods_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -478,7 +900,7 @@ func (x *ExecResponse) String() string {
 func (*ExecResponse) ProtoMessage() {}
 
 func (x *ExecResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_pods_proto_msgTypes[5]
+	mi := &file_wherry_v1_pods_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -491,7 +913,7 @@ func (x *ExecResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecResponse.ProtoReflect.Descriptor instead.
 func (*ExecResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{5}
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExecResponse) GetResponse() isExecResponse_Response {
@@ -560,7 +982,7 @@ type ExecExit struct {
 
 func (x *ExecExit) Reset() {
 	*x = ExecExit{}
-	mi := &file_wherry_v1_pods_proto_msgTypes[6]
+	mi := &file_wherry_v1_pods_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -572,7 +994,7 @@ func (x *ExecExit) String() string {
 func (*ExecExit) ProtoMessage() {}
 
 func (x *ExecExit) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_pods_proto_msgTypes[6]
+	mi := &file_wherry_v1_pods_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -585,7 +1007,7 @@ func (x *ExecExit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExecExit.ProtoReflect.Descriptor instead.
 func (*ExecExit) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{6}
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExecExit) GetCode() int32 {
@@ -608,7 +1030,7 @@ type PortForwardRequest struct {
 
 func (x *PortForwardRequest) Reset() {
 	*x = PortForwardRequest{}
-	mi := &file_wherry_v1_pods_proto_msgTypes[7]
+	mi := &file_wherry_v1_pods_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -620,7 +1042,7 @@ func (x *PortForwardRequest) String() string {
 func (*PortForwardRequest) ProtoMessage() {}
 
 func (x *PortForwardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_pods_proto_msgTypes[7]
+	mi := &file_wherry_v1_pods_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -633,7 +1055,7 @@ func (x *PortForwardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PortForwardRequest.ProtoReflect.Descriptor instead.
 func (*PortForwardRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{7}
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PortForwardRequest) GetRequest() isPortForwardRequest_Request {
@@ -689,7 +1111,7 @@ type PortForwardStart struct {
 
 func (x *PortForwardStart) Reset() {
 	*x = PortForwardStart{}
-	mi := &file_wherry_v1_pods_proto_msgTypes[8]
+	mi := &file_wherry_v1_pods_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -701,7 +1123,7 @@ func (x *PortForwardStart) String() string {
 func (*PortForwardStart) ProtoMessage() {}
 
 func (x *PortForwardStart) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_pods_proto_msgTypes[8]
+	mi := &file_wherry_v1_pods_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -714,7 +1136,7 @@ func (x *PortForwardStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PortForwardStart.ProtoReflect.Descriptor instead.
 func (*PortForwardStart) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{8}
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PortForwardStart) GetNamespace() string {
@@ -747,7 +1169,7 @@ type PortForwardResponse struct {
 
 func (x *PortForwardResponse) Reset() {
 	*x = PortForwardResponse{}
-	mi := &file_wherry_v1_pods_proto_msgTypes[9]
+	mi := &file_wherry_v1_pods_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -759,7 +1181,7 @@ func (x *PortForwardResponse) String() string {
 func (*PortForwardResponse) ProtoMessage() {}
 
 func (x *PortForwardResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_pods_proto_msgTypes[9]
+	mi := &file_wherry_v1_pods_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -772,7 +1194,7 @@ func (x *PortForwardResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PortForwardResponse.ProtoReflect.Descriptor instead.
 func (*PortForwardResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{9}
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PortForwardResponse) GetData() []byte {
@@ -795,7 +1217,7 @@ type ConnectRequest struct {
 
 func (x *ConnectRequest) Reset() {
 	*x = ConnectRequest{}
-	mi := &file_wherry_v1_pods_proto_msgTypes[10]
+	mi := &file_wherry_v1_pods_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -807,7 +1229,7 @@ func (x *ConnectRequest) String() string {
 func (*ConnectRequest) ProtoMessage() {}
 
 func (x *ConnectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_pods_proto_msgTypes[10]
+	mi := &file_wherry_v1_pods_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -820,7 +1242,7 @@ func (x *ConnectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectRequest.ProtoReflect.Descriptor instead.
 func (*ConnectRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{10}
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ConnectRequest) GetRequest() isConnectRequest_Request {
@@ -880,7 +1302,7 @@ type ConnectStart struct {
 
 func (x *ConnectStart) Reset() {
 	*x = ConnectStart{}
-	mi := &file_wherry_v1_pods_proto_msgTypes[11]
+	mi := &file_wherry_v1_pods_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -892,7 +1314,7 @@ func (x *ConnectStart) String() string {
 func (*ConnectStart) ProtoMessage() {}
 
 func (x *ConnectStart) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_pods_proto_msgTypes[11]
+	mi := &file_wherry_v1_pods_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -905,7 +1327,7 @@ func (x *ConnectStart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectStart.ProtoReflect.Descriptor instead.
 func (*ConnectStart) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{11}
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ConnectStart) GetResource() string {
@@ -945,7 +1367,7 @@ type ConnectResponse struct {
 
 func (x *ConnectResponse) Reset() {
 	*x = ConnectResponse{}
-	mi := &file_wherry_v1_pods_proto_msgTypes[12]
+	mi := &file_wherry_v1_pods_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -957,7 +1379,7 @@ func (x *ConnectResponse) String() string {
 func (*ConnectResponse) ProtoMessage() {}
 
 func (x *ConnectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_pods_proto_msgTypes[12]
+	mi := &file_wherry_v1_pods_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -970,7 +1392,7 @@ func (x *ConnectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectResponse.ProtoReflect.Descriptor instead.
 func (*ConnectResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{12}
+	return file_wherry_v1_pods_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ConnectResponse) GetData() []byte {
@@ -1006,6 +1428,38 @@ const file_wherry_v1_pods_proto_rawDesc = "" +
 	"\v_tail_linesB\x0e\n" +
 	"\f_limit_bytes\"\"\n" +
 	"\fLogsResponse\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"\x89\x01\n" +
+	"\x14ListEndedPodsRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x10\n" +
+	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x1a\n" +
+	"\bworkload\x18\x03 \x01(\tR\bworkload\x12%\n" +
+	"\x0elabel_selector\x18\x04 \x01(\tR\rlabelSelector\"~\n" +
+	"\x15ListEndedPodsResponse\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12'\n" +
+	"\x04pods\x18\x02 \x03(\v2\x13.wherry.v1.EndedPodR\x04pods\x12\x12\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\"\xe9\x01\n" +
+	"\bEndedPod\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
+	"\x03uid\x18\x02 \x01(\tR\x03uid\x12\x1c\n" +
+	"\tworkloads\x18\x03 \x03(\tR\tworkloads\x12\x19\n" +
+	"\bend_time\x18\x04 \x01(\x03R\aendTime\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x129\n" +
+	"\n" +
+	"containers\x18\x06 \x03(\v2\x19.wherry.v1.EndedContainerR\n" +
+	"containers\x12+\n" +
+	"\x11default_container\x18\a \x01(\tR\x10defaultContainer\"\x8b\x01\n" +
+	"\x0eEndedContainer\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05image\x18\x02 \x01(\tR\x05image\x12\x1b\n" +
+	"\texit_code\x18\x03 \x01(\x05R\bexitCode\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12\x1a\n" +
+	"\brestarts\x18\x05 \x01(\x05R\brestarts\"q\n" +
+	"\x10EndedLogsRequest\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x17\n" +
+	"\apod_uid\x18\x02 \x01(\tR\x06podUid\x120\n" +
+	"\arequest\x18\x03 \x01(\v2\x16.wherry.v1.LogsRequestR\arequest\"'\n" +
+	"\x11EndedLogsResponse\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\"\xb4\x01\n" +
 	"\vExecRequest\x12,\n" +
 	"\x05start\x18\x01 \x01(\v2\x14.wherry.v1.ExecStartH\x00R\x05start\x12\x16\n" +
@@ -1054,9 +1508,11 @@ const file_wherry_v1_pods_proto_rawDesc = "" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x12\n" +
 	"\x04port\x18\x04 \x01(\tR\x04port\"%\n" +
 	"\x0fConnectResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data2\x96\x02\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data2\xb6\x03\n" +
 	"\x04Pods\x129\n" +
-	"\x04Logs\x12\x16.wherry.v1.LogsRequest\x1a\x17.wherry.v1.LogsResponse0\x01\x12;\n" +
+	"\x04Logs\x12\x16.wherry.v1.LogsRequest\x1a\x17.wherry.v1.LogsResponse0\x01\x12T\n" +
+	"\rListEndedPods\x12\x1f.wherry.v1.ListEndedPodsRequest\x1a .wherry.v1.ListEndedPodsResponse0\x01\x12H\n" +
+	"\tEndedLogs\x12\x1b.wherry.v1.EndedLogsRequest\x1a\x1c.wherry.v1.EndedLogsResponse0\x01\x12;\n" +
 	"\x04Exec\x12\x16.wherry.v1.ExecRequest\x1a\x17.wherry.v1.ExecResponse(\x010\x01\x12P\n" +
 	"\vPortForward\x12\x1d.wherry.v1.PortForwardRequest\x1a\x1e.wherry.v1.PortForwardResponse(\x010\x01\x12D\n" +
 	"\aConnect\x12\x19.wherry.v1.ConnectRequest\x1a\x1a.wherry.v1.ConnectResponse(\x010\x01B9Z7github.com/wherry-project/wherry/gen/wherry/v1;wherryv1b\x06proto3"
@@ -1073,41 +1529,54 @@ func file_wherry_v1_pods_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_pods_proto_rawDescData
 }
 
-var file_wherry_v1_pods_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_wherry_v1_pods_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_wherry_v1_pods_proto_goTypes = []any{
-	(*LogsRequest)(nil),         // 0: wherry.v1.LogsRequest
-	(*LogsResponse)(nil),        // 1: wherry.v1.LogsResponse
-	(*ExecRequest)(nil),         // 2: wherry.v1.ExecRequest
-	(*ExecStart)(nil),           // 3: wherry.v1.ExecStart
-	(*TerminalSize)(nil),        // 4: wherry.v1.TerminalSize
-	(*ExecResponse)(nil),        // 5: wherry.v1.ExecResponse
-	(*ExecExit)(nil),            // 6: wherry.v1.ExecExit
-	(*PortForwardRequest)(nil),  // 7: wherry.v1.PortForwardRequest
-	(*PortForwardStart)(nil),    // 8: wherry.v1.PortForwardStart
-	(*PortForwardResponse)(nil), // 9: wherry.v1.PortForwardResponse
-	(*ConnectRequest)(nil),      // 10: wherry.v1.ConnectRequest
-	(*ConnectStart)(nil),        // 11: wherry.v1.ConnectStart
-	(*ConnectResponse)(nil),     // 12: wherry.v1.ConnectResponse
+	(*LogsRequest)(nil),           // 0: wherry.v1.LogsRequest
+	(*LogsResponse)(nil),          // 1: wherry.v1.LogsResponse
+	(*ListEndedPodsRequest)(nil),  // 2: wherry.v1.ListEndedPodsRequest
+	(*ListEndedPodsResponse)(nil), // 3: wherry.v1.ListEndedPodsResponse
+	(*EndedPod)(nil),              // 4: wherry.v1.EndedPod
+	(*EndedContainer)(nil),        // 5: wherry.v1.EndedContainer
+	(*EndedLogsRequest)(nil),      // 6: wherry.v1.EndedLogsRequest
+	(*EndedLogsResponse)(nil),     // 7: wherry.v1.EndedLogsResponse
+	(*ExecRequest)(nil),           // 8: wherry.v1.ExecRequest
+	(*ExecStart)(nil),             // 9: wherry.v1.ExecStart
+	(*TerminalSize)(nil),          // 10: wherry.v1.TerminalSize
+	(*ExecResponse)(nil),          // 11: wherry.v1.ExecResponse
+	(*ExecExit)(nil),              // 12: wherry.v1.ExecExit
+	(*PortForwardRequest)(nil),    // 13: wherry.v1.PortForwardRequest
+	(*PortForwardStart)(nil),      // 14: wherry.v1.PortForwardStart
+	(*PortForwardResponse)(nil),   // 15: wherry.v1.PortForwardResponse
+	(*ConnectRequest)(nil),        // 16: wherry.v1.ConnectRequest
+	(*ConnectStart)(nil),          // 17: wherry.v1.ConnectStart
+	(*ConnectResponse)(nil),       // 18: wherry.v1.ConnectResponse
 }
 var file_wherry_v1_pods_proto_depIdxs = []int32{
-	3,  // 0: wherry.v1.ExecRequest.start:type_name -> wherry.v1.ExecStart
-	4,  // 1: wherry.v1.ExecRequest.resize:type_name -> wherry.v1.TerminalSize
-	6,  // 2: wherry.v1.ExecResponse.exit:type_name -> wherry.v1.ExecExit
-	8,  // 3: wherry.v1.PortForwardRequest.start:type_name -> wherry.v1.PortForwardStart
-	11, // 4: wherry.v1.ConnectRequest.start:type_name -> wherry.v1.ConnectStart
-	0,  // 5: wherry.v1.Pods.Logs:input_type -> wherry.v1.LogsRequest
-	2,  // 6: wherry.v1.Pods.Exec:input_type -> wherry.v1.ExecRequest
-	7,  // 7: wherry.v1.Pods.PortForward:input_type -> wherry.v1.PortForwardRequest
-	10, // 8: wherry.v1.Pods.Connect:input_type -> wherry.v1.ConnectRequest
-	1,  // 9: wherry.v1.Pods.Logs:output_type -> wherry.v1.LogsResponse
-	5,  // 10: wherry.v1.Pods.Exec:output_type -> wherry.v1.ExecResponse
-	9,  // 11: wherry.v1.Pods.PortForward:output_type -> wherry.v1.PortForwardResponse
-	12, // 12: wherry.v1.Pods.Connect:output_type -> wherry.v1.ConnectResponse
-	9,  // [9:13] is the sub-list for method output_type
-	5,  // [5:9] is the sub-list for method input_type
-	5,  // [5:5] is the sub-list for extension type_name
-	5,  // [5:5] is the sub-list for extension extendee
-	0,  // [0:5] is the sub-list for field type_name
+	4,  // 0: wherry.v1.ListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
+	5,  // 1: wherry.v1.EndedPod.containers:type_name -> wherry.v1.EndedContainer
+	0,  // 2: wherry.v1.EndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	9,  // 3: wherry.v1.ExecRequest.start:type_name -> wherry.v1.ExecStart
+	10, // 4: wherry.v1.ExecRequest.resize:type_name -> wherry.v1.TerminalSize
+	12, // 5: wherry.v1.ExecResponse.exit:type_name -> wherry.v1.ExecExit
+	14, // 6: wherry.v1.PortForwardRequest.start:type_name -> wherry.v1.PortForwardStart
+	17, // 7: wherry.v1.ConnectRequest.start:type_name -> wherry.v1.ConnectStart
+	0,  // 8: wherry.v1.Pods.Logs:input_type -> wherry.v1.LogsRequest
+	2,  // 9: wherry.v1.Pods.ListEndedPods:input_type -> wherry.v1.ListEndedPodsRequest
+	6,  // 10: wherry.v1.Pods.EndedLogs:input_type -> wherry.v1.EndedLogsRequest
+	8,  // 11: wherry.v1.Pods.Exec:input_type -> wherry.v1.ExecRequest
+	13, // 12: wherry.v1.Pods.PortForward:input_type -> wherry.v1.PortForwardRequest
+	16, // 13: wherry.v1.Pods.Connect:input_type -> wherry.v1.ConnectRequest
+	1,  // 14: wherry.v1.Pods.Logs:output_type -> wherry.v1.LogsResponse
+	3,  // 15: wherry.v1.Pods.ListEndedPods:output_type -> wherry.v1.ListEndedPodsResponse
+	7,  // 16: wherry.v1.Pods.EndedLogs:output_type -> wherry.v1.EndedLogsResponse
+	11, // 17: wherry.v1.Pods.Exec:output_type -> wherry.v1.ExecResponse
+	15, // 18: wherry.v1.Pods.PortForward:output_type -> wherry.v1.PortForwardResponse
+	18, // 19: wherry.v1.Pods.Connect:output_type -> wherry.v1.ConnectResponse
+	14, // [14:20] is the sub-list for method output_type
+	8,  // [8:14] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_pods_proto_init() }
@@ -1116,22 +1585,22 @@ func file_wherry_v1_pods_proto_init() {
 		return
 	}
 	file_wherry_v1_pods_proto_msgTypes[0].OneofWrappers = []any{}
-	file_wherry_v1_pods_proto_msgTypes[2].OneofWrappers = []any{
+	file_wherry_v1_pods_proto_msgTypes[8].OneofWrappers = []any{
 		(*ExecRequest_Start)(nil),
 		(*ExecRequest_Stdin)(nil),
 		(*ExecRequest_Resize)(nil),
 		(*ExecRequest_CloseStdin)(nil),
 	}
-	file_wherry_v1_pods_proto_msgTypes[5].OneofWrappers = []any{
+	file_wherry_v1_pods_proto_msgTypes[11].OneofWrappers = []any{
 		(*ExecResponse_Stdout)(nil),
 		(*ExecResponse_Stderr)(nil),
 		(*ExecResponse_Exit)(nil),
 	}
-	file_wherry_v1_pods_proto_msgTypes[7].OneofWrappers = []any{
+	file_wherry_v1_pods_proto_msgTypes[13].OneofWrappers = []any{
 		(*PortForwardRequest_Start)(nil),
 		(*PortForwardRequest_Data)(nil),
 	}
-	file_wherry_v1_pods_proto_msgTypes[10].OneofWrappers = []any{
+	file_wherry_v1_pods_proto_msgTypes[16].OneofWrappers = []any{
 		(*ConnectRequest_Start)(nil),
 		(*ConnectRequest_Data)(nil),
 	}
@@ -1141,7 +1610,7 @@ func file_wherry_v1_pods_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_pods_proto_rawDesc), len(file_wherry_v1_pods_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,10 +19,12 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Pods_Logs_FullMethodName        = "/wherry.v1.Pods/Logs"
-	Pods_Exec_FullMethodName        = "/wherry.v1.Pods/Exec"
-	Pods_PortForward_FullMethodName = "/wherry.v1.Pods/PortForward"
-	Pods_Connect_FullMethodName     = "/wherry.v1.Pods/Connect"
+	Pods_Logs_FullMethodName          = "/wherry.v1.Pods/Logs"
+	Pods_ListEndedPods_FullMethodName = "/wherry.v1.Pods/ListEndedPods"
+	Pods_EndedLogs_FullMethodName     = "/wherry.v1.Pods/EndedLogs"
+	Pods_Exec_FullMethodName          = "/wherry.v1.Pods/Exec"
+	Pods_PortForward_FullMethodName   = "/wherry.v1.Pods/PortForward"
+	Pods_Connect_FullMethodName       = "/wherry.v1.Pods/Connect"
 )
 
 // PodsClient is the client API for Pods service.
@@ -33,6 +35,12 @@ const (
 type PodsClient interface {
 	// Logs streams a container's log.
 	Logs(ctx context.Context, in *LogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LogsResponse], error)
+	// ListEndedPods asks every node for the ended pods whose logs it still has, and sends
+	// one message for each node. It needs the verb get on pods/log: for the pod if the
+	// request names a pod, and otherwise for the whole namespace.
+	ListEndedPods(ctx context.Context, in *ListEndedPodsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListEndedPodsResponse], error)
+	// EndedLogs streams a log of a pod that ListEndedPods has returned.
+	EndedLogs(ctx context.Context, in *EndedLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[EndedLogsResponse], error)
 	// Exec runs a command in a container; attach joins its main process.
 	// The first message is start, all others input, resize or close.
 	Exec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExecRequest, ExecResponse], error)
@@ -76,9 +84,47 @@ func (c *podsClient) Logs(ctx context.Context, in *LogsRequest, opts ...grpc.Cal
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Pods_LogsClient = grpc.ServerStreamingClient[LogsResponse]
 
+func (c *podsClient) ListEndedPods(ctx context.Context, in *ListEndedPodsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListEndedPodsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Pods_ServiceDesc.Streams[1], Pods_ListEndedPods_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ListEndedPodsRequest, ListEndedPodsResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Pods_ListEndedPodsClient = grpc.ServerStreamingClient[ListEndedPodsResponse]
+
+func (c *podsClient) EndedLogs(ctx context.Context, in *EndedLogsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[EndedLogsResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Pods_ServiceDesc.Streams[2], Pods_EndedLogs_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[EndedLogsRequest, EndedLogsResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Pods_EndedLogsClient = grpc.ServerStreamingClient[EndedLogsResponse]
+
 func (c *podsClient) Exec(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ExecRequest, ExecResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Pods_ServiceDesc.Streams[1], Pods_Exec_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Pods_ServiceDesc.Streams[3], Pods_Exec_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +137,7 @@ type Pods_ExecClient = grpc.BidiStreamingClient[ExecRequest, ExecResponse]
 
 func (c *podsClient) PortForward(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[PortForwardRequest, PortForwardResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Pods_ServiceDesc.Streams[2], Pods_PortForward_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Pods_ServiceDesc.Streams[4], Pods_PortForward_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -104,7 +150,7 @@ type Pods_PortForwardClient = grpc.BidiStreamingClient[PortForwardRequest, PortF
 
 func (c *podsClient) Connect(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ConnectRequest, ConnectResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Pods_ServiceDesc.Streams[3], Pods_Connect_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Pods_ServiceDesc.Streams[5], Pods_Connect_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -123,6 +169,12 @@ type Pods_ConnectClient = grpc.BidiStreamingClient[ConnectRequest, ConnectRespon
 type PodsServer interface {
 	// Logs streams a container's log.
 	Logs(*LogsRequest, grpc.ServerStreamingServer[LogsResponse]) error
+	// ListEndedPods asks every node for the ended pods whose logs it still has, and sends
+	// one message for each node. It needs the verb get on pods/log: for the pod if the
+	// request names a pod, and otherwise for the whole namespace.
+	ListEndedPods(*ListEndedPodsRequest, grpc.ServerStreamingServer[ListEndedPodsResponse]) error
+	// EndedLogs streams a log of a pod that ListEndedPods has returned.
+	EndedLogs(*EndedLogsRequest, grpc.ServerStreamingServer[EndedLogsResponse]) error
 	// Exec runs a command in a container; attach joins its main process.
 	// The first message is start, all others input, resize or close.
 	Exec(grpc.BidiStreamingServer[ExecRequest, ExecResponse]) error
@@ -149,6 +201,12 @@ type UnimplementedPodsServer struct{}
 
 func (UnimplementedPodsServer) Logs(*LogsRequest, grpc.ServerStreamingServer[LogsResponse]) error {
 	return status.Error(codes.Unimplemented, "method Logs not implemented")
+}
+func (UnimplementedPodsServer) ListEndedPods(*ListEndedPodsRequest, grpc.ServerStreamingServer[ListEndedPodsResponse]) error {
+	return status.Error(codes.Unimplemented, "method ListEndedPods not implemented")
+}
+func (UnimplementedPodsServer) EndedLogs(*EndedLogsRequest, grpc.ServerStreamingServer[EndedLogsResponse]) error {
+	return status.Error(codes.Unimplemented, "method EndedLogs not implemented")
 }
 func (UnimplementedPodsServer) Exec(grpc.BidiStreamingServer[ExecRequest, ExecResponse]) error {
 	return status.Error(codes.Unimplemented, "method Exec not implemented")
@@ -191,6 +249,28 @@ func _Pods_Logs_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Pods_LogsServer = grpc.ServerStreamingServer[LogsResponse]
 
+func _Pods_ListEndedPods_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ListEndedPodsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(PodsServer).ListEndedPods(m, &grpc.GenericServerStream[ListEndedPodsRequest, ListEndedPodsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Pods_ListEndedPodsServer = grpc.ServerStreamingServer[ListEndedPodsResponse]
+
+func _Pods_EndedLogs_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(EndedLogsRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(PodsServer).EndedLogs(m, &grpc.GenericServerStream[EndedLogsRequest, EndedLogsResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Pods_EndedLogsServer = grpc.ServerStreamingServer[EndedLogsResponse]
+
 func _Pods_Exec_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(PodsServer).Exec(&grpc.GenericServerStream[ExecRequest, ExecResponse]{ServerStream: stream})
 }
@@ -223,6 +303,16 @@ var Pods_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Logs",
 			Handler:       _Pods_Logs_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ListEndedPods",
+			Handler:       _Pods_ListEndedPods_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "EndedLogs",
+			Handler:       _Pods_EndedLogs_Handler,
 			ServerStreams: true,
 		},
 		{

@@ -60,7 +60,7 @@ type Kind struct {
 const TrustBundles = "clustertrustbundles.certificates.k8s.io"
 
 var table = newIndex(
-	Kind{Resource: "namespaces", New: empty[corev1.Namespace], Fields: []string{"metadata.name"}},
+	Kind{Resource: "namespaces", New: empty[corev1.Namespace], Fields: []string{"metadata.name", "metadata.uid"}},
 	Kind{Resource: "nodes", New: empty[corev1.Node], Fields: []string{
 		"metadata.name", "metadata.uid", "spec.podCIDR", "spec.podCIDRs", "status.addresses",
 		"metadata.annotations[" + MACAddresses + "]",

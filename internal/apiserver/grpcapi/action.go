@@ -88,6 +88,10 @@ func requested(method string, first any) (*api.Target, string) {
 		return new(target(m.GetTarget())), "watch"
 	case *wherryv1.LogsRequest:
 		return pod("log", m.GetNamespace(), m.GetPod(), "get")
+	case *wherryv1.ListEndedPodsRequest:
+		return pod("log", m.GetNamespace(), m.GetPod(), "get")
+	case *wherryv1.EndedLogsRequest:
+		return pod("log", m.GetRequest().GetNamespace(), m.GetRequest().GetPod(), "get")
 	case *wherryv1.ExecRequest:
 		if start := m.GetStart(); start != nil && len(start.GetCommand()) == 0 {
 			return pod("attach", start.GetNamespace(), start.GetPod(), "create")
@@ -105,7 +109,7 @@ func requested(method string, first any) (*api.Target, string) {
 			Namespace: start.GetNamespace(), Name: name}, "create"
 	}
 	switch method {
-	case wherryv1.Pods_Logs_FullMethodName:
+	case wherryv1.Pods_Logs_FullMethodName, wherryv1.Pods_ListEndedPods_FullMethodName, wherryv1.Pods_EndedLogs_FullMethodName:
 		return pod("log", "", "", "get")
 	case wherryv1.Pods_Exec_FullMethodName:
 		return pod("exec", "", "", "create")
