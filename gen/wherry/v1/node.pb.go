@@ -1350,6 +1350,343 @@ func (x *NodeInspectImageResponse) GetImage() *ImageDetails {
 	return nil
 }
 
+type ResolveTagRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A name with a tag.
+	Reference     string   `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
+	DockerConfigs [][]byte `protobuf:"bytes,2,rep,name=docker_configs,json=dockerConfigs,proto3" json:"docker_configs,omitempty"`
+	// The image to compare the tag with: a container's imageID, or a name with a digest.
+	Running       string `protobuf:"bytes,3,opt,name=running,proto3" json:"running,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResolveTagRequest) Reset() {
+	*x = ResolveTagRequest{}
+	mi := &file_wherry_v1_node_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResolveTagRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResolveTagRequest) ProtoMessage() {}
+
+func (x *ResolveTagRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResolveTagRequest.ProtoReflect.Descriptor instead.
+func (*ResolveTagRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *ResolveTagRequest) GetReference() string {
+	if x != nil {
+		return x.Reference
+	}
+	return ""
+}
+
+func (x *ResolveTagRequest) GetDockerConfigs() [][]byte {
+	if x != nil {
+		return x.DockerConfigs
+	}
+	return nil
+}
+
+func (x *ResolveTagRequest) GetRunning() string {
+	if x != nil {
+		return x.Running
+	}
+	return ""
+}
+
+type ResolveTagResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The digest of the tag's index or manifest.
+	Digest string `protobuf:"bytes,1,opt,name=digest,proto3" json:"digest,omitempty"`
+	// The tag no longer leads to the running image on this node's platform.
+	Moved bool `protobuf:"varint,2,opt,name=moved,proto3" json:"moved,omitempty"`
+	// With moved: the running image's digest in the tag's repository, if it has one.
+	RunningDigest string           `protobuf:"bytes,3,opt,name=running_digest,json=runningDigest,proto3" json:"running_digest,omitempty"`
+	Failure       *RegistryFailure `protobuf:"bytes,4,opt,name=failure,proto3" json:"failure,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResolveTagResponse) Reset() {
+	*x = ResolveTagResponse{}
+	mi := &file_wherry_v1_node_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResolveTagResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResolveTagResponse) ProtoMessage() {}
+
+func (x *ResolveTagResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResolveTagResponse.ProtoReflect.Descriptor instead.
+func (*ResolveTagResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *ResolveTagResponse) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+func (x *ResolveTagResponse) GetMoved() bool {
+	if x != nil {
+		return x.Moved
+	}
+	return false
+}
+
+func (x *ResolveTagResponse) GetRunningDigest() string {
+	if x != nil {
+		return x.RunningDigest
+	}
+	return ""
+}
+
+func (x *ResolveTagResponse) GetFailure() *RegistryFailure {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+type FindNewerTagsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A name; its tag is ignored.
+	Repository    string   `protobuf:"bytes,1,opt,name=repository,proto3" json:"repository,omitempty"`
+	DockerConfigs [][]byte `protobuf:"bytes,2,rep,name=docker_configs,json=dockerConfigs,proto3" json:"docker_configs,omitempty"`
+	// The tags in use.
+	Tags          []string `protobuf:"bytes,3,rep,name=tags,proto3" json:"tags,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindNewerTagsRequest) Reset() {
+	*x = FindNewerTagsRequest{}
+	mi := &file_wherry_v1_node_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindNewerTagsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindNewerTagsRequest) ProtoMessage() {}
+
+func (x *FindNewerTagsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindNewerTagsRequest.ProtoReflect.Descriptor instead.
+func (*FindNewerTagsRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *FindNewerTagsRequest) GetRepository() string {
+	if x != nil {
+		return x.Repository
+	}
+	return ""
+}
+
+func (x *FindNewerTagsRequest) GetDockerConfigs() [][]byte {
+	if x != nil {
+		return x.DockerConfigs
+	}
+	return nil
+}
+
+func (x *FindNewerTagsRequest) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+type FindNewerTagsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The newest patch, minor and major version for each tag of the request.
+	Tags []string `protobuf:"bytes,1,rep,name=tags,proto3" json:"tags,omitempty"`
+	// The list was too long, and the node has read only its beginning.
+	Truncated     bool             `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	Failure       *RegistryFailure `protobuf:"bytes,3,opt,name=failure,proto3" json:"failure,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FindNewerTagsResponse) Reset() {
+	*x = FindNewerTagsResponse{}
+	mi := &file_wherry_v1_node_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FindNewerTagsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FindNewerTagsResponse) ProtoMessage() {}
+
+func (x *FindNewerTagsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FindNewerTagsResponse.ProtoReflect.Descriptor instead.
+func (*FindNewerTagsResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *FindNewerTagsResponse) GetTags() []string {
+	if x != nil {
+		return x.Tags
+	}
+	return nil
+}
+
+func (x *FindNewerTagsResponse) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+func (x *FindNewerTagsResponse) GetFailure() *RegistryFailure {
+	if x != nil {
+		return x.Failure
+	}
+	return nil
+}
+
+// RegistryFailure says why a node got no answer from a registry.
+type RegistryFailure struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Message string                 `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	// The registry limits the rate of requests, and may have said for how long.
+	RateLimited       bool  `protobuf:"varint,2,opt,name=rate_limited,json=rateLimited,proto3" json:"rate_limited,omitempty"`
+	RetryAfterSeconds int64 `protobuf:"varint,3,opt,name=retry_after_seconds,json=retryAfterSeconds,proto3" json:"retry_after_seconds,omitempty"`
+	// The registry is down or too slow.
+	Unavailable bool `protobuf:"varint,4,opt,name=unavailable,proto3" json:"unavailable,omitempty"`
+	// The image is imported or built in, so the node has asked no registry.
+	Local         bool `protobuf:"varint,5,opt,name=local,proto3" json:"local,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RegistryFailure) Reset() {
+	*x = RegistryFailure{}
+	mi := &file_wherry_v1_node_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RegistryFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RegistryFailure) ProtoMessage() {}
+
+func (x *RegistryFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_node_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RegistryFailure.ProtoReflect.Descriptor instead.
+func (*RegistryFailure) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *RegistryFailure) GetMessage() string {
+	if x != nil {
+		return x.Message
+	}
+	return ""
+}
+
+func (x *RegistryFailure) GetRateLimited() bool {
+	if x != nil {
+		return x.RateLimited
+	}
+	return false
+}
+
+func (x *RegistryFailure) GetRetryAfterSeconds() int64 {
+	if x != nil {
+		return x.RetryAfterSeconds
+	}
+	return 0
+}
+
+func (x *RegistryFailure) GetUnavailable() bool {
+	if x != nil {
+		return x.Unavailable
+	}
+	return false
+}
+
+func (x *RegistryFailure) GetLocal() bool {
+	if x != nil {
+		return x.Local
+	}
+	return false
+}
+
 type NodeRemoveImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A name, or at least 12 digits of an ID.
@@ -1362,7 +1699,7 @@ type NodeRemoveImageRequest struct {
 
 func (x *NodeRemoveImageRequest) Reset() {
 	*x = NodeRemoveImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[26]
+	mi := &file_wherry_v1_node_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1374,7 +1711,7 @@ func (x *NodeRemoveImageRequest) String() string {
 func (*NodeRemoveImageRequest) ProtoMessage() {}
 
 func (x *NodeRemoveImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[26]
+	mi := &file_wherry_v1_node_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1387,7 +1724,7 @@ func (x *NodeRemoveImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRemoveImageRequest.ProtoReflect.Descriptor instead.
 func (*NodeRemoveImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{26}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *NodeRemoveImageRequest) GetReference() string {
@@ -1414,7 +1751,7 @@ type NodeRemoveImageResponse struct {
 
 func (x *NodeRemoveImageResponse) Reset() {
 	*x = NodeRemoveImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[27]
+	mi := &file_wherry_v1_node_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1426,7 +1763,7 @@ func (x *NodeRemoveImageResponse) String() string {
 func (*NodeRemoveImageResponse) ProtoMessage() {}
 
 func (x *NodeRemoveImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[27]
+	mi := &file_wherry_v1_node_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1439,7 +1776,7 @@ func (x *NodeRemoveImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeRemoveImageResponse.ProtoReflect.Descriptor instead.
 func (*NodeRemoveImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{27}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *NodeRemoveImageResponse) GetFound() bool {
@@ -1457,7 +1794,7 @@ type NodePruneImagesRequest struct {
 
 func (x *NodePruneImagesRequest) Reset() {
 	*x = NodePruneImagesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[28]
+	mi := &file_wherry_v1_node_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1469,7 +1806,7 @@ func (x *NodePruneImagesRequest) String() string {
 func (*NodePruneImagesRequest) ProtoMessage() {}
 
 func (x *NodePruneImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[28]
+	mi := &file_wherry_v1_node_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1482,7 +1819,7 @@ func (x *NodePruneImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePruneImagesRequest.ProtoReflect.Descriptor instead.
 func (*NodePruneImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{28}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{33}
 }
 
 type NodePruneImagesResponse struct {
@@ -1496,7 +1833,7 @@ type NodePruneImagesResponse struct {
 
 func (x *NodePruneImagesResponse) Reset() {
 	*x = NodePruneImagesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[29]
+	mi := &file_wherry_v1_node_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1508,7 +1845,7 @@ func (x *NodePruneImagesResponse) String() string {
 func (*NodePruneImagesResponse) ProtoMessage() {}
 
 func (x *NodePruneImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[29]
+	mi := &file_wherry_v1_node_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1521,7 +1858,7 @@ func (x *NodePruneImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePruneImagesResponse.ProtoReflect.Descriptor instead.
 func (*NodePruneImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{29}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NodePruneImagesResponse) GetImages() []*NodeImage {
@@ -1548,7 +1885,7 @@ type NodeVerifyImagesRequest struct {
 
 func (x *NodeVerifyImagesRequest) Reset() {
 	*x = NodeVerifyImagesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[30]
+	mi := &file_wherry_v1_node_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1560,7 +1897,7 @@ func (x *NodeVerifyImagesRequest) String() string {
 func (*NodeVerifyImagesRequest) ProtoMessage() {}
 
 func (x *NodeVerifyImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[30]
+	mi := &file_wherry_v1_node_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1573,7 +1910,7 @@ func (x *NodeVerifyImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeVerifyImagesRequest.ProtoReflect.Descriptor instead.
 func (*NodeVerifyImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{30}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NodeVerifyImagesRequest) GetReferences() []string {
@@ -1592,7 +1929,7 @@ type NodeVerifyImagesResponse struct {
 
 func (x *NodeVerifyImagesResponse) Reset() {
 	*x = NodeVerifyImagesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[31]
+	mi := &file_wherry_v1_node_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1604,7 +1941,7 @@ func (x *NodeVerifyImagesResponse) String() string {
 func (*NodeVerifyImagesResponse) ProtoMessage() {}
 
 func (x *NodeVerifyImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[31]
+	mi := &file_wherry_v1_node_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1617,7 +1954,7 @@ func (x *NodeVerifyImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeVerifyImagesResponse.ProtoReflect.Descriptor instead.
 func (*NodeVerifyImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{31}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *NodeVerifyImagesResponse) GetImages() []*VerifiedImage {
@@ -1636,7 +1973,7 @@ type NodeExportImageRequest struct {
 
 func (x *NodeExportImageRequest) Reset() {
 	*x = NodeExportImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[32]
+	mi := &file_wherry_v1_node_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1648,7 +1985,7 @@ func (x *NodeExportImageRequest) String() string {
 func (*NodeExportImageRequest) ProtoMessage() {}
 
 func (x *NodeExportImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[32]
+	mi := &file_wherry_v1_node_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1661,7 +1998,7 @@ func (x *NodeExportImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExportImageRequest.ProtoReflect.Descriptor instead.
 func (*NodeExportImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{32}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NodeExportImageRequest) GetReference() string {
@@ -1680,7 +2017,7 @@ type NodeExportImageResponse struct {
 
 func (x *NodeExportImageResponse) Reset() {
 	*x = NodeExportImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[33]
+	mi := &file_wherry_v1_node_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1692,7 +2029,7 @@ func (x *NodeExportImageResponse) String() string {
 func (*NodeExportImageResponse) ProtoMessage() {}
 
 func (x *NodeExportImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[33]
+	mi := &file_wherry_v1_node_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1705,7 +2042,7 @@ func (x *NodeExportImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeExportImageResponse.ProtoReflect.Descriptor instead.
 func (*NodeExportImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{33}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *NodeExportImageResponse) GetData() []byte {
@@ -1724,7 +2061,7 @@ type HasImageRequest struct {
 
 func (x *HasImageRequest) Reset() {
 	*x = HasImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[34]
+	mi := &file_wherry_v1_node_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1736,7 +2073,7 @@ func (x *HasImageRequest) String() string {
 func (*HasImageRequest) ProtoMessage() {}
 
 func (x *HasImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[34]
+	mi := &file_wherry_v1_node_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1749,7 +2086,7 @@ func (x *HasImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasImageRequest.ProtoReflect.Descriptor instead.
 func (*HasImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{34}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *HasImageRequest) GetReference() string {
@@ -1771,7 +2108,7 @@ type HasImageResponse struct {
 
 func (x *HasImageResponse) Reset() {
 	*x = HasImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[35]
+	mi := &file_wherry_v1_node_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1783,7 +2120,7 @@ func (x *HasImageResponse) String() string {
 func (*HasImageResponse) ProtoMessage() {}
 
 func (x *HasImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[35]
+	mi := &file_wherry_v1_node_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1796,7 +2133,7 @@ func (x *HasImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HasImageResponse.ProtoReflect.Descriptor instead.
 func (*HasImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{35}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *HasImageResponse) GetId() string {
@@ -1823,7 +2160,7 @@ type ReadBlobRequest struct {
 
 func (x *ReadBlobRequest) Reset() {
 	*x = ReadBlobRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[36]
+	mi := &file_wherry_v1_node_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1835,7 +2172,7 @@ func (x *ReadBlobRequest) String() string {
 func (*ReadBlobRequest) ProtoMessage() {}
 
 func (x *ReadBlobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[36]
+	mi := &file_wherry_v1_node_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1848,7 +2185,7 @@ func (x *ReadBlobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobRequest.ProtoReflect.Descriptor instead.
 func (*ReadBlobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{36}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReadBlobRequest) GetImageId() string {
@@ -1874,7 +2211,7 @@ type ReadBlobResponse struct {
 
 func (x *ReadBlobResponse) Reset() {
 	*x = ReadBlobResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[37]
+	mi := &file_wherry_v1_node_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1886,7 +2223,7 @@ func (x *ReadBlobResponse) String() string {
 func (*ReadBlobResponse) ProtoMessage() {}
 
 func (x *ReadBlobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[37]
+	mi := &file_wherry_v1_node_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1899,7 +2236,7 @@ func (x *ReadBlobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBlobResponse.ProtoReflect.Descriptor instead.
 func (*ReadBlobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{37}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReadBlobResponse) GetData() []byte {
@@ -1918,7 +2255,7 @@ type MissingLayersRequest struct {
 
 func (x *MissingLayersRequest) Reset() {
 	*x = MissingLayersRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[38]
+	mi := &file_wherry_v1_node_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1930,7 +2267,7 @@ func (x *MissingLayersRequest) String() string {
 func (*MissingLayersRequest) ProtoMessage() {}
 
 func (x *MissingLayersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[38]
+	mi := &file_wherry_v1_node_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1943,7 +2280,7 @@ func (x *MissingLayersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLayersRequest.ProtoReflect.Descriptor instead.
 func (*MissingLayersRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{38}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *MissingLayersRequest) GetImages() []*ArchivedImage {
@@ -1963,7 +2300,7 @@ type MissingLayersResponse struct {
 
 func (x *MissingLayersResponse) Reset() {
 	*x = MissingLayersResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[39]
+	mi := &file_wherry_v1_node_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1975,7 +2312,7 @@ func (x *MissingLayersResponse) String() string {
 func (*MissingLayersResponse) ProtoMessage() {}
 
 func (x *MissingLayersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[39]
+	mi := &file_wherry_v1_node_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1988,7 +2325,7 @@ func (x *MissingLayersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MissingLayersResponse.ProtoReflect.Descriptor instead.
 func (*MissingLayersResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{39}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *MissingLayersResponse) GetArchitecture() string {
@@ -2017,7 +2354,7 @@ type StageImageRequest struct {
 
 func (x *StageImageRequest) Reset() {
 	*x = StageImageRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[40]
+	mi := &file_wherry_v1_node_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2029,7 +2366,7 @@ func (x *StageImageRequest) String() string {
 func (*StageImageRequest) ProtoMessage() {}
 
 func (x *StageImageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[40]
+	mi := &file_wherry_v1_node_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2042,7 +2379,7 @@ func (x *StageImageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageImageRequest.ProtoReflect.Descriptor instead.
 func (*StageImageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{40}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *StageImageRequest) GetImage() *ArchivedImage {
@@ -2069,7 +2406,7 @@ type StageImageResponse struct {
 
 func (x *StageImageResponse) Reset() {
 	*x = StageImageResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[41]
+	mi := &file_wherry_v1_node_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2081,7 +2418,7 @@ func (x *StageImageResponse) String() string {
 func (*StageImageResponse) ProtoMessage() {}
 
 func (x *StageImageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[41]
+	mi := &file_wherry_v1_node_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2094,7 +2431,7 @@ func (x *StageImageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StageImageResponse.ProtoReflect.Descriptor instead.
 func (*StageImageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{41}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *StageImageResponse) GetWant() string {
@@ -2117,7 +2454,7 @@ type FetchImportsRequest struct {
 
 func (x *FetchImportsRequest) Reset() {
 	*x = FetchImportsRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[42]
+	mi := &file_wherry_v1_node_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2129,7 +2466,7 @@ func (x *FetchImportsRequest) String() string {
 func (*FetchImportsRequest) ProtoMessage() {}
 
 func (x *FetchImportsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[42]
+	mi := &file_wherry_v1_node_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2142,7 +2479,7 @@ func (x *FetchImportsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImportsRequest.ProtoReflect.Descriptor instead.
 func (*FetchImportsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{42}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *FetchImportsRequest) GetRevision() uint64 {
@@ -2175,7 +2512,7 @@ type FetchImportsResponse struct {
 
 func (x *FetchImportsResponse) Reset() {
 	*x = FetchImportsResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[43]
+	mi := &file_wherry_v1_node_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2187,7 +2524,7 @@ func (x *FetchImportsResponse) String() string {
 func (*FetchImportsResponse) ProtoMessage() {}
 
 func (x *FetchImportsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[43]
+	mi := &file_wherry_v1_node_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2200,7 +2537,7 @@ func (x *FetchImportsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchImportsResponse.ProtoReflect.Descriptor instead.
 func (*FetchImportsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{43}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *FetchImportsResponse) GetImages() []*NodeImage {
@@ -2223,7 +2560,7 @@ type ReadVolumeRequest struct {
 
 func (x *ReadVolumeRequest) Reset() {
 	*x = ReadVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[44]
+	mi := &file_wherry_v1_node_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2235,7 +2572,7 @@ func (x *ReadVolumeRequest) String() string {
 func (*ReadVolumeRequest) ProtoMessage() {}
 
 func (x *ReadVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[44]
+	mi := &file_wherry_v1_node_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2248,7 +2585,7 @@ func (x *ReadVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadVolumeRequest.ProtoReflect.Descriptor instead.
 func (*ReadVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{44}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ReadVolumeRequest) GetName() string {
@@ -2283,7 +2620,7 @@ type ReadVolumeResponse struct {
 
 func (x *ReadVolumeResponse) Reset() {
 	*x = ReadVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[45]
+	mi := &file_wherry_v1_node_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2295,7 +2632,7 @@ func (x *ReadVolumeResponse) String() string {
 func (*ReadVolumeResponse) ProtoMessage() {}
 
 func (x *ReadVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[45]
+	mi := &file_wherry_v1_node_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2308,7 +2645,7 @@ func (x *ReadVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadVolumeResponse.ProtoReflect.Descriptor instead.
 func (*ReadVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{45}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ReadVolumeResponse) GetConsistency() string {
@@ -2337,7 +2674,7 @@ type WriteVolumeRequest struct {
 
 func (x *WriteVolumeRequest) Reset() {
 	*x = WriteVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[46]
+	mi := &file_wherry_v1_node_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2349,7 +2686,7 @@ func (x *WriteVolumeRequest) String() string {
 func (*WriteVolumeRequest) ProtoMessage() {}
 
 func (x *WriteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[46]
+	mi := &file_wherry_v1_node_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2362,7 +2699,7 @@ func (x *WriteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*WriteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{46}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *WriteVolumeRequest) GetVolume() *anypb.Any {
@@ -2394,7 +2731,7 @@ type WriteVolumeResponse struct {
 
 func (x *WriteVolumeResponse) Reset() {
 	*x = WriteVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[47]
+	mi := &file_wherry_v1_node_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2406,7 +2743,7 @@ func (x *WriteVolumeResponse) String() string {
 func (*WriteVolumeResponse) ProtoMessage() {}
 
 func (x *WriteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[47]
+	mi := &file_wherry_v1_node_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2419,7 +2756,7 @@ func (x *WriteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*WriteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{47}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{52}
 }
 
 type DiscardVolumeRequest struct {
@@ -2432,7 +2769,7 @@ type DiscardVolumeRequest struct {
 
 func (x *DiscardVolumeRequest) Reset() {
 	*x = DiscardVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[48]
+	mi := &file_wherry_v1_node_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2444,7 +2781,7 @@ func (x *DiscardVolumeRequest) String() string {
 func (*DiscardVolumeRequest) ProtoMessage() {}
 
 func (x *DiscardVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[48]
+	mi := &file_wherry_v1_node_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2457,7 +2794,7 @@ func (x *DiscardVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardVolumeRequest.ProtoReflect.Descriptor instead.
 func (*DiscardVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{48}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *DiscardVolumeRequest) GetVolume() *anypb.Any {
@@ -2475,7 +2812,7 @@ type DiscardVolumeResponse struct {
 
 func (x *DiscardVolumeResponse) Reset() {
 	*x = DiscardVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[49]
+	mi := &file_wherry_v1_node_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2487,7 +2824,7 @@ func (x *DiscardVolumeResponse) String() string {
 func (*DiscardVolumeResponse) ProtoMessage() {}
 
 func (x *DiscardVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[49]
+	mi := &file_wherry_v1_node_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2500,7 +2837,7 @@ func (x *DiscardVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiscardVolumeResponse.ProtoReflect.Descriptor instead.
 func (*DiscardVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{49}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{54}
 }
 
 type ListDeletedVolumesRequest struct {
@@ -2511,7 +2848,7 @@ type ListDeletedVolumesRequest struct {
 
 func (x *ListDeletedVolumesRequest) Reset() {
 	*x = ListDeletedVolumesRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[50]
+	mi := &file_wherry_v1_node_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2523,7 +2860,7 @@ func (x *ListDeletedVolumesRequest) String() string {
 func (*ListDeletedVolumesRequest) ProtoMessage() {}
 
 func (x *ListDeletedVolumesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[50]
+	mi := &file_wherry_v1_node_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2536,7 +2873,7 @@ func (x *ListDeletedVolumesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeletedVolumesRequest.ProtoReflect.Descriptor instead.
 func (*ListDeletedVolumesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{50}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{55}
 }
 
 type ListDeletedVolumesResponse struct {
@@ -2549,7 +2886,7 @@ type ListDeletedVolumesResponse struct {
 
 func (x *ListDeletedVolumesResponse) Reset() {
 	*x = ListDeletedVolumesResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[51]
+	mi := &file_wherry_v1_node_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2561,7 +2898,7 @@ func (x *ListDeletedVolumesResponse) String() string {
 func (*ListDeletedVolumesResponse) ProtoMessage() {}
 
 func (x *ListDeletedVolumesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[51]
+	mi := &file_wherry_v1_node_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2574,7 +2911,7 @@ func (x *ListDeletedVolumesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDeletedVolumesResponse.ProtoReflect.Descriptor instead.
 func (*ListDeletedVolumesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{51}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListDeletedVolumesResponse) GetVolume() *anypb.Any {
@@ -2593,7 +2930,7 @@ type UndeleteVolumeRequest struct {
 
 func (x *UndeleteVolumeRequest) Reset() {
 	*x = UndeleteVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[52]
+	mi := &file_wherry_v1_node_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2605,7 +2942,7 @@ func (x *UndeleteVolumeRequest) String() string {
 func (*UndeleteVolumeRequest) ProtoMessage() {}
 
 func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[52]
+	mi := &file_wherry_v1_node_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2618,7 +2955,7 @@ func (x *UndeleteVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeRequest.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{52}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *UndeleteVolumeRequest) GetName() string {
@@ -2636,7 +2973,7 @@ type UndeleteVolumeResponse struct {
 
 func (x *UndeleteVolumeResponse) Reset() {
 	*x = UndeleteVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[53]
+	mi := &file_wherry_v1_node_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2648,7 +2985,7 @@ func (x *UndeleteVolumeResponse) String() string {
 func (*UndeleteVolumeResponse) ProtoMessage() {}
 
 func (x *UndeleteVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[53]
+	mi := &file_wherry_v1_node_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2661,7 +2998,7 @@ func (x *UndeleteVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UndeleteVolumeResponse.ProtoReflect.Descriptor instead.
 func (*UndeleteVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{53}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{58}
 }
 
 // NodeSnapshot is a snapshot of a volume on the node's disk.
@@ -2687,7 +3024,7 @@ type NodeSnapshot struct {
 
 func (x *NodeSnapshot) Reset() {
 	*x = NodeSnapshot{}
-	mi := &file_wherry_v1_node_proto_msgTypes[54]
+	mi := &file_wherry_v1_node_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2699,7 +3036,7 @@ func (x *NodeSnapshot) String() string {
 func (*NodeSnapshot) ProtoMessage() {}
 
 func (x *NodeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[54]
+	mi := &file_wherry_v1_node_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2712,7 +3049,7 @@ func (x *NodeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSnapshot.ProtoReflect.Descriptor instead.
 func (*NodeSnapshot) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{54}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *NodeSnapshot) GetHandle() string {
@@ -2794,7 +3131,7 @@ type TakeSnapshotRequest struct {
 
 func (x *TakeSnapshotRequest) Reset() {
 	*x = TakeSnapshotRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[55]
+	mi := &file_wherry_v1_node_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2806,7 +3143,7 @@ func (x *TakeSnapshotRequest) String() string {
 func (*TakeSnapshotRequest) ProtoMessage() {}
 
 func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[55]
+	mi := &file_wherry_v1_node_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2819,7 +3156,7 @@ func (x *TakeSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{55}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *TakeSnapshotRequest) GetHandle() string {
@@ -2859,7 +3196,7 @@ type TakeSnapshotResponse struct {
 
 func (x *TakeSnapshotResponse) Reset() {
 	*x = TakeSnapshotResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[56]
+	mi := &file_wherry_v1_node_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2871,7 +3208,7 @@ func (x *TakeSnapshotResponse) String() string {
 func (*TakeSnapshotResponse) ProtoMessage() {}
 
 func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[56]
+	mi := &file_wherry_v1_node_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2884,7 +3221,7 @@ func (x *TakeSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*TakeSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{56}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *TakeSnapshotResponse) GetSnapshot() *NodeSnapshot {
@@ -2903,7 +3240,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[57]
+	mi := &file_wherry_v1_node_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2915,7 +3252,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[57]
+	mi := &file_wherry_v1_node_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2928,7 +3265,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{57}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DeleteSnapshotRequest) GetHandle() string {
@@ -2946,7 +3283,7 @@ type DeleteSnapshotResponse struct {
 
 func (x *DeleteSnapshotResponse) Reset() {
 	*x = DeleteSnapshotResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[58]
+	mi := &file_wherry_v1_node_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2958,7 +3295,7 @@ func (x *DeleteSnapshotResponse) String() string {
 func (*DeleteSnapshotResponse) ProtoMessage() {}
 
 func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[58]
+	mi := &file_wherry_v1_node_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2971,7 +3308,7 @@ func (x *DeleteSnapshotResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotResponse.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{58}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{63}
 }
 
 type ListSnapshotsRequest struct {
@@ -2982,7 +3319,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[59]
+	mi := &file_wherry_v1_node_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2994,7 +3331,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[59]
+	mi := &file_wherry_v1_node_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3007,7 +3344,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{59}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{64}
 }
 
 type ListSnapshotsResponse struct {
@@ -3019,7 +3356,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[60]
+	mi := &file_wherry_v1_node_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3031,7 +3368,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[60]
+	mi := &file_wherry_v1_node_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3044,7 +3381,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{60}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshot() *NodeSnapshot {
@@ -3068,7 +3405,7 @@ type RevertVolumeRequest struct {
 
 func (x *RevertVolumeRequest) Reset() {
 	*x = RevertVolumeRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[61]
+	mi := &file_wherry_v1_node_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3080,7 +3417,7 @@ func (x *RevertVolumeRequest) String() string {
 func (*RevertVolumeRequest) ProtoMessage() {}
 
 func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[61]
+	mi := &file_wherry_v1_node_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3093,7 +3430,7 @@ func (x *RevertVolumeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertVolumeRequest.ProtoReflect.Descriptor instead.
 func (*RevertVolumeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{61}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *RevertVolumeRequest) GetVolume() *anypb.Any {
@@ -3125,7 +3462,7 @@ type RevertVolumeResponse struct {
 
 func (x *RevertVolumeResponse) Reset() {
 	*x = RevertVolumeResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[62]
+	mi := &file_wherry_v1_node_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3137,7 +3474,7 @@ func (x *RevertVolumeResponse) String() string {
 func (*RevertVolumeResponse) ProtoMessage() {}
 
 func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[62]
+	mi := &file_wherry_v1_node_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3150,7 +3487,7 @@ func (x *RevertVolumeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertVolumeResponse.ProtoReflect.Descriptor instead.
 func (*RevertVolumeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{62}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{67}
 }
 
 type RunBackupJobRequest struct {
@@ -3176,7 +3513,7 @@ type RunBackupJobRequest struct {
 
 func (x *RunBackupJobRequest) Reset() {
 	*x = RunBackupJobRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[63]
+	mi := &file_wherry_v1_node_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3188,7 +3525,7 @@ func (x *RunBackupJobRequest) String() string {
 func (*RunBackupJobRequest) ProtoMessage() {}
 
 func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[63]
+	mi := &file_wherry_v1_node_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3201,7 +3538,7 @@ func (x *RunBackupJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobRequest.ProtoReflect.Descriptor instead.
 func (*RunBackupJobRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{63}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *RunBackupJobRequest) GetId() string {
@@ -3282,7 +3619,7 @@ type BackupJobVolume struct {
 
 func (x *BackupJobVolume) Reset() {
 	*x = BackupJobVolume{}
-	mi := &file_wherry_v1_node_proto_msgTypes[64]
+	mi := &file_wherry_v1_node_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3294,7 +3631,7 @@ func (x *BackupJobVolume) String() string {
 func (*BackupJobVolume) ProtoMessage() {}
 
 func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[64]
+	mi := &file_wherry_v1_node_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3307,7 +3644,7 @@ func (x *BackupJobVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobVolume.ProtoReflect.Descriptor instead.
 func (*BackupJobVolume) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{64}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *BackupJobVolume) GetVolume() *anypb.Any {
@@ -3355,7 +3692,7 @@ type RunBackupJobResponse struct {
 
 func (x *RunBackupJobResponse) Reset() {
 	*x = RunBackupJobResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[65]
+	mi := &file_wherry_v1_node_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3367,7 +3704,7 @@ func (x *RunBackupJobResponse) String() string {
 func (*RunBackupJobResponse) ProtoMessage() {}
 
 func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[65]
+	mi := &file_wherry_v1_node_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3380,7 +3717,7 @@ func (x *RunBackupJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RunBackupJobResponse.ProtoReflect.Descriptor instead.
 func (*RunBackupJobResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{65}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RunBackupJobResponse) GetResults() []*BackupJobResult {
@@ -3418,7 +3755,7 @@ type BackupJobResult struct {
 
 func (x *BackupJobResult) Reset() {
 	*x = BackupJobResult{}
-	mi := &file_wherry_v1_node_proto_msgTypes[66]
+	mi := &file_wherry_v1_node_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3430,7 +3767,7 @@ func (x *BackupJobResult) String() string {
 func (*BackupJobResult) ProtoMessage() {}
 
 func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[66]
+	mi := &file_wherry_v1_node_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3443,7 +3780,7 @@ func (x *BackupJobResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupJobResult.ProtoReflect.Descriptor instead.
 func (*BackupJobResult) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{66}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *BackupJobResult) GetError() string {
@@ -3542,7 +3879,7 @@ type AccessRepositoryRequest struct {
 
 func (x *AccessRepositoryRequest) Reset() {
 	*x = AccessRepositoryRequest{}
-	mi := &file_wherry_v1_node_proto_msgTypes[67]
+	mi := &file_wherry_v1_node_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3554,7 +3891,7 @@ func (x *AccessRepositoryRequest) String() string {
 func (*AccessRepositoryRequest) ProtoMessage() {}
 
 func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[67]
+	mi := &file_wherry_v1_node_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3567,7 +3904,7 @@ func (x *AccessRepositoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryRequest.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{67}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *AccessRepositoryRequest) GetTarget() string {
@@ -3628,7 +3965,7 @@ type AccessRepositoryResponse struct {
 
 func (x *AccessRepositoryResponse) Reset() {
 	*x = AccessRepositoryResponse{}
-	mi := &file_wherry_v1_node_proto_msgTypes[68]
+	mi := &file_wherry_v1_node_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3640,7 +3977,7 @@ func (x *AccessRepositoryResponse) String() string {
 func (*AccessRepositoryResponse) ProtoMessage() {}
 
 func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_node_proto_msgTypes[68]
+	mi := &file_wherry_v1_node_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3653,7 +3990,7 @@ func (x *AccessRepositoryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRepositoryResponse.ProtoReflect.Descriptor instead.
 func (*AccessRepositoryResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_node_proto_rawDescGZIP(), []int{68}
+	return file_wherry_v1_node_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *AccessRepositoryResponse) GetStatus() int32 {
@@ -3772,7 +4109,32 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"done_bytes\x18\x01 \x01(\x03R\tdoneBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x02 \x01(\x03R\n" +
 	"totalBytes\x12-\n" +
-	"\x05image\x18\x03 \x01(\v2\x17.wherry.v1.ImageDetailsR\x05image\"O\n" +
+	"\x05image\x18\x03 \x01(\v2\x17.wherry.v1.ImageDetailsR\x05image\"r\n" +
+	"\x11ResolveTagRequest\x12\x1c\n" +
+	"\treference\x18\x01 \x01(\tR\treference\x12%\n" +
+	"\x0edocker_configs\x18\x02 \x03(\fR\rdockerConfigs\x12\x18\n" +
+	"\arunning\x18\x03 \x01(\tR\arunning\"\x9f\x01\n" +
+	"\x12ResolveTagResponse\x12\x16\n" +
+	"\x06digest\x18\x01 \x01(\tR\x06digest\x12\x14\n" +
+	"\x05moved\x18\x02 \x01(\bR\x05moved\x12%\n" +
+	"\x0erunning_digest\x18\x03 \x01(\tR\rrunningDigest\x124\n" +
+	"\afailure\x18\x04 \x01(\v2\x1a.wherry.v1.RegistryFailureR\afailure\"q\n" +
+	"\x14FindNewerTagsRequest\x12\x1e\n" +
+	"\n" +
+	"repository\x18\x01 \x01(\tR\n" +
+	"repository\x12%\n" +
+	"\x0edocker_configs\x18\x02 \x03(\fR\rdockerConfigs\x12\x12\n" +
+	"\x04tags\x18\x03 \x03(\tR\x04tags\"\x7f\n" +
+	"\x15FindNewerTagsResponse\x12\x12\n" +
+	"\x04tags\x18\x01 \x03(\tR\x04tags\x12\x1c\n" +
+	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x124\n" +
+	"\afailure\x18\x03 \x01(\v2\x1a.wherry.v1.RegistryFailureR\afailure\"\xb6\x01\n" +
+	"\x0fRegistryFailure\x12\x18\n" +
+	"\amessage\x18\x01 \x01(\tR\amessage\x12!\n" +
+	"\frate_limited\x18\x02 \x01(\bR\vrateLimited\x12.\n" +
+	"\x13retry_after_seconds\x18\x03 \x01(\x03R\x11retryAfterSeconds\x12 \n" +
+	"\vunavailable\x18\x04 \x01(\bR\vunavailable\x12\x14\n" +
+	"\x05local\x18\x05 \x01(\bR\x05local\"O\n" +
 	"\x16NodeRemoveImageRequest\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\tR\treference\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\"/\n" +
@@ -3922,7 +4284,7 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\fcontent_type\x18\x02 \x01(\tR\vcontentType\x12%\n" +
 	"\x0econtent_length\x18\x03 \x01(\tR\rcontentLength\x12#\n" +
 	"\rcontent_range\x18\x04 \x01(\tR\fcontentRange\x12\x12\n" +
-	"\x04data\x18\x05 \x01(\fR\x04data2\xcd\x13\n" +
+	"\x04data\x18\x05 \x01(\fR\x04data2\xec\x14\n" +
 	"\x04Node\x12A\n" +
 	"\x04Logs\x12\x1a.wherry.v1.NodeLogsRequest\x1a\x1b.wherry.v1.NodeLogsResponse0\x01\x12Z\n" +
 	"\rListEndedPods\x12#.wherry.v1.NodeListEndedPodsRequest\x1a$.wherry.v1.NodeListEndedPodsResponse\x12P\n" +
@@ -3935,7 +4297,10 @@ const file_wherry_v1_node_proto_rawDesc = "" +
 	"\n" +
 	"ListImages\x12 .wherry.v1.NodeListImagesRequest\x1a!.wherry.v1.NodeListImagesResponse\x12N\n" +
 	"\tPullImage\x12\x1f.wherry.v1.NodePullImageRequest\x1a .wherry.v1.NodePullImageResponse\x12Y\n" +
-	"\fInspectImage\x12\".wherry.v1.NodeInspectImageRequest\x1a#.wherry.v1.NodeInspectImageResponse0\x01\x12T\n" +
+	"\fInspectImage\x12\".wherry.v1.NodeInspectImageRequest\x1a#.wherry.v1.NodeInspectImageResponse0\x01\x12I\n" +
+	"\n" +
+	"ResolveTag\x12\x1c.wherry.v1.ResolveTagRequest\x1a\x1d.wherry.v1.ResolveTagResponse\x12R\n" +
+	"\rFindNewerTags\x12\x1f.wherry.v1.FindNewerTagsRequest\x1a .wherry.v1.FindNewerTagsResponse\x12T\n" +
 	"\vRemoveImage\x12!.wherry.v1.NodeRemoveImageRequest\x1a\".wherry.v1.NodeRemoveImageResponse\x12T\n" +
 	"\vPruneImages\x12!.wherry.v1.NodePruneImagesRequest\x1a\".wherry.v1.NodePruneImagesResponse\x12W\n" +
 	"\fVerifyImages\x12\".wherry.v1.NodeVerifyImagesRequest\x1a#.wherry.v1.NodeVerifyImagesResponse\x12V\n" +
@@ -3973,7 +4338,7 @@ func file_wherry_v1_node_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_node_proto_rawDescData
 }
 
-var file_wherry_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
+var file_wherry_v1_node_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
 var file_wherry_v1_node_proto_goTypes = []any{
 	(*NodeLogsRequest)(nil),            // 0: wherry.v1.NodeLogsRequest
 	(*NodeLogsResponse)(nil),           // 1: wherry.v1.NodeLogsResponse
@@ -4001,167 +4366,178 @@ var file_wherry_v1_node_proto_goTypes = []any{
 	(*NodePullImageResponse)(nil),      // 23: wherry.v1.NodePullImageResponse
 	(*NodeInspectImageRequest)(nil),    // 24: wherry.v1.NodeInspectImageRequest
 	(*NodeInspectImageResponse)(nil),   // 25: wherry.v1.NodeInspectImageResponse
-	(*NodeRemoveImageRequest)(nil),     // 26: wherry.v1.NodeRemoveImageRequest
-	(*NodeRemoveImageResponse)(nil),    // 27: wherry.v1.NodeRemoveImageResponse
-	(*NodePruneImagesRequest)(nil),     // 28: wherry.v1.NodePruneImagesRequest
-	(*NodePruneImagesResponse)(nil),    // 29: wherry.v1.NodePruneImagesResponse
-	(*NodeVerifyImagesRequest)(nil),    // 30: wherry.v1.NodeVerifyImagesRequest
-	(*NodeVerifyImagesResponse)(nil),   // 31: wherry.v1.NodeVerifyImagesResponse
-	(*NodeExportImageRequest)(nil),     // 32: wherry.v1.NodeExportImageRequest
-	(*NodeExportImageResponse)(nil),    // 33: wherry.v1.NodeExportImageResponse
-	(*HasImageRequest)(nil),            // 34: wherry.v1.HasImageRequest
-	(*HasImageResponse)(nil),           // 35: wherry.v1.HasImageResponse
-	(*ReadBlobRequest)(nil),            // 36: wherry.v1.ReadBlobRequest
-	(*ReadBlobResponse)(nil),           // 37: wherry.v1.ReadBlobResponse
-	(*MissingLayersRequest)(nil),       // 38: wherry.v1.MissingLayersRequest
-	(*MissingLayersResponse)(nil),      // 39: wherry.v1.MissingLayersResponse
-	(*StageImageRequest)(nil),          // 40: wherry.v1.StageImageRequest
-	(*StageImageResponse)(nil),         // 41: wherry.v1.StageImageResponse
-	(*FetchImportsRequest)(nil),        // 42: wherry.v1.FetchImportsRequest
-	(*FetchImportsResponse)(nil),       // 43: wherry.v1.FetchImportsResponse
-	(*ReadVolumeRequest)(nil),          // 44: wherry.v1.ReadVolumeRequest
-	(*ReadVolumeResponse)(nil),         // 45: wherry.v1.ReadVolumeResponse
-	(*WriteVolumeRequest)(nil),         // 46: wherry.v1.WriteVolumeRequest
-	(*WriteVolumeResponse)(nil),        // 47: wherry.v1.WriteVolumeResponse
-	(*DiscardVolumeRequest)(nil),       // 48: wherry.v1.DiscardVolumeRequest
-	(*DiscardVolumeResponse)(nil),      // 49: wherry.v1.DiscardVolumeResponse
-	(*ListDeletedVolumesRequest)(nil),  // 50: wherry.v1.ListDeletedVolumesRequest
-	(*ListDeletedVolumesResponse)(nil), // 51: wherry.v1.ListDeletedVolumesResponse
-	(*UndeleteVolumeRequest)(nil),      // 52: wherry.v1.UndeleteVolumeRequest
-	(*UndeleteVolumeResponse)(nil),     // 53: wherry.v1.UndeleteVolumeResponse
-	(*NodeSnapshot)(nil),               // 54: wherry.v1.NodeSnapshot
-	(*TakeSnapshotRequest)(nil),        // 55: wherry.v1.TakeSnapshotRequest
-	(*TakeSnapshotResponse)(nil),       // 56: wherry.v1.TakeSnapshotResponse
-	(*DeleteSnapshotRequest)(nil),      // 57: wherry.v1.DeleteSnapshotRequest
-	(*DeleteSnapshotResponse)(nil),     // 58: wherry.v1.DeleteSnapshotResponse
-	(*ListSnapshotsRequest)(nil),       // 59: wherry.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),      // 60: wherry.v1.ListSnapshotsResponse
-	(*RevertVolumeRequest)(nil),        // 61: wherry.v1.RevertVolumeRequest
-	(*RevertVolumeResponse)(nil),       // 62: wherry.v1.RevertVolumeResponse
-	(*RunBackupJobRequest)(nil),        // 63: wherry.v1.RunBackupJobRequest
-	(*BackupJobVolume)(nil),            // 64: wherry.v1.BackupJobVolume
-	(*RunBackupJobResponse)(nil),       // 65: wherry.v1.RunBackupJobResponse
-	(*BackupJobResult)(nil),            // 66: wherry.v1.BackupJobResult
-	(*AccessRepositoryRequest)(nil),    // 67: wherry.v1.AccessRepositoryRequest
-	(*AccessRepositoryResponse)(nil),   // 68: wherry.v1.AccessRepositoryResponse
-	(*LogsRequest)(nil),                // 69: wherry.v1.LogsRequest
-	(*ListEndedPodsRequest)(nil),       // 70: wherry.v1.ListEndedPodsRequest
-	(*EndedPod)(nil),                   // 71: wherry.v1.EndedPod
-	(*ExecRequest)(nil),                // 72: wherry.v1.ExecRequest
-	(*ExecResponse)(nil),               // 73: wherry.v1.ExecResponse
-	(*GetHistoryRequest)(nil),          // 74: wherry.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil),         // 75: wherry.v1.GetHistoryResponse
-	(*DiagnoseResponse)(nil),           // 76: wherry.v1.DiagnoseResponse
-	(*NodeImage)(nil),                  // 77: wherry.v1.NodeImage
-	(ImagePull)(0),                     // 78: wherry.v1.ImagePull
-	(*ImageDetails)(nil),               // 79: wherry.v1.ImageDetails
-	(*VerifiedImage)(nil),              // 80: wherry.v1.VerifiedImage
-	(*ArchivedImage)(nil),              // 81: wherry.v1.ArchivedImage
-	(*anypb.Any)(nil),                  // 82: google.protobuf.Any
+	(*ResolveTagRequest)(nil),          // 26: wherry.v1.ResolveTagRequest
+	(*ResolveTagResponse)(nil),         // 27: wherry.v1.ResolveTagResponse
+	(*FindNewerTagsRequest)(nil),       // 28: wherry.v1.FindNewerTagsRequest
+	(*FindNewerTagsResponse)(nil),      // 29: wherry.v1.FindNewerTagsResponse
+	(*RegistryFailure)(nil),            // 30: wherry.v1.RegistryFailure
+	(*NodeRemoveImageRequest)(nil),     // 31: wherry.v1.NodeRemoveImageRequest
+	(*NodeRemoveImageResponse)(nil),    // 32: wherry.v1.NodeRemoveImageResponse
+	(*NodePruneImagesRequest)(nil),     // 33: wherry.v1.NodePruneImagesRequest
+	(*NodePruneImagesResponse)(nil),    // 34: wherry.v1.NodePruneImagesResponse
+	(*NodeVerifyImagesRequest)(nil),    // 35: wherry.v1.NodeVerifyImagesRequest
+	(*NodeVerifyImagesResponse)(nil),   // 36: wherry.v1.NodeVerifyImagesResponse
+	(*NodeExportImageRequest)(nil),     // 37: wherry.v1.NodeExportImageRequest
+	(*NodeExportImageResponse)(nil),    // 38: wherry.v1.NodeExportImageResponse
+	(*HasImageRequest)(nil),            // 39: wherry.v1.HasImageRequest
+	(*HasImageResponse)(nil),           // 40: wherry.v1.HasImageResponse
+	(*ReadBlobRequest)(nil),            // 41: wherry.v1.ReadBlobRequest
+	(*ReadBlobResponse)(nil),           // 42: wherry.v1.ReadBlobResponse
+	(*MissingLayersRequest)(nil),       // 43: wherry.v1.MissingLayersRequest
+	(*MissingLayersResponse)(nil),      // 44: wherry.v1.MissingLayersResponse
+	(*StageImageRequest)(nil),          // 45: wherry.v1.StageImageRequest
+	(*StageImageResponse)(nil),         // 46: wherry.v1.StageImageResponse
+	(*FetchImportsRequest)(nil),        // 47: wherry.v1.FetchImportsRequest
+	(*FetchImportsResponse)(nil),       // 48: wherry.v1.FetchImportsResponse
+	(*ReadVolumeRequest)(nil),          // 49: wherry.v1.ReadVolumeRequest
+	(*ReadVolumeResponse)(nil),         // 50: wherry.v1.ReadVolumeResponse
+	(*WriteVolumeRequest)(nil),         // 51: wherry.v1.WriteVolumeRequest
+	(*WriteVolumeResponse)(nil),        // 52: wherry.v1.WriteVolumeResponse
+	(*DiscardVolumeRequest)(nil),       // 53: wherry.v1.DiscardVolumeRequest
+	(*DiscardVolumeResponse)(nil),      // 54: wherry.v1.DiscardVolumeResponse
+	(*ListDeletedVolumesRequest)(nil),  // 55: wherry.v1.ListDeletedVolumesRequest
+	(*ListDeletedVolumesResponse)(nil), // 56: wherry.v1.ListDeletedVolumesResponse
+	(*UndeleteVolumeRequest)(nil),      // 57: wherry.v1.UndeleteVolumeRequest
+	(*UndeleteVolumeResponse)(nil),     // 58: wherry.v1.UndeleteVolumeResponse
+	(*NodeSnapshot)(nil),               // 59: wherry.v1.NodeSnapshot
+	(*TakeSnapshotRequest)(nil),        // 60: wherry.v1.TakeSnapshotRequest
+	(*TakeSnapshotResponse)(nil),       // 61: wherry.v1.TakeSnapshotResponse
+	(*DeleteSnapshotRequest)(nil),      // 62: wherry.v1.DeleteSnapshotRequest
+	(*DeleteSnapshotResponse)(nil),     // 63: wherry.v1.DeleteSnapshotResponse
+	(*ListSnapshotsRequest)(nil),       // 64: wherry.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),      // 65: wherry.v1.ListSnapshotsResponse
+	(*RevertVolumeRequest)(nil),        // 66: wherry.v1.RevertVolumeRequest
+	(*RevertVolumeResponse)(nil),       // 67: wherry.v1.RevertVolumeResponse
+	(*RunBackupJobRequest)(nil),        // 68: wherry.v1.RunBackupJobRequest
+	(*BackupJobVolume)(nil),            // 69: wherry.v1.BackupJobVolume
+	(*RunBackupJobResponse)(nil),       // 70: wherry.v1.RunBackupJobResponse
+	(*BackupJobResult)(nil),            // 71: wherry.v1.BackupJobResult
+	(*AccessRepositoryRequest)(nil),    // 72: wherry.v1.AccessRepositoryRequest
+	(*AccessRepositoryResponse)(nil),   // 73: wherry.v1.AccessRepositoryResponse
+	(*LogsRequest)(nil),                // 74: wherry.v1.LogsRequest
+	(*ListEndedPodsRequest)(nil),       // 75: wherry.v1.ListEndedPodsRequest
+	(*EndedPod)(nil),                   // 76: wherry.v1.EndedPod
+	(*ExecRequest)(nil),                // 77: wherry.v1.ExecRequest
+	(*ExecResponse)(nil),               // 78: wherry.v1.ExecResponse
+	(*GetHistoryRequest)(nil),          // 79: wherry.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),         // 80: wherry.v1.GetHistoryResponse
+	(*DiagnoseResponse)(nil),           // 81: wherry.v1.DiagnoseResponse
+	(*NodeImage)(nil),                  // 82: wherry.v1.NodeImage
+	(ImagePull)(0),                     // 83: wherry.v1.ImagePull
+	(*ImageDetails)(nil),               // 84: wherry.v1.ImageDetails
+	(*VerifiedImage)(nil),              // 85: wherry.v1.VerifiedImage
+	(*ArchivedImage)(nil),              // 86: wherry.v1.ArchivedImage
+	(*anypb.Any)(nil),                  // 87: google.protobuf.Any
 }
 var file_wherry_v1_node_proto_depIdxs = []int32{
-	69, // 0: wherry.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	70, // 1: wherry.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
-	71, // 2: wherry.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
-	69, // 3: wherry.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
-	72, // 4: wherry.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
-	73, // 5: wherry.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
+	74, // 0: wherry.v1.NodeLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	75, // 1: wherry.v1.NodeListEndedPodsRequest.request:type_name -> wherry.v1.ListEndedPodsRequest
+	76, // 2: wherry.v1.NodeListEndedPodsResponse.pods:type_name -> wherry.v1.EndedPod
+	74, // 3: wherry.v1.NodeEndedLogsRequest.request:type_name -> wherry.v1.LogsRequest
+	77, // 4: wherry.v1.NodeExecRequest.request:type_name -> wherry.v1.ExecRequest
+	78, // 5: wherry.v1.NodeExecResponse.response:type_name -> wherry.v1.ExecResponse
 	9,  // 6: wherry.v1.DialRequest.start:type_name -> wherry.v1.DialStart
 	13, // 7: wherry.v1.UsageResponse.node:type_name -> wherry.v1.Usage
 	14, // 8: wherry.v1.UsageResponse.pods:type_name -> wherry.v1.PodUsage
 	15, // 9: wherry.v1.PodUsage.containers:type_name -> wherry.v1.ContainerUsage
 	13, // 10: wherry.v1.ContainerUsage.usage:type_name -> wherry.v1.Usage
-	74, // 11: wherry.v1.HistoryRequest.request:type_name -> wherry.v1.GetHistoryRequest
-	75, // 12: wherry.v1.HistoryResponse.response:type_name -> wherry.v1.GetHistoryResponse
-	76, // 13: wherry.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseResponse
-	77, // 14: wherry.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
-	77, // 15: wherry.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
-	78, // 16: wherry.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
-	79, // 17: wherry.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
-	77, // 18: wherry.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
-	80, // 19: wherry.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
-	81, // 20: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
-	81, // 21: wherry.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
-	77, // 22: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
-	82, // 23: wherry.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
-	82, // 24: wherry.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
-	82, // 25: wherry.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
-	82, // 26: wherry.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
-	54, // 27: wherry.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.v1.NodeSnapshot
-	54, // 28: wherry.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.v1.NodeSnapshot
-	82, // 29: wherry.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
-	64, // 30: wherry.v1.RunBackupJobRequest.volumes:type_name -> wherry.v1.BackupJobVolume
-	82, // 31: wherry.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
-	66, // 32: wherry.v1.RunBackupJobResponse.results:type_name -> wherry.v1.BackupJobResult
-	0,  // 33: wherry.v1.Node.Logs:input_type -> wherry.v1.NodeLogsRequest
-	2,  // 34: wherry.v1.Node.ListEndedPods:input_type -> wherry.v1.NodeListEndedPodsRequest
-	4,  // 35: wherry.v1.Node.EndedLogs:input_type -> wherry.v1.NodeEndedLogsRequest
-	6,  // 36: wherry.v1.Node.Exec:input_type -> wherry.v1.NodeExecRequest
-	8,  // 37: wherry.v1.Node.Dial:input_type -> wherry.v1.DialRequest
-	11, // 38: wherry.v1.Node.Usage:input_type -> wherry.v1.UsageRequest
-	16, // 39: wherry.v1.Node.History:input_type -> wherry.v1.HistoryRequest
-	18, // 40: wherry.v1.Node.Diagnose:input_type -> wherry.v1.NodeDiagnoseRequest
-	20, // 41: wherry.v1.Node.ListImages:input_type -> wherry.v1.NodeListImagesRequest
-	22, // 42: wherry.v1.Node.PullImage:input_type -> wherry.v1.NodePullImageRequest
-	24, // 43: wherry.v1.Node.InspectImage:input_type -> wherry.v1.NodeInspectImageRequest
-	26, // 44: wherry.v1.Node.RemoveImage:input_type -> wherry.v1.NodeRemoveImageRequest
-	28, // 45: wherry.v1.Node.PruneImages:input_type -> wherry.v1.NodePruneImagesRequest
-	30, // 46: wherry.v1.Node.VerifyImages:input_type -> wherry.v1.NodeVerifyImagesRequest
-	32, // 47: wherry.v1.Node.ExportImage:input_type -> wherry.v1.NodeExportImageRequest
-	34, // 48: wherry.v1.Node.HasImage:input_type -> wherry.v1.HasImageRequest
-	36, // 49: wherry.v1.Node.ReadBlob:input_type -> wherry.v1.ReadBlobRequest
-	38, // 50: wherry.v1.Node.MissingLayers:input_type -> wherry.v1.MissingLayersRequest
-	40, // 51: wherry.v1.Node.StageImage:input_type -> wherry.v1.StageImageRequest
-	42, // 52: wherry.v1.Node.FetchImports:input_type -> wherry.v1.FetchImportsRequest
-	44, // 53: wherry.v1.Node.ReadVolume:input_type -> wherry.v1.ReadVolumeRequest
-	46, // 54: wherry.v1.Node.WriteVolume:input_type -> wherry.v1.WriteVolumeRequest
-	48, // 55: wherry.v1.Node.DiscardVolume:input_type -> wherry.v1.DiscardVolumeRequest
-	50, // 56: wherry.v1.Node.ListDeletedVolumes:input_type -> wherry.v1.ListDeletedVolumesRequest
-	52, // 57: wherry.v1.Node.UndeleteVolume:input_type -> wherry.v1.UndeleteVolumeRequest
-	55, // 58: wherry.v1.Node.TakeSnapshot:input_type -> wherry.v1.TakeSnapshotRequest
-	57, // 59: wherry.v1.Node.DeleteSnapshot:input_type -> wherry.v1.DeleteSnapshotRequest
-	59, // 60: wherry.v1.Node.ListSnapshots:input_type -> wherry.v1.ListSnapshotsRequest
-	61, // 61: wherry.v1.Node.RevertVolume:input_type -> wherry.v1.RevertVolumeRequest
-	63, // 62: wherry.v1.Node.RunBackupJob:input_type -> wherry.v1.RunBackupJobRequest
-	67, // 63: wherry.v1.Node.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
-	67, // 64: wherry.v1.JobRepositories.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
-	1,  // 65: wherry.v1.Node.Logs:output_type -> wherry.v1.NodeLogsResponse
-	3,  // 66: wherry.v1.Node.ListEndedPods:output_type -> wherry.v1.NodeListEndedPodsResponse
-	5,  // 67: wherry.v1.Node.EndedLogs:output_type -> wherry.v1.NodeEndedLogsResponse
-	7,  // 68: wherry.v1.Node.Exec:output_type -> wherry.v1.NodeExecResponse
-	10, // 69: wherry.v1.Node.Dial:output_type -> wherry.v1.DialResponse
-	12, // 70: wherry.v1.Node.Usage:output_type -> wherry.v1.UsageResponse
-	17, // 71: wherry.v1.Node.History:output_type -> wherry.v1.HistoryResponse
-	19, // 72: wherry.v1.Node.Diagnose:output_type -> wherry.v1.NodeDiagnoseResponse
-	21, // 73: wherry.v1.Node.ListImages:output_type -> wherry.v1.NodeListImagesResponse
-	23, // 74: wherry.v1.Node.PullImage:output_type -> wherry.v1.NodePullImageResponse
-	25, // 75: wherry.v1.Node.InspectImage:output_type -> wherry.v1.NodeInspectImageResponse
-	27, // 76: wherry.v1.Node.RemoveImage:output_type -> wherry.v1.NodeRemoveImageResponse
-	29, // 77: wherry.v1.Node.PruneImages:output_type -> wherry.v1.NodePruneImagesResponse
-	31, // 78: wherry.v1.Node.VerifyImages:output_type -> wherry.v1.NodeVerifyImagesResponse
-	33, // 79: wherry.v1.Node.ExportImage:output_type -> wherry.v1.NodeExportImageResponse
-	35, // 80: wherry.v1.Node.HasImage:output_type -> wherry.v1.HasImageResponse
-	37, // 81: wherry.v1.Node.ReadBlob:output_type -> wherry.v1.ReadBlobResponse
-	39, // 82: wherry.v1.Node.MissingLayers:output_type -> wherry.v1.MissingLayersResponse
-	41, // 83: wherry.v1.Node.StageImage:output_type -> wherry.v1.StageImageResponse
-	43, // 84: wherry.v1.Node.FetchImports:output_type -> wherry.v1.FetchImportsResponse
-	45, // 85: wherry.v1.Node.ReadVolume:output_type -> wherry.v1.ReadVolumeResponse
-	47, // 86: wherry.v1.Node.WriteVolume:output_type -> wherry.v1.WriteVolumeResponse
-	49, // 87: wherry.v1.Node.DiscardVolume:output_type -> wherry.v1.DiscardVolumeResponse
-	51, // 88: wherry.v1.Node.ListDeletedVolumes:output_type -> wherry.v1.ListDeletedVolumesResponse
-	53, // 89: wherry.v1.Node.UndeleteVolume:output_type -> wherry.v1.UndeleteVolumeResponse
-	56, // 90: wherry.v1.Node.TakeSnapshot:output_type -> wherry.v1.TakeSnapshotResponse
-	58, // 91: wherry.v1.Node.DeleteSnapshot:output_type -> wherry.v1.DeleteSnapshotResponse
-	60, // 92: wherry.v1.Node.ListSnapshots:output_type -> wherry.v1.ListSnapshotsResponse
-	62, // 93: wherry.v1.Node.RevertVolume:output_type -> wherry.v1.RevertVolumeResponse
-	65, // 94: wherry.v1.Node.RunBackupJob:output_type -> wherry.v1.RunBackupJobResponse
-	68, // 95: wherry.v1.Node.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
-	68, // 96: wherry.v1.JobRepositories.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
-	65, // [65:97] is the sub-list for method output_type
-	33, // [33:65] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	79, // 11: wherry.v1.HistoryRequest.request:type_name -> wherry.v1.GetHistoryRequest
+	80, // 12: wherry.v1.HistoryResponse.response:type_name -> wherry.v1.GetHistoryResponse
+	81, // 13: wherry.v1.NodeDiagnoseResponse.response:type_name -> wherry.v1.DiagnoseResponse
+	82, // 14: wherry.v1.NodeListImagesResponse.images:type_name -> wherry.v1.NodeImage
+	82, // 15: wherry.v1.NodePullImageResponse.images:type_name -> wherry.v1.NodeImage
+	83, // 16: wherry.v1.NodeInspectImageRequest.pull:type_name -> wherry.v1.ImagePull
+	84, // 17: wherry.v1.NodeInspectImageResponse.image:type_name -> wherry.v1.ImageDetails
+	30, // 18: wherry.v1.ResolveTagResponse.failure:type_name -> wherry.v1.RegistryFailure
+	30, // 19: wherry.v1.FindNewerTagsResponse.failure:type_name -> wherry.v1.RegistryFailure
+	82, // 20: wherry.v1.NodePruneImagesResponse.images:type_name -> wherry.v1.NodeImage
+	85, // 21: wherry.v1.NodeVerifyImagesResponse.images:type_name -> wherry.v1.VerifiedImage
+	86, // 22: wherry.v1.MissingLayersRequest.images:type_name -> wherry.v1.ArchivedImage
+	86, // 23: wherry.v1.StageImageRequest.image:type_name -> wherry.v1.ArchivedImage
+	82, // 24: wherry.v1.FetchImportsResponse.images:type_name -> wherry.v1.NodeImage
+	87, // 25: wherry.v1.WriteVolumeRequest.volume:type_name -> google.protobuf.Any
+	87, // 26: wherry.v1.DiscardVolumeRequest.volume:type_name -> google.protobuf.Any
+	87, // 27: wherry.v1.ListDeletedVolumesResponse.volume:type_name -> google.protobuf.Any
+	87, // 28: wherry.v1.TakeSnapshotRequest.volume:type_name -> google.protobuf.Any
+	59, // 29: wherry.v1.TakeSnapshotResponse.snapshot:type_name -> wherry.v1.NodeSnapshot
+	59, // 30: wherry.v1.ListSnapshotsResponse.snapshot:type_name -> wherry.v1.NodeSnapshot
+	87, // 31: wherry.v1.RevertVolumeRequest.volume:type_name -> google.protobuf.Any
+	69, // 32: wherry.v1.RunBackupJobRequest.volumes:type_name -> wherry.v1.BackupJobVolume
+	87, // 33: wherry.v1.BackupJobVolume.volume:type_name -> google.protobuf.Any
+	71, // 34: wherry.v1.RunBackupJobResponse.results:type_name -> wherry.v1.BackupJobResult
+	0,  // 35: wherry.v1.Node.Logs:input_type -> wherry.v1.NodeLogsRequest
+	2,  // 36: wherry.v1.Node.ListEndedPods:input_type -> wherry.v1.NodeListEndedPodsRequest
+	4,  // 37: wherry.v1.Node.EndedLogs:input_type -> wherry.v1.NodeEndedLogsRequest
+	6,  // 38: wherry.v1.Node.Exec:input_type -> wherry.v1.NodeExecRequest
+	8,  // 39: wherry.v1.Node.Dial:input_type -> wherry.v1.DialRequest
+	11, // 40: wherry.v1.Node.Usage:input_type -> wherry.v1.UsageRequest
+	16, // 41: wherry.v1.Node.History:input_type -> wherry.v1.HistoryRequest
+	18, // 42: wherry.v1.Node.Diagnose:input_type -> wherry.v1.NodeDiagnoseRequest
+	20, // 43: wherry.v1.Node.ListImages:input_type -> wherry.v1.NodeListImagesRequest
+	22, // 44: wherry.v1.Node.PullImage:input_type -> wherry.v1.NodePullImageRequest
+	24, // 45: wherry.v1.Node.InspectImage:input_type -> wherry.v1.NodeInspectImageRequest
+	26, // 46: wherry.v1.Node.ResolveTag:input_type -> wherry.v1.ResolveTagRequest
+	28, // 47: wherry.v1.Node.FindNewerTags:input_type -> wherry.v1.FindNewerTagsRequest
+	31, // 48: wherry.v1.Node.RemoveImage:input_type -> wherry.v1.NodeRemoveImageRequest
+	33, // 49: wherry.v1.Node.PruneImages:input_type -> wherry.v1.NodePruneImagesRequest
+	35, // 50: wherry.v1.Node.VerifyImages:input_type -> wherry.v1.NodeVerifyImagesRequest
+	37, // 51: wherry.v1.Node.ExportImage:input_type -> wherry.v1.NodeExportImageRequest
+	39, // 52: wherry.v1.Node.HasImage:input_type -> wherry.v1.HasImageRequest
+	41, // 53: wherry.v1.Node.ReadBlob:input_type -> wherry.v1.ReadBlobRequest
+	43, // 54: wherry.v1.Node.MissingLayers:input_type -> wherry.v1.MissingLayersRequest
+	45, // 55: wherry.v1.Node.StageImage:input_type -> wherry.v1.StageImageRequest
+	47, // 56: wherry.v1.Node.FetchImports:input_type -> wherry.v1.FetchImportsRequest
+	49, // 57: wherry.v1.Node.ReadVolume:input_type -> wherry.v1.ReadVolumeRequest
+	51, // 58: wherry.v1.Node.WriteVolume:input_type -> wherry.v1.WriteVolumeRequest
+	53, // 59: wherry.v1.Node.DiscardVolume:input_type -> wherry.v1.DiscardVolumeRequest
+	55, // 60: wherry.v1.Node.ListDeletedVolumes:input_type -> wherry.v1.ListDeletedVolumesRequest
+	57, // 61: wherry.v1.Node.UndeleteVolume:input_type -> wherry.v1.UndeleteVolumeRequest
+	60, // 62: wherry.v1.Node.TakeSnapshot:input_type -> wherry.v1.TakeSnapshotRequest
+	62, // 63: wherry.v1.Node.DeleteSnapshot:input_type -> wherry.v1.DeleteSnapshotRequest
+	64, // 64: wherry.v1.Node.ListSnapshots:input_type -> wherry.v1.ListSnapshotsRequest
+	66, // 65: wherry.v1.Node.RevertVolume:input_type -> wherry.v1.RevertVolumeRequest
+	68, // 66: wherry.v1.Node.RunBackupJob:input_type -> wherry.v1.RunBackupJobRequest
+	72, // 67: wherry.v1.Node.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
+	72, // 68: wherry.v1.JobRepositories.AccessRepository:input_type -> wherry.v1.AccessRepositoryRequest
+	1,  // 69: wherry.v1.Node.Logs:output_type -> wherry.v1.NodeLogsResponse
+	3,  // 70: wherry.v1.Node.ListEndedPods:output_type -> wherry.v1.NodeListEndedPodsResponse
+	5,  // 71: wherry.v1.Node.EndedLogs:output_type -> wherry.v1.NodeEndedLogsResponse
+	7,  // 72: wherry.v1.Node.Exec:output_type -> wherry.v1.NodeExecResponse
+	10, // 73: wherry.v1.Node.Dial:output_type -> wherry.v1.DialResponse
+	12, // 74: wherry.v1.Node.Usage:output_type -> wherry.v1.UsageResponse
+	17, // 75: wherry.v1.Node.History:output_type -> wherry.v1.HistoryResponse
+	19, // 76: wherry.v1.Node.Diagnose:output_type -> wherry.v1.NodeDiagnoseResponse
+	21, // 77: wherry.v1.Node.ListImages:output_type -> wherry.v1.NodeListImagesResponse
+	23, // 78: wherry.v1.Node.PullImage:output_type -> wherry.v1.NodePullImageResponse
+	25, // 79: wherry.v1.Node.InspectImage:output_type -> wherry.v1.NodeInspectImageResponse
+	27, // 80: wherry.v1.Node.ResolveTag:output_type -> wherry.v1.ResolveTagResponse
+	29, // 81: wherry.v1.Node.FindNewerTags:output_type -> wherry.v1.FindNewerTagsResponse
+	32, // 82: wherry.v1.Node.RemoveImage:output_type -> wherry.v1.NodeRemoveImageResponse
+	34, // 83: wherry.v1.Node.PruneImages:output_type -> wherry.v1.NodePruneImagesResponse
+	36, // 84: wherry.v1.Node.VerifyImages:output_type -> wherry.v1.NodeVerifyImagesResponse
+	38, // 85: wherry.v1.Node.ExportImage:output_type -> wherry.v1.NodeExportImageResponse
+	40, // 86: wherry.v1.Node.HasImage:output_type -> wherry.v1.HasImageResponse
+	42, // 87: wherry.v1.Node.ReadBlob:output_type -> wherry.v1.ReadBlobResponse
+	44, // 88: wherry.v1.Node.MissingLayers:output_type -> wherry.v1.MissingLayersResponse
+	46, // 89: wherry.v1.Node.StageImage:output_type -> wherry.v1.StageImageResponse
+	48, // 90: wherry.v1.Node.FetchImports:output_type -> wherry.v1.FetchImportsResponse
+	50, // 91: wherry.v1.Node.ReadVolume:output_type -> wherry.v1.ReadVolumeResponse
+	52, // 92: wherry.v1.Node.WriteVolume:output_type -> wherry.v1.WriteVolumeResponse
+	54, // 93: wherry.v1.Node.DiscardVolume:output_type -> wherry.v1.DiscardVolumeResponse
+	56, // 94: wherry.v1.Node.ListDeletedVolumes:output_type -> wherry.v1.ListDeletedVolumesResponse
+	58, // 95: wherry.v1.Node.UndeleteVolume:output_type -> wherry.v1.UndeleteVolumeResponse
+	61, // 96: wherry.v1.Node.TakeSnapshot:output_type -> wherry.v1.TakeSnapshotResponse
+	63, // 97: wherry.v1.Node.DeleteSnapshot:output_type -> wherry.v1.DeleteSnapshotResponse
+	65, // 98: wherry.v1.Node.ListSnapshots:output_type -> wherry.v1.ListSnapshotsResponse
+	67, // 99: wherry.v1.Node.RevertVolume:output_type -> wherry.v1.RevertVolumeResponse
+	70, // 100: wherry.v1.Node.RunBackupJob:output_type -> wherry.v1.RunBackupJobResponse
+	73, // 101: wherry.v1.Node.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
+	73, // 102: wherry.v1.JobRepositories.AccessRepository:output_type -> wherry.v1.AccessRepositoryResponse
+	69, // [69:103] is the sub-list for method output_type
+	35, // [35:69] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_node_proto_init() }
@@ -4179,7 +4555,7 @@ func file_wherry_v1_node_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_node_proto_rawDesc), len(file_wherry_v1_node_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   69,
+			NumMessages:   74,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -30,6 +30,8 @@ const (
 	Node_ListImages_FullMethodName         = "/wherry.v1.Node/ListImages"
 	Node_PullImage_FullMethodName          = "/wherry.v1.Node/PullImage"
 	Node_InspectImage_FullMethodName       = "/wherry.v1.Node/InspectImage"
+	Node_ResolveTag_FullMethodName         = "/wherry.v1.Node/ResolveTag"
+	Node_FindNewerTags_FullMethodName      = "/wherry.v1.Node/FindNewerTags"
 	Node_RemoveImage_FullMethodName        = "/wherry.v1.Node/RemoveImage"
 	Node_PruneImages_FullMethodName        = "/wherry.v1.Node/PruneImages"
 	Node_VerifyImages_FullMethodName       = "/wherry.v1.Node/VerifyImages"
@@ -83,6 +85,10 @@ type NodeClient interface {
 	PullImage(ctx context.Context, in *NodePullImageRequest, opts ...grpc.CallOption) (*NodePullImageResponse, error)
 	// InspectImage reports the progress of the pull, if any, and then describes the image.
 	InspectImage(ctx context.Context, in *NodeInspectImageRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[NodeInspectImageResponse], error)
+	// ResolveTag asks a registry for the digest of a tag, and pulls nothing.
+	ResolveTag(ctx context.Context, in *ResolveTagRequest, opts ...grpc.CallOption) (*ResolveTagResponse, error)
+	// FindNewerTags reads the list of a repository's tags.
+	FindNewerTags(ctx context.Context, in *FindNewerTagsRequest, opts ...grpc.CallOption) (*FindNewerTagsResponse, error)
 	RemoveImage(ctx context.Context, in *NodeRemoveImageRequest, opts ...grpc.CallOption) (*NodeRemoveImageResponse, error)
 	PruneImages(ctx context.Context, in *NodePruneImagesRequest, opts ...grpc.CallOption) (*NodePruneImagesResponse, error)
 	VerifyImages(ctx context.Context, in *NodeVerifyImagesRequest, opts ...grpc.CallOption) (*NodeVerifyImagesResponse, error)
@@ -279,6 +285,26 @@ func (c *nodeClient) InspectImage(ctx context.Context, in *NodeInspectImageReque
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_InspectImageClient = grpc.ServerStreamingClient[NodeInspectImageResponse]
+
+func (c *nodeClient) ResolveTag(ctx context.Context, in *ResolveTagRequest, opts ...grpc.CallOption) (*ResolveTagResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ResolveTagResponse)
+	err := c.cc.Invoke(ctx, Node_ResolveTag_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodeClient) FindNewerTags(ctx context.Context, in *FindNewerTagsRequest, opts ...grpc.CallOption) (*FindNewerTagsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindNewerTagsResponse)
+	err := c.cc.Invoke(ctx, Node_FindNewerTags_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
 
 func (c *nodeClient) RemoveImage(ctx context.Context, in *NodeRemoveImageRequest, opts ...grpc.CallOption) (*NodeRemoveImageResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -565,6 +591,10 @@ type NodeServer interface {
 	PullImage(context.Context, *NodePullImageRequest) (*NodePullImageResponse, error)
 	// InspectImage reports the progress of the pull, if any, and then describes the image.
 	InspectImage(*NodeInspectImageRequest, grpc.ServerStreamingServer[NodeInspectImageResponse]) error
+	// ResolveTag asks a registry for the digest of a tag, and pulls nothing.
+	ResolveTag(context.Context, *ResolveTagRequest) (*ResolveTagResponse, error)
+	// FindNewerTags reads the list of a repository's tags.
+	FindNewerTags(context.Context, *FindNewerTagsRequest) (*FindNewerTagsResponse, error)
 	RemoveImage(context.Context, *NodeRemoveImageRequest) (*NodeRemoveImageResponse, error)
 	PruneImages(context.Context, *NodePruneImagesRequest) (*NodePruneImagesResponse, error)
 	VerifyImages(context.Context, *NodeVerifyImagesRequest) (*NodeVerifyImagesResponse, error)
@@ -651,6 +681,12 @@ func (UnimplementedNodeServer) PullImage(context.Context, *NodePullImageRequest)
 }
 func (UnimplementedNodeServer) InspectImage(*NodeInspectImageRequest, grpc.ServerStreamingServer[NodeInspectImageResponse]) error {
 	return status.Error(codes.Unimplemented, "method InspectImage not implemented")
+}
+func (UnimplementedNodeServer) ResolveTag(context.Context, *ResolveTagRequest) (*ResolveTagResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ResolveTag not implemented")
+}
+func (UnimplementedNodeServer) FindNewerTags(context.Context, *FindNewerTagsRequest) (*FindNewerTagsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindNewerTags not implemented")
 }
 func (UnimplementedNodeServer) RemoveImage(context.Context, *NodeRemoveImageRequest) (*NodeRemoveImageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveImage not implemented")
@@ -887,6 +923,42 @@ func _Node_InspectImage_Handler(srv interface{}, stream grpc.ServerStream) error
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Node_InspectImageServer = grpc.ServerStreamingServer[NodeInspectImageResponse]
+
+func _Node_ResolveTag_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ResolveTagRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).ResolveTag(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_ResolveTag_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).ResolveTag(ctx, req.(*ResolveTagRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Node_FindNewerTags_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindNewerTagsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodeServer).FindNewerTags(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Node_FindNewerTags_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodeServer).FindNewerTags(ctx, req.(*FindNewerTagsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
 
 func _Node_RemoveImage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(NodeRemoveImageRequest)
@@ -1210,6 +1282,14 @@ var Node_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PullImage",
 			Handler:    _Node_PullImage_Handler,
+		},
+		{
+			MethodName: "ResolveTag",
+			Handler:    _Node_ResolveTag_Handler,
+		},
+		{
+			MethodName: "FindNewerTags",
+			Handler:    _Node_FindNewerTags_Handler,
 		},
 		{
 			MethodName: "RemoveImage",

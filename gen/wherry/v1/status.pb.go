@@ -87,8 +87,10 @@ type GetStatusResponse struct {
 	Namespaces []string `protobuf:"bytes,10,rep,name=namespaces,proto3" json:"namespaces,omitempty"`
 	// The claims that should be backed up, and have never been.
 	ClaimsWithoutBackup int32 `protobuf:"varint,11,opt,name=claims_without_backup,json=claimsWithoutBackup,proto3" json:"claims_without_backup,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// What the daily check of images has found, at most 500.
+	ImageUpdates  []*ImageUpdate `protobuf:"bytes,12,rep,name=image_updates,json=imageUpdates,proto3" json:"image_updates,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse) Reset() {
@@ -196,6 +198,13 @@ func (x *GetStatusResponse) GetClaimsWithoutBackup() int32 {
 		return x.ClaimsWithoutBackup
 	}
 	return 0
+}
+
+func (x *GetStatusResponse) GetImageUpdates() []*ImageUpdate {
+	if x != nil {
+		return x.ImageUpdates
+	}
+	return nil
 }
 
 type Count struct {
@@ -1144,13 +1153,268 @@ func (x *TestAlertsResponse) GetResults() map[string]string {
 	return nil
 }
 
+type CheckImagesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Empty for all namespaces.
+	Namespace     string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckImagesRequest) Reset() {
+	*x = CheckImagesRequest{}
+	mi := &file_wherry_v1_status_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckImagesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckImagesRequest) ProtoMessage() {}
+
+func (x *CheckImagesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_status_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckImagesRequest.ProtoReflect.Descriptor instead.
+func (*CheckImagesRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *CheckImagesRequest) GetNamespace() string {
+	if x != nil {
+		return x.Namespace
+	}
+	return ""
+}
+
+type CheckImagesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The workloads that have been checked, and all that will be.
+	Done  int32 `protobuf:"varint,1,opt,name=done,proto3" json:"done,omitempty"`
+	Total int32 `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
+	// Only in the last response. Containers whose image is up to date are left out.
+	Updates       []*ImageUpdate `protobuf:"bytes,3,rep,name=updates,proto3" json:"updates,omitempty"`
+	Warnings      []string       `protobuf:"bytes,4,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckImagesResponse) Reset() {
+	*x = CheckImagesResponse{}
+	mi := &file_wherry_v1_status_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckImagesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckImagesResponse) ProtoMessage() {}
+
+func (x *CheckImagesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_status_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckImagesResponse.ProtoReflect.Descriptor instead.
+func (*CheckImagesResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *CheckImagesResponse) GetDone() int32 {
+	if x != nil {
+		return x.Done
+	}
+	return 0
+}
+
+func (x *CheckImagesResponse) GetTotal() int32 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *CheckImagesResponse) GetUpdates() []*ImageUpdate {
+	if x != nil {
+		return x.Updates
+	}
+	return nil
+}
+
+func (x *CheckImagesResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
+// ImageUpdate is a container that has a newer image, or could not be checked.
+type ImageUpdate struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Workload  *Subject               `protobuf:"bytes,1,opt,name=workload,proto3" json:"workload,omitempty"`
+	Container string                 `protobuf:"bytes,2,opt,name=container,proto3" json:"container,omitempty"`
+	// As the template has it.
+	Image string `protobuf:"bytes,3,opt,name=image,proto3" json:"image,omitempty"`
+	// The tag's new digest, if the tag has moved.
+	Digest string `protobuf:"bytes,4,opt,name=digest,proto3" json:"digest,omitempty"`
+	// The newest tags of the same pattern, if they are newer than the image's.
+	Patch string `protobuf:"bytes,5,opt,name=patch,proto3" json:"patch,omitempty"`
+	Minor string `protobuf:"bytes,6,opt,name=minor,proto3" json:"minor,omitempty"`
+	Major string `protobuf:"bytes,7,opt,name=major,proto3" json:"major,omitempty"`
+	// Why the check has failed or is incomplete.
+	Failure string `protobuf:"bytes,8,opt,name=failure,proto3" json:"failure,omitempty"`
+	Checked string `protobuf:"bytes,9,opt,name=checked,proto3" json:"checked,omitempty"`
+	// The program that owns the workload, such as Flux.
+	ManagedBy string `protobuf:"bytes,10,opt,name=managed_by,json=managedBy,proto3" json:"managed_by,omitempty"`
+	// The value of the annotation wherry.dev/auto-update.
+	AutoUpdate string `protobuf:"bytes,11,opt,name=auto_update,json=autoUpdate,proto3" json:"auto_update,omitempty"`
+	// With auto_update: why Wherry does not update the container.
+	Held          string `protobuf:"bytes,12,opt,name=held,proto3" json:"held,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImageUpdate) Reset() {
+	*x = ImageUpdate{}
+	mi := &file_wherry_v1_status_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImageUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImageUpdate) ProtoMessage() {}
+
+func (x *ImageUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_status_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImageUpdate.ProtoReflect.Descriptor instead.
+func (*ImageUpdate) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ImageUpdate) GetWorkload() *Subject {
+	if x != nil {
+		return x.Workload
+	}
+	return nil
+}
+
+func (x *ImageUpdate) GetContainer() string {
+	if x != nil {
+		return x.Container
+	}
+	return ""
+}
+
+func (x *ImageUpdate) GetImage() string {
+	if x != nil {
+		return x.Image
+	}
+	return ""
+}
+
+func (x *ImageUpdate) GetDigest() string {
+	if x != nil {
+		return x.Digest
+	}
+	return ""
+}
+
+func (x *ImageUpdate) GetPatch() string {
+	if x != nil {
+		return x.Patch
+	}
+	return ""
+}
+
+func (x *ImageUpdate) GetMinor() string {
+	if x != nil {
+		return x.Minor
+	}
+	return ""
+}
+
+func (x *ImageUpdate) GetMajor() string {
+	if x != nil {
+		return x.Major
+	}
+	return ""
+}
+
+func (x *ImageUpdate) GetFailure() string {
+	if x != nil {
+		return x.Failure
+	}
+	return ""
+}
+
+func (x *ImageUpdate) GetChecked() string {
+	if x != nil {
+		return x.Checked
+	}
+	return ""
+}
+
+func (x *ImageUpdate) GetManagedBy() string {
+	if x != nil {
+		return x.ManagedBy
+	}
+	return ""
+}
+
+func (x *ImageUpdate) GetAutoUpdate() string {
+	if x != nil {
+		return x.AutoUpdate
+	}
+	return ""
+}
+
+func (x *ImageUpdate) GetHeld() string {
+	if x != nil {
+		return x.Held
+	}
+	return ""
+}
+
 var File_wherry_v1_status_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"\x16wherry/v1/status.proto\x12\twherry.v1\"0\n" +
 	"\x10GetStatusRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xe8\x03\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xa5\x04\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\bproblems\x18\x01 \x03(\v2\x12.wherry.v1.ProblemR\bproblems\x12#\n" +
 	"\rproblem_count\x18\x02 \x01(\x05R\fproblemCount\x120\n" +
@@ -1167,7 +1431,8 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"namespaces\x18\n" +
 	" \x03(\tR\n" +
 	"namespaces\x122\n" +
-	"\x15claims_without_backup\x18\v \x01(\x05R\x13claimsWithoutBackup\"3\n" +
+	"\x15claims_without_backup\x18\v \x01(\x05R\x13claimsWithoutBackup\x12;\n" +
+	"\rimage_updates\x18\f \x03(\v2\x16.wherry.v1.ImageUpdateR\fimageUpdates\"3\n" +
 	"\x05Count\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x05R\x05ready\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\"m\n" +
@@ -1241,14 +1506,38 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\aresults\x18\x01 \x03(\v2*.wherry.v1.TestAlertsResponse.ResultsEntryR\aresults\x1a:\n" +
 	"\fResultsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x012\xa8\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"2\n" +
+	"\x12CheckImagesRequest\x12\x1c\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\x8d\x01\n" +
+	"\x13CheckImagesResponse\x12\x12\n" +
+	"\x04done\x18\x01 \x01(\x05R\x04done\x12\x14\n" +
+	"\x05total\x18\x02 \x01(\x05R\x05total\x120\n" +
+	"\aupdates\x18\x03 \x03(\v2\x16.wherry.v1.ImageUpdateR\aupdates\x12\x1a\n" +
+	"\bwarnings\x18\x04 \x03(\tR\bwarnings\"\xd3\x02\n" +
+	"\vImageUpdate\x12.\n" +
+	"\bworkload\x18\x01 \x01(\v2\x12.wherry.v1.SubjectR\bworkload\x12\x1c\n" +
+	"\tcontainer\x18\x02 \x01(\tR\tcontainer\x12\x14\n" +
+	"\x05image\x18\x03 \x01(\tR\x05image\x12\x16\n" +
+	"\x06digest\x18\x04 \x01(\tR\x06digest\x12\x14\n" +
+	"\x05patch\x18\x05 \x01(\tR\x05patch\x12\x14\n" +
+	"\x05minor\x18\x06 \x01(\tR\x05minor\x12\x14\n" +
+	"\x05major\x18\a \x01(\tR\x05major\x12\x18\n" +
+	"\afailure\x18\b \x01(\tR\afailure\x12\x18\n" +
+	"\achecked\x18\t \x01(\tR\achecked\x12\x1d\n" +
+	"\n" +
+	"managed_by\x18\n" +
+	" \x01(\tR\tmanagedBy\x12\x1f\n" +
+	"\vauto_update\x18\v \x01(\tR\n" +
+	"autoUpdate\x12\x12\n" +
+	"\x04held\x18\f \x01(\tR\x04held2\xf8\x02\n" +
 	"\x06Status\x12F\n" +
 	"\tGetStatus\x12\x1b.wherry.v1.GetStatusRequest\x1a\x1c.wherry.v1.GetStatusResponse\x12@\n" +
 	"\aExplain\x12\x19.wherry.v1.ExplainRequest\x1a\x1a.wherry.v1.ExplainResponse\x12I\n" +
 	"\n" +
 	"GetHistory\x12\x1c.wherry.v1.GetHistoryRequest\x1a\x1d.wherry.v1.GetHistoryResponse\x12I\n" +
 	"\n" +
-	"TestAlerts\x12\x1c.wherry.v1.TestAlertsRequest\x1a\x1d.wherry.v1.TestAlertsResponseB9Z7github.com/wherry-project/wherry/gen/wherry/v1;wherryv1b\x06proto3"
+	"TestAlerts\x12\x1c.wherry.v1.TestAlertsRequest\x1a\x1d.wherry.v1.TestAlertsResponse\x12N\n" +
+	"\vCheckImages\x12\x1d.wherry.v1.CheckImagesRequest\x1a\x1e.wherry.v1.CheckImagesResponse0\x01B9Z7github.com/wherry-project/wherry/gen/wherry/v1;wherryv1b\x06proto3"
 
 var (
 	file_wherry_v1_status_proto_rawDescOnce sync.Once
@@ -1262,26 +1551,29 @@ func file_wherry_v1_status_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_status_proto_rawDescData
 }
 
-var file_wherry_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_wherry_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_wherry_v1_status_proto_goTypes = []any{
-	(*GetStatusRequest)(nil),   // 0: wherry.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),  // 1: wherry.v1.GetStatusResponse
-	(*Count)(nil),              // 2: wherry.v1.Count
-	(*MemberState)(nil),        // 3: wherry.v1.MemberState
-	(*ServedCertificate)(nil),  // 4: wherry.v1.ServedCertificate
-	(*Subject)(nil),            // 5: wherry.v1.Subject
-	(*Problem)(nil),            // 6: wherry.v1.Problem
-	(*ContainerLog)(nil),       // 7: wherry.v1.ContainerLog
-	(*ExplainRequest)(nil),     // 8: wherry.v1.ExplainRequest
-	(*ExplainResponse)(nil),    // 9: wherry.v1.ExplainResponse
-	(*Chain)(nil),              // 10: wherry.v1.Chain
-	(*GetHistoryRequest)(nil),  // 11: wherry.v1.GetHistoryRequest
-	(*GetHistoryResponse)(nil), // 12: wherry.v1.GetHistoryResponse
-	(*History)(nil),            // 13: wherry.v1.History
-	(*ClaimUsage)(nil),         // 14: wherry.v1.ClaimUsage
-	(*TestAlertsRequest)(nil),  // 15: wherry.v1.TestAlertsRequest
-	(*TestAlertsResponse)(nil), // 16: wherry.v1.TestAlertsResponse
-	nil,                        // 17: wherry.v1.TestAlertsResponse.ResultsEntry
+	(*GetStatusRequest)(nil),    // 0: wherry.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),   // 1: wherry.v1.GetStatusResponse
+	(*Count)(nil),               // 2: wherry.v1.Count
+	(*MemberState)(nil),         // 3: wherry.v1.MemberState
+	(*ServedCertificate)(nil),   // 4: wherry.v1.ServedCertificate
+	(*Subject)(nil),             // 5: wherry.v1.Subject
+	(*Problem)(nil),             // 6: wherry.v1.Problem
+	(*ContainerLog)(nil),        // 7: wherry.v1.ContainerLog
+	(*ExplainRequest)(nil),      // 8: wherry.v1.ExplainRequest
+	(*ExplainResponse)(nil),     // 9: wherry.v1.ExplainResponse
+	(*Chain)(nil),               // 10: wherry.v1.Chain
+	(*GetHistoryRequest)(nil),   // 11: wherry.v1.GetHistoryRequest
+	(*GetHistoryResponse)(nil),  // 12: wherry.v1.GetHistoryResponse
+	(*History)(nil),             // 13: wherry.v1.History
+	(*ClaimUsage)(nil),          // 14: wherry.v1.ClaimUsage
+	(*TestAlertsRequest)(nil),   // 15: wherry.v1.TestAlertsRequest
+	(*TestAlertsResponse)(nil),  // 16: wherry.v1.TestAlertsResponse
+	(*CheckImagesRequest)(nil),  // 17: wherry.v1.CheckImagesRequest
+	(*CheckImagesResponse)(nil), // 18: wherry.v1.CheckImagesResponse
+	(*ImageUpdate)(nil),         // 19: wherry.v1.ImageUpdate
+	nil,                         // 20: wherry.v1.TestAlertsResponse.ResultsEntry
 }
 var file_wherry_v1_status_proto_depIdxs = []int32{
 	6,  // 0: wherry.v1.GetStatusResponse.problems:type_name -> wherry.v1.Problem
@@ -1290,29 +1582,34 @@ var file_wherry_v1_status_proto_depIdxs = []int32{
 	2,  // 3: wherry.v1.GetStatusResponse.pods:type_name -> wherry.v1.Count
 	2,  // 4: wherry.v1.GetStatusResponse.claims:type_name -> wherry.v1.Count
 	4,  // 5: wherry.v1.GetStatusResponse.certificates:type_name -> wherry.v1.ServedCertificate
-	5,  // 6: wherry.v1.ServedCertificate.ingress:type_name -> wherry.v1.Subject
-	5,  // 7: wherry.v1.Problem.object:type_name -> wherry.v1.Subject
-	5,  // 8: wherry.v1.Problem.consequences:type_name -> wherry.v1.Subject
-	7,  // 9: wherry.v1.Problem.log:type_name -> wherry.v1.ContainerLog
-	10, // 10: wherry.v1.ExplainResponse.chains:type_name -> wherry.v1.Chain
-	6,  // 11: wherry.v1.Chain.steps:type_name -> wherry.v1.Problem
-	5,  // 12: wherry.v1.GetHistoryRequest.of:type_name -> wherry.v1.Subject
-	13, // 13: wherry.v1.GetHistoryResponse.histories:type_name -> wherry.v1.History
-	14, // 14: wherry.v1.GetHistoryResponse.claims:type_name -> wherry.v1.ClaimUsage
-	17, // 15: wherry.v1.TestAlertsResponse.results:type_name -> wherry.v1.TestAlertsResponse.ResultsEntry
-	0,  // 16: wherry.v1.Status.GetStatus:input_type -> wherry.v1.GetStatusRequest
-	8,  // 17: wherry.v1.Status.Explain:input_type -> wherry.v1.ExplainRequest
-	11, // 18: wherry.v1.Status.GetHistory:input_type -> wherry.v1.GetHistoryRequest
-	15, // 19: wherry.v1.Status.TestAlerts:input_type -> wherry.v1.TestAlertsRequest
-	1,  // 20: wherry.v1.Status.GetStatus:output_type -> wherry.v1.GetStatusResponse
-	9,  // 21: wherry.v1.Status.Explain:output_type -> wherry.v1.ExplainResponse
-	12, // 22: wherry.v1.Status.GetHistory:output_type -> wherry.v1.GetHistoryResponse
-	16, // 23: wherry.v1.Status.TestAlerts:output_type -> wherry.v1.TestAlertsResponse
-	20, // [20:24] is the sub-list for method output_type
-	16, // [16:20] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	19, // 6: wherry.v1.GetStatusResponse.image_updates:type_name -> wherry.v1.ImageUpdate
+	5,  // 7: wherry.v1.ServedCertificate.ingress:type_name -> wherry.v1.Subject
+	5,  // 8: wherry.v1.Problem.object:type_name -> wherry.v1.Subject
+	5,  // 9: wherry.v1.Problem.consequences:type_name -> wherry.v1.Subject
+	7,  // 10: wherry.v1.Problem.log:type_name -> wherry.v1.ContainerLog
+	10, // 11: wherry.v1.ExplainResponse.chains:type_name -> wherry.v1.Chain
+	6,  // 12: wherry.v1.Chain.steps:type_name -> wherry.v1.Problem
+	5,  // 13: wherry.v1.GetHistoryRequest.of:type_name -> wherry.v1.Subject
+	13, // 14: wherry.v1.GetHistoryResponse.histories:type_name -> wherry.v1.History
+	14, // 15: wherry.v1.GetHistoryResponse.claims:type_name -> wherry.v1.ClaimUsage
+	20, // 16: wherry.v1.TestAlertsResponse.results:type_name -> wherry.v1.TestAlertsResponse.ResultsEntry
+	19, // 17: wherry.v1.CheckImagesResponse.updates:type_name -> wherry.v1.ImageUpdate
+	5,  // 18: wherry.v1.ImageUpdate.workload:type_name -> wherry.v1.Subject
+	0,  // 19: wherry.v1.Status.GetStatus:input_type -> wherry.v1.GetStatusRequest
+	8,  // 20: wherry.v1.Status.Explain:input_type -> wherry.v1.ExplainRequest
+	11, // 21: wherry.v1.Status.GetHistory:input_type -> wherry.v1.GetHistoryRequest
+	15, // 22: wherry.v1.Status.TestAlerts:input_type -> wherry.v1.TestAlertsRequest
+	17, // 23: wherry.v1.Status.CheckImages:input_type -> wherry.v1.CheckImagesRequest
+	1,  // 24: wherry.v1.Status.GetStatus:output_type -> wherry.v1.GetStatusResponse
+	9,  // 25: wherry.v1.Status.Explain:output_type -> wherry.v1.ExplainResponse
+	12, // 26: wherry.v1.Status.GetHistory:output_type -> wherry.v1.GetHistoryResponse
+	16, // 27: wherry.v1.Status.TestAlerts:output_type -> wherry.v1.TestAlertsResponse
+	18, // 28: wherry.v1.Status.CheckImages:output_type -> wherry.v1.CheckImagesResponse
+	24, // [24:29] is the sub-list for method output_type
+	19, // [19:24] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_status_proto_init() }
@@ -1326,7 +1623,7 @@ func file_wherry_v1_status_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_status_proto_rawDesc), len(file_wherry_v1_status_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,10 +19,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Status_GetStatus_FullMethodName  = "/wherry.v1.Status/GetStatus"
-	Status_Explain_FullMethodName    = "/wherry.v1.Status/Explain"
-	Status_GetHistory_FullMethodName = "/wherry.v1.Status/GetHistory"
-	Status_TestAlerts_FullMethodName = "/wherry.v1.Status/TestAlerts"
+	Status_GetStatus_FullMethodName   = "/wherry.v1.Status/GetStatus"
+	Status_Explain_FullMethodName     = "/wherry.v1.Status/Explain"
+	Status_GetHistory_FullMethodName  = "/wherry.v1.Status/GetHistory"
+	Status_TestAlerts_FullMethodName  = "/wherry.v1.Status/TestAlerts"
+	Status_CheckImages_FullMethodName = "/wherry.v1.Status/CheckImages"
 )
 
 // StatusClient is the client API for Status service.
@@ -41,6 +42,10 @@ type StatusClient interface {
 	// TestAlerts sends a message to each receiver. It needs the right to create Secrets
 	// in kube-system.
 	TestAlerts(ctx context.Context, in *TestAlertsRequest, opts ...grpc.CallOption) (*TestAlertsResponse, error)
+	// CheckImages asks the registries for newer images of the workloads that the user may
+	// change. A workload that the user may only read gets the result of the daily check.
+	// The last response has the result; the others report the progress.
+	CheckImages(ctx context.Context, in *CheckImagesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CheckImagesResponse], error)
 }
 
 type statusClient struct {
@@ -91,6 +96,25 @@ func (c *statusClient) TestAlerts(ctx context.Context, in *TestAlertsRequest, op
 	return out, nil
 }
 
+func (c *statusClient) CheckImages(ctx context.Context, in *CheckImagesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CheckImagesResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Status_ServiceDesc.Streams[0], Status_CheckImages_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[CheckImagesRequest, CheckImagesResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Status_CheckImagesClient = grpc.ServerStreamingClient[CheckImagesResponse]
+
 // StatusServer is the server API for Status service.
 // All implementations must embed UnimplementedStatusServer
 // for forward compatibility.
@@ -107,6 +131,10 @@ type StatusServer interface {
 	// TestAlerts sends a message to each receiver. It needs the right to create Secrets
 	// in kube-system.
 	TestAlerts(context.Context, *TestAlertsRequest) (*TestAlertsResponse, error)
+	// CheckImages asks the registries for newer images of the workloads that the user may
+	// change. A workload that the user may only read gets the result of the daily check.
+	// The last response has the result; the others report the progress.
+	CheckImages(*CheckImagesRequest, grpc.ServerStreamingServer[CheckImagesResponse]) error
 	mustEmbedUnimplementedStatusServer()
 }
 
@@ -128,6 +156,9 @@ func (UnimplementedStatusServer) GetHistory(context.Context, *GetHistoryRequest)
 }
 func (UnimplementedStatusServer) TestAlerts(context.Context, *TestAlertsRequest) (*TestAlertsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method TestAlerts not implemented")
+}
+func (UnimplementedStatusServer) CheckImages(*CheckImagesRequest, grpc.ServerStreamingServer[CheckImagesResponse]) error {
+	return status.Error(codes.Unimplemented, "method CheckImages not implemented")
 }
 func (UnimplementedStatusServer) mustEmbedUnimplementedStatusServer() {}
 func (UnimplementedStatusServer) testEmbeddedByValue()                {}
@@ -222,6 +253,17 @@ func _Status_TestAlerts_Handler(srv interface{}, ctx context.Context, dec func(i
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Status_CheckImages_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(CheckImagesRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(StatusServer).CheckImages(m, &grpc.GenericServerStream[CheckImagesRequest, CheckImagesResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Status_CheckImagesServer = grpc.ServerStreamingServer[CheckImagesResponse]
+
 // Status_ServiceDesc is the grpc.ServiceDesc for Status service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -246,6 +288,12 @@ var Status_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Status_TestAlerts_Handler,
 		},
 	},
-	Streams:  []grpc.StreamDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "CheckImages",
+			Handler:       _Status_CheckImages_Handler,
+			ServerStreams: true,
+		},
+	},
 	Metadata: "wherry/v1/status.proto",
 }

@@ -44,6 +44,7 @@ type Settings struct {
 	Backup                              Backup
 	AlertGracePeriod                    time.Duration
 	DNSForward                          DNSForward
+	DailyImageCheck                     bool
 }
 
 // LoadBalancerNone is the value of LoadBalancer with which Wherry provides no load balancers.
@@ -121,6 +122,9 @@ var table = []setting{
 			_, err := to.Registries.Parse()
 			return err == nil
 		}},
+	{"daily-image-check", "false", boolean,
+		"Whether Wherry asks the registries once a day for newer images of all workloads, as `wherry image outdated` does.",
+		flag(func(s *Settings) *bool { return &s.DailyImageCheck })},
 	{"alert-grace-period", "5m", "5s to 24h", "How long a problem must last before it causes an alert ([status.md](status.md#alerts)).",
 		value(time.ParseDuration, func(s *Settings) *time.Duration { return &s.AlertGracePeriod })},
 	{"backup-schedule", "0 3 * * *", claims.Schedules,

@@ -92,7 +92,7 @@ func Wherry() Rules {
 		},
 		Layers: []string{
 			`base/atomicfile base/beneath base/bytestream base/certparse base/connlimit base/crontab base/keyed
-			base/guard base/messages base/mounts base/wallclock base/wake base/writable api/routing
+			base/guard base/imagetag base/messages base/mounts base/wallclock base/wake base/writable api/routing
 			api/gateways/protections api/jobs api/memo api/routing/patterns
 			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
 			// Foundations.
@@ -102,7 +102,7 @@ func Wherry() Rules {
 			// The model.
 			`base/configfile pki/join backup/restic
 			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support
-			api/diagnostics api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
+			api/autoupdate api/diagnostics api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
 			// Contracts and mechanisms.
 			`api/assignment api/catalog api/gateways api/imports api/kinds/* api/settings api/volumedata backup/job
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook

@@ -12,6 +12,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -21,6 +22,7 @@ func validateDeployment(d *appsv1.Deployment) field.ErrorList {
 	errs := notNegative(path, named{"replicas", int64(ptr.Deref(s.Replicas, 0))})
 	errs = append(errs, podspec.ValidateSwitch(d, podspec.AutoRollback)...)
 	errs = append(errs, podspec.ValidateSwitch(d, podspec.RolloutOnConfig)...)
+	errs = append(errs, autoupdate.Validate(d)...)
 	selector, more := validateSelector(s.Selector, "deployment", path.Child("selector"))
 	errs = append(errs, more...)
 	errs = append(errs, validateTemplate(&s.Template, selector, path.Child("template"))...)

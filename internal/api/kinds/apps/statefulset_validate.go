@@ -13,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
@@ -21,6 +22,7 @@ func validateStatefulSet(set *appsv1.StatefulSet) field.ErrorList {
 	s := &set.Spec
 	path := field.NewPath("spec")
 	errs := podspec.ValidateSwitch(set, podspec.RolloutOnConfig)
+	errs = append(errs, autoupdate.Validate(set)...)
 	switch p := s.PodManagementPolicy; p {
 	case "":
 		errs = append(errs, field.Required(path.Child("podManagementPolicy"), ""))

@@ -19,6 +19,7 @@ bad:
 - {status: true, set: {status: {readyReplicas: 1}}, want: "status.readyReplicas: Invalid value", text: cannot be greater than status.replicas}
 - {set: {metadata: {annotations: {wherry.dev/auto-rollback: "yes"}}}, want: "metadata.annotations[wherry.dev/auto-rollback]: Invalid value", text: 'must be "true" or "false"'}
 - {set: {spec: {template: {metadata: {annotations: {wherry.dev/start-after: "db,"}}}}}, want: "spec.template.metadata.annotations[wherry.dev/start-after]: Invalid value", text: list Services as NAME or NAME.NAMESPACE}
+- {set: {metadata: {annotations: {wherry.dev/auto-update: "true"}}}, want: "metadata.annotations[wherry.dev/auto-update]: Invalid value", text: 'must be "digest"'}
 - {set: {metadata: {annotations: {wherry.dev/rollout-on-config: "on"}}}, want: "metadata.annotations[wherry.dev/rollout-on-config]: Invalid value", text: 'must be "true" or "false"'}
 ---
 base: {apiVersion: apps/v1, kind: ReplicaSet, metadata: {name: r, namespace: shop}, spec: {selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i}]}}}}

@@ -1,0 +1,159 @@
+// Package imagetag compares the tags of images. Tags follow no standard, so a tag is compared only with tags of
+// the same pattern: the same text around the same number of numbers.
+package imagetag
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// Step is the size of a change between two images. A larger Step is a larger change.
+type Step int
+
+// The steps.
+const (
+	None   Step = iota
+	Digest      // the same tag with other content
+	Patch       // the third or a later number
+	Minor       // the second number
+	Major       // the first number
+)
+
+// Newer has the newest tag for each size of step from a tag. A field is empty if there is no such tag.
+type Newer struct {
+	Patch string `json:"patch,omitempty"`
+	Minor string `json:"minor,omitempty"`
+	Major string `json:"major,omitempty"`
+}
+
+// Tags returns the tags that are set, the newest first.
+func (n Newer) Tags() []string {
+	return slices.DeleteFunc([]string{n.Major, n.Minor, n.Patch}, func(tag string) bool { return tag == "" })
+}
+
+// Find returns the newest successors of current among tags. Successors can be passed again with more tags, so
+// a long list can be read in parts.
+func Find(current string, tags []string) Newer {
+	from, ok := parse(current)
+	if !ok {
+		return Newer{}
+	}
+	var newest [Major + 1]version
+	for _, tag := range tags {
+		v, ok := parse(tag)
+		if !ok {
+			continue
+		}
+		if step := from.stepTo(v); step != None && v.follows(newest[step]) {
+			newest[step] = v
+		}
+	}
+	return Newer{Patch: newest[Patch].tag, Minor: newest[Minor].tag, Major: newest[Major].tag}
+}
+
+// IsVersion reports whether a tag can have successors. A tag such as latest cannot.
+func IsVersion(tag string) bool {
+	_, ok := parse(tag)
+	return ok
+}
+
+// version is a parsed tag. For v1.24.3-alpine3.19 the pattern is v#.#.#-alpine#.#, the release is 1, 24, 3, and the
+// variant is 3, 19.
+type version struct {
+	tag, pattern     string
+	release, variant []uint64
+}
+
+// expressions are compiled at their first use, which most processes never reach.
+type expressions struct{ tag, number, unstable, commit, build *regexp.Regexp }
+
+var compiled = sync.OnceValue(func() expressions {
+	return expressions{
+		// A prefix, the release, and a suffix.
+		tag:    regexp.MustCompile(`^(v?|[A-Za-z][A-Za-z._-]*[._-]v?)([0-9]+(?:\.[0-9]+)*)([A-Za-z_-][\w.-]*)?$`),
+		number: regexp.MustCompile(`[0-9]+`),
+		unstable: regexp.MustCompile(
+			`(?i)(^|[^a-z])(alpha|beta|rc|pre|preview|dev|develop|nightly|snapshot|canary|unstable|test|pr)([^a-z]|$)|[0-9][ab][0-9]`),
+		commit: regexp.MustCompile(`(^|[._-])g?([0-9a-f]{7,40})($|[._-])`),
+		// The end of a pattern whose last number counts the builds of a release, as in -1, -r2 and -ls123.
+		build: regexp.MustCompile(`(#-|[._-](r|ls|build|rev))#$`),
+	}
+})
+
+// maxTag is the length of the longest valid tag.
+const maxTag = 128
+
+// parse returns false for a tag without a version, for a pre-release, and for a tag with the hash of a commit.
+func parse(tag string) (version, bool) {
+	if len(tag) > maxTag {
+		return version{}, false
+	}
+	re := compiled()
+	parts := re.tag.FindStringSubmatch(tag)
+	if parts == nil || re.unstable.MatchString(tag) {
+		return version{}, false
+	}
+	if hash := re.commit.FindStringSubmatch(tag); hash != nil && strings.ContainsAny(hash[2], "abcdef") {
+		return version{}, false
+	}
+	var numbers []uint64
+	for _, digits := range re.number.FindAllString(tag, -1) {
+		n, err := strconv.ParseUint(digits, 10, 64)
+		if err != nil {
+			return version{}, false
+		}
+		numbers = append(numbers, n)
+	}
+	count := strings.Count(parts[2], ".") + 1
+	return version{
+		tag:     tag,
+		pattern: re.number.ReplaceAllString(tag, "#"),
+		release: numbers[:count],
+		variant: numbers[count:],
+	}, true
+}
+
+// follows reports whether v is newer than other, which has the same pattern or is the zero value.
+func (v version) follows(other version) bool {
+	return slices.Compare(slices.Concat(v.release, v.variant), slices.Concat(other.release, other.variant)) > 0
+}
+
+// stepTo returns the size of the step from v to next, or None if next is no successor.
+func (v version) stepTo(next version) Step {
+	if v.pattern != next.pattern || !next.follows(v) || !v.sameVariant(next) {
+		return None
+	}
+	for place, from := range v.release {
+		switch to := next.release[place]; {
+		case from == to:
+		case !sameScheme(place, from, to):
+			return None
+		default:
+			return max(Major-Step(place), Patch)
+		}
+	}
+	return Patch // another build of the same release
+}
+
+// sameVariant reports whether next is the same variant as v. The numbers of a variant must stay, since they may
+// name a database, as in -pg16. Only a final build number may change.
+func (v version) sameVariant(next version) bool {
+	fixed := len(v.variant)
+	if fixed > 0 && compiled().build.MatchString(v.pattern) {
+		fixed--
+	}
+	return slices.Equal(v.variant[:fixed], next.variant[:fixed])
+}
+
+// sameScheme reports whether a number can grow from one value to another within the same numbering. Repositories mix
+// versions with dates and build numbers, and neither 20240101 nor 2021.11.10 is a successor of 3 or 4.6.0.
+func sameScheme(place int, from, to uint64) bool {
+	const year, maxMajorJump = 1000, 50
+	if to >= year {
+		return to/2 <= from
+	}
+	return place > 0 || to-from <= maxMajorJump
+}
