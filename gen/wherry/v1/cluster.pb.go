@@ -81,7 +81,9 @@ type JoinRequest struct {
 	// host:7443 of a joining controld.
 	Address string `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"`
 	// The newest level that the caller understands.
-	Level         uint32 `protobuf:"varint,6,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32 `protobuf:"varint,6,opt,name=level,proto3" json:"level,omitempty"`
+	// The joining controld is to be a standby: a member that gets no vote.
+	Standby       bool `protobuf:"varint,7,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -158,6 +160,13 @@ func (x *JoinRequest) GetLevel() uint32 {
 	return 0
 }
 
+func (x *JoinRequest) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
 type JoinResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// DER, leaf first.
@@ -173,7 +182,9 @@ type JoinResponse struct {
 	// The joining controld's Raft identity.
 	MemberId string `protobuf:"bytes,8,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	// The cluster's level.
-	Level         uint32 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`
+	// Confirms the request's field standby, which older versions ignore.
+	Standby       bool `protobuf:"varint,10,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -271,6 +282,13 @@ func (x *JoinResponse) GetLevel() uint32 {
 	return 0
 }
 
+func (x *JoinResponse) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
 type CheckJoinRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// As in JoinRequest.
@@ -288,7 +306,9 @@ type CheckJoinRequest struct {
 	Labels []string `protobuf:"bytes,7,rep,name=labels,proto3" json:"labels,omitempty"`
 	Taints []string `protobuf:"bytes,8,rep,name=taints,proto3" json:"taints,omitempty"`
 	// As in JoinRequest.
-	Level         uint32 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`
+	Level uint32 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`
+	// As in JoinRequest.
+	Standby       bool `protobuf:"varint,10,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -386,6 +406,13 @@ func (x *CheckJoinRequest) GetLevel() uint32 {
 	return 0
 }
 
+func (x *CheckJoinRequest) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
 type CheckJoinResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	PodCidr     string                 `protobuf:"bytes,1,opt,name=pod_cidr,json=podCidr,proto3" json:"pod_cidr,omitempty"`
@@ -396,7 +423,9 @@ type CheckJoinResponse struct {
 	OtherMembers int32 `protobuf:"varint,4,opt,name=other_members,json=otherMembers,proto3" json:"other_members,omitempty"`
 	// Only for a replacement: the local volumes with data on the node, by handle. The
 	// value is the claim, as NAMESPACE/NAME, or the name of a volume without a claim.
-	Volumes       map[string]string `protobuf:"bytes,5,rep,name=volumes,proto3" json:"volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Volumes map[string]string `protobuf:"bytes,5,rep,name=volumes,proto3" json:"volumes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// As in JoinResponse.
+	Standby       bool `protobuf:"varint,6,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -464,6 +493,13 @@ func (x *CheckJoinResponse) GetVolumes() map[string]string {
 		return x.Volumes
 	}
 	return nil
+}
+
+func (x *CheckJoinResponse) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
 }
 
 type RenewRequest struct {
@@ -1552,7 +1588,11 @@ type Member struct {
 	// The member responded before the deadline.
 	Reachable bool `protobuf:"varint,6,opt,name=reachable,proto3" json:"reachable,omitempty"`
 	// The ID of the member that this one replaces as soon as it has caught up.
-	Replaces      string `protobuf:"bytes,7,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	Replaces string `protobuf:"bytes,7,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	// The member has no vote, and gets none by itself.
+	Standby bool `protobuf:"varint,8,opt,name=standby,proto3" json:"standby,omitempty"`
+	// The member has the setting lead: last. False if the member is not reachable.
+	LeadsLast     bool `protobuf:"varint,9,opt,name=leads_last,json=leadsLast,proto3" json:"leads_last,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1636,6 +1676,109 @@ func (x *Member) GetReplaces() string {
 	return ""
 }
 
+func (x *Member) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
+func (x *Member) GetLeadsLast() bool {
+	if x != nil {
+		return x.LeadsLast
+	}
+	return false
+}
+
+type SetStandbyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// False gives the member a vote.
+	Standby       bool `protobuf:"varint,2,opt,name=standby,proto3" json:"standby,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetStandbyRequest) Reset() {
+	*x = SetStandbyRequest{}
+	mi := &file_wherry_v1_cluster_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetStandbyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetStandbyRequest) ProtoMessage() {}
+
+func (x *SetStandbyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_cluster_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetStandbyRequest.ProtoReflect.Descriptor instead.
+func (*SetStandbyRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *SetStandbyRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *SetStandbyRequest) GetStandby() bool {
+	if x != nil {
+		return x.Standby
+	}
+	return false
+}
+
+type SetStandbyResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetStandbyResponse) Reset() {
+	*x = SetStandbyResponse{}
+	mi := &file_wherry_v1_cluster_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetStandbyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetStandbyResponse) ProtoMessage() {}
+
+func (x *SetStandbyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_cluster_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetStandbyResponse.ProtoReflect.Descriptor instead.
+func (*SetStandbyResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{28}
+}
+
 type RemoveMemberRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1645,7 +1788,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[27]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1657,7 +1800,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[27]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1670,7 +1813,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RemoveMemberRequest) GetId() string {
@@ -1688,7 +1831,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[28]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1700,7 +1843,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[28]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1713,7 +1856,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 type RemoveNodeRequest struct {
@@ -1725,7 +1868,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[29]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +1880,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[29]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +1893,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RemoveNodeRequest) GetName() string {
@@ -1770,7 +1913,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[30]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1782,7 +1925,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[30]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1795,7 +1938,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RemoveNodeResponse) GetStrandedClaims() []string {
@@ -1815,7 +1958,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[31]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1827,7 +1970,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[31]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1840,7 +1983,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TransferLeadershipRequest) GetId() string {
@@ -1858,7 +2001,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[32]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1870,7 +2013,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[32]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1883,7 +2026,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 type BackupRequest struct {
@@ -1894,7 +2037,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[33]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1906,7 +2049,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[33]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1919,7 +2062,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 // BackupResponse has the manifest in the first message and chunks of the contents in
@@ -1934,7 +2077,7 @@ type BackupResponse struct {
 
 func (x *BackupResponse) Reset() {
 	*x = BackupResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[34]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +2089,7 @@ func (x *BackupResponse) String() string {
 func (*BackupResponse) ProtoMessage() {}
 
 func (x *BackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[34]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1959,7 +2102,7 @@ func (x *BackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupResponse.ProtoReflect.Descriptor instead.
 func (*BackupResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *BackupResponse) GetManifest() *BackupManifest {
@@ -1994,7 +2137,7 @@ type BackupManifest struct {
 
 func (x *BackupManifest) Reset() {
 	*x = BackupManifest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[35]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2006,7 +2149,7 @@ func (x *BackupManifest) String() string {
 func (*BackupManifest) ProtoMessage() {}
 
 func (x *BackupManifest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[35]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2019,7 +2162,7 @@ func (x *BackupManifest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupManifest.ProtoReflect.Descriptor instead.
 func (*BackupManifest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *BackupManifest) GetFormat() int32 {
@@ -2086,7 +2229,7 @@ type RotateSealingKeyRequest struct {
 
 func (x *RotateSealingKeyRequest) Reset() {
 	*x = RotateSealingKeyRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[36]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2098,7 +2241,7 @@ func (x *RotateSealingKeyRequest) String() string {
 func (*RotateSealingKeyRequest) ProtoMessage() {}
 
 func (x *RotateSealingKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[36]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2111,7 +2254,7 @@ func (x *RotateSealingKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateSealingKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateSealingKeyRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 type RotateSealingKeyResponse struct {
@@ -2124,7 +2267,7 @@ type RotateSealingKeyResponse struct {
 
 func (x *RotateSealingKeyResponse) Reset() {
 	*x = RotateSealingKeyResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[37]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2136,7 +2279,7 @@ func (x *RotateSealingKeyResponse) String() string {
 func (*RotateSealingKeyResponse) ProtoMessage() {}
 
 func (x *RotateSealingKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[37]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2149,7 +2292,7 @@ func (x *RotateSealingKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateSealingKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateSealingKeyResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RotateSealingKeyResponse) GetKey() uint32 {
@@ -2169,7 +2312,7 @@ type RotateTokenKeyRequest struct {
 
 func (x *RotateTokenKeyRequest) Reset() {
 	*x = RotateTokenKeyRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[38]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2181,7 +2324,7 @@ func (x *RotateTokenKeyRequest) String() string {
 func (*RotateTokenKeyRequest) ProtoMessage() {}
 
 func (x *RotateTokenKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[38]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2194,7 +2337,7 @@ func (x *RotateTokenKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateTokenKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateTokenKeyRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RotateTokenKeyRequest) GetFinish() bool {
@@ -2216,7 +2359,7 @@ type RotateTokenKeyResponse struct {
 
 func (x *RotateTokenKeyResponse) Reset() {
 	*x = RotateTokenKeyResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[39]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2228,7 +2371,7 @@ func (x *RotateTokenKeyResponse) String() string {
 func (*RotateTokenKeyResponse) ProtoMessage() {}
 
 func (x *RotateTokenKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[39]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2241,7 +2384,7 @@ func (x *RotateTokenKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateTokenKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateTokenKeyResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RotateTokenKeyResponse) GetKey() string {
@@ -2267,7 +2410,7 @@ type RotateCARequest struct {
 
 func (x *RotateCARequest) Reset() {
 	*x = RotateCARequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[40]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2279,7 +2422,7 @@ func (x *RotateCARequest) String() string {
 func (*RotateCARequest) ProtoMessage() {}
 
 func (x *RotateCARequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[40]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2292,7 +2435,7 @@ func (x *RotateCARequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateCARequest.ProtoReflect.Descriptor instead.
 func (*RotateCARequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RotateCARequest) GetFinish() bool {
@@ -2315,7 +2458,7 @@ type RotateCAResponse struct {
 
 func (x *RotateCAResponse) Reset() {
 	*x = RotateCAResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[41]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2327,7 +2470,7 @@ func (x *RotateCAResponse) String() string {
 func (*RotateCAResponse) ProtoMessage() {}
 
 func (x *RotateCAResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[41]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2340,7 +2483,7 @@ func (x *RotateCAResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateCAResponse.ProtoReflect.Descriptor instead.
 func (*RotateCAResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RotateCAResponse) GetCertificate() []byte {
@@ -2365,7 +2508,7 @@ type VersionRequest struct {
 
 func (x *VersionRequest) Reset() {
 	*x = VersionRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[42]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2377,7 +2520,7 @@ func (x *VersionRequest) String() string {
 func (*VersionRequest) ProtoMessage() {}
 
 func (x *VersionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[42]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2390,7 +2533,7 @@ func (x *VersionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionRequest.ProtoReflect.Descriptor instead.
 func (*VersionRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 type VersionResponse struct {
@@ -2410,13 +2553,15 @@ type VersionResponse struct {
 	AuthenticationInvalid bool `protobuf:"varint,7,opt,name=authentication_invalid,json=authenticationInvalid,proto3" json:"authentication_invalid,omitempty"`
 	// Why the member cannot fetch the keys of an OpenID provider, or empty.
 	IssuerFailure string `protobuf:"bytes,8,opt,name=issuer_failure,json=issuerFailure,proto3" json:"issuer_failure,omitempty"`
+	// The member has the setting lead: last.
+	LeadsLast     bool `protobuf:"varint,9,opt,name=leads_last,json=leadsLast,proto3" json:"leads_last,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *VersionResponse) Reset() {
 	*x = VersionResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[43]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2428,7 +2573,7 @@ func (x *VersionResponse) String() string {
 func (*VersionResponse) ProtoMessage() {}
 
 func (x *VersionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[43]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2441,7 +2586,7 @@ func (x *VersionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VersionResponse.ProtoReflect.Descriptor instead.
 func (*VersionResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *VersionResponse) GetVersion() string {
@@ -2500,6 +2645,13 @@ func (x *VersionResponse) GetIssuerFailure() string {
 	return ""
 }
 
+func (x *VersionResponse) GetLeadsLast() bool {
+	if x != nil {
+		return x.LeadsLast
+	}
+	return false
+}
+
 type UpgradeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Finish        bool                   `protobuf:"varint,1,opt,name=finish,proto3" json:"finish,omitempty"`
@@ -2509,7 +2661,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[44]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2521,7 +2673,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[44]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2534,7 +2686,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UpgradeRequest) GetFinish() bool {
@@ -2559,7 +2711,7 @@ type UpgradeResponse struct {
 
 func (x *UpgradeResponse) Reset() {
 	*x = UpgradeResponse{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[45]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2571,7 +2723,7 @@ func (x *UpgradeResponse) String() string {
 func (*UpgradeResponse) ProtoMessage() {}
 
 func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[45]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2584,7 +2736,7 @@ func (x *UpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeResponse.ProtoReflect.Descriptor instead.
 func (*UpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *UpgradeResponse) GetLevel() uint32 {
@@ -2629,7 +2781,7 @@ type ProgramVersion struct {
 
 func (x *ProgramVersion) Reset() {
 	*x = ProgramVersion{}
-	mi := &file_wherry_v1_cluster_proto_msgTypes[46]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2641,7 +2793,7 @@ func (x *ProgramVersion) String() string {
 func (*ProgramVersion) ProtoMessage() {}
 
 func (x *ProgramVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_cluster_proto_msgTypes[46]
+	mi := &file_wherry_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2654,7 +2806,7 @@ func (x *ProgramVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProgramVersion.ProtoReflect.Descriptor instead.
 func (*ProgramVersion) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ProgramVersion) GetName() string {
@@ -2682,14 +2834,15 @@ var File_wherry_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x17wherry/v1/cluster.proto\x12\twherry.v1\"\x9e\x01\n" +
+	"\x17wherry/v1/cluster.proto\x12\twherry.v1\"\xb8\x01\n" +
 	"\vJoinRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12#\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x0f.wherry.v1.RoleR\x04role\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x10\n" +
 	"\x03csr\x18\x04 \x01(\fR\x03csr\x12\x18\n" +
 	"\aaddress\x18\x05 \x01(\tR\aaddress\x12\x14\n" +
-	"\x05level\x18\x06 \x01(\rR\x05level\"\x91\x02\n" +
+	"\x05level\x18\x06 \x01(\rR\x05level\x12\x18\n" +
+	"\astandby\x18\a \x01(\bR\astandby\"\xab\x02\n" +
 	"\fJoinResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\fR\x02ca\x12\x18\n" +
@@ -2700,7 +2853,9 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\bpod_cidr\x18\x06 \x01(\tR\apodCidr\x12!\n" +
 	"\fservice_cidr\x18\a \x01(\tR\vserviceCidr\x12\x1b\n" +
 	"\tmember_id\x18\b \x01(\tR\bmemberId\x12\x14\n" +
-	"\x05level\x18\t \x01(\rR\x05level\"\xf3\x01\n" +
+	"\x05level\x18\t \x01(\rR\x05level\x12\x18\n" +
+	"\astandby\x18\n" +
+	" \x01(\bR\astandby\"\x8d\x02\n" +
 	"\x10CheckJoinRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12#\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x0f.wherry.v1.RoleR\x04role\x12\x12\n" +
@@ -2710,14 +2865,17 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\taddresses\x18\x06 \x03(\tR\taddresses\x12\x16\n" +
 	"\x06labels\x18\a \x03(\tR\x06labels\x12\x16\n" +
 	"\x06taints\x18\b \x03(\tR\x06taints\x12\x14\n" +
-	"\x05level\x18\t \x01(\rR\x05level\"\x98\x02\n" +
+	"\x05level\x18\t \x01(\rR\x05level\x12\x18\n" +
+	"\astandby\x18\n" +
+	" \x01(\bR\astandby\"\xb2\x02\n" +
 	"\x11CheckJoinResponse\x12\x19\n" +
 	"\bpod_cidr\x18\x01 \x01(\tR\apodCidr\x12!\n" +
 	"\fservice_cidr\x18\x02 \x01(\tR\vserviceCidr\x12\x1f\n" +
 	"\vunix_millis\x18\x03 \x01(\x03R\n" +
 	"unixMillis\x12#\n" +
 	"\rother_members\x18\x04 \x01(\x05R\fotherMembers\x12C\n" +
-	"\avolumes\x18\x05 \x03(\v2).wherry.v1.CheckJoinResponse.VolumesEntryR\avolumes\x1a:\n" +
+	"\avolumes\x18\x05 \x03(\v2).wherry.v1.CheckJoinResponse.VolumesEntryR\avolumes\x12\x18\n" +
+	"\astandby\x18\x06 \x01(\bR\astandby\x1a:\n" +
 	"\fVolumesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\" \n" +
@@ -2776,7 +2934,7 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x0eMembersRequest\"Z\n" +
 	"\x0fMembersResponse\x12+\n" +
 	"\amembers\x18\x01 \x03(\v2\x11.wherry.v1.MemberR\amembers\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xae\x01\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xe7\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -2784,7 +2942,14 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x06leader\x18\x04 \x01(\bR\x06leader\x12\x14\n" +
 	"\x05voter\x18\x05 \x01(\bR\x05voter\x12\x1c\n" +
 	"\treachable\x18\x06 \x01(\bR\treachable\x12\x1a\n" +
-	"\breplaces\x18\a \x01(\tR\breplaces\"%\n" +
+	"\breplaces\x18\a \x01(\tR\breplaces\x12\x18\n" +
+	"\astandby\x18\b \x01(\bR\astandby\x12\x1d\n" +
+	"\n" +
+	"leads_last\x18\t \x01(\bR\tleadsLast\"=\n" +
+	"\x11SetStandbyRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\astandby\x18\x02 \x01(\bR\astandby\"\x14\n" +
+	"\x12SetStandbyResponse\"%\n" +
 	"\x13RemoveMemberRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x16\n" +
 	"\x14RemoveMemberResponse\"'\n" +
@@ -2822,7 +2987,7 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x10RotateCAResponse\x12 \n" +
 	"\vcertificate\x18\x01 \x01(\fR\vcertificate\x12\x18\n" +
 	"\atrusted\x18\x02 \x01(\fR\atrusted\"\x10\n" +
-	"\x0eVersionRequest\"\x98\x02\n" +
+	"\x0eVersionRequest\"\xb7\x02\n" +
 	"\x0fVersionResponse\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x14\n" +
 	"\x05level\x18\x02 \x01(\rR\x05level\x12\x1d\n" +
@@ -2832,7 +2997,9 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\tdisk_slow\x18\x05 \x01(\tR\bdiskSlow\x12\x12\n" +
 	"\x04time\x18\x06 \x01(\x03R\x04time\x125\n" +
 	"\x16authentication_invalid\x18\a \x01(\bR\x15authenticationInvalid\x12%\n" +
-	"\x0eissuer_failure\x18\b \x01(\tR\rissuerFailure\"(\n" +
+	"\x0eissuer_failure\x18\b \x01(\tR\rissuerFailure\x12\x1d\n" +
+	"\n" +
+	"leads_last\x18\t \x01(\bR\tleadsLast\"(\n" +
 	"\x0eUpgradeRequest\x12\x16\n" +
 	"\x06finish\x18\x01 \x01(\bR\x06finish\"\xa9\x01\n" +
 	"\x0fUpgradeResponse\x12\x14\n" +
@@ -2847,7 +3014,7 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x10\n" +
 	"\fROLE_CONTROL\x10\x01\x12\r\n" +
-	"\tROLE_NODE\x10\x022\x82\f\n" +
+	"\tROLE_NODE\x10\x022\xcd\f\n" +
 	"\aCluster\x127\n" +
 	"\x04Join\x12\x16.wherry.v1.JoinRequest\x1a\x17.wherry.v1.JoinResponse\x12F\n" +
 	"\tCheckJoin\x12\x1b.wherry.v1.CheckJoinRequest\x1a\x1c.wherry.v1.CheckJoinResponse\x12:\n" +
@@ -2864,6 +3031,8 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\bIdentify\x12\x1a.wherry.v1.IdentifyRequest\x1a\x1b.wherry.v1.IdentifyResponse\x12@\n" +
 	"\aMembers\x12\x19.wherry.v1.MembersRequest\x1a\x1a.wherry.v1.MembersResponse\x12O\n" +
 	"\fRemoveMember\x12\x1e.wherry.v1.RemoveMemberRequest\x1a\x1f.wherry.v1.RemoveMemberResponse\x12I\n" +
+	"\n" +
+	"SetStandby\x12\x1c.wherry.v1.SetStandbyRequest\x1a\x1d.wherry.v1.SetStandbyResponse\x12I\n" +
 	"\n" +
 	"RemoveNode\x12\x1c.wherry.v1.RemoveNodeRequest\x1a\x1d.wherry.v1.RemoveNodeResponse\x12a\n" +
 	"\x12TransferLeadership\x12$.wherry.v1.TransferLeadershipRequest\x1a%.wherry.v1.TransferLeadershipResponse\x12?\n" +
@@ -2887,7 +3056,7 @@ func file_wherry_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_wherry_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wherry_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_wherry_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_wherry_v1_cluster_proto_goTypes = []any{
 	(Role)(0),                          // 0: wherry.v1.Role
 	(*JoinRequest)(nil),                // 1: wherry.v1.JoinRequest
@@ -2917,40 +3086,42 @@ var file_wherry_v1_cluster_proto_goTypes = []any{
 	(*MembersRequest)(nil),             // 25: wherry.v1.MembersRequest
 	(*MembersResponse)(nil),            // 26: wherry.v1.MembersResponse
 	(*Member)(nil),                     // 27: wherry.v1.Member
-	(*RemoveMemberRequest)(nil),        // 28: wherry.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 29: wherry.v1.RemoveMemberResponse
-	(*RemoveNodeRequest)(nil),          // 30: wherry.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 31: wherry.v1.RemoveNodeResponse
-	(*TransferLeadershipRequest)(nil),  // 32: wherry.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 33: wherry.v1.TransferLeadershipResponse
-	(*BackupRequest)(nil),              // 34: wherry.v1.BackupRequest
-	(*BackupResponse)(nil),             // 35: wherry.v1.BackupResponse
-	(*BackupManifest)(nil),             // 36: wherry.v1.BackupManifest
-	(*RotateSealingKeyRequest)(nil),    // 37: wherry.v1.RotateSealingKeyRequest
-	(*RotateSealingKeyResponse)(nil),   // 38: wherry.v1.RotateSealingKeyResponse
-	(*RotateTokenKeyRequest)(nil),      // 39: wherry.v1.RotateTokenKeyRequest
-	(*RotateTokenKeyResponse)(nil),     // 40: wherry.v1.RotateTokenKeyResponse
-	(*RotateCARequest)(nil),            // 41: wherry.v1.RotateCARequest
-	(*RotateCAResponse)(nil),           // 42: wherry.v1.RotateCAResponse
-	(*VersionRequest)(nil),             // 43: wherry.v1.VersionRequest
-	(*VersionResponse)(nil),            // 44: wherry.v1.VersionResponse
-	(*UpgradeRequest)(nil),             // 45: wherry.v1.UpgradeRequest
-	(*UpgradeResponse)(nil),            // 46: wherry.v1.UpgradeResponse
-	(*ProgramVersion)(nil),             // 47: wherry.v1.ProgramVersion
-	nil,                                // 48: wherry.v1.CheckJoinResponse.VolumesEntry
+	(*SetStandbyRequest)(nil),          // 28: wherry.v1.SetStandbyRequest
+	(*SetStandbyResponse)(nil),         // 29: wherry.v1.SetStandbyResponse
+	(*RemoveMemberRequest)(nil),        // 30: wherry.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 31: wherry.v1.RemoveMemberResponse
+	(*RemoveNodeRequest)(nil),          // 32: wherry.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 33: wherry.v1.RemoveNodeResponse
+	(*TransferLeadershipRequest)(nil),  // 34: wherry.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 35: wherry.v1.TransferLeadershipResponse
+	(*BackupRequest)(nil),              // 36: wherry.v1.BackupRequest
+	(*BackupResponse)(nil),             // 37: wherry.v1.BackupResponse
+	(*BackupManifest)(nil),             // 38: wherry.v1.BackupManifest
+	(*RotateSealingKeyRequest)(nil),    // 39: wherry.v1.RotateSealingKeyRequest
+	(*RotateSealingKeyResponse)(nil),   // 40: wherry.v1.RotateSealingKeyResponse
+	(*RotateTokenKeyRequest)(nil),      // 41: wherry.v1.RotateTokenKeyRequest
+	(*RotateTokenKeyResponse)(nil),     // 42: wherry.v1.RotateTokenKeyResponse
+	(*RotateCARequest)(nil),            // 43: wherry.v1.RotateCARequest
+	(*RotateCAResponse)(nil),           // 44: wherry.v1.RotateCAResponse
+	(*VersionRequest)(nil),             // 45: wherry.v1.VersionRequest
+	(*VersionResponse)(nil),            // 46: wherry.v1.VersionResponse
+	(*UpgradeRequest)(nil),             // 47: wherry.v1.UpgradeRequest
+	(*UpgradeResponse)(nil),            // 48: wherry.v1.UpgradeResponse
+	(*ProgramVersion)(nil),             // 49: wherry.v1.ProgramVersion
+	nil,                                // 50: wherry.v1.CheckJoinResponse.VolumesEntry
 }
 var file_wherry_v1_cluster_proto_depIdxs = []int32{
 	0,  // 0: wherry.v1.JoinRequest.role:type_name -> wherry.v1.Role
 	0,  // 1: wherry.v1.CheckJoinRequest.role:type_name -> wherry.v1.Role
-	48, // 2: wherry.v1.CheckJoinResponse.volumes:type_name -> wherry.v1.CheckJoinResponse.VolumesEntry
+	50, // 2: wherry.v1.CheckJoinResponse.volumes:type_name -> wherry.v1.CheckJoinResponse.VolumesEntry
 	0,  // 3: wherry.v1.CreateTokenRequest.role:type_name -> wherry.v1.Role
 	13, // 4: wherry.v1.ListTokensResponse.tokens:type_name -> wherry.v1.JoinToken
 	0,  // 5: wherry.v1.JoinToken.role:type_name -> wherry.v1.Role
 	20, // 6: wherry.v1.ListUsersResponse.users:type_name -> wherry.v1.LocalUser
 	27, // 7: wherry.v1.MembersResponse.members:type_name -> wherry.v1.Member
-	36, // 8: wherry.v1.BackupResponse.manifest:type_name -> wherry.v1.BackupManifest
-	47, // 9: wherry.v1.UpgradeResponse.members:type_name -> wherry.v1.ProgramVersion
-	47, // 10: wherry.v1.UpgradeResponse.nodes:type_name -> wherry.v1.ProgramVersion
+	38, // 8: wherry.v1.BackupResponse.manifest:type_name -> wherry.v1.BackupManifest
+	49, // 9: wherry.v1.UpgradeResponse.members:type_name -> wherry.v1.ProgramVersion
+	49, // 10: wherry.v1.UpgradeResponse.nodes:type_name -> wherry.v1.ProgramVersion
 	1,  // 11: wherry.v1.Cluster.Join:input_type -> wherry.v1.JoinRequest
 	3,  // 12: wherry.v1.Cluster.CheckJoin:input_type -> wherry.v1.CheckJoinRequest
 	5,  // 13: wherry.v1.Cluster.Renew:input_type -> wherry.v1.RenewRequest
@@ -2963,38 +3134,40 @@ var file_wherry_v1_cluster_proto_depIdxs = []int32{
 	21, // 20: wherry.v1.Cluster.RevokeUser:input_type -> wherry.v1.RevokeUserRequest
 	23, // 21: wherry.v1.Cluster.Identify:input_type -> wherry.v1.IdentifyRequest
 	25, // 22: wherry.v1.Cluster.Members:input_type -> wherry.v1.MembersRequest
-	28, // 23: wherry.v1.Cluster.RemoveMember:input_type -> wherry.v1.RemoveMemberRequest
-	30, // 24: wherry.v1.Cluster.RemoveNode:input_type -> wherry.v1.RemoveNodeRequest
-	32, // 25: wherry.v1.Cluster.TransferLeadership:input_type -> wherry.v1.TransferLeadershipRequest
-	34, // 26: wherry.v1.Cluster.Backup:input_type -> wherry.v1.BackupRequest
-	37, // 27: wherry.v1.Cluster.RotateSealingKey:input_type -> wherry.v1.RotateSealingKeyRequest
-	39, // 28: wherry.v1.Cluster.RotateTokenKey:input_type -> wherry.v1.RotateTokenKeyRequest
-	41, // 29: wherry.v1.Cluster.RotateCA:input_type -> wherry.v1.RotateCARequest
-	43, // 30: wherry.v1.Cluster.Version:input_type -> wherry.v1.VersionRequest
-	45, // 31: wherry.v1.Cluster.Upgrade:input_type -> wherry.v1.UpgradeRequest
-	2,  // 32: wherry.v1.Cluster.Join:output_type -> wherry.v1.JoinResponse
-	4,  // 33: wherry.v1.Cluster.CheckJoin:output_type -> wherry.v1.CheckJoinResponse
-	6,  // 34: wherry.v1.Cluster.Renew:output_type -> wherry.v1.RenewResponse
-	8,  // 35: wherry.v1.Cluster.Enter:output_type -> wherry.v1.EnterResponse
-	10, // 36: wherry.v1.Cluster.CreateToken:output_type -> wherry.v1.CreateTokenResponse
-	12, // 37: wherry.v1.Cluster.ListTokens:output_type -> wherry.v1.ListTokensResponse
-	15, // 38: wherry.v1.Cluster.DeleteToken:output_type -> wherry.v1.DeleteTokenResponse
-	17, // 39: wherry.v1.Cluster.AddUser:output_type -> wherry.v1.AddUserResponse
-	19, // 40: wherry.v1.Cluster.ListUsers:output_type -> wherry.v1.ListUsersResponse
-	22, // 41: wherry.v1.Cluster.RevokeUser:output_type -> wherry.v1.RevokeUserResponse
-	24, // 42: wherry.v1.Cluster.Identify:output_type -> wherry.v1.IdentifyResponse
-	26, // 43: wherry.v1.Cluster.Members:output_type -> wherry.v1.MembersResponse
-	29, // 44: wherry.v1.Cluster.RemoveMember:output_type -> wherry.v1.RemoveMemberResponse
-	31, // 45: wherry.v1.Cluster.RemoveNode:output_type -> wherry.v1.RemoveNodeResponse
-	33, // 46: wherry.v1.Cluster.TransferLeadership:output_type -> wherry.v1.TransferLeadershipResponse
-	35, // 47: wherry.v1.Cluster.Backup:output_type -> wherry.v1.BackupResponse
-	38, // 48: wherry.v1.Cluster.RotateSealingKey:output_type -> wherry.v1.RotateSealingKeyResponse
-	40, // 49: wherry.v1.Cluster.RotateTokenKey:output_type -> wherry.v1.RotateTokenKeyResponse
-	42, // 50: wherry.v1.Cluster.RotateCA:output_type -> wherry.v1.RotateCAResponse
-	44, // 51: wherry.v1.Cluster.Version:output_type -> wherry.v1.VersionResponse
-	46, // 52: wherry.v1.Cluster.Upgrade:output_type -> wherry.v1.UpgradeResponse
-	32, // [32:53] is the sub-list for method output_type
-	11, // [11:32] is the sub-list for method input_type
+	30, // 23: wherry.v1.Cluster.RemoveMember:input_type -> wherry.v1.RemoveMemberRequest
+	28, // 24: wherry.v1.Cluster.SetStandby:input_type -> wherry.v1.SetStandbyRequest
+	32, // 25: wherry.v1.Cluster.RemoveNode:input_type -> wherry.v1.RemoveNodeRequest
+	34, // 26: wherry.v1.Cluster.TransferLeadership:input_type -> wherry.v1.TransferLeadershipRequest
+	36, // 27: wherry.v1.Cluster.Backup:input_type -> wherry.v1.BackupRequest
+	39, // 28: wherry.v1.Cluster.RotateSealingKey:input_type -> wherry.v1.RotateSealingKeyRequest
+	41, // 29: wherry.v1.Cluster.RotateTokenKey:input_type -> wherry.v1.RotateTokenKeyRequest
+	43, // 30: wherry.v1.Cluster.RotateCA:input_type -> wherry.v1.RotateCARequest
+	45, // 31: wherry.v1.Cluster.Version:input_type -> wherry.v1.VersionRequest
+	47, // 32: wherry.v1.Cluster.Upgrade:input_type -> wherry.v1.UpgradeRequest
+	2,  // 33: wherry.v1.Cluster.Join:output_type -> wherry.v1.JoinResponse
+	4,  // 34: wherry.v1.Cluster.CheckJoin:output_type -> wherry.v1.CheckJoinResponse
+	6,  // 35: wherry.v1.Cluster.Renew:output_type -> wherry.v1.RenewResponse
+	8,  // 36: wherry.v1.Cluster.Enter:output_type -> wherry.v1.EnterResponse
+	10, // 37: wherry.v1.Cluster.CreateToken:output_type -> wherry.v1.CreateTokenResponse
+	12, // 38: wherry.v1.Cluster.ListTokens:output_type -> wherry.v1.ListTokensResponse
+	15, // 39: wherry.v1.Cluster.DeleteToken:output_type -> wherry.v1.DeleteTokenResponse
+	17, // 40: wherry.v1.Cluster.AddUser:output_type -> wherry.v1.AddUserResponse
+	19, // 41: wherry.v1.Cluster.ListUsers:output_type -> wherry.v1.ListUsersResponse
+	22, // 42: wherry.v1.Cluster.RevokeUser:output_type -> wherry.v1.RevokeUserResponse
+	24, // 43: wherry.v1.Cluster.Identify:output_type -> wherry.v1.IdentifyResponse
+	26, // 44: wherry.v1.Cluster.Members:output_type -> wherry.v1.MembersResponse
+	31, // 45: wherry.v1.Cluster.RemoveMember:output_type -> wherry.v1.RemoveMemberResponse
+	29, // 46: wherry.v1.Cluster.SetStandby:output_type -> wherry.v1.SetStandbyResponse
+	33, // 47: wherry.v1.Cluster.RemoveNode:output_type -> wherry.v1.RemoveNodeResponse
+	35, // 48: wherry.v1.Cluster.TransferLeadership:output_type -> wherry.v1.TransferLeadershipResponse
+	37, // 49: wherry.v1.Cluster.Backup:output_type -> wherry.v1.BackupResponse
+	40, // 50: wherry.v1.Cluster.RotateSealingKey:output_type -> wherry.v1.RotateSealingKeyResponse
+	42, // 51: wherry.v1.Cluster.RotateTokenKey:output_type -> wherry.v1.RotateTokenKeyResponse
+	44, // 52: wherry.v1.Cluster.RotateCA:output_type -> wherry.v1.RotateCAResponse
+	46, // 53: wherry.v1.Cluster.Version:output_type -> wherry.v1.VersionResponse
+	48, // 54: wherry.v1.Cluster.Upgrade:output_type -> wherry.v1.UpgradeResponse
+	33, // [33:55] is the sub-list for method output_type
+	11, // [11:33] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
 	11, // [11:11] is the sub-list for extension extendee
 	0,  // [0:11] is the sub-list for field type_name
@@ -3011,7 +3184,7 @@ func file_wherry_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_cluster_proto_rawDesc), len(file_wherry_v1_cluster_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   48,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -32,6 +32,7 @@ const (
 	Cluster_Identify_FullMethodName           = "/wherry.v1.Cluster/Identify"
 	Cluster_Members_FullMethodName            = "/wherry.v1.Cluster/Members"
 	Cluster_RemoveMember_FullMethodName       = "/wherry.v1.Cluster/RemoveMember"
+	Cluster_SetStandby_FullMethodName         = "/wherry.v1.Cluster/SetStandby"
 	Cluster_RemoveNode_FullMethodName         = "/wherry.v1.Cluster/RemoveNode"
 	Cluster_TransferLeadership_FullMethodName = "/wherry.v1.Cluster/TransferLeadership"
 	Cluster_Backup_FullMethodName             = "/wherry.v1.Cluster/Backup"
@@ -79,6 +80,8 @@ type ClusterClient interface {
 	Members(ctx context.Context, in *MembersRequest, opts ...grpc.CallOption) (*MembersResponse, error)
 	// RemoveMember removes a controld from the cluster.
 	RemoveMember(ctx context.Context, in *RemoveMemberRequest, opts ...grpc.CallOption) (*RemoveMemberResponse, error)
+	// SetStandby makes one of two voters the standby, or gives the standby a vote.
+	SetStandby(ctx context.Context, in *SetStandbyRequest, opts ...grpc.CallOption) (*SetStandbyResponse, error)
 	// RemoveNode removes a node from the cluster: it revokes the node's key, closes its
 	// connections and deletes its Node object.
 	RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error)
@@ -244,6 +247,16 @@ func (c *clusterClient) RemoveMember(ctx context.Context, in *RemoveMemberReques
 	return out, nil
 }
 
+func (c *clusterClient) SetStandby(ctx context.Context, in *SetStandbyRequest, opts ...grpc.CallOption) (*SetStandbyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetStandbyResponse)
+	err := c.cc.Invoke(ctx, Cluster_SetStandby_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterClient) RemoveNode(ctx context.Context, in *RemoveNodeRequest, opts ...grpc.CallOption) (*RemoveNodeResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RemoveNodeResponse)
@@ -370,6 +383,8 @@ type ClusterServer interface {
 	Members(context.Context, *MembersRequest) (*MembersResponse, error)
 	// RemoveMember removes a controld from the cluster.
 	RemoveMember(context.Context, *RemoveMemberRequest) (*RemoveMemberResponse, error)
+	// SetStandby makes one of two voters the standby, or gives the standby a vote.
+	SetStandby(context.Context, *SetStandbyRequest) (*SetStandbyResponse, error)
 	// RemoveNode removes a node from the cluster: it revokes the node's key, closes its
 	// connections and deletes its Node object.
 	RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error)
@@ -443,6 +458,9 @@ func (UnimplementedClusterServer) Members(context.Context, *MembersRequest) (*Me
 }
 func (UnimplementedClusterServer) RemoveMember(context.Context, *RemoveMemberRequest) (*RemoveMemberResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveMember not implemented")
+}
+func (UnimplementedClusterServer) SetStandby(context.Context, *SetStandbyRequest) (*SetStandbyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetStandby not implemented")
 }
 func (UnimplementedClusterServer) RemoveNode(context.Context, *RemoveNodeRequest) (*RemoveNodeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RemoveNode not implemented")
@@ -723,6 +741,24 @@ func _Cluster_RemoveMember_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_SetStandby_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetStandbyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).SetStandby(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_SetStandby_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).SetStandby(ctx, req.(*SetStandbyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Cluster_RemoveNode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RemoveNodeRequest)
 	if err := dec(in); err != nil {
@@ -918,6 +954,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RemoveMember",
 			Handler:    _Cluster_RemoveMember_Handler,
+		},
+		{
+			MethodName: "SetStandby",
+			Handler:    _Cluster_SetStandby_Handler,
 		},
 		{
 			MethodName: "RemoveNode",

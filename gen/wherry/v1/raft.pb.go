@@ -348,7 +348,11 @@ type AppendResponse struct {
 	Success        bool                   `protobuf:"varint,4,opt,name=success,proto3" json:"success,omitempty"`
 	NoRetryBackoff bool                   `protobuf:"varint,5,opt,name=no_retry_backoff,json=noRetryBackoff,proto3" json:"no_retry_backoff,omitempty"`
 	// Set if the member could not handle the request at all.
-	Error         string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	// The member wants to lead only if no other member can.
+	LeadsLast bool `protobuf:"varint,7,opt,name=leads_last,json=leadsLast,proto3" json:"leads_last,omitempty"`
+	// The member's disk is full, so it would refuse most writes as the leader.
+	DiskFull      bool `protobuf:"varint,8,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -423,6 +427,20 @@ func (x *AppendResponse) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *AppendResponse) GetLeadsLast() bool {
+	if x != nil {
+		return x.LeadsLast
+	}
+	return false
+}
+
+func (x *AppendResponse) GetDiskFull() bool {
+	if x != nil {
+		return x.DiskFull
+	}
+	return false
 }
 
 type VoteRequest struct {
@@ -1215,6 +1233,7 @@ type ChangeRequest struct {
 	//	*ChangeRequest_PromoteId
 	//	*ChangeRequest_RemoveId
 	//	*ChangeRequest_TransferToId
+	//	*ChangeRequest_DemoteId
 	Change isChangeRequest_Change `protobuf_oneof:"change"`
 	// A follower forwards the request to the leader instead of refusing it.
 	Relay         bool `protobuf:"varint,5,opt,name=relay,proto3" json:"relay,omitempty"`
@@ -1295,6 +1314,15 @@ func (x *ChangeRequest) GetTransferToId() string {
 	return ""
 }
 
+func (x *ChangeRequest) GetDemoteId() string {
+	if x != nil {
+		if x, ok := x.Change.(*ChangeRequest_DemoteId); ok {
+			return x.DemoteId
+		}
+	}
+	return ""
+}
+
 func (x *ChangeRequest) GetRelay() bool {
 	if x != nil {
 		return x.Relay
@@ -1325,6 +1353,11 @@ type ChangeRequest_TransferToId struct {
 	TransferToId string `protobuf:"bytes,4,opt,name=transfer_to_id,json=transferToId,proto3,oneof"`
 }
 
+type ChangeRequest_DemoteId struct {
+	// Take the vote from a member.
+	DemoteId string `protobuf:"bytes,6,opt,name=demote_id,json=demoteId,proto3,oneof"`
+}
+
 func (*ChangeRequest_Add) isChangeRequest_Change() {}
 
 func (*ChangeRequest_PromoteId) isChangeRequest_Change() {}
@@ -1332,6 +1365,8 @@ func (*ChangeRequest_PromoteId) isChangeRequest_Change() {}
 func (*ChangeRequest_RemoveId) isChangeRequest_Change() {}
 
 func (*ChangeRequest_TransferToId) isChangeRequest_Change() {}
+
+func (*ChangeRequest_DemoteId) isChangeRequest_Change() {}
 
 type AddMember struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1549,7 +1584,7 @@ const file_wherry_v1_raft_proto_rawDesc = "" +
 	"\tprev_term\x18\x04 \x01(\x04R\bprevTerm\x12.\n" +
 	"\aentries\x18\x05 \x03(\v2\x14.wherry.v1.RaftEntryR\aentries\x12!\n" +
 	"\fcommit_index\x18\x06 \x01(\x04R\vcommitIndex\x12\x12\n" +
-	"\x04more\x18\a \x01(\bR\x04more\"\xcc\x01\n" +
+	"\x04more\x18\a \x01(\bR\x04more\"\x88\x02\n" +
 	"\x0eAppendResponse\x12-\n" +
 	"\x06header\x18\x01 \x01(\v2\x15.wherry.v1.RaftHeaderR\x06header\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1d\n" +
@@ -1557,7 +1592,10 @@ const file_wherry_v1_raft_proto_rawDesc = "" +
 	"last_index\x18\x03 \x01(\x04R\tlastIndex\x12\x18\n" +
 	"\asuccess\x18\x04 \x01(\bR\asuccess\x12(\n" +
 	"\x10no_retry_backoff\x18\x05 \x01(\bR\x0enoRetryBackoff\x12\x14\n" +
-	"\x05error\x18\x06 \x01(\tR\x05error\"\xbd\x01\n" +
+	"\x05error\x18\x06 \x01(\tR\x05error\x12\x1d\n" +
+	"\n" +
+	"leads_last\x18\a \x01(\bR\tleadsLast\x12\x1b\n" +
+	"\tdisk_full\x18\b \x01(\bR\bdiskFull\"\xbd\x01\n" +
 	"\vVoteRequest\x12-\n" +
 	"\x06header\x18\x01 \x01(\v2\x15.wherry.v1.RaftHeaderR\x06header\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x1d\n" +
@@ -1609,13 +1647,14 @@ const file_wherry_v1_raft_proto_rawDesc = "" +
 	"\bcommands\x18\x02 \x03(\fR\bcommands\"^\n" +
 	"\x0fForwardResponse\x12\x14\n" +
 	"\x05batch\x18\x01 \x01(\x04R\x05batch\x125\n" +
-	"\boutcomes\x18\x02 \x03(\x0e2\x19.wherry.v1.ForwardOutcomeR\boutcomes\"\xc1\x01\n" +
+	"\boutcomes\x18\x02 \x03(\x0e2\x19.wherry.v1.ForwardOutcomeR\boutcomes\"\xe0\x01\n" +
 	"\rChangeRequest\x12(\n" +
 	"\x03add\x18\x01 \x01(\v2\x14.wherry.v1.AddMemberH\x00R\x03add\x12\x1f\n" +
 	"\n" +
 	"promote_id\x18\x02 \x01(\tH\x00R\tpromoteId\x12\x1d\n" +
 	"\tremove_id\x18\x03 \x01(\tH\x00R\bremoveId\x12&\n" +
-	"\x0etransfer_to_id\x18\x04 \x01(\tH\x00R\ftransferToId\x12\x14\n" +
+	"\x0etransfer_to_id\x18\x04 \x01(\tH\x00R\ftransferToId\x12\x1d\n" +
+	"\tdemote_id\x18\x06 \x01(\tH\x00R\bdemoteId\x12\x14\n" +
 	"\x05relay\x18\x05 \x01(\bR\x05relayB\b\n" +
 	"\x06change\"I\n" +
 	"\tAddMember\x12\x0e\n" +
@@ -1739,6 +1778,7 @@ func file_wherry_v1_raft_proto_init() {
 		(*ChangeRequest_PromoteId)(nil),
 		(*ChangeRequest_RemoveId)(nil),
 		(*ChangeRequest_TransferToId)(nil),
+		(*ChangeRequest_DemoteId)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

@@ -265,6 +265,7 @@ type MemberState struct {
 	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	Leader        bool                   `protobuf:"varint,3,opt,name=leader,proto3" json:"leader,omitempty"`
 	Answers       bool                   `protobuf:"varint,4,opt,name=answers,proto3" json:"answers,omitempty"`
+	Standby       bool                   `protobuf:"varint,5,opt,name=standby,proto3" json:"standby,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -323,6 +324,13 @@ func (x *MemberState) GetLeader() bool {
 func (x *MemberState) GetAnswers() bool {
 	if x != nil {
 		return x.Answers
+	}
+	return false
+}
+
+func (x *MemberState) GetStandby() bool {
+	if x != nil {
+		return x.Standby
 	}
 	return false
 }
@@ -1435,12 +1443,13 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\rimage_updates\x18\f \x03(\v2\x16.wherry.v1.ImageUpdateR\fimageUpdates\"3\n" +
 	"\x05Count\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x05R\x05ready\x12\x14\n" +
-	"\x05total\x18\x02 \x01(\x05R\x05total\"m\n" +
+	"\x05total\x18\x02 \x01(\x05R\x05total\"\x87\x01\n" +
 	"\vMemberState\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06leader\x18\x03 \x01(\bR\x06leader\x12\x18\n" +
-	"\aanswers\x18\x04 \x01(\bR\aanswers\"\x87\x01\n" +
+	"\aanswers\x18\x04 \x01(\bR\aanswers\x12\x18\n" +
+	"\astandby\x18\x05 \x01(\bR\astandby\"\x87\x01\n" +
 	"\x11ServedCertificate\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12,\n" +
 	"\aingress\x18\x02 \x01(\v2\x12.wherry.v1.SubjectR\aingress\x12\x16\n" +
