@@ -12,10 +12,13 @@ import (
 
 // The annotations by which users choose behaviour that Kubernetes does not have: docs/annotations.md.
 const (
-	// AutoRollback rolls a Deployment back when its rollout exceeds the progress deadline.
+	// AutoRollback rolls a Deployment or StatefulSet back when its rollout exceeds the progress deadline. With the
+	// value "data", its claims return too.
 	AutoRollback = "wherry.dev/auto-rollback"
-	// RolledBack names the ReplicaSet whose rollout has failed, and the ReplicaSet to which its Deployment has
-	// returned automatically. The second is not rolled back, so rollbacks cannot loop.
+	// ProgressDeadline is the progress deadline of a StatefulSet that rolls back automatically, in seconds.
+	ProgressDeadline = "wherry.dev/progress-deadline-seconds"
+	// RolledBack names the ReplicaSet or ControllerRevision whose rollout has failed, and the revision to which its
+	// workload has returned automatically. The second is not rolled back, so rollbacks cannot loop.
 	RolledBack = "wherry.dev/rolled-back"
 	// RolloutOnConfig restarts the pods of a workload when a ConfigMap or Secret of its template changes.
 	RolloutOnConfig = "wherry.dev/rollout-on-config"
@@ -27,13 +30,16 @@ const (
 	StartAfter = "wherry.dev/start-after"
 )
 
+// WithData is the value of AutoRollback that covers a workload's claims.
+const WithData = "data"
+
 // WaitingForServices is the reason in the status and the Event of a pod that StartAfter makes wait.
 const WaitingForServices = "WaitingForServices"
 
-// LastRollback returns the two ReplicaSets in a Deployment's annotation RolledBack. restored is empty if
+// LastRollback returns the two revisions in a workload's annotation RolledBack. restored is empty if
 // there was no revision to return to.
-func LastRollback(deployment metav1.Object) (failed, restored string) {
-	failed, restored, _ = strings.Cut(deployment.GetAnnotations()[RolledBack], " ")
+func LastRollback(workload metav1.Object) (failed, restored string) {
+	failed, restored, _ = strings.Cut(workload.GetAnnotations()[RolledBack], " ")
 	return failed, restored
 }
 

@@ -20,7 +20,7 @@ func validateDeployment(d *appsv1.Deployment) field.ErrorList {
 	s := &d.Spec
 	path := field.NewPath("spec")
 	errs := notNegative(path, named{"replicas", int64(ptr.Deref(s.Replicas, 0))})
-	errs = append(errs, podspec.ValidateSwitch(d, podspec.AutoRollback)...)
+	errs = append(errs, validateDeploymentRollback(d)...)
 	errs = append(errs, podspec.ValidateSwitch(d, podspec.RolloutOnConfig)...)
 	errs = append(errs, autoupdate.Validate(d)...)
 	selector, more := validateSelector(s.Selector, "deployment", path.Child("selector"))

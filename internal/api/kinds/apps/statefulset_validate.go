@@ -22,6 +22,7 @@ func validateStatefulSet(set *appsv1.StatefulSet) field.ErrorList {
 	s := &set.Spec
 	path := field.NewPath("spec")
 	errs := podspec.ValidateSwitch(set, podspec.RolloutOnConfig)
+	errs = append(errs, validateSetRollback(set)...)
 	errs = append(errs, autoupdate.Validate(set)...)
 	switch p := s.PodManagementPolicy; p {
 	case "":

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"fmt"
+	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -30,9 +31,11 @@ func warnTemplate(meta, old *metav1.ObjectMeta, t *corev1.PodTemplateSpec) []str
 
 func warnDeployment(d, old *appsv1.Deployment) []string {
 	if old == nil {
-		return append(podspec.NameWarnings(d.Name), warnTemplate(&d.ObjectMeta, nil, &d.Spec.Template)...)
+		return slices.Concat(podspec.NameWarnings(d.Name), warnTemplate(&d.ObjectMeta, nil, &d.Spec.Template),
+			warnRollback(&d.ObjectMeta, nil, &d.Spec.Template))
 	}
-	return warnTemplate(&d.ObjectMeta, &old.ObjectMeta, &d.Spec.Template)
+	return append(warnTemplate(&d.ObjectMeta, &old.ObjectMeta, &d.Spec.Template),
+		warnRollback(&d.ObjectMeta, &old.ObjectMeta, &d.Spec.Template)...)
 }
 
 func warnReplicaSet(r, old *appsv1.ReplicaSet) []string {
@@ -55,6 +58,7 @@ func warnStatefulSet(s, old *appsv1.StatefulSet) []string {
 		was = &old.ObjectMeta
 	}
 	out := warnTemplate(&s.ObjectMeta, was, &s.Spec.Template)
+	out = append(out, warnRollback(&s.ObjectMeta, was, &s.Spec.Template)...)
 	for i := range s.Spec.VolumeClaimTemplates {
 		out = append(out, podspec.ClaimWarnings(func() *field.Path {
 			return field.NewPath("spec", "volumeClaimTemplates").Index(i)

@@ -17,7 +17,9 @@ bad:
 - {set: {spec: {template: {spec: {containers: []}}}}, want: "spec.template.spec.containers: Required value"}
 - {update: true, set: {spec: {selector: {matchLabels: {c: d}}, template: {metadata: {labels: {c: d}}}}}, want: "spec.selector: Invalid value", text: field is immutable}
 - {status: true, set: {status: {readyReplicas: 1}}, want: "status.readyReplicas: Invalid value", text: cannot be greater than status.replicas}
-- {set: {metadata: {annotations: {wherry.dev/auto-rollback: "yes"}}}, want: "metadata.annotations[wherry.dev/auto-rollback]: Invalid value", text: 'must be "true" or "false"'}
+- {set: {metadata: {annotations: {wherry.dev/auto-rollback: "yes"}}}, want: "metadata.annotations[wherry.dev/auto-rollback]: Invalid value", text: 'must be "true", "false" or "data"'}
+- {set: {metadata: {annotations: {wherry.dev/auto-rollback: data}}}, want: "metadata.annotations[wherry.dev/auto-rollback]: Invalid value", text: 'set spec.strategy.type to Recreate'}
+- {set: {metadata: {annotations: {wherry.dev/progress-deadline-seconds: "60"}}}, want: "metadata.annotations[wherry.dev/progress-deadline-seconds]: Forbidden", text: 'set spec.progressDeadlineSeconds'}
 - {set: {spec: {template: {metadata: {annotations: {wherry.dev/start-after: "db,"}}}}}, want: "spec.template.metadata.annotations[wherry.dev/start-after]: Invalid value", text: list Services as NAME or NAME.NAMESPACE}
 - {set: {metadata: {annotations: {wherry.dev/auto-update: "true"}}}, want: "metadata.annotations[wherry.dev/auto-update]: Invalid value", text: 'must be "digest"'}
 - {set: {metadata: {annotations: {wherry.dev/rollout-on-config: "on"}}}, want: "metadata.annotations[wherry.dev/rollout-on-config]: Invalid value", text: 'must be "true" or "false"'}
@@ -58,6 +60,10 @@ bad:
 ---
 base: {apiVersion: apps/v1, kind: StatefulSet, metadata: {name: s, namespace: shop}, spec: {serviceName: s, selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i, volumeMounts: [{name: data, mountPath: /d}]}]}}, volumeClaimTemplates: [{metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}]}}
 bad:
+- {set: {metadata: {annotations: {wherry.dev/auto-rollback: Data}}}, want: "metadata.annotations[wherry.dev/auto-rollback]: Invalid value", text: 'must be "true", "false" or "data"'}
+- {set: {metadata: {annotations: {wherry.dev/auto-rollback: "true"}}, spec: {updateStrategy: {type: OnDelete}}}, want: "metadata.annotations[wherry.dev/auto-rollback]: Invalid value", text: set spec.updateStrategy.type to RollingUpdate}
+- {set: {metadata: {annotations: {wherry.dev/progress-deadline-seconds: 10m}}}, want: "metadata.annotations[wherry.dev/progress-deadline-seconds]: Invalid value", text: 'must be a number of seconds'}
+- {set: {metadata: {annotations: {wherry.dev/progress-deadline-seconds: "30"}}, spec: {minReadySeconds: 30}}, want: "metadata.annotations[wherry.dev/progress-deadline-seconds]: Invalid value", text: greater than spec.minReadySeconds}
 - {set: {metadata: {name: a.b}}, want: "metadata.name: Invalid value", text: must not contain dots}
 - {set: {spec: {replicas: -1}}, want: "spec.replicas: Invalid value"}
 - {set: {spec: {minReadySeconds: -1}}, want: "spec.minReadySeconds: Invalid value"}

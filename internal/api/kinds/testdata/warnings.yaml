@@ -116,3 +116,10 @@
   want: ['spec.driver: driver names should be lowercase; "A.b" contains uppercase characters']
 - object: {apiVersion: v1, kind: Namespace, metadata: {name: a, labels: {velero.io/exclude-from-backup: "true"}}}
   want: ["`wherry backup` ignores velero.io/exclude-from-backup: to leave a claim out, annotate it or its namespace with wherry.dev/backup-schedule=never"]
+- object: {apiVersion: apps/v1, kind: StatefulSet, metadata: {name: a, annotations: {wherry.dev/auto-rollback: data}}, spec: {template: {spec: {containers: [{name: a, image: b}]}}}}
+  was: {metadata: {name: a}}
+  want: ["metadata.annotations[wherry.dev/auto-rollback]: the pods have no readiness probe, so a broken version is Ready at once and is never rolled back: add a readinessProbe"]
+- object: {apiVersion: apps/v1, kind: Deployment, metadata: {name: a, annotations: {wherry.dev/auto-rollback: data}}, spec: {template: {spec: {containers: [{name: a, image: b, ports: [{containerPort: 80, hostPort: 80}], readinessProbe: {tcpSocket: {port: 80}}}]}}}}
+  want: ["metadata.annotations[wherry.dev/auto-rollback]: clients can reach the pods through the host's network or ports before they are Ready, so a failed update gets a snapshot but no automatic rollback: use a Service instead"]
+- object: {apiVersion: apps/v1, kind: Deployment, metadata: {name: a, annotations: {wherry.dev/auto-rollback: data}}, spec: {template: {spec: {containers: [{name: a, image: b}]}}}}
+  was: {metadata: {name: a, annotations: {wherry.dev/auto-rollback: data}}}
