@@ -59,8 +59,7 @@ func (e *exchange) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, e.fail(err)
 	}
-	// A host to which the registry redirects gets no login, and cannot name a token service.
-	if resp.StatusCode == http.StatusUnauthorized && origin(resp.Request.URL) == origin(req.URL) && !e.challenged {
+	if isChallenge(req, resp) && !e.challenged {
 		e.challenged = true
 		return resp, nil
 	}
@@ -76,6 +75,12 @@ func (e *exchange) RoundTrip(req *http.Request) (*http.Response, error) {
 	resp.Header.Del("Content-Encoding")
 	resp.Body = responseBody{resp.Body}
 	return resp, nil
+}
+
+// isChallenge reports whether the registry asks for a login. A host to which the registry redirects gets no login, and cannot
+// name a token service.
+func isChallenge(req *http.Request, resp *http.Response) bool {
+	return resp.StatusCode == http.StatusUnauthorized && origin(resp.Request.URL) == origin(req.URL)
 }
 
 // Authorize implements docker.Authorizer.

@@ -122,23 +122,31 @@ type pullJob struct {
 	logins     []Auth
 }
 
-// fromEndpoint tries the logins in order until the endpoint accepts one. If it denies all, fromEndpoint
+func (p *puller) fromEndpoint(ctx context.Context, job pullJob, at endpoint) (img Image, err error) {
+	err = withLogins(at, job.logins, job.registries, func(repo *repository) (err error) {
+		img, err = p.fromRepository(ctx, job, repo)
+		return err
+	})
+	return img, err
+}
+
+// withLogins calls use with the logins in order until the endpoint accepts one. If it denies all, withLogins
 // returns the first denial, which concerns the most specific login.
-func (p *puller) fromEndpoint(ctx context.Context, job pullJob, at endpoint) (Image, error) {
+func withLogins(at endpoint, logins []Auth, registries map[string]Registry, use func(*repository) error) error {
 	var first error
-	for _, auth := range loginsFor(at, job.logins) {
-		repo := newRepository(at, auth, job.registries)
-		img, err := p.fromRepository(ctx, job, repo)
+	for _, auth := range loginsFor(at, logins) {
+		repo := newRepository(at, auth, registries)
+		err := use(repo)
 		repo.client.close()
 		if !denied(err) {
-			return img, err
+			return err
 		}
 		first = cmp.Or(first, err)
 		if !repo.usedLogin() {
 			break
 		}
 	}
-	return Image{}, first
+	return first
 }
 
 func (p *puller) fromRepository(ctx context.Context, job pullJob, repo *repository) (Image, error) {

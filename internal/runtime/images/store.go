@@ -26,6 +26,7 @@ type Store struct {
 	peers     *peerClient
 	puller    *puller
 	importer  *importer
+	tags      *tagReader
 }
 
 // Open opens the store in cfg.Dir and removes the incomplete remains of a crash. A store that exists
@@ -75,6 +76,7 @@ func open(cfg *Config) (*Store, error) {
 		installer: s.installer,
 		peers:     s.peers,
 	}
+	s.tags = &tagReader{cfg: cfg, catalog: s.catalog}
 	s.importer = &importer{
 		cfg:       cfg,
 		disk:      s.disk,
