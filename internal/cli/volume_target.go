@@ -131,7 +131,7 @@ func (v *volumes) newVolume(
 		return target{}, err
 	}
 	pv := claims.LocalVolume(cmp.Or(claim.Spec.VolumeName, "pvc-"+string(claim.UID)), claim, class, node)
-	if claims.Bound(claim) || claims.SourceOf(claim) != "" { // its pods expect data, also if the request fails
+	if claims.Bound(claim) || claims.HasSource(claim) { // its pods expect data, also if the request fails
 		pv.Annotations[claims.HasData] = "true"
 	}
 	return target{claim: claim, volume: pv, node: node}, nil

@@ -22,6 +22,8 @@ const (
 	// LocalCapacity is the Node annotation with the total disk space for local volumes, in bytes, including
 	// the space that existing volumes use.
 	LocalCapacity = "local.wherry.dev/capacity"
+	// SnapshotCount is the Node annotation with the number of snapshots on the node's disk. It is absent for 0.
+	SnapshotCount = "local.wherry.dev/snapshots"
 )
 
 const (
@@ -109,8 +111,9 @@ func LocalRefusal(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim
 			"use Filesystem, or a PersistentVolume with a disk of its own", class.Name)
 	case c.Spec.Selector != nil:
 		return fmt.Sprintf("spec.selector selects existing volumes, but class %q creates new ones: remove the selector", class.Name)
-	case (c.Spec.DataSourceRef != nil || c.Spec.DataSource != nil) && SourceOf(c) == "":
-		return fmt.Sprintf("class %q supports only a PersistentVolumeClaim of the same namespace as spec.dataSource", class.Name)
+	case (c.Spec.DataSourceRef != nil || c.Spec.DataSource != nil) && !HasSource(c):
+		return fmt.Sprintf("class %q supports only a PersistentVolumeClaim or a VolumeSnapshot of the same namespace as spec.dataSource",
+			class.Name)
 	case ptr.Deref(c.Spec.VolumeAttributesClassName, "") != "":
 		return fmt.Sprintf("class %q does not support spec.volumeAttributesClassName", class.Name)
 	}
@@ -124,6 +127,23 @@ func SourceOf(c *corev1.PersistentVolumeClaim) string {
 	}
 	return ""
 }
+
+// The API group and the kind of VolumeSnapshots.
+const (
+	SnapshotGroup = "snapshot.storage.k8s.io"
+	SnapshotKind  = "VolumeSnapshot"
+)
+
+// SnapshotOf returns the name of the VolumeSnapshot in the same namespace that c restores, or "".
+func SnapshotOf(c *corev1.PersistentVolumeClaim) string {
+	if s := c.Spec.DataSource; s != nil && s.Kind == SnapshotKind && ptr.Deref(s.APIGroup, "") == SnapshotGroup {
+		return s.Name
+	}
+	return ""
+}
+
+// HasSource reports whether c begins with the data of another claim or of a VolumeSnapshot.
+func HasSource(c *corev1.PersistentVolumeClaim) bool { return SourceOf(c) != "" || SnapshotOf(c) != "" }
 
 // LocalVolume returns a local volume on node, bound to c. The node creates the data when a pod first uses the
 // volume.

@@ -116,5 +116,5 @@ func Owns(v, description *corev1.PersistentVolume) bool {
 // Chosen reports whether an administrator has chosen the data of a volume, by its last transfer.
 func Chosen(v *corev1.PersistentVolume) bool {
 	t := TransferOf(v)
-	return slices.Contains([]TransferKind{Import, Restore, Undelete}, t.Kind) && t.State != Failed
+	return slices.Contains([]TransferKind{Import, Restore, Revert, Undelete}, t.Kind) && t.State != Failed
 }

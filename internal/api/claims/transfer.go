@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-// TransferAnnotation holds the last request for a volume's data (move, copy, import, restore or undelete)
+// TransferAnnotation holds the last request for a volume's data (move, copy, import, restore, revert or undelete)
 // and its state, as JSON. Pods wait while the data are Arriving.
 const TransferAnnotation = LocalDriver + "/transfer"
 
@@ -23,9 +23,10 @@ type TransferKind string
 // The kinds of transfers.
 const (
 	Move     TransferKind = "Move"     // from another node
-	Copy     TransferKind = "Copy"     // from another volume
+	Copy     TransferKind = "Copy"     // from another volume, or from a VolumeSnapshot
 	Import   TransferKind = "Import"   // from an archive that a client uploads
 	Restore  TransferKind = "Restore"  // from a backup
+	Revert   TransferKind = "Revert"   // from a VolumeSnapshot on the same node
 	Undelete TransferKind = "Undelete" // from the node's trash, or from retained data
 )
 
@@ -40,6 +41,7 @@ const (
 	Copying    TransferState = "Copying"    // the data are copied from the source volume
 	Receiving  TransferState = "Receiving"  // the client uploads an archive to the node
 	Restoring  TransferState = "Restoring"  // the backup scheduler has the node restore a snapshot
+	Reverting  TransferState = "Reverting"  // the node replaces the data by those of a VolumeSnapshot
 	Undeleting TransferState = "Undeleting" // the node takes the data out of its trash
 	Replacing  TransferState = "Replacing"  // the claim that has taken the name is deleted
 	Removing   TransferState = "Removing"   // a new volume got no data, and is deleted
@@ -71,6 +73,8 @@ var transitions = []transition{
 	{Restore, Evicting, Restoring, Failed},
 	{Restore, Restoring, Done, Failed},
 
+	{Revert, Reverting, Done, Failed},
+
 	{Undelete, Undeleting, Replacing, Removing},
 	{Undelete, Replacing, Claiming, Failed},
 	{Undelete, Claiming, Evicting, Failed},
@@ -81,7 +85,7 @@ var transitions = []transition{
 var replaceable = map[TransferKind][]TransferKind{
 	Move:     {Move},
 	Import:   {Import},
-	Restore:  {Move, Copy, Restore, Undelete},
+	Restore:  {Move, Copy, Restore, Revert, Undelete},
 	Undelete: {Copy, Restore, Undelete},
 }
 
@@ -99,6 +103,8 @@ type Transfer struct {
 	From string `json:"from,omitempty"`
 	// Source is the volume that a Copy reads.
 	Source string `json:"source,omitempty"`
+	// Content is the VolumeSnapshotContent that a Revert reads, or a Copy without Source.
+	Content string `json:"content,omitempty"`
 	// Series and Snapshot name the backup of a Restore.
 	Series   string `json:"series,omitempty"`
 	Snapshot string `json:"snapshot,omitempty"`
@@ -174,6 +180,9 @@ func (t Transfer) SameStep(other Transfer) bool { return t.ID == other.ID && t.S
 // Receives reports whether the transfer is the import with an ID, and is waiting for its upload.
 func (t Transfer) Receives(id string) bool { return t.SameStep(Transfer{ID: id, State: Receiving}) }
 
+// Reverts reports whether the transfer is the revert with an ID, and has not ended.
+func (t Transfer) Reverts(id string) bool { return t.SameStep(Transfer{ID: id, State: Reverting}) }
+
 func (t Transfer) transition() (transition, bool) {
 	for _, row := range transitions {
 		if row.kind == t.Kind && row.state == t.State {
@@ -247,7 +256,7 @@ func Begin(v *corev1.PersistentVolume, node string, t Transfer) (*corev1.Persist
 		SetCopies(next, append(CopiesOf(v), home, node))
 	case Copy, Restore, Undelete: // whatever becomes of the request, pods must not get an empty volume
 		next.Annotations[HasData] = "true"
-	case Import: // if it fails, the volume is as it was
+	case Import, Revert: // if it fails, the volume is as it was
 	}
 	return next, nil
 }
@@ -261,7 +270,7 @@ func Advance(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 	}
 	t.Problem = ""
 	next := with(v, t.enter(row.next))
-	if row.state == Receiving {
+	if row.state == Receiving || row.state == Reverting {
 		next.Annotations[HasData] = "true"
 	}
 	return next
@@ -342,6 +351,8 @@ func (t Transfer) activity() string {
 		return "being imported"
 	case Restore:
 		return "being restored from a backup"
+	case Revert:
+		return "being reverted to a snapshot"
 	default:
 		return "being undeleted"
 	}

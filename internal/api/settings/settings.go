@@ -45,7 +45,15 @@ type Settings struct {
 	AlertGracePeriod                    time.Duration
 	DNSForward                          DNSForward
 	DailyImageCheck                     bool
+	VolumeSnapshots                     string
 }
+
+// The values of VolumeSnapshots.
+const (
+	SnapshotsOnDemand = "auto"
+	SnapshotsOn       = "true"
+	SnapshotsOff      = "false"
+)
 
 // LoadBalancerNone is the value of LoadBalancer with which Wherry provides no load balancers.
 const LoadBalancerNone = "none"
@@ -127,6 +135,9 @@ var table = []setting{
 		flag(func(s *Settings) *bool { return &s.DailyImageCheck })},
 	{"alert-grace-period", "5m", "5s to 24h", "How long a problem must last before it causes an alert ([status.md](status.md#alerts)).",
 		value(time.ParseDuration, func(s *Settings) *time.Duration { return &s.AlertGracePeriod })},
+	{"volume-snapshots", SnapshotsOnDemand, SnapshotsOnDemand + " or " + SnapshotsOn + " or " + SnapshotsOff,
+		"When Wherry installs the definitions of VolumeSnapshots and its class: on first use, now, or never ([snapshots.md](snapshots.md)).",
+		choice(func(s *Settings) *string { return &s.VolumeSnapshots })},
 	{"backup-schedule", "0 3 * * *", claims.Schedules,
 		"When the cluster's state and the claims are backed up, by default in the leader's time zone ([backup.md](backup.md)).",
 		schedule(func(s *Settings) *string { return &s.Backup.Schedule })},

@@ -98,6 +98,7 @@ func BuiltIn() Chain {
 		{Name: "StorageObjectInUseProtection", Admit: Only(protectVolumes)},
 		{Name: "PersistentVolumeClaimResize", Admit: Only(growClaim)},
 		{Name: "VolumeTransfer", Admit: Only(authorizeTransfer)},
+		{Name: "VolumeSnapshotCharge", Admit: Only(chargeSnapshot)},
 		{Name: "DefaultIngressClass", Admit: Only(defaultIngressClass)},
 		{Name: "ClusterSettings", Admit: Only(clusterSettings)},
 		{Name: "CertificateRequester", Admit: Only(requester)},

@@ -51,7 +51,7 @@ var valueRules = func() map[string]valueRule {
 		rule   valueRule
 		fields string
 	}{
-		{matching(20, `-?\d*`), level.Annotation + " " + claims.LocalCapacity},
+		{matching(20, `-?\d*`), level.Annotation + " " + claims.LocalCapacity + " " + claims.SnapshotCount},
 		{matching(128<<10, `(\d{1,5}/(TCP|UDP|SCTP),?)*`), assignment.PortsInUse},
 		{matching(8<<10, `[0-9a-f:,]*`), assignment.MACAddresses},
 		{matching(256, `[ -~]*`), claims.NoTrash},

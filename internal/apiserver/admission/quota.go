@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/store"
@@ -158,6 +159,9 @@ func recount(r *Request, q *corev1.ResourceQuota) ([]store.Change, error) {
 	for name := range q.Spec.Hard {
 		total[string(name)] = 0
 		resources[countedResource(name)] = true
+	}
+	if resources[claimsObject] { // snapshots take storage too
+		resources[snapshots.Resource] = true
 	}
 	add := func(resource string, obj api.Object) {
 		for name, n := range uses(q, resource, obj) {

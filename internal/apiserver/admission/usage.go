@@ -13,6 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/snapshots"
 )
 
 const (
@@ -68,6 +69,9 @@ func uses(q *corev1.ResourceQuota, of string, obj api.Object) map[corev1.Resourc
 		if !strings.Contains(of, ".") {
 			list[corev1.ResourceName(of)] = number(1)
 		}
+	}
+	if of == snapshots.Resource {
+		list = snapshotUsage(obj)
 	}
 	list[corev1.ResourceName(countPrefix+of)] = number(1)
 	used := map[corev1.ResourceName]int64{}

@@ -7,6 +7,8 @@ import (
 
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"k8s.io/apimachinery/pkg/labels"
 )
 
@@ -154,6 +156,9 @@ func (p *Policy) users() {
 		read("networking.k8s.io", network+" ingresses/status"),
 		read("resource.k8s.io", "resourceclaims resourceclaims/status resourceclaimtemplates"))
 	p.clusterRole("system:aggregate-metrics-reader", read("metrics.k8s.io", "nodes pods")).Labels[aggregate+"view"] = "true"
+	// Contents and statuses say where data are, so only administrators and controllers write them.
+	p.clusterRole("system:wherry:snapshots-view", read(claims.SnapshotGroup, "volumesnapshots")).Labels[aggregate+"view"] = "true"
+	p.clusterRole("system:wherry:snapshots-edit", write(claims.SnapshotGroup, "volumesnapshots")).Labels[aggregate+"edit"] = "true"
 }
 
 // discovery adds the roles for the public parts of the API, for authenticated

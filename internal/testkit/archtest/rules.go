@@ -104,7 +104,7 @@ func Wherry() Rules {
 			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support
 			api/autoupdate api/diagnostics api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
 			// Contracts and mechanisms.
-			`api/assignment api/catalog api/gateways api/imports api/kinds/* api/settings api/volumedata backup/job
+			`api/assignment api/catalog api/gateways api/imports api/kinds/* api/settings api/snapshots api/volumedata backup/job
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats

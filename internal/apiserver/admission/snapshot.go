@@ -1,0 +1,72 @@
+package admission
+
+import (
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/snapshots"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// chargeSnapshot owns the annotation by which a VolumeSnapshot of a local volume counts against quotas. A new snapshot
+// gets the size of its volume. Until the snapshot is ready, a write that changes the annotation raises it to that size;
+// the controller asks so if the volume has appeared or grown since. Every other change is undone.
+func chargeSnapshot(r *Request) error {
+	obj, ok := r.Object.(*api.Dynamic)
+	if !ok || r.Kind.KeyResource() != snapshots.Resource {
+		return nil
+	}
+	var old metav1.Object = &metav1.ObjectMeta{}
+	if r.Old != nil {
+		old = r.Old
+		if old.GetAnnotations()[snapshots.ChargeAnnotation] == obj.Annotations[snapshots.ChargeAnnotation] {
+			return nil
+		}
+	}
+	charge, charged := snapshots.ChargeOf(old)
+	if v := volumeToCharge(r, obj); v != nil && (!charged || snapshots.ChargeFor(v).Covers(charge)) {
+		charge = snapshots.ChargeFor(v)
+		charged = true
+	}
+	delete(obj.Annotations, snapshots.ChargeAnnotation)
+	if charged {
+		metav1.SetMetaDataAnnotation(&obj.ObjectMeta, snapshots.ChargeAnnotation, charge.String())
+	}
+	return nil
+}
+
+// volumeToCharge returns the local volume of which a snapshot has yet to be taken, or nil.
+func volumeToCharge(r *Request, obj *api.Dynamic) *corev1.PersistentVolume {
+	s, err := snapshots.Typed[snapshots.Snapshot](obj)
+	if err != nil || snapshots.Ready(s) || s.DeletionTimestamp != nil { // validation reports what cannot be decoded
+		return nil
+	}
+	return LocalVolumeOf(r.Snapshot, s.Namespace, snapshots.ClaimOf(s))
+}
+
+// LocalVolumeOf returns the volume of a claim if both exist and a node stores the volume. Otherwise it returns nil.
+func LocalVolumeOf(s *store.Snapshot, namespace, name string) *corev1.PersistentVolume {
+	c, ok := s.Lookup(api.Key{Resource: claimsObject, Namespace: namespace, Name: name}).(*corev1.PersistentVolumeClaim)
+	if !ok {
+		return nil
+	}
+	v, err := VolumeOf(s, c)
+	if err != nil || claims.Handle(v) != v.Name {
+		return nil
+	}
+	return v
+}
+
+// snapshotUsage returns the usage of a VolumeSnapshot.
+func snapshotUsage(snapshot api.Object) corev1.ResourceList {
+	charge, ok := snapshots.ChargeOf(snapshot)
+	if !ok {
+		return corev1.ResourceList{}
+	}
+	return corev1.ResourceList{
+		corev1.ResourceRequestsStorage: charge.Size,
+		corev1.ResourceName(charge.Class+classInfix) + corev1.ResourceRequestsStorage: charge.Size,
+	}
+}
