@@ -54,6 +54,11 @@ func Failed(c *Content) bool {
 	return c.Spec.Source.VolumeHandle != nil && !Taken(c) && ContentProblem(c) != "" && !metav1.HasAnnotation(c.ObjectMeta, BeingCreated)
 }
 
+// Orphaned reports whether the cluster has created a content for data without one, and no snapshot has got it since.
+func Orphaned(c *Content) bool {
+	return metav1.HasAnnotation(c.ObjectMeta, Orphan) && c.Spec.VolumeSnapshotRef.UID == ""
+}
+
 // ContentProblem returns the error in a content's status, or "".
 func ContentProblem(c *Content) string {
 	if c.Status == nil || c.Status.Error == nil {

@@ -7,9 +7,9 @@ import (
 
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
-	"k8s.io/apimachinery/pkg/labels"
 )
 
 // These labels and annotations mark the default roles and bindings.
