@@ -47,6 +47,7 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers/token"
 	"github.com/wherry-project/wherry/internal/controllers/ttl"
 	"github.com/wherry-project/wherry/internal/controllers/volume"
+	"github.com/wherry-project/wherry/internal/controllers/volumesnapshot"
 	"github.com/wherry-project/wherry/internal/controllers/volumetransfer"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/reconcile"
@@ -168,6 +169,7 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{volume.EphemeralIdentity, func(w writer, r recorder) { add(volume.Ephemeral(w, r)) }},
 		{attachdetach.Identity, func(w writer, r recorder) { add(attachdetach.New(w, r)) }},
 		{volumetransfer.Identity, func(w writer, r recorder) { add(volumetransfer.New(cfg.Source, w, r, cfg.Nodes)) }},
+		{volumesnapshot.Identity, func(w writer, r recorder) { add(volumesnapshot.New(cfg.Source, w, r, cfg.Nodes)...) }},
 		{endpoints.Identity, func(w writer, _ recorder) { add(endpoints.New(w)) }},
 		{endpoints.ObjectsIdentity, func(w writer, _ recorder) { add(endpoints.Objects(w)) }},
 		{endpoints.MirrorIdentity, func(w writer, _ recorder) { add(endpoints.Mirror(w)) }},

@@ -159,12 +159,12 @@ func (c *controller) create(
 		return err
 	}
 	v := claims.LocalVolume("pvc-"+string(claim.UID), claim, class, node.Name)
-	source, refusal := dataSource(s, claim)
+	transfer, refusal := dataSource(s, claim)
 	if refusal != "" {
 		return errors.New(refusal)
 	}
-	if source != "" {
-		v, err = claims.Begin(v, node.Name, claims.Transfer{Kind: claims.Copy, Source: source})
+	if transfer != nil {
+		v, err = claims.Begin(v, node.Name, *transfer)
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/store"
@@ -145,29 +144,6 @@ func planSearch(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*claimPlan,
 		return pending(firstConsumer(pods)), nil
 	}
 	return planProvision(class), nil
-}
-
-// dataSource returns the local volume of which a claim is to be a copy, or why there is none. Both are empty for other claims.
-func dataSource(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (volume, refusal string) {
-	name := claims.SourceOf(c)
-	if name == "" {
-		return "", ""
-	}
-	source, _ := s.Lookup(api.Key{Resource: claimsResource, Namespace: c.Namespace, Name: name}).(*corev1.PersistentVolumeClaim)
-	if source == nil {
-		return "", fmt.Sprintf("spec.dataSource: claim %q not found", name)
-	}
-	v, err := admission.VolumeOf(s, source)
-	switch {
-	case err != nil:
-		return "", fmt.Sprintf("spec.dataSource: claim %q has no volume yet", name)
-	case claims.Handle(v) != v.Name:
-		return "", fmt.Sprintf("spec.dataSource: claim %q is not on the disk of a node", name)
-	case v.Spec.Capacity.Storage().Cmp(*c.Spec.Resources.Requests.Storage()) > 0:
-		return "", fmt.Sprintf("spec.resources.requests.storage: must be at least %s, the size of claim %q", v.Spec.Capacity.Storage(),
-			name)
-	}
-	return v.Name, ""
 }
 
 // planProvision selects the provisioner for a class.

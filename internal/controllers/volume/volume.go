@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -51,6 +52,7 @@ func New(w, resize reconcile.Writer, events reconcile.Recorder) reconcile.Contro
 		Inputs: []reconcile.Input{
 			{Resource: claimsResource, Keys: claimChanged}, {Resource: volumesResource, Keys: volumeChanged},
 			{Resource: classesResource, Keys: classChanged}, {Resource: "nodes", Keys: nodeChanged}, {Resource: "pods", Keys: podChanged},
+			{Resource: snapshots.Resource, Keys: snapshotChanged},
 		},
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"sync"
 	"time"
@@ -40,7 +41,7 @@ func (c *controller) move(ctx context.Context, f facts) (change, error) {
 			return next
 		}, nil
 	}
-	err := c.copy(ctx, v, v, 0)
+	err := c.copy(ctx, v, c.reader(v, 0))
 	if errors.Is(err, apierr.ErrConflict) { // a pod or a backup still uses the data
 		return nil, errWaiting
 	}
@@ -73,6 +74,9 @@ func (c *controller) clone(ctx context.Context, s *store.Snapshot, f facts) (cha
 	if found, err := c.look(ctx, claims.Home(v), v.Name, callTimeout); err == nil && found == volumedata.Present {
 		return claims.Advance, nil
 	}
+	if f.transfer.Content != "" {
+		return advanceUnless(c.cloneSnapshot(ctx, s, f))
+	}
 	source, err := getVolume(s, f.transfer.Source)
 	if errors.Is(err, apierr.ErrNotFound) {
 		return nil, fmt.Errorf("the claim in dataSource was deleted: bring it back with `wherry volume undelete`, "+
@@ -89,7 +93,7 @@ func (c *controller) clone(ctx context.Context, s *store.Snapshot, f facts) (cha
 	if noted.tooLarge { // do not pause its pods over and over
 		pause = 0
 	}
-	err = c.copy(ctx, source, v, pause)
+	err = c.copy(ctx, v, c.reader(source, pause))
 	switch {
 	case err == nil, errors.Is(err, apierr.ErrAlreadyExists):
 		return claims.Advance, nil
@@ -112,26 +116,45 @@ func sameNamespace(a, b *volume) bool {
 	return a.Spec.ClaimRef != nil && b.Spec.ClaimRef != nil && a.Spec.ClaimRef.Namespace == b.Spec.ClaimRef.Namespace
 }
 
-// copy writes the data of source to the node of v. It returns errWaiting if too many copies are running, or
-// if the transfer changes meanwhile.
-func (c *controller) copy(ctx context.Context, source, v *volume, pause time.Duration) error {
+// opener opens the data that a copy reads.
+type opener func(context.Context) (io.ReadCloser, error)
+
+// reader returns the opener of a volume, whose pods may be paused for up to pause.
+func (c *controller) reader(source *volume, pause time.Duration) opener {
+	return func(ctx context.Context) (io.ReadCloser, error) {
+		data, _, err := c.node(claims.Home(source)).Read(ctx, source.Name, pause)
+		return data, err
+	}
+}
+
+// copy writes data to the node of v. It returns errWaiting if too many copies are running, or if the transfer
+// changes meanwhile.
+func (c *controller) copy(ctx context.Context, v *volume, open opener) error {
 	select {
 	case c.copies <- struct{}{}:
 		defer func() { <-c.copies }()
 	default:
 		return errWaiting
 	}
+	return c.whileWanted(ctx, v, func(ctx context.Context) error {
+		data, err := open(ctx)
+		if err != nil {
+			return err
+		}
+		defer data.Close()
+		return c.node(claims.LocalNode(v)).Write(ctx, v, v.Spec.Capacity.Storage().Value(), data)
+	})
+}
+
+// whileWanted runs a long call. If the volume's transfer changes meanwhile, it cancels the call and returns errWaiting.
+func (c *controller) whileWanted(ctx context.Context, v *volume, call func(context.Context) error) error {
 	var following sync.WaitGroup
 	defer following.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	following.Go(func() { c.follow(ctx, v, cancel) })
 
-	data, _, err := c.node(claims.Home(source)).Read(ctx, source.Name, pause)
-	if err == nil {
-		defer data.Close()
-		err = c.node(claims.LocalNode(v)).Write(ctx, v, v.Spec.Capacity.Storage().Value(), data)
-	}
+	err := call(ctx)
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

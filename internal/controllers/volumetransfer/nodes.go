@@ -24,6 +24,8 @@ type disk interface {
 	Look(ctx context.Context, volume string) (volumedata.Presence, error)
 	Read(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, string, error)
 	Write(ctx context.Context, v *corev1.PersistentVolume, size int64, data io.Reader) error
+	ReadSnapshot(ctx context.Context, handle string) (io.ReadCloser, error)
+	Revert(ctx context.Context, v *corev1.PersistentVolume, snapshot, id string) error
 	Discard(ctx context.Context, v *corev1.PersistentVolume) error
 	Deleted(ctx context.Context) ([]corev1.PersistentVolume, error)
 	Undelete(ctx context.Context, volume string) error

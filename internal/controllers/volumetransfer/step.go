@@ -68,6 +68,7 @@ const (
 	evictLate   action = "evict the pods that have come late"
 	move        action = "copy the data from the former node"
 	clone       action = "copy the data from the source"
+	revert      action = "replace the data by a snapshot"
 	undelete    action = "take the data out of the trash"
 	awaitUpload action = "watch the upload"
 	remove      action = "delete the volume"
@@ -106,7 +107,7 @@ func step(f facts) plan {
 		return plan{action: rest}
 	case isDeleted(v, t):
 		return givingUp("the volume was deleted")
-	case f.homeLost && (t.State == claims.Receiving || t.State == claims.Undeleting):
+	case f.homeLost && (t.State == claims.Receiving || t.State == claims.Undeleting || t.State == claims.Reverting):
 		return givingUp("node %s has left the cluster", claims.Home(v))
 	case t.State == claims.Restoring && claimDeleted(f): // the backup scheduler sees only volumes with claims
 		return givingUp("the claim was deleted")
@@ -124,6 +125,8 @@ func step(f facts) plan {
 		return plan{action: clone}
 	case claims.Receiving:
 		return plan{action: awaitUpload}
+	case claims.Reverting:
+		return stepReverting(f)
 	case claims.Undeleting:
 		return plan{action: undelete}
 	default: // Restoring is the step of the backup scheduler

@@ -1,5 +1,5 @@
-// Package volumetransfer carries out the requests for the data of local volumes: move, copy, import, restore
-// and undelete.
+// Package volumetransfer carries out the requests for the data of local volumes: move, copy, import, restore,
+// revert and undelete.
 //
 // A request and its state are one annotation of the PersistentVolume, and package claims has the table of
 // states. For each state, step chooses an action, the controller performs it, and one write records the
@@ -226,6 +226,8 @@ func (c *controller) perform(ctx context.Context, s *store.Snapshot, f facts, p 
 		return c.move(ctx, f)
 	case clone:
 		return c.clone(ctx, s, f)
+	case revert:
+		return advanceUnless(c.revert(ctx, s, f))
 	case undelete:
 		return advanceUnless(c.undelete(ctx, f.volume))
 	case awaitUpload:
@@ -286,6 +288,7 @@ var failureReasons = map[claims.TransferKind]string{
 	claims.Copy:     "VolumeCopyFailed",
 	claims.Import:   "VolumeImportFailed",
 	claims.Restore:  "RestoreFailed",
+	claims.Revert:   "VolumeRevertFailed",
 	claims.Undelete: "VolumeUndeleteFailed",
 }
 

@@ -379,3 +379,12 @@ func (d *fakeDisk) Undelete(ctx context.Context, volume string) error {
 		return nil
 	})
 }
+
+// errNoSnapshots is the answer of a fakeDisk about snapshots, which the tests of package controllers cover.
+var errNoSnapshots = errors.New("the disk has no snapshots")
+
+func (*fakeDisk) ReadSnapshot(context.Context, string) (io.ReadCloser, error) {
+	return nil, errNoSnapshots
+}
+
+func (*fakeDisk) Revert(context.Context, *volume, string, string) error { return errNoSnapshots }

@@ -1,0 +1,164 @@
+package volumesnapshot
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/api/snapshots"
+	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// attempt tries to take the snapshot of a content, and records a failure. snap may be nil.
+//
+// A refusal is final. The node may have paused the claim's pods for the attempt, and must not do so over and over.
+func (c *controller) attempt(ctx context.Context, s *store.Snapshot, content *snapshots.Content, snap *snapshots.Snapshot) error {
+	if !metav1.HasAnnotation(content.ObjectMeta, snapshots.BeingCreated) { // without it, any error would be final
+		return c.editContent(ctx, s, content, func(obj *api.Dynamic) {
+			metav1.SetMetaDataAnnotation(&obj.ObjectMeta, snapshots.BeingCreated, "yes")
+		})
+	}
+	failure := c.take(ctx, s, content, snap)
+	switch {
+	case failure == nil, ctx.Err() != nil, errors.Is(failure, errWaiting), errors.Is(failure, apierr.ErrConflict):
+		return failure
+	case errors.As(failure, &refusalError{}):
+		if err := c.markUnready(ctx, content, snapshotFailed, failure.Error()); err != nil {
+			return err
+		}
+		return c.endAttempts(ctx, content)
+	default:
+		return errors.Join(failure, c.markUnready(ctx, content, snapshotFailed, failure.Error()))
+	}
+}
+
+// endAttempts records that no attempt to take a snapshot will follow.
+func (c *controller) endAttempts(ctx context.Context, content *snapshots.Content) error {
+	if !metav1.HasAnnotation(content.ObjectMeta, snapshots.BeingCreated) {
+		return nil
+	}
+	s, err := c.source.Snapshot(ctx, store.At{Level: store.Any}) // the status may just have been written
+	if err != nil {
+		return err
+	}
+	return c.editContent(ctx, s, content, func(obj *api.Dynamic) { delete(obj.Annotations, snapshots.BeingCreated) })
+}
+
+// take performs the next step towards a snapshot: the charge, the place, or the data.
+func (c *controller) take(ctx context.Context, s *store.Snapshot, content *snapshots.Content, snap *snapshots.Snapshot) error {
+	if snap == nil || snap.DeletionTimestamp != nil {
+		return refusal("the snapshot was deleted before it was taken")
+	}
+	_, v, err := sourceOf(s, snap)
+	if err != nil {
+		return err
+	}
+	at := snapshots.Place{Node: claims.Home(v), ID: "snapshot-" + string(snap.UID)}
+	switch {
+	case v.Name != *content.Spec.Source.VolumeHandle:
+		return refusal("claim %s has got another volume meanwhile: take another snapshot", snapshots.ClaimOf(snap))
+	case !nodeExists(s, at.Node):
+		return refusal("node %s, which has the claim's data, has left the cluster", at.Node)
+	case claims.Arriving(v) != "":
+		return fmt.Errorf("claim %s is %s: the snapshot is taken afterwards", snapshots.ClaimOf(snap), claims.Arriving(v))
+	}
+	if err := c.charge(ctx, s, snap, v); err != nil {
+		return err
+	}
+	if former, placed := snapshots.PlaceOf(content); former != at {
+		if placed { // the volume has moved since the last attempt
+			if err := c.deleteData(ctx, s, former); err != nil {
+				return err
+			}
+		}
+		return c.editContent(ctx, s, content, func(obj *api.Dynamic) { obj.Annotations[snapshots.Requested] = at.Handle() })
+	}
+	data, err := c.request(ctx, s, snap, v, at)
+	if err != nil {
+		return err
+	}
+	data.Size = min(data.Size, claims.Bytes(v.Spec.Capacity.Storage())) // the node rounds up, and does so again for a restore
+	if err := c.markReady(ctx, content, at, data); err != nil {
+		return err
+	}
+	c.notify(content, corev1.EventTypeNormal, snapshotTaken,
+		fmt.Sprintf("taken on node %s (%s); writes were paused for %v", at.Node, data.Consistency, data.Paused.Round(time.Millisecond)))
+	return nil
+}
+
+// charge makes a snapshot count against the quotas with the present size of its volume.
+func (c *controller) charge(ctx context.Context, s *store.Snapshot, snap *snapshots.Snapshot, v *corev1.PersistentVolume) error {
+	want := snapshots.ChargeFor(v)
+	if has, _ := snapshots.ChargeOf(snap); has.Covers(want) {
+		return nil
+	}
+	written, err := c.edit(ctx, s, snapshots.Key(snap.Namespace, snap.Name), func(obj *api.Dynamic) {
+		metav1.SetMetaDataAnnotation(&obj.ObjectMeta, snapshots.ChargeAnnotation, want.String())
+	})
+	if err != nil {
+		return err
+	}
+	if has, _ := snapshots.ChargeOf(written); !has.Covers(want) {
+		return refusal("claim %s has got another class since the snapshot was created: take another snapshot", snapshots.ClaimOf(snap))
+	}
+	return nil
+}
+
+// request has a node take a snapshot. It returns errWaiting if the volume is busy, or the snapshot is deleted meanwhile.
+func (c *controller) request(
+	ctx context.Context, s *store.Snapshot, snap *snapshots.Snapshot, v *corev1.PersistentVolume, at snapshots.Place,
+) (volumedata.Snapshot, error) {
+	volumes, err := store.List[*corev1.PersistentVolume](s, volumesResource, "")
+	if err != nil {
+		return volumedata.Snapshot{}, err
+	}
+	var following sync.WaitGroup
+	defer following.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	following.Go(func() { c.follow(ctx, snap, cancel) })
+
+	data, err := c.disk(at.Node).TakeSnapshot(ctx, volumedata.SnapshotRequest{
+		Handle:  at.ID,
+		Volume:  v,
+		Pause:   settings.Read(s).Backup.MaxPause,
+		Claimed: claims.LocalUsage(slices.Values(volumes))[at.Node],
+	})
+	switch {
+	case err == nil:
+		return data, nil
+	case ctx.Err() != nil:
+		return data, context.Cause(ctx)
+	case errors.Is(err, apierr.ErrConflict):
+		return data, errWaiting
+	case errors.Is(err, apierr.ErrInvalid), errors.Is(err, apierr.ErrForbidden):
+		return data, refusalError{err}
+	default:
+		return data, err
+	}
+}
+
+// follow cancels the request for a snapshot when the snapshot is deleted.
+func (c *controller) follow(ctx context.Context, snap *snapshots.Snapshot, cancel context.CancelCauseFunc) {
+	for wake.Sleep(ctx, pollInterval) {
+		s, err := c.source.Snapshot(ctx, store.At{Level: store.Any})
+		if err != nil {
+			continue
+		}
+		if r, ok := s.Get(snapshots.Key(snap.Namespace, snap.Name)); !ok || r.UID != string(snap.UID) || r.Index.Deleting {
+			cancel(errWaiting)
+		}
+	}
+}

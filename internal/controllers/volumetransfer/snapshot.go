@@ -1,0 +1,82 @@
+package volumetransfer
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/snapshots"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// snapshotData returns the data that a transfer reads. Their content stays until the transfer has ended.
+func snapshotData(s *store.Snapshot, f facts) (snapshots.Data, error) {
+	content, err := snapshots.GetContent(s, f.transfer.Content)
+	if errors.Is(err, apierr.ErrNotFound) {
+		return snapshots.Data{}, errors.New("the snapshot was deleted")
+	}
+	if err != nil {
+		return snapshots.Data{}, err
+	}
+	return snapshots.ContentData(content)
+}
+
+// cloneSnapshot gives a new volume the data of a snapshot, from any node.
+func (c *controller) cloneSnapshot(ctx context.Context, s *store.Snapshot, f facts) error {
+	data, err := snapshotData(s, f)
+	if err != nil {
+		return fmt.Errorf("restore the snapshot in dataSource: %w", err)
+	}
+	if err := data.Fits(f.volume); err != nil {
+		return finalError{fmt.Errorf("restore the snapshot in dataSource: %w", err)}
+	}
+	err = c.copy(ctx, f.volume, func(ctx context.Context) (io.ReadCloser, error) { return c.node(data.Node).ReadSnapshot(ctx, data.ID) })
+	if err != nil && !errors.Is(err, apierr.ErrAlreadyExists) {
+		return fmt.Errorf("restore the snapshot in dataSource: %w", err)
+	}
+	return nil
+}
+
+// stepReverting gives up if a pod runs: the revert would otherwise replace the data whenever that pod stops next. A pod
+// that has not started waits for the revert.
+func stepReverting(f facts) plan {
+	for _, pod := range f.pods {
+		if pod.DeletionTimestamp == nil && hasStarted(pod) {
+			return givingUp("pod %s uses the claim: stop the claim's pods, and repeat the revert", pod.Name)
+		}
+	}
+	if slices.ContainsFunc(f.pods, func(pod *corev1.Pod) bool { return pod.DeletionTimestamp != nil }) {
+		return plan{action: wait}
+	}
+	return plan{action: revert, retryWithin: evictionRetry}
+}
+
+func hasStarted(pod *corev1.Pod) bool {
+	started := func(c corev1.ContainerStatus) bool {
+		return c.State.Running != nil || c.State.Terminated != nil || c.LastTerminationState.Terminated != nil
+	}
+	return pod.Status.Phase == corev1.PodRunning || slices.ContainsFunc(pod.Status.InitContainerStatuses, started)
+}
+
+// revert has the node replace a volume's data by those of a snapshot. The node does so only once for a transfer.
+func (c *controller) revert(ctx context.Context, s *store.Snapshot, f facts) error {
+	data, err := snapshotData(s, f)
+	if err == nil {
+		err = data.CheckRevert(f.volume)
+	}
+	if err != nil {
+		return finalError{err}
+	}
+	err = c.whileWanted(ctx, f.volume, func(ctx context.Context) error {
+		return c.node(data.Node).Revert(ctx, f.volume, data.ID, f.transfer.ID)
+	})
+	if errors.Is(err, apierr.ErrConflict) && len(f.pods) == 0 { // a backup, or the last pod's mount
+		return errWaiting
+	}
+	return finalIfRefused(err)
+}
