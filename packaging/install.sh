@@ -78,7 +78,10 @@ remove_files() {
 }
 
 # claims_in DIR lists the data of claims below a directory.
-claims_in() { [[ ! -d $1 ]] || find "$1/" -type f \( -path '*/volumes/*/image' -o -path '*/trash/*/image' \) -not -path '*/noded/images/*'; }
+claims_in() {
+	[[ ! -d $1 ]] || find "$1/" -type f \( -path '*/volumes/*/image' -o -path '*/trash/*/image' -o -path '*/snapshots/*/image' \) \
+		-not -path '*/noded/images/*'
+}
 
 uninstall_all() {
 	local unit dir flags=()

@@ -182,6 +182,15 @@ func (d *describer) annotations() map[string]string {
 	} else {
 		out[claims.LocalCapacity] = strconv.FormatInt(size, 10)
 	}
+	switch snapshots, err := d.local.Snapshots(); {
+	case errors.Is(err, local.ErrNoDirectory): // the snapshots are not lost
+	case err != nil:
+		d.log.Warn("count the snapshots failed", "err", err)
+	case len(snapshots) == 0:
+		out[claims.SnapshotCount] = ""
+	default:
+		out[claims.SnapshotCount] = strconv.Itoa(len(snapshots))
+	}
 	return out
 }
 

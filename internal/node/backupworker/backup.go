@@ -113,7 +113,7 @@ func (w *Worker) capture(
 	if err != nil {
 		return err
 	}
-	if len(c.images) == len(list) {
+	if c.complete {
 		cloned := time.Now()
 		finishHooks()
 		err := w.Local.WhileRoom(ctx, func(ctx context.Context) error { return c.backUp(ctx, list) })

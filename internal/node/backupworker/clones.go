@@ -3,7 +3,6 @@ package backupworker
 import (
 	"context"
 	"errors"
-	"os"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/backup/job"
@@ -13,25 +12,30 @@ import (
 
 // clones is the result of the freeze with which a backup begins.
 type clones struct {
-	// images has a clone of each volume that could be cloned, in the order of the volumes.
-	images []*os.File
+	// If complete is set, images has a clone of each volume, in the order of the volumes.
+	images   []*local.Clone
+	complete bool
 	// began is a time during the freeze, and paused how long the freeze took.
 	began  time.Time
 	paused time.Duration
 }
 
-// freezeAndClone clones the volumes as of one moment, if their disk can do that. The freeze also ends the
-// writes in progress, and protects mapped pages, so that every later write changes a ctime. The caller closes
-// the result, also after an error.
+// freezeAndClone clones the volumes as of one moment, if their disk or the kernel can do that. The freeze also
+// ends the writes in progress, and protects mapped pages, so that every later write changes a ctime. The caller
+// closes the result, also after an error.
 func (w *Worker) freezeAndClone(list []*volume) (*clones, error) {
 	c := &clones{}
+	for _, v := range list {
+		if image, err := w.Local.PrepareClone(v.tree); err == nil {
+			c.images = append(c.images, image)
+		}
+	}
 	paused, err := w.Local.Frozen(trees(list), func() error {
 		time.Sleep(clockTick) // separates the times of earlier writes from those of later writes
 		c.began = time.Now()
-		for _, v := range list {
-			if image, err := w.Local.Clone(v.tree); err == nil {
-				c.images = append(c.images, image)
-			}
+		c.complete = len(c.images) == len(list)
+		for _, image := range c.images {
+			c.complete = c.complete && image.Take() == nil
 		}
 		return nil
 	})
@@ -59,11 +63,11 @@ func (c *clones) backUp(ctx context.Context, list []*volume) error {
 	return nil
 }
 
-func (v *volume) backUpClone(ctx context.Context, image *os.File) error {
-	t, err := local.MountCopy(image)
+func (v *volume) backUpClone(ctx context.Context, image *local.Clone) error {
+	t, err := image.Mount()
 	if err != nil {
 		return err
 	}
 	v.result.Snapshot, err = v.repository.Backup(ctx, restic.Source{Device: t.Device(), Tag: job.Consistent})
-	return errors.Join(err, t.Close(), image.Close())
+	return errors.Join(err, image.Err(), t.Close(), image.Close())
 }

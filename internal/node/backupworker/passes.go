@@ -110,7 +110,7 @@ func (w *Worker) secondPass(ctx context.Context, list []*volume, maxPause time.D
 		}
 	}
 	tooLong := fmt.Errorf("the changes could not be saved within a pause of %v: raise the setting "+
-		"backup-max-pause, or keep the node's volumes on XFS or btrfs", maxPause)
+		"backup-max-pause, or let the node clone volumes, by dm-snapshot, XFS or btrfs", maxPause)
 	paused, err := w.Local.Frozen(trees(list), func() error {
 		began := time.Now()
 		timer := time.AfterFunc(maxPause, func() { cancel(tooLong) })

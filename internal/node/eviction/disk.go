@@ -169,6 +169,13 @@ func (m *Monitor) explain(ctx context.Context, f filesystem, s signal, l level, 
 		live, err := m.node.Local.Volumes()
 		deleted, trashErr := m.node.Local.Trash()
 		add(local.SizeOf(live)+local.SizeOf(deleted), "volumes (`wherry volume list`)", errors.Join(err, trashErr))
+		if snapshots, err := m.node.Local.Snapshots(); len(snapshots) > 0 {
+			var size int64
+			for _, snapshot := range snapshots {
+				size += snapshot.Size
+			}
+			add(size, "snapshots (`wherry get volumesnapshots -A`)", err)
+		}
 	}
 	add(max(rest, 0), "other files of the machine, including hostPath volumes (`du -x`)", nil)
 	dir := f.dirs[0]

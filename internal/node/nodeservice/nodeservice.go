@@ -19,7 +19,6 @@ type Service struct {
 	Diagnostics
 	Images
 	Volumes
-	Snapshots
 	*Backups
 }
 

@@ -33,14 +33,15 @@ type VolumeData interface {
 	UndeleteVolume(name string) error
 }
 
-// Volumes serves the data of the volumes on the node's disk. volumedata.Client is its client.
+// Volumes serves the data of the volumes and snapshots on the node's disk. volumedata.Client is its client.
 type Volumes struct {
-	Data VolumeData
+	Data      VolumeData
+	Snapshots SnapshotData
 }
 
 // ReadVolume implements wherryv1.NodeServer.
 func (v Volumes) ReadVolume(r *wherryv1.ReadVolumeRequest, stream wherryv1.Node_ReadVolumeServer) error {
-	data, how, done, err := v.Data.OpenVolume(stream.Context(), r.GetName(), time.Duration(r.GetPauseNanos()))
+	data, how, done, err := v.open(stream.Context(), r)
 	if err != nil {
 		return err
 	}
@@ -53,6 +54,18 @@ func (v Volumes) ReadVolume(r *wherryv1.ReadVolumeRequest, stream wherryv1.Node_
 		_, err = data.WriteTo(bytestream.Writer(send))
 	}
 	return errors.Join(err, done())
+}
+
+// open returns the data of the volume or the snapshot that a request names.
+func (v Volumes) open(ctx context.Context, r *wherryv1.ReadVolumeRequest) (io.WriterTo, string, func() error, error) {
+	switch {
+	case r.GetSnapshot() == "":
+		return v.Data.OpenVolume(ctx, r.GetName(), time.Duration(r.GetPauseNanos()))
+	case r.GetName() != "":
+		return nil, "", nil, apierr.BadRequest("name and snapshot: set only one of these fields")
+	default:
+		return v.Snapshots.OpenSnapshot(r.GetSnapshot())
+	}
 }
 
 // WriteVolume implements wherryv1.NodeServer.

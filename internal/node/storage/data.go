@@ -10,6 +10,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -25,13 +26,18 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
-// hold waits until no pod is mounting or unmounting a volume, and keeps pods from doing so until Release.
+// hold waits until no pod is mounting or unmounting a volume, and keeps pods from doing so until Release, which may
+// be called again.
 func (s *Storage) hold(ctx context.Context, name string) (*volumes.Held, error) {
 	h, err := s.cfg.Volumes.Hold(ctx, name)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return nil, apierr.Conflict("persistentvolumes", name, err)
 	}
-	return h, err
+	if err != nil {
+		return nil, err
+	}
+	h.Release = sync.OnceFunc(h.Release)
+	return h, nil
 }
 
 // used returns the error for a volume that pods use.
@@ -80,7 +86,11 @@ func (s *Storage) OpenVolume(
 		}
 		mount = h.Dir
 	}
-	f, how, err := s.cfg.Local.Read(ctx, name, mount, pause)
+	source := local.Source{Handle: name, Mount: mount, Pause: pause}
+	if mount != "" {
+		source.Cloned = h.Release
+	}
+	f, how, err := s.cfg.Local.Read(ctx, source)
 	if err != nil {
 		h.Release()
 		return nil, "", nil, dataError(name, err)
@@ -115,7 +125,9 @@ func dataError(name string, err error) error {
 		return apierr.NotFound("persistentvolumes", name)
 	case errors.Is(err, local.ErrBusy):
 		return apierr.Conflict("persistentvolumes", name, err)
-	case errors.Is(err, unix.ENOSPC), errors.Is(err, context.DeadlineExceeded), errors.Is(err, sparse.ErrBroken):
+	case errors.Is(err, unix.ENOSPC), errors.Is(err, context.DeadlineExceeded), errors.Is(err, sparse.ErrBroken),
+		errors.Is(err, local.ErrPauseTooShort), errors.Is(err, local.ErrNoRoom), errors.Is(err, local.ErrNoTrash),
+		errors.Is(err, local.ErrSnapshotTooLarge):
 		return apierr.New(apierr.ErrInvalid, "%w", err)
 	case err != nil:
 		return apierr.Unavailable("%w", err)

@@ -37,7 +37,15 @@ func Described(stored local.Stored) *corev1.PersistentVolume {
 
 // Removal describes the removal of a volume's data.
 func Removal(stored local.Stored, why local.Reason) string {
-	return fmt.Sprintf("removed the data of %s (%s) for good: %s", dataOf(Described(stored)), quantity(stored.Size), why)
+	return fmt.Sprintf("removed the data of %s (%s) for good: %s", storedName(stored), quantity(stored.Size), why)
+}
+
+// storedName names a volume or a snapshot on the disk, and its claim.
+func storedName(stored local.Stored) string {
+	if !stored.IsSnapshot {
+		return dataOf(Described(stored))
+	}
+	return "snapshot " + stored.Handle + " of " + dataOf(snapshotSource(stored))
 }
 
 // dataOf names a volume and its claim.
@@ -57,11 +65,14 @@ func quantity(bytes int64) *resource.Quantity {
 // namespace may be gone.
 func (s *Storage) reportRemoval(stored local.Stored, why local.Reason) {
 	v := Described(stored)
+	if stored.IsSnapshot {
+		v = snapshotSource(stored)
+	}
 	kind := corev1.EventTypeWarning
-	if why == local.Expired || why == local.Purged {
+	if why == local.Expired || why == local.Purged || why == local.SnapshotDeleted {
 		kind = corev1.EventTypeNormal
 	}
-	s.cfg.Log.Warn("removed the data of a volume", "data", dataOf(v), "bytes", stored.Size, "reason", string(why))
+	s.cfg.Log.Warn("removed the data of a volume", "data", storedName(stored), "bytes", stored.Size, "reason", string(why))
 	s.cfg.Events.Event(v, kind, "VolumeDataRemoved", "node "+s.cfg.Node+" "+Removal(stored, why))
 }
 

@@ -1,5 +1,6 @@
 // Package storage maintains the persistent volumes of a node, apart from mounting them, which the pods' workers do. It
-// expands volumes, deletes and copies the data of local volumes, measures usage, and connects CSI drivers to the API.
+// expands volumes, deletes and copies the data of local volumes, keeps their snapshots, measures usage, and connects CSI drivers
+// to the API.
 package storage
 
 import (
@@ -16,6 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/volumes"
@@ -58,7 +60,7 @@ type Config struct {
 	Events Events
 	// Refresh makes a pod's worker set up the pod's volumes again. Storage holds no lock when it calls Refresh.
 	Refresh func(podUID string)
-	// StatusChanged is sent when VolumesInUse or Capacity may have changed.
+	// StatusChanged is sent when VolumesInUse, Capacity or Snapshots may have changed.
 	StatusChanged wake.Signal
 	Log           *slog.Logger
 }
@@ -70,6 +72,8 @@ type Storage struct {
 	mu      sync.Mutex
 	objects assignment.Objects // the part of the assignment that concerns volumes
 	synced  bool               // objects are from the control plane, not from a checkpoint
+
+	snapshotLocks keyed.Locks // by handle, while a snapshot is taken or deleted
 
 	volumesChanged wake.Signal // claims or persistent volumes have changed
 	growingChanged wake.Signal // the same, for watchLevels

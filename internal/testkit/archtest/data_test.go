@@ -40,10 +40,11 @@ func TestOneFunctionRemovesData(t *testing.T) {
 	allowed := map[string]string{
 		"remove": "Remove", "rename": "Rename", // which never replaces a directory
 		"reserve":     "Truncate",                                     // back to the former size
-		"Scratch":     "Truncate",                                     // a new file without a name
+		"sparseFile":  "Truncate",                                     // a new file without a name
 		"prepareRoot": "Remove",                                       // the lost+found of a new file system
 		"Frozen":      "Remove", "thaw": "Remove", "Retire": "Remove", // the driver's own notes
-		"unbind": "Remove", "copyDevice": "Remove", // mount points and device files
+		"tidyDevices": "Remove",                         // devices of device-mapper, which have no data of their own
+		"unbind":      "Remove", "copyDevice": "Remove", // mount points and device files
 	}
 	eachFile(t, `^internal/(volumes/local/|node/storage/|cli/(cluster_)?volume)`, func(name string, f *ast.File) {
 		for _, d := range f.Decls {

@@ -108,7 +108,7 @@ func Wherry() Rules {
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats
-			runtime runtime/apparmor runtime/images volumes volumes/sparse`,
+			runtime runtime/apparmor runtime/images volumes volumes/devmapper volumes/sparse`,
 			// Engines.
 			`api/events api/gateways/unserved api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/statefile cluster/record

@@ -20,7 +20,7 @@ import (
 // stream returns a volume's data and the way in which Read made them consistent.
 func (b *bed) stream(handle, mount string) ([]byte, string) {
 	b.Helper()
-	f, how, err := b.d.Read(b.Context(), handle, mount, time.Minute)
+	f, how, err := b.d.Read(b.Context(), Source{Handle: handle, Mount: mount, Pause: time.Minute})
 	b.no(err)
 	defer f.Close()
 	if mount != "" { // the volume can be written again
@@ -38,7 +38,7 @@ func TestData(t *testing.T) {
 	b.use(v, volumes.User{})
 	b.no(os.WriteFile(filepath.Join(b.target, "file"), []byte("text"), 0o600)) // not synced
 	used, how := b.stream("pv", b.dir)
-	if how != Frozen && how != Snapshot {
+	if how == Unused {
 		t.Errorf("a volume in use was copied as %q", how)
 	}
 	container := t.TempDir() // which sees the node's mounts
@@ -140,11 +140,12 @@ func TestKilledWhileDataAreReplaced(t *testing.T) {
 // TestFreeze freezes a volume and kills noded, and copies a volume that is too large for the time or the disk.
 func TestFreeze(t *testing.T) {
 	b := newBed(t)
+	b.d.o.DeviceMapper = false
 	v := volumes.Persistent{Name: "pv", Handle: "pv", Size: 16 * mib}
 	b.use(v, volumes.User{})
 	tree, err := b.d.Mount(t.Context(), "pv", nil)
 	b.no(err)
-	if _, _, err := b.d.Read(t.Context(), "pv", "", 0); !errors.Is(err, ErrBusy) {
+	if _, _, err := b.d.Read(t.Context(), Source{Handle: "pv"}); !errors.Is(err, ErrBusy) {
 		t.Errorf("a move may copy a mounted image: %v", err)
 	}
 	_, err = b.d.Frozen([]*Tree{tree}, func() error {
@@ -167,16 +168,17 @@ func TestFreeze(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, how, err := b.d.Read(ctx, "pv", b.dir, time.Minute)
+	_, how, err := b.d.Read(ctx, Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
 	if how != Snapshot && !errors.Is(err, context.Canceled) {
 		t.Errorf("after the client has gone: %v", err)
 	}
-	_, _, err = b.d.Read(t.Context(), "pv", b.dir, 0)
+	_, _, err = b.d.Read(t.Context(), Source{Handle: "pv", Mount: b.dir})
 	if how != Snapshot && (err == nil || !strings.Contains(err.Error(), "longer than 0s")) {
 		t.Errorf("without time: %v", err)
 	}
 	b.d.o.FreePercent = 100
-	if _, _, err := b.d.Read(t.Context(), "pv", b.dir, time.Minute); how != Snapshot && !errors.Is(err, unix.ENOSPC) {
+	_, _, err = b.d.Read(t.Context(), Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
+	if how != Snapshot && !errors.Is(err, unix.ENOSPC) {
 		t.Errorf("without room: %v", err)
 	}
 	b.no(os.WriteFile(filepath.Join(b.target, "file"), []byte("text"), 0o600)) // nothing is frozen after a failure
@@ -199,7 +201,7 @@ func TestUndelete(t *testing.T) {
 		}
 	}
 	b.no(b.d.Delete("pv", "about"))
-	if _, _, err := b.d.Read(t.Context(), "../"+trashDir+"/pv", "", 0); !errors.Is(err, fs.ErrNotExist) {
+	if _, _, err := b.d.Read(t.Context(), Source{Handle: "../" + trashDir + "/pv"}); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("read a path: %v", err)
 	}
 	b.no(b.d.Undelete("pv"))

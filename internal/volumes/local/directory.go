@@ -101,7 +101,7 @@ func (d *Driver) tidy() error {
 	for _, v := range left {
 		err = errors.Join(err, d.abort(v.Handle))
 	}
-	err = errors.Join(err, d.thaw())
+	err = errors.Join(err, d.thaw(), d.tidyDevices(), d.tidySnapshots())
 	d.tidied = err == nil
 	return err
 }

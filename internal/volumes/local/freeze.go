@@ -66,7 +66,7 @@ func (d *Driver) thaw() error {
 		return nil
 	}
 	for handle := range strings.SplitSeq(string(handles), "/") {
-		err = errors.Join(err, thawImage(d.image(handle)))
+		err = errors.Join(err, d.thawImage(d.image(handle)))
 	}
 	if err != nil {
 		return err
@@ -74,8 +74,8 @@ func (d *Driver) thaw() error {
 	return os.Remove(note)
 }
 
-func thawImage(image string) error {
-	dev, found, err := attach(image)
+func (d *Driver) thawImage(image string) error {
+	dev, found, err := d.openDevice(image)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil

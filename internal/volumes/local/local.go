@@ -33,6 +33,9 @@ const (
 	imageFile = "image"
 )
 
+// snapshotDir has one directory per snapshot, like liveDir.
+const snapshotDir = "snapshots"
+
 // minSize is the size of the smallest volume, in bytes. A smaller file system would have no room for
 // files.
 const minSize = 4 << 20
@@ -51,11 +54,14 @@ type Driver struct {
 	freezing sync.Mutex
 	// trees maps each open *Tree of a volume to the volume's handle.
 	trees sync.Map
+	// mapping is held while a table of device-mapper is replaced. It guards clones, the number of dm-snapshots of each mapped device.
+	mapping sync.Mutex
+	clones  map[string]int
 }
 
 // Open returns a driver that keeps its volumes below o.Dir. A missing disk is no error: see Ready.
 func Open(o Options) (d *Driver, err error) {
-	d = &Driver{o: o, recorded: readRecord(o)}
+	d = &Driver{o: o, recorded: readRecord(o), clones: map[string]int{}}
 	if err := d.Ready(); err != nil && !errors.Is(err, ErrNoDirectory) {
 		return nil, err
 	}
@@ -116,7 +122,7 @@ func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) err
 	if err != nil {
 		return err
 	}
-	dev, found, err := attach(d.image(v.Handle))
+	dev, found, err := d.openDevice(d.image(v.Handle))
 	if err != nil {
 		return err
 	}
@@ -125,11 +131,11 @@ func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) err
 		return nil
 	}
 	if !found { // otherwise another mount namespace still has it mounted
-		if err := repair(ctx, d.image(v.Handle), dev.Name()); err != nil {
+		if err := repair(ctx, d.image(v.Handle), dev.path()); err != nil {
 			return err
 		}
 	}
-	if err := mountDevice(dev.Name(), dir, "ext4", v.Options); err != nil {
+	if err := mountDevice(dev.path(), dir, "ext4", v.Options); err != nil {
 		return err
 	}
 	if found && hasErrors(dir) {
@@ -145,10 +151,10 @@ func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) err
 	if err := unmount(dir); err != nil {
 		return err
 	}
-	if err := resizeUnmounted(ctx, d.image(v.Handle), dev.Name()); err != nil {
+	if err := resizeUnmounted(ctx, d.image(v.Handle), dev.path()); err != nil {
 		return err
 	}
-	return mountDevice(dev.Name(), dir, "ext4", v.Options)
+	return mountDevice(dev.path(), dir, "ext4", v.Options)
 }
 
 // create creates a volume and stages it. It becomes visible under its name when it is complete.
@@ -188,12 +194,12 @@ func (d *Driver) fill(ctx context.Context, v volumes.Persistent, image, dir stri
 	if err := format(ctx, image); err != nil {
 		return err
 	}
-	dev, _, err := attach(image)
+	dev, _, err := d.openDevice(image)
 	if err != nil {
 		return err
 	}
 	defer dev.Close()
-	if err := mountDevice(dev.Name(), dir, "ext4", v.Options); err != nil {
+	if err := mountDevice(dev.path(), dir, "ext4", v.Options); err != nil {
 		return err
 	}
 	return cmp.Or(prepareRoot(dir), syncFS(dir))
@@ -207,7 +213,7 @@ func prepareRoot(dir string) error {
 // NeedsRepair implements volumes.Repairer.
 func (*Driver) NeedsRepair(dir string) bool { return isMount(dir) && hasErrors(dir) }
 
-// Unstage implements volumes.Driver. The kernel detaches the loop device of a file system after the
+// Unstage implements volumes.Driver. The kernel removes the devices of a file system after the
 // last unmount.
 func (d *Driver) Unstage(_ context.Context, _ volumes.Persistent, dir string) error {
 	if !isMount(dir) {
@@ -241,14 +247,11 @@ func (d *Driver) Expand(_ context.Context, v volumes.Persistent, dir, _ string) 
 	if err != nil {
 		return 0, err
 	}
-	dev, _, err := attach(d.image(v.Handle))
+	dev, _, err := d.openDevice(d.image(v.Handle))
 	if err != nil {
 		return 0, err
 	}
 	defer dev.Close()
-	if err := unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_SET_CAPACITY, 0); err != nil {
-		return 0, fmt.Errorf("set the size of %s: %w", dev.Name(), err)
-	}
 	return size, d.resize(v, dev, dir, size)
 }
 
@@ -264,9 +267,12 @@ func (d *Driver) extend(v volumes.Persistent) (int64, error) {
 }
 
 // resize grows a mounted file system to the size of its image.
-func (d *Driver) resize(v volumes.Persistent, dev *os.File, dir string, size int64) error {
-	has, err := sizeOf(dev)
+func (d *Driver) resize(v volumes.Persistent, dev *device, dir string, size int64) error {
+	has, err := sizeOf(dev.top())
 	if err != nil || has >= size {
+		return err
+	}
+	if err := d.growDevice(dev); err != nil {
 		return err
 	}
 	if err := resizeMounted(dir, size); err != nil {

@@ -35,7 +35,7 @@ func newBed(t *testing.T) *bed {
 	if err := os.Mkdir(b.dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	b.reopen(Options{Dir: filepath.Join(dir, "data"), TrashFor: time.Hour, TrashSize: 1 << 40})
+	b.reopen(Options{Dir: filepath.Join(dir, "data"), TrashFor: time.Hour, TrashSize: 1 << 40, DeviceMapper: true})
 	return b
 }
 

@@ -27,14 +27,19 @@ func attach(image string) (dev *os.File, found bool, err error) {
 	if dev, err = attached(f); dev != nil || err != nil {
 		return dev, dev != nil, err
 	}
-	// With direct I/O, the image's pages are not cached twice.
-	if dev, err = newLoop(f, unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO | unix.LO_FLAGS_AUTOCLEAR}); err != nil {
+	if dev, err = temporaryLoop(f); err != nil {
 		return nil, false, err
 	}
 	if err := keepSpace(dev); err != nil {
 		return nil, false, fmt.Errorf("attach %s to a loop device: %w", image, errors.Join(err, dev.Close()))
 	}
 	return dev, false, nil
+}
+
+// temporaryLoop is like newLoop for a device that the kernel detaches after its last use. With direct I/O, the file's pages are
+// not cached twice.
+func temporaryLoop(f *os.File) (*os.File, error) {
+	return newLoop(f, unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO | unix.LO_FLAGS_AUTOCLEAR})
 }
 
 // newLoop attaches a file to a free loop device, and returns the open device.

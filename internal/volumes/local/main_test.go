@@ -13,6 +13,10 @@ import (
 // meanwhile would get a copy of the machine's mounts, and keep a volume mounted that a test has released.
 func TestMain(m *testing.M) {
 	const marker = "WHERRY_TEST_OWN_MOUNTS"
+	if os.Getenv(killedVariable) != "" {
+		fmt.Fprintln(os.Stderr, cloneUntilKilled())
+		os.Exit(1)
+	}
 	if os.Geteuid() != 0 || os.Getenv(marker) != "" {
 		os.Exit(m.Run())
 	}

@@ -22,6 +22,8 @@ const (
 	SpaceForNode   Reason = "the disk is nearly full"
 	TrashOff       Reason = "volume-trash-size is 0"
 	Erased         Reason = "an administrator erased the node's volumes"
+	// SnapshotDeleted is the only reason besides Erased for which a snapshot is removed.
+	SnapshotDeleted Reason = "the snapshot was deleted"
 	// incomplete is for an image that never became a volume, and so was never the only copy of anything.
 	incomplete Reason = ""
 )
@@ -33,8 +35,8 @@ func (d *Driver) OnRemove(report func(Stored, Reason)) {
 	d.removed = report
 }
 
-// remove is the only function that removes the data of a volume; archtest checks that. It removes only the files that the
-// driver creates, since Dir may contain foreign files. The caller holds d.space, unless the volume is incomplete.
+// remove is the only function that removes the data of a volume or a snapshot; archtest checks that. It removes only the files that
+// the driver creates, since Dir may contain foreign files. The caller holds d.space, unless the volume is incomplete.
 func (d *Driver) remove(kind string, v Stored, why Reason) error {
 	if why != incomplete && d.removed == nil {
 		return errors.New("the data of a volume cannot be removed before the removal can be reported")
@@ -76,13 +78,31 @@ func (d *Driver) abort(handle string) error {
 	return d.remove(newDir, Stored{Handle: handle}, incomplete)
 }
 
-// Erase removes all volumes, including the trash. No pod may use them.
+// Complete completes a replacement of a volume's data that has failed between its two renames. Nothing may be writing new data
+// of the volume.
+func (d *Driver) Complete(handle string) error {
+	if err := d.Ready(); err != nil || !isName(handle) {
+		return err
+	}
+	return d.abort(handle)
+}
+
+// Erase removes all volumes, including the trash, and all snapshots. No pod may use the volumes.
 func (d *Driver) Erase() error {
 	if err := d.Ready(); err != nil {
 		return err
 	}
 	d.space.Lock()
 	defer d.space.Unlock()
+	snapshots, err := d.listSnapshots()
+	if err != nil {
+		return err
+	}
+	for _, s := range snapshots {
+		if err := d.remove(snapshotDir, s.Stored, Erased); err != nil {
+			return err
+		}
+	}
 	for _, kind := range []string{trashDir, liveDir} {
 		list, err := d.list(kind)
 		if err != nil {
@@ -98,14 +118,18 @@ func (d *Driver) Erase() error {
 }
 
 // Retire removes the driver's directories and its record if no volume is left, and otherwise returns the number of volumes,
-// including the trash. The driver must not be used afterwards.
+// including the trash and the snapshots. The driver must not be used afterwards.
 func (d *Driver) Retire() (left int, err error) {
 	live, err := d.Volumes()
 	if err != nil {
 		return 0, err
 	}
 	trash, err := d.Trash()
-	left = len(live) + len(trash)
+	if err != nil {
+		return 0, err
+	}
+	snapshots, err := d.Snapshots()
+	left = len(live) + len(trash) + len(snapshots)
 	if err != nil || left > 0 {
 		return left, err
 	}
@@ -114,7 +138,7 @@ func (d *Driver) Retire() (left int, err error) {
 			return 0, err
 		}
 	}
-	for _, name := range []string{liveDir, newDir, trashDir} {
+	for _, name := range []string{liveDir, newDir, trashDir, snapshotDir} {
 		_ = unix.Rmdir(beneath.Join(d.o.Dir, name)) // fails, as intended, if there are foreign files
 	}
 	return 0, nil

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -28,6 +29,26 @@ func (b *bed) smallDisk() string {
 	b.reopen(Options{
 		Dir: filepath.Join(disk, "data"), Record: filepath.Join(b.TempDir(), "record"),
 		TrashFor: time.Hour, TrashSize: 4 * mib, FreePercent: 10,
+	})
+	return disk
+}
+
+// realDisk is like smallDisk for a file system of a kind, with size MiB.
+func (b *bed) realDisk(kind string, size int) string {
+	b.Helper()
+	if known, _ := os.ReadFile("/proc/filesystems"); kind == "btrfs" && !bytes.Contains(known, []byte(kind)) {
+		b.Skip("the kernel has not loaded btrfs")
+	}
+	disk := b.TempDir()
+	script := "PATH=$PATH:/usr/sbin; truncate -s $3M $0; mkfs.$2 -q $0; mount -o loop $0 $1"
+	cmd := exec.CommandContext(b.Context(), "sh", "-ec", script, filepath.Join(b.TempDir(), "disk"), disk, kind, strconv.Itoa(size))
+	if out, err := cmd.CombinedOutput(); err != nil {
+		b.Fatalf("%v: %s", err, out)
+	}
+	b.Cleanup(func() { b.no(unix.Unmount(disk, unix.MNT_DETACH)) })
+	b.reopen(Options{
+		Dir: filepath.Join(disk, "data"), RunDir: b.TempDir(),
+		TrashFor: time.Hour, TrashSize: 1 << 40, FreePercent: 10, DeviceMapper: true,
 	})
 	return disk
 }
@@ -204,7 +225,7 @@ func TestDiskNotMounted(t *testing.T) {
 	missing := func() {
 		t.Helper()
 		b.reopen(b.d.o)
-		_, _, read := b.d.Read(t.Context(), "old", "", 0)
+		_, _, read := b.d.Read(t.Context(), Source{Handle: "old"})
 		for i, err := range []error{
 			b.d.Stage(t.Context(), volumes.Persistent{Handle: "old", HasData: true}, b.dir, volumes.User{}),
 			b.d.Stage(t.Context(), volumes.Persistent{Handle: "new"}, b.dir, volumes.User{}),
@@ -243,7 +264,7 @@ func TestDamage(t *testing.T) {
 	v := volumes.Persistent{Handle: "pv", Size: 16 * mib}
 	check := func(what, handle, mount string, want bool) {
 		t.Helper()
-		f, _, err := b.d.Read(t.Context(), handle, mount, time.Minute)
+		f, _, err := b.d.Read(t.Context(), Source{Handle: handle, Mount: mount, Pause: time.Minute})
 		b.no(err)
 		defer f.Close()
 		if damage, err := Damage(t.Context(), f); err != nil || (damage != "") != want {
@@ -294,20 +315,12 @@ func TestDamagedRecord(t *testing.T) {
 
 // TestFullBtrfs overwrites a file in a volume on a full btrfs, after a backup has cloned the volume.
 func TestFullBtrfs(t *testing.T) {
-	b, disk, image := newBed(t), t.TempDir(), filepath.Join(t.TempDir(), "disk")
-	if known, _ := os.ReadFile("/proc/filesystems"); !bytes.Contains(known, []byte("btrfs")) {
-		t.Skip("the kernel has not loaded btrfs")
-	}
-	script := "PATH=$PATH:/usr/sbin; truncate -s 256M $0; mkfs.btrfs -q $0; mount -o loop $0 $1"
-	if out, err := exec.CommandContext(t.Context(), "sh", "-ec", script, image, disk).CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	t.Cleanup(func() { b.no(unix.Unmount(disk, unix.MNT_DETACH)) })
-	b.reopen(Options{Dir: filepath.Join(disk, "data"), RunDir: t.TempDir(), FreePercent: 10})
+	b := newBed(t)
+	disk := b.realDisk("btrfs", 256)
 	b.use(volumes.Persistent{Handle: "pv", Size: 32 * mib}, volumes.User{})
 	_, err := b.fill(20 * mib)
 	b.no(err)
-	clone, how, err := b.d.Read(t.Context(), "pv", b.dir, time.Minute)
+	clone, how, err := b.d.Read(t.Context(), Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
 	b.no(errors.Join(err, clone.Close(), syncFS(disk)))
 	if how != Snapshot {
 		t.Errorf("the copy is %s", how)
@@ -315,7 +328,7 @@ func TestFullBtrfs(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(disk, "other"), make([]byte, 256*mib), 0o600); !errors.Is(err, unix.ENOSPC) {
 		t.Fatal(err)
 	}
-	if clone, how, err = b.d.Read(t.Context(), "pv", b.dir, time.Minute); !errors.Is(err, unix.ENOSPC) {
+	if clone, how, err = b.d.Read(t.Context(), Source{Handle: "pv", Mount: b.dir, Pause: time.Minute}); !errors.Is(err, unix.ENOSPC) {
 		defer clone.Close()
 		t.Errorf("on a full disk, the copy is %s: %v", how, err)
 	}

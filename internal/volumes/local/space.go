@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
 // Options configure a Driver.
@@ -27,6 +29,8 @@ type Options struct {
 	// FreePercent is the part of the disk that stays free for the node itself, in per cent. Volumes stay MarginPercent
 	// further away, but at most maxMargin, so that the node has room to work.
 	FreePercent, MarginPercent int64
+	// DeviceMapper lets the driver clone volumes by dm-snapshot, if the disk's file system cannot clone files.
+	DeviceMapper bool
 }
 
 // maxMargin limits Options.MarginPercent, in bytes: a node needs no more room to work because its disk is large.
@@ -75,6 +79,42 @@ func writeInPlace(f *os.File) {
 	}
 }
 
+// trim releases the reserved space that an image has never used, unless a loop device could still write to the image.
+func trim(image string) error {
+	f, err := os.OpenFile(image, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if used, err := isAttached(f); used || err != nil {
+		return err
+	}
+	return sparse.Trim(f)
+}
+
+// untrim reserves the space of an image again, even if the disk has less free space than volumes may take.
+func untrim(image string) error {
+	f, err := os.OpenFile(image, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	st, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	return os.NewSyscallError("reserve the space of "+image, unix.Fallocate(int(f.Fd()), 0, 0, st.Size()))
+}
+
+// isAttached reports whether an image has a loop device.
+func isAttached(image *os.File) (bool, error) {
+	dev, err := attached(image)
+	if dev == nil {
+		return false, err
+	}
+	return true, dev.Close()
+}
+
 // makeRoom purges volumes from the trash until need bytes are free. It purges nothing if the whole trash would not free
 // enough.
 func (d *Driver) makeRoom(need int64) error {
@@ -111,7 +151,8 @@ func (d *Driver) freeAbove(marginPercent int64) (int64, error) {
 }
 
 // Capacity returns the total bytes available to volumes: the size of the existing volumes plus the free
-// space. The trash counts as free, since it is purged on demand. The capacity is 0 while the directory is missing.
+// space. The trash counts as free, since it is purged on demand, but snapshots do not. The capacity is 0 while the
+// directory is missing.
 func (d *Driver) Capacity() (int64, error) {
 	if err := d.Ready(); errors.Is(err, ErrNoDirectory) {
 		return 0, nil
@@ -120,10 +161,19 @@ func (d *Driver) Capacity() (int64, error) {
 	}
 	d.space.Lock()
 	defer d.space.Unlock()
-	total, err := d.unused()
+	free, err := d.unused()
 	if err != nil {
 		return 0, err
 	}
+	taken, err := d.takenLocked()
+	if err != nil {
+		return 0, err
+	}
+	return max(free+taken, 0), nil
+}
+
+// takenLocked returns the bytes that volumes have on the disk, including the trash.
+func (d *Driver) takenLocked() (total int64, err error) {
 	for _, kind := range []string{liveDir, newDir, trashDir} {
 		images, err := filepath.Glob(filepath.Join(d.dir(kind, "*"), imageFile))
 		if err != nil {
@@ -137,7 +187,23 @@ func (d *Driver) Capacity() (int64, error) {
 			total += size
 		}
 	}
-	return max(total, 0), nil
+	return total, nil
+}
+
+// spare returns how many bytes a copy may take, so that the trash stays and Capacity does not fall below claimed.
+func (d *Driver) spare(claimed int64) (int64, error) {
+	d.space.Lock()
+	defer d.space.Unlock()
+	return d.spareLocked(claimed)
+}
+
+func (d *Driver) spareLocked(claimed int64) (int64, error) {
+	free, err := d.unused()
+	if err != nil {
+		return 0, err
+	}
+	taken, err := d.takenLocked()
+	return free - max(claimed-taken, 0), err
 }
 
 // reserved returns how many bytes a file has on the disk; 0 if it does not exist.

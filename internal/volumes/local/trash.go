@@ -14,7 +14,6 @@ import (
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/writable"
-	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
 // aboutFile describes a volume. In the trash, its mtime is when the volume was deleted.
@@ -43,6 +42,8 @@ type Stored struct {
 	Capacity int64
 	// About is the description that was passed to Describe or Delete.
 	About json.RawMessage
+	// IsSnapshot means that the data are a snapshot of the volume that About describes.
+	IsSnapshot bool
 }
 
 // SizeOf returns the bytes that volumes take on the disk.
@@ -128,28 +129,6 @@ func (d *Driver) toTrash(handle, name string, about any) error {
 	return rename(d.dir(liveDir, handle), d.dir(trashDir, name))
 }
 
-// trim releases the reserved space that an image has never used, unless a loop device could still write to the image.
-func trim(image string) error {
-	f, err := os.OpenFile(image, os.O_RDWR, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	if used, err := isAttached(f); used || err != nil {
-		return err
-	}
-	return sparse.Trim(f)
-}
-
-// isAttached reports whether an image has a loop device.
-func isAttached(image *os.File) (bool, error) {
-	dev, err := attached(image)
-	if dev == nil {
-		return false, err
-	}
-	return true, dev.Close()
-}
-
 // trimTrash trims the volumes in the trash, which may still have been attached when they were deleted. It returns the
 // volumes.
 func (d *Driver) trimTrash() (trash []Stored, err error) {
@@ -193,27 +172,36 @@ func (d *Driver) list(kind string) ([]Stored, error) {
 		if !e.IsDir() {
 			continue
 		}
-		stored := Stored{Handle: e.Name()}
-		dir := d.dir(kind, e.Name())
-		if fi, err := os.Lstat(filepath.Join(dir, imageFile)); errors.Is(err, fs.ErrNotExist) || err == nil && !fi.Mode().IsRegular() {
-			continue
-		} else if err == nil {
-			stored.Capacity = fi.Size()
-			stored.Written = fi.ModTime()
-		}
-		if stored.Size, err = reserved(filepath.Join(dir, imageFile)); err != nil {
+		if stored, found, err := d.stored(kind, e.Name()); err != nil {
 			return nil, err
+		} else if found {
+			out = append(out, stored)
 		}
-		if fi, err := os.Stat(filepath.Join(dir, aboutFile)); err == nil {
-			stored.At = fi.ModTime()
-		}
-		if stored.About, err = os.ReadFile(filepath.Join(dir, aboutFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return nil, err
-		}
-		out = append(out, stored)
 	}
 	slices.SortStableFunc(out, func(a, b Stored) int { return a.At.Compare(b.At) })
 	return out, nil
+}
+
+// stored describes the volume in a directory, and reports whether the directory has a volume.
+func (d *Driver) stored(kind, handle string) (stored Stored, found bool, err error) {
+	stored.Handle = handle
+	dir := d.dir(kind, handle)
+	if fi, err := os.Lstat(filepath.Join(dir, imageFile)); errors.Is(err, fs.ErrNotExist) || err == nil && !fi.Mode().IsRegular() {
+		return Stored{}, false, nil
+	} else if err == nil {
+		stored.Capacity = fi.Size()
+		stored.Written = fi.ModTime()
+	}
+	if stored.Size, err = reserved(filepath.Join(dir, imageFile)); err != nil {
+		return Stored{}, false, err
+	}
+	if fi, err := os.Stat(filepath.Join(dir, aboutFile)); err == nil {
+		stored.At = fi.ModTime()
+	}
+	if stored.About, err = os.ReadFile(filepath.Join(dir, aboutFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return Stored{}, false, err
+	}
+	return stored, true, nil
 }
 
 // Undelete brings a volume back from the trash. Its space is reserved again when a pod uses it.

@@ -20,9 +20,10 @@ import (
 // Tree is the file system of an image, mounted for noded alone. The mount has no path and ends with noded. If pods use the
 // image too, both see the same files, and the pods can start and stop as usual. The mount follows no symbolic links.
 type Tree struct {
-	handle       string
-	device, root *os.File
-	closed       func()
+	handle string
+	device *device
+	root   *os.File
+	closed func()
 }
 
 // Mount mounts a volume with its mount options. No pod may be mounting the volume at the same time.
@@ -30,12 +31,12 @@ func (d *Driver) Mount(ctx context.Context, handle string, options []string) (*T
 	if err := d.Ready(); err != nil {
 		return nil, err
 	}
-	dev, found, err := attach(d.image(handle))
+	dev, found, err := d.openDevice(d.image(handle))
 	if err != nil {
 		return nil, err
 	}
 	if !found {
-		if err := repair(ctx, d.image(handle), dev.Name()); err != nil {
+		if err := repair(ctx, d.image(handle), dev.path()); err != nil {
 			return nil, errors.Join(err, dev.Close())
 		}
 	}
@@ -61,21 +62,21 @@ func (d *Driver) hasTree(handle string) bool {
 
 // MountCopy mounts an image that is not a volume. The file may be closed afterwards.
 func MountCopy(image *os.File) (*Tree, error) {
-	dev, err := newLoop(image, unix.LoopInfo64{Flags: unix.LO_FLAGS_DIRECT_IO | unix.LO_FLAGS_AUTOCLEAR})
+	loop, err := temporaryLoop(image)
 	if err != nil {
 		return nil, err
 	}
-	return mountTree(dev, nil)
+	return mountTree(&device{loop: loop}, nil)
 }
 
 // mountTree takes over a device, and mounts it.
-func mountTree(dev *os.File, options []string) (*Tree, error) {
-	root, err := mountDetached(dev.Name(), options)
+func mountTree(dev *device, options []string) (*Tree, error) {
+	root, err := mountDetached(dev.path(), options)
 	if errors.Is(err, unix.EBUSY) { // the pods' mount is read-only
-		root, err = mountDetached(dev.Name(), []string{"ro"})
+		root, err = mountDetached(dev.path(), []string{"ro"})
 	}
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("mount %s: %w", dev.Name(), err), dev.Close())
+		return nil, errors.Join(fmt.Errorf("mount %s: %w", dev.path(), err), dev.Close())
 	}
 	return &Tree{device: dev, root: root, closed: func() {}}, nil
 }
@@ -106,7 +107,7 @@ func mountDetached(device string, options []string) (root *os.File, err error) {
 }
 
 // Device returns the path of the block device, which may be mounted a second time.
-func (t *Tree) Device() string { return t.device.Name() }
+func (t *Tree) Device() string { return t.device.path() }
 
 // Path returns a path of the root directory that is valid in this process.
 func (t *Tree) Path() string { return mounts.PathOf(t.root) }
@@ -126,24 +127,28 @@ func (t *Tree) Close() error {
 	return errors.Join(t.root.Close(), t.device.Close())
 }
 
-// originAttribute is the extended attribute of an image that holds the origin given to Fill.
+// originAttribute is the extended attribute of an image that holds the origin given to Fill or Revert.
 const originAttribute = "user.wherry.origin"
 
 // Fill is like Write for a volume whose files are written by a function. origin identifies the request, see Origin.
 func (d *Driver) Fill(ctx context.Context, handle string, size int64, origin string, about any, write func(*Tree) error) error {
-	if d.o.TrashSize == 0 && d.Has(handle) {
-		return errors.New("the present data would be lost, because the node's volume-trash-size is 0: use another claim")
+	if err := d.checkTrash(handle); err != nil {
+		return err
 	}
 	return d.replace(handle, size, about, func(image *os.File) error {
 		if err := populate(ctx, image, write); err != nil {
 			return err
 		}
-		_ = unix.Fsetxattr(int(image.Fd()), originAttribute, []byte(origin), 0) // without it, a request is at worst repeated
+		_ = setOrigin(image, origin) // without it, a request is at worst repeated
 		return image.Sync()
 	})
 }
 
-// Origin returns the origin with which Fill has created a volume, or "".
+func setOrigin(image *os.File, origin string) error {
+	return os.NewSyscallError("note the origin of the volume's data", unix.Fsetxattr(int(image.Fd()), originAttribute, []byte(origin), 0))
+}
+
+// Origin returns the origin with which Fill or Revert has created a volume, or "".
 func (d *Driver) Origin(handle string) string {
 	b := make([]byte, 1024)
 	n, _ := unix.Getxattr(d.image(handle), originAttribute, b)
@@ -159,7 +164,7 @@ func populate(ctx context.Context, image *os.File, write func(*Tree) error) erro
 	if err != nil {
 		return err
 	}
-	if err = cmp.Or(keepSpace(t.device), prepareRoot(t.Path())); err == nil {
+	if err = cmp.Or(keepSpace(t.device.loop), prepareRoot(t.Path())); err == nil {
 		err = cmp.Or(write(t), t.Sync())
 	}
 	return errors.Join(err, t.Close())
@@ -174,14 +179,11 @@ func (d *Driver) Scratch(ctx context.Context, size int64, write func(context.Con
 	if free, err := d.unused(); err != nil || free < 2*round(size) {
 		return cmp.Or(err, ErrNoRoom)
 	}
-	image, err := d.temporary()
+	image, err := d.sparseFile(round(size))
 	if err != nil {
 		return err
 	}
 	defer image.Close()
-	if err := image.Truncate(round(size)); err != nil {
-		return err
-	}
 	return d.WhileRoom(ctx, func(ctx context.Context) error {
 		return populate(ctx, image, func(t *Tree) error { return write(ctx, t) })
 	})
@@ -195,12 +197,16 @@ func (d *Driver) HasRoom() bool {
 
 // WhileRoom calls work with a context that ends with the cause ErrNoRoom before the node is under disk pressure.
 func (d *Driver) WhileRoom(ctx context.Context, work func(context.Context) error) error {
+	return whileRoom(ctx, d.HasRoom, work)
+}
+
+func whileRoom(ctx context.Context, hasRoom func() bool, work func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer cancel(nil)
 	watching.Go(func() {
-		for d.HasRoom() && wake.Sleep(ctx, 200*time.Millisecond) {
+		for hasRoom() && wake.Sleep(ctx, 200*time.Millisecond) {
 		}
 		cancel(ErrNoRoom)
 	})
@@ -216,28 +222,15 @@ func (d *Driver) temporary() (*os.File, error) {
 	return os.OpenFile(filepath.Join(d.o.Dir, newDir), unix.O_TMPFILE|os.O_RDWR, 0o600)
 }
 
-// Clone returns a snapshot of a frozen volume's image. It fails unless the disk's file system can clone files. While the clone
-// exists, writes to the volume take new space on the disk, and on btrfs also for a while afterwards. So without room,
-// Clone fails with ErrNoRoom.
-func (d *Driver) Clone(t *Tree) (*os.File, error) {
-	if !d.HasRoom() {
-		return nil, ErrNoRoom
-	}
-	from, err := os.Open(d.image(t.handle))
+// sparseFile is like temporary for a file of a size, which takes no space yet.
+func (d *Driver) sparseFile(size int64) (*os.File, error) {
+	f, err := d.temporary()
 	if err != nil {
 		return nil, err
 	}
-	defer from.Close()
-	to, err := d.temporary()
-	if err != nil {
-		return nil, err
+	writeInPlace(f)
+	if err := f.Truncate(size); err != nil {
+		return nil, errors.Join(err, f.Close())
 	}
-	if err = unix.IoctlFileClone(int(to.Fd()), int(from.Fd())); errors.Is(err, unix.EINVAL) { // btrfs needs the same flag on both files
-		writeInPlace(to)
-		err = unix.IoctlFileClone(int(to.Fd()), int(from.Fd()))
-	}
-	if err != nil {
-		return nil, errors.Join(err, to.Close())
-	}
-	return to, nil
+	return f, nil
 }

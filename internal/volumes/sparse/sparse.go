@@ -7,7 +7,6 @@ package sparse
 
 import (
 	"bufio"
-	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -20,9 +19,6 @@ import (
 
 // ErrBroken means that a stream ended early or was changed on its way.
 var ErrBroken = errors.New("the volume's data are incomplete or damaged")
-
-// step is how much Copy copies between two checks of its context, in bytes.
-const step = 16 << 20
 
 // gap is the length of the shortest hole that is left out, in bytes. It limits the number of extents.
 const gap = 1 << 20
@@ -56,16 +52,6 @@ func extents(f *os.File) ([]extent, error) {
 	}
 }
 
-// Size returns how many bytes Copy copies.
-func Size(f *os.File) (int64, error) {
-	list, err := extents(f)
-	n := int64(0)
-	for _, e := range list {
-		n += e.to - e.from
-	}
-	return n, err
-}
-
 // Trim releases the space that is reserved for a file but was never written. The file's size and content stay the same.
 // Nothing may write to the file meanwhile.
 func Trim(f *os.File) error {
@@ -85,36 +71,6 @@ func Trim(f *os.File) error {
 			}
 		}
 		at = e.to
-	}
-	return nil
-}
-
-// Copy copies a file into an empty file. It stops when ctx ends.
-func Copy(ctx context.Context, to, from *os.File) error {
-	st, err := from.Stat()
-	if err != nil {
-		return err
-	}
-	if err := to.Truncate(st.Size()); err != nil {
-		return err
-	}
-	list, err := extents(from)
-	if err != nil {
-		return err
-	}
-	for _, e := range list {
-		for in, out := e.from, e.from; in < e.to; {
-			if ctx.Err() != nil {
-				return ctx.Err()
-			}
-			n, err := unix.CopyFileRange(int(from.Fd()), &in, int(to.Fd()), &out, int(min(e.to-in, step)), 0)
-			if err != nil {
-				return fmt.Errorf("copy %s: %w", from.Name(), err)
-			}
-			if n == 0 {
-				return io.ErrUnexpectedEOF
-			}
-		}
 	}
 	return nil
 }

@@ -68,22 +68,42 @@ func TestCopy(t *testing.T) {
 		if err := sparse.Send(&stream, from); err != nil {
 			t.Fatal(err)
 		}
-		if n, err := sparse.Size(from); err != nil || n < 8192 || n > 1<<20 || stream.Len() > int(n)+1000 {
+		layout, err := sparse.Scan(from)
+		if n := layout.Bytes(); err != nil || n < 8192 || n > 1<<20 || stream.Len() > int(n)+1000 {
 			t.Errorf("full %v: %d bytes of data became a stream of %d, %v", full, n, stream.Len(), err)
 		}
 		if err := sparse.Receive(&stream, received); err != nil {
 			t.Fatal(err)
 		}
 		equal(t, received, from)
-		if err := sparse.Copy(t.Context(), copied, from); err != nil {
+		if err := errors.Join(copied.Truncate(layout.Size), layout.Allocate(copied), layout.Copy(t.Context(), copied, from)); err != nil {
 			t.Fatal(err)
 		}
 		equal(t, copied, from)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := sparse.Copy(ctx, create(t), image(t, false)); !errors.Is(err, context.Canceled) {
+	from := image(t, false)
+	layout, err := sparse.Scan(from)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := layout.Copy(ctx, create(t), from); !errors.Is(err, context.Canceled) {
 		t.Errorf("after the end of the context: %v", err)
+	}
+}
+
+func TestPrefix(t *testing.T) {
+	f := create(t)
+	for _, at := range []int64{0, 4 << 20, 8 << 20} {
+		if _, err := f.WriteAt(bytes.Repeat([]byte{1}, 128<<10), at); err != nil {
+			t.Fatal(err)
+		}
+	}
+	layout, err := sparse.Scan(f)
+	const size = 4<<20 + 4096
+	if got := layout.Prefix(size); err != nil || got.Size != size || got.Bytes() != 128<<10+4096 {
+		t.Errorf("got %+v, %v; want the first extent and one block of the second", got, err)
 	}
 }
 

@@ -1,0 +1,211 @@
+package local
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/volumes/sparse"
+)
+
+// The ways in which a copy of a volume is kept consistent.
+const (
+	// Unused means that no pod uses the volume until the copy is complete.
+	Unused = "unused"
+	// Snapshot means that the disk's file system took a snapshot, for which the volume was frozen briefly.
+	Snapshot = "snapshot"
+	// MappedSnapshot means the same for device-mapper.
+	MappedSnapshot = "dm-snapshot"
+	// Frozen means that the volume was frozen during a copy on the same disk.
+	Frozen = "frozen"
+)
+
+// ErrBusy means that a backup or a copy has mounted the volume.
+var ErrBusy = errors.New("a backup or a snapshot is reading it")
+
+// ErrPauseTooShort means that a volume in use could not be copied within Source.Pause.
+var ErrPauseTooShort = errors.New("allow a longer pause, or stop the pods that use the volume")
+
+// Source is a volume that is to be copied. The caller keeps pods from mounting or unmounting the volume.
+type Source struct {
+	Handle string
+	// Mount is the volume's mount point, or "" if no pod uses the volume.
+	Mount string
+	// Pause limits how long a volume that cannot be cloned is frozen, which blocks its pods' writes.
+	Pause time.Duration
+	// Cloned, if not nil, is called when the rest of the copy reads a clone. Pods may then mount and unmount the volume.
+	Cloned func()
+}
+
+// capture makes one consistent copy of a volume, in a file without a name.
+type capture struct {
+	driver *Driver
+	source Source
+	// lasting means that the copy must share no extent with the volume, whose reserved space would not be guaranteed otherwise.
+	lasting bool
+	// claimed is the space that the copy leaves to volumes, see Driver.spare.
+	claimed int64
+	// reserved, if not nil, is called when the copy has taken its space.
+	reserved func()
+
+	// how says how the copy was kept consistent, at is the moment that it shows, and paused how long writes were blocked.
+	how    string
+	at     time.Time
+	paused time.Duration
+}
+
+// Read returns a consistent image of a volume, and how it was obtained. If no pod uses the volume, the caller must keep pods away
+// until the file is closed.
+func (d *Driver) Read(ctx context.Context, s Source) (f *os.File, how string, err error) {
+	if !isName(s.Handle) {
+		return nil, "", fs.ErrNotExist
+	}
+	if err := d.Ready(); err != nil {
+		return nil, "", err
+	}
+	from, err := os.Open(d.image(s.Handle))
+	if err != nil || s.Mount == "" && !d.hasTree(s.Handle) {
+		return from, Unused, err
+	}
+	defer from.Close()
+	if s.Mount == "" && s.Pause == 0 {
+		return nil, "", ErrBusy
+	}
+	c := &capture{driver: d, source: s}
+	f, err = c.mounted(ctx)
+	return f, c.how, err
+}
+
+// mounted copies a volume that is mounted: from a clone if possible, and otherwise while the volume is frozen.
+func (c *capture) mounted(ctx context.Context) (f *os.File, err error) {
+	if c.source.Mount != "" && !isMount(c.source.Mount) {
+		return nil, errors.New("the volume is assigned to pods but not mounted yet: see their Events")
+	}
+	t, err := c.driver.Mount(ctx, c.source.Handle, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer t.Close()
+	clone, noClone := c.driver.PrepareClone(t)
+	if noClone == nil {
+		defer clone.Close()
+	}
+	c.paused, err = c.driver.Frozen([]*Tree{t}, func() (err error) {
+		c.at = time.Now()
+		if noClone == nil {
+			noClone = clone.Take()
+		}
+		if noClone != nil {
+			f, err = c.frozen(ctx, t.device.image, noClone)
+		}
+		return err
+	})
+	switch {
+	case err != nil && f != nil:
+		return nil, errors.Join(err, f.Close())
+	case err != nil, noClone != nil:
+		return f, err
+	}
+	if c.source.Cloned != nil {
+		c.source.Cloned()
+	}
+	return c.cloned(ctx, clone)
+}
+
+// frozen copies the image of a frozen volume. noClone says why the volume could not be cloned.
+func (c *capture) frozen(ctx context.Context, image *os.File, noClone error) (*os.File, error) {
+	c.how = Frozen
+	limited, cancel := context.WithTimeout(ctx, c.source.Pause)
+	defer cancel()
+	f, err := c.copyImage(limited, image)
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		return nil, fmt.Errorf("the volume cannot be cloned (%s), and a copy takes longer than %v, for which its pods may be paused: %w",
+			noClone.Error(), c.source.Pause, ErrPauseTooShort)
+	}
+	return f, err
+}
+
+// cloned returns the content of a clone.
+func (c *capture) cloned(ctx context.Context, clone *Clone) (f *os.File, err error) {
+	layout, err := clone.layout()
+	if err != nil {
+		return nil, err
+	}
+	c.how = Snapshot
+	if clone.snapshot != nil {
+		c.how = MappedSnapshot
+	} else if !c.lasting {
+		f = clone.file
+		clone.file = nil
+		return f, nil
+	}
+	hasRoom := func() bool {
+		spare, err := c.driver.spare(c.claimed)
+		return err == nil && spare >= 0
+	}
+	f, err = c.allocate(layout)
+	if err != nil {
+		return nil, err
+	}
+	err = whileRoom(ctx, hasRoom, func(ctx context.Context) error { return layout.Copy(ctx, f, clone.data()) })
+	if errors.Is(err, ErrNoRoom) {
+		err = fmt.Errorf("%w for the writes during the copy: %s", err, spaceRemedy)
+	}
+	if err := cmp.Or(clone.Err(), err); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// copyImage copies an image to which nothing writes.
+func (c *capture) copyImage(ctx context.Context, image *os.File) (*os.File, error) {
+	layout, err := sparse.Scan(image)
+	if err != nil {
+		return nil, err
+	}
+	f, err := c.allocate(layout)
+	if err != nil {
+		return nil, err
+	}
+	if err := layout.Copy(ctx, f, image); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
+// spaceRemedy is the advice if the disk has no room for a copy.
+const spaceRemedy = "free space on that disk, for example by deleting snapshots or with `wherry volume purge`"
+
+// allocate returns a file with the space for a copy. Unlike a volume, a copy takes no space from the trash.
+func (c *capture) allocate(layout sparse.Layout) (*os.File, error) {
+	d := c.driver
+	d.space.Lock()
+	defer d.space.Unlock()
+	if spare, err := d.spareLocked(c.claimed); err != nil {
+		return nil, err
+	} else if spare < layout.Bytes() {
+		remedy := spaceRemedy
+		if !c.lasting {
+			remedy = "stop the pods that use the volume, which is then read without a copy"
+		}
+		return nil, fmt.Errorf("the copy needs %d bytes, but only %d in %s are neither used nor reserved for claims: %s: %w",
+			layout.Bytes(), max(spare, 0), d.o.Dir, remedy, unix.ENOSPC)
+	}
+	f, err := d.sparseFile(layout.Size)
+	if err != nil {
+		return nil, err
+	}
+	if err := layout.Allocate(f); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	if c.reserved != nil {
+		c.reserved()
+	}
+	return f, nil
+}

@@ -1,0 +1,185 @@
+package local
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/volumes/devmapper"
+	"github.com/wherry-project/wherry/internal/volumes/sparse"
+)
+
+// chunkSize is how much a dm-snapshot saves before the first write to a place in its volume, in bytes.
+const chunkSize = 32 << 10
+
+// Clone is a temporary image of a volume as of one moment, which takes no time to make. It is a file that shares its extents with
+// the volume's image if the disk's file system can do that, and otherwise a dm-snapshot. It cannot outlive noded.
+//
+// While a clone exists, writes to the volume take new space on the disk, and on btrfs also for a while afterwards. So use a
+// clone only in WhileRoom.
+type Clone struct {
+	driver *Driver
+	origin *device
+	// file is the image, or the store of the dm-snapshot.
+	file *os.File
+	// snapshot is nil unless the clone is a dm-snapshot, and size is its size in bytes.
+	snapshot *devmapper.Device
+	size     int64
+	// counted means that Driver.clones counts the clone.
+	counted bool
+}
+
+// PrepareClone does the work for a clone that needs no freeze; Take does the rest. The tree must stay open until the clone is
+// closed. Without room, PrepareClone fails with ErrNoRoom.
+func (d *Driver) PrepareClone(t *Tree) (*Clone, error) {
+	if !d.HasRoom() {
+		return nil, ErrNoRoom
+	}
+	c := &Clone{driver: d, origin: t.device}
+	var err error
+	if t.device.mapped != nil {
+		err = c.prepareSnapshot()
+	} else {
+		c.file, err = d.temporary()
+	}
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return c, nil
+}
+
+// prepareSnapshot creates an inactive dm-snapshot. Its store is a sparse file with room for the whole volume. If the disk fills up,
+// the kernel gives up the dm-snapshot, and the volume continues.
+func (c *Clone) prepareSnapshot() (err error) {
+	if c.size, err = c.origin.top().Seek(0, io.SeekEnd); err != nil {
+		return err
+	}
+	if c.file, err = c.driver.sparseFile(c.size + 2*chunkSize); err != nil {
+		return err
+	}
+	store, err := temporaryLoop(c.file)
+	if err != nil {
+		return err
+	}
+	defer store.Close() // the dm-snapshot keeps it attached
+	const transient = "N"
+	c.snapshot, err = devmapper.Create(c.origin.clonePrefix()+rand.Text(), devmapper.Table{
+		Size:       c.size,
+		Target:     snapshotTarget,
+		Parameters: fmt.Sprintf("%s %s %s %d", c.origin.loop.Name(), store.Name(), transient, chunkSize/devmapper.SectorSize),
+	})
+	return err
+}
+
+// Take gives the clone the present data of the volume, which must be frozen.
+func (c *Clone) Take() error {
+	if c.snapshot != nil {
+		return c.takeSnapshot()
+	}
+	err := unix.IoctlFileClone(int(c.file.Fd()), int(c.origin.image.Fd()))
+	if errors.Is(err, unix.EINVAL) { // btrfs needs the same flag on both files
+		writeInPlace(c.file)
+		err = unix.IoctlFileClone(int(c.file.Fd()), int(c.origin.image.Fd()))
+	}
+	switch {
+	case !errors.Is(err, unix.EOPNOTSUPP):
+		return os.NewSyscallError("clone the volume's image", err)
+	case c.driver.needsMapping() && devmapper.CheckTarget(snapshotTarget) == nil:
+		return errors.New("the volume was mounted without device-mapper, until all its pods have stopped once")
+	default:
+		return errors.New("volume-dir is not on XFS or btrfs, and the node cannot use the kernel module dm-snapshot")
+	}
+}
+
+func (c *Clone) takeSnapshot() error {
+	d := c.driver
+	d.mapping.Lock()
+	defer d.mapping.Unlock()
+	if size, err := c.origin.loop.Seek(0, io.SeekEnd); err != nil {
+		return err
+	} else if size != c.size {
+		return errors.New("the volume is growing")
+	}
+	if err := c.snapshot.Activate(); err != nil {
+		return err
+	}
+	d.clones[c.origin.mappedName()]++
+	c.counted = true
+	// The origin comes second, also if it has other clones: it learns the size of their chunks when it is activated.
+	return c.origin.remap(originTarget)
+}
+
+// Err returns an error if what has been read from the clone may be wrong.
+func (c *Clone) Err() error {
+	if c.snapshot == nil {
+		return nil
+	}
+	status, err := c.snapshot.Status()
+	if err == nil && !strings.Contains(status.Parameters, "/") { // otherwise the used and the total sectors of the store
+		return fmt.Errorf("the kernel has given up the dm-snapshot (%s), because the disk is full or has failed", status.Parameters)
+	}
+	return err
+}
+
+// Mount mounts the clone. Close the tree before the clone.
+func (c *Clone) Mount() (*Tree, error) { return MountCopy(c.data()) }
+
+// data returns the file or the device that has the clone's content.
+func (c *Clone) data() *os.File {
+	if c.snapshot != nil {
+		return c.snapshot.File
+	}
+	return c.file
+}
+
+// layout returns where the clone has data.
+func (c *Clone) layout() (sparse.Layout, error) {
+	if c.snapshot != nil {
+		// A dm-snapshot has no holes. The holes of the image were holes before too: originTarget passes on no request that makes one.
+		l, err := sparse.Scan(c.origin.image)
+		return l.Prefix(c.size), err
+	}
+	// btrfs reports the reserved extents of a cloned file as data, until space has been reserved in that file itself.
+	size, err := c.file.Seek(0, io.SeekEnd)
+	if err != nil {
+		return sparse.Layout{}, err
+	}
+	if err := unix.Fallocate(int(c.file.Fd()), unix.FALLOC_FL_KEEP_SIZE, size, blockSize); err != nil {
+		return sparse.Layout{}, fmt.Errorf("reserve a block for the clone: %w", err)
+	}
+	return sparse.Scan(c.file)
+}
+
+// Close releases the space of the clone. It may be called again.
+func (c *Clone) Close() error {
+	var err error
+	if c.snapshot != nil {
+		err = c.snapshot.File.Close()
+	}
+	if c.file != nil {
+		err = errors.Join(err, c.file.Close())
+	}
+	if c.counted {
+		err = errors.Join(err, c.driver.releaseOrigin(c.origin))
+	}
+	*c = Clone{}
+	return err
+}
+
+// releaseOrigin gives a volume linearTarget again after its last dm-snapshot.
+func (d *Driver) releaseOrigin(origin *device) error {
+	d.mapping.Lock()
+	defer d.mapping.Unlock()
+	name := origin.mappedName()
+	d.clones[name]--
+	if d.clones[name] > 0 {
+		return nil
+	}
+	delete(d.clones, name)
+	return origin.remap(linearTarget)
+}

@@ -1,0 +1,222 @@
+package local
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/volumes/devmapper"
+)
+
+// mappedPrefix begins the names of the driver's devices in device-mapper.
+const mappedPrefix = "wherry-loop"
+
+// The targets of device-mapper that the driver uses.
+const (
+	linearTarget   = "linear"
+	originTarget   = "snapshot-origin"
+	snapshotTarget = "snapshot"
+)
+
+// device is the stack of block devices between an image and its file system: a loop device, and on top of that a device of
+// device-mapper if clones need one. Only the top of the stack may be mounted, read or written. The kernel takes the stack
+// apart after its last use.
+type device struct {
+	image, loop *os.File
+	// mapped may be nil.
+	mapped *devmapper.Device
+}
+
+// top returns the device that has the file system.
+func (v *device) top() *os.File {
+	if v.mapped != nil {
+		return v.mapped.File
+	}
+	return v.loop
+}
+
+// path returns the path of the device that has the file system.
+func (v *device) path() string { return v.top().Name() }
+
+// Close closes the devices. They last while they are mounted.
+func (v *device) Close() error {
+	var err error
+	if v.mapped != nil {
+		err = v.mapped.File.Close()
+	}
+	if v.image != nil {
+		err = errors.Join(err, v.image.Close())
+	}
+	return errors.Join(err, v.loop.Close())
+}
+
+// mappedName returns the name of the device on top of the loop device. The name is unique, since that device keeps the loop
+// device attached.
+func (v *device) mappedName() string { return "wherry-" + filepath.Base(v.loop.Name()) }
+
+// table returns a table that passes all requests to the loop device, by linearTarget or originTarget.
+func (v *device) table(target string) (devmapper.Table, error) {
+	size, err := v.loop.Seek(0, io.SeekEnd)
+	t := devmapper.Table{Size: size, Target: target, Parameters: v.loop.Name()}
+	if target == linearTarget {
+		t.Parameters += " 0"
+	}
+	return t, err
+}
+
+// remap gives the mapped device a target, and the size of the loop device. The caller holds Driver.mapping.
+func (v *device) remap(target string) error {
+	t, err := v.table(target)
+	if err != nil {
+		return err
+	}
+	return v.mapped.Replace(t)
+}
+
+// openDevice opens the devices of an image, creating them if necessary, and reports whether the image may be mounted already.
+func (d *Driver) openDevice(image string) (dev *device, found bool, err error) {
+	loop, found, err := attach(image)
+	if err != nil {
+		return nil, false, err
+	}
+	dev = &device{loop: loop}
+	if dev.image, err = os.Open(image); err != nil {
+		return nil, false, errors.Join(err, dev.Close())
+	}
+	if found && devmapper.Loaded() {
+		if dev.mapped, err = devmapper.Open(dev.mappedName()); err == nil {
+			return dev, true, nil
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return nil, false, errors.Join(err, dev.Close())
+		}
+	}
+	// Without device-mapper a volume only lacks clones. The kernel refuses to map a loop device that is mounted, for example by
+	// an older noded, and to mount a loop device that is mapped.
+	if d.needsMapping() && devmapper.CheckTarget(snapshotTarget) == nil && dev.addMapping() == nil {
+		return dev, false, nil
+	}
+	return dev, found, nil
+}
+
+// needsMapping reports whether clones of volumes can only be made by device-mapper.
+func (d *Driver) needsMapping() bool {
+	var st unix.Statfs_t
+	if !d.o.DeviceMapper || unix.Statfs(d.o.Dir, &st) != nil {
+		return false
+	}
+	return uint32(st.Type) != unix.XFS_SUPER_MAGIC && uint32(st.Type) != unix.BTRFS_SUPER_MAGIC
+}
+
+func (v *device) addMapping() error {
+	t, err := v.table(linearTarget)
+	if err != nil {
+		return err
+	}
+	mapped, err := devmapper.Create(v.mappedName(), t)
+	if err != nil {
+		return err
+	}
+	if err := mapped.Activate(); err != nil {
+		return errors.Join(err, mapped.File.Close())
+	}
+	v.mapped = mapped
+	return nil
+}
+
+// growDevice gives the devices the size of their image.
+func (d *Driver) growDevice(dev *device) error {
+	d.mapping.Lock()
+	defer d.mapping.Unlock()
+	if err := unix.IoctlSetInt(int(dev.loop.Fd()), unix.LOOP_SET_CAPACITY, 0); err != nil {
+		return fmt.Errorf("set the size of %s: %w", dev.loop.Name(), err)
+	}
+	if dev.mapped == nil {
+		return nil
+	}
+	now, err := dev.mapped.Status()
+	if err != nil {
+		return err
+	}
+	return dev.remap(now.Target)
+}
+
+// isMounted reports whether the file system of a volume is mounted anywhere, for example in a container that sees the node's mounts.
+func (d *Driver) isMounted(image *os.File) (bool, error) {
+	if used, err := isAttached(image); !used || err != nil {
+		return false, err
+	}
+	dev, _, err := d.openDevice(image.Name())
+	if err != nil {
+		return false, err
+	}
+	defer dev.Close()
+	exclusive, err := os.OpenFile(dev.path(), os.O_RDONLY|os.O_EXCL, 0)
+	if errors.Is(err, unix.EBUSY) {
+		return true, nil
+	} else if err != nil {
+		return false, err
+	}
+	return false, exclusive.Close()
+}
+
+// tidyDevices removes the devices that a killed noded was creating, and takes originTarget from the volumes whose clones are gone.
+func (d *Driver) tidyDevices() error {
+	if !d.o.DeviceMapper || !devmapper.Loaded() {
+		return nil
+	}
+	names, err := devmapper.List()
+	if err != nil {
+		return nil //nolint:nilerr // noded may not use device-mapper, as in a container, and so has left nothing
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, mappedPrefix) })
+	if len(names) == 0 {
+		return nil
+	}
+	for _, name := range names {
+		if err := devmapper.Remove(name); err != nil { // the devices in use stay until their last use, as before
+			return err
+		}
+	}
+	if names, err = devmapper.List(); err != nil {
+		return err
+	}
+	live, err := d.list(liveDir)
+	for _, v := range live {
+		err = errors.Join(err, resetOrigin(d.image(v.Handle), names))
+	}
+	return err
+}
+
+// resetOrigin gives the mapped device of an image linearTarget again, unless a clone of the image is among the devices.
+func resetOrigin(image string, devices []string) (err error) {
+	dev := &device{}
+	if dev.image, err = os.Open(image); err != nil {
+		return err
+	}
+	if dev.loop, err = attached(dev.image); dev.loop == nil {
+		return errors.Join(err, dev.image.Close())
+	}
+	defer dev.Close()
+	if slices.ContainsFunc(devices, func(name string) bool { return strings.HasPrefix(name, dev.clonePrefix()) }) {
+		return nil
+	}
+	if dev.mapped, err = devmapper.Open(dev.mappedName()); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if now, err := dev.mapped.Status(); err != nil || now.Target == linearTarget {
+		return err
+	}
+	return dev.remap(linearTarget)
+}
+
+// clonePrefix begins the names of the device's dm-snapshots.
+func (v *device) clonePrefix() string { return v.mappedName() + "-clone-" }

@@ -1,0 +1,301 @@
+package local
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/mounts"
+	"github.com/wherry-project/wherry/internal/volumes/sparse"
+)
+
+// maxIdlePause limits the freeze of a volume that is mounted although no pod uses it.
+const maxIdlePause = time.Hour
+
+// ErrNoSnapshot means that the node lacks a snapshot.
+var ErrNoSnapshot = errors.New("the node has no such snapshot")
+
+// ErrSnapshotTooLarge means that a volume cannot take the data of a snapshot.
+var ErrSnapshotTooLarge = errors.New("grow the claim first")
+
+// StoredSnapshot is a snapshot on the disk: a copy of a volume's image that never changes, and shares nothing with the volume.
+// About describes the volume.
+type StoredSnapshot struct {
+	Stored
+	// Taken is the moment that the snapshot shows.
+	Taken time.Time
+	// How says how the data were kept consistent, and Paused for how long writes were blocked.
+	How    string
+	Paused time.Duration
+}
+
+// snapshotNote is the content of a snapshot's aboutFile.
+type snapshotNote struct {
+	About  json.RawMessage `json:"about"`
+	Taken  time.Time       `json:"taken"`
+	How    string          `json:"how"`
+	Paused time.Duration   `json:"paused"`
+}
+
+// SnapshotRequest asks for a snapshot.
+type SnapshotRequest struct {
+	Handle string
+	Source Source
+	// EmptySize, unless it is 0, is the size of the empty volume for which missing data stand.
+	EmptySize int64
+	// Claimed is the part of Capacity that belongs to volumes, including the volumes that have not been created yet.
+	Claimed int64
+	// Reserved, if not nil, is called when the snapshot has taken its space. It must not call the driver.
+	Reserved func()
+	// About describes the volume.
+	About any
+}
+
+// TakeSnapshot creates a snapshot, which must not exist yet. The snapshot appears when it is complete and synced. The caller
+// makes one call at a time about a snapshot.
+func (d *Driver) TakeSnapshot(ctx context.Context, r SnapshotRequest) error {
+	if !isName(r.Handle) || !isName(r.Source.Handle) {
+		return fmt.Errorf("the handles %q and %q must be file names", r.Handle, r.Source.Handle)
+	}
+	if _, err := d.Snapshot(r.Handle); err == nil {
+		return fmt.Errorf("snapshot %s: %w", r.Handle, fs.ErrExist)
+	} else if !errors.Is(err, ErrNoSnapshot) {
+		return err
+	}
+	about, err := json.Marshal(r.About)
+	if err != nil {
+		return err
+	}
+	c := &capture{
+		driver:   d,
+		source:   r.Source,
+		lasting:  true,
+		claimed:  r.Claimed,
+		reserved: r.Reserved,
+		how:      Unused,
+		at:       time.Now(),
+	}
+	image, err := c.volume(ctx, r.EmptySize)
+	if err != nil {
+		return err
+	}
+	defer image.Close()
+	if err := image.Sync(); err != nil {
+		return err
+	}
+	err = d.publishSnapshot(r.Handle, image, snapshotNote{About: about, Taken: c.at, How: c.how, Paused: c.paused})
+	if err != nil {
+		return errors.Join(err, d.remove(snapshotDir, Stored{Handle: r.Handle}, incomplete))
+	}
+	return nil
+}
+
+// volume copies a volume in any state.
+func (c *capture) volume(ctx context.Context, emptySize int64) (*os.File, error) {
+	image, err := os.Open(c.driver.image(c.source.Handle))
+	if errors.Is(err, fs.ErrNotExist) && emptySize > 0 {
+		return c.empty(ctx, emptySize)
+	} else if err != nil {
+		return nil, err
+	}
+	defer image.Close()
+	if c.source.Mount != "" {
+		return c.mounted(ctx)
+	}
+	if mounted, err := c.driver.isMounted(image); err != nil {
+		return nil, err
+	} else if mounted {
+		c.source.Pause = maxIdlePause
+		return c.mounted(ctx)
+	}
+	return c.copyImage(ctx, image)
+}
+
+// empty returns the image of a new volume.
+func (c *capture) empty(ctx context.Context, size int64) (*os.File, error) {
+	image, err := c.driver.sparseFile(round(size))
+	if err != nil {
+		return nil, err
+	}
+	defer image.Close()
+	if err := populate(ctx, image, func(*Tree) error { return nil }); err != nil {
+		return nil, err
+	}
+	return c.copyImage(ctx, image)
+}
+
+// publishSnapshot gives the image of a snapshot its name, which creates the snapshot.
+func (d *Driver) publishSnapshot(handle string, image *os.File, note snapshotNote) error {
+	dir := d.dir(snapshotDir, handle)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	b, err := json.Marshal(note)
+	if err != nil {
+		return err
+	}
+	if err := atomicfile.Write(filepath.Join(dir, aboutFile), b, 0o600); err != nil {
+		return err
+	}
+	if err := errors.Join(atomicfile.Sync(filepath.Dir(dir)), atomicfile.Sync(d.o.Dir)); err != nil {
+		return err
+	}
+	err = unix.Linkat(unix.AT_FDCWD, mounts.PathOf(image), unix.AT_FDCWD, filepath.Join(dir, imageFile), unix.AT_SYMLINK_FOLLOW)
+	if err != nil {
+		return fmt.Errorf("store the snapshot in %s: %w", dir, err)
+	}
+	return errors.Join(image.Sync(), atomicfile.Sync(dir))
+}
+
+// Snapshots returns all snapshots.
+func (d *Driver) Snapshots() ([]StoredSnapshot, error) {
+	if err := d.Ready(); err != nil {
+		return nil, err
+	}
+	return d.listSnapshots()
+}
+
+func (d *Driver) listSnapshots() ([]StoredSnapshot, error) {
+	list, err := d.list(snapshotDir)
+	if errors.Is(err, fs.ErrNotExist) { // the first snapshot creates the directory
+		return nil, nil
+	}
+	var snapshots []StoredSnapshot
+	for _, stored := range list {
+		snapshots = append(snapshots, snapshotOf(stored))
+	}
+	return snapshots, err
+}
+
+// snapshotOf decodes a snapshot's note. A snapshot with a damaged note can still be read and deleted.
+func snapshotOf(stored Stored) StoredSnapshot {
+	var note snapshotNote
+	if err := json.Unmarshal(stored.About, &note); err != nil {
+		note = snapshotNote{Taken: stored.Written}
+	}
+	stored.About = note.About
+	stored.IsSnapshot = true
+	return StoredSnapshot{Stored: stored, Taken: note.Taken, How: note.How, Paused: note.Paused}
+}
+
+// Snapshot returns a snapshot, or ErrNoSnapshot.
+func (d *Driver) Snapshot(handle string) (StoredSnapshot, error) {
+	if err := d.Ready(); err != nil {
+		return StoredSnapshot{}, err
+	}
+	if !isName(handle) {
+		return StoredSnapshot{}, ErrNoSnapshot
+	}
+	stored, found, err := d.stored(snapshotDir, handle)
+	if err != nil {
+		return StoredSnapshot{}, err
+	}
+	if !found {
+		return StoredSnapshot{}, ErrNoSnapshot
+	}
+	return snapshotOf(stored), nil
+}
+
+// OpenSnapshot opens the image of a snapshot for reading.
+func (d *Driver) OpenSnapshot(handle string) (*os.File, StoredSnapshot, error) {
+	s, err := d.Snapshot(handle)
+	if err != nil {
+		return nil, s, err
+	}
+	f, err := os.Open(filepath.Join(d.dir(snapshotDir, handle), imageFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		err = ErrNoSnapshot
+	}
+	return f, s, err
+}
+
+// DeleteSnapshot removes a snapshot for good. It is no error if the node has no such snapshot.
+func (d *Driver) DeleteSnapshot(handle string) error {
+	s, err := d.Snapshot(handle)
+	if errors.Is(err, ErrNoSnapshot) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	d.space.Lock()
+	defer d.space.Unlock()
+	if err := d.remove(snapshotDir, s.Stored, SnapshotDeleted); err != nil {
+		return err
+	}
+	return atomicfile.Sync(filepath.Join(d.o.Dir, snapshotDir))
+}
+
+// tidySnapshots removes the notes of snapshots that a killed noded was creating or removing.
+func (d *Driver) tidySnapshots() error {
+	entries, err := os.ReadDir(filepath.Join(d.o.Dir, snapshotDir))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, e := range entries {
+		_, imageErr := os.Lstat(filepath.Join(d.dir(snapshotDir, e.Name()), imageFile))
+		if e.IsDir() && errors.Is(imageErr, fs.ErrNotExist) {
+			err = errors.Join(err, d.remove(snapshotDir, Stored{Handle: e.Name()}, incomplete))
+		}
+	}
+	return err
+}
+
+// RevertRequest asks to give a volume the data of a snapshot.
+type RevertRequest struct {
+	Handle, Snapshot string
+	// Size is the least size of the volume, in bytes.
+	Size int64
+	// Origin identifies the request, see Driver.Origin.
+	Origin string
+	// About describes the former data in the trash.
+	About any
+	// Confirm is called before the data are exchanged. An error gives the revert up.
+	Confirm func() error
+}
+
+// Revert is like Write for the data of a snapshot, which stays. The volume does not shrink.
+func (d *Driver) Revert(ctx context.Context, r RevertRequest) error {
+	from, snapshot, err := d.OpenSnapshot(r.Snapshot)
+	if err != nil {
+		return err
+	}
+	defer from.Close()
+	if err := d.checkTrash(r.Handle); err != nil {
+		return err
+	}
+	if d.hasTree(r.Handle) {
+		return ErrBusy
+	}
+	size := round(r.Size)
+	if present, err := os.Stat(d.image(r.Handle)); err == nil {
+		size = max(size, present.Size())
+	}
+	if size < snapshot.Capacity {
+		return fmt.Errorf("the snapshot has %d bytes, but the volume only %d: %w", snapshot.Capacity, size, ErrSnapshotTooLarge)
+	}
+	layout, err := sparse.Scan(from)
+	if err != nil {
+		return err
+	}
+	return d.replace(r.Handle, size, r.About, func(image *os.File) error {
+		// The origin arrives in the same rename as the data, so no kill can make a revert happen twice.
+		if err := setOrigin(image, r.Origin); err != nil {
+			return err
+		}
+		if err := layout.Copy(ctx, image, from); err != nil {
+			return err
+		}
+		if err := image.Sync(); err != nil {
+			return err
+		}
+		return r.Confirm()
+	})
+}
