@@ -51,7 +51,9 @@ func Of(workload metav1.Object) (Policy, field.ErrorList) {
 	var p Policy
 	var errs field.ErrorList
 	if Requested(workload) {
-		steps := map[string]imagetag.Step{"digest": imagetag.Digest, "patch": imagetag.Patch, "minor": imagetag.Minor, "major": imagetag.Major}
+		steps := map[string]imagetag.Step{
+			"digest": imagetag.Digest, "patch": imagetag.Patch, "minor": imagetag.Minor, "major": imagetag.Major,
+		}
 		p.Largest = steps[annotations[Range]]
 		if p.Largest == imagetag.None {
 			errs = append(errs, field.Invalid(at.Key(Range), annotations[Range], `must be "digest", "patch", "minor", "major" or "false"`))

@@ -15,7 +15,7 @@ func TestFind(t *testing.T) {
 		{"up to date", "1.24.3", "1.24.3 1.24.2 1.9.9 0.99.0", Newer{}},
 		{"suffix", "1.24.3-alpine", "1.24.5-alpine 1.24.6 1.24.7-slim 1.24.8-alpine3.19 1.24.9-alpine-slim", Newer{Patch: "1.24.5-alpine"}},
 		{"no suffix", "1.24.3", "1.24.5-alpine", Newer{}},
-		{"numbers of a variant", "1.2.3-alpine3.19", "1.2.4-alpine3.19 1.2.5-alpine3.20 1.2.3-alpine3.21", Newer{Patch: "1.2.4-alpine3.19"}},
+		{"variant", "1.2.3-alpine3.19", "1.2.4-alpine3.19 1.2.5-alpine3.20 1.2.3-alpine3.21", Newer{Patch: "1.2.4-alpine3.19"}},
 		{"database in the suffix", "2.1.0-pg16", "2.1.1-pg17 2.2.0-pg16", Newer{Minor: "2.2.0-pg16"}},
 		{"runtime in the suffix", "2.1.0-jdk-17", "2.1.0-jdk-21", Newer{}},
 		{"build counter", "4.6.0-r0-ls290", "4.6.0-r0-ls291 4.7.0-r0-ls300", Newer{Patch: "4.6.0-r0-ls291", Minor: "4.7.0-r0-ls300"}},

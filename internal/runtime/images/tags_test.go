@@ -21,7 +21,8 @@ func TestResolveTag(t *testing.T) {
 		build := func(user, arch string) *testimage.Image {
 			return must(testimage.Build(testimage.Spec{Layers: []testimage.Layer{{{Name: "file"}}}, User: user, Arch: arch}))(t)
 		}
-		return must(b.reg.PushIndex("app:1", map[string]*testimage.Image{runtime.GOARCH: build(own, ""), "s390x": build(foreign, "s390x")}))(t)
+		byArch := map[string]*testimage.Image{runtime.GOARCH: build(own, ""), "s390x": build(foreign, "s390x")}
+		return must(b.reg.PushIndex("app:1", byArch))(t)
 	}
 	check := func(step, running string, want Tag, wantGets int) {
 		t.Helper()
@@ -65,7 +66,7 @@ func TestNoRegistryIsAskedAboutAnImportedImage(t *testing.T) {
 
 func TestListTags(t *testing.T) {
 	me := Auth{Username: "me", Password: "pass"}
-	stranger := serve(t, false, func(http.ResponseWriter, *http.Request) {})
+	other := serve(t, false, func(http.ResponseWriter, *http.Request) {})
 	tests := []struct {
 		name          string
 		answer        http.HandlerFunc
@@ -79,7 +80,7 @@ func TestListTags(t *testing.T) {
 				fmt.Fprint(w, `{"tags":["3"]}`)
 				return
 			}
-			w.Header().Set("Link", "<"+stranger.URL+`/v2/app/tags/list?last=2&n=2>; rel="next"`)
+			w.Header().Set("Link", "<"+other.URL+`/v2/app/tags/list?last=2&n=2>; rel="next"`)
 			fmt.Fprint(w, `{"tags":["1","2"]}`)
 		}},
 		{name: "endless pages", wantTags: maxTagPages, wantTruncated: true, answer: func(w http.ResponseWriter, _ *http.Request) {
@@ -109,14 +110,14 @@ func TestListTags(t *testing.T) {
 				}
 				tt.answer(w, r)
 			})
-			b.cfg.Registries = map[string]Registry{registry.host: {Mirrors: []string{mirror.URL}}, stranger.host: {}}
+			b.cfg.Registries = map[string]Registry{registry.host: {Mirrors: []string{mirror.URL}}, other.host: {}}
 			tags := 0
 			truncated, err := b.ListTags(t.Context(), registry.host+"/app", func(page []string) { tags += len(page) }, me)
 			if tags != tt.wantTags || truncated != tt.wantTruncated || !errors.Is(err, tt.wantErr) || RetryAfter(err) != tt.wantWait {
 				t.Errorf("got %d tags, truncated %v, error %v, wait %v; want %+v", tags, truncated, err, RetryAfter(err), tt)
 			}
-			if got := mirror.logins(); !slices.Equal(got, []string{""}) || len(stranger.logins()) > 0 {
-				t.Errorf("the mirror got the logins %q, and the stranger %q; want only a request without a login", got, stranger.logins())
+			if got := mirror.logins(); !slices.Equal(got, []string{""}) || len(other.logins()) > 0 {
+				t.Errorf("the mirror got the logins %q, and the other host %q; want only a request without a login", got, other.logins())
 			}
 		})
 	}

@@ -33,7 +33,8 @@ func validateDeploymentRollback(d *appsv1.Deployment) field.ErrorList {
 			`set spec.strategy.type to Recreate and remove spec.strategy.rollingUpdate, or use the value "true"`))
 	}
 	if metav1.HasAnnotation(d.ObjectMeta, podspec.ProgressDeadline) {
-		errs = append(errs, field.Forbidden(annotationPath(podspec.ProgressDeadline), "is for StatefulSets: set spec.progressDeadlineSeconds"))
+		errs = append(errs, field.Forbidden(annotationPath(podspec.ProgressDeadline),
+			"is for StatefulSets: set spec.progressDeadlineSeconds"))
 	}
 	return errs
 }
