@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/disk"
+	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -67,6 +68,9 @@ func cleanHost(ctx context.Context, c config, also cleaning, out io.Writer) erro
 		return fmt.Errorf("clean this machine: %w", err)
 	}
 	fmt.Fprintf(out, "removed %d pods, the pod network, service rules and cgroups\n", pods)
+	if err := endedlogs.Erase(c.LogDir); err != nil {
+		return fmt.Errorf("remove the logs of deleted pods: %w", err)
+	}
 	if also.data {
 		if err := podworker.CleanLogs(c.LogDir, filepath.Join(c.DataDir, "pods")); err != nil {
 			return fmt.Errorf("remove the pods' logs: %w", err)

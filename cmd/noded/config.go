@@ -66,6 +66,8 @@ type config struct {
 	DataDir            string   `json:"data-dir"`
 	RunDir             string   `json:"run-dir"`
 	LogDir             string   `json:"log-dir"`
+	EndedLogsMaxAge    string   `json:"ended-logs-max-age"`
+	EndedLogsSize      string   `json:"ended-logs-size"`
 	VolumeDir          string   `json:"volume-dir"`
 	VolumeTrashSize    string   `json:"volume-trash-size"`
 	KubeletDir         string   `json:"kubelet-dir"`
@@ -116,6 +118,9 @@ func (c *config) flags(f *pflag.FlagSet) {
 	f.StringVar(&c.DataDir, "data-dir", defaultDataDir, "directory for images, pods and the node's identity")
 	f.StringVar(&c.RunDir, "run-dir", defaultRunDir, "directory for sockets and mounts, which need not survive a reboot")
 	f.StringVar(&c.LogDir, "log-dir", defaultLogDir, "directory for the pods' logs")
+	f.StringVar(&c.EndedLogsMaxAge, "ended-logs-max-age", "168h",
+		"how long the logs of deleted pods are kept, at least 1h; only the time in which noded runs counts")
+	f.StringVar(&c.EndedLogsSize, "ended-logs-size", "256Mi", "space that the logs of deleted pods may take, at least 1Mi; 0 keeps no logs")
 	f.BoolVar(&c.JournalQueries, "journal-queries", false, "let users who may read the node's log files also query its journal")
 	f.StringVar(&c.VolumeDir, "volume-dir", "",
 		"directory for the data of PersistentVolumeClaims with the class local (default: persistent in data-dir)")
@@ -267,6 +272,9 @@ func (c *config) validate() error {
 		return err
 	}
 	if _, err := c.maxRestartDelay(); err != nil {
+		return err
+	}
+	if _, err := c.endedLogs(); err != nil {
 		return err
 	}
 	if _, err := c.eviction(); err != nil {

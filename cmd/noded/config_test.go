@@ -66,6 +66,8 @@ func TestBadConfig(t *testing.T) {
 		"trash size":        {"name: a\nadvertise-address: 192.0.2.1\nvolume-trash-size: much", "", `volume-trash-size "much"`},
 		"pressure-hold":     {"name: a", "--pressure-hold=-1s", `pressure-hold "-1s"`},
 		"image-max-age":     {"name: a", "--image-max-age=30d", `image-max-age "30d"`},
+		"ended logs' age":   {"name: a", "--ended-logs-max-age=7d", `ended-logs-max-age "7d"`},
+		"ended logs' size":  {"name: a", "--ended-logs-size=-1Gi", `ended-logs-size "-1Gi"`},
 		"conntrack-max":     {"name: a", "--conntrack-max=5", "conntrack-max 5"},
 		"dns-upstream":      {"name: a\nadvertise-address: 192.0.2.1\ndns-upstream: [one]", "", `dns-upstream "one"`},
 		"shutdown":          {"name: a\nadvertise-address: 192.0.2.1\nshutdown-grace-period: soon", "", `shutdown-grace-period "soon"`},

@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime/runc"
@@ -81,6 +82,18 @@ func (c *config) maxRestartDelay() (time.Duration, error) {
 		return 0, fmt.Errorf("max-restart-delay %q: must be a duration of 1s to 5m, such as 30s", c.MaxRestartDelay)
 	}
 	return d, nil
+}
+
+func (c *config) endedLogs() (endedlogs.Limits, error) {
+	age, err := time.ParseDuration(c.EndedLogsMaxAge)
+	if err != nil || age < time.Hour {
+		return endedlogs.Limits{}, fmt.Errorf("ended-logs-max-age %q: must be a duration of at least 1h, such as 168h", c.EndedLogsMaxAge)
+	}
+	size, err := resource.ParseQuantity(c.EndedLogsSize)
+	if err != nil || !size.IsZero() && size.Value() < 1<<20 {
+		return endedlogs.Limits{}, fmt.Errorf("ended-logs-size %q: must be a size of at least 1Mi, such as 256Mi, or 0", c.EndedLogsSize)
+	}
+	return endedlogs.Limits{Age: age, Size: size.Value()}, nil
 }
 
 // eviction returns the options of garbage collection and eviction, without a Meter.

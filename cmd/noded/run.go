@@ -107,6 +107,10 @@ func run(ctx context.Context, c config) (err error) {
 	if err != nil {
 		return err
 	}
+	endedLogs, err := c.endedLogs()
+	if err != nil {
+		return err
+	}
 	inside := kubelethttp.NewInside()
 	parts.Cgroups = cgroups
 	parts.Machine = stats.Machine
@@ -115,7 +119,7 @@ func run(ctx context.Context, c config) (err error) {
 		Name: c.Name, Version: kubeversion.String(version), Addresses: addresses, Members: member.Members, Seeds: known.seeds,
 		DataDir: c.DataDir, LogDir: c.LogDir, KubeletDir: c.KubeletDir, ResolvConf: c.ResolvConf, Hosts: "/etc/hosts", Upstreams: upstreams,
 		RunDir: filepath.Join(c.RunDir, "status"), MaxPods: c.MaxPods, Parallel: parallel(), Eviction: watched, Initial: initial,
-		SystemCgroups: system, MaxRestartDelay: restartDelay, LeaveTimeout: leaveTimeout,
+		SystemCgroups: system, MaxRestartDelay: restartDelay, LeaveTimeout: leaveTimeout, EndedLogs: endedLogs,
 	}, parts)
 	end, err := c.shutdown()
 	if err != nil {

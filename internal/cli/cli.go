@@ -128,6 +128,7 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 		rejectUnknown(own)
 	}
 	groups.Add(root)
+	addEndedLogs(root, s)
 	completeSuggestions(root)
 	addVersion(root, version, streams)
 	showFirst(root, groups)

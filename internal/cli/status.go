@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
 	"k8s.io/client-go/tools/clientcmd"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
@@ -27,6 +28,13 @@ type statusCall func(ctx context.Context, client wherryv1.StatusClient, args []s
 
 // onStatus completes a command that calls the Status service.
 func (s *session) onStatus(cmd *cobra.Command, call statusCall) *cobra.Command {
+	return s.onConnection(cmd, func(ctx context.Context, conn *grpc.ClientConn, args []string) error {
+		return call(ctx, wherryv1.NewStatusClient(conn), args)
+	})
+}
+
+// onConnection completes a command that calls gRPC services.
+func (s *session) onConnection(cmd *cobra.Command, call func(context.Context, *grpc.ClientConn, []string) error) *cobra.Command {
 	var address string
 	grpcAddressFlag(cmd.Flags(), &address)
 	cmd.RunE = run(func(ctx context.Context, args []string) error {
@@ -35,7 +43,7 @@ func (s *session) onStatus(cmd *cobra.Command, call statusCall) *cobra.Command {
 			return err
 		}
 		defer conn.Close()
-		return call(ctx, wherryv1.NewStatusClient(conn), args)
+		return call(ctx, conn, args)
 	})
 	return cmd
 }

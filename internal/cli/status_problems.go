@@ -20,6 +20,7 @@ const (
 
 	// logLines is the number of lines of a log that follow a cause, and logTimeout limits fetching them.
 	logLines   = 3
+	logBytes   = 64 << 10
 	logTimeout = 3 * time.Second
 )
 
@@ -45,7 +46,7 @@ func (s *session) logTail(ctx context.Context, namespace string, log *wherryv1.C
 		Container:  log.GetContainer(),
 		Previous:   log.GetPrevious(),
 		TailLines:  new(int64(logLines)),
-		LimitBytes: new(int64(64 << 10)),
+		LimitBytes: new(int64(logBytes)),
 	}
 	text, err := kube.CoreV1().Pods(namespace).GetLogs(log.GetPod(), options).DoRaw(ctx)
 	return string(text), err
@@ -125,8 +126,12 @@ func (p problemPrinter) printLog(ctx context.Context, problem *wherryv1.Problem)
 	if err != nil {
 		return // the remedy leads to the log, and so to this error
 	}
+	printLogLines(p.out, tail)
+}
+
+func printLogLines(out io.Writer, tail string) {
 	for line := range strings.Lines(tail) {
-		fmt.Fprintf(p.out, "  | %.200s\n", strings.TrimRight(line, "\r\n"))
+		fmt.Fprintf(out, "  | %.200s\n", strings.TrimRight(line, "\r\n"))
 	}
 }
 

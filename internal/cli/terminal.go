@@ -30,10 +30,15 @@ func (w printableWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
+// oneLine returns a printable text without line breaks and tabs.
+func oneLine(text string) string {
+	return strings.NewReplacer("\n", " ", "\t", " ").Replace(printable(text))
+}
+
 // printRow writes a row of a table. A cell cannot add columns or rows.
 func printRow(w io.Writer, cells ...string) {
 	for i, cell := range cells {
-		cells[i] = strings.NewReplacer("\n", " ", "\t", " ").Replace(printable(cell))
+		cells[i] = oneLine(cell)
 	}
 	fmt.Fprintln(w, strings.Join(cells, "\t"))
 }
@@ -41,7 +46,7 @@ func printRow(w io.Writer, cells ...string) {
 // fatal prints the error of any command, also of kubectl's, and exits.
 func fatal(message string, code int) {
 	if message != "" {
-		fmt.Fprintln(os.Stderr, printable(strings.TrimSuffix(withInstallHint(message), "\n")))
+		fmt.Fprintln(os.Stderr, printable(strings.TrimSuffix(withEndedHint(withInstallHint(message)), "\n")))
 	}
 	os.Exit(code)
 }

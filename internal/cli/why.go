@@ -2,10 +2,14 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/cli-runtime/pkg/genericclioptions"
@@ -13,6 +17,9 @@ import (
 	utilcompletion "k8s.io/kubectl/pkg/util/completion"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/endedpods"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 func whyCommand(s *session) *cobra.Command {
@@ -25,7 +32,7 @@ func whyCommand(s *session) *cobra.Command {
 		Args:              cobra.RangeArgs(1, 2),
 		ValidArgsFunction: utilcompletion.ResourceTypeAndNameCompletionFunc(cmdutil.NewFactory(s.flags)),
 	}
-	return s.onStatus(cmd, func(ctx context.Context, client wherryv1.StatusClient, args []string) error {
+	return s.onConnection(cmd, func(ctx context.Context, conn *grpc.ClientConn, args []string) error {
 		subject := strings.Join(args, "/")
 		request, err := explainRequest(s.flags, subject)
 		if err != nil {
@@ -37,12 +44,58 @@ func whyCommand(s *session) *cobra.Command {
 		}
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		resp, err := client.Explain(ctx, request)
-		if err != nil {
+		resp, err := wherryv1.NewStatusClient(conn).Explain(ctx, request)
+		if err == nil {
+			err = showChains(ctx, newProblemPrinter(s), subject, resp)
+		} else if !errors.Is(err, apierr.ErrNotFound) { // an object that is gone may have left logs
 			return err
 		}
-		return showChains(ctx, newProblemPrinter(s), subject, resp)
+		showEnded(ctx, s.console, wherryv1.NewPodsClient(conn), request)
+		return err
 	})
+}
+
+// showEnded prints the newest ended pod of a workload with the end of its log, if the user may read that.
+func showEnded(ctx context.Context, c *console, client wherryv1.PodsClient, subject *wherryv1.ExplainRequest) {
+	kinds := []string{"Pod", "Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "CronJob"}
+	at := slices.IndexFunc(kinds, func(kind string) bool { return podstate.WorkloadResource(kind) == subject.GetResource() })
+	if at < 0 {
+		return
+	}
+	found, err := endedpods.List(ctx, client, endedpods.Of(kinds[at], subject.GetNamespace(), subject.GetName()))
+	expected := errors.Is(err, apierr.ErrForbidden) || errors.Is(err, apierr.ErrNotFound) || errors.Is(err, endedpods.ErrUnsupported)
+	if err != nil && !expected {
+		found.Gaps = []string{"the ended pods are missing: " + err.Error()}
+	}
+	c.warnAll(found.Gaps)
+	if len(found.Pods) == 0 {
+		return
+	}
+	pod := found.Pods[0]
+	fmt.Fprintf(c.Out, "\n%s\n", describeEnded(pod))
+	ctx, cancel := context.WithTimeout(ctx, logTimeout)
+	defer cancel()
+	tail := &limitedText{}
+	options := &wherryv1.LogsRequest{Container: pod.GetDefaultContainer(), TailLines: new(int64(logLines))}
+	if err := pod.CopyLog(ctx, client, options, tail); err == nil { // the command below leads to the error
+		printLogLines(c.Out, tail.text.String())
+	}
+	command := fmt.Sprintf("wherry logs -n %s %s --ended", pod.Namespace, endedpods.Workload(kinds[at], subject.GetName()))
+	fmt.Fprintf(c.Out, "  Read its log:\n    %s\n", command)
+	if len(found.Pods) > 1 {
+		fmt.Fprintf(c.Out, "  List all %d ended pods:\n    %s --list\n", len(found.Pods), command)
+	}
+}
+
+// limitedText collects the end of a log, of which a node may send more than it was asked for.
+type limitedText struct{ text strings.Builder }
+
+// Write implements io.Writer.
+func (l *limitedText) Write(b []byte) (int, error) {
+	if l.text.Len()+len(b) > logBytes {
+		return 0, io.ErrShortWrite
+	}
+	return l.text.Write(b)
 }
 
 // showChains prints the chains of an object. It returns cmdutil.ErrExit if a root cause is a problem.

@@ -20,6 +20,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/endedpods"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -242,6 +243,14 @@ func TestAuditOfStreams(t *testing.T) {
 		if err == nil {
 			t.Error("exec in a missing pod succeeded")
 		}
+		pods := wherryv1.NewPodsClient(conn)
+		_, listErr := endedpods.List(t.Context(), pods, endedpods.Of("Pod", "demo", "listed"))
+		ended := endedpods.Pod{EndedPod: &wherryv1.EndedPod{Name: "read"}, Namespace: "demo"}
+		if err := ended.CopyLog(t.Context(), pods, &wherryv1.LogsRequest{}, io.Discard); err == nil || listErr == nil {
+			t.Error("a call about ended pods succeeded without nodes")
+		}
+		log.has(t, `"requestURI":"/wherry.v1.Pods/ListEndedPods"`, `"verb":"get"`, `"subresource":"log"`)
+		log.has(t, `"requestURI":"/wherry.v1.Pods/EndedLogs"`, `"verb":"get"`, `"subresource":"log"`)
 		log.has(t, `"requestURI":"/wherry.v1.Images/ExportImage"`, `"verb":"exportimage"`, `"code":401`)
 		log.has(t, `"requestURI":"/wherry.v1.Pods/Exec"`, `"verb":"create"`, `"subresource":"exec"`)
 	})

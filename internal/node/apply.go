@@ -71,8 +71,14 @@ func (n *Node) applyLocked(u nodelink.Update) {
 	n.replica.apply(u)
 	n.imports.SetList(n.replica.object(imports.Key))
 	n.imports.Reached(u.Revision, n.synced)
+	if u.Full {
+		n.endedLogs.NamespacesChanged()
+	}
 	for key, obj := range u.Changes() {
 		changed[key] = true
+		if key.Resource == "namespaces" {
+			n.endedLogs.NamespacesChanged()
+		}
 		if key.Resource == assignment.TrustBundles {
 			changed[anyBundle] = true
 		}

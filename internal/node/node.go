@@ -29,6 +29,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/disk"
+	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/imagesync"
 	"github.com/wherry-project/wherry/internal/node/netsync"
@@ -58,6 +59,8 @@ type Config struct {
 	Seeds func() []string
 	// DataDir holds the pods' directories and the checkpoint; LogDir holds the pods' logs.
 	DataDir, LogDir string
+	// EndedLogs limits the logs that are kept of deleted pods.
+	EndedLogs endedlogs.Limits
 	// RunDir is a directory in memory, for what a full disk does not accept. It may be empty.
 	RunDir string
 	// KubeletDir is where plug-ins register: the kubelet's /var/lib/kubelet.
@@ -157,6 +160,7 @@ type Node struct {
 	checkpointer *checkpointer
 	imports      *imagesync.Syncer
 	sweeper      *sweeper
+	endedLogs    *endedlogs.Store
 	disk         *diskMonitor
 	status       *statusReporter
 	monitor      *eviction.Monitor // nil without Config.Eviction
@@ -190,6 +194,7 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	group.Go(func() { n.checkpointer.run(ctx) })
 	group.Go(func() { n.status.run(ctx) })
 	group.Go(func() { n.sweeper.run(ctx) })
+	group.Go(func() { n.endedLogs.Run(ctx) })
 	group.Go(func() { n.tokens.maintain(ctx, n.pods, n.log) })
 	group.Go(func() { n.followImages(ctx) })
 	if n.monitor != nil {

@@ -17,15 +17,16 @@ func (n *Node) newMonitor() *eviction.Monitor {
 		return nil
 	}
 	return eviction.New(*n.cfg.Eviction, eviction.Node{
-		Runtime: n.parts.Runtime,
-		Images:  n.parts.Images,
-		Local:   n.parts.Local,
-		Disks:   &n.shared.Disks,
-		Pods:    n.Pods,
-		Evict:   n.evict,
-		Changed: n.statusChanged.Send,
-		Log:     n.log,
-		Event:   n.event,
+		Runtime:   n.parts.Runtime,
+		Images:    n.parts.Images,
+		Local:     n.parts.Local,
+		EndedLogs: n.endedLogs,
+		Disks:     &n.shared.Disks,
+		Pods:      n.Pods,
+		Evict:     n.evict,
+		Changed:   n.statusChanged.Send,
+		Log:       n.log,
+		Event:     n.event,
 	})
 }
 

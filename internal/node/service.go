@@ -18,6 +18,7 @@ func (n *Node) newService() nodeservice.Service {
 			Info:    n.info,
 			Pods:    n.Pods,
 			LogDir:  n.cfg.LogDir,
+			Ended:   n.endedLogs,
 			Inside:  n.parts.Inside,
 		},
 		Meters: nodeservice.Meters{Sampler: n.sampler, Meter: n.Meter},

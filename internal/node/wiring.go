@@ -91,6 +91,7 @@ func New(cfg Config, parts Parts) *Node {
 		StatusChanged: n.statusChanged,
 		Log:           parts.Log,
 	})
+	n.endedLogs = n.newEndedLogs()
 	n.shared = n.newShared()
 	n.pods = n.newPodSet()
 	n.disk = &diskMonitor{
@@ -133,6 +134,7 @@ func (n *Node) newShared() *podworker.Node {
 		Addresses:       n.cfg.Addresses,
 		Dir:             filepath.Join(n.cfg.DataDir, "pods"),
 		LogDir:          n.cfg.LogDir,
+		EndedLogs:       n.endedLogs,
 		RunDir:          n.cfg.RunDir,
 		Runtime:         workers.Runtime(n.parts.Runtime),
 		Network:         n.Net,

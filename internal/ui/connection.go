@@ -14,6 +14,7 @@ import (
 type Clients struct {
 	Kube   kubernetes.Interface
 	Status wherryv1.StatusClient
+	Pods   wherryv1.PodsClient
 	io.Closer
 }
 

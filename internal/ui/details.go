@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/endedpods"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
@@ -27,8 +28,11 @@ type details struct {
 	Revisions   []revision
 	Events      []corev1.Event
 	Annotations map[string]string
-	// Log is the pod, and Container its container, whose log is shown.
+	// Ended has the deleted pods whose logs the nodes have kept.
+	Ended []endedpods.Pod
+	// Either Log or EndedLog is the pod, and Container its container, whose log is shown.
 	Log       *pod
+	EndedLog  *endedpods.Pod
 	Container string
 }
 
@@ -69,6 +73,7 @@ func workloadPage(ctx context.Context, v *view, r *http.Request) any {
 		Application: found[0],
 		Chains:      v.explain(ctx, podstate.WorkloadResource(kind), namespace, name),
 		Pods:        family.pods,
+		Ended:       v.endedPods(ctx, found[0], family),
 		Revisions:   family.revisions,
 		Events:      v.events(ctx, namespace, family.includes),
 		Annotations: annotations(found[0].meta),
@@ -78,6 +83,7 @@ func workloadPage(ctx context.Context, v *view, r *http.Request) any {
 		d.Plots = plots(h, nil)
 	}
 	d.chooseLog(r.FormValue("pod"), r.FormValue("container"))
+	d.chooseEndedLog(r.FormValue("ended"), r.FormValue("container"))
 	return d
 }
 

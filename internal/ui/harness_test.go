@@ -31,6 +31,7 @@ type fakeCluster struct {
 	wherryv1.StatusClient
 	t       *testing.T
 	site    *Site
+	pods    fakePods
 	objects map[string][]map[string]any
 	status  *wherryv1.GetStatusResponse
 	// codes has the HTTP status of the resources that fail.
@@ -123,7 +124,7 @@ func (c *fakeCluster) get(path string) (code int, body string) {
 func (c *fakeCluster) connect() (*Clients, error) {
 	c.connections++
 	kube, err := kubernetes.NewForConfigAndClient(&rest.Config{Host: "http://api", QPS: -1}, &http.Client{Transport: c})
-	return &Clients{Kube: kube, Status: c, Closer: c}, err
+	return &Clients{Kube: kube, Status: c, Pods: &c.pods, Closer: c}, err
 }
 
 func (c *fakeCluster) Close() error {

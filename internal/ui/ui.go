@@ -65,6 +65,7 @@ func New(ctx context.Context, namespace string, connect func() (*Clients, error)
 	s.routes.Handle(get+"Node/{name}", s.page("node", nodePage))
 	s.routes.Handle(get+"{kind}/{namespace}/{name}", s.page("workload", workloadPage))
 	s.routes.HandleFunc(get+"logs/{namespace}/{pod}/{container}", s.serveLog)
+	s.routes.HandleFunc(get+"logs/{namespace}/{pod}/{container}/{node}/{uid}", s.serveEndedLog)
 
 	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
 	defer cancel()

@@ -28,15 +28,18 @@ const (
 	leftoverAge = time.Hour
 )
 
-// collect removes garbage from a file system until enough reports true: the writable layers of ended containers, then their
-// logs, then unused images.
+// collect removes garbage from a file system until enough reports true: the logs of deleted pods, the writable layers of
+// ended containers, then their logs, then unused images.
 func (m *Monitor) collect(ctx context.Context, f filesystem, s signal, l level, enough func() bool) (failed error) {
+	if f.has(m.o.Dirs.Logs) && m.node.EndedLogs != nil {
+		failed = m.node.EndedLogs.Relieve(enough)
+	}
 	list, err := m.node.Runtime.List(ctx)
 	if err != nil {
-		return err
+		return errors.Join(failed, err)
 	}
 	if f.has(m.o.Dirs.Containers) {
-		failed = removeEndedLayers(list)
+		failed = errors.Join(failed, removeEndedLayers(list))
 	}
 	if f.has(m.o.Dirs.Logs) && !enough() {
 		logs, err := endedLogs(m.o.Dirs.Logs, m.node.Pods(), list)

@@ -15,6 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -72,6 +73,8 @@ type Node struct {
 	Images  *images.Store
 	Local   *local.Driver
 	Disks   *stats.Disks
+	// EndedLogs has the logs of deleted pods, in Dirs.Logs. It may be nil.
+	EndedLogs *endedlogs.Store
 	// Pods returns the node's pods with their newest status.
 	Pods func() []*corev1.Pod
 	// Evict makes a pod fail. The channel is closed when the pod's containers and emptyDirs are gone.

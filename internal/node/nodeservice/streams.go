@@ -15,6 +15,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/node/logs"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -28,6 +29,8 @@ type Streams struct {
 	// Pods returns the node's pods.
 	Pods   func() []*corev1.Pod
 	LogDir string
+	// Ended has the logs of deleted pods.
+	Ended *endedlogs.Store
 	// Inside connects to noded's own HTTP server; it may be nil.
 	Inside func(ctx context.Context) (net.Conn, error)
 }
@@ -54,6 +57,11 @@ func (s Streams) writeLog(ctx context.Context, uid string, r *wherryv1.LogsReque
 	} else if run < 0 {
 		return apierr.BadRequest("container %q in pod %q is waiting to start: ContainerCreating", r.GetContainer(), r.GetPod())
 	}
+	return copyLog(ctx, podworker.LogPath(s.LogDir, info.Pod, r.GetContainer(), run), ended, r, out)
+}
+
+// copyLog writes the part of the log at path that a request selects. ended is nil if the run has ended already.
+func copyLog(ctx context.Context, path string, ended <-chan struct{}, r *wherryv1.LogsRequest, out io.Writer) (err error) {
 	if ended == nil {
 		over := make(chan struct{})
 		close(over)
@@ -74,7 +82,7 @@ func (s Streams) writeLog(ctx context.Context, uid string, r *wherryv1.LogsReque
 			return apierr.BadRequest("sinceTime %q is not RFC 3339: %v", r.GetSinceTime(), err)
 		}
 	}
-	err = logs.Logs(ctx, podworker.LogPath(s.LogDir, info.Pod, r.GetContainer(), run), ended, o, out)
+	err = logs.Logs(ctx, path, ended, o, out)
 	if errors.Is(err, os.ErrNotExist) {
 		return apierr.New(apierr.ErrNotFound,
 			"the log of container %q in pod %q does not exist: the container never started, or its logs were removed",

@@ -50,7 +50,11 @@ func (w *Worker) act(ctx context.Context, s step) error {
 	case pullLater:
 		reportPullBackOff(p, c.nextPull())
 	case start:
-		return w.starter.start(ctx, p, c)
+		err := w.starter.start(ctx, p, c)
+		if w.endedLogs != nil {
+			w.endedLogs.Started(w.files.logDir, p.pod)
+		}
+		return err
 	case resize:
 		return w.resizer.resize(stepCtx, p)
 	case startOver:
@@ -75,6 +79,9 @@ func (w *Worker) act(ctx context.Context, s step) error {
 // rest happens in the background, so the worker can still serve log requests.
 func (w *Worker) tearDown(ctx context.Context) error {
 	p := w.record
+	if w.endedLogs != nil {
+		w.endedLogs.Ended(w.files.logDir, p.pod, w.reporter.updateStatus(p), p.state.orphan || p.pod.DeletionTimestamp != nil)
+	}
 	if !p.state.orphan {
 		if err := w.reporter.saveDurably(p); err != nil {
 			return p.setUp(killFailed, err)
@@ -125,9 +132,9 @@ func (w *Worker) afterTearDown(err error) {
 	close(w.freed)
 }
 
-// sweep removes the pod's directory and logs, after its object has been deleted.
+// sweep removes the pod's directory and gives its logs away, after its object has been deleted.
 func (w *Worker) sweep() error {
-	if err := errors.Join(w.files.removeAll(), w.reporter.store.removeUnsaved()); err != nil {
+	if err := errors.Join(w.files.removeAll(w.endedLogs), w.reporter.store.removeUnsaved()); err != nil {
 		return fmt.Errorf("remove the pod's files: %w", err)
 	}
 	w.record.state.swept = true

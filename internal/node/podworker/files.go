@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/writable"
+	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
@@ -49,14 +50,19 @@ func newPodFiles(root, logRoot string, pod *corev1.Pod) podFiles {
 // files there, and turn them into set-user-ID programs.
 func (f podFiles) mkdir(dir string) error { return beneath.MkdirAll(f.root, dir, 0o700) }
 
-// removeAll removes the pod's directory and logs.
-func (f podFiles) removeAll() error {
+// removeAll removes the pod's directory and the logs that ended does not keep. ended may be nil.
+func (f podFiles) removeAll(ended *endedlogs.Store) error {
 	logs := []string{f.logDir}
 	if f.name == "" {
 		var err error
 		logs, err = logsOf(f.logRoot, f.uid)
 		if err != nil {
 			return err
+		}
+	}
+	if ended != nil {
+		for _, dir := range logs {
+			ended.Keep(dir)
 		}
 	}
 	return errors.Join(os.RemoveAll(f.dir), removeLogs(f.logRoot, logs))

@@ -19,6 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -67,6 +68,8 @@ type Node struct {
 	// Dir has a directory for each pod (files, termination messages, the last status); LogDir has
 	// the pods' logs.
 	Dir, LogDir string
+	// EndedLogs takes the logs of deleted pods. If it is nil, the logs are removed.
+	EndedLogs *endedlogs.Store
 	// RunDir, in memory, has the last status of pods for which Dir had no room. It may be empty.
 	RunDir  string
 	Runtime runtime.Runtime

@@ -9,15 +9,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
 // Worker manages one pod. Its methods may be called concurrently, but Run only once.
 type Worker struct {
-	mail    *mailbox
-	tasks   *tasks
-	metrics *Metrics
-	log     *slog.Logger
+	mail      *mailbox
+	tasks     *tasks
+	metrics   *Metrics
+	endedLogs *endedlogs.Store // may be nil
+	log       *slog.Logger
 
 	halted chan struct{} // closed by Run's goroutine; see Halted
 	freed  chan struct{} // closed by Run's goroutine; see Freed
@@ -65,13 +67,14 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 // assemble returns a worker with its parts connected, but without a record.
 func assemble(n *Node, pod *corev1.Pod) *Worker {
 	w := &Worker{
-		mail:    newMailbox(),
-		tasks:   newTasks(),
-		metrics: n.Metrics,
-		log:     n.Log.With("pod", pod.Namespace+"/"+pod.Name),
-		halted:  make(chan struct{}),
-		freed:   make(chan struct{}),
-		files:   newPodFiles(n.Dir, n.LogDir, pod),
+		mail:      newMailbox(),
+		tasks:     newTasks(),
+		metrics:   n.Metrics,
+		endedLogs: n.EndedLogs,
+		log:       n.Log.With("pod", pod.Namespace+"/"+pod.Name),
+		halted:    make(chan struct{}),
+		freed:     make(chan struct{}),
+		files:     newPodFiles(n.Dir, n.LogDir, pod),
 	}
 	w.admission = admission{cluster: n.Cluster, appArmor: n.AppArmor}
 	w.devices = podDevices{manager: n.Devices, uid: string(pod.UID)}

@@ -36,6 +36,11 @@ func (p *Pods) allowed(ctx context.Context, verb, namespace, pod, sub string) (a
 	if namespace == "" || pod == "" {
 		return api.User{}, apierr.BadRequest("namespace and pod are required")
 	}
+	return p.authorized(ctx, verb, namespace, pod, sub)
+}
+
+// authorized is like allowed, but an empty pod stands for all pods of the namespace.
+func (p *Pods) authorized(ctx context.Context, verb, namespace, pod, sub string) (api.User, error) {
 	u, err := p.Identify(ctx)
 	if err != nil {
 		return u, err
@@ -67,16 +72,9 @@ func (p *Pods) Logs(r *wherryv1.LogsRequest, out grpc.ServerStreamingServer[wher
 	if err != nil {
 		return err
 	}
-	o := &corev1.PodLogOptions{
-		Container: r.GetContainer(), Follow: r.GetFollow(), Previous: r.GetPrevious(), Timestamps: r.GetTimestamps(),
-		SinceSeconds: r.SinceSeconds, TailLines: r.TailLines, LimitBytes: r.LimitBytes,
-	}
-	if text := r.GetSinceTime(); text != "" {
-		t, err := time.Parse(time.RFC3339, text)
-		if err != nil {
-			return apierr.BadRequest("since_time: %w", err)
-		}
-		o.SinceTime = &metav1.Time{Time: t}
+	o, err := logOptions(r)
+	if err != nil {
+		return err
 	}
 	log, err := p.Streams.Logs(ctx, u, r.GetNamespace(), r.GetPod(), o)
 	if err != nil {
@@ -84,6 +82,21 @@ func (p *Pods) Logs(r *wherryv1.LogsRequest, out grpc.ServerStreamingServer[wher
 	}
 	defer log.Close()
 	return sendAll(log, func(b []byte) error { return out.Send(&wherryv1.LogsResponse{Data: b}) })
+}
+
+func logOptions(r *wherryv1.LogsRequest) (*corev1.PodLogOptions, error) {
+	o := &corev1.PodLogOptions{
+		Container: r.GetContainer(), Follow: r.GetFollow(), Previous: r.GetPrevious(), Timestamps: r.GetTimestamps(),
+		SinceSeconds: r.SinceSeconds, TailLines: r.TailLines, LimitBytes: r.LimitBytes,
+	}
+	if text := r.GetSinceTime(); text != "" {
+		t, err := time.Parse(time.RFC3339, text)
+		if err != nil {
+			return nil, apierr.BadRequest("since_time: %w", err)
+		}
+		o.SinceTime = &metav1.Time{Time: t}
+	}
+	return o, nil
 }
 
 // sendAll sends the data of from until EOF.

@@ -102,7 +102,7 @@ func Wherry() Rules {
 			// The model.
 			`base/configfile pki/join backup/restic
 			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support
-			api/autoupdate api/diagnostics api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
+			api/autoupdate api/diagnostics api/endedpods api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
 			// Contracts and mechanisms.
 			`api/assignment api/catalog api/gateways api/imports api/kinds/* api/settings api/snapshots api/volumedata backup/job
 			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
@@ -113,7 +113,7 @@ func Wherry() Rules {
 			`api/events api/gateways/unserved api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/statefile cluster/record
 			apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
-			network/netcheck node/devices node/plugins node/usage
+			network/netcheck node/devices node/endedlogs node/plugins node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
 			`apiserver/admission`,
 			// Extensions of the engines.

@@ -1,0 +1,137 @@
+package endedlogs
+
+import (
+	"cmp"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/endedpods"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/beneath"
+)
+
+// List returns the pods that match a request. undeleted has the log directories of the pods that have ended but
+// are still in the API.
+func (s *Store) List(r *wherryv1.NodeListEndedPodsRequest, undeleted []string) (*wherryv1.NodeListEndedPodsResponse, error) {
+	want := r.GetRequest()
+	selector, err := labels.Parse(want.GetLabelSelector())
+	if err != nil {
+		return nil, apierr.BadRequest("label_selector: %w", err)
+	}
+	var pods []*wherryv1.EndedPod
+	seen := map[string]bool{} // a pod may be deleted meanwhile
+	for _, dir := range s.dirs(r.GetNamespaceUid(), "", undeleted) {
+		rec, err := readRecord(dir)
+		if err != nil || seen[rec.UID] || rec.NamespaceUID != r.GetNamespaceUid() {
+			continue // also if the logs have just been removed, or a power failure has damaged the record
+		}
+		seen[rec.UID] = true
+		if !rec.matches(want, selector) {
+			continue
+		}
+		if pod := rec.describe(dir); len(pod.GetContainers()) > 0 {
+			pods = append(pods, pod)
+		}
+	}
+	slices.SortStableFunc(pods, func(a, b *wherryv1.EndedPod) int { return cmp.Compare(b.GetEndTime(), a.GetEndTime()) })
+	return &wherryv1.NodeListEndedPodsResponse{
+		Pods: pods[:min(len(pods), endedpods.MaxPerNode)],
+		More: len(pods) > endedpods.MaxPerNode,
+	}, nil
+}
+
+// dirs returns undeleted, and then the store's directories of a namespace with the newest first. uid selects a
+// pod of the store, unless it is empty.
+func (s *Store) dirs(namespace, uid string, undeleted []string) []string {
+	dirs := slices.Clone(undeleted)
+	for _, e := range slices.Backward(s.snapshot()) {
+		if e.namespace == namespace && (uid == "" || e.uid == uid) {
+			dirs = append(dirs, s.path(e))
+		}
+	}
+	return dirs
+}
+
+func (r *record) matches(want *wherryv1.ListEndedPodsRequest, selector labels.Selector) bool {
+	return (want.GetPod() == "" || want.GetPod() == r.Name) &&
+		(want.GetWorkload() == "" || slices.Contains(r.Workloads, want.GetWorkload())) &&
+		selector.Matches(labels.Set(r.Labels))
+}
+
+// describe returns the pod with the containers that have a log in dir.
+func (r *record) describe(dir string) *wherryv1.EndedPod {
+	pod := &wherryv1.EndedPod{Name: r.Name, Uid: r.UID, Workloads: r.Workloads, Reason: cmp.Or(r.Reason, deleted)}
+	if !r.Ended.IsZero() {
+		pod.EndTime = r.Ended.Unix()
+	}
+	for _, c := range r.Containers {
+		runs := runsIn(beneath.Join(dir, c.Name))
+		if len(runs) == 0 {
+			continue
+		}
+		pod.Containers = append(pod.Containers, &wherryv1.EndedContainer{
+			Name:     c.Name,
+			Image:    c.Image,
+			ExitCode: c.ExitCode,
+			Reason:   c.Reason,
+			Restarts: int32(runs[0].number),
+		})
+		// If the default container has not run, the last init container has failed.
+		if pod.GetDefaultContainer() != r.DefaultContainer || r.DefaultContainer == "" {
+			pod.DefaultContainer = c.Name
+		}
+		if info, err := os.Stat(runs[0].path); err == nil && r.Ended.IsZero() {
+			pod.EndTime = max(pod.GetEndTime(), info.ModTime().Unix())
+		}
+	}
+	return pod
+}
+
+// run is the log of one run of a container.
+type run struct {
+	number int64
+	path   string
+}
+
+// runsIn returns the runs in a container's log directory, the newest first.
+func runsIn(dir string) []run {
+	files, _ := os.ReadDir(dir) // a container that has never run has no directory
+	var runs []run
+	for _, f := range files {
+		text, isLog := strings.CutSuffix(f.Name(), ".log")
+		if number, err := strconv.ParseInt(text, 10, 32); isLog && err == nil {
+			runs = append(runs, run{number, beneath.Join(dir, f.Name())})
+		}
+	}
+	slices.SortFunc(runs, func(a, b run) int { return cmp.Compare(b.number, a.number) })
+	return runs
+}
+
+// LogPath returns the file of the log that a request names. undeleted is as for List. The pod must have the
+// request's name, for which the user is authorized.
+func (s *Store) LogPath(r *wherryv1.NodeEndedLogsRequest, undeleted []string) (string, error) {
+	want := r.GetRequest()
+	for _, dir := range s.dirs(r.GetNamespaceUid(), r.GetPodUid(), undeleted) {
+		rec, err := readRecord(dir)
+		if err != nil || rec.NamespaceUID != r.GetNamespaceUid() || rec.UID != r.GetPodUid() || rec.Name != want.GetPod() {
+			continue
+		}
+		runs := runsIn(beneath.Join(dir, want.GetContainer()))
+		switch {
+		case len(runs) == 0:
+			return "", apierr.New(apierr.ErrNotFound, "ended pod %q has no log of a container %q", rec.Name, want.GetContainer())
+		case !want.GetPrevious():
+			return runs[0].path, nil
+		case len(runs) == 1:
+			return "", apierr.BadRequest("previous terminated container %q in pod %q not found", want.GetContainer(), rec.Name)
+		default:
+			return runs[1].path, nil
+		}
+	}
+	return "", apierr.New(apierr.ErrNotFound, "the node has no logs of an ended pod %q with that UID", want.GetPod())
+}
