@@ -187,7 +187,8 @@ func (e *endedLogs) printLogs(ctx context.Context, client wherryv1.PodsClient, p
 	if !e.allContainers {
 		chosen := cmp.Or(e.container, pod.GetDefaultContainer())
 		if !slices.Contains(containers, chosen) {
-			return fmt.Errorf("pod %s has no log of a container %q: choose one of %s", pod.GetName(), chosen, strings.Join(containers, ", "))
+			return fmt.Errorf("pod %s has no log of a container %q: choose one of %s",
+				pod.GetName(), chosen, strings.Join(containers, ", "))
 		}
 		containers = []string{chosen}
 	}
