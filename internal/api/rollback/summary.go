@@ -1,0 +1,93 @@
+package rollback
+
+import (
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/podspec"
+)
+
+// Unprotected returns why a failed update of the workload's template would not return by itself, together with the data that
+// its pods write. It returns "" for a protected workload. services are of the workload's namespace.
+func (w Workload) Unprotected(lookup Lookup, services []*corev1.Service) string {
+	first, _, _ := w.Ordinals()
+	written, err := w.Writes(w.Template, first)
+	switch {
+	case !podspec.WaitsForReadiness(&w.Template.Spec):
+		return "it has no readiness probe"
+	case !w.WithData() && (len(written) > 0 || err != nil):
+		return "it writes data, and lacks the annotation " + podspec.AutoRollback + ": " + podspec.WithData
+	case !w.WithData() && !(podspec.Enabled(w, podspec.AutoRollback) && w.rollsOut()):
+		return "it lacks the annotation " + podspec.AutoRollback
+	case w.NeedsRecord() && RecordOf(w).Current == "":
+		return "no revision has been Ready yet"
+	case !w.WithData():
+		return ""
+	}
+	if err := w.CheckVolumes(lookup); err != nil {
+		return err.Error()
+	}
+	if way := exposure(w.Template.Labels, &w.Template.Spec, services); way != "" {
+		return "clients reach its pods before they are Ready, through " + way
+	}
+	return ""
+}
+
+// Rollout is the state of the rollout of a workload's template.
+type Rollout string
+
+// The states of a rollout.
+const (
+	InProgress Rollout = "InProgress"
+	Complete   Rollout = "Complete"
+	// RolledBack means that the last update was undone. It lasts until another update begins.
+	RolledBack Rollout = "RolledBack"
+	// Failed means that the rollout needs a person.
+	Failed Rollout = "Failed"
+)
+
+// Rollout returns the state of the workload's rollout.
+func (w Workload) Rollout() Rollout {
+	r := RecordOf(w)
+	u := r.Update
+	observed, done, timedOut := w.progress()
+	_, restored := podspec.LastRollback(w)
+	switch {
+	case !observed || w.AwaitsRecord():
+		return InProgress
+	case u != nil && (u.Problem != "" || u.Overdue && u.Phase == Running):
+		return Failed
+	case r.Delay != nil:
+		return Failed
+	case u != nil:
+		return InProgress
+	case r.Rejected():
+		return RolledBack
+	case timedOut && r.Current == "":
+		return Failed
+	case !done:
+		return InProgress
+	case restored != "":
+		return RolledBack
+	default:
+		return Complete
+	}
+}
+
+// progress reads the status: whether it is of the present spec, shows a complete rollout, and shows a missed deadline.
+func (w Workload) progress() (observed, done, timedOut bool) {
+	if w.set != nil {
+		s := &w.set.Status
+		done = int(s.Replicas) == w.Replicas && s.UpdatedReplicas == s.Replicas && s.AvailableReplicas == s.Replicas
+		return s.ObservedGeneration >= w.set.Generation, done, false
+	}
+	d := w.Object.(*appsv1.Deployment)
+	s := &d.Status
+	for _, c := range s.Conditions {
+		if c.Type == appsv1.DeploymentProgressing {
+			timedOut = c.Reason == "ProgressDeadlineExceeded"
+		}
+	}
+	done = int(s.Replicas) == w.Replicas && s.UpdatedReplicas == s.Replicas && s.AvailableReplicas == s.Replicas
+	return s.ObservedGeneration >= d.Generation, done, timedOut
+}
