@@ -32,6 +32,7 @@ acme       |                             | certificates from pebble, by HTTP-01 
 gateway    | RUN= CHANNEL= KEEP=         | the conformance tests of the Gateway API, into docs/; Gateways under faults and attacks
 dashboards |                             | Prometheus in a pod: the series of the usual dashboards have plausible values
 registry   |                             | pulls from docker-registry: over a line that is cut, and with the registry off
+updates    | RUN=^TestImageUpdates       | newer images in docker-registry, automatic updates and their rollback
 operators  | RUN=                        | helm, operators, metrics-server and kube-state-metrics; custom resources beside Kubernetes
 upgrade    | FROM=                       | an upgrade from the previous release or the revision FROM, and back, under load
 vm         | VM=.cache/vm RUN=           | the package on virtual machines, whose images are in VM: boots, power cuts, Docker, arm64
@@ -152,6 +153,11 @@ suite_dashboards() {
 suite_registry() {
 	$MAKE deps-test deps-registry build
 	WHERRY_REGISTRY=docker-registry gotest 30m TestRegistry ./e2e
+}
+
+suite_updates() {
+	$MAKE deps-test deps-registry build
+	WHERRY_REGISTRY=docker-registry gotest 60m "$RUN" ./e2e
 }
 
 suite_operators() {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"net/netip"
 
+	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/cluster/restore"
 	"github.com/wherry-project/wherry/internal/cluster/upkeep"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/health/alerts"
+	"github.com/wherry-project/wherry/internal/health/imageupdates"
 )
 
 // leaderParts returns the parts that run only on the leader. It is called once per term.
@@ -27,6 +29,7 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 	messages := daemon.Ready("alerts", d.status.Alerts().Run)
 	messages.Grace = daemon.Grace + alerts.StopTimeout
 	parts = append(parts, messages, backups)
+	parts = append(parts, d.imageUpdates()...)
 	return append(parts, controllers.All(controllers.Config{
 		Source: d.raft, API: d.api, LastSeen: d.nodes.LastSeen, Nodes: d.nodes, Metrics: d.aggregated,
 		RolloutHold:     d.cfg.RolloutHold.std(),
@@ -35,6 +38,15 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 		CA: d.cluster.TrustedCAs, Schemas: d.openapi.V3, Authority: d.cluster.UserAuthority,
 		Tokens: d.tokens, Queues: d.queues, Scheduler: d.scheduler, Host: d.member.Name, Log: d.log,
 	})...)
+}
+
+// imageUpdates returns the daily check of images and their automatic updates.
+func (d *controld) imageUpdates() []daemon.Part {
+	id := controllers.ImageUpdates
+	writer := d.api.As(id.User)
+	recorder := events.New(writer, d.api.Codec().Catalog(), id.EventSource, d.member.Name, d.log)
+	updater := imageupdates.Updater{Checker: d.status.Images, Writer: writer, Events: recorder, Log: d.log}
+	return []daemon.Part{daemon.Ready("events of "+id.EventSource, recorder.Run), daemon.Ready("image updates", updater.Run)}
 }
 
 func (d *controld) maintainTokenKeys(ctx context.Context) error {

@@ -9,6 +9,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/health"
+	"github.com/wherry-project/wherry/internal/health/imageupdates"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/nodecalls/nodeusage"
 )
@@ -21,6 +22,7 @@ func (d *controld) newStatus() *health.Server {
 	}{d.nodes, d.calls.Usage}
 	return &health.Server{
 		Store: d.raft, Nodes: nodes, Identify: d.users.Call, Authorize: d.api.Authorize, Log: d.log,
+		Images: &imageupdates.Checker{Store: d.raft, Nodes: d.nodes},
 		Members: func() (out []problems.Member) {
 			for _, m := range d.raft.Members() {
 				out = append(out, problems.Member{Name: cluster.MemberName(m.ID), Address: m.Address, Leader: m.Leader, Voter: m.Voter})

@@ -28,7 +28,7 @@ func imageCommand(s *session) *cobra.Command {
 	}
 	grpcAddressFlag(root.PersistentFlags(), &c.address)
 	root.PersistentFlags().StringSliceVar(&c.nodes, "node", nil, "only these nodes; default: all")
-	root.AddCommand(c.list(), c.importArchives(), c.export(), c.remove(), c.pull(), c.prune(), c.verify())
+	root.AddCommand(c.list(), c.importArchives(), c.export(), c.remove(), c.pull(), c.prune(), c.verify(), c.outdated())
 	return root
 }
 

@@ -16,6 +16,7 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/imagereport"
 	"github.com/wherry-project/wherry/internal/api/report"
 	"github.com/wherry-project/wherry/internal/base/dialerr"
 )
@@ -122,7 +123,7 @@ func getStatus(
 	return &wherryv1.GetStatusResponse{ProblemCount: 1, Problems: []*wherryv1.Problem{unreachable}}, nil
 }
 
-// printSummary prints the members, the numbers of objects, and the last backup.
+// printSummary prints the members, the numbers of objects, the note about newer images, and the last backup.
 func printSummary(w io.Writer, status *wherryv1.GetStatusResponse) {
 	var rows, members []string
 	for _, m := range status.GetMembers() {
@@ -139,6 +140,9 @@ func printSummary(w io.Writer, status *wherryv1.GetStatusResponse) {
 	addCount("Nodes    %d of %d ready", status.GetNodes())
 	addCount("Pods     %d of %d ready", status.GetPods())
 	addCount("Claims   %d of %d bound", status.GetClaims())
+	if found := imagereport.Summary(status.GetImageUpdates()); found != "" {
+		rows = append(rows, "Images   "+found+": see `wherry image outdated -A`")
+	}
 	switch {
 	case !status.GetHasLeader():
 	case len(members) > 0:

@@ -123,9 +123,14 @@ func All(cfg Config) []daemon.Part {
 	return append(parts, daemon.Ready(scheduler.Identity.Name, s.Run))
 }
 
+// ImageUpdates is the identity of the automatic updates of images, which package health/imageupdates runs.
+var ImageUpdates = reconcile.NewIdentity("image-update").
+	Allow("update", "apps", "deployments statefulsets").
+	Events("image-update-controller")
+
 // Roles returns the built-in roles of the controllers and the scheduler.
 func Roles() authz.Roles {
-	all := []reconcile.Identity{scheduler.Identity}
+	all := []reconcile.Identity{scheduler.Identity, ImageUpdates}
 	for _, e := range table(Config{}, nil) {
 		all = append(all, e.identity)
 	}

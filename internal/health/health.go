@@ -16,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/health/alerts"
+	"github.com/wherry-project/wherry/internal/health/imageupdates"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -36,6 +37,8 @@ type Server struct {
 
 	Store store.Store
 	Nodes Nodes
+	// Images asks the registries for newer images.
+	Images *imageupdates.Checker
 	// Members returns the members' names, addresses and roles.
 	Members func() []problems.Member
 	// Ask lets the member at an address describe itself.
@@ -67,7 +70,7 @@ func (s *Server) Run(ctx context.Context) error {
 
 // Alerts returns the sender of alerts.
 func (s *Server) Alerts() alerts.Sender {
-	return alerts.Sender{Store: s.Store, Find: s.find, Dial: outbound.Dialer().DialContext, Log: s.Log}
+	return alerts.Sender{Store: s.Store, Find: s.find, Weekly: imagesNote, Dial: outbound.Dialer().DialContext, Log: s.Log}
 }
 
 // TestAlerts implements wherryv1.StatusServer. The caller needs the right to add receivers.

@@ -45,6 +45,9 @@ func (s *Server) GetStatus(
 		Namespaces:   namespaces,
 	}
 	resp.Problems, resp.ProblemCount = v.problems()
+	if resp.ImageUpdates, err = v.imageUpdates(snap); err != nil { // a note must not hide the problems
+		s.Log.Warn("read the results of image checks failed", "err", err)
+	}
 	if may(api.Key{Resource: problems.Members}) {
 		resp.Members = v.members()
 		resp.LastBackup = formatTime(found.LastBackup)

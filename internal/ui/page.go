@@ -13,6 +13,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api/imagereport"
 	"github.com/wherry-project/wherry/internal/api/report"
 )
 
@@ -69,6 +70,9 @@ func (s *Site) templateFuncs() template.FuncMap {
 		"age":      report.Age,
 		"ago":      report.Ago,
 		"backedUp": report.LastBackup,
+		"image":    imagereport.Image,
+		"newer":    imagereport.Newer,
+		"handling": imagereport.Handling,
 		"since":    func(t metav1.Time) string { return report.Age(t.Format(time.RFC3339)) },
 		"count":    report.Count[int32],
 		"split":    strings.Split,

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 )
 
 // content returns the lines of a page's main element that are not blank.
@@ -181,4 +183,25 @@ func TestReconnect(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestOverviewListsNewerImages(t *testing.T) {
+	inCluster(t, func(c *fakeCluster) {
+		c.status.ImageUpdates = []*wherryv1.ImageUpdate{{
+			Workload: &wherryv1.Subject{Kind: "Deployment", Namespace: "shop", Name: "web"},
+			Image:    "web:1.0.0",
+			Patch:    "1.0.1",
+			Failure:  "<script>",
+			Held:     "it is paused",
+			Checked:  "1999-12-31T19:00:00Z",
+		}}
+		_, page := c.get("")
+		_, section, _ := strings.Cut(page, `<section id="images">`)
+		parts := []string{`href="/Deployment/shop/web"`, "web:1.0.0", "patch 1.0.1", "&lt;script&gt;", "It is paused.", "5h ago"}
+		for _, want := range parts {
+			if !strings.Contains(section, want) {
+				c.t.Errorf("the section lacks %q:\n%s", want, section)
+			}
+		}
+	})
 }

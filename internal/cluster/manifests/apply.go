@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// memberAnnotation names the member from whose manifest folder an object was applied.
-	memberAnnotation = "wherry.dev/manifest-member"
+	// MemberAnnotation names the member from whose manifest folder an object was applied.
+	MemberAnnotation = "wherry.dev/manifest-member"
 	// hashAnnotation identifies the text from which an object of a manifest folder was last applied.
 	hashAnnotation = "wherry.dev/manifest-hash"
 )
@@ -78,7 +78,7 @@ func (s *syncer) apply(ctx context.Context, k *api.Kind, key api.Key, o object) 
 	}
 	var owner, revision string
 	if present != nil {
-		owner = present.GetAnnotations()[memberAnnotation]
+		owner = present.GetAnnotations()[MemberAnnotation]
 		same := present.GetAnnotations()[hashAnnotation] == o.hash
 		if owner == s.Member && same {
 			s.inventory.set(key, present.GetUID())
@@ -98,12 +98,12 @@ func (s *syncer) apply(ctx context.Context, k *api.Kind, key api.Key, o object) 
 		return err
 	}
 	meta := metav1.ObjectMeta{Annotations: u.GetAnnotations()}
-	metav1.SetMetaDataAnnotation(&meta, memberAnnotation, s.Member)
+	metav1.SetMetaDataAnnotation(&meta, MemberAnnotation, s.Member)
 	metav1.SetMetaDataAnnotation(&meta, hashAnnotation, o.hash)
 	u.SetAnnotations(meta.Annotations)
 	u.SetNamespace(o.namespace)
 	u.SetResourceVersion(revision)
-	// Without force, two members that create the object at the same time conflict on memberAnnotation.
+	// Without force, two members that create the object at the same time conflict on MemberAnnotation.
 	applied, err := s.patch(ctx, k, &u, s.Member, present != nil)
 	if err != nil {
 		return err

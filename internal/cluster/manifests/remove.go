@@ -39,7 +39,7 @@ func (s *syncer) remove(ctx context.Context, key api.Key) (err error) {
 		return nil // deleted with its definition
 	}
 	obj, err := s.get(ctx, k, key.Namespace, key.Name)
-	if err != nil || obj == nil || obj.GetUID() != s.inventory.objects[key] || obj.GetAnnotations()[memberAnnotation] != s.Member {
+	if err != nil || obj == nil || obj.GetUID() != s.inventory.objects[key] || obj.GetAnnotations()[MemberAnnotation] != s.Member {
 		return err
 	}
 	merge := func(patch string) error {
@@ -49,7 +49,7 @@ func (s *syncer) remove(ctx context.Context, key api.Key) (err error) {
 	if key == settings.Key { // other settings, such as api-address, must stay
 		return s.releaseFields(ctx, k, obj, s.Member)
 	} else if slices.Contains(protected(), key.Resource) {
-		if err := merge(fmt.Sprintf(`{"metadata":{"annotations":{%q:null,%q:null}}}`, memberAnnotation, hashAnnotation)); err != nil {
+		if err := merge(fmt.Sprintf(`{"metadata":{"annotations":{%q:null,%q:null}}}`, MemberAnnotation, hashAnnotation)); err != nil {
 			return err
 		}
 		s.Event(corev1.EventTypeNormal, "ManifestRemoved", fmt.Sprintf("%s is in no file, and stays until you delete it", key))

@@ -32,6 +32,17 @@ func TestBeginAndEnd(t *testing.T) {
 	})
 }
 
+func TestWeeklyNote(t *testing.T) {
+	inWorld(t, report.Ntfy, "http://r/topic", func(w *world) {
+		w.expect(w.pass(time.Hour, 0))
+		w.outdated.Store(true)
+		w.expect(w.pass(time.Hour, 0), "NOTE cluster: newer images")
+		w.elect()
+		w.expect(w.pass(week-2*time.Hour, 0))
+		w.expect(w.pass(2*time.Hour, 0), "NOTE cluster: newer images")
+	})
+}
+
 func TestReceiverDown(t *testing.T) {
 	inWorld(t, report.Ntfy, "http://r/topic", func(w *world) {
 		w.setDown(true)

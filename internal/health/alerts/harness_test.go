@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,6 +45,8 @@ type world struct {
 	problems int
 	down     bool
 	received []string
+	// outdated means that there is a weekly note.
+	outdated atomic.Bool
 }
 
 var kindTable = sync.OnceValue(kinds.Table)
@@ -53,10 +56,11 @@ func inWorld(t *testing.T, kind, address string, test func(*world)) {
 	faketime.Test(t, func(t *testing.T) {
 		w := &world{T: t, stop: func() {}}
 		w.Sender = Sender{
-			Store: store.NewLocal(codec),
-			Find:  w.find,
-			Dial:  w.dial,
-			Log:   slog.New(slog.DiscardHandler),
+			Store:  store.NewLocal(codec),
+			Find:   w.find,
+			Weekly: w.weekly,
+			Dial:   w.dial,
+			Log:    slog.New(slog.DiscardHandler),
 		}
 		w.addReceiver(kind, address)
 		w.elect()
@@ -112,6 +116,13 @@ func (w *world) find(context.Context) (*problems.Report, time.Duration, error) {
 		})
 	}
 	return r, 0, nil
+}
+
+func (w *world) weekly(*store.Snapshot) (note *Change, _ error) {
+	if w.outdated.Load() {
+		note = &Change{Object: "cluster", Severity: Note, Reason: "ImageUpdates", Cause: "newer images"}
+	}
+	return note, nil
 }
 
 func (w *world) dial(_ context.Context, _, address string) (net.Conn, error) {

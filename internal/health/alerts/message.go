@@ -42,18 +42,23 @@ func title(changes []Change, total int) string {
 		}
 		return subject
 	}
-	resolved := 0
+	var resolved, notes int
 	for _, c := range changes {
 		if c.Resolved {
 			resolved++
+		} else if c.Severity == Note {
+			notes++
 		}
 	}
 	var parts []string
-	if begun := len(changes) - resolved; begun > 0 {
+	if begun := len(changes) - resolved - notes; begun > 0 {
 		parts = append(parts, report.Count(begun, "new problem"))
 	}
 	if resolved > 0 {
 		parts = append(parts, fmt.Sprintf("%d resolved", resolved))
+	}
+	if notes > 0 {
+		parts = append(parts, report.Count(notes, "note"))
 	}
 	return "Wherry: " + strings.Join(parts, ", ")
 }

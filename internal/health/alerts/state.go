@@ -2,6 +2,7 @@ package alerts
 
 import (
 	"maps"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -26,7 +27,12 @@ type State struct {
 	Sent map[string]int `json:"sent,omitempty"`
 	// Failures has the receivers that fail.
 	Failures map[string]problems.Failure `json:"failures,omitempty"`
+	// Noted is when the last weekly note was added to the changes.
+	Noted time.Time `json:"noted,omitzero"`
 }
+
+// Note is the severity of a change that is no problem, and has no end.
+const Note = "note"
 
 // Change is the beginning or the end of a problem. A generic webhook gets it in this form.
 type Change struct {

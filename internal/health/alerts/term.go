@@ -12,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/store"
@@ -19,6 +20,7 @@ import (
 
 const (
 	heartbeatEvery = time.Minute
+	week           = 7 * 24 * time.Hour
 	// maxGap is the longest delay between two attempts, and between two messages of a storm.
 	maxGap = 15 * time.Minute
 	// maxInterval is the longest time between two searches that cost little.
@@ -59,6 +61,7 @@ func (t *term) step(ctx context.Context) (time.Duration, error) {
 			return wait, err
 		}
 		t.state.observe(found, grace, time.Now().Round(0))
+		t.addWeeklyNote(snap)
 		wait = max(wait, min(1000*took, heartbeatEvery, grace)) // a thousandth of a processor
 	}
 	t.save(ctx)
@@ -67,6 +70,23 @@ func (t *term) step(ctx context.Context) (time.Duration, error) {
 	}
 	t.deliverAll(ctx, receivers, grace)
 	return wait, nil
+}
+
+// addWeeklyNote adds the note to the changes, unless the last note is less than a week old.
+func (t *term) addWeeklyNote(snap *store.Snapshot) {
+	now := time.Now().Round(0)
+	if now.Sub(t.state.Noted) < week && !wallclock.Ahead(t.state.Noted, now) {
+		return
+	}
+	note, err := t.Weekly(snap)
+	if err != nil {
+		t.Log.Warn("compose the weekly note failed", "err", err)
+	}
+	if note != nil {
+		note.Since = now.UTC().Format(time.RFC3339)
+		t.state.append(*note)
+		t.state.Noted = now
+	}
 }
 
 // load continues with the state that the former leader has stored.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"sync"
 
 	"google.golang.org/protobuf/encoding/protowire"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -165,7 +166,7 @@ func redirectRemedies(s *search) {
 }
 
 // manager says how to change an object that a program manages.
-type manager struct{ advice, remedy string }
+type manager struct{ name, advice, remedy string }
 
 // managers has the manager of an object for two kinds of users. Either may be nil.
 type managers struct {
@@ -183,7 +184,7 @@ func managersOf(s *search, c change) managers {
 	operated := top != c.object && ofOperator(s.snap, top.Resource)
 	if operated && c.ends {
 		advice := "The " + subject + " owns the " + strings.ToLower(s.kindOf(c.object)) + ", so leave that to its operator"
-		return managers{verified: &manager{advice, wherry(top, "describe %s", target(top))}}
+		return managers{verified: &manager{anOperator, advice, wherry(top, "describe %s", target(top))}}
 	}
 	tools := s.tools.get(top, func() managers { return toolsOf(s, top, subject) })
 	if !operated {
@@ -191,12 +192,27 @@ func managersOf(s *search, c change) managers {
 	}
 	throughOperator := func(tool *manager) *manager {
 		if tool != nil {
-			return &manager{"It belongs to the " + subject + ". " + tool.advice, tool.remedy}
+			return &manager{tool.name, "It belongs to the " + subject + ". " + tool.advice, tool.remedy}
 		}
 		advice := "Its operator would undo a direct change, so change the " + subject + ", which owns it"
-		return &manager{advice, wherry(top, "edit %s", target(top))}
+		return &manager{anOperator, advice, wherry(top, "edit %s", target(top))}
 	}
 	return managers{named: tools.named, verified: throughOperator(tools.verified), assumed: throughOperator(tools.assumed)}
+}
+
+const anOperator = "an operator"
+
+// ManagerOf names the operator or the tool that manages an object, such as Flux, or returns "". It believes the marks
+// of tools, whether or not the objects that they name exist.
+func ManagerOf(snap *store.Snapshot, key api.Key) string {
+	s := &search{snap: snap, kinds: sync.OnceValue(func() map[schema.GroupKind]*api.Kind { return storedKinds(snap) })}
+	if _, owned := s.owner(key); owned {
+		return anOperator
+	}
+	if tool := toolsOf(s, key, "").assumed; tool != nil {
+		return tool.name
+	}
+	return ""
 }
 
 // The custom resources of the tools.
@@ -222,17 +238,19 @@ func toolsOf(s *search, key api.Key, subject string) managers {
 	tool := func(exists func(api.Key) bool) *manager {
 		switch {
 		case exists(release):
-			return &manager{"Flux manages the " + subject + ", so make the change in the values of its HelmRelease", describe(release)}
+			return &manager{"Flux", "Flux manages the " + subject + ", so make the change in the values of its HelmRelease",
+				describe(release)}
 		case exists(kustomization) && meta.Annotations["kustomize.toolkit.fluxcd.io/reconcile"] != "disabled":
-			return &manager{"Flux manages the " + subject + ", so make the change in the source that its Kustomization names",
+			return &manager{"Flux", "Flux manages the " + subject + ", so make the change in the source that its Kustomization names",
 				describe(kustomization)}
 		case application != "":
-			return &manager{"Argo CD manages the " + subject + ", so make the change in the source that its Application names",
+			return &manager{"Argo CD", "Argo CD manages the " + subject + ", so make the change in the source that its Application names",
 				shell("argocd app get %s", application)}
 		case key.Resource == secrets && exists(certificate):
-			return &manager{"The " + subject + " is written by cert-manager, so look at its Certificate", describe(certificate)}
+			return &manager{"cert-manager", "The " + subject + " is written by cert-manager, so look at its Certificate",
+				describe(certificate)}
 		case isName(chart.Namespace) && isName(chart.Name):
-			return &manager{"A chart has installed the " + subject + ", so make the change by `helm upgrade`. To see its values",
+			return &manager{"helm", "A chart has installed the " + subject + ", so make the change by `helm upgrade`. To see its values",
 				shell("helm -n %s get values %s", chart.Namespace, chart.Name)}
 		default:
 			return nil

@@ -45,14 +45,11 @@ type Tag struct {
 
 // ResolveTag asks for the digest of the tag in ref, at the same places and with the same logins as Pull. It compares
 // the tag with running, a container's imageID, unless that is empty. Only a digest that is new to the node costs
-// more than a HEAD request.
+// more than a HEAD request. If ref has a digest, ResolveTag checks that the repository has that digest.
 func (s *Store) ResolveTag(ctx context.Context, ref, running string, creds ...Auth) (Tag, error) {
 	name, err := ParseReference(ref)
 	if err != nil {
 		return Tag{}, err
-	}
-	if name.Digest != "" {
-		return Tag{}, fmt.Errorf("%w %q: name a tag without a digest", ErrInvalidName, ref)
 	}
 	if s.isLocal(name) {
 		return Tag{}, ErrLocal
@@ -125,7 +122,7 @@ func (t *tagReader) resolve(ctx context.Context, repo *repository, name Referenc
 		return Tag{}, err
 	}
 	if !validDigest(digest) {
-		raw, err := repo.manifest(ctx, name.Tag)
+		raw, err := repo.manifest(ctx, cmp.Or(name.Digest, name.Tag))
 		if err != nil {
 			return Tag{}, err
 		}

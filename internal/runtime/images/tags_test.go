@@ -47,8 +47,14 @@ func TestResolveTag(t *testing.T) {
 	check("a digest that the node lacks", b.host+"/app@"+second, Tag{Digest: third, Moved: true, Running: second}, 0)
 	check("another repository", b.host+"/other@"+second, Tag{Digest: third, Moved: true}, 0)
 
+	if tag, err := b.ResolveTag(t.Context(), name+"@"+first, ""); err != nil || tag.Digest != first {
+		t.Errorf("by an old digest: got %+v, %v; want %s", tag, err, first)
+	}
+	_, err := b.ResolveTag(t.Context(), name+"@"+digestOf(nil), "")
+	failsWith(t, err, apierr.ErrNotFound)
+
 	b.reg.RequireLogin("me", "pass")
-	_, err := b.ResolveTag(t.Context(), name, running)
+	_, err = b.ResolveTag(t.Context(), name, running)
 	failsWith(t, err, apierr.ErrUnauthorized, "imagePullSecrets")
 	if tag, err := b.ResolveTag(t.Context(), name, running, Auth{Username: "me", Password: "pass"}); err != nil || !tag.Moved {
 		t.Errorf("with the login: got %+v, %v; want a moved tag", tag, err)

@@ -106,7 +106,7 @@ func Wherry() Rules {
 			`api/rollback`,
 			// Contracts and mechanisms.
 			`api/assignment api/catalog api/gateways api/imports api/kinds/* api/settings api/snapshots api/volumedata backup/job
-			store raftstore/raftdisk raftstore/raftnet apiserver/webhook
+			api/imagereport store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats
 			runtime runtime/apparmor runtime/images volumes volumes/devmapper volumes/sparse`,
@@ -126,7 +126,7 @@ func Wherry() Rules {
 			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink
 			cli/bugreport cli/compose/translate cli/definitions cluster/diagnose health/problems setup testbed ui`,
 			// Parts of the assemblies.
-			`cli/compose/deploy cluster/member cluster/peers health/alerts node/netsync node/storage nodecalls/*`,
+			`cli/compose/deploy cluster/member cluster/peers health/alerts health/imageupdates node/netsync node/storage nodecalls/*`,
 			`node/podworker`,
 			`node/eviction node/imagesync`,
 			`node/nodeservice`,

@@ -1,0 +1,284 @@
+package imageupdates
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/base/imagetag"
+)
+
+const (
+	// namespaceTimeout limits the check of a namespace, so that its registries cannot delay the other namespaces for long.
+	namespaceTimeout = 10 * time.Minute
+	// maxInstances limits the different images of one container that are compared with its tag.
+	maxInstances = 3
+	// maxTagsPerQuestion limits the work of a node for one list of tags.
+	maxTagsPerQuestion = 16
+	// maxAnswerBytes limits the answer of a node.
+	maxAnswerBytes = 64 << 10
+)
+
+var (
+	validDigest = regexp.MustCompile(`^sha256:[0-9a-f]{64}$`)
+	validTag    = regexp.MustCompile(`^\w[\w.-]{0,127}$`)
+)
+
+// pass is one check of several workloads. It asks each question once.
+type pass struct {
+	*Checker
+	// tagsInUse has the versions of each repository, so that one list of tags serves all workloads.
+	tagsInUse map[source][]string
+	resolved  map[tagQuestion]tagAnswer
+	listed    map[listQuestion]listAnswer
+	// down has the registries that have not answered the current namespace.
+	down map[string]*failure
+}
+
+// source is a repository with the credentials for it.
+type source struct{ repository, credentials string }
+
+type tagQuestion struct {
+	source
+	tag, running, arch string
+}
+
+type tagAnswer struct {
+	*wherryv1.ResolveTagResponse
+	failure *failure
+}
+
+type listQuestion struct {
+	source
+	part int // of tagsInUse
+}
+
+type listAnswer struct {
+	*wherryv1.FindNewerTagsResponse
+	failure *failure
+}
+
+func (c *Checker) newPass(list []*workload) *pass {
+	p := &pass{
+		Checker:   c,
+		tagsInUse: map[source][]string{},
+		resolved:  map[tagQuestion]tagAnswer{},
+		listed:    map[listQuestion]listAnswer{},
+		down:      map[string]*failure{},
+	}
+	for _, w := range list {
+		id := w.credentials().id
+		for _, c := range w.containers() {
+			s := source{c.image.repository, id}
+			if imagetag.IsVersion(c.image.tag) && !slices.Contains(p.tagsInUse[s], c.image.tag) {
+				p.tagsInUse[s] = append(p.tagsInUse[s], c.image.tag)
+			}
+		}
+	}
+	return p
+}
+
+// check checks workloads, which are ordered by namespace, and calls visit with each result.
+func (c *Checker) check(ctx context.Context, list []*workload, visit func(*workload, result) error) error {
+	p := c.newPass(list)
+	for len(list) > 0 {
+		end := slices.IndexFunc(list, func(w *workload) bool { return w.key.Namespace != list[0].key.Namespace })
+		if end < 0 {
+			end = len(list)
+		}
+		if err := p.checkNamespace(ctx, list[:end], visit); err != nil {
+			return err
+		}
+		list = list[end:]
+	}
+	return nil
+}
+
+// checkNamespace checks the workloads of one namespace. A namespace has one check at a time, however many users ask.
+func (p *pass) checkNamespace(ctx context.Context, list []*workload, visit func(*workload, result) error) error {
+	limited, cancel := context.WithTimeout(ctx, namespaceTimeout)
+	defer cancel()
+	// Without the lock, the time is over and no question is asked.
+	if unlock, err := p.namespaces.Lock(limited, list[0].key.Namespace); err == nil {
+		defer unlock()
+	}
+	clear(p.down)
+	for _, w := range list {
+		r := p.checkWorkload(limited, w)
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if err := visit(w, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *pass) checkWorkload(ctx context.Context, w *workload) result {
+	r := result{Workload: w.key, Fingerprint: w.fingerprint(), Checked: time.Now()}
+	pods := w.pods()
+	creds := w.credentials()
+	note := func(f *failure) string {
+		if f.retry.After(r.Retry) {
+			r.Retry = f.retry
+		}
+		return f.text
+	}
+	for _, c := range w.containers() {
+		f := finding{Container: c.name, Image: c.image.text}
+		places := p.instances(w, c, pods)
+		failed := p.compare(ctx, &f, c, creds, places)
+		if failed != nil && failed.local {
+			continue
+		}
+		if failed != nil {
+			f.Failure = note(failed)
+		}
+		// A tag that is gone may have successors.
+		if imagetag.IsVersion(c.image.tag) && (failed == nil || failed.denied) {
+			if failed := p.findNewer(ctx, &f, c, creds, places[0]); failed != nil {
+				f.Incomplete = note(failed)
+			}
+		}
+		if f.reportable() {
+			r.Findings = append(r.Findings, f)
+		}
+	}
+	return r
+}
+
+// instance is a node that can ask a registry for a workload, and the image of a container there.
+type instance struct {
+	node, arch, namespace string
+	running               string // an imageID, or a name with a digest; empty if unknown
+}
+
+// instances returns connected nodes that run a container, one for each image and architecture. For a container without
+// pods it returns a node that could run it: no other node may see the pull secrets.
+func (c *Checker) instances(w *workload, of container, pods []*corev1.Pod) []instance {
+	connected := c.Nodes.Nodes()
+	var all []instance
+	add := func(name, running string) {
+		node, exists := w.snap.Lookup(api.Key{Resource: "nodes", Name: name}).(*corev1.Node)
+		if !exists || !slices.Contains(connected, name) {
+			return
+		}
+		if of.image.digest != "" {
+			running = of.image.repository + "@" + of.image.digest
+		}
+		i := instance{node: name, arch: node.Status.NodeInfo.Architecture, namespace: w.key.Namespace, running: running}
+		same := func(other instance) bool { return other.arch == i.arch && other.running == i.running }
+		if len(all) < maxInstances && !slices.ContainsFunc(all, same) {
+			all = append(all, i)
+		}
+	}
+	started := false
+	for _, pod := range pods {
+		if id := imageID(pod, of.name, of.image.text); id != "" {
+			started = true
+			add(pod.Spec.NodeName, id)
+		}
+	}
+	if !started {
+		if possible := c.possibleNodes(w); len(possible) > 0 {
+			add(possible[0], "")
+		}
+	}
+	return all
+}
+
+// possibleNodes returns the connected nodes that the workload's template allows, sorted.
+func (c *Checker) possibleNodes(w *workload) []string {
+	rules := placement.RulesOf(w.spec)
+	return slices.DeleteFunc(slices.Sorted(slices.Values(c.Nodes.Nodes())), func(name string) bool {
+		node, exists := w.snap.Lookup(api.Key{Resource: "nodes", Name: name}).(*corev1.Node)
+		elsewhere := w.spec.NodeName != "" && w.spec.NodeName != name
+		return !exists || elsewhere || !rules.Allow(node) || placement.Untolerated(node, w.spec.Tolerations) != nil
+	})
+}
+
+// compare finds out whether a container's tag has moved away from any of its instances.
+func (p *pass) compare(ctx context.Context, f *finding, c container, creds credentials, places []instance) *failure {
+	if len(places) == 0 {
+		return nodeFailure("no node of the workload is connected, so none can ask the registry")
+	}
+	for _, at := range places {
+		answer := p.resolve(ctx, c.image, c.image.tag, creds, at)
+		if answer.failure != nil {
+			return answer.failure
+		}
+		if answer.GetMoved() && at.running != "" {
+			f.Moved = &move{To: answer.GetDigest(), From: answer.GetRunningDigest(), ImageID: clip(at.running)}
+			return nil
+		}
+	}
+	return nil
+}
+
+// resolve asks for a tag, or for TAG@DIGEST, in the repository of an image.
+func (p *pass) resolve(ctx context.Context, i image, tag string, creds credentials, at instance) tagAnswer {
+	q := tagQuestion{source: source{i.repository, creds.id}, tag: tag, running: at.running, arch: at.arch}
+	if answer, known := p.resolved[q]; known {
+		return answer
+	}
+	if failed := p.down[i.registry]; failed != nil {
+		return tagAnswer{failure: failed}
+	}
+	a := account{i.registry, creds.id}
+	if failed := p.pacer.wait(ctx, a); failed != nil {
+		return tagAnswer{failure: failed}
+	}
+	request := &wherryv1.ResolveTagRequest{Reference: i.repository + ":" + tag, DockerConfigs: creds.configs, Running: at.running}
+	resp, err := p.Nodes.ClientFor(at.node, at.namespace).ResolveTag(ctx, request, grpc.MaxCallRecvMsgSize(maxAnswerBytes))
+	answer := tagAnswer{resp, p.pacer.failureOf(ctx, a, at.node, resp.GetFailure(), err)}
+	from := resp.GetRunningDigest()
+	switch {
+	case answer.failure != nil && answer.failure.unavailable:
+		p.down[i.registry] = answer.failure
+	case answer.failure == nil && (!validDigest.MatchString(resp.GetDigest()) || from != "" && !validDigest.MatchString(from)):
+		answer.failure = &failure{text: "node " + at.node + " has answered with an invalid digest; see its log"}
+	}
+	if err == nil { // another node may succeed
+		p.resolved[q] = answer
+	}
+	return answer
+}
+
+// findNewer looks for the successors of a container's tag. It may find some and also fail.
+func (p *pass) findNewer(ctx context.Context, f *finding, c container, creds credentials, at instance) *failure {
+	s := source{c.image.repository, creds.id}
+	inUse := p.tagsInUse[s]
+	q := listQuestion{source: s, part: slices.Index(inUse, c.image.tag) / maxTagsPerQuestion}
+	answer, known := p.listed[q]
+	if !known {
+		a := account{c.image.registry, creds.id}
+		if failed := p.pacer.wait(ctx, a); failed != nil {
+			return failed
+		}
+		tags := inUse[q.part*maxTagsPerQuestion:]
+		request := &wherryv1.FindNewerTagsRequest{
+			Repository:    s.repository,
+			DockerConfigs: creds.configs,
+			Tags:          tags[:min(len(tags), maxTagsPerQuestion)],
+		}
+		resp, err := p.Nodes.ClientFor(at.node, at.namespace).FindNewerTags(ctx, request, grpc.MaxCallRecvMsgSize(maxAnswerBytes))
+		answer = listAnswer{resp, p.pacer.failureOf(ctx, a, at.node, resp.GetFailure(), err)}
+		if err == nil {
+			p.listed[q] = answer
+		}
+	}
+	valid := slices.DeleteFunc(slices.Clone(answer.GetTags()), func(tag string) bool { return !validTag.MatchString(tag) })
+	f.Newer = imagetag.Find(c.image.tag, valid)
+	if answer.GetTruncated() {
+		return &failure{text: "the repository has too many tags to read them all, so newer versions may be missing"}
+	}
+	return answer.failure
+}

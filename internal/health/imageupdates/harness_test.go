@@ -1,0 +1,358 @@
+package imageupdates
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"google.golang.org/grpc"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/utils/ptr"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/autoupdate"
+	"github.com/wherry-project/wherry/internal/api/catalog"
+	"github.com/wherry-project/wherry/internal/api/imagereport"
+	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
+)
+
+var kindTable = sync.OnceValue(kinds.Table)
+
+// world is a cluster with a leader, the node n1 and the registry r.test, in fake time. The tests play the controllers.
+type world struct {
+	*testing.T
+	wherryv1.NodeClient
+	store   *store.Local
+	checker *Checker
+	stop    func()
+	// second is the node n2, if a test adds that node.
+	second *world
+
+	mu sync.Mutex
+	// tags has the content of each repository:tag, from which its digest is made.
+	tags map[string]string
+	// fault, if set, decides whether a question about a repository fails.
+	fault     func(ctx context.Context, repository string, configs [][]byte) *wherryv1.RegistryFailure
+	pullError error
+	// write, if set, replaces the updater's write.
+	write     func(context.Context, api.Object) error
+	questions []string
+	events    []string
+}
+
+func inWorld(t *testing.T, test func(*world)) {
+	codec := api.NewCodec(catalog.New(kindTable()), 1<<20)
+	faketime.Test(t, func(t *testing.T) {
+		w := &world{T: t, store: store.NewLocal(codec), stop: func() {}, tags: map[string]string{}}
+		w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}})
+		w.elect()
+		defer func() { w.stop() }()
+		test(w)
+	})
+}
+
+// elect replaces the leader by a member that remembers nothing.
+func (w *world) elect() {
+	w.stop()
+	ctx, cancel := context.WithCancel(w.Context())
+	w.checker = &Checker{Store: w.store, Nodes: w}
+	u := Updater{Checker: w.checker, Writer: w, Events: w, Log: slog.New(slog.NewTextHandler(w, nil))}
+	var running sync.WaitGroup
+	running.Go(func() { _ = u.Run(ctx) })
+	w.stop = func() {
+		cancel()
+		running.Wait()
+	}
+}
+
+// Write fails the test for each line of the log.
+func (w *world) Write(line []byte) (int, error) {
+	w.Errorf("logged: %s", line)
+	return len(line), nil
+}
+
+func (w *world) locked(f func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f()
+}
+
+func (w *world) ClientFor(node, _ string) wherryv1.NodeClient {
+	if node == "n2" {
+		return w.second
+	}
+	return w
+}
+
+func (w *world) Nodes() []string { return []string{"n1", "n2"} }
+
+func digestOf(content string) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(content))) }
+
+// push sets tags, each given as REPOSITORY:TAG or REPOSITORY:TAG=CONTENT.
+func (w *world) push(names ...string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, name := range names {
+		tag, content, _ := strings.Cut(name, "=")
+		w.tags["r.test/"+tag] = tag + content
+	}
+}
+
+// pinned returns the name of an image that was pushed as text.
+func pinned(text string) string {
+	tag, content, _ := strings.Cut(text, "=")
+	return "r.test/" + tag + "@" + digestOf(tag+content)
+}
+
+// ask records a question, and returns its failure and the registry's tags.
+func (w *world) ask(ctx context.Context, verb, name string, configs [][]byte) (*wherryv1.RegistryFailure, map[string]string) {
+	w.mu.Lock()
+	w.questions = append(w.questions, strings.TrimSpace(fmt.Sprintf("%s %s %s", verb, name, slices.Concat(configs...))))
+	fault := w.fault
+	tags := maps.Clone(w.tags)
+	w.mu.Unlock()
+	if fault == nil {
+		return nil, tags
+	}
+	repository, _, _ := strings.Cut(name, ":")
+	return fault(ctx, repository, configs), tags
+}
+
+func (w *world) ResolveTag(ctx context.Context, r *wherryv1.ResolveTagRequest, _ ...grpc.CallOption) (*wherryv1.ResolveTagResponse, error) {
+	failure, tags := w.ask(ctx, "resolve", r.GetReference(), r.GetDockerConfigs())
+	content, exists := tags[r.GetReference()]
+	for _, known := range tags {
+		if strings.HasSuffix(r.GetReference(), "@"+digestOf(known)) {
+			content, exists = known, true
+		}
+	}
+	if failure == nil && !exists {
+		failure = &wherryv1.RegistryFailure{Message: "no such tag"}
+	}
+	if failure != nil {
+		return &wherryv1.ResolveTagResponse{Failure: failure}, ctx.Err()
+	}
+	resp := &wherryv1.ResolveTagResponse{Digest: digestOf(content)}
+	if _, running, _ := strings.Cut(r.GetRunning(), "@"); running != "" && running != resp.GetDigest() {
+		resp.Moved = true
+		resp.RunningDigest = running
+	}
+	return resp, nil
+}
+
+func (w *world) FindNewerTags(
+	ctx context.Context, r *wherryv1.FindNewerTagsRequest, _ ...grpc.CallOption,
+) (*wherryv1.FindNewerTagsResponse, error) {
+	failure, tags := w.ask(ctx, "list", r.GetRepository(), r.GetDockerConfigs())
+	resp := &wherryv1.FindNewerTagsResponse{Failure: failure}
+	for name := range tags {
+		if tag, ok := strings.CutPrefix(name, r.GetRepository()+":"); ok && failure == nil {
+			resp.Tags = append(resp.Tags, tag)
+		}
+	}
+	return resp, nil
+}
+
+type pullStream struct {
+	grpc.ClientStream
+	err error
+}
+
+func (p pullStream) Recv() (*wherryv1.NodeInspectImageResponse, error) { return nil, p.err }
+
+func (w *world) InspectImage(
+	context.Context, *wherryv1.NodeInspectImageRequest, ...grpc.CallOption,
+) (wherryv1.Node_InspectImageClient, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.pullError != nil {
+		return pullStream{err: w.pullError}, nil
+	}
+	return pullStream{err: io.EOF}, nil
+}
+
+func (w *world) Update(ctx context.Context, obj api.Object) (api.Object, error) {
+	var write func(context.Context, api.Object) error
+	w.locked(func() { write = w.write })
+	if write != nil {
+		return obj, write(ctx, obj)
+	}
+	w.edit(obj)
+	return obj, nil
+}
+
+// edit stores an object as a change of its spec.
+func (w *world) edit(obj api.Object) {
+	obj.SetGeneration(obj.GetGeneration() + 1)
+	w.put(obj)
+}
+
+func (w *world) Event(about api.Object, _, reason, _ string) {
+	w.locked(func() { w.events = append(w.events, reason+" "+about.GetName()) })
+}
+
+func (w *world) put(obj api.Object) {
+	kind, _ := kindTable().Of(obj)
+	if obj.GetUID() == "" {
+		obj.SetUID(types.UID(kind.Kind + "." + obj.GetNamespace() + "." + obj.GetName()))
+	}
+	r, err := kind.Record(obj)
+	if err == nil {
+		_, err = w.store.Commit(context.Background(), store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}})
+	}
+	if err != nil {
+		w.Error(err)
+	}
+}
+
+func (w *world) snapshot() *store.Snapshot { return w.store.Mem().Snapshot() }
+
+func (w *world) setDaily(value string) {
+	w.put(&corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Namespace: settings.Key.Namespace, Name: settings.Key.Name},
+		Data:       map[string]string{"daily-image-check": value},
+	})
+}
+
+// deployment returns a Deployment with a readiness probe. name is NAMESPACE/NAME.
+func deployment(name, image string) *appsv1.Deployment {
+	d := &appsv1.Deployment{}
+	d.Namespace, d.Name, _ = strings.Cut(name, "/")
+	d.Generation = 1
+	d.Annotations = map[string]string{}
+	d.Labels = map[string]string{}
+	d.Spec.Replicas = ptr.To[int32](1)
+	d.Spec.ProgressDeadlineSeconds = ptr.To[int32](600)
+	d.Spec.Strategy.Type = appsv1.RecreateDeploymentStrategyType
+	d.Spec.Template.Spec.Containers = []corev1.Container{{Name: "main", Image: "r.test/" + image, ReadinessProbe: &corev1.Probe{}}}
+	return d
+}
+
+// automatic returns a Deployment that has opted in.
+func automatic(name, image, largest string) *appsv1.Deployment {
+	d := deployment(name, image)
+	d.Annotations[autoupdate.Range] = largest
+	d.Annotations[podspec.AutoRollback] = "true"
+	return d
+}
+
+func (w *world) get(name string) *appsv1.Deployment {
+	namespace, name, _ := strings.Cut(name, "/")
+	return w.snapshot().Lookup(api.Key{Resource: deployments, Namespace: namespace, Name: name}).(*appsv1.Deployment).DeepCopy()
+}
+
+// complete stores a Deployment whose rollout is complete, and a pod that has just pulled its images.
+func (w *world) complete(d *appsv1.Deployment) {
+	d.Status = appsv1.DeploymentStatus{
+		ObservedGeneration: d.Generation, Replicas: 1, UpdatedReplicas: 1, ReadyReplicas: 1, AvailableReplicas: 1,
+		Conditions: []appsv1.DeploymentCondition{
+			{Type: appsv1.DeploymentProgressing, Status: corev1.ConditionTrue, Reason: "NewReplicaSetAvailable"},
+		},
+	}
+	w.put(d)
+	w.runPod(d, d.Spec.Template.Spec)
+}
+
+func (w *world) runPod(owner api.Object, spec corev1.PodSpec) {
+	pod := &corev1.Pod{Spec: spec}
+	pod.Namespace = owner.GetNamespace()
+	pod.Name = owner.GetName()
+	pod.OwnerReferences = []metav1.OwnerReference{{UID: owner.GetUID()}}
+	pod.Spec.NodeName = "n1"
+	statuses := func(containers []corev1.Container) (all []corev1.ContainerStatus) {
+		for _, c := range containers {
+			i, _ := parseImage(c.Image)
+			if i.digest == "" {
+				w.locked(func() { i.digest = digestOf(w.tags[c.Image]) })
+			}
+			all = append(all, corev1.ContainerStatus{Name: c.Name, ImageID: i.repository + "@" + i.digest})
+		}
+		return all
+	}
+	pod.Status.ContainerStatuses = statuses(spec.Containers)
+	pod.Status.InitContainerStatuses = statuses(spec.InitContainers)
+	w.put(pod)
+}
+
+// rollBack returns a Deployment to an image, and leaves no revision behind.
+func (w *world) rollBack(name, image string) {
+	d := w.get(name)
+	d.Spec.Template.Spec.Containers[0].Image = image
+	d.Generation++
+	w.complete(d)
+}
+
+// pass lets time pass, and returns the questions since its last call.
+func (w *world) pass(d time.Duration) (questions []string) {
+	time.Sleep(d)
+	synctest.Wait()
+	w.locked(func() { questions, w.questions = w.questions, nil })
+	return questions
+}
+
+func (w *world) expect(what string, got []string, want ...string) {
+	w.Helper()
+	if diff := cmp.Diff(want, got); diff != "" {
+		w.Errorf("%s (-want +got):\n%s", what, diff)
+	}
+}
+
+func (w *world) expectImage(name, want string) {
+	w.Helper()
+	if got := w.get(name).Spec.Template.Spec.Containers[0].Image; got != want {
+		w.Fatalf("%s has the image %s, want %s; findings: %q", name, got, want, w.stored())
+	}
+}
+
+func everything(api.Key) bool { return true }
+
+func lines(updates []*wherryv1.ImageUpdate) (out []string) {
+	for _, u := range updates {
+		parts := []string{u.GetWorkload().GetName() + "/" + u.GetContainer(), imagereport.Newer(u), u.GetFailure(), u.GetHeld()}
+		out = append(out, strings.Join(slices.DeleteFunc(parts, func(p string) bool { return p == "" }), "; "))
+	}
+	return out
+}
+
+// stored returns the findings that `wherry status` would get.
+func (w *world) stored() []string {
+	updates, err := Stored(w.snapshot(), everything)
+	if err != nil {
+		w.Fatal(err)
+	}
+	return lines(updates)
+}
+
+// check returns the last response to a check of all namespaces.
+func (w *world) check(may Rights) (last *wherryv1.CheckImagesResponse) {
+	err := w.checker.Check(w.Context(), "", may, func(r *wherryv1.CheckImagesResponse) error {
+		last = r
+		return nil
+	})
+	if err != nil {
+		w.Fatal(err)
+	}
+	return last
+}
+
+func (w *world) outdated() []string {
+	return lines(w.check(Rights{everything, everything}).GetUpdates())
+}

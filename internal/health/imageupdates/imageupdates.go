@@ -1,0 +1,212 @@
+// Package imageupdates finds newer images for workloads, and updates the workloads that have opted in. The nodes
+// ask the registries, with the pull secrets of each workload's own namespace.
+//
+// Invariants: without the setting or the annotation, only a user's command asks a registry, and nothing is stored.
+// An update is recorded before the workload changes, so that a new leader neither begins a second update nor repeats
+// a version.
+package imageupdates
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/autoupdate"
+	"github.com/wherry-project/wherry/internal/api/imagereport"
+	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/keyed"
+	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// maxUpdates limits the containers in a response.
+const maxUpdates = 500
+
+// Nodes calls the nodes. dispatch.Server provides it.
+type Nodes interface {
+	ClientFor(node, namespace string) wherryv1.NodeClient
+	// Nodes returns the nodes that are connected.
+	Nodes() []string
+}
+
+// Checker asks the registries for a member.
+type Checker struct {
+	Store store.Store
+	Nodes Nodes
+
+	pacer      pacer
+	namespaces keyed.Locks
+}
+
+// Rights says what a user may do with a workload.
+type Rights struct {
+	// A user who may change a workload can make its nodes pull any image with its pull secrets. A check gives no more.
+	Read, Change func(api.Key) bool
+}
+
+// Check serves wherryv1.StatusServer.CheckImages. It also refreshes the results of the daily check.
+func (c *Checker) Check(ctx context.Context, namespace string, may Rights, send func(*wherryv1.CheckImagesResponse) error) error {
+	snap, err := c.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+	if err != nil {
+		return err
+	}
+	if _, exists := snap.Get(api.Key{Resource: "namespaces", Name: namespace}); namespace != "" && !exists {
+		return apierr.NotFound("namespaces", namespace)
+	}
+	readOnly := 0
+	list := workloads(snap, namespace, func(r *api.Record) bool {
+		if may.Read(r.Key) && !may.Change(r.Key) {
+			readOnly++
+		}
+		return may.Read(r.Key) && may.Change(r.Key)
+	})
+	last := &wherryv1.CheckImagesResponse{Total: int32(len(list))}
+	last.Updates, err = Stored(snap, func(key api.Key) bool {
+		return (namespace == "" || key.Namespace == namespace) && may.Read(key) && !may.Change(key)
+	})
+	if err != nil {
+		return err
+	}
+	var unsaved error
+	err = c.check(ctx, list, func(w *workload, r result) error {
+		old, err := w.stored()
+		if err != nil {
+			return err
+		}
+		if unsaved == nil { // the user gets the answer even if the disk is full
+			unsaved = c.save(ctx, w, r)
+		}
+		r.Tried = old.Tried
+		last.Done++
+		last.Updates = append(last.Updates, describe(w, r)...)
+		return send(&wherryv1.CheckImagesResponse{Done: last.GetDone(), Total: last.GetTotal()})
+	})
+	if err != nil {
+		return err
+	}
+	if unsaved != nil {
+		last.Warnings = append(last.Warnings, "the result was not stored: "+clip(unsaved.Error()))
+	}
+	if readOnly > 0 {
+		last.Warnings = append(last.Warnings, fmt.Sprintf("no registry was asked for %s that you may not change; "+
+			"the list has only what the daily check has found for them", report.Count(readOnly, "workload")))
+	}
+	if n := len(last.GetUpdates()); n > maxUpdates {
+		last.Warnings = append(last.Warnings, fmt.Sprintf("only %d of %d containers are shown; choose a namespace", maxUpdates, n))
+	}
+	last.Updates = ordered(last.GetUpdates())
+	return send(last)
+}
+
+// Stored returns the stored findings that still apply to the selected workloads.
+func Stored(snap *store.Snapshot, selected func(api.Key) bool) ([]*wherryv1.ImageUpdate, error) {
+	all, err := storedResults(snap)
+	if err != nil {
+		return nil, err
+	}
+	var updates []*wherryv1.ImageUpdate
+	for _, s := range all {
+		if s.workload != nil && s.workload.watched() && selected(s.Workload) {
+			updates = append(updates, describe(s.workload, s.workload.stillValid(s.result))...)
+		}
+	}
+	return ordered(updates), nil
+}
+
+// stillValid returns a result without what has been updated since its check.
+func (w *workload) stillValid(r result) result {
+	containers := w.containers()
+	var valid []finding
+	for _, f := range r.Findings {
+		i := slices.IndexFunc(containers, func(c container) bool { return c.name == f.Container && c.image.text == f.Image })
+		if i < 0 {
+			continue
+		}
+		runsOld := func(pod *corev1.Pod) bool { return imageID(pod, f.Container, f.Image) == f.Moved.ImageID }
+		if f.Moved != nil && containers[i].image.digest == "" && !slices.ContainsFunc(w.pods(), runsOld) {
+			f.Moved = nil
+		}
+		if f.reportable() {
+			valid = append(valid, f)
+		}
+	}
+	r.Findings = valid
+	return r
+}
+
+// describe returns the findings of a result in their API form.
+func describe(w *workload, r result) []*wherryv1.ImageUpdate {
+	if len(r.Findings) == 0 {
+		return nil
+	}
+	manager := w.manager()
+	var largest string
+	var held map[string]string
+	if autoupdate.Requested(w) {
+		largest = clip(w.GetAnnotations()[autoupdate.Range])
+		held = planUpdate(w, r).held
+	}
+	var updates []*wherryv1.ImageUpdate
+	for _, f := range r.Findings {
+		updates = append(updates, &wherryv1.ImageUpdate{
+			Workload:   &wherryv1.Subject{Kind: w.kind, Namespace: w.key.Namespace, Name: w.key.Name},
+			Container:  f.Container,
+			Image:      f.Image,
+			Digest:     cmp.Or(f.Moved, &move{}).To,
+			Patch:      f.Patch,
+			Minor:      f.Minor,
+			Major:      f.Major,
+			Failure:    cmp.Or(f.Failure, f.Incomplete),
+			Checked:    r.Checked.UTC().Format(time.RFC3339),
+			ManagedBy:  manager,
+			AutoUpdate: largest,
+			Held:       held[f.Container],
+		})
+	}
+	return updates
+}
+
+// ordered sorts updates by workload, and returns the first.
+func ordered(updates []*wherryv1.ImageUpdate) []*wherryv1.ImageUpdate {
+	slices.SortStableFunc(updates, func(a, b *wherryv1.ImageUpdate) int {
+		x := a.GetWorkload()
+		y := b.GetWorkload()
+		return cmp.Or(cmp.Compare(x.GetNamespace(), y.GetNamespace()), cmp.Compare(x.GetName(), y.GetName()),
+			cmp.Compare(x.GetKind(), y.GetKind()))
+	})
+	return updates[:min(len(updates), maxUpdates)]
+}
+
+// maxListed is the length, in bytes, up to which a summary lists containers.
+const maxListed = 1200
+
+// Summary describes the result of the daily check for the weekly message. It returns "" without the setting, during a
+// check, and if all images are up to date.
+func Summary(snap *store.Snapshot) (headline, list string, err error) {
+	s, _, err := record.Read[state](snap, stateKey)
+	if err != nil || !settings.Read(snap).DailyImageCheck || s.NextCheck.IsZero() || s.Checking {
+		return "", "", err
+	}
+	updates, err := Stored(snap, func(api.Key) bool { return true })
+	var entries []string
+	size := 0
+	for _, u := range updates {
+		entry := fmt.Sprintf("%s (%s: %s)", report.Name(u.GetWorkload()), u.GetImage(), cmp.Or(imagereport.Newer(u), "not checked"))
+		size += len(entry) + len(", ")
+		if size > maxListed {
+			entries = append(entries, "and others")
+			break
+		}
+		entries = append(entries, entry)
+	}
+	return imagereport.Summary(updates), strings.Join(entries, ", "), err
+}

@@ -1,0 +1,247 @@
+package imageupdates
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/autoupdate"
+	"github.com/wherry-project/wherry/internal/api/rollback"
+	"github.com/wherry-project/wherry/internal/base/imagetag"
+	"github.com/wherry-project/wherry/internal/cluster/manifests"
+	"github.com/wherry-project/wherry/internal/health/problems"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// composeLabel names the Compose project to which a namespace or an object belongs.
+const composeLabel = "compose.wherry.dev/project"
+
+// managedByLabel is the label by which Kubernetes recommends that programs mark their objects.
+const managedByLabel = "app.kubernetes.io/managed-by"
+
+// manager names the program that owns the workload, or returns "". Such a program would undo an update, and so
+// start the old version on the new version's data.
+func (w *workload) manager() string {
+	switch tool := problems.ManagerOf(w.snap, w.key); {
+	case tool != "":
+		return tool
+	case w.GetLabels()[composeLabel] != "":
+		return "wherry compose"
+	case w.GetAnnotations()[manifests.MemberAnnotation] != "":
+		return "the manifest folder"
+	default:
+		return w.GetLabels()[managedByLabel]
+	}
+}
+
+// obstacle says why Wherry must not change a workload that has opted in, or returns "".
+func (w *workload) obstacle() string {
+	if manager := w.manager(); manager != "" {
+		return "it is managed by " + manager + ", so make the change there"
+	}
+	protected, ok := rollback.Of(w.Object)
+	if !ok {
+		return "only a Deployment or a StatefulSet can be rolled back automatically"
+	}
+	if _, errs := autoupdate.Of(w); len(errs) > 0 {
+		return clip(errs[0].Error())
+	}
+	services, err := store.List[*corev1.Service](w.snap, "services", w.key.Namespace)
+	if err != nil {
+		return "the Services of its namespace cannot be read"
+	}
+	if reason := protected.Unprotected(w.snap.Lookup, services); reason != "" {
+		return "a failed update would not be rolled back: " + reason
+	}
+	switch rollout := protected.Rollout(); {
+	case protected.Paused:
+		return "its rollout is paused"
+	case protected.Replicas == 0:
+		return "it is scaled to zero, so no pod would test the new image"
+	case rollout == rollback.InProgress:
+		return "its last rollout has not ended"
+	case rollout == rollback.Failed:
+		return "its last rollout has failed"
+	case w.available() < protected.Replicas:
+		return "not all of its pods are available"
+	default:
+		return ""
+	}
+}
+
+// available returns the number of available pods of a Deployment or StatefulSet.
+func (w *workload) available() int {
+	switch o := w.Object.(type) {
+	case *appsv1.Deployment:
+		return int(o.Status.AvailableReplicas)
+	case *appsv1.StatefulSet:
+		return int(o.Status.AvailableReplicas)
+	default:
+		return 0
+	}
+}
+
+// history returns the images in the workload's revisions. A successor of the present image that is among them
+// has been rolled back, whoever had set it.
+func (w *workload) history() []string {
+	var images []string
+	add := func(namespace string, spec *corev1.PodSpec) {
+		for _, c := range slices.Concat(spec.Containers, spec.InitContainers) {
+			if namespace == w.key.Namespace {
+				images = append(images, c.Image)
+			}
+		}
+	}
+	for _, resource := range []string{replicaSets, "controllerrevisions.apps"} {
+		for r := range w.snap.OwnedBy(string(w.GetUID()), resource) {
+			switch revision := w.snap.Lookup(r.Key).(type) {
+			case *appsv1.ReplicaSet:
+				add(r.Namespace, &revision.Spec.Template.Spec)
+			case *appsv1.ControllerRevision:
+				var set appsv1.StatefulSet
+				if json.Unmarshal(revision.Data.Raw, &set) == nil {
+					add(r.Namespace, &set.Spec.Template.Spec)
+				}
+			}
+		}
+	}
+	return images
+}
+
+// tried has images that a workload has had.
+type tried []string
+
+// has reports whether a successor of an image was tried. A new version counts by its tag, and a moved tag by its digest,
+// which may be unknown.
+func (t tried) has(current image, tag, digest string) bool {
+	return slices.ContainsFunc(t, func(text string) bool {
+		old, ok := parseImage(text)
+		sameVersion := old.tag == tag && tag != current.tag
+		return ok && old.repository == current.repository && (sameVersion || digest != "" && old.digest == digest)
+	})
+}
+
+// target is the next image of a container. The digest of a new version is not known yet.
+type target struct {
+	container
+	tag, digest string
+}
+
+// plan is the next automatic change of a workload.
+type plan struct {
+	targets []target
+	// pins means that the targets are the running images, named by their digests. The update follows.
+	pins bool
+	// held says for each outdated container without an update why it gets none.
+	held  map[string]string
+	tried tried
+}
+
+// planUpdate returns the plan for a workload that has opted in. It ignores the window.
+func planUpdate(w *workload, r result) plan {
+	p := plan{held: map[string]string{}, tried: slices.Concat(r.Tried, w.history())}
+	policy, _ := autoupdate.Of(w) // obstacle reports the errors
+	obstacle := cmp.Or(w.obstacle(), r.Postponed)
+	var pins []target
+	for _, c := range w.containers() {
+		i := slices.IndexFunc(r.Findings, func(f finding) bool { return f.Container == c.name && f.Image == c.image.text })
+		if i < 0 {
+			continue
+		}
+		f := r.Findings[i]
+		obstacle = cmp.Or(obstacle, rollbackObstacle(c, f, r.Tried))
+		if f.Moved != nil && c.image.digest == "" {
+			pins = append(pins, target{container: c, tag: c.image.tag, digest: f.Moved.From})
+		}
+		if next, reason := choose(c, f, policy.Largest, p.tried); reason == "" {
+			p.targets = append(p.targets, next)
+		} else if f.outdated() {
+			p.held[c.name] = reason
+		}
+	}
+	switch {
+	case obstacle != "":
+		p.targets = nil
+		for _, f := range r.Findings {
+			if f.outdated() {
+				p.held[f.Container] = obstacle
+			}
+		}
+	case len(p.targets) > 0 && len(pins) > 0:
+		// A rollback restores the template. With a tag that has moved, that would not restore the image.
+		p.targets = pins
+		p.pins = true
+	}
+	return p
+}
+
+// rollbackObstacle says why a rollback might not restore the running image of a container, or returns "".
+func rollbackObstacle(c container, f finding, set []string) string {
+	const remedy = "; add the running image's digest to its name"
+	switch {
+	case c.image.digest != "":
+		return ""
+	case f.Failure != "":
+		return fmt.Sprintf("the tag of container %s could not be checked, so a rollback might not find the old image", c.name)
+	case f.Moved == nil:
+		return ""
+	case f.Moved.From == "":
+		return fmt.Sprintf("the tag of container %s has moved, and the old digest is unknown", c.name) + remedy
+	case slices.Contains(set, c.image.with(c.image.tag, f.Moved.From)):
+		return fmt.Sprintf("the tag of container %s has moved, and its pinning was undone", c.name) + remedy
+	default:
+		return ""
+	}
+}
+
+// choose returns the newest successor within the range that has not been tried, or why there is none.
+func choose(c container, f finding, largest imagetag.Step, old tried) (target, string) {
+	type candidate struct {
+		step imagetag.Step
+		target
+	}
+	candidates := []candidate{
+		{imagetag.Major, target{container: c, tag: f.Major}},
+		{imagetag.Minor, target{container: c, tag: f.Minor}},
+		{imagetag.Patch, target{container: c, tag: f.Patch}},
+	}
+	if f.Moved != nil {
+		candidates = append(candidates, candidate{imagetag.Digest, target{container: c, tag: c.image.tag, digest: f.Moved.To}})
+	}
+	reason := "the newer version is outside the range in " + autoupdate.Range
+	for _, next := range candidates {
+		switch {
+		case next.tag == "" || next.step > largest:
+		case old.has(c.image, next.tag, next.digest):
+			reason = rolledBack(next.target)
+		default:
+			return next.target, ""
+		}
+	}
+	return target{}, reason
+}
+
+func rolledBack(t target) string {
+	name := t.tag
+	if t.tag == t.image.tag {
+		name = "the new digest of " + t.tag
+	}
+	return name + " was rolled back, and is not tried again"
+}
+
+// withImages returns a copy of the workload's object in which containers, by name, have other images.
+func (w *workload) withImages(images map[string]string) api.Object {
+	next := w.DeepCopyObject().(api.Object)
+	_, spec := templateOf(next)
+	for _, list := range [][]corev1.Container{spec.Containers, spec.InitContainers} {
+		for i := range list {
+			list[i].Image = cmp.Or(images[list[i].Name], list[i].Image)
+		}
+	}
+	return next
+}

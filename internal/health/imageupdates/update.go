@@ -1,0 +1,230 @@
+package imageupdates
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc"
+	corev1 "k8s.io/api/core/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/rollback"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+const (
+	// maxTurn is how long the rollout of an update delays the updates of other workloads.
+	maxTurn = time.Hour
+	// maxAge is the age up to which an update relies on a check.
+	maxAge = 10 * time.Minute
+	// prepareTimeout limits the pulls before an update.
+	prepareTimeout = 30 * time.Minute
+	// maxDetailsBytes limits a node's description of an image.
+	maxDetailsBytes = 1 << 20
+)
+
+// rollsOut reports whether a rollout or a rollback of the workload is in progress.
+func (w *workload) rollsOut() bool {
+	protected, ok := rollback.Of(w.Object)
+	return ok && protected.Rollout() == rollback.InProgress
+}
+
+// follow records the images of an update as tried once the workload has changed, and ends the update with its rollout.
+// It reports whether the next update, if any, has to wait.
+func (u Updater) follow(ctx context.Context, snap *store.Snapshot, a *attempt) (busy bool, err error) {
+	if a == nil {
+		return false, nil
+	}
+	if w := workloadAt(snap, a.Workload); w != nil && w.GetUID() == a.UID && w.GetGeneration() > a.Generation {
+		if err := u.rememberTried(ctx, w, a.Images); err != nil {
+			return true, err
+		}
+		if w.rollsOut() && !isDue(a.Since.Add(maxTurn)) {
+			return true, nil
+		}
+	}
+	return false, u.changeState(ctx, func(s *state) { s.Current = nil })
+}
+
+// beginNext begins at most one update. The namespaces take turns, beginning after last.
+func (u Updater) beginNext(ctx context.Context, last string) error {
+	snap, err := u.snapshot(ctx)
+	if err != nil {
+		return err
+	}
+	asking := optedIn(snap)
+	first := max(slices.IndexFunc(asking, func(w *workload) bool { return w.key.Namespace > last }), 0)
+	for _, w := range slices.Concat(asking[first:], asking[:first]) {
+		r, err := w.stored()
+		if err != nil {
+			return err
+		}
+		if len(r.Findings) > 0 && r.Fingerprint == w.fingerprint() && w.mayBegin() && len(planUpdate(w, r).targets) > 0 {
+			return u.begin(ctx, w, r)
+		}
+	}
+	return nil
+}
+
+// begin prepares an update and changes the workload. If that fails, the workload waits for its next check.
+func (u Updater) begin(ctx context.Context, w *workload, r result) error {
+	if err := u.changeState(ctx, func(s *state) { s.LastNamespace = w.key.Namespace }); err != nil {
+		return err
+	}
+	// An image may have been withdrawn since the check, or a restart may have pulled a moved tag.
+	if isDue(r.Checked.Add(maxAge)) || w.movedSince(r) {
+		err := u.check(ctx, []*workload{w}, func(_ *workload, fresh result) error {
+			fresh.Tried = r.Tried
+			r = fresh
+			return u.save(ctx, w, fresh)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	p := planUpdate(w, r)
+	if len(p.targets) == 0 {
+		return nil
+	}
+	images, err := u.prepare(ctx, w, p)
+	if err == nil {
+		err = u.apply(ctx, w, r, p, images)
+	}
+	if reason, final := errors.AsType[postponement](err); final && ctx.Err() == nil {
+		u.Events.Event(w.Object, corev1.EventTypeWarning, "ImageUpdatePostponed", clip(string(reason)))
+		return u.change(ctx, w, func(r *result) { r.Postponed = clip(string(reason)) })
+	}
+	return err
+}
+
+// movedSince reports whether a pod has left the image that a result has compared with a tag.
+func (w *workload) movedSince(r result) bool {
+	return !slices.EqualFunc(r.Findings, w.stillValid(r).Findings, func(a, b finding) bool { return a.Moved == b.Moved })
+}
+
+// postponement is the error of an update that would fail again if it were repeated at once.
+type postponement string
+
+func (p postponement) Error() string { return string(p) }
+
+// prepare returns the new images by container, each with its digest. A node of the workload pulls them first, so that
+// the old pod does not stop for an image that cannot be had.
+func (u Updater) prepare(ctx context.Context, w *workload, p plan) (map[string]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
+	defer cancel()
+	questions := u.newPass(nil)
+	creds := w.credentials()
+	pods := w.pods()
+	images := map[string]string{}
+	for _, t := range p.targets {
+		places := u.instances(w, t.container, pods)
+		if len(places) == 0 {
+			return nil, postponement("no node of the workload is connected")
+		}
+		at := places[0]
+		at.running = ""
+		if t.digest == "" {
+			answer := questions.resolve(ctx, t.image, t.tag, creds, at)
+			if answer.failure != nil {
+				return nil, postponement(fmt.Sprintf("the tag %s cannot be resolved: %s", t.tag, answer.failure.text))
+			}
+			t.digest = answer.GetDigest()
+			if p.tried.has(t.image, t.tag, t.digest) {
+				return nil, postponement("under another tag, " + rolledBack(t))
+			}
+		}
+		if err := u.confirm(ctx, w, t, p.pins, at.node); err != nil {
+			return nil, err
+		}
+		images[t.name] = t.image.with(t.tag, t.digest)
+		if err := u.pull(ctx, at, images[t.name], t.policy, creds); err != nil {
+			return nil, postponement(fmt.Sprintf("the image with the tag %s cannot be pulled: %v", t.tag, err))
+		}
+	}
+	return images, nil
+}
+
+// confirm lets a second node look a target up in the registry, if the workload can run there. Nodes fetch an image with a
+// digest from each other, so the word of one node could put that node's own image on the others.
+func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, first string) error {
+	others := slices.DeleteFunc(u.possibleNodes(w), func(name string) bool { return name == first })
+	if len(others) == 0 || w.boundToOneNode() {
+		return nil
+	}
+	name := t.tag
+	if pin { // the tag has left the digest
+		name += "@" + t.digest
+	}
+	answer := u.newPass(nil).resolve(ctx, t.image, name, w.credentials(), instance{node: others[0], namespace: w.key.Namespace})
+	switch {
+	case answer.failure != nil:
+		return postponement(fmt.Sprintf("node %s cannot confirm the digest of %s: %s", others[0], t.tag, answer.failure.text))
+	case answer.GetDigest() != t.digest:
+		return postponement(fmt.Sprintf("the nodes %s and %s get different digests for %s; compare their mirrors", first, others[0], t.tag))
+	default:
+		return nil
+	}
+}
+
+// boundToOneNode reports whether a protected workload has one pod, which stays with its local claims.
+func (w *workload) boundToOneNode() bool {
+	protected, _ := rollback.Of(w.Object)
+	first, _, _ := protected.Ordinals()
+	written, err := protected.Writes(protected.Template, first)
+	return err == nil && len(written) > 0 && protected.Replicas == 1
+}
+
+// pull lets a node get an image as a pod with a pull policy would.
+func (u Updater) pull(ctx context.Context, at instance, name string, policy corev1.PullPolicy, creds credentials) error {
+	request := &wherryv1.NodeInspectImageRequest{Reference: name, Pull: wherryv1.ImagePull_IMAGE_PULL_MISSING, DockerConfigs: creds.configs}
+	if policy == corev1.PullAlways {
+		request.Pull = wherryv1.ImagePull_IMAGE_PULL_ALWAYS
+	}
+	answers, err := u.Nodes.ClientFor(at.node, at.namespace).InspectImage(ctx, request, grpc.MaxCallRecvMsgSize(maxDetailsBytes))
+	for err == nil {
+		_, err = answers.Recv()
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+// apply changes the workload, unless the plan no longer holds after the pulls.
+func (u Updater) apply(ctx context.Context, before *workload, r result, p plan, images map[string]string) error {
+	snap, err := u.snapshot(ctx)
+	if err != nil {
+		return err
+	}
+	w := workloadAt(snap, before.key)
+	if w == nil || w.GetUID() != before.GetUID() || w.fingerprint() != r.Fingerprint || !w.mayBegin() || w.movedSince(r) ||
+		!slices.Equal(planUpdate(w, r).targets, p.targets) {
+		return nil
+	}
+	names := slices.Compact(slices.Sorted(maps.Values(images)))
+	a := &attempt{Workload: w.key, UID: w.GetUID(), Generation: w.GetGeneration(), Images: names, Since: time.Now()}
+	if err := u.changeState(ctx, func(s *state) { s.Current = a }); err != nil {
+		return err
+	}
+	_, err = u.Writer.Update(ctx, w.withImages(images))
+	switch {
+	case err == nil && p.pins:
+		u.Events.Event(w.Object, corev1.EventTypeNormal, "ImagePinned",
+			"Pinned the running images before an update, so that a rollback returns to them: "+strings.Join(names, ", "))
+		return nil
+	case err == nil:
+		u.Events.Event(w.Object, corev1.EventTypeNormal, "ImageUpdated", "Updating to "+strings.Join(names, ", "))
+		return nil
+	case errors.Is(err, apierr.ErrConflict): // the next step tries again
+		return u.changeState(ctx, func(s *state) { s.Current = nil })
+	default: // follow finds out whether the write has taken effect
+		return postponement("the workload cannot be changed: " + err.Error())
+	}
+}

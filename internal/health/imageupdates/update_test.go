@@ -1,0 +1,282 @@
+package imageupdates
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/autoupdate"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+	"github.com/wherry-project/wherry/internal/cluster/manifests"
+)
+
+func TestRange(t *testing.T) {
+	for largest, want := range map[string]string{
+		"digest": "r.test/app:1.2.3", "patch": pinned("app:1.2.5"), "minor": pinned("app:1.4.0"), "major": pinned("app:2.0.1"),
+	} {
+		t.Run(largest, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				w.push("app:1.2.3", "app:1.2.4", "app:1.2.5", "app:1.4.0", "app:2.0.1", "other:1")
+				w.complete(deployment("a/other", "other:1"))
+				w.complete(automatic("a/web", "app:1.2.3", largest))
+				if asked := strings.Join(w.pass(time.Minute), ","); strings.Contains(asked, "other") {
+					w.Errorf("questions %q, want none about a workload without the annotation", asked)
+				}
+				w.expectImage("a/web", want)
+			})
+		})
+	}
+}
+
+func TestMovedTagIsPinnedBeforeItsUpdate(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.push("app:latest")
+		w.complete(automatic("a/web", "app:latest", "digest"))
+		w.expect("the first check", w.pass(time.Minute), "resolve r.test/app:latest")
+		w.push("app:latest=bad")
+		w.expect("the same day", w.pass(23*time.Hour))
+		w.pass(time.Hour + time.Minute)
+		w.expectImage("a/web", pinned("app:latest"))
+		w.complete(w.get("a/web"))
+		w.pass(time.Minute)
+		w.expectImage("a/web", pinned("app:latest=bad"))
+
+		w.rollBack("a/web", pinned("app:latest"))
+		w.pass(3 * day)
+		w.expect("findings", w.stored(), "web/main; new digest; the new digest of latest was rolled back, and is not tried again")
+		w.push("app:latest=fixed")
+		w.pass(day)
+		w.expectImage("a/web", pinned("app:latest=fixed"))
+		w.expect("events", w.events, "ImagePinned web", "ImageUpdated web", "ImageUpdated web")
+	})
+}
+
+func TestRestartSinceTheCheckIsNotUndone(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.push("app:latest")
+		d := automatic("a/web", "app:latest", "digest")
+		d.Annotations[autoupdate.Window] = "CRON_TZ=UTC 5 0 * * * for 1h" // fake time begins at midnight
+		w.complete(d)
+		w.push("app:latest=new")
+		w.pass(time.Minute)
+		w.expect("findings", w.stored(), "web/main; new digest")
+		w.complete(w.get("a/web"))
+		w.pass(time.Hour)
+		w.expectImage("a/web", "r.test/app:latest")
+	})
+}
+
+func TestRolledBackVersionIsLeftAlone(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.push("app:1.0.0", "app:1.1.0")
+		w.complete(automatic("a/web", "app:1.0.0", "minor"))
+		w.write = func(_ context.Context, obj api.Object) error { // the leader learns nothing of its write
+			w.edit(obj)
+			return apierr.Unavailable("no leader")
+		}
+		w.pass(3 * time.Second)
+		w.expectImage("a/web", pinned("app:1.1.0"))
+		w.stop()
+		w.write = nil
+		w.rollBack("a/web", "r.test/app:1.0.0")
+		w.push("app:1.1.0=rebuilt")
+		w.elect()
+		w.pass(3 * day)
+		w.expectImage("a/web", "r.test/app:1.0.0")
+		w.expect("findings", w.stored(), "web/main; minor 1.1.0; 1.1.0 was rolled back, and is not tried again")
+		w.push("app:1.0.1")
+		w.pass(day)
+		w.expectImage("a/web", pinned("app:1.0.1"))
+	})
+}
+
+func TestVersionThatAPersonRolledBackIsLeftAlone(t *testing.T) {
+	meta := metav1.ObjectMeta{Namespace: "a", Name: "old", OwnerReferences: []metav1.OwnerReference{{UID: "Deployment.a.web"}}}
+	patch := `{"spec":{"template":{"$patch":"replace","spec":{"containers":[{"image":"r.test/app:2"}]}}}}`
+	template := deployment("", "app:2").Spec.Template
+	for name, revision := range map[string]api.Object{
+		"ReplicaSet":         &appsv1.ReplicaSet{ObjectMeta: meta, Spec: appsv1.ReplicaSetSpec{Template: template}},
+		"ControllerRevision": &appsv1.ControllerRevision{ObjectMeta: meta, Data: runtime.RawExtension{Raw: []byte(patch)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				w.push("app:1", "app:2")
+				w.put(revision)
+				w.complete(automatic("a/web", "app:1", "major"))
+				w.pass(time.Hour)
+				w.expect("findings", w.stored(), "web/main; major 2; 2 was rolled back, and is not tried again")
+			})
+		})
+	}
+}
+
+func TestOneAtATime(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.push("app:1", "app:2")
+		for _, name := range []string{"a/one", "a/two", "b/three"} {
+			w.complete(automatic(name, "app:1", "major"))
+		}
+		w.pass(10 * time.Minute)
+		w.elect()
+		w.pass(10 * time.Minute)
+		w.expect("events", w.events, "ImageUpdated one")
+		w.complete(w.get("a/one"))
+		w.pass(maxTurn - time.Minute)
+		w.expect("events after the first rollout", w.events, "ImageUpdated one", "ImageUpdated three")
+		w.pass(3 * time.Minute)
+		w.expect("events while the second rollout is stuck", w.events, "ImageUpdated one", "ImageUpdated three", "ImageUpdated two")
+	})
+}
+
+func TestWindow(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.push("app:1", "app:2")
+		d := automatic("a/web", "app:1", "major")
+		d.Annotations[autoupdate.Window] = "CRON_TZ=Asia/Tokyo 0 13 * * * for 1h" // four hours after the start
+		w.complete(d)
+		w.pass(4*time.Hour - time.Minute)
+		w.expectImage("a/web", "r.test/app:1")
+		w.push("app:3")
+		w.pass(3 * time.Minute)
+		w.expectImage("a/web", pinned("app:3"))
+	})
+}
+
+func TestFailedPreparationWaitsForTheNextCheck(t *testing.T) {
+	refuse := func(context.Context, api.Object) error { return apierr.BadRequest("a policy says no") }
+	tests := []struct {
+		name, want string
+		fail       func(*world)
+	}{
+		{"pull", "the image with the tag 2 cannot be pulled: no space", func(w *world) { w.pullError = errors.New("no space") }},
+		{"write", "the workload cannot be changed: a policy says no", func(w *world) { w.write = refuse }},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				w.push("app:1", "app:2")
+				tt.fail(w)
+				w.complete(automatic("a/web", "app:1", "major"))
+				w.pass(time.Minute)
+				w.expect("questions", w.pass(23*time.Hour))
+				w.expect("findings", w.stored(), "web/main; major 2; "+tt.want)
+				w.locked(func() { w.pullError, w.write = nil, nil })
+				w.pass(2 * time.Hour)
+				w.expectImage("a/web", pinned("app:2"))
+			})
+		})
+	}
+}
+
+func TestSecondNodeConfirmsTheDigest(t *testing.T) {
+	tests := []struct {
+		name, moved string
+		// second is what the second node finds in the registry.
+		second []string
+		want   string
+	}{
+		{"same digest", "app:2", []string{"app:2"}, pinned("app:2")},
+		{"another digest", "app:2=forged", []string{"app:2"}, "r.test/app:1"},
+		{"no such tag", "app:2=forged", nil, "r.test/app:1"},
+		{"pin that the registry has", "app:1=new", []string{"app:1"}, pinned("app:1")},
+		{"pin that the registry lacks", "app:1=new", []string{"app:1=new"}, "r.test/app:1"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				w.second = &world{tags: map[string]string{}}
+				w.second.push(tt.second...)
+				w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
+				w.push("app:1")
+				w.complete(automatic("a/web", "app:1", "major"))
+				w.push(tt.moved)
+				w.pass(time.Hour)
+				w.expectImage("a/web", tt.want)
+			})
+		})
+	}
+}
+
+func TestHeldWorkloadsAreReportedAndNeverChanged(t *testing.T) {
+	type edit = func(*appsv1.Deployment)
+	annotate := func(pairs ...string) edit {
+		return func(d *appsv1.Deployment) {
+			for i := 0; i < len(pairs); i += 2 {
+				d.Annotations[pairs[i]] = pairs[i+1]
+			}
+		}
+	}
+	label := func(labels map[string]string) edit { return func(d *appsv1.Deployment) { d.Labels = labels } }
+	mount := func(source corev1.VolumeSource) edit {
+		return func(d *appsv1.Deployment) {
+			d.Spec.Template.Spec.Volumes = []corev1.Volume{{Name: "data", VolumeSource: source}}
+			d.Spec.Template.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "data", MountPath: "/data"}}
+		}
+	}
+	const unprotected = "would not be rolled back"
+	tests := []struct {
+		name string
+		edit edit
+		want string
+	}{
+		{"Flux", label(map[string]string{"helm.toolkit.fluxcd.io/name": "x", "helm.toolkit.fluxcd.io/namespace": "y"}), "by Flux"},
+		{"Argo CD", annotate("argocd.argoproj.io/tracking-id", "home:apps/Deployment:a/web"), "by Argo CD"},
+		{"helm", annotate("meta.helm.sh/release-name", "x", "meta.helm.sh/release-namespace", "a"), "by helm"},
+		{"operator", func(d *appsv1.Deployment) {
+			d.OwnerReferences = []metav1.OwnerReference{
+				{APIVersion: "v1", Kind: "Node", Name: "n1", UID: "Node..n1", Controller: ptr.To(true)},
+			}
+		}, "by an operator"},
+		{"another program", label(map[string]string{managedByLabel: "robot"}), "by robot"},
+		{"Compose", label(map[string]string{translate.ProjectLabel: "x"}), "by wherry compose"},
+		{"manifest folder", annotate(manifests.MemberAnnotation, "c1"), "by the manifest folder"},
+		{"no rollback", annotate(podspec.AutoRollback, "false"), unprotected},
+		{"no probe", func(d *appsv1.Deployment) { d.Spec.Template.Spec.Containers[0].ReadinessProbe = nil }, "readiness probe"},
+		{"claim", mount(corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{}}), unprotected},
+		{"hostPath", mount(corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/srv"}}), unprotected},
+		{"NFS", mount(corev1.VolumeSource{NFS: &corev1.NFSVolumeSource{Server: "nas", Path: "/srv"}}), unprotected},
+		{"paused", func(d *appsv1.Deployment) { d.Spec.Paused = true }, "paused"},
+		{"stopped", func(d *appsv1.Deployment) { d.Spec.Replicas = ptr.To[int32](0) }, "scaled to zero"},
+		{"invalid window", annotate(autoupdate.Window, "nightly"), "Invalid value"},
+		{"unchecked sidecar", func(d *appsv1.Deployment) {
+			d.Spec.Template.Spec.InitContainers = []corev1.Container{{Name: "init", Image: "r.test/gone:latest"}}
+		}, "container init could not be checked"},
+	}
+	for _, tt := range tests {
+		t.Run(tt.name, func(t *testing.T) {
+			inWorld(t, func(w *world) {
+				w.push("app:1", "app:2")
+				d := automatic("a/web", "app:1", "major")
+				tt.edit(d)
+				w.setDaily("true")
+				w.complete(d)
+				w.pass(time.Hour)
+				w.expectImage("a/web", "r.test/app:1")
+				if got := w.stored(); len(got) == 0 || !strings.Contains(got[0], "major 2") || !strings.Contains(got[0], tt.want) {
+					w.Errorf("findings %q, want the new version and %q", got, tt.want)
+				}
+			})
+		})
+	}
+}
+
+func TestImageWith(t *testing.T) {
+	for text, want := range map[string]string{
+		"nginx": "nginx:2@D", "host:5000/app": "host:5000/app:2@D", "host:5000/app:1@" + digestOf(""): "host:5000/app:2@D",
+	} {
+		if i, ok := parseImage(text); !ok || i.with("2", "D") != want {
+			t.Errorf("%s becomes %s, want %s", text, i.with("2", "D"), want)
+		}
+	}
+}
