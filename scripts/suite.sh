@@ -35,6 +35,7 @@ registry   |                             | pulls from docker-registry: over a li
 updates    | RUN=^TestImageUpdates       | newer images in docker-registry, automatic updates and their rollback
 operators  | RUN=                        | helm, operators, metrics-server and kube-state-metrics; custom resources beside Kubernetes
 upgrade    | FROM=                       | an upgrade from the previous release or the revision FROM, and back, under load
+install    |                             | wherry cluster upgrade --install with ssh, sudo, apt and dnf, on one machine and on four
 vm         | VM=.cache/vm RUN=           | the package on virtual machines, whose images are in VM: boots, power cuts, Docker, arm64
 vagrant    | VM=.cache/vm                | the Vagrantfile with libvirt, on emulated machines
 rules      | RUN= MUTATIONS= SEED= V=    | defaults, validation and warnings of the kind RUN beside Kubernetes; V=1 prints the objects
@@ -173,6 +174,15 @@ suite_upgrade() {
 	$MAKE deps-test build BIN=.cache/newer MORE_LDFLAGS="-X $("$GO" list -m)/internal/base/level.testLevel=on"
 	old=$(scripts/older.sh "$FROM")
 	WHERRY_BIN=$cache/newer WHERRY_OLD_BIN=$old gotest 30m . ./e2e/upgrade
+}
+
+suite_install() {
+	local version
+	$MAKE deps-test deps-release .cache/tools/nfpm .cache/ssh-root.tar
+	for version in 0.1.0 0.1.1; do
+		$MAKE build BIN=".cache/builds/$version" VERSION="v$version"
+	done
+	WHERRY_BUILDS=$cache/builds WHERRY_HOST_ROOT=$cache/ssh-root.tar gotest 60m '^TestUpgradeOverSSH$' ./e2e/systemd
 }
 
 # deb PROGRAMS prints the path of a package for emulated machines. They unpack slowly, so it is not compressed.

@@ -17,6 +17,12 @@ import (
 // getWherry is the one-line installation, with the script of the first release.
 const getWherry = "cat /mnt/first/install.sh | sh"
 
+const withoutApt = "mv /usr/bin/apt-get /usr/bin/apt-get.off"
+
+// withDNF makes a host use dnf. rpm does not know Debian's packages. Its database and dnf's settings become those of Fedora.
+const withDNF = withoutApt + `; mkdir -p /etc/rpm /etc/dnf/vars; echo '%_dbpath /var/lib/rpm' >/etc/rpm/macros.test
+	echo 1 >/etc/dnf/vars/releasever; printf '[main]\nskip_if_unavailable=0\n' >/etc/dnf/dnf.conf; rpm -i /mnt/e2fsprogs.rpm`
+
 // system is a way to install a release. Its scripts run on a host.
 type system struct {
 	name string
@@ -32,7 +38,6 @@ type system struct {
 }
 
 func systems() []system {
-	const withoutApt = "mv /usr/bin/apt-get /usr/bin/apt-get.off"
 	return []system{{
 		name:    "apt",
 		prepare: "rm /etc/apt/sources.list /usr/bin/gpg",
@@ -43,10 +48,8 @@ func systems() []system {
 		back:    "apt-get install -y --allow-downgrades ./wherry_*_" + runtime.GOARCH + ".deb",
 		remove:  "apt-get purge -y wherry",
 	}, {
-		name: "dnf",
-		// rpm does not know Debian's packages. Its database and dnf's settings become those of Fedora.
-		prepare: withoutApt + `; mkdir -p /etc/rpm /etc/dnf/vars; echo '%_dbpath /var/lib/rpm' >/etc/rpm/macros.test
-			echo 1 >/etc/dnf/vars/releasever; printf '[main]\nskip_if_unavailable=0\n' >/etc/dnf/dnf.conf; rpm -i /mnt/e2fsprogs.rpm`,
+		name:    "dnf",
+		prepare: withDNF,
 		file:    "rpm/*_" + runtime.GOARCH + ".rpm",
 		corrupt: "checksum",
 		upgrade: "dnf upgrade -y --refresh",

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -14,17 +15,24 @@ import (
 func (c *clusterCommands) upgrade() *cobra.Command {
 	var finish bool
 	var output outputFormat
+	install := &installer{clusterCommands: c}
 	cmd := &cobra.Command{
-		Use:   "upgrade [--finish]",
-		Short: "Show the versions of all controlds and nodes, and finish an upgrade",
+		Use:   "upgrade [--install | --finish]",
+		Short: "Show the versions of all controlds and nodes, install a new version, or finish an upgrade",
 		Args:  cobra.NoArgs,
 		Long: "Show the versions of all controlds and nodes, and the cluster's level.\n\n" +
+			"With --install, the command upgrades Wherry's package with apt or dnf on one machine after the other. It shows " +
+			"its plan and asks, waits until each machine is healthy, and stops at the first that is not. It can be run again. " +
+			"It uses your ssh, which must know each host's key and log in without a question, " +
+			"as root or as a user who may use sudo without a password.\n\n" +
 			"Nothing newer than the level is written, so until an upgrade is finished you can go back to " +
 			"the former version, machine by machine. With --finish, the level rises to the newest one that " +
 			"the controlds understand. Older versions can no longer be used after that. The command fails " +
 			"while a controld or node is too old, or a controld does not respond.",
-		Example: "  wherry cluster upgrade\n  wherry cluster upgrade --finish",
-		PreRunE: func(*cobra.Command, []string) error { return output.validate() },
+		Example: "  wherry cluster upgrade\n  wherry cluster upgrade --install\n  wherry cluster upgrade --finish",
+		PreRunE: func(cmd *cobra.Command, _ []string) error {
+			return errors.Join(output.validate(), install.validate(cmd))
+		},
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
 			r, err := client.Upgrade(ctx, &wherryv1.UpgradeRequest{Finish: finish})
 			if err != nil {
@@ -39,6 +47,7 @@ func (c *clusterCommands) upgrade() *cobra.Command {
 	cmd.Flags().BoolVar(&finish, "finish", false,
 		"raise the cluster's level; older versions can then no longer be used")
 	output.addFlag(cmd)
+	install.addTo(cmd)
 	return cmd
 }
 
