@@ -46,7 +46,7 @@ func printRow(w io.Writer, cells ...string) {
 // fatal prints the error of any command, also of kubectl's, and exits.
 func fatal(message string, code int) {
 	if message != "" {
-		fmt.Fprintln(os.Stderr, printable(strings.TrimSuffix(withEndedHint(withInstallHint(message)), "\n")))
+		fmt.Fprintln(os.Stderr, printable(strings.TrimSuffix(withSnapshotHint(withEndedHint(withInstallHint(message))), "\n")))
 	}
 	os.Exit(code)
 }

@@ -28,15 +28,15 @@ func volumeCommand(s *session) *cobra.Command {
 	c := &volumeCommands{session: s}
 	root := &cobra.Command{
 		Use:   "volume",
-		Short: "Import, export, move and undelete the data of claims",
-		Long: "Import, export, move and undelete the data of PersistentVolumeClaims. `wherry backup` " +
+		Short: "Import, export, move, snapshot and undelete the data of claims",
+		Long: "Import, export, move, snapshot and undelete the data of PersistentVolumeClaims. `wherry backup` " +
 			"backs them up every night.\n\n" +
 			"These commands are for claims of the default class, local, whose data are on the disk of " +
-			"one node. They need the rights of an administrator. Other storage has tools of its own.",
+			"one node. All but snapshot need the rights of an administrator. Other storage has tools of its own.",
 		Example: "  wherry volume list\n  wherry volume import data /srv/data\n  wherry volume move data n2",
 	}
 	root.AddCommand(c.volumeList(), c.volumeImport(), c.volumeExport(), c.volumeMove(),
-		c.volumeAdopt(), c.volumeUndelete(), c.volumePurge())
+		c.volumeSnapshot(), c.volumeRevert(), c.volumeAdopt(), c.volumeUndelete(), c.volumePurge())
 	return root
 }
 

@@ -24,7 +24,7 @@ func (c *volumeCommands) volumeList() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:               "list",
 		Aliases:           []string{"ls"},
-		Short:             "List claims, where their data are, and deleted ones that can be restored",
+		Short:             "List claims, where their data are, deleted ones that can be restored, and snapshots",
 		Args:              cobra.NoArgs,
 		ValidArgsFunction: cobra.NoFileCompletions,
 		RunE: run(func(ctx context.Context, _ []string) error {
@@ -41,9 +41,14 @@ func (c *volumeCommands) volumeList() *cobra.Command {
 			}
 			if len(rows) == 0 {
 				fmt.Fprintln(c.ErrOut, "No claims found")
-				return nil
+			} else if err := printVolumes(c.Out, rows, c.lastBackups(ctx)); err != nil {
+				return err
 			}
-			return printVolumes(c.Out, rows, c.lastBackups(ctx))
+			snapshots, err := v.snapshotRows(ctx)
+			if err != nil {
+				fmt.Fprintln(c.ErrOut, "the snapshots are missing here:", err)
+			}
+			return printSnapshots(c.Out, snapshots)
 		}),
 	}
 	cmd.Flags().BoolVarP(&all, "all-namespaces", "A", false, "list the claims of all namespaces")

@@ -23,7 +23,7 @@ import (
 func scenarios() []scenario {
 	return slices.Concat(
 		memberScenarios(), nodeScenarios(), podScenarios(), workloadScenarios(),
-		networkScenarios(), gatewayScenarios(), storageScenarios(), otherScenarios(),
+		networkScenarios(), gatewayScenarios(), storageScenarios(), snapshotScenarios(), otherScenarios(),
 	)
 }
 

@@ -14,6 +14,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -27,7 +28,10 @@ const (
 // missingKind returns the problem of an object whose kind the cluster does not store.
 func missingKind(o object) error {
 	remedy := "add the definition"
-	if o.gvk.Group == gatewayv1.GroupName {
+	switch o.gvk.Group {
+	case snapshots.Group:
+		remedy = snapshots.InstallAdvice
+	case gatewayv1.GroupName:
 		remedy = "add the kinds of " + gatewayv1.GroupVersion.String() + " with `wherry ingress install-gateway-api`"
 	}
 	return fmt.Errorf("%s: the cluster stores no kind %s in %s: correct the file, or %s", o.file, o.gvk.Kind, o.gvk.GroupVersion(), remedy)

@@ -128,6 +128,14 @@ func TestMissingGatewayKindNamesTheCommand(t *testing.T) {
 	})
 }
 
+func TestMissingSnapshotKindNamesTheSetting(t *testing.T) {
+	withCluster(t, func(c *testCluster, c1 *syncer) {
+		c.write(c1, "a.yaml", "{apiVersion: snapshot.storage.k8s.io/v1, kind: VolumeSnapshot, metadata: {name: a}}")
+		c.settle(c1)
+		c.expectEvent("the setting volume-snapshots")
+	})
+}
+
 func TestApplyChangeRemove(t *testing.T) {
 	withCluster(t, func(c *testCluster, c1 *syncer) {
 		c.write(c1, "sub/a.yaml", configMap("a", "p: one, q: one")+"---\n# nothing\n"+configMap("b", "p: one"))

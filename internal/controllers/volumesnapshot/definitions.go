@@ -120,13 +120,18 @@ func (c *controller) install(ctx context.Context, s *store.Snapshot, _ reconcile
 	return 0, nil
 }
 
-// createClass creates the class local, unless its name is taken or the driver has another default class.
+// lacksClass reports whether the driver has no default class, and the name local is free.
+func lacksClass(classes []*snapshots.Class) bool {
+	return !slices.ContainsFunc(classes, func(class *snapshots.Class) bool { return class.Name == claims.LocalClass || isDefault(class) })
+}
+
+// createClass creates the class local if it is lacking.
 func (c *controller) createClass(ctx context.Context, s *store.Snapshot) error {
 	classes, err := snapshots.Classes(s)
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(classes, func(class *snapshots.Class) bool { return class.Name == claims.LocalClass || isDefault(class) }) {
+	if !lacksClass(classes) {
 		return nil
 	}
 	if err := s.Codec().Catalog().Sync(ctx); err != nil {

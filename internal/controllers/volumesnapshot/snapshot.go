@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -190,6 +191,9 @@ func (c *controller) createContent(ctx context.Context, s *store.Snapshot, snap 
 	claim, v, err := sourceOf(s, snap)
 	if err != nil {
 		return err
+	}
+	if snap.Spec.VolumeSnapshotClassName == nil && lacksClass(classes) && settings.Read(s).VolumeSnapshots != settings.SnapshotsOff {
+		return nil // the default class is about to be created
 	}
 	class, err := chooseClass(snap, classes)
 	if err != nil {

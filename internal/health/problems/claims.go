@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -124,15 +125,11 @@ const restorePatience = time.Hour
 // restoresSnapshot reports whether a driver has been asked to fill a claim from a VolumeSnapshot that exists and has not
 // failed. class may be nil.
 func restoresSnapshot(s *search, c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) bool {
-	const group = "snapshot.storage.k8s.io"
-	source := c.Spec.DataSource
-	if source == nil || source.Kind != "VolumeSnapshot" || ptr.Deref(source.APIGroup, "") != group {
+	name := claims.SnapshotOf(c)
+	if name == "" || class == nil || class.Provisioner == claims.LocalDriver || waitsForPod(c, class) {
 		return false
 	}
-	if class == nil || class.Provisioner == claims.LocalDriver || waitsForPod(c, class) {
-		return false
-	}
-	key := keyOf("volumesnapshots."+group, c.Namespace, source.Name)
+	key := snapshots.Key(c.Namespace, name)
 	return s.usableSnapshots.get(key, func() bool { return isUsableSnapshot(customObject(s.snap, key)) })
 }
 
@@ -249,7 +246,7 @@ func checkGrowth(s *search, key api.Key, c *corev1.PersistentVolumeClaim, node a
 	s.add(f)
 }
 
-// reportFailingTransfer reports a move, copy, import or undelete whose last attempt has failed.
+// reportFailingTransfer reports a move, copy, import, revert or undelete whose last attempt has failed.
 func reportFailingTransfer(s *search, key api.Key, v *corev1.PersistentVolume, t claims.Transfer) {
 	f := s.add(&Finding{
 		Key:      key,

@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -103,6 +104,9 @@ func stuckDeletion(s *search, key api.Key, obj api.Object) *Finding {
 		f.blame(s.failure(nodeKey(claims.Home(o))))
 	}
 	explainFinalizers(f, obj)
+	if key.Resource == snapshots.Resource || key.Resource == snapshots.ContentResource {
+		explainHeldSnapshot(s, f, obj)
+	}
 	return f
 }
 

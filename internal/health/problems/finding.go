@@ -80,6 +80,7 @@ const (
 	aspectMemory    Aspect = "memory"
 	aspectNetwork   Aspect = "network"
 	aspectProcesses Aspect = "processes"
+	aspectSnapshots Aspect = "snapshots"
 	aspectVolumes   Aspect = "volumes"
 
 	// Of the cluster.

@@ -20,9 +20,10 @@ import (
 
 func operatorKind(group, name, resource string) *api.Kind {
 	return &api.Kind{
-		Group: group, Version: "v1", Kind: name, Resource: resource, Namespaced: name != "Tenant" && name != "GatewayClass",
-		Schema: func() map[string]any { return nil },
-		New:    func() api.Object { return &api.Dynamic{} },
+		Group: group, Version: "v1", Kind: name, Resource: resource,
+		Namespaced: name != "Tenant" && name != "GatewayClass" && name != "VolumeSnapshotContent",
+		Schema:     func() map[string]any { return nil },
+		New:        func() api.Object { return &api.Dynamic{} },
 	}
 }
 
@@ -36,6 +37,7 @@ var operatorKinds = sync.OnceValue(func() *api.Kinds {
 		operatorKind("acme.cert-manager.io", "Challenge", "challenges"),
 		operatorKind("gateway.networking.k8s.io", "GatewayClass", "gatewayclasses"),
 		operatorKind("snapshot.storage.k8s.io", "VolumeSnapshot", "volumesnapshots"),
+		operatorKind("snapshot.storage.k8s.io", "VolumeSnapshotContent", "volumesnapshotcontents"),
 		operatorKind("gateway.networking.k8s.io", "Gateway", "gateways"),
 		operatorKind("example.com", "Database", "databases"),
 		operatorKind("example.com", "Stack", "stacks"),

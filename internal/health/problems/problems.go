@@ -30,6 +30,7 @@ var rules = []func(*search){
 	checkUpgrade,
 	checkClaims,
 	checkClaimSpace,
+	checkSnapshots,
 	checkPods,
 	checkWorkloads,
 	checkJobs,

@@ -198,3 +198,34 @@ claim is being restored for days: {class: *csi, claim: {spec: *fromSnapshot, sta
 claim from a missing snapshot: {class: *csi, claim: *restoring, pod: null, event: *waiting}
 claim from a failed snapshot: {class: *csi, claim: *restoring, pod: null, event: *waiting, snapshot: {<<: *snapshot, status: {error: {message: full}}}}
 claim of the class local from a snapshot: {claim: *restoring, pod: null, event: *waiting, snapshot: *snapshot}
+
+# Snapshots of local volumes
+snapshot waits for its node:
+  like: node lost
+  snapshot: &failing
+    <<: *snapshot
+    metadata: {name: monday, creationTimestamp: "2030-01-01T11:00:00Z"}
+    spec: {source: {persistentVolumeClaimName: data}}
+    status: {error: {message: the node is not connected}}
+  content: &content
+    apiVersion: snapshot.storage.k8s.io/v1
+    kind: VolumeSnapshotContent
+    metadata:
+      name: snapcontent-VolumeSnapshot/monday
+      annotations: {snapshot.storage.kubernetes.io/volumesnapshot-being-created: "yes", local.wherry.dev/requested: n1/snapshot-1}
+    spec: &contentSpec
+      {driver: local.wherry.dev, source: {volumeHandle: pv}, volumeSnapshotRef: {namespace: shop, name: monday, uid: VolumeSnapshot/monday}}
+snapshot was refused:
+  snapshot: {<<: *failing, status: {error: {message: no space}}}
+  content: {<<: *content, metadata: {name: snapcontent-VolumeSnapshot/monday}, status: {error: {message: no space}}}
+snapshot is deleted while its node is down:
+  like: node lost
+  snapshot:
+    <<: *failing
+    metadata: {name: monday, deletionTimestamp: "2030-01-01T11:00:00Z", finalizers: [snapshot.storage.kubernetes.io/volumesnapshot-bound-protection]}
+  content: *content
+snapshot is an orphan:
+  content:
+    <<: *content
+    metadata: {name: orphan-1, creationTimestamp: "2030-01-01T11:00:00Z", annotations: {local.wherry.dev/orphan: shop/data}}
+    spec: {driver: local.wherry.dev, source: {snapshotHandle: n1/snapshot-1}}

@@ -1,0 +1,157 @@
+package cli
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	gocmp "github.com/google/go-cmp/cmp"
+	snapshotv1 "github.com/kubernetes-csi/external-snapshotter/client/v8/apis/volumesnapshot/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/snapshots"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+const (
+	snapshotsPath = "/apis/" + snapshots.APIVersion + "/namespaces/default/volumesnapshots"
+	contentsPath  = "/apis/" + snapshots.APIVersion + "/volumesnapshotcontents"
+)
+
+// withSnapshot has the snapshot monday of the claim of boundClaim, after a change.
+func withSnapshot(change func(*snapshots.Snapshot, *snapshots.Content)) answers {
+	snap := snapshots.New("default", "monday", "data")
+	snap.UID = "1"
+	snap.Status = &snapshotv1.VolumeSnapshotStatus{ReadyToUse: new(true)}
+	content := &snapshots.Content{
+		ObjectMeta: metav1.ObjectMeta{Name: snapshots.ContentName(snap)},
+		Spec:       snapshotv1.VolumeSnapshotContentSpec{Driver: claims.LocalDriver, VolumeSnapshotRef: snapshots.Reference(snap)},
+		Status: &snapshotv1.VolumeSnapshotContentStatus{
+			ReadyToUse: new(true), SnapshotHandle: new("n1/snapshot-1"), RestoreSize: new(int64(32 << 20)),
+		},
+	}
+	if change != nil {
+		change(snap, content)
+	}
+	return answers{
+		snapshotsPath:                     itemList[snapshots.Snapshot]{Items: []*snapshots.Snapshot{snap}},
+		snapshotsPath + "/monday":         snap,
+		"POST " + snapshotsPath:           snap,
+		contentsPath:                      itemList[snapshots.Content]{Items: []*snapshots.Content{content}},
+		contentsPath + "/" + content.Name: content,
+	}
+}
+
+func failedSnapshot(s *snapshots.Snapshot, c *snapshots.Content) {
+	s.Status = &snapshotv1.VolumeSnapshotStatus{Error: &snapshotv1.VolumeSnapshotError{Message: new("no\nspace")}}
+	c.Status = &snapshotv1.VolumeSnapshotContentStatus{Error: s.Status.Error}
+}
+
+func TestVolumeRevert(t *testing.T) {
+	v, api, printed := fakeVolumes(t, withData(), withSnapshot(nil))
+	wantError(t, v.revert(t.Context(), "data", "monday"), "")
+	api.wantWrites(t, "PUT volume: Revert on n1, Reverting")
+	if got := claims.TransferOf(api.request(t)).Content; got != "snapcontent-1" {
+		t.Errorf("the request names the content %q", got)
+	}
+	wantPrinted(t, printed, "in the trash, as data-replaced; `wherry -n default volume undelete data` can put them back")
+}
+
+func TestVolumeRevertRefusals(t *testing.T) {
+	type (
+		snapshot = *snapshots.Snapshot
+		content  = *snapshots.Content
+	)
+	for _, tt := range []struct {
+		name, snapshot string
+		cluster        answers
+		want           string
+	}{
+		{"a pod runs", "monday", inUse(true), "in use by pod db-0: stop its pods first"},
+		{"the claim moves", "monday", during(claims.Move, "n2"), "is being moved"},
+		{"a foreign volume", "monday", forged(), "not bound to it"},
+		{"no such snapshot", "tuesday", nil, "namespace default has no snapshot tuesday"},
+		{"another namespace", "shop/monday", nil, "only to a snapshot of its own namespace"},
+		{"a foreign content", "monday",
+			withSnapshot(func(_ snapshot, c content) { c.Spec.VolumeSnapshotRef.Namespace = "shop" }), "not ready"},
+		{
+			"another claim", "monday",
+			withSnapshot(func(s snapshot, _ content) { s.Spec.Source.PersistentVolumeClaimName = new("logs") }), "is of claim logs",
+		},
+		{"too small", "monday", withSnapshot(func(_ snapshot, c content) { *c.Status.RestoreSize *= 2 }), "needs 64Mi: enlarge the claim"},
+		{"another node", "monday", withSnapshot(func(_ snapshot, c content) { *c.Status.SnapshotHandle = "n2/a" }), "volume move data n2"},
+		{"another driver", "monday",
+			withSnapshot(func(_ snapshot, c content) { c.Spec.Driver = "csi.example.com" }), "driver csi.example.com"},
+		{"deleted", "monday", withSnapshot(func(s snapshot, _ content) { s.DeletionTimestamp = new(metav1.Now()) }), "being deleted"},
+		{"failed", "monday", withSnapshot(failedSnapshot), "cannot be restored: no"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			v, api, _ := fakeVolumes(t, withData(), withSnapshot(nil), tt.cluster)
+			wantError(t, v.revert(t.Context(), "data", tt.snapshot), tt.want)
+			api.wantWrites(t)
+		})
+	}
+}
+
+func TestVolumeSnapshot(t *testing.T) {
+	tenant := answers{volumePath: apierr.Forbidden("persistentvolumes", "pvc-b", errors.New("no"))}
+	taken := answers{"POST " + snapshotsPath: apierr.AlreadyExists(snapshots.Resource, "monday")}
+	undeletable := answers{"DELETE " + snapshotsPath + "/monday": apierr.BadRequest("the deletion was requested")}
+	forbidden := answers{"namespaces/kube-system/configmaps/wherry": corev1.ConfigMap{Data: map[string]string{"volume-snapshots": "false"}}}
+	for _, tt := range []struct {
+		name    string
+		cluster []answers
+		want    string
+	}{
+		{"by an administrator", []answers{withData(), withSnapshot(nil)}, ""},
+		{"by a tenant", []answers{withData(), withSnapshot(nil), tenant}, ""},
+		{"no claim", []answers{withSnapshot(nil)}, "not found"},
+		{"the name is taken", []answers{withData(), withSnapshot(nil), taken}, "choose another name"},
+		{"a failure", []answers{withData(), withSnapshot(failedSnapshot), undeletable}, "no\nspace\nthe deletion was requested"},
+		{"no definitions allowed", []answers{withData(), forbidden}, "remove the setting volume-snapshots"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			t.Parallel()
+			v, api, printed := fakeVolumes(t, tt.cluster...)
+			wantError(t, v.snapshot(t.Context(), "data", "monday", v.line.begin("")), tt.want)
+			api.wantWrites(t)
+			if tt.want == "" {
+				wantPrinted(t, printed, "`wherry -n default volume revert data monday`")
+			}
+		})
+	}
+}
+
+func TestSnapshotName(t *testing.T) {
+	at := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
+	if got := snapshotName("data", at); got != "data-20300102-030405" {
+		t.Errorf("the name is %q", got)
+	}
+	if long := snapshotName(strings.Repeat("ab.", 84)+"a", at); len(validation.IsDNS1123Subdomain(long)) > 0 {
+		t.Errorf("the name %q is invalid", long)
+	}
+}
+
+func TestSnapshotsAreListed(t *testing.T) {
+	const header = "NAMESPACE SNAPSHOT CLAIM NODE SIZE TAKEN STATUS "
+	for _, tt := range []struct {
+		name    string
+		cluster answers
+		want    string
+	}{
+		{"no definitions", nil, ""},
+		{"ready", withSnapshot(nil), header + "default monday data n1 - - ready"},
+		{"failed", withSnapshot(failedSnapshot), header + "default monday data - - - failed: no space"},
+	} {
+		v, _, printed := fakeVolumes(t, tt.cluster)
+		rows, err := v.snapshotRows(t.Context())
+		wantError(t, errors.Join(err, printSnapshots(printed, rows)), "")
+		if diff := gocmp.Diff(tt.want, strings.Join(strings.Fields(printed.String()), " ")); diff != "" {
+			t.Errorf("%s (-want +got):\n%s", tt.name, diff)
+		}
+	}
+}
