@@ -25,6 +25,7 @@ faults     | ROUNDS=100 SEED=            | faults on a testbed of 3 members and 
 rollout    | ROLLOUTS=20 RATE=2000       | rolling updates under load, also behind an Ingress: no request may fail
 healing    |                             | on a quiet machine: an address moves within 3 s, and pods are replaced within 20 s
 backup     | RUN=^TestOffsite            | PostgreSQL to S3 and back to blank machines; faults during backups and restores; each way back
+snapshots  | RUN=                        | snapshots of PostgreSQL under load on ext4 and XFS; lost states and nodes; the snapshot tests of Kubernetes
 compose    | RUN=^TestCompose            | Compose files: PostgreSQL over reboots and restores, killed commands, networks; the speed of up
 status     | RUN=                        | alerts over a power cut and a change of leader; remedies for volumes; the web page in Chromium
 network    | LENGTH=300 PODS=1000        | endpoints that change under traffic; pods whose first packet is forbidden
@@ -103,6 +104,14 @@ suite_healing() {
 suite_backup() {
 	$MAKE deps-test build .cache/programs.tar.gz .cache/tools/nfpm .cache/host-root.tar
 	WHERRY_OFFSITE=1 gotest 60m "$RUN" ./e2e ./e2e/systemd
+}
+
+# RUN selects some of Wherry's own tests, and leaves out those of Kubernetes.
+suite_snapshots() {
+	$MAKE deps-test build .cache/programs.tar.gz
+	WHERRY_SNAPSHOTS=1 gotest 60m "${RUN:-^TestSnapshots}" ./e2e
+	[[ -n $RUN ]] || $MAKE conformance DRIVER="$PWD/e2e/conformance/local-driver.yaml" FOCUS='Driver: local.wherry.dev' \
+		LABELS='Feature: consistsOf VolumeSnapshotDataSource' PARALLEL=4
 }
 
 suite_compose() {

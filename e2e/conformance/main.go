@@ -48,6 +48,7 @@ func run(ctx context.Context) (err error) {
 	flag.StringVar(&s.labels, "labels", standard, "run only tests with these labels, a filter of ginkgo; empty: all tests")
 	flag.StringVar(&s.dir, "dir", "", "the directory with the suite's programs and images")
 	flag.StringVar(&s.images, "images", "", "a directory with further image archives for the nodes")
+	flag.StringVar(&s.driver, "driver", "", "the absolute path of a file for the suite's flag -storage.testdriver")
 	flag.StringVar(&s.out, "out", "", "the directory for the log and the JUnit report; the default is report in -dir")
 	flag.StringVar((*string)(&s.families), "families", string(testbed.IPv4), "the testbed's address families: ipv4, ipv6 or dual")
 	flag.IntVar(&s.nodes, "nodes", 2, "the number of nodes; the suite requires two, and a few tests outside Conformance three")

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -87,12 +88,9 @@ func printSnapshots(out io.Writer, rows [][]string) error {
 	fmt.Fprintln(w, "\nNAMESPACE\tSNAPSHOT\tCLAIM\tNODE\tSIZE\tTAKEN\tSTATUS")
 	for _, row := range rows {
 		for i, cell := range row {
-			row[i] = strings.Join(strings.Fields(cell), " ") // users and nodes choose some texts
-			if row[i] == "" {
-				row[i] = "-"
-			}
+			row[i] = cmp.Or(cell, "-")
 		}
-		fmt.Fprintln(w, strings.Join(row, "\t"))
+		printRow(w, row...)
 	}
 	return w.Flush()
 }
