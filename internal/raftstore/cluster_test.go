@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -136,6 +137,7 @@ type cluster struct {
 	net     *network
 	log     *slog.Logger
 	report  func(DiskReport) // for members that start later; may be nil
+	last    []string         // the members that start with LeadLast
 
 	mu sync.Mutex
 	// resolves reports whether a member can look up the addresses of the others; see resolve.
@@ -206,7 +208,7 @@ func (c *cluster) config(id, address string) Config {
 	return Config{
 		Log: c.kind, FS: fs, DiskReport: c.report,
 		ID: id, Address: address, Cluster: c.id, Dir: filepath.Join(c.dir, id), Codec: storetest.Codec(),
-		Logger: c.log.With("member", id), Limits: c.limits, Timeouts: c.timeout,
+		Logger: c.log.With("member", id), Limits: c.limits, Timeouts: c.timeout, LeadLast: slices.Contains(c.last, id),
 		Find: func(_ context.Context, other, _ string) []string {
 			c.mu.Lock()
 			defer c.mu.Unlock()

@@ -47,6 +47,9 @@ type Config struct {
 	Metrics  *prometheus.Registry
 	Timeouts Timeouts
 	Limits   Limits
+	// LeadLast makes this replica avoid leading. It votes and may win an election, but transfers leadership as soon as
+	// a voter without LeadLast can take it.
+	LeadLast bool
 
 	// Log is the kind of log for a new data directory: LogWherry (the default) or LogBolt. An
 	// existing bolt log is converted when it is opened with LogWherry; a segmented log is never
@@ -113,6 +116,14 @@ type Limits struct {
 
 // call returns the timeout for small requests to another member.
 func (t Timeouts) call() time.Duration { return max(time.Second, 2*t.Heartbeat) }
+
+// preVoteDelay returns how long this replica waits before it asks for pre-votes.
+func (c Config) preVoteDelay() time.Duration {
+	if !c.LeadLast {
+		return 0
+	}
+	return c.Timeouts.Election / 2
+}
 
 func (c Config) withDefaults() Config {
 	set(&c.Timeouts.Heartbeat, 450*time.Millisecond)

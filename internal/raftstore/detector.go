@@ -74,11 +74,17 @@ func (a *detector) silence(leader raft.ServerID) time.Duration {
 	if rank < 0 {
 		return 0
 	}
+	delay := time.Duration(rank) * stagger
+	if a.s.cfg.LeadLast {
+		// A follower denies pre-votes until it has noticed the failure. So this replica notices first, and asks last:
+		// see preVoteDelay.
+		delay = -stagger / 2
+	}
 	own := a.s.cfg.Timeouts
 	if a.connected(string(leader)) {
-		return own.Heartbeat*5/4 + time.Duration(rank)*stagger
+		return own.Heartbeat*5/4 + delay
 	}
-	return own.Lease + stagger/2 + time.Duration(rank)*stagger
+	return own.Lease + stagger/2 + delay
 }
 
 // run monitors the leader until the store closes.

@@ -22,6 +22,9 @@ type Leadership struct {
 	// Ready reports whether this replica leads and has applied every write that was ever
 	// acknowledged. Controllers may start then.
 	Ready bool
+	// Interim reports whether this replica leads with Config.LeadLast, and expects to transfer leadership in a moment.
+	// Starting the controllers would be wasted work.
+	Interim bool
 	// Term is the Raft term, which increases with every election.
 	Term uint64
 }
@@ -32,6 +35,7 @@ type lead struct {
 	now     Leadership
 	changed chan struct{}
 	ready   uint64 // the term in which this replica is ready, or 0
+	settled uint64 // the last term in which this replica has ceased to be an interim leader
 }
 
 // Leadership returns the current state, and a channel that is closed when it changes.
@@ -61,6 +65,7 @@ func (s *Store) refresh() {
 	now := Leadership{ID: string(id), Address: string(address), Term: s.raft.CurrentTerm()}
 	now.Leader = now.ID == s.cfg.ID && s.leads()
 	now.Ready = now.Leader && l.ready == now.Term
+	now.Interim = now.Leader && s.cfg.LeadLast && l.settled != now.Term
 	if now != l.now {
 		l.now = now
 		close(l.changed)
@@ -71,6 +76,14 @@ func (s *Store) refresh() {
 func (s *Store) setReady(term uint64) {
 	s.lead.mu.Lock()
 	s.lead.ready = term
+	s.lead.mu.Unlock()
+	s.refresh()
+}
+
+// settleTerm ends Leadership.Interim for the rest of a term.
+func (s *Store) settleTerm(term uint64) {
+	s.lead.mu.Lock()
+	s.lead.settled = term
 	s.lead.mu.Unlock()
 	s.refresh()
 }

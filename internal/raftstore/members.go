@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 )
 
 // Member is a replica as listed in the Raft configuration.
@@ -75,13 +75,30 @@ func (s *Store) ReplaceMember(ctx context.Context, old, id, address string) erro
 			return err
 		}
 	}
-	add := &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_Add{Add: &wherryv1.AddMember{Id: id, Address: address}}}
-	if err := s.change(ctx, add); err != nil {
-		return fmt.Errorf("add member %s: %w", id, err)
+	if err := s.AddNonvoter(ctx, id, address); err != nil {
+		return err
 	}
 	promote := &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_PromoteId{PromoteId: id}}
 	if err := s.change(ctx, promote); err != nil {
 		return fmt.Errorf("promote member %s to voter: %w", id, err)
+	}
+	return nil
+}
+
+// AddNonvoter adds a replica that receives the log and has no vote. An existing member gets the new address and keeps its
+// role. It may be called on any replica.
+func (s *Store) AddNonvoter(ctx context.Context, id, address string) error {
+	add := &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_Add{Add: &wherryv1.AddMember{Id: id, Address: address}}}
+	if err := s.change(ctx, add); err != nil {
+		return fmt.Errorf("add member %s: %w", id, err)
+	}
+	return nil
+}
+
+// DemoteMember takes the vote from a replica. It may be called on any replica.
+func (s *Store) DemoteMember(ctx context.Context, id string) error {
+	if err := s.change(ctx, &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_DemoteId{DemoteId: id}}); err != nil {
+		return fmt.Errorf("demote member %s: %w", id, err)
 	}
 	return nil
 }
@@ -111,21 +128,31 @@ func (s *Store) change(ctx context.Context, m *wherryv1.ChangeRequest) error {
 	if err := s.err(); err != nil {
 		return err
 	}
+	transfer, ok := m.GetChange().(*wherryv1.ChangeRequest_TransferToId)
+	toAny := ok && transfer.TransferToId == ""
+	var from raft.ServerID // a transfer to any member must not be repeated at the next leader
 	for try := 0; ; try++ {
 		_, changed := s.Leadership()
-		err := s.changeOnce(ctx, m)
+		if toAny && from == "" {
+			_, from = s.raft.LeaderWithID()
+		}
+		err := s.changeOnce(ctx, m, string(from))
 		if err == nil || !errors.Is(err, apierr.ErrUnavailable) || !s.pause(ctx, changed, try) {
 			return err
 		}
 	}
 }
 
-func (s *Store) changeOnce(ctx context.Context, m *wherryv1.ChangeRequest) error {
+// changeOnce makes one attempt. If only is not empty, it does nothing unless that member is the leader.
+func (s *Store) changeOnce(ctx context.Context, m *wherryv1.ChangeRequest, only string) error {
 	if s.leads() {
+		if only != "" && only != s.cfg.ID {
+			return nil
+		}
 		return s.changeLocally(ctx, m)
 	}
 	p, err := s.leaderPeer()
-	if err != nil {
+	if err != nil || only != "" && only != p.ID {
 		return err
 	}
 	asking, cancel := s.whileLeads(ctx, p.ID)
@@ -172,6 +199,8 @@ func (s *Store) changeHere(ctx context.Context, m *wherryv1.ChangeRequest) error
 		return s.add(ctx, member(c.Add.GetId()), c.Add)
 	case *wherryv1.ChangeRequest_PromoteId:
 		return s.promote(ctx, member(c.PromoteId), c.PromoteId)
+	case *wherryv1.ChangeRequest_DemoteId:
+		return s.demote(ctx, servers, member(c.DemoteId), c.DemoteId)
 	case *wherryv1.ChangeRequest_RemoveId:
 		return s.remove(ctx, servers, member(c.RemoveId))
 	case *wherryv1.ChangeRequest_TransferToId:
@@ -230,16 +259,34 @@ func (s *Store) remove(ctx context.Context, all []raft.Server, gone *raft.Server
 	if gone == nil {
 		return nil
 	}
-	voters := 0
-	for _, m := range all {
-		if m.Suffrage == raft.Voter && m.ID != gone.ID {
-			voters++
-		}
-	}
-	if voters == 0 {
-		return apierr.BadRequest("%s is the only member that votes: join another controld before you remove it", gone.ID)
+	if err := refuseLastVoter(all, gone.ID); err != nil {
+		return err
 	}
 	return changed(s.await(ctx, s.raft.RemoveServer(gone.ID, 0, within(ctx))))
+}
+
+// demote takes the vote from a member, unless it is the only voter.
+func (s *Store) demote(ctx context.Context, all []raft.Server, now *raft.Server, id string) error {
+	if now == nil {
+		return apierr.NotFound("members", id)
+	}
+	if err := refuseLastVoter(all, now.ID); err != nil {
+		return err
+	}
+	return changed(s.await(ctx, s.raft.DemoteVoter(now.ID, 0, within(ctx))))
+}
+
+func refuseLastVoter(all []raft.Server, id raft.ServerID) error {
+	if slices.ContainsFunc(all, func(m raft.Server) bool { return m.Suffrage == raft.Voter && m.ID != id }) {
+		return nil
+	}
+	return LastVoter(string(id))
+}
+
+// LastVoter returns the error for a change that would leave the cluster without a voter.
+func LastVoter(id string) error {
+	return apierr.BadRequest("%s is the only member that votes: first join another controld, "+
+		"or give a standby a vote with `wherry cluster members promote`", id)
 }
 
 // catchUp is how many entries a member may lag behind when it becomes a voter.
@@ -292,13 +339,17 @@ func (s *Store) transfer(ctx context.Context, to *raft.Server, id string) error 
 	case id == "" && s.voters() < 2:
 		return apierr.BadRequest("no other member votes, so none can become the leader")
 	case id == "":
-		return changed(s.await(ctx, s.raft.LeadershipTransfer()))
+		return changed(s.transferToBest(ctx))
 	case to == nil:
 		return apierr.NotFound("members", id)
 	case to.Suffrage != raft.Voter:
-		return apierr.BadRequest("member %s has no vote yet, so it cannot become the leader: try again when it has caught up", id)
+		return apierr.BadRequest("member %s has no vote yet, so it cannot become the leader: try again when it has caught up, "+
+			"or run `wherry cluster members promote` if it is a standby", id)
 	case s.transport.IsAway(id):
 		return apierr.New(apierr.ErrConflict, "member %s does not respond, so it cannot become the leader: choose another", id)
+	case s.transport.Follower(id).LeadsLast && !s.cfg.LeadLast:
+		return apierr.New(apierr.ErrConflict, "member %s has the setting lead: last, so it would give the leadership away again: "+
+			"choose another, or remove the setting from its controld.yaml", id)
 	}
 	return changed(s.await(ctx, s.raft.LeadershipTransferToServer(to.ID, to.Address)))
 }
@@ -323,69 +374,4 @@ func within(ctx context.Context) time.Duration {
 		return max(time.Until(deadline), time.Millisecond)
 	}
 	return 10 * time.Second
-}
-
-// maintainAddress keeps this member's address in the configuration correct until the store closes.
-func (s *Store) maintainAddress() {
-	look := time.NewTicker(time.Second)
-	defer look.Stop()
-	for {
-		select {
-		case <-look.C:
-			s.announce()
-		case <-s.ctx.Done():
-			return
-		}
-	}
-}
-
-// announce corrects this member's address in the configuration if it has changed. The other
-// members, including the leader, cannot reach the old address, so announce contacts each member in
-// turn.
-func (s *Store) announce() {
-	members := s.Members()
-	var stale bool
-	for _, m := range members {
-		stale = stale || m.ID == s.cfg.ID && m.Address != s.cfg.Address
-	}
-	if !stale {
-		return
-	}
-	m := &wherryv1.ChangeRequest{
-		Change: &wherryv1.ChangeRequest_Add{Add: &wherryv1.AddMember{Id: s.cfg.ID, Address: s.cfg.Address, Move: true}},
-		Relay:  true,
-	}
-	if s.leads() {
-		ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Timeouts.Request)
-		defer cancel()
-		if err := s.changeHere(ctx, m); err != nil {
-			s.log.Warn("update this member's address failed", "err", err)
-		}
-		return
-	}
-	for _, other := range members {
-		if other.ID == s.cfg.ID {
-			continue
-		}
-		err := s.announceTo(other, m)
-		switch {
-		case err == nil:
-			s.log.Info("reported the new address to the members", "address", s.cfg.Address, "member", other.ID)
-			return
-		case errors.Is(err, apierr.ErrConflict):
-			s.fail(err)
-			return
-		}
-	}
-}
-
-// announceTo asks another member for a change, which it forwards to the leader.
-func (s *Store) announceTo(other Member, m *wherryv1.ChangeRequest) error {
-	ctx, cancel := context.WithTimeout(s.ctx, 3*raftnet.PingTimeout) // the leader checks whether the old address still answers
-	defer cancel()
-	p, err := s.transport.Peer(other.ID, other.Address)
-	if err != nil {
-		return err
-	}
-	return p.Change(ctx, m)
 }

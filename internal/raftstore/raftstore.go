@@ -60,6 +60,8 @@ type Store struct {
 	elected  chan bool
 	compact  wake.Signal
 
+	predecessor predecessor
+
 	// running is set to raft once NewRaft has returned, because the state machine already runs
 	// before that.
 	running atomic.Pointer[raft.Raft]
@@ -108,6 +110,7 @@ func Open(cfg Config) (*Store, error) {
 	s.transport = raftnet.New(requests, raftnet.Config{
 		ID: cfg.ID, Address: cfg.Address, Cluster: cfg.Cluster, Dial: cfg.Dial, Find: cfg.Find, Authorize: cfg.Authorize,
 		Logger: cfg.Logger, Log: d.Log, CallTimeout: cfg.Timeouts.call(), FindInterval: cfg.Timeouts.Find,
+		PreVoteDelay: cfg.preVoteDelay(),
 	}, replica{s})
 	s.reads.s = s
 	s.detector = newDetector(s)
@@ -166,6 +169,9 @@ func (s *Store) start() error {
 	s.spawn(s.maintainAddress)
 	s.spawn(s.compactLog)
 	s.spawn(s.watchDisk)
+	if s.cfg.LeadLast {
+		s.spawn(s.leadLast)
+	}
 	return nil
 }
 
@@ -254,17 +260,6 @@ func (s *Store) Close(ctx context.Context) error {
 		err = errors.Join(err, s.disk.Close())
 	})
 	return err
-}
-
-// handOver transfers leadership. If the transfer fails, the other members still elect a leader,
-// after the election timeout.
-func (s *Store) handOver(ctx context.Context) {
-	if ctx.Err() != nil || !s.leads() || s.voters() < 2 {
-		return
-	}
-	if err := s.await(ctx, s.raft.LeadershipTransfer()); err != nil {
-		s.log.Info("transfer leadership failed", "err", err)
-	}
 }
 
 // await waits for the result of a Raft future, until ctx ends.

@@ -15,17 +15,24 @@ type peerHealth struct {
 	away chan struct{}
 	// waiting counts the requests that wait for away to be closed.
 	waiting int
+	fitness Fitness
+}
+
+// healthLocked returns a member's entry, which it creates if needed.
+func (t *Transport) healthLocked(id string) *peerHealth {
+	p := t.health[id]
+	if p == nil {
+		p = &peerHealth{}
+		t.health[id] = p
+	}
+	return p
 }
 
 // recordHeartbeat records the result of a heartbeat.
 func (t *Transport) recordHeartbeat(id string, err error) {
 	t.healthMu.Lock()
 	defer t.healthMu.Unlock()
-	p := t.health[id]
-	if p == nil {
-		p = &peerHealth{}
-		t.health[id] = p
-	}
+	p := t.healthLocked(id)
 	switch {
 	case err != nil && p.away == nil:
 		p.away = make(chan struct{})

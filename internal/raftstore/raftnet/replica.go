@@ -26,6 +26,8 @@ type Config struct {
 	// FindInterval is the interval at which a follower checks that the other members are at their
 	// listed addresses.
 	FindInterval time.Duration
+	// PreVoteDelay delays this member's elections, so that another candidate can win first.
+	PreVoteDelay time.Duration
 }
 
 // Log is the part of the log that the transport uses.
@@ -52,6 +54,10 @@ type Replica interface {
 	// Connected is called when a member opens a stream for entries or heartbeats, and ended when the
 	// stream has ended.
 	Connected(id string) (ended func())
+	// Fitness describes this member as a leader. It must not block.
+	Fitness() Fitness
+	// Chosen is called when a leader transfers its leadership to this member.
+	Chosen(by string)
 
 	// Forward proposes the commands of another member. It calls answer once, with all outcomes.
 	Forward(ctx context.Context, commands [][]byte, answer func([]wherryv1.ForwardOutcome))

@@ -179,6 +179,9 @@ func (v *service) answer(
 			a.answer.Error = err.Error()
 			a.answer.Success = false
 		}
+		own := v.t.replica.Fitness()
+		a.answer.LeadsLast = own.LeadsLast
+		a.answer.DiskFull = own.DiskFull
 		if err := stream.Send(a.answer); err != nil {
 			return err
 		}
@@ -254,6 +257,10 @@ func (v *service) PreVote(ctx context.Context, m *wherryv1.PreVoteRequest) (*whe
 
 // TimeoutNow implements wherryv1.RaftServer.
 func (v *service) TimeoutNow(ctx context.Context, m *wherryv1.TimeoutNowRequest) (*wherryv1.TimeoutNowResponse, error) {
+	if err := v.authorize(ctx); err != nil {
+		return nil, err
+	}
+	v.t.replica.Chosen(m.GetHeader().GetId()) // before the election begins
 	r, err := submitAs[*raft.TimeoutNowResponse](ctx, v, m.GetHeader(), &raft.TimeoutNowRequest{RPCHeader: headerIn(m.GetHeader())}, nil)
 	if err != nil {
 		return nil, err

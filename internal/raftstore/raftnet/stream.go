@@ -27,6 +27,7 @@ type appendStream struct {
 	to      recipient
 	durable func() uint64
 	stopped func() error
+	heard   func(id string, m *wherryv1.AppendResponse) // is called with every answer
 	timeout time.Duration
 	room    chan struct{} // holds a token for each request in flight
 	dead    chan struct{} // closed when the stream has ended
@@ -64,7 +65,7 @@ func (t *Transport) openAppend(to recipient, conn grpc.ClientConnInterface, open
 		return nil, fmt.Errorf("open append stream: %w", err)
 	}
 	s := &appendStream{
-		stream: stream, cancel: cancel, to: to, durable: t.cfg.Log.Durable, stopped: t.replica.Err, timeout: answer,
+		stream: stream, cancel: cancel, to: to, durable: t.cfg.Log.Durable, stopped: t.replica.Err, heard: t.recordFitness, timeout: answer,
 		room: make(chan struct{}, room), dead: make(chan struct{}),
 	}
 	s.timer = time.AfterFunc(answer, cancel)
@@ -152,6 +153,7 @@ func (s *appendStream) receive() {
 		if m.GetError() != "" {
 			c.err = errors.New(m.GetError())
 		}
+		s.heard(s.to.member, m)
 		appendResponseIn(m, c.resp)
 		c.finish()
 		<-s.room

@@ -156,6 +156,9 @@ func (t *Transport) RequestVote(
 func (t *Transport) RequestPreVote(
 	id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse,
 ) error {
+	if t.cfg.PreVoteDelay > 0 && !wake.Sleep(t.ctx, t.cfg.PreVoteDelay) {
+		return ErrClosed
+	}
 	return t.sendVoteRequest(id, target, 2*req.Term, func(ctx context.Context, to recipient, c wherryv1.RaftClient) error {
 		m, err := c.PreVote(ctx, &wherryv1.PreVoteRequest{
 			Header: to.headerOut(req.RPCHeader), Term: req.Term,

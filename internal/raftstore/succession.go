@@ -1,0 +1,164 @@
+package raftstore
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
+)
+
+const (
+	// successorPoll is the interval at which a leader with Config.LeadLast looks for a successor.
+	successorPoll = 100 * time.Millisecond
+	// maxInterim is how long such a leader stays interim while no transfer succeeds.
+	maxInterim = 5 * time.Second
+	// lastTransferRetry limits the back-off between its failed transfers. Writes wait during each attempt.
+	lastTransferRetry = time.Minute
+)
+
+// candidate is another voter, as the leader knows it.
+type candidate struct {
+	Member
+	raftnet.Follower
+}
+
+// answers reports whether the candidate has confirmed an entry of this leader, and still responds.
+func (c candidate) answers() bool { return c.Acked > 0 && !c.Away }
+
+// eager reports whether nothing is known against the candidate as a leader.
+func (c candidate) eager() bool { return !c.Away && !c.LeadsLast && !c.DiskFull }
+
+// rank orders candidates that answer: a lower rank is a better leader.
+func (c candidate) rank() int {
+	switch {
+	case c.DiskFull:
+		return 2
+	case c.LeadsLast:
+		return 1
+	default:
+		return 0
+	}
+}
+
+// successor returns the best candidate that answers. Among equals it chooses the longest log.
+func successor(all []candidate) (best candidate, ok bool) {
+	for _, c := range all {
+		if c.answers() && (!ok || c.rank() < best.rank() || c.rank() == best.rank() && c.Acked > best.Acked) {
+			best = c
+			ok = true
+		}
+	}
+	return best, ok
+}
+
+// candidates returns the other voters.
+func (s *Store) candidates() []candidate {
+	var all []candidate
+	for _, m := range s.Members() {
+		if m.Voter && m.ID != s.cfg.ID {
+			all = append(all, candidate{m, s.transport.Follower(m.ID)})
+		}
+	}
+	return all
+}
+
+// transferToBest transfers leadership to the best successor. If no voter has answered yet, the library chooses.
+func (s *Store) transferToBest(ctx context.Context) error {
+	if best, ok := successor(s.candidates()); ok {
+		return s.transferTo(ctx, best.Member)
+	}
+	return s.await(ctx, s.raft.LeadershipTransfer())
+}
+
+func (s *Store) transferTo(ctx context.Context, m Member) error {
+	return s.await(ctx, s.raft.LeadershipTransferToServer(raft.ServerID(m.ID), raft.ServerAddress(m.Address)))
+}
+
+// handOver transfers leadership. If the transfer fails, the other members still elect a leader,
+// after the election timeout.
+func (s *Store) handOver(ctx context.Context) {
+	if ctx.Err() != nil || !s.leads() || s.voters() < 2 {
+		return
+	}
+	if err := s.transferToBest(ctx); err != nil {
+		s.log.Info("transfer leadership failed", "err", err)
+	}
+}
+
+// leadLast gives away every term that this replica wins, until the store closes.
+func (s *Store) leadLast() {
+	for {
+		now, changed := s.Leadership()
+		if now.Ready {
+			s.yieldTerm(now.Term)
+		}
+		if !wake.Wait(s.ctx, changed, nil) {
+			return
+		}
+	}
+}
+
+// yieldTerm transfers leadership as soon as an eager candidate answers, and returns when the term has ended. Members
+// that lead last are not eager, so leadership does not circle among them.
+func (s *Store) yieldTerm(term uint64) {
+	began := time.Now()
+	retry := backoff.Backoff{First: successorPoll, Last: lastTransferRetry}
+	var next time.Time // of the next attempt
+	for s.leads() && s.raft.CurrentTerm() == term {
+		eager := slices.DeleteFunc(s.candidates(), func(c candidate) bool {
+			return !c.eager() || s.predecessor.recently(c.ID, s.cfg.Timeouts.Request)
+		})
+		if len(eager) == 0 || time.Since(began) >= maxInterim {
+			s.settleTerm(term)
+		}
+		if best, ok := successor(eager); !ok {
+			retry.Reset()
+			next = time.Time{}
+		} else if !time.Now().Before(next) {
+			s.log.Info("this member leads last; transferring leadership", "to", best.ID)
+			if err := s.transferTo(s.ctx, best.Member); err != nil && s.ctx.Err() == nil {
+				s.log.Warn("transfer leadership failed; retrying", "to", best.ID, "err", err)
+			}
+			next = time.Now().Add(retry.Next())
+		}
+		if !wake.Sleep(s.ctx, successorPoll) {
+			return
+		}
+	}
+}
+
+// predecessor is the leader that last transferred leadership to this replica. A leader chooses a member that leads last
+// only if it must go, for example because it stops or is being removed. So leadership must not return to it at once.
+type predecessor struct {
+	mu sync.Mutex
+	id string
+	at time.Time
+}
+
+func (p *predecessor) record(id string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.id = id
+	p.at = time.Now()
+}
+
+// recently reports whether a member has transferred leadership to this replica within d.
+func (p *predecessor) recently(id string, d time.Duration) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.id == id && time.Since(p.at) < d
+}
+
+// Fitness implements raftnet.Replica.
+func (r replica) Fitness() raftnet.Fitness {
+	return raftnet.Fitness{LeadsLast: r.cfg.LeadLast, DiskFull: r.disk.Log.Full()}
+}
+
+// Chosen implements raftnet.Replica.
+func (r replica) Chosen(by string) { r.predecessor.record(by) }
