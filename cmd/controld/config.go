@@ -67,6 +67,7 @@ type config struct {
 	HTTPSPort     uint16 `json:"https-port"`
 	GRPCPort      uint16 `json:"grpc-port"`
 
+	Lead             string   `json:"lead"`
 	RolloutHold      duration `json:"rollout-hold"`
 	HeartbeatTimeout duration `json:"heartbeat-timeout"`
 	ElectionTimeout  duration `json:"election-timeout"`
@@ -116,12 +117,18 @@ func defaults() config {
 	return config{
 		Name: strings.ToLower(host), DataDir: defaultDataDir,
 		HTTPSPort: defaultHTTPSPort, GRPCPort: defaultGRPCPort,
-		RolloutHold:      duration(3 * time.Second),
+		Lead: leadNormally, RolloutHold: duration(3 * time.Second),
 		HeartbeatTimeout: duration(450 * time.Millisecond), ElectionTimeout: duration(450 * time.Millisecond),
 		CacheMiB: 16, Log: raftstore.LogWherry, AuditLogMaxMiB: 100, AuditLogMaxFiles: 10, AuditLogMaxDays: 30,
 		LogLevel: "info", DebugSocket: "/run/wherry/controld-debug.sock",
 	}
 }
+
+// The values of the setting lead.
+const (
+	leadNormally = "normal"
+	leadLast     = "last"
+)
 
 // The defaults for a new cluster.
 const (
@@ -154,6 +161,8 @@ func (c *config) flags(cmd *cobra.Command) {
 	f.StringVar(&c.ListenAddress, "listen-address", c.ListenAddress, "IP address to listen on; default: all")
 	f.Uint16Var(&c.HTTPSPort, "https-port", c.HTTPSPort, "port of the Kubernetes API; must be the same on every controld")
 	f.Uint16Var(&c.GRPCPort, "grpc-port", c.GRPCPort, "port for gRPC, used by API clients, nodes and other members")
+	f.StringVar(&c.Lead, "lead", c.Lead, "normal, or last for a member on a slow device: "+
+		"it votes, but leads only while no other member can")
 	f.DurationVar((*time.Duration)(&c.RolloutHold), "rollout-hold", c.RolloutHold.std(),
 		"how long a Deployment's rolling update waits after its first step, so that it can be paused while both old and new pods run")
 	f.DurationVar((*time.Duration)(&c.HeartbeatTimeout), "heartbeat-timeout", c.HeartbeatTimeout.std(),
@@ -230,6 +239,8 @@ func (c config) Validate() error {
 		return errors.New("https-port, grpc-port: must be 1 to 65535")
 	case c.HTTPSPort == c.GRPCPort:
 		return fmt.Errorf("https-port, grpc-port: both are %d; they must differ", c.GRPCPort)
+	case c.Lead != leadNormally && c.Lead != leadLast:
+		return fmt.Errorf("lead: %q: must be %s or %s", c.Lead, leadNormally, leadLast)
 	case c.RolloutHold < 0:
 		return fmt.Errorf("rollout-hold: %s: must not be negative", c.RolloutHold.std())
 	case c.HeartbeatTimeout.std() < 50*time.Millisecond:

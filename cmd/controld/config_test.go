@@ -71,6 +71,7 @@ func TestConfigIsRefused(t *testing.T) {
 		{"data-dir", "data-dir: ''\n", "", "data-dir:"},
 		{"same ports", "grpc-port: 6443\n", "", "must differ"},
 		{"rollout-hold", "rollout-hold: -1s\n", "", "rollout-hold:"},
+		{"lead", "lead: first\n", "", "must be normal or last"},
 		{"heartbeat-timeout", "heartbeat-timeout: 1ms\n", "", "heartbeat-timeout:"},
 		{"election-timeout", "election-timeout: 300ms\n", "", "election-timeout:"},
 		{"cache-mib", "cache-mib: -1\n", "", "cache-mib:"},

@@ -14,7 +14,7 @@ import (
 
 // joinCluster requests an identity from a cluster and writes the data with which the
 // daemon starts.
-func joinCluster(ctx context.Context, cfg config, addresses, tokenFile string, out io.Writer) error {
+func joinCluster(ctx context.Context, cfg config, addresses, tokenFile string, standby bool, out io.Writer) error {
 	if err := member.RefuseData(cfg.DataDir); err != nil {
 		return err
 	}
@@ -30,7 +30,9 @@ func joinCluster(ctx context.Context, cfg config, addresses, tokenFile string, o
 	if err != nil {
 		return err
 	}
-	m, err := cfg.member(self).Join(ctx, cfg.DataDir, list, token)
+	joiner := cfg.member(self)
+	joiner.Standby = standby
+	m, err := joiner.Join(ctx, cfg.DataDir, list, token)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,6 @@
 // Command controld is the control plane: it holds the cluster's state, the API,
 // the controllers, the scheduler and the CA. A cluster has one, three or five
-// members.
+// members, or one member and a standby.
 package main
 
 import (
@@ -53,7 +53,7 @@ func command() *cobra.Command {
 		}
 		return run(ctx, cfg)
 	})
-	root.AddCommand(initCommand(), joinCommand(), leaveCommand(), restoreCommand(), drillCommand(), recoverCommand())
+	root.AddCommand(initCommand(), joinCommand(), leaveCommand(), restoreCommand(), drillCommand(), recoverCommand(), takeoverCommand())
 	return root
 }
 
@@ -79,8 +79,9 @@ func joinCommand() *cobra.Command {
 		Example: "  wherry cluster token create --role control >token\n  controld join 10.0.0.1:7443 --token-file token",
 	}
 	token := cmd.Flags().String("token-file", "", "file with the join token, created with: wherry cluster token create --role control")
+	standby := cmd.Flags().Bool("standby", false, "join as the second of two members, with a copy of the state but without a vote")
 	withConfig(cmd, func(ctx context.Context, cfg config, args []string) error {
-		return joinCluster(ctx, cfg, args[0], *token, os.Stdout)
+		return joinCluster(ctx, cfg, args[0], *token, *standby, os.Stdout)
 	})
 	return cmd
 }

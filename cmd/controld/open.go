@@ -82,6 +82,9 @@ func (d *controld) openMember() (err error) {
 	if d.member, d.keys, err = member.Open(d.cfg.DataDir); err != nil {
 		return err
 	}
+	if err := d.member.CheckDeposed(d.cfg.DataDir); err != nil {
+		return err
+	}
 	if err := d.cfg.fixed(d.member.Settings); err != nil {
 		return err
 	}
@@ -117,12 +120,11 @@ func (d *controld) openStore(codec *api.Codec) error {
 		pins.Follow(v)
 	}
 	d.dial = peers.Dialer{TLS: d.keys.ClientConfig(pins.CheckRaft)}
-	finder := peers.Finder{SharedNames: d.cfg.ServerNames, Joined: d.member.Joined}
 	d.raft, err = d.member.OpenRaft(d.cfg.DataDir, raftstore.Config{
 		Address: d.address, Cluster: d.member.Settings.ClusterID, Codec: codec, Sealer: d.keyring,
-		Dial: d.dial.ConnectRaft, Find: finder.Find, Authorize: onlyMembers(members), Logger: d.log, Metrics: d.metrics,
+		Dial: d.dial.ConnectRaft, Find: d.finder().Find, Authorize: onlyMembers(members), Logger: d.log, Metrics: d.metrics,
 		Timeouts: raftstore.Timeouts{Heartbeat: d.cfg.HeartbeatTimeout.std(), Election: d.cfg.ElectionTimeout.std()},
-		Log:      d.cfg.Log, DiskReport: d.disk.Report, FS: d.cfg.fs,
+		Log:      d.cfg.Log, DiskReport: d.disk.Report, FS: d.cfg.fs, LeadLast: d.cfg.Lead == leadLast,
 	})
 	if err != nil {
 		return err
@@ -130,6 +132,11 @@ func (d *controld) openStore(codec *api.Codec) error {
 	pins.Use(d.raft)
 	d.keyring.Use(d.raft)
 	return nil
+}
+
+// finder returns the Finder for members whose addresses have changed.
+func (d *controld) finder() peers.Finder {
+	return peers.Finder{SharedNames: d.cfg.ServerNames, Joined: d.member.Joined}
 }
 
 // openServices creates the API server, the authenticator, and the services for members and nodes.
@@ -159,7 +166,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Peer: d.verifier.FromContext, Certificate: d.verifier.Certificate,
 		As: func(u api.User) cluster.APIWriter { return d.api.As(u) }, Ask: d.dial.CheckHealth, Now: time.Now, Log: d.log,
 		LastHeartbeat: func(node string) (time.Time, bool) { return d.nodes.LastHeartbeat(node) },
-		FetchVersion:  d.dial.Version, Disk: d.diskState,
+		FetchVersion:  d.dial.Version, Disk: d.diskState, LeadsLast: d.cfg.Lead == leadLast,
 		DataLevel:      func() level.Level { return d.membership.DataLevel() },
 		Authentication: d.authenticationState,
 		RotateTokens: func(ctx context.Context, finish bool) (string, int, error) {

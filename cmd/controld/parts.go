@@ -13,10 +13,12 @@ import (
 // stop in reverse order.
 func (d *controld) parts() []daemon.Part {
 	parts := []daemon.Part{
+		{Name: "question to the standby", Run: d.askStandby},
 		{Name: "gRPC", Run: d.serveGRPC},
 		{Name: "raft", Run: d.runRaft, Grace: 15 * time.Second},
 		daemon.Ready("custom resources", func(ctx context.Context) error { return d.definitions.Run(ctx, d.log) }),
 		{Name: "HTTPS", Run: d.serveHTTPS, Grace: 15 * time.Second},
+		daemon.Ready("takeover", d.standby.YieldData),
 		{Name: "membership", Run: d.membership.Enter},
 		daemon.Ready("certificate", d.certificate.Run),
 		daemon.Ready("pinned keys", d.recheck),
@@ -24,6 +26,7 @@ func (d *controld) parts() []daemon.Part {
 		daemon.Ready("CA", d.followCA),
 		daemon.Ready("administrator's kubeconfig", d.kubeconfig.Run),
 		daemon.Ready("member.json", d.membership.Maintain),
+		daemon.Ready("last contact", d.standby.RecordContact),
 		daemon.Ready("label of the node", func(ctx context.Context) error { return d.cluster.LabelNode(ctx, d.nodes.AwaitLocal) }),
 		daemon.Ready("relay of heartbeats", d.relay),
 		daemon.Ready("events of the disk", d.recordDiskEvents),
@@ -46,6 +49,15 @@ func (d *controld) parts() []daemon.Part {
 		parts = append(parts, daemon.Debug(d.cfg.DebugSocket, nil))
 	}
 	return parts
+}
+
+// askStandby is the first part, so that a voter serves nothing before it has asked its standby. A deposed voter closes its
+// replica at once, since the other parts may take seconds to stop.
+func (d *controld) askStandby(ctx context.Context, ready func()) error {
+	if err := d.voter.Run(ctx, ready); err != nil {
+		return errors.Join(err, d.closeRaft(ctx))
+	}
+	return nil
 }
 
 // runRaft returns when the replica fails. When ctx ends, it closes the replica.
@@ -85,7 +97,7 @@ func (d *controld) writable(context.Context) error { return d.raft.Writable() }
 // leading reports the leadership to daemon.WhileLeading.
 func (d *controld) leading() (uint64, bool, <-chan struct{}) {
 	now, changed := d.raft.Leadership()
-	return now.Term, now.Ready, changed
+	return now.Term, now.Ready && !now.Interim, changed
 }
 
 // recheck closes the connections of members and nodes as soon as their keys are

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -64,6 +65,9 @@ type controld struct {
 	kubeconfig  *upkeep.Kubeconfig
 	apiAddress  *upkeep.APIAddress
 	disk        *upkeep.Disk
+	standby     *upkeep.Standby
+	voter       *upkeep.Voter
+	pause       func() // stops all parts, for a takeover
 
 	events *events.Recorder
 	raft   *raftstore.Store
@@ -108,6 +112,27 @@ func run(ctx context.Context, cfg config) error {
 	if _, ok := daemon.Await(ctx, notify, log, "an address", cfg.online); !ok {
 		return nil
 	}
+	for ctx.Err() == nil {
+		if _, ok := daemon.Await(ctx, notify, log, "the data directory", cfg.dataFree); !ok {
+			break
+		}
+		if err := serve(ctx, cfg, notify, log); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// dataFree returns an error while a takeover has the member's data. Other errors are left to open, which knows their remedies.
+func (c config) dataFree() (struct{}, error) {
+	if paused, _ := member.Paused(c.DataDir); paused {
+		return struct{}{}, errors.New("a takeover is in progress")
+	}
+	return struct{}{}, nil
+}
+
+// serve runs all parts until ctx ends, or until a takeover wants the member's data.
+func serve(ctx context.Context, cfg config, notify *daemon.Notifier, log *slog.Logger) error {
 	d, err := open(ctx, cfg, log)
 	if err != nil {
 		return err
@@ -124,5 +149,8 @@ func run(ctx context.Context, cfg config) error {
 		d.health.Shutdown()
 		_ = notify.Stopping() // failure is harmless
 	})()
-	return daemon.Run(ctx, log, up, d.parts()...)
+	unpaused, pause := context.WithCancel(ctx)
+	defer pause()
+	d.pause = pause
+	return daemon.Run(unpaused, log, up, d.parts()...)
 }

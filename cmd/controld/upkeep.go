@@ -13,9 +13,11 @@ import (
 	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/cluster/peers"
 	"github.com/wherry-project/wherry/internal/cluster/upkeep"
 	"github.com/wherry-project/wherry/internal/network/vip"
 	"github.com/wherry-project/wherry/internal/pki"
+	"github.com/wherry-project/wherry/internal/pki/revoked"
 	"github.com/wherry-project/wherry/internal/raftstore"
 )
 
@@ -33,6 +35,25 @@ func (d *controld) openUpkeep() {
 		Warn:        d.recordWarning,
 		Log:         d.log,
 	})
+	d.standby = &upkeep.Standby{
+		DataDir: d.cfg.DataDir,
+		State:   d.raft,
+		Await:   d.membership.AwaitStandby,
+		Pause:   func() { d.pause() },
+		Log:     d.log,
+	}
+	d.voter = &upkeep.Voter{
+		DataDir: d.cfg.DataDir,
+		Member:  d.member,
+		Replica: d.raft,
+		Ask: func(ctx context.Context, address, key string) error {
+			_, err := peers.Pinned(d.keys, key).Version(ctx, address)
+			return err
+		},
+		Find:    d.finder().Find,
+		Revoked: revoked.Beside(d.cfg.file),
+		Log:     d.log,
+	}
 	names, addresses := d.cfg.wanted(d.own)
 	d.certificate = &upkeep.Certificate{
 		Keys:      d.keys,

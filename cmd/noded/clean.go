@@ -21,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/storage"
+	"github.com/wherry-project/wherry/internal/pki/revoked"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 	"github.com/wherry-project/wherry/internal/volumes"
@@ -78,7 +79,10 @@ func cleanHost(ctx context.Context, c config, also cleaning, out io.Writer) erro
 		cleanKubeletDir(ctx, c.KubeletDir)
 	}
 	also.data = also.data || fresh
-	return cleanData(c, h.local, also, out)
+	if err := cleanData(c, h.local, also, out); err != nil || !also.data && !also.identity {
+		return err
+	}
+	return revoked.Beside(c.path).Remove() // last, when the key that it may name is gone
 }
 
 // cleanData is the part of cleanHost that concerns the data directory and the volumes.

@@ -66,6 +66,7 @@ type cluster struct {
 	node    *node.Node
 	stop    func()      // the node, if it runs
 	removed atomic.Bool // the node was removed from the cluster
+	revoked bool        // the node knows that at its start
 
 	mu      sync.Mutex
 	refuse  error // the error of status updates
@@ -302,7 +303,7 @@ func (c *cluster) start() {
 		Runtime: rt, Network: c.net, Proxy: c.proxy,
 		Policies: fakePolicies{}, Announce: fakeAnnouncer{}, Images: imgs, Volumes: vols, Local: own,
 		Devices: devs, CSI: drivers,
-		Checkpoint: check, Tokens: tokens,
+		Checkpoint: check, Tokens: tokens, Revoked: c.revoked,
 		Dial: func(address string) (*grpc.ClientConn, error) {
 			return grpc.NewClient(address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 				grpc.WithUnaryInterceptor(apierr.ClientUnary),

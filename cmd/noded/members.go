@@ -13,8 +13,10 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/pki"
+	"github.com/wherry-project/wherry/internal/pki/revoked"
 )
 
 const (
@@ -27,6 +29,20 @@ const (
 // errRemovedMember is the reason for refusing a member. Its certificate remains valid until the
 // cluster's CA is replaced.
 var errRemovedMember = errors.New("this member was removed from the cluster")
+
+// checkRevoked returns the error that a member would answer if a deposed controld on this machine has recorded that the
+// node's key is removed. That controld then exits, which ends its session, so a check before each connection suffices.
+func checkRevoked(c config, id *pki.KeyPair, log *slog.Logger) error {
+	gone, err := revoked.Beside(c.path).Has(id.Self().Key)
+	if err != nil {
+		log.Warn("look for a takeover failed", "err", err)
+	}
+	if !gone {
+		return nil
+	}
+	return apierr.New(apierr.ErrUnauthorized, "%w when the standby took over; `journalctl -u controld` says how to join again",
+		pki.ErrRemoved)
+}
 
 // members helps a node to find the control plane after the members' addresses have changed. It provides the addresses that
 // were given to join, the members' names, and localhost.

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -145,27 +146,50 @@ func TestRemovedNode(t *testing.T) {
 	c.removed.Store(true)
 	c.members[0].kill()
 	c.members[0].start()
-	gone := func() error {
-		rt := c.m.Open()
-		defer rt.Close()
-		list, err := rt.List(t.Context())
-		if err != nil || len(list) != 0 {
-			return fmt.Errorf("runs %v, %w", list, err)
-		}
-		c.proxy.mu.Lock()
-		defer c.proxy.mu.Unlock()
-		if !c.proxy.removed {
-			return errors.New("the service rules were not removed")
-		}
-		return nil
-	}
-	c.eventually(gone)
+	c.eventually(c.runsNothing)
 	c.stop()
 	c.proxy.mu.Lock()
 	c.proxy.removed = false
 	c.proxy.mu.Unlock()
 	c.start()
-	c.eventually(gone)
+	c.eventually(c.runsNothing)
+}
+
+// runsNothing returns an error while the node has pods or service rules.
+func (c *cluster) runsNothing() error {
+	rt := c.m.Open()
+	defer rt.Close()
+	list, err := rt.List(c.t.Context())
+	if err != nil || len(list) != 0 {
+		return fmt.Errorf("runs %v, %w", list, err)
+	}
+	c.proxy.mu.Lock()
+	defer c.proxy.mu.Unlock()
+	if !c.proxy.removed {
+		return errors.New("the service rules were not removed")
+	}
+	return nil
+}
+
+// After a takeover, the former voter's node starts no pod: neither from its checkpoint, nor for a member that still accepts it.
+func TestRevokedNode(t *testing.T) {
+	c := up(t, 1)
+	c.pod("p", "serve")
+	c.is("p", corev1.PodRunning, true)
+	c.stop()
+	c.clear() // a power failure
+	c.revoked = true
+	c.start()
+	c.eventually(func() error {
+		if !c.node.Link.Connected() {
+			return errors.New("the node has no session")
+		}
+		return c.runsNothing()
+	})
+	time.Sleep(time.Second) // for the assignment
+	if pods := c.node.Pods(); len(pods) != 0 {
+		t.Errorf("the node has accepted %d pods", len(pods))
+	}
 }
 
 // Without any control plane, the pods in the checkpoint run, the DNS server answers and the

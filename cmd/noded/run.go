@@ -221,8 +221,11 @@ func open(
 		Images: h.images, Volumes: h.volumes, Local: h.local, CSI: h.csi, Devices: h.devices, Log: log,
 		Metrics: m.registry, Probes: prometheus.NewRegistry(), LimitMemory: h.runtime.LimitMemory,
 		Dial: func(address string) (*grpc.ClientConn, error) {
+			if err := checkRevoked(c, id, log); err != nil {
+				return nil, err
+			}
 			return dial(address, id, known, m.count)
-		}, Adopt: id.Adopt, Removed: known.remove, Refused: known.refused,
+		}, Adopt: id.Adopt, Removed: known.remove, Refused: known.refused, Revoked: checkRevoked(c, id, log) != nil,
 	}
 	p.Disk = disk.New(disk.Config{DataDir: c.DataDir, LogDir: c.LogDir, VolumeDir: c.VolumeDir, Log: log})
 	secret, err := os.ReadFile(filepath.Join(c.identityDir(), pki.KeyFile))

@@ -95,6 +95,13 @@ func (s *server) RemoveMember(_ context.Context, r *wherryv1.RemoveMemberRequest
 	return &wherryv1.RemoveMemberResponse{}, nil
 }
 
+func (s *server) SetStandby(_ context.Context, r *wherryv1.SetStandbyRequest) (*wherryv1.SetStandbyResponse, error) {
+	if r.GetId() == "a1" && r.GetStandby() {
+		return nil, status.Error(codes.InvalidArgument, "a1 is the only member that votes")
+	}
+	return &wherryv1.SetStandbyResponse{}, nil
+}
+
 func (s *server) RemoveNode(_ context.Context, r *wherryv1.RemoveNodeRequest) (*wherryv1.RemoveNodeResponse, error) {
 	if r.GetName() != "n1" {
 		return nil, apierr.NotFound("nodes", r.GetName())
@@ -269,6 +276,9 @@ func TestCommands(t *testing.T) {
 		{args: "cluster token create --role node --ttl 0s", err: "--ttl must be a duration"},
 		{args: "cluster token create --role node --print-join-command",
 			out: "wherry cluster join 10.0.0.1:7443 <<<token-ROLE_NODE-86400\n"},
+		{args: "cluster token create --role control --standby --print-join-command",
+			out: "wherry cluster join 10.0.0.1:7443 --standby <<<token-ROLE_CONTROL-86400\n"},
+		{args: "cluster token create --role control --standby", err: "--standby needs --role control and --print-join-command"},
 		{args: "cluster token create --role control --replace c2 --print-join-command",
 			out: "wherry cluster join 10.0.0.1:7443 --member --replace --name c2 <<<token-ROLE_CONTROL-86400\n"},
 		{args: "cluster backup " + archive, err: "already exists: choose another name, or use --force"},
@@ -315,6 +325,10 @@ func TestCommands(t *testing.T) {
 				"its disk still contains the cluster's keys and all Secrets: if it is not wiped, run `wherry cluster rotate-ca` and " +
 				"`wherry cluster rotate-token-key`, both also with --finish, and change the Secrets\n"},
 		{args: "cluster members remove a1", err: "is the only member that votes"},
+		{args: "cluster members demote c2", out: "controld c2 is now the standby\n"},
+		{args: "cluster members demote c1", err: "is the only member that votes"},
+		{args: "cluster members promote c1", out: "controld c1 is now a voter\n"},
+		{args: "cluster members promote c9", err: `no controld is named "c9"`},
 		{args: "cluster members transfer-leadership", out: "leadership transferred to another controld\n"},
 		{args: "cluster members transfer-leadership c2", out: "leadership transferred to c2\n"},
 		{args: "cluster members transfer-leadership c9", err: `no controld is named "c9"`},

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -30,7 +31,7 @@ func clusterCommand(s *session) *cobra.Command {
 	token.AddCommand(c.tokenCreate(), c.tokenList(), c.tokenDelete())
 	root.AddCommand(createCommand(s), joinMachineCommand(s), token,
 		c.members(), c.nodes(), c.kubeconfig(),
-		c.backup(), c.restore(), c.recover(), c.upgrade(),
+		c.backup(), c.restore(), c.recover(), c.takeover(), c.upgrade(),
 		c.rotateSealingKey(), c.rotateTokenKey(), c.rotateCA())
 	return root
 }
@@ -39,12 +40,17 @@ func clusterCommand(s *session) *cobra.Command {
 type tokenFlags struct {
 	role, replace string
 	printCommand  bool
+	standby       bool
 	ttl           time.Duration
 }
 
 func (f tokenFlags) validate() error {
 	if f.role != "node" && f.role != "control" {
 		return fmt.Errorf("--role must be node or control, not %q", f.role)
+	}
+	if f.standby && (f.role != "control" || !f.printCommand) {
+		return errors.New("--standby needs --role control and --print-join-command: " +
+			"a standby joins with an ordinary control token, and `wherry cluster join --standby`")
 	}
 	if f.ttl < time.Second {
 		return fmt.Errorf("--ttl must be a duration such as 30m or 24h, not %v", f.ttl)
@@ -55,7 +61,9 @@ func (f tokenFlags) validate() error {
 // joinFlags returns the flags with which a machine uses the token.
 func (f tokenFlags) joinFlags() string {
 	flags := ""
-	if f.role == "control" {
+	if f.standby {
+		flags = " --standby"
+	} else if f.role == "control" {
 		flags = " --member"
 	}
 	if f.replace != "" {
@@ -88,6 +96,7 @@ func (c *clusterCommands) tokenCreate() *cobra.Command {
 		"name of a machine; the token admits only one machine, which takes its place")
 	cmd.Flags().BoolVar(&f.printCommand, "print-join-command", false,
 		"print the complete line for the joining machine")
+	cmd.Flags().BoolVar(&f.standby, "standby", false, "print the line for a standby, a member without a vote")
 	return cmd
 }
 

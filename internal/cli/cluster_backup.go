@@ -110,6 +110,14 @@ func (c *clusterCommands) recover() *cobra.Command {
 			"that there is no majority. The command shows what may be lost, and asks for confirmation.")
 }
 
+func (c *clusterCommands) takeover() *cobra.Command {
+	return c.local("takeover", "takeover",
+		"Continue the cluster on the standby after the loss of its voter",
+		"Continue a cluster of one voter and one standby on the standby, after the voter's machine has failed. "+
+			"Run it as root on the standby. The command shows the last contact with the voter, after which writes may be lost, "+
+			"and asks for confirmation. It is refused while the voter answers.")
+}
+
 func (c *clusterCommands) rotateSealingKey() *cobra.Command {
 	return &cobra.Command{
 		Use:   "rotate-sealing-key",

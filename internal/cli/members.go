@@ -12,14 +12,14 @@ import (
 
 func (c *clusterCommands) members() *cobra.Command {
 	// Without a subcommand it lists the members too.
-	root := c.membersList("members", "List the controlds, remove one, or transfer the leadership")
+	root := c.membersList("members", "List the controlds, remove one, or change their roles")
 	root.Example = "  wherry cluster members\n" +
 		"  wherry cluster members -o json\n" +
 		"  wherry cluster members remove c3\n" +
 		"  wherry cluster members transfer-leadership c2"
 	list := c.membersList("list", "List the controlds and their roles")
 	list.Example = "  wherry cluster members list\n  wherry cluster members list -o json"
-	root.AddCommand(list, c.membersRemove(), c.membersTransfer())
+	root.AddCommand(list, c.membersRemove(), c.membersTransfer(), c.membersPromote(), c.membersDemote())
 	return root
 }
 
@@ -30,7 +30,8 @@ func (c *clusterCommands) membersList(use, short string) *cobra.Command {
 		Short: short,
 		Args:  cobra.NoArgs,
 		Long: short + ".\n\nA learner has no vote yet. " +
-			"It becomes a voter automatically when it has caught up with the others.",
+			"It becomes a voter automatically when it has caught up with the others. " +
+			"A standby has no vote until it is promoted. A member with `lead: last` leads only while no other member can.",
 		PreRunE: func(*cobra.Command, []string) error { return output.validate() },
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
 			list, err := client.Members(ctx, &wherryv1.MembersRequest{})
@@ -60,13 +61,19 @@ func memberStatus(m *wherryv1.Member) string {
 }
 
 func memberRole(m *wherryv1.Member) string {
+	role := "learner"
 	switch {
 	case m.GetLeader():
-		return "leader"
+		role = "leader"
 	case m.GetVoter():
-		return "follower"
+		role = "follower"
+	case m.GetStandby():
+		role = "standby"
 	}
-	return "learner"
+	if m.GetLeadsLast() {
+		role += ",lead-last"
+	}
+	return role
 }
 
 // memberID returns the ID of the member with the given name or ID.
@@ -141,4 +148,48 @@ func (c *clusterCommands) membersTransfer() *cobra.Command {
 			return nil
 		}),
 	}
+}
+
+func (c *clusterCommands) membersPromote() *cobra.Command {
+	return &cobra.Command{
+		Use:   "promote NAME",
+		Short: "Give the standby a vote",
+		Args:  cobra.ExactArgs(1),
+		Long: "Give the standby a vote, when the cluster grows to three members. The standby must be running. " +
+			"This is no remedy for a lost voter: use `wherry cluster takeover` then.",
+		Example: "  wherry cluster members promote c2",
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
+			return c.setStandby(ctx, client, args[0], false)
+		}),
+	}
+}
+
+func (c *clusterCommands) membersDemote() *cobra.Command {
+	return &cobra.Command{
+		Use:   "demote NAME",
+		Short: "Make one of two members the standby",
+		Args:  cobra.ExactArgs(1),
+		Long: "Make one of exactly two members the standby. It keeps a copy of the state, but has no vote, " +
+			"so the cluster continues when it fails. If it leads, the other member becomes the leader first.",
+		Example: "  wherry cluster members demote c2",
+		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, args []string) error {
+			return c.setStandby(ctx, client, args[0], true)
+		}),
+	}
+}
+
+func (c *clusterCommands) setStandby(ctx context.Context, client wherryv1.ClusterClient, name string, standby bool) error {
+	id, err := memberID(ctx, client, name)
+	if err != nil {
+		return err
+	}
+	if _, err := client.SetStandby(ctx, &wherryv1.SetStandbyRequest{Id: id, Standby: standby}); err != nil {
+		return err
+	}
+	role := "a voter"
+	if standby {
+		role = "the standby"
+	}
+	fmt.Fprintf(c.Out, "controld %s is now %s\n", name, role)
+	return nil
 }

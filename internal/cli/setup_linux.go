@@ -111,6 +111,8 @@ func (m *machineCommand) options() setup.Options {
 		Join:               m.join,
 		Member:             m.member,
 		ControlOnly:        m.controlOnly,
+		Standby:            m.standby,
+		Lead:               m.lead,
 		Replace:            m.replace,
 		Name:               m.name,
 		AdvertiseAddress:   m.advertiseAddress,

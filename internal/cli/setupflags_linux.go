@@ -10,8 +10,8 @@ import (
 // machineCommand is a command that sets this machine up or checks it, with its arguments.
 type machineCommand struct {
 	*session
-	join, tokenFile                                       string
-	member, controlOnly, replace                          bool
+	join, tokenFile, lead                                 string
+	member, controlOnly, standby, replace                 bool
 	name, advertiseAddress, advertiseInterface, volumeDir string
 	podCIDR, serviceCIDR, apiAddress                      string
 	labels, taints, skip                                  []string
@@ -21,6 +21,8 @@ type machineCommand struct {
 
 func (m *machineCommand) common(f *pflag.FlagSet) {
 	f.BoolVar(&m.controlOnly, "control-only", false, "make this machine a member that runs no pods")
+	f.StringVar(&m.lead, "lead", "",
+		"last for a member on a slow device: it votes, but leads only while no other member can")
 	f.StringVar(&m.name, "name", "",
 		"name of this machine in the cluster, which cannot change; default: the host name")
 	f.StringVar(&m.advertiseInterface, "advertise-interface", "",
@@ -48,6 +50,8 @@ func (m *machineCommand) creating(f *pflag.FlagSet) {
 func (m *machineCommand) joining(f *pflag.FlagSet) {
 	f.BoolVar(&m.member, "member", false,
 		"make this machine a member of the control plane too; needs a control token")
+	f.BoolVar(&m.standby, "standby", false,
+		"make this machine the second of two members, with a copy of the state but without a vote; needs a control token")
 	f.BoolVar(&m.replace, "replace", false,
 		"take the place of the machine with this name; needs a token that was created for the name")
 	f.StringVar(&m.tokenFile, "token-file", "-", "file with the join token; - is standard input")
@@ -93,7 +97,9 @@ func joinMachineCommand(s *session) *cobra.Command {
 			"`wherry cluster token create --role node --print-join-command` on a member prints the line to " +
 			"paste.",
 		Example: "  sudo wherry cluster join 192.168.1.10 <token\n\n  # A node for special pods\n" +
-			"  sudo wherry cluster join 192.168.1.10 --label disk=ssd --taint backup:NoSchedule <token",
+			"  sudo wherry cluster join 192.168.1.10 --label disk=ssd --taint backup:NoSchedule <token\n\n" +
+			"  # The second of two machines\n  sudo wherry cluster join 192.168.1.10 --standby <token\n\n" +
+			"  # A third member on a small device\n  sudo wherry cluster join 192.168.1.10 --control-only --lead last <token",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 { // a further argument may be the token, so none is quoted
 				return fmt.Errorf("join takes one argument, a member's address, "+

@@ -157,6 +157,10 @@ func printSummary(w io.Writer, status *wherryv1.GetStatusResponse) {
 
 func describeMember(m *wherryv1.MemberState) string {
 	switch {
+	case m.GetStandby() && m.GetAnswers():
+		return m.GetName() + " is the standby"
+	case m.GetStandby():
+		return "the standby " + m.GetName() + " does not answer"
 	case !m.GetAnswers():
 		return m.GetName() + " does not answer"
 	case m.GetLeader():

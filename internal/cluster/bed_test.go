@@ -80,8 +80,32 @@ func (f *fakeRaft) Members() []raftstore.Member {
 func (f *fakeRaft) AddMember(_ context.Context, id, address string) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.members = append(f.members, raftstore.Member{ID: id, Address: address, Voter: true})
+	f.addLocked(id, address).Voter = true
 	return nil
+}
+
+func (f *fakeRaft) AddNonvoter(_ context.Context, id, address string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.addLocked(id, address)
+	return nil
+}
+
+func (f *fakeRaft) DemoteMember(_ context.Context, id string) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.addLocked(id, "").Voter = false
+	return nil
+}
+
+// addLocked returns a member, which it adds without a vote if it is missing.
+func (f *fakeRaft) addLocked(id, address string) *raftstore.Member {
+	i := slices.IndexFunc(f.members, func(m raftstore.Member) bool { return m.ID == id })
+	if i < 0 {
+		i = len(f.members)
+		f.members = append(f.members, raftstore.Member{ID: id, Address: address})
+	}
+	return &f.members[i]
 }
 
 func (f *fakeRaft) RemoveMember(_ context.Context, id string) error {

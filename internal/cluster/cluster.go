@@ -34,6 +34,8 @@ import (
 type Members interface {
 	Members() []raftstore.Member
 	AddMember(ctx context.Context, id, address string) error
+	AddNonvoter(ctx context.Context, id, address string) error
+	DemoteMember(ctx context.Context, id string) error
 	RemoveMember(ctx context.Context, id string) error
 	TransferLeadership(ctx context.Context, id string) error
 	Revision() uint64
@@ -53,6 +55,8 @@ type Config struct {
 	Members Members
 	// Self is this member's id.
 	Self string
+	// LeadsLast means that this member has the setting lead: last.
+	LeadsLast bool
 	// Keyring is this member's keyring.
 	Keyring *Keyring
 	// Version is recorded in backups.

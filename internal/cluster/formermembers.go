@@ -13,7 +13,8 @@ const formerMembersEvery = 30 * time.Second
 
 // RemoveFormerMembers removes members without an identity from Raft. A member lacks its identity if
 // it was asked to remove itself, or if its removal was interrupted. RemoveFormerMembers also takes
-// the label of the control plane from their nodes. It runs on the leader until ctx ends.
+// the label of the control plane from their nodes, and taints the node of a voter after a takeover. It
+// runs on the leader until ctx ends.
 func (s *Server) RemoveFormerMembers(ctx context.Context) error {
 	for ctx.Err() == nil {
 		from, err := s.roster.removeFormerMembers(ctx)
@@ -23,7 +24,12 @@ func (s *Server) RemoveFormerMembers(ctx context.Context) error {
 		if err := s.unlabelFormerMembers(ctx); err != nil && ctx.Err() == nil {
 			s.cfg.Log.Warn("remove the label of a former member's node failed; retrying", "err", err)
 		}
-		s.roster.awaitIdentities(ctx, from)
+		pause := formerMembersEvery
+		if err := s.taintRevokedNodes(ctx); err != nil && ctx.Err() == nil {
+			s.cfg.Log.Warn("update the taint of a former voter's node failed; retrying", "err", err)
+			pause = followRetry
+		}
+		s.roster.awaitIdentities(ctx, from, pause)
 	}
 	return nil
 }
@@ -60,9 +66,9 @@ func (r *roster) removeFormerMembers(ctx context.Context) (uint64, error) {
 	return snap.Revision(), nil
 }
 
-// awaitIdentities waits until an identity changes, for at most formerMembersEvery.
-func (r *roster) awaitIdentities(ctx context.Context, from uint64) {
-	ctx, cancel := context.WithTimeout(ctx, formerMembersEvery)
+// awaitIdentities waits until an identity changes, for at most limit.
+func (r *roster) awaitIdentities(ctx context.Context, from uint64, limit time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	w, err := r.store.Watch(ctx, store.Filter{Resource: identities}, from)
 	if err != nil {

@@ -114,6 +114,11 @@ func (s *signer) join(ctx context.Context, role pki.Role, r *wherryv1.JoinReques
 	if err := checkLevel(snap, r.GetLevel()); err != nil {
 		return nil, err
 	}
+	if r.GetStandby() {
+		if err := checkStandby(s.members, role, name); err != nil {
+			return nil, err
+		}
+	}
 	csr, err := pki.ParseCSR(r.GetCsr()) // after the token, since checking a signature is expensive
 	if err != nil {
 		return nil, apierr.BadRequest("%w", err)
@@ -122,6 +127,7 @@ func (s *signer) join(ctx context.Context, role pki.Role, r *wherryv1.JoinReques
 	if err != nil {
 		return nil, err
 	}
+	id.Standby = r.GetStandby()
 	cluster, err := ReadSettings(snap)
 	if err != nil {
 		return nil, err
@@ -145,7 +151,7 @@ func (s *signer) join(ctx context.Context, role pki.Role, r *wherryv1.JoinReques
 		return nil, err
 	}
 	return &wherryv1.JoinResponse{
-		Certificate: cert, Ca: ca, Members: memberAddresses(s.members), MemberId: id.Member,
+		Certificate: cert, Ca: ca, Members: memberAddresses(s.members), MemberId: id.Member, Standby: id.Standby,
 		ClusterId: cluster.ClusterID, ClusterDomain: cluster.Domain,
 		PodCidr: cluster.PodCIDR.String(), ServiceCidr: cluster.ServiceCIDR.String(), Level: uint32(snap.Level()),
 	}, nil

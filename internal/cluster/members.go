@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/pki"
+	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -74,7 +75,11 @@ func (s *Server) Enter(ctx context.Context, r *wherryv1.EnterRequest) (*wherryv1
 			return nil, err
 		}
 	}
-	if err := s.cfg.Members.AddMember(ctx, id.Member, r.GetAddress()); err != nil {
+	add := s.cfg.Members.AddMember
+	if id.Standby {
+		add = s.cfg.Members.AddNonvoter
+	}
+	if err := add(ctx, id.Member, r.GetAddress()); err != nil {
 		return nil, err
 	}
 	if len(id.Replaces) > 0 {
@@ -124,9 +129,14 @@ func (s *Server) Members(ctx context.Context, _ *wherryv1.MembersRequest) (*wher
 	var asked sync.WaitGroup
 	for _, m := range s.cfg.Members.Members() {
 		member := &wherryv1.Member{Id: m.ID, Name: names[m.ID].Name, Address: m.Address, Leader: m.Leader,
-			Voter: m.Voter, Replaces: strings.Join(names[m.ID].Replaces, ",")}
+			Voter: m.Voter, Standby: !m.Voter && names[m.ID].Standby, Replaces: strings.Join(names[m.ID].Replaces, ",")}
 		resp.Members = append(resp.Members, member)
 		asked.Go(func() { member.Reachable = s.roster.reachable(ctx, askTimeout, m.ID, m.Address) })
+		asked.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, askTimeout)
+			defer cancel()
+			member.LeadsLast = s.survey.versionOf(ctx, m.ID, m.Address).GetLeadsLast()
+		})
 	}
 	asked.Wait()
 	return resp, nil
@@ -263,7 +273,7 @@ func (r *roster) removable(ctx context.Context, id string) error {
 	}
 	switch {
 	case rest == 0:
-		return apierr.BadRequest("%s is the only member that votes: join another controld before you remove it", id)
+		return raftstore.LastVoter(id)
 	case votes && answer <= rest/2:
 		return apierr.New(apierr.ErrConflict, "without %s, only %d of %d members would be reachable, which is not a majority, "+
 			"and the cluster would stop accepting writes: repair or remove %s first", id, answer, rest, strings.Join(missing, ", "))

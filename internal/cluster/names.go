@@ -56,7 +56,12 @@ func (s *Server) CheckJoin(ctx context.Context, r *wherryv1.CheckJoinRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	resp := &wherryv1.CheckJoinResponse{PodCidr: set.PodCIDR.String(), ServiceCidr: set.ServiceCIDR.String()}
+	if r.GetStandby() {
+		if err := checkStandby(s.cfg.Members, role, name); err != nil {
+			return nil, err
+		}
+	}
+	resp := &wherryv1.CheckJoinResponse{PodCidr: set.PodCIDR.String(), ServiceCidr: set.ServiceCIDR.String(), Standby: r.GetStandby()}
 	if resp.OtherMembers, err = s.names.checkMembers(ctx, role, r); err != nil {
 		return nil, err
 	}

@@ -59,6 +59,8 @@ type identity struct {
 	// Public is a member's public key (PKIX DER), for which data keys are wrapped.
 	Public []byte `json:"public,omitempty"`
 	Member string `json:"member,omitempty"`
+	// Standby means that the member gets no vote when it has caught up.
+	Standby bool `json:"standby,omitempty"`
 	// Replaces lists the member's former IDs, whose data was lost. These IDs are removed from Raft
 	// before the member enters.
 	Replaces  []string     `json:"replaces,omitempty"`
@@ -81,6 +83,9 @@ func identityKey(role pki.Role, name string) api.Key {
 }
 
 func tokenKey(id string) api.Key { return api.Key{Resource: joinTokens, Name: id} }
+
+// rewindKey is among the identities, because it changes together with them. It sorts before removedKey, whose readers scan to the end.
+func rewindKey() api.Key { return api.Key{Resource: identities, Name: "last-rewind"} }
 
 func removedKey(hash string) api.Key { return api.Key{Resource: identities, Name: "removed:" + hash} }
 

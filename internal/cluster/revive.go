@@ -30,9 +30,24 @@ func RevivedRevision(revision uint64, now, made time.Time) (uint64, error) {
 	return max(revision+revisionsASecond, uint64(now.Unix())*revisionsASecond), nil
 }
 
+// rewind is the record that a restore, a recovery and a takeover leave.
+type rewind struct {
+	// From is the last revision of the state from which the cluster continued.
+	From uint64 `json:"from"`
+}
+
+// Rewound returns the revision of the cluster's latest restore, recovery or takeover, or 0 if it has had none. These may lose
+// writes, so nodes may have seen a newer version of a record with a lower revision. Later writes have higher revisions.
+func Rewound(snap *store.Snapshot) uint64 {
+	if r, ok := snap.Get(rewindKey()); ok {
+		return r.Revision
+	}
+	return 0
+}
+
 // Alone returns the command that makes survivor the only member of a restored cluster, and the
 // names of the other members. Their keys are deleted and marked as removed, so that they have to
-// join again, and a new data key takes over.
+// join again, and a new data key takes over. The command also leaves the mark that Rewound reads.
 func Alone(snap *store.Snapshot, k *Keyring, survivor Founder) (c store.Command, others []string, err error) {
 	members, err := memberNames(snap)
 	if err != nil {
@@ -57,7 +72,11 @@ func Alone(snap *store.Snapshot, k *Keyring, survivor Founder) (c store.Command,
 	if err != nil {
 		return c, nil, err
 	}
-	c.Changes = append(c.Changes, pin)
+	rewound, err := record.Put(rewindKey(), rewind{From: snap.Revision()}, store.Cond{})
+	if err != nil {
+		return c, nil, err
+	}
+	c.Changes = append(c.Changes, pin, rewound)
 	keys, wraps, _, err := k.keysAt(snap)
 	if err != nil {
 		return c, nil, err

@@ -52,7 +52,7 @@ func (s *Server) Version(ctx context.Context, _ *wherryv1.VersionRequest) (*wher
 // OwnVersion describes this member.
 func (s *Server) OwnVersion() *wherryv1.VersionResponse {
 	r := &wherryv1.VersionResponse{Version: version.String(s.cfg.Version), Level: uint32(level.Newest),
-		DataLevel: uint32(s.cfg.DataLevel()), Time: s.cfg.Now().Unix()}
+		DataLevel: uint32(s.cfg.DataLevel()), Time: s.cfg.Now().Unix(), LeadsLast: s.cfg.LeadsLast}
 	if s.cfg.Authentication != nil {
 		r.AuthenticationInvalid, r.IssuerFailure = s.cfg.Authentication()
 	}

@@ -102,6 +102,7 @@ func (v statusView) members() []*wherryv1.MemberState {
 			Address: m.Address,
 			Leader:  m.Leader && !v.report.NoLeader,
 			Answers: m.Answers,
+			Standby: m.Standby,
 		})
 	}
 	return members

@@ -51,6 +51,9 @@ func (n *Node) Members(addresses []string) {
 func (n *Node) Apply(u nodelink.Update) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if n.removed {
+		return // from a member that has not heard of the removal, such as a voter after a takeover
+	}
 	first := u.Full && !n.synced
 	n.synced = n.synced || first
 	n.applyLocked(u)
@@ -114,6 +117,9 @@ func (n *Node) restore() error {
 	n.Net.SetCluster(cluster)
 	n.Net.SetMembers(members)
 	n.Link.Know(w.GetMembers(), saved.update.Revision)
+	if n.parts.Revoked {
+		saved.update.Put = nil
+	}
 	n.applyLocked(saved.update)
 	return nil
 }

@@ -131,6 +131,8 @@ type Parts struct {
 	// nodelink.Config; they may be nil.
 	Removed func(keys []string)
 	Refused func(stream context.Context) error
+	// Revoked means that the node's key is known to be removed at the start. No pod of the checkpoint starts then.
+	Revoked bool
 	Log     *slog.Logger
 }
 
@@ -242,6 +244,9 @@ func (n *Node) recover(ctx context.Context) error {
 	}
 	if err := n.restore(); err != nil {
 		n.log.Error("load checkpoint failed; starting without it", "err", err)
+	}
+	if n.parts.Revoked {
+		n.Removed()
 	}
 	return nil
 }

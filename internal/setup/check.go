@@ -51,12 +51,16 @@ func (j *job) checkCluster(ctx context.Context) error {
 			return j.foreignKubeconfig()
 		}
 		r.Role = wherryv1.Role_ROLE_CONTROL
+		r.Standby = j.Standby
 	case j.plan.Member.Wanted || !r.Node:
 		return nil // the token has done its work, and may have expired since
 	}
 	answer, err := join.Check(ctx, j.members, j.Token, r)
 	if err != nil {
 		return err
+	}
+	if r.Standby && !answer.GetStandby() {
+		return join.ErrNoStandbys
 	}
 	return j.planFromCluster(answer)
 }

@@ -26,6 +26,7 @@ type settings struct {
 	advertised
 	Name            string   `json:"name"`
 	DataDir         string   `json:"data-dir"`
+	Lead            string   `json:"lead"`
 	VolumeDir       string   `json:"volume-dir"`
 	PodCIDR         string   `json:"pod-cidr"`
 	ServiceCIDR     string   `json:"service-cidr"`
@@ -40,6 +41,7 @@ type settings struct {
 // record has the fields that matter here of the file in which a daemon describes its cluster.
 type record struct {
 	Joined, Members []string
+	Standby         bool
 	Settings        struct{ PodCIDR, ServiceCIDR string }
 }
 

@@ -98,11 +98,15 @@ func (j *job) join(ctx context.Context) error {
 	if !j.plan.Member.Wanted {
 		return j.startNode(ctx, j.Token.String(), members)
 	}
-	if j.otherMembers == 1 {
+	args := []string{"join", members, "--token-file", "/dev/stdin"}
+	if j.Standby {
+		args = append(args, "--standby")
+	} else if j.otherMembers == 1 {
 		fmt.Fprintln(j.Warnings, "warning: two members are less available than one, "+
-			"because the cluster stops if either fails: join a third member soon")
+			"because the cluster stops if either fails: join a third member soon, "+
+			"or make this one a standby with `wherry cluster members demote "+j.plan.Name+"`")
 	}
-	a, err := j.startMember(ctx, j.Token.String(), "join", members, "--token-file", "/dev/stdin")
+	a, err := j.startMember(ctx, j.Token.String(), args...)
 	if err != nil {
 		return err
 	}
@@ -121,6 +125,7 @@ func (j *job) startMember(ctx context.Context, stdin string, args ...string) (ad
 	address, _, _ := strings.Cut(j.advertised.Address, ",") // only a node has two addresses
 	keys := j.fileKeys(&j.member, map[string]string{
 		"advertise-address": address,
+		"lead":              j.Lead,
 		"pod-cidr":          j.PodCIDR,
 		"service-cidr":      j.ServiceCIDR,
 	})

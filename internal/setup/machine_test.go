@@ -125,6 +125,7 @@ func (c *fakeCluster) CheckJoin(_ context.Context, r *wherryv1.CheckJoinRequest)
 		ServiceCidr:  defaultServices,
 		UnixMillis:   time.Now().UnixMilli(),
 		OtherMembers: c.members,
+		Standby:      r.GetStandby() && c.members == 1, // otherwise like an older version
 	}, c.refusal
 }
 

@@ -49,7 +49,7 @@ func newJob(h *host, o Options) (*job, error) {
 		return nil, err
 	}
 	j.planRoles()
-	steps := []func() error{j.planMembers, j.planName, j.planNode, j.planRanges, j.checkSkip, j.planAPIAddress}
+	steps := []func() error{j.planMembers, j.checkRole, j.planName, j.planNode, j.planRanges, j.checkSkip, j.planAPIAddress}
 	for _, step := range steps {
 		if err := step(); err != nil {
 			return nil, err
@@ -71,7 +71,7 @@ func (j *job) joinedDaemons() []*installation {
 
 func (j *job) planRoles() {
 	j.plan.Member = doctor.Role{
-		Wanted:  j.Join == "" || j.Member || j.ControlOnly,
+		Wanted:  j.Join == "" || j.Member || j.ControlOnly || j.Standby,
 		Joined:  j.member.joined(),
 		DataDir: j.member.DataDir,
 		Ports:   []uint16{j.member.HTTPSPort, j.member.GRPCPort},
@@ -105,6 +105,24 @@ func (j *job) planMembers() (err error) {
 	}
 	j.members, err = addresses(j.Join)
 	return err
+}
+
+// checkRole checks the options that describe a member's role.
+func (j *job) checkRole() error {
+	switch {
+	case j.Standby && j.member.joined() && !j.member.cluster.Standby:
+		return errors.New("--standby: this machine has joined as a member that votes: " +
+			"to change that, run `wherry cluster members demote`; after a takeover, " + j.member.leave())
+	case j.Lead == "":
+		return nil
+	case j.Lead != "last" && j.Lead != "normal":
+		return fmt.Errorf("--lead %q: must be normal or last", j.Lead)
+	case !j.plan.Member.Wanted:
+		return errors.New("--lead describes a member: also pass --member or --control-only")
+	case j.member.joined() && j.member.configured && j.Lead != cmp.Or(j.member.Lead, "normal"):
+		return fmt.Errorf("--lead: this machine has joined already: set `lead: %s` in %s and restart controld", j.Lead, j.member.file())
+	}
+	return nil
 }
 
 func (j *job) checkSkip() error {

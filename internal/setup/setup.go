@@ -22,6 +22,9 @@ type Options struct {
 	Token pki.Token
 	// Member and ControlOnly make a machine that joins a member; with ControlOnly, a machine is no node.
 	Member, ControlOnly, Replace bool
+	// Standby makes a machine that joins a member without a vote. Lead is a member's setting lead.
+	Standby bool
+	Lead    string
 
 	Name, AdvertiseAddress, AdvertiseInterface, VolumeDir string
 	Labels, Taints                                        []string

@@ -130,6 +130,19 @@ func TestSetUp(t *testing.T) {
 			warning: "two members are less available than one",
 		},
 		{
+			name: "join as a standby that leads last",
+			prepare: func(m *machine, o *Options) {
+				joining(m, o)
+				o.Standby = true
+				o.Lead = "last"
+				m.cluster.with(func() { m.cluster.members = 1 })
+			},
+			ran:    append([]string{memberJoin + " --standby"}, created[1:]...),
+			member: "lead: last\n" + named,
+			node:   named,
+			checks: []string{"ROLE_CONTROL box"},
+		},
+		{
 			name: "a member's kubeconfig for the same cluster is no obstacle",
 			prepare: func(m *machine, o *Options) {
 				joining(m, o)
@@ -212,6 +225,24 @@ func TestRefusalChangesNothing(t *testing.T) {
 	}{
 		{"an invalid name", func(_ *machine, o *Options) { o.Name = "A_b" }, `the name "A_b" is invalid`},
 		{"a long name", func(_ *machine, o *Options) { o.Name = strings.Repeat("a", 64) }, "at most 63"},
+		{"an invalid lead", func(_ *machine, o *Options) { o.Lead = "first" }, "must be normal or last"},
+		{"lead for a node", func(m *machine, o *Options) {
+			joining(m, o)
+			o.Lead = "last"
+		}, "--lead describes a member"},
+		{"another lead for a member", func(m *machine, o *Options) {
+			existing(m)
+			o.Lead = "last"
+		}, "set `lead: last` in"},
+		{"a voter as a standby", func(m *machine, o *Options) {
+			existing(m)
+			joining(m, o)
+			o.Standby = true
+		}, "wherry cluster members demote"},
+		{"a version without standbys", func(m *machine, o *Options) {
+			joining(m, o)
+			o.Standby = true
+		}, "does not support a standby"},
 		{"a relative volume-dir", func(_ *machine, o *Options) { o.VolumeDir = "data" }, "an absolute path"},
 		{"an invalid label", func(_ *machine, o *Options) { o.Labels = []string{"ssd"} }, "must be KEY=VALUE"},
 		{"an invalid range", func(_ *machine, o *Options) { o.ServiceCIDR = "10.96" }, "service-cidr: must be"},

@@ -80,6 +80,8 @@ func (v *view) memberMachine(member *wherryv1.MemberState) *machine {
 	}
 	if member.GetLeader() {
 		m.Role = "Leader"
+	} else if member.GetStandby() {
+		m.Role = "Standby"
 	}
 	if !member.GetAnswers() {
 		m.State = "No answer"

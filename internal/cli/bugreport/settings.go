@@ -11,7 +11,7 @@ import (
 // harmlessSetting lists the settings of controld, of noded, of a registry and of the cluster whose values are shown.
 var harmlessSetting = listed(`name, advertise-address, advertise-interface, data-dir, log-level
 
-	server-names, admin-kubeconfig, pod-cidr, service-cidr, cluster-domain, listen-address, https-port, grpc-port, rollout-hold
+	lead, server-names, admin-kubeconfig, pod-cidr, service-cidr, cluster-domain, listen-address, https-port, grpc-port, rollout-hold
 	heartbeat-timeout, election-timeout, cache-mib, log, audit-log, audit-policy, audit-log-max-mib, audit-log-max-files
 	audit-log-max-days, token-auth-file, authentication-config, debug-socket
 

@@ -27,13 +27,17 @@ func (n New) Join(ctx context.Context, dataDir string, addresses []string, token
 	if err != nil {
 		return Member{}, err
 	}
-	r := &wherryv1.JoinRequest{Token: token.Presented(), Role: wherryv1.Role_ROLE_CONTROL, Name: n.Name, Csr: csr, Address: n.Address}
+	r := &wherryv1.JoinRequest{Token: token.Presented(), Role: wherryv1.Role_ROLE_CONTROL, Name: n.Name, Csr: csr, Address: n.Address,
+		Standby: n.Standby}
 	resp, err := join.Send(ctx, addresses, token, r)
 	if err != nil {
 		return Member{}, err
 	}
+	if n.Standby && !resp.GetStandby() {
+		return Member{}, join.ErrNoStandbys
+	}
 	m := Member{ID: resp.GetMemberId(), Name: n.Name, Members: resp.GetMembers(), Level: level.Level(resp.GetLevel()),
-		Joined: addresses}
+		Joined: addresses, Standby: n.Standby}
 	if m.Settings, err = settingsOf(resp); err != nil {
 		return m, err
 	}

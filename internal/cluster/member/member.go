@@ -38,7 +38,10 @@ type Member struct {
 	Keys []string `json:"keys,omitempty"`
 	// Raft is the directory of the Raft data, if it is not "raft".
 	Raft string `json:"raft,omitempty"`
-	// Entered means that the member has had a vote. From then on, its data must
+	// Standby means that the member is a standby, and Peers then holds the addresses of the other members.
+	Standby bool     `json:"standby,omitempty"`
+	Peers   []string `json:"peers,omitempty"`
+	// Entered means that the member has had a vote or, as a standby, the cluster's state. From then on, its data must
 	// exist.
 	Entered bool `json:"entered,omitempty"`
 	// Rebuilding is the reason for which the member is being rebuilt. It is

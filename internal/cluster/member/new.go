@@ -20,6 +20,8 @@ type New struct {
 	Addresses []netip.Addr
 	// Address is its gRPC address.
 	Address string
+	// Standby makes a member that joins a standby.
+	Standby bool
 	// Check returns an error if the settings of an existing cluster contradict this
 	// machine's configuration.
 	Check func(cluster.Settings) error

@@ -15,12 +15,23 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/outbound"
+	"github.com/wherry-project/wherry/internal/pki"
 )
 
 // Dialer opens gRPC connections to other members.
 type Dialer struct {
 	// TLS has this member's certificate, and verifies the peer.
 	TLS *tls.Config
+}
+
+// Pinned returns a Dialer that accepts only the member with the given key.
+func Pinned(own *pki.KeyPair, key string) Dialer {
+	return Dialer{TLS: own.ClientConfig(func(p pki.Peer) error {
+		if p.Key != key {
+			return pki.ErrPinned
+		}
+		return nil
+	})}
 }
 
 // Connect returns a connection without waiting until it is established.

@@ -1,5 +1,6 @@
 // Package upkeep has the loops with which a running member maintains itself: its place in the Raft group and
-// member.json, its certificate, the administrator's kubeconfig, the API's address, and reports about its disk.
+// member.json, its certificate, the administrator's kubeconfig, the API's address, reports about its disk, and the
+// duties of a standby and of its voter.
 package upkeep
 
 import (
@@ -72,13 +73,31 @@ type MembershipConfig struct {
 type Membership struct {
 	cfg   MembershipConfig
 	saved atomic.Pointer[member.Member] // the content of member.json; only Maintain replaces it
+	// rewritten is closed and replaced after saved has changed.
+	rewritten atomic.Pointer[chan struct{}]
 }
 
 // NewMembership returns the Membership of cfg.Member.
 func NewMembership(cfg MembershipConfig) *Membership {
 	m := &Membership{cfg: cfg}
 	m.saved.Store(&cfg.Member)
+	m.rewritten.Store(new(make(chan struct{})))
 	return m
+}
+
+// IsStandby reports whether member.json says that this member is a standby.
+func (m *Membership) IsStandby() bool { return m.saved.Load().Standby }
+
+// AwaitStandby waits until IsStandby is true. It returns false if ctx has ended.
+func (m *Membership) AwaitStandby(ctx context.Context) bool {
+	for ctx.Err() == nil {
+		rewritten := *m.rewritten.Load()
+		if m.IsStandby() {
+			return true
+		}
+		wake.Wait(ctx, rewritten, nil)
+	}
+	return false
 }
 
 // DataLevel returns the level in member.json.
@@ -92,11 +111,11 @@ func (m *Membership) CheckData(context.Context) error {
 	return nil
 }
 
-// Enter joins the Raft group unless this member already votes. It calls ready when the member has the
-// current state, and then blocks until ctx ends.
+// Enter joins the Raft group unless this member already votes, or is a standby in it. It calls ready when the
+// member has the current state, and then blocks until ctx ends.
 func (m *Membership) Enter(ctx context.Context, ready func()) error {
 	retry := backoff.Backoff{First: 100 * time.Millisecond, Last: 5 * time.Second}
-	for !m.votes() {
+	for !m.votes() && !m.standsBy() {
 		err := m.requestAdmission(ctx)
 		if err == nil {
 			break
@@ -125,6 +144,27 @@ func (m *Membership) votes() bool {
 	return slices.ContainsFunc(m.cfg.Replica.Members(), func(r raftstore.Member) bool {
 		return r.ID == m.cfg.Member.ID && r.Voter
 	})
+}
+
+// standsBy reports whether this member has entered as a standby, and has no vote. It needs no leader.
+func (m *Membership) standsBy() bool {
+	saved := m.saved.Load()
+	return saved.Standby && saved.Entered && !m.votes()
+}
+
+// confirmStandby reports whether the cluster lists this member as a standby. If the cluster cannot be asked now, it
+// returns standsBy.
+func (m *Membership) confirmStandby(ctx context.Context) bool {
+	if !m.hasLeader() {
+		return m.standsBy()
+	}
+	ctx, cancel := context.WithTimeout(ctx, saveInterval)
+	defer cancel()
+	snap, err := m.cfg.Replica.Snapshot(ctx, store.At{Level: store.Linearizable})
+	if err != nil {
+		return m.standsBy()
+	}
+	return cluster.IsStandby(snap, m.cfg.Replica.Members(), m.cfg.Member.ID)
 }
 
 // hasLeader reports whether the replica knows a leader.
@@ -220,18 +260,25 @@ func (m *Membership) saveLevel() error {
 	return m.save(next)
 }
 
-// savePeers records that this member votes, with the addresses and keys of all members.
+// savePeers records that this member votes or is a standby, with the addresses and keys of all members.
 func (m *Membership) savePeers(ctx context.Context) error {
-	if !m.votes() {
+	votes := m.votes()
+	if !votes && !m.confirmStandby(ctx) {
 		return nil // the addresses may not include this member's address yet
 	}
 	old := *m.saved.Load()
 	next := old
 	next.Entered = true
 	next.Rebuilding = ""
-	next.Members = m.addresses()
+	next.Standby = !votes
+	next.Members = m.addressesExcept("")
+	next.Peers = nil
+	if next.Standby {
+		next.Peers = m.addressesExcept(old.ID)
+	}
 	next.Keys = m.keysOr(ctx, old.Keys)
-	samePeers := slices.Equal(next.Members, old.Members) && slices.Equal(next.Keys, old.Keys)
+	samePeers := slices.Equal(next.Members, old.Members) && slices.Equal(next.Keys, old.Keys) &&
+		slices.Equal(next.Peers, old.Peers) && next.Standby == old.Standby
 	if len(next.Members) == 0 || samePeers && old.Entered && old.Rebuilding == "" {
 		return nil
 	}
@@ -252,14 +299,17 @@ func (m *Membership) save(next member.Member) error {
 		return err
 	}
 	m.saved.Store(&next)
+	close(*m.rewritten.Swap(new(make(chan struct{}))))
 	return nil
 }
 
-// addresses returns the sorted gRPC addresses of all members.
-func (m *Membership) addresses() []string {
+// addressesExcept returns the sorted gRPC addresses of all members but the member with an ID.
+func (m *Membership) addressesExcept(id string) []string {
 	var addresses []string
 	for _, r := range m.cfg.Replica.Members() {
-		addresses = append(addresses, r.Address)
+		if r.ID != id {
+			addresses = append(addresses, r.Address)
+		}
 	}
 	slices.Sort(addresses)
 	return addresses

@@ -24,6 +24,7 @@ type Facts struct {
 type Member struct {
 	Name, Address          string
 	Leader, Voter, Answers bool
+	Standby                bool
 	Version                string
 	Level                  level.Level
 	// Unwritable and Slow describe the trouble of its disk.

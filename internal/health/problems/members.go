@@ -16,8 +16,11 @@ func noLeader(members []Member) *Finding {
 		brief:    "the control plane has no leader. " + effect,
 	}
 	var up, down []string
+	standby := ""
 	for _, m := range members {
 		switch {
+		case m.Standby && m.Answers:
+			standby = m.Name
 		case !m.Voter:
 		case m.Answers:
 			up = append(up, m.Name)
@@ -28,11 +31,17 @@ func noLeader(members []Member) *Finding {
 	}
 	if len(down) > 0 && len(down) >= len(up) {
 		f.Reason = "NoMajority"
+		f.Remedy = shell(restartControld, down[0])
+		if len(members) == 2 && standby != "" {
+			f.Cause = fmt.Sprintf("the voter %s does not answer, and the standby does not take over by itself. %s", down[0], effect)
+			f.Advice = fmt.Sprintf("If it cannot return soon, make sure that it is off, and run `sudo wherry cluster takeover` on %s. "+
+				"Otherwise switch it on, or start its daemon", standby)
+			return f
+		}
 		f.Cause = fmt.Sprintf("only %d of %d members answer (missing: %s). %s",
 			len(up), len(up)+len(down), strings.Join(down, ", "), effect)
 		f.Advice = "If they are lost for good, stop controld on a survivor and run `wherry cluster recover` there. " +
 			"Otherwise switch them on, or start their daemons"
-		f.Remedy = shell(restartControld, down[0])
 		return f
 	}
 	host := "MEMBER"
@@ -81,11 +90,15 @@ func checkMembers(s *search) {
 }
 
 func lostMember(s *search, m Member) *Finding {
+	effect := "the cluster stops if half of its members are lost"
+	if m.Standby {
+		effect = "the cluster works without its standby, but a takeover would lose every write from now on"
+	}
 	return &Finding{
 		Key:    memberKey(m.Name),
 		Reason: "MemberLost",
 		Since:  m.Since,
-		Cause:  "it does not answer at " + m.Address + "; the cluster stops if half of its members are lost",
+		Cause:  "it does not answer at " + m.Address + "; " + effect,
 		Advice: "If it is lost for good, run `wherry cluster members remove " + m.Name + "`. " +
 			"Otherwise switch it on, or start its daemon",
 		Remedy: shell(restartControld, m.Name),
@@ -116,25 +129,32 @@ func checkMemberDisk(s *search, m Member) {
 
 // checkMemberCount reports a control plane of two members, which is less available than a single member.
 func checkMemberCount(s *search) {
-	var voters, answering int
+	var voters []Member
+	answering := 0
+	standby := ""
 	for _, m := range s.Members {
 		if m.Voter {
-			voters++
+			voters = append(voters, m)
 		}
-		if m.Answers {
+		if m.Standby {
+			standby = m.Name
+		} else if m.Answers {
 			answering++
 		}
 	}
-	if voters != 2 || answering != 2 {
+	if len(voters) != 2 || answering != 2 {
 		return
 	}
-	s.add(&Finding{
-		Key:     clusterKey,
-		Aspect:  aspectMembers,
-		Reason:  "TwoMembers",
-		Cause:   "it has two members, and stops if either fails",
-		Advice:  "Join a third member",
-		Remedy:  "wherry cluster token create --role control --print-join-command",
-		Routine: true,
-	})
+	f := &Finding{Key: clusterKey, Aspect: aspectMembers, Reason: "TwoMembers", Routine: true}
+	if standby != "" {
+		f.Cause = "only two of its members vote, and it stops if either fails"
+		f.Advice = "Give the standby a vote"
+		f.Remedy = shell("wherry cluster members promote %s", standby)
+	} else {
+		f.Cause = "it has two members, and stops if either fails"
+		f.Advice = "With only two machines, make one the standby: `wherry cluster members demote " + voters[1].Name + "`. " +
+			"Otherwise join a third member, on a small device with `--control-only --lead last`"
+		f.Remedy = "wherry cluster token create --role control --print-join-command"
+	}
+	s.add(f)
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/cluster/outofservice"
 )
 
 const (
@@ -25,6 +26,8 @@ func checkNodes(s *search) {
 		switch {
 		case awaited:
 			s.add(awaitedNode(n))
+		case outofservice.Has(n.Spec.Taints):
+			s.add(revokedNode(n))
 		case !ready:
 			s.add(downNode(s, n))
 		default:
@@ -41,6 +44,20 @@ func awaitedNode(n *corev1.Node) *Finding {
 		Advice: "To do without it, run `wherry cluster nodes remove " + n.Name + "`. " +
 			"Otherwise join a machine in its place",
 		Remedy:   joinNode,
+		Critical: true,
+	}
+}
+
+// revokedNode reports the node of a former voter.
+func revokedNode(n *corev1.Node) *Finding {
+	return &Finding{
+		Key:    nodeKey(n.Name),
+		Reason: "NodeLost",
+		Since:  readyCondition(n).LastTransitionTime.Time,
+		Cause:  "it is out of service since the standby took over from its machine",
+		Advice: "If it is lost for good, run `wherry cluster nodes remove " + n.Name + "`. Otherwise run " +
+			"`systemctl stop controld noded; controld leave; noded leave` there, and join it as the new standby",
+		Remedy:   shell("wherry cluster token create --role control --standby --replace %s --print-join-command", n.Name),
 		Critical: true,
 	}
 }

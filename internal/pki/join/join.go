@@ -141,6 +141,9 @@ func leaderless(err error) bool {
 	return errors.Is(err, apierr.ErrTimeout) || errors.Is(err, apierr.ErrUnavailable)
 }
 
+// ErrNoStandbys is the error for a cluster that has not confirmed a request to join as a standby.
+var ErrNoStandbys = errors.New("the cluster's version does not support a standby: upgrade its controld first")
+
 var errNotGRPC = errors.New("the server there does not speak gRPC: 6443 is the port of the Kubernetes API, " +
 	"and machines join at 7443, or at the configured grpc-port")
 

@@ -100,7 +100,7 @@ func Wherry() Rules {
 			api/gateways/routes apiserver/descriptors apiserver/satoken backup/restserver backup/sandbox
 			netns network/link network/nft runtime/shim cli/compose/traefik`,
 			// The model.
-			`base/configfile pki/join backup/restic
+			`base/configfile pki/join pki/revoked backup/restic
 			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support
 			api/autoupdate api/diagnostics api/endedpods api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
 			`api/rollback`,
@@ -112,7 +112,7 @@ func Wherry() Rules {
 			runtime runtime/apparmor runtime/images volumes volumes/devmapper volumes/sparse`,
 			// Engines.
 			`api/events api/gateways/unserved api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
-			raftstore reconcile cluster/statefile cluster/record
+			raftstore reconcile cluster/outofservice cluster/statefile cluster/record
 			apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
 			network/netcheck node/devices node/endedlogs node/plugins node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,

@@ -11,6 +11,10 @@ member with a slow disk: {facts: {members: [{<<: *c1, slow: "its disk took 3s fo
 member with an invalid authentication-config: {facts: {members: [{<<: *c1, authenticationInvalid: true}]}}
 member without its OpenID provider: {facts: {members: [{<<: *c1, issuerFailure: "https://id.example.com: connection refused"}]}}
 members are two: {facts: {members: [*c1, *c2]}}
+members are a voter and a lost standby: {facts: {members: [*c1, {name: c2, standby: true, address: "10.0.0.2:7443"}]}}
+members are two voters and a standby: {facts: {members: [*c1, *c2, &standby {name: c4, standby: true, answers: true, version: v1}]}}
+members are a lost voter and a standby: {facts: {noLeader: true, members: [*lost, *standby]}}
+fine with a voter and a standby: {facts: {members: [*c1, *standby]}}
 members without a majority: {facts: {noLeader: true, members: [*c1, {name: c2, voter: true}, *lost]}}
 members without a leader: {facts: {noLeader: true, members: [*c1, *c2, *lost]}}
 upgrade of only one member: {facts: {members: [*c1, *c2, {name: c3, voter: true, answers: true, version: v2}]}}
@@ -18,6 +22,8 @@ upgrade not finished: {facts: {members: [{<<: *c1, level: 99}]}}
 receiver down: {facts: {receivers: {alerts-ntfy: {error: ntfy.example.com answers 502 Bad Gateway}}}}
 
 node lost: {n1: &off {status: {conditions: [{type: Ready, status: Unknown}]}}, slice: null}
+node lost in a takeover:
+  n2: {<<: *off, spec: {taints: [{key: node.kubernetes.io/out-of-service, value: takeover, effect: NoExecute}]}}
 node lost that is a member: {n2: *off, facts: {members: [*c1, *c2, {name: n2, voter: true}]}}
 node not ready:
   n2: {status: {conditions: [{type: Ready, status: "False", message: no pod network, lastTransitionTime: &earlier "2030-01-01T11:00:00Z"}]}}

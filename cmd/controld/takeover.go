@@ -1,0 +1,91 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/wherry-project/wherry/internal/base/outbound"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/cluster/peers"
+	"github.com/wherry-project/wherry/internal/pki"
+)
+
+const (
+	// connectTimeout is how long a controld may take to accept a connection.
+	connectTimeout = 5 * time.Second
+	// resumeTimeout is how long the local controld may take to serve after a takeover.
+	resumeTimeout = 2 * time.Minute
+)
+
+func takeoverCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "takeover", Short: "Continue the cluster on this standby after the loss of its voter", Args: cobra.NoArgs,
+		Long: "Continue a cluster of one voter and one standby on the standby, after the voter's machine has failed. " +
+			"The command shows the last contact with the voter, after which writes may be lost, and asks for confirmation. " +
+			"It is refused while the voter answers. controld may be running here. The command may be repeated.\n\n" +
+			"The former voter cannot return with its state, and its node's pods are replaced. " +
+			"The machine can join again as the new standby, and keeps the data of its claims.",
+		Example: "  controld takeover\n  controld takeover --show",
+	}
+	ask := confirmationFlags(cmd, "Is the voter off, and shall this member continue the cluster alone?")
+	withConfig(cmd, func(ctx context.Context, cfg config, _ []string) error { return takeOver(ctx, cfg, ask, os.Stdout) })
+	return cmd
+}
+
+// takeOver makes this standby the cluster's only member if ask confirms, and waits until the API answers.
+func takeOver(ctx context.Context, cfg config, ask func() (bool, error), out io.Writer) error {
+	m, keys, err := member.Open(cfg.DataDir)
+	if err != nil {
+		return err
+	}
+	self, err := cfg.advertise()
+	if err != nil {
+		return err
+	}
+	address := cfg.grpcAddress(self)
+	running := accepts(ctx, address)
+	t := member.Takeover{DataDir: cfg.DataDir, Member: m, Keys: keys, Address: address, Answers: accepts, Ask: ask, Out: out}
+	if alone, err := t.Run(ctx); err != nil || !alone {
+		return err
+	}
+	if !running {
+		_, err := fmt.Fprintln(out, "next: start controld here")
+		return err
+	}
+	if err := awaitServing(ctx, keys, address); err != nil {
+		return fmt.Errorf("this member has taken over, but does not serve yet; see `journalctl -u controld`: %w", err)
+	}
+	_, err = fmt.Fprintln(out, "the API answers")
+	return err
+}
+
+// accepts reports whether a TCP connection to an address succeeds. A controld that hangs or is still starting counts too.
+func accepts(ctx context.Context, address string) bool {
+	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	defer cancel()
+	conn, err := outbound.DialTCP(ctx, address)
+	if err != nil {
+		return false
+	}
+	_ = conn.Close() // nothing was sent
+	return true
+}
+
+// awaitServing waits until this machine's controld has the current state.
+func awaitServing(ctx context.Context, keys *pki.KeyPair, address string) error {
+	ctx, cancel := context.WithTimeout(ctx, resumeTimeout)
+	defer cancel()
+	dial := peers.Pinned(keys, keys.Self().Key)
+	for {
+		err := dial.CheckHealth(ctx, address)
+		if err == nil || !wake.Sleep(ctx, 100*time.Millisecond) {
+			return err
+		}
+	}
+}
