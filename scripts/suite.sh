@@ -24,6 +24,7 @@ soak       | LENGTH=1200                 | full load on all processors for LENGT
 faults     | ROUNDS=100 SEED=            | faults on a testbed of 3 members and 2 nodes, under clients that count their writes
 rollout    | ROLLOUTS=20 RATE=2000       | rolling updates under load, also behind an Ingress: no request may fail
 healing    |                             | on a quiet machine: an address moves within 3 s, and pods are replaced within 20 s
+members    | RUN=^TestMembers            | a member with lead: last over ten kills of the leader; a standby takes over, and its voter returns
 backup     | RUN=^TestOffsite            | PostgreSQL to S3 and back to blank machines; faults during backups and restores; each way back
 snapshots  | RUN=                        | snapshots of PostgreSQL under load on ext4 and XFS; lost states and nodes; the snapshot tests of Kubernetes
 compose    | RUN=^TestCompose            | Compose files: PostgreSQL over reboots and restores, killed commands, networks; the speed of up
@@ -99,6 +100,11 @@ suite_rollout() {
 suite_healing() {
 	$MAKE deps-test build
 	WHERRY_QUIET=1 gotest 30m '^TestSelfHealing$' ./e2e
+}
+
+suite_members() {
+	$MAKE deps-test build .cache/host-root.tar
+	WHERRY_MEMBERS=1 gotest 60m "$RUN" ./e2e ./e2e/systemd
 }
 
 suite_backup() {

@@ -70,8 +70,7 @@ func TestSetup(t *testing.T) {
 	h1, h2, h3 := hosts[0], hosts[1], hosts[2]
 	sharePrograms(t, filepath.Join(dir, "share"))
 	for _, h := range hosts {
-		h.booted()
-		h.run("mkdir /data; ln -s /mnt/bin/* /usr/bin; cp /mnt/systemd/* /lib/systemd/system; systemctl daemon-reload")
+		h.install()
 		if h != h3 {
 			h.run(`echo 1 >/proc/sys/net/ipv6/conf/default/disable_ipv6 # its routes would appear at some later time
 				ip link add nat up type veth peer name natpeer; ip link set natpeer up
@@ -163,6 +162,13 @@ func TestSetup(t *testing.T) {
 	h2.await("for d in controld noded; do systemctl show -P StatusText $d | grep 'eth0 has no IPv4 address'; done")
 	h2.run("ip address add 10.97.0.22/24 dev eth0")
 	h1.await("wherry get node h2 -o wide | grep 10.97.0.22; wherry cluster members | grep 10.97.0.22")
+}
+
+// install installs the programs and units of sharePrograms, when the host has booted.
+func (h host) install() {
+	h.t.Helper()
+	h.booted()
+	h.run("mkdir /data; ln -s /mnt/bin/* /usr/bin; cp /mnt/systemd/* /lib/systemd/system; systemctl daemon-reload")
 }
 
 // sharePrograms writes the programs, their units, an image and a manifest into dir.

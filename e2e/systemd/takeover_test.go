@@ -1,0 +1,62 @@
+package systemd
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"github.com/wherry-project/wherry/internal/testkit"
+)
+
+// TestMembersStandby sets up a voter and a standby with `wherry cluster join`, takes over, and brings the former voter back
+// with the commands that the messages name. A small third member follows.
+func TestMembersStandby(t *testing.T) {
+	if os.Getenv("WHERRY_MEMBERS") == "" {
+		t.Skip("slow: `make suite NAME=members` runs it")
+	}
+	testkit.NeedsRoot(t)
+	dir := t.TempDir()
+	hosts := startHosts(t, dir, os.Getenv("WHERRY_HOST_ROOT"), 3)
+	h1, h2, h3 := hosts[0], hosts[1], hosts[2]
+	sharePrograms(t, filepath.Join(dir, "share"))
+	for _, h := range hosts {
+		h.install()
+	}
+	const invite = "wherry cluster token create --role control --print-join-command 2>/dev/null"
+	h1.says("wherry cluster create --label disk=ssd", "node h1 is Ready")
+	standby := h1.await(invite + " --standby")
+	h2.says(standby, "node h2 is Ready")
+	h2.says(standby, "node h2 is Ready")
+	h3.refuses(standby, "exactly two members")
+	h1.await("wherry image import /mnt/busybox.tar --node h1; wherry apply -f /mnt/diary.yaml")
+	h1.await("wherry exec diary -- grep precious /data/starts")
+	h2.await("cd /var/lib/wherry/controld/member; grep peers member.json; cat last-contact")
+	h2.refuses("wherry cluster takeover --yes", "the voter answers")
+
+	// The voter's daemons stop, and its pod keeps running.
+	h1.run("systemctl stop noded controld; pgrep -f '^sleep 1000000'")
+	pid := h2.run("systemctl show -P MainPID controld")
+	h2.says("wherry cluster takeover --yes", "the API answers")
+	h2.says("systemctl is-active controld; systemctl show -P MainPID controld", "active\n"+pid)
+	h2.await("wherry status | grep 'the standby took over'")
+	h1.run("systemctl start --no-block controld noded")
+	advice := h1.await("journalctl -u controld -o cat | grep -m1 '^controld: .*the standby has taken the cluster over'")
+	h1.await("! pgrep -f '^sleep 1000000'")
+
+	commands := regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(advice, -1)
+	if len(commands) != 2 {
+		t.Fatalf("want a command for each machine in: %s", advice)
+	}
+	line := h2.await(commands[1][1] + " 2>/dev/null")
+	h1.refuses(line, "has joined as a member that votes")
+	h1.run(commands[0][1])
+	h1.says(line, "node h1 is Ready")
+	h1.run("ls -d /var/lib/wherry/controld/former-*/member/raft; [[ ! -e /etc/wherry/revoked-keys ]]")
+	h2.await("wherry cluster members | grep -E '^h1 +Ready +standby'")
+	h2.await("wherry apply -f /mnt/diary.yaml; [[ $(wherry exec diary -- grep -c precious /data/starts) -ge 2 ]]")
+
+	h3.says(h2.await(invite)+" --control-only --lead last", "member h3 is running")
+	h2.await("wherry cluster members promote h1")
+	h2.await("wherry cluster members | grep -E '^h3 +Ready +follower,lead-last'; ! wherry cluster members | grep standby")
+}
