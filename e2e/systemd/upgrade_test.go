@@ -95,7 +95,7 @@ func TestUpgradeOverSSH(t *testing.T) {
 	h1.fails(install+"--yes --timeout 90s", "The upgrade stopped at h3, with 1 of 4 machines done")
 	have("0.1.0 0.1.1 0.1.1 0.1.0")
 	h1.fails(install+"--yes", "nothing was installed: the cluster is not healthy: member h3 does not answer")
-	h3.run("cp /tmp/controld.yaml /etc/wherry; systemctl restart controld")
+	h3.run("cp /tmp/controld.yaml /etc/wherry; systemctl restart controld; systemctl reset-failed controld") // saves two minutes
 	h1.await("wherry cluster members | grep -cE ' Ready +(leader|follower)' | grep -x 3")
 	t.Log(h1.says(install+"--yes", "h4 is healthy on 0.1.1 (2 of 2)"))
 	have("0.1.1 0.1.1 0.1.1 0.1.1")

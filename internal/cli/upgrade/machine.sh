@@ -79,8 +79,11 @@ install_package() {
 verify() {
 	for unit in controld.service noded.service; do
 		systemctl --quiet is-enabled $unit || continue
-		if ! systemctl --quiet is-active $unit || [ "$(systemctl show --value -p NRestarts $unit)" != 0 ]; then
-			fail "$unit has failed since the upgrade; see: journalctl -u $unit; after a repair: systemctl restart $unit"
+		systemctl --quiet is-active $unit || fail "$unit does not run; see: journalctl -u $unit"
+		started=$(systemctl show --value -p ActiveEnterTimestampMonotonic $unit)
+		age=$(($(cut -d. -f1 /proc/uptime) - started / 1000000))
+		if [ "$(systemctl show --value -p NRestarts $unit)" != 0 ] && [ $age -lt 120 ]; then
+			fail "$unit has failed, and has not run for two minutes since; see: journalctl -u $unit"
 		fi
 	done
 }

@@ -55,7 +55,7 @@ const (
 	Inspect Action = "inspect"
 	// Install upgrades the package, which restarts the daemons.
 	Install Action = "install"
-	// Verify fails if a daemon has failed since its restart.
+	// Verify fails if a daemon does not run, or has failed in the last two minutes.
 	Verify Action = "verify"
 )
 

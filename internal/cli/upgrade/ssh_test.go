@@ -17,7 +17,7 @@ name=${0##*/}
 case "$name $*" in
 ssh*) echo "$*" >"$ROOT/ssh-arguments"; [ -z "$SSH_ERROR" ] || { echo "$SSH_ERROR" >&2; exit 255; }
 	for command; do :; done
-	echo "Welcome"; sed -E "s,/(etc/wherry|var/lib/wherry|usr/bin/noded),$ROOT&,g" | sh -c "$command" ;;
+	echo "Welcome"; sed -E "s,/(etc/wherry|var/lib/wherry|usr/bin/noded|proc/uptime),$ROOT&,g" | sh -c "$command" ;;
 id*) echo "${REMOTE_UID:-0}" ;;
 sudo*) echo "sudo $*" >>"$ROOT/calls"; shift; exec "$@" ;;
 noded*) echo "noded version v$(cat "$ROOT/version")" ;;
@@ -27,6 +27,7 @@ dpkg-query* | rpm*) cat "$ROOT/version" ;;
 apt-cache*) printf 'wherry:\n  Installed: 1\n  Candidate: 2~rc1\n' ;;
 "apt-mark showhold"*) printf %s "$HELD" ;;
 dnf*repoquery*) printf '2~rc1\n\n' ;;
+systemctl*Monotonic*) echo "$((1000 - ${AGE:-20}))000000" ;;
 "systemctl show"*) echo "${RESTARTS:-0}" ;;
 systemctl*is-*) ;;
 "apt-get install"* | "dnf upgrade"*) for last; do :; done; echo "$name $1 $last" >>"$ROOT/calls"
@@ -43,6 +44,7 @@ func fakeMachine(t *testing.T, installed string) (read func(name string) string)
 	for name, text := range map[string]string{
 		"usr/bin/fake":          fakePrograms,
 		"version":               installed,
+		"proc/uptime":           "1000.25 17.00\n",
 		"calls":                 "",
 		"ssh-arguments":         "",
 		"etc/wherry/noded.yaml": `data-dir: "` + root + `/data" # a disk` + "\n",
@@ -110,6 +112,10 @@ func TestScript(t *testing.T) {
 		{name: "no cluster", order: Order{Action: Inspect}, wantErr: "not a node of the cluster"},
 		{name: "verify", order: Order{Action: Verify, Cluster: "home"}, want: Facts{"home", "apt", "1", "", "v1"}},
 		{name: "a crash loop", env: "RESTARTS=2", order: Order{Action: Verify, Cluster: "home"}, wantErr: "journalctl -u controld.service"},
+		{
+			name: "failures long ago", env: "RESTARTS=2 AGE=500", order: Order{Action: Verify, Cluster: "home"},
+			want: Facts{"home", "apt", "1", "", "v1"},
+		},
 		{name: "ssh fails", env: "SSH_ERROR=unknown", order: install, wantErr: "  | unknown\nssh must log in without a question"},
 	}
 	for _, tt := range tests {
