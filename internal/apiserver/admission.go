@@ -39,6 +39,7 @@ func (s *serverPlugins) chain(reviewed bool) admission.Chain {
 		admission.PodDefaults(),
 		admission.Plugin{Name: "RoleEscalation", Admit: admission.Only(s.mayGrant)},
 		admission.UserNamespaces(),
+		admission.RollbackRecords(),
 		admission.SupportedFields(),
 		admission.Plugin{Name: "Validation", Admit: admission.Only(valid)},
 		admission.Plugin{Name: "ServiceFamilies", Admit: admission.Only(s.families)},
@@ -51,6 +52,7 @@ func (s *serverPlugins) chain(reviewed bool) admission.Chain {
 	if reviewed {
 		c = append(c, s.dynamic.Validating())
 	}
+	c = append(c, admission.RollbackGuard())
 	return append(c, admission.Plugin{Name: "Allocation", Admit: s.allocate, Release: s.release}, admission.Quota())
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/controllers/apiendpoints"
 	"github.com/wherry-project/wherry/internal/controllers/attachdetach"
+	"github.com/wherry-project/wherry/internal/controllers/autorollback"
 	"github.com/wherry-project/wherry/internal/controllers/clusterroles"
 	"github.com/wherry-project/wherry/internal/controllers/configrollout"
 	"github.com/wherry-project/wherry/internal/controllers/crd"
@@ -168,6 +169,7 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{job.Identity, func(w writer, r recorder) { add(job.New(w, r), job.Orphans(w)) }},
 		{job.CleanerIdentity, func(w writer, _ recorder) { add(job.Cleaner(w)) }},
 		{statefulset.Identity, func(w writer, r recorder) { add(statefulset.New(w, r)) }},
+		{autorollback.Identity, func(w writer, r recorder) { add(autorollback.New(w.KeepOwners(), r)) }},
 		{hpa.Identity, func(w writer, r recorder) { add(hpa.New(w, cfg.Metrics, r)) }},
 		{configrollout.Identity, func(w writer, r recorder) { add(configrollout.New(w.KeepOwners(), r, configrollout.Settle)...) }},
 		{volume.Identity, func(w writer, r recorder) { add(volume.New(w, w.KeepOwners(), r)) }},

@@ -15,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile"
@@ -92,6 +93,9 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		return 0, nil // deleted; the garbage collector deletes its ReplicaSets
 	} else if err != nil {
 		return 0, err
+	}
+	if w, _ := rollback.Of(d); w.AwaitsRecord() {
+		return 0, nil
 	}
 	all, err := store.List[*appsv1.ReplicaSet](s, sets, d.Namespace)
 	if err != nil {

@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
@@ -41,7 +42,7 @@ type actions struct {
 	scaled []scaling
 	// annotations holds the deployment's new annotations, if they must change.
 	annotations  map[string]string
-	rollback     *rollback // nil if there is none
+	rollback     *undo // nil if there is none
 	status       appsv1.DeploymentStatus
 	requeueAfter time.Duration
 }
@@ -89,6 +90,9 @@ func (p *planner) step() error {
 		return nil
 	}
 	p.notePause()
+	if record := rollback.RecordOf(p.d); record.Pinned {
+		return p.followRecord(record)
+	}
 	if auto(p.d) {
 		p.followReapplied()
 		p.markComplete()
@@ -357,19 +361,8 @@ func (p *planner) recreate() error {
 		}
 		return nil
 	}
-	for _, rs := range p.old {
-		if !settled(rs) {
-			return nil
-		}
-		pods, err := p.pods(rs)
-		if err != nil {
-			return err
-		}
-		for _, pod := range pods {
-			if !podstate.Done(pod) {
-				return nil
-			}
-		}
+	if ended, err := p.ended(p.old); err != nil || !ended {
+		return err
 	}
 	if err := p.ensureNew(); err != nil {
 		return err
@@ -378,6 +371,25 @@ func (p *planner) recreate() error {
 		p.resize(p.new, number(p.d.Spec.Replicas))
 	}
 	return nil
+}
+
+// ended reports whether no pod of some empty ReplicaSets runs or will run.
+func (p *planner) ended(sets []*appsv1.ReplicaSet) (bool, error) {
+	for _, rs := range sets {
+		if !settled(rs) {
+			return false, nil
+		}
+		pods, err := p.pods(rs)
+		if err != nil {
+			return false, err
+		}
+		for _, pod := range pods {
+			if !podstate.Done(pod) {
+				return false, nil
+			}
+		}
+	}
+	return true, nil
 }
 
 // scale applies a change of the deployment's size outside of a rollout.
@@ -465,8 +477,9 @@ func (p *planner) cleanUp() {
 		return
 	}
 	var alive []*appsv1.ReplicaSet
+	needed := rollback.RecordOf(p.d).Revisions()
 	for _, rs := range p.old {
-		if rs.DeletionTimestamp == nil {
+		if rs.DeletionTimestamp == nil && !slices.Contains(needed, rs.Name) {
 			alive = append(alive, rs)
 		}
 	}

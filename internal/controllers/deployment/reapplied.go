@@ -58,6 +58,6 @@ func (p *planner) fallBackTo(name string) {
 	if revision(p.new) != revision(p.d) {
 		message := fmt.Sprintf("Returned to the pods of ReplicaSet %q, but kept the template: "+
 			"ReplicaSet %q has exceeded the progress deadline again", name, p.abandoned.Name)
-		p.do.rollback = &rollback{reason: "DeploymentRollback", message: message}
+		p.do.rollback = &undo{reason: "DeploymentRollback", message: message}
 	}
 }

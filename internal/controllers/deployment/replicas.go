@@ -16,6 +16,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/reconcile/owner"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
@@ -95,7 +96,7 @@ func revision(o metav1.Object) int64 {
 func copied(key string) bool {
 	switch key {
 	case corev1.LastAppliedConfigAnnotation, revisionKey, historyKey, desiredKey, maxKey, appsv1.DeprecatedRollbackTo,
-		podspec.RolledBack, podspec.ConfigHash, reappliedKey:
+		podspec.RolledBack, podspec.ConfigHash, reappliedKey, rollback.RecordAnnotation, rollback.RequestAnnotation:
 		return false
 	}
 	return true

@@ -2,7 +2,6 @@ package deployment
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -11,18 +10,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/rollback"
 )
 
-const (
-	// completeKey marks the ReplicaSets whose rollout was completed, in Deployments that roll back
-	// automatically.
-	completeKey = "wherry.dev/complete"
-	// causeKey is the description of a revision in `kubectl rollout history`.
-	causeKey = "kubernetes.io/change-cause"
-)
+// completeKey marks the ReplicaSets whose rollout was completed, in Deployments that roll back
+// automatically.
+const completeKey = "wherry.dev/complete"
 
-// rollback replaces a template whose rollout has exceeded the progress deadline.
-type rollback struct {
+// undo replaces a template whose rollout has exceeded the progress deadline.
+type undo struct {
 	template        *corev1.PodTemplateSpec // nil: the template stays
 	reason, message string                  // of the Event
 }
@@ -65,21 +61,14 @@ func (p *planner) rollBack() {
 	to := p.lastComplete()
 	if to == nil {
 		p.do.annotations[podspec.RolledBack] = p.new.Name
-		p.do.rollback = &rollback{reason: "DeploymentRollbackRevisionNotFound", message: why + ", and no revision was ever complete"}
+		p.do.rollback = &undo{reason: "DeploymentRollbackRevisionNotFound", message: why + ", and no revision was ever complete"}
 		return
 	}
 	p.do.annotations[podspec.RolledBack] = p.new.Name + " " + to.Name
-	if cause, ok := to.Annotations[causeKey]; ok {
-		p.do.annotations[causeKey] = cause
-	} else {
-		delete(p.do.annotations, causeKey)
-	}
 	template := to.Spec.Template.DeepCopy()
 	delete(template.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
-	if last, ok := p.do.annotations[corev1.LastAppliedConfigAnnotation]; ok {
-		p.do.annotations[corev1.LastAppliedConfigAnnotation] = appliedAs(last, template)
-	}
-	p.do.rollback = &rollback{
+	rollback.RestoreAnnotations(p.do.annotations, to, template)
+	p.do.rollback = &undo{
 		template: template, reason: "DeploymentRollback",
 		message: fmt.Sprintf("Rolled back to revision %d (ReplicaSet %q): %s", revision(to), to.Name, why),
 	}
@@ -110,27 +99,6 @@ func (p *planner) restartProgress() {
 	if c.Message != succeeded(fmt.Sprintf("ReplicaSet %q", p.new.Name)) {
 		p.noteFound()
 	}
-}
-
-// appliedAs rewrites the last-applied annotation as if `kubectl apply` had applied template. Otherwise the
-// next apply would keep the fields that only template has.
-func appliedAs(last string, template *corev1.PodTemplateSpec) string {
-	var all map[string]any
-	if err := json.Unmarshal([]byte(last), &all); err != nil {
-		return last // kubectl rejects it, too
-	}
-	spec, ok := all["spec"].(map[string]any)
-	if !ok {
-		return last
-	}
-	template = template.DeepCopy()
-	delete(template.Annotations, podspec.ConfigHash) // set by a controller, never applied
-	spec["template"] = template
-	out, err := json.Marshal(all)
-	if err != nil {
-		return last
-	}
-	return string(out) + "\n" // as kubectl writes it
 }
 
 // lastComplete returns the ReplicaSet of the last revision whose rollout was completed. If no

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/rollback"
 )
 
 // TestRollBack checks which revision replaces a template whose rollout has timed out, if any.
@@ -47,7 +48,7 @@ func TestRollBack(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			in := in{d: deploy(4, "25%", "25%", "c")}
 			in.sets = []*appsv1.ReplicaSet{made(t, in.d, "a", 1, 3, 3), made(t, in.d, "b", 2, 1, 1), made(t, in.d, "c", 3, 2, 0)}
-			in.d.Annotations = map[string]string{"wherry.dev/auto-rollback": "true", revisionKey: "3", causeKey: "c is better",
+			in.d.Annotations = map[string]string{"wherry.dev/auto-rollback": "true", revisionKey: "3", rollback.ChangeCause: "c is better",
 				corev1.LastAppliedConfigAnnotation: `{"spec":{"replicas":4,"template":{}}}`}
 			in.d.Status.Conditions = []appsv1.DeploymentCondition{{
 				Type: appsv1.DeploymentProgressing, Status: corev1.ConditionFalse, Reason: reasonTooLate,
@@ -66,7 +67,7 @@ func TestRollBack(t *testing.T) {
 					if last := do.annotations[corev1.LastAppliedConfigAnnotation]; !strings.Contains(last, `"image":"`+image+`"`) {
 						t.Errorf("the next kubectl apply compares with %s", last)
 					}
-					if r.template.Labels[appsv1.DefaultDeploymentUniqueLabelKey] != "" || do.annotations[causeKey] != "" {
+					if r.template.Labels[appsv1.DefaultDeploymentUniqueLabelKey] != "" || do.annotations[rollback.ChangeCause] != "" {
 						t.Errorf("the template has the labels %v, the deployment the annotations %v", r.template.Labels, do.annotations)
 					}
 				}

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
 
@@ -21,6 +22,9 @@ type state struct {
 	current, update revision
 	collisions      int32
 	pods            []*corev1.Pod
+	// record is the state of the automatic rollback, and recorded has the templates of its revisions.
+	record   rollback.Record
+	recorded map[string]*corev1.PodTemplateSpec
 	// claim returns a claim, or nil if it does not exist.
 	claim func(name string) *corev1.PersistentVolumeClaim
 	now   time.Time
@@ -84,6 +88,7 @@ func plan(s state) actions {
 	} else {
 		p.unblock()
 	}
+	p.followRecord()
 	return p.do
 }
 
@@ -161,6 +166,13 @@ func (p *planner) add(index int) {
 	if p.set.Spec.UpdateStrategy.Type == appsv1.RollingUpdateStatefulSetStrategyType && index < p.partition() {
 		r = p.current
 	}
+	if p.record.Pinned {
+		r.name = p.record.Runs(start(p.set) + index)
+		r.template = p.recorded[r.name]
+	}
+	if r.template == nil {
+		return
+	}
 	pod := newPod(p.set, r, start(p.set)+index)
 	if !slices.ContainsFunc(p.claims(pod), func(c *corev1.PersistentVolumeClaim) bool { return abandoned(c, p.set, pod.Name) }) {
 		p.do.create = append(p.do.create, pod)
@@ -232,9 +244,30 @@ func (p *planner) unblock() {
 	}
 }
 
-// outdated reports whether a pod exists, is active, and is not at the update revision.
+// outdated reports whether a pod exists, is active, and is not at the revision that it should run.
 func (p *planner) outdated(pod *corev1.Pod) bool {
-	return pod != nil && podstate.Active(pod) && pod.Labels[appsv1.ControllerRevisionHashLabelKey] != p.update.name
+	if pod == nil || !podstate.Active(pod) {
+		return false
+	}
+	if p.record.Pinned {
+		return pod.Labels[appsv1.ControllerRevisionHashLabelKey] != p.record.Runs(ordinal(p.set, pod))
+	}
+	return pod.Labels[appsv1.ControllerRevisionHashLabelKey] != p.update.name
+}
+
+// followRecord deletes the pods that an automatic rollback stops, and the unavailable pods of a revision that it has left. It
+// ignores the order of the ordinals, because these pods would hold up the rollback.
+func (p *planner) followRecord() {
+	for _, pod := range p.pods {
+		if !p.outdated(pod) || ordinal(p.set, pod) < 0 || slices.Contains(p.do.remove, pod) {
+			continue
+		}
+		failed := p.record.Failure != nil && p.record.Failure.Revision == pod.Labels[appsv1.ControllerRevisionHashLabelKey]
+		stopped := p.record.Pinned && p.record.Runs(ordinal(p.set, pod)) == ""
+		if stopped || (p.record.Pinned || failed) && !p.available(pod) {
+			p.do.remove = append(p.do.remove, pod)
+		}
+	}
 }
 
 // partition returns the index of the first pod that is updated.

@@ -17,6 +17,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
@@ -89,6 +90,9 @@ func ofClaim(e store.Event, s *store.Snapshot) []reconcile.Key {
 }
 
 func (c *controller) sync(ctx context.Context, s *sync) (time.Duration, error) {
+	if w, _ := rollback.Of(s.Object); w.AwaitsRecord() {
+		return 0, nil
+	}
 	now, history, err := read(ctx, s)
 	if workload.TerminatingNamespace(err) {
 		return 0, nil // a terminating namespace needs no pods
@@ -117,7 +121,8 @@ func (c *controller) sync(ctx context.Context, s *sync) (time.Duration, error) {
 	if next.requeueAfter > 0 && (requeueAfter == 0 || next.requeueAfter < requeueAfter) {
 		requeueAfter = next.requeueAfter
 	}
-	return requeueAfter, errors.Join(err, s.Report(ctx, set), s.Truncate(ctx, history, *set.Spec.RevisionHistoryLimit, now.current.name))
+	needed := append(now.record.Revisions(), now.current.name)
+	return requeueAfter, errors.Join(err, s.Report(ctx, set), s.Truncate(ctx, history, *set.Spec.RevisionHistoryLimit, needed...))
 }
 
 // read returns the state for a plan, and the history of the template. The history of an object that is
@@ -127,6 +132,7 @@ func read(ctx context.Context, s *sync) (state, []*appsv1.ControllerRevision, er
 	out := state{
 		set: s.Object, pods: s.Pods, now: time.Now(), collisions: ptr.Deref(old.CollisionCount, 0),
 		current: revision{name: old.CurrentRevision}, update: revision{name: old.UpdateRevision},
+		record: rollback.RecordOf(s.Object), recorded: map[string]*corev1.PodTemplateSpec{},
 		claim: func(name string) *corev1.PersistentVolumeClaim {
 			c, _ := s.Snapshot.Lookup(api.Key{Resource: claims, Namespace: s.Object.Namespace, Name: name}).(*corev1.PersistentVolumeClaim)
 			return c
@@ -143,11 +149,15 @@ func read(ctx context.Context, s *sync) (state, []*appsv1.ControllerRevision, er
 	out.update = revision{history[len(history)-1].Name, &s.Object.Spec.Template}
 	out.current = out.update
 	for _, r := range history {
+		if r.Name != old.CurrentRevision && !slices.Contains(out.record.Revisions(), r.Name) {
+			continue
+		}
+		t, err := workload.Template(r)
+		if err != nil {
+			return state{}, nil, err
+		}
+		out.recorded[r.Name] = t
 		if r.Name == old.CurrentRevision {
-			t, err := workload.Template(r)
-			if err != nil {
-				return state{}, nil, err
-			}
 			out.current = revision{r.Name, t}
 		}
 	}

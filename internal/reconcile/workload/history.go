@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/rand"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile/owner"
 	"github.com/wherry-project/wherry/internal/store"
@@ -105,6 +106,7 @@ func (s *Sync[T]) record(ctx context.Context, number int64, collisions *int32) (
 			},
 			Data: runtime.RawExtension{Raw: data}, Revision: number,
 		}
+		delete(r.Annotations, rollback.RecordAnnotation)
 		obj, err := s.write.Create(ctx, r)
 		if err == nil {
 			return obj.(*appsv1.ControllerRevision), collisions, nil

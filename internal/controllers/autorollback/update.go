@@ -1,0 +1,445 @@
+package autorollback
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/rollback"
+	"github.com/wherry-project/wherry/internal/api/snapshots"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+)
+
+// Each attempt to take snapshots is an outage, so attempts are rare and few.
+const (
+	firstRetry = time.Hour
+	maxOutages = 4
+)
+
+// refusalTime is how long a snapshot may be refused. The default class is created a moment after the definitions.
+const refusalTime = 20 * time.Second
+
+// leastSnapshotTime is the time that snapshots get even under a shorter progress deadline.
+const leastSnapshotTime = 10 * time.Minute
+
+// stepIdle begins an update if the template has changed.
+func (m *machine) stepIdle() {
+	r := &m.record
+	switch {
+	case m.Paused || m.wanted == "":
+		return
+	case m.isWanted(r.Current): // a restart is no update: it must not displace the snapshots of the last update
+		r.Current = m.wanted
+		r.Delay = nil
+	case r.Rejected():
+		r.Delay = nil
+	case m.downgrades():
+		m.delayDowngrade()
+		return // the snapshots do not expire
+	default:
+		u := &rollback.Update{ID: m.id, From: r.Current, To: m.wanted}
+		if m.stopNext(u) {
+			r.Update = u
+		}
+	}
+	if r.Last == nil {
+		return
+	}
+	left := rollback.KeepSnapshots - m.elapsed(r.Last.Since)
+	m.wake(left)
+	if left <= 0 {
+		m.discard(r.Last.Volumes)
+		r.Last = nil
+	}
+}
+
+func (m *machine) stepUpdate() {
+	u := m.record.Update
+	if u.Phase != rollback.Running {
+		m.wake(busyInterval)
+	}
+	if !u.Undoing() && !m.followTemplate() {
+		return
+	}
+	switch u.Phase {
+	case rollback.Stopping:
+		m.stepStopping()
+	case rollback.Snapshotting:
+		m.stepSnapshotting()
+	case rollback.Running:
+		m.stepRunning()
+	case rollback.Aborting:
+		m.stepAborting()
+	case rollback.Reverting:
+		m.stepReverting()
+	}
+}
+
+// followTemplate handles a change of the template during an update. It reports whether the present phase goes on.
+func (m *machine) followTemplate() bool {
+	r := &m.record
+	u := r.Update
+	switch {
+	case m.Paused || m.wanted == "":
+		return true
+	case m.wanted == u.To:
+		if r.Delay != nil && r.Delay.Revision != u.To {
+			r.Delay = nil
+		}
+		return true
+	case m.isWanted(u.To):
+		m.retarget()
+		return true
+	case u.Phase != rollback.Running:
+		m.cancelStop()
+	case u.Obstacle == "":
+		m.abort(rollback.Replaced) // the next version must not get what the failed version has left
+	case m.downgrades():
+		m.delayDowngrade()
+		return true
+	default:
+		// The data stay, and the snapshots remain those of the last good data.
+		if err := errors.Join(m.CheckVolumes(m.state.Lookup), m.checkCovered(u, m.Template, u.Started)); err != nil {
+			m.delay(err.Error())
+		} else {
+			m.retarget()
+		}
+		return true
+	}
+	return false
+}
+
+func (m *machine) retarget() {
+	m.record.Update.To = m.wanted
+	m.record.Delay = nil
+	if m.record.Update.Phase == rollback.Running {
+		m.resetDeadline()
+	}
+}
+
+// checkCovered returns an error if the pods with a template and some ordinals can write to a claim that an update lacks.
+func (m *machine) checkCovered(u *rollback.Update, t *corev1.PodTemplateSpec, ordinals []int) error {
+	if t == nil {
+		return errors.New("the running revision was deleted")
+	}
+	for _, ordinal := range ordinals {
+		names, err := m.Writes(t, ordinal)
+		if err != nil {
+			return err
+		}
+		for _, name := range names {
+			if !slices.ContainsFunc(u.Volumes, func(v rollback.Volume) bool { return v.Claim == name }) {
+				return fmt.Errorf("claim %s has no snapshot from before the update to revision %s", name, u.To)
+			}
+		}
+	}
+	return nil
+}
+
+// isUp reports whether an ordinal has all its pods, of the revision that it should run, and available.
+func (m *machine) isUp(ordinal int) bool {
+	runs := m.record.Runs(ordinal)
+	return m.available(func(p rollback.Place) bool { return p.Ordinal == ordinal && m.same(p.Revision, runs) }) >= m.PodsPerOrdinal()
+}
+
+// next returns the ordinal to update now, and reports whether there is any. Ordinals go from the highest down, while all pods are
+// available. An ordinal that is down anyway comes first, since the update may be its repair.
+func (m *machine) next(u *rollback.Update) (int, bool) {
+	first, partition, end := m.Ordinals()
+	pending := func(ordinal int) bool { return ordinal >= partition && !slices.Contains(u.Started, ordinal) }
+	if slices.ContainsFunc(u.Started, func(ordinal int) bool { return m.hasPods(ordinal) && !m.isUp(ordinal) }) {
+		return 0, false
+	}
+	for ordinal := first; ordinal < end; ordinal++ {
+		if !m.isUp(ordinal) {
+			return ordinal, pending(ordinal)
+		}
+	}
+	for ordinal := end - 1; ordinal >= partition; ordinal-- {
+		if pending(ordinal) {
+			return ordinal, true
+		}
+	}
+	return 0, false
+}
+
+// stopNext enters Stopping for the next ordinal, unless its snapshots are known to fail. It reports whether it did.
+func (m *machine) stopNext(u *rollback.Update) bool {
+	r := &m.record
+	if r.Delay != nil && r.Delay.Revision != m.wanted && m.isWanted(r.Delay.Revision) {
+		r.Delay.Revision = m.wanted // a restart does not shorten the back-off
+	}
+	if r.Delay != nil && (r.Delay.Revision != m.wanted || r.Delay.Downgrade) {
+		r.Delay = nil
+	}
+	if d := r.Delay; d != nil && d.Outages > 0 && (d.Retry.IsZero() || m.now.Before(d.Retry)) {
+		m.wake(d.Retry.Sub(m.now))
+		return false
+	}
+	if err := m.CheckVolumes(m.state.Lookup); err != nil {
+		m.delay(err.Error())
+		return false
+	}
+	ordinal, ok := m.next(u)
+	if !ok {
+		m.wake(idleInterval)
+		return false
+	}
+	if err := m.checkSnapshots(u, ordinal); err != nil {
+		m.delay(err.Error())
+		return false
+	}
+	if r.Delay != nil && r.Delay.Outages == 0 {
+		r.Delay = nil
+	}
+	u.Phase = rollback.Stopping
+	u.Ordinal = ordinal
+	u.Since = m.timestamp()
+	u.Overdue = false
+	return true
+}
+
+// volumesOf returns the volumes that need a snapshot before an ordinal is updated, or why they cannot get one now.
+func (m *machine) volumesOf(u *rollback.Update, ordinal int) ([]rollback.Volume, error) {
+	old := m.template(u.From)
+	template := m.template(u.To)
+	if template == nil {
+		return nil, fmt.Errorf("revision %s was deleted", u.To)
+	}
+	names, err := m.Writes(template, ordinal)
+	if err != nil {
+		return nil, err
+	}
+	var volumes []rollback.Volume
+	for _, claim := range names {
+		v := m.VolumeOf(claim, m.state.Lookup)
+		switch {
+		case v == nil && old != nil && m.UsesClaim(old, ordinal, claim):
+			return nil, fmt.Errorf("claim %s has no volume yet", claim)
+		case v == nil:
+			volumes = append(volumes, rollback.Volume{Ordinal: ordinal, Claim: claim})
+			continue
+		case claims.TransferOf(v).Active():
+			return nil, fmt.Errorf("claim %s is getting other data", claim)
+		}
+		volumes = append(volumes, rollback.Volume{
+			Ordinal:  ordinal,
+			Claim:    claim,
+			Name:     v.Name,
+			Snapshot: fmt.Sprintf("%s-update-%s%d", strings.TrimRight(claim[:min(len(claim), 200)], "-."), m.id, len(volumes)),
+			Transfer: claims.TransferOf(v).ID,
+		})
+	}
+	return volumes, nil
+}
+
+// checkSnapshots returns why the snapshots of an ordinal would fail, as far as that shows while its pods run.
+func (m *machine) checkSnapshots(u *rollback.Update, ordinal int) error {
+	volumes, err := m.volumesOf(u, ordinal)
+	if err != nil {
+		return err
+	}
+	for _, v := range volumes {
+		switch {
+		case v.Snapshot == "":
+			continue
+		case !m.nodeReady(claims.Home(m.VolumeOf(v.Claim, m.state.Lookup))):
+			return fmt.Errorf("the node of claim %s is not ready", v.Claim)
+		case !snapshots.Defined(m.state):
+			return errors.New("the cluster has no VolumeSnapshots: " + snapshots.InstallAdvice)
+		}
+		if err := m.checkSnapshot(v.Claim); err != nil {
+			return fmt.Errorf("a snapshot of claim %s is refused: %w", v.Claim, err)
+		}
+	}
+	return nil
+}
+
+func (m *machine) node(name string) *corev1.Node {
+	node, _ := m.state.Lookup(api.Key{Resource: "nodes", Name: name}).(*corev1.Node)
+	return node
+}
+
+func (m *machine) nodeReady(name string) bool {
+	node := m.node(name)
+	return node != nil && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
+		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
+	})
+}
+
+func (m *machine) stepStopping() {
+	u := m.record.Update
+	if m.hasPods(u.Ordinal) {
+		return
+	}
+	volumes, err := m.volumesOf(u, u.Ordinal)
+	if err != nil {
+		m.snapshotFailed(err)
+		return
+	}
+	u.Volumes = append(u.Volumes, volumes...)
+	u.Phase = rollback.Snapshotting
+	u.Since = m.timestamp()
+}
+
+func (m *machine) stepSnapshotting() {
+	u := m.record.Update
+	var missing error
+	for i := range u.Volumes {
+		v := &u.Volumes[i]
+		if v.Snapshot == "" || v.Content != "" {
+			continue
+		}
+		data, err := snapshots.Find(m.state, m.GetNamespace(), v.Snapshot)
+		switch {
+		case err == nil && data.Volume == v.Name:
+			v.Content = data.Content
+			v.Taken = m.timestamp()
+			continue
+		case err == nil:
+			m.snapshotFailed(fmt.Errorf("snapshot %s is of another volume", v.Snapshot))
+			return
+		case errors.Is(err, apierr.ErrNotFound):
+			m.take = append(m.take, *v)
+		case m.gaveUp(v.Snapshot):
+			m.snapshotFailed(fmt.Errorf("the snapshot of claim %s has failed: %w", v.Claim, err))
+			return
+		}
+		missing = fmt.Errorf("the snapshot of claim %s was not taken in time: %w", v.Claim, err)
+	}
+	switch {
+	case missing == nil:
+		u.Started = append(u.Started, u.Ordinal)
+		u.Phase = rollback.Running
+		m.resetDeadline()
+		m.record.Delay = nil
+	case m.elapsed(u.Since) > max(m.Deadline, leastSnapshotTime):
+		m.snapshotFailed(missing)
+	}
+}
+
+// gaveUp reports whether the driver has stopped trying to take a snapshot.
+func (m *machine) gaveUp(name string) bool {
+	s, err := snapshots.Get(m.state, m.GetNamespace(), name)
+	if err != nil {
+		return false
+	}
+	content, err := snapshots.GetContent(m.state, snapshots.ContentName(s))
+	if err != nil {
+		return snapshots.Problem(s) != "" && m.elapsed(m.record.Update.Since) > refusalTime
+	}
+	return snapshots.Failed(content) || !snapshots.Local(content)
+}
+
+// snapshotFailed starts the old pods again, and puts the next attempt off.
+func (m *machine) snapshotFailed(why error) {
+	r := &m.record
+	outages := 1
+	if r.Delay != nil {
+		outages += r.Delay.Outages
+	}
+	r.Delay = &rollback.Delay{Revision: r.Update.To, Problem: shorten(why.Error()), Since: m.timestamp(), Outages: outages}
+	if outages < maxOutages {
+		r.Delay.Retry = m.timestamp().Add(backoff.Delay(firstRetry, 24*time.Hour, outages-1))
+	}
+	m.note(corev1.EventTypeWarning, "UpdateWaiting", "The old revision starts again: %s", r.Delay.Problem)
+	m.cancelStop()
+}
+
+// cancelStop leaves Stopping or Snapshotting without updating the ordinal.
+func (m *machine) cancelStop() {
+	u := m.record.Update
+	if i := slices.IndexFunc(u.Volumes, func(v rollback.Volume) bool { return v.Ordinal == u.Ordinal }); i >= 0 {
+		m.discard(u.Volumes[i:])
+		u.Volumes = u.Volumes[:i]
+	}
+	u.Phase = rollback.Running
+	m.resetDeadline()
+	if len(u.Started) == 0 {
+		m.record.Update = nil
+	}
+}
+
+func (m *machine) stepRunning() {
+	r := &m.record
+	u := r.Update
+	first, _, end := m.Ordinals()
+	up := 0
+	awaited := false
+	for _, ordinal := range u.Started {
+		switch {
+		case ordinal < first || ordinal >= end:
+		case m.isUp(ordinal):
+			up++
+		default:
+			awaited = true
+		}
+	}
+	wasOverdue := u.Overdue
+	switch {
+	case up > 0 && up == end-first:
+		m.keepAsLast()
+		m.complete()
+	case !m.Paused && m.wanted == u.To && m.stopNext(u):
+	case !m.overdue(awaited):
+	case u.Obstacle == "":
+		m.abort(rollback.Overdue)
+	case !wasOverdue:
+		m.note(corev1.EventTypeWarning, "RollbackRefused",
+			"Revision %s has exceeded the progress deadline, but is not rolled back: %s", u.To, u.Obstacle)
+	}
+}
+
+// keepAsLast keeps the snapshots of the update in place of those of the update before.
+func (m *machine) keepAsLast() {
+	r := &m.record
+	if r.Last != nil {
+		m.discard(r.Last.Volumes)
+	}
+	r.Last = r.Update
+	r.Last.Since = m.timestamp()
+	r.Last.Overdue = false
+}
+
+// delay records a problem that has cost no outage.
+func (m *machine) delay(problem string) {
+	r := &m.record
+	m.wake(idleInterval)
+	if r.Delay == nil || r.Delay.Revision != m.wanted {
+		r.Delay = &rollback.Delay{Revision: m.wanted, Since: m.timestamp()}
+		m.note(corev1.EventTypeWarning, "UpdateWaiting", "Revision %s is not rolled out: %s", m.wanted, problem)
+	}
+	r.Delay.Problem = shorten(problem)
+}
+
+func (m *machine) delayDowngrade() {
+	m.delay("its template has returned to the old version, but the new version may have changed the data")
+	m.record.Delay.Downgrade = true
+}
+
+// discard has the snapshots of some volumes deleted.
+func (m *machine) discard(volumes []rollback.Volume) {
+	for _, v := range volumes {
+		if v.Snapshot != "" {
+			m.record.Obsolete = append(m.record.Obsolete, v.Snapshot)
+		}
+	}
+}
+
+// forgetDeleted removes the snapshots that need no deletion from the list of the obsolete snapshots.
+func (m *machine) forgetDeleted() {
+	m.record.Obsolete = slices.DeleteFunc(m.record.Obsolete, func(name string) bool {
+		s, err := snapshots.Get(m.state, m.GetNamespace(), name)
+		return err != nil || s.DeletionTimestamp != nil || s.Annotations[rollback.SnapshotOf] != m.String()
+	})
+}
+
+// shorten limits a text that may quote a node or a webhook.
+func shorten(text string) string { return fmt.Sprintf("%.500s", text) }
