@@ -129,6 +129,7 @@ func rootCommand(c *console, version string, streams genericiooptions.IOStreams,
 	}
 	groups.Add(root)
 	addEndedLogs(root, s)
+	addUndoWithData(root, s)
 	completeSuggestions(root)
 	addVersion(root, version, streams)
 	showFirst(root, groups)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 	"sync"
 	"time"
 
@@ -70,7 +69,7 @@ func (i *installer) run(ctx context.Context, _ []string) error {
 	i.ssh.Warnings = i.ErrOut
 	i.round.Survey = i.survey
 	i.round.Remote = i.ssh.Run
-	i.round.Confirm = i.confirm
+	i.round.Confirm = func(ctx context.Context, question string) error { return i.confirm(ctx, i.yes, question) }
 	i.round.Progress = func(label string) upgrade.Progress { return i.transfer(label) }
 	i.round.Out = i.Out
 	if err := i.round.Run(ctx); err != nil {
@@ -78,21 +77,6 @@ func (i *installer) run(ctx context.Context, _ []string) error {
 	}
 	fmt.Fprintln(i.Out)
 	return printVersions(i.Out, i.versions)
-}
-
-func (i *installer) confirm(ctx context.Context, question string) error {
-	if i.yes {
-		return nil
-	}
-	ask := i.asker()
-	if ask == nil {
-		return errors.New("without a terminal, confirm the plan with --yes")
-	}
-	answer, err := ask(ctx, question+" [y/N] ")
-	if err == nil && !strings.EqualFold(answer, "y") && !strings.EqualFold(answer, "yes") {
-		return errors.New("the plan was not confirmed")
-	}
-	return err
 }
 
 // survey connects anew, perhaps to another member, since the members restart one after the other.

@@ -1,9 +1,12 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"text/tabwriter"
 
 	"github.com/spf13/cobra"
@@ -69,3 +72,19 @@ func (o *outputFormat) validate() error {
 }
 
 func (o *outputFormat) isJSON() bool { return *o == "json" }
+
+// confirm returns an error unless the user agrees to a question, or has passed --yes.
+func (c *console) confirm(ctx context.Context, yes bool, question string) error {
+	if yes {
+		return nil
+	}
+	ask := c.asker()
+	if ask == nil {
+		return errors.New("without a terminal, confirm the plan with --yes")
+	}
+	answer, err := ask(ctx, question+" [y/N] ")
+	if err == nil && !strings.EqualFold(answer, "y") && !strings.EqualFold(answer, "yes") {
+		return errors.New("the plan was not confirmed")
+	}
+	return err
+}

@@ -22,7 +22,7 @@ import (
 // real volumes or a real repository run in e2e/recovery_status_test.go.
 func scenarios() []scenario {
 	return slices.Concat(
-		memberScenarios(), nodeScenarios(), podScenarios(), workloadScenarios(),
+		memberScenarios(), nodeScenarios(), podScenarios(), workloadScenarios(), rollbackScenarios(),
 		networkScenarios(), gatewayScenarios(), storageScenarios(), snapshotScenarios(), otherScenarios(),
 	)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
@@ -42,9 +43,11 @@ func checkWorkloads(s *search) {
 	for key, d := range each[*appsv1.Deployment](s, deployments, "") {
 		checkRollout(s, key, d)
 		checkRollback(s, key, d)
+		checkRecord(s, key, d)
 		checkReplicas(s, replicated{key, d, &d.Spec.Template, ptr.Deref(d.Spec.Replicas, 1), d.Status.Replicas})
 	}
 	for key, set := range each[*appsv1.StatefulSet](s, statefulSets, "") {
+		checkRecord(s, key, set)
 		wanted := ptr.Deref(set.Spec.Replicas, 1)
 		checkReplicas(s, replicated{key, set, &set.Spec.Template, wanted, set.Status.Replicas})
 	}
@@ -163,7 +166,7 @@ func groupByQuota(s *search) {
 // checkRollout reports what the conditions of a Deployment say.
 func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
 	known := s.failure(key)
-	rollsOut := !runsRestored(s, d)
+	rollsOut := !runsRestored(s, d) && !rollback.RecordOf(d).Pinned // checkRecord knows more
 	if known != nil && rollsOut {
 		blameRollout(s, known, d)
 	}
@@ -215,7 +218,7 @@ func runsRestored(s *search, d *appsv1.Deployment) bool {
 
 // checkRollback reports a Deployment whose pods differ from its manifest because of an automatic rollback.
 func checkRollback(s *search, key api.Key, d *appsv1.Deployment) {
-	if !runsRestored(s, d) {
+	if !runsRestored(s, d) || rollback.RecordOf(d).Pinned {
 		return
 	}
 	failed, _ := podspec.LastRollback(d)
