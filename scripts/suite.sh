@@ -34,7 +34,7 @@ acme       |                             | certificates from pebble, by HTTP-01 
 gateway    | RUN= CHANNEL= KEEP=         | the conformance tests of the Gateway API, into docs/; Gateways under faults and attacks
 dashboards |                             | Prometheus in a pod: the series of the usual dashboards have plausible values
 registry   |                             | pulls from docker-registry: over a line that is cut, and with the registry off
-updates    | RUN=^TestImageUpdates       | newer images in docker-registry, automatic updates and their rollback
+updates    | RUN=                        | PostgreSQL is rolled back with its data, also under kills; newer images in docker-registry
 operators  | RUN=                        | helm, operators, metrics-server and kube-state-metrics; custom resources beside Kubernetes
 upgrade    | FROM=                       | an upgrade from the previous release or the revision FROM, and back, under load
 install    |                             | wherry cluster upgrade --install with ssh, sudo, apt and dnf, on one machine and on four
@@ -172,8 +172,9 @@ suite_registry() {
 }
 
 suite_updates() {
-	$MAKE deps-test deps-registry build
-	WHERRY_REGISTRY=docker-registry gotest 60m "$RUN" ./e2e
+	$MAKE deps-test deps-registry build .cache/programs.tar.gz
+	local all='^Test(RollbackWalk|DataRollback|ImageUpdates)'
+	WHERRY_UPDATES=1 WHERRY_REGISTRY=docker-registry gotest 60m "${RUN:-$all}" ./internal/controllers ./e2e
 }
 
 suite_operators() {
