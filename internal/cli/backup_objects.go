@@ -71,10 +71,11 @@ func rank(kind string) int {
 	return len(createdFirst)
 }
 
-// requestKinds has the custom resources that ask for one action. Restored without its status, each would order a certificate or
-// make a backup again.
+// requestKinds has the custom resources that ask for one action. Restored without its status, each would order a certificate,
+// make a backup or take a snapshot again.
 var requestKinds = []string{
 	"CertificateRequest.cert-manager.io", "Order.acme.cert-manager.io", "Challenge.acme.cert-manager.io", "Backup.postgresql.cnpg.io",
+	claims.SnapshotKind + "." + claims.SnapshotGroup,
 }
 
 // solverLabel marks the objects by which cert-manager answers one challenge.

@@ -10,6 +10,7 @@ import (
 	snapshotv1 "github.com/kubernetes-csi/external-snapshotter/client/v8/apis/volumesnapshot/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
@@ -153,5 +154,13 @@ func TestSnapshotsAreListed(t *testing.T) {
 		if diff := gocmp.Diff(tt.want, strings.Join(strings.Fields(printed.String()), " ")); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", tt.name, diff)
 		}
+	}
+}
+
+// A restored VolumeSnapshot would be taken anew, and show later data under its former name.
+func TestSnapshotsAreNotRestored(t *testing.T) {
+	saved := &unstructured.Unstructured{Object: map[string]any{"apiVersion": snapshots.APIVersion, "kind": claims.SnapshotKind}}
+	if !derived(saved) {
+		t.Error("the restore of a namespace would create its VolumeSnapshots")
 	}
 }
