@@ -93,7 +93,7 @@ func Wherry() Rules {
 		Layers: []string{
 			`base/atomicfile base/beneath base/bytestream base/certparse base/connlimit base/crontab base/keyed
 			base/guard base/imagetag base/messages base/mounts base/wallclock base/wake base/writable api/routing
-			api/gateways/protections api/jobs api/memo api/routing/patterns
+			api/gateways/protections api/jobs api/memo api/replicas api/routing/patterns
 			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/level base/outbound base/seal base/telemetry base/version pki
@@ -109,12 +109,12 @@ func Wherry() Rules {
 			api/imagereport store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats
-			runtime runtime/apparmor runtime/images volumes volumes/devmapper volumes/sparse`,
+			runtime runtime/apparmor runtime/images volumes volumes/devmapper volumes/drbd volumes/sparse`,
 			// Engines.
 			`api/events api/gateways/unserved api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/outofservice cluster/statefile cluster/record
 			apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
-			network/netcheck node/devices node/endedlogs node/plugins node/usage
+			network/netcheck node/devices node/endedlogs node/plugins node/replication node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
 			`apiserver/admission`,
 			// Extensions of the engines.
@@ -134,9 +134,9 @@ func Wherry() Rules {
 			`apiserver/grpcapi cli cluster/restore cluster/upkeep controllers kubeapi health
 			node nodecalls`,
 		},
-		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault`,
+		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault volumes/drbd/drbdtest`,
 		Mechanisms: `dns network network/announce network/netpolicy network/svcproxy network/vip
-			runtime runtime/images volumes volumes/sparse
+			runtime runtime/images volumes volumes/drbd volumes/sparse
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats`,
 		// The shim uses only the standard library, and gets IDs that package runtime has validated. Package images names
 		// its files by digests, and resolves the paths in a layer itself.

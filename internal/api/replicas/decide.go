@@ -1,0 +1,32 @@
+package replicas
+
+// Facts is what the controller knows beside the record. Facts may be stale or wrong without harm to the data.
+type Facts struct {
+	// PrimaryLost means that the primary's node is lost, and the toleration of the volume's pods has ended.
+	PrimaryLost bool
+	// PrimaryDemoted means that the primary reports that its device is not promoted, as after a reboot.
+	PrimaryDemoted bool
+	// Move means that the volume is unused and is to leave its node, which is cordoned or drained.
+	Move bool
+	// SecondaryReady is the argument of [Record.Apply].
+	SecondaryReady bool
+	// SecondaryGone means that the secondary has been lost for a long time, was removed, or has a failed disk.
+	SecondaryGone bool
+	// Spare is a third node that can take a copy, or empty.
+	Spare string
+}
+
+// Decide returns the controller's next change, if there is any.
+func Decide(r Record, f Facts) (Change, bool) {
+	primaryDown := f.PrimaryLost || f.PrimaryDemoted || r.Failed
+	switch {
+	case r.Unverified != 0:
+		return Change{}, false
+	case r.InSync && !r.Wanted && f.SecondaryReady && (primaryDown || f.Move):
+		return Change{Kind: Want, Epoch: r.Epoch}, true
+	// While the primary is down, the record must go on naming the other copy: a person may need it.
+	case !primaryDown && f.Spare != "" && (f.SecondaryGone || r.Secondary == ""):
+		return Change{Kind: Replace, Epoch: r.Epoch, Target: f.Spare}, true
+	}
+	return Change{}, false
+}

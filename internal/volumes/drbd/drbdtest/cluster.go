@@ -1,0 +1,303 @@
+// Package drbdtest has a fake of the kernel's DRBD 8.4, and the tests that the fake and the kernel must both pass.
+// Comments name the functions in drivers/block/drbd of Linux 6.1 that the fake follows.
+package drbdtest
+
+import (
+	"errors"
+
+	"github.com/wherry-project/wherry/internal/volumes/drbd"
+)
+
+// ErrState means that a device's state does not allow a command.
+var ErrState = errors.New("drbdtest: not possible in this state")
+
+// Cluster is one volume on three machines. It is a comparable value, and nothing in it happens by itself, so that a search can
+// try each order of events. [Fake] makes devices of it.
+type Cluster struct {
+	Machines [3]Machine
+	// Cut keeps the machines from connecting.
+	Cut bool
+	// FailsWithoutData is DRBD's default of on-no-data-accessible, which package drbd does not use.
+	FailsWithoutData bool
+}
+
+// Machine is a kernel and its disk. In place of data, it records whether its copy has all acknowledged writes.
+type Machine struct {
+	// Secret and Peer are the arguments of Connect.
+	Secret string
+	Peer   int8
+	// Complete means that the copy has all acknowledged writes, and Durable that it would also have them after a power cut.
+	Complete, Durable bool
+	// DiskBroken makes Attach fail.
+	DiskBroken bool
+	// Foreign means that the copy has a history that no peer accepts.
+	Foreign bool
+	// Mounted means that the device is open, and Writer that a process uses it.
+	Mounted, Writer bool
+	// Acknowledged describes the writes that have succeeded since the caller cleared it.
+	Acknowledged Acknowledgement
+
+	state   drbd.State // with PeerDisk as the kernel remembers it
+	discard bool
+	severed bool // the link is lost, and the kernel has not noticed yet
+	pending bool // a write is on the disk, and waits for the peer
+	ahead   bool // the copy has begun a new generation since it was last in sync
+	// The metadata, while the machine has no disk attached.
+	savedDisk, savedPeerDisk drbd.Disk
+}
+
+// Acknowledgement describes successful writes.
+type Acknowledgement struct {
+	Any bool
+	// Stale means that a write went to a copy that lacked earlier acknowledged writes, which are thereby lost.
+	Stale bool
+	// Diskless means that a write went only to the peer.
+	Diskless bool
+}
+
+// State returns what [drbd.Device.State] returns.
+func (m *Machine) State() drbd.State {
+	s := m.state
+	if !m.linked() {
+		s.PeerDisk = drbd.Unknown
+	}
+	return s
+}
+
+func (m *Machine) linked() bool { return m.state.Link >= drbd.Resyncing }
+
+func (m *Machine) hasDisk() bool { return m.state.Disk >= drbd.Inconsistent }
+
+// knowsPeerStale reports whether DRBD knows that the peer cannot be promoted without force, and so sees no reason to suspend.
+func (m *Machine) knowsPeerStale() bool {
+	return m.state.PeerDisk == drbd.Inconsistent || m.state.PeerDisk == drbd.Outdated
+}
+
+// saveMetadata records what the next Attach finds: nothing says that the copy missed writes afterwards (traps 2 and 4).
+func (m *Machine) saveMetadata() {
+	if !m.hasDisk() {
+		return
+	}
+	m.savedDisk = m.state.Disk
+	if m.knowsPeerStale() {
+		m.savedPeerDisk = drbd.Outdated
+	} else if m.savedDisk == drbd.UpToDate {
+		m.savedDisk = drbd.Consistent // drbd_adm_attach
+	}
+	m.ahead = m.ahead || m.state.Promoted // a crashed primary becomes the source of a resync
+}
+
+// Format is [drbd.Device.Format] on machine i. The same holds for the following methods.
+func (c *Cluster) Format(i int, complete bool) error {
+	m := &c.Machines[i]
+	if m.state.Attached() || m.DiskBroken {
+		return ErrState
+	}
+	m.savedDisk = drbd.Inconsistent
+	if complete {
+		m.savedDisk = drbd.Consistent
+	}
+	m.savedPeerDisk = drbd.Unknown
+	m.ahead = complete
+	m.Foreign = false
+	return nil
+}
+
+// Attach fails without metadata.
+func (c *Cluster) Attach(i int) error {
+	m := &c.Machines[i]
+	if m.state.Attached() {
+		return nil
+	}
+	if m.DiskBroken || m.savedDisk == drbd.Unknown {
+		return ErrState
+	}
+	m.state = drbd.State{Disk: m.savedDisk, PeerDisk: m.savedPeerDisk}
+	m.savedDisk = drbd.Unknown
+	m.savedPeerDisk = drbd.Unknown
+	return nil
+}
+
+// InterruptAttach leaves the device as an Attach does that ends after it has created the device.
+func (c *Cluster) InterruptAttach(i int) {
+	if m := &c.Machines[i]; !m.state.Attached() {
+		m.state.Disk = drbd.Diskless
+	}
+}
+
+// Detach does not flush the disk.
+func (c *Cluster) Detach(i int) error {
+	m := &c.Machines[i]
+	if m.state.Promoted {
+		return ErrState
+	}
+	c.Disconnect(i)
+	m.saveMetadata()
+	m.state = drbd.State{}
+	return nil
+}
+
+// Promote follows drbd_set_role with force (trap 4).
+func (c *Cluster) Promote(i int) error {
+	m := &c.Machines[i]
+	if m.state.Promoted {
+		return nil
+	}
+	if p := c.peerOf(i); !m.hasDisk() || p != nil && p.state.Promoted {
+		return ErrState
+	}
+	m.state.Promoted = true
+	if !m.linked() {
+		m.state.Disk = drbd.UpToDate
+		m.ahead = true
+		if !m.knowsPeerStale() {
+			m.state.PeerDisk = drbd.Outdated
+		}
+	}
+	return nil
+}
+
+// Demote fails while the device is mounted.
+func (c *Cluster) Demote(i int) error {
+	m := &c.Machines[i]
+	if m.Mounted {
+		return ErrState
+	}
+	m.state.Promoted = false
+	return nil
+}
+
+// Resume follows drbd_adm_resume_io: it completes the waiting writes, whatever the peer has done meanwhile (trap 1).
+func (c *Cluster) Resume(i int) {
+	m := &c.Machines[i]
+	if m.state.Suspended && !m.linked() {
+		m.ahead = m.ahead || m.hasDisk()
+		c.completeAlone(i)
+	}
+	m.state.Suspended = false
+}
+
+// Flush makes the copy durable.
+func (c *Cluster) Flush(i int) error {
+	m := &c.Machines[i]
+	if m.DiskBroken {
+		return ErrState
+	}
+	m.Durable = m.Complete
+	return nil
+}
+
+// Sync is sync(2), which Unmount includes. It reports false if it would wait for a suspended device (trap 5).
+func (c *Cluster) Sync(i int) bool {
+	m := &c.Machines[i]
+	return !m.Mounted || !m.state.Suspended
+}
+
+// Unmount fails if the file system is in use, or if the call would hang.
+func (c *Cluster) Unmount(i int) error {
+	m := &c.Machines[i]
+	if m.Writer || !c.Sync(i) {
+		return ErrState
+	}
+	m.Mounted = false
+	return nil
+}
+
+// Kill ends the writer, which then learns of no further success.
+func (c *Cluster) Kill(i int) {
+	c.Machines[i].Writer = false
+	c.Machines[i].pending = false
+}
+
+// Write lets the writer, if there is one, write and sync (drbd_send_and_submit).
+func (c *Cluster) Write(i int) {
+	m := &c.Machines[i]
+	if !m.Writer || !m.state.Promoted || m.state.Suspended {
+		return
+	}
+	remote := m.linked() && (m.state.PeerDisk == drbd.UpToDate || m.state.PeerDisk == drbd.Inconsistent)
+	switch {
+	case remote && m.severed:
+		m.pending = m.pending || m.hasDisk()
+	case remote && (m.hasDisk() || m.state.PeerDisk == drbd.UpToDate):
+		c.acknowledge(i, m.hasDisk(), c.peerOf(i))
+	case m.hasDisk():
+		c.acknowledge(i, true, nil)
+	}
+}
+
+// completeAlone follows tl_clear: a write that has reached the local disk succeeds, even if the disk has failed since.
+func (c *Cluster) completeAlone(i int) {
+	if m := &c.Machines[i]; m.pending {
+		m.pending = false
+		c.acknowledge(i, true, nil)
+	}
+}
+
+// acknowledge completes a write that has reached the local disk, the peer, or both. The flush does not wait for the peer
+// (drbd_process_write_request, trap 6).
+func (c *Cluster) acknowledge(i int, local bool, peer *Machine) {
+	m := &c.Machines[i]
+	source := peer
+	if local {
+		source = m
+	}
+	m.Acknowledged.Any = true
+	m.Acknowledged.Stale = m.Acknowledged.Stale || !source.Complete
+	m.Acknowledged.Diskless = m.Acknowledged.Diskless || !local
+	for j := range c.Machines {
+		other := &c.Machines[j]
+		written := other == peer || other == m && local
+		other.Complete = other.Complete && written
+		other.Durable = other.Complete && other == m
+	}
+}
+
+// FailDisk breaks the disk, which loses its cache. The kernel notices at once, and informs a connected peer. A primary that still
+// has a disk or an UpToDate peer continues (trap 2).
+func (c *Cluster) FailDisk(i int) {
+	m := &c.Machines[i]
+	m.DiskBroken = true
+	m.Complete = m.Durable
+	if !m.hasDisk() {
+		return
+	}
+	m.saveMetadata()
+	m.state.Disk = drbd.Diskless
+	if m.linked() {
+		m.state.Link = drbd.Connected
+	}
+	if p := c.peerOf(i); p != nil {
+		p.state.PeerDisk = drbd.Diskless
+		p.state.Link = drbd.Connected
+		if p.state.Disk == drbd.Outdated { // sanitize_state: the resync is aborted before its first block (trap 9)
+			p.state.Disk = drbd.UpToDate
+			m.state.PeerDisk = drbd.UpToDate
+		}
+		p.ahead = p.ahead || p.state.Disk == drbd.UpToDate
+		c.suspendWithoutData(p)
+	}
+	c.suspendWithoutData(m)
+}
+
+func (c *Cluster) suspendWithoutData(m *Machine) {
+	if !c.FailsWithoutData && m.state.Promoted && m.state.Disk != drbd.UpToDate && m.state.PeerDisk != drbd.UpToDate {
+		m.state.Suspended = true
+	}
+}
+
+// Reboot cuts the power. The machine returns with its device detached.
+func (c *Cluster) Reboot(i int) {
+	m := &c.Machines[i]
+	c.sever(c.peerOf(i))
+	m.saveMetadata()
+	*m = Machine{
+		Complete:      m.Durable,
+		Durable:       m.Durable,
+		DiskBroken:    m.DiskBroken,
+		Foreign:       m.Foreign,
+		ahead:         m.ahead,
+		savedDisk:     m.savedDisk,
+		savedPeerDisk: m.savedPeerDisk,
+	}
+}
