@@ -35,14 +35,15 @@ func TestMembersStandby(t *testing.T) {
 	h2.refuses("wherry cluster takeover --yes", "the voter answers")
 
 	// The voter's daemons stop, and its pod keeps running.
-	h1.run("systemctl stop noded controld; pgrep -f '^sleep 1000000'")
+	const podRuns = "grep -qszx '10\\{6\\}' /proc/[0-9]*/cmdline" // the argument of its sleep
+	h1.run("systemctl stop noded controld; " + podRuns)
 	pid := h2.run("systemctl show -P MainPID controld")
 	h2.says("wherry cluster takeover --yes", "the API answers")
 	h2.says("systemctl is-active controld; systemctl show -P MainPID controld", "active\n"+pid)
 	h2.await("wherry status | grep 'the standby took over'")
 	h1.run("systemctl start --no-block controld noded")
 	advice := h1.await("journalctl -u controld -o cat | grep -m1 '^controld: .*the standby has taken the cluster over'")
-	h1.await("! pgrep -f '^sleep 1000000'")
+	h1.await("! " + podRuns)
 
 	commands := regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(advice, -1)
 	if len(commands) != 2 {
@@ -51,6 +52,7 @@ func TestMembersStandby(t *testing.T) {
 	line := h2.await(commands[1][1] + " 2>/dev/null")
 	h1.refuses(line, "has joined as a member that votes")
 	h1.run(commands[0][1])
+	h2.await("wherry get node h1 | grep NotReady") // a node is replaced only after its grace period
 	h1.says(line, "node h1 is Ready")
 	h1.run("ls -d /var/lib/wherry/controld/former-*/member/raft; [[ ! -e /etc/wherry/revoked-keys ]]")
 	h2.await("wherry cluster members | grep -E '^h1 +Ready +standby'")
