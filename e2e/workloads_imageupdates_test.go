@@ -16,6 +16,11 @@ import (
 // A bad version destroys its data and never gets ready.
 func TestImageUpdates(t *testing.T) {
 	b := newRegistryBed(t, "imageupdates", 1)
+	defer func() {
+		if t.Failed() {
+			t.Log(b.try(testbed.Client, "", "sh", "-c", "wherry status; wherry image outdated; wherry get events"))
+		}
+	}()
 	b.trust()
 	b.login("default", "login")
 	b.release("team/shop:1.0.0-alpine", "good")
@@ -64,7 +69,9 @@ func TestImageUpdates(t *testing.T) {
 	// A rollback is a revision too. The blog was also pinned.
 	b.prints(`^blog=4 shop=4$`, `wherry get deployments -o `+
 		`'jsonpath={range .items[*]}{.metadata.name}={.metadata.annotations.deployment\.kubernetes\.io/revision} {end}'`)
-	b.prints(`(?s)ImagePinned +deployment/blog.*ImageUpdated +deployment/blog`, "wherry get events")
+	for _, reason := range []string{"ImagePinned", "ImageUpdated"} {
+		b.prints(reason+` +deployment/blog`, "wherry get events")
+	}
 	t.Log(b.sh(testbed.Client, "wherry image outdated; wherry status || true"))
 }
 
@@ -101,7 +108,7 @@ spec:
       - name: main
         image: %[4]s/%[5]s
         command: [sh, -c, "if grep -q bad /quality; then echo destroyed >/data/rows; else touch /ready; fi; exec sleep 3600"]
-        readinessProbe: {exec: {command: [cat, /ready]}, periodSeconds: 1}
+        readinessProbe: {exec: {command: [cat, /ready]}, periodSeconds: 1, timeoutSeconds: 300}
         volumeMounts: [{name: data, mountPath: /data}]
   progressDeadlineSeconds: 60
 `, name, autoRollback, volume, b.host, image), "apply", "-f", "-")

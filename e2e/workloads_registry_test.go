@@ -136,13 +136,13 @@ func newRegistryBed(t *testing.T, name string, nodes int) *registryBed {
 	}
 	b.serve("listening on", nil, program, "serve", dir+"config.yaml")
 
-	l, err := b.bed.Listen(t.Context(), testbed.Client, "tcp", own+":5002")
+	tokenListener, err := b.bed.Listen(t.Context(), testbed.Client, "tcp", own+":5002")
 	b.check(err)
 	tokens := &http.Server{Handler: http.HandlerFunc(b.issue), TLSConfig: &tls.Config{Certificates: []tls.Certificate{b.key}}}
-	go func() { _ = tokens.ServeTLS(l, "", "") }() // until Close
+	go func() { _ = tokens.ServeTLS(tokenListener, "", "") }() // until Close
 	t.Cleanup(func() { tokens.Close() })
 
-	l, err = b.bed.Listen(t.Context(), testbed.Client, "tcp", b.host)
+	l, err := b.bed.Listen(t.Context(), testbed.Client, "tcp", b.host)
 	b.check(err)
 	b.line = &cutLine{listener: l, open: map[net.Conn]bool{}}
 	go b.line.serve(t.Context(), b.dialBackend)
