@@ -130,7 +130,12 @@ func makePayload(ctx context.Context, dir, deb string, busybox *testimage.Image)
 			return "", err
 		}
 	}
-	return disk, command(ctx, "mke2fs", "-q", "-t", "ext4", "-d", root, disk, "256M")
+	return disk, makeDisk(ctx, disk, root)
+}
+
+// makeDisk writes a disk image with the files of a directory.
+func makeDisk(ctx context.Context, disk, dir string) error {
+	return command(ctx, "mke2fs", "-q", "-t", "ext4", "-d", dir, disk, "256M")
 }
 
 // command runs a program on this machine; the error includes its output.

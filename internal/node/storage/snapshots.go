@@ -37,7 +37,10 @@ func (s *Storage) TakeSnapshot(ctx context.Context, r volumedata.SnapshotRequest
 		if err := s.takeSnapshot(ctx, r); err != nil {
 			return volumedata.Snapshot{}, err
 		}
-		stored, err = s.cfg.Local.Snapshot(r.Handle)
+		if stored, err = s.cfg.Local.Snapshot(r.Handle); err == nil {
+			s.cfg.Log.Info("took a snapshot", "data", storedName(stored.Stored), "bytes", stored.Size, "method", stored.How,
+				"paused", stored.Paused)
+		}
 	}
 	if err != nil {
 		return volumedata.Snapshot{}, snapshotError(r.Handle, err)
@@ -62,16 +65,12 @@ func (s *Storage) takeSnapshot(ctx context.Context, r volumedata.SnapshotRequest
 	if err := s.CheckOwner(v); err != nil {
 		return err
 	}
-	claimed, err := s.claimed(r.Claimed)
-	if err != nil {
-		return dataError(v.Name, err)
-	}
 	about := claims.Description(v)
 	about.Name = v.Name
 	request := local.SnapshotRequest{
 		Handle:   r.Handle,
 		Source:   local.Source{Handle: claims.Handle(v), Pause: r.Pause, Cloned: h.Release},
-		Claimed:  claimed,
+		Claimed:  func() (int64, error) { return s.claimed(r.Claimed) },
 		Reserved: s.cfg.StatusChanged.Send,
 		About:    about,
 	}

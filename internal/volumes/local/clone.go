@@ -90,9 +90,9 @@ func (c *Clone) Take() error {
 	case !errors.Is(err, unix.EOPNOTSUPP):
 		return os.NewSyscallError("clone the volume's image", err)
 	case c.driver.needsMapping() && devmapper.CheckTarget(snapshotTarget) == nil:
-		return errors.New("the volume was mounted without device-mapper, until all its pods have stopped once")
+		return errors.New("it was mounted without device-mapper, which it gets once all its pods have stopped")
 	default:
-		return errors.New("volume-dir is not on XFS or btrfs, and the node cannot use the kernel module dm-snapshot")
+		return errors.New("the file system of volume-dir cannot clone files, and the node cannot use the kernel module dm-snapshot")
 	}
 }
 

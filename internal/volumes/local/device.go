@@ -7,16 +7,21 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/volumes/devmapper"
 )
 
 // mappedPrefix begins the names of the driver's devices in device-mapper.
-const mappedPrefix = "wherry-loop"
+const mappedPrefix = "wherry-"
+
+// mappedNames matches these names, and not that of a logical volume in a volume group "wherry".
+var mappedNames = regexp.MustCompile(`^` + mappedPrefix + `loop\d+(-clone-\w+)?$`)
 
 // The targets of device-mapper that the driver uses.
 const (
@@ -59,7 +64,13 @@ func (v *device) Close() error {
 
 // mappedName returns the name of the device on top of the loop device. The name is unique, since that device keeps the loop
 // device attached.
-func (v *device) mappedName() string { return "wherry-" + filepath.Base(v.loop.Name()) }
+func (v *device) mappedName() string { return mappedPrefix + filepath.Base(v.loop.Name()) }
+
+// hasHolder reports whether another block device is on top of the loop device.
+func (v *device) hasHolder() bool {
+	holders, err := os.ReadDir(beneath.Join("/sys/block", filepath.Base(v.loop.Name()), "holders"))
+	return err == nil && len(holders) > 0
+}
 
 // table returns a table that passes all requests to the loop device, by linearTarget or originTarget.
 func (v *device) table(target string) (devmapper.Table, error) {
@@ -90,7 +101,7 @@ func (d *Driver) openDevice(image string) (dev *device, found bool, err error) {
 	if dev.image, err = os.Open(image); err != nil {
 		return nil, false, errors.Join(err, dev.Close())
 	}
-	if found && devmapper.Loaded() {
+	if found && dev.hasHolder() {
 		if dev.mapped, err = devmapper.Open(dev.mappedName()); err == nil {
 			return dev, true, nil
 		} else if !errors.Is(err, fs.ErrNotExist) {
@@ -175,7 +186,7 @@ func (d *Driver) tidyDevices() error {
 	if err != nil {
 		return nil //nolint:nilerr // noded may not use device-mapper, as in a container, and so has left nothing
 	}
-	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasPrefix(name, mappedPrefix) })
+	names = slices.DeleteFunc(names, func(name string) bool { return !mappedNames.MatchString(name) })
 	if len(names) == 0 {
 		return nil
 	}

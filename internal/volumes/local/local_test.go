@@ -307,8 +307,9 @@ func TestRefusals(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "install the package e2fsprogs") {
 		t.Errorf("without mke2fs: %v", err)
 	}
-	if n := b.loops(); n != 0 || b.d.Has("x") {
-		t.Errorf("%d loop devices are left", n)
+	b.hasLoops(0)
+	if b.d.Has("x") {
+		t.Error("a refused volume exists")
 	}
 }
 

@@ -14,7 +14,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/mounts"
-	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
 // maxIdlePause limits the freeze of a volume that is mounted although no pod uses it.
@@ -22,9 +21,6 @@ const maxIdlePause = time.Hour
 
 // ErrNoSnapshot means that the node lacks a snapshot.
 var ErrNoSnapshot = errors.New("the node has no such snapshot")
-
-// ErrSnapshotTooLarge means that a volume cannot take the data of a snapshot.
-var ErrSnapshotTooLarge = errors.New("grow the claim first")
 
 // StoredSnapshot is a snapshot on the disk: a copy of a volume's image that never changes, and shares nothing with the volume.
 // About describes the volume.
@@ -51,8 +47,8 @@ type SnapshotRequest struct {
 	Source Source
 	// EmptySize, unless it is 0, is the size of the empty volume for which missing data stand.
 	EmptySize int64
-	// Claimed is the part of Capacity that belongs to volumes, including the volumes that have not been created yet.
-	Claimed int64
+	// Claimed returns the part of Capacity that belongs to volumes, including the volumes that have not been created yet.
+	Claimed func() (int64, error)
 	// Reserved, if not nil, is called when the snapshot has taken its space. It must not call the driver.
 	Reserved func()
 	// About describes the volume.
@@ -74,11 +70,15 @@ func (d *Driver) TakeSnapshot(ctx context.Context, r SnapshotRequest) error {
 	if err != nil {
 		return err
 	}
+	claimed, err := r.Claimed()
+	if err != nil {
+		return err
+	}
 	c := &capture{
 		driver:   d,
 		source:   r.Source,
 		lasting:  true,
-		claimed:  r.Claimed,
+		claimed:  claimed,
 		reserved: r.Reserved,
 		how:      Unused,
 		at:       time.Now(),
@@ -91,11 +91,27 @@ func (d *Driver) TakeSnapshot(ctx context.Context, r SnapshotRequest) error {
 	if err := image.Sync(); err != nil {
 		return err
 	}
+	if err := d.checkNewClaims(claimed, r.Claimed); err != nil {
+		return err
+	}
 	err = d.publishSnapshot(r.Handle, image, snapshotNote{About: about, Taken: c.at, How: c.how, Paused: c.paused})
 	if err != nil {
 		return errors.Join(err, d.remove(snapshotDir, Stored{Handle: r.Handle}, incomplete))
 	}
 	return nil
+}
+
+// checkNewClaims returns an error if the space of a new snapshot has gone to a claim, before the scheduler learnt of the snapshot.
+func (d *Driver) checkNewClaims(before int64, claimed func() (int64, error)) error {
+	now, err := claimed()
+	if err != nil || now <= before {
+		return err
+	}
+	spare, err := d.spare(now)
+	if err == nil && spare < 0 {
+		return fmt.Errorf("a new claim needs the space of the snapshot in %s: %s: %w", d.o.Dir, spaceRemedy, unix.ENOSPC)
+	}
+	return err
 }
 
 // volume copies a volume in any state.
@@ -246,56 +262,4 @@ func (d *Driver) tidySnapshots() error {
 		}
 	}
 	return err
-}
-
-// RevertRequest asks to give a volume the data of a snapshot.
-type RevertRequest struct {
-	Handle, Snapshot string
-	// Size is the least size of the volume, in bytes.
-	Size int64
-	// Origin identifies the request, see Driver.Origin.
-	Origin string
-	// About describes the former data in the trash.
-	About any
-	// Confirm is called before the data are exchanged. An error gives the revert up.
-	Confirm func() error
-}
-
-// Revert is like Write for the data of a snapshot, which stays. The volume does not shrink.
-func (d *Driver) Revert(ctx context.Context, r RevertRequest) error {
-	from, snapshot, err := d.OpenSnapshot(r.Snapshot)
-	if err != nil {
-		return err
-	}
-	defer from.Close()
-	if err := d.checkTrash(r.Handle); err != nil {
-		return err
-	}
-	if d.hasTree(r.Handle) {
-		return ErrBusy
-	}
-	size := round(r.Size)
-	if present, err := os.Stat(d.image(r.Handle)); err == nil {
-		size = max(size, present.Size())
-	}
-	if size < snapshot.Capacity {
-		return fmt.Errorf("the snapshot has %d bytes, but the volume only %d: %w", snapshot.Capacity, size, ErrSnapshotTooLarge)
-	}
-	layout, err := sparse.Scan(from)
-	if err != nil {
-		return err
-	}
-	return d.replace(r.Handle, size, r.About, func(image *os.File) error {
-		// The origin arrives in the same rename as the data, so no kill can make a revert happen twice.
-		if err := setOrigin(image, r.Origin); err != nil {
-			return err
-		}
-		if err := layout.Copy(ctx, image, from); err != nil {
-			return err
-		}
-		if err := image.Sync(); err != nil {
-			return err
-		}
-		return r.Confirm()
-	})
 }

@@ -33,6 +33,7 @@ var data = volumes.Persistent{Name: "pv", Handle: "pv", Size: 24 * mib}
 // request asks for a snapshot of the volume "pv", which may be staged.
 func (b *bed) request(handle string) SnapshotRequest {
 	r := SnapshotRequest{Handle: handle, Source: Source{Handle: "pv", Pause: 10 * time.Minute}, About: "source"}
+	r.Claimed = func() (int64, error) { return 0, nil }
 	if isMount(b.dir) {
 		r.Source.Mount = b.dir
 	}
@@ -307,9 +308,11 @@ func TestSnapshotSpace(t *testing.T) {
 	b.smallDisk() // 90 MiB for volumes
 	b.no(b.write("pv", 30, 20))
 	b.trashed("old", 20, 20)
-	take := func(handle string, claimed int64) error {
+	// The claims of the node have claimed[0] MiB at first, and the last number at the end.
+	take := func(handle string, claimed ...int64) error {
 		r := b.request(handle)
-		r.Claimed = claimed * mib
+		r.Claimed = func() (int64, error) { return claimed[0] * mib, nil }
+		r.Reserved = func() { claimed = claimed[len(claimed)-1:] }
 		return b.d.TakeSnapshot(t.Context(), r)
 	}
 	wantCapacity := func(want int64) {
@@ -321,9 +324,12 @@ func TestSnapshotSpace(t *testing.T) {
 	if err := take("a", 71); !errors.Is(err, unix.ENOSPC) || !strings.Contains(err.Error(), "deleting snapshots") {
 		t.Errorf("with space that a claim has reserved: got %v, want ENOSPC with the remedy", err)
 	}
+	if err := take("a", 30, 71); !errors.Is(err, unix.ENOSPC) {
+		t.Errorf("with space that a claim has got meanwhile: got %v, want ENOSPC", err)
+	}
 	wantCapacity(90)
 	b.wantEmpty(snapshotDir)
-	b.no(take("a", 69))
+	b.no(take("a", 30, 69))
 	wantCapacity(70)
 	if err := take("b", 30); !errors.Is(err, unix.ENOSPC) {
 		t.Errorf("with the space of the trash: got %v, want ENOSPC", err)
