@@ -1,0 +1,237 @@
+package drbd
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"os/exec"
+	"runtime"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// Kernel is a [Device] in the kernel, controlled by drbdsetup and drbdmeta.
+type Kernel struct {
+	// Name and Minor identify the device on this machine. It appears as /dev/drbdMINOR.
+	Name  string
+	Minor int
+	// Data and Metadata are block devices. A flush that meets a suspension never ends (trap 10), so the file system must send no
+	// flushes, and Data must complete a write only when the write is durable.
+	Data, Metadata string
+	// Timeout is how long the peer may take to answer, from one to 30 seconds. A lost link is noticed after at most twice as long.
+	Timeout time.Duration
+	// Lock is a file that the caller has locked with flock, or nil. Every command inherits it, so a new process gets the lock
+	// only when no command of a killed process is left.
+	Lock *os.File
+}
+
+var _ Device = Kernel{}
+
+const helperParameter = "/sys/module/drbd/parameters/usermode_helper"
+
+// checkModule refuses a module that would run another helper: some exit codes of the helper end a suspension. It also keeps
+// drbdsetup from loading the module with the default helper.
+func checkModule() error {
+	const remedy = "load the module with: modprobe drbd usermode_helper=/bin/true"
+	helper, err := os.ReadFile(helperParameter)
+	if err != nil {
+		return fmt.Errorf("%w; %s", err, remedy)
+	}
+	if name := strings.TrimSpace(string(helper)); name != "/bin/true" {
+		return fmt.Errorf("DRBD runs the helper %s; %s", name, remedy)
+	}
+	return nil
+}
+
+func (k Kernel) run(ctx context.Context, program string, args ...string) (string, error) {
+	if err := checkModule(); err != nil {
+		return "", err
+	}
+	cmd := exec.CommandContext(ctx, program, args...)
+	if k.Lock != nil {
+		cmd.ExtraFiles = []*os.File{k.Lock}
+	}
+	var messages strings.Builder
+	cmd.Stderr = &messages
+	out, err := cmd.Output()
+	if errors.Is(err, exec.ErrNotFound) {
+		return "", fmt.Errorf("%w: install the package drbd-utils", err)
+	} else if err != nil {
+		// The other arguments may include the secret.
+		return "", fmt.Errorf("%s %s for %s: %w: %s", program, args[0], k.Name, err, strings.TrimSpace(messages.String()))
+	}
+	return string(out), nil
+}
+
+func (k Kernel) setup(ctx context.Context, args ...string) error {
+	_, err := k.run(ctx, "drbdsetup", args...)
+	return err
+}
+
+func (k Kernel) meta(ctx context.Context, args ...string) error {
+	_, err := k.run(ctx, "drbdmeta", append([]string{"--force", k.minor(), "v08", k.Metadata, "flex-external"}, args...)...)
+	return err
+}
+
+func (k Kernel) minor() string { return strconv.Itoa(k.Minor) }
+
+// Format implements [Device].
+func (k Kernel) Format(ctx context.Context, complete bool) error {
+	if state, err := k.State(ctx); err != nil {
+		return err
+	} else if state.Attached() {
+		return fmt.Errorf("format %s: the device is attached", k.Name)
+	}
+	if err := k.meta(ctx, "create-md"); err != nil || !complete {
+		return err
+	}
+	var generation [8]byte
+	_, _ = rand.Read(generation[:]) // never fails
+	// The current generation, three earlier generations, and the flags "consistent" and "was up to date".
+	return k.meta(ctx, "set-gi", fmt.Sprintf("%016X:0:0:0:1:1", binary.BigEndian.Uint64(generation[:])&^1))
+}
+
+// Attach implements [Device].
+func (k Kernel) Attach(ctx context.Context) error {
+	if state, err := k.State(ctx); err != nil || state.Attached() {
+		return err
+	}
+	if err := k.meta(ctx, "apply-al"); err != nil { // the kernel refuses the metadata of a crashed primary otherwise
+		return err
+	}
+	for _, args := range [][]string{
+		{"new-resource", k.Name, "--on-no-data-accessible=suspend-io"},
+		{"new-minor", k.Name, k.minor(), "0"},
+		{"attach", k.minor(), k.Data, k.Metadata, "flexible", "--fencing=resource-and-stonith", "--on-io-error=detach"},
+	} {
+		if err := k.setup(ctx, args...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Detach implements [Device].
+func (k Kernel) Detach(ctx context.Context) error {
+	if state, err := k.State(ctx); err != nil || !state.Attached() {
+		return err
+	} else if state.Promoted {
+		return fmt.Errorf("detach %s: the device is promoted", k.Name)
+	}
+	if err := k.Disconnect(ctx); err != nil { // down would disconnect gracefully
+		return err
+	}
+	return k.setup(ctx, "down", k.Name)
+}
+
+// Connect implements [Device].
+func (k Kernel) Connect(ctx context.Context, peer Peer) error {
+	if k.Timeout < time.Second || k.Timeout > 30*time.Second {
+		return fmt.Errorf("connect %s: the timeout is %v, and must be from 1s to 30s", k.Name, k.Timeout)
+	}
+	if peer.Secret == "" || len(peer.Secret) > 63 {
+		return fmt.Errorf("connect %s: the secret has %d bytes, and must have from 1 to 63", k.Name, len(peer.Secret))
+	}
+	tenths := strconv.Itoa(int(k.Timeout / (100 * time.Millisecond)))
+	args := []string{
+		"connect", k.Name, address(peer.Local), address(peer.Remote), "--protocol=C",
+		"--cram-hmac-alg=sha256", "--shared-secret=" + peer.Secret,
+		"--timeout=" + tenths, "--ping-timeout=" + tenths, "--ping-int=" + strconv.Itoa(int(k.Timeout/time.Second)),
+		"--socket-check-timeout=5", // or each connection would take as long as ping-timeout
+	}
+	if peer.Discard {
+		args = append(args, "--discard-my-data")
+	}
+	return k.setup(ctx, args...)
+}
+
+func address(a netip.AddrPort) string {
+	if a.Addr().Is4() {
+		return "ipv4:" + a.String()
+	}
+	return "ipv6:" + a.String()
+}
+
+// Disconnect implements [Device].
+func (k Kernel) Disconnect(ctx context.Context) error {
+	if state, err := k.State(ctx); err != nil || state.Link == StandAlone {
+		return err
+	}
+	config, err := k.run(ctx, "drbdsetup", "show", k.Name)
+	if err != nil {
+		return err
+	}
+	local, remote, err := parseAddresses(config)
+	if err != nil {
+		return fmt.Errorf("disconnect %s: %w", k.Name, err)
+	}
+	return k.setup(ctx, "disconnect", address(local), address(remote), "--force")
+}
+
+// Promote implements [Device].
+func (k Kernel) Promote(ctx context.Context) error {
+	return k.setup(ctx, "primary", k.minor(), "--force")
+}
+
+// Demote implements [Device].
+func (k Kernel) Demote(ctx context.Context) error { return k.setup(ctx, "secondary", k.minor()) }
+
+// Resume implements [Device].
+func (k Kernel) Resume(ctx context.Context) error { return k.setup(ctx, "resume-io", k.minor()) }
+
+// Flush implements [Device]. A loop device passes the flush on as an fsync of its file.
+func (k Kernel) Flush(context.Context) error {
+	f, err := os.Open(k.Data)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}
+
+// State implements [Device]. The kernel describes all parts of a device as they were at one moment.
+func (k Kernel) State(ctx context.Context) (State, error) {
+	events, err := k.run(ctx, "drbdsetup", "events2", "--now", k.Name)
+	if err != nil {
+		return State{}, err
+	}
+	state, err := parseState(events, k.Name)
+	if err != nil {
+		return State{}, fmt.Errorf("state of %s: %w", k.Name, err)
+	}
+	return state, nil
+}
+
+// Watch implements [Device]. Its command changes nothing, so it does not inherit the lock.
+func (k Kernel) Watch(ctx context.Context, changed func()) error {
+	if err := checkModule(); err != nil {
+		return err
+	}
+	cmd := exec.CommandContext(ctx, "drbdsetup", "events2", k.Name)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	runtime.LockOSThread() // the signal comes when the thread ends that has started the command
+	defer runtime.UnlockOSThread()
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return fmt.Errorf("watch %s: %w", k.Name, err)
+	}
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		changed()
+	}
+	err = cmd.Wait()
+	select {
+	case <-ctx.Done():
+		return nil
+	default:
+		return errors.Join(fmt.Errorf("watch %s: drbdsetup has ended", k.Name), err)
+	}
+}
