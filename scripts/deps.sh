@@ -3,7 +3,7 @@
 # prints why each is needed. If none is missing, it does not use the network. The names
 # are those of Debian and Ubuntu. Without root it uses sudo, if that needs no password.
 #
-# usage: scripts/deps.sh build|cross|release|test|bench|browser|registry|vm|vagrant|conformance|pull|site …
+# usage: scripts/deps.sh build|cross|release|test|bench|browser|registry|vm|replicas|vagrant|conformance|pull|site …
 set -euo pipefail
 
 export PATH=$PATH:/usr/sbin:/sbin
@@ -119,6 +119,17 @@ vm() {
 	need qemu-aarch64-static qemu-user-static "installs the Debian on it"
 }
 
+replicas() {
+	need qemu-system-x86_64 qemu-system-x86 "the guests that run DRBD"
+	need_debian "the Debian on them"
+	need mke2fs e2fsprogs "its disk image"
+	need mkfs.xfs xfsprogs "a disk for the volumes"
+	need mkfs.btrfs btrfs-progs "another disk for the volumes"
+	need cpio cpio "their initial RAM disk"
+	need depmod kmod "the modules in it"
+	need xz xz-utils "unpacks the modules"
+}
+
 vagrant() {
 	need /usr/bin/vagrant vagrant "runs the Vagrantfile"
 	need /usr/share/doc/vagrant-libvirt vagrant-libvirt "its provider"
@@ -146,9 +157,9 @@ fi
 
 for group in "$@"; do
 	case $group in
-	build | cross | release | test | bench | browser | registry | vm | vagrant | conformance | pull | site) "$group" ;;
+	build | cross | release | test | bench | browser | registry | vm | replicas | vagrant | conformance | pull | site) "$group" ;;
 	*)
-		echo "usage: $0 build|cross|release|test|bench|browser|registry|vm|vagrant|conformance|pull|site …" >&2
+		echo "usage: $0 build|cross|release|test|bench|browser|registry|vm|replicas|vagrant|conformance|pull|site …" >&2
 		exit 2
 		;;
 	esac

@@ -39,6 +39,7 @@ operators  | RUN=                        | helm, operators, metrics-server and k
 upgrade    | FROM=                       | an upgrade from the previous release or the revision FROM, and back, under load
 install    |                             | wherry cluster upgrade --install with ssh, sudo, apt and dnf, on one machine and on four
 vm         | VM=.cache/vm RUN=           | the package on virtual machines, whose images are in VM: boots, power cuts, Docker, arm64
+replicas   | RUN= LONG=1h SHORT=10m      | the replication protocol with three faults; DRBD in guests: its traps, and a soak on loop devices
 vagrant    | VM=.cache/vm                | the Vagrantfile with libvirt, on emulated machines
 rules      | RUN= MUTATIONS= SEED= V=    | defaults, validation and warnings of the kind RUN beside Kubernetes; V=1 prints the objects
 apps       | RUN=                        | needs the Internet: the applications in examples/apps with their real images
@@ -217,6 +218,15 @@ suite_vm() {
 	amd64=$(deb bin)
 	arm64=$(deb .cache/cross/linux-arm64)
 	WHERRY_PACKAGE=$amd64 WHERRY_PACKAGE_ARM64=$arm64 WHERRY_VM=$VM WHERRY_SUITE=$cache/conformance gotest 3h "$RUN" ./e2e/vm
+}
+
+# RUN selects tests in guests, and leaves out the search.
+suite_replicas() {
+	[[ -n $RUN ]] || gotest 60m '^TestProtocol$' ./internal/node/replication -deep
+	$MAKE deps-replicas build
+	scripts/replica-image.sh "$cache/replicas"
+	CGO_ENABLED=0 GOARCH=amd64 "$GO" build -ldflags '-s -w' -o "$cache/replicas/" ./e2e/replicas/agent
+	WHERRY_GUESTS=$cache/replicas gotest 0 "$RUN" ./e2e/replicas -long-soak "$LONG" -short-soak "$SHORT"
 }
 
 suite_vagrant() {

@@ -1,0 +1,60 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"sync/atomic"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/volumes/drbd"
+)
+
+// DeviceCall is a call of a method of the device vMINOR.
+type DeviceCall struct {
+	Method         string
+	Minor          int
+	Data, Metadata string
+	Complete       bool
+	Peer           drbd.Peer
+}
+
+func (c DeviceCall) device() drbd.Kernel {
+	return drbd.Kernel{Name: fmt.Sprint("v", c.Minor), Minor: c.Minor, Data: c.Data, Metadata: c.Metadata, Timeout: 30 * time.Second}
+}
+
+// Device calls a method of a device.
+func (*Agent) Device(c DeviceCall, state *drbd.State) (err error) {
+	ctx := context.Background()
+	d := c.device()
+	switch c.Method {
+	case "State":
+		*state, err = d.State(ctx)
+		return err
+	case "Format":
+		return d.Format(ctx, c.Complete)
+	case "Connect":
+		return d.Connect(ctx, c.Peer)
+	}
+	method, ok := map[string]func(context.Context) error{
+		"Attach": d.Attach, "Detach": d.Detach, "Disconnect": d.Disconnect, "Promote": d.Promote, "Demote": d.Demote,
+		"Resume": d.Resume, "Flush": d.Flush,
+	}[c.Method]
+	if !ok {
+		return fmt.Errorf("a device has no method %s", c.Method)
+	}
+	return method(ctx)
+}
+
+// Changes returns how often Watch has reported a change. The first call starts a Watch that lasts as long as the guest.
+func (a *Agent) Changes(c DeviceCall, count *int64) error {
+	entry, started := a.changes.LoadOrStore(c.Minor, new(atomic.Int64))
+	changes := entry.(*atomic.Int64)
+	if !started {
+		go func() {
+			fmt.Fprintln(os.Stderr, "agent:", c.device().Watch(context.Background(), func() { changes.Add(1) }))
+		}()
+	}
+	*count = changes.Load()
+	return nil
+}

@@ -1,0 +1,116 @@
+package replicas
+
+import (
+	"fmt"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/volumes/drbd"
+	"github.com/wherry-project/wherry/internal/volumes/drbd/drbdtest"
+)
+
+// TestContract holds package drbd and the kernel to the behaviour of the fake, on which the search of the protocol relies.
+func TestContract(t *testing.T) {
+	for _, kernel := range kernels {
+		t.Run(kernel, func(t *testing.T) {
+			guests := bootPair(t, system{kernel, "ext4"})
+			minor := 0
+			next := func(t *testing.T) *lab {
+				minor++
+				return newLab(t, guests, minor)
+			}
+			drbdtest.Contract(t, func(t *testing.T) drbdtest.Lab { return next(t) })
+			t.Run("trap 9: an aborted resync makes a stale copy UpToDate", func(t *testing.T) { abortedResync(t, next(t)) })
+			t.Run("trap 10: a flush that meets a suspension never ends", func(t *testing.T) { lostFlush(t, next(t)) })
+			t.Run("trap 6: fsync does not wait for the peer's flush", func(t *testing.T) { unflushedPeer(t, next(t)) })
+		})
+	}
+}
+
+// slowDisk puts a device below DRBD on guest i, and returns a function that delays its flushes from then on.
+func slowDisk(l *lab, i int) func(time.Duration) {
+	g, d, name := l.guests[i], l.devices[i], fmt.Sprint("slow", l.minor)
+	table := fmt.Sprintf("0 4096 delay %[1]s 0 0 %[1]s 0 0 %[1]s 0", d.call.Data)
+	d.call.Data = "/dev/" + g.run(`modprobe dm-delay; dmsetup create --noudevsync %[1]s --table '%s 0'
+		dmsetup info -c --noheadings -o blkdevname %[1]s`, name, table)
+	return func(delay time.Duration) {
+		g.run(`echo 0 >/proc/sys/kernel/hung_task_timeout_secs
+			dmsetup reload %[1]s --table '%s %d'; dmsetup resume --noudevsync --nolockfs %[1]s`, name, table, delay.Milliseconds())
+	}
+}
+
+// unflushedPeer gives the secondary a disk whose flushes take an hour.
+func unflushedPeer(t *testing.T, l *lab) {
+	delayFlushes := slowDisk(l, 1)
+	p := drbdtest.InSync(t, l)
+	delayFlushes(time.Hour)
+	p.Await("fsync succeeds", l.write(0, ",fsync"))
+
+	flushed := l.start(1, "sync "+l.devices[1].call.Data)
+	l.Wait()
+	if flushed() {
+		t.Error("the disk does not delay its flushes")
+	}
+	l.Reboot(1) // ends the flushes
+}
+
+// lostFlush suspends the primary while its disk works on a flush. The flush is not in the transfer log (drbd_send_and_submit),
+// so nothing completes it after the suspension. If this test fails, the kernel is repaired.
+func lostFlush(t *testing.T, l *lab) {
+	delayFlushes := slowDisk(l, 0)
+	p := drbdtest.InSync(t, l)
+	g := l.guests[0]
+	requests := func(pattern string) func() bool {
+		want := regexp.MustCompile(fmt.Sprintf(`(?m)^ *%d: .*\n.* %s `, l.minor, pattern))
+		return func() bool { return want.MatchString(g.must("Read", "/proc/drbd")) }
+	}
+	flush := fmt.Sprint("sync /dev/drbd", l.minor)
+	delayFlushes(2 * time.Minute)
+	flushed := l.start(0, flush)
+	p.Await("the disk has the flush", requests("lo:1 pe:0 ua:0 ap:1"))
+	p.Must(l.Device(0).Disconnect(t.Context()))
+	p.Await("the disk completes the flush", requests("lo:0"))
+	p.Must(l.Device(0).Resume(t.Context()))
+
+	delayFlushes(0)
+	p.Written(0)
+	p.Await("a later flush ends", l.start(0, flush))
+	l.Wait()
+	if flushed() || !requests("lo:0 pe:0 ua:0 ap:1")() {
+		t.Error("the flush has ended")
+	}
+	l.Reboot(0) // by now, even resume-io would hang
+}
+
+// abortedResync holds a resync back in the helper that DRBD runs before the first block, and fails the primary's disk.
+func abortedResync(t *testing.T, l *lab) {
+	p := drbdtest.InSync(t, l)
+	p.Must(l.Device(1).Disconnect(t.Context()))
+	p.Must(l.Device(0).Disconnect(t.Context()))
+	p.Must(l.Device(0).Resume(t.Context()))
+	p.Written(0)
+	const parameter = "/sys/module/drbd/parameters/usermode_helper"
+	l.SetCut(true)
+	p.Connect(0, "second", false)
+	p.Connect(1, "second", true)
+	l.guests[0].run(`printf '#!/bin/sh\n[ $1 = before-resync-source ] || exit 0\necho >/run/held\n%%s\n' \
+			'while [ -s /run/held ]; do /bin/sleep 1; done' >/run/helper
+		chmod +x /run/helper; : >/run/held; printf /run/helper >%s`, parameter)
+	if _, err := l.Device(0).State(t.Context()); err == nil {
+		t.Error("package drbd accepts another helper")
+	}
+	l.SetCut(false)
+	p.Await("the helper runs", func() bool { return l.guests[0].must("Read", "/run/held") != "" })
+	l.guests[0].run("printf /bin/true >%s", parameter)
+	l.FailDisk(0)
+	l.guests[0].run(": >/run/held")
+	p.Await("the stale copy is UpToDate", func() bool {
+		state, err := l.Device(1).State(t.Context())
+		p.Must(err)
+		return state.Disk == drbd.UpToDate && state.PeerDisk == drbd.Diskless
+	})
+	if l.Has(1) {
+		t.Error("the secondary has the write that it missed")
+	}
+}

@@ -1,0 +1,249 @@
+package replicas
+
+import (
+	"flag"
+	"fmt"
+	"sync"
+	"testing"
+	"time"
+)
+
+var (
+	longSoak  = flag.Duration("long-soak", time.Hour, "the length of the gate on ext4 with Linux 6.1")
+	shortSoak = flag.Duration("short-soak", 10*time.Minute, "the length of the gate on each other system")
+)
+
+// scarce is the memory, in KiB, that remains for the page cache and for the kernel's allocations.
+const scarce = 28 << 10
+
+// TestGate looks for the deadlocks of which DRBD's guide warns on loop devices. Each guest is the primary of one volume and the
+// secondary of the other, so each guest needs memory to complete the writes by which its peer frees memory.
+func TestGate(t *testing.T) {
+	for _, kernel := range kernels {
+		for _, fileSystem := range []string{"ext4", "xfs", "btrfs"} {
+			sys, length := system{kernel, fileSystem}, *shortSoak
+			if sys == (system{"6.1", "ext4"}) {
+				length = *longSoak
+			}
+			t.Run(kernel+"-"+fileSystem, func(t *testing.T) { soak(t, sys, length) })
+		}
+	}
+}
+
+// gate is the state of one run of TestGate.
+type gate struct {
+	t         *testing.T
+	guests    [2]*guest // controld runs on the first
+	databases [2]*database
+	objects   int
+}
+
+func soak(t *testing.T, sys system, length time.Duration) {
+	s := &gate{t: t, guests: bootPair(t, sys)}
+	s.logf("Linux %s", s.guests[0].run("uname -r"))
+	volumes := [2]*volume{newVolume(s.guests[0], 0), newVolume(s.guests[1], 1)}
+	s.measureFsync(volumes[0])
+	s.startControld()
+	for i, v := range volumes {
+		s.databases[i] = newDatabase(t, v)
+	}
+	s.awaitCommits()
+	eventually(t, s.commitObject)
+
+	round := []func(){s.flood, s.freeze, s.suspend, s.failOver}
+	began, steps := time.Now(), 0
+	for ; steps < len(round) || time.Since(began) < length; steps++ {
+		s.logf("round %d, step %d", steps/len(round)+1, steps%len(round)+1)
+		round[steps%len(round)]()
+	}
+	s.logf("%d rounds and %d steps in %v", steps/len(round), steps%len(round), time.Since(began).Round(time.Second))
+	for _, g := range s.guests {
+		stalls := g.sum("/proc/vmstat", `allocstall_\w+`)
+		s.logf("%v: %d pages reclaimed, %d allocations waited for reclaim", g, g.sum("/proc/vmstat", "pgsteal_file"), stalls)
+		if stalls == 0 {
+			t.Errorf("memory was never scarce on %v", g)
+		}
+	}
+	s.squeeze(0)
+	s.compareCopies()
+}
+
+func (s *gate) logf(format string, args ...any) {
+	s.t.Helper()
+	s.t.Log(time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
+}
+
+// fsyncRounds is the number of fsyncs that the agent measures for each file.
+const fsyncRounds = 41
+
+func (s *gate) measureFsync(v *volume) {
+	g := v.primary.Load()
+	g.run("%s%s /dev/loop7; mkdir /run/plain; mount -t ext4 /dev/loop7 /run/plain", image("plain.img", 32, 7), mkfs)
+	flushes := g.peer.flushes()
+	medians := new([]time.Duration)
+	if err := g.call("Fsync", []string{"/run/plain/block", v.dir() + "/block"}, medians); err != nil {
+		s.t.Fatal(err)
+	}
+	if n := g.peer.flushes() - flushes; n < fsyncRounds {
+		s.t.Errorf("%d fsyncs have flushed the secondary's disk only %d times", fsyncRounds, n)
+	}
+	plain, replicated := (*medians)[0], (*medians)[1]
+	s.logf("median fsync: %v on a plain loop volume, %v with DRBD (%.1f times)", plain, replicated, float64(replicated)/float64(plain))
+}
+
+func (s *gate) startControld() {
+	s.guests[0].run(`cd /disk
+		echo 'gate-token-0123456789,gate,gate,"system:masters"' >tokens
+		printf 'name: c1\ndata-dir: /disk/controld\nadvertise-address: 10.1.0.1\ntoken-auth-file: /disk/tokens\n' >controld.yaml
+		controld init --config /disk/controld.yaml
+		controld --config /disk/controld.yaml --log-level warn >/dev/console 2>&1 &`)
+}
+
+// commitObject creates an object, for which controld syncs its log.
+func (s *gate) commitObject() error {
+	s.objects++
+	return s.guests[0].try(`curl -sSk --fail-with-body -H 'Authorization: Bearer gate-token-0123456789' -H 'Content-Type: application/json' \
+		-d '{"metadata": {"name": "c%d"}}' https://10.1.0.1:6443/api/v1/namespaces/default/configmaps`, s.objects)
+}
+
+func (s *gate) squeeze(leave int) {
+	for _, g := range s.guests {
+		g.must("Squeeze", leave)
+	}
+}
+
+func (s *gate) awaitCommits() {
+	s.t.Helper()
+	for _, d := range s.databases {
+		d.awaitCommits()
+	}
+}
+
+// onPrimaries runs a script in the directories of both volumes at the same time.
+func (s *gate) onPrimaries(script string) {
+	s.t.Helper()
+	var scripts sync.WaitGroup
+	for _, d := range s.databases {
+		scripts.Go(func() {
+			if err := d.primary.Load().try("cd %s; volume=%v; %s", d.dir(), d, script); err != nil {
+				s.t.Error(err)
+			}
+		})
+	}
+	scripts.Wait()
+	if s.t.Failed() {
+		s.t.FailNow()
+	}
+}
+
+// write returns a command that writes to the page cache. The content differs each time, so a missed block shows at the end.
+func write(mib int) string {
+	return fmt.Sprintf("yes %d | dd of=bulk bs=1M count=%d iflag=fullblock conv=notrunc status=none", time.Now().UnixNano(), mib)
+}
+
+// flood makes memory scarce, and writes more than the kernel's limit of dirty pages, in both directions.
+func (s *gate) flood() {
+	s.squeeze(scarce)
+	s.onPrimaries(write(12) + "; fallocate -l 24M bulk")
+	s.awaitCommits()
+}
+
+// freeze freezes both volumes while they have dirty pages. As for a backup, the image is cloned if the disk can do that.
+func (s *gate) freeze() {
+	clone := "cp --reflink=always /disk/$volume.img /disk/$volume.clone"
+	switch s.guests[0].sys.fileSystem {
+	case "ext4":
+		clone = "dd if=/disk/$volume.img of=/disk/$volume.clone bs=1M count=8 status=none"
+	case "btrfs":
+		clone = "touch /disk/$volume.clone; chattr +C /disk/$volume.clone; " + clone
+	}
+	s.onPrimaries(write(2) + "; rm -f /disk/$volume.clone; fsfreeze -f .; " + clone + "; fsfreeze -u .")
+	s.awaitCommits()
+}
+
+// suspend fills the page cache of a suspended volume beside controld. Then the volume continues alone, and resyncs.
+func (s *gate) suspend() {
+	g := s.guests[0]
+	d, other := s.databases[0], s.databases[1]
+	if d.primary.Load() != g {
+		d, other = other, d
+	}
+	g.must("Squeeze", 0) // the limit of dirty pages is a fraction of the available memory
+	// The volume's users are meant to hang now. The writer must not hang at once: its file is clean, and it needs no journal.
+	g.run("echo 0 >/proc/sys/kernel/hung_task_timeout_secs; mount -o remount,lazytime,barrier=0 %[1]s; sync %[1]s/bulk", d.dir())
+	d.suspend()
+	g.run("%s; cd %s; (%s) >/dev/console 2>&1 &", d.asUser(), d.dir(), write(24))
+	dirty := s.awaitDirty(g)
+	before, _ := d.commits()
+	var slowest time.Duration
+	for range 3 {
+		began := time.Now()
+		if err := s.commitObject(); err != nil {
+			s.t.Fatalf("controld does not commit beside a suspended volume: %v", err)
+		}
+		slowest = max(slowest, time.Since(began))
+	}
+	other.awaitCommits()
+	if after, _ := d.commits(); len(after) != len(before) {
+		s.t.Fatalf("%v acknowledged %d commits while it was suspended", d, len(after)-len(before))
+	}
+	s.logf("%v suspended with %d KiB dirty, limit %d KiB: the slowest of 3 requests to controld took %v",
+		d, dirty, 4*g.sum("/proc/vmstat", "nr_dirty_threshold"), slowest.Round(time.Millisecond))
+	g.run("drbdsetup resume-io %d", d.minor)
+	d.awaitCommits() // until now, PostgreSQL may be in the wait that began with the suspension
+	g.run("echo 120 >/proc/sys/kernel/hung_task_timeout_secs")
+	s.squeeze(scarce)
+	d.connect()
+	s.onPrimaries(write(2))
+	d.awaitSync()
+}
+
+// awaitDirty waits until the dirty pages have stopped growing, and returns their size in KiB.
+func (s *gate) awaitDirty(g *guest) int {
+	dirty, steady := 0, 0
+	eventually(s.t, func() error {
+		now := g.sum("/proc/meminfo", "Dirty:|Writeback:")
+		steady++
+		if now > dirty+256 {
+			steady = 0
+		}
+		dirty = now
+		if background := 4 * g.sum("/proc/vmstat", "nr_dirty_background_threshold"); steady < 3 || dirty < background {
+			return fmt.Errorf("%v has %d KiB of dirty pages, want a steady size over %d KiB", g, dirty, background)
+		}
+		return nil
+	})
+	return dirty
+}
+
+// failOver swaps the roles of both volumes while their clients write.
+func (s *gate) failOver() {
+	for _, d := range s.databases {
+		old := d.primary.Load()
+		d.suspend()
+		d.promote()
+		d.stepDown(old)
+		d.start()
+		d.connect()
+	}
+	for _, d := range s.databases {
+		d.awaitCommits()
+		d.verify()
+		d.awaitSync()
+	}
+}
+
+// compareCopies checks the commits and the file systems, and that both images of each volume are equal.
+func (s *gate) compareCopies() {
+	for _, d := range s.databases {
+		d.stopClient()
+		s.logf("%v has all %d acknowledged commits", d, d.verify())
+		g := d.primary.Load()
+		d.stepDown(g)
+		g.run("e2fsck -fn /dev/loop%d", 2*d.minor)
+		const sum = "dd if=/disk/%v.img bs=1M iflag=direct status=none | md5sum"
+		if a, b := g.run(sum, d), g.peer.run(sum, d); a != b {
+			s.t.Errorf("the copies of %v differ: %s on %v, %s on %v", d, a, g, b, g.peer)
+		}
+	}
+}
