@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -217,9 +218,10 @@ func (l *puller) useImage(p *podRecord, c *container, img images.Image, event st
 	}
 }
 
-// denied reports whether a registry has answered that it does not have the image, or not for this pod.
-func denied(err error) bool {
-	return errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrUnauthorized)
+// denied reports whether a registry has answered that it does not have a tag, or not for this pod. A missing digest is no denial:
+// registries delete a manifest once its tag has moved, and a workload that has pinned or returned to that digest must still start.
+func denied(ref string, err error) bool {
+	return errors.Is(err, apierr.ErrNotFound) && !strings.Contains(ref, "@") || errors.Is(err, apierr.ErrUnauthorized)
 }
 
 // pullObstacle returns what has kept a pull from succeeding, if the image is not to blame.
@@ -257,7 +259,7 @@ func (l *puller) fallback(p *podRecord, c *container) (_ images.Image, event str
 	if img, event, ok := l.importedFallback(ref, c.pullErr); ok {
 		return img, event, true
 	}
-	if denied(c.pullErr) || ref == routing.Image {
+	if denied(ref, c.pullErr) || ref == routing.Image {
 		return images.Image{}, "", false
 	}
 	img, ok := l.formerImage(p, c)

@@ -97,6 +97,36 @@ func TestBootNeedsNoRegistry(t *testing.T) {
 	})
 }
 
+// TestRegistryHasDeletedTheImage starts a new pod of a template that has run, as a rollback does.
+func TestRegistryHasDeletedTheImage(t *testing.T) {
+	const pinned = "app:latest@sha256:7"
+	for _, tt := range []struct {
+		name, image, namespace string
+		answer                 error
+		want                   string
+	}{
+		{"a digest", pinned, "demo", apierr.ErrNotFound, "Running Ready | a Running ready"},
+		{"a tag", "app", "demo", apierr.ErrNotFound, "Pending | a ErrImagePull"},
+		{"another namespace", pinned, "other", apierr.ErrNotFound, "Pending | a ErrImagePull"},
+		{"a refused login", pinned, "demo", apierr.ErrUnauthorized, "Pending | a ErrImagePull"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				first := pullingPod("first", corev1.PullAlways)
+				first.Spec.Containers[0].Image = tt.image
+				b.run(first)
+				b.is(first, "Running Ready | a Running ready")
+				b.imgs.change(func() { b.imgs.fail = tt.answer })
+				second := pullingPod("second", corev1.PullAlways)
+				second.Namespace = tt.namespace
+				second.Spec.Containers[0].Image = tt.image
+				b.run(second)
+				b.is(second, tt.want)
+			})
+		})
+	}
+}
+
 func TestPrivateImageNeedsItsLogin(t *testing.T) {
 	down := apierr.Unavailable("no route to host")
 	refused := apierr.New(apierr.ErrUnauthorized, "denied")
