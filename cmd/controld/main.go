@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/outbound"
+	"github.com/wherry-project/wherry/internal/cluster/member"
 )
 
 // version is set by the linker.
@@ -32,8 +33,18 @@ func main() {
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "controld:", err)
-		os.Exit(1)
+		os.Exit(exitCode(err))
 	}
+}
+
+// exitDeposed is the exit code of a former voter. Only a person can help, so controld.service does not restart after this code.
+const exitDeposed = 78
+
+func exitCode(err error) int {
+	if errors.Is(err, member.ErrDeposed) {
+		return exitDeposed
+	}
+	return 1
 }
 
 // command returns the command of the daemon, with subcommands for its setup.

@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -73,6 +74,10 @@ func TestTakeover(t *testing.T) {
 	run(voter, true, deposed)
 	_ = standby.stop(syscall.SIGKILL)
 	run(voter, true, deposed)
+	_, err = voter.do()
+	if exit, ok := errors.AsType[*exec.ExitError](err); !ok || exit.ExitCode() != exitDeposed {
+		t.Errorf("the former voter ends with %v, want the code %d, after which systemd does not restart it", err, exitDeposed)
+	}
 	run(voter, false, "only if the standby's data are lost", "recover", "--yes")
 	voter.start()
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/writable"
 )
 
 // defaultFile lists the keys of this machine's node that `wherry cluster takeover` has revoked. It is beside the daemons'
@@ -28,12 +29,16 @@ func Beside(config string) File {
 	return File(filepath.Join(filepath.Dir(config), filepath.Base(defaultFile)))
 }
 
-// Write replaces the file with the hashes of keys.
+// Write replaces the file with the hashes of keys. A full disk gets an empty file, which needs no block.
 func (f File) Write(keys []string) error {
-	return atomicfile.Write(string(f), []byte(strings.Join(keys, "\n")+"\n"), 0o644)
+	err := atomicfile.Write(string(f), []byte(strings.Join(keys, "\n")+"\n"), 0o644)
+	if writable.Full(err) {
+		return atomicfile.Write(string(f), nil, 0o644)
+	}
+	return err
 }
 
-// Has reports whether the file exists and lists the hash of a key.
+// Has reports whether the file exists and lists the hash of a key. An empty file stands for every key.
 func (f File) Has(key string) (bool, error) {
 	text, err := os.ReadFile(string(f))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -41,7 +46,7 @@ func (f File) Has(key string) (bool, error) {
 	} else if err != nil {
 		return false, fmt.Errorf("read the revoked keys: %w", err)
 	}
-	return slices.Contains(strings.Fields(string(text)), key), nil
+	return len(text) == 0 || slices.Contains(strings.Fields(string(text)), key), nil
 }
 
 // Remove removes the file, if it exists.
