@@ -6,6 +6,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/cluster/restore"
 	"github.com/wherry-project/wherry/internal/cluster/upkeep"
@@ -35,7 +36,7 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 		RolloutHold:     d.cfg.RolloutHold.std(),
 		EmptyAggregated: d.aggregated.Empty, Lag: d.nodes.Lag, Domain: d.member.Settings.Domain,
 		Serving: d.serving, Fixtures: bootstrap.Fixtures(d.cfg.bootstrap(d.member.Settings, d.api.Kinds())),
-		CA: d.cluster.TrustedCAs, Schemas: d.openapi.V3, Authority: d.cluster.UserAuthority,
+		CA: d.cluster.TrustedCAs, Schemas: d.openapi.V3, Authority: d.cluster.UserAuthority, Rewound: cluster.Rewound,
 		Tokens: d.tokens, Queues: d.queues, Scheduler: d.scheduler, Host: d.member.Name, Log: d.log,
 	})...)
 }

@@ -85,6 +85,8 @@ type Config struct {
 	Fixtures []api.Object
 	// CA returns the certificates (PEM) with which clients verify the API server.
 	CA func(*store.Snapshot) (string, error)
+	// Rewound returns the revision of the latest restore, recovery or takeover: cluster.Rewound.
+	Rewound func(*store.Snapshot) uint64
 	// Schemas returns an OpenAPI v3 document by its path, such as apis/apps/v1.
 	Schemas func(path string) ([]byte, error)
 	// Authority returns the cluster's CA, which signs approved certificate
@@ -169,7 +171,7 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{job.Identity, func(w writer, r recorder) { add(job.New(w, r), job.Orphans(w)) }},
 		{job.CleanerIdentity, func(w writer, _ recorder) { add(job.Cleaner(w)) }},
 		{statefulset.Identity, func(w writer, r recorder) { add(statefulset.New(w, r)) }},
-		{autorollback.Identity, func(w writer, r recorder) { add(autorollback.New(w.KeepOwners(), r)) }},
+		{autorollback.Identity, func(w writer, r recorder) { add(autorollback.New(w.KeepOwners(), r, cfg.Rewound)) }},
 		{hpa.Identity, func(w writer, r recorder) { add(hpa.New(w, cfg.Metrics, r)) }},
 		{configrollout.Identity, func(w writer, r recorder) { add(configrollout.New(w.KeepOwners(), r, configrollout.Settle)...) }},
 		{volume.Identity, func(w writer, r recorder) { add(volume.New(w, w.KeepOwners(), r)) }},

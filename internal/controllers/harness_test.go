@@ -66,6 +66,8 @@ type cluster struct {
 	// rejects makes the nodes reject new pods, which rejected counts.
 	rejects  bool
 	rejected int
+	// rewound is the revision of the last restore. Change it only while there is no leader.
+	rewound uint64
 }
 
 // newCluster starts a cluster. more changes the configuration of the control
@@ -110,6 +112,7 @@ func stoppedCluster(t testing.TB, wrap func(store.Store) store.Store, more func(
 		Source: st, Tokens: c.tokens, API: c.api, LastSeen: c.lastSeen, Metrics: aggregated, EmptyAggregated: aggregated.Empty,
 		CA:        func(*store.Snapshot) (string, error) { return "the certificate", nil },
 		Schemas:   documents.V3,
+		Rewound:   func(*store.Snapshot) uint64 { return c.rewound },
 		Domain:    "cluster.test",
 		Lag:       func(string) (time.Duration, string, bool) { return 0, "", true },
 		Authority: func(*store.Snapshot) (*pki.Authority, error) { return c.ca, nil }, Host: "test", Log: slog.New(slog.DiscardHandler),

@@ -136,6 +136,25 @@ func TestReadyWhileTheNodeIsCutOff(t *testing.T) {
 	})
 }
 
+// TestRestoredStateRevertsNothing continues from a state whose record may lack that the new revision has served clients.
+func TestRestoredStateRevertsNothing(t *testing.T) {
+	withData(t, func(w *rollbackWorld) {
+		w.begin("bad:2")
+		w.unseen(func() {
+			w.eachRunning(w.write)
+			w.rewound = w.store.Mem().Snapshot().Revision()
+		})
+		w.run(pastDeadline)
+		w.want("bad:2", rollback.Failed, "v1 v2 w1")
+		w.wantRecord("a restore, recovery or takeover")
+		w.undo()
+		w.want("good:1", rollback.RolledBack, "v1")
+
+		w.update("bad:3") // later updates are protected again
+		w.want("good:1", rollback.RolledBack, "v1")
+	})
+}
+
 func TestPodThatUsesTheClaimDuringTheSnapshot(t *testing.T) {
 	withData(t, func(w *rollbackWorld) {
 		job := w.startJob("a-app-0")
@@ -233,9 +252,31 @@ func TestSnapshotsOfUpdatesExpire(t *testing.T) {
 	})
 }
 
+// TestFailingWorkloadKeepsItsSnapshots lets a version fail after its update was complete, while nobody looks.
+func TestFailingWorkloadKeepsItsSnapshots(t *testing.T) {
+	withData(t, func(w *rollbackWorld) {
+		w.update("good:2")
+		w.eachRunning(func(p *corev1.Pod) { w.setReady(p, false) })
+		w.skip(2 * rollback.KeepSnapshots)
+		w.run(time.Second)
+		w.flicker()
+		w.run(time.Second)
+		w.wantStored("v1 v1")
+
+		w.eachRunning(func(p *corev1.Pod) { w.setReady(p, true) })
+		w.run(time.Second)
+		w.wantStored("v1 v1")
+		w.skip(2 * time.Hour)
+		w.run(time.Second)
+		w.wantStored("")
+	})
+}
+
 func TestDeletedWorkloadLeavesItsSnapshots(t *testing.T) {
 	withData(t, func(w *rollbackWorld) {
 		w.begin("bad:2")
+		w.flicker()
+		w.skip(2 * rollback.KeepSnapshots)
 		w.tolerate(w.admin.Delete(t.Context(), w.workload().Key(), metav1.DeleteOptions{}))
 		pass(time.Minute)
 		w.wantStored("v1 v1")

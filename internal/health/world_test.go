@@ -138,6 +138,7 @@ func (w *world) controlLoops(tokens *authn.Accounts) []daemon.Part {
 		Metrics:         aggregated,
 		EmptyAggregated: aggregated.Empty,
 		Schemas:         w.documents.V3,
+		Rewound:         func(*store.Snapshot) uint64 { return 0 },
 		Fixtures:        bootstrap.Fixtures(testcluster.Bootstrap(kindTable())),
 		CA:              func(*store.Snapshot) (string, error) { return "the certificate", nil },
 		Authority:       func(*store.Snapshot) (*pki.Authority, error) { return ca, nil },

@@ -25,6 +25,8 @@ const (
 	RequestAnnotation = "wherry.dev/rollback-request"
 	// SnapshotOf names the workload before whose update a VolumeSnapshot was taken. Without it, the snapshot never expires.
 	SnapshotOf = "wherry.dev/snapshot-of"
+	// Expires is the time at which a snapshot with snapshot-of is deleted. It is set when the workload, or its record, is gone.
+	Expires = "wherry.dev/snapshot-expires"
 	// Finalizer blocks the deletion of a workload until the revert of each of its claims has begun.
 	Finalizer = "wherry.dev/revert"
 )
@@ -32,7 +34,7 @@ const (
 // Controller is the user who writes records.
 const Controller = "system:serviceaccount:kube-system:auto-rollback-controller"
 
-// KeepSnapshots is how long a completed update can be undone with its data.
+// KeepSnapshots is how long a completed update can be undone with its data, and how long snapshots outlive their record.
 const KeepSnapshots = claims.KeepDeleted
 
 // Record is the state of a workload's automatic rollback. A revision is the name of a ReplicaSet or ControllerRevision.
@@ -85,6 +87,8 @@ type Update struct {
 	From  string `json:"from"`
 	To    string `json:"to"`
 	Phase Phase  `json:"phase"`
+	// Began is the revision of the cluster's state at which the update began. Only records with data use it.
+	Began uint64 `json:"began,omitempty"`
 	// Since is when the phase began. In Running it is the start of the progress deadline, or zero while no pod is awaited.
 	// In Record.Last it is the time of completion.
 	Since time.Time `json:"since,omitzero"`

@@ -33,7 +33,7 @@ import (
 // Identity declares the controller's name, user, Event source and rights. Its user is rollback.Controller.
 var Identity = reconcile.NewIdentity("auto-rollback").
 	Allow("update", "apps", "deployments statefulsets").
-	Allow("create delete", snapshots.Group, "volumesnapshots").
+	Allow("create update delete", snapshots.Group, "volumesnapshots").
 	Allow("update", "", "persistentvolumes").
 	Events("auto-rollback-controller")
 
@@ -47,16 +47,18 @@ type Writer interface {
 }
 
 type controller struct {
-	write  Writer
-	events reconcile.Recorder
-	dates  wallclock.Dates
+	write   Writer
+	events  reconcile.Recorder
+	rewound func(*store.Snapshot) uint64
+	dates   wallclock.Dates
 }
 
 // New returns the controller. w must not take ownership of the fields that it changes, because users apply the same templates.
+// rewound returns the revision of the latest restore, recovery or takeover, or 0.
 //
 // A key's name is a workload as in rollback.SnapshotOf. Changes of pods reach the controller by the workload's status.
-func New(w Writer, events reconcile.Recorder) reconcile.Controller {
-	c := &controller{write: w, events: events}
+func New(w Writer, events reconcile.Recorder, rewound func(*store.Snapshot) uint64) reconcile.Controller {
+	c := &controller{write: w, events: events, rewound: rewound}
 	return reconcile.Controller{
 		Name:      Identity.Name,
 		Reconcile: c.reconcile,
@@ -107,7 +109,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	}
 	var d decision
 	if w, ok := rollback.Of(obj); ok && concerns(w) {
-		f := &facts{Workload: w, state: s, now: time.Now(), dates: &c.dates, id: rand.String(6)}
+		f := &facts{Workload: w, state: s, rewound: c.rewound(s), now: time.Now(), dates: &c.dates, id: rand.String(6)}
 		f.checkSnapshot = func(claim string) error {
 			return c.write.CheckRecreate(ctx, newSnapshot(w, rollback.Volume{Claim: claim, Snapshot: "update-check"}))
 		}
@@ -195,29 +197,4 @@ func newSnapshot(w rollback.Workload, v rollback.Volume) api.Object {
 	s := snapshots.New(w.GetNamespace(), v.Snapshot, v.Claim)
 	s.Annotations = map[string]string{rollback.SnapshotOf: w.String()}
 	return snapshots.Object(s)
-}
-
-// deleteSnapshots deletes the obsolete snapshots of a workload. Snapshots that no record names, such as those of a deleted
-// workload, stay for rollback.KeepSnapshots.
-func (c *controller) deleteSnapshots(ctx context.Context, state *store.Snapshot, key reconcile.Key, d *decision) error {
-	all, err := snapshots.List(state, key.Namespace)
-	if err != nil {
-		return err
-	}
-	needed := slices.Concat(d.record.Update.Snapshots(), d.record.Last.Snapshots())
-	for _, s := range all {
-		isNeeded := slices.ContainsFunc(needed, func(v rollback.Volume) bool { return v.Snapshot == s.Name })
-		if isNeeded || s.Annotations[rollback.SnapshotOf] != key.Name || s.DeletionTimestamp != nil {
-			continue
-		}
-		if left := time.Until(s.CreationTimestamp.Add(rollback.KeepSnapshots)); left > 0 && !slices.Contains(d.record.Obsolete, s.Name) {
-			d.wake(left)
-			continue
-		}
-		options := metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(s.UID))}
-		if err := c.write.Delete(ctx, snapshots.Key(s.Namespace, s.Name), options); apierr.IgnoreNotFound(err) != nil {
-			return fmt.Errorf("delete snapshot %s: %w", s.Name, err)
-		}
-	}
-	return nil
 }

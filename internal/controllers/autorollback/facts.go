@@ -23,6 +23,8 @@ type facts struct {
 	state *store.Snapshot
 	now   time.Time
 	dates *wallclock.Dates
+	// rewound is the revision of the latest restore, recovery or takeover, or 0.
+	rewound uint64
 	// id is random. It names a new update, or new snapshots.
 	id string
 

@@ -23,6 +23,9 @@ func (m *machine) noteObstacle() {
 		return
 	}
 	u := m.record.Update
+	if m.rewound > u.Began { // the lost writes may have recorded an obstacle, or the end of the update
+		u.Obstacle = "a restore, recovery or takeover may have lost the record that the new revision was Ready"
+	}
 	for _, pod := range m.pods {
 		u.Obstacle = cmp.Or(u.Obstacle, m.Obstacle(u, pod, m.services, m.state.Lookup))
 	}

@@ -44,20 +44,12 @@ func (m *machine) stepIdle() {
 		m.delayDowngrade()
 		return // the snapshots do not expire
 	default:
-		u := &rollback.Update{ID: m.id, From: r.Current, To: m.wanted}
+		u := &rollback.Update{ID: m.id, From: r.Current, To: m.wanted, Began: m.state.Revision()}
 		if m.stopNext(u) {
 			r.Update = u
 		}
 	}
-	if r.Last == nil {
-		return
-	}
-	left := rollback.KeepSnapshots - m.elapsed(r.Last.Since)
-	m.wake(left)
-	if left <= 0 {
-		m.discard(r.Last.Volumes)
-		r.Last = nil
-	}
+	m.expireLast()
 }
 
 func (m *machine) stepUpdate() {
@@ -397,17 +389,6 @@ func (m *machine) stepRunning() {
 	}
 }
 
-// keepAsLast keeps the snapshots of the update in place of those of the update before.
-func (m *machine) keepAsLast() {
-	r := &m.record
-	if r.Last != nil {
-		m.discard(r.Last.Volumes)
-	}
-	r.Last = r.Update
-	r.Last.Since = m.timestamp()
-	r.Last.Overdue = false
-}
-
 // delay records a problem that has cost no outage.
 func (m *machine) delay(problem string) {
 	r := &m.record
@@ -422,23 +403,6 @@ func (m *machine) delay(problem string) {
 func (m *machine) delayDowngrade() {
 	m.delay("its template has returned to the old version, but the new version may have changed the data")
 	m.record.Delay.Downgrade = true
-}
-
-// discard has the snapshots of some volumes deleted.
-func (m *machine) discard(volumes []rollback.Volume) {
-	for _, v := range volumes {
-		if v.Snapshot != "" {
-			m.record.Obsolete = append(m.record.Obsolete, v.Snapshot)
-		}
-	}
-}
-
-// forgetDeleted removes the snapshots that need no deletion from the list of the obsolete snapshots.
-func (m *machine) forgetDeleted() {
-	m.record.Obsolete = slices.DeleteFunc(m.record.Obsolete, func(name string) bool {
-		s, err := snapshots.Get(m.state, m.GetNamespace(), name)
-		return err != nil || s.DeletionTimestamp != nil || s.Annotations[rollback.SnapshotOf] != m.String()
-	})
 }
 
 // shorten limits a text that may quote a node or a webhook.
