@@ -3,6 +3,7 @@ package controllers_test
 import (
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
@@ -301,6 +303,26 @@ func TestFailedSnapshotIsRarelyRepeated(t *testing.T) {
 			w.t.Errorf("the old pod has started %d times, want 5", w.starts)
 		}
 		w.fail(nil, nil)
+		w.request(rollback.Retry, w.record().Delay.Revision)
+		w.run(pastDeadline)
+		w.want("good:2", rollback.Complete, "v1 v2")
+	})
+}
+
+// TestUpdateNeedsRoomForItsRevert has a node on which the snapshot of 100 MiB fits, but the replaced data would not.
+func TestUpdateNeedsRoomForItsRevert(t *testing.T) {
+	withData(t, func(w *rollbackWorld) {
+		setRoom := func(mebibytes int64) {
+			change(w.cluster, "nodes", "", "n1", func(n *corev1.Node) {
+				metav1.SetMetaDataAnnotation(&n.ObjectMeta, claims.LocalCapacity, strconv.FormatInt(2<<30+mebibytes<<20, 10))
+			})
+		}
+		setRoom(150)
+		w.update("good:2")
+		w.wantRecord("a rollback needs 100 MiB for the snapshot and as much for the replaced data")
+		w.wantPods("good:1")
+		w.wantStored("")
+		setRoom(400)
 		w.request(rollback.Retry, w.record().Delay.Revision)
 		w.run(pastDeadline)
 		w.want("good:2", rollback.Complete, "v1 v2")

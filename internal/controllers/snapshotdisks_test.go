@@ -90,6 +90,7 @@ func (n snapshotDisk) work(ctx context.Context) error {
 func describeSnapshot(handle string) *wherryv1.NodeSnapshot {
 	return &wherryv1.NodeSnapshot{
 		Handle: handle, ClaimNamespace: "default", ClaimName: "data", TimeUnixNano: time.Now().UnixNano(), SizeBytes: 1 << 30,
+		UsedBytes: 100 << 20,
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/api/volumedata"
@@ -89,12 +90,33 @@ func (c *controller) take(ctx context.Context, s *store.Snapshot, content *snaps
 	if err != nil {
 		return err
 	}
+	if err := checkRoomForRevert(s, snap, at.Node, data.Used); err != nil {
+		return err
+	}
 	data.Size = min(data.Size, claims.Bytes(v.Spec.Capacity.Storage())) // the node rounds up, and does so again for a restore
 	if err := c.markReady(ctx, content, at, data); err != nil {
 		return err
 	}
 	c.notify(content, corev1.EventTypeNormal, snapshotTaken,
 		fmt.Sprintf("taken on node %s (%s); writes were paused for %v", at.Node, data.Consistency, data.Paused.Round(time.Millisecond)))
+	return nil
+}
+
+// checkRoomForRevert refuses the snapshot for an update if its node could not revert to it: the pods would stay stopped. A revert
+// keeps the replaced data, which are about as large as the snapshot. s is from before the snapshot has taken its space.
+func checkRoomForRevert(s *store.Snapshot, snap *snapshots.Snapshot, nodeName string, used int64) error {
+	node, exists := s.Lookup(api.Key{Resource: nodesResource, Name: nodeName}).(*corev1.Node)
+	if !exists || !metav1.HasAnnotation(snap.ObjectMeta, rollback.SnapshotOf) {
+		return nil
+	}
+	volumes, err := store.List[*corev1.PersistentVolume](s, volumesResource, "")
+	if err != nil {
+		return err
+	}
+	if room, known := claims.LocalRoom(node, claims.LocalUsage(slices.Values(volumes))[nodeName]); known && room/2 < used {
+		return refusal("node %s has %d MiB of free space for volumes, but a rollback needs %d MiB for the snapshot and as much for the "+
+			"replaced data: free space on that node", nodeName, max(room, 0)>>20, used>>20)
+	}
 	return nil
 }
 
