@@ -43,6 +43,7 @@ func TestMembersStandby(t *testing.T) {
 	h2.await("wherry status | grep 'the standby took over'")
 	h1.run("systemctl start --no-block controld noded")
 	advice := h1.await("journalctl -u controld -o cat | grep -m1 '^controld: .*the standby has taken the cluster over'")
+	h1.await("systemctl is-failed controld") // no restart loop
 	h1.await("! " + podRuns)
 
 	commands := regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(advice, -1)
