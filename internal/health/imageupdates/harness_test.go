@@ -209,6 +209,13 @@ func (w *world) Event(about api.Object, _, reason, _ string) {
 	w.locked(func() { w.events = append(w.events, reason+" "+about.GetName()) })
 }
 
+// recorded returns the Events so far. The lock is needed: for the race detector, a later sleep does not order this read
+// before the updater's next write.
+func (w *world) recorded() (events []string) {
+	w.locked(func() { events = slices.Clone(w.events) })
+	return events
+}
+
 func (w *world) put(obj api.Object) {
 	kind, _ := kindTable().Of(obj)
 	if obj.GetUID() == "" {

@@ -58,7 +58,7 @@ func TestMovedTagIsPinnedBeforeItsUpdate(t *testing.T) {
 		w.push("app:latest=fixed")
 		w.pass(day)
 		w.expectImage("a/web", pinned("app:latest=fixed"))
-		w.expect("events", w.events, "ImagePinned web", "ImageUpdated web", "ImageUpdated web")
+		w.expect("events", w.recorded(), "ImagePinned web", "ImageUpdated web", "ImageUpdated web")
 	})
 }
 
@@ -81,10 +81,12 @@ func TestRolledBackVersionIsLeftAlone(t *testing.T) {
 	inWorld(t, func(w *world) {
 		w.push("app:1.0.0", "app:1.1.0")
 		w.complete(automatic("a/web", "app:1.0.0", "minor"))
-		w.write = func(_ context.Context, obj api.Object) error { // the leader learns nothing of its write
-			w.edit(obj)
-			return apierr.Unavailable("no leader")
-		}
+		w.locked(func() {
+			w.write = func(_ context.Context, obj api.Object) error { // the leader learns nothing of its write
+				w.edit(obj)
+				return apierr.Unavailable("no leader")
+			}
+		})
 		w.pass(3 * time.Second)
 		w.expectImage("a/web", pinned("app:1.1.0"))
 		w.stop()
@@ -130,12 +132,12 @@ func TestOneAtATime(t *testing.T) {
 		w.pass(10 * time.Minute)
 		w.elect()
 		w.pass(10 * time.Minute)
-		w.expect("events", w.events, "ImageUpdated one")
+		w.expect("events", w.recorded(), "ImageUpdated one")
 		w.complete(w.get("a/one"))
 		w.pass(maxTurn - time.Minute)
-		w.expect("events after the first rollout", w.events, "ImageUpdated one", "ImageUpdated three")
+		w.expect("events after the first rollout", w.recorded(), "ImageUpdated one", "ImageUpdated three")
 		w.pass(3 * time.Minute)
-		w.expect("events while the second rollout is stuck", w.events, "ImageUpdated one", "ImageUpdated three", "ImageUpdated two")
+		w.expect("events while the second rollout is stuck", w.recorded(), "ImageUpdated one", "ImageUpdated three", "ImageUpdated two")
 	})
 }
 
