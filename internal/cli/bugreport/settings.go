@@ -18,7 +18,7 @@ var harmlessSetting = listed(`name, advertise-address, advertise-interface, data
 	node-labels, node-taints, run-dir, log-dir, volume-dir, volume-trash-size, kubelet-dir, cgroup-root, podshim, podrun
 	resolv-conf, dns-upstream, max-pods, max-restart-delay, leave-services-timeout, journal-queries, reserved-memory
 	reserved-pids, pod-max-pids, conntrack-max, pressure-hold, image-max-age, shutdown-grace-period
-	shutdown-grace-period-critical-pods, devices
+	shutdown-grace-period-critical-pods, devices, ended-logs-max-age, ended-logs-size
 
 	mirrors, plain-http, skip-verify, ca-file
 
@@ -27,7 +27,8 @@ var harmlessSetting = listed(`name, advertise-address, advertise-interface, data
 	load-balancer-addresses, external-ips, pod-network-clients, alert-grace-period, backup-schedule, backup-drill-schedule
 	backup-keep-daily, backup-keep-weekly, backup-keep-monthly, backup-retention, backup-max-pause, backup-memory-limit, ingress
 	ingress-trusted-proxies, ingress-external-names, ingress-dns-zone, ingress-certificates, ingress-default-certificate
-	ingress-gateway, ingress-ca-domains, ingress-acme-server, ingress-acme-weekly-limit, dns-forward, volume-snapshots`)
+	ingress-gateway, ingress-ca-domains, ingress-acme-server, ingress-acme-weekly-limit, dns-forward, volume-snapshots
+	daily-image-check`)
 
 var (
 	settingName  = regexp.MustCompile(`^[a-z]+(-[a-z]+){0,9}$`)
