@@ -35,10 +35,11 @@ type rollbackWalk struct {
 // TestRollbackWalk updates a workload at random, while writes fail, leaders change and the node is cut off. No old pod may start
 // on new data, the claims of a pod must fit together, and no acknowledged write may be lost. Afterwards a good version must run.
 func TestRollbackWalk(t *testing.T) {
-	plan, steps := walk.Plan{Seeds: 1}, 150
-	if os.Getenv("WHERRY_UPDATES") != "" { // the suite has more time
-		plan, steps = walk.Plan{Seeds: 10}, 600
+	if os.Getenv("WHERRY_UPDATES") == "" {
+		t.Skip("slow: `make suite NAME=updates` runs it")
 	}
+	const steps = 600
+	plan := walk.Plan{Seeds: 10}
 	for _, resource := range []string{rollback.Deployments, rollback.StatefulSets} {
 		t.Run(resource, func(t *testing.T) {
 			plan.Run(t, func(t *testing.T, r *walk.Walk) {
