@@ -1,0 +1,67 @@
+package controllers_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/snapshots"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// A snapshot that is requested during a revert must show the data after the revert.
+func TestSnapshotWaitsForArrivingData(t *testing.T) {
+	withSnapshots(t, func(_ *testing.T, w snapshotWorld) {
+		w.take("first", "")
+		w.fill("v2")
+		w.delete("pods", "default", "db")
+		pass(aWhile)
+		w.fail(apierr.Conflict(pvs, "v", errors.New("a backup reads it")), nil)
+		w.revert("first")
+		w.take("second", "")
+		w.wantProblem("second", "the snapshot is taken afterwards")
+		w.fail(nil, nil)
+		pass(2 * aWhile)
+		w.wantReady("second")
+		w.wantStored("v1 v1")
+	})
+}
+
+// An unanswered attempt may have left data on the node that had the volume before a move.
+func TestSnapshotLeavesNoDataOnTheFormerNode(t *testing.T) {
+	withSnapshots(t, func(_ *testing.T, w snapshotWorld) {
+		const former = "n2/snapshot-1"
+		w.fail(errNodeDown, nil)
+		w.take("first", "")
+		w.resign()
+		change(w.cluster, snapshots.ContentResource, "", w.contents()[0].Name,
+			func(d *api.Dynamic) { d.Annotations[snapshots.Requested] = former })
+		w.disks.locked(func() { w.disks.snapshots[former] = "before the move" })
+		w.fail(nil, nil)
+		w.lead()
+		pass(aWhile)
+		w.wantReady("first")
+		w.wantStored("v1")
+	})
+}
+
+// The controller checks a revert itself, since the volume may have changed after the client's check.
+func TestRevertOnAnotherNodeFails(t *testing.T) {
+	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+		w.take("first", "")
+		w.claim("other", "")
+		w.userOn("other", "other", "n2")
+		w.delete("pods", "default", "other")
+		pass(aWhile)
+		request := claims.Transfer{Kind: claims.Revert, Content: w.data("first").Content}
+		must(w.admin.Update(t.Context(), must(claims.Begin(w.volumeOf("other"), "n2", request))))
+		pass(time.Minute)
+		got := claims.TransferOf(w.volumeOf("other"))
+		if got.State != claims.Failed || !strings.Contains(got.Problem, "the snapshot is on node n1") {
+			t.Errorf("the transfer is %+v, want a failure that names the snapshot's node", got)
+		}
+	})
+}
