@@ -9,6 +9,7 @@
 package autorollback
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,15 +79,8 @@ func concerns(w rollback.Workload) bool {
 		slices.Contains(w.GetFinalizers(), rollback.Finalizer)
 }
 
-func latest(e store.Event) *api.Record {
-	if e.New != nil {
-		return e.New
-	}
-	return e.Old
-}
-
 func ofWorkload(e store.Event, s *store.Snapshot) []reconcile.Key {
-	obj, err := store.Decode[api.Object](s, latest(e))
+	obj, err := store.Decode[api.Object](s, cmp.Or(e.New, e.Old))
 	if w, ok := rollback.Of(obj); err == nil && ok && concerns(w) {
 		return []reconcile.Key{{Namespace: w.GetNamespace(), Name: w.String()}}
 	}
@@ -94,7 +88,7 @@ func ofWorkload(e store.Event, s *store.Snapshot) []reconcile.Key {
 }
 
 func ofSnapshot(e store.Event, _ *store.Snapshot) []reconcile.Key {
-	s, err := snapshots.Decode[snapshots.Snapshot](latest(e))
+	s, err := snapshots.Decode[snapshots.Snapshot](cmp.Or(e.New, e.Old))
 	if err != nil || s.Annotations[rollback.SnapshotOf] == "" {
 		return nil
 	}

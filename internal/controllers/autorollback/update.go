@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -97,7 +98,7 @@ func (m *machine) followTemplate() bool {
 		m.delayDowngrade()
 		return true
 	default:
-		// The data stay, and the snapshots remain those of the last good data.
+		// The data stay, and the snapshots still show the last good data.
 		if err := errors.Join(m.CheckVolumes(m.state.Lookup), m.checkCovered(u, m.Template, u.Started)); err != nil {
 			m.delay(err.Error())
 		} else {
@@ -261,9 +262,7 @@ func (m *machine) node(name string) *corev1.Node {
 
 func (m *machine) nodeReady(name string) bool {
 	node := m.node(name)
-	return node != nil && slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	})
+	return node != nil && placement.NodeReady(node)
 }
 
 func (m *machine) stepStopping() {

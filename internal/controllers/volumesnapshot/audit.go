@@ -1,6 +1,7 @@
 package volumesnapshot
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -61,7 +62,7 @@ func nodeOfContent(e store.Event, _ *store.Snapshot) []reconcile.Key {
 	if e.Old != nil && e.New != nil {
 		return nil
 	}
-	content, err := snapshots.Decode[snapshots.Content](latest(e))
+	content, err := snapshots.Decode[snapshots.Content](cmp.Or(e.New, e.Old))
 	if err != nil {
 		return nil
 	}
@@ -83,8 +84,8 @@ func allNodes(e store.Event, s *store.Snapshot) []reconcile.Key {
 }
 
 // audit compares the snapshots on a node with the contents. It marks the contents whose data are lost, or are there
-// again. Data without a content get one, so that an administrator can see, use and delete them: they were retained, or
-// the cluster's state was restored from a backup. The audit never removes data.
+// again. It creates a content for orphaned data, so that an administrator can see, use and delete the data. Orphans come
+// from the policy Retain, or from a restore of the cluster's state. The audit never removes data.
 func (c *controller) audit(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
 	name := key.Name
 	known, err := contentsOn(s, name)
@@ -184,7 +185,7 @@ func (c *controller) adopt(ctx context.Context, node string, before map[string][
 	return nil
 }
 
-// orphanContent returns the content for data without one. A node may lie about their origin, so the content is
+// orphanContent returns the content for orphaned data. A node may lie about their origin, so the content is
 // reserved for the administrators' namespace.
 func orphanContent(at snapshots.Place, data volumedata.Snapshot) *api.Dynamic {
 	sum := sha256.Sum256([]byte(at.Handle()))

@@ -1,6 +1,7 @@
 package volumesnapshot
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -23,7 +24,7 @@ func claimInputs() []reconcile.Input {
 		return []reconcile.Key{{Namespace: key.Namespace, Name: key.Name}}
 	}
 	ofSnapshot := func(e store.Event, _ *store.Snapshot) []reconcile.Key {
-		snap, err := snapshots.Decode[snapshots.Snapshot](latest(e))
+		snap, err := snapshots.Decode[snapshots.Snapshot](cmp.Or(e.New, e.Old))
 		if err != nil {
 			return nil
 		}

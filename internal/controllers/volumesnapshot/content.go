@@ -1,6 +1,7 @@
 package volumesnapshot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,7 +21,7 @@ import (
 
 func contentInputs() []reconcile.Input {
 	ofSnapshot := func(e store.Event, _ *store.Snapshot) []reconcile.Key {
-		snap, err := snapshots.Decode[snapshots.Snapshot](latest(e))
+		snap, err := snapshots.Decode[snapshots.Snapshot](cmp.Or(e.New, e.Old))
 		if err != nil || e.New != nil { // only the end of a snapshot matters
 			return nil
 		}

@@ -1,6 +1,7 @@
 package volumesnapshot
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,7 +36,7 @@ func snapshotInputs() []reconcile.Input {
 }
 
 func snapshotOfContent(e store.Event, _ *store.Snapshot) []reconcile.Key {
-	content, err := snapshots.Decode[snapshots.Content](latest(e))
+	content, err := snapshots.Decode[snapshots.Content](cmp.Or(e.New, e.Old))
 	if err != nil || !snapshots.Local(content) {
 		return nil
 	}

@@ -154,11 +154,3 @@ func removeFinalizers(obj metav1.Object, names ...string) {
 func deletesData(content *snapshots.Content) bool {
 	return content.Spec.DeletionPolicy == snapshotv1.VolumeSnapshotContentDelete
 }
-
-// latest returns the record after a change or, after a deletion, the record before.
-func latest(e store.Event) *api.Record {
-	if e.New != nil {
-		return e.New
-	}
-	return e.Old
-}
