@@ -1,6 +1,8 @@
 package admission
 
 import (
+	"fmt"
+
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -57,6 +59,29 @@ func LocalVolumeOf(s *store.Snapshot, namespace, name string) *corev1.Persistent
 		return nil
 	}
 	return v
+}
+
+// warnOfLostSnapshots warns once if the deletion of a namespace removes the data of snapshots.
+func warnOfLostSnapshots(r *Request, namespace string) {
+	var lost []string
+	for record := range r.Snapshot.Scan(snapshots.Resource, namespace, api.Key{}) {
+		s, err := snapshots.Decode[snapshots.Snapshot](record)
+		if err != nil {
+			continue // a damaged object must not prevent the deletion
+		}
+		c, err := snapshots.GetContent(r.Snapshot, snapshots.ContentName(s))
+		if err == nil && snapshots.Reserved(c, s) && snapshots.Taken(c) && c.Spec.DeletionPolicy == "Delete" {
+			lost = append(lost, s.Name)
+		}
+	}
+	if len(lost) == 0 {
+		return
+	}
+	what := fmt.Sprintf("snapshot %q", lost[0])
+	if len(lost) > 1 {
+		what += fmt.Sprintf(" and %d more", len(lost)-1)
+	}
+	r.Warnings = append(r.Warnings, "the deletion of "+what+" cannot be undone: snapshots do not go to the trash")
 }
 
 // snapshotUsage returns the usage of a VolumeSnapshot.

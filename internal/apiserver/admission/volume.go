@@ -40,7 +40,7 @@ func protectVolumes(r *Request) error {
 	return nil
 }
 
-// warnOfLoss warns about the volumes whose data a delete removes for good.
+// warnOfLoss warns about the volumes and snapshots whose data a delete removes for good.
 func warnOfLoss(r *Request) {
 	warn := func(claim *corev1.PersistentVolumeClaim) {
 		v, err := store.Get[*corev1.PersistentVolume](r.Snapshot, api.Key{Resource: "persistentvolumes", Name: claim.Spec.VolumeName})
@@ -64,6 +64,7 @@ func warnOfLoss(r *Request) {
 				warn(c)
 			}
 		}
+		warnOfLostSnapshots(r, o.Name)
 	}
 }
 
