@@ -183,7 +183,7 @@ func TestRecoverRefuses(t *testing.T) {
 		on   *host
 		want string
 	}{
-		{"no data", empty, "contains no member's data"},
+		{"no data", empty, "contains no member's data: run the command on a member that has survived"},
 		{"alone already", alone, "there is nothing to recover"},
 		{"the log of another", foreign, "nothing was changed"},
 	} {

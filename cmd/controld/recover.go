@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/pki"
 )
 
 func recoverCommand() *cobra.Command {
@@ -72,10 +73,19 @@ func readYes(in io.Reader) (bool, error) {
 	return text == "y" || text == "yes", nil
 }
 
+// openSurvivor is member.Open for the commands that continue a cluster. On a machine without data it gives their remedy, since
+// a new cluster would not help.
+func openSurvivor(dataDir, remedy string) (member.Member, *pki.KeyPair, error) {
+	if _, err := os.Stat(member.Dir(dataDir)); errors.Is(err, os.ErrNotExist) {
+		return member.Member{}, nil, fmt.Errorf("%s contains no member's data: %s", dataDir, remedy)
+	}
+	return member.Open(dataDir)
+}
+
 // recoverMember makes this member the cluster's only member, if ask
 // confirms.
 func recoverMember(cfg config, ask func() (bool, error), out io.Writer) error {
-	m, keys, err := member.Open(cfg.DataDir)
+	m, keys, err := openSurvivor(cfg.DataDir, "run the command on a member that has survived, or restore a backup")
 	if err != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ func takeoverCommand() *cobra.Command {
 
 // takeOver makes this standby the cluster's only member if ask confirms, and waits until the API answers.
 func takeOver(ctx context.Context, cfg config, ask func() (bool, error), out io.Writer) error {
-	m, keys, err := member.Open(cfg.DataDir)
+	m, keys, err := openSurvivor(cfg.DataDir, "run the command on the standby's machine")
 	if err != nil {
 		return err
 	}

@@ -27,6 +27,7 @@ func TestTakeover(t *testing.T) {
 			t.Fatalf("controld %v on %s: %v, want %q in\n%s", args, h.name, err, want, out)
 		}
 	}
+	run(standby, true, "contains no member's data: run the command on the standby's machine", "takeover", "--yes")
 	run(voter, false, "", "init", "--admin-kubeconfig", voter.kubeconfig())
 	voter.start()
 	config, _ := admin(t, voter, voter)
