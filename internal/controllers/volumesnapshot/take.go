@@ -167,6 +167,8 @@ func (c *controller) request(
 		return data, errWaiting
 	case errors.Is(err, apierr.ErrInvalid), errors.Is(err, apierr.ErrForbidden):
 		return data, refusalError{err}
+	case errors.Is(err, apierr.ErrMethodNotAllowed): // an update keeps its pods stopped until the attempts end
+		return data, refusal("node %s is too old for snapshots: upgrade its noded, and take another snapshot", at.Node)
 	default:
 		return data, err
 	}
