@@ -429,6 +429,7 @@ func TestOrdinalsAreUpdatedInTurn(t *testing.T) {
 		w.run(10 * time.Second)
 		w.undo()
 		w.wantRecord("claim a-app-3 has no snapshot")
+		w.wantRecord("scale down with --replicas 3 first")
 	})
 }
 

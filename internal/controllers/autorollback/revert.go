@@ -233,6 +233,10 @@ func (m *machine) reopen() error {
 	first, _, end := m.Ordinals()
 	for ordinal := first; ordinal < end; ordinal++ {
 		if err := m.checkCovered(u, m.template(r.Current), []int{ordinal}); err != nil {
+			if added := len(u.Started) > 0 && ordinal > slices.Max(u.Started); added && m.template(r.Current) != nil {
+				return fmt.Errorf("%w: scale down with --replicas %d first. The claims of the other pods keep the new "+
+					"revision's data, so restore or replace these claims before you scale up again", err, ordinal-first)
+			}
 			return err
 		}
 		if !slices.Contains(u.Started, ordinal) {
