@@ -210,14 +210,15 @@ deb() {
 suite_vm() {
 	local amd64 arm64
 	VM=$(realpath -m "$VM")
-	$MAKE deps-test deps-vm deps-cross build .cache/tools/nfpm .cache/conformance/e2e.test
+	$MAKE deps-test deps-vm deps-cross build .cache/tools/nfpm .cache/conformance/e2e.test .cache/programs.tar.gz
 	scripts/vm-image.sh "$VM" crowded
 	ARCH=arm64 scripts/vm-image.sh "$VM" stock
 	scripts/cross.sh arm64 .cache/cross/libseccomp-arm64 "$MAKE" build BIN=.cache/cross/linux-arm64
 	rm -rf "$VM/packages"
 	amd64=$(deb bin)
 	arm64=$(deb .cache/cross/linux-arm64)
-	WHERRY_PACKAGE=$amd64 WHERRY_PACKAGE_ARM64=$arm64 WHERRY_VM=$VM WHERRY_SUITE=$cache/conformance gotest 3h "$RUN" ./e2e/vm
+	WHERRY_PACKAGE=$amd64 WHERRY_PACKAGE_ARM64=$arm64 WHERRY_VM=$VM WHERRY_SUITE=$cache/conformance \
+		WHERRY_PROGRAMS=$cache/programs.tar.gz gotest 3h "$RUN" ./e2e/vm
 }
 
 # RUN selects tests in guests, and leaves out the search.

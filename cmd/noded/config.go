@@ -320,6 +320,7 @@ func (c *config) localVolumes() (*local.Driver, error) {
 	return local.Open(local.Options{
 		Dir: filepath.Clean(c.VolumeDir), Record: filepath.Join(c.DataDir, "volume-dir.json"), RunDir: c.RunDir,
 		TrashFor: claims.KeepDeleted, TrashSize: size, FreePercent: eviction.MinFreeDisk, MarginPercent: eviction.ClaimMargin,
+		DeviceMapper: true,
 	})
 }
 

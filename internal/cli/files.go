@@ -151,7 +151,7 @@ func (c *volumeCommands) volumeExport() *cobra.Command {
 			"standard output, and any other name is a new or empty directory. A directory needs GNU tar, " +
 			"and root for the owners.\n\n" +
 			"The copy is crash-consistent, also while pods use the claim. If the node keeps its volumes " +
-			"on xfs or btrfs, it is made from a snapshot. Otherwise the node copies the volume on its " +
+			"on xfs or btrfs, or has dm-snapshot, it is made from a clone. Otherwise the node copies the volume on its " +
 			"disk first, and pods that write wait meanwhile, for at most --max-pause. If that is too " +
 			"short, or if the disk has no room for the copy, stop the pods first.\n\n" +
 			"The copy is not encrypted; those of `wherry backup` are.",
