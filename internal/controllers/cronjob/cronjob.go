@@ -58,7 +58,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	} else if err != nil {
 		return 0, err
 	}
-	owned, err := store.Owned[*batchv1.Job](s, string(cj.UID), jobs)
+	owned, err := workload.Owned[*batchv1.Job](s, cj, jobs)
 	if err != nil {
 		return 0, err
 	}

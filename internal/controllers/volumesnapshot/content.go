@@ -111,7 +111,9 @@ func (c *controller) finalize(ctx context.Context, s *store.Snapshot, content *s
 		needs := func(other *snapshots.Content) bool { return other.DeletionTimestamp == nil || !deletesData(other) }
 		if !slices.ContainsFunc(others[at.ID], needs) {
 			if err := c.deleteData(ctx, s, at); err != nil {
-				c.notify(content, corev1.EventTypeWarning, "SnapshotDeleteFailed", shorten(err.Error()))
+				if !errors.Is(err, errWaiting) {
+					c.notify(content, corev1.EventTypeWarning, "SnapshotDeleteFailed", shorten(err.Error()))
+				}
 				return err
 			}
 		}
@@ -124,6 +126,11 @@ func (c *controller) deleteData(ctx context.Context, s *store.Snapshot, at snaps
 	if !nodeExists(s, at.Node) {
 		return nil
 	}
+	release, err := c.byNode.acquire(at.Node, maxPerNode)
+	if err != nil {
+		return err
+	}
+	defer release()
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if err := c.disk(at.Node).DeleteSnapshot(ctx, at.ID); err != nil {

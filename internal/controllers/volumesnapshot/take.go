@@ -138,10 +138,21 @@ func (c *controller) charge(ctx context.Context, s *store.Snapshot, snap *snapsh
 	return nil
 }
 
-// request has a node take a snapshot. It returns errWaiting if the volume is busy, or the snapshot is deleted meanwhile.
+// request has a node take a snapshot. It returns errWaiting if the namespace, the node or the volume is busy, or if the
+// snapshot is deleted meanwhile.
 func (c *controller) request(
 	ctx context.Context, s *store.Snapshot, snap *snapshots.Snapshot, v *corev1.PersistentVolume, at snapshots.Place,
 ) (volumedata.Snapshot, error) {
+	releaseNamespace, err := c.byNamespace.acquire(snap.Namespace, maxPerNamespace)
+	if err != nil {
+		return volumedata.Snapshot{}, err
+	}
+	defer releaseNamespace()
+	releaseNode, err := c.byNode.acquire(at.Node, maxPerNode)
+	if err != nil {
+		return volumedata.Snapshot{}, err
+	}
+	defer releaseNode()
 	volumes, err := store.List[*corev1.PersistentVolume](s, volumesResource, "")
 	if err != nil {
 		return volumedata.Snapshot{}, err

@@ -77,6 +77,8 @@ type controller struct {
 	events   reconcile.Recorder
 	nodes    Nodes
 	reported problems
+
+	byNamespace, byNode shares
 }
 
 // New returns the controllers for the definitions, the snapshots, their claims, the contents and the nodes.

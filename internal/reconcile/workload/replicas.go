@@ -13,9 +13,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/store"
 )
 
 // Scale creates or deletes interchangeable pods, so that n are active. It deletes pods in the order
@@ -77,10 +77,10 @@ func (s *Sync[T]) related(own []*corev1.Pod) ([]*corev1.Pod, error) {
 	}
 	all := slices.Clone(own)
 	for r := range s.Snapshot.OwnedBy(string(ref.UID), s.kind.Resource) {
-		if r.UID == string(s.Object.GetUID()) {
+		if r.UID == string(s.Object.GetUID()) || r.Namespace != s.Object.GetNamespace() {
 			continue
 		}
-		pods, err := store.Owned[*corev1.Pod](s.Snapshot, r.UID, "pods")
+		pods, err := Owned[*corev1.Pod](s.Snapshot, &metav1.ObjectMeta{Namespace: r.Namespace, UID: types.UID(r.UID)}, "pods")
 		if err != nil {
 			return nil, err
 		}
