@@ -151,3 +151,22 @@ func TestDowngrades(t *testing.T) {
 		}
 	}
 }
+
+// A tenant's template may have thousands of volumes and containers, and the leader reads it for each ordinal.
+func TestWritesReadsTheContainersOnce(t *testing.T) {
+	const volumes = 2000
+	d := &appsv1.Deployment{}
+	d.Spec.Template.Spec.Containers = []corev1.Container{{Name: "c"}}
+	for i := range volumes {
+		d.Spec.Template.Spec.Volumes = append(d.Spec.Template.Spec.Volumes, corev1.Volume{Name: fmt.Sprint("v", i)})
+	}
+	w, _ := Of(d)
+	allocations := testing.AllocsPerRun(1, func() {
+		if names, err := w.Writes(w.Template, 0); len(names) > 0 || err != nil {
+			t.Errorf("got %v, %v", names, err)
+		}
+	})
+	if allocations >= volumes {
+		t.Errorf("%v allocations for %d volumes", allocations, volumes)
+	}
+}

@@ -16,19 +16,22 @@ import (
 // maxVolumes limits the pods and the snapshots of an update, and so the size of its record.
 const maxVolumes = 100
 
+var errTooLarge = fmt.Errorf("an update with data covers at most %d pods and claims", maxVolumes)
+
 // volumes returns the volumes of the pod with a template and an ordinal.
 func (w Workload) volumes(t *corev1.PodTemplateSpec, ordinal int) []corev1.Volume {
 	if w.set == nil {
 		return t.Spec.Volumes
 	}
-	all := slices.Clone(t.Spec.Volumes)
+	var all []corev1.Volume
+	replaced := map[string]bool{}
 	for i := range w.set.Spec.VolumeClaimTemplates {
 		name := w.set.Spec.VolumeClaimTemplates[i].Name
-		all = slices.DeleteFunc(all, func(v corev1.Volume) bool { return v.Name == name })
+		replaced[name] = true
 		source := &corev1.PersistentVolumeClaimVolumeSource{ClaimName: fmt.Sprintf("%s-%s-%d", name, w.GetName(), ordinal)}
 		all = append(all, corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{PersistentVolumeClaim: source}})
 	}
-	return all
+	return append(slices.DeleteFunc(slices.Clone(t.Spec.Volumes), func(v corev1.Volume) bool { return replaced[v.Name] }), all...)
 }
 
 // UsesClaim reports whether the pod with a template and an ordinal names a claim.
@@ -41,9 +44,10 @@ func (w Workload) UsesClaim(t *corev1.PodTemplateSpec, ordinal int, claim string
 // Writes returns the claims to which the pod with a template and an ordinal can write. The error names another volume that
 // outlasts the pod, and to which the pod can write.
 func (w Workload) Writes(t *corev1.PodTemplateSpec, ordinal int) (names []string, err error) {
+	writable := mountedWritable(&t.Spec)
 	for _, v := range w.volumes(t, ordinal) {
 		switch claim := v.PersistentVolumeClaim; {
-		case !mountedWritable(&t.Spec, v.Name):
+		case !writable[v.Name]:
 		case claim != nil && !claim.ReadOnly:
 			names = append(names, claim.ClaimName)
 		case claim == nil && holdsData(&v.VolumeSource):
@@ -54,11 +58,18 @@ func (w Workload) Writes(t *corev1.PodTemplateSpec, ordinal int) (names []string
 	return slices.Compact(names), err
 }
 
-func mountedWritable(s *corev1.PodSpec, volume string) bool {
-	return slices.ContainsFunc(slices.Concat(s.InitContainers, s.Containers), func(c corev1.Container) bool {
-		return slices.ContainsFunc(c.VolumeMounts, func(m corev1.VolumeMount) bool { return m.Name == volume && !m.ReadOnly }) ||
-			slices.ContainsFunc(c.VolumeDevices, func(d corev1.VolumeDevice) bool { return d.Name == volume })
-	})
+// mountedWritable returns the names of the volumes to which a container can write.
+func mountedWritable(s *corev1.PodSpec) map[string]bool {
+	writable := map[string]bool{}
+	for _, c := range slices.Concat(s.InitContainers, s.Containers) {
+		for _, m := range c.VolumeMounts {
+			writable[m.Name] = writable[m.Name] || !m.ReadOnly
+		}
+		for _, d := range c.VolumeDevices {
+			writable[d.Name] = true
+		}
+	}
+	return writable
 }
 
 // holdsData reports whether a pod's writes to a volume that is no claim outlast the pod.
@@ -97,6 +108,14 @@ func (w Workload) VolumeOf(claim string, lookup Lookup) *corev1.PersistentVolume
 	})
 }
 
+// CheckReplicas returns an error if a record cannot list all ordinals of the workload.
+func (w Workload) CheckReplicas() error {
+	if first, _, end := w.Ordinals(); end-first > maxVolumes {
+		return errTooLarge
+	}
+	return nil
+}
+
 // CheckVolumes returns why snapshots cannot cover all data that the workload's template can write.
 func (w Workload) CheckVolumes(lookup Lookup) error {
 	first, _, end := w.Ordinals()
@@ -116,8 +135,8 @@ func (w Workload) CheckVolumes(lookup Lookup) error {
 			}
 		}
 		all = append(all, names...)
-		if len(all) > maxVolumes || end-first > maxVolumes {
-			return fmt.Errorf("an update with data covers at most %d pods and claims", maxVolumes)
+		if len(all) > maxVolumes || w.CheckReplicas() != nil {
+			return errTooLarge
 		}
 	}
 	return nil

@@ -230,6 +230,9 @@ func (m *machine) answerRevert(id string) error {
 func (m *machine) reopen() error {
 	r := &m.record
 	u := r.Last
+	if err := m.CheckReplicas(); err != nil {
+		return err
+	}
 	first, _, end := m.Ordinals()
 	for ordinal := first; ordinal < end; ordinal++ {
 		if err := m.checkCovered(u, m.template(r.Current), []int{ordinal}); err != nil {

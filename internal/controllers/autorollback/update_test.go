@@ -59,3 +59,15 @@ func TestNext(t *testing.T) {
 		}
 	}
 }
+
+// A StatefulSet may have two billion replicas, and the record would list each ordinal.
+func TestUndoOfTooManyPodsIsRefused(t *testing.T) {
+	set := &appsv1.StatefulSet{}
+	set.Spec.Replicas = new(int32(1000))
+	w, _ := rollback.Of(set)
+	m := newMachine(&facts{Workload: w, revisions: map[string]revision{"n": {template: w.Template}}})
+	m.record = rollback.Record{Data: true, Current: "n", Last: &rollback.Update{From: "o", To: "n"}}
+	if err := m.reopen(); err == nil || !strings.Contains(err.Error(), "at most 100 pods") {
+		t.Errorf("got %v", err)
+	}
+}
