@@ -45,9 +45,10 @@ type pass struct {
 // source is a repository with the credentials for it.
 type source struct{ repository, credentials string }
 
+// tagQuestion names the node, since a node must not answer for the pods of other nodes.
 type tagQuestion struct {
 	source
-	tag, running, arch string
+	tag, running, node string
 }
 
 type tagAnswer struct {
@@ -225,7 +226,7 @@ func (p *pass) compare(ctx context.Context, f *finding, c container, creds crede
 
 // resolve asks for a tag, or for TAG@DIGEST, in the repository of an image.
 func (p *pass) resolve(ctx context.Context, i image, tag string, creds credentials, at instance) tagAnswer {
-	q := tagQuestion{source: source{i.repository, creds.id}, tag: tag, running: at.running, arch: at.arch}
+	q := tagQuestion{source: source{i.repository, creds.id}, tag: tag, running: at.running, node: at.node}
 	if answer, known := p.resolved[q]; known {
 		return answer
 	}

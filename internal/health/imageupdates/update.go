@@ -151,8 +151,9 @@ func (u Updater) prepare(ctx context.Context, w *workload, p plan) (map[string]s
 	return images, nil
 }
 
-// confirm lets a second node look a target up in the registry, if the workload can run there. Nodes fetch an image with a
-// digest from each other, so the word of one node could put that node's own image on the others.
+// confirm lets two nodes look a target up in the registry, if the workload can run on two. Nodes fetch an image with a
+// digest from each other, so the word of one node could put that node's own image on the others. Either of the two nodes
+// may be the node that has reported the target.
 func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, first string) error {
 	others := slices.DeleteFunc(u.possibleNodes(w), func(name string) bool { return name == first })
 	if len(others) == 0 || w.boundToOneNode() {
@@ -162,15 +163,17 @@ func (u Updater) confirm(ctx context.Context, w *workload, t target, pin bool, f
 	if pin { // the tag has left the digest
 		name += "@" + t.digest
 	}
-	answer := u.newPass(nil).resolve(ctx, t.image, name, w.credentials(), instance{node: others[0], namespace: w.key.Namespace})
-	switch {
-	case answer.failure != nil:
-		return postponement(fmt.Sprintf("node %s cannot confirm the digest of %s: %s", others[0], t.tag, answer.failure.text))
-	case answer.GetDigest() != t.digest:
-		return postponement(fmt.Sprintf("the nodes %s and %s get different digests for %s; compare their mirrors", first, others[0], t.tag))
-	default:
-		return nil
+	for _, node := range []string{others[0], first} {
+		answer := u.newPass(nil).resolve(ctx, t.image, name, w.credentials(), instance{node: node, namespace: w.key.Namespace})
+		switch {
+		case answer.failure != nil:
+			return postponement(fmt.Sprintf("node %s cannot confirm the digest of %s: %s", node, t.tag, answer.failure.text))
+		case answer.GetDigest() != t.digest:
+			return postponement(fmt.Sprintf("node %s gets another digest for %s than was reported; compare the nodes' mirrors",
+				node, t.tag))
+		}
 	}
+	return nil
 }
 
 // boundToOneNode reports whether a protected workload has one pod, which stays with its local claims.

@@ -202,6 +202,7 @@ func TestSecondNodeConfirmsTheDigest(t *testing.T) {
 				w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
 				w.push("app:1")
 				w.complete(automatic("a/web", "app:1", "major"))
+				w.locked(func() { w.tags["r.test/app:former"] = "app:1" }) // the first node still finds the old digest
 				w.push(tt.moved)
 				w.pass(time.Hour)
 				w.expectImage("a/web", tt.want)
@@ -281,4 +282,52 @@ func TestImageWith(t *testing.T) {
 			t.Errorf("%s becomes %s, want %s", text, i.with("2", "D"), want)
 		}
 	}
+}
+
+// addLiar adds the node n2, which reports another digest for app:1 than the registry has.
+func (w *world) addLiar() {
+	w.second = &world{tags: map[string]string{}}
+	w.second.push("app:1=forged")
+	w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
+	w.push("app:1")
+}
+
+// runOnLiar stores a copy of the pod b/web on n2.
+func (w *world) runOnLiar(owner api.Object) {
+	pod := w.snapshot().Lookup(api.Key{Resource: "pods", Namespace: "b", Name: "web"}).(*corev1.Pod).DeepCopy()
+	pod.ObjectMeta = metav1.ObjectMeta{Namespace: owner.GetNamespace(), Name: "web2"}
+	pod.OwnerReferences = []metav1.OwnerReference{{UID: owner.GetUID()}}
+	pod.Spec.NodeName = "n2"
+	w.put(pod)
+}
+
+func TestNodeAnswersOnlyForItsOwnPods(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addLiar()
+		image := strings.TrimPrefix(pinned("app:1"), "r.test/")
+		victim := automatic("b/web", image, "digest")
+		victim.Spec.Template.Spec.NodeName = "n1"
+		w.complete(victim)
+		bait := automatic("a/web", image, "digest")
+		w.put(bait)
+		w.runOnLiar(bait)
+		w.outdated()
+		w.pass(time.Hour)
+		w.expectImage("b/web", pinned("app:1"))
+	})
+}
+
+func TestNodeCannotConfirmItsOwnAnswer(t *testing.T) {
+	inWorld(t, func(w *world) {
+		w.addLiar()
+		victim := automatic("b/web", strings.TrimPrefix(pinned("app:1"), "r.test/"), "digest")
+		w.put(&corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: "n2"},
+			Status:     corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{Architecture: "other"}}, // so that n2 is asked too
+		})
+		w.complete(victim)
+		w.runOnLiar(victim)
+		w.pass(time.Hour)
+		w.expectImage("b/web", pinned("app:1"))
+	})
 }
