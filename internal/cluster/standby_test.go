@@ -233,3 +233,30 @@ func TestTakeoverRevokesTheVotersNode(t *testing.T) {
 	must(b.join(token, newJoiner(token, node, "c2")))
 	await(false)
 }
+
+// A node may join under several names with one key, and claim the voter's address for each name.
+func TestNodesWithOneKeyDoNotPreventTakeover(t *testing.T) {
+	b := newBed(t)
+	first := b.addNode("n1", "192.0.2.9", nil)
+	token := b.token(node, 0)
+	twin := newJoiner(token, node, "n2")
+	twin.req.Csr = first.req.GetCsr()
+	must(b.join(token, twin))
+	admin := b.api.As(testcluster.Admin)
+	n := &corev1.Node{}
+	n.Name = "n2"
+	n = must(admin.Create(t.Context(), n)).(*corev1.Node).DeepCopy()
+	n.Status.Addresses = b.node("n1").Status.Addresses
+	must(admin.UpdateStatus(t.Context(), n))
+
+	beside := must(cluster.NodesBeside(b.snapshot(), raftstore.Member{ID: "c2-0", Address: secondAddress}))
+	if len(beside) != 2 {
+		t.Fatalf("the nodes beside the voter are %v", beside)
+	}
+	if _, err := b.store.Commit(t.Context(), store.Command{Changes: must(cluster.Revoke(beside))}); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.pins.Check(first.self); !errors.Is(err, pki.ErrRemoved) {
+		t.Errorf("the key is not revoked: %v", err)
+	}
+}

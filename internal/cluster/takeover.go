@@ -49,7 +49,12 @@ func NodesBeside(snap *store.Snapshot, m raftstore.Member) ([]LocalNode, error) 
 // identities, so that only a token for their names lets the machines return, with their labels and taints.
 func Revoke(nodes []LocalNode) ([]store.Change, error) {
 	var changes []store.Change
+	seen := map[string]bool{} // nodes may share a key, and a command that has a record twice would fail
 	for _, n := range nodes {
+		if seen[n.Key] {
+			continue
+		}
+		seen[n.Key] = true
 		mark, err := record.Put(removedKey(n.Key), removed{pki.Node, n.Name}, store.Cond{})
 		if err != nil {
 			return nil, err
