@@ -35,7 +35,7 @@ type processFlags struct {
 func (p *processFlags) add(cmd *cobra.Command) {
 	cmd.Annotations = map[string]string{ownsTerminal: "true"}
 	f := cmd.Flags()
-	f.SetInterspersed(false) // the flags after the service are those of its command
+	f.SetInterspersed(false) // the flags after the service belong to its command
 	f.BoolVarP(&p.interactive, "interactive", "i", true, "pass standard input on")
 	f.BoolVarP(&p.noTTY, "no-tty", "T", false, "allocate no terminal, even if standard input and output are one")
 	f.BoolP("tty", "t", true, "") // the default, for the habit of -it

@@ -53,8 +53,8 @@ func (p *plan) needs() []need {
 	return all
 }
 
-// findImages reads the images that the node has. It returns those to pull or build, and the refusals for those that it
-// cannot get.
+// findImages reads the images that the node has. It returns the images to pull or build, and a refusal for each image
+// that is not available.
 func (p *plan) findImages(ctx context.Context) ([]need, Refusals, error) {
 	var mu sync.Mutex
 	g, ctx := errgroup.WithContext(ctx)
@@ -238,7 +238,7 @@ type PullOptions struct {
 	IgnoreBuildable, IgnoreFailures bool
 }
 
-// Pull pulls the images of the selected services on the project's node. It leaves out those that are only built.
+// Pull pulls the images of the selected services on the project's node. It skips images that are only built.
 func (p *Project) Pull(ctx context.Context, file *project.Project, o PullOptions) error {
 	o.Pull = types.PullPolicyAlways
 	pl, err := p.newPlan(ctx, file, o.UpOptions)

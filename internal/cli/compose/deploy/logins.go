@@ -27,7 +27,7 @@ type logins struct {
 	local func() (docker.Logins, error)
 
 	mu sync.Mutex
-	// used has the entries of loginsSecret, by repository. added lists those that this command has set.
+	// used has the entries of loginsSecret, by repository. added lists the repositories that this command has set.
 	used  map[string]docker.Login
 	added []string
 }

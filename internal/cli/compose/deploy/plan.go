@@ -46,7 +46,7 @@ type plan struct {
 	// support has all objects but the workloads and the claims.
 	support []*object
 	wanted  []*workload
-	// obsolete has the workloads to remove before any starts, and retained those that Up does not touch.
+	// obsolete has the workloads to remove before any starts. Up does not touch the retained workloads.
 	obsolete, retained []*workload
 	fills              []fill
 	refusals           Refusals

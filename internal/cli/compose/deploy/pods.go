@@ -181,7 +181,7 @@ type instance struct {
 	status corev1.ContainerStatus
 }
 
-// instances returns the containers of a service: those of the pods that have not ended, or else those of the last pods.
+// instances returns the containers of a service in its active pods or, if all pods have ended, in its last pods.
 func instances(w *workload, s service, pods []*corev1.Pod) []instance {
 	own := filter(pods, w.controls)
 	chosen := filter(own, func(pod *corev1.Pod) bool { return !podstate.Done(pod) })

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
 	"time"
@@ -16,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
 func hostPorts(spec *corev1.PodSpec) []corev1.ContainerPort {
@@ -26,13 +26,6 @@ func hostPorts(spec *corev1.PodSpec) []corev1.ContainerPort {
 	return ports
 }
 
-func anyAddress(ip string) bool { return ip == "" || net.ParseIP(ip).IsUnspecified() }
-
-func overlap(a, b corev1.ContainerPort) bool {
-	return a.HostPort == b.HostPort && cmp.Or(a.Protocol, corev1.ProtocolTCP) == cmp.Or(b.Protocol, corev1.ProtocolTCP) &&
-		(a.HostIP == b.HostIP || anyAddress(a.HostIP) || anyAddress(b.HostIP))
-}
-
 // publishedPort is a host port of a new pod.
 type publishedPort struct {
 	corev1.ContainerPort
@@ -40,7 +33,7 @@ type publishedPort struct {
 }
 
 func (p publishedPort) overlaps(taken []corev1.ContainerPort) bool {
-	return slices.ContainsFunc(taken, func(other corev1.ContainerPort) bool { return overlap(p.ContainerPort, other) })
+	return slices.ContainsFunc(taken, func(other corev1.ContainerPort) bool { return translate.PortsConflict(p.ContainerPort, other) })
 }
 
 func (p *plan) refusePort(port publishedPort, owner, remedy string) {
@@ -68,7 +61,7 @@ func (p *plan) checkHostPorts(ctx context.Context, templates []*workload) error 
 		return err
 	}
 	// The node reports the ports of programs and of pods alike, and without their addresses.
-	unexplained := filter(ports, func(port publishedPort) bool { return anyAddress(port.HostIP) })
+	unexplained := filter(ports, func(port publishedPort) bool { return translate.OnAllAddresses(port.ContainerPort) })
 	for i := range list.Items {
 		pod := &list.Items[i]
 		taken := hostPorts(&pod.Spec)

@@ -144,8 +144,8 @@ type located struct {
 	namespace string
 }
 
-// records returns the records in a namespace, or in all namespaces. It leaves out those that are damaged, and those
-// of a project that the namespace does not name: any tenant can write a ConfigMap, but only an administrator a namespace.
+// records returns the records in a namespace, or in all namespaces. It skips a record that is damaged, or whose project
+// the namespace does not name: any tenant can write a ConfigMap, but only an administrator can write a namespace.
 func records(ctx context.Context, kube kubernetes.Interface, namespace string) ([]located, error) {
 	list, err := kube.CoreV1().ConfigMaps(namespace).List(ctx, metav1.ListOptions{
 		LabelSelector: translate.ProjectLabel,

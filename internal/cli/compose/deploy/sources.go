@@ -79,7 +79,7 @@ func (p *plan) filesSent(w *workload) []access {
 	return all
 }
 
-// outside describes those paths that lead out of the project's directory.
+// outside describes the paths that lead out of the project's directory.
 func (p *plan) outside(service, what string, paths []string) []access {
 	var all []access
 	for _, path := range paths {

@@ -94,7 +94,7 @@ func (s *starter) awaitDependencies(ctx context.Context, w *workload) error {
 	return g.Wait()
 }
 
-// awaitHealthy waits until all services are healthy or have ended well, and those that others await have completed.
+// awaitHealthy waits until all services are healthy or have ended well, and each awaited service has completed.
 func (s *starter) awaitHealthy(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, w := range s.all {

@@ -71,7 +71,7 @@ type state struct {
 	record    record
 	claims    map[string]*corev1.PersistentVolumeClaim
 	pods      []*corev1.Pod
-	// workloads has those of the project, sorted by name.
+	// workloads has the project's workloads, sorted by name.
 	workloads []*workload
 
 	mu      sync.Mutex // while the state is read

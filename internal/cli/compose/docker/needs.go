@@ -7,7 +7,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 )
 
-// Needs returns the local paths that the build of an image reads, and those of its arguments that reach further: into
+// Needs returns the local paths that the build of an image reads, and the build arguments that reach further: into
 // the network, the user's keys, other images or other paths. An argument counts unless it is known to be harmless.
 func Needs(p *types.Project, b *types.BuildConfig, image string) (paths, arguments []string) {
 	context := func(argument, source string) {

@@ -162,7 +162,7 @@ func (in *inputs) searchInclude(entry any, s scope) error {
 	return nil
 }
 
-// searchExtends adds the files that any service of the documents extends, and so on. seen has those that it has searched.
+// searchExtends adds the files that any service of the documents extends, and so on. seen has the files searched so far.
 func (in *inputs) searchExtends(documents []map[string]any, s scope, seen map[string]bool) error {
 	var files []string
 	for _, document := range documents {

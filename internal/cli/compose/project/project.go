@@ -41,12 +41,12 @@ type Project struct {
 	Paths map[string]Path
 	// EnvFiles has the env_files of each service and its hooks, whose variables are now in their environments. They are in Paths.
 	EnvFiles map[string][]string
-	// Inputs has the files that the project, not the user, has made the loader read: .env, and those of include, extends
+	// Inputs has the files that the project, not the user, has made the loader read: .env, and the files of include, extends
 	// and label_file.
 	Inputs []string
 	// Home is the directory that the user has chosen. It is WorkingDir, unless COMPOSE_FILE in .env has moved that.
 	Home string
-	// Warnings has the loader's warnings, such as those about unset variables.
+	// Warnings has the loader's warnings, for example about unset variables.
 	Warnings []string
 }
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// maxMiddlewares limits the middlewares of a router, including those in chains, which may form a loop.
+// maxMiddlewares limits the middlewares of a router, including the members of chains, which may form a loop.
 const maxMiddlewares = 64
 
 func (d *reader) readMiddlewares(r *Route, list []string, budget *int) {

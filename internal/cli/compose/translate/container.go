@@ -24,7 +24,7 @@ type container struct {
 	// image is the zero value unless imageKnown is set.
 	image      Image
 	imageKnown bool
-	// images has the container's image, and those of its volumes.
+	// images has the container's image, and the images of its volumes.
 	images []string
 	out    corev1.Container
 }

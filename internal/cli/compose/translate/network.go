@@ -177,7 +177,7 @@ func policy(meta metav1.ObjectMeta, spec networkingv1.NetworkPolicySpec) *networ
 	}
 }
 
-// addPolicy adds a policy for the pod. Its name has a dot, which sets it apart from those of other pods and of networks.
+// addPolicy adds a policy for the pod. Its name has a dot, so it differs from the policies of other pods and of networks.
 func (p *pod) addPolicy(purpose string, spec networkingv1.NetworkPolicySpec) {
 	spec.PodSelector.MatchLabels = p.selector()
 	p.support = append(p.support, policy(p.objectMeta(p.name+"."+purpose), spec))
@@ -202,7 +202,7 @@ func (w *networks) create(n network) {
 	}))
 }
 
-// announce makes the pod's names resolve in a shared network. The Service's name differs from those of other projects.
+// announce makes the pod's names resolve in a shared network. The Service's name is unique among projects.
 func (p *pod) announce(n network) {
 	namespace := p.facts.Namespace
 	service := &corev1.Service{

@@ -26,7 +26,7 @@ import (
 type pod struct {
 	*translation
 	name string
-	// members has the service that owns the network, and then those that join it, each after its dependencies.
+	// members has the service that owns the network, and then the services that join it, each after its dependencies.
 	members   []types.ServiceConfig
 	after     []*pod
 	dependsOn []Dependency
@@ -131,7 +131,7 @@ func (p *pod) addMember(s types.ServiceConfig, storage *storage) {
 	p.place(s, c.out)
 }
 
-// place adds a member's container. In a shared pod, those that others wait for start first, as sidecars or init containers.
+// place adds a member's container. In a shared pod, the dependencies of other members start first, as sidecars or init containers.
 func (p *pod) place(s types.ServiceConfig, c corev1.Container) {
 	joiners := p.members[1:]
 	if len(joiners) == 0 {

@@ -24,7 +24,7 @@ import (
 const (
 	// maxPorts limits the host ports of a project, since each is an entry of its pod.
 	maxPorts = 4096
-	// Ports that the file leaves to Docker are chosen from here up, above those that Linux gives to outgoing connections.
+	// Ports that the file leaves to Docker are chosen from here up, above Linux's range of ephemeral ports.
 	firstChosenPort = 61001
 	lastPort        = 65535
 )
@@ -35,13 +35,22 @@ type hostPort struct {
 	pod *pod
 }
 
-// conflicts reports whether two ports cannot both be served. An empty HostIP stands for all addresses.
 func (h hostPort) conflicts(other hostPort) bool {
-	return h.HostPort == other.HostPort && h.Protocol == other.Protocol &&
-		(h.HostIP == other.HostIP || h.HostIP == "" || other.HostIP == "")
+	return PortsConflict(h.ContainerPort, other.ContainerPort)
 }
 
-// publishPorts gives the pods their host ports: first those that the file names, and then the others.
+// PortsConflict reports whether a node cannot serve both host ports.
+func PortsConflict(a, b corev1.ContainerPort) bool {
+	return a.HostPort == b.HostPort && cmp.Or(a.Protocol, corev1.ProtocolTCP) == cmp.Or(b.Protocol, corev1.ProtocolTCP) &&
+		(a.HostIP == b.HostIP || OnAllAddresses(a) || OnAllAddresses(b))
+}
+
+// OnAllAddresses reports whether a host port is not limited to a single address of its node.
+func OnAllAddresses(p corev1.ContainerPort) bool {
+	return p.HostIP == "" || net.ParseIP(p.HostIP).IsUnspecified()
+}
+
+// publishPorts gives the pods their host ports: first the ports that the file names, and then chosen ports.
 func publishPorts(t *translation, pods []*pod) {
 	var wanted, taken []hostPort
 	for _, p := range pods {

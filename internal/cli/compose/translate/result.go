@@ -53,7 +53,7 @@ type Result struct {
 	Choices map[string]Choice
 }
 
-// Workload is a Deployment or a Job. It runs one service, and those that join it by `network_mode: service:`.
+// Workload is a Deployment or a Job. It runs one service, and the services that join it by `network_mode: service:`.
 type Workload struct {
 	// Name is the name of Object and of its headless Service, and the value of ServiceLabel.
 	Name string
@@ -73,7 +73,7 @@ type Service struct {
 	Name string
 	// Container is a container of the workload. It is an init container if others in its pod depend on it.
 	Container string
-	// Images has the service's image, and then those of its pre_start hooks and its volumes.
+	// Images has the service's image, and then the images of its pre_start hooks and its volumes.
 	Images []string
 	// UnhealthyAfter is the time from the container's start after which Docker would give up waiting for its health check.
 	// It is 0 without a health check.

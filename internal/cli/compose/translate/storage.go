@@ -141,7 +141,7 @@ func ownMounts(owner string, config types.ContainerSpec) []mount {
 	return out
 }
 
-// mountsOf returns the mounts of a service: those of volumes_from, its own, and the VOLUMEs of its image that nothing else covers.
+// mountsOf returns the mounts of a service: from volumes_from, from volumes, and the image's VOLUMEs that no other mount covers.
 // Of two mounts with the same target, the later one counts.
 func (s *storage) mountsOf(service string) []mount {
 	if mounts, ok := s.mounts[service]; ok {

@@ -163,7 +163,7 @@ func (t *translation) nameServices() {
 func sortedKeys[M ~map[string]V, V any](m M) []string { return slices.Sorted(maps.Keys(m)) }
 
 // annotationsOf returns the labels that can be annotations, and the keys of the others. The prefixes of Kubernetes and Wherry
-// are left out, since such annotations can grant privileges; those for backups are allowed.
+// are left out, since such annotations can grant privileges; the annotations for backups are allowed.
 func annotationsOf(labels map[string]string) (annotations map[string]string, rejected []string) {
 	annotations = map[string]string{}
 	for _, key := range sortedKeys(labels) {
