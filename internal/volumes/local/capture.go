@@ -18,8 +18,8 @@ import (
 const (
 	// Unused means that no pod uses the volume until the copy is complete.
 	Unused = "unused"
-	// Snapshot means that the disk's file system took a snapshot, for which the volume was frozen briefly.
-	Snapshot = "snapshot"
+	// FileSnapshot means that the disk's file system took a snapshot, for which the volume was frozen briefly.
+	FileSnapshot = "snapshot"
 	// MappedSnapshot means the same for device-mapper.
 	MappedSnapshot = "dm-snapshot"
 	// Frozen means that the volume was frozen during a copy on the same disk.
@@ -137,7 +137,7 @@ func (c *capture) cloned(ctx context.Context, clone *Clone) (f *os.File, err err
 	if err != nil {
 		return nil, err
 	}
-	c.how = Snapshot
+	c.how = FileSnapshot
 	if clone.snapshot != nil {
 		c.how = MappedSnapshot
 	} else if !c.lasting {

@@ -169,16 +169,16 @@ func TestFreeze(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	_, how, err := b.d.Read(ctx, Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
-	if how != Snapshot && !errors.Is(err, context.Canceled) {
+	if how != FileSnapshot && !errors.Is(err, context.Canceled) {
 		t.Errorf("after the client has gone: %v", err)
 	}
 	_, _, err = b.d.Read(t.Context(), Source{Handle: "pv", Mount: b.dir})
-	if how != Snapshot && (err == nil || !strings.Contains(err.Error(), "longer than 0s")) {
+	if how != FileSnapshot && (err == nil || !strings.Contains(err.Error(), "longer than 0s")) {
 		t.Errorf("without time: %v", err)
 	}
 	b.d.o.FreePercent = 100
 	_, _, err = b.d.Read(t.Context(), Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
-	if how != Snapshot && !errors.Is(err, unix.ENOSPC) {
+	if how != FileSnapshot && !errors.Is(err, unix.ENOSPC) {
 		t.Errorf("without room: %v", err)
 	}
 	b.no(os.WriteFile(filepath.Join(b.target, "file"), []byte("text"), 0o600)) // nothing is frozen after a failure

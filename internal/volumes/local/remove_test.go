@@ -322,7 +322,7 @@ func TestFullBtrfs(t *testing.T) {
 	b.no(err)
 	clone, how, err := b.d.Read(t.Context(), Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
 	b.no(errors.Join(err, clone.Close(), syncFS(disk)))
-	if how != Snapshot {
+	if how != FileSnapshot {
 		t.Errorf("the copy is %s", how)
 	}
 	if err := os.WriteFile(filepath.Join(disk, "other"), make([]byte, 256*mib), 0o600); !errors.Is(err, unix.ENOSPC) {

@@ -130,7 +130,7 @@ func TestSnapshotAndRevert(t *testing.T) {
 			b.put("old")
 			began := time.Now()
 			s := b.snapshot(b.request("first"))
-			if cloned := s.How == Snapshot; cloned != (tt.kind != "ext4") || s.Paused <= 0 || s.Taken.Before(began) ||
+			if cloned := s.How == FileSnapshot; cloned != (tt.kind != "ext4") || s.Paused <= 0 || s.Taken.Before(began) ||
 				s.Capacity != data.Size || s.Size < 12*mib || s.Size >= data.Size || string(s.About) != `"source"` {
 				t.Errorf("got %+v", s)
 			}
