@@ -6,6 +6,8 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
@@ -45,6 +47,25 @@ func TestSnapshotLeavesNoDataOnTheFormerNode(t *testing.T) {
 		pass(aWhile)
 		w.wantReady("first")
 		w.wantStored("v1")
+	})
+}
+
+// A new claim of the same name has other data, which must not pass for the snapshot.
+func TestSnapshotOfRecreatedClaimFails(t *testing.T) {
+	withSnapshots(t, func(_ *testing.T, w snapshotWorld) {
+		w.fail(errNodeDown, nil)
+		w.take("first", "")
+		w.delete("pods", "default", "db")
+		w.delete(pvcs, "default", "data")
+		pass(time.Second)
+		change(w.cluster, pvcs, "default", "data", func(c *corev1.PersistentVolumeClaim) { c.Finalizers = nil })
+		w.claim("data", "")
+		w.userOn("db2", "data", "n1")
+		w.fill("other")
+		w.fail(nil, nil)
+		pass(aWhile)
+		w.wantProblem("first", "has got another volume meanwhile")
+		w.wantStored("")
 	})
 }
 
