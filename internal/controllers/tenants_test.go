@@ -63,6 +63,26 @@ func TestPodsOfOtherNamespacesAreNoReplicas(t *testing.T) {
 	})
 }
 
+func TestDependentsOfOtherNamespacesHoldUpNoDeletion(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.addNamespace("other")
+		owner := c.make(&corev1.ConfigMap{}, "metadata: {name: owner, namespace: default}")
+		foreign := &corev1.ConfigMap{ObjectMeta: foreignMeta("foreign", owner, nil)}
+		foreign.OwnerReferences[0].BlockOwnerDeletion = new(true)
+		foreign.Finalizers = []string{"example.org/stay"}
+		must(c.admin.Create(t.Context(), foreign))
+		key := api.Key{Resource: "configmaps", Namespace: "default", Name: "owner"}
+		foreground := metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationForeground)}
+		if err := c.admin.Delete(t.Context(), key, foreground); err != nil {
+			t.Fatal(err)
+		}
+		pass(time.Minute)
+		if _, exists := c.store.Mem().Snapshot().Get(key); exists {
+			t.Error("the owner waits for an object of another namespace")
+		}
+	})
+}
+
 func TestJobsOfOtherNamespacesHoldUpNoCronJob(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, c *cluster) {
 		c.addNamespace("other")

@@ -104,7 +104,7 @@ func checkIndexes(t *testing.T, m *Mem) {
 	got := 0
 	for i := range 5 {
 		value := fmt.Sprint(i)
-		for r := range s.OwnedBy(value, "") {
+		for r := range s.OwnedBy("", value, "") {
 			got++
 			if !want["owner "+value+" "+r.Key.String()] {
 				t.Errorf("%s is not owned by %s", r.Key, value)

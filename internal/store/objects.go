@@ -49,9 +49,9 @@ func List[T api.Object](s *Snapshot, resource, namespace string) ([]T, error) {
 	return decodeAll[T](s, s.Scan(resource, namespace, api.Key{}))
 }
 
-// Owned returns the decoded objects of a resource that have uid among their owners.
-func Owned[T api.Object](s *Snapshot, uid, resource string) ([]T, error) {
-	return decodeAll[T](s, s.OwnedBy(uid, resource))
+// Owned returns the decoded objects of a resource that are in a namespace and have uid among their owners.
+func Owned[T api.Object](s *Snapshot, namespace, uid, resource string) ([]T, error) {
+	return decodeAll[T](s, s.OwnedBy(namespace, uid, resource))
 }
 
 func decodeAll[T api.Object](s *Snapshot, records iter.Seq[*api.Record]) ([]T, error) {

@@ -101,7 +101,7 @@ func TestSealed(t *testing.T) {
 			t.Error("readers do not share the decrypted record")
 		}
 	}
-	for record := range snap.OwnedBy("owner", "") {
+	for record := range snap.OwnedBy("", "owner", "") {
 		isOpen(t, "OwnedBy", record)
 	}
 	for record := range snap.ByField("secrets", "type", "Opaque") {

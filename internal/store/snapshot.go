@@ -70,11 +70,14 @@ func (s *Snapshot) Resources() iter.Seq[string] {
 	}
 }
 
-// OwnedBy returns the records that have uid among their owners, of one resource or, if resource is
-// empty, of all.
-func (s *Snapshot) OwnedBy(uid string, resource string) iter.Seq[*api.Record] {
+// OwnedBy returns the records in a namespace that have uid among their owners. An empty namespace or resource stands for all.
+// Pass the owner's namespace: a tenant of any other namespace can name the owner too.
+func (s *Snapshot) OwnedBy(namespace, uid, resource string) iter.Seq[*api.Record] {
 	return func(yield func(*api.Record) bool) {
-		s.ascend(&s.state.owned, uid, resource, yield)
+		s.ascend(&s.state.owned, uid, resource, func(r *api.Record) bool {
+			foreign := namespace != "" && r.Namespace != namespace
+			return foreign || yield(r)
+		})
 	}
 }
 

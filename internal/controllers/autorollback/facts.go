@@ -92,7 +92,7 @@ func (f *facts) gather() error {
 
 func (f *facts) history() ([]revision, error) {
 	var history []revision
-	sets, err := workload.Owned[*appsv1.ReplicaSet](f.state, f.Object, "replicasets.apps")
+	sets, err := store.Owned[*appsv1.ReplicaSet](f.state, f.GetNamespace(), string(f.GetUID()), "replicasets.apps")
 	if err != nil {
 		return nil, err
 	}
@@ -102,7 +102,7 @@ func (f *facts) history() ([]revision, error) {
 		number, _ := strconv.ParseInt(set.Annotations["deployment.kubernetes.io/revision"], 10, 64) // 0 is the oldest
 		history = append(history, revision{set, number, template})
 	}
-	stored, err := workload.Owned[*appsv1.ControllerRevision](f.state, f.Object, "controllerrevisions.apps")
+	stored, err := store.Owned[*appsv1.ControllerRevision](f.state, f.GetNamespace(), string(f.GetUID()), "controllerrevisions.apps")
 	if err != nil {
 		return nil, err
 	}

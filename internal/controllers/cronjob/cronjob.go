@@ -58,7 +58,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	} else if err != nil {
 		return 0, err
 	}
-	owned, err := workload.Owned[*batchv1.Job](s, cj, jobs)
+	owned, err := store.Owned[*batchv1.Job](s, cj.Namespace, string(cj.UID), jobs)
 	if err != nil {
 		return 0, err
 	}

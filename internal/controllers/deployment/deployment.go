@@ -107,7 +107,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	}
 	do, err := plan(state{deployment: d, sets: mine, now: time.Now(), dates: &c.dates, hold: c.hold,
 		pods: func(rs *appsv1.ReplicaSet) ([]*corev1.Pod, error) {
-			return workload.Owned[*corev1.Pod](s, rs, "pods")
+			return store.Owned[*corev1.Pod](s, rs.Namespace, string(rs.UID), "pods")
 		}})
 	if err != nil {
 		return 0, err

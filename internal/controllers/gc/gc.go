@@ -68,7 +68,7 @@ func concerned(e store.Event, s *store.Snapshot) []reconcile.Key {
 	}
 	begun := e.New != nil && e.New.Index.Deleting && (fresh || !e.Old.Index.Deleting)
 	if e.New == nil || begun {
-		for r := range s.OwnedBy(uid(e), "") {
+		for r := range s.OwnedBy("", uid(e), "") {
 			keys = append(keys, key(r.Key))
 		}
 	}
@@ -204,14 +204,14 @@ func (c *controller) collect(ctx context.Context, s *store.Snapshot, r *api.Reco
 		_, err := c.write.Update(ctx, next)
 		return err
 	}
-	if len(v.waiting) > 0 && circular(s, r.UID) {
+	if len(v.waiting) > 0 && circular(s, r) {
 		if err := c.unblock(ctx, obj); err != nil {
 			return err
 		}
 	}
 	policy := metav1.DeletePropagationBackground
 	switch f := obj.GetFinalizers(); {
-	case len(v.waiting) > 0 && blockers(s, r.UID):
+	case len(v.waiting) > 0 && blockers(s, r):
 		policy = metav1.DeletePropagationForeground
 	case slices.Contains(f, metav1.FinalizerOrphanDependents):
 		policy = metav1.DeletePropagationOrphan
@@ -222,8 +222,8 @@ func (c *controller) collect(ctx context.Context, s *store.Snapshot, r *api.Reco
 }
 
 // blockers reports whether an object has dependents.
-func blockers(s *store.Snapshot, uid string) bool {
-	for range s.OwnedBy(uid, "") {
+func blockers(s *store.Snapshot, owner *api.Record) bool {
+	for range s.OwnedBy(owner.Namespace, owner.UID, "") {
 		return true
 	}
 	return false
@@ -231,8 +231,8 @@ func blockers(s *store.Snapshot, uid string) bool {
 
 // circular reports whether a dependent of the object is itself waiting for its
 // dependents, which may include the object.
-func circular(s *store.Snapshot, uid string) bool {
-	for r := range s.OwnedBy(uid, "") {
+func circular(s *store.Snapshot, owner *api.Record) bool {
+	for r := range s.OwnedBy(owner.Namespace, owner.UID, "") {
 		if r.Index.Deleting && foreground(s, r) {
 			return true
 		}
@@ -258,7 +258,7 @@ func (c *controller) unblock(ctx context.Context, obj api.Object) error {
 func (c *controller) finish(ctx context.Context, s *store.Snapshot, r *api.Record, obj api.Object) error {
 	switch f := obj.GetFinalizers(); {
 	case slices.Contains(f, metav1.FinalizerOrphanDependents):
-		for d := range s.OwnedBy(r.UID, "") {
+		for d := range s.OwnedBy(r.Namespace, r.UID, "") {
 			if err := apierr.IgnoreNotFound(c.disown(ctx, s, d, r.UID)); err != nil {
 				return fmt.Errorf("orphan %s: %w", d.Key, err)
 			}
@@ -277,13 +277,10 @@ func (c *controller) finish(ctx context.Context, s *store.Snapshot, r *api.Recor
 // dependents deletes the dependents of an object in foreground deletion, and
 // reports whether any of them still blocks the deletion.
 func (c *controller) dependents(ctx context.Context, s *store.Snapshot, owner *api.Record) (held bool, err error) {
-	for r := range s.OwnedBy(owner.UID, "") {
+	for r := range s.OwnedBy(owner.Namespace, owner.UID, "") {
 		obj, err := s.Codec().Decode(r)
 		if err != nil {
 			return false, err
-		}
-		if misplaced(s, owner.Resource, obj) {
-			continue // never collected, so the owner must not wait
 		}
 		for _, ref := range obj.GetOwnerReferences() {
 			held = held || string(ref.UID) == owner.UID && ref.BlockOwnerDeletion != nil && *ref.BlockOwnerDeletion

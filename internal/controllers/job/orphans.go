@@ -65,7 +65,7 @@ func podsOfFinished(e store.Event, s *store.Snapshot) []reconcile.Key {
 		return nil
 	}
 	var keys []reconcile.Key
-	for r := range s.OwnedBy(last.UID, "pods") {
+	for r := range s.OwnedBy(last.Namespace, last.UID, "pods") {
 		keys = append(keys, reconcile.KeyOf(r))
 	}
 	return keys

@@ -90,22 +90,20 @@ func (w *workload) available() int {
 // has been rolled back, whoever had set it.
 func (w *workload) history() []string {
 	var images []string
-	add := func(namespace string, spec *corev1.PodSpec) {
+	add := func(spec *corev1.PodSpec) {
 		for _, c := range slices.Concat(spec.Containers, spec.InitContainers) {
-			if namespace == w.key.Namespace {
-				images = append(images, c.Image)
-			}
+			images = append(images, c.Image)
 		}
 	}
 	for _, resource := range []string{replicaSets, "controllerrevisions.apps"} {
-		for r := range w.snap.OwnedBy(string(w.GetUID()), resource) {
+		for r := range w.snap.OwnedBy(w.key.Namespace, string(w.GetUID()), resource) {
 			switch revision := w.snap.Lookup(r.Key).(type) {
 			case *appsv1.ReplicaSet:
-				add(r.Namespace, &revision.Spec.Template.Spec)
+				add(&revision.Spec.Template.Spec)
 			case *appsv1.ControllerRevision:
 				var set appsv1.StatefulSet
 				if json.Unmarshal(revision.Data.Raw, &set) == nil {
-					add(r.Namespace, &set.Spec.Template.Spec)
+					add(&set.Spec.Template.Spec)
 				}
 			}
 		}

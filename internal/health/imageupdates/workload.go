@@ -165,15 +165,14 @@ func (w *workload) fingerprint() string {
 func (w *workload) pods() []*corev1.Pod {
 	owners := []string{string(w.GetUID())}
 	for _, resource := range []string{replicaSets, "jobs.batch"} {
-		for r := range w.snap.OwnedBy(string(w.GetUID()), resource) {
+		for r := range w.snap.OwnedBy(w.key.Namespace, string(w.GetUID()), resource) {
 			owners = append(owners, r.UID)
 		}
 	}
 	var pods []*corev1.Pod
 	for _, uid := range owners {
-		for r := range w.snap.OwnedBy(uid, "pods") {
-			// Anybody can name the workload as the owner of a pod in another namespace.
-			if pod, ok := w.snap.Lookup(r.Key).(*corev1.Pod); ok && pod.Namespace == w.key.Namespace && pod.Spec.NodeName != "" {
+		for r := range w.snap.OwnedBy(w.key.Namespace, uid, "pods") {
+			if pod, ok := w.snap.Lookup(r.Key).(*corev1.Pod); ok && pod.Spec.NodeName != "" {
 				pods = append(pods, pod)
 			}
 		}

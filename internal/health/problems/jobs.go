@@ -94,9 +94,9 @@ func reportFailedJob(s *search, key api.Key, j *batchv1.Job, subject string) *Fi
 
 // failedPodOf returns a pod of a Job in which a container has failed, or nil.
 func failedPodOf(s *search, j *batchv1.Job) *corev1.Pod {
-	for r := range s.snap.OwnedBy(string(j.UID), pods) {
+	for r := range s.snap.OwnedBy(j.Namespace, string(j.UID), pods) {
 		p := get[*corev1.Pod](s, r.Key)
-		if p != nil && p.Namespace == j.Namespace && failedContainer(p) != nil {
+		if p != nil && failedContainer(p) != nil {
 			return p
 		}
 	}

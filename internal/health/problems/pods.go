@@ -84,7 +84,7 @@ func (c *podScan) serves(workload api.Key) bool {
 		return true
 	}
 	r, _ := c.search.snap.Get(workload)
-	for set := range c.search.snap.OwnedBy(r.UID, replicaSets) {
+	for set := range c.search.snap.OwnedBy(r.Namespace, r.UID, replicaSets) {
 		if c.serving[set.UID] {
 			return true
 		}

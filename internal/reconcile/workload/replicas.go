@@ -13,9 +13,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/store"
 )
 
 // Scale creates or deletes interchangeable pods, so that n are active. It deletes pods in the order
@@ -76,11 +76,11 @@ func (s *Sync[T]) related(own []*corev1.Pod) ([]*corev1.Pod, error) {
 		return own, nil
 	}
 	all := slices.Clone(own)
-	for r := range s.Snapshot.OwnedBy(string(ref.UID), s.kind.Resource) {
-		if r.UID == string(s.Object.GetUID()) || r.Namespace != s.Object.GetNamespace() {
+	for r := range s.Snapshot.OwnedBy(s.Object.GetNamespace(), string(ref.UID), s.kind.Resource) {
+		if r.UID == string(s.Object.GetUID()) {
 			continue
 		}
-		pods, err := Owned[*corev1.Pod](s.Snapshot, &metav1.ObjectMeta{Namespace: r.Namespace, UID: types.UID(r.UID)}, "pods")
+		pods, err := store.Owned[*corev1.Pod](s.Snapshot, r.Namespace, r.UID, "pods")
 		if err != nil {
 			return nil, err
 		}

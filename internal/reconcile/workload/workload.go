@@ -100,30 +100,13 @@ func (k Kind[T]) Controller(
 	}
 }
 
-// Owned returns the objects in an owner's namespace that name the owner. An object of any other namespace can name the owner
-// too, and must not count.
-func Owned[T api.Object](s *store.Snapshot, of metav1.Object, resource string) ([]T, error) {
-	var owned []T
-	for r := range s.OwnedBy(string(of.GetUID()), resource) {
-		if r.Namespace != of.GetNamespace() {
-			continue
-		}
-		obj, err := store.Decode[T](s, r)
-		if err != nil {
-			return nil, err
-		}
-		owned = append(owned, obj)
-	}
-	return owned, nil
-}
-
 // claim sets s.Pods. It adopts and releases pods.
 func (s *Sync[T]) claim(ctx context.Context) error {
 	selector, err := metav1.LabelSelectorAsSelector(s.kind.Selector(s.Object))
 	if err != nil {
 		return fmt.Errorf("read the selector: %w", err)
 	}
-	all, err := Owned[*corev1.Pod](s.Snapshot, s.Object, "pods")
+	all, err := store.Owned[*corev1.Pod](s.Snapshot, s.Object.GetNamespace(), string(s.Object.GetUID()), "pods")
 	if err != nil {
 		return err
 	}

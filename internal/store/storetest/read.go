@@ -197,15 +197,16 @@ func testIndexes(t *testing.T, open Open) {
 	after := snapshot(t, s, store.At{})
 	rebuilt := snapshot(t, s, store.At{Level: store.Exactly, Revision: before.Revision()})
 	for _, snap := range []*store.Snapshot{before, rebuilt} {
-		check(snap, "o1", names(snap.OwnedBy("o1", "")), []string{"jobs c", "pods a", "pods b"})
-		check(snap, "pods of o1", names(snap.OwnedBy("o1", "pods")), []string{"pods a", "pods b"})
-		check(snap, "o2", names(snap.OwnedBy("o2", "")), []string{"pods b"})
+		check(snap, "o1", names(snap.OwnedBy("", "o1", "")), []string{"jobs c", "pods a", "pods b"})
+		check(snap, "pods of o1", names(snap.OwnedBy("default", "o1", "pods")), []string{"pods a", "pods b"})
+		check(snap, "o1 in another namespace", names(snap.OwnedBy("other", "o1", "")), nil)
+		check(snap, "o2", names(snap.OwnedBy("", "o2", "")), []string{"pods b"})
 		check(snap, "pods nowhere", names(snap.ByField("pods", "spec.nodeName", "")), []string{"pods a"})
 		check(snap, "pods on n1", names(snap.ByField("pods", "spec.nodeName", "n1")), []string{"pods b"})
 		check(snap, "jobs on n1", names(snap.ByField("jobs", "spec.nodeName", "n1")), []string{"jobs c"})
 	}
-	check(after, "o1", names(after.OwnedBy("o1", "")), nil)
-	check(after, "o2", names(after.OwnedBy("o2", "")), []string{"pods a"})
+	check(after, "o1", names(after.OwnedBy("", "o1", "")), nil)
+	check(after, "o2", names(after.OwnedBy("", "o2", "")), []string{"pods a"})
 	check(after, "pods nowhere", names(after.ByField("pods", "spec.nodeName", "")), nil)
 	check(after, "pods on n1", names(after.ByField("pods", "spec.nodeName", "n1")), []string{"pods a"})
 	check(after, "pods on n2", names(after.ByField("pods", "spec.nodeName", "n2")), []string{"pods b"})
@@ -229,7 +230,7 @@ func testObjects(t *testing.T, open Open) {
 	if list, err := store.List[*corev1.ConfigMap](snap, "configmaps", "default"); err != nil || len(list) != 1 {
 		t.Errorf("list: %v, %v", list, err)
 	}
-	if list, err := store.Owned[*corev1.ConfigMap](snap, "o", "configmaps"); err != nil || len(list) != 1 {
+	if list, err := store.Owned[*corev1.ConfigMap](snap, "default", "o", "configmaps"); err != nil || len(list) != 1 {
 		t.Errorf("owned: %v, %v", list, err)
 	}
 }
