@@ -154,7 +154,13 @@ func (p *Proxy) transport(e *endpoint, m connectMethod) (*http.Transport, error)
 }
 
 func (p *Proxy) transportTo(e *endpoint, m connectMethod, config *tls.Config) *http.Transport {
-	return p.newTransport(m.protocol, func(ctx context.Context, _, _ string) (net.Conn, error) { return p.connectTo(ctx, e, m, config) })
+	return p.newTransport(m.protocol, func(ctx context.Context, _, _ string) (net.Conn, error) {
+		conn, err := p.connectTo(ctx, e, m, config)
+		if err != nil || isHTTP2(m.protocol) {
+			return conn, err
+		}
+		return newDrainingConn(conn), nil
+	})
 }
 
 // connectTo takes the result of clientConfig, and records whether the endpoint is reachable.

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"net/http"
 	"net/netip"
@@ -50,6 +51,8 @@ type exchange struct {
 	bodyRead  atomic.Bool // to its end
 	bodyBegun atomic.Bool
 	received  atomic.Int64
+
+	cancelUpload context.CancelFunc // nil unless the request has a body and the endpoint speaks HTTP/2
 
 	requestDeadline, attemptDeadline deadline
 	recording                        *recording

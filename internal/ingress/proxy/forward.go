@@ -64,10 +64,23 @@ func (x *exchange) forward() {
 			x.endCopies()
 		}()
 	}
+	if in.ContentLength != 0 && isHTTP2(x.protocol()) {
+		var ctx context.Context
+		ctx, x.cancelUpload = context.WithCancel(in.Context())
+		defer x.cancelUpload()
+		in = in.WithContext(ctx)
+	}
 	reverse := httputil.ReverseProxy{
 		Rewrite:   func(r *httputil.ProxyRequest) { x.prepare(r.Out, target) },
-		Transport: x, ModifyResponse: x.accept, ErrorHandler: x.fail, BufferPool: x, ErrorLog: x.proxy.errorLog,
-		FlushInterval: flushInterval,
+		Transport: x, ErrorHandler: x.fail, BufferPool: x, ErrorLog: x.proxy.errorLog,
+	}
+	reverse.ModifyResponse = func(res *http.Response) error {
+		// The header of an empty response is never flushed early, because it must carry the end of an HTTP/2 stream:
+		// gRPC clients accept a status in the header ("trailers-only") in no other form.
+		if res.ContentLength != 0 {
+			reverse.FlushInterval = flushInterval
+		}
+		return x.accept(res)
 	}
 	reverse.ServeHTTP(x, in)
 }
@@ -282,6 +295,9 @@ func (x *exchange) accept(res *http.Response) error {
 		x.attemptDeadline.lift()
 	} else {
 		x.closeIfBodyRemains()
+	}
+	if x.cancelUpload != nil {
+		res.Body = cancelingBody{res.Body, x.cancelUpload}
 	}
 	res.Body = x.timeouts.watch(res.Body)
 	x.length = res.ContentLength

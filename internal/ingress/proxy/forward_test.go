@@ -134,7 +134,8 @@ func TestGRPC(t *testing.T) {
 		defer conn.Close()
 		for _, service := range []string{"/plain", "/secure"} {
 			var got wrapperspb.StringValue
-			equal(t, service, status.Code(conn.Invoke(ctx, service+"/Missing", wrapperspb.String(""), &got)), codes.NotFound)
+			err := conn.Invoke(ctx, service+"/Missing", wrapperspb.String(""), &got)
+			equal(t, service, fmt.Sprint(err), "rpc error: code = NotFound desc = only trailers")
 			stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, service+"/Echo")
 			check(t, err)
 			for _, text := range []string{"one", "two"} {
