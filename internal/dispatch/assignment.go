@@ -137,7 +137,7 @@ func (t *tracker) keep(k *assignment.Kind, snap *store.Snapshot, key api.Key, r 
 	on := false
 	if r != nil {
 		obj, err := store.Decode[api.Object](snap, r)
-		on = err == nil && k.On(obj) == t.node
+		on = err == nil && slices.Contains(k.On(obj), t.node)
 	}
 	if _, was := t.own[key]; was == on {
 		return false

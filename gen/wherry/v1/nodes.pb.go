@@ -367,6 +367,257 @@ func (*LeaveServicesResponse) Descriptor() ([]byte, []int) {
 	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{6}
 }
 
+// The records and reports in these messages are JSON, as in the annotation
+// local.wherry.dev/replication of the PersistentVolume.
+type ChangeReplicaRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the PersistentVolume.
+	Volume string `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	// The ID of the replication to which the caller's stored record belongs.
+	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	// The kind of change, such as Alone.
+	Kind string `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
+	// The epoch on which the caller has decided.
+	Epoch uint64 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// The new secret of a Join.
+	Secret string `protobuf:"bytes,5,opt,name=secret,proto3" json:"secret,omitempty"`
+	// The caller's stored record, for Verify.
+	Stored        []byte `protobuf:"bytes,6,opt,name=stored,proto3" json:"stored,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeReplicaRequest) Reset() {
+	*x = ChangeReplicaRequest{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeReplicaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeReplicaRequest) ProtoMessage() {}
+
+func (x *ChangeReplicaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeReplicaRequest.ProtoReflect.Descriptor instead.
+func (*ChangeReplicaRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ChangeReplicaRequest) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *ChangeReplicaRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ChangeReplicaRequest) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *ChangeReplicaRequest) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *ChangeReplicaRequest) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+func (x *ChangeReplicaRequest) GetStored() []byte {
+	if x != nil {
+		return x.Stored
+	}
+	return nil
+}
+
+type ChangeReplicaResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The volume's replication as this call has left or found it.
+	Replication []byte `protobuf:"bytes,1,opt,name=replication,proto3" json:"replication,omitempty"`
+	// Why the change was not made; empty if it was made.
+	Refusal string `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	// The reason for the refusal is that the record has changed.
+	Conflict      bool `protobuf:"varint,3,opt,name=conflict,proto3" json:"conflict,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChangeReplicaResponse) Reset() {
+	*x = ChangeReplicaResponse{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeReplicaResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeReplicaResponse) ProtoMessage() {}
+
+func (x *ChangeReplicaResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeReplicaResponse.ProtoReflect.Descriptor instead.
+func (*ChangeReplicaResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *ChangeReplicaResponse) GetReplication() []byte {
+	if x != nil {
+		return x.Replication
+	}
+	return nil
+}
+
+func (x *ChangeReplicaResponse) GetRefusal() string {
+	if x != nil {
+		return x.Refusal
+	}
+	return ""
+}
+
+func (x *ChangeReplicaResponse) GetConflict() bool {
+	if x != nil {
+		return x.Conflict
+	}
+	return false
+}
+
+type ReportReplicaRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volume        string                 `protobuf:"bytes,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	Id            string                 `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Report        []byte                 `protobuf:"bytes,3,opt,name=report,proto3" json:"report,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportReplicaRequest) Reset() {
+	*x = ReportReplicaRequest{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportReplicaRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportReplicaRequest) ProtoMessage() {}
+
+func (x *ReportReplicaRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportReplicaRequest.ProtoReflect.Descriptor instead.
+func (*ReportReplicaRequest) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ReportReplicaRequest) GetVolume() string {
+	if x != nil {
+		return x.Volume
+	}
+	return ""
+}
+
+func (x *ReportReplicaRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ReportReplicaRequest) GetReport() []byte {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+type ReportReplicaResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReportReplicaResponse) Reset() {
+	*x = ReportReplicaResponse{}
+	mi := &file_wherry_v1_nodes_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReportReplicaResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReportReplicaResponse) ProtoMessage() {}
+
+func (x *ReportReplicaResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_nodes_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReportReplicaResponse.ProtoReflect.Descriptor instead.
+func (*ReportReplicaResponse) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{10}
+}
+
 type RelayRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Heard         []*Heard               `protobuf:"bytes,1,rep,name=heard,proto3" json:"heard,omitempty"`
@@ -376,7 +627,7 @@ type RelayRequest struct {
 
 func (x *RelayRequest) Reset() {
 	*x = RelayRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[7]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -388,7 +639,7 @@ func (x *RelayRequest) String() string {
 func (*RelayRequest) ProtoMessage() {}
 
 func (x *RelayRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[7]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -401,7 +652,7 @@ func (x *RelayRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayRequest.ProtoReflect.Descriptor instead.
 func (*RelayRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{7}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *RelayRequest) GetHeard() []*Heard {
@@ -422,7 +673,7 @@ type Heard struct {
 
 func (x *Heard) Reset() {
 	*x = Heard{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[8]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -434,7 +685,7 @@ func (x *Heard) String() string {
 func (*Heard) ProtoMessage() {}
 
 func (x *Heard) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[8]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -447,7 +698,7 @@ func (x *Heard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heard.ProtoReflect.Descriptor instead.
 func (*Heard) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{8}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Heard) GetNode() string {
@@ -472,7 +723,7 @@ type RelayResponse struct {
 
 func (x *RelayResponse) Reset() {
 	*x = RelayResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[9]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -484,7 +735,7 @@ func (x *RelayResponse) String() string {
 func (*RelayResponse) ProtoMessage() {}
 
 func (x *RelayResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[9]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -497,7 +748,7 @@ func (x *RelayResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RelayResponse.ProtoReflect.Descriptor instead.
 func (*RelayResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{9}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{13}
 }
 
 type SessionRequest struct {
@@ -517,7 +768,7 @@ type SessionRequest struct {
 
 func (x *SessionRequest) Reset() {
 	*x = SessionRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[10]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -529,7 +780,7 @@ func (x *SessionRequest) String() string {
 func (*SessionRequest) ProtoMessage() {}
 
 func (x *SessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[10]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -542,7 +793,7 @@ func (x *SessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRequest.ProtoReflect.Descriptor instead.
 func (*SessionRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{10}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SessionRequest) GetMessage() isSessionRequest_Message {
@@ -666,7 +917,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[11]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -678,7 +929,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[11]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -691,7 +942,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{11}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Hello) GetFormat() uint32 {
@@ -762,7 +1013,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[12]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -774,7 +1025,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[12]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -787,7 +1038,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{12}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Heartbeat) GetSequence() uint64 {
@@ -845,7 +1096,7 @@ type PodStatus struct {
 
 func (x *PodStatus) Reset() {
 	*x = PodStatus{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[13]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -857,7 +1108,7 @@ func (x *PodStatus) String() string {
 func (*PodStatus) ProtoMessage() {}
 
 func (x *PodStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[13]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -870,7 +1121,7 @@ func (x *PodStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodStatus.ProtoReflect.Descriptor instead.
 func (*PodStatus) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{13}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PodStatus) GetNamespace() string {
@@ -929,7 +1180,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[14]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -941,7 +1192,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[14]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -954,7 +1205,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{14}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *NodeStatus) GetStatus() *anypb.Any {
@@ -982,7 +1233,7 @@ type RulesApplied struct {
 
 func (x *RulesApplied) Reset() {
 	*x = RulesApplied{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[15]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -994,7 +1245,7 @@ func (x *RulesApplied) String() string {
 func (*RulesApplied) ProtoMessage() {}
 
 func (x *RulesApplied) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[15]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1007,7 +1258,7 @@ func (x *RulesApplied) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RulesApplied.ProtoReflect.Descriptor instead.
 func (*RulesApplied) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{15}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RulesApplied) GetRevision() uint64 {
@@ -1027,7 +1278,7 @@ type NodeEvent struct {
 
 func (x *NodeEvent) Reset() {
 	*x = NodeEvent{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[16]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1039,7 +1290,7 @@ func (x *NodeEvent) String() string {
 func (*NodeEvent) ProtoMessage() {}
 
 func (x *NodeEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[16]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1052,7 +1303,7 @@ func (x *NodeEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEvent.ProtoReflect.Descriptor instead.
 func (*NodeEvent) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{16}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *NodeEvent) GetEvent() *anypb.Any {
@@ -1078,7 +1329,7 @@ type SessionResponse struct {
 
 func (x *SessionResponse) Reset() {
 	*x = SessionResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[17]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1341,7 @@ func (x *SessionResponse) String() string {
 func (*SessionResponse) ProtoMessage() {}
 
 func (x *SessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[17]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1354,7 @@ func (x *SessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResponse.ProtoReflect.Descriptor instead.
 func (*SessionResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{17}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SessionResponse) GetMessage() isSessionResponse_Message {
@@ -1222,7 +1473,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[18]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1234,7 +1485,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[18]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1247,7 +1498,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{18}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Welcome) GetFormat() uint32 {
@@ -1353,7 +1604,7 @@ type HeartbeatAck struct {
 
 func (x *HeartbeatAck) Reset() {
 	*x = HeartbeatAck{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[19]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1365,7 +1616,7 @@ func (x *HeartbeatAck) String() string {
 func (*HeartbeatAck) ProtoMessage() {}
 
 func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[19]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1378,7 +1629,7 @@ func (x *HeartbeatAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatAck.ProtoReflect.Descriptor instead.
 func (*HeartbeatAck) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{19}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *HeartbeatAck) GetSequence() uint64 {
@@ -1447,7 +1698,7 @@ type Delta struct {
 
 func (x *Delta) Reset() {
 	*x = Delta{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[20]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1459,7 +1710,7 @@ func (x *Delta) String() string {
 func (*Delta) ProtoMessage() {}
 
 func (x *Delta) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[20]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1472,7 +1723,7 @@ func (x *Delta) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Delta.ProtoReflect.Descriptor instead.
 func (*Delta) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{20}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Delta) GetRevision() uint64 {
@@ -1522,7 +1773,7 @@ type NodeObject struct {
 
 func (x *NodeObject) Reset() {
 	*x = NodeObject{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[21]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1534,7 +1785,7 @@ func (x *NodeObject) String() string {
 func (*NodeObject) ProtoMessage() {}
 
 func (x *NodeObject) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[21]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1547,7 +1798,7 @@ func (x *NodeObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeObject.ProtoReflect.Descriptor instead.
 func (*NodeObject) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{21}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NodeObject) GetObject() *anypb.Any {
@@ -1570,7 +1821,7 @@ type ObjectName struct {
 
 func (x *ObjectName) Reset() {
 	*x = ObjectName{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[22]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1582,7 +1833,7 @@ func (x *ObjectName) String() string {
 func (*ObjectName) ProtoMessage() {}
 
 func (x *ObjectName) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[22]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1595,7 +1846,7 @@ func (x *ObjectName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ObjectName.ProtoReflect.Descriptor instead.
 func (*ObjectName) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{22}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ObjectName) GetResource() string {
@@ -1637,7 +1888,7 @@ type StatusAck struct {
 
 func (x *StatusAck) Reset() {
 	*x = StatusAck{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[23]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1900,7 @@ func (x *StatusAck) String() string {
 func (*StatusAck) ProtoMessage() {}
 
 func (x *StatusAck) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[23]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1913,7 @@ func (x *StatusAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusAck.ProtoReflect.Descriptor instead.
 func (*StatusAck) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{23}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StatusAck) GetUid() string {
@@ -1688,7 +1939,7 @@ type OpenTunnel struct {
 
 func (x *OpenTunnel) Reset() {
 	*x = OpenTunnel{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[24]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1700,7 +1951,7 @@ func (x *OpenTunnel) String() string {
 func (*OpenTunnel) ProtoMessage() {}
 
 func (x *OpenTunnel) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[24]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1713,7 +1964,7 @@ func (x *OpenTunnel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenTunnel.ProtoReflect.Descriptor instead.
 func (*OpenTunnel) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{24}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{28}
 }
 
 type TunnelRequest struct {
@@ -1725,7 +1976,7 @@ type TunnelRequest struct {
 
 func (x *TunnelRequest) Reset() {
 	*x = TunnelRequest{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[25]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1737,7 +1988,7 @@ func (x *TunnelRequest) String() string {
 func (*TunnelRequest) ProtoMessage() {}
 
 func (x *TunnelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[25]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1750,7 +2001,7 @@ func (x *TunnelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelRequest.ProtoReflect.Descriptor instead.
 func (*TunnelRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{25}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *TunnelRequest) GetData() []byte {
@@ -1769,7 +2020,7 @@ type TunnelResponse struct {
 
 func (x *TunnelResponse) Reset() {
 	*x = TunnelResponse{}
-	mi := &file_wherry_v1_nodes_proto_msgTypes[26]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1781,7 +2032,7 @@ func (x *TunnelResponse) String() string {
 func (*TunnelResponse) ProtoMessage() {}
 
 func (x *TunnelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_nodes_proto_msgTypes[26]
+	mi := &file_wherry_v1_nodes_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1794,7 +2045,7 @@ func (x *TunnelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TunnelResponse.ProtoReflect.Descriptor instead.
 func (*TunnelResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{26}
+	return file_wherry_v1_nodes_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *TunnelResponse) GetData() []byte {
@@ -1826,7 +2077,23 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\x14LeaveServicesRequest\x12#\n" +
 	"\rpod_namespace\x18\x01 \x01(\tR\fpodNamespace\x12\x17\n" +
 	"\apod_uid\x18\x02 \x01(\tR\x06podUid\"\x17\n" +
-	"\x15LeaveServicesResponse\"6\n" +
+	"\x15LeaveServicesResponse\"\x98\x01\n" +
+	"\x14ChangeReplicaRequest\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x14\n" +
+	"\x05epoch\x18\x04 \x01(\x04R\x05epoch\x12\x16\n" +
+	"\x06secret\x18\x05 \x01(\tR\x06secret\x12\x16\n" +
+	"\x06stored\x18\x06 \x01(\fR\x06stored\"o\n" +
+	"\x15ChangeReplicaResponse\x12 \n" +
+	"\vreplication\x18\x01 \x01(\fR\vreplication\x12\x18\n" +
+	"\arefusal\x18\x02 \x01(\tR\arefusal\x12\x1a\n" +
+	"\bconflict\x18\x03 \x01(\bR\bconflict\"V\n" +
+	"\x14ReportReplicaRequest\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\tR\x06volume\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\tR\x02id\x12\x16\n" +
+	"\x06report\x18\x03 \x01(\fR\x06report\"\x17\n" +
+	"\x15ReportReplicaResponse\"6\n" +
 	"\fRelayRequest\x12&\n" +
 	"\x05heard\x18\x01 \x03(\v2\x10.wherry.v1.HeardR\x05heard\":\n" +
 	"\x05Heard\x12\x12\n" +
@@ -1934,12 +2201,14 @@ const file_wherry_v1_nodes_proto_rawDesc = "" +
 	"\rTunnelRequest\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\"$\n" +
 	"\x0eTunnelResponse\x12\x12\n" +
-	"\x04data\x18\x01 \x01(\fR\x04data2\xa0\x02\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data2\xc8\x03\n" +
 	"\x05Nodes\x12D\n" +
 	"\aSession\x12\x19.wherry.v1.SessionRequest\x1a\x1a.wherry.v1.SessionResponse(\x010\x01\x12A\n" +
 	"\x06Tunnel\x12\x18.wherry.v1.TunnelRequest\x1a\x19.wherry.v1.TunnelResponse(\x010\x01\x12:\n" +
 	"\x05Relay\x12\x17.wherry.v1.RelayRequest\x1a\x18.wherry.v1.RelayResponse\x12R\n" +
-	"\rLeaveServices\x12\x1f.wherry.v1.LeaveServicesRequest\x1a .wherry.v1.LeaveServicesResponse2\x9e\x01\n" +
+	"\rLeaveServices\x12\x1f.wherry.v1.LeaveServicesRequest\x1a .wherry.v1.LeaveServicesResponse\x12R\n" +
+	"\rChangeReplica\x12\x1f.wherry.v1.ChangeReplicaRequest\x1a .wherry.v1.ChangeReplicaResponse\x12R\n" +
+	"\rReportReplica\x12\x1f.wherry.v1.ReportReplicaRequest\x1a .wherry.v1.ReportReplicaResponse2\x9e\x01\n" +
 	"\n" +
 	"PeerImages\x12F\n" +
 	"\tFindImage\x12\x1b.wherry.v1.FindImageRequest\x1a\x1c.wherry.v1.FindImageResponse\x12H\n" +
@@ -1957,7 +2226,7 @@ func file_wherry_v1_nodes_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_nodes_proto_rawDescData
 }
 
-var file_wherry_v1_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_wherry_v1_nodes_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_wherry_v1_nodes_proto_goTypes = []any{
 	(*FindImageRequest)(nil),      // 0: wherry.v1.FindImageRequest
 	(*FindImageResponse)(nil),     // 1: wherry.v1.FindImageResponse
@@ -1966,68 +2235,76 @@ var file_wherry_v1_nodes_proto_goTypes = []any{
 	(*FetchBlobResponse)(nil),     // 4: wherry.v1.FetchBlobResponse
 	(*LeaveServicesRequest)(nil),  // 5: wherry.v1.LeaveServicesRequest
 	(*LeaveServicesResponse)(nil), // 6: wherry.v1.LeaveServicesResponse
-	(*RelayRequest)(nil),          // 7: wherry.v1.RelayRequest
-	(*Heard)(nil),                 // 8: wherry.v1.Heard
-	(*RelayResponse)(nil),         // 9: wherry.v1.RelayResponse
-	(*SessionRequest)(nil),        // 10: wherry.v1.SessionRequest
-	(*Hello)(nil),                 // 11: wherry.v1.Hello
-	(*Heartbeat)(nil),             // 12: wherry.v1.Heartbeat
-	(*PodStatus)(nil),             // 13: wherry.v1.PodStatus
-	(*NodeStatus)(nil),            // 14: wherry.v1.NodeStatus
-	(*RulesApplied)(nil),          // 15: wherry.v1.RulesApplied
-	(*NodeEvent)(nil),             // 16: wherry.v1.NodeEvent
-	(*SessionResponse)(nil),       // 17: wherry.v1.SessionResponse
-	(*Welcome)(nil),               // 18: wherry.v1.Welcome
-	(*HeartbeatAck)(nil),          // 19: wherry.v1.HeartbeatAck
-	(*Delta)(nil),                 // 20: wherry.v1.Delta
-	(*NodeObject)(nil),            // 21: wherry.v1.NodeObject
-	(*ObjectName)(nil),            // 22: wherry.v1.ObjectName
-	(*StatusAck)(nil),             // 23: wherry.v1.StatusAck
-	(*OpenTunnel)(nil),            // 24: wherry.v1.OpenTunnel
-	(*TunnelRequest)(nil),         // 25: wherry.v1.TunnelRequest
-	(*TunnelResponse)(nil),        // 26: wherry.v1.TunnelResponse
-	nil,                           // 27: wherry.v1.NodeStatus.AnnotationsEntry
-	(*anypb.Any)(nil),             // 28: google.protobuf.Any
-	(*ClaimUsage)(nil),            // 29: wherry.v1.ClaimUsage
+	(*ChangeReplicaRequest)(nil),  // 7: wherry.v1.ChangeReplicaRequest
+	(*ChangeReplicaResponse)(nil), // 8: wherry.v1.ChangeReplicaResponse
+	(*ReportReplicaRequest)(nil),  // 9: wherry.v1.ReportReplicaRequest
+	(*ReportReplicaResponse)(nil), // 10: wherry.v1.ReportReplicaResponse
+	(*RelayRequest)(nil),          // 11: wherry.v1.RelayRequest
+	(*Heard)(nil),                 // 12: wherry.v1.Heard
+	(*RelayResponse)(nil),         // 13: wherry.v1.RelayResponse
+	(*SessionRequest)(nil),        // 14: wherry.v1.SessionRequest
+	(*Hello)(nil),                 // 15: wherry.v1.Hello
+	(*Heartbeat)(nil),             // 16: wherry.v1.Heartbeat
+	(*PodStatus)(nil),             // 17: wherry.v1.PodStatus
+	(*NodeStatus)(nil),            // 18: wherry.v1.NodeStatus
+	(*RulesApplied)(nil),          // 19: wherry.v1.RulesApplied
+	(*NodeEvent)(nil),             // 20: wherry.v1.NodeEvent
+	(*SessionResponse)(nil),       // 21: wherry.v1.SessionResponse
+	(*Welcome)(nil),               // 22: wherry.v1.Welcome
+	(*HeartbeatAck)(nil),          // 23: wherry.v1.HeartbeatAck
+	(*Delta)(nil),                 // 24: wherry.v1.Delta
+	(*NodeObject)(nil),            // 25: wherry.v1.NodeObject
+	(*ObjectName)(nil),            // 26: wherry.v1.ObjectName
+	(*StatusAck)(nil),             // 27: wherry.v1.StatusAck
+	(*OpenTunnel)(nil),            // 28: wherry.v1.OpenTunnel
+	(*TunnelRequest)(nil),         // 29: wherry.v1.TunnelRequest
+	(*TunnelResponse)(nil),        // 30: wherry.v1.TunnelResponse
+	nil,                           // 31: wherry.v1.NodeStatus.AnnotationsEntry
+	(*anypb.Any)(nil),             // 32: google.protobuf.Any
+	(*ClaimUsage)(nil),            // 33: wherry.v1.ClaimUsage
 }
 var file_wherry_v1_nodes_proto_depIdxs = []int32{
 	2,  // 0: wherry.v1.FindImageResponse.holders:type_name -> wherry.v1.ImageHolder
 	0,  // 1: wherry.v1.FetchBlobRequest.image:type_name -> wherry.v1.FindImageRequest
-	8,  // 2: wherry.v1.RelayRequest.heard:type_name -> wherry.v1.Heard
-	11, // 3: wherry.v1.SessionRequest.hello:type_name -> wherry.v1.Hello
-	12, // 4: wherry.v1.SessionRequest.heartbeat:type_name -> wherry.v1.Heartbeat
-	13, // 5: wherry.v1.SessionRequest.pod_status:type_name -> wherry.v1.PodStatus
-	14, // 6: wherry.v1.SessionRequest.node_status:type_name -> wherry.v1.NodeStatus
-	15, // 7: wherry.v1.SessionRequest.rules_applied:type_name -> wherry.v1.RulesApplied
-	16, // 8: wherry.v1.SessionRequest.event:type_name -> wherry.v1.NodeEvent
-	28, // 9: wherry.v1.Hello.registration:type_name -> google.protobuf.Any
-	29, // 10: wherry.v1.Heartbeat.full_claims:type_name -> wherry.v1.ClaimUsage
-	28, // 11: wherry.v1.PodStatus.status:type_name -> google.protobuf.Any
-	28, // 12: wherry.v1.NodeStatus.status:type_name -> google.protobuf.Any
-	27, // 13: wherry.v1.NodeStatus.annotations:type_name -> wherry.v1.NodeStatus.AnnotationsEntry
-	28, // 14: wherry.v1.NodeEvent.event:type_name -> google.protobuf.Any
-	18, // 15: wherry.v1.SessionResponse.welcome:type_name -> wherry.v1.Welcome
-	20, // 16: wherry.v1.SessionResponse.delta:type_name -> wherry.v1.Delta
-	23, // 17: wherry.v1.SessionResponse.status_ack:type_name -> wherry.v1.StatusAck
-	24, // 18: wherry.v1.SessionResponse.open_tunnel:type_name -> wherry.v1.OpenTunnel
-	19, // 19: wherry.v1.SessionResponse.heartbeat_ack:type_name -> wherry.v1.HeartbeatAck
-	21, // 20: wherry.v1.Delta.put:type_name -> wherry.v1.NodeObject
-	22, // 21: wherry.v1.Delta.remove:type_name -> wherry.v1.ObjectName
-	28, // 22: wherry.v1.NodeObject.object:type_name -> google.protobuf.Any
-	10, // 23: wherry.v1.Nodes.Session:input_type -> wherry.v1.SessionRequest
-	25, // 24: wherry.v1.Nodes.Tunnel:input_type -> wherry.v1.TunnelRequest
-	7,  // 25: wherry.v1.Nodes.Relay:input_type -> wherry.v1.RelayRequest
+	12, // 2: wherry.v1.RelayRequest.heard:type_name -> wherry.v1.Heard
+	15, // 3: wherry.v1.SessionRequest.hello:type_name -> wherry.v1.Hello
+	16, // 4: wherry.v1.SessionRequest.heartbeat:type_name -> wherry.v1.Heartbeat
+	17, // 5: wherry.v1.SessionRequest.pod_status:type_name -> wherry.v1.PodStatus
+	18, // 6: wherry.v1.SessionRequest.node_status:type_name -> wherry.v1.NodeStatus
+	19, // 7: wherry.v1.SessionRequest.rules_applied:type_name -> wherry.v1.RulesApplied
+	20, // 8: wherry.v1.SessionRequest.event:type_name -> wherry.v1.NodeEvent
+	32, // 9: wherry.v1.Hello.registration:type_name -> google.protobuf.Any
+	33, // 10: wherry.v1.Heartbeat.full_claims:type_name -> wherry.v1.ClaimUsage
+	32, // 11: wherry.v1.PodStatus.status:type_name -> google.protobuf.Any
+	32, // 12: wherry.v1.NodeStatus.status:type_name -> google.protobuf.Any
+	31, // 13: wherry.v1.NodeStatus.annotations:type_name -> wherry.v1.NodeStatus.AnnotationsEntry
+	32, // 14: wherry.v1.NodeEvent.event:type_name -> google.protobuf.Any
+	22, // 15: wherry.v1.SessionResponse.welcome:type_name -> wherry.v1.Welcome
+	24, // 16: wherry.v1.SessionResponse.delta:type_name -> wherry.v1.Delta
+	27, // 17: wherry.v1.SessionResponse.status_ack:type_name -> wherry.v1.StatusAck
+	28, // 18: wherry.v1.SessionResponse.open_tunnel:type_name -> wherry.v1.OpenTunnel
+	23, // 19: wherry.v1.SessionResponse.heartbeat_ack:type_name -> wherry.v1.HeartbeatAck
+	25, // 20: wherry.v1.Delta.put:type_name -> wherry.v1.NodeObject
+	26, // 21: wherry.v1.Delta.remove:type_name -> wherry.v1.ObjectName
+	32, // 22: wherry.v1.NodeObject.object:type_name -> google.protobuf.Any
+	14, // 23: wherry.v1.Nodes.Session:input_type -> wherry.v1.SessionRequest
+	29, // 24: wherry.v1.Nodes.Tunnel:input_type -> wherry.v1.TunnelRequest
+	11, // 25: wherry.v1.Nodes.Relay:input_type -> wherry.v1.RelayRequest
 	5,  // 26: wherry.v1.Nodes.LeaveServices:input_type -> wherry.v1.LeaveServicesRequest
-	0,  // 27: wherry.v1.PeerImages.FindImage:input_type -> wherry.v1.FindImageRequest
-	3,  // 28: wherry.v1.PeerImages.FetchBlob:input_type -> wherry.v1.FetchBlobRequest
-	17, // 29: wherry.v1.Nodes.Session:output_type -> wherry.v1.SessionResponse
-	26, // 30: wherry.v1.Nodes.Tunnel:output_type -> wherry.v1.TunnelResponse
-	9,  // 31: wherry.v1.Nodes.Relay:output_type -> wherry.v1.RelayResponse
-	6,  // 32: wherry.v1.Nodes.LeaveServices:output_type -> wherry.v1.LeaveServicesResponse
-	1,  // 33: wherry.v1.PeerImages.FindImage:output_type -> wherry.v1.FindImageResponse
-	4,  // 34: wherry.v1.PeerImages.FetchBlob:output_type -> wherry.v1.FetchBlobResponse
-	29, // [29:35] is the sub-list for method output_type
-	23, // [23:29] is the sub-list for method input_type
+	7,  // 27: wherry.v1.Nodes.ChangeReplica:input_type -> wherry.v1.ChangeReplicaRequest
+	9,  // 28: wherry.v1.Nodes.ReportReplica:input_type -> wherry.v1.ReportReplicaRequest
+	0,  // 29: wherry.v1.PeerImages.FindImage:input_type -> wherry.v1.FindImageRequest
+	3,  // 30: wherry.v1.PeerImages.FetchBlob:input_type -> wherry.v1.FetchBlobRequest
+	21, // 31: wherry.v1.Nodes.Session:output_type -> wherry.v1.SessionResponse
+	30, // 32: wherry.v1.Nodes.Tunnel:output_type -> wherry.v1.TunnelResponse
+	13, // 33: wherry.v1.Nodes.Relay:output_type -> wherry.v1.RelayResponse
+	6,  // 34: wherry.v1.Nodes.LeaveServices:output_type -> wherry.v1.LeaveServicesResponse
+	8,  // 35: wherry.v1.Nodes.ChangeReplica:output_type -> wherry.v1.ChangeReplicaResponse
+	10, // 36: wherry.v1.Nodes.ReportReplica:output_type -> wherry.v1.ReportReplicaResponse
+	1,  // 37: wherry.v1.PeerImages.FindImage:output_type -> wherry.v1.FindImageResponse
+	4,  // 38: wherry.v1.PeerImages.FetchBlob:output_type -> wherry.v1.FetchBlobResponse
+	31, // [31:39] is the sub-list for method output_type
+	23, // [23:31] is the sub-list for method input_type
 	23, // [23:23] is the sub-list for extension type_name
 	23, // [23:23] is the sub-list for extension extendee
 	0,  // [0:23] is the sub-list for field type_name
@@ -2039,7 +2316,7 @@ func file_wherry_v1_nodes_proto_init() {
 		return
 	}
 	file_wherry_v1_status_proto_init()
-	file_wherry_v1_nodes_proto_msgTypes[10].OneofWrappers = []any{
+	file_wherry_v1_nodes_proto_msgTypes[14].OneofWrappers = []any{
 		(*SessionRequest_Hello)(nil),
 		(*SessionRequest_Heartbeat)(nil),
 		(*SessionRequest_PodStatus)(nil),
@@ -2047,7 +2324,7 @@ func file_wherry_v1_nodes_proto_init() {
 		(*SessionRequest_RulesApplied)(nil),
 		(*SessionRequest_Event)(nil),
 	}
-	file_wherry_v1_nodes_proto_msgTypes[17].OneofWrappers = []any{
+	file_wherry_v1_nodes_proto_msgTypes[21].OneofWrappers = []any{
 		(*SessionResponse_Welcome)(nil),
 		(*SessionResponse_Delta)(nil),
 		(*SessionResponse_StatusAck)(nil),
@@ -2060,7 +2337,7 @@ func file_wherry_v1_nodes_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_nodes_proto_rawDesc), len(file_wherry_v1_nodes_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   28,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

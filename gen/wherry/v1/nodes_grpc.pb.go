@@ -23,6 +23,8 @@ const (
 	Nodes_Tunnel_FullMethodName        = "/wherry.v1.Nodes/Tunnel"
 	Nodes_Relay_FullMethodName         = "/wherry.v1.Nodes/Relay"
 	Nodes_LeaveServices_FullMethodName = "/wherry.v1.Nodes/LeaveServices"
+	Nodes_ChangeReplica_FullMethodName = "/wherry.v1.Nodes/ChangeReplica"
+	Nodes_ReportReplica_FullMethodName = "/wherry.v1.Nodes/ReportReplica"
 )
 
 // NodesClient is the client API for Nodes service.
@@ -46,6 +48,13 @@ type NodesClient interface {
 	// LeaveServices returns when no connected node sends new connections for a
 	// Service to a pod that ends. Its containers may then be stopped.
 	LeaveServices(ctx context.Context, in *LeaveServicesRequest, opts ...grpc.CallOption) (*LeaveServicesResponse, error)
+	// ChangeReplica changes the record of a replicated volume by compare-and-set.
+	// Only an answer without a refusal means that this call has made the change.
+	// After an error, the change may still be committed.
+	ChangeReplica(ctx context.Context, in *ChangeReplicaRequest, opts ...grpc.CallOption) (*ChangeReplicaResponse, error)
+	// ReportReplica stores what the caller says about its copy of a replicated
+	// volume. It does not change the record.
+	ReportReplica(ctx context.Context, in *ReportReplicaRequest, opts ...grpc.CallOption) (*ReportReplicaResponse, error)
 }
 
 type nodesClient struct {
@@ -102,6 +111,26 @@ func (c *nodesClient) LeaveServices(ctx context.Context, in *LeaveServicesReques
 	return out, nil
 }
 
+func (c *nodesClient) ChangeReplica(ctx context.Context, in *ChangeReplicaRequest, opts ...grpc.CallOption) (*ChangeReplicaResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ChangeReplicaResponse)
+	err := c.cc.Invoke(ctx, Nodes_ChangeReplica_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *nodesClient) ReportReplica(ctx context.Context, in *ReportReplicaRequest, opts ...grpc.CallOption) (*ReportReplicaResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReportReplicaResponse)
+	err := c.cc.Invoke(ctx, Nodes_ReportReplica_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // NodesServer is the server API for Nodes service.
 // All implementations must embed UnimplementedNodesServer
 // for forward compatibility.
@@ -123,6 +152,13 @@ type NodesServer interface {
 	// LeaveServices returns when no connected node sends new connections for a
 	// Service to a pod that ends. Its containers may then be stopped.
 	LeaveServices(context.Context, *LeaveServicesRequest) (*LeaveServicesResponse, error)
+	// ChangeReplica changes the record of a replicated volume by compare-and-set.
+	// Only an answer without a refusal means that this call has made the change.
+	// After an error, the change may still be committed.
+	ChangeReplica(context.Context, *ChangeReplicaRequest) (*ChangeReplicaResponse, error)
+	// ReportReplica stores what the caller says about its copy of a replicated
+	// volume. It does not change the record.
+	ReportReplica(context.Context, *ReportReplicaRequest) (*ReportReplicaResponse, error)
 	mustEmbedUnimplementedNodesServer()
 }
 
@@ -144,6 +180,12 @@ func (UnimplementedNodesServer) Relay(context.Context, *RelayRequest) (*RelayRes
 }
 func (UnimplementedNodesServer) LeaveServices(context.Context, *LeaveServicesRequest) (*LeaveServicesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method LeaveServices not implemented")
+}
+func (UnimplementedNodesServer) ChangeReplica(context.Context, *ChangeReplicaRequest) (*ChangeReplicaResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ChangeReplica not implemented")
+}
+func (UnimplementedNodesServer) ReportReplica(context.Context, *ReportReplicaRequest) (*ReportReplicaResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReportReplica not implemented")
 }
 func (UnimplementedNodesServer) mustEmbedUnimplementedNodesServer() {}
 func (UnimplementedNodesServer) testEmbeddedByValue()               {}
@@ -216,6 +258,42 @@ func _Nodes_LeaveServices_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Nodes_ChangeReplica_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ChangeReplicaRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodesServer).ChangeReplica(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Nodes_ChangeReplica_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodesServer).ChangeReplica(ctx, req.(*ChangeReplicaRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Nodes_ReportReplica_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReportReplicaRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(NodesServer).ReportReplica(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Nodes_ReportReplica_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(NodesServer).ReportReplica(ctx, req.(*ReportReplicaRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Nodes_ServiceDesc is the grpc.ServiceDesc for Nodes service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -230,6 +308,14 @@ var Nodes_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "LeaveServices",
 			Handler:    _Nodes_LeaveServices_Handler,
+		},
+		{
+			MethodName: "ChangeReplica",
+			Handler:    _Nodes_ChangeReplica_Handler,
+		},
+		{
+			MethodName: "ReportReplica",
+			Handler:    _Nodes_ReportReplica_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

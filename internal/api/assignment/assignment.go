@@ -15,6 +15,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -48,9 +49,9 @@ type Kind struct {
 	// Names returns the keys of the objects to which obj refers, such as a pod's ConfigMaps. It is nil
 	// for kinds without references.
 	Names func(obj api.Object) []api.Key
-	// On returns the name of an additional node, besides the audience To, that receives the object and
-	// may change it, such as the node with a volume's data. It is nil if the kind has no such node.
-	On func(obj api.Object) string
+	// On returns additional nodes, besides the audience To, that receive the object, such as the nodes with a
+	// volume's data. Admission decides what they may change. It is nil if the kind has no such nodes.
+	On func(obj api.Object) []string
 
 	typeURL   string
 	all, some selection
@@ -63,7 +64,7 @@ var table = newIndex(
 	Kind{Resource: "namespaces", New: empty[corev1.Namespace], Fields: []string{"metadata.name", "metadata.uid"}},
 	Kind{Resource: "nodes", New: empty[corev1.Node], Fields: []string{
 		"metadata.name", "metadata.uid", "spec.podCIDR", "spec.podCIDRs", "status.addresses",
-		"metadata.annotations[" + MACAddresses + "]",
+		"metadata.annotations[" + MACAddresses + "]", "metadata.annotations[" + claims.ReplicaKey + "]",
 	}},
 	Kind{Resource: "services", New: empty[corev1.Service], Fields: []string{
 		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.creationTimestamp",

@@ -46,12 +46,12 @@ func claimNames(c *corev1.PersistentVolumeClaim) []api.Key {
 	return []api.Key{{Resource: "persistentvolumes", Name: c.Spec.VolumeName}}
 }
 
-// volumeOn returns the node with the data of a volume of the built-in driver.
-func volumeOn(obj api.Object) string {
+// volumeOn returns the nodes with the data of a volume of the built-in driver.
+func volumeOn(obj api.Object) []string {
 	if v, ok := obj.(*corev1.PersistentVolume); ok {
-		return claims.Home(v)
+		return claims.Holders(v)
 	}
-	return ""
+	return nil
 }
 
 // volumeNames returns the Secrets that a volume names for its driver.

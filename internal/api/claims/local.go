@@ -65,12 +65,16 @@ func LocalNode(v *corev1.PersistentVolume) string {
 	return ""
 }
 
-// LocalUsage returns the total size of the built-in driver's volumes on each node, in bytes.
+// LocalUsage returns the total size of the built-in driver's volumes on each node, in bytes. A replicated volume counts on
+// both of its nodes.
 func LocalUsage(volumes iter.Seq[*corev1.PersistentVolume]) map[string]int64 {
 	used := map[string]int64{}
 	for v := range volumes {
 		if node := LocalNode(v); node != "" {
 			used[node] += v.Spec.Capacity.Storage().Value()
+		}
+		if r, _ := ReplicationOf(v); r.Secondary != "" {
+			used[r.Secondary] += v.Spec.Capacity.Storage().Value()
 		}
 	}
 	return used
@@ -104,8 +108,9 @@ func LocalRefusal(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim
 	switch {
 	case ptr.Deref(class.VolumeBindingMode, "") != storagev1.VolumeBindingWaitForFirstConsumer:
 		return fmt.Sprintf("class %q must have volumeBindingMode WaitForFirstConsumer, since its volumes are on one node", class.Name)
-	case len(class.Parameters) > 0:
-		return fmt.Sprintf("class %q has parameters, which provisioner %s does not support", class.Name, LocalDriver)
+	case len(class.Parameters) > 1, len(class.Parameters) == 1 && class.Parameters[ReplicasParameter] != "1" && !Replicates(class):
+		return fmt.Sprintf(`class %q has parameters that provisioner %s does not support: it has only %s, which is "1" or "2"`,
+			class.Name, LocalDriver, ReplicasParameter)
 	case ModeOf(c.Spec.VolumeMode) == corev1.PersistentVolumeBlock:
 		return fmt.Sprintf("class %q does not support volumeMode Block, since a pod could reach other volumes through a loop device: "+
 			"use Filesystem, or a PersistentVolume with a disk of its own", class.Name)

@@ -55,6 +55,8 @@ var valueRules = func() map[string]valueRule {
 		{matching(128<<10, `(\d{1,5}/(TCP|UDP|SCTP),?)*`), assignment.PortsInUse},
 		{matching(8<<10, `[0-9a-f:,]*`), assignment.MACAddresses},
 		{matching(256, `[ -~]*`), claims.NoTrash},
+		{matching(512, `[ -~]*`), claims.ReplicaSupport},
+		{matching(44, `([A-Za-z0-9+/]{43}=)?`), claims.ReplicaKey},
 		{matching(64<<10, `\{\PC*\}`), assignment.CSINodeIDs},
 		{matching(4, `true`), claims.HasData},
 		{matching(45, `[0-9a-fA-F.:]*`), "PodStatus.hostIP PodStatus.podIP HostIP.ip PodIP.ip"},

@@ -2,6 +2,7 @@ package authz
 
 import (
 	"fmt"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
@@ -136,7 +137,7 @@ func (z *Authorizer) keeps(node string, key api.Key) bool {
 		return false
 	}
 	obj := snap.Lookup(key)
-	return obj != nil && on(obj) == node
+	return obj != nil && slices.Contains(on(obj), node)
 }
 
 // podsName reports whether a pod of the node names the object, directly or

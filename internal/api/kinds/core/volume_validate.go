@@ -39,6 +39,7 @@ func validateVolume(v *corev1.PersistentVolume) field.ErrorList {
 	}
 	c.add(validateVolumeSource(s, at)...)
 	c.add(claims.ValidateTransfer(v)...)
+	c.add(claims.ValidateReplication(v)...)
 	if s.HostPath != nil && path.Clean(s.HostPath.Path) == "/" && s.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRecycle {
 		c.add(field.Forbidden(at.Child("persistentVolumeReclaimPolicy"), "may not be 'recycle' for a hostPath mount of '/'"))
 	}
@@ -144,7 +145,7 @@ func (v *serviceCheck) csi(s *corev1.CSIPersistentVolumeSource, at *field.Path) 
 // validateVolumeUpdate refuses changes of the source, the volume mode and the
 // node affinity.
 func validateVolumeUpdate(v, old *corev1.PersistentVolume) field.ErrorList {
-	var errs field.ErrorList
+	errs := claims.ValidateReplicationUpdate(v, old)
 	is := v.Spec.PersistentVolumeSource.DeepCopy()
 	if c, had := is.CSI, old.Spec.CSI; c != nil && had != nil && had.ControllerExpandSecretRef == nil {
 		c.ControllerExpandSecretRef = nil // the reference may be added later
@@ -160,7 +161,10 @@ func validateVolumeUpdate(v, old *corev1.PersistentVolume) field.ErrorList {
 	// A volume of the built-in driver may be moved, but its annotations must still say where the data are.
 	transfer := claims.TransferOf(v)
 	restores := transfer.Kind == claims.Restore && transfer.Active()
-	moves := claims.LocalNode(v) != "" && (claims.Home(v) == claims.Home(old) || restores)
+	// The affinity follows the record, except when a volume becomes replicated: a restore may have lost the earlier record.
+	r, replicated := claims.ReplicationOf(v)
+	followsRecord := replicated && (claims.Replicated(old) || r.Unverified != 0)
+	moves := claims.LocalNode(v) != "" && (claims.Home(v) == claims.Home(old) || restores || followsRecord)
 	if old.Spec.NodeAffinity != nil && !moves && !sameAffinity(v.Spec.NodeAffinity, old.Spec.NodeAffinity) {
 		errs = append(errs, field.Invalid(field.NewPath("nodeAffinity"), v.Spec.NodeAffinity,
 			"field is immutable, except for updating from beta label to GA"))
