@@ -18,9 +18,9 @@ const (
 	// HasData marks a volume that has been used. If the data is missing, the node must not create
 	// an empty volume instead.
 	HasData = LocalDriver + "/has-data"
-	// Copies lists, comma-separated, the nodes that may hold a copy of the data after a move. Every copy
-	// outside Home is obsolete. CopiesFinalizer blocks the volume's deletion until the obsolete copies are
-	// removed.
+	// Copies lists, comma-separated, the nodes that may hold a copy of the data, because of a move or of
+	// replication. FormerCopies are obsolete. CopiesFinalizer blocks the volume's deletion until the copies
+	// outside Home are in the trash.
 	Copies          = LocalDriver + "/copies"
 	CopiesFinalizer = LocalDriver + "/copies"
 	// NoTrash is the Node annotation that says why the node would not keep the data of a deleted volume.
@@ -49,6 +49,8 @@ const (
 	MovedSuffix = "-moved"
 	// ReplacedSuffix marks other data of the volume that the target of a move had.
 	ReplacedSuffix = "-replaced"
+	// ReplicaSuffix marks the copy of a former secondary.
+	ReplicaSuffix = "-second-copy"
 )
 
 // Renamed returns a copy of v whose claim's name has a suffix.
@@ -80,7 +82,7 @@ func SetCopies(v *corev1.PersistentVolume, nodes []string) {
 	v.Finalizers = append(v.Finalizers, CopiesFinalizer)
 }
 
-// CopiesOf returns the nodes that may have copies of a volume's data because of a move.
+// CopiesOf returns the nodes that may have copies of a volume's data because of a move or of replication.
 func CopiesOf(v *corev1.PersistentVolume) []string {
 	if v.Annotations[Copies] == "" {
 		return nil

@@ -149,9 +149,17 @@ func (r Replication) SecondaryReady(secondary *corev1.Node) bool {
 	})
 }
 
-// Forced returns a copy of a replicated volume whose primary is the given node, although that may lose writes.
+// Forced returns a copy of a replicated volume whose primary is the given node, although that may lose writes. If that
+// node is not the secondary, the volume has no secondary afterwards, and both copies are former copies.
 func Forced(v *corev1.PersistentVolume, node string) (*corev1.PersistentVolume, error) {
 	r, _ := ReplicationOf(v)
+	if node != r.Primary && TransferOf(v).tiedToPrimary() {
+		v = GiveUp(v, "node "+node+" was promoted by force")
+	}
+	if Replicated(v) && node != "" && !r.Has(node) {
+		r.Record = r.OnlyOn(node)
+		return WithReplication(v, r), nil
+	}
 	record, err := r.Apply(replicas.Change{Kind: replicas.Force, Epoch: r.Epoch, Target: node}, false)
 	if err != nil {
 		return nil, err

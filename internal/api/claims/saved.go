@@ -16,6 +16,9 @@ const (
 	SavedClaim = LocalDriver + "/claim"
 	// Replaced marks a volume whose claim was given other data by an undelete.
 	Replaced = LocalDriver + "/replaced"
+	// WasReplicated marks the description of data, or the claim in a backup, whose volume was replicated. The
+	// class does not tell that of a converted claim.
+	WasReplicated = LocalDriver + "/was-replicated"
 	// DataSize is the annotation with the bytes that a volume takes on the disk, in a node's list of
 	// deleted volumes.
 	DataSize = LocalDriver + "/data-size"
@@ -89,10 +92,13 @@ func SavedClaimOf(v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
 // brought back when the volume is gone.
 func Description(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 	d := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{UID: v.UID}, Spec: v.Spec}
-	for _, key := range []string{SavedClaim, TransferAnnotation, Replaced} {
+	for _, key := range []string{SavedClaim, TransferAnnotation, Replaced, WasReplicated} {
 		if value, has := v.Annotations[key]; has {
 			metav1.SetMetaDataAnnotation(&d.ObjectMeta, key, value)
 		}
+	}
+	if Replicated(v) {
+		metav1.SetMetaDataAnnotation(&d.ObjectMeta, WasReplicated, "true")
 	}
 	return d
 }

@@ -13,81 +13,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 )
 
-// TransferAnnotation holds the last request for a volume's data (move, copy, import, restore, revert or undelete)
-// and its state, as JSON. Pods wait while the data are Arriving.
+// TransferAnnotation holds the last request for a volume's data (move, copy, import, restore, revert, undelete
+// or conversion) and its state, as JSON. Pods wait while the data are Arriving.
 const TransferAnnotation = LocalDriver + "/transfer"
-
-// TransferKind says where the data of a transfer come from.
-type TransferKind string
-
-// The kinds of transfers.
-const (
-	Move     TransferKind = "Move"     // from another node
-	Copy     TransferKind = "Copy"     // from another volume, or from a VolumeSnapshot
-	Import   TransferKind = "Import"   // from an archive that a client uploads
-	Restore  TransferKind = "Restore"  // from a backup
-	Revert   TransferKind = "Revert"   // from a VolumeSnapshot on the same node
-	Undelete TransferKind = "Undelete" // from the node's trash, or from retained data
-)
-
-// TransferState is the step at which a transfer is.
-type TransferState string
-
-// The states of transfers.
-const (
-	Claiming   TransferState = "Claiming"   // the claim is created and bound to the volume
-	Evicting   TransferState = "Evicting"   // the pods that use the claim are evicted
-	Moving     TransferState = "Moving"     // the data are copied from the former node
-	Copying    TransferState = "Copying"    // the data are copied from the source volume
-	Receiving  TransferState = "Receiving"  // the client uploads an archive to the node
-	Restoring  TransferState = "Restoring"  // the backup scheduler has the node restore a snapshot
-	Reverting  TransferState = "Reverting"  // the node replaces the data by those of a VolumeSnapshot
-	Undeleting TransferState = "Undeleting" // the node takes the data out of its trash
-	Replacing  TransferState = "Replacing"  // the claim that has taken the name is deleted
-	Removing   TransferState = "Removing"   // a new volume got no data, and is deleted
-	Done       TransferState = "Done"
-	Failed     TransferState = "Failed"
-)
-
-// transition is a row of the table of states.
-type transition struct {
-	kind  TransferKind
-	state TransferState
-	// next follows when the step is complete, and undo when it is given up.
-	next, undo TransferState
-}
-
-// transitions is the table of states. A transfer begins at the first row of its kind. Every step can be
-// repeated, so it does not matter who is killed between a step and the write that records it.
-var transitions = []transition{
-	{Move, Evicting, Moving, Failed},
-	{Move, Moving, Done, Failed},
-
-	{Copy, Copying, Done, Failed},
-
-	{Import, Evicting, Receiving, Failed},
-	{Import, Receiving, Claiming, Removing},
-	{Import, Claiming, Done, Failed},
-
-	{Restore, Claiming, Evicting, Removing},
-	{Restore, Evicting, Restoring, Failed},
-	{Restore, Restoring, Done, Failed},
-
-	{Revert, Reverting, Done, Failed},
-
-	{Undelete, Undeleting, Replacing, Removing},
-	{Undelete, Replacing, Claiming, Failed},
-	{Undelete, Claiming, Evicting, Failed},
-	{Undelete, Evicting, Done, Failed},
-}
-
-// replaceable lists, for each kind of request, the kinds of unfinished transfers that it may replace.
-var replaceable = map[TransferKind][]TransferKind{
-	Move:     {Move},
-	Import:   {Import},
-	Restore:  {Move, Copy, Restore, Revert, Undelete},
-	Undelete: {Copy, Restore, Undelete},
-}
 
 // maxProblem limits Transfer.Problem, which may quote a node, in bytes.
 const maxProblem = 2000
@@ -101,6 +29,11 @@ type Transfer struct {
 
 	// From is the node that has the data during a Move. Begin sets it.
 	From string `json:"from,omitempty"`
+	// To is the node that must be the primary of a replicated volume for a Handover or a Revert. Begin sets it.
+	To string `json:"to,omitempty"`
+	// Replicate makes the volume replicated before it gets its data. Secondary may name the node for the second copy.
+	Replicate bool   `json:"replicate,omitempty"`
+	Secondary string `json:"secondary,omitempty"`
 	// Source is the volume that a Copy reads.
 	Source string `json:"source,omitempty"`
 	// Content is the VolumeSnapshotContent that a Revert reads, or a Copy without Source.
@@ -157,6 +90,8 @@ func ValidateTransfer(v *corev1.PersistentVolume) field.ErrorList {
 		problem = "must have an id"
 	case !known && t.Active() && t.State != Removing:
 		problem = fmt.Sprintf("a transfer of kind %q has no state %q", t.Kind, t.State)
+	case MovingFrom(v) != "" && Replicated(v):
+		problem = "a replicated volume moves by a transfer of kind " + string(Handover)
 	case t.skips(): // admission asks for rights by the request's fields, not by its state
 		problem = fmt.Sprintf("the request does not ask for the state %q", t.State)
 	default:
@@ -169,6 +104,12 @@ func ValidateTransfer(v *corev1.PersistentVolume) field.ErrorList {
 // Overwrites reports whether the transfer replaces the data below the pods that it evicts. It is given up if
 // a pod cannot be evicted, or it would replace the data whenever the pods stop next.
 func (t Transfer) Overwrites() bool { return t.Kind == Restore || t.Kind == Import }
+
+// BringsData reports whether the transfer is active and gives the volume other data. Meanwhile the node must not create an
+// empty image, and a missing image is no fault.
+func (t Transfer) BringsData() bool {
+	return t.Active() && slices.Contains([]TransferKind{Copy, Import, Restore, Revert, Undelete}, t.Kind)
+}
 
 // Active reports whether the transfer has begun and not ended.
 func (t Transfer) Active() bool { return t.ID != "" && t.State != Done && t.State != Failed }
@@ -201,6 +142,10 @@ func (t Transfer) skips() bool {
 		return !t.Evict
 	case Moving:
 		return t.From == ""
+	case Syncing, Promoting:
+		return t.To == ""
+	case Replicating:
+		return !t.Replicate
 	case Undeleting:
 		return !t.Trash
 	case Replacing:
@@ -234,7 +179,12 @@ func with(v *corev1.PersistentVolume, t Transfer) *corev1.PersistentVolume {
 
 // Begin returns a copy of v with a new transfer, which brings the data to a node. Only a Move, and a Restore
 // of a volume whose node is lost, may name another node than Home. A Move to Home cancels an unfinished Move.
+//
+// For a replicated volume, a Move becomes a Handover, and a Revert may name another node too.
 func Begin(v *corev1.PersistentVolume, node string, t Transfer) (*corev1.PersistentVolume, error) {
+	if t.Kind == Move && Replicated(v) {
+		t.Kind = Handover
+	}
 	if old := TransferOf(v); old.activity() != "" {
 		if old.State == Removing || !slices.Contains(replaceable[t.Kind], old.Kind) {
 			return nil, fmt.Errorf("volume %s is %s", v.Name, old.activity())
@@ -244,21 +194,34 @@ func Begin(v *corev1.PersistentVolume, node string, t Transfer) (*corev1.Persist
 	if first < 0 {
 		return nil, fmt.Errorf("unknown kind of transfer %q", t.Kind)
 	}
-	home := Home(v)
 	t.ID = rand.Text()
+	if Replicated(v) {
+		return beginReplicated(v, node, t, transitions[first].state)
+	}
+	if t.Kind == Handover || t.Kind == Unreplicate && !TransferOf(v).replicates() {
+		return nil, fmt.Errorf("volume %s is not replicated", v.Name)
+	}
+	t.Replicate = t.Kind != Unreplicate && (t.Replicate || t.Kind == Replicate || TransferOf(v).replicates())
+	home := Home(v)
 	if t.Kind == Move && node != home {
 		t.From = home
 	}
-	next := with(v, t.enter(transitions[first].state))
+	next := requested(v, t, transitions[first].state)
 	next.Spec.NodeAffinity = OnHost(node)
-	switch t.Kind {
-	case Move:
+	if t.Kind == Move {
 		SetCopies(next, append(CopiesOf(v), home, node))
-	case Copy, Restore, Undelete: // whatever becomes of the request, pods must not get an empty volume
-		next.Annotations[HasData] = "true"
-	case Import, Revert: // if it fails, the volume is as it was
 	}
 	return next, nil
+}
+
+// requested returns a copy of v with a new transfer in its first state.
+func requested(v *corev1.PersistentVolume, t Transfer, first TransferState) *corev1.PersistentVolume {
+	next := with(v, t.enter(first))
+	// Whatever becomes of these requests, pods must not get an empty volume. After any other failure, the volume is as it was.
+	if t.Kind == Copy || t.Kind == Restore || t.Kind == Undelete {
+		next.Annotations[HasData] = "true"
+	}
+	return next
 }
 
 // Advance returns a copy of v whose transfer has completed its present step.
@@ -328,6 +291,9 @@ func Arriving(v *corev1.PersistentVolume) string {
 		// The data are there, and a PodDisruptionBudget allows the next eviction only when a new pod is ready.
 		return ""
 	}
+	if t.State == Syncing {
+		return ""
+	}
 	return t.activity()
 }
 
@@ -353,6 +319,12 @@ func (t Transfer) activity() string {
 		return "being restored from a backup"
 	case Revert:
 		return "being reverted to a snapshot"
+	case Replicate:
+		return "being converted to a replicated volume"
+	case Unreplicate:
+		return "being converted to a local volume"
+	case Handover:
+		return fmt.Sprintf("being moved to node %q", t.To)
 	default:
 		return "being undeleted"
 	}

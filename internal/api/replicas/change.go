@@ -41,6 +41,8 @@ const (
 	Want Kind = "Want"
 	// Replace names another secondary.
 	Replace Kind = "Replace"
+	// Drop leaves the primary without a secondary.
+	Drop Kind = "Drop"
 	// Force makes either node the primary. It may lose writes, so only a person asks for it.
 	Force Kind = "Force"
 )
@@ -101,6 +103,8 @@ func (r Record) Apply(c Change, secondaryReady bool) (Record, error) {
 		r = r.degraded()
 		r.Secondary = c.Target
 		r.Rejected = false
+	case Drop:
+		return r.OnlyOn(r.Primary), nil
 	case Force:
 		if c.Target == r.Secondary {
 			r = r.swapped()
@@ -138,7 +142,7 @@ func (r Record) authorizes(c Change) bool {
 		return secondary
 	case Verify:
 		return primary || secondary
-	case Want, Replace, Force:
+	case Want, Replace, Drop, Force:
 		return c.Node == ""
 	}
 	return false
@@ -150,7 +154,7 @@ func (r Record) refusal(c Change, secondaryReady bool) string {
 	switch {
 	case r.Unverified != 0 && c.Kind != Verify && c.Kind != Force:
 		return "the control plane was restored, and waits for both nodes"
-	case r.Failed && (continues || c.Kind == Synced || c.Kind == Replace):
+	case r.Failed && (continues || c.Kind == Synced || c.Kind == Replace || c.Kind == Drop):
 		return "the primary's disk has failed, and its copy may lack writes"
 	case r.InSync && secondaryReady && c.Kind == Start:
 		return "the secondary is in sync, and takes over"

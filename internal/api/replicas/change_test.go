@@ -45,6 +45,7 @@ func TestApply(t *testing.T) {
 		{"Promote", failed(wanted), Change{Kind: Promote, Node: "b"}, swapped},
 		{"Want", inSync, Change{Kind: Want}, wanted},
 		{"Replace", rejected(wanted), Change{Kind: Replace, Target: "c"}, Record{Primary: "a", Secondary: "c"}},
+		{"Drop", rejected(wanted), Change{Kind: Drop}, Record{Primary: "a"}},
 		{"Force of the secondary", failed(rejected(joined)), Change{Kind: Force, Target: "b"}, swapped},
 		{"Force of the primary", failed(inSync), Change{Kind: Force, Target: "a"}, degraded},
 	} {
@@ -92,6 +93,7 @@ func TestRefusals(t *testing.T) {
 		{"Alone after Fail", failed(degraded), Change{Kind: Alone, Node: "a"}},
 		{"Synced after Fail", failed(joined), Change{Kind: Synced, Node: "a"}},
 		{"Replace after Fail", failed(degraded), Change{Kind: Replace, Target: "c"}},
+		{"Drop after Fail", failed(inSync), Change{Kind: Drop}},
 		{"Synced without Join", degraded, Change{Kind: Synced, Node: "a"}},
 		{"Join while in sync", inSync, Change{Kind: Join, Node: "b", Secret: "t"}},
 		{"Join without a secret", joined, Change{Kind: Join, Node: "b"}},
@@ -145,6 +147,15 @@ func TestVerify(t *testing.T) {
 	}
 	if diff := cmp.Diff(Record{Epoch: 100, Primary: "c", Secondary: "a"}, r); diff != "" {
 		t.Errorf("verified record (-want +got):\n%s", diff)
+	}
+}
+
+func TestOnlyOn(t *testing.T) {
+	if got, want := failed(wanted).OnlyOn("c"), (Record{Epoch: 8, Primary: "c"}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	if got, want := inSync.Restored(100).OnlyOn("a"), (Record{Epoch: 100, Primary: "a"}); got != want {
+		t.Errorf("after a restore: got %+v, want %+v", got, want)
 	}
 }
 

@@ -47,6 +47,12 @@ func (r Record) Restored(epoch uint64) Record {
 	return r
 }
 
+// OnlyOn returns the next record of a volume that keeps only the data on a node, whatever the other copies have. Like Force, it
+// is a person's decision.
+func (r Record) OnlyOn(node string) Record {
+	return Record{Epoch: r.Epoch, Unverified: r.Unverified, Primary: node}.advanced()
+}
+
 // Awaits reports whether the record waits for node's Verify.
 func (r Record) Awaits(node string) bool {
 	return r.Unverified != 0 && node != "" && (node == r.Primary && !r.PrimaryVerified || node == r.Secondary && !r.SecondaryVerified)

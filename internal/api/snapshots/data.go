@@ -163,12 +163,13 @@ func (d Data) Fits(v *corev1.PersistentVolume) error {
 	return nil
 }
 
-// CheckRevert returns an error unless the data can replace the present data of a volume.
+// CheckRevert returns an error unless the data can replace the present data of a volume. The revert of a replicated volume
+// makes the snapshot's node the primary first.
 func (d Data) CheckRevert(v *corev1.PersistentVolume) error {
 	if err := d.Fits(v); err != nil {
 		return err
 	}
-	if ref := v.Spec.ClaimRef; claims.Home(v) != d.Node {
+	if ref := v.Spec.ClaimRef; claims.Home(v) != d.Node && !claims.Replicated(v) {
 		return fmt.Errorf("the snapshot is on node %[1]s, but claim %[2]s is not: run `wherry -n %[3]s volume move %[2]s %[1]s` "+
 			"first, or restore the snapshot into a new claim by spec.dataSource", d.Node, ref.Name, ref.Namespace)
 	}

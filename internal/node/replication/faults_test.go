@@ -150,6 +150,12 @@ var replacement = global("the secondary is replaced", func(t *transition) bool {
 	return t.commit(replicas.Change{Kind: replicas.Replace, Epoch: t.record.Epoch, Target: t.facts().Spare}, "the controller's ")
 })
 
+// drop is the first step of the conversion to a local volume. The controller then adds a secondary again, as after a conversion
+// that was given up.
+var drop = global("the secondary is dropped", func(t *transition) bool {
+	return t.commit(replicas.Change{Kind: replicas.Drop, Epoch: t.record.Epoch}, "the controller's ")
+})
+
 // atRest allows faults only after the volume has recovered from the earlier faults, which shortens a search.
 func atRest(f faults) faults {
 	var limited faults
