@@ -84,7 +84,7 @@ func ValidateReplicationUpdate(v, old *corev1.PersistentVolume) field.ErrorList 
 		return nil
 	case is.Epoch < was.Epoch:
 		problem = fmt.Sprintf("the epoch may not fall from %d to %d: read the volume again", was.Epoch, is.Epoch)
-	case is.ID != was.ID && !verifies:
+	case is.ID != was.ID && was.Unverified == 0:
 		problem = "the id is immutable"
 	case is.Epoch == was.Epoch && is.Record != was.Record && !verifies:
 		problem = "a change of the record must raise the epoch"
