@@ -17,7 +17,7 @@ import (
 
 // Fixtures returns the objects that every cluster has, except for the roles: namespaces, the
 // Services of the API and of DNS, priority classes, an APIService for each served group and
-// version except metrics, the range of Service addresses, and the StorageClass of volumes on the nodes' disks.
+// version except metrics, the range of Service addresses, and the StorageClasses of volumes on the nodes' disks.
 func Fixtures(cfg Config) []api.Object {
 	var all []api.Object
 	for _, name := range namespaces {
@@ -36,7 +36,7 @@ func Fixtures(cfg Config) []api.Object {
 		seen[k.APIVersion()] = true
 		all = append(all, apiregistration.Local(k.Group, k.Version, kinds.Priority(k.Group), kinds.VersionPriority(k.Group, k.Version)))
 	}
-	return append(all, localClass(), &networkingv1.ServiceCIDR{
+	return append(all, localClass(), replicatedClass(), &networkingv1.ServiceCIDR{
 		ObjectMeta: metav1.ObjectMeta{Name: alloc.DefaultServiceCIDR},
 		Spec:       networkingv1.ServiceCIDRSpec{CIDRs: cfg.Alloc.ServiceRanges().Strings()},
 	})
@@ -53,4 +53,12 @@ func localClass() *storagev1.StorageClass {
 		ReclaimPolicy:     ptr.To(corev1.PersistentVolumeReclaimDelete),
 		VolumeBindingMode: ptr.To(storagev1.VolumeBindingWaitForFirstConsumer),
 	}
+}
+
+// replicatedClass returns the StorageClass whose volumes have copies on two nodes.
+func replicatedClass() *storagev1.StorageClass {
+	class := localClass()
+	class.ObjectMeta = metav1.ObjectMeta{Name: claims.ReplicatedClass}
+	class.Parameters = map[string]string{claims.ReplicasParameter: "2"}
+	return class
 }
