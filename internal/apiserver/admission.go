@@ -40,6 +40,7 @@ func (s *serverPlugins) chain(reviewed bool) admission.Chain {
 		admission.Plugin{Name: "RoleEscalation", Admit: admission.Only(s.mayGrant)},
 		admission.UserNamespaces(),
 		admission.RollbackRecords(),
+		admission.ReplicationRecords(),
 		admission.SupportedFields(),
 		admission.Plugin{Name: "Validation", Admit: admission.Only(valid)},
 		admission.Plugin{Name: "ServiceFamilies", Admit: admission.Only(s.families)},

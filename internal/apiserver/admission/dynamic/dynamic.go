@@ -55,7 +55,7 @@ func (p *Plugins) Validating() admission.Plugin {
 // requests skip the plug-in.
 func (p *Plugins) wanted(hooks, policies, bindings string) func(r *admission.Request) bool {
 	return func(r *admission.Request) bool {
-		if r.Snapshot.Count(hooks, "") == 0 && r.Snapshot.Count(bindings, "") == 0 || exempt(r.Kind) {
+		if r.Snapshot.Count(hooks, "") == 0 && r.Snapshot.Count(bindings, "") == 0 || exempt(r.Kind) || admission.FailsOver(r) {
 			return false
 		}
 		asked := newRequest(r)

@@ -1,0 +1,73 @@
+package admission
+
+import (
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+)
+
+// ReplicaCalls is the user as which the control plane stores what nodes ask for by Nodes/ChangeReplica and Nodes/ReportReplica.
+const ReplicaCalls = "system:replica-calls"
+
+const replicaController = "system:serviceaccount:kube-system:replica-controller"
+
+// ReplicationWriters returns the users that may write the record of a replicated volume.
+func ReplicationWriters() []string {
+	return []string{
+		ReplicaCalls,
+		replicaController,
+		"system:serviceaccount:kube-system:persistent-volume-binder-controller",
+		"system:serviceaccount:kube-system:volume-transfer-controller",
+	}
+}
+
+// FailsOver reports whether a request is a step of the replication protocol. Webhooks and policies do not review these steps:
+// a webhook may have been on the lost node, or may wait for the volume.
+func FailsOver(r *Request) bool {
+	return r.Kind.KeyResource() == "persistentvolumes" && (r.User.Name == ReplicaCalls || r.User.Name == replicaController)
+}
+
+// ReplicationRecords returns the plug-in that keeps users from adding, changing or removing the record of a replicated volume,
+// except by the change Force. It runs after all plug-ins that modify objects.
+func ReplicationRecords() Plugin {
+	return Plugin{Name: "ReplicationRecords", Admit: Only(protectReplication)}
+}
+
+func protectReplication(r *Request) error {
+	v, ok := r.Object.(*corev1.PersistentVolume)
+	if !ok || slices.Contains(ReplicationWriters(), r.User.Name) {
+		return nil
+	}
+	old, exists := r.Old.(*corev1.PersistentVolume)
+	was := exists && claims.Replicated(old)
+	var remedy string
+	switch is := claims.Replicated(v); {
+	case !is && !was:
+		return nil
+	case !was:
+		remedy = "remove the annotation; `wherry volume replicate CLAIM` makes a volume replicated"
+	case !is:
+		remedy = "keep the annotation; `wherry volume replicate CLAIM --off` ends the replication"
+	case sameReplication(v, old) || isForced(v, old):
+		return nil
+	default:
+		remedy = "read the volume again, and keep the annotation; `wherry volume promote CLAIM NODE` chooses the primary"
+	}
+	why := fmt.Errorf("only the cluster writes the annotation %s: %s", claims.ReplicationAnnotation, remedy)
+	return apierr.Forbidden(r.Kind.KeyResource(), v.Name, why)
+}
+
+func sameReplication(a, b *corev1.PersistentVolume) bool {
+	return a.Annotations[claims.ReplicationAnnotation] == b.Annotations[claims.ReplicationAnnotation]
+}
+
+// isForced reports whether the record of v is the record of old after the change Force.
+func isForced(v, old *corev1.PersistentVolume) bool {
+	r, _ := claims.ReplicationOf(v)
+	forced, err := claims.Forced(old, r.Primary)
+	return err == nil && sameReplication(v, forced)
+}
