@@ -6,6 +6,9 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -47,8 +50,9 @@ func Rewound(snap *store.Snapshot) uint64 {
 
 // Alone returns the command that makes survivor the only member of a restored cluster, and the
 // names of the other members. Their keys are deleted and marked as removed, so that they have to
-// join again, and a new data key takes over. The command also leaves the mark that Rewound reads.
-func Alone(snap *store.Snapshot, k *Keyring, survivor Founder) (c store.Command, others []string, err error) {
+// join again, and a new data key takes over. The command also leaves the mark that Rewound reads, and has the nodes
+// verify the records of replicated volumes. revived is the result of RevivedRevision.
+func Alone(snap *store.Snapshot, k *Keyring, survivor Founder, revived uint64) (c store.Command, others []string, err error) {
 	members, err := memberNames(snap)
 	if err != nil {
 		return c, nil, err
@@ -76,7 +80,11 @@ func Alone(snap *store.Snapshot, k *Keyring, survivor Founder) (c store.Command,
 	if err != nil {
 		return c, nil, err
 	}
-	c.Changes = append(c.Changes, pin, rewound)
+	volumes, err := unverifiedVolumes(snap, revived)
+	if err != nil {
+		return c, nil, err
+	}
+	c.Changes = append(append(c.Changes, pin, rewound), volumes...)
 	keys, wraps, _, err := k.keysAt(snap)
 	if err != nil {
 		return c, nil, err
@@ -93,6 +101,31 @@ func Alone(snap *store.Snapshot, k *Keyring, survivor Founder) (c store.Command,
 	data, err := putKeys(keys, map[string]*ecdh.PublicKey{survivor.Key: pub}, wraps, store.Cond{})
 	c.Changes = append(c.Changes, data)
 	return c, others, err
+}
+
+// unverifiedVolumes returns the changes that mark the records of all replicated volumes as restored. They belong to the command
+// that revives the cluster, so no node and no controller ever sees a rewound record without the mark. An epoch never exceeds
+// the store's revision, so revived exceeds all lost epochs.
+func unverifiedVolumes(snap *store.Snapshot, revived uint64) ([]store.Change, error) {
+	volumes, err := store.List[*corev1.PersistentVolume](snap, "persistentvolumes", "")
+	if err != nil {
+		return nil, err
+	}
+	var changes []store.Change
+	for _, v := range volumes {
+		r, replicated := claims.ReplicationOf(v)
+		if !replicated {
+			continue
+		}
+		r.Record = r.Restored(revived)
+		kind, _ := snap.Codec().Kinds().Of(v) // the codec has decoded the volume
+		marked, err := kind.Record(claims.WithReplication(v, r))
+		if err != nil {
+			return nil, err
+		}
+		changes = append(changes, store.Change{Op: store.Put, Key: marked.Key, Record: marked})
+	}
+	return changes, nil
 }
 
 // Known returns the identity of the member with the given key, as the Founder of a restored

@@ -9,8 +9,14 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/seal"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
@@ -48,7 +54,7 @@ func TestRevivedClusterHasAnotherKey(t *testing.T) {
 		Public: must(x509.MarshalPKIXPublicKey(own.key.Public()))}
 	keyring := cluster.OpenKeyring(got.Keys)
 	got.State.Use(keyring)
-	alone, _, err := cluster.Alone(got.State.Snapshot(), keyring, founder)
+	alone, _, err := cluster.Alone(got.State.Snapshot(), keyring, founder, 1<<40)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,5 +85,32 @@ func TestRevivedClusterHasAnotherKey(t *testing.T) {
 	raw, _ := snap.Raw().Get(key)
 	if open, err := theirs.Open(raw); !errors.Is(err, seal.ErrNoKey) {
 		t.Errorf("the old member decrypted %q, %v", open, err)
+	}
+}
+
+func TestRevivedClusterVerifiesReplicatedVolumes(t *testing.T) {
+	b := newBed(t)
+	claim := &corev1.PersistentVolumeClaim{}
+	claim.Spec.AccessModes = []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
+	claim.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
+	writer := b.api.As(api.User{Name: admission.ReplicaCalls, Groups: []string{pki.MastersGroup}})
+	plain := must(writer.Create(t.Context(), claims.LocalVolume("plain", claim, &storagev1.StorageClass{}, "a")))
+	r := claims.NewReplication("a", "b", 7)
+	must(writer.Create(t.Context(), claims.WithReplication(claims.LocalVolume("v", claim, &storagev1.StorageClass{}, "a"), r)))
+	self, _, err := cluster.Known(b.snapshot(), b.keys.Self().Key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, _, err := cluster.Alone(b.snapshot(), b.keyring, self, 1<<40)
+	if err != nil {
+		t.Fatal(err)
+	}
+	must(b.store.Commit(t.Context(), c))
+	volumes := must(store.List[*corev1.PersistentVolume](b.snapshot(), "persistentvolumes", ""))
+	if volumes[0].ResourceVersion != plain.GetResourceVersion() {
+		t.Errorf("the plain volume was written: %v", volumes[0])
+	}
+	if got, _ := claims.ReplicationOf(volumes[1]); got.ID != r.ID || got.Record != r.Restored(1<<40) {
+		t.Errorf("got %+v, want %+v", got, r.Restored(1<<40))
 	}
 }

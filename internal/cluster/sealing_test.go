@@ -260,7 +260,7 @@ func TestBackupStream(t *testing.T) {
 	}
 	founder := cluster.Founder{Name: "new", Member: "new-1", Key: "hash",
 		Public: must(x509.MarshalPKIXPublicKey(must(pki.NewKey()).Public()))}
-	alone, others, err := cluster.Alone(got.State.Snapshot(), keyring, founder)
+	alone, others, err := cluster.Alone(got.State.Snapshot(), keyring, founder, 1<<40)
 	if err != nil || !slices.Equal(others, []string{"c1"}) {
 		t.Fatalf("%v, %v", others, err)
 	}

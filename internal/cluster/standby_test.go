@@ -168,7 +168,7 @@ func TestTakeoverRevokesTheVotersNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c, _, err := cluster.Alone(before, b.keyring, self)
+	c, _, err := cluster.Alone(before, b.keyring, self, 1<<40)
 	if err != nil {
 		t.Fatal(err)
 	}

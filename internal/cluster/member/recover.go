@@ -90,10 +90,10 @@ func (s *survivor) prepare(keys *pki.KeyPair) error {
 			"recover another surviving member, or restore a backup; nothing was changed", s.id)
 	}
 	founder.Member = s.id
-	if s.alone, _, err = cluster.Alone(snap, keyring, founder); err != nil {
+	if s.revision, err = cluster.RevivedRevision(snap.Revision(), time.Now(), keys.Leaf().NotBefore); err != nil {
 		return err
 	}
-	s.revision, err = cluster.RevivedRevision(snap.Revision(), time.Now(), keys.Leaf().NotBefore)
+	s.alone, _, err = cluster.Alone(snap, keyring, founder, s.revision)
 	return err
 }
 

@@ -57,7 +57,7 @@ func (n New) Restore(b *statefile.Backup, dir string, trial bool) (r Restored, e
 	if r.Keys, founder, err = n.identity(r.Member, dir, signer, now); err != nil {
 		return r, err
 	}
-	alone, others, err := cluster.Alone(snap, keyring, founder)
+	alone, others, err := cluster.Alone(snap, keyring, founder, r.Revision)
 	if err != nil {
 		return r, err
 	}

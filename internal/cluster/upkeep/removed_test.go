@@ -88,7 +88,8 @@ func TestAnswerOfARemovedMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	removal, _, err := cluster.Alone(snap, keyring, cluster.Founder{Name: "c1", Member: "c1-0", Key: c1.Self().Key, Public: c1.PublicDER()})
+	survivor := cluster.Founder{Name: "c1", Member: "c1-0", Key: c1.Self().Key, Public: c1.PublicDER()}
+	removal, _, err := cluster.Alone(snap, keyring, survivor, 1<<40)
 	if err != nil {
 		t.Fatal(err)
 	}
