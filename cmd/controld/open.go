@@ -179,7 +179,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 	d.webhooks.Certificate = d.cluster.FrontProxyCertificate
 	d.nodes = dispatch.New(dispatch.Config{
 		Store: d.raft, As: func(u api.User) dispatch.APIWriter { return d.api.As(u) },
-		Identify: d.users.Call, AwaitIngress: d.awaitIngress, Leader: d.raft.IsLeader,
+		Identify: d.users.Call, AwaitIngress: d.awaitIngress, Leader: d.raft.IsLeader, Rewound: cluster.Rewound,
 		Members: d.cluster.Addresses, CAs: d.keys.CAs, Removed: d.cluster.Removed, TokenKey: d.tokens.SigningKey,
 		Cluster: dispatch.Cluster{Domain: set.Domain, DNS: set.DNS().String(), PodCIDR: set.PodCIDR.String(),
 			ServiceCIDR: set.ServiceCIDR.String()},

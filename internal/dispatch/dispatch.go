@@ -69,6 +69,8 @@ type Config struct {
 	CAs func() []byte
 	// Removed returns the keys of members that were removed from the cluster; nodes refuse them.
 	Removed func() []string
+	// Rewound returns the revision of the latest restore, recovery or takeover, or 0: cluster.Rewound. It may be nil.
+	Rewound func(*store.Snapshot) uint64
 	// TokenKey returns the id of the key that signs service account tokens.
 	TokenKey func() string
 	// Wait is how long a call waits for a node without a session. After a controld restart, all

@@ -1,13 +1,16 @@
 package dispatch
 
 import (
+	"slices"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/store"
@@ -99,5 +102,30 @@ func TestEveryNodeGetsTheLoginsForRegistries(t *testing.T) {
 	}
 	if d := c.tracker.full(c.snapshot()); len(d.put) != 1 || d.put[0].Key != settings.LoginsKey {
 		t.Errorf("a new session gets %v", d.put)
+	}
+}
+
+func TestReplicatedVolumeReachesItsNodes(t *testing.T) {
+	c := newTracked(t)
+	v := claims.LocalVolume("v", &corev1.PersistentVolumeClaim{}, &storagev1.StorageClass{}, "a")
+	for _, step := range []struct {
+		name, secondary string
+		trashed         bool
+		put, removed    bool
+	}{
+		{name: "on other nodes", secondary: "b"},
+		{name: "secondary", secondary: "n1", put: true},
+		{name: "replaced", secondary: "b", put: true},
+		{name: "in the trash", secondary: "b", trashed: true, removed: true},
+	} {
+		if step.trashed {
+			claims.SetCopies(v, nil)
+		}
+		v = claims.WithReplication(v.DeepCopy(), claims.NewReplication("a", step.secondary, 1))
+		d := c.put(v.DeepCopy())
+		removed := slices.ContainsFunc(d.remove, func(r *api.Record) bool { return r.Name == "v" })
+		if put := len(d.put) > 0; removed != step.removed || !removed && put != step.put {
+			t.Errorf("%s: sent %t, removed %t; want %t, %t", step.name, put, removed, step.put, step.removed)
+		}
 	}
 }

@@ -1,0 +1,152 @@
+package dispatch
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/replicas"
+	"github.com/wherry-project/wherry/internal/apiserver/admission"
+	"github.com/wherry-project/wherry/internal/apiserver/authz"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// maxConflicts limits how often a call reads a volume again that another writer has changed.
+const maxConflicts = 20
+
+// replicaEdit returns a volume's replication after a node's call. With an error, the result is the present replication, or the
+// zero value if the volume has none.
+type replicaEdit func(snap *store.Snapshot, v *corev1.PersistentVolume, node string) (claims.Replication, error)
+
+// ChangeReplica implements wherryv1.NodesServer.
+func (s *Server) ChangeReplica(ctx context.Context, req *wherryv1.ChangeReplicaRequest) (*wherryv1.ChangeReplicaResponse, error) {
+	c := replicas.Change{Kind: replicas.Kind(req.GetKind()), Epoch: req.GetEpoch(), Secret: req.GetSecret()}
+	if c.Kind == replicas.Verify {
+		if err := json.Unmarshal(req.GetStored(), &c.Stored); err != nil {
+			return nil, apierr.BadRequest("stored must be a record as JSON: %v", err)
+		}
+	}
+	edit := func(snap *store.Snapshot, v *corev1.PersistentVolume, node string) (claims.Replication, error) {
+		c.Node = node
+		if r, replicated := claims.ReplicationOf(v); replicated {
+			return changed(snap, r, req.GetId(), c)
+		}
+		return s.recalled(snap, v, req.GetId(), c)
+	}
+	r, err := s.editReplication(ctx, req.GetVolume(), edit)
+	answer := &wherryv1.ChangeReplicaResponse{Conflict: errors.Is(err, replicas.ErrConflict)}
+	switch {
+	case answer.GetConflict(), errors.Is(err, replicas.ErrRefused), errors.Is(err, replicas.ErrForbidden):
+		answer.Refusal = err.Error()
+	case err != nil:
+		return nil, err
+	}
+	answer.Replication, err = json.Marshal(r)
+	return answer, err
+}
+
+// changed returns a replication after a node's change. id is the ID of the replication that the node has stored.
+func changed(snap *store.Snapshot, r claims.Replication, id string, c replicas.Change) (claims.Replication, error) {
+	// The lost history may have had a later replication of the volume, so Verify compares only the epochs.
+	adopts := c.Kind == replicas.Verify && c.Stored.Epoch > r.Epoch
+	if c.Kind != replicas.Verify && id != r.ID {
+		return r, replicas.ErrConflict
+	}
+	secondary, _ := snap.Lookup(api.Key{Resource: "nodes", Name: r.Secondary}).(*corev1.Node)
+	record, err := r.Apply(c, r.SecondaryReady(secondary))
+	switch {
+	case err != nil:
+		return r, err
+	case adopts && c.Stored.Epoch >= r.Unverified: // no later restore could exceed such an epoch
+		return r, fmt.Errorf("%w: the stored record is later than the restore", replicas.ErrRefused)
+	case adopts && id != r.ID:
+		return claims.Replication{ID: id, Record: record}, nil
+	}
+	r.Record = record
+	return r, nil
+}
+
+// recalled returns the replication of a volume whose conversion the control plane has lost in a restore. The volume's node still
+// has a stored record. Its copy may be stale, so the nodes that the record names must verify the record.
+func (s *Server) recalled(snap *store.Snapshot, v *corev1.PersistentVolume, id string, c replicas.Change) (claims.Replication, error) {
+	rewound := s.cfg.Rewound != nil && s.cfg.Rewound(snap) != 0
+	if c.Kind != replicas.Verify || c.Epoch != 0 || c.Stored.Epoch == 0 || !rewound || claims.MovingFrom(v) != "" {
+		return claims.Replication{}, fmt.Errorf("%w: the volume is not replicated", replicas.ErrRefused)
+	}
+	c.Epoch = snap.Revision()
+	r, err := changed(snap, claims.Replication{ID: id, Record: replicas.Record{Primary: c.Node}.Restored(c.Epoch)}, id, c)
+	if err != nil {
+		return claims.Replication{}, err
+	}
+	return r, nil
+}
+
+// ReportReplica implements wherryv1.NodesServer. It ignores a report about a copy that the volume no longer uses.
+func (s *Server) ReportReplica(ctx context.Context, req *wherryv1.ReportReplicaRequest) (*wherryv1.ReportReplicaResponse, error) {
+	var report claims.Report
+	if err := json.Unmarshal(req.GetReport(), &report); err != nil {
+		return nil, apierr.BadRequest("report must be a report as JSON: %v", err)
+	}
+	edit := func(_ *store.Snapshot, v *corev1.PersistentVolume, node string) (claims.Replication, error) {
+		r, _ := claims.ReplicationOf(v)
+		if r.ID != req.GetId() || !r.Has(node) {
+			return r, replicas.ErrConflict
+		}
+		if r.Reports == nil {
+			r.Reports = map[string]claims.Report{}
+		}
+		r.Reports[node] = report.Limited()
+		return r, nil
+	}
+	if _, err := s.editReplication(ctx, req.GetVolume(), edit); err != nil && !errors.Is(err, replicas.ErrConflict) {
+		return nil, err
+	}
+	return &wherryv1.ReportReplicaResponse{}, nil
+}
+
+// editReplication stores the result of edit for the calling node, and returns that result. It writes again only after a
+// conflict, so a write whose outcome is open never counts as a success.
+func (s *Server) editReplication(ctx context.Context, volume string, edit replicaEdit) (claims.Replication, error) {
+	u, err := s.cfg.Identify(ctx)
+	if err != nil {
+		return claims.Replication{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	writer := s.cfg.As(api.User{Name: admission.ReplicaCalls, Groups: []string{authz.Masters}})
+	for range maxConflicts {
+		// A refusal writes nothing, so only this read keeps a member that is behind from answering with an old record.
+		snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+		if err != nil {
+			return claims.Replication{}, err
+		}
+		node, isNode := authz.NodeName(u)
+		v, exists := snap.Lookup(api.Key{Resource: "persistentvolumes", Name: volume}).(*corev1.PersistentVolume)
+		if !isNode || !exists || !slices.Contains(claims.Holders(v), node) {
+			why := fmt.Errorf("%q is not a node with a copy of this volume", u.Name)
+			return claims.Replication{}, apierr.Forbidden("persistentvolumes", volume, why)
+		}
+		r, err := edit(snap, v, node)
+		if err != nil {
+			return r, err
+		}
+		written, err := writer.Update(ctx, claims.WithReplication(v, r))
+		if errors.Is(err, apierr.ErrConflict) {
+			continue
+		}
+		if err != nil {
+			return claims.Replication{}, err
+		}
+		r, _ = claims.ReplicationOf(written.(*corev1.PersistentVolume))
+		return r, nil
+	}
+	return claims.Replication{}, apierr.Unavailable("volume %s changes too often", volume)
+}
