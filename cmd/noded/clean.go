@@ -169,6 +169,9 @@ func (h *host) clean(ctx context.Context, c config) (pods int, err error) {
 			return 0, err
 		}
 	}
+	if err := h.link.Remove(ctx); err != nil { // after the volumes, whose last writes need the link
+		return 0, err
+	}
 	if err := volumes.Unshare(c.KubeletDir); err != nil {
 		return 0, err
 	}

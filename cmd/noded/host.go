@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/network/netpolicy"
+	"github.com/wherry-project/wherry/internal/network/replicalink"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -33,6 +34,7 @@ type host struct {
 	services *svcproxy.Proxy
 	policies *netpolicy.Rules
 	announce *announce.Announcer
+	link     *replicalink.Link
 	volumes  *volumes.Store
 	local    *local.Driver
 	csi      *csi.Drivers
@@ -82,6 +84,9 @@ func openHost(ctx context.Context, c config, metrics *prometheus.Registry, log *
 	}
 	if h.announce, err = announce.Open("", log); err != nil {
 		return h, fmt.Errorf("open the addresses of services: %w", err)
+	}
+	if h.link, err = replicalink.Open(""); err != nil {
+		return h, fmt.Errorf("open the link for replicated volumes: %w", err)
 	}
 	if h.local, err = c.localVolumes(); err != nil {
 		return h, err
@@ -134,6 +139,9 @@ func deviceConfig(c config, log *slog.Logger) devices.Config {
 func (h *host) close() (err error) {
 	if h.csi != nil {
 		err = errors.Join(err, h.csi.Close())
+	}
+	if h.link != nil {
+		err = errors.Join(err, h.link.Close())
 	}
 	if h.announce != nil {
 		err = errors.Join(err, h.announce.Close())

@@ -219,7 +219,7 @@ func open(
 	p = node.Parts{
 		Runtime: h.runtime, Network: h.network, Proxy: h.services, Policies: h.policies, Announce: h.announce, MACs: h.network.MACs,
 		Images: h.images, Volumes: h.volumes, Local: h.local, CSI: h.csi, Devices: h.devices, Log: log,
-		Metrics: m.registry, Probes: prometheus.NewRegistry(), LimitMemory: h.runtime.LimitMemory,
+		Metrics: m.registry, Probes: prometheus.NewRegistry(), LimitMemory: h.runtime.LimitMemory, ReplicaLink: h.link,
 		Dial: func(address string) (*grpc.ClientConn, error) {
 			if err := checkRevoked(c, id, log); err != nil {
 				return nil, err

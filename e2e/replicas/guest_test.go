@@ -18,6 +18,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/network/replicalink"
 )
 
 var kernels = []string{"6.1", "6.12"}
@@ -38,6 +40,8 @@ type guest struct {
 	agent atomic.Pointer[rpc.Client]
 	// cutPower ends QEMU. The disk retains all that it has received, flushed or not.
 	cutPower func()
+	// onReplicaLink makes volumes use the link of package replicalink, which the test must set up.
+	onReplicaLink bool
 }
 
 // bootPair boots two guests. At the end, the test fails if a kernel has reported a hung task, a bug or a lack of memory.
@@ -74,7 +78,12 @@ func (g *guest) String() string { return "g" + strconv.Itoa(g.n) }
 func (g *guest) path(name string) string { return filepath.Join(g.dir, name) }
 
 // address returns the guest's address on the WireGuard link.
-func (g *guest) address() string { return "10.2.0." + strconv.Itoa(g.n) }
+func (g *guest) address() string {
+	if g.onReplicaLink {
+		return replicalink.Address(g.String()).String()
+	}
+	return "10.2.0." + strconv.Itoa(g.n)
+}
 
 // powerOn starts QEMU without waiting for the boot; see up.
 func (g *guest) powerOn() {

@@ -29,8 +29,8 @@ var firewalls = []nft.ForeignChain{
 }
 
 const (
-	// passMark is the bit in the mark of packets that pass firewalls.
-	passMark = 0x2000
+	// PassMark is the bit in the mark of packets that pass firewalls.
+	PassMark = 0x2000
 	// passComment identifies the rules in the chains of firewalls.
 	passComment = "wherry: the pod network"
 	// priorityPass is before the filter chains.
@@ -44,7 +44,7 @@ func (n *Network) passFirewalls(ctx context.Context, used func(nft.Family) bool)
 		if !used(at.Family) {
 			continue
 		}
-		exists, err := n.rules.Insert(ctx, at, passComment, nft.Rule{nft.HasMark(passMark), nft.Do(nft.Verdict{Action: nft.Accept})})
+		exists, err := n.rules.Insert(ctx, at, passComment, nft.Rule{nft.HasMark(PassMark), nft.Do(nft.Verdict{Action: nft.Accept})})
 		if errors.Is(err, unix.EPERM) {
 			problem = "firewalld owns its rules and may block pods: set NftablesTableOwner=no in firewalld.conf, " +
 				"or add the pods' addresses to the zone trusted"
@@ -89,7 +89,7 @@ func unmark() nft.Chain {
 	return nft.Chain{
 		Name:  "pass-arrived",
 		Hook:  &nft.Hook{Type: "filter", At: nft.Prerouting, Priority: nft.PriorityRaw},
-		Rules: []nft.Rule{{nft.Is(nft.InputLink, nft.IfName(vxlanName)), nft.ClearMark(passMark)}},
+		Rules: []nft.Rule{{nft.Is(nft.InputLink, nft.IfName(vxlanName)), nft.ClearMark(PassMark)}},
 	}
 }
 
@@ -97,7 +97,7 @@ func unmark() nft.Chain {
 // and through node ports and external addresses; and the answers to all of them. Other machines cannot
 // reach the addresses of pods and services unless the firewall allows it.
 func markForwarded(cfg Config) nft.Chain {
-	mark := nft.AddMark(passMark)
+	mark := nft.AddMark(PassMark)
 	c := nft.Chain{
 		Name:  "pass-forward",
 		Hook:  &nft.Hook{Type: "filter", At: nft.Forward, Priority: priorityPass},
@@ -128,7 +128,7 @@ const dnsPort = 53
 // markInput marks the pods' queries to the cluster's DNS, and the VXLAN packets of other nodes. Pods
 // cannot reach other ports of the node unless the firewall allows it.
 func markInput(cfg Config, tunnel bool) nft.Chain {
-	mark := nft.AddMark(passMark)
+	mark := nft.AddMark(PassMark)
 	c := nft.Chain{Name: "pass-input", Hook: &nft.Hook{Type: "filter", At: nft.Input, Priority: priorityPass}}
 	for _, a := range cfg.LocalAddresses {
 		for _, proto := range []uint8{protoTCP, protoUDP} {

@@ -66,6 +66,8 @@ type describer struct {
 	proxy          netsync.Proxy
 	local          *local.Driver
 	macs           func([]netip.Addr) ([]string, error) // may be nil
+	replicaLink    netsync.ReplicaLink                  // may be nil
+	replicaSupport *replicaSupport
 	storage        *storage.Storage
 	hasCSI         bool
 	monitor        *eviction.Monitor // may be nil
@@ -175,6 +177,14 @@ func (d *describer) annotations() map[string]string {
 			d.log.Warn("read the node's MAC addresses failed", "err", err)
 		} else {
 			out[assignment.MACAddresses] = strings.Join(macs, ",")
+		}
+	}
+	if d.replicaLink != nil {
+		out[claims.ReplicaSupport] = d.replicaSupport.check()
+		if key, err := d.replicaLink.Key(); err != nil {
+			d.log.Warn("read the node's WireGuard key failed", "err", err)
+		} else {
+			out[claims.ReplicaKey] = key
 		}
 	}
 	if size, err := d.storage.Capacity(); err != nil {

@@ -100,6 +100,8 @@ type Parts struct {
 	Proxy    netsync.Proxy
 	Policies netsync.Policies
 	Announce netsync.Announcer
+	// ReplicaLink is needed only for replicated volumes. Without it, the node does not offer to hold copies.
+	ReplicaLink netsync.ReplicaLink
 	// LimitMemory changes the memory limit of all pods together. Only a node with Config.Eviction needs it.
 	LimitMemory func(bytes int64) error
 	// MACs returns the MAC addresses of the links with the node's addresses; it may be nil.

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/devices"
@@ -36,7 +37,7 @@ func (r *statusReporter) run(ctx context.Context) {
 		st := r.describer.status()
 		notes := r.describer.annotations()
 		r.hugePages.setAside(st.Capacity)
-		if sum := summary(st) + fmt.Sprint(notes); sum != last || outdated(r.self(), st) {
+		if sum := summary(st) + fmt.Sprint(notes); sum != last || outdated(r.self(), st) || lacksKey(r.self(), notes) {
 			if err := r.send(st, notes); err != nil {
 				r.log.Error("report node status failed", "err", err)
 			} else {
@@ -72,6 +73,12 @@ func outdated(self *corev1.Node, st *corev1.NodeStatus) bool {
 		slices.ContainsFunc(st.Addresses, func(a corev1.NodeAddress) bool {
 			return !slices.Contains(self.Status.Addresses, a)
 		})
+}
+
+// lacksKey reports whether the Node in the API lacks the node's WireGuard key, without which no volume is mirrored.
+func lacksKey(self *corev1.Node, annotations map[string]string) bool {
+	key := annotations[claims.ReplicaKey]
+	return self != nil && key != "" && self.Annotations[claims.ReplicaKey] != key
 }
 
 // extendedChanged reports whether the capacity of an extended resource differs from its allocatable amount.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"os/exec"
 	"path/filepath"
 
 	corev1 "k8s.io/api/core/v1"
@@ -72,6 +73,7 @@ func New(cfg Config, parts Parts) *Node {
 		Proxy:         parts.Proxy,
 		Policies:      parts.Policies,
 		Announce:      parts.Announce,
+		Replicas:      parts.ReplicaLink,
 		Link:          n.Link,
 		Events:        n.events,
 		Object:        n.replica.object,
@@ -198,6 +200,8 @@ func (n *Node) newStatusReporter() *statusReporter {
 		proxy:          n.parts.Proxy,
 		local:          n.parts.Local,
 		macs:           n.parts.MACs,
+		replicaLink:    n.parts.ReplicaLink,
+		replicaSupport: &replicaSupport{root: "/", lookPath: exec.LookPath},
 		storage:        n.Storage,
 		hasCSI:         n.parts.CSI != nil,
 		monitor:        n.monitor,

@@ -160,6 +160,16 @@ func (h *Handle) AddVXLAN(name string, mac net.HardwareAddr, mtu int, v VXLAN) e
 	return nil
 }
 
+// AddWireGuard creates a WireGuard device without a key, if it does not exist. The kernel loads the module.
+func (h *Handle) AddWireGuard(name string) error {
+	attrs := netlink.NewLinkAttrs()
+	attrs.Name = name
+	if err := h.nl.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs}); err != nil && !exists(err) {
+		return fmt.Errorf("add WireGuard device %s: %w", name, err)
+	}
+	return nil
+}
+
 // Delete deletes a link; for a veth, this also deletes the peer.
 func (h *Handle) Delete(name string) error {
 	l, err := h.nl.LinkByName(name)

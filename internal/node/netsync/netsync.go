@@ -1,6 +1,6 @@
 // Package netsync keeps a node's network in line with its assignment: the pod network, service rules, load balancer
-// addresses, network policies and DNS. Package netview computes each configuration; a Syncer applies it, retries after
-// errors, and repairs what other programs change.
+// addresses, network policies, DNS and the link for replicated volumes. Package netview computes each configuration; a Syncer
+// applies it, retries after errors, and repairs what other programs change.
 package netsync
 
 import (
@@ -87,13 +87,14 @@ type Config struct {
 	Proxy    Proxy
 	Policies Policies
 	Announce Announcer
+	Replicas ReplicaLink
 	Link     Link
 	Events   Events
 	// Object returns an object of the assignment, or nil.
 	Object func(api.Key) api.Object
 	// Ready is called once, when pods can be attached.
 	Ready func()
-	// StatusChanged is sent when Proxy.PortsInUse has changed.
+	// StatusChanged is sent when Proxy.PortsInUse or Replicas.Key has changed.
 	StatusChanged wake.Signal
 	// Metrics may be nil.
 	Metrics *prometheus.Registry
@@ -109,6 +110,7 @@ type Syncer struct {
 	progress progress
 	metrics  metrics
 	queries  *dns.Metrics
+	replicas replicas
 
 	// applying is held while network policies are applied. It is acquired before mu.
 	applying   sync.Mutex

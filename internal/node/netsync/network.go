@@ -16,6 +16,7 @@ func (s *Syncer) syncNetwork(ctx context.Context) {
 	ready := false
 	var before reported
 	for tick := time.Tick(repairEvery); wake.Wait(ctx, s.netChanged, tick); {
+		s.repairReplicas(ctx)
 		s.mu.Lock()
 		cfg, ok := s.view.Network(network.Config{
 			Addresses: s.cfg.Addresses, Masquerade: true, ClusterCIDRs: prefixes(s.cluster.PodCIDR),

@@ -16,6 +16,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/settings"
@@ -344,7 +345,8 @@ func (v *View) putNode(n *corev1.Node) bool {
 		return true
 	}
 	return old == nil || excludedFromBalancers(old) != excludedFromBalancers(n) || !slices.Equal(macs(old), macs(n)) ||
-		!slices.Equal(internalIPs(old), internalIPs(n)) || !slices.Equal(prefixes(old), prefixes(n))
+		!slices.Equal(internalIPs(old), internalIPs(n)) || !slices.Equal(prefixes(old), prefixes(n)) ||
+		old.Annotations[claims.ReplicaKey] != n.Annotations[claims.ReplicaKey]
 }
 
 // Self returns the node's own object, or nil if it is not known.

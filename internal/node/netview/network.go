@@ -13,8 +13,10 @@ import (
 	netutils "k8s.io/utils/net"
 
 	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/link"
+	"github.com/wherry-project/wherry/internal/network/replicalink"
 )
 
 // Network returns the configuration of the pod network, or false until this node has a pod range.
@@ -73,6 +75,17 @@ func macs(n *corev1.Node) (out []link.MAC) {
 		}
 	}
 	return out
+}
+
+// ReplicaPeers returns what the peers of replicated volumes have announced, by name.
+func (v *View) ReplicaPeers(volumes []replicalink.Volume) map[string]replicalink.Node {
+	peers := map[string]replicalink.Node{}
+	for _, volume := range volumes {
+		if n := v.nodes[volume.Peer]; n != nil {
+			peers[n.Name] = replicalink.Node{Addresses: internalIPs(n), Key: n.Annotations[claims.ReplicaKey]}
+		}
+	}
+	return peers
 }
 
 // PodRanges returns the pod ranges of this node, or nil until ranges are assigned.

@@ -114,7 +114,7 @@ func Wherry() Rules {
 			`api/events api/gateways/unserved api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/outofservice cluster/statefile cluster/record
 			apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
-			network/netcheck node/devices node/endedlogs node/plugins node/replication node/usage
+			network/netcheck network/replicalink node/devices node/endedlogs node/plugins node/replication node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
 			`apiserver/admission`,
 			// Extensions of the engines.
@@ -135,7 +135,7 @@ func Wherry() Rules {
 			node nodecalls`,
 		},
 		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault volumes/drbd/drbdtest`,
-		Mechanisms: `dns network network/announce network/netpolicy network/svcproxy network/vip
+		Mechanisms: `dns network network/announce network/netpolicy network/replicalink network/svcproxy network/vip
 			runtime runtime/images volumes volumes/drbd volumes/sparse
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats`,
 		// The shim uses only the standard library, and gets IDs that package runtime has validated. Package images names
