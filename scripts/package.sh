@@ -107,7 +107,7 @@ nfpm_config() {
 		path=$(basename "$path" .sh)
 		hook "$path" >"$work/$path"
 	done
-	echo "recommends: [ca-certificates, restic]"
+	echo "recommends: [ca-certificates, drbd-utils, restic]"
 	# The package for NFS is only suggested, because it starts rpcbind on an open port.
 	case $1 in
 	deb)

@@ -37,7 +37,7 @@ func (j *job) create(ctx context.Context) (Invitation, error) {
 	if j.member.joined() {
 		postponed = []string{"api-address"}
 	}
-	if err := j.check(ctx, postponed...); err != nil {
+	if err := j.check(ctx, append(postponed, doctor.Replicas)...); err != nil {
 		return Invitation{}, err
 	}
 	args := []string{"init"}
@@ -91,7 +91,7 @@ func (j *job) foreignKubeconfig() error {
 }
 
 func (j *job) join(ctx context.Context) error {
-	if err := j.check(ctx); err != nil {
+	if err := j.check(ctx, doctor.Replicas); err != nil {
 		return err
 	}
 	members := strings.Join(j.members, ",")

@@ -81,6 +81,9 @@ type check struct {
 	run  func(*exam)
 }
 
+// Replicas is the check of what only replicated claims need.
+const Replicas = "replicas"
+
 func checks() []check {
 	return []check{
 		{"systemd", (*exam).systemd},
@@ -92,6 +95,7 @@ func checks() []check {
 		{"firewall", (*exam).firewall},
 		{"disk", (*exam).disk},
 		{"volumes", (*exam).volumes},
+		{Replicas, (*exam).replicas},
 		{"clock", (*exam).clock},
 		{"name", (*exam).name},
 		{"address", (*exam).address},

@@ -27,7 +27,8 @@ func healthy() files {
 		"proc/self/ns/net":                 "->net:[1]",
 		"proc/sys/kernel/osrelease":        "6.1.0\n",
 		"lib/modules/6.1.0/modules.dep": "a/overlay.ko.xz:\na/veth.ko:\n" +
-			"a/nf_tables.ko:\na/nf_conntrack.ko:\na/nft_nat.ko:\na/vxlan.ko:\n",
+			"a/nf_tables.ko:\na/nf_conntrack.ko:\na/nft_nat.ko:\na/vxlan.ko:\na/drbd.ko:\n",
+		"sys/module/wireguard/x": "", "usr/sbin/drbdsetup": "", "usr/sbin/drbdmeta": "",
 		"sys/module/loop/x": "",
 		"proc/net/route":    "eth0 00000000 0101A8C0 0003 0 0 0 00000000\ntun0 00000000 00000000 0001 0 0 0 00000080\n",
 	}
@@ -163,6 +164,18 @@ func TestFindings(t *testing.T) {
 			p.VolumeDir = "/data"
 			p.Volumes = map[string]string{"h1": "demo/here", "h2": "demo/lost"}
 		}, "warning (volumes)…claims demo/lost, whose"},
+
+		{"no drbd-utils", files{"usr/sbin/drbdmeta": gone}, nil, "warning (replicas)…lacks drbdmeta…install drbd-utils"},
+		{"no drbd", files{modules: strings.Replace(healthy()[modules], "/drbd", "/no_drbd", 1)}, nil, "warning (replicas)…module drbd"},
+		{"no wireguard", files{"sys/module/wireguard/x": gone}, nil, "warning (replicas)…module wireguard"},
+		{"a member holds no copies", files{"sys/module/wireguard/x": gone}, controlOnly, ""},
+		{"DRBD 9", files{"proc/drbd": "version: 9.2.12 (api:2/proto:118-122)\n"}, nil, "warning (replicas)…9.2.12…8.4"},
+		{"another user of DRBD", files{"proc/drbd": "version: 8.4.11 (api:1)\n", helperParameter: "/sbin/drbdadm\n"}, nil,
+			"warning (replicas)…/sbin/drbdadm…rmmod drbd"},
+		{"noded's DRBD", files{"proc/drbd": "version: 8.4.11 (api:1)\n", helperParameter: "/bin/true\n"}, nil, ""},
+		{"the link's port in use", process("vpn", "1", "udp", "00000000:1D14 07"), nil, "warning (replicas): vpn…7444"},
+		{"the node's own link", files{"proc/net/dev": "wherry-replicas: 0", "proc/net/udp": " 0: 00000000:1D14 0:0 07 0 0 0 0 0 99 1"},
+			nil, ""},
 
 		{"a clock without a battery", nil, func(m *Machine, _ *Plan) { m.Now = time.Unix(0, 0) }, "problem (clock)…1970-01-01"},
 		{"a clock far behind", nil, func(_ *Machine, p *Plan) { p.Ahead = -time.Hour }, "problem (clock)…1h0m0s"},

@@ -68,10 +68,7 @@ func (e *exam) kernel() {
 	if status := e.read("/proc/self/status"); status != "" && !strings.Contains(status, "\nSeccomp:") {
 		e.problem("the kernel lacks seccomp, which containers need: boot your distribution's default kernel")
 	}
-	release := strings.TrimSpace(e.read("/proc/sys/kernel/osrelease"))
-	config := e.kernelConfig(release)
-	dir := "/lib/modules/" + release
-	modules := e.read(dir+"/modules.dep") + e.read(dir+"/modules.builtin")
+	release, config, modules := e.describeKernel()
 	if config == "" && modules == "" && e.container() {
 		return // nothing describes the host's kernel
 	}
@@ -82,10 +79,21 @@ func (e *exam) kernel() {
 		return
 	}
 	for _, f := range missing {
-		e.report(f.required, "the kernel lacks the module %s, which is needed for %s: install your distribution's "+
-			"further modules (on Ubuntu, linux-modules-extra-%s), or boot its default kernel",
-			f.module, f.purpose, release)
+		e.reportMissing(f, release)
 	}
+}
+
+// describeKernel returns the running kernel's release, its options, and the list of its module files.
+func (e *exam) describeKernel() (release, config, modules string) {
+	release = strings.TrimSpace(e.read("/proc/sys/kernel/osrelease"))
+	dir := "/lib/modules/" + release
+	return release, e.kernelConfig(release), e.read(dir+"/modules.dep") + e.read(dir+"/modules.builtin")
+}
+
+func (e *exam) reportMissing(f feature, release string) {
+	e.report(f.required, "the kernel lacks the module %s, which is needed for %s: install your distribution's "+
+		"further modules (on Ubuntu, linux-modules-extra-%s), or boot its default kernel",
+		f.module, f.purpose, release)
 }
 
 // hasFeature reports whether a feature is loaded, built in, or can be loaded. config has the kernel's

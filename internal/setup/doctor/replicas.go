@@ -1,0 +1,47 @@
+package doctor
+
+import "strings"
+
+const (
+	// replicaPort is the UDP port of the link for replicated claims.
+	replicaPort     = 7444
+	helperParameter = "/sys/module/drbd/parameters/usermode_helper"
+)
+
+// replicas only warns, because a node works without replicated claims.
+func (e *exam) replicas() {
+	if !e.Node.Wanted {
+		return
+	}
+	const purpose = "replicated claims"
+	if missing := e.missing([]string{"drbdsetup", "drbdmeta"}, "/usr/sbin", "/sbin", "/usr/bin", "/usr/local/sbin"); len(missing) > 0 {
+		e.warn("this machine lacks %s, which %s need: install drbd-utils", strings.Join(missing, " and "), purpose)
+	}
+	// If nothing lists the modules, the check of the kernel says so.
+	if release, config, modules := e.describeKernel(); modules != "" || config != "" {
+		for _, f := range []feature{{"drbd", "BLK_DEV_DRBD", purpose, false}, {"wireguard", "WIREGUARD", purpose, false}} {
+			if !e.hasFeature(f, config, modules) {
+				e.reportMissing(f, release)
+			}
+		}
+	}
+	e.loadedDRBD()
+	ownDevice := strings.Contains(e.read("/proc/net/dev"), "wherry-replicas:")
+	if by, used := e.listener("udp", replicaPort, false); used && !ownDevice {
+		e.warn("%s has UDP port %d, which %s need: give it another port", by, replicaPort, purpose)
+	}
+}
+
+// loadedDRBD checks a module that is loaded already.
+func (e *exam) loadedDRBD() {
+	status := strings.Fields(e.read("/proc/drbd")) // "version:", the version, …
+	helper := strings.TrimSpace(e.read(helperParameter))
+	switch {
+	case len(status) < 2:
+	case !strings.HasPrefix(status[1], "8.4."):
+		e.warn("DRBD %s is loaded, but replicated claims need the kernel's own DRBD 8.4: uninstall the other module, and reboot", status[1])
+	case helper != "/bin/true":
+		e.warn("another program has loaded DRBD, with the helper %s, but replicated claims need the module for themselves: "+
+			"stop that program, and run `rmmod drbd`", helper)
+	}
+}
