@@ -182,7 +182,8 @@ func (h *host) clean(ctx context.Context, c config) (pods int, err error) {
 	if err := removeCgroups(groups, c.CgroupRoot); err != nil {
 		return 0, err
 	}
-	for _, name := range []string{"pods", "netns", "volumes", "status", "hooks", "frozen", "devices.json", "noded-debug.sock"} {
+	state := []string{"pods", "netns", "volumes", "status", "hooks", "frozen", "drbd-minors", "devices.json", "noded-debug.sock"}
+	for _, name := range state {
 		if err := os.RemoveAll(filepath.Join(c.RunDir, name)); err != nil {
 			return 0, err
 		}

@@ -45,12 +45,12 @@ func (d *database) start() {
 	d.primary.Load().run(`%[1]s
 		rm -f %[2]s/data/postmaster.pid /tmp/.s.PGSQL.%[3]d.lock
 		setpriv --reuid 70 --regid 70 --clear-groups /usr/lib/postgresql/15/bin/postgres -D %[2]s/data -k /tmp -p %[3]d >/dev/console 2>&1 &`,
-		d.asUser(), d.dir(), 5432+d.minor)
+		d.asUser(), d.dir(), 5432+d.number)
 }
 
 func (d *database) query(statement string) (string, error) {
 	value := new(string)
-	if err := d.primary.Load().call("Query", [2]string{fmt.Sprint("/tmp/.s.PGSQL.", 5432+d.minor), statement}, value); err != nil {
+	if err := d.primary.Load().call("Query", [2]string{fmt.Sprint("/tmp/.s.PGSQL.", 5432+d.number), statement}, value); err != nil {
 		return "", err
 	}
 	return *value, nil

@@ -3,6 +3,8 @@ package replicas
 import (
 	"flag"
 	"fmt"
+	"os"
+	"regexp"
 	"sync"
 	"testing"
 	"time"
@@ -16,8 +18,12 @@ var (
 // scarce is the memory, in KiB, that remains for the page cache and for the kernel's allocations.
 const scarce = 28 << 10
 
+// gateSize is the size of each volume, in bytes.
+const gateSize = 128 << 20
+
 // TestGate looks for the deadlocks of which DRBD's guide warns on loop devices. Each guest is the primary of one volume and the
-// secondary of the other, so each guest needs memory to complete the writes by which its peer frees memory.
+// secondary of the other, so each guest needs memory to complete the writes by which its peer frees memory. Package local builds
+// the volumes.
 func TestGate(t *testing.T) {
 	for _, kernel := range kernels {
 		for _, fileSystem := range []string{"ext4", "xfs", "btrfs"} {
@@ -41,8 +47,8 @@ type gate struct {
 func soak(t *testing.T, sys system, length time.Duration) {
 	s := &gate{t: t, guests: bootPair(t, sys)}
 	s.logf("Linux %s", s.guests[0].run("uname -r"))
-	volumes := [2]*volume{newVolume(s.guests[0], 0), newVolume(s.guests[1], 1)}
-	s.measureFsync(volumes[0])
+	volumes := [2]*volume{newVolume(s.guests[0], 0, gateSize), newVolume(s.guests[1], 1, gateSize)}
+	volumes[0].measureFsync()
 	s.startControld()
 	for i, v := range volumes {
 		s.databases[i] = newDatabase(t, v)
@@ -73,30 +79,22 @@ func (s *gate) logf(format string, args ...any) {
 	s.t.Log(time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }
 
-// fsyncRounds is the number of fsyncs that the agent measures for each file.
-const fsyncRounds = 41
-
-func (s *gate) measureFsync(v *volume) {
-	g := v.primary.Load()
-	g.run("%s%s /dev/loop7; mkdir /run/plain; mount -t ext4 /dev/loop7 /run/plain", image("plain.img", 32, 7), mkfs)
-	flushes := g.peer.flushes()
-	medians := new([]time.Duration)
-	if err := g.call("Fsync", []string{"/run/plain/block", v.dir() + "/block"}, medians); err != nil {
+// startControld starts controld with the OOM score of its package.
+func (s *gate) startControld() {
+	unit, err := os.ReadFile("../../packaging/systemd/controld.service")
+	if err != nil {
 		s.t.Fatal(err)
 	}
-	if n := g.peer.flushes() - flushes; n < fsyncRounds {
-		s.t.Errorf("%d fsyncs have flushed the secondary's disk only %d times", fsyncRounds, n)
+	score := regexp.MustCompile(`(?m)^OOMScoreAdjust=(\S+)`).FindSubmatch(unit)
+	if score == nil {
+		s.t.Fatal("controld.service has no OOMScoreAdjust")
 	}
-	plain, replicated := (*medians)[0], (*medians)[1]
-	s.logf("median fsync: %v on a plain loop volume, %v with DRBD (%.1f times)", plain, replicated, float64(replicated)/float64(plain))
-}
-
-func (s *gate) startControld() {
 	s.guests[0].run(`cd /disk
 		echo 'gate-token-0123456789,gate,gate,"system:masters"' >tokens
 		printf 'name: c1\ndata-dir: /disk/controld\nadvertise-address: 10.1.0.1\ntoken-auth-file: /disk/tokens\n' >controld.yaml
 		controld init --config /disk/controld.yaml
-		controld --config /disk/controld.yaml --log-level warn >/dev/console 2>&1 &`)
+		echo %s >/proc/self/oom_score_adj
+		controld --config /disk/controld.yaml --log-level warn >/dev/console 2>&1 &`, score[1])
 }
 
 // commitObject creates an object, for which controld syncs its log.
@@ -122,15 +120,21 @@ func (s *gate) awaitCommits() {
 // onPrimaries runs a script in the directories of both volumes at the same time.
 func (s *gate) onPrimaries(script string) {
 	s.t.Helper()
-	var scripts sync.WaitGroup
+	s.forBoth(func(d *database) error { return d.primary.Load().try("cd %s; %s", d.dir(), script) })
+}
+
+// forBoth calls do for both volumes at the same time.
+func (s *gate) forBoth(do func(*database) error) {
+	s.t.Helper()
+	var calls sync.WaitGroup
 	for _, d := range s.databases {
-		scripts.Go(func() {
-			if err := d.primary.Load().try("cd %s; volume=%v; %s", d.dir(), d, script); err != nil {
+		calls.Go(func() {
+			if err := do(d); err != nil {
 				s.t.Error(err)
 			}
 		})
 	}
-	scripts.Wait()
+	calls.Wait()
 	if s.t.Failed() {
 		s.t.FailNow()
 	}
@@ -148,27 +152,29 @@ func (s *gate) flood() {
 	s.awaitCommits()
 }
 
-// freeze freezes both volumes while they have dirty pages. As for a backup, the image is cloned if the disk can do that.
+// freeze takes snapshots of both volumes while they have dirty pages.
 func (s *gate) freeze() {
-	clone := "cp --reflink=always /disk/$volume.img /disk/$volume.clone"
-	switch s.guests[0].sys.fileSystem {
-	case "ext4":
-		clone = "dd if=/disk/$volume.img of=/disk/$volume.clone bs=1M count=8 status=none"
-	case "btrfs":
-		clone = "touch /disk/$volume.clone; chattr +C /disk/$volume.clone; " + clone
-	}
-	s.onPrimaries(write(2) + "; rm -f /disk/$volume.clone; fsfreeze -f .; " + clone + "; fsfreeze -u .")
+	s.onPrimaries(write(2))
+	s.forBoth(func(d *database) error {
+		g := d.primary.Load()
+		_, err := d.call(g, "Snapshot")
+		if err == nil {
+			_, err = d.call(g, "DeleteSnapshot")
+		}
+		return err
+	})
 	s.awaitCommits()
 }
 
-// suspend fills the page cache of a suspended volume beside controld. Then the volume continues alone, and resyncs.
+// suspend fills the page cache of a suspended volume beside controld, while memory is scarce. Then the volume continues alone, and
+// resyncs.
 func (s *gate) suspend() {
 	g := s.guests[0]
 	d, other := s.databases[0], s.databases[1]
 	if d.primary.Load() != g {
 		d, other = other, d
 	}
-	g.must("Squeeze", 0) // the limit of dirty pages is a fraction of the available memory
+	s.squeeze(scarce)
 	// The volume's users are meant to hang now. The writer must not hang at once: its file is clean, and it needs no journal.
 	g.run("echo 0 >/proc/sys/kernel/hung_task_timeout_secs; mount -o remount,lazytime,barrier=0 %[1]s; sync %[1]s/bulk", d.dir())
 	d.suspend()
@@ -189,16 +195,16 @@ func (s *gate) suspend() {
 	}
 	s.logf("%v suspended with %d KiB dirty, limit %d KiB: the slowest of 3 requests to controld took %v",
 		d, dirty, 4*g.sum("/proc/vmstat", "nr_dirty_threshold"), slowest.Round(time.Millisecond))
-	g.run("drbdsetup resume-io %d", d.minor)
+	d.do(g, "Resume")
 	d.awaitCommits() // until now, PostgreSQL may be in the wait that began with the suspension
 	g.run("echo 120 >/proc/sys/kernel/hung_task_timeout_secs")
-	s.squeeze(scarce)
 	d.connect()
 	s.onPrimaries(write(2))
 	d.awaitSync()
 }
 
-// awaitDirty waits until the dirty pages have stopped growing, and returns their size in KiB.
+// awaitDirty waits until the dirty pages have stopped growing, at the limit of the volume or of the machine, and returns their
+// size in KiB.
 func (s *gate) awaitDirty(g *guest) int {
 	dirty, steady := 0, 0
 	eventually(s.t, func() error {
@@ -208,8 +214,8 @@ func (s *gate) awaitDirty(g *guest) int {
 			steady = 0
 		}
 		dirty = now
-		if background := 4 * g.sum("/proc/vmstat", "nr_dirty_background_threshold"); steady < 3 || dirty < background {
-			return fmt.Errorf("%v has %d KiB of dirty pages, want a steady size over %d KiB", g, dirty, background)
+		if steady < 10 || dirty == 0 {
+			return fmt.Errorf("%v has %d KiB of dirty pages, want a steady size", g, dirty)
 		}
 		return nil
 	})
@@ -240,10 +246,6 @@ func (s *gate) compareCopies() {
 		s.logf("%v has all %d acknowledged commits", d, d.verify())
 		g := d.primary.Load()
 		d.stepDown(g)
-		g.run("e2fsck -fn /dev/loop%d", 2*d.minor)
-		const sum = "dd if=/disk/%v.img bs=1M iflag=direct status=none | md5sum"
-		if a, b := g.run(sum, d), g.peer.run(sum, d); a != b {
-			s.t.Errorf("the copies of %v differ: %s on %v, %s on %v", d, a, g, b, g.peer)
-		}
+		d.compareCopies(g)
 	}
 }

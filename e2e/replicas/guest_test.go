@@ -149,6 +149,7 @@ func (g *guest) up() {
 	g.t.Helper()
 	encode := base64.StdEncoding.EncodeToString
 	g.run(`modprobe drbd usermode_helper=/bin/true
+		modprobe dm-mod
 		mount -t %s /dev/vdc /disk
 		ip address add 10.1.0.%d/24 dev eth0
 		ip link set eth0 up

@@ -13,6 +13,19 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes/drbd/drbdtest"
 )
 
+// image returns the commands that attach a file to a loop device as volumes/local does. They create the file if it is missing.
+func image(name string, mib, loop int) string {
+	return fmt.Sprintf(`if [ ! -e /disk/%[1]s ]; then
+			touch /disk/%[1]s
+			if grep -q '/disk btrfs' /proc/mounts; then chattr +C /disk/%[1]s; fi
+			fallocate -l %[2]dM /disk/%[1]s
+		fi
+		losetup --direct-io=on --sector-size 4096 /dev/loop%[3]d /disk/%[1]s
+		`, name, mib, loop)
+}
+
+const mkfs = "mke2fs -q -F -t ext4 -b 4096 -i 16384 -m 0 -E nodiscard,lazy_itable_init=1,lazy_journal_init=1"
+
 // lab is a drbdtest.Lab on two guests, whose agents run package drbd.
 type lab struct {
 	t       *testing.T
@@ -142,13 +155,14 @@ func (l *lab) Eventually(t *testing.T, check func() error) {
 // deviceCall is the agent's DeviceCall.
 type deviceCall struct {
 	Method         string
+	Handle         string
 	Minor          int
 	Data, Metadata string
 	Complete       bool
 	Peer           drbd.Peer
 }
 
-// remoteDevice is a drbd.Kernel in a guest.
+// remoteDevice is a drbd.Device in a guest.
 type remoteDevice struct {
 	guest *guest
 	call  deviceCall
@@ -165,6 +179,7 @@ func (d remoteDevice) Disconnect(context.Context) error { return d.do("Disconnec
 func (d remoteDevice) Promote(context.Context) error    { return d.do("Promote") }
 func (d remoteDevice) Demote(context.Context) error     { return d.do("Demote") }
 func (d remoteDevice) Resume(context.Context) error     { return d.do("Resume") }
+func (d remoteDevice) Resize(context.Context) error     { return d.do("Resize") }
 func (d remoteDevice) Flush(context.Context) error      { return d.do("Flush") }
 
 func (d remoteDevice) Format(_ context.Context, complete bool) error {

@@ -29,6 +29,8 @@ type Persistent struct {
 	// HasData means that the volume has been used before, so that a driver must not create an empty volume in its
 	// place.
 	HasData bool
+	// Replicated means that the volume has a copy on another node, so that a driver must not use its own copy alone.
+	Replicated bool
 	// Secrets are never written to disk, so they are missing in Unpublish and Unstage.
 	Secrets Secrets `json:"-"`
 	// Inline means that the volume is part of the pod's spec and ends with the pod.

@@ -35,7 +35,7 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	if err := rpc.Register(&Agent{}); err != nil {
+	if err := rpc.Register(&Agent{storage: sync.OnceValues(openStorage)}); err != nil {
 		return err
 	}
 	rpc.ServeConn(port)
@@ -60,7 +60,8 @@ func openPort() (*os.File, error) {
 // Agent has the methods that the test calls. The frequent calls start no process, which is slow on an emulated processor.
 type Agent struct {
 	databases sync.Map // socket → *database
-	changes   sync.Map // minor of a device → *atomic.Int64
+	changes   sync.Map // device → *atomic.Int64
+	storage   func() (storage, error)
 	mu        sync.Mutex
 	ballast   [][]byte
 }

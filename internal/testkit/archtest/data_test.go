@@ -39,12 +39,14 @@ func TestOneFunctionRemovesData(t *testing.T) {
 	// allowed has the functions that may do so, and with which call. Only remove and rename touch the files of volumes.
 	allowed := map[string]string{
 		"remove": "Remove", "rename": "Rename", // which never replaces a directory
-		"reserve":     "Truncate",                                     // back to the former size
-		"sparseFile":  "Truncate",                                     // a new file without a name
-		"prepareRoot": "Remove",                                       // the lost+found of a new file system
-		"Frozen":      "Remove", "thaw": "Remove", "Retire": "Remove", // the driver's own notes
-		"tidyDevices": "Remove",                         // devices of device-mapper, which have no data of their own
-		"unbind":      "Remove", "copyDevice": "Remove", // mount points and device files
+		"reserve":     "Truncate",                                           // back to the former size
+		"sparseFile":  "Truncate",                                           // a new file without a name
+		"prepareRoot": "Remove",                                             // the lost+found of a new file system
+		"noteFrozen":  "Remove", "thaw": "Remove", "forgetDevice": "Remove", // the driver's own notes
+		"removeRecords": "Remove", "Retire": "Remove", // the same, when no volume is left
+		"removeMetadata": "Remove",                         // DRBD's, of a complete copy
+		"tidyDevices":    "Remove",                         // devices of device-mapper, which have no data of their own
+		"unbind":         "Remove", "copyDevice": "Remove", // mount points and device files
 	}
 	eachFile(t, `^internal/(volumes/local/|node/storage/|cli/(cluster_)?volume)`, func(name string, f *ast.File) {
 		for _, d := range f.Decls {

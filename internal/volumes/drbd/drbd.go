@@ -7,7 +7,7 @@ import (
 	"net/netip"
 )
 
-// Device is a DRBD resource with one volume. Its methods must not be called concurrently, except Watch.
+// Device is a DRBD resource with one volume. Its methods must not be called concurrently, except Watch and Resize.
 type Device interface {
 	// Format gives a detached device new metadata, and leaves the data as they are. The disk is then Consistent if complete is
 	// set. Otherwise it is Inconsistent, and gets a full copy from its peer.
@@ -29,6 +29,10 @@ type Device interface {
 	Resume(ctx context.Context) error
 	// Flush makes the writes that the device has received durable. It does not wait for any other device.
 	Flush(ctx context.Context) error
+	// Resize grows a connected primary and its peer to the smaller of their disks. The peer answers in the background. The new
+	// space is not copied, so it must contain only zeros on both disks. Resize waits for the writes in flight, and blocks all other
+	// commands meanwhile: a link that is lost then can never be given up. So nothing may write to the device.
+	Resize(ctx context.Context) error
 	// State returns the device's current state.
 	State(ctx context.Context) (State, error)
 	// Watch calls changed once it watches, and then whenever the state may have changed. It returns nil when ctx ends.

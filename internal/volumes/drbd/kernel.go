@@ -34,17 +34,21 @@ type Kernel struct {
 
 var _ Device = Kernel{}
 
-const helperParameter = "/sys/module/drbd/parameters/usermode_helper"
+// The module's parameter for the program that DRBD runs at some changes of state, and the only acceptable program.
+const (
+	helperParameter = "/sys/module/drbd/parameters/usermode_helper"
+	idleHelper      = "/bin/true"
+)
 
 // checkModule refuses a module that would run another helper: some exit codes of the helper end a suspension. It also keeps
 // drbdsetup from loading the module with the default helper.
 func checkModule() error {
-	const remedy = "load the module with: modprobe drbd usermode_helper=/bin/true"
+	const remedy = "load the module with: modprobe drbd usermode_helper=" + idleHelper
 	helper, err := os.ReadFile(helperParameter)
 	if err != nil {
 		return fmt.Errorf("%w; %s", err, remedy)
 	}
-	if name := strings.TrimSpace(string(helper)); name != "/bin/true" {
+	if name := strings.TrimSpace(string(helper)); name != idleHelper {
 		return fmt.Errorf("DRBD runs the helper %s; %s", name, remedy)
 	}
 	return nil
@@ -54,6 +58,10 @@ func (k Kernel) run(ctx context.Context, program string, args ...string) (string
 	if err := checkModule(); err != nil {
 		return "", err
 	}
+	return k.command(ctx, program, args...)
+}
+
+func (k Kernel) command(ctx context.Context, program string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, program, args...)
 	if k.Lock != nil {
 		cmd.ExtraFiles = []*os.File{k.Lock}
@@ -109,7 +117,13 @@ func (k Kernel) Attach(ctx context.Context) error {
 	for _, args := range [][]string{
 		{"new-resource", k.Name, "--on-no-data-accessible=suspend-io"},
 		{"new-minor", k.Name, k.minor(), "0"},
-		{"attach", k.minor(), k.Data, k.Metadata, "flexible", "--fencing=resource-and-stonith", "--on-io-error=detach"},
+		{
+			"attach", k.minor(), k.Data, k.Metadata, "flexible", "--fencing=resource-and-stonith", "--on-io-error=detach",
+			"--disk-flushes=no", // every write to Data is durable
+			// A resync takes what the link offers, and queues at most 2 MiB before the volume's own writes. By default, it would
+			// slow down to 250 KiB/s as soon as the volume is in use.
+			"--resync-rate=30M", "--c-plan-ahead=10", "--c-fill-target=2M", "--c-min-rate=20M", "--c-max-rate=200M",
+		},
 	} {
 		if err := k.setup(ctx, args...); err != nil {
 			return err
@@ -145,6 +159,9 @@ func (k Kernel) Connect(ctx context.Context, peer Peer) error {
 		"--cram-hmac-alg=sha256", "--shared-secret=" + peer.Secret,
 		"--timeout=" + tenths, "--ping-timeout=" + tenths, "--ping-int=" + strconv.Itoa(int(k.Timeout/time.Second)),
 		"--socket-check-timeout=5", // or each connection would take as long as ping-timeout
+		"--connect-int=2",
+		"--max-buffers=8000", // pages; a resync requests at most half as many in 100 ms
+		"--csums-alg=sha256", // a resync skips equal blocks, so it neither sends nor writes the unused space of a new volume
 	}
 	if peer.Discard {
 		args = append(args, "--discard-my-data")
@@ -186,6 +203,16 @@ func (k Kernel) Demote(ctx context.Context) error { return k.setup(ctx, "seconda
 // Resume implements [Device].
 func (k Kernel) Resume(ctx context.Context) error { return k.setup(ctx, "resume-io", k.minor()) }
 
+// Resize implements [Device].
+func (k Kernel) Resize(ctx context.Context) error {
+	if state, err := k.State(ctx); err != nil {
+		return err
+	} else if !state.Promoted || state.Link != Connected {
+		return fmt.Errorf("resize %s: the device is not a connected primary", k.Name)
+	}
+	return k.setup(ctx, "resize", k.minor(), "--assume-clean")
+}
+
 // Flush implements [Device]. A loop device passes the flush on as an fsync of its file.
 func (k Kernel) Flush(context.Context) error {
 	f, err := os.Open(k.Data)
@@ -208,12 +235,17 @@ func (k Kernel) State(ctx context.Context) (State, error) {
 	return state, nil
 }
 
-// Watch implements [Device]. Its command changes nothing, so it does not inherit the lock.
+// Watch implements [Device].
 func (k Kernel) Watch(ctx context.Context, changed func()) error {
+	return watch(ctx, k.Name, func(string) { changed() })
+}
+
+// watch reports each event of a resource, or of "all". Its command changes nothing, so it does not inherit the lock.
+func watch(ctx context.Context, name string, event func(line string)) error {
 	if err := checkModule(); err != nil {
 		return err
 	}
-	cmd := exec.CommandContext(ctx, "drbdsetup", "events2", k.Name)
+	cmd := exec.CommandContext(ctx, "drbdsetup", "events2", name)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	runtime.LockOSThread() // the signal comes when the thread ends that has started the command
 	defer runtime.UnlockOSThread()
@@ -222,16 +254,16 @@ func (k Kernel) Watch(ctx context.Context, changed func()) error {
 		err = cmd.Start()
 	}
 	if err != nil {
-		return fmt.Errorf("watch %s: %w", k.Name, err)
+		return fmt.Errorf("watch %s: %w", name, err)
 	}
 	for lines := bufio.NewScanner(out); lines.Scan(); {
-		changed()
+		event(lines.Text())
 	}
 	err = cmd.Wait()
 	select {
 	case <-ctx.Done():
 		return nil
 	default:
-		return errors.Join(fmt.Errorf("watch %s: drbdsetup has ended", k.Name), err)
+		return errors.Join(fmt.Errorf("watch %s: drbdsetup has ended", name), err)
 	}
 }

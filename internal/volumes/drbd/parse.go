@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"regexp"
+	"strconv"
 	"strings"
 )
 
@@ -101,4 +102,54 @@ func parseAddresses(config string) (local, remote netip.AddrPort, err error) {
 		return local, remote, errors.New("drbdsetup shows no connection")
 	}
 	return local, remote, nil
+}
+
+// resourceOf returns the name of the resource in a line of `drbdsetup events2`, or "".
+func resourceOf(line string) string {
+	for word := range strings.FieldsSeq(line) {
+		if name, ok := strings.CutPrefix(word, "name:"); ok {
+			return name
+		}
+	}
+	return ""
+}
+
+// minorOf returns the minor of a resource that Module has named, or AllMinors.
+func minorOf(name string) int {
+	number, ours := strings.CutPrefix(name, namePrefix)
+	minor, err := strconv.ParseUint(number, 10, 16)
+	if !ours || err != nil {
+		return AllMinors
+	}
+	return int(minor)
+}
+
+// foreignResource returns the name of a resource that Module has not named, or "".
+func foreignResource(events string) string {
+	for line := range strings.Lines(events) {
+		if name := resourceOf(line); name != "" && minorOf(name) == AllMinors {
+			return name
+		}
+	}
+	return ""
+}
+
+// deviceStatus matches a device in /proc/drbd: its minor, role, disk and suspension, and the progress of its resync.
+var deviceStatus = regexp.MustCompile(`(?m)^ *(\d+): cs:\S+ ro:(\w+)/\w+ ds:(\w+)/\w+ . ([rs]).*\n.*(?:\n.*sync'ed: *(\d+))?`)
+
+// parseStatus reads /proc/drbd.
+func parseStatus(text string, minor int) Status {
+	for _, match := range deviceStatus.FindAllStringSubmatch(text, -1) {
+		if match[1] != strconv.Itoa(minor) {
+			continue
+		}
+		percent, _ := strconv.Atoi(match[5]) // 0 without a resync
+		return Status{
+			Promoted:  match[2] == "Primary",
+			UpToDate:  match[3] == UpToDate.String(),
+			Suspended: match[4] == "s",
+			Percent:   percent,
+		}
+	}
+	return Status{}
 }

@@ -61,12 +61,15 @@ type capture struct {
 }
 
 // Read returns a consistent image of a volume, and how it was obtained. If no pod uses the volume, the caller must keep pods away
-// until the file is closed.
+// until the file is closed, and must stop reading a replicated volume before its device is demoted.
 func (d *Driver) Read(ctx context.Context, s Source) (f *os.File, how string, err error) {
 	if !isName(s.Handle) {
 		return nil, "", fs.ErrNotExist
 	}
 	if err := d.Ready(); err != nil {
+		return nil, "", err
+	}
+	if err := d.checkReadable(s.Handle); err != nil {
 		return nil, "", err
 	}
 	from, err := os.Open(d.image(s.Handle))

@@ -71,7 +71,7 @@ func (c *Clone) prepareSnapshot() (err error) {
 	c.snapshot, err = devmapper.Create(c.origin.clonePrefix()+rand.Text(), devmapper.Table{
 		Size:       c.size,
 		Target:     snapshotTarget,
-		Parameters: fmt.Sprintf("%s %s %s %d", c.origin.loop.Name(), store.Name(), transient, chunkSize/devmapper.SectorSize),
+		Parameters: fmt.Sprintf("%s %s %s %d", c.origin.lower.Name(), store.Name(), transient, chunkSize/devmapper.SectorSize),
 	})
 	return err
 }
@@ -98,9 +98,8 @@ func (c *Clone) Take() error {
 
 func (c *Clone) takeSnapshot() error {
 	d := c.driver
-	d.mapping.Lock()
-	defer d.mapping.Unlock()
-	if size, err := c.origin.loop.Seek(0, io.SeekEnd); err != nil {
+	defer lock(&d.mapping, c.origin.mappedName())()
+	if size, err := c.origin.lower.Seek(0, io.SeekEnd); err != nil {
 		return err
 	} else if size != c.size {
 		return errors.New("the volume is growing")
@@ -108,7 +107,7 @@ func (c *Clone) takeSnapshot() error {
 	if err := c.snapshot.Activate(); err != nil {
 		return err
 	}
-	d.clones[c.origin.mappedName()]++
+	d.countClones(c.origin, 1)
 	c.counted = true
 	// The origin comes second, also if it has other clones: it learns the size of their chunks when it is activated.
 	return c.origin.remap(originTarget)
@@ -173,13 +172,22 @@ func (c *Clone) Close() error {
 
 // releaseOrigin gives a volume linearTarget again after its last dm-snapshot.
 func (d *Driver) releaseOrigin(origin *device) error {
-	d.mapping.Lock()
-	defer d.mapping.Unlock()
-	name := origin.mappedName()
-	d.clones[name]--
-	if d.clones[name] > 0 {
+	defer lock(&d.mapping, origin.mappedName())()
+	if d.countClones(origin, -1) > 0 {
 		return nil
 	}
-	delete(d.clones, name)
 	return origin.remap(linearTarget)
+}
+
+// countClones changes the number of a device's dm-snapshots, and returns the new number.
+func (d *Driver) countClones(origin *device, change int) int {
+	d.counting.Lock()
+	defer d.counting.Unlock()
+	name := origin.mappedName()
+	count := d.clones[name] + change
+	d.clones[name] = count
+	if count == 0 {
+		delete(d.clones, name)
+	}
+	return count
 }

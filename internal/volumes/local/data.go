@@ -41,6 +41,9 @@ func (d *Driver) replace(handle string, size int64, about any, write func(image 
 	if err := d.ready(true); err != nil {
 		return err
 	}
+	if d.devicePath(handle) != "" {
+		return ErrAttached
+	}
 	fresh, err := d.begin(handle)
 	if err != nil {
 		return err

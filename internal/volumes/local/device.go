@@ -1,8 +1,8 @@
 package local
 
 import (
+	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"os"
@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/volumes/devmapper"
 )
 
@@ -21,7 +22,7 @@ import (
 const mappedPrefix = "wherry-"
 
 // mappedNames matches these names, and not that of a logical volume in a volume group "wherry".
-var mappedNames = regexp.MustCompile(`^` + mappedPrefix + `loop\d+(-clone-\w+)?$`)
+var mappedNames = regexp.MustCompile(`^` + mappedPrefix + `(loop|drbd)\d+(-clone-\w+)?$`)
 
 // The targets of device-mapper that the driver uses.
 const (
@@ -30,11 +31,14 @@ const (
 	snapshotTarget = "snapshot"
 )
 
-// device is the stack of block devices between an image and its file system: a loop device, and on top of that a device of
-// device-mapper if clones need one. Only the top of the stack may be mounted, read or written. The kernel takes the stack
-// apart after its last use.
+// device is the stack of block devices between an image and its file system: a loop device, DRBD if the volume is replicated, and
+// a device of device-mapper if clones need it. Only the top of the stack may be mounted, read or written. The kernel takes the stack
+// apart after its last use, except DRBD and its loop devices.
 type device struct {
-	image, loop *os.File
+	image *os.File
+	// lower is the DRBD device if replica is set, and otherwise the loop device.
+	lower   *os.File
+	replica bool
 	// mapped may be nil.
 	mapped *devmapper.Device
 }
@@ -44,11 +48,24 @@ func (v *device) top() *os.File {
 	if v.mapped != nil {
 		return v.mapped.File
 	}
-	return v.loop
+	return v.lower
 }
 
 // path returns the path of the device that has the file system.
 func (v *device) path() string { return v.top().Name() }
+
+// replicaOptions keep ext4 from sending flushes, which DRBD can lose (trap 10 in docs/replication-protocol.md). The thread that
+// initializes inode tables would send a flush in spite of barrier=0. These options are safe only because openReplica has made the
+// image synchronous.
+const replicaOptions = "barrier=0,noinit_itable"
+
+// mount mounts the file system at dir.
+func (v *device) mount(dir string, options []string) error {
+	if v.replica {
+		options = append(slices.Clone(options), replicaOptions) // the last option wins
+	}
+	return mountDevice(v.path(), dir, "ext4", options)
+}
 
 // Close closes the devices. They last while they are mounted.
 func (v *device) Close() error {
@@ -59,30 +76,36 @@ func (v *device) Close() error {
 	if v.image != nil {
 		err = errors.Join(err, v.image.Close())
 	}
-	return errors.Join(err, v.loop.Close())
+	return errors.Join(err, v.lower.Close())
 }
 
-// mappedName returns the name of the device on top of the loop device. The name is unique, since that device keeps the loop
-// device attached.
-func (v *device) mappedName() string { return mappedPrefix + filepath.Base(v.loop.Name()) }
+// mappedName returns the name of the device on top of the lower device. The name is unique, since the mapped device keeps the lower
+// device open.
+func (v *device) mappedName() string { return mappedPrefix + filepath.Base(v.lower.Name()) }
 
-// hasHolder reports whether another block device is on top of the loop device.
-func (v *device) hasHolder() bool {
-	holders, err := os.ReadDir(beneath.Join("/sys/block", filepath.Base(v.loop.Name()), "holders"))
+// hasHolder reports whether another block device is on top of the device at path.
+func hasHolder(path string) bool {
+	holders, err := os.ReadDir(beneath.Join("/sys/block", filepath.Base(path), "holders"))
 	return err == nil && len(holders) > 0
 }
 
-// table returns a table that passes all requests to the loop device, by linearTarget or originTarget.
+// inUse reports whether the device at path has a mounted file system or another device on top. It does not touch the device.
+func inUse(path string) bool {
+	_, err := os.Stat(beneath.Join("/sys/fs/ext4", filepath.Base(path)))
+	return err == nil || hasHolder(path)
+}
+
+// table returns a table that passes all requests to the lower device, by linearTarget or originTarget.
 func (v *device) table(target string) (devmapper.Table, error) {
-	size, err := v.loop.Seek(0, io.SeekEnd)
-	t := devmapper.Table{Size: size, Target: target, Parameters: v.loop.Name()}
+	size, err := v.lower.Seek(0, io.SeekEnd)
+	t := devmapper.Table{Size: size, Target: target, Parameters: v.lower.Name()}
 	if target == linearTarget {
 		t.Parameters += " 0"
 	}
 	return t, err
 }
 
-// remap gives the mapped device a target, and the size of the loop device. The caller holds Driver.mapping.
+// remap gives the mapped device a target, and the size of the lower device. The caller holds the device's lock in Driver.mapping.
 func (v *device) remap(target string) error {
 	t, err := v.table(target)
 	if err != nil {
@@ -92,16 +115,26 @@ func (v *device) remap(target string) error {
 }
 
 // openDevice opens the devices of an image, creating them if necessary, and reports whether the image may be mounted already.
+// An image with metadata is opened only through its promoted DRBD device.
 func (d *Driver) openDevice(image string) (dev *device, found bool, err error) {
+	if replica, err := hasMetadata(filepath.Dir(image)); err != nil {
+		return nil, false, err
+	} else if replica {
+		return d.openReplica(filepath.Base(filepath.Dir(image)))
+	}
 	loop, found, err := attach(image)
 	if err != nil {
 		return nil, false, err
 	}
-	dev = &device{loop: loop}
+	return d.stack(&device{lower: loop}, image, found)
+}
+
+// stack implements openDevice for the layers other than dev.lower. It closes dev if it fails.
+func (d *Driver) stack(dev *device, image string, found bool) (_ *device, _ bool, err error) {
 	if dev.image, err = os.Open(image); err != nil {
 		return nil, false, errors.Join(err, dev.Close())
 	}
-	if found && dev.hasHolder() {
+	if found && hasHolder(dev.lower.Name()) {
 		if dev.mapped, err = devmapper.Open(dev.mappedName()); err == nil {
 			return dev, true, nil
 		} else if !errors.Is(err, fs.ErrNotExist) {
@@ -141,12 +174,19 @@ func (v *device) addMapping() error {
 	return nil
 }
 
-// growDevice gives the devices the size of their image.
+// lock waits for the lock of a key.
+func lock(locks *keyed.Locks, key string) (unlock func()) {
+	unlock, _ = locks.Lock(context.Background(), key) // fails only if the context ends
+	return unlock
+}
+
+// growDevice gives the devices the size of their image, or of their DRBD device.
 func (d *Driver) growDevice(dev *device) error {
-	d.mapping.Lock()
-	defer d.mapping.Unlock()
-	if err := unix.IoctlSetInt(int(dev.loop.Fd()), unix.LOOP_SET_CAPACITY, 0); err != nil {
-		return fmt.Errorf("set the size of %s: %w", dev.loop.Name(), err)
+	defer lock(&d.mapping, dev.mappedName())()
+	if !dev.replica {
+		if err := growLoop(dev.lower); err != nil {
+			return err
+		}
 	}
 	if dev.mapped == nil {
 		return nil
@@ -205,28 +245,33 @@ func (d *Driver) tidyDevices() error {
 	return err
 }
 
-// resetOrigin gives the mapped device of an image linearTarget again, unless a clone of the image is among the devices.
+// resetOrigin gives the mapped device of an image linearTarget again, unless a clone of the image is among the devices. It finds no
+// device of a replicated volume, which might block: see Driver.Thaw.
 func resetOrigin(image string, devices []string) (err error) {
 	dev := &device{}
 	if dev.image, err = os.Open(image); err != nil {
 		return err
 	}
-	if dev.loop, err = attached(dev.image); dev.loop == nil {
+	if dev.lower, err = attached(dev.image); dev.lower == nil {
 		return errors.Join(err, dev.image.Close())
 	}
 	defer dev.Close()
-	if slices.ContainsFunc(devices, func(name string) bool { return strings.HasPrefix(name, dev.clonePrefix()) }) {
-		return nil
-	}
 	if dev.mapped, err = devmapper.Open(dev.mappedName()); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	if now, err := dev.mapped.Status(); err != nil || now.Target == linearTarget {
+	return dev.resetOrigin(devices)
+}
+
+func (v *device) resetOrigin(devices []string) error {
+	if slices.ContainsFunc(devices, func(name string) bool { return strings.HasPrefix(name, v.clonePrefix()) }) {
+		return nil
+	}
+	if now, err := v.mapped.Status(); err != nil || now.Target == linearTarget {
 		return err
 	}
-	return dev.remap(linearTarget)
+	return v.remap(linearTarget)
 }
 
 // clonePrefix begins the names of the device's dm-snapshots.

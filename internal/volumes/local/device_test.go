@@ -175,7 +175,7 @@ func TestMappedUpgradeAndDowngrade(t *testing.T) {
 	name := b.stagedName()
 	loop, _, err := attach(b.d.image("pv")) // as an older noded does
 	b.no(err)
-	if second, err := mountTree(&device{loop: loop}, nil); !errors.Is(err, unix.EBUSY) {
+	if second, err := mountTree(&device{lower: loop}, nil); !errors.Is(err, unix.EBUSY) {
 		defer second.Close()
 		t.Fatalf("a second mount below the mapped device: got %v, want EBUSY", err)
 	}
@@ -260,7 +260,7 @@ func TestMappedKillDuringCreation(t *testing.T) {
 	b.stop(data)
 	loop, _, err := attach(b.d.image("pv"))
 	b.no(err)
-	name := (&device{loop: loop}).mappedName()
+	name := (&device{lower: loop}).mappedName()
 	code, out, err := run(t.Context(), "dmsetup", "dmsetup", "create", "--noudevsync", name, "--table", "0 8 linear "+loop.Name()+" 0")
 	if err := errors.Join(err, loop.Close()); code != 0 || err != nil {
 		t.Fatalf("dmsetup: %s, %v", out, err)

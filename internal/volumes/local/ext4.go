@@ -166,6 +166,9 @@ func Damage(ctx context.Context, image *os.File) (string, error) {
 	if used, err := isAttached(image); used || err != nil { // still mounted in a container that sees the node's mounts
 		return "", err
 	}
+	if replica, err := hasMetadata(filepath.Dir(image.Name())); replica || err != nil { // nothing may write below DRBD
+		return "", err
+	}
 	path := fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), image.Fd()) // a copy has no name
 	// After a power cut, or with open files that were deleted, a sound file system looks damaged until it is recovered.
 	if le.Uint32(b[incompatibleAt:])&needsRecovery|le.Uint32(b[readOnlyCompatibleAt:])&orphaned|le.Uint32(b[lastOrphanAt:]) != 0 {

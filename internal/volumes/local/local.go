@@ -1,8 +1,8 @@
 // Package local provides volumes on the node's own disk. A volume of Driver is a file with its own
 // file system, mounted through a loop device: its size is a limit that no program can exceed. The
 // file's space is reserved when it is created, so a full volume affects only its own pods, and a
-// full disk does not damage volumes. Paths mounts directories and devices that administrators have
-// prepared.
+// full disk does not damage volumes. A replicated volume has DRBD between its file system and its loop device.
+// Paths mounts directories and devices that administrators have prepared.
 package local
 
 import (
@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -50,13 +51,18 @@ type Driver struct {
 	place            sync.Mutex
 	recorded         record
 	prepared, tidied bool
-	// freezing is held while a volume is frozen.
-	freezing sync.Mutex
+	// freezing has a lock for each handle, which is held while the volume is frozen. No lock for all volumes may be held during
+	// I/O on a volume, since a replicated volume can be suspended for any time.
+	freezing keyed.Locks
 	// trees maps each open *Tree of a volume to the volume's handle.
 	trees sync.Map
-	// mapping is held while a table of device-mapper is replaced. It guards clones, the number of dm-snapshots of each mapped device.
-	mapping sync.Mutex
-	clones  map[string]int
+	// mapping has a lock for each mapped device, which is held while the device's table is replaced.
+	mapping keyed.Locks
+	// counting guards clones, the number of dm-snapshots of each mapped device.
+	counting sync.Mutex
+	clones   map[string]int
+	// minors is held while a copy gets its minor.
+	minors sync.Mutex
 }
 
 // Open returns a driver that keeps its volumes below o.Dir. A missing disk is no error: see Ready.
@@ -96,8 +102,16 @@ func (d *Driver) Stage(ctx context.Context, v volumes.Persistent, dir string, _ 
 	if err := d.Ready(); err != nil {
 		return err
 	}
+	switch replica, err := hasMetadata(d.dir(liveDir, v.Handle)); {
+	case err != nil:
+		return err
+	case v.Replicated && !replica:
+		return ErrNotPrimary
+	case replica && !v.Replicated:
+		return fmt.Errorf("%w: the node has the data as a copy of a replicated volume, which may be out of date", volumes.ErrWaiting)
+	}
 	_, err := os.Stat(d.image(v.Handle))
-	if errors.Is(err, fs.ErrNotExist) && v.HasData {
+	if errors.Is(err, fs.ErrNotExist) && (v.HasData || v.Replicated) {
 		return fmt.Errorf("the volume's data are missing on this node: check that the right disk is mounted for %s (volume-dir). "+
 			"`wherry volume list` shows data in the trash or on another node, which `wherry volume undelete` or "+
 			"`wherry volume move` bring back; otherwise `wherry backup restore` restores a backup", d.o.Dir)
@@ -135,7 +149,7 @@ func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) err
 			return err
 		}
 	}
-	if err := mountDevice(dev.path(), dir, "ext4", v.Options); err != nil {
+	if err := dev.mount(dir, v.Options); err != nil {
 		return err
 	}
 	if found && hasErrors(dir) {
@@ -154,7 +168,7 @@ func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) err
 	if err := resizeUnmounted(ctx, d.image(v.Handle), dev.path()); err != nil {
 		return err
 	}
-	return mountDevice(dev.path(), dir, "ext4", v.Options)
+	return dev.mount(dir, v.Options)
 }
 
 // create creates a volume and stages it. It becomes visible under its name when it is complete.
@@ -199,7 +213,7 @@ func (d *Driver) fill(ctx context.Context, v volumes.Persistent, image, dir stri
 		return err
 	}
 	defer dev.Close()
-	if err := mountDevice(dev.path(), dir, "ext4", v.Options); err != nil {
+	if err := dev.mount(dir, v.Options); err != nil {
 		return err
 	}
 	return cmp.Or(prepareRoot(dir), syncFS(dir))
@@ -215,9 +229,18 @@ func (*Driver) NeedsRepair(dir string) bool { return isMount(dir) && hasErrors(d
 
 // Unstage implements volumes.Driver. The kernel removes the devices of a file system after the
 // last unmount.
-func (d *Driver) Unstage(_ context.Context, _ volumes.Persistent, dir string) error {
+func (d *Driver) Unstage(_ context.Context, v volumes.Persistent, dir string) error {
 	if !isMount(dir) {
 		return nil
+	}
+	status, err := d.status(v.Handle)
+	switch {
+	case err != nil:
+		return err
+	case status.Suspended: // no signal could end the wait
+		return ErrSuspended
+	case status.Promoted && !status.UpToDate: // the disk has failed, and so would the sync
+		return unmount(dir)
 	}
 	// Sync explicitly: only the last unmount would sync, and a container that sees the node's mounts may still have the
 	// volume mounted.
@@ -252,11 +275,18 @@ func (d *Driver) Expand(_ context.Context, v volumes.Persistent, dir, _ string) 
 		return 0, err
 	}
 	defer dev.Close()
+	if size < round(v.Size) {
+		return 0, fmt.Errorf("%w: a replicated volume grows when both copies have the space and are in sync", volumes.ErrWaiting)
+	}
 	return size, d.resize(v, dev, dir, size)
 }
 
-// extend grows a volume's image to v.Size, reserves its space, and returns its size in bytes.
+// extend grows a volume's image to v.Size, reserves its space, and returns its size in bytes. A replicated volume has the size of
+// its DRBD device, which grows only together with its peer.
 func (d *Driver) extend(v volumes.Persistent) (int64, error) {
+	if replica, err := hasMetadata(d.dir(liveDir, v.Handle)); err != nil || replica {
+		return d.DeviceSize(v.Handle), err
+	}
 	image := d.image(v.Handle)
 	st, err := os.Stat(image)
 	if err != nil {

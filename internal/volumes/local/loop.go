@@ -76,6 +76,14 @@ func keepSpace(dev *os.File) error {
 	return os.WriteFile(beneath.Join("/sys/block", filepath.Base(dev.Name()), "queue", "discard_max_bytes"), []byte("0"), 0)
 }
 
+// growLoop gives a loop device the size of its file.
+func growLoop(dev *os.File) error {
+	if err := unix.IoctlSetInt(int(dev.Fd()), unix.LOOP_SET_CAPACITY, 0); err != nil {
+		return fmt.Errorf("set the size of %s: %w", dev.Name(), err)
+	}
+	return nil
+}
+
 // attached returns the loop device of an open image, or nil if the image is not attached.
 func attached(image *os.File) (*os.File, error) {
 	var st unix.Stat_t

@@ -2,6 +2,7 @@ package local
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -48,7 +49,8 @@ func (d *Driver) remove(kind string, v Stored, why Reason) error {
 	if why != incomplete {
 		d.removed(v, why)
 	}
-	for _, name := range []string{aboutFile, "." + aboutFile + ".new", replacesFile, "."} {
+	files := []string{metadataFile, minorFile, "." + minorFile + ".new", aboutFile, "." + aboutFile + ".new", replacesFile, "."}
+	for _, name := range files {
 		err := os.Remove(beneath.Path(dir, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTEMPTY) {
 			return err
@@ -94,6 +96,11 @@ func (d *Driver) Erase() error {
 	}
 	d.space.Lock()
 	defer d.space.Unlock()
+	if attached, err := d.Attached(); err != nil {
+		return err
+	} else if len(attached) > 0 {
+		return fmt.Errorf("volume %s: %w", attached[0], ErrAttached)
+	}
 	snapshots, err := d.listSnapshots()
 	if err != nil {
 		return err
@@ -114,7 +121,22 @@ func (d *Driver) Erase() error {
 			}
 		}
 	}
-	return nil
+	return d.removeRecords()
+}
+
+// removeRecords removes ReplicaDir and the files in it.
+func (d *Driver) removeRecords() error {
+	entries, err := os.ReadDir(d.ReplicaDir())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for _, e := range entries {
+		if e.Type().IsRegular() {
+			err = errors.Join(err, os.Remove(beneath.Join(d.ReplicaDir(), e.Name())))
+		}
+	}
+	_ = unix.Rmdir(d.ReplicaDir()) // fails, as intended, if there are foreign directories
+	return err
 }
 
 // Retire removes the driver's directories and its record if no volume is left, and otherwise returns the number of volumes,
@@ -133,12 +155,15 @@ func (d *Driver) Retire() (left int, err error) {
 	if err != nil || left > 0 {
 		return left, err
 	}
+	if err := d.removeRecords(); err != nil {
+		return 0, err
+	}
 	for _, file := range []string{d.o.Record, filepath.Join(d.o.Dir, clockFile)} {
 		if err := os.Remove(file); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return 0, err
 		}
 	}
-	for _, name := range []string{liveDir, newDir, trashDir, snapshotDir} {
+	for _, name := range []string{liveDir, newDir, trashDir, snapshotDir, frozenDir, devicesDir} {
 		_ = unix.Rmdir(beneath.Join(d.o.Dir, name)) // fails, as intended, if there are foreign files
 	}
 	return 0, nil

@@ -83,11 +83,17 @@ func (d *Driver) TakeSnapshot(ctx context.Context, r SnapshotRequest) error {
 		how:      Unused,
 		at:       time.Now(),
 	}
+	if err := d.checkReadable(r.Source.Handle); err != nil {
+		return err
+	}
 	image, err := c.volume(ctx, r.EmptySize)
 	if err != nil {
 		return err
 	}
 	defer image.Close()
+	if err := d.checkCurrent(r.Source.Handle); err != nil {
+		return err
+	}
 	if err := image.Sync(); err != nil {
 		return err
 	}
@@ -164,11 +170,15 @@ func (d *Driver) publishSnapshot(handle string, image *os.File, note snapshotNot
 	if err := errors.Join(atomicfile.Sync(filepath.Dir(dir)), atomicfile.Sync(d.o.Dir)); err != nil {
 		return err
 	}
-	err = unix.Linkat(unix.AT_FDCWD, mounts.PathOf(image), unix.AT_FDCWD, filepath.Join(dir, imageFile), unix.AT_SYMLINK_FOLLOW)
-	if err != nil {
-		return fmt.Errorf("store the snapshot in %s: %w", dir, err)
+	return link(image, filepath.Join(dir, imageFile))
+}
+
+// link durably gives a name to a file that has none.
+func link(f *os.File, path string) error {
+	if err := unix.Linkat(unix.AT_FDCWD, mounts.PathOf(f), unix.AT_FDCWD, path, unix.AT_SYMLINK_FOLLOW); err != nil {
+		return fmt.Errorf("store %s: %w", path, err)
 	}
-	return errors.Join(image.Sync(), atomicfile.Sync(dir))
+	return errors.Join(f.Sync(), atomicfile.Sync(filepath.Dir(path)))
 }
 
 // Snapshots returns all snapshots.

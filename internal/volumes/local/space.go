@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/volumes/drbd"
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
@@ -31,6 +32,8 @@ type Options struct {
 	FreePercent, MarginPercent int64
 	// DeviceMapper lets the driver clone volumes by dm-snapshot, if the disk's file system cannot clone files.
 	DeviceMapper bool
+	// DRBD mirrors the replicated volumes. It may be nil if no volume is attached or mounted as a copy.
+	DRBD drbd.Host
 }
 
 // maxMargin limits Options.MarginPercent, in bytes: a node needs no more room to work because its disk is large.
@@ -74,9 +77,27 @@ func (d *Driver) reserve(image string, size int64) error {
 // space. Other file systems refuse the flag, and do not need it.
 func writeInPlace(f *os.File) {
 	const noCOW = 0x00800000 // FS_NOCOW_FL
-	if flags, err := unix.IoctlGetUint32(int(f.Fd()), unix.FS_IOC_GETFLAGS); err == nil {
-		_ = unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(flags|noCOW))
+	_ = setAttribute(f, noCOW, true)
+}
+
+// setAttribute sets or clears an attribute of a file, as chattr does, and checks the result.
+func setAttribute(f *os.File, attribute uint32, set bool) error {
+	before, err := unix.IoctlGetUint32(int(f.Fd()), unix.FS_IOC_GETFLAGS)
+	want := before &^ attribute
+	if set {
+		want |= attribute
 	}
+	if err != nil || want == before {
+		return err
+	}
+	if err := unix.IoctlSetPointerInt(int(f.Fd()), unix.FS_IOC_SETFLAGS, int(want)); err != nil {
+		return err
+	}
+	after, err := unix.IoctlGetUint32(int(f.Fd()), unix.FS_IOC_GETFLAGS)
+	if err == nil && after&attribute != want&attribute {
+		return unix.EOPNOTSUPP
+	}
+	return err
 }
 
 // trim releases the reserved space that an image has never used, unless a loop device could still write to the image.

@@ -44,6 +44,8 @@ type Stored struct {
 	About json.RawMessage
 	// IsSnapshot means that the data are a snapshot of the volume that About describes.
 	IsSnapshot bool
+	// Incomplete means that the data are a copy of a replicated volume that has not received everything, and so are of no use.
+	Incomplete bool
 }
 
 // SizeOf returns the bytes that volumes take on the disk.
@@ -105,7 +107,8 @@ func (d *Driver) Discard(handle string, about any) error {
 	return d.toTrash(handle, handle+"-"+strconv.FormatInt(time.Now().UnixNano(), 36), about)
 }
 
-// toTrash moves a volume to the trash, under the given name. It works on a full disk too.
+// toTrash moves a volume to the trash, under the given name. It works on a full disk too. A complete copy of a replicated volume
+// becomes a plain image.
 func (d *Driver) toTrash(handle, name string, about any) error {
 	if err := d.Ready(); err != nil || !isName(handle) {
 		return err
@@ -114,6 +117,9 @@ func (d *Driver) toTrash(handle, name string, about any) error {
 	defer d.space.Unlock()
 	if _, err := os.Stat(d.image(handle)); errors.Is(err, fs.ErrNotExist) {
 		return nil
+	}
+	if err := d.forgetDevice(handle); err != nil {
+		return err
 	}
 	_ = trim(d.image(handle)) // trimTrash tries again before anything is purged for space
 	if err := d.describe(handle, about); err != nil && !writable.Full(err) {
@@ -126,7 +132,14 @@ func (d *Driver) toTrash(handle, name string, about any) error {
 	if err := atomicfile.Sync(filepath.Join(d.dir(liveDir, handle), aboutFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	return rename(d.dir(liveDir, handle), d.dir(trashDir, name))
+	if err := rename(d.dir(liveDir, handle), d.dir(trashDir, name)); err != nil {
+		return err
+	}
+	// Only now, or a power cut could leave a secondary's stale image as the volume's data.
+	if err := removeMetadata(d.dir(trashDir, name)); !errors.Is(err, ErrIncomplete) {
+		return err
+	}
+	return nil
 }
 
 // trimTrash trims the volumes in the trash, which may still have been attached when they were deleted. It returns the
@@ -195,6 +208,7 @@ func (d *Driver) stored(kind, handle string) (stored Stored, found bool, err err
 	if stored.Size, err = reserved(filepath.Join(dir, imageFile)); err != nil {
 		return Stored{}, false, err
 	}
+	stored.Incomplete = errors.Is(checkComplete(dir), ErrIncomplete)
 	if fi, err := os.Stat(filepath.Join(dir, aboutFile)); err == nil {
 		stored.At = fi.ModTime()
 	}
@@ -206,7 +220,12 @@ func (d *Driver) stored(kind, handle string) (stored Stored, found bool, err err
 
 // Undelete brings a volume back from the trash. Its space is reserved again when a pod uses it.
 func (d *Driver) Undelete(handle string) error {
-	return d.inTrash(handle, func(Stored) error { return rename(d.dir(trashDir, handle), d.dir(liveDir, handle)) })
+	return d.inTrash(handle, func(Stored) error {
+		if err := removeMetadata(d.dir(trashDir, handle)); err != nil {
+			return err
+		}
+		return rename(d.dir(trashDir, handle), d.dir(liveDir, handle))
+	})
 }
 
 // Purge removes a volume from the trash.

@@ -66,14 +66,14 @@ func MountCopy(image *os.File) (*Tree, error) {
 	if err != nil {
 		return nil, err
 	}
-	return mountTree(&device{loop: loop}, nil)
+	return mountTree(&device{lower: loop}, nil)
 }
 
 // mountTree takes over a device, and mounts it.
 func mountTree(dev *device, options []string) (*Tree, error) {
-	root, err := mountDetached(dev.path(), options)
+	root, err := mountDetached(dev, options)
 	if errors.Is(err, unix.EBUSY) { // the pods' mount is read-only
-		root, err = mountDetached(dev.path(), []string{"ro"})
+		root, err = mountDetached(dev, []string{"ro"})
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("mount %s: %w", dev.path(), err), dev.Close())
@@ -81,7 +81,7 @@ func mountTree(dev *device, options []string) (*Tree, error) {
 	return &Tree{device: dev, root: root, closed: func() {}}, nil
 }
 
-func mountDetached(device string, options []string) (root *os.File, err error) {
+func mountDetached(dev *device, options []string) (root *os.File, err error) {
 	config, err := unix.Fsopen("ext4", unix.FSOPEN_CLOEXEC)
 	if err != nil {
 		return nil, err
@@ -95,7 +95,12 @@ func mountDetached(device string, options []string) (root *os.File, err error) {
 			_ = unix.FsconfigSetFlag(config, key)
 		}
 	}
-	if err := cmp.Or(unix.FsconfigSetString(config, "source", device), unix.FsconfigCreate(config)); err != nil {
+	if dev.replica {
+		if err := cmp.Or(unix.FsconfigSetString(config, "barrier", "0"), unix.FsconfigSetFlag(config, "noinit_itable")); err != nil {
+			return nil, fmt.Errorf("set the options %s: %w", replicaOptions, err)
+		}
+	}
+	if err := cmp.Or(unix.FsconfigSetString(config, "source", dev.path()), unix.FsconfigCreate(config)); err != nil {
 		return nil, err
 	}
 	mount, err := unix.Fsmount(config, unix.FSMOUNT_CLOEXEC, unix.MOUNT_ATTR_NODEV|unix.MOUNT_ATTR_NOSUID|unix.MOUNT_ATTR_NOATIME)
@@ -164,7 +169,7 @@ func populate(ctx context.Context, image *os.File, write func(*Tree) error) erro
 	if err != nil {
 		return err
 	}
-	if err = cmp.Or(keepSpace(t.device.loop), prepareRoot(t.Path())); err == nil {
+	if err = cmp.Or(keepSpace(t.device.lower), prepareRoot(t.Path())); err == nil {
 		err = cmp.Or(write(t), t.Sync())
 	}
 	return errors.Join(err, t.Close())

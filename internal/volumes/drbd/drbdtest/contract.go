@@ -20,6 +20,7 @@ func Contract(t *testing.T, newLab func(*testing.T) Lab) {
 		{"an unrelated history is refused until Format", unrelatedHistory},
 		{"a primary reboots", primaryReboots},
 		{"Watch reports changes", watch},
+		{"only a connected primary resizes", resize},
 		{"trap 1: Resume completes doomed writes", doomedWrites},
 		{"trap 2: a failed disk suspends nothing", failedSecondary},
 		{"trap 3: a graceful disconnect suspends nothing", gracefulDisconnect},
@@ -135,6 +136,20 @@ func watch(ctx context.Context, p Pair) {
 	}
 	cancel()
 	p.Must(<-ended)
+}
+
+func resize(ctx context.Context, p Pair) {
+	p.Must(p.Device(0).Resize(ctx))
+	p.Written(0)
+	p.expectCopies(true, true)
+	p.expect(0, primary)
+	if p.Device(1).Resize(ctx) == nil {
+		p.t.Fatal("a secondary resizes")
+	}
+	p.disconnect(0)
+	if p.Device(0).Resize(ctx) == nil {
+		p.t.Fatal("a primary resizes without its peer")
+	}
 }
 
 func doomedWrites(ctx context.Context, p Pair) {

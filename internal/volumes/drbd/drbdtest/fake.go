@@ -206,6 +206,16 @@ func (d device) Resume(context.Context) error {
 	return nil
 }
 
+// Resize changes nothing, since a Cluster has no sizes.
+func (d device) Resize(context.Context) error {
+	return d.do(func(c *Cluster, i int) error {
+		if s := c.Machines[i].State(); !s.Promoted || s.Link != drbd.Connected {
+			return ErrState
+		}
+		return nil
+	})
+}
+
 func (d device) State(context.Context) (s drbd.State, _ error) {
 	d.fake.Wait()
 	d.fake.change(false, func(c *Cluster) { s = c.Machines[d.i].State() })

@@ -1,0 +1,352 @@
+package local
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/mounts"
+	"github.com/wherry-project/wherry/internal/volumes"
+	"github.com/wherry-project/wherry/internal/volumes/drbd"
+)
+
+// metadataFile has DRBD's metadata. An image without this file is complete. An image with this file is a copy of a replicated
+// volume, may be stale or incomplete, and is used only through DRBD.
+const metadataFile = "metadata"
+
+// replicaDir is the name of Driver.ReplicaDir.
+const replicaDir = "replicas"
+
+// Errors about the copies of replicated volumes.
+var (
+	// ErrAttached means that the caller has to detach the copy's device first.
+	ErrAttached = errors.New("DRBD still uses the node's copy of the volume")
+	// ErrIncomplete means that the image cannot stand for the volume.
+	ErrIncomplete = errors.New("the data are an incomplete copy of a replicated volume: use the copy on the other node, or a backup")
+	// ErrNotPrimary means that the copy may not be used.
+	ErrNotPrimary = fmt.Errorf("%w: the node's copy of the replicated volume is not the working primary", volumes.ErrWaiting)
+	// ErrSuspended means that a call would have blocked.
+	ErrSuspended = fmt.Errorf("%w: the replicated volume has lost its other copy, and is suspended", volumes.ErrWaiting)
+)
+
+// Kind says what a node has of a volume.
+type Kind uint8
+
+// The kinds of data.
+const (
+	Missing Kind = iota
+	// Plain is an image without metadata.
+	Plain
+	// Replicated is an image with metadata.
+	Replicated
+)
+
+// Copy describes the data of a volume on this node.
+type Copy struct {
+	Kind Kind
+	// Size is the size of the image, in bytes.
+	Size int64
+	// Port is where the device of a Replicated copy listens.
+	Port uint16
+	// Complete means that the image has a whole file system, which may be stale.
+	Complete bool
+}
+
+// ReplicaDir returns a directory on the volumes' disk for the caller's files about replicated volumes. The caller creates the
+// directory. Erase and Retire remove it.
+func (d *Driver) ReplicaDir() string { return filepath.Join(d.o.Dir, replicaDir) }
+
+// RecordFile returns the path of the caller's file about a volume, in ReplicaDir.
+func (d *Driver) RecordFile(handle string) string { return d.dir(replicaDir, handle) }
+
+// readyFor is like Ready, and also checks a handle.
+func (d *Driver) readyFor(handle string) error {
+	if err := check(volumes.Persistent{Handle: handle}); err != nil {
+		return err
+	}
+	return d.Ready()
+}
+
+// Inspect describes the data of a volume. It starts no process.
+func (d *Driver) Inspect(handle string) (Copy, error) {
+	if err := d.readyFor(handle); err != nil {
+		return Copy{}, err
+	}
+	image, err := os.Stat(d.image(handle))
+	if errors.Is(err, fs.ErrNotExist) {
+		return Copy{}, nil
+	} else if err != nil {
+		return Copy{}, err
+	}
+	dir := d.dir(liveDir, handle)
+	complete, err := drbd.IsConsistent(filepath.Join(dir, metadataFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return Copy{Kind: Plain, Size: image.Size(), Complete: true}, nil
+	} else if err != nil {
+		return Copy{}, err
+	}
+	minor, err := readMinor(filepath.Join(dir, minorFile))
+	if err != nil {
+		return Copy{}, err
+	}
+	return Copy{Kind: Replicated, Size: image.Size(), Port: uint16(drbd.FirstPort + minor), Complete: complete}, nil
+}
+
+// expect returns an error unless the node's data of a volume are of a kind.
+func (d *Driver) expect(handle string, want Kind) (Copy, error) {
+	c, err := d.Inspect(handle)
+	switch {
+	case err != nil, c.Kind == want:
+		return c, err
+	case c.Kind == Missing:
+		return c, fmt.Errorf("the data of volume %s: %w", handle, fs.ErrNotExist)
+	case c.Kind == Plain:
+		return c, fmt.Errorf("the node has data of volume %s that are not replicated: %w", handle, fs.ErrExist)
+	}
+	return c, fmt.Errorf("the node has a copy of volume %s: %w", handle, fs.ErrExist)
+}
+
+func hasMetadata(dir string) (bool, error) {
+	_, err := os.Lstat(filepath.Join(dir, metadataFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// checkComplete returns ErrIncomplete if the image in dir has metadata, and has not received everything.
+func checkComplete(dir string) error {
+	switch complete, err := drbd.IsConsistent(filepath.Join(dir, metadataFile)); {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err == nil && !complete:
+		return ErrIncomplete
+	default:
+		return err
+	}
+}
+
+// CreatePlain creates the Missing image of a new volume, with an empty file system.
+func (d *Driver) CreatePlain(ctx context.Context, handle string, size int64) error {
+	if err := d.Complete(handle); err != nil {
+		return err
+	}
+	if _, err := d.expect(handle, Missing); err != nil {
+		return err
+	}
+	return d.replace(handle, size, nil, func(image *os.File) error {
+		if err := populate(ctx, image, func(*Tree) error { return nil }); err != nil {
+			return err
+		}
+		return image.Sync()
+	})
+}
+
+// AddMetadata makes a Plain image the complete copy of a replicated volume, with a new history. It fails with ErrBusy while the
+// image is mounted. commandLock is [drbd.Kernel.Lock].
+func (d *Driver) AddMetadata(ctx context.Context, handle string, commandLock *os.File) error {
+	c, err := d.expect(handle, Plain)
+	if err != nil {
+		return err
+	}
+	image, err := os.Open(d.image(handle))
+	if err != nil {
+		return err
+	}
+	defer image.Close()
+	// A mount that begins after this check is harmless: the kernel gives the loop device either to the mount or to DRBD.
+	if loop, err := attached(image); err != nil {
+		return err
+	} else if loop != nil {
+		defer loop.Close()
+		if inUse(loop.Name()) {
+			return fmt.Errorf("the volume is still mounted: a pod uses it, or %w", ErrBusy)
+		}
+	}
+	if err := image.Sync(); err != nil {
+		return err
+	}
+	return d.createMetadata(ctx, d.dir(liveDir, handle), c.Size, true, commandLock)
+}
+
+// CreateEmpty creates the Missing copy of a secondary. The image and its metadata appear together. about is as for Describe.
+func (d *Driver) CreateEmpty(ctx context.Context, handle string, size int64, about any, commandLock *os.File) (err error) {
+	if _, err := d.expect(handle, Missing); err != nil {
+		return err
+	}
+	description, err := json.Marshal(about)
+	if err != nil {
+		return err
+	}
+	if err := d.load(ctx); err != nil { // before the trash is purged for the image
+		return err
+	}
+	fresh, err := d.begin(handle)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, d.abort(handle))
+		}
+	}()
+	image := filepath.Join(fresh, imageFile)
+	if err := os.WriteFile(image, nil, 0o600); err != nil {
+		return err
+	}
+	if err := d.reserve(image, round(size)); err != nil {
+		return err
+	}
+	if err := errors.Join(atomicfile.Sync(image), atomicfile.Write(filepath.Join(fresh, aboutFile), description, 0o600)); err != nil {
+		return err
+	}
+	if err := d.createMetadata(ctx, fresh, round(size), false, commandLock); err != nil {
+		return err
+	}
+	return rename(fresh, d.dir(liveDir, handle))
+}
+
+// createMetadata gives the image in dir a minor and metadata. The metadata get their name last, when they are durable.
+func (d *Driver) createMetadata(ctx context.Context, dir string, size int64, complete bool, commandLock *os.File) error {
+	if err := d.forgetDevice(filepath.Base(dir)); err != nil {
+		return err
+	}
+	if err := d.load(ctx); err != nil {
+		return err
+	}
+	minor, err := d.chooseMinor(dir)
+	if err != nil {
+		return err
+	}
+	f, err := d.temporary()
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := d.reserve(mounts.PathOf(f), drbd.MetadataSize(size)); err != nil {
+		return err
+	}
+	loop, err := temporaryLoop(f)
+	if err != nil {
+		return err
+	}
+	defer loop.Close()
+	if err := keepSpace(loop); err != nil {
+		return err
+	}
+	if err := d.o.DRBD.Device(drbd.Resource{Minor: minor, Metadata: loop.Name(), Lock: commandLock}).Format(ctx, complete); err != nil {
+		return err
+	}
+	if err := errors.Join(loop.Sync(), f.Sync()); err != nil {
+		return err
+	}
+	return link(f, filepath.Join(dir, metadataFile))
+}
+
+// MakePlain removes the metadata of a complete copy that is not attached. It needs neither the module nor its programs. It is no
+// error if the image is Plain already.
+func (d *Driver) MakePlain(handle string) error {
+	if err := d.readyFor(handle); err != nil {
+		return err
+	}
+	if err := d.forgetDevice(handle); err != nil {
+		return err
+	}
+	return removeMetadata(d.dir(liveDir, handle))
+}
+
+// removeMetadata makes the image in dir plain, unless it is incomplete.
+func removeMetadata(dir string) error {
+	if err := checkComplete(dir); err != nil {
+		return err
+	}
+	// Attach sets the attribute again if the removal is interrupted.
+	if err := setSynchronous(filepath.Join(dir, imageFile), false); err != nil {
+		return err
+	}
+	for _, file := range []string{filepath.Join(dir, metadataFile), filepath.Join(dir, minorFile)} {
+		if err := os.Remove(file); errors.Is(err, fs.ErrNotExist) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		if err := atomicfile.Sync(dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// synchronous is the attribute FS_SYNC_FL, with which each write to a file is durable before it completes.
+const synchronous = 0x8
+
+func setSynchronous(file string, set bool) error {
+	f, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	err = setAttribute(f, synchronous, set)
+	unsupported := errors.Is(err, unix.ENOTTY) || errors.Is(err, unix.EOPNOTSUPP)
+	switch {
+	case unsupported && set:
+		return fmt.Errorf("the file system of %s lacks the synchronous files that replicas need: use ext4, xfs or btrfs", file)
+	case unsupported:
+		return nil
+	}
+	return os.NewSyscallError("change the attribute S of "+file, err)
+}
+
+// Grow extends the image and the metadata of a Replicated copy to at least size bytes. The device grows with [drbd.Device.Resize]
+// on the primary, after the secondary's Grow. The caller must not promote the device meanwhile.
+func (d *Driver) Grow(handle string, size int64) error {
+	c, err := d.expect(handle, Replicated)
+	if err != nil {
+		return err
+	}
+	size = max(round(size), c.Size)
+	metadata := filepath.Join(d.dir(liveDir, handle), metadataFile)
+	if err := d.extendFile(metadata, drbd.MetadataSize(size)); err != nil {
+		return err
+	}
+	if err := growAttached(metadata); err != nil {
+		return err
+	}
+	if err := d.extendFile(d.image(handle), size); err != nil {
+		return err
+	}
+	// If both loop devices were larger than the device, a reconnect would start a resync while the volume counts as in sync.
+	if status, err := d.status(handle); err != nil || status.Promoted {
+		return err
+	}
+	return growAttached(d.image(handle))
+}
+
+// extendFile is like reserve, and makes the new size durable: DRBD refuses a disk that is smaller than its metadata say.
+func (d *Driver) extendFile(file string, size int64) error {
+	if err := d.reserve(file, size); err != nil {
+		return err
+	}
+	return atomicfile.Sync(file)
+}
+
+// growAttached gives the loop device of a file, if there is any, the size of the file.
+func growAttached(file string) error {
+	f, err := os.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	loop, err := attached(f)
+	if loop == nil {
+		return err
+	}
+	return errors.Join(growLoop(loop), loop.Close())
+}
