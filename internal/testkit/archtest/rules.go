@@ -103,7 +103,7 @@ func Wherry() Rules {
 			`base/configfile pki/join pki/revoked backup/restic
 			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support
 			api/autoupdate api/diagnostics api/endedpods api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
-			`api/rollback`,
+			`api/rollback api/secondaries`,
 			// Contracts and mechanisms.
 			`api/assignment api/catalog api/gateways api/imports api/kinds/* api/settings api/snapshots api/volumedata backup/job
 			api/imagereport store raftstore/raftdisk raftstore/raftnet apiserver/webhook
