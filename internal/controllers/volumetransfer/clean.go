@@ -2,7 +2,9 @@ package volumetransfer
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -12,37 +14,83 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
+// hasCopies reports whether a volume has copies to clean up now. A replicated volume keeps its former copies until their
+// replacement is in sync, because a person may need them.
+func hasCopies(v *volume) bool {
+	if r, replicated := claims.ReplicationOf(v); replicated && !claims.Abandoned(v) {
+		return r.InSync && !r.Failed && r.Unverified == 0 && len(claims.FormerCopies(v)) > 0
+	}
+	return len(claims.CopiesOf(v)) > 0 || slices.Contains(v.Finalizers, claims.CopiesFinalizer)
+}
+
+// stepCleaning is for a volume without an active transfer.
+func stepCleaning(f facts) plan {
+	v := f.volume
+	r := f.replication
+	switch {
+	case !hasCopies(v):
+		return plan{action: rest}
+	case !claims.Replicated(v) || !claims.Abandoned(v):
+		return plan{action: clean}
+	case v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete && primaryProblem(f) != "":
+		// The copy that is worth retaining may be on another node, so all copies are retained.
+		next := v.DeepCopy()
+		claims.SetCopies(next, nil)
+		return plan{action: write, next: next}
+	case r.Secondary != "": // the secondary must detach, and must not take over any more
+		r.Record = r.OnlyOn(r.Primary)
+		return plan{action: write, next: claims.WithReplication(v, r)}
+	default:
+		return plan{action: clean}
+	}
+}
+
 // clean moves the obsolete copies of a volume to the trash of their nodes. After a restore of the control
 // plane, or a cancelled move, a copy that seems obsolete may be the newest.
 func (c *controller) clean(ctx context.Context, s *store.Snapshot, v *volume) error {
 	if err := c.checkHome(ctx, v); err != nil {
 		return err
 	}
-	for _, node := range claims.CopiesOf(v) {
-		if node == claims.Home(v) || !nodeExists(s, node) {
+	var cleaned []string
+	var failed error
+	for _, node := range claims.FormerCopies(v) {
+		if err := c.discard(ctx, s, node, v); err != nil {
+			failed = errors.Join(failed, err)
 			continue
 		}
-		if err := c.discard(ctx, node, v); err != nil {
-			return err
-		}
+		cleaned = append(cleaned, node)
 	}
-	return c.record(ctx, v, func(v *volume) *volume {
-		next := v.DeepCopy()
-		claims.SetCopies(next, nil)
-		return next
-	})
+	return errors.Join(failed, c.record(ctx, v, func(v *volume) *volume { return withoutCopies(v, cleaned) }))
 }
 
-func (c *controller) discard(ctx context.Context, node string, v *volume) error {
+// withoutCopies returns a copy of v that no longer lists the given nodes, unless they have got a role again.
+func withoutCopies(v *volume, cleaned []string) *volume {
+	left := slices.DeleteFunc(claims.FormerCopies(v), func(node string) bool { return slices.Contains(cleaned, node) })
+	if r, _ := claims.ReplicationOf(v); !claims.Abandoned(v) {
+		left = append(left, r.Nodes()...)
+	}
+	next := v.DeepCopy()
+	claims.SetCopies(next, left)
+	return next
+}
+
+func (c *controller) discard(ctx context.Context, s *store.Snapshot, node string, v *volume) error {
+	if !nodeExists(s, node) {
+		return nil
+	}
+	suffix := claims.MovedSuffix
+	if claims.Replicated(v) || claims.TransferOf(v).Kind == claims.Unreplicate {
+		suffix = claims.ReplicaSuffix
+	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return c.node(node).Discard(ctx, claims.Renamed(v, claims.MovedSuffix))
+	return c.node(node).Discard(ctx, claims.Renamed(v, suffix))
 }
 
 // checkHome returns an error if the data of a volume are missing on its node, so that a copy may be the
-// only one.
+// only one. A replicated volume is cleaned up only while two nodes have the data.
 func (c *controller) checkHome(ctx context.Context, v *volume) error {
-	if v.DeletionTimestamp != nil || !metav1.HasAnnotation(v.ObjectMeta, claims.HasData) {
+	if v.DeletionTimestamp != nil || claims.Replicated(v) || !metav1.HasAnnotation(v.ObjectMeta, claims.HasData) {
 		return nil
 	}
 	found, err := c.look(ctx, claims.Home(v), v.Name, callTimeout)

@@ -13,6 +13,8 @@ type note struct {
 	tooLarge bool
 	// idleSince is since when the node has been seen without an upload, or zero.
 	idleSince time.Time
+	// wants counts the requests to the secondary to take over.
+	wants int
 }
 
 // notes holds a note for each volume with an unfinished transfer. The zero value is ready for use.

@@ -5,10 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 
-	corev1 "k8s.io/api/core/v1"
-
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
@@ -42,25 +40,15 @@ func (c *controller) cloneSnapshot(ctx context.Context, s *store.Snapshot, f fac
 	return nil
 }
 
-// stepReverting gives up if a pod runs: the revert would otherwise replace the data whenever that pod stops next. A pod
-// that has not started waits for the revert.
+// stepReverting waits for the volume to be unused, and for the snapshot's node to be the primary of a replicated volume.
 func stepReverting(f facts) plan {
-	for _, pod := range f.pods {
-		if pod.DeletionTimestamp == nil && hasStarted(pod) {
-			return givingUp("pod %s uses the claim: stop the claim's pods, and repeat the revert", pod.Name)
-		}
+	if p, used := awaitPods(f); used {
+		return p
 	}
-	if slices.ContainsFunc(f.pods, func(pod *corev1.Pod) bool { return pod.DeletionTimestamp != nil }) {
-		return plan{action: wait}
+	if to := f.transfer.To; f.replicated() && to != "" && to != f.replication.Primary {
+		return steer(f)
 	}
 	return plan{action: revert, retryWithin: evictionRetry}
-}
-
-func hasStarted(pod *corev1.Pod) bool {
-	started := func(c corev1.ContainerStatus) bool {
-		return c.State.Running != nil || c.State.Terminated != nil || c.LastTerminationState.Terminated != nil
-	}
-	return pod.Status.Phase == corev1.PodRunning || slices.ContainsFunc(pod.Status.InitContainerStatuses, started)
 }
 
 // revert has the node replace a volume's data by those of a snapshot. The node does so only once for a transfer.
@@ -71,6 +59,9 @@ func (c *controller) revert(ctx context.Context, s *store.Snapshot, f facts) err
 	}
 	if err != nil {
 		return finalError{err}
+	}
+	if home := claims.Home(f.volume); home != data.Node {
+		return finalError{fmt.Errorf("the snapshot is on node %s, but the volume is on node %s", data.Node, home)}
 	}
 	err = c.whileWanted(ctx, f.volume, func(ctx context.Context) error {
 		return c.node(data.Node).Revert(ctx, f.volume, data.ID, f.transfer.ID)

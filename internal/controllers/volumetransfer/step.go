@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -26,10 +27,36 @@ type facts struct {
 	pods []*corev1.Pod
 	// homeLost means that the node with the data has left the cluster.
 	homeLost bool
+
+	// replication is zero for a volume that is not replicated.
+	replication claims.Replication
+	// nodes has the primary, the secondary and the transfer's node To, as far as they exist.
+	nodes map[string]*corev1.Node
+	// siblingSyncs is set only in the state Syncing.
+	siblingSyncs bool
+	// revision is the store's revision.
+	revision uint64
+}
+
+func (f facts) replicated() bool { return f.replication.Primary != "" }
+
+// ready reports whether a node of f.nodes is ready.
+func (f facts) ready(node string) bool {
+	return f.nodes[node] != nil && placement.NodeReady(f.nodes[node])
 }
 
 func gather(s *store.Snapshot, v *corev1.PersistentVolume) facts {
-	f := facts{volume: v, transfer: claims.TransferOf(v), homeLost: !nodeExists(s, claims.Home(v))}
+	f := facts{
+		volume:   v,
+		transfer: claims.TransferOf(v),
+		homeLost: !nodeExists(s, claims.Home(v)),
+		nodes:    map[string]*corev1.Node{},
+		revision: s.Revision(),
+	}
+	f.replication, _ = claims.ReplicationOf(v)
+	for _, name := range append(f.replication.Nodes(), f.transfer.To) {
+		f.nodes[name], _ = s.Lookup(api.Key{Resource: "nodes", Name: name}).(*corev1.Node)
+	}
 	ref := v.Spec.ClaimRef
 	if ref == nil {
 		return f
@@ -45,6 +72,7 @@ func gather(s *store.Snapshot, v *corev1.PersistentVolume) facts {
 			f.pods = append(f.pods, pod)
 		}
 	}
+	f.siblingSyncs = f.transfer.State == claims.Syncing && siblingSyncs(s, f.pods)
 	return f
 }
 
@@ -73,13 +101,19 @@ const (
 	awaitUpload action = "watch the upload"
 	remove      action = "delete the volume"
 	clean       action = "discard obsolete copies"
+	stall       action = "record why the step waits"
+	write       action = "write the volume"
+	replace     action = "make the next primary the secondary"
+	want        action = "ask the secondary to take over"
 )
 
 // plan is an action with its arguments.
 type plan struct {
 	action action
-	// reason says why the transfer is given up.
+	// reason says why the transfer is given up, or stalls.
 	reason string
+	// next is the volume to write. The write fails if the volume has changed meanwhile.
+	next *volume
 	// pods are to be evicted.
 	pods []*corev1.Pod
 	// retryWithin, if not 0, limits the back-off after a failure.
@@ -93,6 +127,22 @@ func givingUp(format string, args ...any) plan {
 	return plan{action: giveUp, reason: fmt.Sprintf(format, args...)}
 }
 
+func stalling(format string, args ...any) plan {
+	return plan{action: stall, reason: fmt.Sprintf(format, args...), retryWithin: evictionRetry}
+}
+
+// needsHome reports whether a transfer cannot continue without the node that has the data.
+func needsHome(f facts) bool {
+	switch f.transfer.State {
+	case claims.Receiving, claims.Undeleting:
+		return true
+	case claims.Reverting, claims.Replicating, claims.Starting, claims.Dropping, claims.Unreplicating, claims.Syncing, claims.Promoting:
+		return !f.replication.InSync // otherwise the secondary takes over
+	default:
+		return false
+	}
+}
+
 // step returns the next action for a volume.
 func step(f facts) plan {
 	v := f.volume
@@ -101,13 +151,10 @@ func step(f facts) plan {
 	case t.State == claims.Removing && v.DeletionTimestamp == nil:
 		return plan{action: remove}
 	case t.State == claims.Removing, !t.Active():
-		if hasCopies(v) {
-			return plan{action: clean}
-		}
-		return plan{action: rest}
+		return stepCleaning(f)
 	case isDeleted(v, t):
 		return givingUp("the volume was deleted")
-	case f.homeLost && (t.State == claims.Receiving || t.State == claims.Undeleting || t.State == claims.Reverting):
+	case f.homeLost && needsHome(f):
 		return givingUp("node %s has left the cluster", claims.Home(v))
 	case t.State == claims.Restoring && claimDeleted(f): // the backup scheduler sees only volumes with claims
 		return givingUp("the claim was deleted")
@@ -129,6 +176,14 @@ func step(f facts) plan {
 		return stepReverting(f)
 	case claims.Undeleting:
 		return plan{action: undelete}
+	case claims.Replicating:
+		return stepReplicating(f)
+	case claims.Starting:
+		return stepStarting(f)
+	case claims.Dropping, claims.Unreplicating:
+		return stepUnreplicating(f)
+	case claims.Syncing, claims.Promoting:
+		return stepHandover(f)
 	default: // Restoring is the step of the backup scheduler
 		return plan{action: rest}
 	}
@@ -188,6 +243,7 @@ func stepEvicting(f facts) plan {
 		switch {
 		case pod.DeletionTimestamp != nil:
 		case f.transfer.Kind == claims.Move && pod.Spec.NodeName == claims.LocalNode(f.volume):
+		case f.transfer.Kind == claims.Handover && pod.Spec.NodeName == f.transfer.To:
 		case metav1.GetControllerOf(pod) != nil:
 			pods = append(pods, pod)
 		case f.transfer.Overwrites():
@@ -222,6 +278,37 @@ func stepMoving(f facts) plan {
 	}
 }
 
+// awaitPods returns the plan for a step that needs the volume unused, and reports whether pods still use the volume. A pod that
+// has not started waits for the transfer. A running pod is evicted if the request allows that. Otherwise the transfer is given
+// up, or it would take effect whenever that pod stops next.
+func awaitPods(f facts) (plan, bool) {
+	var late []*corev1.Pod
+	stopping := false
+	for _, pod := range f.pods {
+		switch {
+		case f.replicated() && pod.Spec.NodeName != f.replication.Primary: // a former primary cannot write
+		case pod.DeletionTimestamp != nil:
+			stopping = true
+		case !hasStarted(pod):
+		case f.transfer.Evict && metav1.GetControllerOf(pod) != nil:
+			late = append(late, pod)
+		default:
+			return givingUp("pod %s uses the claim: stop the claim's pods, and repeat the request", pod.Name), true
+		}
+	}
+	if len(late) > 0 {
+		return plan{action: evictLate, pods: late, retryWithin: evictionRetry}, true
+	}
+	return plan{action: wait}, stopping
+}
+
+func hasStarted(pod *corev1.Pod) bool {
+	started := func(c corev1.ContainerStatus) bool {
+		return c.State.Running != nil || c.State.Terminated != nil || c.LastTerminationState.Terminated != nil
+	}
+	return pod.Status.Phase == corev1.PodRunning || slices.ContainsFunc(pod.Status.InitContainerStatuses, started)
+}
+
 func isBound(v *corev1.PersistentVolume) bool {
 	return v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != ""
 }
@@ -240,8 +327,4 @@ func ownClaim(f facts) *corev1.PersistentVolumeClaim {
 // it is bound, but it does not move.
 func isDeleted(v *corev1.PersistentVolume, t claims.Transfer) bool {
 	return v.DeletionTimestamp != nil && (t.Kind == claims.Move || v.Status.Phase != corev1.VolumeBound)
-}
-
-func hasCopies(v *corev1.PersistentVolume) bool {
-	return len(claims.CopiesOf(v)) > 0 || slices.Contains(v.Finalizers, claims.CopiesFinalizer)
 }

@@ -1,5 +1,5 @@
 // Package volumetransfer carries out the requests for the data of local volumes: move, copy, import, restore,
-// revert and undelete.
+// revert, undelete, and the conversion to a replicated volume and back.
 //
 // A request and its state are one annotation of the PersistentVolume, and package claims has the table of
 // states. For each state, step chooses an action, the controller performs it, and one write records the
@@ -8,7 +8,8 @@
 //
 // Invariants: every action can be repeated. No pod starts while data are arriving. No action removes data,
 // and a copy goes to the trash only when the volume's own node has been seen to have the data. An undelete
-// that has deleted a claim does not end, not even as failed, before it has evicted that claim's pods.
+// that has deleted a claim does not end, not even as failed, before it has evicted that claim's pods. The
+// node affinity of a replicated volume changes only with its record, and no step of this package loses a write.
 package volumetransfer
 
 import (
@@ -38,6 +39,7 @@ var Identity = reconcile.NewIdentity("volume-transfer").
 const (
 	volumesResource = "persistentvolumes"
 	claimsResource  = "persistentvolumeclaims"
+	classesResource = "storageclasses.storage.k8s.io"
 )
 
 const (
@@ -101,6 +103,8 @@ type progress struct {
 	bound, copies, deleted bool
 	// released is how the deletion of the claim shows in the volume.
 	released bool
+	// home changes when a replicated volume fails over.
+	home string
 }
 
 // progressOf returns the zero value for a volume that needs nothing.
@@ -123,6 +127,7 @@ func progressOf(s *store.Snapshot, r *api.Record) progress {
 		copies:   hasCopies(v),
 		deleted:  isDeleted(v, t),
 		released: v.Status.Phase == corev1.VolumeReleased,
+		home:     claims.Home(v),
 	}
 }
 
@@ -159,6 +164,9 @@ func (c *controller) reconcile(
 	switch p.action {
 	case rest:
 		return 0, nil
+	case write:
+		_, err := c.write.Update(ctx, p.next)
+		return pollInterval, apierr.IgnoreNotFound(err)
 	case remove:
 		return 0, c.remove(ctx, v)
 	case clean:
@@ -211,6 +219,12 @@ func (c *controller) perform(ctx context.Context, s *store.Snapshot, f facts, p 
 		return nil, errWaiting
 	case giveUp:
 		return nil, finalError{errors.New(p.reason)}
+	case stall:
+		return nil, errors.New(p.reason)
+	case replace:
+		return nil, c.replace(ctx, s, f, p.next)
+	case want:
+		return nil, c.want(ctx, f, p.next)
 	case createClaim:
 		return nil, c.createClaim(ctx, f)
 	case deleteClaim:
@@ -251,8 +265,8 @@ func (c *controller) record(ctx context.Context, was *volume, apply change) erro
 	return apierr.IgnoreNotFound(err)
 }
 
-// latest returns the latest version of a volume, or nil if the volume is gone or its transfer is not at the
-// same step as in was.
+// latest returns the latest version of a volume, or nil if the volume is gone, has another primary, or its
+// transfer is not at the same step as in was.
 func (c *controller) latest(ctx context.Context, was *volume) (*volume, error) {
 	s, err := c.source.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
@@ -264,7 +278,7 @@ func (c *controller) latest(ctx context.Context, was *volume) (*volume, error) {
 	}
 	before := claims.TransferOf(was)
 	after := claims.TransferOf(now)
-	if !before.SameStep(after) || isDeleted(was, before) != isDeleted(now, after) {
+	if !before.SameStep(after) || isDeleted(was, before) != isDeleted(now, after) || claims.Home(was) != claims.Home(now) {
 		return nil, nil
 	}
 	return now, nil
@@ -290,6 +304,10 @@ var failureReasons = map[claims.TransferKind]string{
 	claims.Restore:  "RestoreFailed",
 	claims.Revert:   "VolumeRevertFailed",
 	claims.Undelete: "VolumeUndeleteFailed",
+
+	claims.Replicate:   "VolumeConversionFailed",
+	claims.Unreplicate: "VolumeConversionFailed",
+	claims.Handover:    "VolumeMoveFailed",
 }
 
 // requestedClaim returns the claim that a transfer creates.
@@ -334,7 +352,7 @@ func finalIfRefused(err error) error {
 	}
 }
 
-// evict evicts pods. A refusal, as by a PodDisruptionBudget, ends a restore or an import.
+// evict evicts pods. A refusal, as by a PodDisruptionBudget, ends a restore, an import or a conversion.
 func (c *controller) evict(ctx context.Context, f facts, pods []*corev1.Pod) error {
 	for _, pod := range pods {
 		err := c.write.Evict(ctx, pod)
@@ -342,7 +360,8 @@ func (c *controller) evict(ctx context.Context, f facts, pods []*corev1.Pod) err
 			continue // the pod is gone
 		}
 		err = fmt.Errorf("evict pod %s: %w", pod.Name, err)
-		if f.transfer.Overwrites() && !errors.Is(err, apierr.ErrUnavailable) {
+		converts := f.transfer.Kind == claims.Replicate || f.transfer.Kind == claims.Unreplicate
+		if (f.transfer.Overwrites() || converts) && !errors.Is(err, apierr.ErrUnavailable) {
 			return finalError{err}
 		}
 		return err

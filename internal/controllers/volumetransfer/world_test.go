@@ -68,6 +68,8 @@ type world struct {
 
 	// precious are the data that must never go, and mountable those with which a pod may start.
 	precious, mountable []string
+	// slowSync keeps a secondary from getting in sync.
+	slowSync bool
 
 	fault fault
 	// points counts the places at which the fault could happen. It happens at faultAt.
@@ -222,6 +224,7 @@ func (w *world) round() {
 	}
 	w.bind()
 	w.restore()
+	w.serveReplicas()
 	if pod := w.pod(); pod != nil && pod.DeletionTimestamp != nil {
 		w.check(w.admin.Delete(w.t.Context(), w.key("pods"), *metav1.NewDeleteOptions(0)))
 	}
@@ -352,6 +355,7 @@ func (d *fakeDisk) Write(ctx context.Context, v *volume, _ int64, from io.Reader
 
 func (d *fakeDisk) Discard(ctx context.Context, v *volume) error {
 	return d.world.effect(ctx, func() error {
+		d.world.checkDiscard(d.node)
 		delete(d.live, v.Name)
 		return nil
 	})

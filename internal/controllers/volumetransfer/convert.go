@@ -1,0 +1,103 @@
+package volumetransfer
+
+import (
+	"fmt"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/replicas"
+)
+
+// stepReplicating gives a volume its record. A volume that is about to get data has no pods yet.
+func stepReplicating(f facts) plan {
+	if f.replicated() {
+		return plan{action: advance}
+	}
+	if p, used := awaitPods(f); used && f.transfer.Kind == claims.Replicate {
+		return p
+	}
+	r := claims.NewReplication(claims.Home(f.volume), f.transfer.Secondary, f.revision)
+	return plan{action: write, next: claims.Advance(claims.WithReplication(f.volume, r))}
+}
+
+// stepStarting waits for the primary's device. A pod that has started on the plain image in the meantime prevents that.
+func stepStarting(f facts) plan {
+	r := f.replication
+	if !f.replicated() {
+		return givingUp("the volume is no longer replicated")
+	}
+	if r.Reports[r.Primary].Promoted || !metav1.HasAnnotation(f.volume.ObjectMeta, claims.HasData) {
+		return plan{action: advance}
+	}
+	switch p, used := awaitPods(f); {
+	case !used:
+		return awaitNode(f, r.Primary)
+	case p.action == giveUp: // the record exists, so the conversion can only go on
+		return stalling("%s", p.reason)
+	default:
+		return p
+	}
+}
+
+// stepUnreplicating takes the steps Dropping and Unreplicating. The record goes last, because a node never opens an image with
+// metadata as a plain image.
+func stepUnreplicating(f facts) plan {
+	r := f.replication
+	if !f.replicated() {
+		return plan{action: advance}
+	}
+	if p, used := awaitPods(f); used {
+		return p
+	}
+	switch problem := primaryProblem(f); {
+	case problem != "": // the secondary may have to take over
+		return stalling("%s", problem)
+	case r.Secondary != "":
+		return changing(f, replicas.Change{Kind: replicas.Drop})
+	case f.transfer.State == claims.Dropping:
+		return plan{action: advance}
+	case r.Reports[r.Primary].Plain == f.transfer.ID:
+		return plan{action: write, next: claims.Advance(claims.WithoutReplication(f.volume))}
+	default:
+		return awaitNode(f, r.Primary)
+	}
+}
+
+// primaryProblem says why the primary's copy cannot be relied on at present, or returns "".
+func primaryProblem(f facts) string {
+	r := f.replication
+	switch {
+	case r.Unverified != 0:
+		return "the control plane was restored, and waits for both nodes of the volume: `wherry status` says more"
+	case r.Failed || r.Reports[r.Primary].DiskFailed:
+		return fmt.Sprintf("the disk of node %s has failed: `wherry status` says more", r.Primary)
+	case !f.ready(r.Primary):
+		return fmt.Sprintf("node %s, which has the data, is not ready", r.Primary)
+	default:
+		return ""
+	}
+}
+
+// awaitNode waits for the next report of a node, and passes the node's problem on.
+func awaitNode(f facts, node string) plan {
+	if !f.ready(node) {
+		return stalling("node %s is not ready", node)
+	}
+	if problem := f.replication.Reports[node].Problem; problem != "" {
+		return stalling("node %s: %s", node, problem)
+	}
+	return plan{action: wait}
+}
+
+// changing returns the plan that applies a change to the record.
+func changing(f facts, c replicas.Change) plan {
+	r := f.replication
+	c.Epoch = r.Epoch
+	record, err := r.Apply(c, r.SecondaryReady(f.nodes[r.Secondary]))
+	if err != nil {
+		return stalling("%v", err)
+	}
+	r.Record = record
+	return plan{action: write, next: claims.WithReplication(f.volume, r)}
+}
