@@ -8,6 +8,7 @@ import (
 
 	"github.com/robfig/cron/v3"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -150,6 +151,9 @@ func template(claim *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *
 	t := claims.Template(claim)
 	t.UID = claim.UID
 	t.Spec.Resources.Requests = v.Spec.Capacity
+	if claims.Replicated(v) {
+		metav1.SetMetaDataAnnotation(&t.ObjectMeta, claims.WasReplicated, "true")
+	}
 	return t
 }
 

@@ -24,6 +24,9 @@ func newPlacer(v view, nodes []*corev1.Node) *placer {
 			continue
 		}
 		p.used[e.Node] += e.Volume.Spec.Capacity.Storage().Value()
+		if r, _ := claims.ReplicationOf(e.Volume); r.Secondary != "" {
+			p.used[r.Secondary] += e.Volume.Spec.Capacity.Storage().Value()
+		}
 		stored, _, err := record.Read[backupcatalog.Series](v.snap, v.Key(e.Name))
 		if err == nil && stored.Node != e.Node { // placed by an earlier step
 			p.successors[stored.Node] = e.Node
@@ -35,7 +38,7 @@ func newPlacer(v view, nodes []*corev1.Node) *placer {
 // place assigns a volume to a node with room for it, and returns that node, or "".
 func (p *placer) place(e *backupcatalog.Entry) string {
 	size := e.Volume.Spec.Capacity.Storage().Value()
-	node := p.best(size, p.successors[e.Node])
+	node := p.best(size, p.successors[e.Node], claims.Replicated(e.Volume))
 	if node == "" {
 		return ""
 	}
@@ -46,13 +49,14 @@ func (p *placer) place(e *backupcatalog.Entry) string {
 	return node
 }
 
-// best returns the preferred node if it has room for size, or else the node with the most room, or "".
-func (p *placer) best(size int64, preferred string) string {
+// best returns the preferred node if it has room for size, or else the node with the most room, or "". The node
+// of a replicated volume must be able to hold it.
+func (p *placer) best(size int64, preferred string, replicated bool) string {
 	var best string
 	var most int64
 	for _, n := range p.nodes {
 		room, _ := claims.LocalRoom(n, p.used[n.Name])
-		if room < size || n.Spec.Unschedulable {
+		if room < size || n.Spec.Unschedulable || replicated && claims.ReplicaRefusal(n) != "" {
 			continue
 		}
 		if n.Name == preferred {

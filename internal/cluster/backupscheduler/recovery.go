@@ -123,30 +123,66 @@ func (r *recovery) unused(v *corev1.PersistentVolume) bool {
 
 // recoverVolume requests the restore of a volume if its data are lost.
 func (r *recovery) recoverVolume(ctx context.Context, e *backupcatalog.Entry) error {
+	replication, replicated := claims.ReplicationOf(e.Volume)
+	if slices.ContainsFunc(replication.Nodes(), func(node string) bool { return replication.Awaits(node) && r.hasNode(node) }) {
+		return errWaiting // that node may know of a later primary
+	}
 	if !r.hasNode(e.Node) {
+		if has, err := r.secondaryHasData(ctx, e, replication); has || err != nil {
+			return err
+		}
 		successor := r.placer.place(e)
+		if successor == "" && replicated {
+			return fmt.Errorf("node %s is gone, and no other node has %s free and can hold replicated volumes: join another node, "+
+				"and run `wherry doctor` there", e.Node, e.Volume.Spec.Capacity.Storage())
+		}
 		if successor == "" {
 			return fmt.Errorf("node %s is gone, and no other node has %s free: join another node",
 				e.Node, e.Volume.Spec.Capacity.Storage())
 		}
 		return r.requestRestore(ctx, e, successor)
 	}
-	if !slices.ContainsFunc(r.usable, func(n *corev1.Node) bool { return n.Name == e.Node }) {
+	if !r.isUsable(e.Node) {
 		return errWaiting
 	}
 	if claims.TransferOf(e.Volume).State == claims.Restoring {
 		return nil
 	}
-	if has, err := r.hasData(ctx, e); has || err != nil {
+	if has, err := r.hasData(ctx, e, e.Node); has || err != nil {
+		return err
+	}
+	if has, err := r.secondaryHasData(ctx, e, replication); has || err != nil {
 		return err
 	}
 	return r.requestRestore(ctx, e, e.Node)
 }
 
-func (r *recovery) hasData(ctx context.Context, e *backupcatalog.Entry) (bool, error) {
+func (r *recovery) isUsable(node string) bool {
+	return slices.ContainsFunc(r.usable, func(n *corev1.Node) bool { return n.Name == node })
+}
+
+// secondaryHasData is for a volume whose primary has lost the data. The secondary's copy is probably newer than any backup, so it
+// takes over, or a person decides.
+func (r *recovery) secondaryHasData(ctx context.Context, e *backupcatalog.Entry, replication claims.Replication) (bool, error) {
+	node := replication.Secondary
+	if node == "" || !r.hasNode(node) {
+		return false, nil
+	}
+	if !r.isUsable(node) {
+		return false, errWaiting
+	}
+	has, err := r.hasData(ctx, e, node)
+	if has && err == nil {
+		r.Event(e.Claim, corev1.EventTypeWarning, "RestoreSkipped", fmt.Sprintf("node %s has a copy of the volume: if that node does "+
+			"not take over, use `wherry volume promote` or `wherry backup restore`", node))
+	}
+	return has, err
+}
+
+func (r *recovery) hasData(ctx context.Context, e *backupcatalog.Entry, node string) (bool, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	return r.Transport.HasData(ctx, e.Node, claims.Handle(e.Volume))
+	return r.Transport.HasData(ctx, node, claims.Handle(e.Volume))
 }
 
 // requestRestore marks a volume to be restored on a node from its newest backup. An unused volume without
@@ -169,7 +205,12 @@ func (r *recovery) requestRestore(ctx context.Context, e *backupcatalog.Entry, n
 				"or use `wherry backup restore` or `wherry volume import`")
 		return nil
 	}
-	volume, err := claims.Begin(e.Volume, node, request)
+	var volume *corev1.PersistentVolume
+	if request.Kind == claims.Move && claims.Replicated(e.Volume) { // there are no data to hand over
+		volume, err = claims.Forced(e.Volume, node)
+	} else {
+		volume, err = claims.Begin(e.Volume, node, request)
+	}
 	if err != nil {
 		return err
 	}

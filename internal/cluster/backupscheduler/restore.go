@@ -36,11 +36,17 @@ func (v view) planRestores() (tasks []task) {
 			run:    func(ctx context.Context) error { return v.restore(ctx, e, request) },
 			obsolete: func(later view) bool {
 				volume, err := getVolume(later.snap, e.Volume.Name)
-				return err != nil || !claims.TransferOf(volume).SameStep(request)
+				return err != nil || !sameAttempt(volume, e)
 			},
 		})
 	}
 	return tasks
+}
+
+// sameAttempt reports whether a volume still waits for the restore that was planned for e. After a failover, the data have to be
+// restored on the new primary.
+func sameAttempt(volume *corev1.PersistentVolume, e *backupcatalog.Entry) bool {
+	return claims.TransferOf(volume).SameStep(claims.TransferOf(e.Volume)) && claims.Home(volume) == e.Node
 }
 
 func getVolume(s *store.Snapshot, name string) (*corev1.PersistentVolume, error) {
@@ -106,7 +112,7 @@ func (v view) recordRestore(
 	if err != nil {
 		return apierr.IgnoreNotFound(err)
 	}
-	if !claims.TransferOf(volume).SameStep(claims.TransferOf(e.Volume)) {
+	if !sameAttempt(volume, e) {
 		return nil
 	}
 	_, err = v.Writer.Update(ctx, change(volume))
