@@ -160,6 +160,9 @@ func (m *machine) revertVolume(v *rollback.Volume) error {
 	switch {
 	case t.ID == "" || t.ID == v.Transfer:
 		_, next, err := m.beginRevert(*v)
+		if err == nil {
+			err = m.checkSnapshotNode(*v, next)
+		}
 		if err == nil && (u.Problem == "" || m.elapsed(u.Since) >= revertRetry) {
 			m.revert = append(m.revert, next)
 		}
@@ -173,6 +176,16 @@ func (m *machine) revertVolume(v *rollback.Volume) error {
 	}
 	v.Reverted = t.State == claims.Done
 	return nil
+}
+
+// checkSnapshotNode returns an error while the revert of a replicated volume has to wait for the node of its snapshot. The revert
+// has not begun then, so a person can still let the new revision proceed.
+func (m *machine) checkSnapshotNode(v rollback.Volume, reverting *corev1.PersistentVolume) error {
+	node := claims.TransferOf(reverting).To
+	if node == "" || m.nodeReady(node) {
+		return nil
+	}
+	return fmt.Errorf("the snapshot of claim %s is on node %s, which is not ready: the rollback waits for that node", v.Claim, node)
 }
 
 // answer carries out a person's request.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
@@ -66,11 +67,12 @@ func (c *controller) take(ctx context.Context, s *store.Snapshot, content *snaps
 	if err != nil {
 		return err
 	}
+	replication, _ := claims.ReplicationOf(v)
 	at := snapshots.Place{Node: claims.Home(v), ID: "snapshot-" + string(snap.UID)}
 	switch {
 	case v.Name != *content.Spec.Source.VolumeHandle:
 		return refusal("claim %s has got another volume meanwhile: take another snapshot", snapshots.ClaimOf(snap))
-	case !nodeExists(s, at.Node):
+	case !nodeExists(s, at.Node) && !replication.InSync: // otherwise the secondary takes over
 		return refusal("node %s, which has the claim's data, has left the cluster", at.Node)
 	case claims.Arriving(v) != "":
 		return fmt.Errorf("claim %s is %s: the snapshot is taken afterwards", snapshots.ClaimOf(snap), claims.Arriving(v))
@@ -79,7 +81,8 @@ func (c *controller) take(ctx context.Context, s *store.Snapshot, content *snaps
 		return err
 	}
 	if former, placed := snapshots.PlaceOf(content); former != at {
-		if placed { // the volume has moved since the last attempt
+		// The volume has moved since the last attempt. After a failover, the former node may stay away: the audit finds its data.
+		if placed && (!claims.Replicated(v) || nodeReady(s, former.Node)) {
 			if err := c.deleteData(ctx, s, former); err != nil {
 				return err
 			}
@@ -100,6 +103,11 @@ func (c *controller) take(ctx context.Context, s *store.Snapshot, content *snaps
 	c.notify(content, corev1.EventTypeNormal, snapshotTaken,
 		fmt.Sprintf("taken on node %s (%s); writes were paused for %v", at.Node, data.Consistency, data.Paused.Round(time.Millisecond)))
 	return nil
+}
+
+func nodeReady(s *store.Snapshot, name string) bool {
+	node, exists := s.Lookup(api.Key{Resource: nodesResource, Name: name}).(*corev1.Node)
+	return exists && placement.NodeReady(node)
 }
 
 // checkRoomForRevert refuses the snapshot for an update if its node could not revert to it: the pods would stay stopped. A revert
