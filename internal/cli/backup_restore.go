@@ -254,6 +254,11 @@ func (r *restorer) dataLost(ctx context.Context, pv *corev1.PersistentVolume) (b
 	if pv == nil || !hasData(pv) || claims.TransferOf(pv).Active() {
 		return false, nil
 	}
+	if replication, _ := claims.ReplicationOf(pv); replication.Reports[replication.Secondary].Complete {
+		if removed, err := r.volumes.lost(ctx, replication.Secondary); err != nil || !removed {
+			return false, err
+		}
+	}
 	node := claims.Home(pv)
 	removed, err := r.volumes.lost(ctx, node)
 	if err != nil || removed || slices.Contains(r.inventory.unlisted, node) {

@@ -110,6 +110,8 @@ func (c *copies) describe(d dataCopy) string {
 		return "replaced by other data, " + place
 	case claims.MovedSuffix:
 		return "left behind by a move, " + place
+	case claims.ReplicaSuffix:
+		return "the copy of a former secondary, " + place
 	default:
 		return "deleted, " + place
 	}
@@ -204,7 +206,7 @@ func (in inventory) copiesOf(
 		d := &in.deleted[i]
 		_, name := d.claim()
 		suffix, related := strings.CutPrefix(name, claim)
-		if !related || !slices.Contains([]string{"", claims.ReplacedSuffix, claims.MovedSuffix}, suffix) {
+		if !related || !slices.Contains([]string{"", claims.ReplacedSuffix, claims.MovedSuffix, claims.ReplicaSuffix}, suffix) {
 			continue
 		}
 		next := deletedCopy(d, suffix)

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
@@ -17,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/volumedata"
 )
@@ -28,14 +30,14 @@ func volumeCommand(s *session) *cobra.Command {
 	c := &volumeCommands{session: s}
 	root := &cobra.Command{
 		Use:   "volume",
-		Short: "Import, export, move, snapshot and undelete the data of claims",
-		Long: "Import, export, move, snapshot and undelete the data of PersistentVolumeClaims. `wherry backup` " +
+		Short: "Import, export, move, replicate, snapshot and undelete the data of claims",
+		Long: "Import, export, move, replicate, snapshot and undelete the data of PersistentVolumeClaims. `wherry backup` " +
 			"backs them up every night.\n\n" +
-			"These commands are for claims of the default class, local, whose data are on the disk of " +
-			"one node. All but snapshot need the rights of an administrator. Other storage has tools of its own.",
+			"These commands are for claims of the classes local and replicated, whose data are on the disks of " +
+			"the nodes. All but snapshot need the rights of an administrator. Other storage has tools of its own.",
 		Example: "  wherry volume list\n  wherry volume import data /srv/data\n  wherry volume move data n2",
 	}
-	root.AddCommand(c.volumeList(), c.volumeImport(), c.volumeExport(), c.volumeMove(),
+	root.AddCommand(c.volumeList(), c.volumeImport(), c.volumeExport(), c.volumeMove(), c.volumeReplicate(), c.volumePromote(),
 		c.volumeSnapshot(), c.volumeRevert(), c.volumeAdopt(), c.volumeUndelete(), c.volumePurge())
 	return root
 }
@@ -53,6 +55,8 @@ type volumes struct {
 	transport   http.RoundTripper
 	out, errOut io.Writer
 	line        *statusLine
+	// progress is set for a long command.
+	progress *progress
 }
 
 func (s *session) volumes() (*volumes, error) {
@@ -75,6 +79,27 @@ func (s *session) volumes() (*volumes, error) {
 	}
 	v.transport, err = rest.TransportFor(config)
 	return v, err
+}
+
+// long runs a command that has the flag --timeout and shows its progress.
+func (c *volumeCommands) long(label string, timeout time.Duration, do func(*volumes) error) error {
+	if timeout <= 0 {
+		return fmt.Errorf("--timeout must be a duration such as 1h, not %v", timeout)
+	}
+	v, err := c.volumes()
+	if err != nil {
+		return err
+	}
+	v.progress = c.transfer(label)
+	defer v.progress.Done()
+	return do(v)
+}
+
+// show says how far a long command has come.
+func (v *volumes) show(detail string) {
+	if v.progress != nil {
+		v.progress.Set(detail)
+	}
 }
 
 // node returns a client for the data on a node. The API passes the requests on.
@@ -142,27 +167,40 @@ func uses(p *corev1.Pod, claim string) bool {
 	return !podstate.Done(p) && slices.ContainsFunc(claims.OfPod(p), named)
 }
 
+// usage returns the total size of the local volumes on each node, in bytes.
+func (v *volumes) usage(ctx context.Context) (map[string]int64, error) {
+	pvs, err := v.kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	return claims.LocalUsage(slices.Values(pointers(pvs.Items))), nil
+}
+
+// demand is what a volume needs of its node.
+type demand struct {
+	bytes      int64
+	replicated bool
+}
+
+// demandOf returns the demand of an existing volume.
+func demandOf(pv *corev1.PersistentVolume) demand {
+	return demand{bytes: pv.Spec.Capacity.Storage().Value(), replicated: claims.Replicated(pv)}
+}
+
 // place returns the node for a new volume: given if it is set, else preferred if that node has room, else
 // the node with the most free space.
-func (v *volumes) place(ctx context.Context, given, preferred string, bytes int64) (string, error) {
-	pvs, err := v.kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+func (v *volumes) place(ctx context.Context, given, preferred string, need demand) (string, error) {
+	used, err := v.usage(ctx)
 	if err != nil {
 		return "", err
 	}
-	used := claims.LocalUsage(func(yield func(*corev1.PersistentVolume) bool) {
-		for i := range pvs.Items {
-			if !yield(&pvs.Items[i]) {
-				return
-			}
-		}
-	})
 	if given != "" {
 		n, err := v.kube.CoreV1().Nodes().Get(ctx, given, metav1.GetOptions{})
 		if err != nil {
 			return "", err
 		}
 		free, _ := claims.LocalRoom(n, used[n.Name])
-		return given, fits(n, free, bytes)
+		return given, fits(n, free, need)
 	}
 	nodes, err := v.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -174,7 +212,7 @@ func (v *volumes) place(ctx context.Context, given, preferred string, bytes int6
 		n := &nodes.Items[i]
 		free, _ := claims.LocalRoom(n, used[n.Name])
 		switch {
-		case n.Spec.Unschedulable || fits(n, free, bytes) != nil:
+		case n.Spec.Unschedulable || fits(n, free, need) != nil:
 		case n.Name == preferred:
 			return preferred, nil
 		case free > most:
@@ -182,22 +220,27 @@ func (v *volumes) place(ctx context.Context, given, preferred string, bytes int6
 			most = free
 		}
 	}
+	if best == "" && need.replicated {
+		return "", fmt.Errorf("no node that is ready has %s free and can hold replicated volumes: `wherry doctor` on a node says "+
+			"what that node lacks", size(need.bytes))
+	}
 	if best == "" {
-		return "", fmt.Errorf("no node that is ready has %s free for volumes", size(bytes))
+		return "", fmt.Errorf("no node that is ready has %s free for volumes", size(need.bytes))
 	}
 	return best, nil
 }
 
-// fits returns an error if a node is not ready or has less than need bytes free.
-func fits(n *corev1.Node, free, need int64) error {
-	if !slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return c.Type == corev1.NodeReady && c.Status == corev1.ConditionTrue
-	}) {
+// fits returns an error if a node is not ready or, with free bytes left, does not meet a demand.
+func fits(n *corev1.Node, free int64, need demand) error {
+	if !placement.NodeReady(n) {
 		return fmt.Errorf("node %s is not ready", n.Name)
 	}
-	if free < need {
+	if free < need.bytes {
 		return fmt.Errorf("node %s has only %s free for volumes, and the volume needs %s",
-			n.Name, size(max(free, 0)), size(need))
+			n.Name, size(max(free, 0)), size(need.bytes))
+	}
+	if need.replicated {
+		return holdsReplicas(n)
 	}
 	return nil
 }

@@ -120,7 +120,7 @@ func notFound(what string, failed []string) error {
 	return fmt.Errorf("no node has %s: `wherry volume list` shows the data of deleted claims", what)
 }
 
-// moving reports whether data are a copy that a move still works with.
+// moving reports whether data are a copy that a move or a replicated volume still works with.
 func (v *volumes) moving(ctx context.Context, d deleted) (bool, error) {
 	if !d.retained() {
 		return false, nil
@@ -165,7 +165,11 @@ func (v *volumes) leaving(ctx context.Context) ([]string, error) {
 		if claims.LocalNode(pv) == "" || ref == nil || ref.Namespace != v.namespace || ref.UID == "" || isReleased(pv) {
 			continue
 		}
-		if claimIn(list.Items, pv) == nil {
+		switch {
+		case claimIn(list.Items, pv) != nil:
+		case awaitsOnlyCopies(pv):
+			nodes = append(nodes, slices.DeleteFunc(claims.Holders(pv), func(node string) bool { return node == claims.Home(pv) })...)
+		default:
 			nodes = append(nodes, claims.Home(pv))
 		}
 	}

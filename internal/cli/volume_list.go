@@ -161,7 +161,22 @@ func claimRow(
 	if from := claims.MovingFrom(pv); from != "" {
 		row.status = "moving from " + from
 	}
+	if r, replicated := claims.ReplicationOf(pv); replicated {
+		row.node = strings.Join(r.Nodes(), ",")
+		row.status += "; " + replicaStatus(claim, pv, r)
+	}
 	return row
+}
+
+// replicaStatus is the part of the column STATUS about the copies of a replicated volume.
+func replicaStatus(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, r claims.Replication) string {
+	if c := claims.ReplicatedConditionOf(claim); c != nil && c.Reason == claims.ReplicaWaiting {
+		return "waiting, and `wherry status` says why"
+	}
+	if t := claims.TransferOf(pv); t.State == claims.Syncing {
+		return "moving to " + t.To + "; " + replicaState(r)
+	}
+	return replicaState(r)
 }
 
 // futureClaimRows returns the rows of the claims that transfers have yet to create, in a namespace or in all.
@@ -190,10 +205,14 @@ func (d *deleted) status() string {
 		return "retained, volume " + d.Name
 	}
 	until := d.DeletionTimestamp.Add(claims.KeepDeleted).Local().Format(time.DateTime) + ", volume " + d.Name
-	if _, name := d.claim(); strings.HasSuffix(name, claims.MovedSuffix) {
+	switch _, name := d.claim(); {
+	case strings.HasSuffix(name, claims.MovedSuffix):
 		return "copy from before a move, kept until " + until
+	case strings.HasSuffix(name, claims.ReplicaSuffix):
+		return "copy of a former secondary, kept until " + until
+	default:
+		return "deleted, kept until " + until
 	}
-	return "deleted, kept until " + until
 }
 
 // useOf describes which pods use a claim.

@@ -26,23 +26,20 @@ func (c *volumeCommands) volumeMove() *cobra.Command {
 			"No pod may use the claim during the move: stop its pods, or let --evict replace them. The " +
 			"former node keeps its copy until the new one is complete, so a failure of a node or of the " +
 			"control plane only delays the move. The move continues when the command is interrupted; " +
-			"moving the claim back to its former node cancels it.",
+			"moving the claim back to its former node cancels it.\n\n" +
+			"For a replicated claim, the node becomes the primary. A third node first takes the place of the secondary, " +
+			"and the pods run until its copy is in sync. The other replicated claims of the same pods move too.",
 		Example: "  wherry volume move data n2\n\n  # The StatefulSet db starts the pod again on n2\n" +
 			"  wherry volume move data-db-0 n2 --evict",
 		ValidArgsFunction: c.complete(claimsResource, nodesResource),
 		RunE: run(func(ctx context.Context, args []string) error {
-			if timeout <= 0 {
-				return fmt.Errorf("--timeout must be a duration such as 1h, not %v", timeout)
-			}
-			v, err := c.volumes()
-			if err != nil {
+			return c.long("moving claim "+args[0], timeout, func(v *volumes) error {
+				if err := v.move(ctx, args[0], args[1], evict, timeout); err != nil {
+					return err
+				}
+				_, err := fmt.Fprintf(c.Out, "claim %s/%s is on node %s\n", v.namespace, args[0], args[1])
 				return err
-			}
-			if err := v.move(ctx, args[0], args[1], evict, timeout); err != nil {
-				return err
-			}
-			_, err = fmt.Fprintf(c.Out, "claim %s/%s is on node %s\n", v.namespace, args[0], args[1])
-			return err
+			})
 		}),
 	}
 	cmd.Flags().BoolVar(&evict, "evict", false,
@@ -58,33 +55,47 @@ func (v *volumes) move(ctx context.Context, name, to string, evict bool, timeout
 	if err != nil {
 		return err
 	}
+	if claims.Replicated(t.volume) {
+		return v.handOver(ctx, t, evict, timeout)
+	}
 	r, err := v.requestMove(ctx, t, evict)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	err = v.await(ctx, r)
-	switch {
-	case err == nil:
-		return nil
-	case ctx.Err() != nil:
-		back := fmt.Sprintf("wherry volume move %s %s", name, claims.Home(t.volume))
-		if evict { // the pods' successors are waiting on the new node
-			back += " --evict"
-		}
-		return fmt.Errorf("the move of claim %s continues without this command: "+
-			"`wherry volume list` shows it, and `%s` cancels it: %w", name, back, err)
-	default:
-		return fmt.Errorf("move claim %s to node %s: %w", name, to, err)
+	if err := v.await(ctx, r); err != nil {
+		return moveError(ctx, t, evict, err)
 	}
+	return nil
+}
+
+// moveError explains why the wait for a move has ended.
+func moveError(ctx context.Context, t target, evict bool, err error) error {
+	name := t.claim.Name
+	if ctx.Err() == nil {
+		return fmt.Errorf("move claim %s to node %s: %w", name, t.node, err)
+	}
+	back := fmt.Sprintf("wherry volume move %s %s", name, claims.Home(t.volume))
+	if evict { // the pods' successors are waiting on the new node
+		back += " --evict"
+	}
+	return fmt.Errorf("the move of claim %s continues without this command: "+
+		"`wherry volume list` shows it, and `%s` cancels it: %w", name, back, err)
+}
+
+// moves reports whether the same move of a target's volume is under way.
+func moves(t target, evict bool) bool {
+	running := claims.TransferOf(t.volume)
+	if running.Kind == claims.Handover {
+		return running.Active() && running.To == t.node && running.Evict == evict
+	}
+	return claims.MovingFrom(t.volume) != "" && claims.LocalNode(t.volume) == t.node && running.Evict == evict
 }
 
 // requestMove requests a move, unless the same move is under way: a new request would start the copy again.
 func (v *volumes) requestMove(ctx context.Context, t target, evict bool) (receipt, error) {
-	running := claims.TransferOf(t.volume)
-	same := claims.MovingFrom(t.volume) != "" && claims.LocalNode(t.volume) == t.node && running.Evict == evict
-	if same && running.Problem == "" {
+	if running := claims.TransferOf(t.volume); moves(t, evict) && running.Problem == "" {
 		return receipt{volume: t.volume.Name, id: running.ID}, nil
 	}
 	return v.submit(ctx, t, claims.Transfer{Kind: claims.Move, Evict: evict})
@@ -100,8 +111,12 @@ func (v *volumes) moveTarget(ctx context.Context, name, to string, evict bool) (
 		return target{}, fmt.Errorf(
 			"claim %s belongs to an ephemeral volume, which ends with its pod: delete the pod instead", name)
 	}
-	if claims.LocalNode(pv) == to && claims.MovingFrom(pv) == "" {
+	if claims.LocalNode(pv) == to && claims.MovingFrom(pv) == "" && !claims.Steered(pv) {
 		return target{}, fmt.Errorf("claim %s is on node %s already", name, to)
+	}
+	t := target{claim: claim, volume: pv, node: to}
+	if claims.Replicated(pv) { // planHandover has the other checks
+		return t, nil
 	}
 	pods, err := v.users(ctx, name)
 	if err != nil {
@@ -110,14 +125,13 @@ func (v *volumes) moveTarget(ctx context.Context, name, to string, evict bool) (
 	if err := movable(name, pods, evict); err != nil {
 		return target{}, err
 	}
-	t := target{claim: claim, volume: pv, node: to}
 	if err := t.accepts(claims.Move); err != nil {
 		return target{}, err
 	}
 	if to == claims.Home(pv) || to == claims.LocalNode(pv) { // the space there is counted already
 		return t, nil
 	}
-	if _, err := v.place(ctx, to, "", pv.Spec.Capacity.Storage().Value()); err != nil {
+	if _, err := v.place(ctx, to, "", demandOf(pv)); err != nil {
 		return target{}, err
 	}
 	return t, v.warnOfMissingSource(ctx, t)

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -207,7 +208,9 @@ func (c *volumeCommands) volumeRevert() *cobra.Command {
 			"Pods that start meanwhile wait for the end.\n\n" +
 			"The replaced data go to the trash, as CLAIM" + claims.ReplacedSuffix + ", from where `wherry volume undelete` can put them " +
 			"back for seven days. The snapshot stays. The revert continues when the command is interrupted; if it fails, the claim " +
-			"keeps its data.",
+			"keeps its data.\n\n" +
+			"A snapshot stays on the node that took it. For a replicated claim, that node becomes the primary first. While that " +
+			"node is away, the command waits and changes nothing.",
 		Example: "  wherry scale statefulset db --replicas 0\n  wherry wait pod/db-0 --for delete\n" +
 			"  wherry volume revert data-db-0 before-upgrade\n  wherry scale statefulset db --replicas 1",
 		ValidArgsFunction: c.complete(claimsResource, snapshots.Resource),
@@ -224,16 +227,14 @@ func (c *volumeCommands) volumeRevert() *cobra.Command {
 
 // revert replaces the data of a claim by those of a snapshot.
 func (v *volumes) revert(ctx context.Context, name, snapshot string) error {
-	claim, pv, err := v.local(ctx, name)
-	if err != nil {
-		return err
+	t, data, err := v.revertTarget(ctx, name, snapshot)
+	if err == nil && claims.Replicated(t.volume) {
+		if err := v.awaitSnapshotNode(ctx, snapshot, data.Node); err != nil {
+			return err
+		}
+		t, data, err = v.revertTarget(ctx, name, snapshot) // the wait may have been long
 	}
-	data, err := v.snapshotData(ctx, name, snapshot)
 	if err != nil {
-		return err
-	}
-	t := target{claim: claim, volume: pv, node: claims.Home(pv), replaces: hasData(pv)}
-	if err := errors.Join(t.accepts(claims.Revert), data.CheckRevert(pv), v.checkUnused(ctx, name)); err != nil {
 		return err
 	}
 	r, err := v.submit(ctx, t, claims.Transfer{Kind: claims.Revert, Content: data.Content})
@@ -245,6 +246,37 @@ func (v *volumes) revert(ctx context.Context, name, snapshot string) error {
 	}
 	v.done(t, "reverted to snapshot "+snapshot+" of "+data.Time.Local().Format(time.DateTime))
 	return nil
+}
+
+// revertTarget checks a revert, and changes nothing.
+func (v *volumes) revertTarget(ctx context.Context, name, snapshot string) (target, snapshots.Data, error) {
+	claim, pv, err := v.local(ctx, name)
+	if err != nil {
+		return target{}, snapshots.Data{}, err
+	}
+	data, err := v.snapshotData(ctx, name, snapshot)
+	if err != nil {
+		return target{}, data, err
+	}
+	t := target{claim: claim, volume: pv, node: data.Node, replaces: hasData(pv)}
+	return t, data, errors.Join(t.accepts(claims.Revert), data.CheckRevert(pv), v.checkUnused(ctx, name))
+}
+
+// awaitSnapshotNode waits until the node of a snapshot is ready.
+func (v *volumes) awaitSnapshotNode(ctx context.Context, snapshot, name string) error {
+	for said := false; ; said = true {
+		node, err := v.kube.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+		if err != nil {
+			return fmt.Errorf("the revert has not begun, because snapshot %s is on node %s: %w", snapshot, name, err)
+		}
+		if placement.NodeReady(node) {
+			return nil
+		}
+		if !said {
+			fmt.Fprintf(v.errOut, "snapshot %s is on node %s, which is not ready: the revert waits for that node\n", snapshot, name)
+		}
+		wake.Sleep(ctx, time.Second) // the next request fails if ctx has ended
+	}
 }
 
 // checkUnused returns an error if pods use a claim.

@@ -25,6 +25,8 @@ type target struct {
 	node   string
 	// replaces means that the volume has data, and inUse that pods are using them.
 	replaces, inUse bool
+	// replicate means that the volume has yet to become replicated.
+	replicate bool
 }
 
 // target finds the claim with the name of want, or describes a new one. It changes nothing. given and
@@ -126,7 +128,12 @@ func (v *volumes) newVolume(
 	if err != nil {
 		return target{}, err
 	}
-	node, err := v.place(ctx, given, preferred, claims.Bytes(claim.Spec.Resources.Requests.Storage()))
+	need := demand{
+		bytes:      claims.Bytes(claim.Spec.Resources.Requests.Storage()),
+		replicated: claims.Replicates(class) || metav1.HasAnnotation(claim.ObjectMeta, claims.WasReplicated),
+	}
+	delete(claim.Annotations, claims.WasReplicated) // the claim of a backup has it
+	node, err := v.place(ctx, given, preferred, need)
 	if err != nil {
 		return target{}, err
 	}
@@ -134,7 +141,7 @@ func (v *volumes) newVolume(
 	if claims.Bound(claim) || claims.HasSource(claim) { // its pods expect data, also if the request fails
 		pv.Annotations[claims.HasData] = "true"
 	}
-	return target{claim: claim, volume: pv, node: node}, nil
+	return target{claim: claim, volume: pv, node: node, replicate: need.replicated}, nil
 }
 
 // existingVolume returns the target for a claim that has a volume.
@@ -143,11 +150,14 @@ func (v *volumes) existingVolume(
 ) (target, error) {
 	t := target{claim: claim, volume: pv, node: claims.Home(pv)}
 	lost, err := v.lost(ctx, t.node)
+	if r, replicated := claims.ReplicationOf(pv); replicated && err == nil {
+		err = v.checkReplaceable(ctx, claim.Name, r, lost)
+	}
 	switch {
 	case err != nil:
 		return t, err
 	case lost:
-		t.node, err = v.place(ctx, given, preferred, pv.Spec.Capacity.Storage().Value())
+		t.node, err = v.place(ctx, given, preferred, demandOf(pv))
 		return t, err
 	case claims.MovingFrom(pv) != "":
 		return t, fmt.Errorf("claim %s is being moved: wait for the end of the move", claim.Name)
@@ -159,7 +169,7 @@ func (v *volumes) existingVolume(
 	err = v.look(ctx, t.node, pv.Name)
 	t.inUse = apierrors.IsConflict(err)
 	t.replaces = err == nil || t.inUse
-	if !t.replaces && !apierrors.IsNotFound(err) {
+	if r, _ := claims.ReplicationOf(pv); !t.replaces && !apierrors.IsNotFound(err) && !r.Failed {
 		return t, fmt.Errorf("%w; if the machine is lost for good, run `wherry cluster nodes remove %s` "+
 			"first", err, t.node)
 	}
@@ -184,10 +194,14 @@ func (v *volumes) importTarget(
 	if err != nil {
 		return t, err
 	}
-	if err := t.accepts(claims.Import); err != nil {
+	if err := t.accepts(claims.Import); err != nil && t.node == claims.Home(t.volume) {
 		return t, err
 	}
-	switch {
+	switch r, _ := claims.ReplicationOf(t.volume); {
+	case r.Failed:
+		return t, fmt.Errorf("the disk of node %s has failed: `wherry status` says how claim %s can continue", r.Primary, name)
+	case t.replicate:
+		return t, v.checkNewReplicas(ctx, t)
 	case t.claim.UID == "" && capacity.IsZero():
 		return t, fmt.Errorf("claim %s does not exist: create it, or pass --size", name)
 	case t.node != claims.Home(t.volume):
@@ -201,6 +215,18 @@ func (v *volumes) importTarget(
 	default:
 		return t, nil
 	}
+}
+
+// checkNewReplicas returns an error unless a new replicated volume can get its second copy.
+func (v *volumes) checkNewReplicas(ctx context.Context, t target) error {
+	request, err := v.secondaryRequest(ctx, t, nil)
+	if err != nil {
+		return err
+	}
+	if err := v.checkSecondary(ctx, request, ""); err != nil {
+		return fmt.Errorf("claim %s needs a second node: %w", t.claim.Name, err)
+	}
+	return nil
 }
 
 // accepts returns an error if an unfinished transfer stands in the way of a request.

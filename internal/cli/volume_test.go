@@ -439,7 +439,7 @@ func TestImportInterruptedDuringEviction(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	v.transport = interrupted{cancel}
-	failure := v.awaitEviction(ctx, to, r)
+	_, failure := v.awaitReceiver(ctx, to, r)
 	wantError(t, failure, "stop the pods of claim data")
 	wantError(t, v.reportUpload(ctx, r, failure), "")
 	api.wantWrites(t, "PUT volume: Import on n1, Evicting", "PUT volume: Import on n1, Failed")

@@ -32,6 +32,7 @@ type receipt struct{ volume, id string }
 // submit requests a transfer. That takes a single write, so there is never anything to undo: the cluster does
 // the rest, whatever becomes of the command.
 func (v *volumes) submit(ctx context.Context, t target, request claims.Transfer) (receipt, error) {
+	request.Replicate = t.replicate
 	if t.claim.UID == "" {
 		request.Claim = &corev1.PersistentVolumeClaimTemplate{ObjectMeta: t.claim.ObjectMeta, Spec: t.claim.Spec}
 	}
@@ -66,6 +67,11 @@ func (v *volumes) writeRequest(
 		pv, err := claims.Begin(t.volume, t.node, request)
 		if err != nil {
 			return nil, err
+		}
+		if request.Kind == claims.Undelete {
+			if err := v.releaseName(ctx, pv.Name); err != nil {
+				return nil, err
+			}
 		}
 		return v.kube.CoreV1().PersistentVolumes().Create(ctx, pv, metav1.CreateOptions{})
 	}
@@ -121,6 +127,11 @@ func (v *volumes) await(ctx context.Context, r receipt) error {
 // follow waits until a transfer is done, or has come far enough. It prints the problems that delay the
 // transfer.
 func (v *volumes) follow(ctx context.Context, r receipt, enough func(claims.Transfer) bool) error {
+	return v.watch(ctx, r, func(pv *corev1.PersistentVolume) bool { return enough(claims.TransferOf(pv)) })
+}
+
+// watch is follow for a condition on the whole volume.
+func (v *volumes) watch(ctx context.Context, r receipt, enough func(*corev1.PersistentVolume) bool) error {
 	var printed string
 	for {
 		pv, err := v.volume(ctx, r.volume)
@@ -134,7 +145,7 @@ func (v *volumes) follow(ctx context.Context, r receipt, enough func(claims.Tran
 			problem = err.Error()
 		default:
 			t := claims.TransferOf(pv)
-			if ended, err := r.outcome(t); ended || enough(t) {
+			if ended, err := r.outcome(t); ended || enough(pv) {
 				return err
 			}
 			problem = t.Problem
@@ -180,8 +191,8 @@ func (v *volumes) upload(ctx context.Context, t target, archive io.Reader) error
 		return err
 	}
 	var failure error
-	if t.inUse {
-		failure = v.awaitEviction(ctx, t, r)
+	if t.inUse || t.replicate {
+		t.node, failure = v.awaitReceiver(ctx, t, r)
 	}
 	if failure == nil {
 		failure = v.node(t.node).Import(ctx, t.volume.Name, t.claim.UID, r.id, archive)
@@ -195,19 +206,20 @@ func (v *volumes) upload(ctx context.Context, t target, archive io.Reader) error
 	return nil
 }
 
-// awaitEviction waits until the pods that an import evicts have stopped.
-func (v *volumes) awaitEviction(ctx context.Context, t target, r receipt) error {
+// awaitReceiver waits until an import is ready for its upload, and the pods that it evicts have stopped. It returns the node
+// for the upload: a replicated volume may have failed over.
+func (v *volumes) awaitReceiver(ctx context.Context, t target, r receipt) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, evictionTimeout)
 	defer cancel()
-	err := v.follow(ctx, r, func(now claims.Transfer) bool { return now.Receives(r.id) })
-	for err == nil && apierrors.IsConflict(v.look(ctx, t.node, r.volume)) {
-		wake.Sleep(ctx, followInterval)
-		err = ctx.Err()
-	}
+	node := t.node
+	err := v.watch(ctx, r, func(pv *corev1.PersistentVolume) bool {
+		node = claims.Home(pv)
+		return claims.TransferOf(pv).Receives(r.id) && (!t.inUse || !apierrors.IsConflict(v.look(ctx, node, r.volume)))
+	})
 	if err := cmp.Or(err, ctx.Err()); err != nil { // the end of ctx also ends a look
-		return fmt.Errorf("stop the pods of claim %s: %w", t.claim.Name, err)
+		return node, fmt.Errorf("stop the pods of claim %s: %w", t.claim.Name, err)
 	}
-	return nil
+	return node, nil
 }
 
 // reportUpload records the end of an upload, also after an interrupt.

@@ -27,7 +27,8 @@ func (c *volumeCommands) volumeUndelete() *cobra.Command {
 			"deleted claim for seven days, unless their space is needed before. Retained data come back " +
 			"in the same way, with or without their PersistentVolume.\n\n" +
 			"If the claim has been created again meanwhile, for example by a GitOps tool, it gets the " +
-			"deleted data, and its present data go to the trash.\n\n" + aboutCopies,
+			"deleted data, and its present data go to the trash. A replicated claim gets the copy of its last " +
+			"primary, and is replicated again.\n\n" + aboutCopies,
 		Example: "  wherry volume undelete photos --evict",
 		RunE: run(func(ctx context.Context, args []string) error {
 			return c.withRestorer(f, func(r *restorer) error {
@@ -143,12 +144,13 @@ func (r *restorer) planUndelete(ctx context.Context, from dataCopy, name string)
 	template.Spec.VolumeName = data.Name
 	planned.claim = template
 	planned.node = data.node
-	planned.volume, err = v.volumeFor(ctx, data, template)
+	planned.volume, planned.replicate, err = v.volumeFor(ctx, data, template)
+	planned.replicate = planned.replicate || pv != nil && claims.Replicated(pv)
 	if err != nil || data.released { // a released volume has kept its space
 		return planned, err
 	}
 	// The trash has released the volume's unused space. The data are safer outside it all the same.
-	_, noRoom := v.place(ctx, data.node, "", planned.volume.Spec.Capacity.Storage().Value())
+	_, noRoom := v.place(ctx, data.node, "", demand{bytes: planned.volume.Spec.Capacity.Storage().Value()})
 	switch {
 	case noRoom == nil:
 	case planned.replaces && claims.Home(pv) == data.node && !isRetained(pv): // the node would purge them for room
@@ -226,16 +228,16 @@ func (v *volumes) whyNoTrash(ctx context.Context, pv *corev1.PersistentVolume) (
 	return node.Annotations[claims.NoTrash], nil
 }
 
-// volumeFor returns the volume that gives a new claim deleted data.
+// volumeFor returns the volume that gives a new claim deleted data, and whether that volume must become replicated.
 func (v *volumes) volumeFor(
 	ctx context.Context, data *deleted, claim *corev1.PersistentVolumeClaim,
-) (*corev1.PersistentVolume, error) {
+) (_ *corev1.PersistentVolume, replicate bool, err error) {
 	if data.released {
-		return &data.PersistentVolume, nil
+		return &data.PersistentVolume, false, nil
 	}
 	class, err := v.localClass(ctx, claim)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	pv := claims.LocalVolume(data.Name, claim, class, data.node)
 	if data.Spec.Capacity.Storage().Cmp(*pv.Spec.Capacity.Storage()) > 0 {
@@ -244,7 +246,7 @@ func (v *volumes) volumeFor(
 	if data.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
 		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 	}
-	return pv, nil
+	return pv, claims.Replicates(class) || metav1.HasAnnotation(data.ObjectMeta, claims.WasReplicated), nil
 }
 
 // newClaim returns the claim that the data had, or a bare claim that fits them if the name is another.
