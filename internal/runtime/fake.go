@@ -308,6 +308,12 @@ func (f *Fake) RotateLog(_ context.Context, sandboxID, containerID string) error
 	return c.log.Rotate()
 }
 
+// KillSandbox implements Runtime. The sandbox is lost.
+func (f *Fake) KillSandbox(_ context.Context, id string) error {
+	f.m.LoseSandbox(id)
+	return nil
+}
+
 // RemoveSandbox implements Runtime.
 func (f *Fake) RemoveSandbox(ctx context.Context, id string) error {
 	m := f.m

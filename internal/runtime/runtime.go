@@ -70,6 +70,11 @@ type Runtime interface {
 	// rotated automatically at their size limit.
 	RotateLog(ctx context.Context, sandboxID, containerID string) error
 
+	// KillSandbox sends SIGKILL to every process of a sandbox, including the programs of Exec. When it returns, no
+	// program runs there again, not even a container that is being started. It does not wait for the processes,
+	// which may be blocked in the kernel. The sandbox can then only be removed. A missing sandbox is no error.
+	KillSandbox(ctx context.Context, id string) error
+
 	// RemoveSandbox kills and removes a sandbox with all its containers, whatever its state. It
 	// does nothing if the sandbox does not exist.
 	RemoveSandbox(ctx context.Context, id string) error

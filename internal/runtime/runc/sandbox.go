@@ -37,6 +37,7 @@ type sandbox struct {
 	shim       int    // the shim's pid
 	pidns      string // the shared process namespace
 	lost       bool
+	killed     bool // see KillSandbox
 	removing   bool
 	watching   net.Conn // the connection for the shim's events
 	containers map[string]*container

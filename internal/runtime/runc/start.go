@@ -263,6 +263,26 @@ func (s *sandbox) shimLog() string {
 	return " (" + string(b[max(0, len(b)-500):]) + ")"
 }
 
+// KillSandbox implements runtime.Runtime. It does not need the shim.
+func (r *Runtime) KillSandbox(_ context.Context, id string) error {
+	s, err := r.sandbox(id)
+	if errors.Is(err, runtime.ErrNotFound) {
+		return nil
+	}
+	s.mu.Lock()
+	s.killed = true
+	s.mu.Unlock()
+	return r.groups.Fence(s.cgroup())
+}
+
+// cgroup returns the sandbox's cgroup, even if the sandbox's files could not be read.
+func (s *sandbox) cgroup() string {
+	if s.pod.Cgroup != "" {
+		return s.pod.Cgroup
+	}
+	return s.r.cgroupOf(runtime.SandboxConfig{ID: s.id, CgroupParent: s.cfg.CgroupParent})
+}
+
 // RemoveSandbox implements runtime.Runtime.
 func (r *Runtime) RemoveSandbox(ctx context.Context, id string) error {
 	defer r.lockID(id)()
@@ -277,10 +297,10 @@ func (r *Runtime) remove(ctx context.Context, id string) error {
 	}
 	s.mu.Lock()
 	s.removing = true
-	lost := s.lost
+	usable := !s.lost && !s.killed // the shim cannot stop a frozen container
 	s.mu.Unlock()
 	clean := false
-	if !lost {
+	if usable {
 		// Let the shim stop the containers, because it can wait for its own children.
 		within, cancel := context.WithTimeout(ctx, r.stopTimeout)
 		_, err := s.call(within, shim.Request{Op: shim.OpStop})
@@ -311,10 +331,7 @@ func (r *Runtime) remove(ctx context.Context, id string) error {
 // removeRest removes everything that may be left of a sandbox. clean means that its shim has
 // stopped all containers.
 func (s *sandbox) removeRest(clean bool) error {
-	group := s.pod.Cgroup
-	if group == "" {
-		group = s.r.cgroupOf(runtime.SandboxConfig{ID: s.id, CgroupParent: s.cfg.CgroupParent})
-	}
+	group := s.cgroup()
 	if err := s.killShim(); err != nil {
 		return err
 	}

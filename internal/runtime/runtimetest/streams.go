@@ -204,3 +204,28 @@ func rotateByHand(e *env) {
 		e.Errorf("all logs: %q", got)
 	}
 }
+
+// killSandbox kills a container and the program of an exec. A killed process may end only when its sandbox is removed.
+func killSandbox(e *env) {
+	e.sandbox("p")
+	e.start("p", "c", "stubborn")
+	output, stdout := io.Pipe()
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		code, err := e.rt.Exec(e.ctx, "p", "c", runtime.ExecConfig{Args: []string{Path, "stubborn"}}, runtime.Streams{Stdout: stdout})
+		if code == 0 && err == nil {
+			e.Error("the killed exec has succeeded")
+		}
+		stdout.Close()
+	}()
+	if _, err := io.ReadFull(output, make([]byte, len("waiting\n"))); err != nil {
+		e.Fatal(err)
+	}
+	if err := errors.Join(e.rt.KillSandbox(e.ctx, "p"), e.rt.KillSandbox(e.ctx, "never"), e.rt.RemoveSandbox(e.ctx, "p")); err != nil {
+		e.Fatal(err)
+	}
+	<-ended
+	e.sandbox("p")
+	e.start("p", "c", "exit", "3")
+}

@@ -44,6 +44,7 @@ func Run(t *testing.T, newHost func(t *testing.T) Host) {
 		"RotateBySize":        rotateBySize,
 		"RotateByHand":        rotateByHand,
 		"RemoveContainer":     removeContainer,
+		"KillSandbox":         killSandbox,
 		"RemoveSandbox":       removeSandbox,
 		"Reopen":              reopen,
 		"Unknown":             unknown,

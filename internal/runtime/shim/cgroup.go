@@ -449,63 +449,6 @@ func moveAll(from, to string) error {
 	}
 }
 
-// Kill kills all processes in the cgroup at path and below it, and waits for them to end, for at
-// most the given time.
-func (g Cgroups) Kill(path string, within time.Duration) error {
-	deadline := time.Now().Add(within)
-	for {
-		pids, err := g.Pids(path)
-		if err != nil || len(pids) == 0 {
-			return err
-		}
-		if dir, err := g.freezer(path); err == nil {
-			// Signal the processes while they are frozen, so that no process runs or forks while
-			// the rest are killed. This matters for processes that Hold has frozen for security.
-			_ = stop(dir, killTimeout)
-			if all, err := g.Pids(path); err == nil {
-				pids = all
-			}
-			for _, pid := range pids {
-				_ = killAndWait(pid, path, 0)
-			}
-			// In v1, a frozen process does not die.
-			_ = eachDir(dir, func(dir string) error { return freeze(dir, false) })
-		}
-		for _, pid := range pids {
-			if err := killAndWait(pid, path, time.Until(deadline)); err != nil {
-				return fmt.Errorf("kill cgroup %s: %w", path, err)
-			}
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("kill cgroup %s: processes %v are still there after %v", path, pids, within)
-		}
-	}
-}
-
-// killAndWait kills one process of the cgroup at path and waits for it to end. The pidfd pins the
-// process: a check after the open proves that the pid was not reused.
-func killAndWait(pid int, path string, within time.Duration) error {
-	fd, err := pidfdOpen(pid)
-	if errors.Is(err, syscall.ESRCH) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	defer syscall.Close(fd)
-	member, err := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cgroup")
-	if err != nil || !strings.Contains(string(member), strings.TrimSuffix(path, "/")) {
-		return nil
-	}
-	if err := pidfdKill(fd); err != nil && !errors.Is(err, syscall.ESRCH) {
-		return fmt.Errorf("process %d: %w", pid, err)
-	}
-	ended, err := pollIn(fd, within)
-	if err == nil && !ended {
-		err = fmt.Errorf("process %d did not exit after SIGKILL", pid)
-	}
-	return err
-}
-
 // Remove removes the cgroup at path and those below it, which must be empty.
 func (g Cgroups) Remove(path string) error {
 	if strings.Trim(path, "/") == "" {
