@@ -54,7 +54,7 @@ install_all() {
 		{ missing "$to" && echo "$to"; } >>"$list"
 		# Rename, so that a running program is replaced and a pod always finds podrun.
 		install -D -m "$(stat -c %a "$TREE/$file")" "$TREE/$file" "$DESTDIR$to.new"
-		[[ $to != *.service ]] || sed -i "s,=/usr/bin/,=$PREFIX/bin/," "$DESTDIR$to.new"
+		[[ $to != *.service ]] || sed -i -E "s,(=-?)/usr/bin/,\1$PREFIX/bin/," "$DESTDIR$to.new"
 		mv "$DESTDIR$to.new" "$DESTDIR$to"
 	done < <(cd "$TREE" && find usr etc -type f)
 	sort -u -o "$list" "$list"

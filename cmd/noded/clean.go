@@ -152,7 +152,11 @@ func (h *host) clean(ctx context.Context, c config) (pods int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	if err := h.stop(ctx, sandboxes); err != nil {
+	h.stopContainers(ctx, sandboxes)
+	if err := h.stepDown(ctx, c); err != nil {
+		return 0, err
+	}
+	if err := h.removeSandboxes(ctx, sandboxes); err != nil {
 		return 0, err
 	}
 	if err := errors.Join(h.network.Remove(ctx), h.services.Remove(ctx), h.policies.Remove(ctx),
@@ -182,7 +186,9 @@ func (h *host) clean(ctx context.Context, c config) (pods int, err error) {
 	if err := removeCgroups(groups, c.CgroupRoot); err != nil {
 		return 0, err
 	}
-	state := []string{"pods", "netns", "volumes", "status", "hooks", "frozen", "drbd-minors", "devices.json", "noded-debug.sock"}
+	state := []string{
+		"pods", "netns", "volumes", "status", "hooks", "frozen", "drbd-minors", replicaSessions, "devices.json", "noded-debug.sock",
+	}
 	for _, name := range state {
 		if err := os.RemoveAll(filepath.Join(c.RunDir, name)); err != nil {
 			return 0, err
@@ -192,21 +198,26 @@ func (h *host) clean(ctx context.Context, c config) (pods int, err error) {
 	return len(sandboxes), nil
 }
 
-// stop stops all pods in parallel, gracefully.
-func (h *host) stop(ctx context.Context, sandboxes []runtime.Sandbox) error {
-	errs := make([]error, len(sandboxes))
+// stopContainers stops all pods in parallel, gracefully. It does not wait for the processes that a suspended volume blocks.
+func (h *host) stopContainers(ctx context.Context, sandboxes []runtime.Sandbox) {
+	ctx, cancel := context.WithTimeout(ctx, stopGrace+killTimeout)
+	defer cancel()
 	var stopping sync.WaitGroup
-	for i, s := range sandboxes {
-		stopping.Go(func() {
-			var containers sync.WaitGroup
-			for _, container := range s.Containers {
-				containers.Go(func() { _, _ = h.runtime.StopContainer(ctx, s.ID, container.ID, 0, stopGrace) }) // RemoveSandbox kills the rest
-			}
-			containers.Wait()
-			errs[i] = h.runtime.RemoveSandbox(ctx, s.ID)
-		})
+	for _, s := range sandboxes {
+		for _, container := range s.Containers {
+			stopping.Go(func() { _, _ = h.runtime.StopContainer(ctx, s.ID, container.ID, 0, stopGrace) }) // RemoveSandbox kills the rest
+		}
 	}
 	stopping.Wait()
+}
+
+func (h *host) removeSandboxes(ctx context.Context, sandboxes []runtime.Sandbox) error {
+	errs := make([]error, len(sandboxes))
+	var removing sync.WaitGroup
+	for i, s := range sandboxes {
+		removing.Go(func() { errs[i] = h.runtime.RemoveSandbox(ctx, s.ID) })
+	}
+	removing.Wait()
 	return errors.Join(errs...)
 }
 

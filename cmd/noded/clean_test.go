@@ -60,7 +60,7 @@ func TestCleanKeepsOthersFiles(t *testing.T) {
 
 // TestCleanKeepsClaims checks that only `noded clean --volumes` removes the data of claims.
 func TestCleanKeepsClaims(t *testing.T) {
-	c := config{DataDir: filepath.Join(t.TempDir(), "noded"), VolumeTrashSize: "1Gi"}
+	c := config{DataDir: filepath.Join(t.TempDir(), "noded"), VolumeTrashSize: "1Gi", ReplicaTimeout: "2s"}
 	c.VolumeDir = filepath.Join(c.DataDir, defaultVolumeDir)
 	const identity, images, claim = "cluster.json", "images/blob", "persistent/volumes/pv/image"
 	for _, name := range []string{identity, images, claim} {

@@ -23,6 +23,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/shutdown"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
+	"github.com/wherry-project/wherry/internal/volumes/drbd"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
@@ -79,6 +80,7 @@ type config struct {
 	MaxPods            int      `json:"max-pods"`
 	MaxRestartDelay    string   `json:"max-restart-delay"`
 	LeaveTimeout       string   `json:"leave-services-timeout"`
+	ReplicaTimeout     string   `json:"replica-timeout"`
 	LogLevel           string   `json:"log-level"`
 	JournalQueries     bool     `json:"journal-queries"`
 
@@ -141,6 +143,8 @@ func (c *config) flags(f *pflag.FlagSet) {
 	f.StringVar(&c.MaxRestartDelay, "max-restart-delay", "5m", "longest wait before a container that keeps failing is restarted, 1s to 5m")
 	f.StringVar(&c.LeaveTimeout, "leave-services-timeout", "5s",
 		"longest wait of a deleted pod until Services and the ingress send it nothing new, 1s to 30s")
+	f.StringVar(&c.ReplicaTimeout, "replica-timeout", "2s",
+		"how long the other copy of a replicated claim may take to answer, 1s to 30s; writes wait up to twice as long for a dead node")
 	f.StringVar(&c.ReservedMemory, "reserved-memory", "", "memory that the pods must leave to the system, noded and controld, "+
 		"such as 512Mi (default: 256Mi plus 2 % of the machine's memory, at most a third of it)")
 	f.Int64Var(&c.ReservedPIDs, "reserved-pids", 0,
@@ -271,6 +275,9 @@ func (c *config) validate() error {
 	if _, err := c.leaveTimeout(); err != nil {
 		return err
 	}
+	if _, err := c.replicaTimeout(); err != nil {
+		return err
+	}
 	if _, err := c.maxRestartDelay(); err != nil {
 		return err
 	}
@@ -317,10 +324,14 @@ func (c *config) localVolumes() (*local.Driver, error) {
 	if err != nil {
 		return nil, err
 	}
+	timeout, err := c.replicaTimeout()
+	if err != nil {
+		return nil, err
+	}
 	return local.Open(local.Options{
 		Dir: filepath.Clean(c.VolumeDir), Record: filepath.Join(c.DataDir, "volume-dir.json"), RunDir: c.RunDir,
 		TrashFor: claims.KeepDeleted, TrashSize: size, FreePercent: eviction.MinFreeDisk, MarginPercent: eviction.ClaimMargin,
-		DeviceMapper: true,
+		DeviceMapper: true, DRBD: drbd.Module{Timeout: timeout},
 	})
 }
 

@@ -61,6 +61,7 @@ func TestBadConfig(t *testing.T) {
 		"relative folder":   {"name: a\nadvertise-address: 192.0.2.1\ndata-dir: x", "", `data-dir "x"`},
 		"max-restart-delay": {"name: a\nadvertise-address: 192.0.2.1", "--max-restart-delay=6m", "1s to 5m"},
 		"leave timeout":     {"name: a\nadvertise-address: 192.0.2.1", "--leave-services-timeout=1m", "1s to 30s"},
+		"replica timeout":   {"name: a\nadvertise-address: 192.0.2.1", "--replica-timeout=1m", "replica-timeout"},
 		"max-pods":          {"name: a\nadvertise-address: 192.0.2.1", "--max-pods=0", "max-pods 0"},
 		"shared volume-dir": {"name: a\nadvertise-address: 192.0.2.1\ndata-dir: /x\nvolume-dir: /x", "", "would remove the volumes"},
 		"trash size":        {"name: a\nadvertise-address: 192.0.2.1\nvolume-trash-size: much", "", `volume-trash-size "much"`},

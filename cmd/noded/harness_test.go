@@ -153,7 +153,8 @@ func newCluster(t *testing.T, members int) *cluster {
 func (c *cluster) volumes(drivers *csi.Drivers) (*local.Driver, *volumes.Store, error) {
 	cfg := config{
 		DataDir: c.dir, RunDir: filepath.Join(c.dir, "run"), VolumeDir: filepath.Join(c.dir, "persistent"), VolumeTrashSize: "0",
-		KubeletDir: filepath.Join(c.dir, "kubelet"),
+		ReplicaTimeout: "2s",
+		KubeletDir:     filepath.Join(c.dir, "kubelet"),
 	}
 	own, err := cfg.localVolumes()
 	if err != nil {

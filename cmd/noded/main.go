@@ -4,6 +4,7 @@
 //	noded                                                  run, from then on
 //	noded clean                                            remove what it has left, once it is stopped
 //	noded leave                                            forget the cluster, but keep the data of claims
+//	noded step-down                                        give up the replicated volumes, once it is stopped
 package main
 
 import (
@@ -109,6 +110,21 @@ func command() *cobra.Command {
 			"`wherry cluster nodes remove` removes the node from the cluster.",
 		RunE: cleanWith(&cleaning{identity: true}),
 	}
-	root.AddCommand(join, clean, leave)
+	stepDown := &cobra.Command{
+		Use: "step-down", Short: "Give up this machine's replicated volumes while noded is stopped", Args: cobra.NoArgs,
+		Long: "step-down kills the pods that use replicated claims, unmounts the claims, and detaches this machine's copies from DRBD. " +
+			"The data are kept.\nsystemd runs it at power-off, because a volume that has lost its peer would block the shutdown. " +
+			"A running noded does the same by itself.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := asRoot(); err != nil {
+				return err
+			}
+			if err := c.load(cmd.Flags(), true); err != nil {
+				return err
+			}
+			return stepDownHost(cmd.Context(), c)
+		},
+	}
+	root.AddCommand(join, clean, leave, stepDown)
 	return root
 }

@@ -34,6 +34,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/disk"
 	"github.com/wherry-project/wherry/internal/node/kubelethttp"
 	"github.com/wherry-project/wherry/internal/node/nodeservice"
+	"github.com/wherry-project/wherry/internal/node/replicaworker"
 	"github.com/wherry-project/wherry/internal/node/shutdown"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -120,6 +121,7 @@ func run(ctx context.Context, c config) (err error) {
 		DataDir: c.DataDir, LogDir: c.LogDir, KubeletDir: c.KubeletDir, ResolvConf: c.ResolvConf, Hosts: "/etc/hosts", Upstreams: upstreams,
 		RunDir: filepath.Join(c.RunDir, "status"), MaxPods: c.MaxPods, Parallel: parallel(), Eviction: watched, Initial: initial,
 		SystemCgroups: system, MaxRestartDelay: restartDelay, LeaveTimeout: leaveTimeout, EndedLogs: endedLogs,
+		ReplicasDir: c.replicasDir(),
 	}, parts)
 	end, err := c.shutdown()
 	if err != nil {
@@ -169,14 +171,15 @@ func run(ctx context.Context, c config) (err error) {
 // atShutdown stops the pods when the machine shuts down. It is the last part and therefore the
 // first to be stopped, while the other parts still run.
 func atShutdown(notify *daemon.Notifier, log *slog.Logger, cfg shutdown.Config, end func(context.Context, shutdown.Config)) daemon.Part {
-	return daemon.Part{Name: "pods' end", Grace: cfg.Period + 2*daemon.Grace, Run: func(ctx context.Context, ready func()) error {
+	limit := cfg.Period + replicaworker.StepDownTimeout
+	return daemon.Part{Name: "pods' end", Grace: limit + 2*daemon.Grace, Run: func(ctx context.Context, ready func()) error {
 		ready()
 		<-ctx.Done()
 		ctx = context.WithoutCancel(ctx)
 		if cfg.Period == 0 || !notify.ShuttingDown(ctx, log) {
 			return nil
 		}
-		if err := notify.Extend(cfg.Period+3*daemon.Grace, "the machine is shutting down; terminating the pods"); err != nil {
+		if err := notify.Extend(limit+3*daemon.Grace, "the machine is shutting down; terminating the pods"); err != nil {
 			log.Warn("sd_notify failed", "err", err)
 		}
 		end(ctx, cfg)

@@ -108,7 +108,7 @@ func TestOnlyShutdownEndsPods(t *testing.T) {
 			continue
 		}
 		buf := make([]byte, 256)
-		if n, err := sock.Read(buf); err != nil || !strings.HasPrefix(string(buf[:n]), "EXTEND_TIMEOUT_USEC=90000000\n") {
+		if n, err := sock.Read(buf); err != nil || !strings.HasPrefix(string(buf[:n]), "EXTEND_TIMEOUT_USEC=120000000\n") {
 			t.Errorf("systemd received %q, %v", buf[:n], err)
 		}
 	}

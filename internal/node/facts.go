@@ -47,6 +47,11 @@ func (f clusterFacts) PersistentVolume(name string) (*corev1.PersistentVolume, b
 // CheckOwner implements podworker.Cluster.
 func (f clusterFacts) CheckOwner(v *corev1.PersistentVolume) error { return f.storage.CheckOwner(v) }
 
+// CheckReplica implements podworker.Cluster.
+func (f clusterFacts) CheckReplica(v *corev1.PersistentVolume) error {
+	return f.storage.Replicas.Check(v)
+}
+
 // Self implements podworker.Cluster.
 func (f clusterFacts) Self() *corev1.Node {
 	return f.replica.self()

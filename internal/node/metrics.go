@@ -36,6 +36,7 @@ func (n *Node) newMetrics(r *prometheus.Registry) metrics {
 		"Containers: running, exited or unknown.").Read(r, counts.countContainers)
 	telemetry.Gauge("volume_manager_total_volumes", "plugin_name state",
 		"Volumes that pods have (desired_state_of_world), and that are set up (actual_state_of_world).").Read(r, counts.countVolumes)
+	n.Storage.Replicas.AddMetrics(r)
 	if r != nil {
 		r.MustRegister(n.Storage)
 	}

@@ -36,6 +36,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/node/nodeservice"
 	"github.com/wherry-project/wherry/internal/node/podworker"
+	"github.com/wherry-project/wherry/internal/node/replicaworker"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/node/usage"
@@ -63,6 +64,8 @@ type Config struct {
 	EndedLogs endedlogs.Limits
 	// RunDir is a directory in memory, for what a full disk does not accept. It may be empty.
 	RunDir string
+	// ReplicasDir is a directory in memory for the sessions of replicated volumes.
+	ReplicasDir string
 	// KubeletDir is where plug-ins register: the kubelet's /var/lib/kubelet.
 	KubeletDir string
 	// ResolvConf and Hosts are the paths of the machine's resolv.conf and hosts file.
@@ -90,6 +93,7 @@ type Config struct {
 type Volumes interface {
 	podworker.Volumes
 	storage.Volumes
+	replicaworker.Mounts
 	List() ([]string, error)
 }
 
@@ -222,6 +226,7 @@ func (n *Node) Run(ctx context.Context, ready func()) error {
 	cancel()
 	group.Wait()
 	n.pods.group.Wait()
+	n.Storage.Replicas.Wait()
 	n.checkpointer.saveLast()
 	if err := n.tokens.store(); err != nil {
 		n.log.Error("save tokens failed", "err", err)
@@ -239,6 +244,9 @@ func (n *Node) recover(ctx context.Context) error {
 	}
 	n.pods.begin(ctx, list)
 	if err := n.Net.Recover(ctx); err != nil {
+		return err
+	}
+	if err := n.Storage.Replicas.Start(ctx); err != nil {
 		return err
 	}
 	if err := n.tokens.load(); err != nil {

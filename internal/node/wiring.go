@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/node/podworker"
+	"github.com/wherry-project/wherry/internal/node/replicaworker"
 	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/apparmor"
@@ -92,6 +93,13 @@ func New(cfg Config, parts Parts) *Node {
 		Refresh:       func(uid string) { n.pods.refresh(uid) },
 		StatusChanged: n.statusChanged,
 		Log:           parts.Log,
+		Replicas: replicaworker.Config{
+			RunDir:       cfg.ReplicasDir,
+			Mounts:       parts.Volumes,
+			Sandboxes:    sandboxes{Runtime: parts.Runtime, deliver: func(e runtime.Event) { n.pods.deliver(e) }},
+			Network:      n.Net,
+			ControlPlane: n.Link,
+		},
 	})
 	n.endedLogs = n.newEndedLogs()
 	n.shared = n.newShared()

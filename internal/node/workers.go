@@ -134,15 +134,31 @@ func (s *podSet) followRuntime(ctx context.Context, events <-chan runtime.Event)
 			if !ok {
 				return
 			}
-			s.mu.Lock()
-			if w := s.workers[e.SandboxID]; w != nil {
-				w.Event(e)
-			} else if sb := s.found[e.SandboxID]; sb != nil {
-				applyEvent(sb, e)
-			}
-			s.mu.Unlock()
+			s.deliver(e)
 		}
 	}
+}
+
+func (s *podSet) deliver(e runtime.Event) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if w := s.workers[e.SandboxID]; w != nil {
+		w.Event(e)
+	} else if sb := s.found[e.SandboxID]; sb != nil {
+		applyEvent(sb, e)
+	}
+}
+
+// sandboxes lets the workers of replicated volumes remove the sandboxes of pods, which the runtime does not report.
+type sandboxes struct {
+	runtime.Runtime
+	deliver func(runtime.Event)
+}
+
+// RemoveSandbox implements replicaworker.Sandboxes.
+func (s sandboxes) RemoveSandbox(ctx context.Context, id string) error {
+	defer s.deliver(runtime.Event{Kind: runtime.SandboxLost, SandboxID: id})
+	return s.Runtime.RemoveSandbox(ctx, id)
 }
 
 // applyEvent applies an event to a sandbox that has no worker yet.

@@ -29,6 +29,13 @@ func (w *Worker) backup(ctx context.Context, list []*volume, maxPause time.Durat
 	}
 	defer unlock()
 	for _, v := range list {
+		reading, done, err := w.Volumes.ReadVolume(ctx, v.Object)
+		if err != nil {
+			v.result.Fail(err)
+			continue
+		}
+		defer done()
+		ctx = reading // the backups are of one moment, so a step-down of one volume ends them all
 		v.result.Fail(w.mount(ctx, v))
 		if v.tree != nil {
 			defer v.tree.Close()

@@ -20,6 +20,7 @@ import (
 
 // Volumes is what a Worker needs of storage.Storage.
 type Volumes interface {
+	ReadVolume(ctx context.Context, v *corev1.PersistentVolume) (_ context.Context, done func(), err error)
 	MountVolume(ctx context.Context, v *corev1.PersistentVolume) (*local.Tree, error)
 	FillVolume(ctx context.Context, v *corev1.PersistentVolume, origin string, write func(*local.Tree) error) error
 }

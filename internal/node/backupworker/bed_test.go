@@ -31,6 +31,8 @@ type bed struct {
 	job   job.Job
 	disk  string   // the directory of the driver
 	files []string // the mount points of the job's volumes
+	// readVolume replaces ReadVolume, if it is set.
+	readVolume func(ctx context.Context, name string) (context.Context, func(), error)
 }
 
 func no(t *testing.T, err error) {
@@ -38,6 +40,13 @@ func no(t *testing.T, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+func (b *bed) ReadVolume(ctx context.Context, v *corev1.PersistentVolume) (context.Context, func(), error) {
+	if b.readVolume != nil {
+		return b.readVolume(ctx, v.Name)
+	}
+	return ctx, func() {}, nil
 }
 
 func (b *bed) MountVolume(ctx context.Context, v *corev1.PersistentVolume) (*local.Tree, error) {

@@ -30,7 +30,7 @@ type VolumeData interface {
 	// DeletedVolumes lists the volumes in the trash, and data without a volume.
 	DeletedVolumes() (*corev1.PersistentVolumeList, error)
 	// UndeleteVolume restores a volume from the trash.
-	UndeleteVolume(name string) error
+	UndeleteVolume(ctx context.Context, name string) error
 }
 
 // Volumes serves the data of the volumes and snapshots on the node's disk. volumedata.Client is its client.
@@ -118,8 +118,8 @@ func (v Volumes) ListDeletedVolumes(_ *wherryv1.ListDeletedVolumesRequest, strea
 }
 
 // UndeleteVolume implements wherryv1.NodeServer.
-func (v Volumes) UndeleteVolume(_ context.Context, r *wherryv1.UndeleteVolumeRequest) (*wherryv1.UndeleteVolumeResponse, error) {
-	return &wherryv1.UndeleteVolumeResponse{}, v.Data.UndeleteVolume(r.GetName())
+func (v Volumes) UndeleteVolume(ctx context.Context, r *wherryv1.UndeleteVolumeRequest) (*wherryv1.UndeleteVolumeResponse, error) {
+	return &wherryv1.UndeleteVolumeResponse{}, v.Data.UndeleteVolume(ctx, r.GetName())
 }
 
 func decodeVolume(a *anypb.Any) (*corev1.PersistentVolume, error) {

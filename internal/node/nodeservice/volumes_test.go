@@ -82,7 +82,7 @@ func (d *disk) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
 	return &corev1.PersistentVolumeList{Items: d.deleted}, nil
 }
 
-func (d *disk) UndeleteVolume(name string) error {
+func (d *disk) UndeleteVolume(_ context.Context, name string) error {
 	if name != "old" {
 		return apierr.NotFound("persistentvolumes", name)
 	}

@@ -174,6 +174,7 @@ type fakeCluster struct {
 	// claims are by NAMESPACE/NAME, persistent volumes by name.
 	claims     map[string]*corev1.PersistentVolumeClaim
 	persistent map[string]*corev1.PersistentVolume
+	barred     error
 }
 
 func (f *fakeCluster) ServiceReady(ns, name string) bool {
@@ -224,6 +225,19 @@ func (*fakeCluster) CheckOwner(v *corev1.PersistentVolume) error {
 		return errors.New("the node has data of another namespace")
 	}
 	return nil
+}
+
+func (f *fakeCluster) CheckReplica(*corev1.PersistentVolume) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.barred
+}
+
+// bar makes CheckReplica return an error, or nil.
+func (f *fakeCluster) bar(why error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.barred = why
 }
 
 func (f *fakeCluster) Domain() string                         { return "cluster.local" }

@@ -40,9 +40,25 @@ func (t volumeTranslator) claimed(v *corev1.Volume) (volumes.Volume, error) {
 	if err := t.cluster.CheckOwner(pv); err != nil {
 		return volumes.Volume{}, err
 	}
+	if err := t.cluster.CheckReplica(pv); err != nil {
+		return volumes.Volume{}, err
+	}
 	out, err := t.source(pv, v.PersistentVolumeClaim != nil && v.PersistentVolumeClaim.ReadOnly)
 	out.Name = v.Name
 	return out, err
+}
+
+// replicated returns the replicated volumes among the given volumes of the pod, by their names in the pod.
+func (t volumeTranslator) replicated(used map[string]bool) map[string]*corev1.PersistentVolume {
+	found := map[string]*corev1.PersistentVolume{}
+	for i := range t.pod.Spec.Volumes {
+		if v := &t.pod.Spec.Volumes[i]; used[v.Name] && claims.Of(t.pod, v) != "" {
+			if pv, err := t.bound(v); err == nil && claims.Replicated(pv) {
+				found[v.Name] = pv
+			}
+		}
+	}
+	return found
 }
 
 func (t volumeTranslator) bound(v *corev1.Volume) (*corev1.PersistentVolume, error) {

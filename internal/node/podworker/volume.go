@@ -72,6 +72,8 @@ type podVolumes struct {
 	token         TokenSource
 	certificates  Certificates
 	nodeAddresses []netip.Addr
+	// replicated has the names of the pod's volumes that were replicated when they were mounted.
+	replicated map[string]bool
 
 	mu     sync.Mutex
 	byName map[string]string // replaced, never modified
@@ -116,8 +118,14 @@ func (v *podVolumes) refreshFiles(ctx context.Context, p *podRecord) error {
 	return err
 }
 
-// addFor sets up the volumes that an ephemeral container is the first to use.
+// addFor prepares the volumes for the start of a container. It mounts replicated volumes again, which a step-down may have
+// withdrawn, and sets up the volumes that an ephemeral container is the first to use.
 func (v *podVolumes) addFor(ctx context.Context, p *podRecord, spec *corev1.Container) error {
+	if len(v.replicated) > 0 {
+		if _, err := v.mount(ctx, p, v.replicated); err != nil {
+			return err
+		}
+	}
 	for name := range volumeNames(spec) {
 		if _, ok := v.paths()[name]; !ok && imageSource(p.pod, name) == nil {
 			return v.apply(ctx, p, spec)
@@ -126,13 +134,23 @@ func (v *podVolumes) addFor(ctx context.Context, p *podRecord, spec *corev1.Cont
 	return nil
 }
 
-// apply translates the volumes that containers use, and applies them. An ephemeral container counts only
+// apply sets up the volumes that containers use. An ephemeral container counts only
 // while it runs or is starting, so that its volumes never hold back the other containers.
 func (v *podVolumes) apply(ctx context.Context, p *podRecord, starting ...*corev1.Container) error {
 	running := slices.DeleteFunc(ephemeral(p.pod), func(c *corev1.Container) bool {
 		return !p.state.containers[c.Name].current.running()
 	})
-	used := volumeNames(slices.Concat(allContainers(p.pod), running, starting)...)
+	paths, err := v.mount(ctx, p, volumeNames(slices.Concat(allContainers(p.pod), running, starting)...))
+	if err != nil {
+		return err
+	}
+	v.setPaths(paths)
+	p.state.volumesDone = true
+	return nil
+}
+
+// mount translates some of the pod's volumes, applies them, and returns their paths.
+func (v *podVolumes) mount(ctx context.Context, p *podRecord, used map[string]bool) (map[string]string, error) {
 	// After a failure the other volumes are still updated: a token in them may expire soon.
 	cfg, failed := v.translator(p).config(ctx, used)
 	paths := map[string]string{}
@@ -144,11 +162,16 @@ func (v *podVolumes) apply(ctx context.Context, p *podRecord, starting ...*corev
 		}
 	}
 	if failed != nil {
-		return failed
+		return nil, failed
 	}
-	v.setPaths(paths)
-	p.state.volumesDone = true
-	return nil
+	// A step-down bars pods, and then kills the store's users. So the pod is either among these users, or is barred now.
+	for name, pv := range v.translator(p).replicated(used) {
+		v.replicated[name] = true
+		if err := v.cluster.CheckReplica(pv); err != nil {
+			return nil, err
+		}
+	}
+	return paths, nil
 }
 
 // translator returns a translator for the current version of the pod.

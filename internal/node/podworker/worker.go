@@ -86,6 +86,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		token:         n.Token,
 		certificates:  n.Certificates,
 		nodeAddresses: n.Addresses,
+		replicated:    map[string]bool{},
 	}
 	configs := configBuilder{
 		nodeName:      n.Name,

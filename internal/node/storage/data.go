@@ -62,9 +62,39 @@ func (i image) WriteTo(w io.Writer) (int64, error) { return 0, sparse.Send(w, i.
 func (s *Storage) OpenVolume(
 	ctx context.Context, name string, pause time.Duration,
 ) (io.WriterTo, string, func() error, error) {
-	if err := s.cfg.Local.Ready(); err != nil {
-		return nil, "", nil, dataError(name, err)
+	ctx, stop, err := s.read(ctx, name)
+	if err != nil {
+		return nil, "", nil, err
 	}
+	f, how, closeImage, err := s.openImage(ctx, name, pause)
+	if err != nil {
+		stop()
+		return nil, "", nil, err
+	}
+	done := func() error {
+		defer stop()
+		return closeImage()
+	}
+	return interruptible{data: image{f}, ended: func() error { return context.Cause(ctx) }}, how, done, nil
+}
+
+// read returns a context for reading a volume's data, see replicaworker.Set.Read. An incomplete copy counts as missing.
+func (s *Storage) read(ctx context.Context, name string) (_ context.Context, done func(), err error) {
+	if err := s.cfg.Local.Ready(); err != nil {
+		return nil, nil, dataError(name, err)
+	}
+	ctx, done, err = s.Replicas.Read(ctx, name)
+	if err == nil {
+		return ctx, done, nil
+	}
+	if found, unknown := s.cfg.Local.Inspect(name); unknown == nil && !found.Complete {
+		err = apierr.NotFound("persistentvolumes", name)
+	}
+	return nil, nil, err
+}
+
+// openImage is OpenVolume within read.
+func (s *Storage) openImage(ctx context.Context, name string, pause time.Duration) (*os.File, string, func() error, error) {
 	if v, ok := get[*corev1.PersistentVolume](s, "", name); ok {
 		if err := s.CheckOwner(v); err != nil {
 			return nil, "", nil, err
@@ -105,7 +135,7 @@ func (s *Storage) OpenVolume(
 		}
 	}
 	if pause == 0 { // a move takes the file system as it is
-		return image{f}, how, done, nil
+		return f, how, done, nil
 	}
 	damage, err := local.Damage(ctx, f)
 	if err != nil {
@@ -115,15 +145,15 @@ func (s *Storage) OpenVolume(
 		how = volumedata.Damaged
 		s.cfg.Log.Warn("the file system of a volume is damaged", "volume", name, "damage", damage)
 	}
-	return image{f}, how, done, nil
+	return f, how, done, nil
 }
 
 // dataError gives an error about a volume's data its API error kind.
 func dataError(name string, err error) error {
 	switch {
-	case errors.Is(err, fs.ErrNotExist):
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, local.ErrIncomplete):
 		return apierr.NotFound("persistentvolumes", name)
-	case errors.Is(err, local.ErrBusy):
+	case errors.Is(err, local.ErrBusy), errors.Is(err, local.ErrAttached), errors.Is(err, volumes.ErrWaiting):
 		return apierr.Conflict("persistentvolumes", name, err)
 	case errors.Is(err, unix.ENOSPC), errors.Is(err, context.DeadlineExceeded), errors.Is(err, sparse.ErrBroken),
 		errors.Is(err, local.ErrPauseTooShort), errors.Is(err, local.ErrNoRoom), errors.Is(err, local.ErrNoTrash),
@@ -157,8 +187,9 @@ func (s *Storage) WriteVolume(
 	if err != nil {
 		return err
 	}
-	if err := s.cfg.Local.Write(name, size, data, replaced); err != nil {
-		return dataError(name, err)
+	err = s.Replicas.Exclusive(ctx, name, func() error { return dataError(name, s.cfg.Local.Write(name, size, data, replaced)) })
+	if err != nil {
+		return err
 	}
 	s.dataArrived(name)
 	return nil
@@ -169,14 +200,18 @@ func (s *Storage) dataArrived(name string) {
 	s.refreshPods(func(p *corev1.Pod, v *corev1.Volume) bool { return s.volumeName(p, v) == name })
 }
 
-// home reports whether a volume's data belongs to this node. Until the first full update, it assumes so for
-// every volume.
+// home reports whether a volume's data belongs to this node, which may be the secondary. Until the first full update, it assumes
+// so for every volume.
 func (s *Storage) home(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	assigned := all[*corev1.PersistentVolume](s.objects)
 	return !s.synced || slices.ContainsFunc(assigned, func(v *corev1.PersistentVolume) bool {
-		return claims.Handle(v) == name && claims.Home(v) == s.cfg.Node
+		if claims.Handle(v) != name {
+			return false
+		}
+		r, _ := claims.ReplicationOf(v)
+		return claims.Home(v) == s.cfg.Node || r.Has(s.cfg.Node)
 	})
 }
 
@@ -194,7 +229,7 @@ func (s *Storage) DiscardVolume(ctx context.Context, v *corev1.PersistentVolume)
 	if s.home(name) {
 		return apierr.Conflict("persistentvolumes", name, fmt.Errorf("node %s has its data", s.cfg.Node))
 	}
-	return dataError(name, s.cfg.Local.Discard(name, v))
+	return s.Replicas.Discard(ctx, v, func() error { return dataError(name, s.cfg.Local.Discard(name, v)) })
 }
 
 // DeletedVolumes implements kubelethttp.Volumes.
@@ -211,6 +246,9 @@ func (s *Storage) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
 		TypeMeta: metav1.TypeMeta{Kind: "PersistentVolumeList", APIVersion: "v1"},
 		Items:    []corev1.PersistentVolume{},
 	}
+	isIncomplete := func(stored local.Stored) bool { return stored.Incomplete } // such a copy must not be offered as data
+	trash = slices.DeleteFunc(trash, isIncomplete)
+	orphans = slices.DeleteFunc(orphans, isIncomplete)
 	for _, t := range trash {
 		v := listed(t)
 		v.DeletionTimestamp = &metav1.Time{Time: cmp.Or(t.At, time.Now())}
@@ -238,9 +276,13 @@ func (s *Storage) orphans() ([]local.Stored, error) {
 }
 
 // UndeleteVolume implements nodeservice.VolumeData.
-func (s *Storage) UndeleteVolume(name string) error {
-	if err := s.cfg.Local.Undelete(name); err != nil {
-		return dataError(name, err)
+func (s *Storage) UndeleteVolume(ctx context.Context, name string) error {
+	undelete := func() error { return dataError(name, s.cfg.Local.Undelete(name)) }
+	if s.cfg.Local.Has(name) { // Undelete replaces no data, so no pod has to be disturbed
+		return undelete()
+	}
+	if err := s.Replicas.Exclusive(ctx, name, undelete); err != nil {
+		return err
 	}
 	s.dataArrived(name)
 	return nil
@@ -259,7 +301,7 @@ func (s *Storage) markUsed(ctx context.Context) (failed error) {
 		if s.CheckOwner(v) != nil { // the volume's pods and transfers report that
 			continue
 		}
-		failed = errors.Join(failed, s.cfg.Local.Describe(claims.Handle(v), claims.Description(v)))
+		failed = errors.Join(failed, s.cfg.Local.Describe(claims.Handle(v), claims.Description(v)), s.Replicas.Recall(ctx, v))
 		if metav1.HasAnnotation(v.ObjectMeta, claims.HasData) {
 			continue
 		}

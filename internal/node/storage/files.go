@@ -16,7 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
-// MountVolume mounts a volume for reading. Pods can use the volume meanwhile.
+// MountVolume mounts a volume for reading. Pods can use the volume meanwhile. ctx must be from ReadVolume.
 func (s *Storage) MountVolume(ctx context.Context, v *corev1.PersistentVolume) (*local.Tree, error) {
 	h, err := s.hold(ctx, v.Name)
 	if err != nil {
@@ -54,7 +54,9 @@ func (s *Storage) FillVolume(
 	if err != nil {
 		return err
 	}
-	err = s.cfg.Local.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, replaced, write)
+	err = s.Replicas.Exclusive(ctx, handle, func() error {
+		return s.cfg.Local.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, replaced, write)
+	})
 	if err != nil {
 		return err
 	}
@@ -95,7 +97,7 @@ func (s *Storage) ImportVolume(
 	})
 	exit, exited := errors.AsType[*sandbox.ExitError](err)
 	switch {
-	case err == nil, errors.Is(err, apierr.ErrConflict), errors.Is(err, apierr.ErrForbidden):
+	case err == nil, errors.Is(err, apierr.ErrConflict), errors.Is(err, apierr.ErrForbidden), errors.Is(err, apierr.ErrUnavailable):
 		return err
 	case exited && volumedata.TarOutOfSpace(exit.Stderr):
 		return apierr.New(apierr.ErrInvalid, "the files do not fit into %s, which holds one file for each 16 KiB: use a larger claim",
@@ -117,7 +119,12 @@ func (s *Storage) ExportVolume(
 	if s.awaitVolume(ctx, name, func(v *corev1.PersistentVolume) bool { return boundTo(v, claim) }) == nil {
 		return foreignVolume(name)
 	}
-	data, how, done, err := s.OpenVolume(ctx, name, pause)
+	ctx, stop, err := s.read(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer stop()
+	f, how, done, err := s.openImage(ctx, name, pause)
 	if err != nil {
 		return err
 	}
@@ -130,7 +137,7 @@ func (s *Storage) ExportVolume(
 	case local.Unused:
 		t, err = s.cfg.Local.Mount(ctx, name, nil)
 	default:
-		t, err = local.MountCopy(data.(image).File)
+		t, err = local.MountCopy(f)
 	}
 	if err != nil {
 		return err

@@ -18,6 +18,7 @@ func Persistent(pv *corev1.PersistentVolume) (*volumes.Persistent, error) {
 		Name: pv.Name, Options: pv.Spec.MountOptions, Block: claims.ModeOf(pv.Spec.VolumeMode) == corev1.PersistentVolumeBlock,
 		Size: pv.Spec.Capacity.Storage().Value(), HasData: metav1.HasAnnotation(pv.ObjectMeta, claims.HasData),
 	}
+	p.Replicated = claims.Replicated(pv)
 	if len(pv.Spec.AccessModes) > 0 {
 		p.Access = string(pv.Spec.AccessModes[0])
 	}

@@ -91,6 +91,12 @@ func (s *Storage) release(ctx context.Context, v *corev1.PersistentVolume) error
 		if !s.cfg.Local.Has(handle) {
 			return nil
 		}
+		if claims.Replicated(v) && !shared { // so that another volume can take the data
+			err := s.Replicas.Discard(ctx, v, func() error { return s.cfg.Local.MakePlain(handle) })
+			if err != nil && !errors.Is(err, local.ErrIncomplete) {
+				return err
+			}
+		}
 		if !shared { // the volume may have changed just before its deletion
 			if err := s.cfg.Local.Describe(handle, claims.Description(v)); err != nil && !writable.Full(err) {
 				return err
@@ -109,7 +115,8 @@ func (s *Storage) release(ctx context.Context, v *corev1.PersistentVolume) error
 		return s.used(v.Name, h.Pods)
 	}
 	had := s.cfg.Local.Has(handle)
-	if err := s.cfg.Local.Delete(handle, claims.Description(v)); err != nil || !had {
+	err = s.Replicas.Discard(ctx, v, func() error { return s.cfg.Local.Delete(handle, claims.Description(v)) })
+	if err != nil || !had {
 		return err
 	}
 	s.cfg.Log.Info("moved the data of a volume to the trash", "data", dataOf(v))

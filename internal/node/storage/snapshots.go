@@ -57,6 +57,11 @@ func (s *Storage) takeSnapshot(ctx context.Context, r volumedata.SnapshotRequest
 	if claims.Home(v) != s.cfg.Node {
 		return apierr.Conflict("persistentvolumes", v.Name, fmt.Errorf("its data are not on node %s", s.cfg.Node))
 	}
+	ctx, done, err := s.ReadVolume(ctx, v)
+	if err != nil {
+		return err
+	}
+	defer done()
 	h, err := s.hold(ctx, v.Name)
 	if err != nil {
 		return err
@@ -211,7 +216,7 @@ func (s *Storage) RevertVolume(ctx context.Context, requested *corev1.Persistent
 		return err
 	}
 	defer s.cfg.StatusChanged.Send()
-	err = s.cfg.Local.Revert(ctx, local.RevertRequest{
+	request := local.RevertRequest{
 		Handle:   handle,
 		Snapshot: snapshot,
 		Size:     v.Spec.Capacity.Storage().Value(),
@@ -223,9 +228,10 @@ func (s *Storage) RevertVolume(ctx context.Context, requested *corev1.Persistent
 			}
 			return nil
 		},
-	})
+	}
+	err = s.Replicas.Exclusive(ctx, handle, func() error { return s.cfg.Local.Revert(ctx, request) })
 	switch {
-	case errors.Is(err, apierr.ErrConflict):
+	case errors.Is(err, apierr.ErrConflict), errors.Is(err, apierr.ErrUnavailable):
 		return err
 	case errors.Is(err, local.ErrNoSnapshot):
 		return snapshotError(snapshot, err)

@@ -1,6 +1,6 @@
 // Package storage maintains the persistent volumes of a node, apart from mounting them, which the pods' workers do. It
 // expands volumes, deletes and copies the data of local volumes, keeps their snapshots, measures usage, and connects CSI drivers
-// to the API.
+// to the API. It passes replicated volumes to package replicaworker, and asks that package before it touches their data.
 package storage
 
 import (
@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
+	"github.com/wherry-project/wherry/internal/node/replicaworker"
 	"github.com/wherry-project/wherry/internal/volumes"
 	"github.com/wherry-project/wherry/internal/volumes/csi"
 	"github.com/wherry-project/wherry/internal/volumes/local"
@@ -58,6 +59,8 @@ type Config struct {
 	CSI    *csi.Drivers
 	Link   Link
 	Events Events
+	// Replicas connects the workers of replicated volumes. New sets its Node, Disk, Storage and Log.
+	Replicas replicaworker.Config
 	// Refresh makes a pod's worker set up the pod's volumes again. Storage holds no lock when it calls Refresh.
 	Refresh func(podUID string)
 	// StatusChanged is sent when VolumesInUse, Capacity or Snapshots may have changed.
@@ -67,13 +70,18 @@ type Config struct {
 
 // Storage maintains the persistent volumes of one node. Its methods may be called concurrently, and before Run.
 type Storage struct {
+	// Replicas has the workers of the replicated volumes. Start them before the first Apply.
+	Replicas *replicaworker.Set
+
 	cfg Config
 
 	mu      sync.Mutex
 	objects assignment.Objects // the part of the assignment that concerns volumes
 	synced  bool               // objects are from the control plane, not from a checkpoint
 
-	snapshotLocks keyed.Locks // by handle, while a snapshot is taken or deleted
+	snapshotLocks keyed.Locks    // by handle, while a snapshot is taken or deleted
+	busy          keyed.Locks    // by name, while Run works on a replicated volume
+	background    sync.WaitGroup // the goroutines of Run
 
 	volumesChanged wake.Signal // claims or persistent volumes have changed
 	growingChanged wake.Signal // the same, for watchLevels
@@ -89,6 +97,11 @@ func New(cfg Config) *Storage {
 		growingChanged: wake.New(),
 		driversChanged: wake.New(),
 	}
+	cfg.Replicas.Node = cfg.Node
+	cfg.Replicas.Disk = cfg.Local
+	cfg.Replicas.Storage = s
+	cfg.Replicas.Log = cfg.Log
+	s.Replicas = replicaworker.New(cfg.Replicas)
 	if cfg.CSI != nil {
 		cfg.CSI.Use(csi.Config{Node: cfg.Node, Policy: s.driverPolicy, Attached: s.attachment, Changed: s.driversChanged.Send})
 	}
@@ -102,13 +115,23 @@ func New(cfg Config) *Storage {
 // one; until then no data is deleted. Apply returns the volumes whose attachment may have progressed: the caller must
 // refresh their pods.
 func (s *Storage) Apply(u nodelink.Update, synced bool) (progressed []api.Key) {
+	progressed, volumesChanged := s.store(u, synced)
+	if volumesChanged {
+		s.Replicas.Apply(list[*corev1.PersistentVolume](s), synced)
+	}
+	return progressed
+}
+
+func (s *Storage) store(u nodelink.Update, synced bool) (progressed []api.Key, volumesChanged bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	volumesChanged = u.Full || s.synced != synced
 	s.synced = synced
 	if u.Full {
 		clear(s.objects)
 	}
 	for key, obj := range u.Changes() {
+		volumesChanged = volumesChanged || key.Resource == "persistentvolumes"
 		switch o := obj.(type) {
 		case nil:
 			delete(s.objects, key)
@@ -130,7 +153,7 @@ func (s *Storage) Apply(u nodelink.Update, synced bool) (progressed []api.Key) {
 		}
 		s.objects[key] = obj
 	}
-	return progressed
+	return progressed, volumesChanged
 }
 
 // PodChanged tells Storage that a pod has a new status. terminated means that its volumes are unmounted.

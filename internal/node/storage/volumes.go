@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/bits"
 	"slices"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -31,9 +30,8 @@ const (
 
 // Run reports nearly full claims, grows the volumes of expanded claims and removes the data of deleted volumes, until ctx ends.
 func (s *Storage) Run(ctx context.Context) {
-	var levels sync.WaitGroup
-	defer levels.Wait()
-	levels.Go(func() { s.watchLevels(ctx) })
+	defer s.background.Wait()
+	s.background.Go(func() { s.watchLevels(ctx) })
 	failed := map[string]time.Time{} // volumes that could not be grown
 	var reminded reminder
 	for tick := time.Tick(volumesEvery); wake.Wait(ctx, s.volumesChanged, tick); {
@@ -45,18 +43,23 @@ func (s *Storage) Run(ctx context.Context) {
 		}
 		s.mu.Unlock()
 		for _, g := range grown {
-			if time.Since(failed[g.volume.Name]) < growRetryDelay {
-				continue
-			}
-			delete(failed, g.volume.Name)
-			if err := s.growVolume(ctx, g); err != nil && !errors.Is(err, apierr.ErrConflict) { // retried when the newer claim arrives
-				failed[g.volume.Name] = time.Now()
-				s.cfg.Events.Event(g.claim, corev1.EventTypeWarning, "VolumeResizeFailed",
-					fmt.Sprintf("NodeExpandVolume failed for volume %q: %v", g.volume.Name, err))
+			switch {
+			case claims.Replicated(g.volume):
+				s.growReplicated(ctx, g)
+			case time.Since(failed[g.volume.Name]) >= growRetryDelay:
+				delete(failed, g.volume.Name)
+				if !s.tryGrowth(ctx, g) {
+					failed[g.volume.Name] = time.Now()
+				}
 			}
 		}
 		for _, v := range deleted {
-			s.logVolume(ctx, "remove volume failed", v.Name, s.removeVolume(ctx, v))
+			remove := func() { s.logVolume(ctx, "remove volume failed", v.Name, s.removeVolume(ctx, v)) }
+			if claims.Replicated(v) {
+				s.inBackground(v, remove)
+			} else {
+				remove()
+			}
 		}
 		s.logVolume(ctx, "mark volumes with data failed", "", s.markUsed(ctx))
 		s.logVolume(ctx, "purge deleted volumes failed", "", s.cfg.Local.Sweep(time.Now()))
@@ -100,6 +103,18 @@ func grownClaims(objects assignment.Objects) []growth {
 
 func hasCondition(c *corev1.PersistentVolumeClaim, t corev1.PersistentVolumeClaimConditionType) bool {
 	return slices.ContainsFunc(c.Status.Conditions, func(cond corev1.PersistentVolumeClaimCondition) bool { return cond.Type == t })
+}
+
+// tryGrowth records an Event if a volume cannot grow, and reports whether the next attempt may follow at once.
+func (s *Storage) tryGrowth(ctx context.Context, g growth) bool {
+	err := s.growVolume(ctx, g)
+	// These attempts are repeated when the newer claim arrives, or when a suspended volume resumes.
+	if err == nil || errors.Is(err, apierr.ErrConflict) || errors.Is(err, local.ErrSuspended) {
+		return true
+	}
+	s.cfg.Events.Event(g.claim, corev1.EventTypeWarning, "VolumeResizeFailed",
+		fmt.Sprintf("NodeExpandVolume failed for volume %q: %v", g.volume.Name, err))
+	return false
 }
 
 // growVolume grows a volume that a pod uses, and reports its new size.

@@ -123,7 +123,7 @@ func Wherry() Rules {
 			// Components.
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed ingress scheduler
 			kubeapi/discovery kubeapi/openapi kubeapi/render kubeapi/streaming
-			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink
+			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink node/replicaworker
 			cli/bugreport cli/compose/translate cli/definitions cli/upgrade cluster/diagnose health/problems setup testbed ui`,
 			// Parts of the assemblies.
 			`cli/compose/deploy cluster/member cluster/peers health/alerts health/imageupdates node/netsync node/storage nodecalls/*`,

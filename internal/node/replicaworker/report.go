@@ -1,0 +1,118 @@
+package replicaworker
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/volumes/drbd"
+)
+
+// rest publishes the state in which the worker has come to rest. obstacle may be nil. The states between two rests are not
+// reported: the controller would take a primary that is about to promote its device for a primary that has rebooted.
+func (w *worker) rest(in input, obstacle error) {
+	device := w.copy.device
+	if w.stored.Record.InSync {
+		w.joins.Reset()
+	}
+	problem := ""
+	if obstacle != nil && !isWaiting(obstacle) {
+		problem = obstacle.Error()
+	} else if device.Link == drbd.Connecting && w.session.Link.Peer != "" && w.set.cfg.Network != nil {
+		problem = w.set.cfg.Network.ReplicaProblem(w.session.Link.Peer)
+	}
+	if problem != "" && problem != w.problem {
+		w.log.Warn("a replicated volume needs attention", "problem", problem)
+	}
+	w.problem = problem
+	report := w.newReport(in, obstacle)
+	var size int64
+	if device.Promoted {
+		size = w.set.cfg.Disk.DeviceSize(w.handle)
+	}
+	w.publish(func(st *status) {
+		st.obstacle = obstacle
+		st.size = size
+		st.halted = in.stopping && w.observed && !device.Attached()
+		st.report = report
+	})
+	w.reportDue.Send()
+}
+
+// newReport returns the zero value if the worker has nothing to report.
+func (w *worker) newReport(in input, obstacle error) claims.Report {
+	if !in.replicated {
+		return claims.Report{}
+	}
+	c := w.copy
+	report := claims.Report{
+		Epoch:      max(w.stored.Record.Epoch, in.replication.Epoch),
+		Port:       c.Port,
+		Size:       c.Size,
+		Promoted:   c.device.Promoted,
+		Suspended:  c.device.Suspended,
+		DiskFailed: c.failed || errors.Is(obstacle, errNoImage) || errors.Is(obstacle, unix.EIO),
+		Complete:   c.Complete,
+		Syncing:    c.device.Link == drbd.Resyncing,
+		Problem:    w.problem,
+	}
+	if !w.observed { // a device that pods were allowed to use is still promoted
+		report.Promoted = w.session.admits()
+		report.Port = w.session.Link.Port
+	}
+	if c.plainFor == claims.MakePlain(in.volume) {
+		report.Plain = c.plainFor
+	}
+	// Each report wakes the worker, so the progress must not be read each time.
+	if !report.Syncing || c.device.Promoted {
+		w.progress = progress{}
+	} else if time.Since(w.progress.read) >= progressEvery {
+		w.progress = progress{percent: uint8(min(w.set.cfg.Disk.Percent(w.handle), 100)), read: time.Now()}
+	}
+	report.Percent = w.progress.percent
+	return report.Limited()
+}
+
+// progress is the last reading of a resync's progress.
+type progress struct {
+	percent uint8
+	read    time.Time
+}
+
+// sendReports sends the worker's report whenever the assignment shows another report, until ctx ends.
+func (w *worker) sendReports(ctx context.Context) {
+	retry := backoff.Backoff{First: firstDelay, Last: lastCallDelay}
+	var due <-chan time.Time
+	for wake.Wait(ctx, w.reportDue, due) {
+		w.set.mu.Lock()
+		report := w.status.report
+		w.set.mu.Unlock()
+		due = nil
+		if err := w.sendReport(ctx, report); err != nil {
+			w.log.Debug("report a replicated volume failed", "err", err)
+			due = time.After(retry.Next())
+		} else {
+			retry.Reset()
+		}
+		w.set.mu.Lock()
+		w.status.attempted = report
+		w.set.notifyLocked()
+		w.set.mu.Unlock()
+	}
+}
+
+func (w *worker) sendReport(ctx context.Context, report claims.Report) error {
+	cfg := w.set.cfg
+	in := w.input()
+	if !in.synced || report.Epoch == 0 || !in.replication.Has(cfg.Node) || in.replication.Reports[cfg.Node] == report {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return cfg.ControlPlane.ReportReplica(ctx, w.name, in.replication.ID, report)
+}

@@ -1,0 +1,348 @@
+package replicaworker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"sync"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/replicas"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/node/replication"
+	"github.com/wherry-project/wherry/internal/volumes/drbd"
+)
+
+const (
+	// A failed step is repeated after firstDelay, and then later and later. Calls have the lower limit, because writes may be
+	// waiting for them.
+	firstDelay    = 250 * time.Millisecond
+	lastCallDelay = 3 * time.Second
+	lastDelay     = 30 * time.Second
+	// A call to the control plane may take firstCallTimeout, since the member may have died together with the peer. The limit
+	// then doubles up to callTimeout, so that a slow control plane is heard too. A worker does not look at its device meanwhile.
+	firstCallTimeout = 3 * time.Second
+	callTimeout      = 20 * time.Second
+	// commandTimeout limits a command for the device, and copyTimeout the creation or growth of a copy.
+	commandTimeout = time.Minute
+	copyTimeout    = 30 * time.Minute
+	// progressEvery is how often the progress of a resync or of a connection attempt is read.
+	progressEvery = 10 * time.Second
+	// maxSteps limits the steps between two rests. The longest sequence of the protocol has about 20 steps.
+	maxSteps = 100
+)
+
+// worker manages the node's copy of one volume.
+type worker struct {
+	set          *Set
+	handle, name string
+	log          *slog.Logger
+	due          wake.Signal
+	reportDue    wake.Signal
+	background   sync.WaitGroup
+
+	// Set.mu guards these fields.
+	volume    *corev1.PersistentVolume // nil unless the volume is assigned to the node
+	successor *corev1.PersistentVolume // a replicated volume that has the same handle and another name
+	status    status
+	readers   map[*reader]bool
+	unmount   unmount
+
+	// Only the worker's goroutine uses these fields.
+	lock     *os.File
+	device   drbd.Device
+	session  session
+	stored   storedRecord
+	loaded   bool                     // stored has been read
+	received *corev1.PersistentVolume // the last version whose record has been stored
+	memory   replication.Memory
+	linked   bool // the network has the session's link
+	observed bool // copy.device is valid
+	copy     replicaCopy
+	chore    *chore // may be nil
+	progress progress
+	delays   delays
+	patience backoff.Backoff // the time limits of calls
+	joins    backoff.Backoff // paces the Joins that do not lead to InSync
+	nextJoin time.Time
+	problem  string // the last problem in the log
+}
+
+// status is what a worker shows to the rest of the node.
+type status struct {
+	session session
+	stored  storedRecord
+	// device is valid if observed is set.
+	device   drbd.State
+	observed bool
+	// obstacle is why the worker has last come to rest before its goal, or nil.
+	obstacle error
+	// size is the size of the promoted device in bytes, or 0.
+	size int64
+	// report is valid if its Epoch is not zero. attempted is the last report that the worker has tried to send.
+	report, attempted claims.Report
+	// halted means that the device is detached for the machine's shutdown.
+	halted bool
+}
+
+// input is what a worker is told, as of the beginning of a step.
+type input struct {
+	volume *corev1.PersistentVolume
+	// replication is the volume's, if replicated is set.
+	replication claims.Replication
+	replicated  bool
+	synced      bool
+	stopping    bool
+	// pause is a pending request of Exclusive or Discard, or nil. paused means that only the detachment is left to do for it.
+	pause  *pause
+	paused bool
+}
+
+// waiting is an obstacle that another node or the control plane will remove. It is not reported as a problem.
+type waiting struct{ error }
+
+func waitFor(format string, args ...any) error { return waiting{fmt.Errorf(format, args...)} }
+
+func isWaiting(err error) bool {
+	_, is := errors.AsType[waiting](err)
+	return is
+}
+
+// errRest and errGone are results of a step: the worker has nothing to do at present, or has ended.
+var (
+	errRest = errors.New("nothing to do")
+	errGone = errors.New("the volume has left the node")
+)
+
+func newWorker(s *Set, handle string, found session) *worker {
+	return &worker{
+		set:       s,
+		handle:    handle,
+		name:      found.Volume,
+		log:       s.cfg.Log.With("volume", found.Volume),
+		due:       wake.New(),
+		reportDue: wake.New(),
+		status:    status{session: found},
+		readers:   map[*reader]bool{},
+		session:   found,
+		copy:      replicaCopy{mayBeFrozen: found.admits()},
+		delays:    delays{},
+		patience:  backoff.Backoff{First: firstCallTimeout, Last: callTimeout},
+		joins:     backoff.Backoff{First: firstDelay / 4, Last: lastDelay},
+	}
+}
+
+// run works until ctx ends or the volume has left the node.
+func (w *worker) run(ctx context.Context) {
+	defer func() {
+		if w.lock != nil {
+			_ = w.lock.Close() // never written
+		}
+	}()
+	defer w.background.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	w.background.Go(func() { w.sendReports(ctx) })
+	retry := backoff.Backoff{First: firstDelay, Last: lastCallDelay}
+	for {
+		in, err := w.advance(ctx)
+		if errors.Is(err, errGone) || ctx.Err() != nil {
+			return
+		}
+		var due <-chan time.Time
+		if errors.Is(err, errRest) {
+			err = nil
+			retry.Reset()
+		} else {
+			due = time.After(retry.Next())
+		}
+		if link := w.copy.device.Link; due == nil && (link == drbd.Connecting || link == drbd.Resyncing) {
+			due = time.After(progressEvery)
+		}
+		w.rest(in, err)
+		if !wake.Wait(ctx, w.due, due) {
+			return
+		}
+	}
+}
+
+// advance takes steps until a step returns an error, and returns that step's input.
+func (w *worker) advance(ctx context.Context) (in input, err error) {
+	for range maxSteps {
+		in = w.input()
+		if err := w.step(ctx, in); err != nil {
+			return in, err
+		}
+		if ctx.Err() != nil {
+			return in, ctx.Err()
+		}
+	}
+	wake.Sleep(ctx, lastCallDelay) // the steps' own events would end a rest at once
+	return in, errors.New("the state of the DRBD device keeps changing: see the kernel's log")
+}
+
+func (w *worker) input() input {
+	s := w.set
+	s.mu.Lock()
+	in := input{volume: w.volume, synced: s.synced, stopping: s.stopping, pause: s.pauses[w.handle]}
+	in.paused = in.pause != nil && in.pause.committed
+	s.mu.Unlock()
+	if in.volume != nil {
+		in.replication, in.replicated = claims.ReplicationOf(in.volume)
+	}
+	return in
+}
+
+// step takes one step, in the order that package replication demands.
+func (w *worker) step(ctx context.Context, in input) error {
+	if err := w.open(); err != nil {
+		return err
+	}
+	unstored := w.receive(in)
+	o, err := w.observe(ctx)
+	if err != nil {
+		return errors.Join(err, unstored)
+	}
+	if err := w.updateLink(ctx, in, o.State); err != nil {
+		return err
+	}
+	switch g := w.goal(in, o, unstored); g {
+	case serve:
+		return w.serve(ctx, in, o)
+	case hold:
+		return w.hold(ctx, in, o, unstored)
+	default:
+		if o.Attached() {
+			return w.stop(ctx, in, o)
+		}
+		return w.afterStop(in, g, unstored)
+	}
+}
+
+// open takes the volume's lock, so that no command of an earlier noded runs late.
+func (w *worker) open() error {
+	if w.lock != nil {
+		return nil
+	}
+	dir := sessionDir(w.set.cfg.RunDir, w.handle)
+	lock, err := lockSession(dir)
+	if err != nil {
+		return err
+	}
+	if err := w.session.store(dir); err != nil {
+		return errors.Join(err, lock.Close())
+	}
+	w.lock = lock
+	w.device = w.set.cfg.Disk.Device(w.handle, lock)
+	return nil
+}
+
+// protocol returns the worker as the pure functions see it.
+func (w *worker) protocol() replication.Worker {
+	return replication.Worker{Node: w.set.cfg.Node, Record: w.stored.Record, Session: w.session.Session, Memory: w.memory}
+}
+
+// become stores a result of the pure functions. After an error, the worker is as it was.
+func (w *worker) become(next replication.Worker) error {
+	if next.Record != w.stored.Record {
+		if err := w.storeRecord(w.stored.ID, next.Record); err != nil {
+			return err
+		}
+	}
+	changed := w.session
+	changed.Session = next.Session
+	if err := w.storeSession(changed); err != nil {
+		return err
+	}
+	w.memory = next.Memory
+	return nil
+}
+
+func (w *worker) storeRecord(id string, record replicas.Record) error {
+	stored, err := w.stored.replace(w.set.cfg.Disk.RecordFile(w.handle), id, record)
+	if err != nil {
+		return err
+	}
+	w.stored = stored
+	w.publish(func(st *status) { st.stored = stored })
+	return nil
+}
+
+func (w *worker) storeSession(next session) error {
+	if next == w.session {
+		return nil
+	}
+	if err := next.store(sessionDir(w.set.cfg.RunDir, w.handle)); err != nil {
+		return fmt.Errorf("store the session: %w", err)
+	}
+	w.session = next
+	w.publish(func(st *status) { st.session = next })
+	return nil
+}
+
+// receive stores the record of the assignment.
+func (w *worker) receive(in input) error {
+	if !in.replicated || in.volume == w.received || claims.Abandoned(in.volume) {
+		return nil
+	}
+	if !w.loaded {
+		if err := w.set.cfg.Disk.Ready(); err != nil { // or the record would seem to be missing
+			return err
+		}
+		stored, err := loadRecord(w.set.cfg.Disk.RecordFile(w.handle))
+		if err != nil {
+			return err
+		}
+		w.stored = stored
+		w.loaded = true
+		w.publish(func(st *status) { st.stored = stored })
+	}
+	if err := w.accept(in.replication); err != nil {
+		return err
+	}
+	w.received = in.volume
+	return nil
+}
+
+// accept stores a record from the assignment or from an answer. A verified record with another ID needs the goal adopt.
+func (w *worker) accept(r claims.Replication) error {
+	if r.ID != w.stored.ID && r.Unverified == 0 {
+		return nil
+	}
+	return w.become(w.protocol().Receive(r.Record))
+}
+
+func (w *worker) observe(ctx context.Context) (o replication.Observation, err error) {
+	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+	defer cancel()
+	if o.State, err = w.device.State(ctx); err != nil {
+		return o, err
+	}
+	w.observed = true
+	w.observeCopy(o.State)
+	w.publish(func(st *status) {
+		st.device = o.State
+		st.observed = true
+	})
+	return o, nil
+}
+
+// publish changes the worker's status, and tells the rest of the node what concerns it.
+func (w *worker) publish(change func(*status)) {
+	s := w.set
+	s.mu.Lock()
+	before := w.status
+	change(&w.status)
+	after := w.status
+	s.notifyLocked()
+	s.mu.Unlock()
+	if s.cfg.Storage != nil && (before.admits() != after.admits() || before.size != after.size) {
+		s.cfg.Storage.ReplicaChanged(w.name)
+	}
+}
