@@ -90,8 +90,8 @@ func (v *volumes) checkCopy(ctx context.Context, t target) error {
 	case !slices.Contains(holders, t.node):
 		return fmt.Errorf("node %s has no copy of claim %s: name %s, or use `wherry volume move`",
 			t.node, name, strings.Join(holders, " or "))
-	case report.DiskFailed:
-		return fmt.Errorf("the disk of node %s has failed: repair the disk, %s", t.node, restore)
+	case report.DiskFailed && !report.Complete: // a disk may work again
+		return fmt.Errorf("the disk of node %s has failed, or has lost the copy: repair the disk, %s", t.node, restore)
 	case t.node == r.Secondary && !r.InSync && (!reported || !report.Complete):
 		return fmt.Errorf("the copy on node %s is incomplete, so it cannot be promoted: %s", t.node, restore)
 	}

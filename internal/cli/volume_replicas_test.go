@@ -152,6 +152,9 @@ func TestVolumePromote(t *testing.T) {
 		}
 	}
 	replaced := func(r *claims.Replication) { r.Secondary = "n3" }
+	reports := func(report claims.Report) answers {
+		return withReplicas(stale, failedDisk, func(r *claims.Replication) { r.Reports["n1"] = report })
+	}
 	const remedy = "`wherry -n default volume promote data n2 --accept-loss`"
 	runReplicaCases(t, []replicaCase{
 		{"in sync", "down ok", []answers{withReplicas(), inUse(true)}, promote("n2", false), "", "Handover on n1, Syncing"},
@@ -161,6 +164,9 @@ func TestVolumePromote(t *testing.T) {
 		{"a restored record", "down ok", []answers{withReplicas(unverified)}, promote("n2", false), remedy, ""},
 		{"the primary of a restored record", "ok down", []answers{withReplicas(unverified)}, promote("n1", false), "--accept-loss", ""},
 		{"a failed primary", "ok ok", []answers{withReplicas(failedDisk)}, promote("n1", false), "promote node n2, which is in sync", ""},
+		{"a disk that works again", "ok down", []answers{reports(claims.Report{DiskFailed: true, Complete: true})},
+			promote("n1", true), "", " on n1, "},
+		{"a lost image", "ok down", []answers{reports(claims.Report{DiskFailed: true})}, promote("n1", true), "backup restore data", ""},
 		{"a former copy", "down ok ok", []answers{withReplicas(stale, replaced)}, promote("n2", false), remedy, ""},
 		{"a former copy, with the flag", "down ok ok", []answers{withReplicas(stale, replaced)}, promote("n2", true), "", " on n2, "},
 		{"incomplete", "down ok", []answers{withReplicas(halfCopied)}, promote("n2", true), "is incomplete", ""},
@@ -289,6 +295,10 @@ func TestUndeleteTakesTheLastPrimarysCopy(t *testing.T) {
 		t.Errorf("the deleted volume keeps the finalizers %q", left)
 	}
 	wantPrinted(t, printed, "the copy of a former secondary, in the trash of node n2")
+
+	v, api, _ = fakeVolumes(t, replicaNodes("gone ok"), second)
+	wantError(t, newRestorer(v, savedBackups{}, restoreFlags{from: []string{"pvc-b-1"}}).restoreClaim(t.Context(), "data"), "")
+	api.wantWrites(t, "POST volume: Undelete on n2, Replicating")
 }
 
 func TestRevertWaitsForTheSnapshotsNode(t *testing.T) {

@@ -246,7 +246,13 @@ func (v *volumes) volumeFor(
 	if data.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
 		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 	}
-	return pv, claims.Replicates(class) || metav1.HasAnnotation(data.ObjectMeta, claims.WasReplicated), nil
+	return pv, claims.Replicates(class) || data.wasReplicated(), nil
+}
+
+// wasReplicated reports whether the data are a copy of a replicated volume. Of a second copy, only the name tells that.
+func (d *deleted) wasReplicated() bool {
+	_, name := d.claim()
+	return metav1.HasAnnotation(d.ObjectMeta, claims.WasReplicated) || strings.HasSuffix(name, claims.ReplicaSuffix)
 }
 
 // newClaim returns the claim that the data had, or a bare claim that fits them if the name is another.
