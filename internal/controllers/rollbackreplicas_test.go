@@ -87,6 +87,7 @@ func TestRollbackWaitsForTheNodeOfItsSnapshots(t *testing.T) {
 		w.report("n1")
 		for range 80 {
 			for _, claim := range names {
+				pass(time.Millisecond) // no controller writes the volume at the same time
 				w.editRecord(claim, stepSecondary)
 			}
 			w.run(time.Second)
