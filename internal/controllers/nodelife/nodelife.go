@@ -21,7 +21,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
-	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -344,36 +343,13 @@ func (c *controller) evict(
 	return next, failed
 }
 
-// until returns when a pod stops tolerating the taints; limited is false if it
-// tolerates them forever. An untolerated taint evicts the pod at once. Otherwise
-// the shortest tolerationSeconds applies.
+// until returns when a pod stops tolerating the taints under the present settings; limited is false if it tolerates them forever.
 func until(pod *corev1.Pod, taints []corev1.Taint, set settings.Settings, now time.Time) (at time.Time, limited bool) {
-	for i := range taints {
-		added := now
-		if t := taints[i].TimeAdded; t != nil {
-			added = t.Time
-		}
-		matched := false
-		for j := range pod.Spec.Tolerations {
-			tol := current(pod.Spec.Tolerations[j], set)
-			if !placement.Tolerates(&tol, &taints[i]) {
-				continue
-			}
-			matched = true
-			if tol.TolerationSeconds == nil {
-				continue
-			}
-			end := added.Add(workload.Seconds(max(*tol.TolerationSeconds, 0)))
-			if !limited || end.Before(at) {
-				at = end
-				limited = true
-			}
-		}
-		if !matched {
-			return now, true
-		}
+	var tolerations []corev1.Toleration
+	for _, t := range pod.Spec.Tolerations {
+		tolerations = append(tolerations, current(t, set))
 	}
-	return at, limited
+	return workload.ToleratedUntil(tolerations, taints, now)
 }
 
 // current replaces a default toleration with the corresponding toleration from the

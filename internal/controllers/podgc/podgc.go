@@ -19,8 +19,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
+	"github.com/wherry-project/wherry/internal/reconcile/workload"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -124,7 +124,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	evicted := surplusEvicted(finished)
 	finished = slices.DeleteFunc(finished, func(p *corev1.Pod) bool { return evicted[p] })
 	for _, p := range append(oldest(finished), slices.Collect(maps.Keys(evicted))...) {
-		failed = errors.Join(failed, c.delete(ctx, p))
+		failed = errors.Join(failed, workload.ForceDelete(ctx, c.write, p, ""))
 	}
 	return every, failed
 }
@@ -159,29 +159,11 @@ func oldest(list []*corev1.Pod) []*corev1.Pod {
 	return list[:over]
 }
 
-// remove deletes a pod without a grace period. It first marks an unfinished pod
-// as failed, because a job that counts the pod waits for a terminal phase. why,
-// if not empty, is the reason.
+// remove deletes a pod that no node will report on. why, if not empty, is the reason.
 func (c *controller) remove(ctx context.Context, s *store.Snapshot, r *api.Record, why string) error {
 	p, err := store.Decode[*corev1.Pod](s, r)
 	if err != nil {
 		return err
 	}
-	if !podstate.Done(p) {
-		next := p.DeepCopy()
-		next.Status.Phase = corev1.PodFailed
-		if why != "" {
-			podstate.SetDisrupted(next, "DeletionByPodGC", why, time.Now())
-		}
-		if _, err := c.write.UpdateStatus(ctx, next); err != nil {
-			return apierr.IgnoreNotFound(err)
-		}
-	}
-	return c.delete(ctx, p)
-}
-
-func (c *controller) delete(ctx context.Context, p *corev1.Pod) error {
-	zero := int64(0)
-	o := metav1.DeleteOptions{GracePeriodSeconds: &zero, Preconditions: metav1.NewUIDPreconditions(string(p.UID))}
-	return apierr.IgnoreNotFound(c.write.Delete(ctx, api.Key{Resource: "pods", Namespace: p.Namespace, Name: p.Name}, o))
+	return workload.ForceDelete(ctx, c.write, p, why)
 }
