@@ -22,7 +22,7 @@ type Decision struct {
 	Node string
 	// Message explains why there is no node, in the same words as Kubernetes.
 	Message string
-	// Nominated is the node that an unschedulable pod may get after preemption.
+	// Nominated is the node that an unschedulable pod may get after preemption, or after its replicated volumes have moved.
 	Nominated string
 	// victims holds the pods to evict from the nominated node.
 	victims []*placed
@@ -114,7 +114,10 @@ func decide(v *View, w *podInfo) Decision {
 	if len(fit) > 0 {
 		return a.on(best(v, w, fit, a.near))
 	}
-	d := a.preempt(solvable)
+	d := Decision{Nominated: a.otherCopy()}
+	if d.Nominated == "" {
+		d = a.preempt(solvable)
+	}
 	d.Message = v.explain(reasons) + d.Message
 	d.helpedBy = a.helpedBy
 	return d

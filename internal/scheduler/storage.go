@@ -1,6 +1,8 @@
 package scheduler
 
 import (
+	"slices"
+
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -59,7 +61,8 @@ func (s *storage) apply(codec *api.Codec, e store.Event) (hint, error) {
 		}
 		return follow(s.volumes, codec, e, func(v, old *corev1.PersistentVolume) bool {
 			return v.Status.Phase != old.Status.Phase || v.Spec.Capacity.Storage().Cmp(*old.Spec.Capacity.Storage()) < 0 ||
-				!equality.Semantic.DeepEqual(v.Spec.NodeAffinity, old.Spec.NodeAffinity)
+				!equality.Semantic.DeepEqual(v.Spec.NodeAffinity, old.Spec.NodeAffinity) || readySecondary(v) != readySecondary(old) ||
+				!slices.Equal(claims.CopiesOf(v), claims.CopiesOf(old))
 		})
 	case classesResource:
 		if e.New == nil && key.Name == claims.LocalPathClass {

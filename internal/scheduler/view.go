@@ -201,7 +201,8 @@ func (v *View) putNode(node *corev1.Node) hint {
 		slices.Equal(was.Status.DeclaredFeatures, node.Status.DeclaredFeatures) && hasUserNamespaces(was) == hasUserNamespaces(node) &&
 		equality.Semantic.DeepEqual(was.Labels, node.Labels) &&
 		equality.Semantic.DeepEqual(was.Spec.Taints, node.Spec.Taints) {
-		if was.Annotations[claims.LocalCapacity] != node.Annotations[claims.LocalCapacity] {
+		if was.Annotations[claims.LocalCapacity] != node.Annotations[claims.LocalCapacity] ||
+			was.Annotations[claims.ReplicaSupport] != node.Annotations[claims.ReplicaSupport] {
 			return helpsVolumes
 		}
 		return helpsNone

@@ -27,8 +27,11 @@ const (
 
 // needs are the persistent volumes that a pending pod uses, preprocessed for comparison with many nodes.
 type needs struct {
-	// bound holds the node affinities of the pod's bound volumes.
-	bound []placement.Rules
+	bound []boundVolume
+	// moved lets bound volumes count as being on their secondaries.
+	moved bool
+	// secondaries holds up to two nodes that can take the second copies of the open replicated claims.
+	secondaries []string
 	// open holds the unbound WaitForFirstConsumer claims, and available the volumes that they may get.
 	open      []*corev1.PersistentVolumeClaim
 	available []*corev1.PersistentVolume
@@ -41,6 +44,14 @@ type needs struct {
 	taken map[string]bool
 }
 
+// boundVolume is the volume of a bound claim.
+type boundVolume struct {
+	claim string
+	rules placement.Rules
+	// secondary is the node to which a replicated volume can move now, or "".
+	secondary string
+}
+
 // match assigns a volume to a claim.
 type match struct {
 	volume *corev1.PersistentVolume
@@ -50,6 +61,9 @@ type match struct {
 // needsOf returns the volumes that a pod needs, or why it cannot run anywhere.
 func (v *View) needsOf(pod *corev1.Pod) (*needs, string) {
 	n, missing := v.storage.needsOf(pod)
+	if n != nil {
+		n.secondaries = v.secondariesFor(pod, n)
+	}
 	if n == nil || len(n.alone) == 0 {
 		return n, missing
 	}
@@ -109,7 +123,7 @@ func (s *storage) needsOf(pod *corev1.Pod) (*needs, string) {
 			if v == nil {
 				return nil, fmt.Sprintf("persistentvolumeclaim %q bound to non-existent persistentvolume %q", c.Name, c.Spec.VolumeName)
 			}
-			n.bound = append(n.bound, placement.RulesOfVolume(v))
+			n.bound = append(n.bound, boundVolume{claim: c.Name, rules: placement.RulesOfVolume(v), secondary: readySecondary(v)})
 		case c.Spec.VolumeName == "" && s.waits(c):
 			n.open = append(n.open, c)
 		default:
@@ -186,7 +200,8 @@ func (s *storage) localUsage() map[string]int64 {
 // node does not fit.
 func (s *storage) fit(n *needs, node *corev1.Node) (bind []match, provision []*corev1.PersistentVolumeClaim, reason string) {
 	for i := range n.bound {
-		if !n.bound[i].Allow(node) {
+		b := &n.bound[i]
+		if !b.rules.Allow(node) && (!n.moved || b.secondary != node.Name) {
 			return nil, nil, reasonVolumeNode
 		}
 	}
@@ -211,6 +226,9 @@ func (s *storage) fit(n *needs, node *corev1.Node) (bind []match, provision []*c
 		}
 		provision = append(provision, c)
 	}
+	if reason := s.replicable(n, provision, node); reason != "" {
+		return nil, nil, reason
+	}
 	if n.local != nil {
 		size := int64(0)
 		for _, c := range provision {
@@ -227,8 +245,12 @@ func (s *storage) fit(n *needs, node *corev1.Node) (bind []match, provision []*c
 
 // counted reports whether the usage of a node includes the volume of an open claim.
 func (s *storage) counted(c *corev1.PersistentVolumeClaim, n *needs, node string) bool {
-	return s.selected[keyOf(c)] == node ||
-		slices.ContainsFunc(n.available, func(v *corev1.PersistentVolume) bool { return claims.Reserved(v, c) })
+	return s.selected[keyOf(c)] == node || n.reserved(c)
+}
+
+// reserved reports whether a volume exists for an open claim.
+func (n *needs) reserved(c *corev1.PersistentVolumeClaim) bool {
+	return slices.ContainsFunc(n.available, func(v *corev1.PersistentVolume) bool { return claims.Reserved(v, c) })
 }
 
 // provisionable returns why a claim's provisioner cannot create a volume for a node, or "".
