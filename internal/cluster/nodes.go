@@ -51,7 +51,7 @@ func (s *Server) RemoveNode(ctx context.Context, r *wherryv1.RemoveNodeRequest) 
 	return &wherryv1.RemoveNodeResponse{StrandedClaims: stranded}, nil
 }
 
-// claimsOnNode returns the claims whose data a node has, each as NAMESPACE/NAME, in order.
+// claimsOnNode returns the claims that depend on a node's data, each as NAMESPACE/NAME, in order.
 func claimsOnNode(ctx context.Context, st store.Store, node string) ([]string, error) {
 	snap, err := st.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
@@ -68,12 +68,19 @@ func claimsOnNode(ctx context.Context, st store.Store, node string) ([]string, e
 	}
 	var names []string
 	for _, v := range volumes {
-		if claim := claims.ClaimOf(v, find); claim != nil && claims.Home(v) == node {
+		if claim := claims.ClaimOf(v, find); claim != nil && claims.Home(v) == node && !failsOver(snap, v) {
 			names = append(names, claim.Namespace+"/"+claim.Name)
 		}
 	}
 	slices.Sort(names)
 	return names, nil
+}
+
+// failsOver reports whether a volume is replicated, and its secondary can take over now.
+func failsOver(snap *store.Snapshot, v *corev1.PersistentVolume) bool {
+	r, _ := claims.ReplicationOf(v)
+	secondary, _ := snap.Lookup(api.Key{Resource: "nodes", Name: r.Secondary}).(*corev1.Node)
+	return r.InSync && r.Unverified == 0 && r.SecondaryReady(secondary)
 }
 
 // unpinNode deletes a node's pinned key and marks the key as removed. It reports whether the node
