@@ -35,6 +35,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/restore"
 	"github.com/wherry-project/wherry/internal/cluster/upkeep"
 	"github.com/wherry-project/wherry/internal/controllers"
+	"github.com/wherry-project/wherry/internal/controllers/replica"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/dispatch/routefeed"
 	"github.com/wherry-project/wherry/internal/kubeapi"
@@ -187,6 +188,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Log: d.log,
 	})
 	d.nodes.Register(d.metrics)
+	replica.Register(d.metrics, d.raft)
 	d.calls = nodecalls.New(nodecalls.Config{
 		Store:     d.raft,
 		Nodes:     d.nodes,

@@ -39,6 +39,7 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers/podgc"
 	"github.com/wherry-project/wherry/internal/controllers/policystatus"
 	"github.com/wherry-project/wherry/internal/controllers/quota"
+	"github.com/wherry-project/wherry/internal/controllers/replica"
 	"github.com/wherry-project/wherry/internal/controllers/replicaset"
 	"github.com/wherry-project/wherry/internal/controllers/replicationcontroller"
 	"github.com/wherry-project/wherry/internal/controllers/rootca"
@@ -174,7 +175,8 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{autorollback.Identity, func(w writer, r recorder) { add(autorollback.New(w.KeepOwners(), r, cfg.Rewound)) }},
 		{hpa.Identity, func(w writer, r recorder) { add(hpa.New(w, cfg.Metrics, r)) }},
 		{configrollout.Identity, func(w writer, r recorder) { add(configrollout.New(w.KeepOwners(), r, configrollout.Settle)...) }},
-		{volume.Identity, func(w writer, r recorder) { add(volume.New(w, w.KeepOwners(), r)) }},
+		{volume.Identity, func(w writer, r recorder) { add(volume.New(cfg.Source, w, w.KeepOwners(), r)) }},
+		{replica.Identity, func(w writer, r recorder) { add(replica.New(w, r, cfg.Nodes)...) }},
 		{volume.EphemeralIdentity, func(w writer, r recorder) { add(volume.Ephemeral(w, r)) }},
 		{attachdetach.Identity, func(w writer, r recorder) { add(attachdetach.New(w, r)) }},
 		{volumetransfer.Identity, func(w writer, r recorder) { add(volumetransfer.New(cfg.Source, w, r, cfg.Nodes)) }},

@@ -42,7 +42,7 @@ func (c *controller) doClaim(
 		}
 		return 0, err
 	case p.create != nil:
-		return 0, c.create(ctx, s, claim, p.create)
+		return 0, c.create(ctx, claim, p.create)
 	case p.class != "":
 		next := claim.DeepCopy()
 		next.Spec.StorageClassName = &p.class
@@ -142,9 +142,17 @@ func (c *controller) annotate(
 }
 
 // create creates a volume of the built-in driver for a claim and binds the two.
-func (c *controller) create(
-	ctx context.Context, s *store.Snapshot, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass,
-) error {
+func (c *controller) create(ctx context.Context, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) error {
+	lock := c.creating.RLocker()
+	if claims.Replicates(class) {
+		lock = &c.creating
+	}
+	lock.Lock()
+	defer lock.Unlock()
+	s, err := c.source.Snapshot(ctx, store.At{Level: store.Any}) // has the volumes that were created during the wait
+	if err != nil {
+		return err
+	}
 	node, err := find[corev1.Node](s, api.Key{Resource: "nodes", Name: claim.Annotations[claims.SelectedNode]})
 	if err != nil {
 		return err
@@ -153,12 +161,22 @@ func (c *controller) create(
 	if err != nil {
 		return err
 	}
-	// Users can write the annotation too. Without it, the scheduler selects another node.
+	// Users can write the annotation too.
 	if node == nil || len(consumers(s, claim)) == 0 || localRefusal(claim, class, volumes, node) != "" {
-		_, err := c.annotate(ctx, claim, func(a map[string]string) { delete(a, claims.SelectedNode) })
+		return c.deselect(ctx, claim)
+	}
+	secondary, why, err := chooseSecondary(s, claim, class, volumes, node)
+	if err != nil {
 		return err
 	}
+	if why != "" {
+		c.events.Event(claim, corev1.EventTypeWarning, provisioningFailed, why)
+		return c.deselect(ctx, claim)
+	}
 	v := claims.LocalVolume("pvc-"+string(claim.UID), claim, class, node.Name)
+	if claims.Replicates(class) {
+		v = claims.WithReplication(v, claims.NewReplication(node.Name, secondary, s.Revision()))
+	}
 	transfer, refusal := dataSource(s, claim)
 	if refusal != "" {
 		return errors.New(refusal)
@@ -175,4 +193,10 @@ func (c *controller) create(
 	}
 	c.events.Event(claim, corev1.EventTypeNormal, "ProvisioningSucceeded", "Successfully provisioned volume "+obj.GetName())
 	return c.bind(ctx, s, obj.(*corev1.PersistentVolume), claim)
+}
+
+// deselect removes a claim's selected node, so that the scheduler selects another node.
+func (c *controller) deselect(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
+	_, err := c.annotate(ctx, claim, func(a map[string]string) { delete(a, claims.SelectedNode) })
+	return err
 }

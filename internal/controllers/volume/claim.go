@@ -136,6 +136,9 @@ func planSearch(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*claimPlan,
 		if i := slices.IndexFunc(pods, func(p *corev1.Pod) bool { return p.Spec.NodeName != "" }); i >= 0 {
 			return planOnNode(s, c, class, volumes, pods[i].Spec.NodeName)
 		}
+		if claims.Replicates(class) {
+			return planReplicated(s, c, class, volumes)
+		}
 		if class.Provisioner == claims.LocalDriver {
 			if e, err := noRoom(s, c, volumes); e != nil || err != nil {
 				return pending(e), err

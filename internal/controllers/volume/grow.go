@@ -82,18 +82,30 @@ func growthRemedy(s *store.Snapshot, v *corev1.PersistentVolume, capacity *resou
 		least, capacity)
 }
 
-// noRoomToGrow returns why a local volume cannot get a size, or "".
+// noRoomToGrow returns why a local volume cannot get a size, or "". A replicated volume needs the room on both nodes.
 func noRoomToGrow(s *store.Snapshot, v *corev1.PersistentVolume, size *resource.Quantity) (string, error) {
 	more := claims.Bytes(size) - claims.Bytes(v.Spec.Capacity.Storage())
 	if more <= 0 {
 		return "", nil
 	}
-	node, err := find[corev1.Node](s, api.Key{Resource: "nodes", Name: claims.LocalNode(v)})
-	if err != nil || node == nil {
-		return fmt.Sprintf("node %s does not exist, so it has no room", claims.LocalNode(v)), err
-	}
 	volumes, err := store.List[*corev1.PersistentVolume](s, volumesResource, "")
-	return lacksRoom(node, volumes, more), err
+	if err != nil {
+		return "", err
+	}
+	names := []string{claims.LocalNode(v)}
+	if r, replicated := claims.ReplicationOf(v); replicated {
+		names = r.Nodes()
+	}
+	for _, name := range names {
+		node, err := find[corev1.Node](s, api.Key{Resource: "nodes", Name: name})
+		if err != nil || node == nil {
+			return fmt.Sprintf("node %s does not exist, so it has no room", name), err
+		}
+		if why := lacksRoom(node, volumes, more); why != "" {
+			return why, nil
+		}
+	}
+	return "", nil
 }
 
 // waitsForRoom reports whether a claim requests more than its local volume has.

@@ -61,6 +61,11 @@ func planOnNode(
 	if why := localRefusal(c, class, volumes, node); why != "" {
 		return refuse(why)
 	}
+	if _, why, err := chooseSecondary(s, c, class, volumes, node); err != nil {
+		return nil, err
+	} else if why != "" {
+		return refuse(why)
+	}
 	return &claimPlan{node: name}, nil
 }
 

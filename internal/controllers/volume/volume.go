@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -37,16 +38,20 @@ const (
 const remind = 10 * time.Minute
 
 type controller struct {
+	source   store.Reader
 	write    reconcile.Writer
 	resize   reconcile.Writer
 	events   reconcile.Recorder
 	selected selections
+	// creating is held while a volume is created, and exclusively for a replicated volume: the scheduler does not reserve the
+	// space of a secondary.
+	creating sync.RWMutex
 }
 
 // New returns the controller. It raises the requests of claims through resize, which must not become the owner of
 // the field: the next server-side apply of the claim would fail.
-func New(w, resize reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
-	c := &controller{write: w, resize: resize, events: events, selected: selections{last: map[types.UID]time.Time{}}}
+func New(source store.Reader, w, resize reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
+	c := &controller{source: source, write: w, resize: resize, events: events, selected: selections{last: map[types.UID]time.Time{}}}
 	return reconcile.Controller{
 		Name: Identity.Name, Reconcile: c.reconcile, Workers: 4,
 		Inputs: []reconcile.Input{

@@ -1,0 +1,296 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/replicas"
+	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/reconcile/workload"
+)
+
+const (
+	// maxToleration limits the cluster's default toleration of an unreachable primary, in seconds.
+	maxToleration = 5
+	// headStart is about the time that promotion and mount take, in seconds. A fail-over begins that much before the default
+	// toleration ends, so that the pod starts no later than a pod without a claim.
+	headStart = 5
+	// outageDelay is how long a fail-over waits while the node controller holds evictions back because many nodes are lost.
+	outageDelay = 2 * time.Minute
+	// leaderDelay is how long a new leader waits for nodes that its predecessor has found lost.
+	leaderDelay = 5 * time.Second
+	// promoteTimeout is how long the primary has to wait for a wanted secondary.
+	promoteTimeout = 30 * time.Second
+)
+
+// update is a new state of a volume.
+type update struct {
+	volume *volume
+	next   claims.Replication
+	// planned means that the secondary is wanted although the primary works.
+	planned bool
+}
+
+// updates returns the changes of the volumes' states. At most one of them is a Replace.
+func (w *world) updates() []update {
+	var all []update
+	for _, v := range w.volumes {
+		if next, changed := w.decideRoles(v); changed {
+			planned := next.Wanted && !v.Wanted && w.serving(v) && !v.Reports[v.Primary].Suspended
+			all = append(all, update{volume: v, next: next, planned: planned})
+		}
+	}
+	if u, found := w.replacement(); found && !slices.ContainsFunc(all, func(other update) bool { return other.volume == u.volume }) {
+		all = append(all, u)
+	}
+	return all
+}
+
+// decideRoles asks the secondary to take over, or lets a primary continue that would wait for the secondary in vain.
+func (w *world) decideRoles(v *volume) (claims.Replication, bool) {
+	if v.Unverified != 0 {
+		return v.Replication, false
+	}
+	facts := replicas.Facts{
+		PrimaryLost:    w.lost(v),
+		PrimaryDemoted: v.demoted() || v.broken(),
+		Move:           w.moves(v),
+		SecondaryReady: w.obstacle(v) == "" && !claims.Abandoned(v.object),
+	}
+	if next, changed := decide(v, facts); changed {
+		return next, true
+	}
+	overdue := v.Wanted && w.now.Sub(v.recordSince) >= promoteTimeout
+	stays := v.InSync && !v.Wanted && v.demoted()
+	if v.Declined == v.Epoch || !overdue && !stays {
+		return v.Replication, false
+	}
+	next := v.Replication
+	next.Declined = v.Epoch
+	return next, true
+}
+
+// decide returns the state of a volume after the change that follows from the facts, if there is any.
+func decide(v *volume, facts replicas.Facts) (claims.Replication, bool) {
+	next := v.Replication
+	change, decided := replicas.Decide(v.Record, facts)
+	if !decided {
+		return next, false
+	}
+	var err error
+	next.Record, err = v.Apply(change, facts.SecondaryReady)
+	return next, err == nil
+}
+
+// obstacle returns why the secondary should not take over, or "".
+func (w *world) obstacle(v *volume) string {
+	switch {
+	case !w.ready(v.Secondary):
+		return fmt.Sprintf("node %s is not ready", v.Secondary)
+	case v.Reports[v.Secondary].DiskFailed:
+		return fmt.Sprintf("the disk of node %s has failed", v.Secondary)
+	case v.broken(), w.nodes[v.Primary] == nil: // no pod can use the primary again
+		return ""
+	case v.transferring() && !w.lost(v):
+		return "a transfer of its data has not ended"
+	case w.cordoned(v.Secondary) && w.ready(v.Primary) && !w.requested(v, v.Secondary):
+		return fmt.Sprintf("node %s is cordoned", v.Secondary)
+	}
+	for _, member := range v.group.volumes {
+		follows := member.Secondary == v.Secondary && member.InSync && member.Unverified == 0
+		if member != v && member.Primary != v.Secondary && !follows {
+			return fmt.Sprintf("claim %s of the same pod has no copy in sync on node %s", member.claim.Name, v.Secondary)
+		}
+	}
+	for _, p := range v.group.pods {
+		if why := w.podObstacle(p, v); why != "" {
+			return why
+		}
+	}
+	return ""
+}
+
+// podObstacle returns why a pod that can use the primary of v could not continue on the secondary, or "".
+func (w *world) podObstacle(p *pod, v *volume) string {
+	secondary := w.nodes[v.Secondary]
+	onPrimary := p.Spec.NodeName == v.Primary
+	switch {
+	case !p.accepts(secondary) && (onPrimary || p.accepts(w.nodes[v.Primary])):
+		return fmt.Sprintf("pod %s cannot run on node %s, because of its other claims, node selector, affinity or nodeName",
+			p.Name, v.Secondary)
+	case !onPrimary || !podstate.Active(p.Pod): // a fail-over ends no pod
+		return ""
+	case !p.controlled():
+		return fmt.Sprintf("pod %s has no controller that would start it again", p.Name)
+	}
+	if taint := placement.Untolerated(secondary, p.Spec.Tolerations); taint != nil {
+		return fmt.Sprintf("pod %s does not tolerate the taint %s of node %s", p.Name, taint.Key, v.Secondary)
+	}
+	return ""
+}
+
+// moves reports whether an unused volume should leave a primary that works.
+func (w *world) moves(v *volume) bool {
+	if len(v.podsOn(v.Primary)) > 0 || w.requested(v, v.Primary) || v.group.transferring {
+		return false
+	}
+	return w.requested(v, v.Secondary) || w.cordoned(v.Primary) && !w.cordoned(v.Secondary)
+}
+
+// requested reports whether a pod waits for the volume on a node: the scheduler has nominated the node, or the pod is bound to the
+// node and cannot be replaced by a pod on the primary.
+func (w *world) requested(v *volume, node string) bool {
+	return slices.ContainsFunc(v.pods, func(p *pod) bool {
+		nominated := p.Spec.NodeName == "" && p.Status.NominatedNodeName == node
+		return podstate.Active(p.Pod) && (nominated || p.Spec.NodeName == node && !w.replaceable(p, v))
+	})
+}
+
+// replaceable reports whether a deleted pod would get a successor on the primary.
+func (w *world) replaceable(p *pod, v *volume) bool {
+	return p.controlled() && p.accepts(w.nodes[v.Primary])
+}
+
+// lost reports whether the primary is lost, and the toleration of the volume's pods has ended.
+func (w *world) lost(v *volume) bool {
+	at, limited := w.lostAt(v)
+	return limited && !at.After(w.now)
+}
+
+// lostAt returns when the primary counts as lost unless it returns. limited is false if it never does.
+func (w *world) lostAt(v *volume) (at time.Time, limited bool) {
+	n := w.nodes[v.Primary]
+	at = w.leading.Add(leaderDelay)
+	if n == nil || placement.NodeReady(n) {
+		return at, n == nil
+	}
+	pods := v.podsOn(v.Primary)
+	if readyCondition(n).Status != corev1.ConditionUnknown {
+		// The node responds, and its pods may work. They get their whole toleration, and their time to terminate.
+		for _, p := range pods {
+			if p.DeletionTimestamp == nil {
+				return at, false
+			}
+			at = later(at, p.DeletionTimestamp.Time)
+		}
+		return at, len(pods) > 0
+	}
+	taint := w.unreachable(v)
+	if len(pods) == 0 {
+		pods = []*pod{{Pod: &corev1.Pod{Spec: corev1.PodSpec{Tolerations: w.settings.Tolerations()}}}}
+	}
+	at = later(at, taint.TimeAdded.Time)
+	for _, p := range pods {
+		if p.DeletionTimestamp != nil {
+			continue
+		}
+		end, ends := workload.ToleratedUntil(w.shortened(p.Spec.Tolerations), []corev1.Taint{taint}, w.now)
+		if !ends {
+			return at, false
+		}
+		at = later(at, end)
+	}
+	return at, true
+}
+
+// unreachable returns the taint by which the pods of an unreachable primary are evicted. The node controller holds that taint back
+// while many nodes are lost, and for a while after they have returned. The result then lies outageDelay later.
+func (w *world) unreachable(v *volume) corev1.Taint {
+	taint := corev1.Taint{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}
+	for _, t := range w.nodes[v.Primary].Spec.Taints {
+		if t.MatchTaint(&taint) && t.TimeAdded != nil {
+			return t
+		}
+	}
+	since := w.leading
+	for _, node := range v.Nodes() {
+		since = later(since, readyCondition(w.nodes[node]).LastTransitionTime.Time)
+	}
+	taint.TimeAdded = &metav1.Time{Time: since.Add(outageDelay)}
+	return taint
+}
+
+// shortened returns a pod's tolerations with a shorter default for an unreachable node. A pod's own limit stays.
+func (w *world) shortened(tolerations []corev1.Toleration) []corev1.Toleration {
+	defaults := append(settings.Default().Tolerations(), w.settings.Tolerations()...)
+	seconds := min(max(w.settings.DefaultUnreachableTolerationSeconds-headStart, 0), maxToleration)
+	out := slices.Clone(tolerations)
+	for i, t := range out {
+		if slices.ContainsFunc(defaults, func(usual corev1.Toleration) bool { return equality.Semantic.DeepEqual(t, usual) }) {
+			out[i].TolerationSeconds = &seconds
+		}
+	}
+	return out
+}
+
+// readyCondition returns a node's condition Ready, or the zero value. n may be nil.
+func readyCondition(n *corev1.Node) corev1.NodeCondition {
+	if n == nil {
+		return corev1.NodeCondition{}
+	}
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady {
+			return c
+		}
+	}
+	return corev1.NodeCondition{}
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// nextCheck returns the time until the next time limit, or 0 if the cluster has no replicated volumes.
+func (w *world) nextCheck() time.Duration {
+	if len(w.volumes) == 0 {
+		return 0
+	}
+	next := recheck
+	for _, v := range w.volumes {
+		if at, limited := w.lostAt(v); limited && at.After(w.now) {
+			next = min(next, at.Sub(w.now))
+		}
+	}
+	return next
+}
+
+// deletion is a pod to delete.
+type deletion struct {
+	pod *corev1.Pod
+	// force means not to wait for the pod's node. The record keeps the pod from writing to replicated volumes, but not to others.
+	force bool
+	why   string
+}
+
+// deletions returns the pods that are bound to another node than the primary of one of their volumes. It leaves out a pod whose
+// deletion would bring no successor to the primary; the volume returns to such a pod if it can.
+func (w *world) deletions() []deletion {
+	var all []deletion
+	seen := map[*pod]bool{}
+	for _, v := range w.volumes {
+		for _, p := range v.pods {
+			if seen[p] || v.Unverified != 0 || p.Spec.NodeName == "" || p.Spec.NodeName == v.Primary {
+				continue
+			}
+			force := len(p.fixed) == 0
+			forced := p.DeletionGracePeriodSeconds != nil && *p.DeletionGracePeriodSeconds == 0 && podstate.Done(p.Pod)
+			if p.DeletionTimestamp != nil && force && !forced || p.DeletionTimestamp == nil && w.replaceable(p, v) {
+				seen[p] = true
+				why := fmt.Sprintf("Claim %s has moved to node %s, so the pod is deleted", v.claim.Name, v.Primary)
+				all = append(all, deletion{pod: p.Pod, force: force, why: why})
+			}
+		}
+	}
+	return all
+}

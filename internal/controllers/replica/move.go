@@ -1,0 +1,65 @@
+package replica
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/reconcile"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+const (
+	// lookTimeout limits the question to a primary.
+	lookTimeout = 30 * time.Second
+	// lookInterval is how often a primary that still uses a volume is asked again.
+	lookInterval = time.Second
+)
+
+// Nodes connects to the nodes. dispatch.Server provides it.
+type Nodes interface {
+	Client(node string) wherryv1.NodeClient
+}
+
+// mover writes the Want of a planned move once the primary has unmounted the volume. A pod ends before that, and an earlier Want
+// would lose the writes in the primary's page cache. The mover has its own workers, so that a slow node delays no fail-over.
+type mover struct {
+	write   reconcile.Writer
+	nodes   Nodes
+	trigger reconcile.Trigger
+	// planned has the latest decisions, by the name of the volume.
+	planned atomic.Pointer[map[string]update]
+}
+
+// set replaces the planned moves.
+func (m *mover) set(planned map[string]update) {
+	m.planned.Store(&planned)
+	for name := range planned {
+		m.trigger.Add(reconcile.Key{Name: name})
+	}
+}
+
+func (m *mover) reconcile(ctx context.Context, _ *store.Snapshot, key reconcile.Key) (time.Duration, error) {
+	asked, planned := (*m.planned.Load())[key.Name]
+	if !planned {
+		return 0, nil
+	}
+	primary := asked.volume.Primary
+	lookCtx, cancel := context.WithTimeout(ctx, lookTimeout)
+	defer cancel()
+	found, err := volumedata.Client{Name: primary, Node: m.nodes.Client(primary)}.Look(lookCtx, key.Name)
+	if err != nil {
+		return recheck, fmt.Errorf("ask whether the volume is in use: %w", err)
+	}
+	if found == volumedata.Busy {
+		return lookInterval, nil
+	}
+	latest, planned := (*m.planned.Load())[key.Name]
+	if !planned || latest.volume.Record != asked.volume.Record {
+		return 0, nil // a new decision has triggered another call
+	}
+	return 0, latest.write(ctx, m.write)
+}

@@ -1,0 +1,207 @@
+// Package replica keeps replicated volumes available. It asks the secondary to take over, replaces a secondary that stays away,
+// deletes the pods that remain on a former primary, and writes the condition Replicated of the claims.
+//
+// No decision of this package can lose an acknowledged write: api/replicas checks each change, and the nodes check again. The
+// controller has one key, because rebuilds and the nodes' space concern all volumes. It reads a world from a snapshot, and the
+// methods of world are pure.
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/reconcile"
+	"github.com/wherry-project/wherry/internal/reconcile/workload"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// Identity declares the controller's name, user, Event source and rights.
+var Identity = reconcile.NewIdentity("replica").
+	Allow("update", "", volumesResource).
+	Allow("update", "", "persistentvolumeclaims/status pods/status").
+	Allow("delete", "", "pods").
+	Events("replica-controller")
+
+const (
+	volumesResource = "persistentvolumes"
+	claimsResource  = "persistentvolumeclaims"
+	classesResource = "storageclasses.storage.k8s.io"
+)
+
+// recheck is the interval at which the longer time limits are checked, while the cluster has replicated volumes.
+const recheck = 10 * time.Second
+
+type controller struct {
+	write  reconcile.Writer
+	events reconcile.Recorder
+	// leading is when this member became the leader.
+	leading time.Time
+	// histories has an entry for each replicated volume, by the ID of its replication. Only the single worker uses it.
+	histories map[string]history
+	// active means that the cluster has replicated volumes, so that changes of nodes and pods matter.
+	active atomic.Bool
+	mover  *mover
+}
+
+// New returns the controllers for one term of a leader.
+func New(w reconcile.Writer, events reconcile.Recorder, nodes Nodes) []reconcile.Controller {
+	m := &mover{write: w, nodes: nodes}
+	c := &controller{write: w, events: events, leading: time.Now(), mover: m}
+	return []reconcile.Controller{{
+		Name: Identity.Name, Reconcile: c.reconcile,
+		Inputs: []reconcile.Input{
+			{Resource: volumesResource, Keys: when(c.volumeMatters)},
+			{Resource: claimsResource, Keys: when(claimMatters)},
+			{Resource: "nodes", Keys: when(func(*store.Snapshot, *api.Record) bool { return c.active.Load() })},
+			{Resource: "pods", Keys: when(c.podMatters)},
+		},
+	}, {
+		Name: Identity.Name + "-move", Reconcile: m.reconcile, Workers: 4, Trigger: &m.trigger,
+	}}
+}
+
+// when returns the controller's key for a change if the old or the new object matters.
+func when(matters func(*store.Snapshot, *api.Record) bool) func(store.Event, *store.Snapshot) []reconcile.Key {
+	return func(e store.Event, s *store.Snapshot) []reconcile.Key {
+		if e.New != nil && matters(s, e.New) || e.Old != nil && matters(s, e.Old) {
+			return []reconcile.Key{{}}
+		}
+		return nil
+	}
+}
+
+// volumeMatters lets every volume count once the cluster has replicated volumes, which may wait for space.
+func (c *controller) volumeMatters(s *store.Snapshot, r *api.Record) bool {
+	v, err := store.Decode[*corev1.PersistentVolume](s, r)
+	return err == nil && claims.Replicated(v) || c.active.Load()
+}
+
+func claimMatters(s *store.Snapshot, r *api.Record) bool {
+	claim, err := store.Decode[*corev1.PersistentVolumeClaim](s, r)
+	if err != nil {
+		return false
+	}
+	v := volumeOf(s, claim)
+	return claims.ReplicatedConditionOf(claim) != nil || v != nil && (claims.Replicated(v) || claims.Replicates(classOf(s, v)))
+}
+
+func (c *controller) podMatters(s *store.Snapshot, r *api.Record) bool {
+	if !c.active.Load() {
+		return false
+	}
+	p, err := store.Decode[*corev1.Pod](s, r)
+	return err == nil && len(claims.OfPod(p)) > 0
+}
+
+func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconcile.Key) (time.Duration, error) {
+	w, err := readWorld(s)
+	if err != nil {
+		return 0, err
+	}
+	c.active.Store(len(w.volumes) > 0)
+	w.now = time.Now()
+	w.leading = c.leading
+	c.remember(w)
+
+	var writes []func() error
+	planned := map[string]update{}
+	for _, u := range w.updates() {
+		if u.planned {
+			planned[u.volume.object.Name] = u
+		} else {
+			writes = append(writes, func() error { return u.write(ctx, c.write) })
+		}
+	}
+	c.mover.set(planned)
+	for _, d := range w.deletions() {
+		writes = append(writes, func() error { return c.deletePod(ctx, d) })
+	}
+	for claim, condition := range w.conditions() {
+		if next := withCondition(claim, condition, w.now); next != nil {
+			writes = append(writes, func() error {
+				_, err := c.write.UpdateStatus(ctx, next)
+				return apierr.IgnoreNotFound(err)
+			})
+		}
+	}
+	errs := make([]error, len(writes))
+	reconcile.Each(ctx, len(writes), func(i int) { errs[i] = writes[i]() })
+	return w.nextCheck(), errors.Join(errs...)
+}
+
+// remember gives each volume its history, and records the Events about the changes since the last call.
+func (c *controller) remember(w *world) {
+	histories := make(map[string]history, len(w.volumes))
+	for _, v := range w.volumes {
+		old := c.histories[v.ID]
+		v.history = w.observe(v, old)
+		histories[v.ID] = v.history
+		if e, happened := eventOf(old.record, v.Record); happened && v.claim != nil {
+			c.events.Event(v.claim, e.kind, e.reason, e.message)
+		}
+	}
+	c.histories = histories
+}
+
+// write stores a volume's new state. It fails if the volume has changed since the snapshot.
+func (u update) write(ctx context.Context, w reconcile.Writer) error {
+	if _, err := w.Update(ctx, claims.WithReplication(u.volume.object, u.next)); apierr.IgnoreNotFound(err) != nil {
+		return fmt.Errorf("update volume %s: %w", u.volume.object.Name, err)
+	}
+	return nil
+}
+
+func (c *controller) deletePod(ctx context.Context, d deletion) error {
+	var err error
+	if d.force {
+		err = workload.ForceDelete(ctx, c.write, d.pod, d.why)
+	} else {
+		key := api.Key{Resource: "pods", Namespace: d.pod.Namespace, Name: d.pod.Name}
+		err = c.write.Delete(ctx, key, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(d.pod.UID))})
+	}
+	if apierr.IgnoreNotFound(err) != nil {
+		return fmt.Errorf("delete pod %s/%s: %w", d.pod.Namespace, d.pod.Name, err)
+	}
+	c.events.Event(d.pod, corev1.EventTypeNormal, "VolumeMoved", d.why)
+	return nil
+}
+
+// withCondition returns a copy of a claim with the condition Replicated, or nil if the claim has the condition already. The zero
+// state removes the condition. The transition time changes with the reason.
+func withCondition(claim *corev1.PersistentVolumeClaim, want state, now time.Time) *corev1.PersistentVolumeClaim {
+	next := claim.DeepCopy()
+	condition := claims.ReplicatedConditionOf(next)
+	if condition == nil {
+		next.Status.Conditions = append(next.Status.Conditions, corev1.PersistentVolumeClaimCondition{Type: claims.ReplicatedCondition})
+		condition = claims.ReplicatedConditionOf(next)
+	}
+	if condition.Reason != want.reason {
+		condition.LastTransitionTime = metav1.NewTime(now.Truncate(time.Second))
+	}
+	condition.Reason = want.reason
+	condition.Message = want.message
+	condition.Status = corev1.ConditionFalse
+	if want.reason == claims.ReplicaInSync {
+		condition.Status = corev1.ConditionTrue
+	}
+	if want == (state{}) {
+		next.Status.Conditions = slices.DeleteFunc(next.Status.Conditions, func(c corev1.PersistentVolumeClaimCondition) bool {
+			return c.Type == claims.ReplicatedCondition
+		})
+	}
+	if equality.Semantic.DeepEqual(next.Status, claim.Status) {
+		return nil
+	}
+	return next
+}
