@@ -174,7 +174,7 @@ func TestDiscard(t *testing.T) {
 		})
 		time.Sleep(2 * latency)
 		for _, m := range []*machine{l.a, l.c} {
-			l.must(m.set.Discard(ctx, l.current(), m.trash))
+			l.must(m.set.Discard(ctx, &corev1.PersistentVolume{Spec: l.current().Spec}, m.trash))
 		}
 		l.pass()
 		l.edit(func(*corev1.PersistentVolume) *corev1.PersistentVolume { return nil })
@@ -206,6 +206,22 @@ func TestVanishedVolumeKeepsItsData(t *testing.T) {
 			if stored, err := loadRecord(m.set.cfg.Disk.RecordFile(handle)); err != nil || stored.ID == "" || m.kind() != local.Replicated {
 				l.t.Errorf("%s has the record %+v (%v), and data of the kind %v", m.name, stored, err, m.kind())
 			}
+		}
+	})
+}
+
+func TestOrphanedCopyBecomesLocalOnlyByUndelete(t *testing.T) {
+	inSync(t, func(l *lab) {
+		v := claims.WithoutReplication(l.current())
+		l.edit(func(*corev1.PersistentVolume) *corev1.PersistentVolume { return nil })
+		l.pass()
+		l.edit(func(*corev1.PersistentVolume) *corev1.PersistentVolume { return v })
+		if err := l.a.set.Recall(l.t.Context(), v); !errors.Is(err, replicas.ErrRefused) || l.a.kind() != local.Replicated {
+			l.t.Errorf("without an undelete: %v, and data of the kind %v", err, l.a.kind())
+		}
+		l.begin(claims.Undelete)
+		if err := l.a.set.Recall(l.t.Context(), l.current()); err != nil || l.a.kind() != local.Plain {
+			l.t.Errorf("after an undelete: %v, and data of the kind %v", err, l.a.kind())
 		}
 	})
 }

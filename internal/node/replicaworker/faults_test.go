@@ -372,6 +372,7 @@ func TestRestoredControlPlane(t *testing.T) {
 	})
 	t.Run("has no record", func(t *testing.T) {
 		inSync(t, func(l *lab) {
+			l.change(func() { l.rewound = true })
 			l.edit(claims.WithoutReplication)
 			l.pass()
 			l.a.ran()

@@ -51,6 +51,8 @@ type lab struct {
 	// spare may replace a secondary that is away, and manual stops the controller.
 	spare  string
 	manual bool
+	// rewound means that the control plane was restored from a backup.
+	rewound bool
 }
 
 // inLab runs a test with a new volume whose primary is a, and whose secondary is b. The nodes are not started yet.
@@ -446,6 +448,8 @@ func (m *machine) ChangeReplica(ctx context.Context, _, id string, c replicas.Ch
 		}
 		present, replicated := claims.ReplicationOf(m.volume)
 		switch {
+		case !replicated && !m.rewound:
+			return replicas.ErrRefused
 		case !replicated && c.Kind == replicas.Verify && c.Epoch == 0:
 			m.storeLocked(claims.WithReplication(m.volume, claims.Replication{ID: id, Record: c.Stored.Restored(c.Stored.Epoch + 100)}))
 			return nil
