@@ -96,9 +96,8 @@ func TestStepDownDuringTheLastMount(t *testing.T) {
 		})
 		b.run(pod)
 		time.Sleep(time.Minute)
-		synctest.Wait()
-		if b.count("Started") > 0 || mounts.Load() != 2 {
-			b.t.Errorf("%d containers have started after %d mounts, want none after 2", b.count("Started"), mounts.Load())
+		if started := b.had("Started container"); started || mounts.Load() != 2 {
+			b.t.Errorf("after %d mounts, the container has started: %v; want 2 mounts and no start", mounts.Load(), started)
 		}
 	})
 }
