@@ -154,7 +154,13 @@ func (d disk) Device(string, *os.File) drbd.Device { return device{machine: d.ma
 
 func (d disk) DeviceSize(string) int64 { return get(d.lab, func() int64 { return d.deviceSize }) }
 
-func (d disk) Percent(string) int { return get(d.lab, func() int { return d.looks }) }
+// Percent differs at each call.
+func (d disk) Percent(string) int {
+	return get(d.lab, func() int {
+		d.percent++
+		return d.percent
+	})
+}
 
 func (d disk) Watch(ctx context.Context, changed func(string)) error {
 	signal := wake.New()

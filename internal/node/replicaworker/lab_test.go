@@ -281,6 +281,7 @@ type machine struct {
 	deviceSize int64
 	trashed    int
 	slowResync bool
+	percent    int
 	missing    bool // the disk is not mounted
 	held       bool // a foreign mount namespace has the file system
 	watchers   map[*wake.Signal]bool
