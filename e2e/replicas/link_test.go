@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/network/replicalink"
+	"github.com/wherry-project/wherry/internal/volumes/drbd"
 )
 
 // linkedPair is a pair of guests on the link of package replicalink.
@@ -29,11 +30,14 @@ func (p *linkedPair) apply(g *guest) string {
 		Volumes []replicalink.Volume
 		Nodes   replicalink.Nodes
 	}{
-		Volumes: []replicalink.Volume{{Port: 7800, Peer: peer, PeerPort: 7800}, {Port: 7801, Peer: peer, PeerPort: 7801}},
+		Volumes: []replicalink.Volume{{Port: 7801, Peer: peer, PeerPort: 7801}}, // has no device
 		Nodes: replicalink.Nodes{
 			Self: g.String(), Addresses: addresses(g.n),
 			Others: map[string]replicalink.Node{peer: {Addresses: addresses(g.peer.n), Key: p.keys[g.peer]}},
 		},
+	}
+	for port := uint16(drbd.FirstPort); port < drbd.FirstPort+drbd.Minors; port++ { // the driver chooses among them
+		call.Volumes = append(call.Volumes, replicalink.Volume{Port: port, Peer: peer, PeerPort: port})
 	}
 	if p.copycat && g == p.guests[0] {
 		call.Volumes = append(call.Volumes, replicalink.Volume{Port: 7802, Peer: "z"})
@@ -89,7 +93,7 @@ func testLink(t *testing.T, guests [2]*guest) {
 		p.apply(g)
 	}
 	p.awaitHandshake("the first volume")
-	v := newVolume(g1, 0)
+	v := newVolume(g1, 0, 32<<20)
 	write := func() {
 		t.Helper()
 		g1.run("dd if=/dev/zero of=%s/file bs=64k count=16 conv=fsync", v.dir())
