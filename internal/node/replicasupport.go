@@ -9,6 +9,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/volumes/drbd"
 )
 
 // replicaSupport finds out whether the machine can hold copies of replicated volumes. It loads no module and starts no program.
@@ -24,12 +25,16 @@ type replicaSupport struct {
 
 // check returns the value of the annotation claims.ReplicaSupport.
 func (s *replicaSupport) check() string {
+	release := line(beneath.Path(s.root, "proc/sys/kernel/osrelease"))
+	if err := drbd.CheckRelease(release); err != nil {
+		return err.Error()
+	}
 	for _, program := range []string{"drbdsetup", "drbdmeta"} {
 		if _, err := s.lookPath(program); err != nil {
 			return program + " is missing: install the package drbd-utils"
 		}
 	}
-	for _, module := range s.unlistedModules() {
+	for _, module := range s.unlistedModules(release) {
 		if _, err := os.Stat(beneath.Join(s.root, "sys", "module", module)); err != nil {
 			return fmt.Sprintf("the kernel lacks the module %s: run `wherry doctor` on the node", module)
 		}
@@ -39,9 +44,8 @@ func (s *replicaSupport) check() string {
 
 // unlistedModules returns the needed modules that are neither installed nor built in. The lists are large, so it reads them only
 // after they have changed.
-func (s *replicaSupport) unlistedModules() []string {
+func (s *replicaSupport) unlistedModules(release string) []string {
 	needed := []string{"drbd", "wireguard"}
-	release := line(beneath.Path(s.root, "proc/sys/kernel/osrelease"))
 	dir := beneath.Join(s.root, "lib", "modules", release)
 	info, err := os.Stat(beneath.Path(dir, "modules.dep"))
 	if err != nil {

@@ -19,8 +19,6 @@ const (
 	//
 	//reference:port
 	Port = 7444
-	// FirstPort is the first TCP port for volumes. Few programs use the ports above it, which are neither node ports nor ephemeral.
-	FirstPort = 24300
 
 	// name is the name of the device and of the tables.
 	name = "wherry-replicas"

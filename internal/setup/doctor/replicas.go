@@ -1,6 +1,10 @@
 package doctor
 
-import "strings"
+import (
+	"slices"
+	"strconv"
+	"strings"
+)
 
 const (
 	// replicaPort is the UDP port of the link for replicated claims.
@@ -17,8 +21,12 @@ func (e *exam) replicas() {
 	if missing := e.missing([]string{"drbdsetup", "drbdmeta"}, "/usr/sbin", "/sbin", "/usr/bin", "/usr/local/sbin"); len(missing) > 0 {
 		e.warn("this machine lacks %s, which %s need: install drbd-utils", strings.Join(missing, " and "), purpose)
 	}
-	// If nothing lists the modules, the check of the kernel says so.
-	if release, config, modules := e.describeKernel(); modules != "" || config != "" {
+	release, config, modules := e.describeKernel()
+	first, _, _ := strings.Cut(release, ".")
+	if major, err := strconv.Atoi(first); err == nil && major < 6 {
+		e.warn("this machine runs Linux %s, but %s need 6.0 or later: install a newer kernel", release, purpose)
+	}
+	if modules != "" || config != "" { // otherwise, the check of the kernel says that nothing lists the modules
 		for _, f := range []feature{{"drbd", "BLK_DEV_DRBD", purpose, false}, {"wireguard", "WIREGUARD", purpose, false}} {
 			if !e.hasFeature(f, config, modules) {
 				e.reportMissing(f, release)
@@ -32,7 +40,7 @@ func (e *exam) replicas() {
 	}
 }
 
-// loadedDRBD checks a module that is loaded already.
+// loadedDRBD checks a module that is loaded already. noded sets the module's helper before it creates a device.
 func (e *exam) loadedDRBD() {
 	status := strings.Fields(e.read("/proc/drbd")) // "version:", the version, …
 	helper := strings.TrimSpace(e.read(helperParameter))
@@ -40,8 +48,13 @@ func (e *exam) loadedDRBD() {
 	case len(status) < 2:
 	case !strings.HasPrefix(status[1], "8.4."):
 		e.warn("DRBD %s is loaded, but replicated claims need the kernel's own DRBD 8.4: uninstall the other module, and reboot", status[1])
-	case helper != "/bin/true":
-		e.warn("another program has loaded DRBD, with the helper %s, but replicated claims need the module for themselves: "+
-			"stop that program, and run `rmmod drbd`", helper)
+	case helper != "/bin/true" && slices.ContainsFunc(status, isConfiguredDevice):
+		e.warn("another program uses DRBD, but replicated claims need the module for themselves: " +
+			"remove the resources that `drbdsetup show` lists")
 	}
+}
+
+// isConfiguredDevice reports whether a word of /proc/drbd is the connection state of a device.
+func isConfiguredDevice(word string) bool {
+	return strings.HasPrefix(word, "cs:") && word != "cs:Unconfigured"
 }
