@@ -144,8 +144,8 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 		Dynamic:       objects,
 		Images:        images,
 		ClusterDomain: c.clusterDomain,
-		ImportImage: func(ctx context.Context, node string, archive io.Reader) error {
-			return (&imageCommands{session: c.session, nodes: []string{node}}).importFrom(ctx, images, archive, "the image")
+		ImportImage: func(ctx context.Context, nodes []string, archive io.Reader) error {
+			return (&imageCommands{session: c.session, nodes: nodes}).importFrom(ctx, images, archive, "the image")
 		},
 		ImportFiles: c.importFiles,
 		DeletedClaims: func(ctx context.Context, namespace string) ([]string, error) {

@@ -27,6 +27,7 @@ type translationFlags struct {
 	cmd           *cobra.Command
 	sizes, scales []string
 	withoutSocket bool
+	replicated    bool
 }
 
 func (t *translationFlags) add(cmd *cobra.Command) {
@@ -34,6 +35,8 @@ func (t *translationFlags) add(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringSliceVar(&t.Skip, "skip", nil, "services to leave out, such as a reverse proxy; up records them until --skip= replaces them")
 	f.BoolVar(&t.withoutSocket, "without-docker-socket", false, "drop the mounts of Docker's socket; up records this")
+	f.BoolVar(&t.replicated, "replicated", false,
+		"survive the loss of a node: replicate the claims, and publish ports by load balancers; up records this")
 	f.StringSliceVar(&t.sizes, "size", nil, "first size of new claims, as SIZE or VOLUME=SIZE; default: 5Gi, or twice their data")
 	f.StringSliceVar(&t.scales, "scale", nil, "number of a service's containers, as SERVICE=NUMBER")
 }
@@ -48,6 +51,9 @@ func (t *translationFlags) options(c *composeCommands, file *project.Project, se
 	o.Services = services
 	if t.cmd.Flags().Changed("without-docker-socket") {
 		o.WithoutDockerSocket = &t.withoutSocket
+	}
+	if t.cmd.Flags().Changed("replicated") {
+		o.Replicated = &t.replicated
 	}
 	if t.cmd.Flags().Changed("skip") && o.Skip == nil {
 		o.Skip = []string{}
@@ -134,7 +140,8 @@ func (c *composeCommands) up() *cobra.Command {
 			"Unchanged services keep their pods. If the command is killed, repeat it.",
 		Example: "  wherry compose up -d\n" +
 			"  sudo wherry compose up -d --import --skip traefik\n" +
-			"  sudo wherry compose up -d --copy ./data",
+			"  sudo wherry compose up -d --copy ./data\n" +
+			"  wherry compose up -d --replicated",
 		Annotations: map[string]string{ownsTerminal: "true"},
 	}
 	var t translationFlags

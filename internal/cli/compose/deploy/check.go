@@ -50,10 +50,14 @@ func (p *plan) check(ctx context.Context, also Refusals) error {
 	}
 	p.checkOwners()
 	p.checkExisting()
+	p.checkSwitch()
 	if err := p.planData(ctx); err != nil {
 		return err
 	}
 	if err := p.checkPods(ctx, templates, missing); err != nil {
+		return err
+	}
+	if err := p.checkLoadBalancers(ctx); err != nil {
 		return err
 	}
 	if complete {
@@ -129,12 +133,11 @@ func (p *plan) checkPods(ctx context.Context, templates []*workload, missing []s
 	if len(templates) == 0 {
 		return nil
 	}
-	stored, err := optional(p.Kube.CoreV1().ConfigMaps(settings.Key.Namespace).Get(ctx, settings.Key.Name, metav1.GetOptions{}))
+	cluster, stored, err := p.clusterSettings(ctx)
 	if err != nil {
 		return err
 	}
-	cluster := settings.Of(cmp.Or(stored, &corev1.ConfigMap{}))
-	p.checkSysctls(templates, cluster.AllowedUnsafeSysctls, stored != nil)
+	p.checkSysctls(templates, cluster.AllowedUnsafeSysctls, stored)
 	level := cluster.DefaultPodSecurityLevel
 	if p.namespace != nil {
 		level = cmp.Or(p.namespace.Labels[enforceLabel], level)

@@ -134,6 +134,9 @@ func (p *plan) checkClaim(ctx context.Context, c translate.Claim, live *corev1.P
 	case !p.owns(live) && !c.External && !p.owns(p.namespace):
 		p.refusals.add("claim %s exists, and is not of this project: rename the volume, or declare it as external", live.Name)
 	}
+	if p.replicated() {
+		return p.checkCopies(ctx, live)
+	}
 	if p.record.Node == p.node.Name && slices.ContainsFunc(p.record.Mounts, func(m mount) bool { return m.Claim == live.Name }) &&
 		!slices.ContainsFunc(p.wanted, p.replacesPods) {
 		return nil
@@ -382,7 +385,8 @@ func (p *plan) warnOfUnusedClaims() {
 func (p *plan) checkRoom(ctx context.Context) error {
 	var needed int64
 	for _, f := range p.fills {
-		if class := claims.ClassOf(f.claim); p.claims[f.claim.Name] == nil && (class == "" || class == claims.LocalClass) {
+		class := claims.ClassOf(f.claim)
+		if p.claims[f.claim.Name] == nil && (class == "" || class == claims.LocalClass || class == claims.ReplicatedClass) {
 			needed += claims.Bytes(f.claim.Spec.Resources.Requests.Storage())
 		}
 	}
@@ -393,7 +397,9 @@ func (p *plan) checkRoom(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if room, known := claims.LocalRoom(p.node, used[p.node.Name]); known && room < needed {
+	if p.replicated() {
+		p.checkHolders(needed, used)
+	} else if room, known := claims.LocalRoom(p.node, used[p.node.Name]); known && room < needed {
 		p.refusals.add("node %s has %v left for volumes, and the new claims reserve %v: let them start smaller, such as with `--size 1Gi`",
 			p.node.Name, quantity(room), quantity(needed))
 	}

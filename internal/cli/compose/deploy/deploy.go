@@ -36,8 +36,8 @@ type Project struct {
 	Images  wherryv1.ImagesClient
 	// ClusterDomain returns the DNS domain of Services.
 	ClusterDomain func(ctx context.Context) (string, error)
-	// ImportImage loads an archive of images onto a node.
-	ImportImage func(ctx context.Context, node string, archive io.Reader) error
+	// ImportImage loads an archive of images onto nodes.
+	ImportImage func(ctx context.Context, nodes []string, archive io.Reader) error
 	// ImportFiles fills a claim on a node from a local directory or file. A new claim appears only with all its data. The
 	// former data of an existing claim go to the trash.
 	ImportFiles func(ctx context.Context, claim *corev1.PersistentVolumeClaim, node, path string) error

@@ -177,7 +177,7 @@ func (p *plan) build(ctx context.Context, n need) (translate.Image, error) {
 	platform := "linux/" + p.node.Status.NodeInfo.Architecture
 	err := p.Engine.Build(ctx, p.file.Project, n.service, n.image, platform, p.ErrOut)
 	if err == nil {
-		err = p.Engine.Save(ctx, n.image, func(archive io.Reader) error { return p.ImportImage(ctx, p.node.Name, archive) })
+		err = p.Engine.Save(ctx, n.image, func(archive io.Reader) error { return p.ImportImage(ctx, p.candidateNames(), archive) })
 	}
 	if err != nil {
 		return translate.Image{}, fmt.Errorf("build service %s: %w", n.service.Name, err)

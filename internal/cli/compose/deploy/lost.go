@@ -26,6 +26,11 @@ func (p *Project) rebuildRecord(s *state) {
 		if node != "" {
 			r.Node = node
 		}
+		if preferred := translate.PreferredNode(&w.template.Spec); preferred != "" {
+			r.Node = preferred
+			r.Replicated = true
+			r.Architecture = w.template.Spec.NodeSelector[corev1.LabelArchStable]
+		}
 		for _, service := range w.Services {
 			r.Mounts = append(r.Mounts, mountsOf(&w.template.Spec, service, node)...)
 		}

@@ -42,6 +42,11 @@ func address(n *corev1.Node) string {
 	return ""
 }
 
+func takesPods(n *corev1.Node) bool {
+	repels := slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule })
+	return placement.NodeReady(n) && !n.Spec.Unschedulable && !repels
+}
+
 // chooseNode returns the named node, or else the recorded node, the node of the namespace's claims, this machine, or the
 // node with the most room for volumes.
 func (p *Project) chooseNode(ctx context.Context, s *state, named string) (*corev1.Node, error) {
@@ -85,8 +90,7 @@ func (p *Project) bestNode(ctx context.Context) (*corev1.Node, error) {
 		if p.Machine.is(n) { // also if it cannot run pods now: another node would not have the project's directory
 			return n, nil
 		}
-		repels := slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Effect != corev1.TaintEffectPreferNoSchedule })
-		if placement.NodeReady(n) && !n.Spec.Unschedulable && !repels {
+		if takesPods(n) {
 			usable = append(usable, n)
 		}
 	}

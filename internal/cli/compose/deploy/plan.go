@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
@@ -32,6 +33,12 @@ type plan struct {
 	oneOff string
 	// publishes means that the one-off pod has host ports.
 	publishes bool
+
+	// home is the project's node. candidates has the nodes that can run the pods now, and node is the first candidate.
+	home       string
+	candidates []*corev1.Node
+	// addressPool means that load balancers get addresses of their own, and foreignBalancers that Wherry provides no load balancers.
+	addressPool, foreignBalancers bool
 
 	node   *corev1.Node
 	local  bool // the node is this machine
@@ -63,10 +70,6 @@ func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOption
 	if s.stored == nil {
 		p.rebuildRecord(s)
 	}
-	node, err := p.chooseNode(ctx, s, o.Node)
-	if err != nil {
-		return nil, err
-	}
 	if o.Skip == nil {
 		o.Skip = filter(s.record.Skip, func(name string) bool {
 			_, exists := file.AllServices()[name]
@@ -74,7 +77,20 @@ func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOption
 		})
 	}
 	o.WithoutDockerSocket = cmp.Or(o.WithoutDockerSocket, &s.record.WithoutDockerSocket)
-	pl := &plan{Project: p, state: s, file: file, options: o, node: node, local: p.Machine.is(node), images: map[string]translate.Image{}}
+	o.Replicated = cmp.Or(o.Replicated, new(s.record.Replicated))
+	pl := &plan{Project: p, state: s, file: file, options: o, images: map[string]translate.Image{}}
+	if err := pl.chooseNodes(ctx); err != nil {
+		return nil, err
+	}
+	pl.local = p.Machine.is(pl.node)
+	if pl.replicated() {
+		cluster, _, err := p.clusterSettings(ctx)
+		if err != nil {
+			return nil, err
+		}
+		pl.foreignBalancers = cluster.LoadBalancer == settings.LoadBalancerNone
+		pl.addressPool = cluster.LoadBalancerAddresses != ""
+	}
 	pl.logins = p.loginsOf(s)
 	pl.translate(false)
 	if len(pl.full.SharedNamespaces) > 0 {
@@ -86,7 +102,8 @@ func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOption
 func (p *plan) translate(draft bool) {
 	facts := p.options.Facts()
 	facts.Namespace = p.Namespace
-	facts.Node = p.node.Name
+	facts.Node = p.home
+	facts.AddressPool = p.addressPool
 	facts.NodeAddress = address(p.node)
 	facts.Architecture = p.node.Status.NodeInfo.Architecture
 	facts.Local = p.local

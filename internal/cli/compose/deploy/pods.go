@@ -132,7 +132,7 @@ func (p *Project) awaitGone(ctx context.Context, grace *int64, matches func(*cor
 		var names []string
 		for _, pod := range filter(pods, matches) {
 			names = append(names, pod.Name)
-			if err := p.shorten(ctx, pod, grace); err != nil {
+			if err := errors.Join(p.shorten(ctx, pod, grace), p.giveUpLost(ctx, pod)); err != nil {
 				return false, err
 			}
 			limit := stopMargin
@@ -187,6 +187,10 @@ func instances(w *workload, s service, pods []*corev1.Pod) []instance {
 	chosen := filter(own, func(pod *corev1.Pod) bool { return !podstate.Done(pod) })
 	if len(chosen) == 0 {
 		chosen = own[max(len(own)-w.Replicas, 0):]
+	}
+	// A pod on a lost node stays beside its successor.
+	if staying := filter(chosen, func(pod *corev1.Pod) bool { return !podstate.Terminating(pod) }); len(staying) >= max(w.Replicas, 1) {
+		chosen = staying
 	}
 	var out []instance
 	for i, pod := range chosen {

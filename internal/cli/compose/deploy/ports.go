@@ -87,6 +87,9 @@ func (p *plan) checkServicePorts(ctx context.Context, ports []publishedPort) err
 	}
 	for i := range list.Items {
 		s := &list.Items[i]
+		if s.Namespace == p.Namespace && p.owns(s) { // the translation checks the project's own ports
+			continue
+		}
 		taken := p.portsOnNode(s)
 		for _, port := range ports {
 			switch {

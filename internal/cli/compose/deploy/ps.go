@@ -38,12 +38,20 @@ func (p *Project) Containers(ctx context.Context, services []string) ([]Containe
 	if err != nil {
 		return nil, err
 	}
+	balanced, err := p.loadBalancers(ctx, s)
+	if err != nil {
+		return nil, err
+	}
 	var rows []Container
 	for _, w := range s.workloads {
-		for _, service := range w.Services {
+		for i, service := range w.Services {
 			all := instances(w, service, s.pods)
 			for _, c := range all {
-				rows = append(rows, p.describe(c, time.Now()))
+				row := p.describe(c, time.Now())
+				if ports := balanced[w.GetName()]; len(ports) > 0 && i == 0 && row.State == "running" {
+					row.Ports = strings.TrimSuffix(strings.Join(ports, ", ")+", "+row.Ports, ", ")
+				}
+				rows = append(rows, row)
 			}
 			if len(all) == 0 && w.Replicas > 0 {
 				rows = append(rows, p.describeWithoutPod(w, service))

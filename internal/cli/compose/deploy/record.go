@@ -28,6 +28,9 @@ const (
 type record struct {
 	Project string `json:"project"`
 	Node    string `json:"node"`
+	// Replicated means that the pods only prefer Node, and may run on all nodes with the Architecture.
+	Replicated   bool   `json:"replicated,omitempty"`
+	Architecture string `json:"architecture,omitempty"`
 	// Named means that Compose did not create the namespace.
 	Named bool `json:"named,omitempty"`
 	// Last is the origin of the last `up`, and OnNode that of the last `up` on the project's node.

@@ -77,6 +77,9 @@ func (p *Project) Run(ctx context.Context, file *project.Project, o RunOptions) 
 	if t, _, found := pl.result.Find(o.Service); found && len(t.Services) > 1 {
 		return nil, fmt.Errorf("service %s shares its pod with others, so it cannot run alone: use `wherry compose exec`", o.Service)
 	}
+	if o.ServicePorts && pl.replicated() {
+		return nil, fmt.Errorf("a replicated project publishes only the ports of `up`: use `wherry -n %s port-forward`", p.Namespace)
+	}
 	pl.oneOff = o.Service
 	pl.publishes = o.ServicePorts
 	if err := pl.complete(ctx); err != nil {

@@ -28,10 +28,11 @@ type UpOptions struct {
 	Services []string
 	NoDeps   bool
 
-	// Node, Skip and WithoutDockerSocket are recorded. Their zero values keep the recorded values.
+	// Node, Skip, WithoutDockerSocket and Replicated are recorded. Their zero values keep the recorded values.
 	Node                string
 	Skip                []string
 	WithoutDockerSocket *bool
+	Replicated          *bool
 
 	// Copy lists the absolute paths whose bind mounts move into the cluster.
 	Copy []string
@@ -59,7 +60,13 @@ type UpOptions struct {
 
 // Facts returns what the options say about a translation.
 func (o UpOptions) Facts() translate.Facts {
-	return translate.Facts{Skip: o.Skip, WithoutDockerSocket: ptr.Deref(o.WithoutDockerSocket, false), Copy: o.Copy, Sizes: o.Sizes}
+	return translate.Facts{
+		Skip:                o.Skip,
+		WithoutDockerSocket: ptr.Deref(o.WithoutDockerSocket, false),
+		Replicated:          ptr.Deref(o.Replicated, false),
+		Copy:                o.Copy,
+		Sizes:               o.Sizes,
+	}
 }
 
 // SetDefaultSize gives DefaultSize to the claims without a size of their own.
@@ -154,6 +161,11 @@ func (p *plan) carryOut(ctx context.Context) error {
 	if err := p.createNamespaces(ctx); err != nil {
 		return err
 	}
+	for _, pod := range p.pods { // a Deployment waits for its former pods
+		if err := p.giveUpLost(ctx, pod); err != nil {
+			return err
+		}
+	}
 	if err := p.removeAll(ctx, p.obsolete, p.options.Grace); err != nil {
 		return err
 	}
@@ -197,7 +209,12 @@ func (p *plan) createNamespaces(ctx context.Context) error {
 		}
 	}
 	p.record.Project = p.Name
-	p.record.Node = p.node.Name
+	p.record.Node = p.home
+	p.record.Replicated = p.replicated()
+	p.record.Architecture = ""
+	if p.replicated() {
+		p.record.Architecture = p.node.Status.NodeInfo.Architecture
+	}
 	p.record.Named = p.namespace != nil && !p.owns(p.namespace)
 	if p.record.Named {
 		return p.annotateNamespace(ctx)

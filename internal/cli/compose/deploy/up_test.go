@@ -99,10 +99,10 @@ func TestBuild(t *testing.T) {
 	const file = "services: {web: {build: .}}"
 	image := translate.ImageName("shop", w.load(file).Services["web"])
 	imports := 0
-	w.ImportImage = func(_ context.Context, node string, archive io.Reader) error {
+	w.ImportImage = func(_ context.Context, nodes []string, archive io.Reader) error {
 		text, err := io.ReadAll(archive)
-		if want := "save -- " + image + "\n"; string(text) != want || node != "n1" {
-			t.Errorf("node %s gets %q, want n1 and %q", node, text, want)
+		if want := "save -- " + image + "\n"; string(text) != want || len(nodes) != 1 || nodes[0] != "n1" {
+			t.Errorf("the nodes %s get %q, want n1 and %q", nodes, text, want)
 		}
 		imports++
 		w.ids[image] = "built"

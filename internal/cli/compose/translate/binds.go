@@ -120,6 +120,7 @@ func (s *storage) decide(source string, writable bool) decision {
 			remedy: "restore it, or add --copy " + ShellLine(source)}
 	case old.Place == InSecret, old.Place == OnNode && !s.facts.Local:
 		return decision{Choice: old}
+	case s.facts.Replicated && local.Relative && !recorded: // goes into the cluster, as if the command ran on another machine
 	case s.facts.Local || !here:
 		return decision{Choice: Choice{OnNode, source}}
 	}

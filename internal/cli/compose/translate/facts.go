@@ -15,6 +15,9 @@ type Facts struct {
 	Node, NodeAddress, Architecture string
 	// Local means that the project's directory is on that node.
 	Local bool
+	// Replicated lets the project survive its node (--replicated): claims are replicated, load balancers publish the ports, and
+	// the pods only prefer Node. AddressPool means that each load balancer gets an address of its own.
+	Replicated, AddressPool bool
 	// ClusterDomain defaults to cluster.local.
 	ClusterDomain string
 	// PullSecret names a Secret with registry credentials for all pods.

@@ -65,9 +65,7 @@ func newPod(t *translation, owner types.ServiceConfig) *pod {
 	p.spec.SecurityContext = &corev1.PodSecurityContext{}
 	p.spec.HostNetwork = owner.NetworkMode == "host"
 	p.spec.NodeSelector = map[string]string{}
-	if t.facts.Node != "" {
-		p.spec.NodeSelector[corev1.LabelHostname] = t.facts.Node
-	}
+	p.chooseNodes()
 	if t.facts.PullSecret != "" {
 		p.spec.ImagePullSecrets = []corev1.LocalObjectReference{{Name: t.facts.PullSecret}}
 	}
@@ -105,6 +103,7 @@ func (p *pod) build(storage *storage) {
 		}
 	}
 	p.shareNamespaces()
+	p.allowFailover()
 	p.annotate()
 }
 
@@ -268,6 +267,9 @@ func (p *pod) workload() Workload {
 	}
 	// With the policy Failed, a pod has ended before its successor opens the same data.
 	spec := batchv1.JobSpec{BackoffLimit: &restarts, PodReplacementPolicy: new(batchv1.Failed), Template: p.template}
+	if p.leavesLostNode() && policy == corev1.RestartPolicyOnFailure { // a pod on a lost node never ends
+		spec.PodReplacementPolicy = new(batchv1.TerminatingOrFailed)
+	}
 	if n := p.replicas(); n != 1 {
 		spec.Parallelism = &n
 		spec.Completions = new(max(n, 1))

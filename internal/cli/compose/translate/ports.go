@@ -50,7 +50,7 @@ func OnAllAddresses(p corev1.ContainerPort) bool {
 	return p.HostIP == "" || net.ParseIP(p.HostIP).IsUnspecified()
 }
 
-// publishPorts gives the pods their host ports: first the ports that the file names, and then chosen ports.
+// publishPorts gives the pods their host ports or load balancers: first the ports that the file names, and then chosen ports.
 func publishPorts(t *translation, pods []*pod) {
 	var wanted, taken []hostPort
 	for _, p := range pods {
@@ -84,11 +84,14 @@ func publishPorts(t *translation, pods []*pod) {
 	for _, p := range pods {
 		// The node serves the host ports of regular containers. All containers of a pod have one network.
 		c := &p.spec.Containers[0]
+		var own []corev1.ContainerPort
 		for _, h := range filter(taken, func(h hostPort) bool { return h.pod == p }) {
-			c.Ports = append(c.Ports, h.ContainerPort)
+			own = append(own, h.ContainerPort)
 		}
+		c.Ports = append(c.Ports, filter(own, func(port corev1.ContainerPort) bool { return !p.balanced(port) })...)
+		p.addLoadBalancer(filter(own, p.balanced))
 		// Only the node reaches a port on its loopback address, and the node needs no rule.
-		if open := filter(c.Ports, func(p corev1.ContainerPort) bool { return !net.ParseIP(p.HostIP).IsLoopback() }); len(open) > 0 {
+		if open := filter(own, func(p corev1.ContainerPort) bool { return !net.ParseIP(p.HostIP).IsLoopback() }); len(open) > 0 {
 			rule := networkingv1.NetworkPolicyIngressRule{Ports: ranges(open)}
 			p.addPolicy("published", networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{rule}})
 		}
@@ -114,11 +117,14 @@ func (p *pod) wantedPorts() []hostPort {
 			r.warn("ports", "ignored, because the service has no network that leads outside", "")
 		case !ok:
 			r.refuse("ports", fmt.Sprintf("%s:%d/%s is invalid", config.Published, config.Target, config.Protocol), "correct it")
+		case p.balanced(port):
+			out = append(out, hostPort{port, p})
 		case p.replicas() > 1 && (port.HostPort == 0 || strings.Contains(config.Published, "-")):
 			r.warn("ports", "ignored, because replicas cannot have host ports", "route requests to them with Traefik's labels")
 		case p.replicas() > 1:
 			r.refuse("ports", "replicas cannot share the host port "+config.Published, "route requests to them with Traefik's labels")
 		default:
+			p.checkHostAddress(r, port)
 			out = append(out, hostPort{port, p})
 		}
 	}

@@ -97,13 +97,17 @@ func (s *storage) addClaim(source, name string, c Claim) Claim {
 			c.Sized = true
 		}
 	}
+	class := claims.LocalClass
+	if s.facts.Replicated {
+		class = claims.ReplicatedClass
+	}
 	c.Object = &corev1.PersistentVolumeClaim{
 		TypeMeta:   core("PersistentVolumeClaim"),
 		ObjectMeta: s.meta(name),
 		Spec: corev1.PersistentVolumeClaimSpec{
 			AccessModes:      []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce},
 			Resources:        corev1.VolumeResourceRequirements{Requests: corev1.ResourceList{corev1.ResourceStorage: size}},
-			StorageClassName: new(claims.LocalClass),
+			StorageClassName: &class,
 		},
 	}
 	c.Object.Annotations = map[string]string{SourceAnnotation: source, claims.Grow: "true"}
@@ -118,7 +122,8 @@ func (s *storage) fillable(name string) bool {
 		return true
 	}
 	class := *cmp.Or(c.Spec.StorageClassName, new(claims.LocalClass))
-	return (class == claims.LocalClass || class == claims.LocalPathClass) && !slices.Contains(c.Spec.AccessModes, corev1.ReadWriteMany)
+	builtIn := class == claims.LocalClass || class == claims.LocalPathClass || class == claims.ReplicatedClass
+	return builtIn && !slices.Contains(c.Spec.AccessModes, corev1.ReadWriteMany)
 }
 
 func (s *storage) checkSizes() {

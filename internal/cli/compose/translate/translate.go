@@ -54,6 +54,9 @@ type translation struct {
 func Project(p *project.Project, f Facts) *Result {
 	f.Namespace = cmp.Or(f.Namespace, Namespace(p.Name))
 	f.ClusterDomain = cmp.Or(f.ClusterDomain, "cluster.local")
+	if f.Replicated {
+		f.NodeAddress = "" // a pod that has moved would still use it
+	}
 	t := &translation{
 		project:  p,
 		facts:    f,
@@ -85,6 +88,7 @@ func Project(p *project.Project, f Facts) *Result {
 		t.out.Workloads = append(t.out.Workloads, pod.workload())
 	}
 	storage.checkSizes()
+	t.refuseHostPaths()
 	refusals, warnings := keys.Check(t.used)
 	t.out.Refusals = sorted(append(refusals, t.out.Refusals...))
 	t.out.Warnings = sorted(append(warnings, t.out.Warnings...))

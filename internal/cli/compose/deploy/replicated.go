@@ -1,0 +1,197 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+func (p *plan) replicated() bool { return *p.options.Replicated }
+
+// chooseNodes chooses the project's node. While the node of a replicated project is away, another node stands in, and the
+// pods' templates stay the same.
+func (p *plan) chooseNodes(ctx context.Context) (err error) {
+	p.home = cmp.Or(p.options.Node, p.record.Node)
+	p.node, err = p.chooseNode(ctx, p.state, p.options.Node)
+	standsIn := p.replicated() && p.record.Replicated && p.options.Node == ""
+	if err != nil && !standsIn {
+		return err
+	}
+	architecture := p.record.Architecture
+	if err == nil {
+		architecture = p.node.Status.NodeInfo.Architecture
+		p.home = p.node.Name
+		p.candidates = []*corev1.Node{p.node}
+	}
+	if !p.replicated() {
+		return nil
+	}
+	list, err := p.Kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return err
+	}
+	for i := range list.Items {
+		if n := &list.Items[i]; n.Name != p.home && takesPods(n) && n.Status.NodeInfo.Architecture == architecture {
+			p.candidates = append(p.candidates, n)
+		}
+	}
+	if len(p.candidates) == 0 {
+		return fmt.Errorf("neither node %s nor another node with the architecture %s is ready: see `wherry status`", p.home, architecture)
+	}
+	p.node = p.candidates[0]
+	return nil
+}
+
+func (p *plan) candidateNames() []string {
+	var names []string
+	for _, n := range p.candidates {
+		names = append(names, n.Name)
+	}
+	return names
+}
+
+// clusterSettings returns the cluster's settings, and reports whether their ConfigMap exists.
+func (p *Project) clusterSettings(ctx context.Context) (settings.Settings, bool, error) {
+	stored, err := optional(p.Kube.CoreV1().ConfigMaps(settings.Key.Namespace).Get(ctx, settings.Key.Name, metav1.GetOptions{}))
+	return settings.Of(cmp.Or(stored, &corev1.ConfigMap{})), stored != nil, err
+}
+
+// checkSwitch refuses to change --replicated for only some of the services, because the record has a single value.
+func (p *plan) checkSwitch() {
+	if p.replicated() != p.record.Replicated && (p.options.NoRecreate || len(p.options.Services) > 0) && len(p.workloads) > 0 {
+		p.refusals.add("--replicated applies to the whole project: name no services, and leave --no-recreate out")
+	}
+}
+
+// checkCopies refuses a claim of a replicated project that would keep the project on a single node.
+func (p *plan) checkCopies(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
+	pv, err := p.volumeOf(ctx, claim)
+	switch {
+	case err != nil:
+		return err
+	case pv == nil && claims.ClassOf(claim) == claims.LocalClass:
+		p.refusals.add("claim %s has no volume yet, and would get a single copy: remove it with `wherry -n %s delete pvc %[1]s`, "+
+			"and pass --empty=%[1]s", claim.Name, p.Namespace)
+	case pv != nil && claims.LocalNode(pv) != "" && !claims.Replicated(pv):
+		p.refusals.add("claim %s has a single copy, on node %s: run `wherry compose down` and "+
+			"`wherry -n %s volume replicate %[1]s` first", claim.Name, claims.LocalNode(pv), p.Namespace)
+	}
+	return nil
+}
+
+// checkHolders refuses new replicated claims unless two nodes can hold their bytes.
+func (p *plan) checkHolders(needed int64, used map[string]int64) {
+	var reasons []string
+	for _, n := range p.candidates {
+		why := claims.ReplicaRefusal(n)
+		if room, known := claims.LocalRoom(n, used[n.Name]); why == "" && known && room < needed {
+			why = fmt.Sprintf("only %v are left for volumes: let the claims start smaller, such as with `--size 1Gi`", quantity(room))
+		}
+		if why != "" {
+			reasons = append(reasons, "node "+n.Name+": "+why)
+		}
+	}
+	switch able := len(p.candidates) - len(reasons); {
+	case len(p.candidates) < 2:
+		p.refusals.add("replicated claims need two ready nodes with the architecture %s, and there is only %s: add a node, "+
+			"or pass --replicated=false", p.node.Status.NodeInfo.Architecture, p.node.Name)
+	case able < 2:
+		p.refusals.add("replicated claims need two nodes that can hold %v; %s", quantity(needed), strings.Join(reasons, "; "))
+	case len(reasons) > 0 && strings.HasPrefix(reasons[0], "node "+p.node.Name+":"):
+		p.refusals.add("%s; or choose another node with --node", reasons[0])
+	}
+}
+
+// giveUpLost removes a deleted pod of a replicated project if the pod has no data and its node is lost. The pod would otherwise
+// hold up every change of its service until the node returns.
+func (p *Project) giveUpLost(ctx context.Context, pod *corev1.Pod) error {
+	forced := ptr.Deref(pod.DeletionGracePeriodSeconds, 1) == 0
+	if !p.owns(pod) || !podstate.Terminating(pod) || forced || pod.Spec.NodeName == "" {
+		return nil
+	}
+	if translate.PreferredNode(&pod.Spec) == "" || translate.HasData(&pod.Spec) {
+		return nil
+	}
+	node, err := optional(p.Kube.CoreV1().Nodes().Get(ctx, pod.Spec.NodeName, metav1.GetOptions{}))
+	unreachable := func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeUnreachable }
+	if node == nil || err != nil || !slices.ContainsFunc(node.Spec.Taints, unreachable) {
+		return err
+	}
+	return unlessGone(p.Kube.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
+		GracePeriodSeconds: new(int64(0)),
+		Preconditions:      metav1.NewUIDPreconditions(string(pod.UID)),
+	}))
+}
+
+func isLoadBalancer(s *corev1.Service) bool { return s.Spec.Type == corev1.ServiceTypeLoadBalancer }
+
+// balancedPorts returns the ports that the selected services publish by load balancers.
+func (p *plan) balancedPorts() []publishedPort {
+	var ports []publishedPort
+	for _, w := range p.result.Workloads {
+		for _, o := range w.Support {
+			if s, ok := o.(*corev1.Service); ok && isLoadBalancer(s) && !p.runsOneOff(w) {
+				for _, port := range s.Spec.Ports {
+					onNodes := corev1.ContainerPort{HostPort: port.Port, Protocol: port.Protocol}
+					ports = append(ports, publishedPort{onNodes, w.Services[0].Name})
+				}
+			}
+		}
+	}
+	return ports
+}
+
+// checkLoadBalancers checks the ports that the project's load balancers need on the nodes.
+func (p *plan) checkLoadBalancers(ctx context.Context) error {
+	ports := p.balancedPorts()
+	if len(ports) == 0 || p.addressPool || p.foreignBalancers {
+		return nil
+	}
+	p.warnings = append(p.warnings, "the published ports are open on all nodes' addresses; for an address that survives its machine, "+
+		"set load-balancer-addresses in the cluster's settings, and repeat this command")
+	return p.checkServicePorts(ctx, ports)
+}
+
+// loadBalancers returns the addresses and ports of a replicated project's load balancers, by workload, in the format of `ps`.
+func (p *Project) loadBalancers(ctx context.Context, s *state) (map[string][]string, error) {
+	if !s.record.Replicated {
+		return nil, nil
+	}
+	list, err := p.Kube.CoreV1().Services(p.Namespace).List(ctx, metav1.ListOptions{})
+	if err != nil {
+		return nil, err
+	}
+	all := map[string][]string{}
+	for i := range list.Items {
+		service := &list.Items[i]
+		if !p.owns(service) || !isLoadBalancer(service) {
+			continue
+		}
+		at := slices.Clone(service.Status.LoadBalancer.Ingress)
+		if len(at) == 0 {
+			at = append(at, corev1.LoadBalancerIngress{Hostname: "<pending>"})
+		}
+		name := service.Labels[translate.ServiceLabel]
+		for _, port := range service.Spec.Ports {
+			for _, a := range at {
+				from := net.JoinHostPort(cmp.Or(a.IP, a.Hostname), strconv.Itoa(int(port.Port)))
+				to := port.TargetPort.String() + "/" + strings.ToLower(string(port.Protocol))
+				all[name] = append(all[name], from+"->"+to)
+			}
+		}
+	}
+	return all, nil
+}
