@@ -226,8 +226,9 @@ func (k kubelet) reportNode(ctx context.Context) error {
 		corev1.ResourceMemory: resource.MustParse("8Gi"),
 		corev1.ResourcePods:   resource.MustParse("110"),
 	}
+	annotations := map[string]string{claims.LocalCapacity: "9000000000", claims.ReplicaSupport: claims.ReplicasSupported}
 	return k.api.ReportNode(ctx, &corev1.Node{
-		ObjectMeta: metav1.ObjectMeta{Name: k.name, Annotations: map[string]string{claims.LocalCapacity: "9000000000"}},
+		ObjectMeta: metav1.ObjectMeta{Name: k.name, Annotations: annotations},
 		Status: corev1.NodeStatus{
 			Capacity:    capacity,
 			Allocatable: capacity,

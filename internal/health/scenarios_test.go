@@ -23,7 +23,7 @@ import (
 func scenarios() []scenario {
 	return slices.Concat(
 		memberScenarios(), nodeScenarios(), podScenarios(), workloadScenarios(), rollbackScenarios(),
-		networkScenarios(), gatewayScenarios(), storageScenarios(), snapshotScenarios(), otherScenarios(),
+		networkScenarios(), gatewayScenarios(), storageScenarios(), snapshotScenarios(), replicaScenarios(), otherScenarios(),
 	)
 }
 

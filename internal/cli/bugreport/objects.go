@@ -18,7 +18,8 @@ import (
 var harmlessProblem = listed(`MemberLost, MemberDiskFull, MemberDiskSlow, MemberConfigInvalid, TwoMembers, NoMajority, NoLeader
 	UpgradeUnfinished, NodeLost, NodeNotReady, NoNodes, NodeCordoned, DiskPressure, MemoryPressure, PIDPressure, DiskUnwritable
 	VolumeDirMissing, VolumeDirFull, ClockSkew, CrashLoop, OutOfMemory, MissingConfig, MissingClaim, Unschedulable
-	WaitingForService, RolledBack, ScaledToZero, NoEndpoints, ClaimLost, ClaimArriving, NoBackups, StuckTerminating`)
+	WaitingForService, RolledBack, ScaledToZero, NoEndpoints, ClaimLost, ClaimArriving, NoBackups, StuckTerminating
+	NoFailover`)
 
 // formatStatus returns the status without remedies, and without the lines of logs that `wherry status` fetches.
 func formatStatus(status *wherryv1.GetStatusResponse) string {

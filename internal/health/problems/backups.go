@@ -15,7 +15,7 @@ import (
 
 // checkBackups reports the problems that the catalog of backups records, or that backups are not set up.
 func checkBackups(s *search) {
-	catalog, err := backupcatalog.Load(s.snap)
+	catalog, err := s.catalog()
 	if err != nil {
 		s.add(&Finding{
 			Key:    clusterKey,

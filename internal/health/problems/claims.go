@@ -84,6 +84,10 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 		}
 		f.suggest("Wait for the end, or check the driver of its class", wherry(key, "describe pvc/%s", c.Name))
 		f.Quiet = s.recent(f.Since, restorePatience)
+	case e.Type == corev1.EventTypeWarning && claims.Replicates(class) && claims.LocalRefusal(class, c) == "":
+		f.Cause = "it gets no replicated volume"
+		f.quote(e)
+		f.suggest(secondNodeRemedy(s, key))
 	case e.Type == corev1.EventTypeWarning:
 		f.Cause = "it gets no volume"
 		f.quote(e)
@@ -160,7 +164,12 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 	restoreEvent := s.event(c, "RestoreFailed")
 	transfer := claims.TransferOf(v)
 	transferFails := transfer.Active() && transfer.Problem != ""
+	replica := replicaFinding(s, key, c, v)
+	if replica != nil {
+		s.add(replica)
+	}
 	switch {
+	case replica != nil && replica.Aspect == aspectWorking:
 	case nodeDown != nil:
 		s.add(&Finding{
 			Key:    key,

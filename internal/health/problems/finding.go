@@ -84,14 +84,16 @@ const (
 	aspectVolumes   Aspect = "volumes"
 
 	// Of the cluster.
-	aspectMembers Aspect = "members"
-	aspectNodes   Aspect = "nodes"
-	aspectUpgrade Aspect = "upgrade"
+	aspectFailover Aspect = "failover"
+	aspectMembers  Aspect = "members"
+	aspectNodes    Aspect = "nodes"
+	aspectUpgrade  Aspect = "upgrade"
 
 	// Of claims. The cluster's state has backups too, and nodes have space for claims.
 	aspectBackup    Aspect = "backup"
 	aspectDrill     Aspect = "drill"
 	aspectGrowth    Aspect = "growth"
+	aspectReplica   Aspect = "replica"
 	aspectRetention Aspect = "retention"
 	aspectSpace     Aspect = "space"
 
@@ -115,6 +117,7 @@ const (
 	reasonClaimDamaged  = "ClaimDamaged"
 	reasonCrashLoop     = "CrashLoop"
 	reasonInvalidConfig = "InvalidConfig"
+	reasonNodeLost      = "NodeLost"
 	reasonNotStarting   = "NotStarting"
 	reasonNotReady      = "NotReady"
 	reasonPodsRefused   = "PodsRefused"

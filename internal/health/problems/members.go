@@ -154,7 +154,7 @@ func checkMemberCount(s *search) {
 		f.Cause = "it has two members, and stops if either fails"
 		f.Advice = "With only two machines, make one the standby: `wherry cluster members demote " + voters[1].Name + "`. " +
 			"Otherwise join a third member, on a small device with `--control-only --lead last`"
-		f.Remedy = "wherry cluster token create --role control --print-join-command"
+		f.Remedy = joinMember
 	}
 	s.add(f)
 }

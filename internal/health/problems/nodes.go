@@ -39,7 +39,7 @@ func checkNodes(s *search) {
 func awaitedNode(n *corev1.Node) *Finding {
 	return &Finding{
 		Key:    nodeKey(n.Name),
-		Reason: "NodeLost",
+		Reason: reasonNodeLost,
 		Cause:  "it has not returned since the cluster was restored",
 		Advice: "To do without it, run `wherry cluster nodes remove " + n.Name + "`. " +
 			"Otherwise join a machine in its place",
@@ -52,7 +52,7 @@ func awaitedNode(n *corev1.Node) *Finding {
 func revokedNode(n *corev1.Node) *Finding {
 	return &Finding{
 		Key:    nodeKey(n.Name),
-		Reason: "NodeLost",
+		Reason: reasonNodeLost,
 		Since:  readyCondition(n).LastTransitionTime.Time,
 		Cause:  "it is out of service since the standby took over from its machine",
 		Advice: "If it is lost for good, run `wherry cluster nodes remove " + n.Name + "`. Otherwise run " +
@@ -79,7 +79,7 @@ func downNode(s *search, n *corev1.Node) *Finding {
 	}
 	return &Finding{
 		Key:    nodeKey(n.Name),
-		Reason: "NodeLost",
+		Reason: reasonNodeLost,
 		Since:  since,
 		Cause:  "it does not answer: the machine is off or cut off, or noded has stopped",
 		Advice: "If it is lost for good, run `wherry cluster nodes remove " + n.Name + "`. " +

@@ -24,8 +24,10 @@ import (
 // rules lists all rules. A rule may refer to the findings of earlier rules, so causes precede consequences.
 var rules = []func(*search){
 	checkNodes,
+	nameOnlyCopies,
 	checkMembers,
 	checkMemberCount,
+	checkFailover,
 	checkClocks,
 	checkUpgrade,
 	checkClaims,

@@ -38,8 +38,11 @@ func wherry(object api.Key, format string, args ...string) string {
 	return "wherry -n " + object.Namespace + " " + shell(format, args...)
 }
 
-// joinNode is the remedy for a missing node.
-const joinNode = "wherry cluster token create --role node --print-join-command"
+// The remedies for a missing node and a missing member.
+const (
+	joinNode   = "wherry cluster token create --role node --print-join-command"
+	joinMember = "wherry cluster token create --role control --print-join-command"
+)
 
 // target returns an object as an argument of wherry, such as "pvc/data".
 func target(object api.Key) string {

@@ -31,6 +31,8 @@ type search struct {
 	allNodes []*corev1.Node
 	// recovery is empty unless the cluster is being restored from its repository.
 	recovery backupcatalog.Recovery
+	// catalog reads the catalog of backups at its first call.
+	catalog func() (*backupcatalog.Catalog, error)
 	// events reads the Events at its first call. Most searches in a healthy cluster need none.
 	events func() eventIndex
 	// templates has the workloads that the rules have visited, by namespace.
@@ -75,6 +77,7 @@ func newSearch(snap *store.Snapshot, facts Facts, now time.Time) *search {
 		},
 		snap:      snap,
 		now:       now,
+		catalog:   sync.OnceValues(func() (*backupcatalog.Catalog, error) { return backupcatalog.Load(snap) }),
 		events:    sync.OnceValue(func() eventIndex { return indexEvents(snap) }),
 		templates: map[string][]template{},
 		kinds:     sync.OnceValue(func() map[schema.GroupKind]*api.Kind { return storedKinds(snap) }),

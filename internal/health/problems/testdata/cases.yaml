@@ -263,6 +263,24 @@ fine after a move was given up:
   volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Move","state":"Failed","problem":"no space"}'}}}
 claim whose volume was deleted: {volume: null, claim: {status: {phase: Lost}}}
 claim on a removed node: {n1: null, pod: *pending}
+replicated claim whose secondary does not synchronize:
+  facts: &three {members: [*c1, *c2, {name: c3, voter: true, answers: true, version: v1}]}
+  volume: &stale {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","reports":{"n2":{"complete":true}}}'}}}
+  claim: {status: {conditions: [&degraded {type: Replicated, lastTransitionTime: *earlier, reason: Degraded, message: "Node n2 does not synchronize."}]}}
+replicated claim that stays suspended:
+  facts: *three
+  volume: &inSync {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","inSync":true}'}}}
+  claim: {status: {conditions: [{<<: *degraded, reason: Suspended, message: "Node n1 has lost its link to the other copy."}]}}
+replicated claim whose only current copy has failed:
+  facts: *three
+  volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","failed":true,"reports":{"n2":{"complete":true}}}'}}}
+  claim: {status: {conditions: [{<<: *degraded, reason: Waiting}]}}
+replicated claim with one member: {volume: *inSync}
+fine with a replicated claim: {facts: *three, volume: *inSync, claim: {status: {conditions: [{<<: *degraded, reason: InSync}]}}}
+fine while a replicated claim begins to synchronize:
+  facts: *three
+  volume: *stale
+  claim: {status: {conditions: [{<<: *degraded, reason: Syncing, lastTransitionTime: "2030-01-01T11:59:00Z"}]}}
 backups not set up: {settings: null}
 backup of a claim failed:
   settings: null

@@ -177,3 +177,48 @@ claim names the retained volume of another namespace:
   volume: {spec: {persistentVolumeReclaimPolicy: Retain, claimRef: {namespace: other, uid: former}}}
 claim is being restored: {recovery: {volumes: [v]}}
 backups are not wanted for the namespace: {settings: null, namespace: {metadata: {annotations: {wherry.dev/backup-schedule: never}}}}
+
+node lost with the only copies of many claims:
+  like: node lost
+  settings: null
+  series: {state: &recent {backup: {succeeded: "2030-01-01T09:00:00Z"}}, claim: *recent}
+  ingress: null
+  claim a: {kind: PersistentVolumeClaim, metadata: {name: a}, spec: {volumeName: a}, status: {phase: Bound}}
+  volume a: {kind: PersistentVolume, metadata: {name: a, creationTimestamp: "2030-01-01T11:59:00Z"}, spec: {<<: &onN1 {csi: {driver: local.wherry.dev}, nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [n1]}]}]}}}, claimRef: {namespace: shop, name: a, uid: PersistentVolumeClaim/a}}}
+  claim b: {kind: PersistentVolumeClaim, metadata: {name: b}, spec: {volumeName: b}, status: {phase: Bound}}
+  volume b: {kind: PersistentVolume, metadata: {name: b, creationTimestamp: "2030-01-01T11:59:00Z"}, spec: {<<: *onN1, claimRef: {namespace: shop, name: b, uid: PersistentVolumeClaim/b}}}
+  claim c: {kind: PersistentVolumeClaim, metadata: {name: c}, spec: {volumeName: c}, status: {phase: Bound}}
+  volume c: {kind: PersistentVolume, metadata: {name: c, creationTimestamp: "2030-01-01T11:59:00Z"}, spec: {<<: *onN1, claimRef: {namespace: shop, name: c, uid: PersistentVolumeClaim/c}}}
+  claim d: {kind: PersistentVolumeClaim, metadata: {name: d}, spec: {volumeName: d}, status: {phase: Bound}}
+  volume d: {kind: PersistentVolume, metadata: {name: d, creationTimestamp: "2030-01-01T11:59:00Z"}, spec: {<<: *onN1, claimRef: {namespace: shop, name: d, uid: PersistentVolumeClaim/d}}}
+node lost with the only copy of a claim that has a backup: {like: node lost, settings: null, series: {state: *recent, claim: *recent}}
+replicated claim that fails over:
+  like: replicated claim that stays suspended
+  n1: &off {status: {conditions: [{type: Ready, status: Unknown, lastTransitionTime: "2030-01-01T11:50:00Z"}]}}
+replicated claim that cannot fail over:
+  like: replicated claim that stays suspended
+  n1: *off
+  claim: &waiting {status: {conditions: [{type: Replicated, reason: Waiting, lastTransitionTime: "2030-01-01T11:50:00Z", message: "Pod web-1-a cannot run on node n2."}]}}
+replicated claim whose secondary is lost: {like: replicated claim whose secondary does not synchronize, n2: *off}
+replicated claim whose secondary has left: {like: replicated claim whose secondary does not synchronize, n2: null}
+replicated claim whose primary is lost: {like: replicated claim whose secondary does not synchronize, n1: *off, claim: *waiting}
+replicated claim whose primary has left: {like: replicated claim whose secondary does not synchronize, n1: null, claim: *waiting}
+replicated claim whose nodes are both lost: {like: replicated claim whose secondary does not synchronize, n1: *off, n2: *off, claim: *waiting}
+replicated claim whose second copy is incomplete:
+  like: replicated claim whose only current copy has failed
+  volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","failed":true}'}}}
+replicated claim that is being restored:
+  like: replicated claim that stays suspended
+  volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Restore","state":"Restoring"}'}}}
+replicated claim after a takeover:
+  like: replicated claim whose only current copy has failed
+  n1: *off
+  volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","inSync":true,"unverified":9,"secondaryVerified":true}'}}}
+replicated claim that synchronizes for long:
+  like: replicated claim whose secondary does not synchronize
+  claim: {status: {conditions: [{type: Replicated, reason: Syncing, lastTransitionTime: "2030-01-01T11:50:00Z", message: "40 % are done."}]}}
+replicated claim without a second node:
+  class: {parameters: {replicas: "2"}}
+  claim: {spec: {volumeName: null}, status: null}
+  n2: null
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning, reason: ProvisioningFailed, message: the cluster has one node, lastTimestamp: "2030-01-01T11:57:00Z"}

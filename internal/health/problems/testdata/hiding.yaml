@@ -7,14 +7,23 @@
   shown: [NodeLost, NodeNotReady, NoNodes, ClaimLost]
   hidden: [ClockSkew, DiskPressure, DiskUnwritable, MemoryPressure, PIDPressure, VolumeDirFull, VolumeDirMissing, NodeLost]
 - why: A claim is in one state at a time, and its backups need its data.
-  shown: &claimDown [NodeLost, NoNodes, VolumeDirMissing, ClaimLost, ClaimPending, MissingClaim, RestoreFailed, TransferFailed]
-  hidden: [ClaimCannotGrow, ClaimDamaged, ClaimFull, ClaimLost, RestoreFailed, TransferFailed, BackupFailed, DrillFailed, NoBackups]
+  shown: &claimDown [NodeLost, NoNodes, VolumeDirMissing, ClaimLost, ClaimPending, MissingClaim, RestoreFailed, TransferFailed,
+    ClaimSuspended, ClaimWaiting]
+  hidden: [ClaimCannotGrow, ClaimDamaged, ClaimFull, ClaimLost, RestoreFailed, TransferFailed, BackupFailed, DrillFailed, NoBackups,
+    ClaimDegraded, ClaimSuspended, NoFailover]
 - why: A pod without its claim does not get as far as its containers.
   shown: *claimDown
   hidden: [CrashLoop, ImagePull, InvalidConfig, MissingConfig, NodeCordoned, NotReady, NotStarting, OutOfMemory, Unschedulable, WaitingForService]
 - why: A claim that is being deleted has only that problem.
   shown: [StuckTerminating]
-  hidden: [ClaimCannotGrow, ClaimDamaged, ClaimLost, ClaimPending, NoBackups, RestoreFailed, TransferFailed]
+  hidden: [ClaimCannotGrow, ClaimDamaged, ClaimLost, ClaimPending, NoBackups, RestoreFailed, TransferFailed,
+    ClaimDegraded, ClaimSuspended, ClaimWaiting, NoFailover]
+- why: The copies of a replicated claim wait for their nodes.
+  shown: [NodeLost, NodeNotReady]
+  hidden: [ClaimDegraded, ClaimSuspended, ClaimWaiting]
+- why: The first case has three members, and two members are a problem with the same remedy.
+  shown: [MemberLost, TwoMembers]
+  hidden: [NoFailover]
 - why: Programs fail, and volumes get errors, if they cannot write.
   shown: [ClaimDamaged, ClaimFull, DiskUnwritable]
   hidden: [ClaimDamaged, CrashLoop, InvalidConfig, NotReady, NotStarting, Unschedulable]
