@@ -50,7 +50,7 @@ func (c replicatedClaim) finding(reason, cause string) *Finding {
 
 // quote adds the condition's message, which names nodes, to the cause.
 func (c replicatedClaim) quote(f *Finding) {
-	f.refine(f.Cause+". "+strings.TrimSuffix(c.condition.Message, "."), c.volume)
+	f.refine(f.Cause+". "+c.condition.Message, c.volume)
 }
 
 // down returns why a node or its disk for volumes is not available, or nil.

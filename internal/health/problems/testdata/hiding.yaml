@@ -10,7 +10,7 @@
   shown: &claimDown [NodeLost, NoNodes, VolumeDirMissing, ClaimLost, ClaimPending, MissingClaim, RestoreFailed, TransferFailed,
     ClaimSuspended, ClaimWaiting]
   hidden: [ClaimCannotGrow, ClaimDamaged, ClaimFull, ClaimLost, RestoreFailed, TransferFailed, BackupFailed, DrillFailed, NoBackups,
-    ClaimDegraded, ClaimSuspended, NoFailover]
+    ClaimDegraded, ClaimSuspended, ClaimWaiting, NoFailover]
 - why: A pod without its claim does not get as far as its containers.
   shown: *claimDown
   hidden: [CrashLoop, ImagePull, InvalidConfig, MissingConfig, NodeCordoned, NotReady, NotStarting, OutOfMemory, Unschedulable, WaitingForService]
@@ -19,8 +19,8 @@
   hidden: [ClaimCannotGrow, ClaimDamaged, ClaimLost, ClaimPending, NoBackups, RestoreFailed, TransferFailed,
     ClaimDegraded, ClaimSuspended, ClaimWaiting, NoFailover]
 - why: The copies of a replicated claim wait for their nodes.
-  shown: [NodeLost, NodeNotReady]
-  hidden: [ClaimDegraded, ClaimSuspended, ClaimWaiting]
+  shown: [NodeNotReady]
+  hidden: [ClaimDegraded, ClaimSuspended]
 - why: The first case has three members, and two members are a problem with the same remedy.
   shown: [MemberLost, TwoMembers]
   hidden: [NoFailover]
