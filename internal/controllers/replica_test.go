@@ -113,6 +113,21 @@ func TestPodLeavesAFormerPrimaryThatIsReady(t *testing.T) {
 	}
 }
 
+// The successor of a pod gets new ephemeral claims, so these tie it to no node.
+func TestEphemeralClaimHoldsUpNoFailOver(t *testing.T) {
+	withReplicas(t, 2, func(w *replicaWorld) {
+		w.claim("data", "storageClassName: replicated")
+		spec := strings.Replace(appTemplate("app", "", "data"), "volumes: [", `volumes: [{name: scratch, ephemeral: {volumeClaimTemplate:
+{spec: {storageClassName: local, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}}}, `, 1)
+		w.make(&appsv1.StatefulSet{}, `{metadata: {name: app, namespace: default}, spec: {`+spec+`}}`)
+		w.run(20 * time.Second)
+		w.wantServing("app", "n1")
+		w.powerOff("n1")
+		w.run(25 * time.Second)
+		w.wantServing("app", "n2")
+	})
+}
+
 // TestPrimaryStartsIfNothingTakesOver covers the cases in which a rebooted primary would otherwise wait for ever.
 func TestPrimaryStartsIfNothingTakesOver(t *testing.T) {
 	withReplicas(t, 2, func(w *replicaWorld) {

@@ -73,7 +73,7 @@ func (w *world) outage(v *volume) string {
 		return fmt.Sprintf("Node %s is not ready.", v.Primary)
 	case v.broken():
 		return fmt.Sprintf("The disk of node %s has failed.", v.Primary)
-	case !report.Promoted && report.Problem != "":
+	case v.demoted() && report.Problem != "":
 		return fmt.Sprintf("Node %s cannot start the volume: %s.", v.Primary, strings.TrimSuffix(report.Problem, "."))
 	case v.demoted() && v.InSync && v.Declined != v.Epoch:
 		return fmt.Sprintf("Node %s has stopped the volume.", v.Primary)

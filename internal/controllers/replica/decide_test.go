@@ -232,8 +232,10 @@ func TestState(t *testing.T) {
 			"a pod tolerates the unreachable node for ever. Bring node a back, or remove that cause."},
 		{"no Promote", []edit{lost("a"), wanted, declined}, 0, "Waiting: Node a is not ready. The volume cannot fail over: " +
 			"node b does not take over (see the log of its noded). Bring node a back, or remove that cause."},
-		{"no modules", []edit{degraded, reports("a", claims.Report{Problem: "no drbd"})}, 0,
+		{"no modules", []edit{degraded, reports("a", claims.Report{Epoch: 7, Problem: "no drbd"})}, 0,
 			"Waiting: Node a cannot start the volume: no drbd. The copy on node b may lack the last writes. Repair node a, or: " + promote},
+		{"a problem before Promote", []edit{degraded, lost("b"), reports("a", claims.Report{Epoch: 6, Problem: "no link"})}, 0,
+			alone + ": node b is not ready. After 15 minutes, another node gets a copy."},
 		{"restored", []edit{restored, lost("a")}, 0,
 			"Waiting: The control plane was restored, and waits for an answer from a and b. If a node is gone for good: " + promote},
 	})

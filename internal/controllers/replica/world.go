@@ -54,7 +54,7 @@ type pod struct {
 	*corev1.Pod
 	volumes []*volume
 	rules   placement.Rules
-	// fixed has the node affinities of the pod's other volumes, one for each claim.
+	// fixed has the node affinities of the pod's other volumes, one for each claim that a successor would use too.
 	fixed []placement.Rules
 	// pinned means that the pod's template sets nodeName, so that a successor gets the same node.
 	pinned bool
@@ -132,6 +132,9 @@ func linkPod(s *store.Snapshot, object *corev1.Pod, volumes map[string]*volume) 
 		if v := volumes[u.Claim]; v != nil {
 			p.volumes = append(p.volumes, v)
 			v.pods = append(v.pods, p)
+			continue
+		}
+		if u.Ephemeral {
 			continue
 		}
 		var rules placement.Rules
