@@ -77,6 +77,7 @@ func (w *world) shell(script, edit string) (stdout string, err error) {
 		"TMPDIR=" + w.home,
 		"PATH=" + bin + ":" + os.Getenv("PATH"),
 		"KUBECONFIG=kubeconfig",
+		"GORACE=atexit_sleep_ms=0", // by default, the race detector delays each successful exit by a second
 		"KUBE_EDITOR=sed -i -f edit",
 	}
 	var out, errOut strings.Builder

@@ -197,7 +197,10 @@ func (w *world) apply(manifests ...string) {
 		var fields map[string]any
 		var meta metav1.PartialObjectMetadata
 		text := []byte(strings.ReplaceAll(manifest, "\t", " "))
-		check(errors.Join(yaml.Unmarshal(text, &fields), yaml.Unmarshal(text, &meta)))
+		if !json.Valid(text) { // definitions are large, and YAML's parser is slow
+			text = must(yaml.YAMLToJSON(text))
+		}
+		check(errors.Join(json.Unmarshal(text, &fields), json.Unmarshal(text, &meta)))
 		kind := kindNamed(meta.Kind)
 		fields["apiVersion"] = kind.APIVersion()
 		if kind.Namespaced && meta.Namespace == "" {

@@ -220,7 +220,10 @@ func hashOf(text []byte) string {
 
 func compress(b []byte) ([]byte, error) {
 	var out bytes.Buffer
-	w := gzip.NewWriter(&out)
+	w, err := gzip.NewWriterLevel(&out, gzip.BestSpeed) // the first client waits for all documents
+	if err != nil {
+		return nil, fmt.Errorf("compress: %w", err)
+	}
 	if _, err := w.Write(b); err != nil {
 		return nil, fmt.Errorf("compress: %w", err)
 	}
