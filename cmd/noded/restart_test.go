@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -181,12 +180,11 @@ func TestRevokedNode(t *testing.T) {
 	c.revoked = true
 	c.start()
 	c.eventually(func() error {
-		if !c.node.Link.Connected() {
-			return errors.New("the node has no session")
+		if !c.node.Link.Synced() {
+			return errors.New("the node has received no assignment")
 		}
 		return c.runsNothing()
 	})
-	time.Sleep(time.Second) // for the assignment
 	if pods := c.node.Pods(); len(pods) != 0 {
 		t.Errorf("the node has accepted %d pods", len(pods))
 	}

@@ -205,6 +205,13 @@ func (l *Link) update(ctx context.Context, addresses []string, all bool) {
 	}
 }
 
+// Synced reports whether the Handler has been given a full assignment since the start.
+func (l *Link) Synced() bool {
+	l.order.Lock()
+	defer l.order.Unlock()
+	return l.synced
+}
+
 // Connected reports whether any member can be reached.
 func (l *Link) Connected() bool {
 	l.mu.Lock()
