@@ -188,14 +188,14 @@ func (e *endedLogs) printLogs(ctx context.Context, client wherryv1.PodsClient, p
 		chosen := cmp.Or(e.container, pod.GetDefaultContainer())
 		if !slices.Contains(containers, chosen) {
 			return fmt.Errorf("pod %s has no log of a container %q: choose one of %s",
-				pod.GetName(), chosen, strings.Join(containers, ", "))
+				oneLine(pod.GetName()), chosen, oneLine(strings.Join(containers, ", ")))
 		}
 		containers = []string{chosen}
 	}
 	for _, container := range containers {
 		out := e.raw.Out // as from kubectl, a log keeps its colors
 		if e.prefix {
-			out = &linePrefixer{to: out, prefix: printable(fmt.Sprintf("[pod/%s/%s] ", pod.GetName(), container))}
+			out = &linePrefixer{to: out, prefix: oneLine(fmt.Sprintf("[pod/%s/%s] ", pod.GetName(), container))}
 		}
 		e.options.Container = container
 		failed = errors.Join(failed, pod.CopyLog(ctx, client, e.options, out))

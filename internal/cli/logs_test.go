@@ -111,3 +111,21 @@ func TestWhyShowsTheNewestEndedPod(t *testing.T) {
 		t.Errorf("got %q, want it to end with %q", out, want)
 	}
 }
+
+func TestEndedLogsDistrustNames(t *testing.T) {
+	const name = "a\x1b[2J\nb\t"
+	streams, _, out, _ := genericiooptions.NewTestIOStreams()
+	e := &endedLogs{session: &session{console: newConsole(streams)}, prefix: true, options: &wherryv1.LogsRequest{}}
+	containers := []*wherryv1.EndedContainer{{Name: "app"}, {Name: name}}
+	pod := endedpods.Pod{EndedPod: &wherryv1.EndedPod{Name: name, Containers: containers, DefaultContainer: "app"}}
+	client := endedPodsClient(t)
+
+	err := e.printLogs(t.Context(), client, pod)
+	if want := "[pod/a\ufffd[2J b /app] "; err != nil || !strings.HasPrefix(out.String(), want) {
+		t.Errorf("got %q, %v; want the prefix %q", out, err, want)
+	}
+	e.container = "web"
+	if err := e.printLogs(t.Context(), client, pod); err == nil || strings.ContainsAny(err.Error(), "\x1b\n\t") {
+		t.Errorf("got %q, want an error without control characters", err)
+	}
+}
