@@ -206,7 +206,7 @@ type credentials struct {
 	configs [][]byte
 }
 
-// credentials returns the pull secrets that a new pod would get: the template's, or else those of its service account.
+// credentials returns the pull secrets that a new pod would get. If the template names none, the service account's secrets apply.
 func (w *workload) credentials() credentials {
 	inNamespace := func(resource, name string) api.Object {
 		return w.snap.Lookup(api.Key{Resource: resource, Namespace: w.key.Namespace, Name: name})
