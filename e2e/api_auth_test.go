@@ -113,7 +113,7 @@ func TestInCluster(t *testing.T) {
 	}
 	// The token becomes invalid when its pod is deleted.
 	k("delete", "pod", "looks", "--grace-period=0", "--force")
-	testkit.Eventually(t, 2*patience, func() error {
+	eventuallyWithin(t, 2*patience, func() error {
 		if out, err := tryWherry(t, "", "--token="+own, "auth", "whoami"); err == nil || !strings.Contains(err.Error(), "Unauthorized") {
 			return fmt.Errorf("whoami with the token of a deleted pod: %s, %w; want Unauthorized", out, err)
 		}

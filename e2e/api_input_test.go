@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/testbed"
+	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // TestBadInput sends invalid requests. The response must be a Status that names the
@@ -154,7 +155,14 @@ func TestImageThatIsNotThere(t *testing.T) {
 	ns := namespace(t)
 	apply(t, ns, podYAML("none", "n1", registryHost+"/nothing:here"))
 	seen := map[string]string{}
-	p := awaitPod(t, ns, "none", 3*patience, func(p *corev1.Pod) error {
+	pods := kube(t, "").CoreV1().Pods(ns)
+	var p *corev1.Pod
+	testkit.Eventually(t, 3*patience, func() (err error) { // without the pauses of awaitPod, because ErrImagePull shows only briefly
+		ctx, cancel := context.WithTimeout(t.Context(), attempt)
+		defer cancel()
+		if p, err = pods.Get(ctx, "none", metav1.GetOptions{}); err != nil {
+			return err
+		}
 		w := status(p).State.Waiting
 		if w == nil {
 			return fmt.Errorf("the container is not waiting: %+v", status(p))

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/testbed"
-	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // TestKubectlCommands runs each kubectl command as a user would type it in a shell,
@@ -133,7 +132,7 @@ func (k *shell) is(script, want string) {
 // effects of controllers and nodes.
 func (k *shell) until(script string, want ...string) {
 	k.t.Helper()
-	testkit.Eventually(k.t, 2*patience, func() error {
+	eventuallyWithin(k.t, 2*patience, func() error {
 		out, code := k.run(script)
 		if code != 0 || slices.ContainsFunc(want, func(w string) bool { return !has(out, w) }) {
 			return fmt.Errorf("%s\nends with %d and prints\n%s\nwant %q", script, code, out, want)

@@ -15,7 +15,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/testbed"
-	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // breaks marks a test that injects failures. At the end of the test it repairs whatever
@@ -139,7 +138,7 @@ func podYAML(name, node, image string, more ...string) string {
 func awaitPod(t testing.TB, namespace, name string, timeout time.Duration, ok func(p *corev1.Pod) error) (found *corev1.Pod) {
 	t.Helper()
 	k := kube(t, "")
-	testkit.Eventually(t, timeout, func() error {
+	eventuallyWithin(t, timeout, func() error {
 		ctx, cancel := context.WithTimeout(t.Context(), attempt)
 		defer cancel()
 		p, err := k.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/testbed"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -84,7 +85,27 @@ const (
 // eventually waits for a condition.
 func eventually(t testing.TB, ok func() error) {
 	t.Helper()
-	testkit.Eventually(t, patience, ok)
+	eventuallyWithin(t, patience, ok)
+}
+
+// eventuallyWithin is eventually with another time limit.
+func eventuallyWithin(t testing.TB, limit time.Duration, ok func() error) {
+	t.Helper()
+	testkit.Eventually(t, limit, paced(t, ok))
+}
+
+// paced adds a pause before each repetition of an attempt. Many attempts start a program, and without a pause each waiting test
+// would occupy a processor. The pause grows with the cost of an attempt and with the time waited, up to a second.
+func paced(t testing.TB, try func() error) func() error {
+	first := time.Now()
+	var pause time.Duration
+	return func() error {
+		wake.Sleep(t.Context(), pause)
+		begun := time.Now()
+		err := try()
+		pause = min(4*time.Since(begun), time.Since(first)/2, time.Second)
+		return err
+	}
 }
 
 // says waits until a command succeeds and prints the text, for effects of controllers

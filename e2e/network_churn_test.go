@@ -16,7 +16,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/netns"
 	"github.com/wherry-project/wherry/internal/testbed"
-	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // exchange asks `hello answer` for the name of its pod, and the address that it sees.
@@ -191,7 +190,7 @@ kind: Job
 metadata: {name: closed}
 spec: {completions: %d, parallelism: 16, template: {spec: {restartPolicy: Never, containers: [{name: main, image: "%s", %s}]}}}
 `, starts, helloImage, args))
-	testkit.Eventually(t, patience+time.Duration(starts)*time.Second, func() error {
+	eventuallyWithin(t, patience+time.Duration(starts)*time.Second, func() error {
 		_, err := tryWherry(t, "", "-n", ns, "wait", "--for=condition=Complete", "job/closed")
 		return err
 	})

@@ -15,7 +15,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/testbed"
-	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // waits returns the manifest lines of a container that does nothing until SIGTERM and
@@ -170,7 +169,7 @@ func TestNodeCutOff(t *testing.T) {
 	if err := suite.Cut(t.Context(), "n2"); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(t, nodeGrace+patience, func() error {
+	eventuallyWithin(t, nodeGrace+patience, func() error {
 		c, err := nodeReady(t.Context(), t, "n2")
 		if err == nil && c.Status == corev1.ConditionTrue {
 			err = fmt.Errorf("n2 is Ready: %s", c.Message)

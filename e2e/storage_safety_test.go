@@ -46,10 +46,10 @@ const unlistedNode = "deleted volumes on node"
 // volume runs a command of `wherry volume`. It repeats the command only after an error with the awaited text.
 func (d *disaster) volume(awaited string, args ...string) {
 	d.Helper()
-	testkit.Retry(d, patience, mentions(awaited), func() error {
+	testkit.Retry(d, patience, mentions(awaited), paced(d, func() error {
 		_, err := d.try(testbed.Client, "", append([]string{"wherry", "volume"}, args...)...)
 		return err
-	})
+	}))
 }
 
 // has waits until a pod reads the wanted content from a file on its claim.
