@@ -104,9 +104,9 @@ func testLink(t *testing.T, guests [2]*guest) {
 	// A process can neither connect nor be reached, even on the ports of a volume.
 	g2.run("nc -ll -p 7801 -e echo hello >/dev/null 2>&1 </dev/null &")
 	eventually(t, func() error { return g2.try("ss -Hltn sport 7801 | grep 7801") })
-	const receive = "sleep 3 | nc -w 3 %s 7801 | head -c 1 | wc -c"
+	const receive = "sleep 3 | nc -w 3 %s 7801 2>/dev/null | head -c 1 | wc -c"
 	if got := g1.run(receive, g2.address()); got != "0" {
-		t.Error("a process has connected through the link")
+		t.Errorf("a process has received %q bytes through the link", got)
 	}
 	eventually(t, func() error { return g1.try(receive+" | grep -qx 1", "10.1.0.2") }) // outside the link, the same commands connect
 
