@@ -37,7 +37,7 @@ func (s *Server) ChangeReplica(ctx context.Context, req *wherryv1.ChangeReplicaR
 	edit := func(snap *store.Snapshot, v *corev1.PersistentVolume, node string) (claims.Replication, error) {
 		c.Node = node
 		if r, replicated := claims.ReplicationOf(v); replicated {
-			return changed(snap, r, req.GetId(), c)
+			return changed(snap, v, r, req.GetId(), c)
 		}
 		return s.recalled(snap, v, req.GetId(), c)
 	}
@@ -53,25 +53,49 @@ func (s *Server) ChangeReplica(ctx context.Context, req *wherryv1.ChangeReplicaR
 	return answer, err
 }
 
-// changed returns a replication after a node's change. id is the ID of the replication that the node has stored.
-func changed(snap *store.Snapshot, r claims.Replication, id string, c replicas.Change) (claims.Replication, error) {
-	// The lost history may have had a later replication of the volume, so Verify compares only the epochs.
-	adopts := c.Kind == replicas.Verify && c.Stored.Epoch > r.Epoch
-	if c.Kind != replicas.Verify && id != r.ID {
+// changed returns the replication r of a volume after a node's change. id is the ID of the replication that the node has stored.
+func changed(
+	snap *store.Snapshot, v *corev1.PersistentVolume, r claims.Replication, id string, c replicas.Change,
+) (claims.Replication, error) {
+	if c.Kind == replicas.Verify {
+		return verified(v, r, id, c)
+	}
+	if id != r.ID {
 		return r, replicas.ErrConflict
 	}
 	secondary, _ := snap.Lookup(api.Key{Resource: "nodes", Name: r.Secondary}).(*corev1.Node)
 	record, err := r.Apply(c, r.SecondaryReady(secondary))
-	switch {
-	case err != nil:
+	r.Record = record // unchanged after an error
+	return r, err
+}
+
+// verified is changed for a Verify. A stored record may be a lie, so a node that only such a record names must know the
+// replication. Otherwise a node could give any other node a copy, and so a link to itself.
+func verified(v *corev1.PersistentVolume, r claims.Replication, id string, c replicas.Change) (claims.Replication, error) {
+	record, err := r.Apply(c, false)
+	if err != nil {
 		return r, err
+	}
+	// The lost history may have had a later replication of the volume, so Verify compares only the epochs.
+	adopts := c.Stored.Epoch > r.Epoch
+	unknown := !adopts && id != r.ID && slices.Contains(r.Unconfirmed, c.Node)
+	next := r
+	switch {
 	case adopts && c.Stored.Epoch >= r.Unverified: // no later restore could exceed such an epoch
 		return r, fmt.Errorf("%w: the stored record is later than the restore", replicas.ErrRefused)
 	case adopts && id != r.ID:
-		return claims.Replication{ID: id, Record: record}, nil
+		next = claims.Replication{ID: id}
+	case unknown && c.Node == r.Primary:
+		return r, fmt.Errorf("%w: another node names node %s as the primary, which has never had this replication: "+
+			"`wherry volume promote` chooses the primary", replicas.ErrRefused, c.Node)
+	case unknown: // the secondary has never joined, so the controller may choose any other node
+		record = replicas.Record{Epoch: record.Epoch, Primary: record.Primary, Failed: record.Failed, Unverified: record.Unverified}
 	}
-	r.Record = record
-	return r, nil
+	next.Record = record
+	next.Unconfirmed = slices.DeleteFunc(next.Nodes(), func(node string) bool {
+		return node == c.Node || slices.Contains(claims.Holders(v), node) && !slices.Contains(r.Unconfirmed, node)
+	})
+	return next, nil
 }
 
 // recalled returns the replication of a volume whose conversion the control plane has lost in a restore. The volume's node still
@@ -82,7 +106,7 @@ func (s *Server) recalled(snap *store.Snapshot, v *corev1.PersistentVolume, id s
 		return claims.Replication{}, fmt.Errorf("%w: the volume is not replicated", replicas.ErrRefused)
 	}
 	c.Epoch = snap.Revision()
-	r, err := changed(snap, claims.Replication{ID: id, Record: replicas.Record{Primary: c.Node}.Restored(c.Epoch)}, id, c)
+	r, err := verified(v, claims.Replication{ID: id, Record: replicas.Record{Primary: c.Node}.Restored(c.Epoch)}, id, c)
 	if err != nil {
 		return claims.Replication{}, err
 	}

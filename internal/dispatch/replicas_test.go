@@ -311,3 +311,64 @@ func TestRestoreToBeforeTheConversion(t *testing.T) {
 		t.Errorf("got %+v on node %s, want the primary b at epoch %d", r, claims.Home(c.volume()), restore)
 	}
 }
+
+// A lying node could otherwise give any node a copy and a link, in spite of taints and allowedTopologies.
+func TestVerifyGivesNoCopyToAnUnknownNode(t *testing.T) {
+	named := func(epoch uint64, primary, secondary string) replicas.Record {
+		return replicas.Record{Epoch: epoch, Primary: primary, Secondary: secondary, Secret: "S", InSync: true}
+	}
+	// Each start lets node a name the nodes of a record, and returns the record's ID.
+	starts := map[string]func(t *testing.T, primary, secondary string) (*replicaCluster, string){
+		"a local volume": func(t *testing.T, primary, secondary string) (*replicaCluster, string) {
+			c := newReplicaCluster(t, replicas.Record{})
+			c.rewound = 1
+			c.expect("X", verify("a", 0, named(1, primary, secondary)), "")
+			return c, "X"
+		},
+		"a replicated volume, in two steps": func(t *testing.T, primary, secondary string) (*replicaCluster, string) {
+			c := newReplicaCluster(t, replicas.Record{Epoch: 7, Primary: "a"}.Restored(100))
+			c.expect("X", verify("a", 100, named(8, primary, secondary)), "")
+			c.expect("Y", verify("a", 100, named(9, primary, secondary)), "")
+			return c, "Y"
+		},
+	}
+	onlyOnA := func(t *testing.T, v *corev1.PersistentVolume) {
+		t.Helper()
+		r, _ := claims.ReplicationOf(v)
+		if want := (replicas.Record{Epoch: r.Epoch, Primary: "a"}); r.Record != want || len(claims.Holders(v)) != 1 {
+			t.Errorf("got %+v on the nodes %v, want %+v on a alone", r.Record, claims.Holders(v), want)
+		}
+	}
+	for name, start := range starts {
+		t.Run(name+"/as the secondary", func(t *testing.T) {
+			c, _ := start(t, "a", "c")
+			c.expect("", verify("c", c.stored().Unverified, replicas.Record{}), "")
+			onlyOnA(t, c.volume())
+		})
+		t.Run(name+"/as the primary", func(t *testing.T) {
+			c, _ := start(t, "c", "a")
+			c.expect("", verify("c", c.stored().Unverified, replicas.Record{}), "has never had")
+			forced, err := claims.Forced(c.volume(), "a")
+			if err != nil {
+				t.Fatal(err)
+			}
+			onlyOnA(t, forced)
+		})
+		t.Run(name+"/a node that has had a copy", func(t *testing.T) {
+			c, id := start(t, "a", "c")
+			c.expect(id, verify("c", c.stored().Unverified, named(1, "a", "c")), "")
+			if r := c.stored(); r.Secondary != "c" || !r.InSync || r.Unverified != 0 {
+				t.Errorf("got %+v, want a verified record with c in sync", r)
+			}
+		})
+	}
+}
+
+func TestVerifyByReinstalledNodes(t *testing.T) {
+	c := newReplicaCluster(t, inSync.Restored(100))
+	c.expect("", verify("a", 100, replicas.Record{}), "")
+	c.expect("", verify("b", 100, replicas.Record{}), "")
+	if r := c.stored(); r.Secondary != "b" || r.Unverified != 0 {
+		t.Errorf("got %+v, want a verified record with both nodes", r)
+	}
+}

@@ -41,6 +41,9 @@ type Replication struct {
 	// Replaced is the store's revision at which the controller last replaced a secondary that was gone. The other claims of a
 	// pod follow the latest replacement.
 	Replaced uint64 `json:"replaced,omitempty"`
+	// Unconfirmed lists the nodes of an unverified record that only another node's Verify has named. That node may have lied, so
+	// these nodes get no role unless they confirm that they know the replication.
+	Unconfirmed []string `json:"unconfirmed,omitempty"`
 	// Reports has the last reports of the primary and the secondary, by node.
 	Reports map[string]Report `json:"reports,omitempty"`
 }
@@ -103,20 +106,25 @@ func parseReplication(v *corev1.PersistentVolume) (Replication, error) {
 }
 
 // WithReplication returns a copy of v that has the state r. The node affinity names the primary, and both nodes are added to
-// Copies. A former node stays in Copies until its copy is in the trash, but loses its report.
+// Copies. A former node stays in Copies until its copy is in the trash, but loses its report. A node that was never confirmed
+// leaves Copies together with the record.
 func WithReplication(v *corev1.PersistentVolume, r Replication) *corev1.PersistentVolume {
 	r.Reports = maps.Clone(r.Reports)
 	maps.DeleteFunc(r.Reports, func(node string, _ Report) bool { return !r.Has(node) })
 	if r.Declined != r.Epoch {
 		r.Declined = 0
 	}
+	if r.Unverified == 0 {
+		r.Unconfirmed = nil
+	}
 	text, _ := json.Marshal(r) // strings and numbers always marshal
 	next := v.DeepCopy()
 	metav1.SetMetaDataAnnotation(&next.ObjectMeta, ReplicationAnnotation, string(text))
 	next.Spec.NodeAffinity = OnHost(r.Primary)
-	copies := CopiesOf(v)
+	was, _ := ReplicationOf(v)
+	copies := slices.DeleteFunc(CopiesOf(v), func(node string) bool { return slices.Contains(was.Unconfirmed, node) })
 	unlisted := slices.ContainsFunc(r.Nodes(), func(node string) bool { return !slices.Contains(copies, node) })
-	if unlisted && v.DeletionTimestamp == nil { // a deleted volume cannot get the finalizer
+	if (unlisted || len(was.Unconfirmed) > 0) && v.DeletionTimestamp == nil { // a deleted volume cannot get the finalizer
 		SetCopies(next, append(copies, r.Nodes()...))
 	}
 	return next
@@ -150,13 +158,15 @@ func (r Replication) SecondaryReady(secondary *corev1.Node) bool {
 }
 
 // Forced returns a copy of a replicated volume whose primary is the given node, although that may lose writes. If that
-// node is not the secondary, the volume has no secondary afterwards, and both copies are former copies.
+// node is not the secondary, the volume has no secondary afterwards, and both copies are former copies. An unconfirmed node does
+// not become or stay the secondary.
 func Forced(v *corev1.PersistentVolume, node string) (*corev1.PersistentVolume, error) {
 	r, _ := ReplicationOf(v)
 	if node != r.Primary && TransferOf(v).tiedToPrimary() {
 		v = GiveUp(v, "node "+node+" was promoted by force")
 	}
-	if Replicated(v) && node != "" && !r.Has(node) {
+	doubtful := slices.ContainsFunc(r.Unconfirmed, func(other string) bool { return other != node })
+	if Replicated(v) && node != "" && (!r.Has(node) || doubtful) {
 		r.Record = r.OnlyOn(node)
 		return WithReplication(v, r), nil
 	}
