@@ -166,6 +166,34 @@ func TestRebuild(t *testing.T) {
 	})
 }
 
+// A node can report progress for ever, and a tenant can create one claim after the other.
+func TestOtherVolumesDelayARebuildForAnHourAtMost(t *testing.T) {
+	edits := []edit{removed("b"), degraded, other("a", "c", degraded, syncing)}
+	checkRows(t, func(s *scene) string {
+		s.volumes[1].progressSince = s.now
+		return updatesOf(s)
+	}, []row{
+		{"waits", edits, 59 * minute, ""},
+		{"has waited", edits, time.Hour, "v: Replace by c"},
+	})
+}
+
+// After a restore, a node chooses the ID of its volume's replication.
+func TestVolumesWithTheSameIDHaveTheirOwnHistories(t *testing.T) {
+	s := play(0, lost("b"), degraded, other("a", "c"))
+	for _, v := range s.volumes {
+		v.ID = "same"
+		v.claim = nil // no Events
+	}
+	c := &controller{}
+	c.remember(s.world)
+	s.now = s.now.Add(replaceAfter)
+	c.remember(s.world)
+	if got, want := updatesOf(s), "v: Replace by c"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestDeletions(t *testing.T) {
 	forced := func(s *scene) {
 		s.p.DeletionGracePeriodSeconds = new(int64(0))

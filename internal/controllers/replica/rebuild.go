@@ -12,16 +12,21 @@ import (
 const (
 	// replaceAfter is how long a secondary may stay away, or fail to synchronize, before a third node replaces it.
 	replaceAfter = 15 * time.Minute
+	// waitLimit is how long after the loss of its second copy a volume stops waiting for other volumes. A node could otherwise hold
+	// up all rebuilds by false progress, and a tenant by one new claim after the other.
+	waitLimit = time.Hour
 	// reuniteAfter is the age from which a pod's claims are brought to the same two nodes. A short Job is worth no full copy.
 	reuniteAfter = 5 * time.Minute
 )
 
 // replacement returns the next Replace. A volume that has lost its secondary comes before a volume that is apart from its group.
-// Both wait while another volume is being synchronized. A volume that has never had a secondary does not wait, like a new volume.
+// Both wait while another volume is being synchronized, the former until waitLimit. A volume that has never had a secondary does not
+// wait, like a new volume.
 func (w *world) replacement() (update, bool) {
 	busy := slices.ContainsFunc(w.volumes, w.synchronizing)
 	for _, v := range w.volumes {
-		if v.Secondary != "" && (busy || !w.secondaryGone(v)) {
+		waits := busy && w.stalled(v) < waitLimit
+		if v.Secondary != "" && (waits || !w.secondaryGone(v)) {
 			continue
 		}
 		spare, _ := w.spare(v)

@@ -47,7 +47,7 @@ type controller struct {
 	events reconcile.Recorder
 	// leading is when this member became the leader.
 	leading time.Time
-	// histories has an entry for each replicated volume, by the ID of its replication. Only the single worker uses it.
+	// histories has an entry for each replicated volume, by its name and the ID of its replication. Only the single worker uses it.
 	histories map[string]history
 	// active means that the cluster has replicated volumes, so that changes of nodes and pods matter.
 	active atomic.Bool
@@ -144,9 +144,10 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 func (c *controller) remember(w *world) {
 	histories := make(map[string]history, len(w.volumes))
 	for _, v := range w.volumes {
-		old := c.histories[v.ID]
+		key := v.object.Name + "/" + v.ID // after a restore, a node can choose the ID
+		old := c.histories[key]
 		v.history = w.observe(v, old)
-		histories[v.ID] = v.history
+		histories[key] = v.history
 		if e, happened := eventOf(old.record, v.Record); happened && v.claim != nil {
 			c.events.Event(v.claim, e.kind, e.reason, e.message)
 		}
