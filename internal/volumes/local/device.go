@@ -59,10 +59,17 @@ func (v *device) path() string { return v.top().Name() }
 // image synchronous.
 const replicaOptions = "barrier=0,noinit_itable"
 
+// withDefaults returns a copy of a volume's mount options that begins with the default reaction to errors. Without that option, the
+// superblock would decide. Another node may have written the superblock, and could ask for a kernel panic.
+func withDefaults(options []string) []string {
+	return slices.Concat([]string{"errors=continue"}, options)
+}
+
 // mount mounts the file system at dir.
 func (v *device) mount(dir string, options []string) error {
+	options = withDefaults(options)
 	if v.replica {
-		options = append(slices.Clone(options), replicaOptions) // the last option wins
+		options = append(options, replicaOptions) // the last option wins
 	}
 	return mountDevice(v.path(), dir, "ext4", options)
 }

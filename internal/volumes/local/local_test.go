@@ -291,10 +291,10 @@ func TestTrash(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	b := newBed(t)
 	for want, v := range map[string]volumes.Persistent{
-		"not a file name":      {Handle: "../x"},
-		"provides only ext4":   {Handle: "x", FSType: "xfs"},
-		"no inline volumes":    {Handle: "x", Inline: true},
-		"with options \"odd\"": {Handle: "x", Options: []string{"odd"}},
+		"not a file name":       {Handle: "../x"},
+		"provides only ext4":    {Handle: "x", FSType: "xfs"},
+		"no inline volumes":     {Handle: "x", Inline: true},
+		"errors=continue,odd\"": {Handle: "x", Options: []string{"odd"}},
 	} {
 		if err := b.d.Stage(t.Context(), v, b.dir, volumes.User{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want %q", v, err, want)

@@ -209,6 +209,33 @@ func TestReplicaSendsNoFlushesAndIsSynchronous(t *testing.T) {
 	}
 }
 
+// Another node can write the superblock, and ask for a kernel panic at the first error. The test asks for a harmless reaction.
+func TestSuperblockDoesNotChooseTheReactionToErrors(t *testing.T) {
+	b := newReplicaBed(t)
+	b.primary()
+	device := b.d.devicePath("pv")
+	if code, out, err := run(t.Context(), "e2fsprogs", "tune2fs", "-e", "remount-ro", device); code != 0 || err != nil {
+		t.Fatalf("tune2fs: %s, %v", out, err)
+	}
+	expect := func(mount, want string) {
+		t.Helper()
+		options, err := os.ReadFile(filepath.Join("/proc/fs/ext4", filepath.Base(device), "options"))
+		if err != nil || !strings.Contains(string(options), want) {
+			t.Errorf("%s has the options %q, %v; want %s", mount, options, err, want)
+		}
+	}
+	for want, options := range map[string][]string{"errors=continue": nil, "errors=remount-ro": {"errors=remount-ro"}} {
+		b.v.Options = options
+		b.use(b.v, volumes.User{})
+		expect("the pods' mount", want)
+		b.release(b.v)
+		tree, err := b.d.Mount(t.Context(), "pv", options)
+		b.no(err)
+		expect("a tree", want)
+		b.no(tree.Close())
+	}
+}
+
 func TestIncompleteCopyIsNoData(t *testing.T) {
 	b := newReplicaBed(t)
 	b.host.LoadError = errors.New("no module")

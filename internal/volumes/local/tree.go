@@ -88,7 +88,7 @@ func mountDetached(dev *device, options []string) (root *os.File, err error) {
 	}
 	defer unix.Close(config)
 	// A pod that starts meanwhile gets the file system with these options. The kernel refuses the options that concern only a mount.
-	for o := range strings.SplitSeq(strings.Join(options, ","), ",") {
+	for o := range strings.SplitSeq(strings.Join(withDefaults(options), ","), ",") {
 		if key, value, ok := strings.Cut(o, "="); ok {
 			_ = unix.FsconfigSetString(config, key, value)
 		} else {
