@@ -19,7 +19,7 @@ func TestReplicaSupportFollowsInstallations(t *testing.T) {
 	root := t.TempDir()
 	s := &replicaSupport{root: root, lookPath: func(program string) (string, error) { return exec.LookPath(filepath.Join(root, program)) }}
 	for i, step := range []struct{ file, content, want string }{
-		{"proc/sys/kernel/osrelease", "5.15.0\n", "replicated volumes need Linux 6.0"},
+		{"proc/sys/kernel/osrelease", "5.15.0\n", "replicated volumes need Linux 6.1"},
 		{"proc/sys/kernel/osrelease", "6.1.0\n", "drbdsetup is missing: install the package drbd-utils"},
 		{"drbdsetup", "", "drbdmeta is missing"},
 		{"drbdmeta", "", "the kernel lacks the module drbd"},

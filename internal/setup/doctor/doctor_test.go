@@ -171,7 +171,7 @@ func TestFindings(t *testing.T) {
 		{"a member holds no copies", files{"sys/module/wireguard/x": gone}, controlOnly, ""},
 		{"DRBD 9", files{"proc/drbd": "version: 9.2.12 (api:2/proto:118-122)\n"}, nil, "warning (replicas)…9.2.12…8.4"},
 		{"Linux 5", files{"proc/sys/kernel/osrelease": "5.15.0\n", "lib/modules/5.15.0/modules.dep": healthy()[modules]}, nil,
-			"warning (replicas)…Linux 5.15.0…6.0"},
+			"warning (replicas)…Linux 5.15.0…6.1"},
 		{"DRBD, loaded at boot", files{"proc/drbd": "version: 8.4.11 (api:1)\n", helperParameter: "/sbin/drbdadm\n"}, nil, ""},
 		{"another user of DRBD", files{"proc/drbd": "version: 8.4.11\n 0: cs:Connected", helperParameter: "/sbin/drbdadm\n"}, nil,
 			"warning (replicas)…another program…drbdsetup show"},

@@ -23,8 +23,8 @@ func (e *exam) replicas() {
 	}
 	release, config, modules := e.describeKernel()
 	first, _, _ := strings.Cut(release, ".")
-	if major, err := strconv.Atoi(first); err == nil && major < 6 {
-		e.warn("this machine runs Linux %s, but %s need 6.0 or later: install a newer kernel", release, purpose)
+	if major, err := strconv.Atoi(first); err == nil && major < 6 || strings.HasPrefix(release, "6.0.") {
+		e.warn("this machine runs Linux %s, but %s need 6.1 or later: install a newer kernel", release, purpose)
 	}
 	if modules != "" || config != "" { // otherwise, the check of the kernel says that nothing lists the modules
 		for _, f := range []feature{{"drbd", "BLK_DEV_DRBD", purpose, false}, {"wireguard", "WIREGUARD", purpose, false}} {

@@ -71,11 +71,12 @@ var _ Host = Module{}
 const namePrefix = "wherry-"
 
 // CheckRelease returns an error if a release of Linux, as `uname -r` prints it, is too old for replicated volumes. Before Linux 6.0,
-// a loop device with direct I/O ignores that its file is synchronous, so a power cut would lose acknowledged writes.
+// a loop device with direct I/O ignores that its file is synchronous, so a power cut would lose acknowledged writes. On btrfs,
+// Linux 6.0 does that too.
 func CheckRelease(release string) error {
-	first, _, _ := strings.Cut(release, ".")
-	if major, err := strconv.Atoi(first); err != nil || major < 6 {
-		return fmt.Errorf("replicated volumes need Linux 6.0 or later, and this machine runs %s: install a newer kernel", release)
+	var major, minor int
+	if _, err := fmt.Sscanf(release, "%d.%d", &major, &minor); err != nil || major < 6 || major == 6 && minor < 1 {
+		return fmt.Errorf("replicated volumes need Linux 6.1 or later, and this machine runs %s: install a newer kernel", release)
 	}
 	return nil
 }

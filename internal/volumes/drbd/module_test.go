@@ -12,7 +12,7 @@ import (
 )
 
 func TestCheckRelease(t *testing.T) {
-	for release, usable := range map[string]bool{"5.15.0-91-generic": false, "6.0.0": true, "6.12.43": true, "10.1": true, "": false} {
+	for release, usable := range map[string]bool{"5.15.0-91-generic": false, "6.0.7": false, "6.1.0-9": true, "10.0": true, "": false} {
 		if err := CheckRelease(release); (err == nil) != usable {
 			t.Errorf("CheckRelease(%q) = %v, want usable: %v", release, err, usable)
 		}
