@@ -60,6 +60,8 @@ func (w *worker) postpones(ctx context.Context, in input, a replication.Action) 
 		return waitFor("the last attempts to get in sync have failed")
 	case a.Change == replicas.Join:
 		return w.growImage(in)
+	case a.Op == replication.Format && w.copy.Complete:
+		return w.awaitPrimary(ctx, in)
 	case a.Op == replication.Connect && (!w.current(in) || w.session.Link.PeerPort == 0):
 		return waitFor("the peer's port is not known yet")
 	case a.Op == replication.Connect:

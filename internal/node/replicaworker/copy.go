@@ -52,6 +52,8 @@ type replicaCopy struct {
 	plainFor string
 	// ownHistory means that the secondary has been told to give up the history of the former data.
 	ownHistory bool
+	// askedAt is the epoch that awaitPrimary has begun, or 0.
+	askedAt uint64
 	// mayBeFrozen means that an earlier noded may have left the file system frozen.
 	mayBeFrozen bool
 }
@@ -71,6 +73,9 @@ func (w *worker) observeCopy(device drbd.State) {
 	if device.Disk > drbd.Diskless {
 		c.Complete = device.Disk != drbd.Inconsistent
 	}
+	if !c.Complete || device.Promoted {
+		c.askedAt = 0
+	}
 	c.device = device
 }
 
@@ -82,19 +87,32 @@ func (w *worker) adopt(in input) error {
 	if err := cmp.Or(w.copy.unreadable, w.set.cfg.Storage.CheckOwner(in.volume)); err != nil {
 		return err
 	}
-	if w.copy.Kind == local.Replicated {
-		switch {
-		case w.stored.ID != "" && (r.Primary == w.set.cfg.Node || r.Epoch <= w.stored.Record.Epoch):
-			return errors.New("the node's copy is from another replication of the volume, and may be stale: " +
-				"`wherry volume list` shows the other copy, and `wherry volume replicate CLAIM --off` keeps the primary's copy")
-		case r.Primary != w.set.cfg.Node:
-			if err := w.set.cfg.Storage.TrashData(in.volume); err != nil {
-				return err
-			}
+	// Without a stored record, the copy is of this replication, and a person has removed a damaged file.
+	if w.copy.Kind == local.Replicated && w.stored.ID != "" {
+		if err := w.endFormerReplication(in); err != nil {
+			return err
 		}
 	}
 	w.memory = replication.Memory{}
 	return w.storeRecord(r.ID, r.Record)
+}
+
+// endFormerReplication deals with a copy from another replication of the volume. That copy may be stale or the newest, unless a
+// person has chosen the volume's data. The epochs of another cluster tell nothing.
+func (w *worker) endFormerReplication(in input) error {
+	cfg := w.set.cfg
+	r := in.replication
+	primary := r.Primary == cfg.Node
+	switch {
+	case !claims.Chosen(in.volume) && (primary || r.Epoch <= w.stored.Record.Epoch):
+		return errors.New("the node's copy is from another replication of the volume, and may be stale: " +
+			"`wherry volume list` shows the other copy, and `wherry volume replicate CLAIM --off` keeps the primary's copy")
+	case primary && w.copy.Complete:
+		return cfg.Disk.MakePlain(w.handle)
+	case !primary && !primaryServes(r):
+		return errNoSource
+	}
+	return cfg.Storage.TrashData(in.volume)
 }
 
 // prepare reports whether the copy can be attached. Otherwise it takes a step towards that, or returns an obstacle.
@@ -123,10 +141,11 @@ func (w *worker) preparePrimary(ctx context.Context, in input) error {
 	cfg := w.set.cfg
 	r := w.stored.Record
 	missing := w.copy.Kind == local.Missing
+	used := metav1.HasAnnotation(in.volume.ObjectMeta, claims.HasData) || in.replication.Reports[r.Secondary].Complete
 	switch {
 	case missing && claims.TransferOf(in.volume).BringsData():
 		return waitFor("the volume's data have not arrived yet")
-	case missing && (metav1.HasAnnotation(in.volume.ObjectMeta, claims.HasData) || r.InSync || r.Failed):
+	case missing && (used || r.InSync || r.Failed):
 		return errNoImage
 	case missing:
 		defer cfg.Storage.ReplicaChanged(w.name)
@@ -152,6 +171,9 @@ func (w *worker) prepareSecondary(ctx context.Context, in input) error {
 		return waitFor("the primary has no data yet")
 	}
 	if w.copy.Kind == local.Plain {
+		if err := w.awaitPrimary(ctx, in); err != nil {
+			return err
+		}
 		return w.set.cfg.Storage.TrashData(in.volume)
 	}
 	size, err := w.wantedSize(in)

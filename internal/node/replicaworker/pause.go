@@ -146,7 +146,7 @@ func (w *worker) commitPause(ctx context.Context, in input, o replication.Observ
 	return nil
 }
 
-// endJoin commits Start, Alone or Reject for a reason outside the protocol, so the answer permits nothing.
+// endJoin commits Start, Alone, Reject or Leave for a reason outside the protocol, so the answer permits nothing.
 func (w *worker) endJoin(ctx context.Context, kind replicas.Kind) error {
 	w.memory.Permit = replication.NoPermit
 	return w.call(ctx, kind)

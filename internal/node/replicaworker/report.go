@@ -46,12 +46,12 @@ func (w *worker) rest(in input, obstacle error) {
 
 // newReport returns the zero value if the worker has nothing to report.
 func (w *worker) newReport(in input, obstacle error) claims.Report {
-	if !in.replicated {
+	if !in.replicated || errors.Is(obstacle, errOlderDisk) {
 		return claims.Report{}
 	}
 	c := w.copy
 	report := claims.Report{
-		Epoch:      max(w.stored.Record.Epoch, in.replication.Epoch),
+		Epoch:      w.reportedEpoch(in),
 		Port:       c.Port,
 		Size:       c.Size,
 		Promoted:   c.device.Promoted,
@@ -65,6 +65,9 @@ func (w *worker) newReport(in input, obstacle error) claims.Report {
 		report.Promoted = w.session.admits()
 		report.Port = w.session.Link.Port
 	}
+	if w.stored.ID != "" && w.stored.ID != in.replication.ID && in.replication.Unverified == 0 {
+		report.Promoted = false // the device belongs to a former replication, and is stepping down
+	}
 	if c.plainFor == claims.MakePlain(in.volume) {
 		report.Plain = c.plainFor
 	}
@@ -76,6 +79,18 @@ func (w *worker) newReport(in input, obstacle error) claims.Report {
 	}
 	report.Percent = w.progress.percent
 	return report.Limited()
+}
+
+// reportedEpoch returns the epoch of a report. A worker that has the volume's record and no problem reports only an epoch that it has
+// stored, on which refuseOlderDisk relies.
+func (w *worker) reportedEpoch(in input) uint64 {
+	switch {
+	case w.stored.ID != in.replication.ID:
+		return in.replication.Epoch
+	case w.problem != "":
+		return max(w.stored.Record.Epoch, in.replication.Epoch)
+	}
+	return w.stored.Record.Epoch
 }
 
 // progress is the last reading of a resync's progress.

@@ -204,7 +204,7 @@ func (w *worker) step(ctx context.Context, in input) error {
 	if err := w.open(); err != nil {
 		return err
 	}
-	unstored := w.receive(in)
+	unstored := w.receive(ctx, in)
 	o, err := w.observe(ctx)
 	if err != nil {
 		return errors.Join(err, unstored)
@@ -287,7 +287,7 @@ func (w *worker) storeSession(next session) error {
 }
 
 // receive stores the record of the assignment.
-func (w *worker) receive(in input) error {
+func (w *worker) receive(ctx context.Context, in input) error {
 	if !in.replicated || in.volume == w.received || claims.Abandoned(in.volume) {
 		return nil
 	}
@@ -302,6 +302,9 @@ func (w *worker) receive(in input) error {
 		w.stored = stored
 		w.loaded = true
 		w.publish(func(st *status) { st.stored = stored })
+	}
+	if err := w.refuseOlderDisk(ctx, in); err != nil {
+		return err
 	}
 	if err := w.accept(in.replication); err != nil {
 		return err

@@ -1,0 +1,72 @@
+package replicaworker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/replicas"
+	"github.com/wherry-project/wherry/internal/volumes/local"
+)
+
+// The safeguards in this file only delay or bar steps of the protocol. They keep a copy that a person may need after a second fault.
+
+// primaryServes reports whether the primary has last said that it has data to send.
+func primaryServes(r claims.Replication) bool {
+	report := r.Reports[r.Primary]
+	return report.Promoted && report.Complete && !report.DiskFailed && !r.Failed
+}
+
+// errNoSource is why a secondary keeps its data.
+var errNoSource = waitFor("the node keeps its former data until the primary can replace them")
+
+// awaitPrimary returns nil if the secondary may give up its complete copy, which is the last copy if the primary has died. A dead
+// primary's report looks well, so the secondary raises the epoch, and waits for a report with that epoch.
+func (w *worker) awaitPrimary(ctx context.Context, in input) error {
+	if !w.current(in) {
+		return errNoSource
+	}
+	if w.copy.askedAt == 0 {
+		if err := w.endJoin(ctx, replicas.Leave); err != nil {
+			return err
+		}
+		w.copy.askedAt = w.stored.Record.Epoch
+	}
+	if r := in.replication; !primaryServes(r) || r.Reports[r.Primary].Epoch < w.copy.askedAt {
+		return errNoSource
+	}
+	return nil
+}
+
+// errOlderDisk means that a primary's disk has gone back in time.
+var errOlderDisk = errors.New("the volume's data on this node are older than the data that the node has had: " +
+	"check that the right disk is mounted for volume-dir")
+
+// refuseOlderDisk returns errOlderDisk until the control plane has committed Fail, if the primary's disk lacks a record that the node
+// has reported. That happens if volume-dir is restored from a backup or a snapshot, or an old copy lies below its mount point.
+// The primary would overwrite the secondary with these data. Meanwhile the worker must neither store a record nor send a report,
+// since both destroy the evidence.
+func (w *worker) refuseOlderDisk(ctx context.Context, in input) error {
+	cfg := w.set.cfg
+	r := in.replication
+	report := r.Reports[cfg.Node]
+	behind := w.stored.ID == r.ID && w.stored.Record.Epoch < report.Epoch || w.stored.ID == "" && report.Promoted
+	// A node with a problem also reports an epoch that it could not store.
+	if !behind || report.Problem != "" || r.Primary != cfg.Node || r.Failed || r.Unverified != 0 {
+		return nil
+	}
+	if found, err := cfg.Disk.Inspect(w.handle); err != nil || found.Kind == local.Missing {
+		return err
+	}
+	if !in.synced {
+		return errOlderDisk
+	}
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	fail := replicas.Change{Kind: replicas.Fail, Node: cfg.Node, Epoch: r.Epoch}
+	if _, err := cfg.ControlPlane.ChangeReplica(ctx, w.name, r.ID, fail); err != nil {
+		return fmt.Errorf("%w (%w)", errOlderDisk, err)
+	}
+	return errOlderDisk
+}
