@@ -86,10 +86,18 @@ func (w *world) outageState(v *volume, outage string) state {
 	if w.ready(v.Primary) {
 		repair = "Repair node " + v.Primary
 	}
-	if !v.InSync {
-		if report, reported := v.Reports[v.Secondary]; v.Secondary == "" || reported && !report.Complete {
-			return newState(claims.ReplicaWaiting, "%s No other node has a complete copy. %s, or: wherry -n %s backup restore %s",
-				outage, repair, v.claim.Namespace, v.claim.Name)
+	if v.Failed { // the record bars the primary also after the repair
+		repair += " and run `" + v.promoteCommand(v.Primary) + "`"
+	}
+	if !v.InSync || w.nodes[v.Secondary] == nil {
+		if report, reported := v.Reports[v.Secondary]; w.nodes[v.Secondary] == nil || reported && !report.Complete {
+			others := "No other node has a complete copy."
+			if former := slices.DeleteFunc(claims.CopiesOf(v.object), v.Has); len(former) > 0 {
+				others = fmt.Sprintf("Node %s may still have an older copy, with which `%s` continues.",
+					former[0], v.promoteCommand(former[0]))
+			}
+			return newState(claims.ReplicaWaiting, "%s %s %s, or: wherry -n %s backup restore %s",
+				outage, others, repair, v.claim.Namespace, v.claim.Name)
 		}
 		return newState(claims.ReplicaWaiting, "%s The copy on node %s may lack the last writes. %s, or: %s",
 			outage, v.Secondary, repair, v.promoteCommand(v.Secondary))

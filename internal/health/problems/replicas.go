@@ -19,6 +19,8 @@ type replicatedClaim struct {
 	search      *search
 	key, volume api.Key
 	condition   *corev1.PersistentVolumeClaimCondition
+	// former has the nodes whose copies have been replaced, and are not in the trash yet.
+	former []string
 }
 
 // replicaFinding returns why a replicated claim does not work or has only one copy, or nil.
@@ -29,6 +31,7 @@ func replicaFinding(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v *
 		return nil
 	}
 	claim := replicatedClaim{Replication: r, search: s, key: key, volume: volumeKey(v.Name), condition: condition}
+	claim.former = claims.FormerCopies(v)
 	if claims.Arriving(v) != "" && claim.available(r.Primary) && !r.Failed && r.Unverified == 0 {
 		return nil // a transfer stops and resynchronizes the copies on purpose
 	}
@@ -81,7 +84,7 @@ func (c replicatedClaim) waiting() *Finding {
 	switch {
 	case c.Unverified != 0:
 		c.explainUnverified(f)
-	case c.InSync:
+	case c.InSync && c.search.exists(nodeKey(c.Secondary)):
 		c.quote(f)
 		f.suggest("Remove that cause, and follow the fail-over", wherry(c.key, "volume list"))
 		if c.down(c.Primary) != nil {
@@ -92,11 +95,25 @@ func (c replicatedClaim) waiting() *Finding {
 		f.suggest(repair+". Otherwise make sure that node "+c.Primary+" no longer serves the claim, and give up the last writes",
 			c.promote(c.Secondary))
 	default:
-		f.refine(outage+", and no available node has a complete copy", c.volume)
-		f.suggest(repair+". Otherwise restore the data", wherry(c.key, "backup restore %s", c.key.Name))
-		f.blame(c.down(c.Primary))
+		c.explainRestore(f, outage, repair)
 	}
 	return f
+}
+
+// explainRestore describes a claim whose secondary cannot be promoted. A restore ends the other copies, so the advice names them.
+func (c replicatedClaim) explainRestore(f *Finding, outage, repair string) {
+	advice := []string{repair}
+	if c.down(c.Secondary) != nil {
+		advice = append(advice, "Node "+c.Secondary+" may have a copy that is newer than any backup: bring that node back")
+	}
+	if i := slices.IndexFunc(c.former, c.available); i >= 0 {
+		f.refine(fmt.Sprintf("%s. Node %s may still have an older copy", outage, c.former[i]), c.volume)
+		advice = append(advice, "The older copy may be newer than any backup: `"+c.promote(c.former[i])+"` continues with that copy")
+	} else {
+		f.refine(outage+", and no available node has a complete copy", c.volume)
+		f.blame(c.down(c.Primary))
+	}
+	f.suggest(strings.Join(advice, ". ")+". Otherwise restore the data", wherry(c.key, "backup restore %s", c.key.Name))
 }
 
 // outage says why the primary does not serve the claim, and how that can end without loss.
@@ -105,9 +122,9 @@ func (c replicatedClaim) outage() (cause, repair string) {
 	switch {
 	case !c.search.exists(nodeKey(c.Primary)):
 		return "node " + c.Primary + " has left the cluster", "Join that machine again"
-	case c.Failed || report.DiskFailed:
+	case c.Failed || report.DiskFailed && report.Problem == "": // otherwise the primary starts by itself after the repair
 		return "the disk of node " + c.Primary + " has failed",
-			"If that disk works again, its copy may be the newer: promote node " + c.Primary
+			"If that disk works again, its copy may be the newer: `" + c.promote(c.Primary) + "` continues with that copy"
 	case c.down(c.Primary) != nil:
 		return "node " + c.Primary + " is not available", "Bring node " + c.Primary + " back"
 	}
@@ -118,8 +135,14 @@ func (c replicatedClaim) outage() (cause, repair string) {
 func (c replicatedClaim) explainUnverified(f *Finding) {
 	nodes := c.Nodes()
 	awaited := slices.DeleteFunc(c.Nodes(), func(node string) bool { return !c.Awaits(node) })
-	f.refine("the control plane may have lost its last changes, and cannot tell which copy is the newer without node "+
-		strings.Join(awaited, " and node "), c.volume)
+	cause := "the control plane may have lost its last changes, and cannot tell which copy is the newer without node " +
+		strings.Join(awaited, " and node ")
+	for _, node := range awaited {
+		if problem := c.Reports[node].Problem; problem != "" && c.available(node) {
+			cause += ". Node " + node + " reports: " + strings.TrimSuffix(problem, ".")
+		}
+	}
+	f.refine(cause, c.volume)
 	f.suggest("Bring the missing nodes back, and follow the claim", wherry(c.key, "volume list"))
 	if i := slices.IndexFunc(nodes, c.promotable); i >= 0 {
 		f.suggest("If a node is lost for good, make sure that it is off, and give up the writes that only that node may have",

@@ -207,6 +207,17 @@ replicated claim whose nodes are both lost: {like: replicated claim whose second
 replicated claim whose second copy is incomplete:
   like: replicated claim whose only current copy has failed
   volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","failed":true}'}}}
+replicated claim whose failed primary has a former secondary:
+  like: replicated claim whose only current copy has failed
+  volume: {metadata: {annotations: {local.wherry.dev/copies: "n1,n2,n3", local.wherry.dev/replication: '{"primary":"n1","secondary":"n3","failed":true}'}}}
+replicated claim whose failed primary has a lost secondary: {like: replicated claim whose only current copy has failed, n2: *off}
+replicated claim in sync whose nodes have both left: {like: replicated claim that stays suspended, n1: null, n2: null, claim: *waiting}
+replicated claim whose primary has the wrong disk:
+  like: replicated claim whose only current copy has failed
+  volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","reports":{"n1":{"diskFailed":true,"problem":"mount the right disk"},"n2":{"complete":true}}}'}}}
+replicated claim whose node cannot verify:
+  like: replicated claim whose only current copy has failed
+  volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","unverified":9,"primaryVerified":true,"reports":{"n2":{"problem":"a file is damaged"}}}'}}}
 replicated claim that is being restored:
   like: replicated claim that stays suspended
   volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Restore","state":"Restoring"}'}}}
