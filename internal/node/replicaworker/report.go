@@ -40,6 +40,7 @@ func (w *worker) rest(in input, obstacle error) {
 		st.size = size
 		st.halted = in.stopping && w.observed && !device.Attached()
 		st.report = report
+		st.reportID = in.replication.ID
 	})
 	w.reportDue.Send()
 }
@@ -106,9 +107,10 @@ func (w *worker) sendReports(ctx context.Context) {
 	for wake.Wait(ctx, w.reportDue, due) {
 		w.set.mu.Lock()
 		report := w.status.report
+		id := w.status.reportID
 		w.set.mu.Unlock()
 		due = nil
-		if err := w.sendReport(ctx, report); err != nil {
+		if err := w.sendReport(ctx, id, report); err != nil {
 			w.log.Debug("report a replicated volume failed", "err", err)
 			due = time.After(retry.Next())
 		} else {
@@ -121,7 +123,7 @@ func (w *worker) sendReports(ctx context.Context) {
 	}
 }
 
-func (w *worker) sendReport(ctx context.Context, report claims.Report) error {
+func (w *worker) sendReport(ctx context.Context, id string, report claims.Report) error {
 	cfg := w.set.cfg
 	in := w.input()
 	if !in.synced || report.Epoch == 0 || !in.replication.Has(cfg.Node) || in.replication.Reports[cfg.Node] == report {
@@ -129,5 +131,5 @@ func (w *worker) sendReport(ctx context.Context, report claims.Report) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return cfg.ControlPlane.ReportReplica(ctx, w.name, in.replication.ID, report)
+	return cfg.ControlPlane.ReportReplica(ctx, w.name, id, report)
 }

@@ -87,6 +87,8 @@ type status struct {
 	size int64
 	// report is valid if its Epoch is not zero. attempted is the last report that the worker has tried to send.
 	report, attempted claims.Report
+	// reportID is the ID of the replication that report is about.
+	reportID string
 	// halted means that the device is detached for the machine's shutdown.
 	halted bool
 }
