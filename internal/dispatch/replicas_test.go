@@ -22,6 +22,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
@@ -67,6 +68,7 @@ type replicaCluster struct {
 // inSync is the record with which the tests begin.
 var inSync = replicas.Record{Epoch: 7, Primary: "a", Secondary: "b", Secret: "S", InSync: true}
 
+// newReplicaCluster needs fake time, because a busy machine can exceed the time limit of a call.
 func newReplicaCluster(t *testing.T, r replicas.Record) *replicaCluster {
 	t.Helper()
 	codec := api.NewCodec(kinds.Table(), 1<<20)
@@ -170,16 +172,18 @@ var (
 func want(r *claims.Replication) { r.Wanted = true }
 
 func TestPromoteMovesTheAffinityInOneWrite(t *testing.T) {
-	c := newReplicaCluster(t, inSync)
-	c.expect("X", promote, "not asked")
-	c.edit(want)
-	before := c.snapshot().Revision()
-	c.expect("X", promote, "")
-	if v := c.volume(); claims.LocalNode(v) != "b" || c.snapshot().Revision() != before+1 {
-		t.Errorf("the affinity names %s after %d writes, want b after 1", claims.LocalNode(v), c.snapshot().Revision()-before)
-	}
-	c.expect("X", alone, conflict)
-	c.expect("X", replicas.Change{Kind: replicas.Alone, Node: "a", Epoch: 8}, "may not make")
+	faketime.Test(t, func(t *testing.T) {
+		c := newReplicaCluster(t, inSync)
+		c.expect("X", promote, "not asked")
+		c.edit(want)
+		before := c.snapshot().Revision()
+		c.expect("X", promote, "")
+		if v := c.volume(); claims.LocalNode(v) != "b" || c.snapshot().Revision() != before+1 {
+			t.Errorf("the affinity names %s after %d writes, want b after 1", claims.LocalNode(v), c.snapshot().Revision()-before)
+		}
+		c.expect("X", alone, conflict)
+		c.expect("X", replicas.Change{Kind: replicas.Alone, Node: "a", Epoch: 8}, "may not make")
+	})
 }
 
 func TestPrimaryContinuesUnlessTheSecondaryIsReady(t *testing.T) {
@@ -188,90 +192,102 @@ func TestPrimaryContinuesUnlessTheSecondaryIsReady(t *testing.T) {
 		"declined": func(c *replicaCluster) { c.edit(func(r *claims.Replication) { r.Declined = r.Epoch }) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newReplicaCluster(t, inSync)
-			c.edit(want)
-			c.expect("X", alone, "taking over")
-			notReady(c)
-			c.expect("X", alone, "")
-			c.expect("X", promote, conflict)
+			faketime.Test(t, func(t *testing.T) {
+				c := newReplicaCluster(t, inSync)
+				c.edit(want)
+				c.expect("X", alone, "taking over")
+				notReady(c)
+				c.expect("X", alone, "")
+				c.expect("X", promote, conflict)
+			})
 		})
 	}
 }
 
 func TestCallsOnAMemberThatIsBehind(t *testing.T) {
-	c := newReplicaCluster(t, inSync)
-	c.follower.behind = c.snapshot()
-	c.edit(want)
-	c.expect("X", promote, "")
-	c.expect("X", alone, conflict)
+	faketime.Test(t, func(t *testing.T) {
+		c := newReplicaCluster(t, inSync)
+		c.follower.behind = c.snapshot()
+		c.edit(want)
+		c.expect("X", promote, "")
+		c.expect("X", alone, conflict)
+	})
 }
 
 func TestCallThatLosesARace(t *testing.T) {
-	c := newReplicaCluster(t, inSync)
-	c.follower.beforeCommit = func() { c.edit(func(r *claims.Replication) { r.Reports = map[string]claims.Report{"b": {Port: 1}} }) }
-	c.expect("X", alone, "")
-	if r := c.stored(); r.InSync || r.Reports["b"].Port != 1 {
-		t.Errorf("after a race with a report: %+v, want both changes", r)
-	}
+	faketime.Test(t, func(t *testing.T) {
+		c := newReplicaCluster(t, inSync)
+		c.follower.beforeCommit = func() { c.edit(func(r *claims.Replication) { r.Reports = map[string]claims.Report{"b": {Port: 1}} }) }
+		c.expect("X", alone, "")
+		if r := c.stored(); r.InSync || r.Reports["b"].Port != 1 {
+			t.Errorf("after a race with a report: %+v, want both changes", r)
+		}
 
-	// The same change by an earlier call does not answer this call.
-	second := replicas.Change{Kind: replicas.Alone, Node: "a", Epoch: 8}
-	c.follower.beforeCommit = func() { c.expect("X", second, "") }
-	if answer, err := c.call("X", second); err != nil || !answer.GetConflict() {
-		t.Errorf("after a race with the same call: %v, %v; want a conflict", answer, err)
-	}
+		// The same change by an earlier call does not answer this call.
+		second := replicas.Change{Kind: replicas.Alone, Node: "a", Epoch: 8}
+		c.follower.beforeCommit = func() { c.expect("X", second, "") }
+		if answer, err := c.call("X", second); err != nil || !answer.GetConflict() {
+			t.Errorf("after a race with the same call: %v, %v; want a conflict", answer, err)
+		}
+	})
 }
 
 func TestLateCommitIsNoSuccess(t *testing.T) {
-	c := newReplicaCluster(t, inSync)
-	c.follower.late = true
-	if answer, err := c.call("X", alone); !errors.Is(err, apierr.ErrTimeout) || c.stored().Epoch != 8 {
-		t.Errorf("got %v, %v at epoch %d; want a timeout at epoch 8", answer, err, c.stored().Epoch)
-	}
-	c.expect("X", alone, conflict)
+	faketime.Test(t, func(t *testing.T) {
+		c := newReplicaCluster(t, inSync)
+		c.follower.late = true
+		if answer, err := c.call("X", alone); !errors.Is(err, apierr.ErrTimeout) || c.stored().Epoch != 8 {
+			t.Errorf("got %v, %v at epoch %d; want a timeout at epoch 8", answer, err, c.stored().Epoch)
+		}
+		c.expect("X", alone, conflict)
+	})
 }
 
 func TestLyingNodes(t *testing.T) {
-	c := newReplicaCluster(t, replicas.Record{Epoch: 7, Primary: "a", Secondary: "b"})
-	before := c.snapshot().Revision()
-	if answer, err := c.call("X", replicas.Change{Kind: replicas.Start, Node: "c"}); !errors.Is(err, apierr.ErrForbidden) {
-		t.Errorf("a third node's change: %v, %v", answer, err)
-	}
-	if err := c.report("c", "X", claims.Report{Port: 1}); !errors.Is(err, apierr.ErrForbidden) {
-		t.Errorf("a third node's report: %v", err)
-	}
-	c.caller = api.User{Name: "a", Groups: []string{authz.Masters}}
-	if _, err := c.nodes.ChangeReplica(t.Context(), &wherryv1.ChangeReplicaRequest{Volume: "v"}); !errors.Is(err, apierr.ErrForbidden) {
-		t.Errorf("a user's change: %v", err)
-	}
-	for _, kind := range []replicas.Kind{replicas.Want, replicas.Replace, replicas.Force, replicas.Synced, "Unknown"} {
-		c.expect("X", replicas.Change{Kind: kind, Node: "b", Epoch: 7}, "may not make")
-	}
-	c.expect("Y", alone, conflict)
-	c.expect("X", replicas.Change{Kind: replicas.Verify, Node: "b", Stored: replicas.Record{Epoch: 9, Primary: "b"}}, conflict)
-	join := replicas.Change{Kind: replicas.Join, Node: "b", Epoch: 7, Secret: "x --y"}
-	if _, err := c.call("X", join); !errors.Is(err, apierr.ErrInvalid) {
-		t.Errorf("a secret with an option: %v", err)
-	}
-	if c.snapshot().Revision() != before {
-		t.Errorf("the volume has changed to %+v", c.stored())
-	}
+	faketime.Test(t, func(t *testing.T) {
+		c := newReplicaCluster(t, replicas.Record{Epoch: 7, Primary: "a", Secondary: "b"})
+		before := c.snapshot().Revision()
+		if answer, err := c.call("X", replicas.Change{Kind: replicas.Start, Node: "c"}); !errors.Is(err, apierr.ErrForbidden) {
+			t.Errorf("a third node's change: %v, %v", answer, err)
+		}
+		if err := c.report("c", "X", claims.Report{Port: 1}); !errors.Is(err, apierr.ErrForbidden) {
+			t.Errorf("a third node's report: %v", err)
+		}
+		c.caller = api.User{Name: "a", Groups: []string{authz.Masters}}
+		if _, err := c.nodes.ChangeReplica(t.Context(), &wherryv1.ChangeReplicaRequest{Volume: "v"}); !errors.Is(err, apierr.ErrForbidden) {
+			t.Errorf("a user's change: %v", err)
+		}
+		for _, kind := range []replicas.Kind{replicas.Want, replicas.Replace, replicas.Force, replicas.Synced, "Unknown"} {
+			c.expect("X", replicas.Change{Kind: kind, Node: "b", Epoch: 7}, "may not make")
+		}
+		c.expect("Y", alone, conflict)
+		c.expect("X", replicas.Change{Kind: replicas.Verify, Node: "b", Stored: replicas.Record{Epoch: 9, Primary: "b"}}, conflict)
+		join := replicas.Change{Kind: replicas.Join, Node: "b", Epoch: 7, Secret: "x --y"}
+		if _, err := c.call("X", join); !errors.Is(err, apierr.ErrInvalid) {
+			t.Errorf("a secret with an option: %v", err)
+		}
+		if c.snapshot().Revision() != before {
+			t.Errorf("the volume has changed to %+v", c.stored())
+		}
+	})
 }
 
 func TestReports(t *testing.T) {
-	c := newReplicaCluster(t, inSync)
-	err := errors.Join(c.report("b", "X", claims.Report{Port: 1, Problem: "a\nb"}), c.report("a", "Y", claims.Report{Port: 2}))
-	limited := claims.Report{Port: 1, Problem: "a b"}
-	if r := c.stored(); err != nil || r.Record != inSync || len(r.Reports) != 1 || r.Reports["b"] != limited {
-		t.Errorf("got %+v, %v; want the same record with the report of b", r, err)
-	}
+	faketime.Test(t, func(t *testing.T) {
+		c := newReplicaCluster(t, inSync)
+		err := errors.Join(c.report("b", "X", claims.Report{Port: 1, Problem: "a\nb"}), c.report("a", "Y", claims.Report{Port: 2}))
+		limited := claims.Report{Port: 1, Problem: "a b"}
+		if r := c.stored(); err != nil || r.Record != inSync || len(r.Reports) != 1 || r.Reports["b"] != limited {
+			t.Errorf("got %+v, %v; want the same record with the report of b", r, err)
+		}
 
-	// A former node learns that it was replaced, and can change nothing.
-	c.edit(func(r *claims.Replication) { r.Record = replicas.Record{Epoch: 8, Primary: "a", Secondary: "c"} })
-	c.expect("X", replicas.Change{Kind: replicas.Join, Node: "b", Epoch: 8, Secret: "T"}, "may not make")
-	if err := c.report("b", "X", claims.Report{Port: 3}); err != nil || len(c.stored().Reports) != 0 {
-		t.Errorf("a former node's report: %+v, %v", c.stored().Reports, err)
-	}
+		// A former node learns that it was replaced, and can change nothing.
+		c.edit(func(r *claims.Replication) { r.Record = replicas.Record{Epoch: 8, Primary: "a", Secondary: "c"} })
+		c.expect("X", replicas.Change{Kind: replicas.Join, Node: "b", Epoch: 8, Secret: "T"}, "may not make")
+		if err := c.report("b", "X", claims.Report{Port: 3}); err != nil || len(c.stored().Reports) != 0 {
+			t.Errorf("a former node's report: %+v, %v", c.stored().Reports, err)
+		}
+	})
 }
 
 func verify(node string, restore uint64, stored replicas.Record) replicas.Change {
@@ -279,37 +295,41 @@ func verify(node string, restore uint64, stored replicas.Record) replicas.Change
 }
 
 func TestVerifyFindsALaterReplication(t *testing.T) {
-	c := newReplicaCluster(t, inSync.Restored(100))
-	c.expect("X", alone, "restored")
-	c.expect("X", verify("b", 100, replicas.Record{Epoch: 100, Primary: "b"}), "later than the restore")
-	c.expect("W", verify("a", 100, replicas.Record{Epoch: 3, Primary: "c"}), "")
-	if r := c.stored(); r.ID != "X" || r.Primary != "a" {
-		t.Fatalf("an earlier replication was adopted: %+v", r)
-	}
-	c.expect("Y", verify("b", 100, replicas.Record{Epoch: 50, Primary: "b"}), "")
-	if r := c.stored(); r.ID != "Y" || r.Record != (replicas.Record{Epoch: 100, Primary: "b"}) {
-		t.Errorf("got %+v, want replication Y on b at epoch 100", r)
-	}
+	faketime.Test(t, func(t *testing.T) {
+		c := newReplicaCluster(t, inSync.Restored(100))
+		c.expect("X", alone, "restored")
+		c.expect("X", verify("b", 100, replicas.Record{Epoch: 100, Primary: "b"}), "later than the restore")
+		c.expect("W", verify("a", 100, replicas.Record{Epoch: 3, Primary: "c"}), "")
+		if r := c.stored(); r.ID != "X" || r.Primary != "a" {
+			t.Fatalf("an earlier replication was adopted: %+v", r)
+		}
+		c.expect("Y", verify("b", 100, replicas.Record{Epoch: 50, Primary: "b"}), "")
+		if r := c.stored(); r.ID != "Y" || r.Record != (replicas.Record{Epoch: 100, Primary: "b"}) {
+			t.Errorf("got %+v, want replication Y on b at epoch 100", r)
+		}
+	})
 }
 
 func TestRestoreToBeforeTheConversion(t *testing.T) {
-	c := newReplicaCluster(t, replicas.Record{})
-	stale := replicas.Record{Epoch: 1, Primary: "a", Secondary: "b", Secret: "S", InSync: true}
-	later := replicas.Record{Epoch: 2, Primary: "b", Secondary: "a"}
-	c.expect("X", verify("a", 0, stale), "not replicated")
-	c.rewound = 1
-	if _, err := c.call("X", verify("b", 0, later)); !errors.Is(err, apierr.ErrForbidden) {
-		t.Errorf("a node that the volume does not name: %v", err)
-	}
-	c.expect("X", replicas.Change{Kind: replicas.Start, Node: "a", Epoch: 1}, "not replicated")
-	c.expect("X", verify("a", 0, stale), "")
-	c.expect("X", replicas.Change{Kind: replicas.Start, Node: "a", Epoch: 1}, "restored")
-	restore := c.stored().Unverified
-	c.expect("X", verify("b", restore, later), "")
-	c.expect("X", verify("a", restore, stale), "")
-	if r := c.stored(); r.Record != (replicas.Record{Epoch: restore, Primary: "b", Secondary: "a"}) || claims.Home(c.volume()) != "b" {
-		t.Errorf("got %+v on node %s, want the primary b at epoch %d", r, claims.Home(c.volume()), restore)
-	}
+	faketime.Test(t, func(t *testing.T) {
+		c := newReplicaCluster(t, replicas.Record{})
+		stale := replicas.Record{Epoch: 1, Primary: "a", Secondary: "b", Secret: "S", InSync: true}
+		later := replicas.Record{Epoch: 2, Primary: "b", Secondary: "a"}
+		c.expect("X", verify("a", 0, stale), "not replicated")
+		c.rewound = 1
+		if _, err := c.call("X", verify("b", 0, later)); !errors.Is(err, apierr.ErrForbidden) {
+			t.Errorf("a node that the volume does not name: %v", err)
+		}
+		c.expect("X", replicas.Change{Kind: replicas.Start, Node: "a", Epoch: 1}, "not replicated")
+		c.expect("X", verify("a", 0, stale), "")
+		c.expect("X", replicas.Change{Kind: replicas.Start, Node: "a", Epoch: 1}, "restored")
+		restore := c.stored().Unverified
+		c.expect("X", verify("b", restore, later), "")
+		c.expect("X", verify("a", restore, stale), "")
+		if r := c.stored(); r.Record != (replicas.Record{Epoch: restore, Primary: "b", Secondary: "a"}) || claims.Home(c.volume()) != "b" {
+			t.Errorf("got %+v on node %s, want the primary b at epoch %d", r, claims.Home(c.volume()), restore)
+		}
+	})
 }
 
 // A lying node could otherwise give any node a copy and a link, in spite of taints and allowedTopologies.
@@ -341,34 +361,42 @@ func TestVerifyGivesNoCopyToAnUnknownNode(t *testing.T) {
 	}
 	for name, start := range starts {
 		t.Run(name+"/as the secondary", func(t *testing.T) {
-			c, _ := start(t, "a", "c")
-			c.expect("", verify("c", c.stored().Unverified, replicas.Record{}), "")
-			onlyOnA(t, c.volume())
+			faketime.Test(t, func(t *testing.T) {
+				c, _ := start(t, "a", "c")
+				c.expect("", verify("c", c.stored().Unverified, replicas.Record{}), "")
+				onlyOnA(t, c.volume())
+			})
 		})
 		t.Run(name+"/as the primary", func(t *testing.T) {
-			c, _ := start(t, "c", "a")
-			c.expect("", verify("c", c.stored().Unverified, replicas.Record{}), "has never had")
-			forced, err := claims.Forced(c.volume(), "a")
-			if err != nil {
-				t.Fatal(err)
-			}
-			onlyOnA(t, forced)
+			faketime.Test(t, func(t *testing.T) {
+				c, _ := start(t, "c", "a")
+				c.expect("", verify("c", c.stored().Unverified, replicas.Record{}), "has never had")
+				forced, err := claims.Forced(c.volume(), "a")
+				if err != nil {
+					t.Fatal(err)
+				}
+				onlyOnA(t, forced)
+			})
 		})
 		t.Run(name+"/a node that has had a copy", func(t *testing.T) {
-			c, id := start(t, "a", "c")
-			c.expect(id, verify("c", c.stored().Unverified, named(1, "a", "c")), "")
-			if r := c.stored(); r.Secondary != "c" || !r.InSync || r.Unverified != 0 {
-				t.Errorf("got %+v, want a verified record with c in sync", r)
-			}
+			faketime.Test(t, func(t *testing.T) {
+				c, id := start(t, "a", "c")
+				c.expect(id, verify("c", c.stored().Unverified, named(1, "a", "c")), "")
+				if r := c.stored(); r.Secondary != "c" || !r.InSync || r.Unverified != 0 {
+					t.Errorf("got %+v, want a verified record with c in sync", r)
+				}
+			})
 		})
 	}
 }
 
 func TestVerifyByReinstalledNodes(t *testing.T) {
-	c := newReplicaCluster(t, inSync.Restored(100))
-	c.expect("", verify("a", 100, replicas.Record{}), "")
-	c.expect("", verify("b", 100, replicas.Record{}), "")
-	if r := c.stored(); r.Secondary != "b" || r.Unverified != 0 {
-		t.Errorf("got %+v, want a verified record with both nodes", r)
-	}
+	faketime.Test(t, func(t *testing.T) {
+		c := newReplicaCluster(t, inSync.Restored(100))
+		c.expect("", verify("a", 100, replicas.Record{}), "")
+		c.expect("", verify("b", 100, replicas.Record{}), "")
+		if r := c.stored(); r.Secondary != "b" || r.Unverified != 0 {
+			t.Errorf("got %+v, want a verified record with both nodes", r)
+		}
+	})
 }
