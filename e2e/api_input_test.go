@@ -12,9 +12,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/tools/cache"
+	watchtools "k8s.io/client-go/tools/watch"
 
 	"github.com/wherry-project/wherry/internal/testbed"
-	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // TestBadInput sends invalid requests. The response must be a Status that names the
@@ -155,24 +158,19 @@ func TestImageThatIsNotThere(t *testing.T) {
 	ns := namespace(t)
 	apply(t, ns, podYAML("none", "n1", registryHost+"/nothing:here"))
 	seen := map[string]string{}
-	pods := kube(t, "").CoreV1().Pods(ns)
-	var p *corev1.Pod
-	testkit.Eventually(t, 3*patience, func() (err error) { // without the pauses of awaitPod, because ErrImagePull shows only briefly
-		ctx, cancel := context.WithTimeout(t.Context(), attempt)
-		defer cancel()
-		if p, err = pods.Get(ctx, "none", metav1.GetOptions{}); err != nil {
-			return err
+	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	defer cancel()
+	// ErrImagePull shows for only a second after each pull, so polling could miss it.
+	pods := cache.NewListWatchFromClient(kube(t, "").CoreV1().RESTClient(), "pods", ns, fields.Everything())
+	last, err := watchtools.UntilWithSync(ctx, pods, &corev1.Pod{}, nil, func(e watch.Event) (bool, error) {
+		if w := status(e.Object.(*corev1.Pod)).State.Waiting; w != nil {
+			seen[w.Reason] = w.Message
 		}
-		w := status(p).State.Waiting
-		if w == nil {
-			return fmt.Errorf("the container is not waiting: %+v", status(p))
-		}
-		seen[w.Reason] = w.Message
-		if len(seen["ErrImagePull"]) == 0 || len(seen["ImagePullBackOff"]) == 0 {
-			return fmt.Errorf("seen %v", seen)
-		}
-		return nil
+		return seen["ErrImagePull"] != "" && seen["ImagePullBackOff"] != "", nil
 	})
+	if err != nil {
+		t.Fatalf("the container has waited with %v, want ErrImagePull and ImagePullBackOff: %v", seen, err)
+	}
 	for reason, message := range seen {
 		if reason != "ContainerCreating" && !strings.Contains(message, registryHost+"/nothing:here") {
 			t.Errorf("%s says %q", reason, message)
@@ -181,7 +179,7 @@ func TestImageThatIsNotThere(t *testing.T) {
 	if !strings.Contains(seen["ErrImagePull"], "NAME_UNKNOWN") && !strings.Contains(seen["ErrImagePull"], "MANIFEST_UNKNOWN") {
 		t.Errorf("the message of ErrImagePull is %q, without the registry's error", seen["ErrImagePull"])
 	}
-	if p.Status.Phase != corev1.PodPending {
+	if p := last.Object.(*corev1.Pod); p.Status.Phase != corev1.PodPending {
 		t.Errorf("the pod is %s", p.Status.Phase)
 	}
 	eventually(t, func() error {
