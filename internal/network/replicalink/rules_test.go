@@ -180,11 +180,19 @@ func TestOnlyTheVolumesPeerPasses(t *testing.T) {
 		{"the link's address, outside the link", l.node, l.lan, at(n1, 17), at(lan, 24402), syn},
 	}
 	observers := map[string]*arrivals{l.node: l.observe(l.node), l.lan: l.observe(l.lan), l.far: l.observe(l.far)}
-	const guarded, open = 100, 200
+	const guarded, last, open = 100, 200, 300
 	for i, p := range forbidden {
 		l.send(p, uint32(guarded+i))
 	}
+	// A probe may still wait for ARP, or in a queue of the kernel. So the rules stay until a later segment of each sender has arrived.
 	l.wantAnswers(l.permitted())
+	for i, p := range []probe{
+		{"the LAN, to another port", l.lan, l.node, at(lan, 18), at(node, 22), syn},
+		{"a pod, to another port", pod.NetNS, l.node, at(inPod, 19), at(node, 22), syn},
+	} {
+		l.send(p, uint32(last+i))
+		observers[p.to].await(p, uint32(last+i))
+	}
 	// Each probe must arrive without the rules, or it would prove nothing. It also follows the first probe on the same path.
 	l.flush()
 	for i, p := range forbidden {

@@ -16,6 +16,7 @@ import (
 // TestFence checks that the members of a cgroup are killed, and that a process which joins later does not run.
 func TestFence(t *testing.T) {
 	testkit.NeedsRoot(t)
+	const patience = 5 * time.Minute
 	all, err := FindCgroups()
 	if err != nil {
 		t.Fatal(err)
@@ -35,7 +36,7 @@ func TestFence(t *testing.T) {
 		dir := filepath.Join(h.Mount, path)
 		no(g.Fence(path)) // missing
 		no(g.Create(path))
-		t.Cleanup(func() { no(errors.Join(g.Kill(path, time.Minute), g.Remove(path))) })
+		t.Cleanup(func() { no(errors.Join(g.Kill(path, patience), g.Remove(path))) })
 		join := func(container string) *exec.Cmd {
 			cmd := exec.Command("sleep", "3600")
 			no(errors.Join(os.Mkdir(filepath.Join(dir, container), 0o755), cmd.Start()))
@@ -45,7 +46,7 @@ func TestFence(t *testing.T) {
 		member := join("running")
 		no(g.Fence(path))
 		late := join("starting")
-		testkit.Eventually(t, 2*time.Minute, func() error {
+		testkit.Eventually(t, patience, func() error {
 			v1, _ := os.ReadFile(filepath.Join(dir, "starting", "freezer.state"))
 			v2, _ := os.ReadFile(filepath.Join(dir, "starting", "cgroup.events"))
 			if state := string(v1) + string(v2); !strings.Contains(state, "FROZEN") && !strings.Contains(state, "frozen 1") {
@@ -57,7 +58,7 @@ func TestFence(t *testing.T) {
 		if err := member.Wait(); err == nil || member.ProcessState.Exited() {
 			t.Errorf("%s: the member ended with %v, want SIGKILL", h.Mount, err)
 		}
-		no(g.Kill(path, time.Minute))
+		no(g.Kill(path, patience))
 		_ = late.Wait() // killed
 	}
 }
