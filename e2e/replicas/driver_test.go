@@ -34,7 +34,7 @@ func TestDriver(t *testing.T) {
 	}
 }
 
-// life is the state of one run of TestDriver. The first guest is the primary until the fail-over.
+// life is the state of one run of TestDriver. The first guest is the primary until the failover.
 type life struct {
 	*volume
 	t             *testing.T

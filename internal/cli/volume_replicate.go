@@ -127,7 +127,7 @@ func (v *volumes) convert(ctx context.Context, t target, request claims.Transfer
 	return nil
 }
 
-// checkConversion changes nothing.
+// checkConversion returns why a conversion cannot begin, and warns about claims that would keep the pods from failing over.
 func (v *volumes) checkConversion(ctx context.Context, t target, request claims.Transfer) error {
 	name := t.claim.Name
 	pods, err := v.users(ctx, name)

@@ -249,7 +249,7 @@ func (v *volumes) volumeFor(
 	return pv, claims.Replicates(class) || data.wasReplicated(), nil
 }
 
-// wasReplicated reports whether the data are a copy of a replicated volume. Of a second copy, only the name tells that.
+// wasReplicated reports whether the data are a copy of a replicated volume. A second copy is recognized by its name.
 func (d *deleted) wasReplicated() bool {
 	_, name := d.claim()
 	return metav1.HasAnnotation(d.ObjectMeta, claims.WasReplicated) || strings.HasSuffix(name, claims.ReplicaSuffix)

@@ -16,7 +16,7 @@ const (
 )
 
 // secondariesFor returns up to two nodes that can take the second copies of all replicated claims that a pod still needs. With
-// two, every node has a secondary. The volume controller makes the choice.
+// two such nodes, any primary has a secondary. The volume controller makes the choice.
 func (v *View) secondariesFor(pod *corev1.Pod, n *needs) []string {
 	open := v.unprovisioned(n, n.open)
 	if len(open) == 0 {
@@ -72,7 +72,7 @@ func readySecondary(v *corev1.PersistentVolume) string {
 
 // otherCopy returns a node on which an unschedulable pod fits once its replicated volumes have moved to their secondaries, or "".
 // The pod is nominated for that node, and the replica controller then moves the volumes. That completes a drain, reunites volumes
-// that have come apart, and undoes a fail-over to a node on which the pod cannot run.
+// that have come apart, and undoes a failover to a node on which the pod cannot run.
 func (a *attempt) otherCopy() string {
 	if a.needs == nil {
 		return ""

@@ -161,8 +161,8 @@ func (r *recovery) isUsable(node string) bool {
 	return slices.ContainsFunc(r.usable, func(n *corev1.Node) bool { return n.Name == node })
 }
 
-// secondaryHasData is for a volume whose primary has lost the data. The secondary's copy is probably newer than any backup, so it
-// takes over, or a person decides.
+// secondaryHasData reports whether the secondary has the data that the primary has lost, and records an Event if so. That copy is
+// probably newer than any backup, so the secondary takes over, or a person decides.
 func (r *recovery) secondaryHasData(ctx context.Context, e *backupcatalog.Entry, replication claims.Replication) (bool, error) {
 	node := replication.Secondary
 	if node == "" || !r.hasNode(node) {

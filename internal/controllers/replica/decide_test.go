@@ -248,7 +248,7 @@ func TestState(t *testing.T) {
 			alone + ": the disk of node b has failed. Another node gets a copy as soon as no other volume is being synchronized."},
 		{"suspended", []edit{reports("a", claims.Report{Promoted: true, Suspended: true})}, 0,
 			"Suspended: Node a has lost its link to the other copy, and holds back writes."},
-		{"a fail-over", []edit{lost("a")}, 0, "Suspended: Node a is not ready. Node b takes over."},
+		{"a failover", []edit{lost("a")}, 0, "Suspended: Node a is not ready. Node b takes over."},
 		{"a move", []edit{wanted}, 0, "Suspended: Node b takes over from node a."},
 		{"a stale secondary", []edit{lost("a"), degraded}, 0,
 			"Waiting: Node a is not ready. The copy on node b may lack the last writes. Bring node a back, or: " + promote},

@@ -20,10 +20,10 @@ import (
 const (
 	// maxToleration limits the cluster's default toleration of an unreachable primary, in seconds.
 	maxToleration = 5
-	// headStart is about the time that promotion and mount take, in seconds. A fail-over begins that much before the default
+	// headStart is about the time that promotion and mount take, in seconds. A failover begins that much before the default
 	// toleration ends, so that the pod starts no later than a pod without a claim.
 	headStart = 5
-	// outageDelay is how long a fail-over waits while the node controller holds evictions back because many nodes are lost.
+	// outageDelay is how long a failover waits while the node controller holds evictions back because many nodes are lost.
 	outageDelay = 2 * time.Minute
 	// leaderDelay is how long a new leader waits for nodes that its predecessor has found lost.
 	leaderDelay = 5 * time.Second
@@ -126,7 +126,7 @@ func (w *world) podObstacle(p *pod, v *volume) string {
 	case !p.accepts(secondary) && (onPrimary || p.accepts(w.nodes[v.Primary])):
 		return fmt.Sprintf("pod %s cannot run on node %s, because of its other claims, node selector, affinity or nodeName",
 			p.Name, v.Secondary)
-	case !onPrimary || !podstate.Active(p.Pod): // a fail-over ends no pod
+	case !onPrimary || !podstate.Active(p.Pod): // a failover ends no pod
 		return ""
 	case !p.controlled():
 		return fmt.Sprintf("pod %s has no controller that would start it again", p.Name)

@@ -25,7 +25,7 @@ type Nodes interface {
 }
 
 // mover writes the Want of a planned move once the primary has unmounted the volume. A pod ends before that, and an earlier Want
-// would lose the writes in the primary's page cache. The mover has its own workers, so that a slow node delays no fail-over.
+// would lose the writes in the primary's page cache. The mover has its own workers, so that a slow node delays no failover.
 type mover struct {
 	write   reconcile.Writer
 	nodes   Nodes

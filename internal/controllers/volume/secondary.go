@@ -73,7 +73,7 @@ func copyRequest(s *store.Snapshot, c *corev1.PersistentVolumeClaim, class *stor
 		if v, err := admission.VolumeOf(s, other); err == nil {
 			r, _ := claims.ReplicationOf(v)
 			request.Prefer = append(request.Prefer, r.Nodes()...)
-		} else if its, err := admission.StorageClassOf(s, other); err == nil && claims.Replicates(its) {
+		} else if otherClass, err := admission.StorageClassOf(s, other); err == nil && claims.Replicates(otherClass) {
 			request.Size += claims.Bytes(other.Spec.Resources.Requests.Storage())
 		}
 	}

@@ -23,7 +23,7 @@ func hasCopies(v *volume) bool {
 	return len(claims.CopiesOf(v)) > 0 || slices.Contains(v.Finalizers, claims.CopiesFinalizer)
 }
 
-// stepCleaning is for a volume without an active transfer.
+// stepCleaning returns the next step for the copies of a volume without an active transfer.
 func stepCleaning(f facts) plan {
 	v := f.volume
 	r := f.replication

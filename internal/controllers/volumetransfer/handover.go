@@ -71,7 +71,7 @@ func steer(f facts) plan {
 	}
 }
 
-// stepTakeOver is for a secondary that is in sync.
+// stepTakeOver returns the next step of a handover to a secondary that is in sync.
 func stepTakeOver(f facts) plan {
 	switch {
 	case f.transfer.State == claims.Syncing && !f.siblingSyncs:

@@ -86,7 +86,7 @@ func (c replicatedClaim) waiting() *Finding {
 		c.explainUnverified(f)
 	case c.InSync && c.search.exists(nodeKey(c.Secondary)):
 		c.quote(f)
-		f.suggest("Remove that cause, and follow the fail-over", wherry(c.key, "volume list"))
+		f.suggest("Remove that cause, and follow the failover", wherry(c.key, "volume list"))
 		if c.down(c.Primary) != nil {
 			f.blame(c.down(c.Secondary))
 		}

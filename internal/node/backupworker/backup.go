@@ -35,7 +35,7 @@ func (w *Worker) backup(ctx context.Context, list []*volume, maxPause time.Durat
 			continue
 		}
 		defer done()
-		ctx = reading // the backups are of one moment, so a step-down of one volume ends them all
+		ctx = reading // the backups are crash-consistent together, so any step-down ends them all
 		v.result.Fail(w.mount(ctx, v))
 		if v.tree != nil {
 			defer v.tree.Close()

@@ -161,7 +161,7 @@ func (w *worker) preparePrimary(ctx context.Context, in input) error {
 		return cmp.Or(err, errors.New("a pod still uses the volume without replication: stop the pod"))
 	}
 	err := cfg.Disk.AddMetadata(ctx, w.handle, w.lock)
-	w.copy.ownHistory = err != nil
+	w.copy.ownHistory = err != nil // the next plain image needs a Reject of its own
 	return err
 }
 

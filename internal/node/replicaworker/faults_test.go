@@ -23,13 +23,11 @@ import (
 )
 
 // expectBarred checks that a pod on the machine is told a reason.
-func (m *machine) expectBarred(reason string) error {
+func (m *machine) expectBarred(reason string) {
 	m.t.Helper()
-	err := m.set.Check(m.current())
-	if err == nil || !strings.Contains(err.Error(), reason) {
+	if err := m.set.Check(m.current()); err == nil || !strings.Contains(err.Error(), reason) {
 		m.t.Fatalf("a pod on %s is told %v, want %q", m.name, err, reason)
 	}
-	return err
 }
 
 func (m *machine) expectCommands(want ...string) {
@@ -160,7 +158,8 @@ func TestRebootWithoutControlPlaneWaits(t *testing.T) {
 			m.start()
 		}
 		l.pass()
-		if err := l.a.expectBarred("has not reached the control plane"); !errors.Is(err, volumes.ErrWaiting) || l.a.state().Promoted {
+		l.a.expectBarred("has not reached the control plane")
+		if err := l.a.set.Check(l.current()); !errors.Is(err, volumes.ErrWaiting) || l.a.state().Promoted {
 			l.t.Errorf("the device is %+v, and the error %v", l.a.state(), err)
 		}
 		l.a.setAway(false)

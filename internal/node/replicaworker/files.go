@@ -96,7 +96,7 @@ func lockSession(dir string) (*os.File, error) {
 // on a full disk. A slot has a checksum, followed by JSON and spaces. A power failure can damage only the slot that is being
 // written, on which the worker has not acted yet.
 type storedRecord struct {
-	// ID is that of claims.Replication, or empty if the node has stored no record.
+	// ID is claims.Replication.ID, or empty if the node has stored no record.
 	ID     string          `json:"id"`
 	Record replicas.Record `json:"record"`
 	// Writes counts the writes of the file.

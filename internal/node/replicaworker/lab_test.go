@@ -74,7 +74,9 @@ func inLab(t *testing.T, test func(l *lab)) {
 			l.must(os.Mkdir(m.dir, 0o700))
 			l.all = append(l.all, m)
 		}
-		l.a, l.b, l.c = l.all[0], l.all[1], l.all[2]
+		l.a = l.all[0]
+		l.b = l.all[1]
+		l.c = l.all[2]
 		ctx, cancel := context.WithCancel(t.Context())
 		var controller sync.WaitGroup
 		controller.Go(func() { l.control(ctx) })

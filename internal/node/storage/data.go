@@ -93,7 +93,7 @@ func (s *Storage) read(ctx context.Context, name string) (_ context.Context, don
 	return nil, nil, err
 }
 
-// openImage is OpenVolume within read.
+// openImage implements OpenVolume. ctx must be from read.
 func (s *Storage) openImage(ctx context.Context, name string, pause time.Duration) (*os.File, string, func() error, error) {
 	if v, ok := get[*corev1.PersistentVolume](s, "", name); ok {
 		if err := s.CheckOwner(v); err != nil {

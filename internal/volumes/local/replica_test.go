@@ -324,7 +324,7 @@ func TestSuspendedReplicaBlocksNoCall(t *testing.T) {
 	b.no(b.device().Resume(t.Context()))
 }
 
-// The peer still receives the writes, so the image is no longer a file system of one moment.
+// The peer still receives the writes, so the image is no longer crash-consistent.
 func TestFailedDiskFailsTheCopy(t *testing.T) {
 	b := newReplicaBed(t)
 	b.primary()

@@ -38,7 +38,7 @@ func (p *pod) chooseNodes() {
 	}
 }
 
-// PreferredNode returns the project's node if the pod is that of a replicated project, or "".
+// PreferredNode returns the project's node if the pod belongs to a replicated project, or "".
 func PreferredNode(spec *corev1.PodSpec) string {
 	if spec.Affinity == nil || spec.Affinity.NodeAffinity == nil {
 		return ""
@@ -99,7 +99,7 @@ func (t *translation) refuseHostPaths() {
 	}
 }
 
-// balanced reports whether a published port is that of a load balancer, and no host port.
+// balanced reports whether a load balancer publishes a port, instead of a host port.
 func (p *pod) balanced(port corev1.ContainerPort) bool {
 	return p.facts.Replicated && port.HostIP == ""
 }

@@ -15,7 +15,7 @@ func Contract(t *testing.T, newLab func(*testing.T) Lab) {
 		name string
 		test func(context.Context, Pair)
 	}{
-		{"a fail-over and the return of the old primary", failOver},
+		{"a failover and the return of the old primary", failOver},
 		{"a link that returns ends the suspension", linkReturns},
 		{"an unrelated history is refused until Format", unrelatedHistory},
 		{"a primary reboots", primaryReboots},
