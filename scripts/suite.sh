@@ -39,7 +39,7 @@ operators  | RUN=                        | helm, operators, metrics-server and k
 upgrade    | FROM=                       | an upgrade from the previous release or the revision FROM, and back, under load
 install    |                             | wherry cluster upgrade --install with ssh, sudo, apt and dnf, on one machine and on four
 vm         | VM=.cache/vm RUN=           | the package on virtual machines, whose images are in VM: boots, power cuts, Docker, arm64
-replicas   | RUN= LONG=1h SHORT=10m      | the replication protocol with three faults; DRBD in guests: its traps, and a soak on loop devices
+replicas   | RUN= LONG=1h SHORT=10m SEED=| the replication protocol with three faults; DRBD in guests: traps and a soak; PostgreSQL on three machines
 vagrant    | VM=.cache/vm                | the Vagrantfile with libvirt, on emulated machines
 rules      | RUN= MUTATIONS= SEED= V=    | defaults, validation and warnings of the kind RUN beside Kubernetes; V=1 prints the objects
 apps       | RUN=                        | needs the Internet: the applications in examples/apps with their real images
@@ -207,6 +207,9 @@ deb() {
 	VERSION=$(scripts/version.sh) NATIVE=bin COMPRESSION=none scripts/package.sh "$1" "$VM/packages" deb
 }
 
+# These tests of e2e/vm belong to the suite replicas.
+replicated='^Test(LossyDisk|ReplicatedClaims)$'
+
 suite_vm() {
 	local amd64 arm64
 	VM=$(realpath -m "$VM")
@@ -218,16 +221,26 @@ suite_vm() {
 	amd64=$(deb bin)
 	arm64=$(deb .cache/cross/linux-arm64)
 	WHERRY_PACKAGE=$amd64 WHERRY_PACKAGE_ARM64=$arm64 WHERRY_VM=$VM WHERRY_SUITE=$cache/conformance \
-		WHERRY_PROGRAMS=$cache/programs.tar.gz gotest 3h "$RUN" ./e2e/vm
+		WHERRY_PROGRAMS=$cache/programs.tar.gz gotest 3h "$RUN" ./e2e/vm -skip "$replicated"
 }
 
-# RUN selects tests in guests, and leaves out the search.
+# RUN selects tests in guests, and leaves out the search. SEED repeats the random rounds of TestReplicatedClaims.
 suite_replicas() {
+	local package VM=$cache/vm
 	[[ -n $RUN ]] || gotest 60m '^TestProtocol$' ./internal/node/replication -deep
-	$MAKE deps-replicas build
-	scripts/replica-image.sh "$cache/replicas"
-	CGO_ENABLED=0 GOARCH=amd64 "$GO" build -ldflags '-s -w' -o "$cache/replicas/" ./e2e/replicas/agent
-	WHERRY_GUESTS=$cache/replicas gotest 0 "$RUN" ./e2e/replicas -long-soak "$LONG" -short-soak "$SHORT"
+	if [[ -z $RUN || ! ${RUN%%/*} =~ $replicated ]]; then
+		$MAKE deps-replicas build
+		scripts/replica-image.sh "$cache/replicas"
+		CGO_ENABLED=0 GOARCH=amd64 "$GO" build -ldflags '-s -w' -o "$cache/replicas/" ./e2e/replicas/agent
+		WHERRY_GUESTS=$cache/replicas gotest 0 "$RUN" ./e2e/replicas -long-soak "$LONG" -short-soak "$SHORT"
+	fi
+	if [[ -z $RUN || ${RUN%%/*} =~ $replicated ]]; then
+		$MAKE deps-test deps-vm build .cache/tools/nfpm .cache/programs.tar.gz
+		scripts/vm-image.sh "$VM" lean
+		rm -rf "$VM/packages"
+		package=$(deb bin)
+		WHERRY_PACKAGE=$package WHERRY_VM=$VM gotest 4h "${RUN:-$replicated}" ./e2e/vm -seed "${SEED:-0}"
+	fi
 }
 
 suite_vagrant() {

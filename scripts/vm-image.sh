@@ -4,6 +4,7 @@
 #
 #   stock    Debian 12 as installed with "SSH server" and "standard system utilities", an NFS server and restic
 #   crowded  stock with Docker and NetworkManager; like the NFS server, they do not start by themselves
+#   lean     stock with the tools of DRBD and WireGuard, for tests that boot often: a static address, a second disk, and few services
 #   box      stock with the user and the network card that Vagrant expects
 #
 # usage: [ARCH=arm64] scripts/vm-image.sh DIR IMAGE…     → DIR/ARCH/{IMAGE.img,vmlinuz,initrd.img}, DIR/id
@@ -160,6 +161,40 @@ derive() {
 crowded() {
 	derive crowded docker.io network-manager <<-'EOF'
 		systemctl -q disable docker.service docker.socket containerd NetworkManager
+	EOF
+}
+
+# udev still runs, because it opens every new block device.
+lean() {
+	derive lean drbd-utils wireguard-tools <<-'EOF'
+		systemctl -q mask apparmor cron networking ifup@ ifupdown-pre serial-getty@ttyS0 getty-static ldconfig nftables \
+			nfs-client.target systemd-{sysusers,hwdb-update,journal-catalog-update,update-done,update-utmp,update-utmp-runlevel} \
+			systemd-{binfmt,pstore,firstboot,random-seed,tmpfiles-clean.timer,repart} modprobe@ logrotate.timer \
+			{dev-hugepages,dev-mqueue,sys-kernel-debug,sys-kernel-tracing,sys-kernel-config,sys-fs-fuse-connections}.mount
+		sed -i 's/^UsePAM yes/UsePAM no/' /etc/ssh/sshd_config
+		printf 'KexAlgorithms curve25519-sha256\nPrintLastLog no\n' >/etc/ssh/sshd_config.d/lean.conf
+		printf 'virtio_net\nvirtio_rng\n' >/etc/modules-load.d/lean.conf
+		install -D -m 644 /dev/stdin /etc/systemd/system/systemd-udev-trigger.service.d/lean.conf <<-'END'
+			[Service]
+			ExecStart=
+			ExecStart=udevadm trigger --action=add --subsystem-match=block
+		END
+		cat >/etc/systemd/system/vm-address.service <<-'END'
+			[Unit]
+			After=systemd-modules-load.service
+			Before=network.target
+			Wants=network.target
+			[Service]
+			Type=oneshot
+			RemainAfterExit=yes
+			ExecStart=sh -ec 'read name </etc/hostname; ip address add 10.77.0.1$${name#vm}/24 dev eth1; ip link set eth1 up'
+			ExecStart=ip route add default via 10.77.0.1
+			[Install]
+			WantedBy=multi-user.target
+		END
+		systemctl -q enable vm-address
+		mkdir /srv/disk
+		echo '/dev/vdb /srv/disk ext4 x-systemd.device-timeout=0 0 0' >>/etc/fstab
 	EOF
 }
 

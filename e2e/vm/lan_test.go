@@ -36,13 +36,18 @@ func newLAN(t *testing.T) *lan {
 	t.Helper()
 	l := &lan{t: t, dir: t.TempDir(), namespace: namespaces + strconv.Itoa(os.Getpid()), lease: 10}
 	t.Cleanup(l.close)
+	l.create()
+	l.routerOn()
+	return l
+}
+
+func (l *lan) create() {
+	l.t.Helper()
 	l.ip("netns", "add", l.namespace)
 	for _, args := range []string{"link set lo up", "link add " + bridge + " type bridge", "addr add " + routerAddr + "/24 dev " + bridge,
 		"link set " + bridge + " up"} {
 		l.ip(append([]string{"-n", l.namespace}, strings.Fields(args)...)...)
 	}
-	l.routerOn()
-	return l
 }
 
 func (l *lan) ip(args ...string) {
@@ -96,7 +101,7 @@ func mac(n int) string { return fmt.Sprintf("52:54:00:77:00:%02x", n) }
 // process is a program in the network's namespace that keeps running after the call
 // that started it.
 type process struct {
-	cmd  *exec.Cmd
+	*os.Process
 	done chan struct{} // closed when the process has ended
 }
 
@@ -108,19 +113,32 @@ func (l *lan) start(name, program string, args ...string) *process {
 		l.t.Fatal(err)
 	}
 	defer out.Close()
-	p := &process{cmd: exec.Command("ip", append([]string{"netns", "exec", l.namespace, program}, args...)...), done: make(chan struct{})}
-	p.cmd.Stdout, p.cmd.Stderr = out, out
+	cmd := exec.Command("ip", append([]string{"netns", "exec", l.namespace, program}, args...)...)
+	cmd.Stdout, cmd.Stderr = out, out
 	// In a session of its own, a machine does not receive an interrupt of the test, and gets as much processor time as any other
 	// program on a busy machine.
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := p.cmd.Start(); err != nil {
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if err := cmd.Start(); err != nil {
 		l.t.Fatal(err)
 	}
+	p := &process{Process: cmd.Process, done: make(chan struct{})}
 	go func() {
 		defer close(p.done)
-		_ = p.cmd.Wait() // the error usually reports the kill
+		_ = cmd.Wait() // the error usually reports the kill
 	}()
 	return p
+}
+
+func (p *process) running() bool {
+	if p == nil {
+		return false
+	}
+	select {
+	case <-p.done:
+		return false
+	default:
+		return true
+	}
 }
 
 // kill kills the process and waits until it has exited.
@@ -128,7 +146,7 @@ func (p *process) kill() {
 	if p == nil {
 		return
 	}
-	_ = p.cmd.Process.Kill() // it may have exited already
+	_ = p.Kill() // it may have exited already
 	<-p.done
 }
 

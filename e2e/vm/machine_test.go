@@ -27,6 +27,8 @@ type machine struct {
 	name string
 	disk string
 	qemu *process
+	// lossy serves the second disk of a lean machine.
+	lossy *process
 }
 
 // machines boots n machines on which the package is installed.
@@ -38,15 +40,15 @@ func (l *lan) machines(n int) []*machine {
 // boot boots n machines.
 func (l *lan) boot(sys system, n int) []*machine {
 	l.t.Helper()
-	var all []*machine
-	for i := 1; i <= n; i++ {
-		m := &machine{t: l.t, lan: l, sys: sys, n: i, name: fmt.Sprintf("vm%d", i)}
-		m.disk = filepath.Join(l.dir, m.name+".qcow2")
-		if err := command(l.t.Context(), "qemu-img", "create", "-q", "-f", "qcow2", "-b", sys.image, "-F", "raw", m.disk); err != nil {
+	if sys.prepare != nil {
+		if err := sys.prepare(); err != nil {
 			l.t.Fatal(err)
 		}
-		l.ip("netns", "exec", l.namespace, "ip", "tuntap", "add", m.name, "mode", "tap")
-		l.ip("-n", l.namespace, "link", "set", m.name, "master", bridge, "up")
+	}
+	var all []*machine
+	for i := 1; i <= n; i++ {
+		m := l.machine(sys, i)
+		m.create()
 		all = append(all, m)
 		l.t.Cleanup(func() {
 			if l.t.Failed() {
@@ -66,6 +68,21 @@ func (l *lan) boot(sys system, n int) []*machine {
 	return all
 }
 
+func (l *lan) machine(sys system, n int) *machine {
+	name := fmt.Sprintf("vm%d", n)
+	return &machine{t: l.t, lan: l, sys: sys, n: n, name: name, disk: filepath.Join(l.dir, name+".qcow2")}
+}
+
+// create creates the machine's disk and its port in the LAN.
+func (m *machine) create() {
+	m.t.Helper()
+	if err := command(m.t.Context(), "qemu-img", "create", "-q", "-f", "qcow2", "-b", m.sys.image, "-F", "raw", m.disk); err != nil {
+		m.t.Fatal(err)
+	}
+	m.lan.ip("netns", "exec", m.lan.namespace, "ip", "tuntap", "add", m.name, "mode", "tap")
+	m.lan.ip("-n", m.lan.namespace, "link", "set", m.name, "master", bridge, "up")
+}
+
 // powerOn starts the machine without waiting for the boot; see up. As under Vagrant, the machine has two network cards.
 // The first is behind a NAT, has the address 10.0.2.15 on every machine, and has the default route. The second is in the LAN.
 func (m *machine) powerOn() {
@@ -79,6 +96,11 @@ func (m *machine) powerOn() {
 	if m.sys.counted {
 		accel, clock = "tcg,thread=single,tb-size=256", "tsc=reliable"
 	}
+	if m.sys.lean {
+		cpu = "Nehalem"            // has no instructions for AES, which QEMU emulates slowly
+		accel = "tcg,tb-size=1024" // both daemons and a database would overflow a smaller cache of translated code
+		clock = leanParameters()
+	}
 	args := []string{
 		"-M", board, "-accel", accel, "-cpu", cpu, "-m", "1024", "-nodefaults", "-display", "none",
 		"-serial", "file:" + filepath.Join(m.lan.dir, m.name+".console"),
@@ -87,12 +109,16 @@ func (m *machine) powerOn() {
 		"-netdev", "user,id=nat,ipv6=off", "-device", "virtio-net-pci,netdev=nat,addr=0x3,romfile=",
 		"-netdev", "tap,id=net,ifname=" + m.name + ",script=no,downscript=no",
 		"-device", "virtio-net-pci,netdev=net,addr=0x5,romfile=,mac=" + mac(m.n),
-		// Data that the guest has flushed survives a power cut; other data is lost.
+		// A power cut loses only the data in the guest's own cache.
 		"-drive", "file=" + m.disk + ",if=none,id=disk,cache=writeback", "-device", "virtio-blk-pci,drive=disk",
 		"-device", "virtio-rng-pci",
 	}
 	if m.sys.counted {
 		args = append(args, "-icount", "shift=0")
+	}
+	if m.sys.lean {
+		args = append(args, "-drive", "if=none,id=lossy,"+m.startLossyDisk(), "-device", "virtio-blk-pci,drive=lossy",
+			"-monitor", "unix:"+m.file("monitor")+",server=on,wait=off")
 	}
 	if m.sys.payload != "" {
 		args = append(args,
@@ -115,11 +141,16 @@ func (m *machine) up() {
 // cutPower simulates a power failure.
 func (m *machine) cutPower() { m.qemu.kill() }
 
+// file returns the path of a file that belongs to the machine.
+func (m *machine) file(extension string) string {
+	return filepath.Join(m.lan.dir, m.name+"."+extension)
+}
+
 // powerOff shuts the machine down regularly and waits until it is off. /root/poweroff then has the
 // uptime at the command.
 func (m *machine) powerOff() {
 	m.t.Helper()
-	if _, err := m.try(`cut -d" " -f1 /proc/uptime >/root/poweroff; sync; systemctl poweroff`); err != nil {
+	if _, err := m.try(`cut -d" " -f1 /proc/uptime >/root/poweroff; sync -f /root; systemctl poweroff`); err != nil {
 		m.t.Log(err) // the connection may close before the response arrives
 	}
 	select {
@@ -134,10 +165,8 @@ func (m *machine) try(script string) (string, error) { return m.ssh(script) }
 
 // ssh uses the machine's link-local IPv6 address, which does not depend on the router.
 func (m *machine) ssh(script string, options ...string) (string, error) {
-	select {
-	case <-m.qemu.done:
+	if !m.qemu.running() {
 		return "", fmt.Errorf("%s: %w", m.name, errOff)
-	default:
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(m.t.Context()), patience) // usable in cleanup functions
 	defer cancel()
@@ -146,7 +175,7 @@ func (m *machine) ssh(script string, options ...string) (string, error) {
 		"netns", "exec", m.lan.namespace, "ssh", "-i", filepath.Join(images, "id"), "-o", "StrictHostKeyChecking=no",
 		"-o", "UserKnownHostsFile=/dev/null", "-o", "LogLevel=ERROR", "-o", "ConnectTimeout=60", "-o", "ServerAliveInterval=20",
 		// Share one connection per boot: a login takes an emulated machine longer than most commands.
-		"-o", "ControlMaster=auto", "-o", "ControlPersist=30", "-S", filepath.Join(m.lan.dir, strconv.Itoa(m.qemu.cmd.Process.Pid)),
+		"-o", "ControlMaster=auto", "-o", "ControlPersist=30", "-S", filepath.Join(m.lan.dir, strconv.Itoa(m.qemu.Pid)),
 	}, options...)
 	cmd := exec.CommandContext(ctx, "ip", append(args, host, script)...)
 	var errs strings.Builder

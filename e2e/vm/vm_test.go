@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -38,6 +39,10 @@ type system struct {
 	// counted means that the machine's clock advances by a nanosecond for each instruction, and in real time only while the machine
 	// is idle. A CPU limit then allows about as much work as on real hardware. The clock falls behind.
 	counted bool
+	// lean means that the image is lean.img of scripts/vm-image.sh, whose machines have a second disk: see lossyDisk.
+	lean bool
+	// prepare creates image and payload if they are missing; it may be nil.
+	prepare func() error
 }
 
 func TestMain(m *testing.M) {
@@ -63,8 +68,7 @@ func runSuite(m *testing.M) (code int, err error) {
 		return 1, err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
-	defer cancel()
+	ctx := context.Background()
 	if err := sweep(ctx); err != nil {
 		return 1, err
 	}
@@ -72,20 +76,20 @@ func runSuite(m *testing.M) (code int, err error) {
 	if deb == "" {
 		return 1, errors.New("$WHERRY_PACKAGE must name the Debian package; `make suite NAME=vm` builds the package and sets the variable")
 	}
-	busybox, err := testimage.Busybox()
-	if err != nil {
-		return 1, err
-	}
-	payload, err := makePayload(ctx, dir, deb, busybox)
-	if err != nil {
-		return 1, err
-	}
-	stock = system{arch: "amd64", image: filepath.Join(images, "amd64", "stock.img"), payload: payload}
-	crowded = system{arch: "amd64", image: filepath.Join(images, "amd64", "crowded.img"), payload: payload}
-	installed = system{arch: "amd64", image: filepath.Join(dir, "installed.img")}
-	if err := command(ctx, "unshare", "--mount", "sh", "-ec", preinstall, "sh", stock.image, installed.image, dir); err != nil {
-		return 1, err
-	}
+	prepare := sync.OnceValue(func() error {
+		busybox, err := testimage.Busybox()
+		if err != nil {
+			return err
+		}
+		if _, err := makePayload(ctx, dir, deb, busybox); err != nil {
+			return err
+		}
+		return command(ctx, "unshare", "--mount", "sh", "-ec", preinstall, "sh", stock.image, installed.image, dir)
+	})
+	payload := filepath.Join(dir, "payload.img")
+	stock = system{arch: "amd64", image: filepath.Join(images, "amd64", "stock.img"), payload: payload, prepare: prepare}
+	crowded = system{arch: "amd64", image: filepath.Join(images, "amd64", "crowded.img"), payload: payload, prepare: prepare}
+	installed = system{arch: "amd64", image: filepath.Join(dir, "installed.img"), prepare: prepare}
 	return m.Run(), nil
 }
 

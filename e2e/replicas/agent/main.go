@@ -59,7 +59,7 @@ func openPort() (*os.File, error) {
 
 // Agent has the methods that the test calls. The frequent calls start no process, which is slow on an emulated processor.
 type Agent struct {
-	databases sync.Map // socket → *database
+	databases sync.Map // socket → *postgres.Client
 	changes   sync.Map // device → *atomic.Int64
 	storage   func() (storage, error)
 	mu        sync.Mutex
