@@ -11,6 +11,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/controllers/replica"
 )
@@ -53,6 +54,32 @@ resources: {requests: {storage: 1Gi}}}}]}}`)
 					}
 				}
 				w.event("a", "FailedOver", "Node "+w.serving("rolling")+" has taken over from node n1")
+			})
+		})
+	}
+}
+
+// TestHungWriteDelaysNoOtherFailOver lets the writes for the application app hang. The application late fails over meanwhile.
+func TestHungWriteDelaysNoOtherFailOver(t *testing.T) {
+	for _, tt := range []struct{ resource, prefix string }{{pvcs, "data"}, {"pods", "app-"}} {
+		t.Run(tt.resource, func(t *testing.T) {
+			withReplicas(t, 2, func(w *replicaWorld) {
+				w.deploy("late", "Recreate", "tolerations: [{key: node.kubernetes.io/unreachable, operator: Exists, "+
+					"effect: NoExecute, tolerationSeconds: 20}],", "other")
+				w.startApp("")
+				w.wantServing("late", "n1")
+				w.powerOff("n1")
+				w.run(5 * time.Second)
+				holds := func(key api.Key) bool { return key.Resource == tt.resource && strings.HasPrefix(key.Name, tt.prefix) }
+				w.slow.holds.Store(&holds)
+				w.run(30 * time.Second)
+				w.wantRoles("other", "n2 n1 Degraded")
+
+				w.slow.holds.Store(nil)
+				w.run(2 * time.Minute)
+				w.wantRoles("data", "n2 n1 Degraded")
+				w.wantServing("app", "n2")
+				w.wantServing("late", "n2")
 			})
 		})
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/controllers"
+	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
@@ -47,6 +48,23 @@ type replicaWorld struct {
 	// hung holds the nodes that send heartbeats, but do nothing for their volumes. failed holds the nodes whose disks have failed.
 	hung, failed map[string]bool
 	calls        *replicaCalls
+	slow         *slowStore
+}
+
+// slowStore holds some writes back until their callers give up, as a webhook on a lost node does.
+type slowStore struct {
+	store.Store
+	holds atomic.Pointer[func(api.Key) bool]
+}
+
+// Commit implements store.Writer.
+func (s *slowStore) Commit(ctx context.Context, c store.Command) (uint64, error) {
+	holds := s.holds.Load()
+	if holds != nil && slices.ContainsFunc(c.Changes, func(each store.Change) bool { return (*holds)(each.Key) }) {
+		<-ctx.Done()
+		return 0, ctx.Err()
+	}
+	return s.Store.Commit(ctx, c)
 }
 
 // replicaCopy is what a reboot makes a node forget.
@@ -109,7 +127,12 @@ func withReplicas(t *testing.T, nodes int, test func(*replicaWorld)) {
 	faketime.Test(t, func(t *testing.T) {
 		w := &replicaWorld{copies: map[string]*replicaCopy{}, hung: map[string]bool{}, failed: map[string]bool{}, calls: &replicaCalls{}}
 		w.test = t
-		w.cluster = newCluster(t, func(cfg *controllers.Config) { cfg.Nodes = w.calls })
+		wrap := func(s store.Store) store.Store {
+			w.slow = &slowStore{Store: s}
+			return w.slow
+		}
+		w.cluster = stoppedCluster(t, wrap, func(cfg *controllers.Config) { cfg.Nodes = w.calls })
+		w.lead()
 		w.make(&corev1.ConfigMap{}, `{metadata: {name: wherry, namespace: kube-system}, data: {node-monitor-grace-period: 10s}}`)
 		for i := range nodes {
 			w.addNode(fmt.Sprint("n", i+1), 20-i)

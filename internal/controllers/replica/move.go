@@ -3,7 +3,6 @@ package replica
 import (
 	"context"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -29,21 +28,11 @@ type Nodes interface {
 type mover struct {
 	write   reconcile.Writer
 	nodes   Nodes
-	trigger reconcile.Trigger
-	// planned has the latest decisions, by the name of the volume.
-	planned atomic.Pointer[map[string]update]
-}
-
-// set replaces the planned moves.
-func (m *mover) set(planned map[string]update) {
-	m.planned.Store(&planned)
-	for name := range planned {
-		m.trigger.Add(reconcile.Key{Name: name})
-	}
+	planned backlog[update]
 }
 
 func (m *mover) reconcile(ctx context.Context, _ *store.Snapshot, key reconcile.Key) (time.Duration, error) {
-	asked, planned := (*m.planned.Load())[key.Name]
+	asked, planned := m.planned.get(key)
 	if !planned {
 		return 0, nil
 	}
@@ -57,7 +46,7 @@ func (m *mover) reconcile(ctx context.Context, _ *store.Snapshot, key reconcile.
 	if found == volumedata.Busy {
 		return lookInterval, nil
 	}
-	latest, planned := (*m.planned.Load())[key.Name]
+	latest, planned := m.planned.get(key)
 	if !planned || latest.volume.Record != asked.volume.Record {
 		return 0, nil // a new decision has triggered another call
 	}

@@ -51,7 +51,10 @@ type controller struct {
 	histories map[string]history
 	// active means that the cluster has replicated volumes, so that changes of nodes and pods matter.
 	active atomic.Bool
-	mover  *mover
+
+	mover      *mover
+	deletions  backlog[deletion]
+	conditions backlog[*corev1.PersistentVolumeClaim]
 }
 
 // New returns the controllers for one term of a leader.
@@ -67,8 +70,11 @@ func New(w reconcile.Writer, events reconcile.Recorder, nodes Nodes) []reconcile
 			{Resource: "pods", Keys: when(c.podMatters)},
 		},
 	}, {
-		Name: Identity.Name + "-move", Reconcile: m.reconcile, Workers: 4, Trigger: &m.trigger,
-	}}
+		Name: Identity.Name + "-move", Reconcile: m.reconcile, Workers: 4, Trigger: &m.planned.trigger,
+	},
+		c.deletions.controller(Identity.Name+"-pods", c.deletePod),
+		c.conditions.controller(Identity.Name+"-claims", c.writeCondition),
+	}
 }
 
 // when returns the controller's key for a change if the old or the new object matters.
@@ -114,30 +120,44 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	w.leading = c.leading
 	c.remember(w)
 
-	var writes []func() error
-	planned := map[string]update{}
+	c.queueDeletions(w)
+	c.queueConditions(w)
+	var urgent []update
+	planned := map[reconcile.Key]update{}
 	for _, u := range w.updates() {
 		if u.planned {
-			planned[u.volume.object.Name] = u
+			planned[reconcile.Key{Name: u.volume.object.Name}] = u
 		} else {
-			writes = append(writes, func() error { return u.write(ctx, c.write) })
+			urgent = append(urgent, u)
 		}
 	}
-	c.mover.set(planned)
+	c.mover.planned.set(planned)
+	errs := make([]error, len(urgent))
+	reconcile.Each(ctx, len(urgent), func(i int) { errs[i] = urgent[i].write(ctx, c.write) }) // no webhook reviews these writes
+	return w.nextCheck(), errors.Join(errs...)
+}
+
+func (c *controller) queueDeletions(w *world) {
+	deletions := map[reconcile.Key]deletion{}
 	for _, d := range w.deletions() {
-		writes = append(writes, func() error { return c.deletePod(ctx, d) })
+		deletions[reconcile.Key{Namespace: d.pod.Namespace, Name: d.pod.Name}] = d
 	}
+	c.deletions.set(deletions)
+}
+
+func (c *controller) queueConditions(w *world) {
+	changed := map[reconcile.Key]*corev1.PersistentVolumeClaim{}
 	for claim, condition := range w.conditions() {
 		if next := withCondition(claim, condition, w.now); next != nil {
-			writes = append(writes, func() error {
-				_, err := c.write.UpdateStatus(ctx, next)
-				return apierr.IgnoreNotFound(err)
-			})
+			changed[reconcile.Key{Namespace: claim.Namespace, Name: claim.Name}] = next
 		}
 	}
-	errs := make([]error, len(writes))
-	reconcile.Each(ctx, len(writes), func(i int) { errs[i] = writes[i]() })
-	return w.nextCheck(), errors.Join(errs...)
+	c.conditions.set(changed)
+}
+
+func (c *controller) writeCondition(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
+	_, err := c.write.UpdateStatus(ctx, claim.DeepCopy()) // a retry needs the claim unchanged
+	return apierr.IgnoreNotFound(err)
 }
 
 // remember gives each volume its history, and records the Events about the changes since the last call.
