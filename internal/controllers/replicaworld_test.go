@@ -190,7 +190,17 @@ func (w *replicaWorld) startApp(more string) {
 	w.t.Helper()
 	w.deploy("app", "Recreate", more, "data")
 	w.run(20 * time.Second)
-	w.wantRoles("data", "n1 n2 InSync")
+	w.wantStarted(more)
+}
+
+// wantStarted checks that app runs on n1, and that its claim is in sync. more is as for appTemplate.
+func (w *replicaWorld) wantStarted(more string) {
+	w.t.Helper()
+	reason := claims.ReplicaInSync
+	if strings.Contains(more, "nodeName:") {
+		reason = "Pinned"
+	}
+	w.wantRoles("data", "n1 n2 "+reason)
 	w.wantServing("app", "n1")
 }
 

@@ -50,6 +50,19 @@ func replicaScenarios() []scenario {
 			after: synchronized,
 		},
 		{
+			name:    "a pod with a local claim uses a replicated claim",
+			want:    "claim default/data: ClaimPinned",
+			says:    "because of its other claims",
+			prepare: replicated,
+			cause: applying(
+				`{kind: PersistentVolumeClaim, metadata: {name: cache},
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}`,
+				deployment("db", "image: good",
+					"volumes: [{name: data, persistentVolumeClaim: {claimName: data}}, "+
+						"{name: c, persistentVolumeClaim: {claimName: cache}}]")),
+			after: applying(deployment("db", "image: good", "volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]")),
+		},
+		{
 			name:    "a primary stays suspended",
 			want:    "claim default/data: ClaimSuspended",
 			prepare: replicated,

@@ -10,10 +10,14 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/reconcile/workload"
 )
 
 // connectTimeout is how long two ready nodes count as Syncing although no resync runs.
 const connectTimeout = time.Minute
+
+// reasonPinned is the reason of the condition Replicated for copies that are in sync, while a pod keeps the volume from failing over.
+const reasonPinned = "Pinned"
 
 // state is the reason and the message of the condition Replicated. The zero value means that a claim has no such condition.
 type state struct{ reason, message string }
@@ -57,10 +61,37 @@ func (w *world) state(v *volume) state {
 		return w.degradedState(v)
 	}
 	s := newState(claims.ReplicaInSync, "The copies on nodes %s (primary) and %s are in sync.%s", v.Primary, v.Secondary, v.problems())
-	if why := w.obstacle(v); why != "" {
+	if why := w.pin(v); why != "" {
+		s.reason = reasonPinned
+		s.message += " The volume cannot fail over: " + why + "."
+	} else if why := w.obstacle(v); why != "" {
 		s.message += " The volume cannot fail over now: " + why + "."
 	}
 	return s
+}
+
+// pin returns why the pods of a volume that is in sync would not continue on the secondary, or "". It ignores a secondary that is
+// cordoned or not ready, whose taints end with that state.
+func (w *world) pin(v *volume) string {
+	if !w.ready(v.Secondary) || w.cordoned(v.Secondary) {
+		return ""
+	}
+	for _, member := range v.group.volumes {
+		if member.InSync && !member.Has(v.Secondary) {
+			return fmt.Sprintf("claim %s of the same pod has no copy on node %s", member.claim.Name, v.Secondary)
+		}
+	}
+	unreachable := []corev1.Taint{{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}}
+	for _, p := range v.group.pods {
+		if why := w.podObstacle(p, v); why != "" {
+			return why
+		}
+		_, limited := workload.ToleratedUntil(p.Spec.Tolerations, unreachable, w.now)
+		if !limited && p.Spec.NodeName == v.Primary && p.DeletionTimestamp == nil {
+			return fmt.Sprintf("pod %s tolerates an unreachable node for ever", p.Name)
+		}
+	}
+	return ""
 }
 
 // outage returns why the primary does not serve the volume, or "". A primary that merely starts has no outage.

@@ -228,6 +228,7 @@ func TestDeletions(t *testing.T) {
 
 func TestState(t *testing.T) {
 	const inSync = "InSync: The copies on nodes a (primary) and b are in sync."
+	const pinned = "Pinned: The copies on nodes a (primary) and b are in sync. The volume cannot fail over: "
 	const alone = "Degraded: Only node a has all data"
 	const promote = "wherry -n ns volume promote v b --accept-loss"
 	checkRows(t, func(s *scene) string {
@@ -235,7 +236,14 @@ func TestState(t *testing.T) {
 		return got.reason + ": " + got.message
 	}, []row{
 		{"in sync", nil, 0, inSync},
-		{"an obstacle", []edit{bare}, 0, inSync + " The volume cannot fail over now: pod p has no controller that would start it again."},
+		{"a bare pod", []edit{bare}, 0, pinned + "pod p has no controller that would start it again."},
+		{"a local claim", []edit{localClaim}, 0,
+			pinned + "pod p cannot run on node b, because of its other claims, node selector, affinity or nodeName."},
+		{"a pod that is never evicted", []edit{tolerates(nil)}, 0, pinned + "pod p tolerates an unreachable node for ever."},
+		{"claims that are apart", []edit{sibling("a", "c")}, 0, pinned + "claim w of the same pod has no copy on node b."},
+		{"a degraded sibling", []edit{sibling("a", "b", degraded)}, 0,
+			inSync + " The volume cannot fail over now: claim w of the same pod has no copy in sync on node b."},
+		{"a cordoned secondary", []edit{cordoned("b")}, 0, inSync + " The volume cannot fail over now: node b is cordoned."},
 		{"a resync", []edit{degraded, syncing}, 0, "Syncing: Node b copies the data from node a: 40 % are done."},
 		{"connecting", []edit{degraded}, 0, "Syncing: Node b connects to node a."},
 		{"no link", []edit{degraded, reports("b", claims.Report{Problem: "open the port"})}, minute,
@@ -288,6 +296,7 @@ func TestWithCondition(t *testing.T) {
 		{state{claims.ReplicaSyncing, "10"}, false, 1},
 		{state{claims.ReplicaSyncing, "20"}, true, 1},
 		{state{claims.ReplicaInSync, ""}, true, 4},
+		{state{reasonPinned, ""}, true, 5},
 		{state{}, true, 0},
 	} {
 		next := withCondition(claim, step.state, began.Add(time.Duration(i)*second))
@@ -301,7 +310,7 @@ func TestWithCondition(t *testing.T) {
 		if c == nil && step.state == (state{}) {
 			continue
 		}
-		inSync := step.state.reason == claims.ReplicaInSync
+		inSync := step.state.reason == claims.ReplicaInSync || step.state.reason == reasonPinned
 		if c == nil || (state{c.Reason, c.Message}) != step.state || c.LastTransitionTime.Second() != step.since ||
 			(c.Status == corev1.ConditionTrue) != inSync || c.Reason == "" {
 			t.Errorf("step %d: the condition is %+v", i, c)

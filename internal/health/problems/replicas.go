@@ -23,7 +23,7 @@ type replicatedClaim struct {
 	former []string
 }
 
-// replicaFinding returns why a replicated claim does not work or has only one copy, or nil.
+// replicaFinding returns why a replicated claim does not work or cannot fail over, or nil.
 func replicaFinding(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *Finding {
 	r, replicated := claims.ReplicationOf(v)
 	condition := claims.ReplicatedConditionOf(c)
@@ -42,6 +42,8 @@ func replicaFinding(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v *
 		return claim.suspended()
 	case claims.ReplicaDegraded, claims.ReplicaSyncing:
 		return claim.degraded()
+	case "Pinned":
+		return claim.pinned()
 	}
 	return nil
 }
@@ -180,6 +182,18 @@ func (c replicatedClaim) degraded() *Finding {
 		f.suggest("Remove that cause, or read the secondary's log", shell(readNodedLog, c.Secondary))
 		f.blame(c.down(c.Secondary))
 	}
+	return f
+}
+
+// pinned reports a claim that is in sync, but whose pods could not continue on the secondary. A short-lived pod is no problem.
+func (c replicatedClaim) pinned() *Finding {
+	f := c.finding("ClaimPinned", "its pods would not continue on another node")
+	f.Aspect = aspectReplica
+	f.Quiet = c.search.recent(f.Since, patience)
+	f.Routine = true
+	c.quote(f)
+	f.suggest("Its pods need a controller, no local claim (`wherry volume replicate` converts a claim), and rules that allow both nodes. "+
+		"Change the pods, which are listed under Used By", wherry(c.key, "describe %s", target(c.key)))
 	return f
 }
 

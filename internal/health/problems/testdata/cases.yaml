@@ -275,6 +275,14 @@ replicated claim whose only current copy has failed:
   facts: *three
   volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","failed":true,"reports":{"n2":{"complete":true}}}'}}}
   claim: {status: {conditions: [{<<: *degraded, reason: Waiting}]}}
+replicated claim that is pinned:
+  facts: *three
+  volume: *inSync
+  claim: {status: {conditions: [{<<: *degraded, reason: Pinned, message: "The volume cannot fail over: pod web-1-a has no controller."}]}}
+fine while a short-lived pod pins a replicated claim:
+  facts: *three
+  volume: *inSync
+  claim: {status: {conditions: [{<<: *degraded, reason: Pinned, lastTransitionTime: "2030-01-01T11:59:00Z"}]}}
 replicated claim with one member: {volume: *inSync}
 fine with a replicated claim: {facts: *three, volume: *inSync, claim: {status: {conditions: [{<<: *degraded, reason: InSync}]}}}
 fine while a replicated claim begins to synchronize:

@@ -10,19 +10,19 @@
   shown: &claimDown [NodeLost, NoNodes, VolumeDirMissing, ClaimLost, ClaimPending, MissingClaim, RestoreFailed, TransferFailed,
     ClaimSuspended, ClaimWaiting]
   hidden: [ClaimCannotGrow, ClaimDamaged, ClaimFull, ClaimLost, RestoreFailed, TransferFailed, BackupFailed, DrillFailed, NoBackups,
-    ClaimDegraded, ClaimSuspended, ClaimWaiting, NoFailover]
+    ClaimDegraded, ClaimPinned, ClaimSuspended, ClaimWaiting, NoFailover]
 - why: A pod without its claim does not get as far as its containers.
   shown: *claimDown
   hidden: [CrashLoop, ImagePull, InvalidConfig, MissingConfig, NodeCordoned, NotReady, NotStarting, OutOfMemory, Unschedulable, WaitingForService]
 - why: A claim that is being deleted has only that problem.
   shown: [StuckTerminating]
   hidden: [ClaimCannotGrow, ClaimDamaged, ClaimLost, ClaimPending, NoBackups, RestoreFailed, TransferFailed,
-    ClaimDegraded, ClaimSuspended, ClaimWaiting, NoFailover]
+    ClaimDegraded, ClaimPinned, ClaimSuspended, ClaimWaiting, NoFailover]
 - why: The copies of a replicated claim wait for their nodes.
   shown: [NodeNotReady]
   hidden: [ClaimDegraded, ClaimSuspended]
 - why: The first case has three members, and two members are a problem with the same remedy.
-  shown: [MemberLost, TwoMembers]
+  shown: [MemberLost, TwoMembers, ClaimPinned]
   hidden: [NoFailover]
 - why: Programs fail, and volumes get errors, if they cannot write.
   shown: [ClaimDamaged, ClaimFull, DiskUnwritable]
