@@ -74,8 +74,8 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 			wherry(volumeKey(retained.Name), "patch pv/%s --type=json -p %s", retained.Name, unreserve))
 	case class == nil && className != "" && c.Spec.VolumeName == "":
 		f.Cause = fmt.Sprintf("its StorageClass %q does not exist", className)
-		f.Advice = "It has no data yet. Remove storageClassName from its manifest. " +
-			"Before you apply that again, delete it"
+		f.Advice = "It has no data yet. Correct storageClassName in its manifest (`wherry get sc` lists the classes), " +
+			"or remove the field. Before you apply that again, delete it"
 		f.Remedy = recreate
 	case restoresSnapshot(s, c, class): // a driver warns while it waits for the snapshot, and whenever a call times out
 		f.Cause = "it is being restored from the snapshot " + c.Spec.DataSource.Name
