@@ -212,7 +212,7 @@ func ReplicaRefusal(n *corev1.Node) string {
 	}
 }
 
-// ReplicatedCondition is the condition of a claim whose volume or class is replicated. It is true only with the reason ReplicaInSync.
+// ReplicatedCondition is the condition of a claim whose volume or class is replicated. It is true while the copies are in sync.
 const ReplicatedCondition corev1.PersistentVolumeClaimConditionType = "Replicated"
 
 // The reasons of the condition Replicated.

@@ -13,8 +13,8 @@ type Record struct {
 	Primary string `json:"primary"`
 	// Secondary is the node with the other copy. It may be empty.
 	Secondary string `json:"secondary,omitempty"`
-	// Secret identifies the secondary's current Join, and authenticates the link. It is empty if the secondary has to join.
-	// It only tells Joins apart: every reader of the volume can read it.
+	// Secret identifies the secondary's current Join, and is empty if the secondary has to join. DRBD connects only nodes with the
+	// same secret. The value is not confidential: every reader of the volume can read it.
 	Secret string `json:"secret,omitempty"`
 	// InSync means that the primary does not continue without the secondary until it has committed Alone.
 	InSync bool `json:"inSync,omitempty"`
