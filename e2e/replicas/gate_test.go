@@ -175,32 +175,41 @@ func (s *gate) suspend() {
 		d, other = other, d
 	}
 	s.squeeze(scarce)
+	reference := s.timeCommits("before the suspension")
 	// The volume's users are meant to hang now. The writer must not hang at once: its file is clean, and it needs no journal.
 	g.run("echo 0 >/proc/sys/kernel/hung_task_timeout_secs; mount -o remount,lazytime,barrier=0 %[1]s; sync %[1]s/bulk", d.dir())
 	d.suspend()
 	g.run("%s; cd %s; (%s) >/dev/console 2>&1 &", d.asUser(), d.dir(), write(24))
 	dirty := s.awaitDirty(g)
 	before, _ := d.commits()
-	var slowest time.Duration
-	for range 3 {
-		began := time.Now()
-		if err := s.commitObject(); err != nil {
-			s.t.Fatalf("controld does not commit beside a suspended volume: %v", err)
-		}
-		slowest = max(slowest, time.Since(began))
-	}
+	slowest := s.timeCommits(fmt.Sprintf("beside %v, which is suspended with %d KiB dirty", d, dirty))
 	other.awaitCommits()
 	if after, _ := d.commits(); len(after) != len(before) {
 		s.t.Fatalf("%v acknowledged %d commits while it was suspended", d, len(after)-len(before))
 	}
-	s.logf("%v suspended with %d KiB dirty, limit %d KiB: the slowest of 3 requests to controld took %v",
-		d, dirty, 4*g.sum("/proc/vmstat", "nr_dirty_threshold"), slowest.Round(time.Millisecond))
+	s.logf("the slowest request to controld took %v, and %v before the suspension", slowest, reference)
 	d.do(g, "Resume")
 	d.awaitCommits() // until now, PostgreSQL may be in the wait that began with the suspension
 	g.run("echo 120 >/proc/sys/kernel/hung_task_timeout_secs")
 	d.connect()
 	s.onPrimaries(write(2))
 	d.awaitSync()
+}
+
+// timeCommits has controld commit three objects, and returns the longest time. The kernel's figures tell a controld that is blocked
+// from a controld that has too little memory for its code.
+func (s *gate) timeCommits(when string) (slowest time.Duration) {
+	g := s.guests[0]
+	s.logf("controld commits %s: %d KiB available, a limit of %d KiB dirty, %d major page faults so far", when,
+		g.sum("/proc/meminfo", "MemAvailable:"), 4*g.sum("/proc/vmstat", "nr_dirty_threshold"), g.sum("/proc/vmstat", "pgmajfault"))
+	for range 3 {
+		began := time.Now()
+		if err := s.commitObject(); err != nil {
+			s.t.Fatalf("controld does not commit %s: %v", when, err)
+		}
+		slowest = max(slowest, time.Since(began))
+	}
+	return slowest.Round(time.Millisecond)
 }
 
 // awaitDirty waits until the dirty pages have stopped growing, at the limit of the volume or of the machine, and returns their
