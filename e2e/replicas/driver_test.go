@@ -96,7 +96,7 @@ func (l *life) suspendBeside() {
 	watch(0)
 	g.run("echo 0 >/proc/sys/kernel/hung_task_timeout_secs; echo suspended >>%s/file", l.dir())
 	l.suspend()
-	g.run("(fsfreeze -f %s && echo >/run/frozen) >/dev/console 2>&1 &", l.dir())
+	g.run("(fsfreeze -f %s && echo >/run/freeze-done) >/dev/console 2>&1 &", l.dir())
 	for _, method := range []string{"Snapshot", "Expand", "Unstage"} {
 		l.refused(g, method, "is suspended")
 	}
@@ -105,11 +105,11 @@ func (l *life) suspendBeside() {
 	l.plain.must(g, "Unstage")
 	l.plain.must(g, "Stage")
 	l.plain.must(g, "Unstage")
-	g.run("[ ! -e /run/frozen ]")
+	g.run("[ ! -e /run/freeze-done ]")
 
 	before := *changes
 	l.do(g, "Resume")
-	g.run("until [ -e /run/frozen ]; do sleep 1; done")
+	g.run("until [ -e /run/freeze-done ]; do sleep 1; done")
 	l.must(g, "Thaw")
 	g.run("echo alone >>%[1]s/file; sync %[1]s/file; echo 120 >/proc/sys/kernel/hung_task_timeout_secs", l.dir())
 	l.connect()
