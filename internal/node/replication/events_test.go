@@ -261,9 +261,7 @@ func (t *transition) commit(c replicas.Change, whose ...string) bool {
 	}
 	t.record = after
 	t.committed = after != before
-	if before.Unverified == 0 {
-		t.previous = before
-	}
+	t.previous = before
 	if after.Primary != t.drained {
 		t.drained = ""
 	}

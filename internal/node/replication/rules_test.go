@@ -253,6 +253,14 @@ var restoreRules = []rule{
 			after.Epoch = before.Epoch + 1
 		}
 	}), created(restore), noSecondCopy},
+	{"a verified record cancels a late request to verify", func(p *protocol) {
+		p.receive = func(w Worker, r replicas.Record) Worker {
+			if r.Unverified == 0 && r.Epoch <= w.Record.Epoch {
+				return w
+			}
+			return w.Receive(r)
+		}
+	}, inSync(restore, lateRecord, cutLink), noRecovery},
 	{"a node stores its record", func(p *protocol) {
 		p.restart = func(w Worker) Worker { return Worker{Node: w.Node, Session: w.Session} }
 	}, inSync(lostLink, killed, restore), staleSecondary},

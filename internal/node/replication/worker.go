@@ -74,6 +74,8 @@ func (w Worker) Receive(r replicas.Record) Worker {
 	case r.Unverified == 0 && r.Epoch > w.Record.Epoch:
 		w.Record = r
 		w.Memory.Verify = 0
+	case r.Unverified == 0 && r.Epoch >= w.Memory.Verify: // the record that awaited the node has arrived after the verified record
+		w.Memory.Verify = 0
 	}
 	return w
 }

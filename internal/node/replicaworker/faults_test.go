@@ -369,6 +369,20 @@ func TestRestoredControlPlane(t *testing.T) {
 			}
 		})
 	})
+	t.Run("sends the unverified record after the answer to Verify", func(t *testing.T) {
+		inSync(t, func(l *lab) {
+			r := l.replication()
+			r.Record = r.Restored(1000)
+			unverified := claims.WithReplication(l.current(), r)
+			l.edit(func(*corev1.PersistentVolume) *corev1.PersistentVolume { return unverified })
+			l.expectServing(l.a, l.b)
+			l.a.set.Apply([]*corev1.PersistentVolume{unverified.DeepCopy()}, true)
+			time.Sleep(time.Second)
+			l.a.setAway(false) // sends the present assignment
+			l.b.cutPower()
+			l.expectServing(l.a, nil)
+		})
+	})
 	t.Run("has no record", func(t *testing.T) {
 		inSync(t, func(l *lab) {
 			l.change(func() { l.rewound = true })
