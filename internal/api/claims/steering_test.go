@@ -73,9 +73,9 @@ func TestOnlyRestoreForcesTheRecord(t *testing.T) {
 		former []string
 	}{
 		{"both nodes are gone", mirrored(), "n3", replicas.Record{Epoch: 8, Primary: "n3"}, []string{"n1", "n2"}},
-		{"the primary is gone", mirrored(), "n2", replicas.Record{Epoch: 8, Primary: "n2", Secondary: "n1"}, []string{}},
-		{"a failed disk", failed, "n1", replicas.Record{Epoch: 8, Primary: "n1", Secondary: "n2"}, []string{}},
-		{"a restored cluster", unverified, "n1", replicas.Record{Epoch: 100, Primary: "n1", Secondary: "n2"}, []string{}},
+		{"the primary is gone", mirrored(), "n2", replicas.Record{Epoch: 8, Primary: "n2", Secondary: "n1", Rejected: true}, []string{}},
+		{"a failed disk", failed, "n1", replicas.Record{Epoch: 8, Primary: "n1", Secondary: "n2", Rejected: true}, []string{}},
+		{"a restored cluster", unverified, "n1", replicas.Record{Epoch: 100, Primary: "n1", Secondary: "n2", Rejected: true}, []string{}},
 	} {
 		v := begin(t, tt.volume, tt.node, Transfer{Kind: Restore})
 		if r, _ := ReplicationOf(v); r.Record != tt.want || LocalNode(v) != tt.node || !cmp.Equal(FormerCopies(v), tt.former) {

@@ -102,7 +102,7 @@ func (r Record) Apply(c Change, secondaryReady bool) (Record, error) {
 	case Replace:
 		r = r.degraded()
 		r.Secondary = c.Target
-		r.Rejected = false
+		r.Rejected = true // the node may have been the secondary before (trap 11)
 	case Drop:
 		return r.OnlyOn(r.Primary), nil
 	case Force:
@@ -111,6 +111,7 @@ func (r Record) Apply(c Change, secondaryReady bool) (Record, error) {
 		}
 		r = r.degraded()
 		r.Failed = false
+		r.Rejected = r.Secondary != "" // either copy may have had another peer meanwhile (trap 11)
 	}
 	return r.advanced(), nil
 }

@@ -44,10 +44,11 @@ func TestApply(t *testing.T) {
 		{"Leave", failed(wanted), Change{Kind: Leave, Node: "b"}, failed(degraded)},
 		{"Promote", failed(wanted), Change{Kind: Promote, Node: "b"}, swapped},
 		{"Want", inSync, Change{Kind: Want}, wanted},
-		{"Replace", rejected(wanted), Change{Kind: Replace, Target: "c"}, Record{Primary: "a", Secondary: "c"}},
+		{"Replace", wanted, Change{Kind: Replace, Target: "c"}, rejected(Record{Primary: "a", Secondary: "c"})},
 		{"Drop", rejected(wanted), Change{Kind: Drop}, Record{Primary: "a"}},
-		{"Force of the secondary", failed(rejected(joined)), Change{Kind: Force, Target: "b"}, swapped},
-		{"Force of the primary", failed(inSync), Change{Kind: Force, Target: "a"}, degraded},
+		{"Force of the secondary", failed(joined), Change{Kind: Force, Target: "b"}, rejected(swapped)},
+		{"Force of the primary", failed(inSync), Change{Kind: Force, Target: "a"}, rejected(degraded)},
+		{"Force of the only copy", failed(Record{Epoch: 7, Primary: "a"}), Change{Kind: Force, Target: "a"}, Record{Primary: "a"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			tt.change.Epoch, tt.want.Epoch = 7, 8
@@ -161,7 +162,7 @@ func TestOnlyOn(t *testing.T) {
 
 func TestForceEndsVerification(t *testing.T) {
 	got, err := inSync.Restored(100).Apply(Change{Kind: Force, Epoch: 7, Target: "b"}, false)
-	if want := (Record{Epoch: 100, Primary: "b", Secondary: "a"}); err != nil || got != want {
+	if want := rejected(Record{Epoch: 100, Primary: "b", Secondary: "a"}); err != nil || got != want {
 		t.Errorf("got %+v and %v, want %+v", got, err, want)
 	}
 }

@@ -22,7 +22,7 @@ type Record struct {
 	Wanted bool `json:"wanted,omitempty"`
 	// Failed means that the primary's disk has failed, so its copy may lack writes that only the secondary received.
 	Failed bool `json:"failed,omitempty"`
-	// Rejected means that DRBD does not accept the secondary's history, so the secondary needs new metadata and a full copy.
+	// Rejected means that the secondary needs new metadata and a full copy: DRBD refuses its history, or might misjudge it.
 	Rejected bool `json:"rejected,omitempty"`
 
 	// PrimaryVerified and SecondaryVerified mean that the node has stored no later record. They are set only while Unverified is.
@@ -75,7 +75,6 @@ func (r Record) degraded() Record {
 func (r Record) swapped() Record {
 	r.Primary, r.Secondary = r.Secondary, r.Primary
 	r.Failed = false
-	r.Rejected = false
 	return r.degraded()
 }
 

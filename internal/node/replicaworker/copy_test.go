@@ -155,6 +155,41 @@ func TestExclusive(t *testing.T) {
 	})
 }
 
+// The resync of c has cleared a part of the bitmap that recorded what b lacks (trap 11).
+func TestFormerSecondaryGetsNewMetadata(t *testing.T) {
+	replaceTwice := func(l *lab) {
+		l.b.cutPower()
+		l.change(func() { l.c.slowResync = true })
+		l.commit(replicas.Replace, "c")
+		l.expectServing(l.a, nil)
+		l.commit(replicas.Replace, "b")
+		l.expectServing(l.a, nil)
+	}
+	t.Run("when it returns to its role", func(t *testing.T) {
+		inSync(t, func(l *lab) {
+			replaceTwice(l)
+			l.b.start()
+			l.expectServing(l.a, l.b)
+		})
+	})
+	t.Run("unless a person promotes it", func(t *testing.T) {
+		inSync(t, func(l *lab) {
+			replaceTwice(l)
+			l.a.cutPower()
+			l.b.ran()
+			l.b.start()
+			l.b.expectRetained(0)
+			l.change(func() { // the person accepts the loss
+				l.a.kernel().Complete = false
+				l.b.kernel().Complete = true
+			})
+			l.commit(replicas.Force, "b")
+			l.a.start()
+			l.expectServing(l.b, l.a)
+		})
+	})
+}
+
 func TestDiscard(t *testing.T) {
 	inSync(t, func(l *lab) {
 		ctx := l.t.Context()

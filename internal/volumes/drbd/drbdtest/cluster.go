@@ -42,6 +42,9 @@ type Machine struct {
 	severed bool // the link is lost, and the kernel has not noticed yet
 	pending bool // a write is on the disk, and waits for the peer
 	ahead   bool // the copy has begun a new generation since it was last in sync
+	// partner is the machine for which the bitmap records changes, counted from 1. It is 0 for new metadata.
+	partner int8
+	gaps    bool // the copy differs from its partner in blocks that no bitmap records
 	// The metadata, while the machine has no disk attached.
 	savedDisk, savedPeerDisk drbd.Disk
 }
@@ -100,6 +103,8 @@ func (c *Cluster) Format(i int, complete bool) error {
 	m.savedPeerDisk = drbd.Unknown
 	m.ahead = complete
 	m.Foreign = false
+	m.partner = 0
+	m.gaps = false
 	return nil
 }
 
@@ -297,6 +302,8 @@ func (c *Cluster) Reboot(i int) {
 		DiskBroken:    m.DiskBroken,
 		Foreign:       m.Foreign,
 		ahead:         m.ahead,
+		partner:       m.partner,
+		gaps:          m.gaps,
 		savedDisk:     m.savedDisk,
 		savedPeerDisk: m.savedPeerDisk,
 	}

@@ -115,7 +115,7 @@ func (c *Cluster) Advance(i int) string {
 		m.Durable = false
 		return "begins to receive blocks"
 	case m.state.Link == drbd.Resyncing && m.state.Disk == drbd.Inconsistent:
-		m.Complete = p.Complete
+		m.Complete = p.Complete && !m.gaps
 		m.Durable = false
 		connect(p, m)
 		return "ends its resync"
@@ -149,6 +149,7 @@ func (c *Cluster) handshake(a, b *Machine) string {
 		connect(a, b)
 		return "reconnects"
 	}
+	c.pair(source, target)
 	source.state.Link = drbd.Resyncing
 	target.state.Link = drbd.Resyncing
 	source.state.Disk = drbd.UpToDate
@@ -159,6 +160,18 @@ func (c *Cluster) handshake(a, b *Machine) string {
 		target.state.Disk = drbd.Outdated
 	}
 	return "connects, and needs a resync"
+}
+
+// pair begins a resync. A machine has only one bitmap, which a resync with a third machine clears. drbd_uuid_compare may rely on
+// the bitmaps nevertheless (rules 71 and 100, trap 11). The kernel does so only for some histories, and the fake always.
+func (c *Cluster) pair(source, target *Machine) {
+	from := int8(c.index(source) + 1)
+	to := int8(c.index(target) + 1)
+	if target.partner != 0 && (target.partner != from || source.partner != to) {
+		target.gaps = true
+	}
+	source.partner = to
+	target.partner = from
 }
 
 // direction follows drbd_uuid_compare.
