@@ -123,7 +123,7 @@ func (c *controller) finalize(ctx context.Context, s *store.Snapshot, content *s
 
 // deleteData removes a snapshot from its node. If the node has left the cluster and joins again, the audit finds the data.
 func (c *controller) deleteData(ctx context.Context, s *store.Snapshot, at snapshots.Place) error {
-	if !nodeExists(s, at.Node) {
+	if !reconcile.NodeExists(s, at.Node) {
 		return nil
 	}
 	release, err := c.byNode.acquire(at.Node, maxPerNode)

@@ -20,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -72,7 +73,7 @@ func (c *controller) take(ctx context.Context, s *store.Snapshot, content *snaps
 	switch {
 	case v.Name != *content.Spec.Source.VolumeHandle:
 		return refusal("claim %s has got another volume meanwhile: take another snapshot", snapshots.ClaimOf(snap))
-	case !nodeExists(s, at.Node) && !replication.InSync: // otherwise the secondary takes over
+	case !reconcile.NodeExists(s, at.Node) && !replication.InSync: // otherwise the secondary takes over
 		return refusal("node %s, which has the claim's data, has left the cluster", at.Node)
 	case claims.Arriving(v) != "":
 		return fmt.Errorf("claim %s is %s: the snapshot is taken afterwards", snapshots.ClaimOf(snap), claims.Arriving(v))

@@ -103,11 +103,6 @@ func (c *controller) disk(node string) volumedata.Client {
 	return volumedata.Client{Name: node, Node: c.nodes.Client(node)}
 }
 
-func nodeExists(s *store.Snapshot, name string) bool {
-	_, exists := s.Get(api.Key{Resource: nodesResource, Name: name})
-	return exists
-}
-
 // edit changes the version of an object that s has. It keeps the fields that a user's newer definitions add.
 func (c *controller) edit(ctx context.Context, s *store.Snapshot, key api.Key, change func(*api.Dynamic)) (api.Object, error) {
 	old, err := store.Get[*api.Dynamic](s, key)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -75,7 +76,7 @@ func withoutCopies(v *volume, cleaned []string) *volume {
 }
 
 func (c *controller) discard(ctx context.Context, s *store.Snapshot, node string, v *volume) error {
-	if !nodeExists(s, node) {
+	if !reconcile.NodeExists(s, node) {
 		return nil
 	}
 	suffix := claims.MovedSuffix

@@ -13,6 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -49,7 +50,7 @@ func gather(s *store.Snapshot, v *corev1.PersistentVolume) facts {
 	f := facts{
 		volume:   v,
 		transfer: claims.TransferOf(v),
-		homeLost: !nodeExists(s, claims.Home(v)),
+		homeLost: !reconcile.NodeExists(s, claims.Home(v)),
 		nodes:    map[string]*corev1.Node{},
 		revision: s.Revision(),
 	}
@@ -74,11 +75,6 @@ func gather(s *store.Snapshot, v *corev1.PersistentVolume) facts {
 	}
 	f.siblingSyncs = f.transfer.State == claims.Syncing && siblingSyncs(s, f.pods)
 	return f
-}
-
-func nodeExists(s *store.Snapshot, name string) bool {
-	_, exists := s.Get(api.Key{Resource: "nodes", Name: name})
-	return exists
 }
 
 // action is what the controller does next.
