@@ -4,13 +4,12 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"strings"
 	"sync"
 	"time"
-	"unicode"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/health/problems"
 )
 
 const (
@@ -120,8 +119,7 @@ func (p *pacer) failureOf(ctx context.Context, a account, node string, f *wherry
 
 // clip makes a text from a node or a registry a short, printable line that is not empty.
 func clip(text string) string {
-	blank := func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }
-	line := strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, "?"), blank), " ")
+	line := problems.OneLine(text)
 	if line == "" {
 		return "no reason was given"
 	}

@@ -170,11 +170,15 @@ func (g firstOfGroup[K]) add(group K, f *Finding) {
 	f.blame(g[group])
 }
 
+// OneLine makes an untrusted text one printable line.
+func OneLine(text string) string {
+	blank := func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }
+	return strings.Join(strings.FieldsFunc(strings.ToValidUTF8(text, "?"), blank), " ")
+}
+
 // clip makes a text one line of limited length.
 func clip(text string) string {
-	blank := func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }
-	words := strings.FieldsFunc(strings.ToValidUTF8(text, "?"), blank)
-	line := strings.Join(words, " ")
+	line := OneLine(text)
 	if short := fmt.Sprintf("%.500s", line); short != line {
 		return short + "…"
 	}
