@@ -168,13 +168,20 @@ func claimRow(
 	return row
 }
 
+// reasonPinned is the reason of the condition Replicated while a pod keeps the claim from failing over.
+const reasonPinned = "Pinned"
+
 // replicaStatus is the part of the column STATUS about the copies of a replicated volume.
 func replicaStatus(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, r claims.Replication) string {
-	if c := claims.ReplicatedConditionOf(claim); c != nil && c.Reason == claims.ReplicaWaiting {
+	c := claims.ReplicatedConditionOf(claim)
+	if c != nil && c.Reason == claims.ReplicaWaiting {
 		return "waiting, and `wherry status` says why"
 	}
 	if t := claims.TransferOf(pv); t.State == claims.Syncing {
 		return "moving to " + t.To + "; " + replicaState(r)
+	}
+	if c != nil && c.Reason == reasonPinned && r.InSync && !r.Wanted { // the condition can lag behind the record
+		return replicaState(r) + "; pinned, so it cannot fail over"
 	}
 	return replicaState(r)
 }

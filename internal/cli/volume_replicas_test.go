@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/controllers/replica"
 )
 
 // replicaNodes has the nodes n1, n2 and n3, each described by a word: ok, down, full, plain (without DRBD) or gone.
@@ -334,6 +335,24 @@ func TestListShowsBothNodes(t *testing.T) {
 	} {
 		if row := claimRow(claim, []corev1.PersistentVolume{*pv}, nil); row.node != "n1,n2" || row.status != want {
 			t.Errorf("got %+v, want the nodes n1,n2 and the status %q", row, want)
+		}
+	}
+}
+
+func TestListShowsPinnedClaim(t *testing.T) {
+	for _, tt := range []struct {
+		name, reason string
+		volume       *corev1.PersistentVolume
+		want         string
+	}{
+		{"pinned", replica.ReasonPinned, replicatedVolume(), "unused; in sync; pinned, so it cannot fail over"},
+		{"not pinned", claims.ReplicaInSync, replicatedVolume(), "unused; in sync"},
+		{"an outdated condition", replica.ReasonPinned, replicatedVolume(stale), "unused; n2 is not in sync"},
+	} {
+		claim, _ := boundClaim()
+		claim.Status.Conditions = []corev1.PersistentVolumeClaimCondition{{Type: claims.ReplicatedCondition, Reason: tt.reason}}
+		if got := claimRow(claim, []corev1.PersistentVolume{*tt.volume}, nil).status; got != tt.want {
+			t.Errorf("%s: the status is %q, want %q", tt.name, got, tt.want)
 		}
 	}
 }
