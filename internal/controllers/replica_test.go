@@ -86,8 +86,7 @@ func TestHungWriteDelaysNoOtherFailOver(t *testing.T) {
 }
 
 func TestReplicaReturnsOrIsReplaced(t *testing.T) {
-	withReplicas(t, 3, func(w *replicaWorld) {
-		w.startApp("")
+	withReplicatedApp(t, 3, func(w *replicaWorld) {
 		w.event("data", "ReplicaInSync", "The copies on nodes n1 and n2")
 		w.powerOff("n2")
 		w.run(14 * time.Minute)
@@ -128,8 +127,7 @@ func TestPodLeavesAFormerPrimaryThatIsReady(t *testing.T) {
 		{"a failed disk", func(w *replicaWorld) { w.failed["n1"] = true }, "n2 n3 InSync"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			withReplicas(t, 3, func(w *replicaWorld) {
-				w.startApp("")
+			withReplicatedApp(t, 3, func(w *replicaWorld) {
 				tt.fault(w)
 				w.run(7 * time.Second)
 				w.wantServing("app", "n2")
@@ -157,8 +155,7 @@ func TestEphemeralClaimHoldsUpNoFailOver(t *testing.T) {
 
 // TestPrimaryStartsIfNothingTakesOver covers the cases in which a rebooted primary would otherwise wait for ever.
 func TestPrimaryStartsIfNothingTakesOver(t *testing.T) {
-	withReplicas(t, 2, func(w *replicaWorld) {
-		w.startApp("")
+	withReplicatedApp(t, 2, func(w *replicaWorld) {
 		w.hung["n2"] = true
 		w.reboot("n1")
 		w.run(25 * time.Second)
@@ -184,17 +181,16 @@ func TestPrimaryStartsIfNothingTakesOver(t *testing.T) {
 }
 
 func TestVolumeWithoutPodsFailsOverAndDrains(t *testing.T) {
-	withReplicas(t, 2, func(w *replicaWorld) {
-		w.startApp("")
+	withReplicatedApp(t, 2, func(w *replicaWorld) {
 		w.delete("deployments.apps", "default", "app")
 		w.powerOff("n1")
 		w.run(20 * time.Second)
 		w.wantRoles("data", "n2 n1 Degraded")
 		w.resume("n1")
-		w.cordon("n2", true)
+		w.cordon("n2")
 		w.run(20 * time.Second)
 		w.wantRoles("data", "n1 n2 InSync")
-		w.cordon("n1", true)
+		w.cordon("n1")
 		epoch := w.replication("data").Epoch
 		w.run(time.Minute)
 		is(w.test, "the epoch while both nodes are cordoned", w.replication("data").Epoch, epoch)
@@ -202,9 +198,8 @@ func TestVolumeWithoutPodsFailsOverAndDrains(t *testing.T) {
 }
 
 func TestDrainMovesAReplicatedVolume(t *testing.T) {
-	withReplicas(t, 3, func(w *replicaWorld) {
-		w.startApp("")
-		w.cordon("n1", true)
+	withReplicatedApp(t, 3, func(w *replicaWorld) {
+		w.cordon("n1")
 		w.run(time.Minute)
 		w.wantServing("app", "n1")
 		w.calls.mounted.Store(true)
@@ -261,8 +256,7 @@ func TestPinnedPodIsNotDeletedInALoop(t *testing.T) {
 
 func TestMassOutageAndNewLeader(t *testing.T) {
 	t.Run("all nodes return, the primary last", func(t *testing.T) {
-		withReplicas(t, 3, func(w *replicaWorld) {
-			w.startApp("")
+		withReplicatedApp(t, 3, func(w *replicaWorld) {
 			epoch := w.replication("data").Epoch
 			for _, node := range []string{"n1", "n2", "n3"} {
 				w.stop(node, 0)
@@ -277,8 +271,7 @@ func TestMassOutageAndNewLeader(t *testing.T) {
 		})
 	})
 	t.Run("most nodes stay lost", func(t *testing.T) {
-		withReplicas(t, 5, func(w *replicaWorld) {
-			w.startApp("")
+		withReplicatedApp(t, 5, func(w *replicaWorld) {
 			for _, node := range []string{"n1", "n4", "n5"} {
 				w.powerOff(node)
 			}
@@ -289,8 +282,7 @@ func TestMassOutageAndNewLeader(t *testing.T) {
 		})
 	})
 	t.Run("the leader changes at each step", func(t *testing.T) {
-		withReplicas(t, 3, func(w *replicaWorld) {
-			w.startApp("")
+		withReplicatedApp(t, 3, func(w *replicaWorld) {
 			w.powerOff("n1")
 			w.run(12 * time.Second)
 			w.resign()
@@ -310,13 +302,11 @@ func TestMassOutageAndNewLeader(t *testing.T) {
 
 func TestOneRebuildAtATime(t *testing.T) {
 	withReplicas(t, 4, func(w *replicaWorld) {
-		w.cordon("n3", true)
-		w.cordon("n4", true)
+		w.cordon("n3", "n4")
 		w.deploy("both", "Recreate", "", "a", "b")
 		w.deploy("single", "Recreate", "", "c")
 		w.run(20 * time.Second)
-		w.cordon("n3", false)
-		w.cordon("n4", false)
+		w.uncordon("n3", "n4")
 		w.failed["n2"] = true
 		for range 40 {
 			w.run(replicaTick)
@@ -335,14 +325,11 @@ func TestOneRebuildAtATime(t *testing.T) {
 }
 
 func TestClaimsOfAPodAreReunited(t *testing.T) {
-	withReplicas(t, 4, func(w *replicaWorld) {
-		w.startApp("")
-		w.cordon("n1", true)
-		w.cordon("n2", true)
+	withReplicatedApp(t, 4, func(w *replicaWorld) {
+		w.cordon("n1", "n2")
 		w.deploy("other", "Recreate", "", "more")
 		w.run(20 * time.Second)
-		w.cordon("n1", false)
-		w.cordon("n2", false)
+		w.uncordon("n1", "n2")
 		w.delete("deployments.apps", "default", "app")
 		w.delete("deployments.apps", "default", "other")
 		w.deploy("both", "Recreate", "", "data", "more")

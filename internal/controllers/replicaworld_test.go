@@ -26,6 +26,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/controllers"
+	"github.com/wherry-project/wherry/internal/controllers/replica"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -142,6 +143,15 @@ func withReplicas(t *testing.T, nodes int, test func(*replicaWorld)) {
 	})
 }
 
+// withReplicatedApp is withReplicas after startApp.
+func withReplicatedApp(t *testing.T, nodes int, test func(*replicaWorld)) {
+	t.Helper()
+	withReplicas(t, nodes, func(w *replicaWorld) {
+		w.startApp("")
+		test(w)
+	})
+}
+
 func (w *replicaWorld) addNode(name string, gibibytes int) {
 	w.node(name)
 	w.annotateNode(name, claims.LocalCapacity, fmt.Sprint(gibibytes<<30))
@@ -157,8 +167,13 @@ func (w *replicaWorld) annotateNode(name, key, value string) {
 	})
 }
 
-func (w *replicaWorld) cordon(name string, on bool) {
-	change(w.cluster, "nodes", "", name, func(n *corev1.Node) { n.Spec.Unschedulable = on })
+func (w *replicaWorld) cordon(nodes ...string)   { w.setUnschedulable(nodes, true) }
+func (w *replicaWorld) uncordon(nodes ...string) { w.setUnschedulable(nodes, false) }
+
+func (w *replicaWorld) setUnschedulable(nodes []string, on bool) {
+	for _, name := range nodes {
+		change(w.cluster, "nodes", "", name, func(n *corev1.Node) { n.Spec.Unschedulable = on })
+	}
 }
 
 // appTemplate returns a pod template that prefers n1. more is YAML of the pod's spec, with a comma at its end.
@@ -198,7 +213,7 @@ func (w *replicaWorld) wantStarted(more string) {
 	w.t.Helper()
 	reason := claims.ReplicaInSync
 	if strings.Contains(more, "nodeName:") {
-		reason = "Pinned"
+		reason = replica.ReasonPinned
 	}
 	w.wantRoles("data", "n1 n2 "+reason)
 	w.wantServing("app", "n1")

@@ -17,11 +17,13 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
-// third is the name of a third node, which withReplicaNodes creates.
+// third is the name of a third node, which newReplicaWorld creates.
 func (w *world) third() string { return w.name + "-third" }
 
-// withReplicaNodes makes three nodes fit for replicated volumes.
-func (w *world) withReplicaNodes() {
+// newReplicaWorld returns a world with three nodes that are fit for replicated volumes. Pods may mount the data "old".
+func (c *cluster) newReplicaWorld(t *testing.T) *world {
+	w := c.newWorld(t)
+	w.mountable = []string{"old"}
 	w.create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: w.third()}})
 	w.disks[w.third()] = &fakeDisk{world: w, node: w.third(), live: map[string]string{}, trash: map[string]string{}}
 	for name := range w.disks {
@@ -33,6 +35,7 @@ func (w *world) withReplicaNodes() {
 		w.check(err)
 		w.setReady(name, corev1.ConditionTrue)
 	}
+	return w
 }
 
 func (w *world) node(name string) *corev1.Node {
@@ -56,6 +59,22 @@ func (w *world) mirrored(data string) {
 	w.existing(data)
 	w.setRecord(claims.NewReplication(w.home, w.other, 1))
 	w.serveReplicas()
+}
+
+// mirroredInUse is mirrored for the data "old", with a running pod that may be evicted.
+func (w *world) mirroredInUse() {
+	w.mirrored("old")
+	w.runPod(false)
+}
+
+// beginSlowMove moves a volume that is in use to the third node, up to a resync that lasts while slowSync is set.
+func (w *world) beginSlowMove() {
+	w.mirroredInUse()
+	w.request(w.third(), moveRequest)
+	w.slowSync = true
+	for range 4 {
+		w.round()
+	}
 }
 
 // setRecord writes a record with the rights of a controller.
@@ -178,8 +197,7 @@ var replicaScenarios = []struct {
 	{
 		"conversion back",
 		func(w *world) {
-			w.mirrored("old")
-			w.runPod(false)
+			w.mirroredInUse()
 			w.request(w.home, claims.Transfer{Kind: claims.Unreplicate, Evict: true})
 		},
 		layout{claims.Done, "", "", "home", "old", false},
@@ -196,8 +214,7 @@ var replicaScenarios = []struct {
 	{
 		"move to the secondary",
 		func(w *world) {
-			w.mirrored("old")
-			w.runPod(false)
+			w.mirroredInUse()
 			w.request(w.other, moveRequest)
 		},
 		layout{claims.Done, "other home", both, both, "old", false},
@@ -205,13 +222,7 @@ var replicaScenarios = []struct {
 	{
 		"move to a third node",
 		func(w *world) {
-			w.mirrored("old")
-			w.runPod(false)
-			w.request(w.third(), moveRequest)
-			w.slowSync = true
-			for range 4 {
-				w.round()
-			}
+			w.beginSlowMove()
 			if w.pod() == nil || w.mounted() != "old" {
 				w.fail("the pod is stopped during the copy")
 			}
@@ -222,13 +233,7 @@ var replicaScenarios = []struct {
 	{
 		"move to a node that goes away",
 		func(w *world) {
-			w.mirrored("old")
-			w.runPod(false)
-			w.request(w.third(), moveRequest)
-			w.slowSync = true
-			for range 4 {
-				w.round()
-			}
+			w.beginSlowMove()
 			w.setReady(w.third(), corev1.ConditionUnknown)
 		},
 		layout{claims.Failed, "home third", "home other third", both, "old", true},
@@ -284,11 +289,9 @@ func TestReplicasKilledAtEveryStep(t *testing.T) {
 		for _, tt := range replicaScenarios {
 			c := newCluster(t)
 			for at := 0; ; at++ {
-				w := c.newWorld(t)
+				w := c.newReplicaWorld(t)
 				w.fault = leaderKilled
 				w.faultAt = at
-				w.mountable = []string{"old"}
-				w.withReplicaNodes()
 				tt.client(w)
 				w.settleReplicas()
 				if diff := cmp.Diff(tt.want, w.layout()); diff != "" {
@@ -308,14 +311,11 @@ func TestPrimaryDiesAtEveryStep(t *testing.T) {
 		faketime.Test(t, func(t *testing.T) {
 			c := newCluster(t)
 			for at := 1; ; at++ {
-				w := c.newWorld(t)
+				w := c.newReplicaWorld(t)
 				w.fault = clientActs
 				w.faultAt = at
 				w.act = func() { w.setReady(w.home, corev1.ConditionUnknown) }
-				w.mountable = []string{"old"}
-				w.withReplicaNodes()
-				w.mirrored("old")
-				w.runPod(false)
+				w.mirroredInUse()
 				node := w.home
 				if kind == claims.Handover {
 					node = w.third()

@@ -3,7 +3,6 @@ package replicaworker
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"slices"
 	"strings"
@@ -116,8 +115,14 @@ func TestDeposedPrimaryKillsItsUsersFirst(t *testing.T) {
 }
 
 func TestRestartDisturbsNothing(t *testing.T) {
-	for _, checkpoint := range []bool{true, false} {
-		t.Run(fmt.Sprint("checkpoint ", checkpoint), func(t *testing.T) {
+	for _, tt := range []struct {
+		name            string
+		losesCheckpoint bool
+	}{
+		{name: "with a checkpoint"},
+		{name: "without a checkpoint", losesCheckpoint: true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
 			inSync(t, func(l *lab) {
 				l.change(func() { l.manual = true })
 				writes := get(l, func() int { return l.writes })
@@ -126,7 +131,7 @@ func TestRestartDisturbsNothing(t *testing.T) {
 					m.ran()
 					m.setAway(true)
 					l.change(func() { m.links = nil })
-					if !checkpoint {
+					if tt.losesCheckpoint {
 						m.checkpoint = nil
 					}
 					m.start()

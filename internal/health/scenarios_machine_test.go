@@ -1,0 +1,161 @@
+package health_test
+
+import (
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/api/assignment"
+)
+
+// c2Answers returns a step after which member c2 describes itself in a certain way.
+func c2Answers(answer *wherryv1.VersionResponse) func(*world) {
+	return onMachines(func(m *machines) { m.members["c2"].answer = answer })
+}
+
+// membersDown returns a step after which exactly the named members are down.
+func membersDown(names ...string) func(*world) {
+	return onMachines(func(m *machines) {
+		for name, each := range m.members {
+			each.down = slices.Contains(names, name)
+		}
+	})
+}
+
+func memberScenarios() []scenario {
+	repaired := c2Answers(newMember().answer)
+	return []scenario{
+		{name: "a member stops", want: "member c3: MemberLost", cause: membersDown("c3")},
+		{
+			name:  "a member's disk is full",
+			want:  "member c2: MemberDiskFull",
+			cause: c2Answers(&wherryv1.VersionResponse{Version: "v1", DiskUnwritable: "its disk is full"}),
+			after: repaired,
+		},
+		{
+			name:  "a member's disk is slow",
+			want:  "member c2: MemberDiskSlow",
+			cause: c2Answers(&wherryv1.VersionResponse{Version: "v1", DiskSlow: "a write took 3s"}),
+			after: repaired,
+		},
+		{
+			name:  "a member's file has a mistake",
+			want:  "member c2: MemberConfigInvalid",
+			cause: c2Answers(&wherryv1.VersionResponse{Version: "v1", AuthenticationInvalid: true}),
+			after: repaired,
+		},
+		{
+			name:  "the OpenID provider is down",
+			want:  "member c2: IssuerUnreachable",
+			says:  "https://id.example.com",
+			cause: c2Answers(&wherryv1.VersionResponse{Version: "v1", IssuerFailure: "https://id.example.com: refused"}),
+			after: repaired,
+		},
+		{
+			name:  "only one member is upgraded",
+			want:  "cluster: UpgradeUnfinished",
+			cause: c2Answers(&wherryv1.VersionResponse{Version: "v2"}),
+			after: onMachines(func(m *machines) {
+				m.members["c1"].answer = m.members["c2"].answer
+				m.members["c3"].answer = m.members["c2"].answer
+			}),
+		},
+		{
+			name:  "a member leaves",
+			want:  "cluster: TwoMembers",
+			cause: onMachines(func(m *machines) { delete(m.members, "c3") }),
+			after: onMachines(func(m *machines) { m.members["c4"] = newMember() }),
+		},
+		{
+			name:  "two members stop",
+			want:  "cluster: NoMajority",
+			cause: membersDown("c2", "c3"),
+			after: onMachines(func(m *machines) { m.members["c3"].down = false }), // the command starts c2
+		},
+		{
+			name:  "elections fail",
+			want:  "cluster: NoLeader",
+			cause: onMachines(func(m *machines) { m.leaderless = true }),
+			after: onMachines(func(m *machines) { m.leaderless = false }),
+		},
+		{
+			name:      "all members stop",
+			want:      "cluster: Unreachable",
+			cause:     membersDown("c1", "c2", "c3"),
+			backdated: true,
+			after:     membersDown(),
+		},
+	}
+}
+
+// n1Reports returns a step after which node n1 has a condition. The zero value stands for no trouble.
+func n1Reports(kind corev1.NodeConditionType, status corev1.ConditionStatus, reason string) func(*world) {
+	return onMachines(func(m *machines) {
+		m.nodes["n1"].trouble = corev1.NodeCondition{Type: kind, Status: status, Reason: reason}
+	})
+}
+
+const onN1 = "nodeSelector: {kubernetes.io/hostname: n1}"
+
+func nodeScenarios() []scenario {
+	repaired := n1Reports("", "", "")
+	list := []scenario{
+		{
+			name:    "noded stops",
+			want:    "node n1: NodeLost",
+			prepare: applying(deployment("app", "image: good", onN1), service("app", "")),
+			cause:   onMachines(func(m *machines) { m.nodes["n1"].down = time.Now() }),
+		},
+		{
+			name:  "a node is not ready",
+			want:  "node n1: NodeNotReady",
+			cause: n1Reports(corev1.NodeReady, "False", ""),
+			after: repaired,
+		},
+		{
+			name: "all nodes leave",
+			want: "cluster: NoNodes",
+			cause: func(w *world) {
+				w.machines.change(func(m *machines) { clear(m.nodes) })
+				w.delete("Node", "n1")
+				w.delete("Node", "n2")
+			},
+			after: onMachines(func(m *machines) { m.nodes["n3"] = &node{address: "192.0.2.13"} }),
+		},
+		{
+			name:    "a pod needs a cordoned node",
+			want:    "node n1: NodeCordoned",
+			prepare: applying(`{kind: Node, metadata: {name: n1}, spec: {unschedulable: true}}`),
+			cause:   applying(deployment("app", "image: good", onN1)),
+		},
+		{
+			name:  "the disk of the volumes is not mounted",
+			want:  "node n1: VolumeDirMissing",
+			cause: n1Reports(assignment.VolumeDirProblem, "True", assignment.VolumeDirMissing),
+		},
+		{
+			name:  "the disk of the volumes is full",
+			want:  "node n1: VolumeDirFull",
+			cause: n1Reports(assignment.VolumeDirProblem, "True", assignment.VolumeDirFull),
+			after: repaired,
+		},
+		{
+			name: "a clock is wrong",
+			want: "node n1: ClockSkew",
+			cause: onMachines(func(m *machines) {
+				m.nodes["n1"].vitals = assignment.Vitals{Skew: time.Hour, SkewSince: time.Now()}
+			}),
+		},
+	}
+	for _, condition := range []string{"DiskPressure", "MemoryPressure", "PIDPressure", "DiskUnwritable"} {
+		list = append(list, scenario{
+			name:  "a node has " + condition,
+			want:  "node n1: " + condition,
+			cause: n1Reports(corev1.NodeConditionType(condition), "True", ""),
+			after: repaired,
+		})
+	}
+	return list
+}

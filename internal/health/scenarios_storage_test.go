@@ -1,0 +1,108 @@
+package health_test
+
+import (
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/store"
+)
+
+// fillClaimAtItsLimit lets the claim data grow up to its present size, and reports it as nearly full.
+func fillClaimAtItsLimit(w *world) {
+	c := lookup[*corev1.PersistentVolumeClaim](w, "PersistentVolumeClaim", "data").DeepCopy()
+	metav1.SetMetaDataAnnotation(&c.ObjectMeta, claims.Grow, "1Gi")
+	c.Status.Conditions = append(c.Status.Conditions, corev1.PersistentVolumeClaimCondition{
+		Type:               claims.NearlyFull,
+		Status:             corev1.ConditionTrue,
+		LastTransitionTime: metav1.Now(),
+	})
+	r := must(kindNamed("PersistentVolumeClaim").Record(c))
+	w.commit(store.Change{Op: store.Put, Key: r.Key, Record: r})
+}
+
+func storageScenarios() []scenario {
+	const ofState, ofClaim = true, false
+	longAgo := func() time.Time { return time.Now().AddDate(0, 0, -30) }
+	return []scenario{
+		{
+			name:  "the class of a claim does not exist",
+			want:  "claim default/data: ClaimPending",
+			cause: applying(claim("storageClassName: longhorn")),
+		},
+		{
+			name:    "a nearly full claim is at the limit of its growth",
+			want:    "claim default/data: ClaimCannotGrow",
+			says:    "limits it to 1Gi",
+			prepare: withBackups,
+			cause:   fillClaimAtItsLimit,
+		},
+		{
+			name:    "data are being restored",
+			want:    "claim default/data: ClaimArriving",
+			prepare: withBackups,
+			cause:   transfer(`"kind":"Restore","state":"Restoring"`),
+			after:   transfer(`"kind":"Restore","state":"Done"`),
+		},
+		{
+			name:    "a restore fails",
+			want:    "claim default/data: RestoreFailed",
+			says:    "a pack is missing",
+			prepare: withBackups,
+			cause:   transfer(`"kind":"Restore","state":"Restoring","problem":"a pack is missing"`),
+			after:   transfer(`"kind":"Restore","state":"Done"`),
+		},
+		{
+			name:    "a move fails",
+			want:    "claim default/data: TransferFailed",
+			prepare: withBackups,
+			cause:   transfer(`"kind":"Move","from":"n2","state":"Moving","problem":"no space"`),
+			after:   transfer(`"kind":"Move","state":"Done"`),
+		},
+		{
+			name:    "the backup of a claim fails",
+			want:    "claim default/data: BackupFailed",
+			prepare: withBackups,
+			cause:   changeSeries(ofClaim, func(s *backupcatalog.Series) { s.Backup = failedTask() }),
+		},
+		{
+			name:      "the backup of the state is late",
+			want:      "cluster: BackupOverdue",
+			prepare:   withBackups,
+			cause:     changeSeries(ofState, func(s *backupcatalog.Series) { s.Backup.Succeeded = longAgo() }),
+			backdated: true,
+		},
+		{
+			name:    "a backup is not consistent",
+			want:    "claim default/data: BackupNotConsistent",
+			prepare: withBackups,
+			cause: changeSeries(ofClaim, func(s *backupcatalog.Series) {
+				s.Backup = failedTask()
+				s.Backup.Inconsistent = true
+			}),
+		},
+		{
+			name:    "the drill of the state fails",
+			want:    "cluster: DrillFailed",
+			prepare: withBackups,
+			cause:   changeSeries(ofState, func(s *backupcatalog.Series) { s.Drill = failedTask() }),
+		},
+		{
+			name:      "the drill of a claim is late",
+			want:      "claim default/data: DrillOverdue",
+			prepare:   withBackups,
+			cause:     changeSeries(ofClaim, func(s *backupcatalog.Series) { s.Drill.Succeeded = longAgo() }),
+			backdated: true,
+		},
+		{
+			name:    "the repository is append-only",
+			want:    "claim default/data: RetentionFailed",
+			prepare: withBackups,
+			cause:   changeSeries(ofClaim, func(s *backupcatalog.Series) { s.Retention = failedTask() }),
+			after:   applying(settings(`backup-retention: "false"`)),
+		},
+	}
+}
