@@ -225,6 +225,26 @@ replicated claim after a takeover:
   like: replicated claim whose only current copy has failed
   n1: *off
   volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","inSync":true,"unverified":9,"secondaryVerified":true}'}}}
+replicated claim that is degraded after a takeover:
+  like: replicated claim whose secondary does not synchronize
+  n2: *off
+  volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","unverified":9,"primaryVerified":true}'}}}
+replicated claim whose nodes are both lost after a takeover:
+  like: replicated claim whose only current copy has failed
+  n1: *off
+  n2: *off
+  volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","inSync":true,"unverified":9}'}}}
+replicated claim in sync whose nodes are both lost: {like: replicated claim that stays suspended, n1: *off, n2: *off, claim: *waiting}
+replicated claim whose primary reports a failed disk:
+  like: replicated claim whose only current copy has failed
+  volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","reports":{"n1":{"diskFailed":true},"n2":{"complete":true}}}'}}}
+replicated claim whose disks have both failed:
+  like: replicated claim whose only current copy has failed
+  volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","failed":true,"reports":{"n2":{"complete":true,"diskFailed":true}}}'}}}
+replicated claim that is suspended without its secondary: {like: replicated claim that stays suspended, n2: *off}
+replicated claim with a voter and a standby:
+  like: replicated claim with one member
+  facts: {members: [{name: c1, voter: true, answers: true}, {name: c2, standby: true, answers: true}]}
 replicated claim that synchronizes for long:
   like: replicated claim whose secondary does not synchronize
   claim: {status: {conditions: [{type: Replicated, reason: Syncing, lastTransitionTime: "2030-01-01T11:50:00Z", message: "40 % are done."}]}}
