@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"runtime"
 	"strconv"
 	"strings"
@@ -30,6 +31,8 @@ type Kernel struct {
 	// Lock is a file that the caller has locked with flock, or nil. Every command inherits it, so a new process gets the lock
 	// only when no command of a killed process is left.
 	Lock *os.File
+
+	root string // see Module
 }
 
 var _ Device = Kernel{}
@@ -42,9 +45,9 @@ const (
 
 // checkModule refuses a module that would run another helper: some exit codes of the helper end a suspension. It also keeps
 // drbdsetup from loading the module with the default helper.
-func checkModule() error {
+func checkModule(root string) error {
 	const remedy = "load the module with: modprobe drbd usermode_helper=" + idleHelper
-	helper, err := os.ReadFile(helperParameter)
+	helper, err := os.ReadFile(filepath.Join(root, helperParameter))
 	if err != nil {
 		return fmt.Errorf("%w; %s", err, remedy)
 	}
@@ -55,7 +58,7 @@ func checkModule() error {
 }
 
 func (k Kernel) run(ctx context.Context, program string, args ...string) (string, error) {
-	if err := checkModule(); err != nil {
+	if err := checkModule(k.root); err != nil {
 		return "", err
 	}
 	return k.command(ctx, program, args...)
@@ -237,12 +240,12 @@ func (k Kernel) State(ctx context.Context) (State, error) {
 
 // Watch implements [Device].
 func (k Kernel) Watch(ctx context.Context, changed func()) error {
-	return watch(ctx, k.Name, func(string) { changed() })
+	return watch(ctx, k.root, k.Name, func(string) { changed() })
 }
 
 // watch reports each event of a resource, or of "all". Its command changes nothing, so it does not inherit the lock.
-func watch(ctx context.Context, name string, event func(line string)) error {
-	if err := checkModule(); err != nil {
+func watch(ctx context.Context, root, name string, event func(line string)) error {
+	if err := checkModule(root); err != nil {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, "drbdsetup", "events2", name)

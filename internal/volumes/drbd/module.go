@@ -63,6 +63,8 @@ type Status struct {
 type Module struct {
 	// Timeout is [Kernel.Timeout].
 	Timeout time.Duration
+
+	root string // the directory that has proc and sys; only tests set it
 }
 
 var _ Host = Module{}
@@ -83,20 +85,20 @@ func CheckRelease(release string) error {
 
 // Load implements [Host]. The package drbd-utils loads the module at boot, with another helper. The helper is the same for all
 // resources, so Load refuses a machine on which another program uses DRBD.
-func (Module) Load(ctx context.Context) error {
-	release, err := readLine("/proc/sys/kernel/osrelease")
+func (m Module) Load(ctx context.Context) error {
+	release, err := readLine(filepath.Join(m.root, "/proc/sys/kernel/osrelease"))
 	if err != nil {
 		return err
 	}
 	if err := CheckRelease(release); err != nil {
 		return err
 	}
-	if _, err := os.Stat(helperParameter); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(filepath.Join(m.root, helperParameter)); errors.Is(err, fs.ErrNotExist) {
 		if out, err := exec.CommandContext(ctx, "modprobe", "drbd", "usermode_helper="+idleHelper).CombinedOutput(); err != nil {
 			return fmt.Errorf("load the kernel module drbd: %w: %s: install a kernel that has the module", err, bytes.TrimSpace(out))
 		}
 	}
-	state, err := os.ReadFile(procFile)
+	state, err := os.ReadFile(filepath.Join(m.root, procFile))
 	if err != nil {
 		return err
 	}
@@ -110,10 +112,10 @@ func (Module) Load(ctx context.Context) error {
 	if name := foreignResource(events); name != "" {
 		return fmt.Errorf("another program uses DRBD for the resource %q: remove the resource, or use another node", name)
 	}
-	if checkModule() == nil {
+	if checkModule(m.root) == nil {
 		return nil
 	}
-	return os.WriteFile(helperParameter, []byte(idleHelper), 0)
+	return os.WriteFile(filepath.Join(m.root, helperParameter), []byte(idleHelper), 0)
 }
 
 func readLine(file string) (string, error) {
@@ -139,18 +141,19 @@ func (m Module) Device(r Resource) Device {
 		Metadata: r.Metadata,
 		Timeout:  m.Timeout,
 		Lock:     r.Lock,
+		root:     m.root,
 	}
 }
 
 // sysfs returns the path of an attribute of the block device at path.
-func sysfs(path, directory, attribute string) string {
-	return beneath.Join("/sys/block", filepath.Base(path), directory, attribute)
+func (m Module) sysfs(path, directory, attribute string) string {
+	return beneath.Join(filepath.Join(m.root, "/sys/block"), filepath.Base(path), directory, attribute)
 }
 
 // Path implements [Host].
-func (Module) Path(minor int) string {
+func (m Module) Path(minor int) string {
 	path := fmt.Sprint("/dev/drbd", minor)
-	if _, err := os.Stat(sysfs(path, "queue", "write_cache")); err != nil {
+	if _, err := os.Stat(m.sysfs(path, "queue", "write_cache")); err != nil {
 		return ""
 	}
 	return path
@@ -160,8 +163,8 @@ func (Module) Path(minor int) string {
 const procFile = "/proc/drbd"
 
 // Status implements [Host].
-func (Module) Status(minor int) (Status, error) {
-	text, err := os.ReadFile(procFile)
+func (m Module) Status(minor int) (Status, error) {
+	text, err := os.ReadFile(filepath.Join(m.root, procFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return Status{}, nil
 	}
@@ -180,19 +183,19 @@ func (m Module) Tune(minor int, top string) error {
 		return fmt.Errorf("DRBD has no device %d", minor)
 	}
 	const writeThrough = "write through"
-	if now, err := readLine(sysfs(path, "queue", "write_cache")); err != nil || now != writeThrough {
-		if err := os.WriteFile(sysfs(path, "queue", "write_cache"), []byte(writeThrough), 0); err != nil {
+	if now, err := readLine(m.sysfs(path, "queue", "write_cache")); err != nil || now != writeThrough {
+		if err := os.WriteFile(m.sysfs(path, "queue", "write_cache"), []byte(writeThrough), 0); err != nil {
 			return err
 		}
 	}
-	if err := os.WriteFile(sysfs(top, "bdi", "max_ratio"), []byte(dirtyPercent), 0); err != nil {
+	if err := os.WriteFile(m.sysfs(top, "bdi", "max_ratio"), []byte(dirtyPercent), 0); err != nil {
 		return err
 	}
 	// Before Linux 6.2, the ratio applies only once the machine has reached three quarters of its limit.
-	if _, err := os.Stat(sysfs(top, "bdi", "strict_limit")); errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(m.sysfs(top, "bdi", "strict_limit")); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return os.WriteFile(sysfs(top, "bdi", "strict_limit"), []byte("1"), 0)
+	return os.WriteFile(m.sysfs(top, "bdi", "strict_limit"), []byte("1"), 0)
 }
 
 // Watch implements [Host].
@@ -200,5 +203,5 @@ func (m Module) Watch(ctx context.Context, changed func(minor int)) error {
 	if err := m.Load(ctx); err != nil {
 		return err
 	}
-	return watch(ctx, "all", func(line string) { changed(minorOf(resourceOf(line))) })
+	return watch(ctx, m.root, "all", func(line string) { changed(minorOf(resourceOf(line))) })
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -72,5 +73,101 @@ func TestCommandsInheritTheLock(t *testing.T) {
 	defer next.Close()
 	if err := unix.Flock(int(next.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
 		t.Errorf("taking the lock beside a command returned %v, want EWOULDBLOCK", err)
+	}
+}
+
+func TestLoad(t *testing.T) {
+	const drbdadm = "/sbin/drbdadm"
+	for _, tt := range []struct {
+		name                               string
+		files                              map[string]string // "" removes a file
+		wantError, wantHelper, wantCommand string
+	}{
+		{name: "loaded", wantHelper: idleHelper},
+		{name: "not loaded", files: map[string]string{helperParameter: ""},
+			wantHelper: idleHelper, wantCommand: "modprobe drbd usermode_helper=/bin/true"},
+		{name: "loaded at boot", files: map[string]string{helperParameter: drbdadm}, wantHelper: idleHelper},
+		{name: "an old kernel", files: map[string]string{helperParameter: "", releaseFile: "5.15.0"}, wantError: "need Linux 6.1"},
+		{name: "no module", files: map[string]string{helperParameter: "", "error/drbd": "not found\n"},
+			wantError: "not found: install a kernel", wantCommand: "modprobe drbd usermode_helper=/bin/true"},
+		{name: "DRBD 9", files: map[string]string{helperParameter: drbdadm, procFile: "version: 9.2.1\n"},
+			wantError: "remove the package drbd-dkms", wantHelper: drbdadm},
+		{name: "no programs", files: map[string]string{helperParameter: drbdadm, "bin/drbdsetup": ""},
+			wantError: "install the package drbd-utils", wantHelper: drbdadm},
+		{name: "a foreign resource", files: map[string]string{helperParameter: drbdadm, "out/events2": "exists resource name:r0\n"},
+			wantError: `the resource "r0"`, wantHelper: drbdadm},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			m := newFakeMachine(t)
+			for file, text := range tt.files {
+				if text == "" {
+					m.remove(file)
+				} else {
+					m.write(file, text)
+				}
+			}
+			expectError(t, m.module().Load(t.Context()), tt.wantError)
+			if got := m.read(helperParameter); got != tt.wantHelper {
+				t.Errorf("the helper is %q, want %q", got, tt.wantHelper)
+			}
+			if got := strings.Join(m.changes(), "\n"); got != tt.wantCommand {
+				t.Errorf("the commands are %q, want %q", got, tt.wantCommand)
+			}
+		})
+	}
+}
+
+func TestTune(t *testing.T) {
+	const cache, ratio, strict = "/sys/block/drbd3/queue/write_cache", "/sys/block/dm-1/bdi/max_ratio", "/sys/block/dm-1/bdi/strict_limit"
+	for _, tt := range []struct{ name, strict, wantStrict string }{
+		{name: "Linux 6.1"},
+		{name: "Linux 6.2", strict: "0", wantStrict: "1"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			m := newFakeMachine(t)
+			expectError(t, m.module().Tune(3, "/dev/dm-1"), "no device 3")
+			m.write(cache, "write back\n")
+			m.write(ratio, "100\n")
+			if tt.strict != "" {
+				m.write(strict, tt.strict)
+			}
+			expectError(t, m.module().Tune(3, "/dev/dm-1"), "")
+			got := []string{m.read(cache), m.read(ratio), m.read(strict)}
+			if want := []string{"write through", "10", tt.wantStrict}; !slices.Equal(got, want) {
+				t.Errorf("the attributes are %q, want %q", got, want)
+			}
+		})
+	}
+}
+
+func TestModuleFindsADevice(t *testing.T) {
+	m := newFakeMachine(t)
+	module := m.module()
+	m.remove(procFile)
+	if status, err := module.Status(3); err != nil || status != (Status{}) || module.Path(3) != "" {
+		t.Errorf("without the module, the status is %+v, %v, and the path %q", status, err, module.Path(3))
+	}
+	m.write("/sys/block/drbd3/queue/write_cache", "write back\n")
+	m.write(procFile, " 3: cs:WFConnection ro:Primary/Unknown ds:UpToDate/DUnknown C s---F-\n    ns:0\n")
+	want := Status{Promoted: true, Suspended: true, UpToDate: true}
+	if status, err := module.Status(3); err != nil || status != want {
+		t.Errorf("the status is %+v, %v; want %+v", status, err, want)
+	}
+	if path, available := module.Path(3), module.Available(3); path != "/dev/drbd3" || available {
+		t.Errorf("the path is %q, and Available reports %v", path, available)
+	}
+	expectError(t, module.Device(Resource{Minor: 3}).Attach(t.Context()), "")
+	if got := m.changes(); !slices.Contains(got, "drbdsetup new-minor wherry-3 3 0") {
+		t.Errorf("the commands %q do not create the device wherry-3", got)
+	}
+}
+
+func TestWatchNamesTheMinors(t *testing.T) {
+	m := newFakeMachine(t)
+	m.write("out/events2", "exists resource name:wherry-3\nexists -\nchange device name:wherry-14 disk:Failed\n")
+	var got []int
+	expectError(t, m.module().Watch(t.Context(), func(minor int) { got = append(got, minor) }), "drbdsetup has ended")
+	if want := []int{3, AllMinors, 14}; !slices.Equal(got, want) {
+		t.Errorf("the changes concern %v, want %v", got, want)
 	}
 }
