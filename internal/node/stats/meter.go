@@ -9,11 +9,15 @@ import (
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
 // Meter reads how near cgroups are to their limits. If a cgroup or its controller does not exist, the error is fs.ErrNotExist.
-type Meter struct{ memory, pids *shim.Hierarchy }
+type Meter struct {
+	memory, pids *shim.Hierarchy
+	scanning     keyed.Locks // by cgroup, while Deleted reads the cgroup's processes
+}
 
 // OpenMeter returns a Meter for the machine's hierarchies.
 func OpenMeter() (*Meter, error) {

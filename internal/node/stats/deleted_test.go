@@ -1,0 +1,66 @@
+package stats
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/runtime/shim"
+	"github.com/wherry-project/wherry/internal/testkit"
+)
+
+// A named pipe stands for a file in /proc that blocks, as it can while its process waits for a suspended volume.
+func TestBlockedScanDoesNotBlockItsCaller(t *testing.T) {
+	cgroups := t.TempDir()
+	pipe := filepath.Join(cgroups, "blocked", "cgroup.procs")
+	other := filepath.Join(cgroups, "other", "cgroup.procs")
+	err := errors.Join(os.Mkdir(filepath.Dir(pipe), 0o700), unix.Mkfifo(pipe, 0o600),
+		os.Mkdir(filepath.Dir(other), 0o700), os.WriteFile(other, nil, 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := &Meter{memory: &shim.Hierarchy{Mount: cgroups}}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	returned := make(chan error, 1)
+	go func() {
+		_, err := m.Deleted(ctx, "blocked", cgroups, false)
+		returned <- err
+	}()
+	writer, err := os.OpenFile(pipe, os.O_WRONLY, 0) // returns when the scan has opened the pipe
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer writer.Close()
+	cancel()
+	select {
+	case err := <-returned:
+		if !errors.Is(err, context.Canceled) {
+			t.Errorf("the blocked scan returned %v, want %v", err, context.Canceled)
+		}
+	case <-time.After(2 * time.Minute):
+		t.Fatal("Deleted outlasts its context")
+	}
+	if got, err := m.Deleted(t.Context(), "blocked", cgroups, false); err != nil || !got.Incomplete {
+		t.Errorf("beside the blocked scan: %+v, %v; want an incomplete result", got, err)
+	}
+	if got, err := m.Deleted(t.Context(), "other", cgroups, false); err != nil || got.Incomplete {
+		t.Errorf("another cgroup: %+v, %v; want a complete result", got, err)
+	}
+
+	if err := errors.Join(os.Rename(other, pipe), writer.Close()); err != nil {
+		t.Fatal(err)
+	}
+	testkit.Eventually(t, 5*time.Minute, func() error {
+		got, err := m.Deleted(t.Context(), "blocked", cgroups, false)
+		if got.Incomplete {
+			return errors.New("the cgroup is not measured again after its scan has ended")
+		}
+		return err
+	})
+}
