@@ -5,6 +5,9 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 func TestWithdraw(t *testing.T) {
@@ -44,4 +47,30 @@ func TestWithdraw(t *testing.T) {
 	if got, want := d.took(), "stage pv, publish to a pv, unpublish pv, unstage pv, stage pv, publish to a pv"; got != want {
 		t.Errorf("calls %q, want %q", got, want)
 	}
+}
+
+// A call that waits for a suspended volume keeps the volume's lock. The node's loops must not wait for that lock.
+func TestLockedVolumeBlocksNoReader(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		ctx := t.Context()
+		s := withDriver(t, &driver{})()
+		must(s.Apply(ctx, claim("a", "suspended")))(t)
+		defer must(s.Hold(ctx, "suspended"))(t).Release()
+		began := time.Now()
+		if got := must(s.Stats(ctx, "a"))(t); len(got) != 1 {
+			t.Errorf("Stats returned %v, want the volume", got)
+		}
+		if must(s.Usage(ctx, "suspended"))(t) == nil {
+			t.Error("Usage has not measured the volume")
+		}
+		if got := must(s.InUse())(t); len(got) != 1 {
+			t.Errorf("InUse returned %v, want the volume", got)
+		}
+		if got := must(s.List())(t); !slices.Equal(got, []string{"a"}) {
+			t.Errorf("List returned %v, want the pod a", got)
+		}
+		if waited := time.Since(began); waited > 0 {
+			t.Errorf("the calls have waited for %v", waited)
+		}
+	})
 }
