@@ -224,10 +224,14 @@ suite_vm() {
 		WHERRY_PROGRAMS=$cache/programs.tar.gz gotest 3h "$RUN" ./e2e/vm -skip "$replicated"
 }
 
-# RUN selects tests in guests, and leaves out the search. SEED repeats the random rounds of TestReplicatedClaims.
+# RUN selects tests in guests, or as TestProtocol the search. SEED repeats the random rounds of TestReplicatedClaims.
+# The nightly workflow has a job for each test, so add a new test there too.
 suite_replicas() {
 	local package VM=$cache/vm
-	[[ -n $RUN ]] || gotest 60m '^TestProtocol$' ./internal/node/replication -deep
+	if [[ -z $RUN || $RUN == TestProtocol ]]; then
+		gotest 60m '^TestProtocol$' ./internal/node/replication -deep
+	fi
+	[[ $RUN != TestProtocol ]] || return 0
 	if [[ -z $RUN || ! ${RUN%%/*} =~ $replicated ]]; then
 		$MAKE deps-replicas build
 		scripts/replica-image.sh "$cache/replicas"

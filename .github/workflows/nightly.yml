@@ -27,7 +27,7 @@ jobs:
 
   suite:
     needs: list
-    name: ${{ matrix.suite }}
+    name: ${{ matrix.suite }} ${{ matrix.test }}
     strategy:
       fail-fast: false
       max-parallel: 10
@@ -35,6 +35,15 @@ jobs:
         suite: ${{ fromJSON(needs.list.outputs.suites) }}
         exclude:
           - suite: vagrant # Ubuntu 24.04 has no package of Vagrant
+          - suite: replicas # too long for one job
+        include:
+          - {suite: replicas, test: TestProtocol}
+          - {suite: replicas, test: TestContract}
+          - {suite: replicas, test: TestDriver}
+          - {suite: replicas, test: TestLink}
+          - {suite: replicas, test: TestGate}
+          - {suite: replicas, test: TestLossyDisk}
+          - {suite: replicas, test: TestReplicatedClaims}
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     steps:
@@ -46,13 +55,14 @@ jobs:
         with:
           go-version-file: go.mod
           cache: false # root has caches of its own
-      - run: sudo env "PATH=$PATH" CI=true WHERRY_E2E_LOGS=/tmp/logs make suite NAME="$SUITE"
+      - run: sudo env "PATH=$PATH" CI=true WHERRY_E2E_LOGS=/tmp/logs make suite NAME="$SUITE" ${TEST:+"RUN=$TEST"}
         env:
           SUITE: ${{ matrix.suite }}
+          TEST: ${{ matrix.test }}
       - if: failure()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
-          name: logs-${{ matrix.suite }}
+          name: logs-${{ matrix.suite }}${{ matrix.test }}
           path: |
             /tmp/logs
             .cache/conformance/report
