@@ -109,6 +109,8 @@ var diskRules = []rule{
 	{"a failed primary does not start", both(
 		pretend(func(w *Worker, o *Observation) { w.Record.Failed = w.Record.Failed && o.Disk == drbd.Diskless }),
 		accept(func(r *replicas.Record, _ *bool) { r.Failed = false }, replicas.Start)), created(diskError), lostWrite},
+	{"a failed primary keeps its secondary", accept(func(r *replicas.Record, _ *bool) { r.Failed = false }, replicas.Drop),
+		inSync(diskError, drop), lostWrite},
 	{"Synced needs the primary's disk", rewrite(func(w Worker, o Observation, a Action) Action {
 		if o.Promoted && o.Disk == drbd.Diskless && o.PeerDisk == drbd.UpToDate && !w.Record.InSync {
 			return call(replicas.Synced)
