@@ -3,6 +3,7 @@ package replicas
 import (
 	"fmt"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
 
@@ -22,6 +23,7 @@ func TestContract(t *testing.T) {
 			}
 			drbdtest.Contract(t, func(t *testing.T) drbdtest.Lab { return next(t) })
 			t.Run("trap 9: an aborted resync makes a stale copy UpToDate", func(t *testing.T) { abortedResync(t, next(t)) })
+			t.Run("trap 11: a former peer gets too little", func(t *testing.T) { formerPeer(t, next(t)) })
 			t.Run("trap 10: a flush that meets a suspension never ends", func(t *testing.T) { lostFlush(t, next(t)) })
 			t.Run("trap 6: fsync does not wait for the peer's flush", func(t *testing.T) { unflushedPeer(t, next(t)) })
 		})
@@ -112,5 +114,62 @@ func abortedResync(t *testing.T, l *lab) {
 	})
 	if l.Has(1) {
 		t.Error("the secondary has the write that it missed")
+	}
+}
+
+// formerPeer replaces the secondary's copy by a third copy, and brings the former copy back in the middle of the resync.
+func formerPeer(t *testing.T, l *lab) {
+	ctx := t.Context()
+	p := drbdtest.InSync(t, l)
+	primary := l.guests[0]
+	secondary := l.guests[1]
+	former := l.devices[1].call
+	p.Must(l.Device(1).Detach(ctx))
+	p.Must(l.Device(0).Disconnect(ctx))
+	p.Must(l.Device(0).Resume(ctx))
+	// A resync begins with the first block.
+	primary.run("echo missed | dd of=/dev/drbd%d bs=4k oflag=direct conv=sync status=none", l.minor)
+	hasWrite := func() bool {
+		return strings.Contains(secondary.run("dd if=%s bs=4k count=1 iflag=direct status=none", l.devices[1].call.Data), "missed")
+	}
+
+	secondary.run("%s", image("third.img", 2, 200)+image("third.meta", 1, 201))
+	l.devices[1].call.Data = "/dev/loop200"
+	l.devices[1].call.Metadata = "/dev/loop201"
+	p.Must(l.Device(1).Format(ctx, false))
+	p.Must(l.Device(1).Attach(ctx))
+	secondary.run("drbdsetup disk-options %d --c-plan-ahead=0 --resync-rate=40k", l.minor) // the lowest rate: 2048 KiB take 51 s
+	p.Connect(0, "second", false)
+	p.Connect(1, "second", true)
+	primary.run(`until grep -A1 '^ *%d: cs:SyncSource' /proc/drbd | grep -qE 'oos:1?[0-9]{3}$'; do sleep 1; done
+		drbdsetup disconnect %v %v --force`, l.minor, l.Address(0), l.Address(1))
+	if !hasWrite() {
+		t.Fatal("the third copy has not received the first block")
+	}
+	p.Must(l.Device(1).Detach(ctx))
+
+	l.devices[1].call = former
+	resync := func(secret string) {
+		p.Must(l.Device(1).Attach(ctx))
+		p.Connect(0, secret, false)
+		p.Connect(1, secret, true)
+		p.Await("the former copy is UpToDate", func() bool {
+			state, err := l.Device(1).State(ctx)
+			p.Must(err)
+			return state == drbd.State{Link: drbd.Connected, Disk: drbd.UpToDate, PeerDisk: drbd.UpToDate}
+		})
+	}
+	resync("third")
+	if hasWrite() {
+		t.Errorf("with its former metadata, the copy has the write that it missed:\n%s", l.Log(0))
+	}
+
+	p.Must(l.Device(1).Detach(ctx))
+	p.Must(l.Device(0).Disconnect(ctx))
+	p.Must(l.Device(0).Resume(ctx))
+	p.Must(l.Device(1).Format(ctx, false))
+	resync("fourth")
+	if !hasWrite() {
+		t.Error("with new metadata, the copy still lacks the write")
 	}
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // Contract tests what the protocol assumes of DRBD, including the traps. Traps 6 and 9 depend on timing that a Lab does not
-// control, so the fake and the kernel each have their own tests for these traps. The fake lacks trap 10, and trap 11 needs a third
-// copy.
+// control, so the fake and the kernel each have their own tests for these traps. The same holds for trap 11, which needs a third
+// copy. The fake lacks trap 10.
 func Contract(t *testing.T, newLab func(*testing.T) Lab) {
 	for _, tt := range []struct {
 		name string
