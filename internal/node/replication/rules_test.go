@@ -144,7 +144,8 @@ var secondaryRules = []rule{
 		return c.Connect(i, otherNode(w), w.Record.Secret, false)
 	}), inSync(powerLoss), fullCopy},
 	{"a rejected secondary gets new metadata", runs(Format, nothing), created(foreignHistory), livelock},
-	{"a new secondary gets new metadata", undo(replicas.Replace, func(_ replicas.Record, after *replicas.Record) { after.Rejected = false }),
+	{"a new secondary gets new metadata",
+		undo(replicas.Replace, func(_ replicas.Record, after *replicas.Record) { after.Rejected = false }),
 		inSync(replacement, atRest(replacement)).withSpare(), staleSecondary},
 	{"Promote needs Want", both(
 		pretend(func(w *Worker, _ *Observation) { w.Record.Wanted = w.Record.InSync }),
