@@ -151,6 +151,8 @@ func (w *worker) updateLink(ctx context.Context, in input, device drbd.State) er
 	switch {
 	case !device.Attached():
 		next.Link = replicalink.Volume{}
+	case device.Link != drbd.StandAlone && next.Link.Peer != "":
+		// Without the link, Disconnect would wait for unsent writes until they time out, and hold up all DRBD commands of the node.
 	case w.current(in) && in.replication.ID == w.stored.ID && in.replication.Has(w.set.cfg.Node):
 		next.Link = replicalink.Volume{Port: cmp.Or(w.copy.Port, next.Link.Port), Peer: r.Primary}
 		if r.Primary == w.set.cfg.Node {

@@ -17,7 +17,13 @@ import (
 )
 
 func (m *machine) SetReplicas(_ context.Context, links []replicalink.Volume) error {
-	m.change(func() { m.links = append(m.links, links) })
+	m.change(func() {
+		open := len(m.links) > 0 && m.kernel().State().Link != drbd.StandAlone
+		if open && !slices.Equal(links, m.links[len(m.links)-1]) {
+			m.t.Errorf("%s changes its link from %+v to %+v before it has disconnected", m.name, m.links[len(m.links)-1], links)
+		}
+		m.links = append(m.links, links)
+	})
 	return nil
 }
 

@@ -405,3 +405,11 @@ func TestRestoredControlPlane(t *testing.T) {
 		})
 	})
 }
+
+// SetReplicas checks that the former secondary keeps its link until the primary has disconnected.
+func TestConnectedSecondaryIsReplaced(t *testing.T) {
+	inSync(t, func(l *lab) {
+		l.commit(replicas.Replace, "c")
+		l.expectServing(l.a, l.c)
+	})
+}
