@@ -10,8 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/secondaries"
 )
 
 // promotion holds the flags of `wherry volume promote`.
@@ -148,8 +150,11 @@ func (v *volumes) handOver(ctx context.Context, t target, evict bool, timeout ti
 	defer stop()
 	for i, each := range all {
 		err := v.watch(ctx, receipts[i], func(pv *corev1.PersistentVolume) bool {
-			r, _ := claims.ReplicationOf(pv)
-			v.show(each.claim.Name + ": " + replicaState(r))
+			state := handoverState(pv)
+			if each.claim.Name != t.claim.Name {
+				state = "claim " + each.claim.Name + ": " + state
+			}
+			v.show(state)
 			return false
 		})
 		if err != nil {
@@ -157,6 +162,19 @@ func (v *volumes) handOver(ctx context.Context, t target, evict bool, timeout ti
 		}
 	}
 	return nil
+}
+
+// handoverState says how far the handover of a volume has come.
+func handoverState(pv *corev1.PersistentVolume) string {
+	r, _ := claims.ReplicationOf(pv)
+	switch t := claims.TransferOf(pv); {
+	case r.Primary == t.To:
+		return t.To + " is the primary"
+	case r.Secondary == t.To && r.InSync && !r.Wanted && t.State != claims.Syncing:
+		return replicaState(r) + "; waiting for the pods to stop"
+	default:
+		return replicaState(r)
+	}
 }
 
 // planHandover returns the targets of a handover, and changes nothing.
@@ -208,7 +226,8 @@ func (v *volumes) checkHandover(ctx context.Context, t target, evict bool, neede
 		return err
 	}
 	inSync := t.node == r.Secondary && r.InSync && r.Unverified == 0
-	if works := primary != nil && !r.Failed && r.Unverified == 0; !works && !inSync {
+	works := primary != nil && !r.Failed && r.Unverified == 0
+	if !works && !inSync {
 		return fmt.Errorf("claim %s has no working primary from which node %s could get all writes: `wherry status` says how to continue",
 			name, t.node)
 	}
@@ -218,7 +237,10 @@ func (v *volumes) checkHandover(ctx context.Context, t target, evict bool, neede
 		}
 	}
 	if t.node == r.Secondary {
-		return v.checkPrimary(ctx, t.node)
+		if err := v.checkPrimary(ctx, t.node); err != nil || !works || len(pods) == 0 || moves(t, evict) {
+			return err
+		}
+		return v.checkPodsFollow(ctx, t, pods)
 	}
 	request, err := v.secondaryRequest(ctx, t, pods)
 	if err != nil {
@@ -227,6 +249,20 @@ func (v *volumes) checkHandover(ctx context.Context, t target, evict bool, neede
 	request.Size = needed
 	if err := v.checkSecondary(ctx, request, t.node); err != nil {
 		return fmt.Errorf("claim %s cannot move: %w", name, err)
+	}
+	return nil
+}
+
+// checkPodsFollow returns an error if pods may not run on the target's node. They would be evicted in vain, and the scheduler would
+// move the claim back.
+func (v *volumes) checkPodsFollow(ctx context.Context, t target, pods []corev1.Pod) error {
+	node, err := v.kube.CoreV1().Nodes().Get(ctx, t.node, metav1.GetOptions{})
+	if err != nil {
+		return err
+	}
+	request := secondaries.Request{Pods: pointers(pods)}
+	if why := request.Refusal(node, 0); why != "" { // the node has its copy already, so it needs no room
+		return fmt.Errorf("claim %s cannot move: %s", t.claim.Name, printable(why))
 	}
 	return nil
 }

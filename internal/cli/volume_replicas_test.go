@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -21,7 +22,7 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers/replica"
 )
 
-// replicaNodes has the nodes n1, n2 and n3, each described by a word: ok, down, full, plain (without DRBD) or gone.
+// replicaNodes has the nodes n1, n2 and n3, each described by a word: ok, down, full, cordoned, plain (without DRBD) or gone.
 func replicaNodes(states string) answers {
 	cluster := answers{}
 	var list corev1.NodeList
@@ -34,6 +35,8 @@ func replicaNodes(states string) answers {
 			node.Status.Conditions = nil
 		case "full":
 			node.Annotations[claims.LocalCapacity] = "1048576"
+		case "cordoned":
+			node.Spec.Unschedulable = true
 		case "plain":
 			node.Annotations[claims.ReplicaSupport] = "install drbd-utils"
 		case "gone":
@@ -183,6 +186,8 @@ func TestMoveOfReplicatedClaim(t *testing.T) {
 		return func(ctx context.Context, v *volumes) error { return v.move(ctx, "data", node, evict, time.Hour) }
 	}
 	const handover = "Handover on n1, Syncing"
+	pinned := inUse(true)
+	pinned[podsPath].(corev1.PodList).Items[0].Spec.NodeSelector = map[string]string{corev1.LabelHostname: "n1"}
 	runReplicaCases(t, []replicaCase{
 		{"to the secondary", "ok full", []answers{withReplicas()}, move("n2", false), "", handover},
 		{"to a third node", "ok ok ok", []answers{withReplicas(), inUse(true)}, move("n3", true), "", handover},
@@ -190,7 +195,33 @@ func TestMoveOfReplicatedClaim(t *testing.T) {
 		{"no room", "ok ok full", []answers{withReplicas()}, move("n3", false), "node n3 has 1Mi of free space", ""},
 		{"never to a stale copy", "down ok", []answers{withReplicas(stale)}, move("n2", false), "no working primary", ""},
 		{"the own node", "ok ok", []answers{withReplicas()}, move("n1", false), "on node n1 already", ""},
+		{"with its pods", "ok full", []answers{withReplicas(), inUse(true)}, move("n2", true), "", handover},
+		{"a pinned pod", "ok ok", []answers{withReplicas(), pinned}, move("n2", true), "node selector or affinity of pod db-0", ""},
+		{"a pinned pod of a lost node", "down ok", []answers{withReplicas(), pinned}, move("n2", true), "", handover},
+		{"pods to a cordoned node", "ok cordoned", []answers{withReplicas(), inUse(true)}, move("n2", true), "wherry uncordon n2", ""},
+		{"only data to a cordoned node", "ok cordoned", []answers{withReplicas()}, move("n2", false), "", handover},
 	})
+}
+
+func TestHandoverState(t *testing.T) {
+	for _, tt := range []struct {
+		state claims.TransferState
+		edit  func(*claims.Replication)
+		want  string
+	}{
+		{claims.Syncing, halfCopied, "copying to n2: 42%"},
+		{claims.Syncing, func(*claims.Replication) {}, "in sync"},
+		{claims.Evicting, stale, "n2 is not in sync"},
+		{claims.Promoting, func(*claims.Replication) {}, "in sync; waiting for the pods to stop"},
+		{claims.Promoting, func(r *claims.Replication) { r.Wanted = true }, "n2 is taking over"},
+		{claims.Promoting, func(r *claims.Replication) { r.Record = r.OnlyOn("n2") }, "n2 is the primary"},
+	} {
+		pv := replicatedVolume(tt.edit)
+		pv.Annotations[claims.TransferAnnotation] = fmt.Sprintf(`{"id":"id","kind":%q,"state":%q,"to":"n2"}`, claims.Handover, tt.state)
+		if got := handoverState(pv); got != tt.want {
+			t.Errorf("%s: got %q, want %q", tt.state, got, tt.want)
+		}
+	}
 }
 
 func TestClaimsOfAPodMoveTogether(t *testing.T) {
