@@ -26,6 +26,7 @@ const (
 
 // Link is this node's end of the link. It is safe for concurrent use.
 type Link struct {
+	netNS  string
 	links  *link.Handle
 	rules  *nft.Conn
 	device device
@@ -45,7 +46,7 @@ func Open(netNS string) (*Link, error) {
 	if err != nil {
 		return nil, errors.Join(err, links.Close())
 	}
-	return &Link{links: links, rules: rules, device: wireGuard{netNS: netNS, links: links}, tables: nft.Own(name)}, nil
+	return &Link{netNS: netNS, links: links, rules: rules, device: wireGuard{netNS: netNS, links: links}, tables: nft.Own(name)}, nil
 }
 
 // Close closes the netlink connections. The device and the rules stay for the next Open.
@@ -69,6 +70,7 @@ func (l *Link) Apply(ctx context.Context, volumes []Volume, nodes Nodes) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.last = plan(volumes, nodes)
+	l.resetClosing()
 	// The rules come first: without them, every machine and every pod could reach the address.
 	for _, t := range l.tables {
 		if err := t.Apply(ctx, l.rules, render(t.Family, l.last)); err != nil {
@@ -103,6 +105,7 @@ func validate(volumes []Volume, nodes Nodes) error {
 func (l *Link) Remove(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	l.resetClosing()
 	l.last = wanted{}
 	if err := l.links.Delete(name); err != nil {
 		return err
