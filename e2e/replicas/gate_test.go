@@ -47,6 +47,10 @@ type gate struct {
 func soak(t *testing.T, sys system, length time.Duration) {
 	s := &gate{t: t, guests: bootPair(t, sys)}
 	s.logf("Linux %s", s.guests[0].run("uname -r"))
+	for _, g := range s.guests {
+		// A volume's users have a memory cgroup, as a pod has. The kernel limits the dirty pages of each such cgroup.
+		g.run("echo +memory >/sys/fs/cgroup/cgroup.subtree_control")
+	}
 	volumes := [2]*volume{newVolume(s.guests[0], 0, gateSize), newVolume(s.guests[1], 1, gateSize)}
 	volumes[0].measureFsync()
 	s.startControld()
@@ -97,10 +101,11 @@ func (s *gate) startControld() {
 		controld --config /disk/controld.yaml --log-level warn >/dev/console 2>&1 &`, score[1])
 }
 
-// commitObject creates an object, for which controld syncs its log.
+// commitObject creates an object, for which controld syncs its log. The client runs on the other guest, because the libraries of curl
+// would take a third of controld's page cache.
 func (s *gate) commitObject() error {
 	s.objects++
-	return s.guests[0].try(`curl -sSk --fail-with-body -H 'Authorization: Bearer gate-token-0123456789' -H 'Content-Type: application/json' \
+	return s.guests[1].try(`curl -sSk --fail-with-body -H 'Authorization: Bearer gate-token-0123456789' -H 'Content-Type: application/json' \
 		-d '{"metadata": {"name": "c%d"}}' https://10.1.0.1:6443/api/v1/namespaces/default/configmaps`, s.objects)
 }
 
@@ -117,10 +122,10 @@ func (s *gate) awaitCommits() {
 	}
 }
 
-// onPrimaries runs a script in the directories of both volumes at the same time.
+// onPrimaries runs a script in the directories of both volumes at the same time, as a user of each volume.
 func (s *gate) onPrimaries(script string) {
 	s.t.Helper()
-	s.forBoth(func(d *database) error { return d.primary.Load().try("cd %s; %s", d.dir(), script) })
+	s.forBoth(func(d *database) error { return d.primary.Load().try("%s; cd %s; %s", d.asUser(), d.dir(), script) })
 }
 
 // forBoth calls do for both volumes at the same time.
