@@ -2,9 +2,11 @@ package vm
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"net"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	nodeimages "github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/testkit/postgres"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
@@ -21,7 +24,7 @@ import (
 const seededImage = "example.test/seeded:1"
 
 // seedScript fills the directory $2 with the server of the archive $1, its libraries, and a small database in /seed.
-// On an emulated machine, initdb and the import of the whole archive would take minutes.
+// On an emulated machine, initdb would take minutes.
 const seedScript = `
 all=$2.all
 mkdir -p "$all/seed" "$all/dev" "$2"
@@ -45,11 +48,33 @@ mkdir -p "$2/lib64" "$2/usr/share/zoneinfo" "$2/$bin/../lib"
 cp $(find . -type f -name 'ld-linux-x86-64.so.2') "$2/lib64/"
 rm -r "$all"`
 
-// writeSeededImage writes the archive of seededImage.
-func writeSeededImage(ctx context.Context, archive, scratch string) error {
+// storeSeededImage creates a node's image store with seededImage. Three emulated machines would need a quarter of an hour to import
+// the image.
+func storeSeededImage(ctx context.Context, dir, scratch string) error {
+	image, err := buildSeededImage(ctx, scratch)
+	if err != nil {
+		return err
+	}
+	host, name, _ := strings.Cut(seededImage, "/")
+	registry := testimage.NewRegistry()
+	if err := registry.Push(name, image); err != nil {
+		return err
+	}
+	server := httptest.NewServer(registry)
+	defer server.Close()
+	mirrors := map[string]nodeimages.Registry{host: {Mirrors: []string{server.URL}}}
+	store, err := nodeimages.Open(nodeimages.Config{Dir: dir, Registries: mirrors})
+	if err != nil {
+		return err
+	}
+	_, err = store.Pull(ctx, seededImage)
+	return errors.Join(err, store.Close())
+}
+
+func buildSeededImage(ctx context.Context, scratch string) (*testimage.Image, error) {
 	root := filepath.Join(scratch, "root")
 	if err := command(ctx, "sh", "-ec", seedScript, "sh", os.Getenv("WHERRY_PROGRAMS"), root); err != nil {
-		return fmt.Errorf("seed a database with $WHERRY_PROGRAMS, which `make suite` sets: %w", err)
+		return nil, fmt.Errorf("seed a database with $WHERRY_PROGRAMS, which `make suite` sets: %w", err)
 	}
 	var layer testimage.Layer
 	err := fs.WalkDir(os.DirFS(root), ".", func(name string, entry fs.DirEntry, err error) error {
@@ -64,19 +89,15 @@ func writeSeededImage(ctx context.Context, archive, scratch string) error {
 		return err
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	spec, err := testimage.BusyboxSpec()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	spec.Layers = append(spec.Layers, layer)
 	spec.Plain = true
-	image, err := testimage.Build(spec)
-	if err != nil {
-		return err
-	}
-	return testimage.WriteFile(archive, testimage.WriteDocker, map[string]*testimage.Image{seededImage: image})
+	return testimage.Build(spec)
 }
 
 // databasePod returns the fields of a pod's spec that run PostgreSQL on the volume "data", at a port of the pod's node.

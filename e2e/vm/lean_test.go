@@ -22,7 +22,7 @@ const lossyMount = "/srv/disk"
 // leanParameters returns kernel parameters that save an emulated machine time. The guest reads the TSC of this machine, which is far
 // cheaper than any other clock, but cannot calibrate the TSC while this machine is busy.
 func leanParameters() string {
-	const common = "net.ifnames=0 norandmaps cryptomgr.notests nosoftlockup rcupdate.rcu_cpu_stall_suppress=1 audit=0 apparmor=0 "
+	const common = "loglevel=5 net.ifnames=0 norandmaps cryptomgr.notests nosoftlockup rcupdate.rcu_cpu_stall_suppress=1 audit=0 apparmor=0 "
 	info, _ := os.ReadFile("/proc/cpuinfo") // without it, the guest uses a slower clock
 	match := regexp.MustCompile(`(?m)^bogomips\s*: (\d+)\.(\d\d)$`).FindSubmatch(info)
 	if match == nil || !bytes.Contains(info, []byte(" constant_tsc ")) {
@@ -30,6 +30,20 @@ func leanParameters() string {
 	}
 	hundredths, _ := strconv.Atoi(string(match[1]) + string(match[2])) // only digits
 	return common + "tsc=reliable tsc_early_khz=" + strconv.Itoa(hundredths*5)
+}
+
+var kernelTrouble = regexp.MustCompile(`.*(BUG|Oops|WARNING:|Out of memory|ASSERT|but unresolved).*`)
+
+// checkConsole fails the test if the kernel has reported trouble since the machine's last boot.
+func (m *machine) checkConsole() {
+	m.t.Helper()
+	console, err := os.ReadFile(m.file("console"))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) { // a new machine has no console yet
+		m.t.Fatal(err)
+	}
+	if lines := kernelTrouble.FindAllString(string(console), 20); len(lines) > 0 {
+		m.t.Errorf("the kernel of %s reports:\n%s", m.name, strings.Join(lines, "\n"))
+	}
 }
 
 func (l *lan) buildLossyDisk() {

@@ -11,7 +11,7 @@ import (
 
 var (
 	rounds    = flag.Int("rounds", 30, "the most random rounds of TestReplicatedClaims")
-	roundTime = flag.Duration("rounds-time", 45*time.Minute, "the time after which no random round begins")
+	roundTime = flag.Duration("rounds-time", 45*time.Minute, "the time after which no random round begins, except for the first ten")
 	seed      = flag.Uint64("seed", 0, "the seed of the random rounds; 0 chooses one")
 )
 
@@ -24,6 +24,7 @@ var faults = []step{
 	{"SecondaryCutOff", replicated.secondaryCutOff},
 	{"BothDiePrimaryReturns", replicated.bothDiePrimaryReturns},
 	{"BothDieSecondaryReturns", replicated.bothDieSecondaryReturns},
+	{"AcceptLoss", replicated.acceptLoss},
 	{"ControlPlaneDown", replicated.controlPlaneDown},
 	{"SecondaryDiskFails", replicated.secondaryDiskFails},
 	{"PrimaryDiskFails", replicated.primaryDiskFails},
@@ -32,6 +33,7 @@ var faults = []step{
 	{"NodedKilled", replicated.nodedKilled},
 	{"NodedStopped", replicated.nodedStopped},
 	{"Recover", replicated.recoverMember},
+	{"SecondaryStaysAway", replicated.secondaryStaysAway},
 }
 
 func (c replicated) primaryDies() {
@@ -52,6 +54,9 @@ func (c replicated) secondaryDies() {
 	c.inSync(databaseClaim)
 	sizes := secondary.run(`dmesg | sed -n 's/.*Began resync as SyncTarget (will sync \([0-9]*\) KB.*/\1/p'`)
 	c.logf("the resync has copied %s KiB", sizes)
+	if sizes == "" {
+		c.t.Error("the kernel has logged no resync")
+	}
 	for size := range strings.FieldsSeq(sizes) {
 		if kib, err := strconv.Atoi(size); err != nil || kib > 32<<10 {
 			c.t.Errorf("the resync has copied %s KiB, want less than half of the volume", size)
@@ -97,6 +102,18 @@ func (c replicated) bothDieSecondaryReturns() {
 	c.awaitVolume(databaseClaim, "waiting for its primary", func(v volume) bool {
 		return v.Primary == primary.name && v.condition.Reason == "Waiting"
 	})
+}
+
+// acceptLoss promotes a secondary that was in sync when both machines lost their power. Wherry cannot prove that such a copy is
+// complete, but its image is synchronous, so no commit may be missing (trap 6).
+func (c replicated) acceptLoss() {
+	primary, secondary, _ := c.roles(databaseClaim)
+	c.cutPower(primary, secondary)
+	c.powerOn(secondary)
+	promote := "volume promote " + databaseClaim + " " + secondary.name + " --accept-loss"
+	c.shows(promote, "status")
+	c.logf("%s", c.wherry(promote))
+	c.servesOn(secondary)
 }
 
 // controlPlaneDown also checks that a suspended volume blocks neither another volume nor the shutdown.
@@ -210,6 +227,30 @@ func (c replicated) recoverMember() {
 	c.awaitFailOver(secondary)
 	c.join(primary)
 	c.join(secondary)
+	c.settle()
+	c.linkCut() // the workers must have left the verification behind
+}
+
+// replaceAfter is how long the controller waits for an absent secondary.
+const replaceAfter = 15 * time.Minute
+
+// secondaryStaysAway also checks that the replaced copy goes to the trash when its machine returns.
+func (c replicated) secondaryStaysAway() {
+	primary, secondary, third := c.roles(databaseClaim)
+	before := c.inSync(databaseClaim)
+	began := time.Now()
+	c.cutPower(secondary)
+	c.servesOn(primary)
+	time.Sleep(time.Until(began.Add(replaceAfter - time.Minute)))
+	c.awaitVolume(databaseClaim, "on the third node", func(v volume) bool { return v.Secondary == third.name })
+	took := time.Since(began).Round(time.Second)
+	c.logf("the third node was chosen after %v", took)
+	if took < replaceAfter {
+		c.t.Errorf("want at least %v", replaceAfter)
+	}
+	c.inSync(databaseClaim)
+	c.powerOn(secondary)
+	c.isTrashed(before, secondary)
 }
 
 // randomRounds causes one to three faults in each round, at random moments, so later faults meet a fail-over or a resync.
@@ -221,7 +262,7 @@ func (c replicated) randomRounds() {
 	c.logf("-seed=%d", chosen)
 	random := rand.New(rand.NewPCG(chosen, 0))
 	began := time.Now()
-	for round := 1; round <= *rounds && time.Since(began) < *roundTime; round++ {
+	for round := 1; round <= *rounds && (round <= 10 || time.Since(began) < *roundTime); round++ {
 		primary, secondary, third := c.roles(databaseClaim)
 		targets := []*machine{primary, primary, primary, secondary, secondary, third}
 		for range 1 + random.IntN(3) {

@@ -224,26 +224,29 @@ func (c replicated) undelete() {
 	c.remove("undeleted")
 }
 
+// refusesClaim creates a claim with the name "refused", and a pod for the claim. The claim must get an Event that says want, and no volume.
+func (c *trio) refusesClaim(want, claim string) {
+	c.t.Helper()
+	c.apply(claim + deploymentYAML("refused", c.all[0], sleeper, "refused"))
+	c.logf("%s", c.shows(want, "get events --field-selector involvedObject.name=refused -o custom-columns=:.message"))
+	if v, err := c.readVolume("refused"); err == nil {
+		c.t.Fatalf("the claim has a volume: %v", v)
+	}
+	c.remove("refused")
+	c.wherry("delete events --field-selector involvedObject.name=refused")
+}
+
+func (c *trio) oneNode() { c.refusesClaim("add a node", claimYAML("refused", "replicated", "16Mi")) }
+
 // badInput checks refusals. BothDieSecondaryReturns has the promotion of a stale copy.
 func (c replicated) badInput() {
 	first := c.all[0]
-	refused := func(manifest, want string) {
-		c.t.Helper()
-		c.apply(manifest)
-		c.logf("%s", c.shows(want, "get events --field-selector involvedObject.name=refused -o custom-columns=:.message"))
-		if v, err := c.readVolume("refused"); err == nil {
-			c.t.Fatalf("the claim has a volume: %v", v)
-		}
-		c.remove("refused")
-		c.wherry("delete events --field-selector involvedObject.name=refused")
-	}
-	pod := deploymentYAML("refused", first, sleeper, "refused")
-	refused(strings.Replace(claimYAML("refused", "replicated", "16Mi"), "ReadWriteOnce", "ReadWriteMany", 1)+pod, "ReadWriteMany")
+	c.refusesClaim("ReadWriteMany", strings.Replace(claimYAML("refused", "replicated", "16Mi"), "ReadWriteOnce", "ReadWriteMany", 1))
 
 	for _, m := range c.all[1:] {
 		c.wherry("taint node " + m.name + " reserved:NoSchedule")
 	}
-	refused(claimYAML("refused", "replicated", "16Mi")+pod, "needs a toleration")
+	c.refusesClaim("needs a toleration", claimYAML("refused", "replicated", "16Mi"))
 	c.wherry("taint nodes -l 'kubernetes.io/hostname!=" + first.name + "' reserved-")
 
 	for _, m := range c.all[1:] {
@@ -251,7 +254,7 @@ func (c replicated) badInput() {
 		c.apply(claimYAML(name, "local", "1Gi") + deploymentYAML(name, m, sleeper, name))
 		c.pod(name)
 	}
-	refused(claimYAML("refused", "replicated", "900Mi")+pod, "free space there")
+	c.refusesClaim("free space there", claimYAML("refused", "replicated", "900Mi"))
 	for _, m := range c.all[1:] {
 		c.remove("large-" + m.name)
 	}

@@ -33,7 +33,7 @@ type step struct {
 // TestReplicatedClaims runs all its subtests on one cluster, and any of them can be selected. After each, the faults end, the
 // database must have two copies again without a person's help, and it must have every acknowledged commit.
 func TestReplicatedClaims(t *testing.T) {
-	c := replicated{trio: newTrio(t)}
+	c := replicated{trio: newTrio(t, func(c *trio) { c.run("OneNode", c.oneNode) })}
 	c.watch = c.recordLogger()
 	t.Cleanup(func() {
 		if t.Failed() && *keep == "" {
@@ -58,6 +58,7 @@ spec:
 	c.settle()
 	for _, s := range slices.Concat(faults, features, figures, []step{{"Random", replicated.randomRounds}}) {
 		passed := c.run(s.name, func() {
+			c.wherry("delete events --field-selector involvedObject.name=" + databaseClaim)
 			s.run(c)
 			c.endFaults()
 			c.settle()
@@ -222,9 +223,7 @@ func (c replicated) checkDatabaseCopies() {
 		c.logf("e2fsck on %s: %s", m.name, out[strings.LastIndexByte(out, '\n')+1:])
 	}
 	for _, m := range c.all {
-		if out := m.run("dmesg | grep -E 'BUG|Oops|WARNING:|Out of memory|ASSERT|but unresolved' || true"); out != "" {
-			c.t.Errorf("the kernel of %s reports:\n%s", m.name, out)
-		}
+		m.checkConsole()
 	}
 }
 

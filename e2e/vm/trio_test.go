@@ -31,8 +31,8 @@ const retainedNamespace = "wherry-kept-"
 
 const volumeDir = lossyMount + "/volumes"
 
-// installLean copies the disk image $1 to $2/lean.img, installs the package $3 in the copy, and copies wherry to $2.
-// The state of controld and the volumes share the second disk. Emulated members need longer time limits.
+// installLean copies the disk image $1 to $2/lean.img, installs the package $3 and the image store $2/images in the copy, and copies
+// wherry to $2. The state of controld and the volumes share the second disk. Emulated members need longer time limits.
 const installLean = `
 cp --sparse=always "$1" "$2/lean.img"
 root=$2/root
@@ -42,7 +42,8 @@ cp "$3" "$root/wherry.deb"
 chroot "$root" dpkg -i /wherry.deb
 rm "$root/wherry.deb"
 cp "$root/usr/bin/wherry" "$2/"
-mkdir -p "$root/etc/wherry"
+mkdir -p "$root/etc/wherry" "$root/var/lib/wherry/noded"
+mv "$2/images" "$root/var/lib/wherry/noded/"
 printf 'data-dir: ` + lossyMount + `/controld\nheartbeat-timeout: 5s\nelection-timeout: 5s\n' >"$root/etc/wherry/controld.yaml"
 printf 'volume-dir: ` + volumeDir + `\nmax-restart-delay: 5s\nreplica-timeout: 10s\n' >"$root/etc/wherry/noded.yaml"
 umount "$root"`
@@ -59,8 +60,8 @@ type trio struct {
 	watch func()
 }
 
-// newTrio creates the cluster, or continues with the cluster of -keep.
-func newTrio(t *testing.T) *trio {
+// newTrio creates the cluster, or continues with the cluster of -keep. It calls alone while a new cluster has only its first machine.
+func newTrio(t *testing.T, alone func(*trio)) *trio {
 	t.Helper()
 	c := &trio{t: t, lan: &lan{t: t, dir: *keep, namespace: retainedNamespace + filepath.Base(*keep), lease: 10}}
 	if *keep == "" {
@@ -79,7 +80,7 @@ func newTrio(t *testing.T) *trio {
 		})
 	}
 	if _, err := os.Stat(c.file("vm1.kubeconfig")); err != nil {
-		c.create()
+		c.create(alone)
 		return c
 	}
 	for _, m := range c.all {
@@ -92,17 +93,17 @@ func newTrio(t *testing.T) *trio {
 
 func (c *trio) file(name string) string { return filepath.Join(c.lan.dir, name) }
 
-func (c *trio) create() {
+func (c *trio) create(alone func(*trio)) {
 	c.t.Helper()
 	if *keep != "" {
 		c.lan.create()
 	}
 	c.lan.buildLossyDisk()
+	if err := storeSeededImage(c.t.Context(), c.file("images"), c.t.TempDir()); err != nil {
+		c.t.Fatal(err)
+	}
 	err := command(c.t.Context(), "unshare", "--mount", "sh", "-ec", installLean, "sh",
 		filepath.Join(images, "amd64", "lean.img"), c.lan.dir, os.Getenv("WHERRY_PACKAGE"))
-	if err == nil {
-		err = writeSeededImage(c.t.Context(), c.file("seeded.tar"), c.t.TempDir())
-	}
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -123,10 +124,10 @@ func (c *trio) create() {
 	c.connect()
 	c.wherry(`-n kube-system patch configmap wherry -p 'data: {ingress: "false", backup-schedule: never, backup-drill-schedule: never, ` +
 		`node-monitor-grace-period: 20s, default-unreachable-toleration-seconds: "5"}'`)
+	alone(c)
 	for _, m := range c.all[1:] {
 		c.join(m)
 	}
-	c.wherry("image import " + c.file("seeded.tar"))
 	for _, m := range c.all {
 		m.run("sync")
 	}
@@ -331,6 +332,7 @@ func (c *trio) powerOn(machines ...*machine) {
 	var booting []*machine
 	for _, m := range machines {
 		if !m.qemu.running() {
+			m.checkConsole() // the boot overwrites the file
 			m.powerOn()
 			booting = append(booting, m)
 		}
