@@ -83,7 +83,8 @@ func (s *gate) logf(format string, args ...any) {
 	s.t.Log(time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
 }
 
-// startControld starts controld with the OOM score of its package.
+// startControld starts controld with the OOM score of its package. The program is on a tmpfs: its code does not fit into the scarce
+// page cache, so controld would otherwise thrash with or without a suspended volume.
 func (s *gate) startControld() {
 	unit, err := os.ReadFile("../../packaging/systemd/controld.service")
 	if err != nil {
@@ -98,11 +99,11 @@ func (s *gate) startControld() {
 		printf 'name: c1\ndata-dir: /disk/controld\nadvertise-address: 10.1.0.1\ntoken-auth-file: /disk/tokens\n' >controld.yaml
 		controld init --config /disk/controld.yaml
 		echo %s >/proc/self/oom_score_adj
-		controld --config /disk/controld.yaml --log-level warn >/dev/console 2>&1 &`, score[1])
+		cp /payload/controld /run/
+		/run/controld --config /disk/controld.yaml --log-level warn >/dev/console 2>&1 &`, score[1])
 }
 
-// commitObject creates an object, for which controld syncs its log. The client runs on the other guest, because the libraries of curl
-// would take a third of controld's page cache.
+// commitObject creates an object, for which controld syncs its log. The client runs on the other guest.
 func (s *gate) commitObject() error {
 	s.objects++
 	return s.guests[1].try(`curl -sSk --fail-with-body -H 'Authorization: Bearer gate-token-0123456789' -H 'Content-Type: application/json' \

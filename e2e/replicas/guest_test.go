@@ -27,7 +27,7 @@ var kernels = []string{"6.1", "6.12"}
 // system is a kernel, and the file system of the disk that has the volumes' images.
 type system struct{ kernel, fileSystem string }
 
-// guest is a virtual machine with one processor and 256 MiB. Its disk is mounted at /disk, DRBD is loaded, and a WireGuard
+// guest is a virtual machine with one processor and 320 MiB. Its disk is mounted at /disk, DRBD is loaded, and a WireGuard
 // link leads to its peer.
 type guest struct {
 	t     *testing.T
@@ -93,7 +93,7 @@ func (g *guest) powerOn() {
 	defer network.Close()
 	qemu := exec.Command("qemu-system-x86_64",
 		// With newer processors, Linux copies memory with an instruction that QEMU emulates byte by byte.
-		"-M", "q35", "-accel", "tcg,tb-size=256", "-cpu", "Westmere", "-m", "256", "-nodefaults", "-display", "none", "-no-reboot",
+		"-M", "q35", "-accel", "tcg,tb-size=256", "-cpu", "Westmere", "-m", "320", "-nodefaults", "-display", "none", "-no-reboot",
 		"-chardev", "file,id=console,append=on,path="+g.path("console"), "-serial", "chardev:console",
 		"-kernel", filepath.Join(images, g.sys.kernel, "vmlinuz"), "-initrd", filepath.Join(images, g.sys.kernel, "initrd.img"),
 		// On a busy host, the calibration of the TSC goes wrong, and the watchdogs of the processor report stalls.
