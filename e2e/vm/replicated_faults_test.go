@@ -41,7 +41,7 @@ func (c replicated) primaryDies() {
 	c.cutPower(primary)
 	c.servesOn(secondary)
 	c.hasEvent(databaseClaim, "FailedOver")
-	c.shows("ClaimDegraded", "status")
+	c.shows("claim default/"+databaseClaim, "status") // as a consequence of NodeLost
 }
 
 // secondaryDies also checks that the secondary receives only what has changed.
@@ -69,6 +69,7 @@ func (c replicated) linkCut() {
 	c.cut(primary, secondary, replicaLink)
 	c.servesOn(primary)
 	c.awaitVolume(databaseClaim, "degraded", func(v volume) bool { return !v.InSync && v.condition.Reason == "Degraded" })
+	c.shows("ClaimDegraded", "status")
 }
 
 // primaryCutOff leaves the client connected to the primary, which must acknowledge nothing, also when it steps down (trap 1).
