@@ -184,6 +184,18 @@ func (k Kernel) Disconnect(ctx context.Context) error {
 	if state, err := k.State(ctx); err != nil || state.Link == StandAlone {
 		return err
 	}
+	failure := k.disconnect(ctx)
+	if failure == nil {
+		return nil
+	}
+	// The kernel may have dropped the connection by itself meanwhile.
+	if state, err := k.State(ctx); err == nil && state.Link == StandAlone {
+		return nil
+	}
+	return failure
+}
+
+func (k Kernel) disconnect(ctx context.Context) error {
 	config, err := k.run(ctx, "drbdsetup", "show", k.Name)
 	if err != nil {
 		return err

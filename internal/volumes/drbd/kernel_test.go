@@ -88,6 +88,15 @@ func TestCommands(t *testing.T) {
 	}
 }
 
+// The kernel drops a connection by itself if the peer has another secret, and may do so between two commands.
+func TestDisconnectAcceptsAConnectionThatHasJustEnded(t *testing.T) {
+	m := newFakeMachine(t)
+	m.write("out/events2", events("Primary", "no", "Connected", "UpToDate", "Established", "UpToDate"))
+	expectError(t, m.device().Disconnect(t.Context()), "shows no connection")
+	m.write("then/show", events("Primary", "no", "StandAlone", "UpToDate", "Off", "DUnknown"))
+	expectError(t, m.device().Disconnect(t.Context()), "")
+}
+
 func TestNoCommandRunsWithAnotherHelper(t *testing.T) {
 	m := newFakeMachine(t)
 	watch := func() error { return m.device().Watch(t.Context(), func() {}) }

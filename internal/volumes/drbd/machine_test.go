@@ -10,13 +10,14 @@ import (
 )
 
 // fakeProgram logs its arguments. It prints the file out/COMMAND, or fails with the message in the file error/COMMAND.
-// COMMAND is its first argument. It uses only the shell's built-in commands.
+// COMMAND is its first argument. The file then/COMMAND becomes the device's state. It uses only the shell's built-in commands.
 const fakeProgram = `#!/bin/sh
 root=${0%/bin/*}
 show() { while IFS= read -r line; do printf '%s\n' "$line"; done <"$1"; }
 printf '%s\n' "${0##*/} $*" >>"$root/log"
 if [ -e "$root/error/$1" ]; then show "$root/error/$1" >&2; exit 1; fi
 if [ -e "$root/out/$1" ]; then show "$root/out/$1"; fi
+if [ -e "$root/then/$1" ]; then show "$root/then/$1" >"$root/out/events2"; fi
 if [ "${0##*/}" = modprobe ]; then echo "${2#*=}" >"$root/sys/module/drbd/parameters/usermode_helper"; fi
 `
 
