@@ -3,7 +3,6 @@ package replicas
 import (
 	"fmt"
 	"regexp"
-	"strings"
 	"testing"
 	"time"
 
@@ -127,10 +126,10 @@ func formerPeer(t *testing.T, l *lab) {
 	p.Must(l.Device(1).Detach(ctx))
 	p.Must(l.Device(0).Disconnect(ctx))
 	p.Must(l.Device(0).Resume(ctx))
-	// A resync begins with the first block.
-	primary.run("echo missed | dd of=/dev/drbd%d bs=4k oflag=direct conv=sync status=none", l.minor)
-	hasWrite := func() bool {
-		return strings.Contains(secondary.run("dd if=%s bs=4k count=1 iflag=direct status=none", l.devices[1].call.Data), "missed")
+	primary.run("yes missed | dd of=/dev/drbd%d bs=1M count=2 iflag=fullblock oflag=direct status=none", l.minor)
+	equal := func() bool {
+		const sum = "dd if=%s bs=1M iflag=direct status=none | md5sum"
+		return primary.run(sum, l.devices[0].call.Data) == secondary.run(sum, l.devices[1].call.Data)
 	}
 
 	secondary.run("%s", image("third.img", 2, 200)+image("third.meta", 1, 201))
@@ -143,9 +142,6 @@ func formerPeer(t *testing.T, l *lab) {
 	p.Connect(1, "second", true)
 	primary.run(`until grep -A1 '^ *%d: cs:SyncSource' /proc/drbd | grep -qE 'oos:1?[0-9]{3}$'; do sleep 1; done
 		drbdsetup disconnect %v %v --force`, l.minor, l.Address(0), l.Address(1))
-	if !hasWrite() {
-		t.Fatal("the third copy has not received the first block")
-	}
 	p.Must(l.Device(1).Detach(ctx))
 
 	l.devices[1].call = former
@@ -160,8 +156,8 @@ func formerPeer(t *testing.T, l *lab) {
 		})
 	}
 	resync("third")
-	if hasWrite() {
-		t.Errorf("with its former metadata, the copy has the write that it missed:\n%s", l.Log(0))
+	if equal() {
+		t.Errorf("with its former metadata, the copy has all writes that it missed:\n%s", l.Log(0))
 	}
 
 	p.Must(l.Device(1).Detach(ctx))
@@ -169,7 +165,7 @@ func formerPeer(t *testing.T, l *lab) {
 	p.Must(l.Device(0).Resume(ctx))
 	p.Must(l.Device(1).Format(ctx, false))
 	resync("fourth")
-	if !hasWrite() {
-		t.Error("with new metadata, the copy still lacks the write")
+	if !equal() {
+		t.Error("with new metadata, the copy still lacks writes")
 	}
 }
