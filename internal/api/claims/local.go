@@ -97,6 +97,15 @@ func LocalRoom(n *corev1.Node, used int64) (int64, bool) {
 	return size - used, err == nil
 }
 
+// FormatRoom returns a result of [LocalRoom] for a message. It shows a deficit as 0, and rounds large sizes down to whole mebibytes.
+func FormatRoom(bytes int64) string {
+	const mebibyte = 1 << 20
+	if bytes > mebibyte {
+		bytes -= bytes % mebibyte
+	}
+	return resource.NewQuantity(max(bytes, 0), resource.BinarySI).String()
+}
+
 // LocalRefusal returns why the built-in driver cannot provide a volume for a claim, or "".
 func LocalRefusal(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim) string {
 	for _, m := range []corev1.PersistentVolumeAccessMode{corev1.ReadWriteMany, corev1.ReadOnlyMany} {

@@ -48,7 +48,7 @@ func (r Request) Refusal(n *corev1.Node, used int64) string {
 		return fmt.Sprintf("node %[1]s is cordoned (`wherry uncordon %[1]s`)", n.Name)
 	case known && room < r.Size:
 		return fmt.Sprintf("node %s has %s of free space for volumes, but needs %s (free space there, or request less)",
-			n.Name, resource.NewQuantity(max(room, 0), resource.BinarySI), resource.NewQuantity(r.Size, resource.BinarySI))
+			n.Name, claims.FormatRoom(room), resource.NewQuantity(r.Size, resource.BinarySI))
 	}
 	return r.podRefusal(n)
 }

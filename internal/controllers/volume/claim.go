@@ -7,7 +7,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
@@ -187,7 +186,7 @@ func noRoom(s *store.Snapshot, c *corev1.PersistentVolumeClaim, volumes []*corev
 		return nil, nil
 	}
 	return warning(provisioningFailed, "no node has %s of free space for volumes: the most is %s, on %s",
-		want, resource.NewQuantity(most, resource.BinarySI), on), nil
+		want, claims.FormatRoom(most), on), nil
 }
 
 // firstConsumer returns the Event that explains what a WaitForFirstConsumer claim is waiting for.

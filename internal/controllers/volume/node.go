@@ -90,7 +90,7 @@ func lacksRoom(n *corev1.Node, volumes []*corev1.PersistentVolume, more int64) s
 		return ""
 	}
 	return fmt.Sprintf("node %s has only %s of free space for volumes, and %s are needed", n.Name,
-		resource.NewQuantity(max(room, 0), resource.BinarySI), resource.NewQuantity(more, resource.BinarySI))
+		claims.FormatRoom(room), resource.NewQuantity(more, resource.BinarySI))
 }
 
 // selections paces the selection of nodes: a provisioner that fails removes the selection at once.
