@@ -168,9 +168,6 @@ func claimRow(
 	return row
 }
 
-// reasonPinned is the reason of the condition Replicated while a pod keeps the claim from failing over.
-const reasonPinned = "Pinned"
-
 // replicaStatus is the part of the column STATUS about the copies of a replicated volume.
 func replicaStatus(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, r claims.Replication) string {
 	c := claims.ReplicatedConditionOf(claim)
@@ -180,7 +177,7 @@ func replicaStatus(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVol
 	if t := claims.TransferOf(pv); t.State == claims.Syncing {
 		return "moving to " + t.To + "; " + replicaState(r)
 	}
-	if c != nil && c.Reason == reasonPinned && r.InSync && !r.Wanted { // the condition can lag behind the record
+	if c != nil && c.Reason == claims.ReplicaPinned && r.InSync && !r.Wanted { // the condition can lag behind the record
 		return replicaState(r) + "; pinned, so it cannot fail over"
 	}
 	return replicaState(r)

@@ -19,7 +19,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/controllers/replica"
 )
 
 // replicaNodes has the nodes n1, n2 and n3, each described by a word: ok, down, full, cordoned, plain (without DRBD) or gone.
@@ -376,9 +375,9 @@ func TestListShowsPinnedClaim(t *testing.T) {
 		volume       *corev1.PersistentVolume
 		want         string
 	}{
-		{"pinned", replica.ReasonPinned, replicatedVolume(), "unused; in sync; pinned, so it cannot fail over"},
+		{"pinned", claims.ReplicaPinned, replicatedVolume(), "unused; in sync; pinned, so it cannot fail over"},
 		{"not pinned", claims.ReplicaInSync, replicatedVolume(), "unused; in sync"},
-		{"an outdated condition", replica.ReasonPinned, replicatedVolume(stale), "unused; n2 is not in sync"},
+		{"an outdated condition", claims.ReplicaPinned, replicatedVolume(stale), "unused; n2 is not in sync"},
 	} {
 		claim, _ := boundClaim()
 		claim.Status.Conditions = []corev1.PersistentVolumeClaimCondition{{Type: claims.ReplicatedCondition, Reason: tt.reason}}

@@ -26,7 +26,6 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/controllers"
-	"github.com/wherry-project/wherry/internal/controllers/replica"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -213,7 +212,7 @@ func (w *replicaWorld) wantStarted(more string) {
 	w.t.Helper()
 	reason := claims.ReplicaInSync
 	if strings.Contains(more, "nodeName:") {
-		reason = replica.ReasonPinned
+		reason = claims.ReplicaPinned
 	}
 	w.wantRoles("data", "n1 n2 "+reason)
 	w.wantServing("app", "n1")

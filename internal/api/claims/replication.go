@@ -219,6 +219,8 @@ const ReplicatedCondition corev1.PersistentVolumeClaimConditionType = "Replicate
 const (
 	// ReplicaInSync means that both copies have every acknowledged write.
 	ReplicaInSync = "InSync"
+	// ReplicaPinned means the same, but a pod keeps the volume from failing over.
+	ReplicaPinned = "Pinned"
 	// ReplicaSyncing means that the secondary receives the data that it lacks.
 	ReplicaSyncing = "Syncing"
 	// ReplicaDegraded means that the primary continues alone.

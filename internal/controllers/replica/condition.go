@@ -16,10 +16,6 @@ import (
 // connectTimeout is how long two ready nodes count as Syncing although no resync runs.
 const connectTimeout = time.Minute
 
-// ReasonPinned is the reason of the condition Replicated for copies that are in sync, while a pod keeps the volume from failing over.
-// The readers of the condition may not import this package, so their tests check that they know this value.
-const ReasonPinned = "Pinned"
-
 // state is the reason and the message of the condition Replicated. The zero value means that a claim has no such condition.
 type state struct{ reason, message string }
 
@@ -63,7 +59,7 @@ func (w *world) state(v *volume) state {
 	}
 	s := newState(claims.ReplicaInSync, "The copies on nodes %s (primary) and %s are in sync.%s", v.Primary, v.Secondary, v.problems())
 	if why := w.pin(v); why != "" {
-		s.reason = ReasonPinned
+		s.reason = claims.ReplicaPinned
 		s.message += " The volume cannot fail over: " + why + "."
 	} else if why := w.obstacle(v); why != "" {
 		s.message += " The volume cannot fail over now: " + why + "."

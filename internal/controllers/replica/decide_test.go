@@ -296,7 +296,7 @@ func TestWithCondition(t *testing.T) {
 		{state{claims.ReplicaSyncing, "10"}, false, 1},
 		{state{claims.ReplicaSyncing, "20"}, true, 1},
 		{state{claims.ReplicaInSync, ""}, true, 4},
-		{state{ReasonPinned, ""}, true, 5},
+		{state{claims.ReplicaPinned, ""}, true, 5},
 		{state{}, true, 0},
 	} {
 		next := withCondition(claim, step.state, began.Add(time.Duration(i)*second))
@@ -310,7 +310,7 @@ func TestWithCondition(t *testing.T) {
 		if c == nil && step.state == (state{}) {
 			continue
 		}
-		inSync := step.state.reason == claims.ReplicaInSync || step.state.reason == ReasonPinned
+		inSync := step.state.reason == claims.ReplicaInSync || step.state.reason == claims.ReplicaPinned
 		if c == nil || (state{c.Reason, c.Message}) != step.state || c.LastTransitionTime.Second() != step.since ||
 			(c.Status == corev1.ConditionTrue) != inSync || c.Reason == "" {
 			t.Errorf("step %d: the condition is %+v", i, c)

@@ -213,7 +213,7 @@ func withCondition(claim *corev1.PersistentVolumeClaim, want state, now time.Tim
 	condition.Reason = want.reason
 	condition.Message = want.message
 	condition.Status = corev1.ConditionFalse
-	if want.reason == claims.ReplicaInSync || want.reason == ReasonPinned {
+	if want.reason == claims.ReplicaInSync || want.reason == claims.ReplicaPinned {
 		condition.Status = corev1.ConditionTrue
 	}
 	if want == (state{}) {

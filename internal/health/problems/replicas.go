@@ -42,7 +42,7 @@ func replicaFinding(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v *
 		return claim.suspended()
 	case claims.ReplicaDegraded, claims.ReplicaSyncing:
 		return claim.degraded()
-	case "Pinned":
+	case claims.ReplicaPinned:
 		return claim.pinned()
 	}
 	return nil
