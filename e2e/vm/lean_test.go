@@ -22,7 +22,8 @@ const lossyMount = "/srv/disk"
 // leanParameters returns kernel parameters that save an emulated machine time. The guest reads the TSC of this machine, which is far
 // cheaper than any other clock, but cannot calibrate the TSC while this machine is busy.
 func leanParameters() string {
-	const common = "loglevel=5 net.ifnames=0 norandmaps cryptomgr.notests nosoftlockup rcupdate.rcu_cpu_stall_suppress=1 audit=0 apparmor=0 "
+	const common = "loglevel=5 net.ifnames=0 norandmaps cryptomgr.notests nosoftlockup rcupdate.rcu_cpu_stall_suppress=1 " +
+		"audit=0 apparmor=0 "
 	info, _ := os.ReadFile("/proc/cpuinfo") // without it, the guest uses a slower clock
 	match := regexp.MustCompile(`(?m)^bogomips\s*: (\d+)\.(\d\d)$`).FindSubmatch(info)
 	if match == nil || !bytes.Contains(info, []byte(" constant_tsc ")) {

@@ -126,7 +126,8 @@ func (c replicatedClaim) outage() (cause, repair string) {
 		return "node " + c.Primary + " has left the cluster", "Join that machine again"
 	case c.Failed || report.DiskFailed && report.Problem == "": // otherwise the primary starts by itself after the repair
 		return "the disk of node " + c.Primary + " has failed",
-			"If that disk works again and was not restored from a backup, its copy may be the newer: `" + c.promote(c.Primary) + "` continues with that copy"
+			"If that disk works again and was not restored from a backup, its copy may be the newer: `" +
+				c.promote(c.Primary) + "` continues with that copy"
 	case c.down(c.Primary) != nil:
 		return "node " + c.Primary + " is not available", "Bring node " + c.Primary + " back"
 	}
