@@ -1,47 +1,39 @@
 package api
 
 import (
-	"container/list"
 	"fmt"
-	"sync"
 
 	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/wherry-project/wherry/internal/base/cache"
 )
 
-// Codec decodes records and caches the decoded objects, up to a total size. It is safe for
+// Codec decodes records and caches the decoded objects while they are in use, up to a total size. It is safe for
 // concurrent use.
 type Codec struct {
 	catalog Catalog
-
-	mu    sync.Mutex
-	limit int
-	used  int
-	byKey map[cacheKey]*list.Element
-	order *list.List // most recently used first
+	limit   int
+	decoded *cache.Cache[cacheKey, decoded]
 }
 
 type cacheKey struct {
 	key      Key
 	revision uint64
+	// kind is the Kind that decodes the object. Changing a CustomResourceDefinition creates a new Kind.
+	kind *Kind
 }
 
-type cacheEntry struct {
-	key cacheKey
+type decoded struct {
 	// record is the record that obj was decoded from. The same key and revision may have two
 	// contents: if an object no longer matches a watcher's selector, the watcher receives the
 	// previous state with the new revision.
 	record *Record
-	// kind is the Kind that decoded obj. Changing a CustomResourceDefinition creates a new Kind.
-	kind *Kind
-	obj  Object
-	// cost is the estimated memory of obj and its cache entry. The record itself belongs to the
-	// store.
-	cost int
+	obj    Object
 }
 
 // NewCodec returns a codec that caches about limit bytes of decoded objects. 0 disables the cache.
 func NewCodec(catalog Catalog, limit int) *Codec {
-	return &Codec{catalog: catalog, limit: limit, byKey: map[cacheKey]*list.Element{}, order: list.New()}
+	return &Codec{catalog: catalog, limit: limit, decoded: cache.New[cacheKey, decoded](limit)}
 }
 
 // Kinds returns the kinds that are served now.
@@ -57,11 +49,9 @@ func (c *Codec) Decode(r *Record) (Object, error) {
 	if !ok {
 		return nil, fmt.Errorf("decode %s: kind is not served", r.Key)
 	}
-	ck := cacheKey{r.Key, r.Revision}
-	if r.Revision != 0 {
-		if obj := c.cached(ck, r, k); obj != nil {
-			return obj, nil
-		}
+	key := cacheKey{r.Key, r.Revision, k}
+	if known, ok := c.decoded.Get(key); ok && known.record.same(r) { // fast if both share the same bytes
+		return known.obj, nil
 	}
 	if err := r.Readable(); err != nil {
 		return nil, err
@@ -75,7 +65,10 @@ func (c *Codec) Decode(r *Record) (Object, error) {
 		// Size makes each Quantity cache its string form. That write must happen before the object
 		// is shared.
 		_ = obj.Size()
-		c.addToCache(&cacheEntry{ck, r, k, obj, k.size + 512 + 5*r.Len()})
+		// The estimate includes the cache's entry. The record itself belongs to the store.
+		if size := k.size + 512 + 5*r.Len(); size <= c.limit {
+			c.decoded.Add(key, decoded{r, obj}, size)
+		}
 	}
 	return obj, nil
 }
@@ -98,43 +91,4 @@ func (k *Kind) decode(r *Record, message []byte) (Object, error) {
 		k.OnDecode(obj)
 	}
 	return obj, nil
-}
-
-func (c *Codec) cached(ck cacheKey, r *Record, k *Kind) Object {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	e := c.byKey[ck]
-	if e == nil {
-		return nil
-	}
-	entry := e.Value.(*cacheEntry)
-	if entry.kind != k || !entry.record.same(r) { // fast if both share the same bytes
-		return nil
-	}
-	c.order.MoveToFront(e)
-	return entry.obj
-}
-
-func (c *Codec) addToCache(e *cacheEntry) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if e.cost > c.limit {
-		return
-	}
-	if was := c.byKey[e.key]; was != nil {
-		if was.Value.(*cacheEntry).kind == e.kind {
-			return
-		}
-		c.dropLocked(was)
-	}
-	c.byKey[e.key] = c.order.PushFront(e)
-	for c.used += e.cost; c.used > c.limit; {
-		c.dropLocked(c.order.Back())
-	}
-}
-
-func (c *Codec) dropLocked(e *list.Element) {
-	entry := c.order.Remove(e).(*cacheEntry)
-	delete(c.byKey, entry.key)
-	c.used -= entry.cost
 }

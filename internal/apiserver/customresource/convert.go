@@ -27,7 +27,7 @@ type converter struct {
 
 // convert returns objects in the version to, without the fields that this version does not have.
 func (c *converter) convert(ctx context.Context, objects []api.Object, to *version) ([]api.Object, error) {
-	s, err := to.schemas.of(to)
+	s, err := to.schema()
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,6 @@
 package customresource
 
 import (
-	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -25,6 +24,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/cache"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -59,7 +59,7 @@ type definition struct {
 // Follow returns the Definitions of a store. From then on, the catalog's Sync includes them. hooks calls
 // the webhooks that convert objects.
 func Follow(source Source, c *catalog.Catalog, hooks *webhook.Client) *Definitions {
-	d := &Definitions{source: source, catalog: c, hooks: hooks, schemas: &schemas{byVersion: map[*version]*list.Element{}},
+	d := &Definitions{source: source, catalog: c, hooks: hooks, schemas: cache.New[*version, *schema](schemaBytes),
 		known: map[string]*definition{}}
 	c.Follow(d.sync)
 	return d

@@ -15,7 +15,7 @@ import (
 
 // Prune implements api.Pruner.
 func (v *version) Prune(content map[string]any) (removed []string, err error) {
-	s, err := v.schemas.of(v)
+	s, err := v.schema()
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (s *schema) prune(content map[string]any, drop bool) (removed []string, err
 // setDefaults implements api.Kind.Default.
 func (v *version) setDefaults(obj api.Object) {
 	d := obj.(*api.Dynamic)
-	s, err := v.schemas.of(v)
+	s, err := v.schema()
 	if err != nil || !s.defaultsFit(d.Content) {
 		return // validation reports the error later
 	}
@@ -52,7 +52,7 @@ func (v *version) setDefaults(obj api.Object) {
 // read implements api.Kind.OnDecode: the schema may have changed since the object was stored.
 func (v *version) read(obj api.Object) {
 	d := obj.(*api.Dynamic)
-	s, err := v.schemas.of(v)
+	s, err := v.schema()
 	if err != nil {
 		return // the object is returned as it was stored
 	}

@@ -1,7 +1,6 @@
 package customresource
 
 import (
-	"container/list"
 	"fmt"
 	"sync"
 
@@ -13,6 +12,8 @@ import (
 	"k8s.io/apiextensions-apiserver/pkg/apiserver/schema/defaulting"
 	"k8s.io/apiextensions-apiserver/pkg/apiserver/validation"
 	celconfig "k8s.io/apiserver/pkg/apis/cel"
+
+	"github.com/wherry-project/wherry/internal/base/cache"
 )
 
 // schema is the schema of one version in the forms that Kubernetes' libraries use.
@@ -82,29 +83,14 @@ func countRules(props *apiextensions.JSONSchemaProps) (n int) {
 	return n
 }
 
-// schemas caches the schemas that were used last.
-type schemas struct {
-	mu        sync.Mutex
-	byVersion map[*version]*list.Element
-	order     list.List // of cached, most recently used first
-	used      int
-}
+// schemas caches the schemas that are in use. Most kinds of a cluster are rarely read or written.
+type schemas = cache.Cache[*version, *schema]
 
-type cached struct {
-	of     *version
-	schema *schema
-	cost   int
-}
-
-// of returns the schema of a version.
-func (c *schemas) of(v *version) (*schema, error) {
-	c.mu.Lock()
-	if e := c.byVersion[v]; e != nil {
-		defer c.mu.Unlock()
-		c.order.MoveToFront(e)
-		return e.Value.(cached).schema, nil
+// schema returns the compiled schema of the version.
+func (v *version) schema() (*schema, error) {
+	if s, ok := v.schemas.Get(v); ok {
+		return s, nil
 	}
-	c.mu.Unlock()
 	props, err := v.properties()
 	if err != nil {
 		return nil, err
@@ -113,17 +99,5 @@ func (c *schemas) of(v *version) (*schema, error) {
 	if err != nil {
 		return nil, fmt.Errorf("compile the schema of %s: %w", v.kind.GVK(), err)
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if e := c.byVersion[v]; e != nil { // compiled by another request meanwhile
-		return e.Value.(cached).schema, nil
-	}
-	cost := props.Size()*schemaFactor + s.rules*ruleBytes + 4096
-	c.byVersion[v] = c.order.PushFront(cached{v, s, cost})
-	for c.used += cost; c.used > schemaBytes && c.order.Len() > 1; {
-		old := c.order.Remove(c.order.Back()).(cached)
-		delete(c.byVersion, old.of)
-		c.used -= old.cost
-	}
-	return s, nil
+	return v.schemas.Add(v, s, props.Size()*schemaFactor+s.rules*ruleBytes+4096), nil
 }

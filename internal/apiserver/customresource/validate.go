@@ -33,7 +33,7 @@ func (v *version) updateStatus(obj, old api.Object) field.ErrorList {
 // validate runs Kubernetes' checks in Kubernetes' order. On an update, it accepts invalid values
 // that are unchanged (ratcheting).
 func (v *version) validate(obj, old api.Object, status bool) field.ErrorList {
-	s, err := v.schemas.of(v)
+	s, err := v.schema()
 	if err != nil {
 		return field.ErrorList{field.InternalError(nil, err)}
 	}

@@ -3,7 +3,6 @@ package patch
 import (
 	"errors"
 	"fmt"
-	"maps"
 	"net/http"
 	"reflect"
 	"slices"
@@ -20,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/cache"
 )
 
 // Fields patches objects and maintains metadata.managedFields, which records the
@@ -32,14 +32,13 @@ type Fields struct {
 	catalog api.Catalog
 	types   func() builtInTypes
 	created shapes
-
-	mu sync.Mutex
-	// managers caches the field managers for the current kinds. They are created on demand.
-	kinds    *api.Kinds
-	managers map[managerKey]*managedfields.FieldManager
-	// dynamic holds the structure of kinds without a Go type.
-	dynamic map[*api.Kind]managedfields.TypeConverter
+	// managers and dynamic are filled on demand. dynamic holds the structure of kinds without a Go type.
+	managers *cache.Cache[managerKey, *managedfields.FieldManager]
+	dynamic  *cache.Cache[*api.Kind, managedfields.TypeConverter]
 }
+
+// maxManagers limits the entries of each cache in Fields.
+const maxManagers = 1024
 
 type managerKey struct {
 	kind        *api.Kind
@@ -51,7 +50,8 @@ func NewFields(catalog api.Catalog) *Fields {
 	return &Fields{
 		catalog:  catalog,
 		types:    sync.OnceValue(func() builtInTypes { return loadTypes(catalog.Kinds()) }),
-		managers: map[managerKey]*managedfields.FieldManager{}, dynamic: map[*api.Kind]managedfields.TypeConverter{},
+		managers: cache.New[managerKey, *managedfields.FieldManager](maxManagers),
+		dynamic:  cache.New[*api.Kind, managedfields.TypeConverter](maxManagers),
 	}
 }
 
@@ -231,62 +231,37 @@ func applyError(err error) error {
 
 // manager returns the library's field manager for a kind or subresource.
 func (f *Fields) manager(k *api.Kind, subresource string) (*managedfields.FieldManager, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.refreshLocked()
 	key := managerKey{k, subresource}
-	if fm := f.managers[key]; fm != nil {
+	if fm, ok := f.managers.Get(key); ok {
 		return fm, nil
 	}
-	types, err := f.typesLocked(k)
+	types, err := f.Types(k)
 	if err != nil {
 		return nil, err
 	}
-	m := model{f.kinds}
+	m := model{f.catalog.Kinds()}
 	gv := k.Stored().GVK().GroupVersion()
 	fm, err := managedfields.NewDefaultFieldManager(types, m, m, m, k.GVK(), gv, subresource, notOwned(k, subresource))
 	if err != nil {
 		return nil, fmt.Errorf("make a field manager for %s: %w", k.Kind, err)
 	}
-	f.managers[key] = fm
-	return fm, nil
+	return f.managers.Add(key, fm, 1), nil
 }
 
 // Types returns the structure of a kind's objects.
 func (f *Fields) Types(k *api.Kind) (managedfields.TypeConverter, error) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.refreshLocked()
-	return f.typesLocked(k)
-}
-
-func (f *Fields) typesLocked(k *api.Kind) (managedfields.TypeConverter, error) {
 	builtIn := f.types()
 	if k.Schema == nil {
 		return builtIn, nil
 	}
-	if t := f.dynamic[k]; t != nil {
+	if t, ok := f.dynamic.Get(k); ok {
 		return t, nil
 	}
-	t, err := newDynamicTypes(f.kinds.Versions(k), builtIn.schema())
-	if err == nil {
-		f.dynamic[k] = t
+	t, err := newDynamicTypes(f.catalog.Kinds().Versions(k), builtIn.schema())
+	if err != nil {
+		return nil, err
 	}
-	return t, err
-}
-
-// refreshLocked forgets the managers of kinds that were removed or changed.
-func (f *Fields) refreshLocked() {
-	now := f.catalog.Kinds()
-	if now == f.kinds {
-		return
-	}
-	f.kinds = now
-	clear(f.dynamic)
-	maps.DeleteFunc(f.managers, func(key managerKey, _ *managedfields.FieldManager) bool {
-		k, _ := now.ByGVK(key.kind.GVK())
-		return k != key.kind
-	})
+	return f.dynamic.Add(k, t, 1), nil
 }
 
 // notOwned returns the fields that a write of a kind or its /status cannot set.

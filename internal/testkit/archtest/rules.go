@@ -91,7 +91,7 @@ func Wherry() Rules {
 			"testkit": {Tools, "apiserver cluster reconcile store api base"},
 		},
 		Layers: []string{
-			`base/atomicfile base/beneath base/bytestream base/certparse base/connlimit base/crontab base/keyed
+			`base/atomicfile base/beneath base/bytestream base/cache base/certparse base/connlimit base/crontab base/keyed
 			base/guard base/imagetag base/messages base/mounts base/wallclock base/wake base/writable api/routing
 			api/gateways/protections api/jobs api/memo api/replicas api/routing/patterns
 			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
