@@ -14,6 +14,8 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/wherry-project/wherry/internal/base/cache"
+
 	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 
@@ -29,10 +31,22 @@ type Key struct {
 
 // KeySet holds the cluster's signing keys, newest first. The newest key signs tokens; all keys
 // verify them. A KeySet is immutable.
-type KeySet struct{ keys []Key }
+type KeySet struct {
+	keys []Key
+	// verified has the claims of tokens with a valid signature, by the tokens' SHA-256. Checking the signature is a
+	// large part of the cost of a small request.
+	verified *cache.Cache[[sha256.Size]byte, Claims]
+}
+
+// maxVerified limits the total length of the tokens whose claims are cached.
+const maxVerified = 2 << 20
+
+func newKeySet(keys []Key) *KeySet {
+	return &KeySet{keys: keys, verified: cache.New[[sha256.Size]byte, Claims](maxVerified)}
+}
 
 // New returns a set with one new key.
-func New(now time.Time) (*KeySet, error) { return (&KeySet{}).Rotated(now, 0) }
+func New(now time.Time) (*KeySet, error) { return newKeySet(nil).Rotated(now, 0) }
 
 // Rotated returns a set with an additional new key, which signs from now on. It omits keys that
 // were replaced more than keep ago. By then, all tokens signed with them must have expired.
@@ -45,12 +59,12 @@ func (s *KeySet) Rotated(now time.Time, keep time.Duration) (*KeySet, error) {
 	if err != nil {
 		return nil, err
 	}
-	return (&KeySet{keys: append([]Key{fresh}, s.keys...)}).Pruned(now, keep), nil
+	return newKeySet(append([]Key{fresh}, s.keys...)).Pruned(now, keep), nil
 }
 
 // Pruned returns the set without keys that were replaced more than keep ago.
 func (s *KeySet) Pruned(now time.Time, keep time.Duration) *KeySet {
-	out := &KeySet{}
+	out := newKeySet(nil)
 	for i, k := range s.keys {
 		if i == 0 || now.Sub(s.keys[i-1].Created) <= keep {
 			out.keys = append(out.keys, k)
@@ -60,7 +74,7 @@ func (s *KeySet) Pruned(now time.Time, keep time.Duration) *KeySet {
 }
 
 // Newest returns a set with only the newest key.
-func (s *KeySet) Newest() *KeySet { return &KeySet{keys: s.keys[:min(len(s.keys), 1)]} }
+func (s *KeySet) Newest() *KeySet { return newKeySet(s.keys[:min(len(s.keys), 1)]) }
 
 func newKey(private *ecdsa.PrivateKey, created time.Time) (Key, error) {
 	der, err := x509.MarshalPKIXPublicKey(&private.PublicKey)
@@ -118,7 +132,7 @@ func Decode(b []byte) (*KeySet, error) {
 		return nil, fmt.Errorf("read the keys for tokens: they have format %d, but this version supports only %d: upgrade this controld",
 			d.Format, format)
 	}
-	s := &KeySet{}
+	s := newKeySet(nil)
 	for _, k := range d.Keys {
 		parsed, err := certparse.PrivateKey(k.Private)
 		private, ok := parsed.(*ecdsa.PrivateKey)

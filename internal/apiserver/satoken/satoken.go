@@ -5,6 +5,7 @@ package satoken
 
 import (
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"time"
@@ -100,13 +101,9 @@ const maxToken = 16 << 10
 // Verify returns the claims of a token if it was signed with one of the keys for the issuer and is
 // valid now. It does not check the audience.
 func (s *KeySet) Verify(token, issuer string, now time.Time) (Claims, error) {
-	var c Claims
-	t, key, err := s.opened(token)
+	c, err := s.claims(token)
 	if err != nil {
-		return c, err
-	}
-	if err := t.Claims(&key.private.PublicKey, &c); err != nil {
-		return Claims{}, fmt.Errorf("%w: the signature is wrong", ErrInvalid)
+		return Claims{}, err
 	}
 	b := c.Bound
 	switch {
@@ -124,6 +121,23 @@ func (s *KeySet) Verify(token, issuer string, now time.Time) (Claims, error) {
 		return Claims{}, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	return c, nil
+}
+
+// claims checks only the signature of a token. The result is shared and read-only.
+func (s *KeySet) claims(token string) (Claims, error) {
+	id := sha256.Sum256([]byte(token))
+	if c, ok := s.verified.Get(id); ok {
+		return c, nil
+	}
+	t, key, err := s.opened(token)
+	if err != nil {
+		return Claims{}, err
+	}
+	var c Claims
+	if err := t.Claims(&key.private.PublicKey, &c); err != nil {
+		return Claims{}, fmt.Errorf("%w: the signature is wrong", ErrInvalid)
+	}
+	return s.verified.Add(id, c, len(token)), nil
 }
 
 // opened parses a token and returns it with the key that its header specifies. It does not verify

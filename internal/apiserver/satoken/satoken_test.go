@@ -64,6 +64,29 @@ func TestTokens(t *testing.T) {
 	}
 }
 
+// TestVerifiedTokenIsCheckedAgain checks that only the signature is cached, and only for one set of keys.
+func TestVerifiedTokenIsCheckedAgain(t *testing.T) {
+	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	first := keys(t, now)
+	token := sign(t, first, request(now))
+	s, err := first.Rotated(now, time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Verify(token, issuer, now); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.Verify(token, issuer, now.Add(2*time.Hour)); !errors.Is(err, ErrExpired) {
+		t.Errorf("after its expiry: %v, want ErrExpired", err)
+	}
+	if _, err := s.Verify(token, "https://other", now); !errors.Is(err, ErrInvalid) {
+		t.Errorf("for another issuer: %v, want ErrInvalid", err)
+	}
+	if _, err := s.Newest().Verify(token, issuer, now); !errors.Is(err, ErrInvalid) {
+		t.Errorf("without its key: %v, want ErrInvalid", err)
+	}
+}
+
 func TestWrongTokens(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	s := keys(t, now)
