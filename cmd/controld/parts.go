@@ -16,6 +16,7 @@ func (d *controld) parts() []daemon.Part {
 		{Name: "question to the standby", Run: d.askStandby},
 		{Name: "gRPC", Run: d.serveGRPC},
 		{Name: "raft", Run: d.runRaft, Grace: 15 * time.Second},
+		daemon.Ready("history compaction", d.raft.CompactHistory),
 		daemon.Ready("custom resources", func(ctx context.Context) error { return d.definitions.Run(ctx, d.log) }),
 		{Name: "HTTPS", Run: d.serveHTTPS, Grace: 15 * time.Second},
 		daemon.Ready("takeover", d.standby.YieldData),

@@ -152,6 +152,17 @@ func (m *Mem) Jump(revision uint64) {
 	m.waiters.reached(revision)
 }
 
+// Compact discards the history before a revision, as if the ring had overflowed. The state at that revision stays
+// readable, and a watch can start from it.
+func (m *Mem) Compact(revision uint64) {
+	m.pastMu.Lock()
+	defer m.pastMu.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.ring.compact(revision)
+	m.past = slices.DeleteFunc(m.past, func(s *Snapshot) bool { return s.Revision() < m.ring.floor })
+}
+
 // Revision returns the revision of the last command applied.
 func (m *Mem) Revision() uint64 {
 	m.mu.RLock()

@@ -3,6 +3,7 @@ package store
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand"
 	"runtime"
@@ -10,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // randomLog returns encoded random commands, some of which have conditions that do not hold.
@@ -219,6 +221,53 @@ func TestRingIsBoundedInBytes(t *testing.T) {
 }
 
 // TestRestoreWakesWatches replaces the state while a watch waits.
+func TestCompact(t *testing.T) {
+	m := NewMem(nil, Limits{})
+	apply := func(i int) {
+		t.Helper()
+		if _, err := m.Apply(putPod(i)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i := range 5 {
+		apply(i)
+	}
+	if _, err := m.SnapshotAt(2); err != nil {
+		t.Fatal(err)
+	}
+	before := persisted(t, m)
+	m.Compact(3)
+	if !bytes.Equal(persisted(t, m), before) {
+		t.Error("the compaction has changed the state")
+	}
+	if len(m.past) != 0 {
+		t.Error("a snapshot of a compacted revision is still cached")
+	}
+	if _, err := m.SnapshotAt(2); !errors.Is(err, apierr.ErrExpired) {
+		t.Errorf("read before the compacted revision: %v, want Expired", err)
+	}
+	if s, err := m.SnapshotAt(3); err != nil || s.Count("pods", "") != 3 {
+		t.Errorf("read at the compacted revision: %v, want three pods", err)
+	}
+	if err := NewMem(nil, Limits{}).Restore(bytes.NewReader(image(t, m))); err != nil {
+		t.Errorf("restore a compacted image: %v", err)
+	}
+
+	// A watch that has read everything survives the compaction of everything.
+	w, err := m.Watch(Filter{}, 3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if events, _, err := w.Next(t.Context()); len(events) != 2 || err != nil {
+		t.Fatalf("watch from the compacted revision: %d events, %v, want 2", len(events), err)
+	}
+	m.Compact(5)
+	apply(5)
+	if events, _, err := w.Next(t.Context()); len(events) != 1 || err != nil {
+		t.Errorf("watch after the compaction: %d events, %v, want 1", len(events), err)
+	}
+}
+
 func TestRestoreWakesWatches(t *testing.T) {
 	ahead := NewMem(nil, Limits{})
 	replay(t, ahead, randomLog(t, 1, 50))

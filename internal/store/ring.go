@@ -39,12 +39,23 @@ func (r *ring) add(e Event) {
 	r.next++
 	r.bytes += costOf(e)
 	for int(r.next-r.first) > r.maxEvents || r.bytes > r.maxBytes && r.next-r.first > 1 {
-		old := r.at(r.first)
-		r.floor = old.Revision
-		r.bytes -= costOf(*old)
-		*old = Event{}
-		r.first++
+		r.dropOldest()
 	}
+}
+
+// compact drops the events up to and including a revision.
+func (r *ring) compact(revision uint64) {
+	for r.first < r.next && r.at(r.first).Revision <= revision {
+		r.dropOldest()
+	}
+}
+
+func (r *ring) dropOldest() {
+	old := r.at(r.first)
+	r.floor = old.Revision
+	r.bytes -= costOf(*old)
+	*old = Event{}
+	r.first++
 }
 
 func (r *ring) grow() {
