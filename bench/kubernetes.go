@@ -55,12 +55,7 @@ func (b *bench) kubernetes(ctx context.Context) error {
 			}
 		}
 	}
-	n := counts{
-		rounds: 3, single: 30, burst: 100, resident: 30, job: 50, replicas: 10, maps: 5000, rest: 30 * time.Second, layers: bigLayers,
-	}
-	if b.quick {
-		n = counts{rounds: 1, single: 2, burst: 2, resident: 2, job: 2, replicas: 1, maps: 100, rest: time.Second, layers: "lib"}
-	}
+	n := b.counts()
 	unchanged, err := recordSysctls()
 	if err != nil {
 		return err
@@ -73,8 +68,8 @@ func (b *bench) kubernetes(ctx context.Context) error {
 		title: "Beside Kubernetes",
 		about: fmt.Sprintf("Wherry and %s, one after the other, each alone on one host with a new ext4, driven by the same client. %s "+
 			"Times are medians. Memory is the PSS of everything but the pods' own programs. "+
-			"The big image has %d MB in %d layers, %d MB packed.",
-			c.versions, upstreamAbout, c.images.plain/1e6, strings.Count(n.layers, ",")+1, c.images.packed/1e6),
+			"The big image has %d MB in %d layers, %d MB packed. The lived-in cluster has %v.",
+			c.versions, upstreamAbout, c.images.plain/1e6, strings.Count(n.layers, ",")+1, c.images.packed/1e6, n.household),
 		head: []string{"", "Wherry", "Kubernetes", "times better", "goal"},
 	}
 	for i, f := range c.wherry {
@@ -99,13 +94,37 @@ func (b *bench) kubernetes(ctx context.Context) error {
 		page.save(filepath.Join(b.root, comparisonPage), "kubernetes"), chart.save(filepath.Join(b.root, chartPage), "kubernetes"))
 }
 
-// compare measures Wherry on the host c1 and Kubernetes on n1. The registry listens on the client's host.
+// compare measures both systems in each scene.
 func (b *bench) compare(ctx context.Context, n counts) (c comparison, err error) {
-	if err := b.closeBeds(ctx); err != nil { // they would share pages of the programs
-		return c, err
-	}
 	if c.images, err = b.newRegistry(ctx, n.layers, n.rounds); err != nil {
 		return c, err
+	}
+	for _, scene := range scenes() {
+		if b.scene != "" && b.scene != scene.name {
+			continue
+		}
+		err := b.withSystems(ctx, c.images, func(ctx context.Context, wherry, upstream *system) {
+			c.versions = upstream.upstreamVersions(ctx, b.upstream)
+			for _, s := range []*system{wherry, upstream} {
+				if ctx.Err() == nil {
+					scene.measure(s, ctx, n)
+				}
+			}
+			c.wherry = append(c.wherry, wherry.figures...)
+			c.upstream = append(c.upstream, upstream.figures...)
+		})
+		if err != nil {
+			return c, fmt.Errorf("scene %s: %w", scene.name, err)
+		}
+	}
+	return c, nil
+}
+
+// withSystems calls use with a new testbed, which has Wherry on the host c1 and Kubernetes on n1. Neither has been started.
+// The registry listens on the client's host.
+func (b *bench) withSystems(ctx context.Context, images *registry, use func(ctx context.Context, wherry, upstream *system)) (err error) {
+	if err := b.closeBeds(ctx); err != nil { // they would share pages of the programs
+		return err
 	}
 	d := &bed{name: "compare", dir: b.dir}
 	defer func() { err = errors.Join(err, d.close(ctx)) }()
@@ -113,21 +132,21 @@ func (b *bench) compare(ctx context.Context, n counts) (c comparison, err error)
 		Name: d.name, Dir: d.dir, Bin: b.bin, Members: 1, Nodes: 1, HostsOnly: true, Disk: 8 << 30,
 	})
 	if err != nil {
-		return c, err
+		return err
 	}
 	hosts, err := d.Machines() // client, member, node
 	if err != nil {
-		return c, err
+		return err
 	}
 	registryAt := hosts[0].Address.String() + ":5000"
 	files, err := upstreamCredentials(hosts[2].Name, hosts[2].Address.String(), hosts[0].Address.String())
 	if err != nil {
-		return c, err
+		return err
 	}
 	maps.Copy(files, upstreamFiles(b.upstream, registryAt+"/bench:pause"))
-	stop, err := d.serveRegistry(ctx, registryAt, files, c.images)
+	stop, err := d.serveRegistry(ctx, registryAt, files, images)
 	if err != nil {
-		return c, err
+		return err
 	}
 	defer stop()
 
@@ -137,6 +156,7 @@ func (b *bench) compare(ctx context.Context, n counts) (c comparison, err error)
 		s := &system{
 			bed: d.Testbed, host: host.Name, address: host.Address.String(), images: registryAt + "/bench",
 			fail: func(err error) { fail(fmt.Errorf("%s: %w", name, err)) }, seen: map[string]time.Time{}, changed: make(chan struct{}),
+			kubectl: filepath.Join(b.upstream, "kubectl"),
 		}
 		for name, content := range files {
 			s.check(d.WriteFile(s.host, benchConfig+name, []byte(content), 0o600))
@@ -147,15 +167,8 @@ func (b *bench) compare(ctx context.Context, n counts) (c comparison, err error)
 	upstream := newSystem("Kubernetes", hosts[2])
 	wherry.start = func(ctx context.Context) { wherry.startWherry(ctx, b.bin) }
 	upstream.start = func(ctx context.Context) { upstream.startUpstream(ctx, b.upstream) }
-	c.versions = upstream.upstreamVersions(ctx, b.upstream)
-	for _, s := range []*system{wherry, upstream} {
-		if ctx.Err() == nil {
-			s.measure(ctx, n)
-		}
-	}
-	c.wherry = wherry.figures
-	c.upstream = upstream.figures
-	return c, context.Cause(ctx)
+	use(ctx, wherry, upstream)
+	return context.Cause(ctx)
 }
 
 // serveRegistry serves images by HTTPS on the client's host.

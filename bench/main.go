@@ -34,7 +34,11 @@ type bench struct {
 	root     string          // of the repository, if its pages and charts are to be written
 	upstream string          // directory of Kubernetes' programs
 	quick    bool
-	traefik  string // the program; "" if it is not installed
+	scene    string        // of the comparison; "" for all
+	idle     time.Duration // for which the lived-in scene is idle in the comparison
+	length   time.Duration // of the part endurance
+	profiles string        // directory for the profiles of the part endurance; "" for none
+	traefik  string        // the program; "" if it is not installed
 }
 
 // part is one group of measurements.
@@ -49,6 +53,7 @@ const defaultParts = "pods,scale,ingress"
 func parts() []part {
 	return []part{
 		{"kubernetes", "what users wait for, and memory, beside Kubernetes on one node; needs -kubernetes", (*bench).kubernetes},
+		{"endurance", "the memory of a cluster that is lived in, for an hour within 512 MiB", (*bench).endurance},
 		{"pods", "pod created → Running, beside the kernel's and libcontainer's floor", (*bench).pods},
 		{"ingress", "requests per second and memory of ingressd, beside nginx and Traefik; HTTPRoutes; changes of a route", (*bench).ingress},
 		{"scale", "the control plane with simulated nodes and their pods", (*bench).scale},
@@ -81,7 +86,11 @@ func run(ctx context.Context) (err error) {
 	installed, _ := exec.LookPath("traefik") // Traefik is optional
 	flag.StringVar(&b.traefik, "traefik", installed, "absolute path of Traefik, a peer in the part ingress")
 	flag.StringVar(&b.upstream, "kubernetes", "", "directory with "+upstreamPrograms)
-	flag.BoolVar(&b.quick, "quick", false, "use tiny counts in the part kubernetes, to try it out")
+	flag.BoolVar(&b.quick, "quick", false, "use tiny counts in the parts kubernetes and endurance, to try them out")
+	flag.StringVar(&b.scene, "scene", "", "limit the part kubernetes to the scene empty or lived-in")
+	flag.DurationVar(&b.idle, "idle", 10*time.Minute, "how long the part kubernetes measures the idle lived-in cluster")
+	flag.DurationVar(&b.length, "length", time.Hour, "duration of the part endurance")
+	flag.StringVar(&b.profiles, "profiles", "", "absolute path of a directory for the daemons' profiles at the end of the part endurance")
 	flag.Func("nodes", "numbers of simulated nodes, separated by commas; default 100,300,1000", numbers(&b.nodes))
 	flag.Usage = func() {
 		fmt.Fprintln(os.Stderr, "usage: bench [flags]    (make bench builds what it needs)")
@@ -100,8 +109,10 @@ func run(ctx context.Context) (err error) {
 		return fmt.Errorf("%q is not a flag; see -help", flag.Arg(0))
 	case b.rounds < 1 || b.cell < 100*time.Millisecond:
 		return errors.New("-rounds must be 1 or more, -cell 100ms or more")
-	case write != "" && len(chosen) > 1:
-		return errors.New("-write needs a single part in -only")
+	case b.scene != "" && !slices.ContainsFunc(scenes(), func(s scene) bool { return s.name == b.scene }):
+		return fmt.Errorf("there is no scene %q; see -help", b.scene)
+	case write != "" && (len(chosen) > 1 || b.scene != ""):
+		return errors.New("-write needs a single part in -only, and all its scenes")
 	case os.Geteuid() != 0:
 		return errors.New("the benchmarks create pods, namespaces and cgroups: run them as root")
 	case b.bin == "":

@@ -116,7 +116,6 @@ func tarSegment(ctx context.Context, dir string, names ...string) (segment, erro
 
 // add adds an image whose entrypoint is /serve.
 func (r *registry) add(tag string, cmd []string, layers ...[]segment) error {
-	type object = map[string]any
 	blob := func(kind string, content []byte) object {
 		d := digest(content)
 		r.content[d] = content

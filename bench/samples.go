@@ -9,14 +9,14 @@ import (
 // samples holds the durations of repeated measurements.
 type samples []time.Duration
 
-// at returns a percentile: the smallest duration that is not exceeded by percent of the
+// at returns the smallest duration that is not exceeded by the given percentage of the
 // samples.
-func (s samples) at(percent int) time.Duration {
+func (s samples) at(percentile int) time.Duration {
 	if len(s) == 0 {
 		return 0
 	}
 	sorted := slices.Sorted(slices.Values(s))
-	i := (len(sorted)*percent + 99) / 100
+	i := (len(sorted)*percentile + 99) / 100
 	return sorted[max(i, 1)-1]
 }
 
@@ -46,6 +46,9 @@ func perSecond(r float64) string {
 
 // mebi formats an amount of memory.
 func mebi(bytes int64) string { return fmt.Sprintf("%.1f MiB", float64(bytes)/(1<<20)) }
+
+// percent formats a share of one.
+func percent(share float64) string { return fmt.Sprintf("%.2f %%", 100*share) }
 
 func median(s []float64) float64 {
 	s = slices.Sorted(slices.Values(s))

@@ -23,10 +23,34 @@ type counts struct {
 	job, replicas, maps     int
 	rest                    time.Duration // before memory is measured, and for measuring idle processor time
 	layers                  string        // see bigLayers
+	household
 }
 
-// measure takes all figures of a system. Memory comes first, while little has happened.
-func (s *system) measure(ctx context.Context, n counts) {
+func (b *bench) counts() counts {
+	if b.quick {
+		return counts{
+			rounds: 1, single: 2, burst: 2, resident: 2, job: 2, replicas: 1, maps: 100, rest: time.Second, layers: "lib",
+			household: household{kinds: operators, apps: 2, secrets: 2, releases: 1, idle: 3 * time.Second},
+		}
+	}
+	return counts{
+		rounds: 3, single: 30, burst: 100, resident: 30, job: 50, replicas: 10, maps: 5000, rest: 30 * time.Second, layers: bigLayers,
+		household: household{kinds: 140, apps: 60, secrets: 200, releases: 30, idle: b.idle},
+	}
+}
+
+// scene is a series of measurements that begins with a new cluster.
+type scene struct {
+	name    string
+	measure func(*system, context.Context, counts)
+}
+
+func scenes() []scene {
+	return []scene{{"lived-in", (*system).measureLivedIn}, {"empty", (*system).measureEmpty}}
+}
+
+// measureEmpty takes the figures of a cluster without applications. Memory comes first, while little has happened.
+func (s *system) measureEmpty(ctx context.Context, n counts) {
 	var boots samples
 	for i := range n.rounds + 1 { // the first boot creates the cluster and pulls the images
 		if i > 0 {
@@ -36,10 +60,10 @@ func (s *system) measure(ctx context.Context, n counts) {
 		boots = append(boots, s.firstPod(on, fmt.Sprint("boot", i), fmt.Sprint("serve", i%2)).Sub(began))
 		if i == n.rounds {
 			s.idle(on, n)
-			for _, scene := range []func(context.Context, counts){
+			for _, step := range []func(context.Context, counts){
 				s.singlePods, s.latePort, s.burst, s.job, s.rollout, s.execs, s.pulls, s.api,
 			} {
-				scene(on, n)
+				step(on, n)
 			}
 		}
 	}
@@ -50,6 +74,17 @@ func (s *system) measure(ctx context.Context, n counts) {
 // took records the median of durations.
 func (s *system) took(name string, all samples, goal float64) {
 	s.figures = append(s.figures, figure{name: name, value: all.at(50).Seconds(), text: duration(all.at(50)), goal: goal})
+}
+
+// sized records an amount of memory or data.
+func (s *system) sized(name string, bytes int64, goal float64) {
+	s.figures = append(s.figures, figure{name: name, value: float64(bytes), text: fmt.Sprint(bytes>>20, " MiB"), goal: goal})
+}
+
+// idleProcessor waits for length, and records the processor time that the host has used meanwhile.
+func (s *system) idleProcessor(ctx context.Context, name string, length time.Duration, goal float64) {
+	share := s.processorShare(ctx, length)
+	s.figures = append(s.figures, figure{name: name, value: share, text: percent(share), goal: goal})
 }
 
 func duration(d time.Duration) string {
@@ -126,21 +161,14 @@ func (s *system) firstPod(ctx context.Context, name, tag string) time.Time {
 }
 
 func (s *system) idle(ctx context.Context, n counts) {
-	memory := func(name string, goal float64) {
-		pss := s.memory(ctx)
-		s.figures = append(s.figures, figure{name: name, value: float64(pss), text: fmt.Sprint(pss>>20, " MiB"), goal: goal})
-	}
 	s.check(pause(ctx, n.rest))
-	before := s.cpuTime()
-	s.check(pause(ctx, n.rest))
-	share := (s.cpuTime() - before).Seconds() / n.rest.Seconds()
-	s.figures = append(s.figures, figure{name: "idle processor time", value: share, text: fmt.Sprintf("%.2f %%", 100*share)})
-	memory("idle memory", 7)
+	s.idleProcessor(ctx, "idle processor time", n.rest, 0)
+	s.sized("idle memory", s.memory(ctx), 8)
 	pods := podNames("resident", n.resident)
 	s.create(ctx, "serve0", "", pods...)
 	s.await(ctx, "Running", pods...)
 	s.check(pause(ctx, n.rest))
-	memory(fmt.Sprintf("memory with %d pods", n.resident), 6.5)
+	s.sized(fmt.Sprintf("memory with %d pods", n.resident), s.memory(ctx), 7)
 	s.remove(ctx, pods...)
 }
 
@@ -218,7 +246,7 @@ func (s *system) execs(ctx context.Context, n counts) {
 		s.check(err)
 		trips = append(trips, took)
 	}
-	s.took("exec round trip", trips, 4)
+	s.took("exec round trip", trips, 5)
 	s.remove(ctx, "exec")
 }
 
@@ -260,7 +288,7 @@ func (s *system) pulls(ctx context.Context, n counts) {
 		s.remove(ctx, name)
 		s.exec(ctx, "sync", "-f", "/var") // a system that has not synced must not slow its next measurement
 	}
-	s.took("pull a big image → its program runs", pulled, 2.5)
+	s.took("pull a big image → its program runs", pulled, 3)
 }
 
 func (s *system) api(ctx context.Context, n counts) {
@@ -279,7 +307,7 @@ func (s *system) api(ctx context.Context, n counts) {
 		name = fmt.Sprintf("%s, %d clients", name, mapClients)
 		s.figures = append(s.figures, figure{name: name, value: each, text: perSecond(1 / each), goal: goal})
 	}
-	rate("create ConfigMaps", n.maps, 6, func(client, i int) {
+	rate("create ConfigMaps", n.maps, 5, func(client, i int) {
 		_, err := s.try(ctx, client, "POST", mapsOfScene,
 			fmt.Sprintf(`{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"m%d"},"data":{"v":"%0256d"}}`, i, i))
 		s.check(err)

@@ -36,6 +36,7 @@ type system struct {
 	bed           *testbed.Testbed
 	host, address string
 	images        string // the repository
+	kubectl       string // the program
 	start         func(context.Context)
 	fail          func(error)
 	figures       []figure
@@ -43,6 +44,9 @@ type system struct {
 	// These belong to one boot.
 	background sync.WaitGroup
 	stop       context.CancelFunc
+	booted     time.Time
+	kubeconfig string // the administrator's, on the host
+	config     *rest.Config
 	tls        *tls.Config
 	clients    [systemConnections]*http.Transport
 
@@ -75,10 +79,14 @@ func (s *system) boot(ctx context.Context) (context.Context, time.Time) {
 			}
 		})
 	}
-	began := time.Now()
+	s.booted = time.Now()
 	s.start(ctx)
-	return ctx, began
+	return ctx, s.booted
 }
+
+// readySinceBoot returns the event for await at which the pod of an app is ready, and its container has started in this boot.
+// After a power cut, the API still has the former status for a while.
+func (s *system) readySinceBoot() string { return fmt.Sprint("ReadySince", s.booted.UnixNano()) }
 
 // powerOff ends a boot.
 func (s *system) powerOff(ctx context.Context) {
@@ -140,13 +148,13 @@ func (s *system) startWherry(ctx context.Context, bin string) {
 
 // connect prepares the clients from a kubeconfig of the host.
 func (s *system) connect(kubeconfig string) {
+	s.kubeconfig = kubeconfig
 	text, err := s.bed.ReadFile(s.host, kubeconfig)
-	var config *rest.Config
 	if err == nil {
-		config, err = clientcmd.RESTConfigFromKubeConfig(text)
+		s.config, err = clientcmd.RESTConfigFromKubeConfig(text)
 	}
 	if err == nil {
-		s.tls, err = rest.TLSConfigFor(config)
+		s.tls, err = rest.TLSConfigFor(s.config)
 	}
 	s.check(err)
 	for i := range s.clients {
@@ -211,11 +219,19 @@ func (s *system) retry(ctx context.Context, f func() error) {
 
 // watched has the fields of pods, Jobs and Deployments that show their progress.
 type watched struct {
-	Metadata struct{ Name string }
-	Spec     struct{ Replicas int }
-	Status   struct {
+	Metadata struct {
+		Name   string
+		Labels struct{ App string }
+	}
+	Spec   struct{ Replicas int }
+	Status struct {
 		Phase      string
 		Conditions []struct{ Type, Status string }
+
+		ContainerStatuses []struct {
+			Ready bool
+			State struct{ Running struct{ StartedAt time.Time } }
+		}
 
 		ObservedGeneration, Replicas, UpdatedReplicas, AvailableReplicas int
 	}
@@ -249,6 +265,11 @@ func (s *system) watch(ctx context.Context, path string) {
 			for _, c := range st.Conditions {
 				if c.Status == "True" {
 					s.see(c.Type + name)
+				}
+			}
+			for _, c := range st.ContainerStatuses {
+				if c.Ready && !c.State.Running.StartedAt.Before(s.booted.Truncate(time.Second)) {
+					s.see(s.readySinceBoot() + " " + e.Object.Metadata.Labels.App)
 				}
 			}
 			if want > 0 && st.Replicas == want && st.UpdatedReplicas == want && st.AvailableReplicas == want {
@@ -288,6 +309,13 @@ func (s *system) await(ctx context.Context, event string, names ...string) (last
 		}
 	}
 	return last
+}
+
+// processorShare waits for length, and returns the share of a processor that the host has used meanwhile.
+func (s *system) processorShare(ctx context.Context, length time.Duration) float64 {
+	before := s.cpuTime()
+	s.check(pause(ctx, length))
+	return (s.cpuTime() - before).Seconds() / length.Seconds()
 }
 
 // cpuTime returns the processor time of everything on the host.

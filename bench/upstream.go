@@ -21,7 +21,7 @@ import (
 )
 
 // upstreamPrograms lists what the directory of -kubernetes must contain. The last three are CNI plug-ins.
-const upstreamPrograms = "kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy etcd " +
+const upstreamPrograms = "kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy kubectl etcd " +
 	"containerd containerd-shim-runc-v2 runc bridge host-local loopback"
 
 // benchConfig is the directory of the comparison's certificates and configuration, on both hosts.

@@ -1,0 +1,105 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+)
+
+const (
+	// enduranceLimit is the memory of the whole host: the daemons, the shims, the pods, their page cache and their kernel memory.
+	enduranceLimit = 512 << 20
+	// enduranceSamples is how often the memory is measured.
+	enduranceSamples = 12
+	// gatewayGrowthGoal is how much the Gateway API's definitions may add to controld's anonymous memory.
+	gatewayGrowthGoal = 8 << 20
+)
+
+// endurance runs Wherry alone with the lived-in scene, within a memory limit.
+func (b *bench) endurance(ctx context.Context) error {
+	n := b.counts()
+	images, err := b.newRegistry(ctx, "lib", 0)
+	if err != nil {
+		return err
+	}
+	t := &table{
+		title: "Lived in, within " + mebi(enduranceLimit),
+		about: fmt.Sprintf("One host has %v. The limit includes the pods, the page cache and the kernel's memory. The columns of the "+
+			"daemons have their anonymous memory, and processor time is that of the whole host.", n.household),
+		head: []string{"after", "PSS of Wherry", "controld", "noded", "processor time"},
+	}
+	err = b.withSystems(ctx, images, func(ctx context.Context, s, _ *system) {
+		on, _ := s.boot(ctx)
+		defer s.powerOff(ctx)
+		s.limitMemory(on, enduranceLimit)
+		s.firstPod(on, "first", "serve0")
+		s.check(pause(on, n.rest))
+		before := s.anonymous(on, "controld")
+		s.installGatewayAPI(on)
+		s.check(pause(on, 2*n.rest))
+		growth := s.anonymous(on, "controld") - before
+		t.note("The Gateway API's definitions added %s to the %s of controld, %s.",
+			mebi(growth), mebi(before), goal(growth <= gatewayGrowthGoal, "≤ "+mebi(gatewayGrowthGoal)))
+		s.moveIn(on, n.household)
+		s.sampleMemory(on, b.length, t)
+		s.checkNoRestarts(on)
+		if b.profiles != "" {
+			s.saveProfiles(on, b.profiles)
+		}
+	})
+	b.out.show(t)
+	return err
+}
+
+// sampleMemory adds rows to t at even intervals.
+func (s *system) sampleMemory(ctx context.Context, length time.Duration, t *table) {
+	interval := length / enduranceSamples
+	for i := 1; i <= enduranceSamples && ctx.Err() == nil; i++ {
+		share := s.processorShare(ctx, interval)
+		t.add((time.Duration(i) * interval).String(), mebi(s.memory(ctx)), mebi(s.anonymous(ctx, "controld")),
+			mebi(s.anonymous(ctx, "noded")), percent(share))
+	}
+}
+
+// limitMemory limits the host's cgroup until the boot ends.
+func (s *system) limitMemory(ctx context.Context, bytes int) {
+	file := "memory/memory.limit_in_bytes"
+	if cgroups() == "v2" {
+		file = "memory.max"
+	}
+	s.exec(ctx, "sh", "-c", fmt.Sprintf("echo %d >/sys/fs/cgroup/%s", bytes, file))
+}
+
+// anonymous returns the anonymous memory of a daemon in bytes.
+func (s *system) anonymous(ctx context.Context, daemon string) int64 {
+	var kib int64
+	_, err := fmt.Sscanf(s.exec(ctx, "sh", "-ec", "grep ^RssAnon: /proc/$(pidof "+daemon+")/status"), "RssAnon: %d", &kib)
+	s.check(err)
+	return kib << 10
+}
+
+// checkNoRestarts fails if a container has been restarted, as after a failed probe or the kernel's OOM kill.
+func (s *system) checkNoRestarts(ctx context.Context) {
+	counts := s.exec(ctx, "wherry", "--kubeconfig", s.kubeconfig, "get", "pods", "-o", "jsonpath={..restartCount}")
+	if strings.Trim(counts, "0 \n") != "" {
+		s.fail(fmt.Errorf("containers have been restarted: %s", counts))
+	}
+}
+
+// saveProfiles writes Go's profiles of both daemons, and the memory of each process, into dir.
+func (s *system) saveProfiles(ctx context.Context, dir string) {
+	save := func(name, content string) { s.check(os.WriteFile(filepath.Join(dir, name), []byte(content), 0o644)) }
+	s.check(os.MkdirAll(dir, 0o755))
+	save("processes.txt", s.exec(ctx, "sh", "-c", `for p in /proc/[0-9]*; do echo $(cat $p/comm; grep ^Pss_[AF] $p/smaps_rollup); done`))
+	daemons := []string{"controld", "noded"}
+	parallel(len(daemons), len(daemons), func(_, i int) {
+		for _, profile := range []string{"heap?gc=1", "goroutine", "profile?seconds=20"} {
+			name, _, _ := strings.Cut(profile, "?")
+			save(daemons[i]+"."+name, s.exec(ctx, "curl", "-fsS", "--unix-socket", "/run/wherry/"+daemons[i]+"-debug.sock",
+				"http://localhost/debug/pprof/"+profile))
+		}
+	})
+}

@@ -1,0 +1,171 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/cli/definitions"
+)
+
+const definitionsPath = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"
+
+// household sizes the lived-in scene.
+type household struct {
+	kinds             int // generated definitions, besides those of the Gateway API
+	apps              int // each is a Deployment with one pod, a Service and a ConfigMap
+	secrets, releases int // the first Secrets are as large as helm's releases
+	idle              time.Duration
+}
+
+func (h household) String() string {
+	return fmt.Sprintf("the Gateway API's definitions and %d more with CEL rules, %d operators that watch and renew a Lease every %v, "+
+		"%d pods with HTTP and exec probes, %[4]d Services, and %d Secrets of which %d are helm's releases",
+		h.kinds, operators, renewEvery, h.apps, h.secrets, h.releases)
+}
+
+// measureLivedIn takes the figures of a cluster that is in use. The idle figures come before the first reboot, so they include
+// what the installation has left behind.
+func (s *system) measureLivedIn(ctx context.Context, n counts) {
+	on, _ := s.boot(ctx)
+	s.firstPod(on, "first", "serve0")
+	s.installGatewayAPI(on)
+	s.moveIn(on, n.household)
+	s.check(pause(on, 2*n.rest))
+	s.idleLivedIn(on, n.idle)
+	s.coldGet(on, n)
+	var boots samples
+	for range n.rounds {
+		s.check(pause(on, time.Second)) // the start times of containers are whole seconds
+		s.exec(on, "sync", "-f", "/var")
+		s.powerOff(ctx)
+		var began time.Time
+		on, began = s.boot(ctx)
+		s.retry(on, func() error { _, err := s.try(on, 0, "GET", "/readyz", ""); return err })
+		s.watch(on, defaultPods)
+		s.runOperators(on, n.kinds)
+		boots = append(boots, s.await(on, s.readySinceBoot(), podNames("app", n.apps)...).Sub(began))
+	}
+	s.took(fmt.Sprintf("lived-in: power on → %d pods Ready", n.apps), boots, 5)
+	s.powerOff(ctx)
+}
+
+// post creates an object.
+func (s *system) post(ctx context.Context, path string, o any) {
+	body, err := json.Marshal(o)
+	s.check(err)
+	s.do(ctx, "POST", path, string(body))
+}
+
+func (s *system) installGatewayAPI(ctx context.Context) {
+	all, err := definitions.Standard()
+	s.check(err)
+	for _, definition := range all {
+		s.post(ctx, definitionsPath, definition)
+	}
+	s.retry(ctx, func() error {
+		_, err := s.try(ctx, 0, "GET", "/apis/gateway.networking.k8s.io/v1/httproutes", "")
+		return err
+	})
+}
+
+// moveIn creates the rest of the scene, and returns when its operators run and its pods are ready. The pods must be watched.
+func (s *system) moveIn(ctx context.Context, h household) {
+	for i := range operators {
+		s.installOperator(ctx, i)
+	}
+	for k := range customKind(h.kinds) {
+		s.post(ctx, definitionsPath, k.definition())
+	}
+	for k := range customKind(h.kinds) {
+		s.retry(ctx, func() error { _, err := s.try(ctx, 0, "GET", k.path(), ""); return err })
+		if k%3 == 0 { // most kinds of a real cluster have no objects
+			s.post(ctx, k.path(), k.example("first"))
+			s.post(ctx, k.path(), k.example("second"))
+		}
+	}
+	s.runOperators(ctx, h.kinds)
+	for i := range h.secrets {
+		size := 500 + i*97%5000
+		if i < h.releases {
+			size = 20_000 + i*97_000%400_000
+		}
+		s.createSecret(ctx, fmt.Sprint("app", i), size)
+	}
+	apps := podNames("app", h.apps)
+	for i, name := range apps {
+		s.installApp(ctx, name, i%4 == 0)
+	}
+	s.await(ctx, s.readySinceBoot(), apps...)
+}
+
+// createSecret creates a Secret with size bytes of base64, which is how helm stores a compressed release.
+func (s *system) createSecret(ctx context.Context, name string, size int) {
+	random := make([]byte, size*3/4)
+	rand.Read(random)
+	s.post(ctx, "/api/v1/namespaces/default/secrets", object{
+		"apiVersion": "v1", "kind": "Secret", "metadata": object{"name": name},
+		"stringData": object{"content": base64.StdEncoding.EncodeToString(random)},
+	})
+}
+
+// installApp creates an app whose pod has a readiness probe and a liveness probe, at the default period of 10 s. exec chooses the
+// type of the liveness probe.
+func (s *system) installApp(ctx context.Context, name string, exec bool) {
+	meta := object{"name": name}
+	labels := object{"app": name}
+	readiness := object{"httpGet": object{"port": 80}}
+	liveness := readiness
+	if exec {
+		liveness = object{"exec": object{"command": []string{"/serve", "echo", "alive"}}, "timeoutSeconds": 5}
+	}
+	s.post(ctx, "/api/v1/namespaces/default/configmaps", object{
+		"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, "data": object{"config": strings.Repeat("setting: value\n", 100)},
+	})
+	s.post(ctx, "/api/v1/namespaces/default/services", object{
+		"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": object{"selector": labels, "ports": []object{{"port": 80}}},
+	})
+	pod := object{
+		"containers": []object{{
+			"name": "c", "image": s.images + ":serve0", "env": []object{{"name": "NODE", "value": s.address}},
+			"readinessProbe": readiness, "livenessProbe": liveness, "volumeMounts": []object{{"name": "config", "mountPath": "/config"}},
+		}},
+		"volumes": []object{{"name": "config", "configMap": meta}},
+	}
+	s.post(ctx, "/apis/apps/v1/namespaces/default/deployments", object{
+		"apiVersion": "apps/v1", "kind": "Deployment", "metadata": meta,
+		"spec": object{"selector": object{"matchLabels": labels}, "template": object{"metadata": object{"labels": labels}, "spec": pod}},
+	})
+}
+
+func (s *system) idleLivedIn(ctx context.Context, length time.Duration) {
+	written := s.bytesWritten(ctx)
+	s.idleProcessor(ctx, "lived-in: idle processor time", length, 8)
+	written = s.bytesWritten(ctx) - written
+	s.sized(fmt.Sprintf("lived-in: written in %.3g idle minutes", length.Minutes()), written, 3)
+	s.sized("lived-in: memory", s.memory(ctx), 8)
+}
+
+// bytesWritten syncs the host's disk, and returns how much the block device has received, including the journal.
+func (s *system) bytesWritten(ctx context.Context) int64 {
+	out := s.exec(ctx, "sh", "-ec", `sync -f /var; awk '{ print $7 }' /sys/dev/block/$(mountpoint -d /var)/stat`)
+	var sectors int64
+	_, err := fmt.Sscan(out, &sectors)
+	s.check(err)
+	return sectors * 512
+}
+
+// coldGet runs a kubectl that has to discover the API first.
+func (s *system) coldGet(ctx context.Context, n counts) {
+	var gets samples
+	for i := range 5 * n.rounds {
+		began := time.Now()
+		s.exec(ctx, s.kubectl, "--kubeconfig", s.kubeconfig, "--cache-dir", fmt.Sprint("/run/kubectl", i), "get", "pods")
+		gets = append(gets, time.Since(began))
+	}
+	s.took("lived-in: kubectl get with a cold cache", gets, 3)
+}
