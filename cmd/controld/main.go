@@ -60,7 +60,7 @@ func command() *cobra.Command {
 	root.CompletionOptions.DisableDefaultCmd = true
 	withConfig(root, func(ctx context.Context, cfg config, _ []string) error {
 		if os.Getenv("GOGC") == "" {
-			go daemon.TuneHeap(ctx, daemon.HeapConfig{Percent: 50, Headroom: 48 << 20, Every: 5 * time.Second, Rest: 8 << 20})
+			go daemon.TuneHeap(ctx, daemon.HeapConfig{Percent: 50, Headroom: 24 << 20, Every: 5 * time.Second, Rest: 8 << 20})
 		}
 		return run(ctx, cfg)
 	})

@@ -66,7 +66,7 @@ func (c *Codec) Decode(r *Record) (Object, error) {
 		// is shared.
 		_ = obj.Size()
 		// The estimate includes the cache's entry. The record itself belongs to the store.
-		if size := k.size + 512 + 5*r.Len(); size <= c.limit {
+		if size := k.size + 512 + 5*r.Len(); size <= c.limit && !k.Uncached {
 			c.decoded.Add(key, decoded{r, obj}, size)
 		}
 	}

@@ -83,6 +83,13 @@ func TestCodecShares(t *testing.T) {
 			t.Errorf("%s: shared is %v, want %v", tt.name, a == b, tt.want)
 		}
 	}
+	uncached := pods()
+	uncached.Uncached = true
+	codec := api.NewCodec(api.NewKinds(uncached), 1<<20)
+	first, err := codec.Decode(podRec)
+	if second, _ := codec.Decode(podRec); err != nil || first == second {
+		t.Errorf("an object of an uncached kind is shared, or %v", err)
+	}
 	if _, err := api.NewCodec(api.NewKinds(), 1<<20).Decode(podRec); err == nil {
 		t.Error("a kind that is not served was decoded")
 	}

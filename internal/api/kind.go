@@ -112,6 +112,9 @@ type Kind struct {
 	// NeedsRevision means that an update of the object or its status must specify a
 	// resourceVersion.
 	NeedsRevision bool
+	// Uncached means that a Codec decodes the objects for each read, because they are rarely read and need much more
+	// memory than their messages suggest.
+	Uncached bool
 	// CreateOnUpdate means that an update creates the object if it does not exist.
 	CreateOnUpdate bool
 	// Deprecated is a warning sent with every response about this kind.

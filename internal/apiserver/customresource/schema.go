@@ -67,7 +67,7 @@ func newChecks(props *apiextensions.JSONSchemaProps, s *structuralschema.Structu
 const (
 	// schemaBytes bounds the estimated memory of all schemas in the cache, and schemaFactor is how much
 	// more memory a schema needs than its encoding in the definition. A compiled rule needs ruleBytes in addition.
-	schemaBytes  = 48 << 20
+	schemaBytes  = 32 << 20
 	schemaFactor = 12
 	ruleBytes    = 72 << 10
 	// maxRules bounds the rules of a definition. Compiling a rule takes about a millisecond.

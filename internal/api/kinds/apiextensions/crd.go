@@ -28,6 +28,7 @@ func CustomResourceDefinition() *api.Kind {
 		Default:       api.On(defaultDefinition),
 		OnDelete:      api.On(terminate),
 		NeedsRevision: true,
+		Uncached:      true,
 		Columns: append([]metav1.TableColumnDefinition{
 			api.NameColumn(),
 			api.TextColumn("Scope", "Whether the objects belong to namespaces or to the cluster."),
