@@ -268,6 +268,47 @@ func TestCompact(t *testing.T) {
 	}
 }
 
+// TestQuietResourceOutlivesCompaction resumes watches from a revision that is gone. A client without bookmarks knows only the
+// revision of its last event, and Kubernetes' watch cache lets it continue from there.
+func TestQuietResourceOutlivesCompaction(t *testing.T) {
+	m := NewMem(nil, Limits{})
+	lease := &api.Record{Key: api.Key{Resource: "leases", Name: "operator"}, Bytes: []byte("renewed")}
+	renew := Command{Changes: []Change{{Op: Put, Key: lease.Key, Record: lease}}}
+	for _, c := range []Command{putPod(1), putPod(2), renew, renew, putPod(3)} {
+		if _, err := m.Apply(c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	m.Compact(4)
+	restored := NewMem(nil, Limits{})
+	if err := restored.Restore(bytes.NewReader(image(t, m))); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		name   string
+		mem    *Mem
+		filter Filter
+		from   uint64
+	}{
+		{"before a dropped pod", m, Filter{Resource: "pods"}, 1},
+		{"before a dropped Lease", m, Filter{Resource: "leases"}, 3},
+		{"all resources", m, Filter{}, 2},
+		{"several resources", m, AnyOf("pods", "leases"), 2},
+		{"a restored ring does not know what was dropped", restored, Filter{Resource: "pods"}, 1},
+	} {
+		if _, err := c.mem.Watch(c.filter, c.from); !errors.Is(err, apierr.ErrExpired) {
+			t.Errorf("%s: %v, want Expired", c.name, err)
+		}
+	}
+	w, err := m.Watch(Filter{Resource: "pods"}, 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if events, _, err := w.Next(t.Context()); err != nil || len(events) != 1 || events[0].Revision != 5 {
+		t.Errorf("events %v, %v, want the pod of revision 5", events, err)
+	}
+}
+
 func TestRestoreWakesWatches(t *testing.T) {
 	ahead := NewMem(nil, Limits{})
 	replay(t, ahead, randomLog(t, 1, 50))

@@ -13,6 +13,10 @@ type ring struct {
 	bytes  int
 	// floor is the revision after which the ring is complete.
 	floor uint64
+	// start is the floor at which the ring was filled. dropped has the revision of each resource's newest event that has
+	// been dropped since.
+	start   uint64
+	dropped map[string]uint64
 	// epoch increases when the ring is refilled and the numbers refer to other events.
 	epoch uint64
 }
@@ -53,6 +57,10 @@ func (r *ring) compact(revision uint64) {
 func (r *ring) dropOldest() {
 	old := r.at(r.first)
 	r.floor = old.Revision
+	if r.dropped == nil {
+		r.dropped = map[string]uint64{}
+	}
+	r.dropped[old.Key().Resource] = old.Revision
 	r.bytes -= costOf(*old)
 	*old = Event{}
 	r.first++
@@ -72,9 +80,19 @@ func (r *ring) reset(floor uint64) {
 	r.events = nil
 	r.bytes = 0
 	r.floor = floor
+	r.start = floor
+	r.dropped = nil
 	r.first = 0
 	r.next = 0
 	r.epoch++
+}
+
+// floorOf returns the revision after which the ring has all events of a resource, or of all resources if resource is empty.
+func (r *ring) floorOf(resource string) uint64 {
+	if resource == "" {
+		return r.floor
+	}
+	return max(r.start, r.dropped[resource])
 }
 
 // after returns the number of the first event after a revision.

@@ -38,8 +38,8 @@ const (
 func (m *Mem) Watch(f Filter, from uint64) (*Watch, error) {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
-	if from < m.ring.floor {
-		return nil, tooOld(from, m.ring.floor)
+	if floor := m.ring.floorOf(f.Resource); from < floor {
+		return nil, tooOld(from, floor)
 	}
 	if from > m.live.revision {
 		return nil, tooNew(from, m.live.revision)
