@@ -23,7 +23,7 @@ func (m *Meter) Deleted(ctx context.Context, cgroup, dir string, inRoot bool) (D
 	if !idle {
 		return Disk{Incomplete: true}, nil
 	}
-	limited, cancel := context.WithTimeout(ctx, walkTimeout)
+	limited, cancel := context.WithTimeout(ctx, cmp.Or(m.scanTimeout, walkTimeout))
 	defer cancel()
 	type result struct {
 		found Disk

@@ -1,7 +1,6 @@
 package stats
 
 import (
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -24,28 +23,29 @@ func TestBlockedScanDoesNotBlockItsCaller(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &Meter{memory: &shim.Hierarchy{Mount: cgroups}}
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	returned := make(chan error, 1)
+	m := &Meter{memory: &shim.Hierarchy{Mount: cgroups}, scanTimeout: time.Millisecond}
+	returned := make(chan Disk, 1)
 	go func() {
-		_, err := m.Deleted(ctx, "blocked", cgroups, false)
-		returned <- err
+		got, err := m.Deleted(t.Context(), "blocked", cgroups, false)
+		if err != nil {
+			t.Error(err)
+		}
+		returned <- got
 	}()
 	writer, err := os.OpenFile(pipe, os.O_WRONLY, 0) // returns when the scan has opened the pipe
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer writer.Close()
-	cancel()
 	select {
-	case err := <-returned:
-		if !errors.Is(err, context.Canceled) {
-			t.Errorf("the blocked scan returned %v, want %v", err, context.Canceled)
+	case got := <-returned:
+		if !got.Incomplete {
+			t.Errorf("the blocked scan returned %+v, want an incomplete result", got)
 		}
-	case <-time.After(2 * time.Minute):
-		t.Fatal("Deleted outlasts its context")
+	case <-time.After(time.Minute):
+		t.Fatal("Deleted outlasts its time limit")
 	}
+	m.scanTimeout = 0
 	if got, err := m.Deleted(t.Context(), "blocked", cgroups, false); err != nil || !got.Incomplete {
 		t.Errorf("beside the blocked scan: %+v, %v; want an incomplete result", got, err)
 	}

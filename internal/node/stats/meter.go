@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/keyed"
@@ -16,7 +17,8 @@ import (
 // Meter reads how near cgroups are to their limits. If a cgroup or its controller does not exist, the error is fs.ErrNotExist.
 type Meter struct {
 	memory, pids *shim.Hierarchy
-	scanning     keyed.Locks // by cgroup, while Deleted reads the cgroup's processes
+	scanning     keyed.Locks   // by cgroup, while Deleted reads the cgroup's processes
+	scanTimeout  time.Duration // of Deleted; 0 means walkTimeout
 }
 
 // OpenMeter returns a Meter for the machine's hierarchies.
