@@ -35,6 +35,8 @@ type Fields struct {
 	// managers and dynamic are filled on demand. dynamic holds the structure of kinds without a Go type.
 	managers *cache.Cache[managerKey, *managedfields.FieldManager]
 	dynamic  *cache.Cache[*api.Kind, managedfields.TypeConverter]
+	// building is held while an entry of dynamic is built, which takes much memory. Concurrent writes of a kind share the result.
+	building sync.Mutex
 }
 
 // maxManagers limits the entries of each cache in Fields.
@@ -254,6 +256,11 @@ func (f *Fields) Types(k *api.Kind) (managedfields.TypeConverter, error) {
 	if k.Schema == nil {
 		return builtIn, nil
 	}
+	if t, ok := f.dynamic.Get(k); ok {
+		return t, nil
+	}
+	f.building.Lock()
+	defer f.building.Unlock()
 	if t, ok := f.dynamic.Get(k); ok {
 		return t, nil
 	}
