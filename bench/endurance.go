@@ -2,11 +2,14 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -23,6 +26,9 @@ func (b *bench) endurance(ctx context.Context) error {
 	n := b.counts()
 	images, err := b.newRegistry(ctx, "lib", 0)
 	if err != nil {
+		return err
+	}
+	if err := dropCachedPrograms(b.bin); err != nil {
 		return err
 	}
 	t := &table{
@@ -45,7 +51,7 @@ func (b *bench) endurance(ctx context.Context) error {
 			mebi(growth), mebi(before), goal(growth <= gatewayGrowthGoal, "≤ "+mebi(gatewayGrowthGoal)))
 		s.moveIn(on, n.household)
 		s.sampleMemory(on, b.length, t)
-		s.checkNoRestarts(on)
+		s.checkApps(on, n.apps)
 		if b.profiles != "" {
 			s.saveProfiles(on, b.profiles)
 		}
@@ -81,12 +87,29 @@ func (s *system) anonymous(ctx context.Context, daemon string) int64 {
 	return kib << 10
 }
 
-// checkNoRestarts fails if a container has been restarted, as after a failed probe or the kernel's OOM kill.
-func (s *system) checkNoRestarts(ctx context.Context) {
-	counts := s.exec(ctx, "wherry", "--kubeconfig", s.kubeconfig, "get", "pods", "-o", "jsonpath={..restartCount}")
-	if strings.Trim(counts, "0 \n") != "" {
-		s.fail(fmt.Errorf("containers have been restarted: %s", counts))
+// checkApps fails unless all pods are ready and have never been restarted, as after a failed probe or an OOM kill. An evicted
+// pod would be listed beside its replacement.
+func (s *system) checkApps(ctx context.Context, apps int) {
+	got := s.exec(ctx, "wherry", "--kubeconfig", s.kubeconfig, "get", "pods", "-o",
+		"jsonpath={range .items[*]}{.status.containerStatuses[*].ready}/{.status.containerStatuses[*].restartCount},{end}")
+	if got != strings.Repeat("true/0,", apps) {
+		s.fail(fmt.Errorf("the pods have these ready/restarts, want %d times true/0: %s", apps, got))
 	}
+}
+
+// dropCachedPrograms removes the programs from the page cache. A page is charged to the cgroup that reads it first, so pages
+// that the build has left would not count against the host's limit.
+func dropCachedPrograms(dir string) error {
+	for _, name := range []string{"controld", "noded", "podshim", "podrun"} {
+		f, err := os.Open(filepath.Join(dir, name))
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close()); err != nil {
+			return fmt.Errorf("drop %s from the page cache: %w", name, err)
+		}
+	}
+	return nil
 }
 
 // saveProfiles writes Go's profiles of both daemons, and the memory of each process, into dir.

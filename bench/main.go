@@ -100,6 +100,9 @@ func run(ctx context.Context) (err error) {
 		}
 	}
 	flag.Parse()
+	if b.quick {
+		b.length = 6 * time.Second
+	}
 	chosen, err := choose(only)
 	if err != nil {
 		return err

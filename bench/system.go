@@ -239,7 +239,7 @@ type watched struct {
 
 // watch follows a collection until the boot ends. Each type of event, phase and true condition becomes an event for await.
 func (s *system) watch(ctx context.Context, path string) {
-	body, err := s.open(ctx, 1, "GET", path+"?watch=1&resourceVersion=0&timeoutSeconds=7200", "")
+	body, err := s.open(ctx, 1, "GET", path+"?watch=1&resourceVersion=0&timeoutSeconds=604800", "")
 	s.check(err)
 	if err != nil {
 		return
