@@ -220,7 +220,6 @@ func TestRingIsBoundedInBytes(t *testing.T) {
 	}
 }
 
-// TestRestoreWakesWatches replaces the state while a watch waits.
 func TestCompact(t *testing.T) {
 	m := NewMem(nil, Limits{})
 	apply := func(i int) {
@@ -309,6 +308,7 @@ func TestQuietResourceOutlivesCompaction(t *testing.T) {
 	}
 }
 
+// TestRestoreWakesWatches replaces the state while a watch waits.
 func TestRestoreWakesWatches(t *testing.T) {
 	ahead := NewMem(nil, Limits{})
 	replay(t, ahead, randomLog(t, 1, 50))

@@ -54,8 +54,8 @@ func (s *Snapshot) Persist(w io.Writer) error {
 	return (&Image{state: s, floor: s.Revision()}).Persist(w)
 }
 
-// Persist writes the image in the format that Restore reads. Equal replicas produce equal bytes. It
-// does not block writes to the store.
+// Persist writes the image in the format that Restore reads. Replicas with equal states and
+// rings produce equal bytes. It does not block writes to the store.
 func (i *Image) Persist(w io.Writer) error {
 	out := &summing{Writer: bufio.NewWriterSize(w, 256<<10)}
 	head := append([]byte(snapshotMagic), snapshotFormat)

@@ -15,7 +15,6 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/wherry-project/wherry/internal/base/cache"
-
 	"github.com/wherry-project/wherry/internal/base/certparse"
 )
 

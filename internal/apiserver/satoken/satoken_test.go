@@ -64,8 +64,8 @@ func TestTokens(t *testing.T) {
 	}
 }
 
-// TestVerifiedTokenIsCheckedAgain checks that only the signature is cached, and only for one set of keys.
-func TestVerifiedTokenIsCheckedAgain(t *testing.T) {
+// TestOnlySignatureIsCached uses a token that has been verified before.
+func TestOnlySignatureIsCached(t *testing.T) {
 	now := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	first := keys(t, now)
 	token := sign(t, first, request(now))
