@@ -42,13 +42,7 @@ func (b *bench) endurance(ctx context.Context) error {
 		defer s.powerOff(ctx)
 		s.limitMemory(on, enduranceLimit)
 		s.firstPod(on, "first", "serve0")
-		s.check(pause(on, n.rest))
-		before := s.anonymous(on, "controld")
-		s.installGatewayAPI(on)
-		s.check(pause(on, 2*n.rest))
-		growth := s.anonymous(on, "controld") - before
-		t.note("The Gateway API's definitions added %s to the %s of controld, %s.",
-			mebi(growth), mebi(before), goal(growth <= gatewayGrowthGoal, "≤ "+mebi(gatewayGrowthGoal)))
+		t.note("%s", s.gatewayGrowth(on, n.rest))
 		s.moveIn(on, n.household)
 		s.sampleMemory(on, b.length, t)
 		s.checkApps(on, n.apps)
@@ -58,6 +52,20 @@ func (b *bench) endurance(ctx context.Context) error {
 	})
 	b.out.show(t)
 	return err
+}
+
+// gatewayGrowth installs the Gateway API's definitions, and describes what they add to controld's memory: soon, and when the caches
+// and the store's history have expired.
+func (s *system) gatewayGrowth(ctx context.Context, rest time.Duration) string {
+	s.check(pause(ctx, rest))
+	before := s.anonymous(ctx, "controld")
+	s.installGatewayAPI(ctx)
+	s.check(pause(ctx, 2*rest))
+	soon := s.anonymous(ctx, "controld") - before
+	s.check(pause(ctx, 18*rest))
+	later := s.anonymous(ctx, "controld") - before
+	return fmt.Sprintf("The Gateway API's definitions added %s to the %s of controld after %v, and %s after %v, %s.",
+		mebi(soon), mebi(before), 2*rest, mebi(later), 20*rest, goal(later <= gatewayGrowthGoal, "≤ "+mebi(gatewayGrowthGoal)))
 }
 
 // sampleMemory adds rows to t at even intervals.
