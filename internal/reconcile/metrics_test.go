@@ -13,7 +13,7 @@ import (
 func TestQueueMetrics(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		r := prometheus.NewRegistry()
-		q := newQueue(NewMetrics(r).of("test"))
+		q := newQueue(0, NewMetrics(r).of("test"))
 		q.addAll([]Key{{Name: "a"}, {Name: "b"}, {Name: "a"}})
 		time.Sleep(3 * time.Second)
 		key, _ := q.take()

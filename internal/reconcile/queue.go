@@ -13,10 +13,14 @@ const (
 )
 
 // queue gives each key to one worker at a time. A key is queued only once, so the size is limited
-// by the number of distinct keys.
+// by the number of distinct keys. Workers run only while there are keys: most controllers are idle, and a
+// waiting worker would keep its stack.
 type queue struct {
+	// startWorker starts a goroutine that calls take until take reports false.
+	startWorker func()
+
 	mu     sync.Mutex
-	ready  *sync.Cond
+	spare  int // how many more workers may be started
 	order  []Key
 	queued map[Key]time.Time // since when
 	busy   map[Key]bool
@@ -29,13 +33,11 @@ type queue struct {
 	metrics queueMetrics
 }
 
-func newQueue(m queueMetrics) *queue {
-	q := &queue{
-		metrics: m, queued: map[Key]time.Time{}, busy: map[Key]bool{}, dirty: map[Key]bool{},
+func newQueue(workers int, m queueMetrics) *queue {
+	return &queue{
+		spare: workers, metrics: m, queued: map[Key]time.Time{}, busy: map[Key]bool{}, dirty: map[Key]bool{},
 		fails: map[Key]int{}, timers: map[Key]*time.Timer{}, due: map[Key]time.Time{},
 	}
-	q.ready = sync.NewCond(&q.mu)
-	return q
 }
 
 func (q *queue) addAll(keys []Key) {
@@ -57,18 +59,19 @@ func (q *queue) addLocked(k Key) {
 		q.metrics.adds.Inc()
 		q.metrics.depth.Inc()
 		q.order = append(q.order, k)
-		q.ready.Signal()
+		if q.spare > 0 {
+			q.spare--
+			q.startWorker()
+		}
 	}
 }
 
-// take waits for a key. It returns false once the queue is closed.
+// take returns the next key. It reports false if the queue is empty or closed; the worker must then end.
 func (q *queue) take() (Key, bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for len(q.order) == 0 && !q.closed {
-		q.ready.Wait()
-	}
-	if q.closed {
+	if len(q.order) == 0 || q.closed {
+		q.spare++
 		return Key{}, false
 	}
 	k := q.order[0]
@@ -136,6 +139,7 @@ func (q *queue) forget(k Key) {
 	delete(q.fails, k)
 }
 
+// close stops the timers. No worker is started afterwards.
 func (q *queue) close() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -144,5 +148,4 @@ func (q *queue) close() {
 	for _, t := range q.timers {
 		t.Stop()
 	}
-	q.ready.Broadcast()
 }

@@ -12,6 +12,7 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
+	"sync"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -87,26 +88,20 @@ type Source interface {
 
 // Run runs the controller until ctx ends, and then returns nil.
 func (c Controller) Run(ctx context.Context, src Source, log *slog.Logger) error {
-	q := newQueue(c.Metrics.of(c.Name))
-	if c.Trigger != nil {
-		c.Trigger.attach(q)
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	workers := max(c.Workers, 1)
-	done := make(chan struct{}, workers)
-	for range workers {
-		go func() {
-			c.work(ctx, src, q, log)
-			done <- struct{}{}
-		}()
+	var workers sync.WaitGroup
+	q := newQueue(max(c.Workers, 1), c.Metrics.of(c.Name))
+	q.startWorker = func() {
+		workers.Go(func() { c.work(ctx, src, q, log) })
+	}
+	if c.Trigger != nil {
+		c.Trigger.attach(q)
 	}
 	err := c.feed(ctx, src, q, log)
 	cancel()
 	q.close()
-	for range workers {
-		<-done
-	}
+	workers.Wait()
 	return err
 }
 
@@ -210,7 +205,7 @@ func (in Input) keys(e store.Event, s *store.Snapshot) []Key {
 	return in.Keys(e, s)
 }
 
-// work reconciles keys until the queue is closed.
+// work reconciles keys until the queue is empty or closed.
 func (c Controller) work(ctx context.Context, src Source, q *queue, log *slog.Logger) {
 	for {
 		key, ok := q.take()

@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -113,6 +115,40 @@ func TestOneKeyIsNeverWorkedOnTwiceAtOnce(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("not every key was looked at")
 	}
+}
+
+// Workers end when the queue is empty. Each later series of keys must get all workers, and no more.
+func TestWorkersAfterAnIdleTime(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		const workers, keys = 3, 10
+		st := newStore()
+		var begun atomic.Int32
+		finish := make(chan struct{})
+		stop := run(t, Controller{Name: "t", Workers: workers, Inputs: []Input{{Resource: "things"}},
+			Reconcile: func(ctx context.Context, _ *store.Snapshot, _ Key) (time.Duration, error) {
+				begun.Add(1)
+				select {
+				case <-finish:
+				case <-ctx.Done():
+				}
+				return 0, nil
+			}}, st)
+		defer stop()
+		for series := range 3 {
+			synctest.Wait()
+			begun.Store(0)
+			for i := range keys {
+				put(t, st, "things", fmt.Sprint(series, "-", i))
+			}
+			synctest.Wait()
+			if got := begun.Load(); got != workers {
+				t.Fatalf("series %d: %d keys are reconciled at once, want %d", series, got, workers)
+			}
+			for range keys {
+				finish <- struct{}{}
+			}
+		}
+	})
 }
 
 func TestFailuresAreRetriedWithBackOff(t *testing.T) {
