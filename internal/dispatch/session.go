@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -44,8 +45,10 @@ type session struct {
 	user   api.User
 	writer APIWriter
 	stream grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]
-	cancel context.CancelFunc
+	cancel context.CancelCauseFunc
 	down   chan *wherryv1.SessionResponse
+	// unsent counts the messages in down and the message that is being sent.
+	unsent atomic.Int32
 	status *reports
 	rules  *rules
 	// ignored holds the unknown fields from a newer node that were already logged. Only the
@@ -61,8 +64,8 @@ type session struct {
 
 // Session implements wherryv1.NodesServer.
 func (s *Server) Session(stream grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]) error {
-	ctx, cancel := context.WithCancel(stream.Context())
-	defer cancel()
+	ctx, cancel := context.WithCancelCause(stream.Context())
+	defer cancel(nil)
 	u, err := s.cfg.Identify(ctx)
 	if err != nil {
 		return err
@@ -71,7 +74,7 @@ func (s *Server) Session(stream grpc.BidiStreamingServer[wherryv1.SessionRequest
 	if !ok {
 		return apierr.Forbidden("nodes", "", fmt.Errorf("sessions are for nodes, and %q is not a node", u.Name))
 	}
-	silent := time.AfterFunc(helloTimeout, cancel)
+	silent := time.AfterFunc(helloTimeout, func() { cancel(nil) })
 	defer silent.Stop()
 	first, err := receive(ctx, stream)
 	if err != nil {
@@ -123,13 +126,14 @@ func receive(
 	}
 }
 
-// run registers the node, welcomes it, and runs the session's three loops until one of them ends.
+// run registers the node, welcomes it, and then reads messages and sends the assignment until the session ends.
 func (se *session) run(ctx context.Context, hello *wherryv1.Hello, silent *time.Timer) error {
 	node, err := se.register(ctx, hello)
 	if err != nil {
 		return err
 	}
 	se.down <- &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_Welcome{Welcome: se.welcome(node)}}
+	se.unsent.Store(1)            // so push starts no sender: the node is welcomed only after the session has been entered
 	se.s.recordHeartbeat(se.node) // first, so that no call takes the new session for a silent one
 	se.s.enter(se)
 	se.rules.begin()
@@ -137,12 +141,10 @@ func (se *session) run(ctx context.Context, hello *wherryv1.Hello, silent *time.
 	se.s.cfg.Log.Info("node connected", "node", se.node)
 	defer se.s.cfg.Log.Info("node disconnected", "node", se.node)
 
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	// Both goroutines may block in the stream. They end with the stream, when the handler returns.
-	go func() { cancel(se.send(ctx)) }()
-	go func() { cancel(guard.Call(se.s.cfg.Log, func() error { return se.readMessages(ctx, silent) })) }()
-	cancel(se.sendAssignment(ctx))
+	go se.send()
+	go func() { se.cancel(guard.Call(se.s.cfg.Log, func() error { return se.readMessages(ctx, silent) })) }()
+	se.cancel(se.sendAssignment(ctx))
 	se.status.wait()
 	if err := context.Cause(ctx); !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) {
 		return err
@@ -225,6 +227,9 @@ func (se *session) push(ctx context.Context, m *wherryv1.SessionResponse) error 
 	defer t.Stop()
 	select {
 	case se.down <- m:
+		if se.unsent.Add(1) == 1 {
+			go se.send()
+		}
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
@@ -233,17 +238,17 @@ func (se *session) push(ctx context.Context, m *wherryv1.SessionResponse) error 
 	}
 }
 
-// send writes the queued messages. It is the stream's only sender.
-func (se *session) send(ctx context.Context) error {
+// send writes messages until the queue is empty, so that an idle session needs no goroutine for sending. Only one send runs
+// at a time. An error ends the session.
+func (se *session) send() {
 	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case m := <-se.down:
-			if err := se.stream.Send(m); err != nil {
-				return err
-			}
-			se.s.sent.Add(1)
+		if err := se.stream.Send(<-se.down); err != nil {
+			se.cancel(err)
+			return
+		}
+		se.s.sent.Add(1)
+		if se.unsent.Add(-1) == 0 {
+			return
 		}
 	}
 }
