@@ -1,9 +1,8 @@
 package store
 
 import (
-	"sync"
-
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/cache"
 	"github.com/wherry-project/wherry/internal/base/seal"
 )
 
@@ -45,24 +44,21 @@ func (c Command) Sealed(s Sealer) (Command, error) {
 	return c, nil
 }
 
-// Limits of the cache of decrypted records. The cache lets all readers of a record share one copy.
 const (
-	openedRecords = 512
-	openedBytes   = 2 << 20
+	// openedBytes limits the cache of decrypted records, which lets all readers of a record share one copy.
+	openedBytes = 2 << 20
+	// openedOverhead is the estimated size of a cached record besides its data.
+	openedOverhead = 512
 )
 
 // opener decrypts records when they are read. A nil opener returns them unchanged.
 type opener struct {
 	sealer Sealer
-
-	mu    sync.Mutex
-	known map[*api.Record]*api.Record
-	order []*api.Record // oldest first
-	bytes int
+	opened *cache.Cache[*api.Record, *api.Record]
 }
 
 func newOpener(s Sealer) *opener {
-	return &opener{sealer: s, known: map[*api.Record]*api.Record{}}
+	return &opener{sealer: s, opened: cache.New[*api.Record, *api.Record](openedBytes)}
 }
 
 // open returns the record as it was before it was sealed. A record that cannot be opened here stays
@@ -71,10 +67,7 @@ func (o *opener) open(r *api.Record) *api.Record {
 	if o == nil || r == nil || !seal.Is(r.Bytes) {
 		return r
 	}
-	o.mu.Lock()
-	plain := o.known[r]
-	o.mu.Unlock()
-	if plain != nil {
+	if plain, ok := o.opened.Get(r); ok {
 		return plain
 	}
 	b, err := o.sealer.Open(r)
@@ -83,25 +76,7 @@ func (o *opener) open(r *api.Record) *api.Record {
 	}
 	opened := *r
 	opened.Bytes = b
-	return o.addToCache(r, &opened)
-}
-
-func (o *opener) addToCache(r, opened *api.Record) *api.Record {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	if first := o.known[r]; first != nil {
-		return first
-	}
-	o.known[r] = opened
-	o.order = append(o.order, r)
-	o.bytes += len(r.Bytes)
-	for len(o.order) > openedRecords || o.bytes > openedBytes && len(o.order) > 1 {
-		oldest := o.order[0]
-		o.bytes -= len(oldest.Bytes)
-		delete(o.known, oldest)
-		o.order = o.order[1:]
-	}
-	return opened
+	return o.opened.Add(r, &opened, len(b)+openedOverhead)
 }
 
 // Use sets the sealer that opens records for readers. Call it before the state is shared.
