@@ -77,7 +77,7 @@ type pendingWrite struct {
 }
 
 const (
-	cacheBytes = 4 << 20
+	cacheBytes = 1 << 20
 	cacheLogs  = 1024
 	// entryCost is the estimated overhead of an entry besides its data.
 	entryCost = 128
