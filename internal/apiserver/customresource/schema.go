@@ -19,6 +19,7 @@ import (
 // schema is the schema of one version in the forms that Kubernetes' libraries use.
 type schema struct {
 	structural *structuralschema.Structural
+	size       int // of the encoding in the definition, in bytes
 	rules      int
 	defaults   bool // whether any field has a default
 	// checks is built for the first write, because it needs much more memory.
@@ -45,9 +46,17 @@ func compile(props *apiextensionsv1.JSONSchemaProps) (*schema, error) {
 	if err := defaulting.PruneDefaults(s); err != nil {
 		return nil, err
 	}
-	defaults := rules.SchemaHas(internal, func(s *apiextensions.JSONSchemaProps) bool { return s.Default != nil })
-	return &schema{s, countRules(internal), defaults, sync.OnceValues(func() (*checks, error) { return newChecks(internal, s) })}, nil
+	return &schema{
+		structural: s,
+		size:       props.Size(),
+		rules:      countRules(internal),
+		defaults:   rules.SchemaHas(internal, func(s *apiextensions.JSONSchemaProps) bool { return s.Default != nil }),
+		checks:     sync.OnceValues(func() (*checks, error) { return newChecks(internal, s) }),
+	}, nil
 }
+
+// bytes estimates the memory of the schema without compiled rules.
+func (s *schema) bytes() int { return s.size*schemaFactor + 4096 }
 
 func newChecks(props *apiextensions.JSONSchemaProps, s *structuralschema.Structural) (*checks, error) {
 	c := &checks{rules: cel.NewValidator(s, true, celconfig.PerCallLimit)}
@@ -67,7 +76,7 @@ func newChecks(props *apiextensions.JSONSchemaProps, s *structuralschema.Structu
 const (
 	// schemaBytes bounds the estimated memory of all schemas in the cache, and schemaFactor is how much
 	// more memory a schema needs than its encoding in the definition. A compiled rule needs ruleBytes in addition.
-	schemaBytes  = 32 << 20
+	schemaBytes  = 48 << 20
 	schemaFactor = 12
 	ruleBytes    = 72 << 10
 	// maxRules bounds the rules of a definition. Compiling a rule takes about a millisecond.
@@ -99,5 +108,12 @@ func (v *version) schema() (*schema, error) {
 	if err != nil {
 		return nil, fmt.Errorf("compile the schema of %s: %w", v.kind.GVK(), err)
 	}
-	return v.schemas.Add(v, s, props.Size()*schemaFactor+s.rules*ruleBytes+4096), nil
+	return v.schemas.Add(v, s, s.bytes()), nil
+}
+
+// checks returns the checks of the version's schema s. The cache is charged for the rules only from now on, because a version
+// that is only read or converted never compiles them.
+func (v *version) checks(s *schema) (*checks, error) {
+	v.schemas.Resize(v, s.bytes()+s.rules*ruleBytes)
+	return s.checks()
 }

@@ -40,7 +40,7 @@ func (v *version) validate(obj, old api.Object, status bool) field.ErrorList {
 	if !s.defaultsFit(obj.(*api.Dynamic).Content) {
 		return field.ErrorList{field.Forbidden(nil, fmt.Sprintf("the schema's defaults would add more than %d bytes", maxDefaults))}
 	}
-	c, err := s.checks()
+	c, err := v.checks(s)
 	if err != nil {
 		return field.ErrorList{field.InternalError(nil, err)}
 	}

@@ -63,14 +63,31 @@ func (c *Cache[K, V]) Add(key K, value V, size int) V {
 	}
 	c.byKey[key] = c.order.PushFront(&entry[K, V]{key: key, value: value, size: size, used: true})
 	c.size += size
-	for c.size > c.limit && c.order.Len() > 1 {
-		c.removeLocked(c.order.Back())
-	}
+	c.trimLocked()
 	if !c.sweepOn {
 		c.sweepOn = true
 		time.AfterFunc(Idle, c.sweep)
 	}
 	return value
+}
+
+// Resize changes the size of a key's value, which counts as a use. It does nothing if the cache lacks the key.
+func (c *Cache[K, V]) Resize(key K, size int) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if _, ok := c.getLocked(key); !ok {
+		return
+	}
+	e := c.order.Front().Value.(*entry[K, V])
+	c.size += size - e.size
+	e.size = size
+	c.trimLocked()
+}
+
+func (c *Cache[K, V]) trimLocked() {
+	for c.size > c.limit && c.order.Len() > 1 {
+		c.removeLocked(c.order.Back())
+	}
 }
 
 func (c *Cache[K, V]) removeLocked(element *list.Element) {

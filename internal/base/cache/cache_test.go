@@ -41,6 +41,21 @@ func TestEvictsLeastRecentlyUsed(t *testing.T) {
 	})
 }
 
+func TestResize(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		c := New[string, int](10)
+		c.Add("a", 1, 2)
+		c.Add("b", 2, 2)
+		c.Add("c", 3, 2)
+		c.Resize("missing", 10)
+		c.Resize("a", 6)
+		c.Resize("a", 6)
+		wantKeys(t, c, "a b c")
+		c.Resize("a", 7)
+		wantKeys(t, c, "a c")
+	})
+}
+
 func TestFirstValueWins(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		c := New[string, int](10)
