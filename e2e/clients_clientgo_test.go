@@ -399,7 +399,7 @@ func (s *seen) check(t *testing.T, k *kubernetes.Clientset, ns string) {
 	if len(s.errs) > 0 {
 		t.Errorf("%s: %v", s.name, errors.Join(s.errs...))
 	}
-	if s.cut.expired.Load() == 0 {
+	if !s.cut.expired.Load() {
 		t.Errorf("%s never received an error for an expired revision", s.name)
 	}
 	if plain := strings.HasSuffix(s.name, "plain"); plain && (s.cut.lists.Load() < 2 || s.cut.initial.Load() > 0) ||

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"bytes"
 	"io"
 	"net/http"
 	"strings"
@@ -11,7 +12,8 @@ import (
 // cutter is an HTTP transport that can interrupt watches and delay new ones.
 type cutter struct {
 	http.RoundTripper
-	expired, lists, initial atomic.Int32 // responses with status 410; lists; watches that begin with the existing objects
+	expired        atomic.Bool  // whether a watch began at an expired revision
+	lists, initial atomic.Int32 // lists; watches that begin with the existing objects
 
 	mu     sync.Mutex
 	gate   chan struct{} // if not nil, new watches wait until it is closed
@@ -24,6 +26,9 @@ type cutBody struct {
 	io.ReadCloser
 	cut  atomic.Bool
 	gone func(*cutBody)
+	head []byte // the first bytes that were read
+	// expired is called when the watch reports that its revision is too old.
+	expired func()
 }
 
 // Close implements io.Closer.
@@ -35,6 +40,12 @@ func (b *cutBody) Close() error {
 // Read implements io.Reader.
 func (b *cutBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
+	if len(b.head) < 1024 {
+		b.head = append(b.head, p[:n]...)
+		if bytes.Contains(b.head, []byte("too old resource version")) {
+			b.expired()
+		}
+	}
 	if err != nil && b.cut.Load() {
 		err = io.EOF
 	}
@@ -67,12 +78,9 @@ func (c *cutter) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	if resp.StatusCode == http.StatusGone {
-		c.expired.Add(1)
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	b := &cutBody{ReadCloser: resp.Body, gone: c.forget}
+	b := &cutBody{ReadCloser: resp.Body, gone: c.forget, expired: func() { c.expired.Store(true) }}
 	if c.gate != nil { // the watch started while watches were interrupted
 		b.cut.Store(true)
 		_ = resp.Body.Close()

@@ -364,10 +364,7 @@ func tooOld(t *testing.T, core *typedcorev1.CoreV1Client, revision uint64) {
 	defer cancel()
 	w, err := core.Secrets("default").Watch(ctx, metav1.ListOptions{ResourceVersion: strconv.FormatUint(revision, 10)})
 	if err != nil {
-		if !apierrors.IsResourceExpired(err) && !apierrors.IsGone(err) {
-			t.Errorf("watch from a revision before the restore: %v, want Expired", err)
-		}
-		return
+		t.Fatalf("watch from a revision before the restore: %v, want an event", err)
 	}
 	defer w.Stop()
 	e := <-w.ResultChan()

@@ -51,7 +51,9 @@ func (c *call) watch() error {
 		Selection: sel, ResourceVersion: o.ResourceVersion, ResourceVersionMatch: o.ResourceVersionMatch,
 		Bookmarks: o.AllowWatchBookmarks, SendInitialEvents: o.SendInitialEvents,
 	})
-	if err != nil {
+	if errors.Is(err, apierr.ErrExpired) {
+		stream = expiredStream{err}
+	} else if err != nil {
 		return err
 	}
 	defer stream.Stop()
@@ -62,6 +64,16 @@ func (c *call) watch() error {
 	defer leave()
 	return c.events(ctx, stream, f, k)
 }
+
+// expiredStream is a watch whose revision is too old. As in Kubernetes, the response has status 200 and one ERROR event:
+// after status 410, client-go's RetryWatcher would retry the same revision for ever.
+type expiredStream struct{ err error }
+
+// Next implements api.Stream.
+func (s expiredStream) Next(context.Context) ([]api.WatchEvent, error) { return nil, s.err }
+
+// Stop implements api.Stream.
+func (expiredStream) Stop() {}
 
 // out is the destination of a watch's frames.
 type out struct {

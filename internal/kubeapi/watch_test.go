@@ -26,6 +26,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/kubeapi"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -93,6 +95,32 @@ func TestInformers(t *testing.T) {
 			}
 			return nil
 		})
+	})
+}
+
+// expiring refuses every watch as the API server refuses a revision that it has discarded.
+type expiring struct{ api.Resources }
+
+func (expiring) Watch(context.Context, api.User, api.Target, api.WatchOptions) (api.Stream, error) {
+	return nil, apierr.Expired("too old resource version: 1 (9)")
+}
+
+// client-go's RetryWatcher gives up only if the error arrives as an event.
+func TestExpiredRevisionIsAnEvent(t *testing.T) {
+	contentTypes(t, func(t *testing.T, change func(*rest.Config)) {
+		c := start(t, options{wrap: func(r api.Resources) api.Resources { return expiring{r} }})
+		w, err := c.client(t, change).CoreV1().ConfigMaps("demo").Watch(t.Context(), metav1.ListOptions{ResourceVersion: "1"})
+		if err != nil {
+			t.Fatalf("the request fails with %v, want an event", err)
+		}
+		defer w.Stop()
+		e := <-w.ResultChan()
+		if e.Type != watch.Error || !apierrors.IsResourceExpired(apierrors.FromObject(e.Object)) {
+			t.Errorf("the first event is %+v, want an ERROR with the reason Expired", e)
+		}
+		if e, open := <-w.ResultChan(); open {
+			t.Errorf("the watch continues with %+v, want its end", e)
+		}
 	})
 }
 
