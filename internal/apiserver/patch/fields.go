@@ -264,11 +264,20 @@ func (f *Fields) Types(k *api.Kind) (managedfields.TypeConverter, error) {
 	if t, ok := f.dynamic.Get(k); ok {
 		return t, nil
 	}
+	// The caches count entries, not bytes, so they must not collect the large structures of a definition that changes often.
+	f.dynamic.DeleteFunc(f.replaced)
+	f.managers.DeleteFunc(func(key managerKey) bool { return f.replaced(key.kind) })
 	t, err := newDynamicTypes(f.catalog.Kinds().Versions(k), builtIn.schema())
 	if err != nil {
 		return nil, err
 	}
 	return f.dynamic.Add(k, t, 1), nil
+}
+
+// replaced reports whether the definition of a kind was changed or deleted.
+func (f *Fields) replaced(k *api.Kind) bool {
+	current, _ := f.catalog.Kinds().ByGVK(k.GVK())
+	return current != k
 }
 
 // notOwned returns the fields that a write of a kind or its /status cannot set.

@@ -84,6 +84,17 @@ func (c *Cache[K, V]) Resize(key K, size int) {
 	c.trimLocked()
 }
 
+// DeleteFunc removes the values whose keys are obsolete. obsolete must not use the cache.
+func (c *Cache[K, V]) DeleteFunc(obsolete func(K) bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for key, element := range c.byKey {
+		if obsolete(key) {
+			c.removeLocked(element)
+		}
+	}
+}
+
 func (c *Cache[K, V]) trimLocked() {
 	for c.size > c.limit && c.order.Len() > 1 {
 		c.removeLocked(c.order.Back())
