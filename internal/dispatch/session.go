@@ -46,8 +46,10 @@ type session struct {
 	writer APIWriter
 	stream grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]
 	cancel context.CancelCauseFunc
+	done   <-chan struct{} // closed by cancel
 	down   chan *wherryv1.SessionResponse
-	// unsent counts the messages in down and the message that is being sent.
+	// unsent counts the messages that send has yet to write. A message is counted only after it is in down, so send never
+	// waits for a message.
 	unsent atomic.Int32
 	status *reports
 	rules  *rules
@@ -85,7 +87,7 @@ func (s *Server) Session(stream grpc.BidiStreamingServer[wherryv1.SessionRequest
 		return err
 	}
 	se := &session{
-		s: s, node: node, user: u, writer: s.cfg.As(u), stream: stream, cancel: cancel,
+		s: s, node: node, user: u, writer: s.cfg.As(u), stream: stream, cancel: cancel, done: ctx.Done(),
 		rules: s.rulesOf(node),
 		down:  make(chan *wherryv1.SessionResponse, downQueue), ignored: map[string]bool{},
 	}
@@ -133,7 +135,8 @@ func (se *session) run(ctx context.Context, hello *wherryv1.Hello, silent *time.
 		return err
 	}
 	se.down <- &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_Welcome{Welcome: se.welcome(node)}}
-	se.unsent.Store(1)            // so push starts no sender: the node is welcomed only after the session has been entered
+	// While the welcome is unsent, push starts no sender. So the node gets nothing until the session has been entered.
+	se.unsent.Store(1)
 	se.s.recordHeartbeat(se.node) // first, so that no call takes the new session for a silent one
 	se.s.enter(se)
 	se.rules.begin()
@@ -141,7 +144,7 @@ func (se *session) run(ctx context.Context, hello *wherryv1.Hello, silent *time.
 	se.s.cfg.Log.Info("node connected", "node", se.node)
 	defer se.s.cfg.Log.Info("node disconnected", "node", se.node)
 
-	// Both goroutines may block in the stream. They end with the stream, when the handler returns.
+	// Both goroutines may block in the stream. The stream ends when the handler returns, which unblocks them.
 	go se.send()
 	go func() { se.cancel(guard.Call(se.s.cfg.Log, func() error { return se.readMessages(ctx, silent) })) }()
 	se.cancel(se.sendAssignment(ctx))
@@ -238,10 +241,15 @@ func (se *session) push(ctx context.Context, m *wherryv1.SessionResponse) error 
 	}
 }
 
-// send writes messages until the queue is empty, so that an idle session needs no goroutine for sending. Only one send runs
-// at a time. An error ends the session.
+// send writes messages until the queue is empty or the session has ended, so that an idle session needs no goroutine for
+// sending. Only one send runs at a time. An error ends the session.
 func (se *session) send() {
 	for {
+		select {
+		case <-se.done:
+			return
+		default:
+		}
 		if err := se.stream.Send(<-se.down); err != nil {
 			se.cancel(err)
 			return
