@@ -35,7 +35,8 @@ type Fields struct {
 	// managers and dynamic are filled on demand. dynamic holds the structure of kinds without a Go type.
 	managers *cache.Cache[managerKey, *managedfields.FieldManager]
 	dynamic  *cache.Cache[*api.Kind, managedfields.TypeConverter]
-	// building is held while an entry of dynamic is built, which takes much memory. Concurrent writes of a kind share the result.
+	// building is held while an entry of dynamic is built. One lock serves all kinds, because a build takes much memory for some
+	// milliseconds. Concurrent writes of a kind share the result.
 	building sync.Mutex
 }
 
@@ -256,6 +257,10 @@ func (f *Fields) Types(k *api.Kind) (managedfields.TypeConverter, error) {
 	if k.Schema == nil {
 		return builtIn, nil
 	}
+	served := f.catalog.Kinds()
+	if current, ok := served.ByGVK(k.GVK()); ok {
+		k = current // the definition may have changed since the request began, and served has no versions of the former kind
+	}
 	if t, ok := f.dynamic.Get(k); ok {
 		return t, nil
 	}
@@ -267,7 +272,7 @@ func (f *Fields) Types(k *api.Kind) (managedfields.TypeConverter, error) {
 	// The caches count entries, not bytes, so they must not collect the large structures of a definition that changes often.
 	f.dynamic.DeleteFunc(f.replaced)
 	f.managers.DeleteFunc(func(key managerKey) bool { return f.replaced(key.kind) })
-	t, err := newDynamicTypes(f.catalog.Kinds().Versions(k), builtIn.schema())
+	t, err := newDynamicTypes(served.Versions(k), builtIn.schema())
 	if err != nil {
 		return nil, err
 	}

@@ -32,6 +32,9 @@ func TestReplacedKindIsForgotten(t *testing.T) {
 	current := customKind("widget")
 	catalog.Catalog = api.NewKinds(unchanged, current)
 	use(current)
+	if _, err := f.Types(old); err != nil { // a request that began before the change gets the current structure
+		t.Fatal(err)
+	}
 	for _, tt := range []struct {
 		name string
 		kind *api.Kind
