@@ -89,7 +89,7 @@ func run(ctx context.Context) (err error) {
 	flag.BoolVar(&b.quick, "quick", false, "use tiny counts in the parts kubernetes and endurance, to try them out")
 	flag.StringVar(&b.scene, "scene", "", "limit the part kubernetes to the scene empty or lived-in")
 	flag.DurationVar(&b.idle, "idle", 10*time.Minute, "how long the part kubernetes measures the idle lived-in cluster")
-	flag.DurationVar(&b.length, "length", time.Hour, "duration of the part endurance")
+	flag.DurationVar(&b.length, "length", time.Hour, "duration of the part endurance without -quick, such as 10m")
 	flag.StringVar(&b.profiles, "profiles", "", "absolute path of a directory for the daemons' profiles at the end of the part endurance")
 	flag.Func("nodes", "numbers of simulated nodes, separated by commas; default 100,300,1000", numbers(&b.nodes))
 	flag.Usage = func() {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // cutter is an HTTP transport that can interrupt watches and delay new ones.
@@ -42,7 +44,7 @@ func (b *cutBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if len(b.head) < 1024 {
 		b.head = append(b.head, p[:n]...)
-		if bytes.Contains(b.head, []byte("too old resource version")) {
+		if bytes.Contains(b.head, []byte(metav1.StatusReasonExpired)) {
 			b.expired()
 		}
 	}

@@ -16,7 +16,7 @@ const (
 // by the number of distinct keys. Workers run only while there are keys: most controllers are idle, and a
 // waiting worker would keep its stack.
 type queue struct {
-	// startWorker starts a goroutine that calls take until take reports false.
+	// startWorker starts a goroutine that takes keys. It is called with mu held, and must be set before the first key is added.
 	startWorker func()
 
 	mu     sync.Mutex

@@ -28,6 +28,12 @@ spec:
 func TestKindAfterAnIdleTime(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		k := serve(t, "gateway-api.json")
+		builds := 0
+		schema := k.Schema
+		k.Schema = func() map[string]any {
+			builds++
+			return schema()
+		}
 		fields := patch.NewFields(api.NewKinds(k))
 		live, err := fields.New(k, "default", "web", fmt.Appendf(nil, gateway, "x", 80), api.WriteOptions{FieldManager: "first"})
 		if err != nil {
@@ -51,6 +57,9 @@ func TestKindAfterAnIdleTime(t *testing.T) {
 			if got := fmt.Sprint(k.ValidateCreate(merged)); !strings.Contains(got, "tls must not be specified") {
 				t.Errorf("after %v, the errors are %s, want the message of the CEL rule", idle, got)
 			}
+		}
+		if builds != 2 {
+			t.Errorf("the kind's structure was built %d times, want once before and once after the idle time", builds)
 		}
 	})
 }

@@ -111,8 +111,8 @@ func (v *version) schema() (*schema, error) {
 	return v.schemas.Add(v, s, s.bytes()), nil
 }
 
-// checks returns the checks of the version's schema s. The cache is charged for the rules only from now on, because a version
-// that is only read or converted never compiles them.
+// checks returns the checks of the version's schema s, and charges the cache for their rules. A version that is only read or
+// converted never compiles its rules.
 func (v *version) checks(s *schema) (*checks, error) {
 	v.schemas.Resize(v, s.bytes()+s.rules*ruleBytes)
 	return s.checks()

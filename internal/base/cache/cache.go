@@ -78,7 +78,7 @@ func (c *Cache[K, V]) Resize(key K, size int) {
 	if _, ok := c.getLocked(key); !ok {
 		return
 	}
-	e := c.order.Front().Value.(*entry[K, V])
+	e := c.byKey[key].Value.(*entry[K, V])
 	c.size += size - e.size
 	e.size = size
 	c.trimLocked()

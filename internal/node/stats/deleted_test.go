@@ -1,6 +1,7 @@
 package stats
 
 import (
+	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -46,7 +47,9 @@ func TestBlockedScanDoesNotBlockItsCaller(t *testing.T) {
 		t.Fatal("Deleted outlasts its time limit")
 	}
 	m.scanTimeout = 0
-	if got, err := m.Deleted(t.Context(), "blocked", cgroups, false); err != nil || !got.Incomplete {
+	soon, cancel := context.WithTimeout(t.Context(), walkTimeout/2) // a second scan would block for longer
+	defer cancel()
+	if got, err := m.Deleted(soon, "blocked", cgroups, false); err != nil || !got.Incomplete {
 		t.Errorf("beside the blocked scan: %+v, %v; want an incomplete result", got, err)
 	}
 	if got, err := m.Deleted(t.Context(), "other", cgroups, false); err != nil || got.Incomplete {
