@@ -135,6 +135,7 @@ func proxies(k *shell) {
 	k.is("$K get --raw /api/v1/nodes/n1/proxy/healthz", "ok")
 	k.does("$K get --raw /api/v1/nodes/n2:10250/proxy/metrics", "# HELP")
 	k.does("$K get --raw /api/v1/nodes/n1/proxy/stats/summary", `"nodeName":"n1"`)
+	k.does("$K get --raw /api/v1/nodes/n1/proxy/configz", `"kind":"KubeletConfiguration"`)
 	k.does("pod=$($K get pods -l app=web -o jsonpath='{.items[0].metadata.name}') && node=$($K get pod $pod -o "+
 		"jsonpath={.spec.nodeName}) && $K get --raw /api/v1/nodes/$node/proxy/containerLogs/$N/$pod/main", "serving on")
 	const local = ` p=$!; until port=$(sed -n 's/^Starting to serve on 127.0.0.1:\([0-9]*\)/\1/p' said) && [ "$port" ]; do sleep .1; done

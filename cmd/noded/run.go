@@ -196,7 +196,7 @@ func httpsPort(
 		Metrics: telemetry.Handler(parts.Metrics), Probes: telemetry.Handler(parts.Probes), Pods: n.Pods, Usage: n.Meter,
 		Services: func(ctx context.Context) (any, error) { return parts.Proxy.Routes(ctx) },
 		Logs:     n.Service.ContainerLogs, Volumes: n.Storage, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
-		Running: n.RunningPods, Log: log,
+		Running: n.RunningPods, Settings: c.kubeletConfiguration, Log: log,
 	}
 	if c.JournalQueries {
 		cfg.Journalctl = "journalctl"

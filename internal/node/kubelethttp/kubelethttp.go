@@ -49,6 +49,8 @@ type Config struct {
 	Healthy func() error
 	// Metrics serves /metrics, and Probes /metrics/probes.
 	Metrics, Probes http.Handler
+	// Settings returns the node's settings as a KubeletConfiguration, for /configz.
+	Settings func() (map[string]any, error)
 	// Pods returns the node's pods with their current status.
 	Pods func() []*corev1.Pod
 	// Running returns the pods of which the runtime has running containers.
@@ -156,6 +158,14 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 		}
 		fmt.Fprint(w, "ok")
 	})
+	guarded("GET /configz", func(w http.ResponseWriter, _ *http.Request) {
+		settings, err := cfg.Settings()
+		if err != nil {
+			refuse(w, apierr.Internal(err))
+			return
+		}
+		answer(w, http.StatusOK, map[string]any{"kubeletconfig": settings})
+	})
 	guarded("GET /metrics", cfg.Metrics.ServeHTTP)
 	if cfg.Usage != nil {
 		guarded("GET /metrics/probes", cfg.Probes.ServeHTTP)
@@ -195,7 +205,7 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 		guarded("GET /logs/", nodeLogs{cfg.LogDir, cfg.Journalctl, make(chan struct{}, maxQueries)}.serve)
 	}
 	guarded("/", func(w http.ResponseWriter, r *http.Request) {
-		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /metrics, /metrics/cadvisor, "+
+		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /configz, /metrics, /metrics/cadvisor, "+
 			"/metrics/probes, /metrics/resource, /pods, /runningpods, /stats/summary, /services, /netcheck/, /containerLogs/, /logs/, "+
 			"/volumes/ and /deletedvolumes, and controld the rest",
 			r.URL.Path))

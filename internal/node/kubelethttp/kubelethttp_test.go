@@ -73,7 +73,8 @@ func TestWhoMayWhat(t *testing.T) {
 		Running: func(context.Context) ([]*corev1.Pod, error) {
 			return []*corev1.Pod{{ObjectMeta: metav1.ObjectMeta{Name: "runs"}}}, nil
 		},
-		Usage: someUsage{}, Probes: http.NotFoundHandler(),
+		Settings: func() (map[string]any, error) { return map[string]any{"maxPods": 7}, nil },
+		Usage:    someUsage{}, Probes: http.NotFoundHandler(),
 		Log: slog.New(slog.DiscardHandler),
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -112,7 +113,7 @@ func TestWhoMayWhat(t *testing.T) {
 	}
 	for who := range clients {
 		for path, want := range map[string]string{"/healthz": "ok", "/metrics": "a_metric 1", "/pods": `"kind":"PodList"`,
-			"/runningpods": `"name":"runs"`, "/runningpods/": `"name":"runs"`,
+			"/runningpods": `"name":"runs"`, "/runningpods/": `"name":"runs"`, "/configz": `{"kubeletconfig":{"maxPods":7}}`,
 			"/stats/summary?only_cpu_and_memory=true": `"nodeName":"less"`, "/metrics/cadvisor": `"code":500`,
 			"/stats/summary": `"nodeName":"n1"`, "/metrics/resource": "node_cpu_usage_seconds_total 0", "/exec/x": `"code":404`} {
 			code, text := get(who, path)
