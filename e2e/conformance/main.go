@@ -100,8 +100,8 @@ func runAreas(ctx context.Context, s suite, wanted []string, complete bool) erro
 	byArea := map[string][]string{}
 	for _, name := range names {
 		byArea[areaOf(name)] = append(byArea[areaOf(name)], name)
-		if why := s.excluded.reason(name); why != "" && strings.Contains(name, "["+standard+"]") {
-			return fmt.Errorf("the conformance test %q must not be excluded (%s)", name, why)
+		if e, excluded := s.excluded.find(name); excluded && strings.Contains(name, "["+standard+"]") {
+			return fmt.Errorf("the conformance test %q must not be excluded (%s)", name, e.reason)
 		}
 	}
 	areas := slices.Sorted(maps.Keys(byArea))
@@ -149,6 +149,9 @@ func (s suite) only(area string) *suite {
 func (s *suite) report(ctx context.Context, names []string) (r report, err error) {
 	r = report{labels: s.labels, begun: time.Now()}
 	if r.version, err = s.version(); err != nil {
+		return r, err
+	}
+	if r.wherry, err = s.wherryVersion(ctx); err != nil {
 		return r, err
 	}
 	r.tests, r.stuck, err = s.test(ctx, names)

@@ -13,6 +13,7 @@ import (
 // report is the result of a run.
 type report struct {
 	version, labels string // of Kubernetes; which tests were selected
+	wherry          string // the version under test
 	begun           time.Time
 	took            time.Duration
 	tests           []test   // all selected tests
@@ -38,8 +39,7 @@ func (r report) verdict() (err error) {
 // markdown returns the whole report.
 func (r report) markdown() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "**%d of %d tests pass.** Kubernetes %s, labels `%s`, %s, %.0f minutes.\n\n", len(r.with(passed)), len(r.tests),
-		r.version, r.labels, r.begun.Format(time.DateOnly), r.took.Minutes())
+	fmt.Fprintf(&b, "**%d of %d tests pass.** Labels `%s`. %s\n\n", len(r.with(passed)), len(r.tests), r.labels, r.origin())
 	b.WriteString(table(r.counts()))
 	for i, t := range r.with(failed) {
 		if i == 0 {
@@ -58,11 +58,26 @@ func (r report) markdown() string {
 	return b.String()
 }
 
+// origin says what was run, and when.
+func (r report) origin() string {
+	return fmt.Sprintf("Wherry %s, Kubernetes %s, %s, %.0f minutes.", r.wherry, r.version, r.begun.Format(time.DateOnly), r.took.Minutes())
+}
+
+// isExcluded reports whether the state of a test is that of an exclusion.
+func (t test) isExcluded() bool {
+	return t.state == notBuilt || t.state == notRun || t.state == inapplicable
+}
+
+// reason returns the state of an excluded test and its cause.
+func (t test) reason() string { return fmt.Sprintf("*%s:* %s", t.state, t.why) }
+
 // reasons returns how many tests are excluded for each reason.
 func (r report) reasons() (lines []string) {
 	counts := map[string]int{}
-	for _, t := range r.with(excluded) {
-		counts[t.why]++
+	for _, t := range r.tests {
+		if t.isExcluded() {
+			counts[t.reason()]++
+		}
 	}
 	for _, why := range slices.Sorted(maps.Keys(counts)) {
 		lines = append(lines, fmt.Sprintf("%s (%d)", why, counts[why]))
@@ -78,7 +93,7 @@ func list(b *strings.Builder, title string, items []string) {
 }
 
 // columns are the states in the order of the table.
-var columns = [...]state{passed, flaky, failed, excluded, skipped}
+var columns = [...]state{passed, skipped, flaky, failed, notBuilt, notRun, inapplicable}
 
 // row has the number of tests in each of the columns.
 type row [len(columns)]int
@@ -94,6 +109,14 @@ func (r report) counts() map[string]row {
 	return rows
 }
 
+// total returns the number of tests in all states.
+func (n row) total() (sum int) {
+	for _, count := range n {
+		sum += count
+	}
+	return sum
+}
+
 // move counts one test in another state.
 func (n row) move(from, to state) row {
 	n[slices.Index(columns[:], from)]--
@@ -103,20 +126,23 @@ func (n row) move(from, to state) row {
 
 // table returns the rows and their sum.
 func table(rows map[string]row) string {
-	const format = "| %-19s | %6v | %5v | %6v | %8v | %7v | %5v |\n"
-	line := func(area string, n row) string {
-		return fmt.Sprintf(format, area, n[0], n[1], n[2], n[3], n[4], n[0]+n[1]+n[2]+n[3]+n[4])
+	line := func(area string, cell func(i int) any, total any) string {
+		text := fmt.Sprintf("| %-19s |", area)
+		for i, column := range columns {
+			text += fmt.Sprintf(" %*v |", len(column), cell(i))
+		}
+		return text + fmt.Sprintf(" %5v |\n", total)
 	}
-	text := fmt.Sprintf(format, "area", passed, flaky, failed, excluded, skipped, "tests") +
-		fmt.Sprintf(format, "---", "---:", "---:", "---:", "---:", "---:", "---:")
+	numbers := func(area string, n row) string { return line(area, func(i int) any { return n[i] }, n.total()) }
+	text := line("area", func(i int) any { return columns[i] }, "tests") + line("---", func(int) any { return "---:" }, "---:")
 	var sum row
 	for _, area := range slices.Sorted(maps.Keys(rows)) {
-		text += line(area, rows[area])
+		text += numbers(area, rows[area])
 		for i, n := range rows[area] {
 			sum[i] += n
 		}
 	}
-	return text + line("all", sum)
+	return text + numbers("all", sum)
 }
 
 // parseAreas returns the rows and the notes of each area in the report of the whole suite.
@@ -127,7 +153,7 @@ func parseAreas(text string) (map[string]row, map[string]string) {
 	for line := range strings.Lines(text) {
 		var name string
 		var n row
-		_, err := fmt.Sscanf(line, "| %s | %d | %d | %d | %d | %d |", &name, &n[0], &n[1], &n[2], &n[3], &n[4])
+		_, err := fmt.Sscanf(line, "| %s | %d | %d | %d | %d | %d | %d | %d |", &name, &n[0], &n[1], &n[2], &n[3], &n[4], &n[5], &n[6])
 		if err == nil && name != "all" {
 			rows[name] = n
 		}
@@ -153,13 +179,13 @@ func (r report) merged(old, area string, complete bool) string {
 		if complete || !strings.Contains(notes[area], failure) {
 			continue
 		}
-		switch t.state {
-		case passed:
+		switch {
+		case t.state == passed:
 			rows[area] = rows[area].move(failed, flaky)
 			notes[area] = strings.Replace(notes[area], failure, flakyNote+t.name+"\n", 1)
-		case excluded:
-			rows[area] = rows[area].move(failed, excluded)
-			notes[area] = strings.Replace(notes[area], failure, "- Excluded: "+t.why+" (1)\n", 1)
+		case t.isExcluded():
+			rows[area] = rows[area].move(failed, t.state)
+			notes[area] = strings.Replace(notes[area], failure, "- "+t.reason()+" (1)\n", 1)
 		}
 	}
 	text := table(rows)
@@ -177,7 +203,7 @@ const (
 
 // notes returns the text about an area below the table of the whole suite.
 func (r report) notes() string {
-	text := fmt.Sprintf("Kubernetes %s, %s, %.0f minutes.\n\n", r.version, r.begun.Format(time.DateOnly), r.took.Minutes())
+	text := r.origin() + "\n\n"
 	for _, t := range r.with(failed) {
 		text += failedNote + t.name + "\n"
 	}
@@ -185,7 +211,7 @@ func (r report) notes() string {
 		text += "- **Still Terminating:** " + namespace + "\n"
 	}
 	for _, reason := range r.reasons() {
-		text += "- Excluded: " + reason + "\n"
+		text += "- " + reason + "\n"
 	}
 	return text
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // missing replaces the known exclusions, so that the tests do not depend on them.
-var missing = exclusions{{reason: "Disruption budgets", tests: named(`DisruptionController`)}}
+var missing = exclusions{{state: notBuilt, reason: "Disruption budgets", tests: named(`DisruptionController`)}}
 
 const junit = `<?xml version="1.0" encoding="UTF-8"?>
 <testsuites><testsuite name="Kubernetes e2e suite">
@@ -31,13 +31,13 @@ In [It] at: pods.go:1
 </testsuite></testsuites>
 `
 
-const want = `**2 of 7 tests pass.** Kubernetes v1.2.3, labels ` + "`Conformance`" + `, 2026-01-02, 65 minutes.
+const want = `**2 of 7 tests pass.** Labels ` + "`Conformance`" + `. Wherry v0.1.0, Kubernetes v1.2.3, 2026-01-02, 65 minutes.
 
-| area                | passed | flaky | failed | excluded | skipped | tests |
-| ---                 |   ---: |  ---: |   ---: |     ---: |    ---: |  ---: |
-| sig-apps            |      2 |     0 |      0 |        1 |       0 |     3 |
-| sig-node            |      0 |     0 |      3 |        0 |       1 |     4 |
-| all                 |      2 |     0 |      3 |        1 |       1 |     7 |
+| area                | passed | skipped | flaky | failed | not built | not run here | does not apply | tests |
+| ---                 |   ---: |    ---: |  ---: |   ---: |      ---: |         ---: |           ---: |  ---: |
+| sig-apps            |      2 |       0 |     0 |      0 |         1 |            0 |              0 |     3 |
+| sig-node            |      0 |       1 |     0 |      3 |         0 |            0 |              0 |     4 |
+| all                 |      2 |       1 |     0 |      3 |         1 |            0 |              0 |     7 |
 
 ### Failed
 
@@ -63,7 +63,7 @@ const want = `**2 of 7 tests pass.** Kubernetes v1.2.3, labels ` + "`Conformance
 
 ### Excluded
 
-- Disruption budgets (1)
+- *not built:* Disruption budgets (1)
 
 ### Skipped by the test itself
 
@@ -94,7 +94,7 @@ func TestReport(t *testing.T) {
 		"[sig-node] Pods should end [Conformance]",
 	}
 	r := report{
-		version: "v1.2.3", labels: "Conformance", begun: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
+		wherry: "v0.1.0", version: "v1.2.3", labels: "Conformance", begun: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC),
 		took: 65*time.Minute + 3*time.Second, tests: evaluate(names, ran, missing),
 	}
 	if err := rewrite(page, "report", func(string) string { return r.markdown() }); err != nil {
@@ -112,33 +112,36 @@ func TestReport(t *testing.T) {
 // The run of an area replaces the results of that area, and keeps those of the other areas.
 func TestAreasAreMerged(t *testing.T) {
 	run := func(old, area string, stuck []string, states ...state) string {
-		r := report{version: "v1.2.3", begun: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), took: time.Minute, stuck: stuck}
+		r := report{
+			wherry: "v0.1.0", version: "v1.2.3", begun: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), took: time.Minute, stuck: stuck,
+		}
 		for _, s := range states {
 			r.tests = append(r.tests, test{"[" + area + "] works", s, "no driver"})
 		}
 		return "\n" + r.merged(old, area, true) + "\n"
 	}
 	got := run("\nNo area has run yet.\n", "sig-node", nil, failed, failed)
-	got = run(got, "sig-apps", []string{"job-1: a pod is left"}, passed, failed, excluded, excluded, skipped)
+	got = run(got, "sig-apps", []string{"job-1: a pod is left"}, passed, failed, notRun, notRun, inapplicable, skipped)
 	got = run(got, "sig-node", nil, passed, passed)
 	const want = `
-| area                | passed | flaky | failed | excluded | skipped | tests |
-| ---                 |   ---: |  ---: |   ---: |     ---: |    ---: |  ---: |
-| sig-apps            |      1 |     0 |      1 |        2 |       1 |     5 |
-| sig-node            |      2 |     0 |      0 |        0 |       0 |     2 |
-| all                 |      3 |     0 |      1 |        2 |       1 |     7 |
+| area                | passed | skipped | flaky | failed | not built | not run here | does not apply | tests |
+| ---                 |   ---: |    ---: |  ---: |   ---: |      ---: |         ---: |           ---: |  ---: |
+| sig-apps            |      1 |       1 |     0 |      1 |         0 |            2 |              1 |     6 |
+| sig-node            |      2 |       0 |     0 |      0 |         0 |            0 |              0 |     2 |
+| all                 |      3 |       1 |     0 |      1 |         0 |            2 |              1 |     8 |
 
 ### sig-apps
 
-Kubernetes v1.2.3, 2026-01-02, 1 minutes.
+Wherry v0.1.0, Kubernetes v1.2.3, 2026-01-02, 1 minutes.
 
 - **Failed:** [sig-apps] works
 - **Still Terminating:** job-1: a pod is left
-- Excluded: no driver (2)
+- *does not apply:* no driver (1)
+- *not run here:* no driver (2)
 
 ### sig-node
 
-Kubernetes v1.2.3, 2026-01-02, 1 minutes.
+Wherry v0.1.0, Kubernetes v1.2.3, 2026-01-02, 1 minutes.
 
 `
 	if got != want {

@@ -11,11 +11,14 @@ import (
 type state string
 
 const (
-	passed   state = "passed"
-	failed   state = "failed"
-	flaky    state = "flaky"    // it failed in the run of its area, and passed in a later run of fewer tests
-	excluded state = "excluded" // it failed or did not run, for a known reason
-	skipped  state = "skipped"  // by the test itself
+	passed  state = "passed"
+	failed  state = "failed"
+	flaky   state = "flaky"   // it failed in the run of its area, and passed in a later run of fewer tests
+	skipped state = "skipped" // by the test itself
+	// A test in one of these states failed or did not run, for the reason of an exclusion.
+	notBuilt     state = "not built"      // Wherry lacks the feature
+	notRun       state = "not run here"   // the machine lacks something, so nothing is known about the test
+	inapplicable state = "does not apply" // the test is about Kubernetes' own components
 )
 
 // test is a selected test with its result.
@@ -68,13 +71,13 @@ func evaluate(names []string, ran map[string]testcase, known exclusions) []test 
 	out := make([]test, len(names))
 	for i, name := range names {
 		c := ran[name]
-		cause := known.reason(name)
+		cause, isExcluded := known.find(name)
 		reason, skips := strings.CutPrefix(c.Skipped.Message, "skipped - ")
 		switch {
 		case c.Status == "passed":
 			out[i] = test{name, passed, ""}
-		case cause != "":
-			out[i] = test{name, excluded, cause}
+		case isExcluded:
+			out[i] = test{name, cause.state, cause.reason}
 		case skips:
 			out[i] = test{name, skipped, reason}
 		case c.Status == "" || c.Status == "skipped":
