@@ -50,7 +50,7 @@ var known = exclusions{
 		`DNS configMap nameserver`, `KubeProxy should update metric`, `should check kube-proxy urls`)},
 	{state: notRun, reason: "need a process or a systemd unit named kubelet", tests: named(
 		`should return the kubelet logs`, `Mount propagation should propagate mounts within defined scopes`)},
-	{state: notBuilt, reason: "the number of ended pods that are kept is not a setting", tests: named(
+	{state: notRun, reason: "needs a testbed of its own, with SETTINGS=terminated-pod-gc-threshold=100", tests: named(
 		`Pod garbage collector .*should handle the creation of 1000 pods`)},
 	// These tests restart a container of a Guaranteed pod, and then check its out-of-memory score.
 	{state: notRun, reason: "the machine lacks CAP_SYS_RESOURCE", unless: "choom -n -997 true", tests: named(

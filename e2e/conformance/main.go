@@ -49,6 +49,7 @@ func run(ctx context.Context) (err error) {
 	flag.StringVar(&s.dir, "dir", "", "the directory with the suite's programs and images")
 	flag.StringVar(&s.images, "images", "", "a directory with further image archives for the nodes")
 	flag.StringVar(&s.driver, "driver", "", "the absolute path of a file for the suite's flag -storage.testdriver")
+	flag.StringVar(&s.settings, "settings", "", "further settings of the cluster, such as 'ingress=false alert-grace-period=1h'")
 	flag.StringVar(&s.out, "out", "", "the directory for the log and the JUnit report; the default is report in -dir")
 	flag.StringVar((*string)(&s.families), "families", string(testbed.IPv4), "the testbed's address families: ipv4, ipv6 or dual")
 	flag.IntVar(&s.nodes, "nodes", 2, "the number of nodes; the suite requires two, and a few tests outside Conformance three")
@@ -68,12 +69,12 @@ func run(ctx context.Context) (err error) {
 	if s.out, err = filepath.Abs(cmp.Or(s.out, s.program("report"))); err != nil {
 		return err
 	}
-	update := s.focus == "" && s.skip == "" && s.labels == standard && s.families == testbed.IPv4
+	update := s.focus == "" && s.skip == "" && s.settings == "" && s.labels == standard && s.families == testbed.IPv4
 	if *all {
 		return runAreas(ctx, s, strings.Fields(*areas), update)
 	}
 	if !update {
-		defer fmt.Printf("%s was not updated: only a run without FOCUS, SKIP, LABELS and FAMILIES updates it\n", page)
+		defer fmt.Printf("%s was not updated: only a run without FOCUS, SKIP, LABELS, SETTINGS and FAMILIES updates it\n", page)
 	}
 	names, err := s.selected(ctx)
 	if err != nil {

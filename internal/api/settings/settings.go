@@ -46,6 +46,7 @@ type Settings struct {
 	DNSForward                          DNSForward
 	DailyImageCheck                     bool
 	VolumeSnapshots                     string
+	TerminatedPodGCThreshold            int64
 }
 
 // The values of VolumeSnapshots.
@@ -74,6 +75,9 @@ var table = []setting{
 		value(integer, func(s *Settings) *int64 { return &s.DefaultUnreachableTolerationSeconds })},
 	{"default-not-ready-toleration-seconds", "300", "0 to 86400", "The same for a node that responds but reports that it is not ready.",
 		value(integer, func(s *Settings) *int64 { return &s.DefaultNotReadyTolerationSeconds })},
+	{"terminated-pod-gc-threshold", "12500", "0 to 1000000",
+		"How many succeeded and failed pods the cluster keeps. The oldest of the others are deleted within 20 s; 0 keeps all.",
+		value(integer, func(s *Settings) *int64 { return &s.TerminatedPodGCThreshold })},
 	{"allowed-unsafe-sysctls", "",
 		"sysctls of a pod's own namespaces (`net.*`, `kernel.shm*`, `kernel.msg*`, `kernel.sem`, `fs.mqueue.*`) such as " +
 			"`net.ipv4.ip_forward` or `net.ipv6.conf.*`, separated by commas",

@@ -73,7 +73,7 @@ func TestRead(t *testing.T) {
 		ACMEServer: "https://acme-v02.api.letsencrypt.org/directory"}
 	backup := Backup{"0 3 * * *", "0 5 * * 0", true, 7, 4, 12, 30 * time.Second, 1 << 30}
 	usual := Settings{50 * time.Second, 300, 300, netip.Addr{}, "nodes", "", "", "", "", false, "privileged", ingress, "", backup,
-		5 * time.Minute, "", false, "auto"}
+		5 * time.Minute, "", false, "auto", 12500}
 	for name, tt := range map[string]struct {
 		data map[string]string
 		want Settings
@@ -89,12 +89,12 @@ func TestRead(t *testing.T) {
 			"ingress-acme-email": "ann@example.com", "registries": "a.test: {plain-http: true}"},
 			Settings{10 * time.Second, 60, 0, netip.Addr{}, "none", "10.0.0.9", "10.1.0.0/16", "10.2.0.1", "", true, "baseline",
 				Ingress{false, "10.3.0.1", true, "home.arpa", true, []string{"a.test", "lan"}, "https://ca.test/dir",
-					"ann@example.com", "", 25, "", ""}, "a.test: {plain-http: true}", backup, 5 * time.Minute, "", false, "auto"}},
+					"ann@example.com", "", 25, "", ""}, "a.test: {plain-http: true}", backup, 5 * time.Minute, "", false, "auto", 12500}},
 		"from another version": {map[string]string{"node-monitor-grace-period": "1ms", "new": "x", "load-balancer-addresses": "dhcp",
 			"default-not-ready-toleration-seconds": "60", "ingress": "no", "ingress-external-names": "yes", "ingress-ca-domains": "*",
 			"ingress-dns-zone": "a b", "ingress-acme-server": "ftp://ca", "ingress-acme-ca": "x", "registries": "a.test: {new: 1}"},
 			Settings{50 * time.Second, 60, 300, netip.Addr{}, "nodes", "", "", "", "", false, "privileged", ingress, "", backup,
-				5 * time.Minute, "", false, "auto"}},
+				5 * time.Minute, "", false, "auto", 12500}},
 	} {
 		if got := Read(held{tt.data}); !reflect.DeepEqual(got, tt.want) {
 			t.Errorf("%s: %+v, want %+v", name, got, tt.want)

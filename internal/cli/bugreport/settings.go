@@ -28,7 +28,7 @@ var harmlessSetting = listed(`name, advertise-address, advertise-interface, data
 	backup-keep-daily, backup-keep-weekly, backup-keep-monthly, backup-retention, backup-max-pause, backup-memory-limit, ingress
 	ingress-trusted-proxies, ingress-external-names, ingress-dns-zone, ingress-certificates, ingress-default-certificate
 	ingress-gateway, ingress-ca-domains, ingress-acme-server, ingress-acme-weekly-limit, dns-forward, volume-snapshots
-	daily-image-check`)
+	daily-image-check, terminated-pod-gc-threshold`)
 
 var (
 	settingName  = regexp.MustCompile(`^[a-z]+(-[a-z]+){0,9}$`)

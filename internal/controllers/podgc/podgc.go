@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 	"github.com/wherry-project/wherry/internal/store"
@@ -30,8 +31,6 @@ var Identity = reconcile.NewIdentity("pod-garbage-collector").Allow("delete", ""
 const (
 	// quarantine is how long a node must be missing before its pods are deleted.
 	quarantine = 40 * time.Second
-	// keepFinished is the maximum number of finished pods.
-	keepFinished = 12500
 	// keepEvicted is how many evicted pods of one owner stay, to show what happened.
 	keepEvicted = 3
 	every       = 20 * time.Second
@@ -123,7 +122,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	maps.DeleteFunc(c.missing, func(n string, _ time.Time) bool { return !still[n] })
 	evicted := surplusEvicted(finished)
 	finished = slices.DeleteFunc(finished, func(p *corev1.Pod) bool { return evicted[p] })
-	for _, p := range append(oldest(finished), slices.Collect(maps.Keys(evicted))...) {
+	keep := int(settings.Read(s).TerminatedPodGCThreshold)
+	for _, p := range append(oldest(finished, keep), slices.Collect(maps.Keys(evicted))...) {
 		failed = errors.Join(failed, workload.ForceDelete(ctx, c.write, p, ""))
 	}
 	return every, failed
@@ -149,10 +149,10 @@ func surplusEvicted(finished []*corev1.Pod) map[*corev1.Pod]bool {
 	return surplus
 }
 
-// oldest returns the oldest finished pods above the limit.
-func oldest(list []*corev1.Pod) []*corev1.Pod {
-	over := len(list) - keepFinished
-	if over <= 0 {
+// oldest returns all but the newest keep pods. A keep of 0 means no limit, as in Kubernetes.
+func oldest(list []*corev1.Pod, keep int) []*corev1.Pod {
+	over := len(list) - keep
+	if keep == 0 || over <= 0 {
 		return nil
 	}
 	sort.Slice(list, func(i, j int) bool { return list[i].CreationTimestamp.Before(&list[j].CreationTimestamp) })

@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
@@ -110,6 +111,52 @@ func TestReconcile(t *testing.T) {
 	})
 }
 
+func TestThreshold(t *testing.T) {
+	for _, tt := range []struct{ threshold, want string }{
+		{"0", ""},
+		{"1", "delete third 0 u; delete second 0 u"},
+		{"2", "delete third 0 u"},
+		{"3", ""},
+	} {
+		all := kinds.Table()
+		st := store.NewLocal(api.NewCodec(all, 0))
+		pod := func(name string, phase corev1.PodPhase, age time.Duration) api.Object {
+			created := metav1.NewTime(time.Now().Add(-age))
+			return &corev1.Pod{
+				ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name, UID: "u", CreationTimestamp: created},
+				Status:     corev1.PodStatus{Phase: phase},
+			}
+		}
+		for _, obj := range []api.Object{
+			&corev1.ConfigMap{
+				ObjectMeta: metav1.ObjectMeta{Namespace: settings.Key.Namespace, Name: settings.Key.Name},
+				Data:       map[string]string{"terminated-pod-gc-threshold": tt.threshold},
+			},
+			pod("newest", corev1.PodSucceeded, time.Hour),
+			pod("second", corev1.PodFailed, 2*time.Hour),
+			pod("third", corev1.PodSucceeded, 3*time.Hour),
+			pod("pending", corev1.PodPending, 4*time.Hour),
+		} {
+			k, _ := all.Of(obj)
+			r, err := k.Record(obj)
+			if err != nil {
+				t.Fatal(err)
+			}
+			put := store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}}
+			if _, err := st.Commit(t.Context(), put); err != nil {
+				t.Fatal(err)
+			}
+		}
+		d := &diary{}
+		if _, err := New(d).Reconcile(t.Context(), st.Mem().Snapshot(), reconcile.Key{}); err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Join(d.lines, "; "); got != tt.want {
+			t.Errorf("with the threshold %s, the writes are %q, want %q", tt.threshold, got, tt.want)
+		}
+	}
+}
+
 // TestOutOfService checks that deleted pods are removed from a node that is not ready and has the taint
 // out-of-service, as soon as both conditions hold.
 func TestOutOfService(t *testing.T) {
@@ -181,19 +228,5 @@ func TestOutOfService(t *testing.T) {
 	}
 	if put(deleted("runs")) != 1 {
 		t.Error("a pod deleted on a node out of service is not urgent")
-	}
-}
-
-func TestOldest(t *testing.T) {
-	var list []*corev1.Pod
-	for i := range keepFinished + 2 {
-		list = append(list, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint(i),
-			CreationTimestamp: metav1.Time{Time: time.Unix(int64(keepFinished+5-i), 0)}}})
-	}
-	if got := oldest(list); len(got) != 2 || got[0].Name != fmt.Sprint(keepFinished+1) {
-		t.Errorf("%d pods, first %v", len(got), got)
-	}
-	if oldest(list[:10]) != nil {
-		t.Error("few finished pods are removed")
 	}
 }
