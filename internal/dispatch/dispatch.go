@@ -182,7 +182,7 @@ func (s *Server) enter(se *session) {
 	s.entered = make(chan struct{})
 	s.mu.Unlock()
 	if old != nil {
-		old.cancel(nil) // the node reconnected, so the older stream is dead
+		old.cancel() // the node reconnected, so the older stream is dead
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 	"io"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -45,12 +44,8 @@ type session struct {
 	user   api.User
 	writer APIWriter
 	stream grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]
-	cancel context.CancelCauseFunc
-	done   <-chan struct{} // closed by cancel
+	cancel context.CancelFunc
 	down   chan *wherryv1.SessionResponse
-	// unsent counts the messages that send has yet to write. A message is counted only after it is in down, so send never
-	// waits for a message.
-	unsent atomic.Int32
 	status *reports
 	rules  *rules
 	// ignored holds the unknown fields from a newer node that were already logged. Only the
@@ -66,8 +61,8 @@ type session struct {
 
 // Session implements wherryv1.NodesServer.
 func (s *Server) Session(stream grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]) error {
-	ctx, cancel := context.WithCancelCause(stream.Context())
-	defer cancel(nil)
+	ctx, cancel := context.WithCancel(stream.Context())
+	defer cancel()
 	u, err := s.cfg.Identify(ctx)
 	if err != nil {
 		return err
@@ -76,7 +71,7 @@ func (s *Server) Session(stream grpc.BidiStreamingServer[wherryv1.SessionRequest
 	if !ok {
 		return apierr.Forbidden("nodes", "", fmt.Errorf("sessions are for nodes, and %q is not a node", u.Name))
 	}
-	silent := time.AfterFunc(helloTimeout, func() { cancel(nil) })
+	silent := time.AfterFunc(helloTimeout, cancel)
 	defer silent.Stop()
 	first, err := receive(ctx, stream)
 	if err != nil {
@@ -87,7 +82,7 @@ func (s *Server) Session(stream grpc.BidiStreamingServer[wherryv1.SessionRequest
 		return err
 	}
 	se := &session{
-		s: s, node: node, user: u, writer: s.cfg.As(u), stream: stream, cancel: cancel, done: ctx.Done(),
+		s: s, node: node, user: u, writer: s.cfg.As(u), stream: stream, cancel: cancel,
 		rules: s.rulesOf(node),
 		down:  make(chan *wherryv1.SessionResponse, downQueue), ignored: map[string]bool{},
 	}
@@ -128,15 +123,13 @@ func receive(
 	}
 }
 
-// run registers the node, welcomes it, and then reads messages and sends the assignment until the session ends.
+// run registers the node, welcomes it, and runs the session's three loops until one of them ends.
 func (se *session) run(ctx context.Context, hello *wherryv1.Hello, silent *time.Timer) error {
 	node, err := se.register(ctx, hello)
 	if err != nil {
 		return err
 	}
 	se.down <- &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_Welcome{Welcome: se.welcome(node)}}
-	// While the welcome is unsent, push starts no sender. So the node gets nothing until the session has been entered.
-	se.unsent.Store(1)
 	se.s.recordHeartbeat(se.node) // first, so that no call takes the new session for a silent one
 	se.s.enter(se)
 	se.rules.begin()
@@ -144,10 +137,12 @@ func (se *session) run(ctx context.Context, hello *wherryv1.Hello, silent *time.
 	se.s.cfg.Log.Info("node connected", "node", se.node)
 	defer se.s.cfg.Log.Info("node disconnected", "node", se.node)
 
-	// Both goroutines may block in the stream. The stream ends when the handler returns, which unblocks them.
-	go se.send()
-	go func() { se.cancel(guard.Call(se.s.cfg.Log, func() error { return se.readMessages(ctx, silent) })) }()
-	se.cancel(se.sendAssignment(ctx))
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	// Both goroutines may block in the stream. They end with the stream, when the handler returns.
+	go func() { cancel(se.send(ctx)) }()
+	go func() { cancel(guard.Call(se.s.cfg.Log, func() error { return se.readMessages(ctx, silent) })) }()
+	cancel(se.sendAssignment(ctx))
 	se.status.wait()
 	if err := context.Cause(ctx); !errors.Is(err, io.EOF) && !errors.Is(err, context.Canceled) {
 		return err
@@ -230,9 +225,6 @@ func (se *session) push(ctx context.Context, m *wherryv1.SessionResponse) error 
 	defer t.Stop()
 	select {
 	case se.down <- m:
-		if se.unsent.Add(1) == 1 {
-			go se.send()
-		}
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()
@@ -241,22 +233,17 @@ func (se *session) push(ctx context.Context, m *wherryv1.SessionResponse) error 
 	}
 }
 
-// send writes messages until the queue is empty or the session has ended, so that an idle session needs no goroutine for
-// sending. Only one send runs at a time. An error ends the session.
-func (se *session) send() {
+// send writes the queued messages. It is the stream's only sender.
+func (se *session) send(ctx context.Context) error {
 	for {
 		select {
-		case <-se.done:
-			return
-		default:
-		}
-		if err := se.stream.Send(<-se.down); err != nil {
-			se.cancel(err)
-			return
-		}
-		se.s.sent.Add(1)
-		if se.unsent.Add(-1) == 0 {
-			return
+		case <-ctx.Done():
+			return nil
+		case m := <-se.down:
+			if err := se.stream.Send(m); err != nil {
+				return err
+			}
+			se.s.sent.Add(1)
 		}
 	}
 }

@@ -231,7 +231,7 @@ func (r *reports) store(ctx context.Context, m *wherryv1.PodStatus) bool {
 	}
 	ack := &wherryv1.StatusAck{Uid: m.GetUid(), Sequence: m.GetSequence()}
 	if err := r.se.push(ctx, &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_StatusAck{StatusAck: ack}}); err != nil {
-		r.se.cancel(err)
+		r.se.cancel()
 	}
 	return true
 }
