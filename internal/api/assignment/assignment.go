@@ -12,10 +12,12 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	nodev1 "k8s.io/api/node/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -92,9 +94,15 @@ var table = newIndex(
 		Names: names(claimNames)},
 	Kind{Resource: "persistentvolumes", To: Users, New: empty[corev1.PersistentVolume], Names: names(volumeNames),
 		On: volumeOn},
+	Kind{Resource: deviceclaims.Claims, To: Users, New: empty[resourcev1.ResourceClaim], Fields: []string{
+		"metadata.name", "metadata.namespace", "metadata.uid", "metadata.ownerReferences", "status.allocation", "status.reservedFor",
+	}},
 	Kind{Resource: "networkpolicies.networking.k8s.io", To: Selected, New: empty[networkingv1.NetworkPolicy]},
 	Kind{Resource: "volumeattachments.storage.k8s.io", To: Host, New: empty[storagev1.VolumeAttachment]},
 	Kind{Resource: "podcertificaterequests.certificates.k8s.io", To: Host, New: empty[certificatesv1.PodCertificateRequest]},
+	Kind{Resource: deviceclaims.Slices, To: Host, New: empty[resourcev1.ResourceSlice], Fields: []string{
+		"metadata.name", "metadata.uid", "spec.driver", "spec.nodeName",
+	}},
 	Kind{Resource: "pods", To: Host, New: empty[corev1.Pod], Names: names(PodNames)},
 )
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
@@ -96,6 +97,9 @@ func PodNames(p *corev1.Pod) []api.Key {
 		case v.CSI != nil && v.CSI.NodePublishSecretRef != nil:
 			add("secrets", v.CSI.NodePublishSecretRef.Name)
 		}
+	}
+	for _, use := range deviceclaims.OfPod(p) {
+		add(deviceclaims.Claims, use.Claim)
 	}
 	for _, c := range podspec.ConfigSources(&p.Spec) {
 		add(c.Resource, c.Name)

@@ -97,7 +97,12 @@ func RulesOfVolume(v *corev1.PersistentVolume) Rules {
 	if v.Spec.NodeAffinity == nil {
 		return Rules{}
 	}
-	a := &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: v.Spec.NodeAffinity.Required}
+	return RulesOfSelector(v.Spec.NodeAffinity.Required)
+}
+
+// RulesOfSelector compiles a node selector. A nil selector allows all nodes.
+func RulesOfSelector(s *corev1.NodeSelector) Rules {
+	a := &corev1.NodeAffinity{RequiredDuringSchedulingIgnoredDuringExecution: s}
 	return RulesOf(&corev1.PodSpec{Affinity: &corev1.Affinity{NodeAffinity: a}})
 }
 

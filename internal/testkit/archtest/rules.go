@@ -103,7 +103,7 @@ func Wherry() Rules {
 			`base/configfile pki/join pki/revoked backup/restic
 			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support
 			api/autoupdate api/diagnostics api/endedpods api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
-			`api/rollback api/secondaries`,
+			`api/deviceclaims api/rollback api/secondaries`,
 			// Contracts and mechanisms.
 			`api/assignment api/catalog api/gateways api/imports api/kinds/* api/settings api/snapshots api/volumedata backup/job
 			api/imagereport store raftstore/raftdisk raftstore/raftnet apiserver/webhook
@@ -114,7 +114,7 @@ func Wherry() Rules {
 			`api/events api/gateways/unserved api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/outofservice cluster/statefile cluster/record
 			apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
-			network/netcheck network/replicalink node/devices node/endedlogs node/plugins node/replication node/usage
+			network/netcheck network/replicalink node/devices node/dra node/endedlogs node/plugins node/replication node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
 			`apiserver/admission`,
 			// Extensions of the engines.
@@ -153,6 +153,7 @@ func Wherry() Rules {
 			"github.com/opencontainers/runc":        "runtime/runc/libct",
 			"sigs.k8s.io/structured-merge-diff":     "apiserver/patch",
 			"github.com/compose-spec/compose-go":    "cli cli/compose/*",
+			"k8s.io/dynamic-resource-allocation":    "api/expression scheduler health/problems",
 			"k8s.io/kubectl":                        "cli",
 			"gopkg.in/natefinch/lumberjack.v2":      "apiserver/audit",
 			Module + "/internal/raftstore/raftdisk": "raftstore",
@@ -167,6 +168,8 @@ func Wherry() Rules {
 					// Imported by batch/v1, CEL, client-go/rest and k8s.io/apiserver's core.
 					`k8s.io/api/scheduling/v1alpha3 google.golang.org/genproto/googleapis/api/expr/v1alpha1
 					k8s.io/client-go/pkg/apis/clientauthentication/v1beta1 k8s.io/apimachinery/pkg/apis/meta/v1beta1 ` +
+					// Imported by Kubernetes' allocator of devices.
+					`k8s.io/api/scheduling/v1beta1 ` +
 					// Imported by Kubernetes' validation of AuthenticationConfigurations.
 					`k8s.io/api/authorization/v1beta1 ` +
 					// Imported by Kubernetes' validation of CustomResourceDefinitions.

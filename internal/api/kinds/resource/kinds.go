@@ -22,7 +22,6 @@ import (
 func DeviceClass() *api.Kind {
 	return api.WithSpec(&api.Kind{
 		Group: resourcev1.GroupName, Version: "v1", Kind: "DeviceClass",
-		Unused:   "DeviceClass is kept, but not acted on yet: no devices are allocated",
 		Resource: "deviceclasses", Singular: "deviceclass",
 		Verbs:               api.AllVerbs(),
 		DeleteAnswersObject: true,
@@ -39,7 +38,6 @@ func DeviceClass() *api.Kind {
 func ResourceClaim() *api.Kind {
 	k := api.WithStatus(&api.Kind{
 		Group: resourcev1.GroupName, Version: "v1", Kind: "ResourceClaim",
-		Unused:   "ResourceClaim is kept, but not acted on yet: no devices are allocated",
 		Resource: "resourceclaims", Singular: "resourceclaim",
 		StatusKeepsMeta:     true,
 		Namespaced:          true,
@@ -56,6 +54,9 @@ func ResourceClaim() *api.Kind {
 		}),
 		Validate: api.Check(func(c *resourcev1.ResourceClaim) field.ErrorList {
 			return validateClaim(&c.Spec, field.NewPath("spec"))
+		}),
+		ValidateCreate: api.Check(func(c *resourcev1.ResourceClaim) field.ErrorList {
+			return compileClaim(&c.Spec, field.NewPath("spec"))
 		}),
 		ValidateUpdate: api.CheckPair(func(c, old *resourcev1.ResourceClaim) field.ErrorList {
 			if equality.Semantic.DeepEqual(c.Spec, old.Spec) {
@@ -104,7 +105,6 @@ func claimState(c *resourcev1.ResourceClaim) string {
 func ResourceClaimTemplate() *api.Kind {
 	return &api.Kind{
 		Group: resourcev1.GroupName, Version: "v1", Kind: "ResourceClaimTemplate",
-		Unused:   "ResourceClaimTemplate is kept, but not acted on yet: no devices are allocated",
 		Resource: "resourceclaimtemplates", Singular: "resourceclaimtemplate",
 		Namespaced:          true,
 		Verbs:               api.AllVerbs(),
@@ -114,6 +114,9 @@ func ResourceClaimTemplate() *api.Kind {
 		Validate: api.Check(func(t *resourcev1.ResourceClaimTemplate) field.ErrorList {
 			return append(podspec.ValidateClaimMetadata(&t.Spec.ObjectMeta, field.NewPath("spec", "metadata")),
 				validateClaim(&t.Spec.Spec, field.NewPath("spec", "spec"))...)
+		}),
+		ValidateCreate: api.Check(func(t *resourcev1.ResourceClaimTemplate) field.ErrorList {
+			return compileClaim(&t.Spec.Spec, field.NewPath("spec", "spec"))
 		}),
 		ValidateUpdate: api.CheckPair(func(t, old *resourcev1.ResourceClaimTemplate) field.ErrorList {
 			return validation.ValidateImmutableField(t.Spec, old.Spec, field.NewPath("spec"))
@@ -130,7 +133,6 @@ func ResourceSlice() *api.Kind {
 	doc := resourcev1.ResourceSliceSpec{}.SwaggerDoc()
 	return api.WithSpec(&api.Kind{
 		Group: resourcev1.GroupName, Version: "v1", Kind: "ResourceSlice",
-		Unused:   "ResourceSlice is kept, but not acted on yet: no devices are allocated",
 		Resource: "resourceslices", Singular: "resourceslice",
 		Verbs:               api.AllVerbs(),
 		DeleteAnswersObject: true,
@@ -144,13 +146,10 @@ func ResourceSlice() *api.Kind {
 					a.VersionValues = nil
 					s.Spec.Devices[i].Attributes[name] = a
 				}
-				for j := range s.Spec.Devices[i].Taints {
-					if t := &s.Spec.Devices[i].Taints[j]; t.TimeAdded == nil && !s.CreationTimestamp.IsZero() {
-						t.TimeAdded = s.CreationTimestamp.DeepCopy()
-					}
-				}
 			}
 		}),
+		OnCreate: api.On(func(s *resourcev1.ResourceSlice) { dateTaints(s, &resourcev1.ResourceSlice{}) }),
+		OnUpdate: api.OnPair(dateTaints),
 		Warn: api.Warn(func(s, _ *resourcev1.ResourceSlice) []string {
 			if name := s.Spec.Driver; name != strings.ToLower(name) {
 				return []string{fmt.Sprintf("spec.driver: driver names should be lowercase; %q contains uppercase characters", name)}
@@ -174,6 +173,26 @@ func ResourceSlice() *api.Kind {
 			return map[string]string{"spec.nodeName": nodeName(s), "spec.driver": s.Spec.Driver, "spec.pool.name": s.Spec.Pool.Name}
 		}),
 	}, func(s *resourcev1.ResourceSlice) any { return &s.Spec })
+}
+
+// dateTaints sets the missing times of a slice's taints, from which tolerations count. A taint that the old slice has too keeps its time.
+func dateTaints(s, old *resourcev1.ResourceSlice) {
+	added := map[[4]string]*metav1.Time{}
+	identify := func(device string, t *resourcev1.DeviceTaint) [4]string {
+		return [4]string{device, t.Key, t.Value, string(t.Effect)}
+	}
+	for _, d := range old.Spec.Devices {
+		for i := range d.Taints {
+			added[identify(d.Name, &d.Taints[i])] = d.Taints[i].TimeAdded.DeepCopy()
+		}
+	}
+	now := metav1.NewTime(time.Now().Truncate(time.Second))
+	for _, d := range s.Spec.Devices {
+		for i := range d.Taints {
+			t := &d.Taints[i]
+			t.TimeAdded = cmp.Or(t.TimeAdded, added[identify(d.Name, t)], now.DeepCopy())
+		}
+	}
 }
 
 func nodeName(s *resourcev1.ResourceSlice) string {

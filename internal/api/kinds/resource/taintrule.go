@@ -17,7 +17,6 @@ func DeviceTaintRule() *api.Kind {
 	doc := resourcev1.DeviceTaint{}.SwaggerDoc()
 	k := api.WithStatus(&api.Kind{
 		Group: resourcev1.GroupName, Version: "v1", Kind: "DeviceTaintRule",
-		Unused:   "DeviceTaintRule is kept, but not acted on yet: no devices are allocated",
 		Resource: "devicetaintrules", Singular: "devicetaintrule",
 		NeedsRevision: true, StatusKeepsMeta: true,
 		Verbs: api.AllVerbs(),
@@ -77,5 +76,6 @@ func validateRule(r *resourcev1.DeviceTaintRule) (errs field.ErrorList) {
 			errs = append(errs, validateLabel(*s.Device, at.Child("device"))...)
 		}
 	}
+	errs = append(errs, generated(resourcev1.Validate_DeviceTaintRuleSpec, &r.Spec, field.NewPath("spec"))...)
 	return append(errs, validateTaint(r.Spec.Taint, field.NewPath("spec", "taint"))...)
 }

@@ -1,12 +1,13 @@
 package resource
 
 import (
+	"context"
 	"encoding/json"
 	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
+	"k8s.io/apimachinery/pkg/api/operation"
 	"k8s.io/apimachinery/pkg/api/validation"
 	metavalidation "k8s.io/apimachinery/pkg/apis/meta/v1/validation"
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
@@ -14,42 +15,82 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
+	"github.com/wherry-project/wherry/internal/api/expression"
 )
 
-// The limits of claims and slices.
-const (
-	maxSelectors = 32
-	maxRequests  = 32
-	maxSubs      = 8
-	maxDevices   = 128
-	maxReserved  = 256
-)
+// generated runs a validation that k8s.io/api generates from the tags of its types: limits of lists, duplicates, enumerations and
+// some formats. The rest of this package checks what the tags do not express.
+func generated[T any](
+	validate func(context.Context, operation.Operation, *field.Path, *T, *T) field.ErrorList, obj *T, at *field.Path,
+) field.ErrorList {
+	op := operation.Operation{Type: operation.Create, Options: map[string]bool{"DRAPartitionableDevicesType": false}}
+	return validate(context.TODO(), op, at, obj, nil) // the rules do not block
+}
+
+// tooLarge reports whether a list is above its limit. Its items are then not checked, which could take long.
+func tooLarge(errs field.ErrorList) bool {
+	return slices.ContainsFunc(errs, func(e *field.Error) bool { return e.Type == field.ErrorTypeTooMany })
+}
 
 func validateClass(c *resourcev1.DeviceClass) field.ErrorList {
 	at := field.NewPath("spec")
-	errs := append(validateSelectors(c.Spec.Selectors, at.Child("selectors")),
-		api.MaxItems(at.Child("config"), len(c.Spec.Config), resourcev1.DeviceConfigMaxSize)...)
+	errs := generated(resourcev1.Validate_DeviceClassSpec, &c.Spec, at)
+	if tooLarge(errs) {
+		return errs
+	}
+	malformed := validateSelectors(c.Spec.Selectors, at.Child("selectors"))
+	if len(malformed) == 0 {
+		malformed = compileSelectors(c.Spec.Selectors, at.Child("selectors"))
+	}
+	errs = append(errs, malformed...)
 	for i := range c.Spec.Config {
 		errs = append(errs, validateConfiguration(&c.Spec.Config[i].DeviceConfiguration, at.Child("config").Index(i))...)
 	}
-	if n := c.Spec.ExtendedResourceName; n != nil {
-		if !podspec.Extended(corev1.ResourceName(*n)) {
-			errs = append(errs, field.Invalid(at.Child("extendedResourceName"), *n, "must be a valid extended resource name"))
+	return errs
+}
+
+func validateSelectors(all []resourcev1.DeviceSelector, at *field.Path) (errs field.ErrorList) {
+	for i, s := range all {
+		at := at.Index(i).Child("cel")
+		switch {
+		case s.CEL == nil:
+			errs = append(errs, field.Required(at, ""))
+		case strings.TrimSpace(s.CEL.Expression) == "":
+			errs = append(errs, field.Required(at.Child("expression"), ""))
+		case len(s.CEL.Expression) > resourcev1.CELSelectorExpressionMaxLength:
+			errs = append(errs, field.TooLong(at.Child("expression"), "", resourcev1.CELSelectorExpressionMaxLength))
 		}
 	}
 	return errs
 }
 
-func validateSelectors(all []resourcev1.DeviceSelector, at *field.Path) field.ErrorList {
-	errs := api.MaxItems(at, len(all), maxSelectors)
+// compileSelectors checks the expressions of selectors that validateSelectors has accepted.
+func compileSelectors(all []resourcev1.DeviceSelector, at *field.Path) (errs field.ErrorList) {
 	for i, s := range all {
-		if s.CEL == nil {
-			errs = append(errs, field.Required(at.Index(i).Child("cel"), ""))
-		} else if strings.TrimSpace(s.CEL.Expression) == "" {
-			errs = append(errs, field.Required(at.Index(i).Child("cel", "expression"), ""))
-		} else if len(s.CEL.Expression) > resourcev1.CELSelectorExpressionMaxLength {
-			errs = append(errs, field.TooLong(at.Index(i).Child("cel", "expression"), "", resourcev1.CELSelectorExpressionMaxLength))
+		at := at.Index(i).Child("cel", "expression")
+		problem, tooComplex := expression.DeviceSelectorProblem(s.CEL.Expression)
+		if problem != "" {
+			errs = append(errs, field.Invalid(at, s.CEL.Expression, problem))
+		} else if tooComplex {
+			errs = append(errs, field.Forbidden(at, "too complex, exceeds cost limit"))
+		}
+	}
+	return errs
+}
+
+// compileClaim checks the expressions of a new claim's spec. A spec cannot be changed, so updates need not compile them.
+func compileClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) (errs field.ErrorList) {
+	if len(validateClaim(s, at)) > 0 {
+		return nil
+	}
+	for i, r := range s.Devices.Requests {
+		at := at.Child("devices", "requests").Index(i)
+		if r.Exactly != nil {
+			errs = append(errs, compileSelectors(r.Exactly.Selectors, at.Child("exactly", "selectors"))...)
+		}
+		for j, sub := range r.FirstAvailable {
+			errs = append(errs, compileSelectors(sub.Selectors, at.Child("firstAvailable").Index(j).Child("selectors"))...)
 		}
 	}
 	return errs
@@ -59,8 +100,7 @@ func validateConfiguration(c *resourcev1.DeviceConfiguration, at *field.Path) fi
 	if c.Opaque == nil {
 		return field.ErrorList{field.Required(at.Child("opaque"), "")}
 	}
-	errs := api.ValidateDriverName(c.Opaque.Driver, at.Child("opaque", "driver"))
-	return append(errs, validateObject(c.Opaque.Parameters.Raw, at.Child("opaque", "parameters"))...)
+	return validateObject(c.Opaque.Parameters.Raw, at.Child("opaque", "parameters"))
 }
 
 // validateObject checks the JSON that a driver reads or writes.
@@ -85,19 +125,16 @@ func validateLabel(name string, at *field.Path) field.ErrorList {
 }
 
 func validateClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) field.ErrorList {
-	var errs field.ErrorList
+	errs := generated(resourcev1.Validate_ResourceClaimSpec, s, at)
+	if tooLarge(errs) {
+		return errs
+	}
 	devices := at.Child("devices")
 	seen := map[string]bool{}
-	errs = append(errs, api.MaxItems(devices.Child("requests"), len(s.Devices.Requests), maxRequests)...)
-	errs = append(errs, api.MaxItems(devices.Child("constraints"), len(s.Devices.Constraints), resourcev1.DeviceConstraintsMaxSize)...)
-	errs = append(errs, api.MaxItems(devices.Child("config"), len(s.Devices.Config), resourcev1.DeviceConfigMaxSize)...)
 	for i := range s.Devices.Requests {
 		r := &s.Devices.Requests[i]
 		requestAt := devices.Child("requests").Index(i)
 		errs = append(errs, validateLabel(r.Name, requestAt.Child("name"))...)
-		if r.Name != "" && seen[r.Name] {
-			errs = append(errs, field.Duplicate(requestAt.Child("name"), r.Name))
-		}
 		seen[r.Name] = true
 		errs = append(errs, validateRequest(r, requestAt)...)
 		for _, sub := range r.FirstAvailable {
@@ -107,12 +144,7 @@ func validateClaim(s *resourcev1.ResourceClaimSpec, at *field.Path) field.ErrorL
 	for i, c := range s.Devices.Constraints {
 		constraintAt := devices.Child("constraints").Index(i)
 		errs = append(errs, validateNamed(c.Requests, seen, constraintAt.Child("requests"))...)
-		if c.MatchAttribute != nil {
-			errs = append(errs, validateAttributeName(string(*c.MatchAttribute), true, constraintAt.Child("matchAttribute"))...)
-		}
-		if c.DistinctAttribute != nil {
-			errs = append(errs, validateAttributeName(string(*c.DistinctAttribute), true, constraintAt.Child("distinctAttribute"))...)
-		} else if c.MatchAttribute == nil {
+		if c.MatchAttribute == nil && c.DistinctAttribute == nil {
 			errs = append(errs, field.Required(constraintAt, "must have matchAttribute or distinctAttribute"))
 		}
 	}
@@ -132,9 +164,6 @@ func validateNamed(names []string, known map[string]bool, at *field.Path) field.
 			errs = append(errs, field.Invalid(at.Index(i), n,
 				"must be the name of a request in the claim or the name of a request and a subrequest separated by '/'"))
 		}
-		if slices.Contains(names[:i], n) {
-			errs = append(errs, field.Duplicate(at.Index(i), n))
-		}
 	}
 	return errs
 }
@@ -148,71 +177,49 @@ func validateRequest(r *resourcev1.DeviceRequest, at *field.Path) field.ErrorLis
 			"exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set")}
 	case r.Exactly != nil:
 		e := r.Exactly
-		return append(validateDeviceRequest(e.DeviceClassName, e.Selectors, e.AllocationMode, e.Count, at.Child("exactly")),
-			validateTolerations(e.Tolerations, at.Child("exactly", "tolerations"))...)
-	}
-	errs := api.MaxItems(at.Child("firstAvailable"), len(r.FirstAvailable), maxSubs)
-	seen := map[string]bool{}
-	for i := range r.FirstAvailable {
-		s := &r.FirstAvailable[i]
-		subrequestAt := at.Child("firstAvailable").Index(i)
-		errs = append(errs, validateLabel(s.Name, subrequestAt.Child("name"))...)
-		if seen[s.Name] {
-			errs = append(errs, field.Duplicate(subrequestAt.Child("name"), s.Name))
+		at := at.Child("exactly")
+		errs := api.Required(at.Child("deviceClassName"), e.DeviceClassName)
+		if len(errs) == 0 {
+			errs = api.Invalid(at.Child("deviceClassName"), e.DeviceClassName, validation.NameIsDNSSubdomain(e.DeviceClassName, false))
 		}
-		seen[s.Name] = true
-		errs = append(errs, validateDeviceRequest(s.DeviceClassName, s.Selectors, s.AllocationMode, s.Count, subrequestAt)...)
-		errs = append(errs, validateTolerations(s.Tolerations, subrequestAt.Child("tolerations"))...)
+		return append(errs, validateAlternative(&deviceclaims.Alternatives(r)[0], at)...)
+	}
+	var errs field.ErrorList
+	for i := range r.FirstAvailable {
+		at := at.Child("firstAvailable").Index(i)
+		errs = append(errs, validateLabel(r.FirstAvailable[i].Name, at.Child("name"))...)
+		errs = append(errs, validateAlternative(&r.FirstAvailable[i], at)...)
 	}
 	return errs
 }
 
-// validateDeviceRequest checks the device selectors and the number of devices in a
-// request.
-func validateDeviceRequest(
-	class string, selectors []resourcev1.DeviceSelector, mode resourcev1.DeviceAllocationMode, count int64, at *field.Path,
-) field.ErrorList {
-	var errs field.ErrorList
-	if class == "" {
-		errs = append(errs, field.Required(at.Child("deviceClassName"), ""))
-	} else {
-		errs = append(errs, api.Invalid(at.Child("deviceClassName"), class, validation.NameIsDNSSubdomain(class, false))...)
-	}
-	errs = append(errs, validateSelectors(selectors, at.Child("selectors"))...)
-	switch mode {
-	case resourcev1.DeviceAllocationModeAll:
-		if count != 0 {
-			errs = append(errs, field.Invalid(at.Child("count"), count, "must not be specified when allocationMode is 'All'"))
-		}
-	case resourcev1.DeviceAllocationModeExactCount:
-		if count <= 0 {
-			errs = append(errs, field.Invalid(at.Child("count"), count, "must be greater than zero"))
-		}
-	default:
-		errs = append(errs, field.NotSupported(at.Child("allocationMode"), mode, []resourcev1.DeviceAllocationMode{
-			resourcev1.DeviceAllocationModeAll, resourcev1.DeviceAllocationModeExactCount,
-		}))
+// validateAlternative checks the selectors, the number of devices and the tolerations in a request or subrequest.
+func validateAlternative(a *resourcev1.DeviceSubRequest, at *field.Path) field.ErrorList {
+	errs := append(validateSelectors(a.Selectors, at.Child("selectors")), validateTolerations(a.Tolerations, at.Child("tolerations"))...)
+	switch {
+	case a.AllocationMode == resourcev1.DeviceAllocationModeAll && a.Count != 0:
+		errs = append(errs, field.Invalid(at.Child("count"), a.Count, "must not be specified when allocationMode is 'All'"))
+	case a.AllocationMode == resourcev1.DeviceAllocationModeExactCount && a.Count <= 0:
+		errs = append(errs, field.Invalid(at.Child("count"), a.Count, "must be greater than zero"))
 	}
 	return errs
 }
 
 func validateClaimStatus(c, old *resourcev1.ResourceClaim) field.ErrorList {
-	errs := append(validateAllocation(c, old.Status.Allocation), validateDeviceStatuses(&c.Status)...)
+	errs := generated(resourcev1.Validate_ResourceClaimStatus, &c.Status, field.NewPath("status"))
+	if tooLarge(errs) {
+		return errs
+	}
+	errs = slices.Concat(errs, validateAllocation(c, old.Status.Allocation), validateDeviceStatuses(&c.Status))
 	at := field.NewPath("status", "reservedFor")
-	errs = append(errs, api.MaxItems(at, len(c.Status.ReservedFor), maxReserved)...)
 	if len(c.Status.ReservedFor) > 0 && c.Status.Allocation == nil {
 		errs = append(errs, field.Forbidden(at, "may not be specified when `allocated` is not set"))
 	}
-	seen := map[string]bool{}
 	for i, r := range c.Status.ReservedFor {
 		itemAt := at.Index(i)
 		for _, f := range []struct{ name, is string }{{"resource", r.Resource}, {"name", r.Name}, {"uid", string(r.UID)}} {
 			errs = append(errs, api.Required(itemAt.Child(f.name), f.is)...)
 		}
-		if seen[string(r.UID)] {
-			errs = append(errs, field.Duplicate(itemAt.Child("uid"), r.UID))
-		}
-		seen[string(r.UID)] = true
 	}
 	return errs
 }
@@ -233,7 +240,7 @@ func validatePool(name string, at *field.Path) (errs field.ErrorList) {
 func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 	p := &s.Spec
 	at := field.NewPath("spec")
-	errs := api.ValidateDriverName(p.Driver, at.Child("driver"))
+	errs := append(generated(resourcev1.Validate_ResourceSliceSpec, p, at), api.ValidateDriverName(p.Driver, at.Child("driver"))...)
 	pool := at.Child("pool")
 	errs = append(errs, validatePool(p.Pool.Name, pool.Child("name"))...)
 	if p.Pool.ResourceSliceCount <= 0 {
@@ -263,8 +270,13 @@ func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 		errs = append(errs, field.TooMany(at.Child("nodeSelector", "nodeSelectorTerms"), len(p.NodeSelector.NodeSelectorTerms), 1))
 	}
 	errs = append(errs, unsetOrTrue(p.PerDeviceNodeSelection, at.Child("perDeviceNodeSelection"))...)
-	errs = append(errs, validateCounterSets(p, at)...)
-	most := maxDevices
+	if len(p.SharedCounters) > 0 && len(p.Devices) > 0 {
+		errs = append(errs, field.Invalid(at, "", "only one of `sharedCounters` or `devices` is allowed"))
+	}
+	for i, set := range p.SharedCounters {
+		errs = append(errs, api.MaxItems(at.Child("sharedCounters").Index(i).Child("counters"), len(set.Counters), maxCounters)...)
+	}
+	most := resourcev1.ResourceSliceMaxDevices
 	if slices.ContainsFunc(p.Devices, func(d resourcev1.Device) bool { return len(d.Taints)+len(d.ConsumesCounters) > 0 }) {
 		most = resourcev1.ResourceSliceMaxDevicesWithAdvancedFeatures
 	}
@@ -287,13 +299,8 @@ func validateSlice(s *resourcev1.ResourceSlice) field.ErrorList {
 }
 
 func validateTaint(t resourcev1.DeviceTaint, at *field.Path) field.ErrorList {
-	errs := append(metavalidation.ValidateLabelName(t.Key, at.Child("key")),
+	return append(metavalidation.ValidateLabelName(t.Key, at.Child("key")),
 		api.Invalid(at.Child("value"), t.Value, utilvalidation.IsValidLabelValue(t.Value))...)
-	if t.Effect == "" {
-		return append(errs, field.Required(at.Child("effect"), ""))
-	}
-	return append(errs, api.OneOf(at.Child("effect"), t.Effect,
-		resourcev1.DeviceTaintEffectNoExecute, resourcev1.DeviceTaintEffectNoSchedule, resourcev1.DeviceTaintEffectNone)...)
 }
 
 func validateSliceUpdate(s, old *resourcev1.ResourceSlice) field.ErrorList {

@@ -1,7 +1,6 @@
 package resource
 
 import (
-	"regexp"
 	"slices"
 
 	resourcev1 "k8s.io/api/resource/v1"
@@ -13,8 +12,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 )
-
-var shareID = regexp.MustCompile(`^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 // validateAllocation checks the allocation of a claim. An allocation can be added or removed, but not changed.
 func validateAllocation(c *resourcev1.ResourceClaim, old *resourcev1.AllocationResult) field.ErrorList {
@@ -34,38 +31,26 @@ func validateAllocation(c *resourcev1.ResourceClaim, old *resourcev1.AllocationR
 		}
 	}
 	results := at.Child("devices", "results")
-	errs := append(validatePlace(a.NodeSelector, nil, at), api.MaxItems(results, len(a.Devices.Results), maxRequests)...)
+	errs := validatePlace(a.NodeSelector, nil, at)
 	for i, r := range a.Devices.Results {
 		resultAt := results.Index(i)
 		errs = append(errs, slices.Concat(validateNamed([]string{r.Request}, requests, resultAt.Child("request")),
-			validateDeviceID(r.Driver, r.Pool, r.Device, (*string)(r.ShareID), resultAt),
+			validateLabel(r.Device, resultAt.Child("device")),
 			validateBinding(r.BindingConditions, r.BindingFailureConditions, resultAt),
 			validateTolerations(r.Tolerations, resultAt.Child("tolerations")))...)
 	}
-	errs = append(errs, api.MaxItems(at.Child("devices", "config"), len(a.Devices.Config), 2*resourcev1.DeviceConfigMaxSize)...)
 	for i, config := range a.Devices.Config {
 		configAt := at.Child("devices", "config").Index(i)
 		errs = append(errs, slices.Concat(
-			api.OneOf(configAt.Child("source"), config.Source,
-				resourcev1.AllocationConfigSourceClaim, resourcev1.AllocationConfigSourceClass),
 			validateNamed(config.Requests, requests, configAt.Child("requests")),
 			validateConfiguration(&config.DeviceConfiguration, configAt))...)
 	}
 	return errs
 }
 
-func validateDeviceID(driver, pool, device string, share *string, at *field.Path) field.ErrorList {
-	errs := slices.Concat(api.ValidateDriverName(driver, at.Child("driver")), validatePool(pool, at.Child("pool")),
-		validateLabel(device, at.Child("device")))
-	if share != nil && !shareID.MatchString(*share) {
-		errs = append(errs, field.Invalid(at.Child("shareID"), *share, "must be a UUID in lower case"))
-	}
-	return errs
-}
-
 // allocated reports whether a claim's allocation has the device that d describes.
 func allocated(s *resourcev1.ResourceClaimStatus, d *resourcev1.AllocatedDeviceStatus) bool {
-	if s.Allocation == nil || len(s.Allocation.Devices.Results) > maxRequests {
+	if s.Allocation == nil || len(s.Allocation.Devices.Results) > resourcev1.AllocationResultsMaxSize {
 		return false
 	}
 	return slices.ContainsFunc(s.Allocation.Devices.Results, func(r resourcev1.DeviceRequestAllocationResult) bool {
@@ -75,39 +60,18 @@ func allocated(s *resourcev1.ResourceClaimStatus, d *resourcev1.AllocatedDeviceS
 
 // validateDeviceStatuses checks what drivers report about the devices of a claim.
 func validateDeviceStatuses(s *resourcev1.ResourceClaimStatus) (errs field.ErrorList) {
-	seen := map[[4]string]bool{}
 	for i, d := range s.Devices {
 		at := field.NewPath("status", "devices").Index(i)
-		id := [4]string{d.Driver, d.Pool, d.Device, ptr.Deref(d.ShareID, "")}
-		errs = append(errs, validateDeviceID(d.Driver, d.Pool, d.Device, d.ShareID, at)...)
-		if !allocated(s, &d) || seen[id] {
-			errs = append(errs, field.Invalid(at, d.Device, "must be an allocated device in the claim, and be listed once"))
+		if !allocated(s, &d) {
+			errs = append(errs, field.Invalid(at, d.Device, "must be an allocated device in the claim"))
 		}
-		seen[id] = true
 		errs = append(errs, api.MaxItems(at.Child("conditions"), len(d.Conditions), resourcev1.AllocatedDeviceStatusMaxConditions)...)
 		errs = append(errs, metavalidation.ValidateConditions(d.Conditions, at.Child("conditions"))...)
 		if d.Data != nil && len(d.Data.Raw) > 0 {
 			errs = append(errs, validateObject(d.Data.Raw, at.Child("data"))...)
 		}
-		if d.NetworkData != nil {
-			errs = append(errs, validateNetwork(d.NetworkData, at.Child("networkData"))...)
-		}
-	}
-	return errs
-}
-
-func validateNetwork(n *resourcev1.NetworkDeviceData, at *field.Path) field.ErrorList {
-	errs := api.MaxItems(at.Child("ips"), len(n.IPs), resourcev1.NetworkDeviceDataMaxIPs)
-	if most := resourcev1.NetworkDeviceDataInterfaceNameMaxLength; len(n.InterfaceName) > most {
-		errs = append(errs, field.TooLong(at.Child("interfaceName"), "", most))
-	}
-	if most := resourcev1.NetworkDeviceDataHardwareAddressMaxLength; len(n.HardwareAddress) > most {
-		errs = append(errs, field.TooLong(at.Child("hardwareAddress"), "", most))
-	}
-	for i, ip := range n.IPs {
-		errs = append(errs, utilvalidation.IsValidInterfaceAddress(at.Child("ips").Index(i), ip)...)
-		if i < resourcev1.NetworkDeviceDataMaxIPs && slices.Contains(n.IPs[:i], ip) {
-			errs = append(errs, field.Duplicate(at.Child("ips").Index(i), ip))
+		for j, ip := range ptr.Deref(d.NetworkData, resourcev1.NetworkDeviceData{}).IPs {
+			errs = append(errs, utilvalidation.IsValidInterfaceAddress(at.Child("networkData", "ips").Index(j), ip)...)
 		}
 	}
 	return errs

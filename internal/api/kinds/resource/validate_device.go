@@ -20,7 +20,10 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
 
-const maxValidValues = 10
+const (
+	maxValidValues = 10
+	maxCounters    = resourcev1.ResourceSliceMaxCountersPerCounterSet
+)
 
 // validateDevice checks a device of a slice, except for its name and the single taints. ownPlace means that each device of
 // the slice names its nodes.
@@ -28,27 +31,24 @@ func validateDevice(d *resourcev1.Device, ownPlace bool, at *field.Path) field.E
 	errs := slices.Concat(
 		api.MaxItems(at, len(d.Attributes)+len(d.Capacity), resourcev1.ResourceSliceMaxAttributesAndCapacitiesPerDevice),
 		api.MaxItems(at.Child("taints"), len(d.Taints), resourcev1.DeviceTaintsMaxLength),
-		api.MaxItems(at.Child("consumesCounters"), len(d.ConsumesCounters), resourcev1.ResourceSliceMaxDeviceCounterConsumptionsPerDevice),
 		validateBinding(d.BindingConditions, d.BindingFailureConditions, at), validatePlace(d.NodeSelector, d.AllNodes, at))
 	for _, name := range slices.Sorted(maps.Keys(d.Attributes)) {
 		attributeAt := at.Child("attributes").Key(string(name))
-		errs = append(errs, validateAttributeName(string(name), false, attributeAt)...)
+		errs = append(errs, validateAttributeName(string(name), attributeAt)...)
 		errs = append(errs, validateAttribute(d.Attributes[name], attributeAt)...)
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.Capacity)) {
 		capacityAt := at.Child("capacity").Key(string(name))
 		c := d.Capacity[name]
-		errs = append(errs, validateAttributeName(string(name), false, capacityAt)...)
+		errs = append(errs, validateAttributeName(string(name), capacityAt)...)
 		if c.RequestPolicy != nil && !ptr.Deref(d.AllowMultipleAllocations, false) {
 			errs = append(errs, field.Forbidden(capacityAt.Child("requestPolicy"), "allowMultipleAllocations must be true"))
 		} else if why := policyFault(c.RequestPolicy, c.Value); why != "" {
 			errs = append(errs, field.Invalid(capacityAt.Child("requestPolicy"), field.OmitValueType{}, why))
 		}
 	}
-	seen := map[string]bool{}
 	for i, c := range d.ConsumesCounters {
-		countersAt := at.Child("consumesCounters").Index(i)
-		errs = append(errs, validateCounters(c.CounterSet, countersAt.Child("counterSet"), c.Counters, countersAt, seen)...)
+		errs = append(errs, api.MaxItems(at.Child("consumesCounters").Index(i).Child("counters"), len(c.Counters), maxCounters)...)
 	}
 	if d.NodeName != nil {
 		errs = append(errs, api.Invalid(at.Child("nodeName"), *d.NodeName, utilvalidation.IsDNS1123Subdomain(*d.NodeName))...)
@@ -80,14 +80,11 @@ func unsetOrTrue(value *bool, at *field.Path) field.ErrorList {
 	return nil
 }
 
-// validateAttributeName checks the name of an attribute or capacity: an identifier after a driver's name, which only
-// a full name must have.
-func validateAttributeName(name string, full bool, at *field.Path) (errs field.ErrorList) {
+// validateAttributeName checks the name of an attribute or capacity: an identifier, optionally after a driver's name.
+func validateAttributeName(name string, at *field.Path) (errs field.ErrorList) {
 	if domain, id, ok := strings.Cut(name, "/"); ok {
 		errs = api.ValidateDriverName(domain, at)
 		name = id
-	} else if full {
-		errs = append(errs, field.Invalid(at, name, "must be a domain and a name, with a slash between them"))
 	}
 	if len(name) > resourcev1.DeviceMaxIDLength {
 		errs = append(errs, field.TooLong(at, "", resourcev1.DeviceMaxIDLength))
@@ -96,9 +93,6 @@ func validateAttributeName(name string, full bool, at *field.Path) (errs field.E
 }
 
 func validateAttribute(a resourcev1.DeviceAttribute, at *field.Path) (errs field.ErrorList) {
-	if count(a.BoolValue != nil, a.IntValue != nil, a.StringValue != nil, a.VersionValue != nil) != 1 {
-		errs = append(errs, field.Invalid(at, "", "must have exactly one of `bool`, `int`, `string` and `version`"))
-	}
 	if len(ptr.Deref(cmp.Or(a.StringValue, a.VersionValue), "")) > resourcev1.DeviceAttributeMaxValueLength {
 		errs = append(errs, field.TooLong(at, "", resourcev1.DeviceAttributeMaxValueLength))
 	}
@@ -151,44 +145,11 @@ func rangeFault(r *resourcev1.CapacityRequestPolicyRange, usual, capacity resour
 	return ""
 }
 
-func validateCounterSets(s *resourcev1.ResourceSliceSpec, at *field.Path) field.ErrorList {
-	errs := api.MaxItems(at.Child("sharedCounters"), len(s.SharedCounters), resourcev1.ResourceSliceMaxCounterSets)
-	if len(s.SharedCounters) > 0 && len(s.Devices) > 0 {
-		errs = append(errs, field.Invalid(at, "", "only one of `sharedCounters` or `devices` is allowed"))
-	}
-	seen := map[string]bool{}
-	for i, c := range s.SharedCounters {
-		setAt := at.Child("sharedCounters").Index(i)
-		errs = append(errs, validateCounters(c.Name, setAt.Child("name"), c.Counters, setAt, seen)...)
-	}
-	return errs
-}
-
-// validateCounters checks a named set of counters, and adds its name to seen.
-func validateCounters(
-	set string, setAt *field.Path, all map[string]resourcev1.Counter, at *field.Path, seen map[string]bool,
-) field.ErrorList {
-	errs := append(validateLabel(set, setAt),
-		api.MaxItems(at.Child("counters"), len(all), resourcev1.ResourceSliceMaxCountersPerCounterSet)...)
-	if seen[set] {
-		errs = append(errs, field.Duplicate(at, set))
-	}
-	seen[set] = true
-	if len(all) == 0 {
-		errs = append(errs, field.Required(at.Child("counters"), ""))
-	}
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		errs = append(errs, validateLabel(name, at.Child("counters").Key(name))...)
-	}
-	return errs
-}
-
 // validateBinding checks the conditions for binding a device. Either both lists are set or neither.
 func validateBinding(success, failure []string, at *field.Path) (errs field.ErrorList) {
 	seen := map[string]bool{}
 	for i, all := range [][]string{success, failure} {
 		list := at.Child([]string{"bindingConditions", "bindingFailureConditions"}[i])
-		errs = append(errs, api.MaxItems(list, len(all), resourcev1.BindingConditionsMaxSize)...)
 		if len(all) == 0 && len(success)+len(failure) > 0 {
 			errs = append(errs, field.Required(list, "bindingConditions and bindingFailureConditions require each other"))
 		}
@@ -206,18 +167,9 @@ func validateBinding(success, failure []string, at *field.Path) (errs field.Erro
 func validateTolerations(all []resourcev1.DeviceToleration, at *field.Path) (errs field.ErrorList) {
 	for i, t := range all {
 		itemAt := at.Index(i)
-		if t.Key != "" {
-			errs = append(errs, metavalidation.ValidateLabelName(t.Key, itemAt.Child("key"))...)
-		}
-		errs = append(errs,
-			api.OneOf(itemAt.Child("operator"), t.Operator, resourcev1.DeviceTolerationOpEqual, resourcev1.DeviceTolerationOpExists)...)
 		errs = append(errs, api.Invalid(itemAt.Child("value"), t.Value, utilvalidation.IsValidLabelValue(t.Value))...)
 		if t.Operator == resourcev1.DeviceTolerationOpExists && t.Value != "" {
 			errs = append(errs, field.Invalid(itemAt.Child("value"), t.Value, "must be empty for operator `Exists`"))
-		}
-		if t.Effect != "" {
-			errs = append(errs, api.OneOf(itemAt.Child("effect"), t.Effect,
-				resourcev1.DeviceTaintEffectNoExecute, resourcev1.DeviceTaintEffectNoSchedule, resourcev1.DeviceTaintEffectNone)...)
 		}
 	}
 	return errs

@@ -191,14 +191,14 @@ bad:
 - {set: {spec: {config: [{opaque: {driver: "", parameters: {a: 1}}}]}}, want: "spec.config[0].opaque.driver: Required value"}
 - {set: {spec: {config: [{opaque: {driver: A_b, parameters: {a: 1}}}]}}, want: "spec.config[0].opaque.driver: Invalid value"}
 - {set: {spec: {config: [{opaque: {driver: d}}]}}, want: "spec.config[0].opaque.parameters: Required value"}
-- {set: {spec: {extendedResourceName: "a b"}}, want: "spec.extendedResourceName: Invalid value"}
+- {set: {spec: {extendedResourceName: gpu}}, want: "spec.extendedResourceName: Invalid value"}
 ---
 base: {apiVersion: resource.k8s.io/v1, kind: ResourceClaim, metadata: {name: mine, namespace: shop}, spec: {devices: {requests: [{name: one, exactly: {deviceClassName: gpu}}]}}}
 bad:
 - {set: {metadata: {name: A_b}}, want: "metadata.name: Invalid value"}
 - {set: {spec: {devices: {requests: [{name: "", exactly: {deviceClassName: gpu}}]}}}, want: "spec.devices.requests[0].name: Required value"}
 - {set: {spec: {devices: {requests: [{name: A_b, exactly: {deviceClassName: gpu}}]}}}, want: "spec.devices.requests[0].name: Invalid value"}
-- {set: {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu}}, {name: a, exactly: {deviceClassName: gpu}}]}}}, want: "spec.devices.requests[1].name: Duplicate value"}
+- {set: {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu}}, {name: a, exactly: {deviceClassName: gpu}}]}}}, want: "spec.devices.requests[1]: Duplicate value"}
 - {set: {spec: {devices: {requests: [{name: a}]}}}, want: "spec.devices.requests[0]: Required value"}
 - {set: {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu}, firstAvailable: [{name: b, deviceClassName: gpu}]}]}}}, want: "spec.devices.requests[0]: Invalid value"}
 - {set: {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: ""}}]}}}, want: "spec.devices.requests[0].exactly.deviceClassName: Required value"}
@@ -217,7 +217,7 @@ bad:
 - {set: {spec: {spec: {devices: {requests: [{name: a}]}}}}, want: "spec.spec.devices.requests[0]: Required value"}
 - {set: {spec: {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: A_b}}]}}}}, want: "spec.spec.devices.requests[0].exactly.deviceClassName: Invalid value"}
 - {set: {spec: {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu, selectors: [{}]}}]}}}}, want: "spec.spec.devices.requests[0].exactly.selectors[0].cel: Required value"}
-- {set: {spec: {spec: {devices: {requests: [{name: a, firstAvailable: [{name: b, deviceClassName: gpu}, {name: b, deviceClassName: gpu}]}]}}}}, want: "spec.spec.devices.requests[0].firstAvailable[1].name: Duplicate value"}
+- {set: {spec: {spec: {devices: {requests: [{name: a, firstAvailable: [{name: b, deviceClassName: gpu}, {name: b, deviceClassName: gpu}]}]}}}}, want: "spec.spec.devices.requests[0].firstAvailable[1]: Duplicate value"}
 - {set: {spec: {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: gpu, allocationMode: All, count: 2}}]}}}}, want: "spec.spec.devices.requests[0].exactly.count: Invalid value"}
 - {set: {spec: {spec: {devices: {config: [{requests: [x], opaque: {driver: d, parameters: {a: 1}}}]}}}}, want: "spec.spec.devices.config[0].requests[0]: Invalid value"}
 - {update: true, set: {spec: {spec: {devices: {requests: [{name: two, exactly: {deviceClassName: gpu}}]}}}}, want: "spec: Invalid value", text: field is immutable}
