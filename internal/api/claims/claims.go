@@ -31,6 +31,8 @@ const (
 	Finalizer = "kubernetes.io/pvc-protection"
 	// VolumeFinalizer blocks the deletion of a bound volume.
 	VolumeFinalizer = "kubernetes.io/pv-protection"
+	// AttributesFinalizer blocks the deletion of a VolumeAttributesClass while volumes or claims name the class.
+	AttributesFinalizer = "kubernetes.io/vac-protection"
 )
 
 // NoProvisioner is the provisioner of classes whose volumes are created by hand.

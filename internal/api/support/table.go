@@ -41,8 +41,6 @@ var table = []row{
 	{Works, "EmptyDirVolumeSource", "medium=Memory medium=HugePages medium=HugePages-*", ""},
 	{Refused, "EmptyDirVolumeSource", "medium", "unknown medium; remove it, or use Memory or HugePages"},
 	{Refused, "TypedObjectReference", "namespace", "a claim's data source must be in the claim's namespace; remove it"},
-	{Refused, "PersistentVolume", "metadata[volume.beta.kubernetes.io/mount-options]",
-		"the options would not be applied; use spec.mountOptions"},
 	{Refused, "PersistentVolume", "metadata[volume.alpha.kubernetes.io/node-affinity]",
 		"the affinity would not be applied; use spec.nodeAffinity"},
 
@@ -73,18 +71,13 @@ var table = []row{
 	{Warns, contexts, "seLinuxOptions", "has no effect: Wherry sets no SELinux labels"},
 	{Warns, "PodSecurityContext", "seLinuxChangePolicy", "has no effect: Wherry sets no SELinux labels"},
 	{Warns, contexts, "windowsOptions", "has no effect: all nodes run Linux"},
-	{Warns, "PodSpec", "resourceClaims",
-		"resource claims are not allocated: the pod is not scheduled, and with spec.nodeName it runs without the resource; " +
-			"use a device plug-in"},
-	{Warns, "ResourceRequirements", "claims", "resource claims are not allocated; use a device plug-in"},
 	{Warns, "PodOS", "name=windows", "all nodes run Linux, and reject the pod"},
 	{Warns, "LifecycleHandler", "tcpSocket", "such a hook always fails, as in Kubernetes; use exec, httpGet or sleep"},
 	{Warns, "VolumeSource", "gitRepo", doesNotStart + "let an init container fill an emptyDir"},
 	{Warns, sources, inTreeVolumes, doesNotStart + "use the CSI driver for this storage"},
 	{Warns, "PersistentVolumeSpec", "persistentVolumeReclaimPolicy=Recycle",
 		"volumes are not recycled: a released volume fails and keeps its data; use Retain or Delete"},
-	{Warns, "PodStatus", "resize resourceClaimStatuses extendedResourceClaimStatus", "Wherry neither sets nor reads it"},
-	{Warns, "ResourceHealth", "message", "Wherry neither sets nor reads it"},
+	{Warns, "PodStatus", "resize", "Wherry neither sets nor reads it"},
 	{Warns, pods, "metadata[scheduler.alpha.kubernetes.io/tolerations]", "has no effect; use spec.tolerations"},
 	{Warns, pods, "metadata[k8s.v1.cni.cncf.io/networks]", "has no effect: Wherry runs no CNI plug-ins, and a pod has one network"},
 	{Warns, "Service", "metadata[service.alpha.kubernetes.io/tolerate-unready-endpoints]",
@@ -93,7 +86,6 @@ var table = []row{
 		"metadata[metallb.io/address-pool] metadata[metallb.universe.tf/address-pool] metadata[kube-vip.io/loadbalancerIPs] " +
 			"metadata[lbipam.cilium.io/ips] metadata[io.cilium/lb-ipam-ips]",
 		"Wherry's own load balancer ignores it; choose an address with spec.loadBalancerIP"},
-	{Warns, "PersistentVolume", "metadata[pv.beta.kubernetes.io/gid]", "has no effect; use the pod's securityContext.supplementalGroups"},
 	{Deprecated, pods, appArmorKey, "Has the effect of the container's `appArmorProfile`."},
 	{Deprecated, pods, seccompKey + " " + seccompKeys, "No effect. The default filter applies unless `seccompProfile` names another."},
 	{Deprecated, pods, "metadata[scheduler.alpha.kubernetes.io/critical-pod] metadata[security.alpha.kubernetes.io/sysctls] " +
@@ -116,6 +108,8 @@ var table = []row{
 	{Works, "PersistentVolumeClaim", "metadata[volume.kubernetes.io/selected-node] metadata[volume.kubernetes.io/storage-provisioner] " +
 		"metadata[pv.kubernetes.io/bind-completed]", ""},
 	{Works, "PersistentVolume", "metadata[pv.kubernetes.io/provisioned-by] metadata[pv.kubernetes.io/bound-by-controller]", ""},
+	{Works, "PersistentVolume", "metadata[volume.beta.kubernetes.io/mount-options]", "Replaces `spec.mountOptions`."},
+	{Works, "PersistentVolume", "metadata[pv.beta.kubernetes.io/gid]", "A supplemental group for the containers of the volume's pods."},
 
 	// Pods.
 	{Works, "Pod Service PersistentVolumeClaim PersistentVolume", "metadata spec status", ""},
@@ -134,7 +128,15 @@ var table = []row{
 	{Works, "ContainerRestartRuleOnExitCodes", "operator values", ""},
 	{Works, "ContainerPort", "name hostPort containerPort protocol hostIP", ""},
 	{Works, "ContainerResizePolicy", "resourceName restartPolicy", ""},
-	{Works, "ResourceRequirements", "limits requests", ""},
+	{Works, "ResourceRequirements", "limits requests claims", ""},
+	{Works, "PodSpec", "resourceClaims", "See [dynamic resource allocation](devices.md)."},
+	{Works, "PodResourceClaim", "name resourceClaimName resourceClaimTemplateName", ""},
+	{Works, "ResourceClaim", "name request", ""},
+	{Works, "PodStatus", "resourceClaimStatuses extendedResourceClaimStatus", ""},
+	{Works, "PodResourceClaimStatus", "name resourceClaimName", ""},
+	{Works, "PodExtendedResourceClaimStatus", "requestMappings resourceClaimName", ""},
+	{Works, "ContainerExtendedResourceRequest", "containerName resourceName requestName", ""},
+	{Works, "ResourceHealth", "message", ""},
 	{Works, "EnvFromSource", "prefix configMapRef secretRef", ""},
 	{Works, "ConfigMapEnvSource SecretEnvSource", "optional", ""},
 	{Works, "EnvVar", "name value valueFrom", ""},
