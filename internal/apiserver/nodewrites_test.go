@@ -174,6 +174,11 @@ resources: {requests: {storage: 2Gi}}}}`, claim, volume)))
 	wants(t, patch(admin, "nodes", "n1", "", `{"spec": {"unschedulable": true}}`), nil, "")
 	_, err := c.delete(pvs, "", "gone", metav1.DeleteOptions{})
 	wants(t, err, nil, "")
+	wants(t, patch(admin, pvcs, "data", "status", `{"status": {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}}`), nil, "")
+	resizeFails := func(state, message string) string {
+		return `{"status": {"allocatedResourceStatuses": {"storage": "` + state + `"},
+"conditions": [{"type": "NodeResizeError", "status": "True", "message": "` + message + `"}]}}`
+	}
 	const owner = `{"metadata": {"ownerReferences": [{"apiVersion": "v1", "kind": "ConfigMap", "name": "x", "uid": "1"}]}}`
 	internal := func(ip string) string {
 		return `{"status": {"addresses": [{"type": "InternalIP", "address": "` + ip + `"}]}}`
@@ -196,8 +201,12 @@ resources: {requests: {storage: 2Gi}}}}`, claim, volume)))
 		{pvcs, "data", "status", owner, "metadata.ownerReferences"},
 		{pvcs, "data", "status", `{"status": {"capacity": {"storage": "900Ti"}}}`, "status.capacity"},
 		{pvcs, "far", "status", `{"status": {"capacity": {"storage": "2Gi"}}}`, "on another node"},
+		{pvcs, "data", "status", resizeFails("ControllerResizeInfeasible", "a"), "status.allocatedResourceStatuses"},
+		{pvcs, "data", "status", resizeFails("NodeResizeInfeasible", strings.Repeat("a", 4097)), "status.conditions"},
+		{pvcs, "data", "status", resizeFails("NodeResizeInfeasible", "too large"), ""},
 		{pvcs, "data", "status", `{"status": {"capacity": {"storage": "2Gi"}, "conditions": [], "allocatedResourceStatuses": null}}`, ""},
 		{pvcs, "data", "status", `{"status": {"conditions": [{"type": "Resizing", "status": "True"}]}}`, "status.conditions"},
+		{pvcs, "data", "status", resizeFails("NodeResizeInfeasible", "nobody has asked"), "status.conditions"},
 		{"nodes", "n1", "", `{"metadata": {"labels": {"a.io/zone": "a"}, "annotations": {"csi.volume.kubernetes.io/nodeid": "{}"}}}`, ""},
 		{"nodes", "n1", "", `{"metadata": {"labels": {"kubernetes.io/hostname": "n2"}}}`, "anything but its name"},
 		{"nodes", "n1", "", `{"metadata": {"labels": {"` + excluded + `": null}}}`, "change or remove the following labels"},

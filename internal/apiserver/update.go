@@ -33,6 +33,8 @@ type write struct {
 	// the target's subresource.
 	applied bool
 	manages string
+	// patch means that the client sends a patch.
+	patch bool
 	// scale means that the client writes the object as a Scale.
 	scale bool
 	// absent returns the object to create if none exists. If absent is nil, the
@@ -123,6 +125,7 @@ func (s *Server) patch(
 	w := write{target: t, options: o, applied: pt == types.ApplyPatchType, change: func(old api.Object) (api.Object, []string, error) {
 		return s.patched(ctx, k, old, t, pt, body, o)
 	}}
+	w.patch = true
 	if pt == types.ApplyPatchType && t.Subresource == "" {
 		w.absent = func() (api.Object, error) {
 			if err := s.Authorize(u, t, "create"); err != nil {
@@ -197,6 +200,7 @@ func (s *storeWriter) modify(ctx context.Context, u api.User, requested *api.Kin
 	asked := s.request(u, requested, admission.Update, w.target.Subresource, w.options)
 	asked.Options = updateOptions(w.options)
 	asked.Scale = w.scale
+	asked.Patch = w.patch
 	err = s.attempt(ctx, key, func(snap *store.Snapshot) (bool, error) {
 		r, ok := snap.Get(key)
 		if !ok && w.absent == nil {

@@ -5,6 +5,7 @@ package admission
 
 import (
 	"context"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/runtime"
 
@@ -35,6 +36,8 @@ type Request struct {
 	DryRun          bool
 	// Options holds the request's options, such as CreateOptions.
 	Options runtime.Object
+	// Patch means that the client sends an update as a patch.
+	Patch bool
 	// Scale means that the client writes the object as a Scale.
 	Scale bool
 	// Body is a request body that is not stored, such as a Binding or the options of a connection.
@@ -99,6 +102,8 @@ func BuiltIn() Chain {
 		{Name: "PersistentVolumeClaimResize", Admit: Only(growClaim)},
 		{Name: "VolumeTransfer", Admit: Only(authorizeTransfer)},
 		{Name: "VolumeSnapshotCharge", Admit: Only(chargeSnapshot)},
+		{Name: "DeviceProtection", Admit: Only(protectDevices)},
+		{Name: "ResourceClaimCharge", Admit: Only(chargeClaim)},
 		{Name: "DefaultIngressClass", Admit: Only(defaultIngressClass)},
 		{Name: "ClusterSettings", Admit: Only(clusterSettings)},
 		{Name: "CertificateRequester", Admit: Only(requester)},
@@ -158,6 +163,22 @@ func (r *Request) Annotate(key, value string) {
 		r.Annotations = map[string]string{}
 	}
 	r.Annotations[key] = value
+}
+
+// verb returns the verb for which the write was authorized.
+func (r *Request) verb() string {
+	if r.Patch && r.Operation == Update {
+		return "patch"
+	}
+	return strings.ToLower(r.Operation)
+}
+
+// may returns an error unless the user may also perform a verb on a target.
+func (r *Request) may(t api.Target, verb string) error {
+	if r.Authorize == nil {
+		return nil
+	}
+	return r.Authorize(t, verb)
 }
 
 // Release returns the changes that must be committed when r.Old is removed from the store.

@@ -196,8 +196,8 @@ func ownVolume(r *Request) error {
 	return nil
 }
 
-// ownClaim lets a node report that it has grown a claim's file system, at most to the size of the volume, and that
-// a claim that grows by itself is nearly full.
+// ownClaim lets a node report that it has grown a claim's file system, at most to the size of the volume, that an
+// expansion by a CSI driver has failed, and that a claim that grows by itself is nearly full.
 func ownClaim(r *Request) error {
 	c := r.Object.(*corev1.PersistentVolumeClaim)
 	old := r.Old.(*corev1.PersistentVolumeClaim)
@@ -213,7 +213,13 @@ func ownClaim(r *Request) error {
 		return errors.New("lower status.capacity, or raise it above the capacity of the volume")
 	}
 	mayCallFull := claims.Home(v) == r.Node && claims.Grows(old) && claims.NearlyFullOf(old) == nil
+	mayFail := claims.AwaitsNodeResize(old)
 	for _, is := range c.Status.Conditions {
+		if mayFail && is.Type == corev1.PersistentVolumeClaimNodeResizeError && is.Status == corev1.ConditionTrue && is.Reason == "" &&
+			len(is.Message) <= claims.MaxResizeError {
+			mayFail = false
+			continue
+		}
 		if mayCallFull && claims.IsNearlyFull(is) && is.Status == corev1.ConditionTrue && is.Reason == "" && is.Message == "" {
 			mayCallFull = false
 			continue
@@ -225,7 +231,8 @@ func ownClaim(r *Request) error {
 		}
 	}
 	for name, is := range c.Status.AllocatedResourceStatuses {
-		if was, ok := old.Status.AllocatedResourceStatuses[name]; !ok || is != was {
+		was, ok := old.Status.AllocatedResourceStatuses[name]
+		if !ok || is != was && (!claims.IsNodeResize(is) || !claims.IsNodeResize(was)) {
 			return errors.New("add to status.allocatedResourceStatuses")
 		}
 	}

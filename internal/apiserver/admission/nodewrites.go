@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/level"
 )
@@ -59,6 +60,7 @@ var nodeWrites = func() []NodeWrite {
 		{"pods/status", update, in("status.", `observedGeneration phase conditions message reason hostIP hostIPs podIP podIPs startTime
 			initContainerStatuses containerStatuses ephemeralContainerStatuses allocatedResources resources`), ownPod},
 		{"pods", remove, nil, ownPod},
+		{deviceclaims.Slices, remove, nil, ownSlice},
 		{"persistentvolumes", update, append(annotations(claims.HasData), "metadata.finalizers"), ownVolume},
 		{"persistentvolumeclaims/status", update, in("status.", "capacity[storage] conditions allocatedResourceStatuses"), ownClaim},
 		{leases, put, []string{"metadata.ownerReferences", "spec.holderIdentity", "spec.leaseDurationSeconds",

@@ -6,11 +6,13 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/messages"
@@ -159,6 +161,9 @@ func recount(r *Request, q *corev1.ResourceQuota) ([]store.Change, error) {
 	for name := range q.Spec.Hard {
 		total[string(name)] = 0
 		resources[countedResource(name)] = true
+		if strings.HasPrefix(string(name), requests) && strings.Contains(string(name), "/") { // claims use extended resources too
+			resources[deviceclaims.Claims] = true
+		}
 	}
 	if resources[claimsObject] { // snapshots take storage too
 		resources[snapshots.Resource] = true

@@ -11,6 +11,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
@@ -44,7 +45,7 @@ func countedResource(name corev1.ResourceName) string {
 		return claimsObject
 	}
 	if strings.HasSuffix(text, corev1.ResourceClaimsPerClass) {
-		return "resourceclaims.resource.k8s.io"
+		return deviceclaims.Claims
 	}
 	return "pods"
 }
@@ -140,31 +141,6 @@ func claimUsage(c *corev1.PersistentVolumeClaim) corev1.ResourceList {
 	return used
 }
 
-// deviceUsage returns how many devices of each class a ResourceClaim can get at most.
-func deviceUsage(c *resourcev1.ResourceClaim) corev1.ResourceList {
-	used := corev1.ResourceList{}
-	for _, r := range c.Spec.Devices.Requests {
-		most := map[string]int64{} // only one alternative is allocated
-		consider := func(class string, mode resourcev1.DeviceAllocationMode, count int64) {
-			if mode == resourcev1.DeviceAllocationModeAll {
-				count = resourcev1.AllocationResultsMaxSize
-			}
-			most[class] = max(most[class], count)
-		}
-		if e := r.Exactly; e != nil {
-			consider(e.DeviceClassName, e.AllocationMode, e.Count)
-		}
-		for _, e := range r.FirstAvailable {
-			consider(e.DeviceClassName, e.AllocationMode, e.Count)
-		}
-		for class, n := range most {
-			name := corev1.ResourceName(class + corev1.ResourceClaimsPerClass)
-			used[name] = number(plus(amount(name, used[name]), n))
-		}
-	}
-	return used
-}
-
 // unspecified lists the cpu and memory requests and limits that a quota requires but a new pod's
 // containers do not set.
 func unspecified(q *corev1.ResourceQuota, p *corev1.Pod) string {
@@ -214,7 +190,7 @@ func inScope(q *corev1.ResourceQuota, obj api.Object) bool {
 func matches(s corev1.ScopedResourceSelectorRequirement, obj api.Object) bool {
 	if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok {
 		return s.ScopeName == corev1.ResourceQuotaScopeVolumeAttributesClass &&
-			slices.ContainsFunc(attributeClasses(claim), func(class string) bool { return selects(s, class) })
+			slices.ContainsFunc(AttributeClasses(claim), func(class string) bool { return selects(s, class) })
 	}
 	pod, ok := obj.(*corev1.Pod)
 	if !ok {
@@ -237,9 +213,9 @@ func matches(s corev1.ScopedResourceSelectorRequirement, obj api.Object) bool {
 	return false
 }
 
-// attributeClasses returns the VolumeAttributesClasses of a claim, or only "". During a change of the class, the claim
+// AttributeClasses returns the VolumeAttributesClasses of a claim, or only "". During a change of the class, the claim
 // counts for the former class too.
-func attributeClasses(c *corev1.PersistentVolumeClaim) []string {
+func AttributeClasses(c *corev1.PersistentVolumeClaim) []string {
 	all := []string{ptr.Deref(c.Spec.VolumeAttributesClassName, ""), ptr.Deref(c.Status.CurrentVolumeAttributesClassName, "")}
 	if m := c.Status.ModifyVolumeStatus; m != nil {
 		all = append(all, m.TargetVolumeAttributesClassName)

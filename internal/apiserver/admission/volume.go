@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
@@ -14,8 +15,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// protectVolumes adds the finalizers that keep a claim while pods use it, and a volume while it is bound. A delete that
-// has to wait for pods warns about them, and so does a delete that cannot be undone.
+// protectVolumes adds the finalizers that keep claims, volumes and VolumeAttributesClasses while they are in use.
+// A delete that has to wait for pods warns about them, and so does a delete that cannot be undone.
 func protectVolumes(r *Request) error {
 	if r.Subresource != "" {
 		return nil
@@ -27,6 +28,8 @@ func protectVolumes(r *Request) error {
 			addFinalizer(o, claims.Finalizer)
 		case *corev1.PersistentVolume:
 			addFinalizer(o, claims.VolumeFinalizer)
+		case *storagev1.VolumeAttributesClass:
+			addFinalizer(o, claims.AttributesFinalizer)
 		}
 	case Delete:
 		warnOfLoss(r)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/settings"
 )
 
@@ -70,6 +71,11 @@ func (z *Authorizer) nodeMay(a Attributes, node string) string {
 			return ""
 		}
 		return none
+	case "resource.k8s.io/resourceslices":
+		if (a.Verb == "get" || a.Verb == "delete") && z.isOf(node, api.Key{Resource: deviceclaims.Slices, Name: t.Name}) {
+			return ""
+		}
+		return "can only get and delete the ResourceSlices of the requesting node"
 	}
 	key := api.Key{Resource: schema.GroupResource{Group: t.Group, Resource: t.Resource}.String(), Namespace: t.Namespace, Name: t.Name}
 	if k := assignment.KindOf(key.Resource); k == nil || k.To != assignment.Users {
