@@ -4,6 +4,7 @@
 package scheduler
 
 import (
+	"context"
 	"fmt"
 	"iter"
 	"slices"
@@ -29,6 +30,10 @@ type Decision struct {
 	// bind and provision say how the pod's unbound claims get their volumes.
 	bind      []match
 	provision []*corev1.PersistentVolumeClaim
+	// devices says which devices the pod gets. It is nil if the pod needs none.
+	devices *devicePlan
+	// request is what the pod takes of the node's allocatable resources.
+	request amounts
 	// helpedBy holds the kinds of change that may make the pod schedulable, in addition to
 	// changes that help all pods.
 	helpedBy hint
@@ -64,27 +69,32 @@ const (
 )
 
 // Decide selects the best node for a pod or, if it fits nowhere, the pods to evict for it. It is
-// deterministic: equal views and pods lead to equal decisions.
-func Decide(v *View, pod *corev1.Pod) Decision { return decide(v, podInfoOf(pod)) }
+// deterministic: equal views and pods lead to equal decisions, unless the search for devices is cut short by ctx or its time limit.
+func Decide(ctx context.Context, v *View, pod *corev1.Pod) Decision {
+	return decide(ctx, v, podInfoOf(pod))
+}
 
-func decide(v *View, w *podInfo) Decision {
+func decide(ctx context.Context, v *View, w *podInfo) Decision {
 	if len(v.order) == 0 {
 		return Decision{Message: "no nodes available to schedule pods"}
 	}
 	a := &attempt{v: v, podInfo: w}
 	var missing string
 	a.needs, missing = v.needsOf(w.pod)
-	if missing == "" && len(w.pod.Spec.ResourceClaims) > 0 {
-		missing = fmt.Sprintf("resource claim %q cannot be allocated (resource claims are not served)", w.pod.Spec.ResourceClaims[0].Name)
+	if missing == "" {
+		a.devices, missing = v.devices.needsOf(ctx, w)
 	}
 	if missing != "" {
 		d := a.preempt(nil)
 		d.Message = messages.NoNodeAvailable(len(v.order), missing) + d.Message
-		d.helpedBy = helpsVolumes
+		d.helpedBy = helpsVolumes | helpsDevices
 		return d
 	}
 	if a.needs != nil {
 		a.helpedBy = helpsVolumes
+	}
+	if a.devices != nil || len(w.request.other) > 0 {
+		a.helpedBy |= helpsDevices
 	}
 	a.near = v.neighbours(w)
 	a.hard = v.tallies(w, true)
@@ -111,8 +121,11 @@ func decide(v *View, w *podInfo) Decision {
 			solvable = append(solvable, n)
 		}
 	}
+	if a.devices != nil && a.devices.failure != nil {
+		return Decision{Message: fmt.Sprintf("running %q filter plugin: %v", devicesPlugin, a.devices.failure), helpedBy: helpsDevices}
+	}
 	if len(fit) > 0 {
-		return a.on(best(v, w, fit, a.near))
+		return a.on(a.best(fit))
 	}
 	d := Decision{Nominated: a.otherCopy()}
 	if d.Nominated == "" {
@@ -125,11 +138,22 @@ func decide(v *View, w *podInfo) Decision {
 
 // on returns the decision for a suitable node.
 func (a *attempt) on(n *nodeState) Decision {
-	d := Decision{Node: n.name}
+	d := Decision{Node: n.name, request: *a.requestOn(n)}
+	if a.devices != nil {
+		d.devices = a.devices.plan(n)
+	}
 	if a.needs != nil {
 		d.bind, d.provision, _ = a.v.fit(a.needs, n.node)
 	}
 	return d
+}
+
+// requestOn returns what the pod takes of a node's allocatable resources.
+func (a *attempt) requestOn(n *nodeState) *amounts {
+	if a.devices == nil || len(a.devices.extended) == 0 {
+		return &a.request
+	}
+	return new(a.request.without(a.devices.claimedOn(n)))
 }
 
 // enough is the number of suitable nodes at which the search stops, as in Kubernetes.
@@ -170,6 +194,8 @@ type attempt struct {
 	hard  []tally
 	near  *neighbours
 	needs *needs
+	// devices is nil if the pod needs no devices.
+	devices *deviceNeeds
 	// reserved holds, by node, the nominated pods whose room this pod must not take.
 	reserved map[string][]*placed
 	// helpedBy becomes Decision.helpedBy.
@@ -244,16 +270,17 @@ func (a *attempt) filter(n *nodeState) (reasons []string, solvable bool) {
 	if int64(len(n.pods))+1 > n.maxPods {
 		reasons = append(reasons, reasonPods)
 	}
-	reasons = append(reasons, n.has.lacking(&n.used, &a.request)...)
+	request := a.requestOn(n)
+	reasons = append(reasons, n.has.lacking(&n.used, request)...)
 	if len(reasons) > 0 {
-		return reasons, len(n.has.lacking(&amounts{}, &a.request)) == 0
+		return reasons, len(n.has.lacking(&amounts{}, request)) == 0
 	}
 	if a.needs != nil {
 		if r, may := a.needs.oneUser(a.namespace, n); r != "" {
 			return []string{r}, may
 		}
-		if a.v.lacksDriver(n, a.namespace, a.claims) {
-			return []string{reasonDriver}, false
+		if driver := a.v.missingDriver(n, a.namespace, a.claims); driver != "" {
+			return []string{driver + reasonDriver}, false
 		}
 		if a.v.exceedsLimit(n, a.namespace, a.claims) {
 			return []string{reasonLimit}, true
@@ -272,6 +299,9 @@ func (a *attempt) filter(n *nodeState) (reasons []string, solvable bool) {
 		a.helpedBy |= helpsNeighbours
 		return []string{r}, r != reasonAffinity
 	}
+	if a.devices != nil && a.devices.plan(n).reason != "" { // last, because it takes longest
+		return []string{a.devices.plan(n).reason}, false
+	}
 	return nil, false
 }
 
@@ -288,11 +318,11 @@ func portsTaken(w *podInfo, n *nodeState) bool {
 
 // best selects one of the suitable nodes. Ties are broken by the pod's UID, so that not all pods
 // prefer the same node.
-func best(v *View, w *podInfo, fit []*nodeState, near *neighbours) *nodeState {
+func (a *attempt) best(fit []*nodeState) *nodeState {
 	if len(fit) == 1 {
 		return fit[0]
 	}
-	scores := score(v, w, fit, near)
+	scores := a.score(fit)
 	top := slices.Max(scores)
 	equal := make([]*nodeState, 0, enough)
 	for i, n := range fit {
@@ -300,7 +330,7 @@ func best(v *View, w *podInfo, fit []*nodeState, near *neighbours) *nodeState {
 			equal = append(equal, n)
 		}
 	}
-	return equal[w.hash()%len(equal)]
+	return equal[a.hash()%len(equal)]
 }
 
 // hasUserNamespaces reports whether a node can run pods with hostUsers: false.

@@ -52,7 +52,7 @@ func viewOf(nodes []*corev1.Node, pods ...*corev1.Pod) *View {
 // A pod that shrinks keeps its room until its node has applied the change.
 func TestResizeInProgress(t *testing.T) {
 	p := on(t, "a", "shrinks", 0, 1, `{status: {containerStatuses: [{name: c, resources: {requests: {cpu: 3}}}]}}`)
-	if d := Decide(viewOf([]*corev1.Node{node(t, "a", "")}, p), pod(t, "new", fmt.Sprintf(asks, "2", ""))); d.Node != "" {
+	if d := Decide(t.Context(), viewOf([]*corev1.Node{node(t, "a", "")}, p), pod(t, "new", fmt.Sprintf(asks, "2", ""))); d.Node != "" {
 		t.Errorf("%+v", d)
 	}
 }
@@ -60,11 +60,11 @@ func TestResizeInProgress(t *testing.T) {
 func TestDeclaredFeatures(t *testing.T) {
 	p := pod(t, "p", `spec: {containers: [{name: c, restartPolicyRules: [{action: RestartAllContainers}]}]}`)
 	v := viewOf([]*corev1.Node{node(t, "a", "")})
-	if d := Decide(v, p); d.Node != "" {
+	if d := Decide(t.Context(), v, p); d.Node != "" {
 		t.Errorf("an old node got the pod: %+v", d)
 	}
 	helps := v.putNode(node(t, "a", `status: {declaredFeatures: [RestartAllContainersOnContainerExits]}`))
-	if d := Decide(v, p); d.Node != "a" || helps != helpsAll {
+	if d := Decide(t.Context(), v, p); d.Node != "a" || helps != helpsAll {
 		t.Errorf("after the upgrade: %+v, %v", d, helps)
 	}
 }
@@ -73,11 +73,11 @@ func TestUserNamespaces(t *testing.T) {
 	const handler = `status: {runtimeHandlers: [{features: {userNamespaces: %v}}]}`
 	p := pod(t, "p", `spec: {hostUsers: false, containers: [{name: c}]}`)
 	v := viewOf([]*corev1.Node{node(t, "a", fmt.Sprintf(handler, false)), node(t, "b", "")})
-	if d := Decide(v, p); d.Node != "" || !strings.Contains(d.Message, "2 "+reasonUsers) {
+	if d := Decide(t.Context(), v, p); d.Node != "" || !strings.Contains(d.Message, "2 "+reasonUsers) {
 		t.Errorf("%+v", d)
 	}
 	helps := v.putNode(node(t, "a", fmt.Sprintf(handler, true)))
-	if d := Decide(v, p); d.Node != "a" || helps != helpsAll {
+	if d := Decide(t.Context(), v, p); d.Node != "a" || helps != helpsAll {
 		t.Errorf("with a newer kernel: %+v, %v", d, helps)
 	}
 }
@@ -88,7 +88,7 @@ func TestInfeasibleResize(t *testing.T) {
   conditions: [{type: PodResizePending, status: "True", reason: Infeasible}]}}`)
 	v := viewOf([]*corev1.Node{node(t, "a", "")}, p)
 	for cpu, want := range map[string]string{"3": "a", "4": ""} {
-		if d := Decide(v, pod(t, "new", fmt.Sprintf(asks, cpu, ""))); d.Node != want {
+		if d := Decide(t.Context(), v, pod(t, "new", fmt.Sprintf(asks, cpu, ""))); d.Node != want {
 			t.Errorf("a pod that requests %s: %+v, want the node %q", cpu, d, want)
 		}
 	}
@@ -220,7 +220,7 @@ func TestDecide(t *testing.T) {
 			`0/3 nodes are available: persistentvolumeclaim "data" not found`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			d := Decide(viewOf(tt.nodes, tt.pods...), pod(t, "new", tt.text))
+			d := Decide(t.Context(), viewOf(tt.nodes, tt.pods...), pod(t, "new", tt.text))
 			if got := d.Node + d.Message; got != tt.want && (d.Message == "" || !strings.HasPrefix(got, tt.want)) {
 				t.Errorf("got %q, want %q", got, tt.want)
 			}
@@ -240,7 +240,7 @@ func TestDecideSpreadsByOwner(t *testing.T) {
 	for i := range 10 {
 		p := pod(t, fmt.Sprintf("p%d", i),
 			`{metadata: {ownerReferences: [{apiVersion: apps/v1, kind: ReplicaSet, name: r, uid: r, controller: true}]}}`)
-		p.Spec.NodeName = Decide(v, p).Node
+		p.Spec.NodeName = Decide(t.Context(), v, p).Node
 		count[p.Spec.NodeName]++
 		v.place(placedOf(p))
 	}
@@ -277,7 +277,7 @@ func BenchmarkDecide(b *testing.B) {
 		b.Run(bb.name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				if d := Decide(v, p); d.Node == "" {
+				if d := Decide(b.Context(), v, p); d.Node == "" {
 					b.Fatal(d.Message)
 				}
 			}

@@ -11,12 +11,12 @@ import (
 
 const (
 	reasonLimit  = "node(s) exceed max volume count"
-	reasonDriver = "node(s) did not have the CSI driver of a volume"
+	reasonDriver = " CSI driver is not installed on the node" // follows the name of the driver
 )
 
-// lacksDriver reports whether one of the claims needs a CSI driver that sets preventPodSchedulingIfMissing and is not
-// registered on a node.
-func (s *storage) lacksDriver(on *nodeState, namespace string, names []string) bool {
+// missingDriver returns a CSI driver that one of the claims needs, that sets preventPodSchedulingIfMissing, and that is not
+// registered on a node. It returns the first such name in alphabetical order, or "".
+func (s *storage) missingDriver(on *nodeState, namespace string, names []string) (missing string) {
 	node := s.limits[api.Key{Resource: limitsResource, Name: on.name}]
 	for key, d := range s.drivers {
 		if !ptr.Deref(d.Spec.PreventPodSchedulingIfMissing, false) ||
@@ -25,11 +25,11 @@ func (s *storage) lacksDriver(on *nodeState, namespace string, names []string) b
 		}
 		needed := map[string]bool{}
 		s.addVolumes(needed, key.Name, namespace, names)
-		if len(needed) > 0 {
-			return true
+		if len(needed) > 0 && (missing == "" || key.Name < missing) {
+			missing = key.Name
 		}
 	}
-	return false
+	return missing
 }
 
 // exceedsLimit reports whether adding a pod with the given claims would exceed a CSI driver's volume limit on a

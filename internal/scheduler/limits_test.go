@@ -34,25 +34,25 @@ func TestVolumeLimits(t *testing.T) {
 			`{spec: {drivers: [{name: other.test, allocatable: {count: 0}}, {name: csi.test, allocatable: {count: `+count+`}}]}}`)
 	}
 	limit("a", "1")
-	if d := Decide(v, pod(t, "new", text("wanted"))); d.Node != "b" {
+	if d := Decide(t.Context(), v, pod(t, "new", text("wanted"))); d.Node != "b" {
 		t.Errorf("another volume: %+v, want node b", d)
 	}
 	limit("b", "0")
 	const none = "0/2 nodes are available: 2 node(s) exceed max volume count."
-	if d := Decide(v, pod(t, "new", text("wanted"))); !strings.HasPrefix(d.Message, none) {
+	if d := Decide(t.Context(), v, pod(t, "new", text("wanted"))); !strings.HasPrefix(d.Message, none) {
 		t.Errorf("another volume, and no node has room: %+v", d)
 	}
-	if d := Decide(v, pod(t, "new", text("mounted"))); d.Node != "a" {
+	if d := Decide(t.Context(), v, pod(t, "new", text("mounted"))); d.Node != "a" {
 		t.Errorf("the same volume: %+v, want node a", d)
 	}
 	clear(v.limits)
 	v.drivers[api.Key{Resource: driversResource, Name: "csi.test"}] = object[storagev1.CSIDriver](t,
 		`{spec: {preventPodSchedulingIfMissing: true}}`)
-	if d := Decide(v, pod(t, "new", text("wanted"))); !strings.Contains(d.Message, "2 "+reasonDriver) {
+	if d := Decide(t.Context(), v, pod(t, "new", text("wanted"))); !strings.Contains(d.Message, "2 csi.test"+reasonDriver) {
 		t.Errorf("no node has the driver: %+v", d)
 	}
 	limit("a", "2")
-	if d := Decide(v, pod(t, "new", text("wanted"))); d.Node != "a" {
+	if d := Decide(t.Context(), v, pod(t, "new", text("wanted"))); d.Node != "a" {
 		t.Errorf("one node has the driver: %+v, want node a", d)
 	}
 }

@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,18 +16,33 @@ import (
 	"github.com/wherry-project/wherry/internal/api/placement"
 )
 
-// volumeTimeout is how long a pod keeps its node while it waits for its volumes.
-const volumeTimeout = 10 * time.Minute
+// prepareTimeout is how long a pod keeps its node while it waits for its volumes and devices.
+const prepareTimeout = 10 * time.Minute
 
-// preparing is a pod that has a node and waits until its claims are bound.
+// devicesPlugin is the name by which Kubernetes' messages refer to the allocation of devices.
+const devicesPlugin = "DynamicResources"
+
+func volumesFailed(err error) error {
+	return fmt.Errorf("running PreBind plugin %q: binding volumes: %w", "VolumeBinding", err)
+}
+
+func devicesFailed(err error) error {
+	return fmt.Errorf("running PreBind plugin %q: %w", devicesPlugin, err)
+}
+
+// preparing is a pod that has a node and waits until its volumes are bound and its devices are ready.
 type preparing struct {
 	pod  *corev1.Pod
 	node string
 	// volumes holds the claims that need a volume on the node.
 	volumes []*openClaim
+	devices *devicePlan
 	written bool
 	since   time.Time
 }
+
+// noDevices is the plan of a pod that needs no devices.
+var noDevices = &devicePlan{}
 
 // openClaim is a claim for which the scheduler has selected a volume or a node.
 type openClaim struct {
@@ -39,9 +55,9 @@ type openClaim struct {
 	revision uint64
 }
 
-// prepare binds or requests the volumes that a pod needs on its node. Then it binds the pod.
+// prepare binds or requests the volumes that a pod needs on its node, and reserves its devices. Then it binds the pod.
 func (l *loop) prepare(ctx context.Context, pod *corev1.Pod, d Decision, now time.Time) {
-	p := &preparing{pod: pod, node: d.Node, since: now}
+	p := &preparing{pod: pod, node: d.Node, devices: cmp.Or(d.devices, noDevices), since: now}
 	for _, m := range d.bind {
 		p.volumes = append(p.volumes, &openClaim{key: keyOf(m.claim), volume: m.volume, claim: m.claim})
 		l.view.promised[m.volume.Name] = keyOf(m.claim)
@@ -50,12 +66,16 @@ func (l *loop) prepare(ctx context.Context, pod *corev1.Pod, d Decision, now tim
 		p.volumes = append(p.volumes, &openClaim{key: keyOf(c), claim: c})
 		l.view.selected[keyOf(c)] = d.Node
 	}
-	if len(p.volumes) == 0 {
+	if len(p.volumes) == 0 && len(p.devices.grants) == 0 {
 		l.bind(ctx, pod, d.Node)
 		return
 	}
 	l.preparing[string(pod.UID)] = p
-	l.write(func() error { return l.requestVolumes(ctx, p) }, func(err error) {
+	l.view.devices.assume(p.devices, now)
+	l.write(func() error { return l.request(ctx, p) }, func(err error) {
+		if err != nil {
+			l.queue.helped(l.view.devices.abandon(p.devices, err, time.Now()), time.Now())
+		}
 		switch {
 		case l.preparing[string(pod.UID)] != p: // the pod was deleted
 		case err != nil:
@@ -65,6 +85,17 @@ func (l *loop) prepare(ctx context.Context, pod *corev1.Pod, d Decision, now tim
 			l.prepared(ctx, p)
 		}
 	})
+}
+
+// request makes the writes that a pod needs before it is bound.
+func (s *Scheduler) request(ctx context.Context, p *preparing) error {
+	if err := s.requestVolumes(ctx, p); err != nil {
+		return volumesFailed(err)
+	}
+	if err := s.reserveDevices(ctx, p.pod, p.devices); err != nil {
+		return devicesFailed(err)
+	}
+	return nil
 }
 
 func keyOf(c *corev1.PersistentVolumeClaim) api.Key {
@@ -96,22 +127,43 @@ func (s *Scheduler) requestVolumes(ctx context.Context, p *preparing) error {
 	return nil
 }
 
-// prepared binds a pod once all its claims are bound.
+// prepared binds a pod once its volumes and devices are ready.
 func (l *loop) prepared(ctx context.Context, p *preparing) {
 	if !p.written {
 		return
 	}
-	for _, o := range p.volumes {
-		if ok, err := l.view.ready(o, p.node); err != nil {
-			l.unprepared(ctx, p, err)
-			return
-		} else if !ok {
-			return
-		}
+	ready, err := l.view.allReady(p)
+	if err != nil {
+		l.unprepared(ctx, p, err)
 	}
-	l.Metrics.volumes.Observe(time.Since(p.since).Seconds())
+	if !ready {
+		return
+	}
+	if len(p.volumes) > 0 {
+		l.Metrics.volumes.Observe(time.Since(p.since).Seconds())
+	}
 	l.forget(string(p.pod.UID))
 	l.bind(ctx, p.pod, p.node)
+}
+
+// allReady reports whether a pod can be bound. It returns an error if the pod has to be scheduled anew.
+func (v *View) allReady(p *preparing) (bool, error) {
+	all := true
+	for _, o := range p.volumes {
+		ready, err := v.ready(o, p.node)
+		if err != nil {
+			return false, volumesFailed(err)
+		}
+		all = all && ready
+	}
+	for _, g := range p.devices.grants {
+		ready, err := v.devices.ready(g, p.pod)
+		if err != nil {
+			return false, devicesFailed(err)
+		}
+		all = all && ready
+	}
+	return all, nil
 }
 
 // ready reports whether a claim is bound to a volume that is accessible from the node. It returns an error if the
@@ -143,7 +195,7 @@ func revisionOf(obj api.Object) uint64 {
 	return n
 }
 
-// unprepared frees the node of a pod that cannot get its volumes there. The pod is scheduled again later.
+// unprepared frees the node of a pod that cannot get its volumes or devices there. The pod is scheduled again later.
 func (l *loop) unprepared(ctx context.Context, p *preparing, err error) {
 	uid := string(p.pod.UID)
 	now := time.Now()
@@ -152,12 +204,14 @@ func (l *loop) unprepared(ctx context.Context, p *preparing, err error) {
 	if w := l.queue.pods[uid]; w != nil && w.state == binding {
 		l.queue.wake(w, now)
 	}
-	if gone(err) {
+	if p.written {
+		l.withdraw(ctx, p.pod, p.devices.awaitingBinding())
+	}
+	if outdated(err) {
 		return // a claim or volume has changed; the next attempt decides again
 	}
-	message := fmt.Sprintf("running PreBind plugin %q: binding volumes: %v", "VolumeBinding", err)
-	l.events.Event(p.pod, corev1.EventTypeWarning, "FailedScheduling", message)
-	l.refuse(ctx, p.pod, corev1.PodReasonSchedulerError, message)
+	l.events.Event(p.pod, corev1.EventTypeWarning, "FailedScheduling", err.Error())
+	l.refuse(ctx, p.pod, corev1.PodReasonSchedulerError, err.Error())
 }
 
 // forget releases the volumes that were selected for a pod.
@@ -177,24 +231,31 @@ func (l *loop) forget(uid string) {
 	delete(l.preparing, uid)
 }
 
-// prepareAll continues with the pods that wait for volumes, after a change of claims or volumes.
+// prepareAll continues with the pods that wait for volumes or devices, after a change in the store.
 func (l *loop) prepareAll(ctx context.Context) {
 	for _, p := range l.preparing {
 		l.prepared(ctx, p)
 	}
 }
 
-var errVolumeTimeout = errors.New("timed out waiting for the volumes")
+// timeout returns the error for a pod that has waited too long.
+func (p *preparing) timeout() error {
+	if len(p.volumes) == 0 {
+		return devicesFailed(errors.New("device binding timeout"))
+	}
+	return volumesFailed(errors.New("timed out waiting for the volumes"))
+}
 
-// expire fails the pods whose volumes have not appeared in time. It returns the next deadline, or the zero
-// time.
+// expire fails the pods whose volumes or devices have not become ready in time, and frees the devices of failed writes. It returns
+// the next deadline, or the zero time.
 func (l *loop) expire(ctx context.Context, now time.Time) time.Time {
-	var next time.Time
+	next, h := l.view.devices.expire(now)
+	l.queue.helped(h, now)
 	for _, p := range l.preparing {
-		if end := p.since.Add(volumeTimeout); !end.After(now) {
-			l.unprepared(ctx, p, errVolumeTimeout)
-		} else if next.IsZero() || end.Before(next) {
-			next = end
+		if end := p.since.Add(prepareTimeout); end.After(now) {
+			next = earlier(next, end)
+		} else {
+			l.unprepared(ctx, p, p.timeout())
 		}
 	}
 	return next

@@ -157,7 +157,7 @@ func TestPreempt(t *testing.T) {
 				v.nominate(placedOf(p), p.Spec.NodeName)
 			}
 			before := describe(v)
-			d := Decide(v, pod(t, "new", tt.text))
+			d := Decide(t.Context(), v, pod(t, "new", tt.text))
 			got := d.Node
 			if d.Nominated != "" {
 				got = d.Nominated + ":"
@@ -185,7 +185,7 @@ func TestPreemptionWaitsForNeighbours(t *testing.T) {
 	text := `{spec: {priority: 10, containers: [{name: c, image: i, resources: {requests: {cpu: 2}}}], affinity: {podAntiAffinity: ` +
 		`{requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: ` +
 		`web}}}]}}}}`
-	if d := Decide(v, pod(t, "new", text)); d.Nominated != "" || d.helpedBy != helpsNeighbours {
+	if d := Decide(t.Context(), v, pod(t, "new", text)); d.Nominated != "" || d.helpedBy != helpsNeighbours {
 		t.Errorf("%+v", d)
 	}
 }
@@ -220,7 +220,7 @@ func TestPreemptionWalk(t *testing.T) {
 		pending[name] = pod(t, name, fmt.Sprintf(text, 'a'+r.IntN(4), r.IntN(5), 100+r.IntN(2000), rules[r.IntN(len(rules))]))
 		for _, name := range slices.Sorted(maps.Keys(pending)) {
 			p := placedOf(pending[name])
-			d := Decide(v, pending[name])
+			d := Decide(t.Context(), v, pending[name])
 			if d.Node != "" {
 				v.release(p.uid, d.Node)
 				p.node = d.Node

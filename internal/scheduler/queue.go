@@ -24,7 +24,7 @@ const (
 	ready         waitState = iota // in the heap
 	backingOff                     // until its back-off has expired
 	unschedulable                  // until a change may have made room
-	gated                          // until its scheduling gates are removed
+	gated                          // until its scheduling gates are removed, and its claims are created from their templates
 	binding                        // a decision or a binding is in progress
 )
 

@@ -67,7 +67,7 @@ func TestPodsWithReplicatedClaims(t *testing.T) {
 			if tt.edit != nil {
 				tt.edit(v)
 			}
-			d := Decide(v, pod(t, "new", tt.pod))
+			d := Decide(t.Context(), v, pod(t, "new", tt.pod))
 			got := d.Message
 			if d.Node != "" {
 				got = "on " + d.Node

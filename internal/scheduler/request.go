@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/messages"
@@ -62,6 +63,13 @@ func (a *amounts) add(b amounts, sign int64) {
 		}
 		a.other[name] += sign * n
 	}
+}
+
+// without returns the amounts except for the resources that are keys of names.
+func (a amounts) without(names map[corev1.ResourceName]string) amounts {
+	a.other = maps.Clone(a.other)
+	maps.DeleteFunc(a.other, func(name corev1.ResourceName, _ int64) bool { return names[name] != "" })
+	return a
 }
 
 // lacking returns a reason for each resource of which less than want is free.
@@ -141,6 +149,9 @@ func placedOf(pod *corev1.Pod) *placed {
 		group: groupOf(pod), uid: string(pod.UID), name: pod.Name, node: pod.Spec.NodeName,
 		request: amountsOf(podspec.Reserved(pod)), ports: podspec.HostPorts(&pod.Spec),
 		start: math.MaxInt64,
+	}
+	for _, name := range deviceclaims.Claimed(pod) {
+		delete(p.request.other, name)
 	}
 	for _, u := range claims.OfPod(pod) {
 		p.claims = append(p.claims, u.Claim)

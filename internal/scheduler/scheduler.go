@@ -9,6 +9,7 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -28,6 +29,8 @@ var Identity = reconcile.Identity{Name: "scheduler", User: api.User{Name: "syste
 	Allow("update patch", "", "pods/status").
 	Allow("delete", "", "pods").
 	Allow("update", "", "persistentvolumes persistentvolumeclaims").
+	Allow("create update", "resource.k8s.io", "resourceclaims").
+	Allow("update", "resource.k8s.io", "resourceclaims/status resourceclaims/binding").
 	Events(Name)
 
 // binds limits the writes in progress. Concurrent writes share a log entry.
@@ -36,6 +39,7 @@ const binds = 128
 // APIWriter is the interface through which the scheduler writes; apiserver.Direct implements it.
 type APIWriter interface {
 	Bind(ctx context.Context, pod *corev1.Pod, node string) error
+	Create(ctx context.Context, obj api.Object) (api.Object, error)
 	Update(ctx context.Context, obj api.Object) (api.Object, error)
 	UpdateStatus(ctx context.Context, obj api.Object) (api.Object, error)
 	Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error
@@ -78,15 +82,15 @@ func (s *Scheduler) Run(ctx context.Context) error {
 
 // term lists all objects and then follows the changes until the watch fails.
 func (s *Scheduler) term(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
 	snap, err := s.src.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
-		cancel()
 		return err
 	}
-	w, err := s.src.Watch(ctx, store.Filter{}, snap.Revision())
+	// Writes in progress outlive the watch, so that the next term sees the rooms and devices that they take.
+	watching, cancel := context.WithCancel(ctx)
+	defer cancel()
+	w, err := s.src.Watch(watching, store.Filter{}, snap.Revision())
 	if err != nil {
-		cancel()
 		return err
 	}
 	l := &loop{
@@ -96,7 +100,7 @@ func (s *Scheduler) term(ctx context.Context) error {
 	}
 	s.Metrics.queue.Store(l.queue)
 	defer s.Metrics.queue.CompareAndSwap(l.queue, nil)
-	l.all.Go(func() { l.follow(ctx, w) })
+	l.all.Go(func() { l.follow(watching, w) })
 	err = l.run(ctx, snap)
 	cancel()
 	w.Stop()
@@ -110,7 +114,7 @@ type loop struct {
 	codec *api.Codec
 	view  *View
 	queue *queue
-	// preparing holds the pods that wait for their volumes, by UID.
+	// preparing holds the pods that wait for their volumes or devices, by UID.
 	preparing map[string]*preparing
 
 	batches  chan []store.Event
@@ -155,7 +159,8 @@ func (l *loop) run(ctx context.Context, snap *store.Snapshot) error {
 	defer timer.Stop()
 	for {
 		now := time.Now()
-		next := earlier(l.queue.due(now), l.expire(ctx, now))
+		deadline := l.expire(ctx, now) // first, since it may wake pods
+		next := earlier(l.queue.due(now), deadline)
 		idle := len(l.queue.heap) == 0 || l.inFlight >= binds
 		if idle {
 			timer.Reset(until(next))
@@ -288,11 +293,12 @@ func (l *loop) drop(uid, node string, now time.Time) {
 	l.queue.helped(l.view.release(uid, node), now)
 }
 
-// changed reports whether the spec or labels of a pending pod have changed.
+// changed reports whether the spec, the labels or the generated claims of a pending pod have changed.
 func (l *loop) changed(old, now *api.Record) bool {
 	a, ok := l.decode(old)
 	b, ok2 := l.decode(now)
-	return !ok || !ok2 || a.Generation != b.Generation || !sameLabels(a.Labels, b.Labels)
+	return !ok || !ok2 || a.Generation != b.Generation || !sameLabels(a.Labels, b.Labels) ||
+		!equality.Semantic.DeepEqual(a.Status.ResourceClaimStatuses, b.Status.ResourceClaimStatuses)
 }
 
 func (l *loop) decode(r *api.Record) (*corev1.Pod, bool) {
@@ -313,17 +319,19 @@ func (l *loop) scheduleOne(ctx context.Context) {
 		l.queue.move(w, unschedulable, now)
 		return
 	}
-	if len(pod.Spec.SchedulingGates) > 0 {
+	if len(pod.Spec.SchedulingGates) > 0 || awaitsTemplate(pod) {
 		// No attempt was made.
 		w.tries = 0
 		w.triedAt = time.Time{}
 		l.queue.move(w, gated, now)
-		l.refuse(ctx, pod, corev1.PodReasonSchedulingGated, "Scheduling is blocked due to non-empty scheduling gates")
+		if len(pod.Spec.SchedulingGates) > 0 {
+			l.refuse(ctx, pod, corev1.PodReasonSchedulingGated, "Scheduling is blocked due to non-empty scheduling gates")
+		}
 		return
 	}
 	l.unassume(w.record.UID, now)
 	info := podInfoOf(pod)
-	d := decide(l.view, info)
+	d := decide(ctx, l.view, info)
 	p := info.placed
 	l.Metrics.algorithm.Observe(time.Since(now).Seconds())
 	if d.Node == "" {
@@ -331,12 +339,16 @@ func (l *loop) scheduleOne(ctx context.Context) {
 		w.helpedBy = d.helpedBy
 		l.queue.move(w, unschedulable, now)
 		l.makeRoom(ctx, pod, p, d, now)
+		if d.Nominated == "" {
+			l.withdraw(ctx, pod, l.view.devices.reservedFor(pod))
+		}
 		l.events.Event(pod, corev1.EventTypeWarning, "FailedScheduling", d.Message)
 		l.refuse(ctx, pod, corev1.PodReasonUnschedulable, d.Message)
 		return
 	}
 	l.queue.helped(l.view.release(p.uid, d.Node), now)
 	p.node = d.Node
+	p.request = d.request
 	p.assumed = true
 	l.view.place(p)
 	l.prepare(ctx, pod, d, now)

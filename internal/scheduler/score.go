@@ -15,7 +15,9 @@ const (
 	weighRules     = 2
 	weighSpread    = 2
 	weighNear      = 2
+	weighDevices   = 2
 	weighFree      = 1
+	weighRoom      = 1
 	weighBalance   = 1
 	weighImages    = 1
 	imageTooSmall  = 23 << 20
@@ -23,7 +25,9 @@ const (
 )
 
 // score rates the suitable nodes; higher is better.
-func score(v *View, w *podInfo, fit []*nodeState, near *neighbours) []float64 {
+func (a *attempt) score(fit []*nodeState) []float64 {
+	v := a.v
+	w := a.podInfo
 	total := make([]float64, len(fit))
 	partial := make([]float64, len(fit))
 	add := func(weight float64, rate func(n *nodeState) float64, turn func([]float64)) {
@@ -48,8 +52,14 @@ func score(v *View, w *podInfo, fit []*nodeState, near *neighbours) []float64 {
 	if soft := v.tallies(w, false); len(soft) > 0 {
 		add(weighSpread, func(n *nodeState) float64 { return spreadScore(soft, n) }, evenIsBetter)
 	}
-	if len(near.score) > 0 {
-		add(weighNear, func(n *nodeState) float64 { return float64(near.score.of(n.node)) }, between)
+	if len(a.near.score) > 0 {
+		add(weighNear, func(n *nodeState) float64 { return float64(a.near.score.of(n.node)) }, between)
+	}
+	if a.devices != nil {
+		add(weighDevices, a.devices.preference, between)
+	}
+	if a.needs != nil && len(v.capacities) > 0 {
+		add(weighRoom, func(n *nodeState) float64 { return v.roomForAll(a.needs, n.node) }, moreIsBetter)
 	}
 	names := imageNames(&w.pod.Spec)
 	if spread := imageSpread(v, names); len(spread) > 0 {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -35,6 +36,7 @@ type View struct {
 	images     map[string]int
 	namespaces map[string]map[string]string
 	storage
+	devices inventory
 	// budgets holds the PodDisruptionBudgets.
 	budgets map[api.Key]disruptions
 	// nominated holds the pending pods that wait for room on a certain node.
@@ -103,7 +105,7 @@ func NewView() *View {
 		nodes: map[string]*nodeState{}, pods: map[string]*placed{}, groups: map[string]*group{}, ruled: map[string]*group{},
 		owners: map[string]map[*nodeState]int64{}, zones: map[zone]int{}, images: map[string]int{},
 		namespaces: map[string]map[string]string{}, storage: newStorage(), budgets: map[api.Key]disruptions{},
-		nominated: map[string]*placed{},
+		nominated: map[string]*placed{}, devices: newInventory(),
 	}
 }
 
@@ -111,7 +113,7 @@ func NewView() *View {
 func resources() []string {
 	return []string{
 		"namespaces", classesResource, driversResource, capacitiesResource, limitsResource, volumesResource, claimsResource,
-		budgetsResource, "nodes", "pods",
+		deviceclaims.Classes, deviceclaims.Slices, deviceclaims.TaintRules, deviceclaims.Claims, budgetsResource, "nodes", "pods",
 	}
 }
 
@@ -123,10 +125,12 @@ const (
 	helpsNeighbours hint = 1 << iota
 	// helpsVolumes: the change may help pods with claims.
 	helpsVolumes
+	// helpsDevices: the change may help pods with ResourceClaims or extended resources.
+	helpsDevices
 	helpsOthers
 
 	helpsNone hint = 0
-	helpsAll       = helpsNeighbours | helpsVolumes | helpsOthers
+	helpsAll       = helpsNeighbours | helpsVolumes | helpsDevices | helpsOthers
 )
 
 const budgetsResource = "poddisruptionbudgets.policy"
@@ -164,6 +168,8 @@ func (v *View) Apply(codec *api.Codec, e store.Event) (hint, error) {
 		return v.putNode(obj.(*corev1.Node)), nil
 	case "pods":
 		return v.putPod(codec, e)
+	case deviceclaims.Claims, deviceclaims.Classes, deviceclaims.Slices, deviceclaims.TaintRules:
+		return v.devices.apply(codec, e)
 	}
 	return v.storage.apply(codec, e)
 }

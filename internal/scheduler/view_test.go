@@ -181,11 +181,11 @@ func TestFailedBinding(t *testing.T) {
 	l := &loop{Scheduler: s, view: viewOf([]*corev1.Node{node(t, "a", "")}), queue: newQueue()}
 	l.view.place(p)
 	l.bound(first, "a", context.DeadlineExceeded)
-	if Decide(l.view, second).Node != "" {
+	if Decide(t.Context(), l.view, second).Node != "" {
 		t.Error("the room was free after a timeout")
 	}
 	l.bound(first, "a", apierr.ErrConflict)
-	if Decide(l.view, second).Node != "a" {
+	if Decide(t.Context(), l.view, second).Node != "a" {
 		t.Error("the room was taken after a conflict")
 	}
 }

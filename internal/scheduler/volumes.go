@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -260,35 +261,39 @@ func (s *storage) provisionable(c *corev1.PersistentVolumeClaim, node *corev1.No
 	case class.Provisioner == claims.NoProvisioner, !claims.InTopology(class.AllowedTopologies, node),
 		class.Provisioner == claims.LocalDriver && claims.LocalRefusal(class, c) != "":
 		return reasonNoVolume
-	case !s.hasRoom(class, c, node):
+	}
+	if room, known := s.roomFor(class, node); known && room < claims.Bytes(c.Spec.Resources.Requests.Storage()) {
 		return reasonNoSpace
 	}
 	return ""
 }
 
-// hasRoom reports whether the storage that is accessible from a node has room for a claim, as far as the driver
-// reports it.
-func (s *storage) hasRoom(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim, node *corev1.Node) bool {
+// roomFor returns the size of the largest volume of a class that a node can get, in bytes. known is false if the driver does
+// not report its capacity.
+func (s *storage) roomFor(class *storagev1.StorageClass, node *corev1.Node) (room int64, known bool) {
 	driver := s.drivers[api.Key{Resource: driversResource, Name: class.Provisioner}]
 	if driver == nil || !ptr.Deref(driver.Spec.StorageCapacity, false) {
-		return true
+		return 0, false
 	}
 	for _, has := range s.capacities {
-		if has.StorageClassName != class.Name || has.NodeTopology == nil {
-			continue
-		}
-		most := has.MaximumVolumeSize
-		if most == nil {
-			most = has.Capacity
-		}
-		if most == nil || most.Cmp(*c.Spec.Resources.Requests.Storage()) < 0 {
+		most := cmp.Or(has.MaximumVolumeSize, has.Capacity)
+		if has.StorageClassName != class.Name || has.NodeTopology == nil || most == nil {
 			continue
 		}
 		if sel, err := metav1.LabelSelectorAsSelector(has.NodeTopology); err == nil && sel.Matches(labels.Set(node.Labels)) {
-			return true
+			room = max(room, claims.Bytes(most))
 		}
 	}
-	return false
+	return room, true
+}
+
+// roomForAll returns the sum of the room that CSI drivers report on a node for the open claims.
+func (s *storage) roomForAll(n *needs, node *corev1.Node) (sum float64) {
+	for _, c := range n.open {
+		room, _ := s.roomFor(s.classOf(c), node)
+		sum += float64(room)
+	}
+	return sum
 }
 
 // volumeOf returns the volume that is bound to a claim, or nil.

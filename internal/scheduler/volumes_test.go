@@ -1,6 +1,7 @@
 package scheduler
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -106,7 +107,7 @@ func TestPodsWithClaims(t *testing.T) {
 			none + "PVC default/new-foreign was not created for pod default/new (pod is not owner)."},
 	} {
 		t.Run(name, func(t *testing.T) {
-			d := Decide(storageView(t, tt.pods...), pod(t, "new", tt.text))
+			d := Decide(t.Context(), storageView(t, tt.pods...), pod(t, "new", tt.text))
 			got := d.Node + d.Message
 			if d.Nominated != "" {
 				got = "nominated " + d.Nominated
@@ -124,20 +125,47 @@ func TestPromisedStorage(t *testing.T) {
 	v := storageView(t)
 	const wants = `{spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: big}}]}}`
 	v.selected[api.Key{Resource: claimsResource, Namespace: "default", Name: "small"}] = "b"
-	if d := Decide(v, pod(t, "new", wants)); d.Node != "b" {
+	if d := Decide(t.Context(), v, pod(t, "new", wants)); d.Node != "b" {
 		t.Errorf("beside a small volume: %+v", d)
 	}
 	v.selected[api.Key{Resource: claimsResource, Namespace: "default", Name: "small2"}] = "b"
 	v.claims[api.Key{Resource: claimsResource, Namespace: "default", Name: "huge"}].Annotations =
 		map[string]string{"volume.kubernetes.io/selected-node": "b"}
-	if d := Decide(v, pod(t, "new", wants)); d.Node != "b" {
+	if d := Decide(t.Context(), v, pod(t, "new", wants)); d.Node != "b" {
 		t.Errorf("beside a claim whose node a user has selected: %+v", d)
 	}
-	if d := Decide(v, pod(t, "new", strings.Replace(wants, "big", "huge", 1))); d.Node != "" {
+	if d := Decide(t.Context(), v, pod(t, "new", strings.Replace(wants, "big", "huge", 1))); d.Node != "" {
 		t.Errorf("with a claim that is too large for the node that a user has selected: %+v", d)
 	}
 	v.selected[api.Key{Resource: claimsResource, Namespace: "default", Name: "huge"}] = "b"
-	if d := Decide(v, pod(t, "new", wants)); d.Node != "" || !strings.Contains(d.Message, "2 node(s) did not have enough free storage") {
+	if d := Decide(t.Context(), v, pod(t, "new", wants)); d.Node != "" ||
+		!strings.Contains(d.Message, "2 node(s) did not have enough free storage") {
 		t.Errorf("beside a huge volume: %+v", d)
+	}
+}
+
+// A new volume of a CSI driver goes to the node for which the driver reports the most capacity.
+func TestCapacityOfADriver(t *testing.T) {
+	for want, capacities := range map[string]map[string]int{
+		"a": {"a": 900, "b": 200},
+		"b": {"a": 200, "b": 900},
+		"":  {"a": 50, "b": 99},
+	} {
+		v := storageView(t)
+		v.classes[api.Key{Resource: classesResource, Name: "csi"}] = object[storagev1.StorageClass](t,
+			`{metadata: {name: csi}, provisioner: x, volumeBindingMode: WaitForFirstConsumer}`)
+		v.drivers[api.Key{Resource: driversResource, Name: "x"}] = object[storagev1.CSIDriver](t, `{spec: {storageCapacity: true}}`)
+		for node, bytes := range capacities {
+			v.capacities[api.Key{Name: node}] = object[storagev1.CSIStorageCapacity](t,
+				fmt.Sprintf(`{storageClassName: csi, capacity: %d, nodeTopology: {matchLabels: {kubernetes.io/hostname: %s}}}`, bytes,
+					node))
+		}
+		c := object[corev1.PersistentVolumeClaim](t,
+			`{metadata: {name: data, namespace: default}, spec: {storageClassName: csi, resources: {requests: {storage: 100}}}}`)
+		v.claims[keyOf(c)] = c
+		if d := Decide(t.Context(), v,
+			pod(t, "new", `{spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}}`)); d.Node != want {
+			t.Errorf("with the capacities %v: %+v, want the node %q", capacities, d, want)
+		}
 	}
 }
