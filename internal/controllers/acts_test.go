@@ -12,13 +12,13 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/reconcile"
 )
 
-// dataOnly lists the kinds that only hold data for other programs, as in Kubernetes. The sidecars
-// of CSI drivers read VolumeAttributesClasses.
-var dataOnly = []string{"Event", "Lease", "PodTemplate", "VolumeAttributesClass"}
+// dataOnly lists the kinds that only hold data for other programs, as in Kubernetes.
+var dataOnly = []string{"Event", "Lease", "PodTemplate"}
 
 // passive lists the controllers and files that read a kind without giving it an effect: they count
 // objects for a quota, recreate default objects, or copy the name of the default class.
@@ -36,6 +36,7 @@ func TestEveryKindActsOrWarns(t *testing.T) {
 			readers[k.Resource] = "the nodes"
 		}
 	}
+	readers[deviceclaims.Classes] = "the scheduler" // by a constant of another package
 	var cfg controllers.Config
 	c := stoppedCluster(t, nil, func(used *controllers.Config) { cfg = *used })
 	for _, loop := range controllers.Build(cfg, func(reconcile.Identity) reconcile.Recorder { return nil }) {

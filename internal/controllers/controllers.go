@@ -25,6 +25,7 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers/csr"
 	"github.com/wherry-project/wherry/internal/controllers/daemonset"
 	"github.com/wherry-project/wherry/internal/controllers/deployment"
+	"github.com/wherry-project/wherry/internal/controllers/devicetaint"
 	"github.com/wherry-project/wherry/internal/controllers/disruption"
 	"github.com/wherry-project/wherry/internal/controllers/endpoints"
 	"github.com/wherry-project/wherry/internal/controllers/fixtures"
@@ -42,6 +43,7 @@ import (
 	"github.com/wherry-project/wherry/internal/controllers/replica"
 	"github.com/wherry-project/wherry/internal/controllers/replicaset"
 	"github.com/wherry-project/wherry/internal/controllers/replicationcontroller"
+	"github.com/wherry-project/wherry/internal/controllers/resourceclaim"
 	"github.com/wherry-project/wherry/internal/controllers/rootca"
 	"github.com/wherry-project/wherry/internal/controllers/serviceaccount"
 	"github.com/wherry-project/wherry/internal/controllers/servicecidr"
@@ -178,6 +180,9 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 		{volume.Identity, func(w writer, r recorder) { add(volume.New(cfg.Source, w, w.KeepOwners(), r)) }},
 		{replica.Identity, func(w writer, r recorder) { add(replica.New(w, r, cfg.Nodes)...) }},
 		{volume.EphemeralIdentity, func(w writer, r recorder) { add(volume.Ephemeral(w, r)) }},
+		{volume.AttributesIdentity, func(w writer, _ recorder) { add(volume.Attributes(w)) }},
+		{resourceclaim.Identity, func(w writer, r recorder) { add(resourceclaim.New(w, r)...) }},
+		{devicetaint.Identity, func(w writer, r recorder) { add(devicetaint.New(w, r)) }},
 		{attachdetach.Identity, func(w writer, r recorder) { add(attachdetach.New(w, r)) }},
 		{volumetransfer.Identity, func(w writer, r recorder) { add(volumetransfer.New(cfg.Source, w, r, cfg.Nodes)) }},
 		{volumesnapshot.Identity, func(w writer, r recorder) { add(volumesnapshot.New(cfg.Source, w, r, cfg.Nodes)...) }},

@@ -397,3 +397,39 @@ spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}, volu
 		t.Errorf("the delete of a namespace warns of %q, %v", d.Warnings, err)
 	}
 }
+
+// A deleted VolumeAttributesClass stays while a volume or a claim names it.
+func TestAttributesClassesInUse(t *testing.T) {
+	const classes = "volumeattributesclasses.storage.k8s.io"
+	c := newCluster(t, nil)
+	class := func(name string) {
+		c.make(&storagev1.VolumeAttributesClass{}, "{metadata: {name: "+name+"}, driverName: example.com, parameters: {iops: many}}")
+		c.delete(classes, "", name)
+	}
+	c.claim("data", "volumeAttributesClassName: of-claim")
+	c.make(&corev1.PersistentVolume{}, `{metadata: {name: disk}, spec: {capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce],
+volumeAttributesClassName: of-volume, csi: {driver: example.com, volumeHandle: a}}}`)
+	class("of-claim")
+	class("of-volume")
+	class("unused")
+	c.gone(classes, "", "unused") // the controller has seen the other classes before
+	if left := list[*storagev1.VolumeAttributesClass](c, classes, ""); len(left) != 2 {
+		t.Fatalf("the classes %v are left, want those of the claim and the volume", left)
+	}
+	c.delete(pvcs, "default", "data")
+	c.gone(classes, "", "of-claim")
+	c.delete(pvs, "", "disk")
+	c.gone(classes, "", "of-volume")
+}
+
+// A claim gets the size of the file system if a driver has grown only the volume's disk. The resizer then has the node grow it.
+func TestClaimOfAHalfGrownVolume(t *testing.T) {
+	c := newCluster(t, nil)
+	c.make(&corev1.PersistentVolume{}, `{metadata: {name: disk, annotations: {volume.alpha.kubernetes.io/pre-resize-capacity: 1Gi}},
+spec: {capacity: {storage: 2Gi}, accessModes: [ReadWriteOnce], csi: {driver: example.com, volumeHandle: a}}}`)
+	c.claim("data", `storageClassName: ""`)
+	c.phase(pvcs, "data", "Bound")
+	if got := must(get[*corev1.PersistentVolumeClaim](c, pvcs, "default", "data")).Status.Capacity.Storage(); got.String() != "1Gi" {
+		t.Errorf("the claim has the capacity %s, want 1Gi", got)
+	}
+}

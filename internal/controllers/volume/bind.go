@@ -103,7 +103,7 @@ func (c *controller) bind(ctx context.Context, s *store.Snapshot, v *corev1.Pers
 	next.Status.Phase = corev1.ClaimBound
 	next.Status.AccessModes = v.Spec.AccessModes
 	if claim.Status.Phase != corev1.ClaimBound { // once bound, the capacity is the size of the file system
-		next.Status.Capacity = v.Spec.Capacity
+		next.Status.Capacity = claims.UsableCapacity(v)
 		next.Status.CurrentVolumeAttributesClassName = v.Spec.VolumeAttributesClassName
 	} else if err := c.grow(ctx, s, v, claim, &next.Status); err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -25,12 +26,12 @@ func (c *controller) unprotect(ctx context.Context, s *store.Snapshot, claim *co
 			"the claim is removed when these pods are gone: "+strings.Join(pods, ", "))
 		return false, nil
 	}
-	return true, c.dropFinalizer(ctx, claim.DeepCopy(), claims.Finalizer)
+	return true, dropFinalizer(ctx, c.write, claim.DeepCopy(), claims.Finalizer)
 }
 
 // dropFinalizer removes a finalizer from obj, in place, and writes obj.
-func (c *controller) dropFinalizer(ctx context.Context, obj api.Object, name string) error {
+func dropFinalizer(ctx context.Context, w reconcile.Writer, obj api.Object, name string) error {
 	obj.SetFinalizers(slices.DeleteFunc(obj.GetFinalizers(), func(f string) bool { return f == name }))
-	_, err := c.write.Update(ctx, obj)
+	_, err := w.Update(ctx, obj)
 	return apierr.IgnoreNotFound(err)
 }

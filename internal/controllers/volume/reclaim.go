@@ -18,9 +18,9 @@ import (
 func (c *controller) volume(ctx context.Context, s *store.Snapshot, v *corev1.PersistentVolume) error {
 	switch {
 	case abandoned(s, v):
-		return c.dropFinalizer(ctx, v.DeepCopy(), claims.DataFinalizer)
+		return dropFinalizer(ctx, c.write, v.DeepCopy(), claims.DataFinalizer)
 	case v.DeletionTimestamp != nil && v.Status.Phase != corev1.VolumeBound && slices.Contains(v.Finalizers, claims.VolumeFinalizer):
-		return c.dropFinalizer(ctx, v.DeepCopy(), claims.VolumeFinalizer)
+		return dropFinalizer(ctx, c.write, v.DeepCopy(), claims.VolumeFinalizer)
 	}
 	ref := v.Spec.ClaimRef
 	if ref == nil || ref.UID == "" {
