@@ -4,10 +4,10 @@ package attachdetach
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -18,6 +18,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile"
@@ -39,17 +40,21 @@ const (
 // maxWait is how long a volume stays attached to a node that has failed without unmounting it.
 const maxWait = 6 * time.Minute
 
+// ownName matches the results of claims.AttachmentName.
+var ownName = regexp.MustCompile(`^csi-[0-9a-f]{64}$`)
+
 type controller struct {
 	write  reconcile.Writer
 	events reconcile.Recorder
 	dates  wallclock.Dates
 }
 
-// New returns the controller. Its keys are the names of PersistentVolumes.
+// New returns the controller. Its keys are the names of PersistentVolumes. It has a single worker, because two volumes with one
+// handle could otherwise be attached to two nodes at the same time.
 func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	c := &controller{write: w, events: events}
 	return reconcile.Controller{
-		Name: Identity.Name, Reconcile: c.reconcile, Workers: 4,
+		Name: Identity.Name, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{
 			{Resource: "pods", Keys: podChanged}, {Resource: claimsResource, Keys: claimChanged}, {Resource: volumesResource},
 			{Resource: attachmentsResource, Keys: attachmentChanged}, {Resource: "nodes", Keys: nodeChanged},
@@ -59,28 +64,34 @@ func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 }
 
 func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
+	// A volume may be deleted before its attachments, unless the attacher holds the volume with a finalizer.
 	v, err := store.Get[*corev1.PersistentVolume](s, api.Key{Resource: volumesResource, Name: key.Name})
-	if err != nil || v.Spec.CSI == nil {
-		return 0, apierr.IgnoreNotFound(err)
-	}
-	have, err := attachments(s, v.Name)
-	if err != nil {
+	if errors.Is(err, apierr.ErrNotFound) {
+		v = &corev1.PersistentVolume{}
+	} else if err != nil {
 		return 0, err
 	}
 	users, err := usersOf(s, v)
 	if err != nil {
 		return 0, err
 	}
+	all, err := store.List[*storagev1.VolumeAttachment](s, attachmentsResource, "")
+	if err != nil {
+		return 0, err
+	}
+	attached := map[string]bool{} // by node
 	var requeueAfter time.Duration
-	for _, a := range have {
-		if pods := users[a.Spec.NodeName]; len(pods) > 0 {
-			c.report(a, pods)
+	for _, a := range all {
+		if claims.Attaches(a, v) {
+			attached[a.Spec.NodeName] = true
+			if pods := users[a.Spec.NodeName]; len(pods) > 0 {
+				c.report(a, pods)
+				continue
+			}
+		} else if ptr.Deref(a.Spec.Source.PersistentVolumeName, "") != key.Name {
 			continue
 		}
-		if a.DeletionTimestamp != nil || a.Name != nameOf(v.Spec.CSI, a.Spec.NodeName) {
-			continue // already being deleted, or not created by this controller
-		}
-		wait, err := c.detach(ctx, s, a, v.Spec.CSI)
+		wait, err := c.detach(ctx, s, a)
 		if err != nil {
 			return 0, err
 		}
@@ -88,20 +99,11 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 			requeueAfter = wait
 		}
 	}
-	if len(users) > 0 && attaches(s, v.Spec.CSI.Driver) {
-		err = c.attach(ctx, v, have, users)
-	}
-	return requeueAfter, err
+	return requeueAfter, c.attach(ctx, v, attached, users)
 }
 
-// attach creates the missing attachments of a volume.
-func (c *controller) attach(
-	ctx context.Context, v *corev1.PersistentVolume, have []*storagev1.VolumeAttachment, users map[string][]*corev1.Pod,
-) error {
-	nodes := map[string]bool{}
-	for _, a := range have {
-		nodes[a.Spec.NodeName] = true
-	}
+// attach creates the missing attachments of a volume, and adds their nodes to nodes.
+func (c *controller) attach(ctx context.Context, v *corev1.PersistentVolume, nodes map[string]bool, users map[string][]*corev1.Pod) error {
 	for _, node := range slices.Sorted(maps.Keys(users)) {
 		switch {
 		case nodes[node]: // if the attachment is being deleted, its removal triggers another round
@@ -111,7 +113,7 @@ func (c *controller) attach(
 			continue
 		}
 		_, err := c.write.Create(ctx, &storagev1.VolumeAttachment{
-			ObjectMeta: metav1.ObjectMeta{Name: nameOf(v.Spec.CSI, node)},
+			ObjectMeta: metav1.ObjectMeta{Name: claims.AttachmentName(v.Spec.CSI.Driver, v.Spec.CSI.VolumeHandle, node)},
 			Spec: storagev1.VolumeAttachmentSpec{
 				Attacher: v.Spec.CSI.Driver, NodeName: node, Source: storagev1.VolumeAttachmentSource{PersistentVolumeName: &v.Name},
 			},
@@ -122,11 +124,6 @@ func (c *controller) attach(
 		nodes[node] = true
 	}
 	return nil
-}
-
-// nameOf returns the name that Kubernetes gives an attachment.
-func nameOf(s *corev1.CSIPersistentVolumeSource, node string) string {
-	return fmt.Sprintf("csi-%x", sha256.Sum256([]byte(s.VolumeHandle+s.Driver+node)))
 }
 
 // exclusive reports whether a volume may be attached to only one node at a time.
@@ -173,17 +170,21 @@ func (c *controller) warn(pods []*corev1.Pod, message string) {
 	}
 }
 
-// detach deletes an attachment that no pod needs, once its node has unmounted the volume. It returns the delay
+// detach deletes an attachment if no pod needs it, once its node has unmounted the volume. It returns the delay
 // before a retry, or 0 to wait for a change.
-func (c *controller) detach(
-	ctx context.Context, s *store.Snapshot, a *storagev1.VolumeAttachment, v *corev1.CSIPersistentVolumeSource,
-) (time.Duration, error) {
+func (c *controller) detach(ctx context.Context, s *store.Snapshot, a *storagev1.VolumeAttachment) (time.Duration, error) {
+	if a.DeletionTimestamp != nil || !ownName.MatchString(a.Name) {
+		return 0, nil // already being deleted, or not created by this controller
+	}
+	if needed, err := isNeeded(s, a); needed || err != nil {
+		return 0, err
+	}
 	node, err := store.Get[*corev1.Node](s, api.Key{Resource: "nodes", Name: a.Spec.NodeName})
 	switch {
 	case errors.Is(err, apierr.ErrNotFound):
 	case err != nil:
 		return 0, err
-	case mounted(node, v):
+	case mounted(node, a):
 		if wait := c.untilLost(node); wait != 0 {
 			return max(wait, 0), nil
 		}
@@ -192,9 +193,12 @@ func (c *controller) detach(
 		metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(string(a.UID))}))
 }
 
-// mounted reports whether a volume is in a node's status.volumesInUse.
-func mounted(node *corev1.Node, s *corev1.CSIPersistentVolumeSource) bool {
-	return slices.Contains(node.Status.VolumesInUse, corev1.UniqueVolumeName("kubernetes.io/csi/"+s.Driver+"^"+s.VolumeHandle))
+// mounted reports whether the volume of an attachment is in its node's status.volumesInUse.
+func mounted(node *corev1.Node, a *storagev1.VolumeAttachment) bool {
+	return slices.ContainsFunc(node.Status.VolumesInUse, func(name corev1.UniqueVolumeName) bool {
+		handle, ok := strings.CutPrefix(string(name), "kubernetes.io/csi/"+a.Spec.Attacher+"^")
+		return ok && a.Name == claims.AttachmentName(a.Spec.Attacher, handle, node.Name)
+	})
 }
 
 // untilLost returns the time until a node counts as lost and its volumes may be force-detached. The result is 0 if

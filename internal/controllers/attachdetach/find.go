@@ -1,6 +1,8 @@
 package attachdetach
 
 import (
+	"cmp"
+
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/utils/ptr"
@@ -12,24 +14,28 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// attachments returns the attachments of a volume.
-func attachments(s *store.Snapshot, volume string) ([]*storagev1.VolumeAttachment, error) {
-	var out []*storagev1.VolumeAttachment
-	for r := range s.ByField(attachmentsResource, "spec.source.persistentVolumeName", volume) {
-		a, err := store.Decode[*storagev1.VolumeAttachment](s, r)
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, a)
+// isNeeded reports whether a pod on an attachment's node uses any of the volumes that share the attachment.
+func isNeeded(s *store.Snapshot, a *storagev1.VolumeAttachment) (bool, error) {
+	all, err := store.List[*corev1.PersistentVolume](s, volumesResource, "")
+	if err != nil {
+		return false, err
 	}
-	return out, nil
+	for _, v := range all {
+		if !claims.Attaches(a, v) {
+			continue
+		}
+		if users, err := usersOf(s, v); len(users[a.Spec.NodeName]) > 0 || err != nil {
+			return err == nil, err
+		}
+	}
+	return false, nil
 }
 
-// usersOf returns the pods that use a volume, by node. Pods that have ended do not count.
+// usersOf returns the pods that need an attachment of a volume, by node. Pods that have ended do not count.
 func usersOf(s *store.Snapshot, v *corev1.PersistentVolume) (map[string][]*corev1.Pod, error) {
 	out := map[string][]*corev1.Pod{}
 	ref := v.Spec.ClaimRef
-	if ref == nil {
+	if ref == nil || v.Spec.CSI == nil || !attaches(s, v.Spec.CSI.Driver) {
 		return out, nil
 	}
 	key := api.Key{Resource: claimsResource, Namespace: ref.Namespace, Name: ref.Name}
@@ -100,16 +106,20 @@ func claimChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	return []reconcile.Key{{Name: c.Spec.VolumeName}}
 }
 
-// attachmentChanged returns the volume of an attachment.
-func attachmentChanged(e store.Event, _ *store.Snapshot) []reconcile.Key {
-	r := e.New
-	if r == nil {
-		r = e.Old
+// attachmentChanged returns the volume that an attachment names and, after its deletion, the other volumes with the same handle.
+func attachmentChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
+	var keys []reconcile.Key
+	if name := cmp.Or(e.New, e.Old).Index.Fields.Get("spec.source.persistentVolumeName"); name != "" {
+		keys = append(keys, reconcile.Key{Name: name})
 	}
-	if name := r.Index.Fields.Get("spec.source.persistentVolumeName"); name != "" {
-		return []reconcile.Key{{Name: name}}
+	if e.New != nil {
+		return keys
 	}
-	return nil
+	a, err := store.Decode[*storagev1.VolumeAttachment](s, e.Old)
+	if err != nil {
+		return keys
+	}
+	return append(keys, volumesWhere(s, func(v *corev1.PersistentVolume) bool { return claims.Attaches(a, v) })...)
 }
 
 // nodeChanged returns the volumes that are attached to a node.
@@ -123,9 +133,13 @@ func nodeChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 
 // driverChanged returns the volumes of a driver.
 func driverChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
+	return volumesWhere(s, func(v *corev1.PersistentVolume) bool { return v.Spec.CSI != nil && v.Spec.CSI.Driver == e.Key().Name })
+}
+
+func volumesWhere(s *store.Snapshot, want func(*corev1.PersistentVolume) bool) []reconcile.Key {
 	var keys []reconcile.Key
 	for r := range s.Scan(volumesResource, "", api.Key{}) {
-		if v, err := store.Decode[*corev1.PersistentVolume](s, r); err == nil && v.Spec.CSI != nil && v.Spec.CSI.Driver == e.Key().Name {
+		if v, err := store.Decode[*corev1.PersistentVolume](s, r); err == nil && want(v) {
 			keys = append(keys, reconcile.Key{Name: v.Name})
 		}
 	}
