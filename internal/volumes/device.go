@@ -3,40 +3,84 @@ package volumes
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
-// LoopGuard is implemented by drivers that keep a loop device attached, whatever a pod does with it. Only these drivers may give
-// loop devices to pods: every program that can open a loop device can detach it, and the next volume then gets its number.
-type LoopGuard interface{ GuardsLoops() }
+// LoopGuard keeps loop devices attached, whatever pods do with them. Every program that can open a loop device can detach it, and
+// the next volume then gets its number. The methods do nothing for other files, and may be called repeatedly.
+type LoopGuard interface {
+	Add(path string) error
+	Remove(path string) error
+}
 
-// checkDevice returns an error unless a pod may have the device that d has published at path.
-func checkDevice(d Driver, path string) error {
+// admitDevice makes the device that a driver has published at path safe for a pod, or returns why it cannot.
+func (s *Store) admitDevice(path string) error {
 	if st, err := os.Stat(path); err != nil {
 		return err
 	} else if st.Mode().Type() != os.ModeDevice {
 		return fmt.Errorf("%s is not a block device, which volumeMode Block needs", path)
 	}
-	loop, err := IsLoop(path)
-	if _, guarded := d.(LoopGuard); loop && !guarded {
-		return errors.New("the volume is a loop device, through which a pod could reach other volumes: " +
-			"use volumeMode Filesystem, or a disk, a partition or a logical volume")
+	if s.opts.Loops != nil {
+		return s.opts.Loops.Add(path)
+	}
+	name, err := LoopName(path)
+	if name != "" {
+		return errors.New("the volume is a loop device, through which a pod could reach other volumes")
 	}
 	return err
 }
 
-// IsLoop reports whether path is a loop device, or a partition of a loop device.
-func IsLoop(path string) (bool, error) {
+// releaseDevice reverts admitDevice for the block device at path, unless another pod still has that device.
+func (s *Store) releaseDevice(r *record, path string) error {
+	if !r.Volume.Block || s.opts.Loops == nil {
+		return nil
+	}
+	name, err := LoopName(path)
+	if name == "" {
+		return ignoreNotExist(err)
+	}
+	all, err := s.records()
+	if err != nil || all.unreadable != nil { // a guard that stays does no harm
+		return err
+	}
+	for _, other := range all.readable {
+		for _, u := range other.Uses {
+			if !other.Volume.Block || !u.Done {
+				continue
+			}
+			if theirs, _ := LoopName(u.Target); theirs == name { // a device that is gone needs no guard
+				return nil
+			}
+		}
+	}
+	return s.opts.Loops.Remove(path)
+}
+
+func ignoreNotExist(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// LoopName returns the kernel's name, such as loop3 or loop3p1, if path is a loop device or a partition of a loop device.
+// Otherwise it returns "".
+func LoopName(path string) (string, error) {
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFBLK {
-		return false, err
+		return "", err
 	}
 	name, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(st.Rdev), unix.Minor(st.Rdev)))
 	if err != nil {
-		return false, fmt.Errorf("find the volume's block device: %w", err)
+		return "", fmt.Errorf("find the volume's block device: %w", err)
 	}
-	return strings.Contains(name, "/block/loop"), nil
+	if !strings.Contains(name, "/block/loop") {
+		return "", nil
+	}
+	return filepath.Base(name), nil
 }

@@ -115,3 +115,13 @@ type Driver interface {
 	// Stats measures a published volume.
 	Stats(ctx context.Context, v Persistent, target string) (Stats, error)
 }
+
+// Errors by which a driver says what state a failed call has left.
+var (
+	// ErrNotStaged means that Stage has failed and is over. Unless the staging directory has files, there is nothing to unstage.
+	ErrNotStaged = errors.New("the volume is not staged")
+	// ErrStillStaged means that Unstage has failed, and that the volume's last pod may end regardless.
+	ErrStillStaged = errors.New("the volume is still staged")
+	// ErrInfeasible means that Expand cannot succeed with this size.
+	ErrInfeasible = errors.New("the size is infeasible")
+)

@@ -30,10 +30,19 @@ type Files struct {
 	FirstID int64
 	files   map[string]file
 	size    int
+	pages   int
 }
 
 // Size returns the total size of the added files, in bytes.
 func (f *Files) Size() int { return f.size }
+
+// MemorySize returns the bytes of memory that the files take: whole pages if Memory is set, and otherwise 0.
+func (f *Files) MemorySize() int64 {
+	if !f.Memory {
+		return 0
+	}
+	return int64(f.pages) * int64(os.Getpagesize())
+}
 
 type file struct {
 	data unique.Handle[string] // shared, because many pods can each name the same content thousands of times
@@ -48,6 +57,7 @@ func (f *Files) Add(path string, data []byte, mode uint32) {
 	}
 	f.files[path] = file{data: unique.Make(string(data)), mode: os.FileMode(mode) & os.ModePerm}
 	f.size += len(data)
+	f.pages += (len(data) + os.Getpagesize() - 1) / os.Getpagesize()
 }
 
 // AddOwned is Add for a file that is owned by a user.

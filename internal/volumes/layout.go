@@ -63,13 +63,19 @@ func (s *Store) removeFormerTarget(v Persistent, podID string) {
 }
 
 // stageDir returns the staging directory for a volume that has no record. It has the volume's name, or for a CSI driver
-// the hash of its handle. A CSI volume keeps a directory with its name that is left from before a reboot, and gets such a
-// directory if another PersistentVolume with the same handle is staged. others are the records of the node.
+// the hash of its handle. A CSI volume keeps a directory with its name that is left from before a reboot. A driver stages
+// a handle only once, so a CSI volume shares the directory of another PersistentVolume with its handle.
+// others are the records of the node.
 func (s *Store) stageDir(v Persistent, describes bool, others []*record) (string, error) {
 	root := beneath.Path(s.opts.Mounts, stagingRoot)
 	named := beneath.Join(root, driverDir(v), v.Name, stagingMount)
 	if !describes || v.Inline {
 		return named, nil
+	}
+	for _, r := range others {
+		if r.Dir != "" && r.describes(v) && !r.Volume.Inline {
+			return r.Dir, nil
+		}
 	}
 	hashed := beneath.Join(root, driverDir(v), hash(v.Handle), stagingMount)
 	candidates := []string{hashed, named}

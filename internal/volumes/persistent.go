@@ -28,6 +28,10 @@ type record struct {
 	// Dir is the staging directory; Staged means that Stage has succeeded.
 	Dir    string
 	Staged bool
+	// Refused means that every call of Stage so far has failed with ErrNotStaged, so the driver has nothing to undo.
+	Refused bool `json:",omitempty"`
+	// Lingers means that the volume has lost its last pod, but the driver has failed to unstage it.
+	Lingers bool `json:",omitempty"`
 	// Uses has the pods that use the volume, by PodID.
 	Uses map[string]use
 }
@@ -84,6 +88,15 @@ func (s *Store) lock(ctx context.Context, name string) (unlock func(), err error
 	}
 }
 
+// lockTwins is like lock for the twins of a CSI volume: the PersistentVolumes with its handle, which share a staging directory.
+// The caller must hold the volume's own lock.
+func (s *Store) lockTwins(ctx context.Context, d Driver, v Persistent) (unlock func(), err error) {
+	if _, describes := d.(Describer); !describes {
+		return func() {}, nil
+	}
+	return s.lock(ctx, v.Driver+"/"+v.Handle) // no volume has a slash in its name
+}
+
 // lock serializes the operations on a volume. users counts the holder and the waiters.
 type lock struct {
 	held  chan struct{}
@@ -108,15 +121,17 @@ func (s *Store) publish(ctx context.Context, v Persistent, nameInPod string, u U
 	if r != nil {
 		delete(r.Uses, leftoverID(v.Name))
 	}
+	untouched := r != nil && r.Refused // by the driver
 	switch {
 	case r != nil && r.describes(v):
 		if !r.Staged { // a rebuilt record has only a part of the volume
 			r.Volume = v
 		}
-	case r == nil, len(r.Uses) == 0:
+	case r == nil, len(r.Uses) == 0 && !r.Lingers:
 		r = &record{Volume: v, Uses: map[string]use{}}
+		untouched = true
 	default:
-		return "", fmt.Errorf("pods of this node still use another volume with the name %q", v.Name)
+		return "", fmt.Errorf("this node still uses another volume with the name %q", v.Name)
 	}
 	d, err := s.driver(v.Driver)
 	if err != nil {
@@ -126,6 +141,11 @@ func (s *Store) publish(ctx context.Context, v Persistent, nameInPod string, u U
 	if f, ok := d.(Refresher); mine.Done && (!ok || !f.Refreshes(v.Driver)) {
 		return mine.Target, nil
 	}
+	unlockTwins, err := s.lockTwins(ctx, d, v)
+	if err != nil {
+		return "", err
+	}
+	defer unlockTwins()
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	if mine.Target == "" {
@@ -147,14 +167,7 @@ func (s *Store) publish(ctx context.Context, v Persistent, nameInPod string, u U
 		return "", errors.New("volume uses the ReadWriteOncePod access mode and is already in use by another pod")
 	}
 	if !r.Staged {
-		if err := beneath.MkdirAll(s.opts.Mounts, r.Dir, 0o750); err != nil {
-			return "", err
-		}
-		if err := d.Stage(ctx, v, r.Dir, u); err != nil {
-			return "", &StageError{err}
-		}
-		r.Staged = true
-		if err := s.write(r); err != nil {
+		if err := s.stage(ctx, d, r, v, u, untouched); err != nil {
 			return "", err
 		}
 	}
@@ -165,13 +178,34 @@ func (s *Store) publish(ctx context.Context, v Persistent, nameInPod string, u U
 		return "", err
 	}
 	if v.Block {
-		if err := checkDevice(d, mine.Target); err != nil {
+		if err := s.admitDevice(mine.Target); err != nil {
 			return "", err
 		}
 	}
 	mine.Done = true
 	r.Uses[u.PodID] = mine
 	return mine.Target, s.write(r)
+}
+
+// stage stages a volume, and records the result. untouched means that no earlier call of the driver can have had an effect.
+func (s *Store) stage(ctx context.Context, d Driver, r *record, v Persistent, u User, untouched bool) error {
+	if err := beneath.MkdirAll(s.opts.Mounts, r.Dir, 0o750); err != nil {
+		return err
+	}
+	if r.Refused { // noded may be killed during the call
+		r.Refused = false
+		if err := s.write(r); err != nil {
+			return err
+		}
+	}
+	err := d.Stage(ctx, v, r.Dir, u)
+	r.Staged = err == nil
+	r.Lingers = false
+	r.Refused = untouched && errors.Is(err, ErrNotStaged)
+	if err != nil {
+		err = &StageError{err}
+	}
+	return errors.Join(err, s.write(r))
 }
 
 // addUse records a new user of a volume, and gives a new record its staging directory. No two volumes get the same path.
@@ -240,6 +274,11 @@ func (s *Store) unpublish(ctx context.Context, name, podID string) error {
 	if err != nil {
 		return err
 	}
+	unlockTwins, err := s.lockTwins(ctx, d, r.Volume)
+	if err != nil {
+		return err
+	}
+	defer unlockTwins()
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	// The pod stays in the record until every step has succeeded, so that a retry finds it.
@@ -248,24 +287,62 @@ func (s *Store) unpublish(ctx context.Context, name, podID string) error {
 	if err := s.write(r); err != nil {
 		return err
 	}
-	if mine.Target != "" {
+	if mine.Target != "" && !r.Refused {
+		if err := s.releaseDevice(r, mine.Target); err != nil {
+			return err
+		}
 		if err := d.Unpublish(ctx, r.Volume, mine.Target); err != nil {
 			return err
 		}
 	}
 	if len(r.Uses) == 1 {
-		if err := d.Unstage(ctx, r.Volume, r.Dir); err != nil {
-			return err
-		}
-		// Remove, unlike RemoveAll, cannot delete the volume's data.
-		if err := os.Remove(r.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		_ = os.Remove(filepath.Dir(r.Dir)) // fails if the driver has left files beside its mount point
+		err = s.unstage(ctx, d, r)
+	}
+	handOver := errors.Is(err, ErrStillStaged) && podID != leftoverID(name)
+	if err != nil && !handOver {
+		return err
+	}
+	if handOver { // the pod has nothing left here, and need not wait for the driver
+		r.Uses[leftoverID(name)] = use{}
+		r.Lingers = true
+		defer s.leftovers.Send()
 	}
 	delete(r.Uses, podID)
 	return s.write(r)
 }
+
+// unstage undoes the staging of a volume that has lost its last user, unless a twin still needs the staging directory.
+func (s *Store) unstage(ctx context.Context, d Driver, r *record) error {
+	all, err := s.records()
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(all.readable, func(other *record) bool {
+		return other.Dir == r.Dir && other.Volume.Name != r.Volume.Name && !other.Refused
+	}) {
+		return nil
+	}
+	if _, describes := d.(Describer); describes && !r.Volume.Inline && all.unreadable != nil { // which may be that of a twin
+		return fmt.Errorf("%w; %w", all.unreadable, ErrStillStaged)
+	}
+	if r.Refused && ignoreNotExist(os.Remove(r.Dir)) == nil { // fails if the driver has mounted the volume all the same
+		err = ignoreNotExist(os.Remove(beneath.Join(filepath.Dir(r.Dir), DescriptionFile)))
+	} else {
+		err = d.Unstage(ctx, r.Volume, r.Dir)
+	}
+	if err != nil {
+		return err
+	}
+	// Remove, unlike RemoveAll, cannot delete the volume's data.
+	if err := os.Remove(r.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	_ = os.Remove(filepath.Dir(r.Dir)) // fails if the driver has left files beside its mount point
+	return nil
+}
+
+// Leftovers receives a value after a volume has stayed staged without a pod. List then returns an ID for Remove.
+func (s *Store) Leftovers() <-chan struct{} { return s.leftovers }
 
 // Expand grows a persistent volume that is in use to size, in bytes, and returns its new size. It
 // returns 0 if no pod of this node uses the volume.

@@ -139,6 +139,67 @@ func TestPersistentVolumes(t *testing.T) {
 	}
 }
 
+// A driver gets no calls for a volume that it has refused to stage, unless an earlier call may have had an effect.
+func TestRefusedVolumeIsNotUnstaged(t *testing.T) {
+	for want, failures := range map[string][]error{
+		"":                         {ErrNotStaged, ErrNotStaged},
+		"unpublish pv, unstage pv": {ErrNotStaged, context.DeadlineExceeded, ErrNotStaged},
+	} {
+		d := &driver{}
+		reopen := withDriver(t, d)
+		for _, failure := range failures {
+			d.fail = map[string]error{"stage": failure}
+			if _, err := reopen().Apply(t.Context(), claim("a", "pv")); !errors.Is(err, failure) {
+				t.Fatalf("got %v, want %v", err, failure)
+			}
+		}
+		d.took()
+		noError(t, reopen().Remove(t.Context(), "a"))
+		if got, left := d.took(), must(reopen().InUse())(t); got != want || len(left) > 0 {
+			t.Errorf("after %v: the calls %q leave the volumes %v, want %q", failures, got, left, want)
+		}
+	}
+}
+
+func TestRefusedVolumeThatLeavesFilesIsUnstaged(t *testing.T) {
+	d := &driver{fail: map[string]error{"stage": ErrNotStaged}}
+	s := withDriver(t, d)()
+	if _, err := s.Apply(t.Context(), claim("a", "pv")); !errors.Is(err, ErrNotStaged) {
+		t.Fatal(err)
+	}
+	noError(t, os.WriteFile(filepath.Join(must(s.read("pv"))(t).Dir, "data"), nil, 0o600))
+	if err := s.Remove(t.Context(), "a"); err == nil || d.took() != "stage pv, unstage pv" {
+		t.Errorf("the driver was not asked to unstage, or the data are gone: %v", err)
+	}
+}
+
+// A pod ends although its driver fails to unstage. The volume stays in use until a later call succeeds.
+func TestFailedUnstageOutlivesThePod(t *testing.T) {
+	d := &driver{fail: map[string]error{"unstage": ErrStillStaged}}
+	reopen := withDriver(t, d)
+	s := reopen()
+	must(s.Apply(t.Context(), claim("a", "pv")))(t)
+	noError(t, s.Remove(t.Context(), "a"))
+	left := must(reopen().List())(t)
+	if len(left) != 1 || left[0] == "a" || len(s.Leftovers()) != 1 || len(must(s.InUse())(t)) != 1 {
+		t.Fatalf("the users %q are left, want a leftover that is announced and keeps the volume in use", left)
+	}
+	if err := s.Remove(t.Context(), left[0]); !errors.Is(err, ErrStillStaged) {
+		t.Errorf("the removal of the leftover returns %v, want the driver's error", err)
+	}
+	successor := claim("b", "pv")
+	successor.Volumes[0].Persistent.Handle = "another"
+	if _, err := s.Apply(t.Context(), successor); err == nil {
+		t.Error("another volume with the same name has replaced the record of the staged volume")
+	}
+	d.fail = nil
+	d.took()
+	noError(t, s.Remove(t.Context(), left[0]))
+	if got, left := d.took(), must(s.InUse())(t); got != "unstage pv" || len(left) > 0 {
+		t.Errorf("the calls %q leave the volumes %v", got, left)
+	}
+}
+
 func TestExpandAndStats(t *testing.T) {
 	d := &driver{}
 	s := withDriver(t, d)()

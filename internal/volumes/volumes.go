@@ -19,6 +19,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/mounts"
+	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Config is the complete configuration of one pod's volumes.
@@ -67,15 +68,18 @@ type Options struct {
 	// Driver returns a driver by name, or an error that says why it is unavailable. If Driver is
 	// nil, there are no drivers.
 	Driver func(name string) (Driver, error)
+	// Loops guards the block volumes that are loop devices. If it is nil, such volumes are refused.
+	Loops LoopGuard
 	// Log is told about the volumes that Open cannot recover. It may be nil.
 	Log *slog.Logger
 }
 
 // Store manages the volumes of all pods of a node.
 type Store struct {
-	opts  Options
-	mu    sync.Mutex
-	locks map[string]*lock // by name of the persistent volume
+	leftovers wake.Signal
+	opts      Options
+	mu        sync.Mutex
+	locks     map[string]*lock // by name of the persistent volume
 	// paths is held while a volume gets its paths.
 	paths sync.Mutex
 }
@@ -88,7 +92,7 @@ func Open(o Options) (*Store, error) {
 			return nil, fmt.Errorf("create the directories of volumes: %w", err)
 		}
 	}
-	s := &Store{opts: o, locks: map[string]*lock{}}
+	s := &Store{opts: o, locks: map[string]*lock{}, leftovers: wake.New()}
 	log := cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	for _, err := range s.rebuild() {
 		log.Error("recover a CSI volume failed; its pod may stay Terminating", "err", err)

@@ -408,3 +408,34 @@ func TestPodWithoutItsVolumeCanEnd(t *testing.T) {
 		}
 	}
 }
+
+// The code of a driver's error says whether the call may still have an effect, and whether a repetition can help.
+func TestErrorCodes(t *testing.T) {
+	b := newBed(t)
+	for code, want := range map[codes.Code]struct{ notStaged, infeasible bool }{
+		codes.DeadlineExceeded: {},
+		codes.Aborted:          {},
+		codes.Internal:         {notStaged: true},
+		codes.OutOfRange:       {notStaged: true, infeasible: true},
+	} {
+		b.mu.Lock()
+		b.fail = func(_ context.Context, request any) error {
+			if _, ok := request.(*csiapi.NodeGetCapabilitiesRequest); ok {
+				return nil
+			}
+			return status.Error(code, "no")
+		}
+		b.mu.Unlock()
+		err := b.drivers.Stage(t.Context(), persistent(), b.stage(), user())
+		if err == nil || errors.Is(err, volumes.ErrNotStaged) != want.notStaged {
+			t.Errorf("stage with %v: %v", code, err)
+		}
+		_, err = b.drivers.Expand(t.Context(), persistent(), b.stage(), b.target())
+		if err == nil || errors.Is(err, volumes.ErrInfeasible) != want.infeasible {
+			t.Errorf("expand with %v: %v", code, err)
+		}
+		if err := b.drivers.Unstage(t.Context(), persistent(), b.stage()); !errors.Is(err, volumes.ErrStillStaged) {
+			t.Errorf("unstage with %v: %v", code, err)
+		}
+	}
+}

@@ -254,18 +254,29 @@ func TestLeftoverDoesNotBlockAnotherVolumeWithItsName(t *testing.T) {
 	n.called(staged(hashedStaging()))
 }
 
-func TestVolumesWithOneHandleAreStagedApart(t *testing.T) {
-	n := newNode(t)
-	first := persistent()
-	first.Name = "first"
-	n.start("b", first)
-	n.start("a", persistent())
-	n.called(staged(hashedStaging()), staged(formerStaging))
-	n.reboot()
-
-	n.sweep("b")
-
-	n.called(unpublished(volumeOfA), unstaged(formerStaging))
+// Volumes with one handle share a staging directory until the last of their pods has ended.
+func TestVolumesWithOneHandle(t *testing.T) {
+	const volumeOfB = "pods/b/volumes/kubernetes.io~csi/twin"
+	for _, reboots := range []bool{false, true} {
+		for stays, order := range map[string][]string{"a": {volumeOfB, volumeOfA}, "b": {volumeOfA, volumeOfB}} {
+			t.Run(fmt.Sprintf("%s stays, reboot %v", stays, reboots), func(t *testing.T) {
+				n := newNode(t)
+				twin := persistent()
+				twin.Name = "twin"
+				n.start("a", persistent())
+				n.start("b", twin)
+				n.called(staged(hashedStaging()), staged(hashedStaging()))
+				if reboots {
+					n.reboot()
+				}
+				n.sweep(stays)
+				n.called(unpublished(order[0]))
+				n.sweep()
+				n.called(unpublished(order[1]), unstaged(hashedStaging()))
+				n.isClean()
+			})
+		}
+	}
 }
 
 func TestDriverWithoutStagingThroughAReboot(t *testing.T) {

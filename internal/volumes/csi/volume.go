@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	csiapi "github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
@@ -47,6 +48,9 @@ func (d *Drivers) Stage(ctx context.Context, v volumes.Persistent, dir string, u
 		VolumeId: v.Handle, PublishContext: attached, StagingTargetPath: dir, VolumeCapability: capability(v, u, can),
 		Secrets: v.Secrets.Stage, VolumeContext: v.Attributes,
 	})
+	if isFinal(err) {
+		return fmt.Errorf("%w; %w", failed("stage", v, err), volumes.ErrNotStaged)
+	}
 	return failed("stage", v, err)
 }
 
@@ -65,7 +69,7 @@ func (d *Drivers) Unstage(ctx context.Context, v volumes.Persistent, dir string)
 	if can[canStage] {
 		_, err := drv.NodeUnstageVolume(ctx, &csiapi.NodeUnstageVolumeRequest{VolumeId: v.Handle, StagingTargetPath: dir})
 		if err != nil && status.Code(err) != codes.NotFound { // the volume may have been deleted while the node was off
-			return failed("unstage", v, err)
+			return fmt.Errorf("%w; %w", failed("unstage", v, err), volumes.ErrStillStaged)
 		}
 	}
 	// Remove fails if the volume is still mounted, and the description then stays.
@@ -195,6 +199,9 @@ func (d *Drivers) Expand(ctx context.Context, v volumes.Persistent, dir, target 
 		r.StagingTargetPath = dir
 	}
 	resp, err := drv.NodeExpandVolume(ctx, r)
+	if slices.Contains([]codes.Code{codes.InvalidArgument, codes.OutOfRange, codes.NotFound}, status.Code(err)) {
+		return 0, fmt.Errorf("%w; %w", failed("expand", v, err), volumes.ErrInfeasible)
+	}
 	if err != nil {
 		return 0, failed("expand", v, err)
 	}
@@ -228,6 +235,12 @@ func (d *Drivers) Stats(ctx context.Context, v volumes.Persistent, target string
 		}
 	}
 	return st, nil
+}
+
+// isFinal reports whether a driver's error means that the call is over. After the other errors, the driver may still be working.
+func isFinal(err error) bool {
+	open := []codes.Code{codes.OK, codes.Canceled, codes.DeadlineExceeded, codes.Unavailable, codes.ResourceExhausted, codes.Aborted}
+	return !slices.Contains(open, status.Code(err))
 }
 
 // failed returns the error of a driver's call, or nil.

@@ -38,10 +38,7 @@ func (Paths) Stage(ctx context.Context, v volumes.Persistent, dir string, _ volu
 	if st.IsDir() && len(v.Options) > 0 {
 		return fmt.Errorf("path %q is a directory, which cannot have mount options; remove spec.mountOptions", v.Handle)
 	}
-	if v.Block {
-		return addGuard(v.Handle)
-	}
-	if st.IsDir() || isMount(dir) {
+	if v.Block || st.IsDir() || isMount(dir) {
 		return nil
 	}
 	if st.Mode()&os.ModeDevice == 0 || st.Mode()&os.ModeCharDevice != 0 {
@@ -134,7 +131,7 @@ func formatAs(ctx context.Context, device, kind string) error {
 // Unstage implements volumes.Driver.
 func (Paths) Unstage(_ context.Context, v volumes.Persistent, dir string) error {
 	if v.Block {
-		return removeGuard(v.Handle)
+		return nil
 	}
 	return unmount(dir)
 }

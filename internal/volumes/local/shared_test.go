@@ -59,19 +59,14 @@ func (b *bed) loop() string {
 	return dev.Name()
 }
 
-// unguarded is a driver that provides loop devices as they are.
-type unguarded struct{ volumes.Driver }
-
-func (unguarded) Stage(context.Context, volumes.Persistent, string, volumes.User) error { return nil }
-
 // TestPodsCannotDetachLoopDevices: a program that can open a loop device can detach it, and the next volume would get its number.
 func TestPodsCannotDetachLoopDevices(t *testing.T) {
 	b := newBed(t)
-	drivers := map[string]volumes.Driver{Name: b.d, PathsName: Paths{}, "other": unguarded{Paths{}}}
+	drivers := map[string]volumes.Driver{Name: b.d, PathsName: Paths{}}
 	dir := t.TempDir()
 	s, err := volumes.Open(volumes.Options{
 		Dir: filepath.Join(dir, "volumes"), Mounts: filepath.Join(dir, "kubelet"), RunDir: filepath.Join(dir, "run"),
-		Driver: func(name string) (volumes.Driver, error) { return drivers[name], nil },
+		Driver: func(name string) (volumes.Driver, error) { return drivers[name], nil }, Loops: LoopGuard{},
 	})
 	b.no(err)
 	use := func(driver, handle string, meanwhile ...func()) error {
@@ -87,9 +82,6 @@ func TestPodsCannotDetachLoopDevices(t *testing.T) {
 	if err := use(Name, "pv"); err == nil || !strings.Contains(err.Error(), "does not support volumeMode Block") || b.d.Has("pv") {
 		t.Errorf("a volume of the driver: %v", err)
 	}
-	if err := use("other", b.loop()); err == nil || !strings.Contains(err.Error(), "is a loop device") {
-		t.Errorf("a loop device of another driver: %v", err)
-	}
 	if err := use(PathsName, b.loop()); err == nil || !strings.Contains(err.Error(), "is a temporary loop device") {
 		t.Errorf("the loop device of another volume: %v", err)
 	}
@@ -104,6 +96,16 @@ func TestPodsCannotDetachLoopDevices(t *testing.T) {
 		if !isAttached() {
 			t.Fatal("a pod has detached its volume")
 		}
+	}
+	shared := volumes.Persistent{Name: "twin", Driver: PathsName, Handle: path, Size: 8 * mib, Block: true}
+	_, err = s.Apply(t.Context(),
+		volumes.Config{User: volumes.User{PodID: "other"}, Volumes: []volumes.Volume{{Name: "v", Persistent: &shared}}})
+	b.no(err)
+	b.no(use(PathsName, path))
+	b.detach(path)
+	b.no(s.Remove(t.Context(), "other"))
+	if !isAttached() {
+		t.Fatal("a pod has detached its volume after the end of a second pod")
 	}
 	b.detach(path)
 	testkit.Eventually(t, 2*time.Minute, func() error {
