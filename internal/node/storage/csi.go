@@ -20,6 +20,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/volumes"
@@ -92,7 +93,7 @@ func (s *Storage) attachment(v volumes.Persistent) (map[string]string, error) {
 	}
 	for _, a := range all[*storagev1.VolumeAttachment](s.objects) {
 		switch {
-		case a.Spec.Attacher != v.Driver, ptr.Deref(a.Spec.Source.PersistentVolumeName, "") != v.Name, a.DeletionTimestamp != nil:
+		case a.Name != claims.AttachmentName(v.Driver, v.Handle, s.cfg.Node), a.DeletionTimestamp != nil:
 		case a.Status.Attached:
 			return a.Status.AttachmentMetadata, nil
 		case a.Status.AttachError != nil && ptr.Deref(a.Status.AttachError.ErrorCode, 0) == int32(codes.ResourceExhausted) &&
@@ -104,6 +105,16 @@ func (s *Storage) attachment(v volumes.Persistent) (map[string]string, error) {
 	}
 	return nil, fmt.Errorf("%w for the attacher of CSI driver %s to attach the volume %s to node %s",
 		volumes.ErrWaiting, v.Driver, v.Name, s.cfg.Node)
+}
+
+// attachedByLocked returns the volumes that share an attachment.
+func (s *Storage) attachedByLocked(a *storagev1.VolumeAttachment) (keys []api.Key) {
+	for _, v := range all[*corev1.PersistentVolume](s.objects) {
+		if claims.Attaches(a, v) {
+			keys = append(keys, assignment.KeyOf(v))
+		}
+	}
+	return keys
 }
 
 // markedInUseLocked returns the volumes in a new version of the node's status.volumesInUse, if that list has changed.

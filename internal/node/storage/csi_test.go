@@ -19,6 +19,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/csitest"
@@ -32,7 +33,10 @@ func TestAttachment(t *testing.T) {
 	pv, self, attached := &corev1.PersistentVolume{}, &corev1.Node{}, &storagev1.VolumeAttachment{}
 	pv.Name, pv.Spec.CSI = "pv", &corev1.CSIPersistentVolumeSource{Driver: "d", VolumeHandle: "h"}
 	self.Name, self.Status.VolumesInUse = "n1", []corev1.UniqueVolumeName{inUseName(v)}
-	attached.Spec.Attacher, attached.Spec.Source.PersistentVolumeName, attached.Status.Attached = "d", &pv.Name, true
+	attached.Name = claims.AttachmentName("d", "h", "n1")
+	attached.Spec = storagev1.VolumeAttachmentSpec{Attacher: "d", NodeName: "n1"}
+	attached.Spec.Source.PersistentVolumeName = new("with-the-same-handle")
+	attached.Status.Attached = true
 	for i, step := range []struct {
 		put        api.Object
 		progressed bool
@@ -87,7 +91,7 @@ func TestVolumeLimitIsUpdated(t *testing.T) {
 	v := volumes.Persistent{Name: "pv", Driver: "d", Handle: "h"}
 	driver, self, failed := &storagev1.CSIDriver{}, &corev1.Node{}, &storagev1.VolumeAttachment{}
 	self.Name, self.Status.VolumesInUse = "n1", []corev1.UniqueVolumeName{inUseName(v)}
-	failed.Spec.Attacher, failed.Spec.Source.PersistentVolumeName = "d", &v.Name
+	failed.Name = claims.AttachmentName(v.Driver, v.Handle, "n1")
 	failed.Status.AttachError = &storagev1.VolumeError{ErrorCode: new(int32(codes.ResourceExhausted))}
 	s.Apply(nodelink.Update{Put: []api.Object{self, failed}}, true)
 	if _, err := s.attachment(v); err == nil || errors.Is(err, volumes.ErrAttachLimit) {

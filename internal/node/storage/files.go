@@ -26,7 +26,7 @@ func (s *Storage) MountVolume(ctx context.Context, v *corev1.PersistentVolume) (
 	if err := s.CheckOwner(v); err != nil {
 		return nil, err
 	}
-	return s.cfg.Local.Mount(ctx, claims.Handle(v), v.Spec.MountOptions)
+	return s.cfg.Local.Mount(ctx, claims.Handle(v), claims.MountOptions(v))
 }
 
 // FillVolume gives a volume the files that write creates, and then moves its former data to the trash. It

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"os"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -28,7 +30,9 @@ type gauge struct {
 	stats    *volumes.Stats
 	measured int
 	written  [][]corev1.PersistentVolumeClaimCondition
-	metadata any // of the last write
+	// metadata and status are those of the last write.
+	metadata any
+	status   map[string]any
 }
 
 func (g *gauge) Usage(context.Context, string) (*volumes.Stats, error) {
@@ -44,8 +48,8 @@ func (g *gauge) Patch(_ context.Context, _ *wherryv1.Target, _ wherryv1.PatchTyp
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.metadata = patch.(map[string]any)["metadata"]
-	status := patch.(map[string]any)["status"].(map[string]any)
-	g.written = append(g.written, status["conditions"].([]corev1.PersistentVolumeClaimCondition))
+	g.status = patch.(map[string]any)["status"].(map[string]any)
+	g.written = append(g.written, g.status["conditions"].([]corev1.PersistentVolumeClaimCondition))
 	return nil
 }
 
@@ -140,5 +144,35 @@ func TestGrowthEndsNearlyFull(t *testing.T) {
 	}
 	if len(g.written) != 1 || len(g.written[0]) != 0 {
 		t.Errorf("wrote the conditions %v, want one write without any", g.written)
+	}
+}
+
+// TestFailedGrowthIsReported checks what a CSI driver's resizer learns about a failure on the node.
+func TestFailedGrowthIsReported(t *testing.T) {
+	g := &gauge{}
+	s := New(Config{Node: "n1", Volumes: g, Link: g})
+	c := gaugedClaim("", false).claim
+	c.Status.AllocatedResources = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("9Gi")}
+	for i, step := range []struct {
+		failure error
+		request string
+		writes  int
+		want    corev1.ClaimResourceStatus
+	}{
+		{volumes.ErrInfeasible, "9Gi", 1, corev1.PersistentVolumeClaimNodeResizeInfeasible},
+		{os.ErrPermission, "9Gi", 2, corev1.PersistentVolumeClaimNodeResizeInProgress},
+		{os.ErrPermission, "9Gi", 2, corev1.PersistentVolumeClaimNodeResizeInProgress},
+		{os.ErrPermission, "5Gi", 3, corev1.PersistentVolumeClaimNodeResizeInfeasible},
+	} {
+		c.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(step.request)}
+		if err := s.reportGrowthError(t.Context(), c, step.failure); err != nil || len(g.written) != step.writes {
+			t.Fatalf("step %d: %d writes, want %d: %v", i, len(g.written), step.writes, err)
+		}
+		c.Status.Conditions = g.written[len(g.written)-1]
+		c.Status.AllocatedResourceStatuses = g.status["allocatedResourceStatuses"].(map[corev1.ResourceName]corev1.ClaimResourceStatus)
+		if len(c.Status.Conditions) != 1 || !strings.Contains(c.Status.Conditions[0].Message, step.failure.Error()) ||
+			c.Status.AllocatedResourceStatuses[corev1.ResourceStorage] != step.want {
+			t.Errorf("step %d: the status is %+v, want the error and %s", i, c.Status, step.want)
+		}
 	}
 }

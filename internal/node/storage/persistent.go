@@ -15,7 +15,7 @@ import (
 // Persistent translates a PersistentVolume for its driver, without Secrets.
 func Persistent(pv *corev1.PersistentVolume) (*volumes.Persistent, error) {
 	p := &volumes.Persistent{
-		Name: pv.Name, Options: pv.Spec.MountOptions, Block: claims.ModeOf(pv.Spec.VolumeMode) == corev1.PersistentVolumeBlock,
+		Name: pv.Name, Options: claims.MountOptions(pv), Block: claims.ModeOf(pv.Spec.VolumeMode) == corev1.PersistentVolumeBlock,
 		Size: pv.Spec.Capacity.Storage().Value(), HasData: metav1.HasAnnotation(pv.ObjectMeta, claims.HasData),
 	}
 	p.Replicated = claims.Replicated(pv)

@@ -11,7 +11,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
-	"k8s.io/utils/ptr"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -140,7 +139,7 @@ func (s *Storage) store(u nodelink.Update, synced bool) (progressed []api.Key, v
 			s.volumesChanged.Send()
 			s.growingChanged.Send()
 		case *storagev1.VolumeAttachment:
-			progressed = append(progressed, api.Key{Resource: "persistentvolumes", Name: ptr.Deref(o.Spec.Source.PersistentVolumeName, "")})
+			progressed = append(progressed, s.attachedByLocked(o)...)
 		case *corev1.Node:
 			if o.Name != s.cfg.Node {
 				continue

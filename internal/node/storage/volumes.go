@@ -10,12 +10,14 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/volumes"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
@@ -93,7 +95,7 @@ func grownClaims(objects assignment.Objects) []growth {
 	var out []growth
 	for _, c := range all[*corev1.PersistentVolumeClaim](objects) {
 		v, err := claims.VolumeOf(c, getVolume)
-		pending := hasCondition(c, corev1.PersistentVolumeClaimFileSystemResizePending)
+		pending := hasCondition(c, corev1.PersistentVolumeClaimFileSystemResizePending) || claims.AwaitsNodeResize(c)
 		if err == nil && c.Status.Phase == corev1.ClaimBound && pending {
 			out = append(out, growth{c, v})
 		}
@@ -114,7 +116,37 @@ func (s *Storage) tryGrowth(ctx context.Context, g growth) bool {
 	}
 	s.cfg.Events.Event(g.claim, corev1.EventTypeWarning, "VolumeResizeFailed",
 		fmt.Sprintf("NodeExpandVolume failed for volume %q: %v", g.volume.Name, err))
+	if claims.AwaitsNodeResize(g.claim) {
+		s.logVolume(ctx, "report a failed expansion failed", g.volume.Name, s.reportGrowthError(ctx, g.claim, err))
+	}
 	return false
+}
+
+// reportGrowthError tells a CSI driver's resizer about a failure. The resizer accepts a smaller size after an infeasible size.
+func (s *Storage) reportGrowthError(ctx context.Context, c *corev1.PersistentVolumeClaim, failure error) error {
+	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
+	defer cancel()
+	state := corev1.PersistentVolumeClaimNodeResizeInProgress
+	lowered := c.Spec.Resources.Requests.Storage().Cmp(*c.Status.AllocatedResources.Storage()) < 0 // the user has given up on this size
+	if lowered || errors.Is(failure, volumes.ErrInfeasible) {
+		state = corev1.PersistentVolumeClaimNodeResizeInfeasible
+	}
+	if hasCondition(c, corev1.PersistentVolumeClaimNodeResizeError) && c.Status.AllocatedResourceStatuses[corev1.ResourceStorage] == state {
+		return nil
+	}
+	conditions := slices.DeleteFunc(slices.Clone(c.Status.Conditions), func(c corev1.PersistentVolumeClaimCondition) bool {
+		return c.Type == corev1.PersistentVolumeClaimNodeResizeError
+	})
+	conditions = append(conditions, corev1.PersistentVolumeClaimCondition{
+		Type:               corev1.PersistentVolumeClaimNodeResizeError,
+		Status:             corev1.ConditionTrue,
+		LastTransitionTime: metav1.Now(),
+		Message:            fmt.Sprintf("failed to expand pvc with %.*s", claims.MaxResizeError/8, failure),
+	})
+	return s.patchClaimStatus(ctx, c, map[string]any{
+		"conditions":                conditions,
+		"allocatedResourceStatuses": map[corev1.ResourceName]corev1.ClaimResourceStatus{corev1.ResourceStorage: state},
+	})
 }
 
 // growVolume grows a volume that a pod uses, and reports its new size.
@@ -141,7 +173,7 @@ func (s *Storage) growVolume(ctx context.Context, g growth) error {
 	}
 	left := slices.DeleteFunc(slices.Clone(g.claim.Status.Conditions), func(c corev1.PersistentVolumeClaimCondition) bool {
 		return c.Type == corev1.PersistentVolumeClaimFileSystemResizePending || c.Type == corev1.PersistentVolumeClaimResizing ||
-			claims.IsNearlyFull(c)
+			c.Type == corev1.PersistentVolumeClaimNodeResizeError || claims.IsNearlyFull(c)
 	})
 	return s.patchClaimStatus(ctx, g.claim, map[string]any{
 		"capacity":                  corev1.ResourceList{corev1.ResourceStorage: capacity},
