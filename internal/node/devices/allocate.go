@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -208,7 +210,8 @@ func (m *Manager) waitsLocked(r *resource) bool {
 }
 
 // Prepare returns what a container needs to use its devices. It must be called before each start of the container.
-func (m *Manager) Prepare(ctx context.Context, podID, container string) (Options, error) {
+// claimed has the CDI names of further devices, which the container gets through ResourceClaims.
+func (m *Manager) Prepare(ctx context.Context, podID, container string, claimed ...string) (Options, error) {
 	m.mu.Lock()
 	grants := maps.Clone(m.pods[podID][container])
 	plugins := map[string]*plugin{}
@@ -225,7 +228,7 @@ func (m *Manager) Prepare(ctx context.Context, podID, container string) (Options
 		slices.Sort(missing)
 		return Options{}, waitingFor(strings.Join(missing, ", "))
 	}
-	all := Options{Env: map[string]string{}}
+	all := Options{Env: map[string]string{}, CDI: slices.Clone(claimed)}
 	for _, name := range slices.Sorted(maps.Keys(grants)) {
 		g := grants[name]
 		if p := plugins[name]; p != nil && p.options.GetPreStartRequired() {
@@ -242,6 +245,9 @@ func (m *Manager) Prepare(ctx context.Context, podID, container string) (Options
 		} else if g.Options == nil {
 			continue // Allocate has not returned yet
 		}
+		if err := createSources(g.Options.Mounts); err != nil {
+			return Options{}, fmt.Errorf("device plug-in of %s: %w", name, err)
+		}
 		all.CDI = append(all.CDI, g.Options.CDI...)
 		all.Groups = append(all.Groups, g.Options.Groups...)
 		maps.Copy(all.Env, g.Options.Env)
@@ -250,6 +256,19 @@ func (m *Manager) Prepare(ctx context.Context, podID, container string) (Options
 	}
 	err := all.addCDI(m.cfg.CDIDirs, all.CDI)
 	return all, err
+}
+
+// createSources makes a directory for each mount whose source is missing. containerd does so, and some plug-ins rely on it.
+func createSources(mounts []Mount) error {
+	for _, m := range mounts {
+		if _, err := os.Lstat(m.Source); !errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err := os.MkdirAll(m.Source, 0o755); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (p *plugin) prestart(ctx context.Context, ids []string) error {

@@ -76,6 +76,18 @@ func TestFilesFollowPlugging(t *testing.T) {
 	}
 }
 
+func TestMissingSourcesOfMountsAreCreated(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "file")
+	missing := filepath.Join(dir, "a", "b")
+	if err := errors.Join(os.WriteFile(file, nil, 0o600), createSources([]Mount{{Source: file}, {Source: missing}})); err != nil {
+		t.Fatal(err)
+	}
+	if st, err := os.Stat(missing); err != nil || !st.IsDir() {
+		t.Errorf("the missing source is %v, %v; want a directory", st, err)
+	}
+}
+
 func TestCDI(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "gpu.yaml"), []byte(`

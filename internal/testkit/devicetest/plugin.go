@@ -1,4 +1,4 @@
-// Package devicetest has a device plug-in for tests.
+// Package devicetest has a device plug-in and a DRA driver for tests.
 package devicetest
 
 import (
