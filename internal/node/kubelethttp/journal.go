@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"os"
 	"os/exec"
 	"regexp"
 	"strconv"
@@ -20,6 +21,7 @@ const (
 	maxQueries = 2
 	// queryTimeout is shorter than requestTimeout, so that the client still gets the reason.
 	queryTimeout = 25 * time.Second
+	ownUnit      = "noded"
 	maxUnits     = 4
 	maxTailLines = 100_000
 	maxPattern   = 1024
@@ -30,7 +32,9 @@ const (
 // nodeLogs serves /logs/: the files of the log directory, or the answer to a query.
 type nodeLogs struct {
 	dir, journalctl string
-	running         chan struct{}
+	// stderr is the path of noded's standard error.
+	stderr  string
+	running chan struct{}
 }
 
 func (l nodeLogs) serve(w http.ResponseWriter, r *http.Request) {
@@ -62,6 +66,9 @@ func (l nodeLogs) journal(w http.ResponseWriter, r *http.Request) error {
 	if l.journalctl == "" {
 		return apierr.New(apierr.ErrForbidden, "this node does not serve its journal; set journal-queries: true in its noded.yaml")
 	}
+	if l.asksForStderr(r.URL.Query()) {
+		return l.serveStderr(w, r)
+	}
 	select {
 	case l.running <- struct{}{}:
 		defer func() { <-l.running }()
@@ -89,6 +96,36 @@ func (l nodeLogs) journal(w http.ResponseWriter, r *http.Request) error {
 	return apierr.Internal(fmt.Errorf("run journalctl: %w", err))
 }
 
+// unitOf returns the systemd unit that a query names. Tools that were written for Kubernetes ask for the kubelet.
+func unitOf(name string) string {
+	if short := strings.TrimSuffix(name, ".service"); short == "kubelet" || short == ownUnit {
+		return ownUnit
+	}
+	return name
+}
+
+// asksForStderr reports whether a query is for noded's log alone, and that log is a file instead of the journal.
+func (l nodeLogs) asksForStderr(q url.Values) bool {
+	info, err := os.Stat(l.stderr)
+	return len(q["query"]) == 1 && unitOf(q.Get("query")) == ownUnit && err == nil && info.Mode().IsRegular()
+}
+
+func (l nodeLogs) serveStderr(w http.ResponseWriter, r *http.Request) error {
+	for name, values := range r.URL.Query() {
+		if name != "query" && (name != "boot" || values[0] != "0") {
+			return apierr.BadRequest("%s: this node's log is a file, not the journal, and cannot be filtered", name)
+		}
+	}
+	f, err := os.Open(l.stderr)
+	if err != nil {
+		return apierr.Internal(err)
+	}
+	defer f.Close()
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	http.ServeContent(w, r, "", time.Time{}, f)
+	return nil
+}
+
 // journalArgs returns journalctl's arguments for a query. Each value is joined to its option, so that it cannot become an option.
 func journalArgs(q url.Values) ([]string, error) {
 	args := []string{"--utc", "--no-pager", "--output=short-precise"}
@@ -100,7 +137,7 @@ func journalArgs(q url.Values) ([]string, error) {
 			return nil, apierr.BadRequest("query: %q: must be the name of a systemd unit, such as noded, or a file, such as /syslog",
 				unit)
 		}
-		args = append(args, "--unit="+unit)
+		args = append(args, "--unit="+unitOf(unit))
 	}
 	for _, p := range []struct{ name, option string }{{"sinceTime", "--since"}, {"untilTime", "--until"}} {
 		if text := q.Get(p.name); text != "" {

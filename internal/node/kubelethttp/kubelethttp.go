@@ -69,6 +69,8 @@ type Config struct {
 	LogDir string
 	// Journalctl is the program that answers queries of the journal at /logs/. If it is empty, they are refused.
 	Journalctl string
+	// Stderr is the path of noded's standard error. If that is a regular file, it answers the queries for noded's log.
+	Stderr string
 	// Inside is served in addition to the port. It may be nil.
 	Inside *Inside
 	Log    *slog.Logger
@@ -202,7 +204,7 @@ func handler(cfg Config, may func(Config, *http.Request) error) http.Handler {
 		serveNetCheck(cfg, guarded)
 	}
 	if cfg.LogDir != "" {
-		guarded("GET /logs/", nodeLogs{cfg.LogDir, cfg.Journalctl, make(chan struct{}, maxQueries)}.serve)
+		guarded("GET /logs/", nodeLogs{cfg.LogDir, cfg.Journalctl, cfg.Stderr, make(chan struct{}, maxQueries)}.serve)
 	}
 	guarded("/", func(w http.ResponseWriter, r *http.Request) {
 		refuse(w, apierr.New(apierr.ErrNotFound, "noded does not serve %s; it serves /healthz, /configz, /metrics, /metrics/cadvisor, "+
