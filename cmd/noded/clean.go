@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/network/announce"
+	"github.com/wherry-project/wherry/internal/node"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/disk"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
@@ -39,7 +40,7 @@ const (
 // podFiles, identityFiles and imageFiles return the names in the data directory. Anything else there, above all the volumes of
 // claims, is never removed with them. The membership is last, so that an interrupted `noded leave` is noticed.
 func podFiles() []string {
-	return []string{"pods", "volumes", "runtime", "devices.json", disk.ReserveDir}
+	return []string{"pods", "volumes", "runtime", "devices.json", node.ClaimsFile, disk.ReserveDir}
 }
 func identityFiles() []string {
 	return []string{"checkpoint", "checkpoint.journal", "tokens", "tokens.journal", "joining", "pki", "cluster.json"}

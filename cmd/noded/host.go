@@ -112,7 +112,8 @@ func openHost(ctx context.Context, c config, metrics *prometheus.Registry, log *
 func volumeOptions(c config, own *local.Driver, drivers *csi.Drivers) volumes.Options {
 	exports := nfs.New()
 	return volumes.Options{
-		Dir: c.emptyDirs(), Mounts: c.KubeletDir, RunDir: filepath.Join(c.RunDir, "volumes"), ShowEmptyDirs: true,
+		Loops: local.LoopGuard{},
+		Dir:   c.emptyDirs(), Mounts: c.KubeletDir, RunDir: filepath.Join(c.RunDir, "volumes"), ShowEmptyDirs: true,
 		Driver: func(name string) (volumes.Driver, error) {
 			switch name {
 			case local.Name:

@@ -43,6 +43,9 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
+// stderrPath names the file to which noded logs.
+const stderrPath = "/proc/self/fd/2"
+
 // maxMessage limits the size of a session's messages; deltas are split at 1 MiB.
 const maxMessage = 8 << 20
 
@@ -131,7 +134,7 @@ func run(ctx context.Context, c config) (err error) {
 		if err := notify.Ready(); err != nil {
 			log.Warn("sd_notify failed", "err", err)
 		}
-		log.Info("noded started", "node", c.Name, "version", version)
+		log.Info("noded started", "node", c.Name, "version", version, "data-dir", c.DataDir, "kubelet-dir", c.KubeletDir)
 	}
 	jobs := &backupworker.Worker{
 		Node: c.Name, Local: parts.Local, Volumes: n.Storage, Pods: n.Pods, Exec: n.Service.RunHook,
@@ -139,7 +142,7 @@ func run(ctx context.Context, c config) (err error) {
 		CacheDir: filepath.Join(c.VolumeDir, ".backup-cache"), HooksDir: filepath.Join(c.RunDir, "hooks"),
 	}
 	n.Service.Backups = nodeservice.NewBackups(jobs.RunJob)
-	self := diagnostics.Self{Daemon: diagnostics.Noded, Version: version, Settings: c, Stderr: "/proc/self/fd/2"}
+	self := diagnostics.Self{Daemon: diagnostics.Noded, Version: version, Settings: c, Stderr: stderrPath}
 	n.Service.Diagnostics.Reader = diagnostics.NewReader(self)
 	running := []daemon.Part{
 		daemon.Debug(filepath.Join(c.RunDir, "noded-debug.sock"), nil),
@@ -196,7 +199,7 @@ func httpsPort(
 		Metrics: telemetry.Handler(parts.Metrics), Probes: telemetry.Handler(parts.Probes), Pods: n.Pods, Usage: n.Meter,
 		Services: func(ctx context.Context) (any, error) { return parts.Proxy.Routes(ctx) },
 		Logs:     n.Service.ContainerLogs, Volumes: n.Storage, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
-		Running: n.RunningPods, Settings: c.kubeletConfiguration, Log: log,
+		Running: n.RunningPods, Settings: c.kubeletConfiguration, Stderr: stderrPath, Log: log,
 	}
 	if c.JournalQueries {
 		cfg.Journalctl = "journalctl"

@@ -60,6 +60,7 @@ func (n *Node) Apply(u nodelink.Update) {
 	if first {
 		n.pods.removeOrphans()
 		n.sweeper.due.Send()
+		n.dra.upkeep.Expect()
 	}
 	n.checkpointer.changed.Send()
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"log/slog"
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -21,7 +22,7 @@ type metrics struct {
 }
 
 func (n *Node) newMetrics(r *prometheus.Registry) metrics {
-	counts := census{runtime: n.parts.Runtime, pods: n.pods, log: n.log}
+	counts := census{runtime: n.parts.Runtime, pods: n.pods, replica: n.replica, log: n.log}
 	telemetry.Gauge("wherry_node_pods", "", "Pods that are assigned to this node.").
 		Read(r, func(emit telemetry.Emit) { emit(float64(len(n.Pods()))) })
 	telemetry.Gauge("wherry_node_connected", "", "1 while a control plane member can be reached.").
@@ -62,6 +63,7 @@ func (n *Node) newMetrics(r *prometheus.Registry) metrics {
 type census struct {
 	runtime runtime.Runtime
 	pods    *podSet
+	replica *replica
 	log     *slog.Logger
 }
 
@@ -110,8 +112,8 @@ func (c census) countVolumes(emit telemetry.Emit) {
 		paths := c.pods.measured(p).Volumes
 		for _, v := range p.Spec.Volumes {
 			_, ok := paths[v.Name]
-			desired[pluginOf(p, &v)]++
-			actual[pluginOf(p, &v)] += telemetry.Bool(ok)
+			desired[c.pluginOf(p, &v)]++
+			actual[c.pluginOf(p, &v)] += telemetry.Bool(ok)
 		}
 	}
 	for plugin := range desired {
@@ -121,10 +123,12 @@ func (c census) countVolumes(emit telemetry.Emit) {
 }
 
 // pluginOf returns the name of the kubelet's plug-in for a volume. All claims count as CSI volumes.
-func pluginOf(p *corev1.Pod, v *corev1.Volume) string {
+func (c census) pluginOf(p *corev1.Pod, v *corev1.Volume) string {
 	switch {
-	case v.CSI != nil, claims.Of(p, v) != "":
-		return "kubernetes.io/csi"
+	case v.CSI != nil:
+		return "kubernetes.io/csi:" + v.CSI.Driver
+	case claims.Of(p, v) != "":
+		return strings.TrimSuffix("kubernetes.io/csi:"+c.driverOf(p.Namespace, claims.Of(p, v)), ":")
 	case v.EmptyDir != nil:
 		return "kubernetes.io/empty-dir"
 	case v.ConfigMap != nil:
@@ -141,4 +145,20 @@ func pluginOf(p *corev1.Pod, v *corev1.Volume) string {
 		return "kubernetes.io/nfs"
 	}
 	return "other"
+}
+
+// driverOf returns the CSI driver of a claim's volume, or "".
+func (c census) driverOf(namespace, name string) string {
+	claim, ok := get[*corev1.PersistentVolumeClaim](c.replica, namespace, name)
+	if !ok {
+		return ""
+	}
+	v := claims.VolumeIn(claim, func(name string) *corev1.PersistentVolume {
+		v, _ := get[*corev1.PersistentVolume](c.replica, "", name)
+		return v
+	})
+	if v == nil || v.Spec.CSI == nil {
+		return ""
+	}
+	return v.Spec.CSI.Driver
 }

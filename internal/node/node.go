@@ -95,6 +95,7 @@ type Volumes interface {
 	storage.Volumes
 	replicaworker.Mounts
 	List() ([]string, error)
+	Leftovers() <-chan struct{}
 }
 
 // Parts are the components that a Node uses. The caller opens and closes them.
@@ -167,6 +168,7 @@ type Node struct {
 	tokens       *tokens
 	checkpointer *checkpointer
 	imports      *imagesync.Syncer
+	dra          draParts
 	sweeper      *sweeper
 	endedLogs    *endedlogs.Store
 	disk         *diskMonitor

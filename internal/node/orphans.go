@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/devices"
+	"github.com/wherry-project/wherry/internal/node/dra"
 	"github.com/wherry-project/wherry/internal/node/netsync"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/runtime"
@@ -67,6 +68,7 @@ type sweeper struct {
 	podsDir string
 	volumes Volumes
 	devices *devices.Manager
+	claims  *dra.Claims
 	network netsync.Network
 	remove  func(uids map[string]bool) // must skip the pods that are on the node
 	due     wake.Signal                // sent after the first full update from the control plane
@@ -74,7 +76,7 @@ type sweeper struct {
 }
 
 func (s *sweeper) run(ctx context.Context) {
-	for wake.Wait(ctx, s.due, nil) {
+	for running := wake.Wait(ctx, s.due, nil); running; running = s.wait(ctx) {
 		left, err := s.leftovers(ctx)
 		if err != nil {
 			s.log.Error("list the remains of deleted pods failed", "err", err)
@@ -83,6 +85,16 @@ func (s *sweeper) run(ctx context.Context) {
 		}
 		s.remove(left)
 	}
+}
+
+// wait waits for the next sweep, and reports whether ctx is still live.
+func (s *sweeper) wait(ctx context.Context) bool {
+	select {
+	case <-ctx.Done():
+	case <-s.due:
+	case <-s.volumes.Leftovers():
+	}
+	return ctx.Err() == nil
 }
 
 // leftovers returns the UIDs of the pods that have resources on the node.
@@ -102,7 +114,7 @@ func (s *sweeper) leftovers(ctx context.Context) (map[string]bool, error) {
 	for _, uid := range vols {
 		out[uid] = true
 	}
-	for _, uid := range s.devices.Pods() {
+	for _, uid := range append(s.devices.Pods(), s.claims.Pods()...) {
 		out[uid] = true
 	}
 	attached, err := s.network.List(ctx)

@@ -21,14 +21,17 @@ func (n *Node) ServePlugins(ctx context.Context, ready func()) error {
 	group.Go(func() { repeat(ctx, n.log, "register plug-ins", n.registerPlugins) })
 	group.Go(func() { repeat(ctx, n.log, "serve device plug-ins", n.parts.Devices.Run) })
 	group.Go(func() { repeat(ctx, n.log, "watch device files", n.parts.Devices.WatchFiles) })
+	group.Go(func() { n.dra.upkeep.Run(ctx) })
 	group.Wait()
+	n.dra.drivers.Close()
 	return nil
 }
 
-// registerPlugins registers CSI drivers and device plug-ins.
+// registerPlugins registers CSI drivers, DRA drivers and device plug-ins.
 func (n *Node) registerPlugins(ctx context.Context) error {
 	return plugins.Watch(ctx, filepath.Join(n.cfg.KubeletDir, "plugins_registry"), map[string]plugins.Handler{
 		registerapi.CSIPlugin:    n.parts.CSI,
+		registerapi.DRAPlugin:    n.dra.drivers,
 		registerapi.DevicePlugin: n.parts.Devices,
 	}, n.log)
 }

@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
@@ -51,6 +52,9 @@ func refusedBy(
 		return lacks(corev1.ResourcePods, 1, int64(len(others)), has)
 	}
 	want := podspec.Requests(&pod.Spec)
+	for _, name := range deviceclaims.Claimed(pod) {
+		delete(want, name)
+	}
 	for _, name := range podspec.ResourceNames(want) {
 		has, known := node.Status.Allocatable[name]
 		need := amount(name, want[name])

@@ -102,6 +102,7 @@ func New(cfg Config, parts Parts) *Node {
 		},
 	})
 	n.endedLogs = n.newEndedLogs()
+	n.dra = n.newDRA()
 	n.shared = n.newShared()
 	n.pods = n.newPodSet()
 	n.disk = &diskMonitor{
@@ -122,6 +123,7 @@ func New(cfg Config, parts Parts) *Node {
 		podsDir: n.shared.Dir,
 		volumes: parts.Volumes,
 		devices: parts.Devices,
+		claims:  n.dra.claims,
 		network: parts.Network,
 		remove:  n.pods.removeRemains,
 		due:     wake.New(),
@@ -151,6 +153,7 @@ func (n *Node) newShared() *podworker.Node {
 		Images:          n.parts.Images,
 		Volumes:         workers.Volumes(n.parts.Volumes),
 		Devices:         n.parts.Devices,
+		ResourceClaims:  n.dra.claims,
 		Metrics:         workers,
 		Probes:          podworker.NewProbeMetrics(n.parts.Probes),
 		Slots:           podworker.NewSlots(max(n.cfg.Parallel, 1)),

@@ -14,6 +14,7 @@ import (
 	authorizationv1 "k8s.io/api/authorization/v1"
 	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -149,6 +150,19 @@ func (l *Link) Patch(ctx context.Context, t *wherryv1.Target, kind wherryv1.Patc
 		options.Force = proto.Bool(true)
 	}
 	_, err = wherryv1.NewResourcesClient(conn).Patch(ctx, &wherryv1.PatchRequest{Target: t, Type: kind, Patch: body, Options: options})
+	return apierr.FromGRPC(err)
+}
+
+// DeleteSlice deletes a ResourceSlice of this node.
+func (l *Link) DeleteSlice(ctx context.Context, slice *resourcev1.ResourceSlice) error {
+	conn, err := l.member()
+	if err != nil {
+		return err
+	}
+	_, err = wherryv1.NewResourcesClient(conn).Delete(ctx, &wherryv1.DeleteRequest{
+		Target:  &wherryv1.Target{Group: resourcev1.GroupName, Version: "v1", Resource: "resourceslices", Name: slice.Name},
+		Options: &wherryv1.DeleteOptions{Uid: string(slice.UID)},
+	})
 	return apierr.FromGRPC(err)
 }
 

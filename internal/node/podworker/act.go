@@ -110,7 +110,7 @@ func (w *Worker) removeResources(ctx context.Context, pod *corev1.Pod) error {
 	if err := w.volumes.remove(ctx, uid); err != nil {
 		return err
 	}
-	if err := w.devices.free(); err != nil {
+	if err := w.devices.free(ctx); err != nil {
 		return err
 	}
 	return w.sandbox.releaseIDs(uid)

@@ -61,6 +61,24 @@ func (t volumeTranslator) replicated(used map[string]bool) map[string]*corev1.Pe
 	return found
 }
 
+// groups returns the supplemental groups that the volumes of the pod's claims name.
+func (t volumeTranslator) groups() (ids []int) {
+	for i := range t.pod.Spec.Volumes {
+		v := &t.pod.Spec.Volumes[i]
+		if claims.Of(t.pod, v) == "" {
+			continue
+		}
+		pv, err := t.bound(v)
+		if err != nil { // the set-up of the volumes reports the error
+			continue
+		}
+		if id, ok := claims.Group(pv); ok {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
 func (t volumeTranslator) bound(v *corev1.Volume) (*corev1.PersistentVolume, error) {
 	name := claims.Of(t.pod, v)
 	fail := func(format string, args ...any) error {
@@ -122,7 +140,7 @@ func (t volumeTranslator) source(pv *corev1.PersistentVolume, readOnly bool) (vo
 		if claims.ModeOf(pv.Spec.VolumeMode) == corev1.PersistentVolumeBlock {
 			return volumes.Volume{}, fmt.Errorf("volume %s: hostPath does not support volumeMode Block: use the type local", pv.Name)
 		}
-		if len(pv.Spec.MountOptions) > 0 {
+		if len(claims.MountOptions(pv)) > 0 {
 			return volumes.Volume{}, fmt.Errorf("volume %q: a hostPath cannot have mount options; remove spec.mountOptions", pv.Name)
 		}
 		host := &volumes.Host{Path: h.Path}

@@ -2,6 +2,7 @@ package podworker
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -33,6 +34,9 @@ func TestClaims(t *testing.T) {
 		"host path with options": {claim, with(csi, "csi: {driver: d, volumeHandle: h}", "hostPath: {path: /x}, mountOptions: [ro]"),
 			mounts,
 			"remove spec.mountOptions"},
+		"options by annotation": {claim,
+			strings.NewReplacer("name: pv", "name: pv, annotations: {volume.beta.kubernetes.io/mount-options: 'a,b'}",
+				"spec: {", "spec: {mountOptions: [c], ").Replace(csi), mounts, "ReadWriteOnce [a b]"},
 		"no claim":     {`{}`, csi, mounts, `persistentvolumeclaims "data" not found`},
 		"deleted":      {with(claim, "uid: u", `uid: u, deletionTimestamp: "2030-01-01T00:00:00Z"`), csi, mounts, "PVC is being deleted"},
 		"not bound":    {with(claim, "Bound", "Pending"), csi, mounts, "PVC is not bound"},
@@ -63,12 +67,34 @@ func TestClaims(t *testing.T) {
 			if out.Host != nil {
 				got = out.Host.Path
 			} else if d := out.Persistent; d != nil {
-				got = fmt.Sprint(d.Driver, " ", d.Handle, " ", d.Size, " ", d.Access)
+				got = fmt.Sprint(d.Driver, " ", d.Handle, " ", d.Size, " ", d.Access, " ", d.Options)
 			}
 			if !strings.Contains(got, tt.want) {
 				t.Errorf("%s, want %s", got, tt.want)
 			}
 		})
+	}
+}
+
+func TestGroupOfAVolume(t *testing.T) {
+	for annotation, want := range map[string][]int{"777": {777}, "0": {0}, "": nil, "-1": nil, "staff": nil, "4294967296": nil} {
+		p := &corev1.Pod{}
+		p.Namespace = "demo"
+		p.Spec.Volumes = []corev1.Volume{{Name: "v"}, {Name: "other"}}
+		p.Spec.Volumes[0].PersistentVolumeClaim = &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}
+		c := &corev1.PersistentVolumeClaim{}
+		c.UID = "u"
+		c.Spec.VolumeName = "pv"
+		c.Status.Phase = corev1.ClaimBound
+		v := &corev1.PersistentVolume{}
+		v.Annotations = map[string]string{"pv.beta.kubernetes.io/gid": annotation}
+		v.Spec.ClaimRef = &corev1.ObjectReference{UID: c.UID}
+		w, cl := lone(t, p)
+		cl.claims = map[string]*corev1.PersistentVolumeClaim{"demo/data": c}
+		cl.persistent = map[string]*corev1.PersistentVolume{"pv": v}
+		if got := w.volumes.translator(w.record).groups(); !slices.Equal(got, want) {
+			t.Errorf("the annotation %q gives the groups %v, want %v", annotation, got, want)
+		}
 	}
 }
 

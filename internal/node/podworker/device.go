@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -18,17 +19,30 @@ import (
 type Devices interface {
 	// Allocate assigns devices to the containers of a pod. Existing assignments are kept.
 	Allocate(ctx context.Context, podID string, containers []devices.Container) error
-	// Prepare returns what a container needs to use its devices. It is called before each start.
-	Prepare(ctx context.Context, podID, container string) (devices.Options, error)
+	// Prepare returns what a container needs to use its devices. It is called before each start. claimed has the CDI names
+	// of the devices of its ResourceClaims.
+	Prepare(ctx context.Context, podID, container string, claimed ...string) (devices.Options, error)
 	// Health returns the health of a container's devices, by resource and ID.
 	Health(podID, container string) map[string]map[string]string
 	// Free releases all devices of a pod.
 	Free(podID string) error
 }
 
-// wantsDevices reports whether a pod requests resources that a device plug-in may provide.
+// ResourceClaims prepares the devices of ResourceClaims; dra.Claims implements it.
+type ResourceClaims interface {
+	Prepare(ctx context.Context, pod *corev1.Pod, running bool) error
+	CDI(pod *corev1.Pod, container *corev1.Container) ([]string, error)
+	Health(pod *corev1.Pod, container *corev1.Container) []corev1.ResourceStatus
+	Free(ctx context.Context, podID string) error
+	Holds(podID string) bool
+}
+
+// failedPrepare is the reason of the Event about a ResourceClaim that cannot be prepared.
+const failedPrepare = "FailedPrepareDynamicResources"
+
+// wantsDevices reports whether a pod has ResourceClaims, or requests resources that a device plug-in may provide.
 func wantsDevices(pod *corev1.Pod) bool {
-	return slices.ContainsFunc(allContainers(pod), func(c *corev1.Container) bool {
+	return len(deviceclaims.OfPod(pod)) > 0 || slices.ContainsFunc(allContainers(pod), func(c *corev1.Container) bool {
 		for name := range c.Resources.Limits {
 			if strings.Contains(string(name), "/") {
 				return true
@@ -40,13 +54,19 @@ func wantsDevices(pod *corev1.Pod) bool {
 
 // podDevices manages the devices of one pod.
 type podDevices struct {
-	manager Devices // nil if the node has no device manager
+	manager Devices        // nil if the node has no device manager
+	claims  ResourceClaims // nil if manager is nil
 	uid     string
 }
 
 // allocate assigns the devices that the pod requests. If they are unavailable, a new pod fails, as
 // in Kubernetes, while a pod that has started before keeps retrying.
 func (d podDevices) allocate(ctx context.Context, p *podRecord) error {
+	if d.claims != nil {
+		if err := d.claims.Prepare(ctx, p.pod, p.state.sandbox); err != nil {
+			return p.setUp(failedPrepare, fmt.Errorf("Failed to prepare dynamic resources: %w", err)) //nolint:staticcheck // the event's text
+		}
+	}
 	var list []devices.Container
 	for _, c := range allContainers(p.pod) {
 		wants := devices.Container{
@@ -56,6 +76,9 @@ func (d podDevices) allocate(ctx context.Context, p *podRecord) error {
 		}
 		for name, q := range c.Resources.Limits {
 			wants.Requests[string(name)] = q.Value()
+		}
+		for _, name := range deviceclaims.Claimed(p.pod) {
+			delete(wants.Requests, string(name))
 		}
 		list = append(list, wants)
 	}
@@ -75,20 +98,37 @@ func (d podDevices) allocate(ctx context.Context, p *podRecord) error {
 	return p.setUp("FailedAllocateDevices", err)
 }
 
-// free releases the devices of a pod that has ended. It may run in the background.
-func (d podDevices) free() error {
+// holdsClaims reports whether drivers have yet to unprepare claims of the pod.
+func (d podDevices) holdsClaims() bool { return d.claims != nil && d.claims.Holds(d.uid) }
+
+// unassign releases the devices of device plug-ins. It does not wait for a plug-in.
+func (d podDevices) unassign() error {
 	if d.manager == nil {
 		return nil
 	}
 	return d.manager.Free(d.uid)
 }
 
+// free releases all devices of a pod that has ended. It may run in the background.
+func (d podDevices) free(ctx context.Context) error {
+	if d.claims == nil {
+		return d.unassign()
+	}
+	return errors.Join(d.unassign(), d.claims.Free(ctx, d.uid))
+}
+
 // addTo gives a container its devices. Variables and mounts of the pod's spec override the plug-in's.
-func (d podDevices) addTo(ctx context.Context, spec *corev1.Container, cfg *runtime.ContainerConfig) error {
-	if d.manager == nil || len(spec.Resources.Limits) == 0 {
+func (d podDevices) addTo(ctx context.Context, pod *corev1.Pod, spec *corev1.Container, cfg *runtime.ContainerConfig) (err error) {
+	var claimed []string
+	if d.claims != nil {
+		if claimed, err = d.claims.CDI(pod, spec); err != nil {
+			return err
+		}
+	}
+	if d.manager == nil || len(spec.Resources.Limits)+len(claimed) == 0 {
 		return nil
 	}
-	o, err := d.manager.Prepare(ctx, d.uid, spec.Name)
+	o, err := d.manager.Prepare(ctx, d.uid, spec.Name, claimed...)
 	if err != nil {
 		return err
 	}
@@ -143,6 +183,9 @@ func (d podDevices) addHealth(pod *corev1.Pod, st *corev1.PodStatus) {
 						})
 				}
 				c.AllocatedResourcesStatus = append(c.AllocatedResourcesStatus, health)
+			}
+			if d.claims != nil {
+				c.AllocatedResourcesStatus = append(c.AllocatedResourcesStatus, d.claims.Health(pod, containerSpec(pod, c.Name))...)
 			}
 		}
 	}

@@ -40,6 +40,50 @@ func TestDevicesOfEndedPod(t *testing.T) {
 	})
 }
 
+// absentDriver holds the claims of a pod until it returns.
+type absentDriver struct {
+	ResourceClaims
+	returned, freed atomic.Bool
+}
+
+func (*absentDriver) Prepare(context.Context, *corev1.Pod, bool) error              { return nil }
+func (*absentDriver) CDI(*corev1.Pod, *corev1.Container) ([]string, error)          { return nil, nil }
+func (*absentDriver) Health(*corev1.Pod, *corev1.Container) []corev1.ResourceStatus { return nil }
+func (d *absentDriver) Holds(string) bool                                           { return !d.freed.Load() }
+
+func (d *absentDriver) Free(context.Context, string) error {
+	if !d.returned.Load() {
+		return errors.New("the driver is not registered")
+	}
+	d.freed.Store(true)
+	return nil
+}
+
+// A pod's end frees its ResourceClaims for other pods, so the node reports the end only after the driver has unprepared them.
+func TestPodEndsAfterItsClaimsAreUnprepared(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		d := &absentDriver{}
+		b.node.Devices = &fakeDevices{pods: map[string]string{}}
+		b.node.ResourceClaims = d
+		var ended atomic.Bool
+		report := b.node.Report
+		b.node.Report = func(p *corev1.Pod, st *corev1.PodStatus, final bool) {
+			ended.Store(st.Phase == corev1.PodSucceeded)
+			report(p, st, final)
+		}
+		b.run(podOf(corev1.RestartPolicyNever, dongles(con("a", "true"))))
+		time.Sleep(time.Hour)
+		if ended.Load() {
+			t.Error("the pod has ended while its claims are prepared")
+		}
+		d.returned.Store(true)
+		time.Sleep(time.Hour)
+		if !ended.Load() {
+			t.Error("the pod has not ended after the driver's return")
+		}
+	})
+}
+
 // fakeDevices is a node with one device; err is the error of the next allocations.
 type fakeDevices struct {
 	mu   sync.Mutex
@@ -97,7 +141,7 @@ func TestDeviceHealth(t *testing.T) {
 	})
 }
 
-func (d *fakeDevices) Prepare(context.Context, string, string) (devices.Options, error) {
+func (d *fakeDevices) Prepare(context.Context, string, string, ...string) (devices.Options, error) {
 	return devices.Options{
 		Env:    map[string]string{"DEVICE": "7", "MINE": "no"},
 		Mounts: []devices.Mount{{Source: "/opt/driver", Target: "/driver", ReadOnly: true}},
@@ -132,7 +176,7 @@ func TestDevices(t *testing.T) {
 			t.Errorf("allocated %s, want %s", got, want)
 		}
 		cfg := runtime.ContainerConfig{Env: []string{"MINE=yes"}}
-		if err := w.devices.addTo(t.Context(), &p.Spec.Containers[0], &cfg); err != nil {
+		if err := w.devices.addTo(t.Context(), p, &p.Spec.Containers[0], &cfg); err != nil {
 			t.Fatal(err)
 		}
 		if got, want := fmt.Sprintf("%v %+v %+v", cfg.Env, cfg.Mounts, cfg.Devices), "[MINE=yes DEVICE=7] "+

@@ -77,6 +77,8 @@ type Node struct {
 	Images  Images
 	Volumes Volumes
 	Devices Devices // nil if the node has no device manager
+	// ResourceClaims is nil if Devices is nil.
+	ResourceClaims ResourceClaims
 	// Cgroups is nil on a node that measures nothing.
 	Cgroups Cgroups
 	// MaxRestartDelay caps the back-off of containers; 0 means lastBackOff.

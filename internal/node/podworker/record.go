@@ -8,6 +8,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/node/devices"
+	"github.com/wherry-project/wherry/internal/node/dra"
 	"github.com/wherry-project/wherry/internal/volumes"
 )
 
@@ -66,7 +67,7 @@ func (p *podRecord) setUp(reason string, err error) error {
 		return nil
 	}
 	p.state.problem = worse(p.state.problem, reason, err.Error(), 500*time.Millisecond, 30*time.Second)
-	waits := errors.Is(err, volumes.ErrWaiting) || errors.Is(err, devices.ErrWaiting)
+	waits := errors.Is(err, volumes.ErrWaiting) || errors.Is(err, devices.ErrWaiting) || errors.Is(err, dra.ErrWaiting)
 	if !waits || p.state.problem.times > quietTries {
 		p.state.problem.announced = true
 		p.event(corev1.EventTypeWarning, reason, err.Error())

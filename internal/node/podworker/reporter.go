@@ -37,6 +37,11 @@ func (r *reporter) report(p *podRecord) {
 		return // the API no longer has the object
 	}
 	st := r.updateStatus(p)
+	if podstate.TerminalPhase(st.Phase) && r.devices.holdsClaims() {
+		// The control plane gives the devices of an ended pod to other pods, also on other nodes. The teardown reports the end.
+		st = st.DeepCopy()
+		st.Phase = cmp.Or(r.reported, &p.pod.Status).Phase
+	}
 	end := p.state.cleaned && p.pod.DeletionTimestamp != nil
 	if r.reported != nil && r.final == end && equality.Semantic.DeepEqual(r.reported, st) {
 		return
@@ -49,7 +54,7 @@ func (r *reporter) report(p *podRecord) {
 	r.final = end
 	// Before the report, after which the scheduler counts the devices as free.
 	if podstate.TerminalPhase(st.Phase) {
-		if err := r.devices.free(); err != nil {
+		if err := r.devices.unassign(); err != nil {
 			r.log.Warn("free devices failed", "err", err)
 		}
 	}

@@ -160,7 +160,7 @@ func (r resizer) resize(ctx context.Context, p *podRecord) error {
 // v1 refuses a CPU limit above that of the parent. It reports whether the last part has to wait for
 // containers that restart.
 func (r resizer) applyResources(ctx context.Context, p *podRecord) (restarts bool, _ error) {
-	want := podLimits(p.pod)
+	want := p.limits()
 	has := p.state.limits
 	both := want
 	both.CPUQuota = wider(want.CPUQuota, has.CPUQuota)

@@ -56,7 +56,7 @@ func (b configBuilder) sandbox(p *podRecord) (runtime.SandboxConfig, error) {
 		SharePID:  ptr.Deref(spec.ShareProcessNamespace, false),
 		LogDir:    b.files.logDir,
 		Labels:    map[string]string{"namespace": p.pod.Namespace, "name": p.pod.Name},
-		Resources: podLimits(p.pod),
+		Resources: p.limits(),
 	}
 	cfg.Resources.HugePages = b.hugePages(podspec.Limits(&spec))
 	if !spec.HostNetwork {
@@ -217,6 +217,7 @@ func (b configBuilder) container(
 	if err := applySecurity(p.pod, spec, *img, &cfg); err != nil {
 		return cfg, err
 	}
+	cfg.User.Groups = append(cfg.User.Groups, b.volumes.translator(p).groups()...)
 	cfg.AppArmor, err = appArmorProfile(ctx, b.appArmor, p.pod, spec, cfg.Privileged)
 	if err != nil {
 		return cfg, err
@@ -229,7 +230,7 @@ func (b configBuilder) container(
 		return cfg, err
 	}
 	cfg.Devices = append(cfg.Devices, blocks...)
-	if err := b.devices.addTo(ctx, spec, &cfg); err != nil {
+	if err := b.devices.addTo(ctx, p.pod, spec, &cfg); err != nil {
 		return cfg, err
 	}
 	return cfg, b.mountpoints(p, spec, *img, &cfg)

@@ -31,6 +31,8 @@ type state struct {
 	former []netip.Addr
 	// firstID is the host's ID of the root in the pod's user namespace; 0 if the pod has none.
 	firstID uint32
+	// fileMemory is how many bytes the files in memory take of the pod's memory limit.
+	fileMemory int64
 	// devicesDone means that the containers have the devices that they request.
 	devicesDone bool
 	// volumesDone means that the volumes exist. stale means that their
@@ -396,7 +398,7 @@ func (r *run) lose(now time.Time) {
 func (s *state) refresh() {
 	s.stale = true
 	s.staleFail = nil
-	if s.problem != nil && slices.Contains([]string{failedMount, failedMap, noSandbox}, s.problem.reason) {
+	if s.problem != nil && slices.Contains([]string{failedMount, failedMap, failedPrepare, noSandbox}, s.problem.reason) {
 		s.problem.retryAt = time.Time{}
 	}
 	for _, c := range s.containers {

@@ -72,6 +72,7 @@ type podVolumes struct {
 	token         TokenSource
 	certificates  Certificates
 	nodeAddresses []netip.Addr
+	resizer       resizer
 	// replicated has the names of the pod's volumes that were replicated when they were mounted.
 	replicated map[string]bool
 
@@ -153,6 +154,7 @@ func (v *podVolumes) apply(ctx context.Context, p *podRecord, starting ...*corev
 func (v *podVolumes) mount(ctx context.Context, p *podRecord, used map[string]bool) (map[string]string, error) {
 	// After a failure the other volumes are still updated: a token in them may expire soon.
 	cfg, failed := v.translator(p).config(ctx, used)
+	failed = errors.Join(failed, v.resizer.chargeFiles(ctx, p, &cfg))
 	paths := map[string]string{}
 	if v.store != nil { // also without volumes, for the pod's directory
 		var err error

@@ -77,7 +77,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		files:     newPodFiles(n.Dir, n.LogDir, pod),
 	}
 	w.admission = admission{cluster: n.Cluster, appArmor: n.AppArmor}
-	w.devices = podDevices{manager: n.Devices, uid: string(pod.UID)}
+	w.devices = podDevices{manager: n.Devices, claims: n.ResourceClaims, uid: string(pod.UID)}
 	w.resizer = resizer{runtime: n.Runtime, cgroups: n.Cgroups}
 	w.diskGuard = diskGuard{disks: &n.Disks, tasks: w.tasks, log: w.log}
 	w.volumes = &podVolumes{
@@ -86,6 +86,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		token:         n.Token,
 		certificates:  n.Certificates,
 		nodeAddresses: n.Addresses,
+		resizer:       w.resizer,
 		replicated:    map[string]bool{},
 	}
 	configs := configBuilder{

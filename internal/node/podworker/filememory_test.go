@@ -1,0 +1,62 @@
+package podworker
+
+import (
+	"fmt"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/volumes"
+)
+
+func TestSecretFilesCountAgainstTheMemoryLimit(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		g := withCgroups(b)
+		p := podOf(corev1.RestartPolicyAlways, sized(con("a", "serve"), "cpu=100m memory=8Mi"))
+		p.Spec.Containers[0].VolumeMounts = []corev1.VolumeMount{{Name: "v", MountPath: "/v"}}
+		p.Spec.Volumes = []corev1.Volume{{Name: "v",
+			VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: "s"}}}}
+		setFiles := func(count, size int) {
+			secret := &corev1.Secret{Data: map[string][]byte{}}
+			for i := range count {
+				secret.Data[fmt.Sprint("file", i)] = make([]byte, size)
+			}
+			b.cl.mu.Lock()
+			defer b.cl.mu.Unlock()
+			b.cl.secrets[p.Namespace+"/s"] = secret
+		}
+		setFiles(2, 1<<20)
+		w := b.run(p)
+		g.are(b, p, "=100/6 a-0=100/8")
+		setFiles(3, 1<<20)
+		w.Refresh()
+		g.are(b, p, "=100/5 a-0=100/8")
+		g.use(4 << 20)
+		setFiles(4, 1<<20) // the lower limit would kill the pod's processes
+		w.Refresh()
+		g.are(b, p, "=100/5 a-0=100/8")
+		g.use(0)
+		setFiles(4096, 1) // each file takes a page
+		w.Refresh()
+		g.are(b, p, "=100/5 a-0=100/8")
+		if b.count("raise the limit") == 0 {
+			b.t.Errorf("no Event says that the files are above the limit: %q", b.events)
+		}
+		setFiles(3, 1<<20)
+		w.Want(resizedTo(p, "cpu=100m memory=16Mi"))
+		g.are(b, p, "=100/13 a-0=100/16")
+	})
+}
+
+func TestSmallVolumesAreUpdatedBesideOversizedVolumes(t *testing.T) {
+	volume := func(name string, size int) volumes.Volume {
+		files := &volumes.Files{Memory: true}
+		files.Add("file", make([]byte, size), 0o600)
+		return volumes.Volume{Name: name, Files: files}
+	}
+	p := &podRecord{pod: podOf(corev1.RestartPolicyAlways, sized(con("a", "serve"), "cpu=100m memory=2Mi"))}
+	cfg := volumes.Config{Volumes: []volumes.Volume{volume("large", 1<<20), volume("token", 1000), volume("larger", 2<<20)}}
+	if err := (resizer{}).chargeFiles(t.Context(), p, &cfg); err == nil || len(cfg.Volumes) != 1 || cfg.Volumes[0].Name != "token" {
+		t.Errorf("%d volumes are left, with the error %v; want only the token", len(cfg.Volumes), err)
+	}
+}
