@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -99,6 +100,7 @@ func stuckDeletion(s *search, key api.Key, obj api.Object) *Finding {
 	}
 	switch o := obj.(type) {
 	case *corev1.Pod:
+		explainAbsentDriver(s, f, o)
 		f.blame(s.failure(nodeKey(o.Spec.NodeName)))
 	case *corev1.PersistentVolume:
 		f.blame(s.failure(nodeKey(claims.Home(o))))
@@ -142,7 +144,9 @@ func controllerOfFinalizer(obj api.Object, finalizer string) string {
 // builtinFinalizers says when the cluster removes its own finalizers.
 var builtinFinalizers = map[string]string{
 	claims.Finalizer:                 "the cluster removes when no pod uses the claim",
+	resourcev1.Finalizer:             "the cluster removes when no pod uses the claim's devices",
 	claims.VolumeFinalizer:           "the cluster removes when the volume's claim is deleted",
+	claims.AttributesFinalizer:       "the cluster removes when no volume and no claim names the class",
 	claims.DataFinalizer:             "its node removes when the data are in the trash",
 	claims.CopiesFinalizer:           "the cluster removes when all nodes of its move are back",
 	metav1.FinalizerDeleteDependents: "the cluster removes when the objects that it owns are gone",

@@ -48,6 +48,7 @@ func (t troubledPod) unready() *Finding {
 	case running && !isJob:
 		f.Reason = reasonNotReady
 		f.Cause = "it is not ready"
+		explainAbsentDriver(t.search, f, t.pod)
 		grace = patience
 	default:
 		f.Cause = "it is still starting"

@@ -24,7 +24,13 @@ const maxCandidates = 100
 func (t troubledPod) unscheduled() *Finding {
 	s := t.search
 	f := &Finding{Key: t.key, Reason: "Unschedulable", Since: t.stuckSince()}
+	if len(t.pod.Spec.SchedulingGates) == 0 && t.explainMissingDeviceClaim(f) {
+		return f
+	}
 	condition := podstate.Condition(t.pod, corev1.PodScheduled)
+	if t.explainPreparation(f, condition) {
+		return f
+	}
 	if condition == nil || condition.Reason != corev1.PodReasonUnschedulable {
 		f.Cause = fmt.Sprintf("the scheduler %q has not placed it", t.pod.Spec.SchedulerName)
 		f.Quiet = s.recent(f.Since, patience) || len(t.pod.Spec.SchedulingGates) > 0
@@ -45,10 +51,27 @@ func (t troubledPod) unscheduled() *Finding {
 		f.Remedy = wherry(t.key, "volume undelete %s", claim)
 	case len(s.allNodes) == 0:
 		f.blame(reportNoNodes(s, f.Since))
-	default:
+	case !t.explainDevices(f):
 		t.explainObstacle(f, verdict)
 	}
 	return f
+}
+
+// explainPreparation explains a pod for which the scheduler has found a node, but whose devices or volumes are not ready. It reports
+// whether the pod is such a pod. condition is the pod's condition PodScheduled, or nil.
+func (t troubledPod) explainPreparation(f *Finding, condition *corev1.PodCondition) bool {
+	switch awaited := t.awaitedDevice(); {
+	case condition != nil && condition.Reason == corev1.PodReasonSchedulerError:
+		f.Cause = "the scheduler could not prepare it: " + condition.Message
+		f.suggest("Its Events say more", wherry(t.key, "describe pod/%s", t.pod.Name))
+	case awaited != "":
+		f.Cause = "it waits until the driver has made the devices of ResourceClaim " + awaited + " ready (bindingConditions)"
+		f.suggest("See what the driver reports", wherry(t.key, "get resourceclaim/%s -o yaml", awaited))
+	default:
+		return false
+	}
+	f.Quiet = t.search.recent(f.Since, patience)
+	return true
 }
 
 // missingClaim returns the name of a claim that the pod needs and that nothing will create, or "".

@@ -35,6 +35,8 @@ type search struct {
 	catalog func() (*backupcatalog.Catalog, error)
 	// events reads the Events at its first call. Most searches in a healthy cluster need none.
 	events func() eventIndex
+	// devices indexes the devices of ResourceSlices at its first call.
+	devices func() *deviceIndex
 	// templates has the workloads that the rules have visited, by namespace.
 	templates map[string][]template
 	// kinds indexes the stored kinds at its first call.
@@ -83,6 +85,7 @@ func newSearch(snap *store.Snapshot, facts Facts, now time.Time) *search {
 		kinds:     sync.OnceValue(func() map[schema.GroupKind]*api.Kind { return storedKinds(snap) }),
 		changes:   map[string]change{},
 	}
+	s.devices = sync.OnceValue(func() *deviceIndex { return indexDevices(s) })
 	for _, n := range each[*corev1.Node](s, nodes, "") {
 		s.allNodes = append(s.allNodes, n)
 	}

@@ -147,6 +147,12 @@ deletion of two objects by one finalizer:
   a: {kind: ConfigMap, metadata: {name: a, deletionTimestamp: *earlier, finalizers: [foregroundDeletion, example.com/a]}}
   b: {kind: ConfigMap, metadata: {name: b, deletionTimestamp: *earlier, finalizers: [example.com/a]}}
 deletion of a namespace while an API is down: {like: api down, namespace: {metadata: {deletionTimestamp: *earlier}}}
+deletion of a pod whose DRA driver is gone:
+  pod:
+    metadata: {deletionTimestamp: *earlier}
+    spec: {resourceClaims: [{name: gpu, resourceClaimName: gpu}]}
+    status: {containerStatuses: [{name: main, state: {terminated: {}}}]}
+  device claim: {kind: ResourceClaim, metadata: {name: gpu}, status: {allocation: {devices: {results: [{driver: gpu.example.com}]}}}}
 deletion of a pod on a lost node: {like: node lost, pod: {metadata: {deletionTimestamp: *earlier}}}
 
 service of another load balancer: {service: {spec: {type: LoadBalancer, loadBalancerClass: example.com/lb}}}
@@ -253,3 +259,65 @@ replicated claim without a second node:
   claim: {spec: {volumeName: null}, status: null}
   n2: null
   event: {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning, reason: ProvisioningFailed, message: the cluster has one node, lastTimestamp: "2030-01-01T11:57:00Z"}
+
+pod without its ResourceClaim:
+  like: pod with a wrong nodeSelector
+  pod: &wantsDevice {spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}]}}
+pod without its ResourceClaimTemplate:
+  like: pod with a wrong nodeSelector
+  pod: &wantsTemplate {spec: {resourceClaims: [{name: gpu, resourceClaimTemplateName: gpu}]}, status: {conditions: null}}
+pod whose ResourceClaim is refused:
+  like: pod with a wrong nodeSelector
+  pod: *wantsTemplate
+  template: {kind: ResourceClaimTemplate, metadata: {name: gpu}}
+device without its class:
+  like: pod with a wrong nodeSelector
+  pod: *wantsDevice
+  device claim: &deviceClaim
+    kind: ResourceClaim
+    metadata: {name: gpu}
+    spec: {devices: {requests: [{name: r, exactly: {deviceClassName: gpu, count: 1, selectors: [{cel: {expression: "device.attributes['d'].big"}}]}}]}}
+device without a driver:
+  like: pod with a wrong nodeSelector
+  pod: *wantsDevice
+  device claim: *deviceClaim
+  device class: &deviceClass
+    {kind: DeviceClass, metadata: {name: gpu}, spec: {extendedResourceName: example.com/gpu, selectors: [{cel: {expression: "device.driver == 'd'"}}]}}
+device of another driver:
+  like: pod with a wrong nodeSelector
+  pod: *wantsDevice
+  device claim: *deviceClaim
+  device class: *deviceClass
+  devices: {kind: ResourceSlice, metadata: {name: s}, spec: {driver: other, devices: [{name: a}]}}
+devices small, tainted or in use:
+  like: pod with a wrong nodeSelector
+  pod: *wantsDevice
+  device claim: *deviceClaim
+  device class: *deviceClass
+  devices: &devices
+    kind: ResourceSlice
+    metadata: {name: s}
+    spec: {driver: d, devices: [{name: a, attributes: {big: {bool: false}}}, {name: b, attributes: &big {big: {bool: true}}}, {name: c, attributes: *big}]}
+  rule: {kind: DeviceTaintRule, metadata: {name: r}, spec: {deviceSelector: {device: b}, taint: {key: k, effect: NoSchedule}}}
+  other claim: {kind: ResourceClaim, metadata: {name: other}, status: {allocation: {devices: {results: [{driver: d, device: c}]}}}}
+device is free but the pod has a wrong nodeSelector:
+  like: pod with a wrong nodeSelector
+  pod: {spec: {resourceClaims: [{name: gpu, resourceClaimName: gpu}]}}
+  device claim: *deviceClaim
+  device class: *deviceClass
+  devices: *devices
+too few devices for an extended resource:
+  like: pod with a wrong nodeSelector
+  pod: {spec: {nodeSelector: null, containers: [{name: main, resources: {requests: {example.com/gpu: 4}}}]}}
+  device class: *deviceClass
+  devices: *devices
+device that the driver has yet to attach:
+  like: pod with a wrong nodeSelector
+  pod: {spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}]}, status: {conditions: null}}
+  device claim:
+    kind: ResourceClaim
+    metadata: {name: gpu}
+    status: {reservedFor: [{uid: Pod/web-1-a}], allocation: {devices: {results: [{bindingConditions: [Attached]}]}}}
+pod that the scheduler cannot prepare:
+  like: pod with a wrong nodeSelector
+  pod: {status: {conditions: [{type: PodScheduled, reason: SchedulerError, message: device binding timeout}]}}
