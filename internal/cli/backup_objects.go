@@ -100,7 +100,7 @@ func derived(o *unstructured.Unstructured) bool {
 		return owner != nil || phase == "Succeeded" || phase == "Failed"
 	case "Job.batch":
 		return owner != nil || active == 0 && !suspended
-	case "PersistentVolumeClaim":
+	case "PersistentVolumeClaim", "ResourceClaim.resource.k8s.io":
 		return owner != nil && owner.Kind == "Pod"
 	case "Service":
 		// The cluster deletes a Gateway's Service that comes before its Gateway, and must choose the pod ports itself.

@@ -372,6 +372,7 @@ func TestWhichObjectsAreRestored(t *testing.T) {
 		{"a challenge's Service", `apiVersion: v1, kind: Service,
 			metadata: {labels: {acme.cert-manager.io/http01-solver: "true"}, ownerReferences: [{controller: true}]}`, ""},
 		{"an ephemeral claim", claim + controlled, ""},
+		{"a pod's ResourceClaim", "apiVersion: resource.k8s.io/v1, kind: ResourceClaim, " + controlled, ""},
 		{"a claim", claim + `metadata: {uid: a, annotations: {pv.kubernetes.io/bind-completed: "yes", own: a}},
 			spec: {volumeName: pv, dataSource: {}}`, claim + "metadata: {annotations: {own: a}}, spec: {dataSource: {}}"},
 		{"the owners of fields", secret + "metadata: {managedFields: [{manager: flux}, {manager: a, subresource: status}]}",
