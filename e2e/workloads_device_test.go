@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -44,18 +45,70 @@ func TestDevices(t *testing.T) {
 	awaitReady(t, ns, "three")
 }
 
-// TestDeviceFilesAndCDI gives an unprivileged container a device file that the node's setting names, and a device that a
-// plug-in passes by a CDI name. The hook of the CDI device finds the root file system as NVIDIA's hook does.
-func TestDeviceFilesAndCDI(t *testing.T) {
-	t.Parallel()
-	bed := newBedWith(t, testbed.Options{Name: "devices", Members: 1, Nodes: 1,
-		NodeConfig: "devices: {example.test/stick: {paths: [/run/serial/by-id/usb-*]}}\n"})
+// withDriver loads busybox and the image of the drivers.
+func withDriver(t *testing.T, bed *testbed.Testbed) *disaster {
+	t.Helper()
 	d := withBusybox(t, bed)
 	archive := filepath.Join(t.TempDir(), "driver.tar")
 	images := map[string]*testimage.Image{driverImage: must(testimage.Program(t.Context(), "driver"))(t)}
 	if err := errors.Join(testimage.WriteFile(archive, testimage.WriteOCI, images), bed.Load(t.Context(), archive)); err != nil {
 		t.Fatal(err)
 	}
+	return d
+}
+
+// TestResourceClaims runs the example of docs/devices.md with a DRA driver. The pod keeps its device over a kill of noded and
+// a reboot. The driver's slice is deleted after the driver has ended.
+func TestResourceClaims(t *testing.T) {
+	t.Parallel()
+	bed := newBedWith(t, testbed.Options{Name: "claims", Members: 1, Nodes: 1})
+	d := withDriver(t, bed)
+	example := strings.ReplaceAll(string(must(os.ReadFile("../examples/gpu.yaml"))(t)), "busybox:1.37", busyboxImage)
+	d.on(testbed.Client, example, "wherry", "apply", "-f", "-")
+	d.says(testbed.Client, "the DeviceClass does not exist", "sh", "-c", "wherry why deployment/transcoder; true")
+	d.on(testbed.Client, podYAML("driver", "n1", driverImage, "args: [claims, n1, gpu]",
+		"volumeMounts: [{name: registry, mountPath: /var/lib/kubelet/plugins_registry}, {name: cdi, mountPath: /var/run/cdi}]",
+		"spec.volumes: [{name: registry, hostPath: {path: /var/lib/kubelet/plugins_registry}}, "+
+			"{name: cdi, hostPath: {path: /var/run/cdi, type: DirectoryOrCreate}}]")+`
+apiVersion: resource.k8s.io/v1
+kind: DeviceClass
+metadata: {name: gpu.example.com}
+`, "wherry", "apply", "-f", "-")
+	d.says(testbed.Client, "Running", "wherry", "get", "pod", "driver")
+	d.on(testbed.Client, `{apiVersion: resource.k8s.io/v1, kind: ResourceSlice, metadata: {name: n1},
+		spec: {driver: dra.example.test, nodeName: n1, pool: {name: n1, resourceSliceCount: 1}, devices: [{name: gpu}]}}`,
+		"wherry", "apply", "-f", "-")
+	hasDevice := func() {
+		t.Helper()
+		d.says(testbed.Client, "1 for transcoder-", "wherry", "exec", "deployment/transcoder", "--", "sh", "-c",
+			"echo $(head -c 1 /dev/gpu | wc -c) for $CLAIM")
+	}
+	hasDevice()
+	if err := errors.Join(bed.Kill(t.Context(), "n1", testbed.Noded), bed.Start(t.Context(), "n1", testbed.Noded)); err != nil {
+		t.Fatal(err)
+	}
+	hasDevice()
+	d.says(testbed.Client, "restarts: 0", "wherry", "get", "pods", "-l", "app=transcoder", "-o",
+		"jsonpath=restarts: {.items[0].status.containerStatuses[0].restartCount}")
+	if err := errors.Join(bed.PowerOff(t.Context(), "n1"), bed.PowerOn(t.Context(), "n1")); err != nil {
+		t.Fatal(err)
+	}
+	hasDevice() // the reboot has emptied /var/run/cdi
+
+	d.on(testbed.Client, "", "wherry", "delete", "deployment", "transcoder")
+	d.says(testbed.Client, "claims: []", "wherry", "get", "resourceclaims", "-o", "jsonpath=claims: {.items}")
+	d.says("n1", "files: 0", "sh", "-c", "echo files: $(ls /var/run/cdi | wc -l)")
+	d.on(testbed.Client, "", "wherry", "delete", "pod", "driver")
+	d.says(testbed.Client, "slices: []", "wherry", "get", "resourceslices", "-o", "jsonpath=slices: {.items}")
+}
+
+// TestDeviceFilesAndCDI gives an unprivileged container a device file that the node's setting names, and a device that a
+// plug-in passes by a CDI name. The hook of the CDI device finds the root file system as NVIDIA's hook does.
+func TestDeviceFilesAndCDI(t *testing.T) {
+	t.Parallel()
+	bed := newBedWith(t, testbed.Options{Name: "devices", Members: 1, Nodes: 1,
+		NodeConfig: "devices: {example.test/stick: {paths: [/run/serial/by-id/usb-*]}}\n"})
+	d := withDriver(t, bed)
 	d.on("n1", `
 cdiVersion: 0.5.0
 kind: example.test/gpu

@@ -22,6 +22,7 @@ import (
 
 const usage = `usage: driver COMMAND
   devices RESOURCE ID...  serve a device plug-in; each device is the node's /dev/null, or has a name of $CDI_KIND
+  claims POOL NAME...     serve a DRA driver that gives every claim the named devices
   volumes NODE DIR        serve a CSI driver whose volumes are directories in DIR, with all its sidecars
 `
 
@@ -48,6 +49,9 @@ func run(ctx context.Context, args []string) error {
 			p.Set(id, deviceapi.Healthy)
 		}
 		return p.Serve(ctx, deviceapi.DevicePluginPath, filepath.Base(args[1])+".sock")
+	case len(args) > 2 && args[0] == "claims":
+		d := &devicetest.Driver{Pool: args[1], Devices: args[2:], CDIDir: "/var/run/cdi"}
+		return d.Serve(ctx, filepath.Join(kubelet, "plugins_registry", devicetest.DriverName+".sock"))
 	case len(args) == 3 && args[0] == "volumes":
 		return serveVolumes(ctx, args[1], args[2])
 	}
