@@ -10,6 +10,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -50,6 +52,36 @@ func awaitUnmounted(ctx context.Context, image string) error {
 			return fmt.Errorf("wait until %s has no loop device: %w", image, cmp.Or(err, ctx.Err()))
 		}
 	}
+}
+
+// detachLoops detaches the loop devices that the programs of ended hosts have left on their disks, as CSI drivers do. Such a
+// device would keep its disk's space until the machine reboots. Devices with the flag autoclear go by themselves.
+func (e *emulator) detachLoops(ctx context.Context) error {
+	images, err := filepath.Glob(e.files.hostPath("*", diskImage))
+	if len(images) == 0 {
+		return err
+	}
+	out, err := exec.CommandContext(ctx, "losetup", "--noheadings", "--output=NAME,AUTOCLEAR,MAJ:MIN,BACK-MAJ:MIN,BACK-FILE").Output()
+	if err != nil {
+		return fmt.Errorf("list the loop devices: %w", err)
+	}
+	var disks []string               // the numbers of the hosts' disks
+	lasting := map[string][]string{} // the devices without autoclear, by the number of the disk that has their file
+	for line := range strings.Lines(string(out)) {
+		switch column := strings.Fields(line); {
+		case len(column) < 5:
+		case slices.Contains(images, column[4]):
+			disks = append(disks, column[2])
+		case column[1] == "0":
+			lasting[column[3]] = append(lasting[column[3]], column[0])
+		}
+	}
+	for _, disk := range disks {
+		for _, device := range lasting[disk] {
+			err = errors.Join(err, tool(exec.CommandContext(ctx, "losetup", "--detach", device)))
+		}
+	}
+	return err
 }
 
 // mountDisk mounts the file system of the host in dir, and returns the directory that contains the host's /var: the

@@ -66,6 +66,9 @@ func (e *emulator) remove(ctx context.Context) error {
 	if err := killProcesses(ctx, trees, e.files.cgroupBase()); err != nil {
 		return err
 	}
+	if err := e.detachLoops(ctx); err != nil {
+		return err
+	}
 	if err := removeCgroup(ctx, trees, e.files.cgroupBase()); err != nil {
 		return err
 	}

@@ -241,6 +241,7 @@ func TestSmallDisk(t *testing.T) {
 			t.Errorf("write to %s on a full disk: %v", dir, err)
 		}
 	}
+	must(t, bed, "n1", "losetup", "--find", "/var/fill")
 	if err := bed.Down(t.Context()); err != nil {
 		t.Fatal(err)
 	}
