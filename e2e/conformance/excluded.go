@@ -1,8 +1,6 @@
 package main
 
 import (
-	"context"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strings"
@@ -22,8 +20,8 @@ type exclusion struct {
 	state  state // notBuilt, notRun or inapplicable
 	reason string
 	tests  *regexp.Regexp
-	// unless is a shell command that succeeds on machines to which the reason does not apply. It may be empty.
-	unless string
+	// image is the name, without registry and tag, of an image with which the reason does not apply. It may be empty.
+	image string
 }
 
 type exclusions []exclusion
@@ -32,15 +30,18 @@ func named(patterns ...string) *regexp.Regexp { return regexp.MustCompile(string
 
 // known lists the tests of the whole suite that do not pass. The first matching entry counts.
 var known = exclusions{
-	{state: notBuilt, reason: "dynamic resource allocation is not built", tests: named(
-		`\[DRA\] (control plane|kubelet|ResourceSlice Controller|metadata|\[FeatureGate:DRAExtendedResource)`,
-		`capture the life of a ResourceClaim`)},
+	{state: notBuilt, reason: "need the beta versions of resource.k8s.io, which Kubernetes does not serve by default either", tests: named(
+		`\[DRA\] kubelet .*with v1beta[12] API`)},
+	{state: notBuilt, reason: "the deprecated reclaim policy Recycle deletes no data", tests: named(`invoking the Recycle reclaim policy`)},
 	{state: notBuilt, reason: "FlowSchemas have no effect", tests: named(
 		`API priority and fairness should ensure that requests can be classified`)},
-	{state: notRun, reason: "need the image of a CSI driver", tests: named(
+	{state: notRun, reason: "need the image of the hostpath driver, which relays to the test's DRA driver", image: "hostpathplugin",
+		tests: named(`\[DRA\] (control plane|kubelet|metadata|\[FeatureGate:DRAExtendedResource)`)},
+	{state: notRun, reason: "need the images of a CSI driver and its sidecars", image: "csi-provisioner", tests: named(
 		`\[Driver: csi-hostpath\]`, `CSI Mock`, `MutableCSINodeAllocatableCount `, `\] Volume metrics (Ephemeral|PVC) `)},
-	{state: notRun, reason: "need the image of an NFS server", tests: named(
-		`\[Driver: nfs`, `PersistentVolumes NFS`, `DynamicProvisioner External`)},
+	{state: notRun, reason: "need the images of a volume populator and its validator", image: "hello-populator", tests: named(
+		`csi-hostpath.* should provision storage with any volume data source`)},
+	{state: notRun, reason: "need the images of two NFS servers", image: "nfs-provisioner", tests: machineAreas["vm-nfs"]},
 	{state: notRun, reason: "needs an image with iperf 2.2, and Debian 12 has 2.1", tests: named(`should run iperf2`)},
 	{state: notBuilt, reason: "need a runtime handler named test-handler", tests: named(
 		`RuntimeClass with scheduling with taints`)},
@@ -48,25 +49,13 @@ var known = exclusions{
 		`StorageVersion resources`, `health handlers should contain necessary checks`, `MetricsGrabber should grab all metrics slis`,
 		`\] NativeHistograms `, `ContainerTerminationMetrics`,
 		`DNS configMap nameserver`, `KubeProxy should update metric`, `should check kube-proxy urls`)},
-	{state: notRun, reason: "need a process or a systemd unit named kubelet", tests: named(
-		`should return the kubelet logs`, `Mount propagation should propagate mounts within defined scopes`)},
 	{state: notRun, reason: "needs a testbed of its own, with SETTINGS=terminated-pod-gc-threshold=100", tests: named(
 		`Pod garbage collector .*should handle the creation of 1000 pods`)},
-	// These tests restart a container of a Guaranteed pod, and then check its out-of-memory score.
-	{state: notRun, reason: "the machine lacks CAP_SYS_RESOURCE", unless: "choom -n -997 true", tests: named(
-		`guaranteed qos - 1 container with resize policy.* cpu (& mem )?restart .*resizing (only pod-level )?cpu`,
-		`guaranteed qos - 1 container with resize policy.* mem restart .*resizing (only pod-level |cpu & )?mem`)},
-	{state: notRun, reason: "the kernel lacks SCTP", unless: "test -d /proc/sys/net/sctp || modprobe -n sctp", tests: named(
-		`SCTPConnectivity`)},
-	{state: notRun, reason: "the kernel lacks dummy links", unless: "unshare --net ip link add a type dummy", tests: named(
-		`PrivilegedPod should enable privileged commands`)},
 }
 
-// onThisMachine returns the exclusions that apply here.
-func (all exclusions) onThisMachine(ctx context.Context) exclusions {
-	return slices.DeleteFunc(slices.Clone(all), func(e exclusion) bool {
-		return e.unless != "" && exec.CommandContext(ctx, "sh", "-c", e.unless).Run() == nil
-	})
+// given returns the exclusions that apply although the nodes get further images.
+func (all exclusions) given(further images) exclusions {
+	return slices.DeleteFunc(slices.Clone(all), func(e exclusion) bool { return further[e.image] != "" })
 }
 
 // find returns the exclusion of a test, and reports whether there is one.

@@ -47,13 +47,15 @@ func run(ctx context.Context) (err error) {
 	flag.StringVar(&s.skip, "skip", "", "run no tests whose name matches this regular expression")
 	flag.StringVar(&s.labels, "labels", standard, "run only tests with these labels, a filter of ginkgo; empty: all tests")
 	flag.StringVar(&s.dir, "dir", "", "the directory with the suite's programs and images")
-	flag.StringVar(&s.images, "images", "", "a directory with further image archives for the nodes")
+	imageDir := flag.String("images", "", "a directory with further image archives for the nodes")
 	flag.StringVar(&s.driver, "driver", "", "the absolute path of a file for the suite's flag -storage.testdriver")
 	flag.StringVar(&s.settings, "settings", "", "further settings of the cluster, such as 'ingress=false alert-grace-period=1h'")
 	flag.StringVar(&s.out, "out", "", "the directory for the log and the JUnit report; the default is report in -dir")
 	flag.StringVar((*string)(&s.families), "families", string(testbed.IPv4), "the testbed's address families: ipv4, ipv6 or dual")
 	flag.IntVar(&s.nodes, "nodes", 2, "the number of nodes; the suite requires two, and a few tests outside Conformance three")
 	flag.IntVar(&s.parallel, "parallel", 6, "the number of tests that run at the same time")
+	flag.StringVar(&s.kubeconfig, "kubeconfig", "", "test this cluster, whose nodes have the images, instead of a new testbed")
+	flag.IntVar(&s.oneIn, "sample", 1, "with -all, run only one in so many tests of each area")
 	flag.Parse()
 	switch {
 	case s.bin == "" || s.dir == "":
@@ -62,11 +64,16 @@ func run(ctx context.Context) (err error) {
 		return errors.New("ALL=1 has its own labels; leave out LABELS")
 	case !*all && *areas != "":
 		return errors.New("AREAS needs ALL=1")
+	case s.oneIn < 1:
+		return errors.New("SAMPLE must be at least 1")
 	}
 	if s.dir, err = filepath.Abs(s.dir); err != nil {
 		return err
 	}
 	if s.out, err = filepath.Abs(cmp.Or(s.out, s.program("report"))); err != nil {
+		return err
+	}
+	if s.archives, s.further, err = readImages(*imageDir); err != nil {
 		return err
 	}
 	update := s.focus == "" && s.skip == "" && s.settings == "" && s.labels == standard && s.families == testbed.IPv4
@@ -87,12 +94,12 @@ func run(ctx context.Context) (err error) {
 	return errors.Join(err, r.verdict())
 }
 
-// runAreas runs the wanted areas of the whole suite, or all areas. It updates the page after each: complete is
-// false if only some tests of an area are selected.
+// runAreas runs the wanted areas of the whole suite, or all areas that need no virtual machine. It updates the page after
+// each: complete is false if only some tests of an area are selected.
 func runAreas(ctx context.Context, s suite, wanted []string, complete bool) error {
 	s.labels = fullLabels
 	s.disk = claimSpace
-	s.excluded = known.onThisMachine(ctx)
+	s.excluded = known.given(s.further)
 	s.skip = strings.TrimSuffix(fullSkip+"|"+s.skip, "|")
 	names, err := s.selected(ctx)
 	if err != nil {
@@ -111,12 +118,15 @@ func runAreas(ctx context.Context, s suite, wanted []string, complete bool) erro
 			return fmt.Errorf("no selected test is in the area %s; the areas are %s", area, strings.Join(areas, " "))
 		}
 	}
-	if len(wanted) > 0 {
+	switch {
+	case len(wanted) > 0:
 		areas = wanted
+	case s.focus == "":
+		areas = slices.DeleteFunc(areas, func(area string) bool { return machineAreas[area] != nil })
 	}
 	var failures error
 	for _, area := range areas {
-		r, err := s.only(area).report(ctx, byArea[area])
+		r, err := s.only(area, byArea[area]).report(ctx, byArea[area])
 		if err == nil {
 			err = rewrite(page, "suite", func(old string) string { return r.merged(old, area, complete) })
 		}
@@ -130,15 +140,28 @@ func runAreas(ctx context.Context, s suite, wanted []string, complete bool) erro
 	return failures
 }
 
-// only returns the run of one area, on the testbed that its tests need.
-func (s suite) only(area string) *suite {
-	s.labels = s.labels + " && " + area
+// only returns the run of one area, whose tests are names, on the testbed that these tests need.
+func (s suite) only(area string, names []string) *suite {
 	s.out = filepath.Join(s.out, area)
+	s.excluded = slices.Concat(s.excluded, sample(names, s.oneIn))
+	if s.focus == "" { // excluded tests wait for minutes before they fail
+		s.skip = s.excluded.skip(s.skip)
+	}
+	if machineAreas[area] != nil {
+		s.focus = exactly(names).String()
+		return &s
+	}
+	s.labels = s.labels + " && " + area
+	for _, tests := range machineAreas {
+		s.skip += "|" + tests.String()
+	}
 	switch area {
 	case "sig-network":
 		if s.families == testbed.IPv4 {
 			s.families = testbed.DualStack
 		}
+	case "sig-storage":
+		s.snapshotter = s.further["snapshot-controller"]
 	case "sig-autoscaling": // a test's pods request up to four processors, and must really get most of one
 		s.parallel = min(s.parallel, runtime.NumCPU()*3/2)
 		s.nodes = max(s.nodes, 4*s.parallel/runtime.NumCPU())

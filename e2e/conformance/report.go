@@ -6,6 +6,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -126,23 +127,36 @@ func (n row) move(from, to state) row {
 
 // table returns the rows and their sum.
 func table(rows map[string]row) string {
-	line := func(area string, cell func(i int) any, total any) string {
-		text := fmt.Sprintf("| %-19s |", area)
-		for i, column := range columns {
-			text += fmt.Sprintf(" %*v |", len(column), cell(i))
-		}
-		return text + fmt.Sprintf(" %5v |\n", total)
+	var titles []string
+	for _, column := range columns {
+		titles = append(titles, string(column))
 	}
-	numbers := func(area string, n row) string { return line(area, func(i int) any { return n[i] }, n.total()) }
-	text := line("area", func(i int) any { return columns[i] }, "tests") + line("---", func(int) any { return "---:" }, "---:")
+	text := tableLine("area", titles, "tests") + tableLine("---", slices.Repeat([]string{"---:"}, len(columns)), "---:")
 	var sum row
 	for _, area := range slices.Sorted(maps.Keys(rows)) {
-		text += numbers(area, rows[area])
+		text += tableLine(area, rows[area].numbers(), rows[area].total())
 		for i, n := range rows[area] {
 			sum[i] += n
 		}
 	}
-	return text + numbers("all", sum)
+	return text + tableLine("all", sum.numbers(), sum.total())
+}
+
+func (r row) numbers() []string {
+	var cells []string
+	for _, n := range r {
+		cells = append(cells, strconv.Itoa(n))
+	}
+	return cells
+}
+
+// tableLine formats one line of the table. It has a cell for each of columns.
+func tableLine(area string, cells []string, total any) string {
+	text := fmt.Sprintf("| %-19s |", area)
+	for i, column := range columns {
+		text += fmt.Sprintf(" %*s |", len(column), cells[i])
+	}
+	return text + fmt.Sprintf(" %5v |\n", total)
 }
 
 // parseAreas returns the rows and the notes of each area in the report of the whole suite.

@@ -179,10 +179,11 @@ func TestTerminatingNamespaces(t *testing.T) {
 	}
 }
 
-func TestExclusionsDependOnTheMachine(t *testing.T) {
-	got := exclusions{{reason: "a"}, {reason: "b", unless: "true"}, {reason: "c", unless: "false"}}.onThisMachine(t.Context())
-	if len(got) != 2 || got[0].reason != "a" || got[1].reason != "c" {
-		t.Errorf("got %v, want a and c", got)
+func TestImagesEndExclusions(t *testing.T) {
+	all := exclusions{{reason: "a"}, {reason: "b", image: "server"}, {reason: "c", image: "driver"}}
+	got := all.given(images{"driver": "example.com/driver:1"})
+	if len(got) != 2 || got[0].reason != "a" || got[1].reason != "b" {
+		t.Errorf("got %v, want a and b", got)
 	}
 }
 

@@ -28,8 +28,13 @@ type test struct {
 	why   string // the failure, or the reason to exclude or skip the test
 }
 
-// areaOf returns the group that a test's name begins with, such as sig-apps.
+// areaOf returns the area of a test: one of machineAreas, or else the group that its name begins with, such as sig-apps.
 func areaOf(name string) string {
+	for area, tests := range machineAreas {
+		if tests.MatchString(name) {
+			return area
+		}
+	}
 	area, _, _ := strings.Cut(strings.TrimPrefix(name, "["), "]")
 	return area
 }
