@@ -44,6 +44,7 @@ vagrant    | VM=.cache/vm                | the Vagrantfile with libvirt, on emul
 rules      | RUN= MUTATIONS= SEED= V=    | defaults, validation and warnings of the kind RUN beside Kubernetes; V=1 prints the objects
 apps       | RUN=                        | needs the Internet: the applications in examples/apps with their real images
 csi        | FOCUS=                      | needs the Internet: the tests of Kubernetes with its CSI hostpath driver
+kernel     | RUN= SAMPLE=1 FOCUS= IMAGES=| needs the Internet, or IMAGES: the tests of Kubernetes for NFS, SCTP and out-of-memory scores, on virtual machines
 vuln       |                             | needs the Internet: govulncheck finds no known vulnerability that the programs can reach
 '
 
@@ -221,7 +222,7 @@ suite_vm() {
 	amd64=$(deb bin)
 	arm64=$(deb .cache/cross/linux-arm64)
 	WHERRY_PACKAGE=$amd64 WHERRY_PACKAGE_ARM64=$arm64 WHERRY_VM=$VM WHERRY_SUITE=$cache/conformance \
-		WHERRY_PROGRAMS=$cache/programs.tar.gz gotest 3h "$RUN" ./e2e/vm -skip "$replicated"
+		WHERRY_PROGRAMS=$cache/programs.tar.gz gotest 3h "$RUN" ./e2e/vm -skip "$replicated|TestKubernetesSuite"
 }
 
 # RUN selects tests in guests, or as TestProtocol the search. SEED repeats the random rounds of TestReplicatedClaims.
@@ -281,9 +282,26 @@ suite_csi() {
 	"$GO" -C tools/conformance mod download k8s.io/kubernetes
 	manifests=$("$GO" -C tools/conformance list -m -f '{{.Dir}}' k8s.io/kubernetes)/test/e2e/testing-manifests/storage-csi/hostpath
 	mapfile -t images < <(grep -rhoP 'image: \K\S+/sig-storage/\S+' "$manifests" | sort -u)
-	scripts/pull.sh "$cache/images/csi" "${images[@]}"
+	scripts/pull.sh "$cache/images/csi" "${images[@]}" registry.k8s.io/sig-storage/snapshot-controller:v8.6.0
 	$MAKE conformance IMAGES="$cache/images/csi" FOCUS="Driver: csi-hostpath.*$FOCUS" \
 		LABELS='sig-storage && Feature: isEmpty && !Disruptive && !Serial && !Slow && !Flaky'
+}
+
+# RUN selects the areas nfs, network or resources. IMAGES is a directory with archives of the two images below.
+suite_kernel() {
+	local package VM=$cache/vm
+	if [[ -z $IMAGES ]]; then
+		IMAGES=$cache/images/nfs
+		$MAKE deps-pull
+		scripts/pull.sh "$IMAGES" registry.k8s.io/e2e-test-images/volume/nfs:1.6.0 registry.k8s.io/sig-storage/nfs-provisioner:v4.0.8
+	fi
+	$MAKE deps-test deps-vm deps-conformance build .cache/tools/nfpm .cache/conformance/images.tar
+	"$GO" build -o "$cache/conformance/runner" ./e2e/conformance
+	scripts/vm-image.sh "$VM"
+	rm -rf "$VM/packages"
+	package=$(deb bin)
+	WHERRY_PACKAGE=$package WHERRY_VM=$VM WHERRY_SUITE=$cache/conformance WHERRY_BIN=$PWD/bin \
+		gotest 12h "TestKubernetesSuite/$RUN" ./e2e/vm -images "$(realpath "$IMAGES")" -sample "$SAMPLE" -focus "$FOCUS"
 }
 
 suite_vuln() {

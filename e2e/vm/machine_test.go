@@ -1,6 +1,7 @@
 package vm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -102,7 +103,7 @@ func (m *machine) powerOn() {
 		clock = leanParameters()
 	}
 	args := []string{
-		"-M", board, "-accel", accel, "-cpu", cpu, "-m", "1024", "-nodefaults", "-display", "none",
+		"-M", board, "-accel", accel, "-cpu", cpu, "-m", strconv.Itoa(cmp.Or(m.sys.memory, 1024)), "-nodefaults", "-display", "none",
 		"-serial", "file:" + filepath.Join(m.lan.dir, m.name+".console"),
 		"-kernel", filepath.Join(images, m.sys.arch, "vmlinuz"), "-initrd", filepath.Join(images, m.sys.arch, "initrd.img"),
 		"-append", "console=" + console + " quiet panic=5 mitigations=off nokaslr " + clock + " no_timer_check vm.name=" + m.name,
@@ -245,4 +246,16 @@ func cluster(member *machine, nodes ...*machine) {
 func (m *machine) apply(manifest string) {
 	m.t.Helper()
 	m.run("wherry apply -f - <<'EOF'\n" + manifest + "\nEOF")
+}
+
+// kubeconfig writes a file with which an administrator reaches this member from the LAN, and returns its path.
+func (m *machine) kubeconfig() string {
+	m.t.Helper()
+	server := regexp.MustCompile(`server: .*`)
+	text := server.ReplaceAllString(m.run("wherry cluster kubeconfig"), "server: https://"+m.address()+":6443")
+	file := filepath.Join(m.lan.dir, "kubeconfig")
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		m.t.Fatal(err)
+	}
+	return file
 }

@@ -58,6 +58,18 @@ func (s sizer) shows(want, pod, template string) {
 	s.is(want, "wherry get pod "+pod+" -o 'jsonpath="+template+"'")
 }
 
+// countingMachine returns a cluster of one machine whose clock counts instructions.
+func countingMachine(t *testing.T) *machine {
+	t.Helper()
+	sys := installed
+	sys.counted = true // the suite's pods have to start with a hundredth of a processor
+	m := newLAN(t).boot(sys, 1)[0]
+	// By its slow clock, the machine would renew the lease too late.
+	m.run("pkill dhclient; ip addr replace " + m.address() + "/24 dev enp0s5 valid_lft forever preferred_lft forever")
+	cluster(m, m)
+	return m
+}
+
 // TestResources covers each way to set and change a pod's resources once, with cgroup v2: by tests of Kubernetes' own suite, and
 // then by checks that the suite lacks.
 func TestResources(t *testing.T) {
@@ -65,12 +77,7 @@ func TestResources(t *testing.T) {
 	if _, err := os.Stat(suite); err != nil {
 		t.Fatalf("$WHERRY_SUITE must name the directory of Kubernetes' suite; `make suite NAME=vm` sets it: %v", err)
 	}
-	sys := installed
-	sys.counted = true // the suite's pods have to start with a hundredth of a processor
-	m := newLAN(t).boot(sys, 1)[0]
-	// By its slow clock, the machine would renew the lease too late.
-	m.run("pkill dhclient; ip addr replace " + m.address() + "/24 dev enp0s5 valid_lft forever preferred_lft forever")
-	cluster(m, m)
+	m := countingMachine(t)
 	runUpstream(m, suite)
 
 	s := sizer{m, map[string]string{}}

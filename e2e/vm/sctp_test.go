@@ -18,6 +18,10 @@ if (@ARGV) {
 my $l = IO::Socket::IP->new(@sctp, LocalHost => "::", LocalPort => 9000, V6Only => 0, Listen => 9) or die $@;
 while (my $c = $l->accept) { print $c "$ENV{HOSTNAME} answers\n" }`
 
+// dualStack is a script that gives the future cluster of a member ranges of IPv4 and IPv6.
+const dualStack = `mkdir -p /etc/wherry &&
+	printf '%s\n' 'pod-cidr: 10.244.0.0/16,fd00:244::/56' 'service-cidr: 10.96.0.0/16,fd00:96::/112' >>/etc/wherry/controld.yaml`
+
 // TestSCTP connects to a Service by SCTP, which not every kernel has: from a pod, from the node and from outside.
 // It also shows that Debian's kernel accepts the rules for IPv6 and for the addresses of load balancers.
 func TestSCTP(t *testing.T) {
@@ -26,8 +30,7 @@ func TestSCTP(t *testing.T) {
 	for _, m := range all {
 		m.run("modprobe sctp && cat >/sctp.pl <<'EOF'\n" + sctpProgram + "\nEOF")
 	}
-	node.run(`mkdir -p /etc/wherry && printf '%s\n' 'pod-cidr: 10.244.0.0/16,fd00:244::/56' 'service-cidr: 10.96.0.0/16,fd00:96::/112' ` +
-		">>/etc/wherry/controld.yaml")
+	node.run(dualStack)
 	cluster(node, node)
 	const balancer = network + "250"
 	node.run("wherry -n kube-system create configmap wherry --from-literal=load-balancer-addresses=" + balancer)

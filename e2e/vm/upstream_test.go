@@ -2,8 +2,6 @@ package vm
 
 import (
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -30,10 +28,7 @@ var upstreamTests = []struct{ name, pattern string }{
 // those with the label Serial run side by side.
 func runUpstream(m *machine, suite string) {
 	m.run("wherry image import upstream.tar")
-	kubeconfig := filepath.Join(m.lan.dir, "kubeconfig")
-	if err := os.WriteFile(kubeconfig, []byte(m.run("wherry cluster kubeconfig")), 0o600); err != nil {
-		m.t.Fatal(err)
-	}
+	kubeconfig := m.kubeconfig()
 	var all sync.WaitGroup
 	defer all.Wait()
 	running := make(chan struct{}, 4) // as many as the machine has memory for
@@ -43,9 +38,9 @@ func runUpstream(m *machine, suite string) {
 			defer func() { <-running }()
 			m.t.Run(test.name, func(t *testing.T) {
 				// The empty environment has no proxy.
-				out, err := m.lan.try(fmt.Sprintf("exec env -i '%s' --kubeconfig='%s' --host=https://%s:6443 --provider=skeleton "+
+				out, err := m.lan.try(fmt.Sprintf("exec env -i '%s' --kubeconfig='%s' --provider=skeleton "+
 					"--disable-log-dump --minStartupPods=-1 --ginkgo.no-color --ginkgo.v --ginkgo.silence-skips --ginkgo.timeout=%v "+
-					"--ginkgo.focus='%s'", suite, kubeconfig, m.address(), 3*patience, test.pattern))
+					"--ginkgo.focus='%s'", suite, kubeconfig, 3*patience, test.pattern))
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -36,6 +36,7 @@ type system struct {
 	arch    string
 	image   string
 	payload string // a disk image whose files the machine copies to /root; may be empty
+	memory  int    // in MiB; 0 means 1 GiB
 	// counted means that the machine's clock advances by a nanosecond for each instruction, and in real time only while the machine
 	// is idle. A CPU limit then allows about as much work as on real hardware. The clock falls behind.
 	counted bool
