@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"regexp"
 	"slices"
@@ -54,7 +55,7 @@ type client func(context.Context, testbed.Command) error
 // here is the client of a cluster that this process reaches.
 func here(ctx context.Context, c testbed.Command) error {
 	cmd := exec.CommandContext(ctx, c.Argv[0], c.Argv[1:]...)
-	cmd.Env = []string{"PATH=/usr/bin:/bin"} // without a proxy
+	cmd.Env = []string{"PATH=/usr/bin:/bin", "HOME=" + os.Getenv("HOME")} // without a proxy
 	cmd.Stdout = c.Stdout
 	cmd.Stderr = c.Stderr
 	err := cmd.Run()

@@ -116,7 +116,7 @@ func runArea(nodes []*machine, area string, parallel int, archives ...string) {
 		m.t.Helper()
 		cmd := exec.CommandContext(m.t.Context(), "ip", append([]string{"netns", "exec", m.lan.namespace}, argv...)...)
 		cmd.Dir = "../.."
-		cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "WHERRY_BIN=" + os.Getenv("WHERRY_BIN")} // without a proxy
+		cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + m.lan.dir, "WHERRY_BIN=" + os.Getenv("WHERRY_BIN")} // without a proxy
 		cmd.Stdout = m.t.Output()
 		cmd.Stderr = cmd.Stdout
 		if err := cmd.Run(); err != nil {
