@@ -8,9 +8,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
@@ -190,7 +190,7 @@ func inScope(q *corev1.ResourceQuota, obj api.Object) bool {
 func matches(s corev1.ScopedResourceSelectorRequirement, obj api.Object) bool {
 	if claim, ok := obj.(*corev1.PersistentVolumeClaim); ok {
 		return s.ScopeName == corev1.ResourceQuotaScopeVolumeAttributesClass &&
-			slices.ContainsFunc(AttributeClasses(claim), func(class string) bool { return selects(s, class) })
+			slices.ContainsFunc(claims.AttributeClasses(claim), func(class string) bool { return selects(s, class) })
 	}
 	pod, ok := obj.(*corev1.Pod)
 	if !ok {
@@ -211,20 +211,6 @@ func matches(s corev1.ScopedResourceSelectorRequirement, obj api.Object) bool {
 		return crossesNamespaces(pod.Spec.Affinity)
 	}
 	return false
-}
-
-// AttributeClasses returns the VolumeAttributesClasses of a claim, or only "". During a change of the class, the claim
-// counts for the former class too.
-func AttributeClasses(c *corev1.PersistentVolumeClaim) []string {
-	all := []string{ptr.Deref(c.Spec.VolumeAttributesClassName, ""), ptr.Deref(c.Status.CurrentVolumeAttributesClassName, "")}
-	if m := c.Status.ModifyVolumeStatus; m != nil {
-		all = append(all, m.TargetVolumeAttributesClassName)
-	}
-	all = slices.DeleteFunc(all, func(class string) bool { return class == "" })
-	if len(all) == 0 {
-		return []string{""}
-	}
-	return all
 }
 
 // selects evaluates a scope's operator for the name of a class, which may be empty.

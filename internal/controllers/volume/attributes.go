@@ -11,7 +11,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -77,7 +76,7 @@ func attributesInUse(s *store.Snapshot, class string) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		if slices.Contains(admission.AttributeClasses(c), class) {
+		if slices.Contains(claims.AttributeClasses(c), class) {
 			return true, nil
 		}
 	}
