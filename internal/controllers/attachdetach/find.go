@@ -119,7 +119,8 @@ func attachmentChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	if err != nil {
 		return keys
 	}
-	return append(keys, volumesWhere(s, func(v *corev1.PersistentVolume) bool { return claims.Attaches(a, v) })...)
+	attached := func(v *corev1.PersistentVolume) bool { return claims.Attaches(a, v) }
+	return append(keys, reconcile.KeysWhere(s, volumesResource, attached)...)
 }
 
 // nodeChanged returns the volumes that are attached to a node.
@@ -133,15 +134,7 @@ func nodeChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 
 // driverChanged returns the volumes of a driver.
 func driverChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
-	return volumesWhere(s, func(v *corev1.PersistentVolume) bool { return v.Spec.CSI != nil && v.Spec.CSI.Driver == e.Key().Name })
-}
-
-func volumesWhere(s *store.Snapshot, want func(*corev1.PersistentVolume) bool) []reconcile.Key {
-	var keys []reconcile.Key
-	for r := range s.Scan(volumesResource, "", api.Key{}) {
-		if v, err := store.Decode[*corev1.PersistentVolume](s, r); err == nil && want(v) {
-			keys = append(keys, reconcile.Key{Name: v.Name})
-		}
-	}
-	return keys
+	return reconcile.KeysWhere(s, volumesResource, func(v *corev1.PersistentVolume) bool {
+		return v.Spec.CSI != nil && v.Spec.CSI.Driver == e.Key().Name
+	})
 }

@@ -113,7 +113,7 @@ func claimChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 	if e.New != nil {
 		return keys
 	}
-	return append(keys, volumesWhere(s, func(v *corev1.PersistentVolume) bool {
+	return append(keys, reconcile.KeysWhere(s, volumesResource, func(v *corev1.PersistentVolume) bool {
 		r := v.Spec.ClaimRef
 		return r != nil && r.Namespace == e.Old.Namespace && r.Name == e.Old.Name
 	})...)
@@ -157,7 +157,8 @@ func nodeChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 		return nil
 	}
 	keys := waiting(s, func(c *corev1.PersistentVolumeClaim) bool { return c.Annotations[claims.SelectedNode] == e.Old.Name })
-	return append(keys, volumesWhere(s, func(v *corev1.PersistentVolume) bool { return v.DeletionTimestamp != nil })...)
+	deleted := func(v *corev1.PersistentVolume) bool { return v.DeletionTimestamp != nil }
+	return append(keys, reconcile.KeysWhere(s, volumesResource, deleted)...)
 }
 
 // podChanged returns the claims of a pod that is created, finishes or is deleted, or that the scheduler could not place.
@@ -184,21 +185,5 @@ func podChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
 
 // waiting returns the unbound claims that want accepts.
 func waiting(s *store.Snapshot, want func(*corev1.PersistentVolumeClaim) bool) []reconcile.Key {
-	var keys []reconcile.Key
-	for r := range s.Scan(claimsResource, "", api.Key{}) {
-		if c, err := store.Decode[*corev1.PersistentVolumeClaim](s, r); err == nil && !claims.Bound(c) && want(c) {
-			keys = append(keys, reconcile.KeyOf(r))
-		}
-	}
-	return keys
-}
-
-func volumesWhere(s *store.Snapshot, want func(*corev1.PersistentVolume) bool) []reconcile.Key {
-	var keys []reconcile.Key
-	for r := range s.Scan(volumesResource, "", api.Key{}) {
-		if v, err := store.Decode[*corev1.PersistentVolume](s, r); err == nil && want(v) {
-			keys = append(keys, reconcile.KeyOf(r))
-		}
-	}
-	return keys
+	return reconcile.KeysWhere(s, claimsResource, func(c *corev1.PersistentVolumeClaim) bool { return !claims.Bound(c) && want(c) })
 }
