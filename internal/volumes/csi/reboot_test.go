@@ -257,25 +257,33 @@ func TestLeftoverDoesNotBlockAnotherVolumeWithItsName(t *testing.T) {
 // Volumes with one handle share a staging directory until the last of their pods has ended.
 func TestVolumesWithOneHandle(t *testing.T) {
 	const volumeOfB = "pods/b/volumes/kubernetes.io~csi/twin"
-	for _, reboots := range []bool{false, true} {
-		for stays, order := range map[string][]string{"a": {volumeOfB, volumeOfA}, "b": {volumeOfA, volumeOfB}} {
-			t.Run(fmt.Sprintf("%s stays, reboot %v", stays, reboots), func(t *testing.T) {
-				n := newNode(t)
-				twin := persistent()
-				twin.Name = "twin"
-				n.start("a", persistent())
-				n.start("b", twin)
-				n.called(staged(hashedStaging()), staged(hashedStaging()))
-				if reboots {
-					n.reboot()
-				}
-				n.sweep(stays)
-				n.called(unpublished(order[0]))
-				n.sweep()
-				n.called(unpublished(order[1]), unstaged(hashedStaging()))
-				n.isClean()
-			})
-		}
+	tests := []struct {
+		stays       string // the pod that ends last
+		first, last string // the volumes, in the order of their pods' ends
+		reboots     bool
+	}{
+		{"a", volumeOfB, volumeOfA, false},
+		{"b", volumeOfA, volumeOfB, false},
+		{"a", volumeOfB, volumeOfA, true},
+		{"b", volumeOfA, volumeOfB, true},
+	}
+	for _, tt := range tests {
+		t.Run(fmt.Sprintf("%s stays, reboot %v", tt.stays, tt.reboots), func(t *testing.T) {
+			n := newNode(t)
+			twin := persistent()
+			twin.Name = "twin"
+			n.start("a", persistent())
+			n.start("b", twin)
+			n.called(staged(hashedStaging()), staged(hashedStaging()))
+			if tt.reboots {
+				n.reboot()
+			}
+			n.sweep(tt.stays)
+			n.called(unpublished(tt.first))
+			n.sweep()
+			n.called(unpublished(tt.last), unstaged(hashedStaging()))
+			n.isClean()
+		})
 	}
 }
 
