@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
 // TestDevicesOfEndedPod checks that another pod can have the devices as soon as the end of a pod is reported.
@@ -82,6 +83,31 @@ func TestPodEndsAfterItsClaimsAreUnprepared(t *testing.T) {
 			t.Error("the pod has not ended after the driver's return")
 		}
 	})
+}
+
+// An eviction outlasts noded, although the API has not seen the pod's end yet.
+func TestEvictedPodWithPreparedClaimsStaysEvicted(t *testing.T) {
+	for _, policy := range []corev1.RestartPolicy{corev1.RestartPolicyAlways, corev1.RestartPolicyNever} {
+		inBubble(t, func(b *bed) {
+			d := &absentDriver{}
+			b.node.Devices = &fakeDevices{pods: map[string]string{}}
+			b.node.ResourceClaims = d
+			p := podOf(policy, dongles(con("a", "deaf")))
+			w := b.run(p)
+			b.is(p, "Running Ready | a Running ready")
+			w.Evict("The node was low. ", true)
+			time.Sleep(time.Hour)
+
+			b.reboot(b.stored(p))
+			d.returned.Store(true)
+			time.Sleep(time.Hour)
+
+			b.is(p, "Failed(Evicted) | a Error/137")
+			if podstate.Condition(b.stored(p), corev1.DisruptionTarget) == nil {
+				t.Errorf("%s: the pod has lost the condition DisruptionTarget", policy)
+			}
+		})
+	}
 }
 
 // fakeDevices is a node with one device; err is the error of the next allocations.

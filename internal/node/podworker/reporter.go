@@ -36,7 +36,8 @@ func (r *reporter) report(p *podRecord) {
 	if p.state.orphan {
 		return // the API no longer has the object
 	}
-	st := r.updateStatus(p)
+	actual := r.updateStatus(p)
+	st := actual
 	if podstate.TerminalPhase(st.Phase) && r.devices.holdsClaims() {
 		// The control plane gives the devices of an ended pod to other pods, also on other nodes. The teardown reports the end.
 		st = st.DeepCopy()
@@ -46,7 +47,7 @@ func (r *reporter) report(p *podRecord) {
 	if r.reported != nil && r.final == end && equality.Semantic.DeepEqual(r.reported, st) {
 		return
 	}
-	if err := r.store.save(st, false); err != nil {
+	if err := r.store.save(actual, false); err != nil {
 		r.log.Warn("save pod status failed", "err", err)
 	}
 	r.measureStart(p.pod, st.Phase)

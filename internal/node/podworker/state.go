@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
+	"github.com/wherry-project/wherry/internal/api/podstate"
 )
 
 // state is what a worker knows about its pod on the node.
@@ -210,6 +211,7 @@ func newState(
 	}
 	s.addImageVolumes(pod)
 	s.remember(known, now)
+	s.failed = unreportedFailure(pod, known)
 	if found != nil {
 		s.sandbox = found.State == runtime.SandboxReady
 		list := slices.Clone(found.Containers)
@@ -241,6 +243,15 @@ func newState(
 		s.restartAll(pod)
 	}
 	return s
+}
+
+// unreportedFailure returns why an earlier noded has made a started pod fail, if the API does not show that failure yet.
+func unreportedFailure(pod *corev1.Pod, known *corev1.PodStatus) *problem {
+	if known.Phase != corev1.PodFailed || known.Reason == "" || len(known.ContainerStatuses) == 0 || podstate.Done(pod) {
+		return nil
+	}
+	disrupted := hasCondition(known, corev1.DisruptionTarget, corev1.ConditionTrue)
+	return &problem{reason: known.Reason, message: known.Message, disrupted: disrupted}
 }
 
 func hasCondition(st *corev1.PodStatus, t corev1.PodConditionType, is corev1.ConditionStatus) bool {
