@@ -409,6 +409,20 @@ func TestPodWithoutItsVolumeCanEnd(t *testing.T) {
 	}
 }
 
+// A volume that waits for its attachment has not reached the driver, so its pod can end without the driver.
+func TestStageWithoutACall(t *testing.T) {
+	b := newBed(t)
+	b.policy = &Policy{Attach: true, Persistent: true}
+	err := b.drivers.Stage(t.Context(), persistent(), b.stage(), user())
+	if !errors.Is(err, volumes.ErrNotStaged) || err.Error() != "not attached" {
+		t.Errorf("without an attachment: %v", err)
+	}
+	b.drivers.Deregister(csitest.Name, b.socket())
+	if err := b.drivers.Stage(t.Context(), persistent(), b.stage(), user()); !errors.Is(err, volumes.ErrNotStaged) {
+		t.Errorf("without the driver: %v", err)
+	}
+}
+
 // The code of a driver's error says whether the call may still have an effect, and whether a repetition can help.
 func TestErrorCodes(t *testing.T) {
 	b := newBed(t)

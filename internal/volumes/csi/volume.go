@@ -34,22 +34,26 @@ func (d *Drivers) Stage(ctx context.Context, v volumes.Persistent, dir string, u
 	}
 	drv, can, err := d.find(ctx, v.Driver)
 	if err != nil {
-		return err
+		return notStaged{err}
 	}
 	attached, err := d.attached(ctx, v)
-	if err != nil || !can[canStage] && !v.Block { // a block device has no other description
-		return err
+	if err != nil {
+		return notStaged{err}
 	}
-	err = writeData(dir, volumes.Description{Driver: v.Driver, Name: v.Name, Handle: v.Handle})
-	if err != nil || !can[canStage] {
-		return err
+	if can[canStage] || v.Block { // a block device has no other description
+		if err := writeData(dir, volumes.Description{Driver: v.Driver, Name: v.Name, Handle: v.Handle}); err != nil {
+			return notStaged{err}
+		}
+	}
+	if !can[canStage] {
+		return nil
 	}
 	_, err = drv.NodeStageVolume(ctx, &csiapi.NodeStageVolumeRequest{
 		VolumeId: v.Handle, PublishContext: attached, StagingTargetPath: dir, VolumeCapability: capability(v, u, can),
 		Secrets: v.Secrets.Stage, VolumeContext: v.Attributes,
 	})
 	if isFinal(err) {
-		return fmt.Errorf("%w; %w", failed("stage", v, err), volumes.ErrNotStaged)
+		return notStaged{failed("stage", v, err)}
 	}
 	return failed("stage", v, err)
 }
@@ -236,6 +240,11 @@ func (d *Drivers) Stats(ctx context.Context, v volumes.Persistent, target string
 	}
 	return st, nil
 }
+
+// notStaged marks an error as volumes.ErrNotStaged, and keeps its text.
+type notStaged struct{ error }
+
+func (e notStaged) Unwrap() []error { return []error{e.error, volumes.ErrNotStaged} }
 
 // isFinal reports whether a driver's error means that the call is over. After the other errors, the driver may still be working.
 func isFinal(err error) bool {
