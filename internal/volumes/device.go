@@ -40,6 +40,8 @@ func (s *Store) releaseDevice(r *record, path string) error {
 	if !r.Volume.Block || s.opts.Loops == nil {
 		return nil
 	}
+	s.guards.Lock()
+	defer s.guards.Unlock()
 	name, err := LoopName(path)
 	if name == "" {
 		return ignoreNotExist(err)

@@ -178,6 +178,8 @@ func (s *Store) publish(ctx context.Context, v Persistent, nameInPod string, u U
 		return "", err
 	}
 	if v.Block {
+		s.guards.Lock()
+		defer s.guards.Unlock()
 		if err := s.admitDevice(mine.Target); err != nil {
 			return "", err
 		}

@@ -124,6 +124,50 @@ func TestPodsCannotDetachLoopDevices(t *testing.T) {
 	}
 }
 
+// slowGuard calls afterAdd at the end of each Add.
+type slowGuard struct {
+	LoopGuard
+	afterAdd func()
+}
+
+func (g *slowGuard) Add(path string) error {
+	defer g.afterAdd()
+	return g.LoopGuard.Add(path)
+}
+
+// A pod ends while another pod gets the same loop device through a second volume.
+func TestGuardStaysForAStartingPod(t *testing.T) {
+	b := newBed(t)
+	dir := t.TempDir()
+	guard := &slowGuard{afterAdd: func() {}}
+	s, err := volumes.Open(volumes.Options{
+		Dir: filepath.Join(dir, "volumes"), Mounts: filepath.Join(dir, "kubelet"), RunDir: filepath.Join(dir, "run"),
+		Driver: func(string) (volumes.Driver, error) { return Paths{}, nil }, Loops: guard,
+	})
+	b.no(err)
+	path, isAttached := b.losetup(unix.LoopInfo64{})
+	start := func(pod string) {
+		v := &volumes.Persistent{Name: "pv-" + pod, Driver: PathsName, Handle: path, Size: 8 * mib, Block: true}
+		cfg := volumes.Config{User: volumes.User{PodID: pod}, Volumes: []volumes.Volume{{Name: "v", Persistent: v}}}
+		_, err := s.Apply(t.Context(), cfg)
+		b.no(err)
+	}
+	start("first")
+	ended := make(chan error, 1)
+	guard.afterAdd = func() {
+		go func() { ended <- s.Remove(t.Context(), "first") }()
+		time.Sleep(200 * time.Millisecond) // a chance for Remove to overtake; the right result does not depend on it
+	}
+	start("second")
+	b.no(<-ended)
+
+	b.detach(path)
+	b.no(s.Remove(t.Context(), "second"))
+	if !isAttached() {
+		t.Error("the second pod has detached its volume")
+	}
+}
+
 // TestNoDevicesOrSetuid: files that a pod leaves in its volume give no rights, unless the mount options allow that.
 func TestNoDevicesOrSetuid(t *testing.T) {
 	b := newBed(t)
