@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -51,17 +52,26 @@ func (s *podSet) removeOrphanLocked(uid string, sb *runtime.Sandbox) {
 	s.startLocked(pod, pw)
 }
 
-// removeRemains starts workers that tear down those of the pods that are neither assigned nor have a worker.
-func (s *podSet) removeRemains(uids map[string]bool) {
+// removeRemains starts workers that tear down those of the pods that are not assigned. It reports whether one of these pods
+// has a worker already. That worker may be about to end, and may not have seen the remains.
+func (s *podSet) removeRemains(uids map[string]bool) (unsettled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for uid := range uids {
-		if s.pods[uid] == nil && s.workers[uid] == nil {
+		switch {
+		case s.pods[uid] != nil:
+		case s.workers[uid] != nil:
+			unsettled = true
+		default:
 			s.log.Info("removing the remains of a deleted pod", "uid", uid)
 			s.removeOrphanLocked(uid, nil)
 		}
 	}
+	return unsettled
 }
+
+// sweepRetry is the delay of the sweep that follows an unsettled sweep.
+const sweepRetry = time.Minute
 
 // sweeper finds what earlier nodeds left of deleted pods: directories, volumes, devices and addresses.
 type sweeper struct {
@@ -70,28 +80,32 @@ type sweeper struct {
 	devices *devices.Manager
 	claims  *dra.Claims
 	network netsync.Network
-	remove  func(uids map[string]bool) // must skip the pods that are on the node
-	due     wake.Signal                // sent after the first full update from the control plane
+	remove  func(uids map[string]bool) (unsettled bool) // see podSet.removeRemains
+	due     wake.Signal                                 // sent after the first full update from the control plane
 	log     *slog.Logger
 }
 
 func (s *sweeper) run(ctx context.Context) {
-	for running := wake.Wait(ctx, s.due, nil); running; running = s.wait(ctx) {
+	var retry <-chan time.Time
+	for running := wake.Wait(ctx, s.due, nil); running; running = s.wait(ctx, retry) {
 		left, err := s.leftovers(ctx)
 		if err != nil {
 			s.log.Error("list the remains of deleted pods failed", "err", err)
 			s.due.Retry()
 			continue
 		}
-		s.remove(left)
+		if s.remove(left) {
+			retry = time.After(sweepRetry)
+		}
 	}
 }
 
 // wait waits for the next sweep, and reports whether ctx is still live.
-func (s *sweeper) wait(ctx context.Context) bool {
+func (s *sweeper) wait(ctx context.Context, retry <-chan time.Time) bool {
 	select {
 	case <-ctx.Done():
 	case <-s.due:
+	case <-retry:
 	case <-s.volumes.Leftovers():
 	}
 	return ctx.Err() == nil
