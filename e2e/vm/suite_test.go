@@ -49,6 +49,9 @@ func TestKubernetesSuite(t *testing.T) {
 		for _, m := range all {
 			m.run(fmt.Sprintf("ip address add fd00:77::%d/64 dev enp0s5 nodad && mkdir -p /etc/wherry && "+
 				"echo 'advertise-address: %s,fd00:77::%[1]d' >>/etc/wherry/noded.yaml", m.n, m.address()))
+			// The suite's SCTP server closes a connection at once, and its client fails unless it has written by then. On a
+			// machine with one processor, the server would preempt the client.
+			m.run("echo NO_WAKEUP_PREEMPTION >/sys/kernel/debug/sched/features")
 		}
 		cluster(all[0], all...)
 		runArea(all, "vm-network", 1, own) // more would slow the probes of network policies beyond their ten seconds
