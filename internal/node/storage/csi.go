@@ -146,26 +146,44 @@ func (s *Storage) RunDrivers(ctx context.Context) {
 	}
 }
 
-// updateLimits asks the drivers that set nodeAllocatableUpdatePeriodSeconds for their limits, until ctx ends. It notices a
-// new period within republishEvery.
+func (s *Storage) registrationChanged() {
+	s.driversChanged.Send()
+	s.periodsChanged.Send()
+}
+
+// updateLimits asks the drivers that set nodeAllocatableUpdatePeriodSeconds for their limits, until ctx ends.
 func (s *Storage) updateLimits(ctx context.Context) {
-	asked := map[string]time.Time{}
-	for pause := time.Duration(0); wake.Wait(ctx, nil, time.After(pause)); {
-		pause = republishEvery
-		for _, d := range s.cfg.CSI.List() {
-			p, _ := s.driverPolicy(d.Name)
-			if p.LimitEvery == 0 {
-				continue
-			}
-			if time.Since(asked[d.Name]) >= p.LimitEvery {
-				if err := s.cfg.CSI.UpdateLimit(ctx, d.Name); err != nil && ctx.Err() == nil {
-					s.cfg.Log.Warn("update the volume limit failed", "err", err)
-				}
-				asked[d.Name] = time.Now()
-			}
-			pause = min(pause, p.LimitEvery-time.Since(asked[d.Name]))
+	due := map[string]time.Time{}
+	for {
+		due = s.askForLimits(ctx, due)
+		var timer <-chan time.Time
+		if len(due) > 0 {
+			timer = time.After(time.Until(slices.MinFunc(slices.Collect(maps.Values(due)), time.Time.Compare)))
+		}
+		if !wake.Wait(ctx, s.periodsChanged, timer) {
+			return
 		}
 	}
+}
+
+// askForLimits asks the drivers that are new or due, and returns when each driver with a period is due next.
+func (s *Storage) askForLimits(ctx context.Context, due map[string]time.Time) map[string]time.Time {
+	next := map[string]time.Time{}
+	for _, d := range s.cfg.CSI.List() {
+		p, _ := s.driverPolicy(d.Name)
+		if p.LimitEvery == 0 {
+			continue
+		}
+		if wait := time.Until(due[d.Name]); wait > 0 && wait <= p.LimitEvery { // the period may have become shorter
+			next[d.Name] = due[d.Name]
+			continue
+		}
+		if err := s.cfg.CSI.UpdateLimit(ctx, d.Name); err != nil && ctx.Err() == nil {
+			s.cfg.Log.Warn("update the volume limit failed", "err", err)
+		}
+		next[d.Name] = time.Now().Add(p.LimitEvery)
+	}
+	return next
 }
 
 func (s *Storage) requiresRepublish(pod *corev1.Pod, v *corev1.Volume) bool {

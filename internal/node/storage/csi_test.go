@@ -111,12 +111,35 @@ func TestVolumeLimitIsUpdated(t *testing.T) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	asked.Store(0)
 	running.Go(func() { s.updateLimits(ctx) })
-	testkit.Eventually(t, 2*time.Minute, func() error {
-		if n := asked.Load(); n < 2 {
-			return fmt.Errorf("the driver was asked %d times", n)
-		}
-		return nil
-	})
+	settle := func() {
+		testkit.Eventually(t, 2*time.Minute, func() error {
+			if len(s.periodsChanged) > 0 {
+				return errors.New("the change has not been taken")
+			}
+			return nil
+		})
+		asked.Store(0)
+	}
+	isAskedPeriodically := func(when string) {
+		testkit.Eventually(t, 2*time.Minute, func() error {
+			if n := asked.Load(); n < 3 {
+				return fmt.Errorf("%s: the driver was asked %d times", when, n)
+			}
+			return nil
+		})
+	}
+
+	seldom := driver.DeepCopy()
+	seldom.Spec.NodeAllocatableUpdatePeriodSeconds = new(int64(3600))
+	s.Apply(nodelink.Update{Put: []api.Object{seldom}}, true)
+	time.Sleep(1100 * time.Millisecond) // lets the former period end; the right result does not depend on it
+	settle()
+	s.Apply(nodelink.Update{Put: []api.Object{driver}}, true)
+	isAskedPeriodically("with a shorter period")
+
+	drivers.Deregister("d", socket)
+	settle()
+	testkit.Eventually(t, 2*time.Minute, func() error { return drivers.Register(t.Context(), "d", socket, []string{"1.0.0"}) })
+	isAskedPeriodically("after its return")
 }

@@ -85,6 +85,7 @@ type Storage struct {
 	volumesChanged wake.Signal // claims or persistent volumes have changed
 	growingChanged wake.Signal // the same, for watchLevels
 	driversChanged wake.Signal // CSI drivers or the node's own Node have changed
+	periodsChanged wake.Signal // CSI drivers or their CSIDriver objects have changed, for updateLimits
 }
 
 // New returns a Storage without an assignment.
@@ -95,6 +96,7 @@ func New(cfg Config) *Storage {
 		volumesChanged: wake.New(),
 		growingChanged: wake.New(),
 		driversChanged: wake.New(),
+		periodsChanged: wake.New(),
 	}
 	cfg.Replicas.Node = cfg.Node
 	cfg.Replicas.Disk = cfg.Local
@@ -102,7 +104,7 @@ func New(cfg Config) *Storage {
 	cfg.Replicas.Log = cfg.Log
 	s.Replicas = replicaworker.New(cfg.Replicas)
 	if cfg.CSI != nil {
-		cfg.CSI.Use(csi.Config{Node: cfg.Node, Policy: s.driverPolicy, Attached: s.attachment, Changed: s.driversChanged.Send})
+		cfg.CSI.Use(csi.Config{Node: cfg.Node, Policy: s.driverPolicy, Attached: s.attachment, Changed: s.registrationChanged})
 	}
 	if cfg.Local != nil {
 		cfg.Local.OnRemove(s.reportRemoval)
@@ -146,7 +148,9 @@ func (s *Storage) store(u nodelink.Update, synced bool) (progressed []api.Key, v
 			}
 			progressed = append(progressed, s.markedInUseLocked(o)...)
 			s.driversChanged.Send()
-		case *corev1.Pod, *corev1.Secret, *storagev1.CSIDriver:
+		case *storagev1.CSIDriver:
+			s.periodsChanged.Send()
+		case *corev1.Pod, *corev1.Secret:
 		default:
 			continue
 		}
