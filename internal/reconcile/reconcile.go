@@ -227,7 +227,7 @@ func (c Controller) work(ctx context.Context, src Source, q *queue, log *slog.Lo
 			if requeueAfter > 0 {
 				pause = min(pause, requeueAfter)
 			}
-			if !errors.Is(err, apierr.ErrConflict) {
+			if !errors.Is(err, apierr.ErrConflict) && !TerminatingNamespace(err) {
 				log.Warn("reconcile failed; retrying", "controller", c.Name, "namespace", key.Namespace, "name", key.Name,
 					"in", pause, "err", err)
 			}

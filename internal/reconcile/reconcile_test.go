@@ -5,14 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -173,6 +178,32 @@ func TestFailuresAreRetriedWithBackOff(t *testing.T) {
 			t.Errorf("tries at %v, want %v", tries, want)
 		}
 	})
+}
+
+func TestExpectedFailuresAreNotLogged(t *testing.T) {
+	terminating := apierr.StatusOf(apierr.Forbidden("things", "x", errors.New("the namespace is being terminated")))
+	terminating.Details = &metav1.StatusDetails{Causes: []metav1.StatusCause{{Type: corev1.NamespaceTerminatingCause}}}
+	for _, tt := range []struct {
+		err    error
+		logged bool
+	}{
+		{errors.New("down"), true},
+		{apierr.ErrConflict, false},
+		{fmt.Errorf("create a slice: %w", apierr.FromStatus(terminating)), false},
+	} {
+		faketime.Test(t, func(t *testing.T) {
+			st := newStore()
+			put(t, st, "things", "x")
+			c := Controller{Name: "t", Inputs: []Input{{Resource: "things"}},
+				Reconcile: func(context.Context, *store.Snapshot, Key) (time.Duration, error) { return 0, tt.err }}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			var log strings.Builder
+			if err := c.Run(ctx, st, slog.New(slog.NewTextHandler(&log, nil))); err != nil || (log.Len() > 0) != tt.logged {
+				t.Errorf("%v: Run returned %v and logged %q", tt.err, err, &log)
+			}
+		})
+	}
 }
 
 func TestAskedForAnotherLook(t *testing.T) {

@@ -108,7 +108,7 @@ func (c *controller) create(ctx context.Context, cj *batchv1.CronJob, j *batchv1
 	case err == nil:
 		c.events.Event(cj, corev1.EventTypeNormal, "SuccessfulCreate", "Created job "+name)
 		return nil
-	case errors.Is(err, apierr.ErrAlreadyExists), workload.TerminatingNamespace(err):
+	case errors.Is(err, apierr.ErrAlreadyExists), reconcile.TerminatingNamespace(err):
 		return nil // the name is taken, or no run is needed
 	}
 	c.events.Event(cj, corev1.EventTypeWarning, "FailedCreate", fmt.Sprintf("Error creating job: %v", err))

@@ -56,7 +56,7 @@ func (c *controller) sync(ctx context.Context, s *workload.Sync[*appsv1.DaemonSe
 		return 0, err
 	}
 	history, collisions, err := s.History(ctx, s.Object.Status.CollisionCount)
-	if workload.TerminatingNamespace(err) {
+	if reconcile.TerminatingNamespace(err) {
 		return 0, nil
 	} else if err != nil {
 		return 0, err

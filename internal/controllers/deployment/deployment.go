@@ -186,7 +186,7 @@ func (c *controller) create(ctx context.Context, s *store.Snapshot, d *appsv1.De
 		}
 		status.CollisionCount = &n
 		return true, c.report(ctx, d, status)
-	case workload.TerminatingNamespace(err):
+	case reconcile.TerminatingNamespace(err):
 		return true, nil // a terminating namespace needs no rollout
 	}
 	message := fmt.Sprintf("Failed to create new replica set %q: %v", do.create.Name, err)

@@ -94,7 +94,7 @@ func (c *controller) sync(ctx context.Context, s *sync) (time.Duration, error) {
 		return 0, nil
 	}
 	now, history, err := read(ctx, s)
-	if workload.TerminatingNamespace(err) {
+	if reconcile.TerminatingNamespace(err) {
 		return 0, nil // a terminating namespace needs no pods
 	} else if err != nil {
 		return 0, err

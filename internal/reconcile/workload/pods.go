@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -92,7 +91,7 @@ func (s *Sync[T]) Create(
 		})
 		next += batch
 	}
-	if err == nil || TerminatingNamespace(err) {
+	if err == nil || reconcile.TerminatingNamespace(err) {
 		return nil // a terminating namespace needs no pods
 	}
 	return s.failed(creation, refused, err)
@@ -105,12 +104,6 @@ func (s *Sync[T]) create(ctx context.Context, p *corev1.Pod, before []func(conte
 		}
 	}
 	return s.write.Create(ctx, p)
-}
-
-// TerminatingNamespace reports whether a create was refused because its namespace is being deleted.
-func TerminatingNamespace(err error) bool {
-	d := apierr.StatusOf(err).Details
-	return d != nil && slices.ContainsFunc(d.Causes, func(c metav1.StatusCause) bool { return c.Type == corev1.NamespaceTerminatingCause })
 }
 
 // Delete deletes pods concurrently. The error is a *Failure. One call deletes at most 500 pods; the
