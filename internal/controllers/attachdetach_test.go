@@ -108,14 +108,26 @@ func TestAttachmentOfADeletedVolume(t *testing.T) {
 	})
 }
 
+// A driver may still expect the attachment of a pod that is starting, so the attachment lasts until the pod runs.
 func TestDriverStopsAttaching(t *testing.T) {
-	c := newCluster(t, nil)
-	c.node("n1")
-	c.disk("disk")
-	c.diskUser("a", "n1", "disk")
-	c.attached("n1")
-	c.make(&storagev1.CSIDriver{}, `{metadata: {name: csi.test}, spec: {attachRequired: false}}`)
-	c.attached()
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.register("n1") // without a simulated node, which would start the pod
+		c.disk("disk")
+		c.diskUser("a", "n1", "disk")
+		c.attached("n1")
+		c.make(&storagev1.CSIDriver{}, `{metadata: {name: csi.test}, spec: {attachRequired: false}}`)
+		pass(10 * time.Second)
+		c.attached("n1")
+
+		pod := must(get[*corev1.Pod](c, "pods", "default", "a")).DeepCopy()
+		pod.Status.Phase = corev1.PodRunning
+		must(c.admin.UpdateStatus(t.Context(), pod))
+		c.attached()
+
+		c.diskUser("b", "n1", "disk")
+		pass(10 * time.Second)
+		c.attached()
+	})
 }
 
 // The pods of every volume with the handle keep an attachment, also before the node has mounted the disk.

@@ -71,9 +71,11 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	} else if err != nil {
 		return 0, err
 	}
-	users, err := usersOf(s, v)
-	if err != nil {
-		return 0, err
+	var users map[string][]*corev1.Pod
+	if v.Spec.CSI != nil && attaches(s, v.Spec.CSI.Driver) {
+		if users, err = usersOf(s, v); err != nil {
+			return 0, err
+		}
 	}
 	all, err := store.List[*storagev1.VolumeAttachment](s, attachmentsResource, "")
 	if err != nil {

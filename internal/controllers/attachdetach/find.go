@@ -2,6 +2,7 @@ package attachdetach
 
 import (
 	"cmp"
+	"slices"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
@@ -14,8 +15,11 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// isNeeded reports whether a pod on an attachment's node uses any of the volumes that share the attachment.
+// isNeeded reports whether a pod on an attachment's node uses any of the volumes that share the attachment. If the driver no longer
+// requires attachments, only starting pods count: the node may be in the middle of mounting the attached volume.
 func isNeeded(s *store.Snapshot, a *storagev1.VolumeAttachment) (bool, error) {
+	required := attaches(s, a.Spec.Attacher)
+	needs := func(p *corev1.Pod) bool { return required || p.Status.Phase == corev1.PodPending }
 	all, err := store.List[*corev1.PersistentVolume](s, volumesResource, "")
 	if err != nil {
 		return false, err
@@ -24,18 +28,22 @@ func isNeeded(s *store.Snapshot, a *storagev1.VolumeAttachment) (bool, error) {
 		if !claims.Attaches(a, v) {
 			continue
 		}
-		if users, err := usersOf(s, v); len(users[a.Spec.NodeName]) > 0 || err != nil {
-			return err == nil, err
+		users, err := usersOf(s, v)
+		if err != nil {
+			return false, err
+		}
+		if slices.ContainsFunc(users[a.Spec.NodeName], needs) {
+			return true, nil
 		}
 	}
 	return false, nil
 }
 
-// usersOf returns the pods that need an attachment of a volume, by node. Pods that have ended do not count.
+// usersOf returns the pods that use a volume, by node. Pods that have ended do not count.
 func usersOf(s *store.Snapshot, v *corev1.PersistentVolume) (map[string][]*corev1.Pod, error) {
 	out := map[string][]*corev1.Pod{}
 	ref := v.Spec.ClaimRef
-	if ref == nil || v.Spec.CSI == nil || !attaches(s, v.Spec.CSI.Driver) {
+	if ref == nil {
 		return out, nil
 	}
 	key := api.Key{Resource: claimsResource, Namespace: ref.Namespace, Name: ref.Name}
