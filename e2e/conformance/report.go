@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"strconv"
@@ -61,7 +62,11 @@ func (r report) markdown() string {
 
 // origin says what was run, and when.
 func (r report) origin() string {
-	return fmt.Sprintf("Wherry %s, Kubernetes %s, %s, %.0f minutes.", r.wherry, r.version, r.begun.Format(time.DateOnly), r.took.Minutes())
+	took := "1 minute"
+	if minutes := math.Round(r.took.Minutes()); minutes > 1 {
+		took = fmt.Sprintf("%.0f minutes", minutes)
+	}
+	return fmt.Sprintf("Wherry %s, Kubernetes %s, %s, %s.", r.wherry, r.version, r.begun.Format(time.DateOnly), took)
 }
 
 // isExcluded reports whether the state of a test is that of an exclusion.

@@ -132,7 +132,7 @@ func TestAreasAreMerged(t *testing.T) {
 
 ### sig-apps
 
-Wherry v0.1.0, Kubernetes v1.2.3, 2026-01-02, 1 minutes.
+Wherry v0.1.0, Kubernetes v1.2.3, 2026-01-02, 1 minute.
 
 - **Failed:** [sig-apps] works
 - **Still Terminating:** job-1: a pod is left
@@ -141,7 +141,7 @@ Wherry v0.1.0, Kubernetes v1.2.3, 2026-01-02, 1 minutes.
 
 ### sig-node
 
-Wherry v0.1.0, Kubernetes v1.2.3, 2026-01-02, 1 minutes.
+Wherry v0.1.0, Kubernetes v1.2.3, 2026-01-02, 1 minute.
 
 `
 	if got != want {
