@@ -25,6 +25,7 @@ type reporter struct {
 	metrics       *Metrics
 	log           *slog.Logger
 
+	saved     *corev1.PodStatus
 	reported  *corev1.PodStatus
 	final     bool      // the end was reported
 	arrived   time.Time // zero once the pod has started
@@ -36,8 +37,8 @@ func (r *reporter) report(p *podRecord) {
 	if p.state.orphan {
 		return // the API no longer has the object
 	}
-	actual := r.updateStatus(p)
-	st := actual
+	st := r.updateStatus(p)
+	r.save(withFailure(st, p.state.failed))
 	if podstate.TerminalPhase(st.Phase) && r.devices.holdsClaims() {
 		// The control plane gives the devices of an ended pod to other pods, also on other nodes. The teardown reports the end.
 		st = st.DeepCopy()
@@ -46,9 +47,6 @@ func (r *reporter) report(p *podRecord) {
 	end := p.state.cleaned && p.pod.DeletionTimestamp != nil
 	if r.reported != nil && r.final == end && equality.Semantic.DeepEqual(r.reported, st) {
 		return
-	}
-	if err := r.store.save(actual, false); err != nil {
-		r.log.Warn("save pod status failed", "err", err)
 	}
 	r.measureStart(p.pod, st.Phase)
 	r.reported = st
@@ -62,8 +60,37 @@ func (r *reporter) report(p *podRecord) {
 	r.send(p.pod, st, end)
 }
 
+// save saves a status if it has changed. The status of an ended pod survives a power failure, so that the pod does not run again.
+func (r *reporter) save(st *corev1.PodStatus) {
+	if !equality.Semantic.DeepEqual(r.saved, st) {
+		if err := r.store.save(st, podstate.TerminalPhase(st.Phase)); err != nil {
+			r.log.Warn("save pod status failed", "err", err)
+		}
+	}
+	r.saved = st
+}
+
 // saveDurably saves the current status so that it survives a power failure.
-func (r *reporter) saveDurably(p *podRecord) error { return r.store.save(r.updateStatus(p), true) }
+func (r *reporter) saveDurably(p *podRecord) error {
+	r.saved = r.updateStatus(p)
+	return r.store.save(r.saved, true)
+}
+
+// withFailure returns the status that the next noded needs of a pod whose containers are being stopped because the pod has failed.
+// The API sees the failure only when the containers have ended. See unreportedFailure for the reverse.
+func withFailure(st *corev1.PodStatus, why *problem) *corev1.PodStatus {
+	if why == nil || podstate.TerminalPhase(st.Phase) {
+		return st
+	}
+	st = st.DeepCopy()
+	st.Phase = corev1.PodFailed
+	st.Reason = why.reason
+	st.Message = why.message
+	if why.disrupted {
+		st.Conditions = append(st.Conditions, corev1.PodCondition{Type: corev1.DisruptionTarget, Status: corev1.ConditionTrue})
+	}
+	return st
+}
 
 // updateStatus returns the current status. It stores the conditions, so that they keep their transition
 // times.

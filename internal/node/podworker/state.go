@@ -245,7 +245,8 @@ func newState(
 	return s
 }
 
-// unreportedFailure returns why an earlier noded has made a started pod fail, if the API does not show that failure yet.
+// unreportedFailure returns why an earlier noded has made a pod fail, if the API does not show that failure yet. It ignores a refusal,
+// which leaves no container statuses: this noded decides again whether to accept the pod.
 func unreportedFailure(pod *corev1.Pod, known *corev1.PodStatus) *problem {
 	if known.Phase != corev1.PodFailed || known.Reason == "" || len(known.ContainerStatuses) == 0 || podstate.Done(pod) {
 		return nil

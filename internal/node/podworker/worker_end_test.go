@@ -8,6 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
@@ -159,4 +160,36 @@ func TestDeletionWhileStarting(t *testing.T) {
 		synctest.Wait()
 		b.empty(p)
 	})
+}
+
+// noded is killed, or the power fails, while the container of an evicted pod stops.
+func TestEvictionOutlastsNoded(t *testing.T) {
+	for _, tt := range []struct {
+		policy    corev1.RestartPolicy
+		interrupt func(*bed, ...*corev1.Pod)
+		want      string
+	}{
+		{corev1.RestartPolicyAlways, (*bed).restart, "Failed(Evicted) | a Completed/0"},
+		{corev1.RestartPolicyNever, (*bed).restart, "Failed(Evicted) | a Completed/0"},
+		{corev1.RestartPolicyAlways, (*bed).reboot, "Failed(Evicted) | a ContainerStatusUnknown/137"},
+	} {
+		inBubble(t, func(b *bed) {
+			p := podOf(tt.policy, con("a", "slow"))
+			w := b.run(p)
+			b.is(p, "Running Ready | a Running ready")
+			w.Evict("The node was low. ", true)
+			time.Sleep(time.Second)
+			if st := b.status(p); st.Phase != corev1.PodRunning || st.Reason != "" {
+				t.Errorf("%s: while the container runs, the API has the phase %s and the reason %q", tt.policy, st.Phase, st.Reason)
+			}
+
+			tt.interrupt(b, b.stored(p))
+			time.Sleep(time.Hour)
+
+			b.is(p, tt.want)
+			if c := podstate.Condition(b.stored(p), corev1.DisruptionTarget); c == nil || c.LastTransitionTime.IsZero() {
+				t.Errorf("%s: the condition DisruptionTarget is %v", tt.policy, c)
+			}
+		})
+	}
 }
