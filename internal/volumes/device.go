@@ -1,6 +1,7 @@
 package volumes
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -16,6 +17,16 @@ import (
 type LoopGuard interface {
 	Add(path string) error
 	Remove(path string) error
+}
+
+// lockGuard waits until no other call changes the guard of the loop device at path. For other files, it does not wait.
+// The lock must be held from the admission of a device until its record shows the use, and during a release.
+func (s *Store) lockGuard(ctx context.Context, path string) (unlock func(), err error) {
+	name, err := LoopName(path)
+	if name == "" {
+		return func() {}, ignoreNotExist(err)
+	}
+	return s.lock(ctx, "/dev/"+name) // no volume has a slash in its name
 }
 
 // admitDevice makes the device that a driver has published at path safe for a pod, or returns why it cannot.
@@ -36,12 +47,15 @@ func (s *Store) admitDevice(path string) error {
 }
 
 // releaseDevice reverts admitDevice for the block device at path, unless another pod still has that device.
-func (s *Store) releaseDevice(r *record, path string) error {
+func (s *Store) releaseDevice(ctx context.Context, r *record, path string) error {
 	if !r.Volume.Block || s.opts.Loops == nil {
 		return nil
 	}
-	s.guards.Lock()
-	defer s.guards.Unlock()
+	unlock, err := s.lockGuard(ctx, path)
+	if err != nil {
+		return err
+	}
+	defer unlock()
 	name, err := LoopName(path)
 	if name == "" {
 		return ignoreNotExist(err)

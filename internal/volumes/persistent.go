@@ -178,8 +178,11 @@ func (s *Store) publish(ctx context.Context, v Persistent, nameInPod string, u U
 		return "", err
 	}
 	if v.Block {
-		s.guards.Lock()
-		defer s.guards.Unlock()
+		unlockGuard, err := s.lockGuard(ctx, mine.Target)
+		if err != nil {
+			return "", err
+		}
+		defer unlockGuard()
 		if err := s.admitDevice(mine.Target); err != nil {
 			return "", err
 		}
@@ -290,7 +293,7 @@ func (s *Store) unpublish(ctx context.Context, name, podID string) error {
 		return err
 	}
 	if mine.Target != "" && !r.Refused {
-		if err := s.releaseDevice(r, mine.Target); err != nil {
+		if err := s.releaseDevice(ctx, r, mine.Target); err != nil {
 			return err
 		}
 		if err := d.Unpublish(ctx, r.Volume, mine.Target); err != nil {

@@ -82,8 +82,6 @@ type Store struct {
 	locks     map[string]*lock // by name of the persistent volume
 	// paths is held while a volume gets its paths.
 	paths sync.Mutex
-	// guards is held from the admission of a block device until its record shows the use, and during a release.
-	guards sync.Mutex
 }
 
 // Open returns a store. After a reboot, the store knows the volumes of CSI drivers that pods had before. It logs and

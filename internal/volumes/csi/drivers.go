@@ -29,7 +29,7 @@ type Config struct {
 	// Attached returns the metadata of a volume that the driver has attached to this node, or an error
 	// that says why it is not attached. It is called only for drivers with Policy.Attach.
 	Attached func(v volumes.Persistent) (map[string]string, error)
-	// Changed is called after a driver was registered or deregistered. It must not block.
+	// Changed is called after a driver was registered or deregistered, or has changed its limit. It must not block.
 	Changed func()
 }
 

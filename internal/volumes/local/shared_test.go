@@ -135,30 +135,48 @@ func (g *slowGuard) Add(path string) error {
 	return g.LoopGuard.Add(path)
 }
 
-// A pod ends while another pod gets the same loop device through a second volume.
-func TestGuardStaysForAStartingPod(t *testing.T) {
-	b := newBed(t)
+// openGuarded returns a store with a guard, and a function that gives a pod the block device at path through a volume of its own.
+func (b *bed) openGuarded(t *testing.T, guard volumes.LoopGuard) (s *volumes.Store, start func(pod, path string)) {
 	dir := t.TempDir()
-	guard := &slowGuard{afterAdd: func() {}}
 	s, err := volumes.Open(volumes.Options{
 		Dir: filepath.Join(dir, "volumes"), Mounts: filepath.Join(dir, "kubelet"), RunDir: filepath.Join(dir, "run"),
 		Driver: func(string) (volumes.Driver, error) { return Paths{}, nil }, Loops: guard,
 	})
 	b.no(err)
-	path, isAttached := b.losetup(unix.LoopInfo64{})
-	start := func(pod string) {
+	return s, func(pod, path string) {
 		v := &volumes.Persistent{Name: "pv-" + pod, Driver: PathsName, Handle: path, Size: 8 * mib, Block: true}
 		cfg := volumes.Config{User: volumes.User{PodID: pod}, Volumes: []volumes.Volume{{Name: "v", Persistent: v}}}
+		t.Cleanup(func() { b.no(s.Remove(context.Background(), pod)) })
 		_, err := s.Apply(t.Context(), cfg)
 		b.no(err)
 	}
-	start("first")
+}
+
+// The guard of a loop device can hang with the server of its backing file. Pods with other devices must still end.
+func TestSlowGuardDelaysOnlyItsDevice(t *testing.T) {
+	b := newBed(t)
+	guard := &slowGuard{afterAdd: func() {}}
+	s, start := b.openGuarded(t, guard)
+	first, _ := b.losetup(unix.LoopInfo64{})
+	second, _ := b.losetup(unix.LoopInfo64{})
+	start("first", first)
+	guard.afterAdd = func() { b.no(s.Remove(t.Context(), "first")) }
+	start("second", second)
+}
+
+// A pod ends while another pod gets the same loop device through a second volume.
+func TestGuardStaysForAStartingPod(t *testing.T) {
+	b := newBed(t)
+	guard := &slowGuard{afterAdd: func() {}}
+	s, start := b.openGuarded(t, guard)
+	path, isAttached := b.losetup(unix.LoopInfo64{})
+	start("first", path)
 	ended := make(chan error, 1)
 	guard.afterAdd = func() {
 		go func() { ended <- s.Remove(t.Context(), "first") }()
-		time.Sleep(200 * time.Millisecond) // a chance for Remove to overtake; the right result does not depend on it
+		time.Sleep(200 * time.Millisecond) // lets a Remove without the lock overtake; correct code passes with any delay
 	}
-	start("second")
+	start("second", path)
 	b.no(<-ended)
 
 	b.detach(path)
