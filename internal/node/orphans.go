@@ -52,8 +52,8 @@ func (s *podSet) removeOrphanLocked(uid string, sb *runtime.Sandbox) {
 	s.startLocked(pod, pw)
 }
 
-// removeRemains starts workers that tear down those of the pods that are not assigned. It reports whether one of these pods
-// has a worker already. That worker may be about to end, and may not have seen the remains.
+// removeRemains starts a teardown for each UID whose pod is not assigned to the node. It reports whether such a pod still has
+// an earlier worker, which may end without having seen the remains.
 func (s *podSet) removeRemains(uids map[string]bool) (unsettled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/node/devices"
@@ -57,7 +59,7 @@ func TestSweeper(t *testing.T) {
 		volumes.leftovers.Send()
 		expect(0, "before the first full update")
 		s.due.Send()
-		expect(2, "after that update")
+		expect(2, "after that update, and for the earlier leftover")
 		volumes.leftovers.Send()
 		expect(1, "after a failed unstaging")
 		busy.Store(true)
@@ -71,5 +73,9 @@ func TestRemainsWithAWorkerAreUnsettled(t *testing.T) {
 	n.pods.workers["staged-1"] = &worker{}
 	if !n.pods.removeRemains(map[string]bool{"staged-1": true}) {
 		t.Error("the worker may be about to end, but no further sweep is due")
+	}
+	n.pods.pods["staged-1"] = &corev1.Pod{}
+	if n.pods.removeRemains(map[string]bool{"staged-1": true}) {
+		t.Error("a further sweep is due for an assigned pod")
 	}
 }

@@ -146,6 +146,7 @@ func (s *Storage) RunDrivers(ctx context.Context) {
 	}
 }
 
+// registrationChanged is called after a driver has come or gone, or has changed its limit.
 func (s *Storage) registrationChanged() {
 	s.driversChanged.Send()
 	s.periodsChanged.Send()
@@ -174,7 +175,8 @@ func (s *Storage) askForLimits(ctx context.Context, due map[string]time.Time) ma
 		if p.LimitEvery == 0 {
 			continue
 		}
-		if wait := time.Until(due[d.Name]); wait > 0 && wait <= p.LimitEvery { // the period may have become shorter
+		// A wait that exceeds the period is left from a longer period.
+		if wait := time.Until(due[d.Name]); wait > 0 && wait <= p.LimitEvery {
 			next[d.Name] = due[d.Name]
 			continue
 		}

@@ -86,7 +86,10 @@ func TestVolumeLimitIsUpdated(t *testing.T) {
 	}}, socket)
 	defer drivers.Close()
 	s := New(Config{Node: "n1", CSI: drivers, Log: slog.New(slog.DiscardHandler)})
-	testkit.Eventually(t, 2*time.Minute, func() error { return drivers.Register(t.Context(), "d", socket, []string{"1.0.0"}) })
+	register := func() {
+		testkit.Eventually(t, 2*time.Minute, func() error { return drivers.Register(t.Context(), "d", socket, []string{"1.0.0"}) })
+	}
+	register()
 
 	v := volumes.Persistent{Name: "pv", Driver: "d", Handle: "h"}
 	driver, self, failed := &storagev1.CSIDriver{}, &corev1.Node{}, &storagev1.VolumeAttachment{}
@@ -107,39 +110,36 @@ func TestVolumeLimitIsUpdated(t *testing.T) {
 		return nil
 	})
 
+	asked.Store(0)
+	s.askForLimits(t.Context(), map[string]time.Time{"d": time.Now().Add(time.Hour)})
+	if asked.Load() == 0 {
+		t.Error("the driver is asked only at the end of a former, longer period")
+	}
+
+	wakes := func(what string, change func()) {
+		select {
+		case <-s.periodsChanged:
+		default:
+		}
+		change()
+		if len(s.periodsChanged) == 0 {
+			t.Errorf("%s does not wake the loop", what)
+		}
+	}
+	wakes("a change of the CSIDriver", func() { s.Apply(nodelink.Update{Put: []api.Object{driver.DeepCopy()}}, true) })
+	drivers.Deregister("d", socket)
+	wakes("the return of the driver", register)
+
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
+	asked.Store(0)
 	running.Go(func() { s.updateLimits(ctx) })
-	settle := func() {
-		testkit.Eventually(t, 2*time.Minute, func() error {
-			if len(s.periodsChanged) > 0 {
-				return errors.New("the change has not been taken")
-			}
-			return nil
-		})
-		asked.Store(0)
-	}
-	isAskedPeriodically := func(when string) {
-		testkit.Eventually(t, 2*time.Minute, func() error {
-			if n := asked.Load(); n < 3 {
-				return fmt.Errorf("%s: the driver was asked %d times", when, n)
-			}
-			return nil
-		})
-	}
-
-	seldom := driver.DeepCopy()
-	seldom.Spec.NodeAllocatableUpdatePeriodSeconds = new(int64(3600))
-	s.Apply(nodelink.Update{Put: []api.Object{seldom}}, true)
-	time.Sleep(1100 * time.Millisecond) // lets the former period end; the right result does not depend on it
-	settle()
-	s.Apply(nodelink.Update{Put: []api.Object{driver}}, true)
-	isAskedPeriodically("with a shorter period")
-
-	drivers.Deregister("d", socket)
-	settle()
-	testkit.Eventually(t, 2*time.Minute, func() error { return drivers.Register(t.Context(), "d", socket, []string{"1.0.0"}) })
-	isAskedPeriodically("after its return")
+	testkit.Eventually(t, 2*time.Minute, func() error {
+		if n := asked.Load(); n < 3 {
+			return fmt.Errorf("the loop has asked the driver %d times", n)
+		}
+		return nil
+	})
 }
