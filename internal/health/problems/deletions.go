@@ -100,6 +100,10 @@ func stuckDeletion(s *search, key api.Key, obj api.Object) *Finding {
 	}
 	switch o := obj.(type) {
 	case *corev1.Pod:
+		if s.event(o, "FailedKillPod").Message != "" { // not quoted, because bug reports include the cause
+			f.Cause = "it was deleted, but its node fails to stop its containers or to release its volumes or devices"
+			f.suggest("Its Events say why", wherry(key, "events --for pod/%s", o.Name))
+		}
 		explainAbsentDriver(s, f, o)
 		f.blame(s.failure(nodeKey(o.Spec.NodeName)))
 	case *corev1.PersistentVolume:

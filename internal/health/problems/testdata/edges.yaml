@@ -153,6 +153,9 @@ deletion of a pod whose DRA driver is gone:
     spec: {resourceClaims: [{name: gpu, resourceClaimName: gpu}]}
     status: {containerStatuses: [{name: main, state: {terminated: {}}}]}
   device claim: {kind: ResourceClaim, metadata: {name: gpu}, status: {allocation: {devices: {results: [{driver: gpu.example.com}]}}}}
+deletion of a pod whose teardown fails:
+  pod: {metadata: {deletionTimestamp: *earlier}}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, type: Warning, reason: FailedKillPod, lastTimestamp: *now, message: no driver}
 deletion of a pod on a lost node: {like: node lost, pod: {metadata: {deletionTimestamp: *earlier}}}
 
 service of another load balancer: {service: {spec: {type: LoadBalancer, loadBalancerClass: example.com/lb}}}
