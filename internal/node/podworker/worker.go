@@ -64,6 +64,14 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 	return w
 }
 
+// logName returns a pod's namespace and name. Of the remains of a deleted pod, only the UID is known.
+func logName(pod *corev1.Pod) string {
+	if pod.Name == "" {
+		return string(pod.UID)
+	}
+	return pod.Namespace + "/" + pod.Name
+}
+
 // assemble returns a worker with its parts connected, but without a record.
 func assemble(n *Node, pod *corev1.Pod) *Worker {
 	w := &Worker{
@@ -71,7 +79,7 @@ func assemble(n *Node, pod *corev1.Pod) *Worker {
 		tasks:     newTasks(),
 		metrics:   n.Metrics,
 		endedLogs: n.EndedLogs,
-		log:       n.Log.With("pod", pod.Namespace+"/"+pod.Name),
+		log:       n.Log.With("pod", logName(pod)),
 		halted:    make(chan struct{}),
 		freed:     make(chan struct{}),
 		files:     newPodFiles(n.Dir, n.LogDir, pod),
