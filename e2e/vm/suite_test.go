@@ -22,6 +22,13 @@ var (
 	focus         = flag.String("focus", "", "TestKubernetesSuite runs only tests whose name matches this regular expression")
 )
 
+// delayPods delays each packet for a pod by 30 ms. The suite's SCTP server closes a connection at once, and its client fails
+// unless it has written by then. Without a delay, a machine with one processor runs the server first.
+const delayPods = `modprobe sch_netem
+	echo 'ACTION=="add", SUBSYSTEM=="net", KERNEL=="whp*", RUN+="/sbin/tc qdisc add dev %k root netem delay 30ms"' \
+		>/etc/udev/rules.d/90-delay.rules
+	udevadm control --reload`
+
 // TestKubernetesSuite runs the areas of Kubernetes' end-to-end suite that need more of a kernel than a testbed can count on, and
 // writes the results into docs/conformance.md. e2e/conformance/machines.go names the tests.
 func TestKubernetesSuite(t *testing.T) {
@@ -49,9 +56,7 @@ func TestKubernetesSuite(t *testing.T) {
 		for _, m := range all {
 			m.run(fmt.Sprintf("ip address add fd00:77::%d/64 dev enp0s5 nodad && mkdir -p /etc/wherry && "+
 				"echo 'advertise-address: %s,fd00:77::%[1]d' >>/etc/wherry/noded.yaml", m.n, m.address()))
-			// The suite's SCTP server closes a connection at once, and its client fails unless it has written by then. On a
-			// machine with one processor, the server would preempt the client.
-			m.run("echo NO_WAKEUP_PREEMPTION >/sys/kernel/debug/sched/features")
+			m.run(delayPods)
 		}
 		cluster(all[0], all...)
 		runArea(all, "vm-network", 1, own) // more would slow the probes of network policies beyond their ten seconds
