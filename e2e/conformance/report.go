@@ -116,18 +116,18 @@ func (r report) counts() map[string]row {
 }
 
 // total returns the number of tests in all states.
-func (n row) total() (sum int) {
-	for _, count := range n {
+func (r row) total() (sum int) {
+	for _, count := range r {
 		sum += count
 	}
 	return sum
 }
 
 // move counts one test in another state.
-func (n row) move(from, to state) row {
-	n[slices.Index(columns[:], from)]--
-	n[slices.Index(columns[:], to)]++
-	return n
+func (r row) move(from, to state) row {
+	r[slices.Index(columns[:], from)]--
+	r[slices.Index(columns[:], to)]++
+	return r
 }
 
 // table returns the rows and their sum.
