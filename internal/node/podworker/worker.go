@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
+	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -48,7 +49,7 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 		w.log.Warn("read last pod status failed", "err", err)
 	}
 	// The disk did not take the end.
-	if known == nil || podstate.Done(pod) && !podstate.TerminalPhase(known.Phase) {
+	if known == nil || podstate.Done(pod) && !showsEnd(known) {
 		known = &pod.Status
 	}
 	granted := allocated(pod, known)
@@ -62,6 +63,13 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 		w.record.state.pending = Pending{corev1.PodReasonDeferred, "The node has not checked the new resources yet"}
 	}
 	return w
+}
+
+// showsEnd reports whether a saved status is that of an ended pod. A failure is saved before the containers have stopped.
+func showsEnd(st *corev1.PodStatus) bool {
+	runs := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
+	all := slices.Concat(st.InitContainerStatuses, st.ContainerStatuses, st.EphemeralContainerStatuses)
+	return podstate.TerminalPhase(st.Phase) && !slices.ContainsFunc(all, runs)
 }
 
 // logName returns a pod's namespace and name. Of the remains of a deleted pod, only the UID is known.

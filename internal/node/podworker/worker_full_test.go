@@ -100,3 +100,25 @@ func TestTerminationFileDoesNotBlockAStartOnFullDisk(t *testing.T) {
 		}
 	}
 }
+
+// The disk takes the status with the eviction, but not the status with the container's end. The API has that end.
+func TestEvictionOnFullDisk(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		const evicted = "Failed(Evicted) | a Error/137"
+		p := podOf(corev1.RestartPolicyNever, con("a", "deaf"))
+		b.node.RunDir = filepath.Join(filepath.Dir(b.node.Dir), "run")
+		w := b.run(p)
+		b.is(p, "Running Ready | a Running ready")
+		w.Evict("The node was low. ", true)
+		synctest.Wait()
+		b.failSaves(p)
+		time.Sleep(time.Minute)
+		b.is(p, evicted)
+
+		if err := os.RemoveAll(b.node.RunDir); err != nil {
+			b.t.Fatal(err)
+		}
+		b.reboot(b.stored(p))
+		b.is(p, evicted)
+	})
+}
