@@ -134,12 +134,20 @@ func TestVolumeLimitIsUpdated(t *testing.T) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
+	isAsked := func(times int32) {
+		testkit.Eventually(t, 2*time.Minute, func() error {
+			if n := asked.Load(); n < times {
+				return fmt.Errorf("the loop has asked the driver %d times, want %d", n, times)
+			}
+			return nil
+		})
+	}
+	seldom := driver.DeepCopy()
+	seldom.Spec.NodeAllocatableUpdatePeriodSeconds = new(int64(3600))
+	s.Apply(nodelink.Update{Put: []api.Object{seldom}}, true)
 	asked.Store(0)
 	running.Go(func() { s.updateLimits(ctx) })
-	testkit.Eventually(t, 2*time.Minute, func() error {
-		if n := asked.Load(); n < 3 {
-			return fmt.Errorf("the loop has asked the driver %d times", n)
-		}
-		return nil
-	})
+	isAsked(1) // the next call is due in an hour
+	s.Apply(nodelink.Update{Put: []api.Object{driver}}, true)
+	isAsked(4)
 }
