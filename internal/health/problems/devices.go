@@ -113,6 +113,25 @@ func (t troubledPod) explainDevices(f *Finding) bool {
 	return false
 }
 
+// explainScatteredDevices names the pod's requests if enough devices are free, but the scheduler's summary says that a node cannot
+// allocate them together. It reports whether that is so.
+func (t troubledPod) explainScatteredDevices(f *Finding, summary string) bool {
+	if !strings.Contains(summary, "cannot allocate all claims") {
+		return false
+	}
+	var requests []string
+	for _, want := range t.wantedDevices() {
+		requests = append(requests, fmt.Sprintf("%d of class %s (%s)", max(want.Count, 1), want.DeviceClassName, want.origin))
+	}
+	if len(requests) == 0 {
+		return false
+	}
+	f.Cause = "it waits for devices that no suitable node can provide: " + strings.Join(requests, ", ") + "; " + summary
+	f.brief = clip(f.Cause)
+	f.suggest("Request no more than one node has, or relax the claim's constraints", "wherry get resourceslices -o yaml")
+	return true
+}
+
 // wantedDevice is a request for devices. origin says where the pod makes the request.
 type wantedDevice struct {
 	resourcev1.DeviceSubRequest

@@ -309,6 +309,14 @@ device is free but the pod has a wrong nodeSelector:
   device claim: *deviceClaim
   device class: *deviceClass
   devices: *devices
+device is free but not on a suitable node:
+  like: pod with a wrong nodeSelector
+  device claim: *deviceClaim
+  device class: *deviceClass
+  devices: *devices
+  pod:
+    spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}]}
+    status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 2 cannot allocate all claims."}]}
 too few devices for an extended resource:
   like: pod with a wrong nodeSelector
   pod: {spec: {nodeSelector: null, containers: [{name: main, resources: {requests: {example.com/gpu: 4}}}]}}
