@@ -63,6 +63,9 @@ func (w *Worker) act(ctx context.Context, s step) error {
 	case retire:
 		w.starter.retire(p, c)
 	case stop:
+		if p.state.failed != nil { // the next noded must know why the container has ended
+			w.reporter.report(p)
+		}
 		w.stopper.stop(ctx, p, c)
 	case teardown:
 		return w.tearDown(ctx)

@@ -106,6 +106,7 @@ func programs(b *bed) map[string]runtime.Program {
 	return map[string]runtime.Program{
 		"serve":  func(p *runtime.Proc) int { term(p); b.note("down " + name(p)); return 0 },
 		"slow":   func(p *runtime.Proc) int { term(p); time.Sleep(5 * time.Second); b.note("down " + name(p)); return 0 },
+		"linger": func(p *runtime.Proc) int { term(p); time.Sleep(1500 * time.Millisecond); return 0 },
 		"deaf":   func(p *runtime.Proc) int { <-p.Killed; b.note("killed " + name(p)); return 0 },
 		"true":   func(p *runtime.Proc) int { b.note("true " + name(p)); return 0 },
 		"false":  func(p *runtime.Proc) int { fmt.Fprintln(p.Stderr, "last words"); return 1 },

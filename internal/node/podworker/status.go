@@ -386,7 +386,8 @@ func condition(t corev1.PodConditionType, ok bool, reason, message string) corev
 func since(pod *corev1.Pod, s *state, c corev1.PodCondition, now time.Time) metav1.Time {
 	first := true
 	for _, old := range slices.Concat(s.conditions, pod.Status.Conditions) {
-		if old.Type == c.Type && old.Status == c.Status && !old.LastTransitionTime.IsZero() {
+		dated := !old.LastTransitionTime.IsZero() // withFailure saves a condition without a time
+		if old.Type == c.Type && old.Status == c.Status && dated {
 			return old.LastTransitionTime
 		}
 		first = first && old.Type != c.Type

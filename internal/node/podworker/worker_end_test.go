@@ -1,7 +1,9 @@
 package podworker
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -166,15 +168,17 @@ func TestDeletionWhileStarting(t *testing.T) {
 func TestEvictionOutlastsNoded(t *testing.T) {
 	for _, tt := range []struct {
 		policy    corev1.RestartPolicy
+		program   string
 		interrupt func(*bed, ...*corev1.Pod)
 		want      string
 	}{
-		{corev1.RestartPolicyAlways, (*bed).restart, "Failed(Evicted) | a Completed/0"},
-		{corev1.RestartPolicyNever, (*bed).restart, "Failed(Evicted) | a Completed/0"},
-		{corev1.RestartPolicyAlways, (*bed).reboot, "Failed(Evicted) | a ContainerStatusUnknown/137"},
+		{corev1.RestartPolicyAlways, "linger", (*bed).restart, "Failed(Evicted) | a Completed/0"},
+		{corev1.RestartPolicyNever, "linger", (*bed).restart, "Failed(Evicted) | a Completed/0"},
+		{corev1.RestartPolicyAlways, "slow", (*bed).restart, "Failed(Evicted) | a Error/137"}, // the grace period stays short
+		{corev1.RestartPolicyAlways, "slow", (*bed).reboot, "Failed(Evicted) | a ContainerStatusUnknown/137"},
 	} {
 		inBubble(t, func(b *bed) {
-			p := podOf(tt.policy, con("a", "slow"))
+			p := podOf(tt.policy, con("a", tt.program))
 			w := b.run(p)
 			b.is(p, "Running Ready | a Running ready")
 			w.Evict("The node was low. ", true)
@@ -192,4 +196,26 @@ func TestEvictionOutlastsNoded(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A container that exits with 0 on SIGTERM must not make the pod succeed if noded is killed right after the signal.
+func TestFailureIsSavedBeforeContainersStop(t *testing.T) {
+	inBubble(t, func(b *bed) {
+		p := podOf(corev1.RestartPolicyNever, con("a", "serve"))
+		store := statusStore{files: newPodFiles(b.node.Dir, b.node.LogDir, p)}
+		b.node.Event = func(_ *corev1.Pod, _, reason, _ string) {
+			if reason == "Killing" {
+				st, err := store.load()
+				b.note(fmt.Sprintf("stop with the saved reason %q, error %v", cmp.Or(st, &corev1.PodStatus{}).Reason, err))
+			}
+		}
+		w := b.run(p)
+		b.is(p, "Running Ready | a Running ready")
+
+		w.Evict("The node was low. ", true)
+
+		if want := `stop with the saved reason "Evicted", error <nil>`; !b.had(want) {
+			t.Errorf("events %q, want %q", b.events, want)
+		}
+	})
 }
