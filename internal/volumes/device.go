@@ -19,14 +19,16 @@ type LoopGuard interface {
 	Remove(path string) error
 }
 
-// lockGuard waits until no other call changes the guard of the loop device at path. For other files, it does not wait.
+// lockGuard waits until no other call changes the guard of the loop device at path, and returns the device's name.
+// For other files, it returns "" without waiting.
 // The lock must be held from the admission of a device until its record shows the use, and during a release.
-func (s *Store) lockGuard(ctx context.Context, path string) (unlock func(), err error) {
-	name, err := LoopName(path)
+func (s *Store) lockGuard(ctx context.Context, path string) (name string, unlock func(), err error) {
+	name, err = LoopName(path)
 	if name == "" {
-		return func() {}, ignoreNotExist(err)
+		return "", func() {}, ignoreNotExist(err)
 	}
-	return s.lock(ctx, "/dev/"+name) // no volume has a slash in its name
+	unlock, err = s.lock(ctx, "/dev/"+name) // no volume has a slash in its name
+	return name, unlock, err
 }
 
 // admitDevice makes the device that a driver has published at path safe for a pod, or returns why it cannot.
@@ -51,15 +53,11 @@ func (s *Store) releaseDevice(ctx context.Context, r *record, path string) error
 	if !r.Volume.Block || s.opts.Loops == nil {
 		return nil
 	}
-	unlock, err := s.lockGuard(ctx, path)
-	if err != nil {
+	name, unlock, err := s.lockGuard(ctx, path)
+	if err != nil || name == "" {
 		return err
 	}
 	defer unlock()
-	name, err := LoopName(path)
-	if name == "" {
-		return ignoreNotExist(err)
-	}
 	all, err := s.records()
 	if err != nil || all.unreadable != nil { // a guard that stays does no harm
 		return err

@@ -178,7 +178,7 @@ func (s *Store) publish(ctx context.Context, v Persistent, nameInPod string, u U
 		return "", err
 	}
 	if v.Block {
-		unlockGuard, err := s.lockGuard(ctx, mine.Target)
+		_, unlockGuard, err := s.lockGuard(ctx, mine.Target)
 		if err != nil {
 			return "", err
 		}
