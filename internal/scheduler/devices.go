@@ -16,12 +16,12 @@ import (
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/expression"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // The reasons why a pod's ResourceClaims exclude a node.
 const (
 	reasonClaimNode = "resourceclaim not available on the node"
-	reasonNoDevices = "cannot allocate all claims"
 	reasonSearch    = "timed out trying to allocate devices"
 )
 
@@ -225,9 +225,9 @@ func (n *deviceNeeds) search(on *nodeState) *devicePlan {
 		return &devicePlan{reason: err.Error()}
 	case err != nil:
 		n.failure = err
-		return &devicePlan{reason: reasonNoDevices}
+		return &devicePlan{reason: messages.NoDevices}
 	case len(results) != len(pending):
-		return &devicePlan{reason: reasonNoDevices}
+		return &devicePlan{reason: messages.NoDevices}
 	}
 	for i, claim := range pending {
 		p.grants = append(p.grants, &grant{claim: claim, allocation: &results[i]})

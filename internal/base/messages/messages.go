@@ -5,3 +5,11 @@
 // The wording is that of Kubernetes, since people search for it and other programs match it. A message may
 // reach its reader within a longer text, and anyone who may write the object can forge it.
 package messages
+
+// The reasons of Events that one package records and another package looks for.
+const (
+	// FailedKillPod means that a node has failed to stop a pod's containers or to release its resources.
+	FailedKillPod = "FailedKillPod"
+	// FailedResourceClaimCreation means that a pod has not got the ResourceClaim of a template.
+	FailedResourceClaimCreation = "FailedResourceClaimCreation"
+)

@@ -33,6 +33,11 @@ func TestUnschedulableRoundTrip(t *testing.T) {
 			message: NoNodeAvailable(1, "1 Too many pods") + Preemption(NoNodeAvailable(1, Insufficient("cpu"))),
 			want:    Unschedulable{Summary: "0/1 nodes are available: 1 Too many pods"},
 		},
+		{
+			name:    "the devices cannot be allocated",
+			message: NoNodeAvailable(1, "1 "+NoDevices),
+			want:    Unschedulable{Summary: "0/1 nodes are available: 1 cannot allocate all claims", NoDevices: true},
+		},
 		{name: "another scheduler's message", message: "No.", want: Unschedulable{Summary: "No"}},
 	}
 	for _, tt := range tests {

@@ -8,6 +8,9 @@ import (
 
 const preemptionMark = " preemption:"
 
+// NoDevices is the reason for which a node refuses a pod whose ResourceClaims cannot all be allocated there.
+const NoDevices = "cannot allocate all claims"
+
 // NoNodeAvailable begins the message of the condition PodScheduled. total is the number of nodes.
 func NoNodeAvailable(total int, reasons string) string {
 	return fmt.Sprintf("0/%d nodes are available: %s.", total, reasons)
@@ -29,6 +32,8 @@ type Unschedulable struct {
 	Summary string
 	// Insufficient is the first resource of which some node has too little, if any.
 	Insufficient string
+	// NoDevices means that some node has refused the pod with the reason [NoDevices].
+	NoDevices bool
 }
 
 var insufficient = regexp.MustCompile(`Insufficient ([-\w./]*\w)`)
@@ -36,7 +41,10 @@ var insufficient = regexp.MustCompile(`Insufficient ([-\w./]*\w)`)
 // ParseUnschedulable reads the message of the condition PodScheduled.
 func ParseUnschedulable(message string) Unschedulable {
 	summary, _, _ := strings.Cut(message, preemptionMark)
-	u := Unschedulable{Summary: strings.TrimSuffix(summary, ".")}
+	u := Unschedulable{
+		Summary:   strings.TrimSuffix(summary, "."),
+		NoDevices: strings.Contains(summary, NoDevices),
+	}
 	if match := insufficient.FindStringSubmatch(summary); match != nil {
 		u.Insufficient = match[1]
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -151,7 +152,7 @@ func (p provider) create(
 }
 
 func (p provider) refused(pod *corev1.Pod, use deviceclaims.Use, err error) {
-	p.events.Event(pod, corev1.EventTypeWarning, "FailedResourceClaimCreation", fmt.Sprintf("PodResourceClaim %s: %v", use.Name, err))
+	p.events.Event(pod, corev1.EventTypeWarning, messages.FailedResourceClaimCreation, fmt.Sprintf("PodResourceClaim %s: %v", use.Name, err))
 }
 
 // reserve reserves an allocated claim for a pod that was created with spec.nodeName. The devices must be accessible from that

@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/snapshots"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -100,7 +101,7 @@ func stuckDeletion(s *search, key api.Key, obj api.Object) *Finding {
 	}
 	switch o := obj.(type) {
 	case *corev1.Pod:
-		if s.event(o, "FailedKillPod").Message != "" { // not quoted, because bug reports include the cause
+		if s.event(o, messages.FailedKillPod).Message != "" { // not quoted, because bug reports include the cause
 			f.Cause = "it was deleted, but its node fails to stop its containers or to release its volumes or devices"
 			f.suggest("Its Events say why", wherry(key, "events --for pod/%s", o.Name))
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
@@ -56,7 +57,7 @@ const (
 	// back-off.
 	pullErrorShown = time.Second
 	// killFailed is the reason of a failed stop or teardown, which is retried.
-	killFailed = "FailedKillPod"
+	killFailed = messages.FailedKillPod
 	// shortGrace is the minimum grace period of a container, and the grace period of a pod that was
 	// deleted from the API.
 	shortGrace = 2 * time.Second
