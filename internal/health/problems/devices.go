@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/expression"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // maxSelectorCost limits the evaluation of device selectors in one search, in CEL's units of cost. It takes about a second.
@@ -40,13 +41,23 @@ func (t troubledPod) explainMissingDeviceClaim(f *Finding) bool {
 			f.Cause = "its ResourceClaimTemplate " + use.Template + " does not exist"
 			t.suggestEdit(f, "Create the template, or correct its name")
 		default:
-			f.Cause = "its ResourceClaim could not be created from the template " + use.Template
-			f.Quiet = t.search.recent(f.Since, moment)
-			f.suggest("Its Events say why", wherry(t.key, "events --for pod/%s", t.pod.Name))
+			t.explainRefusedDeviceClaim(f, use.Template)
 		}
 		return true
 	}
 	return false
+}
+
+// explainRefusedDeviceClaim says why the API refuses the ResourceClaim of a template.
+func (t troubledPod) explainRefusedDeviceClaim(f *Finding, template string) {
+	f.Cause = "its ResourceClaim could not be created from the template " + template
+	f.Quiet = t.search.recent(f.Since, moment)
+	f.suggest("Its Events say why", wherry(t.key, "events --for pod/%s", t.pod.Name))
+	e := t.search.event(t.pod, messages.FailedResourceClaimCreation)
+	f.quote(e)
+	if quota := messages.ParseRefusal(e.Message).Quota; quota != "" {
+		f.suggest("End a pod that has such a device, or raise the quota", editQuota(t.search, t.key, quota))
+	}
 }
 
 // awaitedDevice returns a claim that is reserved for the pod and has binding conditions, or "".
@@ -97,11 +108,12 @@ func (t troubledPod) explainDevices(f *Finding) bool {
 		f.refine(f.Cause+": "+stock.shortage(), keyOf(deviceclaims.Slices, "", ""))
 		switch matching := stock.tainted + stock.inUse + stock.free; {
 		case stock.noClass:
-			f.suggest("Install the device's driver, or name an existing class", "wherry get deviceclasses")
+			f.suggest("Install the device's driver, or name an existing class"+want.howToChange, "wherry get deviceclasses")
 		case matching > 0 && matching < want.Count:
-			f.suggest(fmt.Sprintf("Request fewer than %d devices, or add devices", want.Count), "wherry get resourceslices -o yaml")
+			f.suggest("Add devices, or request no more than one node has"+want.howToChange, "wherry get resourceslices -o yaml")
 		case stock.tainted > 0 && stock.inUse == 0:
-			f.suggest("Tolerate the taint in the request, or remove the taint", "wherry get devicetaintrules,resourceslices -o yaml")
+			f.suggest("Remove the taint, or tolerate it in the request"+want.howToChange,
+				"wherry get devicetaintrules,resourceslices -o yaml")
 		case stock.inUse > 0:
 			f.suggest("End a pod that has such a device, or add a device", "wherry get resourceclaims --all-namespaces")
 		default:
@@ -115,28 +127,41 @@ func (t troubledPod) explainDevices(f *Finding) bool {
 
 // explainScatteredDevices names the pod's requests if enough devices are free, but the scheduler's summary says that a node cannot
 // allocate them together. It reports whether that is so.
-func (t troubledPod) explainScatteredDevices(f *Finding, summary string) bool {
-	if !strings.Contains(summary, "cannot allocate all claims") {
+func (t troubledPod) explainScatteredDevices(f *Finding, verdict messages.Unschedulable) bool {
+	if !verdict.NoDevices {
+		return false
+	}
+	wanted := t.wantedDevices()
+	if len(wanted) == 0 {
 		return false
 	}
 	var requests []string
-	for _, want := range t.wantedDevices() {
+	for _, want := range wanted {
 		requests = append(requests, fmt.Sprintf("%d of class %s (%s)", max(want.Count, 1), want.DeviceClassName, want.origin))
 	}
-	if len(requests) == 0 {
-		return false
-	}
-	f.Cause = "it waits for devices that no suitable node can provide: " + strings.Join(requests, ", ") + "; " + summary
+	f.Cause = "it waits for devices that no suitable node can provide: " + strings.Join(requests, ", ") + "; " + verdict.Summary
 	f.brief = clip(f.Cause)
-	f.suggest("Request no more than one node has, or relax the claim's constraints", "wherry get resourceslices -o yaml")
+	f.suggest("Request no more than one node has, or relax the claim's constraints"+wanted[0].howToChange,
+		"wherry get resourceslices -o yaml")
 	return true
 }
 
-// wantedDevice is a request for devices. origin says where the pod makes the request.
+// wantedDevice is a request for devices.
 type wantedDevice struct {
 	resourcev1.DeviceSubRequest
-	admin  bool
+	admin bool
+	// origin says where the pod makes the request.
 	origin string
+	// howToChange follows an advice to change the request. It is empty if the request is part of the pod.
+	howToChange string
+}
+
+// howToChangeClaim says how to change the request of a claim. Claims and their templates are immutable.
+func howToChangeClaim(use deviceclaims.Use) string {
+	if use.Template != "" {
+		return " (for that, re-create the ResourceClaimTemplate " + use.Template + " and delete the pod)"
+	}
+	return " (for that, re-create the ResourceClaim " + use.Claim + ")"
 }
 
 // wantedDevices returns the pod's unallocated requests. Of the alternatives of a request, it returns the first, and only if no
@@ -156,7 +181,12 @@ func (t troubledPod) wantedDevices() []wantedDevice {
 				return t.search.devices().survey(a, admin).free >= max(a.Count, 1)
 			}
 			if len(alternatives) > 0 && !slices.ContainsFunc(alternatives[1:], enough) {
-				all = append(all, wantedDevice{alternatives[0], admin, "request " + r.Name + " of ResourceClaim " + claim.Name})
+				all = append(all, wantedDevice{
+					DeviceSubRequest: alternatives[0],
+					admin:            admin,
+					origin:           "request " + r.Name + " of ResourceClaim " + claim.Name,
+					howToChange:      howToChangeClaim(use),
+				})
 			}
 		}
 	}

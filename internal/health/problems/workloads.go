@@ -145,12 +145,15 @@ func refusalAspect(s *search, workload api.Key) Aspect {
 func explainRefusal(s *search, f *Finding, message string) {
 	f.refusal = messages.ParseRefusal(message)
 	if f.refusal.Quota != "" {
-		f.Advice = "Adapt the workload's resources, or raise the quota"
-		quota := keyOf("resourcequotas", f.Namespace, f.refusal.Quota)
-		f.Remedy = s.changing(quota, wherry(f.Key, "edit resourcequota/%s", f.refusal.Quota))
+		f.suggest("Adapt the workload's resources, or raise the quota", editQuota(s, f.Key, f.refusal.Quota))
 		return
 	}
 	f.suggest("Create what is missing, or correct the manifest", s.changing(f.Key, wherry(f.Key, "edit %s", target(f.Key))))
+}
+
+// editQuota returns the command that edits a ResourceQuota in the namespace of an object.
+func editQuota(s *search, obj api.Key, quota string) string {
+	return s.changing(keyOf("resourcequotas", obj.Namespace, quota), wherry(obj, "edit resourcequota/%s", quota))
 }
 
 // groupByQuota makes one problem of the workloads that exceed the same quota.

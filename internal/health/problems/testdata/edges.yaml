@@ -273,6 +273,18 @@ pod whose ResourceClaim is refused:
   like: pod with a wrong nodeSelector
   pod: *wantsTemplate
   template: {kind: ResourceClaimTemplate, metadata: {name: gpu}}
+pod whose ResourceClaim exceeds a quota:
+  like: pod with a wrong nodeSelector
+  pod: *wantsTemplate
+  template: {kind: ResourceClaimTemplate, metadata: {name: gpu}}
+  event:
+    kind: Event
+    metadata: {name: e}
+    involvedObject: {uid: Pod/web-1-a}
+    type: Warning
+    reason: FailedResourceClaimCreation
+    lastTimestamp: *now
+    message: 'PodResourceClaim gpu: resourceclaims.resource.k8s.io "gpu" is forbidden: exceeded quota: gpus, requested: n=1, used: n=1, limited: n=1'
 device without its class:
   like: pod with a wrong nodeSelector
   pod: *wantsDevice
@@ -280,6 +292,12 @@ device without its class:
     kind: ResourceClaim
     metadata: {name: gpu}
     spec: {devices: {requests: [{name: r, exactly: {deviceClassName: gpu, count: 1, selectors: [{cel: {expression: "device.attributes['d'].big"}}]}}]}}
+device of a template without its class:
+  like: pod with a wrong nodeSelector
+  pod:
+    spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimTemplateName: one-gpu}]}
+    status: {resourceClaimStatuses: [{name: gpu, resourceClaimName: gpu}]}
+  device claim: *deviceClaim
 device without a driver:
   like: pod with a wrong nodeSelector
   pod: *wantsDevice
