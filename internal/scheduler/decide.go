@@ -122,7 +122,7 @@ func decide(ctx context.Context, v *View, w *podInfo) Decision {
 		}
 	}
 	if a.devices != nil && a.devices.failure != nil {
-		return Decision{Message: fmt.Sprintf("running %q filter plugin: %v", devicesPlugin, a.devices.failure), helpedBy: helpsDevices}
+		return Decision{Message: messages.DeviceError(a.devices.failure), helpedBy: helpsDevices}
 	}
 	if len(fit) > 0 {
 		return a.on(a.best(fit))

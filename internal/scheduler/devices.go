@@ -19,12 +19,6 @@ import (
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
-// The reasons why a pod's ResourceClaims exclude a node.
-const (
-	reasonClaimNode = "resourceclaim not available on the node"
-	reasonSearch    = "timed out trying to allocate devices"
-)
-
 // The search for devices can take exponential time, during which no other pod is scheduled.
 const (
 	searchPerNode = 2 * time.Second
@@ -204,7 +198,7 @@ func (n *deviceNeeds) search(on *nodeState) *devicePlan {
 	p := &devicePlan{}
 	for i, claim := range n.allocated {
 		if !n.reach[i].Allow(on.node) {
-			return &devicePlan{reason: reasonClaimNode}
+			return &devicePlan{reason: messages.ClaimElsewhere}
 		}
 		p.grants = append(p.grants, &grant{claim: claim, allocation: claim.Status.Allocation})
 	}
@@ -220,7 +214,7 @@ func (n *deviceNeeds) search(on *nodeState) *devicePlan {
 	results, err := n.allocate(on.node, pending)
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return &devicePlan{reason: reasonSearch}
+		return &devicePlan{reason: messages.DeviceSearchTimedOut}
 	case errors.Is(err, structured.ErrFailedAllocationOnNode):
 		return &devicePlan{reason: err.Error()}
 	case err != nil:

@@ -19,15 +19,12 @@ import (
 // prepareTimeout is how long a pod keeps its node while it waits for its volumes and devices.
 const prepareTimeout = 10 * time.Minute
 
-// devicesPlugin is the name by which Kubernetes' messages refer to the allocation of devices.
-const devicesPlugin = "DynamicResources"
-
 func volumesFailed(err error) error {
 	return fmt.Errorf("running PreBind plugin %q: binding volumes: %w", "VolumeBinding", err)
 }
 
 func devicesFailed(err error) error {
-	return fmt.Errorf("running PreBind plugin %q: %w", devicesPlugin, err)
+	return fmt.Errorf(`running PreBind plugin "DynamicResources": %w`, err)
 }
 
 // preparing is a pod that has a node and waits until its volumes are bound and its devices are ready.

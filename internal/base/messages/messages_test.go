@@ -38,6 +38,21 @@ func TestUnschedulableRoundTrip(t *testing.T) {
 			message: NoNodeAvailable(1, "1 "+NoDevices),
 			want:    Unschedulable{Summary: "0/1 nodes are available: 1 cannot allocate all claims", NoDevices: true},
 		},
+		{
+			name:    "the search for devices takes too long",
+			message: NoNodeAvailable(1, "1 "+DeviceSearchTimedOut),
+			want:    Unschedulable{Summary: "0/1 nodes are available: 1 timed out trying to allocate devices", NoDevices: true},
+		},
+		{
+			name:    "a device selector fails",
+			message: DeviceError(errors.New("no such key")),
+			want:    Unschedulable{Summary: `running "DynamicResources" filter plugin: no such key`, NoDevices: true},
+		},
+		{
+			name:    "a shared claim is on another node",
+			message: NoNodeAvailable(1, "1 "+ClaimElsewhere),
+			want:    Unschedulable{Summary: "0/1 nodes are available: 1 resourceclaim not available on the node", ClaimElsewhere: true},
+		},
 		{name: "another scheduler's message", message: "No.", want: Unschedulable{Summary: "No"}},
 	}
 	for _, tt := range tests {

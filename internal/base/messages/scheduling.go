@@ -8,8 +8,24 @@ import (
 
 const preemptionMark = " preemption:"
 
-// NoDevices is the reason for which a node refuses a pod whose ResourceClaims cannot all be allocated there.
-const NoDevices = "cannot allocate all claims"
+// The reasons for which a node refuses a pod because of its ResourceClaims.
+const (
+	// NoDevices means that the node has no devices that satisfy all requests.
+	NoDevices = "cannot allocate all claims"
+	// DeviceSearchTimedOut means that the scheduler has given up the search for such devices.
+	DeviceSearchTimedOut = "timed out trying to allocate devices"
+	// ClaimElsewhere means that the node cannot access the devices that a claim already has.
+	ClaimElsewhere = "resourceclaim not available on the node"
+	// invalidPools is the error by which Kubernetes' allocator reports contradictory ResourceSlices.
+	invalidPools = "invalid resource pools were encountered"
+)
+
+const deviceErrorMark = `running "DynamicResources" filter plugin: `
+
+// DeviceError is the message of the condition PodScheduled if an error in a ResourceClaim or a DeviceClass excludes all nodes.
+func DeviceError(cause error) string {
+	return deviceErrorMark + cause.Error()
+}
 
 // NoNodeAvailable begins the message of the condition PodScheduled. total is the number of nodes.
 func NoNodeAvailable(total int, reasons string) string {
@@ -32,8 +48,10 @@ type Unschedulable struct {
 	Summary string
 	// Insufficient is the first resource of which some node has too little, if any.
 	Insufficient string
-	// NoDevices means that some node has refused the pod with the reason [NoDevices].
+	// NoDevices means that the allocation of the pod's devices has failed on some node.
 	NoDevices bool
+	// ClaimElsewhere means that some node has refused the pod with the reason [ClaimElsewhere].
+	ClaimElsewhere bool
 }
 
 var insufficient = regexp.MustCompile(`Insufficient ([-\w./]*\w)`)
@@ -41,9 +59,11 @@ var insufficient = regexp.MustCompile(`Insufficient ([-\w./]*\w)`)
 // ParseUnschedulable reads the message of the condition PodScheduled.
 func ParseUnschedulable(message string) Unschedulable {
 	summary, _, _ := strings.Cut(message, preemptionMark)
+	has := func(reason string) bool { return strings.Contains(summary, reason) }
 	u := Unschedulable{
-		Summary:   strings.TrimSuffix(summary, "."),
-		NoDevices: strings.Contains(summary, NoDevices),
+		Summary:        strings.TrimSuffix(summary, "."),
+		NoDevices:      has(NoDevices) || has(DeviceSearchTimedOut) || has(invalidPools) || has(deviceErrorMark),
+		ClaimElsewhere: has(ClaimElsewhere),
 	}
 	if match := insufficient.FindStringSubmatch(summary); match != nil {
 		u.Insufficient = match[1]

@@ -1,8 +1,6 @@
 package problems
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -10,22 +8,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
-	dracel "k8s.io/dynamic-resource-allocation/cel"
 	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
-	"github.com/wherry-project/wherry/internal/api/expression"
-	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
-
-// maxSelectorCost limits the evaluation of device selectors in one search, in CEL's units of cost. It takes about a second.
-const maxSelectorCost = 10 * resourcev1.CELSelectorExpressionMaxCost
-
-// minSelectorCost stands for the preparation of a device, which CEL does not count.
-const minSelectorCost = 100
 
 // explainMissingDeviceClaim names a ResourceClaim that the pod needs and that does not exist. It reports whether there is one.
 func (t troubledPod) explainMissingDeviceClaim(f *Finding) bool {
@@ -97,9 +85,24 @@ func explainAbsentDriver(s *search, f *Finding, pod *corev1.Pod) {
 	}
 }
 
-// explainDevices names the first request for devices that no node can satisfy. It reports whether there is one.
-func (t troubledPod) explainDevices(f *Finding) bool {
-	for _, want := range t.wantedDevices() {
+// explainDevices names the devices that keep the pod off the nodes. It reports whether there are such devices.
+func (t troubledPod) explainDevices(f *Finding, verdict messages.Unschedulable) bool {
+	wanted := t.wantedDevices()
+	switch {
+	case t.explainShortage(f, wanted):
+	case verdict.NoDevices && len(wanted) > 0:
+		explainAllocation(f, wanted, verdict.Summary)
+	case verdict.ClaimElsewhere:
+		return t.explainHeldDevices(f, verdict.Summary)
+	default:
+		return false
+	}
+	return true
+}
+
+// explainShortage names the first request for which the whole cluster has too few devices. It reports whether there is one.
+func (t troubledPod) explainShortage(f *Finding, wanted []wantedDevice) bool {
+	for _, want := range wanted {
 		stock := t.search.devices().survey(want.DeviceSubRequest, want.admin)
 		if stock.free >= max(want.Count, 1) || stock.unknown {
 			continue
@@ -125,24 +128,38 @@ func (t troubledPod) explainDevices(f *Finding) bool {
 	return false
 }
 
-// explainScatteredDevices names the pod's requests if enough devices are free, but the scheduler's summary says that a node cannot
-// allocate them together. It reports whether that is so.
-func (t troubledPod) explainScatteredDevices(f *Finding, verdict messages.Unschedulable) bool {
-	if !verdict.NoDevices {
-		return false
-	}
-	wanted := t.wantedDevices()
-	if len(wanted) == 0 {
-		return false
-	}
+// explainAllocation names the requests for which enough devices are free, but which the scheduler cannot satisfy on one node.
+func explainAllocation(f *Finding, wanted []wantedDevice, summary string) {
 	var requests []string
 	for _, want := range wanted {
-		requests = append(requests, fmt.Sprintf("%d of class %s (%s)", max(want.Count, 1), want.DeviceClassName, want.origin))
+		amount := fmt.Sprint(max(want.Count, 1))
+		if want.AllocationMode == resourcev1.DeviceAllocationModeAll {
+			amount = "all"
+		}
+		requests = append(requests, fmt.Sprintf("%s of class %s (%s)", amount, want.DeviceClassName, want.origin))
 	}
-	f.Cause = "it waits for devices that no suitable node can provide: " + strings.Join(requests, ", ") + "; " + verdict.Summary
+	f.Cause = "it waits for devices that no suitable node can provide: " + strings.Join(requests, ", ") + "; " + summary
 	f.brief = clip(f.Cause)
-	f.suggest("Request no more than one node has, or relax the claim's constraints"+wanted[0].howToChange,
+	f.suggest("Free devices, or adapt the counts, selectors and constraints to the devices of one node"+wanted[0].howToChange,
 		"wherry get resourceslices -o yaml")
+}
+
+// explainHeldDevices names the pod's allocated claims, which tie the pod to the nodes of their devices. It reports whether there is one.
+func (t troubledPod) explainHeldDevices(f *Finding, summary string) bool {
+	var names []string
+	for _, use := range deviceclaims.OfPod(t.pod) {
+		claim := get[*resourcev1.ResourceClaim](t.search, deviceclaims.Key(t.pod.Namespace, use.Claim))
+		if claim != nil && claim.Status.Allocation != nil && claim.Status.Allocation.NodeSelector != nil {
+			names = append(names, claim.Name)
+		}
+	}
+	if len(names) == 0 {
+		return false
+	}
+	f.Cause = "it waits for the devices of ResourceClaim " + strings.Join(names, " and ") + ", which no suitable node can access; " + summary
+	f.brief = clip(f.Cause)
+	f.suggest("Let the pod run where the devices are, or end the pods in the claim's reservedFor",
+		wherry(t.key, "get resourceclaim/%s -o yaml", names[0]))
 	return true
 }
 
@@ -164,8 +181,7 @@ func howToChangeClaim(use deviceclaims.Use) string {
 	return " (for that, re-create the ResourceClaim " + use.Claim + ")"
 }
 
-// wantedDevices returns the pod's unallocated requests. Of the alternatives of a request, it returns the first, and only if no
-// alternative has enough devices.
+// wantedDevices returns the pod's unallocated requests.
 func (t troubledPod) wantedDevices() []wantedDevice {
 	var all []wantedDevice
 	for _, use := range deviceclaims.OfPod(t.pod) {
@@ -176,13 +192,9 @@ func (t troubledPod) wantedDevices() []wantedDevice {
 		for i := range claim.Spec.Devices.Requests {
 			r := &claim.Spec.Devices.Requests[i]
 			admin := r.Exactly != nil && ptr.Deref(r.Exactly.AdminAccess, false)
-			alternatives := deviceclaims.Alternatives(r)
-			enough := func(a resourcev1.DeviceSubRequest) bool {
-				return t.search.devices().survey(a, admin).free >= max(a.Count, 1)
-			}
-			if len(alternatives) > 0 && !slices.ContainsFunc(alternatives[1:], enough) {
+			if alternatives := deviceclaims.Alternatives(r); len(alternatives) > 0 {
 				all = append(all, wantedDevice{
-					DeviceSubRequest: alternatives[0],
+					DeviceSubRequest: t.search.devices().decisive(alternatives, admin),
 					admin:            admin,
 					origin:           "request " + r.Name + " of ResourceClaim " + claim.Name,
 					howToChange:      howToChangeClaim(use),
@@ -209,141 +221,4 @@ func (t troubledPod) wantedExtended() []wantedDevice {
 		}
 	}
 	return all
-}
-
-// deviceIndex has the cluster's devices.
-type deviceIndex struct {
-	classes map[string]*resourcev1.DeviceClass
-	slices  []*resourcev1.ResourceSlice
-	taken   map[deviceclaims.Device]bool
-	// surveys has the results by request, because the pods of a workload make the same request.
-	surveys answers[string, deviceStock]
-	cost    uint64
-}
-
-func indexDevices(s *search) *deviceIndex {
-	x := &deviceIndex{classes: map[string]*resourcev1.DeviceClass{}, taken: map[deviceclaims.Device]bool{}}
-	for key, class := range each[*resourcev1.DeviceClass](s, deviceclaims.Classes, "") {
-		x.classes[key.Name] = class
-	}
-	var rules []*resourcev1.DeviceTaintRule
-	for _, rule := range each[*resourcev1.DeviceTaintRule](s, deviceclaims.TaintRules, "") {
-		rules = append(rules, rule)
-	}
-	for _, slice := range each[*resourcev1.ResourceSlice](s, deviceclaims.Slices, "") {
-		x.slices = append(x.slices, deviceclaims.WithRules(slice, rules))
-	}
-	x.slices = deviceclaims.Current(x.slices)
-	for r := range s.snap.Scan(deviceclaims.Claims, "", api.Key{}) { // a deleted claim keeps its devices until its pods have ended
-		claim := get[*resourcev1.ResourceClaim](s, r.Key)
-		if claim == nil || claim.Status.Allocation == nil {
-			continue
-		}
-		for _, result := range claim.Status.Allocation.Devices.Results {
-			if deviceclaims.Exclusive(&result) {
-				x.taken[deviceclaims.DeviceOf(&result)] = true
-			}
-		}
-	}
-	return x
-}
-
-// deviceStock counts the devices of the whole cluster for one request. Each device counts in the first group to which it belongs.
-type deviceStock struct {
-	otherClass, unselected, tainted, inUse, free int64
-	noClass                                      bool
-	// unknown means that a selector has failed or is too costly. The scheduler's message then says more.
-	unknown bool
-}
-
-func (x *deviceIndex) survey(request resourcev1.DeviceSubRequest, admin bool) deviceStock {
-	return x.surveys.get(fmt.Sprint(request.String(), admin), func() deviceStock {
-		class := x.classes[request.DeviceClassName]
-		if class == nil {
-			return deviceStock{noClass: true}
-		}
-		var stock deviceStock
-		for _, slice := range x.slices {
-			for i := range slice.Spec.Devices {
-				d := &slice.Spec.Devices[i]
-				ofClass, classErr := x.evaluate(class.Spec.Selectors, slice, d)
-				selected, err := x.evaluate(request.Selectors, slice, d)
-				switch {
-				case classErr != nil, ofClass && err != nil:
-					return deviceStock{unknown: true}
-				case !ofClass:
-					stock.otherClass++
-				case !selected:
-					stock.unselected++
-				case untolerated(d, request.Tolerations):
-					stock.tainted++
-				case !admin && x.taken[deviceclaims.Device{Driver: slice.Spec.Driver, Pool: slice.Spec.Pool.Name, Name: d.Name}]:
-					stock.inUse++
-				default:
-					stock.free++
-				}
-			}
-		}
-		return stock
-	})
-}
-
-var errNotEvaluated = errors.New("the selector is invalid, or the search has used up its cost")
-
-// evaluate runs selectors for a device, and adds their cost to the index.
-func (x *deviceIndex) evaluate(all []resourcev1.DeviceSelector, slice *resourcev1.ResourceSlice, d *resourcev1.Device) (bool, error) {
-	input := dracel.Device{
-		Driver:                   slice.Spec.Driver,
-		AllowMultipleAllocations: d.AllowMultipleAllocations,
-		Attributes:               d.Attributes,
-		Capacity:                 d.Capacity,
-	}
-	for _, selector := range all {
-		if x.cost > maxSelectorCost || selector.CEL == nil {
-			return false, errNotEvaluated
-		}
-		compiled := expression.DeviceSelectors().GetOrCompile(selector.CEL.Expression)
-		if compiled.Error != nil {
-			return false, errNotEvaluated
-		}
-		matches, details, err := compiled.DeviceMatches(context.TODO(), input) // Find has no context; the cost limits the time
-		x.cost += minSelectorCost
-		if details != nil {
-			x.cost += ptr.Deref(details.ActualCost(), 0)
-		}
-		if !matches {
-			return false, err
-		}
-	}
-	return true, nil
-}
-
-func untolerated(d *resourcev1.Device, tolerations []resourcev1.DeviceToleration) bool {
-	return slices.ContainsFunc(d.Taints, func(t resourcev1.DeviceTaint) bool {
-		taint := deviceclaims.NodeTaint(t)
-		return t.Effect != resourcev1.DeviceTaintEffectNone && !placement.Tolerated(deviceclaims.NodeTolerations(tolerations), &taint)
-	})
-}
-
-// shortage says why there are not enough devices.
-func (s deviceStock) shortage() string {
-	ofClass := s.unselected + s.tainted + s.inUse + s.free
-	switch {
-	case s.noClass:
-		return "the DeviceClass does not exist"
-	case ofClass+s.otherClass == 0:
-		return "no driver has published any device"
-	case ofClass == 0:
-		return "no published device belongs to the class"
-	}
-	var parts []string
-	for _, group := range []struct {
-		count int64
-		what  string
-	}{{s.unselected, "not selected by the request"}, {s.tainted, "tainted"}, {s.inUse, "in use"}, {s.free, "free"}} {
-		if group.count > 0 {
-			parts = append(parts, fmt.Sprint(group.count, " ", group.what))
-		}
-	}
-	return "the class has " + strings.Join(parts, ", ")
 }

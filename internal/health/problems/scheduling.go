@@ -51,7 +51,7 @@ func (t troubledPod) unscheduled() *Finding {
 		f.Remedy = wherry(t.key, "volume undelete %s", claim)
 	case len(s.allNodes) == 0:
 		f.blame(reportNoNodes(s, f.Since))
-	case !t.explainDevices(f) && !t.explainScatteredDevices(f, verdict):
+	case !t.explainDevices(f, verdict):
 		t.explainObstacle(f, verdict)
 	}
 	return f

@@ -332,9 +332,47 @@ device is free but not on a suitable node:
   device claim: *deviceClaim
   device class: *deviceClass
   devices: *devices
-  pod:
+  pod: &noDevices
     spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}]}
     status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 2 cannot allocate all claims."}]}
+device request for all devices of a node:
+  like: pod with a wrong nodeSelector
+  pod: *noDevices
+  device claim: {kind: ResourceClaim, metadata: {name: gpu}, spec: {devices: {requests: [{name: r, exactly: {deviceClassName: gpu, allocationMode: All}}]}}}
+  device class: *deviceClass
+  devices: *devices
+device request whose second alternative has enough devices:
+  like: pod with a wrong nodeSelector
+  pod: *noDevices
+  device claim:
+    kind: ResourceClaim
+    metadata: {name: gpu}
+    spec: {devices: {requests: [{name: r, firstAvailable: [{deviceClassName: gpu, count: 4}, {deviceClassName: gpu, count: 2}]}]}}
+  device class: *deviceClass
+  devices: *devices
+device request whose second alternative has no class:
+  like: pod with a wrong nodeSelector
+  pod: *wantsDevice
+  device claim:
+    kind: ResourceClaim
+    metadata: {name: gpu}
+    spec: {devices: {requests: [{name: r, firstAvailable: [{deviceClassName: gpu, count: 1}, {deviceClassName: gpus, count: 1}]}]}}
+  device class: *deviceClass
+  devices: *devices
+device selector that fails:
+  like: pod with a wrong nodeSelector
+  device claim: *deviceClaim
+  device class: *deviceClass
+  devices: {kind: ResourceSlice, metadata: {name: s}, spec: {driver: d, devices: [{name: a}]}}
+  pod:
+    spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}]}
+    status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: 'running "DynamicResources" filter plugin: no such key: big'}]}
+device of a shared claim on another node:
+  like: pod with a wrong nodeSelector
+  device claim: {kind: ResourceClaim, metadata: {name: gpu}, status: {allocation: {nodeSelector: {}}}}
+  pod:
+    spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}]}
+    status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 1 Insufficient cpu, 1 resourceclaim not available on the node."}]}
 too few devices for an extended resource:
   like: pod with a wrong nodeSelector
   pod: {spec: {nodeSelector: null, containers: [{name: main, resources: {requests: {example.com/gpu: 4}}}]}}
