@@ -7,6 +7,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 const (
@@ -70,7 +72,7 @@ func (w *Worker) act(ctx context.Context, s step) error {
 	case teardown:
 		return w.tearDown(ctx)
 	case sweep:
-		return p.setUp(killFailed, w.sweep())
+		return p.setUp(messages.FailedKillPod, w.sweep())
 	default:
 		return fmt.Errorf("unknown step %q", s.kind)
 	}
@@ -87,7 +89,7 @@ func (w *Worker) tearDown(ctx context.Context) error {
 	}
 	if !p.state.orphan {
 		if err := w.reporter.saveDurably(p); err != nil {
-			return p.setUp(killFailed, err)
+			return p.setUp(messages.FailedKillPod, err)
 		}
 		if p.pod.DeletionTimestamp == nil {
 			w.reporter.report(p) // report how it ended before that state is removed
@@ -123,7 +125,7 @@ func (w *Worker) afterTearDown(err error) {
 	s := &w.record.state
 	s.tearing = false
 	if err != nil {
-		err = w.record.setUp(killFailed, fmt.Errorf("tear down the pod: %w", err))
+		err = w.record.setUp(messages.FailedKillPod, fmt.Errorf("tear down the pod: %w", err))
 		w.log.Warn("pod step failed", "step", teardown, "err", err)
 		return
 	}

@@ -56,8 +56,6 @@ const (
 	// pullErrorShown is how long the status shows the error of a pull before it shows the
 	// back-off.
 	pullErrorShown = time.Second
-	// killFailed is the reason of a failed stop or teardown, which is retried.
-	killFailed = messages.FailedKillPod
 	// shortGrace is the minimum grace period of a container, and the grace period of a pod that was
 	// deleted from the API.
 	shortGrace = 2 * time.Second
@@ -362,7 +360,7 @@ func initFailed(pod *corev1.Pod, s *state) bool {
 // end stops the running containers, the sidecars last and in reverse order, and then tears the
 // pod down.
 func end(pod *corev1.Pod, s *state, now time.Time) step {
-	if p := s.problem; p != nil && p.reason == killFailed && now.Before(p.retryAt) {
+	if p := s.problem; p != nil && p.reason == messages.FailedKillPod && now.Before(p.retryAt) {
 		return step{kind: waitFor, delay: p.retryAt.Sub(now)}
 	}
 	hurry := grace(pod, s)

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
@@ -242,7 +243,7 @@ func TestPlan(t *testing.T) {
 		{"end: a kill that failed", func(p *corev1.Pod, s *state) {
 			allUp(s)
 			remove(p, 30)
-			s.problem = &problem{reason: killFailed, retryAt: later(1)}
+			s.problem = &problem{reason: messages.FailedKillPod, retryAt: later(1)}
 		}, "wait 1s"},
 		{"end: another problem does not count", func(p *corev1.Pod, s *state) {
 			allUp(s)

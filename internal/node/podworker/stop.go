@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
@@ -132,8 +133,8 @@ func recordStop(p *podRecord, c *container, id string, rc runtime.Container, err
 			err = errors.New("the container is still running")
 		}
 		// The next plan stops it again; the back-off prevents a busy loop.
-		p.state.problem = worse(p.state.problem, killFailed, err.Error(), time.Second, 30*time.Second)
-		p.event(corev1.EventTypeWarning, killFailed,
+		p.state.problem = worse(p.state.problem, messages.FailedKillPod, err.Error(), time.Second, 30*time.Second)
+		p.event(corev1.EventTypeWarning, messages.FailedKillPod,
 			fmt.Sprintf("error killing pod: stop container %q: %v", c.name, err))
 	}
 }

@@ -48,8 +48,7 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 	if err != nil {
 		w.log.Warn("read last pod status failed", "err", err)
 	}
-	// The disk did not take the end.
-	if known == nil || podstate.Done(pod) && !showsEnd(known) {
+	if known == nil || podstate.Done(pod) && missesEnd(known, &pod.Status) { // the disk did not take the last status
 		known = &pod.Status
 	}
 	granted := allocated(pod, known)
@@ -65,11 +64,19 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 	return w
 }
 
-// showsEnd reports whether a saved status is that of an ended pod. A failure is saved before the containers have stopped.
-func showsEnd(st *corev1.PodStatus) bool {
-	runs := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
-	all := slices.Concat(st.InitContainerStatuses, st.ContainerStatuses, st.EphemeralContainerStatuses)
-	return podstate.TerminalPhase(st.Phase) && !slices.ContainsFunc(all, runs)
+// missesEnd reports whether a saved status is older than the API's status of an ended pod. The phase alone does not tell, because a
+// failure is saved before the containers have stopped.
+func missesEnd(saved, inAPI *corev1.PodStatus) bool {
+	return !podstate.TerminalPhase(saved.Phase) || countTerminated(saved) < countTerminated(inAPI)
+}
+
+func countTerminated(st *corev1.PodStatus) (n int) {
+	for _, c := range slices.Concat(st.InitContainerStatuses, st.ContainerStatuses, st.EphemeralContainerStatuses) {
+		if c.State.Terminated != nil {
+			n++
+		}
+	}
+	return n
 }
 
 // logName returns a pod's namespace and name. Of the remains of a deleted pod, only the UID is known.

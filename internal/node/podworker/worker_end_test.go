@@ -167,33 +167,36 @@ func TestDeletionWhileStarting(t *testing.T) {
 // noded is killed, or the power fails, while the container of an evicted pod stops.
 func TestEvictionOutlastsNoded(t *testing.T) {
 	for _, tt := range []struct {
+		name      string
 		policy    corev1.RestartPolicy
 		program   string
 		interrupt func(*bed, ...*corev1.Pod)
 		want      string
 	}{
-		{corev1.RestartPolicyAlways, "linger", (*bed).restart, "Failed(Evicted) | a Completed/0"},
-		{corev1.RestartPolicyNever, "linger", (*bed).restart, "Failed(Evicted) | a Completed/0"},
-		{corev1.RestartPolicyAlways, "slow", (*bed).restart, "Failed(Evicted) | a Error/137"}, // the grace period stays short
-		{corev1.RestartPolicyAlways, "slow", (*bed).reboot, "Failed(Evicted) | a ContainerStatusUnknown/137"},
+		{"no restart", corev1.RestartPolicyAlways, "linger", (*bed).restart, "Failed(Evicted) | a Completed/0"},
+		{"no success", corev1.RestartPolicyNever, "linger", (*bed).restart, "Failed(Evicted) | a Completed/0"},
+		{"short grace period", corev1.RestartPolicyAlways, "slow", (*bed).restart, "Failed(Evicted) | a Error/137"},
+		{"power failure", corev1.RestartPolicyAlways, "slow", (*bed).reboot, "Failed(Evicted) | a ContainerStatusUnknown/137"},
 	} {
-		inBubble(t, func(b *bed) {
-			p := podOf(tt.policy, con("a", tt.program))
-			w := b.run(p)
-			b.is(p, "Running Ready | a Running ready")
-			w.Evict("The node was low. ", true)
-			time.Sleep(time.Second)
-			if st := b.status(p); st.Phase != corev1.PodRunning || st.Reason != "" {
-				t.Errorf("%s: while the container runs, the API has the phase %s and the reason %q", tt.policy, st.Phase, st.Reason)
-			}
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				p := podOf(tt.policy, con("a", tt.program))
+				w := b.run(p)
+				b.is(p, "Running Ready | a Running ready")
+				w.Evict("The node was low. ", true)
+				time.Sleep(time.Second)
+				if st := b.status(p); st.Phase != corev1.PodRunning || st.Reason != "" {
+					t.Errorf("while the container runs, the API has the phase %s and the reason %q", st.Phase, st.Reason)
+				}
 
-			tt.interrupt(b, b.stored(p))
-			time.Sleep(time.Hour)
+				tt.interrupt(b, b.stored(p))
+				time.Sleep(time.Hour)
 
-			b.is(p, tt.want)
-			if c := podstate.Condition(b.stored(p), corev1.DisruptionTarget); c == nil || c.LastTransitionTime.IsZero() {
-				t.Errorf("%s: the condition DisruptionTarget is %v", tt.policy, c)
-			}
+				b.is(p, tt.want)
+				if c := podstate.Condition(b.stored(p), corev1.DisruptionTarget); c == nil || c.LastTransitionTime.IsZero() {
+					t.Errorf("the condition DisruptionTarget is %v", c)
+				}
+			})
 		})
 	}
 }

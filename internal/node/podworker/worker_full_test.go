@@ -103,22 +103,35 @@ func TestTerminationFileDoesNotBlockAStartOnFullDisk(t *testing.T) {
 
 // The disk takes the status with the eviction, but not the status with the container's end. The API has that end.
 func TestEvictionOnFullDisk(t *testing.T) {
-	inBubble(t, func(b *bed) {
-		const evicted = "Failed(Evicted) | a Error/137"
-		p := podOf(corev1.RestartPolicyNever, con("a", "deaf"))
-		b.node.RunDir = filepath.Join(filepath.Dir(b.node.Dir), "run")
-		w := b.run(p)
-		b.is(p, "Running Ready | a Running ready")
-		w.Evict("The node was low. ", true)
-		synctest.Wait()
-		b.failSaves(p)
-		time.Sleep(time.Minute)
-		b.is(p, evicted)
+	const evicted = "Failed(Evicted) | a Error/137"
+	longHook := &corev1.Lifecycle{PostStart: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: 20}}}
+	for _, tt := range []struct {
+		name      string
+		lifecycle *corev1.Lifecycle
+		before    string
+	}{
+		{"running container", nil, "Running Ready | a Running ready"},
+		{"container in its postStart hook", longHook, "Pending | a ContainerCreating"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			inBubble(t, func(b *bed) {
+				p := podOf(corev1.RestartPolicyNever, con("a", "deaf"))
+				p.Spec.Containers[0].Lifecycle = tt.lifecycle
+				b.node.RunDir = filepath.Join(filepath.Dir(b.node.Dir), "run")
+				w := b.run(p)
+				b.is(p, tt.before)
+				w.Evict("The node was low. ", true)
+				synctest.Wait()
+				b.failSaves(p)
+				time.Sleep(time.Minute)
+				b.is(p, evicted)
 
-		if err := os.RemoveAll(b.node.RunDir); err != nil {
-			b.t.Fatal(err)
-		}
-		b.reboot(b.stored(p))
-		b.is(p, evicted)
-	})
+				if err := os.RemoveAll(b.node.RunDir); err != nil {
+					b.t.Fatal(err)
+				}
+				b.reboot(b.stored(p))
+				b.is(p, evicted)
+			})
+		})
+	}
 }
