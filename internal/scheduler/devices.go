@@ -215,8 +215,8 @@ func (n *deviceNeeds) search(on *nodeState) *devicePlan {
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
 		return &devicePlan{reason: messages.DeviceSearchTimedOut}
-	case errors.Is(err, structured.ErrFailedAllocationOnNode):
-		return &devicePlan{reason: err.Error()}
+	case errors.Is(err, structured.ErrFailedAllocationOnNode): // the allocator has no other cause for this error
+		return &devicePlan{reason: messages.InvalidPools}
 	case err != nil:
 		n.failure = err
 		return &devicePlan{reason: messages.NoDevices}

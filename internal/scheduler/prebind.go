@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // prepareTimeout is how long a pod keeps its node while it waits for its volumes and devices.
@@ -24,7 +25,7 @@ func volumesFailed(err error) error {
 }
 
 func devicesFailed(err error) error {
-	return fmt.Errorf(`running PreBind plugin "DynamicResources": %w`, err)
+	return fmt.Errorf("running PreBind plugin %q: %w", messages.DevicesPlugin, err)
 }
 
 // preparing is a pod that has a node and waits until its volumes are bound and its devices are ready.

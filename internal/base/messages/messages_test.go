@@ -41,12 +41,17 @@ func TestUnschedulableRoundTrip(t *testing.T) {
 		{
 			name:    "the search for devices takes too long",
 			message: NoNodeAvailable(1, "1 "+DeviceSearchTimedOut),
-			want:    Unschedulable{Summary: "0/1 nodes are available: 1 timed out trying to allocate devices", NoDevices: true},
+			want:    Unschedulable{Summary: "0/1 nodes are available: 1 timed out trying to allocate devices", DeviceFault: true},
+		},
+		{
+			name:    "a driver has published an invalid pool",
+			message: NoNodeAvailable(1, "1 "+InvalidPools),
+			want:    Unschedulable{Summary: "0/1 nodes are available: 1 invalid resource pools were encountered", DeviceFault: true},
 		},
 		{
 			name:    "a device selector fails",
 			message: DeviceError(errors.New("no such key")),
-			want:    Unschedulable{Summary: `running "DynamicResources" filter plugin: no such key`, NoDevices: true},
+			want:    Unschedulable{Summary: `running "DynamicResources" filter plugin: no such key`, DeviceFault: true},
 		},
 		{
 			name:    "a shared claim is on another node",

@@ -16,11 +16,14 @@ const (
 	DeviceSearchTimedOut = "timed out trying to allocate devices"
 	// ClaimElsewhere means that the node cannot access the devices that a claim already has.
 	ClaimElsewhere = "resourceclaim not available on the node"
-	// invalidPools is the error by which Kubernetes' allocator reports contradictory ResourceSlices.
-	invalidPools = "invalid resource pools were encountered"
+	// InvalidPools means that the node's ResourceSlices contradict each other.
+	InvalidPools = "invalid resource pools were encountered"
 )
 
-const deviceErrorMark = `running "DynamicResources" filter plugin: `
+// DevicesPlugin is the name by which Kubernetes' messages refer to the allocation of devices.
+const DevicesPlugin = "DynamicResources"
+
+const deviceErrorMark = `running "` + DevicesPlugin + `" filter plugin: `
 
 // DeviceError is the message of the condition PodScheduled if an error in a ResourceClaim or a DeviceClass excludes all nodes.
 func DeviceError(cause error) string {
@@ -48,8 +51,10 @@ type Unschedulable struct {
 	Summary string
 	// Insufficient is the first resource of which some node has too little, if any.
 	Insufficient string
-	// NoDevices means that the allocation of the pod's devices has failed on some node.
+	// NoDevices means that some node has refused the pod with the reason [NoDevices].
 	NoDevices bool
+	// DeviceFault means that the search for devices has ended with an error or a timeout.
+	DeviceFault bool
 	// ClaimElsewhere means that some node has refused the pod with the reason [ClaimElsewhere].
 	ClaimElsewhere bool
 }
@@ -62,7 +67,8 @@ func ParseUnschedulable(message string) Unschedulable {
 	has := func(reason string) bool { return strings.Contains(summary, reason) }
 	u := Unschedulable{
 		Summary:        strings.TrimSuffix(summary, "."),
-		NoDevices:      has(NoDevices) || has(DeviceSearchTimedOut) || has(invalidPools) || has(deviceErrorMark),
+		NoDevices:      has(NoDevices),
+		DeviceFault:    has(DeviceSearchTimedOut) || has(InvalidPools) || has(deviceErrorMark),
 		ClaimElsewhere: has(ClaimElsewhere),
 	}
 	if match := insufficient.FindStringSubmatch(summary); match != nil {

@@ -152,7 +152,8 @@ func (p provider) create(
 }
 
 func (p provider) refused(pod *corev1.Pod, use deviceclaims.Use, err error) {
-	p.events.Event(pod, corev1.EventTypeWarning, messages.FailedResourceClaimCreation, fmt.Sprintf("PodResourceClaim %s: %v", use.Name, err))
+	message := fmt.Sprintf("PodResourceClaim %s: %v", use.Name, err)
+	p.events.Event(pod, corev1.EventTypeWarning, messages.FailedResourceClaimCreation, message)
 }
 
 // reserve reserves an allocated claim for a pod that was created with spec.nodeName. The devices must be accessible from that

@@ -1,12 +1,14 @@
 package problems
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 	dracel "k8s.io/dynamic-resource-allocation/cel"
 	"k8s.io/utils/ptr"
@@ -29,7 +31,7 @@ type deviceIndex struct {
 	slices  []*resourcev1.ResourceSlice
 	taken   map[deviceclaims.Device]bool
 	// surveys has the results by request, because the pods of a workload make the same request.
-	surveys answers[string, deviceStock]
+	surveys answers[string, wantedDevices]
 	cost    uint64
 }
 
@@ -60,58 +62,106 @@ func indexDevices(s *search) *deviceIndex {
 	return x
 }
 
-// deviceStock counts the devices of the whole cluster for one request. Each device counts in the first group to which it belongs.
-type deviceStock struct {
-	otherClass, unselected, tainted, inUse, free int64
-	noClass                                      bool
+// wantedDevices is a request for devices of one class, and what the cluster has for that request.
+type wantedDevices struct {
+	resourcev1.DeviceSubRequest
+	// byNode counts the published devices. The key "" stands for slices that name no node, whose devices count for every node.
+	byNode  map[string]*deviceCount
+	noClass bool
 	// unknown means that a selector has failed or is too costly. The scheduler's message then says more.
 	unknown bool
 }
 
-func (x *deviceIndex) survey(request resourcev1.DeviceSubRequest, admin bool) deviceStock {
-	return x.surveys.get(fmt.Sprint(request.String(), admin), func() deviceStock {
+// on counts the devices that a node can access.
+func (w wantedDevices) on(n *corev1.Node) deviceCount { return w.total([]*corev1.Node{n}) }
+
+// total counts the devices that any of the nodes can access.
+func (w wantedDevices) total(nodes []*corev1.Node) deviceCount {
+	var sum deviceCount
+	sum.add(w.byNode[""])
+	for _, n := range nodes {
+		sum.add(w.byNode[n.Name])
+	}
+	return sum
+}
+
+func (w wantedDevices) satisfiedOn(n *corev1.Node) bool { return w.satisfiedBy(w.on(n)) }
+
+func (w wantedDevices) satisfiedBy(c deviceCount) bool {
+	if w.AllocationMode == resourcev1.DeviceAllocationModeAll {
+		return c.free > 0 && c.free == c.selected()
+	}
+	return c.free >= max(w.Count, 1)
+}
+
+// deviceCount counts devices for one request. Each device counts in the first group to which it belongs.
+type deviceCount struct{ otherClass, unselected, tainted, inUse, free int64 }
+
+// selected returns the number of devices that match the selectors of the class and the request.
+func (c deviceCount) selected() int64 { return c.tainted + c.inUse + c.free }
+
+// add adds other, which may be nil.
+func (c *deviceCount) add(other *deviceCount) {
+	if other != nil {
+		c.otherClass += other.otherClass
+		c.unselected += other.unselected
+		c.tainted += other.tainted
+		c.inUse += other.inUse
+		c.free += other.free
+	}
+}
+
+// describe returns a text such as " (1 tainted, 2 in use)", or "" if the class has no device.
+func (c deviceCount) describe() string {
+	var parts []string
+	for _, group := range []struct {
+		count int64
+		what  string
+	}{{c.unselected, "not selected"}, {c.tainted, "tainted"}, {c.inUse, "in use"}, {c.free, "free"}} {
+		if group.count > 0 {
+			parts = append(parts, fmt.Sprint(group.count, " ", group.what))
+		}
+	}
+	if len(parts) == 0 {
+		return ""
+	}
+	return " (" + strings.Join(parts, ", ") + ")"
+}
+
+// survey counts the cluster's devices for a request. With admin access, devices that are in use count as free.
+func (x *deviceIndex) survey(request resourcev1.DeviceSubRequest, admin bool) wantedDevices {
+	return x.surveys.get(fmt.Sprint(request.String(), admin), func() wantedDevices {
 		class := x.classes[request.DeviceClassName]
 		if class == nil {
-			return deviceStock{noClass: true}
+			return wantedDevices{DeviceSubRequest: request, noClass: true}
 		}
-		var stock deviceStock
+		byNode := map[string]*deviceCount{}
 		for _, slice := range x.slices {
+			node := ptr.Deref(slice.Spec.NodeName, "")
+			count := cmp.Or(byNode[node], &deviceCount{})
+			byNode[node] = count
 			for i := range slice.Spec.Devices {
 				d := &slice.Spec.Devices[i]
 				ofClass, classErr := x.evaluate(class.Spec.Selectors, slice, d)
 				selected, err := x.evaluate(request.Selectors, slice, d)
 				switch {
 				case classErr != nil, ofClass && err != nil:
-					return deviceStock{unknown: true}
+					return wantedDevices{DeviceSubRequest: request, unknown: true}
 				case !ofClass:
-					stock.otherClass++
+					count.otherClass++
 				case !selected:
-					stock.unselected++
+					count.unselected++
 				case untolerated(d, request.Tolerations):
-					stock.tainted++
+					count.tainted++
 				case !admin && x.taken[deviceclaims.Device{Driver: slice.Spec.Driver, Pool: slice.Spec.Pool.Name, Name: d.Name}]:
-					stock.inUse++
+					count.inUse++
 				default:
-					stock.free++
+					count.free++
 				}
 			}
 		}
-		return stock
+		return wantedDevices{DeviceSubRequest: request, byNode: byNode}
 	})
-}
-
-// decisive returns the alternative of a request that best explains a wait: an alternative without its DeviceClass, for which the
-// scheduler refuses the whole claim; else the first alternative with enough free devices; else the first alternative.
-func (x *deviceIndex) decisive(alternatives []resourcev1.DeviceSubRequest, admin bool) resourcev1.DeviceSubRequest {
-	noClass := func(a resourcev1.DeviceSubRequest) bool { return x.survey(a, admin).noClass }
-	if i := slices.IndexFunc(alternatives, noClass); i >= 0 {
-		return alternatives[i]
-	}
-	enough := func(a resourcev1.DeviceSubRequest) bool { return x.survey(a, admin).free >= max(a.Count, 1) }
-	if i := slices.IndexFunc(alternatives, enough); i >= 0 {
-		return alternatives[i]
-	}
-	return alternatives[0]
 }
 
 var errNotEvaluated = errors.New("the selector is invalid, or the search has used up its cost")
@@ -149,27 +199,4 @@ func untolerated(d *resourcev1.Device, tolerations []resourcev1.DeviceToleration
 		taint := deviceclaims.NodeTaint(t)
 		return t.Effect != resourcev1.DeviceTaintEffectNone && !placement.Tolerated(deviceclaims.NodeTolerations(tolerations), &taint)
 	})
-}
-
-// shortage says why there are not enough devices.
-func (s deviceStock) shortage() string {
-	ofClass := s.unselected + s.tainted + s.inUse + s.free
-	switch {
-	case s.noClass:
-		return "the DeviceClass does not exist"
-	case ofClass+s.otherClass == 0:
-		return "no driver has published any device"
-	case ofClass == 0:
-		return "no published device belongs to the class"
-	}
-	var parts []string
-	for _, group := range []struct {
-		count int64
-		what  string
-	}{{s.unselected, "not selected by the request"}, {s.tainted, "tainted"}, {s.inUse, "in use"}, {s.free, "free"}} {
-		if group.count > 0 {
-			parts = append(parts, fmt.Sprint(group.count, " ", group.what))
-		}
-	}
-	return "the class has " + strings.Join(parts, ", ")
 }

@@ -59,16 +59,33 @@ func TestEdges(t *testing.T) {
 	want := openGolden(t, "edges.txt")
 	for name, fault := range readYAML[map[string]patch]("edges.yaml") {
 		t.Run(name, func(t *testing.T) {
-			var base patch
-			if like, ok := fault["like"].(string); ok {
-				base = cases()[like]
-				if base == nil {
-					t.Fatalf("cases.yaml has no case %q", like)
-				}
-				delete(fault, "like")
-			}
-			want.compare(t, name, formatFindings(broken(t, base, fault)))
+			want.compare(t, name, formatFindings(brokenLike(t, fault)))
 		})
+	}
+}
+
+// brokenLike returns the report for a case of testdata/edges.yaml.
+func brokenLike(t *testing.T, fault patch) *Report {
+	t.Helper()
+	var base patch
+	if like, ok := fault["like"].(string); ok {
+		base = cases()[like]
+		if base == nil {
+			t.Fatalf("cases.yaml has no case %q", like)
+		}
+		delete(fault, "like")
+	}
+	return broken(t, base, fault)
+}
+
+func TestTenantLearnsWhyButNotHowManyDevices(t *testing.T) {
+	r := brokenLike(t, readYAML[map[string]patch]("edges.yaml")["devices small, tainted or in use"])
+
+	got := r.Problems(inShop, "shop")[0].GetCause()
+
+	const want = "pod web-1-a: it waits for a device of class gpu (request r of ResourceClaim gpu): the suitable devices are in use"
+	if got != want {
+		t.Errorf("the tenant gets the cause %q, want %q", got, want)
 	}
 }
 

@@ -1,7 +1,6 @@
 package problems
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,7 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
-// maxCandidates limits the nodes that are examined for one pod.
+// maxCandidates limits the nodes that are examined for one pod without devices.
 const maxCandidates = 100
 
 // unscheduled says why a pod has no node.
@@ -64,6 +63,7 @@ func (t troubledPod) explainPreparation(f *Finding, condition *corev1.PodConditi
 	case condition != nil && condition.Reason == corev1.PodReasonSchedulerError:
 		f.Cause = "the scheduler could not prepare it: " + condition.Message
 		f.suggest("Its Events say more", wherry(t.key, "describe pod/%s", t.pod.Name))
+		t.suggestDeviceQuota(f, condition.Message)
 	case awaited != "":
 		f.Cause = "it waits until the driver has made the devices of ResourceClaim " + awaited + " ready (bindingConditions)"
 		f.suggest("See what the driver reports", wherry(t.key, "get resourceclaim/%s -o yaml", awaited))
@@ -104,21 +104,11 @@ func reportNoNodes(s *search, since time.Time) *Finding {
 // explainObstacle looks for the simplest change that would give the pod a node.
 func (t troubledPod) explainObstacle(f *Finding, verdict messages.Unschedulable) {
 	volumeRules := t.volumeRules()
-	candidates := allowedNodes(t.search, append(volumeRules, placement.RulesOf(&t.pod.Spec)))
-	var tainted *corev1.Node
-	for _, n := range candidates {
-		switch {
-		case !largeEnough(n, t.pod):
-		case manualTaint(n, t.pod) != nil:
-			tainted = cmp.Or(tainted, n)
-		case placement.Untolerated(n, t.pod.Spec.Tolerations) != nil, n.Spec.Unschedulable:
-			if cause := reportClosedNode(t.search, n, f.Since); cause != nil {
-				f.Cause = "the nodes that could take it are not available"
-				f.blame(cause)
-				return
-			}
-		}
+	candidates := allowedNodes(t.search, append(volumeRules, placement.RulesOf(&t.pod.Spec)), maxCandidates)
+	if t.explainClosedNode(f, candidates) {
+		return
 	}
+	tainted := t.taintedNode(candidates)
 	onlySelector := len(t.pod.Spec.NodeSelector) > 0 && len(volumeRules) == 0 && t.pod.Spec.Affinity == nil
 	switch {
 	case verdict.Insufficient != "":
@@ -128,6 +118,32 @@ func (t troubledPod) explainObstacle(f *Finding, verdict messages.Unschedulable)
 	case len(candidates) == 0 && onlySelector:
 		t.explainSelector(f)
 	}
+}
+
+// explainClosedNode blames the first node that is large enough for the pod, but unavailable or cordoned. It reports whether there is one.
+func (t troubledPod) explainClosedNode(f *Finding, candidates []*corev1.Node) bool {
+	for _, n := range candidates {
+		closed := placement.Untolerated(n, t.pod.Spec.Tolerations) != nil || n.Spec.Unschedulable
+		if !closed || !t.largeEnough(n) || manualTaint(n, t.pod) != nil {
+			continue
+		}
+		if cause := reportClosedNode(t.search, n, f.Since); cause != nil {
+			f.Cause = "the nodes that could take it are not available"
+			f.blame(cause)
+			return true
+		}
+	}
+	return false
+}
+
+// taintedNode returns the first node that is large enough for the pod, but has a manual taint that keeps the pod away, or nil.
+func (t troubledPod) taintedNode(candidates []*corev1.Node) *corev1.Node {
+	for _, n := range candidates {
+		if t.largeEnough(n) && manualTaint(n, t.pod) != nil {
+			return n
+		}
+	}
+	return nil
 }
 
 // volumeRules returns the rules by which the pod's volumes restrict its nodes.
@@ -145,15 +161,15 @@ func (t troubledPod) volumeRules() []placement.Rules {
 	return rules
 }
 
-// allowedNodes returns the first maxCandidates nodes that all rules allow.
-func allowedNodes(s *search, rules []placement.Rules) []*corev1.Node {
+// allowedNodes returns the first nodes that all rules allow, at most limit.
+func allowedNodes(s *search, rules []placement.Rules, limit int) []*corev1.Node {
 	var allowed []*corev1.Node
 	for _, n := range s.allNodes {
 		refuses := func(r placement.Rules) bool { return !r.Allow(n) }
 		if !slices.ContainsFunc(rules, refuses) {
 			allowed = append(allowed, n)
 		}
-		if len(allowed) == maxCandidates {
+		if len(allowed) == limit {
 			break
 		}
 	}
@@ -224,11 +240,11 @@ func manualTaint(n *corev1.Node, p *corev1.Pod) *corev1.Taint {
 	return placement.Untolerated(&corev1.Node{Spec: corev1.NodeSpec{Taints: manual}}, p.Spec.Tolerations)
 }
 
-// largeEnough reports whether each container of a pod would fit on an empty node.
-func largeEnough(n *corev1.Node, p *corev1.Pod) bool {
-	for i := range p.Spec.Containers {
-		for name, q := range p.Spec.Containers[i].Resources.Requests {
-			if q.Cmp(n.Status.Allocatable[name]) > 0 {
+// largeEnough reports whether each container of the pod would fit on an empty node. Nodes do not list the devices of DeviceClasses.
+func (t troubledPod) largeEnough(n *corev1.Node) bool {
+	for i := range t.pod.Spec.Containers {
+		for name, q := range t.pod.Spec.Containers[i].Resources.Requests {
+			if q.Cmp(n.Status.Allocatable[name]) > 0 && classFor(t.search, name) == nil {
 				return false
 			}
 		}

@@ -335,6 +335,36 @@ device is free but not on a suitable node:
   pod: &noDevices
     spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}]}
     status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 2 cannot allocate all claims."}]}
+device on a tainted node:
+  like: pod with a wrong nodeSelector
+  n1: {spec: {taints: [{key: other, effect: NoSchedule}]}}
+  n2: {spec: {taints: [{key: gpu, effect: NoSchedule}]}}
+  pod: *noDevices
+  device claim: *deviceClaim
+  device class: *deviceClass
+  devices: &deviceOnN2 {kind: ResourceSlice, metadata: {name: s}, spec: {driver: d, nodeName: n2, devices: [{name: b, attributes: *big}]}}
+device for an extended resource on a tainted node:
+  like: pod with a wrong nodeSelector
+  n2: {spec: {taints: [{key: gpu, effect: NoSchedule}]}}
+  pod:
+    spec: {nodeSelector: null, containers: [{name: main, resources: {requests: {example.com/gpu: 1}}}]}
+    status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 1 cannot allocate all claims."}]}
+  device class: *deviceClass
+  devices: *deviceOnN2
+device on a cordoned node:
+  like: pod with a wrong nodeSelector
+  n2: {spec: {unschedulable: true}}
+  pod: *noDevices
+  device claim: *deviceClaim
+  device class: *deviceClass
+  devices: *deviceOnN2
+device is not on the cordoned node:
+  like: pod with a wrong nodeSelector
+  n1: {spec: {unschedulable: true}}
+  pod: *noDevices
+  device claim: *deviceClaim
+  device class: *deviceClass
+  devices: *deviceOnN2
 device request for all devices of a node:
   like: pod with a wrong nodeSelector
   pod: *noDevices
@@ -369,10 +399,73 @@ device selector that fails:
     status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: 'running "DynamicResources" filter plugin: no such key: big'}]}
 device of a shared claim on another node:
   like: pod with a wrong nodeSelector
-  device claim: {kind: ResourceClaim, metadata: {name: gpu}, status: {allocation: {nodeSelector: {}}}}
+  device claim: &claimOnN2
+    kind: ResourceClaim
+    metadata: {name: gpu}
+    status: {allocation: {nodeSelector: {nodeSelectorTerms: [{matchFields: [{key: metadata.name, operator: In, values: [n2]}]}]}}}
   pod:
-    spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}]}
-    status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 1 Insufficient cpu, 1 resourceclaim not available on the node."}]}
+    spec: {nodeSelector: null, volumes: [{name: data, persistentVolumeClaim: {claimName: data}}], resourceClaims: [{name: gpu, resourceClaimName: gpu}]}
+    status: &claimElsewhere {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 1 resourceclaim not available on the node."}]}
+device of a shared claim on a cordoned node:
+  like: pod with a wrong nodeSelector
+  n1: {spec: {unschedulable: true}}
+  n2: {spec: {unschedulable: true}}
+  pod: {spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}]}, status: *claimElsewhere}
+  device claim: *claimOnN2
+device on a node without enough cpu:
+  like: pod with a wrong nodeSelector
+  device claim: *deviceClaim
+  device class: *deviceClass
+  devices: *deviceOnN2
+  pod:
+    spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}], containers: [{name: main, resources: {requests: {cpu: 500m}}}]}
+    status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 1 Insufficient cpu, 1 cannot allocate all claims."}]}
+device is not on the node of the pod's volume:
+  like: pod kept off by a taint
+  n1: {spec: {taints: null}}
+  pod: *noDevices
+  device claim: *deviceClaim
+  device class: *deviceClass
+  devices: *deviceOnN2
+device request for all devices while one is in use:
+  like: pod with a wrong nodeSelector
+  pod: *noDevices
+  device claim: {kind: ResourceClaim, metadata: {name: gpu}, spec: {devices: {requests: [{name: r, exactly: {deviceClassName: gpu, allocationMode: All}}]}}}
+  device class: *deviceClass
+  devices: *devices
+  other claim: {kind: ResourceClaim, metadata: {name: other}, status: {allocation: {devices: {results: [{driver: d, device: c}]}}}}
+device request for more than a node has:
+  like: pod with a wrong nodeSelector
+  pod: *noDevices
+  device claim: {kind: ResourceClaim, metadata: {name: gpu}, spec: {devices: {requests: [{name: r, exactly: {deviceClassName: gpu, count: 2}}]}}}
+  device class: *deviceClass
+  devices: *deviceOnN2
+  more devices: {kind: ResourceSlice, metadata: {name: t}, spec: {driver: d, nodeName: n1, pool: {name: n1}, devices: [{name: a, taints: [{key: k, effect: NoSchedule}]}]}}
+device that no selector matches:
+  like: pod with a wrong nodeSelector
+  pod: *noDevices
+  device claim: *deviceClaim
+  device class: *deviceClass
+  devices: {kind: ResourceSlice, metadata: {name: s}, spec: {driver: d, devices: [{name: a, attributes: {big: {bool: false}}}]}}
+device that is tainted:
+  like: pod with a wrong nodeSelector
+  pod: *noDevices
+  device claim: *deviceClaim
+  device class: *deviceClass
+  devices: *deviceOnN2
+  rule: {kind: DeviceTaintRule, metadata: {name: r}, spec: {deviceSelector: {device: b}, taint: {key: k, effect: NoSchedule}}}
+device whose claim is being deleted:
+  like: pod with a wrong nodeSelector
+  pod: *wantsDevice
+  device claim: {kind: ResourceClaim, metadata: {name: gpu, deletionTimestamp: *now, finalizers: [resource.kubernetes.io/delete-protection]}}
+device of an extended resource exceeds a quota:
+  like: pod with a wrong nodeSelector
+  pod:
+    status:
+      conditions:
+      - type: PodScheduled
+        reason: SchedulerError
+        message: 'running PreBind plugin "DynamicResources": resourceclaims.resource.k8s.io "gpu" is forbidden: exceeded quota: gpus, requested: n=1'
 too few devices for an extended resource:
   like: pod with a wrong nodeSelector
   pod: {spec: {nodeSelector: null, containers: [{name: main, resources: {requests: {example.com/gpu: 4}}}]}}

@@ -1,0 +1,135 @@
+package problems
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
+	"github.com/wherry-project/wherry/internal/api/podspec"
+)
+
+// deviceRequest is an unallocated request of a pod.
+type deviceRequest struct {
+	// alternatives has at least one element, and several for a request with firstAvailable.
+	alternatives []wantedDevices
+	// origin says where the pod makes the request.
+	origin string
+	// howToChange follows the advice to change the request. It is empty if the request is part of the pod.
+	howToChange string
+}
+
+// satisfiedOn reports whether a node has enough free devices for one of the alternatives.
+func (r deviceRequest) satisfiedOn(n *corev1.Node) bool {
+	return slices.ContainsFunc(r.alternatives, func(w wantedDevices) bool { return w.satisfiedOn(n) })
+}
+
+// decisive returns the alternative that best explains a wait: an alternative without its DeviceClass, for which the scheduler
+// refuses the whole claim; else the first alternative that one of the nodes may satisfy; else the first alternative.
+func (r deviceRequest) decisive(nodes []*corev1.Node) wantedDevices {
+	for _, w := range r.alternatives {
+		if w.noClass {
+			return w
+		}
+	}
+	for _, w := range r.alternatives {
+		if w.unknown || slices.ContainsFunc(nodes, w.satisfiedOn) {
+			return w
+		}
+	}
+	return r.alternatives[0]
+}
+
+// describe returns a text such as "2 of class gpu or all of class npu (request r of ResourceClaim c)".
+func (r deviceRequest) describe() string {
+	var alternatives []string
+	for _, w := range r.alternatives {
+		amount := fmt.Sprint(max(w.Count, 1))
+		if w.AllocationMode == resourcev1.DeviceAllocationModeAll {
+			amount = "all"
+		}
+		alternatives = append(alternatives, amount+" of class "+w.DeviceClassName)
+	}
+	return strings.Join(alternatives, " or ") + " (" + r.origin + ")"
+}
+
+// deviceRequests returns the pod's unallocated requests.
+func (t troubledPod) deviceRequests() []deviceRequest {
+	var all []deviceRequest
+	for _, use := range deviceclaims.OfPod(t.pod) {
+		claim := get[*resourcev1.ResourceClaim](t.search, deviceclaims.Key(t.pod.Namespace, use.Claim))
+		if claim == nil || claim.Status.Allocation != nil {
+			continue
+		}
+		for i := range claim.Spec.Devices.Requests {
+			spec := &claim.Spec.Devices.Requests[i]
+			admin := spec.Exactly != nil && ptr.Deref(spec.Exactly.AdminAccess, false)
+			r := deviceRequest{
+				origin:      "request " + spec.Name + " of ResourceClaim " + claim.Name,
+				howToChange: t.howToChangeClaim(use),
+			}
+			for _, a := range deviceclaims.Alternatives(spec) {
+				r.alternatives = append(r.alternatives, t.search.devices().survey(a, admin))
+			}
+			if len(r.alternatives) > 0 {
+				all = append(all, r)
+			}
+		}
+	}
+	return append(all, t.extendedRequests()...)
+}
+
+// howToChangeClaim says how to change the request of a claim. Claims and their templates are immutable.
+func (t troubledPod) howToChangeClaim(use deviceclaims.Use) string {
+	switch kind := t.workload.Resource; {
+	case use.Template == "":
+		return " (for that, re-create the ResourceClaim " + use.Claim + ")"
+	case kind == jobs, kind == cronJobs: // a deleted pod would count as a failure
+		return " (for that, re-create the ResourceClaimTemplate " + use.Template + " and the Job)"
+	default:
+		return " (for that, re-create the ResourceClaimTemplate " + use.Template + " and the pod)"
+	}
+}
+
+// extendedRequests returns the pod's requests for extended resources that only DeviceClasses serve.
+func (t troubledPod) extendedRequests() []deviceRequest {
+	if t.pod.Status.ExtendedResourceClaimStatus != nil {
+		return nil
+	}
+	var all []deviceRequest
+	requests := podspec.Requests(&t.pod.Spec)
+	for _, name := range podspec.ResourceNames(requests) {
+		class := classFor(t.search, name)
+		byPlugin := func(n *corev1.Node) bool { return !n.Status.Allocatable.Name(name, "").IsZero() }
+		if count := requests.Name(name, "").Value(); class != nil && count > 0 && !slices.ContainsFunc(t.search.allNodes, byPlugin) {
+			want := t.search.devices().survey(resourcev1.DeviceSubRequest{DeviceClassName: class.Name, Count: count}, false)
+			all = append(all, deviceRequest{alternatives: []wantedDevices{want}, origin: "resource " + string(name)})
+		}
+	}
+	return all
+}
+
+// classFor returns the DeviceClass that serves an extended resource, or nil.
+func classFor(s *search, name corev1.ResourceName) *resourcev1.DeviceClass {
+	if s.snap.Count(deviceclaims.Classes, "") == 0 { // spares the index
+		return nil
+	}
+	return deviceclaims.ClassFor(name, maps.Values(s.devices().classes))
+}
+
+// heldClaims returns the pod's allocated claims that tie the pod to some nodes.
+func (t troubledPod) heldClaims() []*resourcev1.ResourceClaim {
+	var held []*resourcev1.ResourceClaim
+	for _, use := range deviceclaims.OfPod(t.pod) {
+		claim := get[*resourcev1.ResourceClaim](t.search, deviceclaims.Key(t.pod.Namespace, use.Claim))
+		if claim != nil && claim.Status.Allocation != nil && claim.Status.Allocation.NodeSelector != nil {
+			held = append(held, claim)
+		}
+	}
+	return held
+}
