@@ -105,8 +105,7 @@ func (t troubledPod) extendedRequests() []deviceRequest {
 	requests := podspec.Requests(&t.pod.Spec)
 	for _, name := range podspec.ResourceNames(requests) {
 		class := classFor(t.search, name)
-		byPlugin := func(n *corev1.Node) bool { return !n.Status.Allocatable.Name(name, "").IsZero() }
-		if count := requests.Name(name, "").Value(); class != nil && count > 0 && !slices.ContainsFunc(t.search.allNodes, byPlugin) {
+		if count := requests.Name(name, "").Value(); class != nil && count > 0 {
 			want := t.search.devices().survey(resourcev1.DeviceSubRequest{DeviceClassName: class.Name, Count: count}, false)
 			all = append(all, deviceRequest{alternatives: []wantedDevices{want}, origin: "resource " + string(name)})
 		}
@@ -114,12 +113,19 @@ func (t troubledPod) extendedRequests() []deviceRequest {
 	return all
 }
 
-// classFor returns the DeviceClass that serves an extended resource, or nil.
+// classFor returns the DeviceClass that serves an extended resource. It returns nil if there is no such class, or if a
+// device plug-in serves the resource on some node.
 func classFor(s *search, name corev1.ResourceName) *resourcev1.DeviceClass {
 	if s.snap.Count(deviceclaims.Classes, "") == 0 { // spares the index
 		return nil
 	}
-	return deviceclaims.ClassFor(name, maps.Values(s.devices().classes))
+	return s.devices().extended.get(name, func() *resourcev1.DeviceClass {
+		byPlugin := func(n *corev1.Node) bool { return !n.Status.Allocatable.Name(name, "").IsZero() }
+		if slices.ContainsFunc(s.allNodes, byPlugin) {
+			return nil
+		}
+		return deviceclaims.ClassFor(name, maps.Values(s.devices().classes))
+	})
 }
 
 // heldClaims returns the pod's allocated claims that tie the pod to some nodes.

@@ -9,7 +9,6 @@ import (
 	resourcev1 "k8s.io/api/resource/v1"
 
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
-	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
@@ -26,15 +25,19 @@ func (t troubledPod) explainDevices(f *Finding, verdict messages.Unschedulable) 
 	if len(nodes) > 0 && t.explainShortage(f, requests, nodes) {
 		return true
 	}
-	unallocated := (verdict.NoDevices || verdict.DeviceFault) && len(requests) > 0
-	elsewhere := verdict.ClaimElsewhere && len(held) > 0
-	if !unallocated && !elsewhere {
-		return false
-	}
-	// The nodes without the devices always give these reasons. Something else may keep the pod off the nodes with the devices.
 	for _, r := range requests {
 		nodes = slices.DeleteFunc(nodes, func(n *corev1.Node) bool { return !r.satisfiedOn(n) })
 	}
+	unallocated := (verdict.NoDevices || verdict.DeviceFault) && len(requests) > 0
+	elsewhere := verdict.ClaimElsewhere && len(held) > 0
+	if !unallocated && !elsewhere { // the scheduler checks the devices last, and no node has got that far
+		if len(nodes) == 0 {
+			return false
+		}
+		t.explainObstacle(f, verdict, nodes)
+		return true
+	}
+	// A node without the devices suffices for these reasons. Something else may keep the pod off the nodes with the devices.
 	if t.explainClosedNode(f, nodes) {
 		return true
 	}
@@ -51,7 +54,7 @@ func (t troubledPod) explainDevices(f *Finding, verdict messages.Unschedulable) 
 
 // nodesForDevices returns all nodes that the pod, its volumes and its held claims allow.
 func (t troubledPod) nodesForDevices(held []*resourcev1.ResourceClaim) []*corev1.Node {
-	rules := append(t.volumeRules(), placement.RulesOf(&t.pod.Spec))
+	rules := t.nodeRules()
 	for _, claim := range held {
 		rules = append(rules, deviceclaims.Nodes(claim.Status.Allocation))
 	}
@@ -72,6 +75,9 @@ func (t troubledPod) explainShortage(f *Finding, requests []deviceRequest, nodes
 			f.Cause += " on the nodes that the pod may use"
 		}
 		f.refine(f.Cause+want.total(nodes).describe(), keyOf(deviceclaims.Slices, "", ""))
+		if slices.ContainsFunc(t.search.allNodes, want.satisfiedOn) {
+			why.advice = "The pod's selector, affinity, volumes or claims exclude a node with free devices. " + why.advice
+		}
 		f.suggest(why.advice, why.remedy)
 		return true
 	}

@@ -32,7 +32,9 @@ type deviceIndex struct {
 	taken   map[deviceclaims.Device]bool
 	// surveys has the results by request, because the pods of a workload make the same request.
 	surveys answers[string, wantedDevices]
-	cost    uint64
+	// extended has the results of classFor.
+	extended answers[corev1.ResourceName, *resourcev1.DeviceClass]
+	cost     uint64
 }
 
 func indexDevices(s *search) *deviceIndex {
@@ -137,6 +139,10 @@ func (x *deviceIndex) survey(request resourcev1.DeviceSubRequest, admin bool) wa
 		}
 		byNode := map[string]*deviceCount{}
 		for _, slice := range x.slices {
+			x.cost += minSelectorCost // also limits the surveys without selectors
+			if x.cost > maxSelectorCost {
+				return wantedDevices{DeviceSubRequest: request, unknown: true}
+			}
 			node := ptr.Deref(slice.Spec.NodeName, "")
 			count := cmp.Or(byNode[node], &deviceCount{})
 			byNode[node] = count

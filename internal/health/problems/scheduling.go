@@ -51,7 +51,7 @@ func (t troubledPod) unscheduled() *Finding {
 	case len(s.allNodes) == 0:
 		f.blame(reportNoNodes(s, f.Since))
 	case !t.explainDevices(f, verdict):
-		t.explainObstacle(f, verdict)
+		t.explainObstacle(f, verdict, allowedNodes(s, t.nodeRules(), maxCandidates))
 	}
 	return f
 }
@@ -101,15 +101,13 @@ func reportNoNodes(s *search, since time.Time) *Finding {
 	})
 }
 
-// explainObstacle looks for the simplest change that would give the pod a node.
-func (t troubledPod) explainObstacle(f *Finding, verdict messages.Unschedulable) {
-	volumeRules := t.volumeRules()
-	candidates := allowedNodes(t.search, append(volumeRules, placement.RulesOf(&t.pod.Spec)), maxCandidates)
+// explainObstacle looks for the simplest change that would let one of the candidates take the pod.
+func (t troubledPod) explainObstacle(f *Finding, verdict messages.Unschedulable, candidates []*corev1.Node) {
 	if t.explainClosedNode(f, candidates) {
 		return
 	}
 	tainted := t.taintedNode(candidates)
-	onlySelector := len(t.pod.Spec.NodeSelector) > 0 && len(volumeRules) == 0 && t.pod.Spec.Affinity == nil
+	onlySelector := len(t.pod.Spec.NodeSelector) > 0 && len(t.volumeRules()) == 0 && t.pod.Spec.Affinity == nil
 	switch {
 	case verdict.Insufficient != "":
 		t.explainInsufficient(f, corev1.ResourceName(verdict.Insufficient))
@@ -144,6 +142,11 @@ func (t troubledPod) taintedNode(candidates []*corev1.Node) *corev1.Node {
 		}
 	}
 	return nil
+}
+
+// nodeRules returns the rules by which the pod and its volumes restrict its nodes.
+func (t troubledPod) nodeRules() []placement.Rules {
+	return append(t.volumeRules(), placement.RulesOf(&t.pod.Spec))
 }
 
 // volumeRules returns the rules by which the pod's volumes restrict its nodes.

@@ -339,7 +339,9 @@ device on a tainted node:
   like: pod with a wrong nodeSelector
   n1: {spec: {taints: [{key: other, effect: NoSchedule}]}}
   n2: {spec: {taints: [{key: gpu, effect: NoSchedule}]}}
-  pod: *noDevices
+  pod:
+    spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}]}
+    status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 2 node(s) had untolerated taint(s)."}]}
   device claim: *deviceClaim
   device class: *deviceClass
   devices: &deviceOnN2 {kind: ResourceSlice, metadata: {name: s}, spec: {driver: d, nodeName: n2, devices: [{name: b, attributes: *big}]}}
@@ -351,6 +353,14 @@ device for an extended resource on a tainted node:
     status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 1 cannot allocate all claims."}]}
   device class: *deviceClass
   devices: *deviceOnN2
+device of a plug-in is in use, and a node without it is cordoned:
+  like: pod with a wrong nodeSelector
+  n1: {spec: {unschedulable: true}}
+  n2: {status: {allocatable: {example.com/gpu: 1}}}
+  pod:
+    spec: {nodeSelector: null, containers: [{name: main, resources: {requests: {example.com/gpu: 1}}}]}
+    status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 1 Insufficient example.com/gpu, 1 node(s) were unschedulable."}]}
+  device class: *deviceClass
 device on a cordoned node:
   like: pod with a wrong nodeSelector
   n2: {spec: {unschedulable: true}}
@@ -405,12 +415,14 @@ device of a shared claim on another node:
     status: {allocation: {nodeSelector: {nodeSelectorTerms: [{matchFields: [{key: metadata.name, operator: In, values: [n2]}]}]}}}
   pod:
     spec: {nodeSelector: null, volumes: [{name: data, persistentVolumeClaim: {claimName: data}}], resourceClaims: [{name: gpu, resourceClaimName: gpu}]}
-    status: &claimElsewhere {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 1 resourceclaim not available on the node."}]}
+    status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 1 resourceclaim not available on the node."}]}
 device of a shared claim on a cordoned node:
   like: pod with a wrong nodeSelector
   n1: {spec: {unschedulable: true}}
   n2: {spec: {unschedulable: true}}
-  pod: {spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}]}, status: *claimElsewhere}
+  pod:
+    spec: {nodeSelector: null, resourceClaims: [{name: gpu, resourceClaimName: gpu}]}
+    status: {conditions: [{type: PodScheduled, status: "False", reason: Unschedulable, message: "0/2 nodes are available: 2 node(s) were unschedulable."}]}
   device claim: *claimOnN2
 device on a node without enough cpu:
   like: pod with a wrong nodeSelector
