@@ -12,6 +12,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/ingresses/view"
 	"github.com/wherry-project/wherry/internal/api/report"
 )
@@ -86,6 +87,27 @@ func TestTenantLearnsWhyButNotHowManyDevices(t *testing.T) {
 	const want = "pod web-1-a: it waits for a device of class gpu (request r of ResourceClaim gpu): the suitable devices are in use"
 	if got != want {
 		t.Errorf("the tenant gets the cause %q, want %q", got, want)
+	}
+}
+
+func TestHowToChangeAClaim(t *testing.T) {
+	generated := deviceclaims.Use{Claim: "c", Template: "t"}
+	tests := []struct {
+		name     string
+		workload api.Key
+		use      deviceclaims.Use
+		want     string
+	}{
+		{"shared claim", keyOf(jobs, "shop", "w"), deviceclaims.Use{Claim: "c"}, "ResourceClaim c)"},
+		{"Deployment", keyOf(deployments, "shop", "w"), generated, "ResourceClaimTemplate t and the pod)"},
+		{"Job", keyOf(jobs, "shop", "w"), generated, "ResourceClaimTemplate t and the Job)"},
+		{"CronJob", keyOf(cronJobs, "shop", "w"), generated, "ResourceClaimTemplate t and the Job)"},
+	}
+	for _, tt := range tests {
+		pod := troubledPod{workload: tt.workload}
+		if got := pod.howToChangeClaim(tt.use); !strings.HasSuffix(got, tt.want) {
+			t.Errorf("%s: the advice is %q, want the ending %q", tt.name, got, tt.want)
+		}
 	}
 }
 
