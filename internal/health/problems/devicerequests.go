@@ -38,7 +38,7 @@ func (r deviceRequest) decisive(nodes []*corev1.Node) wantedDevices {
 		}
 	}
 	for _, w := range r.alternatives {
-		if w.unknown || slices.ContainsFunc(nodes, w.satisfiedOn) {
+		if w.mayFit(nodes) {
 			return w
 		}
 	}
@@ -62,7 +62,7 @@ func (r deviceRequest) describe() string {
 func (t troubledPod) deviceRequests() []deviceRequest {
 	var all []deviceRequest
 	for _, use := range deviceclaims.OfPod(t.pod) {
-		claim := get[*resourcev1.ResourceClaim](t.search, deviceclaims.Key(t.pod.Namespace, use.Claim))
+		claim := deviceClaim(t.search, t.pod, use)
 		if claim == nil || claim.Status.Allocation != nil {
 			continue
 		}
@@ -132,7 +132,7 @@ func classFor(s *search, name corev1.ResourceName) *resourcev1.DeviceClass {
 func (t troubledPod) heldClaims() []*resourcev1.ResourceClaim {
 	var held []*resourcev1.ResourceClaim
 	for _, use := range deviceclaims.OfPod(t.pod) {
-		claim := get[*resourcev1.ResourceClaim](t.search, deviceclaims.Key(t.pod.Namespace, use.Claim))
+		claim := deviceClaim(t.search, t.pod, use)
 		if claim != nil && claim.Status.Allocation != nil && claim.Status.Allocation.NodeSelector != nil {
 			held = append(held, claim)
 		}

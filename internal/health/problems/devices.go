@@ -11,12 +11,17 @@ import (
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
+// deviceClaim returns the ResourceClaim of one of a pod's uses, or nil.
+func deviceClaim(s *search, pod *corev1.Pod, use deviceclaims.Use) *resourcev1.ResourceClaim {
+	return get[*resourcev1.ResourceClaim](s, deviceclaims.Key(pod.Namespace, use.Claim))
+}
+
 // explainMissingDeviceClaim names a ResourceClaim that the pod needs, and that does not exist or is being deleted.
 // It reports whether there is one.
 func (t troubledPod) explainMissingDeviceClaim(f *Finding) bool {
 	for _, use := range deviceclaims.OfPod(t.pod) {
 		template := keyOf(deviceclaims.Templates, t.pod.Namespace, use.Template)
-		claim := get[*resourcev1.ResourceClaim](t.search, deviceclaims.Key(t.pod.Namespace, use.Claim))
+		claim := deviceClaim(t.search, t.pod, use)
 		switch {
 		case claim != nil && claim.DeletionTimestamp != nil && !deviceclaims.Reserved(claim, t.pod.UID):
 			f.Cause = "its ResourceClaim " + claim.Name + " is being deleted"
@@ -59,7 +64,7 @@ func (t troubledPod) suggestDeviceQuota(f *Finding, message string) {
 func (t troubledPod) awaitedDevice() string {
 	conditional := func(r resourcev1.DeviceRequestAllocationResult) bool { return len(r.BindingConditions) > 0 }
 	for _, use := range deviceclaims.OfPod(t.pod) {
-		claim := get[*resourcev1.ResourceClaim](t.search, deviceclaims.Key(t.pod.Namespace, use.Claim))
+		claim := deviceClaim(t.search, t.pod, use)
 		if claim != nil && claim.Status.Allocation != nil && deviceclaims.Reserved(claim, t.pod.UID) &&
 			slices.ContainsFunc(claim.Status.Allocation.Devices.Results, conditional) {
 			return claim.Name
@@ -75,7 +80,7 @@ func explainAbsentDriver(s *search, f *Finding, pod *corev1.Pod) {
 		return
 	}
 	for _, use := range deviceclaims.OfPod(pod) {
-		claim := get[*resourcev1.ResourceClaim](s, deviceclaims.Key(pod.Namespace, use.Claim))
+		claim := deviceClaim(s, pod, use)
 		if claim == nil || claim.Status.Allocation == nil {
 			continue
 		}

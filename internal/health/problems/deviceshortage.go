@@ -66,7 +66,7 @@ func (t troubledPod) nodesForDevices(held []*resourcev1.ResourceClaim) []*corev1
 func (t troubledPod) explainShortage(f *Finding, requests []deviceRequest, nodes []*corev1.Node) bool {
 	for _, r := range requests {
 		want := r.decisive(nodes)
-		if want.unknown || slices.ContainsFunc(nodes, want.satisfiedOn) {
+		if want.mayFit(nodes) {
 			continue
 		}
 		why := want.shortage(nodes, r.howToChange)

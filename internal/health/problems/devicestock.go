@@ -87,6 +87,11 @@ func (w wantedDevices) total(nodes []*corev1.Node) deviceCount {
 	return sum
 }
 
+// mayFit reports whether one of the nodes has enough free devices, or the numbers are unknown.
+func (w wantedDevices) mayFit(nodes []*corev1.Node) bool {
+	return w.unknown || slices.ContainsFunc(nodes, w.satisfiedOn)
+}
+
 func (w wantedDevices) satisfiedOn(n *corev1.Node) bool { return w.satisfiedBy(w.on(n)) }
 
 func (w wantedDevices) satisfiedBy(c deviceCount) bool {
