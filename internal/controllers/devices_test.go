@@ -226,6 +226,24 @@ func TestBindingConditions(t *testing.T) {
 	})
 }
 
+// The scheduler's own write of the condition PodScheduled is such a change, if the next attempt begins before the watch shows it.
+func TestBindingTimeoutOfAPodThatHasChanged(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		gpuCluster(c)
+		publish(c, "n1", "{name: a, bindingConditions: [Attached], bindingFailureConditions: [Broken]}")
+		makeClaim(c, "shared", oneGPU)
+		devicePod(c, "p", sharedClaim)
+		pass(time.Minute)
+		pod := must(get[*corev1.Pod](c, "pods", "default", "p")).DeepCopy()
+		pod.Annotations = map[string]string{"changed": "yes"}
+		must(c.admin.Update(t.Context(), pod))
+
+		pass(10 * time.Minute)
+
+		podIs(c, "p", "device binding timeout")
+	})
+}
+
 // A scheduler may end between the allocation and the binding, and the node may be unusable for the next scheduler.
 func TestAllocationOnAnUnusableNodeIsUndone(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, c *cluster) {

@@ -209,7 +209,18 @@ func (l *loop) unprepared(ctx context.Context, p *preparing, err error) {
 		return // a claim or volume has changed; the next attempt decides again
 	}
 	l.events.Event(p.pod, corev1.EventTypeWarning, "FailedScheduling", err.Error())
-	l.refuse(ctx, p.pod, corev1.PodReasonSchedulerError, err.Error())
+	l.refuse(ctx, l.current(p.pod), corev1.PodReasonSchedulerError, err.Error())
+}
+
+// current returns the newest known version of a pending pod. A preparation may take minutes, and the write of an older
+// version would conflict.
+func (l *loop) current(pod *corev1.Pod) *corev1.Pod {
+	if w := l.queue.pods[string(pod.UID)]; w != nil {
+		if newest, ok := l.decode(w.record); ok {
+			return newest
+		}
+	}
+	return pod
 }
 
 // forget releases the volumes that were selected for a pod.
