@@ -14,9 +14,9 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
 
 // simNode is a node without a machine: it keeps a session with a member as noded does,

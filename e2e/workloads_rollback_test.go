@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/watch"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/api/rollback"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // notesYAML is an application with PostgreSQL in its pod. A version whose name begins with "bad" destroys the table, and never

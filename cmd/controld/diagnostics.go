@@ -1,9 +1,9 @@
 package main
 
 import (
-	"github.com/wherry-project/wherry/internal/api/diagnostics"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/diagnose"
+	"github.com/wherry-project/wherry/internal/nodeapi/diagnostics"
 )
 
 // newDiagnostics connects the service behind `wherry report` to the other parts.

@@ -15,7 +15,6 @@ import (
 	"github.com/wherry-project/wherry/internal/api/catalog"
 	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/api/kinds"
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
 	"github.com/wherry-project/wherry/internal/apiserver/alloc"
@@ -45,6 +44,7 @@ import (
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/scheduler"
+	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/store"
 )
 

@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // This test is here because the directive go:debug of this package decides.

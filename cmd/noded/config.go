@@ -14,17 +14,17 @@ import (
 	"github.com/spf13/pflag"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/base/configfile"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/eviction"
 	"github.com/wherry-project/wherry/internal/node/shutdown"
+	"github.com/wherry-project/wherry/internal/nodeapi/registration"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
 	"github.com/wherry-project/wherry/internal/volumes/local"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 const (

@@ -7,9 +7,9 @@ import (
 	"os"
 	"strings"
 
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/runtime/images"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 // registry configures access to one registry.

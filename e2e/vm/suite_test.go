@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/api/imagearchive"
+	"github.com/wherry-project/wherry/internal/image/imagearchive"
 	imagestore "github.com/wherry-project/wherry/internal/runtime/images"
 )
 

@@ -9,9 +9,9 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 var replicaCalls = api.User{Name: admission.ReplicaCalls, Groups: admin.Groups}

@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/report"
 	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 func (b *backups) list() *cobra.Command {

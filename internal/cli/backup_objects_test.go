@@ -18,7 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func savedObject(t *testing.T, config *rest.Config, resource, text string) *saved {

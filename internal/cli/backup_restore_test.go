@@ -16,8 +16,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // savedBackups has a backup from n1 of each claim but "scratch", and the objects of a namespace.

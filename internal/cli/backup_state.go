@@ -14,9 +14,9 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/report"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/report"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // maxSavedObject limits one message with an object, in bytes.

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 func (c *clusterCommands) nodes() *cobra.Command {

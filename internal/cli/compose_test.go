@@ -11,8 +11,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func TestComposeWithoutCluster(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/term"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // choice is the result of choosing among the copies of a claim. Its zero value means that there is no copy

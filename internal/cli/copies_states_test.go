@@ -12,8 +12,8 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // beingDeleted has the claim of boundClaim after its deletion.

@@ -17,8 +17,8 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // backupOf returns a series of the claim default/data with one backup, of the volume with a UID.

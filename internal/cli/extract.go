@@ -12,7 +12,7 @@ import (
 	"path/filepath"
 	"runtime"
 
-	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 )
 
 // extract unpacks a volume's archive into a new or empty directory. The files are a pod's, and may give

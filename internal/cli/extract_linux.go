@@ -7,8 +7,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/base/mounts"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 )
 
 // untar extracts an archive. For root, it does so through a mount that follows no symbolic links.

@@ -6,7 +6,7 @@ import (
 	"context"
 	"io"
 
-	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 )
 
 // untar extracts an archive.

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/imagearchive"
+	"github.com/wherry-project/wherry/internal/image/imagearchive"
 )
 
 const chunk = 256 << 10 // bytes of an archive per message

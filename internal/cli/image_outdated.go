@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/imagereport"
-	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/image/imagereport"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 func (c *imageCommands) outdated() *cobra.Command {

@@ -13,7 +13,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/gateways/unserved"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/unserved"
 )
 
 // listCustom reads a custom resource in all namespaces. If the user may not, it reads the routes of the namespace that is shown.

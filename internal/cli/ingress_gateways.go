@@ -12,10 +12,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/gateways"
-	"github.com/wherry-project/wherry/internal/api/gateways/routes"
-	"github.com/wherry-project/wherry/internal/api/ingresses"
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
+	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const (

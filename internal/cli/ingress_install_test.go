@@ -17,8 +17,8 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	"sigs.k8s.io/yaml"
 
-	"github.com/wherry-project/wherry/internal/api/gateways"
 	"github.com/wherry-project/wherry/internal/cli/definitions"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 )
 
 // definitionServer serves objects in YAML by their names. An applied definition is established at once.

@@ -18,10 +18,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/gateways/unserved"
-	"github.com/wherry-project/wherry/internal/api/ingresses"
-	"github.com/wherry-project/wherry/internal/api/routing"
-	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/unserved"
+	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
+	"github.com/wherry-project/wherry/internal/routing"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 func (c *ingressCommands) list() *cobra.Command {

@@ -16,8 +16,8 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/endedpods"
-	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"k8s.io/kubectl/pkg/cmd/logs"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/endedpods"
+	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 

@@ -12,8 +12,8 @@ import (
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/diagnostics"
 	"github.com/wherry-project/wherry/internal/cli/bugreport"
+	"github.com/wherry-project/wherry/internal/nodeapi/diagnostics"
 )
 
 func reportCommand(s *session, version string) *cobra.Command {

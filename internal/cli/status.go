@@ -16,9 +16,9 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/imagereport"
-	"github.com/wherry-project/wherry/internal/api/report"
 	"github.com/wherry-project/wherry/internal/base/dialerr"
+	"github.com/wherry-project/wherry/internal/image/imagereport"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 // statusTimeout limits a question about problems, unless --request-timeout is set.

@@ -15,10 +15,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/replicas"
-	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
+	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
 // replicaNodes has the nodes n1, n2 and n3, each described by a word: ok, down, full, cordoned, plain (without DRBD) or gone.

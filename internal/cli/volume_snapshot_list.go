@@ -12,7 +12,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"github.com/wherry-project/wherry/internal/api/snapshots"
+	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
 // itemList is the answer to a list request.

@@ -17,9 +17,9 @@ import (
 	utilcompletion "k8s.io/kubectl/pkg/util/completion"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/endedpods"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 )
 
 func whyCommand(s *session) *cobra.Command {

@@ -11,9 +11,9 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func TestRemovalStrandsNoClaimThatFailsOver(t *testing.T) {

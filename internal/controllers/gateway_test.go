@@ -18,10 +18,10 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/gateways"
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/apiserver/customresource"
 	"github.com/wherry-project/wherry/internal/cli/definitions"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // installGatewayAPI creates the definitions of classes, Gateways, ListenerSets and HTTPRoutes. adjust may be nil.

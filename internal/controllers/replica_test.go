@@ -12,8 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/controllers/replica"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // TestPowerCut compares the downtime of each kind of workload with the downtime of a pod without a claim.

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // TestOlderNodeEndsTheOutageAtOnce updates a workload on a node that does not know the request for a snapshot.

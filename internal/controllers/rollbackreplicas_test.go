@@ -7,10 +7,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
-	protocol "github.com/wherry-project/wherry/internal/api/replicas"
-	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/controllers/volumetransfer"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	protocol "github.com/wherry-project/wherry/internal/volumestate/replicas"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // editRecord changes the record of a claim's volume, which becomes replicated on n1 and n2 if it is not yet.

@@ -10,7 +10,6 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 
-	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/customresource"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
@@ -20,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 	"github.com/wherry-project/wherry/internal/testkit/walk"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // rollbackWalk is a user, a GitOps tool, clients and faults that act between any two writes of the controllers.

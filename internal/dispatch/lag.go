@@ -7,7 +7,7 @@ import (
 	"time"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
 
 // lagValidFor is the time after a node's last sign of life for which its lag is known.

@@ -5,9 +5,9 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/report"
 	"github.com/wherry-project/wherry/internal/health/alerts"
 	"github.com/wherry-project/wherry/internal/health/imageupdates"
+	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/store"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 

@@ -7,7 +7,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/rollback"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // withData returns a Deployment that rolls back with its data. container and pod are further fields of its template.

@@ -6,7 +6,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/snapshots"
+	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
 // creatingSnapshotObjects returns a step that creates objects of the snapshots' API group.

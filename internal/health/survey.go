@@ -6,9 +6,9 @@ import (
 	"time"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/health/problems"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
 
 const (

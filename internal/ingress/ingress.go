@@ -13,7 +13,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/ingress/certs"
 	"github.com/wherry-project/wherry/internal/ingress/feed"
@@ -21,6 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/ingress/proxy"
 	"github.com/wherry-project/wherry/internal/ingress/statedir"
 	"github.com/wherry-project/wherry/internal/ingress/zone"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // drainGrace is longer than the proxy's own limit for open requests.

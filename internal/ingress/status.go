@@ -11,10 +11,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/ingress/feed"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // Limits of the status port, which every pod can reach.

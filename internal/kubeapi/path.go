@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // path is a parsed request method and URL.

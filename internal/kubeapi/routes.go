@@ -3,7 +3,7 @@ package kubeapi
 import (
 	"net/http"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // routes streams the configuration of ingressd. The stream contains private keys, so the client is authenticated and authorized

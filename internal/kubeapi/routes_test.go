@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/kubeapi"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // TestRoutes checks that the feed has no time limit, and that no line follows the end of the client's credentials or rights.

@@ -3,8 +3,8 @@ package node
 import (
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
 
 func (n *Node) newEndedLogs() *endedlogs.Store {

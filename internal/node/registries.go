@@ -5,9 +5,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/runtime/images"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 // registries returns the cluster's settings and logins for registries. They are part of the assignment, and

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // replicaSupport finds out whether the machine can hold copies of replicated volumes. It loads no module and starts no program.

@@ -8,9 +8,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/disk"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
 
 // The condition's reason and message while the node can write.

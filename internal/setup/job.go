@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/registration"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/nodeapi/registration"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/setup/doctor"
 )

@@ -14,7 +14,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/wherry-project/wherry/internal/api/registration"
+	"github.com/wherry-project/wherry/internal/nodeapi/registration"
 	"github.com/wherry-project/wherry/internal/pki/join"
 	"github.com/wherry-project/wherry/internal/setup/doctor"
 )

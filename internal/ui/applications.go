@@ -13,7 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 // workloadKinds are the kinds of applications. Each has a page.

@@ -10,7 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/endedpods"
+	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 )
 
 // maxEnded limits the ended pods on a page.

@@ -13,8 +13,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/api/imagereport"
-	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/image/imagereport"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 // pageTimeout limits the requests for one page.

@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/report"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 // maxObjects limits each list.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/api/support"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 // SupportedFields returns the plug-in that refuses, drops or warns about the fields that Wherry does not act on. It must run

@@ -7,7 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 // defaultTolerations lets a pod stay for a while on a node that is not ready or unreachable, unless the pod has its own tolerations.

@@ -10,11 +10,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/rollback"
-	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
+	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
 // RollbackRecords returns the plug-in that keeps users from writing the record of a workload, and from asking for snapshots

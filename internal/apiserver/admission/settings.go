@@ -3,8 +3,8 @@ package admission
 import (
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 // clusterSettings rejects unknown settings and values out of range, which would have no effect.

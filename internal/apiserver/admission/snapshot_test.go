@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
+	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
 func TestDeletedNamespaceWarnsOfItsSnapshots(t *testing.T) {

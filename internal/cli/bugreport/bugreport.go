@@ -19,7 +19,7 @@ import (
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 const (

@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/diagnostics"
+	"github.com/wherry-project/wherry/internal/nodeapi/diagnostics"
 )
 
 const (

@@ -15,9 +15,9 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/report"
 	"github.com/wherry-project/wherry/internal/base/version"
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 const (

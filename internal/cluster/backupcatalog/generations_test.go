@@ -9,9 +9,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 var start = time.Date(2030, 1, 1, 3, 0, 0, 0, time.Local)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 // Besides the generations of the settings, up to maxRecent generations of the last day stay, so that a backup

@@ -8,8 +8,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/settings"
+	"github.com/wherry-project/wherry/internal/settings"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func reasons(e *Entry, now time.Time) string {

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // backupVolumes backs up volumes of one node together, and records the result of each.

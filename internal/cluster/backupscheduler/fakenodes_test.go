@@ -5,9 +5,9 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // backupMode says how the nodes' backups end.

@@ -3,9 +3,9 @@ package backupscheduler
 import (
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // placer selects nodes for the volumes of lost nodes.

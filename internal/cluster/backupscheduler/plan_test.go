@@ -9,8 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // planned returns the kinds of the tasks that are due on a series.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // TestRestoreIsDisturbed acts before the node has replaced the data, or before the leader has recorded that.

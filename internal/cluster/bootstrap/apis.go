@@ -8,11 +8,11 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/api/kinds/apiregistration"
 	"github.com/wherry-project/wherry/internal/api/kinds/scheduling"
 	"github.com/wherry-project/wherry/internal/apiserver/alloc"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // Fixtures returns the objects that every cluster has, except for the roles: namespaces, the

@@ -23,12 +23,12 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/api/rollback"
-	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
+	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
 // Identity declares the controller's name, user, Event source and rights. Its user is rollback.Controller.

@@ -10,11 +10,11 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/api/rollback"
-	"github.com/wherry-project/wherry/internal/api/snapshots"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
+	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
 // stableSeconds is how long a workload's pods must have been Ready before the snapshots of its last update expire.

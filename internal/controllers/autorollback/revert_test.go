@@ -8,7 +8,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/api/rollback"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 func TestProceed(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // state is the input of a plan. It is shared and must not be modified.

@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/api/rollback"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // completeKey marks the ReplicaSets whose rollout was completed, in Deployments that roll back

@@ -10,9 +10,9 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/gateways"
-	"github.com/wherry-project/wherry/internal/api/gateways/routes"
-	"github.com/wherry-project/wherry/internal/api/gateways/unserved"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/unserved"
 	"github.com/wherry-project/wherry/internal/store"
 )
 

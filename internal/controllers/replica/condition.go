@@ -9,8 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // connectTimeout is how long two ready nodes count as Syncing although no resync runs.

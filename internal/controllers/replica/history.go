@@ -6,7 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/replicas"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 // history is what a leader remembers of a volume. A new leader begins anew, so it acts later but never earlier.

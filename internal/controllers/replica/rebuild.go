@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/replicas"
-	"github.com/wherry-project/wherry/internal/api/secondaries"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
+	"github.com/wherry-project/wherry/internal/volumestate/secondaries"
 )
 
 const (

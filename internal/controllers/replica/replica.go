@@ -1,7 +1,7 @@
 // Package replica keeps replicated volumes available. It asks the secondary to take over, replaces a secondary that stays away,
 // deletes the pods that remain on a former primary, and writes the condition Replicated of the claims.
 //
-// No decision of this package can lose an acknowledged write: api/replicas checks each change, and the nodes check again. The
+// No decision of this package can lose an acknowledged write: volumestate/replicas checks each change, and the nodes check again. The
 // controller has one key, because rebuilds and the nodes' space concern all volumes. It reads a world from a snapshot, and the
 // methods of world are pure.
 package replica
@@ -19,11 +19,11 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // Identity declares the controller's name, user, Event source and rights.

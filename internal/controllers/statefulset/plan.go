@@ -10,8 +10,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // state is the input of a plan. It is shared and must not be modified.

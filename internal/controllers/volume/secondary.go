@@ -8,10 +8,10 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/secondaries"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/secondaries"
 )
 
 // planReplicated plans for a claim of a replicated class that has no selected node.

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/api/snapshots"
+	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
 func TestDefinitionsAreUnchanged(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // undelete takes a volume's data out of the trash, unless an earlier attempt has done so.

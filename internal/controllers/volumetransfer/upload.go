@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 func TestBeginAndEnd(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 // The ports for submitting mail (RFC 8314).

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 const (

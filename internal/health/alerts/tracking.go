@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/report"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/health/problems"
+	"github.com/wherry-project/wherry/internal/report"
 )
 
 const (

@@ -3,8 +3,8 @@ package problems
 import (
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
 
 // Facts is what the state does not contain.

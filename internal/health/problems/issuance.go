@@ -9,7 +9,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/ingresses"
+	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 )
 
 const acmeChallenges = "challenges.acme.cert-manager.io"

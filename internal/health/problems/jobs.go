@@ -8,7 +8,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // checkJobs reports Jobs that have failed or lack pods, and CronJobs whose last run has failed or is missing.

@@ -17,7 +17,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/ingresses/view"
+	"github.com/wherry-project/wherry/internal/routecompiler/view"
 	"github.com/wherry-project/wherry/internal/store"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
-	"github.com/wherry-project/wherry/internal/api/ingresses/view"
-	"github.com/wherry-project/wherry/internal/api/report"
+	"github.com/wherry-project/wherry/internal/report"
+	"github.com/wherry-project/wherry/internal/routecompiler/view"
 )
 
 // TestProblems checks that each fault in testdata/cases.yaml is exactly one problem, with the wording in

@@ -9,7 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // replicatedClaim is a claim whose volume is replicated. The controller's condition says what state the claim is in, and the

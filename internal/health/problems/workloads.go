@@ -11,8 +11,8 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // revisionAnnotation numbers the ReplicaSets of a Deployment. The Deployment has the number of its template.

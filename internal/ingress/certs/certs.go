@@ -25,12 +25,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/ingress/kube"
 	"github.com/wherry-project/wherry/internal/ingress/statedir"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // Config has what a Store needs. Registry may be nil.

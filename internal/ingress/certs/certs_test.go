@@ -18,7 +18,7 @@ import (
 
 	"github.com/libdns/cloudflare"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 

@@ -21,9 +21,9 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 	"go.uber.org/zap"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/ingress/kube"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const accountSecret = "acme-accounts"

@@ -8,10 +8,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/ingress/kube"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // eventLife is the time after which the API server removes an Event, so that a lasting problem needs a new one.

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/ingress/kube"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const (

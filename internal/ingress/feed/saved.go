@@ -9,8 +9,8 @@ import (
 	"io/fs"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"io"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // maxUpdate limits an update, in bytes.

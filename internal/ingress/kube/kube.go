@@ -18,8 +18,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const secrets = "/api/v1/namespaces/" + routing.Namespace + "/secrets"

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const (

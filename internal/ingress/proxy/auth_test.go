@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 func TestBasicAuth(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const maxAuthBody = 64 << 10

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 type canary struct {

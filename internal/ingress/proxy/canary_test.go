@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 func TestCanaryOrder(t *testing.T) {

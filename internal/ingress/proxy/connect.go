@@ -8,8 +8,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/verify"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // errInvalidBackend marks the errors that answer 500.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // verifiedCase is a policy for a backend whose certificate is for web.test.

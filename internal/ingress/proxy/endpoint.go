@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const (

@@ -8,7 +8,7 @@ import (
 	"regexp/syntax"
 	"unicode/utf8"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // maxSteps limits the work of regular expressions for the path of a request, and again for a header. A step is an

@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/cors"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // nextShare returns a backend by the weights, or nil. Multiples of the golden ratio spread the turns evenly, so that few

@@ -16,11 +16,11 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/ingresses"
-	"github.com/wherry-project/wherry/internal/api/routing"
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/ingress/certs"
 	"github.com/wherry-project/wherry/internal/ingress/statedir"
+	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
+	"github.com/wherry-project/wherry/internal/routing"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 // cluster has the objects of one namespace, and serves its Ingresses as ingressd does: compiled, and sent as JSON.

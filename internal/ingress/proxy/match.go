@@ -7,8 +7,8 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // portKind says how the connections of a port begin.

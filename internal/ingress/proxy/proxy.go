@@ -17,10 +17,10 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/htpasswd"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/quota"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // Config configures a Proxy.

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 func filtered(r *routing.Route, f routing.Filters) *routing.Route {

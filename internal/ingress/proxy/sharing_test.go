@@ -14,9 +14,9 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/ingress/certs"
 	"github.com/wherry-project/wherry/internal/ingress/statedir"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 func tlsSecret(t *testing.T, name string) *corev1.Secret {

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/hello"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/verify"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const reopenDelay = time.Second

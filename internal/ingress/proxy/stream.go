@@ -8,8 +8,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/tunnel"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const handshakeTimeout = 10 * time.Second

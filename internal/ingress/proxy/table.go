@@ -10,8 +10,8 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // table is a routing.Config, prepared for requests. Its maps never change.

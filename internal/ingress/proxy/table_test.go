@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 func TestBackendGetsThePathThatWasMatched(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 var (

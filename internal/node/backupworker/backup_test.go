@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/backup/job"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func TestVolumesShowOneMoment(t *testing.T) {

@@ -18,7 +18,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/dns"
 	"github.com/wherry-project/wherry/internal/netns"
@@ -28,6 +27,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network/netpolicy"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/network/announce"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 // balancing is the state derived from the LoadBalancer services, the nodes and the settings.

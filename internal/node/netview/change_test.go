@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/assignment"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
 
 // randomObject returns one of a few services, slices, nodes and settings.

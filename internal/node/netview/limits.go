@@ -6,7 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	"github.com/wherry-project/wherry/internal/api/assignment"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
 
 // maxPairs limits the pairs of address and port of one service. Addresses and ports multiply: without a limit, a single

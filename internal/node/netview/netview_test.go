@@ -16,9 +16,9 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")

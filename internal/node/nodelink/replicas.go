@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 // ChangeReplica asks once for a change of a volume's record. id is the ID of the replication that the node has stored. The caller

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 // recordServer answers ChangeReplica by the name of the volume.

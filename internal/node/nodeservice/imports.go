@@ -6,10 +6,10 @@ import (
 	"io"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/imagearchive"
-	"github.com/wherry-project/wherry/internal/api/imports"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/image/imagearchive"
+	"github.com/wherry-project/wherry/internal/image/imports"
 )
 
 // MissingLayers implements wherryv1.NodeServer.

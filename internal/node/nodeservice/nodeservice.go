@@ -6,8 +6,8 @@ import (
 	"context"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/diagnostics"
 	"github.com/wherry-project/wherry/internal/node/usage"
+	"github.com/wherry-project/wherry/internal/nodeapi/diagnostics"
 )
 
 // Service implements wherryv1.NodeServer. Each part serves one group of methods.

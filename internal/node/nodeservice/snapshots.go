@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/volumedata"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 )
 
 // SnapshotData gives access to the snapshots on the node's disk. Package storage provides it, and volumedata.Client

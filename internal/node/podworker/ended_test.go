@@ -9,8 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/endedpods"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
+	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 )
 
 func TestLogsOutliveTheirPod(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/runtime/images"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 // loginVersions identifies the current contents of the pod's pull secrets, and of the cluster's settings

@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/api/settings"
 	"github.com/wherry-project/wherry/internal/api/support"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 var podFields = sync.OnceValue(func() *support.Checker { return support.NewChecker(&corev1.Pod{}) })

@@ -14,8 +14,8 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/volumes"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 var errDeposed = errors.New("the node is not the primary")

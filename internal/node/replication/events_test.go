@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
 	"github.com/wherry-project/wherry/internal/volumes/drbd/drbdtest"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 // protocol is the code under test. A test removes a rule by replacing a function.

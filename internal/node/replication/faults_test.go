@@ -3,8 +3,8 @@ package replication
 import (
 	"slices"
 
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 // faults is a set of events of which any one counts as a fault.

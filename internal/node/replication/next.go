@@ -1,8 +1,8 @@
 package replication
 
 import (
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 // Observation is what the worker sees after it has read its record.

@@ -4,8 +4,8 @@ import (
 	"flag"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 var deep = flag.Bool("deep", false, "search with more faults, which takes minutes and some GiB")

@@ -3,8 +3,8 @@ package replication
 import (
 	"slices"
 
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/volumes/drbd/drbdtest"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 // removal takes a rule out of the protocol. It wraps the real functions, which therefore need no switches.

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
 	"github.com/wherry-project/wherry/internal/volumes/drbd/drbdtest"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 // rule is a rule of the protocol, and the faults that break an invariant without the rule.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/wherry-project/wherry/internal/api/replicas"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 // scenario limits a search.

@@ -1,5 +1,5 @@
 // Package replication decides what a node does next with its copy of a replicated volume. It has only pure functions, and its tests
-// search their states together with those of api/replicas and DRBD. docs/replication-protocol.md explains the protocol.
+// search their states together with those of volumestate/replicas and DRBD. docs/replication-protocol.md explains the protocol.
 //
 // A volume has one worker, which repeats these steps in this order, one action at a time:
 //
@@ -10,7 +10,7 @@
 //  5. call [Worker.Finish], and store the Session
 package replication
 
-import "github.com/wherry-project/wherry/internal/api/replicas"
+import "github.com/wherry-project/wherry/internal/volumestate/replicas"
 
 // Worker is what a node knows of a volume. Its parts differ in what they survive.
 type Worker struct {

@@ -4,9 +4,9 @@ import (
 	"math/bits"
 	"slices"
 
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
 	"github.com/wherry-project/wherry/internal/volumes/drbd/drbdtest"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 var names = [3]string{"A", "B", "C"}

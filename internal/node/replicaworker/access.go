@@ -6,9 +6,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/volumes"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // admits reports whether pods may use the volume. After a restart of noded, the session suffices.

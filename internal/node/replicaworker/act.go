@@ -8,10 +8,10 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/network/replicalink"
 	"github.com/wherry-project/wherry/internal/node/replication"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 // act carries out an action of the protocol.

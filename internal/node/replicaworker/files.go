@@ -13,11 +13,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/network/replicalink"
 	"github.com/wherry-project/wherry/internal/node/replication"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 // The files in a volume's directory below Config.RunDir.

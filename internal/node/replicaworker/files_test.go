@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/node/replication"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 func TestTornRecord(t *testing.T) {

@@ -17,14 +17,14 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/network/replicalink"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
 	"github.com/wherry-project/wherry/internal/volumes/drbd/drbdtest"
 	"github.com/wherry-project/wherry/internal/volumes/local"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 const (

@@ -16,12 +16,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/replicas"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/network/replicalink"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 // ControlPlane changes the records. nodelink.Link provides it.

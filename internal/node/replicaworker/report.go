@@ -7,10 +7,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // rest publishes the state in which the worker has come to rest. obstacle may be nil. The states between two rests are not

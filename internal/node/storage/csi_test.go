@@ -18,13 +18,13 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/assignment"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/csitest"
 	"github.com/wherry-project/wherry/internal/volumes"
 	"github.com/wherry-project/wherry/internal/volumes/csi"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // TestAttachment checks that Apply reports each change for which a pod with an unattached volume waits.

@@ -16,10 +16,10 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/assignment"
-	"github.com/wherry-project/wherry/internal/api/claims"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/volumes"
 	"github.com/wherry-project/wherry/internal/volumes/local"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // surroundings stands for the pods and the API of a node.

@@ -14,12 +14,12 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/claims"
-	"github.com/wherry-project/wherry/internal/api/volumedata"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
+	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/volumes"
 	"github.com/wherry-project/wherry/internal/volumes/local"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // TestSecondaryKeepsItsCopy checks that no request reads, replaces or removes the copy of a secondary.

@@ -9,9 +9,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/volumes"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // statsTimeout limits the measurement of all volumes for one request.

@@ -17,11 +17,11 @@ import (
 	"k8s.io/apimachinery/pkg/api/equality"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/imagearchive"
-	"github.com/wherry-project/wherry/internal/api/imports"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/dispatch"
+	"github.com/wherry-project/wherry/internal/image/imagearchive"
+	"github.com/wherry-project/wherry/internal/image/imports"
 	"github.com/wherry-project/wherry/internal/store"
 )
 

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/imports"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/image/imports"
 )
 
 // The layers of the image, and its config.

@@ -16,9 +16,9 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/endedpods"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 	"github.com/wherry-project/wherry/internal/store"
 )
 

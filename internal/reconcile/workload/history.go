@@ -19,10 +19,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/rand"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/rollback"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/reconcile/owner"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // revisions is the resource of ControllerRevisions as in api.Key.

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/imagearchive"
+	"github.com/wherry-project/wherry/internal/image/imagearchive"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )

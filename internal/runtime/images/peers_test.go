@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api/imagearchive"
-	"github.com/wherry-project/wherry/internal/api/imports"
+	"github.com/wherry-project/wherry/internal/image/imagearchive"
+	"github.com/wherry-project/wherry/internal/image/imports"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )

@@ -160,7 +160,7 @@ func (c *checker) folders(f source, im imported) {
 	}
 	switch a, b := c.rules.Folders[from], c.rules.Folders[to]; {
 	case a.Side == Control && b.Side == Node, a.Side == Node && b.Side == Control:
-		c.report(f, im.line, "imports %s of the %s from the %s: move what both need to api or base", dir, b.Side, a.Side)
+		c.report(f, im.line, "imports %s of the %s from the %s: move what both need to a shared folder", dir, b.Side, a.Side)
 	case !f.test && !slices.Contains(strings.Fields(a.Imports), to):
 		c.report(f, im.line, "imports %s: the folder %s may import only [%s]", dir, from, a.Imports)
 	}

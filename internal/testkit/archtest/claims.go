@@ -15,10 +15,10 @@ var claimSpec = regexp.MustCompile(`(?i)(spec|claim|pvc)$`)
 // volumeNameReaders lists the packages and files below internal/ that may follow a claim's volumeName without
 // claims.VolumeOf, each with the reason.
 var volumeNameReaders = []string{
-	"api/claims/",                      // has VolumeOf
+	"volumestate/claims/",              // has VolumeOf
 	"api/kinds/core/",                  // prints and validates the field
 	"controllers/volume/",              // binds claims
-	"api/assignment/names.go",          // goes by the phase Bound, which only the binder writes
+	"nodeapi/assignment/names.go",      // goes by the phase Bound, which only the binder writes
 	"apiserver/admission/userns.go",    // reads only the type of a volume that the claim may get later
 	"apiserver/admission/volume.go",    // checks the reservation of a volume that is about to be bound
 	"controllers/attachdetach/find.go", // only wakes the controller

@@ -59,59 +59,67 @@ func Wherry() Rules {
 	return Rules{
 		Folders: map[string]Folder{
 			"base":   {Shared, ""},
-			"api":    {Shared, "base"},
+			"api":    {Shared, "volumestate base"},
 			"pki":    {Shared, "base"},
 			"backup": {Shared, "api base"},
 
+			"routecompiler": {Shared, "routing settings api base"},
+			"routing":       {Shared, ""},
+			"nodeapi":       {Shared, "volumestate api base"},
+			"image":         {Shared, "report api"},
+			"settings":      {Shared, "volumestate api base"},
+			"report":        {Shared, ""},
+			"volumestate":   {Shared, "api base"},
+
 			"store":       {Control, "api base"},
 			"raftstore":   {Control, "store api base"},
-			"apiserver":   {Control, "store pki api base"},
-			"kubeapi":     {Control, "apiserver api base"},
-			"reconcile":   {Control, "store api base"},
-			"scheduler":   {Control, "reconcile store api base"},
-			"controllers": {Control, "apiserver reconcile scheduler store pki api base"},
-			"dispatch":    {Control, "apiserver store api base"},
-			"nodecalls":   {Control, "dispatch apiserver store backup api base"},
-			"cluster":     {Control, "raftstore apiserver store backup pki api base"},
-			"health":      {Control, "cluster store api base"},
+			"apiserver":   {Control, "store pki routecompiler nodeapi settings volumestate api base"},
+			"kubeapi":     {Control, "apiserver routing api base"},
+			"reconcile":   {Control, "store volumestate api base"},
+			"scheduler":   {Control, "reconcile store volumestate api base"},
+			"controllers": {Control, "apiserver reconcile scheduler store pki routecompiler routing nodeapi settings volumestate api base"},
+			"dispatch":    {Control, "apiserver store routecompiler routing nodeapi image settings volumestate api base"},
+			"nodecalls":   {Control, "dispatch apiserver store backup routecompiler routing nodeapi image api base"},
+			"cluster":     {Control, "raftstore apiserver store backup pki nodeapi settings volumestate api base"},
+			"health":      {Control, "cluster store routecompiler routing nodeapi image settings report volumestate api base"},
 
-			"node":    {Node, "runtime volumes network dns netns backup pki api base"},
+			"node":    {Node, "runtime volumes network dns netns backup pki routing nodeapi image settings volumestate api base"},
 			"runtime": {Node, "base"},
 			"volumes": {Node, "base"},
 			"network": {Node, "netns base"},
 			"dns":     {Node, "base"},
 			"netns":   {Node, "base"},
 
-			"ingress": {Workload, "api base"},
+			"ingress": {Workload, "routing base"},
 
-			"cli":     {Tools, "setup testbed ui cluster network pki api base"},
-			"ui":      {Tools, "api base"},
-			"setup":   {Tools, "network pki api base"},
+			"cli":     {Tools, "setup testbed ui cluster network pki routecompiler routing nodeapi image settings report volumestate api base"},
+			"ui":      {Tools, "routecompiler routing nodeapi image report api base"},
+			"setup":   {Tools, "network pki nodeapi settings api base"},
 			"testbed": {Tools, "network netns base"},
 			"testkit": {Tools, "apiserver cluster reconcile store api base"},
 		},
 		Layers: []string{
 			`base/atomicfile base/beneath base/bytestream base/cache base/certparse base/connlimit base/crontab base/keyed
-			base/guard base/imagetag base/messages base/mounts base/wallclock base/wake base/writable api/routing
-			api/gateways/protections api/jobs api/memo api/replicas api/routing/patterns
+			base/guard base/imagetag base/messages base/mounts base/wallclock base/wake base/writable routing
+			routecompiler/gateways/protections api/jobs routecompiler/memo volumestate/replicas routecompiler/patterns
 			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
 			// Foundations.
 			`base/apierr base/backoff base/daemon base/dialerr base/level base/outbound base/seal base/telemetry base/version pki
-			api/gateways/routes apiserver/descriptors apiserver/satoken backup/restserver backup/sandbox
+			routecompiler/gateways/routes apiserver/descriptors apiserver/satoken backup/restserver backup/sandbox
 			netns network/link network/nft runtime/shim cli/compose/traefik`,
 			// The model.
 			`base/configfile pki/join pki/revoked backup/restic
-			api api/budget api/claims api/expression api/imagearchive api/placement api/podspec api/podstate api/support
-			api/autoupdate api/diagnostics api/endedpods api/registration api/report network/vip raftstore/raftlog reconcile/owner`,
-			`api/deviceclaims api/rollback api/secondaries`,
+			api api/budget volumestate/claims api/expression image/imagearchive api/placement api/podspec api/podstate api/support
+			api/autoupdate nodeapi/diagnostics nodeapi/endedpods nodeapi/registration report network/vip raftstore/raftlog reconcile/owner`,
+			`api/deviceclaims volumestate/rollback volumestate/secondaries`,
 			// Contracts and mechanisms.
-			`api/assignment api/catalog api/gateways api/imports api/kinds/* api/settings api/snapshots api/volumedata backup/job
-			api/imagereport store raftstore/raftdisk raftstore/raftnet apiserver/webhook
+			`nodeapi/assignment api/catalog routecompiler/gateways image/imports api/kinds/* settings
+			volumestate/snapshots nodeapi/volumedata backup/job image/imagereport store raftstore/raftdisk raftstore/raftnet apiserver/webhook
 			dns network network/announce network/netpolicy network/svcproxy ingress/kube ingress/proxy/* ingress/statedir
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats
 			runtime runtime/apparmor runtime/images volumes volumes/devmapper volumes/drbd volumes/sparse`,
 			// Engines.
-			`api/events api/gateways/unserved api/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
+			`api/events routecompiler/gateways/unserved routecompiler/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/outofservice cluster/statefile cluster/record
 			apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
 			network/netcheck network/replicalink node/devices node/dra node/endedlogs node/plugins node/replication node/usage
@@ -119,7 +127,7 @@ func Wherry() Rules {
 			`apiserver/admission`,
 			// Extensions of the engines.
 			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
-			api/ingresses/view cluster/backupcatalog reconcile/workload setup/doctor`,
+			routecompiler/view cluster/backupcatalog reconcile/workload setup/doctor`,
 			// Components.
 			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed ingress scheduler
 			kubeapi/discovery kubeapi/openapi kubeapi/render kubeapi/streaming

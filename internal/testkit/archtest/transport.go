@@ -46,7 +46,7 @@ func (b *body) qualified(s *ast.SelectorExpr) string {
 	switch {
 	case selects(s, b.nameOf(Module+"/gen/wherry/v1")):
 		return "wherryv1." + s.Sel.Name
-	case selects(s, b.nameOf(Module+"/internal/api/volumedata")):
+	case selects(s, b.nameOf(Module+"/internal/nodeapi/volumedata")):
 		return "volumedata." + s.Sel.Name
 	}
 	return s.Sel.Name

@@ -7,7 +7,7 @@ import (
 
 func TestSecondTransportToNodes(t *testing.T) {
 	const controller = "internal/controllers/job/call.go"
-	const head = "package x\nimport (pb \"" + Module + "/gen/wherry/v1\"; \"" + Module + "/internal/api/volumedata\")\n"
+	const head = "package x\nimport (pb \"" + Module + "/gen/wherry/v1\"; \"" + Module + "/internal/nodeapi/volumedata\")\n"
 	for _, tt := range []struct {
 		name, file, code string
 		refused          bool

@@ -14,8 +14,8 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func validateStatefulSet(set *appsv1.StatefulSet) field.ErrorList {

@@ -17,9 +17,9 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/cli/compose/docker"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // fieldManager is the name under which all objects are written.

@@ -11,8 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // storage decides where the data of the project's mounts are.

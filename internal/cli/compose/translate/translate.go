@@ -13,10 +13,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"github.com/wherry-project/wherry/internal/api/claims"
 	"github.com/wherry-project/wherry/internal/cli/compose/keys"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // Namespace returns the default namespace of a project.

@@ -9,8 +9,8 @@ import (
 	"net/url"
 	"slices"
 
-	"github.com/wherry-project/wherry/internal/api/routing"
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // Backend returns the configuration of a client that accepts only the servers that policy describes. It shows own, unless

@@ -1,0 +1,106 @@
+package gateways
+
+import (
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/version"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
+)
+
+// features lists what Wherry implements, sorted. The conformance suite chooses its tests by these names.
+var features = []gatewayv1.FeatureName{
+	"BackendTLSPolicy", "BackendTLSPolicySANValidation",
+	"GRPCRoute", "GRPCRouteNamedRouteRule",
+	"Gateway", "GatewayAddressEmpty", "GatewayBackendClientCertificate", "GatewayFrontendClientCertificateValidation",
+	"GatewayFrontendClientCertificateValidationInsecureFallback", "GatewayHTTPListenerIsolation",
+	"GatewayHTTPSListenerDetectMisdirectedRequests", "GatewayInfrastructure", "GatewayPort8080", "GatewayStaticAddresses",
+	"HTTPRoute", "HTTPRoute303RedirectStatusCode", "HTTPRoute307RedirectStatusCode", "HTTPRoute308RedirectStatusCode",
+	"HTTPRouteBackendProtocolH2C", "HTTPRouteBackendProtocolWebSocket", "HTTPRouteBackendRequestHeaderModification",
+	"HTTPRouteBackendTimeout", "HTTPRouteCORS", "HTTPRouteDestinationPortMatching", "HTTPRouteHostRewrite", "HTTPRouteMethodMatching",
+	"HTTPRouteNamedRouteRule", "HTTPRouteParentRefPort", "HTTPRoutePathRedirect", "HTTPRoutePathRewrite", "HTTPRoutePortRedirect",
+	"HTTPRouteQueryParamMatching", "HTTPRouteRequestMirror", "HTTPRouteRequestMultipleMirrors", "HTTPRouteRequestPercentageMirror",
+	"HTTPRouteRequestTimeout", "HTTPRouteResponseHeaderModification", "HTTPRouteRetry", "HTTPRouteRetryBackendTimeout",
+	"HTTPRouteRetryConnectionError", "HTTPRouteSchemeRedirect",
+	"ListenerSet", "ReferenceGrant", "TCPRoute", "TLSRoute", "TLSRouteModeMixed", "TLSRouteModeTerminate",
+}
+
+// The annotations of the Gateway API's definitions.
+const (
+	bundleVersion = gatewayv1.GroupName + "/bundle-version"
+	bundleChannel = gatewayv1.GroupName + "/channel"
+)
+
+// definitions is what the annotations of the installed definitions say. The fields are empty if that is unknown.
+type definitions struct{ version, channel string }
+
+var disabled = routes.Faultf(gatewayv1.GatewayReasonPending,
+	"the cluster's setting ingress is false, so nothing is served; set it to true")
+
+func (m *Model) readClasses() {
+	// While Class is missing, the controller is about to create it, or the ingress is off. Its Gateways remain Wherry's.
+	m.ownsClass = map[string]bool{Class: len(m.objects.Custom(Gateways)) > 0}
+	for _, obj := range m.objects.Custom(Classes) {
+		spec, _ := obj.Content["spec"].(map[string]any)
+		m.ownsClass[obj.Name] = spec["controllerName"] == Controller
+		if !m.ownsClass[obj.Name] {
+			continue
+		}
+		m.classes = append(m.classes, obj)
+		if spec["parametersRef"] != nil {
+			m.report(obj, routes.Faultf(ReasonIgnored, "spec.parametersRef is ignored, since Wherry has no parameters; remove it"), false)
+		}
+	}
+	if !m.hasClass() {
+		return
+	}
+	slices.SortFunc(m.classes, byAge)
+	if crd := m.objects.Lookup(api.Key{Resource: "customresourcedefinitions.apiextensions.k8s.io", Name: Classes}); crd != nil {
+		m.installed = definitions{crd.GetAnnotations()[bundleVersion], crd.GetAnnotations()[bundleChannel]}
+	}
+	for _, obj := range m.classes {
+		m.report(obj, m.versionFault(), false)
+	}
+}
+
+func (m *Model) hasClass() bool { return len(m.classes) > 0 || m.ownsClass[Class] }
+
+// versionFault tells whether the definitions may have fields that Wherry does not know.
+func (m *Model) versionFault() routes.Fault {
+	own := version.MustParseGeneric(Version)
+	v, err := version.ParseGeneric(m.installed.version)
+	if m.installed.version == "" || err == nil && v.Major() == own.Major() && v.Minor() <= own.Minor() {
+		return routes.Fault{}
+	}
+	return routes.Faultf(gatewayv1.GatewayClassReasonUnsupportedVersion, "the definitions have the version %.40q, and Wherry "+
+		"implements v1.0 to %s, so objects with other fields are not served; install %s, or upgrade Wherry",
+		m.installed.version, Version, Version)
+}
+
+func (m *Model) classStatus(obj *api.Dynamic, old gatewayv1.GatewayClassStatus) gatewayv1.GatewayClassStatus {
+	var refusal routes.Fault
+	if !m.env.Enabled {
+		refusal = disabled
+	}
+	status := gatewayv1.GatewayClassStatus{Conditions: conditions(obj, old.Conditions, []metav1.Condition{
+		positive(gatewayv1.GatewayClassConditionStatusAccepted, refusal),
+		positive(gatewayv1.GatewayClassConditionStatusSupportedVersion, m.versionFault()),
+	})}
+	for _, name := range features {
+		isRetry := strings.HasPrefix(string(name), "HTTPRouteRetry")
+		if !isRetry || m.installed.channel != "standard" { // the standard definitions lack the field
+			status.SupportedFeatures = append(status.SupportedFeatures, gatewayv1.SupportedFeature{Name: name})
+		}
+	}
+	return status
+}
+
+// hasSets reports whether the definitions know ListenerSets.
+func (d definitions) hasSets() bool {
+	v, err := version.ParseGeneric(d.version)
+	return err != nil || v.AtLeast(version.MajorMinor(1, 5))
+}

@@ -1,0 +1,396 @@
+package ingresses
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+const (
+	// hostSize covers the key and the certificate of a listener's host.
+	hostSize = 768
+	// maxBlocks limits the hosts that the refused routes of a namespace block. Beyond it, all its routes answer 503.
+	maxBlocks = 256
+
+	replacePolicy = "protect the application with annotations on its route, then delete the policy"
+)
+
+// route is a route of the Gateway API during one call of Compile.
+type route struct {
+	*gateways.Route
+	*ingress
+	places []place
+}
+
+// place is a host of a listener.
+type place struct {
+	listener *gateways.Listener
+	host     string
+	// written is the route's host name from which host follows.
+	written string
+	// claimed means that the host enters the record of owners.
+	claimed bool
+}
+
+// listenerHost is the routing.Host of a listener under construction.
+type listenerHost struct {
+	candidates []candidate
+	// blocks has a route for each namespace whose refused route protects the host.
+	blocks []*routing.Route
+}
+
+// candidate is a match of a route on a host.
+type candidate struct {
+	*routing.Route
+	match   *routes.Match
+	from    *route
+	written string
+}
+
+// readRoutes finds the hosts of the routes, and reads their annotations.
+func (b *build) readRoutes() {
+	b.routes = make([]*route, 0, len(b.model.Routes))
+	for _, spec := range b.model.Routes {
+		if len(spec.Spec.Hostnames) == 0 { // Wherry has no class
+			continue
+		}
+		r := &route{Route: spec, places: placesOf(spec)}
+		var hosts []string
+		for _, p := range r.places {
+			if p.claimed {
+				hosts = append(hosts, p.host)
+			}
+		}
+		slices.Sort(hosts)
+		hosts = slices.Compact(hosts)
+		r.ingress = b.ingresses.GetVariant(spec.Object, strings.Join(hosts, ","), func() *ingress { return parseRoute(spec, hosts) })
+		b.routes = append(b.routes, r)
+	}
+}
+
+// placesOf returns the hosts of a route on the listeners that take names. A route without host names claims only the exact name
+// of a listener, and only if it does more than redirect.
+func placesOf(r *gateways.Route) (places []place) {
+	forwards := slices.ContainsFunc(r.Spec.Rules, func(rule routes.Rule) bool { return len(rule.Backends) > 0 })
+	var seen map[*gateways.Listener]bool // parents may overlap
+	if len(r.Parents) > 1 {
+		seen = map[*gateways.Listener]bool{}
+	}
+	for _, parent := range r.Parents {
+		for _, l := range parent.Listeners {
+			if l.Socket == nil || seen[l] {
+				continue
+			}
+			if seen != nil {
+				seen[l] = true
+			}
+			first := len(places)
+			for _, written := range r.Spec.Hostnames {
+				host, ok := gateways.Intersect(l.Hostname, written)
+				if ok && !slices.ContainsFunc(places[first:], func(p place) bool { return p.host == host }) {
+					places = append(places, place{l, host, written, written != routing.AnyHost || forwards && isExact(host)})
+				}
+			}
+		}
+	}
+	return places
+}
+
+func parseRoute(r *gateways.Route, hosts []string) *ingress {
+	in := &ingress{Ingress: &networkingv1.Ingress{ObjectMeta: r.Object.ObjectMeta}, routeKind: r.Source.Kind, hosts: hosts}
+	in.retains = slices.DeleteFunc(slices.Concat(hosts, r.Spec.Hostnames), func(name string) bool { return name == routing.AnyHost })
+	in.readAnnotations()
+	in.route.Source = r.Source
+	in.size += encodedSize(in.route, in.realm, in.authSecret)
+	for _, message := range r.Spec.Notices {
+		in.findings.add(gateways.ReasonIgnored, "%s", message)
+	}
+	return in
+}
+
+// mightRefuse reports whether the route refuses some requests, or might be meant to.
+func (r *route) mightRefuse() bool {
+	return r.protected() || r.Protection != "" || slices.ContainsFunc(r.Spec.Rules, func(rule routes.Rule) bool { return rule.Protects() })
+}
+
+// addListenerRoutes adds the routes to the hosts of their listeners. Where routes compete, the older wins.
+func (b *build) addListenerRoutes(listeners map[*gateways.Listener]*listener) {
+	blocks := map[string]int{} // by namespace
+	for _, r := range b.routes {
+		r.Outcome = gateways.Outcome{}
+		if len(r.Parents) == 0 {
+			continue
+		}
+		if r.Excess && r.mightRefuse() {
+			blocks[r.Namespace] = maxBlocks + 1
+		}
+		shared, size := b.sharedRoute(r.ingress)
+		// The multiplication is counted before anything is built. A route without a place has backends to resolve, too.
+		size = max(len(r.places), 1) * (hostSize + r.Spec.Size + r.Spec.Matches*(routeSize+size))
+		served := b.reserve(r.Namespace, size)
+		if served {
+			b.addListenerRoute(r, shared, listeners)
+		} else {
+			b.refuseRoute(r, listeners, blocks)
+		}
+		b.addAttachments(r, served)
+	}
+	for _, g := range b.model.Gateways {
+		for _, s := range g.Sockets {
+			for _, spec := range s.Listeners {
+				b.finishListener(spec, listeners[spec], blocks)
+			}
+		}
+	}
+}
+
+func (l *listener) host(name string) *listenerHost {
+	if l.hosts[name] == nil {
+		l.hosts[name] = &listenerHost{}
+	}
+	return l.hosts[name]
+}
+
+// servable reports whether a route may serve a host. Only an administrator can give a namespace a reserved name.
+func (b *build) servable(r *route, name string) bool {
+	return !routing.IsReserved(name) || b.hosts[name] != nil && b.hosts[name].admits(r.Namespace)
+}
+
+func (b *build) addListenerRoute(r *route, shared *routing.Route, listeners map[*gateways.Listener]*listener) {
+	candidates := b.translate(r, shared)
+	for _, p := range r.places {
+		if !b.servable(r, p.host) {
+			continue
+		}
+		l := listeners[p.listener]
+		closed := b.closedOn(r, p, l)
+		h := l.host(p.host)
+		for _, c := range candidates {
+			c.written = p.written
+			if closed != "" {
+				c.Route = unavailable(c.Route, closed)
+			} else if l.Protocol == routing.ListenerPassthrough {
+				c.Route = withoutVerification(c.Route)
+			}
+			h.candidates = append(h.candidates, c)
+		}
+	}
+}
+
+// closedOn returns the reason for which a route answers 503 on one of its hosts, or "".
+func (b *build) closedOn(r *route, p place, l *listener) string {
+	switch {
+	case l.protection != "":
+		fault := routes.Faultf(gatewayv1.RouteReasonUnsupportedValue, "%s, so %s there; %s", l.protection, r.outageText(), l.remedy)
+		if r.Closed == nil {
+			r.Closed = map[*gateways.Listener]routes.Fault{}
+		}
+		r.Closed[p.listener] = fault
+		b.outage(r.ingress, reasonPolicy, "%s", fault.Message)
+		return l.protection
+	case r.authAtHost && !isExact(p.host):
+		b.outage(r.ingress, reasonInvalid, "%s, so the requests for %s answer 503; name the server in auth-url", clientChoosesServer,
+			describe(p.host))
+		return clientChoosesServer
+	}
+	return ""
+}
+
+// unavailable returns a route that takes the same requests as r, and answers 503.
+func unavailable(r *routing.Route, reason string) *routing.Route {
+	return &routing.Route{Source: r.Source, Path: r.Path, Match: r.Match, Conditions: r.Conditions, Unavailable: reason}
+}
+
+// withoutVerification returns a route that forwards the client's own TLS.
+func withoutVerification(r *routing.Route) *routing.Route {
+	out := *r
+	out.Backends = slices.Clone(r.Backends)
+	for i := range out.Backends {
+		out.Backends[i].Verify = false
+		out.Backends[i].Protocol = routing.HTTP
+	}
+	return &out
+}
+
+// refuseRoute handles a route that exceeds its namespace's limit. The requests of a protected route must not reach other routes
+// of its namespace, nor less specific hosts. The routes of other namespaces on the same host are not disturbed.
+func (b *build) refuseRoute(r *route, listeners map[*gateways.Listener]*listener, blocks map[string]int) {
+	r.Refusal = routes.Faultf(reasonLimit, "the route is not served: %s; remove some", tooLarge)
+	if r.mightRefuse() {
+		r.Refusal = routes.Faultf(reasonLimit, "the route is protected and cannot be served, so its hosts answer 503: %s; remove some",
+			tooLarge)
+		for _, p := range r.places {
+			if !b.servable(r, p.host) || blocks[r.Namespace] > maxBlocks {
+				continue
+			}
+			if h := listeners[p.listener].host(p.host); !h.blocked(r.Namespace) {
+				blocks[r.Namespace]++
+				h.blocks = append(h.blocks, &routing.Route{Source: r.Source, Path: "/", Match: routing.Prefix, Unavailable: tooLarge})
+			}
+		}
+	}
+	b.outage(r.ingress, reasonLimit, "%s", r.Refusal.Message)
+}
+
+func (h *listenerHost) blocked(namespace string) bool {
+	return slices.ContainsFunc(h.blocks, func(r *routing.Route) bool { return r.Source.Namespace == namespace })
+}
+
+func (b *build) addAttachments(r *route, served bool) {
+	a := gateways.Attachment{Route: r.Object}
+	for _, rule := range r.Spec.Rules {
+		if !served { // the namespace may have any number of such routes
+			break
+		}
+		for _, backend := range rule.Backends {
+			if key, fault := b.model.Service(r.Route, backend.Ref, ""); !fault.Exists() && !slices.Contains(a.Services, key) {
+				a.Services = append(a.Services, key)
+			}
+		}
+	}
+	for i, parent := range r.Parents {
+		if slices.ContainsFunc(r.Parents[:i], func(earlier *gateways.Parent) bool { return earlier.Gateway == parent.Gateway }) {
+			continue
+		}
+		a.Gateway = parent.Gateway.Key()
+		a.HostKeys = nil
+		for _, p := range r.places {
+			if l := p.listener; served && l.Gateway == parent.Gateway && l.Socket.PodPort != 0 && b.servable(r, p.host) {
+				a.HostKeys = append(a.HostKeys, routing.HostKey(l.Socket.PodPort, l.Hostname, p.host))
+			}
+		}
+		b.attachments = append(b.attachments, a)
+	}
+}
+
+// finishListener orders the routes of a listener's hosts, and adds the hosts to the Config.
+func (b *build) finishListener(spec *gateways.Listener, l *listener, blocks map[string]int) {
+	names := make([]string, 0, len(l.hosts))
+	for name := range l.hosts {
+		names = append(names, name)
+	}
+	slices.Sort(names) // since the Problems of a route are limited
+	isStream := l.Protocol != routing.ListenerHTTP && l.Protocol != routing.ListenerHTTPS
+	for _, name := range names {
+		h := l.hosts[name]
+		out := &routing.Host{}
+		b.warnOfSharing(name, h.candidates)
+		if !spec.Managed && len(l.KeyPairs) > 0 {
+			b.warnOfCertificate(spec, l, name, h.candidates)
+		}
+		for _, c := range b.winners(name, h.candidates) {
+			if h.blocked(c.from.Namespace) || blocks[c.from.Namespace] > maxBlocks {
+				c.Route = unavailable(c.Route, tooLarge)
+				b.outage(c.from.ingress, reasonLimit, "a protected route of the namespace cannot be served, so %s: %s; remove some",
+					c.from.outageText(), tooLarge)
+			}
+			out.Routes = append(out.Routes, c.Route)
+		}
+		out.Routes = append(out.Routes, h.blocks...)
+		if isStream {
+			out.Routes = out.Routes[:min(len(out.Routes), 1)]
+		}
+		if spec.Managed && l.Unavailable == "" {
+			b.manageCertificate(spec, l, name, out)
+		}
+		if len(out.Routes) > 0 && spec.Socket.PodPort != 0 {
+			b.config.Hosts[routing.HostKey(spec.Socket.PodPort, l.Hostname, name)] = out
+		}
+	}
+}
+
+// winners sorts the candidates of a host by precedence, and drops those whose requests all go to an earlier one.
+func (b *build) winners(name string, list []candidate) []candidate {
+	if len(list) < 2 {
+		return list
+	}
+	slices.SortStableFunc(list, func(x, y candidate) int {
+		return cmp.Or(x.match.Compare(y.match), gateways.CompareHostnames(x.written, y.written))
+	})
+	first := make(map[string]candidate, len(list))
+	out := list[:0]
+	for _, c := range list {
+		winner, taken := first[c.match.Key]
+		switch {
+		case !taken:
+			first[c.match.Key] = c
+			out = append(out, c)
+		case winner.from != c.from && winner.written == c.written:
+			b.problem(c.from.ingress, reasonConflict, "%q is already in the older %s %s/%s with the same match, which is served "+
+				"instead; remove one of them", location(name, c.Path), winner.Source.Kind, winner.Source.Namespace, winner.Source.Name)
+		}
+	}
+	return out
+}
+
+// warnOfSharing tells the routes of a host if another namespace uses it without the owner's consent.
+func (b *build) warnOfSharing(name string, list []candidate) {
+	h := b.hosts[name]
+	if h == nil || name == routing.AnyHost {
+		return
+	}
+	var guest *route
+	for i, c := range list {
+		// A catch-all route is meant to cover the hosts of others.
+		if h.admits(c.from.Namespace) || c.written == routing.AnyHost || i > 0 && list[i-1].from == c.from {
+			continue
+		}
+		guest = cmp.Or(guest, c.from)
+		b.problem(c.from.ingress, ReasonHostShared, "host %s belongs to the namespace %s, which keeps its name in the home zone, and "+
+			"whose routes on this listener are merged with this route; use another host, or have that namespace's route or Ingress "+
+			"annotated with %s: %s", name, h.owner, shareHosts, c.from.Namespace)
+	}
+	for i, c := range list {
+		if guest != nil && c.from.Namespace == h.owner && (i == 0 || list[i-1].from != c.from) {
+			b.problem(c.from.ingress, ReasonHostShared, "the %s %s/%s uses the host %s too, and is merged with this route; have the "+
+				"listener's allowedRoutes narrowed, or consent with the annotation %s: %s", guest.routeKind, guest.Namespace, guest.Name,
+				name, shareHosts, guest.Namespace)
+		}
+	}
+}
+
+// lacksCertificate reports whether a listener gets the connections for a name that its own certificates do not cover.
+func (b *build) lacksCertificate(spec *gateways.Listener, l *listener, name string) bool {
+	if name == routing.AnyHost || b.hasCertificate(l.Listener, name) {
+		return false
+	}
+	taker := slices.IndexFunc(spec.Socket.Listeners, func(other *gateways.Listener) bool {
+		return routing.HostnameMatches(other.Hostname, name)
+	})
+	return spec.Socket.Listeners[taker] == spec
+}
+
+// warnOfCertificate tells the routes of a host if the listener's Secrets have only certificates for other names.
+func (b *build) warnOfCertificate(spec *gateways.Listener, l *listener, name string, list []candidate) {
+	unreadable := func(key string) bool { return b.config.KeyPairs[key].Certificate == "" }
+	if isWildcard(name) || !b.lacksCertificate(spec, l, name) || slices.ContainsFunc(l.KeyPairs, unreadable) {
+		return
+	}
+	for i, c := range list {
+		if i == 0 || list[i-1].from != c.from {
+			b.problem(c.from.ingress, reasonCertificate, "no certificate of the listener %s is valid for %s, so clients get a "+
+				"certificate error; use another name, or have a certificate for it added to the %s %s/%s", spec.Name, name,
+				spec.Source.Kind, spec.Source.Namespace, spec.Source.Name)
+		}
+	}
+}
+
+// manageCertificate asks for a certificate for a host that the listener's own certificates do not cover. Only the host's
+// owner and its guests get one.
+func (b *build) manageCertificate(spec *gateways.Listener, l *listener, name string, out *routing.Host) {
+	h := b.hosts[name]
+	if h == nil || !b.lacksCertificate(spec, l, name) || !b.issuable(name) {
+		return
+	}
+	if i := slices.IndexFunc(out.Routes, func(r *routing.Route) bool { return h.admits(r.Source.Namespace) }); i >= 0 {
+		out.Managed = name
+		out.CertificateSource = out.Routes[i].Source
+	}
+}

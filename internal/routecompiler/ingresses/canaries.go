@@ -1,0 +1,138 @@
+package ingresses
+
+import (
+	"cmp"
+	"reflect"
+	"slices"
+
+	networkingv1 "k8s.io/api/networking/v1"
+
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+// addCanaries attaches canaries to the finished routes. A canary's rules go before any canary's default backend.
+func (b *build) addCanaries(list []*ingress) {
+	list = slices.DeleteFunc(list, func(in *ingress) bool { return in.invalidCanaryValue })
+	for _, in := range list {
+		own, _ := b.sharedRoute(in)
+		for i := range in.rules {
+			r := &in.rules[i]
+			if main, ok := b.mainRoute(in, r); ok {
+				b.attach(in, own, main, &r.spec.Backend, location(r.host, r.path))
+			}
+		}
+	}
+	h := b.hosts[routing.AnyHost]
+	for _, in := range list {
+		if in.Spec.DefaultBackend == nil {
+			continue
+		}
+		own, _ := b.sharedRoute(in)
+		found := false
+		for _, main := range append(slices.Clip(h.entries), h.fallback) {
+			if main.Route != nil && main.in.Namespace == in.Namespace {
+				found = true
+				b.attach(in, own, main, in.Spec.DefaultBackend, "spec.defaultBackend")
+			}
+		}
+		if !found {
+			b.problem(in, reasonCanary, "the canary's spec.defaultBackend gets no requests: the namespace has no route without a "+
+				"host; remove it")
+		}
+	}
+}
+
+// pathKey is what a canary's rule and its main rule have in common.
+type pathKey struct {
+	namespace, path string
+	pathType        networkingv1.PathType
+}
+
+func keyOf(in *ingress, r *rule) pathKey {
+	key := pathKey{path: cmp.Or(r.spec.Path, "/"), pathType: pathType(r.spec)}
+	if !isExact(r.host) { // such a route also serves other hosts of its namespace, which may not be shared
+		key.namespace = in.Namespace
+	}
+	return key
+}
+
+// mainRoute returns the route with the host, path and path type of a canary's rule.
+func (b *build) mainRoute(in *ingress, r *rule) (entry, bool) {
+	if h := b.hosts[r.host]; h != nil {
+		if b.admitted(in, r.host) == nil {
+			return entry{}, false
+		}
+		if h.byPath == nil {
+			h.byPath = map[pathKey]entry{}
+			for _, e := range slices.Backward(h.entries) {
+				h.byPath[keyOf(e.in, e.rule)] = e
+			}
+		}
+		if e, ok := h.byPath[keyOf(in, r)]; ok {
+			return e, true
+		}
+	}
+	b.problem(in, ReasonCanaryAlone, "the canary for %q gets no requests: the namespace has no other Ingress with the same host, path "+
+		"and pathType; remove its canary annotations to promote it, or create the main Ingress", location(r.host, r.path))
+	return entry{}, false
+}
+
+// attach makes a backend the canary of a route. own has the protections that the canary's annotations ask for.
+func (b *build) attach(in *ingress, own *routing.Route, main entry, ref *networkingv1.IngressBackend, where string) {
+	target := b.backend(in.Namespace, ref)
+	c := in.canary
+	c.Source = in.route.Source
+	c.Backend = target.key
+	c.Affinity = in.affinityFor(main.Route)
+	c.IgnoreAffinity = c.IgnoreAffinity || main.in.canary.IgnoreAffinity
+	if main.Affinity != nil && !c.IgnoreAffinity {
+		c.Affinity = main.Affinity
+	}
+	reason := reasonCanary
+	var fault, remedy string
+	switch {
+	case main.Unavailable != "" || main.Redirect != nil:
+		fault = "the main route does not use its backend"
+		remedy = "see the Ingress " + main.Source.Name
+	case main.Canary != nil:
+		fault = "the route already has the canary " + main.Canary.Source.Name
+		remedy = "remove one of them"
+	case own.Unavailable != "":
+		fault = own.Unavailable
+		remedy = "correct its authentication"
+	case !covers(main.Route, own):
+		fault = "the main Ingress lacks its source ranges, authentication or forced HTTPS"
+		remedy = "set them on the main Ingress"
+	case target.fault != "":
+		fault = target.fault
+		remedy = target.remedy
+	case b.serviceOptions(target.service).unavailable != "":
+		fault = b.serviceOptions(target.service).unavailable
+		remedy = "correct the Service's annotations"
+	case target.key == main.Backend:
+		reason = ReasonCanaryPromoted
+		fault = "it has the main route's backend"
+		remedy = "delete it if it has been promoted, or name another Service"
+	case len(b.config.Backends[target.key].Endpoints) == 0:
+		reason = ReasonCanaryDown
+		fault = "its Service has no ready endpoints"
+		remedy = "check the Service's pods"
+	case !b.reserve(in.Namespace, routeSize+in.size+encodedSize(c.Affinity)):
+		fault = tooLarge
+		remedy = "remove some"
+	}
+	if fault != "" {
+		b.problem(in, reason, "the canary for %q gets no requests: %s; %s", where, fault, remedy)
+		return
+	}
+	main.Canary = &c
+}
+
+// covers reports whether a route has every protection of a canary. Only the route's protections apply to requests.
+func covers(main, canary *routing.Route) bool {
+	return (len(canary.Allow) == 0 || slices.Equal(canary.Allow, main.Allow)) &&
+		(len(canary.Deny) == 0 || slices.Equal(canary.Deny, main.Deny)) &&
+		(!canary.RedirectToHTTPS || main.RedirectToHTTPS) &&
+		(canary.BasicAuth == nil || main.BasicAuth != nil && reflect.DeepEqual(canary.BasicAuth.Users, main.BasicAuth.Users)) &&
+		(canary.ExternalAuth == nil || reflect.DeepEqual(canary.ExternalAuth, main.ExternalAuth))
+}

@@ -1,0 +1,153 @@
+package ingresses
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+// The ranks of certificates. The highest is served and, of equal ranks, the first.
+const (
+	borrowedRank = 1
+	managedRank  = 2
+	secretRank   = 3
+	ownerRank    = 2 // added for the host's owner
+)
+
+// certificateFault is a certificate that an Ingress asks for and does not get. It becomes a Problem when all Ingresses
+// have been read, since only then is it known what the host gets instead.
+type certificateFault struct {
+	in            *ingress
+	host          *host
+	fault, remedy string
+	// optional means that the Ingress is satisfied by any other certificate.
+	optional bool
+	// unless, if set, is a certificate that satisfies the Ingress.
+	unless *routing.KeyPair
+}
+
+// FromCA reports whether the managed certificate for a name comes from the ingress CA, and not from the ACME server.
+func FromCA(o routing.Options, name string) bool {
+	return slices.ContainsFunc(o.CADomains, func(domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) })
+}
+
+// addCertificates offers the certificates of an Ingress to the hosts that it may serve, and appends to faults.
+func (b *build) addCertificates(in *ingress, faults []certificateFault) []certificateFault {
+	if len(in.secrets) == 0 {
+		return faults
+	}
+	secure := func(name string) {
+		if h := b.hosts[name]; h != nil && h.admits(in.Namespace) && !slices.Contains(h.secured, in.Namespace) {
+			h.secured = append(h.secured, in.Namespace)
+		}
+	}
+	for _, name := range in.hosts {
+		h := b.hosts[name]
+		if h == nil || !h.admits(in.Namespace) {
+			continue
+		}
+		var names []string // in spec.tls, the most specific first
+		for _, n := range [...]string{name, routing.WildcardOf(name), routing.AnyHost} {
+			if in.secrets[n] != nil && !slices.Contains(names, n) {
+				names = append(names, n)
+			}
+		}
+		if len(names) > 0 {
+			secure(name)
+			faults = append(faults, b.offer(in, h, names)...)
+		}
+	}
+	for _, name := range in.viaTLS {
+		secure(name)
+	}
+	return faults
+}
+
+// offer offers a host the first valid Secret for names or, failing that, a managed certificate.
+func (b *build) offer(in *ingress, h *host, names []string) (faults []certificateFault) {
+	rank := 0
+	if h.owner == in.Namespace {
+		rank = ownerRank
+	}
+	managed := (in.managed || in.managedByDefault && b.settings.Certificates) && names[0] != routing.AnyHost
+	for _, name := range names {
+		for _, secret := range in.secrets[name] {
+			if secret == "" {
+				continue
+			}
+			p := b.keyPair(in.Namespace, secret, h.name)
+			switch {
+			case p.fault == "" && (h.name == routing.AnyHost || in.lendsTo(h.owner)):
+				return b.offerKeyPair(in, h, p, rank+secretRank)
+			case p.fault == "": // the owner's routes would be served under the guest's certificate
+				faults = append(faults, certificateFault{in: in, host: h, optional: true,
+					fault:  "the host belongs to the namespace " + h.owner + ", which may not use the Secret " + secret,
+					remedy: "annotate this Ingress with " + shareHosts + ": " + h.owner})
+			case p.fault != missing || !managed:
+				faults = append(faults, certificateFault{in: in, host: h, fault: "the Secret " + secret + " " + p.fault,
+					remedy: "store a certificate for the host and its key in the Secret"})
+			}
+		}
+	}
+	switch name := names[0]; {
+	case !managed && len(faults) == 0:
+		return []certificateFault{{in: in, host: h, fault: "secretName is empty" + b.defaultFault(h), optional: true,
+			remedy: "name a Secret, or list the host in spec.tls and set " + wherry + `certificates: "true"`}}
+	case !managed:
+	case isWildcard(name) && !FromCA(b.config.Options, name) && b.config.Options.ACME.DNS == nil:
+		return append(faults, certificateFault{in: in, host: h, fault: "ACME issues " + name + " only through a DNS provider",
+			remedy: "list the hosts without a wildcard, or create the Secret " + routing.Namespace + "/" + routing.DNSProviderSecret})
+	case rank+managedRank > h.certificate:
+		h.certificate = rank + managedRank
+		h.KeyPair = ""
+		h.Managed = name
+		h.offeredBy = in
+		h.CertificateSource = in.route.Source
+	}
+	return faults
+}
+
+func (b *build) offerKeyPair(in *ingress, h *host, p keyPair, rank int) []certificateFault {
+	if rank > h.certificate {
+		if b.config.KeyPairs[p.key] == nil && !b.reserve(in.Namespace, backendSize+p.size) {
+			return []certificateFault{{in: in, host: h, fault: tooLarge, remedy: "remove some"}}
+		}
+		b.config.KeyPairs[p.key] = p.KeyPair
+		h.certificate = rank
+		h.KeyPair = p.key
+		h.Managed = ""
+		h.offeredBy = in
+		h.CertificateSource = in.route.Source
+		if rank == ownerRank+secretRank {
+			return nil // nothing can replace it
+		}
+	}
+	return []certificateFault{{in: in, host: h, fault: "another Ingress has another certificate", remedy: "use one certificate in both",
+		unless: p.KeyPair}}
+}
+
+// reportCertificates turns faults into Problems, and removes the keys that no host uses.
+func (b *build) reportCertificates(faults []certificateFault) {
+	for _, f := range faults {
+		instead := "a self-signed certificate"
+		switch h := f.host; {
+		case f.optional && h.certificate > 0:
+			continue
+		case h.KeyPair != "" && f.unless != nil && b.config.KeyPairs[h.KeyPair].Certificate == f.unless.Certificate:
+			continue
+		case h.KeyPair != "":
+			instead = "the certificate of the Secret " + h.KeyPair
+		case h.Managed != "":
+			instead = "a managed certificate"
+		}
+		b.problem(f.in, reasonCertificate, "spec.tls: %s, so %s is served with %s; %s", f.fault, describe(f.host.name), instead, f.remedy)
+	}
+	used := make(map[string]*routing.KeyPair, len(b.config.KeyPairs))
+	for _, h := range b.hosts {
+		if h.KeyPair != "" {
+			used[h.KeyPair] = b.config.KeyPairs[h.KeyPair]
+		}
+	}
+	b.config.KeyPairs = used
+}

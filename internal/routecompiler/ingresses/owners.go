@@ -1,0 +1,217 @@
+package ingresses
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+// OwnersKey is the key of the ConfigMap that records which namespace owns which host. Its keys are hosts, with "_" for
+// the "*" that a key cannot contain, and its values are namespaces.
+var OwnersKey = api.Key{Resource: "configmaps", Namespace: metav1.NamespaceSystem, Name: "wherry-ingress-hosts"}
+
+const (
+	// The record must fit into a ConfigMap, and one namespace must not fill it.
+	maxRecord          = 896 << 10
+	maxNamespaceRecord = 128 << 10
+	// minRecordEntry limits the number of hosts, however short their names are.
+	minRecordEntry = 40
+	// maxGuests limits the namespaces with which a host is shared.
+	maxGuests = 64
+)
+
+// The formats of the messages about hosts, which are both Warnings and Problems.
+const (
+	foreignHost = "host %s belongs to the namespace %s, whose routes are served instead; use another host, or have " +
+		"that namespace's Ingress annotated with " + shareHosts + ": %s"
+	reservedHost = "host %s is not served, since devices take their network settings from that name; use another " +
+		"host, or have an administrator enter it in the ConfigMap %s/%s"
+)
+
+// host is a routing.Host under construction.
+type host struct {
+	*routing.Host
+	name, owner string // AnyHost has no owner
+	entries     []entry
+	byPath      map[pathKey]entry // built for the first canary
+	fallback    entry             // of Default
+	blocked     []string          // the namespaces for which all paths answer 503
+	secured     []string          // the namespaces that ask for TLS
+	certificate int               // the rank of the chosen certificate
+	offeredBy   *ingress          // the Ingress with that certificate; nil if it is borrowed
+	// guestFits is set for a wildcard. It tells for each guest whether the guest's limit has room for blocking the host.
+	guestFits map[string]bool
+	// routesOnly means that routes of the Gateway API name the host, and no Ingress that may serve it.
+	routesOnly      bool
+	ownerHasIngress bool
+}
+
+func (h *host) admits(namespace string) bool {
+	return h.name == routing.AnyHost || lists(h.Namespaces, namespace) && !h.lacksRoom(namespace)
+}
+
+func (h *host) lacksRoom(namespace string) bool {
+	fits, known := h.guestFits[namespace]
+	return known && !fits
+}
+
+// lists reports whether a list from an annotation for sharing includes a namespace.
+func lists(guests []string, namespace string) bool {
+	return slices.Contains(guests, namespace) || slices.Contains(guests, "*")
+}
+
+func isWildcard(name string) bool { return strings.HasPrefix(name, "*.") }
+
+// isExact reports whether a host stands for one name only.
+func isExact(name string) bool { return name != routing.AnyHost && !isWildcard(name) }
+
+func recordKey(name string) string { return strings.Replace(name, "*", "_", 1) }
+
+// assignHosts fills b.hosts, and returns the new record. A namespace keeps a recorded host while any of its Ingresses
+// or routes names the host. A canary acquires no host.
+func (b *build) assignHosts(list []*ingress, old map[string]string) map[string]string {
+	record := make(map[string]string, len(old))
+	sizes := map[string]int{}
+	total := 0
+	cost := func(name, namespace string) int { return max(len(name)+len(namespace)+8, minRecordEntry) }
+	assign := func(name, namespace string) {
+		b.hosts[name] = &host{Host: &routing.Host{Namespaces: []string{namespace}}, name: name, owner: namespace}
+		record[recordKey(name)] = namespace
+		sizes[namespace] += cost(name, namespace)
+		total += cost(name, namespace)
+	}
+	b.hosts[routing.AnyHost] = &host{Host: &routing.Host{}}
+	var claimants []*ingress
+	for _, in := range list {
+		for _, name := range in.retains {
+			if b.hosts[name] == nil && old[recordKey(name)] == in.Namespace {
+				assign(name, in.Namespace)
+			}
+		}
+		unrecorded := false
+		for _, name := range in.hosts {
+			if b.hosts[name] == nil && old[recordKey(name)] == in.Namespace {
+				assign(name, in.Namespace)
+			}
+			unrecorded = unrecorded || b.hosts[name] == nil
+		}
+		if unrecorded && !in.isCanary {
+			claimants = append(claimants, in)
+		}
+	}
+	// Age does not count, since an old Ingress can be edited to name any host.
+	slices.SortStableFunc(claimants, func(x, y *ingress) int {
+		return cmp.Or(cmp.Compare(len(x.ResourceVersion), len(y.ResourceVersion)), strings.Compare(x.ResourceVersion, y.ResourceVersion))
+	})
+	for _, in := range claimants {
+		for _, name := range in.hosts {
+			switch size := cost(name, in.Namespace); {
+			case b.hosts[name] != nil:
+			case routing.IsReserved(name):
+				b.problem(in, ReasonHost, reservedHost, name, OwnersKey.Namespace, OwnersKey.Name)
+			case in.routeKind != "" && (sizes[in.Namespace]+size > maxNamespaceRecord || total+size > maxRecord):
+				b.problem(in, reasonLimit, "host %s gets no owner, no name in the home zone and no managed certificate: there are too "+
+					"many hosts; remove some, or use a wildcard", name)
+			case sizes[in.Namespace]+size > maxNamespaceRecord:
+				b.problem(in, reasonLimit, "host %s is not served: the namespace has too many hosts; remove some, or use a wildcard", name)
+			case total+size > maxRecord:
+				b.problem(in, reasonLimit, "host %s is not served: the cluster has too many hosts; remove some, or use a wildcard", name)
+			default:
+				assign(name, in.Namespace)
+			}
+		}
+	}
+	for _, in := range list {
+		b.share(in)
+	}
+	for _, in := range list {
+		if in.routeKind == "" {
+			b.reserveAsGuest(in)
+		}
+	}
+	b.markRouteHosts(list)
+	return record
+}
+
+// markRouteHosts tells the hosts of routes from those of Ingresses, which would hide them on the ingress-gateway.
+func (b *build) markRouteHosts(list []*ingress) {
+	for _, in := range list {
+		for _, name := range in.retains {
+			if h := b.hosts[name]; h != nil {
+				h.routesOnly = true
+			}
+		}
+	}
+	for _, in := range list {
+		for _, name := range in.hosts {
+			if h := b.hosts[name]; h != nil && in.routeKind == "" && !in.isCanary && h.admits(in.Namespace) {
+				h.routesOnly = false
+				h.ownerHasIngress = h.ownerHasIngress || h.owner == in.Namespace
+			}
+		}
+	}
+}
+
+// reserveAsGuest counts the route with which refuse may have to block a wildcard of another namespace. Every guest needs
+// such a route of its own, so the record does not limit their number.
+func (b *build) reserveAsGuest(in *ingress) {
+	for _, name := range in.hosts {
+		h := b.hosts[name]
+		if h == nil || !isWildcard(name) || h.owner == in.Namespace || !h.admits(in.Namespace) || h.guestFits[in.Namespace] {
+			continue
+		}
+		if h.guestFits == nil {
+			h.guestFits = map[string]bool{}
+		}
+		h.guestFits[in.Namespace] = b.reserve(in.Namespace, routeSize)
+	}
+}
+
+// hostGuests returns the namespaces that an Ingress admits to its hosts. A canary admits none.
+func (in *ingress) hostGuests() []string {
+	if in.isCanary {
+		return nil
+	}
+	return in.guests
+}
+
+// share admits other namespaces to the hosts that an Ingress names and that its namespace owns.
+func (b *build) share(in *ingress) {
+	for _, name := range in.hosts {
+		h := b.hosts[name]
+		if h == nil || h.owner != in.Namespace {
+			continue
+		}
+		for _, guest := range in.hostGuests() {
+			switch {
+			case h.admits(guest):
+			case len(h.Namespaces) > maxGuests:
+				b.problem(in, reasonLimit, "host %s is not shared with %s: the limit is %d namespaces; share it with *",
+					name, guest, maxGuests)
+			case !b.reserve(in.Namespace, len(guest)+16):
+				b.problem(in, reasonLimit, "host %s is not shared with %s: %s; remove some", name, guest, tooLarge)
+			default:
+				h.Namespaces = append(h.Namespaces, guest)
+			}
+		}
+	}
+}
+
+// admitted returns a host if an Ingress may serve it. Otherwise it returns nil, and the Ingress has a Problem.
+func (b *build) admitted(in *ingress, name string) *host {
+	h := b.hosts[name]
+	switch {
+	case h == nil || h.admits(in.Namespace):
+		return h
+	case h.lacksRoom(in.Namespace):
+		b.problem(in, reasonLimit, "host %s is not served: %s; remove some", name, tooLarge)
+	default:
+		b.problem(in, ReasonHost, foreignHost, name, h.owner, in.Namespace)
+	}
+	return nil
+}

@@ -1,0 +1,178 @@
+package ingresses
+
+import (
+	"cmp"
+	"strings"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+// translate resolves the references of a route's rules, and returns a candidate for each match that is served.
+func (b *build) translate(r *route, shared *routing.Route) []candidate {
+	base := *shared
+	if r.Protection != "" && base.Unavailable == "" {
+		base.Unavailable = "the " + r.Protection + " protects the route and is not applied"
+		b.outage(r.ingress, reasonPolicy, "%s, so %s; %s", base.Unavailable, r.outageText(), replacePolicy)
+	}
+	if base.Unavailable != "" {
+		r.Refusal = routes.Faultf(gatewayv1.RouteReasonUnsupportedValue, "%s", b.firstOutage(r.ingress, base.Unavailable))
+	}
+	list := make([]candidate, 0, r.Spec.Matches)
+	var invalid routes.Fault // the first
+	valid := false
+	for i := range r.Spec.Rules {
+		rule := &r.Spec.Rules[i]
+		template, fault := b.ruleRoute(r, rule, base)
+		invalid = cmp.Or(invalid, fault)
+		for j := range rule.Matches {
+			m := &rule.Matches[j]
+			out := template
+			out.Path = m.Path
+			out.Match = m.Type
+			out.Conditions = m.Conditions
+			c := candidate{Route: &out, match: m, from: r}
+			if m.Broken == "" {
+				valid = valid || !fault.Exists()
+				list = append(list, c)
+				continue
+			}
+			effect := "the match is dropped"
+			if r.protected() || r.Protection != "" || rule.Protects() {
+				effect = "all requests that it might mean answer 503, since the route is protected"
+				c.Route = unavailable(c.Route, m.Broken)
+				list = append(list, c)
+			}
+			broken := routes.Faultf(gatewayv1.RouteReasonUnsupportedValue, "%s, so %s; correct it; the syntax is RE2", m.Broken, effect)
+			invalid = cmp.Or(invalid, broken)
+			b.outage(r.ingress, broken.Reason, "%s", broken.Message)
+		}
+	}
+	if !valid {
+		r.Refusal = cmp.Or(r.Refusal, invalid)
+	} else if invalid.Exists() {
+		r.Partial = routes.Faultf(invalid.Reason, "Dropped Rule: %s", invalid.Message) // the standard demands these words
+	}
+	return list
+}
+
+// firstOutage returns the message, with its remedy, of the first Problem that refuses requests.
+func (b *build) firstOutage(in *ingress, otherwise string) string {
+	for _, list := range [...]findings{in.findings, b.problems[in]} {
+		for _, f := range list {
+			if f.outage {
+				return f.message
+			}
+		}
+	}
+	return otherwise
+}
+
+// ruleRoute returns what the matches of a rule have in common, and the fault that makes the rule invalid. A reference that
+// cannot be resolved is not such a fault.
+func (b *build) ruleRoute(r *route, rule *routes.Rule, out routing.Route) (routing.Route, routes.Fault) {
+	fault := rule.Fault
+	if rule.Auth != nil && out.ExternalAuth != nil {
+		fault = cmp.Or(fault, routes.Faultf(gatewayv1.RouteReasonIncompatibleFilters, "a rule has the filter ExternalAuth and the "+
+			"route has the annotation %sauth-url, so the rule's requests answer 500; keep one", nginx))
+	}
+	if fault.Exists() {
+		b.outage(r.ingress, fault.Reason, "%s", fault.Message)
+		out.Invalid = fault.Message
+		if fault.Reason == string(gatewayv1.RouteReasonInvalidKind) {
+			r.Unresolved = cmp.Or(r.Unresolved, fault)
+			return out, routes.Fault{}
+		}
+		return out, fault
+	}
+	out.Limits = rule.Limits
+	out.Filters = b.filters(r, rule.Filters)
+	effect := "its share of the requests answers 500"
+	if r.routeKind != routes.HTTP && r.routeKind != routes.GRPC {
+		effect = "its share of the connections is closed"
+	}
+	for _, backend := range rule.Backends {
+		w := b.reference(r, backend.Ref, effect, backend.Weight > 0)
+		w.Weight = backend.Weight
+		w.Affinity = rule.Affinity
+		w.Filters = b.filters(r, backend.Filters)
+		if w.Weight > 0 {
+			out.Backends = append(out.Backends, w)
+		}
+	}
+	if len(out.Backends) == 0 && (out.Filters == nil || out.Filters.Redirect == nil) {
+		b.problem(r.ingress, reasonBackend, "a rule has no backend with a weight, so it refuses all that it matches; add one to "+
+			"backendRefs, unless that is intended")
+	}
+	if a := rule.Auth; a != nil {
+		w := b.reference(r, a.Ref, "the requests that it must authenticate answer 500", true)
+		out.Invalid = w.Invalid
+		out.ExternalAuth = &routing.ExternalAuth{ResponseHeaders: a.ResponseHeaders,
+			Check: &routing.AuthCheck{Backend: w.Backend, Verify: w.Verify, PathPrefix: a.PathPrefix, RequestHeaders: a.RequestHeaders}}
+	}
+	return out, routes.Fault{}
+}
+
+func (b *build) filters(r *route, f routes.Filters) *routing.Filters {
+	if len(f.Mirrors) == 0 {
+		return f.Static
+	}
+	out := valueOr(f.Static, routing.Filters{})
+	for _, m := range f.Mirrors {
+		if w := b.reference(r, m.Ref, "no request is mirrored to it", false); w.Invalid == "" && m.Numerator > 0 {
+			out.Mirrors = append(out.Mirrors, routing.Mirror{Backend: w.Backend, Protocol: w.Protocol, Verify: w.Verify,
+				Numerator: m.Numerator, Denominator: m.Denominator})
+		}
+	}
+	return &out
+}
+
+// reference resolves a reference to a backend. effect says what happens if it is invalid, and outage whether requests then fail.
+func (b *build) reference(r *route, ref gatewayv1.BackendObjectReference, effect string, outage bool) routing.WeightedBackend {
+	fail := func(f routes.Fault) routing.WeightedBackend {
+		r.Unresolved = cmp.Or(r.Unresolved, f)
+		list := b.problems[r.ingress]
+		list.record(f.Reason, outage, "%s", f.Message)
+		b.problems[r.ingress] = list
+		return routing.WeightedBackend{Invalid: "the backend is invalid: " + f.Reason}
+	}
+	key, fault := b.model.Service(r.Route, ref, effect)
+	if fault.Exists() {
+		return fail(fault)
+	}
+	target := b.backend(key.Namespace, &networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: key.Name,
+		Port: networkingv1.ServiceBackendPort{Number: *ref.Port}}})
+	if target.fault != "" {
+		if target.remedy == createService {
+			target.remedy = "create it in the namespace " + key.Namespace
+		}
+		return fail(routes.Faultf(gatewayv1.RouteReasonBackendNotFound, "%s, so %s; %s", target.fault, effect, target.remedy))
+	}
+	w := routing.WeightedBackend{Target: routing.Target{Backend: target.key}}
+	protocol := strings.ToLower(valueOr(target.port.AppProtocol, ""))
+	http2 := r.routeKind == routes.GRPC || r.routeKind == routes.HTTP && (protocol == "kubernetes.io/h2c" || protocol == "grpc")
+	if http2 {
+		w.Protocol = routing.GRPC
+	}
+	policy := b.model.PolicyFor(key, target.port.Name)
+	if policy == nil || r.routeKind == routes.TCP {
+		return w
+	}
+	w.Verify = true
+	w.Protocol = routing.HTTPS
+	if http2 {
+		w.Protocol = routing.GRPCS
+	}
+	// A backend without TLS answers 500, and an invalid policy has a Problem of its own.
+	if backend := b.config.Backends[target.key]; backend.TLS == nil && policy.Valid() {
+		if !b.reserve(key.Namespace, policy.Size()) {
+			return fail(routes.Faultf(reasonLimit, "the BackendTLSPolicy %s is not applied, so %s: %s; remove some", policy.Object.Name,
+				effect, tooLarge))
+		}
+		backend.TLS = policy.TLS()
+	}
+	return w
+}
