@@ -36,7 +36,8 @@ func (j Job) Probe(ctx context.Context, node string) Result {
 func (j Job) probeServer(ctx context.Context) error {
 	r := restic.Repository{Location: j.Location, Name: StateRepository, Password: rand.Text(), Memory: j.Memory}
 	_, err := r.ID(ctx)
-	if errors.Is(err, restic.ErrPassword) || errors.Is(err, restic.ErrMissing) && !j.Exists {
+	notCreatedYet := errors.Is(err, restic.ErrMissing) && !j.Exists
+	if errors.Is(err, restic.ErrPassword) || notCreatedYet {
 		return nil
 	}
 	return err

@@ -81,8 +81,10 @@ func parseURL(scheme, address string) (*url.URL, error) {
 		address = "//" + strings.TrimPrefix(address, "//")
 	}
 	u, err := url.Parse(address)
-	// ssh would take a host that begins with a hyphen for an option.
-	if err != nil || u.Hostname() == "" || u.Host[0] == '-' || strings.ContainsAny(address, "?# \n") {
+	if err != nil || u.Hostname() == "" || strings.ContainsAny(address, "?# \n") {
+		return nil, errAddress
+	}
+	if u.Host[0] == '-' { // ssh would take the host for an option
 		return nil, errAddress
 	}
 	hasPath := strings.Trim(u.Path, "/") != ""

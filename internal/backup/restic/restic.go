@@ -143,7 +143,8 @@ func version(ctx context.Context) (int, error) {
 	}
 	var major, minor int
 	_, err := fmt.Sscanf(string(out.text), "restic %d.%d", &major, &minor)
-	if err != nil || major == 0 && minor < 14 {
+	tooOld := major == 0 && minor < 14
+	if err != nil || tooOld {
 		return 0, fmt.Errorf("backups need restic 0.14 or later, not %q", bytes.TrimSpace(out.text))
 	}
 	return 1000*major + minor, nil

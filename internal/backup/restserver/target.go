@@ -23,8 +23,10 @@ func parseTarget(path string) (t target, ok bool) {
 		return t, false
 	case rest == "" || rest == "config":
 		return t, true
-	default:
-		return t, slices.Contains(kinds, kind) && (id == "" || isID(id))
+	case !slices.Contains(kinds, kind):
+		return t, false
+	default: // the directory of a kind, or a file that restic could have named
+		return t, id == "" || isID(id)
 	}
 }
 
@@ -33,7 +35,9 @@ func (t target) isFile() bool { return t.id != "" || t.kind == "config" }
 // isRepositoryName reports whether Wherry could have chosen a name. Other programs have files named config
 // too, which must not be served.
 func isRepositoryName(name string) bool {
-	return beneath.Check(name) == nil && (name == "cluster" || strings.Count(name, "_") == 3)
+	ofState := name == "cluster"
+	ofVolume := strings.Count(name, "_") == 3
+	return beneath.Check(name) == nil && (ofState || ofVolume)
 }
 
 func isID(name string) bool {
