@@ -31,6 +31,11 @@ type treeFile struct {
 
 func (f *treeFile) kind() uint32 { return f.stat.Mode & unix.S_IFMT }
 
+// isSpecial reports whether the file is a device, a FIFO or a socket.
+func (f *treeFile) isSpecial() bool {
+	return f.kind() != unix.S_IFDIR && f.kind() != unix.S_IFREG && f.kind() != unix.S_IFLNK
+}
+
 // depth returns the number of directories of the tree above the file.
 func (f *treeFile) depth() int {
 	if f.name == "." {
@@ -50,7 +55,7 @@ func walkTree(ctx context.Context, tree Tree, visit func(*treeFile) error) error
 			return &os.PathError{Op: "stat", Path: name, Err: err}
 		}
 		top, _, _ := strings.Cut(name, "/")
-		if top == stagingDir || f.kind() != unix.S_IFDIR && f.kind() != unix.S_IFREG && f.kind() != unix.S_IFLNK {
+		if top == stagingDir || f.isSpecial() {
 			return nil
 		}
 		return visit(f)

@@ -19,27 +19,35 @@ type LoopGuard interface {
 	Remove(path string) error
 }
 
-// lockGuard waits until no other call changes the guard of the loop device at path, and returns the device's name.
+// loopGuards keeps a guard on each loop device while a pod has the device as a block volume.
+type loopGuards struct {
+	// loops is Options.Loops.
+	loops   LoopGuard
+	records *recordDir
+	locks   *lockTable
+}
+
+// lock waits until no other call changes the guard of the loop device at path, and returns the device's name.
 // For other files, it returns "" without waiting.
 // The lock must be held from the admission of a device until its record shows the use, and during a release.
-func (s *Store) lockGuard(ctx context.Context, path string) (name string, unlock func(), err error) {
+func (g *loopGuards) lock(ctx context.Context, path string) (name string, unlock func(), err error) {
 	name, err = LoopName(path)
 	if name == "" {
 		return "", func() {}, ignoreNotExist(err)
 	}
-	unlock, err = s.lock(ctx, "/dev/"+name) // no volume has a slash in its name
+	unlock, err = g.locks.lock(ctx, "/dev/"+name) // no volume has a slash in its name
 	return name, unlock, err
 }
 
-// admitDevice makes the device that a driver has published at path safe for a pod, or returns why it cannot.
-func (s *Store) admitDevice(path string) error {
+// admit makes the device that a driver has published at path safe for a pod, or returns why it cannot.
+func (g *loopGuards) admit(path string) error {
 	if st, err := os.Stat(path); err != nil {
 		return err
 	} else if st.Mode().Type() != os.ModeDevice {
 		return fmt.Errorf("%s is not a block device, which volumeMode Block needs", path)
 	}
-	if s.opts.Loops != nil {
-		return s.opts.Loops.Add(path)
+	if g.loops != nil {
+		return g.loops.Add(path)
 	}
 	name, err := LoopName(path)
 	if name != "" {
@@ -48,17 +56,17 @@ func (s *Store) admitDevice(path string) error {
 	return err
 }
 
-// releaseDevice reverts admitDevice for the block device at path, unless another pod still has that device.
-func (s *Store) releaseDevice(ctx context.Context, r *record, path string) error {
-	if !r.Volume.Block || s.opts.Loops == nil {
+// release reverts admit for the block device at path, unless another pod still has that device.
+func (g *loopGuards) release(ctx context.Context, r *record, path string) error {
+	if !r.Volume.Block || g.loops == nil {
 		return nil
 	}
-	name, unlock, err := s.lockGuard(ctx, path)
+	name, unlock, err := g.lock(ctx, path)
 	if err != nil || name == "" {
 		return err
 	}
 	defer unlock()
-	all, err := s.records()
+	all, err := g.records.list()
 	if err != nil || all.unreadable != nil { // a guard that stays does no harm
 		return err
 	}
@@ -72,7 +80,7 @@ func (s *Store) releaseDevice(ctx context.Context, r *record, path string) error
 			}
 		}
 	}
-	return s.opts.Loops.Remove(path)
+	return g.loops.Remove(path)
 }
 
 func ignoreNotExist(err error) error {

@@ -29,7 +29,7 @@ type Persistent struct {
 	// HasData means that the volume has been used before, so that a driver must not create an empty volume in its
 	// place.
 	HasData bool
-	// Replicated means that the volume has a copy on another node, so that a driver must not use its own copy alone.
+	// Replicated means that the volume has a replica on another node, so that a driver must not use its own replica alone.
 	Replicated bool
 	// Secrets are never written to disk, so they are missing in Unpublish and Unstage.
 	Secrets Secrets `json:"-"`

@@ -46,7 +46,7 @@ func (s *Store) Fill(ctx context.Context, f Fill) (int, error) {
 	if f.SubPath != "" && !filepath.IsLocal(f.SubPath) {
 		return 0, fmt.Errorf(`%s must be relative and must not contain ".."`, messages.SubPath(f.SubPath))
 	}
-	unlock, err := s.lockFiles(ctx, f.Volume)
+	unlock, err := s.locks.lockFiles(ctx, f.Volume)
 	if err != nil {
 		return 0, err
 	}
@@ -57,20 +57,6 @@ func (s *Store) Fill(ctx context.Context, f Fill) (int, error) {
 		}
 	}
 	return fillDirectory(ctx, f)
-}
-
-// lockFiles waits until no other copy into a volume runs, or ctx ends. Each pod has its own path for the volume.
-func (s *Store) lockFiles(ctx context.Context, volume string) (unlock func(), err error) {
-	var st unix.Stat_t
-	if err := unix.Stat(volume, &st); err != nil {
-		return nil, &os.PathError{Op: "stat", Path: volume, Err: err}
-	}
-	for ctx.Err() == nil {
-		if unlock, err := s.lock(ctx, fmt.Sprint(st.Dev, "/", st.Ino)); err == nil {
-			return unlock, nil
-		}
-	}
-	return nil, fmt.Errorf("wait for another copy into the volume: %w", ctx.Err())
 }
 
 func fillDirectory(ctx context.Context, f Fill) (int, error) {

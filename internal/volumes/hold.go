@@ -22,11 +22,11 @@ type Held struct {
 func (s *Store) Hold(ctx context.Context, name string) (*Held, error) {
 	ctx, cancel := context.WithTimeout(ctx, holdTimeout)
 	defer cancel()
-	unlock, err := s.lock(ctx, name)
+	unlock, err := s.locks.lock(ctx, name)
 	if err != nil {
 		return nil, err
 	}
-	r, err := s.read(name)
+	r, err := s.records.read(name)
 	if err != nil {
 		unlock()
 		return nil, err

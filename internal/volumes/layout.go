@@ -32,8 +32,17 @@ func driverDir(v Persistent) string { return strings.ReplaceAll(v.Driver, "/", "
 // isCSI reports whether the API has a volume as one of the type csi.
 func isCSI(v Persistent) bool { return !strings.Contains(v.Driver, "/") }
 
+// kubeletLayout chooses the paths below Options.Mounts, and shows emptyDirs there.
+type kubeletLayout struct {
+	root    string
+	records *recordDir
+}
+
+// pod is the directory below which a pod's persistent volumes are mounted.
+func (l *kubeletLayout) pod(id string) string { return beneath.Join(l.root, "pods", id) }
+
 // target returns where a pod gets a volume. nameInPod is the volume's name in the pod's spec.
-func (s *Store) target(v Persistent, podID, nameInPod string) string {
+func (l *kubeletLayout) target(v Persistent, podID, nameInPod string) string {
 	name := v.Name
 	if v.Inline {
 		name = nameInPod
@@ -44,19 +53,19 @@ func (s *Store) target(v Persistent, podID, nameInPod string) string {
 	}
 	switch {
 	case v.Block:
-		return beneath.Join(s.mounts(podID), "volumeDevices", plugin, name)
+		return beneath.Join(l.pod(podID), "volumeDevices", plugin, name)
 	case isCSI(v):
-		return beneath.Join(s.mounts(podID), "volumes", plugin, name, csiMount)
+		return beneath.Join(l.pod(podID), "volumes", plugin, name, csiMount)
 	default:
-		return beneath.Join(s.mounts(podID), "volumes", plugin, name)
+		return beneath.Join(l.pod(podID), "volumes", plugin, name)
 	}
 }
 
 // removeFormerTarget removes the empty mount point that a volume had when all drivers shared the directory of CSI. An
 // agent that found the volume's name twice would refuse it.
-func (s *Store) removeFormerTarget(v Persistent, podID string) {
+func (l *kubeletLayout) removeFormerTarget(v Persistent, podID string) {
 	if !isCSI(v) && !v.Inline {
-		dir := beneath.Join(s.mounts(podID), "volumes", csiPlugin, v.Name)
+		dir := beneath.Join(l.pod(podID), "volumes", csiPlugin, v.Name)
 		_ = unix.Rmdir(filepath.Join(dir, csiMount)) // usually there is none
 		_ = unix.Rmdir(dir)
 	}
@@ -66,8 +75,8 @@ func (s *Store) removeFormerTarget(v Persistent, podID string) {
 // the hash of its handle. A CSI volume keeps a directory with its name that is left from before a reboot. A driver stages
 // a handle only once, so a CSI volume shares the directory of another PersistentVolume with its handle.
 // others are the records of the node.
-func (s *Store) stageDir(v Persistent, describes bool, others []*record) (string, error) {
-	root := beneath.Path(s.opts.Mounts, stagingRoot)
+func (l *kubeletLayout) stageDir(v Persistent, describes bool, others []*record) (string, error) {
+	root := beneath.Path(l.root, stagingRoot)
 	named := beneath.Join(root, driverDir(v), v.Name, stagingMount)
 	if !describes || v.Inline {
 		return named, nil
@@ -90,7 +99,11 @@ func (s *Store) stageDir(v Persistent, describes bool, others []*record) (string
 		if err != nil {
 			return "", err
 		}
-		if d == nil || d.Handle == v.Handle && !s.isUnreadable(d.Name) {
+		if d == nil { // no volume has the directory
+			return dir, nil
+		}
+		// The directory is left from this handle. But if its volume has an unreadable record, pods may still be using it.
+		if d.Handle == v.Handle && !l.records.isUnreadable(d.Name) {
 			return dir, nil
 		}
 	}
@@ -99,14 +112,14 @@ func (s *Store) stageDir(v Persistent, describes bool, others []*record) (string
 
 func hash(text string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(text))) }
 
-func (s *Store) shownEmptyDirs(podID string) string {
-	return beneath.Join(s.mounts(podID), "volumes", emptyDirPlugin)
+func (l *kubeletLayout) shownEmptyDirs(podID string) string {
+	return beneath.Join(l.pod(podID), "volumes", emptyDirPlugin)
 }
 
 // showEmptyDir mounts an emptyDir a second time, where the kubelet has it. A symbolic link would lead nowhere in an
 // agent's container.
-func (s *Store) showEmptyDir(podID, name, dir string) error {
-	shown := beneath.Join(s.shownEmptyDirs(podID), name)
+func (l *kubeletLayout) showEmptyDir(podID, name, dir string) error {
+	shown := beneath.Join(l.shownEmptyDirs(podID), name)
 	if isDeleted(shown) {
 		if err := unmountShown(shown); err != nil {
 			return err
@@ -115,7 +128,7 @@ func (s *Store) showEmptyDir(podID, name, dir string) error {
 	if is, err := isMount(shown); err == nil && is {
 		return nil
 	}
-	if err := beneath.MkdirAll(s.opts.Mounts, shown, 0o750); err != nil {
+	if err := beneath.MkdirAll(l.root, shown, 0o750); err != nil {
 		return err
 	}
 	if err := unix.Mount(dir, shown, "", unix.MS_BIND, ""); err != nil {
@@ -125,15 +138,15 @@ func (s *Store) showEmptyDir(podID, name, dir string) error {
 }
 
 // unmountEmptyDirs unmounts what showEmptyDir has mounted for a pod, at the paths that match.
-func (s *Store) unmountEmptyDirs(podID string, matches func(shown string) bool) error {
-	entries, err := os.ReadDir(s.shownEmptyDirs(podID))
+func (l *kubeletLayout) unmountEmptyDirs(podID string, matches func(shown string) bool) error {
+	entries, err := os.ReadDir(l.shownEmptyDirs(podID))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	} else if err != nil {
 		return err
 	}
 	for _, e := range entries {
-		shown := beneath.Join(s.shownEmptyDirs(podID), e.Name())
+		shown := beneath.Join(l.shownEmptyDirs(podID), e.Name())
 		if !matches(shown) {
 			continue
 		}

@@ -27,7 +27,7 @@ func detachAtEnd(t *testing.T, s *Store) {
 
 // lookFor returns the paths at which a backup agent finds a volume of the pod.
 func lookFor(t *testing.T, s *Store, volume string) []string {
-	return must(filepath.Glob(filepath.Join(s.mounts("pod-1"), "volumes", "*", volume)))(t)
+	return must(filepath.Glob(filepath.Join(s.layout.pod("pod-1"), "volumes", "*", volume)))(t)
 }
 
 // TestRemoveNeverEntersAMount: empty files, empty directories and links are data too.
@@ -38,7 +38,7 @@ func TestRemoveNeverEntersAMount(t *testing.T) {
 			s := open(t)
 			data := t.TempDir() // on the same file system, so the device number does not show the mount
 			detachAtEnd(t, s)
-			target := filepath.Join(s.mounts("pod-1"), below)
+			target := filepath.Join(s.layout.pod("pod-1"), below)
 			noError(t,
 				os.WriteFile(filepath.Join(data, "lock"), nil, 0o600),
 				os.Mkdir(filepath.Join(data, "spool"), 0o700),
@@ -61,7 +61,7 @@ func TestRemoveNeverEntersAMount(t *testing.T) {
 
 func TestRemoveKeepsFilesInAMountPoint(t *testing.T) {
 	s := open(t)
-	file := filepath.Join(s.mounts("pod-1"), "volumes/kubernetes.io~csi/pv/mount/vol_data.json")
+	file := filepath.Join(s.layout.pod("pod-1"), "volumes/kubernetes.io~csi/pv/mount/vol_data.json")
 	noError(t, os.MkdirAll(filepath.Dir(file), 0o750), os.WriteFile(file, []byte("the pod's"), 0o600))
 	s = must(Open(s.opts))(t)
 	if err := s.Remove(t.Context(), "pod-1"); err == nil || !strings.Contains(err.Error(), file+" is a file with content") {
@@ -73,7 +73,7 @@ func TestRemoveKeepsFilesInAMountPoint(t *testing.T) {
 func TestEveryPodHasADirectory(t *testing.T) {
 	s := open(t)
 	apply(t, s)
-	if st, err := os.Stat(s.mounts("pod-1")); err != nil || !st.IsDir() {
+	if st, err := os.Stat(s.layout.pod("pod-1")); err != nil || !st.IsDir() {
 		t.Errorf("a pod without volumes has no directory: %v", err)
 	}
 	noError(t, s.Remove(t.Context(), "pod-1"))
@@ -137,7 +137,7 @@ func TestVolumesAreAtTheKubeletsPaths(t *testing.T) {
 	}
 	s := open(t)
 	for _, tt := range tests {
-		if got := s.target(tt.volume, "pod-1", "data"); got != filepath.Join(s.mounts("pod-1"), tt.want) {
+		if got := s.layout.target(tt.volume, "pod-1", "data"); got != filepath.Join(s.layout.pod("pod-1"), tt.want) {
 			t.Errorf("%+v is at %s, want %s", tt.volume, got, tt.want)
 		}
 	}
@@ -146,9 +146,9 @@ func TestVolumesAreAtTheKubeletsPaths(t *testing.T) {
 func TestFormerPathOfAVolume(t *testing.T) {
 	s := withAnyDriver(t)
 	v := Persistent{Name: "pv", Driver: "kubernetes.io/nfs"}
-	former := filepath.Join(s.mounts("pod-1"), "volumes/kubernetes.io~csi/pv/mount")
+	former := filepath.Join(s.layout.pod("pod-1"), "volumes/kubernetes.io~csi/pv/mount")
 	noError(t, os.MkdirAll(former, 0o750))
-	noError(t, s.write(&record{Volume: v, Staged: true, Uses: map[string]use{"pod-1": {Target: former, Done: true}}}))
+	noError(t, s.records.write(&record{Volume: v, Staged: true, Uses: map[string]use{"pod-1": {Target: former, Done: true}}}))
 	if got := apply(t, s, Volume{Name: "data", Persistent: &v})["data"]; got != former {
 		t.Errorf("the volume of a running pod has moved to %s", got)
 	}
@@ -196,7 +196,7 @@ func TestEmptyDirOfAKubeletStaysMounted(t *testing.T) {
 	testkit.NeedsRoot(t)
 	s := open(t)
 	detachAtEnd(t, s)
-	dir := filepath.Join(s.shownEmptyDirs("pod-1"), "memory")
+	dir := filepath.Join(s.layout.shownEmptyDirs("pod-1"), "memory")
 	noError(t, os.MkdirAll(dir, 0o750), unix.Mount("tmpfs", dir, "tmpfs", 0, "size=4096"))
 	if err := s.Remove(t.Context(), "pod-1"); err == nil || !mounted(dir) {
 		t.Errorf("Remove returned %v, want an error and the mount to stay", err)
@@ -207,10 +207,10 @@ func TestEmptyDirOfAKubeletStaysMounted(t *testing.T) {
 func TestDescriptionOfAnotherVolumeStays(t *testing.T) {
 	s := open(t)
 	v := Persistent{Name: "second", Driver: "csi.test", Handle: "shared"}
-	first := &record{Dir: must(s.stageDir(v, true, nil))(t)}
+	first := &record{Dir: must(s.layout.stageDir(v, true, nil))(t)}
 	file := filepath.Join(filepath.Dir(first.Dir), DescriptionFile)
 	noError(t, os.MkdirAll(first.Dir, 0o750), os.WriteFile(file, nil, 0o600))
-	must(s.stageDir(v, true, []*record{first}))(t)
+	must(s.layout.stageDir(v, true, []*record{first}))(t)
 	if _, err := os.Stat(file); err != nil {
 		t.Error(err)
 	}

@@ -106,7 +106,8 @@ func openPath(root *os.Root, path string) (*os.File, error) {
 			return os.NewFile(uintptr(fd), path), nil
 		}
 		// A rename or mount anywhere on the machine interrupts the resolution of "..".
-		if !errors.Is(err, unix.EAGAIN) && !errors.Is(err, unix.EINTR) || attempt == 128 {
+		interrupted := errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.EINTR)
+		if !interrupted || attempt == 128 {
 			return nil, &os.PathError{Op: "open", Path: path, Err: err}
 		}
 	}
@@ -138,7 +139,8 @@ func inheritOwner(root *os.Root, dir string) error {
 	if err := errors.Join(unix.Statfs(root.Name(), &fs), unix.Stat(root.Name(), &top)); err != nil {
 		return err
 	}
-	if fs.Type != unix.TMPFS_MAGIC && fs.Type != unix.HUGETLBFS_MAGIC || top.Uid == 0 {
+	inMemory := fs.Type == unix.TMPFS_MAGIC || fs.Type == unix.HUGETLBFS_MAGIC
+	if !inMemory || top.Uid == 0 {
 		return nil
 	}
 	return root.Lchown(dir, int(top.Uid), int(top.Gid))

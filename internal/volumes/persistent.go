@@ -59,62 +59,18 @@ type BlockError struct{ Err error }
 func (e *BlockError) Error() string { return e.Err.Error() }
 func (e *BlockError) Unwrap() error { return e.Err }
 
-// lock waits until no other call for the volume is running, for up to callTimeout.
-func (s *Store) lock(ctx context.Context, name string) (unlock func(), err error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	s.mu.Lock()
-	l := s.locks[name]
-	if l == nil {
-		l = &lock{held: make(chan struct{}, 1)}
-		s.locks[name] = l
-	}
-	l.users++
-	s.mu.Unlock()
-	leave := func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		l.users--
-		if l.users == 0 {
-			delete(s.locks, name)
-		}
-	}
-	select {
-	case l.held <- struct{}{}:
-		return func() { <-l.held; leave() }, nil
-	case <-ctx.Done():
-		leave()
-		return nil, fmt.Errorf("wait for another operation on volume %q: %w", name, ctx.Err())
-	}
-}
-
-// lockTwins is like lock for the twins of a CSI volume: the PersistentVolumes with its handle, which share a staging directory.
-// The caller must hold the volume's own lock.
-func (s *Store) lockTwins(ctx context.Context, d Driver, v Persistent) (unlock func(), err error) {
-	if _, describes := d.(Describer); !describes {
-		return func() {}, nil
-	}
-	return s.lock(ctx, v.Driver+"/"+v.Handle) // no volume has a slash in its name
-}
-
-// lock serializes the operations on a volume. users counts the holder and the waiters.
-type lock struct {
-	held  chan struct{}
-	users int
-}
-
 // publish makes a persistent volume available to a pod, and returns its path. The record is written
 // before each driver call, so that unpublish can undo the call even if noded is killed during it.
 func (s *Store) publish(ctx context.Context, v Persistent, nameInPod string, u User) (string, error) {
 	if err := errors.Join(beneath.Check(v.Name), beneath.Check(driverDir(v))); err != nil {
 		return "", fmt.Errorf("persistent volume %q of driver %q: %w", v.Name, v.Driver, err)
 	}
-	unlock, err := s.lock(ctx, v.Name)
+	unlock, err := s.locks.lock(ctx, v.Name)
 	if err != nil {
 		return "", err
 	}
 	defer unlock()
-	r, err := s.read(v.Name)
+	r, err := s.records.read(v.Name)
 	if err != nil {
 		return "", err
 	}
@@ -138,10 +94,10 @@ func (s *Store) publish(ctx context.Context, v Persistent, nameInPod string, u U
 		return "", err
 	}
 	mine := r.Uses[u.PodID]
-	if f, ok := d.(Refresher); mine.Done && (!ok || !f.Refreshes(v.Driver)) {
+	if mine.Done && !refreshes(d, v) {
 		return mine.Target, nil
 	}
-	unlockTwins, err := s.lockTwins(ctx, d, v)
+	unlockTwins, err := s.locks.lockTwins(ctx, d, v)
 	if err != nil {
 		return "", err
 	}
@@ -156,11 +112,11 @@ func (s *Store) publish(ctx context.Context, v Persistent, nameInPod string, u U
 			// Pods that overlap would keep the volume staged for ever.
 			return "", &StageError{fmt.Errorf("%w: stop its other pods", ErrNeedsRepair)}
 		}
-		mine.Target = s.target(v, u.PodID, nameInPod)
+		mine.Target = s.layout.target(v, u.PodID, nameInPod)
 		if err := s.addUse(r, d, u.PodID, mine.Target); err != nil {
 			return "", err
 		}
-		s.removeFormerTarget(v, u.PodID)
+		s.layout.removeFormerTarget(v, u.PodID)
 	}
 	u.Shared = len(r.Uses) > 1
 	if u.Shared && v.Access == onePod {
@@ -178,18 +134,18 @@ func (s *Store) publish(ctx context.Context, v Persistent, nameInPod string, u U
 		return "", err
 	}
 	if v.Block {
-		_, unlockGuard, err := s.lockGuard(ctx, mine.Target)
+		_, unlockGuard, err := s.guards.lock(ctx, mine.Target)
 		if err != nil {
 			return "", err
 		}
 		defer unlockGuard()
-		if err := s.admitDevice(mine.Target); err != nil {
+		if err := s.guards.admit(mine.Target); err != nil {
 			return "", err
 		}
 	}
 	mine.Done = true
 	r.Uses[u.PodID] = mine
-	return mine.Target, s.write(r)
+	return mine.Target, s.records.write(r)
 }
 
 // stage stages a volume, and records the result. untouched means that no earlier call of the driver can have had an effect.
@@ -199,7 +155,7 @@ func (s *Store) stage(ctx context.Context, d Driver, r *record, v Persistent, u 
 	}
 	if r.Refused { // noded may be killed during the call
 		r.Refused = false
-		if err := s.write(r); err != nil {
+		if err := s.records.write(r); err != nil {
 			return err
 		}
 	}
@@ -210,14 +166,14 @@ func (s *Store) stage(ctx context.Context, d Driver, r *record, v Persistent, u 
 	if err != nil {
 		err = &StageError{err}
 	}
-	return errors.Join(err, s.write(r))
+	return errors.Join(err, s.records.write(r))
 }
 
 // addUse records a new user of a volume, and gives a new record its staging directory. No two volumes get the same path.
 func (s *Store) addUse(r *record, d Driver, podID, target string) error {
 	s.paths.Lock()
 	defer s.paths.Unlock()
-	all, err := s.records()
+	all, err := s.records.list()
 	if err != nil {
 		return err
 	}
@@ -226,12 +182,18 @@ func (s *Store) addUse(r *record, d Driver, podID, target string) error {
 	}
 	if r.Dir == "" {
 		_, describes := d.(Describer)
-		if r.Dir, err = s.stageDir(r.Volume, describes, all.readable); err != nil {
+		if r.Dir, err = s.layout.stageDir(r.Volume, describes, all.readable); err != nil {
 			return err
 		}
 	}
 	r.Uses[podID] = use{Target: target}
-	return s.write(r)
+	return s.records.write(r)
+}
+
+// refreshes reports whether a driver wants Publish to be called again for a volume that is published.
+func refreshes(d Driver, v Persistent) bool {
+	r, ok := d.(Refresher)
+	return ok && r.Refreshes(v.Driver)
 }
 
 // check returns why a driver cannot provide a volume now, or nil.
@@ -262,12 +224,12 @@ func (s *Store) unpublishAll(ctx context.Context, podID string, list []*record) 
 }
 
 func (s *Store) unpublish(ctx context.Context, name, podID string) error {
-	unlock, err := s.lock(ctx, name)
+	unlock, err := s.locks.lock(ctx, name)
 	if err != nil {
 		return err
 	}
 	defer unlock()
-	r, err := s.read(name)
+	r, err := s.records.read(name)
 	if err != nil || r == nil {
 		return err
 	}
@@ -279,7 +241,7 @@ func (s *Store) unpublish(ctx context.Context, name, podID string) error {
 	if err != nil {
 		return err
 	}
-	unlockTwins, err := s.lockTwins(ctx, d, r.Volume)
+	unlockTwins, err := s.locks.lockTwins(ctx, d, r.Volume)
 	if err != nil {
 		return err
 	}
@@ -289,11 +251,11 @@ func (s *Store) unpublish(ctx context.Context, name, podID string) error {
 	// The pod stays in the record until every step has succeeded, so that a retry finds it.
 	r.Uses[podID] = use{Target: mine.Target}
 	r.Staged = r.Staged && len(r.Uses) > 1
-	if err := s.write(r); err != nil {
+	if err := s.records.write(r); err != nil {
 		return err
 	}
 	if mine.Target != "" && !r.Refused {
-		if err := s.releaseDevice(ctx, r, mine.Target); err != nil {
+		if err := s.guards.release(ctx, r, mine.Target); err != nil {
 			return err
 		}
 		if err := d.Unpublish(ctx, r.Volume, mine.Target); err != nil {
@@ -313,12 +275,12 @@ func (s *Store) unpublish(ctx context.Context, name, podID string) error {
 		defer s.leftovers.Send()
 	}
 	delete(r.Uses, podID)
-	return s.write(r)
+	return s.records.write(r)
 }
 
 // unstage undoes the staging of a volume that has lost its last user, unless a twin still needs the staging directory.
 func (s *Store) unstage(ctx context.Context, d Driver, r *record) error {
-	all, err := s.records()
+	all, err := s.records.list()
 	if err != nil {
 		return err
 	}
@@ -352,12 +314,12 @@ func (s *Store) Leftovers() <-chan struct{} { return s.leftovers }
 // Expand grows a persistent volume that is in use to size, in bytes, and returns its new size. It
 // returns 0 if no pod of this node uses the volume.
 func (s *Store) Expand(ctx context.Context, v Persistent) (int64, error) {
-	unlock, err := s.lock(ctx, v.Name)
+	unlock, err := s.locks.lock(ctx, v.Name)
 	if err != nil {
 		return 0, err
 	}
 	defer unlock()
-	r, err := s.read(v.Name)
+	r, err := s.records.read(v.Name)
 	if err != nil || r == nil || !r.Staged {
 		return 0, err
 	}

@@ -167,7 +167,7 @@ func TestRefusedVolumeThatLeavesFilesIsUnstaged(t *testing.T) {
 	if _, err := s.Apply(t.Context(), claim("a", "pv")); !errors.Is(err, ErrNotStaged) {
 		t.Fatal(err)
 	}
-	noError(t, os.WriteFile(filepath.Join(must(s.read("pv"))(t).Dir, "data"), nil, 0o600))
+	noError(t, os.WriteFile(filepath.Join(must(s.records.read("pv"))(t).Dir, "data"), nil, 0o600))
 	if err := s.Remove(t.Context(), "a"); err == nil || d.took() != "stage pv, unstage pv" {
 		t.Errorf("the driver was not asked to unstage, or the data are gone: %v", err)
 	}
@@ -246,8 +246,8 @@ func TestVolumeThatHangs(t *testing.T) {
 	if err := <-hung; !errors.Is(err, context.Canceled) {
 		t.Error(err)
 	}
-	if len(s.locks) != 0 {
-		t.Errorf("%d locks are left", len(s.locks))
+	if len(s.locks.byName) != 0 {
+		t.Errorf("%d locks are left", len(s.locks.byName))
 	}
 }
 

@@ -58,7 +58,8 @@ func leftoverID(volume string) string { return "staged-" + hash(volume)[:32] }
 // rebuilder restores the records that a reboot has removed. Drivers keep state of their own, so they have to be told
 // about the end of a volume even if its mounts are gone.
 type rebuilder struct {
-	store *Store
+	dir    *recordDir
+	layout *kubeletLayout
 	// records has all records by name, and changed those that have to be written.
 	records map[string]*record
 	changed map[*record]bool
@@ -67,12 +68,12 @@ type rebuilder struct {
 // rebuild adds the volumes that have a Description to the records, as neither staged nor published. It calls no driver. It
 // returns an error for each volume that it has left out.
 func (s *Store) rebuild() []error {
-	found, err := s.records()
+	found, err := s.records.list()
 	if err = errors.Join(err, found.unreadable); err != nil {
 		return []error{err} // a volume that is in use could be taken for a leftover
 	}
 	list := found.readable
-	b := rebuilder{store: s, records: map[string]*record{}, changed: map[*record]bool{}}
+	b := rebuilder{dir: s.records, layout: s.layout, records: map[string]*record{}, changed: map[*record]bool{}}
 	for _, r := range list {
 		b.records[r.Volume.Name] = r
 	}
@@ -94,13 +95,13 @@ func (s *Store) rebuild() []error {
 // each visits all paths that match a pattern below Options.Mounts, and returns the errors. It does not touch the matches,
 // which may be mounts of a server that does not answer.
 func (b rebuilder) each(pattern string, visit func(path string, elements []string) error) []error {
-	matches, err := fs.Glob(os.DirFS(b.store.opts.Mounts), pattern)
+	matches, err := fs.Glob(os.DirFS(b.layout.root), pattern)
 	if err != nil {
 		return []error{err}
 	}
 	var failed []error
 	for _, match := range matches {
-		if err := visit(beneath.Path(b.store.opts.Mounts, match), strings.Split(match, "/")); err != nil {
+		if err := visit(beneath.Path(b.layout.root, match), strings.Split(match, "/")); err != nil {
 			failed = append(failed, err)
 		}
 	}
@@ -184,11 +185,11 @@ func (b rebuilder) save(r *record, all []*record) error {
 		r.Uses[leftoverID(r.Volume.Name)] = use{}
 	}
 	if r.Dir == "" { // its driver does not stage
-		dir, err := b.store.stageDir(r.Volume, true, all)
+		dir, err := b.layout.stageDir(r.Volume, true, all)
 		if err != nil {
 			return err
 		}
 		r.Dir = dir
 	}
-	return b.store.write(r)
+	return b.dir.write(r)
 }

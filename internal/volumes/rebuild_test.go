@@ -65,6 +65,6 @@ func TestOneBadVolumeDoesNotStopTheRebuild(t *testing.T) {
 
 func TestUnreadableRecordDoesNotStopOpen(t *testing.T) {
 	s := open(t)
-	noError(t, os.WriteFile(s.record("bad"), []byte("{"), 0o600))
+	noError(t, os.WriteFile(s.records.path("bad"), []byte("{"), 0o600))
 	must(Open(s.opts))(t)
 }

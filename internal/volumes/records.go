@@ -11,12 +11,15 @@ import (
 	"github.com/wherry-project/wherry/internal/base/beneath"
 )
 
-func (s *Store) record(name string) string { return beneath.Join(s.opts.RunDir, name) }
+// recordDir stores the records, in Options.RunDir. A caller that changes a record holds the lock of its volume.
+type recordDir struct{ dir string }
+
+func (d *recordDir) path(name string) string { return beneath.Join(d.dir, name) }
 
 // read returns the record of a volume; nil if it is not in use. Pods may be using a volume whose record is unreadable, so
 // every operation on that volume fails.
-func (s *Store) read(name string) (*record, error) {
-	b, err := os.ReadFile(s.record(name))
+func (d *recordDir) read(name string) (*record, error) {
+	b, err := os.ReadFile(d.path(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil // documented
 	} else if err != nil {
@@ -24,27 +27,28 @@ func (s *Store) read(name string) (*record, error) {
 	}
 	r := &record{}
 	err = json.Unmarshal(b, r)
-	if err == nil && (r.Volume.Name != name || len(r.Uses) == 0) {
+	plausible := r.Volume.Name == name && len(r.Uses) > 0 // write stores no other record
+	if err == nil && !plausible {
 		err = errors.New("it names another volume, or no pod")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the record %s is damaged (%w): reboot the node", s.record(name), err)
+		return nil, fmt.Errorf("the record %s is damaged (%w): reboot the node", d.path(name), err)
 	}
 	return r, nil
 }
 
 // isUnreadable reports whether a volume has a record that cannot be read.
-func (s *Store) isUnreadable(name string) bool {
+func (d *recordDir) isUnreadable(name string) bool {
 	if beneath.Check(name) != nil {
 		return false
 	}
-	_, err := s.read(name)
+	_, err := d.read(name)
 	return err != nil
 }
 
 // write saves a record, or removes it once the volume has no users.
-func (s *Store) write(r *record) error {
-	at := s.record(r.Volume.Name)
+func (d *recordDir) write(r *record) error {
+	at := d.path(r.Volume.Name)
 	if len(r.Uses) == 0 {
 		if err := os.Remove(at); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -55,7 +59,7 @@ func (s *Store) write(r *record) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Options{NoSync: true, TempDir: s.opts.RunDir}.Write(at, b, 0o600)
+	return atomicfile.Options{NoSync: true, TempDir: d.dir}.Write(at, b, 0o600)
 }
 
 // recordList has the records of the volumes that are in use on the node.
@@ -65,9 +69,9 @@ type recordList struct {
 	unreadable error
 }
 
-func (s *Store) records() (recordList, error) {
+func (d *recordDir) list() (recordList, error) {
 	var list recordList
-	entries, err := os.ReadDir(s.opts.RunDir)
+	entries, err := os.ReadDir(d.dir)
 	if err != nil {
 		return list, fmt.Errorf("list persistent volumes: %w", err)
 	}
@@ -75,7 +79,7 @@ func (s *Store) records() (recordList, error) {
 		if e.Name()[0] == '.' {
 			continue
 		}
-		r, err := s.read(e.Name())
+		r, err := d.read(e.Name())
 		list.unreadable = errors.Join(list.unreadable, err)
 		if r != nil {
 			list.readable = append(list.readable, r)
@@ -86,7 +90,7 @@ func (s *Store) records() (recordList, error) {
 
 // InUse returns the persistent volumes that pods of this node use, or are about to. With an error, the list is incomplete.
 func (s *Store) InUse() ([]Persistent, error) {
-	list, err := s.records()
+	list, err := s.records.list()
 	var out []Persistent
 	for _, r := range list.readable {
 		out = append(out, r.Volume)

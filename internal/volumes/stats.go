@@ -9,7 +9,7 @@ import (
 // Stats measures a pod's persistent volumes and returns the results by Persistent.Name. A volume that
 // cannot be measured is omitted, and reported in the error.
 func (s *Store) Stats(ctx context.Context, podID string) (map[string]Stats, error) {
-	list, err := s.records()
+	list, err := s.records.list()
 	if err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func (s *Store) Stats(ctx context.Context, podID string) (map[string]Stats, erro
 
 // Usage measures one persistent volume. It returns nil if no pod has the volume mounted.
 func (s *Store) Usage(ctx context.Context, name string) (*Stats, error) {
-	r, err := s.read(name)
+	r, err := s.records.read(name)
 	if err != nil || r == nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (s *Store) Usage(ctx context.Context, name string) (*Stats, error) {
 		}
 		st, statsErr := d.Stats(ctx, r.Volume, mine.Target)
 		// If the pod has ended meanwhile, the result may be that of the node's disk.
-		if after, err := s.read(name); err != nil || after == nil || !after.Uses[id].Done {
+		if after, err := s.records.read(name); err != nil || after == nil || !after.Uses[id].Done {
 			return nil, err
 		}
 		return &st, statsErr

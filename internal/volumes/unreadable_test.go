@@ -32,7 +32,7 @@ func TestUnreadableRecordBlocksOnlyItsVolume(t *testing.T) {
 			reopen := withDriver(t, d)
 			s := reopen()
 			must(s.Apply(t.Context(), claim("a", "old")))(t)
-			noError(t, tt.create(s.record("bad")))
+			noError(t, tt.create(s.records.path("bad")))
 			s = reopen()
 
 			must(s.Apply(t.Context(), claim("b", "new")))(t)
@@ -51,7 +51,7 @@ func TestUnreadableRecordBlocksOnlyItsVolume(t *testing.T) {
 			_, applyErr := s.Apply(t.Context(), claim("c", "bad"))
 			_, holdErr := s.Hold(t.Context(), "bad")
 			for call, err := range map[string]error{"InUse": inUseErr, "Apply": applyErr, "Hold": holdErr} {
-				if err == nil || !strings.Contains(err.Error(), s.record("bad")) {
+				if err == nil || !strings.Contains(err.Error(), s.records.path("bad")) {
 					t.Errorf("%s returned %v, want an error that names the record", call, err)
 				}
 			}
@@ -69,9 +69,9 @@ func TestPodOfAnUnreadableRecordStaysUntilAReboot(t *testing.T) {
 	s := reopen()
 	detachAtEnd(t, s)
 	target := must(s.Apply(t.Context(), claim("a", "pv")))(t)["v"]
-	noError(t, unix.Mount("tmpfs", target, "tmpfs", 0, "size=4096"), os.WriteFile(s.record("pv"), nil, 0o600))
+	noError(t, unix.Mount("tmpfs", target, "tmpfs", 0, "size=4096"), os.WriteFile(s.records.path("pv"), nil, 0o600))
 
-	if err := s.Remove(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), s.record("pv")) || !mounted(target) {
+	if err := s.Remove(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), s.records.path("pv")) || !mounted(target) {
 		t.Errorf("Remove returned %v, want an error that names the record, and the mount to stay", err)
 	}
 
@@ -83,14 +83,14 @@ func TestPodOfAnUnreadableRecordStaysUntilAReboot(t *testing.T) {
 func TestStagingDirectoryOfAnUnreadableRecordIsNotShared(t *testing.T) {
 	s := open(t)
 	second := Persistent{Name: "second", Driver: "csi.test", Handle: "shared"}
-	taken := must(s.stageDir(second, true, nil))(t)
+	taken := must(s.layout.stageDir(second, true, nil))(t)
 	const description = `{"driverName":"csi.test","specVolID":"first","volumeHandle":"shared"}`
 	noError(t,
 		os.MkdirAll(taken, 0o750),
 		os.WriteFile(filepath.Join(filepath.Dir(taken), DescriptionFile), []byte(description), 0o600),
-		os.WriteFile(s.record("first"), nil, 0o600),
+		os.WriteFile(s.records.path("first"), nil, 0o600),
 	)
-	if got := must(s.stageDir(second, true, nil))(t); got == taken {
+	if got := must(s.layout.stageDir(second, true, nil))(t); got == taken {
 		t.Errorf("both volumes are staged at %s", got)
 	}
 }

@@ -78,8 +78,10 @@ type Options struct {
 type Store struct {
 	leftovers wake.Signal
 	opts      Options
-	mu        sync.Mutex
-	locks     map[string]*lock // by name of the persistent volume
+	records   *recordDir
+	locks     *lockTable
+	layout    *kubeletLayout
+	guards    *loopGuards
 	// paths is held while a volume gets its paths.
 	paths sync.Mutex
 }
@@ -92,7 +94,11 @@ func Open(o Options) (*Store, error) {
 			return nil, fmt.Errorf("create the directories of volumes: %w", err)
 		}
 	}
-	s := &Store{opts: o, locks: map[string]*lock{}, leftovers: wake.New()}
+	s := &Store{opts: o, leftovers: wake.New()}
+	s.records = &recordDir{dir: o.RunDir}
+	s.locks = &lockTable{byName: map[string]*lock{}}
+	s.layout = &kubeletLayout{root: o.Mounts, records: s.records}
+	s.guards = &loopGuards{loops: o.Loops, records: s.records, locks: s.locks}
 	log := cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	for _, err := range s.rebuild() {
 		log.Error("recover a CSI volume failed; its pod may stay Terminating", "err", err)
@@ -101,9 +107,6 @@ func Open(o Options) (*Store, error) {
 }
 
 func (s *Store) pod(id string) string { return beneath.Join(s.opts.Dir, id) }
-
-// mounts is the directory below which a pod's persistent volumes are mounted.
-func (s *Store) mounts(id string) string { return beneath.Join(s.opts.Mounts, "pods", id) }
 
 // Apply creates or updates a pod's volumes to match cfg and returns the path of each. It changes
 // only what differs. Even a pod without volumes gets a directory below Options.Mounts, by which
@@ -128,7 +131,7 @@ func (s *Store) Apply(ctx context.Context, cfg Config) (map[string]string, error
 	if failed != nil {
 		return paths, failed
 	}
-	return paths, os.MkdirAll(s.mounts(cfg.PodID), 0o750)
+	return paths, os.MkdirAll(s.layout.pod(cfg.PodID), 0o750)
 }
 
 func (s *Store) setUpVolume(ctx context.Context, cfg Config, v Volume) (string, error) {
@@ -143,7 +146,7 @@ func (s *Store) setUpVolume(ctx context.Context, cfg Config, v Volume) (string, 
 		if err := scratch(dir, *v.Empty, 0o777, cfg.FSGroup); err != nil || !s.opts.ShowEmptyDirs {
 			return dir, err
 		}
-		return dir, s.showEmptyDir(cfg.PodID, v.Name, dir)
+		return dir, s.layout.showEmptyDir(cfg.PodID, v.Name, dir)
 	case v.Files != nil:
 		return dir, v.Files.write(dir, cfg.FSGroup)
 	case v.Persistent != nil:
@@ -166,7 +169,7 @@ func (s *Store) Remove(ctx context.Context, podID string) error {
 	if err := s.removeOwn(podID); err != nil { // first, since subPaths keep persistent volumes busy
 		return fmt.Errorf("remove volumes: %w", err)
 	}
-	list, err := s.records()
+	list, err := s.records.list()
 	if err != nil {
 		return err
 	}
@@ -174,7 +177,7 @@ func (s *Store) Remove(ctx context.Context, podID string) error {
 		return err
 	}
 	// A volume whose record is unreadable is still mounted here, if this pod uses it.
-	if err := removeMountpoints(s.mounts(podID)); err != nil {
+	if err := removeMountpoints(s.layout.pod(podID)); err != nil {
 		return errors.Join(fmt.Errorf("remove mount points: %w", err), list.unreadable)
 	}
 	return nil
@@ -184,11 +187,11 @@ func (s *Store) Remove(ctx context.Context, podID string) error {
 func (s *Store) removeOwn(podID string) error {
 	dir := s.pod(podID)
 	if _, err := os.Lstat(dir); errors.Is(err, os.ErrNotExist) {
-		return s.unmountEmptyDirs(podID, isDeleted) // any other mount may be a kubelet's
+		return s.layout.unmountEmptyDirs(podID, isDeleted) // any other mount may be a kubelet's
 	} else if err != nil {
 		return err
 	}
-	if err := s.unmountEmptyDirs(podID, func(string) bool { return true }); err != nil {
+	if err := s.layout.unmountEmptyDirs(podID, func(string) bool { return true }); err != nil {
 		return err
 	}
 	if err := mounts.Detach(dir); err != nil {
@@ -199,7 +202,7 @@ func (s *Store) removeOwn(podID string) error {
 
 // List returns the ids of the pods with volumes here, sorted. They include each leftoverID.
 func (s *Store) List() ([]string, error) {
-	list, err := s.records()
+	list, err := s.records.list()
 	if err != nil {
 		return nil, err
 	}
@@ -231,10 +234,11 @@ func scratch(dir string, e Empty, mode os.FileMode, group *int64) error {
 	} else if err != nil {
 		return err
 	}
+	onDisk := !e.Memory && e.PageSize == 0
 	switch {
 	case e.Memory && e.Size > 0 && mounted(dir):
 		return resizeTmpfs(dir, e.Size)
-	case !e.Memory && e.PageSize == 0 || mounted(dir):
+	case onDisk, mounted(dir):
 		return nil
 	}
 	opts := fmt.Sprintf("mode=1%03o,uid=%d,gid=%[2]d", mode, e.FirstID) // sticky, as a tmpfs is in Kubernetes
@@ -268,7 +272,8 @@ func resizeTmpfs(dir string, size int64) error {
 		return nil
 	}
 	err := unix.Mount("", dir, "", unix.MS_REMOUNT|scratchFlags, fmt.Sprintf("size=%d", size))
-	if err != nil && (size > has || !errors.Is(err, unix.EINVAL)) {
+	filesDoNotFit := size <= has && errors.Is(err, unix.EINVAL)
+	if err != nil && !filesDoNotFit {
 		return fmt.Errorf("resize tmpfs: %w", err)
 	}
 	return nil

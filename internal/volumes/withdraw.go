@@ -12,7 +12,7 @@ import (
 // Users returns the PodIDs of the pods that have mounted a persistent volume, or have begun to. It does not wait for an operation
 // on the volume, which may hang.
 func (s *Store) Users(name string) ([]string, error) {
-	r, err := s.read(name)
+	r, err := s.records.read(name)
 	if err != nil || r == nil {
 		return nil, err
 	}

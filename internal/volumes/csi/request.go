@@ -146,7 +146,9 @@ func groupApplies(v volumes.Persistent, u volumes.User, p GroupPolicy) bool {
 	case p == GroupAlways:
 		return true
 	}
-	return v.FSType != "" && (v.Inline || v.Access == "ReadWriteOnce" || v.Access == "ReadWriteOncePod")
+	// By default, the files of a volume that other nodes may share keep their group.
+	oneNode := v.Inline || v.Access == "ReadWriteOnce" || v.Access == "ReadWriteOncePod"
+	return v.FSType != "" && oneNode
 }
 
 // podData describes a pod's volume, as the kubelet does.

@@ -85,7 +85,9 @@ func (d *Drivers) Unstage(ctx context.Context, v volumes.Persistent, dir string)
 
 // attached returns the metadata of an attached volume, or nil if the volume needs no attachment.
 func (d *Drivers) attached(ctx context.Context, v volumes.Persistent) (map[string]string, error) {
-	if p, ok := d.cfg.Policy(v.Driver); v.Inline || ok && !p.Attach {
+	p, hasPolicy := d.cfg.Policy(v.Driver)
+	driverAttaches := !hasPolicy || p.Attach // Kubernetes' default
+	if v.Inline || !driverAttaches {
 		return nil, nil
 	}
 	metadata, err := d.cfg.Attached(v)

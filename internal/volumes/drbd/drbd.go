@@ -43,7 +43,7 @@ type Device interface {
 type Peer struct {
 	Local, Remote netip.AddrPort
 	Secret        string
-	// Discard makes this side give up its changes if both copies have changed.
+	// Discard makes this side give up its changes if both replicas have changed.
 	Discard bool
 }
 
@@ -73,7 +73,7 @@ func (l Link) String() string {
 	return [...]string{"StandAlone", "Connecting", "Resyncing", "Connected"}[l]
 }
 
-// Disk is the state of a copy, as far as DRBD knows it. Even an UpToDate copy may be stale once it is disconnected.
+// Disk is the state of a replica, as far as DRBD knows it. Even an UpToDate replica may be stale once it is disconnected.
 type Disk uint8
 
 // The states of a disk.
@@ -82,7 +82,7 @@ const (
 	Unknown Disk = iota
 	// Diskless means that the disk has failed.
 	Diskless
-	// Inconsistent means that the copy is new, or that a resync has overwritten part of it.
+	// Inconsistent means that the replica is new, or that a resync has overwritten part of it.
 	Inconsistent
 	Outdated
 	Consistent

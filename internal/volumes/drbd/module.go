@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -28,7 +29,7 @@ const AllMinors = -1
 
 // Host is DRBD on one machine. Only Load and Watch load the module.
 type Host interface {
-	// Load makes DRBD ready for Format and Attach, or says why the machine cannot have copies.
+	// Load makes DRBD ready for Format and Attach, or says why the machine cannot have replicas.
 	Load(ctx context.Context) error
 	// Available reports whether a new device could use a minor and its port.
 	Available(minor int) bool
@@ -77,7 +78,9 @@ const namePrefix = "wherry-"
 // Linux 6.0 does that too.
 func CheckRelease(release string) error {
 	var major, minor int
-	if _, err := fmt.Sscanf(release, "%d.%d", &major, &minor); err != nil || major < 6 || major == 6 && minor < 1 {
+	_, err := fmt.Sscanf(release, "%d.%d", &major, &minor)
+	tooOld := slices.Compare([]int{major, minor}, []int{6, 1}) < 0
+	if err != nil || tooOld {
 		return fmt.Errorf("replicated volumes need Linux 6.1 or later, and this machine runs %s: install a newer kernel", release)
 	}
 	return nil

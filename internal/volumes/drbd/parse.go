@@ -32,7 +32,8 @@ func parseState(events, name string) (State, error) {
 	}
 	role := fields["resource role"]
 	suspended := fields["resource suspended"]
-	if role != "Primary" && role != "Secondary" || suspended == "" {
+	knownRole := role == "Primary" || role == "Secondary"
+	if !knownRole || suspended == "" {
 		return State{}, fmt.Errorf("unknown role %q or suspension %q", role, suspended)
 	}
 	s := State{Promoted: role == "Primary", Suspended: suspended != "no"}

@@ -21,16 +21,16 @@ type Cluster struct {
 	FailsWithoutData bool
 }
 
-// Machine is a kernel and its disk. In place of data, it records whether its copy has all acknowledged writes.
+// Machine is a kernel and its disk. In place of data, it records whether its replica has all acknowledged writes.
 type Machine struct {
 	// Secret and Peer are the arguments of Connect.
 	Secret string
 	Peer   int8
-	// Complete means that the copy has all acknowledged writes, and Durable that it would also have them after a power cut.
+	// Complete means that the replica has all acknowledged writes, and Durable that it would also have them after a power cut.
 	Complete, Durable bool
 	// DiskBroken makes Attach fail.
 	DiskBroken bool
-	// Foreign means that the copy has a history that no peer accepts.
+	// Foreign means that the replica has a history that no peer accepts.
 	Foreign bool
 	// Mounted means that the device is open, and Writer that a process uses it.
 	Mounted, Writer bool
@@ -41,18 +41,18 @@ type Machine struct {
 	discard bool
 	severed bool // the link is lost, and the kernel has not noticed yet
 	pending bool // a write is on the disk, and waits for the peer
-	ahead   bool // the copy has begun a new generation since it was last in sync
+	ahead   bool // the replica has begun a new generation since it was last in sync
 	// partner is the machine for which the bitmap records changes, counted from 1. It is 0 for new metadata.
 	partner int8
-	gaps    bool // the copy differs from its partner in blocks that no bitmap records
+	gaps    bool // the replica differs from its partner in blocks that no bitmap records
 	// The metadata, while the machine has no disk attached.
-	savedDisk, savedPeerDisk drbd.Disk
+	metadataDisk, metadataPeerDisk drbd.Disk
 }
 
 // Acknowledgement describes successful writes.
 type Acknowledgement struct {
 	Any bool
-	// Stale means that a write went to a copy that lacked earlier acknowledged writes, which are thereby lost.
+	// Stale means that a write went to a replica that lacked earlier acknowledged writes, which are thereby lost.
 	Stale bool
 	// Diskless means that a write went only to the peer.
 	Diskless bool
@@ -76,16 +76,16 @@ func (m *Machine) knowsPeerStale() bool {
 	return m.state.PeerDisk == drbd.Inconsistent || m.state.PeerDisk == drbd.Outdated
 }
 
-// saveMetadata records what the next Attach finds: nothing says that the copy missed writes afterwards (traps 2 and 4).
+// saveMetadata records what the next Attach finds: nothing says that the replica missed writes afterwards (traps 2 and 4).
 func (m *Machine) saveMetadata() {
 	if !m.hasDisk() {
 		return
 	}
-	m.savedDisk = m.state.Disk
+	m.metadataDisk = m.state.Disk
 	if m.knowsPeerStale() {
-		m.savedPeerDisk = drbd.Outdated
-	} else if m.savedDisk == drbd.UpToDate {
-		m.savedDisk = drbd.Consistent // drbd_adm_attach
+		m.metadataPeerDisk = drbd.Outdated
+	} else if m.metadataDisk == drbd.UpToDate {
+		m.metadataDisk = drbd.Consistent // drbd_adm_attach
 	}
 	m.ahead = m.ahead || m.state.Promoted // a crashed primary becomes the source of a resync
 }
@@ -96,11 +96,11 @@ func (c *Cluster) Format(i int, complete bool) error {
 	if m.state.Attached() || m.DiskBroken {
 		return ErrState
 	}
-	m.savedDisk = drbd.Inconsistent
+	m.metadataDisk = drbd.Inconsistent
 	if complete {
-		m.savedDisk = drbd.Consistent
+		m.metadataDisk = drbd.Consistent
 	}
-	m.savedPeerDisk = drbd.Unknown
+	m.metadataPeerDisk = drbd.Unknown
 	m.ahead = complete
 	m.Foreign = false
 	m.partner = 0
@@ -114,12 +114,12 @@ func (c *Cluster) Attach(i int) error {
 	if m.state.Attached() {
 		return nil
 	}
-	if m.DiskBroken || m.savedDisk == drbd.Unknown {
+	if m.DiskBroken || m.metadataDisk == drbd.Unknown {
 		return ErrState
 	}
-	m.state = drbd.State{Disk: m.savedDisk, PeerDisk: m.savedPeerDisk}
-	m.savedDisk = drbd.Unknown
-	m.savedPeerDisk = drbd.Unknown
+	m.state = drbd.State{Disk: m.metadataDisk, PeerDisk: m.metadataPeerDisk}
+	m.metadataDisk = drbd.Unknown
+	m.metadataPeerDisk = drbd.Unknown
 	return nil
 }
 
@@ -148,7 +148,9 @@ func (c *Cluster) Promote(i int) error {
 	if m.state.Promoted {
 		return nil
 	}
-	if p := c.peerOf(i); !m.hasDisk() || p != nil && p.state.Promoted {
+	peer := c.peerOf(i)
+	peerIsPrimary := peer != nil && peer.state.Promoted
+	if !m.hasDisk() || peerIsPrimary {
 		return ErrState
 	}
 	m.state.Promoted = true
@@ -182,7 +184,7 @@ func (c *Cluster) Resume(i int) {
 	m.state.Suspended = false
 }
 
-// Flush makes the copy durable.
+// Flush makes the replica durable.
 func (c *Cluster) Flush(i int) error {
 	m := &c.Machines[i]
 	if m.DiskBroken {
@@ -220,11 +222,13 @@ func (c *Cluster) Write(i int) {
 	if !m.Writer || !m.state.Promoted || m.state.Suspended {
 		return
 	}
-	remote := m.linked() && (m.state.PeerDisk == drbd.UpToDate || m.state.PeerDisk == drbd.Inconsistent)
+	peerTakesWrites := m.state.PeerDisk == drbd.UpToDate || m.state.PeerDisk == drbd.Inconsistent
+	remote := m.linked() && peerTakesWrites
+	hasData := m.hasDisk() || m.state.PeerDisk == drbd.UpToDate
 	switch {
 	case remote && m.severed:
 		m.pending = m.pending || m.hasDisk()
-	case remote && (m.hasDisk() || m.state.PeerDisk == drbd.UpToDate):
+	case remote && hasData:
 		c.acknowledge(i, m.hasDisk(), c.peerOf(i))
 	case m.hasDisk():
 		c.acknowledge(i, true, nil)
@@ -252,7 +256,8 @@ func (c *Cluster) acknowledge(i int, local bool, peer *Machine) {
 	m.Acknowledged.Diskless = m.Acknowledged.Diskless || !local
 	for j := range c.Machines {
 		other := &c.Machines[j]
-		written := other == peer || other == m && local
+		writtenLocally := other == m && local
+		written := writtenLocally || other == peer
 		other.Complete = other.Complete && written
 		other.Durable = other.Complete && other == m
 	}
@@ -286,7 +291,8 @@ func (c *Cluster) FailDisk(i int) {
 }
 
 func (c *Cluster) suspendWithoutData(m *Machine) {
-	if !c.FailsWithoutData && m.state.Promoted && m.state.Disk != drbd.UpToDate && m.state.PeerDisk != drbd.UpToDate {
+	reachesData := m.state.Disk == drbd.UpToDate || m.state.PeerDisk == drbd.UpToDate
+	if m.state.Promoted && !reachesData && !c.FailsWithoutData {
 		m.state.Suspended = true
 	}
 }
@@ -297,14 +303,14 @@ func (c *Cluster) Reboot(i int) {
 	c.sever(c.peerOf(i))
 	m.saveMetadata()
 	*m = Machine{
-		Complete:      m.Durable,
-		Durable:       m.Durable,
-		DiskBroken:    m.DiskBroken,
-		Foreign:       m.Foreign,
-		ahead:         m.ahead,
-		partner:       m.partner,
-		gaps:          m.gaps,
-		savedDisk:     m.savedDisk,
-		savedPeerDisk: m.savedPeerDisk,
+		Complete:         m.Durable,
+		Durable:          m.Durable,
+		DiskBroken:       m.DiskBroken,
+		Foreign:          m.Foreign,
+		ahead:            m.ahead,
+		partner:          m.partner,
+		gaps:             m.gaps,
+		metadataDisk:     m.metadataDisk,
+		metadataPeerDisk: m.metadataPeerDisk,
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 // Contract tests what the protocol assumes of DRBD, including the traps. Traps 6 and 9 depend on timing that a Lab does not
 // control, so the fake and the kernel each have their own tests for these traps. The same holds for trap 11, which needs a third
-// copy. The fake lacks trap 10.
+// replica. The fake lacks trap 10.
 func Contract(t *testing.T, newLab func(*testing.T) Lab) {
 	for _, tt := range []struct {
 		name string
@@ -25,7 +25,7 @@ func Contract(t *testing.T, newLab func(*testing.T) Lab) {
 		{"trap 1: Resume completes doomed writes", doomedWrites},
 		{"trap 2: a failed disk suspends nothing", failedSecondary},
 		{"trap 3: a graceful disconnect suspends nothing", gracefulDisconnect},
-		{"trap 4: Promote accepts any copy", promoteAnyCopy},
+		{"trap 4: Promote accepts any copy", promoteAnyReplica},
 		{"trap 5: a suspended volume blocks sync", blockedSync},
 		{"trap 7: a rebooted peer completes pending writes", rebootedPeer},
 		{"trap 8: fencing needs a disk", fencingNeedsDisk},
@@ -37,7 +37,7 @@ func Contract(t *testing.T, newLab func(*testing.T) Lab) {
 
 func failOver(ctx context.Context, p Pair) {
 	p.Written(0)
-	p.expectCopies(true, true)
+	p.expectReplicas(true, true)
 	if p.Device(0).Detach(ctx) == nil || p.Device(1).Promote(ctx) == nil || p.Device(1).Format(ctx, false) == nil {
 		p.t.Fatal("a connected volume allows Detach of the primary, or Promote or Format of the secondary")
 	}
@@ -54,9 +54,9 @@ func failOver(ctx context.Context, p Pair) {
 	p.Must(p.Device(0).Resume(ctx))
 	p.Eventually(p.t, func() error { return p.Device(0).Demote(ctx) })
 	p.never("the killed writer succeeds", doomed)
-	p.expectCopies(false, true)
+	p.expectReplicas(false, true)
 	p.rejoin(1, "second")
-	p.expectCopies(true, true)
+	p.expectReplicas(true, true)
 }
 
 func linkReturns(_ context.Context, p Pair) {
@@ -67,7 +67,7 @@ func linkReturns(_ context.Context, p Pair) {
 	p.SetCut(false)
 	p.expect(0, primary)
 	p.Await("the write succeeds", pending)
-	p.expectCopies(true, true)
+	p.expectReplicas(true, true)
 }
 
 func unrelatedHistory(ctx context.Context, p Pair) {
@@ -86,7 +86,7 @@ func unrelatedHistory(ctx context.Context, p Pair) {
 	p.Must(p.Device(1).Format(ctx, false))
 	p.Must(p.Device(1).Attach(ctx))
 	p.rejoin(0, "third")
-	p.expectCopies(true, true)
+	p.expectReplicas(true, true)
 }
 
 func primaryReboots(ctx context.Context, p Pair) {
@@ -97,10 +97,10 @@ func primaryReboots(ctx context.Context, p Pair) {
 	p.Must(p.Device(0).Attach(ctx))
 	p.expect(0, drbd.State{Disk: drbd.Consistent})
 	p.Must(p.Device(0).Promote(ctx))
-	p.expectCopies(true, true)
+	p.expectReplicas(true, true)
 	p.Written(0)
 	p.rejoin(0, "second")
-	p.expectCopies(true, true)
+	p.expectReplicas(true, true)
 }
 
 func watch(ctx context.Context, p Pair) {
@@ -142,7 +142,7 @@ func watch(ctx context.Context, p Pair) {
 func resize(ctx context.Context, p Pair) {
 	p.Must(p.Device(0).Resize(ctx))
 	p.Written(0)
-	p.expectCopies(true, true)
+	p.expectReplicas(true, true)
 	p.expect(0, primary)
 	if p.Device(1).Resize(ctx) == nil {
 		p.t.Fatal("a secondary resizes")
@@ -162,7 +162,7 @@ func doomedWrites(ctx context.Context, p Pair) {
 	p.disconnect(0)
 	p.Must(p.Device(0).Resume(ctx))
 	p.Await("the write succeeds", doomed)
-	p.expectCopies(true, false)
+	p.expectReplicas(true, false)
 }
 
 func failedSecondary(_ context.Context, p Pair) {
@@ -172,23 +172,23 @@ func failedSecondary(_ context.Context, p Pair) {
 	p.reattach(1)
 	p.expect(0, suspended)
 	p.expect(1, drbd.State{Disk: drbd.Consistent})
-	p.expectCopies(true, false)
+	p.expectReplicas(true, false)
 }
 
 func gracefulDisconnect(_ context.Context, p Pair) {
 	p.DisconnectGracefully(1)
 	p.expect(1, drbd.State{Disk: drbd.Outdated})
 	p.Written(0)
-	p.expectCopies(true, false)
+	p.expectReplicas(true, false)
 }
 
-func promoteAnyCopy(ctx context.Context, p Pair) {
+func promoteAnyReplica(ctx context.Context, p Pair) {
 	p.reattach(1)
 	p.expect(0, suspended)
 	p.Must(p.Device(0).Resume(ctx))
 	p.Written(0)
 	p.expect(1, drbd.State{Disk: drbd.Consistent})
-	p.expectCopies(true, false)
+	p.expectReplicas(true, false)
 
 	p.Must(p.Device(1).Detach(ctx))
 	p.Must(p.Device(1).Format(ctx, false))
@@ -245,7 +245,7 @@ func loseLinkAndDisk(p Pair) func() bool {
 func fencingNeedsDisk(_ context.Context, p Pair) {
 	p.FailWithoutData(0)
 	p.Await("the write succeeds", loseLinkAndDisk(p))
-	p.expectCopies(true, false)
+	p.expectReplicas(true, false)
 }
 
 func failedPrimary(ctx context.Context, p Pair) {
@@ -265,7 +265,7 @@ func failedPrimary(ctx context.Context, p Pair) {
 	p.rejoin(1, "second")
 	p.FailDisk(1)
 	p.Written(1)
-	p.expectCopies(true, false)
+	p.expectReplicas(true, false)
 	p.disconnect(1)
 	p.expect(1, drbd.State{Promoted: true, Suspended: true, Disk: drbd.Diskless})
 	p.expect(0, drbd.State{Link: drbd.Connecting, Disk: drbd.UpToDate})

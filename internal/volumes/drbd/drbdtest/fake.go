@@ -170,7 +170,7 @@ func (d device) do(command func(c *Cluster, i int) error) (err error) {
 	return err
 }
 
-// Format takes the word of the caller that a copy is complete. Such a copy is unrelated to an earlier complete copy.
+// Format takes the word of the caller that a replica is complete. Such a replica is unrelated to an earlier complete replica.
 func (d device) Format(_ context.Context, complete bool) error {
 	return d.do(func(c *Cluster, i int) error {
 		err := c.Format(i, complete)

@@ -15,13 +15,13 @@ func TestTrap6(t *testing.T) {
 	p := InSync(t, &Fake{})
 	p.Written(0)
 	p.Reboot(1)
-	p.expectCopies(true, false)
+	p.expectReplicas(true, false)
 
 	p = InSync(t, &Fake{})
 	p.Written(0)
 	p.Must(p.Device(1).Flush(t.Context()))
 	p.Reboot(1)
-	p.expectCopies(true, true)
+	p.expectReplicas(true, true)
 }
 
 func TestTrap9(t *testing.T) {
@@ -34,5 +34,5 @@ func TestTrap9(t *testing.T) {
 	fake.cluster.Advance(0) // the bitmaps are being exchanged
 	p.FailDisk(0)
 	p.expect(1, drbd.State{Link: drbd.Connected, Disk: drbd.UpToDate, PeerDisk: drbd.Diskless})
-	p.expectCopies(true, false)
+	p.expectReplicas(true, false)
 }

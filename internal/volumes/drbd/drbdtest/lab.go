@@ -149,7 +149,7 @@ func (p Pair) Written(i int) {
 	p.Await("the write succeeds", p.Write(i))
 }
 
-func (p Pair) expectCopies(first, second bool) {
+func (p Pair) expectReplicas(first, second bool) {
 	p.t.Helper()
 	if got, want := [2]bool{p.Has(0), p.Has(1)}, [2]bool{first, second}; got != want {
 		p.t.Fatalf("the copies that have the last write are %v, want %v", got, want)

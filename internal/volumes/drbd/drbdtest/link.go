@@ -44,7 +44,8 @@ func (c *Cluster) DisconnectGracefully(i int) {
 	if secondary != nil && secondary.state.Promoted {
 		primary, secondary = secondary, primary
 	}
-	if secondary != nil && primary.state.Promoted && primary.state.Disk == drbd.UpToDate && secondary.state.Disk == drbd.UpToDate {
+	inSync := secondary != nil && primary.state.Disk == drbd.UpToDate && secondary.state.Disk == drbd.UpToDate
+	if inSync && primary.state.Promoted {
 		secondary.state.Disk = drbd.Outdated
 		primary.state.PeerDisk = drbd.Outdated
 	}
@@ -77,7 +78,9 @@ func (c *Cluster) lose(m *Machine) {
 	m.severed = false
 	if !m.knowsPeerStale() {
 		m.state.PeerDisk = drbd.Unknown
-		m.state.Suspended = m.state.Suspended || m.state.Promoted && m.hasDisk()
+		if m.state.Promoted && m.hasDisk() {
+			m.state.Suspended = true
+		}
 	}
 	c.suspendWithoutData(m)
 	if m.state.Promoted && !m.state.Suspended {
@@ -99,11 +102,13 @@ func (c *Cluster) index(m *Machine) int {
 func (c *Cluster) Advance(i int) string {
 	m := &c.Machines[i]
 	p := &c.Machines[m.Peer]
+	seekEachOther := m.state.Link == drbd.Connecting && p.state.Link == drbd.Connecting && int(p.Peer) == i
+	beginsHandshake := i < int(m.Peer) // so that only one of the two machines does
 	switch {
 	case m.severed:
 		c.lose(m)
 		return "notices that the link is lost"
-	case m.state.Link == drbd.Connecting && p.state.Link == drbd.Connecting && int(p.Peer) == i && i < int(m.Peer) && !c.Cut:
+	case seekEachOther && beginsHandshake && !c.Cut:
 		if p.state.Promoted {
 			m, p = p, m
 		}
@@ -132,10 +137,11 @@ func (c *Cluster) handshake(a, b *Machine) string {
 		return c.handshakeWithoutDisk(a, b)
 	}
 	source, target, resync := direction(a, b)
+	targetKeepsData := target.state.Disk != drbd.Inconsistent && !target.discard
 	switch {
 	case a.Foreign || b.Foreign || source.state.Disk == drbd.Inconsistent:
 		return c.refuse("refuses the peer's history", a)
-	case source.ahead && target.ahead && target.state.Disk != drbd.Inconsistent && !target.discard:
+	case source.ahead && target.ahead && targetKeepsData:
 		return c.refuse("finds a split brain", a, b)
 	case resync && target.state.Promoted:
 		return c.refuse("refuses to overwrite a primary", a)
@@ -167,7 +173,8 @@ func (c *Cluster) handshake(a, b *Machine) string {
 func (c *Cluster) pair(source, target *Machine) {
 	from := int8(c.index(source) + 1)
 	to := int8(c.index(target) + 1)
-	if target.partner != 0 && (target.partner != from || source.partner != to) {
+	bitmapsMatch := target.partner == from && source.partner == to
+	if target.partner != 0 && !bitmapsMatch {
 		target.gaps = true
 	}
 	source.partner = to
@@ -176,17 +183,19 @@ func (c *Cluster) pair(source, target *Machine) {
 
 // direction follows drbd_uuid_compare.
 func direction(a, b *Machine) (source, target *Machine, resync bool) {
+	aYields := !a.ahead || a.discard
 	switch {
 	case b.state.Disk == drbd.Inconsistent:
 		return a, b, true
-	case a.state.Disk == drbd.Inconsistent, b.ahead && (!a.ahead || a.discard):
+	case a.state.Disk == drbd.Inconsistent, b.ahead && aYields:
 		return b, a, true
 	}
 	return a, b, a.ahead
 }
 
 func (c *Cluster) handshakeWithoutDisk(a, b *Machine) string {
-	if !a.hasDisk() && (a.ahead || b.state.Disk != drbd.UpToDate) { // receive_uuids
+	peerIsStale := a.ahead || b.state.Disk != drbd.UpToDate
+	if !a.hasDisk() && peerIsStale { // receive_uuids
 		return c.refuse("has no disk, and refuses the peer's data", a)
 	}
 	resume(a, b)
