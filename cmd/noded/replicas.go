@@ -44,7 +44,7 @@ func (h *host) stepDown(ctx context.Context, c config) error {
 	workers := replicaworker.New(replicaworker.Config{
 		Node:      c.Name,
 		RunDir:    c.replicasDir(),
-		Disk:      h.local,
+		Disk:      h.local.Replicas,
 		Mounts:    h.volumes,
 		Sandboxes: h.runtime,
 		Log:       slog.New(slog.DiscardHandler),

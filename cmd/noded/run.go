@@ -137,7 +137,7 @@ func run(ctx context.Context, c config) (err error) {
 		log.Info("noded started", "node", c.Name, "version", version, "data-dir", c.DataDir, "kubelet-dir", c.KubeletDir)
 	}
 	jobs := &backupworker.Worker{
-		Node: c.Name, Local: parts.Local, Volumes: n.Storage, Pods: n.Pods, Exec: n.Service.RunHook,
+		Node: c.Name, Local: parts.Local, Volumes: n.Storage.Data, Pods: n.Pods, Exec: n.Service.RunHook,
 		Background: c.background, Log: log,
 		CacheDir: filepath.Join(c.VolumeDir, ".backup-cache"), HooksDir: filepath.Join(c.RunDir, "hooks"),
 	}
@@ -198,7 +198,7 @@ func httpsPort(
 		Node: c.Name, Reviewer: n.Link, Address: ":10250", TLS: id.ServerConfig(), Healthy: n.Healthy,
 		Metrics: telemetry.Handler(parts.Metrics), Probes: telemetry.Handler(parts.Probes), Pods: n.Pods, Usage: n.Meter,
 		Services: func(ctx context.Context) (any, error) { return parts.Proxy.Routes(ctx) },
-		Logs:     n.Service.ContainerLogs, Volumes: n.Storage, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
+		Logs:     n.Service.ContainerLogs, Volumes: n.Storage.Data, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
 		Running: n.RunningPods, Settings: c.kubeletConfiguration, Stderr: stderrPath, Log: log,
 	}
 	if c.JournalQueries {

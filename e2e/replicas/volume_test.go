@@ -71,16 +71,16 @@ type volumeCall struct {
 }
 
 // call calls a method of a guest's driver, and returns what the guest has of the volume afterwards.
-func (v *volume) call(g *guest, method string) (local.Copy, error) {
-	after := new(local.Copy)
+func (v *volume) call(g *guest, method string) (local.Replica, error) {
+	after := new(local.Replica)
 	if err := g.call("Volume", volumeCall{method, v.spec}, after); err != nil {
-		return local.Copy{}, err
+		return local.Replica{}, err
 	}
 	return *after, nil
 }
 
 // must is like call, but fails the test on an error.
-func (v *volume) must(g *guest, method string) local.Copy {
+func (v *volume) must(g *guest, method string) local.Replica {
 	g.t.Helper()
 	after, err := v.call(g, method)
 	if err != nil {

@@ -141,7 +141,7 @@ func (d *describer) status() *corev1.NodeStatus {
 	}
 	st.Addresses = append(st.Addresses, corev1.NodeAddress{Type: corev1.NodeHostName, Address: d.cfg.Name})
 	if d.hasCSI {
-		st.VolumesInUse = d.storage.VolumesInUse()
+		st.VolumesInUse = d.storage.Drivers.VolumesInUse()
 	}
 	for i, img := range d.images.List() {
 		if i == maxImages {
@@ -171,7 +171,7 @@ func (d *describer) annotations() map[string]string {
 		ports = append(ports, p.String())
 	}
 	out := map[string]string{assignment.PortsInUse: strings.Join(ports[:min(len(ports), maxPorts)], ",")}
-	out[claims.NoTrash] = d.local.NoTrash()
+	out[claims.NoTrash] = d.local.Trash.NoTrash()
 	if d.macs != nil {
 		if macs, err := d.macs(d.cfg.Addresses); err != nil {
 			d.log.Warn("read the node's MAC addresses failed", "err", err)
@@ -192,7 +192,7 @@ func (d *describer) annotations() map[string]string {
 	} else {
 		out[claims.LocalCapacity] = strconv.FormatInt(size, 10)
 	}
-	switch snapshots, err := d.local.Snapshots(); {
+	switch snapshots, err := d.local.Snapshots.List(); {
 	case errors.Is(err, local.ErrNoDirectory): // the snapshots are not lost
 	case err != nil:
 		d.log.Warn("count the snapshots failed", "err", err)

@@ -39,7 +39,7 @@ func (n *Node) newMetrics(r *prometheus.Registry) metrics {
 		"Volumes that pods have (desired_state_of_world), and that are set up (actual_state_of_world).").Read(r, counts.countVolumes)
 	n.Storage.Replicas.AddMetrics(r)
 	if r != nil {
-		r.MustRegister(n.Storage)
+		r.MustRegister(n.Storage.Meter)
 	}
 	m := metrics{
 		evictions: telemetry.Counter("kubelet_evictions", "eviction_signal",

@@ -17,7 +17,7 @@ import (
 func (n *Node) ServePlugins(ctx context.Context, ready func()) error {
 	ready()
 	var group sync.WaitGroup
-	group.Go(func() { n.Storage.RunDrivers(ctx) })
+	group.Go(func() { n.Storage.Drivers.Run(ctx) })
 	group.Go(func() { repeat(ctx, n.log, "register plug-ins", n.registerPlugins) })
 	group.Go(func() { repeat(ctx, n.log, "serve device plug-ins", n.parts.Devices.Run) })
 	group.Go(func() { repeat(ctx, n.log, "watch device files", n.parts.Devices.WatchFiles) })

@@ -41,7 +41,7 @@ func (n *Node) newMeter() *usage.Meter {
 		Disks:      &n.shared.Disks,
 		Pods:       n.podsInUse,
 		Rate:       n.sampler.Rate,
-		Claims:     n.Storage.PodStats,
+		Claims:     n.Storage.Meter.PodStats,
 		Log:        n.log,
 		Images: func() (int64, error) {
 			u, err := n.parts.Images.Usage()

@@ -31,7 +31,7 @@ func (a *Agent) device(c DeviceCall) (drbd.Device, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.driver.Device(c.Handle, s.lock), nil
+	return s.driver.Replicas.Device(c.Handle, s.lock), nil
 }
 
 // Device calls a method of a device.

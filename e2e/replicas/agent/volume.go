@@ -48,7 +48,7 @@ type VolumeCall struct {
 }
 
 // Volume calls a method of the driver, and then describes the volume's data.
-func (a *Agent) Volume(c VolumeCall, after *local.Copy) error {
+func (a *Agent) Volume(c VolumeCall, after *local.Replica) error {
 	s, err := a.storage()
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (a *Agent) Volume(c VolumeCall, after *local.Copy) error {
 	if err := method(); err != nil {
 		return err
 	}
-	*after, err = s.driver.Inspect(c.Volume.Handle)
+	*after, err = s.driver.Replicas.Inspect(c.Volume.Handle)
 	return err
 }
 
@@ -69,22 +69,22 @@ func (s storage) methods(ctx context.Context, v volumes.Persistent) map[string]f
 	dir := "/run/" + v.Handle
 	return map[string]func() error{
 		"Inspect":        func() error { return nil },
-		"CreatePlain":    func() error { return d.CreatePlain(ctx, v.Handle, v.Size) },
-		"AddMetadata":    func() error { return d.AddMetadata(ctx, v.Handle, s.lock) },
-		"CreateEmpty":    func() error { return d.CreateEmpty(ctx, v.Handle, v.Size, nil, s.lock) },
-		"MakePlain":      func() error { return d.MakePlain(v.Handle) },
-		"Grow":           func() error { return d.Grow(v.Handle, v.Size) },
-		"Thaw":           func() error { return d.Thaw(v.Handle) },
-		"Delete":         func() error { return d.Delete(v.Handle, nil) },
+		"CreatePlain":    func() error { return d.Replicas.CreatePlain(ctx, v.Handle, v.Size) },
+		"AddMetadata":    func() error { return d.Replicas.AddMetadata(ctx, v.Handle, s.lock) },
+		"CreateEmpty":    func() error { return d.Replicas.CreateEmpty(ctx, v.Handle, v.Size, nil, s.lock) },
+		"MakePlain":      func() error { return d.Replicas.MakePlain(v.Handle) },
+		"Grow":           func() error { return d.Replicas.Grow(v.Handle, v.Size) },
+		"Thaw":           func() error { return d.Replicas.Thaw(v.Handle) },
+		"Delete":         func() error { return d.Trash.Delete(v.Handle, nil) },
 		"Stage":          func() error { return d.Stage(ctx, v, dir, volumes.User{}) },
 		"Unstage":        func() error { return d.Unstage(ctx, v, dir) },
-		"DeleteSnapshot": func() error { return d.DeleteSnapshot(v.Handle) },
+		"DeleteSnapshot": func() error { return d.Snapshots.Delete(v.Handle) },
 		"Expand": func() error {
 			_, err := d.Expand(ctx, v, dir, dir)
 			return err
 		},
 		"Snapshot": func() error {
-			return d.TakeSnapshot(ctx, local.SnapshotRequest{
+			return d.Snapshots.Take(ctx, local.SnapshotRequest{
 				Handle:  v.Handle,
 				Source:  local.Source{Handle: v.Handle, Mount: dir, Pause: time.Hour},
 				Claimed: func() (int64, error) { return 0, nil },

@@ -123,7 +123,7 @@ func (w *Worker) capture(
 	if c.complete {
 		cloned := time.Now()
 		finishHooks()
-		err := w.Local.WhileRoom(ctx, func(ctx context.Context) error { return c.backUp(ctx, list) })
+		err := w.Local.Space.WhileRoom(ctx, func(ctx context.Context) error { return c.backUp(ctx, list) })
 		if !errors.Is(err, local.ErrNoRoom) {
 			for _, v := range list {
 				v.result.Age = time.Since(cloned)

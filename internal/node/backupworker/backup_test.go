@@ -28,7 +28,7 @@ func TestVolumesShowOneMoment(t *testing.T) {
 	if ahead := len(b.read(0, "count")) - len(b.read(1, "count")); ahead != 0 && ahead != 1 {
 		t.Errorf("the first volume is %d writes ahead, want 0 or 1", ahead)
 	}
-	if trash, err := b.Local.Trash(); len(trash) != 2 {
+	if trash, err := b.Local.Trash.List(); len(trash) != 2 {
 		t.Errorf("the trash has %v (%v), want the replaced data of both volumes", trash, err)
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// Volumes is what a Worker needs of storage.Storage.
+// Volumes is what a Worker needs of storage.Data.
 type Volumes interface {
 	ReadVolume(ctx context.Context, v *corev1.PersistentVolume) (_ context.Context, done func(), err error)
 	MountVolume(ctx context.Context, v *corev1.PersistentVolume) (*local.Tree, error)

@@ -50,13 +50,13 @@ func (b *bed) ReadVolume(ctx context.Context, v *corev1.PersistentVolume) (conte
 }
 
 func (b *bed) MountVolume(ctx context.Context, v *corev1.PersistentVolume) (*local.Tree, error) {
-	return b.Local.Mount(ctx, v.Name, nil)
+	return b.Local.Mounter.Mount(ctx, v.Name, nil)
 }
 
 func (b *bed) FillVolume(
 	ctx context.Context, v *corev1.PersistentVolume, origin string, write func(*local.Tree) error,
 ) error {
-	return b.Local.Fill(ctx, v.Name, v.Spec.Capacity.Storage().Value(), origin, v, write)
+	return b.Local.Images.Fill(ctx, v.Name, v.Spec.Capacity.Storage().Value(), origin, v, write)
 }
 
 // volumeOf returns a volume of 16 MiB for a claim in the namespace shop.
@@ -100,8 +100,8 @@ func newBed(t *testing.T, names ...string) *bed {
 	// The volumes are on an ext4 of their own, which cannot clone files.
 	outer, err := local.Open(local.Options{Dir: dir})
 	no(t, err)
-	no(t, outer.Fill(t.Context(), "disk", 128<<20, "", nil, leaveEmpty))
-	disk, err := outer.Mount(t.Context(), "disk", nil)
+	no(t, outer.Images.Fill(t.Context(), "disk", 128<<20, "", nil, leaveEmpty))
+	disk, err := outer.Mounter.Mount(t.Context(), "disk", nil)
 	no(t, err)
 	t.Cleanup(func() { disk.Close() })
 	b.disk = disk.Path() + "/."

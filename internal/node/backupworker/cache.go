@@ -12,7 +12,7 @@ import (
 // newCache returns a new directory for restic's cache, or "" if the disk has no room. Without a cache, restic
 // only needs more requests.
 func (w *Worker) newCache() string {
-	if w.Local.Ready() != nil || !w.Local.HasRoom() {
+	if w.Local.Ready() != nil || !w.Local.Space.HasRoom() {
 		return ""
 	}
 	dir := beneath.Join(w.CacheDir, rand.Text())

@@ -26,11 +26,11 @@ type clones struct {
 func (w *Worker) freezeAndClone(list []*volume) (*clones, error) {
 	c := &clones{}
 	for _, v := range list {
-		if image, err := w.Local.PrepareClone(v.tree); err == nil {
+		if image, err := w.Local.Mounter.PrepareClone(v.tree); err == nil {
 			c.images = append(c.images, image)
 		}
 	}
-	paused, err := w.Local.Frozen(trees(list), func() error {
+	paused, err := w.Local.Freezer.Frozen(trees(list), func() error {
 		time.Sleep(clockTick) // separates the times of earlier writes from those of later writes
 		c.began = time.Now()
 		c.complete = len(c.images) == len(list)

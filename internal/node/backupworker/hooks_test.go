@@ -62,13 +62,13 @@ func newHookBed(t *testing.T, p *corev1.Pod) *hookBed {
 	return b
 }
 
-func (b *hookBed) check(t *testing.T, steps string, savedFiles int) {
+func (b *hookBed) check(t *testing.T, steps string, hookFiles int) {
 	t.Helper()
 	if got := strings.Join(b.steps, " "); got != steps {
 		t.Errorf("steps: got %q, want %q", got, steps)
 	}
-	if files, _ := os.ReadDir(b.HooksDir); len(files) != savedFiles {
-		t.Errorf("files with outstanding hooks: got %v, want %d", files, savedFiles)
+	if files, _ := os.ReadDir(b.HooksDir); len(files) != hookFiles {
+		t.Errorf("files with outstanding hooks: got %v, want %d", files, hookFiles)
 	}
 }
 

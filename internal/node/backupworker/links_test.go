@@ -88,8 +88,8 @@ func TestDirectoriesSwappedWithLinks(t *testing.T) {
 		no(t, err)
 	}
 	no(t, repository.Dump(t.Context(), summary.ID, sandbox.Data, func(archive io.Reader) error {
-		saved, err := io.ReadAll(archive)
-		if bytes.Contains(saved, []byte("root:x:")) {
+		archived, err := io.ReadAll(archive)
+		if bytes.Contains(archived, []byte("root:x:")) {
 			t.Error("the snapshot has the sandbox's /etc/passwd")
 		}
 		return err

@@ -111,7 +111,7 @@ func (w *Worker) secondPass(ctx context.Context, list []*volume, maxPause time.D
 	}
 	tooLong := fmt.Errorf("the changes could not be saved within a pause of %v: raise the setting "+
 		"backup-max-pause, or let the node clone volumes, by dm-snapshot, XFS or btrfs", maxPause)
-	paused, err := w.Local.Frozen(trees(list), func() error {
+	paused, err := w.Local.Freezer.Frozen(trees(list), func() error {
 		began := time.Now()
 		timer := time.AfterFunc(maxPause, func() { cancel(tooLong) })
 		defer timer.Stop()

@@ -28,7 +28,7 @@ func (w *Worker) drill(ctx context.Context, v *volume) error {
 	if err := v.repository.Check(ctx); err != nil {
 		return err
 	}
-	err := w.Local.Scratch(ctx, v.Object.Spec.Capacity.Storage().Value(), v.restoreTo)
+	err := w.Local.Mounter.Scratch(ctx, v.Object.Spec.Capacity.Storage().Value(), v.restoreTo)
 	if errors.Is(err, local.ErrNoRoom) {
 		v.result.Note = "read back and compared with its checksums; the disk has no room for a restore"
 		return nil

@@ -75,7 +75,7 @@ func (m *Monitor) diskGauges() (gauges []gauge, err error) {
 				return l, err
 			}}
 			if s == diskAvailable && f.has(d.Volumes) {
-				g.trash = m.node.Local
+				g.trash = m.node.Local.Trash
 			}
 			if f.dirs[0] != d.Volumes { // the volumes' own disk is of no use to pods
 				g.collect = func(ctx context.Context, l level, enough func() bool) error { return m.collect(ctx, f, s, l, enough) }
@@ -166,10 +166,10 @@ func (m *Monitor) explain(ctx context.Context, f filesystem, s signal, l level, 
 		add(s.of(d), "images that are in use or imported (`wherry image list`)", err)
 	}
 	if f.has(m.o.Dirs.Volumes) && s == diskAvailable {
-		live, err := m.node.Local.Volumes()
-		deleted, trashErr := m.node.Local.Trash()
+		live, err := m.node.Local.Images.List()
+		deleted, trashErr := m.node.Local.Trash.List()
 		add(local.SizeOf(live)+local.SizeOf(deleted), "volumes (`wherry volume list`)", errors.Join(err, trashErr))
-		if snapshots, err := m.node.Local.Snapshots(); len(snapshots) > 0 {
+		if snapshots, err := m.node.Local.Snapshots.List(); len(snapshots) > 0 {
 			var size int64
 			for _, snapshot := range snapshots {
 				size += snapshot.Size

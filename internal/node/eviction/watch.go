@@ -38,7 +38,7 @@ type gauge struct {
 	explain func(ctx context.Context, l level, pods int64) string
 }
 
-// trash holds deleted volumes. local.Driver provides it.
+// trash holds deleted volumes. local.Trash provides it.
 type trash interface {
 	Purgeable(now time.Time) (int64, error)
 	Relieve(now time.Time) error

@@ -15,11 +15,11 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
-// Disk holds the copies. local.Driver provides it.
+// Disk holds the copies. local.Replicas provides it.
 type Disk interface {
 	Ready() error
 	RecordFile(handle string) string
-	Inspect(handle string) (local.Copy, error)
+	Inspect(handle string) (local.Replica, error)
 	CreatePlain(ctx context.Context, handle string, size int64) error
 	AddMetadata(ctx context.Context, handle string, lock *os.File) error
 	CreateEmpty(ctx context.Context, handle string, size int64, about any, lock *os.File) error
@@ -42,8 +42,8 @@ var errNoImage = errors.New("the volume's data are missing on this node: check t
 
 // replicaCopy is what a worker has last seen of its copy.
 type replicaCopy struct {
-	local.Copy
-	// unreadable is why Copy is unknown, or nil.
+	local.Replica
+	// unreadable is why Replica is unknown, or nil.
 	unreadable error
 	device     drbd.State
 	// failed means that DRBD has given up the disk, and the copy has not been up to date since.
@@ -79,7 +79,7 @@ func (w *worker) observeCopy(device drbd.State) {
 	c.device = device
 }
 
-func (w *worker) inspect() { w.copy.Copy, w.copy.unreadable = w.set.cfg.Disk.Inspect(w.handle) }
+func (w *worker) inspect() { w.copy.Replica, w.copy.unreadable = w.set.cfg.Disk.Inspect(w.handle) }
 
 // adopt begins a new replication, which has the data of the primary's plain image. The device is detached.
 func (w *worker) adopt(in input) error {

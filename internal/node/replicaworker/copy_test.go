@@ -19,7 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
-var plainImage = local.Copy{Kind: local.Plain, Size: capacity, Complete: true}
+var plainImage = local.Replica{Kind: local.Plain, Size: capacity, Complete: true}
 
 func (m *machine) kind() local.Kind { return get(m.lab, func() local.Kind { return m.data.Kind }) }
 
@@ -330,7 +330,7 @@ func TestGrowth(t *testing.T) {
 
 func TestLyingPrimaryCannotFillTheDisk(t *testing.T) {
 	inLab(t, func(l *lab) {
-		l.change(func() { l.a.data = local.Copy{Kind: local.Plain, Size: 100 * capacity, Complete: true} })
+		l.change(func() { l.a.data = local.Replica{Kind: local.Plain, Size: 100 * capacity, Complete: true} })
 		l.start()
 		l.pass()
 		if problem := l.replication().Reports["b"].Problem; !strings.Contains(problem, "expand the claim") || l.b.kind() != local.Missing {

@@ -65,11 +65,11 @@ func (*machine) CheckOwner(*corev1.PersistentVolume) error { return nil }
 func (*machine) ReplicaChanged(string) {}
 
 func (m *machine) TrashData(*corev1.PersistentVolume) error {
-	return m.replaceData(local.Copy{})
+	return m.replaceData(local.Replica{})
 }
 
 // replaceData moves the copy to the trash.
-func (m *machine) replaceData(with local.Copy) (err error) {
+func (m *machine) replaceData(with local.Replica) (err error) {
 	m.change(func() {
 		if m.kernel().State().Attached() {
 			err = local.ErrAttached
@@ -94,11 +94,11 @@ func (d disk) Ready() error {
 
 func (d disk) RecordFile(string) string { return filepath.Join(d.dir, "records", handle) }
 
-func (d disk) Inspect(string) (local.Copy, error) {
+func (d disk) Inspect(string) (local.Replica, error) {
 	if err := d.Ready(); err != nil {
-		return local.Copy{}, err
+		return local.Replica{}, err
 	}
-	return get(d.lab, func() local.Copy { return d.data }), nil
+	return get(d.lab, func() local.Replica { return d.data }), nil
 }
 
 // convert changes the kind of the data, which must not be attached.

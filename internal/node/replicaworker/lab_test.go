@@ -278,7 +278,7 @@ type machine struct {
 	// checkpoint is the last assignment.
 	checkpoint []*corev1.PersistentVolume
 
-	data       local.Copy
+	data       local.Replica
 	generation uint16 // changes the port
 	deviceSize int64
 	trashed    int

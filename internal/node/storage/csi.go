@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"math"
 	"slices"
@@ -29,9 +30,20 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
+// Drivers connects the node's CSI drivers to the API.
+type Drivers struct {
+	node          string
+	mounts        Volumes
+	registry      *csi.Drivers
+	link          Link
+	statusChanged wake.Signal
+	log           *slog.Logger
+	assigned      *assigned
+}
+
 // driverPolicy returns the settings in a driver's CSIDriver object, or false if the object is missing.
-func (s *Storage) driverPolicy(name string) (csi.Policy, bool) {
-	d, ok := get[*storagev1.CSIDriver](s, "", name)
+func (a *assigned) driverPolicy(name string) (csi.Policy, bool) {
+	d, ok := get[*storagev1.CSIDriver](a, "", name)
 	if !ok {
 		return csi.Policy{}, false
 	}
@@ -61,18 +73,17 @@ func inUseName(v volumes.Persistent) corev1.UniqueVolumeName {
 
 // VolumesInUse returns the volumes that must stay attached to this node. While it cannot tell them all, it only adds volumes
 // to those in the node's status.
-func (s *Storage) VolumesInUse() []corev1.UniqueVolumeName {
+func (d *Drivers) VolumesInUse() []corev1.UniqueVolumeName {
 	var out []corev1.UniqueVolumeName
-	used, err := s.cfg.Volumes.InUse()
+	used, err := d.mounts.InUse()
 	if err != nil {
-		s.cfg.Log.Error("list volumes in use failed", "err", err)
-		if self, ok := get[*corev1.Node](s, "", s.cfg.Node); ok {
+		d.log.Error("list volumes in use failed", "err", err)
+		if self, ok := get[*corev1.Node](d.assigned, "", d.node); ok {
 			out = slices.Clone(self.Status.VolumesInUse)
 		}
 	}
 	for _, v := range used {
-		if p, ok := s.driverPolicy(v.Driver); !v.Inline && !slices.Contains([]string{local.Name, local.PathsName, nfs.Name}, v.Driver) &&
-			(!ok || p.Attach) {
+		if d.needsAttachment(v) {
 			out = append(out, inUseName(v))
 		}
 	}
@@ -80,37 +91,56 @@ func (s *Storage) VolumesInUse() []corev1.UniqueVolumeName {
 	return slices.Compact(out)
 }
 
+// needsAttachment reports whether a volume has to be attached to the node. As in Kubernetes, the volumes of a CSI driver without a
+// CSIDriver object do.
+func (d *Drivers) needsAttachment(v volumes.Persistent) bool {
+	builtIn := slices.Contains([]string{local.Name, local.PathsName, nfs.Name}, v.Driver)
+	if v.Inline || builtIn {
+		return false
+	}
+	p, ok := d.assigned.driverPolicy(v.Driver)
+	return !ok || p.Attach
+}
+
 // attachment returns the attachment metadata of a volume. It fails until the Node's status lists the volume as in use,
 // which prevents a detach, and the driver has attached the volume. Apply reports both changes.
-func (s *Storage) attachment(v volumes.Persistent) (map[string]string, error) {
-	policy, _ := s.driverPolicy(v.Driver)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	self, ok := assignment.Get[*corev1.Node](s.objects, "", s.cfg.Node)
-	if !ok || !slices.Contains(self.Status.VolumesInUse, inUseName(v)) {
-		s.cfg.StatusChanged.Send()
-		return nil, fmt.Errorf("%w until the status of node %s shows that volume %s is in use", volumes.ErrWaiting, s.cfg.Node, v.Name)
+func (d *Drivers) attachment(v volumes.Persistent) (map[string]string, error) {
+	policy, _ := d.assigned.driverPolicy(v.Driver)
+	inUse, attachments := d.assigned.attachments()
+	if !slices.Contains(inUse, inUseName(v)) {
+		d.statusChanged.Send()
+		return nil, fmt.Errorf("%w until the status of node %s shows that volume %s is in use", volumes.ErrWaiting, d.node, v.Name)
 	}
-	for _, a := range all[*storagev1.VolumeAttachment](s.objects) {
+	for _, a := range attachments {
 		switch {
-		case a.Name != claims.AttachmentName(v.Driver, v.Handle, s.cfg.Node), a.DeletionTimestamp != nil:
+		case a.Name != claims.AttachmentName(v.Driver, v.Handle, d.node), a.DeletionTimestamp != nil:
 		case a.Status.Attached:
 			return a.Status.AttachmentMetadata, nil
 		case a.Status.AttachError != nil && ptr.Deref(a.Status.AttachError.ErrorCode, 0) == int32(codes.ResourceExhausted) &&
 			policy.LimitEvery > 0:
 			return nil, fmt.Errorf("attaching the volume %s failed: %w: %s", v.Name, volumes.ErrAttachLimit, a.Status.AttachError.Message)
 		case a.Status.AttachError != nil:
-			return nil, fmt.Errorf("attaching the volume %s to node %s failed: %s", v.Name, s.cfg.Node, a.Status.AttachError.Message)
+			return nil, fmt.Errorf("attaching the volume %s to node %s failed: %s", v.Name, d.node, a.Status.AttachError.Message)
 		}
 	}
 	return nil, fmt.Errorf("%w for the attacher of CSI driver %s to attach the volume %s to node %s",
-		volumes.ErrWaiting, v.Driver, v.Name, s.cfg.Node)
+		volumes.ErrWaiting, v.Driver, v.Name, d.node)
+}
+
+// attachments returns the volumes that the Node's status lists as in use, and the VolumeAttachments, as of one moment.
+func (a *assigned) attachments() (inUse []corev1.UniqueVolumeName, _ []*storagev1.VolumeAttachment) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if self, ok := assignment.Get[*corev1.Node](a.objects, "", a.node); ok {
+		inUse = self.Status.VolumesInUse
+	}
+	return inUse, all[*storagev1.VolumeAttachment](a.objects)
 }
 
 // attachedByLocked returns the volumes that share an attachment.
-func (s *Storage) attachedByLocked(a *storagev1.VolumeAttachment) (keys []api.Key) {
-	for _, v := range all[*corev1.PersistentVolume](s.objects) {
-		if claims.Attaches(a, v) {
+func (a *assigned) attachedByLocked(attachment *storagev1.VolumeAttachment) (keys []api.Key) {
+	for _, v := range all[*corev1.PersistentVolume](a.objects) {
+		if claims.Attaches(attachment, v) {
 			keys = append(keys, assignment.KeyOf(v))
 		}
 	}
@@ -118,12 +148,12 @@ func (s *Storage) attachedByLocked(a *storagev1.VolumeAttachment) (keys []api.Ke
 }
 
 // markedInUseLocked returns the volumes in a new version of the node's status.volumesInUse, if that list has changed.
-func (s *Storage) markedInUseLocked(self *corev1.Node) (keys []api.Key) {
+func (a *assigned) markedInUseLocked(self *corev1.Node) (keys []api.Key) {
 	inUse := self.Status.VolumesInUse
-	if old, ok := assignment.Get[*corev1.Node](s.objects, "", self.Name); ok && slices.Equal(old.Status.VolumesInUse, inUse) {
+	if old, ok := assignment.Get[*corev1.Node](a.objects, "", self.Name); ok && slices.Equal(old.Status.VolumesInUse, inUse) {
 		return nil
 	}
-	for _, v := range all[*corev1.PersistentVolume](s.objects) {
+	for _, v := range all[*corev1.PersistentVolume](a.objects) {
 		if c := v.Spec.CSI; c != nil && slices.Contains(inUse, inUseName(volumes.Persistent{Driver: c.Driver, Handle: c.VolumeHandle})) {
 			keys = append(keys, assignment.KeyOf(v))
 		}
@@ -134,68 +164,68 @@ func (s *Storage) markedInUseLocked(self *corev1.Node) (keys []api.Key) {
 // republishEvery is how often volumes are published again if their CSIDriver sets requiresRepublish.
 const republishEvery = time.Minute
 
-// RunDrivers publishes the registered CSI drivers in the API, and republishes volumes, until ctx ends. Run it only
+// Run publishes the registered CSI drivers in the API, and republishes volumes, until ctx ends. Run it only
 // while drivers can register.
-func (s *Storage) RunDrivers(ctx context.Context) {
+func (d *Drivers) Run(ctx context.Context) {
 	var group sync.WaitGroup
 	defer group.Wait()
-	group.Go(func() { s.publishDrivers(ctx) })
-	group.Go(func() { s.updateLimits(ctx) })
+	group.Go(func() { d.publishDrivers(ctx) })
+	group.Go(func() { d.updateLimits(ctx) })
 	for tick := time.Tick(republishEvery); wake.Wait(ctx, nil, tick); {
-		s.refreshPods(s.requiresRepublish)
+		d.assigned.refreshPods(d.requiresRepublish)
 	}
 }
 
 // registrationChanged is called after a driver has come or gone, or has changed its limit.
-func (s *Storage) registrationChanged() {
-	s.driversChanged.Send()
-	s.periodsChanged.Send()
+func (d *Drivers) registrationChanged() {
+	d.assigned.driversChanged.Send()
+	d.assigned.periodsChanged.Send()
 }
 
 // updateLimits asks the drivers that set nodeAllocatableUpdatePeriodSeconds for their limits, until ctx ends.
-func (s *Storage) updateLimits(ctx context.Context) {
+func (d *Drivers) updateLimits(ctx context.Context) {
 	due := map[string]time.Time{}
 	for {
-		due = s.askForLimits(ctx, due)
+		due = d.askForLimits(ctx, due)
 		var timer <-chan time.Time
 		if len(due) > 0 {
 			timer = time.After(time.Until(slices.MinFunc(slices.Collect(maps.Values(due)), time.Time.Compare)))
 		}
-		if !wake.Wait(ctx, s.periodsChanged, timer) {
+		if !wake.Wait(ctx, d.assigned.periodsChanged, timer) {
 			return
 		}
 	}
 }
 
 // askForLimits asks the drivers that are new or due, and returns when each driver with a period is due next.
-func (s *Storage) askForLimits(ctx context.Context, due map[string]time.Time) map[string]time.Time {
+func (d *Drivers) askForLimits(ctx context.Context, due map[string]time.Time) map[string]time.Time {
 	next := map[string]time.Time{}
-	for _, d := range s.cfg.CSI.List() {
-		p, _ := s.driverPolicy(d.Name)
+	for _, driver := range d.registry.List() {
+		p, _ := d.assigned.driverPolicy(driver.Name)
 		if p.LimitEvery == 0 {
 			continue
 		}
 		// A wait that exceeds the period is left from a longer period.
-		if wait := time.Until(due[d.Name]); wait > 0 && wait <= p.LimitEvery {
-			next[d.Name] = due[d.Name]
+		if wait := time.Until(due[driver.Name]); wait > 0 && wait <= p.LimitEvery {
+			next[driver.Name] = due[driver.Name]
 			continue
 		}
-		if err := s.cfg.CSI.UpdateLimit(ctx, d.Name); err != nil && ctx.Err() == nil {
-			s.cfg.Log.Warn("update the volume limit failed", "err", err)
+		if err := d.registry.UpdateLimit(ctx, driver.Name); err != nil && ctx.Err() == nil {
+			d.log.Warn("update the volume limit failed", "err", err)
 		}
-		next[d.Name] = time.Now().Add(p.LimitEvery)
+		next[driver.Name] = time.Now().Add(p.LimitEvery)
 	}
 	return next
 }
 
-func (s *Storage) requiresRepublish(pod *corev1.Pod, v *corev1.Volume) bool {
+func (d *Drivers) requiresRepublish(pod *corev1.Pod, v *corev1.Volume) bool {
 	driver := ""
 	if v.CSI != nil {
 		driver = v.CSI.Driver
-	} else if pv, ok := get[*corev1.PersistentVolume](s, "", s.volumeName(pod, v)); ok && pv.Spec.CSI != nil {
+	} else if pv, ok := get[*corev1.PersistentVolume](d.assigned, "", d.assigned.volumeName(pod, v)); ok && pv.Spec.CSI != nil {
 		driver = pv.Spec.CSI.Driver
 	}
-	p, _ := s.driverPolicy(driver)
+	p, _ := d.assigned.driverPolicy(driver)
 	return p.Republish
 }
 
@@ -203,53 +233,53 @@ func (s *Storage) requiresRepublish(pod *corev1.Pod, v *corev1.Volume) bool {
 const csiTimeout = 30 * time.Second
 
 // publishDrivers keeps the CSINode object and the Node's topology labels in line with the registered drivers.
-func (s *Storage) publishDrivers(ctx context.Context) {
+func (d *Drivers) publishDrivers(ctx context.Context) {
 	var done string
-	for wake.Wait(ctx, s.driversChanged, nil) {
-		self, ok := get[*corev1.Node](s, "", s.cfg.Node)
+	for wake.Wait(ctx, d.assigned.driversChanged, nil) {
+		self, ok := get[*corev1.Node](d.assigned, "", d.node)
 		if !ok {
 			continue // Apply signals when the Node arrives
 		}
-		d := describeDrivers(self, s.cfg.CSI.List())
-		for _, p := range d.problems {
-			s.cfg.Log.Warn("ignoring CSI driver", "err", p)
+		described := describeDrivers(self, d.registry.List())
+		for _, p := range described.problems {
+			d.log.Warn("ignoring CSI driver", "err", p)
 		}
-		text, err := json.Marshal(d.object)
-		if err == nil && string(text) == done && d.node.empty() {
+		text, err := json.Marshal(described.object)
+		if err == nil && string(text) == done && described.node.empty() {
 			continue
 		}
-		if err = errors.Join(err, s.writeDrivers(ctx, d)); err != nil {
+		if err = errors.Join(err, d.writeDrivers(ctx, described)); err != nil {
 			if ctx.Err() == nil && !errors.Is(err, apierr.ErrUnavailable) {
-				s.cfg.Log.Warn("publish the node's CSI drivers failed", "err", err)
+				d.log.Warn("publish the node's CSI drivers failed", "err", err)
 			}
-			s.driversChanged.Retry()
+			d.assigned.driversChanged.Retry()
 			continue
 		}
 		done = string(text)
 	}
 }
 
-func (s *Storage) writeDrivers(ctx context.Context, d driverDescription) error {
+func (d *Drivers) writeDrivers(ctx context.Context, described driverDescription) error {
 	ctx, cancel := context.WithTimeout(ctx, csiTimeout)
 	defer cancel()
-	if !d.node.empty() {
-		t := &wherryv1.Target{Version: "v1", Resource: "nodes", Name: s.cfg.Node}
-		if err := s.cfg.Link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_MERGE, map[string]any{"metadata": d.node}); err != nil {
+	if !described.node.empty() {
+		t := &wherryv1.Target{Version: "v1", Resource: "nodes", Name: d.node}
+		if err := d.link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_MERGE, map[string]any{"metadata": described.node}); err != nil {
 			return err
 		}
 	}
-	t := &wherryv1.Target{Group: storagev1.GroupName, Version: "v1", Resource: "csinodes", Name: s.cfg.Node}
-	err := s.cfg.Link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_APPLY, d.object)
+	t := &wherryv1.Target{Group: storagev1.GroupName, Version: "v1", Resource: "csinodes", Name: d.node}
+	err := d.link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_APPLY, described.object)
 	if !errors.Is(err, apierr.ErrInvalid) {
 		return err
 	}
 	// A driver's entry in a CSINode is immutable: remove it, then add it again.
-	none := *d.object
+	none := *described.object
 	none.Spec.Drivers = nil
-	if err := s.cfg.Link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_APPLY, &none); err != nil {
+	if err := d.link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_APPLY, &none); err != nil {
 		return err
 	}
-	return s.cfg.Link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_APPLY, d.object)
+	return d.link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_APPLY, described.object)
 }
 
 // driverDescription is how the API describes the CSI drivers of a node.
@@ -302,8 +332,11 @@ func describeDrivers(node *corev1.Node, drivers []csi.Info) driverDescription {
 		d.object.Spec.Drivers = append(d.object.Spec.Drivers, entry)
 		ids[driver.Name] = driver.NodeID
 	}
-	if b, err := json.Marshal(ids); err == nil && node.Annotations[assignment.CSINodeIDs] != string(b) &&
-		(len(ids) > 0 || node.Annotations[assignment.CSINodeIDs] != "") {
+	annotated := node.Annotations[assignment.CSINodeIDs]
+	if len(ids) == 0 && annotated == "" { // a node without drivers gets no new annotation
+		return d
+	}
+	if b, err := json.Marshal(ids); err == nil && annotated != string(b) {
 		d.node.Annotations[assignment.CSINodeIDs] = string(b)
 	}
 	return d

@@ -43,7 +43,7 @@ func TestAttachment(t *testing.T) {
 		want       error
 	}{{pv, false, volumes.ErrWaiting}, {self, true, volumes.ErrWaiting}, {self, false, volumes.ErrWaiting}, {attached, true, nil}} {
 		keys := s.Apply(nodelink.Update{Put: []api.Object{step.put}}, true)
-		if _, err := s.attachment(v); !errors.Is(err, step.want) || slices.Contains(keys, assignment.KeyOf(pv)) != step.progressed {
+		if _, err := s.Drivers.attachment(v); !errors.Is(err, step.want) || slices.Contains(keys, assignment.KeyOf(pv)) != step.progressed {
 			t.Errorf("step %d: Apply returned %v, and attachment %v", i, keys, err)
 		}
 	}
@@ -69,7 +69,7 @@ func TestUnreadableRecordLetsOtherVolumesAttach(t *testing.T) {
 	s.Apply(nodelink.Update{Put: []api.Object{self}}, true)
 
 	want := []corev1.UniqueVolumeName{inUseName(added), inUseName(old), inUseName(unknown)}
-	if got := s.VolumesInUse(); !slices.Equal(got, want) {
+	if got := s.Drivers.VolumesInUse(); !slices.Equal(got, want) {
 		t.Errorf("in use: %v, want %v", got, want)
 	}
 }
@@ -97,7 +97,7 @@ func TestVolumeLimitIsUpdated(t *testing.T) {
 	failed.Name = claims.AttachmentName(v.Driver, v.Handle, "n1")
 	failed.Status.AttachError = &storagev1.VolumeError{ErrorCode: new(int32(codes.ResourceExhausted))}
 	s.Apply(nodelink.Update{Put: []api.Object{self, failed}}, true)
-	if _, err := s.attachment(v); err == nil || errors.Is(err, volumes.ErrAttachLimit) {
+	if _, err := s.Drivers.attachment(v); err == nil || errors.Is(err, volumes.ErrAttachLimit) {
 		t.Errorf("a driver whose limit is fixed: %v", err)
 	}
 	driver.Name, driver.Spec.NodeAllocatableUpdatePeriodSeconds = "d", new(int64(1))
@@ -111,18 +111,18 @@ func TestVolumeLimitIsUpdated(t *testing.T) {
 	})
 
 	asked.Store(0)
-	s.askForLimits(t.Context(), map[string]time.Time{"d": time.Now().Add(time.Hour)})
+	s.Drivers.askForLimits(t.Context(), map[string]time.Time{"d": time.Now().Add(time.Hour)})
 	if asked.Load() == 0 {
 		t.Error("the driver is asked only at the end of a former, longer period")
 	}
 
 	wakes := func(what string, change func()) {
 		select {
-		case <-s.periodsChanged:
+		case <-s.assigned.periodsChanged:
 		default:
 		}
 		change()
-		if len(s.periodsChanged) == 0 {
+		if len(s.assigned.periodsChanged) == 0 {
 			t.Errorf("%s does not wake the loop", what)
 		}
 	}
@@ -146,7 +146,7 @@ func TestVolumeLimitIsUpdated(t *testing.T) {
 	seldom.Spec.NodeAllocatableUpdatePeriodSeconds = new(int64(3600))
 	s.Apply(nodelink.Update{Put: []api.Object{seldom}}, true)
 	asked.Store(0)
-	running.Go(func() { s.updateLimits(ctx) })
+	running.Go(func() { s.Drivers.updateLimits(ctx) })
 	isAsked(1) // the next call is due in an hour
 	s.Apply(nodelink.Update{Put: []api.Object{driver}}, true)
 	isAsked(4)

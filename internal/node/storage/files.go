@@ -17,68 +17,68 @@ import (
 )
 
 // MountVolume mounts a volume for reading. Pods can use the volume meanwhile. ctx must be from ReadVolume.
-func (s *Storage) MountVolume(ctx context.Context, v *corev1.PersistentVolume) (*local.Tree, error) {
-	h, err := s.hold(ctx, v.Name)
+func (d *Data) MountVolume(ctx context.Context, v *corev1.PersistentVolume) (*local.Tree, error) {
+	h, err := d.guard.hold(ctx, v.Name)
 	if err != nil {
 		return nil, err
 	}
 	defer h.Release()
-	if err := s.CheckOwner(v); err != nil {
+	if err := d.guard.checkOwner(v); err != nil {
 		return nil, err
 	}
-	return s.cfg.Local.Mount(ctx, claims.Handle(v), claims.MountOptions(v))
+	return d.local.Mounter.Mount(ctx, claims.Handle(v), claims.MountOptions(v))
 }
 
 // FillVolume gives a volume the files that write creates, and then moves its former data to the trash. It
 // fails with a conflict while pods use the former data. A second call with the same origin does nothing,
 // unless origin is empty.
-func (s *Storage) FillVolume(
+func (d *Data) FillVolume(
 	ctx context.Context, v *corev1.PersistentVolume, origin string, write func(*local.Tree) error,
 ) error {
-	h, err := s.hold(ctx, v.Name)
+	h, err := d.guard.hold(ctx, v.Name)
 	if err != nil {
 		return err
 	}
 	defer h.Release()
-	if err := s.CheckOwner(v); err != nil {
+	if err := d.guard.checkOwner(v); err != nil {
 		return err
 	}
 	handle := claims.Handle(v)
-	if origin != "" && s.cfg.Local.Origin(handle) == origin {
+	if origin != "" && d.local.Images.Origin(handle) == origin {
 		return nil
 	}
-	if s.cfg.Local.Has(handle) && len(h.Pods) > 0 { // without data, pods are only waiting
-		return s.used(v.Name, h.Pods)
+	if d.local.Has(handle) && len(h.Pods) > 0 { // without data, pods are only waiting
+		return d.guard.used(v.Name, h.Pods)
 	}
-	replaced, err := s.replacedDescription(v)
+	replaced, err := d.guard.replacedDescription(v)
 	if err != nil {
 		return err
 	}
-	err = s.Replicas.Exclusive(ctx, handle, func() error {
-		return s.cfg.Local.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, replaced, write)
+	err = d.replicas.Exclusive(ctx, handle, func() error {
+		return d.local.Images.Fill(ctx, handle, v.Spec.Capacity.Storage().Value(), origin, replaced, write)
 	})
 	if err != nil {
 		return err
 	}
-	s.dataArrived(v.Name)
-	return s.cfg.Local.Describe(handle, claims.Description(v))
+	d.assigned.dataArrived(v.Name)
+	return d.local.Images.Describe(handle, claims.Description(v))
 }
 
 // tarMemory limits tar, in bytes.
 const tarMemory = 512 << 20
 
 // ImportVolume implements kubelethttp.Volumes.
-func (s *Storage) ImportVolume(
+func (d *Data) ImportVolume(
 	ctx context.Context, name string, claim types.UID, transfer string, archive io.Reader,
 ) error {
-	v := s.awaitVolume(ctx, name, func(v *corev1.PersistentVolume) bool { return claims.TransferOf(v).ID == transfer })
+	v := d.assigned.awaitVolume(ctx, name, func(v *corev1.PersistentVolume) bool { return claims.TransferOf(v).ID == transfer })
 	if v == nil || !claims.TransferOf(v).Receives(transfer) {
 		return importEnded(name)
 	}
 	if createsClaim := claims.TransferOf(v).Claim != nil; !createsClaim && !boundTo(v, claim) {
 		return foreignVolume(name)
 	}
-	err := s.FillVolume(ctx, v, "", func(t *local.Tree) error {
+	err := d.FillVolume(ctx, v, "", func(t *local.Tree) error {
 		err := sandbox.Run(ctx, sandbox.Command{
 			Program:  "tar",
 			Args:     volumedata.TarArgs("--extract", sandbox.Data, "--ignore-zeros"),
@@ -90,7 +90,7 @@ func (s *Storage) ImportVolume(
 		if err != nil {
 			return err
 		}
-		if now, ok := get[*corev1.PersistentVolume](s, "", name); !ok || !claims.TransferOf(now).Receives(transfer) {
+		if now, ok := get[*corev1.PersistentVolume](d.assigned, "", name); !ok || !claims.TransferOf(now).Receives(transfer) {
 			return importEnded(name) // during the upload
 		}
 		return nil
@@ -113,18 +113,18 @@ func importEnded(volume string) error {
 }
 
 // ExportVolume implements kubelethttp.Volumes.
-func (s *Storage) ExportVolume(
+func (d *Data) ExportVolume(
 	ctx context.Context, name string, claim types.UID, pause time.Duration, archive io.Writer,
 ) (err error) {
-	if s.awaitVolume(ctx, name, func(v *corev1.PersistentVolume) bool { return boundTo(v, claim) }) == nil {
+	if d.assigned.awaitVolume(ctx, name, func(v *corev1.PersistentVolume) bool { return boundTo(v, claim) }) == nil {
 		return foreignVolume(name)
 	}
-	ctx, stop, err := s.read(ctx, name)
+	ctx, stop, err := d.read(ctx, name)
 	if err != nil {
 		return err
 	}
 	defer stop()
-	f, how, done, err := s.openImage(ctx, name, pause)
+	f, how, done, err := d.openImage(ctx, name, pause)
 	if err != nil {
 		return err
 	}
@@ -135,9 +135,9 @@ func (s *Storage) ExportVolume(
 		return apierr.New(apierr.ErrInvalid, "the volume's file system is damaged (noded's log has the details): "+
 			"`wherry backup restore` restores a backup, and keeps the damaged data in the trash")
 	case local.Unused:
-		t, err = s.cfg.Local.Mount(ctx, name, nil)
+		t, err = d.local.Mounter.Mount(ctx, name, nil)
 	default:
-		t, err = local.MountCopy(f)
+		t, err = local.MountImage(f)
 	}
 	if err != nil {
 		return err

@@ -38,9 +38,9 @@ func importing(t *testing.T) *corev1.PersistentVolume {
 
 // see lets the node learn of a version of a volume.
 func (s *Storage) see(v *corev1.PersistentVolume) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.objects[assignment.KeyOf(v)] = v
+	s.assigned.mu.Lock()
+	defer s.assigned.mu.Unlock()
+	s.assigned.objects[assignment.KeyOf(v)] = v
 }
 
 // unavailable ends an import at its first step after the admission.
@@ -81,7 +81,7 @@ func TestUploadNeedsItsImport(t *testing.T) {
 					time.AfterFunc(time.Second, func() { s.see(tt.later) })
 				}
 				began := time.Now()
-				err := s.ImportVolume(t.Context(), own.Name, "uid", claims.TransferOf(own).ID, strings.NewReader(""))
+				err := s.Data.ImportVolume(t.Context(), own.Name, "uid", claims.TransferOf(own).ID, strings.NewReader(""))
 				if waited := time.Since(began).Truncate(time.Second); !errors.Is(err, tt.want) || waited != tt.wait {
 					t.Errorf("got %v after %v, want %v after %v", err, waited, tt.want, tt.wait)
 				}
@@ -119,7 +119,7 @@ func TestImportEndsDuringUpload(t *testing.T) {
 			s.see(v)
 			emptyArchive := bytes.NewReader(make([]byte, 10240))
 			upload := io.MultiReader(emptyArchive, atEnd(func() { s.see(tt.then) }))
-			err = s.ImportVolume(t.Context(), v.Name, "uid", claims.TransferOf(v).ID, upload)
+			err = s.Data.ImportVolume(t.Context(), v.Name, "uid", claims.TransferOf(v).ID, upload)
 			if has := disk.Has(v.Name); !errors.Is(err, tt.want) || has != (tt.want == nil) {
 				t.Errorf("got %v, and data: %v; want %v, and data only without an error", err, has, tt.want)
 			}

@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -25,14 +26,22 @@ const (
 	roomyLevel = 0.70
 )
 
-// watchLevels maintains the condition claims.NearlyFull, until ctx ends. It sleeps while no claim grows by itself.
-func (s *Storage) watchLevels(ctx context.Context) {
-	for wake.Wait(ctx, s.growingChanged, nil) {
-		for growing := s.growingClaims(); len(growing) > 0; growing = s.growingClaims() {
+// levelWatch measures the claims that grow by themselves.
+type levelWatch struct {
+	mounts   Volumes
+	link     Link
+	log      *slog.Logger
+	assigned *assigned
+}
+
+// run maintains the condition claims.NearlyFull, until ctx ends. It sleeps while no claim grows by itself.
+func (w *levelWatch) run(ctx context.Context) {
+	for wake.Wait(ctx, w.assigned.growingChanged, nil) {
+		for growing := w.assigned.growingClaims(); len(growing) > 0; growing = w.assigned.growingClaims() {
 			pause := levelsEvery
 			for _, g := range growing {
-				if err := s.reportLevel(ctx, g); err != nil && !errors.Is(err, apierr.ErrConflict) {
-					s.logVolume(ctx, "report the fill level of a claim failed", g.volume.Name, err)
+				if err := w.report(ctx, g); err != nil && !errors.Is(err, apierr.ErrConflict) {
+					logFailure(ctx, w.log, "report the fill level of a claim failed", g.volume.Name, err)
 					pause = volumesEvery
 				}
 			}
@@ -44,30 +53,30 @@ func (s *Storage) watchLevels(ctx context.Context) {
 }
 
 // growingClaims returns the claims that grow by themselves and whose data are on this node.
-func (s *Storage) growingClaims() (out []growth) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, c := range all[*corev1.PersistentVolumeClaim](s.objects) {
+func (a *assigned) growingClaims() (out []growth) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, c := range all[*corev1.PersistentVolumeClaim](a.objects) {
 		if !claims.Grows(c) || c.Status.Phase != corev1.ClaimBound {
 			continue
 		}
 		v := claims.VolumeIn(c, func(name string) *corev1.PersistentVolume {
-			v, _ := assignment.Get[*corev1.PersistentVolume](s.objects, "", name)
+			v, _ := assignment.Get[*corev1.PersistentVolume](a.objects, "", name)
 			return v
 		})
-		if v != nil && claims.Home(v) == s.cfg.Node {
+		if v != nil && claims.Home(v) == a.node {
 			out = append(out, growth{c, v})
 		}
 	}
 	return out
 }
 
-// reportLevel adds or removes a claim's condition. The write fails if the claim has changed since before the
+// report adds or removes a claim's condition. The write fails if the claim has changed since before the
 // measurement, so a level of the former size cannot make the claim grow again.
-func (s *Storage) reportLevel(ctx context.Context, g growth) error {
+func (w *levelWatch) report(ctx context.Context, g growth) error {
 	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
 	defer cancel()
-	st, err := s.cfg.Volumes.Usage(ctx, g.volume.Name)
+	st, err := w.mounts.Usage(ctx, g.volume.Name)
 	if err != nil || st == nil {
 		return err
 	}
@@ -84,7 +93,7 @@ func (s *Storage) reportLevel(ctx context.Context, g growth) error {
 	default:
 		return nil
 	}
-	return s.patchClaimStatus(ctx, g.claim, map[string]any{"conditions": conditions})
+	return patchClaimStatus(ctx, w.link, g.claim, map[string]any{"conditions": conditions})
 }
 
 // fillLevel returns the used part of a volume's bytes or of its inodes, whichever is larger.
@@ -94,9 +103,9 @@ func fillLevel(st *volumes.Stats) float64 {
 }
 
 // patchClaimStatus changes fields of a claim's status, unless the claim has changed.
-func (s *Storage) patchClaimStatus(ctx context.Context, c *corev1.PersistentVolumeClaim, status map[string]any) error {
+func patchClaimStatus(ctx context.Context, link Link, c *corev1.PersistentVolumeClaim, status map[string]any) error {
 	t := &wherryv1.Target{Version: "v1", Resource: "persistentvolumeclaims", Namespace: c.Namespace, Name: c.Name, Subresource: "status"}
-	return s.cfg.Link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_MERGE, map[string]any{
+	return link.Patch(ctx, t, wherryv1.PatchType_PATCH_TYPE_MERGE, map[string]any{
 		"metadata": map[string]any{"uid": c.UID, "resourceVersion": c.ResourceVersion},
 		"status":   status,
 	})

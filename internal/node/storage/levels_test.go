@@ -86,9 +86,10 @@ func TestFillLevels(t *testing.T) {
 				g := &gauge{stats: tt.stats}
 				s := New(Config{Node: "n1", Volumes: g, Link: g, Log: slog.New(slog.DiscardHandler)})
 				pair := gaugedClaim(tt.annotation, tt.reported)
-				s.objects = assignment.Objects{assignment.KeyOf(pair.claim): pair.claim, assignment.KeyOf(pair.volume): pair.volume}
-				s.growingChanged.Send()
-				go s.watchLevels(t.Context())
+				s.assigned.objects[assignment.KeyOf(pair.claim)] = pair.claim
+				s.assigned.objects[assignment.KeyOf(pair.volume)] = pair.volume
+				s.assigned.growingChanged.Send()
+				go s.levels.run(t.Context())
 				time.Sleep(5 * time.Second)
 				synctest.Wait()
 				g.mu.Lock()
@@ -117,7 +118,7 @@ func TestLevelIsOfOneVersion(t *testing.T) {
 	g := &gauge{stats: &volumes.Stats{Used: 1}}
 	pair := gaugedClaim("true", false)
 	pair.claim.ResourceVersion = "7"
-	if err := New(Config{Node: "n1", Volumes: g, Link: g}).reportLevel(t.Context(), pair); err != nil {
+	if err := New(Config{Node: "n1", Volumes: g, Link: g}).levels.report(t.Context(), pair); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := fmt.Sprint(g.metadata), "map[resourceVersion:7 uid:u]"; got != want {
@@ -128,8 +129,8 @@ func TestLevelIsOfOneVersion(t *testing.T) {
 func TestOnlyOwnVolumesAreMeasured(t *testing.T) {
 	pair := gaugedClaim("true", false)
 	s := New(Config{Node: "n2"})
-	s.objects = assignment.Objects{assignment.KeyOf(pair.claim): pair.claim, assignment.KeyOf(pair.volume): pair.volume}
-	if got := s.growingClaims(); len(got) > 0 {
+	s.assigned.objects = assignment.Objects{assignment.KeyOf(pair.claim): pair.claim, assignment.KeyOf(pair.volume): pair.volume}
+	if got := s.assigned.growingClaims(); len(got) > 0 {
 		t.Errorf("n2 measures %d volumes of n1", len(got))
 	}
 }
@@ -139,7 +140,7 @@ func TestGrowthEndsNearlyFull(t *testing.T) {
 	g := &gauge{}
 	pair := gaugedClaim("true", true)
 	pair.volume.Spec.Capacity[corev1.ResourceStorage] = resource.MustParse("2Gi")
-	if err := New(Config{Node: "n1", Volumes: g, Link: g}).growVolume(t.Context(), pair); err != nil {
+	if err := New(Config{Node: "n1", Volumes: g, Link: g}).grower.growVolume(t.Context(), pair); err != nil {
 		t.Fatal(err)
 	}
 	if len(g.written) != 1 || len(g.written[0]) != 0 {
@@ -165,7 +166,7 @@ func TestFailedGrowthIsReported(t *testing.T) {
 		{os.ErrPermission, "5Gi", 3, corev1.PersistentVolumeClaimNodeResizeInfeasible},
 	} {
 		c.Spec.Resources.Requests = corev1.ResourceList{corev1.ResourceStorage: resource.MustParse(step.request)}
-		if err := s.reportGrowthError(t.Context(), c, step.failure); err != nil || len(g.written) != step.writes {
+		if err := s.grower.reportGrowthError(t.Context(), c, step.failure); err != nil || len(g.written) != step.writes {
 			t.Fatalf("step %d: %d writes, want %d: %v", i, len(g.written), step.writes, err)
 		}
 		c.Status.Conditions = g.written[len(g.written)-1]

@@ -21,7 +21,7 @@ func TestExportNeedsTheVolumesClaim(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		s := New(Config{Node: "n1"})
 		s.see(importing(t))
-		err := s.ExportVolume(t.Context(), "pv", "forged", time.Minute, io.Discard)
+		err := s.Data.ExportVolume(t.Context(), "pv", "forged", time.Minute, io.Discard)
 		if !errors.Is(err, apierr.ErrForbidden) {
 			t.Errorf("export for a claim that only names the volume: %v, want a refusal", err)
 		}
@@ -42,7 +42,7 @@ func TestRetainedDataOfAnotherNamespace(t *testing.T) {
 	victim.Spec.ClaimRef = &corev1.ObjectReference{Namespace: "victim", Name: "photos"}
 	at := filepath.Join(dir, "volumes", taker.Name)
 	err = errors.Join(os.Mkdir(at, 0o700), os.WriteFile(filepath.Join(at, "image"), []byte("data"), 0o600),
-		disk.Describe(taker.Name, victim))
+		disk.Images.Describe(taker.Name, victim))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,28 +51,28 @@ func TestRetainedDataOfAnotherNamespace(t *testing.T) {
 	s.see(taker)
 
 	ctx := t.Context()
-	_, backup := s.MountVolume(ctx, taker)
+	_, backup := s.Data.MountVolume(ctx, taker)
 	for _, tt := range []struct {
 		name string
 		err  error
 	}{
 		{"pod", s.CheckOwner(taker)},
 		{"backup", backup},
-		{"import", s.ImportVolume(ctx, taker.Name, "uid", claims.TransferOf(taker).ID, strings.NewReader(""))},
-		{"export", s.ExportVolume(ctx, taker.Name, "uid", time.Minute, io.Discard)},
+		{"import", s.Data.ImportVolume(ctx, taker.Name, "uid", claims.TransferOf(taker).ID, strings.NewReader(""))},
+		{"export", s.Data.ExportVolume(ctx, taker.Name, "uid", time.Minute, io.Discard)},
 	} {
 		if !errors.Is(tt.err, apierr.ErrForbidden) {
 			t.Errorf("%s: %v, want a refusal", tt.name, tt.err)
 		}
 	}
-	if err := errors.Join(s.markUsed(ctx), s.release(ctx, taker)); err != nil {
+	if err := errors.Join(s.markUsed(ctx), s.reclaimer.release(ctx, taker)); err != nil {
 		t.Fatal(err)
 	}
-	stored, err := s.description(taker.Name)
+	stored, err := s.guard.description(taker.Name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	replaced, err := s.replacedDescription(taker)
+	replaced, err := s.guard.replacedDescription(taker)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -103,10 +103,10 @@ func TestUnreadableDescriptionGivesNoDataAway(t *testing.T) {
 	if err := s.CheckOwner(v); !errors.Is(err, apierr.ErrUnavailable) {
 		t.Errorf("a pod: %v, want a refusal", err)
 	}
-	if err := s.release(t.Context(), v); !errors.Is(err, apierr.ErrUnavailable) || !disk.Has(v.Name) {
+	if err := s.reclaimer.release(t.Context(), v); !errors.Is(err, apierr.ErrUnavailable) || !disk.Has(v.Name) {
 		t.Errorf("the deletion: %v, want a refusal that leaves the data", err)
 	}
-	if _, err := s.replacedDescription(v); !errors.Is(err, apierr.ErrUnavailable) {
+	if _, err := s.guard.replacedDescription(v); !errors.Is(err, apierr.ErrUnavailable) {
 		t.Errorf("a replacement: %v, want a refusal", err)
 	}
 }

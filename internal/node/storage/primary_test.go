@@ -104,17 +104,17 @@ func TestLifeOfAPrimary(t *testing.T) {
 	// A busy machine may need longer to detach the device than a request waits.
 	isSlow := func(err error) bool { return errors.Is(err, apierr.ErrUnavailable) }
 	testkit.Retry(t, 5*time.Minute, isSlow, func() error {
-		return p.FillVolume(ctx, v, "", func(tree *local.Tree) error { return os.WriteFile(tree.Path()+"/restored", nil, 0o600) })
+		return p.Data.FillVolume(ctx, v, "", func(tree *local.Tree) error { return os.WriteFile(tree.Path()+"/restored", nil, 0o600) })
 	})
 	testkit.Eventually(t, 5*time.Minute, admitted)
-	tree, err := p.MountVolume(ctx, v)
+	tree, err := p.Data.MountVolume(ctx, v)
 	no(err)
 	_, err = os.Stat(tree.Path() + "/restored")
 	no(errors.Join(err, tree.Close()))
 
 	v = p.edit(func(v *corev1.PersistentVolume, _ *claims.Replication) { v.DeletionTimestamp = &metav1.Time{} })
-	testkit.Retry(t, 5*time.Minute, isSlow, func() error { return p.release(ctx, v) })
-	if retained, err := disk.Inspect("pv"); err != nil || retained.Kind != local.Plain {
+	testkit.Retry(t, 5*time.Minute, isSlow, func() error { return p.reclaimer.release(ctx, v) })
+	if retained, err := disk.Replicas.Inspect("pv"); err != nil || retained.Kind != local.Plain {
 		t.Errorf("the retained data are %+v, %v; want a plain image", retained, err)
 	}
 }

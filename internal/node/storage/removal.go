@@ -5,21 +5,19 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/writable"
+	"github.com/wherry-project/wherry/internal/node/replicaworker"
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/volumes/local"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
-
-// remindEvery is how often the Event about a lasting problem is repeated, so that it does not expire.
-const remindEvery = 30 * time.Minute
 
 // Described returns the volume that is stored on the disk, as far as its description is readable.
 func Described(stored local.Stored) *corev1.PersistentVolume {
@@ -61,9 +59,21 @@ func quantity(bytes int64) *resource.Quantity {
 	return resource.NewQuantity((bytes+1<<20-1)>>20<<20, resource.BinarySI)
 }
 
+// reclaimer applies the reclaim policy to the data of deleted volumes, and reports each removal of data.
+type reclaimer struct {
+	node     string
+	local    *local.Driver
+	link     Link
+	events   Events
+	log      *slog.Logger
+	assigned *assigned
+	guard    *guard
+	replicas *replicaworker.Set
+}
+
 // reportRemoval logs and records each removal of a volume's data. The Event is about the volume, since the claim's
 // namespace may be gone.
-func (s *Storage) reportRemoval(stored local.Stored, why local.Reason) {
+func (r *reclaimer) reportRemoval(stored local.Stored, why local.Reason) {
 	v := Described(stored)
 	if stored.IsSnapshot {
 		v = snapshotSource(stored)
@@ -72,89 +82,82 @@ func (s *Storage) reportRemoval(stored local.Stored, why local.Reason) {
 	if why == local.Expired || why == local.Purged || why == local.SnapshotDeleted {
 		kind = corev1.EventTypeNormal
 	}
-	s.cfg.Log.Warn("removed the data of a volume", "data", storedName(stored), "bytes", stored.Size, "reason", string(why))
-	s.cfg.Events.Event(v, kind, "VolumeDataRemoved", "node "+s.cfg.Node+" "+Removal(stored, why))
+	r.log.Warn("removed the data of a volume", "data", storedName(stored), "bytes", stored.Size, "reason", string(why))
+	r.events.Event(v, kind, "VolumeDataRemoved", "node "+r.node+" "+Removal(stored, why))
+}
+
+// deletedVolumes returns the volumes whose data the node has to remove. A deleted volume keeps its data, and stays usable,
+// as long as a claim is bound to it.
+func deletedVolumes(objects assignment.Objects, node string) []*corev1.PersistentVolume {
+	var out []*corev1.PersistentVolume
+	for _, v := range all[*corev1.PersistentVolume](objects) {
+		awaitsRemoval := v.DeletionTimestamp != nil && slices.Contains(v.Finalizers, claims.DataFinalizer)
+		mayBeBound := slices.Contains(v.Finalizers, claims.VolumeFinalizer)
+		if awaitsRemoval && !mayBeBound && claims.Home(v) == node {
+			out = append(out, v)
+		}
+	}
+	return out
+}
+
+// removeVolume releases a volume's data, and removes the finalizer that protects the data.
+func (r *reclaimer) removeVolume(ctx context.Context, v *corev1.PersistentVolume) error {
+	if err := r.release(ctx, v); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
+	defer cancel()
+	left := slices.DeleteFunc(slices.Clone(v.Finalizers), func(f string) bool { return f == claims.DataFinalizer })
+	return r.link.Patch(ctx, &wherryv1.Target{Version: "v1", Resource: "persistentvolumes", Name: v.Name},
+		wherryv1.PatchType_PATCH_TYPE_MERGE,
+		map[string]any{"metadata": map[string]any{"uid": v.UID, "resourceVersion": v.ResourceVersion, "finalizers": left}})
 }
 
 // release moves the data of a deleted volume to the trash if its reclaim policy is Delete, and otherwise leaves them.
-func (s *Storage) release(ctx context.Context, v *corev1.PersistentVolume) error {
+func (r *reclaimer) release(ctx context.Context, v *corev1.PersistentVolume) error {
 	handle := claims.Handle(v)
-	if err := s.CheckOwner(v); errors.Is(err, errForeignData) {
+	if err := r.guard.checkOwner(v); errors.Is(err, errForeignData) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	shared := slices.ContainsFunc(list[*corev1.PersistentVolume](s), func(o *corev1.PersistentVolume) bool {
-		return o.Name != v.Name && claims.Handle(o) == handle && claims.Home(o) == s.cfg.Node
+	shared := slices.ContainsFunc(list[*corev1.PersistentVolume](r.assigned), func(o *corev1.PersistentVolume) bool {
+		return o.Name != v.Name && claims.Handle(o) == handle && claims.Home(o) == r.node
 	})
 	if shared || v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete {
-		if !s.cfg.Local.Has(handle) {
+		if !r.local.Has(handle) {
 			return nil
 		}
 		if claims.Replicated(v) && !shared { // so that another volume can take the data
-			err := s.Replicas.Discard(ctx, v, func() error { return s.cfg.Local.MakePlain(handle) })
+			err := r.replicas.Discard(ctx, v, func() error { return r.local.Replicas.MakePlain(handle) })
 			if err != nil && !errors.Is(err, local.ErrIncomplete) {
 				return err
 			}
 		}
 		if !shared { // the volume may have changed just before its deletion
-			if err := s.cfg.Local.Describe(handle, claims.Description(v)); err != nil && !writable.Full(err) {
+			if err := r.local.Images.Describe(handle, claims.Description(v)); err != nil && !writable.Full(err) {
 				return err
 			}
 		}
-		s.cfg.Events.Event(v, corev1.EventTypeNormal, "VolumeDataRetained",
-			fmt.Sprintf("node %s retains the data of %s: `wherry volume list` shows them", s.cfg.Node, dataOf(v)))
+		r.events.Event(v, corev1.EventTypeNormal, "VolumeDataRetained",
+			fmt.Sprintf("node %s retains the data of %s: `wherry volume list` shows them", r.node, dataOf(v)))
 		return nil
 	}
-	h, err := s.hold(ctx, v.Name)
+	h, err := r.guard.hold(ctx, v.Name)
 	if err != nil {
 		return err
 	}
 	defer h.Release()
 	if len(h.Pods) > 0 { // deleted by force, and still running
-		return s.used(v.Name, h.Pods)
+		return r.guard.used(v.Name, h.Pods)
 	}
-	had := s.cfg.Local.Has(handle)
-	err = s.Replicas.Discard(ctx, v, func() error { return s.cfg.Local.Delete(handle, claims.Description(v)) })
+	had := r.local.Has(handle)
+	err = r.replicas.Discard(ctx, v, func() error { return r.local.Trash.Delete(handle, claims.Description(v)) })
 	if err != nil || !had {
 		return err
 	}
-	s.cfg.Log.Info("moved the data of a volume to the trash", "data", dataOf(v))
-	s.cfg.Events.Event(v, corev1.EventTypeNormal, "VolumeDataTrashed",
-		fmt.Sprintf("node %s moved the data of %s to its trash: `wherry volume undelete` brings them back", s.cfg.Node, dataOf(v)))
+	r.log.Info("moved the data of a volume to the trash", "data", dataOf(v))
+	r.events.Event(v, corev1.EventTypeNormal, "VolumeDataTrashed",
+		fmt.Sprintf("node %s moved the data of %s to its trash: `wherry volume undelete` brings them back", r.node, dataOf(v)))
 	return nil
-}
-
-// problem returns the reason and the message of the Event about the disk of the volumes, or "".
-func (s *Storage) problem() (reason, message string) {
-	if err := s.cfg.Local.Ready(); err != nil {
-		return "VolumeDirMissing", err.Error()
-	}
-	if size, over := s.cfg.Local.Oversized(); over {
-		return "VolumeTrashLarge", fmt.Sprintf("deleted volumes use %s, more than volume-trash-size: they stay until their time is over "+
-			"or the space is needed, and `wherry volume purge` removes them now", quantity(size))
-	}
-	return "", ""
-}
-
-// reminder is the last Event about the disk of the volumes.
-type reminder struct {
-	reason string
-	at     time.Time
-}
-
-// remind records an Event while the disk of the volumes has a problem.
-func (s *Storage) remind(last reminder) reminder {
-	reason, message := s.problem()
-	if reason != last.reason {
-		s.cfg.StatusChanged.Send()
-	} else if time.Since(last.at) < remindEvery {
-		return last
-	}
-	if reason != "" {
-		s.cfg.Log.Warn("the disk of the volumes needs attention", "reason", reason, "problem", message)
-		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: s.cfg.Node, UID: types.UID(s.cfg.Node)}}
-		s.cfg.Events.Event(node, corev1.EventTypeWarning, reason, message)
-	}
-	return reminder{reason, time.Now()}
 }

@@ -55,23 +55,23 @@ func TestReclaim(t *testing.T) {
 	no(err)
 	s := New(Config{Node: "n1", Volumes: around, Local: own, Link: around, Events: around,
 		Log: slog.New(slog.NewTextHandler(&logged, nil))})
-	s.synced = true
+	s.assigned.synced = true
 	create := func(name string, policy corev1.PersistentVolumeReclaimPolicy) *corev1.PersistentVolume {
 		claim := &corev1.PersistentVolumeClaim{ObjectMeta: metav1.ObjectMeta{Namespace: "home", Name: name}}
 		v := claims.LocalVolume("pv-"+name, claim, &storagev1.StorageClass{ReclaimPolicy: &policy}, "n1")
 		at := filepath.Join(dir, "volumes", v.Name)
 		no(errors.Join(os.Mkdir(at, 0o700), os.WriteFile(filepath.Join(at, "image"), []byte("data"), 0o600)))
-		s.objects[assignment.KeyOf(v)] = v
+		s.assigned.objects[assignment.KeyOf(v)] = v
 		no(s.markUsed(t.Context()))
 		return v
 	}
 	remove := func(v *corev1.PersistentVolume) {
-		no(s.removeVolume(t.Context(), v))
-		delete(s.objects, assignment.KeyOf(v))
+		no(s.reclaimer.removeVolume(t.Context(), v))
+		delete(s.assigned.objects, assignment.KeyOf(v))
 	}
 	listed := func(want string) {
 		t.Helper()
-		list, err := s.DeletedVolumes()
+		list, err := s.Data.DeletedVolumes()
 		no(err)
 		var got []string
 		for _, v := range list.Items {
@@ -91,40 +91,40 @@ func TestReclaim(t *testing.T) {
 	retained.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain // just before the deletion
 	remove(retained)
 	listed("photos:retained")
-	if list, err := s.DeletedVolumes(); err != nil || list.Items[0].Spec.PersistentVolumeReclaimPolicy != "Retain" {
+	if list, err := s.Data.DeletedVolumes(); err != nil || list.Items[0].Spec.PersistentVolumeReclaimPolicy != "Retain" {
 		t.Errorf("the data are described as %v, %v", list, err)
 	}
-	s.objects[assignment.KeyOf(retained)] = retained // created again
+	s.assigned.objects[assignment.KeyOf(retained)] = retained // created again
 	listed("")
 
 	twin := retained.DeepCopy() // another object for the same data
 	twin.Name, twin.Spec.PersistentVolumeReclaimPolicy = "twin", corev1.PersistentVolumeReclaimDelete
 	remove(twin)
-	if !own.Has(retained.Name) || s.DiscardVolume(t.Context(), retained) == nil {
+	if !own.Has(retained.Name) || s.Data.DiscardVolume(t.Context(), retained) == nil {
 		t.Error("the data of an existing volume were removed")
 	}
 
 	notes := create("notes", corev1.PersistentVolumeReclaimDelete)
 	around.pods = []string{"deleted by force"}
-	if err := s.removeVolume(t.Context(), notes); err == nil || !own.Has(notes.Name) {
+	if err := s.reclaimer.removeVolume(t.Context(), notes); err == nil || !own.Has(notes.Name) {
 		t.Errorf("the data of a running pod were moved: %v", err)
 	}
 	around.pods = nil
 	remove(notes)
 	listed("notes:trash")
-	if reason, _ := s.problem(); reason != "VolumeTrashLarge" {
+	if reason, _ := s.disk.problem(); reason != "VolumeTrashLarge" {
 		t.Errorf("the problem of a large trash is %q", reason)
 	}
 
 	around.events = nil
-	no(s.PurgeVolume(notes.Name))
+	no(s.Data.PurgeVolume(notes.Name))
 	const want = "VolumeDataRemoved: node n1 removed the data of claim home/notes, volume pv-notes (1Mi) for good: " +
 		"an administrator purged it"
 	if strings.Join(around.events, "\n") != want || !strings.Contains(logged.String(), `reason="an administrator purged it"`) {
 		t.Errorf("the Events are %q, and the log is\n%s", around.events, &logged)
 	}
 
-	delete(s.objects, assignment.KeyOf(retained)) // the volume has moved to another node
-	no(s.DiscardVolume(t.Context(), claims.Renamed(retained, claims.MovedSuffix)))
+	delete(s.assigned.objects, assignment.KeyOf(retained)) // the volume has moved to another node
+	no(s.Data.DiscardVolume(t.Context(), claims.Renamed(retained, claims.MovedSuffix)))
 	listed("photos-moved:trash")
 }

@@ -1,56 +1,45 @@
 package storage
 
 import (
-	"context"
 	"io"
+	"sync"
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // ReplicaChanged implements replicaworker.Storage.
 func (s *Storage) ReplicaChanged(name string) {
-	s.dataArrived(name)
-	s.volumesChanged.Send() // a new image is marked and described, and a larger device gets a larger file system
+	s.assigned.dataArrived(name)
+	s.assigned.volumesChanged.Send() // a new image is marked and described, and a larger device gets a larger file system
 }
 
 // TrashData implements replicaworker.Storage.
 func (s *Storage) TrashData(v *corev1.PersistentVolume) error {
-	if err := s.cfg.Local.Discard(claims.Handle(v), claims.Renamed(claims.Description(v), claims.ReplacedSuffix)); err != nil {
+	if err := s.cfg.Local.Trash.Discard(claims.Handle(v), claims.Renamed(claims.Description(v), claims.ReplacedSuffix)); err != nil {
 		return err
 	}
 	s.cfg.Log.Warn("moved other data of a volume to the trash, to make room for its second copy", "data", dataOf(v))
 	return nil
 }
 
-// ReadVolume returns a context for a backup of a volume, see replicaworker.Set.Read.
-func (s *Storage) ReadVolume(ctx context.Context, v *corev1.PersistentVolume) (_ context.Context, done func(), err error) {
-	return s.Replicas.Read(ctx, claims.Handle(v))
+// background has the goroutines of Storage.Run.
+type background struct {
+	goroutines sync.WaitGroup
+	busy       keyed.Locks // by name, during the work on a replicated volume
 }
 
-// inBackground works on a replicated volume, unless earlier work has not ended. The work hangs while the volume is suspended,
+// start works on a replicated volume in a goroutine, unless earlier work has not ended. The work hangs while the volume is suspended,
 // and must not hold up the other volumes.
-func (s *Storage) inBackground(v *corev1.PersistentVolume, work func()) {
-	if unlock, ok := s.busy.TryLock(v.Name); ok {
-		s.background.Go(func() {
+func (b *background) start(v *corev1.PersistentVolume, work func()) {
+	if unlock, ok := b.busy.TryLock(v.Name); ok {
+		b.goroutines.Go(func() {
 			defer unlock()
 			work()
 		})
 	}
-}
-
-// growReplicated grows the file system once the workers have grown both copies and the device.
-func (s *Storage) growReplicated(ctx context.Context, g growth) {
-	if s.Replicas.Size(claims.Handle(g.volume)) < g.volume.Spec.Capacity.Storage().Value() {
-		return
-	}
-	s.inBackground(g.volume, func() {
-		if !s.tryGrowth(ctx, g) {
-			wake.Sleep(ctx, growRetryDelay)
-		}
-	})
 }
 
 // interruptible is data whose transfer fails as soon as ended returns an error.

@@ -22,7 +22,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// TestSecondaryKeepsItsCopy checks that no request reads, replaces or removes the copy of a secondary.
+// TestSecondaryKeepsItsCopy checks that no request reads, replaces or removes the replica of a secondary.
 func TestSecondaryKeepsItsCopy(t *testing.T) {
 	dir := t.TempDir()
 	disk, err := local.Open(local.Options{Dir: dir, TrashFor: time.Hour, TrashSize: 1})
@@ -36,7 +36,7 @@ func TestSecondaryKeepsItsCopy(t *testing.T) {
 	s.Apply(nodelink.Update{Full: true, Put: []api.Object{v}}, true)
 	ctx := t.Context()
 	open := func() error {
-		_, _, _, err := s.OpenVolume(ctx, v.Name, 0)
+		_, _, _, err := s.Data.OpenVolume(ctx, v.Name, 0)
 		return err
 	}
 	if err := open(); !errors.Is(err, apierr.ErrNotFound) {
@@ -47,10 +47,10 @@ func TestSecondaryKeepsItsCopy(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	_, _, backup := s.ReadVolume(ctx, v)
+	_, _, backup := s.Data.ReadVolume(ctx, v)
 	stale := v.DeepCopy()
 	stale.Spec.NodeAffinity = claims.OnHost("n2")
-	_, snapshot := s.TakeSnapshot(ctx, volumedata.SnapshotRequest{Handle: "snapshot", Volume: stale})
+	_, snapshot := s.Snapshots.TakeSnapshot(ctx, volumedata.SnapshotRequest{Handle: "snapshot", Volume: stale})
 	for _, tt := range []struct {
 		name      string
 		err, want error
@@ -59,15 +59,15 @@ func TestSecondaryKeepsItsCopy(t *testing.T) {
 		{"open", open(), apierr.ErrConflict},
 		{"backup", backup, apierr.ErrConflict},
 		{"snapshot", snapshot, apierr.ErrConflict},
-		{"write", s.WriteVolume(ctx, v, 1, strings.NewReader("")), apierr.ErrAlreadyExists},
-		{"restore", s.FillVolume(ctx, v, "", func(*local.Tree) error { return nil }), apierr.ErrConflict},
-		{"discard", s.DiscardVolume(ctx, v), apierr.ErrConflict},
+		{"write", s.Data.WriteVolume(ctx, v, 1, strings.NewReader("")), apierr.ErrAlreadyExists},
+		{"restore", s.Data.FillVolume(ctx, v, "", func(*local.Tree) error { return nil }), apierr.ErrConflict},
+		{"discard", s.Data.DiscardVolume(ctx, v), apierr.ErrConflict},
 	} {
 		if !errors.Is(tt.err, tt.want) {
 			t.Errorf("%s: %v, want %v", tt.name, tt.err, tt.want)
 		}
 	}
-	if list, err := s.DeletedVolumes(); err != nil || len(list.Items) > 0 || !disk.Has(v.Name) {
+	if list, err := s.Data.DeletedVolumes(); err != nil || len(list.Items) > 0 || !disk.Has(v.Name) {
 		t.Errorf("the copy is gone, or is listed as data without a volume: %v, %v", list, err)
 	}
 }

@@ -41,7 +41,7 @@ func newSnapshotBed(t *testing.T) *snapshotBed {
 		Node: "n1", Volumes: b.around, Local: own, Link: b.around, Events: b.around,
 		StatusChanged: wake.New(), Log: slog.New(slog.DiscardHandler),
 	})
-	b.s.synced = true
+	b.s.assigned.synced = true
 	b.volume = b.addVolume("home", "db", "4Mi")
 	b.write(b.volume, "old")
 	return b
@@ -82,7 +82,7 @@ func (b *snapshotBed) want(text string, trashed int) {
 	b.Helper()
 	image, err := os.ReadFile(b.image(b.volume))
 	b.no(err)
-	trash, err := b.s.cfg.Local.Trash()
+	trash, err := b.s.cfg.Local.Trash.List()
 	b.no(err)
 	if got := string(bytes.TrimRight(image, "\x00")); got != text || len(trash) != trashed {
 		b.Errorf("the volume has %q, and the trash %d volumes; want %q and %d", got, len(trash), text, trashed)
@@ -91,7 +91,7 @@ func (b *snapshotBed) want(text string, trashed int) {
 
 func (b *snapshotBed) take(handle string, v *corev1.PersistentVolume) volumedata.Snapshot {
 	b.Helper()
-	snapshot, err := b.s.TakeSnapshot(b.Context(), volumedata.SnapshotRequest{Handle: handle, Volume: v})
+	snapshot, err := b.s.Snapshots.TakeSnapshot(b.Context(), volumedata.SnapshotRequest{Handle: handle, Volume: v})
 	b.no(err)
 	return snapshot
 }
@@ -116,16 +116,16 @@ func TestTakeSnapshotIsRepeatable(t *testing.T) {
 	if second := b.take("a", b.volume); second != first {
 		t.Errorf("the second call returns %+v, want %+v", second, first)
 	}
-	if list, err := b.s.Snapshots(); err != nil || len(list) != 1 || list[0] != first {
+	if list, err := b.s.Snapshots.Snapshots(); err != nil || len(list) != 1 || list[0] != first {
 		t.Errorf("the list is %+v, %v; want %+v", list, err, first)
 	}
 	for range 2 {
-		b.no(b.s.DeleteSnapshot(t.Context(), "a"))
+		b.no(b.s.Snapshots.DeleteSnapshot(t.Context(), "a"))
 	}
 	if len(b.around.events) != 1 || !strings.Contains(b.around.events[0], "snapshot a of claim home/db, volume pv-db") {
 		t.Errorf("Events: got %q, want one removal", b.around.events)
 	}
-	if _, _, _, err := b.s.OpenSnapshot("a"); !errors.Is(err, apierr.ErrNotFound) {
+	if _, _, _, err := b.s.Snapshots.OpenSnapshot("a"); !errors.Is(err, apierr.ErrNotFound) {
 		t.Errorf("read a deleted snapshot: got %v, want NotFound", err)
 	}
 }
@@ -164,10 +164,10 @@ func TestSnapshotRefusals(t *testing.T) {
 			b := newSnapshotBed(t)
 			r := volumedata.SnapshotRequest{Handle: "a", Volume: b.volume.DeepCopy()}
 			tt.prepare(b, &r)
-			if _, err := b.s.TakeSnapshot(t.Context(), r); !errors.Is(err, tt.want) {
+			if _, err := b.s.Snapshots.TakeSnapshot(t.Context(), r); !errors.Is(err, tt.want) {
 				t.Errorf("got %v, want %v", err, tt.want)
 			}
-			if _, err := b.s.cfg.Local.Snapshot("a"); !errors.Is(err, local.ErrNoSnapshot) {
+			if _, err := b.s.cfg.Local.Snapshots.Get("a"); !errors.Is(err, local.ErrNoSnapshot) {
 				t.Errorf("a snapshot was taken: %v", err)
 			}
 		})
@@ -180,27 +180,27 @@ func TestRevertHappensOnce(t *testing.T) {
 		b.take("a", b.volume)
 		b.write(b.volume, "new")
 		v, id := b.beginRevert()
-		b.no(b.s.RevertVolume(t.Context(), v, "a", id))
+		b.no(b.s.Snapshots.RevertVolume(t.Context(), v, "a", id))
 		b.want("old", 1)
-		deleted, err := b.s.DeletedVolumes()
+		deleted, err := b.s.Data.DeletedVolumes()
 		if err != nil || deleted.Items[0].Spec.ClaimRef.Name != "db-replaced" {
 			t.Errorf("the trash has %v, %v; want db-replaced", deleted, err)
 		}
-		b.no(b.s.RevertVolume(t.Context(), v, "a", id))
+		b.no(b.s.Snapshots.RevertVolume(t.Context(), v, "a", id))
 		b.want("old", 1)
 
 		b.s.see(claims.Advance(v))
 		b.around.pods = []string{"pod"}
 		b.write(v, "newest")
-		b.no(b.s.RevertVolume(t.Context(), v, "a", id))
+		b.no(b.s.Snapshots.RevertVolume(t.Context(), v, "a", id))
 		b.want("newest", 1)
 
 		b.around.pods = nil
 		time.Sleep(time.Second) // names in the trash contain the time
 		next, nextID := b.beginRevert()
-		b.no(b.s.RevertVolume(t.Context(), next, "a", nextID))
+		b.no(b.s.Snapshots.RevertVolume(t.Context(), next, "a", nextID))
 		b.write(v, "latest")
-		if err := b.s.RevertVolume(t.Context(), v, "a", id); !errors.Is(err, apierr.ErrConflict) {
+		if err := b.s.Snapshots.RevertVolume(t.Context(), v, "a", id); !errors.Is(err, apierr.ErrConflict) {
 			t.Errorf("a call that was delayed beyond the next revert: got %v, want Conflict", err)
 		}
 		b.want("latest", 2)
@@ -229,7 +229,7 @@ func TestRevertRefusals(t *testing.T) {
 				b.write(b.volume, "new")
 				v, id := b.beginRevert()
 				tt.prepare(b, v)
-				if err := b.s.RevertVolume(t.Context(), v, tt.snapshot, id); !errors.Is(err, tt.want) {
+				if err := b.s.Snapshots.RevertVolume(t.Context(), v, tt.snapshot, id); !errors.Is(err, tt.want) {
 					t.Errorf("got %v, want %v", err, tt.want)
 				}
 				b.want("new", 0)

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,21 +18,29 @@ import (
 // statsTimeout limits the measurement of all volumes for one request.
 const statsTimeout = 5 * time.Second
 
+// Meter measures the claims of pods, for the summary API and for Prometheus.
+type Meter struct {
+	mounts   Volumes
+	events   Events
+	log      *slog.Logger
+	assigned *assigned
+}
+
 // PodStats measures the claims that a pod uses. It omits volumes that cannot be measured, and records an Event about a faulty volume.
-func (s *Storage) PodStats(ctx context.Context, pod *corev1.Pod) (out []statsapi.VolumeStats) {
+func (m *Meter) PodStats(ctx context.Context, pod *corev1.Pod) (out []statsapi.VolumeStats) {
 	if len(claims.OfPod(pod)) == 0 {
 		return nil
 	}
-	found, err := s.cfg.Volumes.Stats(ctx, string(pod.UID))
+	found, err := m.mounts.Stats(ctx, string(pod.UID))
 	if err != nil {
-		s.cfg.Log.Debug("measure volumes failed", "pod", pod.Namespace+"/"+pod.Name, "err", err)
+		m.log.Debug("measure volumes failed", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 	}
 	now := metav1.Now()
 	for _, v := range pod.Spec.Volumes {
-		if st, ok := found[s.volumeName(pod, &v)]; ok {
+		if st, ok := found[m.assigned.volumeName(pod, &v)]; ok {
 			out = append(out, volumeStats(now, v.Name, statsapi.PVCReference{Name: claims.Of(pod, &v), Namespace: pod.Namespace}, st))
-			if c, ok := get[*corev1.PersistentVolumeClaim](s, pod.Namespace, claims.Of(pod, &v)); ok && st.Abnormal != "" {
-				s.cfg.Events.Event(c, corev1.EventTypeWarning, "VolumeConditionAbnormal", st.Abnormal)
+			if c, ok := get[*corev1.PersistentVolumeClaim](m.assigned, pod.Namespace, claims.Of(pod, &v)); ok && st.Abnormal != "" {
+				m.events.Event(c, corev1.EventTypeWarning, "VolumeConditionAbnormal", st.Abnormal)
 			}
 		}
 	}
@@ -75,19 +84,19 @@ var volumeGauges = []struct {
 }
 
 // Describe implements prometheus.Collector.
-func (*Storage) Describe(out chan<- *prometheus.Desc) {
+func (*Meter) Describe(out chan<- *prometheus.Desc) {
 	for _, g := range volumeGauges {
 		out <- g.desc
 	}
 }
 
 // Collect implements prometheus.Collector.
-func (s *Storage) Collect(out chan<- prometheus.Metric) {
+func (m *Meter) Collect(out chan<- prometheus.Metric) {
 	ctx, cancel := context.WithTimeout(context.Background(), statsTimeout)
 	defer cancel()
 	seen := map[statsapi.PVCReference]bool{} // several pods may use one claim
-	for _, p := range list[*corev1.Pod](s) {
-		for _, st := range s.PodStats(ctx, p) {
+	for _, p := range list[*corev1.Pod](m.assigned) {
+		for _, st := range m.PodStats(ctx, p) {
 			if seen[*st.PVCRef] {
 				continue
 			}

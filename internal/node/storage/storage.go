@@ -6,15 +6,12 @@ package storage
 import (
 	"context"
 	"log/slog"
-	"slices"
-	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	storagev1 "k8s.io/api/storage/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/node/replicaworker"
@@ -49,7 +46,7 @@ type Events interface {
 	Event(obj api.Object, eventType, reason, message string)
 }
 
-// Config connects a Storage to the machine and to the rest of the node.
+// Config connects a Storage to the host and to the rest of the node.
 type Config struct {
 	Node    string
 	Volumes Volumes
@@ -62,101 +59,141 @@ type Config struct {
 	Replicas replicaworker.Config
 	// Refresh makes a pod's worker set up the pod's volumes again. Storage holds no lock when it calls Refresh.
 	Refresh func(podUID string)
-	// StatusChanged is sent when VolumesInUse, Capacity or Snapshots may have changed.
+	// StatusChanged is sent when Capacity, Drivers.VolumesInUse or the snapshots may have changed.
 	StatusChanged wake.Signal
 	Log           *slog.Logger
 }
 
-// Storage maintains the persistent volumes of one node. Its methods may be called concurrently, and before Run.
+// Storage maintains the persistent volumes of one node. Its methods, and those of its exported parts, may be called concurrently,
+// and before Run.
 type Storage struct {
 	// Replicas has the workers of the replicated volumes. Start them before the first Apply.
-	Replicas *replicaworker.Set
+	Replicas  *replicaworker.Set
+	Data      *Data
+	Snapshots *Snapshots
+	Drivers   *Drivers
+	Meter     *Meter
 
-	cfg Config
+	cfg      Config
+	assigned *assigned
+	guard    *guard
 
-	mu      sync.Mutex
-	objects assignment.Objects // the part of the assignment that concerns volumes
-	synced  bool               // objects are from the control plane, not from a checkpoint
-
-	snapshotLocks keyed.Locks    // by handle, while a snapshot is taken or deleted
-	busy          keyed.Locks    // by name, while Run works on a replicated volume
-	background    sync.WaitGroup // the goroutines of Run
-
-	volumesChanged wake.Signal // claims or persistent volumes have changed
-	growingChanged wake.Signal // the same, for watchLevels
-	driversChanged wake.Signal // CSI drivers or the node's own Node have changed
-	periodsChanged wake.Signal // CSI drivers or their CSIDriver objects have changed, for updateLimits
+	// The parts that Run drives.
+	background *background
+	levels     *levelWatch
+	grower     *grower
+	reclaimer  *reclaimer
+	disk       *diskWatch
 }
 
 // New returns a Storage without an assignment.
 func New(cfg Config) *Storage {
-	s := &Storage{
-		cfg:            cfg,
-		objects:        assignment.Objects{},
+	s := &Storage{cfg: cfg, background: &background{}}
+	s.assigned = &assigned{
+		node:           cfg.Node,
+		refresh:        cfg.Refresh,
 		volumesChanged: wake.New(),
 		growingChanged: wake.New(),
 		driversChanged: wake.New(),
 		periodsChanged: wake.New(),
+		objects:        assignment.Objects{},
 	}
+	s.guard = &guard{node: cfg.Node, mounts: cfg.Volumes, local: cfg.Local, assigned: s.assigned}
 	cfg.Replicas.Node = cfg.Node
-	cfg.Replicas.Disk = cfg.Local
 	cfg.Replicas.Storage = s
 	cfg.Replicas.Log = cfg.Log
+	if cfg.Local != nil {
+		cfg.Replicas.Disk = cfg.Local.Replicas
+	}
 	s.Replicas = replicaworker.New(cfg.Replicas)
+	s.addServices(cfg)
+	s.addUpkeep(cfg)
 	if cfg.CSI != nil {
-		cfg.CSI.Use(csi.Config{Node: cfg.Node, Policy: s.driverPolicy, Attached: s.attachment, Changed: s.registrationChanged})
+		cfg.CSI.Use(csi.Config{
+			Node:     cfg.Node,
+			Policy:   s.assigned.driverPolicy,
+			Attached: s.Drivers.attachment,
+			Changed:  s.Drivers.registrationChanged,
+		})
 	}
 	if cfg.Local != nil {
-		cfg.Local.OnRemove(s.reportRemoval)
+		cfg.Local.OnRemove(s.reclaimer.reportRemoval)
 	}
 	return s
+}
+
+// addServices creates the parts that the rest of the node calls.
+func (s *Storage) addServices(cfg Config) {
+	s.Data = &Data{
+		node:     cfg.Node,
+		local:    cfg.Local,
+		log:      cfg.Log,
+		assigned: s.assigned,
+		guard:    s.guard,
+		replicas: s.Replicas,
+	}
+	s.Snapshots = &Snapshots{
+		node:          cfg.Node,
+		local:         cfg.Local,
+		statusChanged: cfg.StatusChanged,
+		log:           cfg.Log,
+		assigned:      s.assigned,
+		guard:         s.guard,
+		replicas:      s.Replicas,
+	}
+	s.Drivers = &Drivers{
+		node:          cfg.Node,
+		mounts:        cfg.Volumes,
+		registry:      cfg.CSI,
+		link:          cfg.Link,
+		statusChanged: cfg.StatusChanged,
+		log:           cfg.Log,
+		assigned:      s.assigned,
+	}
+	s.Meter = &Meter{mounts: cfg.Volumes, events: cfg.Events, log: cfg.Log, assigned: s.assigned}
+}
+
+// addUpkeep creates the parts that Run drives.
+func (s *Storage) addUpkeep(cfg Config) {
+	s.levels = &levelWatch{mounts: cfg.Volumes, link: cfg.Link, log: cfg.Log, assigned: s.assigned}
+	s.grower = &grower{
+		mounts:     cfg.Volumes,
+		link:       cfg.Link,
+		events:     cfg.Events,
+		log:        cfg.Log,
+		assigned:   s.assigned,
+		replicas:   s.Replicas,
+		background: s.background,
+		failed:     map[string]time.Time{},
+	}
+	s.reclaimer = &reclaimer{
+		node:     cfg.Node,
+		local:    cfg.Local,
+		link:     cfg.Link,
+		events:   cfg.Events,
+		log:      cfg.Log,
+		assigned: s.assigned,
+		guard:    s.guard,
+		replicas: s.Replicas,
+	}
+	s.disk = &diskWatch{
+		node:          cfg.Node,
+		local:         cfg.Local,
+		events:        cfg.Events,
+		statusChanged: cfg.StatusChanged,
+		log:           cfg.Log,
+	}
 }
 
 // Apply applies an update atomically. synced says that the control plane has sent a full update, this one or an earlier
 // one; until then no data is deleted. Apply returns the volumes whose attachment may have progressed: the caller must
 // refresh their pods.
 func (s *Storage) Apply(u nodelink.Update, synced bool) (progressed []api.Key) {
-	progressed, volumesChanged := s.store(u, synced)
+	progressed, volumesChanged := s.assigned.store(u, synced)
 	if volumesChanged {
-		s.Replicas.Apply(list[*corev1.PersistentVolume](s), synced)
+		s.Replicas.Apply(list[*corev1.PersistentVolume](s.assigned), synced)
 	}
 	return progressed
-}
-
-func (s *Storage) store(u nodelink.Update, synced bool) (progressed []api.Key, volumesChanged bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	volumesChanged = u.Full || s.synced != synced
-	s.synced = synced
-	if u.Full {
-		clear(s.objects)
-	}
-	for key, obj := range u.Changes() {
-		volumesChanged = volumesChanged || key.Resource == "persistentvolumes"
-		switch o := obj.(type) {
-		case nil:
-			delete(s.objects, key)
-			continue
-		case *corev1.PersistentVolume, *corev1.PersistentVolumeClaim:
-			s.volumesChanged.Send()
-			s.growingChanged.Send()
-		case *storagev1.VolumeAttachment:
-			progressed = append(progressed, s.attachedByLocked(o)...)
-		case *corev1.Node:
-			if o.Name != s.cfg.Node {
-				continue
-			}
-			progressed = append(progressed, s.markedInUseLocked(o)...)
-			s.driversChanged.Send()
-		case *storagev1.CSIDriver:
-			s.periodsChanged.Send()
-		case *corev1.Pod, *corev1.Secret:
-		default:
-			continue
-		}
-		s.objects[key] = obj
-	}
-	return progressed, volumesChanged
 }
 
 // PodChanged tells Storage that a pod has a new status. terminated means that its volumes are unmounted.
@@ -164,57 +201,8 @@ func (s *Storage) PodChanged(pod *corev1.Pod, terminated bool) {
 	if len(claims.OfPod(pod)) == 0 {
 		return
 	}
-	s.volumesChanged.Send() // a volume that has just been mounted can grow
+	s.assigned.volumesChanged.Send() // a volume that has just been mounted can grow
 	if terminated {
 		s.cfg.StatusChanged.Send()
-	}
-}
-
-// get returns an object, or false if it is missing.
-func get[T api.Object](s *Storage, namespace, name string) (T, bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return assignment.Get[T](s.objects, namespace, name)
-}
-
-// all returns the objects of type T.
-func all[T api.Object](objects assignment.Objects) (out []T) {
-	for _, obj := range objects {
-		if o, ok := obj.(T); ok {
-			out = append(out, o)
-		}
-	}
-	return out
-}
-
-// list is like all, for callers that do not hold the lock.
-func list[T api.Object](s *Storage) []T {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return all[T](s.objects)
-}
-
-// volumeName returns the name of the PersistentVolume that a pod's volume uses, or "".
-func (s *Storage) volumeName(pod *corev1.Pod, v *corev1.Volume) string {
-	c, ok := get[*corev1.PersistentVolumeClaim](s, pod.Namespace, claims.Of(pod, v))
-	if !ok {
-		return ""
-	}
-	bound := claims.VolumeIn(c, func(name string) *corev1.PersistentVolume {
-		pv, _ := get[*corev1.PersistentVolume](s, "", name)
-		return pv
-	})
-	if bound == nil {
-		return ""
-	}
-	return bound.Name
-}
-
-// refreshPods refreshes the pods that have a matching volume.
-func (s *Storage) refreshPods(match func(*corev1.Pod, *corev1.Volume) bool) {
-	for _, p := range list[*corev1.Pod](s) {
-		if slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return match(p, &v) }) {
-			s.cfg.Refresh(string(p.UID))
-		}
 	}
 }

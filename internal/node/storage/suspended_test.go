@@ -74,7 +74,7 @@ func TestSuspendedVolumesBlockNoLoop(t *testing.T) {
 			StatusChanged: wake.New(),
 			Log:           slog.New(slog.DiscardHandler),
 		})
-		s.synced = true
+		s.assigned.synced = true
 		for _, name := range []string{"plain", "growing", "deleted"} {
 			c := gaugedClaim("true", false).claim
 			c.Name = name
@@ -89,12 +89,12 @@ func TestSuspendedVolumesBlockNoLoop(t *testing.T) {
 				v.Finalizers = []string{claims.DataFinalizer}
 				v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete
 			} else {
-				s.objects[assignment.KeyOf(c)] = c
+				s.assigned.objects[assignment.KeyOf(c)] = c
 			}
-			s.objects[assignment.KeyOf(v)] = v
+			s.assigned.objects[assignment.KeyOf(v)] = v
 		}
-		s.volumesChanged.Send()
-		s.growingChanged.Send()
+		s.assigned.volumesChanged.Send()
+		s.assigned.growingChanged.Send()
 		defer close(mounted.resumed)
 		go s.Run(t.Context())
 

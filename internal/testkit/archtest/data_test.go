@@ -36,31 +36,50 @@ func eachFile(t *testing.T, pattern string, visit func(name string, f *ast.File)
 // TestOneFunctionRemovesData checks rule 11 on the code that handles volumes and their backups.
 func TestOneFunctionRemovesData(t *testing.T) {
 	destroys := regexp.MustCompile(`^(Remove|RemoveAll|Unlink|Unlinkat|Truncate|Ftruncate|O_TRUNC|Rename|Renameat2?|FALLOC_FL_PUNCH_HOLE)$`)
-	// allowed has the functions that may do so, and with which call. Only remove and rename touch the files of volumes.
+	// allowed has the functions and methods of volumes/local that may do so, and with which call. Only Space.remove and rename touch
+	// the files of volumes.
 	allowed := map[string]string{
-		"remove": "Remove", "rename": "Rename", // which never replaces a directory
-		"reserve":     "Truncate",                                           // back to the former size
-		"sparseFile":  "Truncate",                                           // a new file without a name
-		"prepareRoot": "Remove",                                             // the lost+found of a new file system
-		"noteFrozen":  "Remove", "thaw": "Remove", "forgetDevice": "Remove", // the driver's own notes
-		"removeRecords": "Remove", "Retire": "Remove", // the same, when no volume is left
-		"removeMetadata": "Remove",                         // DRBD's, of a complete copy
-		"tidyDevices":    "Remove",                         // devices of device-mapper, which have no data of their own
-		"unbind":         "Remove", "copyDevice": "Remove", // mount points and device files
+		"Space.remove":             "Remove",
+		"rename":                   "Rename",   // which never replaces a directory
+		"Space.reserve":            "Truncate", // back to the former size
+		"volumeDir.sparseFile":     "Truncate", // a new file without a name
+		"prepareRoot":              "Remove",   // the lost+found of a new file system
+		"Freezer.noteFrozen":       "Remove",   // the driver's own notes
+		"Freezer.thawPlain":        "Remove",   // the same
+		"drbdDevices.forgetDevice": "Remove",   // the same
+		"Driver.removeRecords":     "Remove",   // the same, when no volume is left
+		"Driver.Retire":            "Remove",   // the same, when no volume is left
+		"removeMetadata":           "Remove",   // DRBD's, of a complete replica
+		"deviceStacks.tidy":        "Remove",   // devices of device-mapper, which have no data of their own
+		"unbind":                   "Remove",   // mount points
+		"copyDevice":               "Remove",   // device files
 	}
 	eachFile(t, `^internal/(volumes/local/|node/storage/|cli/(cluster_)?volume)`, func(name string, f *ast.File) {
 		for _, d := range f.Decls {
-			fn, ok := d.(*ast.FuncDecl)
+			allowedCall := ""
+			if fn, ok := d.(*ast.FuncDecl); ok && strings.Contains(name, "/local/") {
+				allowedCall = allowed[nameWithReceiver(fn)]
+			}
 			ast.Inspect(d, func(n ast.Node) bool {
 				s, selects := n.(*ast.SelectorExpr)
-				if selects && destroys.MatchString(s.Sel.Name) && !strings.HasPrefix(types.ExprString(s), "time.") &&
-					(!ok || !strings.Contains(name, "/local/") || allowed[fn.Name.Name] != s.Sel.Name) {
-					t.Errorf("%s: %s: only local.Driver.remove, which reports it, may remove data", name, types.ExprString(s))
+				if !selects || s.Sel.Name == allowedCall {
+					return true
+				}
+				if destroys.MatchString(s.Sel.Name) && !strings.HasPrefix(types.ExprString(s), "time.") {
+					t.Errorf("%s: %s: only local.Space.remove, which reports it, may remove data", name, types.ExprString(s))
 				}
 				return true
 			})
 		}
 	})
+}
+
+// nameWithReceiver returns the name of a function, or Type.Method.
+func nameWithReceiver(fn *ast.FuncDecl) string {
+	if fn.Recv == nil {
+		return fn.Name.Name
+	}
+	return strings.TrimPrefix(types.ExprString(fn.Recv.List[0].Type), "*") + "." + fn.Name.Name
 }
 
 // removalAdvice matches text that tells a person to remove a directory by hand.

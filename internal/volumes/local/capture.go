@@ -9,8 +9,6 @@ import (
 	"os"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
@@ -43,13 +41,24 @@ type Source struct {
 	Cloned func()
 }
 
+// Reader gets a consistent image of a volume, even while pods write to the volume.
+type Reader struct {
+	files     *volumeDir
+	directory *directory
+	devices   *drbdDevices
+	stacks    *deviceStacks
+	space     *Space
+	freezer   *Freezer
+	mounter   *Mounter
+}
+
 // capture makes one consistent copy of a volume, in a file without a name.
 type capture struct {
-	driver *Driver
+	reader *Reader
 	source Source
 	// lasting means that the copy must share no extent with the volume, whose reserved space would not be guaranteed otherwise.
 	lasting bool
-	// claimed is the space that the copy leaves to volumes, see Driver.spare.
+	// claimed is the space that the copy leaves to volumes, see Space.spare.
 	claimed int64
 	// reserved, if not nil, is called when the copy has taken its space.
 	reserved func()
@@ -62,25 +71,28 @@ type capture struct {
 
 // Read returns a consistent image of a volume, and how it was obtained. If no pod uses the volume, the caller must keep pods away
 // until the file is closed, and must stop reading a replicated volume before its device is demoted.
-func (d *Driver) Read(ctx context.Context, s Source) (f *os.File, how string, err error) {
-	if !isName(s.Handle) {
+func (r *Reader) Read(ctx context.Context, source Source) (f *os.File, how string, err error) {
+	if !isName(source.Handle) {
 		return nil, "", fs.ErrNotExist
 	}
-	if err := d.Ready(); err != nil {
+	if err := r.directory.ready(); err != nil {
 		return nil, "", err
 	}
-	if err := d.checkReadable(s.Handle); err != nil {
+	if err := r.devices.checkReadable(source.Handle); err != nil {
 		return nil, "", err
 	}
-	from, err := os.Open(d.image(s.Handle))
-	if err != nil || s.Mount == "" && !d.hasTree(s.Handle) {
-		return from, Unused, err
+	from, err := os.Open(r.files.image(source.Handle))
+	if err != nil {
+		return nil, Unused, err
+	}
+	if source.Mount == "" && !r.mounter.hasTree(source.Handle) { // nothing writes to the image, so it is consistent as it is
+		return from, Unused, nil
 	}
 	defer from.Close()
-	if s.Mount == "" && s.Pause == 0 {
+	if source.Mount == "" && source.Pause == 0 {
 		return nil, "", ErrBusy
 	}
-	c := &capture{driver: d, source: s}
+	c := &capture{reader: r, source: source}
 	f, err = c.mounted(ctx)
 	return f, c.how, err
 }
@@ -90,16 +102,16 @@ func (c *capture) mounted(ctx context.Context) (f *os.File, err error) {
 	if c.source.Mount != "" && !isMount(c.source.Mount) {
 		return nil, errors.New("the volume is assigned to pods but not mounted yet: see their Events")
 	}
-	t, err := c.driver.Mount(ctx, c.source.Handle, nil)
+	t, err := c.reader.mounter.Mount(ctx, c.source.Handle, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer t.Close()
-	clone, noClone := c.driver.PrepareClone(t)
+	clone, noClone := c.reader.mounter.PrepareClone(t)
 	if noClone == nil {
 		defer clone.Close()
 	}
-	c.paused, err = c.driver.Frozen([]*Tree{t}, func() (err error) {
+	c.paused, err = c.reader.freezer.Frozen([]*Tree{t}, func() (err error) {
 		c.at = time.Now()
 		if noClone == nil {
 			noClone = clone.Take()
@@ -149,7 +161,7 @@ func (c *capture) cloned(ctx context.Context, clone *Clone) (f *os.File, err err
 		return f, nil
 	}
 	hasRoom := func() bool {
-		spare, err := c.driver.spare(c.claimed)
+		spare, err := c.reader.space.spare(c.claimed)
 		return err == nil && spare >= 0
 	}
 	f, err = c.allocate(layout)
@@ -185,30 +197,11 @@ func (c *capture) copyImage(ctx context.Context, image *os.File) (*os.File, erro
 // spaceRemedy is the advice if the disk has no room for a copy.
 const spaceRemedy = "free space on that disk, for example by deleting snapshots or with `wherry volume purge`"
 
-// allocate returns a file with the space for a copy. Unlike a volume, a copy takes no space from the trash.
+// allocate returns a file with the space for the copy.
 func (c *capture) allocate(layout sparse.Layout) (*os.File, error) {
-	d := c.driver
-	d.space.Lock()
-	defer d.space.Unlock()
-	if spare, err := d.spareLocked(c.claimed); err != nil {
-		return nil, err
-	} else if spare < layout.Bytes() {
-		remedy := spaceRemedy
-		if !c.lasting {
-			remedy = "stop the pods that use the volume, which is then read without a copy"
-		}
-		return nil, fmt.Errorf("the copy needs %d bytes, but only %d in %s are neither used nor reserved for claims: %s: %w",
-			layout.Bytes(), max(spare, 0), d.o.Dir, remedy, unix.ENOSPC)
+	remedy := spaceRemedy
+	if !c.lasting {
+		remedy = "stop the pods that use the volume, which is then read without a copy"
 	}
-	f, err := d.sparseFile(layout.Size)
-	if err != nil {
-		return nil, err
-	}
-	if err := layout.Allocate(f); err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	if c.reserved != nil {
-		c.reserved()
-	}
-	return f, nil
+	return c.reader.space.allocateCopy(layout, c.claimed, remedy, c.reserved)
 }

@@ -21,31 +21,32 @@ const chunkSize = 32 << 10
 // the volume's image if the disk's file system can do that, and otherwise a dm-snapshot. It cannot outlive noded.
 //
 // While a clone exists, writes to the volume take new space on the disk, and on btrfs also for a while afterwards. So use a
-// clone only in WhileRoom.
+// clone only in Space.WhileRoom.
 type Clone struct {
-	driver *Driver
+	files  *volumeDir
+	stacks *deviceStacks
 	origin *device
 	// file is the image, or the store of the dm-snapshot.
 	file *os.File
 	// snapshot is nil unless the clone is a dm-snapshot, and size is its size in bytes.
 	snapshot *devmapper.Device
 	size     int64
-	// counted means that Driver.clones counts the clone.
+	// counted means that deviceStacks.clones counts the clone.
 	counted bool
 }
 
 // PrepareClone does the work for a clone that needs no freeze; Take does the rest. The tree must stay open until the clone is
 // closed. Without room, PrepareClone fails with ErrNoRoom.
-func (d *Driver) PrepareClone(t *Tree) (*Clone, error) {
-	if !d.HasRoom() {
+func (m *Mounter) PrepareClone(t *Tree) (*Clone, error) {
+	if !m.space.HasRoom() {
 		return nil, ErrNoRoom
 	}
-	c := &Clone{driver: d, origin: t.device}
+	c := &Clone{files: m.files, stacks: m.stacks, origin: t.device}
 	var err error
 	if t.device.mapped != nil {
 		err = c.prepareSnapshot()
 	} else {
-		c.file, err = d.temporary()
+		c.file, err = m.files.temporary()
 	}
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
@@ -59,7 +60,7 @@ func (c *Clone) prepareSnapshot() (err error) {
 	if c.size, err = c.origin.top().Seek(0, io.SeekEnd); err != nil {
 		return err
 	}
-	if c.file, err = c.driver.sparseFile(c.size + 2*chunkSize); err != nil {
+	if c.file, err = c.files.sparseFile(c.size + 2*chunkSize); err != nil {
 		return err
 	}
 	store, err := temporaryLoop(c.file)
@@ -79,7 +80,7 @@ func (c *Clone) prepareSnapshot() (err error) {
 // Take gives the clone the present data of the volume, which must be frozen.
 func (c *Clone) Take() error {
 	if c.snapshot != nil {
-		return c.takeSnapshot()
+		return c.stacks.activateSnapshot(c)
 	}
 	err := unix.IoctlFileClone(int(c.file.Fd()), int(c.origin.image.Fd()))
 	if errors.Is(err, unix.EINVAL) { // btrfs needs the same flag on both files
@@ -89,28 +90,11 @@ func (c *Clone) Take() error {
 	switch {
 	case !errors.Is(err, unix.EOPNOTSUPP):
 		return os.NewSyscallError("clone the volume's image", err)
-	case c.driver.needsMapping() && devmapper.CheckTarget(snapshotTarget) == nil:
+	case c.stacks.needsMapping() && devmapper.CheckTarget(snapshotTarget) == nil:
 		return errors.New("it was mounted without device-mapper, which it gets once all its pods have stopped")
 	default:
 		return errors.New("the file system of volume-dir cannot clone files, and the node cannot use the kernel module dm-snapshot")
 	}
-}
-
-func (c *Clone) takeSnapshot() error {
-	d := c.driver
-	defer lock(&d.mapping, c.origin.mappedName())()
-	if size, err := c.origin.lower.Seek(0, io.SeekEnd); err != nil {
-		return err
-	} else if size != c.size {
-		return errors.New("the volume is growing")
-	}
-	if err := c.snapshot.Activate(); err != nil {
-		return err
-	}
-	d.countClones(c.origin, 1)
-	c.counted = true
-	// The origin comes second, also if it has other clones: it learns the size of their chunks when it is activated.
-	return c.origin.remap(originTarget)
 }
 
 // Err returns an error if what has been read from the clone may be wrong.
@@ -126,7 +110,7 @@ func (c *Clone) Err() error {
 }
 
 // Mount mounts the clone. Close the tree before the clone.
-func (c *Clone) Mount() (*Tree, error) { return MountCopy(c.data()) }
+func (c *Clone) Mount() (*Tree, error) { return MountImage(c.data()) }
 
 // data returns the file or the device that has the clone's content.
 func (c *Clone) data() *os.File {
@@ -164,30 +148,8 @@ func (c *Clone) Close() error {
 		err = errors.Join(err, c.file.Close())
 	}
 	if c.counted {
-		err = errors.Join(err, c.driver.releaseOrigin(c.origin))
+		err = errors.Join(err, c.stacks.releaseOrigin(c.origin))
 	}
 	*c = Clone{}
 	return err
-}
-
-// releaseOrigin gives a volume linearTarget again after its last dm-snapshot.
-func (d *Driver) releaseOrigin(origin *device) error {
-	defer lock(&d.mapping, origin.mappedName())()
-	if d.countClones(origin, -1) > 0 {
-		return nil
-	}
-	return origin.remap(linearTarget)
-}
-
-// countClones changes the number of a device's dm-snapshots, and returns the new number.
-func (d *Driver) countClones(origin *device, change int) int {
-	d.counting.Lock()
-	defer d.counting.Unlock()
-	name := origin.mappedName()
-	count := d.clones[name] + change
-	d.clones[name] = count
-	if count == 0 {
-		delete(d.clones, name)
-	}
-	return count
 }

@@ -20,7 +20,7 @@ import (
 // stream returns a volume's data and the way in which Read made them consistent.
 func (b *bed) stream(handle, mount string) ([]byte, string) {
 	b.Helper()
-	f, how, err := b.d.Read(b.Context(), Source{Handle: handle, Mount: mount, Pause: time.Minute})
+	f, how, err := b.d.Reader.Read(b.Context(), Source{Handle: handle, Mount: mount, Pause: time.Minute})
 	b.no(err)
 	defer f.Close()
 	if mount != "" { // the volume can be written again
@@ -58,7 +58,7 @@ func TestData(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "data are missing") {
 			t.Errorf("%s: mounted without its data: %v", name, err)
 		}
-		b.no(other.d.Write(name, w.Size, bytes.NewReader(data), nil))
+		b.no(other.d.Images.Write(name, w.Size, bytes.NewReader(data), nil))
 		other.use(w, volumes.User{})
 		text, err := os.ReadFile(filepath.Join(other.target, "file"))
 		if err != nil || string(text) != "text" {
@@ -73,28 +73,28 @@ func TestData(t *testing.T) {
 		other.release(w)
 	}
 	// A failure leaves the former data and nothing else.
-	if err := other.d.Write("used", mib, bytes.NewReader(used[:len(used)-1]), nil); err == nil || !other.d.Has("used") {
+	if err := other.d.Images.Write("used", mib, bytes.NewReader(used[:len(used)-1]), nil); err == nil || !other.d.Has("used") {
 		t.Errorf("a truncated copy: %v", err)
 	}
-	if err := other.d.Write("x", 1<<60, bytes.NewReader(used), nil); !errors.Is(err, unix.ENOSPC) || other.d.Has("x") {
+	if err := other.d.Images.Write("x", 1<<60, bytes.NewReader(used), nil); !errors.Is(err, unix.ENOSPC) || other.d.Has("x") {
 		t.Errorf("a copy that is too large: %v", err)
 	}
 	if left, err := os.ReadDir(filepath.Join(other.d.o.Dir, newDir)); err != nil || len(left) != 0 {
 		t.Errorf("%v is left, %v", left, err)
 	}
 	// Replaced data can be restored beside the new data.
-	other.no(other.d.Write("used", 48*mib, bytes.NewReader(unused), "about"))
-	trash, err := other.d.Trash()
+	other.no(other.d.Images.Write("used", 48*mib, bytes.NewReader(unused), "about"))
+	trash, err := other.d.Trash.List()
 	if err != nil || len(trash) != 1 || trash[0].Handle == "used" || string(trash[0].About) != `"about"` {
 		t.Fatalf("after data were replaced, the trash has %v, %v", trash, err)
 	}
-	other.no(other.d.Undelete(trash[0].Handle))
+	other.no(other.d.Trash.Undelete(trash[0].Handle))
 	if !other.d.Has("used") || !other.d.Has(trash[0].Handle) {
 		t.Error("the replaced or the new data are missing")
 	}
-	other.no(other.d.Discard("used", nil))
-	other.no(other.d.Discard("used", nil))
-	if trash, err := other.d.Trash(); err != nil || len(trash) != 1 || other.d.Has("used") {
+	other.no(other.d.Trash.Discard("used", nil))
+	other.no(other.d.Trash.Discard("used", nil))
+	if trash, err := other.d.Trash.List(); err != nil || len(trash) != 1 || other.d.Has("used") {
 		t.Errorf("after Discard, the trash has %v, %v", trash, err)
 	}
 }
@@ -115,19 +115,19 @@ func TestKilledWhileDataAreReplaced(t *testing.T) {
 			b := newBed(t)
 			b.no(b.write("pv", 16, 16))
 			b.no(b.write("pv", 24, 24))
-			trash, err := b.d.Trash()
+			trash, err := b.d.Trash.List()
 			b.no(err)
-			b.no(os.Rename(b.d.dir(liveDir, "pv"), b.d.dir(newDir, "pv")))
+			b.no(os.Rename(b.d.files.dir(liveDir, "pv"), b.d.files.dir(newDir, "pv")))
 			if tt.undone == 2 {
-				b.no(b.d.Undelete(trash[0].Handle))
-				b.no(os.Rename(b.d.dir(liveDir, trash[0].Handle), b.d.dir(liveDir, "pv")))
+				b.no(b.d.Trash.Undelete(trash[0].Handle))
+				b.no(os.Rename(b.d.files.dir(liveDir, trash[0].Handle), b.d.files.dir(liveDir, "pv")))
 			}
 
 			b.reopen(b.d.o)
-			if live, err := b.d.Volumes(); err != nil || len(live) != 1 || live[0].Capacity != tt.wantSize {
+			if live, err := b.d.Images.List(); err != nil || len(live) != 1 || live[0].Capacity != tt.wantSize {
 				t.Errorf("volumes: got %v, %v; want the data of %d bytes", live, err, tt.wantSize)
 			}
-			if trash, err := b.d.Trash(); err != nil || len(trash) != tt.wantTrash {
+			if trash, err := b.d.Trash.List(); err != nil || len(trash) != tt.wantTrash {
 				t.Errorf("trash: got %v, %v; want %d volumes", trash, err, tt.wantTrash)
 			}
 			if left, err := os.ReadDir(filepath.Join(b.d.o.Dir, newDir)); err != nil || len(left) != 0 {
@@ -143,12 +143,12 @@ func TestFreeze(t *testing.T) {
 	b.d.o.DeviceMapper = false
 	v := volumes.Persistent{Name: "pv", Handle: "pv", Size: 16 * mib}
 	b.use(v, volumes.User{})
-	tree, err := b.d.Mount(t.Context(), "pv", nil)
+	tree, err := b.d.Mounter.Mount(t.Context(), "pv", nil)
 	b.no(err)
-	if _, _, err := b.d.Read(t.Context(), Source{Handle: "pv"}); !errors.Is(err, ErrBusy) {
+	if _, _, err := b.d.Reader.Read(t.Context(), Source{Handle: "pv"}); !errors.Is(err, ErrBusy) {
 		t.Errorf("a move may copy a mounted image: %v", err)
 	}
-	_, err = b.d.Frozen([]*Tree{tree}, func() error {
+	_, err = b.d.Freezer.Frozen([]*Tree{tree}, func() error {
 		wrote := make(chan error, 1)
 		go func() { wrote <- os.WriteFile(filepath.Join(b.target, "file"), []byte("text"), 0o600) }()
 		select {
@@ -168,16 +168,16 @@ func TestFreeze(t *testing.T) {
 
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, how, err := b.d.Read(ctx, Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
+	_, how, err := b.d.Reader.Read(ctx, Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
 	if how != FileSnapshot && !errors.Is(err, context.Canceled) {
 		t.Errorf("after the client has gone: %v", err)
 	}
-	_, _, err = b.d.Read(t.Context(), Source{Handle: "pv", Mount: b.dir})
+	_, _, err = b.d.Reader.Read(t.Context(), Source{Handle: "pv", Mount: b.dir})
 	if how != FileSnapshot && (err == nil || !strings.Contains(err.Error(), "longer than 0s")) {
 		t.Errorf("without time: %v", err)
 	}
 	b.d.o.FreePercent = 100
-	_, _, err = b.d.Read(t.Context(), Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
+	_, _, err = b.d.Reader.Read(t.Context(), Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
 	if how != FileSnapshot && !errors.Is(err, unix.ENOSPC) {
 		t.Errorf("without room: %v", err)
 	}
@@ -192,7 +192,7 @@ func TestUndelete(t *testing.T) {
 	for _, tt := range []struct {
 		name string
 		do   func(string) error
-	}{{"Undelete", b.d.Undelete}, {"Purge", b.d.Purge}} {
+	}{{"Undelete", b.d.Trash.Undelete}, {"Purge", b.d.Trash.Purge}} {
 		if err := tt.do("pv"); !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("%s of a volume that is not in the trash: %v, want ErrNotExist", tt.name, err)
 		}
@@ -200,17 +200,17 @@ func TestUndelete(t *testing.T) {
 			t.Errorf("%s of a path: %v, want ErrNotExist", tt.name, err)
 		}
 	}
-	b.no(b.d.Delete("pv", "about"))
-	if _, _, err := b.d.Read(t.Context(), Source{Handle: "../" + trashDir + "/pv"}); !errors.Is(err, fs.ErrNotExist) {
+	b.no(b.d.Trash.Delete("pv", "about"))
+	if _, _, err := b.d.Reader.Read(t.Context(), Source{Handle: "../" + trashDir + "/pv"}); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("read a path: %v", err)
 	}
-	b.no(b.d.Undelete("pv"))
+	b.no(b.d.Trash.Undelete("pv"))
 	if !b.d.Has("pv") {
 		t.Error("it is not back")
 	}
-	b.no(b.d.Delete("pv", "about"))
-	b.no(b.d.Purge("pv"))
-	if trash, err := b.d.Trash(); err != nil || len(trash) != 0 {
+	b.no(b.d.Trash.Delete("pv", "about"))
+	b.no(b.d.Trash.Purge("pv"))
+	if trash, err := b.d.Trash.List(); err != nil || len(trash) != 0 {
 		t.Errorf("the trash has %v, %v", trash, err)
 	}
 }

@@ -1,20 +1,15 @@
 package local
 
 import (
-	"context"
 	"errors"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/wherry-project/wherry/internal/base/beneath"
-	"github.com/wherry-project/wherry/internal/base/keyed"
 	"github.com/wherry-project/wherry/internal/volumes/devmapper"
 )
 
@@ -112,57 +107,13 @@ func (v *device) table(target string) (devmapper.Table, error) {
 	return t, err
 }
 
-// remap gives the mapped device a target, and the size of the lower device. The caller holds the device's lock in Driver.mapping.
+// remap gives the mapped device a target, and the size of the lower device. The caller holds the device's lock in deviceStacks.mapping.
 func (v *device) remap(target string) error {
 	t, err := v.table(target)
 	if err != nil {
 		return err
 	}
 	return v.mapped.Replace(t)
-}
-
-// openDevice opens the devices of an image, creating them if necessary, and reports whether the image may be mounted already.
-// An image with metadata is opened only through its promoted DRBD device.
-func (d *Driver) openDevice(image string) (dev *device, found bool, err error) {
-	if replica, err := hasMetadata(filepath.Dir(image)); err != nil {
-		return nil, false, err
-	} else if replica {
-		return d.openReplica(filepath.Base(filepath.Dir(image)))
-	}
-	loop, found, err := attach(image)
-	if err != nil {
-		return nil, false, err
-	}
-	return d.stack(&device{lower: loop}, image, found)
-}
-
-// stack implements openDevice for the layers other than dev.lower. It closes dev if it fails.
-func (d *Driver) stack(dev *device, image string, found bool) (_ *device, _ bool, err error) {
-	if dev.image, err = os.Open(image); err != nil {
-		return nil, false, errors.Join(err, dev.Close())
-	}
-	if found && hasHolder(dev.lower.Name()) {
-		if dev.mapped, err = devmapper.Open(dev.mappedName()); err == nil {
-			return dev, true, nil
-		} else if !errors.Is(err, fs.ErrNotExist) {
-			return nil, false, errors.Join(err, dev.Close())
-		}
-	}
-	// Without device-mapper a volume only lacks clones. The kernel refuses to map a loop device that is mounted, for example by
-	// an older noded, and to mount a loop device that is mapped.
-	if d.needsMapping() && devmapper.CheckTarget(snapshotTarget) == nil && dev.addMapping() == nil {
-		return dev, false, nil
-	}
-	return dev, found, nil
-}
-
-// needsMapping reports whether clones of volumes can only be made by device-mapper.
-func (d *Driver) needsMapping() bool {
-	var st unix.Statfs_t
-	if !d.o.DeviceMapper || unix.Statfs(d.o.Dir, &st) != nil {
-		return false
-	}
-	return uint32(st.Type) != unix.XFS_SUPER_MAGIC && uint32(st.Type) != unix.BTRFS_SUPER_MAGIC
 }
 
 func (v *device) addMapping() error {
@@ -179,96 +130,6 @@ func (v *device) addMapping() error {
 	}
 	v.mapped = mapped
 	return nil
-}
-
-// lock waits for the lock of a key.
-func lock(locks *keyed.Locks, key string) (unlock func()) {
-	unlock, _ = locks.Lock(context.Background(), key) // fails only if the context ends
-	return unlock
-}
-
-// growDevice gives the devices the size of their image, or of their DRBD device.
-func (d *Driver) growDevice(dev *device) error {
-	defer lock(&d.mapping, dev.mappedName())()
-	if !dev.replica {
-		if err := growLoop(dev.lower); err != nil {
-			return err
-		}
-	}
-	if dev.mapped == nil {
-		return nil
-	}
-	now, err := dev.mapped.Status()
-	if err != nil {
-		return err
-	}
-	return dev.remap(now.Target)
-}
-
-// isMounted reports whether the file system of a volume is mounted anywhere, for example in a container that sees the node's mounts.
-func (d *Driver) isMounted(image *os.File) (bool, error) {
-	if used, err := isAttached(image); !used || err != nil {
-		return false, err
-	}
-	dev, _, err := d.openDevice(image.Name())
-	if err != nil {
-		return false, err
-	}
-	defer dev.Close()
-	exclusive, err := os.OpenFile(dev.path(), os.O_RDONLY|os.O_EXCL, 0)
-	if errors.Is(err, unix.EBUSY) {
-		return true, nil
-	} else if err != nil {
-		return false, err
-	}
-	return false, exclusive.Close()
-}
-
-// tidyDevices removes the devices that a killed noded was creating, and takes originTarget from the volumes whose clones are gone.
-func (d *Driver) tidyDevices() error {
-	if !d.o.DeviceMapper || !devmapper.Loaded() {
-		return nil
-	}
-	names, err := devmapper.List()
-	if err != nil {
-		return nil //nolint:nilerr // noded may not use device-mapper, as in a container, and so has left nothing
-	}
-	names = slices.DeleteFunc(names, func(name string) bool { return !mappedNames.MatchString(name) })
-	if len(names) == 0 {
-		return nil
-	}
-	for _, name := range names {
-		if err := devmapper.Remove(name); err != nil { // the devices in use stay until their last use, as before
-			return err
-		}
-	}
-	if names, err = devmapper.List(); err != nil {
-		return err
-	}
-	live, err := d.list(liveDir)
-	for _, v := range live {
-		err = errors.Join(err, resetOrigin(d.image(v.Handle), names))
-	}
-	return err
-}
-
-// resetOrigin gives the mapped device of an image linearTarget again, unless a clone of the image is among the devices. It finds no
-// device of a replicated volume, which might block: see Driver.Thaw.
-func resetOrigin(image string, devices []string) (err error) {
-	dev := &device{}
-	if dev.image, err = os.Open(image); err != nil {
-		return err
-	}
-	if dev.lower, err = attached(dev.image); dev.lower == nil {
-		return errors.Join(err, dev.image.Close())
-	}
-	defer dev.Close()
-	if dev.mapped, err = devmapper.Open(dev.mappedName()); errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-	return dev.resetOrigin(devices)
 }
 
 func (v *device) resetOrigin(devices []string) error {

@@ -66,13 +66,13 @@ func (b *bed) awaitDevices(name string, want int) {
 // clone clones the volume "pv".
 func (b *bed) clone() *Clone {
 	b.Helper()
-	tree, err := b.d.Mount(b.Context(), "pv", nil)
+	tree, err := b.d.Mounter.Mount(b.Context(), "pv", nil)
 	b.no(err)
 	b.Cleanup(func() { b.no(tree.Close()) })
-	c, err := b.d.PrepareClone(tree)
+	c, err := b.d.Mounter.PrepareClone(tree)
 	b.no(err)
 	b.Cleanup(func() { b.no(c.Close()) })
-	_, err = b.d.Frozen([]*Tree{tree}, c.Take)
+	_, err = b.d.Freezer.Frozen([]*Tree{tree}, c.Take)
 	b.no(err)
 	return c
 }
@@ -146,7 +146,7 @@ func TestMappedStoreOverflows(t *testing.T) {
 		b.no(b.rewrite())
 		free()
 	}
-	if err := b.d.TakeSnapshot(t.Context(), r); err == nil || !strings.Contains(err.Error(), "given up the dm-snapshot") {
+	if err := b.d.Snapshots.Take(t.Context(), r); err == nil || !strings.Contains(err.Error(), "given up the dm-snapshot") {
 		t.Errorf("got %v, want the loss of the dm-snapshot", err)
 	}
 	b.wantEmpty(snapshotDir)
@@ -173,7 +173,7 @@ func TestMappedUpgradeAndDowngrade(t *testing.T) {
 
 	b.use(data, volumes.User{})
 	name := b.stagedName()
-	loop, _, err := attach(b.d.image("pv")) // as an older noded does
+	loop, _, err := attach(b.d.files.image("pv")) // as an older noded does
 	b.no(err)
 	if second, err := mountTree(&device{lower: loop}, nil); !errors.Is(err, unix.EBUSY) {
 		defer second.Close()
@@ -202,18 +202,18 @@ func cloneUntilKilled() error {
 	if err != nil {
 		return err
 	}
-	tree, err := d.Mount(context.Background(), "pv", nil)
+	tree, err := d.Mounter.Mount(context.Background(), "pv", nil)
 	if err != nil {
 		return err
 	}
 	defer tree.Close()
-	c, err := d.PrepareClone(tree)
+	c, err := d.Mounter.PrepareClone(tree)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	reach("prepared")
-	_, err = d.Frozen([]*Tree{tree}, func() error {
+	_, err = d.Freezer.Frozen([]*Tree{tree}, func() error {
 		if err := c.Take(); err != nil {
 			return err
 		}
@@ -258,7 +258,7 @@ func TestMappedKillDuringCreation(t *testing.T) {
 	b.use(data, volumes.User{})
 	b.put("old")
 	b.stop(data)
-	loop, _, err := attach(b.d.image("pv"))
+	loop, _, err := attach(b.d.files.image("pv"))
 	b.no(err)
 	name := (&device{lower: loop}).mappedName()
 	code, out, err := run(t.Context(), "dmsetup", "dmsetup", "create", "--noudevsync", name, "--table", "0 8 linear "+loop.Name()+" 0")

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/base/beneath"
@@ -23,29 +24,45 @@ type record struct {
 	Mount string `json:"mount"`
 }
 
-// Ready returns ErrNoDirectory while the directory of the volumes is missing, usually because its disk is not mounted.
-// The driver then neither creates a new directory nor claims that a volume has no data. It continues as soon as the
-// directory is back.
-func (d *Driver) Ready() error { return d.ready(false) }
+// directory knows whether the disk of the volumes is there, and prepares the disk when it appears.
+type directory struct {
+	o     *Options
+	files *volumeDir
 
-// ready implements Ready. If restore is set, it accepts a blank disk in the place of the former disk.
-func (d *Driver) ready(restore bool) error {
-	d.place.Lock()
-	defer d.place.Unlock()
-	live := filepath.Join(d.o.Dir, liveDir)
-	if d.recorded.Dir == d.o.Dir {
+	// tidy undoes what a killed noded has left. It is called with mu held, until it succeeds.
+	tidy func() error
+
+	mu       sync.Mutex
+	recorded record
+	// prepared means that the driver's directories exist.
+	prepared, tidied bool
+}
+
+// ready implements Driver.Ready.
+func (d *directory) ready() error { return d.ensure(false) }
+
+// ensure is like ready. If restore is set, it accepts a blank disk in the place of the former disk.
+func (d *directory) ensure(restore bool) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	live := filepath.Join(d.files.root, liveDir)
+	if d.recorded.Dir == d.files.root {
 		entries, err := os.ReadDir(live)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		// The mount point may cover an empty directory from the time before the disk.
+		exists := err == nil
+		// Volumes prove that the disk is there. An empty directory does so only while the disk is mounted: the mount point may cover
+		// such a directory from the time before the disk.
 		mounted := d.recorded.Mount == "" || isMount(d.recorded.Mount)
-		if present := len(entries) > 0 || mounted && (err == nil || restore); !present {
+		mayBeEmpty := exists || restore
+		emptyDisk := mounted && mayBeEmpty
+		if len(entries) == 0 && !emptyDisk {
 			d.prepared = false
 			return fmt.Errorf("%w: mount the disk that has %s (volume-dir), and noded continues by itself; if the disk is lost for good, "+
-				"mount a new disk in its place and run `mkdir -p %s`, or set another volume-dir", ErrNoDirectory, d.o.Dir, live)
+				"mount a new disk in its place and run `mkdir -p %s`, or set another volume-dir", ErrNoDirectory, d.files.root, live)
 		}
-		d.prepared = d.prepared && err == nil
+		d.prepared = d.prepared && exists
 		if d.prepared && d.recorded == d.current() {
 			return nil
 		}
@@ -59,9 +76,9 @@ func (d *Driver) ready(restore bool) error {
 }
 
 // prepare creates the driver's directories, and records their place.
-func (d *Driver) prepare() error {
+func (d *directory) prepare() error {
 	for _, dir := range []string{liveDir, newDir, trashDir} {
-		if err := os.MkdirAll(beneath.Join(d.o.Dir, dir), 0o700); err != nil {
+		if err := os.MkdirAll(beneath.Join(d.files.root, dir), 0o700); err != nil {
 			return err
 		}
 	}
@@ -69,16 +86,17 @@ func (d *Driver) prepare() error {
 		if err := d.tidy(); err != nil {
 			return err
 		}
+		d.tidied = true
 	}
 	if now := d.current(); d.o.Record != "" && now != d.recorded {
 		b, err := json.Marshal(now)
 		if err != nil {
 			return err
 		}
-		switch err := errors.Join(atomicfile.Sync(d.o.Dir), atomicfile.Write(d.o.Record, b, 0o600)); {
+		switch err := errors.Join(atomicfile.Sync(d.files.root), atomicfile.Write(d.o.Record, b, 0o600)); {
 		case err == nil:
 			d.recorded = now
-		case !writable.Full(err) || d.recorded.Dir != d.o.Dir: // otherwise the next call tries again
+		case !writable.Full(err) || d.recorded.Dir != d.files.root: // otherwise the next call tries again
 			return err
 		}
 	}
@@ -87,33 +105,25 @@ func (d *Driver) prepare() error {
 }
 
 // current returns the record that describes the directory now.
-func (d *Driver) current() record {
-	r := record{d.o.Dir, mountOf(d.o.Dir)}
+func (d *directory) current() record {
+	r := record{d.files.root, mountOf(d.files.root)}
 	if r.Mount == "/" || r.Mount == mountOf(filepath.Dir(d.o.Record)) {
 		r.Mount = ""
 	}
 	return r
 }
 
-// tidy undoes what a killed noded has left.
-func (d *Driver) tidy() error {
-	left, err := d.list(newDir)
-	for _, v := range left {
-		err = errors.Join(err, d.abort(v.Handle))
-	}
-	err = errors.Join(err, d.thaw(), d.tidyDevices(), d.tidySnapshots())
-	d.tidied = err == nil
-	return err
-}
-
 // readRecord returns the zero record if the file does not exist. A damaged record counts as a record of the present Dir, so
 // that a missing disk is still noticed. Its Mount is "/", which current never returns, so that prepare replaces the file.
 func readRecord(o Options) (r record) {
 	b, err := os.ReadFile(o.Record)
-	if errors.Is(err, fs.ErrNotExist) || err == nil && json.Unmarshal(b, &r) == nil {
-		return r
+	if errors.Is(err, fs.ErrNotExist) {
+		return record{}
 	}
-	return record{Dir: o.Dir, Mount: "/"}
+	if err != nil || json.Unmarshal(b, &r) != nil {
+		return record{Dir: o.Dir, Mount: "/"}
+	}
+	return r
 }
 
 // mountOf returns the mount point of the file system that contains dir.

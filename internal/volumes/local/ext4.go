@@ -141,7 +141,7 @@ func hasErrors(path string) bool {
 	return err == nil && string(count) != "0\n"
 }
 
-// Damage checks the file system in an image that Read has returned, and returns what is wrong with it, or "". It changes
+// Damage checks the file system in an image that Reader.Read has returned, and returns what is wrong with it, or "". It changes
 // only what the next mount would change too.
 func Damage(ctx context.Context, image *os.File) (string, error) {
 	const (

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
-	"github.com/wherry-project/wherry/internal/volumes/devmapper"
+	"github.com/wherry-project/wherry/internal/base/keyed"
 )
 
 // frozenDir, in Options.RunDir, has an empty file for each volume that is frozen now, so that a restarted noded can thaw it.
@@ -24,17 +24,25 @@ const (
 	fiThaw   = 0xc0045878 // FITHAW
 )
 
-// runDir returns the directory for notes about the kernel's state.
-func (d *Driver) runDir() string { return cmp.Or(d.o.RunDir, d.o.Dir) }
+// Freezer blocks the writes to volumes for a moment, and thaws the volumes that a killed noded has left frozen.
+type Freezer struct {
+	files   *volumeDir
+	devices *drbdDevices
+	stacks  *deviceStacks
+
+	// freezing has a lock for each handle, which is held while the volume is frozen. No lock for all volumes may be held during
+	// I/O on a volume, since a replicated volume can be suspended for any time.
+	freezing keyed.Locks
+}
 
 // Frozen writes everything in the volumes to their images, and blocks further writes while it calls do. It returns for how long
 // writes were blocked.
-func (d *Driver) Frozen(trees []*Tree, do func() error) (paused time.Duration, err error) {
+func (f *Freezer) Frozen(trees []*Tree, do func() error) (paused time.Duration, err error) {
 	// Replicated volumes may block, so they are frozen first and thawed last. A fixed order also keeps callers from deadlocking.
 	trees = slices.SortedFunc(slices.Values(trees), freezeOrder)
 	trees = slices.CompactFunc(trees, func(a, b *Tree) bool { return a.handle == b.handle })
 	for _, t := range trees {
-		if err := d.checkReadable(t.handle); err != nil {
+		if err := f.devices.checkReadable(t.handle); err != nil {
 			return 0, err
 		}
 		if err := t.Sync(); err != nil {
@@ -42,8 +50,8 @@ func (d *Driver) Frozen(trees []*Tree, do func() error) (paused time.Duration, e
 		}
 	}
 	for _, t := range trees {
-		defer lock(&d.freezing, t.handle)()
-		done, failed := d.noteFrozen(t.handle)
+		defer lock(&f.freezing, t.handle)()
+		done, failed := f.noteFrozen(t.handle)
 		if failed != nil {
 			return 0, failed
 		}
@@ -59,7 +67,7 @@ func (d *Driver) Frozen(trees []*Tree, do func() error) (paused time.Duration, e
 	}
 	err = do()
 	for _, t := range trees {
-		err = cmp.Or(err, d.checkCurrent(t.handle))
+		err = cmp.Or(err, f.devices.checkCurrent(t.handle))
 	}
 	return 0, err
 }
@@ -75,8 +83,8 @@ func freezeOrder(a, b *Tree) int {
 }
 
 // noteFrozen writes the note of a volume, and returns the function that removes the note.
-func (d *Driver) noteFrozen(handle string) (done func() error, err error) {
-	note := beneath.Join(d.runDir(), frozenDir, handle)
+func (f *Freezer) noteFrozen(handle string) (done func() error, err error) {
+	note := beneath.Join(f.files.run, frozenDir, handle)
 	if err := os.MkdirAll(filepath.Dir(note), 0o700); err != nil {
 		return nil, err
 	}
@@ -90,27 +98,27 @@ func (t *Tree) thaw() error {
 	return nil
 }
 
-// thaw thaws the plain volumes that a killed noded has left frozen. A replicated volume may block, and is left to Thaw.
-func (d *Driver) thaw() error {
-	notes, err := os.ReadDir(filepath.Join(d.runDir(), frozenDir))
+// thawPlain thaws the plain volumes that a killed noded has left frozen. A replicated volume may block, and is left to Replicas.Thaw.
+func (f *Freezer) thawPlain() error {
+	notes, err := os.ReadDir(filepath.Join(f.files.run, frozenDir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	for _, note := range notes {
-		replica, failed := hasMetadata(d.dir(liveDir, note.Name()))
+		replica, failed := hasMetadata(f.files.dir(liveDir, note.Name()))
 		if failed == nil && !replica {
-			failed = d.thawImage(d.image(note.Name()))
+			failed = f.thawImage(f.files.image(note.Name()))
 		}
 		if failed == nil {
-			failed = os.Remove(beneath.Join(d.runDir(), frozenDir, note.Name()))
+			failed = os.Remove(beneath.Join(f.files.run, frozenDir, note.Name()))
 		}
 		err = errors.Join(err, failed)
 	}
 	return err
 }
 
-func (d *Driver) thawImage(image string) error {
-	dev, found, err := d.openDevice(image)
+func (f *Freezer) thawImage(image string) error {
+	dev, found, err := f.stacks.open(image)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
@@ -126,19 +134,13 @@ func (d *Driver) thawImage(image string) error {
 	return errors.Join(t.thaw(), t.Close())
 }
 
-// Thaw ends any freeze of a replicated volume, by a killed noded or by a pod, after a running call of Frozen has ended. It also takes
-// originTarget from a volume whose clones are gone. It blocks while the volume is suspended, and works if the disk has failed.
-func (d *Driver) Thaw(handle string) error {
-	defer lock(&d.freezing, handle)()
-	return d.whileMounted(handle, func(t *Tree) error {
+// thawReplica implements Replicas.Thaw.
+func (f *Freezer) thawReplica(handle string) error {
+	defer lock(&f.freezing, handle)()
+	return f.devices.whileMounted(handle, func(t *Tree) error {
 		if err := t.thaw(); err != nil || t.device.mapped == nil {
 			return err
 		}
-		defer lock(&d.mapping, t.device.mappedName())()
-		names, err := devmapper.List()
-		if err != nil {
-			return err
-		}
-		return t.device.resetOrigin(names)
+		return f.stacks.dropUnusedOrigin(t.device)
 	})
 }

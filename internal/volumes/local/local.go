@@ -7,326 +7,130 @@ package local
 
 import (
 	"cmp"
-	"context"
 	"errors"
-	"fmt"
-	"io/fs"
-	"os"
-	"path/filepath"
-	"sync"
+	"time"
 
-	"golang.org/x/sys/unix"
-
-	"github.com/wherry-project/wherry/internal/base/beneath"
-	"github.com/wherry-project/wherry/internal/base/keyed"
-	"github.com/wherry-project/wherry/internal/volumes"
+	"github.com/wherry-project/wherry/internal/volumes/drbd"
 )
 
 // Name is the name of the driver in PersistentVolumes.
 const Name = "local.wherry.dev"
 
-// Names below the driver's directory: one directory per volume, which contains its image. Incomplete
-// and deleted volumes have separate directories, so that a rename creates or deletes a volume.
-const (
-	liveDir   = "volumes"
-	newDir    = "new"
-	trashDir  = "trash"
-	imageFile = "image"
-)
-
-// snapshotDir has one directory per snapshot, like liveDir.
-const snapshotDir = "snapshots"
-
 // minSize is the size of the smallest volume, in bytes. A smaller file system would have no room for
 // files.
 const minSize = 4 << 20
 
-// Driver keeps volumes in a directory.
+// Options configure a Driver.
+type Options struct {
+	// Dir contains the volumes. All of it must be on one file system.
+	Dir string
+	// Record is a file outside Dir in which the driver notes that Dir has been in use, and where its disk is mounted. Without
+	// a record, a missing Dir is always created.
+	Record string
+	// RunDir is an existing directory in memory, for notes that must be written even if the disk is full. The default is Dir.
+	RunDir string
+	// TrashFor is how long deleted volumes stay in the trash. TrashSize is the number of used bytes above which
+	// Trash.Oversized reports the trash; 0 turns the trash off.
+	TrashFor  time.Duration
+	TrashSize int64
+	// FreePercent is the part of the disk that stays free for the node itself, in per cent. Volumes stay MarginPercent
+	// further away, but at most maxMargin, so that the node has room to work.
+	FreePercent, MarginPercent int64
+	// DeviceMapper lets the driver clone volumes by dm-snapshot, if the disk's file system cannot clone files.
+	DeviceMapper bool
+	// DRBD mirrors the replicated volumes. It may be nil if no volume is attached or mounted as a replica.
+	DRBD drbd.Host
+}
+
+// Driver keeps volumes in a directory. It mounts them for pods itself, and has a part for everything else.
+//
+// Each part uses only the parts before it, except that directory calls Driver.tidy.
 type Driver struct {
 	o Options
-	// space is held while space is reserved or the trash is changed.
-	space   sync.Mutex
-	removed func(Stored, Reason)
-	// place guards what is known about Dir: whether its directories exist, and whether the remains of a killed noded are gone.
-	place            sync.Mutex
-	recorded         record
-	prepared, tidied bool
-	// freezing has a lock for each handle, which is held while the volume is frozen. No lock for all volumes may be held during
-	// I/O on a volume, since a replicated volume can be suspended for any time.
-	freezing keyed.Locks
-	// trees maps each open *Tree of a volume to the volume's handle.
-	trees sync.Map
-	// mapping has a lock for each mapped device, which is held while the device's table is replaced.
-	mapping keyed.Locks
-	// counting guards clones, the number of dm-snapshots of each mapped device.
-	counting sync.Mutex
-	clones   map[string]int
-	// minors is held while a copy gets its minor.
-	minors sync.Mutex
+
+	files     *volumeDir
+	directory *directory
+	devices   *drbdDevices
+	stacks    *deviceStacks
+
+	Space     *Space
+	Trash     *Trash
+	Images    *Images
+	Freezer   *Freezer
+	Mounter   *Mounter
+	Reader    *Reader
+	Snapshots *Snapshots
+	Replicas  *Replicas
 }
 
 // Open returns a driver that keeps its volumes below o.Dir. A missing disk is no error: see Ready.
-func Open(o Options) (d *Driver, err error) {
-	d = &Driver{o: o, recorded: readRecord(o), clones: map[string]int{}}
+func Open(o Options) (*Driver, error) {
+	d := &Driver{o: o}
+	d.files = &volumeDir{root: o.Dir, run: cmp.Or(o.RunDir, o.Dir)}
+	d.directory = &directory{o: &d.o, files: d.files, tidy: d.tidy, recorded: readRecord(o)}
+	d.devices = &drbdDevices{o: &d.o, files: d.files}
+	d.stacks = &deviceStacks{o: &d.o, files: d.files, devices: d.devices, clones: map[string]int{}}
+	d.Space = &Space{o: &d.o, files: d.files, directory: d.directory}
+	d.Trash = &Trash{o: &d.o, files: d.files, directory: d.directory, devices: d.devices, space: d.Space}
+	d.Images = &Images{
+		o:         &d.o,
+		files:     d.files,
+		directory: d.directory,
+		devices:   d.devices,
+		space:     d.Space,
+		trash:     d.Trash,
+	}
+	d.Freezer = &Freezer{files: d.files, devices: d.devices, stacks: d.stacks}
+	d.Mounter = &Mounter{files: d.files, directory: d.directory, stacks: d.stacks, space: d.Space}
+	d.Reader = &Reader{
+		files:     d.files,
+		directory: d.directory,
+		devices:   d.devices,
+		stacks:    d.stacks,
+		space:     d.Space,
+		freezer:   d.Freezer,
+		mounter:   d.Mounter,
+	}
+	d.Snapshots = &Snapshots{
+		files:     d.files,
+		directory: d.directory,
+		devices:   d.devices,
+		space:     d.Space,
+		images:    d.Images,
+		mounter:   d.Mounter,
+		reader:    d.Reader,
+	}
+	d.Replicas = &Replicas{
+		o:         &d.o,
+		files:     d.files,
+		directory: d.directory,
+		devices:   d.devices,
+		space:     d.Space,
+		images:    d.Images,
+		freezer:   d.Freezer,
+	}
 	if err := d.Ready(); err != nil && !errors.Is(err, ErrNoDirectory) {
 		return nil, err
 	}
 	return d, nil
 }
 
-func (d *Driver) dir(kind, handle string) string { return beneath.Join(d.o.Dir, kind, handle) }
+// Ready returns ErrNoDirectory while the directory of the volumes is missing, usually because its disk is not mounted.
+// The driver then neither creates a new directory nor claims that a volume has no data. It continues as soon as the
+// directory is back.
+func (d *Driver) Ready() error { return d.directory.ready() }
 
-// image returns the path of a volume's file system.
-func (d *Driver) image(handle string) string { return filepath.Join(d.dir(liveDir, handle), imageFile) }
+// Has reports whether the volume's data are on this node.
+func (d *Driver) Has(handle string) bool { return d.files.has(handle) }
 
-// check returns why the driver cannot provide a volume, or nil.
-func check(v volumes.Persistent) error {
-	switch {
-	case !isName(v.Handle):
-		return fmt.Errorf("volumeHandle %q is not a file name", v.Handle)
-	case v.Inline:
-		return fmt.Errorf("driver %s has no inline volumes: use a PersistentVolumeClaim or an ephemeral volume", Name)
-	case v.Block: // a pod can detach a loop device, whose number the next volume then gets
-		return fmt.Errorf("driver %s does not support volumeMode Block: use Filesystem", Name)
-	case v.FSType != "" && v.FSType != "ext4":
-		return fmt.Errorf("fsType %q: driver %s provides only ext4", v.FSType, Name)
+// tidy undoes what a killed noded has left. It runs under the lock of the directory, so nothing in it may ask whether that is ready.
+func (d *Driver) tidy() error {
+	left, err := d.files.list(newDir)
+	for _, v := range left {
+		err = errors.Join(err, d.Images.abort(v.Handle))
 	}
-	return nil
-}
-
-// Stage implements volumes.Driver. It creates the volume on first use.
-func (d *Driver) Stage(ctx context.Context, v volumes.Persistent, dir string, _ volumes.User) error {
-	if err := check(v); err != nil {
-		return err
-	}
-	if err := d.Ready(); err != nil {
-		return err
-	}
-	switch replica, err := hasMetadata(d.dir(liveDir, v.Handle)); {
-	case err != nil:
-		return err
-	case v.Replicated && !replica:
-		return ErrNotPrimary
-	case replica && !v.Replicated:
-		return fmt.Errorf("%w: the node has the data as a copy of a replicated volume, which may be out of date", volumes.ErrWaiting)
-	}
-	_, err := os.Stat(d.image(v.Handle))
-	if errors.Is(err, fs.ErrNotExist) && (v.HasData || v.Replicated) {
-		return fmt.Errorf("the volume's data are missing on this node: check that the right disk is mounted for %s (volume-dir). "+
-			"`wherry volume list` shows data in the trash or on another node, which `wherry volume undelete` or "+
-			"`wherry volume move` bring back; otherwise `wherry backup restore` restores a backup", d.o.Dir)
-	}
-	if errors.Is(err, fs.ErrNotExist) {
-		return d.create(ctx, v, dir)
-	}
-	if err != nil {
-		return err
-	}
-	return d.open(ctx, v, dir)
-}
-
-// open stages an existing volume, and grows it if the claim grew while no pod used it. Its space is
-// reserved again, in case something has released a part of it.
-func (d *Driver) open(ctx context.Context, v volumes.Persistent, dir string) error {
-	size, err := d.extend(v)
-	if errors.Is(err, unix.ENOSPC) { // the volume keeps its size; Expand reports why
-		v.Size = 0
-		size, err = d.extend(v)
-	}
-	if err != nil {
-		return err
-	}
-	dev, found, err := d.openDevice(d.image(v.Handle))
-	if err != nil {
-		return err
-	}
-	defer dev.Close()
-	if isMount(dir) {
-		return nil
-	}
-	if !found { // otherwise another mount namespace still has it mounted
-		if err := repair(ctx, d.image(v.Handle), dev.path()); err != nil {
-			return err
-		}
-	}
-	if err := dev.mount(dir, v.Options); err != nil {
-		return err
-	}
-	if found && hasErrors(dir) {
-		const holders = "a backup, or a container that sees the node's mounts, still has it mounted"
-		return errors.Join(fmt.Errorf("%w: %s", volumes.ErrNeedsRepair, holders), unmount(dir))
-	}
-	// e2fsck recreates lost+found. Rmdir fails, as intended, if the directory holds recovered files.
-	defer func() { _ = unix.Rmdir(filepath.Join(dir, "lost+found")) }()
-	err = d.resize(v, dev, dir, size)
-	if !errors.Is(err, unix.EPERM) || found {
-		return err
-	}
-	if err := unmount(dir); err != nil {
-		return err
-	}
-	if err := resizeUnmounted(ctx, d.image(v.Handle), dev.path()); err != nil {
-		return err
-	}
-	return dev.mount(dir, v.Options)
-}
-
-// create creates a volume and stages it. It becomes visible under its name when it is complete.
-func (d *Driver) create(ctx context.Context, v volumes.Persistent, dir string) error {
-	if isMount(dir) { // left by a killed noded
-		if err := unmount(dir); err != nil {
-			return err
-		}
-	}
-	fresh, err := d.begin(v.Handle)
-	if err != nil {
-		return err
-	}
-	if err = d.fill(ctx, v, filepath.Join(fresh, imageFile), dir); err == nil {
-		err = rename(fresh, d.dir(liveDir, v.Handle))
-	}
-	if err != nil {
-		if isMount(dir) {
-			err = errors.Join(err, unmount(dir))
-		}
-		return errors.Join(err, d.abort(v.Handle))
-	}
-	return nil
-}
-
-func (d *Driver) fill(ctx context.Context, v volumes.Persistent, image, dir string) error {
-	f, err := os.OpenFile(image, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
-	if err != nil {
-		return err
-	}
-	if err := f.Close(); err != nil {
-		return err
-	}
-	if err := d.reserve(image, round(v.Size)); err != nil {
-		return err
-	}
-	if err := format(ctx, image); err != nil {
-		return err
-	}
-	dev, _, err := d.openDevice(image)
-	if err != nil {
-		return err
-	}
-	defer dev.Close()
-	if err := dev.mount(dir, v.Options); err != nil {
-		return err
-	}
-	return cmp.Or(prepareRoot(dir), syncFS(dir))
-}
-
-// prepareRoot makes a new file system empty, as programs such as PostgreSQL require, and writable for any user of a pod.
-func prepareRoot(dir string) error {
-	return cmp.Or(os.Remove(filepath.Join(dir, "lost+found")), os.Chmod(dir, 0o777))
-}
-
-// NeedsRepair implements volumes.Repairer.
-func (*Driver) NeedsRepair(dir string) bool { return isMount(dir) && hasErrors(dir) }
-
-// Unstage implements volumes.Driver. The kernel removes the devices of a file system after the
-// last unmount.
-func (d *Driver) Unstage(_ context.Context, v volumes.Persistent, dir string) error {
-	if !isMount(dir) {
-		return nil
-	}
-	status, err := d.status(v.Handle)
-	switch {
-	case err != nil:
-		return err
-	case status.Suspended: // no signal could end the wait
-		return ErrSuspended
-	case status.Promoted && !status.UpToDate: // the disk has failed, and so would the sync
-		return unmount(dir)
-	}
-	// Sync explicitly: only the last unmount would sync, and a container that sees the node's mounts may still have the
-	// volume mounted.
-	return errors.Join(syncFS(dir), unmount(dir))
-}
-
-// Publish implements volumes.Driver.
-func (d *Driver) Publish(ctx context.Context, v volumes.Persistent, dir, target string, u volumes.User) error {
-	if err := bind(dir, target, v); err != nil {
-		return err
-	}
-	if u.FSGroup == nil || v.ReadOnly {
-		return nil
-	}
-	return volumes.SetGroup(ctx, target, *u.FSGroup, u.FSGroupAlways)
-}
-
-// Unpublish implements volumes.Driver.
-func (d *Driver) Unpublish(_ context.Context, v volumes.Persistent, target string) error {
-	return unbind(v, target)
-}
-
-// Expand implements volumes.Driver. If noded lacks the capability CAP_SYS_RESOURCE, the kernel refuses
-// to grow a mounted file system: it then grows when it is mounted the next time.
-func (d *Driver) Expand(_ context.Context, v volumes.Persistent, dir, _ string) (int64, error) {
-	size, err := d.extend(v)
-	if err != nil {
-		return 0, err
-	}
-	dev, _, err := d.openDevice(d.image(v.Handle))
-	if err != nil {
-		return 0, err
-	}
-	defer dev.Close()
-	if size < round(v.Size) {
-		return 0, fmt.Errorf("%w: a replicated volume grows when both copies have the space and are in sync", volumes.ErrWaiting)
-	}
-	return size, d.resize(v, dev, dir, size)
-}
-
-// extend grows a volume's image to v.Size, reserves its space, and returns its size in bytes. A replicated volume has the size of
-// its DRBD device, which grows only together with its peer.
-func (d *Driver) extend(v volumes.Persistent) (int64, error) {
-	if replica, err := hasMetadata(d.dir(liveDir, v.Handle)); err != nil || replica {
-		return d.DeviceSize(v.Handle), err
-	}
-	image := d.image(v.Handle)
-	st, err := os.Stat(image)
-	if err != nil {
-		return 0, err
-	}
-	size := max(round(v.Size), st.Size())
-	return size, d.reserve(image, size)
-}
-
-// resize grows a mounted file system to the size of its image.
-func (d *Driver) resize(v volumes.Persistent, dev *device, dir string, size int64) error {
-	has, err := sizeOf(dev.top())
-	if err != nil || has >= size {
-		return err
-	}
-	if err := d.growDevice(dev); err != nil {
-		return err
-	}
-	if err := resizeMounted(dir, size); err != nil {
-		return err
-	}
-	return d.reserve(d.image(v.Handle), size) // growing writes zeros, for which the kernel may release space
-}
-
-// Stats implements volumes.Driver.
-func (d *Driver) Stats(_ context.Context, _ volumes.Persistent, target string) (volumes.Stats, error) {
-	s, err := usage(target)
-	if err == nil && hasErrors(target) {
-		s.Abnormal = "the file system has had errors, and may refuse writes until all its pods have stopped and the node has repaired it"
-	}
-	return s, err
+	return errors.Join(err, d.Freezer.thawPlain(), d.stacks.tidy(), d.Snapshots.tidy())
 }
 
 // round returns the size of the file for a volume of a size.
 func round(size int64) int64 { return (max(size, minSize) + blockSize - 1) / blockSize * blockSize }
-
-func syncFS(dir string) error {
-	f, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(unix.Syncfs(int(f.Fd())), f.Close())
-}

@@ -101,7 +101,7 @@ func TestVolume(t *testing.T) {
 		t.Errorf("a volume of 64 MiB took %d bytes, %v", n, err)
 	}
 	var st unix.Stat_t
-	b.no(unix.Stat(b.d.image("pv"), &st))
+	b.no(unix.Stat(b.d.files.image("pv"), &st))
 	if st.Blocks*512 < 64*mib {
 		t.Errorf("only %d bytes are reserved", st.Blocks*512)
 	}
@@ -184,12 +184,12 @@ func TestTrashClock(t *testing.T) {
 	v := volumes.Persistent{Name: "a", Handle: "a", Size: 8 * mib}
 	b.use(v, volumes.User{})
 	b.release(v)
-	b.no(b.d.Delete("a", nil))
+	b.no(b.d.Trash.Delete("a", nil))
 	start := time.Now()
 	sweep := func(after time.Duration) bool {
 		t.Helper()
-		b.no(b.d.Sweep(start.Add(after)))
-		list, err := b.d.Trash()
+		b.no(b.d.Trash.Sweep(start.Add(after)))
+		list, err := b.d.Trash.List()
 		b.no(err)
 		return len(list) > 0
 	}
@@ -212,7 +212,7 @@ func TestTrashClock(t *testing.T) {
 	b.no(os.Chtimes(filepath.Join(b.d.o.Dir, clockFile), start.Add(year), start.Add(year)))
 	b.use(v, volumes.User{})
 	b.release(v)
-	b.no(b.d.Delete("a", nil))
+	b.no(b.d.Trash.Delete("a", nil))
 	if !sweep(time.Minute) {
 		t.Error("a volume was purged at once because the clock was corrected")
 	}
@@ -226,7 +226,7 @@ func TestTrash(t *testing.T) {
 		b.release(v)
 	}
 	left := func() string {
-		list, err := b.d.Trash()
+		list, err := b.d.Trash.List()
 		b.no(err)
 		var names []string
 		for _, stored := range list {
@@ -237,13 +237,13 @@ func TestTrash(t *testing.T) {
 	now := time.Now()
 	for i, name := range []string{"a", "b", "c"} {
 		create(name)
-		b.no(b.d.Delete(name, i))
-		b.no(b.d.Delete(name, i)) // it is gone already
+		b.no(b.d.Trash.Delete(name, i))
+		b.no(b.d.Trash.Delete(name, i)) // it is gone already
 		if b.d.Has(name) {
 			t.Errorf("%s still exists", name)
 		}
 		at := now.Add(time.Duration(i-10) * time.Minute)
-		b.no(os.Chtimes(filepath.Join(b.d.dir(trashDir, name), aboutFile), at, at))
+		b.no(os.Chtimes(filepath.Join(b.d.files.dir(trashDir, name), aboutFile), at, at))
 	}
 	for _, st := range []struct {
 		after time.Duration
@@ -256,17 +256,17 @@ func TestTrash(t *testing.T) {
 		{time.Hour, 1 << 40, ""},
 	} {
 		b.d.o.TrashSize = st.size
-		b.no(b.d.Sweep(now.Add(st.after)))
+		b.no(b.d.Trash.Sweep(now.Add(st.after)))
 		if got := left(); got != st.want {
 			t.Errorf("after %v with %d bytes: %q, want %q", st.after, st.size, got, st.want)
 		}
 	}
 	create("d")
-	b.no(b.d.Delete("d", nil))
-	if err := b.d.makeRoom(1 << 60); !errors.Is(err, unix.ENOSPC) || left() == "" {
+	b.no(b.d.Trash.Delete("d", nil))
+	if err := b.d.Space.makeRoom(1 << 60); !errors.Is(err, unix.ENOSPC) || left() == "" {
 		t.Errorf("room for a volume that is too large: %v; the trash has %q", err, left())
 	}
-	b.no(b.d.Purge("d"))
+	b.no(b.d.Trash.Purge("d"))
 	old := volumes.Persistent{Handle: "old", Size: 8 * mib}
 	b.use(old, volumes.User{})
 	b.release(old)
@@ -283,7 +283,7 @@ func TestTrash(t *testing.T) {
 	if !errors.Is(err, unix.ENOSPC) || left() != "" || b.d.Has("e") {
 		t.Errorf("on a full disk: %v; the trash has %q", err, left())
 	}
-	if size, err := b.d.Capacity(); size != 0 || err != nil {
+	if size, err := b.d.Space.Capacity(); size != 0 || err != nil {
 		t.Errorf("volumes can have %d bytes, %v", size, err)
 	}
 }
@@ -374,7 +374,7 @@ func TestDamagedVolumeWaitsForItsLastMount(t *testing.T) {
 	b := newBed(t)
 	v := volumes.Persistent{Name: "pv", Handle: "pv", FSType: "ext4", Size: 16 * mib}
 	b.use(v, volumes.User{})
-	backup, err := b.d.Mount(t.Context(), v.Handle, nil)
+	backup, err := b.d.Mounter.Mount(t.Context(), v.Handle, nil)
 	b.no(err)
 	var st unix.Stat_t
 	b.no(unix.Stat(b.dir, &st))

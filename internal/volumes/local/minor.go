@@ -15,10 +15,10 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
 )
 
-// minorFile, beside a copy's metadata, has the minor of the copy's DRBD device.
+// minorFile, beside a replica's metadata, has the minor of the replica's DRBD device.
 const minorFile = "minor"
 
-// devicesDir, in Options.RunDir, has a file with the minor of each copy that may be attached. So a device can be found, and taken
+// devicesDir, in Options.RunDir, has a file with the minor of each replica that may be attached. So a device can be found, and taken
 // down, after the volumes' disk has failed.
 const devicesDir = "drbd-minors"
 
@@ -34,22 +34,22 @@ func readMinor(file string) (int, error) {
 	return minor, nil
 }
 
-// chooseMinor stores a free minor in the directory of a copy. The search begins at a hash of the handle, so a copy whose data
+// chooseMinor stores a free minor in the directory of a replica. The search begins at a hash of the handle, so a replica whose data
 // are replaced nearly always keeps its port.
-func (d *Driver) chooseMinor(dir string) (int, error) {
-	d.minors.Lock()
-	defer d.minors.Unlock()
+func (d *drbdDevices) chooseMinor(dir string) (int, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	taken, err := d.notedDevices()
 	if err != nil {
 		return 0, err
 	}
 	for _, kind := range []string{liveDir, newDir} {
-		entries, err := os.ReadDir(beneath.Join(d.o.Dir, kind))
+		entries, err := os.ReadDir(beneath.Join(d.files.root, kind))
 		if err != nil {
 			return 0, err
 		}
 		for _, e := range entries {
-			other := d.dir(kind, e.Name())
+			other := d.files.dir(kind, e.Name())
 			if minor, err := readMinor(filepath.Join(other, minorFile)); err == nil && other != dir {
 				taken[minor] = e.Name()
 			}
@@ -65,31 +65,31 @@ func (d *Driver) chooseMinor(dir string) (int, error) {
 		drbd.FirstPort, drbd.FirstPort+drbd.Minors-1)
 }
 
-func (d *Driver) deviceNote(handle string) string {
-	return beneath.Join(d.runDir(), devicesDir, handle)
+func (d *drbdDevices) deviceNote(handle string) string {
+	return beneath.Join(d.files.run, devicesDir, handle)
 }
 
-// noteDevice records that a copy is about to be attached. It refuses a minor that another copy uses, as after a person has copied
+// noteDevice records that a replica is about to be attached. It refuses a minor that another replica uses, as after a person has copied
 // a volume's directory from another node.
-func (d *Driver) noteDevice(handle string, minor int) error {
-	d.minors.Lock()
-	defer d.minors.Unlock()
+func (d *drbdDevices) noteDevice(handle string, minor int) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	noted, err := d.notedDevices()
 	if err != nil {
 		return err
 	}
 	if other := noted[minor]; other != "" && other != handle {
 		return fmt.Errorf("volume %s has the same number: write another number below %d into %s",
-			other, drbd.Minors, filepath.Join(d.dir(liveDir, handle), minorFile))
+			other, drbd.Minors, filepath.Join(d.files.dir(liveDir, handle), minorFile))
 	}
-	if err := os.MkdirAll(filepath.Join(d.runDir(), devicesDir), 0o700); err != nil {
+	if err := os.MkdirAll(filepath.Join(d.files.run, devicesDir), 0o700); err != nil {
 		return err
 	}
-	return atomicfile.Options{NoSync: true, TempDir: d.runDir()}.Write(d.deviceNote(handle), []byte(strconv.Itoa(minor)), 0o600)
+	return atomicfile.Options{NoSync: true, TempDir: d.files.run}.Write(d.deviceNote(handle), []byte(strconv.Itoa(minor)), 0o600)
 }
 
-// notedMinor returns the minor of a copy that may be attached, and reports whether there is such a copy.
-func (d *Driver) notedMinor(handle string) (minor int, noted bool, err error) {
+// notedMinor returns the minor of a replica that may be attached, and reports whether there is such a replica.
+func (d *drbdDevices) notedMinor(handle string) (minor int, noted bool, err error) {
 	if !isName(handle) {
 		return 0, false, nil
 	}
@@ -103,9 +103,9 @@ func (d *Driver) notedMinor(handle string) (minor int, noted bool, err error) {
 	return minor, err == nil, err
 }
 
-// notedDevices returns the handles of the copies that may be attached, by minor.
-func (d *Driver) notedDevices() (map[int]string, error) {
-	entries, err := os.ReadDir(filepath.Join(d.runDir(), devicesDir))
+// notedDevices returns the handles of the replicas that may be attached, by minor.
+func (d *drbdDevices) notedDevices() (map[int]string, error) {
+	entries, err := os.ReadDir(filepath.Join(d.files.run, devicesDir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -120,8 +120,8 @@ func (d *Driver) notedDevices() (map[int]string, error) {
 	return handles, nil
 }
 
-// forgetDevice removes the note about a copy's device. It fails with ErrAttached while the device exists.
-func (d *Driver) forgetDevice(handle string) error {
+// forgetDevice removes the note about a replica's device. It fails with ErrAttached while the device exists.
+func (d *drbdDevices) forgetDevice(handle string) error {
 	minor, noted, err := d.notedMinor(handle)
 	if !noted {
 		return err

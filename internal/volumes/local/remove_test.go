@@ -63,7 +63,7 @@ func (b *bed) write(handle string, size, used int) error {
 	b.no(err)
 	var stream bytes.Buffer
 	b.no(sparse.Send(&stream, f))
-	return b.d.Write(handle, int64(size)*mib, &stream, nil)
+	return b.d.Images.Write(handle, int64(size)*mib, &stream, nil)
 }
 
 func (b *bed) overwrite(file string, at int64, data []byte) {
@@ -78,7 +78,7 @@ func (b *bed) overwrite(file string, at int64, data []byte) {
 func (b *bed) trashed(handle string, size, used int) {
 	b.Helper()
 	b.no(b.write(handle, size, used))
-	b.no(b.d.Delete(handle, handle))
+	b.no(b.d.Trash.Delete(handle, handle))
 }
 
 // wantRemoved checks the removals since the last call.
@@ -97,10 +97,10 @@ func TestTrashYieldsOnlyToSpace(t *testing.T) {
 	b.trashed("notes", 8, 1)
 	b.trashed("photos", 80, 30)
 	b.trashed("films", 50, 20) // fits, since the trash takes only the written bytes
-	b.no(b.d.Sweep(time.Now()))
+	b.no(b.d.Trash.Sweep(time.Now()))
 	b.wantRemoved()
-	if size, over := b.d.Oversized(); size != 51*mib || !over || b.d.NoTrash() != "" {
-		t.Errorf("the trash uses %d bytes, oversized: %v, no trash: %q", size, over, b.d.NoTrash())
+	if size, over := b.d.Trash.Oversized(); size != 51*mib || !over || b.d.Trash.NoTrash() != "" {
+		t.Errorf("the trash uses %d bytes, oversized: %v, no trash: %q", size, over, b.d.Trash.NoTrash())
 	}
 	if err := b.write("huge", 95, 1); !errors.Is(err, unix.ENOSPC) || !strings.Contains(err.Error(), "wherry volume move") {
 		t.Errorf("a volume that is larger than the disk: %v", err)
@@ -116,26 +116,26 @@ func TestTrashYieldsOnlyToSpace(t *testing.T) {
 		}
 	}
 	fill("a")
-	if b.d.NoTrash() == "" {
+	if b.d.Trash.NoTrash() == "" {
 		t.Error("a full disk promises to keep deleted data")
 	}
-	b.no(b.d.Delete("new", "new"))
-	b.no(b.d.Relieve(time.Now().Add(minStay)))
+	b.no(b.d.Trash.Delete("new", "new"))
+	b.no(b.d.Trash.Relieve(time.Now().Add(minStay)))
 	b.wantRemoved()
 	fill("b")
-	b.no(b.d.Relieve(time.Now()))
+	b.no(b.d.Trash.Relieve(time.Now()))
 	b.wantRemoved() // just deleted, perhaps without a warning
-	b.no(b.d.Sweep(time.Now().Add(minStay)))
-	if size, err := b.d.Purgeable(time.Now().Add(minStay)); size != 22*mib || err != nil {
+	b.no(b.d.Trash.Sweep(time.Now().Add(minStay)))
+	if size, err := b.d.Trash.Purgeable(time.Now().Add(minStay)); size != 22*mib || err != nil {
 		t.Errorf("%d bytes may be purged, %v", size, err)
 	}
 	b.wantRemoved() // the node decides when
-	b.no(b.d.Relieve(time.Now().Add(minStay)))
+	b.no(b.d.Trash.Relieve(time.Now().Add(minStay)))
 	b.wantRemoved("films: " + string(SpaceForNode))
 
 	b.no(os.Remove(filepath.Join(disk, "b")))
-	b.no(b.d.Undelete("notes"))
-	if data, err := os.ReadFile(b.d.image("notes")); err != nil || len(data) != 8*mib || bytes.Count(data, []byte{1}) != mib {
+	b.no(b.d.Trash.Undelete("notes"))
+	if data, err := os.ReadFile(b.d.files.image("notes")); err != nil || len(data) != 8*mib || bytes.Count(data, []byte{1}) != mib {
 		t.Errorf("the undeleted volume has %d bytes, %v", len(data), err)
 	}
 }
@@ -146,11 +146,11 @@ func TestMargin(t *testing.T) {
 	disk := b.smallDisk()
 	b.d.o.MarginPercent = 5
 	b.no(unix.Mount("", disk, "", unix.MS_REMOUNT, "size=1000g"))
-	if size, err := b.d.Capacity(); size != 898<<30 || err != nil {
+	if size, err := b.d.Space.Capacity(); size != 898<<30 || err != nil {
 		t.Errorf("on a large disk, volumes can have %d bytes, %v", size, err)
 	}
 	b.no(unix.Mount("", disk, "", unix.MS_REMOUNT, "size=100m"))
-	if size, err := b.d.Capacity(); size != 85*mib || err != nil {
+	if size, err := b.d.Space.Capacity(); size != 85*mib || err != nil {
 		t.Errorf("volumes can have %d bytes, %v", size, err)
 	}
 	if err := b.write("large", 86, 1); !errors.Is(err, unix.ENOSPC) {
@@ -159,7 +159,7 @@ func TestMargin(t *testing.T) {
 	b.trashed("old", 4, 2)
 	b.no(b.write("large", 82, 1))
 	b.no(os.WriteFile(filepath.Join(disk, "log"), make([]byte, 4*mib), 0o600))
-	b.no(b.d.Relieve(time.Now().Add(minStay)))
+	b.no(b.d.Trash.Relieve(time.Now().Add(minStay)))
 	b.wantRemoved()
 }
 
@@ -169,25 +169,25 @@ func TestRemovalsAreReported(t *testing.T) {
 	b.smallDisk()
 	var foreign []string
 	for _, kind := range []string{newDir, trashDir} {
-		foreign = append(foreign, filepath.Join(b.d.dir(kind, "letters"), "first"))
-		b.no(errors.Join(os.Mkdir(b.d.dir(kind, "letters"), 0o700), os.WriteFile(foreign[len(foreign)-1], nil, 0o600)))
+		foreign = append(foreign, filepath.Join(b.d.files.dir(kind, "letters"), "first"))
+		b.no(errors.Join(os.Mkdir(b.d.files.dir(kind, "letters"), 0o700), os.WriteFile(foreign[len(foreign)-1], nil, 0o600)))
 	}
 	b.reopen(b.d.o)
 	b.trashed("a", 4, 1)
 	b.trashed("a", 4, 1)
-	trash, err := b.d.Trash()
+	trash, err := b.d.Trash.List()
 	if err != nil || len(trash) != 2 {
 		t.Fatalf("the trash has %v, %v", trash, err)
 	}
-	b.no(b.d.Purge("a"))
+	b.no(b.d.Trash.Purge("a"))
 	b.wantRemoved("a: " + string(Purged))
-	b.no(b.d.Sweep(time.Now()))
-	b.no(b.d.Sweep(time.Now().Add(50 * time.Minute)))
-	b.no(b.d.Sweep(time.Now().Add(70 * time.Minute)))
+	b.no(b.d.Trash.Sweep(time.Now()))
+	b.no(b.d.Trash.Sweep(time.Now().Add(50 * time.Minute)))
+	b.no(b.d.Trash.Sweep(time.Now().Add(70 * time.Minute)))
 	b.wantRemoved(trash[1].Handle + ": " + string(Expired))
 	b.d.o.TrashSize = 0
 	b.trashed("b", 4, 1)
-	b.no(b.d.Sweep(time.Now()))
+	b.no(b.d.Trash.Sweep(time.Now()))
 	b.wantRemoved("b: " + string(TrashOff))
 	b.no(b.write("c", 4, 1))
 	b.no(b.d.Erase())
@@ -225,17 +225,17 @@ func TestDiskNotMounted(t *testing.T) {
 	missing := func() {
 		t.Helper()
 		b.reopen(b.d.o)
-		_, _, read := b.d.Read(t.Context(), Source{Handle: "old"})
+		_, _, read := b.d.Reader.Read(t.Context(), Source{Handle: "old"})
 		for i, err := range []error{
 			b.d.Stage(t.Context(), volumes.Persistent{Handle: "old", HasData: true}, b.dir, volumes.User{}),
 			b.d.Stage(t.Context(), volumes.Persistent{Handle: "new"}, b.dir, volumes.User{}),
-			read, b.d.Delete("old", nil), b.write("old", 4, 1),
+			read, b.d.Trash.Delete("old", nil), b.write("old", 4, 1),
 		} {
 			if !errors.Is(err, ErrNoDirectory) || errors.Is(err, fs.ErrNotExist) || strings.Contains(err.Error(), "delete") {
 				t.Errorf("operation %d: %v", i, err)
 			}
 		}
-		if size, err := b.d.Capacity(); size != 0 || err != nil {
+		if size, err := b.d.Space.Capacity(); size != 0 || err != nil {
 			t.Errorf("the capacity is %d, %v", size, err)
 		}
 	}
@@ -264,7 +264,7 @@ func TestDamage(t *testing.T) {
 	v := volumes.Persistent{Handle: "pv", Size: 16 * mib}
 	check := func(what, handle, mount string, want bool) {
 		t.Helper()
-		f, _, err := b.d.Read(t.Context(), Source{Handle: handle, Mount: mount, Pause: time.Minute})
+		f, _, err := b.d.Reader.Read(t.Context(), Source{Handle: handle, Mount: mount, Pause: time.Minute})
 		b.no(err)
 		defer f.Close()
 		if damage, err := Damage(t.Context(), f); err != nil || (damage != "") != want {
@@ -276,21 +276,21 @@ func TestDamage(t *testing.T) {
 	b.no(err)
 	_, err = open.Write(make([]byte, mib))
 	b.no(errors.Join(err, os.Remove(open.Name()), open.Sync(), syncFS(b.dir)))
-	cut, err := os.ReadFile(b.d.image("pv"))
+	cut, err := os.ReadFile(b.d.files.image("pv"))
 	b.no(err)
 	check("in use", "pv", b.dir, false)
 	b.no(open.Close())
 	b.release(v)
 	b.hasLoops(0)
 	check("unused", "pv", "", false)
-	b.no(errors.Join(os.Mkdir(b.d.dir(liveDir, "cut"), 0o700), os.WriteFile(b.d.image("cut"), cut, 0o600)))
+	b.no(errors.Join(os.Mkdir(b.d.files.dir(liveDir, "cut"), 0o700), os.WriteFile(b.d.files.image("cut"), cut, 0o600)))
 	check("after a power cut", "cut", "", false)
-	b.overwrite(b.d.image("pv"), 2*blockSize, make([]byte, mib))
+	b.overwrite(b.d.files.image("pv"), 2*blockSize, make([]byte, mib))
 	check("without inodes", "pv", "", true)
-	b.overwrite(b.d.image("cut"), 0, make([]byte, blockSize))
+	b.overwrite(b.d.files.image("cut"), 0, make([]byte, blockSize))
 	check("without a superblock", "cut", "", true)
 	err = b.d.Stage(t.Context(), volumes.Persistent{Handle: "cut"}, b.dir, volumes.User{})
-	if err == nil || !strings.Contains(err.Error(), "`e2fsck -fy "+b.d.image("cut")+"`") {
+	if err == nil || !strings.Contains(err.Error(), "`e2fsck -fy "+b.d.files.image("cut")+"`") {
 		t.Errorf("mount a volume without a superblock: %v", err)
 	}
 }
@@ -320,7 +320,7 @@ func TestFullBtrfs(t *testing.T) {
 	b.use(volumes.Persistent{Handle: "pv", Size: 32 * mib}, volumes.User{})
 	_, err := b.fill(20 * mib)
 	b.no(err)
-	clone, how, err := b.d.Read(t.Context(), Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
+	clone, how, err := b.d.Reader.Read(t.Context(), Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
 	b.no(errors.Join(err, clone.Close(), syncFS(disk)))
 	if how != FileSnapshot {
 		t.Errorf("the copy is %s", how)
@@ -328,7 +328,8 @@ func TestFullBtrfs(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(disk, "other"), make([]byte, 256*mib), 0o600); !errors.Is(err, unix.ENOSPC) {
 		t.Fatal(err)
 	}
-	if clone, how, err = b.d.Read(t.Context(), Source{Handle: "pv", Mount: b.dir, Pause: time.Minute}); !errors.Is(err, unix.ENOSPC) {
+	clone, how, err = b.d.Reader.Read(t.Context(), Source{Handle: "pv", Mount: b.dir, Pause: time.Minute})
+	if !errors.Is(err, unix.ENOSPC) {
 		defer clone.Close()
 		t.Errorf("on a full disk, the copy is %s: %v", how, err)
 	}

@@ -17,20 +17,20 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
 )
 
-// metadataFile has DRBD's metadata. An image without this file is complete. An image with this file is a copy of a replicated
-// volume, may be stale or incomplete, and is used only through DRBD.
+// metadataFile has DRBD's metadata. An image without this file is complete. An image with this file is a replica,
+// may be stale or incomplete, and is used only through DRBD.
 const metadataFile = "metadata"
 
-// replicaDir is the name of Driver.ReplicaDir.
+// replicaDir is the name of volumeDir.recordDir.
 const replicaDir = "replicas"
 
-// Errors about the copies of replicated volumes.
+// Errors about replicas.
 var (
-	// ErrAttached means that the caller has to detach the copy's device first.
+	// ErrAttached means that the caller has to detach the replica's device first.
 	ErrAttached = errors.New("DRBD still uses the node's copy of the volume")
 	// ErrIncomplete means that the image cannot stand for the volume.
 	ErrIncomplete = errors.New("the data are an incomplete copy of a replicated volume: use the copy on the other node, or a backup")
-	// ErrNotPrimary means that the copy may not be used.
+	// ErrNotPrimary means that the replica may not be used.
 	ErrNotPrimary = fmt.Errorf("%w: the node's copy of the replicated volume is not the working primary", volumes.ErrWaiting)
 	// ErrSuspended means that a call would have blocked.
 	ErrSuspended = fmt.Errorf("%w: the replicated volume has lost its other copy, and is suspended", volumes.ErrWaiting)
@@ -48,69 +48,80 @@ const (
 	Replicated
 )
 
-// Copy describes the data of a volume on this node.
-type Copy struct {
+// Replica describes this node's data of a volume that is replicated, or is about to be.
+type Replica struct {
 	Kind Kind
 	// Size is the size of the image, in bytes.
 	Size int64
-	// Port is where the device of a Replicated copy listens.
+	// Port is where the device of a Replicated image listens.
 	Port uint16
 	// Complete means that the image has a whole file system, which may be stale.
 	Complete bool
 }
 
-// ReplicaDir returns a directory on the volumes' disk for the caller's files about replicated volumes. The caller creates the
-// directory. Erase and Retire remove it.
-func (d *Driver) ReplicaDir() string { return filepath.Join(d.o.Dir, replicaDir) }
+// Replicas turns images into replicas and back, and provides their DRBD devices.
+type Replicas struct {
+	o         *Options
+	files     *volumeDir
+	directory *directory
+	devices   *drbdDevices
+	space     *Space
+	images    *Images
+	freezer   *Freezer
+}
 
-// RecordFile returns the path of the caller's file about a volume, in ReplicaDir.
-func (d *Driver) RecordFile(handle string) string { return d.dir(replicaDir, handle) }
+// Ready is Driver.Ready.
+func (r *Replicas) Ready() error { return r.directory.ready() }
+
+// RecordFile returns the path of the caller's file about a volume, on the volumes' disk. The caller creates the file's
+// directory. Driver.Erase and Driver.Retire remove it.
+func (r *Replicas) RecordFile(handle string) string { return r.files.dir(replicaDir, handle) }
 
 // readyFor is like Ready, and also checks a handle.
-func (d *Driver) readyFor(handle string) error {
+func (r *Replicas) readyFor(handle string) error {
 	if err := check(volumes.Persistent{Handle: handle}); err != nil {
 		return err
 	}
-	return d.Ready()
+	return r.directory.ready()
 }
 
 // Inspect describes the data of a volume. It starts no process.
-func (d *Driver) Inspect(handle string) (Copy, error) {
-	if err := d.readyFor(handle); err != nil {
-		return Copy{}, err
+func (r *Replicas) Inspect(handle string) (Replica, error) {
+	if err := r.readyFor(handle); err != nil {
+		return Replica{}, err
 	}
-	image, err := os.Stat(d.image(handle))
+	image, err := os.Stat(r.files.image(handle))
 	if errors.Is(err, fs.ErrNotExist) {
-		return Copy{}, nil
+		return Replica{}, nil
 	} else if err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
-	dir := d.dir(liveDir, handle)
+	dir := r.files.dir(liveDir, handle)
 	complete, err := drbd.IsConsistent(filepath.Join(dir, metadataFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		return Copy{Kind: Plain, Size: image.Size(), Complete: true}, nil
+		return Replica{Kind: Plain, Size: image.Size(), Complete: true}, nil
 	} else if err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
 	minor, err := readMinor(filepath.Join(dir, minorFile))
 	if err != nil {
-		return Copy{}, err
+		return Replica{}, err
 	}
-	return Copy{Kind: Replicated, Size: image.Size(), Port: uint16(drbd.FirstPort + minor), Complete: complete}, nil
+	return Replica{Kind: Replicated, Size: image.Size(), Port: uint16(drbd.FirstPort + minor), Complete: complete}, nil
 }
 
 // expect returns an error unless the node's data of a volume are of a kind.
-func (d *Driver) expect(handle string, want Kind) (Copy, error) {
-	c, err := d.Inspect(handle)
+func (r *Replicas) expect(handle string, want Kind) (Replica, error) {
+	replica, err := r.Inspect(handle)
 	switch {
-	case err != nil, c.Kind == want:
-		return c, err
-	case c.Kind == Missing:
-		return c, fmt.Errorf("the data of volume %s: %w", handle, fs.ErrNotExist)
-	case c.Kind == Plain:
-		return c, fmt.Errorf("the node has data of volume %s that are not replicated: %w", handle, fs.ErrExist)
+	case err != nil, replica.Kind == want:
+		return replica, err
+	case replica.Kind == Missing:
+		return replica, fmt.Errorf("the data of volume %s: %w", handle, fs.ErrNotExist)
+	case replica.Kind == Plain:
+		return replica, fmt.Errorf("the node has data of volume %s that are not replicated: %w", handle, fs.ErrExist)
 	}
-	return c, fmt.Errorf("the node has a copy of volume %s: %w", handle, fs.ErrExist)
+	return replica, fmt.Errorf("the node has a copy of volume %s: %w", handle, fs.ErrExist)
 }
 
 func hasMetadata(dir string) (bool, error) {
@@ -134,14 +145,14 @@ func checkComplete(dir string) error {
 }
 
 // CreatePlain creates the Missing image of a new volume, with an empty file system.
-func (d *Driver) CreatePlain(ctx context.Context, handle string, size int64) error {
-	if err := d.Complete(handle); err != nil {
+func (r *Replicas) CreatePlain(ctx context.Context, handle string, size int64) error {
+	if err := r.images.Complete(handle); err != nil {
 		return err
 	}
-	if _, err := d.expect(handle, Missing); err != nil {
+	if _, err := r.expect(handle, Missing); err != nil {
 		return err
 	}
-	return d.replace(handle, size, nil, func(image *os.File) error {
+	return r.images.replace(handle, size, nil, func(image *os.File) error {
 		if err := populate(ctx, image, func(*Tree) error { return nil }); err != nil {
 			return err
 		}
@@ -149,14 +160,14 @@ func (d *Driver) CreatePlain(ctx context.Context, handle string, size int64) err
 	})
 }
 
-// AddMetadata makes a Plain image the complete copy of a replicated volume, with a new history. It fails with ErrBusy while the
+// AddMetadata makes a Plain image a complete replica, with a new history. It fails with ErrBusy while the
 // image is mounted. commandLock is [drbd.Kernel.Lock].
-func (d *Driver) AddMetadata(ctx context.Context, handle string, commandLock *os.File) error {
-	c, err := d.expect(handle, Plain)
+func (r *Replicas) AddMetadata(ctx context.Context, handle string, commandLock *os.File) error {
+	replica, err := r.expect(handle, Plain)
 	if err != nil {
 		return err
 	}
-	image, err := os.Open(d.image(handle))
+	image, err := os.Open(r.files.image(handle))
 	if err != nil {
 		return err
 	}
@@ -173,64 +184,64 @@ func (d *Driver) AddMetadata(ctx context.Context, handle string, commandLock *os
 	if err := image.Sync(); err != nil {
 		return err
 	}
-	return d.createMetadata(ctx, d.dir(liveDir, handle), c.Size, true, commandLock)
+	return r.createMetadata(ctx, r.files.dir(liveDir, handle), replica.Size, true, commandLock)
 }
 
-// CreateEmpty creates the Missing copy of a secondary. The image and its metadata appear together. about is as for Describe.
-func (d *Driver) CreateEmpty(ctx context.Context, handle string, size int64, about any, commandLock *os.File) (err error) {
-	if _, err := d.expect(handle, Missing); err != nil {
+// CreateEmpty creates the Missing replica of a secondary. The image and its metadata appear together. about is as for Images.Describe.
+func (r *Replicas) CreateEmpty(ctx context.Context, handle string, size int64, about any, commandLock *os.File) (err error) {
+	if _, err := r.expect(handle, Missing); err != nil {
 		return err
 	}
 	description, err := json.Marshal(about)
 	if err != nil {
 		return err
 	}
-	if err := d.load(ctx); err != nil { // before the trash is purged for the image
+	if err := r.devices.load(ctx); err != nil { // before the trash is purged for the image
 		return err
 	}
-	fresh, err := d.begin(handle)
+	fresh, err := r.images.begin(handle)
 	if err != nil {
 		return err
 	}
 	defer func() {
 		if err != nil {
-			err = errors.Join(err, d.abort(handle))
+			err = errors.Join(err, r.images.abort(handle))
 		}
 	}()
 	image := filepath.Join(fresh, imageFile)
 	if err := os.WriteFile(image, nil, 0o600); err != nil {
 		return err
 	}
-	if err := d.reserve(image, round(size)); err != nil {
+	if err := r.space.reserve(image, round(size)); err != nil {
 		return err
 	}
 	if err := errors.Join(atomicfile.Sync(image), atomicfile.Write(filepath.Join(fresh, aboutFile), description, 0o600)); err != nil {
 		return err
 	}
-	if err := d.createMetadata(ctx, fresh, round(size), false, commandLock); err != nil {
+	if err := r.createMetadata(ctx, fresh, round(size), false, commandLock); err != nil {
 		return err
 	}
-	return rename(fresh, d.dir(liveDir, handle))
+	return rename(fresh, r.files.dir(liveDir, handle))
 }
 
 // createMetadata gives the image in dir a minor and metadata. The metadata get their name last, when they are durable.
-func (d *Driver) createMetadata(ctx context.Context, dir string, size int64, complete bool, commandLock *os.File) error {
-	if err := d.forgetDevice(filepath.Base(dir)); err != nil {
+func (r *Replicas) createMetadata(ctx context.Context, dir string, size int64, complete bool, commandLock *os.File) error {
+	if err := r.devices.forgetDevice(filepath.Base(dir)); err != nil {
 		return err
 	}
-	if err := d.load(ctx); err != nil {
+	if err := r.devices.load(ctx); err != nil {
 		return err
 	}
-	minor, err := d.chooseMinor(dir)
+	minor, err := r.devices.chooseMinor(dir)
 	if err != nil {
 		return err
 	}
-	f, err := d.temporary()
+	f, err := r.files.temporary()
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	if err := d.reserve(mounts.PathOf(f), drbd.MetadataSize(size)); err != nil {
+	if err := r.space.reserve(mounts.PathOf(f), drbd.MetadataSize(size)); err != nil {
 		return err
 	}
 	loop, err := temporaryLoop(f)
@@ -241,7 +252,7 @@ func (d *Driver) createMetadata(ctx context.Context, dir string, size int64, com
 	if err := keepSpace(loop); err != nil {
 		return err
 	}
-	if err := d.o.DRBD.Device(drbd.Resource{Minor: minor, Metadata: loop.Name(), Lock: commandLock}).Format(ctx, complete); err != nil {
+	if err := r.o.DRBD.Device(drbd.Resource{Minor: minor, Metadata: loop.Name(), Lock: commandLock}).Format(ctx, complete); err != nil {
 		return err
 	}
 	if err := errors.Join(loop.Sync(), f.Sync()); err != nil {
@@ -250,16 +261,16 @@ func (d *Driver) createMetadata(ctx context.Context, dir string, size int64, com
 	return link(f, filepath.Join(dir, metadataFile))
 }
 
-// MakePlain removes the metadata of a complete copy that is not attached. It needs neither the module nor its programs. It is no
+// MakePlain removes the metadata of a complete replica that is not attached. It needs neither the module nor its programs. It is no
 // error if the image is Plain already.
-func (d *Driver) MakePlain(handle string) error {
-	if err := d.readyFor(handle); err != nil {
+func (r *Replicas) MakePlain(handle string) error {
+	if err := r.readyFor(handle); err != nil {
 		return err
 	}
-	if err := d.forgetDevice(handle); err != nil {
+	if err := r.devices.forgetDevice(handle); err != nil {
 		return err
 	}
-	return removeMetadata(d.dir(liveDir, handle))
+	return removeMetadata(r.files.dir(liveDir, handle))
 }
 
 // removeMetadata makes the image in dir plain, unless it is incomplete.
@@ -304,37 +315,29 @@ func setSynchronous(file string, set bool) error {
 	return os.NewSyscallError("change the attribute S of "+file, err)
 }
 
-// Grow extends the image and the metadata of a Replicated copy to at least size bytes. The device grows with [drbd.Device.Resize]
+// Grow extends the image and the metadata of a Replicated image to at least size bytes. The device grows with [drbd.Device.Resize]
 // on the primary, after the secondary's Grow. The caller must not promote the device meanwhile.
-func (d *Driver) Grow(handle string, size int64) error {
-	c, err := d.expect(handle, Replicated)
+func (r *Replicas) Grow(handle string, size int64) error {
+	replica, err := r.expect(handle, Replicated)
 	if err != nil {
 		return err
 	}
-	size = max(round(size), c.Size)
-	metadata := filepath.Join(d.dir(liveDir, handle), metadataFile)
-	if err := d.extendFile(metadata, drbd.MetadataSize(size)); err != nil {
+	size = max(round(size), replica.Size)
+	metadata := filepath.Join(r.files.dir(liveDir, handle), metadataFile)
+	if err := r.space.extendFile(metadata, drbd.MetadataSize(size)); err != nil {
 		return err
 	}
 	if err := growAttached(metadata); err != nil {
 		return err
 	}
-	if err := d.extendFile(d.image(handle), size); err != nil {
+	if err := r.space.extendFile(r.files.image(handle), size); err != nil {
 		return err
 	}
 	// If both loop devices were larger than the device, a reconnect would start a resync while the volume counts as in sync.
-	if status, err := d.status(handle); err != nil || status.Promoted {
+	if status, err := r.devices.status(handle); err != nil || status.Promoted {
 		return err
 	}
-	return growAttached(d.image(handle))
-}
-
-// extendFile is like reserve, and makes the new size durable: DRBD refuses a disk that is smaller than its metadata say.
-func (d *Driver) extendFile(file string, size int64) error {
-	if err := d.reserve(file, size); err != nil {
-		return err
-	}
-	return atomicfile.Sync(file)
+	return growAttached(r.files.image(handle))
 }
 
 // growAttached gives the loop device of a file, if there is any, the size of the file.

@@ -46,9 +46,9 @@ func newReplicaBed(t *testing.T) *replicaBed {
 	return b
 }
 
-func (b *replicaBed) device() drbd.Device { return b.d.Device("pv", nil) }
+func (b *replicaBed) device() drbd.Device { return b.d.Replicas.Device("pv", nil) }
 
-// connect gives the volume a peer, and waits until the copies are in sync.
+// connect gives the volume a peer, and waits until the replicas are in sync.
 func (b *replicaBed) connect(peerIsPrimary bool) {
 	b.Helper()
 	peer := b.fake.Device(1)
@@ -68,8 +68,8 @@ func (b *replicaBed) connect(peerIsPrimary bool) {
 // primary creates the volume as a promoted primary that is in sync.
 func (b *replicaBed) primary() {
 	b.Helper()
-	b.no(b.d.CreatePlain(b.Context(), "pv", b.v.Size))
-	b.no(b.d.AddMetadata(b.Context(), "pv", nil))
+	b.no(b.d.Replicas.CreatePlain(b.Context(), "pv", b.v.Size))
+	b.no(b.d.Replicas.AddMetadata(b.Context(), "pv", nil))
 	b.no(b.device().Attach(b.Context()))
 	b.no(b.device().Promote(b.Context()))
 	b.connect(false)
@@ -88,9 +88,9 @@ func (b *replicaBed) is(what string, err, want error) {
 	}
 }
 
-func (b *replicaBed) expect(kind Kind, complete bool) Copy {
+func (b *replicaBed) expect(kind Kind, complete bool) Replica {
 	b.Helper()
-	c, err := b.d.Inspect("pv")
+	c, err := b.d.Replicas.Inspect("pv")
 	if err != nil || c.Kind != kind || c.Complete != complete {
 		b.Fatalf("the data are %+v, %v; want kind %d, complete %v", c, err, kind, complete)
 	}
@@ -116,7 +116,7 @@ func (b *replicaBed) sendsFlushes(device string) bool {
 }
 
 func (b *replicaBed) takeSnapshot(mount string) error {
-	return b.d.TakeSnapshot(b.Context(), SnapshotRequest{
+	return b.d.Snapshots.Take(b.Context(), SnapshotRequest{
 		Handle:  "snapshot",
 		Source:  Source{Handle: "pv", Mount: mount, Pause: time.Hour},
 		Claimed: func() (int64, error) { return 0, nil },
@@ -129,9 +129,9 @@ func (b *replicaBed) refusesUse(want error) {
 	b.is("Stage", b.d.Stage(b.Context(), b.v, b.dir, volumes.User{}), want)
 	_, err := b.d.Expand(b.Context(), b.v, b.dir, b.target)
 	b.is("Expand", err, want)
-	_, err = b.d.Mount(b.Context(), "pv", nil)
+	_, err = b.d.Mounter.Mount(b.Context(), "pv", nil)
 	b.is("Mount", err, want)
-	_, _, err = b.d.Read(b.Context(), Source{Handle: "pv"})
+	_, _, err = b.d.Reader.Read(b.Context(), Source{Handle: "pv"})
 	b.is("Read", err, want)
 	b.is("TakeSnapshot", b.takeSnapshot(""), want)
 }
@@ -144,14 +144,14 @@ func TestReplicaIsConvertedAndBack(t *testing.T) {
 	b.expect(Missing, false)
 	b.use(plain, volumes.User{})
 	b.no(os.WriteFile(filepath.Join(b.target, "file"), []byte("plain"), 0o600))
-	b.is("AddMetadata while mounted", b.d.AddMetadata(t.Context(), "pv", nil), ErrBusy)
+	b.is("AddMetadata while mounted", b.d.Replicas.AddMetadata(t.Context(), "pv", nil), ErrBusy)
 	b.release(plain)
 	b.is("Stage without metadata", b.d.Stage(t.Context(), b.v, b.dir, volumes.User{}), ErrNotPrimary)
-	b.is("CreatePlain over data", b.d.CreatePlain(t.Context(), "pv", b.v.Size), fs.ErrExist)
-	b.is("CreateEmpty over data", b.d.CreateEmpty(t.Context(), "pv", b.v.Size, nil, nil), fs.ErrExist)
+	b.is("CreatePlain over data", b.d.Replicas.CreatePlain(t.Context(), "pv", b.v.Size), fs.ErrExist)
+	b.is("CreateEmpty over data", b.d.Replicas.CreateEmpty(t.Context(), "pv", b.v.Size, nil, nil), fs.ErrExist)
 	b.is("Format of a plain image", b.device().Format(t.Context(), false), fs.ErrExist)
 
-	b.no(b.d.AddMetadata(t.Context(), "pv", nil))
+	b.no(b.d.Replicas.AddMetadata(t.Context(), "pv", nil))
 	b.expect(Replicated, true)
 	b.refusesUse(ErrNotPrimary)
 	b.no(b.device().Attach(t.Context()))
@@ -159,28 +159,28 @@ func TestReplicaIsConvertedAndBack(t *testing.T) {
 	b.no(b.device().Promote(t.Context()))
 	b.is("Stage as a plain volume", b.d.Stage(t.Context(), plain, b.dir, volumes.User{}), volumes.ErrWaiting)
 	b.use(b.v, volumes.User{})
-	if !b.d.Mounted("pv") {
+	if !b.d.Replicas.Mounted("pv") {
 		t.Error("Mounted is false for a mounted volume")
 	}
 	b.no(b.takeSnapshot(b.dir))
-	if b.isSynchronous(filepath.Join(b.d.dir(snapshotDir, "snapshot"), imageFile)) {
+	if b.isSynchronous(filepath.Join(b.d.files.dir(snapshotDir, "snapshot"), imageFile)) {
 		t.Error("the snapshot is a synchronous file")
 	}
 	b.release(b.v)
-	if b.d.Mounted("pv") {
+	if b.d.Replicas.Mounted("pv") {
 		t.Error("Mounted is true after the unmount")
 	}
 
-	b.is("MakePlain", b.d.MakePlain("pv"), ErrAttached)
-	b.is("Delete", b.d.Delete("pv", nil), ErrAttached)
-	b.is("Write", b.d.Write("pv", b.v.Size, strings.NewReader(""), nil), ErrAttached)
+	b.is("MakePlain", b.d.Replicas.MakePlain("pv"), ErrAttached)
+	b.is("Delete", b.d.Trash.Delete("pv", nil), ErrAttached)
+	b.is("Write", b.d.Images.Write("pv", b.v.Size, strings.NewReader(""), nil), ErrAttached)
 	b.is("Erase", b.d.Erase(), ErrAttached)
 	b.detach()
 	b.host.LoadError = errors.New("the module is gone")
-	b.no(b.d.MakePlain("pv"))
+	b.no(b.d.Replicas.MakePlain("pv"))
 	b.expect(Plain, true)
 	b.use(plain, volumes.User{})
-	if got, err := os.ReadFile(filepath.Join(b.target, "file")); string(got) != "plain" || b.isSynchronous(b.d.image("pv")) {
+	if got, err := os.ReadFile(filepath.Join(b.target, "file")); string(got) != "plain" || b.isSynchronous(b.d.files.image("pv")) {
 		t.Errorf("the file has %q, %v; or the image is still synchronous", got, err)
 	}
 }
@@ -188,19 +188,19 @@ func TestReplicaIsConvertedAndBack(t *testing.T) {
 func TestReplicaSendsNoFlushesAndIsSynchronous(t *testing.T) {
 	b := newReplicaBed(t)
 	b.primary()
-	device := b.d.devicePath("pv")
-	if !b.isSynchronous(b.d.image("pv")) {
+	device := b.d.devices.path("pv")
+	if !b.isSynchronous(b.d.files.image("pv")) {
 		t.Error("an attached image is not synchronous")
 	}
 	b.v.Options = []string{"barrier,init_itable=10", "barrier=1"}
-	b.no(setSynchronous(b.d.image("pv"), false))
+	b.no(setSynchronous(b.d.files.image("pv"), false))
 	b.use(b.v, volumes.User{})
-	if b.sendsFlushes(device) || !b.isSynchronous(b.d.image("pv")) || !b.host.Tuned(device) {
+	if b.sendsFlushes(device) || !b.isSynchronous(b.d.files.image("pv")) || !b.host.Tuned(device) {
 		t.Error("the pods' mount sends flushes, its image is not synchronous, or its device is not tuned")
 	}
 	b.release(b.v)
 	for _, options := range [][]string{b.v.Options, nil} {
-		tree, err := b.d.Mount(t.Context(), "pv", options)
+		tree, err := b.d.Mounter.Mount(t.Context(), "pv", options)
 		b.no(err)
 		if b.sendsFlushes(device) {
 			t.Errorf("a tree with the options %q sends flushes", options)
@@ -213,7 +213,7 @@ func TestReplicaSendsNoFlushesAndIsSynchronous(t *testing.T) {
 func TestSuperblockDoesNotChooseTheReactionToErrors(t *testing.T) {
 	b := newReplicaBed(t)
 	b.primary()
-	device := b.d.devicePath("pv")
+	device := b.d.devices.path("pv")
 	if code, out, err := run(t.Context(), "e2fsprogs", "tune2fs", "-e", "remount-ro", device); code != 0 || err != nil {
 		t.Fatalf("tune2fs: %s, %v", out, err)
 	}
@@ -229,7 +229,7 @@ func TestSuperblockDoesNotChooseTheReactionToErrors(t *testing.T) {
 		b.use(b.v, volumes.User{})
 		expect("the pods' mount", want)
 		b.release(b.v)
-		tree, err := b.d.Mount(t.Context(), "pv", options)
+		tree, err := b.d.Mounter.Mount(t.Context(), "pv", options)
 		b.no(err)
 		expect("a tree", want)
 		b.no(tree.Close())
@@ -239,19 +239,19 @@ func TestSuperblockDoesNotChooseTheReactionToErrors(t *testing.T) {
 func TestIncompleteCopyIsNoData(t *testing.T) {
 	b := newReplicaBed(t)
 	b.host.LoadError = errors.New("no module")
-	b.is("CreateEmpty", b.d.CreateEmpty(t.Context(), "pv", b.v.Size, "about", nil), b.host.LoadError)
+	b.is("CreateEmpty", b.d.Replicas.CreateEmpty(t.Context(), "pv", b.v.Size, "about", nil), b.host.LoadError)
 	b.expect(Missing, false)
 	b.host.LoadError = nil
-	b.no(b.d.CreateEmpty(t.Context(), "pv", b.v.Size, "about", nil))
+	b.no(b.d.Replicas.CreateEmpty(t.Context(), "pv", b.v.Size, "about", nil))
 	b.expect(Replicated, false)
 	b.refusesUse(ErrNotPrimary)
-	b.is("MakePlain", b.d.MakePlain("pv"), ErrIncomplete)
-	if list, err := b.d.Volumes(); err != nil || len(list) != 1 || !list[0].Incomplete || string(list[0].About) != `"about"` {
+	b.is("MakePlain", b.d.Replicas.MakePlain("pv"), ErrIncomplete)
+	if list, err := b.d.Images.List(); err != nil || len(list) != 1 || !list[0].Incomplete || string(list[0].About) != `"about"` {
 		t.Errorf("the volumes are %+v, %v; want a described, incomplete copy", list, err)
 	}
-	b.no(b.d.Delete("pv", nil))
-	b.is("Undelete", b.d.Undelete("pv"), ErrIncomplete)
-	b.no(b.d.Purge("pv"))
+	b.no(b.d.Trash.Delete("pv", nil))
+	b.is("Undelete", b.d.Trash.Undelete("pv"), ErrIncomplete)
+	b.no(b.d.Trash.Purge("pv"))
 	if left, err := os.ReadDir(filepath.Join(b.d.o.Dir, trashDir)); err != nil || len(left) > 0 {
 		t.Errorf("the trash has %v, %v", left, err)
 	}
@@ -259,24 +259,24 @@ func TestIncompleteCopyIsNoData(t *testing.T) {
 
 func TestCompleteCopyIsPlainInTheTrash(t *testing.T) {
 	b := newReplicaBed(t)
-	b.no(b.d.CreateEmpty(t.Context(), "pv", b.v.Size, nil, nil))
+	b.no(b.d.Replicas.CreateEmpty(t.Context(), "pv", b.v.Size, nil, nil))
 	b.no(b.device().Attach(t.Context()))
 	b.connect(true)
 	b.expect(Replicated, true)
 	b.refusesUse(ErrNotPrimary)
 	b.detach()
-	b.no(b.d.Delete("pv", nil))
-	dir := b.d.dir(trashDir, "pv")
+	b.no(b.d.Trash.Delete("pv", nil))
+	dir := b.d.files.dir(trashDir, "pv")
 	if left, err := os.ReadDir(dir); err != nil || len(left) != 2 || b.isSynchronous(filepath.Join(dir, imageFile)) {
 		t.Errorf("the trash has %v, %v; want a description and an ordinary image", left, err)
 	}
 	b.no(os.WriteFile(filepath.Join(dir, metadataFile), drbd.Header(true), 0o600)) // as after a power cut
-	b.no(b.d.Undelete("pv"))
+	b.no(b.d.Trash.Undelete("pv"))
 	b.expect(Plain, true)
 
-	b.no(b.d.AddMetadata(t.Context(), "pv", nil))
+	b.no(b.d.Replicas.AddMetadata(t.Context(), "pv", nil))
 	b.no(b.device().Attach(t.Context()))
-	if size, err := reserved(b.d.image("pv")); err != nil || size < b.v.Size {
+	if size, err := reserved(b.d.files.image("pv")); err != nil || size < b.v.Size {
 		t.Errorf("an attached copy from the trash has reserved %d bytes, %v", size, err)
 	}
 }
@@ -290,10 +290,10 @@ func TestReplicaGrowsOnlyWithItsDevice(t *testing.T) {
 	if c := b.expect(Replicated, true); c.Size != old {
 		t.Errorf("Stage has extended the image to %d bytes", c.Size)
 	}
-	b.no(b.d.Grow("pv", b.v.Size))
+	b.no(b.d.Replicas.Grow("pv", b.v.Size))
 	_, err := b.d.Expand(t.Context(), b.v, b.dir, b.target)
 	b.is("Expand before Resize", err, volumes.ErrWaiting)
-	if got := b.d.DeviceSize("pv"); got != old {
+	if got := b.d.Replicas.DeviceSize("pv"); got != old {
 		t.Errorf("the primary's loop device has %d bytes before Resize", got)
 	}
 	b.no(b.device().Resize(t.Context()))
@@ -311,15 +311,15 @@ func TestSuspendedReplicaBlocksNoCall(t *testing.T) {
 	b := newReplicaBed(t)
 	b.primary()
 	b.use(b.v, volumes.User{})
-	tree, err := b.d.Mount(t.Context(), "pv", nil)
+	tree, err := b.d.Mounter.Mount(t.Context(), "pv", nil)
 	b.no(err)
 	defer tree.Close()
-	b.no(b.d.Grow("pv", 2*b.v.Size))
+	b.no(b.d.Replicas.Grow("pv", 2*b.v.Size))
 	b.no(b.device().Disconnect(t.Context()))
 	b.refusesUse(ErrSuspended)
 	b.is("Unstage", b.d.Unstage(t.Context(), b.v, b.dir), ErrSuspended)
 	b.is("Resize", b.device().Resize(t.Context()), ErrSuspended)
-	_, err = b.d.Frozen([]*Tree{tree}, func() error { return nil })
+	_, err = b.d.Freezer.Frozen([]*Tree{tree}, func() error { return nil })
 	b.is("Frozen", err, ErrSuspended)
 	b.no(b.device().Resume(t.Context()))
 }
@@ -328,10 +328,10 @@ func TestSuspendedReplicaBlocksNoCall(t *testing.T) {
 func TestFailedDiskFailsTheCopy(t *testing.T) {
 	b := newReplicaBed(t)
 	b.primary()
-	tree, err := b.d.Mount(t.Context(), "pv", nil)
+	tree, err := b.d.Mounter.Mount(t.Context(), "pv", nil)
 	b.no(err)
 	defer tree.Close()
-	_, err = b.d.Frozen([]*Tree{tree}, func() error {
+	_, err = b.d.Freezer.Frozen([]*Tree{tree}, func() error {
 		b.fake.FailDisk(0)
 		return nil
 	})
@@ -342,7 +342,7 @@ func TestFailedDiskFailsTheCopy(t *testing.T) {
 func TestDamageDoesNotWriteBelowDRBD(t *testing.T) {
 	b := newReplicaBed(t)
 	b.primary()
-	image, _, err := b.d.Read(t.Context(), Source{Handle: "pv"})
+	image, _, err := b.d.Reader.Read(t.Context(), Source{Handle: "pv"})
 	b.no(err)
 	defer image.Close()
 	b.detach()
@@ -360,16 +360,16 @@ func TestDamageDoesNotWriteBelowDRBD(t *testing.T) {
 func TestFrozenVolumeDelaysNoOther(t *testing.T) {
 	b := newReplicaBed(t)
 	b.primary()
-	b.no(b.d.CreatePlain(t.Context(), "other", b.v.Size))
+	b.no(b.d.Replicas.CreatePlain(t.Context(), "other", b.v.Size))
 	var trees []*Tree
 	for _, handle := range []string{"pv", "other"} {
-		tree, err := b.d.Mount(t.Context(), handle, nil)
+		tree, err := b.d.Mounter.Mount(t.Context(), handle, nil)
 		b.no(err)
 		defer tree.Close()
 		trees = append(trees, tree)
 	}
-	_, err := b.d.Frozen(trees[:1], func() error {
-		_, err := b.d.Frozen(trees[1:], func() error { return nil })
+	_, err := b.d.Freezer.Frozen(trees[:1], func() error {
+		_, err := b.d.Freezer.Frozen(trees[1:], func() error { return nil })
 		return err
 	})
 	b.no(err)
@@ -381,20 +381,20 @@ func TestReplicaStepsDownWithoutItsDisk(t *testing.T) {
 	b.use(b.v, volumes.User{})
 	root, err := os.Open(b.dir)
 	b.no(err)
-	_, err = b.d.noteFrozen("pv")
+	_, err = b.d.Freezer.noteFrozen("pv")
 	b.no(errors.Join(err, unix.IoctlSetInt(int(root.Fd()), fiFreeze, 0)))
 	b.reopen(b.d.o) // noded was killed, and must not wait for the volume
 	b.is("a second freeze", unix.IoctlSetInt(int(root.Fd()), fiFreeze, 0), unix.EBUSY)
 
 	b.no(os.Rename(b.d.o.Dir, b.d.o.Dir+".gone"))
-	if got, err := b.d.Attached(); err != nil || len(got) != 1 || got[0] != "pv" {
+	if got, err := b.d.Replicas.Attached(); err != nil || len(got) != 1 || got[0] != "pv" {
 		t.Errorf("attached are %q, %v", got, err)
 	}
 	b.no(b.device().Disconnect(t.Context()))
 	b.no(b.device().Resume(t.Context()))
-	thawErr := b.d.Thaw("pv")
+	thawErr := b.d.Replicas.Thaw("pv")
 	b.is("a second thaw", unix.IoctlSetInt(int(root.Fd()), fiThaw, 0), unix.EINVAL)
-	b.no(errors.Join(thawErr, root.Close(), b.d.Sync("pv")))
+	b.no(errors.Join(thawErr, root.Close(), b.d.Replicas.Sync("pv")))
 	b.release(b.v)
 	b.detach()
 	if s, err := b.device().State(t.Context()); err != nil || s.Attached() {
@@ -404,26 +404,26 @@ func TestReplicaStepsDownWithoutItsDisk(t *testing.T) {
 
 func TestMinorsAreUnique(t *testing.T) {
 	b := newReplicaBed(t)
-	b.no(b.d.CreateEmpty(t.Context(), "pv", b.v.Size, nil, nil))
+	b.no(b.d.Replicas.CreateEmpty(t.Context(), "pv", b.v.Size, nil, nil))
 	port := b.expect(Replicated, false).Port
-	b.no(os.Rename(b.d.dir(liveDir, "pv"), b.d.dir(liveDir, "other")))
-	b.no(b.d.CreateEmpty(t.Context(), "pv", b.v.Size, nil, nil))
+	b.no(os.Rename(b.d.files.dir(liveDir, "pv"), b.d.files.dir(liveDir, "other")))
+	b.no(b.d.Replicas.CreateEmpty(t.Context(), "pv", b.v.Size, nil, nil))
 	second := b.expect(Replicated, false).Port
 	if second == port {
 		t.Errorf("two copies have the port %d", port)
 	}
 	b.no(b.device().Attach(t.Context()))
-	b.no(os.WriteFile(filepath.Join(b.d.dir(liveDir, "other"), minorFile), []byte(strconv.Itoa(int(second)-drbd.FirstPort)), 0o600))
-	if err := b.d.Device("other", nil).Attach(t.Context()); err == nil {
+	b.no(os.WriteFile(filepath.Join(b.d.files.dir(liveDir, "other"), minorFile), []byte(strconv.Itoa(int(second)-drbd.FirstPort)), 0o600))
+	if err := b.d.Replicas.Device("other", nil).Attach(t.Context()); err == nil {
 		t.Error("a copy is attached with the minor of another copy")
 	}
 }
 
 func TestEraseRemovesCopiesAndRecords(t *testing.T) {
 	b := newReplicaBed(t)
-	b.no(b.d.CreateEmpty(t.Context(), "pv", b.v.Size, nil, nil))
-	b.no(os.Mkdir(b.d.ReplicaDir(), 0o700))
-	b.no(os.WriteFile(b.d.RecordFile("pv"), nil, 0o600))
+	b.no(b.d.Replicas.CreateEmpty(t.Context(), "pv", b.v.Size, nil, nil))
+	b.no(os.Mkdir(b.d.files.recordDir(), 0o700))
+	b.no(os.WriteFile(b.d.Replicas.RecordFile("pv"), nil, 0o600))
 	b.no(b.d.Erase())
 	_, err := b.d.Retire()
 	b.no(err)

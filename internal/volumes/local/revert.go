@@ -17,7 +17,7 @@ type RevertRequest struct {
 	Handle, Snapshot string
 	// Size is the least size of the volume, in bytes.
 	Size int64
-	// Origin identifies the request, see Driver.Origin.
+	// Origin identifies the request, see Images.Origin.
 	Origin string
 	// About describes the former data in the trash.
 	About any
@@ -25,21 +25,21 @@ type RevertRequest struct {
 	Confirm func() error
 }
 
-// Revert is like Write for the data of a snapshot, which stays. The volume does not shrink.
-func (d *Driver) Revert(ctx context.Context, r RevertRequest) error {
-	from, snapshot, err := d.OpenSnapshot(r.Snapshot)
+// Revert is like Images.Write for the data of a snapshot, which stays. The volume does not shrink.
+func (s *Snapshots) Revert(ctx context.Context, r RevertRequest) error {
+	from, snapshot, err := s.Open(r.Snapshot)
 	if err != nil {
 		return err
 	}
 	defer from.Close()
-	if err := d.checkTrash(r.Handle); err != nil {
+	if err := s.images.checkTrash(r.Handle); err != nil {
 		return err
 	}
-	if d.hasTree(r.Handle) {
+	if s.mounter.hasTree(r.Handle) {
 		return ErrBusy
 	}
 	size := round(r.Size)
-	if present, err := os.Stat(d.image(r.Handle)); err == nil {
+	if present, err := os.Stat(s.files.image(r.Handle)); err == nil {
 		size = max(size, present.Size())
 	}
 	if size < snapshot.Capacity {
@@ -49,7 +49,7 @@ func (d *Driver) Revert(ctx context.Context, r RevertRequest) error {
 	if err != nil {
 		return err
 	}
-	return d.replace(r.Handle, size, r.About, func(image *os.File) error {
+	return s.images.replace(r.Handle, size, r.About, func(image *os.File) error {
 		// The origin arrives in the same rename as the data, so no kill can make a revert happen twice.
 		if err := setOrigin(image, r.Origin); err != nil {
 			return err

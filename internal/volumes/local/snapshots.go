@@ -47,7 +47,7 @@ type SnapshotRequest struct {
 	Source Source
 	// EmptySize, unless it is 0, is the size of the empty volume for which missing data stand.
 	EmptySize int64
-	// Claimed returns the part of Capacity that belongs to volumes, including the volumes that have not been created yet.
+	// Claimed returns the part of Space.Capacity that belongs to volumes, including the volumes that have not been created yet.
 	Claimed func() (int64, error)
 	// Reserved, if not nil, is called when the snapshot has taken its space. It must not call the driver.
 	Reserved func()
@@ -55,13 +55,24 @@ type SnapshotRequest struct {
 	About any
 }
 
-// TakeSnapshot creates a snapshot, which must not exist yet. The snapshot appears when it is complete and synced. The caller
+// Snapshots takes, keeps and deletes the snapshots of volumes, and reverts volumes to them.
+type Snapshots struct {
+	files     *volumeDir
+	directory *directory
+	devices   *drbdDevices
+	space     *Space
+	images    *Images
+	mounter   *Mounter
+	reader    *Reader
+}
+
+// Take creates a snapshot, which must not exist yet. The snapshot appears when it is complete and synced. The caller
 // makes one call at a time about a snapshot.
-func (d *Driver) TakeSnapshot(ctx context.Context, r SnapshotRequest) error {
+func (s *Snapshots) Take(ctx context.Context, r SnapshotRequest) error {
 	if !isName(r.Handle) || !isName(r.Source.Handle) {
 		return fmt.Errorf("the handles %q and %q must be file names", r.Handle, r.Source.Handle)
 	}
-	if _, err := d.Snapshot(r.Handle); err == nil {
+	if _, err := s.Get(r.Handle); err == nil {
 		return fmt.Errorf("snapshot %s: %w", r.Handle, fs.ErrExist)
 	} else if !errors.Is(err, ErrNoSnapshot) {
 		return err
@@ -75,7 +86,7 @@ func (d *Driver) TakeSnapshot(ctx context.Context, r SnapshotRequest) error {
 		return err
 	}
 	c := &capture{
-		driver:   d,
+		reader:   s.reader,
 		source:   r.Source,
 		lasting:  true,
 		claimed:  claimed,
@@ -83,7 +94,7 @@ func (d *Driver) TakeSnapshot(ctx context.Context, r SnapshotRequest) error {
 		how:      Unused,
 		at:       time.Now(),
 	}
-	if err := d.checkReadable(r.Source.Handle); err != nil {
+	if err := s.devices.checkReadable(r.Source.Handle); err != nil {
 		return err
 	}
 	image, err := c.volume(ctx, r.EmptySize)
@@ -91,38 +102,38 @@ func (d *Driver) TakeSnapshot(ctx context.Context, r SnapshotRequest) error {
 		return err
 	}
 	defer image.Close()
-	if err := d.checkCurrent(r.Source.Handle); err != nil {
+	if err := s.devices.checkCurrent(r.Source.Handle); err != nil {
 		return err
 	}
 	if err := image.Sync(); err != nil {
 		return err
 	}
-	if err := d.checkNewClaims(claimed, r.Claimed); err != nil {
+	if err := s.checkNewClaims(claimed, r.Claimed); err != nil {
 		return err
 	}
-	err = d.publishSnapshot(r.Handle, image, snapshotNote{About: about, Taken: c.at, How: c.how, Paused: c.paused})
+	err = s.publish(r.Handle, image, snapshotNote{About: about, Taken: c.at, How: c.how, Paused: c.paused})
 	if err != nil {
-		return errors.Join(err, d.remove(snapshotDir, Stored{Handle: r.Handle}, incomplete))
+		return errors.Join(err, s.space.remove(snapshotDir, Stored{Handle: r.Handle}, incomplete))
 	}
 	return nil
 }
 
 // checkNewClaims returns an error if the space of a new snapshot has gone to a claim, before the scheduler learnt of the snapshot.
-func (d *Driver) checkNewClaims(before int64, claimed func() (int64, error)) error {
+func (s *Snapshots) checkNewClaims(before int64, claimed func() (int64, error)) error {
 	now, err := claimed()
 	if err != nil || now <= before {
 		return err
 	}
-	spare, err := d.spare(now)
+	spare, err := s.space.spare(now)
 	if err == nil && spare < 0 {
-		return fmt.Errorf("a new claim needs the space of the snapshot in %s: %s: %w", d.o.Dir, spaceRemedy, unix.ENOSPC)
+		return fmt.Errorf("a new claim needs the space of the snapshot in %s: %s: %w", s.files.root, spaceRemedy, unix.ENOSPC)
 	}
 	return err
 }
 
 // volume copies a volume in any state.
 func (c *capture) volume(ctx context.Context, emptySize int64) (*os.File, error) {
-	image, err := os.Open(c.driver.image(c.source.Handle))
+	image, err := os.Open(c.reader.files.image(c.source.Handle))
 	if errors.Is(err, fs.ErrNotExist) && emptySize > 0 {
 		return c.empty(ctx, emptySize)
 	} else if err != nil {
@@ -132,7 +143,7 @@ func (c *capture) volume(ctx context.Context, emptySize int64) (*os.File, error)
 	if c.source.Mount != "" {
 		return c.mounted(ctx)
 	}
-	if mounted, err := c.driver.isMounted(image); err != nil {
+	if mounted, err := c.reader.stacks.isMounted(image); err != nil {
 		return nil, err
 	} else if mounted {
 		c.source.Pause = maxIdlePause
@@ -143,7 +154,7 @@ func (c *capture) volume(ctx context.Context, emptySize int64) (*os.File, error)
 
 // empty returns the image of a new volume.
 func (c *capture) empty(ctx context.Context, size int64) (*os.File, error) {
-	image, err := c.driver.sparseFile(round(size))
+	image, err := c.reader.files.sparseFile(round(size))
 	if err != nil {
 		return nil, err
 	}
@@ -154,9 +165,9 @@ func (c *capture) empty(ctx context.Context, size int64) (*os.File, error) {
 	return c.copyImage(ctx, image)
 }
 
-// publishSnapshot gives the image of a snapshot its name, which creates the snapshot.
-func (d *Driver) publishSnapshot(handle string, image *os.File, note snapshotNote) error {
-	dir := d.dir(snapshotDir, handle)
+// publish gives the image of a snapshot its name, which creates the snapshot.
+func (s *Snapshots) publish(handle string, image *os.File, note snapshotNote) error {
+	dir := s.files.dir(snapshotDir, handle)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -167,7 +178,7 @@ func (d *Driver) publishSnapshot(handle string, image *os.File, note snapshotNot
 	if err := atomicfile.Write(filepath.Join(dir, aboutFile), b, 0o600); err != nil {
 		return err
 	}
-	if err := errors.Join(atomicfile.Sync(filepath.Dir(dir)), atomicfile.Sync(d.o.Dir)); err != nil {
+	if err := errors.Join(atomicfile.Sync(filepath.Dir(dir)), atomicfile.Sync(s.files.root)); err != nil {
 		return err
 	}
 	return link(image, filepath.Join(dir, imageFile))
@@ -181,16 +192,16 @@ func link(f *os.File, path string) error {
 	return errors.Join(f.Sync(), atomicfile.Sync(filepath.Dir(path)))
 }
 
-// Snapshots returns all snapshots.
-func (d *Driver) Snapshots() ([]StoredSnapshot, error) {
-	if err := d.Ready(); err != nil {
+// List returns all snapshots.
+func (s *Snapshots) List() ([]StoredSnapshot, error) {
+	if err := s.directory.ready(); err != nil {
 		return nil, err
 	}
-	return d.listSnapshots()
+	return s.list()
 }
 
-func (d *Driver) listSnapshots() ([]StoredSnapshot, error) {
-	list, err := d.list(snapshotDir)
+func (s *Snapshots) list() ([]StoredSnapshot, error) {
+	list, err := s.files.list(snapshotDir)
 	if errors.Is(err, fs.ErrNotExist) { // the first snapshot creates the directory
 		return nil, nil
 	}
@@ -212,15 +223,15 @@ func snapshotOf(stored Stored) StoredSnapshot {
 	return StoredSnapshot{Stored: stored, Taken: note.Taken, How: note.How, Paused: note.Paused}
 }
 
-// Snapshot returns a snapshot, or ErrNoSnapshot.
-func (d *Driver) Snapshot(handle string) (StoredSnapshot, error) {
-	if err := d.Ready(); err != nil {
+// Get returns a snapshot, or ErrNoSnapshot.
+func (s *Snapshots) Get(handle string) (StoredSnapshot, error) {
+	if err := s.directory.ready(); err != nil {
 		return StoredSnapshot{}, err
 	}
 	if !isName(handle) {
 		return StoredSnapshot{}, ErrNoSnapshot
 	}
-	stored, found, err := d.stored(snapshotDir, handle)
+	stored, found, err := s.files.stored(snapshotDir, handle)
 	if err != nil {
 		return StoredSnapshot{}, err
 	}
@@ -230,45 +241,44 @@ func (d *Driver) Snapshot(handle string) (StoredSnapshot, error) {
 	return snapshotOf(stored), nil
 }
 
-// OpenSnapshot opens the image of a snapshot for reading.
-func (d *Driver) OpenSnapshot(handle string) (*os.File, StoredSnapshot, error) {
-	s, err := d.Snapshot(handle)
+// Open opens the image of a snapshot for reading.
+func (s *Snapshots) Open(handle string) (*os.File, StoredSnapshot, error) {
+	snapshot, err := s.Get(handle)
 	if err != nil {
-		return nil, s, err
+		return nil, snapshot, err
 	}
-	f, err := os.Open(filepath.Join(d.dir(snapshotDir, handle), imageFile))
+	f, err := os.Open(filepath.Join(s.files.dir(snapshotDir, handle), imageFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		err = ErrNoSnapshot
 	}
-	return f, s, err
+	return f, snapshot, err
 }
 
-// DeleteSnapshot removes a snapshot for good. It is no error if the node has no such snapshot.
-func (d *Driver) DeleteSnapshot(handle string) error {
-	s, err := d.Snapshot(handle)
+// Delete removes a snapshot for good. It is no error if the node has no such snapshot.
+func (s *Snapshots) Delete(handle string) error {
+	snapshot, err := s.Get(handle)
 	if errors.Is(err, ErrNoSnapshot) {
 		return nil
 	} else if err != nil {
 		return err
 	}
-	d.space.Lock()
-	defer d.space.Unlock()
-	if err := d.remove(snapshotDir, s.Stored, SnapshotDeleted); err != nil {
+	defer s.space.lock()()
+	if err := s.space.remove(snapshotDir, snapshot.Stored, SnapshotDeleted); err != nil {
 		return err
 	}
-	return atomicfile.Sync(filepath.Join(d.o.Dir, snapshotDir))
+	return atomicfile.Sync(filepath.Join(s.files.root, snapshotDir))
 }
 
-// tidySnapshots removes the notes of snapshots that a killed noded was creating or removing.
-func (d *Driver) tidySnapshots() error {
-	entries, err := os.ReadDir(filepath.Join(d.o.Dir, snapshotDir))
+// tidy removes the notes of snapshots that a killed noded was creating or removing.
+func (s *Snapshots) tidy() error {
+	entries, err := os.ReadDir(filepath.Join(s.files.root, snapshotDir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	for _, e := range entries {
-		_, imageErr := os.Lstat(filepath.Join(d.dir(snapshotDir, e.Name()), imageFile))
+		_, imageErr := os.Lstat(filepath.Join(s.files.dir(snapshotDir, e.Name()), imageFile))
 		if e.IsDir() && errors.Is(imageErr, fs.ErrNotExist) {
-			err = errors.Join(err, d.remove(snapshotDir, Stored{Handle: e.Name()}, incomplete))
+			err = errors.Join(err, s.space.remove(snapshotDir, Stored{Handle: e.Name()}, incomplete))
 		}
 	}
 	return err

@@ -42,8 +42,8 @@ func (b *bed) request(handle string) SnapshotRequest {
 
 func (b *bed) snapshot(r SnapshotRequest) StoredSnapshot {
 	b.Helper()
-	b.no(b.d.TakeSnapshot(b.Context(), r))
-	s, err := b.d.Snapshot(r.Handle)
+	b.no(b.d.Snapshots.Take(b.Context(), r))
+	s, err := b.d.Snapshots.Get(r.Handle)
 	b.no(err)
 	return s
 }
@@ -138,8 +138,8 @@ func TestSnapshotAndRevert(t *testing.T) {
 			wantReserved("after the snapshot")
 			b.stop(data)
 
-			b.no(b.d.Revert(t.Context(), revertTo("first")))
-			if got := b.d.Origin("pv"); got != "revert" {
+			b.no(b.d.Snapshots.Revert(t.Context(), revertTo("first")))
+			if got := b.d.Images.Origin("pv"); got != "revert" {
 				t.Errorf("the origin is %q, want revert", got)
 			}
 			b.wantText("pv", "old")
@@ -148,13 +148,13 @@ func TestSnapshotAndRevert(t *testing.T) {
 			b.put("newest")
 			b.stop(data)
 
-			trash, err := b.d.Trash()
+			trash, err := b.d.Trash.List()
 			if err != nil || len(trash) != 1 || string(trash[0].About) != `"replaced"` {
 				t.Fatalf("the trash has %v, %v; want the replaced data", trash, err)
 			}
-			b.no(b.d.Undelete(trash[0].Handle))
+			b.no(b.d.Trash.Undelete(trash[0].Handle))
 			b.wantText(trash[0].Handle, "new")
-			b.no(b.d.Revert(t.Context(), revertTo("first")))
+			b.no(b.d.Snapshots.Revert(t.Context(), revertTo("first")))
 			b.wantText("pv", "old")
 			b.wantRemoved()
 		})
@@ -163,7 +163,7 @@ func TestSnapshotAndRevert(t *testing.T) {
 
 // checkUnshared returns an error if the image of the volume "pv" shares an extent with another file.
 func (b *bed) checkUnshared() error {
-	_, out, err := run(b.Context(), "e2fsprogs", "filefrag", "-s", "-v", b.d.image("pv"))
+	_, out, err := run(b.Context(), "e2fsprogs", "filefrag", "-s", "-v", b.d.files.image("pv"))
 	if err == nil && strings.Contains(out, "shared") {
 		return errors.New(out)
 	}
@@ -239,8 +239,8 @@ func (b *bed) snapshotUnderLoad() StoredSnapshot {
 	b.no(writer.Wait())
 	b.stop(data)
 
-	b.no(b.d.Revert(b.Context(), revertTo("busy")))
-	if code, out, err := run(b.Context(), "e2fsprogs", "e2fsck", "-f", "-n", b.d.image("pv")); code != 0 || err != nil {
+	b.no(b.d.Snapshots.Revert(b.Context(), revertTo("busy")))
+	if code, out, err := run(b.Context(), "e2fsprogs", "e2fsck", "-f", "-n", b.d.files.image("pv")); code != 0 || err != nil {
 		b.Errorf("e2fsck: %s, %v", out, err)
 	}
 	b.use(data, volumes.User{})
@@ -265,7 +265,7 @@ func TestSnapshotUnderLoad(t *testing.T) {
 func TestSnapshotWithoutPods(t *testing.T) {
 	b := newBed(t)
 	r := b.request("empty")
-	if err := b.d.TakeSnapshot(t.Context(), r); !errors.Is(err, fs.ErrNotExist) {
+	if err := b.d.Snapshots.Take(t.Context(), r); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("missing data: got %v, want ErrNotExist", err)
 	}
 	r.EmptySize = data.Size
@@ -288,15 +288,15 @@ func TestSnapshotWithoutPods(t *testing.T) {
 	if s := b.snapshot(b.request("stopped")); s.How != Unused || s.Paused != 0 {
 		t.Errorf("a stopped volume: got %+v", s)
 	}
-	if err := b.d.TakeSnapshot(t.Context(), b.request("mounted")); !errors.Is(err, fs.ErrExist) {
+	if err := b.d.Snapshots.Take(t.Context(), b.request("mounted")); !errors.Is(err, fs.ErrExist) {
 		t.Errorf("a second snapshot with one handle: got %v, want ErrExist", err)
 	}
 
-	b.no(b.d.Revert(t.Context(), revertTo("mounted")))
+	b.no(b.d.Snapshots.Revert(t.Context(), revertTo("mounted")))
 	b.wantText("pv", "not synced")
-	b.no(b.d.Revert(t.Context(), revertTo("stopped")))
+	b.no(b.d.Snapshots.Revert(t.Context(), revertTo("stopped")))
 	b.wantText("pv", "stopped")
-	b.no(b.d.Revert(t.Context(), revertTo("empty")))
+	b.no(b.d.Snapshots.Revert(t.Context(), revertTo("empty")))
 	b.use(data, volumes.User{})
 	if entries, err := os.ReadDir(b.target); err != nil || len(entries) != 0 {
 		t.Errorf("after the revert to an empty volume: %v, %v", entries, err)
@@ -313,11 +313,11 @@ func TestSnapshotSpace(t *testing.T) {
 		r := b.request(handle)
 		r.Claimed = func() (int64, error) { return claimed[0] * mib, nil }
 		r.Reserved = func() { claimed = claimed[len(claimed)-1:] }
-		return b.d.TakeSnapshot(t.Context(), r)
+		return b.d.Snapshots.Take(t.Context(), r)
 	}
 	wantCapacity := func(want int64) {
 		t.Helper()
-		if got, err := b.d.Capacity(); err != nil || got > want*mib || got < (want-1)*mib {
+		if got, err := b.d.Space.Capacity(); err != nil || got > want*mib || got < (want-1)*mib {
 			t.Errorf("the capacity is %d, %v; want %d MiB", got, err, want)
 		}
 	}
@@ -342,7 +342,7 @@ func TestSnapshotSpace(t *testing.T) {
 	}
 	b.no(b.write("late", 39, 1))
 	b.wantRemoved("old: " + string(SpaceForVolume))
-	b.no(b.d.DeleteSnapshot("a"))
+	b.no(b.d.Snapshots.Delete("a"))
 	b.wantRemoved("a: " + string(SnapshotDeleted))
 	wantCapacity(90)
 }
@@ -354,7 +354,7 @@ func TestSnapshotGivesWay(t *testing.T) {
 	b.use(data, volumes.User{})
 	r := b.request("a")
 	r.Source.Cloned = func() { b.fillDisk(disk) }
-	if err := b.d.TakeSnapshot(t.Context(), r); !errors.Is(err, unix.ENOSPC) {
+	if err := b.d.Snapshots.Take(t.Context(), r); !errors.Is(err, unix.ENOSPC) {
 		t.Errorf("got %v, want ENOSPC", err)
 	}
 	b.wantEmpty(snapshotDir)
@@ -368,7 +368,7 @@ func TestSnapshotPauseIsLimited(t *testing.T) {
 	b.use(data, volumes.User{})
 	r := b.request("a")
 	r.Source.Pause = time.Nanosecond
-	if err := b.d.TakeSnapshot(t.Context(), r); !errors.Is(err, ErrPauseTooShort) || !strings.Contains(err.Error(), "dm-snapshot") {
+	if err := b.d.Snapshots.Take(t.Context(), r); !errors.Is(err, ErrPauseTooShort) || !strings.Contains(err.Error(), "dm-snapshot") {
 		t.Errorf("got %v, want ErrPauseTooShort with the reason", err)
 	}
 	b.wantEmpty(snapshotDir)
@@ -385,7 +385,7 @@ func TestRevertKeepsSize(t *testing.T) {
 	grown.Size = 64 * mib
 	b.use(grown, volumes.User{})
 	b.stop(grown)
-	b.no(b.d.Revert(t.Context(), revertTo("small")))
+	b.no(b.d.Snapshots.Revert(t.Context(), revertTo("small")))
 	b.wantText("pv", "old")
 	b.use(data, volumes.User{})
 	if s, err := usage(b.target); err != nil || s.Capacity < 50*mib {
@@ -399,8 +399,8 @@ func TestRevertOnTightDisk(t *testing.T) {
 	b.smallDisk()
 	b.no(b.write("pv", 60, 5))
 	b.snapshot(b.request("a"))
-	b.no(b.d.Revert(t.Context(), revertTo("a")))
-	if trash, err := b.d.Trash(); err != nil || len(trash) != 1 {
+	b.no(b.d.Snapshots.Revert(t.Context(), revertTo("a")))
+	if trash, err := b.d.Trash.List(); err != nil || len(trash) != 1 {
 		t.Errorf("the trash has %v, %v; want the replaced data", trash, err)
 	}
 }
@@ -418,9 +418,9 @@ func TestFailedRevertChangesNothing(t *testing.T) {
 		{"no room", func(b *bed, _ string, _ *RevertRequest) { b.d.o.FreePercent = 40 }, unix.ENOSPC},
 		{"a full disk", func(b *bed, disk string, _ *RevertRequest) { b.fillDisk(disk) }, unix.ENOSPC},
 		{"given up", func(_ *bed, _ string, r *RevertRequest) { r.Confirm = func() error { return errRefused } }, errRefused},
-		{"a backup", func(b *bed, _ string, _ *RevertRequest) { b.d.trees.Store(&Tree{}, "pv") }, ErrBusy},
+		{"a backup", func(b *bed, _ string, _ *RevertRequest) { b.d.Mounter.trees.Store(&Tree{}, "pv") }, ErrBusy},
 		{"too large", func(b *bed, _ string, _ *RevertRequest) {
-			b.no(os.Truncate(filepath.Join(b.d.dir(snapshotDir, "a"), imageFile), 61*mib))
+			b.no(os.Truncate(filepath.Join(b.d.files.dir(snapshotDir, "a"), imageFile), 61*mib))
 		}, ErrSnapshotTooLarge},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -428,17 +428,17 @@ func TestFailedRevertChangesNothing(t *testing.T) {
 			disk := b.smallDisk()
 			b.no(b.write("pv", 60, 5))
 			b.snapshot(b.request("a"))
-			b.overwrite(b.d.image("pv"), 0, []byte("newer"))
+			b.overwrite(b.d.files.image("pv"), 0, []byte("newer"))
 			r := revertTo("a")
 			tt.prepare(b, disk, &r)
-			if err := b.d.Revert(t.Context(), r); !errors.Is(err, tt.want) {
+			if err := b.d.Snapshots.Revert(t.Context(), r); !errors.Is(err, tt.want) {
 				t.Errorf("got %v, want %v", err, tt.want)
 			}
-			if size, err := reserved(b.d.image("pv")); err != nil || size < 60*mib {
+			if size, err := reserved(b.d.files.image("pv")); err != nil || size < 60*mib {
 				t.Errorf("the volume has reserved %d bytes, %v", size, err)
 			}
-			image, err := os.ReadFile(b.d.image("pv"))
-			if err != nil || !bytes.HasPrefix(image, []byte("newer")) || b.d.Origin("pv") != "" {
+			image, err := os.ReadFile(b.d.files.image("pv"))
+			if err != nil || !bytes.HasPrefix(image, []byte("newer")) || b.d.Images.Origin("pv") != "" {
 				t.Errorf("the volume has other data: %v", err)
 			}
 			b.wantEmpty(trashDir)
@@ -452,17 +452,17 @@ func TestFailedRevertChangesNothing(t *testing.T) {
 func TestRevertStoppedBetweenRenames(t *testing.T) {
 	for name, resume := range map[string]func(*bed){
 		"noded restarts":       func(b *bed) { b.reopen(b.d.o) },
-		"the call is repeated": func(b *bed) { b.no(b.d.Complete("pv")) },
+		"the call is repeated": func(b *bed) { b.no(b.d.Images.Complete("pv")) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBed(t)
 			b.no(b.write("pv", 8, 1))
 			b.snapshot(b.request("a"))
-			b.no(b.d.Revert(t.Context(), revertTo("a")))
-			b.no(os.Rename(b.d.dir(liveDir, "pv"), b.d.dir(newDir, "pv")))
+			b.no(b.d.Snapshots.Revert(t.Context(), revertTo("a")))
+			b.no(os.Rename(b.d.files.dir(liveDir, "pv"), b.d.files.dir(newDir, "pv")))
 			resume(b)
-			if trash, err := b.d.Trash(); err != nil || len(trash) != 1 || b.d.Origin("pv") != "revert" {
-				t.Errorf("the trash has %v, %v, and the origin is %q", trash, err, b.d.Origin("pv"))
+			if trash, err := b.d.Trash.List(); err != nil || len(trash) != 1 || b.d.Images.Origin("pv") != "revert" {
+				t.Errorf("the trash has %v, %v, and the origin is %q", trash, err, b.d.Images.Origin("pv"))
 			}
 		})
 	}
@@ -474,15 +474,15 @@ func TestSnapshotsGoOnlyOnRequest(t *testing.T) {
 	for _, handle := range []string{"a", "b", "killed"} {
 		b.snapshot(b.request(handle))
 	}
-	b.no(os.Remove(filepath.Join(b.d.dir(snapshotDir, "killed"), imageFile))) // before the link, or during the removal
-	b.no(os.WriteFile(filepath.Join(b.d.dir(snapshotDir, "b"), aboutFile), []byte("damaged"), 0o600))
-	b.no(b.d.Delete("pv", nil))
-	b.no(b.d.Purge("pv"))
+	b.no(os.Remove(filepath.Join(b.d.files.dir(snapshotDir, "killed"), imageFile))) // before the link, or during the removal
+	b.no(os.WriteFile(filepath.Join(b.d.files.dir(snapshotDir, "b"), aboutFile), []byte("damaged"), 0o600))
+	b.no(b.d.Trash.Delete("pv", nil))
+	b.no(b.d.Trash.Purge("pv"))
 	b.wantRemoved("pv: " + string(Purged))
 	b.no(b.write("other", 8, 1))
 	b.reopen(b.d.o)
 	for _, handle := range []string{"other", "../" + liveDir + "/other", "", "."} {
-		b.no(b.d.DeleteSnapshot(handle))
+		b.no(b.d.Snapshots.Delete(handle))
 	}
 	b.wantRemoved()
 	if entries, err := os.ReadDir(filepath.Join(b.d.o.Dir, snapshotDir)); err != nil || len(entries) != 2 {
@@ -491,8 +491,8 @@ func TestSnapshotsGoOnlyOnRequest(t *testing.T) {
 	if left, err := b.d.Retire(); left != 3 || err != nil {
 		t.Errorf("Retire leaves %d, %v; want a volume and two snapshots", left, err)
 	}
-	b.no(b.d.DeleteSnapshot("a"))
-	b.no(b.d.DeleteSnapshot("a"))
+	b.no(b.d.Snapshots.Delete("a"))
+	b.no(b.d.Snapshots.Delete("a"))
 	b.wantRemoved("a: " + string(SnapshotDeleted))
 	b.no(b.d.Erase())
 	b.wantRemoved("b: "+string(Erased), "other: "+string(Erased))

@@ -6,44 +6,40 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"time"
+	"slices"
+	"sync"
 
 	"golang.org/x/sys/unix"
 
-	"github.com/wherry-project/wherry/internal/volumes/drbd"
+	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
-
-// Options configure a Driver.
-type Options struct {
-	// Dir contains the volumes. All of it must be on one file system.
-	Dir string
-	// Record is a file outside Dir in which the driver notes that Dir has been in use, and where its disk is mounted. Without
-	// a record, a missing Dir is always created.
-	Record string
-	// RunDir is an existing directory in memory, for notes that must be written even if the disk is full. The default is Dir.
-	RunDir string
-	// TrashFor is how long deleted volumes stay in the trash. TrashSize is the number of used bytes above which Oversized
-	// reports the trash; 0 turns the trash off.
-	TrashFor  time.Duration
-	TrashSize int64
-	// FreePercent is the part of the disk that stays free for the node itself, in per cent. Volumes stay MarginPercent
-	// further away, but at most maxMargin, so that the node has room to work.
-	FreePercent, MarginPercent int64
-	// DeviceMapper lets the driver clone volumes by dm-snapshot, if the disk's file system cannot clone files.
-	DeviceMapper bool
-	// DRBD mirrors the replicated volumes. It may be nil if no volume is attached or mounted as a copy.
-	DRBD drbd.Host
-}
 
 // maxMargin limits Options.MarginPercent, in bytes: a node needs no more room to work because its disk is large.
 const maxMargin = 2 << 30
 
+// Space gives out the space of the volumes' disk, and takes it back: it alone removes data.
+type Space struct {
+	o         *Options
+	files     *volumeDir
+	directory *directory
+
+	// mu is held while space is reserved, the trash or a description is changed, or data are removed.
+	mu      sync.Mutex
+	removed func(Stored, Reason)
+}
+
+// lock keeps others from reserving space, changing the trash and removing data, until unlock is called.
+func (s *Space) lock() (unlock func()) {
+	s.mu.Lock()
+	return s.mu.Unlock
+}
+
 // reserve grows an image to size bytes and allocates all of them on the disk. Old volumes in the trash
 // make room if necessary.
-func (d *Driver) reserve(image string, size int64) error {
-	d.space.Lock()
-	defer d.space.Unlock()
+func (s *Space) reserve(image string, size int64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	f, err := os.OpenFile(image, os.O_RDWR, 0)
 	if err != nil {
 		return err
@@ -57,7 +53,7 @@ func (d *Driver) reserve(image string, size int64) error {
 		writeInPlace(f)
 	}
 	if missing := size - st.Blocks*512; missing > 0 {
-		if err := d.makeRoom(missing); err != nil {
+		if err := s.makeRoom(missing); err != nil {
 			return err
 		}
 	}
@@ -66,11 +62,19 @@ func (d *Driver) reserve(image string, size int64) error {
 	}
 	switch {
 	case errors.Is(err, unix.EOPNOTSUPP):
-		return fmt.Errorf("the file system of %s cannot reserve space for volumes: use ext4, xfs or btrfs there", d.o.Dir)
+		return fmt.Errorf("the file system of %s cannot reserve space for volumes: use ext4, xfs or btrfs there", s.files.root)
 	case err != nil:
 		return fmt.Errorf("reserve %d bytes for the volume: %w", size, err)
 	}
 	return nil
+}
+
+// extendFile is like reserve, and makes the new size durable: DRBD refuses a disk that is smaller than its metadata say.
+func (s *Space) extendFile(file string, size int64) error {
+	if err := s.reserve(file, size); err != nil {
+		return err
+	}
+	return atomicfile.Sync(file)
 }
 
 // writeInPlace turns copy-on-write off for an empty file. On btrfs, only the first write to a block could otherwise use the reserved
@@ -138,55 +142,87 @@ func isAttached(image *os.File) (bool, error) {
 
 // makeRoom purges volumes from the trash until need bytes are free. It purges nothing if the whole trash would not free
 // enough.
-func (d *Driver) makeRoom(need int64) error {
-	free, err := d.unused()
+func (s *Space) makeRoom(need int64) error {
+	free, err := s.unused()
 	if err != nil || free >= need {
 		return err
 	}
-	trash, err := d.trimTrash()
+	trash, err := s.trimTrash()
 	if err != nil {
 		return err
 	}
-	if free, err = d.unused(); err != nil {
+	if free, err = s.unused(); err != nil {
 		return err
 	}
 	if free+SizeOf(trash) < need { // the message omits the free space: each new figure would be a new Event
 		return fmt.Errorf("the volume needs %d more bytes, which are not free for volumes in %s: "+
-			"free space on that disk, or take a claim to another node with `wherry volume move`: %w", need, d.o.Dir, unix.ENOSPC)
+			"free space on that disk, or take a claim to another node with `wherry volume move`: %w", need, s.files.root, unix.ENOSPC)
 	}
-	return d.purgeFor(trash, need-free, SpaceForVolume)
+	return s.purgeFor(trash, need-free, SpaceForVolume)
+}
+
+// trimTrash trims the volumes in the trash, which may still have been attached when they were deleted. It returns the
+// volumes.
+func (s *Space) trimTrash() (trash []Stored, err error) {
+	if trash, err = s.files.list(trashDir); err != nil {
+		return nil, err
+	}
+	for i, v := range trash {
+		if image := filepath.Join(s.files.dir(trashDir, v.Handle), imageFile); trim(image) == nil {
+			if trash[i].Size, err = reserved(image); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return trash, nil
+}
+
+// purgeFor purges the oldest volumes that free need bytes, except those that the later ones make unnecessary.
+func (s *Space) purgeFor(trash []Stored, need int64, why Reason) error {
+	n := 0
+	for ; n < len(trash) && need > 0; n++ {
+		need -= trash[n].Size
+	}
+	for _, v := range slices.Backward(trash[:n]) {
+		if need+v.Size <= 0 {
+			need += v.Size
+		} else if err := s.remove(trashDir, v, why); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // unused returns how many bytes of the disk volumes may still take, without the trash.
-func (d *Driver) unused() (int64, error) { return d.freeAbove(d.o.MarginPercent) }
+func (s *Space) unused() (int64, error) { return s.freeAbove(s.o.MarginPercent) }
 
 // freeAbove returns by how many bytes the free space exceeds the node's part of the disk and a margin.
-func (d *Driver) freeAbove(marginPercent int64) (int64, error) {
+func (s *Space) freeAbove(marginPercent int64) (int64, error) {
 	var st unix.Statfs_t
-	if err := unix.Statfs(d.o.Dir, &st); err != nil {
+	if err := unix.Statfs(s.files.root, &st); err != nil {
 		return 0, err
 	}
 	free := int64(st.Bavail) * st.Bsize
 	onePercent := int64(st.Blocks) * st.Bsize / 100
-	return free - onePercent*d.o.FreePercent - min(onePercent*marginPercent, maxMargin), nil
+	return free - onePercent*s.o.FreePercent - min(onePercent*marginPercent, maxMargin), nil
 }
 
 // Capacity returns the total bytes available to volumes: the size of the existing volumes plus the free
 // space. The trash counts as free, since it is purged on demand, but snapshots do not. The capacity is 0 while the
 // directory is missing.
-func (d *Driver) Capacity() (int64, error) {
-	if err := d.Ready(); errors.Is(err, ErrNoDirectory) {
+func (s *Space) Capacity() (int64, error) {
+	if err := s.directory.ready(); errors.Is(err, ErrNoDirectory) {
 		return 0, nil
 	} else if err != nil {
 		return 0, err
 	}
-	d.space.Lock()
-	defer d.space.Unlock()
-	free, err := d.unused()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	free, err := s.unused()
 	if err != nil {
 		return 0, err
 	}
-	taken, err := d.takenLocked()
+	taken, err := s.takenLocked()
 	if err != nil {
 		return 0, err
 	}
@@ -194,9 +230,9 @@ func (d *Driver) Capacity() (int64, error) {
 }
 
 // takenLocked returns the bytes that volumes have on the disk, including the trash.
-func (d *Driver) takenLocked() (total int64, err error) {
+func (s *Space) takenLocked() (total int64, err error) {
 	for _, kind := range []string{liveDir, newDir, trashDir} {
-		images, err := filepath.Glob(filepath.Join(d.dir(kind, "*"), imageFile))
+		images, err := filepath.Glob(filepath.Join(s.files.dir(kind, "*"), imageFile))
 		if err != nil {
 			return 0, err
 		}
@@ -212,19 +248,43 @@ func (d *Driver) takenLocked() (total int64, err error) {
 }
 
 // spare returns how many bytes a copy may take, so that the trash stays and Capacity does not fall below claimed.
-func (d *Driver) spare(claimed int64) (int64, error) {
-	d.space.Lock()
-	defer d.space.Unlock()
-	return d.spareLocked(claimed)
+func (s *Space) spare(claimed int64) (int64, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.spareLocked(claimed)
 }
 
-func (d *Driver) spareLocked(claimed int64) (int64, error) {
-	free, err := d.unused()
+func (s *Space) spareLocked(claimed int64) (int64, error) {
+	free, err := s.unused()
 	if err != nil {
 		return 0, err
 	}
-	taken, err := d.takenLocked()
+	taken, err := s.takenLocked()
 	return free - max(claimed-taken, 0), err
+}
+
+// allocateCopy returns a file without a name that has the space for a copy, and calls taken, unless that is nil. Unlike a volume, a
+// copy takes no space from the trash. claimed is as for spare, and remedy is the advice if there is no room.
+func (s *Space) allocateCopy(layout sparse.Layout, claimed int64, remedy string, taken func()) (*os.File, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if spare, err := s.spareLocked(claimed); err != nil {
+		return nil, err
+	} else if spare < layout.Bytes() {
+		return nil, fmt.Errorf("the copy needs %d bytes, but only %d in %s are neither used nor reserved for claims: %s: %w",
+			layout.Bytes(), max(spare, 0), s.files.root, remedy, unix.ENOSPC)
+	}
+	f, err := s.files.sparseFile(layout.Size)
+	if err != nil {
+		return nil, err
+	}
+	if err := layout.Allocate(f); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	if taken != nil {
+		taken()
+	}
+	return f, nil
 }
 
 // reserved returns how many bytes a file has on the disk; 0 if it does not exist.
@@ -236,10 +296,4 @@ func reserved(file string) (int64, error) {
 		return 0, &fs.PathError{Op: "stat", Path: file, Err: err}
 	}
 	return st.Blocks * 512, nil
-}
-
-// Has reports whether the volume's data are on this node.
-func (d *Driver) Has(handle string) bool {
-	_, err := os.Stat(d.image(handle))
-	return err == nil
 }

@@ -6,15 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/mounts"
-	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
 // Tree is the file system of an image, mounted for noded alone. The mount has no path and ends with noded. If pods use the
@@ -26,17 +23,28 @@ type Tree struct {
 	closed func()
 }
 
+// Mounter mounts volumes for noded itself, and knows which of these mounts are open.
+type Mounter struct {
+	files     *volumeDir
+	directory *directory
+	stacks    *deviceStacks
+	space     *Space
+
+	// trees maps each open *Tree of a volume to the volume's handle.
+	trees sync.Map
+}
+
 // Mount mounts a volume with its mount options. No pod may be mounting the volume at the same time.
-func (d *Driver) Mount(ctx context.Context, handle string, options []string) (*Tree, error) {
-	if err := d.Ready(); err != nil {
+func (m *Mounter) Mount(ctx context.Context, handle string, options []string) (*Tree, error) {
+	if err := m.directory.ready(); err != nil {
 		return nil, err
 	}
-	dev, found, err := d.openDevice(d.image(handle))
+	dev, found, err := m.stacks.open(m.files.image(handle))
 	if err != nil {
 		return nil, err
 	}
 	if !found {
-		if err := repair(ctx, d.image(handle), dev.path()); err != nil {
+		if err := repair(ctx, m.files.image(handle), dev.path()); err != nil {
 			return nil, errors.Join(err, dev.Close())
 		}
 	}
@@ -44,15 +52,15 @@ func (d *Driver) Mount(ctx context.Context, handle string, options []string) (*T
 	if err != nil {
 		return nil, err
 	}
-	d.trees.Store(t, handle)
+	m.trees.Store(t, handle)
 	t.handle = handle
-	t.closed = func() { d.trees.Delete(t) }
+	t.closed = func() { m.trees.Delete(t) }
 	return t, nil
 }
 
 // hasTree reports whether a Tree of the volume is open.
-func (d *Driver) hasTree(handle string) bool {
-	for _, of := range d.trees.Range {
+func (m *Mounter) hasTree(handle string) bool {
+	for _, of := range m.trees.Range {
 		if of == handle {
 			return true
 		}
@@ -60,8 +68,8 @@ func (d *Driver) hasTree(handle string) bool {
 	return false
 }
 
-// MountCopy mounts an image that is not a volume. The file may be closed afterwards.
-func MountCopy(image *os.File) (*Tree, error) {
+// MountImage mounts an image that is not a volume, such as the result of Reader.Read. The file may be closed afterwards.
+func MountImage(image *os.File) (*Tree, error) {
 	loop, err := temporaryLoop(image)
 	if err != nil {
 		return nil, err
@@ -132,40 +140,12 @@ func (t *Tree) Close() error {
 	return errors.Join(t.root.Close(), t.device.Close())
 }
 
-// originAttribute is the extended attribute of an image that holds the origin given to Fill or Revert.
-const originAttribute = "user.wherry.origin"
-
-// Fill is like Write for a volume whose files are written by a function. origin identifies the request, see Origin.
-func (d *Driver) Fill(ctx context.Context, handle string, size int64, origin string, about any, write func(*Tree) error) error {
-	if err := d.checkTrash(handle); err != nil {
-		return err
-	}
-	return d.replace(handle, size, about, func(image *os.File) error {
-		if err := populate(ctx, image, write); err != nil {
-			return err
-		}
-		_ = setOrigin(image, origin) // without it, a request is at worst repeated
-		return image.Sync()
-	})
-}
-
-func setOrigin(image *os.File, origin string) error {
-	return os.NewSyscallError("note the origin of the volume's data", unix.Fsetxattr(int(image.Fd()), originAttribute, []byte(origin), 0))
-}
-
-// Origin returns the origin with which Fill or Revert has created a volume, or "".
-func (d *Driver) Origin(handle string) string {
-	b := make([]byte, 1024)
-	n, _ := unix.Getxattr(d.image(handle), originAttribute, b)
-	return string(b[:max(n, 0)])
-}
-
 // populate creates a file system in an empty image, and lets write add the files.
 func populate(ctx context.Context, image *os.File, write func(*Tree) error) error {
 	if err := format(ctx, fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), image.Fd())); err != nil {
 		return err
 	}
-	t, err := MountCopy(image)
+	t, err := MountImage(image)
 	if err != nil {
 		return err
 	}
@@ -175,67 +155,18 @@ func populate(ctx context.Context, image *os.File, write func(*Tree) error) erro
 	return errors.Join(err, t.Close())
 }
 
-// ErrNoRoom means that the disk has no space to spare for a clone or a scratch volume.
-var ErrNoRoom = errors.New("the disk of the volumes has too little free space")
-
 // Scratch calls write with an empty volume that vanishes afterwards. It takes at most half of the space that volumes could
 // still take, and gives the space back as soon as others need it.
-func (d *Driver) Scratch(ctx context.Context, size int64, write func(context.Context, *Tree) error) error {
-	if free, err := d.unused(); err != nil || free < 2*round(size) {
+func (m *Mounter) Scratch(ctx context.Context, size int64, write func(context.Context, *Tree) error) error {
+	if free, err := m.space.unused(); err != nil || free < 2*round(size) {
 		return cmp.Or(err, ErrNoRoom)
 	}
-	image, err := d.sparseFile(round(size))
+	image, err := m.files.sparseFile(round(size))
 	if err != nil {
 		return err
 	}
 	defer image.Close()
-	return d.WhileRoom(ctx, func(ctx context.Context) error {
+	return m.space.WhileRoom(ctx, func(ctx context.Context) error {
 		return populate(ctx, image, func(t *Tree) error { return write(ctx, t) })
 	})
-}
-
-// HasRoom reports whether the disk has more free space than the node needs for itself.
-func (d *Driver) HasRoom() bool {
-	free, err := d.unused()
-	return err == nil && free > 0
-}
-
-// WhileRoom calls work with a context that ends with the cause ErrNoRoom before the node is under disk pressure.
-func (d *Driver) WhileRoom(ctx context.Context, work func(context.Context) error) error {
-	return whileRoom(ctx, d.HasRoom, work)
-}
-
-func whileRoom(ctx context.Context, hasRoom func() bool, work func(context.Context) error) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	var watching sync.WaitGroup
-	defer watching.Wait()
-	defer cancel(nil)
-	watching.Go(func() {
-		for hasRoom() && wake.Sleep(ctx, 200*time.Millisecond) {
-		}
-		cancel(ErrNoRoom)
-	})
-	err := work(ctx)
-	if err != nil && ctx.Err() != nil {
-		return context.Cause(ctx)
-	}
-	return err
-}
-
-// temporary creates a file without a name, which cannot outlive noded.
-func (d *Driver) temporary() (*os.File, error) {
-	return os.OpenFile(filepath.Join(d.o.Dir, newDir), unix.O_TMPFILE|os.O_RDWR, 0o600)
-}
-
-// sparseFile is like temporary for a file of a size, which takes no space yet.
-func (d *Driver) sparseFile(size int64) (*os.File, error) {
-	f, err := d.temporary()
-	if err != nil {
-		return nil, err
-	}
-	writeInPlace(f)
-	if err := f.Truncate(size); err != nil {
-		return nil, errors.Join(err, f.Close())
-	}
-	return f, nil
 }

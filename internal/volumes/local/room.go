@@ -1,0 +1,41 @@
+package local
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
+)
+
+// ErrNoRoom means that the disk has no space to spare for a clone or a scratch volume.
+var ErrNoRoom = errors.New("the disk of the volumes has too little free space")
+
+// HasRoom reports whether the disk has more free space than the node needs for itself.
+func (s *Space) HasRoom() bool {
+	free, err := s.unused()
+	return err == nil && free > 0
+}
+
+// WhileRoom calls work with a context that ends with the cause ErrNoRoom before the node is under disk pressure.
+func (s *Space) WhileRoom(ctx context.Context, work func(context.Context) error) error {
+	return whileRoom(ctx, s.HasRoom, work)
+}
+
+func whileRoom(ctx context.Context, hasRoom func() bool, work func(context.Context) error) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer cancel(nil)
+	watching.Go(func() {
+		for hasRoom() && wake.Sleep(ctx, 200*time.Millisecond) {
+		}
+		cancel(ErrNoRoom)
+	})
+	err := work(ctx)
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
