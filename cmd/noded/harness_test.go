@@ -36,7 +36,7 @@ import (
 	"github.com/wherry-project/wherry/internal/node/nodeservice"
 	"github.com/wherry-project/wherry/internal/nodecalls"
 	"github.com/wherry-project/wherry/internal/pki"
-	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/fakeruntime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -57,7 +57,7 @@ type cluster struct {
 	codec   *api.Codec
 	members []*testMember
 	dir     string
-	m       *runtime.Machine
+	host    *fakeruntime.Host
 	net     *fakeNetwork
 	proxy   *fakeProxy
 	dns     netip.Addr
@@ -102,8 +102,8 @@ func newCluster(t *testing.T, members int) *cluster {
 		c.create(&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: ns, Name: "kube-root-ca.crt"},
 			Data: map[string]string{"ca.crt": "a certificate"}})
 	}
-	c.m = runtime.NewMachine(map[string]runtime.Program{
-		"serve": func(p *runtime.Proc) int {
+	c.host = fakeruntime.NewHost(map[string]fakeruntime.Program{
+		"serve": func(p *fakeruntime.Proc) int {
 			fmt.Fprintln(p.Stdout, "up")
 			for {
 				select {
@@ -117,8 +117,8 @@ func newCluster(t *testing.T, members int) *cluster {
 				}
 			}
 		},
-		"fail": func(*runtime.Proc) int { return 7 },
-		"echo": func(p *runtime.Proc) int {
+		"fail": func(*fakeruntime.Proc) int { return 7 },
+		"echo": func(p *fakeruntime.Proc) int {
 			b, err := io.ReadAll(p.Stdin)
 			if err != nil {
 				return 1
@@ -127,7 +127,7 @@ func newCluster(t *testing.T, members int) *cluster {
 			fmt.Fprint(p.Stderr, "err")
 			return 3
 		},
-		"hang": func(p *runtime.Proc) int { <-p.Killed; return 0 },
+		"hang": func(p *fakeruntime.Proc) int { <-p.Killed; return 0 },
 	})
 	for range members {
 		a := testkit.Loopback()
@@ -290,7 +290,7 @@ func (c *cluster) start() {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	rt := c.m.Open()
+	rt := c.host.Open()
 	var addrs []string
 	for _, m := range c.members {
 		addrs = append(addrs, m.addr)

@@ -92,7 +92,7 @@ func TestRestartWithoutCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.start()
-	rt := c.m.Open()
+	rt := c.host.Open()
 	defer rt.Close()
 	running := func(want int) error {
 		list, err := rt.List(t.Context())
@@ -156,7 +156,7 @@ func TestRemovedNode(t *testing.T) {
 
 // runsNothing returns an error while the node has pods or service rules.
 func (c *cluster) runsNothing() error {
-	rt := c.m.Open()
+	rt := c.host.Open()
 	defer rt.Close()
 	list, err := rt.List(c.t.Context())
 	if err != nil || len(list) != 0 {
@@ -220,7 +220,7 @@ func TestColdStartAlone(t *testing.T) {
 	c.proxy.mu.Unlock()
 	c.start()
 	c.eventually(func() error {
-		rt := c.m.Open()
+		rt := c.host.Open()
 		defer rt.Close()
 		list, err := rt.List(t.Context())
 		if err != nil || len(list) != 1 || len(list[0].Containers) != 1 || list[0].Containers[0].State != runtime.Running {

@@ -194,7 +194,7 @@ func TestLeaderChangesAndLosses(t *testing.T) {
 	for _, m := range c.members[1:] {
 		m.kill()
 	}
-	rt := c.m.Open()
+	rt := c.host.Open()
 	p, err := c.get("one")
 	if err != nil {
 		t.Fatal(err)

@@ -50,7 +50,7 @@ func TestPodsOutliveShutdown(t *testing.T) {
 	})
 	c.stop()
 	c.members[0].kill()
-	rt := c.m.Open()
+	rt := c.host.Open()
 	defer rt.Close()
 	list, err := rt.List(t.Context())
 	if err != nil || len(list) != 1 || list[0].ID == string(late.UID) || list[0].Containers[0].State == runtime.Running {

@@ -22,7 +22,7 @@ import (
 
 // clear stops what still runs on the machine.
 func (c *cluster) clear() {
-	rt := c.m.Open()
+	rt := c.host.Open()
 	defer rt.Close()
 	list, err := rt.List(context.Background())
 	if err != nil {

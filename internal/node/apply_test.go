@@ -16,7 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
-	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/fakeruntime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -53,7 +53,7 @@ func TestDeletedPodMakesRoom(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		rt := runtime.NewMachine(nil).Open()
+		rt := fakeruntime.NewHost(nil).Open()
 		n := New(Config{Name: "n1", DataDir: dir, LogDir: filepath.Join(dir, "logs")}, Parts{
 			Runtime: rt, Images: imgs, Devices: devicesAt(t, dir), Log: slog.New(slog.DiscardHandler),
 		})

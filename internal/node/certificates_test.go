@@ -29,7 +29,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
-	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/fakeruntime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumes"
@@ -55,7 +55,7 @@ func project(t *testing.T, dir string, sources ...corev1.VolumeProjection) *proj
 		t.Fatal(err)
 	}
 	p := &projection{t: t}
-	rt := runtime.NewMachine(nil).Open()
+	rt := fakeruntime.NewHost(nil).Open()
 	p.n = New(Config{Name: "n1", DataDir: t.TempDir(), LogDir: t.TempDir()}, Parts{
 		Runtime: rt, Images: imgs, Devices: devicesAt(t, t.TempDir()), Tokens: tokenFileAt(t, filepath.Join(dir, "tokens")),
 		Log: slog.New(slog.DiscardHandler),

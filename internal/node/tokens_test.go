@@ -19,7 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/netsync"
-	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/fakeruntime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumes/local"
@@ -160,7 +160,7 @@ func TestLastTokensAreSaved(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		rt := runtime.NewMachine(nil).Open()
+		rt := fakeruntime.NewHost(nil).Open()
 		n := New(Config{Name: "n1", Members: []string{"c1:7443"}, DataDir: dir}, Parts{
 			Local: own, Runtime: rt, Network: quietNetwork{}, Proxy: quietProxy{},
 			Policies: quietPolicies{}, Announce: idleAnnouncer{}, Images: imgs,

@@ -3,8 +3,8 @@
 // process tree in it.
 //
 // There are two implementations, and package runtimetest checks both: runtime/runc, which uses
-// libcontainer behind a shim process per pod, and Fake, which keeps its state in memory. The
-// package does not depend on Kubernetes.
+// libcontainer behind a shim process per pod, and runtime/fakeruntime, which keeps its state in
+// memory, for tests. The package does not depend on Kubernetes.
 //
 // A runtime guarantees:
 //   - It outlives its user. A Runtime that is opened again with the same directories

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/fakeruntime"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -25,8 +26,8 @@ import (
 // bed is a node for workers: it has a real Fake runtime and keeps the rest in memory.
 type bed struct {
 	t    *testing.T
-	m    *runtime.Machine
-	rt   *runtime.Fake
+	host *fakeruntime.Host
+	rt   *fakeruntime.Runtime
 	node *Node
 	net  *fakeNetwork
 	imgs *fakeImages
@@ -64,7 +65,7 @@ func newBed(t *testing.T, dir string) *bed {
 		imgs: &fakeImages{have: map[string]bool{"img": true, "img2": true}, ran: map[string]images.Image{}},
 		cl:   &fakeCluster{maps: map[string]*corev1.ConfigMap{}, secrets: map[string]*corev1.Secret{}},
 	}
-	b.m = runtime.NewMachine(programs(b))
+	b.host = fakeruntime.NewHost(programs(b))
 	b.node = &Node{
 		Name: "n1", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Dir: filepath.Join(dir, "pods"),
 		LogDir:  filepath.Join(dir, "logs"),
@@ -77,8 +78,8 @@ func newBed(t *testing.T, dir string) *bed {
 }
 
 // programs returns the programs in the test's images.
-func programs(b *bed) map[string]runtime.Program {
-	term := func(p *runtime.Proc) {
+func programs(b *bed) map[string]fakeruntime.Program {
+	term := func(p *fakeruntime.Proc) {
 		for {
 			select {
 			case s := <-p.Signals:
@@ -90,7 +91,7 @@ func programs(b *bed) map[string]runtime.Program {
 			}
 		}
 	}
-	wait := func(p *runtime.Proc, d string) bool {
+	wait := func(p *fakeruntime.Proc, d string) bool {
 		length, err := time.ParseDuration(d)
 		if err != nil {
 			return false
@@ -103,20 +104,25 @@ func programs(b *bed) map[string]runtime.Program {
 		}
 		return false
 	}
-	return map[string]runtime.Program{
-		"serve":  func(p *runtime.Proc) int { term(p); b.note("down " + name(p)); return 0 },
-		"slow":   func(p *runtime.Proc) int { term(p); time.Sleep(5 * time.Second); b.note("down " + name(p)); return 0 },
-		"linger": func(p *runtime.Proc) int { term(p); time.Sleep(1500 * time.Millisecond); return 0 },
-		"deaf":   func(p *runtime.Proc) int { <-p.Killed; b.note("killed " + name(p)); return 0 },
-		"true":   func(p *runtime.Proc) int { b.note("true " + name(p)); return 0 },
-		"false":  func(p *runtime.Proc) int { fmt.Fprintln(p.Stderr, "last words"); return 1 },
-		"run":    func(p *runtime.Proc) int { wait(p, p.Args[1]); return len(p.Args) - 2 }, // run 10s [fail]
-		"exists": func(p *runtime.Proc) int { return b.exists(p.Args[1]) },
-		"hang":   func(p *runtime.Proc) int { <-p.Killed; return 0 },
+	return map[string]fakeruntime.Program{
+		"serve": func(p *fakeruntime.Proc) int { term(p); b.note("down " + name(p)); return 0 },
+		"slow": func(p *fakeruntime.Proc) int {
+			term(p)
+			time.Sleep(5 * time.Second)
+			b.note("down " + name(p))
+			return 0
+		},
+		"linger": func(p *fakeruntime.Proc) int { term(p); time.Sleep(1500 * time.Millisecond); return 0 },
+		"deaf":   func(p *fakeruntime.Proc) int { <-p.Killed; b.note("killed " + name(p)); return 0 },
+		"true":   func(p *fakeruntime.Proc) int { b.note("true " + name(p)); return 0 },
+		"false":  func(p *fakeruntime.Proc) int { fmt.Fprintln(p.Stderr, "last words"); return 1 },
+		"run":    func(p *fakeruntime.Proc) int { wait(p, p.Args[1]); return len(p.Args) - 2 }, // run 10s [fail]
+		"exists": func(p *fakeruntime.Proc) int { return b.exists(p.Args[1]) },
+		"hang":   func(p *fakeruntime.Proc) int { <-p.Killed; return 0 },
 	}
 }
 
-func name(p *runtime.Proc) string {
+func name(p *fakeruntime.Proc) string {
 	for _, e := range p.Env {
 		if v, ok := strings.CutPrefix(e, "NAME="); ok {
 			return v
@@ -144,7 +150,7 @@ func (b *bed) set(name string, on bool) {
 
 // start starts noded: it lists the existing sandboxes and forwards events.
 func (b *bed) start() {
-	b.rt = b.m.Open()
+	b.rt = b.host.Open()
 	b.node.Runtime = b.rt
 	if b.hook != nil {
 		b.node.Runtime = b.hook(b.rt)
@@ -194,7 +200,7 @@ func (b *bed) reboot(pods ...*corev1.Pod) {
 }
 
 func (b *bed) clear() {
-	rt := b.m.Open()
+	rt := b.host.Open()
 	defer rt.Close()
 	list, err := rt.List(context.Background())
 	if err != nil {

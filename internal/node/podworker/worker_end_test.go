@@ -138,11 +138,11 @@ func TestDeletionWhileStarting(t *testing.T) {
 		b.removed(p, w)
 	})
 	inBubble(t, func(b *bed) { // without a sandbox
-		b.m.FailSandboxes(func(runtime.SandboxConfig) error { return errors.New("no cgroup") })
+		b.host.FailSandboxes(func(runtime.SandboxConfig) error { return errors.New("no cgroup") })
 		p := podOf(corev1.RestartPolicyAlways, con("a", "serve"))
 		w := b.run(p)
 		b.is(p, "Pending | a ContainerCreating")
-		b.m.FailSandboxes(nil)
+		b.host.FailSandboxes(nil)
 		time.Sleep(time.Second)
 		b.is(p, "Running Ready | a Running ready")
 		w.Want(nil)

@@ -182,7 +182,7 @@ func TestSandboxLost(t *testing.T) {
 		b.run(p)
 		b.is(p, "Running Ready | i Completed/0 ready | a Running ready")
 		b.forget()
-		b.m.LoseSandbox("uid-1")
+		b.host.LoseSandbox("uid-1")
 		b.is(p, "Running Ready | i Completed/0 last Completed/0 #1 ready | a Running last ContainerStatusUnknown/137 #1 ready")
 		if !b.had("Normal SandboxChanged: Pod sandbox changed, it will be killed and re-created.") || !b.had("true i") {
 			t.Errorf("events %v", b.events)
@@ -195,7 +195,7 @@ func TestSandboxLost(t *testing.T) {
 		p := podOf(corev1.RestartPolicyNever, con("a", "serve"))
 		w := b.run(p)
 		synctest.Wait()
-		b.m.LoseSandbox("uid-1")
+		b.host.LoseSandbox("uid-1")
 		b.is(p, "Failed | a ContainerStatusUnknown/137")
 		w.Want(deleted(b.stored(p), 1))
 		b.removed(p, w)

@@ -4,13 +4,14 @@ import (
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/fakeruntime"
 )
 
 func TestFake(t *testing.T) {
 	Run(t, func(t *testing.T) Host {
-		m := runtime.NewMachine(map[string]runtime.Program{Path: Program})
+		host := fakeruntime.NewHost(map[string]fakeruntime.Program{Path: Program})
 		return Host{
-			Open:   func(*testing.T) runtime.Runtime { return m.Open() },
+			Open:   func(*testing.T) runtime.Runtime { return host.Open() },
 			Layers: []string{"/layer"},
 		}
 	})

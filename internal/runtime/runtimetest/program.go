@@ -9,15 +9,15 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/wherry-project/wherry/internal/runtime"
+	"github.com/wherry-project/wherry/internal/runtime/fakeruntime"
 )
 
 // Path is the path of Program in the suite's containers.
 const Path = "/bin/prog"
 
-// Program is what the suite runs in containers. A Fake calls it directly; a real runtime runs
+// Program is what the suite runs in containers. A fake runtime calls it directly; a real runtime runs
 // testdata/prog, whose main function calls it. Its first argument selects the action.
-func Program(p *runtime.Proc) int {
+func Program(p *fakeruntime.Proc) int {
 	if len(p.Args) < 2 {
 		fmt.Fprintln(p.Stderr, "nothing to do")
 		return 64
@@ -89,10 +89,10 @@ func Program(p *runtime.Proc) int {
 }
 
 // Proc returns this process in the form that a Program expects.
-func Proc(signals <-chan syscall.Signal) *runtime.Proc {
+func Proc(signals <-chan syscall.Signal) *fakeruntime.Proc {
 	host, _ := os.Hostname()
 	cwd, _ := os.Getwd()
-	return &runtime.Proc{
+	return &fakeruntime.Proc{
 		Args: os.Args, Env: os.Environ(), Cwd: cwd, Hostname: host,
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
 		Signals: signals, Killed: make(chan struct{}),

@@ -142,7 +142,8 @@ func Wherry() Rules {
 			`apiserver/grpcapi cli cluster/restore cluster/upkeep controllers kubeapi health
 			node nodecalls`,
 		},
-		TestOnly: `testkit testkit/* store/storetest runtime/runtimetest raftstore/chaos raftstore/raftlog/diskfault volumes/drbd/drbdtest`,
+		TestOnly: `testkit testkit/* store/storetest runtime/fakeruntime runtime/runtimetest
+			raftstore/chaos raftstore/raftlog/diskfault volumes/drbd/drbdtest`,
 		Mechanisms: `dns network network/announce network/netpolicy network/replicalink network/svcproxy network/vip
 			runtime runtime/images volumes volumes/drbd volumes/sparse
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats`,

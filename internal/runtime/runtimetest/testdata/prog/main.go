@@ -34,7 +34,7 @@ func main() {
 	os.Exit(runtimetest.Program(runtimetest.Proc(out)))
 }
 
-// real runs the actions that a Fake does not support.
+// real runs the actions that a fake runtime does not support.
 func real(what string, args []string) (code int, ok bool) {
 	switch what {
 	case "read": // read FILE…

@@ -1,4 +1,4 @@
-package runtime
+package fakeruntime
 
 import (
 	"bytes"
@@ -13,10 +13,11 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/runtime"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
-// Program is a function that takes the place of a program in the containers of a Fake. It returns
+// Program is a function that takes the place of a program in the containers of a Runtime. It returns
 // the exit code.
 type Program func(p *Proc) int
 
@@ -37,71 +38,71 @@ type Proc struct {
 	Killed <-chan struct{}
 }
 
-// Machine holds the state of a Fake runtime, as a real machine would: the state remains when the
-// Fake is closed. Create one with NewMachine.
-type Machine struct {
+// Host holds sandboxes and their processes, as a real host would: they remain when a
+// Runtime is closed. Create one with NewHost.
+type Host struct {
 	mu        sync.Mutex
 	programs  map[string]Program
-	fail      func(SandboxConfig) error
+	fail      func(runtime.SandboxConfig) error
 	sandboxes map[string]*fakeSandbox
-	listeners map[*Fake]struct{}
+	listeners map[*Runtime]struct{}
 	pids      int
 	now       func() time.Time
 }
 
-// NewMachine returns a machine with the given programs. The keys are the paths with which
+// NewHost returns a host with the given programs. The keys are the paths with which
 // ContainerConfig.Args and ExecConfig.Args begin.
-func NewMachine(programs map[string]Program) *Machine {
-	return &Machine{
-		programs: programs, sandboxes: map[string]*fakeSandbox{}, listeners: map[*Fake]struct{}{},
+func NewHost(programs map[string]Program) *Host {
+	return &Host{
+		programs: programs, sandboxes: map[string]*fakeSandbox{}, listeners: map[*Runtime]struct{}{},
 		pids: 100, now: time.Now,
 	}
 }
 
 // FailSandboxes makes StartSandbox fail with the error that f returns, unless it is nil.
-func (m *Machine) FailSandboxes(f func(SandboxConfig) error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.fail = f
+func (h *Host) FailSandboxes(f func(runtime.SandboxConfig) error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.fail = f
 }
 
 // LoseSandbox simulates the death of a sandbox's shim.
-func (m *Machine) LoseSandbox(id string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	s, ok := m.sandboxes[id]
+func (h *Host) LoseSandbox(id string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s, ok := h.sandboxes[id]
 	if !ok || s.lost {
 		return
 	}
 	s.lost = true
 	for _, c := range s.containers {
-		if c.State == Running {
-			c.State = Lost
-			c.ExitCode = ExitLost
-			c.FinishedAt = m.now()
+		if c.State == runtime.Running {
+			c.State = runtime.Lost
+			c.ExitCode = runtime.ExitLost
+			c.FinishedAt = h.now()
 			c.proc.kill()
 			close(c.ended)
 		}
 	}
-	m.notifyLocked(Event{Kind: SandboxLost, SandboxID: id})
+	h.notifyLocked(runtime.Event{Kind: runtime.SandboxLost, SandboxID: id})
 }
 
-func (m *Machine) notifyLocked(e Event) {
-	for f := range m.listeners {
-		f.push(e)
+func (h *Host) notifyLocked(e runtime.Event) {
+	for r := range h.listeners {
+		r.push(e)
 	}
 }
 
 type fakeSandbox struct {
-	Sandbox
-	cfg        SandboxConfig
+	runtime.Sandbox
+	cfg        runtime.SandboxConfig
 	lost       bool
 	containers map[string]*fakeContainer
 }
 
 type fakeContainer struct {
-	Container
-	cfg   ContainerConfig
+	runtime.Container
+	cfg   runtime.ContainerConfig
 	proc  *fakeProc
 	log   *shim.Log
 	ended chan struct{} // closed when it is no longer Running
@@ -145,13 +146,13 @@ func (p *fakeProc) signal(sig syscall.Signal) {
 
 // exec starts a program. Its output goes to w and to all attached streams, of which st is the
 // first.
-func (m *Machine) exec(args []string, proc Proc, stdin bool, w func(shim.Stream, []byte), st ...Streams) (*fakeProc, error) {
-	program, ok := m.programs[args[0]]
+func (h *Host) exec(args []string, proc Proc, stdin bool, w func(shim.Stream, []byte), st ...Streams) (*fakeProc, error) {
+	program, ok := h.programs[args[0]]
 	if !ok {
 		if strings.Contains(args[0], "/") {
-			return nil, &StartError{NoCommand: true, Message: fmt.Sprintf("exec: %q: stat %s: no such file or directory", args[0], args[0])}
+			return nil, &runtime.StartError{NoCommand: true, Message: fmt.Sprintf("exec: %q: stat %s: no such file or directory", args[0], args[0])}
 		}
-		return nil, &StartError{NoCommand: true, Message: fmt.Sprintf("exec: %q: executable file not found in $PATH", args[0])}
+		return nil, &runtime.StartError{NoCommand: true, Message: fmt.Sprintf("exec: %q: executable file not found in $PATH", args[0])}
 	}
 	p := &fakeProc{signals: make(chan syscall.Signal, 8), killed: make(chan struct{}), done: make(chan struct{})}
 	p.out.to = map[*fakeAttached]struct{}{}
@@ -197,7 +198,7 @@ type fakeOutput struct {
 	to    map[*fakeAttached]struct{}
 }
 
-type fakeAttached struct{ io Streams }
+type fakeAttached struct{ io runtime.Streams }
 
 func (o *fakeOutput) send(s shim.Stream, b []byte) (int, error) {
 	o.mu.Lock()
@@ -219,7 +220,7 @@ func (o *fakeOutput) send(s shim.Stream, b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (o *fakeOutput) join(st Streams) (leave func()) {
+func (o *fakeOutput) join(st runtime.Streams) (leave func()) {
 	a := &fakeAttached{st}
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -231,30 +232,30 @@ func (o *fakeOutput) join(st Streams) (leave func()) {
 	}
 }
 
-// startContainer implements StartContainer for every Fake on the machine.
-func (m *Machine) startContainer(sandboxID string, cfg ContainerConfig) (Container, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	s, err := m.readyLocked(sandboxID)
+// startContainer implements StartContainer for every Runtime on the host.
+func (h *Host) startContainer(sandboxID string, cfg runtime.ContainerConfig) (runtime.Container, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s, err := h.readyLocked(sandboxID)
 	if err != nil {
-		return Container{}, err
+		return runtime.Container{}, err
 	}
 	if _, ok := s.containers[cfg.ID]; ok {
-		return Container{}, fmt.Errorf("container %q: %w", cfg.ID, ErrExists)
+		return runtime.Container{}, fmt.Errorf("container %q: %w", cfg.ID, runtime.ErrExists)
 	}
 	if cfg.PIDOf != "" {
 		with, ok := s.containers[cfg.PIDOf]
 		if !ok {
-			return Container{}, NotFound("container", cfg.PIDOf)
+			return runtime.Container{}, runtime.NotFound("container", cfg.PIDOf)
 		}
-		if with.State != Running {
-			return Container{}, fmt.Errorf("container %q: %w", cfg.PIDOf, ErrNotRunning)
+		if with.State != runtime.Running {
+			return runtime.Container{}, fmt.Errorf("container %q: %w", cfg.PIDOf, runtime.ErrNotRunning)
 		}
 	}
 	c := &fakeContainer{cfg: cfg, ended: make(chan struct{})}
-	c.Container = Container{
+	c.Container = runtime.Container{
 		ID: cfg.ID, SandboxID: sandboxID, Name: cfg.Name, Attempt: cfg.Attempt, Labels: cfg.Labels,
-		State: Running, StartedAt: m.now(), LogPath: cfg.LogPath, Cgroup: s.Cgroup + "/" + cfg.ID,
+		State: runtime.Running, StartedAt: h.now(), LogPath: cfg.LogPath, Cgroup: s.Cgroup + "/" + cfg.ID,
 	}
 	if cfg.LogPath != "" && !filepath.IsAbs(cfg.LogPath) {
 		c.LogPath = beneath.Path(s.cfg.LogDir, cfg.LogPath)
@@ -262,11 +263,11 @@ func (m *Machine) startContainer(sandboxID string, cfg ContainerConfig) (Contain
 	var write func(shim.Stream, []byte)
 	if c.LogPath != "" {
 		if c.log, err = shim.OpenLog(c.LogPath, s.cfg.LogMaxSize, s.cfg.LogMaxFiles); err != nil {
-			return Container{}, err
+			return runtime.Container{}, err
 		}
 		lines := map[shim.Stream]*shim.Lines{shim.Stdout: shim.NewLines(shim.Stdout), shim.Stderr: shim.NewLines(shim.Stderr)}
 		write = func(st shim.Stream, b []byte) {
-			at := m.now()
+			at := h.now()
 			if b != nil {
 				_, _ = c.log.Write(lines[st].Append(b, at))
 			} else if rest := lines[st].Flush(at); len(rest) > 0 {
@@ -275,83 +276,83 @@ func (m *Machine) startContainer(sandboxID string, cfg ContainerConfig) (Contain
 		}
 	}
 	proc := Proc{Env: cfg.Env, Cwd: cfg.Cwd, Hostname: s.cfg.Hostname, TTY: cfg.TTY}
-	if c.proc, err = m.exec(cfg.Args, proc, cfg.Stdin, write); err != nil {
+	if c.proc, err = h.exec(cfg.Args, proc, cfg.Stdin, write); err != nil {
 		if c.log != nil {
 			c.log.Close()
 		}
-		return Container{}, err
+		return runtime.Container{}, err
 	}
-	m.pids++
-	c.PID = m.pids
+	h.pids++
+	c.PID = h.pids
 	s.containers[cfg.ID] = c
-	go m.await(c, write) // ends with the program
+	go h.await(c, write) // ends with the program
 	return c.Container, nil
 }
 
 // await waits for a container's end and records it.
-func (m *Machine) await(c *fakeContainer, write func(shim.Stream, []byte)) {
+func (h *Host) await(c *fakeContainer, write func(shim.Stream, []byte)) {
 	<-c.proc.done
 	if write != nil {
 		write(shim.Stdout, nil)
 		write(shim.Stderr, nil)
 		c.log.Close()
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if c.State != Running { // lost
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if c.State != runtime.Running { // lost
 		return
 	}
 	c.proc.mu.Lock()
-	c.State = Exited
+	c.State = runtime.Exited
 	c.ExitCode = c.proc.code
 	c.Signal = c.proc.by
-	c.FinishedAt = m.now()
+	c.FinishedAt = h.now()
 	c.proc.mu.Unlock()
 	close(c.ended)
-	m.notifyLocked(Event{Kind: ContainerExited, SandboxID: c.SandboxID, Container: c.Container})
+	h.notifyLocked(runtime.Event{Kind: runtime.ContainerExited, SandboxID: c.SandboxID, Container: c.Container})
 }
 
-func (m *Machine) readyLocked(id string) (*fakeSandbox, error) {
-	s, ok := m.sandboxes[id]
+func (h *Host) readyLocked(id string) (*fakeSandbox, error) {
+	s, ok := h.sandboxes[id]
 	if !ok {
-		return nil, NotFound("sandbox", id)
+		return nil, runtime.NotFound("sandbox", id)
 	}
 	if s.lost {
-		return nil, fmt.Errorf("sandbox %q: %w", id, ErrLost)
+		return nil, fmt.Errorf("sandbox %q: %w", id, runtime.ErrLost)
 	}
 	return s, nil
 }
 
-func (m *Machine) find(sandboxID, containerID string) (*fakeContainer, Container, error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	s, ok := m.sandboxes[sandboxID]
+func (h *Host) find(sandboxID, containerID string) (*fakeContainer, runtime.Container, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s, ok := h.sandboxes[sandboxID]
 	if !ok {
-		return nil, Container{}, NotFound("sandbox", sandboxID)
+		return nil, runtime.Container{}, runtime.NotFound("sandbox", sandboxID)
 	}
 	c, ok := s.containers[containerID]
 	if !ok {
-		return nil, Container{}, NotFound("container", containerID)
+		return nil, runtime.Container{}, runtime.NotFound("container", containerID)
 	}
 	return c, c.Container, nil
 }
 
-func (s *fakeSandbox) snapshot() Sandbox {
+func (s *fakeSandbox) snapshot() runtime.Sandbox {
 	out := s.Sandbox
-	out.State = SandboxReady
+	out.State = runtime.SandboxReady
 	if s.lost {
-		out.State = SandboxGone
+		out.State = runtime.SandboxGone
 	}
 	for _, c := range s.containers {
 		out.Containers = append(out.Containers, c.Container)
 	}
-	slices.SortFunc(out.Containers, func(a, b Container) int { return a.StartedAt.Compare(b.StartedAt) })
+	slices.SortFunc(out.Containers, func(a, b runtime.Container) int { return a.StartedAt.Compare(b.StartedAt) })
 	return out
 }
 
 // removeContainer kills a container, waits for its end and deletes it.
-func (m *Machine) removeContainer(ctx context.Context, sandboxID, containerID string) error {
-	c, _, err := m.find(sandboxID, containerID)
+func (h *Host) removeContainer(ctx context.Context, sandboxID, containerID string) error {
+	c, _, err := h.find(sandboxID, containerID)
 	if err != nil {
 		return nil
 	}
@@ -361,9 +362,9 @@ func (m *Machine) removeContainer(ctx context.Context, sandboxID, containerID st
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if s, ok := m.sandboxes[sandboxID]; ok {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if s, ok := h.sandboxes[sandboxID]; ok {
 		delete(s.containers, containerID)
 	}
 	return nil
