@@ -195,7 +195,7 @@ func httpsPort(
 	c config, id *pki.KeyPair, n *node.Node, parts node.Parts, inside *kubelethttp.Inside, log *slog.Logger,
 ) daemon.Part {
 	cfg := kubelethttp.Config{
-		Node: c.Name, Reviewer: n.Link, Address: ":10250", TLS: id.ServerConfig(), Healthy: n.Healthy,
+		Node: c.Name, Reviewer: n.Link.API, Address: ":10250", TLS: id.ServerConfig(), Healthy: n.Healthy,
 		Metrics: telemetry.Handler(parts.Metrics), Probes: telemetry.Handler(parts.Probes), Pods: n.Pods, Usage: n.Meter,
 		Services: func(ctx context.Context) (any, error) { return parts.Proxy.Routes(ctx) },
 		Logs:     n.Service.ContainerLogs, Volumes: n.Storage.Data, NetCheck: n.Net.NetCheck, LogDir: "/var/log", Inside: inside,
@@ -325,5 +325,5 @@ func renew(ctx context.Context, name string, addresses []netip.Addr, id *pki.Key
 	}
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
-	return n.Link.Renew(ctx, csr)
+	return n.Link.API.Renew(ctx, csr)
 }

@@ -33,7 +33,7 @@ func (n *Node) newDRA() draParts {
 		Freed: refresh,
 		Log:   n.log,
 	})
-	upkeep := dra.Upkeep{Drivers: drivers, Slices: n.replica.resourceSlices, Delete: n.Link.DeleteSlice, Changed: refresh}
+	upkeep := dra.Upkeep{Drivers: drivers, Slices: n.replica.resourceSlices, Delete: n.Link.API.DeleteSlice, Changed: refresh}
 	return draParts{drivers, claims, upkeep}
 }
 

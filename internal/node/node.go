@@ -286,12 +286,12 @@ func (n *Node) report(pod *corev1.Pod, status *corev1.PodStatus, terminated bool
 		n.events.Event(pod, corev1.EventTypeWarning, "StatusTooLarge",
 			"The status of the containers is too large to be reported; use fewer containers and shorter image names")
 	}
-	if err := n.Link.Report(pod, status, terminated); err != nil {
+	if err := n.Link.Outbox.Report(pod, status, terminated); err != nil {
 		n.log.Error("report pod status failed", "pod", pod.Namespace+"/"+pod.Name, "err", err)
 	}
 }
 
-func (n *Node) pending(pod *corev1.Pod) bool { return n.Link.Pending(string(pod.UID)) }
+func (n *Node) pending(pod *corev1.Pod) bool { return n.Link.Outbox.Pending(string(pod.UID)) }
 
 func (n *Node) leaveServices(ctx context.Context, pod *corev1.Pod) {
 	n.Net.LeaveServices(ctx, n.pods.local(pod))

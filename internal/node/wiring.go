@@ -59,10 +59,10 @@ func New(cfg Config, parts Parts) *Node {
 		parts.Images.FollowCluster(func() (map[string]images.Registry, []images.Auth) {
 			return registries(n.replica, n.log)
 		})
-		parts.Images.SetPeers(n.Link)
+		parts.Images.SetPeers(n.Link.API)
 	}
-	n.events = events.New(n.Link, nil, "kubelet", cfg.Name, parts.Log)
-	n.tokens = newTokens(n.Link.RequestToken, parts.Tokens)
+	n.events = events.New(n.Link.Outbox, nil, "kubelet", cfg.Name, parts.Log)
+	n.tokens = newTokens(n.Link.API.RequestToken, parts.Tokens)
 	n.Net = netsync.New(netsync.Config{
 		Node:          cfg.Name,
 		Addresses:     cfg.Addresses,
@@ -88,7 +88,7 @@ func New(cfg Config, parts Parts) *Node {
 		Volumes:       parts.Volumes,
 		Local:         parts.Local,
 		CSI:           parts.CSI,
-		Link:          n.Link,
+		Link:          n.Link.API,
 		Events:        n.events,
 		Refresh:       func(uid string) { n.pods.refresh(uid) },
 		StatusChanged: n.statusChanged,
@@ -98,7 +98,7 @@ func New(cfg Config, parts Parts) *Node {
 			Mounts:       parts.Volumes,
 			Sandboxes:    sandboxes{Runtime: parts.Runtime, deliver: func(e runtime.Event) { n.pods.deliver(e) }},
 			Network:      n.Net,
-			ControlPlane: n.Link,
+			ControlPlane: n.Link.API,
 		},
 	})
 	n.endedLogs = n.newEndedLogs()
@@ -169,7 +169,7 @@ func (n *Node) newShared() *podworker.Node {
 		Certificates: podCertificates{
 			replica: n.replica,
 			tokens:  n.tokens,
-			create:  n.Link.RequestCertificate,
+			create:  n.Link.API.RequestCertificate,
 		},
 		Event: func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },
 	}
@@ -190,7 +190,7 @@ func (n *Node) newPodSet() *podSet {
 		shared:   n.shared,
 		replica:  n.replica,
 		net:      n.Net,
-		forget:   n.Link.Forget,
+		forget:   n.Link.Outbox.Forget,
 		isDevice: isDevice,
 		log:      n.log,
 		pods:     map[string]*corev1.Pod{},
@@ -224,7 +224,7 @@ func (n *Node) newStatusReporter() *statusReporter {
 		describer:      d,
 		hugePages:      &hugePageReserve{monitor: n.monitor, limitMemory: n.parts.LimitMemory, log: n.log},
 		self:           n.replica.self,
-		send:           n.Link.ReportNode,
+		send:           n.Link.Outbox.ReportNode,
 		changed:        n.statusChanged,
 		devices:        n.parts.Devices,
 		devicesChanged: func() { n.pods.each((*podworker.Worker).DevicesChanged) },

@@ -64,7 +64,7 @@ func TestUpdatesGoForward(t *testing.T) {
 		l, d := newLink()
 		l.Know(nil, tt.known)
 		for _, u := range tt.come {
-			l.apply(u)
+			l.updates.apply(u)
 		}
 		if got := strings.Join(d.lines, ","); got != tt.want {
 			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
@@ -105,7 +105,8 @@ func statusIsSaid(t *testing.T) {
 	a, b := &session{l: l, addr: "a"}, &session{l: l, addr: "b"}
 	say := func(uid string, terminated bool) {
 		t.Helper()
-		if err := l.Report(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: types.UID(uid)}}, &corev1.PodStatus{}, terminated); err != nil {
+		pod := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: types.UID(uid)}}
+		if err := l.Outbox.Report(pod, &corev1.PodStatus{}, terminated); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -123,25 +124,25 @@ func statusIsSaid(t *testing.T) {
 	}
 	say("x", false)
 	is("nobody is primary", a, "")
-	if !l.enter(a, false) {
+	if !l.sessions.enter(a, false) {
 		t.Error("without a known leader, information from a follower must be used")
 	}
-	if err := l.ReportNode(&corev1.NodeStatus{}, nil); err != nil {
+	if err := l.Outbox.ReportNode(&corev1.NodeStatus{}, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := l.PutEvents(t.Context(), []*corev1.Event{{}}); err != nil {
+	if err := l.Outbox.PutEvents(t.Context(), []*corev1.Event{{}}); err != nil {
 		t.Fatal(err)
 	}
 	is("first", a, "event node x#1")
 	is("sent already", a, "")
 	say("x", false)
 	is("newer", a, "x#2")
-	l.acknowledged(&wherryv1.StatusAck{Uid: "x", Sequence: 1})
-	if !l.Pending("x") {
+	l.Outbox.acknowledged(&wherryv1.StatusAck{Uid: "x", Sequence: 1})
+	if !l.Outbox.Pending("x") {
 		t.Error("an outdated acknowledgement removed the newer status")
 	}
 	// When the leader connects, it receives everything that is not acknowledged.
-	if !l.enter(b, true) || l.lead(a, false) {
+	if !l.sessions.enter(b, true) || l.sessions.lead(a, false) {
 		t.Error("once the leader is known, only its information must be used")
 	}
 	is("no longer primary", a, "")
@@ -150,10 +151,10 @@ func statusIsSaid(t *testing.T) {
 	is("repeated", b, "x#2")
 	say("x", true)
 	is("the end", b, "x#3!")
-	l.acknowledged(&wherryv1.StatusAck{Uid: "x", Sequence: 3})
+	l.Outbox.acknowledged(&wherryv1.StatusAck{Uid: "x", Sequence: 3})
 	is("acknowledged", b, "")
-	if l.Pending("x") || len(sentB) != 0 {
-		t.Errorf("pending %v, sent %v", l.Pending("x"), sentB)
+	if l.Outbox.Pending("x") || len(sentB) != 0 {
+		t.Errorf("pending %v, sent %v", l.Outbox.Pending("x"), sentB)
 	}
 	l.ReportRules(7)
 	is("rules", b, "rules#7")
@@ -161,10 +162,10 @@ func statusIsSaid(t *testing.T) {
 	is("sent already", a, "")
 	// The first session becomes primary again.
 	say("y", false)
-	l.leave(b)
+	l.sessions.leave(b)
 	is("the other one takes over", a, "node y#1")
-	l.Forget("y")
-	if l.Pending("y") {
+	l.Outbox.Forget("y")
+	if l.Outbox.Pending("y") {
 		t.Error("a forgotten status is still pending")
 	}
 }
@@ -240,18 +241,18 @@ func TestEventsWaitInOrder(t *testing.T) {
 	for n := range maxEvents + 10 {
 		e := &corev1.Event{}
 		e.Name = fmt.Sprintf("e%04d", n)
-		if err := l.PutEvents(t.Context(), []*corev1.Event{e}); err != nil {
+		if err := l.Outbox.PutEvents(t.Context(), []*corev1.Event{e}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	se := &session{l: l, addr: "a"}
-	l.enter(se, true)
+	l.sessions.enter(se, true)
 	var node *wherryv1.NodeStatus
 	batch, _ := l.nextBatch(se, map[string]sending{}, &node)
 	if len(batch) != maxEvents {
 		t.Fatalf("%d events wait, want the newest %d", len(batch), maxEvents)
 	}
-	l.unsent(batch[5:])
+	l.Outbox.unsent(batch[5:])
 	second, _ := l.nextBatch(se, map[string]sending{}, &node)
 	if len(second) != maxEvents-5 {
 		t.Fatalf("%d events of the interrupted batch are queued again", len(second))
@@ -269,11 +270,11 @@ func TestLargeStatus(t *testing.T) {
 	status := &corev1.PodStatus{Phase: corev1.PodPending, ContainerStatuses: []corev1.ContainerStatus{{
 		Image: long, State: corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Message: long + long}},
 	}}}
-	if err := l.Report(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "x"}}, status, false); err != nil {
+	if err := l.Outbox.Report(&corev1.Pod{ObjectMeta: metav1.ObjectMeta{UID: "x"}}, status, false); err != nil {
 		t.Fatal(err)
 	}
 	var got corev1.PodStatus
-	if err := got.Unmarshal(l.statuses["x"].GetStatus().GetValue()); err != nil || got.Size() > MaxStatus ||
+	if err := got.Unmarshal(l.Outbox.statuses["x"].GetStatus().GetValue()); err != nil || got.Size() > MaxStatus ||
 		got.Phase != corev1.PodPending {
 		t.Errorf("queued %d bytes with the phase %q, %v", got.Size(), got.Phase, err)
 	}

@@ -17,21 +17,21 @@ import (
 // A nil error means that this call has made the change, and the result is the state that the call has written. With
 // replicas.ErrConflict or replicas.ErrRefused, the result is the present state, which may have another ID. With any other error
 // the result is the zero value, and the change may still be committed.
-func (l *Link) ChangeReplica(ctx context.Context, volume, id string, c replicas.Change) (claims.Replication, error) {
-	conn, err := l.member()
+func (c *Client) ChangeReplica(ctx context.Context, volume, id string, change replicas.Change) (claims.Replication, error) {
+	conn, err := c.sessions.primaryConn()
 	if err != nil {
 		return claims.Replication{}, err
 	}
-	stored, err := json.Marshal(c.Stored)
+	stored, err := json.Marshal(change.Stored)
 	if err != nil {
 		return claims.Replication{}, err
 	}
 	answer, err := wherryv1.NewNodesClient(conn).ChangeReplica(ctx, &wherryv1.ChangeReplicaRequest{
 		Volume: volume,
 		Id:     id,
-		Kind:   string(c.Kind),
-		Epoch:  c.Epoch,
-		Secret: c.Secret,
+		Kind:   string(change.Kind),
+		Epoch:  change.Epoch,
+		Secret: change.Secret,
 		Stored: stored,
 	})
 	if err != nil {
@@ -56,10 +56,10 @@ type refusal string
 func (r refusal) Error() string { return string(r) }
 func (r refusal) Unwrap() error { return replicas.ErrRefused }
 
-// ReportReplica stores what the node says about its copy of a volume. A late call may overwrite a newer report, so the caller
+// ReportReplica stores what the node says about its replica of a volume. A late call may overwrite a newer report, so the caller
 // reports again whenever the volume shows another report than the caller's latest. The caller limits the time.
-func (l *Link) ReportReplica(ctx context.Context, volume, id string, report claims.Report) error {
-	conn, err := l.member()
+func (c *Client) ReportReplica(ctx context.Context, volume, id string, report claims.Report) error {
+	conn, err := c.sessions.primaryConn()
 	if err != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ func (recordServer) ChangeReplica(_ context.Context, r *wherryv1.ChangeReplicaRe
 
 func TestOnlyAMadeChangeIsASuccess(t *testing.T) {
 	l := New(Config{})
-	l.primary = &session{conn: testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterNodesServer(s, recordServer{}) })}
+	l.sessions.primary = &session{conn: testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterNodesServer(s, recordServer{}) })}
 	for _, c := range []struct {
 		volume string
 		epoch  uint64
@@ -43,7 +43,7 @@ func TestOnlyAMadeChangeIsASuccess(t *testing.T) {
 		{"conflict", 7, replicas.ErrConflict},
 		{"unanswered", 0, apierr.ErrUnavailable},
 	} {
-		r, err := l.ChangeReplica(t.Context(), c.volume, "X", replicas.Change{Stored: replicas.Record{Epoch: 7}})
+		r, err := l.API.ChangeReplica(t.Context(), c.volume, "X", replicas.Change{Stored: replicas.Record{Epoch: 7}})
 		if r.Epoch != c.epoch || !errors.Is(err, c.err) {
 			t.Errorf("%s: epoch %d, error %v; want %d, %v", c.volume, r.Epoch, err, c.epoch, c.err)
 		}

@@ -24,18 +24,11 @@ func (l *Link) search(ctx context.Context) {
 			continue
 		}
 		for _, addr := range l.cfg.Seeds() {
-			if ctx.Err() == nil && !l.Connected() && !l.dials(addr) {
+			if ctx.Err() == nil && !l.Connected() && !l.members.dials(addr) {
 				l.follow(ctx, addr)
 			}
 		}
 	}
-}
-
-// dials reports whether a session loop already dials addr.
-func (l *Link) dials(addr string) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.members[addr] != nil
 }
 
 // follow keeps a session at addr until a member responds at its own address.
@@ -46,18 +39,15 @@ func (l *Link) follow(ctx context.Context, addr string) {
 	ended := make(chan error, 1)
 	go func() { ended <- l.session(searchCtx, ctx, addr) }()
 	for {
-		l.mu.Lock()
-		found := len(l.live) > 1 || len(l.live) == 1 && l.live[addr] == nil
-		wake := l.wake
-		l.mu.Unlock()
-		if found {
+		changed := l.changed.next()
+		if l.sessions.hasOtherThan(addr) {
 			cancel()
 		}
 		select {
 		case err := <-ended:
 			l.cfg.Log.Debug("no control plane member at this address", "address", addr, "err", err)
 			return
-		case <-wake:
+		case <-changed:
 		}
 	}
 }

@@ -20,7 +20,6 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/level"
-	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -42,12 +41,12 @@ type session struct {
 	conn   *grpc.ClientConn
 	stream grpc.BidiStreamingClient[wherryv1.SessionRequest, wherryv1.SessionResponse]
 	send   sync.Mutex
-	// whole collects the messages of one delta.
+	// partial collects the messages of one delta.
 	partial *Update
 	// ignored records the unknown parts of a newer member's messages, so that each is logged once.
 	ignored map[string]bool
 	every   atomic.Int64 // heartbeat interval in milliseconds that the member asked for, or 0
-	rules   uint64       // the revision of the service rules that the member knows; guarded by the link
+	rules   uint64       // the revision of the service rules that the member knows; only write uses it
 }
 
 // runSessions runs sessions with one member, one after another, until ctx ends. Only the first of
@@ -99,7 +98,7 @@ func (l *Link) session(ctx, linkCtx context.Context, addr string) error {
 	if err := se.hello(); err != nil {
 		return err
 	}
-	defer l.leave(se)
+	defer l.sessions.leave(se)
 	var writer sync.WaitGroup
 	defer writer.Wait()
 	defer cancel(nil)
@@ -128,10 +127,9 @@ func (se *session) hello() error {
 	if err != nil {
 		return err
 	}
-	l.order.Lock()
-	h := &wherryv1.Hello{Format: Format, Node: l.cfg.Node, BootId: l.cfg.BootID, Revision: l.revision,
+	revision, _ := l.updates.progress()
+	h := &wherryv1.Hello{Format: Format, Node: l.cfg.Node, BootId: l.cfg.BootID, Revision: revision,
 		Registration: reg, Level: uint32(level.Newest)}
-	l.order.Unlock()
 	return se.push(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Hello{Hello: h}})
 }
 
@@ -162,7 +160,7 @@ func (se *session) handle(ctx, linkCtx context.Context, m *wherryv1.SessionRespo
 		se.l.remove(w.GetRemovedMembers())
 		se.l.cfg.Handler.Joined(Cluster{NodeUID: w.GetNodeUid(), Domain: w.GetClusterDomain(), DNS: w.GetClusterDns(),
 			PodCIDR: w.GetPodCidr(), ServiceCIDR: w.GetServiceCidr()})
-		if se.l.enter(se, w.GetLeader()) {
+		if se.l.sessions.enter(se, w.GetLeader()) {
 			se.l.update(linkCtx, w.GetMembers(), w.GetLeader())
 			se.l.signs(w.GetTokenKey())
 		}
@@ -170,14 +168,14 @@ func (se *session) handle(ctx, linkCtx context.Context, m *wherryv1.SessionRespo
 		se.every.Store(m.HeartbeatAck.GetHeartbeatMillis())
 		se.l.adopt(m.HeartbeatAck.GetCa())
 		se.l.remove(m.HeartbeatAck.GetRemovedMembers())
-		if se.l.lead(se, m.HeartbeatAck.GetLeader()) {
+		if se.l.sessions.lead(se, m.HeartbeatAck.GetLeader()) {
 			se.l.update(linkCtx, m.HeartbeatAck.GetMembers(), m.HeartbeatAck.GetLeader())
 			se.l.signs(m.HeartbeatAck.GetTokenKey())
 		}
 	case *wherryv1.SessionResponse_Delta:
 		return se.delta(m.Delta)
 	case *wherryv1.SessionResponse_StatusAck:
-		se.l.acknowledged(m.StatusAck)
+		se.l.Outbox.acknowledged(m.StatusAck)
 	case *wherryv1.SessionResponse_OpenTunnel:
 		se.l.group.Go(func() { se.serveTunnel(ctx) }) // the next session does not wait for it
 	}
@@ -200,9 +198,7 @@ func (l *Link) remove(members []string) {
 		return
 	}
 	l.cfg.Removed(members)
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.wakeLocked() // every session's writer checks its member
+	l.changed.send() // every session's writer checks its member
 }
 
 // signs passes on the id of the key that signs service account tokens.
@@ -210,23 +206,6 @@ func (l *Link) signs(tokenKey string) {
 	if tokenKey != "" && l.cfg.TokenKey != nil {
 		l.cfg.TokenKey(tokenKey)
 	}
-}
-
-// Decode returns the update in one delta message, without objects of unknown kinds.
-func Decode(d *wherryv1.Delta) (*Update, error) {
-	u := &Update{Revision: d.GetRevision(), Full: d.GetFull(), Remove: d.GetRemove()}
-	for _, p := range d.GetPut() {
-		obj, err := assignment.Decode(p.GetObject())
-		if errors.Is(err, assignment.ErrUnknownKind) {
-			u.Unknown = append(u.Unknown, p.GetObject().GetTypeUrl())
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		u.Put = append(u.Put, obj)
-	}
-	return u, nil
 }
 
 func (se *session) delta(d *wherryv1.Delta) error {
@@ -248,7 +227,7 @@ func (se *session) delta(d *wherryv1.Delta) error {
 	}
 	u := *se.partial
 	se.partial = nil
-	se.l.apply(u)
+	se.l.updates.apply(u)
 	return nil
 }
 
@@ -263,13 +242,13 @@ func (se *session) write(ctx context.Context) error {
 		batch, wake := se.l.nextBatch(se, sent, &node)
 		if se.l.cfg.Refused != nil {
 			if err := se.l.cfg.Refused(se.stream.Context()); err != nil {
-				se.l.unsent(batch)
+				se.l.Outbox.unsent(batch)
 				return err
 			}
 		}
 		for i, m := range batch {
 			if err := se.push(m); err != nil {
-				se.l.unsent(batch[i:])
+				se.l.Outbox.unsent(batch[i:])
 				return err
 			}
 		}
@@ -307,116 +286,23 @@ func (se *session) heartbeatEvery() time.Duration {
 	return cmp.Or(time.Duration(se.every.Load())*time.Millisecond, heartbeatEvery)
 }
 
-// sending records the last status of a pod that a session sent.
-type sending struct {
-	sequence uint64
-	at       time.Time
-}
-
 // nextBatch returns the messages that the session has yet to send, and a channel that is closed
 // when there may be more.
 func (l *Link) nextBatch(se *session, sent map[string]sending, node **wherryv1.NodeStatus) ([]*wherryv1.SessionRequest, <-chan struct{}) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
+	changed := l.changed.next()
 	var out []*wherryv1.SessionRequest
-	if se.rules != l.rules {
-		se.rules = l.rules
+	if rules := l.rules.Load(); se.rules != rules {
+		se.rules = rules
 		out = append(out, &wherryv1.SessionRequest{
-			Message: &wherryv1.SessionRequest_RulesApplied{RulesApplied: &wherryv1.RulesApplied{Revision: l.rules}},
+			Message: &wherryv1.SessionRequest_RulesApplied{RulesApplied: &wherryv1.RulesApplied{Revision: rules}},
 		})
 	}
-	if l.primary != se {
+	isPrimary := l.sessions.ifPrimary(se, func() { out = append(out, l.Outbox.take(sent, node)...) })
+	if !isPrimary { // it starts over if it becomes primary
 		clear(sent)
 		*node = nil
-		return out, l.wake
 	}
-	if l.node != nil && l.node != *node {
-		*node = l.node
-		out = append(out, &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_NodeStatus{NodeStatus: l.node}})
-	}
-	now := time.Now()
-	for uid, s := range l.statuses {
-		if was := sent[uid]; was.sequence == s.GetSequence() && now.Sub(was.at) < repeatAfter {
-			continue
-		}
-		sent[uid] = sending{s.GetSequence(), now}
-		out = append(out, &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_PodStatus{PodStatus: s}})
-	}
-	for uid := range sent {
-		if l.statuses[uid] == nil {
-			delete(sent, uid)
-		}
-	}
-	for _, e := range l.events {
-		out = append(out, &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Event{Event: e}})
-	}
-	l.events = nil
-	if l.dropped > 0 {
-		l.cfg.Log.Warn("events dropped while no control plane member could be reached", "count", l.dropped)
-		l.dropped = 0
-	}
-	return out, l.wake
-}
-
-// unsent requeues the events of a batch that could not be sent.
-func (l *Link) unsent(batch []*wherryv1.SessionRequest) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	var back []*wherryv1.NodeEvent
-	for _, m := range batch {
-		if e := m.GetEvent(); e != nil {
-			back = append(back, e)
-		}
-	}
-	l.events = append(back, l.events...)
-}
-
-// enter registers a session. Like lead, it reports whether to use the cluster information that the
-// member sends.
-func (l *Link) enter(se *session, leader bool) bool {
-	l.mu.Lock()
-	l.live[se.addr] = se
-	if l.primary == nil {
-		l.primary = se
-		l.led = false
-	}
-	l.wakeLocked()
-	l.mu.Unlock()
-	return l.lead(se, leader)
-}
-
-// lead makes the leader's session the primary one. It reports whether to use the cluster
-// information that the member sends: the leader's always, another member's only while no leader can
-// be reached.
-func (l *Link) lead(se *session, leader bool) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	switch {
-	case leader && (l.primary != se || !l.led):
-		l.primary = se
-		l.led = true
-		l.wakeLocked()
-	case !leader && l.primary == se:
-		l.led = false
-	}
-	return leader || !l.led
-}
-
-func (l *Link) leave(se *session) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.live[se.addr] == se {
-		delete(l.live, se.addr)
-	}
-	if l.primary == se {
-		l.primary = nil
-		l.led = false
-		for _, other := range l.live {
-			l.primary = other
-			break
-		}
-		l.wakeLocked()
-	}
+	return out, changed
 }
 
 func anyOf(m interface{ Marshal() ([]byte, error) }) (*anypb.Any, error) { return api.ToAny(m) }

@@ -8,12 +8,10 @@ import (
 	"io"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
 	certificatesv1 "k8s.io/api/certificates/v1"
-	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -21,40 +19,44 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
+// Client calls the control plane as this node, over the connection of the primary session. Its calls fail at once while no
+// member can be reached.
+type Client struct{ sessions *sessionSet }
+
 // RequestToken requests a token for a service account.
-func (l *Link) RequestToken(
+func (c *Client) RequestToken(
 	ctx context.Context, namespace, account string, want *authenticationv1.TokenRequest,
 ) (*authenticationv1.TokenRequest, error) {
 	out := &authenticationv1.TokenRequest{}
 	t := &wherryv1.Target{Version: "v1", Resource: "serviceaccounts", Namespace: namespace, Name: account, Subresource: "token"}
-	return out, l.create(ctx, t, want, out)
+	return out, c.create(ctx, t, want, out)
 }
 
 // RequestCertificate creates a request for a pod's certificate.
-func (l *Link) RequestCertificate(
+func (c *Client) RequestCertificate(
 	ctx context.Context, r *certificatesv1.PodCertificateRequest,
 ) (*certificatesv1.PodCertificateRequest, error) {
 	out := &certificatesv1.PodCertificateRequest{}
 	t := &wherryv1.Target{Group: certificatesv1.GroupName, Version: "v1", Resource: "podcertificaterequests", Namespace: r.Namespace}
-	return out, l.create(ctx, t, r, out)
+	return out, c.create(ctx, t, r, out)
 }
 
 // ReviewToken asks the API which user a token belongs to.
-func (l *Link) ReviewToken(ctx context.Context, r *authenticationv1.TokenReview) (*authenticationv1.TokenReview, error) {
+func (c *Client) ReviewToken(ctx context.Context, r *authenticationv1.TokenReview) (*authenticationv1.TokenReview, error) {
 	out := &authenticationv1.TokenReview{}
-	return out, l.create(ctx, &wherryv1.Target{Group: authenticationv1.GroupName, Version: "v1", Resource: "tokenreviews"}, r, out)
+	return out, c.create(ctx, &wherryv1.Target{Group: authenticationv1.GroupName, Version: "v1", Resource: "tokenreviews"}, r, out)
 }
 
 // ReviewAccess asks the API whether a user may perform an action.
-func (l *Link) ReviewAccess(ctx context.Context, r *authorizationv1.SubjectAccessReview) (*authorizationv1.SubjectAccessReview, error) {
+func (c *Client) ReviewAccess(ctx context.Context, r *authorizationv1.SubjectAccessReview) (*authorizationv1.SubjectAccessReview, error) {
 	out := &authorizationv1.SubjectAccessReview{}
-	return out, l.create(ctx, &wherryv1.Target{Group: authorizationv1.GroupName, Version: "v1", Resource: "subjectaccessreviews"}, r, out)
+	return out, c.create(ctx, &wherryv1.Target{Group: authorizationv1.GroupName, Version: "v1", Resource: "subjectaccessreviews"}, r, out)
 }
 
 // Identify asks the control plane which user a client certificate (DER) belongs to.
-func (l *Link) Identify(ctx context.Context, certificate []byte) (authenticationv1.UserInfo, error) {
+func (c *Client) Identify(ctx context.Context, certificate []byte) (authenticationv1.UserInfo, error) {
 	var u authenticationv1.UserInfo
-	conn, err := l.member()
+	conn, err := c.sessions.primaryConn()
 	if err != nil {
 		return u, err
 	}
@@ -65,8 +67,8 @@ func (l *Link) Identify(ctx context.Context, certificate []byte) (authentication
 }
 
 // Renew asks for a new certificate of this node.
-func (l *Link) Renew(ctx context.Context, csr []byte) ([]byte, error) {
-	conn, err := l.member()
+func (c *Client) Renew(ctx context.Context, csr []byte) ([]byte, error) {
+	conn, err := c.sessions.primaryConn()
 	if err != nil {
 		return nil, err
 	}
@@ -74,30 +76,9 @@ func (l *Link) Renew(ctx context.Context, csr []byte) ([]byte, error) {
 	return r.GetCertificate(), apierr.FromGRPC(err)
 }
 
-// LeaveServices waits until no node sends new connections for a Service to a terminating pod, or
-// until ctx ends. It returns an error if no control plane member can answer.
-func (l *Link) LeaveServices(ctx context.Context, pod *corev1.Pod) error {
-	for {
-		conn, err := l.member()
-		if err != nil {
-			return err
-		}
-		_, err = wherryv1.NewNodesClient(conn).LeaveServices(ctx,
-			&wherryv1.LeaveServicesRequest{PodNamespace: pod.Namespace, PodUid: string(pod.UID)})
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
-		select { // the member may be restarting; another one takes over
-		case <-ctx.Done():
-			return err
-		case <-time.After(firstPause):
-		}
-	}
-}
-
 // Find implements images.Peers.
-func (l *Link) Find(ctx context.Context, reference string, logins []string) (map[string][]string, error) {
-	conn, err := l.member()
+func (c *Client) Find(ctx context.Context, reference string, logins []string) (map[string][]string, error) {
+	conn, err := c.sessions.primaryConn()
 	if err != nil {
 		return nil, err
 	}
@@ -112,8 +93,8 @@ func (l *Link) Find(ctx context.Context, reference string, logins []string) (map
 }
 
 // Fetch implements images.Peers.
-func (l *Link) Fetch(ctx context.Context, w io.Writer, node, reference string, logins []string, digest string) error {
-	conn, err := l.member()
+func (c *Client) Fetch(ctx context.Context, w io.Writer, node, reference string, logins []string, digest string) error {
+	conn, err := c.sessions.primaryConn()
 	if err != nil {
 		return err
 	}
@@ -136,8 +117,8 @@ func (l *Link) Fetch(ctx context.Context, w io.Writer, node, reference string, l
 }
 
 // Patch changes an object as this node. patch is encoded as JSON.
-func (l *Link) Patch(ctx context.Context, t *wherryv1.Target, kind wherryv1.PatchType, patch any) error {
-	conn, err := l.member()
+func (c *Client) Patch(ctx context.Context, t *wherryv1.Target, kind wherryv1.PatchType, patch any) error {
+	conn, err := c.sessions.primaryConn()
 	if err != nil {
 		return err
 	}
@@ -154,8 +135,8 @@ func (l *Link) Patch(ctx context.Context, t *wherryv1.Target, kind wherryv1.Patc
 }
 
 // DeleteSlice deletes a ResourceSlice of this node.
-func (l *Link) DeleteSlice(ctx context.Context, slice *resourcev1.ResourceSlice) error {
-	conn, err := l.member()
+func (c *Client) DeleteSlice(ctx context.Context, slice *resourcev1.ResourceSlice) error {
+	conn, err := c.sessions.primaryConn()
 	if err != nil {
 		return err
 	}
@@ -172,20 +153,10 @@ type message interface {
 	Unmarshal([]byte) error
 }
 
-// member returns the connection of the primary session.
-func (l *Link) member() (*grpc.ClientConn, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.primary == nil {
-		return nil, apierr.Unavailable("no control plane member can be reached")
-	}
-	return l.primary.conn, nil
-}
-
 // create posts an object to the API as this node, over the connection of the primary session, and
 // decodes the answer.
-func (l *Link) create(ctx context.Context, t *wherryv1.Target, what, answer message) error {
-	conn, err := l.member()
+func (c *Client) create(ctx context.Context, t *wherryv1.Target, what, answer message) error {
+	conn, err := c.sessions.primaryConn()
 	if err != nil {
 		return err
 	}
