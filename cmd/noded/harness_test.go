@@ -33,6 +33,8 @@ import (
 	"github.com/wherry-project/wherry/internal/node"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/devices"
+	"github.com/wherry-project/wherry/internal/node/host"
+	"github.com/wherry-project/wherry/internal/node/nodeconfig"
 	"github.com/wherry-project/wherry/internal/node/nodeservice"
 	"github.com/wherry-project/wherry/internal/nodecalls"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -151,16 +153,20 @@ func newCluster(t *testing.T, members int) *cluster {
 
 // volumes opens the node's volumes.
 func (c *cluster) volumes(drivers *csi.Drivers) (*local.Driver, *volumes.Store, error) {
-	cfg := config{
+	cfg := nodeconfig.Config{
 		DataDir: c.dir, RunDir: filepath.Join(c.dir, "run"), VolumeDir: filepath.Join(c.dir, "persistent"), VolumeTrashSize: "0",
 		ReplicaTimeout: "2s",
 		KubeletDir:     filepath.Join(c.dir, "kubelet"),
 	}
-	own, err := cfg.localVolumes()
+	options, err := cfg.LocalVolumes()
 	if err != nil {
 		return nil, nil, err
 	}
-	vols, err := volumes.Open(volumeOptions(cfg, own, drivers))
+	own, err := local.Open(options)
+	if err != nil {
+		return nil, nil, err
+	}
+	vols, err := volumes.Open(host.VolumeOptions(cfg, own, drivers))
 	return own, vols, err
 }
 
@@ -278,7 +284,8 @@ func (c *cluster) start() {
 		c.t.Fatal(err)
 	}
 	log := slog.New(slog.NewTextHandler(testLog{c.t}, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	devs, err := devices.Open(deviceConfig(config{DataDir: c.dir, RunDir: c.t.TempDir(), KubeletDir: filepath.Join(c.dir, "kubelet")}, log))
+	cfg := nodeconfig.Config{DataDir: c.dir, RunDir: c.t.TempDir(), KubeletDir: filepath.Join(c.dir, "kubelet")}
+	devs, err := devices.Open(cfg.DeviceManager(log))
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -18,6 +18,9 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/outbound"
+	"github.com/wherry-project/wherry/internal/node/host"
+	"github.com/wherry-project/wherry/internal/node/membership"
+	"github.com/wherry-project/wherry/internal/node/nodeconfig"
 )
 
 // version is set by the build.
@@ -45,7 +48,7 @@ func asRoot() error {
 
 // command returns the root command.
 func command() *cobra.Command {
-	var c config
+	var c nodeconfig.Config
 	root := &cobra.Command{
 		Use: "noded", Short: "Run the pods of this machine", Version: version,
 		Long:         "noded runs the pods that are assigned to this machine. Join a cluster first: noded join.",
@@ -54,13 +57,13 @@ func command() *cobra.Command {
 			if err := asRoot(); err != nil {
 				return err
 			}
-			if err := c.load(cmd.Flags(), false); err != nil {
+			if err := c.Load(cmd.Flags(), false); err != nil {
 				return err
 			}
 			return run(cmd.Context(), c)
 		},
 	}
-	c.flags(root.PersistentFlags())
+	c.Flags(root.PersistentFlags())
 	var tokenFile string
 	join := &cobra.Command{
 		Use: "join ADDRESS:PORT[,ADDRESS:PORT…] --token-file FILE", Short: "Join this machine to a cluster as a node",
@@ -75,23 +78,27 @@ func command() *cobra.Command {
 			if err := asRoot(); err != nil {
 				return err
 			}
-			if err := c.load(cmd.Flags(), true); err != nil {
+			if err := c.Load(cmd.Flags(), true); err != nil {
 				return err
 			}
-			return joinCluster(cmd.Context(), c, args[0], tokenFile)
+			if err := membership.Join(cmd.Context(), c, args[0], tokenFile); err != nil {
+				return err
+			}
+			fmt.Printf("Node %s has joined the cluster. Start noded to run its pods.\n", c.Name)
+			return nil
 		},
 	}
 	join.Flags().StringVar(&tokenFile, "token-file", "", "file with the join token")
-	var also cleaning
-	cleanWith := func(also *cleaning) func(*cobra.Command, []string) error {
+	var also host.Extras
+	cleanWith := func(also *host.Extras) func(*cobra.Command, []string) error {
 		return func(cmd *cobra.Command, _ []string) error {
 			if err := asRoot(); err != nil {
 				return err
 			}
-			if err := c.load(cmd.Flags(), true); err != nil {
+			if err := c.Load(cmd.Flags(), true); err != nil {
 				return err
 			}
-			return cleanHost(cmd.Context(), c, *also, os.Stdout)
+			return host.Clean(cmd.Context(), c, *also, os.Stdout)
 		}
 	}
 	clean := &cobra.Command{
@@ -101,14 +108,14 @@ func command() *cobra.Command {
 			"Only --volumes removes the data of claims.",
 		RunE: cleanWith(&also),
 	}
-	clean.Flags().BoolVar(&also.data, "data", false, "also remove images, logs and the node's identity")
-	clean.Flags().BoolVar(&also.volumes, "volumes", false, "also remove the data of all claims on this machine, for good")
+	clean.Flags().BoolVar(&also.Data, "data", false, "also remove images, logs and the node's identity")
+	clean.Flags().BoolVar(&also.Volumes, "volumes", false, "also remove the data of all claims on this machine, for good")
 	leave := &cobra.Command{
 		Use: "leave", Short: "Forget the cluster, so that this machine can join again", Args: cobra.NoArgs,
 		Long: "leave stops the pods of this machine, like clean, and removes the node's key and what it knows of its cluster. " +
 			"Stop noded first.\nThe data of claims are kept: pods find them when the machine has joined again under its name. " +
 			"`wherry cluster nodes remove` removes the node from the cluster.",
-		RunE: cleanWith(&cleaning{identity: true}),
+		RunE: cleanWith(&host.Extras{Identity: true}),
 	}
 	stepDown := &cobra.Command{
 		Use: "step-down", Short: "Give up this machine's replicated volumes while noded is stopped", Args: cobra.NoArgs,
@@ -119,10 +126,10 @@ func command() *cobra.Command {
 			if err := asRoot(); err != nil {
 				return err
 			}
-			if err := c.load(cmd.Flags(), true); err != nil {
+			if err := c.Load(cmd.Flags(), true); err != nil {
 				return err
 			}
-			return stepDownHost(cmd.Context(), c)
+			return host.StepDown(cmd.Context(), c)
 		},
 	}
 	root.AddCommand(join, clean, leave, stepDown)

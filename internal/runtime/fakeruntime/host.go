@@ -146,7 +146,7 @@ func (p *fakeProc) signal(sig syscall.Signal) {
 
 // exec starts a program. Its output goes to w and to all attached streams, of which st is the
 // first.
-func (h *Host) exec(args []string, proc Proc, stdin bool, w func(shim.Stream, []byte), st ...Streams) (*fakeProc, error) {
+func (h *Host) exec(args []string, proc Proc, stdin bool, w func(shim.Stream, []byte), st ...runtime.Streams) (*fakeProc, error) {
 	program, ok := h.programs[args[0]]
 	if !ok {
 		if strings.Contains(args[0], "/") {

@@ -141,6 +141,9 @@ func Wherry() Rules {
 			// Assemblies.
 			`apiserver/grpcapi cli cluster/restore cluster/upkeep controllers kubeapi health
 			node nodecalls`,
+			// What noded needs around its node.
+			`node/nodeconfig`,
+			`node/host node/membership`,
 		},
 		TestOnly: `testkit testkit/* store/storetest runtime/fakeruntime runtime/runtimetest
 			raftstore/chaos raftstore/raftlog/diskfault volumes/drbd/drbdtest`,

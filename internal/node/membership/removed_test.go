@@ -1,4 +1,4 @@
-package main
+package membership
 
 import (
 	"context"
@@ -8,12 +8,14 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	corev1 "k8s.io/api/core/v1"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/node/nodeconfig"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -79,12 +81,12 @@ func TestRemovedMember(t *testing.T) {
 	c1 = startMember(t, identity(t, ca, pki.MemberRequest("c1", []string{"c1"}, nil)), both)
 	c2 = startMember(t, identity(t, ca, pki.MemberRequest("c2", []string{"c2"}, nil)), both)
 
-	c := config{DataDir: t.TempDir()}
+	c := nodeconfig.Config{DataDir: t.TempDir()}
 	var log strings.Builder
-	known := &members{file: c.membershipFile(), log: slog.New(slog.NewTextHandler(&log, nil)), member: membership{Format: 1}}
+	known := &Members{file: c.MembershipFile(), log: slog.New(slog.NewTextHandler(&log, nil)), member: record{Format: 1}}
 	link := nodelink.New(nodelink.Config{
-		Node: "n1", Members: both(), Dial: func(address string) (*grpc.ClientConn, error) { return dial(address, id, known) },
-		Describe: func() *corev1.Node { return &corev1.Node{} }, Handler: idle{}, Removed: known.remove, Refused: known.refused,
+		Node: "n1", Members: both(), Dial: func(address string) (*grpc.ClientConn, error) { return Dial(address, id, known) },
+		Describe: func() *corev1.Node { return &corev1.Node{} }, Handler: idle{}, Removed: known.Remove, Refused: known.Refused,
 		Log: slog.New(slog.DiscardHandler),
 	})
 	ctx, stop := context.WithCancel(t.Context())
@@ -98,7 +100,7 @@ func TestRemovedMember(t *testing.T) {
 	}()
 	have := func(first, second int32) {
 		t.Helper()
-		testkit.Eventually(t, within, func() error {
+		testkit.Eventually(t, time.Minute, func() error {
 			if a, b := c1.sessions.Load(), c2.sessions.Load(); a != first || b != second {
 				return fmt.Errorf("c1 has %d sessions, c2 %d; want %d and %d", a, b, first, second)
 			}
@@ -110,9 +112,9 @@ func TestRemovedMember(t *testing.T) {
 	have(1, 0)
 
 	// connects returns the error of a new connection.
-	connects := func(known *members, m *fakeMember) error {
+	connects := func(known *Members, m *fakeMember) error {
 		t.Helper()
-		conn, err := dial(m.addr, id, known)
+		conn, err := Dial(m.addr, id, known)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -128,20 +130,20 @@ func TestRemovedMember(t *testing.T) {
 		}
 		return err
 	}
-	refused := func(known *members) {
+	refused := func(known *Members) {
 		t.Helper()
 		if err := connects(known, c2); err == nil || !strings.Contains(err.Error(), errRemovedMember.Error()) {
 			t.Errorf("the connection to a removed member ends with %v", err)
 		}
 	}
 	refused(known)
-	known.remove([]string{"another"}) // a member that is behind does not know of c2's removal
+	known.Remove([]string{"another"}) // a member that is behind does not know of c2's removal
 	refused(known)
-	member, err := loadMembership(c)
+	member, err := loadRecord(c)
 	if err != nil {
 		t.Fatal(err)
 	}
-	restarted := &members{file: c.membershipFile(), log: slog.New(slog.NewTextHandler(&log, nil)), member: member}
+	restarted := &Members{file: c.MembershipFile(), log: slog.New(slog.NewTextHandler(&log, nil)), member: member}
 	refused(restarted)
 	refused(restarted)
 	if n := strings.Count(log.String(), "refused a controld that was removed from the cluster"); n != 2 ||

@@ -1,4 +1,4 @@
-package main
+package nodeconfig
 
 import (
 	"testing"
@@ -9,8 +9,8 @@ import (
 )
 
 func TestReference(t *testing.T) {
-	var c config
+	var c Config
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
-	c.flags(flags)
+	c.Flags(flags)
 	reference.Settings(t, "noded", c, flags)
 }

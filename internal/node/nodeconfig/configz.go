@@ -1,4 +1,4 @@
-package main
+package nodeconfig
 
 import (
 	"strconv"
@@ -8,10 +8,10 @@ import (
 	"github.com/wherry-project/wherry/internal/node/stats"
 )
 
-// kubeletConfiguration returns the settings in effect as the JSON object of a KubeletConfiguration
+// KubeletConfiguration returns the settings in effect as the JSON object of a KubeletConfiguration
 // (https://kubernetes.io/docs/reference/config-api/kubelet-config.v1beta1/). It has only the fields that noded has a counterpart
 // for, and nothing of the registries, which may have credentials.
-func (c *config) kubeletConfiguration() (map[string]any, error) {
+func (c *Config) KubeletConfiguration() (map[string]any, error) {
 	tasks, err := stats.MachineTasks()
 	if err != nil {
 		return nil, err
@@ -21,7 +21,7 @@ func (c *config) kubeletConfiguration() (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
-	end, err := c.shutdown()
+	end, err := c.Shutdown()
 	if err != nil {
 		return nil, err
 	}
@@ -38,10 +38,10 @@ func (c *config) kubeletConfiguration() (map[string]any, error) {
 		"cgroupDriver":  "cgroupfs",
 		"cgroupRoot":    c.CgroupRoot,
 		"maxPods":       c.MaxPods,
-		"podPidsLimit":  limits.podPIDs,
+		"podPidsLimit":  limits.PodPIDs,
 		"systemReserved": map[string]any{
-			"memory": resource.NewQuantity(memory-limits.memory, resource.BinarySI).String(),
-			"pid":    strconv.FormatInt(tasks.Limit-limits.pids, 10),
+			"memory": resource.NewQuantity(memory-limits.Memory, resource.BinarySI).String(),
+			"pid":    strconv.FormatInt(tasks.Limit-limits.PIDs, 10),
 		},
 		"evictionPressureTransitionPeriod": c.PressureHold,
 		"imageMaximumGCAge":                c.ImageMaxAge,

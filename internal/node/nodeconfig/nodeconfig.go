@@ -1,4 +1,6 @@
-package main
+// Package nodeconfig holds the settings of noded: its flags and its file, their checks, the names in its directories, and the
+// configurations of its parts that follow from them.
+package nodeconfig
 
 import (
 	"fmt"
@@ -6,25 +8,18 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"runtime"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/pflag"
-	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/base/configfile"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 	"github.com/wherry-project/wherry/internal/node/devices"
-	"github.com/wherry-project/wherry/internal/node/eviction"
-	"github.com/wherry-project/wherry/internal/node/shutdown"
 	"github.com/wherry-project/wherry/internal/nodeapi/registration"
 	"github.com/wherry-project/wherry/internal/runtime/shim"
-	"github.com/wherry-project/wherry/internal/volumes/drbd"
-	"github.com/wherry-project/wherry/internal/volumes/local"
-	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 const (
@@ -48,17 +43,17 @@ const (
 	//
 	//reference:file
 	defaultKubeletDir = "/var/lib/kubelet"
-	// holderCgroup is the cgroup of the unit wherry-pods.service. Pods below it survive restarts
+	// HolderCgroup is the cgroup of the unit wherry-pods.service. Pods below it survive restarts
 	// of noded, and systemd stops them before it stops the network.
-	holderCgroup = "/wherry.slice/wherry-pods.service"
+	HolderCgroup = "/wherry.slice/wherry-pods.service"
 	// ownCgroup is the default without systemd.
 	ownCgroup = "/wherry-pods"
-	// defaultVolumeDir is the default of volume-dir, below data-dir.
-	defaultVolumeDir = "persistent"
+	// DefaultVolumeDir is the default of volume-dir, below data-dir.
+	DefaultVolumeDir = "persistent"
 )
 
-// config is the content of /etc/wherry/noded.yaml. Each key is also a flag.
-type config struct {
+// Config is the content of /etc/wherry/noded.yaml. Each key is also a flag.
+type Config struct {
 	Name               string   `json:"name"`
 	AdvertiseAddress   string   `json:"advertise-address"`
 	AdvertiseInterface string   `json:"advertise-interface"`
@@ -103,11 +98,11 @@ type config struct {
 	// ingressd is the path of that program, next to noded.
 	ingressd string
 	// given is the configuration before complete has filled in the machine's properties.
-	given *config
+	given *Config
 }
 
-// flags defines the flags with their defaults.
-func (c *config) flags(f *pflag.FlagSet) {
+// Flags defines the flags with their defaults.
+func (c *Config) Flags(f *pflag.FlagSet) {
 	f.StringVar(&c.path, "config", configFile, "configuration file; each key is also a flag")
 	f.StringVar(&c.Name, "name", "", "name of the node (default: the host name)")
 	f.StringVar(&c.AdvertiseAddress, "advertise-address", "", "address at which other machines reach this one, "+
@@ -165,9 +160,9 @@ func (c *config) flags(f *pflag.FlagSet) {
 	f.StringVar(&c.LogLevel, "log-level", "info", "debug, info, warn or error")
 }
 
-// load reads the configuration file and completes it with the machine's properties. A file that was
+// Load reads the configuration file and completes it with the machine's properties. A file that was
 // named explicitly must exist, unless join is about to create it.
-func (c *config) load(f *pflag.FlagSet, join bool) error {
+func (c *Config) Load(f *pflag.FlagSet, join bool) error {
 	if err := configfile.Load(c.path, f.Changed("config") && !join, c, f); err != nil {
 		return err
 	}
@@ -179,17 +174,17 @@ func (c *config) load(f *pflag.FlagSet, join bool) error {
 	return c.validate()
 }
 
-// writeIfMissing writes a configuration file with the node's name and the flags of the command line,
+// WriteIfMissing writes a configuration file with the node's name and the flags of the command line,
 // so that the daemon can be started without flags.
-func (c *config) writeIfMissing() error {
-	var defaults config
-	defaults.flags(pflag.NewFlagSet("", pflag.ContinueOnError))
+func (c *Config) WriteIfMissing() error {
+	var defaults Config
+	defaults.Flags(pflag.NewFlagSet("", pflag.ContinueOnError))
 	c.given.Name = c.Name
 	return configfile.Create(c.path, c.given, defaults)
 }
 
 // complete sets the defaults that depend on the machine.
-func (c *config) complete() error {
+func (c *Config) complete() error {
 	if c.Name == "" {
 		name, err := os.Hostname()
 		if err != nil {
@@ -198,7 +193,7 @@ func (c *config) complete() error {
 		c.Name = strings.ToLower(name)
 	}
 	if c.VolumeDir == "" {
-		c.VolumeDir = filepath.Join(c.DataDir, defaultVolumeDir)
+		c.VolumeDir = filepath.Join(c.DataDir, DefaultVolumeDir)
 	}
 	if c.CgroupRoot == "" {
 		groups, err := shim.FindCgroups()
@@ -206,8 +201,8 @@ func (c *config) complete() error {
 			return fmt.Errorf("find the cgroups: %w", err)
 		}
 		c.CgroupRoot = ownCgroup
-		if groups.Exists(holderCgroup) {
-			c.CgroupRoot = holderCgroup
+		if groups.Exists(HolderCgroup) {
+			c.CgroupRoot = HolderCgroup
 		}
 	}
 	exe, err := os.Executable()
@@ -216,22 +211,22 @@ func (c *config) complete() error {
 	}
 	for name, at := range map[string]*string{"podshim": &c.Podshim, "podrun": &c.Podrun, "ingressd": &c.ingressd} {
 		if *at == "" {
-			*at = filepath.Join(filepath.Dir(exe), name)
+			*at = beneath.Join(filepath.Dir(exe), name)
 		}
 	}
 	return nil
 }
 
-// addresses returns the advertised addresses, at most one per IP family.
-func (c *config) addresses() (out []netip.Addr, err error) {
+// Addresses returns the advertised addresses, at most one per IP family.
+func (c *Config) Addresses() (out []netip.Addr, err error) {
 	if c.AdvertiseAddress == "" {
-		a, err := c.ownAddress()
+		a, err := c.OwnAddress()
 		return []netip.Addr{a}, err
 	}
 	for text := range strings.SplitSeq(c.AdvertiseAddress, ",") {
 		a, err := netip.ParseAddr(strings.TrimSpace(text))
-		usable := a.IsGlobalUnicast() && !a.Is4In6() && a.Zone() == "" || a.Is4() && a.IsLinkLocalUnicast()
-		if err != nil || !usable || slices.ContainsFunc(out, func(o netip.Addr) bool { return o.Is4() == a.Is4() }) {
+		sameFamily := func(o netip.Addr) bool { return o.Is4() == a.Is4() }
+		if err != nil || !canAdvertise(a) || slices.ContainsFunc(out, sameFamily) {
 			return nil, fmt.Errorf("advertise-address %q: must be an address at which other machines reach this one, "+
 				"or an IPv4 and an IPv6 address with a comma between them", c.AdvertiseAddress)
 		}
@@ -240,17 +235,27 @@ func (c *config) addresses() (out []netip.Addr, err error) {
 	return out, nil
 }
 
-func (c *config) ownAddress() (netip.Addr, error) { return daemon.OwnAddress(c.AdvertiseInterface) }
+// canAdvertise reports whether other machines can reach an address as it is written. A link-local address of IPv6 needs a zone,
+// which means nothing on another machine.
+func canAdvertise(a netip.Addr) bool {
+	if a.Is4() {
+		return a.IsGlobalUnicast() || a.IsLinkLocalUnicast()
+	}
+	return a.IsGlobalUnicast() && !a.Is4In6() && a.Zone() == ""
+}
+
+// OwnAddress returns the address that the machine has now, for a node without advertise-address.
+func (c *Config) OwnAddress() (netip.Addr, error) { return daemon.OwnAddress(c.AdvertiseInterface) }
 
 var dnsName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$`)
 
 // validate returns an error that names the invalid key and the expected value.
-func (c *config) validate() error {
+func (c *Config) validate() error {
 	if len(c.Name) > 63 || !dnsName.MatchString(c.Name) {
 		return fmt.Errorf("name %q: must be a lowercase RFC 1123 subdomain of at most 63 characters", c.Name)
 	}
 	if c.AdvertiseAddress != "" {
-		if _, err := c.addresses(); err != nil {
+		if _, err := c.Addresses(); err != nil {
 			return err
 		}
 	}
@@ -287,7 +292,7 @@ func (c *config) validate() error {
 	if _, err := c.eviction(); err != nil {
 		return err
 	}
-	if c.ConntrackMax != 0 && (c.ConntrackMax < 1024 || c.ConntrackMax > 1<<28) {
+	if inRange := c.ConntrackMax >= 1024 && c.ConntrackMax <= 1<<28; c.ConntrackMax != 0 && !inRange {
 		return fmt.Errorf("conntrack-max %d: must be 1024 to %d, or 0 for the default", c.ConntrackMax, 1<<28)
 	}
 	if _, err := c.upstreams(); err != nil {
@@ -301,7 +306,7 @@ func (c *config) validate() error {
 	if _, err := c.trashSize(); err != nil {
 		return err
 	}
-	if _, err := c.shutdown(); err != nil {
+	if _, err := c.Shutdown(); err != nil {
 		return err
 	}
 	if _, err := telemetry.ParseLevel(c.LogLevel); err != nil {
@@ -309,94 +314,3 @@ func (c *config) validate() error {
 	}
 	return nil
 }
-
-func (c *config) trashSize() (int64, error) {
-	q, err := resource.ParseQuantity(c.VolumeTrashSize)
-	if err != nil || q.Sign() < 0 {
-		return 0, fmt.Errorf("volume-trash-size %q: must be a size such as 50Gi, or 0", c.VolumeTrashSize)
-	}
-	return q.Value(), nil
-}
-
-// localVolumes opens the driver of the class local.
-func (c *config) localVolumes() (*local.Driver, error) {
-	size, err := c.trashSize()
-	if err != nil {
-		return nil, err
-	}
-	timeout, err := c.replicaTimeout()
-	if err != nil {
-		return nil, err
-	}
-	return local.Open(local.Options{
-		Dir: filepath.Clean(c.VolumeDir), Record: filepath.Join(c.DataDir, "volume-dir.json"), RunDir: c.RunDir,
-		TrashFor: claims.KeepDeleted, TrashSize: size, FreePercent: eviction.MinFreeDisk, MarginPercent: eviction.ClaimMargin,
-		DeviceMapper: true, DRBD: drbd.Module{Timeout: timeout},
-	})
-}
-
-// checkVolumeDir returns an error if the volumes would be in a directory from which noded removes what it does not know.
-func (c *config) checkVolumeDir() error {
-	swept := []string{c.RunDir, c.LogDir, c.KubeletDir}
-	for _, name := range slices.Concat(podFiles(), identityFiles(), imageFiles()) {
-		swept = append(swept, filepath.Join(c.DataDir, name))
-	}
-	volumes := filepath.Join(resolved(c.VolumeDir), "volumes")
-	for _, dir := range swept {
-		if rel, err := filepath.Rel(resolved(dir), volumes); err == nil && filepath.IsLocal(rel) {
-			return fmt.Errorf("volume-dir %q: noded uses %s for other files, and would remove the volumes: choose a directory of its own",
-				c.VolumeDir, dir)
-		}
-	}
-	return nil
-}
-
-// resolved returns a path without symbolic links, as far as it exists.
-func resolved(path string) string {
-	if target, err := filepath.EvalSymlinks(path); err == nil {
-		return target
-	}
-	path = filepath.Clean(path)
-	if parent := filepath.Dir(path); parent != path {
-		return filepath.Join(resolved(parent), filepath.Base(path))
-	}
-	return path
-}
-
-// shutdown returns the settings for a shutdown of the machine.
-func (c *config) shutdown() (shutdown.Config, error) {
-	period, err := time.ParseDuration(c.ShutdownGracePeriod)
-	if err != nil || period < 0 {
-		return shutdown.Config{}, fmt.Errorf("shutdown-grace-period %q: must be a duration such as 60s", c.ShutdownGracePeriod)
-	}
-	if c.ShutdownGracePeriodCriticalPods == "" {
-		return shutdown.Config{Period: period, Critical: min(10*time.Second, period/2)}, nil
-	}
-	critical, err := time.ParseDuration(c.ShutdownGracePeriodCriticalPods)
-	if err != nil || critical < 0 || critical > period {
-		return shutdown.Config{}, fmt.Errorf(
-			"shutdown-grace-period-critical-pods %q: must be a duration such as 10s, at most shutdown-grace-period (%v)",
-			c.ShutdownGracePeriodCriticalPods, period)
-	}
-	return shutdown.Config{Period: period, Critical: critical}, nil
-}
-
-// upstreams returns the resolvers in dns-upstream.
-func (c *config) upstreams() ([]netip.AddrPort, error) {
-	var out []netip.AddrPort
-	for _, s := range c.DNSUpstream {
-		if a, err := netip.ParseAddr(s); err == nil {
-			out = append(out, netip.AddrPortFrom(a, 53))
-			continue
-		}
-		ap, err := netip.ParseAddrPort(s)
-		if err != nil {
-			return nil, fmt.Errorf("dns-upstream %q: must be ADDRESS or ADDRESS:PORT", s)
-		}
-		out = append(out, ap)
-	}
-	return out, nil
-}
-
-// parallel returns how many containers may start at once. More would only compete for the CPUs.
-func parallel() int { return max(4, runtime.NumCPU()) }

@@ -1,4 +1,4 @@
-package main
+package nodeconfig
 
 import (
 	"os"
@@ -9,15 +9,15 @@ import (
 	"github.com/spf13/pflag"
 )
 
-func parse(t *testing.T, join bool, args ...string) (config, error) {
+func parse(t *testing.T, join bool, args ...string) (Config, error) {
 	t.Helper()
-	var c config
+	var c Config
 	f := pflag.NewFlagSet("noded", pflag.ContinueOnError)
-	c.flags(f)
+	c.Flags(f)
 	if err := f.Parse(args); err != nil {
 		t.Fatal(err)
 	}
-	err := c.load(f, join)
+	err := c.Load(f, join)
 	return c, err
 }
 
@@ -29,7 +29,7 @@ func TestJoinKeepsItsFlags(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.writeIfMissing(); err != nil {
+	if err := c.WriteIfMissing(); err != nil {
 		t.Fatal(err)
 	}
 	reloaded, err := parse(t, false, "--config", file)
@@ -44,7 +44,7 @@ func TestJoinKeepsItsFlags(t *testing.T) {
 	if c, err = parse(t, true, "--config", file, "--max-pods=13"); err != nil || c.MaxPods != 13 || c.Name != "n7" {
 		t.Errorf("a flag did not take precedence over the file: %v: %+v", err, c)
 	}
-	if err := c.writeIfMissing(); err != nil {
+	if err := c.WriteIfMissing(); err != nil {
 		t.Fatal(err)
 	}
 	if after, err := os.ReadFile(file); err != nil || string(after) != string(before) {
@@ -111,7 +111,7 @@ func TestCgroupOfTheMoment(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := c.writeIfMissing(); err != nil {
+		if err := c.WriteIfMissing(); err != nil {
 			t.Fatal(err)
 		}
 		b, err := os.ReadFile(file)
@@ -120,16 +120,6 @@ func TestCgroupOfTheMoment(t *testing.T) {
 		}
 		if err := os.Remove(file); err != nil {
 			t.Fatal(err)
-		}
-	}
-}
-
-// An address without a port is rejected before any file is read or any request is sent.
-func TestJoinAddresses(t *testing.T) {
-	c := config{DataDir: t.TempDir()}
-	for _, list := range []string{"c1", "c1:7443,c2", ""} {
-		if err := joinCluster(t.Context(), c, list, "no such file"); err == nil || !strings.Contains(err.Error(), "must be HOST:PORT") {
-			t.Errorf("join %q: %v, want an error that asks for HOST:PORT", list, err)
 		}
 	}
 }

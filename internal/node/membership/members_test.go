@@ -1,4 +1,4 @@
-package main
+package membership
 
 import (
 	"errors"
@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/node/nodeconfig"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -21,8 +22,8 @@ import (
 // TestSeeds: the seeds contain this machine, the addresses given to join, and the names with
 // which members answered, also after a restart.
 func TestSeeds(t *testing.T) {
-	c := config{DataDir: t.TempDir()}
-	known := &members{file: c.membershipFile(), log: slog.New(slog.DiscardHandler), member: membership{
+	c := nodeconfig.Config{DataDir: t.TempDir()}
+	known := &Members{file: c.MembershipFile(), log: slog.New(slog.DiscardHandler), member: record{
 		Format: 1, Members: []string{"10.0.0.1:7443", "10.0.0.2:7443"}, Joined: []string{"wherry.example:7443", "10.0.0.1:7443"},
 	}}
 	for _, n := range []string{"1", "1", "2"} {
@@ -31,14 +32,14 @@ func TestSeeds(t *testing.T) {
 		}
 	}
 	want := []string{"127.0.0.1:7443", "wherry.example:7443", "10.0.0.1:7443", "c1:7443", "c2:7443"}
-	if got := known.seeds(); !slices.Equal(got, want) {
+	if got := known.Seeds(); !slices.Equal(got, want) {
 		t.Errorf("the seeds are %s, want %s", got, want)
 	}
-	reloaded, err := loadMembership(c)
+	reloaded, err := loadRecord(c)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := (&members{member: reloaded}).seeds(); !slices.Equal(got, want) {
+	if got := (&Members{member: reloaded}).Seeds(); !slices.Equal(got, want) {
 		t.Errorf("after a restart the seeds are %s, want %s", got, want)
 	}
 }
@@ -46,9 +47,9 @@ func TestSeeds(t *testing.T) {
 // TestFailingDisk: if cluster.json cannot be written, the node still connects to members and refuses
 // removed ones. It writes the file as soon as it can.
 func TestFailingDisk(t *testing.T) {
-	c := config{DataDir: filepath.Join(t.TempDir(), "missing")}
-	known := &members{file: c.membershipFile(), log: slog.New(slog.DiscardHandler), member: membership{Format: 1}}
-	known.remove([]string{"removed"})
+	c := nodeconfig.Config{DataDir: filepath.Join(t.TempDir(), "missing")}
+	known := &Members{file: c.MembershipFile(), log: slog.New(slog.DiscardHandler), member: record{Format: 1}}
+	known.Remove([]string{"removed"})
 	check := func() {
 		t.Helper()
 		if err := known.accept(pki.Peer{Name: "c1", Key: "present"}, "10.0.0.1:7443"); err != nil {
@@ -63,7 +64,7 @@ func TestFailingDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	check()
-	if m, err := loadMembership(c); err != nil || !slices.Equal(m.Removed, []string{"removed"}) ||
+	if m, err := loadRecord(c); err != nil || !slices.Equal(m.Removed, []string{"removed"}) ||
 		!slices.Equal(m.Names, []string{"c1:7443"}) {
 		t.Errorf("stored is %+v, %v", m, err)
 	}
@@ -109,8 +110,8 @@ func TestReplacedCA(t *testing.T) {
 		member := identity(t, signer, pki.MemberRequest("c1", []string{"c1"}, nil))
 		server := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterClusterServer(srv, wherryv1.UnimplementedClusterServer{}) },
 			grpc.Creds(credentials.NewTLS(member.ServerConfig())))
-		conn, err := dial(server.Target(), node,
-			&members{file: filepath.Join(t.TempDir(), "cluster.json"), log: slog.New(slog.DiscardHandler)})
+		conn, err := Dial(server.Target(), node,
+			&Members{file: filepath.Join(t.TempDir(), "cluster.json"), log: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -119,6 +120,16 @@ func TestReplacedCA(t *testing.T) {
 		_, err = wherryv1.NewClusterClient(conn).Members(t.Context(), &wherryv1.MembersRequest{})
 		if err == nil || strings.Contains(err.Error(), pki.ErrNotOurs.Error()) != (who == "an impostor") {
 			t.Errorf("%s is answered with %v", who, err)
+		}
+	}
+}
+
+// An address without a port is rejected before any file is read or any request is sent.
+func TestJoinAddresses(t *testing.T) {
+	c := nodeconfig.Config{DataDir: t.TempDir()}
+	for _, list := range []string{"c1", "c1:7443,c2", ""} {
+		if err := Join(t.Context(), c, list, "no such file"); err == nil || !strings.Contains(err.Error(), "must be HOST:PORT") {
+			t.Errorf("join %q: %v, want an error that asks for HOST:PORT", list, err)
 		}
 	}
 }

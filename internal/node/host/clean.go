@@ -1,4 +1,4 @@
-package main
+package host
 
 import (
 	"context"
@@ -15,11 +15,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/wherry-project/wherry/internal/base/beneath"
 	"github.com/wherry-project/wherry/internal/network/announce"
-	"github.com/wherry-project/wherry/internal/node"
 	"github.com/wherry-project/wherry/internal/node/devices"
-	"github.com/wherry-project/wherry/internal/node/disk"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
+	"github.com/wherry-project/wherry/internal/node/nodeconfig"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 	"github.com/wherry-project/wherry/internal/node/storage"
 	"github.com/wherry-project/wherry/internal/pki/revoked"
@@ -37,67 +37,60 @@ const (
 	killTimeout = 10 * time.Second
 )
 
-// podFiles, identityFiles and imageFiles return the names in the data directory. Anything else there, above all the volumes of
-// claims, is never removed with them. The membership is last, so that an interrupted `noded leave` is noticed.
-func podFiles() []string {
-	return []string{"pods", "volumes", "runtime", "devices.json", node.ClaimsFile, disk.ReserveDir}
-}
-func identityFiles() []string {
-	return []string{"checkpoint", "checkpoint.journal", "tokens", "tokens.journal", "joining", "pki", "cluster.json"}
-}
-func imageFiles() []string { return []string{"images"} }
-
-// cleaning says what cleanHost removes besides the pods.
-type cleaning struct {
-	// identity is the node's key and what it knows of its cluster; data includes that, images and logs.
-	identity, data bool
-	// volumes are the data of claims.
-	volumes bool
+// Extras says what Clean removes besides the pods.
+type Extras struct {
+	// Identity is the node's key and what it knows of its cluster; Data includes that, images and logs.
+	Identity, Data bool
+	// Volumes are the data of claims.
+	Volumes bool
 }
 
-// cleanHost removes what a stopped noded has left on its machine: pods with their network and
+// Clean removes what a stopped noded has left on its machine: pods with their network and
 // mounts, rules and cgroups. Images, the machine's volumes and the node's identity stay, so that
-// noded can be started again, unless also names them. cleanHost can be repeated after an error.
-func cleanHost(ctx context.Context, c config, also cleaning, out io.Writer) error {
+// noded can be started again, unless also names them. Clean can be repeated after an error.
+func Clean(ctx context.Context, c nodeconfig.Config, also Extras, out io.Writer) error {
 	_, err := os.Stat(c.DataDir)
-	fresh := errors.Is(err, os.ErrNotExist) // openHost creates it
-	h, err := openHost(ctx, c, nil, slog.New(slog.DiscardHandler))
+	fresh := errors.Is(err, os.ErrNotExist) // Open creates it
+	h, err := Open(ctx, c, nil, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return err
 	}
 	pods, err := h.clean(ctx, c)
-	if err := errors.Join(err, h.close()); err != nil {
+	if err := errors.Join(err, h.Close()); err != nil {
 		return fmt.Errorf("clean this machine: %w", err)
 	}
 	fmt.Fprintf(out, "removed %d pods, the pod network, service rules and cgroups\n", pods)
 	if err := endedlogs.Erase(c.LogDir); err != nil {
 		return fmt.Errorf("remove the logs of deleted pods: %w", err)
 	}
-	if also.data {
+	if also.Data {
 		if err := podworker.CleanLogs(c.LogDir, filepath.Join(c.DataDir, "pods")); err != nil {
 			return fmt.Errorf("remove the pods' logs: %w", err)
 		}
 		cleanKubeletDir(ctx, c.KubeletDir)
 	}
-	also.data = also.data || fresh
-	if err := cleanData(c, h.local, also, out); err != nil || !also.data && !also.identity {
+	also.Data = also.Data || fresh
+	if err := cleanData(c, h.Local, also, out); err != nil {
 		return err
 	}
-	return revoked.Beside(c.path).Remove() // last, when the key that it may name is gone
+	if !also.Data && !also.Identity {
+		return nil // the key stays, so the note of its revocation must stay too
+	}
+	return revoked.Beside(c.File()).Remove() // last, when the key that it may name is gone
 }
 
-// cleanData is the part of cleanHost that concerns the data directory and the volumes.
-func cleanData(c config, own *local.Driver, also cleaning, out io.Writer) error {
-	if also.volumes {
+// cleanData is the part of Clean that concerns the data directory and the volumes.
+func cleanData(c nodeconfig.Config, own *local.Driver, also Extras, out io.Writer) error {
+	if also.Volumes {
 		own.OnRemove(func(v local.Stored, why local.Reason) { fmt.Fprintln(out, storage.Removal(v, why)) })
 		if err := own.Erase(); err != nil {
 			return fmt.Errorf("remove the data of claims: %w", err)
 		}
 	}
 	switch {
-	case also.data:
-	case also.identity:
-		if err := removeFiles(c.DataDir, identityFiles()); err != nil {
+	case also.Data:
+	case also.Identity:
+		if err := removeFiles(c.DataDir, nodeconfig.IdentityFiles()); err != nil {
 			return err
 		}
 		fmt.Fprintf(out, "this machine has left its cluster, and kept the data of claims in %s; next: noded join\n", c.VolumeDir)
@@ -106,7 +99,7 @@ func cleanData(c config, own *local.Driver, also cleaning, out io.Writer) error 
 		fmt.Fprintf(out, "kept %s and %s; `noded clean --data` removes them, except for the data of claims\n", c.DataDir, c.LogDir)
 		return nil
 	}
-	if err := removeFiles(c.DataDir, slices.Concat(podFiles(), imageFiles(), identityFiles())); err != nil {
+	if err := removeFiles(c.DataDir, slices.Concat(nodeconfig.PodFiles(), nodeconfig.ImageFiles(), nodeconfig.IdentityFiles())); err != nil {
 		return err
 	}
 	switch left, err := own.Retire(); {
@@ -117,7 +110,7 @@ func cleanData(c config, own *local.Driver, also cleaning, out io.Writer) error 
 	case left > 0:
 		fmt.Fprintf(out, "kept the data of %d claims in %s; `noded clean --volumes` removes them for good\n", left, c.VolumeDir)
 	}
-	_ = unix.Rmdir(filepath.Join(c.DataDir, defaultVolumeDir)) // fails if it has volumes or is a mount point
+	_ = unix.Rmdir(beneath.Join(c.DataDir, nodeconfig.DefaultVolumeDir)) // fails if it has volumes or is a mount point
 	_ = unix.Rmdir(c.DataDir)
 	return nil
 }
@@ -125,7 +118,7 @@ func cleanData(c config, own *local.Driver, also cleaning, out io.Writer) error 
 // removeFiles removes files and directories of the data directory, and what an interrupted write has left of them.
 func removeFiles(dir string, names []string) error {
 	for _, name := range names {
-		if err := errors.Join(os.RemoveAll(filepath.Join(dir, "."+name+".new")), os.RemoveAll(filepath.Join(dir, name))); err != nil {
+		if err := errors.Join(os.RemoveAll(beneath.Join(dir, "."+name+".new")), os.RemoveAll(beneath.Join(dir, name))); err != nil {
 			return fmt.Errorf("remove the node's data: %w", err)
 		}
 	}
@@ -140,7 +133,7 @@ func cleanKubeletDir(ctx context.Context, dir string) {
 		"plugins/kubernetes.io/csi/*/*", "plugins/kubernetes.io/csi/*", "plugins/kubernetes.io/csi", "plugins/kubernetes.io", "plugins",
 		"plugins_registry", "device-plugins", "pods", ".",
 	} {
-		found, _ := filepath.Glob(filepath.Join(dir, pattern))
+		found, _ := filepath.Glob(beneath.Path(dir, pattern))
 		for _, sandbox := range found {
 			_ = unix.Rmdir(sandbox) // unlike os.Remove, it removes no files
 		}
@@ -148,8 +141,8 @@ func cleanKubeletDir(ctx context.Context, dir string) {
 }
 
 // clean removes everything except data and logs, and returns the number of pods.
-func (h *host) clean(ctx context.Context, c config) (pods int, err error) {
-	sandboxes, err := h.runtime.List(ctx)
+func (h *Host) clean(ctx context.Context, c nodeconfig.Config) (pods int, err error) {
+	sandboxes, err := h.Runtime.List(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -160,21 +153,21 @@ func (h *host) clean(ctx context.Context, c config) (pods int, err error) {
 	if err := h.removeSandboxes(ctx, sandboxes); err != nil {
 		return 0, err
 	}
-	if err := errors.Join(h.network.Remove(ctx), h.services.Remove(ctx), h.policies.Remove(ctx),
-		h.announce.Apply(ctx, announce.Config{})); err != nil {
+	if err := errors.Join(h.Network.Remove(ctx), h.Services.Remove(ctx), h.Policies.Remove(ctx),
+		h.Announce.Apply(ctx, announce.Config{})); err != nil {
 		return 0, err
 	}
-	h.csi.Retire()
-	used, err := h.volumes.List()
+	h.CSI.Retire()
+	used, err := h.Volumes.List()
 	if err != nil {
 		return 0, err
 	}
 	for _, pod := range used {
-		if err := h.volumes.Remove(ctx, pod); err != nil {
+		if err := h.Volumes.Remove(ctx, pod); err != nil {
 			return 0, err
 		}
 	}
-	if err := h.link.Remove(ctx); err != nil { // after the volumes, whose last writes need the link
+	if err := h.ReplicaLink.Remove(ctx); err != nil { // after the volumes, whose last writes need the link
 		return 0, err
 	}
 	if err := volumes.Unshare(c.KubeletDir); err != nil {
@@ -188,10 +181,11 @@ func (h *host) clean(ctx context.Context, c config) (pods int, err error) {
 		return 0, err
 	}
 	state := []string{
-		"pods", "netns", "volumes", "status", "hooks", "frozen", "drbd-minors", replicaSessions, "devices.json", "noded-debug.sock",
+		"pods", "netns", "volumes", "status", "hooks", "frozen", "drbd-minors", nodeconfig.ReplicaSessions, "devices.json",
+		"noded-debug.sock",
 	}
 	for _, name := range state {
-		if err := os.RemoveAll(filepath.Join(c.RunDir, name)); err != nil {
+		if err := os.RemoveAll(beneath.Join(c.RunDir, name)); err != nil {
 			return 0, err
 		}
 	}
@@ -200,23 +194,23 @@ func (h *host) clean(ctx context.Context, c config) (pods int, err error) {
 }
 
 // stopContainers stops all pods in parallel, gracefully. It does not wait for the processes that a suspended volume blocks.
-func (h *host) stopContainers(ctx context.Context, sandboxes []runtime.Sandbox) {
+func (h *Host) stopContainers(ctx context.Context, sandboxes []runtime.Sandbox) {
 	ctx, cancel := context.WithTimeout(ctx, stopGrace+killTimeout)
 	defer cancel()
 	var stopping sync.WaitGroup
 	for _, s := range sandboxes {
 		for _, container := range s.Containers {
-			stopping.Go(func() { _, _ = h.runtime.StopContainer(ctx, s.ID, container.ID, 0, stopGrace) }) // RemoveSandbox kills the rest
+			stopping.Go(func() { _, _ = h.Runtime.StopContainer(ctx, s.ID, container.ID, 0, stopGrace) }) // RemoveSandbox kills the rest
 		}
 	}
 	stopping.Wait()
 }
 
-func (h *host) removeSandboxes(ctx context.Context, sandboxes []runtime.Sandbox) error {
+func (h *Host) removeSandboxes(ctx context.Context, sandboxes []runtime.Sandbox) error {
 	errs := make([]error, len(sandboxes))
 	var removing sync.WaitGroup
 	for i, s := range sandboxes {
-		removing.Go(func() { errs[i] = h.runtime.RemoveSandbox(ctx, s.ID) })
+		removing.Go(func() { errs[i] = h.Runtime.RemoveSandbox(ctx, s.ID) })
 	}
 	removing.Wait()
 	return errors.Join(errs...)
@@ -225,11 +219,11 @@ func (h *host) removeSandboxes(ctx context.Context, sandboxes []runtime.Sandbox)
 // removeCgroups removes the cgroups of pods, including those that no stored state refers to. The
 // unit wherry-pods.service keeps its own cgroup, with the process in it.
 func removeCgroups(groups shim.Cgroups, root string) error {
-	if root != holderCgroup {
+	if root != nodeconfig.HolderCgroup {
 		return errors.Join(groups.Kill(root, killTimeout), groups.Remove(root))
 	}
 	for _, h := range groups.Hierarchies {
-		entries, err := os.ReadDir(filepath.Join(h.Mount, root))
+		entries, err := os.ReadDir(beneath.Path(h.Mount, root))
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
@@ -243,7 +237,7 @@ func removeCgroups(groups shim.Cgroups, root string) error {
 		// With cgroup v1 the unit's process is in only one hierarchy. Rmdir fails in that hierarchy, and removes the empty
 		// directories in the rest.
 		for dir := root; dir != "/"; dir = path.Dir(dir) {
-			_ = unix.Rmdir(filepath.Join(h.Mount, dir))
+			_ = unix.Rmdir(beneath.Path(h.Mount, dir))
 		}
 	}
 	return nil

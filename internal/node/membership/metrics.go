@@ -1,4 +1,4 @@
-package main
+package membership
 
 import (
 	"context"
@@ -11,30 +11,25 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
-	kubeversion "github.com/wherry-project/wherry/internal/base/version"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
-// metrics holds the registry of /metrics, and the kubelet's metrics about the node's certificate and its API requests.
-type metrics struct {
-	registry *prometheus.Registry
+// Metrics holds the kubelet's metrics about the node's certificate and its API requests.
+type Metrics struct {
 	// The node has one certificate as a client and as a server.
 	clientRenewals, serverRenewals prometheus.Counter
 	requests                       *prometheus.CounterVec
 	durations                      *prometheus.HistogramVec
 }
 
-func newMetrics(id *pki.KeyPair) *metrics {
-	r := telemetry.NewRegistry("noded", version)
-	implemented := kubeversion.Info(version)
-	telemetry.KubernetesVersion(r, implemented.Major, implemented.Minor, implemented.GitVersion)
+// NewMetrics registers the metrics with r.
+func NewMetrics(r *prometheus.Registry, id *pki.KeyPair) *Metrics {
 	const lifetime = "Remaining lifetime of the node's certificate."
 	const failures = "Failed attempts to renew the node's certificate."
 	left := func(emit telemetry.Emit) { emit(time.Until(id.Leaf().NotAfter).Seconds()) }
 	telemetry.Gauge("kubelet_certificate_manager_client_ttl_seconds", "", lifetime).Read(r, left)
 	telemetry.Gauge("kubelet_certificate_manager_server_ttl_seconds", "", lifetime).Read(r, left)
-	return &metrics{
-		registry: r,
+	return &Metrics{
 		clientRenewals: telemetry.Counter("kubelet_certificate_manager_client_expiration_renew_errors", "", failures).
 			Counters(r).WithLabelValues(),
 		serverRenewals: telemetry.Counter("kubelet_server_expiration_renew_errors", "", failures).Counters(r).WithLabelValues(),
@@ -46,13 +41,13 @@ func newMetrics(id *pki.KeyPair) *metrics {
 	}
 }
 
-func (m *metrics) renewalFailed() {
+func (m *Metrics) renewalFailed() {
 	m.clientRenewals.Inc()
 	m.serverRenewals.Inc()
 }
 
-// count is a gRPC interceptor that records requests.
-func (m *metrics) count(
+// Count is a gRPC interceptor that records requests.
+func (m *Metrics) Count(
 	ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
 ) error {
 	began := time.Now()

@@ -1,8 +1,7 @@
-package main
+package membership
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"log/slog"
 	"maps"
@@ -13,10 +12,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
-	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/atomicfile"
 	"github.com/wherry-project/wherry/internal/pki"
-	"github.com/wherry-project/wherry/internal/pki/revoked"
 )
 
 const (
@@ -30,39 +26,32 @@ const (
 // cluster's CA is replaced.
 var errRemovedMember = errors.New("this member was removed from the cluster")
 
-// checkRevoked returns the error that a member would answer if a deposed controld on this machine has recorded that the
-// node's key is removed. That controld then exits, which ends its session, so a check before each connection suffices.
-func checkRevoked(c config, id *pki.KeyPair, log *slog.Logger) error {
-	gone, err := revoked.Beside(c.path).Has(id.Self().Key)
-	if err != nil {
-		log.Warn("look for a takeover failed", "err", err)
-	}
-	if !gone {
-		return nil
-	}
-	return apierr.New(apierr.ErrUnauthorized, "%w when the standby took over; `journalctl -u controld` says how to join again",
-		pki.ErrRemoved)
-}
-
-// members helps a node to find the control plane after the members' addresses have changed. It provides the addresses that
+// Members helps a node to find the control plane after the members' addresses have changed. It provides the addresses that
 // were given to join, the members' names, and localhost.
 //
 // Any machine may answer at such an address, so members are identified by key, and the keys of removed members are
 // refused. Their names and addresses are still tried, because the machine may have joined again with a new key, or may
 // have been replaced.
-type members struct {
+type Members struct {
 	file string
 	log  *slog.Logger
 
 	mu      sync.Mutex
-	member  membership
+	member  record
 	unsaved bool     // the file is older than member, because writing it failed
 	warned  []string // keys whose refusal was logged
 }
 
+// Addresses returns the addresses that the members had when the node joined.
+func (c *Members) Addresses() []string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.member.Members
+}
+
 // accept refuses a member that was removed from the cluster. For any other member it records the name as a seed: the name
 // defaults to the host name, which DNS may resolve.
-func (c *members) accept(p pki.Peer, address string) error {
+func (c *Members) accept(p pki.Peer, address string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if slices.Contains(c.member.Removed, p.Key) {
@@ -88,9 +77,9 @@ func (c *members) accept(p pki.Peer, address string) error {
 	return nil
 }
 
-// remove records the keys of members that were removed from the cluster. A key stays recorded even
+// Remove records the keys of members that were removed from the cluster. A key stays recorded even
 // if a later list lacks it, because the member that sent the list may lag behind.
-func (c *members) remove(keys []string) {
+func (c *Members) Remove(keys []string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := c.member
@@ -104,9 +93,9 @@ func (c *members) remove(keys []string) {
 	c.storeLocked(m)
 }
 
-// refused returns an error if the member at the other end of a stream was removed since it was
+// Refused returns an error if the member at the other end of a stream was removed since it was
 // accepted.
-func (c *members) refused(stream context.Context) error {
+func (c *Members) Refused(stream context.Context) error {
 	p, ok := peer.FromContext(stream)
 	if !ok {
 		return nil // the connection is lost
@@ -126,7 +115,7 @@ func (c *members) refused(stream context.Context) error {
 
 // storeLocked replaces the membership and writes the file if it is out of date. After an error the
 // next call tries again.
-func (c *members) storeLocked(m membership) {
+func (c *Members) storeLocked(m record) {
 	c.member = m
 	if !c.unsaved {
 		return
@@ -138,8 +127,8 @@ func (c *members) storeLocked(m membership) {
 	}
 }
 
-// seeds returns all addresses to try when no member answers at its known address.
-func (c *members) seeds() []string {
+// Seeds returns all addresses to try when no member answers at its known address.
+func (c *Members) Seeds() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	ports := map[string]bool{}
@@ -158,13 +147,4 @@ func (c *members) seeds() []string {
 		}
 	}
 	return out
-}
-
-// save writes cluster.json atomically.
-func (m membership) save(file string) error {
-	b, err := json.Marshal(m)
-	if err != nil {
-		return err
-	}
-	return atomicfile.Write(file, b, 0o600)
 }

@@ -1,4 +1,4 @@
-package main
+package nodeconfig
 
 import (
 	"encoding/json"
@@ -17,7 +17,7 @@ func TestKubeletConfiguration(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	settings, err := c.kubeletConfiguration()
+	settings, err := c.KubeletConfiguration()
 	if err != nil {
 		t.Fatal(err)
 	}

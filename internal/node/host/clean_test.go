@@ -1,4 +1,4 @@
-package main
+package host
 
 import (
 	"errors"
@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/wherry-project/wherry/internal/node/membership"
+	"github.com/wherry-project/wherry/internal/node/nodeconfig"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 )
 
@@ -60,8 +62,8 @@ func TestCleanKeepsOthersFiles(t *testing.T) {
 
 // TestCleanKeepsClaims checks that only `noded clean --volumes` removes the data of claims.
 func TestCleanKeepsClaims(t *testing.T) {
-	c := config{DataDir: filepath.Join(t.TempDir(), "noded"), VolumeTrashSize: "1Gi", ReplicaTimeout: "2s"}
-	c.VolumeDir = filepath.Join(c.DataDir, defaultVolumeDir)
+	c := nodeconfig.Config{DataDir: filepath.Join(t.TempDir(), "noded"), VolumeTrashSize: "1Gi", ReplicaTimeout: "2s"}
+	c.VolumeDir = filepath.Join(c.DataDir, nodeconfig.DefaultVolumeDir)
 	const identity, images, claim = "cluster.json", "images/blob", "persistent/volumes/pv/image"
 	for _, name := range []string{identity, images, claim} {
 		file := filepath.Join(c.DataDir, name)
@@ -69,18 +71,18 @@ func TestCleanKeepsClaims(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if err := joinCluster(t.Context(), c, "", ""); err == nil || !strings.Contains(err.Error(), "`noded leave`") {
+	if err := membership.Join(t.Context(), c, "", ""); err == nil || !strings.Contains(err.Error(), "`noded leave`") {
 		t.Errorf("a second join: %v", err)
 	}
 	for _, tt := range []struct {
-		also       cleaning
+		also       Extras
 		left, says string
 	}{
-		{cleaning{identity: true}, ". " + images + " " + claim, "kept the data of claims"},
-		{cleaning{data: true}, ". " + claim, "kept the data of 1 claims"},
-		{cleaning{data: true, volumes: true}, "", "removed the data of volume pv"},
+		{Extras{Identity: true}, ". " + images + " " + claim, "kept the data of claims"},
+		{Extras{Data: true}, ". " + claim, "kept the data of 1 claims"},
+		{Extras{Data: true, Volumes: true}, "", "removed the data of volume pv"},
 	} {
-		own, err := c.localVolumes()
+		own, err := openLocal(c)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,0 +1,47 @@
+package host
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/network"
+	"github.com/wherry-project/wherry/internal/node/stats"
+	"github.com/wherry-project/wherry/internal/runtime/shim"
+)
+
+// SizeConntrack sets the size of the conntrack table as soon as the kernel has the table. It returns when ctx ends.
+func SizeConntrack(ctx context.Context, setting int64, log *slog.Logger) error {
+	entries := cmp.Or(setting, network.ConntrackEntries(stats.MemoryTotal()))
+	retry := backoff.Backoff{First: time.Second, Last: time.Minute}
+	err := network.SizeConntrack(entries, setting != 0)
+	for errors.Is(err, fs.ErrNotExist) {
+		if retry.Wait(ctx) != nil {
+			return nil //nolint:nilerr // the end of ctx is no failure
+		}
+		err = network.SizeConntrack(entries, setting != 0)
+	}
+	// On a shared kernel the table belongs to the host, which is worth a warning only if the user has asked for a size.
+	expected := setting == 0 && errors.Is(err, network.ErrSharedKernel)
+	if err != nil && !expected {
+		log.Warn("size the conntrack table failed", "entries", entries, "err", err)
+	}
+	<-ctx.Done()
+	return nil
+}
+
+// MoveToBackground moves a process to a cgroup beside the pods' that gets a tenth of their processor time. With cgroup v2, a nice
+// value counts only among the processes of one cgroup.
+func MoveToBackground(cgroupRoot string, pid int) error {
+	groups, err := shim.FindCgroups()
+	if err != nil || !groups.Unified() {
+		return err
+	}
+	group := filepath.Join(cgroupRoot, "backups")
+	return cmp.Or(groups.Create(group), groups.Set(group, shim.Limits{CPUShares: 50}), groups.Join(group, pid))
+}
