@@ -269,7 +269,8 @@ func (c ContainerConfig) Validate() error {
 		if !path.IsAbs(m.Target) || path.Clean(m.Target) == "/" {
 			return fmt.Errorf("mount target %q is not a path below /: %w", m.Target, ErrInvalid)
 		}
-		if (m.Type == "" || m.Type == "bind") && !filepath.IsAbs(m.Source) {
+		isBind := m.Type == "" || m.Type == "bind"
+		if isBind && !filepath.IsAbs(m.Source) {
 			return fmt.Errorf("source %q of mount %s is not an absolute path: %w", m.Source, m.Target, ErrInvalid)
 		}
 	}

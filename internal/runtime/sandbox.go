@@ -120,7 +120,8 @@ func (c SandboxConfig) Validate() error {
 	if c.HostPID && c.SharePID {
 		return fmt.Errorf("HostPID and SharePID are mutually exclusive: %w", ErrInvalid)
 	}
-	if c.FirstID != 0 && (c.NetNS == "" || c.HostPID || c.HostIPC) {
+	sharesWithHost := c.NetNS == "" || c.HostPID || c.HostIPC
+	if c.FirstID != 0 && sharesWithHost {
 		return fmt.Errorf("a sandbox with a user namespace cannot share namespaces of the host: %w", ErrInvalid)
 	}
 	if c.LogDir != "" && !filepath.IsAbs(c.LogDir) {
@@ -144,14 +145,16 @@ func (c SandboxConfig) Validate() error {
 
 func sysctlName(s string) string { return strings.ReplaceAll(s, "/", ".") }
 
+// idCharacters are the characters that an ID may have.
+const idCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_."
+
 // validID returns an error if id cannot be the name of a directory and of a cgroup.
 func validID(what, id string) error {
 	if id == "" || len(id) > 128 || id[0] == '.' || id[0] == '-' {
 		return fmt.Errorf("%s %q: %w", what, id, ErrInvalid)
 	}
 	for _, r := range id {
-		ok := r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '_' || r == '.'
-		if !ok {
+		if !strings.ContainsRune(idCharacters, r) {
 			return fmt.Errorf("%s %q has %q: %w", what, id, r, ErrInvalid)
 		}
 	}

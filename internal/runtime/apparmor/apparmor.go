@@ -77,8 +77,9 @@ func (h *Host) Prepare(ctx context.Context, name string) error {
 	for line := range strings.Lines(string(list)) { // NAME (MODE)
 		loaded = loaded || line[:max(strings.LastIndex(line, " ("), 0)] == name
 	}
+	mayBeOutdated := name == Default && !h.replaced // another version of noded may have loaded it
 	switch {
-	case loaded && (name != Default || h.replaced):
+	case loaded && !mayBeOutdated:
 		return nil
 	case name != Default:
 		return fmt.Errorf("AppArmor profile %q is not loaded on this node; load it with apparmor_parser", name)

@@ -150,7 +150,8 @@ func (h *Host) exec(args []string, proc Proc, stdin bool, w func(shim.Stream, []
 	program, ok := h.programs[args[0]]
 	if !ok {
 		if strings.Contains(args[0], "/") {
-			return nil, &runtime.StartError{NoCommand: true, Message: fmt.Sprintf("exec: %q: stat %s: no such file or directory", args[0], args[0])}
+			message := fmt.Sprintf("exec: %q: stat %s: no such file or directory", args[0], args[0])
+			return nil, &runtime.StartError{NoCommand: true, Message: message}
 		}
 		return nil, &runtime.StartError{NoCommand: true, Message: fmt.Sprintf("exec: %q: executable file not found in $PATH", args[0])}
 	}

@@ -189,7 +189,9 @@ func (c *catalog) removeName(ref string) error {
 			return errNotHere(ref)
 		}
 		rest := r.without(name.exact())
-		if rest.named() || name.Digest != "" && len(rest.Digests) > 0 {
+		// Digests keep an image when one of them is removed, but not when its last tag is.
+		hasOtherDigest := name.Digest != "" && len(rest.Digests) > 0
+		if rest.named() || hasOtherDigest {
 			images[r.ID] = rest
 		} else {
 			delete(images, r.ID)

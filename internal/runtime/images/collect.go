@@ -97,7 +97,11 @@ func (c *collector) sweep(ctx context.Context, minAge time.Duration) (bytes int6
 				continue
 			}
 			fi, statErr := e.Info()
-			if statErr == nil && (time.Since(fi.ModTime()) >= minAge || wallclock.Ahead(fi.ModTime(), time.Now())) {
+			if statErr != nil {
+				continue
+			}
+			// A file that a wrong clock has dated in the future would otherwise stay until that date.
+			if time.Since(fi.ModTime()) >= minAge || wallclock.Ahead(fi.ModTime(), time.Now()) {
 				n, discardErr := c.discard(ctx, path)
 				bytes += n
 				err = errors.Join(err, discardErr)

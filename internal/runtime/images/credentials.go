@@ -85,11 +85,19 @@ func (l login) auth() (Auth, error) {
 	return a, nil
 }
 
+// belongsTo reports whether the login may be sent to an endpoint.
+func (a Auth) belongsTo(at endpoint) bool {
+	if a.For == "" {
+		return at.upstream == "" // it is meant for the image's own registry, so a mirror must not see it
+	}
+	return matches(a.For, at.name)
+}
+
 // loginsFor returns the logins that belong to an endpoint, followed by anonymous access.
 func loginsFor(at endpoint, all []Auth) []Auth {
 	var out []Auth
 	for _, a := range all {
-		if a.For == "" && at.upstream == "" || a.For != "" && matches(a.For, at.name) {
+		if a.belongsTo(at) {
 			out = append(out, a)
 		}
 	}

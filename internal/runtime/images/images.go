@@ -108,8 +108,11 @@ func (i Image) PinnedName() string {
 
 // Called reports whether ref, a name or an ID, refers to the image.
 func (i Image) Called(ref string) bool {
+	if ref == i.ID {
+		return true
+	}
 	name, err := ParseReference(ref)
-	return ref == i.ID || err == nil && (&record{Tags: i.RepoTags, Digests: i.RepoDigests}).called(name)
+	return err == nil && (&record{Tags: i.RepoTags, Digests: i.RepoDigests}).called(name)
 }
 
 // Names returns all names of the image, digests first, as in a Node's status.

@@ -38,7 +38,8 @@ func (l importList) find(ref string) (Import, bool) {
 		return imp, true
 	}
 	for _, imp := range l {
-		if !imp.Removed && key != "" && (imp.Pinned == key || imp.ID == key) {
+		byDigest := imp.Pinned == key || imp.ID == key
+		if !imp.Removed && key != "" && byDigest {
 			return imp, true
 		}
 	}
@@ -134,7 +135,10 @@ func (m *importer) fetch(
 	if !ok {
 		return Image{}, notImported
 	}
-	justVerified := m.catalog.snapshot().hasImport(imp) != had || !had && m.catalog.isStaged(imp.ID)
+	// An image that another call has entered during the wait, or that was staged, has just been checked.
+	changedMeanwhile := m.catalog.snapshot().hasImport(imp) != had
+	staged := !had && m.catalog.isStaged(imp.ID)
+	justVerified := changedMeanwhile || staged
 	n := naming{
 		imported:  []string{imp.Name},
 		peers:     m.peers.swarm(imp.ID, nil),

@@ -80,6 +80,13 @@ func (r *record) without(name string) *record {
 	return &c
 }
 
+// hasValidDigests reports whether the digests of the layers and documents of r are well-formed. They become names of files.
+func (r *record) hasValidDigests() bool {
+	badLayer := func(l layer) bool { return !validDigest(l.Chain) || !validDigest(l.Blob) }
+	badDocument := func(d string) bool { return !validDigest(d) }
+	return !slices.ContainsFunc(r.Layers, badLayer) && !slices.ContainsFunc(r.documents(), badDocument)
+}
+
 // named reports whether r has a tag or the name of an import.
 func (r *record) named() bool { return len(r.Tags) > 0 || len(r.Imported) > 0 }
 
@@ -125,9 +132,7 @@ func readIndex(path string) (records, error) {
 		return nil, fmt.Errorf("%s is damaged", path)
 	}
 	for id, r := range x.Images {
-		if r == nil || r.ID != id ||
-			slices.ContainsFunc(r.Layers, func(l layer) bool { return !validDigest(l.Chain) || !validDigest(l.Blob) }) ||
-			slices.ContainsFunc(r.documents(), func(d string) bool { return !validDigest(d) }) {
+		if r == nil || r.ID != id || !r.hasValidDigests() {
 			return nil, fmt.Errorf("%s is damaged at image %q", path, id)
 		}
 	}

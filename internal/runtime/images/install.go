@@ -106,13 +106,12 @@ func blobsOf(b *bundle) []string {
 
 // covers reports whether entering next with the names n would leave r as it is.
 func (r *record) covers(next *record, n naming) bool {
-	return slices.Equal(r.Layers, next.Layers) &&
-		(n.stamp == "" || n.stamp == r.Stamp) &&
-		containsAll(r.Tags, n.tags) &&
-		containsAll(r.Digests, n.digests) &&
-		containsAll(r.Imported, n.imported) &&
-		containsAll(r.documents(), next.documents()) &&
-		slices.Equal(admit(r, n.logins), r.Logins)
+	if n.stamp != "" && n.stamp != r.Stamp {
+		return false
+	}
+	hasContent := slices.Equal(r.Layers, next.Layers) && containsAll(r.documents(), next.documents())
+	hasNames := containsAll(r.Tags, n.tags) && containsAll(r.Digests, n.digests) && containsAll(r.Imported, n.imported)
+	return hasContent && hasNames && slices.Equal(admit(r, n.logins), r.Logins)
 }
 
 // enter adds an image with the names n, which other images lose, and returns its record.

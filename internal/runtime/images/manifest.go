@@ -146,10 +146,11 @@ func (p platform) follow(raw []byte) (next descriptor, isIndex bool, err error) 
 	}
 	next = m.Config
 	isIndex = len(m.Manifests) > 0
+	isManifest := len(m.Layers) > 0 || m.Config.Digest != ""
 	switch {
 	case m.SchemaVersion == 1:
 		err = errors.New("image has Docker's obsolete format (schema 1): push it again with a current tool")
-	case isIndex && (len(m.Layers) > 0 || m.Config.Digest != ""):
+	case isIndex && isManifest: // other tools could take the same digest for another image
 		err = errors.New("the document is both an index and a manifest")
 	case isIndex:
 		next, err = choose(m.Manifests, p.OS, p.Architecture)

@@ -76,11 +76,14 @@ func choose(all []descriptor, wantOS, wantArch string) (descriptor, error) {
 		if d.Platform != nil {
 			on = *d.Platform
 		}
-		if on.OS == "unknown" || d.Annotations["vnd.docker.reference.type"] != "" || d.ArtifactType != "" && d.Platform == nil {
+		isArtifact := d.ArtifactType != "" && d.Platform == nil
+		if on.OS == "unknown" || d.Annotations["vnd.docker.reference.type"] != "" || isArtifact {
 			continue // an attestation, a signature or the like
 		}
 		has = append(has, on.String())
-		if rank := on.rank(wantOS, wantArch); rank < bestRank || rank == bestRank && on.processor() < bestOn.processor() {
+		rank := on.rank(wantOS, wantArch)
+		winsTie := rank == bestRank && on.processor() < bestOn.processor()
+		if rank < bestRank || winsTie {
 			best = d
 			bestOn = on
 			bestRank = rank

@@ -83,7 +83,8 @@ func (r *recorder) Read(p []byte) (n int, err error) {
 func (r *recorder) entry(h *tar.Header) (left bool, err error) {
 	r.name = path.Clean("." + path.Clean("/"+h.Name))
 	file := h.Typeflag == tar.TypeReg && !strings.HasPrefix(path.Base(r.name), whiteoutPrefix)
-	if hasRecord(h, "GNU.sparse.") || file && r.name == "." {
+	replacesRoot := file && r.name == "."
+	if hasRecord(h, "GNU.sparse.") || replacesRoot {
 		r.irregular = true
 	}
 	if r.irregular {
@@ -94,7 +95,7 @@ func (r *recorder) entry(h *tar.Header) (left bool, err error) {
 		r.body = h.Size
 	}
 	r.note(pieceName(h.Name), r.body)
-	if file && !hasRecord(h, "SCHILY.xattr.") && usualTime(h.ModTime) && (h.AccessTime.IsZero() || usualTime(h.AccessTime)) {
+	if file && !hasRecord(h, "SCHILY.xattr.") && hasUsualTimes(h) {
 		r.written, err = r.write(h)
 	}
 	return !r.written, err
@@ -164,10 +165,19 @@ func (r *recorder) enter(dir string) error {
 	return nil
 }
 
+// hasUsualTimes reports whether all times that an entry sets are usual.
+func hasUsualTimes(h *tar.Header) bool {
+	if !usualTime(h.ModTime) {
+		return false
+	}
+	return h.AccessTime.IsZero() || usualTime(h.AccessTime)
+}
+
 // resolved is told the path at which Apply is about to create the current entry.
 func (r *recorder) resolved(h *tar.Header, p string) {
 	fi, err := os.Lstat(p)
-	replaces := !errors.Is(err, fs.ErrNotExist) && (err != nil || !fi.IsDir() || h.Typeflag != tar.TypeDir)
+	mergesDirectories := err == nil && fi.IsDir() && h.Typeflag == tar.TypeDir
+	replaces := !errors.Is(err, fs.ErrNotExist) && !mergesDirectories
 	if replaces || p != filepath.Join(r.root, r.name) {
 		r.irregular = true
 	}

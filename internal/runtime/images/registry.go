@@ -127,7 +127,8 @@ func (r *repository) call(ctx context.Context, q request, use func(context.Conte
 		err = cmp.Or(e.err, err)
 		wait, ok := retryAfter(err, delay.Next())
 		end, limited := ctx.Deadline()
-		if !ok || try == requestTries || limited && time.Until(end) < wait {
+		tooLate := limited && time.Until(end) < wait
+		if !ok || try == requestTries || tooLate {
 			return err
 		}
 		if !wake.Sleep(ctx, wait) {
@@ -286,7 +287,8 @@ func (r *repository) blobFrom(ctx context.Context, d descriptor, offset int64) (
 	body, err := r.open(ctx, request{kind: kindBlob, id: d.Digest, offset: offset})
 	said, refused := errors.AsType[*refusal](err)
 	badRange := refused && said.status == http.StatusRequestedRangeNotSatisfiable
-	if offset > 0 && (badRange || errors.Is(err, errNoRanges)) {
+	cannotResume := badRange || errors.Is(err, errNoRanges)
+	if offset > 0 && cannotResume {
 		return r.blobFrom(ctx, d, 0)
 	}
 	return body, offset, err

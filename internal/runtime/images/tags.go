@@ -65,7 +65,8 @@ func (s *Store) ResolveTag(ctx context.Context, ref, running string, creds ...Au
 func (s *Store) isLocal(name Reference) bool {
 	_, builtin := s.cfg.Builtin[name.tagged()]
 	r := s.catalog.snapshot().find(name.tagged())
-	return builtin || r != nil && slices.Contains(r.Imported, name.tagged()) || s.Awaits(name.tagged())
+	imported := r != nil && slices.Contains(r.Imported, name.tagged())
+	return builtin || imported || s.Awaits(name.tagged())
 }
 
 // ListTags calls visit with each page of the tags in the repository of ref. The tags are not validated, and a page may

@@ -61,8 +61,9 @@ func (c *client) do(req *http.Request) (*http.Response, error) {
 // origin returns the scheme, host and port of a URL in a form that can be compared.
 func origin(u *url.URL) string {
 	port := u.Port()
-	if u.Scheme == "https" && port == "443" || u.Scheme == "http" && port == "80" {
-		port = ""
+	switch {
+	case u.Scheme == "https" && port == "443", u.Scheme == "http" && port == "80":
+		port = "" // the scheme's default
 	}
 	return u.Scheme + " " + strings.ToLower(u.Hostname()) + " " + port
 }
@@ -90,9 +91,14 @@ func (c *client) send(req *http.Request) (*http.Response, error) {
 	return resp, err
 }
 
+// allowsPlain reports whether requests to a host may go without TLS.
 func (c *client) allowsPlain(host string) bool {
 	entry, listed := c.listed[host]
-	return entry.PlainHTTP || listed && isLoopback(host)
+	if entry.PlainHTTP {
+		return true
+	}
+	// Loopback traffic never leaves the machine. The host must be listed, because any pod can name it in an image.
+	return listed && isLoopback(host)
 }
 
 // checkAddress returns an error if a host that is not listed has an address of the machine's own services,
@@ -101,7 +107,9 @@ func (c *client) checkAddress(host, address string) error {
 	if _, listed := c.listed[host]; listed {
 		return nil
 	}
-	if a, err := netip.ParseAddr(address); address == "localhost" || err == nil && isLocal(a) {
+	a, err := netip.ParseAddr(address)
+	localIP := err == nil && isLocal(a)
+	if address == "localhost" || localIP {
 		return fmt.Errorf("%s has the loopback or link-local address %s, which is %w: list this host in the setting registries",
 			host, address, errForbidden)
 	}
@@ -117,8 +125,11 @@ func isLocal(a netip.Addr) bool {
 // isLoopback reports whether host[:port] names a loopback address without DNS.
 func isLoopback(host string) bool {
 	name := (&url.URL{Host: host}).Hostname()
+	if name == "localhost" {
+		return true
+	}
 	a, err := netip.ParseAddr(name)
-	return name == "localhost" || err == nil && a.IsLoopback()
+	return err == nil && a.IsLoopback()
 }
 
 // transport returns the transport for the request's host. It speaks only HTTP/1.1: with HTTP/2, the next

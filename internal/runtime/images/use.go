@@ -31,7 +31,10 @@ func (c *catalog) use(ref string, accept func(*record) bool) (Image, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r := c.images.find(ref)
-	if r == nil || accept != nil && !accept(r) {
+	if r == nil {
+		return Image{}, false
+	}
+	if accept != nil && !accept(r) {
 		return Image{}, false
 	}
 	c.touchLocked(r.ID)
@@ -109,7 +112,13 @@ func (c *catalog) removeUnused(u lastUse) (removed bool, err error) {
 	err = c.shrink(func(images records) error {
 		r := images[u.id]
 		usedSince := !c.used[u.id].Equal(u.at)
-		if r == nil || len(r.Imported) > 0 || c.held[u.id] > 0 || c.stagedLocked(u.id) || usedSince {
+		if r == nil || usedSince {
+			return nil
+		}
+		if len(r.Imported) > 0 || c.stagedLocked(u.id) {
+			return nil // perhaps no registry has the image, so it could not be pulled again
+		}
+		if c.held[u.id] > 0 {
 			return nil
 		}
 		delete(images, u.id)

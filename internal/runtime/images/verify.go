@@ -95,7 +95,8 @@ func (d *disk) inspect(ctx context.Context, chain string, thorough bool) (*layer
 	}
 	dir := d.layerDir(chain)
 	modified, err := compareAttributes(ctx, dir)
-	if err == nil && (thorough || modified) {
+	compareContents := thorough || modified
+	if err == nil && compareContents {
 		err = d.writeTar(ctx, io.Discard, *l)
 	}
 	if err == nil {
@@ -135,5 +136,6 @@ func compareAttributes(ctx context.Context, dir string) (modified bool, err erro
 
 // lacksResources reports whether err is about the machine, and so says nothing about the state of a layer.
 func lacksResources(err error) bool {
-	return unwritable(err) && !errors.Is(err, unix.EIO) || errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENOMEM)
+	fullOrReadOnly := unwritable(err) && !errors.Is(err, unix.EIO) // EIO may mean that the layer is damaged
+	return fullOrReadOnly || errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENOMEM)
 }

@@ -246,7 +246,8 @@ func (r *Runtime) reap(pid, pidfd int) {
 		_ = raw.Read(func(uintptr) bool {
 			var ws syscall.WaitStatus
 			got, err := syscall.Wait4(pid, &ws, syscall.WNOHANG, nil)
-			return got == pid || err != nil && err != syscall.EINTR
+			failed := err != nil && err != syscall.EINTR
+			return got == pid || failed
 		})
 	})
 }

@@ -46,7 +46,8 @@ func FindCgroups() (Cgroups, error) {
 		left, right, ok := strings.Cut(in.Text(), " - ")
 		a := strings.Fields(left)
 		b := strings.Fields(right)
-		if !ok || len(a) < 5 || len(b) < 3 || seen[a[2]] {
+		wellFormed := ok && len(a) >= 5 && len(b) >= 3
+		if !wellFormed || seen[a[2]] { // a[2] is the device: a hierarchy may be mounted twice
 			continue
 		}
 		h := Hierarchy{Mount: a[4]}
@@ -157,7 +158,8 @@ func (g Cgroups) Set(path string, l Limits) error {
 			}
 			for file, value := range l.Unified {
 				controller, _, _ := strings.Cut(file, ".")
-				if err == nil && (controller == "cgroup" || h.has(controller)) {
+				available := controller == "cgroup" || h.has(controller) // the files cgroup.* need no controller
+				if err == nil && available {
 					err = writeCgroup(dir, file, value)
 				}
 			}
@@ -313,7 +315,11 @@ func (g Cgroups) Wake() {
 			continue
 		}
 		for _, h := range g.Hierarchies {
-			if h.V2 == (parts[0] == "0") && (h.V2 || h.has(parts[1])) {
+			isOfLine := h.V2
+			if parts[0] != "0" {
+				isOfLine = !h.V2 && h.has(parts[1])
+			}
+			if isOfLine {
 				_ = writeCgroup(filepath.Join(h.Mount, parts[2]), "cgroup.procs", strconv.Itoa(os.Getpid()))
 				return
 			}

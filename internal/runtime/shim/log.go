@@ -274,7 +274,10 @@ func RotatedLogs(path string) ([]string, error) {
 	sort.SliceStable(files, func(i, j int) bool {
 		a, aEnd, _ := RotatedLines(files[i])
 		b, bEnd, _ := RotatedLines(files[j])
-		return a < b || a == b && aEnd < bEnd
+		if a != b {
+			return a < b
+		}
+		return aEnd < bEnd
 	})
 	return files, nil
 }

@@ -279,7 +279,8 @@ func (c *Conn) Read() (FrameKind, []byte, error) {
 	if n > MaxFrame {
 		return 0, nil, fmt.Errorf("frame of %d bytes exceeds the maximum of %d: the peer uses another protocol", n, MaxFrame)
 	}
-	if cap(c.in) < n || cap(c.in) > 2*MaxChunk && n <= MaxChunk {
+	oversized := cap(c.in) > 2*MaxChunk && n <= MaxChunk // left by one large frame
+	if cap(c.in) < n || oversized {
 		c.in = make([]byte, n)
 	}
 	c.in = c.in[:n]

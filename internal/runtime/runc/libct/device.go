@@ -62,6 +62,11 @@ func addDevices(spec *specs.Spec, cfg runtime.ContainerConfig) error {
 	return nil
 }
 
+// isTerminal reports whether a path in /dev names a terminal of the host.
+func isTerminal(path string) bool {
+	return path == "/dev/console" || path == "/dev/ptmx" || strings.HasPrefix(path, "/dev/tty")
+}
+
 // hostDevices lists the device nodes in /dev, except terminals and the devices that every container
 // already has.
 func hostDevices() ([]runtime.Device, error) {
@@ -75,7 +80,7 @@ func hostDevices() ([]runtime.Device, error) {
 			case "/dev/pts", "/dev/shm", "/dev/fd", "/dev/mqueue", "/dev/.lxc", "/dev/.lxd-mounts", "/dev/.udev":
 				return fs.SkipDir
 			}
-		case d.Type()&fs.ModeDevice != 0 && path != "/dev/console" && path != "/dev/ptmx" && !strings.HasPrefix(path, "/dev/tty"):
+		case d.Type()&fs.ModeDevice != 0 && !isTerminal(path):
 			found = append(found, runtime.Device{Source: path})
 		}
 		return nil

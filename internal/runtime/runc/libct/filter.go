@@ -98,9 +98,10 @@ func buildFilter(config *configs.Seccomp) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if config.DefaultAction == configs.Allow || config.DefaultAction == configs.Log || config.DefaultAction == configs.Trace ||
-		config.DefaultErrnoRet != nil && *config.DefaultErrnoRet == uint(unix.ENOSYS) {
-		return code, nil
+	permissive := config.DefaultAction == configs.Allow || config.DefaultAction == configs.Log || config.DefaultAction == configs.Trace
+	returnsENOSYS := config.DefaultErrnoRet != nil && *config.DefaultErrnoRet == uint(unix.ENOSYS)
+	if permissive || returnsENOSYS {
+		return code, nil // the default action suits newer system calls too
 	}
 	stub, err := newerStub(archs, config.Syscalls)
 	return append(stub, code...), err

@@ -15,6 +15,15 @@ import (
 	"github.com/wherry-project/wherry/internal/runtime/shim"
 )
 
+// isDirOrFile reports whether a directory or a regular file is at path. Nothing else of an image is mounted, such as a device.
+func isDirOrFile(path string) bool {
+	info, err := os.Lstat(path)
+	if err != nil {
+		return false
+	}
+	return info.IsDir() || info.Mode().IsRegular()
+}
+
 // mountImages mounts the images among mounts below dir, and replaces them in mounts by bind mounts.
 func mountImages(dir string, mounts []runtime.Mount, users userNS) error {
 	for i, m := range mounts {
@@ -34,7 +43,7 @@ func mountImages(dir string, mounts []runtime.Mount, users userNS) error {
 		if err != nil {
 			return shim.Errorf(shim.KindInvalid, "%s of the image at %s: %v", messages.SubPath(m.SubPath), m.Target, err)
 		}
-		if info, err := os.Lstat(source); err != nil || !info.IsDir() && !info.Mode().IsRegular() {
+		if !isDirOrFile(source) {
 			return shim.Errorf(shim.KindInvalid, "%s: the image at %s has no such directory or file", messages.SubPath(m.SubPath), m.Target)
 		}
 		mounts[i] = runtime.Mount{Source: source, Target: m.Target, ReadOnly: true, Shifted: true, Options: []string{"nodev"}}

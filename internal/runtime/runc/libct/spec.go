@@ -105,8 +105,12 @@ func mounts(l *shim.Launch, cfg runtime.ContainerConfig, rootfs string, users us
 		return mountsAt(cfg, v) || slices.ContainsFunc(all, func(m specs.Mount) bool { return m.Destination == v })
 	})
 	all = slices.DeleteFunc(all, func(m specs.Mount) bool {
+		if mountsAt(cfg, m.Destination) {
+			return true
+		}
 		// A container that mounts its own /dev also provides its own terminals.
-		return mountsAt(cfg, m.Destination) || mountsAt(cfg, "/dev") && (m.Type == "devpts" || m.Type == "mqueue")
+		partOfDev := m.Type == "devpts" || m.Type == "mqueue"
+		return partOfDev && mountsAt(cfg, "/dev")
 	})
 	if i := slices.IndexFunc(all, func(m specs.Mount) bool { return m.Type == "cgroup" }); i >= 0 && !unifiedCgroups() {
 		var err error

@@ -153,10 +153,13 @@ const tunPath = "/dev/net/tun"
 // the kernel demands CAP_NET_ADMIN in the network namespace. Other devices keep the host's owner and mode.
 func (u userNS) coverTun() error {
 	info, err := os.Lstat(tunPath)
-	if errors.Is(err, os.ErrNotExist) || err == nil && info.Mode()&os.ModeCharDevice == 0 {
+	switch {
+	case errors.Is(err, os.ErrNotExist):
 		return nil
-	} else if err != nil {
+	case err != nil:
 		return err
+	case info.Mode()&os.ModeCharDevice == 0:
+		return nil
 	}
 	const major, minor = 10, 200
 	file := filepath.Join(stage, "tun")
