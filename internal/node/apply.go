@@ -13,10 +13,10 @@ import (
 func (n *Node) Joined(c nodelink.Cluster) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.replica.hasCluster(c) {
+	if n.cache.hasCluster(c) {
 		return
 	}
-	n.replica.setCluster(c)
+	n.cache.setCluster(c)
 	n.Net.SetCluster(c)
 	n.checkpointer.changed.Send()
 }
@@ -33,7 +33,7 @@ func (n *Node) Removed() {
 	n.log.Warn("node was removed from the cluster: stopping its pods and removing its service rules; "+
 		"to join again, stop noded and run `noded leave`", "node", n.cfg.Name)
 	n.Net.Removed()
-	n.applyLocked(nodelink.Update{Full: true, Revision: n.replica.currentRevision()})
+	n.applyLocked(nodelink.Update{Full: true, Revision: n.cache.currentRevision()})
 	n.pods.removeOrphans()
 	n.checkpointer.changed.Send()
 }
@@ -42,7 +42,7 @@ func (n *Node) Removed() {
 func (n *Node) Members(addresses []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.replica.setMembers(addresses)
+	n.cache.setMembers(addresses)
 	n.Net.SetMembers(addresses)
 	n.checkpointer.changed.Send()
 }
@@ -72,8 +72,8 @@ func (n *Node) applyLocked(u nodelink.Update) {
 	for _, key := range n.Storage.Apply(u, n.synced) {
 		changed[key] = true
 	}
-	n.replica.apply(u)
-	n.imports.SetList(n.replica.object(imports.Key))
+	n.cache.apply(u)
+	n.imports.SetList(n.cache.object(imports.Key))
 	n.imports.Reached(u.Revision, n.synced)
 	if u.Full {
 		n.endedLogs.NamespacesChanged()
@@ -95,11 +95,11 @@ func (n *Node) applyLocked(u nodelink.Update) {
 
 // restore applies the checkpoint, if there is one.
 func (n *Node) restore() error {
-	saved, err := n.checkpointer.load()
-	if err != nil || saved == nil {
+	restored, err := n.checkpointer.load()
+	if err != nil || restored == nil {
 		return err
 	}
-	w := saved.welcome
+	w := restored.welcome
 	cluster := nodelink.Cluster{
 		NodeUID:     w.GetNodeUid(),
 		Domain:      w.GetClusterDomain(),
@@ -113,14 +113,14 @@ func (n *Node) restore() error {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.replica.setCluster(cluster)
-	n.replica.setMembers(members)
+	n.cache.setCluster(cluster)
+	n.cache.setMembers(members)
 	n.Net.SetCluster(cluster)
 	n.Net.SetMembers(members)
-	n.Link.Know(w.GetMembers(), saved.update.Revision)
+	n.Link.Know(w.GetMembers(), restored.update.Revision)
 	if n.parts.Revoked {
-		saved.update.Put = nil
+		restored.update.Put = nil
 	}
-	n.applyLocked(saved.update)
+	n.applyLocked(restored.update)
 	return nil
 }

@@ -31,8 +31,8 @@ func TestRecreatedPodIsGone(t *testing.T) {
 		t.Fatal("the pod was not added")
 	}
 	n.Apply(nodelink.Update{Revision: 4, Remove: []*wherryv1.ObjectName{{Resource: "pods", Namespace: "demo", Name: "web", Uid: "second"}}})
-	if len(n.pods.pods)+len(n.replica.objects) != 0 {
-		t.Errorf("the node still has %v", n.replica.objects)
+	if len(n.pods.pods)+len(n.cache.objects) != 0 {
+		t.Errorf("the node still has %v", n.cache.objects)
 	}
 }
 

@@ -66,17 +66,17 @@ func (c *heldCertificate) due(now time.Time) bool {
 
 // podCertificates implements podworker.Certificates. The certificates are stored with the tokens.
 type podCertificates struct {
-	replica *replica
-	tokens  *tokens
-	create  func(context.Context, *certificatesv1.PodCertificateRequest) (*certificatesv1.PodCertificateRequest, error)
+	cache  *assignmentCache
+	tokens *tokens
+	create func(context.Context, *certificatesv1.PodCertificateRequest) (*certificatesv1.PodCertificateRequest, error)
 }
 
 func (p podCertificates) Bundle(name string) (*certificatesv1.ClusterTrustBundle, bool) {
-	return get[*certificatesv1.ClusterTrustBundle](p.replica, "", name)
+	return get[*certificatesv1.ClusterTrustBundle](p.cache, "", name)
 }
 
 func (p podCertificates) Bundles(signer string) []*certificatesv1.ClusterTrustBundle {
-	return p.replica.bundles(signer)
+	return p.cache.bundles(signer)
 }
 
 // Certificate never waits for the signer: its answer arrives in the assignment, and wakes the pod's worker.
@@ -117,7 +117,7 @@ func (p podCertificates) Certificate(
 func (p podCertificates) renew(
 	ctx context.Context, c *heldCertificate, pod *corev1.Pod, want *corev1.PodCertificateProjection,
 ) error {
-	r, ok := get[*certificatesv1.PodCertificateRequest](p.replica, pod.Namespace, c.Next.Request)
+	r, ok := get[*certificatesv1.PodCertificateRequest](p.cache, pod.Namespace, c.Next.Request)
 	ok = ok && r.UID == c.Next.UID
 	switch {
 	case ok && r.Status.CertificateChain != "":
@@ -144,8 +144,8 @@ func (p podCertificates) renew(
 func (p podCertificates) request(
 	ctx context.Context, c *heldCertificate, pod *corev1.Pod, want *corev1.PodCertificateProjection,
 ) error {
-	node := p.replica.self()
-	account, ok := get[*corev1.ServiceAccount](p.replica, pod.Namespace, pod.Spec.ServiceAccountName)
+	node := p.cache.self()
+	account, ok := get[*corev1.ServiceAccount](p.cache, pod.Namespace, pod.Spec.ServiceAccountName)
 	if node == nil || !ok {
 		return fmt.Errorf("the Node or the service account %q is missing", pod.Spec.ServiceAccountName)
 	}

@@ -64,7 +64,7 @@ func project(t *testing.T, dir string, sources ...corev1.VolumeProjection) *proj
 		t.Fatal(err)
 	}
 	p.n.shared.Volumes = p
-	p.n.shared.Certificates = podCertificates{p.n.replica, p.n.tokens, p.create}
+	p.n.shared.Certificates = podCertificates{p.n.cache, p.n.tokens, p.create}
 	p.n.shared.Event = p.event
 	p.n.pods.running = t.Context()
 	p.n.pods.group.Go(func() { p.n.tokens.maintain(t.Context(), p.n.pods, p.n.log) })

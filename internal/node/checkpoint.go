@@ -23,16 +23,16 @@ import (
 // saveEvery is the minimum interval between two checkpoints.
 const saveEvery = time.Second
 
-// checkpointer saves the replica, so that the node can start without the control plane.
+// checkpointer saves the cache, so that the node can start without the control plane.
 type checkpointer struct {
 	file    *checkpoint.Store
-	replica *replica
+	cache   *assignmentCache
 	wrote   func(error) // gets the result of each save by run
 	changed wake.Signal
 	log     *slog.Logger
 }
 
-// run saves the replica after it has changed. Changes that arrive within saveEvery are saved together.
+// run saves the cache after it has changed. Changes that arrive within saveEvery are saved together.
 func (c *checkpointer) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		// wake.Wait may consume the signal and still return false, and then saveLast would miss the change.
@@ -63,7 +63,7 @@ func (c *checkpointer) saveLast() {
 
 // save appends the changes to the checkpoint's journal. If that is not possible, it saves everything.
 func (c *checkpointer) save() error {
-	changes := c.replica.takeChanges()
+	changes := c.cache.takeChanges()
 	if changes == nil {
 		return c.saveAll()
 	}
@@ -82,7 +82,7 @@ func (c *checkpointer) save() error {
 
 // saveAll replaces the checkpoint.
 func (c *checkpointer) saveAll() error {
-	all := c.replica.takeAll()
+	all := c.cache.takeAll()
 	if all == nil {
 		return nil
 	}
@@ -91,7 +91,7 @@ func (c *checkpointer) saveAll() error {
 		err = c.file.Save(data)
 	}
 	if err != nil {
-		c.replica.markUnsaved()
+		c.cache.markUnsaved()
 	}
 	return err
 }

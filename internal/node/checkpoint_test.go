@@ -82,9 +82,9 @@ func TestSavedChanges(t *testing.T) {
 			replaced++
 		}
 		next := savingNode(t, path)
-		if !reflect.DeepEqual(next.replica.objects, n.replica.objects) ||
-			next.replica.revision != n.replica.revision || next.replica.members[0] != n.replica.members[0] {
-			t.Fatalf("step %d: a restart finds another state, at revision %d", step, next.replica.revision)
+		if !reflect.DeepEqual(next.cache.objects, n.cache.objects) ||
+			next.cache.revision != n.cache.revision || next.cache.members[0] != n.cache.members[0] {
+			t.Fatalf("step %d: a restart finds another state, at revision %d", step, next.cache.revision)
 		}
 	}
 	if replaced == 0 || replaced > 5 {
@@ -105,12 +105,12 @@ func TestWhatReplacesTheCheckpoint(t *testing.T) {
 	}
 	n.Apply(nodelink.Update{Revision: 4, Put: []api.Object{numberedService(1, 82)}})
 	n.checkpointer.saveLast()
-	if next := savingNode(t, path); next.replica.revision != 4 {
-		t.Errorf("a node that has stopped saved revision %d", next.replica.revision)
+	if next := savingNode(t, path); next.cache.revision != 4 {
+		t.Errorf("a node that has stopped saved revision %d", next.cache.revision)
 	}
 	n.synced = true // there are no orphans to look for
 	applyAndSave(t, n, path, nodelink.Update{Revision: 5, Full: true})
-	if left := savingNode(t, path).replica.objects; len(left) > 0 {
+	if left := savingNode(t, path).cache.objects; len(left) > 0 {
 		t.Errorf("%d objects outlive a full update", len(left))
 	}
 }

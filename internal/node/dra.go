@@ -28,17 +28,17 @@ func (n *Node) newDRA() draParts {
 		BootFile: filepath.Join(cmp.Or(n.cfg.RunDir, n.cfg.DataDir), "resource-claims"),
 		Drivers:  drivers,
 		Claim: func(namespace, name string) (*resourcev1.ResourceClaim, bool) {
-			return get[*resourcev1.ResourceClaim](n.replica, namespace, name)
+			return get[*resourcev1.ResourceClaim](n.cache, namespace, name)
 		},
 		Freed: refresh,
 		Log:   n.log,
 	})
-	upkeep := dra.Upkeep{Drivers: drivers, Slices: n.replica.resourceSlices, Delete: n.Link.API.DeleteSlice, Changed: refresh}
+	upkeep := dra.Upkeep{Drivers: drivers, Slices: n.cache.resourceSlices, Delete: n.Link.API.DeleteSlice, Changed: refresh}
 	return draParts{drivers, claims, upkeep}
 }
 
 // resourceSlices returns the ResourceSlices of the node.
-func (r *replica) resourceSlices() []*resourcev1.ResourceSlice {
+func (r *assignmentCache) resourceSlices() []*resourcev1.ResourceSlice {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var all []*resourcev1.ResourceSlice

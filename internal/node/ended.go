@@ -11,7 +11,7 @@ func (n *Node) newEndedLogs() *endedlogs.Store {
 	return endedlogs.Open(endedlogs.Config{
 		Limits:      n.cfg.EndedLogs,
 		LogDir:      n.cfg.LogDir,
-		NamespaceOf: n.replica.namespaceOf,
+		NamespaceOf: n.cache.namespaceOf,
 		Namespaces:  n.namespaces,
 		Log:         n.log,
 	})
@@ -21,11 +21,14 @@ func (n *Node) newEndedLogs() *endedlogs.Store {
 func (n *Node) namespaces() (uids map[string]bool, known bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	uids = n.replica.namespaceUIDs()
-	return uids, (n.synced || n.removed) && !uids[""] // an older member sends no UIDs
+	uids = n.cache.namespaceUIDs()
+	// The caller deletes the logs of every namespace that is missing, so the list must be current and have every UID.
+	current := n.synced || n.removed
+	lacksUIDs := uids[""] // an older member sends no UIDs
+	return uids, current && !lacksUIDs
 }
 
-func (r *replica) namespaceUIDs() map[string]bool {
+func (r *assignmentCache) namespaceUIDs() map[string]bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	uids := map[string]bool{}
@@ -39,7 +42,7 @@ func (r *replica) namespaceUIDs() map[string]bool {
 
 // namespaceOf implements endedlogs.Config.NamespaceOf. Once a pod is deleted, the name of its namespace may belong
 // to another namespace.
-func (r *replica) namespaceOf(pod *corev1.Pod) string {
+func (r *assignmentCache) namespaceOf(pod *corev1.Pod) string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	assigned, isAssigned := assignment.Get[*corev1.Pod](r.objects, pod.Namespace, pod.Name)

@@ -34,7 +34,7 @@ func TestNamespacesOfEndedLogs(t *testing.T) {
 	for _, step := range steps {
 		n.Apply(step.update)
 		_, known := n.namespaces()
-		if owner := n.replica.namespaceOf(pod("old")); known != step.wantKnown || owner != step.wantOwner {
+		if owner := n.cache.namespaceOf(pod("old")); known != step.wantKnown || owner != step.wantOwner {
 			t.Errorf("%s: known %v, the pod's namespace %q; want %v, %q", step.name, known, owner, step.wantKnown, step.wantOwner)
 		}
 	}

@@ -10,8 +10,13 @@ import (
 // kernelAtLeast reports whether a kernel's release, such as 6.1.0-18-amd64, is the given version or newer.
 func kernelAtLeast(release string, major, minor int) bool {
 	var a, b int
-	_, err := fmt.Sscanf(release, "%d.%d", &a, &b)
-	return err == nil && (a > major || a == major && b >= minor)
+	if _, err := fmt.Sscanf(release, "%d.%d", &a, &b); err != nil {
+		return false
+	}
+	if a != major {
+		return a > major
+	}
+	return b >= minor
 }
 
 // checkUserNamespaces returns why the kernel cannot give pods user namespaces, or nil. limit is the value

@@ -22,7 +22,7 @@ type metrics struct {
 }
 
 func (n *Node) newMetrics(r *prometheus.Registry) metrics {
-	counts := census{runtime: n.parts.Runtime, pods: n.pods, replica: n.replica, log: n.log}
+	counts := census{runtime: n.parts.Runtime, pods: n.pods, cache: n.cache, log: n.log}
 	telemetry.Gauge("wherry_node_pods", "", "Pods that are assigned to this node.").
 		Read(r, func(emit telemetry.Emit) { emit(float64(len(n.Pods()))) })
 	telemetry.Gauge("wherry_node_connected", "", "1 while a control plane member can be reached.").
@@ -63,7 +63,7 @@ func (n *Node) newMetrics(r *prometheus.Registry) metrics {
 type census struct {
 	runtime runtime.Runtime
 	pods    *podSet
-	replica *replica
+	cache   *assignmentCache
 	log     *slog.Logger
 }
 
@@ -149,12 +149,12 @@ func (c census) pluginOf(p *corev1.Pod, v *corev1.Volume) string {
 
 // driverOf returns the CSI driver of a claim's volume, or "".
 func (c census) driverOf(namespace, name string) string {
-	claim, ok := get[*corev1.PersistentVolumeClaim](c.replica, namespace, name)
+	claim, ok := get[*corev1.PersistentVolumeClaim](c.cache, namespace, name)
 	if !ok {
 		return ""
 	}
 	v := claims.VolumeIn(claim, func(name string) *corev1.PersistentVolume {
-		v, _ := get[*corev1.PersistentVolume](c.replica, "", name)
+		v, _ := get[*corev1.PersistentVolume](c.cache, "", name)
 		return v
 	})
 	if v == nil || v.Spec.CSI == nil {

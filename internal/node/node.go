@@ -3,7 +3,7 @@
 // control plane.
 //
 // Node only connects its parts, and passes the control plane's updates to them. Each part has its own lock.
-// Locks are taken in the order Node, tokens, podSet, and then at most one of replica, nodelink.Link,
+// Locks are taken in the order Node, tokens, podSet, and then at most one of assignmentCache, nodelink.Link,
 // imagesync.Syncer, netsync.Syncer and storage.Storage; these call other parts only while they hold no lock.
 package node
 
@@ -105,7 +105,7 @@ type Parts struct {
 	Proxy    netsync.Proxy
 	Policies netsync.Policies
 	Announce netsync.Announcer
-	// ReplicaLink is needed only for replicated volumes. Without it, the node does not offer to hold copies.
+	// ReplicaLink is needed only for replicated volumes. Without it, the node does not offer to hold replicas.
 	ReplicaLink netsync.ReplicaLink
 	// LimitMemory changes the memory limit of all pods together. Only a node with Config.Eviction needs it.
 	LimitMemory func(bytes int64) error
@@ -163,7 +163,7 @@ type Node struct {
 	shared  *podworker.Node
 	metrics metrics
 
-	replica      *replica
+	cache        *assignmentCache
 	pods         *podSet
 	tokens       *tokens
 	checkpointer *checkpointer

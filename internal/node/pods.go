@@ -19,7 +19,7 @@ import (
 // podSet holds the node's pods, their workers and their statuses.
 type podSet struct {
 	shared   *podworker.Node
-	replica  *replica
+	cache    *assignmentCache
 	net      podNetwork
 	forget   func(uid string) // drops a status that has not been sent yet
 	isDevice func(corev1.ResourceName) bool
@@ -55,7 +55,7 @@ func (s *podSet) begin(ctx context.Context, found []runtime.Sandbox) {
 	}
 }
 
-// apply passes an update, which the replica has already, to the network and then to the workers, so that a
+// apply passes an update, which the cache has already, to the network and then to the workers, so that a
 // new pod's network policies are in place. changed has the objects that may affect a pod's volumes or
 // variables.
 func (s *podSet) apply(u nodelink.Update, changed map[api.Key]bool, synced bool) {
@@ -75,7 +75,7 @@ func (s *podSet) apply(u nodelink.Update, changed map[api.Key]bool, synced bool)
 			w.ServicesChanged()
 		}
 		if w.names(changed) {
-			w.named = s.replica.namedBy(w.pod)
+			w.named = s.cache.namedBy(w.pod)
 			w.Refresh()
 		}
 	}
@@ -100,7 +100,9 @@ func (s *podSet) dropMissingLocked(u nodelink.Update) {
 func (s *podSet) setLocked(key api.Key, obj api.Object) {
 	// Pods are compared by name: an update has only the newest change of each name, so it omits the
 	// deletion of a pod that has been recreated since.
-	if uid, ok := s.uids[key]; ok && (obj == nil || string(obj.GetUID()) != uid) {
+	uid, known := s.uids[key]
+	deletedOrReplaced := obj == nil || string(obj.GetUID()) != uid
+	if known && deletedOrReplaced {
 		s.dropLocked(key)
 	}
 	switch o := obj.(type) {

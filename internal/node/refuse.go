@@ -24,7 +24,7 @@ func (s *podSet) refusalLocked(pod *corev1.Pod) *refusal {
 			others = append(others, s.allocatedLocked(other))
 		}
 	}
-	if self := s.replica.self(); self != nil {
+	if self := s.cache.self(); self != nil {
 		if r := refusedBy(self, pod, others, s.isDevice); r != nil {
 			return r
 		}
@@ -58,7 +58,12 @@ func refusedBy(
 	for _, name := range podspec.ResourceNames(want) {
 		has, known := node.Status.Allocatable[name]
 		need := amount(name, want[name])
-		if need == 0 || !known && podspec.PageSize(name) == 0 || podspec.Extended(name) && isDevice(name) {
+		// Huge pages of a size that the node does not list count as none, and are not left to another scheduler.
+		managedElsewhere := !known && podspec.PageSize(name) == 0
+		if need == 0 || managedElsewhere {
+			continue
+		}
+		if podspec.Extended(name) && isDevice(name) {
 			continue
 		}
 		if used := requested(name, others); used+need > amount(name, has) {

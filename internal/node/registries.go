@@ -12,7 +12,7 @@ import (
 
 // registries returns the cluster's settings and logins for registries. They are part of the assignment, and
 // so of the checkpoint.
-func registries(assigned *replica, log *slog.Logger) (map[string]images.Registry, []images.Auth) {
+func registries(assigned *assignmentCache, log *slog.Logger) (map[string]images.Registry, []images.Auth) {
 	out := map[string]images.Registry{}
 	if m, ok := assigned.object(settings.Key).(*corev1.ConfigMap); ok {
 		all, err := settings.Of(m).Registries.Parse()

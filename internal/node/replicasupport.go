@@ -12,7 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// replicaSupport finds out whether the machine can hold copies of replicated volumes. It loads no module and starts no program.
+// replicaSupport finds out whether the machine can hold replicas of volumes. It loads no module and starts no program.
 // It is not safe for concurrent use.
 type replicaSupport struct {
 	root     string

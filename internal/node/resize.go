@@ -87,7 +87,7 @@ func resizeOrder(a, b *worker) int {
 
 // obstacleLocked returns why the node cannot grant a resize now, or the zero value.
 func (s *podSet) obstacleLocked(w *worker) podworker.Pending {
-	self := s.replica.self()
+	self := s.cache.self()
 	if self == nil {
 		return podworker.Pending{}
 	}

@@ -27,7 +27,7 @@ func (n *Node) newService() nodeservice.Service {
 			Store:   n.parts.Images,
 			Imports: n.imports,
 			Pods:    n.Pods,
-			Object:  n.replica.object,
+			Object:  n.cache.object,
 			Changed: n.statusChanged,
 			Log:     n.log,
 		},

@@ -68,11 +68,11 @@ func outdated(self *corev1.Node, st *corev1.NodeStatus) bool {
 			return c.Type == want.Type && c.Status == want.Status
 		})
 	}
-	return slices.ContainsFunc(st.Conditions, differs) || extendedChanged(&self.Status, st.Capacity) ||
+	missing := func(a corev1.NodeAddress) bool { return !slices.Contains(self.Status.Addresses, a) }
+	return slices.ContainsFunc(st.Conditions, differs) ||
+		extendedChanged(&self.Status, st.Capacity) ||
 		!slices.Equal(self.Status.DeclaredFeatures, st.DeclaredFeatures) ||
-		slices.ContainsFunc(st.Addresses, func(a corev1.NodeAddress) bool {
-			return !slices.Contains(self.Status.Addresses, a)
-		})
+		slices.ContainsFunc(st.Addresses, missing)
 }
 
 // lacksKey reports whether the Node in the API lacks the node's WireGuard key, without which no volume is mirrored.

@@ -150,7 +150,11 @@ func (t *tokens) signedBy(key string) {
 
 // dueLocked reports whether a token should be replaced.
 func (t *tokens) dueLocked(have heldToken, now time.Time) bool {
-	return !now.Before(have.Refresh) || now.Before(have.Asked) || t.key != "" && keyOf(have.Token) != t.key
+	clockWentBack := now.Before(have.Asked)
+	if !now.Before(have.Refresh) || clockWentBack {
+		return true
+	}
+	return t.key != "" && keyOf(have.Token) != t.key // the control plane signs with another key now
 }
 
 // keyOf returns the ID of the key that signed a token, from the token's header.

@@ -27,7 +27,7 @@ func New(cfg Config, parts Parts) *Node {
 		cfg:           cfg,
 		parts:         parts,
 		log:           parts.Log,
-		replica:       newReplica(cfg.Name, cfg.Members),
+		cache:         newAssignmentCache(cfg.Name, cfg.Members),
 		statusChanged: wake.New(),
 	}
 	n.imports = imagesync.New(imagesync.Config{
@@ -57,7 +57,7 @@ func New(cfg Config, parts Parts) *Node {
 	})
 	if parts.Images != nil {
 		parts.Images.FollowCluster(func() (map[string]images.Registry, []images.Auth) {
-			return registries(n.replica, n.log)
+			return registries(n.cache, n.log)
 		})
 		parts.Images.SetPeers(n.Link.API)
 	}
@@ -77,7 +77,7 @@ func New(cfg Config, parts Parts) *Node {
 		Replicas:      parts.ReplicaLink,
 		Link:          n.Link,
 		Events:        n.events,
-		Object:        n.replica.object,
+		Object:        n.cache.object,
 		Ready:         n.networkReady,
 		StatusChanged: n.statusChanged,
 		Log:           parts.Log,
@@ -114,7 +114,7 @@ func New(cfg Config, parts Parts) *Node {
 	}
 	n.checkpointer = &checkpointer{
 		file:    parts.Checkpoint,
-		replica: n.replica,
+		cache:   n.cache,
 		wrote:   n.disk.wrote,
 		changed: wake.New(),
 		log:     n.log,
@@ -162,14 +162,14 @@ func (n *Node) newShared() *podworker.Node {
 		Cgroups:         n.parts.Cgroups,
 		MaxRestartDelay: n.cfg.MaxRestartDelay,
 		LeaveTimeout:    n.cfg.LeaveTimeout,
-		Cluster:         clusterFacts{Syncer: n.Net, replica: n.replica, storage: n.Storage, hostsFile: n.cfg.Hosts, log: n.log},
+		Cluster:         clusterView{Syncer: n.Net, cache: n.cache, storage: n.Storage, hostsFile: n.cfg.Hosts, log: n.log},
 		Token:           n.tokens.get,
 		LeaveServices:   n.leaveServices,
 		Log:             n.parts.Log,
 		Certificates: podCertificates{
-			replica: n.replica,
-			tokens:  n.tokens,
-			create:  n.Link.API.RequestCertificate,
+			cache:  n.cache,
+			tokens: n.tokens,
+			create: n.Link.API.RequestCertificate,
 		},
 		Event: func(p *corev1.Pod, kind, reason, message string) { n.events.Event(p, kind, reason, message) },
 	}
@@ -188,7 +188,7 @@ func (n *Node) newPodSet() *podSet {
 	}
 	return &podSet{
 		shared:   n.shared,
-		replica:  n.replica,
+		cache:    n.cache,
 		net:      n.Net,
 		forget:   n.Link.Outbox.Forget,
 		isDevice: isDevice,
@@ -223,7 +223,7 @@ func (n *Node) newStatusReporter() *statusReporter {
 	return &statusReporter{
 		describer:      d,
 		hugePages:      &hugePageReserve{monitor: n.monitor, limitMemory: n.parts.LimitMemory, log: n.log},
-		self:           n.replica.self,
+		self:           n.cache.self,
 		send:           n.Link.Outbox.ReportNode,
 		changed:        n.statusChanged,
 		devices:        n.parts.Devices,

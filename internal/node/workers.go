@@ -18,7 +18,7 @@ import (
 type worker struct {
 	*podworker.Worker
 	pod    *corev1.Pod
-	named  map[api.Key]bool // see replica.namedBy
+	named  map[api.Key]bool // see assignmentCache.namedBy
 	cancel context.CancelFunc
 	// allocated is a version of pod with the resources that the node has granted. resize is set while pod
 	// has other resources.
@@ -43,13 +43,14 @@ func (s *podSet) workLocked(pod *corev1.Pod) {
 	uid := string(pod.UID)
 	if w := s.workers[uid]; w != nil {
 		w.pod = pod
-		w.named = s.replica.namedBy(pod)
+		w.named = s.cache.namedBy(pod)
 		w.update()
 		return
 	}
 	found := s.found[uid]
 	runs := found != nil && found.State == runtime.SandboxReady
-	if s.running == nil || s.shuttingDown || !s.ready && !runs && !pod.Spec.HostNetwork {
+	awaitsNetwork := !s.ready && !runs && !pod.Spec.HostNetwork
+	if s.running == nil || s.shuttingDown || awaitsNetwork {
 		return
 	}
 	delete(s.found, uid)
@@ -185,7 +186,7 @@ func (s *podSet) startLocked(pod *corev1.Pod, pw *podworker.Worker) {
 	w := &worker{
 		Worker:    pw,
 		pod:       pod,
-		named:     s.replica.namedBy(pod),
+		named:     s.cache.namedBy(pod),
 		cancel:    cancel,
 		allocated: pw.Allocated(),
 	}

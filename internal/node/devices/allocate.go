@@ -58,7 +58,7 @@ func (m *Manager) allocate(
 	r := m.resources[name]
 	had := m.pods[podID][c.Name][name]
 	m.mu.Unlock()
-	if r == nil && count > 0 && m.forgot && strings.Contains(name, "/") && time.Since(m.opened) < returnWithin {
+	if r == nil && count > 0 && m.mayBeForgotten(name) {
 		return nil, false, fmt.Errorf("%w of %s", ErrWaiting, name)
 	}
 	if r == nil || count == 0 {
@@ -121,12 +121,13 @@ func (m *Manager) reserve(
 	free := slices.DeleteFunc(slices.Clone(healthy), m.usedLocked(r.name))
 	m.mu.Unlock()
 	reusable = slices.DeleteFunc(slices.Clone(reusable), func(id string) bool { return !slices.Contains(healthy, id) })
+	provided := p != nil || files != nil // by a plug-in or by device files
 	switch {
 	case waits:
 		return nil, nil, waitingFor(r.name)
 	case files != nil && len(healthy) == 0:
 		return nil, nil, fmt.Errorf("%w %s, which is not plugged in", ErrWaiting, strings.Join(files.Paths, ", "))
-	case p == nil && files == nil || len(healthy) == 0:
+	case !provided || len(healthy) == 0:
 		return nil, nil, fmt.Errorf("no healthy devices present; cannot allocate unhealthy devices %s", r.name)
 	case len(free)+len(reusable) < count:
 		return nil, nil, fmt.Errorf("requested number of devices unavailable for %s. Requested: %d, Available: %d",
@@ -201,6 +202,12 @@ func optionsOf(r *deviceapi.ContainerAllocateResponse) (Options, error) {
 var ErrWaiting = errors.New("waiting for the device")
 
 func waitingFor(resources string) error { return fmt.Errorf("%w plug-in of %s", ErrWaiting, resources) }
+
+// mayBeForgotten reports whether an unknown resource may belong to a plug-in that has not registered again since the names of the
+// resources were lost. Only extended resources, whose names have a slash, come from plug-ins.
+func (m *Manager) mayBeForgotten(name string) bool {
+	return m.forgot && strings.Contains(name, "/") && time.Since(m.opened) < returnWithin
+}
 
 // returnWithin is how long pods wait for a plug-in to register again.
 const returnWithin = 5 * time.Minute

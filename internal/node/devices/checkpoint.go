@@ -47,7 +47,8 @@ func (m *Manager) load() {
 	if c != nil {
 		m.restore(c)
 	}
-	if err != nil || c != nil && copied == nil {
+	lacksCopy := c != nil && copied == nil
+	if err != nil || lacksCopy {
 		if err := m.save(); err != nil {
 			m.cfg.Log.Warn("save the assignments of devices failed", "err", err)
 		}

@@ -15,18 +15,18 @@ import (
 
 // load reads the claims of an earlier noded. If the file is damaged, the drivers prepare the claims of the present pods again.
 func (c *Claims) load() {
-	var saved map[string]*claim
+	var prepared map[string]*claim
 	data, err := os.ReadFile(c.cfg.File)
 	if err == nil {
-		err = json.Unmarshal(data, &saved)
+		err = json.Unmarshal(data, &prepared)
 	}
 	c.claims = map[string]*claim{}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		c.cfg.Log.Warn("read the prepared resource claims failed; preparing them anew", "file", c.cfg.File, "err", err)
 		return
 	}
-	maps.DeleteFunc(saved, func(_ string, known *claim) bool { return known == nil })
-	maps.Copy(c.claims, saved)
+	maps.DeleteFunc(prepared, func(_ string, known *claim) bool { return known == nil })
+	maps.Copy(c.claims, prepared)
 	if _, err := os.Stat(c.cfg.BootFile); errors.Is(err, fs.ErrNotExist) {
 		for _, known := range c.claims {
 			known.Stale = true

@@ -71,6 +71,17 @@ type allocated struct {
 	Admin     bool `json:"admin,omitempty"`
 }
 
+// excludes reports whether two allocations cannot be prepared at the same time.
+func (a allocated) excludes(b allocated) bool {
+	if a.Device != b.Device {
+		return false
+	}
+	if a.Admin || b.Admin {
+		return false // administrative access takes the device from nobody
+	}
+	return a.Exclusive || b.Exclusive
+}
+
 // device is a prepared device.
 type device struct {
 	deviceclaims.Device
@@ -223,7 +234,7 @@ func conflict(uid string, next *claim, otherUID string, other *claim) error {
 	}
 	for _, a := range next.Allocated {
 		for _, b := range other.Allocated {
-			if a.Device == b.Device && !a.Admin && !b.Admin && (a.Exclusive || b.Exclusive) {
+			if a.excludes(b) {
 				return fmt.Errorf("%w until an earlier pod has released the device %s", ErrWaiting, a.Device)
 			}
 		}

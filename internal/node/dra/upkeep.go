@@ -44,7 +44,9 @@ func (u Upkeep) Run(ctx context.Context) {
 		if expired {
 			u.Changed()
 		}
-		if due := u.wipe(ctx); next.IsZero() || !due.IsZero() && due.Before(next) {
+		due := u.wipe(ctx)
+		wipeIsFirst := !due.IsZero() && due.Before(next)
+		if next.IsZero() || wipeIsFirst {
 			next = due
 		}
 		var timer <-chan time.Time

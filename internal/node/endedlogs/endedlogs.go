@@ -98,8 +98,8 @@ func (s *Store) load() error {
 	slices.SortFunc(s.entries, entry.compare)
 	// Without a valid file, the clock continues at the newest entry.
 	if text, err := os.ReadFile(filepath.Join(s.dir, clockFile)); err == nil {
-		if saved, err := strconv.ParseInt(string(text), 10, 63); err == nil {
-			s.base = max(s.base, time.Duration(saved))
+		if clock, err := strconv.ParseInt(string(text), 10, 63); err == nil {
+			s.base = max(s.base, time.Duration(clock))
 		}
 	}
 	return failed
@@ -120,13 +120,13 @@ func (s *Store) saveClock() {
 // Run removes the logs that are too old or whose namespace is gone, until ctx ends.
 func (s *Store) Run(ctx context.Context) {
 	defer s.saveClock()
-	saved := time.Now()
+	lastSave := time.Now()
 	s.due.Send()
 	for tick := time.Tick(expireEvery); wake.Wait(ctx, s.due, tick); {
 		s.warn("remove the logs of ended pods failed", s.prune())
-		if time.Since(saved) >= saveClockEvery {
+		if time.Since(lastSave) >= saveClockEvery {
 			s.saveClock()
-			saved = time.Now()
+			lastSave = time.Now()
 		}
 	}
 }
@@ -144,7 +144,10 @@ func (s *Store) prune() (failed error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range entries {
-		if s.clock()-e.stored >= s.cfg.Age || known && !uids[e.namespace] {
+		expired := s.clock()-e.stored >= s.cfg.Age
+		// While the node does not know the namespaces, a missing UID does not prove a deletion.
+		namespaceDeleted := known && !uids[e.namespace]
+		if expired || namespaceDeleted {
 			failed = errors.Join(failed, s.removeLocked(e))
 		}
 	}

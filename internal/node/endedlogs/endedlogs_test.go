@@ -42,7 +42,7 @@ type bed struct {
 	limits Limits
 	stop   func()
 
-	factsMu    sync.Mutex
+	clusterMu  sync.Mutex
 	namespaces map[string]bool // nil while unknown
 }
 
@@ -63,8 +63,8 @@ func (b *bed) start() {
 		LogDir:      b.logDir,
 		NamespaceOf: func(p *corev1.Pod) string { return p.Namespace },
 		Namespaces: func() (map[string]bool, bool) {
-			b.factsMu.Lock()
-			defer b.factsMu.Unlock()
+			b.clusterMu.Lock()
+			defer b.clusterMu.Unlock()
 			return b.namespaces, b.namespaces != nil
 		},
 		Log: slog.New(slog.NewTextHandler(b.t.Output(), nil)),
@@ -80,8 +80,8 @@ func (b *bed) start() {
 }
 
 func (b *bed) setNamespaces(uids map[string]bool) {
-	b.factsMu.Lock()
-	defer b.factsMu.Unlock()
+	b.clusterMu.Lock()
+	defer b.clusterMu.Unlock()
 	b.namespaces = uids
 	b.NamespacesChanged()
 }

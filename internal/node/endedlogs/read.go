@@ -50,7 +50,8 @@ func (s *Store) List(r *wherryv1.NodeListEndedPodsRequest, undeleted []string) (
 func (s *Store) dirs(namespace, uid string, undeleted []string) []string {
 	dirs := slices.Clone(undeleted)
 	for _, e := range slices.Backward(s.snapshot()) {
-		if e.namespace == namespace && (uid == "" || e.uid == uid) {
+		selected := uid == "" || e.uid == uid
+		if e.namespace == namespace && selected {
 			dirs = append(dirs, s.path(e))
 		}
 	}
@@ -58,9 +59,13 @@ func (s *Store) dirs(namespace, uid string, undeleted []string) []string {
 }
 
 func (r *record) matches(want *wherryv1.ListEndedPodsRequest, selector labels.Selector) bool {
-	return (want.GetPod() == "" || want.GetPod() == r.Name) &&
-		(want.GetWorkload() == "" || slices.Contains(r.Workloads, want.GetWorkload())) &&
-		selector.Matches(labels.Set(r.Labels))
+	if pod := want.GetPod(); pod != "" && pod != r.Name {
+		return false
+	}
+	if workload := want.GetWorkload(); workload != "" && !slices.Contains(r.Workloads, workload) {
+		return false
+	}
+	return selector.Matches(labels.Set(r.Labels))
 }
 
 // describe returns the pod with the containers that have a log in dir.
@@ -118,7 +123,12 @@ func (s *Store) LogPath(r *wherryv1.NodeEndedLogsRequest, undeleted []string) (s
 	want := r.GetRequest()
 	for _, dir := range s.dirs(r.GetNamespaceUid(), r.GetPodUid(), undeleted) {
 		rec, err := readRecord(dir)
-		if err != nil || rec.NamespaceUID != r.GetNamespaceUid() || rec.UID != r.GetPodUid() || rec.Name != want.GetPod() {
+		if err != nil {
+			continue
+		}
+		// The user was authorized for a name in a namespace. The UID alone would open the log of any pod.
+		authorized := rec.NamespaceUID == r.GetNamespaceUid() && rec.Name == want.GetPod()
+		if !authorized || rec.UID != r.GetPodUid() {
 			continue
 		}
 		runs := runsIn(beneath.Join(dir, want.GetContainer()))

@@ -14,7 +14,7 @@ import (
 
 // memoryGauges returns the free memory of the machine, and what the pods may still take together.
 func (m *Monitor) memoryGauges() ([]gauge, error) {
-	machine := func() (level, error) {
+	machineLevel := func() (level, error) {
 		u, err := stats.Machine()
 		return level{int64(u.Available), MinFreeMemory}, err
 	}
@@ -24,7 +24,7 @@ func (m *Monitor) memoryGauges() ([]gauge, error) {
 	}
 	return []gauge{
 		m.cgroupGauge(podsMemoryAvailable, m.o.PodsCgroup, pods, m.o.Meter.Memory),
-		m.cgroupGauge(memoryAvailable, "", machine, m.o.Meter.Memory),
+		m.cgroupGauge(memoryAvailable, "", machineLevel, m.o.Meter.Memory),
 	}, nil
 }
 
@@ -38,7 +38,7 @@ func (m *Monitor) SetAside(bytes int64) int64 {
 // pidGauges returns the free process IDs of the machine, and what the pods may still take together.
 func (m *Monitor) pidGauges() ([]gauge, error) {
 	free := func(t stats.Tasks) level { return level{t.Limit - t.Used, t.Limit / 100 * minFreePIDs} }
-	machine := func() (level, error) {
+	machineLevel := func() (level, error) {
 		t, err := stats.MachineTasks()
 		return free(t), err
 	}
@@ -50,7 +50,7 @@ func (m *Monitor) pidGauges() ([]gauge, error) {
 		t, err := m.o.Meter.Tasks(cgroup)
 		return t.Used, err
 	}
-	return []gauge{m.cgroupGauge(pidsAvailable, m.o.PodsCgroup, pods, used), m.cgroupGauge(pidsAvailable, "", machine, used)}, nil
+	return []gauge{m.cgroupGauge(pidsAvailable, m.o.PodsCgroup, pods, used), m.cgroupGauge(pidsAvailable, "", machineLevel, used)}, nil
 }
 
 // ignoreGone drops the error about a cgroup that has been removed, or has not been created yet.

@@ -79,6 +79,12 @@ func endedLogs(root string, pods []*corev1.Pod, list []runtime.Sandbox) (files [
 				return c.Name == st.Name && c.Attempt == newest && c.State == runtime.Exited
 			}
 			ended := st.State.Terminated != nil || slices.ContainsFunc(sandboxOf(list, pod).Containers, exited)
+			runEnded := func(run int) bool {
+				if run == newest {
+					return ended
+				}
+				return run < newest // a later run has started since the status was made, and may still write its log
+			}
 			dir := beneath.Join(podworker.LogDir(root, pod), st.Name)
 			entries, err := os.ReadDir(dir)
 			if !errors.Is(err, fs.ErrNotExist) {
@@ -86,7 +92,7 @@ func endedLogs(root string, pods []*corev1.Pod, list []runtime.Sandbox) (files [
 			}
 			for _, e := range entries {
 				number, _, _ := strings.Cut(e.Name(), ".") // RUN.log, or RUN.log.DATE.LINES
-				if run, err := strconv.Atoi(number); err != nil || run > newest || run == newest && !ended {
+				if run, err := strconv.Atoi(number); err != nil || !runEnded(run) {
 					continue
 				}
 				if info, err := e.Info(); err == nil {

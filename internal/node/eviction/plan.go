@@ -89,8 +89,10 @@ func plan(s signal, l level, pods []usage, trash int64) action {
 			cmp.Compare(over(b), over(a)),
 			cmp.Compare(a.pod.UID, b.pod.UID))
 	})
+	// Deleted volumes can still be brought back, so they outlast a pod that has ended or uses more than it has requested.
+	goesBeforeTrash := func(u usage) bool { return trash == 0 || over(u) > 0 || podstate.Done(u.pod) }
 	switch {
-	case len(pods) > 0 && (trash == 0 || over(pods[0]) > 0 || podstate.Done(pods[0].pod)):
+	case len(pods) > 0 && goesBeforeTrash(pods[0]):
 		return action{evict: pods[0].pod, message: message(s, l, pods[0])}
 	case trash > 0:
 		return action{purgeTrash: true}

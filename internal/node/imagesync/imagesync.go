@@ -157,7 +157,7 @@ func (s *Syncer) apply(ctx context.Context) error {
 // roomForImports reports whether the disk is far enough from pressure for an image that no pod needs yet.
 func (s *Syncer) roomForImports() bool {
 	u, err := s.cfg.Store.Usage()
-	return err == nil && (u.Free >= u.Total/5 || u.Free >= 50<<30)
+	return err == nil && u.Free >= min(u.Total/5, 50<<30)
 }
 
 // Users returns a function that finds a pod which has not ended and names or runs an image. It returns nil for an

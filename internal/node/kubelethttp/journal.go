@@ -107,12 +107,15 @@ func unitOf(name string) string {
 // asksForStderr reports whether a query is for noded's log alone, and that log is a file instead of the journal.
 func (l nodeLogs) asksForStderr(q url.Values) bool {
 	info, err := os.Stat(l.stderr)
-	return len(q["query"]) == 1 && unitOf(q.Get("query")) == ownUnit && err == nil && info.Mode().IsRegular()
+	logsToFile := err == nil && info.Mode().IsRegular()
+	onlyOwnUnit := len(q["query"]) == 1 && unitOf(q.Get("query")) == ownUnit
+	return onlyOwnUnit && logsToFile
 }
 
 func (l nodeLogs) serveStderr(w http.ResponseWriter, r *http.Request) error {
 	for name, values := range r.URL.Query() {
-		if name != "query" && (name != "boot" || values[0] != "0") {
+		currentBoot := name == "boot" && values[0] == "0"
+		if name != "query" && !currentBoot {
 			return apierr.BadRequest("%s: this node's log is a file, not the journal, and cannot be filtered", name)
 		}
 	}

@@ -86,7 +86,9 @@ func (d podDevices) allocate(ctx context.Context, p *podRecord) error {
 	if d.manager != nil {
 		err = d.manager.Allocate(ctx, d.uid, list)
 	}
-	if err != nil && !errors.Is(err, devices.ErrWaiting) && !p.state.sandbox && !p.state.ran() {
+	unavailable := err != nil && !errors.Is(err, devices.ErrWaiting)
+	isNew := !p.state.sandbox && !p.state.ran()
+	if unavailable && isNew {
 		p.state.refused = &problem{
 			reason: "UnexpectedAdmissionError",
 			message: fmt.Sprintf("Pod was rejected: Allocate failed due to %v, which is unexpected",

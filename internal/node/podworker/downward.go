@@ -96,7 +96,8 @@ func (d downwardAPI) resource(spec *corev1.Container, ref *corev1.ResourceFieldS
 		spec = containerSpec(d.pod, ref.ContainerName)
 	}
 	list, name, ok := strings.Cut(ref.Resource, ".")
-	if !ok || list != "limits" && list != "requests" {
+	supported := list == "limits" || list == "requests"
+	if !ok || !supported {
 		return "", fmt.Errorf("unsupported container resource: %v", ref.Resource)
 	}
 	from := spec.Resources.Limits

@@ -103,7 +103,8 @@ func envValue(text, key string) (value string, ok bool, _ error) {
 			value, rest, valid = strings.Cut(rest[len(name)+2:], "'")
 			after, next, _ = strings.Cut(rest, "\n")
 			after = strings.TrimSpace(after)
-			valid = valid && (after == "" || after[0] == '#')
+			onlyCommentFollows := after == "" || after[0] == '#'
+			valid = valid && onlyCommentFollows
 		default: // as in a shell, a blank after = assigns nothing
 			value = ""
 			valid = after != strings.TrimLeft(after, " \t")

@@ -221,7 +221,8 @@ func (l *puller) useImage(p *podRecord, c *container, img images.Image, event st
 // denied reports whether a registry has answered that it does not have a tag, or not for this pod. A missing digest is no denial:
 // registries delete a manifest once its tag has moved, and a workload that has pinned or returned to that digest must still start.
 func denied(ref string, err error) bool {
-	return errors.Is(err, apierr.ErrNotFound) && !strings.Contains(ref, "@") || errors.Is(err, apierr.ErrUnauthorized)
+	tagMissing := errors.Is(err, apierr.ErrNotFound) && !strings.Contains(ref, "@")
+	return tagMissing || errors.Is(err, apierr.ErrUnauthorized)
 }
 
 // pullObstacle returns what has kept a pull from succeeding, if the image is not to blame.

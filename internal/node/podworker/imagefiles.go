@@ -165,7 +165,10 @@ func (f filler) tree(img images.Image, dir string) volumes.Tree {
 // cancelFills ends the copies of a pod whose containers will not start.
 func cancelFills(p *podRecord) {
 	for _, c := range p.state.containers {
-		if c.cancelFill != nil && (p.ending() || p.over() || p.state.halt != nil) {
+		if c.cancelFill == nil {
+			continue
+		}
+		if p.ending() || p.over() || p.state.halt != nil {
 			c.cancelFill()
 		}
 	}

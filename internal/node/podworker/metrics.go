@@ -122,7 +122,8 @@ func (r timedRuntime) StartContainer(
 ) (_ runtime.Container, err error) {
 	defer r.m.operation("start_container", time.Now(), &err)
 	c, err := r.Runtime.StartContainer(ctx, pod, cfg)
-	if r.m != nil && cfg.FirstID != 0 && cfg.Attempt == 0 && err != nil {
+	firstRunInUserNamespace := cfg.FirstID != 0 && cfg.Attempt == 0
+	if r.m != nil && err != nil && firstRunInUserNamespace {
 		r.m.isolatedErrors.Inc()
 	}
 	return c, err

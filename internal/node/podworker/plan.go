@@ -173,7 +173,8 @@ func advance(pod *corev1.Pod, s *state, now time.Time) step {
 	for i := range pod.Spec.InitContainers {
 		spec := &pod.Spec.InitContainers[i]
 		c := s.containers[spec.Name]
-		if !sidecar(spec) && (s.begun || c.done()) {
+		needsNoRun := s.begun || c.done()
+		if !sidecar(spec) && needsNoRun {
 			continue
 		}
 		next := oneContainer(pod, spec, s, now)
@@ -181,7 +182,8 @@ func advance(pod *corev1.Pod, s *state, now time.Time) step {
 			return next
 		}
 		wait = sooner(wait, next)
-		if !s.begun && (!sidecar(spec) || !started(spec, c)) {
+		sidecarIsUp := sidecar(spec) && started(spec, c)
+		if !s.begun && !sidecarIsUp {
 			return wait // the next container waits for this one
 		}
 	}
@@ -269,7 +271,8 @@ func willRestart(pod *corev1.Pod, spec *corev1.Container, c *container) bool {
 	if c.current.restartDue {
 		return true
 	}
-	if ruleAction(spec, c.current.ExitCode) != "" && (c.current.failed() || !isInit(pod, spec.Name)) {
+	initSucceeded := !c.current.failed() && isInit(pod, spec.Name) // no rule restarts it
+	if ruleAction(spec, c.current.ExitCode) != "" && !initSucceeded {
 		return true
 	}
 	switch restartPolicy(pod, spec) {
@@ -316,11 +319,15 @@ func isInit(pod *corev1.Pod, name string) bool {
 // started reports whether the following containers may start: c runs, its postStart hook has ended
 // and its startup probe has succeeded.
 func started(spec *corev1.Container, c *container) bool {
-	return c.current.running() && !c.hooking && (spec.StartupProbe == nil || c.probeStarted)
+	passedStartup := spec.StartupProbe == nil || c.probeStarted
+	return c.current.running() && !c.hooking && passedStartup
 }
 
 func sooner(a, b step) step {
-	if b.delay > 0 && (a.delay == 0 || b.delay < a.delay) {
+	if b.delay <= 0 {
+		return a // b sets no timer
+	}
+	if a.delay == 0 || b.delay < a.delay {
 		a.delay = b.delay
 	}
 	return a
@@ -349,8 +356,10 @@ func initFailed(pod *corev1.Pod, s *state) bool {
 	for i := range pod.Spec.InitContainers {
 		spec := &pod.Spec.InitContainers[i]
 		c := s.containers[spec.Name]
-		if !sidecar(spec) && !s.begun && c.current.ended() && c.current.failed() &&
-			!willRestart(pod, spec, c) {
+		if sidecar(spec) || s.begun {
+			continue
+		}
+		if c.endedBadly() && !willRestart(pod, spec, c) {
 			return true
 		}
 	}

@@ -137,7 +137,7 @@ type Cluster interface {
 	PersistentVolume(name string) (*corev1.PersistentVolume, bool)
 	// CheckOwner returns an error if the node's data with the name of a volume are not that volume's.
 	CheckOwner(v *corev1.PersistentVolume) error
-	// CheckReplica returns why pods may not use the node's copy of a replicated volume now. It returns nil for other volumes.
+	// CheckReplica returns why pods may not use the node's replica of a volume now. It returns nil for other volumes.
 	CheckReplica(v *corev1.PersistentVolume) error
 	// Self returns the node's own object; nil if it is not known yet.
 	Self() *corev1.Node

@@ -64,7 +64,10 @@ func (r *prober) sync(ctx context.Context, p *podRecord) {
 // wantedProbes returns the probes that should run. The startup probe runs alone until it has succeeded, and
 // a terminating pod has only readiness probes.
 func wantedProbes(p *podRecord, spec *corev1.Container, c *container) map[probeKind]*corev1.Probe {
-	if !c.current.running() || c.hooking || !p.state.attached || isInit(p.pod, c.name) && !sidecar(spec) {
+	if !c.current.running() || c.hooking || !p.state.attached {
+		return nil
+	}
+	if isInit(p.pod, c.name) && !sidecar(spec) {
 		return nil
 	}
 	want := map[probeKind]*corev1.Probe{}
@@ -87,13 +90,14 @@ func wantedProbes(p *podRecord, spec *corev1.Container, c *container) map[probeK
 // start runs one probe in the background until ctx ends.
 func (r *prober) start(ctx context.Context, p *podRecord, c *container, k probeKind, probe *corev1.Probe) {
 	seconds := func(n int32, least int32) time.Duration { return time.Duration(max(n, least)) * time.Second }
+	awaitsReadiness := k == readiness && !c.probeReady
 	cfg := probes.Config{
 		Delay:     seconds(probe.InitialDelaySeconds, 0),
 		Period:    seconds(probe.PeriodSeconds, 1),
 		Timeout:   seconds(probe.TimeoutSeconds, 1),
 		Successes: int(max(probe.SuccessThreshold, 1)),
 		Failures:  int(max(probe.FailureThreshold, 1)),
-		Eager:     k == startup || k == readiness && !c.probeReady,
+		Eager:     k == startup || awaitsReadiness,
 	}
 	check := r.check(p, p.spec(c.name), c, probe)
 	began := c.current.StartedAt

@@ -179,7 +179,10 @@ func onlyUser(p *corev1.Pod) (int64, bool) {
 		if sc := c.SecurityContext; sc != nil && sc.RunAsUser != nil {
 			own = sc.RunAsUser
 		}
-		if own == nil || user != nil && *user != *own {
+		if own == nil {
+			return 0, false // the image decides
+		}
+		if user != nil && *user != *own {
 			return 0, false
 		}
 		user = own

@@ -25,7 +25,7 @@ type reporter struct {
 	metrics       *Metrics
 	log           *slog.Logger
 
-	saved     *corev1.PodStatus
+	stored    *corev1.PodStatus
 	reported  *corev1.PodStatus
 	final     bool      // the end was reported
 	arrived   time.Time // zero once the pod has started
@@ -62,18 +62,18 @@ func (r *reporter) report(p *podRecord) {
 
 // save saves a status if it has changed. The status of an ended pod survives a power failure, so that the pod does not run again.
 func (r *reporter) save(st *corev1.PodStatus) {
-	if !equality.Semantic.DeepEqual(r.saved, st) {
+	if !equality.Semantic.DeepEqual(r.stored, st) {
 		if err := r.store.save(st, podstate.TerminalPhase(st.Phase)); err != nil {
 			r.log.Warn("save pod status failed", "err", err)
 		}
 	}
-	r.saved = st
+	r.stored = st
 }
 
 // saveDurably saves the current status so that it survives a power failure.
 func (r *reporter) saveDurably(p *podRecord) error {
-	r.saved = r.updateStatus(p)
-	return r.store.save(r.saved, true)
+	r.stored = r.updateStatus(p)
+	return r.store.save(r.stored, true)
 }
 
 // withFailure returns the status that the next noded needs of a pod whose containers are being stopped because the pod has failed.

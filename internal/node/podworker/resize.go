@@ -172,9 +172,12 @@ func (r resizer) applyResources(ctx context.Context, p *podRecord) (restarts boo
 	for _, spec := range allContainers(p.pod) {
 		c := p.state.containers[spec.Name]
 		changed := changedResources(p.pod, spec, c)
+		if !c.current.running() {
+			continue
+		}
+		byRestart := c.current.restartDue || needsRestart(spec, changed)
 		switch {
-		case !c.current.running():
-		case len(changed) > 0 && (c.current.restartDue || needsRestart(spec, changed)):
+		case len(changed) > 0 && byRestart:
 			c.kill = cmp.Or(c.kill, &kill{message: fmt.Sprintf("Container %s resize requires restart", c.name)})
 			c.current.restartDue = true
 			restarts = true

@@ -106,7 +106,8 @@ func totals(pod *corev1.Pod) corev1.ResourceRequirements {
 		}
 		if pod.Spec.Resources != nil {
 			q, ok := pod.Spec.Resources.Limits[name]
-			bounded = bounded || ok && !q.IsZero()
+			hasPodLimit := ok && !q.IsZero()
+			bounded = bounded || hasPodLimit
 		}
 		if bounded {
 			r.Limits[name] = all[name]
@@ -126,7 +127,8 @@ func effective(
 	own.Limits = podspec.WithDefaults(own.Limits.DeepCopy(), pod.Limits)
 	for name, bound := range pod.Limits {
 		q := own.Limits[name]
-		if podspec.Resizable(name) && !bound.IsZero() && (q.IsZero() || q.Cmp(bound) > 0) {
+		missingOrHigher := q.IsZero() || q.Cmp(bound) > 0
+		if podspec.Resizable(name) && !bound.IsZero() && missingOrHigher {
 			own.Limits[name] = bound
 		}
 	}
@@ -409,8 +411,9 @@ func nonRoot(must *bool, user *int64, img images.Image, name string, pod *corev1
 	}
 	id, _, _ := strings.Cut(img.Config.User, ":")
 	n, err := strconv.Atoi(id)
+	isRootID := err == nil && n == 0
 	switch {
-	case id == "" || err == nil && n == 0:
+	case id == "" || isRootID: // an image without a user runs as root
 		return fmt.Errorf("container has runAsNonRoot and image will run as root %s", where)
 	case err != nil:
 		return fmt.Errorf("container has runAsNonRoot and image has non-numeric user (%s), cannot verify user is non-root %s", id, where)

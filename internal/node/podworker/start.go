@@ -99,7 +99,8 @@ func (s *starter) start(ctx context.Context, p *podRecord, c *container) error {
 		return err
 	}
 	beginRun(p, c, &run{Container: rc, imageID: cfg.Labels[labelImageID], image: cfg.Labels[labelImage]})
-	p.state.begun = p.state.begun || !isInit(p.pod, c.name) && !isEphemeral(p.pod, c.name)
+	isApp := !isInit(p.pod, c.name) && !isEphemeral(p.pod, c.name)
+	p.state.begun = p.state.begun || isApp
 	c.has = spec.Resources.DeepCopy()
 	c.bounds = p.pod.Spec.Resources
 	p.event(corev1.EventTypeNormal, "Created", "Created container: "+c.name)
@@ -155,8 +156,11 @@ func (s *starter) recordStartError(
 // dropOld removes the runs before the newest run, which is kept for its status and log.
 func (s *starter) dropOld(ctx context.Context, p *podRecord, c *container) error {
 	old := c.last
-	if old == nil || old.ID == "" || c.current == nil || c.current.ID == old.ID {
+	if old == nil || old.ID == "" {
 		return nil
+	}
+	if c.current == nil || c.current.ID == old.ID {
+		return nil // old is still the newest run
 	}
 	if err := s.runtime.RemoveContainer(ctx, p.uid(), old.ID); err != nil {
 		return fmt.Errorf("remove an earlier run of container %q: %w", c.name, err)
@@ -228,7 +232,8 @@ func (s *starter) scheduleRestart(p *podRecord, c *container) {
 		return
 	}
 	length := r.FinishedAt.Sub(r.StartedAt)
-	if length >= goodRun || r.State == runtime.Lost && length > lostRun {
+	lostAfterAWhile := r.State == runtime.Lost && length > lostRun
+	if length >= goodRun || lostAfterAWhile {
 		c.fails = 0
 	}
 	delay := min(backOff(c.fails), p.state.maxBackOff)

@@ -170,6 +170,9 @@ const (
 // failed reports whether an ended run did not complete its work.
 func (r *run) failed() bool { return r.ExitCode != 0 || r.reason == nodeShutdown }
 
+// endedBadly reports whether the newest run has ended without completing its work.
+func (c *container) endedBadly() bool { return c.current.ended() && c.current.failed() }
+
 // done reports whether an init container has completed its work.
 func (c *container) done() bool {
 	return c.current.ended() && !c.current.failed() && !c.current.restartDue
@@ -223,7 +226,12 @@ func newState(
 		initializing := hasCondition(known, corev1.PodInitialized, corev1.ConditionFalse)
 		for _, spec := range pod.Spec.Containers {
 			r := s.containers[spec.Name].current
-			s.begun = s.begun || s.sandbox && (r.running() || r != nil && !initializing)
+			// While the pod is initializing, an ended run is from before the init containers had to run again.
+			ranSinceInit := r != nil && !initializing
+			hasStarted := r.running() || ranSinceInit
+			if s.sandbox && hasStarted {
+				s.begun = true
+			}
 		}
 		s.cgroup = found.Cgroup
 		s.limits = podLimits(pod)
@@ -249,7 +257,9 @@ func newState(
 // unreportedFailure returns why an earlier noded has made a pod fail, if the API does not show that failure yet. It ignores a refusal,
 // which leaves no container statuses: this noded decides again whether to accept the pod.
 func unreportedFailure(pod *corev1.Pod, known *corev1.PodStatus) *problem {
-	if known.Phase != corev1.PodFailed || known.Reason == "" || len(known.ContainerStatuses) == 0 || podstate.Done(pod) {
+	failedByNode := known.Phase == corev1.PodFailed && known.Reason != ""
+	refused := len(known.ContainerStatuses) == 0
+	if !failedByNode || refused || podstate.Done(pod) {
 		return nil
 	}
 	disrupted := hasCondition(known, corev1.DisruptionTarget, corev1.ConditionTrue)
@@ -292,7 +302,8 @@ func (s *state) remember(known *corev1.PodStatus, now time.Time) {
 			}
 			c.probeReady = st.Ready
 			c.probeStarted = st.Started != nil && *st.Started
-		case c.last != nil && (c.last.ExitCode != 0 || i >= len(known.InitContainerStatuses)): // a restart was due
+		case c.last == nil:
+		case c.last.ExitCode != 0 || i >= len(known.InitContainerStatuses): // a restart was due, unless an init container had succeeded
 			c.markRestartDue()
 		}
 		c.rememberUser(st.User)
@@ -361,7 +372,8 @@ func (s *state) adopt(rc runtime.Container) {
 
 // resume restores a container's position in its back-off.
 func (c *container) resume(maxBackOff time.Duration) {
-	if c.current != nil && c.current.reason == "" || c.current.running() {
+	endUnhandled := c.current != nil && c.current.reason == ""
+	if endUnhandled || c.current.running() {
 		c.fails = min(c.starts-1, maxFails)
 		if c.last != nil && c.last.reason == "" {
 			c.last.reason = "Error"

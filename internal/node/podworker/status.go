@@ -47,7 +47,7 @@ func status(pod *corev1.Pod, s *state, node []netip.Addr, now time.Time) *corev1
 		spec := &pod.Spec.InitContainers[i]
 		c := s.containers[spec.Name]
 		st.InitContainerStatuses = append(st.InitContainerStatuses, containerStatus(pod, s, spec, c, now))
-		initialized = initialized && (sidecar(spec) && started(spec, c) || !sidecar(spec) && c.done())
+		initialized = initialized && hasInitialized(spec, c)
 	}
 	initialized = initialized || s.begun
 	for i := range pod.Spec.Containers {
@@ -83,6 +83,14 @@ func status(pod *corev1.Pod, s *state, node []netip.Addr, now time.Time) *corev1
 		st.ContainerStatuses = nil
 	}
 	return st
+}
+
+// hasInitialized reports whether an init container has done its part: a sidecar has started, any other has completed.
+func hasInitialized(spec *corev1.Container, c *container) bool {
+	if sidecar(spec) {
+		return started(spec, c)
+	}
+	return c.done()
 }
 
 // containerStatus returns the status of one container.
@@ -228,21 +236,24 @@ func phase(pod *corev1.Pod, s *state, initialized bool) corev1.PodPhase {
 	if podstate.Done(pod) {
 		return pod.Status.Phase
 	}
-	dead := !s.anyRunning() && (ending(pod, s) || over(pod, s))
+	startsNothing := ending(pod, s) || over(pod, s)
+	dead := startsNothing && !s.anyRunning()
 	never := 0
 	bad := 0
 	for i := range pod.Spec.Containers {
 		spec := &pod.Spec.Containers[i]
 		c := s.containers[spec.Name]
 		switch {
-		case c.current.ended() && c.current.failed() && (dead || !willRestart(pod, spec, c)):
+		case c.endedBadly() && (dead || !willRestart(pod, spec, c)):
 			bad++
 		case c.current == nil && c.last == nil, c.hooking && c.last == nil:
 			never++
 		}
 	}
+	allSucceeded := bad == 0 && never == 0
+	failed := s.failed != nil || !allSucceeded || initFailed(pod, s)
 	switch {
-	case dead && (s.failed != nil || bad > 0 || never > 0 || initFailed(pod, s)):
+	case dead && failed:
 		return corev1.PodFailed
 	case dead:
 		return corev1.PodSucceeded
@@ -263,7 +274,11 @@ func conditions(
 		if sidecar(spec) && !c.Ready {
 			unready = append(unready, spec.Name)
 		}
-		if !c.Ready && !sidecar(spec) || sidecar(spec) && !*c.Started {
+		didItsPart := c.Ready // an init container is ready when it has completed
+		if sidecar(spec) {
+			didItsPart = *c.Started
+		}
+		if !didItsPart {
 			uninitialized = append(uninitialized, spec.Name)
 		}
 	}
@@ -331,7 +346,9 @@ func conditions(
 // set-up only while that failure lasts.
 func setUpCondition(pod *corev1.Pod, s *state) corev1.PodCondition {
 	const maxMessage = 1024
-	if p := s.problem; p != nil && p.announced && !ending(pod, s) && !over(pod, s) {
+	p := s.problem
+	announced := p != nil && p.announced
+	if announced && !ending(pod, s) && !over(pod, s) {
 		return condition(corev1.PodReadyToStartContainers, s.sandbox, p.reason, cut(p.message, maxMessage))
 	}
 	return condition(corev1.PodReadyToStartContainers, s.sandbox, "", "")
@@ -352,7 +369,10 @@ func disruption(s *state, st *corev1.PodStatus) string {
 // interrupted reports whether a container ended by a power cut or a shutdown, and not by its own fault.
 func interrupted(c corev1.ContainerStatus) bool {
 	t := c.State.Terminated
-	return t != nil && t.ExitCode != 0 && (t.Reason == lostReason || t.Reason == nodeShutdown)
+	if t == nil || t.ExitCode == 0 {
+		return false
+	}
+	return t.Reason == lostReason || t.Reason == nodeShutdown
 }
 
 // gates returns which of the pod's readiness gates are not met, and why.

@@ -38,8 +38,9 @@ func (s *stopper) stop(ctx context.Context, p *podRecord, c *container) {
 	left := period
 	message := "Stopping container " + c.name
 	c.halted = p.state.halt != nil && !p.ending()
+	periodBegins := s.endingSince.IsZero() || c.stopping != nil // with the first stop, and anew when a stop is shortened
 	switch end := p.ending() || p.over() || c.halted; {
-	case end && (s.endingSince.IsZero() || c.stopping != nil):
+	case end && periodBegins:
 		s.endingSince = time.Now()
 	case end:
 		left = remaining(period, s.endingSince)
@@ -55,7 +56,8 @@ func (s *stopper) stop(ctx context.Context, p *podRecord, c *container) {
 		c.stopping.cancel()
 	} else {
 		order.preStop = s.hooks.preStop(p, c)
-		if !p.state.orphan && (p.pod.DeletionTimestamp != nil || c.halted) {
+		terminates := p.pod.DeletionTimestamp != nil || c.halted
+		if terminates && !p.state.orphan {
 			order.leftServices = s.beginLeaving(ctx, p.pod, left)
 		}
 		p.event(corev1.EventTypeNormal, "Killing", message)

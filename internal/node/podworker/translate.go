@@ -91,7 +91,8 @@ func (t volumeTranslator) volume(ctx context.Context, v *corev1.Volume) (volumes
 			out.Empty.Size = v.EmptyDir.SizeLimit.Value()
 		}
 		limit := podLimits(t.pod).Memory
-		if out.Empty.Memory && limit > 0 && (out.Empty.Size <= 0 || limit < out.Empty.Size) {
+		unlimitedOrLarger := out.Empty.Size <= 0 || out.Empty.Size > limit
+		if out.Empty.Memory && limit > 0 && unlimitedOrLarger {
 			out.Empty.Size = limit
 		}
 		out.Empty.PageSize, err = pageSize(&t.pod.Spec, v.EmptyDir.Medium)

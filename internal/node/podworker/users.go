@@ -115,8 +115,8 @@ func (r *ranges) release(dir, pod string) error {
 func inMemory(pod *corev1.Pod, volume string) bool {
 	for i := range pod.Spec.Volumes {
 		if v := &pod.Spec.Volumes[i]; v.Name == volume {
-			return v.Secret != nil || v.Projected != nil ||
-				v.EmptyDir != nil && v.EmptyDir.Medium != corev1.StorageMediumDefault
+			emptyDirInMemory := v.EmptyDir != nil && v.EmptyDir.Medium != corev1.StorageMediumDefault
+			return v.Secret != nil || v.Projected != nil || emptyDirInMemory
 		}
 	}
 	return false

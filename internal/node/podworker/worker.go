@@ -48,7 +48,9 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 	if err != nil {
 		w.log.Warn("read last pod status failed", "err", err)
 	}
-	if known == nil || podstate.Done(pod) && missesEnd(known, &pod.Status) { // the disk did not take the last status
+	// If the disk did not take the last status of an ended pod, the API knows better how the pod has ended.
+	outdated := known != nil && podstate.Done(pod) && missesEnd(known, &pod.Status)
+	if known == nil || outdated {
 		known = &pod.Status
 	}
 	granted := allocated(pod, known)
@@ -66,8 +68,8 @@ func New(node *Node, pod *corev1.Pod, found *runtime.Sandbox) *Worker {
 
 // missesEnd reports whether a saved status is older than the API's status of an ended pod. The phase alone does not tell, because a
 // failure is saved before the containers have stopped.
-func missesEnd(saved, inAPI *corev1.PodStatus) bool {
-	return !podstate.TerminalPhase(saved.Phase) || countTerminated(saved) < countTerminated(inAPI)
+func missesEnd(onDisk, inAPI *corev1.PodStatus) bool {
+	return !podstate.TerminalPhase(onDisk.Phase) || countTerminated(onDisk) < countTerminated(inAPI)
 }
 
 func countTerminated(st *corev1.PodStatus) (n int) {

@@ -95,12 +95,12 @@ func (r blind) RemoveSandbox(ctx context.Context, id string) error {
 func TestEndIsSavedBeforeTheRuntimeForgetsIt(t *testing.T) {
 	inBubble(t, func(b *bed) {
 		b.kill()
-		saved := ""
+		onDisk := ""
 		b.hook = func(r runtime.Runtime) runtime.Runtime {
 			return blind{r, func() {
 				store := statusStore{files: newPodFiles(b.node.Dir, b.node.LogDir, podOf(corev1.RestartPolicyAlways))}
 				if st, err := store.load(); err == nil && st != nil {
-					saved = words(st)
+					onDisk = words(st)
 				}
 			}}
 		}
@@ -110,8 +110,8 @@ func TestEndIsSavedBeforeTheRuntimeForgetsIt(t *testing.T) {
 		synctest.Wait()
 		w.Want(deleted(b.stored(p), 30))
 		synctest.Wait()
-		if want := "Succeeded | a Completed/0"; saved != want {
-			t.Errorf("when the sandbox was removed, the saved status was %q, want %q", saved, want)
+		if want := "Succeeded | a Completed/0"; onDisk != want {
+			t.Errorf("when the sandbox was removed, the saved status was %q, want %q", onDisk, want)
 		}
 	})
 }

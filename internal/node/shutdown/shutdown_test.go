@@ -9,19 +9,19 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
-// machine records what happens to its pods, with the time since the start.
-type machine struct {
+// podRecorder records what happens to its pods, with the time since the start.
+type podRecorder struct {
 	began time.Time
 	diary []string
 }
 
 // pod returns a pod that ends some time after the first call of Stop; another call makes it end
 // within the new grace period.
-func (m *machine) pod(name string, critical bool, takes time.Duration) Pod {
+func (r *podRecorder) pod(name string, critical bool, takes time.Duration) Pod {
 	stopped := make(chan struct{})
 	var end *time.Timer
 	return Pod{Critical: critical, Stopped: stopped, Stop: func(grace time.Duration) {
-		m.diary = append(m.diary, fmt.Sprintf("%v stop %s within %v", time.Since(m.began), name, grace))
+		r.diary = append(r.diary, fmt.Sprintf("%v stop %s within %v", time.Since(r.began), name, grace))
 		if end == nil {
 			end = time.AfterFunc(takes, func() { close(stopped) })
 		} else if end.Stop() {
@@ -56,16 +56,16 @@ func TestRun(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			faketime.Test(t, func(t *testing.T) {
-				m := &machine{began: time.Now()}
+				r := &podRecorder{began: time.Now()}
 				var pods []Pod
 				for _, p := range c.pods {
-					pods = append(pods, m.pod(p.name, p.critical, p.takes))
+					pods = append(pods, r.pod(p.name, p.critical, p.takes))
 				}
 				if !Run(t.Context(), minute, pods) {
 					t.Error("a pod has not ended")
 				}
-				if took := time.Since(m.began); took != c.took || !slices.Equal(m.diary, c.diary) {
-					t.Errorf("after %v: %q\nwant %v: %q", took, m.diary, c.took, c.diary)
+				if took := time.Since(r.began); took != c.took || !slices.Equal(r.diary, c.diary) {
+					t.Errorf("after %v: %q\nwant %v: %q", took, r.diary, c.took, c.diary)
 				}
 			})
 		})

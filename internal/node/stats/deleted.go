@@ -70,7 +70,8 @@ func (m *Meter) scanDeleted(ctx context.Context, cgroup, dir string, inRoot bool
 				}
 				st, err := statCached(beneath.Join(links, e.Name()))
 				id := [2]uint64{deviceOf(st), st.Ino}
-				if err == nil && st.Nlink == 0 && slices.Contains(devices, id[0]) && !seen[id] {
+				deleted := err == nil && st.Nlink == 0
+				if deleted && slices.Contains(devices, id[0]) && !seen[id] {
 					seen[id] = true
 					sum.Bytes += int64(st.Blocks) * 512
 					sum.Inodes++

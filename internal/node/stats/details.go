@@ -154,7 +154,11 @@ func (r *Reader) Own() string {
 	text, _ := read("/proc/self/cgroup") // without the file there is no path
 	for line := range strings.Lines(text) {
 		f := strings.SplitN(strings.TrimSpace(line), ":", 3) // ID:CONTROLLERS:PATH
-		if len(f) == 3 && f[2] != "/" && (r.memory.v2 && f[1] == "" || slices.Contains(strings.Split(f[1], ","), "memory")) {
+		if len(f) != 3 || f[2] == "/" {
+			continue
+		}
+		memoryOfV2 := r.memory.v2 && f[1] == "" // the line of v2 names no controllers
+		if memoryOfV2 || slices.Contains(strings.Split(f[1], ","), "memory") {
 			return f[2]
 		}
 	}
@@ -223,7 +227,7 @@ type Host struct {
 
 // ReadHost reads the state of the machine.
 func ReadHost() (Host, error) {
-	h, err := machine("/proc")
+	h, err := readHost("/proc")
 	if err != nil {
 		return h, err
 	}
@@ -262,8 +266,9 @@ func Interfaces(pid int) []Interface {
 func parseInterfaces(text string) (out []Interface) {
 	for line := range strings.Lines(text) {
 		name, counters, ok := strings.Cut(strings.TrimSpace(line), ":")
-		if !ok || name == "lo" || strings.HasPrefix(name, "whp") || strings.HasPrefix(name, "veth") ||
-			strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r > '~' }) {
+		internal := name == "lo" || strings.HasPrefix(name, "whp") || strings.HasPrefix(name, "veth")
+		unprintable := strings.ContainsFunc(name, func(r rune) bool { return r < ' ' || r > '~' })
+		if !ok || internal || unprintable {
 			continue
 		}
 		if f := strings.Fields(counters); len(f) >= 12 && len(out) < maxInterfaces {

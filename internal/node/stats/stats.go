@@ -61,7 +61,8 @@ func newReader(all shim.Cgroups) (*Reader, error) {
 		}
 		// A v2 hierarchy reports CPU time even without controllers, but in hybrid mode the v1
 		// hierarchies are the ones in use.
-		if slices.Contains(h.Controllers, "cpuacct") || h.V2 && r.cpu.mount == "" {
+		fallback := h.V2 && r.cpu.mount == ""
+		if slices.Contains(h.Controllers, "cpuacct") || fallback {
 			r.cpu = hierarchy{h.Mount, h.V2, dir}
 		}
 		for name, at := range map[string]*hierarchy{
@@ -122,11 +123,11 @@ const tick = uint64(time.Second / 100)
 
 // Machine reads the usage of the whole machine.
 func Machine() (Usage, error) {
-	h, err := machine("/proc")
+	h, err := readHost("/proc")
 	return h.Usage, err
 }
 
-func machine(proc string) (h Host, err error) {
+func readHost(proc string) (h Host, err error) {
 	h.Time = time.Now()
 	stat, err := read(filepath.Join(proc, "stat"))
 	if err != nil {
@@ -200,7 +201,8 @@ func readFile(dir int, name string, atOnce bool) (string, error) {
 			return "", &fs.PathError{Op: "read", Path: name, Err: err}
 		}
 		text.Write(buffer[:n])
-		if n == 0 || atOnce && n < len(buffer)/2 {
+		complete := atOnce && n < len(buffer)/2
+		if n == 0 || complete {
 			break
 		}
 	}

@@ -68,7 +68,7 @@ func TestMachine(t *testing.T) {
 		"stat":    "cpu  1 2 3 1000 500 4 5 6 0 0\ncpu0 1 1 1 1 1 1 1 1 0 0\nintr 1\n",
 		"meminfo": "MemTotal:       1000 kB\nMemFree:         200 kB\nMemAvailable:    600 kB\n",
 	})
-	u, err := machine(dir)
+	u, err := readHost(dir)
 	if err != nil || u.CPU != 21*10_000_000 || u.Memory != 800<<10 || u.Available != 600<<10 || u.WorkingSet != 400<<10 {
 		t.Errorf("%+v, %v", u, err)
 	}
@@ -76,7 +76,7 @@ func TestMachine(t *testing.T) {
 	if u, err := Machine(); err != nil || u.CPU == 0 || u.Memory == 0 {
 		t.Errorf("%+v, %v", u, err)
 	}
-	if _, err := machine(filepath.Join(dir, "none")); err == nil {
+	if _, err := readHost(filepath.Join(dir, "none")); err == nil {
 		t.Error("missing files caused no error")
 	}
 }

@@ -164,7 +164,10 @@ func (h *history) add(samples map[subject]sample, claims []*wherryv1.ClaimUsage)
 func (h *history) makeRoomLocked(running map[subject]sample) bool {
 	var oldest *subject
 	for of, r := range h.rings {
-		if _, runs := running[of]; !runs && (oldest == nil || r.last < h.rings[*oldest].last) {
+		if _, runs := running[of]; runs {
+			continue
+		}
+		if oldest == nil || r.last < h.rings[*oldest].last {
 			oldest = &of
 		}
 	}

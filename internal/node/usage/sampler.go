@@ -60,7 +60,7 @@ func (s *Sampler) Run(ctx context.Context) {
 }
 
 func (s *Sampler) measure(ctx context.Context) error {
-	machine, err := s.Machine()
+	total, err := s.Machine()
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (s *Sampler) measure(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	all := []stats.Reading{{ID: Root, Usage: machine}}
+	all := []stats.Reading{{ID: Root, Usage: total}}
 	for _, cgroup := range s.System {
 		if u, err := s.Cgroup(cgroup); err == nil { // the pods' cgroup is created with the first pod
 			all = append(all, stats.Reading{ID: cgroup, Usage: u})
@@ -102,14 +102,14 @@ func (s *Sampler) Rate(id string) (stats.Rate, bool) { return s.rates.Rate(id) }
 // Latest returns the latest measurements. It omits a pod if one of its running containers has not been
 // measured over a full window yet.
 func (s *Sampler) Latest() (*wherryv1.UsageResponse, error) {
-	machine, ok := s.Rate(Root)
+	total, ok := s.Rate(Root)
 	if !ok {
 		return nil, apierr.Unavailable("node %s has not measured anything yet", s.Node)
 	}
 	s.mu.Lock()
 	sampled := s.sampled
 	s.mu.Unlock()
-	out := &wherryv1.UsageResponse{Node: rateMessage(machine)}
+	out := &wherryv1.UsageResponse{Node: rateMessage(total)}
 	for _, sb := range sampled {
 		pod := s.Pod(sb.ID)
 		containers := s.containerUsage(sb)

@@ -118,7 +118,8 @@ func (m *Meter) completePod(ctx context.Context, out *statsapi.PodStats, p pod, 
 		if err != nil {
 			continue // no container mounts the volume, or the pod has just ended
 		}
-		onDisk := own.Device == fs.Device && (v.EmptyDir == nil || v.EmptyDir.Medium == corev1.StorageMediumDefault)
+		inMemory := v.EmptyDir != nil && v.EmptyDir.Medium != corev1.StorageMediumDefault
+		onDisk := own.Device == fs.Device && !inMemory
 		if used := directory(p.Volumes[v.Name], own, onDisk); used != nil {
 			out.VolumeStats = append(out.VolumeStats, statsapi.VolumeStats{Name: v.Name, FsStats: *used})
 		}

@@ -16,9 +16,9 @@ import (
 	"github.com/wherry-project/wherry/internal/settings"
 )
 
-// replica is the node's copy of its assignment and of the cluster's settings. It also tracks what the
+// assignmentCache holds the node's assignment and the cluster's settings. It also tracks what the
 // checkpoint lacks.
-type replica struct {
+type assignmentCache struct {
 	node string // the node's name
 
 	mu       sync.Mutex
@@ -30,32 +30,32 @@ type replica struct {
 	unsaved  map[api.Key]bool // the objects that changed since the last checkpoint; nil means all
 }
 
-func newReplica(node string, members []string) *replica {
-	return &replica{node: node, members: members, objects: assignment.Objects{}}
+func newAssignmentCache(node string, members []string) *assignmentCache {
+	return &assignmentCache{node: node, members: members, objects: assignment.Objects{}}
 }
 
 // get returns an object of the assignment, or false if it is missing.
-func get[T api.Object](r *replica, namespace, name string) (T, bool) {
+func get[T api.Object](r *assignmentCache, namespace, name string) (T, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return assignment.Get[T](r.objects, namespace, name)
 }
 
 // object returns an object of the assignment, or nil.
-func (r *replica) object(key api.Key) api.Object {
+func (r *assignmentCache) object(key api.Key) api.Object {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.objects[key]
 }
 
 // self returns the node's own Node object, or nil if it has not arrived yet.
-func (r *replica) self() *corev1.Node {
+func (r *assignmentCache) self() *corev1.Node {
 	self, _ := get[*corev1.Node](r, "", r.node)
 	return self
 }
 
 // bundles returns the ClusterTrustBundles of a signer.
-func (r *replica) bundles(signer string) []*certificatesv1.ClusterTrustBundle {
+func (r *assignmentCache) bundles(signer string) []*certificatesv1.ClusterTrustBundle {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var all []*certificatesv1.ClusterTrustBundle
@@ -69,7 +69,7 @@ func (r *replica) bundles(signer string) []*certificatesv1.ClusterTrustBundle {
 
 // namedBy returns the objects that a pod refers to, directly or indirectly, such as its claims and their
 // volumes.
-func (r *replica) namedBy(pod *corev1.Pod) map[api.Key]bool {
+func (r *assignmentCache) namedBy(pod *corev1.Pod) map[api.Key]bool {
 	named := map[api.Key]bool{settings.Key: true, settings.LoginsKey: true} // a change retries failed pulls
 	assignment.Reach(named, assignment.PodNames(pod), r.object)
 	for _, p := range podspec.Projections(&pod.Spec) {
@@ -80,27 +80,27 @@ func (r *replica) namedBy(pod *corev1.Pod) map[api.Key]bool {
 	return named
 }
 
-// hasCluster reports whether the replica has these settings already.
-func (r *replica) hasCluster(c nodelink.Cluster) bool {
+// hasCluster reports whether the cache has these settings already.
+func (r *assignmentCache) hasCluster(c nodelink.Cluster) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.joined && r.cluster == c
 }
 
-func (r *replica) setCluster(c nodelink.Cluster) {
+func (r *assignmentCache) setCluster(c nodelink.Cluster) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.cluster = c
 	r.joined = true
 }
 
-func (r *replica) setMembers(addresses []string) {
+func (r *assignmentCache) setMembers(addresses []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.members = addresses
 }
 
-func (r *replica) currentRevision() uint64 {
+func (r *assignmentCache) currentRevision() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.revision
@@ -111,7 +111,7 @@ func (r *replica) currentRevision() uint64 {
 // Only objects that all nodes get, such as services, go to the checkpoint's journal. A change of the node's
 // own objects replaces the checkpoint: an old Secret must leave the disk, and a deleted pod must not start
 // again if the journal is lost.
-func (r *replica) apply(u nodelink.Update) {
+func (r *assignmentCache) apply(u nodelink.Update) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.revision = u.Revision
@@ -142,7 +142,7 @@ type snapshot struct {
 
 // takeChanges returns what has changed since the last snapshot, and counts it as saved. It returns nil if
 // the journal cannot take the changes.
-func (r *replica) takeChanges() *snapshot {
+func (r *assignmentCache) takeChanges() *snapshot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.unsaved == nil {
@@ -165,7 +165,7 @@ func (r *replica) takeChanges() *snapshot {
 }
 
 // takeAll returns the whole state, and counts it as saved. It returns nil if there is nothing to save yet.
-func (r *replica) takeAll() *snapshot {
+func (r *assignmentCache) takeAll() *snapshot {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.joined || r.revision == 0 {
@@ -177,14 +177,14 @@ func (r *replica) takeAll() *snapshot {
 }
 
 // markUnsaved undoes takeAll, after the snapshot could not be saved.
-func (r *replica) markUnsaved() {
+func (r *assignmentCache) markUnsaved() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.unsaved = nil
 }
 
 // welcomeLocked returns the cluster's settings and members, in the form in which they are saved.
-func (r *replica) welcomeLocked() *wherryv1.Welcome {
+func (r *assignmentCache) welcomeLocked() *wherryv1.Welcome {
 	return &wherryv1.Welcome{
 		Format:        nodelink.Format,
 		NodeUid:       r.cluster.NodeUID,

@@ -14,75 +14,75 @@ import (
 	"github.com/wherry-project/wherry/internal/node/storage"
 )
 
-// clusterFacts provides the cluster's objects and settings to the pods' workers. The Syncer provides
+// clusterView provides the cluster's objects and settings to the pods' workers. The Syncer provides
 // services and DNS.
-type clusterFacts struct {
+type clusterView struct {
 	*netsync.Syncer
-	replica   *replica
+	cache     *assignmentCache
 	storage   *storage.Storage
 	hostsFile string // the machine's
 	log       *slog.Logger
 }
 
 // ConfigMap implements podworker.Cluster.
-func (f clusterFacts) ConfigMap(namespace, name string) (*corev1.ConfigMap, bool) {
-	return get[*corev1.ConfigMap](f.replica, namespace, name)
+func (c clusterView) ConfigMap(namespace, name string) (*corev1.ConfigMap, bool) {
+	return get[*corev1.ConfigMap](c.cache, namespace, name)
 }
 
 // Secret implements podworker.Cluster.
-func (f clusterFacts) Secret(namespace, name string) (*corev1.Secret, bool) {
-	return get[*corev1.Secret](f.replica, namespace, name)
+func (c clusterView) Secret(namespace, name string) (*corev1.Secret, bool) {
+	return get[*corev1.Secret](c.cache, namespace, name)
 }
 
 // Claim implements podworker.Cluster.
-func (f clusterFacts) Claim(namespace, name string) (*corev1.PersistentVolumeClaim, bool) {
-	return get[*corev1.PersistentVolumeClaim](f.replica, namespace, name)
+func (c clusterView) Claim(namespace, name string) (*corev1.PersistentVolumeClaim, bool) {
+	return get[*corev1.PersistentVolumeClaim](c.cache, namespace, name)
 }
 
 // PersistentVolume implements podworker.Cluster.
-func (f clusterFacts) PersistentVolume(name string) (*corev1.PersistentVolume, bool) {
-	return get[*corev1.PersistentVolume](f.replica, "", name)
+func (c clusterView) PersistentVolume(name string) (*corev1.PersistentVolume, bool) {
+	return get[*corev1.PersistentVolume](c.cache, "", name)
 }
 
 // CheckOwner implements podworker.Cluster.
-func (f clusterFacts) CheckOwner(v *corev1.PersistentVolume) error { return f.storage.CheckOwner(v) }
+func (c clusterView) CheckOwner(v *corev1.PersistentVolume) error { return c.storage.CheckOwner(v) }
 
 // CheckReplica implements podworker.Cluster.
-func (f clusterFacts) CheckReplica(v *corev1.PersistentVolume) error {
-	return f.storage.Replicas.Check(v)
+func (c clusterView) CheckReplica(v *corev1.PersistentVolume) error {
+	return c.storage.Replicas.Check(v)
 }
 
 // Self implements podworker.Cluster.
-func (f clusterFacts) Self() *corev1.Node {
-	return f.replica.self()
+func (c clusterView) Self() *corev1.Node {
+	return c.cache.self()
 }
 
 // RuntimeHandler implements podworker.Cluster.
-func (f clusterFacts) RuntimeHandler(class string) (string, bool) {
-	c, ok := get[*nodev1.RuntimeClass](f.replica, "", class)
+func (c clusterView) RuntimeHandler(class string) (string, bool) {
+	rc, ok := get[*nodev1.RuntimeClass](c.cache, "", class)
 	if !ok {
 		return "", false
 	}
-	return c.Handler, true
+	return rc.Handler, true
 }
 
 // Hosts implements podworker.Cluster.
-func (f clusterFacts) Hosts(pod *corev1.Pod, addresses []netip.Addr) string {
+func (c clusterView) Hosts(pod *corev1.Pod, addresses []netip.Addr) string {
 	cfg := dns.HostsConfig{
 		HostNetwork: pod.Spec.HostNetwork,
 		Addresses:   addresses,
 		Hostname:    podworker.Hostname(pod),
 		Subdomain:   pod.Spec.Subdomain,
 		Namespace:   pod.Namespace,
-		Domain:      f.Domain(),
+		Domain:      c.Domain(),
 	}
 	if pod.Spec.HostnameOverride != nil {
 		cfg.Subdomain = "" // the name is complete
 	}
 	if pod.Spec.HostNetwork {
-		b, err := os.ReadFile(f.hostsFile)
+		b, err := os.ReadFile(c.hostsFile)
 		if err != nil {
-			f.log.Warn("read the node's hosts file failed", "err", err)
+			c.log.Warn("read the node's hosts file failed", "err", err)
 		}
 		cfg.NodeFile = string(b)
 	}
