@@ -99,7 +99,8 @@ func cleanData(c nodeconfig.Config, own *local.Driver, also Extras, out io.Write
 		fmt.Fprintf(out, "kept %s and %s; `noded clean --data` removes them, except for the data of claims\n", c.DataDir, c.LogDir)
 		return nil
 	}
-	if err := removeFiles(c.DataDir, slices.Concat(nodeconfig.PodFiles(), nodeconfig.ImageFiles(), nodeconfig.IdentityFiles())); err != nil {
+	all := slices.Concat(nodeconfig.PodFiles(), nodeconfig.ImageFiles(), nodeconfig.IdentityFiles())
+	if err := removeFiles(c.DataDir, all); err != nil {
 		return err
 	}
 	switch left, err := own.Retire(); {
