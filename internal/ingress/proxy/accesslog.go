@@ -71,23 +71,23 @@ func (l *accessLog) flush() {
 
 // appendLine formats the exchange as logfmt. It omits the query and the referrer, which often contain secrets.
 func (x *exchange) appendLine(b []byte, took time.Duration) []byte {
-	b = appendStart(b, x.start, x.client)
-	b = appendField(b, " method=", x.in.Method)
-	b = appendField(b, " scheme=", x.scheme)
-	b = appendField(b, " host=", cmp.Or(x.host, x.in.Host))
-	b = appendField(b, " path=", cmp.Or(x.path.Escaped, x.in.URL.RawPath, x.in.URL.Path))
-	b = appendField(b, " protocol=", x.in.Proto)
-	b = strconv.AppendInt(append(b, " status="...), int64(x.status), 10)
-	b = strconv.AppendInt(append(b, " bytes="...), x.sent, 10)
+	b = appendStart(b, x.req.start, x.req.client)
+	b = appendField(b, " method=", x.req.in.Method)
+	b = appendField(b, " scheme=", x.req.scheme)
+	b = appendField(b, " host=", cmp.Or(x.req.host, x.req.in.Host))
+	b = appendField(b, " path=", cmp.Or(x.req.path.Escaped, x.req.in.URL.RawPath, x.req.in.URL.Path))
+	b = appendField(b, " protocol=", x.req.in.Proto)
+	b = strconv.AppendInt(append(b, " status="...), int64(x.res.status), 10)
+	b = strconv.AppendInt(append(b, " bytes="...), x.res.sent, 10)
 	b = strconv.AppendInt(append(b, " ms="...), took.Milliseconds(), 10)
-	b = appendRoute(b, x.gateway, x.route)
-	if x.endpoint != nil {
-		b = appendField(b, " backend=", x.backend.key)
-		b = appendField(b, " endpoint=", x.endpoint.address)
+	b = appendRoute(b, x.sel.gateway, x.sel.route)
+	if x.forwarder.endpoint != nil {
+		b = appendField(b, " backend=", x.forwarder.backend.key)
+		b = appendField(b, " endpoint=", x.forwarder.endpoint.address)
 	}
-	b = appendField(b, " agent=", x.in.UserAgent())
-	if x.err != nil {
-		b = appendField(b, " error=", x.err.Error())
+	b = appendField(b, " agent=", x.req.in.UserAgent())
+	if x.res.err != nil {
+		b = appendField(b, " error=", x.res.err.Error())
 	}
 	return append(b, '\n')
 }

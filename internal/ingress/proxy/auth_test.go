@@ -123,9 +123,9 @@ func TestClientCannotChooseTheAuthServer(t *testing.T) {
 }
 
 func TestEveryVariableIsKnown(t *testing.T) {
-	x := &exchange{in: &http.Request{URL: new(url.URL)}}
+	q := &request{in: &http.Request{URL: new(url.URL)}}
 	for name := range strings.FieldsSeq(routing.Variables) {
-		_, known := x.variable(name)
+		_, known := q.variable(name)
 		equal(t, name, known, true)
 	}
 }

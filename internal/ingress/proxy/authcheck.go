@@ -18,40 +18,40 @@ import (
 const maxAuthBody = 64 << 10
 
 // askAuthBackend applies the route's routing.AuthCheck.
-func (x *exchange) askAuthBackend() bool {
-	res, body, err := x.checkResponse() //nolint:bodyclose // checkResponse closes the body
+func (a *authenticator) askAuthBackend() bool {
+	res, body, err := a.checkResponse() //nolint:bodyclose // checkResponse closes the body
 	if err != nil {
-		return x.refuse(http.StatusInternalServerError, fmt.Errorf("external authentication: %w", err))
+		return a.res.refuse(http.StatusInternalServerError, fmt.Errorf("external authentication: %w", err))
 	}
 	maps.DeleteFunc(res.Header, func(name string, _ []string) bool { return routing.IsFraming(name) })
-	x.cookies = res.Header["Set-Cookie"]
+	a.res.cookies = res.Header["Set-Cookie"]
 	if res.StatusCode == http.StatusOK {
-		x.identity = res.Header
+		a.identity = res.Header
 		return true
 	}
-	x.err = errors.New("refused by external authentication")
-	if x.wantsGRPCStatus() {
+	a.res.err = errors.New("refused by external authentication")
+	if a.sel.wantsGRPCStatus() {
 		if res.StatusCode == http.StatusUnauthorized {
-			return x.refuse(res.StatusCode, x.err)
+			return a.res.refuse(res.StatusCode, a.res.err)
 		}
-		return x.refuse(http.StatusForbidden, x.err)
+		return a.res.refuse(http.StatusForbidden, a.res.err)
 	}
-	x.Header()["Content-Type"] = nil // or net/http guesses one
-	maps.Copy(x.Header(), res.Header)
-	x.beginResponse(res.StatusCode, x.Header())
-	x.WriteHeader(res.StatusCode)
-	_, _ = x.Write(body) // fails only if the client is gone, or the status allows no body
+	a.res.Header()["Content-Type"] = nil // or net/http guesses one
+	maps.Copy(a.res.Header(), res.Header)
+	a.res.begin(res.StatusCode, a.res.Header())
+	a.res.WriteHeader(res.StatusCode)
+	_, _ = a.res.Write(body) // fails only if the client is gone, or the status allows no body
 	return false
 }
 
 // checkResponse returns the answer of the authentication backend, with its body read and closed.
-func (x *exchange) checkResponse() (*http.Response, []byte, error) {
-	check := x.route.ExternalAuth.Check
-	if x.in.Header.Get("X-Sent-From") == sentFrom {
+func (a *authenticator) checkResponse() (*http.Response, []byte, error) {
+	check := a.sel.route.ExternalAuth.Check
+	if a.req.in.Header.Get("X-Sent-From") == sentFrom {
 		return nil, nil, errAuthLoop
 	}
-	b := x.table.backends[check.Backend]
-	method, err := x.table.connectMethodFor(b, x.gateway, routing.HTTP, check.Verify)
+	b := a.sel.table.backends[check.Backend]
+	method, err := a.sel.table.connectMethodFor(b, a.sel.gateway, routing.HTTP, check.Verify)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -60,18 +60,19 @@ func (x *exchange) checkResponse() (*http.Response, []byte, error) {
 		return nil, nil, err
 	}
 	req := &http.Request{
-		Method: x.in.Method,
-		URL:    &url.URL{Opaque: strings.TrimSuffix(prefix.Escaped, "/") + x.path.Escaped, RawQuery: x.in.URL.RawQuery},
-		Host:   x.authority(),
-		Header: x.authHeader(),
+		Method: a.req.in.Method,
+		URL:    &url.URL{Opaque: strings.TrimSuffix(prefix.Escaped, "/") + a.req.path.Escaped, RawQuery: a.req.in.URL.RawQuery},
+		Host:   a.req.authority(),
+		Header: a.authHeader(),
 	}
 	maps.DeleteFunc(req.Header, func(name string, _ []string) bool {
 		listed := slices.ContainsFunc(check.RequestHeaders, func(wanted string) bool { return strings.EqualFold(wanted, name) })
-		return !listed && !isForwarding(name) && name != "Authorization" && name != "X-Sent-From"
+		alwaysSent := isForwarding(name) || name == "Authorization" || name == "X-Sent-From"
+		return !listed && !alwaysSent
 	})
-	ctx, cancel := context.WithTimeout(x.in.Context(), x.proxy.wait.auth)
+	ctx, cancel := context.WithTimeout(a.req.in.Context(), a.proxy.wait.auth)
 	defer cancel()
-	res, err := x.proxy.send(req.WithContext(ctx), b, method)
+	res, err := a.proxy.send(req.WithContext(ctx), b, method)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -85,12 +86,29 @@ func (x *exchange) checkResponse() (*http.Response, []byte, error) {
 
 // identityHeaders returns the names of the headers that only external authentication may set. As the Gateway API says, a
 // check without a list passes on all headers of the answer; those that describe the answer itself are left out.
-func (x *exchange) identityHeaders() []string {
-	auth := x.route.ExternalAuth
+func (a *authenticator) identityHeaders() []string {
+	auth := a.sel.route.ExternalAuth
 	if auth.Check == nil || len(auth.ResponseHeaders) > 0 {
 		return auth.ResponseHeaders
 	}
-	return slices.DeleteFunc(slices.Collect(maps.Keys(x.identity)), func(name string) bool {
+	return slices.DeleteFunc(slices.Collect(maps.Keys(a.identity)), func(name string) bool {
 		return strings.HasPrefix(name, "Content-") || name == "Date" || name == "Host" || name == "Set-Cookie"
 	})
+}
+
+// setIdentity replaces the headers that only external authentication may set.
+func (a *authenticator) setIdentity(h http.Header) {
+	names := a.identityHeaders()
+	for _, name := range names {
+		for sent := range h {
+			if sameName(sent, name) {
+				delete(h, sent)
+			}
+		}
+	}
+	for _, name := range names {
+		if values := a.identity.Values(name); len(values) > 0 {
+			h[http.CanonicalHeaderKey(name)] = values
+		}
+	}
 }

@@ -31,26 +31,26 @@ func newCanary(spec *routing.Canary) *canary {
 }
 
 // choosesCanary reports whether the request goes to the route's canary.
-func (x *exchange) choosesCanary() bool {
-	c := x.route.canary
-	if c == nil || !x.site.admits(c.Source) {
+func (s *selection) choosesCanary() bool {
+	c := s.route.canary
+	if c == nil || !s.site.admits(c.Source) {
 		return false
 	}
 	if !c.IgnoreAffinity {
-		if x.affinity(x.route.Target) != "" {
+		if s.affinity(s.route.Target) != "" {
 			return false
 		}
-		if x.affinity(c.Target) != "" {
+		if s.affinity(c.Target) != "" {
 			return true
 		}
 	}
-	if chosen, decided := c.byHeader(x.in.Header); decided {
+	if chosen, decided := c.byHeader(s.req.in.Header); decided {
 		return chosen
 	}
-	if cookie, err := x.in.Cookie(c.Cookie); err == nil && (cookie.Value == "always" || cookie.Value == "never") {
+	if cookie, err := s.req.in.Cookie(c.Cookie); err == nil && (cookie.Value == "always" || cookie.Value == "never") {
 		return cookie.Value == "always"
 	}
-	return contains(c.SourceRanges, x.client) || x.proxy.intN(max(c.WeightTotal, 100)) < c.Weight
+	return contains(c.SourceRanges, s.req.client) || s.intN(max(c.WeightTotal, 100)) < c.Weight
 }
 
 func (c *canary) byHeader(h http.Header) (chosen, decided bool) {
@@ -95,16 +95,16 @@ func (b *backend) affinityTokens(key []byte) *tokens {
 }
 
 // affinity returns the value of the client's cookie for a target, or "".
-func (x *exchange) affinity(target routing.Target) string {
+func (s *selection) affinity(target routing.Target) string {
 	if target.Affinity == nil {
 		return ""
 	}
-	b := x.table.backends[target.Backend]
+	b := s.table.backends[target.Backend]
 	if b == nil {
 		return ""
 	}
-	for _, cookie := range x.in.CookiesNamed(target.Affinity.Cookie) {
-		if strings.HasPrefix(cookie.Value, b.affinityTokens(x.proxy.key).backend) {
+	for _, cookie := range s.req.in.CookiesNamed(target.Affinity.Cookie) {
+		if strings.HasPrefix(cookie.Value, b.affinityTokens(s.key).backend) {
 			return cookie.Value
 		}
 	}
@@ -112,9 +112,9 @@ func (x *exchange) affinity(target routing.Target) string {
 }
 
 // pinnedEndpoint returns the endpoint of b that the client's cookie names, or nil.
-func (x *exchange) pinnedEndpoint(b *backend) *endpoint {
-	if value := x.affinity(x.target()); value != "" {
-		if i := slices.Index(b.affinityTokens(x.proxy.key).endpoints, value); i >= 0 {
+func (s *selection) pinnedEndpoint(b *backend) *endpoint {
+	if value := s.affinity(s.target()); value != "" {
+		if i := slices.Index(b.affinityTokens(s.key).endpoints, value); i >= 0 {
 			return b.endpoints[i]
 		}
 	}
@@ -122,28 +122,18 @@ func (x *exchange) pinnedEndpoint(b *backend) *endpoint {
 }
 
 // pin gives the client a cookie for the endpoint that answered, unless the client has it.
-func (x *exchange) pin() {
-	affinity := x.target().Affinity
-	if affinity == nil || x.pinnedEndpoint(x.backend) == x.endpoint {
+func (f *forwarder) pin() {
+	affinity := f.sel.target().Affinity
+	if affinity == nil || f.sel.pinnedEndpoint(f.backend) == f.endpoint {
 		return
 	}
 	cookie := http.Cookie{
-		Name: affinity.Cookie, Value: x.backend.affinityTokens(x.proxy.key).endpoints[slices.Index(x.backend.endpoints, x.endpoint)],
-		Path: affinity.Path, MaxAge: int(affinity.MaxAge / time.Second), HttpOnly: true, Secure: x.scheme == "https",
+		Name: affinity.Cookie, Value: f.backend.affinityTokens(f.sel.key).endpoints[slices.Index(f.backend.endpoints, f.endpoint)],
+		Path: affinity.Path, MaxAge: int(affinity.MaxAge / time.Second), HttpOnly: true, Secure: f.req.scheme == "https",
 	}
-	if cookie.Path == "" && x.route.regexp == nil {
-		cookie.Path = x.route.path // routes to different backends may use the same name
+	if cookie.Path == "" && f.sel.route.regexp == nil {
+		cookie.Path = f.sel.route.path // routes to different backends may use the same name
 	}
 	cookie.Path = cmp.Or(cookie.Path, "/")
-	x.cookies = append(x.cookies, cookie.String())
-}
-
-func (x *exchange) target() routing.Target {
-	if x.share != nil {
-		return x.share.Target
-	}
-	if x.toCanary {
-		return x.route.Canary.Target
-	}
-	return x.route.Target
+	f.res.cookies = append(f.res.cookies, cookie.String())
 }

@@ -53,7 +53,8 @@ func (t *table) connectMethodFor(b *backend, from *port, protocol routing.Protoc
 
 // isCurrent reports whether new requests can still use a connectMethod.
 func (t *table) isCurrent(m connectMethod) bool {
-	return (m.policy == nil || t.policies[m.policy]) && m.version == t.config.KeyPairs[m.keyPair]
+	policyIsCurrent := m.policy == nil || t.policies[m.policy]
+	return policyIsCurrent && m.version == t.config.KeyPairs[m.keyPair]
 }
 
 // hasGateway accepts the zero Source, which stands for the Ingresses.
@@ -84,16 +85,25 @@ func (p *Proxy) clientConfig(m connectMethod) (*tls.Config, error) {
 // form a loop. Unless it is nil, exempt names a Gateway whose addresses are allowed; the zero Source names that of the Ingresses.
 func (t *table) checkGateways(to netip.AddrPort, exempt *routing.Source) error {
 	ip := to.Addr().Unmap().WithZone("")
-	if t.ports[to.Port()] != nil && (len(t.cluster) == 0 || contains(t.cluster, ip)) {
+	mayBeInCluster := len(t.cluster) == 0 || contains(t.cluster, ip) // any address may be, while the networks are unknown
+	if t.ports[to.Port()] != nil && mayBeInCluster {
 		return fmt.Errorf("port %d of pods and cluster IPs is not allowed, since a Gateway has it in ingressd's pods", to.Port())
 	}
 	for _, p := range t.ports {
-		own := exempt != nil && (p.Gateway == *exempt || p.Ingresses && *exempt == routing.Source{})
+		own := exempt != nil && p.belongsTo(*exempt)
 		if !own && p.Number == to.Port() && slices.Contains(p.Addresses, ip) {
 			return fmt.Errorf("the address belongs to the Gateway %s; name the application's Service instead", p.gateway)
 		}
 	}
 	return nil
+}
+
+// belongsTo reports whether the port is a Gateway's. The zero Source stands for the Ingresses.
+func (p *port) belongsTo(gateway routing.Source) bool {
+	if p.Gateway == gateway {
+		return true
+	}
+	return p.Ingresses && gateway == routing.Source{}
 }
 
 // try calls connect for further endpoints while it fails with errConnect. The backend must have endpoints.

@@ -2,14 +2,10 @@ package proxy
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"net/http"
 	"net/netip"
 	"slices"
-	"strconv"
-	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
@@ -19,250 +15,138 @@ import (
 
 // exchange is a request and its response. Its steps report whether the request goes on; if not, they have answered.
 type exchange struct {
-	http.ResponseWriter
 	proxy *Proxy
-	table *table
-	in    *http.Request
-	start time.Time
 
-	client       netip.Addr
-	fromProxy    bool // the peer is a trusted proxy
-	forwardedFor string
-	scheme       string
-
-	host, port string // the port is empty unless the client named it
-	path       urlpath.Path
-	site       site
-	route      *route
-
-	gateway     *port     // nil on the ports of the Ingresses
-	listener    *listener // nil for an Ingress
-	share       *routing.WeightedBackend
-	filters     []*routing.Filters // of the route, then of share
-	filterSlots [2]*routing.Filters
-
-	identity http.Header // the answer of external authentication
-	cookies  []string    // for the client
-
-	toCanary  bool
-	backend   *backend
-	endpoint  *endpoint
-	timeouts  *timeouts   // nil if the route has none
-	bodyRead  atomic.Bool // to its end
-	bodyBegun atomic.Bool
-	received  atomic.Int64
-
-	cancelUpload context.CancelFunc // nil unless the request has a body and the endpoint speaks HTTP/2
-
-	requestDeadline, attemptDeadline deadline
-	recording                        *recording
-	awaitingBody                     int // the number of mirrors that need the recording
-
-	status int
-	length int64 // announced by the endpoint
-	sent   int64
-	err    error // for the access log
+	// The parts are values, so that a request allocates them all at once. Each points only to parts above it.
+	req       request
+	sel       selection
+	res       response
+	auth      authenticator
+	forwarder forwarder
 }
 
-// Write implements http.ResponseWriter.
-func (x *exchange) Write(p []byte) (int, error) {
-	n, err := x.ResponseWriter.Write(p)
-	x.sent += int64(n)
-	return n, err
-}
-
-// Unwrap serves http.ResponseController.
-func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
-
-// beginResponse adds the headers that every response needs, and applies the filters to h.
-func (x *exchange) beginResponse(status int, h http.Header) {
-	x.status = status
-	x.filterResponse(h)
-	if len(x.cookies) > 0 {
-		x.Header()["Set-Cookie"] = x.cookies
-	}
-	if x.proxy.server.Draining() && status != http.StatusSwitchingProtocols {
-		x.Header().Set("Connection", "close")
-	}
-}
-
-// refuse answers with a status, and returns false. Only the access log gets the reason.
-func (x *exchange) refuse(status int, reason error) bool {
-	x.err = reason
-	x.beginResponse(status, x.Header())
-	if x.wantsGRPCStatus() {
-		x.refuseGRPC(status)
-	} else {
-		http.Error(x, strconv.Itoa(status)+" "+http.StatusText(status), status)
-	}
-	return false
-}
-
-func (x *exchange) redirect(status int, location string) bool {
-	x.Header().Set("Location", location)
-	return x.refuse(status, nil)
+func newExchange(p *Proxy, w http.ResponseWriter, r *http.Request) *exchange {
+	x := &exchange{proxy: p}
+	x.req = request{in: r, start: time.Now()}
+	x.sel = selection{table: p.table.Load(), req: &x.req, key: p.key, intN: p.intN}
+	x.res = response{ResponseWriter: w, server: &p.server, sel: &x.sel}
+	x.auth = authenticator{proxy: p, req: &x.req, sel: &x.sel, res: &x.res}
+	x.forwarder = forwarder{proxy: p, req: &x.req, sel: &x.sel, res: &x.res, auth: &x.auth, upload: upload{req: &x.req, res: &x.res}}
+	return x
 }
 
 func (x *exchange) findRoute(socket *portID) bool {
-	if x.in.Method == http.MethodConnect {
-		return x.refuse(http.StatusMethodNotAllowed, nil)
+	if x.req.in.Method == http.MethodConnect {
+		return x.res.refuse(http.StatusMethodNotAllowed, nil)
 	}
-	if err := x.parseTarget(); err != nil {
-		return x.refuse(http.StatusBadRequest, err)
+	if err := x.req.parseTarget(); err != nil {
+		return x.res.refuse(http.StatusBadRequest, err)
 	}
 	if socket != nil && !x.findListener(*socket) {
 		return false
 	}
-	if x.listener == nil {
-		x.site = x.table.site(x.host)
+	if x.sel.listener == nil {
+		x.sel.site = x.sel.table.site(x.req.host)
 	}
 	var err error
-	if x.route, err = x.routeOf(x.path); err != nil {
-		return x.refuse(http.StatusBadRequest, err)
+	if x.sel.route, err = x.sel.routeOf(x.req.path); err != nil {
+		return x.res.refuse(http.StatusBadRequest, err)
 	}
-	if x.route == nil {
-		return x.refuse(http.StatusNotFound, nil)
+	if x.sel.route == nil {
+		return x.res.refuse(http.StatusNotFound, nil)
 	}
-	if x.listener == nil && x.isMisdirected() {
-		return x.refuse(http.StatusMisdirectedRequest, errors.New("the connection has the certificate of another namespace"))
+	if x.sel.listener == nil && x.sel.isMisdirected() {
+		return x.res.refuse(http.StatusMisdirectedRequest, errors.New("the connection has the certificate of another namespace"))
 	}
-	if unmerged, ok := urlpath.Unmerged(x.rawPath()); ok && preserves(unmerged, x.route, x.routeOf) {
-		x.path = unmerged
+	if unmerged, ok := urlpath.Unmerged(x.req.rawPath()); ok && preserves(unmerged, x.sel.route, x.sel.routeOf) {
+		x.req.path = unmerged
 	}
 	return true
 }
 
-func (x *exchange) routeOf(path urlpath.Path) (*route, error) {
-	if x.listener == nil {
-		return x.site.route(path)
+// findListener sets the port and the listener of a request that came through a Gateway's socket. The listener stays nil if
+// the Ingresses take the request.
+func (x *exchange) findListener(id portID) bool {
+	x.sel.gateway = x.sel.table.port(id)
+	if x.sel.gateway == nil {
+		return x.res.dismiss("the port no longer belongs to the Gateway")
 	}
-	m := matcher{listener: x.listener, name: x.host, request: x.in}
-	return m.route(path)
-}
-
-// isMisdirected lets HTTP/1 ask for another host than TLS did: browsers never do that, but proxies in front of us may.
-func (x *exchange) isMisdirected() bool {
-	name, overTLS := server.ServerName(x.in)
-	return overTLS && (x.in.ProtoMajor == 2 || name == x.host) && x.table.isMisdirected(name, x.host, x.route)
-}
-
-// rawPath returns the path as it was sent.
-func (x *exchange) rawPath() string {
-	if raw := x.in.URL.RawPath; raw != "" {
-		return raw
-	}
-	return cmp.Or(x.in.URL.EscapedPath(), "/")
-}
-
-func (x *exchange) parseTarget() (err error) {
-	u := x.in.URL
-	// HTTP/2 can carry a space in the query, which would split the request line of HTTP/1.
-	if u.Opaque != "" || strings.ContainsAny(u.RawQuery, " #") || !isWord(x.in.Method) {
-		return errors.New("malformed request line")
-	}
-	if x.host, x.port, err = parseHost(x.in.Host); err != nil {
-		return err
-	}
-	x.path, err = urlpath.Parse(x.rawPath())
-	return err
-}
-
-var errHost = errors.New("malformed host")
-
-// parseHost returns the name in lower case and without a final dot, and the port. HTTP/1.0 may send no host.
-func parseHost(authority string) (name, port string, err error) {
-	name = authority
-	if colon := strings.LastIndexByte(name, ':'); colon > strings.LastIndexByte(name, ']') {
-		name = authority[:colon]
-		port = authority[colon+1:]
-		if _, err := strconv.ParseUint(cmp.Or(port, "0"), 10, 16); err != nil {
-			return "", "", errHost
+	l, ingresses := x.sel.table.owner(x.sel.gateway, x.req.host)
+	protocol := routing.ListenerHTTP
+	if id.kind == tlsPort {
+		protocol = routing.ListenerHTTPS
+		if validation, _ := server.Tag(x.req.in).(*routing.ClientValidation); validation != x.sel.gateway.validation {
+			return x.res.dismiss("the validation of client certificates has changed")
 		}
 	}
-	if strings.HasPrefix(name, "[") && strings.HasSuffix(name, "]") {
-		if ip, err := netip.ParseAddr(name[1 : len(name)-1]); err != nil || !ip.Is6() || ip.Zone() != "" {
-			return "", "", errHost
-		}
-	} else if authority != "" {
-		name = strings.TrimSuffix(name, ".")
-		for label := range strings.SplitSeq(name, ".") {
-			if !isWord(label) {
-				return "", "", errHost
-			}
-		}
+	if l == nil && !ingresses {
+		return x.res.refuse(http.StatusNotFound, nil)
 	}
-	return strings.ToLower(name), port, nil
-}
-
-// isWord reports whether text consists of one or more letters, digits, hyphens and underscores.
-func isWord(text string) bool {
-	return text != "" && !strings.ContainsFunc(text, func(c rune) bool { return !isAlphanumeric(c) && c != '-' && c != '_' })
-}
-
-func isAlphanumeric(c rune) bool {
-	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9'
-}
-
-func (x *exchange) authority() string {
-	if x.port == "" {
-		return x.host
+	// Another listener's connection may have had another certificate, so its requests must not reach this listener's routes.
+	wrongProtocol := l != nil && l.Protocol != protocol
+	if wrongProtocol || !x.sel.fitsServerName(l) {
+		return x.res.refuse(http.StatusMisdirectedRequest, errors.New("the connection was made for another listener"))
 	}
-	return x.host + ":" + x.port
-}
-
-// requestURI returns the normalised path and the query.
-func (x *exchange) requestURI() string { return x.withQuery(x.path.Escaped) }
-
-func (x *exchange) withQuery(path string) string {
-	if x.in.URL.RawQuery == "" {
-		return path
-	}
-	return path + "?" + x.in.URL.RawQuery
+	x.sel.listener = l
+	return true
 }
 
 var errClientAddress = errors.New("the client's address is not allowed")
 
 // admit applies the route's steps that precede forwarding, in the order that routing.Route gives.
 func (x *exchange) admit() bool {
-	r := x.route
-	if x.listener != nil {
-		x.chooseShare()
+	r := x.sel.route
+	if x.sel.listener != nil {
+		x.sel.chooseShare()
 	}
 	switch {
 	case r.unavailable != "":
-		return x.refuse(http.StatusServiceUnavailable, errors.New(r.unavailable))
+		return x.res.refuse(http.StatusServiceUnavailable, errors.New(r.unavailable))
 	case r.Invalid != "":
-		return x.refuse(http.StatusInternalServerError, errors.New(r.Invalid))
-	case !r.allows(x.client):
-		return x.refuse(http.StatusForbidden, errClientAddress)
-	case r.RedirectToHTTPS && x.scheme != "https" && !x.isChallenge():
-		return x.redirect(http.StatusPermanentRedirect, "https://"+x.host+x.requestURI())
-	case x.isPreflight():
-		x.beginResponse(http.StatusNoContent, x.Header())
-		x.WriteHeader(http.StatusNoContent)
+		return x.res.refuse(http.StatusInternalServerError, errors.New(r.Invalid))
+	case !r.allows(x.req.client):
+		return x.res.refuse(http.StatusForbidden, errClientAddress)
+	case r.RedirectToHTTPS && x.req.scheme != "https" && !x.req.isChallenge():
+		return x.res.redirect(http.StatusPermanentRedirect, "https://"+x.req.host+x.req.requestURI())
+	case x.sel.isPreflight():
+		x.res.begin(http.StatusNoContent, x.res.Header())
+		x.res.WriteHeader(http.StatusNoContent)
 		return false
-	case r.BasicAuth != nil && !x.checkPassword(), r.ExternalAuth != nil && !x.askAuthServer():
+	case r.BasicAuth != nil && !x.auth.checkPassword(), r.ExternalAuth != nil && !x.auth.askAuthServer():
 		return false
-	case x.listener != nil && !x.admitShare():
+	case x.sel.listener != nil && !x.admitShare():
 		return false
 	case r.Redirect != nil:
-		location, err := x.redirectURL()
+		location, err := x.sel.redirectURL()
 		if errors.Is(err, errGroup) {
-			return x.refuse(http.StatusBadRequest, err)
+			return x.res.refuse(http.StatusBadRequest, err)
 		}
 		if err != nil {
-			return x.refuse(http.StatusInternalServerError, err)
+			return x.res.refuse(http.StatusInternalServerError, err)
 		}
-		return x.redirect(r.Redirect.Code, location)
-	case r.MaxBody > 0 && x.in.ContentLength > r.MaxBody:
-		return x.refuse(http.StatusRequestEntityTooLarge, errTooLarge)
+		return x.res.redirect(r.Redirect.Code, location)
+	case r.MaxBody > 0 && x.req.in.ContentLength > r.MaxBody:
+		return x.res.refuse(http.StatusRequestEntityTooLarge, errTooLarge)
 	}
 	return true
 }
 
-// isChallenge reports whether every reading of the path belongs to ACME's HTTP-01.
-func (x *exchange) isChallenge() bool {
-	return strings.HasPrefix(x.path.Decoded, "/.well-known/acme-challenge/") && !x.path.Irregular()
+// admitShare answers if a filter redirects, or if the backend is invalid.
+func (x *exchange) admitShare() bool {
+	for _, f := range x.sel.filters {
+		if f.Redirect == nil {
+			continue
+		}
+		location, err := x.sel.location(f.Redirect)
+		if err != nil {
+			return x.res.refuse(http.StatusBadRequest, err)
+		}
+		return x.res.redirect(cmp.Or(f.Redirect.Code, http.StatusFound), location)
+	}
+	if err := checkShare(x.sel.share); err != nil {
+		return x.res.refuse(http.StatusInternalServerError, err)
+	}
+	return true
 }
 
 func contains(networks []netip.Prefix, ip netip.Addr) bool {
@@ -271,13 +155,13 @@ func contains(networks []netip.Prefix, ip netip.Addr) bool {
 
 // record counts and logs the finished exchange.
 func (x *exchange) record() {
-	took := time.Since(x.start)
-	if x.route == nil {
+	took := time.Since(x.req.start)
+	if x.sel.route == nil {
 		x.proxy.unrouted.Add(1)
 	} else {
-		x.route.metrics.observe(x, took)
+		x.sel.route.metrics.observe(x, took)
 	}
-	if x.route == nil || !x.route.NoAccessLog {
+	if x.sel.route.isLogged() {
 		x.proxy.accessLog.add(x, took)
 	}
 }

@@ -47,73 +47,43 @@ func checkShare(share *routing.WeightedBackend) error {
 	return nil
 }
 
-// chooseShare sets the backend of a listener's route, and the filters that apply.
-func (x *exchange) chooseShare() {
-	r := x.route
-	if i := slices.IndexFunc(r.Backends, func(b routing.WeightedBackend) bool { return x.affinity(b.Target) != "" }); i >= 0 {
-		x.share = &r.Backends[i]
-	} else {
-		x.share = r.nextShare()
-	}
-	x.filters = x.filterSlots[:0]
-	if r.Filters != nil {
-		x.filters = append(x.filters, r.Filters)
-	}
-	if x.share != nil && x.share.Filters != nil {
-		x.filters = append(x.filters, x.share.Filters)
-	}
-}
-
 // changesPath reports whether a filter of the route may build a path from the request's.
 func (r *route) changesPath() bool {
 	changes := func(f *routing.Filters) bool {
-		return f != nil && (f.Rewrite != nil && f.Rewrite.Path != nil || f.Redirect != nil && f.Redirect.Path != nil)
+		if f == nil {
+			return false
+		}
+		rewritesPath := f.Rewrite != nil && f.Rewrite.Path != nil
+		redirectsToPath := f.Redirect != nil && f.Redirect.Path != nil
+		return rewritesPath || redirectsToPath
 	}
 	return changes(r.Filters) || slices.ContainsFunc(r.Backends, func(b routing.WeightedBackend) bool { return changes(b.Filters) })
 }
 
-func (x *exchange) isPreflight() bool {
-	return slices.ContainsFunc(x.filters, func(f *routing.Filters) bool { return f.CORS != nil }) && cors.IsPreflight(x.in)
+func (s *selection) isPreflight() bool {
+	return slices.ContainsFunc(s.filters, func(f *routing.Filters) bool { return f.CORS != nil }) && cors.IsPreflight(s.req.in)
 }
 
-// admitShare answers if a filter redirects, or if the backend is invalid.
-func (x *exchange) admitShare() bool {
-	for _, f := range x.filters {
-		if f.Redirect == nil {
-			continue
-		}
-		location, err := x.location(f.Redirect)
-		if err != nil {
-			return x.refuse(http.StatusBadRequest, err)
-		}
-		return x.redirect(cmp.Or(f.Redirect.Code, http.StatusFound), location)
-	}
-	if err := checkShare(x.share); err != nil {
-		return x.refuse(http.StatusInternalServerError, err)
-	}
-	return true
-}
-
-func (x *exchange) location(r *routing.URLRedirect) (string, error) {
-	host := cmp.Or(r.Hostname, x.host)
+func (s *selection) location(r *routing.URLRedirect) (string, error) {
+	host := cmp.Or(r.Hostname, s.req.host)
 	if host == "" {
 		return "", errHost
 	}
-	path, err := x.changedPath(&r.URLChange)
+	path, err := s.changedPath(&r.URLChange)
 	if err != nil {
 		return "", err
 	}
-	scheme := cmp.Or(r.Scheme, x.scheme)
+	scheme := cmp.Or(r.Scheme, s.req.scheme)
 	port := defaultPort(scheme)
 	if r.Port != 0 {
 		port = strconv.Itoa(int(r.Port))
 	} else if r.Scheme == "" {
-		port = x.listenerPort()
+		port = s.listenerPort()
 	}
 	if port != defaultPort(scheme) {
 		host += ":" + port
 	}
-	return scheme + "://" + host + x.withQuery(path.Escaped), nil
+	return scheme + "://" + host + s.req.withQuery(path.Escaped), nil
 }
 
 func defaultPort(scheme string) string {
@@ -124,22 +94,22 @@ func defaultPort(scheme string) string {
 }
 
 // listenerPort returns the port to which the client connected.
-func (x *exchange) listenerPort() string {
-	if (x.scheme == "https") != (x.gateway.id.kind == tlsPort) { // a trusted proxy has changed the scheme
-		return cmp.Or(x.port, defaultPort(x.scheme))
+func (s *selection) listenerPort() string {
+	if (s.req.scheme == "https") != (s.gateway.id.kind == tlsPort) { // a trusted proxy has changed the scheme
+		return cmp.Or(s.req.port, defaultPort(s.req.scheme))
 	}
-	return x.gateway.number
+	return s.gateway.number
 }
 
 // changedPath fails if the rest of the request's path could leave the new prefix.
-func (x *exchange) changedPath(change *routing.URLChange) (urlpath.Path, error) {
+func (s *selection) changedPath(change *routing.URLChange) (urlpath.Path, error) {
 	if change.Path == nil {
-		return x.path, nil
+		return s.req.path, nil
 	}
 	path := *change.Path
-	if change.Prefix && x.route.regexp == nil {
-		rest := x.path.Escaped // which has the same slashes as the decoded path that was matched
-		for range strings.Count(x.route.path, "/") {
+	if change.Prefix && s.route.regexp == nil {
+		rest := s.req.path.Escaped // which has the same slashes as the decoded path that was matched
+		for range strings.Count(s.route.path, "/") {
 			rest = rest[1+len(firstSegment(rest)):]
 		}
 		path = strings.TrimSuffix(path, "/") + rest
@@ -147,8 +117,8 @@ func (x *exchange) changedPath(change *routing.URLChange) (urlpath.Path, error) 
 	return urlpath.Rewrite("$1", []string{"", path})
 }
 
-func (x *exchange) filterRequest(out *http.Request) {
-	for _, f := range x.filters {
+func (s *selection) filterRequest(out *http.Request) {
+	for _, f := range s.filters {
 		if changes := f.RequestHeaders; changes != nil {
 			// The client must not get around a filter by another spelling.
 			maps.DeleteFunc(out.Header, func(name string, _ []string) bool { return replaces(changes, name) })
@@ -162,15 +132,19 @@ func (x *exchange) filterRequest(out *http.Request) {
 	}
 }
 
+// replaces reports whether a filter sets or removes a header, in any spelling. No filter touches the headers that frame a message.
 func replaces(changes *routing.HeaderChanges, name string) bool {
-	return !routing.IsFraming(name) && (slices.ContainsFunc(changes.Set, func(h routing.Header) bool { return sameName(h.Name, name) }) ||
-		slices.ContainsFunc(changes.Remove, func(removed string) bool { return sameName(removed, name) }))
+	if routing.IsFraming(name) {
+		return false
+	}
+	return slices.ContainsFunc(changes.Set, func(h routing.Header) bool { return sameName(h.Name, name) }) ||
+		slices.ContainsFunc(changes.Remove, func(removed string) bool { return sameName(removed, name) })
 }
 
-func (x *exchange) filterResponse(h http.Header) {
-	for _, f := range x.filters {
+func (s *selection) filterResponse(h http.Header) {
+	for _, f := range s.filters {
 		if f.CORS != nil {
-			cors.Apply(f.CORS, x.in, h)
+			cors.Apply(f.CORS, s.req.in, h)
 		}
 		if f.ResponseHeaders != nil {
 			changeHeaders(h, f.ResponseHeaders)

@@ -12,12 +12,10 @@ import (
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/wake"
-	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const (
@@ -35,44 +33,63 @@ var (
 	errNoEndpoints = errors.New("the backend has no endpoints")
 )
 
+// forwarder makes the attempts to send an admitted request to an endpoint, and passes the answer on.
+type forwarder struct {
+	proxy *Proxy
+	req   *request
+	sel   *selection
+	res   *response
+	auth  *authenticator
+
+	backend  *backend  // of the last attempt
+	endpoint *endpoint // of the last attempt
+	timeouts *timeouts // nil if the route has none
+
+	requestDeadline, attemptDeadline deadline
+
+	upload       upload
+	cancelUpload context.CancelFunc // nil unless the request has a body and the endpoint speaks HTTP/2
+	awaitingBody int                // the number of mirrors that need the recording
+}
+
 // forward sends the request to an endpoint, and the response to the client.
-func (x *exchange) forward() {
-	target, err := x.targetURL()
+func (f *forwarder) forward() {
+	target, err := f.sel.targetURL()
 	if err != nil {
-		x.refuse(http.StatusBadRequest, err)
+		f.res.refuse(http.StatusBadRequest, err)
 		return
 	}
-	x.toCanary = x.choosesCanary()
-	if x.in.ContentLength != 0 {
+	f.sel.toCanary = f.sel.choosesCanary()
+	if f.req.in.ContentLength != 0 {
 		// Otherwise net/http discards the rest of the body when the response begins. HTTP/2 is always full duplex.
-		_ = http.NewResponseController(x).EnableFullDuplex()
+		_ = http.NewResponseController(f.res).EnableFullDuplex()
 	}
-	in := x.in
-	if r := x.route; r.ConnectTimeout > 0 || r.ReadTimeout > 0 || r.SendTimeout > 0 {
+	in := f.req.in
+	if r := f.sel.route; r.ConnectTimeout > 0 || r.ReadTimeout > 0 || r.SendTimeout > 0 {
 		var ctx context.Context
-		ctx, x.timeouts = withTimeouts(in.Context(), r.Route)
-		defer x.timeouts.stop()
+		ctx, f.timeouts = withTimeouts(in.Context(), r.Route)
+		defer f.timeouts.stop()
 		in = in.WithContext(ctx)
 	}
-	if x.listener != nil {
-		if limits := x.route.Limits; limits != nil && limits.Request > 0 {
-			in, x.requestDeadline = x.withDeadline(in, limits.Request-time.Since(x.start), errRequestTimeout)
+	if f.sel.listener != nil {
+		if limits := f.sel.route.Limits; limits != nil && limits.Request > 0 {
+			in, f.requestDeadline = f.upload.withDeadline(in, limits.Request-time.Since(f.req.start), errRequestTimeout)
 		}
 		defer func() {
-			x.attemptDeadline.end()
-			x.requestDeadline.end()
-			x.endCopies()
+			f.attemptDeadline.end()
+			f.requestDeadline.end()
+			f.endRecording()
 		}()
 	}
-	if in.ContentLength != 0 && isHTTP2(x.protocol()) {
+	if in.ContentLength != 0 && isHTTP2(f.sel.protocol()) {
 		var ctx context.Context
-		ctx, x.cancelUpload = context.WithCancel(in.Context())
-		defer x.cancelUpload()
+		ctx, f.cancelUpload = context.WithCancel(in.Context())
+		defer f.cancelUpload()
 		in = in.WithContext(ctx)
 	}
 	reverse := httputil.ReverseProxy{
-		Rewrite:   func(r *httputil.ProxyRequest) { x.prepare(r.Out, target) },
-		Transport: x, ErrorHandler: x.fail, BufferPool: x, ErrorLog: x.proxy.errorLog,
+		Rewrite:   func(r *httputil.ProxyRequest) { f.prepare(r.Out, target) },
+		Transport: f, ErrorHandler: f.fail, BufferPool: f.res, ErrorLog: f.proxy.errorLog,
 	}
 	reverse.ModifyResponse = func(res *http.Response) error {
 		// The header of an empty response is never flushed early, because it must carry the end of an HTTP/2 stream:
@@ -80,136 +97,131 @@ func (x *exchange) forward() {
 		if res.ContentLength != 0 {
 			reverse.FlushInterval = flushInterval
 		}
-		return x.accept(res)
+		return f.accept(res)
 	}
-	reverse.ServeHTTP(x, in)
-}
-
-// protocol returns the protocol of the request to the endpoint.
-func (x *exchange) protocol() routing.Protocol {
-	switch {
-	case x.share != nil:
-		return x.share.Protocol
-	case x.route.Protocol != routing.AutoHTTP:
-		return x.route.Protocol
-	case x.scheme == "https":
-		return routing.HTTPS
-	}
-	return routing.HTTP
+	reverse.ServeHTTP(f.res, in)
 }
 
 // prepare completes the outgoing request. ReverseProxy has already removed the headers that Connection names, so a client
 // cannot have ours removed.
-func (x *exchange) prepare(out *http.Request, target *url.URL) {
+func (f *forwarder) prepare(out *http.Request, target *url.URL) {
 	out.URL = target
-	out.Host = x.authority()
+	out.Host = f.req.authority()
 	out.Trailer = nil
 	h := out.Header
 	delete(h, "Expect") // net/http answers it when the body is read
-	if protocol := h.Get("Upgrade"); protocol != "" && (!mayUpgrade(protocol) || isHTTP2(x.protocol())) {
-		delete(h, "Upgrade")
-		delete(h, "Connection")
+	if protocol := h.Get("Upgrade"); protocol != "" {
+		passOn := mayUpgrade(protocol) && !isHTTP2(f.sel.protocol()) // HTTP/2 has no Upgrade
+		if !passOn {
+			delete(h, "Upgrade")
+			delete(h, "Connection")
+		}
 	}
-	if x.route.BasicAuth != nil {
+	if f.sel.route.BasicAuth != nil {
 		delete(h, "Authorization")
 	}
-	x.setForwarding(h, x.fromProxy)
-	x.filterRequest(out)
-	if x.route.ExternalAuth != nil {
-		x.setIdentity(h)
+	f.sel.setForwarding(h, f.req.fromProxy)
+	f.sel.filterRequest(out)
+	if f.sel.route.ExternalAuth != nil {
+		f.auth.setIdentity(h)
 	}
 }
 
 // RoundTrip tries endpoints until one answers.
-func (x *exchange) RoundTrip(out *http.Request) (*http.Response, error) {
-	if x.listener != nil {
-		if err := x.beginCopies(out); err != nil {
+func (f *forwarder) RoundTrip(out *http.Request) (*http.Response, error) {
+	if f.sel.listener != nil {
+		if err := f.beginRecording(out); err != nil {
 			return nil, err
 		}
 	}
 	tried := make([]*endpoint, 0, maxAttempts)
 	var unreachable error // ends the attempts unless another endpoint remains
 	for {
-		method, err := x.chooseEndpoint(tried)
+		method, err := f.chooseEndpoint(tried)
 		if err != nil {
 			return nil, err
 		}
-		if unreachable != nil && slices.Contains(tried, x.endpoint) {
+		if unreachable != nil && slices.Contains(tried, f.endpoint) {
 			return nil, unreachable
 		}
-		transport, err := x.proxy.transport(x.endpoint, method)
+		transport, err := f.proxy.transport(f.endpoint, method)
 		if err != nil {
 			return nil, err
 		}
 		if len(tried) > 0 {
-			x.proxy.retries.Add(1)
+			f.proxy.retries.Add(1)
 		}
-		tried = append(tried, x.endpoint)
+		tried = append(tried, f.endpoint)
 
-		request, body, progress := x.newAttempt(out, method)
-		res, err := transport.RoundTrip(request)
-		if err != nil && errors.Is(context.Cause(request.Context()), errAttemptTimeout) {
+		attempt, body, progress := f.newAttempt(out, method)
+		res, err := transport.RoundTrip(attempt)
+		if err != nil && errors.Is(context.Cause(attempt.Context()), errAttemptTimeout) {
 			err = errAttemptTimeout
 		}
 		unreachable = nil
 		switch {
-		case x.wantsRetry(len(tried), res, err) && out.Context().Err() == nil && x.withdraw(body):
+		case f.sel.wantsRetry(len(tried), res, err) && out.Context().Err() == nil && f.upload.withdraw(body):
 			if err == nil {
 				res.Body.Close()
 			}
-			x.attemptDeadline.end()
-			if !wake.Sleep(out.Context(), max(x.route.Limits.Backoff, minBackoff)) {
+			f.attemptDeadline.end()
+			if !wake.Sleep(out.Context(), max(f.sel.route.Limits.Backoff, minBackoff)) {
 				return nil, context.Cause(out.Context())
 			}
 		case err == nil:
 			return res, nil
-		case errors.Is(err, errConnect) && len(tried) < maxAttempts && request.Context().Err() == nil && x.withdraw(body):
+		case errors.Is(err, errConnect) && mayFailOver(attempt, tried) && f.upload.withdraw(body):
 			unreachable = err
-		case len(tried) >= maxAttempts || x.retries() > 0 || request.Context().Err() != nil || !mayRepeat(out.Method, body, progress):
+		case !mayFailOver(attempt, tried) || f.sel.retries() > 0: // a route with retries of its own gets no others
+			return nil, err
+		case !mayRepeat(out.Method, body, progress): // the endpoint may have acted on the request
 			return nil, err
 		}
 	}
 }
 
+// mayFailOver reports whether attempts and time remain for another endpoint after a failed attempt.
+func mayFailOver(attempt *http.Request, tried []*endpoint) bool {
+	return len(tried) < maxAttempts && attempt.Context().Err() == nil
+}
+
 // chooseEndpoint sets the backend and the endpoint of the next attempt.
-func (x *exchange) chooseEndpoint(tried []*endpoint) (connectMethod, error) {
+func (f *forwarder) chooseEndpoint(tried []*endpoint) (connectMethod, error) {
 	// Endpoints may have left since the request began. The route may have left too, with its backend.
-	key := x.target().Backend
-	b := x.proxy.table.Load().backends[key]
+	key := f.sel.target().Backend
+	b := f.proxy.table.Load().backends[key]
 	if b == nil {
-		b = x.table.backends[key]
+		b = f.sel.table.backends[key]
 	}
-	method, err := x.table.connectMethodFor(b, x.gateway, x.protocol(), x.share != nil && x.share.Verify)
+	method, err := f.sel.table.connectMethodFor(b, f.sel.gateway, f.sel.protocol(), f.sel.share != nil && f.sel.share.Verify)
 	if err == nil {
-		x.backend = b
-		x.endpoint = b.pick(x.pinnedEndpoint(b), tried)
+		f.backend = b
+		f.endpoint = b.pick(f.sel.pinnedEndpoint(b), tried)
 	}
 	return method, err
 }
 
 // newAttempt returns the request to the endpoint. body is nil unless the request reads from the client.
-func (x *exchange) newAttempt(out *http.Request, m connectMethod) (request *http.Request, body *requestBody, progress *sendProgress) {
-	request = addressed(out, x.endpoint, m)
-	if data, complete := x.recording.body(); complete {
-		request.Body = io.NopCloser(bytes.NewReader(data))
+func (f *forwarder) newAttempt(out *http.Request, m connectMethod) (attempt *http.Request, body *requestBody, progress *sendProgress) {
+	attempt = addressed(out, f.endpoint, m)
+	if data, complete := f.upload.recording.body(); complete {
+		attempt.Body = io.NopCloser(bytes.NewReader(data))
 	} else if out.Body != nil {
-		body = &requestBody{x: x, from: out.Body}
-		request.Body = body
+		body = f.newBody(out.Body)
+		attempt.Body = body
 	}
 	if body == nil && !isSafe(out.Method) {
-		request, progress = traceSend(request)
+		attempt, progress = traceSend(attempt)
 	}
-	if limits := x.route.Limits; limits != nil && limits.Attempt > 0 {
-		x.attemptDeadline.end()
-		request, x.attemptDeadline = x.withDeadline(request, limits.Attempt, errAttemptTimeout)
+	if limits := f.sel.route.Limits; limits != nil && limits.Attempt > 0 {
+		f.attemptDeadline.end()
+		attempt, f.attemptDeadline = f.upload.withDeadline(attempt, limits.Attempt, errAttemptTimeout)
 	}
-	return request, body, progress
+	return attempt, body, progress
 }
 
-// withdraw takes the body from an attempt for the next one. It returns false if a part of the body is lost.
-func (x *exchange) withdraw(body *requestBody) bool {
-	_, complete := x.recording.body()
-	return body == nil || complete || body.state.CompareAndSwap(bodyUnread, bodyWithdrawn)
+func (f *forwarder) newBody(from io.Reader) *requestBody {
+	return &requestBody{upload: &f.upload, timeouts: f.timeouts, limit: f.sel.route.MaxBody, from: from}
 }
 
 // mayRepeat reports whether a failed request was not sent, or does no harm if it arrives twice.
@@ -235,145 +247,62 @@ func traceSend(r *http.Request) (*http.Request, *sendProgress) {
 	return r.WithContext(httptrace.WithClientTrace(r.Context(), trace)), progress
 }
 
-// The states of a requestBody.
-const (
-	bodyUnread = iota
-	bodyStarted
-	bodyWithdrawn // for the next attempt
-)
-
-// requestBody is the client's body, as one attempt sees it.
-type requestBody struct {
-	x     *exchange
-	from  io.Reader
-	state atomic.Int32
-}
-
-// Read implements io.Reader.
-func (b *requestBody) Read(p []byte) (int, error) {
-	b.state.CompareAndSwap(bodyUnread, bodyStarted)
-	if b.state.Load() == bodyWithdrawn {
-		return 0, http.ErrBodyReadAfterClose
-	}
-	x := b.x
-	x.bodyBegun.Store(true)
-	x.timeouts.sending(false) // waiting for the client is not the endpoint's fault
-	n, err := b.from.Read(p)
-	x.timeouts.sending(true)
-	switch total := x.received.Add(int64(n)); {
-	case x.route.MaxBody > 0 && total > x.route.MaxBody:
-		return 0, errTooLarge
-	case err == io.EOF:
-		x.bodyRead.Store(true)
-	case err != nil:
-		return n, errClientBody
-	}
-	x.recording.add(p[:n], err == io.EOF)
-	return n, err
-}
-
-// Close interrupts a Read of an HTTP/2 stream: the transport waits for that when an endpoint ends a stream before the
-// client does. Closing an HTTP/1 body would block instead.
-func (b *requestBody) Close() error {
-	if b.x.in.ProtoMajor == 2 && b.state.Load() == bodyStarted {
-		return b.x.in.Body.Close()
-	}
-	return nil
-}
-
 // accept prepares the endpoint's response for the client.
-func (x *exchange) accept(res *http.Response) error {
+func (f *forwarder) accept(res *http.Response) error {
 	if res.StatusCode == http.StatusSwitchingProtocols {
 		// ReverseProxy checks this too, but leaves the connection open.
 		if asked := res.Request.Header.Get("Upgrade"); asked == "" || !strings.EqualFold(asked, res.Header.Get("Upgrade")) {
 			return errors.New("the endpoint switched to a protocol that was not requested")
 		}
-		if x.bodyRemains() { // the transport and the new protocol would both read the client's connection
+		if f.upload.bodyRemains() { // the transport and the new protocol would both read the client's connection
 			return errors.New("the endpoint switched protocols before the end of the request")
 		}
-		x.requestDeadline.lift()
-		x.attemptDeadline.lift()
+		f.requestDeadline.lift()
+		f.attemptDeadline.lift()
 	} else {
-		x.closeIfBodyRemains()
+		f.upload.closeIfBodyRemains()
 	}
-	if x.cancelUpload != nil {
-		res.Body = cancelingBody{res.Body, x.cancelUpload}
+	if f.cancelUpload != nil {
+		res.Body = cancelingBody{res.Body, f.cancelUpload}
 	}
-	res.Body = x.timeouts.watch(res.Body)
-	x.length = res.ContentLength
-	x.pin()
-	x.beginResponse(res.StatusCode, res.Header)
+	res.Body = f.timeouts.watch(res.Body)
+	f.res.length = res.ContentLength
+	f.pin()
+	f.res.begin(res.StatusCode, res.Header)
 	if res.Header["Content-Type"] == nil {
-		x.Header()["Content-Type"] = nil // or net/http guesses one
+		f.res.Header()["Content-Type"] = nil // or net/http guesses one
 	}
 	return nil
 }
 
-func (x *exchange) bodyRemains() bool { return x.in.ContentLength != 0 && !x.bodyRead.Load() }
-
-// closeIfBodyRemains ends an HTTP/1 connection after the response, if the next request's start may never be reached.
-func (x *exchange) closeIfBodyRemains() {
-	if x.in.ProtoMajor == 1 && x.bodyRemains() {
-		x.Header().Set("Connection", "close")
-	}
-}
-
-func (x *exchange) fail(_ http.ResponseWriter, out *http.Request, err error) {
-	if x.status != 0 { // during an upgrade
-		x.err = err
+func (f *forwarder) fail(_ http.ResponseWriter, out *http.Request, err error) {
+	if f.res.status != 0 { // during an upgrade
+		f.res.err = err
 		return
 	}
-	x.closeIfBodyRemains()
+	f.upload.closeIfBodyRemains()
 	var netErr net.Error
 	switch {
 	case errors.Is(context.Cause(out.Context()), errRequestTimeout):
-		x.refuse(http.StatusGatewayTimeout, errRequestTimeout)
+		f.res.refuse(http.StatusGatewayTimeout, errRequestTimeout)
 	case errors.Is(err, errAttemptTimeout):
-		x.refuse(http.StatusGatewayTimeout, err)
+		f.res.refuse(http.StatusGatewayTimeout, err)
 	case errors.Is(err, errInvalidBackend):
-		x.refuse(http.StatusInternalServerError, err)
+		f.res.refuse(http.StatusInternalServerError, err)
 	case errors.Is(err, errNoEndpoints):
-		x.refuse(http.StatusServiceUnavailable, err)
+		f.res.refuse(http.StatusServiceUnavailable, err)
 	case errors.Is(err, errTooLarge):
-		x.refuse(http.StatusRequestEntityTooLarge, err)
+		f.res.refuse(http.StatusRequestEntityTooLarge, err)
 	case errors.Is(err, errClientBody):
-		x.refuse(http.StatusBadRequest, err)
-	case x.in.Context().Err() != nil:
-		x.refuse(http.StatusBadRequest, nil) // net/http also cancels a request whose body it cannot read
-		x.status = statusClientClosed
+		f.res.refuse(http.StatusBadRequest, err)
+	case f.req.in.Context().Err() != nil:
+		f.res.refuse(http.StatusBadRequest, nil) // net/http also cancels a request whose body it cannot read
+		f.res.status = statusClientClosed
 	case out.Context().Err() != nil:
-		x.refuse(http.StatusGatewayTimeout, context.Cause(out.Context()))
+		f.res.refuse(http.StatusGatewayTimeout, context.Cause(out.Context()))
 	case errors.As(err, &netErr) && netErr.Timeout():
-		x.refuse(http.StatusGatewayTimeout, err)
+		f.res.refuse(http.StatusGatewayTimeout, err)
 	default:
-		x.refuse(http.StatusBadGateway, err)
-	}
-}
-
-// Large buffers save system calls. Streams get small buffers, because they hold them for long.
-const (
-	smallBuffer = 32 << 10
-	largeBuffer = 128 << 10
-)
-
-var (
-	smallBuffers = sync.Pool{New: func() any { return new([smallBuffer]byte) }}
-	largeBuffers = sync.Pool{New: func() any { return new([largeBuffer]byte) }}
-)
-
-// Get implements httputil.BufferPool.
-func (x *exchange) Get() []byte {
-	if x.length >= largeBuffer {
-		return largeBuffers.Get().(*[largeBuffer]byte)[:]
-	}
-	return smallBuffers.Get().(*[smallBuffer]byte)[:]
-}
-
-// Put implements httputil.BufferPool.
-func (x *exchange) Put(b []byte) {
-	if len(b) == largeBuffer {
-		largeBuffers.Put((*[largeBuffer]byte)(b))
-	} else {
-		smallBuffers.Put((*[smallBuffer]byte)(b))
+		f.res.refuse(http.StatusBadGateway, err)
 	}
 }

@@ -10,20 +10,20 @@ func isGRPC(r *http.Request) bool {
 }
 
 // wantsGRPCStatus reports whether a refusal must be a gRPC status.
-func (x *exchange) wantsGRPCStatus() bool {
-	if x.route == nil {
-		return x.gateway != nil && isGRPC(x.in)
+func (s *selection) wantsGRPCStatus() bool {
+	if s.route == nil {
+		return s.gateway != nil && isGRPC(s.req.in)
 	}
-	return x.route.Conditions != nil && x.route.Conditions.GRPC
+	return s.route.Conditions != nil && s.route.Conditions.GRPC
 }
 
 // refuseGRPC answers with the gRPC status that corresponds to an HTTP status.
-func (x *exchange) refuseGRPC(status int) {
-	h := x.Header()
+func (w *response) refuseGRPC(status int) {
+	h := w.Header()
 	h.Set("Content-Type", "application/grpc")
 	h.Set("Grpc-Status", grpcCode(status))
 	h.Set("Grpc-Message", http.StatusText(status))
-	x.WriteHeader(http.StatusOK)
+	w.WriteHeader(http.StatusOK)
 }
 
 func grpcCode(status int) string {

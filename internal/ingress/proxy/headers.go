@@ -4,37 +4,8 @@ import (
 	"cmp"
 	"net/http"
 	"net/netip"
-	"slices"
 	"strings"
 )
-
-// identifyClient finds the client's address and scheme. Behind trusted proxies, the client is the last address in
-// X-Forwarded-For that is not trusted: the client itself may have written the addresses before it.
-func (x *exchange) identifyClient(overTLS bool) {
-	x.client = parseAddress(x.in.RemoteAddr)
-	x.scheme = "http"
-	if overTLS {
-		x.scheme = "https"
-	}
-	x.forwardedFor = x.client.String()
-	x.fromProxy = contains(x.table.trusted, x.client)
-	if !x.fromProxy {
-		return
-	}
-	if scheme := strings.ToLower(x.in.Header.Get("X-Forwarded-Proto")); scheme == "http" || scheme == "https" {
-		x.scheme = scheme
-	}
-	list := strings.Join(x.in.Header["X-Forwarded-For"], ",")
-	hops := []string{x.forwardedFor}
-	for list != "" && contains(x.table.trusted, x.client) {
-		comma := strings.LastIndexByte(list, ',')
-		x.client = parseAddress(strings.TrimSpace(list[comma+1:]))
-		list = list[:max(comma, 0)]
-		hops = append(hops, x.client.String())
-	}
-	slices.Reverse(hops)
-	x.forwardedFor = strings.Join(hops, ", ")
-}
 
 // parseAddress parses an address with or without a port. Anything else gives 0.0.0.0, which passes no allow list.
 func parseAddress(text string) netip.Addr {
@@ -56,7 +27,11 @@ func hasPrefix(name, prefix string) bool {
 	for i := range len(prefix) {
 		a := rune(name[i])
 		b := rune(prefix[i])
-		if isAlphanumeric(a) != isAlphanumeric(b) || isAlphanumeric(a) && a|0x20 != b|0x20 {
+		alphanumeric := isAlphanumeric(a)
+		if alphanumeric != isAlphanumeric(b) {
+			return false
+		}
+		if alphanumeric && a|0x20 != b|0x20 { // in lower case
 			return false
 		}
 	}
@@ -73,22 +48,22 @@ func isForwarding(name string) bool {
 
 // setForwarding replaces the forwarding headers of an outgoing request. With passOn, the peer's headers take precedence,
 // except those with the client's address and scheme, which identifyClient has evaluated.
-func (x *exchange) setForwarding(h http.Header, passOn bool) {
+func (s *selection) setForwarding(h http.Header, passOn bool) {
 	for name := range h {
 		if isForwarding(name) || name == "Proxy" { // CGI would turn Proxy into the variable HTTP_PROXY
 			delete(h, name)
 		}
 	}
-	port := cmp.Or(x.port, defaultPort(x.scheme))
-	if x.listener != nil {
-		port = x.listenerPort()
+	port := cmp.Or(s.req.port, defaultPort(s.req.scheme))
+	if s.listener != nil {
+		port = s.listenerPort()
 	}
-	client, _, _ := strings.Cut(x.forwardedFor, ",")
-	values := []string{x.authority(), port, x.forwardedFor, client, x.scheme} // one allocation for all
+	client, _, _ := strings.Cut(s.req.forwardedFor, ",")
+	values := []string{s.req.authority(), port, s.req.forwardedFor, client, s.req.scheme} // one allocation for all
 	h["X-Forwarded-Host"] = values[0:1:1]
 	h["X-Forwarded-Port"] = values[1:2:2]
 	if passOn {
-		for name, sent := range x.in.Header {
+		for name, sent := range s.req.in.Header {
 			if isForwarding(name) && isWord(name) && !strings.Contains(name, "_") {
 				h[name] = sent
 			}
@@ -99,23 +74,6 @@ func (x *exchange) setForwarding(h http.Header, passOn bool) {
 	h["X-Forwarded-Proto"] = values[4:5:5]
 	h["X-Forwarded-Scheme"] = values[4:5:5]
 	h["X-Scheme"] = values[4:5:5]
-}
-
-// setIdentity replaces the headers that only external authentication may set.
-func (x *exchange) setIdentity(h http.Header) {
-	names := x.identityHeaders()
-	for _, name := range names {
-		for sent := range h {
-			if sameName(sent, name) {
-				delete(h, sent)
-			}
-		}
-	}
-	for _, name := range names {
-		if values := x.identity.Values(name); len(values) > 0 {
-			h[http.CanonicalHeaderKey(name)] = values
-		}
-	}
 }
 
 // mayUpgrade reports whether a client may switch to a protocol. After a switch to another version of HTTP or to TLS, it

@@ -25,24 +25,17 @@ type deadline struct {
 }
 
 // withDeadline returns a copy of r that is cancelled after a time.
-func (x *exchange) withDeadline(r *http.Request, after time.Duration, cause error) (*http.Request, deadline) {
+func (u *upload) withDeadline(r *http.Request, after time.Duration, cause error) (*http.Request, deadline) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	timer := time.AfterFunc(after, func() {
 		cancel(cause)
-		if x.bodyRemains() && (errors.Is(cause, errRequestTimeout) || x.bodyBegun.Load()) {
-			x.interruptBody()
+		// The timeout of an attempt leaves an untouched body to the next attempt.
+		bodyIsLost := errors.Is(cause, errRequestTimeout) || u.begun.Load()
+		if bodyIsLost && u.bodyRemains() {
+			u.interruptBody()
 		}
 	})
 	return r.WithContext(ctx), deadline{timer, cancel}
-}
-
-// interruptBody ends a wait for the client, which the transport would sit out. The handler may have returned.
-func (x *exchange) interruptBody() {
-	if x.in.ProtoMajor == 2 {
-		_ = x.in.Body.Close() // never fails
-	} else {
-		_ = http.NewResponseController(x).SetReadDeadline(time.Unix(1, 0)) // fails if the connection is closed
-	}
 }
 
 func (d deadline) lift() {
@@ -58,14 +51,17 @@ func (d deadline) end() {
 	}
 }
 
-func (x *exchange) retries() int {
-	if x.route.Limits == nil {
+func (s *selection) retries() int {
+	if s.route.Limits == nil {
 		return 0
 	}
-	return min(x.route.Limits.Retries, maxRetries)
+	return min(s.route.Limits.Retries, maxRetries)
 }
 
 // wantsRetry reports whether the route asks for another attempt after some, of which the last had this result.
-func (x *exchange) wantsRetry(attempts int, res *http.Response, err error) bool {
-	return attempts <= x.retries() && (err != nil || slices.Contains(x.route.Limits.RetryCodes, res.StatusCode))
+func (s *selection) wantsRetry(attempts int, res *http.Response, err error) bool {
+	if attempts > s.retries() {
+		return false
+	}
+	return err != nil || slices.Contains(s.route.Limits.RetryCodes, res.StatusCode)
 }

@@ -80,7 +80,7 @@ func (h *host) first(path string, accept func(*route) bool) *route {
 	a := h.index.bySegment[firstSegment(path)]
 	b := h.index.general
 	for len(a)+len(b) > 0 {
-		if len(a) == 0 || len(b) > 0 && b[0] < a[0] {
+		if startsEarlier(b, a) {
 			a, b = b, a
 		}
 		if r := h.routes[a[0]]; accept(r) {
@@ -89,6 +89,14 @@ func (h *host) first(path string, accept func(*route) bool) *route {
 		a = a[1:]
 	}
 	return nil
+}
+
+// startsEarlier reports whether the next position is in a rather than in b. One of the lists may be empty.
+func startsEarlier(a, b []int32) bool {
+	if len(b) == 0 {
+		return true
+	}
+	return len(a) > 0 && a[0] < b[0]
 }
 
 // matcher matches a request against the routes of a listener.
@@ -128,7 +136,12 @@ func (m *matcher) route(path urlpath.Path) (*route, error) {
 		}
 		return nil, nil
 	})
-	if r != nil && m.passed != nil && (r.Source != m.passed.Source || !r.protects()) {
+	if r == nil || m.passed == nil {
+		return r, err
+	}
+	// The backend might take the request for one of the passed route, whose protection it would then have evaded.
+	protectedBySameObject := r.Source == m.passed.Source && r.protects()
+	if !protectedBySameObject {
 		return nil, errAmbiguousRequest
 	}
 	return r, err
@@ -147,21 +160,26 @@ func (m *matcher) accepts(r *route, path string, used meters) bool {
 		return false
 	}
 	certain := c == nil || c.Method == "" || c.Method == m.request.Method
-	if !certain && (!r.protects() || !passesFor(m.request.Method, c.Method)) {
-		return false
+	if !certain {
+		// A near miss counts only for a protected route, which the request must not get around.
+		nearMiss := r.protects() && passesFor(m.request.Method, c.Method)
+		if !nearMiss {
+			return false
+		}
 	}
 	if r.regexp != nil && !m.matches(r.regexp, path, namespace, used) {
 		return false
 	}
 	for i := range r.values {
 		v := &r.values[i]
-		value, sent := m.value(v)
-		if !sent || v.regexp == nil && value != v.Value || v.regexp != nil && !m.matches(v.regexp, value, namespace, used) {
-			if !r.protects() || !m.isUnclear(v) {
-				return false
-			}
-			certain = false
+		if m.hasValue(v, namespace, used) {
+			continue
 		}
+		nearMiss := r.protects() && m.isUnclear(v)
+		if !nearMiss {
+			return false
+		}
+		certain = false
 	}
 	if !certain && m.passed == nil {
 		m.passed = r
@@ -169,9 +187,22 @@ func (m *matcher) accepts(r *route, path string, used meters) bool {
 	return certain
 }
 
+// hasValue reports whether the request has the header or the parameter, with a value that matches.
+func (m *matcher) hasValue(v *valueMatch, namespace string, used meters) bool {
+	value, sent := m.value(v)
+	switch {
+	case !sent:
+		return false
+	case v.regexp == nil:
+		return value == v.Value
+	}
+	return m.matches(v.regexp, value, namespace, used)
+}
+
 // passesFor reports whether backends may handle one method as another. Many ignore case, and most handle HEAD as GET.
 func passesFor(sent, method string) bool {
-	return strings.EqualFold(sent, method) || method == http.MethodGet && strings.EqualFold(sent, http.MethodHead)
+	headAsGet := method == http.MethodGet && strings.EqualFold(sent, http.MethodHead)
+	return headAsGet || strings.EqualFold(sent, method)
 }
 
 // fieldName is the name of a query parameter, or the result of cgiName for a header.
@@ -190,7 +221,8 @@ func (m *matcher) isUnclear(v *valueMatch) bool {
 		return m.unclear[fieldName{v.Name, true}]
 	}
 	unclear, sent := m.unclear[fieldName{name: cgiName(v.Name)}]
-	return unclear || sent && m.request.Header[v.Name] == nil
+	onlyLookAlike := sent && m.request.Header[v.Name] == nil
+	return unclear || onlyLookAlike
 }
 
 // unclearFields has an entry for each header and parameter.

@@ -59,15 +59,15 @@ type counts struct {
 func (m *routeMetrics) observe(x *exchange, took time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	label := strconv.FormatBool(x.toCanary)
-	if x.listener != nil {
-		label = x.target().Backend
+	label := strconv.FormatBool(x.sel.toCanary)
+	if x.sel.listener != nil {
+		label = x.sel.target().Backend
 	}
 	c := m.countsLocked(label)
-	c.classes[min(max(x.status/100, 1), 5)-1]++
+	c.classes[min(max(x.res.status/100, 1), 5)-1]++
 	c.seconds += took.Seconds()
-	c.received += x.received.Load()
-	c.sent += x.sent
+	c.received += x.forwarder.upload.received.Load()
+	c.sent += x.res.sent
 	for i, bound := range durationBuckets {
 		if took.Seconds() <= bound {
 			c.buckets[i]++

@@ -63,10 +63,10 @@ func (m *mirrors) stop() {
 }
 
 // chooseMirrors returns the mirrors that get a copy of this request.
-func (x *exchange) chooseMirrors() (chosen []routing.Mirror) {
-	for _, f := range x.filters {
+func (s *selection) chooseMirrors() (chosen []routing.Mirror) {
+	for _, f := range s.filters {
 		for _, m := range f.Mirrors {
-			if m.Denominator > 0 && x.proxy.intN(m.Denominator) < m.Numerator {
+			if m.Denominator > 0 && s.intN(m.Denominator) < m.Numerator {
 				chosen = append(chosen, m)
 			}
 		}
@@ -75,9 +75,9 @@ func (x *exchange) chooseMirrors() (chosen []routing.Mirror) {
 }
 
 // mirrorTo returns a function that sends copies of the outgoing request with a body.
-func (x *exchange) mirrorTo(chosen []routing.Mirror, out *http.Request) func(body []byte) {
-	p := x.proxy
-	r := out.Clone(context.WithoutCancel(x.in.Context())) // the context of out would pass 1xx responses to the client
+func (f *forwarder) mirrorTo(chosen []routing.Mirror, out *http.Request) func(body []byte) {
+	p := f.proxy
+	r := out.Clone(context.WithoutCancel(f.req.in.Context())) // the context of out would pass 1xx responses to the client
 	r.Body = nil
 	r.TransferEncoding = nil
 	return func(body []byte) {
@@ -86,13 +86,13 @@ func (x *exchange) mirrorTo(chosen []routing.Mirror, out *http.Request) func(bod
 			r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
 		}
 		for _, m := range chosen {
-			b := x.table.backends[m.Backend]
-			method, err := x.table.connectMethodFor(b, x.gateway, m.Protocol, m.Verify)
+			b := f.sel.table.backends[m.Backend]
+			method, err := f.sel.table.connectMethodFor(b, f.sel.gateway, m.Protocol, m.Verify)
 			if err != nil {
 				p.mirrors.dropped.Add(1)
 				continue
 			}
-			p.mirrors.start(x.route.Source.Namespace, r, func(r *http.Request) error {
+			p.mirrors.start(f.sel.route.Source.Namespace, r, func(r *http.Request) error {
 				res, err := p.send(r, b, method)
 				if err == nil {
 					discard(res)

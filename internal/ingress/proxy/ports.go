@@ -150,9 +150,14 @@ func rankOf(host string) int {
 // hostsOf returns the hosts whose routes apply to a name, in the order of their priority.
 func (l *listener) hostsOf(name string) iter.Seq[*host] {
 	return func(yield func(*host) bool) {
-		if l.Unavailable == "" && (!routing.IsReserved(name) || l.hosts[name] != nil) {
-			l.hosts.each(name, yield)
+		if l.Unavailable != "" {
+			return
 		}
+		// Devices take their network settings from a reserved name, so a wildcard or a catch-all route alone must not serve it.
+		if routing.IsReserved(name) && l.hosts[name] == nil {
+			return
+		}
+		l.hosts.each(name, yield)
 	}
 }
 

@@ -142,10 +142,10 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) { p.serve(w, r
 
 // serve takes a nil socket for the ports of the Ingresses.
 func (p *Proxy) serve(w http.ResponseWriter, r *http.Request, overTLS bool, socket *portID) {
-	x := &exchange{ResponseWriter: w, proxy: p, table: p.table.Load(), in: r, start: time.Now()}
+	x := newExchange(p, w, r)
 	defer x.record() // also if ReverseProxy aborts the response by a panic
-	x.identifyClient(overTLS)
+	x.req.identifyClient(x.sel.table.trusted, overTLS)
 	if x.findRoute(socket) && x.admit() {
-		x.forward()
+		x.forwarder.forward()
 	}
 }

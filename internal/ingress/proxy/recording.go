@@ -64,42 +64,43 @@ func (r *recording) finish() bool {
 	return r.complete
 }
 
-// beginCopies starts the mirrors of a request, and records its body if mirrors or retries need that. The caller must call
-// endCopies, also after an error.
-func (x *exchange) beginCopies(out *http.Request) error {
+// beginRecording starts the mirrors of a request, and records its body if mirrors or retries need that. The caller must call
+// endRecording, also after an error.
+func (f *forwarder) beginRecording(out *http.Request) error {
 	var mirror func([]byte)
-	if chosen := x.chooseMirrors(); len(chosen) > 0 && out.Header.Get("Upgrade") == "" {
-		mirror = x.mirrorTo(chosen, out)
+	if chosen := f.sel.chooseMirrors(); len(chosen) > 0 && out.Header.Get("Upgrade") == "" {
+		mirror = f.mirrorTo(chosen, out)
 		if out.Body == nil {
 			mirror(nil)
 			return nil
 		}
-		x.awaitingBody = len(chosen)
+		f.awaitingBody = len(chosen)
 	}
-	if out.Body == nil || mirror == nil && x.retries() == 0 || out.ContentLength > maxRecorded {
+	needsBody := mirror != nil || f.sel.retries() != 0
+	if out.Body == nil || !needsBody || out.ContentLength > maxRecorded {
 		return nil
 	}
 	size := maxRecorded
 	if out.ContentLength > 0 {
 		size = int(out.ContentLength)
 	}
-	if !x.proxy.recorded.Acquire(x.route.Source.Namespace, size) {
+	if !f.proxy.recorded.Acquire(f.sel.route.Source.Namespace, size) {
 		return nil
 	}
-	x.recording = &recording{limit: size, then: mirror}
-	if x.retries() == 0 || out.ContentLength < 0 { // a stream may wait for the response
+	f.upload.recording = &recording{limit: size, then: mirror}
+	if f.sel.retries() == 0 || out.ContentLength < 0 { // a stream may wait for the response
 		return nil
 	}
 	// An endpoint that fails at once would otherwise leave the body half read.
-	_, err := io.Copy(io.Discard, &requestBody{x: x, from: out.Body})
+	_, err := io.Copy(io.Discard, f.newBody(out.Body))
 	return err
 }
 
-func (x *exchange) endCopies() {
-	if !x.recording.finish() {
-		x.proxy.mirrors.dropped.Add(uint64(x.awaitingBody))
+func (f *forwarder) endRecording() {
+	if !f.upload.recording.finish() {
+		f.proxy.mirrors.dropped.Add(uint64(f.awaitingBody))
 	}
-	if x.recording != nil {
-		x.proxy.recorded.Release(x.route.Source.Namespace, x.recording.limit)
+	if f.upload.recording != nil {
+		f.proxy.recorded.Release(f.sel.route.Source.Namespace, f.upload.recording.limit)
 	}
 }

@@ -11,19 +11,19 @@ import (
 var errGroup = errors.New("the path cannot be rewritten")
 
 // targetURL returns the path and query for the backend.
-func (x *exchange) targetURL() (*url.URL, error) {
-	path := x.path
-	target := &url.URL{RawQuery: x.in.URL.RawQuery, ForceQuery: x.in.URL.ForceQuery}
-	for _, f := range x.filters {
+func (s *selection) targetURL() (*url.URL, error) {
+	path := s.req.path
+	target := &url.URL{RawQuery: s.req.in.URL.RawQuery, ForceQuery: s.req.in.URL.ForceQuery}
+	for _, f := range s.filters {
 		if f.Rewrite != nil && f.Rewrite.Path != nil {
 			var err error
-			if path, err = x.changedPath(f.Rewrite); err != nil {
+			if path, err = s.changedPath(f.Rewrite); err != nil {
 				return nil, err
 			}
 		}
 	}
-	if template := x.route.Rewrite; template != "" {
-		groups, err := x.groups()
+	if template := s.route.Rewrite; template != "" {
+		groups, err := s.groups()
 		if err != nil {
 			return nil, err
 		}
@@ -32,7 +32,7 @@ func (x *exchange) targetURL() (*url.URL, error) {
 			return nil, err
 		}
 		query = urlpath.Substitute(strings.ReplaceAll(query, " ", "%20"), groups, urlpath.EscapeQuery)
-		target.RawQuery = x.withSentQuery(query, template)
+		target.RawQuery = s.req.withSentQuery(query, template)
 		target.ForceQuery = false
 	}
 	if !strings.HasPrefix(path.Escaped, "//") {
@@ -47,21 +47,21 @@ func (x *exchange) targetURL() (*url.URL, error) {
 }
 
 // groups returns what the route's expression captures. The result is not nil.
-func (x *exchange) groups() ([]string, error) {
-	if x.route.regexp == nil {
+func (s *selection) groups() ([]string, error) {
+	if s.route.regexp == nil {
 		return []string{}, nil
 	}
-	if strings.Contains(x.path.Decoded, "\n") { // (.*) would end there, and name another resource
+	if strings.Contains(s.req.path.Decoded, "\n") { // (.*) would end there, and name another resource
 		return nil, errGroup
 	}
-	return x.route.regexp.FindStringSubmatch(x.path.Decoded), nil
+	return s.route.regexp.FindStringSubmatch(s.req.path.Decoded), nil
 }
 
 // withSentQuery appends the request's query to the query of a rewrite. As in nginx, a question mark at the end of the
 // rewrite's template drops the request's query.
-func (x *exchange) withSentQuery(query, template string) string {
+func (q *request) withSentQuery(query, template string) string {
 	query = strings.TrimSuffix(query, "?")
-	switch sent := x.in.URL.RawQuery; {
+	switch sent := q.in.URL.RawQuery; {
 	case strings.HasSuffix(template, "?") || sent == "":
 		return query
 	case query == "":
@@ -72,22 +72,22 @@ func (x *exchange) withSentQuery(query, template string) string {
 }
 
 // redirectURL returns the Location of the route's redirect.
-func (x *exchange) redirectURL() (string, error) {
-	r := x.route.Redirect
+func (s *selection) redirectURL() (string, error) {
+	r := s.route.Redirect
 	if !r.Rewrites {
-		return x.expand(r.URL, x.authority(), nil)
+		return s.req.expand(r.URL, s.req.authority(), nil)
 	}
-	groups, err := x.groups()
+	groups, err := s.groups()
 	if err != nil {
 		return "", err
 	}
-	location, err := x.expand(r.URL, x.authority(), groups)
+	location, err := s.req.expand(r.URL, s.req.authority(), groups)
 	if err != nil {
 		return "", err
 	}
 	location, fragment, hasFragment := strings.Cut(location, "#")
 	location, own, _ := strings.Cut(location, "?")
-	if query := x.withSentQuery(own, r.URL); query != "" {
+	if query := s.req.withSentQuery(own, r.URL); query != "" {
 		location += "?" + query
 	}
 	if hasFragment {

@@ -115,10 +115,10 @@ func TestLookupDoesNotAllocate(t *testing.T) {
 	for i := range 1000 {
 		routes = append(routes, rule(fmt.Sprint("/app", i)))
 	}
-	x := &exchange{listener: listenerWith(routes...), host: "a.b.test", in: &http.Request{}}
+	s := &selection{listener: listenerWith(routes...), req: &request{host: "a.b.test", in: &http.Request{}}}
 	// The count includes the proxies of earlier tests, which may still be shutting down. Many runs round their share down to 0.
 	equal(t, "allocations", testing.AllocsPerRun(50_000, func() {
-		if r, _ := x.routeOf(urlpath.Path{Decoded: "/app999/x"}); r.Route != routes[999] {
+		if r, _ := s.routeOf(urlpath.Path{Decoded: "/app999/x"}); r.Route != routes[999] {
 			t.Error("wrong route")
 		}
 	}), 0)

@@ -38,7 +38,7 @@ func (s *stream) serve(ctx context.Context, c net.Conn) {
 	if s.route != nil {
 		s.route.metrics.observeStream(s)
 	}
-	if log := &s.proxy.accessLog; log.out != nil && (s.route == nil || !s.route.NoAccessLog) {
+	if log := &s.proxy.accessLog; log.out != nil && s.route.isLogged() {
 		log.addLine(s.appendLine(make([]byte, 0, 512)))
 	}
 }

@@ -203,9 +203,16 @@ func (r *route) protects() bool {
 	return len(r.Allow)+len(r.Deny) > 0 || r.BasicAuth != nil || r.ExternalAuth != nil || r.unavailable != "" || r.Invalid != ""
 }
 
+// allows reports whether a client passes the route's source ranges. The deny list wins, and an empty allow list admits all.
 func (r *route) allows(client netip.Addr) bool {
-	return !contains(r.Deny, client) && (len(r.Allow) == 0 || contains(r.Allow, client))
+	if contains(r.Deny, client) {
+		return false
+	}
+	return len(r.Allow) == 0 || contains(r.Allow, client)
 }
+
+// isLogged reports whether the access log gets the route's traffic. A nil route stands for the traffic without a route.
+func (r *route) isLogged() bool { return r == nil || !r.NoAccessLog }
 
 // matches needs a meter only if the route has an expression.
 func (r *route) matches(path string, m *meter) bool {
@@ -268,9 +275,13 @@ func resolve(path urlpath.Path, match func(reading string) (*route, error)) (*ro
 	}
 	namesParameter := r.regexp == nil && strings.Contains(r.path, ";") && !path.Irregular()
 	for _, reading := range path.Readings {
-		if other, err := match(reading); err != nil {
+		other, err := match(reading)
+		if err != nil {
 			return nil, err
-		} else if other != r && (!namesParameter || strings.Contains(reading, ";")) {
+		}
+		// A route whose own path has a parameter cannot match a reading without parameters, and would refuse all its requests.
+		lacksNamedParameter := namesParameter && !strings.Contains(reading, ";")
+		if other != r && !lacksNamedParameter {
 			return nil, errAmbiguousPath
 		}
 	}
@@ -279,7 +290,11 @@ func resolve(path urlpath.Path, match func(reading string) (*route, error)) (*ro
 
 // needsMergedPath reports whether a path with empty segments must not reach the route's backend.
 func (r *route) needsMergedPath() bool {
-	return r.ExternalAuth != nil || r.Rewrite != "" || r.Redirect != nil && r.Redirect.Rewrites || r.changesPath()
+	if r.ExternalAuth != nil { // the authentication server may have rules for paths
+		return true
+	}
+	redirectsWithGroups := r.Redirect != nil && r.Redirect.Rewrites
+	return r.Rewrite != "" || redirectsWithGroups || r.changesPath()
 }
 
 // preserves reports whether a path with empty segments may reach the backend of r, which is the route of the merged path.
@@ -315,7 +330,11 @@ func (s site) match(path string, m *meter) *route {
 // host, and the certificate of routing.AnyHost is served for the routes of all namespaces.
 func (t *table) isMisdirected(serverName, host string, r *route) bool {
 	key, pair := t.keyPair(serverName)
-	if pair == nil || pair.Default || !pair.Covers(host) || strings.HasPrefix(key, r.Source.Namespace+"/") {
+	if pair == nil || !pair.Covers(host) { // no Secret's certificate vouches for the host
+		return false
+	}
+	routeMayUseIt := pair.Default || strings.HasPrefix(key, r.Source.Namespace+"/")
+	if routeMayUseIt {
 		return false
 	}
 	if t.config.CertificateHost(host) == t.config.Hosts[routing.AnyHost] {

@@ -102,7 +102,9 @@ func (f *framing) header(line []byte) state {
 		}
 		f.hasLength = true
 	}
-	if f.chunked && (f.hasLength || f.http10) {
+	// A proxy in front of us may end such a request elsewhere, and the rest would be a smuggled request.
+	mustNotBeChunked := f.hasLength || f.http10
+	if f.chunked && mustNotBeChunked {
 		return refused
 	}
 	return headerLine

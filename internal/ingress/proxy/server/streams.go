@@ -33,7 +33,10 @@ func clientOf(r *http.Request) netip.Prefix {
 func (s *streams) acquire(client netip.Prefix, free int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.total >= min(maxStreams, free) || s.total >= busyStreams && s.clients[client] >= fairStreams {
+	if s.total >= min(maxStreams, free) {
+		return false
+	}
+	if s.total >= busyStreams && s.clients[client] >= fairStreams { // one client must not take the streams that remain
 		return false
 	}
 	if s.clients == nil {

@@ -71,11 +71,16 @@ func Rewrite(target string, groups []string) (Path, error) {
 	return path, err
 }
 
+// startsWithGroup reports whether a text begins with one of $1 to $9.
+func startsWithGroup(text string) bool {
+	return len(text) >= 2 && text[0] == '$' && '1' <= text[1] && text[1] <= '9'
+}
+
 // Substitute replaces $1 to $9 in a text by what encode makes of groups[1] to groups[9].
 func Substitute(text string, groups []string, encode func(string) string) string {
 	var out []byte
 	for i := 0; i < len(text); i++ {
-		if text[i] != '$' || i+1 == len(text) || text[i+1] < '1' || text[i+1] > '9' {
+		if !startsWithGroup(text[i:]) {
 			out = append(out, text[i])
 			continue
 		}
@@ -114,13 +119,22 @@ func appendEscape(out []byte, c byte) []byte {
 }
 
 func isUnreserved(c byte) bool {
-	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '-' || c == '.' || c == '_' || c == '~'
+	switch {
+	case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
+		return true
+	}
+	return c == '-' || c == '.' || c == '_' || c == '~'
 }
 
 // isNormal recognises most normal paths without allocating.
 func isNormal(path string) bool {
 	for i := range len(path) {
-		if c := path[i]; c != '/' && !isUnreserved(c) || i > 0 && path[i-1] == '/' && (c == '/' || c == '.') {
+		c := path[i]
+		if c != '/' && !isUnreserved(c) {
+			return false
+		}
+		startsSegment := i > 0 && path[i-1] == '/'
+		if startsSegment && (c == '/' || c == '.') { // an empty segment, or perhaps a dot segment
 			return false
 		}
 	}

@@ -1,0 +1,95 @@
+package proxy
+
+import (
+	"slices"
+
+	"github.com/wherry-project/wherry/internal/ingress/proxy/server"
+	"github.com/wherry-project/wherry/internal/ingress/proxy/urlpath"
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+// selection is what the table has for a request: its listener, its route, and the route's backend and filters.
+type selection struct {
+	table *table
+	req   *request
+	key   []byte // see Config.Key
+	intN  func(int) int
+
+	gateway  *port     // nil on the ports of the Ingresses
+	listener *listener // nil for an Ingress
+	site     site
+	route    *route
+
+	share       *routing.WeightedBackend
+	filters     []*routing.Filters // of the route, then of share
+	filterSlots [2]*routing.Filters
+	toCanary    bool
+}
+
+func (s *selection) routeOf(path urlpath.Path) (*route, error) {
+	if s.listener == nil {
+		return s.site.route(path)
+	}
+	m := matcher{listener: s.listener, name: s.req.host, request: s.req.in}
+	return m.route(path)
+}
+
+// isMisdirected lets HTTP/1 ask for another host than TLS did: browsers never do that, but proxies in front of us may.
+func (s *selection) isMisdirected() bool {
+	name, overTLS := server.ServerName(s.req.in)
+	mayComeFromBrowser := s.req.in.ProtoMajor == 2 || name == s.req.host
+	return overTLS && mayComeFromBrowser && s.table.isMisdirected(name, s.req.host, s.route)
+}
+
+// fitsServerName reports whether the connection's handshake was for a listener, or for the Ingresses if l is nil.
+func (s *selection) fitsServerName(l *listener) bool {
+	name, overTLS := server.ServerName(s.req.in)
+	if !overTLS || name == s.req.host {
+		return true
+	}
+	if l == nil && s.req.in.ProtoMajor == 1 { // the Ingresses let HTTP/1 ask for another host; see isMisdirected
+		return true
+	}
+	other, _ := s.table.owner(s.gateway, name)
+	return other == l
+}
+
+// chooseShare sets the backend of a listener's route, and the filters that apply.
+func (s *selection) chooseShare() {
+	r := s.route
+	if i := slices.IndexFunc(r.Backends, func(b routing.WeightedBackend) bool { return s.affinity(b.Target) != "" }); i >= 0 {
+		s.share = &r.Backends[i]
+	} else {
+		s.share = r.nextShare()
+	}
+	s.filters = s.filterSlots[:0]
+	if r.Filters != nil {
+		s.filters = append(s.filters, r.Filters)
+	}
+	if s.share != nil && s.share.Filters != nil {
+		s.filters = append(s.filters, s.share.Filters)
+	}
+}
+
+func (s *selection) target() routing.Target {
+	if s.share != nil {
+		return s.share.Target
+	}
+	if s.toCanary {
+		return s.route.Canary.Target
+	}
+	return s.route.Target
+}
+
+// protocol returns the protocol of the request to the endpoint.
+func (s *selection) protocol() routing.Protocol {
+	switch {
+	case s.share != nil:
+		return s.share.Protocol
+	case s.route.Protocol != routing.AutoHTTP:
+		return s.route.Protocol
+	case s.req.scheme == "https":
+		return routing.HTTPS
+	}
+	return routing.HTTP
+}
