@@ -170,7 +170,8 @@ func (w *wanted) add(name string, source routing.Source) {
 // domainOf returns the longest of the domains that contains name, or "".
 func domainOf(name string, domains []string) (longest string) {
 	for _, d := range domains {
-		if len(d) > len(longest) && (name == d || strings.HasSuffix(name, "."+d)) {
+		contains := name == d || strings.HasSuffix(name, "."+d)
+		if contains && len(d) > len(longest) {
 			longest = d
 		}
 	}

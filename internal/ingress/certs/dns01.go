@@ -137,7 +137,9 @@ func (s *dnsSolver) follow(ctx context.Context, name string) (string, error) {
 		case err != nil: // a router that blocks DNS must not stop the orders that need no CNAME
 			s.orderer.Log.Warn("look up CNAME failed", "record", name, "err", err)
 			return name, nil
-		case target == "" || writable && s.fromWildcard(ctx, name, target):
+		case target == "":
+			return name, nil
+		case writable && s.fromWildcard(ctx, name, target): // the challenge's record will hide the wildcard's CNAME
 			return name, nil
 		}
 		name = target

@@ -117,12 +117,16 @@ func delegation(answer *dns.Msg, parent, zone string) (child string, servers []n
 	for _, rr := range slices.Concat(answer.Answer, answer.Ns) {
 		ns, ok := rr.(*dns.NS)
 		owner := dns.CanonicalName(rr.Header().Name)
-		if !ok || len(owner) <= len(parent) || !dns.IsSubDomain(owner, zone) || child != "" && owner != child {
+		leadsTowardsZone := len(owner) > len(parent) && dns.IsSubDomain(owner, zone)
+		isSecondZone := child != "" && owner != child
+		if !ok || !leadsTowardsZone || isSecondZone {
 			continue
 		}
 		server := nameserver{name: ns.Ns}
 		for _, glue := range answer.Extra {
-			if h := glue.Header(); strings.EqualFold(h.Name, ns.Ns) && (h.Rrtype == dns.TypeA || h.Rrtype == dns.TypeAAAA) {
+			h := glue.Header()
+			isAddress := h.Rrtype == dns.TypeA || h.Rrtype == dns.TypeAAAA
+			if isAddress && strings.EqualFold(h.Name, ns.Ns) {
 				server.addresses = append(server.addresses, dns.Field(glue, 1))
 			}
 		}

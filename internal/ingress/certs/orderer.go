@@ -39,14 +39,14 @@ type orderer struct {
 	nextSweep     time.Time
 	sweptWith     string // a digest of the options of the last sweep that failed
 
-	events   reporter
-	started  time.Time
-	unsaved  bool
-	listed   time.Time
-	ended    int // ledger.Ended at that time
-	watch    lockWatch
-	client   *client
-	problems map[string]problem // of the failed orders of this process
+	events      reporter
+	started     time.Time
+	fileIsStale bool // the node's file lacks a change of certificates
+	listed      time.Time
+	ended       int // ledger.Ended at that time
+	watch       lockWatch
+	client      *client
+	problems    map[string]problem // of the failed orders of this process
 }
 
 type problem struct {
@@ -80,13 +80,14 @@ func (o *orderer) sync(ctx context.Context, w *wanted) (time.Duration, error) {
 		return 0, err
 	}
 	o.mayHold = l.Holder == o.id
+	lockedButIdle := l.Holder != "" && len(o.running) == 0
 	switch {
 	case !o.mayHold && len(o.running) > 0: // another replica may place the same orders
 		o.abort()
 		return 0, nil
 	case !o.mayHold && l.Holder != "" && !o.watch.abandoned(secret.ResourceVersion, o.lease):
 		return o.poll, nil
-	case o.hasEnded(l) || l.Holder != "" && len(o.running) == 0 || len(o.leftovers(w, l)) > 0:
+	case o.hasEnded(l) || lockedButIdle || len(o.leftovers(w, l)) > 0:
 		return o.tidy(ctx, w, secret)
 	case len(w.acme) == 0 && len(l.Records) > 0:
 		return o.resweep, nil
@@ -188,7 +189,8 @@ func (o *orderer) refresh(ctx context.Context, w *wanted) (kube.Secret, ledger, 
 	}
 	secret, err := o.read(ctx, ledgerSecret)
 	l := decodeLedger(secret)
-	if err == nil && (l.Ended != o.ended || time.Since(o.listed) >= o.relist) {
+	listIsStale := l.Ended != o.ended || time.Since(o.listed) >= o.relist
+	if err == nil && listIsStale {
 		if err = o.list(ctx, w); err == nil {
 			o.ended = l.Ended
 			o.listed = time.Now()
@@ -248,7 +250,10 @@ func (o *orderer) askForRenewalInfo(ctx context.Context, w *wanted) {
 	var oldest *certificate
 	for name := range w.acme {
 		c := o.certificate(name)
-		if c != nil && string(c.Secret.Data[serverKey]) == w.options.Server && (oldest == nil || c.asked.Before(oldest.asked)) {
+		if c == nil || !c.isFrom(w.options.Server) {
+			continue
+		}
+		if oldest == nil || c.asked.Before(oldest.asked) {
 			oldest = c
 		}
 	}

@@ -48,8 +48,12 @@ func parseCertificate(secret kube.Secret) (*certificate, error) {
 
 // isCurrent reports whether the certificate, which may be nil, needs no order.
 func (c *certificate) isCurrent(w *wanted, now time.Time) bool {
-	return c != nil && !c.deleted && string(c.Secret.Data[serverKey]) == w.options.Server && now.Before(c.renewAt)
+	exists := c != nil && !c.deleted
+	return exists && c.isFrom(w.options.Server) && now.Before(c.renewAt)
 }
+
+// isFrom reports whether an ACME server has issued the certificate.
+func (c *certificate) isFrom(server string) bool { return string(c.Secret.Data[serverKey]) == server }
 
 // secretName returns the name of the Secret with the certificate for a managed name.
 func secretName(name string) string {
@@ -75,10 +79,10 @@ func (o *orderer) certificate(name string) *certificate { return o.all()[secretN
 func (o *orderer) all() map[string]*certificate { return *o.certificates.Load() }
 
 func (o *orderer) restoreAll() {
-	var saved []certificate
+	var onDisk []certificate
 	all := map[string]*certificate{}
-	o.restore(acmeFile, &saved)
-	for _, s := range saved {
+	o.restore(acmeFile, &onDisk)
+	for _, s := range onDisk {
 		c, err := parseCertificate(s.Secret)
 		if err != nil {
 			o.Log.Warn("read saved certificate failed", "err", err)
@@ -92,10 +96,10 @@ func (o *orderer) restoreAll() {
 
 // setAll serves the given certificates, and saves them on the node.
 func (o *orderer) setAll(all map[string]*certificate) {
-	o.unsaved = o.unsaved || !maps.Equal(all, o.all())
+	o.fileIsStale = o.fileIsStale || !maps.Equal(all, o.all())
 	o.certificates.Store(&all)
-	if o.unsaved {
-		o.unsaved = !o.save(acmeFile, slices.Collect(maps.Values(all)))
+	if o.fileIsStale {
+		o.fileIsStale = !o.save(acmeFile, slices.Collect(maps.Values(all)))
 	}
 }
 
@@ -156,7 +160,7 @@ func (o *orderer) storeNew(ctx context.Context, w *wanted) error {
 			return fmt.Errorf("store the new certificate %s: %w", c.Secret.Name, err)
 		}
 		c.Unstored = false
-		o.unsaved = true
+		o.fileIsStale = true
 		o.setAll(o.all())
 		for name, source := range w.acme {
 			if secretName(name) == c.Secret.Name {

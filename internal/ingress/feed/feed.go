@@ -20,7 +20,7 @@ import (
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
-// fallbackDelay is how long the control plane may take to answer after the start, before the saved copy is used.
+// fallbackDelay is how long the control plane may take to answer after the start, before the file on disk is used.
 const fallbackDelay = time.Second
 
 // API opens a stream of the API server. Reads must fail when ctx ends, and when the keep-alives stop.
@@ -46,9 +46,9 @@ type Config struct {
 
 // Feed follows the configuration.
 type Feed struct {
-	cfg       Config
-	connected prometheus.Gauge
-	unsaved   wake.Signal
+	cfg         Config
+	connected   prometheus.Gauge
+	fileIsStale wake.Signal
 
 	mu       sync.Mutex
 	config   routing.Config
@@ -59,7 +59,7 @@ type Feed struct {
 
 // New returns a Feed that has no configuration until it runs.
 func New(cfg Config) *Feed {
-	f := &Feed{cfg: cfg, unsaved: wake.New(), advanced: make(chan struct{})}
+	f := &Feed{cfg: cfg, fileIsStale: wake.New(), advanced: make(chan struct{})}
 	f.connected = telemetry.Gauge("wherry_ingress_connected", "",
 		"1 while ingressd gets its routes from the control plane, 0 while it serves the last ones.").Gauges(cfg.Registry).WithLabelValues()
 	return f
@@ -68,19 +68,19 @@ func New(cfg Config) *Feed {
 // Run follows the control plane until ctx ends. It must be called only once.
 func (f *Feed) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	saved := f.load()
-	if saved {
+	hasFile := f.load()
+	if hasFile {
 		wg.Go(func() {
 			if wake.Sleep(ctx, fallbackDelay) {
 				f.fallBack()
 			}
 		})
 	}
-	wg.Go(func() { f.keepSaved(ctx) })
-	f.follow(ctx, saved)
+	wg.Go(func() { f.saveChanges(ctx) })
+	f.follow(ctx, hasFile)
 	wg.Wait()
 	select {
-	case <-f.unsaved:
+	case <-f.fileIsStale:
 		f.save()
 	default:
 	}

@@ -23,8 +23,8 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
-// world is the control plane, the disk and the proxy of a Feed. Its methods are called within a synctest bubble.
-type world struct {
+// feedBed is the control plane, the disk and the proxy of a Feed. Its methods are called within a synctest bubble.
+type feedBed struct {
 	*Feed
 	t    *testing.T
 	stop func()
@@ -39,149 +39,149 @@ type world struct {
 	applied []routing.Config
 }
 
-func (w *world) Stream(ctx context.Context, _ string) (io.ReadCloser, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.dials++
-	if w.down {
+func (b *feedBed) Stream(ctx context.Context, _ string) (io.ReadCloser, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.dials++
+	if b.down {
 		return nil, errors.New("refused")
 	}
 	r, stream := io.Pipe()
 	context.AfterFunc(ctx, func() { stream.CloseWithError(ctx.Err()) })
-	w.stream = stream
+	b.stream = stream
 	return r, nil
 }
 
-func (w *world) Read(string) ([]byte, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.file == nil {
+func (b *feedBed) Read(string) ([]byte, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.file == nil {
 		return nil, fs.ErrNotExist
 	}
-	return w.file, nil
+	return b.file, nil
 }
 
-func (w *world) Write(_ string, data []byte) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.writes++
-	if w.full {
+func (b *feedBed) Write(_ string, data []byte) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.writes++
+	if b.full {
 		return syscall.ENOSPC
 	}
-	w.file = data
+	b.file = data
 	return nil
 }
 
-func (w *world) locked(f func()) {
+func (b *feedBed) locked(f func()) {
 	synctest.Wait()
-	w.mu.Lock()
-	defer w.mu.Unlock()
+	b.mu.Lock()
+	defer b.mu.Unlock()
 	f()
 }
 
 // restart stops the Feed, if there is one, and starts another.
-func (w *world) restart() {
-	w.stop()
-	w.applied = nil
-	w.Feed = New(Config{
-		API: w, State: w, Log: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(),
-		Apply: func(c routing.Config) { w.mu.Lock(); w.applied = append(w.applied, c); w.mu.Unlock() },
+func (b *feedBed) restart() {
+	b.stop()
+	b.applied = nil
+	b.Feed = New(Config{
+		API: b, State: b, Log: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(),
+		Apply: func(c routing.Config) { b.mu.Lock(); b.applied = append(b.applied, c); b.mu.Unlock() },
 	})
-	ctx, cancel := context.WithCancel(w.t.Context())
+	ctx, cancel := context.WithCancel(b.t.Context())
 	var wg sync.WaitGroup
-	wg.Go(func() { _ = w.Run(ctx) })
-	w.stop = func() { cancel(); wg.Wait() }
+	wg.Go(func() { _ = b.Run(ctx) })
+	b.stop = func() { cancel(); wg.Wait() }
 	synctest.Wait()
 }
 
-func inWorld(t *testing.T, test func(*testing.T, *world)) {
+func withFeed(t *testing.T, test func(*testing.T, *feedBed)) {
 	faketime.Test(t, func(t *testing.T) {
-		w := &world{t: t, stop: func() {}}
-		w.restart()
-		defer func() { w.stop() }()
-		test(t, w)
+		b := &feedBed{t: t, stop: func() {}}
+		b.restart()
+		defer func() { b.stop() }()
+		test(t, b)
 	})
 }
 
-func (w *world) line(text string) {
+func (b *feedBed) line(text string) {
 	var stream io.Writer
-	w.locked(func() { stream = w.stream })
+	b.locked(func() { stream = b.stream })
 	if _, err := io.WriteString(stream, text+"\n"); err != nil {
-		w.t.Errorf("send %q: %v", text, err)
+		b.t.Errorf("send %q: %v", text, err)
 	}
 	synctest.Wait()
 }
 
 // send sends an update that adds hosts.
-func (w *world) send(revision uint64, full bool, hosts ...string) {
+func (b *feedBed) send(revision uint64, full bool, hosts ...string) {
 	u := routing.Update{Revision: revision, Full: full, Hosts: map[string]*routing.Host{}}
 	for _, h := range hosts {
 		u.Hosts[h] = &routing.Host{Namespaces: []string{"default"}}
 	}
 	data, err := json.Marshal(u)
 	if err != nil {
-		w.t.Fatal(err)
+		b.t.Fatal(err)
 	}
-	w.line(string(data))
+	b.line(string(data))
 }
 
 // redial breaks the stream and waits for the next.
-func (w *world) redial() {
-	w.locked(func() { w.stream.Close() })
+func (b *feedBed) redial() {
+	b.locked(func() { b.stream.Close() })
 	time.Sleep(3 * time.Second)
 }
 
 // wantApplied checks the hosts of all configurations that were applied since the start.
-func (w *world) wantApplied(want ...string) {
-	w.t.Helper()
+func (b *feedBed) wantApplied(want ...string) {
+	b.t.Helper()
 	var got []string
-	w.locked(func() {
-		for _, c := range w.applied {
+	b.locked(func() {
+		for _, c := range b.applied {
 			got = append(got, strings.Join(slices.Sorted(maps.Keys(c.Hosts)), " "))
 		}
 	})
-	if !slices.Equal(got, want) || w.Ready() != (len(want) > 0) {
-		w.t.Errorf("applied %q, want %q; ready: %v", got, want, w.Ready())
+	if !slices.Equal(got, want) || b.Ready() != (len(want) > 0) {
+		b.t.Errorf("applied %q, want %q; ready: %v", got, want, b.Ready())
 	}
 }
 
-func (w *world) want(what string, counter *int, want int) {
-	w.t.Helper()
+func (b *feedBed) want(what string, counter *int, want int) {
+	b.t.Helper()
 	var got int
-	w.locked(func() { got = *counter })
+	b.locked(func() { got = *counter })
 	if got != want {
-		w.t.Errorf("%d %s, want %d", got, what, want)
+		b.t.Errorf("%d %s, want %d", got, what, want)
 	}
 }
 
 func TestOnlyChangesAreApplied(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		w.wantApplied()
-		w.send(5, true)
-		w.send(6, false, "a")
-		w.line("")
-		w.send(7, false)
-		w.send(8, false, "b")
-		w.redial()
-		w.send(9, true, "a", "b")
-		w.redial()
-		w.send(10, true, "b", "c")
-		w.wantApplied("", "a", "a b", "b c")
-		if w.applied[2].Hosts["b"] != w.applied[3].Hosts["b"] {
+	withFeed(t, func(t *testing.T, b *feedBed) {
+		b.wantApplied()
+		b.send(5, true)
+		b.send(6, false, "a")
+		b.line("")
+		b.send(7, false)
+		b.send(8, false, "b")
+		b.redial()
+		b.send(9, true, "a", "b")
+		b.redial()
+		b.send(10, true, "b", "c")
+		b.wantApplied("", "a", "a b", "b c")
+		if b.applied[2].Hosts["b"] != b.applied[3].Hosts["b"] {
 			t.Error("a full update replaced an unchanged host")
 		}
 	})
 }
 
 func TestWait(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	withFeed(t, func(t *testing.T, b *feedBed) {
 		done := make(chan bool, 1)
-		go func() { done <- w.Wait(t.Context(), 7) }()
-		w.send(6, true, "a")
+		go func() { done <- b.Wait(t.Context(), 7) }()
+		b.send(6, true, "a")
 		if len(done) > 0 {
 			t.Fatal("Wait returned before the revision")
 		}
-		w.send(7, false)
+		b.send(7, false)
 		if len(done) == 0 || !<-done {
 			t.Error("Wait ignores an update that changes only the revision")
 		}
@@ -189,107 +189,107 @@ func TestWait(t *testing.T) {
 }
 
 func TestNeverGoesBack(t *testing.T) {
-	inWorld(t, func(_ *testing.T, w *world) {
-		w.send(100, true, "a")
-		w.redial()
-		w.send(99, true, "old")
+	withFeed(t, func(_ *testing.T, b *feedBed) {
+		b.send(100, true, "a")
+		b.redial()
+		b.send(99, true, "old")
 		time.Sleep(3 * time.Second)
-		w.want("streams", &w.dials, 3)
-		w.wantApplied("a")
+		b.want("streams", &b.dials, 3)
+		b.wantApplied("a")
 
-		w.restart()
-		w.send(99, true, "old")
+		b.restart()
+		b.send(99, true, "old")
 		time.Sleep(3 * time.Second)
-		w.send(1<<50, true, "restored")
-		w.wantApplied("a", "restored")
+		b.send(1<<50, true, "restored")
+		b.wantApplied("a", "restored")
 	})
 }
 
 func TestBadStreamIsReplaced(t *testing.T) {
-	inWorld(t, func(_ *testing.T, w *world) {
-		w.send(1, true, "a")
-		w.redial()
-		w.send(2, false, "b")
+	withFeed(t, func(_ *testing.T, b *feedBed) {
+		b.send(1, true, "a")
+		b.redial()
+		b.send(2, false, "b")
 		time.Sleep(time.Second)
-		w.want("streams after one without a full update", &w.dials, 3)
-		w.line(`{"revision":3,"full":true,"hosts":{"c":`)
+		b.want("streams after one without a full update", &b.dials, 3)
+		b.line(`{"revision":3,"full":true,"hosts":{"c":`)
 		time.Sleep(time.Second)
-		w.want("streams after invalid JSON", &w.dials, 4)
-		w.wantApplied("a")
+		b.want("streams after invalid JSON", &b.dials, 4)
+		b.wantApplied("a")
 	})
 }
 
 func TestBacksOff(t *testing.T) {
-	inWorld(t, func(_ *testing.T, w *world) {
-		w.locked(func() { w.down, w.dials = true, 0; w.stream.Close() })
+	withFeed(t, func(_ *testing.T, b *feedBed) {
+		b.locked(func() { b.down, b.dials = true, 0; b.stream.Close() })
 		time.Sleep(time.Minute)
-		w.want("attempts", &w.dials, 5+18) // after 0.1, 0.3, 0.7, 1.5 and 3.1 s, and then every 3 s
+		b.want("attempts", &b.dials, 5+18) // after 0.1, 0.3, 0.7, 1.5 and 3.1 s, and then every 3 s
 	})
 }
 
 func TestStartsFromSavedCopy(t *testing.T) {
-	inWorld(t, func(_ *testing.T, w *world) {
-		w.send(1, true, "a")
-		w.restart() // before saveDelay
+	withFeed(t, func(_ *testing.T, b *feedBed) {
+		b.send(1, true, "a")
+		b.restart() // before saveDelay
 		time.Sleep(fallbackDelay / 2)
-		w.wantApplied()
+		b.wantApplied()
 		time.Sleep(fallbackDelay)
-		w.wantApplied("a")
-		w.send(2, true, "b")
-		w.wantApplied("a", "b")
+		b.wantApplied("a")
+		b.send(2, true, "b")
+		b.wantApplied("a", "b")
 
-		w.restart()
-		w.send(3, true, "c")
+		b.restart()
+		b.send(3, true, "c")
 		time.Sleep(2 * fallbackDelay)
-		w.wantApplied("c")
+		b.wantApplied("c")
 	})
 }
 
 func TestSavesKeyPairs(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		w.line(`{"revision":7,"full":true,"hosts":{"a":{}},"keyPairs":{"x":{"certificate":"1","key":"2"},"y":{"key":"3"}}}`)
-		want := w.applied
-		w.restart()
+	withFeed(t, func(t *testing.T, b *feedBed) {
+		b.line(`{"revision":7,"full":true,"hosts":{"a":{}},"keyPairs":{"x":{"certificate":"1","key":"2"},"y":{"key":"3"}}}`)
+		want := b.applied
+		b.restart()
 		time.Sleep(2 * fallbackDelay)
-		w.send(6, true, "older")
-		if len(want[0].KeyPairs) != 2 || !reflect.DeepEqual(w.applied, want) {
-			t.Errorf("applied %+v after a restart, want %+v", w.applied, want)
+		b.send(6, true, "older")
+		if len(want[0].KeyPairs) != 2 || !reflect.DeepEqual(b.applied, want) {
+			t.Errorf("applied %+v after a restart, want %+v", b.applied, want)
 		}
 	})
 }
 
 func TestWritesRarely(t *testing.T) {
-	inWorld(t, func(_ *testing.T, w *world) {
-		w.send(1, true, "a")
-		w.send(2, false, "b")
+	withFeed(t, func(_ *testing.T, b *feedBed) {
+		b.send(1, true, "a")
+		b.send(2, false, "b")
 		time.Sleep(2 * saveDelay)
-		w.want("writes", &w.writes, 1)
-		w.send(3, false)
-		w.restart()
-		w.send(4, true, "a", "b")
+		b.want("writes", &b.writes, 1)
+		b.send(3, false)
+		b.restart()
+		b.send(4, true, "a", "b")
 		time.Sleep(2 * saveDelay)
-		w.want("writes without a change", &w.writes, 1)
+		b.want("writes without a change", &b.writes, 1)
 	})
 }
 
 func TestDiskFaultsDoNotStopServing(t *testing.T) {
 	for _, content := range []string{"{damaged", `{"format":2,"revision":9,"hosts":{"x":{}}}`} {
-		inWorld(t, func(_ *testing.T, w *world) {
-			w.locked(func() { w.file, w.full = []byte(content), true })
-			w.restart()
+		withFeed(t, func(_ *testing.T, b *feedBed) {
+			b.locked(func() { b.file, b.full = []byte(content), true })
+			b.restart()
 			time.Sleep(2 * fallbackDelay)
-			w.wantApplied()
-			w.send(1, true, "a")
+			b.wantApplied()
+			b.send(1, true, "a")
 			time.Sleep(2 * saveDelay)
-			w.send(2, false, "b")
-			w.wantApplied("a", "a b")
+			b.send(2, false, "b")
+			b.wantApplied("a", "a b")
 			time.Sleep(time.Hour)
-			w.locked(func() { w.full, w.writes = false, 0 })
+			b.locked(func() { b.full, b.writes = false, 0 })
 			time.Sleep(time.Hour)
-			w.want("writes once the disk has room", &w.writes, 1)
-			w.restart()
+			b.want("writes once the disk has room", &b.writes, 1)
+			b.restart()
 			time.Sleep(2 * fallbackDelay)
-			w.wantApplied("a b")
+			b.wantApplied("a b")
 		})
 	}
 }

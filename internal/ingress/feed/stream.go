@@ -16,8 +16,8 @@ import (
 // maxUpdate limits an update, in bytes.
 const maxUpdate = 256 << 20
 
-// follow reads one stream after the other until ctx ends. saved says whether the disk has a configuration.
-func (f *Feed) follow(ctx context.Context, saved bool) {
+// follow reads one stream after the other until ctx ends. hasFile says whether the disk has a configuration.
+func (f *Feed) follow(ctx context.Context, hasFile bool) {
 	delay := backoff.Backoff{First: 100 * time.Millisecond, Last: 3 * time.Second}
 	var logged time.Time
 	for {
@@ -28,9 +28,9 @@ func (f *Feed) follow(ctx context.Context, saved bool) {
 			if err != nil {
 				return err
 			}
-			if changed || !saved {
-				saved = true
-				f.unsaved.Send()
+			if changed || !hasFile {
+				hasFile = true
+				f.fileIsStale.Send()
 			}
 			if !connected {
 				connected = true

@@ -73,7 +73,11 @@ func (r *records) find(name string) *host {
 	}
 	for depth := 1; len(name) > len(r.origin); depth++ {
 		name = parent(name)
-		if h := r.names["*."+name]; h != nil && (depth == 1 || h.anyDepth) {
+		h := r.names["*."+name]
+		if h == nil {
+			continue
+		}
+		if depth == 1 || h.anyDepth {
 			return h
 		}
 	}
@@ -89,7 +93,8 @@ func parent(name string) string {
 // answer fills m with the answer to q.
 func (r *records) answer(m *dns.Msg, q dns.Question) {
 	name := strings.ToLower(q.Name)
-	if q.Qclass != dns.ClassINET || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR || !dns.IsSubDomain(r.origin, name) {
+	isTransfer := q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR
+	if q.Qclass != dns.ClassINET || isTransfer || !dns.IsSubDomain(r.origin, name) {
 		m.Rcode = dns.RcodeRefused
 		return
 	}

@@ -48,13 +48,13 @@ func (f file) encode() ([]byte, error) {
 
 // load reads the saved configuration without applying it, and reports whether there is one.
 func (f *Feed) load() bool {
-	var saved file
+	var onDisk file
 	data, err := f.cfg.State.Read(fileName)
 	for values := json.NewDecoder(bytes.NewReader(data)); err == nil && values.More(); {
-		err = values.Decode(&saved) // adds to the maps
+		err = values.Decode(&onDisk) // adds to the maps
 	}
-	if err == nil && saved.Format != fileFormat {
-		err = fmt.Errorf("the file has format %d, but this version supports only %d", saved.Format, fileFormat)
+	if err == nil && onDisk.Format != fileFormat {
+		err = fmt.Errorf("the file has format %d, but this version supports only %d", onDisk.Format, fileFormat)
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
@@ -64,29 +64,29 @@ func (f *Feed) load() bool {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.config = routing.Config{}.Apply(saved.Update)
-	f.revision = saved.Revision
+	f.config = routing.Config{}.Apply(onDisk.Update)
+	f.revision = onDisk.Revision
 	return true
 }
 
-// keepSaved writes changes until ctx ends. The signal stays pending if a change is not on disk then.
-func (f *Feed) keepSaved(ctx context.Context) {
+// saveChanges writes changes until ctx ends. The signal stays pending if a change is not on disk then.
+func (f *Feed) saveChanges(ctx context.Context) {
 	delay := backoff.Backoff{First: saveDelay, Last: 5 * time.Minute}
 	for {
 		select { // not wake.Wait, which would swallow a signal that comes together with the end
 		case <-ctx.Done():
 			return
-		case <-f.unsaved:
+		case <-f.fileIsStale:
 		}
-		f.unsaved.Send()
+		f.fileIsStale.Send()
 		if delay.Wait(ctx) != nil {
 			return
 		}
-		<-f.unsaved
+		<-f.fileIsStale
 		if f.save() {
 			delay.Reset()
 		} else {
-			f.unsaved.Send()
+			f.fileIsStale.Send()
 		}
 	}
 }
