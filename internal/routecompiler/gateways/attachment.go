@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"k8s.io/utils/ptr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -73,9 +74,9 @@ func (m *Model) readRoutes() {
 	for _, k := range routeKinds {
 		for _, obj := range m.objects.Custom(k.resource) {
 			r := &Route{Object: obj, Source: sourceOf(k.kind, obj), Spec: &routes.Spec{}}
-			r.checked = m.statusChecks.Get(obj, func() *statusCheck { return &statusCheck{} })
-			if m.hasClass() { // otherwise, only an old status is of interest
-				r.Spec = m.routeSpecs.GetForSpec(obj, func() *routes.Spec {
+			r.checked = m.cache.statusChecks.Get(obj, func() *statusCheck { return &statusCheck{} })
+			if m.classes.hasOwn() { // otherwise, only an old status is of interest
+				r.Spec = m.cache.routeSpecs.GetForSpec(obj, func() *routes.Spec {
 					return routes.Parse(k.kind, k.kind+"/"+obj.Namespace+"/"+obj.Name, obj.Content["spec"])
 				})
 			}
@@ -109,8 +110,9 @@ func (m *Model) addParent(r *Route, ref gatewayv1.ParentReference, effort map[st
 	}
 	owner, exists := m.parents[key]
 	if !exists && effort[namespace] <= maxEffort {
-		m.report(r.Object, routes.Faultf(gatewayv1.RouteReasonNoMatchingParent, "the %s %s/%s does not exist, so it does not serve "+
-			"the route; correct the name and the namespace in spec.parentRefs", or(ref.Kind, kindGateway), key.Namespace, key.Name), true)
+		m.problems.report(r.Object, routes.Faultf(gatewayv1.RouteReasonNoMatchingParent, "the %s %s/%s does not exist, so it does not "+
+			"serve the route; correct the name and the namespace in spec.parentRefs", or(ref.Kind, kindGateway), key.Namespace, key.Name),
+			true)
 	}
 	if owner == nil {
 		return
@@ -131,18 +133,18 @@ func (m *Model) addParent(r *Route, ref gatewayv1.ParentReference, effort map[st
 	} else {
 		p.refusal = m.attach(r, p, owner)
 	}
-	m.report(r.Object, p.refusal, true)
+	m.problems.report(r.Object, p.refusal, true)
 }
 
 // attach finds the listeners that accept a route. It returns a fault if there are none.
 func (m *Model) attach(r *Route, p *Parent, owner *parent) routes.Fault {
 	var named, allowed bool
 	for _, l := range owner.listeners {
-		if or(p.ref.SectionName, l.Name) != l.Name || p.ref.Port != nil && *p.ref.Port != l.port {
+		if !p.names(l) {
 			continue
 		}
 		named = true
-		if !slices.Contains(l.kinds, r.Source.Kind) || !m.allows(l.allowed, r.Object.Namespace) {
+		if !slices.Contains(l.kinds, r.Source.Kind) || !l.allowed.includes(r.Object.Namespace, m.objects) {
 			continue
 		}
 		allowed = true
@@ -170,6 +172,11 @@ func (m *Model) attach(r *Route, p *Parent, owner *parent) routes.Fault {
 	}
 	return routes.Faultf(gatewayv1.RouteReasonNoMatchingListenerHostname, "%s has no listener for %.300s, so it does not serve the "+
 		"route; correct spec.hostnames", subject, strings.Join(r.Spec.Hostnames, ", "))
+}
+
+// names reports whether the reference means a listener. A sectionName or a port that is not set fits every listener.
+func (p *Parent) names(l *Listener) bool {
+	return or(p.ref.SectionName, l.Name) == l.Name && ptr.Deref(p.ref.Port, l.port) == l.port
 }
 
 // Admits reports whether a route's host name has names in common with the listener's.

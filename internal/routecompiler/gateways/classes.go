@@ -41,62 +41,78 @@ type definitions struct{ version, channel string }
 var disabled = routes.Faultf(gatewayv1.GatewayReasonPending,
 	"the cluster's setting ingress is false, so nothing is served; set it to true")
 
-func (m *Model) readClasses() {
+// classSet has Wherry's GatewayClasses, and what is known about the installed definitions.
+type classSet struct {
+	own       []*api.Dynamic  // the oldest first
+	isOwn     map[string]bool // by name
+	installed definitions
+}
+
+func (c *classSet) read(objects Objects, problems *problemLog) {
 	// While Class is missing, the controller is about to create it, or the ingress is off. Its Gateways remain Wherry's.
-	m.ownsClass = map[string]bool{Class: len(m.objects.Custom(Gateways)) > 0}
-	for _, obj := range m.objects.Custom(Classes) {
+	c.isOwn = map[string]bool{Class: len(objects.Custom(Gateways)) > 0}
+	for _, obj := range objects.Custom(Classes) {
 		spec, _ := obj.Content["spec"].(map[string]any)
-		m.ownsClass[obj.Name] = spec["controllerName"] == Controller
-		if !m.ownsClass[obj.Name] {
+		c.isOwn[obj.Name] = spec["controllerName"] == Controller
+		if !c.isOwn[obj.Name] {
 			continue
 		}
-		m.classes = append(m.classes, obj)
+		c.own = append(c.own, obj)
 		if spec["parametersRef"] != nil {
-			m.report(obj, routes.Faultf(ReasonIgnored, "spec.parametersRef is ignored, since Wherry has no parameters; remove it"), false)
+			problems.report(obj, routes.Faultf(ReasonIgnored, "spec.parametersRef is ignored, since Wherry has no parameters; remove it"),
+				false)
 		}
 	}
-	if !m.hasClass() {
+	if !c.hasOwn() {
 		return
 	}
-	slices.SortFunc(m.classes, byAge)
-	if crd := m.objects.Lookup(api.Key{Resource: "customresourcedefinitions.apiextensions.k8s.io", Name: Classes}); crd != nil {
-		m.installed = definitions{crd.GetAnnotations()[bundleVersion], crd.GetAnnotations()[bundleChannel]}
+	slices.SortFunc(c.own, byAge)
+	if crd := objects.Lookup(api.Key{Resource: "customresourcedefinitions.apiextensions.k8s.io", Name: Classes}); crd != nil {
+		c.installed = definitions{crd.GetAnnotations()[bundleVersion], crd.GetAnnotations()[bundleChannel]}
 	}
-	for _, obj := range m.classes {
-		m.report(obj, m.versionFault(), false)
+	for _, obj := range c.own {
+		problems.report(obj, c.versionFault(), false)
 	}
 }
 
-func (m *Model) hasClass() bool { return len(m.classes) > 0 || m.ownsClass[Class] }
+func (c *classSet) hasOwn() bool { return len(c.own) > 0 || c.isOwn[Class] }
 
 // versionFault tells whether the definitions may have fields that Wherry does not know.
-func (m *Model) versionFault() routes.Fault {
-	own := version.MustParseGeneric(Version)
-	v, err := version.ParseGeneric(m.installed.version)
-	if m.installed.version == "" || err == nil && v.Major() == own.Major() && v.Minor() <= own.Minor() {
+func (c *classSet) versionFault() routes.Fault {
+	if c.installed.isSupported() {
 		return routes.Fault{}
 	}
 	return routes.Faultf(gatewayv1.GatewayClassReasonUnsupportedVersion, "the definitions have the version %.40q, and Wherry "+
 		"implements v1.0 to %s, so objects with other fields are not served; install %s, or upgrade Wherry",
-		m.installed.version, Version, Version)
+		c.installed.version, Version, Version)
 }
 
-func (m *Model) classStatus(obj *api.Dynamic, old gatewayv1.GatewayClassStatus) gatewayv1.GatewayClassStatus {
+func (c *classSet) status(obj *api.Dynamic, old gatewayv1.GatewayClassStatus, enabled bool) gatewayv1.GatewayClassStatus {
 	var refusal routes.Fault
-	if !m.env.Enabled {
+	if !enabled {
 		refusal = disabled
 	}
 	status := gatewayv1.GatewayClassStatus{Conditions: conditions(obj, old.Conditions, []metav1.Condition{
 		positive(gatewayv1.GatewayClassConditionStatusAccepted, refusal),
-		positive(gatewayv1.GatewayClassConditionStatusSupportedVersion, m.versionFault()),
+		positive(gatewayv1.GatewayClassConditionStatusSupportedVersion, c.versionFault()),
 	})}
 	for _, name := range features {
 		isRetry := strings.HasPrefix(string(name), "HTTPRouteRetry")
-		if !isRetry || m.installed.channel != "standard" { // the standard definitions lack the field
+		if !isRetry || c.installed.channel != "standard" { // the standard definitions lack the field
 			status.SupportedFeatures = append(status.SupportedFeatures, gatewayv1.SupportedFeature{Name: name})
 		}
 	}
 	return status
+}
+
+// isSupported reports whether Wherry knows the release of the definitions. Definitions without a version pass.
+func (d definitions) isSupported() bool {
+	if d.version == "" {
+		return true
+	}
+	own := version.MustParseGeneric(Version)
+	v, err := version.ParseGeneric(d.version)
+	return err == nil && v.Major() == own.Major() && v.Minor() <= own.Minor()
 }
 
 // hasSets reports whether the definitions know ListenerSets.

@@ -97,8 +97,8 @@ func (m *Model) readSets() {
 	}
 	listeners := map[guest]int{}
 	ports := map[guest]int{}
-	for _, obj := range m.oldestFirst(ListenerSets) {
-		d := specOf(&m.setSpecs, obj)
+	for _, obj := range oldestFirst(m.objects, ListenerSets) {
+		d := specOf(&m.cache.setSpecs, obj)
 		ref := d.spec.ParentRef
 		key := api.Key{Resource: ListenerSets, Namespace: obj.Namespace, Name: obj.Name}
 		m.parents[key] = nil
@@ -119,11 +119,14 @@ func (m *Model) readSets() {
 		from := guest{g, obj.Namespace}
 		added := g.newPorts(list)
 		p.refusal = cmp.Or(m.admitSet(g, obj.Namespace), notUnderstood(gatewayv1.ListenerSetReasonInvalid, d.err))
-		if obj.Namespace != g.Namespace && (listeners[from]+len(list) > maxGuestListeners || ports[from]+added > maxGuestPorts) {
+		// One tenant must not use up the listeners and ports of a Gateway that it shares with others.
+		isGuest := obj.Namespace != g.Namespace
+		exceedsGuestLimits := listeners[from]+len(list) > maxGuestListeners || ports[from]+added > maxGuestPorts
+		if isGuest && exceedsGuestLimits {
 			p.refusal = cmp.Or(p.refusal, routes.Faultf(gatewayv1.ListenerEntryReasonTooManyListeners, "a namespace may add %d "+
 				"listeners and %d ports to another's Gateway, so nothing is served; remove some", maxGuestListeners, maxGuestPorts))
 		}
-		m.report(obj, p.refusal, true)
+		m.problems.report(obj, p.refusal, true)
 		if !p.refusal.Exists() {
 			listeners[from] += len(list)
 			ports[from] += added
@@ -135,8 +138,9 @@ func (m *Model) readSets() {
 
 func (m *Model) admitSet(g *Resolved, namespace string) routes.Fault {
 	spec := ptr.Deref(ptr.Deref(g.Spec.AllowedListeners, gatewayv1.AllowedListeners{}).Namespaces, gatewayv1.ListenerNamespaces{})
+	allowed := newNamespaces(g.Namespace, ptr.Deref(spec.From, gatewayv1.NamespacesFromNone), spec.Selector)
 	switch {
-	case !m.allows(newNamespaces(g.Namespace, ptr.Deref(spec.From, gatewayv1.NamespacesFromNone), spec.Selector), namespace):
+	case !allowed.includes(namespace, m.objects):
 		return routes.Faultf(gatewayv1.ListenerSetReasonNotAllowed, "the Gateway %s/%s allows no ListenerSets of this namespace, so "+
 			"nothing is served; have its spec.allowedListeners changed", g.Namespace, g.Name)
 	case g.invalid().Exists():
@@ -173,9 +177,9 @@ func (m *Model) addListeners(p *parent, list []gatewayv1.Listener) {
 		}
 	}
 	for _, l := range p.listeners {
-		m.report(p.object, l.fault(), true)
+		m.problems.report(p.object, l.fault(), true)
 		if l.unresolved.Message != l.unusable.Message {
-			m.report(p.object, l.unresolved, false)
+			m.problems.report(p.object, l.unresolved, false)
 		}
 	}
 }
@@ -191,8 +195,9 @@ func (m *Model) place(l *Listener) {
 	}
 	for _, other := range s.Listeners {
 		var reason gatewayv1.ListenerConditionReason
+		bothUseTLS := l.UsesTLS() && other.UsesTLS() // the ClientHello's name tells them apart, whatever their protocols
 		switch {
-		case l.Protocol != other.Protocol && (!l.UsesTLS() || !other.UsesTLS()):
+		case l.Protocol != other.Protocol && !bothUseTLS:
 			reason = gatewayv1.ListenerReasonProtocolConflict
 		case l.Hostname == other.Hostname:
 			reason = gatewayv1.ListenerReasonHostnameConflict
@@ -212,7 +217,7 @@ func (m *Model) place(l *Listener) {
 	l.Socket = s
 	s.Listeners = append(s.Listeners, l)
 	if l.Protocol == routing.ListenerHTTPS {
-		m.validateClients(l)
+		m.references.validateClients(l)
 	}
 }
 
@@ -271,8 +276,8 @@ func (m *Model) readOptions(l *Listener, options map[gatewayv1.AnnotationKey]gat
 			refuse(l, gatewayv1.ListenerReasonUnsupportedValue, "the TLS option "+string(key)+" is not supported and might protect the "+
 				"applications", "demand client certificates in the Gateway's spec.tls.frontend, then remove the option")
 		default:
-			m.report(l.Object, routes.Faultf(ReasonIgnored, "listener %s: the TLS option %s is unknown or invalid, so it is ignored; "+
-				`the only option is %s: "true"`, l.Name, key, ManagedOption), false)
+			m.problems.report(l.Object, routes.Faultf(ReasonIgnored, "listener %s: the TLS option %s is unknown or invalid, so it is "+
+				`ignored; the only option is %s: "true"`, l.Name, key, ManagedOption), false)
 		}
 	}
 }
@@ -280,7 +285,7 @@ func (m *Model) readOptions(l *Listener, options map[gatewayv1.AnnotationKey]gat
 func (m *Model) readCertificates(p *parent, l *Listener, refs []gatewayv1.SecretObjectReference) {
 	const reason = string(gatewayv1.ListenerReasonInvalidCertificateRef)
 	for _, ref := range refs {
-		key, fault := m.keyPair(p, ref, reason, "listener "+l.Name, "its certificate is not served")
+		key, fault := m.references.keyPair(p, ref, reason, "listener "+l.Name, "its certificate is not served")
 		l.unresolved = cmp.Or(l.unresolved, fault)
 		if !fault.Exists() {
 			l.KeyPairs = append(l.KeyPairs, key)
@@ -334,13 +339,23 @@ func newNamespaces(own string, from gatewayv1.FromNamespaces, selector *metav1.L
 	return n
 }
 
-func (m *Model) allows(n *namespaces, namespace string) bool {
-	if n.from != gatewayv1.NamespacesFromSelector || n.selector == nil {
-		return n.from == gatewayv1.NamespacesFromAll || n.from == gatewayv1.NamespacesFromSame && namespace == n.own
+// includes reports whether a namespace is in the set. An invalid selector or an unknown value of from admits nobody.
+func (n *namespaces) includes(namespace string, objects Objects) bool {
+	switch n.from {
+	case gatewayv1.NamespacesFromAll:
+		return true
+	case gatewayv1.NamespacesFromSame:
+		return namespace == n.own
+	case gatewayv1.NamespacesFromSelector:
+		return n.selector != nil && n.selects(namespace, objects)
 	}
+	return false
+}
+
+func (n *namespaces) selects(namespace string, objects Objects) bool {
 	selected, known := n.known[namespace]
 	if !known {
-		obj := m.objects.Lookup(api.Key{Resource: "namespaces", Name: namespace})
+		obj := objects.Lookup(api.Key{Resource: "namespaces", Name: namespace})
 		selected = obj != nil && n.selector.Matches(labels.Set(obj.GetLabels()))
 		n.known[namespace] = selected
 	}

@@ -21,12 +21,6 @@ const (
 	kindSet     = "ListenerSet"
 )
 
-// ReasonIgnored is the reason of a Problem with a field that has no effect.
-const ReasonIgnored = "FieldIgnored"
-
-// maxProblems limits the Problems of one object.
-const maxProblems = 20
-
 // routeKinds lists the kinds of routes.
 var routeKinds = []struct{ kind, resource string }{
 	{routes.HTTP, HTTPRoutes}, {routes.GRPC, GRPCRoutes}, {routes.TLS, TLSRoutes}, {routes.TCP, TCPRoutes}, {routes.UDP, UDPRoutes},
@@ -76,14 +70,6 @@ type Environment struct {
 	Unreadable func(api.Key) bool
 }
 
-// Problem is a part of an object that is not served as written.
-type Problem struct {
-	Object *api.Dynamic
-	routes.Fault
-	// Outage means that requests fail because of the problem.
-	Outage bool
-}
-
 // Model has the objects of Wherry's classes, validated and linked. Its user completes the outcome of each Route, and then
 // asks for the Statuses.
 type Model struct {
@@ -92,20 +78,18 @@ type Model struct {
 	Routes   []*Route
 	Problems []Problem
 
-	*Resolver
+	cache       *Resolver
 	objects     Objects
 	env         Environment
-	classes     []*api.Dynamic
-	ownsClass   map[string]bool // by name
-	installed   definitions
 	ready       bool // whether any ingressd is ready
 	sets        []*parent
 	parents     map[api.Key]*parent // nil for the Gateways of other controllers, and for their ListenerSets
-	grants      map[grantKey]bool
-	policies    []*BackendPolicy
-	byTarget    map[policyTarget]*BackendPolicy
 	protections protections.Set
-	reported    map[*api.Dynamic][]routes.Fault
+
+	problems   problemLog
+	classes    classSet
+	references references
+	policies   policySet
 }
 
 // Resolver keeps the parsed objects of its last call. The zero value is ready; it is not for concurrent use.
@@ -146,18 +130,22 @@ func (r *Resolver) Resolve(objects Objects, env Environment) *Model {
 		r.foreign.Sweep()
 		r.bundles.Sweep()
 	}()
-	m := &Model{Resolver: r, objects: objects, env: env, parents: map[api.Key]*parent{}, reported: map[*api.Dynamic][]routes.Fault{}}
-	m.readClasses()
-	if m.hasClass() {
-		m.readGrants()
+	m := &Model{cache: r, objects: objects, env: env, parents: map[api.Key]*parent{}}
+	m.problems = problemLog{reported: map[*api.Dynamic][]routes.Fault{}}
+	m.references = references{objects: objects, env: env, specs: &r.grantSpecs, bundles: &r.bundles}
+	m.policies = policySet{objects: objects, specs: &r.policySpecs, references: &m.references, problems: &m.problems}
+	m.classes.read(objects, &m.problems)
+	if m.classes.hasOwn() {
+		m.references.readGrants()
 		m.readProtections()
 		m.readGateways()
 		m.readSets()
 		m.readServices()
 	}
-	m.readPolicies()
+	m.policies.read(len(m.Gateways) > 0)
 	m.readRoutes()
-	m.linkPolicies()
+	m.policies.link(m.Gateways, m.Routes)
+	m.Problems = m.problems.list
 	return m
 }
 
@@ -165,7 +153,7 @@ func (m *Model) readProtections() {
 	m.protections = protections.Set{}
 	for _, kind := range protections.Kinds {
 		for _, obj := range m.objects.Custom(kind.Resource) {
-			m.protections.Add(m.foreign.GetForSpec(obj, func() *protections.Policy {
+			m.protections.Add(m.cache.foreign.GetForSpec(obj, func() *protections.Policy {
 				return kind.Parse(obj.Namespace, obj.Name, obj.Content)
 			}))
 		}
@@ -177,17 +165,9 @@ func (m *Model) ingressdReady() bool {
 	return ok && ds.Status.NumberReady > 0
 }
 
-// report records a fault, if it exists.
-func (m *Model) report(obj *api.Dynamic, f routes.Fault, outage bool) {
-	if list := m.reported[obj]; f.Exists() && len(list) < maxProblems && !slices.Contains(list, f) {
-		m.reported[obj] = append(list, f)
-		m.Problems = append(m.Problems, Problem{obj, f, outage})
-	}
-}
-
 // oldestFirst returns the objects of a resource in the order of their precedence.
-func (m *Model) oldestFirst(resource string) []*api.Dynamic {
-	return slices.SortedFunc(slices.Values(m.objects.Custom(resource)), byAge)
+func oldestFirst(objects Objects, resource string) []*api.Dynamic {
+	return slices.SortedFunc(slices.Values(objects.Custom(resource)), byAge)
 }
 
 func byAge(a, b *api.Dynamic) int {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
+	"github.com/wherry-project/wherry/internal/routecompiler/memo"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -53,32 +54,44 @@ func (p *BackendPolicy) TLS() *routing.BackendTLS {
 
 // PolicyFor returns the policy for the named port of a Service, or nil.
 func (m *Model) PolicyFor(service api.Key, port string) *BackendPolicy {
-	return cmp.Or(m.byTarget[policyTarget{service.Namespace, service.Name, port}],
-		m.byTarget[policyTarget{service.Namespace, service.Name, ""}])
+	return cmp.Or(m.policies.byTarget[policyTarget{service.Namespace, service.Name, port}],
+		m.policies.byTarget[policyTarget{service.Namespace, service.Name, ""}])
 }
 
-func (m *Model) readPolicies() {
-	m.byTarget = map[policyTarget]*BackendPolicy{}
-	for _, obj := range m.oldestFirst(BackendTLSPolicies) {
+// policySet has the BackendTLSPolicies.
+type policySet struct {
+	objects    Objects
+	specs      *memo.Table[*decoded[gatewayv1.BackendTLSPolicySpec]]
+	references *references
+	problems   *problemLog
+
+	all      []*BackendPolicy // the oldest first
+	byTarget map[policyTarget]*BackendPolicy
+}
+
+// read parses the policies only if Wherry has a Gateway. Otherwise, only their old statuses are of interest.
+func (s *policySet) read(hasGateways bool) {
+	s.byTarget = map[policyTarget]*BackendPolicy{}
+	for _, obj := range oldestFirst(s.objects, BackendTLSPolicies) {
 		p := &BackendPolicy{Object: obj}
-		m.policies = append(m.policies, p)
-		if len(m.Gateways) == 0 {
+		s.all = append(s.all, p)
+		if !hasGateways {
 			continue
 		}
-		d := specOf(&m.policySpecs, obj)
-		p.refusal = cmp.Or(notUnderstood(gatewayv1.PolicyReasonInvalid, d.err), m.readValidation(p, d.spec.Validation))
+		d := specOf(s.specs, obj)
+		p.refusal = cmp.Or(notUnderstood(gatewayv1.PolicyReasonInvalid, d.err), s.readValidation(p, d.spec.Validation))
 		for _, ref := range d.spec.TargetRefs {
 			if ref.Group == "" && ref.Kind == "Service" {
-				m.addTarget(p, policyTarget{obj.Namespace, string(ref.Name), or(ref.SectionName, "")})
+				s.addTarget(p, policyTarget{obj.Namespace, string(ref.Name), or(ref.SectionName, "")})
 			}
 		}
 	}
 }
 
-func (m *Model) addTarget(p *BackendPolicy, t policyTarget) {
+func (s *policySet) addTarget(p *BackendPolicy, t policyTarget) {
 	p.services = append(p.services, policyTarget{t.namespace, t.service, ""})
-	if older := m.byTarget[t]; older == nil {
-		m.byTarget[t] = p
+	if older := s.byTarget[t]; older == nil {
+		s.byTarget[t] = p
 	} else if older != p {
 		p.misplaced = routes.Faultf(gatewayv1.PolicyReasonConflicted, "the older policy %s has the target %s too, and is applied "+
 			"instead; remove one of them", older.Object.Name, t.service)
@@ -86,20 +99,21 @@ func (m *Model) addTarget(p *BackendPolicy, t policyTarget) {
 	if t.port == "" {
 		return
 	}
-	svc, ok := m.objects.Lookup(api.Key{Resource: "services", Namespace: t.namespace, Name: t.service}).(*corev1.Service)
+	svc, ok := s.objects.Lookup(api.Key{Resource: "services", Namespace: t.namespace, Name: t.service}).(*corev1.Service)
 	if ok && !slices.ContainsFunc(svc.Spec.Ports, func(port corev1.ServicePort) bool { return port.Name == t.port }) {
 		p.misplaced = routes.Faultf(gatewayv1.PolicyReasonTargetNotFound, "the Service %s has no port named %s, so the policy is "+
 			"not applied to it; correct sectionName", t.service, t.port)
 	}
 }
 
-func (m *Model) readValidation(p *BackendPolicy, v gatewayv1.BackendTLSPolicyValidation) routes.Fault {
+func (s *policySet) readValidation(p *BackendPolicy, v gatewayv1.BackendTLSPolicyValidation) routes.Fault {
 	const effect = "the requests for the policy's Services answer 500"
 	p.tls.ServerName = string(v.Hostname)
 	p.tls.SystemCAs = or(v.WellKnownCACertificates, "") == string(gatewayv1.WellKnownCACertificatesSystem)
 	for _, ref := range v.CACertificateRefs {
 		local := gatewayv1.ObjectReference{Group: ref.Group, Kind: ref.Kind, Name: ref.Name}
-		text, fault := m.authorities("BackendTLSPolicy", p.Object, local, string(gatewayv1.BackendTLSPolicyReasonInvalidKind), effect)
+		text, fault := s.references.authorities("BackendTLSPolicy", p.Object, local, string(gatewayv1.BackendTLSPolicyReasonInvalidKind),
+			effect)
 		p.unresolved = cmp.Or(p.unresolved, fault)
 		if !fault.Exists() {
 			p.bundles = append(p.bundles, text)
@@ -125,9 +139,9 @@ func (m *Model) readValidation(p *BackendPolicy, v gatewayv1.BackendTLSPolicyVal
 	return routes.Fault{}
 }
 
-// linkPolicies finds the Gateways that apply each policy. Only policies with such a Gateway concern Wherry.
-func (m *Model) linkPolicies() {
-	if len(m.byTarget) == 0 {
+// link finds the Gateways that apply each policy. Only policies with such a Gateway concern Wherry.
+func (s *policySet) link(gateways []*Resolved, list []*Route) {
+	if len(s.byTarget) == 0 {
 		return
 	}
 	type use struct {
@@ -135,12 +149,12 @@ func (m *Model) linkPolicies() {
 		gateway *Resolved
 	}
 	used := map[use]bool{}
-	for _, r := range m.Routes {
+	for _, r := range list {
 		if !slices.ContainsFunc(r.Parents, (*Parent).appliesPolicies) {
 			continue
 		}
 		for _, ref := range r.Spec.References {
-			key, fault := m.Service(r, ref, "")
+			key, fault := s.references.service(r, ref, "")
 			for _, p := range r.Parents {
 				if !fault.Exists() && p.appliesPolicies() {
 					used[use{policyTarget{key.Namespace, key.Name, ""}, p.Gateway}] = true
@@ -148,15 +162,15 @@ func (m *Model) linkPolicies() {
 			}
 		}
 	}
-	for _, p := range m.policies {
-		for _, g := range m.Gateways {
+	for _, p := range s.all {
+		for _, g := range gateways {
 			if slices.ContainsFunc(p.services, func(t policyTarget) bool { return used[use{t, g}] }) {
 				p.ancestors = append(p.ancestors, g)
 			}
 		}
 		if len(p.ancestors) > 0 {
-			m.report(p.Object, cmp.Or(p.unresolved, p.refusal), true)
-			m.report(p.Object, p.misplaced, false)
+			s.problems.report(p.Object, cmp.Or(p.unresolved, p.refusal), true)
+			s.problems.report(p.Object, p.misplaced, false)
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/certparse"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
+	"github.com/wherry-project/wherry/internal/routecompiler/memo"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -23,17 +24,26 @@ const (
 // grantKey lets the objects of a kind and a namespace name an object of the core group. An empty name stands for all.
 type grantKey struct{ fromKind, fromNamespace, kind, namespace, name string }
 
-func (m *Model) readGrants() {
-	m.grants = map[grantKey]bool{}
-	for _, obj := range m.objects.Custom(ReferenceGrants) {
-		d := specOf(&m.grantSpecs, obj)
+// references resolves the references to Services, Secrets and ConfigMaps, as far as the ReferenceGrants allow them.
+type references struct {
+	objects Objects
+	env     Environment
+	specs   *memo.Table[*decoded[gatewayv1.ReferenceGrantSpec]]
+	bundles *memo.Table[bundle]
+	grants  map[grantKey]bool
+}
+
+func (s *references) readGrants() {
+	s.grants = map[grantKey]bool{}
+	for _, obj := range s.objects.Custom(ReferenceGrants) {
+		d := specOf(s.specs, obj)
 		if d.err != nil { // an unknown field might narrow the grant
 			continue
 		}
 		for _, from := range d.spec.From {
 			for _, to := range d.spec.To {
 				if from.Group == gatewayv1.GroupName && to.Group == "" {
-					m.grants[grantKey{string(from.Kind), string(from.Namespace), string(to.Kind), obj.Namespace, or(to.Name, "")}] = true
+					s.grants[grantKey{string(from.Kind), string(from.Namespace), string(to.Kind), obj.Namespace, or(to.Name, "")}] = true
 				}
 			}
 		}
@@ -41,10 +51,11 @@ func (m *Model) readGrants() {
 }
 
 // permit checks a reference. effect is a clause that says what happens without a grant.
-func (m *Model) permit(key grantKey, field, effect string) routes.Fault {
+func (s *references) permit(key grantKey, field, effect string) routes.Fault {
 	all := key
 	all.name = ""
-	if key.namespace == key.fromNamespace || m.grants[key] || m.grants[all] {
+	// Without a grant from the target's namespace, a tenant could publish another's Service or use another's key.
+	if key.namespace == key.fromNamespace || s.grants[key] || s.grants[all] {
 		return routes.Fault{}
 	}
 	return routes.Faultf(gatewayv1.RouteReasonRefNotPermitted, "%s: the %s %s/%s is in another namespace, so %s; have a "+
@@ -54,6 +65,10 @@ func (m *Model) permit(key grantKey, field, effect string) routes.Fault {
 
 // Service checks a route's reference to a backend. effect is a clause that says what happens if it is invalid.
 func (m *Model) Service(r *Route, ref gatewayv1.BackendObjectReference, effect string) (api.Key, routes.Fault) {
+	return m.references.service(r, ref, effect)
+}
+
+func (s *references) service(r *Route, ref gatewayv1.BackendObjectReference, effect string) (api.Key, routes.Fault) {
 	key := api.Key{Resource: "services", Namespace: or(ref.Namespace, r.Object.Namespace), Name: string(ref.Name)}
 	var fault routes.Fault
 	switch kind := or(ref.Kind, "Service"); {
@@ -63,21 +78,21 @@ func (m *Model) Service(r *Route, ref gatewayv1.BackendObjectReference, effect s
 	case ref.Port == nil:
 		fault = routes.Faultf(gatewayv1.RouteReasonBackendNotFound, "the backend %s has no port, so %s; name one", ref.Name, effect)
 	default:
-		fault = m.permit(grantKey{r.Source.Kind, r.Object.Namespace, kind, key.Namespace, key.Name}, "backendRefs", effect)
+		fault = s.permit(grantKey{r.Source.Kind, r.Object.Namespace, kind, key.Namespace, key.Name}, "backendRefs", effect)
 	}
 	return key, fault
 }
 
 // keyPair returns the key of a valid TLS Secret, or a fault.
-func (m *Model) keyPair(p *parent, ref gatewayv1.SecretObjectReference, reason, field, effect string) (api.Key, routes.Fault) {
+func (s *references) keyPair(p *parent, ref gatewayv1.SecretObjectReference, reason, field, effect string) (api.Key, routes.Fault) {
 	key := api.Key{Resource: "secrets", Namespace: or(ref.Namespace, p.object.Namespace), Name: string(ref.Name)}
 	if or(ref.Group, "") != "" || or(ref.Kind, "Secret") != "Secret" {
 		return api.Key{}, routes.Faultf(reason, "%s: %s is not a Secret, so %s; name a Secret", field, ref.Name, effect)
 	}
-	if f := m.permit(grantKey{p.kind, p.object.Namespace, "Secret", key.Namespace, key.Name}, field, effect); f.Exists() {
+	if f := s.permit(grantKey{p.kind, p.object.Namespace, "Secret", key.Namespace, key.Name}, field, effect); f.Exists() {
 		return api.Key{}, f
 	}
-	if fault := m.env.KeyPairFault(key); fault != "" {
+	if fault := s.env.KeyPairFault(key); fault != "" {
 		return api.Key{}, routes.Faultf(reason, "%s: the Secret %s/%s %s, so %s; store a certificate and its key in the Secret",
 			field, key.Namespace, key.Name, fault, effect)
 	}
@@ -106,25 +121,26 @@ func parseBundle(text []byte) bundle {
 
 // authorities returns the certificates that an object of a kind trusts by a reference, or a fault. kindReason is the reason for
 // a reference to an unknown kind.
-func (m *Model) authorities(
+func (s *references) authorities(
 	kind string, from *api.Dynamic, ref gatewayv1.ObjectReference, kindReason, effect string,
 ) (string, routes.Fault) {
 	const field = "caCertificateRefs"
 	key := api.Key{Resource: strings.ToLower(string(ref.Kind)) + "s", Namespace: or(ref.Namespace, from.Namespace), Name: string(ref.Name)}
-	if ref.Group != "" || ref.Kind != "ConfigMap" && ref.Kind != "Secret" {
+	holdsBundles := ref.Kind == "ConfigMap" || ref.Kind == "Secret"
+	if ref.Group != "" || !holdsBundles {
 		return "", routes.Faultf(kindReason, "%s: %s is of the kind %s, so %s; name a ConfigMap", field, ref.Name, ref.Kind, effect)
 	}
-	if f := m.permit(grantKey{kind, from.Namespace, string(ref.Kind), key.Namespace, key.Name}, field, effect); f.Exists() {
+	if f := s.permit(grantKey{kind, from.Namespace, string(ref.Kind), key.Namespace, key.Name}, field, effect); f.Exists() {
 		return "", f
 	}
 	b := bundle{fault: "does not exist"}
-	switch obj := m.objects.Lookup(key).(type) {
+	switch obj := s.objects.Lookup(key).(type) {
 	case *corev1.ConfigMap:
-		b = m.bundles.Get(obj, func() bundle { return parseBundle(append([]byte(obj.Data[bundleKey]), obj.BinaryData[bundleKey]...)) })
+		b = s.bundles.Get(obj, func() bundle { return parseBundle(append([]byte(obj.Data[bundleKey]), obj.BinaryData[bundleKey]...)) })
 	case *corev1.Secret:
-		b = m.bundles.Get(obj, func() bundle { return parseBundle(obj.Data[bundleKey]) })
+		b = s.bundles.Get(obj, func() bundle { return parseBundle(obj.Data[bundleKey]) })
 	default:
-		if m.env.Unreadable != nil && m.env.Unreadable(key) {
+		if s.env.Unreadable != nil && s.env.Unreadable(key) {
 			return "", routes.Fault{}
 		}
 	}
@@ -149,7 +165,7 @@ func (g *Resolved) frontendValidation(port int32) *gatewayv1.FrontendTLSValidati
 }
 
 // validateClients applies the Gateway's demand for client certificates to an HTTPS listener and its socket.
-func (m *Model) validateClients(l *Listener) {
+func (s *references) validateClients(l *Listener) {
 	spec := l.Gateway.frontendValidation(l.port)
 	if spec == nil {
 		return
@@ -157,7 +173,7 @@ func (m *Model) validateClients(l *Listener) {
 	var valid []string
 	var unresolved routes.Fault
 	for _, ref := range spec.CACertificateRefs {
-		text, fault := m.authorities(kindGateway, l.Gateway.Object, ref, string(gatewayv1.ListenerReasonInvalidCACertificateKind),
+		text, fault := s.authorities(kindGateway, l.Gateway.Object, ref, string(gatewayv1.ListenerReasonInvalidCACertificateKind),
 			"the clients of that CA are refused")
 		unresolved = cmp.Or(unresolved, fault)
 		if !fault.Exists() {

@@ -65,11 +65,11 @@ func (g *Resolved) Key() api.Key {
 func (g *Resolved) invalid() routes.Fault { return cmp.Or(g.refusal, g.unusable) }
 
 func (m *Model) readGateways() {
-	for _, obj := range m.oldestFirst(Gateways) {
-		d := specOf(&m.gatewaySpecs, obj)
+	for _, obj := range oldestFirst(m.objects, Gateways) {
+		d := specOf(&m.cache.gatewaySpecs, obj)
 		key := api.Key{Resource: Gateways, Namespace: obj.Namespace, Name: obj.Name}
 		m.parents[key] = nil
-		if !m.ownsClass[string(d.spec.GatewayClassName)] {
+		if !m.classes.isOwn[string(d.spec.GatewayClassName)] {
 			continue
 		}
 		g := &Resolved{Object: obj, Source: sourceOf(kindGateway, obj)}
@@ -83,7 +83,7 @@ func (m *Model) readGateways() {
 		m.parents[key] = g.own
 		g.refusal = cmp.Or(notUnderstood(gatewayv1.GatewayReasonInvalid, d.err), g.readAddresses(), g.readSourceRanges())
 		g.refusal = cmp.Or(g.refusal, m.checkParameters(g))
-		m.report(obj, g.invalid(), true)
+		m.problems.report(obj, g.invalid(), true)
 		m.readBackendKeyPair(g)
 		m.addListeners(g.own, d.spec.Listeners)
 	}
@@ -183,8 +183,8 @@ func (m *Model) checkParameters(g *Resolved) routes.Fault {
 			"so nothing is served; list their networks in the annotation %s of spec.infrastructure",
 			ref.Kind, ref.Name, corev1.AnnotationLoadBalancerSourceRangesKey)
 	}
-	m.report(g.Object, routes.Faultf(ReasonIgnored, "spec.infrastructure.parametersRef is ignored, since Wherry has no parameters; "+
-		"remove it, and put a fixed address into spec.addresses"), false)
+	m.problems.report(g.Object, routes.Faultf(ReasonIgnored, "spec.infrastructure.parametersRef is ignored, since Wherry has no "+
+		"parameters; remove it, and put a fixed address into spec.addresses"), false)
 	return routes.Fault{}
 }
 
@@ -212,9 +212,9 @@ func (m *Model) parameters(namespace string, ref *gatewayv1.LocalParametersRefer
 
 func (m *Model) readBackendKeyPair(g *Resolved) {
 	if t := g.Spec.TLS; t != nil && t.Backend != nil && t.Backend.ClientCertificateRef != nil {
-		g.BackendKeyPair, g.unresolved = m.keyPair(g.own, *t.Backend.ClientCertificateRef,
+		g.BackendKeyPair, g.unresolved = m.references.keyPair(g.own, *t.Backend.ClientCertificateRef,
 			string(gatewayv1.GatewayReasonInvalidClientCertificateRef), "spec.tls.backend", "backends get no client certificate")
-		m.report(g.Object, g.unresolved, true)
+		m.problems.report(g.Object, g.unresolved, true)
 	}
 }
 
@@ -244,7 +244,7 @@ func (m *Model) readServices() {
 		}
 		g.NeedsService = true
 		if g.denied {
-			m.report(g.Object, g.pending, true)
+			m.problems.report(g.Object, g.pending, true)
 		}
 		slices.SortFunc(g.Sockets, func(a, b *Socket) int { return cmp.Compare(a.Number, b.Number) })
 		for _, s := range g.Sockets {
@@ -259,7 +259,7 @@ func (m *Model) readServices() {
 				g.pending = routes.Faultf(gatewayv1.GatewayReasonNoResources, "port %d shares its targetPort with another port, so it "+
 					"is not served; delete the Service %s/%s, which is then created anew",
 					s.Number, routing.Namespace, ServiceName(g.Gateway.Gateway))
-				m.report(g.Object, g.pending, true)
+				m.problems.report(g.Object, g.pending, true)
 				s.PodPort = 0
 			}
 		}

@@ -21,8 +21,10 @@ const maxParents = 32
 // Statuses returns the statuses that differ from the stored ones. It does not read the Objects. It is not for concurrent use,
 // also not with the Statuses of another Model of the same Resolver.
 func (m *Model) Statuses() (out []Status) {
-	for _, obj := range m.classes {
-		out = update(out, obj, func(old gatewayv1.GatewayClassStatus) gatewayv1.GatewayClassStatus { return m.classStatus(obj, old) })
+	for _, obj := range m.classes.own {
+		out = update(out, obj, func(old gatewayv1.GatewayClassStatus) gatewayv1.GatewayClassStatus {
+			return m.classes.status(obj, old, m.env.Enabled)
+		})
 	}
 	attached := m.attachedRoutes()
 	for _, g := range m.Gateways {
@@ -36,7 +38,7 @@ func (m *Model) Statuses() (out []Status) {
 	for _, r := range m.Routes {
 		out = append(out, r.statusChange()...)
 	}
-	for _, p := range m.policies {
+	for _, p := range m.policies.all {
 		out = update(out, p.Object, p.status)
 	}
 	return out
@@ -96,7 +98,13 @@ func sameEntries[T any](a, b []T) bool {
 			return !slices.ContainsFunc(y, func(other T) bool { return equality.Semantic.DeepEqual(entry, other) })
 		})
 	}
-	return len(a) == len(b) && (equality.Semantic.DeepEqual(a, b) || within(a, b) && within(b, a))
+	switch {
+	case len(a) != len(b):
+		return false
+	case equality.Semantic.DeepEqual(a, b): // the usual case, and cheaper
+		return true
+	}
+	return within(a, b) && within(b, a)
 }
 
 func (r *Route) refusalBy(p *Parent) routes.Fault {
@@ -258,7 +266,7 @@ func (m *Model) gatewayStatus(g *Resolved, old gatewayv1.GatewayStatus, attached
 		}
 	}
 	// Older definitions lack the field, and would drop it at every write.
-	if m.installed.hasSets() || sets > 0 || old.AttachedListenerSets != nil {
+	if m.classes.installed.hasSets() || sets > 0 || old.AttachedListenerSets != nil {
 		status.AttachedListenerSets = &sets
 	}
 	return status

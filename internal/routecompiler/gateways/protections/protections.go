@@ -158,10 +158,23 @@ type Subject struct {
 func (p *Policy) covers(s Subject) bool {
 	local := p.meshWide || p.namespace == s.Object.GetNamespace()
 	return slices.ContainsFunc(p.targets, func(t target) bool {
-		return (local || t.anyNamespace) && (t.kind == "" || t.kind == s.Kind) && (t.name == "" || t.name == s.Object.GetName()) &&
-			(t.section == "" || s.Section == "" || t.section == s.Section) &&
-			(t.selector == nil || t.selector.Matches(labels.Set(s.Object.GetLabels())))
+		reachesNamespace := local || t.anyNamespace
+		return reachesNamespace && t.selects(s)
 	})
+}
+
+// selects reports whether a subject fits the target. A field that is not set fits every subject. A subject without a section
+// fits the target of any section, because a protection that is missed would publish the application.
+func (t target) selects(s Subject) bool {
+	switch {
+	case t.kind != "" && t.kind != s.Kind:
+		return false
+	case t.name != "" && t.name != s.Object.GetName():
+		return false
+	case t.section != "" && s.Section != "" && t.section != s.Section:
+		return false
+	}
+	return t.selector == nil || t.selector.Matches(labels.Set(s.Object.GetLabels()))
 }
 
 // Set has policies by their namespaces, so that no namespace can close or slow the routes of another.
@@ -179,8 +192,10 @@ func (s Set) Of(subject Subject) (name string) {
 	own := subject.Object.GetNamespace()
 	for _, namespace := range [...]string{own, subject.GatewayNamespace, istioRoot} {
 		for _, p := range s[namespace] {
+			// A policy closes routes, so an unrelated namespace must not be able to apply one.
 			entitled := p.meshWide || namespace == own || namespace == subject.GatewayNamespace
-			if entitled && p.covers(subject) && (name == "" || p.Name < name) {
+			sortsFirst := name == "" || p.Name < name // the result must not depend on the order of the objects
+			if entitled && sortsFirst && p.covers(subject) {
 				name = p.Name
 			}
 		}

@@ -92,8 +92,9 @@ func (p *parser) filters(r *Rule, list []gatewayv1.HTTPRouteFilter, ofRule bool)
 	if static.Redirect != nil && static.Rewrite != nil {
 		p.fail(r, gatewayv1.RouteReasonIncompatibleFilters, "RequestRedirect and URLRewrite exclude each other", "keep one")
 	}
-	if cmp.Or(static.RequestHeaders, static.ResponseHeaders) != nil || static.Redirect != nil || static.Rewrite != nil ||
-		static.CORS != nil {
+	changesHeaders := static.RequestHeaders != nil || static.ResponseHeaders != nil || static.CORS != nil
+	changesURL := static.Redirect != nil || static.Rewrite != nil
+	if changesHeaders || changesURL {
 		out.Static = &static
 	}
 	return out
@@ -115,10 +116,11 @@ func (p *parser) headerChanges(f *gatewayv1.HTTPHeaderFilter, request bool) (*ro
 	var err error
 	// usable reports whether a header may be changed.
 	usable := func(name, value string, set bool) bool {
+		addsOrRemovesHost := request && name == "Host" && !set // a request has exactly one
 		switch {
 		case !token.MatchString(name) || strings.ContainsFunc(value, isControl):
 			err = fmt.Errorf("has an invalid name or value in the header %.80q", name)
-		case routing.IsFraming(name) || request && name == "Host" && !set:
+		case routing.IsFraming(name) || addsOrRemovesHost:
 			p.notice("%s: the header %s is managed by the ingress, so its change is ignored; remove it from the filter", p.field, name)
 		default:
 			return true
@@ -220,12 +222,13 @@ func cors(f *gatewayv1.HTTPCORSFilter) (*routing.CORS, error) {
 
 func externalAuth(f *gatewayv1.HTTPExternalAuthFilter) (*Auth, error) {
 	config := ptr.Deref(f.HTTPAuthConfig, gatewayv1.HTTPAuthConfig{})
+	isRelative := config.Path != "" && config.Path[0] != '/'
 	switch {
 	case f.ExternalAuthProtocol != gatewayv1.HTTPRouteExternalAuthHTTPProtocol:
 		return nil, errors.New("supports only the protocol HTTP")
 	case f.ForwardBody != nil && f.ForwardBody.MaxSize > 0:
 		return nil, errors.New("does not support forwardBody")
-	case strings.ContainsFunc(config.Path, unicode.IsControl) || config.Path != "" && config.Path[0] != '/':
+	case strings.ContainsFunc(config.Path, unicode.IsControl) || isRelative:
 		return nil, errors.New("needs an absolute path")
 	}
 	a := &Auth{f.BackendRef, config.Path, config.AllowedRequestHeaders, config.AllowedResponseHeaders}

@@ -75,7 +75,10 @@ func (f *finder) checkGateways(list, classes []*api.Dynamic, enabled bool) {
 		spec, _ := obj.Content["spec"].(map[string]any)
 		name, _ := spec["gatewayClassName"].(string)
 		class := byName[name]
-		ours := class == nil && name == gateways.Class || class != nil && class.Spec.ControllerName == gateways.Controller
+		ours := name == gateways.Class // Wherry's own class may not exist yet
+		if class != nil {
+			ours = class.Spec.ControllerName == gateways.Controller
+		}
 		o := Object{
 			Dynamic: obj,
 			Key:     api.Key{Resource: gateways.Gateways, Namespace: obj.Namespace, Name: obj.Name},
@@ -103,7 +106,10 @@ func (f *finder) checkParents(key api.Key, obj *api.Dynamic) {
 	f.served[key] = true
 	for _, parent := range Parents(obj) {
 		served, exists := f.served[parent]
-		if served || !exists && key.Resource != gateways.ListenerSets {
+		if served {
+			continue
+		}
+		if !exists && key.Resource != gateways.ListenerSets { // the compiler reports a route's missing parent
 			continue
 		}
 		name := "Gateway " + parent.Namespace + "/" + parent.Name
