@@ -127,11 +127,15 @@ var supported = map[string]struct {
 
 // appliesToRoute reports whether a supported annotation has an effect on a route of the Gateway API. The others have fields there.
 func appliesToRoute(kind, key string) bool {
-	if strings.HasSuffix(key, "list-source-range") || key == shareHosts || key == nginx+"enable-access-log" || key == nginx+"satisfy" {
+	forAllKinds := []string{shareHosts, nginx + "enable-access-log", nginx + "satisfy"}
+	if strings.HasSuffix(key, "list-source-range") || slices.Contains(forAllKinds, key) {
 		return true
 	}
+	if kind != routes.HTTP && kind != routes.GRPC { // ingressd sees no requests in a stream
+		return false
+	}
 	forRequests := []string{nginx + "proxy-body-size", nginx + "force-ssl-redirect", traefik + "router.tls", traefik + "router.entrypoints"}
-	return (kind == routes.HTTP || kind == routes.GRPC) && (strings.HasPrefix(key, nginx+"auth-") || slices.Contains(forRequests, key))
+	return strings.HasPrefix(key, nginx+"auth-") || slices.Contains(forRequests, key)
 }
 
 // The annotations that are not supported are sorted by these expressions.
@@ -160,12 +164,23 @@ func mightProtect(key, value string) bool {
 	if name == "scheme" { // of a cloud's load balancer
 		return value != "internet-facing"
 	}
+	if !protecting.MatchString(name) || harmless.MatchString(name) {
+		return false
+	}
 	allows := strings.Contains(name, "allow") || strings.Contains(name, "white") // turned off, these allow nothing
-	return protecting.MatchString(name) && !harmless.MatchString(name) && (!isOff(value) || allows)
+	return allows || !isOff(value)
 }
 
 func isOff(value string) bool {
 	return slices.Contains([]string{"", "false", "off"}, strings.ToLower(value))
+}
+
+// asksForAuth reports whether a supported annotation shows that its author expects authentication. An empty snippet does not.
+func asksForAuth(key, value string) bool {
+	if key == nginx+"auth-snippet" {
+		return value != ""
+	}
+	return strings.HasPrefix(key, nginx+"auth-")
 }
 
 func (in *ingress) readAnnotations() {
@@ -195,7 +210,7 @@ func (in *ingress) readAnnotations() {
 			if err := a.read(&in.options, value); err != nil {
 				fault := fmt.Sprintf("annotation %s: %.80q %v", key, value, err)
 				failures = append(failures, failure{a.invalid, reasonInvalid, fault, "correct it"})
-			} else if strings.HasPrefix(key, nginx+"auth-") && (value != "" || key != nginx+"auth-snippet") {
+			} else if asksForAuth(key, value) {
 				auth = key
 			} else if strings.Contains(key, "/canary-") {
 				canary = key
@@ -248,12 +263,14 @@ func (in *ingress) combineAuth(key string) error {
 		in.route.ExternalAuth = &in.external
 	}
 	in.authSecret = strings.TrimPrefix(in.authSecret, in.Namespace+"/")
+	expectsAuthServer := in.external.SignIn != "" || in.external.Method != "" || len(in.external.ResponseHeaders) > 0
+	// Incomplete authentication closes the routes: ignoring it would publish what its author takes for protected.
 	switch {
 	case strings.Contains(in.authSecret, "/"):
 		return errors.New("annotation " + nginx + "auth-secret names a Secret outside the " + in.kind() + "'s namespace")
 	case (in.authType == "") != (in.authSecret == ""):
 		return errors.New("the annotations " + nginx + "auth-type and auth-secret must be set together")
-	case in.external.URL == "" && (in.external.SignIn != "" || in.external.Method != "" || len(in.external.ResponseHeaders) > 0):
+	case in.external.URL == "" && expectsAuthServer:
 		return errors.New("annotation " + nginx + "auth-url is missing")
 	case key != "" && in.authType == "" && in.external.URL == "":
 		return errors.New("annotation " + key + " needs auth-type or auth-url")

@@ -54,10 +54,13 @@ type candidate struct {
 	written string
 }
 
+// startsRoute reports whether a candidate is the first of its route. Until they are sorted, a route's candidates are adjacent.
+func startsRoute(list []candidate, i int) bool { return i == 0 || list[i-1].from != list[i].from }
+
 // readRoutes finds the hosts of the routes, and reads their annotations.
-func (b *build) readRoutes() {
-	b.routes = make([]*route, 0, len(b.model.Routes))
-	for _, spec := range b.model.Routes {
+func (c *Compiler) readRoutes(model *gateways.Model) []*route {
+	list := make([]*route, 0, len(model.Routes))
+	for _, spec := range model.Routes {
 		if len(spec.Spec.Hostnames) == 0 { // Wherry has no class
 			continue
 		}
@@ -70,9 +73,10 @@ func (b *build) readRoutes() {
 		}
 		slices.Sort(hosts)
 		hosts = slices.Compact(hosts)
-		r.ingress = b.ingresses.GetVariant(spec.Object, strings.Join(hosts, ","), func() *ingress { return parseRoute(spec, hosts) })
-		b.routes = append(b.routes, r)
+		r.ingress = c.ingresses.GetVariant(spec.Object, strings.Join(hosts, ","), func() *ingress { return parseRoute(spec, hosts) })
+		list = append(list, r)
 	}
+	return list
 }
 
 // placesOf returns the hosts of a route on the listeners that take names. A route without host names claims only the exact name
@@ -94,9 +98,14 @@ func placesOf(r *gateways.Route) (places []place) {
 			first := len(places)
 			for _, written := range r.Spec.Hostnames {
 				host, ok := gateways.Intersect(l.Hostname, written)
-				if ok && !slices.ContainsFunc(places[first:], func(p place) bool { return p.host == host }) {
-					places = append(places, place{l, host, written, written != routing.AnyHost || forwards && isExact(host)})
+				if !ok || slices.ContainsFunc(places[first:], func(p place) bool { return p.host == host }) {
+					continue
 				}
+				claimed := true
+				if written == routing.AnyHost {
+					claimed = forwards && isExact(host)
+				}
+				places = append(places, place{l, host, written, claimed})
 			}
 		}
 	}
@@ -121,31 +130,30 @@ func (r *route) mightRefuse() bool {
 }
 
 // addListenerRoutes adds the routes to the hosts of their listeners. Where routes compete, the older wins.
-func (b *build) addListenerRoutes(listeners map[*gateways.Listener]*listener) {
-	blocks := map[string]int{} // by namespace
+func (b *gatewayBuilder) addListenerRoutes() {
 	for _, r := range b.routes {
 		r.Outcome = gateways.Outcome{}
 		if len(r.Parents) == 0 {
 			continue
 		}
 		if r.Excess && r.mightRefuse() {
-			blocks[r.Namespace] = maxBlocks + 1
+			b.blocks[r.Namespace] = maxBlocks + 1
 		}
-		shared, size := b.sharedRoute(r.ingress)
+		shared, size := b.auth.sharedRoute(r.ingress)
 		// The multiplication is counted before anything is built. A route without a place has backends to resolve, too.
 		size = max(len(r.places), 1) * (hostSize + r.Spec.Size + r.Spec.Matches*(routeSize+size))
-		served := b.reserve(r.Namespace, size)
+		served := b.budget.reserve(r.Namespace, size)
 		if served {
-			b.addListenerRoute(r, shared, listeners)
+			b.addListenerRoute(r, shared)
 		} else {
-			b.refuseRoute(r, listeners, blocks)
+			b.refuseRoute(r)
 		}
 		b.addAttachments(r, served)
 	}
 	for _, g := range b.model.Gateways {
 		for _, s := range g.Sockets {
 			for _, spec := range s.Listeners {
-				b.finishListener(spec, listeners[spec], blocks)
+				b.finishListener(spec, b.listeners[spec])
 			}
 		}
 	}
@@ -158,18 +166,13 @@ func (l *listener) host(name string) *listenerHost {
 	return l.hosts[name]
 }
 
-// servable reports whether a route may serve a host. Only an administrator can give a namespace a reserved name.
-func (b *build) servable(r *route, name string) bool {
-	return !routing.IsReserved(name) || b.hosts[name] != nil && b.hosts[name].admits(r.Namespace)
-}
-
-func (b *build) addListenerRoute(r *route, shared *routing.Route, listeners map[*gateways.Listener]*listener) {
+func (b *gatewayBuilder) addListenerRoute(r *route, shared *routing.Route) {
 	candidates := b.translate(r, shared)
 	for _, p := range r.places {
-		if !b.servable(r, p.host) {
+		if !b.owners.servable(r, p.host) {
 			continue
 		}
-		l := listeners[p.listener]
+		l := b.listeners[p.listener]
 		closed := b.closedOn(r, p, l)
 		h := l.host(p.host)
 		for _, c := range candidates {
@@ -185,7 +188,7 @@ func (b *build) addListenerRoute(r *route, shared *routing.Route, listeners map[
 }
 
 // closedOn returns the reason for which a route answers 503 on one of its hosts, or "".
-func (b *build) closedOn(r *route, p place, l *listener) string {
+func (b *gatewayBuilder) closedOn(r *route, p place, l *listener) string {
 	switch {
 	case l.protection != "":
 		fault := routes.Faultf(gatewayv1.RouteReasonUnsupportedValue, "%s, so %s there; %s", l.protection, r.outageText(), l.remedy)
@@ -193,11 +196,11 @@ func (b *build) closedOn(r *route, p place, l *listener) string {
 			r.Closed = map[*gateways.Listener]routes.Fault{}
 		}
 		r.Closed[p.listener] = fault
-		b.outage(r.ingress, reasonPolicy, "%s", fault.Message)
+		b.problems.outage(r.ingress, reasonPolicy, "%s", fault.Message)
 		return l.protection
 	case r.authAtHost && !isExact(p.host):
-		b.outage(r.ingress, reasonInvalid, "%s, so the requests for %s answer 503; name the server in auth-url", clientChoosesServer,
-			describe(p.host))
+		b.problems.outage(r.ingress, reasonInvalid, "%s, so the requests for %s answer 503; name the server in auth-url",
+			clientChoosesServer, describe(p.host))
 		return clientChoosesServer
 	}
 	return ""
@@ -221,29 +224,29 @@ func withoutVerification(r *routing.Route) *routing.Route {
 
 // refuseRoute handles a route that exceeds its namespace's limit. The requests of a protected route must not reach other routes
 // of its namespace, nor less specific hosts. The routes of other namespaces on the same host are not disturbed.
-func (b *build) refuseRoute(r *route, listeners map[*gateways.Listener]*listener, blocks map[string]int) {
+func (b *gatewayBuilder) refuseRoute(r *route) {
 	r.Refusal = routes.Faultf(reasonLimit, "the route is not served: %s; remove some", tooLarge)
 	if r.mightRefuse() {
 		r.Refusal = routes.Faultf(reasonLimit, "the route is protected and cannot be served, so its hosts answer 503: %s; remove some",
 			tooLarge)
 		for _, p := range r.places {
-			if !b.servable(r, p.host) || blocks[r.Namespace] > maxBlocks {
+			if !b.owners.servable(r, p.host) || b.blocks[r.Namespace] > maxBlocks {
 				continue
 			}
-			if h := listeners[p.listener].host(p.host); !h.blocked(r.Namespace) {
-				blocks[r.Namespace]++
+			if h := b.listeners[p.listener].host(p.host); !h.blocked(r.Namespace) {
+				b.blocks[r.Namespace]++
 				h.blocks = append(h.blocks, &routing.Route{Source: r.Source, Path: "/", Match: routing.Prefix, Unavailable: tooLarge})
 			}
 		}
 	}
-	b.outage(r.ingress, reasonLimit, "%s", r.Refusal.Message)
+	b.problems.outage(r.ingress, reasonLimit, "%s", r.Refusal.Message)
 }
 
 func (h *listenerHost) blocked(namespace string) bool {
 	return slices.ContainsFunc(h.blocks, func(r *routing.Route) bool { return r.Source.Namespace == namespace })
 }
 
-func (b *build) addAttachments(r *route, served bool) {
+func (b *gatewayBuilder) addAttachments(r *route, served bool) {
 	a := gateways.Attachment{Route: r.Object}
 	for _, rule := range r.Spec.Rules {
 		if !served { // the namespace may have any number of such routes
@@ -262,7 +265,9 @@ func (b *build) addAttachments(r *route, served bool) {
 		a.Gateway = parent.Gateway.Key()
 		a.HostKeys = nil
 		for _, p := range r.places {
-			if l := p.listener; served && l.Gateway == parent.Gateway && l.Socket.PodPort != 0 && b.servable(r, p.host) {
+			l := p.listener
+			openOnGateway := l.Gateway == parent.Gateway && l.Socket.PodPort != 0
+			if served && openOnGateway && b.owners.servable(r, p.host) {
 				a.HostKeys = append(a.HostKeys, routing.HostKey(l.Socket.PodPort, l.Hostname, p.host))
 			}
 		}
@@ -271,7 +276,7 @@ func (b *build) addAttachments(r *route, served bool) {
 }
 
 // finishListener orders the routes of a listener's hosts, and adds the hosts to the Config.
-func (b *build) finishListener(spec *gateways.Listener, l *listener, blocks map[string]int) {
+func (b *gatewayBuilder) finishListener(spec *gateways.Listener, l *listener) {
 	names := make([]string, 0, len(l.hosts))
 	for name := range l.hosts {
 		names = append(names, name)
@@ -283,13 +288,13 @@ func (b *build) finishListener(spec *gateways.Listener, l *listener, blocks map[
 		out := &routing.Host{}
 		b.warnOfSharing(name, h.candidates)
 		if !spec.Managed && len(l.KeyPairs) > 0 {
-			b.warnOfCertificate(spec, l, name, h.candidates)
+			b.certificates.warnOfCertificate(spec, l, name, h.candidates)
 		}
 		for _, c := range b.winners(name, h.candidates) {
-			if h.blocked(c.from.Namespace) || blocks[c.from.Namespace] > maxBlocks {
+			if h.blocked(c.from.Namespace) || b.blocks[c.from.Namespace] > maxBlocks {
 				c.Route = unavailable(c.Route, tooLarge)
-				b.outage(c.from.ingress, reasonLimit, "a protected route of the namespace cannot be served, so %s: %s; remove some",
-					c.from.outageText(), tooLarge)
+				b.problems.outage(c.from.ingress, reasonLimit,
+					"a protected route of the namespace cannot be served, so %s: %s; remove some", c.from.outageText(), tooLarge)
 			}
 			out.Routes = append(out.Routes, c.Route)
 		}
@@ -298,7 +303,7 @@ func (b *build) finishListener(spec *gateways.Listener, l *listener, blocks map[
 			out.Routes = out.Routes[:min(len(out.Routes), 1)]
 		}
 		if spec.Managed && l.Unavailable == "" {
-			b.manageCertificate(spec, l, name, out)
+			b.certificates.manage(spec, l, name, out)
 		}
 		if len(out.Routes) > 0 && spec.Socket.PodPort != 0 {
 			b.config.Hosts[routing.HostKey(spec.Socket.PodPort, l.Hostname, name)] = out
@@ -307,7 +312,7 @@ func (b *build) finishListener(spec *gateways.Listener, l *listener, blocks map[
 }
 
 // winners sorts the candidates of a host by precedence, and drops those whose requests all go to an earlier one.
-func (b *build) winners(name string, list []candidate) []candidate {
+func (b *gatewayBuilder) winners(name string, list []candidate) []candidate {
 	if len(list) < 2 {
 		return list
 	}
@@ -323,7 +328,7 @@ func (b *build) winners(name string, list []candidate) []candidate {
 			first[c.match.Key] = c
 			out = append(out, c)
 		case winner.from != c.from && winner.written == c.written:
-			b.problem(c.from.ingress, reasonConflict, "%q is already in the older %s %s/%s with the same match, which is served "+
+			b.problems.add(c.from.ingress, reasonConflict, "%q is already in the older %s %s/%s with the same match, which is served "+
 				"instead; remove one of them", location(name, c.Path), winner.Source.Kind, winner.Source.Namespace, winner.Source.Name)
 		}
 	}
@@ -331,66 +336,27 @@ func (b *build) winners(name string, list []candidate) []candidate {
 }
 
 // warnOfSharing tells the routes of a host if another namespace uses it without the owner's consent.
-func (b *build) warnOfSharing(name string, list []candidate) {
-	h := b.hosts[name]
+func (b *gatewayBuilder) warnOfSharing(name string, list []candidate) {
+	h := b.owners.hosts[name]
 	if h == nil || name == routing.AnyHost {
 		return
 	}
 	var guest *route
 	for i, c := range list {
 		// A catch-all route is meant to cover the hosts of others.
-		if h.admits(c.from.Namespace) || c.written == routing.AnyHost || i > 0 && list[i-1].from == c.from {
+		if h.admits(c.from.Namespace) || c.written == routing.AnyHost || !startsRoute(list, i) {
 			continue
 		}
 		guest = cmp.Or(guest, c.from)
-		b.problem(c.from.ingress, ReasonHostShared, "host %s belongs to the namespace %s, which keeps its name in the home zone, and "+
+		b.problems.add(c.from.ingress, ReasonHostShared, "host %s belongs to the namespace %s, which keeps its name in the home zone, and "+
 			"whose routes on this listener are merged with this route; use another host, or have that namespace's route or Ingress "+
 			"annotated with %s: %s", name, h.owner, shareHosts, c.from.Namespace)
 	}
 	for i, c := range list {
-		if guest != nil && c.from.Namespace == h.owner && (i == 0 || list[i-1].from != c.from) {
-			b.problem(c.from.ingress, ReasonHostShared, "the %s %s/%s uses the host %s too, and is merged with this route; have the "+
+		if guest != nil && c.from.Namespace == h.owner && startsRoute(list, i) {
+			b.problems.add(c.from.ingress, ReasonHostShared, "the %s %s/%s uses the host %s too, and is merged with this route; have the "+
 				"listener's allowedRoutes narrowed, or consent with the annotation %s: %s", guest.routeKind, guest.Namespace, guest.Name,
 				name, shareHosts, guest.Namespace)
 		}
-	}
-}
-
-// lacksCertificate reports whether a listener gets the connections for a name that its own certificates do not cover.
-func (b *build) lacksCertificate(spec *gateways.Listener, l *listener, name string) bool {
-	if name == routing.AnyHost || b.hasCertificate(l.Listener, name) {
-		return false
-	}
-	taker := slices.IndexFunc(spec.Socket.Listeners, func(other *gateways.Listener) bool {
-		return routing.HostnameMatches(other.Hostname, name)
-	})
-	return spec.Socket.Listeners[taker] == spec
-}
-
-// warnOfCertificate tells the routes of a host if the listener's Secrets have only certificates for other names.
-func (b *build) warnOfCertificate(spec *gateways.Listener, l *listener, name string, list []candidate) {
-	unreadable := func(key string) bool { return b.config.KeyPairs[key].Certificate == "" }
-	if isWildcard(name) || !b.lacksCertificate(spec, l, name) || slices.ContainsFunc(l.KeyPairs, unreadable) {
-		return
-	}
-	for i, c := range list {
-		if i == 0 || list[i-1].from != c.from {
-			b.problem(c.from.ingress, reasonCertificate, "no certificate of the listener %s is valid for %s, so clients get a "+
-				"certificate error; use another name, or have a certificate for it added to the %s %s/%s", spec.Name, name,
-				spec.Source.Kind, spec.Source.Namespace, spec.Source.Name)
-		}
-	}
-}
-
-// manageCertificate asks for a certificate for a host that the listener's own certificates do not cover. Only the host's
-// owner and its guests get one.
-func (b *build) manageCertificate(spec *gateways.Listener, l *listener, name string, out *routing.Host) {
-	h := b.hosts[name]
-	if h == nil || !b.lacksCertificate(spec, l, name) || !b.issuable(name) {
-		return
-	}
-	if i := slices.IndexFunc(out.Routes, func(r *routing.Route) bool { return h.admits(r.Source.Namespace) }); i >= 0 {
-		out.Managed = name
-		out.CertificateSource = out.Routes[i].Source
 	}
 }

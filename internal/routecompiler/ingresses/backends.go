@@ -13,6 +13,7 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/routecompiler/memo"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -30,26 +31,38 @@ type backend struct {
 	port               corev1.ServicePort
 }
 
-func (b *build) service(namespace, name string) *corev1.Service {
-	svc, _ := b.objects.Lookup(api.Key{Resource: "services", Namespace: namespace, Name: name}).(*corev1.Service)
+func findService(objects Objects, namespace, name string) *corev1.Service {
+	svc, _ := objects.Lookup(api.Key{Resource: "services", Namespace: namespace, Name: name}).(*corev1.Service)
 	return svc
 }
 
-func (b *build) backend(namespace string, spec *networkingv1.IngressBackend) backend {
+// backendSet resolves the references to Services, and fills Config.Backends.
+type backendSet struct {
+	objects       Objects
+	externalNames bool // the setting ingress-external-names
+	services      *memo.Table[*serviceOptions]
+	budget        *budget
+	problems      *problemLog
+
+	byRef map[backendRef]backend
+	byKey map[string]*routing.Backend // Config.Backends
+}
+
+func (s *backendSet) backend(namespace string, spec *networkingv1.IngressBackend) backend {
 	if spec.Service == nil {
 		return backend{fault: "a backend of the type resource is not supported", remedy: "name a Service"}
 	}
 	ref := backendRef{namespace, *spec.Service}
-	out, ok := b.backends[ref]
+	out, ok := s.byRef[ref]
 	if !ok {
-		out = b.resolve(ref)
-		b.backends[ref] = out
+		out = s.resolve(ref)
+		s.byRef[ref] = out
 	}
 	return out
 }
 
-func (b *build) resolve(ref backendRef) backend {
-	svc := b.service(ref.namespace, ref.Name)
+func (s *backendSet) resolve(ref backendRef) backend {
+	svc := findService(s.objects, ref.namespace, ref.Name)
 	port, found := servicePort(svc, ref.Port)
 	portName := ref.Port.Name
 	if port.Port != 0 {
@@ -59,11 +72,11 @@ func (b *build) resolve(ref backendRef) backend {
 	var list []string
 	external := svc != nil && svc.Spec.Type == corev1.ServiceTypeExternalName
 	switch {
-	case b.config.Backends[key] != nil:
+	case s.byKey[key] != nil:
 		return backend{key: key, service: svc, port: port}
 	case svc == nil:
 		return backend{key: key, fault: "the Service " + ref.Name + " does not exist", remedy: createService}
-	case external && !b.settings.ExternalNames:
+	case external && !s.externalNames:
 		return backend{key: key, fault: "the Service " + ref.Name + " is of the type ExternalName",
 			remedy: "an administrator can allow that with the cluster's setting ingress-external-names"}
 	case external && port.Port != 0:
@@ -73,12 +86,12 @@ func (b *build) resolve(ref backendRef) backend {
 		return backend{key: key, fault: fmt.Sprintf("the Service %s has no TCP port %s", ref.Name, portName),
 			remedy: "name a port of the Service, not of its pods"}
 	default:
-		list = endpoints(svc, port.Name, b.objects.Slices(ref.namespace, ref.Name))
+		list = endpoints(svc, port.Name, s.objects.Slices(ref.namespace, ref.Name))
 	}
-	if !b.reserve(ref.namespace, backendSize+len(list)*endpointSize) {
+	if !s.budget.reserve(ref.namespace, backendSize+len(list)*endpointSize) {
 		return backend{key: key, fault: "the Service " + ref.Name + " is not used: " + tooLarge, remedy: "remove some"}
 	}
-	b.config.Backends[key] = &routing.Backend{Endpoints: list, External: external}
+	s.byKey[key] = &routing.Backend{Endpoints: list, External: external}
 	return backend{key: key, service: svc, port: port}
 }
 
@@ -87,7 +100,9 @@ func servicePort(svc *corev1.Service, want networkingv1.ServiceBackendPort) (cor
 	if svc != nil {
 		for _, p := range svc.Spec.Ports {
 			tcp := cmp.Or(p.Protocol, corev1.ProtocolTCP) == corev1.ProtocolTCP
-			if tcp && (p.Port == want.Number || want.Name != "" && p.Name == want.Name) {
+			hasName := want.Name != "" && p.Name == want.Name
+			wanted := hasName || p.Port == want.Number
+			if tcp && wanted {
 				return p, true
 			}
 		}

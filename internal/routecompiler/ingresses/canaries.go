@@ -11,10 +11,10 @@ import (
 )
 
 // addCanaries attaches canaries to the finished routes. A canary's rules go before any canary's default backend.
-func (b *build) addCanaries(list []*ingress) {
+func (b *ingressBuilder) addCanaries(list []*ingress) {
 	list = slices.DeleteFunc(list, func(in *ingress) bool { return in.invalidCanaryValue })
 	for _, in := range list {
-		own, _ := b.sharedRoute(in)
+		own, _ := b.auth.sharedRoute(in)
 		for i := range in.rules {
 			r := &in.rules[i]
 			if main, ok := b.mainRoute(in, r); ok {
@@ -22,12 +22,12 @@ func (b *build) addCanaries(list []*ingress) {
 			}
 		}
 	}
-	h := b.hosts[routing.AnyHost]
+	h := b.owners.hosts[routing.AnyHost]
 	for _, in := range list {
 		if in.Spec.DefaultBackend == nil {
 			continue
 		}
-		own, _ := b.sharedRoute(in)
+		own, _ := b.auth.sharedRoute(in)
 		found := false
 		for _, main := range append(slices.Clip(h.entries), h.fallback) {
 			if main.Route != nil && main.in.Namespace == in.Namespace {
@@ -36,7 +36,7 @@ func (b *build) addCanaries(list []*ingress) {
 			}
 		}
 		if !found {
-			b.problem(in, reasonCanary, "the canary's spec.defaultBackend gets no requests: the namespace has no route without a "+
+			b.problems.add(in, reasonCanary, "the canary's spec.defaultBackend gets no requests: the namespace has no route without a "+
 				"host; remove it")
 		}
 	}
@@ -57,9 +57,9 @@ func keyOf(in *ingress, r *rule) pathKey {
 }
 
 // mainRoute returns the route with the host, path and path type of a canary's rule.
-func (b *build) mainRoute(in *ingress, r *rule) (entry, bool) {
-	if h := b.hosts[r.host]; h != nil {
-		if b.admitted(in, r.host) == nil {
+func (b *ingressBuilder) mainRoute(in *ingress, r *rule) (entry, bool) {
+	if h := b.owners.hosts[r.host]; h != nil {
+		if b.owners.admitted(in, r.host) == nil {
 			return entry{}, false
 		}
 		if h.byPath == nil {
@@ -72,14 +72,14 @@ func (b *build) mainRoute(in *ingress, r *rule) (entry, bool) {
 			return e, true
 		}
 	}
-	b.problem(in, ReasonCanaryAlone, "the canary for %q gets no requests: the namespace has no other Ingress with the same host, path "+
-		"and pathType; remove its canary annotations to promote it, or create the main Ingress", location(r.host, r.path))
+	b.problems.add(in, ReasonCanaryAlone, "the canary for %q gets no requests: the namespace has no other Ingress with the same host, "+
+		"path and pathType; remove its canary annotations to promote it, or create the main Ingress", location(r.host, r.path))
 	return entry{}, false
 }
 
 // attach makes a backend the canary of a route. own has the protections that the canary's annotations ask for.
-func (b *build) attach(in *ingress, own *routing.Route, main entry, ref *networkingv1.IngressBackend, where string) {
-	target := b.backend(in.Namespace, ref)
+func (b *ingressBuilder) attach(in *ingress, own *routing.Route, main entry, ref *networkingv1.IngressBackend, where string) {
+	target := b.backends.backend(in.Namespace, ref)
 	c := in.canary
 	c.Source = in.route.Source
 	c.Backend = target.key
@@ -106,23 +106,23 @@ func (b *build) attach(in *ingress, own *routing.Route, main entry, ref *network
 	case target.fault != "":
 		fault = target.fault
 		remedy = target.remedy
-	case b.serviceOptions(target.service).unavailable != "":
-		fault = b.serviceOptions(target.service).unavailable
+	case b.backends.serviceOptions(target.service).unavailable != "":
+		fault = b.backends.serviceOptions(target.service).unavailable
 		remedy = "correct the Service's annotations"
 	case target.key == main.Backend:
 		reason = ReasonCanaryPromoted
 		fault = "it has the main route's backend"
 		remedy = "delete it if it has been promoted, or name another Service"
-	case len(b.config.Backends[target.key].Endpoints) == 0:
+	case len(b.backends.byKey[target.key].Endpoints) == 0:
 		reason = ReasonCanaryDown
 		fault = "its Service has no ready endpoints"
 		remedy = "check the Service's pods"
-	case !b.reserve(in.Namespace, routeSize+in.size+encodedSize(c.Affinity)):
+	case !b.budget.reserve(in.Namespace, routeSize+in.size+encodedSize(c.Affinity)):
 		fault = tooLarge
 		remedy = "remove some"
 	}
 	if fault != "" {
-		b.problem(in, reason, "the canary for %q gets no requests: %s; %s", where, fault, remedy)
+		b.problems.add(in, reason, "the canary for %q gets no requests: %s; %s", where, fault, remedy)
 		return
 	}
 	main.Canary = &c
@@ -130,9 +130,20 @@ func (b *build) attach(in *ingress, own *routing.Route, main entry, ref *network
 
 // covers reports whether a route has every protection of a canary. Only the route's protections apply to requests.
 func covers(main, canary *routing.Route) bool {
-	return (len(canary.Allow) == 0 || slices.Equal(canary.Allow, main.Allow)) &&
-		(len(canary.Deny) == 0 || slices.Equal(canary.Deny, main.Deny)) &&
-		(!canary.RedirectToHTTPS || main.RedirectToHTTPS) &&
-		(canary.BasicAuth == nil || main.BasicAuth != nil && reflect.DeepEqual(canary.BasicAuth.Users, main.BasicAuth.Users)) &&
-		(canary.ExternalAuth == nil || reflect.DeepEqual(canary.ExternalAuth, main.ExternalAuth))
+	switch {
+	case len(canary.Allow) > 0 && !slices.Equal(canary.Allow, main.Allow):
+		return false
+	case len(canary.Deny) > 0 && !slices.Equal(canary.Deny, main.Deny):
+		return false
+	case canary.RedirectToHTTPS && !main.RedirectToHTTPS:
+		return false
+	case canary.BasicAuth != nil && !hasUsers(main, canary.BasicAuth.Users):
+		return false
+	}
+	return canary.ExternalAuth == nil || reflect.DeepEqual(canary.ExternalAuth, main.ExternalAuth)
+}
+
+// hasUsers reports whether a route has basic authentication with exactly these users and hashes.
+func hasUsers(r *routing.Route, users map[string]string) bool {
+	return r.BasicAuth != nil && reflect.DeepEqual(r.BasicAuth.Users, users)
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/routing"
+	"github.com/wherry-project/wherry/internal/settings"
 )
 
 // The ranks of certificates. The highest is served and, of equal ranks, the first.
@@ -32,18 +33,31 @@ func FromCA(o routing.Options, name string) bool {
 	return slices.ContainsFunc(o.CADomains, func(domain string) bool { return name == domain || strings.HasSuffix(name, "."+domain) })
 }
 
-// addCertificates offers the certificates of an Ingress to the hosts that it may serve, and appends to faults.
-func (b *build) addCertificates(in *ingress, faults []certificateFault) []certificateFault {
+// certificateSet chooses the certificates of hosts and listeners, and collects their key pairs.
+type certificateSet struct {
+	settings settings.Ingress
+	options  routing.Options
+	secrets  secretReader
+	owners   *hostOwners
+	budget   *budget
+	problems *problemLog
+
+	byKey  map[string]*routing.KeyPair // becomes Config.KeyPairs
+	faults []certificateFault
+}
+
+// offerAll offers the certificates of an Ingress to the hosts that it may serve.
+func (s *certificateSet) offerAll(in *ingress) {
 	if len(in.secrets) == 0 {
-		return faults
+		return
 	}
 	secure := func(name string) {
-		if h := b.hosts[name]; h != nil && h.admits(in.Namespace) && !slices.Contains(h.secured, in.Namespace) {
+		if h := s.owners.hosts[name]; h != nil && h.admits(in.Namespace) && !slices.Contains(h.secured, in.Namespace) {
 			h.secured = append(h.secured, in.Namespace)
 		}
 	}
 	for _, name := range in.hosts {
-		h := b.hosts[name]
+		h := s.owners.hosts[name]
 		if h == nil || !h.admits(in.Namespace) {
 			continue
 		}
@@ -55,31 +69,33 @@ func (b *build) addCertificates(in *ingress, faults []certificateFault) []certif
 		}
 		if len(names) > 0 {
 			secure(name)
-			faults = append(faults, b.offer(in, h, names)...)
+			s.faults = append(s.faults, s.offer(in, h, names)...)
 		}
 	}
 	for _, name := range in.viaTLS {
 		secure(name)
 	}
-	return faults
 }
 
 // offer offers a host the first valid Secret for names or, failing that, a managed certificate.
-func (b *build) offer(in *ingress, h *host, names []string) (faults []certificateFault) {
+func (s *certificateSet) offer(in *ingress, h *host, names []string) (faults []certificateFault) {
 	rank := 0
 	if h.owner == in.Namespace {
 		rank = ownerRank
 	}
-	managed := (in.managed || in.managedByDefault && b.settings.Certificates) && names[0] != routing.AnyHost
+	byDefault := in.managedByDefault && s.settings.Certificates
+	wantsManaged := in.managed || byDefault
+	managed := wantsManaged && names[0] != routing.AnyHost           // a managed certificate needs a name in spec.tls
+	mayServeHost := h.name == routing.AnyHost || in.lendsTo(h.owner) // AnyHost has no owner
 	for _, name := range names {
 		for _, secret := range in.secrets[name] {
 			if secret == "" {
 				continue
 			}
-			p := b.keyPair(in.Namespace, secret, h.name)
+			p := s.secrets.keyPair(in.Namespace, secret, h.name)
 			switch {
-			case p.fault == "" && (h.name == routing.AnyHost || in.lendsTo(h.owner)):
-				return b.offerKeyPair(in, h, p, rank+secretRank)
+			case p.fault == "" && mayServeHost:
+				return s.offerKeyPair(in, h, p, rank+secretRank)
 			case p.fault == "": // the owner's routes would be served under the guest's certificate
 				faults = append(faults, certificateFault{in: in, host: h, optional: true,
 					fault:  "the host belongs to the namespace " + h.owner + ", which may not use the Secret " + secret,
@@ -92,10 +108,10 @@ func (b *build) offer(in *ingress, h *host, names []string) (faults []certificat
 	}
 	switch name := names[0]; {
 	case !managed && len(faults) == 0:
-		return []certificateFault{{in: in, host: h, fault: "secretName is empty" + b.defaultFault(h), optional: true,
+		return []certificateFault{{in: in, host: h, fault: "secretName is empty" + s.defaultFault(h), optional: true,
 			remedy: "name a Secret, or list the host in spec.tls and set " + wherry + `certificates: "true"`}}
 	case !managed:
-	case isWildcard(name) && !FromCA(b.config.Options, name) && b.config.Options.ACME.DNS == nil:
+	case !s.issuable(name):
 		return append(faults, certificateFault{in: in, host: h, fault: "ACME issues " + name + " only through a DNS provider",
 			remedy: "list the hosts without a wildcard, or create the Secret " + routing.Namespace + "/" + routing.DNSProviderSecret})
 	case rank+managedRank > h.certificate:
@@ -108,12 +124,12 @@ func (b *build) offer(in *ingress, h *host, names []string) (faults []certificat
 	return faults
 }
 
-func (b *build) offerKeyPair(in *ingress, h *host, p keyPair, rank int) []certificateFault {
+func (s *certificateSet) offerKeyPair(in *ingress, h *host, p keyPair, rank int) []certificateFault {
 	if rank > h.certificate {
-		if b.config.KeyPairs[p.key] == nil && !b.reserve(in.Namespace, backendSize+p.size) {
+		if s.byKey[p.key] == nil && !s.budget.reserve(in.Namespace, backendSize+p.size) {
 			return []certificateFault{{in: in, host: h, fault: tooLarge, remedy: "remove some"}}
 		}
-		b.config.KeyPairs[p.key] = p.KeyPair
+		s.byKey[p.key] = p.KeyPair
 		h.certificate = rank
 		h.KeyPair = p.key
 		h.Managed = ""
@@ -127,27 +143,33 @@ func (b *build) offerKeyPair(in *ingress, h *host, p keyPair, rank int) []certif
 		unless: p.KeyPair}}
 }
 
-// reportCertificates turns faults into Problems, and removes the keys that no host uses.
-func (b *build) reportCertificates(faults []certificateFault) {
-	for _, f := range faults {
+// report turns the faults into Problems, and removes the keys that no host uses.
+func (s *certificateSet) report() {
+	for _, f := range s.faults {
 		instead := "a self-signed certificate"
 		switch h := f.host; {
 		case f.optional && h.certificate > 0:
 			continue
-		case h.KeyPair != "" && f.unless != nil && b.config.KeyPairs[h.KeyPair].Certificate == f.unless.Certificate:
+		case h.KeyPair != "" && f.unless != nil && s.byKey[h.KeyPair].Certificate == f.unless.Certificate:
 			continue
 		case h.KeyPair != "":
 			instead = "the certificate of the Secret " + h.KeyPair
 		case h.Managed != "":
 			instead = "a managed certificate"
 		}
-		b.problem(f.in, reasonCertificate, "spec.tls: %s, so %s is served with %s; %s", f.fault, describe(f.host.name), instead, f.remedy)
+		s.problems.add(f.in, reasonCertificate, "spec.tls: %s, so %s is served with %s; %s", f.fault, describe(f.host.name), instead,
+			f.remedy)
 	}
-	used := make(map[string]*routing.KeyPair, len(b.config.KeyPairs))
-	for _, h := range b.hosts {
+	used := make(map[string]*routing.KeyPair, len(s.byKey))
+	for _, h := range s.owners.hosts {
 		if h.KeyPair != "" {
-			used[h.KeyPair] = b.config.KeyPairs[h.KeyPair]
+			used[h.KeyPair] = s.byKey[h.KeyPair]
 		}
 	}
-	b.config.KeyPairs = used
+	s.byKey = used
+}
+
+// issuable reports whether a managed certificate can be obtained for a name or a wildcard.
+func (s *certificateSet) issuable(name string) bool {
+	return !isWildcard(name) || FromCA(s.options, name) || s.options.ACME.DNS != nil
 }

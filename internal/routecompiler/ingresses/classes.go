@@ -17,8 +17,11 @@ const (
 // Ours reports whether an Ingress is of a class that Wherry serves.
 func Ours(ing *networkingv1.Ingress, classes []*networkingv1.IngressClass) bool {
 	name := classOf(ing)
-	return !foreign(name, classes) && (slices.Contains([]string{"", Class, "nginx", "traefik"}, name) ||
-		slices.ContainsFunc(classes, func(c *networkingv1.IngressClass) bool { return c.Name == name }))
+	if foreign(name, classes) { // Wherry must not publish what was meant for another controller
+		return false
+	}
+	builtIn := slices.Contains([]string{"", Class, "nginx", "traefik"}, name)
+	return builtIn || slices.ContainsFunc(classes, func(c *networkingv1.IngressClass) bool { return c.Name == name })
 }
 
 func classOf(ing *networkingv1.Ingress) string {
@@ -31,8 +34,11 @@ func classOf(ing *networkingv1.Ingress) string {
 // foreign reports whether another controller has a class. The empty name stands for the default class.
 func foreign(name string, classes []*networkingv1.IngressClass) bool {
 	return slices.ContainsFunc(classes, func(c *networkingv1.IngressClass) bool {
-		return c.Spec.Controller != Controller &&
-			(c.Name == name || name == "" && c.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true")
+		if c.Spec.Controller == Controller {
+			return false
+		}
+		meantByDefault := name == "" && c.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true"
+		return c.Name == name || meantByDefault
 	})
 }
 

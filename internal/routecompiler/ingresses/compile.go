@@ -5,8 +5,6 @@ package ingresses
 
 import (
 	"cmp"
-	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -57,51 +55,6 @@ type Result struct {
 	Statuses func() []gateways.Status
 }
 
-// Problem is a part of an object that is not served as written. Message says what is served instead, and the remedy.
-type Problem struct {
-	// Object is an Ingress, or an *api.Dynamic of the Gateway API.
-	Object          api.Object
-	Reason, Message string
-	// Outage means that requests fail because of the problem.
-	Outage bool
-}
-
-// ReasonUnsupported is the reason of a Problem with an annotation that Wherry does not implement.
-const ReasonUnsupported = "UnsupportedAnnotation"
-
-// The reasons of Problems that have remedies of their own.
-const (
-	// ReasonHost means that a host belongs to another namespace.
-	ReasonHost = "HostNotOwned"
-	// ReasonCanaryAlone means that a canary has no main Ingress.
-	ReasonCanaryAlone = "CanaryWithoutMain"
-	// ReasonCanaryPromoted means that the main Ingress has the canary's backend.
-	ReasonCanaryPromoted = "CanaryPromoted"
-	// ReasonCanaryDown means that a canary's Service has no ready endpoints.
-	ReasonCanaryDown = "CanaryWithoutEndpoints"
-	// ReasonHostShared means that the routes of two namespaces are merged on one host.
-	ReasonHostShared = "HostShared"
-	// ReasonGatewayMissing is for an Ingress that the Gateway of the setting ingress-gateway does not serve.
-	ReasonGatewayMissing = "IngressGatewayMissing"
-)
-
-// The other reasons of Problems.
-const (
-	reasonInvalid     = "InvalidAnnotation"
-	reasonPath        = "InvalidPath"
-	reasonConflict    = "PathConflict"
-	reasonLimit       = gateways.ReasonLimit
-	reasonPolicy      = "UnsupportedPolicy"
-	reasonBackend     = "InvalidBackend"
-	reasonAuth        = "InvalidAuthSecret"
-	reasonAuthServer  = "AuthServerNotShared"
-	reasonCanary      = "CanaryIgnored"
-	reasonCertificate = "CertificateNotUsed"
-)
-
-// maxProblems limits the Warnings of one Ingress, and also its Problems that depend on other objects.
-const maxProblems = 20
-
 // Compiler keeps the parsed Ingresses and Secrets of its last call. The zero value is ready; it is not for concurrent use.
 type Compiler struct {
 	// Unreadable, if set, reports whether Lookup has returned nil because the user may not read a Secret. Compile then
@@ -115,25 +68,6 @@ type Compiler struct {
 	services           memo.Table[*serviceOptions]
 }
 
-// build is the state of one call of Compile.
-type build struct {
-	*Compiler
-	objects  Objects
-	settings settings.Ingress
-	config   routing.Config
-	hosts    map[string]*host
-	backends map[backendRef]backend
-	sizes    map[string]int // by namespace
-	limit    int            // of each size
-	problems map[*ingress]findings
-
-	model  *gateways.Model
-	routes []*route // the oldest first
-	// listenerProblems has the Problems of Gateways and ListenerSets that depend on the limit.
-	listenerProblems []Problem
-	attachments      []gateways.Attachment
-}
-
 // Compile returns what ingressd must serve, and what is wrong with the Ingresses, Gateways and routes.
 func (c *Compiler) Compile(objects Objects) Result {
 	defer func() {
@@ -143,66 +77,64 @@ func (c *Compiler) Compile(objects Objects) Result {
 		c.authMap.Sweep()
 		c.services.Sweep()
 	}()
-	b := &build{Compiler: c, objects: objects, settings: settings.Read(objects).Ingress}
+	in := inputs{objects: objects, settings: settings.Read(objects).Ingress}
 	out := Result{Owners: &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: OwnersKey.Namespace, Name: OwnersKey.Name}}}
-	b.model = c.resolver.Resolve(objects, gateways.Environment{Enabled: b.settings.Enabled, Unreadable: c.Unreadable,
-		KeyPairFault: func(key api.Key) string { return b.keyPair(key.Namespace, key.Name, routing.AnyHost).fault }})
-	out.Statuses = b.model.Statuses
+	secrets := c.secrets(objects)
+	in.model = c.resolver.Resolve(objects, gateways.Environment{Enabled: in.settings.Enabled, Unreadable: c.Unreadable,
+		KeyPairFault: func(key api.Key) string { return secrets.keyPair(key.Namespace, key.Name, routing.AnyHost).fault }})
+	out.Statuses = in.model.Statuses
 	if record, ok := objects.Lookup(OwnersKey).(*corev1.ConfigMap); ok {
 		out.Owners.Data = record.Data
 	}
-	if !b.settings.Enabled {
+	if !in.settings.Enabled {
 		return out // the hosts keep their owners
 	}
 	out.Served = served(objects)
-	list := make([]*ingress, len(out.Served))
-	withRegexps := regexpHostsOf(out.Served)
-	for i, ing := range out.Served {
-		hosts := withRegexps.of(ing)
-		list[i] = c.ingresses.GetVariant(ing, strings.Join(hosts, ","), func() *ingress { return parse(ing, hosts) })
-	}
-	b.readRoutes()
-	// If the cluster's limit is exceeded, the largest namespaces get a lower limit. A second repetition is rare.
-	old := out.Owners.Data
-	for b.limit = maxSize; ; {
-		out.Owners.Data = b.fill(list, old)
-		share, fit := fairShare(b.sizes, maxClusterSize)
-		if fit {
-			break
-		}
-		b.limit = min(share, b.limit*7/8)
-	}
+	in.ingresses = c.readIngresses(out.Served)
+	in.routes = c.readRoutes(in.model)
+	b, record := c.buildWithinLimits(in, out.Owners.Data)
+	out.Owners.Data = record
 	out.Config = b.config
-	out.Problems = b.sortedProblems(list)
-	out.Attachments = b.attachments
-	for _, g := range b.model.Gateways {
+	out.Problems = b.sortedProblems()
+	out.Attachments = b.gateways.attachments
+	for _, g := range in.model.Gateways {
 		if g.NeedsService {
 			out.Gateways = append(out.Gateways, g.Gateway)
 		}
 	}
-	if g := b.ingressGateway(); g != nil {
+	if g := ingressGateway(in.model, in.settings); g != nil {
 		out.IngressGateway = &g.Gateway
 	}
 	return out
 }
 
-// fill builds the Config anew. It takes the old record of owners, and returns the new record.
-func (b *build) fill(list []*ingress, old map[string]string) map[string]string {
-	n := len(list) + len(b.routes)
-	b.hosts = make(map[string]*host, n)
-	b.backends = make(map[backendRef]backend, n)
-	b.sizes = map[string]int{}
-	b.problems = map[*ingress]findings{}
-	b.config = routing.Config{Options: b.options(), Hosts: make(map[string]*routing.Host, n),
-		Backends: make(map[string]*routing.Backend, n), KeyPairs: make(map[string]*routing.KeyPair, b.keyPairs.Len())}
-	claimants := slices.Clip(list)
-	for _, r := range b.routes {
-		claimants = append(claimants, r.ingress)
+func (c *Compiler) secrets(objects Objects) secretReader {
+	return secretReader{objects: objects, unreadable: c.Unreadable, keyPairs: &c.keyPairs}
+}
+
+func (c *Compiler) readIngresses(served []*networkingv1.Ingress) []*ingress {
+	list := make([]*ingress, len(served))
+	withRegexps := regexpHostsOf(served)
+	for i, ing := range served {
+		hosts := withRegexps.of(ing)
+		list[i] = c.ingresses.GetVariant(ing, strings.Join(hosts, ","), func() *ingress { return parse(ing, hosts) })
 	}
-	record := b.assignHosts(claimants, old)
-	b.addRoutes(list)
-	b.addGateways(list)
-	return record
+	return list
+}
+
+// buildWithinLimits takes the old record of owners, and returns the filled build and the new record. If the cluster's limit is
+// exceeded, it builds again with a lower limit for the largest namespaces. A second repetition is rare.
+func (c *Compiler) buildWithinLimits(in inputs, old map[string]string) (*build, map[string]string) {
+	limit := maxSize
+	for {
+		b := c.newBuild(in, limit)
+		record := b.fill(old)
+		share, fit := fairShare(b.budget.sizes, maxClusterSize)
+		if fit {
+			return b, record
+		}
+		limit = min(share, limit*7/8)
+	}
 }
 
 // served returns the Ingresses of Wherry's classes, the oldest first.
@@ -220,93 +152,4 @@ func served(objects Objects) []*networkingv1.Ingress {
 
 func byName(a, b metav1.Object) int {
 	return cmp.Or(strings.Compare(a.GetNamespace(), b.GetNamespace()), strings.Compare(a.GetName(), b.GetName()))
-}
-
-func (b *build) options() routing.Options {
-	s := b.settings
-	o := routing.Options{TrustedProxies: s.TrustedProxies.Prefixes(), Zone: s.Zone, CADomains: s.CADomains,
-		ACME: routing.ACME{Server: s.ACMEServer, Email: s.ACMEEmail, RootCAs: s.ACMERootCAs, WeeklyLimit: int(s.ACMEWeeklyLimit)}}
-	secret, unreadable := b.secret(routing.Namespace, routing.DNSProviderSecret)
-	if unreadable || secret != nil && len(secret.Data) > 0 {
-		o.ACME.DNS = map[string]string{}
-	}
-	if secret != nil {
-		for key, value := range secret.Data {
-			o.ACME.DNS[key] = string(value)
-		}
-	}
-	if ca, _ := b.secret(routing.Namespace, routing.CASecret); ca != nil {
-		o.CAVersion = ca.ResourceVersion
-	}
-	if s.Gateway != "" {
-		if g := b.ingressGateway(); g != nil {
-			o.Addresses = g.Assigned
-		}
-	} else if svc := b.service(routing.Namespace, routing.Name); svc != nil {
-		for _, in := range svc.Status.LoadBalancer.Ingress {
-			if a, err := netip.ParseAddr(in.IP); err == nil {
-				o.Addresses = append(o.Addresses, a)
-			}
-		}
-		slices.SortFunc(o.Addresses, netip.Addr.Compare)
-	}
-	return o
-}
-
-// finding is a Problem without its Ingress.
-type finding struct {
-	reason, message string
-	outage          bool
-}
-
-type findings []finding
-
-func (l *findings) add(reason, format string, args ...any) {
-	l.record(reason, false, format, args...)
-}
-
-func (l *findings) record(reason string, outage bool, format string, args ...any) {
-	if len(*l) >= maxProblems {
-		return
-	}
-	if f := (finding{reason, fmt.Sprintf(format, args...), outage}); !slices.Contains(*l, f) {
-		*l = append(*l, f)
-	}
-}
-
-// outage records a problem because of which requests are answered with 503.
-func (b *build) outage(in *ingress, reason, format string, args ...any) {
-	list := b.problems[in]
-	list.record(reason, true, format, args...)
-	b.problems[in] = list
-}
-
-func (b *build) problem(in *ingress, reason, format string, args ...any) {
-	list := b.problems[in]
-	list.add(reason, format, args...)
-	b.problems[in] = list
-}
-
-func (b *build) sortedProblems(list []*ingress) (out []Problem) {
-	for _, in := range list {
-		for _, f := range slices.Concat(in.findings, b.problems[in]) {
-			out = append(out, Problem{in.Ingress, f.reason, f.message, f.outage})
-		}
-	}
-	for _, r := range b.routes {
-		if len(r.Parents) == 0 { // another controller serves it
-			continue
-		}
-		for _, f := range slices.Concat(r.findings, b.problems[r.ingress]) {
-			out = append(out, Problem{r.Object, f.reason, f.message, f.outage})
-		}
-	}
-	for _, p := range b.model.Problems {
-		out = append(out, Problem{p.Object, p.Reason, p.Message, p.Outage})
-	}
-	out = append(out, b.listenerProblems...)
-	slices.SortStableFunc(out, func(a, b Problem) int {
-		return cmp.Or(byName(a.Object, b.Object), strings.Compare(a.Reason, b.Reason), strings.Compare(a.Message, b.Message))
-	})
-	return out
 }

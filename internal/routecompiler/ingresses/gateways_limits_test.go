@@ -102,10 +102,10 @@ func TestFullNamespaceCannotStopClientValidation(t *testing.T) {
 		`tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: Secret, name: ca}]}}}}`),
 		"ListenerSet a/set: parentRef: {name: edge, namespace: net}, listeners: [{name: l, port: 443, hostname: x, "+secure+"}]")
 	c.settle()
-	b := &build{Compiler: &c.compiler, objects: c, limit: maxSize, sizes: map[string]int{"a": maxSize}}
-	b.config.KeyPairs = map[string]*routing.KeyPair{}
-	b.model = c.compiler.resolver.Resolve(c, gateways.Environment{Enabled: true, KeyPairFault: func(api.Key) string { return "" }})
-	b.addGateways(nil)
+	model := c.compiler.resolver.Resolve(c, gateways.Environment{Enabled: true, KeyPairFault: func(api.Key) string { return "" }})
+	b := c.compiler.newBuild(inputs{objects: c, model: model}, maxSize)
+	b.budget.sizes["a"] = maxSize
+	b.gateways.addGateways(nil)
 	port := b.config.Ports[routing.FirstPodPort]
 	if port.ClientValidation.CAs == "" || port.Listeners[0].Unavailable == "" || port.Listeners[1].Unavailable != "" {
 		t.Errorf("validation %+v, listeners %+v and %+v", port.ClientValidation, port.Listeners[0], port.Listeners[1])

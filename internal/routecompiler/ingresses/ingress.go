@@ -117,7 +117,8 @@ func (in *ingress) readTLS(named map[string]bool) {
 				in.secrets[name] = append(list, t.SecretName)
 			}
 			switch {
-			case len(list) > 0 || name == routing.AnyHost || named[name] || covering[name]:
+			case len(list) > 0: // an earlier entry has the name
+			case name == routing.AnyHost || named[name] || covering[name]: // the entry is for hosts of the rules
 			case len(in.Spec.Rules) == 0:
 				in.hosts = append(in.hosts, name)
 			case named[routing.WildcardOf(name)]:
@@ -137,7 +138,8 @@ func (in *ingress) readTLS(named map[string]bool) {
 // usesCertManager reports whether the Ingress asks cert-manager for its certificates.
 func (in *ingress) usesCertManager() bool {
 	for key, value := range in.Annotations {
-		if strings.HasPrefix(key, "cert-manager.io/") || key == "kubernetes.io/tls-acme" && value == "true" {
+		asksForACME := key == "kubernetes.io/tls-acme" && value == "true"
+		if asksForACME || strings.HasPrefix(key, "cert-manager.io/") {
 			return true
 		}
 	}

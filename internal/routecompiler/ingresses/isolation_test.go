@@ -50,11 +50,11 @@ func TestSizesBoundTheJSON(t *testing.T) {
 		for i, parts := range ingresses {
 			list = append(list, parse(c.ingress(fmt.Sprint(namespace, "/", long, i), strings.Split(parts, "; ")...), nil))
 		}
-		b := &build{model: &gateways.Model{}, Compiler: &c.compiler, objects: c, limit: maxSize}
-		b.fill(list, nil)
+		b := c.compiler.newBuild(inputs{objects: c, model: &gateways.Model{}, ingresses: list}, maxSize)
+		b.fill(nil)
 		data, err := json.Marshal(routing.Diff(routing.Config{}, b.config))
-		if err != nil || len(data) > b.sizes[namespace] {
-			t.Errorf("%s: %d bytes of JSON count as %d (%v)", name, len(data), b.sizes[namespace], err)
+		if err != nil || len(data) > b.budget.sizes[namespace] {
+			t.Errorf("%s: %d bytes of JSON count as %d (%v)", name, len(data), b.budget.sizes[namespace], err)
 		}
 	}
 }

@@ -51,8 +51,12 @@ type host struct {
 	ownerHasIngress bool
 }
 
+// admits reports whether a namespace may serve the host: it is the owner, or a guest whose limit has room for the host.
 func (h *host) admits(namespace string) bool {
-	return h.name == routing.AnyHost || lists(h.Namespaces, namespace) && !h.lacksRoom(namespace)
+	if h.name == routing.AnyHost { // it has no owner
+		return true
+	}
+	return lists(h.Namespaces, namespace) && !h.lacksRoom(namespace)
 }
 
 func (h *host) lacksRoom(namespace string) bool {
@@ -72,33 +76,40 @@ func isExact(name string) bool { return name != routing.AnyHost && !isWildcard(n
 
 func recordKey(name string) string { return strings.Replace(name, "*", "_", 1) }
 
-// assignHosts fills b.hosts, and returns the new record. A namespace keeps a recorded host while any of its Ingresses
+// hostOwners decides which namespaces may serve which host.
+type hostOwners struct {
+	budget   *budget
+	problems *problemLog
+	hosts    map[string]*host
+}
+
+// assign creates the hosts, and returns the new record. A namespace keeps a recorded host while any of its Ingresses
 // or routes names the host. A canary acquires no host.
-func (b *build) assignHosts(list []*ingress, old map[string]string) map[string]string {
+func (o *hostOwners) assign(list []*ingress, old map[string]string) map[string]string {
 	record := make(map[string]string, len(old))
 	sizes := map[string]int{}
 	total := 0
 	cost := func(name, namespace string) int { return max(len(name)+len(namespace)+8, minRecordEntry) }
 	assign := func(name, namespace string) {
-		b.hosts[name] = &host{Host: &routing.Host{Namespaces: []string{namespace}}, name: name, owner: namespace}
+		o.hosts[name] = &host{Host: &routing.Host{Namespaces: []string{namespace}}, name: name, owner: namespace}
 		record[recordKey(name)] = namespace
 		sizes[namespace] += cost(name, namespace)
 		total += cost(name, namespace)
 	}
-	b.hosts[routing.AnyHost] = &host{Host: &routing.Host{}}
+	o.hosts[routing.AnyHost] = &host{Host: &routing.Host{}}
 	var claimants []*ingress
 	for _, in := range list {
 		for _, name := range in.retains {
-			if b.hosts[name] == nil && old[recordKey(name)] == in.Namespace {
+			if o.hosts[name] == nil && old[recordKey(name)] == in.Namespace {
 				assign(name, in.Namespace)
 			}
 		}
 		unrecorded := false
 		for _, name := range in.hosts {
-			if b.hosts[name] == nil && old[recordKey(name)] == in.Namespace {
+			if o.hosts[name] == nil && old[recordKey(name)] == in.Namespace {
 				assign(name, in.Namespace)
 			}
-			unrecorded = unrecorded || b.hosts[name] == nil
+			unrecorded = unrecorded || o.hosts[name] == nil
 		}
 		if unrecorded && !in.isCanary {
 			claimants = append(claimants, in)
@@ -110,46 +121,53 @@ func (b *build) assignHosts(list []*ingress, old map[string]string) map[string]s
 	})
 	for _, in := range claimants {
 		for _, name := range in.hosts {
-			switch size := cost(name, in.Namespace); {
-			case b.hosts[name] != nil:
+			size := cost(name, in.Namespace)
+			namespaceFull := sizes[in.Namespace]+size > maxNamespaceRecord
+			recordFull := total+size > maxRecord
+			tooMany := namespaceFull || recordFull
+			switch {
+			case o.hosts[name] != nil:
 			case routing.IsReserved(name):
-				b.problem(in, ReasonHost, reservedHost, name, OwnersKey.Namespace, OwnersKey.Name)
-			case in.routeKind != "" && (sizes[in.Namespace]+size > maxNamespaceRecord || total+size > maxRecord):
-				b.problem(in, reasonLimit, "host %s gets no owner, no name in the home zone and no managed certificate: there are too "+
-					"many hosts; remove some, or use a wildcard", name)
-			case sizes[in.Namespace]+size > maxNamespaceRecord:
-				b.problem(in, reasonLimit, "host %s is not served: the namespace has too many hosts; remove some, or use a wildcard", name)
-			case total+size > maxRecord:
-				b.problem(in, reasonLimit, "host %s is not served: the cluster has too many hosts; remove some, or use a wildcard", name)
+				o.problems.add(in, ReasonHost, reservedHost, name, OwnersKey.Namespace, OwnersKey.Name)
+			case in.routeKind != "" && tooMany: // a route is served all the same
+				o.problems.add(in, reasonLimit, "host %s gets no owner, no name in the home zone and no managed certificate: there are "+
+					"too many hosts; remove some, or use a wildcard", name)
+			case namespaceFull:
+				o.problems.add(in, reasonLimit, "host %s is not served: the namespace has too many hosts; remove some, or use a wildcard",
+					name)
+			case recordFull:
+				o.problems.add(in, reasonLimit, "host %s is not served: the cluster has too many hosts; remove some, or use a wildcard",
+					name)
 			default:
 				assign(name, in.Namespace)
 			}
 		}
 	}
 	for _, in := range list {
-		b.share(in)
+		o.share(in)
 	}
 	for _, in := range list {
 		if in.routeKind == "" {
-			b.reserveAsGuest(in)
+			o.reserveAsGuest(in)
 		}
 	}
-	b.markRouteHosts(list)
+	o.markRouteHosts(list)
 	return record
 }
 
 // markRouteHosts tells the hosts of routes from those of Ingresses, which would hide them on the ingress-gateway.
-func (b *build) markRouteHosts(list []*ingress) {
+func (o *hostOwners) markRouteHosts(list []*ingress) {
 	for _, in := range list {
 		for _, name := range in.retains {
-			if h := b.hosts[name]; h != nil {
+			if h := o.hosts[name]; h != nil {
 				h.routesOnly = true
 			}
 		}
 	}
 	for _, in := range list {
+		isMainIngress := in.routeKind == "" && !in.isCanary
 		for _, name := range in.hosts {
-			if h := b.hosts[name]; h != nil && in.routeKind == "" && !in.isCanary && h.admits(in.Namespace) {
+			if h := o.hosts[name]; isMainIngress && h != nil && h.admits(in.Namespace) {
 				h.routesOnly = false
 				h.ownerHasIngress = h.ownerHasIngress || h.owner == in.Namespace
 			}
@@ -159,16 +177,21 @@ func (b *build) markRouteHosts(list []*ingress) {
 
 // reserveAsGuest counts the route with which refuse may have to block a wildcard of another namespace. Every guest needs
 // such a route of its own, so the record does not limit their number.
-func (b *build) reserveAsGuest(in *ingress) {
+func (o *hostOwners) reserveAsGuest(in *ingress) {
 	for _, name := range in.hosts {
-		h := b.hosts[name]
-		if h == nil || !isWildcard(name) || h.owner == in.Namespace || !h.admits(in.Namespace) || h.guestFits[in.Namespace] {
+		h := o.hosts[name]
+		if h == nil || !isWildcard(name) {
+			continue
+		}
+		isGuest := h.owner != in.Namespace && h.admits(in.Namespace)
+		alreadyCounted := h.guestFits[in.Namespace]
+		if !isGuest || alreadyCounted {
 			continue
 		}
 		if h.guestFits == nil {
 			h.guestFits = map[string]bool{}
 		}
-		h.guestFits[in.Namespace] = b.reserve(in.Namespace, routeSize)
+		h.guestFits[in.Namespace] = o.budget.reserve(in.Namespace, routeSize)
 	}
 }
 
@@ -181,9 +204,9 @@ func (in *ingress) hostGuests() []string {
 }
 
 // share admits other namespaces to the hosts that an Ingress names and that its namespace owns.
-func (b *build) share(in *ingress) {
+func (o *hostOwners) share(in *ingress) {
 	for _, name := range in.hosts {
-		h := b.hosts[name]
+		h := o.hosts[name]
 		if h == nil || h.owner != in.Namespace {
 			continue
 		}
@@ -191,10 +214,10 @@ func (b *build) share(in *ingress) {
 			switch {
 			case h.admits(guest):
 			case len(h.Namespaces) > maxGuests:
-				b.problem(in, reasonLimit, "host %s is not shared with %s: the limit is %d namespaces; share it with *",
+				o.problems.add(in, reasonLimit, "host %s is not shared with %s: the limit is %d namespaces; share it with *",
 					name, guest, maxGuests)
-			case !b.reserve(in.Namespace, len(guest)+16):
-				b.problem(in, reasonLimit, "host %s is not shared with %s: %s; remove some", name, guest, tooLarge)
+			case !o.budget.reserve(in.Namespace, len(guest)+16):
+				o.problems.add(in, reasonLimit, "host %s is not shared with %s: %s; remove some", name, guest, tooLarge)
 			default:
 				h.Namespaces = append(h.Namespaces, guest)
 			}
@@ -203,15 +226,24 @@ func (b *build) share(in *ingress) {
 }
 
 // admitted returns a host if an Ingress may serve it. Otherwise it returns nil, and the Ingress has a Problem.
-func (b *build) admitted(in *ingress, name string) *host {
-	h := b.hosts[name]
+func (o *hostOwners) admitted(in *ingress, name string) *host {
+	h := o.hosts[name]
 	switch {
 	case h == nil || h.admits(in.Namespace):
 		return h
 	case h.lacksRoom(in.Namespace):
-		b.problem(in, reasonLimit, "host %s is not served: %s; remove some", name, tooLarge)
+		o.problems.add(in, reasonLimit, "host %s is not served: %s; remove some", name, tooLarge)
 	default:
-		b.problem(in, ReasonHost, foreignHost, name, h.owner, in.Namespace)
+		o.problems.add(in, ReasonHost, foreignHost, name, h.owner, in.Namespace)
 	}
 	return nil
+}
+
+// servable reports whether a route may serve a host. Only an administrator can give a namespace a reserved name.
+func (o *hostOwners) servable(r *route, name string) bool {
+	if !routing.IsReserved(name) {
+		return true
+	}
+	h := o.hosts[name]
+	return h != nil && h.admits(r.Namespace)
 }

@@ -99,12 +99,14 @@ func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath, host
 	specific := pathType(spec) == networkingv1.PathTypeImplementationSpecific
 	special := strings.ContainsAny(r.path, patterns.Operators)
 	useRegexp := in.useRegexp || rewrites(in.rewriteTarget, spec.Path)
+	regexpsOn := useRegexp || hostUsesRegexps
+	hasRepeatedDot := strings.Contains(r.path, ".*") || strings.Contains(r.path, ".+")
 	switch {
 	case in.isCanary || in.pathSize > maxSize: // the path is never matched with requests
 	case len(r.path) > maxPath:
 		in.addBroken(r, fmt.Sprintf("is longer than %d bytes", maxPath), "shorten it")
 		return
-	case useRegexp && specific, (useRegexp || hostUsesRegexps) && special:
+	case useRegexp && specific, regexpsOn && special:
 		r.match = routing.Regexp
 		size, err := patterns.Check(r.path, routing.PathRegexp)
 		in.pathSize += size
@@ -112,9 +114,9 @@ func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath, host
 			in.addBroken(r, fmt.Sprintf("is not a valid regular expression (%v)", err), "correct it; the syntax is RE2")
 			return
 		}
-	case specific && special || strings.Contains(r.path, ".*") || strings.Contains(r.path, ".+"):
+	case specific && special, hasRepeatedDot:
 		const fault, remedy = "looks like a regular expression", "if it is one, set " + nginx + `use-regex: "true"`
-		if in.protected() {
+		if in.protected() { // matched literally, the path would leave the requests that it means to unprotected routes
 			in.addBroken(r, fault, remedy)
 			return
 		}

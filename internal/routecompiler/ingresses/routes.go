@@ -17,17 +17,28 @@ type entry struct {
 	rule *rule
 }
 
-// addRoutes fills the Config. Where Ingresses compete, the first in the list wins.
-func (b *build) addRoutes(list []*ingress) {
+// ingressBuilder turns the rules of Ingresses into routes, and adds their hosts to the Config.
+type ingressBuilder struct {
+	owners       *hostOwners
+	backends     *backendSet
+	certificates *certificateSet
+	auth         *authResolver
+	budget       *budget
+	problems     *problemLog
+
+	finished map[string]*routing.Host // Config.Hosts
+}
+
+// addRoutes adds the routes of Ingresses. Where Ingresses compete, the first in the list wins.
+func (b *ingressBuilder) addRoutes(list []*ingress) {
 	var mains, canaries []*ingress
 	var catchAll []entry
-	var faults []certificateFault
 	for _, in := range list {
 		if in.isCanary {
 			canaries = append(canaries, in)
 			continue
 		}
-		shared, size := b.sharedRoute(in)
+		shared, size := b.auth.sharedRoute(in)
 		routes := len(in.rules)
 		if in.Spec.DefaultBackend != nil {
 			routes += len(in.hosts) + 1
@@ -36,72 +47,50 @@ func (b *build) addRoutes(list []*ingress) {
 		if len(in.secrets) > 0 {
 			size += len(in.hosts) * routeSize
 		}
-		if !b.reserve(in.Namespace, size) {
+		if !b.budget.reserve(in.Namespace, size) {
 			b.refuse(in)
 			continue
 		}
 		mains = append(mains, in)
 		b.addIngress(in, shared)
-		faults = b.addCertificates(in, faults)
+		b.certificates.offerAll(in)
 		if in.Spec.DefaultBackend != nil && !in.authAtHost {
 			catchAll = append(catchAll, entry{Route: shared, in: in})
 		}
 	}
 	// The default backend of an Ingress for certain hosts gets unknown hosts only if no Ingress is meant for all hosts.
-	if h := b.hosts[routing.AnyHost]; h.Default == nil && len(catchAll) > 0 {
+	if h := b.owners.hosts[routing.AnyHost]; h.Default == nil && len(catchAll) > 0 {
 		b.addDefault(h, catchAll[0].in, catchAll[0].Route)
 	}
-	b.borrowCertificates()
-	b.reportCertificates(faults)
+	b.certificates.borrow()
+	b.certificates.report()
 	for _, in := range mains {
 		for _, name := range in.hosts { // not in the order of the map, since the Problems of an Ingress are limited
-			if h := b.hosts[name]; h != nil && b.config.Hosts[name] == nil {
+			if h := b.owners.hosts[name]; h != nil && b.finished[name] == nil {
 				b.finish(h)
 			}
 		}
 	}
-	for name, h := range b.hosts {
-		if b.config.Hosts[name] == nil {
+	for name, h := range b.owners.hosts {
+		if b.finished[name] == nil {
 			b.finish(h)
 		}
 	}
 	b.addCanaries(canaries)
-	if h := b.hosts[routing.AnyHost]; len(h.Routes) == 0 && h.Default == nil && h.KeyPair == "" {
-		delete(b.config.Hosts, routing.AnyHost)
+	if h := b.owners.hosts[routing.AnyHost]; len(h.Routes) == 0 && h.Default == nil && h.KeyPair == "" {
+		delete(b.finished, routing.AnyHost)
 	}
-}
-
-// sharedRoute returns what the routes of an Ingress have in common, and the size that this adds to each route.
-func (b *build) sharedRoute(in *ingress) (*routing.Route, int) {
-	if in.authSecret == "" && in.authService.Name == "" || in.route.Unavailable != "" {
-		return &in.route, in.size
-	}
-	r := in.route
-	size := in.size + b.addAuthService(in, &r)
-	if in.authSecret == "" || r.Unavailable != "" {
-		return &r, size
-	}
-	p := b.passwords(in)
-	if p.fault == "" {
-		r.BasicAuth = &routing.BasicAuth{Realm: in.realm, Users: p.users}
-		return &r, size + p.size
-	}
-	r.Unavailable = "the Secret " + in.authSecret + " for basic authentication " + p.fault
-	if !in.isCanary {
-		b.outage(in, reasonAuth, "%s, so %s; create the Secret from a file that `htpasswd -B` wrote", r.Unavailable, in.outageText())
-	}
-	return &r, size
 }
 
 // refuse handles an Ingress that exceeds its namespace's limit. Its protected paths must not reach other routes.
-func (b *build) refuse(in *ingress) {
+func (b *ingressBuilder) refuse(in *ingress) {
 	if !in.protected() {
-		b.problem(in, reasonLimit, "the Ingress is not served: %s; remove some", tooLarge)
+		b.problems.add(in, reasonLimit, "the Ingress is not served: %s; remove some", tooLarge)
 		return
 	}
-	b.outage(in, reasonLimit, "the Ingress is protected and cannot be served, so its hosts answer 503: %s; remove some", tooLarge)
+	b.problems.outage(in, reasonLimit, "the Ingress is protected and cannot be served, so its hosts answer 503: %s; remove some", tooLarge)
 	for _, name := range in.hosts {
-		if h := b.admitted(in, name); h != nil && !h.blocks(in.Namespace) {
+		if h := b.owners.admitted(in, name); h != nil && !h.blocks(in.Namespace) {
 			h.blocked = append(h.blocked, in.Namespace)
 			h.Routes = append(h.Routes, &routing.Route{Source: in.route.Source, Path: "/", Match: routing.Prefix, Unavailable: tooLarge})
 		}
@@ -110,30 +99,33 @@ func (b *build) refuse(in *ingress) {
 
 // blocks reports whether a namespace's paths answer 503. All requests for an exact host admit the same namespaces.
 func (h *host) blocks(namespace string) bool {
-	return isExact(h.name) && len(h.blocked) > 0 || slices.Contains(h.blocked, namespace)
+	if isExact(h.name) {
+		return len(h.blocked) > 0
+	}
+	return slices.Contains(h.blocked, namespace)
 }
 
-func (b *build) addIngress(in *ingress, shared *routing.Route) {
+func (b *ingressBuilder) addIngress(in *ingress, shared *routing.Route) {
 	for i := range in.rules {
 		rule := &in.rules[i]
-		if h := b.admitted(in, rule.host); h != nil {
+		if h := b.owners.admitted(in, rule.host); h != nil {
 			h.entries = append(h.entries, entry{b.route(h, in, shared, rule, &rule.spec.Backend), in, rule})
 		}
 	}
 	for _, name := range in.hosts {
-		if h := b.admitted(in, name); h != nil && in.Spec.DefaultBackend != nil {
+		if h := b.owners.admitted(in, name); h != nil && in.Spec.DefaultBackend != nil {
 			b.addDefault(h, in, shared)
 		}
 	}
 }
 
-func (b *build) addDefault(h *host, in *ingress, shared *routing.Route) {
+func (b *ingressBuilder) addDefault(h *host, in *ingress, shared *routing.Route) {
 	r := b.route(h, in, shared, nil, in.Spec.DefaultBackend)
 	if h.Default == nil {
 		h.Default = r
 		h.fallback = entry{Route: r, in: in}
 	} else if r.Backend != h.Default.Backend || r.Redirect != nil || in.protected() {
-		b.problem(in, reasonConflict, "spec.defaultBackend: %s has the default backend of the older Ingress %s/%s, which is served "+
+		b.problems.add(in, reasonConflict, "spec.defaultBackend: %s has the default backend of the older Ingress %s/%s, which is served "+
 			"instead; remove one of them", describe(h.name), h.fallback.in.Namespace, h.fallback.in.Name)
 	}
 }
@@ -147,7 +139,7 @@ func describe(name string) string {
 }
 
 // route returns a new route for a rule or, if rule is nil, for a default backend.
-func (b *build) route(h *host, in *ingress, shared *routing.Route, rule *rule, ref *networkingv1.IngressBackend) *routing.Route {
+func (b *ingressBuilder) route(h *host, in *ingress, shared *routing.Route, rule *rule, ref *networkingv1.IngressBackend) *routing.Route {
 	r := *shared
 	fail := func(reason string) {
 		if r.Unavailable == "" {
@@ -166,21 +158,21 @@ func (b *build) route(h *host, in *ingress, shared *routing.Route, rule *rule, r
 	}
 	if in.authAtHost && !isExact(h.name) {
 		fail(clientChoosesServer)
-		b.outage(in, reasonInvalid, "%s, so the routes of %s answer 503; name the server in auth-url", clientChoosesServer,
+		b.problems.outage(in, reasonInvalid, "%s, so the routes of %s answer 503; name the server in auth-url", clientChoosesServer,
 			describe(h.name))
 	}
 	if r.Redirect != nil {
 		return &r // manifests name any Service here, often a missing one
 	}
-	target := b.backend(in.Namespace, ref)
+	target := b.backends.backend(in.Namespace, ref)
 	r.Backend = target.key
 	r.Affinity = in.affinityFor(&r)
 	fail(target.fault)
 	if target.fault != "" {
-		b.outage(in, reasonBackend, "%s, so its routes answer 503; %s", target.fault, target.remedy)
+		b.problems.outage(in, reasonBackend, "%s, so its routes answer 503; %s", target.fault, target.remedy)
 		return &r
 	}
-	b.applyService(in, &r, target)
+	b.backends.applyService(in, &r, target)
 	return &r
 }
 
@@ -200,11 +192,11 @@ func (in *ingress) affinityFor(r *routing.Route) *routing.Affinity {
 }
 
 // finish orders the routes of a host, resolves their conflicts, and adds the host to the Config.
-func (b *build) finish(h *host) {
+func (b *ingressBuilder) finish(h *host) {
 	if h.routesOnly {
 		return
 	}
-	b.config.Hosts[h.name] = h.Host
+	b.finished[h.name] = h.Host
 	slices.SortStableFunc(h.entries, func(x, y entry) int { return x.rule.compare(y.rule) })
 	retained := h.entries[:0]
 	first := 0 // retained[first:] have the same path
@@ -213,12 +205,13 @@ func (b *build) finish(h *host) {
 			first = len(retained)
 		} else {
 			winner := retained[first].in
-			b.problem(e.in, reasonConflict, "path %q is already in the Ingress %s/%s, whose route is served instead; remove one of "+
+			b.problems.add(e.in, reasonConflict, "path %q is already in the Ingress %s/%s, whose route is served instead; remove one of "+
 				"them, or make one a canary", location(h.name, e.rule.path), winner.Namespace, winner.Name)
 			// The loser stays if it gets requests that the winner does not, which might otherwise reach an unprotected route:
 			// those that only its kind of match accepts, or those for a host that admits only its namespace.
 			if slices.ContainsFunc(retained[first:], func(k entry) bool {
-				return k.Match == e.Match && (isExact(h.name) || k.in.Namespace == e.in.Namespace)
+				sameNames := isExact(h.name) || k.in.Namespace == e.in.Namespace
+				return k.Match == e.Match && sameNames
 			}) {
 				continue
 			}
@@ -235,7 +228,8 @@ func (b *build) finish(h *host) {
 
 // redirect makes a route redirect to HTTPS if its namespace, or the host's owner, asks for TLS on the host.
 func (h *host) redirect(e entry) {
-	if e.in.sslRedirect && (slices.Contains(h.secured, e.in.Namespace) || slices.Contains(h.secured, h.owner)) {
+	wantsTLS := slices.Contains(h.secured, e.in.Namespace) || slices.Contains(h.secured, h.owner)
+	if e.in.sslRedirect && wantsTLS {
 		e.RedirectToHTTPS = true
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -12,14 +13,14 @@ import (
 )
 
 // translate resolves the references of a route's rules, and returns a candidate for each match that is served.
-func (b *build) translate(r *route, shared *routing.Route) []candidate {
+func (b *gatewayBuilder) translate(r *route, shared *routing.Route) []candidate {
 	base := *shared
 	if r.Protection != "" && base.Unavailable == "" {
 		base.Unavailable = "the " + r.Protection + " protects the route and is not applied"
-		b.outage(r.ingress, reasonPolicy, "%s, so %s; %s", base.Unavailable, r.outageText(), replacePolicy)
+		b.problems.outage(r.ingress, reasonPolicy, "%s, so %s; %s", base.Unavailable, r.outageText(), replacePolicy)
 	}
 	if base.Unavailable != "" {
-		r.Refusal = routes.Faultf(gatewayv1.RouteReasonUnsupportedValue, "%s", b.firstOutage(r.ingress, base.Unavailable))
+		r.Refusal = routes.Faultf(gatewayv1.RouteReasonUnsupportedValue, "%s", b.problems.firstOutage(r.ingress, base.Unavailable))
 	}
 	list := make([]candidate, 0, r.Spec.Matches)
 	var invalid routes.Fault // the first
@@ -48,7 +49,7 @@ func (b *build) translate(r *route, shared *routing.Route) []candidate {
 			}
 			broken := routes.Faultf(gatewayv1.RouteReasonUnsupportedValue, "%s, so %s; correct it; the syntax is RE2", m.Broken, effect)
 			invalid = cmp.Or(invalid, broken)
-			b.outage(r.ingress, broken.Reason, "%s", broken.Message)
+			b.problems.outage(r.ingress, broken.Reason, "%s", broken.Message)
 		}
 	}
 	if !valid {
@@ -59,28 +60,16 @@ func (b *build) translate(r *route, shared *routing.Route) []candidate {
 	return list
 }
 
-// firstOutage returns the message, with its remedy, of the first Problem that refuses requests.
-func (b *build) firstOutage(in *ingress, otherwise string) string {
-	for _, list := range [...]findings{in.findings, b.problems[in]} {
-		for _, f := range list {
-			if f.outage {
-				return f.message
-			}
-		}
-	}
-	return otherwise
-}
-
 // ruleRoute returns what the matches of a rule have in common, and the fault that makes the rule invalid. A reference that
 // cannot be resolved is not such a fault.
-func (b *build) ruleRoute(r *route, rule *routes.Rule, out routing.Route) (routing.Route, routes.Fault) {
+func (b *gatewayBuilder) ruleRoute(r *route, rule *routes.Rule, out routing.Route) (routing.Route, routes.Fault) {
 	fault := rule.Fault
 	if rule.Auth != nil && out.ExternalAuth != nil {
 		fault = cmp.Or(fault, routes.Faultf(gatewayv1.RouteReasonIncompatibleFilters, "a rule has the filter ExternalAuth and the "+
 			"route has the annotation %sauth-url, so the rule's requests answer 500; keep one", nginx))
 	}
 	if fault.Exists() {
-		b.outage(r.ingress, fault.Reason, "%s", fault.Message)
+		b.problems.outage(r.ingress, fault.Reason, "%s", fault.Message)
 		out.Invalid = fault.Message
 		if fault.Reason == string(gatewayv1.RouteReasonInvalidKind) {
 			r.Unresolved = cmp.Or(r.Unresolved, fault)
@@ -103,8 +92,9 @@ func (b *build) ruleRoute(r *route, rule *routes.Rule, out routing.Route) (routi
 			out.Backends = append(out.Backends, w)
 		}
 	}
-	if len(out.Backends) == 0 && (out.Filters == nil || out.Filters.Redirect == nil) {
-		b.problem(r.ingress, reasonBackend, "a rule has no backend with a weight, so it refuses all that it matches; add one to "+
+	redirects := out.Filters != nil && out.Filters.Redirect != nil
+	if len(out.Backends) == 0 && !redirects {
+		b.problems.add(r.ingress, reasonBackend, "a rule has no backend with a weight, so it refuses all that it matches; add one to "+
 			"backendRefs, unless that is intended")
 	}
 	if a := rule.Auth; a != nil {
@@ -116,7 +106,7 @@ func (b *build) ruleRoute(r *route, rule *routes.Rule, out routing.Route) (routi
 	return out, routes.Fault{}
 }
 
-func (b *build) filters(r *route, f routes.Filters) *routing.Filters {
+func (b *gatewayBuilder) filters(r *route, f routes.Filters) *routing.Filters {
 	if len(f.Mirrors) == 0 {
 		return f.Static
 	}
@@ -131,19 +121,17 @@ func (b *build) filters(r *route, f routes.Filters) *routing.Filters {
 }
 
 // reference resolves a reference to a backend. effect says what happens if it is invalid, and outage whether requests then fail.
-func (b *build) reference(r *route, ref gatewayv1.BackendObjectReference, effect string, outage bool) routing.WeightedBackend {
+func (b *gatewayBuilder) reference(r *route, ref gatewayv1.BackendObjectReference, effect string, outage bool) routing.WeightedBackend {
 	fail := func(f routes.Fault) routing.WeightedBackend {
 		r.Unresolved = cmp.Or(r.Unresolved, f)
-		list := b.problems[r.ingress]
-		list.record(f.Reason, outage, "%s", f.Message)
-		b.problems[r.ingress] = list
+		b.problems.record(r.ingress, f.Reason, outage, "%s", f.Message)
 		return routing.WeightedBackend{Invalid: "the backend is invalid: " + f.Reason}
 	}
 	key, fault := b.model.Service(r.Route, ref, effect)
 	if fault.Exists() {
 		return fail(fault)
 	}
-	target := b.backend(key.Namespace, &networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: key.Name,
+	target := b.backends.backend(key.Namespace, &networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{Name: key.Name,
 		Port: networkingv1.ServiceBackendPort{Number: *ref.Port}}})
 	if target.fault != "" {
 		if target.remedy == createService {
@@ -152,8 +140,7 @@ func (b *build) reference(r *route, ref gatewayv1.BackendObjectReference, effect
 		return fail(routes.Faultf(gatewayv1.RouteReasonBackendNotFound, "%s, so %s; %s", target.fault, effect, target.remedy))
 	}
 	w := routing.WeightedBackend{Target: routing.Target{Backend: target.key}}
-	protocol := strings.ToLower(valueOr(target.port.AppProtocol, ""))
-	http2 := r.routeKind == routes.GRPC || r.routeKind == routes.HTTP && (protocol == "kubernetes.io/h2c" || protocol == "grpc")
+	http2 := usesHTTP2(r.routeKind, target.port)
 	if http2 {
 		w.Protocol = routing.GRPC
 	}
@@ -167,12 +154,21 @@ func (b *build) reference(r *route, ref gatewayv1.BackendObjectReference, effect
 		w.Protocol = routing.GRPCS
 	}
 	// A backend without TLS answers 500, and an invalid policy has a Problem of its own.
-	if backend := b.config.Backends[target.key]; backend.TLS == nil && policy.Valid() {
-		if !b.reserve(key.Namespace, policy.Size()) {
+	if backend := b.backends.byKey[target.key]; backend.TLS == nil && policy.Valid() {
+		if !b.budget.reserve(key.Namespace, policy.Size()) {
 			return fail(routes.Faultf(reasonLimit, "the BackendTLSPolicy %s is not applied, so %s: %s; remove some", policy.Object.Name,
 				effect, tooLarge))
 		}
 		backend.TLS = policy.TLS()
 	}
 	return w
+}
+
+// usesHTTP2 reports whether a route of a kind speaks HTTP/2 to a Service's port.
+func usesHTTP2(kind string, port corev1.ServicePort) bool {
+	if kind != routes.HTTP {
+		return kind == routes.GRPC
+	}
+	protocol := strings.ToLower(valueOr(port.AppProtocol, ""))
+	return protocol == "kubernetes.io/h2c" || protocol == "grpc"
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/certparse"
+	"github.com/wherry-project/wherry/internal/routecompiler/memo"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
@@ -19,11 +20,18 @@ const (
 	missing    = "does not exist"
 )
 
+// secretReader reads Secrets, and parses each certificate once for each version of its Secret.
+type secretReader struct {
+	objects    Objects
+	unreadable func(api.Key) bool // see Compiler.Unreadable
+	keyPairs   *memo.Table[keyPair]
+}
+
 // secret returns a Secret or nil, and whether the user may not read it.
-func (b *build) secret(namespace, name string) (s *corev1.Secret, unreadable bool) {
+func (r secretReader) secret(namespace, name string) (s *corev1.Secret, unreadable bool) {
 	key := api.Key{Resource: "secrets", Namespace: namespace, Name: name}
-	s, _ = b.objects.Lookup(key).(*corev1.Secret)
-	return s, s == nil && b.Unreadable != nil && b.Unreadable(key)
+	s, _ = r.objects.Lookup(key).(*corev1.Secret)
+	return s, s == nil && r.unreadable != nil && r.unreadable(key)
 }
 
 // keyPair is a parsed TLS Secret. A fault continues a sentence that begins with the Secret.
@@ -36,18 +44,24 @@ type keyPair struct {
 
 // keyPair returns a Secret's certificate if it is valid for a host. Expiry does not count: the result must not depend on
 // the time, and an expired certificate is no worse than a self-signed one.
-func (b *build) keyPair(namespace, name, host string) keyPair {
-	s, unreadable := b.secret(namespace, name)
+func (r secretReader) keyPair(namespace, name, host string) keyPair {
+	s, unreadable := r.secret(namespace, name)
 	if unreadable {
 		return keyPair{KeyPair: &routing.KeyPair{}, key: namespace + "/" + name}
 	} else if s == nil {
 		return keyPair{fault: missing}
 	}
-	p := b.keyPairs.Get(s, func() keyPair { return parseKeyPair(s) })
+	p := r.keyPairs.Get(s, func() keyPair { return parseKeyPair(s) })
 	if p.fault == "" && host != routing.AnyHost && !p.Covers(host) {
 		p.fault = fmt.Sprintf("has a certificate for other names (%.200q)", strings.Join(p.Names, ", "))
 	}
 	return p
+}
+
+// keyPairByKey is keyPair for NAMESPACE/SECRET.
+func (r secretReader) keyPairByKey(key, host string) keyPair {
+	namespace, name, _ := strings.Cut(key, "/")
+	return r.keyPair(namespace, name, host)
 }
 
 func parseKeyPair(s *corev1.Secret) keyPair {
@@ -82,14 +96,14 @@ type passwords struct {
 	fault string
 }
 
-func (b *build) passwords(in *ingress) passwords {
-	switch s, unreadable := b.secret(in.Namespace, in.authSecret); {
+func (a *authResolver) passwords(in *ingress) passwords {
+	switch s, unreadable := a.secrets.secret(in.Namespace, in.authSecret); {
 	case unreadable:
 		return passwords{}
 	case s == nil:
 		return passwords{fault: missing}
 	case in.authMap:
-		return b.authMap.Get(s, func() passwords {
+		return a.authMap.Get(s, func() passwords {
 			var lines []string
 			for _, user := range slices.Sorted(maps.Keys(s.Data)) {
 				lines = append(lines, user+":"+string(s.Data[user]))
@@ -97,7 +111,7 @@ func (b *build) passwords(in *ingress) passwords {
 			return parsePasswords(lines, "key")
 		})
 	default:
-		return b.authFiles.Get(s, func() passwords {
+		return a.authFiles.Get(s, func() passwords {
 			if len(s.Data["auth"]) == 0 {
 				return passwords{fault: `has no key "auth"`}
 			}

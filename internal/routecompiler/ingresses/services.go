@@ -73,43 +73,42 @@ func parseService(svc *corev1.Service) *serviceOptions {
 	return o
 }
 
-func (b *build) serviceOptions(svc *corev1.Service) *serviceOptions {
-	return b.services.Get(svc, func() *serviceOptions { return parseService(svc) })
+func (s *backendSet) serviceOptions(svc *corev1.Service) *serviceOptions {
+	return s.services.Get(svc, func() *serviceOptions { return parseService(svc) })
 }
 
 // applyService completes a route by the annotations of its Service. Those of the Ingress take precedence.
-func (b *build) applyService(in *ingress, r *routing.Route, target backend) {
-	o := b.serviceOptions(target.service)
-	list := b.problems[in]
+func (s *backendSet) applyService(in *ingress, r *routing.Route, target backend) {
+	o := s.serviceOptions(target.service)
 	for _, f := range o.findings {
-		list.record(f.reason, f.outage, "%s", f.message)
+		s.problems.record(in, f.reason, f.outage, "%s", f.message)
 	}
-	b.problems[in] = list
 	if _, explicit := in.Annotations[nginx+"backend-protocol"]; !explicit {
 		r.Protocol = o.protocol(target.port, in.forTraefik)
 	}
 	switch {
 	case r.Unavailable != "":
-	case o.unavailable != "" && b.reserve(in.Namespace, encodedSize(o.unavailable)):
+	case o.unavailable != "" && s.budget.reserve(in.Namespace, encodedSize(o.unavailable)):
 		r.Unavailable = o.unavailable
 	case o.unavailable != "":
 		r.Unavailable = tooLarge
 	case !o.sticky || r.Affinity != nil:
-	case b.reserve(in.Namespace, encodedSize(o.affinity)):
+	case s.budget.reserve(in.Namespace, encodedSize(o.affinity)):
 		r.Affinity = &o.affinity
 	default:
-		b.problem(in, reasonLimit, "the sticky cookie of the Service %s is not set: %s; remove some", target.service.Name, tooLarge)
+		s.problems.add(in, reasonLimit, "the sticky cookie of the Service %s is not set: %s; remove some", target.service.Name, tooLarge)
 	}
 }
 
 // protocol returns the protocol of a port. With byPort, the port's number and name count, as they do in Traefik.
 func (o *serviceOptions) protocol(port corev1.ServicePort, byPort bool) routing.Protocol {
+	looksLikeHTTPS := port.Port == 443 || strings.HasPrefix(port.Name, "https")
 	switch {
 	case o.scheme == "h2c":
 		return routing.GRPC
 	case o.scheme == "https":
 		return routing.HTTPS
-	case o.scheme == "" && byPort && (port.Port == 443 || strings.HasPrefix(port.Name, "https")):
+	case o.scheme == "" && byPort && looksLikeHTTPS:
 		return routing.HTTPS
 	}
 	return routing.HTTP

@@ -109,8 +109,8 @@ func TestGuestsOfWildcardsAreWithinTheLimit(t *testing.T) {
 	}
 	list := []*ingress{parse(c.ingress("a/owner", append(rules, shareHosts+": *")...), nil)}
 	measure := func() int {
-		b := &build{model: &gateways.Model{}, Compiler: &c.compiler, objects: c, limit: limit}
-		b.fill(list, nil)
+		b := c.compiler.newBuild(inputs{objects: c, model: &gateways.Model{}, ingresses: list}, limit)
+		b.fill(nil)
 		data, err := json.Marshal(routing.Diff(routing.Config{}, b.config))
 		if err != nil {
 			t.Fatal(err)

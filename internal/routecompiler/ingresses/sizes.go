@@ -31,8 +31,14 @@ func encodedSize(values ...any) int {
 	return len(data)
 }
 
+// budget counts the sizes of the namespaces during one build.
+type budget struct {
+	sizes map[string]int // by namespace
+	limit int            // of each size
+}
+
 // reserve counts size bytes against a namespace's limit, and reports whether they fit.
-func (b *build) reserve(namespace string, size int) bool {
+func (b *budget) reserve(namespace string, size int) bool {
 	total := b.sizes[namespace] + size
 	if total <= b.limit {
 		b.sizes[namespace] = total

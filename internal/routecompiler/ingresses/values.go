@@ -156,10 +156,19 @@ func example(v string) (*url.URL, error) {
 		return nil, err
 	}
 	u, err := url.Parse(v)
-	if err != nil || !strings.HasPrefix(v, "/") && (u.Scheme != "http" && u.Scheme != "https" || u.Host == "") {
+	if err != nil || !isPathOrWebURL(v, u) {
 		return nil, errors.New("must be an http or https URL")
 	}
 	return u, nil
+}
+
+// isPathOrWebURL reports whether a text, which parses as u, begins with a slash or is an http or https URL with a host.
+func isPathOrWebURL(v string, u *url.URL) bool {
+	if strings.HasPrefix(v, "/") {
+		return true
+	}
+	isWeb := u.Scheme == "http" || u.Scheme == "https"
+	return isWeb && u.Host != ""
 }
 
 // link reads the URL or absolute path of a redirect.

@@ -78,20 +78,24 @@ type Reads map[api.Key]bool
 
 // Affected reports whether the change of a record may change the result. before or after may be nil.
 func (r Reads) Affected(codec *api.Codec, before, after *api.Record) bool {
+	createdOrDeleted := before == nil || after == nil
 	switch key := cmp.Or(after, before).Key; key.Resource {
 	case Classes:
 		return true
 	case Ingresses:
-		return before == nil || after == nil || !sameRules(codec, before, after)
+		return createdOrDeleted || !sameRules(codec, before, after)
 	case Slices:
 		return r.hasSlice(before) || r.hasSlice(after)
 	case Policies, serviceCIDRs:
 		return r[api.Key{Resource: key.Resource, Namespace: key.Namespace}]
 	case nodes:
-		return r[api.Key{Resource: nodes}] && (before == nil || after == nil || !samePodRanges(codec, before, after))
+		if !r[api.Key{Resource: nodes}] {
+			return false
+		}
+		return createdOrDeleted || !samePodRanges(codec, before, after)
 	default:
 		if r[api.Key{Resource: key.Resource}] { // a custom resource
-			return before == nil || after == nil || !maps.Equal(before.Index.Labels, after.Index.Labels) || !sameRules(codec, before, after)
+			return createdOrDeleted || !maps.Equal(before.Index.Labels, after.Index.Labels) || !sameRules(codec, before, after)
 		}
 		return r[key]
 	}
@@ -105,8 +109,11 @@ func (r Reads) hasSlice(slice *api.Record) bool {
 func sameRules(codec *api.Codec, before, after *api.Record) bool {
 	a, err1 := codec.Decode(before)
 	b, err2 := codec.Decode(after)
-	return err1 == nil && err2 == nil && before.UID == after.UID && before.Index.Deleting == after.Index.Deleting &&
-		a.GetGeneration() == b.GetGeneration() && maps.Equal(a.GetAnnotations(), b.GetAnnotations())
+	if err1 != nil || err2 != nil {
+		return false
+	}
+	sameSpec := before.UID == after.UID && a.GetGeneration() == b.GetGeneration()
+	return sameSpec && before.Index.Deleting == after.Index.Deleting && maps.Equal(a.GetAnnotations(), b.GetAnnotations())
 }
 
 func samePodRanges(codec *api.Codec, before, after *api.Record) bool {

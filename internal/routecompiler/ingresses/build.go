@@ -1,0 +1,163 @@
+package ingresses
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routing"
+	"github.com/wherry-project/wherry/internal/settings"
+)
+
+// inputs has the parsed objects of one call of Compile.
+type inputs struct {
+	objects   Objects
+	settings  settings.Ingress
+	model     *gateways.Model
+	ingresses []*ingress // the oldest first
+	routes    []*route   // the oldest first
+}
+
+// build makes a Config in which no namespace exceeds one limit.
+type build struct {
+	in     inputs
+	config routing.Config
+
+	// Each part points only to parts above it.
+	budget       budget
+	problems     problemLog
+	owners       hostOwners
+	auth         authResolver
+	backends     backendSet
+	certificates certificateSet
+	ingresses    ingressBuilder
+	gateways     gatewayBuilder
+}
+
+func (c *Compiler) newBuild(in inputs, limit int) *build {
+	n := len(in.ingresses) + len(in.routes)
+	secrets := c.secrets(in.objects)
+	b := &build{in: in}
+	b.config = routing.Config{
+		Options:  in.options(secrets),
+		Hosts:    make(map[string]*routing.Host, n),
+		Backends: make(map[string]*routing.Backend, n),
+	}
+	b.budget = budget{sizes: map[string]int{}, limit: limit}
+	b.problems = problemLog{byIngress: map[*ingress]findings{}}
+	b.owners = hostOwners{budget: &b.budget, problems: &b.problems, hosts: make(map[string]*host, n)}
+	b.auth = authResolver{objects: in.objects, secrets: secrets, authFiles: &c.authFiles, authMap: &c.authMap, problems: &b.problems}
+	b.backends = backendSet{
+		objects:       in.objects,
+		externalNames: in.settings.ExternalNames,
+		services:      &c.services,
+		budget:        &b.budget,
+		problems:      &b.problems,
+		byRef:         make(map[backendRef]backend, n),
+		byKey:         b.config.Backends,
+	}
+	b.certificates = certificateSet{
+		settings: in.settings,
+		options:  b.config.Options,
+		secrets:  secrets,
+		owners:   &b.owners,
+		budget:   &b.budget,
+		problems: &b.problems,
+		byKey:    make(map[string]*routing.KeyPair, c.keyPairs.Len()),
+	}
+	b.ingresses = ingressBuilder{
+		owners:       &b.owners,
+		backends:     &b.backends,
+		certificates: &b.certificates,
+		auth:         &b.auth,
+		budget:       &b.budget,
+		problems:     &b.problems,
+		finished:     b.config.Hosts,
+	}
+	b.gateways = gatewayBuilder{
+		model:        in.model,
+		routes:       in.routes,
+		settings:     in.settings,
+		config:       &b.config,
+		owners:       &b.owners,
+		backends:     &b.backends,
+		certificates: &b.certificates,
+		auth:         &b.auth,
+		budget:       &b.budget,
+		problems:     &b.problems,
+		listeners:    map[*gateways.Listener]*listener{},
+		blocks:       map[string]int{},
+	}
+	return b
+}
+
+// fill completes the Config. It takes the old record of owners, and returns the new record. It must be called only once.
+func (b *build) fill(old map[string]string) map[string]string {
+	claimants := slices.Clip(b.in.ingresses)
+	for _, r := range b.in.routes {
+		claimants = append(claimants, r.ingress)
+	}
+	record := b.owners.assign(claimants, old)
+	b.ingresses.addRoutes(b.in.ingresses)
+	b.gateways.addGateways(b.in.ingresses)
+	b.config.KeyPairs = b.certificates.byKey
+	return record
+}
+
+func (in inputs) options(secrets secretReader) routing.Options {
+	s := in.settings
+	o := routing.Options{TrustedProxies: s.TrustedProxies.Prefixes(), Zone: s.Zone, CADomains: s.CADomains,
+		ACME: routing.ACME{Server: s.ACMEServer, Email: s.ACMEEmail, RootCAs: s.ACMERootCAs, WeeklyLimit: int(s.ACMEWeeklyLimit)}}
+	secret, unreadable := secrets.secret(routing.Namespace, routing.DNSProviderSecret)
+	hasProvider := secret != nil && len(secret.Data) > 0
+	if hasProvider || unreadable { // an unreadable Secret is assumed to be valid
+		o.ACME.DNS = map[string]string{}
+	}
+	if secret != nil {
+		for key, value := range secret.Data {
+			o.ACME.DNS[key] = string(value)
+		}
+	}
+	if ca, _ := secrets.secret(routing.Namespace, routing.CASecret); ca != nil {
+		o.CAVersion = ca.ResourceVersion
+	}
+	if s.Gateway != "" {
+		if g := ingressGateway(in.model, s); g != nil {
+			o.Addresses = g.Assigned
+		}
+	} else if svc := findService(in.objects, routing.Namespace, routing.Name); svc != nil {
+		for _, assigned := range svc.Status.LoadBalancer.Ingress {
+			if a, err := netip.ParseAddr(assigned.IP); err == nil {
+				o.Addresses = append(o.Addresses, a)
+			}
+		}
+		slices.SortFunc(o.Addresses, netip.Addr.Compare)
+	}
+	return o
+}
+
+func (b *build) sortedProblems() (out []Problem) {
+	for _, in := range b.in.ingresses {
+		for _, f := range slices.Concat(in.findings, b.problems.byIngress[in]) {
+			out = append(out, Problem{in.Ingress, f.reason, f.message, f.outage})
+		}
+	}
+	for _, r := range b.in.routes {
+		if len(r.Parents) == 0 { // another controller serves it
+			continue
+		}
+		for _, f := range slices.Concat(r.findings, b.problems.byIngress[r.ingress]) {
+			out = append(out, Problem{r.Object, f.reason, f.message, f.outage})
+		}
+	}
+	for _, p := range b.in.model.Problems {
+		out = append(out, Problem{p.Object, p.Reason, p.Message, p.Outage})
+	}
+	out = append(out, b.problems.listeners...)
+	slices.SortStableFunc(out, func(a, b Problem) int {
+		return cmp.Or(byName(a.Object, b.Object), strings.Compare(a.Reason, b.Reason), strings.Compare(a.Message, b.Message))
+	})
+	return out
+}

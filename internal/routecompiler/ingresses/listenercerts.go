@@ -1,0 +1,69 @@
+package ingresses
+
+import (
+	"slices"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+// addKeyPair adds a valid Secret to the Config, and returns its key. It returns "" if that exceeds the namespace's limit.
+func (s *certificateSet) addKeyPair(namespace string, secret api.Key) string {
+	p := s.secrets.keyPair(secret.Namespace, secret.Name, routing.AnyHost)
+	if s.byKey[p.key] == nil {
+		if !s.budget.reserve(namespace, backendSize+p.size) {
+			return ""
+		}
+		s.byKey[p.key] = p.KeyPair
+	}
+	return p.key
+}
+
+// hasCertificate reports whether one of a listener's own certificates is valid for a name or a wildcard.
+func (s *certificateSet) hasCertificate(l *routing.Listener, name string) bool {
+	managedCovers := l.Managed == name || l.Managed == routing.WildcardOf(name)
+	if l.Managed != "" && managedCovers {
+		return true
+	}
+	return slices.ContainsFunc(l.KeyPairs, func(key string) bool { return s.byKey[key].Covers(name) })
+}
+
+// lacksCertificate reports whether a listener gets the connections for a name that its own certificates do not cover.
+func (s *certificateSet) lacksCertificate(spec *gateways.Listener, l *listener, name string) bool {
+	if name == routing.AnyHost || s.hasCertificate(l.Listener, name) {
+		return false
+	}
+	taker := slices.IndexFunc(spec.Socket.Listeners, func(other *gateways.Listener) bool {
+		return routing.HostnameMatches(other.Hostname, name)
+	})
+	return spec.Socket.Listeners[taker] == spec
+}
+
+// warnOfCertificate tells the routes of a host if the listener's Secrets have only certificates for other names.
+func (s *certificateSet) warnOfCertificate(spec *gateways.Listener, l *listener, name string, list []candidate) {
+	unreadable := func(key string) bool { return s.byKey[key].Certificate == "" }
+	if isWildcard(name) || !s.lacksCertificate(spec, l, name) || slices.ContainsFunc(l.KeyPairs, unreadable) {
+		return
+	}
+	for i, c := range list {
+		if startsRoute(list, i) {
+			s.problems.add(c.from.ingress, reasonCertificate, "no certificate of the listener %s is valid for %s, so clients get a "+
+				"certificate error; use another name, or have a certificate for it added to the %s %s/%s", spec.Name, name,
+				spec.Source.Kind, spec.Source.Namespace, spec.Source.Name)
+		}
+	}
+}
+
+// manage asks for a certificate for a host that the listener's own certificates do not cover. Only the host's
+// owner and its guests get one.
+func (s *certificateSet) manage(spec *gateways.Listener, l *listener, name string, out *routing.Host) {
+	h := s.owners.hosts[name]
+	if h == nil || !s.lacksCertificate(spec, l, name) || !s.issuable(name) {
+		return
+	}
+	if i := slices.IndexFunc(out.Routes, func(r *routing.Route) bool { return h.admits(r.Source.Namespace) }); i >= 0 {
+		out.Managed = name
+		out.CertificateSource = out.Routes[i].Source
+	}
+}
