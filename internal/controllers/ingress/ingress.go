@@ -91,7 +91,8 @@ type wait time.Duration
 
 // within shortens the wait to d, if d is positive.
 func (w *wait) within(d time.Duration) {
-	if d > 0 && (*w == 0 || wait(d) < *w) {
+	sooner := *w == 0 || wait(d) < *w
+	if d > 0 && sooner {
 		*w = wait(d)
 	}
 }

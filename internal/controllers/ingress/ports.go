@@ -13,7 +13,8 @@ import (
 // blockedPort returns a port of the nodes that belongs to holder and that another Service asks for, or 0.
 func blockedPort(holder, other *corev1.Service) int32 {
 	condition := apimeta.FindStatusCondition(holder.Status.Conditions, messages.PortsHeldCondition)
-	if condition == nil || holder.UID == other.UID || !balanced(holder) || !balanced(other) {
+	mayCompete := holder.UID != other.UID && balanced(holder) && balanced(other)
+	if condition == nil || !mayCompete {
 		return 0
 	}
 	held := messages.ParsePortsHeld(condition.Message)

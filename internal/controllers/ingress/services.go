@@ -111,7 +111,8 @@ func (c *controller) gatewayServices(ctx context.Context, s *store.Snapshot, lis
 			err = errors.Join(err, ungranted)
 		}
 		obj := stored(s, g)
-		if err != nil && obj != nil && !errors.Is(err, apierr.ErrConflict) && !errors.Is(err, apierr.ErrAlreadyExists) {
+		lostRace := errors.Is(err, apierr.ErrConflict) || errors.Is(err, apierr.ErrAlreadyExists) // the next pass mends that
+		if err != nil && !lostRace && obj != nil {
 			message := fmt.Sprintf("Service %s/%s does not follow the Gateway: %v", want.Namespace, want.Name, err)
 			problems = append(problems, ingresses.Problem{Object: obj, Reason: reasonNotWritten, Message: message})
 		}

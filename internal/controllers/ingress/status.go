@@ -65,7 +65,10 @@ func (c *controller) ingressTasks(s *store.Snapshot, served []*networkingv1.Ingr
 	}
 	for _, ing := range all {
 		addresses, ours := want[ing.UID]
-		if !ours && !writtenHere(ing) || equality.Semantic.DeepEqual(ing.Status.LoadBalancer.Ingress, addresses) {
+		if !ours && !writtenHere(ing) { // the status is another controller's
+			continue
+		}
+		if equality.Semantic.DeepEqual(ing.Status.LoadBalancer.Ingress, addresses) {
 			continue
 		}
 		out = append(out, statusTask(ing, addresses, func(ctx context.Context) (api.Object, error) {

@@ -174,7 +174,9 @@ func followVersions(set *appsv1.DaemonSet, nodes []*corev1.Node) error {
 	for _, n := range nodes {
 		if version := n.Status.NodeInfo.KubeletVersion; version != "" {
 			versions[n.Name] = version
-			upgraded = upgraded || known[n.Name] != "" && known[n.Name] != version
+			if before := known[n.Name]; before != "" && before != version {
+				upgraded = true
+			}
 		}
 	}
 	if upgraded {

@@ -22,7 +22,7 @@ func (c *controller) finalize(ctx context.Context, svc *corev1.Service, enabled 
 	case want && i < 0:
 		next = svc.DeepCopy()
 		next.Finalizers = append(next.Finalizers, finalizer)
-	case !want && i >= 0 && (enabled && svc.Spec.LoadBalancerClass == nil || addedHere(svc)):
+	case !want && i >= 0 && ownsFinalizer(svc, enabled):
 		next = svc.DeepCopy()
 		next.Finalizers = slices.Delete(next.Finalizers, i, i+1)
 	default:
@@ -33,6 +33,13 @@ func (c *controller) finalize(ctx context.Context, svc *corev1.Service, enabled 
 		return svc, err
 	}
 	return written.(*corev1.Service), nil
+}
+
+// ownsFinalizer reports whether this controller may remove the finalizer. Removing another load balancer's would let the
+// service go before that load balancer has cleaned up.
+func ownsFinalizer(svc *corev1.Service, enabled bool) bool {
+	noOtherBalancer := enabled && svc.Spec.LoadBalancerClass == nil
+	return noOtherBalancer || addedHere(svc)
 }
 
 // addedHere reports whether this controller added the finalizer.

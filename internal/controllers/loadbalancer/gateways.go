@@ -49,11 +49,12 @@ func (p *pool) reserve(s *corev1.Service, ip netip.Addr) {
 	key := reservationKey(ip)
 	old, exists := p.reservations[key]
 	named := requestOf(s).has(ip.String())
+	fitsRecord := exists || len(p.reservations) < maxReservations
 	switch owner := gateways.Of(s); {
 	case owner != "":
 		wasFixed := exists && !old.Automatic
 		p.reservations[key] = reservation{Owner: owner, Automatic: !named && !wasFixed}
-	case isIngressd(s) && named && (exists || len(p.reservations) < maxReservations):
+	case isIngressd(s) && named && fitsRecord:
 		p.reservations[key] = reservation{Owner: routing.Name}
 	case old.Automatic && !isHomeZone(s):
 		delete(p.reservations, key)
@@ -63,10 +64,17 @@ func (p *pool) reserve(s *corev1.Service, ip netip.Addr) {
 // contest records that a service is waiting for an address, if that is a Gateway's fixed address.
 func (p *pool) contest(s *corev1.Service, ip netip.Addr) {
 	key := reservationKey(ip)
-	if r, ok := p.reservations[key]; ok && !r.Automatic && slices.ContainsFunc(p.users[ip], isGateway) && r.Owner != gateways.Of(s) {
+	r, ok := p.reservations[key]
+	fixedForAnother := ok && !r.Automatic && r.Owner != gateways.Of(s)
+	if fixedForAnother && slices.ContainsFunc(p.users[ip], isGateway) {
 		r.Contested = true
 		p.reservations[key] = r
 	}
+}
+
+// isReservedFor reports whether an address is reserved for the Gateway of a service. The service must be a Gateway's.
+func (p *pool) isReservedFor(s *corev1.Service, ip netip.Addr) bool {
+	return p.reservations[reservationKey(ip)].Owner == gateways.Of(s)
 }
 
 // regain gives a Gateway the automatic addresses that a Gateway of the same name has had.
@@ -76,7 +84,10 @@ func (p *pool) regain(s *corev1.Service, r *result) {
 	}
 	for _, ip := range p.automatic {
 		f := api.FamilyOf(ip)
-		if p.reservations[reservationKey(ip)].Owner == gateways.Of(s) && needs(s, r, f) && acceptsAny(s, f) && p.unused(ip) {
+		if !p.isReservedFor(s, ip) || !p.unused(ip) {
+			continue
+		}
+		if needs(s, r, f) && acceptsAny(s, f) {
 			p.give(s, r, ip)
 		}
 	}
@@ -191,7 +202,8 @@ func withhold(s *corev1.Service, r result, why error) result {
 // setAddressCondition records in the status of a Gateway's Service whether it has its addresses, and reports whether the
 // status has changed. A Service that only waits to settle has no condition, since nothing is wrong with it.
 func setAddressCondition(s *corev1.Service, status *corev1.ServiceStatus, r result) bool {
-	if !isGateway(s) || len(r.addresses) == 0 && len(r.problems) == 0 && r.withheld == "" {
+	onlySettling := len(r.addresses) == 0 && len(r.problems) == 0 && r.withheld == ""
+	if !isGateway(s) || onlySettling {
 		return meta.RemoveStatusCondition(&status.Conditions, gateways.AddressCondition)
 	}
 	c := metav1.Condition{

@@ -22,8 +22,8 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// world has Services and reservations, and plans as the controller does.
-type world struct {
+// planner has Services and reservations, and plans as the controller does.
+type planner struct {
 	pool     settings.Addresses
 	now      time.Time
 	services []*corev1.Service
@@ -52,29 +52,29 @@ func newService(text string, now time.Time) *corev1.Service {
 }
 
 // step makes changes, plans, and returns each Service's addresses, or else the reason of its condition.
-func (w *world) step(changes string) string {
+func (p *planner) step(changes string) string {
 	for change := range strings.FieldsSeq(changes) {
 		switch rest := change[1:]; change[0] {
 		case '+':
-			w.services = append(w.services, newService(rest, w.now))
+			p.services = append(p.services, newService(rest, p.now))
 		case '-':
-			w.services = slices.DeleteFunc(w.services, func(s *corev1.Service) bool { return s.Name == rest })
+			p.services = slices.DeleteFunc(p.services, func(s *corev1.Service) bool { return s.Name == rest })
 		case '!':
-			delete(w.reserved, rest)
+			delete(p.reserved, rest)
 		default:
 			d, _ := time.ParseDuration(change)
-			w.now = w.now.Add(d)
+			p.now = p.now.Add(d)
 		}
 	}
 	var results map[api.Key]result
-	if w.pool == "" {
+	if p.pool == "" {
 		nodes := []node{{name: "a", addresses: []string{"10.0.1.1", "fd01::1"}}}
-		results = planNodes(w.services, nodes, nil, w.reserved)
+		results = planNodes(p.services, nodes, nil, p.reserved)
 	} else {
-		results = planOwn(w.services, nil, w.pool, w.reserved, w.now)
+		results = planOwn(p.services, nil, p.pool, p.reserved, p.now)
 	}
 	var out []string
-	for _, s := range w.services {
+	for _, s := range p.services {
 		r := results[keyOf(s)]
 		s.Status.LoadBalancer.Ingress = nil
 		for _, a := range r.addresses {
@@ -164,10 +164,10 @@ func TestAddressesOfGateways(t *testing.T) {
 		}},
 		{"a node's address", "", []string{"+A:80=10.0.0.9 1s +B:80=10.0.1.1 => A=NotUsable B=10.0.1.1"}},
 	} {
-		w := &world{pool: tt.pool, now: time.Unix(1e9, 0), reserved: reservations{}}
+		p := &planner{pool: tt.pool, now: time.Unix(1e9, 0), reserved: reservations{}}
 		for _, step := range tt.steps {
 			changes, want, _ := strings.Cut(step, " => ")
-			if got := w.step(changes); got != want {
+			if got := p.step(changes); got != want {
 				t.Errorf("%s, after %q:\n got %s\nwant %s", tt.name, changes, got, want)
 			}
 		}
@@ -175,11 +175,11 @@ func TestAddressesOfGateways(t *testing.T) {
 }
 
 func TestReservationsAreLimited(t *testing.T) {
-	w := &world{pool: "10.0.0.1-10.0.0.3", now: time.Unix(1e9, 0), reserved: reservations{}}
+	p := &planner{pool: "10.0.0.1-10.0.0.3", now: time.Unix(1e9, 0), reserved: reservations{}}
 	for i := range maxReservations {
-		w.reserved[fmt.Sprint("fd00--", i)] = reservation{Owner: "net/old"}
+		p.reserved[fmt.Sprint("fd00--", i)] = reservation{Owner: "net/old"}
 	}
-	if got, want := w.step("+A:80=10.0.0.1 +B:80 +web:80 1m"), "A=NotUsable B=NotAssigned web=10.0.0.2"; got != want {
+	if got, want := p.step("+A:80=10.0.0.1 +B:80 +web:80 1m"), "A=NotUsable B=NotAssigned web=10.0.0.2"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

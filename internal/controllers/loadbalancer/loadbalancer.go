@@ -148,7 +148,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 			if unrecorded != nil && isGateway(svc) {
 				r = withhold(svc, r, unrecorded)
 			}
-			if r.retry > 0 && (retry == 0 || r.retry < retry) {
+			sooner := retry == 0 || r.retry < retry
+			if r.retry > 0 && sooner {
 				retry = r.retry
 			}
 			failed = errors.Join(failed, apierr.IgnoreNotFound(c.update(ctx, svc, r)))
@@ -171,7 +172,8 @@ func (c *controller) update(ctx context.Context, svc *corev1.Service, r result) 
 	held := hold(status, r.held)
 	explained := explain(status, r)
 	assigned := setAddressCondition(svc, status, r)
-	if held || explained || assigned || moved {
+	conditionsChanged := held || explained || assigned
+	if conditionsChanged || moved {
 		next := svc.DeepCopy()
 		next.Status.LoadBalancer.Ingress = ingress
 		next.Status.Conditions = status.Conditions

@@ -11,7 +11,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/settings"
 )
 
@@ -100,15 +99,18 @@ func (p *pool) give(s *corev1.Service, r *result, ip netip.Addr) {
 	r.addresses = ordered(s, append(r.addresses, ip.String()))
 }
 
+// canGive reports whether a service still needs an address of the family, and may have this one.
+func (p *pool) canGive(s *corev1.Service, r *result, ip netip.Addr) bool {
+	return needs(s, r, api.FamilyOf(ip)) && p.conflict(s, ip) == ""
+}
+
 // conflict returns why a service cannot have an address; empty if it can. Services of one namespace share an address on request.
 func (p *pool) conflict(s *corev1.Service, ip netip.Addr) string {
 	users := p.users[ip]
-	requests := func(o *corev1.Service) bool { return requestOf(o).has(ip.String()) }
 	switch {
 	case p.owners[ip] == "":
 		return ""
-	case slices.ContainsFunc(users, func(o *corev1.Service) bool { return !mayShare(s, o) }),
-		len(users) == 0 || users[0].Namespace != s.Namespace || !requests(s) && !slices.ContainsFunc(users, requests):
+	case !mayJoin(s, users, ip):
 		return fmt.Sprintf("belongs to %s: use another address", p.owners[ip])
 	}
 	ports := map[corev1.PortStatus]bool{}
@@ -132,6 +134,20 @@ func (p *pool) conflict(s *corev1.Service, ip netip.Addr) string {
 	return ""
 }
 
+// mayJoin reports whether a service may share a taken address with its users, if their ports allow it.
+func mayJoin(s *corev1.Service, users []*corev1.Service, ip netip.Addr) bool {
+	switch {
+	case len(users) == 0: // a node has the address
+		return false
+	case users[0].Namespace != s.Namespace: // a tenant must not get traffic that is sent to another's address
+		return false
+	case slices.ContainsFunc(users, func(o *corev1.Service) bool { return !mayShare(s, o) }):
+		return false
+	}
+	requests := func(o *corev1.Service) bool { return requestOf(o).has(ip.String()) }
+	return requests(s) || slices.ContainsFunc(users, requests)
+}
+
 // needs reports whether a service still needs an address of a family.
 func needs(s *corev1.Service, r *result, f corev1.IPFamily) bool {
 	return slices.Contains(s.Spec.IPFamilies, f) && !hasFamily(r.addresses, f)
@@ -140,7 +156,11 @@ func needs(s *corev1.Service, r *result, f corev1.IPFamily) bool {
 // acceptsAny reports whether a service accepts any address of a family.
 func acceptsAny(s *corev1.Service, f corev1.IPFamily) bool {
 	texts := requestOf(s).texts
-	return len(texts) == 0 || len(s.Spec.IPFamilies) > 1 && !hasFamily(texts, f) && !declines(s, f)
+	if len(texts) == 0 {
+		return true
+	}
+	requestsOnlyOtherFamily := len(s.Spec.IPFamilies) > 1 && !hasFamily(texts, f)
+	return requestsOnlyOtherFamily && !declines(s, f)
 }
 
 // declines reports whether a service must get no address of a family: a Gateway that names addresses gets no others.
@@ -153,9 +173,11 @@ func declines(s *corev1.Service, f corev1.IPFamily) bool {
 func (p *pool) keep(s *corev1.Service, r *result) {
 	for _, in := range s.Status.LoadBalancer.Ingress {
 		ip, err := netip.ParseAddr(in.IP)
-		f := api.FamilyOf(ip)
-		if err == nil && p.addresses.Contains(ip) && needs(s, r, f) && (acceptsAny(s, f) || requestOf(s).has(ip.String())) &&
-			p.conflict(s, ip) == "" {
+		if err != nil || !p.addresses.Contains(ip) {
+			continue
+		}
+		stillWanted := acceptsAny(s, api.FamilyOf(ip)) || requestOf(s).has(ip.String())
+		if stillWanted && p.canGive(s, r, ip) {
 			p.give(s, r, ip)
 		}
 	}
@@ -169,8 +191,7 @@ func (p *pool) requestReserved(s *corev1.Service, r *result) {
 	for _, text := range requestOf(s).texts {
 		ip, _ := netip.ParseAddr(text) // the pool does not contain an invalid address
 		p.named[ip] = true
-		if p.addresses.Contains(ip) && p.reservations[reservationKey(ip)].Owner == gateways.Of(s) &&
-			needs(s, r, api.FamilyOf(ip)) && p.conflict(s, ip) == "" {
+		if p.addresses.Contains(ip) && p.isReservedFor(s, ip) && p.canGive(s, r, ip) {
 			p.give(s, r, ip)
 		}
 	}

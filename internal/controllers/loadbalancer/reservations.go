@@ -109,7 +109,10 @@ func isHomeZone(s *corev1.Service) bool {
 
 // mayShare reports whether the kinds of two Services allow them to have one address.
 func mayShare(a, b *corev1.Service) bool {
-	return !isGateway(a) && !isGateway(b) || isHomeZone(a) || isHomeZone(b)
+	if isHomeZone(a) || isHomeZone(b) {
+		return true
+	}
+	return !isGateway(a) && !isGateway(b)
 }
 
 // describeService names a Service in a message.
