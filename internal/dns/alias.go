@@ -56,7 +56,11 @@ func (z *zone) alias(rest []string) result {
 		return nxdomain()
 	}
 	services := z.r.aliased(rest)
-	if len(services) == 0 || z.shadows(rest) || z.cfg.Searches == nil || !z.cfg.Searches(z.from, rest[0]) {
+	if len(services) == 0 || z.shadows(rest) {
+		return nxdomain()
+	}
+	// A namespace's aliases are only for the clients that search that namespace.
+	if z.cfg.Searches == nil || !z.cfg.Searches(z.from, rest[0]) {
 		return nxdomain()
 	}
 	var all []netip.Addr

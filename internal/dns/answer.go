@@ -44,10 +44,13 @@ type zone struct {
 // spelt in name. ok reports whether name is in domain.
 func cut(name, domain string) (labels []string, spelt string, ok bool) {
 	n := len(name) - len(domain)
-	if n < 0 || !strings.EqualFold(name[n:], domain) || (n > 0 && name[n-1] != '.') {
+	if n < 0 || !strings.EqualFold(name[n:], domain) {
 		return nil, "", false
 	}
 	if n > 0 {
+		if name[n-1] != '.' { // the domain must begin with a label: mycluster.local is not in cluster.local
+			return nil, "", false
+		}
 		labels = strings.Split(strings.ToLower(name[:n-1]), ".")
 		slices.Reverse(labels)
 	}
@@ -176,7 +179,10 @@ func (z *zone) podNames(rest []string) result {
 		return nodata()
 	}
 	a, ok := undashed(rest[1])
-	if !ok || (z.cfg.Pods == Verified && !z.r.hasPod(rest[0], a)) {
+	if !ok {
+		return nxdomain()
+	}
+	if z.cfg.Pods == Verified && !z.r.hasPod(rest[0], a) {
 		return nxdomain()
 	}
 	return result{answer: z.addresses(z.name, []netip.Addr{a})}
@@ -204,9 +210,9 @@ func (z *zone) records(name string, all []netip.Addr, qtype uint16) []dns.RR {
 	for _, a := range all {
 		a = a.Unmap()
 		switch {
-		case a.Is4() && (qtype == dns.TypeA || qtype == dns.TypeANY):
+		case a.Is4() && asksFor(qtype, dns.TypeA):
 			out = append(out, &dns.A{Hdr: z.header(name, dns.TypeA), A: a.AsSlice()})
-		case a.Is6() && (qtype == dns.TypeAAAA || qtype == dns.TypeANY):
+		case a.Is6() && asksFor(qtype, dns.TypeAAAA):
 			out = append(out, &dns.AAAA{Hdr: z.header(name, dns.TypeAAAA), AAAA: a.AsSlice()})
 		}
 	}
@@ -233,3 +239,9 @@ func rotate(rrs []dns.RR, by int) []dns.RR {
 	by %= len(rrs)
 	return append(slices.Clone(rrs[by:]), rrs[:by]...)
 }
+
+// asksFor reports whether records of type rrtype answer a question of type qtype.
+func asksFor(qtype, rrtype uint16) bool { return qtype == rrtype || qtype == dns.TypeANY }
+
+// isAddressType reports whether a question is of type A or AAAA.
+func isAddressType(qtype uint16) bool { return qtype == dns.TypeA || qtype == dns.TypeAAAA }

@@ -57,7 +57,10 @@ func (c *cache) get(key question, now time.Time) *dns.Msg {
 // put stores an answer if it has a lifetime.
 func (c *cache) put(key question, m *dns.Msg, now time.Time) {
 	ttl := lifetime(m)
-	if ttl <= 0 || c.limit <= 0 || m.Truncated || m.Len() > maxCacheSize {
+	if ttl <= 0 || c.limit <= 0 {
+		return
+	}
+	if m.Truncated || m.Len() > maxCacheSize {
 		return
 	}
 	c.mu.Lock()
@@ -118,6 +121,6 @@ func lifetime(m *dns.Msg) time.Duration {
 // answers reports whether m contains records of the queried type, not only aliases.
 func answers(m *dns.Msg) bool {
 	return slices.ContainsFunc(m.Answer, func(rr dns.RR) bool {
-		return len(m.Question) == 1 && (m.Question[0].Qtype == dns.TypeANY || rr.Header().Rrtype == m.Question[0].Qtype)
+		return len(m.Question) == 1 && asksFor(m.Question[0].Qtype, rr.Header().Rrtype)
 	})
 }

@@ -79,20 +79,30 @@ func (q *query) parse(msg []byte) bool {
 	q.flags = word(2)
 	q.name = parseName(msg[headerSize:])
 	end := headerSize + len(q.name) + 4
-	if q.flags&^(flagRD|flagAD|flagCD) != 0 || word(4) != 1 || word(6) != 0 || word(8) != 0 || q.name == "" || len(msg) < end {
+	plainQuery := q.flags&^(flagRD|flagAD|flagCD) == 0
+	oneQuestion := word(4) == 1 && word(6) == 0 && word(8) == 0 // and no answer or authority records
+	wholeQuestion := q.name != "" && len(msg) >= end
+	if !plainQuery || !oneQuestion || !wholeQuestion {
 		return false
 	}
 	q.question = msg[headerSize:end]
 	q.qtype = word(end - 4)
 	q.limit = dns.MinMsgSize
-	if q.qtype != dns.TypeA && q.qtype != dns.TypeAAAA || word(end-2) != dns.ClassINET {
+	if !isAddressType(q.qtype) || word(end-2) != dns.ClassINET {
 		return false
 	}
-	if word(10) == 0 {
+	additional := word(10)
+	if additional == 0 {
 		return len(msg) == end
 	}
 	// The only additional record must be an OPT record of version 0, without options.
-	if word(10) != 1 || len(msg) != end+optSize || msg[end] != 0 || word(end+1) != dns.TypeOPT || word(end+5) != 0 || word(end+9) != 0 {
+	if additional != 1 || len(msg) != end+optSize {
+		return false
+	}
+	isOPT := msg[end] == 0 && word(end+1) == dns.TypeOPT // its name is the root
+	version0 := word(end+5) == 0                         // and no extended rcode
+	noOptions := word(end+9) == 0
+	if !isOPT || !version0 || !noOptions {
 		return false
 	}
 	q.edns = true
@@ -177,8 +187,12 @@ func (s *Server) fastReply(b, msg []byte) []byte {
 // false if the name needs the slow path.
 func (r *Records) lookup(name string) (records packed, exists, ok bool) {
 	name, top := cutLast(name)
-	if top != "svc" {
-		return "", false, top != "" && top != "pod" && top != "dns" && top != "dns-version"
+	switch top {
+	case "svc":
+	case "", "pod", "dns", "dns-version": // the domain itself and its other subtrees
+		return "", false, false
+	default:
+		return "", false, true
 	}
 	name, namespace := cutLast(name)
 	if name == "" {

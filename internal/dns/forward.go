@@ -289,7 +289,7 @@ func (f *forwarder) exchange(ctx context.Context, u *upstream, key question, q d
 	m.Question = []dns.Question{q}
 	m.SetEdns0(ednsUDP, key.do)
 	got, err := f.send(ctx, "udp", u, m)
-	if err == nil && (got.Rcode == dns.RcodeFormatError || got.Rcode == dns.RcodeNotImplemented) && got.IsEdns0() == nil {
+	if err == nil && rejectsEDNS(got) {
 		m.Extra = nil
 		got, err = f.send(ctx, "udp", u, m)
 	}
@@ -311,9 +311,23 @@ func once(ctx context.Context, network string, u *upstream, m *dns.Msg) (*dns.Ms
 	if err != nil {
 		return nil, err
 	}
-	if got.Id != m.Id || !got.Response || len(got.Question) != 1 || got.Question[0].Qtype != m.Question[0].Qtype ||
-		!strings.EqualFold(got.Question[0].Name, m.Question[0].Name) {
+	if !isReplyTo(got, m) {
 		return nil, errForeign
 	}
 	return got, nil
+}
+
+// isReplyTo reports whether reply has the ID and the question of query. Any other message may be forged, and must not
+// reach the cache.
+func isReplyTo(reply, query *dns.Msg) bool {
+	if !reply.Response || reply.Id != query.Id || len(reply.Question) != 1 {
+		return false
+	}
+	return reply.Question[0].Qtype == query.Question[0].Qtype && strings.EqualFold(reply.Question[0].Name, query.Question[0].Name)
+}
+
+// rejectsEDNS reports whether a reply comes from a server that does not support EDNS.
+func rejectsEDNS(reply *dns.Msg) bool {
+	notUnderstood := reply.Rcode == dns.RcodeFormatError || reply.Rcode == dns.RcodeNotImplemented
+	return notUnderstood && reply.IsEdns0() == nil
 }

@@ -159,7 +159,8 @@ func compile(s Service) *service {
 	addresses := map[string][]netip.Addr{}
 	ports := map[string][]Port{}
 	for _, ep := range s.Endpoints {
-		if !ep.Ready && !s.PublishNotReady || !ep.Address.IsValid() {
+		published := ep.Ready || s.PublishNotReady
+		if !published || !ep.Address.IsValid() {
 			continue
 		}
 		name := strings.ToLower(ep.Hostname)

@@ -93,7 +93,9 @@ func (s *Server) respond(ctx context.Context, req *dns.Msg, from netip.Addr) *dn
 // question fills m with the answer to the only question of req.
 func (s *Server) question(ctx context.Context, m, req *dns.Msg, from netip.Addr) {
 	q := req.Question[0]
-	if q.Qclass != dns.ClassINET && q.Qclass != dns.ClassANY || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
+	internetClass := q.Qclass == dns.ClassINET || q.Qclass == dns.ClassANY
+	zoneTransfer := q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR
+	if !internetClass || zoneTransfer {
 		m.Rcode = dns.RcodeRefused
 		return
 	}
@@ -101,7 +103,7 @@ func (s *Server) question(ctx context.Context, m, req *dns.Msg, from netip.Addr)
 		s.cluster(ctx, m, req, labels, spelt, from)
 		return
 	}
-	if a, ok := fromReverse(q.Name); ok && (q.Qtype == dns.TypePTR || q.Qtype == dns.TypeANY) {
+	if a, ok := fromReverse(q.Name); ok && asksFor(q.Qtype, dns.TypePTR) {
 		z := s.zone(q.Name, s.domain, q.Qtype)
 		if z == nil {
 			m.Rcode = dns.RcodeServerFailure

@@ -260,7 +260,10 @@ func (s *Server) listensOn(a netip.AddrPort) bool {
 		if l.Port() != a.Port() {
 			continue
 		}
-		if l.Addr().Unmap() == a.Addr().Unmap() || (l.Addr().IsUnspecified() && isLocal(a.Addr().Unmap())) {
+		if l.Addr().Unmap() == a.Addr().Unmap() {
+			return true
+		}
+		if l.Addr().IsUnspecified() && isLocal(a.Addr().Unmap()) { // a wildcard socket listens on all of the node's addresses
 			return true
 		}
 	}

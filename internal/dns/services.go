@@ -142,7 +142,7 @@ func (z *zone) external(s *service, before []string) result {
 	target := dns.Fqdn(s.externalName)
 	out := result{answer: []dns.RR{&dns.CNAME{Hdr: z.header(z.name, dns.TypeCNAME), Target: target}}}
 	_, err := netip.ParseAddr(strings.TrimSuffix(target, "."))
-	if isIP := err == nil; !isIP && (z.qtype == dns.TypeA || z.qtype == dns.TypeAAAA) {
+	if isIP := err == nil; !isIP && isAddressType(z.qtype) {
 		out.chase = target
 	}
 	return out

@@ -77,7 +77,11 @@ func kill(pid int) {
 	_ = unix.Kill(pid, unix.SIGKILL) // cannot fail for a child that has not been reaped
 	for {
 		var status unix.WaitStatus
-		if _, err := unix.Wait4(pid, &status, 0, nil); !errors.Is(err, unix.EINTR) && (err != nil || !status.Stopped()) {
+		_, err := unix.Wait4(pid, &status, 0, nil)
+		if errors.Is(err, unix.EINTR) {
+			continue
+		}
+		if err != nil || !status.Stopped() { // a traced child can report a stop before its end
 			return
 		}
 	}

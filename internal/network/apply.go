@@ -141,7 +141,7 @@ func (w *wanted) bind(index int) {
 // returns the device's index.
 func (n *Network) applyVXLAN(f facts, want *device, ipv6 bool) (int, error) {
 	have, ok := f.byName(vxlanName)
-	if ok && (want == nil || have.VXLAN == nil || *have.VXLAN != want.spec || !bytes.Equal(have.MAC, want.mac)) {
+	if ok && !want.matches(have) {
 		if err := n.links.Delete(vxlanName); err != nil {
 			return 0, err
 		}
@@ -175,6 +175,15 @@ func (n *Network) applyVXLAN(f facts, want *device, ipv6 bool) (int, error) {
 	return have.Index, nil
 }
 
+// matches reports whether a link is the desired device, apart from the settings that can change in place. A nil
+// device matches no link.
+func (d *device) matches(l link.Link) bool {
+	if d == nil || l.VXLAN == nil {
+		return false
+	}
+	return *l.VXLAN == d.spec && bytes.Equal(l.MAC, d.mac)
+}
+
 func (n *Network) applyAddresses(f facts, w wanted, vxlan int) error {
 	want := make(map[link.Address]bool, len(w.addresses))
 	for _, a := range w.addresses {
@@ -188,7 +197,8 @@ func (n *Network) applyAddresses(f facts, w wanted, vxlan int) error {
 			delete(want, key)
 			continue
 		}
-		if a.Label == link.ClusterLabel || vxlan != 0 && a.Link == vxlan {
+		onVXLAN := vxlan != 0 && a.Link == vxlan
+		if a.Label == link.ClusterLabel || onVXLAN { // any other address is not the pod network's to delete
 			if err := n.links.DeleteAddress(a); err != nil {
 				return err
 			}

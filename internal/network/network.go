@@ -91,7 +91,10 @@ func needsRepair(r link.Route, added bool) bool {
 	if r.Destination.IsSingleIP() || r.Destination.Addr().IsLinkLocalUnicast() { // these change with every pod
 		return false
 	}
-	return added && r.Protocol == unix.RTPROT_KERNEL || !added && r.Protocol == protocol
+	if added {
+		return r.Protocol == unix.RTPROT_KERNEL // the kernel adds such a route with a link's address
+	}
+	return r.Protocol == protocol
 }
 
 // adopt registers the pods that are already attached.

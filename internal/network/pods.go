@@ -380,7 +380,9 @@ func (n *Network) pins() (map[string]bool, error) {
 func (n *Network) pinPath(id string) string { return beneath.Join(n.opts.RunDir, id) }
 
 func validID(id string) error {
-	if id == "" || len(id) > maxID || id != filepath.Base(id) || id[0] == '.' || strings.ContainsAny(id, " \n\x00") {
+	validLength := id != "" && len(id) <= maxID
+	isFileName := id == filepath.Base(id) && !strings.HasPrefix(id, ".")
+	if !validLength || !isFileName || strings.ContainsAny(id, " \n\x00") {
 		return apierr.BadRequest("pod ID %q: must be a file name of 1 to %d bytes without spaces", id, maxID)
 	}
 	return nil

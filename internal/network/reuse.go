@@ -50,7 +50,9 @@ func (n *Network) stillUsed(used map[netip.Addr]bool, except string) map[netip.A
 	out := map[netip.Addr]bool{}
 	for _, p := range []*pool{&n.addrs.four, &n.addrs.six} {
 		for a, id := range p.byAddr {
-			if _, attached := n.pods[id]; attached || used[a] && id != except {
+			_, attached := n.pods[id]
+			usedByOther := used[a] && id != except
+			if attached || usedByOther {
 				out[a] = true
 			}
 		}

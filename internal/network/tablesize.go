@@ -51,7 +51,11 @@ func resize(file string, want int64, shrink bool) error {
 	if err != nil {
 		return fmt.Errorf("read %s: %w", file, err)
 	}
-	if unlimited := has == 0; has == want || !shrink && (unlimited || has > want) {
+	if has == want {
+		return nil
+	}
+	wouldShrink := has == 0 || has > want // 0 means no limit
+	if wouldShrink && !shrink {
 		return nil
 	}
 	return os.WriteFile(file, strconv.AppendInt(nil, want, 10), 0)

@@ -37,7 +37,8 @@ func (n network) isManagement(a daemon.Address) bool {
 		return true
 	}
 	libvirt := netip.MustParsePrefix("192.168.121.0/24")
-	return ip == n.toInternet && (n.vagrant || libvirt.Contains(ip))
+	underVagrant := n.vagrant || libvirt.Contains(ip)
+	return underVagrant && ip == n.toInternet
 }
 
 // choose returns the machine's address, and the setting with which the daemons find it at every start. The
@@ -75,7 +76,8 @@ func (n network) choose(given advertised) (netip.Addr, advertised, error) {
 func (n network) best(candidates []daemon.Address) (daemon.Address, error) {
 	preferred := slices.DeleteFunc(slices.Clone(candidates), n.isManagement)
 	// The interface that reaches the member is right, even a VPN's, unless it is behind VirtualBox's NAT.
-	if a, ok := findIPv4(n.all, n.toMember); ok && (!isSharedNAT(n.toMember) || len(preferred) == 0) {
+	avoidNAT := isSharedNAT(n.toMember) && len(preferred) > 0
+	if a, ok := findIPv4(n.all, n.toMember); ok && !avoidNAT {
 		return a, nil
 	}
 	if len(preferred) == 0 {

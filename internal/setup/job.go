@@ -64,7 +64,9 @@ func (j *job) create(ctx context.Context) (Invitation, error) {
 
 // refuseOtherCluster returns an error unless the machine is free, or has the cluster of an earlier create.
 func (j *job) refuseOtherCluster() error {
-	if j.node.joined() && (!j.member.joined() || !j.node.keys.CA().Equal(j.member.keys.CA())) {
+	// An earlier create has joined the node to this machine's own member, so both have the same CA.
+	sameCluster := j.node.joined() && j.member.joined() && j.node.keys.CA().Equal(j.member.keys.CA())
+	if j.node.joined() && !sameCluster {
 		return fmt.Errorf("this machine is a node of a cluster already; to create another cluster, first %s",
 			j.node.leave())
 	}

@@ -70,8 +70,10 @@ func (j *job) joinedDaemons() []*installation {
 }
 
 func (j *job) planRoles() {
+	createsCluster := j.Join == ""
+	joinsAsMember := j.Member || j.ControlOnly || j.Standby
 	j.plan.Member = doctor.Role{
-		Wanted:  j.Join == "" || j.Member || j.ControlOnly || j.Standby,
+		Wanted:  createsCluster || joinsAsMember,
 		Joined:  j.member.joined(),
 		DataDir: j.member.DataDir,
 		Ports:   []uint16{j.member.HTTPSPort, j.member.GRPCPort},
@@ -150,7 +152,10 @@ func (j *job) planAPIAddress() error {
 func addresses(list string) ([]string, error) {
 	all := strings.Split(list, ",")
 	for i, a := range all {
-		if _, err := netip.ParseAddr(a); err == nil || a != "" && !strings.Contains(a, ":") {
+		_, err := netip.ParseAddr(a)
+		bareIP := err == nil // the colons of an IPv6 address do not mean a port
+		bareName := a != "" && !strings.Contains(a, ":")
+		if bareIP || bareName {
 			all[i] = net.JoinHostPort(a, strconv.Itoa(defaultPort))
 		}
 	}
@@ -175,13 +180,15 @@ func (j *job) planName() error {
 }
 
 func (j *job) planNode() (err error) {
+	hasNodeFlags := len(j.Labels)+len(j.Taints) > 0 || j.VolumeDir != ""
+	changesVolumeDir := j.VolumeDir != "" && j.VolumeDir != j.node.volumeDir()
 	switch {
-	case j.ControlOnly && (len(j.Labels)+len(j.Taints) > 0 || j.VolumeDir != ""):
+	case j.ControlOnly && hasNodeFlags:
 		return errors.New("--label, --taint and --volume-dir describe a node, " +
 			"but with --control-only this machine runs no pods")
 	case j.VolumeDir != "" && !filepath.IsAbs(j.VolumeDir):
 		return fmt.Errorf("--volume-dir %q: must be an absolute path", j.VolumeDir)
-	case j.node.joined() && j.VolumeDir != "" && j.node.configured && j.VolumeDir != j.node.volumeDir():
+	case j.node.joined() && j.node.configured && changesVolumeDir: // the claims' data would stay behind in the old directory
 		return fmt.Errorf("--volume-dir: this node keeps its volumes in %s; to change that, move them and edit %s",
 			j.node.volumeDir(), j.node.file())
 	}
@@ -245,7 +252,8 @@ func (j *job) planAddress(ctx context.Context) (err error) {
 		toInternet: j.host.defaultSource,
 		vagrant:    strings.Contains(j.host.read("/etc/passwd"), "\nvagrant:"),
 	}
-	if j.Join != "" && (fresh(j.plan.Member) || fresh(j.plan.Node)) {
+	hasToJoin := fresh(j.plan.Member) || fresh(j.plan.Node)
+	if j.Join != "" && hasToJoin {
 		n.toMember, err = join.Source(ctx, j.members)
 		if err != nil {
 			return err

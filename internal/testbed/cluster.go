@@ -166,7 +166,8 @@ func (b *clusterBuilder) joiner(s *state, host string) (h hostState, to []string
 		return h, nil, err
 	}
 	for _, c := range s.ofRole(RoleMember) {
-		if c.Joined && (h.Role == RoleNode || len(to) == 0) {
+		wantsAnother := h.Role == RoleNode || len(to) == 0 // a node gets all members, a member only the first
+		if c.Joined && wantsAnother {
 			to = append(to, net.JoinHostPort(c.Address.String(), grpcPort))
 		}
 	}

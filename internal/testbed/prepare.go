@@ -205,9 +205,13 @@ func kernelMounts(s hostSpec) error {
 		if err := mount(kind, h.Mount, kind, safe, h.Options); err != nil {
 			return err
 		}
+		if h.V2 {
+			continue
+		}
 		// If one hierarchy has several controllers, link to it from the name of each.
 		for c := range strings.SplitSeq(h.Options, ",") {
-			if dir := filepath.Dir(h.Mount); !strings.Contains(c, "=") && c != "none" && c != filepath.Base(h.Mount) && !h.V2 {
+			isController := !strings.Contains(c, "=") && c != "none"
+			if dir := filepath.Dir(h.Mount); isController && c != filepath.Base(h.Mount) {
 				if err := os.Symlink(filepath.Base(h.Mount), filepath.Join(dir, c)); err != nil && !errors.Is(err, fs.ErrExist) {
 					return err
 				}

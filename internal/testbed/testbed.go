@@ -140,7 +140,7 @@ func (o Options) validate() error {
 		return fmt.Errorf("invalid testbed name %q: use at most 32 lowercase letters, digits and hyphens, without a hyphen at either end",
 			o.Name)
 	}
-	if o.Members < 0 || o.Members > maxOfRole || o.Nodes < 0 || o.Nodes > maxOfRole {
+	if min(o.Members, o.Nodes) < 0 || max(o.Members, o.Nodes) > maxOfRole {
 		return fmt.Errorf("a testbed can have 0 to %d members and 0 to %d nodes, not %d and %d", maxOfRole, maxOfRole, o.Members, o.Nodes)
 	}
 	if !slices.Contains([]Families{"", IPv4, IPv6, DualStack}, o.Families) {

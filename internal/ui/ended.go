@@ -32,7 +32,8 @@ func (v *view) endedPods(ctx context.Context, a *application, f *family) []ended
 // chooseEndedLog selects an ended pod by its UID, or the newest if the workload has no other pods.
 func (d *details) chooseEndedLog(uid, container string) {
 	at := slices.IndexFunc(d.Ended, func(p endedpods.Pod) bool { return p.GetUid() == uid })
-	if len(d.Ended) == 0 || at < 0 && d.Log != nil {
+	showsCurrentPod := at < 0 && d.Log != nil
+	if len(d.Ended) == 0 || showsCurrentPod {
 		return
 	}
 	d.Log = nil

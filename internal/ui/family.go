@@ -59,7 +59,8 @@ func (v *view) familyOf(ctx context.Context, a *application) *family {
 // belongs reports whether an object or its controller is in the family.
 func (f *family) belongs(meta *metav1.ObjectMeta) bool {
 	owner := metav1.GetControllerOf(meta)
-	return f.uids[meta.UID] || owner != nil && f.uids[owner.UID]
+	controllerBelongs := owner != nil && f.uids[owner.UID]
+	return f.uids[meta.UID] || controllerBelongs
 }
 
 // includes reports whether a reference is to an object of the family, or to one of its pods that are gone.

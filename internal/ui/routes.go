@@ -114,7 +114,8 @@ func parentSites(host string, ref gatewayv1.ParentReference, namespace string, k
 		hostname := string(ptr.Deref(l.Hostname, routing.AnyHost))
 		selected := ptr.Deref(ref.SectionName, l.Name) == l.Name && ptr.Deref(ref.Port, l.Port) == l.Port
 		speaksHTTP := l.Protocol == gatewayv1.HTTPProtocolType || l.Protocol == gatewayv1.HTTPSProtocolType
-		if selected && speaksHTTP && (host == routing.AnyHost || routing.HostnameMatches(hostname, host)) {
+		servesHost := host == routing.AnyHost || routing.HostnameMatches(hostname, host)
+		if selected && speaksHTTP && servesHost {
 			sites = append(sites, listenerSite(&known[i], l, cmp.Or(host, hostname)))
 		}
 	}

@@ -56,7 +56,8 @@ func (v *view) note(text string) {
 func (v *view) tone(kind, namespace, name, otherwise string) string {
 	for _, p := range v.Status.GetProblems() {
 		o := p.GetObject()
-		if o.GetKind() == kind && o.GetNamespace() == namespace && o.GetName() == name && !p.GetSilenced() {
+		aboutObject := o.GetKind() == kind && o.GetNamespace() == namespace && o.GetName() == name
+		if aboutObject && !p.GetSilenced() {
 			return p.GetSeverity()
 		}
 	}

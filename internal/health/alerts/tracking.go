@@ -76,7 +76,8 @@ func (s *State) track(current []problems.Problem) {
 	for _, p := range current {
 		id := idOf(p.Root)
 		namespace := p.Root.Namespace
-		hasRoom := (len(s.Problems) < maxTracked || namespace == "") && perNamespace[namespace] < maxPerNamespace
+		withinTotal := len(s.Problems) < maxTracked || namespace == "" // tenants must not crowd out the cluster's own problems
+		hasRoom := withinTotal && perNamespace[namespace] < maxPerNamespace
 		switch {
 		case p.Silenced:
 			delete(s.Problems, id)

@@ -143,8 +143,8 @@ func (p *pass) checkWorkload(ctx context.Context, w *workload) result {
 		if failed != nil {
 			f.Failure = note(failed)
 		}
-		// A tag that is gone may have successors.
-		if imagetag.IsVersion(c.image.tag) && (failed == nil || failed.denied) {
+		registryAnswers := failed == nil || failed.denied // a tag that is gone may have successors
+		if imagetag.IsVersion(c.image.tag) && registryAnswers {
 			if failed := p.findNewer(ctx, &f, c, creds, places[0]); failed != nil {
 				f.Incomplete = note(failed)
 			}
@@ -202,7 +202,10 @@ func (c *Checker) possibleNodes(w *workload) []string {
 	return slices.DeleteFunc(slices.Sorted(slices.Values(c.Nodes.Nodes())), func(name string) bool {
 		node, exists := w.snap.Lookup(api.Key{Resource: "nodes", Name: name}).(*corev1.Node)
 		elsewhere := w.spec.NodeName != "" && w.spec.NodeName != name
-		return !exists || elsewhere || !rules.Allow(node) || placement.Untolerated(node, w.spec.Tolerations) != nil
+		if !exists || elsewhere {
+			return true
+		}
+		return !rules.Allow(node) || placement.Untolerated(node, w.spec.Tolerations) != nil
 	})
 }
 
@@ -224,6 +227,16 @@ func (p *pass) compare(ctx context.Context, f *finding, c container, creds crede
 	return nil
 }
 
+// hasValidDigests reports whether the digests in a node's answer are well-formed; the running digest may be missing.
+// Nodes are not trusted, and an update writes a digest into the workload's image.
+func hasValidDigests(resp *wherryv1.ResolveTagResponse) bool {
+	if !validDigest.MatchString(resp.GetDigest()) {
+		return false
+	}
+	running := resp.GetRunningDigest()
+	return running == "" || validDigest.MatchString(running)
+}
+
 // resolve asks for a tag, or for TAG@DIGEST, in the repository of an image.
 func (p *pass) resolve(ctx context.Context, i image, tag string, creds credentials, at instance) tagAnswer {
 	q := tagQuestion{source: source{i.repository, creds.id}, tag: tag, running: at.running, node: at.node}
@@ -240,11 +253,10 @@ func (p *pass) resolve(ctx context.Context, i image, tag string, creds credentia
 	request := &wherryv1.ResolveTagRequest{Reference: i.repository + ":" + tag, DockerConfigs: creds.configs, Running: at.running}
 	resp, err := p.Nodes.ClientFor(at.node, at.namespace).ResolveTag(ctx, request, grpc.MaxCallRecvMsgSize(maxAnswerBytes))
 	answer := tagAnswer{resp, p.pacer.failureOf(ctx, a, at.node, resp.GetFailure(), err)}
-	from := resp.GetRunningDigest()
 	switch {
 	case answer.failure != nil && answer.failure.unavailable:
 		p.down[i.registry] = answer.failure
-	case answer.failure == nil && (!validDigest.MatchString(resp.GetDigest()) || from != "" && !validDigest.MatchString(from)):
+	case answer.failure == nil && !hasValidDigests(resp):
 		answer.failure = &failure{text: "node " + at.node + " has answered with an invalid digest; see its log"}
 	}
 	if err == nil { // another node may succeed

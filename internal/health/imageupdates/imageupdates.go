@@ -71,7 +71,11 @@ func (c *Checker) Check(ctx context.Context, namespace string, may Rights, send 
 	})
 	last := &wherryv1.CheckImagesResponse{Total: int32(len(list))}
 	last.Updates, err = Stored(snap, func(key api.Key) bool {
-		return (namespace == "" || key.Namespace == namespace) && may.Read(key) && !may.Change(key)
+		if namespace != "" && key.Namespace != namespace {
+			return false
+		}
+		// Only a user who may change a workload starts a new check. A user who may only read it gets the stored result.
+		return may.Read(key) && !may.Change(key)
 	})
 	if err != nil {
 		return err
@@ -193,8 +197,12 @@ const maxListed = 1200
 // check, and if all images are up to date.
 func Summary(snap *store.Snapshot) (headline, list string, err error) {
 	s, _, err := record.Read[state](snap, stateKey)
-	if err != nil || !settings.Read(snap).DailyImageCheck || s.NextCheck.IsZero() || s.Checking {
+	if err != nil {
 		return "", "", err
+	}
+	checkFinished := !s.NextCheck.IsZero() && !s.Checking
+	if !settings.Read(snap).DailyImageCheck || !checkFinished {
+		return "", "", nil
 	}
 	updates, err := Stored(snap, func(api.Key) bool { return true })
 	var entries []string

@@ -119,8 +119,12 @@ type tried []string
 func (t tried) has(current image, tag, digest string) bool {
 	return slices.ContainsFunc(t, func(text string) bool {
 		old, ok := parseImage(text)
+		if !ok || old.repository != current.repository {
+			return false
+		}
 		sameVersion := old.tag == tag && tag != current.tag
-		return ok && old.repository == current.repository && (sameVersion || digest != "" && old.digest == digest)
+		sameDigest := digest != "" && old.digest == digest
+		return sameVersion || sameDigest
 	})
 }
 

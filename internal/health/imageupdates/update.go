@@ -66,7 +66,8 @@ func (u Updater) beginNext(ctx context.Context, last string) error {
 		if err != nil {
 			return err
 		}
-		if len(r.Findings) > 0 && r.Fingerprint == w.fingerprint() && w.mayBegin() && len(planUpdate(w, r).targets) > 0 {
+		hasCurrentFindings := len(r.Findings) > 0 && r.Fingerprint == w.fingerprint()
+		if hasCurrentFindings && w.mayBegin() && len(planUpdate(w, r).targets) > 0 {
 			return u.begin(ctx, w, r)
 		}
 	}
@@ -200,6 +201,15 @@ func (u Updater) pull(ctx context.Context, at instance, name string, policy core
 	return err
 }
 
+// stillWants reports whether a plan that was made from a check's result holds for the workload as it is now. An outdated
+// plan would overwrite a user's change, or update outside the window.
+func (w *workload) stillWants(r result, p plan) bool {
+	if w.fingerprint() != r.Fingerprint || !w.mayBegin() {
+		return false
+	}
+	return !w.movedSince(r) && slices.Equal(planUpdate(w, r).targets, p.targets)
+}
+
 // apply changes the workload, unless the plan no longer holds after the pulls.
 func (u Updater) apply(ctx context.Context, before *workload, r result, p plan, images map[string]string) error {
 	snap, err := u.snapshot(ctx)
@@ -207,8 +217,10 @@ func (u Updater) apply(ctx context.Context, before *workload, r result, p plan, 
 		return err
 	}
 	w := workloadAt(snap, before.key)
-	if w == nil || w.GetUID() != before.GetUID() || w.fingerprint() != r.Fingerprint || !w.mayBegin() || w.movedSince(r) ||
-		!slices.Equal(planUpdate(w, r).targets, p.targets) {
+	if w == nil || w.GetUID() != before.GetUID() {
+		return nil // deleted during the pulls, and possibly created again
+	}
+	if !w.stillWants(r, p) {
 		return nil
 	}
 	names := slices.Compact(slices.Sorted(maps.Values(images)))

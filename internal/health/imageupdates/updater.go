@@ -194,12 +194,17 @@ func (u Updater) checkDue(ctx context.Context, asking []*workload, stored []stor
 		}
 		changed := r.Fingerprint != w.fingerprint() && !w.rollsOut()
 		old := !daily && !r.Checked.IsZero() && isDue(r.Checked.Add(checkEvery))
-		if r.Retry.IsZero() && (changed || old) {
+		if !r.Retry.IsZero() {
+			continue // a failed check waits for its retry, below
+		}
+		if changed || old {
 			due = append(due, w)
 		}
 	}
 	for _, s := range stored {
-		if s.workload != nil && s.workload.watched() && !s.Retry.IsZero() && isDue(s.Retry) {
+		watched := s.workload != nil && s.workload.watched()
+		retryDue := !s.Retry.IsZero() && isDue(s.Retry)
+		if watched && retryDue {
 			due = append(due, s.workload)
 		}
 	}

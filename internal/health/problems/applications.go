@@ -35,7 +35,8 @@ func applicationReadiness(obj *api.Dynamic) condition {
 	}
 	phase := status("operationState", "phase")
 	_, retried, _ := unstructured.NestedFieldNoCopy(obj.Content, "status", "operationState", "retryCount")
-	syncFailed := phase == "Failed" || phase == "Error" || phase == "Running" && retried
+	retrying := phase == "Running" && retried
+	syncFailed := phase == "Failed" || phase == "Error" || retrying
 	if syncFailed && status("sync", "status") != "Synced" {
 		return ready("False", "its sync has failed: "+status("operationState", "message"), status("operationState", "startedAt"))
 	}

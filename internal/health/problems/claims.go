@@ -116,7 +116,9 @@ func predecessorsVolume(s *search, c *corev1.PersistentVolumeClaim) *corev1.Pers
 		if v.Name != c.Spec.VolumeName || !retained || former == nil {
 			continue
 		}
-		if former.Namespace == c.Namespace && former.Name == c.Name && former.UID != "" && former.UID != c.UID {
+		sameName := former.Namespace == c.Namespace && former.Name == c.Name
+		otherClaim := former.UID != "" && former.UID != c.UID // without a UID, the volume is merely reserved for the name
+		if sameName && otherClaim {
 			return v
 		}
 	}
@@ -130,7 +132,8 @@ const restorePatience = time.Hour
 // failed. class may be nil.
 func restoresSnapshot(s *search, c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) bool {
 	name := claims.SnapshotOf(c)
-	if name == "" || class == nil || class.Provisioner == claims.LocalDriver || waitsForPod(c, class) {
+	externalDriver := class != nil && class.Provisioner != claims.LocalDriver
+	if name == "" || !externalDriver || waitsForPod(c, class) {
 		return false
 	}
 	key := snapshots.Key(c.Namespace, name)

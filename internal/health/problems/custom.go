@@ -148,7 +148,8 @@ func checkReadiness(s *search, key api.Key, obj *api.Dynamic) {
 	}
 	f.Since = failure.Since
 	suspended, _, _ := unstructured.NestedBool(obj.Content, "spec", "suspend")
-	f.Quiet = suspended || !fails && !failedEarlier
+	hasFailed := fails || failedEarlier
+	f.Quiet = suspended || !hasFailed
 	if !f.Quiet {
 		s.Unready[string(obj.UID)] = failure
 		f.Quiet = s.recent(f.Since, patience)
@@ -174,8 +175,8 @@ func withPhase(message string, obj *api.Dynamic) string {
 func blameDependents(s *search) {
 	for _, f := range s.Findings { // without those that the loop adds, which the chains cover
 		root := f.Root()
-		summarized := f.Parent != nil && f.Parent.detail != nil // its workload stands for it
-		if f.Aspect != aspectWorking || root.Quiet || summarized && f.Resource == pods {
+		summarizedPod := f.Resource == pods && f.Parent != nil && f.Parent.detail != nil // its workload stands for it
+		if f.Aspect != aspectWorking || root.Quiet || summarizedPod {
 			continue
 		}
 		if s.silencedRoots.get(root, func() bool { return silenced(s.snap, root) }) {

@@ -65,8 +65,10 @@ func (t troubledPod) awaitedDevice() string {
 	conditional := func(r resourcev1.DeviceRequestAllocationResult) bool { return len(r.BindingConditions) > 0 }
 	for _, use := range deviceclaims.OfPod(t.pod) {
 		claim := deviceClaim(t.search, t.pod, use)
-		if claim != nil && claim.Status.Allocation != nil && deviceclaims.Reserved(claim, t.pod.UID) &&
-			slices.ContainsFunc(claim.Status.Allocation.Devices.Results, conditional) {
+		if claim == nil || claim.Status.Allocation == nil {
+			continue
+		}
+		if deviceclaims.Reserved(claim, t.pod.UID) && slices.ContainsFunc(claim.Status.Allocation.Devices.Results, conditional) {
 			return claim.Name
 		}
 	}

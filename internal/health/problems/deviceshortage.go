@@ -28,7 +28,8 @@ func (t troubledPod) explainDevices(f *Finding, verdict messages.Unschedulable) 
 	for _, r := range requests {
 		nodes = slices.DeleteFunc(nodes, func(n *corev1.Node) bool { return !r.satisfiedOn(n) })
 	}
-	unallocated := (verdict.NoDevices || verdict.DeviceFault) && len(requests) > 0
+	allocationFailed := verdict.NoDevices || verdict.DeviceFault
+	unallocated := allocationFailed && len(requests) > 0
 	elsewhere := verdict.ClaimElsewhere && len(held) > 0
 	if !unallocated && !elsewhere { // the scheduler checks the devices last, and no node has got that far
 		if len(nodes) == 0 {

@@ -69,8 +69,10 @@ func checkGateways(s *search, compiled ingresses.Result, enabled bool) {
 		checkGatewayAddress(s, &compiled.Gateways[i])
 	}
 	// Without a pool, a Gateway may have the ports that the Ingresses need. The cluster writes their Service, too.
-	if f := s.find(proxyKey, aspectAddress); f != nil && f.Parent == nil && len(compiled.Gateways) > 0 && !hasPool(s) {
-		suggestPool(s, f)
+	noAddress := s.find(proxyKey, aspectAddress)
+	unexplained := noAddress != nil && noAddress.Parent == nil
+	if unexplained && len(compiled.Gateways) > 0 && !hasPool(s) {
+		suggestPool(s, noAddress)
 	}
 	checkRoutes(s, compiled)
 	checkBackendPolicies(s, compiled.Config, objects[gateways.BackendTLSPolicies])
@@ -229,7 +231,8 @@ func checkRoutes(s *search, compiled ingresses.Result) {
 		}
 		for _, parent := range append(unserved.Parents(a.Route), a.Gateway) {
 			mistake := s.find(parent, aspectConfig)
-			if mistake != nil && mistake.Critical && (parent == a.Gateway || parent.Resource == gateways.ListenerSets) {
+			mayOwnListener := parent == a.Gateway || parent.Resource == gateways.ListenerSets
+			if mistake != nil && mistake.Critical && mayOwnListener {
 				addConsequence(s, key, mistake, "its listener in the "+mistake.Kind+" "+parent.Name+" serves nothing")
 			}
 		}
@@ -258,7 +261,9 @@ func checkBackendPolicies(s *search, config routing.Config, policies []*api.Dyna
 		for _, r := range config.Hosts[host].Routes {
 			for _, b := range r.Backends {
 				service := serviceOf(b)
-				if backend := config.Backends[b.Backend]; b.Verify && backend != nil && backend.TLS == nil && invalid[service] != nil {
+				backend := config.Backends[b.Backend]
+				unverifiable := b.Verify && backend != nil && backend.TLS == nil
+				if unverifiable && invalid[service] != nil {
 					addConsequence(s, sourceKey(r.Source), invalid[service], "its Service "+service.Name+" cannot be verified")
 				}
 			}

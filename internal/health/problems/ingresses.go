@@ -62,8 +62,9 @@ func checkIngresses(s *search) {
 func mistakesByObject(all []ingresses.Problem) map[types.UID][]ingresses.Problem {
 	mistakes := map[types.UID][]ingresses.Problem{}
 	for _, p := range all {
-		ignored := (p.Reason == ingresses.ReasonUnsupported || p.Reason == gateways.ReasonIgnored) && !p.Outage
-		if !ignored && p.Reason != ingresses.ReasonCanaryDown {
+		ignored := p.Reason == ingresses.ReasonUnsupported || p.Reason == gateways.ReasonIgnored
+		harmless := ignored && !p.Outage
+		if !harmless && p.Reason != ingresses.ReasonCanaryDown {
 			mistakes[p.Object.GetUID()] = append(mistakes[p.Object.GetUID()], p)
 		}
 	}

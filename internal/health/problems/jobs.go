@@ -36,7 +36,8 @@ func checkJobs(s *search) {
 // outcome returns the condition with which a Job has ended, or nil.
 func outcome(j *batchv1.Job) *batchv1.JobCondition {
 	for _, c := range j.Status.Conditions {
-		if (c.Type == batchv1.JobFailed || c.Type == batchv1.JobComplete) && c.Status == corev1.ConditionTrue {
+		final := c.Type == batchv1.JobFailed || c.Type == batchv1.JobComplete
+		if final && c.Status == corev1.ConditionTrue {
 			return &c
 		}
 	}

@@ -279,8 +279,11 @@ func argoApplication(s *search, key api.Key, meta *metav1.ObjectMeta) string {
 	if !qualified {
 		name = instance
 	}
+	if !isName(namespace) || !isName(name) {
+		return ""
+	}
 	// Argo CD may run in another cluster, so the annotation suffices. But many charts set the label for themselves.
-	if !isName(namespace) || !isName(name) || !annotated && !applicationLists(s, name, key) {
+	if !annotated && !applicationLists(s, name, key) {
 		return ""
 	}
 	return strings.Replace(instance, "_", "/", 1)

@@ -44,7 +44,8 @@ type podScan struct {
 func (c *podScan) visit(r *api.Record) {
 	s := c.search
 	phase := corev1.PodPhase(r.Index.Fields.Get("status.phase"))
-	if phase == corev1.PodSucceeded || phase == corev1.PodFailed && len(r.Index.Owners) > 0 {
+	leftToOwner := phase == corev1.PodFailed && len(r.Index.Owners) > 0 // the owner replaces the pod, or fails itself
+	if phase == corev1.PodSucceeded || leftToOwner {
 		return
 	}
 	c.buffer = r.AppendTo(c.buffer[:0])

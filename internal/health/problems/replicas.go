@@ -32,7 +32,8 @@ func replicaFinding(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v *
 	}
 	claim := replicatedClaim{Replication: r, search: s, key: key, volume: volumeKey(v.Name), condition: condition}
 	claim.former = claims.FormerCopies(v)
-	if claims.Arriving(v) != "" && claim.available(r.Primary) && !r.Failed && r.Unverified == 0 {
+	recordSound := !r.Failed && r.Unverified == 0
+	if claims.Arriving(v) != "" && claim.available(r.Primary) && recordSound {
 		return nil // a transfer stops and resynchronizes the copies on purpose
 	}
 	switch condition.Reason {
@@ -121,10 +122,12 @@ func (c replicatedClaim) explainRestore(f *Finding, outage, repair string) {
 // outage says why the primary does not serve the claim, and how that can end without loss.
 func (c replicatedClaim) outage() (cause, repair string) {
 	report := c.Reports[c.Primary]
+	// If the node reports a problem too, the primary starts by itself after the repair.
+	onlyDiskFailed := report.DiskFailed && report.Problem == ""
 	switch {
 	case !c.search.exists(nodeKey(c.Primary)):
 		return "node " + c.Primary + " has left the cluster", "Join that machine again"
-	case c.Failed || report.DiskFailed && report.Problem == "": // otherwise the primary starts by itself after the repair
+	case c.Failed || onlyDiskFailed:
 		return "the disk of node " + c.Primary + " has failed",
 			"If that disk works again and was not restored from a backup, its copy may be the newer: `" +
 				c.promote(c.Primary) + "` continues with that copy"

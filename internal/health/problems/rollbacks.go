@@ -31,13 +31,29 @@ func checkRecord(s *search, key api.Key, workload api.Object) {
 		})
 	case r.Delay != nil:
 		reportDelay(s, key, r.Delay)
-	case u != nil && u.Overdue && u.Phase == rollback.Running && u.Obstacle != "":
-		reportFailedUpdate(s, key, "the update is not rolled back, because "+u.Obstacle, true)
-	case u == nil && r.Failure != nil && (r.Failure.Cause == rollback.Overdue || r.Rejected()):
+	case u != nil:
+		runsOverdue := u.Overdue && u.Phase == rollback.Running
+		if runsOverdue && u.Obstacle != "" {
+			reportFailedUpdate(s, key, "the update is not rolled back, because "+u.Obstacle, true)
+		}
+	case hasReportableFailure(r):
 		reportRolledBack(s, key, r)
-	case u == nil && len(r.Last.Snapshots()) > 0 && r.Last.To == r.Current && s.recent(r.Last.Since, blameUpdateFor):
+	case canUndoLastUpdate(r) && s.recent(r.Last.Since, blameUpdateFor):
 		reportFailedUpdate(s, key, "the update is not rolled back, because its pods were Ready at first", false)
 	}
+}
+
+// hasReportableFailure reports whether an update has missed its deadline, or the workload's template gets no further attempt.
+func hasReportableFailure(r rollback.Record) bool {
+	if r.Failure == nil {
+		return false
+	}
+	return r.Failure.Cause == rollback.Overdue || r.Rejected()
+}
+
+// canUndoLastUpdate reports whether the workload still runs the revision of its last update, and has the snapshots from before it.
+func canUndoLastUpdate(r rollback.Record) bool {
+	return len(r.Last.Snapshots()) > 0 && r.Last.To == r.Current
 }
 
 // requesting returns the command for a request. A tool that manages the workload leaves the annotation alone.
@@ -75,8 +91,9 @@ func reportDelay(s *search, key api.Key, d *rollback.Delay) {
 // passed, it reports the update in any case.
 func reportFailedUpdate(s *search, key api.Key, why string, overdue bool) {
 	f := s.failure(key)
+	isRootCause := f != nil && f.Parent == nil
 	switch {
-	case f != nil && f.Parent == nil && (overdue || f.Reason == reasonCrashLoop || f.Reason == reasonNotReady && !f.Quiet):
+	case isRootCause && (overdue || podsFail(f)):
 		f.Cause = clip(why + ": " + f.Cause)
 		if f.brief != "" {
 			f.brief = clip(why + ": " + f.brief)

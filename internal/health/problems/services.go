@@ -136,7 +136,10 @@ func noAddress(s *search, key api.Key, svc *corev1.Service) *Finding {
 // markNeeded records that an Ingress, a route, a webhook, an API or a pod depends on a Service. A stopped
 // workload behind the Service is then a problem. failure is the Service's finding, or nil.
 func markNeeded(failure *Finding) {
-	if failure != nil && (failure.Root().Reason == ReasonScaledToZero || failure.spare) {
+	if failure == nil {
+		return
+	}
+	if failure.Root().Reason == ReasonScaledToZero || failure.spare {
 		failure.Root().Quiet = false
 	}
 }

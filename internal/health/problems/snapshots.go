@@ -141,7 +141,8 @@ func explainHeldSnapshot(s *search, f *Finding, obj api.Object) {
 		}
 	}
 	foreign := func(name string) bool { return !strings.HasPrefix(name, "snapshot.storage.kubernetes.io/") }
-	if err != nil || content == nil || !snapshots.Local(content) || slices.ContainsFunc(obj.GetFinalizers(), foreign) {
+	builtIn := err == nil && content != nil && snapshots.Local(content)
+	if !builtIn || slices.ContainsFunc(obj.GetFinalizers(), foreign) {
 		return
 	}
 	f.Cause = "it was deleted, but waits until no claim needs it, and its node has removed the data"

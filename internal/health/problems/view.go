@@ -38,7 +38,11 @@ type Problem struct {
 // user may not read the root cause, the problem is that of the nearest consequence that the user may read.
 func (r *Report) Problems(may MayRead, namespace string) []Problem {
 	visible := func(f *Finding) bool {
-		return r.NoLeader || (namespace == "" || f.Namespace == namespace) && may(f.Key)
+		if r.NoLeader {
+			return true // the only finding is the missing leader, which affects every user and namespace
+		}
+		inScope := namespace == "" || f.Namespace == namespace
+		return inScope && may(f.Key)
 	}
 	var roots []*Finding
 	groups := map[*Finding][]*Finding{}

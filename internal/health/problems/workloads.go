@@ -197,12 +197,17 @@ func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
 	}
 }
 
+// podsFail reports whether a workload's finding says that its pods keep crashing, or have been unready for too long.
+func podsFail(f *Finding) bool {
+	staysUnready := f.Reason == reasonNotReady && !f.Quiet
+	return f.Reason == reasonCrashLoop || staysUnready
+}
+
 // blameRollout turns the finding that a Deployment has from its pods into a stuck rollout, if the new pods
 // fail by themselves while the old pods serve.
 func blameRollout(s *search, f *Finding, d *appsv1.Deployment) {
 	oldPodsServe := d.Status.UpdatedReplicas < d.Status.Replicas && d.Status.ReadyReplicas > 0
-	podsFail := f.Reason == reasonCrashLoop || f.Reason == reasonNotReady && !f.Quiet
-	stuck := podsFail || rolloutTimedOut(d)
+	stuck := podsFail(f) || rolloutTimedOut(d)
 	if f.Parent != nil || !oldPodsServe || !stuck {
 		return
 	}

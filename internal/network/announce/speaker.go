@@ -71,7 +71,9 @@ func (a *speaker) apply(ctx context.Context, cfg Config) error {
 			_, held := present[x.IP]
 			c = &vip.Claim{Held: held}
 		}
-		if x.Standby && (!c.Held || len(x.Others) == 0) {
+		// A standby node keeps an address only to forward new connections, so that the existing connections survive.
+		forwards := c.Held && len(x.Others) > 0
+		if x.Standby && !forwards {
 			continue
 		}
 		c.Rank = x.Rank

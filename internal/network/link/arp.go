@@ -154,7 +154,8 @@ func (c *ARPConn) receive(wait bool) (ARP, error) {
 		err := error(nil)
 		if rerr := c.raw.Read(func(fd uintptr) bool {
 			n, controlSize, _, _, err = unix.Recvmsg(int(fd), b, control, 0)
-			return !wait || err != unix.EAGAIN && err != unix.EINTR
+			nothingRead := err == unix.EAGAIN || err == unix.EINTR
+			return !wait || !nothingRead // false makes Read wait for a packet and call again
 		}); rerr != nil {
 			return ARP{}, fmt.Errorf("receive ARP: %w", rerr)
 		}

@@ -57,11 +57,10 @@ func (p ARP) ndpBytes() []byte {
 // parseNDP returns a solicitation as a probe and an advertisement as a reply. It ignores packets without the
 // sender's Ethernet address, and packets from other networks.
 func parseNDP(b, control []byte) (p ARP, ok bool) {
-	hops, err := unix.ParseSocketControlMessage(control)
-	if err != nil || len(hops) != 1 || len(hops[0].Data) < 4 || binary.NativeEndian.Uint32(hops[0].Data) != onLink {
+	if !sentOnLink(control) || len(b) < ndpSize {
 		return p, false
 	}
-	if len(b) < ndpSize || b[0] != solicitation && b[0] != advertisement {
+	if b[0] != solicitation && b[0] != advertisement {
 		return p, false
 	}
 	p = ARP{Reply: b[0] == advertisement, Sender: netip.IPv6Unspecified(), Target: netip.AddrFrom16([16]byte(b[8:]))}
@@ -75,4 +74,13 @@ func parseNDP(b, control []byte) (p ARP, ok bool) {
 		}
 	}
 	return p, false
+}
+
+// sentOnLink reports whether the hop limit in a packet's control message shows that no router has forwarded the packet.
+func sentOnLink(control []byte) bool {
+	hops, err := unix.ParseSocketControlMessage(control)
+	if err != nil || len(hops) != 1 {
+		return false
+	}
+	return len(hops[0].Data) >= 4 && binary.NativeEndian.Uint32(hops[0].Data) == onLink
 }

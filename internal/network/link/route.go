@@ -36,7 +36,8 @@ func (h *Handle) Routes(protocol uint8) ([]Route, error) {
 	}
 	out, err := complete(func() (out []Route, err error) {
 		err = h.nl.RouteListFilteredIter(netlink.FAMILY_ALL, filter, mask, func(r netlink.Route) bool {
-			if (r.Type == unix.RTN_UNICAST || r.Type == unix.RTN_BLACKHOLE) && len(r.MultiPath) == 0 {
+			knownType := r.Type == unix.RTN_UNICAST || r.Type == unix.RTN_BLACKHOLE
+			if knownType && len(r.MultiPath) == 0 { // a Route cannot describe the others
 				out = append(out, routeFrom(r))
 			}
 			return true

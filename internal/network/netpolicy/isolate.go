@@ -87,7 +87,8 @@ func size(rules []Rule) (n int) {
 		}
 		for _, p := range r.Ports {
 			n += 1 + len(p.Named)
-			if p.Named == nil && (p.First == 0 || p.First != p.Last) {
+			singlePort := p.First != 0 && p.First == p.Last
+			if p.Named == nil && !singlePort {
 				n += ruleSize
 			}
 		}

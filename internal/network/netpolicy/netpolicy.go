@@ -109,7 +109,13 @@ func (r *Rules) revokeLocked() error {
 	if err := r.forget(func(c link.Connection) bool {
 		client := c.Source.Addr()
 		server := c.Server.Addr()
-		return (r.lost[client] || slices.Contains(attached, server)) && denies(to, c) || r.lost[server] && denies(from, c)
+		// The rules accept every tracked connection, so a connection that they would deny now must be deleted.
+		checkIngress := r.lost[client] || slices.Contains(attached, server)
+		if checkIngress && denies(to, c) {
+			return true
+		}
+		checkEgress := r.lost[server]
+		return checkEgress && denies(from, c)
 	}); err != nil {
 		return fmt.Errorf("end the connections that network policies no longer allow: %w", err)
 	}

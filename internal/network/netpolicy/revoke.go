@@ -79,10 +79,19 @@ func (r Rule) hasPeer(a netip.Addr) bool {
 }
 
 func (r Rule) hasPort(c link.Connection) bool {
-	return r.AnyPort || slices.ContainsFunc(r.Ports, func(p Port) bool {
-		if p.Named != nil {
-			return p.Protocol == c.Protocol && slices.Contains(p.Named, c.Server)
-		}
-		return p.Protocol == c.Protocol && (p.First == 0 || p.First <= c.Server.Port() && c.Server.Port() <= p.Last)
-	})
+	return r.AnyPort || slices.ContainsFunc(r.Ports, func(p Port) bool { return p.matches(c) })
+}
+
+// matches reports whether a connection goes to one of the ports.
+func (p Port) matches(c link.Connection) bool {
+	switch {
+	case p.Protocol != c.Protocol:
+		return false
+	case p.Named != nil:
+		return slices.Contains(p.Named, c.Server)
+	case p.First == 0: // all ports of the protocol
+		return true
+	default:
+		return p.First <= c.Server.Port() && c.Server.Port() <= p.Last
+	}
 }

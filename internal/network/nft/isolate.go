@@ -35,11 +35,17 @@ func Excess(parts []Part, limit int) map[string]bool {
 		s.parts = append(s.parts, p)
 		total += p.Size
 	}
+	losesBefore := func(a, b string) bool {
+		if spaces[a].size == spaces[b].size {
+			return a < b // the result must not depend on the map's order
+		}
+		return spaces[a].size > spaces[b].size
+	}
 	left := map[string]bool{}
 	for total > limit {
 		name := ""
-		for n, s := range spaces {
-			if name == "" || s.size > spaces[name].size || s.size == spaces[name].size && n < name {
+		for n := range spaces {
+			if name == "" || losesBefore(n, name) {
 				name = n
 			}
 		}

@@ -158,8 +158,11 @@ func (l *Link) applyDevice(w wanted) (int, error) {
 
 func (l *Link) applyKey() error {
 	s, err := l.device.state()
-	if err != nil || s.public != (key{}) && s.port == Port {
+	if err != nil {
 		return err
+	}
+	if s.public != (key{}) && s.port == Port {
+		return nil // a new key would cut off the peers until they have learned it
 	}
 	var private key
 	_, _ = rand.Read(private[:]) // never fails; the kernel clamps the key

@@ -85,8 +85,10 @@ func (s *input) unusable(a netip.Addr) string {
 // elsewhere reports whether another machine of the cluster has the address. That machine handles
 // the connections to it.
 func (s *input) elsewhere(a netip.Addr) bool {
-	return !s.host.local(a) && (slices.Contains(s.Peers, a) ||
-		slices.ContainsFunc(s.ControlPlane, func(ap netip.AddrPort) bool { return ap.Addr() == a }))
+	if s.host.local(a) {
+		return false
+	}
+	return slices.Contains(s.Peers, a) || slices.ContainsFunc(s.ControlPlane, func(ap netip.AddrPort) bool { return ap.Addr() == a })
 }
 
 // taken reports whether a program of the host uses the frontend.
@@ -94,8 +96,21 @@ func (s *input) taken(f frontend) bool {
 	if !s.host.local(f.addr) {
 		return false
 	}
-	return s.host.listens(f) || f.proto == TCP && slices.ContainsFunc(s.ControlPlane, func(member netip.AddrPort) bool {
-		return member.Port() == f.port && (member.Addr() == f.addr || f.addr.IsLoopback() && s.host.local(member.Addr()))
+	return s.host.listens(f) || s.reservedForMember(f)
+}
+
+// reservedForMember reports whether a frontend at one of the host's addresses is the port of a member on this host. The
+// port counts even while the member does not listen, so that no service can take over the API's connections.
+func (s *input) reservedForMember(f frontend) bool {
+	if f.proto != TCP {
+		return false
+	}
+	return slices.ContainsFunc(s.ControlPlane, func(member netip.AddrPort) bool {
+		if member.Port() != f.port {
+			return false
+		}
+		viaLoopback := f.addr.IsLoopback() && s.host.local(member.Addr())
+		return member.Addr() == f.addr || viaLoopback
 	})
 }
 

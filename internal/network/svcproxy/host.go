@@ -222,8 +222,11 @@ func readSockets(yield func(frontend)) error {
 func parseSocket(proto Protocol, text string) (frontend, bool) {
 	address, port, _ := strings.Cut(text, ":")
 	b, err := hex.DecodeString(address)
-	p, perr := hex.DecodeString(port)
-	if err != nil || perr != nil || len(p) != 2 || len(b)%4 != 0 {
+	if err != nil || len(b)%4 != 0 {
+		return frontend{}, false
+	}
+	p, err := hex.DecodeString(port)
+	if err != nil || len(p) != 2 {
 		return frontend{}, false
 	}
 	for i := 0; i < len(b); i += 4 {

@@ -40,17 +40,26 @@ func (p *Proxy) PortsInUse() []PortInUse {
 
 func (s *state) portsInUse() (out []PortInUse) {
 	for f := range s.host.listening {
-		if f.port < ephemeral && (!f.addr.IsValid() || slices.Contains(s.NodeAddresses, f.addr)) {
+		wildcard := !f.addr.IsValid()
+		atNodeAddress := wildcard || slices.Contains(s.NodeAddresses, f.addr)
+		if f.port < ephemeral && atNodeAddress {
 			out = append(out, PortInUse{f.proto, f.port})
 		}
 	}
 	for pod := range s.pods.All() {
 		for _, port := range pod.Ports {
-			// A younger load balancer can have the port if it was assigned while the pod had no address, as after a reboot.
-			// The report makes the load balancer leave this node.
 			serves := func(a netip.Addr) bool {
 				owner, ok := s.owners[frontend{a, port.Protocol, port.Port}]
-				return ok && (owner.pod || (!port.hostIP.IsValid() || port.hostIP == a) && older(pod, s.find(owner)) < 0)
+				if !ok {
+					return false
+				}
+				if owner.pod {
+					return true
+				}
+				// A younger load balancer can have the port if it was assigned while the pod had no address, as after a reboot.
+				// The report makes the load balancer leave this node.
+				wantsAddress := !port.hostIP.IsValid() || port.hostIP == a
+				return wantsAddress && older(pod, s.find(owner)) < 0
 			}
 			if slices.ContainsFunc(s.NodeAddresses, serves) {
 				out = append(out, PortInUse{port.Protocol, port.Port})

@@ -116,8 +116,9 @@ func (s *state) misdirected() func(link.Connection) bool {
 		}
 		f := frontend{addr: c.Destination.Addr(), proto: UDP, port: c.Destination.Port()}
 		way, ok := ways[f]
-		if !ok {
-			return within(s.ServiceCIDRs, f.addr) || c.Server != c.Destination && within(s.PodCIDRs, c.Server.Addr())
+		if !ok { // the destination is no frontend now; leave the connections that never had to do with services
+			translatedToPod := c.Server != c.Destination && within(s.PodCIDRs, c.Server.Addr())
+			return translatedToPod || within(s.ServiceCIDRs, f.addr)
 		}
 		return !slices.Contains(way, c.Server)
 	}

@@ -135,7 +135,9 @@ func (s *input) addExternal(l *targetList, o *Service, addresses []netip.Addr, r
 		return
 	}
 	for i := range o.Ports {
-		if p := &o.Ports[i]; p.Port != 0 && (r != rankBalancer || !p.Pending) {
+		p := &o.Ports[i]
+		awaitsBalancer := r == rankBalancer && p.Pending
+		if p.Port != 0 && !awaitsBalancer {
 			_, outside := s.ways(o, p, func(string) {})
 			outside.rank = r
 			l.add(outside, addresses)

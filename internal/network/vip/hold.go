@@ -98,8 +98,12 @@ func checkNetwork(links *link.Handle, cfg Config) error {
 		}
 	}
 	for _, a := range list {
-		// DHCPv6 assigns addresses without their network.
-		if a.Link == uplink && (a.Prefix.Contains(cfg.IP) || a.Prefix.Bits() == 128 && netip.PrefixFrom(cfg.Own, 64).Contains(cfg.IP)) {
+		if a.Link != uplink {
+			continue
+		}
+		// DHCPv6 assigns addresses without their network, which is then taken to be a /64.
+		inAssumedNetwork := a.Prefix.Bits() == 128 && netip.PrefixFrom(cfg.Own, 64).Contains(cfg.IP)
+		if a.Prefix.Contains(cfg.IP) || inAssumedNetwork {
 			return nil
 		}
 	}

@@ -42,7 +42,8 @@ func (s *Syncer) SetReplicas(ctx context.Context, volumes []replicalink.Volume) 
 	defer r.mu.Unlock()
 	r.volumes = slices.Clone(volumes)
 	err := s.applyReplicasLocked(ctx)
-	if err != nil || r.repair && !r.watched {
+	needsWatch := r.repair && !r.watched
+	if err != nil || needsWatch { // the network's loop retries, and starts to watch the rules
 		s.netChanged.Send()
 	}
 	return err

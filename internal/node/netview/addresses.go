@@ -49,7 +49,8 @@ func (v *View) poolAddresses() []announce.Address {
 	for i := range out {
 		a := &out[i]
 		s := combined(users[out[i].IP])
-		a.Standby = excluded || s.ExternalLocal && servedPorts(self, s) == 0
+		lacksLocalEndpoint := s.ExternalLocal && servedPorts(self, s) == 0
+		a.Standby = excluded || lacksLocalEndpoint
 		a.Shared = !excluded && s.ExternalLocal && s.Affinity == 0
 		if a.Shared {
 			a.Others = v.others(s, a.IP)
@@ -100,7 +101,11 @@ func (v *View) others(s *svcproxy.Service, ip netip.Addr) (out []netip.Addr) {
 func servedPorts(n *corev1.Node, s *svcproxy.Service) (count int) {
 	node := svcproxy.Config{NodeAddresses: internalIPs(n), LocalPodCIDRs: prefixes(n)}
 	for _, p := range s.Ports {
-		if slices.ContainsFunc(p.Endpoints, node.Local) || len(p.Endpoints) == 0 && slices.ContainsFunc(p.Terminating, node.Local) {
+		endpoints := p.Endpoints
+		if len(endpoints) == 0 {
+			endpoints = p.Terminating
+		}
+		if slices.ContainsFunc(endpoints, node.Local) {
 			count++
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
@@ -307,7 +308,7 @@ func (v *View) ServiceReady(namespace, name string) bool {
 	}
 	for _, part := range v.slices[n] {
 		for _, e := range part.Endpoints {
-			if c := e.Conditions; (c.Ready == nil || *c.Ready) && (c.Serving == nil || *c.Serving) {
+			if ptr.Deref(e.Conditions.Ready, true) && ptr.Deref(e.Conditions.Serving, true) {
 				return true
 			}
 		}
@@ -338,15 +339,23 @@ func (v *View) HasEndpoint(p *corev1.Pod) bool {
 func (v *View) putNode(n *corev1.Node) bool {
 	old := v.nodes[n.Name]
 	v.nodes[n.Name] = n
-	if n.Name == v.node && (old == nil || old.Labels[corev1.LabelTopologyZone] != n.Labels[corev1.LabelTopologyZone]) {
+	newZone := old == nil || old.Labels[corev1.LabelTopologyZone] != n.Labels[corev1.LabelTopologyZone]
+	if n.Name == v.node && newZone {
 		for name := range v.services { // the preferred endpoints depend on the zone
 			v.outdated[name] = true
 		}
 		return true
 	}
-	return old == nil || excludedFromBalancers(old) != excludedFromBalancers(n) || !slices.Equal(macs(old), macs(n)) ||
-		!slices.Equal(internalIPs(old), internalIPs(n)) || !slices.Equal(prefixes(old), prefixes(n)) ||
-		old.Annotations[claims.ReplicaKey] != n.Annotations[claims.ReplicaKey]
+	return old == nil || !sameNetworking(old, n)
+}
+
+// sameNetworking reports whether two versions of a node agree in everything that the network of other nodes depends on.
+func sameNetworking(a, b *corev1.Node) bool {
+	return slices.Equal(internalIPs(a), internalIPs(b)) &&
+		slices.Equal(prefixes(a), prefixes(b)) &&
+		slices.Equal(macs(a), macs(b)) &&
+		excludedFromBalancers(a) == excludedFromBalancers(b) &&
+		a.Annotations[claims.ReplicaKey] == b.Annotations[claims.ReplicaKey]
 }
 
 // Self returns the node's own object, or nil if it is not known.
@@ -375,7 +384,8 @@ func (v *View) putPod(p *corev1.Pod) bool {
 	n := Name{p.Namespace, p.Name}
 	old := v.pods[n]
 	v.pods[n] = p
-	return hasHostPorts(p) || old != nil && hasHostPorts(old)
+	hadHostPorts := old != nil && hasHostPorts(old)
+	return hadHostPorts || hasHostPorts(p)
 }
 
 // deletePod removes one of the node's own pods and reports whether that affects host ports.

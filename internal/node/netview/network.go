@@ -149,7 +149,9 @@ func parsePrefixes(list []string) []netip.Prefix {
 func (v *View) ServiceEnv(namespace string, links bool) []corev1.EnvVar {
 	var names []Name
 	for n := range v.services {
-		if links && n.Namespace == namespace || n == (Name{"default", "kubernetes"}) {
+		linked := links && n.Namespace == namespace
+		isAPI := n == Name{"default", "kubernetes"}
+		if linked || isAPI {
 			names = append(names, n)
 		}
 	}

@@ -64,8 +64,8 @@ const labelProxyName = "service.kubernetes.io/service-proxy-name"
 func proxied(s *corev1.Service) bool {
 	_, other := s.Labels[labelProxyName]
 	_, headless := s.Labels[corev1.IsHeadlessService]
-	return !other && !headless && s.Spec.Type != corev1.ServiceTypeExternalName && s.Spec.ClusterIP != corev1.ClusterIPNone &&
-		s.Spec.ClusterIP != ""
+	hasClusterIP := s.Spec.Type != corev1.ServiceTypeExternalName && s.Spec.ClusterIP != corev1.ClusterIPNone && s.Spec.ClusterIP != ""
+	return hasClusterIP && !other && !headless
 }
 
 // healthChecks counts the ready endpoints on this node for each service with a healthCheckNodePort.
@@ -155,13 +155,23 @@ func (v *View) service(s *corev1.Service) svcproxy.Service {
 func (v *View) externalIPs(s *corev1.Service) (allowed []netip.Addr, refused []string) {
 	for _, a := range addresses(s.Spec.ExternalIPs) {
 		why := v.settings.RefusesExternalIP(a)
-		if self := v.Self(); why == "" || slices.Contains(v.peers, a) || self != nil && slices.Contains(internalIPs(self), a) {
+		// An external IP diverts the traffic to that address, so it must be in the settings or belong to a node.
+		if why == "" || v.isNodeAddress(a) {
 			allowed = append(allowed, a)
 		} else {
 			refused = append(refused, "external IP "+a.String()+" is not served: it "+why)
 		}
 	}
 	return allowed, refused
+}
+
+// isNodeAddress reports whether this node or another node has an address. peers must be up to date.
+func (v *View) isNodeAddress(a netip.Addr) bool {
+	if slices.Contains(v.peers, a) {
+		return true
+	}
+	self := v.Self()
+	return self != nil && slices.Contains(internalIPs(self), a)
 }
 
 // assignedPorts returns the ports in the status of a service's load balancer. Some load balancers list no ports.
@@ -216,10 +226,10 @@ func (v *View) port(parts []slicePort, p corev1.ServicePort) svcproxy.Port {
 			ap := netip.AddrPortFrom(a, s.number)
 			c := e.Conditions
 			switch {
-			case c.Ready == nil || *c.Ready:
+			case ptr.Deref(c.Ready, true):
 				ready = append(ready, ap)
 				near.add(ap, e.Hints)
-			case (c.Serving == nil || *c.Serving) && c.Terminating != nil && *c.Terminating:
+			case ptr.Deref(c.Serving, true) && ptr.Deref(c.Terminating, false):
 				serving = append(serving, ap)
 			}
 		}

@@ -74,7 +74,8 @@ func (e *exam) kernel() {
 	}
 	missing := slices.DeleteFunc(features(), func(f feature) bool { return e.hasFeature(f, config, modules) })
 	modular := config == "" || strings.Contains(config, "\nCONFIG_MODULES=y")
-	if len(missing) > 0 && modular && modules == "" && !e.container() {
+	modulesGone := modular && modules == "" && !e.container() // a container's modules are on its host
+	if len(missing) > 0 && modulesGone {
 		e.problem("the running kernel has no modules in /lib/modules/%s, usually after an upgrade: reboot", release)
 		return
 	}

@@ -44,7 +44,8 @@ func (e *exam) daemonPorts(program string, r Role) {
 	}
 	for _, port := range r.Ports {
 		by, used := e.listener("tcp", port, false)
-		if !used || r.Joined && by == program {
+		byDaemonItself := r.Joined && by == program
+		if !used || byDaemonItself {
 			continue
 		}
 		e.problem("%s listens on TCP port %d, which %s needs: stop that program, or give it another port",
@@ -61,7 +62,10 @@ func (e *exam) listener(protocol string, port uint16, wildcard bool) (program st
 			continue
 		}
 		address, ok := strings.CutSuffix(f[1], fmt.Sprintf(":%04X", port))
-		if !ok || wildcard && strings.Trim(address, "0") != "" {
+		if !ok {
+			continue
+		}
+		if allAddresses := strings.Trim(address, "0") == ""; wildcard && !allAddresses {
 			continue
 		}
 		return e.socketOwner(f[9]), true

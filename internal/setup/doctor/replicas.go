@@ -22,8 +22,7 @@ func (e *exam) replicas() {
 		e.warn("this machine lacks %s, which %s need: install drbd-utils", strings.Join(missing, " and "), purpose)
 	}
 	release, config, modules := e.describeKernel()
-	first, _, _ := strings.Cut(release, ".")
-	if major, err := strconv.Atoi(first); err == nil && major < 6 || strings.HasPrefix(release, "6.0.") {
+	if tooOldForReplicas(release) {
 		e.warn("this machine runs Linux %s, but %s need 6.1 or later: install a newer kernel", release, purpose)
 	}
 	if modules != "" || config != "" { // otherwise, the check of the kernel says that nothing lists the modules
@@ -38,6 +37,15 @@ func (e *exam) replicas() {
 	if by, used := e.listener("udp", replicaPort, false); used && !ownDevice {
 		e.warn("%s has UDP port %d, which %s need: give it another port", by, replicaPort, purpose)
 	}
+}
+
+// tooOldForReplicas reports whether a release of Linux is known to be older than 6.1.
+func tooOldForReplicas(release string) bool {
+	first, _, _ := strings.Cut(release, ".")
+	if major, err := strconv.Atoi(first); err == nil && major < 6 {
+		return true
+	}
+	return strings.HasPrefix(release, "6.0.")
 }
 
 // loadedDRBD checks a module that is loaded already. noded sets the module's helper before it creates a device.
