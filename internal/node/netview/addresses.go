@@ -1,8 +1,6 @@
 package netview
 
 import (
-	"cmp"
-	"hash/fnv"
 	"maps"
 	"net/netip"
 	"slices"
@@ -33,14 +31,14 @@ func (v *View) poolAddresses() []announce.Address {
 	}
 	var out []announce.Address
 	users := map[netip.Addr][]*svcproxy.Service{}
-	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
-		s := v.balancers[n]
+	for _, n := range slices.SortedFunc(maps.Keys(v.services.balancers), compare) {
+		s := v.services.balancers[n]
 		for _, ip := range balancerAddresses(s) {
 			if s.Spec.LoadBalancerClass != nil || !pool.Contains(ip) {
 				continue
 			}
 			if users[ip] == nil {
-				out = append(out, announce.Address{IP: ip, Rank: v.rank(ip)})
+				out = append(out, announce.Address{IP: ip, Rank: v.nodes.rank(ip)})
 			}
 			users[ip] = append(users[ip], v.rendered.Get(n.String()))
 		}
@@ -53,7 +51,7 @@ func (v *View) poolAddresses() []announce.Address {
 		a.Standby = excluded || lacksLocalEndpoint
 		a.Shared = !excluded && s.ExternalLocal && s.Affinity == 0
 		if a.Shared {
-			a.Others = v.others(s, a.IP)
+			a.Others = v.nodes.others(s, a.IP)
 		}
 	}
 	return out
@@ -83,19 +81,6 @@ func excludedFromBalancers(n *corev1.Node) bool {
 	return excluded
 }
 
-// others returns the addresses, in the family of ip, of the other nodes that serve all ports of a service.
-func (v *View) others(s *svcproxy.Service, ip netip.Addr) (out []netip.Addr) {
-	for name, n := range v.nodes {
-		own := internalIPs(n)
-		i := slices.IndexFunc(own, func(a netip.Addr) bool { return a.Is4() == ip.Is4() })
-		if name != v.node && i >= 0 && servedPorts(n, s) == len(s.Ports) {
-			out = append(out, own[i])
-		}
-	}
-	slices.SortFunc(out, netip.Addr.Compare)
-	return out
-}
-
 // servedPorts counts the ports of a service that have an endpoint on a node. Terminating endpoints count only
 // if no node has a ready endpoint.
 func servedPorts(n *corev1.Node, s *svcproxy.Service) (count int) {
@@ -110,22 +95,4 @@ func servedPorts(n *corev1.Node, s *svcproxy.Service) (count int) {
 		}
 	}
 	return count
-}
-
-// rank returns this node's position in a per-address order of all nodes. Every node computes the same
-// order, and the order differs between addresses, so that the addresses are spread over the nodes.
-func (v *View) rank(ip netip.Addr) int {
-	score := func(node string) uint64 {
-		h := fnv.New64a()
-		h.Write([]byte(node + " " + ip.String()))
-		return h.Sum64()
-	}
-	own := score(v.node)
-	before := 0
-	for node := range v.nodes {
-		if cmp.Or(cmp.Compare(score(node), own), cmp.Compare(node, v.node)) < 0 {
-			before++
-		}
-	}
-	return before
 }

@@ -64,7 +64,7 @@ func TestChangeDoesNotDependOnSize(t *testing.T) {
 	allocations := func(others int) float64 {
 		v := balanced(t, "")
 		for i := range others {
-			other := v.services[Name{"demo", "web"}].DeepCopy()
+			other := v.services.byName[Name{"demo", "web"}].DeepCopy()
 			other.Name = fmt.Sprint("other", i)
 			v.Put(other)
 			node := v.Self().DeepCopy()

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	corev1 "k8s.io/api/core/v1"
-	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
@@ -16,27 +15,6 @@ const maxPairs = 1 << 17
 // balancerPairs returns the number of pairs of address and port of a service's load balancer.
 func balancerPairs(s *corev1.Service) int {
 	return len(s.Status.LoadBalancer.Ingress) * len(s.Spec.Ports)
-}
-
-// oversized reports whether a service has too many pairs of address and port.
-func (v *View) oversized(s *corev1.Service) bool {
-	n := balancerPairs(s)
-	for _, part := range v.slices[Name{s.Namespace, s.Name}] {
-		addresses := 0
-		for i := range part.Endpoints {
-			addresses += len(part.Endpoints[i].Addresses)
-		}
-		n += max(addresses, 1) * max(len(part.Ports), 1)
-	}
-	return n > maxPairs
-}
-
-// usableSlices returns a service's slices, sorted by name. An oversized service has no endpoints.
-func (v *View) usableSlices(s *corev1.Service) []*discoveryv1.EndpointSlice {
-	if v.oversized(s) {
-		return nil
-	}
-	return v.sortedSlices(Name{s.Namespace, s.Name})
 }
 
 // OversizedServices returns the services that the last result of Proxy has without their endpoints, each with the reason.

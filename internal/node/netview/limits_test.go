@@ -32,7 +32,7 @@ func TestOversizedService(t *testing.T) {
 			want = "1 0 0 1"
 		}
 		if got := fmt.Sprint(len(services.Get("demo/small").Ports[0].Endpoints), len(services.Get("demo/large").Ports[0].Endpoints),
-			len(v.record(v.services[Name{"demo", "large"}]).Endpoints), len(v.OversizedServices())); got != want {
+			len(record(v.services.byName[Name{"demo", "large"}], &v.slices).Endpoints), len(v.OversizedServices())); got != want {
 			t.Errorf("endpoints of small, of large, of large in DNS, and problems: %s, want %s", got, want)
 		}
 	}

@@ -8,21 +8,14 @@ import (
 	"iter"
 	"maps"
 	"net/netip"
-	"slices"
-	"sort"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/dns"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
 	"github.com/wherry-project/wherry/internal/settings"
-	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // Name is the namespace and name of an object.
@@ -33,18 +26,11 @@ func (n Name) String() string { return n.Namespace + "/" + n.Name }
 
 // View is the node's view of the cluster. It is not safe for concurrent use.
 type View struct {
-	node       string
-	namespaces map[string]bool
-	services   map[Name]*corev1.Service
-	slices     map[Name]map[string]*discoveryv1.EndpointSlice // by service, by slice
-	owners     map[Name]string                                // the service of each slice
-	nodes      map[string]*corev1.Node
-	pods       map[Name]*corev1.Pod
-	policies   map[Name]*networkingv1.NetworkPolicy
-	// restricted has the services whose load balancers accept only some clients.
-	restricted map[Name]*corev1.Service
-	// balancers has the services of type LoadBalancer.
-	balancers map[Name]*corev1.Service
+	nodes    nodeSet
+	services serviceSet
+	slices   sliceSet
+	pods     podSet
+	policies map[Name]*networkingv1.NetworkPolicy
 	// ranges has the ranges of each ServiceCIDR.
 	ranges   map[string][]netip.Prefix
 	settings settings.Settings
@@ -57,45 +43,31 @@ type View struct {
 	peers     []netip.Addr
 	balancing *balancing
 
-	records *dns.Records
-	stale   map[Name]bool   // services whose records are outdated
-	spaces  map[string]bool // namespaces that were added or removed
-	clean   bool            // records are up to date except for stale and spaces
-	// endpoints counts how often each address occurs in slices.
-	endpoints map[string]int
-	// ended has the addresses of pods that terminated and are gone since the last call of Ended.
-	ended map[string]bool
+	dns recordCache
 }
 
 // New returns an empty view for a node.
 func New(node string) *View {
-	v := &View{node: node, ended: map[string]bool{}}
+	v := &View{nodes: nodeSet{own: node}, slices: sliceSet{ended: map[string]bool{}}}
 	v.Reset()
 	return v
 }
 
 // Reset removes all objects, before a full update.
 func (v *View) Reset() {
-	v.namespaces = map[string]bool{}
-	v.services = map[Name]*corev1.Service{}
-	v.owners = map[Name]string{}
-	v.endpoints = map[string]int{}
-	v.slices = map[Name]map[string]*discoveryv1.EndpointSlice{}
-	v.nodes = map[string]*corev1.Node{}
+	v.nodes.byName = map[string]*corev1.Node{}
+	v.services = newServiceSet()
+	v.slices.reset()
+	v.pods = podSet{}
 	v.policies = map[Name]*networkingv1.NetworkPolicy{}
-	v.restricted = map[Name]*corev1.Service{}
-	v.pods = map[Name]*corev1.Pod{}
-	v.rendered = svcproxy.Services{}
-	v.outdated = map[Name]bool{}
-	v.peers = nil
-	v.balancing = nil
-	v.oversize = map[Name]bool{}
-	v.stale = map[Name]bool{}
-	v.spaces = map[string]bool{}
-	v.clean = false
-	v.balancers = map[Name]*corev1.Service{}
 	v.ranges = map[string][]netip.Prefix{}
 	v.settings = settings.Default()
+	v.rendered = svcproxy.Services{}
+	v.outdated = map[Name]bool{}
+	v.oversize = map[Name]bool{}
+	v.peers = nil
+	v.balancing = nil
+	v.dns = newRecordCache()
 }
 
 // Change says which results of a view a change of an object affects.
@@ -126,10 +98,10 @@ func (v *View) Put(obj api.Object) Change {
 		}
 		return Change{Network: changed, Proxy: changed}
 	case *corev1.Namespace:
-		v.putNamespace(o.Name)
+		v.dns.putNamespace(o.Name)
 		return Change{Records: true}
 	case *corev1.Pod:
-		return Change{Proxy: v.putPod(o), Policies: len(v.policies) > 0}
+		return Change{Proxy: v.pods.put(o), Policies: len(v.policies) > 0}
 	case *networkingv1.NetworkPolicy:
 		v.policies[Name{o.Namespace, o.Name}] = o
 		return Change{Policies: true}
@@ -153,15 +125,15 @@ func (v *View) Delete(key api.Key) Change {
 		v.deleteSlice(key.Namespace, key.Name)
 		return Change{Proxy: true, Records: true}
 	case "nodes":
-		delete(v.nodes, key.Name)
+		delete(v.nodes.byName, key.Name)
 		v.peers = nil
 		v.balancing = nil
 		return Change{Network: true, Proxy: true}
 	case "namespaces":
-		v.deleteNamespace(key.Name)
+		v.dns.deleteNamespace(key.Name)
 		return Change{Records: true}
 	case "pods":
-		return Change{Proxy: v.deletePod(key.Namespace, key.Name), Policies: len(v.policies) > 0}
+		return Change{Proxy: v.pods.delete(key.Namespace, key.Name), Policies: len(v.policies) > 0}
 	case "networkpolicies.networking.k8s.io":
 		delete(v.policies, Name{key.Namespace, key.Name})
 		return Change{Policies: true}
@@ -193,155 +165,57 @@ func (v *View) DNSForward() map[string][]netip.AddrPort {
 func (v *View) putService(s *corev1.Service) bool {
 	n := Name{s.Namespace, s.Name}
 	v.touch(n)
-	v.services[n] = s
-	delete(v.balancers, n)
-	if s.Spec.Type == corev1.ServiceTypeLoadBalancer && proxied(s) {
-		v.balancers[n] = s
-		v.balancing = nil
-	}
-	was := v.restricted[n] != nil
-	delete(v.restricted, n)
-	if len(sourceRanges(s)) > 0 {
-		v.restricted[n] = s
-	}
-	return was || v.restricted[n] != nil
+	affected := v.services.put(s)
+	v.touch(n) // the service may have become a load balancer
+	return affected
 }
 
 // deleteService removes a service and reports the same as putService. Its slices are deleted separately.
 func (v *View) deleteService(namespace, name string) bool {
 	n := Name{namespace, name}
 	v.touch(n)
-	delete(v.services, n)
-	delete(v.balancers, n)
-	was := v.restricted[n] != nil
-	delete(v.restricted, n)
-	return was
+	return v.services.delete(n)
 }
+
+func (v *View) putSlice(s *discoveryv1.EndpointSlice) { v.slices.put(s, v.touch) }
+
+func (v *View) deleteSlice(namespace, name string) { v.slices.delete(Name{namespace, name}, v.touch) }
 
 // touch marks everything that is derived from a service as outdated.
 func (v *View) touch(n Name) {
 	v.outdated[n] = true
-	v.stale[n] = true
-	if v.balancers[n] != nil {
+	v.dns.stale[n] = true
+	if v.services.balancers[n] != nil {
 		v.balancing = nil
-	}
-}
-
-// putSlice adds or replaces an endpoint slice.
-func (v *View) putSlice(s *discoveryv1.EndpointSlice) {
-	owner := s.Labels[discoveryv1.LabelServiceName]
-	if v.owners[Name{s.Namespace, s.Name}] != owner {
-		v.deleteSlice(s.Namespace, s.Name)
-	}
-	if owner == "" {
-		return
-	}
-	n := Name{s.Namespace, owner}
-	v.releaseEndpoints(v.slices[n][s.Name])
-	if v.slices[n] == nil {
-		v.slices[n] = map[string]*discoveryv1.EndpointSlice{}
-	}
-	v.slices[n][s.Name] = s
-	v.countEndpoints(s, +1)
-	v.owners[Name{s.Namespace, s.Name}] = owner
-	v.touch(n)
-}
-
-// deleteSlice removes an endpoint slice.
-func (v *View) deleteSlice(namespace, name string) {
-	owner, ok := v.owners[Name{namespace, name}]
-	if !ok {
-		return
-	}
-	delete(v.owners, Name{namespace, name})
-	n := Name{namespace, owner}
-	v.releaseEndpoints(v.slices[n][name])
-	delete(v.slices[n], name)
-	if len(v.slices[n]) == 0 {
-		delete(v.slices, n)
-	}
-	v.touch(n)
-}
-
-func (v *View) countEndpoints(s *discoveryv1.EndpointSlice, by int) {
-	for i := range s.Endpoints {
-		for _, a := range s.Endpoints[i].Addresses {
-			v.endpoints[a] += by
-			if v.endpoints[a] == 0 {
-				delete(v.endpoints, a)
-			}
-		}
-	}
-}
-
-// releaseEndpoints uncounts the endpoints of a slice that is about to change, and records the terminating endpoints.
-func (v *View) releaseEndpoints(s *discoveryv1.EndpointSlice) {
-	if s == nil {
-		return
-	}
-	v.countEndpoints(s, -1)
-	for i := range s.Endpoints {
-		if t := s.Endpoints[i].Conditions.Terminating; t != nil && *t {
-			for _, a := range s.Endpoints[i].Addresses {
-				v.ended[a] = true
-			}
-		}
 	}
 }
 
 // Ended returns the addresses of the terminated pods that have left all endpoint slices since the last
 // call.
-func (v *View) Ended() []netip.Addr {
-	maps.DeleteFunc(v.ended, func(a string, _ bool) bool { return v.endpoints[a] > 0 })
-	out := addresses(slices.Sorted(maps.Keys(v.ended)))
-	clear(v.ended)
-	return out
-}
+func (v *View) Ended() []netip.Addr { return v.slices.takeEnded() }
+
+// HasEndpoint reports whether an endpoint slice in the pod's namespace has one of the pod's addresses.
+func (v *View) HasEndpoint(p *corev1.Pod) bool { return v.slices.hasPod(p) }
 
 // ServiceReady reports whether a service has a ready endpoint. Pods that are not ready do not count, even
 // if the service publishes their addresses. An ExternalName service counts as ready.
 func (v *View) ServiceReady(namespace, name string) bool {
 	n := Name{namespace, name}
-	s := v.services[n]
+	s := v.services.byName[n]
 	if s == nil || s.Spec.Type == corev1.ServiceTypeExternalName {
 		return s != nil
 	}
-	for _, part := range v.slices[n] {
-		for _, e := range part.Endpoints {
-			if ptr.Deref(e.Conditions.Ready, true) && ptr.Deref(e.Conditions.Serving, true) {
-				return true
-			}
-		}
-	}
-	return false
-}
-
-// HasEndpoint reports whether an endpoint slice in the pod's namespace has one of the pod's addresses.
-func (v *View) HasEndpoint(p *corev1.Pod) bool {
-	own := podstate.Addresses(p)
-	for service, parts := range v.slices {
-		if service.Namespace != p.Namespace {
-			continue
-		}
-		for _, s := range parts {
-			for i := range s.Endpoints {
-				if slices.ContainsFunc(s.Endpoints[i].Addresses, func(a string) bool { return slices.Contains(own, a) }) {
-					return true
-				}
-			}
-		}
-	}
-	return false
+	return v.slices.anyReady(n)
 }
 
 // putNode adds or replaces a node and reports whether the change affects the pod network; mere
 // status changes do not.
 func (v *View) putNode(n *corev1.Node) bool {
-	old := v.nodes[n.Name]
-	v.nodes[n.Name] = n
+	old := v.nodes.byName[n.Name]
+	v.nodes.byName[n.Name] = n
 	newZone := old == nil || old.Labels[corev1.LabelTopologyZone] != n.Labels[corev1.LabelTopologyZone]
-	if n.Name == v.node && newZone {
-		for name := range v.services { // the preferred endpoints depend on the zone
+	if n.Name == v.nodes.own && newZone {
+		for name := range v.services.byName { // the preferred endpoints depend on the zone
 			v.outdated[name] = true
 		}
 		return true
@@ -349,72 +223,11 @@ func (v *View) putNode(n *corev1.Node) bool {
 	return old == nil || !sameNetworking(old, n)
 }
 
-// sameNetworking reports whether two versions of a node agree in everything that the network of other nodes depends on.
-func sameNetworking(a, b *corev1.Node) bool {
-	return slices.Equal(internalIPs(a), internalIPs(b)) &&
-		slices.Equal(prefixes(a), prefixes(b)) &&
-		slices.Equal(macs(a), macs(b)) &&
-		excludedFromBalancers(a) == excludedFromBalancers(b) &&
-		a.Annotations[claims.ReplicaKey] == b.Annotations[claims.ReplicaKey]
-}
-
 // Self returns the node's own object, or nil if it is not known.
-func (v *View) Self() *corev1.Node { return v.nodes[v.node] }
+func (v *View) Self() *corev1.Node { return v.nodes.self() }
 
 // Pods yields the node's own pods.
 func (v *View) Pods() iter.Seq[*corev1.Pod] { return maps.Values(v.pods) }
-
-// putNamespace adds a namespace.
-func (v *View) putNamespace(name string) {
-	if !v.namespaces[name] {
-		v.namespaces[name] = true
-		v.spaces[name] = true
-	}
-}
-
-// deleteNamespace removes a namespace.
-func (v *View) deleteNamespace(name string) {
-	delete(v.namespaces, name)
-	v.spaces[name] = true
-}
-
-// putPod adds or replaces one of the node's own pods, with the address that it has on the node,
-// and reports whether that affects host ports.
-func (v *View) putPod(p *corev1.Pod) bool {
-	n := Name{p.Namespace, p.Name}
-	old := v.pods[n]
-	v.pods[n] = p
-	hadHostPorts := old != nil && hasHostPorts(old)
-	return hadHostPorts || hasHostPorts(p)
-}
-
-// deletePod removes one of the node's own pods and reports whether that affects host ports.
-func (v *View) deletePod(namespace, name string) bool {
-	n := Name{namespace, name}
-	old := v.pods[n]
-	delete(v.pods, n)
-	return old != nil && hasHostPorts(old)
-}
-
-func internalIPs(n *corev1.Node) []netip.Addr {
-	var list []string
-	for _, a := range n.Status.Addresses {
-		if a.Type == corev1.NodeInternalIP {
-			list = append(list, a.Address)
-		}
-	}
-	return addresses(list)
-}
-
-// sortedSlices returns a service's slices, sorted by name.
-func (v *View) sortedSlices(n Name) []*discoveryv1.EndpointSlice {
-	list := make([]*discoveryv1.EndpointSlice, 0, len(v.slices[n]))
-	for _, s := range v.slices[n] {
-		list = append(list, s)
-	}
-	sort.Slice(list, func(i, j int) bool { return list[i].Name < list[j].Name })
-	return list
-}
 
 // addresses parses the list and skips entries that are not IP addresses.
 func addresses(list []string) []netip.Addr {
@@ -425,15 +238,4 @@ func addresses(list []string) []netip.Addr {
 		}
 	}
 	return out
-}
-
-func hasHostPorts(p *corev1.Pod) bool {
-	for _, c := range podspec.LongRunning(&p.Spec) {
-		for _, port := range c.Ports {
-			if port.HostPort != 0 {
-				return true
-			}
-		}
-	}
-	return false
 }

@@ -43,9 +43,9 @@ func load(t *testing.T, v *View, file string) {
 		case "Node":
 			v.putNode(parse[corev1.Node](t, doc))
 		case "Namespace":
-			v.putNamespace(parse[corev1.Namespace](t, doc).Name)
+			v.dns.putNamespace(parse[corev1.Namespace](t, doc).Name)
 		case "Pod":
-			v.putPod(parse[corev1.Pod](t, doc))
+			v.pods.put(parse[corev1.Pod](t, doc))
 		default:
 			t.Fatalf("kind %q", kind.Kind)
 		}
@@ -263,7 +263,7 @@ func TestUnchangedServicesAreShared(t *testing.T) {
 
 func TestRecords(t *testing.T) {
 	v := New("n1")
-	v.putNamespace("demo")
+	v.dns.putNamespace("demo")
 	v.putService(service("web", "10.96.0.5"))
 	first := v.Records()
 	if v.Records() != first {
@@ -274,25 +274,25 @@ func TestRecords(t *testing.T) {
 	if second == first {
 		t.Error("records did not follow")
 	}
-	v.deleteNamespace("demo")
+	v.dns.deleteNamespace("demo")
 	v.deleteService("demo", "web")
 	if v.Records() == second {
 		t.Error("records did not follow")
 	}
 	head := service("head", corev1.ClusterIPNone)
-	if got := v.record(head); !got.Headless || len(got.ClusterIPs) != 0 {
+	if got := record(head, &v.slices); !got.Headless || len(got.ClusterIPs) != 0 {
 		t.Errorf("headless: %+v", got)
 	}
 	name := service("name", "")
 	name.Spec.Type, name.Spec.ExternalName = corev1.ServiceTypeExternalName, "example.test"
-	if got := v.record(name); got.ExternalName != "example.test" || got.Ports != nil {
+	if got := record(name, &v.slices); got.ExternalName != "example.test" || got.Ports != nil {
 		t.Errorf("external name: %+v", got)
 	}
 	host := "db-0"
 	s := slice("x", "head", "10.1.0.1", "-10.1.0.2")
 	s.Endpoints[0].Hostname = &host
 	v.putSlice(s)
-	got := v.record(head)
+	got := record(head, &v.slices)
 	if len(got.Endpoints) != 2 || got.Endpoints[0].Hostname != "db-0" || !got.Endpoints[0].Ready || got.Endpoints[1].Ready ||
 		got.Endpoints[0].Ports[0].Port != 8080 {
 		t.Errorf("endpoints: %+v", got.Endpoints)
@@ -359,12 +359,12 @@ func TestMachines(t *testing.T) {
 func TestHostPortsConcern(t *testing.T) {
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "demo", Name: "p"}}
 	v := New("n1")
-	if v.putPod(p) || v.deletePod("demo", "p") || v.deletePod("demo", "none") {
+	if v.pods.put(p) || v.pods.delete("demo", "p") || v.pods.delete("demo", "none") {
 		t.Error("a pod without host ports concerns them")
 	}
 	with := p.DeepCopy()
 	with.Spec.Containers = []corev1.Container{{Ports: []corev1.ContainerPort{{HostPort: 80, ContainerPort: 8080}}}}
-	if !v.putPod(with) || !v.putPod(p) || !v.putPod(with) || !v.deletePod("demo", "p") {
+	if !v.pods.put(with) || !v.pods.put(p) || !v.pods.put(with) || !v.pods.delete("demo", "p") {
 		t.Error("a pod with host ports does not concern them")
 	}
 }
@@ -456,7 +456,7 @@ func TestServiceReady(t *testing.T) {
 	service("starting", corev1.ServiceTypeClusterIP, &no)
 	service("outside", corev1.ServiceTypeExternalName, &no)
 	service("published", corev1.ServiceTypeClusterIP, &yes) // publishNotReadyAddresses
-	v.slices[Name{"demo", "published"}]["published"].Endpoints[0].Conditions.Serving = &no
+	v.slices.byService[Name{"demo", "published"}]["published"].Endpoints[0].Conditions.Serving = &no
 	service("deleted", corev1.ServiceTypeClusterIP, &yes)
 	v.deleteService("demo", "deleted")
 	for name, want := range map[string]bool{
@@ -502,8 +502,8 @@ func TestAddresses(t *testing.T) {
 	put("class", "10.0.0.202", func(s *corev1.ServiceSpec) { s.LoadBalancerClass = &class })
 	put("outside", "10.0.0.1", nil)
 	on := func(node string) string {
-		if v.node != node {
-			v.node, v.balancing = node, nil
+		if v.nodes.own != node {
+			v.nodes.own, v.balancing = node, nil
 		}
 		var out []string
 		v.Proxy(svcproxy.Config{})
@@ -531,20 +531,20 @@ func TestAddresses(t *testing.T) {
 	first := map[string]int{}
 	for i := range addresses {
 		ranks := map[int]bool{}
-		for node := range v.nodes {
-			v.node = node
-			rank := v.rank(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}))
+		for node := range v.nodes.byName {
+			v.nodes.own = node
+			rank := v.nodes.rank(netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}))
 			ranks[rank] = true
 			if rank == 0 {
 				first[node]++
 			}
 		}
-		if len(ranks) != len(v.nodes) {
+		if len(ranks) != len(v.nodes.byName) {
 			t.Fatalf("ranks %v", ranks)
 		}
 	}
 	for node, n := range first {
-		if n < addresses/len(v.nodes)/2 {
+		if n < addresses/len(v.nodes.byName)/2 {
 			t.Errorf("%s is the first for %d of %d addresses", node, n, addresses)
 		}
 	}

@@ -1,7 +1,6 @@
 package netview
 
 import (
-	"fmt"
 	"maps"
 	"net"
 	"net/netip"
@@ -23,48 +22,20 @@ import (
 // Base has the settings that do not come from the nodes.
 func (v *View) Network(base network.Config) (network.Config, bool) {
 	cfg := base
-	self := v.nodes[v.node]
+	self := v.Self()
 	if self == nil {
 		return cfg, false
 	}
 	cfg.PodCIDRs = prefixes(self)
 	cfg.Clients = v.settings.PodNetworkClients.Prefixes()
-	cfg.Peers, _ = v.networkPeers()
+	cfg.Peers, _ = v.nodes.networkPeers()
 	return cfg, len(cfg.PodCIDRs) > 0
 }
 
 // UnroutedNodes returns the nodes of which Network leaves out a pod range, each with the reason.
 func (v *View) UnroutedNodes() map[string]string {
-	_, unrouted := v.networkPeers()
+	_, unrouted := v.nodes.networkPeers()
 	return unrouted
-}
-
-// networkPeers returns the other nodes, sorted by name. Two nodes with the same range would stop the pod network of all
-// nodes, so a range stays with this node, or else with the first node that has it.
-func (v *View) networkPeers() (peers []network.Peer, unrouted map[string]string) {
-	owners := map[netip.Prefix]string{}
-	unrouted = map[string]string{}
-	for _, r := range v.PodRanges() {
-		owners[r] = v.node
-	}
-	for _, name := range slices.Sorted(maps.Keys(v.nodes)) {
-		n := v.nodes[name]
-		p := network.Peer{Name: name, Addresses: internalIPs(n), MACs: macs(n)}
-		if name == v.node || len(p.Addresses) == 0 || len(prefixes(n)) == 0 {
-			continue
-		}
-		for _, r := range prefixes(n) {
-			if owner := owners[r]; owner != "" {
-				unrouted[name] = fmt.Sprintf("node %s has no route to the pods of node %s: its range %v is also that of node %s; "+
-					"delete one of the two Node objects, so that the node registers with a new range", v.node, name, r, owner)
-				continue
-			}
-			owners[r] = name
-			p.PodCIDRs = append(p.PodCIDRs, r)
-		}
-		peers = append(peers, p)
-	}
-	return peers, unrouted
 }
 
 // macs returns the valid MAC addresses that a node has reported.
@@ -81,7 +52,7 @@ func macs(n *corev1.Node) (out []link.MAC) {
 func (v *View) ReplicaPeers(volumes []replicalink.Volume) map[string]replicalink.Node {
 	peers := map[string]replicalink.Node{}
 	for _, volume := range volumes {
-		if n := v.nodes[volume.Peer]; n != nil {
+		if n := v.nodes.byName[volume.Peer]; n != nil {
 			peers[n.Name] = replicalink.Node{Addresses: internalIPs(n), Key: n.Annotations[claims.ReplicaKey]}
 		}
 	}
@@ -89,12 +60,7 @@ func (v *View) ReplicaPeers(volumes []replicalink.Volume) map[string]replicalink
 }
 
 // PodRanges returns the pod ranges of this node, or nil until ranges are assigned.
-func (v *View) PodRanges() []netip.Prefix {
-	if self := v.Self(); self != nil {
-		return prefixes(self)
-	}
-	return nil
-}
+func (v *View) PodRanges() []netip.Prefix { return v.nodes.podRanges() }
 
 // ServiceRanges returns the cluster's initial service ranges, plus the ranges of further ServiceCIDRs in the same
 // families. It omits a range that contains the address of a node or member, which would become unreachable.
@@ -103,7 +69,7 @@ func (v *View) ServiceRanges(first []netip.Prefix, members []netip.AddrPort) []n
 	for _, name := range slices.Sorted(maps.Keys(v.ranges)) {
 		for _, r := range v.ranges[name] {
 			served := slices.ContainsFunc(first, func(p netip.Prefix) bool { return p.Addr().Is4() == r.Addr().Is4() })
-			if served && !slices.Contains(out, r) && !v.hasMachine(r, members) {
+			if served && !slices.Contains(out, r) && !v.coversNodeOrMember(r, members) {
 				out = append(out, r)
 			}
 		}
@@ -111,13 +77,10 @@ func (v *View) ServiceRanges(first []netip.Prefix, members []netip.AddrPort) []n
 	return out
 }
 
-func (v *View) hasMachine(r netip.Prefix, members []netip.AddrPort) bool {
-	for _, n := range v.nodes {
-		if slices.ContainsFunc(internalIPs(n), r.Contains) {
-			return true
-		}
-	}
-	return slices.ContainsFunc(v.controlPlane(members), func(m netip.AddrPort) bool { return r.Contains(m.Addr()) })
+// coversNodeOrMember reports whether a range contains the address of a node or a member.
+func (v *View) coversNodeOrMember(r netip.Prefix, members []netip.AddrPort) bool {
+	covered := func(m netip.AddrPort) bool { return r.Contains(m.Addr()) }
+	return v.nodes.anyIn(r) || slices.ContainsFunc(v.slices.controlPlane(members), covered)
 }
 
 func prefixes(n *corev1.Node) []netip.Prefix {
@@ -148,7 +111,7 @@ func parsePrefixes(list []string) []netip.Prefix {
 // services in the pod's namespace.
 func (v *View) ServiceEnv(namespace string, links bool) []corev1.EnvVar {
 	var names []Name
-	for n := range v.services {
+	for n := range v.services.byName {
 		linked := links && n.Namespace == namespace
 		isAPI := n == Name{"default", "kubernetes"}
 		if linked || isAPI {
@@ -158,7 +121,7 @@ func (v *View) ServiceEnv(namespace string, links bool) []corev1.EnvVar {
 	slices.SortFunc(names, compare)
 	var out []corev1.EnvVar
 	for _, n := range names {
-		s := v.services[n]
+		s := v.services.byName[n]
 		if s.Spec.ClusterIP == "" || s.Spec.ClusterIP == corev1.ClusterIPNone || len(s.Spec.Ports) == 0 {
 			continue
 		}

@@ -76,8 +76,8 @@ func (v *View) Policies(addresses map[string][]netip.Addr) netpolicy.Config {
 
 // Balancers returns the load balancers that accept only some clients, sorted by name.
 func (v *View) Balancers() (out []netpolicy.Balancer) {
-	for _, n := range slices.SortedFunc(maps.Keys(v.restricted), compare) {
-		if s := v.restricted[n]; balancerPairs(s) <= maxPairs { // otherwise it has no endpoints
+	for _, n := range slices.SortedFunc(maps.Keys(v.services.restricted), compare) {
+		if s := v.services.restricted[n]; balancerPairs(s) <= maxPairs { // otherwise it has no endpoints
 			out = append(out, balancer(s))
 		}
 	}

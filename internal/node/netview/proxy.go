@@ -4,7 +4,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"sort"
 	"strings"
 	"time"
 
@@ -12,8 +11,6 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/api/podspec"
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/network/svcproxy"
 )
 
@@ -22,18 +19,18 @@ import (
 func (v *View) Proxy(local svcproxy.Config) svcproxy.Config {
 	cfg := local
 	if v.peers == nil {
-		v.peers = v.peerAddresses()
-		for n, s := range v.services { // the nodes and the settings decide which external IPs are allowed
+		v.peers = v.nodes.peerAddresses()
+		for n, s := range v.services.byName { // the nodes and the settings decide which external IPs are allowed
 			if len(s.Spec.ExternalIPs) > 0 {
 				v.outdated[n] = true
 			}
 		}
 	}
 	cfg.Peers = v.peers
-	cfg.ControlPlane = v.controlPlane(local.ControlPlane)
+	cfg.ControlPlane = v.slices.controlPlane(local.ControlPlane)
 	v.render()
 	cfg.Services = v.rendered
-	cfg.HostPorts = v.hostPorts()
+	cfg.HostPorts = v.pods.hostPorts()
 	if v.balancing == nil {
 		v.balancing = &balancing{checks: v.healthChecks(&cfg), addresses: v.poolAddresses()}
 	}
@@ -45,10 +42,10 @@ func (v *View) Proxy(local svcproxy.Config) svcproxy.Config {
 func (v *View) render() {
 	for n := range v.outdated {
 		delete(v.oversize, n)
-		if v.services[n] != nil && v.oversized(v.services[n]) {
+		if v.services.byName[n] != nil && v.slices.oversized(v.services.byName[n]) {
 			v.oversize[n] = true
 		}
-		if s := v.services[n]; s != nil && proxied(s) {
+		if s := v.services.byName[n]; s != nil && proxied(s) {
 			v.rendered = v.rendered.With(v.service(s))
 		} else {
 			v.rendered = v.rendered.Without(n.String())
@@ -70,8 +67,8 @@ func proxied(s *corev1.Service) bool {
 
 // healthChecks counts the ready endpoints on this node for each service with a healthCheckNodePort.
 func (v *View) healthChecks(cfg *svcproxy.Config) (out []svcproxy.HealthCheck) {
-	for _, n := range slices.SortedFunc(maps.Keys(v.balancers), compare) {
-		port := v.balancers[n].Spec.HealthCheckNodePort
+	for _, n := range slices.SortedFunc(maps.Keys(v.services.balancers), compare) {
+		port := v.services.balancers[n].Spec.HealthCheckNodePort
 		s := v.rendered.Get(n.String())
 		if port == 0 || len(s.ClusterIPs) == 0 {
 			continue
@@ -87,38 +84,6 @@ func (v *View) healthChecks(cfg *svcproxy.Config) (out []svcproxy.HealthCheck) {
 		out = append(out, svcproxy.HealthCheck{Service: s.Name, Port: uint16(port), Endpoints: len(local)})
 	}
 	return out
-}
-
-// peerAddresses returns the addresses of the other nodes. The result is not nil.
-func (v *View) peerAddresses() []netip.Addr {
-	out := make([]netip.Addr, 0, len(v.nodes))
-	for name, n := range v.nodes {
-		if name != v.node {
-			out = append(out, internalIPs(n)...)
-		}
-	}
-	slices.SortFunc(out, netip.Addr.Compare)
-	return out
-}
-
-// controlPlane returns the known addresses of the control plane members and the endpoints of
-// default/kubernetes.
-func (v *View) controlPlane(known []netip.AddrPort) []netip.AddrPort {
-	out := slices.Clone(known)
-	for _, s := range v.slices[Name{"default", "kubernetes"}] {
-		for _, p := range s.Ports {
-			for _, e := range s.Endpoints {
-				if p.Port == nil || len(e.Addresses) == 0 {
-					continue
-				}
-				if a, err := netip.ParseAddr(e.Addresses[0]); err == nil {
-					out = append(out, netip.AddrPortFrom(a, uint16(*p.Port)))
-				}
-			}
-		}
-	}
-	slices.SortFunc(out, netip.AddrPort.Compare)
-	return slices.Compact(out)
 }
 
 func compare(a, b Name) int { return strings.Compare(a.String(), b.String()) }
@@ -141,10 +106,10 @@ func (v *View) service(s *corev1.Service) svcproxy.Service {
 		}
 		out.Affinity = time.Duration(seconds) * time.Second
 	}
-	parts := byPort(v.usableSlices(s))
+	parts := byPort(v.slices.usable(s))
 	assigned := assignedPorts(s)
 	for _, p := range s.Spec.Ports {
-		port := v.port(parts[portKey{p.Name, p.Protocol}], p)
+		port := servicePort(parts[portKey{p.Name, p.Protocol}], p, v.nodes.newHints())
 		port.Pending = len(assigned) > 0 && !assigned[corev1.PortStatus{Port: p.Port, Protocol: p.Protocol}]
 		out.Ports = append(out.Ports, port)
 	}
@@ -207,13 +172,9 @@ func balancerAddresses(s *corev1.Service) []netip.Addr {
 	return out
 }
 
-// port returns a service port with its endpoints.
-func (v *View) port(parts []slicePort, p corev1.ServicePort) svcproxy.Port {
+// servicePort returns a service port with its endpoints. near collects the preferred endpoints.
+func servicePort(parts []slicePort, p corev1.ServicePort, near hints) svcproxy.Port {
 	var ready, serving []netip.AddrPort
-	near := hints{node: v.node}
-	if self := v.Self(); self != nil {
-		near.zone = self.Labels[corev1.LabelTopologyZone]
-	}
 	for _, s := range parts {
 		for _, e := range s.endpoints {
 			if len(e.Addresses) == 0 {
@@ -272,46 +233,5 @@ func byPort(parts []*discoveryv1.EndpointSlice) map[portKey][]slicePort {
 			}
 		}
 	}
-	return out
-}
-
-// hostPorts returns the host ports of the node's own pods.
-func (v *View) hostPorts() []svcproxy.HostPort {
-	var out []svcproxy.HostPort
-	for n, p := range v.pods {
-		own := addresses(podstate.Addresses(p))
-		if p.Spec.HostNetwork || len(own) == 0 || podstate.Done(p) {
-			continue
-		}
-		for _, c := range podspec.LongRunning(&p.Spec) {
-			for _, port := range c.Ports {
-				if port.HostPort == 0 {
-					continue
-				}
-				h := svcproxy.HostPort{
-					Name: n.Namespace + "/" + n.Name, Created: p.CreationTimestamp.Unix(), Protocol: protocol(port.Protocol),
-					Port: uint16(port.HostPort),
-				}
-				targets := own
-				if a, err := netip.ParseAddr(port.HostIP); err == nil {
-					i := max(0, slices.IndexFunc(own, func(o netip.Addr) bool { return o.Is4() == a.Is4() }))
-					targets = own[i : i+1]
-					if !a.IsUnspecified() {
-						h.Address = a
-					}
-				}
-				for _, ip := range targets {
-					h.Endpoint = netip.AddrPortFrom(ip, uint16(port.ContainerPort))
-					out = append(out, h)
-				}
-			}
-		}
-	}
-	sort.SliceStable(out, func(i, j int) bool {
-		if out[i].Port != out[j].Port {
-			return out[i].Port < out[j].Port
-		}
-		return out[i].Name < out[j].Name
-	})
 	return out
 }

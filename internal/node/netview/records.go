@@ -11,44 +11,74 @@ import (
 	"github.com/wherry-project/wherry/internal/dns"
 )
 
+// recordCache has the namespaces and the last DNS records, and knows which records are outdated.
+type recordCache struct {
+	namespaces map[string]bool
+	records    *dns.Records
+	stale      map[Name]bool   // services whose records are outdated
+	spaces     map[string]bool // namespaces that were added or removed
+	clean      bool            // records are up to date except for stale and spaces
+}
+
+func newRecordCache() recordCache {
+	return recordCache{namespaces: map[string]bool{}, stale: map[Name]bool{}, spaces: map[string]bool{}}
+}
+
+// putNamespace adds a namespace.
+func (c *recordCache) putNamespace(name string) {
+	if !c.namespaces[name] {
+		c.namespaces[name] = true
+		c.spaces[name] = true
+	}
+}
+
+// deleteNamespace removes a namespace.
+func (c *recordCache) deleteNamespace(name string) {
+	delete(c.namespaces, name)
+	c.spaces[name] = true
+}
+
 // Records returns the DNS records. Unchanged parts are shared with the result of the previous
 // call.
-func (v *View) Records() *dns.Records {
-	if !v.clean {
+func (v *View) Records() *dns.Records { return v.dns.update(v.services.byName, &v.slices) }
+
+// update brings the records up to date with the services and their slices, and returns the records.
+func (c *recordCache) update(all map[Name]*corev1.Service, parts *sliceSet) *dns.Records {
+	if !c.clean {
 		var spaces []string
-		for n := range v.namespaces {
+		for n := range c.namespaces {
 			spaces = append(spaces, n)
 		}
-		services := make([]dns.Service, 0, len(v.services))
-		for _, s := range v.services {
-			services = append(services, v.record(s))
+		services := make([]dns.Service, 0, len(all))
+		for _, s := range all {
+			services = append(services, record(s, parts))
 		}
-		v.records = dns.NewRecords(spaces, services, nil)
-		v.clean = true
-	} else if len(v.stale)+len(v.spaces) > 0 {
-		e := v.records.Edit()
-		for n := range v.spaces {
-			if v.namespaces[n] {
+		c.records = dns.NewRecords(spaces, services, nil)
+		c.clean = true
+	} else if len(c.stale)+len(c.spaces) > 0 {
+		e := c.records.Edit()
+		for n := range c.spaces {
+			if c.namespaces[n] {
 				e.PutNamespace(n)
 			} else {
 				e.DeleteNamespace(n)
 			}
 		}
-		for n := range v.stale {
-			if s := v.services[n]; s != nil {
-				e.PutService(v.record(s))
+		for n := range c.stale {
+			if s := all[n]; s != nil {
+				e.PutService(record(s, parts))
 			} else {
 				e.DeleteService(n.Namespace, n.Name)
 			}
 		}
-		v.records = e.Records()
+		c.records = e.Records()
 	}
-	v.stale = map[Name]bool{} // not cleared, as in render
-	clear(v.spaces)
-	return v.records
+	c.stale = map[Name]bool{} // not cleared, as in render
+	clear(c.spaces)
+	return c.records
 }
 
-func (v *View) record(s *corev1.Service) dns.Service {
+func record(s *corev1.Service, parts *sliceSet) dns.Service {
 	out := dns.Service{
 		Namespace: s.Namespace, Name: s.Name, ClusterIPs: addresses(s.Spec.ClusterIPs),
 		Headless: s.Spec.ClusterIP == corev1.ClusterIPNone, PublishNotReady: s.Spec.PublishNotReadyAddresses,
@@ -61,7 +91,7 @@ func (v *View) record(s *corev1.Service) dns.Service {
 	for _, p := range s.Spec.Ports {
 		out.Ports = append(out.Ports, dns.Port{Name: p.Name, Protocol: string(p.Protocol), Port: uint16(p.Port)})
 	}
-	for _, slice := range v.usableSlices(s) {
+	for _, slice := range parts.usable(s) {
 		out.Endpoints = append(out.Endpoints, endpoints(slice)...)
 	}
 	return out

@@ -118,7 +118,7 @@ func TestOnlyAssignedPorts(t *testing.T) {
 // TestSharedAddress checks that a service with the policy Local decides which nodes may hold a shared address, while it has endpoints.
 func TestSharedAddress(t *testing.T) {
 	v := balanced(t, "")
-	first := v.services[Name{"demo", "web"}].DeepCopy()
+	first := v.services.byName[Name{"demo", "web"}].DeepCopy()
 	first.Name, first.Spec.ExternalTrafficPolicy = "a", corev1.ServiceExternalTrafficPolicyCluster
 	v.Put(first)
 	for _, endpoints := range [][]string{nil, {"10.244.2.1"}} {
