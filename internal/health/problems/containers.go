@@ -50,12 +50,12 @@ func (t troubledPod) imageMissing(container, message string) *Finding {
 	f := &Finding{Key: t.key, Reason: "ImagePull", Since: t.stuckSince()}
 	image := specOf(t.pod, container).Image
 	what := "the image " + image
-	t.suggestImage(f, advice, container)
+	t.workload.suggestImage(f, advice, container)
 	for _, v := range t.pod.Spec.Volumes {
 		if v.Image != nil && v.Image.Reference != image && messages.NamesImage(message, v.Image.Reference) {
 			image = v.Image.Reference
 			what = "the image " + image + " of volume " + v.Name
-			t.suggestEdit(f, advice)
+			t.workload.suggestEdit(f, advice)
 			break
 		}
 	}
@@ -101,7 +101,7 @@ func (t troubledPod) notCreated(container, message string) *Finding {
 		Since:  t.stuckSince(),
 		Cause:  fmt.Sprintf("container %s cannot be created: %s", container, messages.WithoutValues(message)),
 	}
-	t.suggestEdit(f, "Correct the manifest")
+	t.workload.suggestEdit(f, "Correct the manifest")
 	return f
 }
 
@@ -133,7 +133,7 @@ func (t troubledPod) crashLoop(c corev1.ContainerStatus) *Finding {
 	case last.Reason == "StartError":
 		f.Cause = "container " + c.Name + " cannot start its program, which is missing or not executable"
 		f.Log = nil
-		t.suggestEdit(f, "Correct the command or the image; the pod's Events have the details")
+		t.workload.suggestEdit(f, "Correct the command or the image; the pod's Events have the details")
 	case len(checks) > 0 && wasStopped(last):
 		f.Cause += ", probably because its " + strings.Join(checks, " or ") + " fails"
 		f.suggest("The pod's Events have the details", wherry(t.key, "events --for pod/%s", t.pod.Name))
@@ -150,11 +150,11 @@ func (t troubledPod) explainOutOfMemory(f *Finding, c corev1.Container) {
 	limit := c.Resources.Limits.Memory()
 	if limit.IsZero() {
 		f.Cause = "container " + c.Name + " was killed because its pod or its node had no memory left"
-		t.suggestResources(f, "Reserve the memory that it needs", c.Name, "--requests=memory=SIZE")
+		t.workload.suggestResources(f, "Reserve the memory that it needs", c.Name, "--requests=memory=SIZE")
 		return
 	}
 	f.Cause = fmt.Sprintf("container %s was killed because it needed more than its %s of memory", c.Name, limit)
-	t.suggestResources(f, "Raise its limit", c.Name, "--limits=memory="+doubled(limit))
+	t.workload.suggestResources(f, "Raise its limit", c.Name, "--limits=memory="+doubled(limit))
 }
 
 // fatalChecks names the checks whose failure makes a node stop a container.

@@ -58,11 +58,19 @@ func (r deviceRequest) describe() string {
 	return strings.Join(alternatives, " or ") + " (" + r.origin + ")"
 }
 
-// deviceRequests returns the pod's unallocated requests.
-func (t troubledPod) deviceRequests() []deviceRequest {
+// podDevices finds the devices that a pod requests or holds.
+type podDevices struct {
+	search *search
+	pod    *corev1.Pod
+	// workloadResource is the resource of the pod's workload, which decides how a request can be changed.
+	workloadResource string
+}
+
+// requests returns the pod's unallocated requests.
+func (d podDevices) requests() []deviceRequest {
 	var all []deviceRequest
-	for _, use := range deviceclaims.OfPod(t.pod) {
-		claim := deviceClaim(t.search, t.pod, use)
+	for _, use := range deviceclaims.OfPod(d.pod) {
+		claim := deviceClaim(d.search, d.pod, use)
 		if claim == nil || claim.Status.Allocation != nil {
 			continue
 		}
@@ -71,22 +79,22 @@ func (t troubledPod) deviceRequests() []deviceRequest {
 			admin := spec.Exactly != nil && ptr.Deref(spec.Exactly.AdminAccess, false)
 			r := deviceRequest{
 				origin:      "request " + spec.Name + " of ResourceClaim " + claim.Name,
-				howToChange: t.howToChangeClaim(use),
+				howToChange: d.howToChangeClaim(use),
 			}
 			for _, a := range deviceclaims.Alternatives(spec) {
-				r.alternatives = append(r.alternatives, t.search.devices().survey(a, admin))
+				r.alternatives = append(r.alternatives, d.search.devices().survey(a, admin))
 			}
 			if len(r.alternatives) > 0 {
 				all = append(all, r)
 			}
 		}
 	}
-	return append(all, t.extendedRequests()...)
+	return append(all, d.extendedRequests()...)
 }
 
 // howToChangeClaim says how to change the request of a claim. Claims and their templates are immutable.
-func (t troubledPod) howToChangeClaim(use deviceclaims.Use) string {
-	switch kind := t.workload.Resource; {
+func (d podDevices) howToChangeClaim(use deviceclaims.Use) string {
+	switch kind := d.workloadResource; {
 	case use.Template == "":
 		return " (for that, re-create the ResourceClaim " + use.Claim + ")"
 	case kind == jobs, kind == cronJobs: // a deleted pod would count as a failure
@@ -97,16 +105,16 @@ func (t troubledPod) howToChangeClaim(use deviceclaims.Use) string {
 }
 
 // extendedRequests returns the pod's requests for extended resources that only DeviceClasses serve.
-func (t troubledPod) extendedRequests() []deviceRequest {
-	if t.pod.Status.ExtendedResourceClaimStatus != nil {
+func (d podDevices) extendedRequests() []deviceRequest {
+	if d.pod.Status.ExtendedResourceClaimStatus != nil {
 		return nil
 	}
 	var all []deviceRequest
-	requests := podspec.Requests(&t.pod.Spec)
+	requests := podspec.Requests(&d.pod.Spec)
 	for _, name := range podspec.ResourceNames(requests) {
-		class := classFor(t.search, name)
+		class := classFor(d.search, name)
 		if count := requests.Name(name, "").Value(); class != nil && count > 0 {
-			want := t.search.devices().survey(resourcev1.DeviceSubRequest{DeviceClassName: class.Name, Count: count}, false)
+			want := d.search.devices().survey(resourcev1.DeviceSubRequest{DeviceClassName: class.Name, Count: count}, false)
 			all = append(all, deviceRequest{alternatives: []wantedDevices{want}, origin: "resource " + string(name)})
 		}
 	}
@@ -129,13 +137,28 @@ func classFor(s *search, name corev1.ResourceName) *resourcev1.DeviceClass {
 }
 
 // heldClaims returns the pod's allocated claims that tie the pod to some nodes.
-func (t troubledPod) heldClaims() []*resourcev1.ResourceClaim {
+func (d podDevices) heldClaims() []*resourcev1.ResourceClaim {
 	var held []*resourcev1.ResourceClaim
-	for _, use := range deviceclaims.OfPod(t.pod) {
-		claim := deviceClaim(t.search, t.pod, use)
+	for _, use := range deviceclaims.OfPod(d.pod) {
+		claim := deviceClaim(d.search, d.pod, use)
 		if claim != nil && claim.Status.Allocation != nil && claim.Status.Allocation.NodeSelector != nil {
 			held = append(held, claim)
 		}
 	}
 	return held
+}
+
+// awaitedClaim returns a claim that is reserved for the pod and has binding conditions, or "".
+func (d podDevices) awaitedClaim() string {
+	conditional := func(r resourcev1.DeviceRequestAllocationResult) bool { return len(r.BindingConditions) > 0 }
+	for _, use := range deviceclaims.OfPod(d.pod) {
+		claim := deviceClaim(d.search, d.pod, use)
+		if claim == nil || claim.Status.Allocation == nil {
+			continue
+		}
+		if deviceclaims.Reserved(claim, d.pod.UID) && slices.ContainsFunc(claim.Status.Allocation.Devices.Results, conditional) {
+			return claim.Name
+		}
+	}
+	return ""
 }

@@ -31,10 +31,10 @@ func (t troubledPod) explainMissingDeviceClaim(f *Finding) bool {
 			continue
 		case use.Template == "":
 			f.Cause = "its ResourceClaim " + use.Claim + " does not exist"
-			t.suggestEdit(f, "Create the claim, or correct its name")
+			t.workload.suggestEdit(f, "Create the claim, or correct its name")
 		case !t.search.exists(template):
 			f.Cause = "its ResourceClaimTemplate " + use.Template + " does not exist"
-			t.suggestEdit(f, "Create the template, or correct its name")
+			t.workload.suggestEdit(f, "Create the template, or correct its name")
 		default:
 			t.explainRefusedDeviceClaim(f, use.Template)
 		}
@@ -58,21 +58,6 @@ func (t troubledPod) suggestDeviceQuota(f *Finding, message string) {
 	if quota := messages.ParseRefusal(message).Quota; quota != "" {
 		f.suggest("End a pod that has such a device, or raise the quota", editQuota(t.search, t.key, quota))
 	}
-}
-
-// awaitedDevice returns a claim that is reserved for the pod and has binding conditions, or "".
-func (t troubledPod) awaitedDevice() string {
-	conditional := func(r resourcev1.DeviceRequestAllocationResult) bool { return len(r.BindingConditions) > 0 }
-	for _, use := range deviceclaims.OfPod(t.pod) {
-		claim := deviceClaim(t.search, t.pod, use)
-		if claim == nil || claim.Status.Allocation == nil {
-			continue
-		}
-		if deviceclaims.Reserved(claim, t.pod.UID) && slices.ContainsFunc(claim.Status.Allocation.Devices.Results, conditional) {
-			return claim.Name
-		}
-	}
-	return ""
 }
 
 // explainAbsentDriver names a DRA driver that has to release the devices of a pod without running containers, but that publishes no

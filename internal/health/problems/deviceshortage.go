@@ -16,12 +16,12 @@ const listSlices = "wherry get resourceslices -o yaml"
 
 // explainDevices says why a pod with devices has no node. It reports false if the devices have no part in that.
 func (t troubledPod) explainDevices(f *Finding, verdict messages.Unschedulable) bool {
-	requests := t.deviceRequests()
-	held := t.heldClaims()
+	requests := t.devices.requests()
+	held := t.devices.heldClaims()
 	if len(requests) == 0 && len(held) == 0 {
 		return false
 	}
-	nodes := t.nodesForDevices(held)
+	nodes := t.fit.nodesForDevices(held)
 	if len(nodes) > 0 && t.explainShortage(f, requests, nodes) {
 		return true
 	}
@@ -39,27 +39,18 @@ func (t troubledPod) explainDevices(f *Finding, verdict messages.Unschedulable) 
 		return true
 	}
 	// A node without the devices suffices for these reasons. Something else may keep the pod off the nodes with the devices.
-	if t.explainClosedNode(f, nodes) {
+	if t.fit.explainClosedNode(f, nodes) {
 		return true
 	}
-	switch tainted := t.taintedNode(nodes); {
+	switch tainted := t.fit.taintedNode(nodes); {
 	case tainted != nil:
-		t.explainTaint(f, tainted)
+		t.fit.explainTaint(f, tainted)
 	case elsewhere && len(nodes) == 0, !unallocated:
 		t.explainHeldDevices(f, held, verdict)
 	default:
 		explainAllocation(f, requests, verdict)
 	}
 	return true
-}
-
-// nodesForDevices returns all nodes that the pod, its volumes and its held claims allow.
-func (t troubledPod) nodesForDevices(held []*resourcev1.ResourceClaim) []*corev1.Node {
-	rules := t.nodeRules()
-	for _, claim := range held {
-		rules = append(rules, deviceclaims.Nodes(claim.Status.Allocation))
-	}
-	return allowedNodes(t.search, rules, len(t.search.allNodes))
 }
 
 // explainShortage names the first request for which none of the nodes has enough free devices. It reports whether there is one.

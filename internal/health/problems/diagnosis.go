@@ -4,13 +4,9 @@ import (
 	"cmp"
 	"time"
 
-	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -19,8 +15,22 @@ type troubledPod struct {
 	search *search
 	key    api.Key
 	pod    *corev1.Pod
-	// workload is the object that remedies change. It is the pod itself if the pod has no controller.
-	workload api.Key
+
+	workload podWorkload
+	fit      nodeFit
+	devices  podDevices
+}
+
+func newTroubledPod(s *search, key api.Key, p *corev1.Pod) troubledPod {
+	workload := workloadOf(s.snap, key, p)
+	return troubledPod{
+		search:   s,
+		key:      key,
+		pod:      p,
+		workload: podWorkload{search: s, key: workload, pod: p, podKey: key},
+		fit:      nodeFit{search: s, pod: p},
+		devices:  podDevices{search: s, pod: p, workloadResource: workload.Resource},
+	}
 }
 
 // diagnose returns the pod's findings: at least one, and at most one for each reason. nodeDown is the failure
@@ -84,21 +94,6 @@ func (t troubledPod) stuckSince() time.Time {
 	return since
 }
 
-// outdated reports whether the pod's Deployment or StatefulSet has changed, and is to replace the pod.
-func (t troubledPod) outdated() bool {
-	switch w := t.search.snap.Lookup(t.workload).(type) {
-	case *appsv1.Deployment:
-		set := t.search.snap.Lookup(keyOf(replicaSets, t.pod.Namespace, metav1.GetControllerOf(t.pod).Name))
-		return set != nil && set.GetAnnotations()[revisionAnnotation] != w.Annotations[revisionAnnotation]
-	case *appsv1.StatefulSet:
-		rolling := w.Spec.UpdateStrategy.RollingUpdate
-		partitioned := rolling != nil && ptr.Deref(rolling.Partition, 0) > 0
-		return !partitioned && t.pod.Labels[appsv1.StatefulSetRevisionLabel] != w.Status.UpdateRevision
-	default:
-		return false
-	}
-}
-
 func (t troubledPod) failed() *Finding {
 	return &Finding{
 		Key:    t.key,
@@ -126,45 +121,4 @@ func (t troubledPod) claimFindings() (unavailable, unwritable *Finding) {
 		}
 	}
 	return unavailable, unwritable
-}
-
-// suggestEdit suggests editing the pod's template.
-func (t troubledPod) suggestEdit(f *Finding, advice string) {
-	t.suggestChange(f, advice, wherry(t.key, "edit %s", target(t.workload)))
-}
-
-// suggestResources suggests setting a request or a limit of a container by a flag of `wherry set resources`.
-func (t troubledPod) suggestResources(f *Finding, advice, container, flag string) {
-	t.suggestChange(f, advice, wherry(t.key, "set resources %s -c %s %s", target(t.workload), container, flag))
-}
-
-// suggestImage suggests another image for a container. Unlike other fields, the image of a pod can be
-// changed.
-func (t troubledPod) suggestImage(f *Finding, advice, container string) {
-	command := wherry(t.key, "set image %s %s=IMAGE", target(t.workload), container)
-	if t.workload.Resource == pods {
-		f.suggest(advice, t.search.changing(t.workload, command))
-		return
-	}
-	t.suggestChange(f, advice, command)
-}
-
-// suggestChange suggests a command that changes the pod's template, and whatever else it takes to
-// replace the pod.
-func (t troubledPod) suggestChange(f *Finding, advice, command string) {
-	switch kind := t.workload.Resource; {
-	case kind == jobs, kind == pods:
-		command = t.search.changingOr(t.workload, advice, wherry(t.key, "delete %s", target(t.workload)))
-		f.suggest(advice+". It cannot be changed, so delete it before you apply its manifest again", command)
-		return
-	case kind == statefulSets && t.outdated() && !podstate.Ready(t.pod):
-		command = t.search.ending("", wherry(t.key, "delete pod/%s", t.pod.Name), t.key)
-		f.suggest("Its StatefulSet has changed since, but waits for this pod. Replace it", command)
-		return
-	case kind == cronJobs:
-		command += " && " + wherry(t.key, "delete job/%s", metav1.GetControllerOf(t.pod).Name)
-	case kind == replicaSets, kind == replicationControllers, kind == statefulSets && !podstate.Ready(t.pod):
-		command += " && " + wherry(t.key, "delete pod/%s", t.pod.Name)
-	}
-	f.suggest(advice, t.search.changing(t.workload, command))
 }

@@ -69,13 +69,14 @@ func (c *podScan) visit(r *api.Record) {
 	if p == nil {
 		return
 	}
-	troubled := troubledPod{search: s, key: r.Key, pod: p, workload: workloadOf(s.snap, r.Key, p)}
-	if c.failing[troubled.workload] == nil {
-		c.workloads = append(c.workloads, troubled.workload)
+	troubled := newTroubledPod(s, r.Key, p)
+	workload := troubled.workload.key
+	if c.failing[workload] == nil {
+		c.workloads = append(c.workloads, workload)
 	}
 	for _, f := range troubled.diagnose(nodeDown) {
-		f.outdated = troubled.outdated()
-		c.failing[troubled.workload] = append(c.failing[troubled.workload], s.add(f))
+		f.outdated = troubled.workload.outdated()
+		c.failing[workload] = append(c.failing[workload], s.add(f))
 	}
 }
 

@@ -104,8 +104,8 @@ func TestHowToChangeAClaim(t *testing.T) {
 		{"CronJob", keyOf(cronJobs, "shop", "w"), generated, "ResourceClaimTemplate t and the Job)"},
 	}
 	for _, tt := range tests {
-		pod := troubledPod{workload: tt.workload}
-		if got := pod.howToChangeClaim(tt.use); !strings.HasSuffix(got, tt.want) {
+		devices := podDevices{workloadResource: tt.workload.Resource}
+		if got := devices.howToChangeClaim(tt.use); !strings.HasSuffix(got, tt.want) {
 			t.Errorf("%s: the advice is %q, want the ending %q", tt.name, got, tt.want)
 		}
 	}

@@ -24,7 +24,7 @@ func (t troubledPod) unready() *Finding {
 		Remedy: wherry(t.key, "describe pod/%s", t.pod.Name),
 	}
 	running := t.pod.Status.Phase == corev1.PodRunning
-	isJob := t.workload.Resource == jobs || t.workload.Resource == cronJobs
+	isJob := t.workload.key.Resource == jobs || t.workload.key.Resource == cronJobs
 	// After a reboot a pod stays Running, also while its volumes or its network cannot be set up.
 	setUp := t.unmet(corev1.PodReadyToStartContainers)
 	var grace time.Duration
@@ -84,10 +84,10 @@ func (t troubledPod) explainWait(f *Finding) {
 			f.refine(f.Cause+", which does not exist", key)
 		}
 		const advice = "Start what belongs behind that Service, or take it out of " + podspec.StartAfter
-		if t.workload.Resource == pods {
+		if t.workload.key.Resource == pods {
 			f.suggest(advice, t.search.changing(t.key, wherry(t.key, "annotate pod/%s %s", t.pod.Name, podspec.StartAfter+"-")))
 		} else {
-			t.suggestEdit(f, advice)
+			t.workload.suggestEdit(f, advice)
 		}
 		return
 	}

@@ -8,7 +8,6 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
-	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
@@ -33,14 +32,14 @@ func (t troubledPod) unscheduled() *Finding {
 	if condition == nil || condition.Reason != corev1.PodReasonUnschedulable {
 		f.Cause = fmt.Sprintf("the scheduler %q has not placed it", t.pod.Spec.SchedulerName)
 		f.Quiet = s.recent(f.Since, patience) || len(t.pod.Spec.SchedulingGates) > 0
-		t.suggestEdit(f, "Check its schedulerName and schedulingGates")
+		t.workload.suggestEdit(f, "Check its schedulerName and schedulingGates")
 		return f
 	}
 	verdict := messages.ParseUnschedulable(condition.Message)
 	f.Cause = "no node can take it: " + verdict.Summary
 	f.brief = clip(f.Cause)
 	f.Quiet = t.pod.Status.NominatedNodeName != "" && s.recent(f.Since, patience)
-	t.suggestEdit(f, "Relax its demands, or add a node")
+	t.workload.suggestEdit(f, "Relax its demands, or add a node")
 
 	switch claim := t.missingClaim(); {
 	case claim != "":
@@ -51,7 +50,7 @@ func (t troubledPod) unscheduled() *Finding {
 	case len(s.allNodes) == 0:
 		f.blame(reportNoNodes(s, f.Since))
 	case !t.explainDevices(f, verdict):
-		t.explainObstacle(f, verdict, allowedNodes(s, t.nodeRules(), maxCandidates))
+		t.explainObstacle(f, verdict, allowedNodes(s, t.fit.nodeRules(), maxCandidates))
 	}
 	return f
 }
@@ -59,7 +58,7 @@ func (t troubledPod) unscheduled() *Finding {
 // explainPreparation explains a pod for which the scheduler has found a node, but whose devices or volumes are not ready. It reports
 // whether the pod is such a pod. condition is the pod's condition PodScheduled, or nil.
 func (t troubledPod) explainPreparation(f *Finding, condition *corev1.PodCondition) bool {
-	switch awaited := t.awaitedDevice(); {
+	switch awaited := t.devices.awaitedClaim(); {
 	case condition != nil && condition.Reason == corev1.PodReasonSchedulerError:
 		f.Cause = "the scheduler could not prepare it: " + condition.Message
 		f.suggest("Its Events say more", wherry(t.key, "describe pod/%s", t.pod.Name))
@@ -103,65 +102,19 @@ func reportNoNodes(s *search, since time.Time) *Finding {
 
 // explainObstacle looks for the simplest change that would let one of the candidates take the pod.
 func (t troubledPod) explainObstacle(f *Finding, verdict messages.Unschedulable, candidates []*corev1.Node) {
-	if t.explainClosedNode(f, candidates) {
+	if t.fit.explainClosedNode(f, candidates) {
 		return
 	}
-	tainted := t.taintedNode(candidates)
-	onlySelector := len(t.pod.Spec.NodeSelector) > 0 && len(t.volumeRules()) == 0 && t.pod.Spec.Affinity == nil
+	tainted := t.fit.taintedNode(candidates)
+	onlySelector := len(t.pod.Spec.NodeSelector) > 0 && len(t.fit.volumeRules()) == 0 && t.pod.Spec.Affinity == nil
 	switch {
 	case verdict.Insufficient != "":
 		t.explainInsufficient(f, corev1.ResourceName(verdict.Insufficient))
 	case tainted != nil:
-		t.explainTaint(f, tainted)
+		t.fit.explainTaint(f, tainted)
 	case len(candidates) == 0 && onlySelector:
-		t.explainSelector(f)
+		t.fit.explainSelector(f)
 	}
-}
-
-// explainClosedNode blames the first node that is large enough for the pod, but unavailable or cordoned. It reports whether there is one.
-func (t troubledPod) explainClosedNode(f *Finding, candidates []*corev1.Node) bool {
-	for _, n := range candidates {
-		closed := placement.Untolerated(n, t.pod.Spec.Tolerations) != nil || n.Spec.Unschedulable
-		if !closed || !t.largeEnough(n) || manualTaint(n, t.pod) != nil {
-			continue
-		}
-		if cause := reportClosedNode(t.search, n, f.Since); cause != nil {
-			f.Cause = "the nodes that could take it are not available"
-			f.blame(cause)
-			return true
-		}
-	}
-	return false
-}
-
-// taintedNode returns the first node that is large enough for the pod, but has a manual taint that keeps the pod away, or nil.
-func (t troubledPod) taintedNode(candidates []*corev1.Node) *corev1.Node {
-	for _, n := range candidates {
-		if t.largeEnough(n) && manualTaint(n, t.pod) != nil {
-			return n
-		}
-	}
-	return nil
-}
-
-// nodeRules returns the rules by which the pod and its volumes restrict its nodes.
-func (t troubledPod) nodeRules() []placement.Rules {
-	return append(t.volumeRules(), placement.RulesOf(&t.pod.Spec))
-}
-
-// volumeRules returns the rules by which the pod's volumes restrict its nodes.
-func (t troubledPod) volumeRules() []placement.Rules {
-	var rules []placement.Rules
-	for _, use := range claims.OfPod(t.pod) {
-		claim := get[*corev1.PersistentVolumeClaim](t.search, claimKey(t.pod.Namespace, use.Claim))
-		if claim == nil {
-			continue
-		}
-		if v := boundVolume(t.search, claim); v != nil {
-			rules = append(rules, placement.RulesOfVolume(v))
-		}
-	}
-	return rules
 }
 
 // allowedNodes returns the first nodes that all rules allow, at most limit.
@@ -211,28 +164,10 @@ func (t troubledPod) explainInsufficient(f *Finding, name corev1.ResourceName) {
 	c := slices.MaxFunc(all, func(a, b corev1.Container) int { return request(a).Cmp(*request(b)) })
 	f.Cause = fmt.Sprintf("no node has enough %s left: container %s requests %s", name, c.Name, request(c))
 	if isDevice := strings.Contains(string(name), "/"); isDevice { // its request must equal its limit
-		t.suggestEdit(f, "Start the device's plugin on a node, or remove the request")
+		t.workload.suggestEdit(f, "Start the device's plugin on a node, or remove the request")
 		return
 	}
-	t.suggestResources(f, "Add a node, or lower the request", c.Name, "--requests="+string(name)+"=AMOUNT")
-}
-
-func (t troubledPod) explainTaint(f *Finding, n *corev1.Node) {
-	taint := manualTaint(n, t.pod)
-	f.refine("it does not tolerate the taint "+taint.ToString()+" of node "+n.Name, nodeKey(n.Name))
-	f.Advice = "Give the pod a toleration, or remove the taint"
-	f.Remedy = shell("wherry taint node %s %s", n.Name, taint.Key+":"+string(taint.Effect)+"-")
-}
-
-func (t troubledPod) explainSelector(f *Finding) {
-	const maxLabels = 5
-	wanted := strings.Split(labels.Set(t.pod.Spec.NodeSelector).String(), ",")
-	f.Cause = "no node has the labels of its nodeSelector, " + strings.Join(wanted, " ")
-	f.Advice = "Correct the selector, or label a node"
-	f.Remedy = "wherry label node NODE"
-	for _, label := range wanted[:min(len(wanted), maxLabels)] {
-		f.Remedy += " " + shellQuote(label)
-	}
+	t.workload.suggestResources(f, "Add a node, or lower the request", c.Name, "--requests="+string(name)+"=AMOUNT")
 }
 
 // manualTaint returns a taint that a person has set and that keeps a pod away, or nil.
@@ -241,16 +176,4 @@ func manualTaint(n *corev1.Node, p *corev1.Pod) *corev1.Taint {
 		return strings.HasPrefix(t.Key, "node.kubernetes.io/") || strings.Contains(t.Key, "wherry.dev/")
 	})
 	return placement.Untolerated(&corev1.Node{Spec: corev1.NodeSpec{Taints: manual}}, p.Spec.Tolerations)
-}
-
-// largeEnough reports whether each container of the pod would fit on an empty node. Nodes do not list the devices of DeviceClasses.
-func (t troubledPod) largeEnough(n *corev1.Node) bool {
-	for i := range t.pod.Spec.Containers {
-		for name, q := range t.pod.Spec.Containers[i].Resources.Requests {
-			if q.Cmp(n.Status.Allocatable[name]) > 0 && classFor(t.search, name) == nil {
-				return false
-			}
-		}
-	}
-	return true
 }

@@ -1,0 +1,104 @@
+package problems
+
+import (
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
+	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+)
+
+// nodeFit compares what a pod and its volumes demand with the nodes.
+type nodeFit struct {
+	search *search
+	pod    *corev1.Pod
+}
+
+// nodeRules returns the rules by which the pod and its volumes restrict its nodes.
+func (x nodeFit) nodeRules() []placement.Rules {
+	return append(x.volumeRules(), placement.RulesOf(&x.pod.Spec))
+}
+
+// volumeRules returns the rules by which the pod's volumes restrict its nodes.
+func (x nodeFit) volumeRules() []placement.Rules {
+	var rules []placement.Rules
+	for _, use := range claims.OfPod(x.pod) {
+		claim := get[*corev1.PersistentVolumeClaim](x.search, claimKey(x.pod.Namespace, use.Claim))
+		if claim == nil {
+			continue
+		}
+		if v := boundVolume(x.search, claim); v != nil {
+			rules = append(rules, placement.RulesOfVolume(v))
+		}
+	}
+	return rules
+}
+
+// nodesForDevices returns all nodes that the pod, its volumes and its held claims allow.
+func (x nodeFit) nodesForDevices(held []*resourcev1.ResourceClaim) []*corev1.Node {
+	rules := x.nodeRules()
+	for _, claim := range held {
+		rules = append(rules, deviceclaims.Nodes(claim.Status.Allocation))
+	}
+	return allowedNodes(x.search, rules, len(x.search.allNodes))
+}
+
+// largeEnough reports whether each container of the pod would fit on an empty node. Nodes do not list the devices of DeviceClasses.
+func (x nodeFit) largeEnough(n *corev1.Node) bool {
+	for i := range x.pod.Spec.Containers {
+		for name, q := range x.pod.Spec.Containers[i].Resources.Requests {
+			if q.Cmp(n.Status.Allocatable[name]) > 0 && classFor(x.search, name) == nil {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// taintedNode returns the first node that is large enough for the pod, but has a manual taint that keeps the pod away, or nil.
+func (x nodeFit) taintedNode(candidates []*corev1.Node) *corev1.Node {
+	for _, n := range candidates {
+		if x.largeEnough(n) && manualTaint(n, x.pod) != nil {
+			return n
+		}
+	}
+	return nil
+}
+
+func (x nodeFit) explainTaint(f *Finding, n *corev1.Node) {
+	taint := manualTaint(n, x.pod)
+	f.refine("it does not tolerate the taint "+taint.ToString()+" of node "+n.Name, nodeKey(n.Name))
+	f.Advice = "Give the pod a toleration, or remove the taint"
+	f.Remedy = shell("wherry taint node %s %s", n.Name, taint.Key+":"+string(taint.Effect)+"-")
+}
+
+// explainClosedNode blames the first node that is large enough for the pod, but unavailable or cordoned. It reports whether there is one.
+func (x nodeFit) explainClosedNode(f *Finding, candidates []*corev1.Node) bool {
+	for _, n := range candidates {
+		closed := placement.Untolerated(n, x.pod.Spec.Tolerations) != nil || n.Spec.Unschedulable
+		if !closed || !x.largeEnough(n) || manualTaint(n, x.pod) != nil {
+			continue
+		}
+		if cause := reportClosedNode(x.search, n, f.Since); cause != nil {
+			f.Cause = "the nodes that could take it are not available"
+			f.blame(cause)
+			return true
+		}
+	}
+	return false
+}
+
+func (x nodeFit) explainSelector(f *Finding) {
+	const maxLabels = 5
+	wanted := strings.Split(labels.Set(x.pod.Spec.NodeSelector).String(), ",")
+	f.Cause = "no node has the labels of its nodeSelector, " + strings.Join(wanted, " ")
+	f.Advice = "Correct the selector, or label a node"
+	f.Remedy = "wherry label node NODE"
+	for _, label := range wanted[:min(len(wanted), maxLabels)] {
+		f.Remedy += " " + shellQuote(label)
+	}
+}
