@@ -4,10 +4,7 @@ package doctor
 import (
 	"fmt"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/daemon"
@@ -114,7 +111,8 @@ func Checks() (names []string) {
 
 // Run runs the named checks, in the order of [Checks].
 func Run(m Machine, p Plan, names []string) []Finding {
-	e := &exam{Machine: m, Plan: p}
+	files := rootFS{root: m.Root}
+	e := &exam{Machine: m, Plan: p, files: files, netNS: netNamespace{files: files}}
 	for _, c := range checks() {
 		if slices.Contains(names, c.name) {
 			e.check = c.name
@@ -128,6 +126,9 @@ func Run(m Machine, p Plan, names []string) []Finding {
 type exam struct {
 	Machine
 	Plan
+	files rootFS
+	netNS netNamespace
+
 	check    string
 	findings []Finding
 }
@@ -138,34 +139,3 @@ func (e *exam) report(problem bool, format string, args ...any) {
 
 func (e *exam) problem(format string, args ...any) { e.report(true, format, args...) }
 func (e *exam) warn(format string, args ...any)    { e.report(false, format, args...) }
-
-func (e *exam) path(name string) string { return filepath.Join(e.Root, name) }
-
-// read returns the content of a file, or "" if it cannot be read.
-func (e *exam) read(name string) string {
-	b, _ := os.ReadFile(e.path(name))
-	return string(b)
-}
-
-func (e *exam) exists(name string) bool {
-	_, err := os.Stat(e.path(name))
-	return err == nil
-}
-
-// glob returns the names that match a pattern, relative to Root.
-func (e *exam) glob(pattern string) []string {
-	found, _ := filepath.Glob(e.path(pattern)) // the patterns are valid
-	for i := range found {
-		found[i] = strings.TrimPrefix(found[i], strings.TrimSuffix(e.Root, "/"))
-	}
-	return found
-}
-
-// link returns the target of a symbolic link, or "".
-func (e *exam) link(name string) string {
-	target, _ := os.Readlink(e.path(name))
-	return target
-}
-
-// container reports whether the machine is a container, whose kernel belongs to its host.
-func (e *exam) container() bool { return e.exists("/run/systemd/container") }

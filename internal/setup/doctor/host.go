@@ -30,76 +30,30 @@ func (e *exam) wanted() (programs, units []string) {
 	return programs, units
 }
 
-// has reports whether one of the directories has a file with the name.
-func (e *exam) has(name string, dirs ...string) bool {
-	return slices.ContainsFunc(dirs, func(dir string) bool { return e.exists(filepath.Join(dir, name)) })
-}
-
-// missing returns the names that are in none of the directories.
-func (e *exam) missing(names []string, dirs ...string) []string {
-	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return e.has(name, dirs...) })
-}
-
-// enabled reports whether a service starts with the machine.
-func (e *exam) enabled(service string) bool {
-	return e.link("/etc/systemd/system/multi-user.target.wants/"+service+".service") != ""
-}
-
 func (e *exam) systemd() {
-	if !e.exists("/run/systemd/system") {
+	if !e.files.exists("/run/systemd/system") {
 		e.problem("systemd does not run on this machine: use `controld init`, `controld join` or `noded join`, " +
 			"and start the daemons with your own service manager")
 		return
 	}
 	_, units := e.wanted()
-	if missing := e.missing(units, unitDirs()...); len(missing) > 0 {
+	if missing := e.files.missing(units, unitDirs()...); len(missing) > 0 {
 		e.problem("the units %s are missing: install Wherry's package", strings.Join(missing, ", "))
 	}
 }
 
 func (e *exam) programs() {
 	programs, _ := e.wanted()
-	if missing := e.missing(programs, e.Programs); len(missing) > 0 {
+	if missing := e.files.missing(programs, e.Programs); len(missing) > 0 {
 		e.problem("%s lacks %s: install Wherry's package", e.Programs, strings.Join(missing, ", "))
 	}
-	if copies := e.localCopies(); len(copies) > 0 {
+	if copies := e.files.localCopies(); len(copies) > 0 {
 		e.problem("copies in /usr/local hide the package, also after its upgrades: "+
 			"run `rm %s; hash -r; systemctl daemon-reload`", strings.Join(copies, " "))
 	}
-	if e.Node.Wanted && !e.has("mkfs.ext4", "/usr/sbin", "/sbin", "/usr/bin", "/usr/local/sbin") {
+	if e.Node.Wanted && !e.files.has("mkfs.ext4", "/usr/sbin", "/sbin", "/usr/bin", "/usr/local/sbin") {
 		e.warn("mkfs.ext4 is missing, which claims of the class local need: install e2fsprogs")
 	}
-}
-
-// localCopies returns the programs and units in /usr/local that hide those of the package.
-func (e *exam) localCopies() []string {
-	var copies []string
-	for _, name := range []string{"wherry", "controld", "noded", "podshim", "podrun", "ingressd"} {
-		local, localErr := os.Stat(e.path("/usr/local/bin/" + name))
-		packaged, packagedErr := os.Stat(e.path("/usr/bin/" + name))
-		if localErr == nil && packagedErr == nil && !os.SameFile(local, packaged) {
-			copies = append(copies, "/usr/local/bin/"+name)
-		}
-	}
-	for _, unit := range []string{"controld.service", "noded.service", "wherry-pods.service"} {
-		if e.has(unit, localUnits) && e.has(unit, "/usr/lib/systemd/system", "/lib/systemd/system") {
-			copies = append(copies, filepath.Join(localUnits, unit))
-		}
-	}
-	return copies
-}
-
-// processes returns the directories in /proc of the processes that share this network namespace, with their
-// names.
-func (e *exam) processes() map[string]string {
-	out := map[string]string{}
-	own := e.link("/proc/self/ns/net")
-	for _, dir := range e.glob("/proc/[0-9]*") {
-		if e.link(dir+"/ns/net") == own {
-			out[dir] = strings.TrimSpace(e.read(dir + "/comm"))
-		}
-	}
-	return out
 }
 
 // distribution is another Kubernetes distribution, which cannot share a machine with a node.
@@ -119,10 +73,10 @@ func distributions() []distribution {
 }
 
 func (e *exam) others() {
-	running := slices.Collect(maps.Values(e.processes()))
+	running := slices.Collect(maps.Values(e.netNS.processes()))
 	for _, d := range distributions() {
 		runs := slices.ContainsFunc(d.processes, func(name string) bool { return slices.Contains(running, name) })
-		enabled := slices.DeleteFunc(d.services, func(service string) bool { return !e.enabled(service) })
+		enabled := slices.DeleteFunc(d.services, func(service string) bool { return !e.files.enabled(service) })
 		if !runs && len(enabled) == 0 {
 			continue
 		}
@@ -150,20 +104,12 @@ func (e *exam) disk() {
 	var dirs []string
 	for _, r := range []Role{e.Node, e.Member} {
 		if r.Wanted {
-			dirs = append(dirs, e.existingParent(r.DataDir))
+			dirs = append(dirs, e.files.existingParent(r.DataDir))
 		}
 	}
 	for _, dir := range slices.Compact(dirs) { // both directories usually have the same parent
 		e.diskOf(dir)
 	}
-}
-
-// existingParent returns dir, or its closest parent that exists.
-func (e *exam) existingParent(dir string) string {
-	for dir != filepath.Dir(dir) && !e.exists(dir) {
-		dir = filepath.Dir(dir)
-	}
-	return dir
 }
 
 func (e *exam) diskOf(dir string) {
@@ -187,7 +133,7 @@ func (e *exam) diskOf(dir string) {
 func (e *exam) volumes() {
 	var missing []string
 	for handle, claim := range e.Volumes {
-		if !e.exists(filepath.Join(e.VolumeDir, "volumes", handle, "image")) {
+		if !e.files.exists(filepath.Join(e.VolumeDir, "volumes", handle, "image")) {
 			missing = append(missing, claim)
 		}
 	}
@@ -206,7 +152,7 @@ const maxSkew = 5 * time.Minute
 func (e *exam) clock() {
 	const remedy = "run `timedatectl set-ntp true`, which needs systemd-timesyncd or chrony, " +
 		"or set the time with `date -s`"
-	program, err := os.Stat(e.path(filepath.Join(e.Programs, "wherry")))
+	program, err := os.Stat(e.files.path(filepath.Join(e.Programs, "wherry")))
 	switch {
 	case e.Ahead.Abs() > 5*time.Second:
 		e.report(e.Ahead.Abs() > maxSkew,
@@ -215,7 +161,7 @@ func (e *exam) clock() {
 	case err == nil && program.ModTime().Sub(e.Now) > 24*time.Hour:
 		e.problem("the clock shows %s, which is before this program was built: %s",
 			e.Now.UTC().Format(time.DateOnly), remedy)
-	case !e.Synchronized && !e.container():
+	case !e.Synchronized && !e.files.container():
 		e.warn("the clock is not synchronized, and certificates depend on it: %s", remedy)
 	}
 }

@@ -1,9 +1,7 @@
 package doctor
 
 import (
-	"encoding/binary"
 	"fmt"
-	"math/bits"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -24,13 +22,13 @@ func (e *exam) ports() {
 	if !e.Node.Wanted {
 		return
 	}
-	ownDevice := strings.Contains(e.read("/proc/net/dev"), "wherry-vxlan:")
-	if by, used := e.listener("udp", vxlanPort, false); used && !ownDevice {
+	ownDevice := strings.Contains(e.files.read("/proc/net/dev"), "wherry-vxlan:")
+	if by, used := e.netNS.listener("udp", vxlanPort, false); used && !ownDevice {
 		e.problem("%s has UDP port %d, which the pod network needs: stop it; `ip link show type vxlan` "+
 			"lists devices with such a port, which `ip link delete` removes", by, vxlanPort)
 	}
 	for _, protocol := range []string{"udp", "tcp"} {
-		if by, used := e.listener(protocol, dnsPort, true); used {
+		if by, used := e.netNS.listener(protocol, dnsPort, true); used {
 			e.problem("%s listens on port 53 of all addresses, so the cluster's DNS cannot listen on its own: make "+
 				"that program listen only on this machine's addresses (dnsmasq and Pi-hole: bind-interfaces)", by)
 			break
@@ -43,7 +41,7 @@ func (e *exam) daemonPorts(program string, r Role) {
 		return
 	}
 	for _, port := range r.Ports {
-		by, used := e.listener("tcp", port, false)
+		by, used := e.netNS.listener("tcp", port, false)
 		byDaemonItself := r.Joined && by == program
 		if !used || byDaemonItself {
 			continue
@@ -53,47 +51,15 @@ func (e *exam) daemonPorts(program string, r Role) {
 	}
 }
 
-// listener returns the program that listens on a port. With wildcard, only a socket for all addresses counts.
-func (e *exam) listener(protocol string, port uint16, wildcard bool) (program string, found bool) {
-	listening := map[string]string{"tcp": "0A", "udp": "07"}[protocol]
-	for line := range strings.Lines(e.read("/proc/net/"+protocol) + e.read("/proc/net/"+protocol+"6")) {
-		f := strings.Fields(line) // number, local address, remote address, state, …, inode
-		if len(f) < 10 || f[3] != listening {
-			continue
-		}
-		address, ok := strings.CutSuffix(f[1], fmt.Sprintf(":%04X", port))
-		if !ok {
-			continue
-		}
-		if allAddresses := strings.Trim(address, "0") == ""; wildcard && !allAddresses {
-			continue
-		}
-		return e.socketOwner(f[9]), true
-	}
-	return "", false
-}
-
-// socketOwner returns the name of the process that has the socket with an inode number.
-func (e *exam) socketOwner(inode string) string {
-	for dir, name := range e.processes() {
-		for _, fd := range e.glob(dir + "/fd/*") {
-			if e.link(fd) == "socket:["+inode+"]" {
-				return name
-			}
-		}
-	}
-	return "the kernel or another program"
-}
-
 func (e *exam) firewall() {
 	if !e.Member.Wanted {
 		return
 	}
-	ufw := strings.Contains("\n"+e.read("/etc/ufw/ufw.conf"), "\nENABLED=yes")
-	firewalld := e.enabled("firewalld")
-	rules := e.read("/etc/ufw/user.rules")
-	for _, zone := range e.glob("/etc/firewalld/zones/*.xml") {
-		rules += e.read(zone)
+	ufw := strings.Contains("\n"+e.files.read("/etc/ufw/ufw.conf"), "\nENABLED=yes")
+	firewalld := e.files.enabled("firewalld")
+	rules := e.files.read("/etc/ufw/user.rules")
+	for _, zone := range e.files.glob("/etc/firewalld/zones/*.xml") {
+		rules += e.files.read(zone)
 	}
 	var commands []string
 	for _, port := range e.Member.Ports {
@@ -189,33 +155,8 @@ func (e *exam) overlaps(key string, p netip.Prefix) {
 	if e.Node.Joined {
 		return // a node has routes to the other nodes' pods
 	}
-	if route, link := e.route(p); link != "" {
+	if route, link := e.netNS.route(p); link != "" {
 		e.warn("%s %s overlaps the route to %s through %s, so pods cannot reach the common addresses there: "+
 			"if they are in use, %s", key, p, route, link, remedy)
 	}
-}
-
-// route returns an IPv4 route that overlaps p, and its interface. It ignores default routes, and the
-// halves of them that VPNs add.
-func (e *exam) route(p netip.Prefix) (route netip.Prefix, link string) {
-	for line := range strings.Lines(e.read("/proc/net/route")) {
-		f := strings.Fields(line) // interface, destination, …, mask
-		if len(f) < 8 {
-			continue
-		}
-		destination, err := strconv.ParseUint(f[1], 16, 32)
-		if err != nil {
-			continue
-		}
-		mask, err := strconv.ParseUint(f[7], 16, 32)
-		if err != nil {
-			continue
-		}
-		to := netip.AddrFrom4([4]byte(binary.NativeEndian.AppendUint32(nil, uint32(destination))))
-		route = netip.PrefixFrom(to, bits.OnesCount64(mask))
-		if route.Bits() > 1 && route.Overlaps(p) {
-			return route, f[0]
-		}
-	}
-	return netip.Prefix{}, ""
 }

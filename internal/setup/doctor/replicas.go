@@ -18,23 +18,24 @@ func (e *exam) replicas() {
 		return
 	}
 	const purpose = "replicated claims"
-	if missing := e.missing([]string{"drbdsetup", "drbdmeta"}, "/usr/sbin", "/sbin", "/usr/bin", "/usr/local/sbin"); len(missing) > 0 {
+	missing := e.files.missing([]string{"drbdsetup", "drbdmeta"}, "/usr/sbin", "/sbin", "/usr/bin", "/usr/local/sbin")
+	if len(missing) > 0 {
 		e.warn("this machine lacks %s, which %s need: install drbd-utils", strings.Join(missing, " and "), purpose)
 	}
-	release, config, modules := e.describeKernel()
-	if tooOldForReplicas(release) {
-		e.warn("this machine runs Linux %s, but %s need 6.1 or later: install a newer kernel", release, purpose)
+	k := describeKernel(e.files)
+	if tooOldForReplicas(k.release) {
+		e.warn("this machine runs Linux %s, but %s need 6.1 or later: install a newer kernel", k.release, purpose)
 	}
-	if modules != "" || config != "" { // otherwise, the check of the kernel says that nothing lists the modules
+	if k.described() { // otherwise, the check of the kernel says that nothing lists the modules
 		for _, f := range []feature{{"drbd", "BLK_DEV_DRBD", purpose, false}, {"wireguard", "WIREGUARD", purpose, false}} {
-			if !e.hasFeature(f, config, modules) {
-				e.reportMissing(f, release)
+			if !k.has(f) {
+				e.reportMissing(f, k.release)
 			}
 		}
 	}
 	e.loadedDRBD()
-	ownDevice := strings.Contains(e.read("/proc/net/dev"), "wherry-replicas:")
-	if by, used := e.listener("udp", replicaPort, false); used && !ownDevice {
+	ownDevice := strings.Contains(e.files.read("/proc/net/dev"), "wherry-replicas:")
+	if by, used := e.netNS.listener("udp", replicaPort, false); used && !ownDevice {
 		e.warn("%s has UDP port %d, which %s need: give it another port", by, replicaPort, purpose)
 	}
 }
@@ -50,8 +51,8 @@ func tooOldForReplicas(release string) bool {
 
 // loadedDRBD checks a module that is loaded already. noded sets the module's helper before it creates a device.
 func (e *exam) loadedDRBD() {
-	status := strings.Fields(e.read("/proc/drbd")) // "version:", the version, …
-	helper := strings.TrimSpace(e.read(helperParameter))
+	status := strings.Fields(e.files.read("/proc/drbd")) // "version:", the version, …
+	helper := strings.TrimSpace(e.files.read(helperParameter))
 	switch {
 	case len(status) < 2:
 	case !strings.HasPrefix(status[1], "8.4."):
