@@ -73,13 +73,13 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 func (n *Network) look() (f facts, err error) {
 	// List the routes first: a pod that is attached meanwhile must not have a route without its link,
 	// which would be deleted.
-	if f.routes, err = n.links.Routes(link.AnyProtocol); err != nil {
+	if f.routes, err = n.links.Routes.List(link.AnyProtocol); err != nil {
 		return f, err
 	}
 	if f.links, err = n.links.Links(); err != nil {
 		return f, err
 	}
-	f.addresses, err = n.links.Addresses()
+	f.addresses, err = n.links.Addresses.List()
 	return f, err
 }
 
@@ -199,7 +199,7 @@ func (n *Network) applyAddresses(f facts, w wanted, vxlan int) error {
 		}
 		onVXLAN := vxlan != 0 && a.Link == vxlan
 		if a.Label == link.ClusterLabel || onVXLAN { // any other address is not the pod network's to delete
-			if err := n.links.DeleteAddress(a); err != nil {
+			if err := n.links.Addresses.Delete(a); err != nil {
 				return err
 			}
 		}
@@ -208,7 +208,7 @@ func (n *Network) applyAddresses(f facts, w wanted, vxlan int) error {
 		key := a
 		key.Label = ""
 		if want[key] {
-			if err := n.links.AddAddress(a); err != nil {
+			if err := n.links.Addresses.Add(a); err != nil {
 				return err
 			}
 		}
@@ -217,19 +217,19 @@ func (n *Network) applyAddresses(f facts, w wanted, vxlan int) error {
 }
 
 func (n *Network) applyNeighbours(w wanted, index int) error {
-	have, err := n.links.Neighbours(index)
+	have, err := n.links.Neighbours.List(index)
 	if err != nil {
 		return err
 	}
-	err = converge(have, w.neighs, neighbourKey, n.links.SetNeighbour, n.links.DeleteNeighbour)
+	err = converge(have, w.neighs, neighbourKey, n.links.Neighbours.Set, n.links.Neighbours.Delete)
 	if err != nil {
 		return err
 	}
-	fdb, err := n.links.Forwards(index)
+	fdb, err := n.links.Forwards.List(index)
 	if err != nil {
 		return err
 	}
-	return converge(fdb, w.forwards, forwardKey, n.links.SetForward, n.links.DeleteForward)
+	return converge(fdb, w.forwards, forwardKey, n.links.Forwards.Set, n.links.Forwards.Delete)
 }
 
 // converge adds missing entries and deletes unwanted ones. Setting an entry replaces the one with
@@ -310,7 +310,7 @@ func (n *Network) applyRoutes(w wanted) error {
 				"or choose other pod and service ranges", id, o.Link, o.Protocol)
 		}
 	}
-	return converge(have, want, routeKey, n.addRoute, n.links.DeleteRoute)
+	return converge(have, want, routeKey, n.addRoute, n.links.Routes.Delete)
 }
 
 // routePods adds the routes to attached pods that are not in routed. These routes name the node's address as their source, so
@@ -336,12 +336,12 @@ func (n *Network) routePod(p Pod, r link.Route) error {
 	if n.busy[p.Link] || !slices.Equal(n.pods[p.ID].Addresses, p.Addresses) {
 		return nil
 	}
-	return n.links.AddRoute(r)
+	return n.links.Routes.Add(r)
 }
 
 // addRoute adds a route. If the kernel refuses another node's address as a gateway, only that node's pods are affected.
 func (n *Network) addRoute(r link.Route) error {
-	err := n.links.AddRoute(r)
+	err := n.links.Routes.Add(r)
 	if !r.Gateway.IsValid() || !errors.Is(err, syscall.EINVAL) {
 		return err
 	}

@@ -127,12 +127,12 @@ func TestPublishedPort(t *testing.T) {
 	ns1, ns2, container := l.host("h1", "10.0.0.1/24"), l.host("h2", "10.0.0.2/24"), testkit.ScratchNetNS(t).Path
 	l.in(ns2, func(h *link.Handle) error {
 		index, err := h.AddVeth(link.Veth{Name: "docker0", Peer: "eth0", PeerNetNS: container, Up: true})
-		return errors.Join(err, h.AddAddress(link.Address{Link: index, Prefix: prefix("172.17.0.1/16")}))
+		return errors.Join(err, h.Addresses.Add(link.Address{Link: index, Prefix: prefix("172.17.0.1/16")}))
 	})
 	l.in(container, func(h *link.Handle) error {
 		eth, _, err := h.Find("eth0")
-		return errors.Join(err, h.SetUp("eth0"), h.AddAddress(link.Address{Link: eth.Index, Prefix: prefix("172.17.0.2/16")}),
-			h.AddRoute(link.Route{Destination: prefix("0.0.0.0/0"), Link: eth.Index, Gateway: addr("172.17.0.1")}))
+		return errors.Join(err, h.SetUp("eth0"), h.Addresses.Add(link.Address{Link: eth.Index, Prefix: prefix("172.17.0.2/16")}),
+			h.Routes.Add(link.Route{Destination: prefix("0.0.0.0/0"), Link: eth.Index, Gateway: addr("172.17.0.1")}))
 	})
 	l.serve(container, ":80")
 	rules, err := nft.Open(ns2)

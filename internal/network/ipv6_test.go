@@ -22,7 +22,7 @@ func (l *lab) dualStack() (ns string, cfg Config) {
 	l.in(ns, func(h *link.Handle) error {
 		eth, _, err := h.Find("eth0")
 		return errors.Join(err, h.SetSysctls(conf6("all", "forwarding", "0"), conf6("eth0", "accept_ra", "1")),
-			h.AddAddress(link.Address{Link: eth.Index, Prefix: prefix("fd00::1/64")}))
+			h.Addresses.Add(link.Address{Link: eth.Index, Prefix: prefix("fd00::1/64")}))
 	})
 	cfg.Addresses, cfg.LocalAddresses = append(cfg.Addresses, addr("fd00::1")), []netip.Addr{addr("fd00:96::a")}
 	cfg.PodCIDRs, cfg.ServiceCIDRs = append(cfg.PodCIDRs, prefix("fd00:1::/64")), append(cfg.ServiceCIDRs, prefix("fd00:96::/112"))

@@ -54,7 +54,7 @@ func (l *lab) host(name, address string) string {
 	l.in(ns, func(h *link.Handle) error {
 		eth, _, err := h.Find("eth0")
 		return errors.Join(err, h.SetUp("eth0"),
-			h.AddAddress(link.Address{Link: eth.Index, Prefix: netip.MustParsePrefix(address)}))
+			h.Addresses.Add(link.Address{Link: eth.Index, Prefix: netip.MustParsePrefix(address)}))
 	})
 	return ns
 }

@@ -76,7 +76,7 @@ func (n *Network) Watch(ctx context.Context, changed func()) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return n.rules.Watch(ctx, changed, tables...) })
 	group.Go(func() error {
-		return n.links.WatchRoutes(ctx, func(r link.Route, added bool) {
+		return n.links.Routes.Watch(ctx, func(r link.Route, added bool) {
 			if needsRepair(r, added) {
 				changed()
 			}

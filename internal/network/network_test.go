@@ -77,13 +77,13 @@ func TestAutoChooses(t *testing.T) {
 	router := l.host("r", "10.0.0.254/24")
 	l.in(router, func(h *link.Handle) error {
 		eth, _, err := h.Find("eth0")
-		return errors.Join(err, h.AddAddress(link.Address{Link: eth.Index, Prefix: prefix("10.0.9.254/24")}),
+		return errors.Join(err, h.Addresses.Add(link.Address{Link: eth.Index, Prefix: prefix("10.0.9.254/24")}),
 			h.SetSysctls(link.Sysctl{Name: "net/ipv4/ip_forward", Value: "1"}))
 	})
 	for ns, gw := range map[string]string{ns1: "10.0.0.254", ns2: "10.0.0.254", ns3: "10.0.9.254"} {
 		l.in(ns, func(h *link.Handle) error {
 			eth, _, err := h.Find("eth0")
-			return errors.Join(err, h.AddRoute(link.Route{Destination: prefix("0.0.0.0/0"), Link: eth.Index, Gateway: addr(gw)}))
+			return errors.Join(err, h.Routes.Add(link.Route{Destination: prefix("0.0.0.0/0"), Link: eth.Index, Gateway: addr(gw)}))
 		})
 	}
 	n1, n2, n3 := l.node(ns1), l.node(ns2), l.node(ns3)
@@ -129,7 +129,7 @@ func (l *lab) routes(ns string) string {
 		for _, x := range links {
 			names[x.Index] = x.Name
 		}
-		routes, err := h.Routes(protocol)
+		routes, err := h.Routes.List(protocol)
 		for _, r := range routes {
 			lines = append(lines, fmt.Sprintf("%v via %v %s", r.Destination, r.Gateway, names[r.Link]))
 		}
@@ -146,11 +146,11 @@ func (l *lab) snapshot(ns string) string {
 		f := facts{}
 		var err error
 		f.links, err = h.Links()
-		f.addresses, _ = h.Addresses()
-		f.routes, _ = h.Routes(link.AnyProtocol)
+		f.addresses, _ = h.Addresses.List()
+		f.routes, _ = h.Routes.List(link.AnyProtocol)
 		for _, x := range f.links {
 			s += fmt.Sprintf("%d %s %s %d %v\n", x.Index, x.Name, x.Alias, x.MTU, x.Up)
-			near, _ := h.Neighbours(x.Index)
+			near, _ := h.Neighbours.List(x.Index)
 			s += fmt.Sprintln(near)
 		}
 		s += fmt.Sprintln(f.addresses) + fmt.Sprintln(f.routes)
@@ -391,8 +391,8 @@ func TestLeavesOthersAlone(t *testing.T) {
 	l.in(ns, func(h *link.Handle) error {
 		eth, _, err := h.Find("eth0")
 		return errors.Join(err,
-			h.AddAddress(link.Address{Link: lo, Prefix: prefix("10.9.9.9/32")}),
-			h.AddRoute(link.Route{Destination: prefix("10.50.0.0/16"), Link: eth.Index, Gateway: addr("10.0.0.7"), Protocol: 4}))
+			h.Addresses.Add(link.Address{Link: lo, Prefix: prefix("10.9.9.9/32")}),
+			h.Routes.Add(link.Route{Destination: prefix("10.50.0.0/16"), Link: eth.Index, Gateway: addr("10.0.0.7"), Protocol: 4}))
 	})
 	before := l.snapshot(ns)
 	n := l.node(ns)
@@ -409,7 +409,7 @@ func TestLeavesOthersAlone(t *testing.T) {
 	l.in(ns, func(h *link.Handle) error {
 		eth, _, err := h.Find("eth0")
 		return errors.Join(err,
-			h.AddRoute(link.Route{Destination: prefix("10.244.2.0/24"), Link: eth.Index, Gateway: addr("10.0.0.7"), Protocol: 4}))
+			h.Routes.Add(link.Route{Destination: prefix("10.244.2.0/24"), Link: eth.Index, Gateway: addr("10.0.0.7"), Protocol: 4}))
 	})
 	if err := n.Apply(t.Context(), config(1, 2)); err == nil || !strings.Contains(err.Error(), "conflicts with the pod network") {
 		t.Errorf("a conflicting route: %v", err)

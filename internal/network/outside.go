@@ -15,7 +15,7 @@ const maxMACs = 16
 // MACs returns the MAC addresses from which the node's packets reach the other nodes on its segments: those of the links in
 // the networks of its addresses, and of their members if the links are bonds.
 func (n *Network) MACs(own []netip.Addr) ([]string, error) {
-	addresses, err := n.links.Addresses()
+	addresses, err := n.links.Addresses.List()
 	if err != nil {
 		return nil, err
 	}

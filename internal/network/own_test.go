@@ -43,7 +43,7 @@ func inOwnNamespace(t *testing.T) {
 			err = h.SetUp("lo")
 		}
 		if err == nil {
-			err = h.AddAddress(link.Address{Link: lo, Prefix: prefix("10.0.0.1/32")})
+			err = h.Addresses.Add(link.Address{Link: lo, Prefix: prefix("10.0.0.1/32")})
 		}
 		return err
 	})
@@ -170,7 +170,7 @@ func benchNetwork(b *testing.B) *Network {
 		b.Fatal(err)
 	}
 	defer h.Close()
-	if err := h.AddAddress(link.Address{Link: lo, Prefix: prefix("10.0.0.1/32")}); err != nil {
+	if err := h.Addresses.Add(link.Address{Link: lo, Prefix: prefix("10.0.0.1/32")}); err != nil {
 		b.Fatal(err)
 	}
 	n, err := Open(b.Context(), Options{NetNS: ns.Path, RunDir: filepath.Join(b.TempDir(), "netns")})

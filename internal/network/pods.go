@@ -182,10 +182,10 @@ func (n *Network) build(ctx context.Context, p Pod, owner netns.IDs, set setting
 		return err
 	}
 	for _, a := range p.Addresses {
-		if err := n.links.SetNeighbour(link.Neighbour{Link: index, Address: a, MAC: mac}); err != nil {
+		if err := n.links.Neighbours.Set(link.Neighbour{Link: index, Address: a, MAC: mac}); err != nil {
 			return err
 		}
-		if err := n.links.AddRoute(podRoute(index, a, set)); err != nil {
+		if err := n.links.Routes.Add(podRoute(index, a, set)); err != nil {
 			return err
 		}
 	}
@@ -219,7 +219,7 @@ func (n *Network) awaitLink(ctx context.Context, index int, inner *link.Handle, 
 	for range tries {
 		ok, err := n.links.Running(index)
 		if i := slices.IndexFunc(addresses, netip.Addr.Is6); ok && i >= 0 {
-			ok, err = inner.IsLocal(addresses[i])
+			ok, err = inner.Routes.IsLocal(addresses[i])
 		}
 		if err != nil || ok {
 			return err
@@ -249,14 +249,14 @@ func configure(inner *link.Handle, addresses []netip.Addr) error {
 		return err
 	}
 	for _, a := range addresses {
-		if err := inner.AddAddress(link.Address{Link: l.Index, Prefix: host(a)}); err != nil {
+		if err := inner.Addresses.Add(link.Address{Link: l.Index, Prefix: host(a)}); err != nil {
 			return err
 		}
 		route := defaultRoute(l.Index, a)
-		if err := inner.SetNeighbour(link.Neighbour{Link: l.Index, Address: route.Gateway, MAC: gatewayMAC()}); err != nil {
+		if err := inner.Neighbours.Set(link.Neighbour{Link: l.Index, Address: route.Gateway, MAC: gatewayMAC()}); err != nil {
 			return err
 		}
-		if err := inner.AddRoute(route); err != nil {
+		if err := inner.Routes.Add(route); err != nil {
 			return err
 		}
 	}
@@ -313,7 +313,7 @@ func (n *Network) disown(name string) error {
 	p, _ := parseAlias(l.Alias) // an incomplete link has no addresses
 	for _, a := range p.Addresses {
 		route := link.Route{Destination: host(a), Link: l.Index, Protocol: protocol}
-		if err := n.links.DeleteRoute(route); err != nil {
+		if err := n.links.Routes.Delete(route); err != nil {
 			return err
 		}
 	}

@@ -137,7 +137,7 @@ func TestSpoof(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return h.AddAddress(link.Address{Link: eth.Index, Prefix: prefix("10.244.1.200/32")})
+		return h.Addresses.Add(link.Address{Link: eth.Index, Prefix: prefix("10.244.1.200/32")})
 	})
 	server := l.receive(b.NetNS, ":80")
 	l.send(a.NetNS, "10.244.1.200", b.Addresses[0].String()+":80", []byte("spoofed"))

@@ -14,9 +14,9 @@ import (
 func TestLostRoutesAreReported(t *testing.T) {
 	for name, disturb := range map[string]func(*link.Handle) error{
 		"deleted": func(h *link.Handle) error {
-			routes, err := h.Routes(protocol)
+			routes, err := h.Routes.List(protocol)
 			for _, r := range routes {
-				err = errors.Join(err, h.DeleteRoute(r))
+				err = errors.Join(err, h.Routes.Delete(r))
 			}
 			return err
 		},
@@ -58,12 +58,12 @@ func TestAddressComesBack(t *testing.T) {
 			return err
 		}
 		own := link.Address{Link: eth.Index, Prefix: prefix("10.0.0.1/24")}
-		before, err = h.Routes(protocol)
-		return errors.Join(err, h.DeleteAddress(own), h.AddAddress(own))
+		before, err = h.Routes.List(protocol)
+		return errors.Join(err, h.Addresses.Delete(own), h.Addresses.Add(own))
 	})
 	l.apply(n, config(1, 2))
 	l.in(ns, func(h *link.Handle) (err error) {
-		after, err = h.Routes(protocol)
+		after, err = h.Routes.List(protocol)
 		return err
 	})
 	if !slices.Equal(after, before) {

@@ -280,7 +280,7 @@ func (e *emulator) plug(h hostState, f Families, pid int, cut bool) error {
 		return errors.Join(errors.New("the host's network interface eth0 is missing"), err)
 	}
 	for _, a := range f.addresses(h.Address) {
-		if err := inside.AddAddress(link.Address{Link: eth0.Index, Prefix: onSwitch(a)}); err != nil {
+		if err := inside.Addresses.Add(link.Address{Link: eth0.Index, Prefix: onSwitch(a)}); err != nil {
 			return err
 		}
 	}

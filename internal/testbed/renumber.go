@@ -68,8 +68,8 @@ func move(ns string, old, next netip.Addr) error {
 	}
 	// Delete the old address first: the kernel would delete both if they were in
 	// the same network, because the newer one would be secondary.
-	if err := l.DeleteAddress(link.Address{Link: eth0.Index, Prefix: onSwitch(old)}); err != nil {
+	if err := l.Addresses.Delete(link.Address{Link: eth0.Index, Prefix: onSwitch(old)}); err != nil {
 		return err
 	}
-	return l.AddAddress(link.Address{Link: eth0.Index, Prefix: onSwitch(next)})
+	return l.Addresses.Add(link.Address{Link: eth0.Index, Prefix: onSwitch(next)})
 }

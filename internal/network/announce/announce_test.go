@@ -55,7 +55,7 @@ func (l lan) host(t *testing.T, n int) testkit.NetNS {
 	err = errors.Join(err, l.SetMaster(port, "switch"), h.SetUp("eth0"))
 	eth, _, ferr := h.Find("eth0")
 	own := link.Address{Link: eth.Index, Prefix: netip.PrefixFrom(l.address(n), 24)}
-	if err = errors.Join(err, ferr, h.AddAddress(own)); err != nil {
+	if err = errors.Join(err, ferr, h.Addresses.Add(own)); err != nil {
 		t.Fatal(err)
 	}
 	return ns
@@ -156,7 +156,7 @@ func testAnnouncer(t *testing.T, l lan) {
 		if err := a.Apply(t.Context(), Config{}); err != nil || len(a.Held()) > 0 {
 			t.Errorf("%s still holds %v, %v", second, a.Held(), err)
 		}
-		list, err := a.links.Addresses()
+		list, err := a.links.Addresses.List()
 		for _, x := range list {
 			if x.Prefix.Addr() == service {
 				t.Error("the address is still on a link")
@@ -205,7 +205,7 @@ func testBesideAPIAddress(t *testing.T, l lan) {
 		ready.Store(int32(want))
 		testkit.Eventually(t, 2*time.Minute, func() error {
 			for i, h := range links {
-				list, err := h.Addresses()
+				list, err := h.Addresses.List()
 				has := slices.ContainsFunc(list, func(a link.Address) bool { return a.Prefix.Addr() == shared && a.Label == link.APILabel })
 				if err != nil || has != (i+1 == want) {
 					return fmt.Errorf("member %d is ready, and member %d has %v (%v)", want, i+1, list, err)

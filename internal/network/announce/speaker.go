@@ -99,7 +99,7 @@ func (a *speaker) apply(ctx context.Context, cfg Config) error {
 
 // look finds the uplink, and returns the service addresses that are on the node's links.
 func (a *speaker) look() (map[netip.Addr]link.Address, error) {
-	list, err := a.links.Addresses()
+	list, err := a.links.Addresses.List()
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func (a *speaker) release(present map[netip.Addr]link.Address, claims map[netip.
 	for ip, x := range present {
 		if c := claims[ip]; c == nil || !c.Held {
 			delete(a.claims, ip)
-			err = errors.Join(err, a.links.DeleteAddress(x))
+			err = errors.Join(err, a.links.Addresses.Delete(x))
 			if a.conn != nil { // the probe lets another node take over at once
 				err = errors.Join(err, vip.SendProbe(a.conn, ip, link.Broadcast))
 			}
@@ -135,7 +135,7 @@ func (a *speaker) release(present map[netip.Addr]link.Address, claims map[netip.
 func (a *speaker) restore(present map[netip.Addr]link.Address) (err error) {
 	for ip, c := range a.claims {
 		if _, there := present[ip]; c.Held && !there {
-			err = errors.Join(err, a.links.AddAddress(a.onLink(ip)))
+			err = errors.Join(err, a.links.Addresses.Add(a.onLink(ip)))
 		}
 	}
 	return err
@@ -286,7 +286,7 @@ func (a *speaker) step(ctx context.Context) (left bool, err error) {
 
 // announce adds an address to its link or renews its lifetime, and broadcasts an announcement.
 func (a *speaker) announce(ip netip.Addr) error {
-	if err := a.links.AddAddress(a.onLink(ip)); err != nil {
+	if err := a.links.Addresses.Add(a.onLink(ip)); err != nil {
 		*a.claims[ip] = vip.Claim{Rank: a.claims[ip].Rank}
 		return err
 	}
@@ -298,7 +298,7 @@ func (a *speaker) disconnected() (err error) {
 	for ip, c := range a.claims {
 		if c.Disconnected() {
 			a.log.Info("releasing service address: link is down", "address", ip)
-			err = errors.Join(err, a.links.DeleteAddress(a.onLink(ip)))
+			err = errors.Join(err, a.links.Addresses.Delete(a.onLink(ip)))
 		}
 	}
 	return err
@@ -325,7 +325,7 @@ func (a *speaker) receive(p link.ARP, own link.MAC) {
 		a.log.Info("another machine holds service address", "address", p.Sender, "mac", p.SenderMAC)
 	}
 	if lost {
-		if err := a.links.DeleteAddress(a.onLink(p.Sender)); err != nil {
+		if err := a.links.Addresses.Delete(a.onLink(p.Sender)); err != nil {
 			a.log.Error("release service address failed", "err", err)
 		}
 	}

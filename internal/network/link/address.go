@@ -42,9 +42,12 @@ type Address struct {
 	Lifetime time.Duration
 }
 
-// Addresses returns all addresses, except IPv6's link-local ones.
-func (h *Handle) Addresses() ([]Address, error) {
-	list, err := complete(func() ([]netlink.Addr, error) { return h.nl.AddrList(nil, netlink.FAMILY_ALL) })
+// AddressTable has the addresses of all links of a namespace.
+type AddressTable struct{ nl *netlink.Handle }
+
+// List returns all addresses, except IPv6's link-local ones.
+func (t AddressTable) List() ([]Address, error) {
+	list, err := complete(func() ([]netlink.Addr, error) { return t.nl.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list addresses: %w", err)
 	}
@@ -74,18 +77,18 @@ func addrFrom(m netlink.Addr) Address {
 	return a
 }
 
-// AddAddress adds an address to a link. Adding an existing address renews its lifetime. IPv6 addresses can
+// Add adds an address to a link. Adding an existing address renews its lifetime. IPv6 addresses can
 // be used at once, without duplicate address detection.
-func (h *Handle) AddAddress(a Address) error {
-	if err := h.nl.AddrReplace(at(a.Link), addrMessage(a)); err != nil && !exists(err) {
+func (t AddressTable) Add(a Address) error {
+	if err := t.nl.AddrReplace(at(a.Link), addrMessage(a)); err != nil && !exists(err) {
 		return fmt.Errorf("add address %v: %w", a.Prefix, err)
 	}
 	return nil
 }
 
-// DeleteAddress removes an address from a link.
-func (h *Handle) DeleteAddress(a Address) error {
-	if err := h.nl.AddrDel(at(a.Link), addrMessage(a)); err != nil && !gone(err) {
+// Delete removes an address from a link.
+func (t AddressTable) Delete(a Address) error {
+	if err := t.nl.AddrDel(at(a.Link), addrMessage(a)); err != nil && !gone(err) {
 		return fmt.Errorf("delete address %v: %w", a.Prefix, err)
 	}
 	return nil

@@ -72,7 +72,7 @@ type ARPConn struct {
 // discovery. For IPv4, it returns an error if the kernel does not answer ARP
 // requests on that link for all addresses of the machine.
 func (h *Handle) ListenARP(address netip.Addr) (*ARPConn, error) {
-	list, err := h.Addresses()
+	list, err := h.Addresses.List()
 	if err != nil {
 		return nil, err
 	}

@@ -18,8 +18,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Handle is a connection to the kernel's routing tables in one namespace.
+// Handle is a connection to the kernel's network state in one namespace. Its tables work until Close.
 type Handle struct {
+	Addresses  AddressTable
+	Routes     RouteTable
+	Neighbours NeighbourTable
+	Forwards   ForwardTable
+
 	nl *netlink.Handle
 	ns *os.File // the namespace, held open
 }
@@ -41,7 +46,14 @@ func Open(path string) (*Handle, error) {
 		f.Close()
 		return nil, fmt.Errorf("open netlink in %s: %w", path, err)
 	}
-	return &Handle{nl: h, ns: f}, nil
+	return &Handle{
+		Addresses:  AddressTable{nl: h},
+		Routes:     RouteTable{nl: h, ns: f},
+		Neighbours: NeighbourTable{nl: h},
+		Forwards:   ForwardTable{nl: h},
+		nl:         h,
+		ns:         f,
+	}, nil
 }
 
 // Close closes the sockets and releases the namespace.

@@ -144,7 +144,7 @@ func (h *Handle) AddBridge(name string) error {
 	return nil
 }
 
-// AddVXLAN creates a VXLAN device without learning: SetForward sets the destinations.
+// AddVXLAN creates a VXLAN device without learning: [ForwardTable.Set] sets the destinations.
 func (h *Handle) AddVXLAN(name string, mac net.HardwareAddr, mtu int, v VXLAN) error {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name = name

@@ -85,8 +85,8 @@ func TestRoutes(t *testing.T) {
 	ok(t, err, inner.SetUp("w"))
 	net1 := Address{Link: index, Prefix: netip.MustParsePrefix("10.0.0.1/24")}
 	held := Address{Link: 1, Prefix: netip.MustParsePrefix("10.96.0.10/32"), HostScope: true, Label: "lo:test"}
-	ok(t, h.AddAddress(net1), h.AddAddress(net1), h.AddAddress(held))
-	list, err := h.Addresses()
+	ok(t, h.Addresses.Add(net1), h.Addresses.Add(net1), h.Addresses.Add(held))
+	list, err := h.Addresses.List()
 	if err != nil || !slices.Contains(list, held) || !slices.ContainsFunc(list, func(a Address) bool { return a.Prefix == net1.Prefix }) {
 		t.Errorf("addresses %v, %v", list, err)
 	}
@@ -96,23 +96,23 @@ func TestRoutes(t *testing.T) {
 		Protocol: 119, MTU: 1400}
 	c := Route{Destination: netip.MustParsePrefix("0.0.0.0/0"), Link: index, Gateway: netip.MustParseAddr("10.0.0.3"), Protocol: 4}
 	d := Route{Destination: netip.MustParsePrefix("10.3.0.0/24"), Protocol: 119}
-	ok(t, h.AddRoute(a), h.AddRoute(a), h.AddRoute(b), h.AddRoute(c), h.AddRoute(d), h.AddRoute(d))
-	routes, err := h.Routes(119)
+	ok(t, h.Routes.Add(a), h.Routes.Add(a), h.Routes.Add(b), h.Routes.Add(c), h.Routes.Add(d), h.Routes.Add(d))
+	routes, err := h.Routes.List(119)
 	if err != nil || !slices.Equal(routes, []Route{a, b, d}) {
 		t.Errorf("routes %+v, %v", routes, err)
 	}
-	if all, err := h.Routes(AnyProtocol); err != nil || !slices.Contains(all, c) || len(all) < 4 {
+	if all, err := h.Routes.List(AnyProtocol); err != nil || !slices.Contains(all, c) || len(all) < 4 {
 		t.Errorf("all routes %+v, %v", all, err)
 	}
-	ok(t, h.DeleteRoute(a), h.DeleteRoute(a), h.DeleteRoute(d), h.DeleteAddress(held), h.DeleteAddress(held))
-	if routes, err = h.Routes(119); err != nil || !slices.Equal(routes, []Route{b}) {
+	ok(t, h.Routes.Delete(a), h.Routes.Delete(a), h.Routes.Delete(d), h.Addresses.Delete(held), h.Addresses.Delete(held))
+	if routes, err = h.Routes.List(119); err != nil || !slices.Equal(routes, []Route{b}) {
 		t.Errorf("routes left %+v, %v", routes, err)
 	}
 }
 
 func TestVXLAN(t *testing.T) {
 	h := open(t)
-	ok(t, h.AddAddress(Address{Link: 1, Prefix: netip.MustParsePrefix("10.0.0.1/32")}))
+	ok(t, h.Addresses.Add(Address{Link: 1, Prefix: netip.MustParsePrefix("10.0.0.1/32")}))
 	mac := net.HardwareAddr{2, 0, 0, 0, 0, 1}
 	spec := VXLAN{VNI: 7, Port: 8472, Local: netip.MustParseAddr("10.0.0.1"), Device: 1}
 	ok(t, h.AddVXLAN("vx", mac, 1400, spec), h.SetUp("vx"))
@@ -122,19 +122,19 @@ func TestVXLAN(t *testing.T) {
 	}
 	n := Neighbour{Link: l.Index, Address: netip.MustParseAddr("10.244.2.0"), MAC: net.HardwareAddr{2, 0, 0, 0, 0, 2}}
 	f := Forward{Link: l.Index, MAC: n.MAC, Host: netip.MustParseAddr("10.0.0.2")}
-	ok(t, h.SetNeighbour(n), h.SetNeighbour(n), h.SetForward(f))
+	ok(t, h.Neighbours.Set(n), h.Neighbours.Set(n), h.Forwards.Set(f))
 	f.Host = netip.MustParseAddr("10.0.0.3")
-	ok(t, h.SetForward(f))
-	near, err := h.Neighbours(l.Index)
+	ok(t, h.Forwards.Set(f))
+	near, err := h.Neighbours.List(l.Index)
 	if err != nil || len(near) != 1 || near[0].Address != n.Address || near[0].MAC.String() != n.MAC.String() {
 		t.Errorf("neighbours %v, %v", near, err)
 	}
-	fwd, err := h.Forwards(l.Index)
+	fwd, err := h.Forwards.List(l.Index)
 	if err != nil || len(fwd) != 1 || fwd[0].Host != f.Host {
 		t.Errorf("forwarding entries %v, %v", fwd, err)
 	}
-	ok(t, h.DeleteNeighbour(n), h.DeleteNeighbour(n), h.DeleteForward(f), h.DeleteForward(f))
-	if near, err := h.Neighbours(l.Index); err != nil || len(near) != 0 {
+	ok(t, h.Neighbours.Delete(n), h.Neighbours.Delete(n), h.Forwards.Delete(f), h.Forwards.Delete(f))
+	if near, err := h.Neighbours.List(l.Index); err != nil || len(near) != 0 {
 		t.Errorf("neighbours left %v, %v", near, err)
 	}
 }

@@ -25,9 +25,12 @@ type Forward struct {
 	Host netip.Addr
 }
 
-// Neighbours returns a link's permanent neighbours.
-func (h *Handle) Neighbours(index int) ([]Neighbour, error) {
-	list, err := complete(func() ([]netlink.Neigh, error) { return h.nl.NeighList(index, netlink.FAMILY_ALL) })
+// NeighbourTable has the permanent neighbours of a namespace.
+type NeighbourTable struct{ nl *netlink.Handle }
+
+// List returns a link's permanent neighbours.
+func (t NeighbourTable) List(index int) ([]Neighbour, error) {
+	list, err := complete(func() ([]netlink.Neigh, error) { return t.nl.NeighList(index, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list neighbours: %w", err)
 	}
@@ -40,17 +43,17 @@ func (h *Handle) Neighbours(index int) ([]Neighbour, error) {
 	return out, nil
 }
 
-// SetNeighbour adds or changes a permanent neighbour.
-func (h *Handle) SetNeighbour(n Neighbour) error {
-	if err := h.nl.NeighSet(neighMessage(n)); err != nil {
+// Set adds or changes a permanent neighbour.
+func (t NeighbourTable) Set(n Neighbour) error {
+	if err := t.nl.NeighSet(neighMessage(n)); err != nil {
 		return fmt.Errorf("set neighbour %v: %w", n.Address, err)
 	}
 	return nil
 }
 
-// DeleteNeighbour deletes a neighbour.
-func (h *Handle) DeleteNeighbour(n Neighbour) error {
-	if err := h.nl.NeighDel(neighMessage(n)); err != nil && !gone(err) {
+// Delete deletes a neighbour.
+func (t NeighbourTable) Delete(n Neighbour) error {
+	if err := t.nl.NeighDel(neighMessage(n)); err != nil && !gone(err) {
 		return fmt.Errorf("delete neighbour %v: %w", n.Address, err)
 	}
 	return nil
@@ -63,9 +66,12 @@ func neighMessage(n Neighbour) *netlink.Neigh {
 	}
 }
 
-// Forwards returns the forwarding entries of a VXLAN device that name a host.
-func (h *Handle) Forwards(index int) ([]Forward, error) {
-	list, err := complete(func() ([]netlink.Neigh, error) { return h.nl.NeighList(index, unix.AF_BRIDGE) })
+// ForwardTable has the forwarding entries of the VXLAN devices of a namespace.
+type ForwardTable struct{ nl *netlink.Handle }
+
+// List returns the forwarding entries of a VXLAN device that name a host.
+func (t ForwardTable) List(index int) ([]Forward, error) {
+	list, err := complete(func() ([]netlink.Neigh, error) { return t.nl.NeighList(index, unix.AF_BRIDGE) })
 	if err != nil {
 		return nil, fmt.Errorf("list forwarding entries: %w", err)
 	}
@@ -78,17 +84,17 @@ func (h *Handle) Forwards(index int) ([]Forward, error) {
 	return out, nil
 }
 
-// SetForward adds or changes a forwarding entry.
-func (h *Handle) SetForward(f Forward) error {
-	if err := h.nl.NeighSet(forwardMessage(f)); err != nil {
+// Set adds or changes a forwarding entry.
+func (t ForwardTable) Set(f Forward) error {
+	if err := t.nl.NeighSet(forwardMessage(f)); err != nil {
 		return fmt.Errorf("set forwarding entry %v to %v: %w", f.MAC, f.Host, err)
 	}
 	return nil
 }
 
-// DeleteForward deletes a forwarding entry.
-func (h *Handle) DeleteForward(f Forward) error {
-	if err := h.nl.NeighDel(forwardMessage(f)); err != nil && !gone(err) {
+// Delete deletes a forwarding entry.
+func (t ForwardTable) Delete(f Forward) error {
+	if err := t.nl.NeighDel(forwardMessage(f)); err != nil && !gone(err) {
 		return fmt.Errorf("delete forwarding entry %v to %v: %w", f.MAC, f.Host, err)
 	}
 	return nil

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"os"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
@@ -23,11 +24,17 @@ type Route struct {
 	Metric   int // 0: the default
 }
 
-// AnyProtocol makes Routes return the routes of all protocols.
+// RouteTable is the main routing table of a namespace.
+type RouteTable struct {
+	nl *netlink.Handle
+	ns *os.File
+}
+
+// AnyProtocol makes List return the routes of all protocols.
 const AnyProtocol = 0
 
-// Routes returns the routes of the main table with the given protocol.
-func (h *Handle) Routes(protocol uint8) ([]Route, error) {
+// List returns the routes of the main table with the given protocol.
+func (t RouteTable) List(protocol uint8) ([]Route, error) {
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN}
 	mask := netlink.RT_FILTER_TABLE
 	if protocol != AnyProtocol {
@@ -35,7 +42,7 @@ func (h *Handle) Routes(protocol uint8) ([]Route, error) {
 		mask |= netlink.RT_FILTER_PROTOCOL
 	}
 	out, err := complete(func() (out []Route, err error) {
-		err = h.nl.RouteListFilteredIter(netlink.FAMILY_ALL, filter, mask, func(r netlink.Route) bool {
+		err = t.nl.RouteListFilteredIter(netlink.FAMILY_ALL, filter, mask, func(r netlink.Route) bool {
 			knownType := r.Type == unix.RTN_UNICAST || r.Type == unix.RTN_BLACKHOLE
 			if knownType && len(r.MultiPath) == 0 { // a Route cannot describe the others
 				out = append(out, routeFrom(r))
@@ -50,13 +57,13 @@ func (h *Handle) Routes(protocol uint8) ([]Route, error) {
 	return out, nil
 }
 
-// WatchRoutes runs until ctx ends and calls changed when a route of the main table is added or deleted. The kernel does
-// not report the IPv4 routes that it deletes together with a link's address. If reports are lost, WatchRoutes fails.
-func (h *Handle) WatchRoutes(ctx context.Context, changed func(r Route, added bool)) error {
+// Watch runs until ctx ends and calls changed when a route of the main table is added or deleted. The kernel does
+// not report the IPv4 routes that it deletes together with a link's address. If reports are lost, Watch fails.
+func (t RouteTable) Watch(ctx context.Context, changed func(r Route, added bool)) error {
 	subscription, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var last error
-	ns := netns.NsHandle(h.ns.Fd())
+	ns := netns.NsHandle(t.ns.Fd())
 	updates := make(chan netlink.RouteUpdate)
 	opts := netlink.RouteSubscribeOptions{Namespace: &ns, ErrorCallback: func(err error) { last = err }}
 	if err := netlink.RouteSubscribeWithOptions(updates, subscription.Done(), opts); err != nil {
@@ -75,25 +82,25 @@ func (h *Handle) WatchRoutes(ctx context.Context, changed func(r Route, added bo
 
 // IsLocal reports whether packets to an address, which must have a route, are delivered to this host. For a new
 // IPv6 address, the kernel sets up local delivery asynchronously.
-func (h *Handle) IsLocal(a netip.Addr) (bool, error) {
-	found, err := h.nl.RouteGet(ipOf(a))
+func (t RouteTable) IsLocal(a netip.Addr) (bool, error) {
+	found, err := t.nl.RouteGet(ipOf(a))
 	if err != nil {
 		return false, fmt.Errorf("look up the route to %v: %w", a, err)
 	}
 	return len(found) > 0 && found[0].Type == unix.RTN_LOCAL, nil
 }
 
-// AddRoute adds a route, replacing any route with the same destination and metric.
-func (h *Handle) AddRoute(r Route) error {
-	if err := h.nl.RouteReplace(routeMessage(r)); err != nil {
+// Add adds a route, replacing any route with the same destination and metric.
+func (t RouteTable) Add(r Route) error {
+	if err := t.nl.RouteReplace(routeMessage(r)); err != nil {
 		return fmt.Errorf("add route to %v: %w", r.Destination, err)
 	}
 	return nil
 }
 
-// DeleteRoute deletes a route.
-func (h *Handle) DeleteRoute(r Route) error {
-	if err := h.nl.RouteDel(routeMessage(r)); err != nil && !gone(err) {
+// Delete deletes a route.
+func (t RouteTable) Delete(r Route) error {
+	if err := t.nl.RouteDel(routeMessage(r)); err != nil && !gone(err) {
 		return fmt.Errorf("delete route to %v: %w", r.Destination, err)
 	}
 	return nil

@@ -24,7 +24,7 @@ func (o origin) owners(ctx context.Context, a netip.Addr) ([]string, error) {
 		return nil, err
 	}
 	defer h.Close()
-	addresses, err := h.Addresses()
+	addresses, err := h.Addresses.List()
 	if err != nil {
 		return nil, err
 	}

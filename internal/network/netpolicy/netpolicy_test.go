@@ -38,7 +38,7 @@ func newNode(t *testing.T, podRange string) *node {
 	defer h.Close()
 	index, err := h.AddVeth(link.Veth{Name: "eth0", Peer: "peer", Up: true})
 	if err == nil {
-		err = h.AddAddress(link.Address{Link: index, Prefix: netip.MustParsePrefix("10.0.0.1/24")})
+		err = h.Addresses.Add(link.Address{Link: index, Prefix: netip.MustParsePrefix("10.0.0.1/24")})
 	}
 	if err != nil {
 		t.Fatal(err)

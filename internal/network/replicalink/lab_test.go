@@ -33,9 +33,9 @@ func newLab(t *testing.T) *lab {
 	l.links = l.open(l.node)
 	l.device = &fakeDevice{lab: l}
 	index, err := l.links.AddVeth(link.Veth{Name: "eth0", Peer: "eth0", PeerNetNS: l.lan, Up: true})
-	l.check(err, l.links.AddAddress(link.Address{Link: index, Prefix: netip.MustParsePrefix("10.0.0.1/24")}))
+	l.check(err, l.links.Addresses.Add(link.Address{Link: index, Prefix: netip.MustParsePrefix("10.0.0.1/24")}))
 	l.setUpHost(l.lan, netip.MustParseAddr("10.0.0.1"), addresses("10.0.0.9", "10.0.0.2")...)
-	l.check(l.links.AddRoute(link.Route{Destination: everywhere(), Link: index, Gateway: netip.MustParseAddr("10.0.0.9")}))
+	l.check(l.links.Routes.Add(link.Route{Destination: everywhere(), Link: index, Gateway: netip.MustParseAddr("10.0.0.9")}))
 	l.rules, err = nft.Open(l.node)
 	l.check(err)
 	t.Cleanup(func() { l.check(l.rules.Close()) })
@@ -64,9 +64,9 @@ func (l *lab) setUpHost(ns string, node netip.Addr, own ...netip.Addr) {
 	eth, _, err := h.Find("eth0")
 	l.check(err, h.SetUp("eth0"))
 	for _, a := range own {
-		l.check(h.AddAddress(link.Address{Link: eth.Index, Prefix: netip.PrefixFrom(a, 32)}))
+		l.check(h.Addresses.Add(link.Address{Link: eth.Index, Prefix: netip.PrefixFrom(a, 32)}))
 	}
-	l.check(h.AddRoute(link.Route{Destination: everywhere(), Link: eth.Index, Gateway: node, OnLink: true}))
+	l.check(h.Routes.Add(link.Route{Destination: everywhere(), Link: eth.Index, Gateway: node, OnLink: true}))
 }
 
 // start opens the link as a new noded does.

@@ -129,7 +129,7 @@ func (l *Link) applyDevice(w wanted) (int, error) {
 	if err := l.applyKey(); err != nil {
 		return 0, err
 	}
-	addresses, err := l.links.Addresses()
+	addresses, err := l.links.Addresses.List()
 	if err != nil {
 		return 0, err
 	}
@@ -143,7 +143,7 @@ func (l *Link) applyDevice(w wanted) (int, error) {
 	}
 	own := link.Address{Link: dev.Index, Prefix: netip.PrefixFrom(w.own, 32), HostScope: true, Label: name}
 	if err := converge(slices.DeleteFunc(addresses, func(a link.Address) bool { return a.Link != dev.Index }), []link.Address{own},
-		l.links.AddAddress, l.links.DeleteAddress); err != nil {
+		l.links.Addresses.Add, l.links.Addresses.Delete); err != nil {
 		return 0, err
 	}
 	if dev.Up {
@@ -184,7 +184,7 @@ func (l *Link) applyMTU(dev link.Link, outer netip.Addr, addresses []link.Addres
 }
 
 func (l *Link) applyRoutes(index int, w wanted) error {
-	have, err := l.links.Routes(protocol)
+	have, err := l.links.Routes.List(protocol)
 	if err != nil {
 		return err
 	}
@@ -196,7 +196,7 @@ func (l *Link) applyRoutes(index int, w wanted) error {
 		}
 	}
 	have = slices.DeleteFunc(have, func(r link.Route) bool { return r.Link != index })
-	return converge(have, want, l.links.AddRoute, l.links.DeleteRoute)
+	return converge(have, want, l.links.Routes.Add, l.links.Routes.Delete)
 }
 
 // converge deletes the entries that are not wanted, and adds the missing entries.

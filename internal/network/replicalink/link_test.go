@@ -28,7 +28,7 @@ func (l *lab) key(opened *Link) string {
 
 func (l *lab) wantRoutes(nodes ...string) {
 	l.t.Helper()
-	routes, err := l.links.Routes(protocol)
+	routes, err := l.links.Routes.List(protocol)
 	l.check(err)
 	routed := func(node string) bool {
 		return slices.ContainsFunc(routes, func(r link.Route) bool { return r.Destination.Addr() == Address(node) })
@@ -86,7 +86,7 @@ func TestRepeatedApplyDeletesNoRoute(t *testing.T) {
 	var deleted, marks atomic.Int64
 	ended := make(chan error, 1)
 	go func() {
-		ended <- l.links.WatchRoutes(ctx, func(r link.Route, added bool) {
+		ended <- l.links.Routes.Watch(ctx, func(r link.Route, added bool) {
 			if r.Protocol == protocol {
 				deleted.Add(1)
 			} else if added && r.Link == 0 {
@@ -102,7 +102,7 @@ func TestRepeatedApplyDeletesNoRoute(t *testing.T) {
 				return nil
 			}
 			metric++
-			l.check(l.links.AddRoute(link.Route{Destination: netip.MustParsePrefix("192.0.2.0/24"), Metric: metric}))
+			l.check(l.links.Routes.Add(link.Route{Destination: netip.MustParsePrefix("192.0.2.0/24"), Metric: metric}))
 			return errors.New("the watch has not seen the route")
 		})
 	}

@@ -46,7 +46,7 @@ func (l *lab) stalledSocket(address netip.Addr) (client int) {
 func TestClosingSocketsOfTheLinkAreDestroyed(t *testing.T) {
 	l := newLab(t)
 	lo, _, err := l.links.Find("lo")
-	l.check(err, l.links.SetUp("lo"), l.links.AddAddress(link.Address{Link: lo.Index, Prefix: netip.PrefixFrom(Address("n1"), 32)}))
+	l.check(err, l.links.SetUp("lo"), l.links.Addresses.Add(link.Address{Link: lo.Index, Prefix: netip.PrefixFrom(Address("n1"), 32)}))
 	closing := l.stalledSocket(Address("n1"))
 	established := l.stalledSocket(Address("n1"))
 	foreign := l.stalledSocket(netip.MustParseAddr("10.0.0.1"))

@@ -99,7 +99,7 @@ func newObserver(ns string, links *link.Handle) (*observer, error) {
 }
 
 func (o *observer) look() (host, error) {
-	list, err := o.links.Addresses()
+	list, err := o.links.Addresses.List()
 	if err != nil {
 		return host{}, err
 	}

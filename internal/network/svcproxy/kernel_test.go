@@ -109,7 +109,7 @@ func (r *rack) host(name, address string) string {
 		// Duplicate address detection would delay the first packets by seconds.
 		err = errors.Join(err, h.SetSysctls(link.Sysctl{Name: "net/ipv6/conf/eth0/accept_dad", Value: "0"}), h.SetUp("eth0"))
 		for _, p := range r.stack.nodes.prefixes("%s", address) {
-			err = errors.Join(err, h.AddAddress(link.Address{Link: eth.Index, Prefix: p}))
+			err = errors.Join(err, h.Addresses.Add(link.Address{Link: eth.Index, Prefix: p}))
 		}
 		return err
 	})

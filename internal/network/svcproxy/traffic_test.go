@@ -180,7 +180,7 @@ func (x *traffic) prepare(bridged string) {
 	x.in(x.outside, func(h *link.Handle) error {
 		eth, _, err := h.Find("eth0")
 		for i, p := range x.stack.nodes.prefixes("10.7.0.0/24") {
-			err = errors.Join(err, h.AddRoute(link.Route{Destination: p, Link: eth.Index, Gateway: x.stack.nodes.addrs("10.0.0.1")[i]}))
+			err = errors.Join(err, h.Routes.Add(link.Route{Destination: p, Link: eth.Index, Gateway: x.stack.nodes.addrs("10.0.0.1")[i]}))
 		}
 		return err
 	})

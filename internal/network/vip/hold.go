@@ -85,7 +85,7 @@ func Hold(ctx context.Context, cfg Config) (err error) {
 
 // checkNetwork returns an error if the address belongs to the machine itself, or to another network.
 func checkNetwork(links *link.Handle, cfg Config) error {
-	list, err := links.Addresses()
+	list, err := links.Addresses.List()
 	if err != nil {
 		return err
 	}
@@ -137,7 +137,7 @@ func (h *holder) step() error {
 		h.Log.Info("acquiring virtual address", "address", h.IP)
 	}
 	if action == Acquire || time.Since(h.renewed) >= renewal {
-		if err := h.links.AddAddress(h.address); err != nil {
+		if err := h.links.Addresses.Add(h.address); err != nil {
 			return err
 		}
 		h.renewed = time.Now()
@@ -169,5 +169,5 @@ func (h *holder) yield() error {
 
 func (h *holder) release(reason string) error {
 	h.Log.Info("releasing virtual address", "address", h.IP, "reason", reason)
-	return h.links.DeleteAddress(h.address)
+	return h.links.Addresses.Delete(h.address)
 }

@@ -124,8 +124,8 @@ func (l *lab) host(number, router int) string {
 	eth, _, err := h.Find("eth0")
 	l.check(err, h.SetSysctls(link.Sysctl{Name: "net/ipv6/conf/eth0/accept_dad", Value: "0"}), h.SetUp("eth0"))
 	for f, a := range bothFamilies("10.0.0.%d", number) {
-		l.check(h.AddAddress(link.Address{Link: eth.Index, Prefix: netip.PrefixFrom(a, []int{24, 64}[f])}),
-			h.AddRoute(link.Route{
+		l.check(h.Addresses.Add(link.Address{Link: eth.Index, Prefix: netip.PrefixFrom(a, []int{24, 64}[f])}),
+			h.Routes.Add(link.Route{
 				Destination: netip.PrefixFrom(a, 0).Masked(), Link: eth.Index, Gateway: bothFamilies("10.0.0.%d", router)[f],
 			}))
 	}
