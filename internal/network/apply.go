@@ -221,7 +221,7 @@ func (n *Network) applyNeighbours(w wanted, index int) error {
 	if err != nil {
 		return err
 	}
-	err = converge(have, w.neighs, neighbourKey, n.links.Neighbours.Set, n.links.Neighbours.Delete)
+	err = link.Diff(have, w.neighs, neighbourKey).SetThenDelete(n.links.Neighbours.Set, n.links.Neighbours.Delete)
 	if err != nil {
 		return err
 	}
@@ -229,35 +229,7 @@ func (n *Network) applyNeighbours(w wanted, index int) error {
 	if err != nil {
 		return err
 	}
-	return converge(fdb, w.forwards, forwardKey, n.links.Forwards.Set, n.links.Forwards.Delete)
-}
-
-// converge adds missing entries and deletes unwanted ones. Setting an entry replaces the one with
-// the same key, so additions come first and only entries that were not replaced are deleted.
-func converge[T any](have, want []T, key func(T) (id, all string), set, del func(T) error) error {
-	there := make(map[string]string, len(have))
-	for _, h := range have {
-		id, all := key(h)
-		there[id] = all
-	}
-	keep := make(map[string]bool, len(want))
-	for _, x := range want {
-		id, all := key(x)
-		keep[id] = true
-		if there[id] != all {
-			if err := set(x); err != nil {
-				return err
-			}
-		}
-	}
-	for _, h := range have {
-		if id, _ := key(h); !keep[id] {
-			if err := del(h); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	return link.Diff(fdb, w.forwards, forwardKey).SetThenDelete(n.links.Forwards.Set, n.links.Forwards.Delete)
 }
 
 func neighbourKey(n link.Neighbour) (id, all string) {
@@ -310,7 +282,7 @@ func (n *Network) applyRoutes(w wanted) error {
 				"or choose other pod and service ranges", id, o.Link, o.Protocol)
 		}
 	}
-	return converge(have, want, routeKey, n.addRoute, n.links.Routes.Delete)
+	return link.Diff(have, want, routeKey).SetThenDelete(n.addRoute, n.links.Routes.Delete)
 }
 
 // routePods adds the routes to attached pods that are not in routed. These routes name the node's address as their source, so

@@ -142,8 +142,9 @@ func (l *Link) applyDevice(w wanted) (int, error) {
 		return 0, err
 	}
 	own := link.Address{Link: dev.Index, Prefix: netip.PrefixFrom(w.own, 32), HostScope: true, Label: name}
-	if err := converge(slices.DeleteFunc(addresses, func(a link.Address) bool { return a.Link != dev.Index }), []link.Address{own},
-		l.links.Addresses.Add, l.links.Addresses.Delete); err != nil {
+	have := slices.DeleteFunc(addresses, func(a link.Address) bool { return a.Link != dev.Index })
+	changes := link.Diff(have, []link.Address{own}, link.WholeEntry)
+	if err := changes.DeleteThenSet(l.links.Addresses.Add, l.links.Addresses.Delete); err != nil {
 		return 0, err
 	}
 	if dev.Up {
@@ -196,23 +197,7 @@ func (l *Link) applyRoutes(index int, w wanted) error {
 		}
 	}
 	have = slices.DeleteFunc(have, func(r link.Route) bool { return r.Link != index })
-	return converge(have, want, l.links.Routes.Add, l.links.Routes.Delete)
-}
-
-// converge deletes the entries that are not wanted, and adds the missing entries.
-func converge[T comparable](have, want []T, add, remove func(T) error) error {
-	var errs []error
-	for _, entry := range have {
-		if !slices.Contains(want, entry) {
-			errs = append(errs, remove(entry))
-		}
-	}
-	for _, entry := range want {
-		if !slices.Contains(have, entry) {
-			errs = append(errs, add(entry))
-		}
-	}
-	return errors.Join(errs...)
+	return link.Diff(have, want, link.WholeEntry).DeleteThenSet(l.links.Routes.Add, l.links.Routes.Delete)
 }
 
 // applyPeers changes only the peers that differ, so the sessions of the other peers continue.
