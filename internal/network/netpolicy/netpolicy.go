@@ -13,7 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
-// ruleset is what Rules needs of nftables. nft.Conn and nft.Fake provide it.
+// ruleset is what Rules needs of nftables. nft.Conn and nfttest.Fake provide it.
 type ruleset interface {
 	Commit(ctx context.Context, changes nft.Changes) error
 	Intact(ctx context.Context, family nft.Family, table string) (bool, error)

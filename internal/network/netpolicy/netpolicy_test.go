@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network"
 	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
+	"github.com/wherry-project/wherry/internal/network/nft/nfttest"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -267,7 +268,7 @@ func testSources(t *testing.T, n *node) {
 // TestRestored checks that Apply restores rules that another program has deleted, and replaces the rules of an
 // earlier process, even if no policy is left.
 func TestRestored(t *testing.T) {
-	var kernel nft.Fake
+	var kernel nfttest.Fake
 	cfg := Config{Pods: []Pod{{Address: netip.MustParseAddr("10.0.0.1"), To: []string{"a/b"}}}, Policies: []Policy{{Name: "a/b"}}}
 	r := newRules(&kernel)
 	apply := func(r *Rules, cfg Config) string {

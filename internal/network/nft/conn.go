@@ -346,7 +346,7 @@ func (b *batch) elements(s *Set, list []Element, do func(*nftables.Set, []nftabl
 		n := min(len(list), chunk)
 		part := make([]nftables.SetElement, n)
 		for i, e := range list[:n] {
-			if err := s.check(e); err != nil {
+			if err := s.Validate(e); err != nil {
 				return err
 			}
 			part[i] = nftables.SetElement{Key: exact(s.Key, e.Key), IntervalEnd: s.Ranges && i%2 == 1}
@@ -366,7 +366,8 @@ func (b *batch) elements(s *Set, list []Element, do func(*nftables.Set, []nftabl
 }
 
 // check returns an error if e is not a valid element of s.
-func (s *Set) check(e Element) error {
+// Validate returns an error unless an element fits the types of the set.
+func (s *Set) Validate(e Element) error {
 	if len(s.Key) == 0 || len(s.Key) > 5 || len(s.Value) > 5 {
 		return fmt.Errorf("set %s: keys and values have one to five components", s.Name)
 	}

@@ -2,7 +2,7 @@ package nft
 
 import "context"
 
-// Committer changes tables. Conn and Fake implement it.
+// Committer changes tables. Conn and nfttest.Fake implement it.
 type Committer interface {
 	Commit(ctx context.Context, changes Changes) error
 	Intact(ctx context.Context, family Family, table string) (bool, error)

@@ -1,4 +1,4 @@
-package nft
+package nft_test
 
 import (
 	"context"
@@ -7,21 +7,23 @@ import (
 	"testing"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/network/nft"
+	"github.com/wherry-project/wherry/internal/network/nft/nfttest"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // ruleset has the common methods of Conn and Fake.
 type ruleset interface {
-	Commit(ctx context.Context, changes Changes) error
-	Intact(ctx context.Context, family Family, table string) (bool, error)
-	DropElements(ctx context.Context, family Family, table string, set *Set, drop func(Element) bool) error
+	Commit(ctx context.Context, changes nft.Changes) error
+	Intact(ctx context.Context, family nft.Family, table string) (bool, error)
+	DropElements(ctx context.Context, family nft.Family, table string, set *nft.Set, drop func(nft.Element) bool) error
 }
 
 // TestRulesets runs the same steps with the kernel and with Fake.
 func TestRulesets(t *testing.T) {
-	t.Run("fake", func(t *testing.T) { testRuleset(t, &Fake{}) })
+	t.Run("fake", func(t *testing.T) { testRuleset(t, &nfttest.Fake{}) })
 	t.Run("kernel", func(t *testing.T) {
-		c, err := Open(testkit.ScratchNetNS(t).Path)
+		c, err := nft.Open(testkit.ScratchNetNS(t).Path)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -30,52 +32,58 @@ func TestRulesets(t *testing.T) {
 	})
 }
 
-func example() *Table {
-	frontend := []Type{TypeAddr, TypeProto, TypePort}
-	return &Table{
-		Family: IPv4, Name: "wherry-test",
-		Sets: []Set{
-			{Name: "frontends", Key: frontend, Verdicts: true, Elements: []Element{
-				{Key: key("10.0.0.1", 80), Verdict: Verdict{Action: GoTo, Chain: "pick"}},
-				{Key: key("10.0.0.2", 80), Verdict: Verdict{Action: Drop}},
+func example() *nft.Table {
+	frontend := []nft.Type{nft.TypeAddr, nft.TypeProto, nft.TypePort}
+	return &nft.Table{
+		Family: nft.IPv4, Name: "wherry-test",
+		Sets: []nft.Set{
+			{Name: "frontends", Key: frontend, Verdicts: true, Elements: []nft.Element{
+				{Key: key("10.0.0.1", 80), Verdict: nft.Verdict{Action: nft.GoTo, Chain: "pick"}},
+				{Key: key("10.0.0.2", 80), Verdict: nft.Verdict{Action: nft.Drop}},
 			}},
-			{Name: "ends", Key: append(slices.Clone(frontend), TypeMark), Value: []Type{TypeAddr, TypePort}, Elements: []Element{
-				{Key: key("10.0.0.1", 80) + Mark(0), Value: Endpoint(netip.MustParseAddrPort("10.1.0.1:8080"))},
-			}},
-			{Name: "links", Key: []Type{TypeIfName}, Elements: []Element{{Key: IfName("eth0")}}},
-			{Name: "ports", Key: []Type{TypePort}, Elements: []Element{{Key: Port(53)}}},
-			{Name: "kept", Key: append([]Type{TypeAddr}, frontend...), Value: []Type{TypeAddr, TypePort}, Dynamic: true, Size: 100},
+			{Name: "ends", Key: append(slices.Clone(frontend), nft.TypeMark), Value: []nft.Type{nft.TypeAddr, nft.TypePort},
+				Elements: []nft.Element{
+					{Key: key("10.0.0.1", 80) + nft.Mark(0), Value: nft.Endpoint(netip.MustParseAddrPort("10.1.0.1:8080"))},
+				}},
+			{Name: "links", Key: []nft.Type{nft.TypeIfName}, Elements: []nft.Element{{Key: nft.IfName("eth0")}}},
+			{Name: "ports", Key: []nft.Type{nft.TypePort}, Elements: []nft.Element{{Key: nft.Port(53)}}},
+			{Name: "kept", Key: append([]nft.Type{nft.TypeAddr}, frontend...), Value: []nft.Type{nft.TypeAddr, nft.TypePort},
+				Dynamic: true, Size: 100},
 		},
-		Chains: []Chain{
-			{Name: "pre", Hook: &Hook{Type: "nat", At: Prerouting, Priority: PriorityDNAT}, Rules: []Rule{
-				{VerdictMap("frontends", Fields(DestinationAddr, L4Proto, DestinationPort)...)},
-				{In("links", Fields(InputLink)...), NotIn("ports", Fields(SourcePort)...), Do(Verdict{Action: Return})},
+		Chains: []nft.Chain{
+			{Name: "pre", Hook: &nft.Hook{Type: "nat", At: nft.Prerouting, Priority: nft.PriorityDNAT}, Rules: []nft.Rule{
+				{nft.VerdictMap("frontends", nft.Fields(nft.DestinationAddr, nft.L4Proto, nft.DestinationPort)...)},
+				{nft.In("links", nft.Fields(nft.InputLink)...), nft.NotIn("ports", nft.Fields(nft.SourcePort)...),
+					nft.Do(nft.Verdict{Action: nft.Return})},
 			}},
-			{Name: "pick", Rules: []Rule{
-				{Remember("kept", Fields(SourceAddr, DestinationAddr, L4Proto, DestinationPort), time.Minute,
-					"ends", append(Fields(DestinationAddr, L4Proto, DestinationPort), Random(1)))},
-				{TranslateTo("kept", Fields(SourceAddr, DestinationAddr, L4Proto, DestinationPort)...)},
+			{Name: "pick", Rules: []nft.Rule{
+				{nft.Remember("kept", nft.Fields(nft.SourceAddr, nft.DestinationAddr, nft.L4Proto, nft.DestinationPort), time.Minute,
+					"ends", append(nft.Fields(nft.DestinationAddr, nft.L4Proto, nft.DestinationPort), nft.Random(1)))},
+				{nft.TranslateTo("kept", nft.Fields(nft.SourceAddr, nft.DestinationAddr, nft.L4Proto, nft.DestinationPort)...)},
 			}},
-			{Name: "post", Hook: &Hook{Type: "nat", At: Postrouting, Priority: PrioritySNAT}, Rules: []Rule{
-				{HasMark(0x10), Masquerade()}, {Translated(), LinkLike(OutputLink, "eth"), Masquerade()},
+			{Name: "post", Hook: &nft.Hook{Type: "nat", At: nft.Postrouting, Priority: nft.PrioritySNAT}, Rules: []nft.Rule{
+				{nft.HasMark(0x10), nft.Masquerade()}, {nft.Translated(), nft.LinkLike(nft.OutputLink, "eth"), nft.Masquerade()},
 			}},
-			{Name: "in", Hook: &Hook{Type: "filter", At: Prerouting, Priority: PriorityFilter}, Rules: []Rule{
-				{Is(L4Proto, Proto(17)), IsNot(DestinationPort, Port(9)), Within(SourceAddr, netip.MustParsePrefix("10.0.0.0/8")),
-					AddMark(0x10)},
-				{LinkLike(InputLink, "whp"), SourceElsewhere(), Do(Verdict{Action: Drop})},
-				{Outside(SourceAddr, netip.MustParsePrefix("10.0.0.0/32")), ToLocal(), Is(OutputLink, IfName("lo")), RejectTCP()},
-				{Is(PacketMark, Mark(7)), RejectICMP()},
+			{Name: "in", Hook: &nft.Hook{Type: "filter", At: nft.Prerouting, Priority: nft.PriorityFilter}, Rules: []nft.Rule{
+				{nft.Is(nft.L4Proto, nft.Proto(17)), nft.IsNot(nft.DestinationPort, nft.Port(9)),
+					nft.Within(nft.SourceAddr, netip.MustParsePrefix("10.0.0.0/8")), nft.AddMark(0x10)},
+				{nft.LinkLike(nft.InputLink, "whp"), nft.SourceElsewhere(), nft.Do(nft.Verdict{Action: nft.Drop})},
+				{nft.Outside(nft.SourceAddr, netip.MustParsePrefix("10.0.0.0/32")), nft.ToLocal(),
+					nft.Is(nft.OutputLink, nft.IfName("lo")), nft.RejectTCP()},
+				{nft.Is(nft.PacketMark, nft.Mark(7)), nft.RejectICMP()},
 			}},
 		},
 	}
 }
 
-func key(a string, port uint16) Data { return Addr(netip.MustParseAddr(a)) + Proto(6) + Port(port) }
+func key(a string, port uint16) nft.Data {
+	return nft.Addr(netip.MustParseAddr(a)) + nft.Proto(6) + nft.Port(port)
+}
 
 func testRuleset(t *testing.T, r ruleset) {
 	ctx := t.Context()
-	commit := func(c Changes) error { return r.Commit(ctx, c) }
-	must := func(c Changes) {
+	commit := func(c nft.Changes) error { return r.Commit(ctx, c) }
+	must := func(c nft.Changes) {
 		t.Helper()
 		if err := commit(c); err != nil {
 			t.Fatal(err)
@@ -83,14 +91,14 @@ func testRuleset(t *testing.T, r ruleset) {
 	}
 	intact := func(want bool) {
 		t.Helper()
-		if got, err := r.Intact(ctx, IPv4, "wherry-test"); got != want || err != nil {
+		if got, err := r.Intact(ctx, nft.IPv4, "wherry-test"); got != want || err != nil {
 			t.Fatalf("Intact = %v, %v", got, err)
 		}
 	}
 	original := example()
-	keys := func(set int) (out []Data) {
+	keys := func(set int) (out []nft.Data) {
 		t.Helper()
-		err := r.DropElements(ctx, IPv4, "wherry-test", &original.Sets[set], func(e Element) bool {
+		err := r.DropElements(ctx, nft.IPv4, "wherry-test", &original.Sets[set], func(e nft.Element) bool {
 			out = append(out, e.Key)
 			return false
 		})
@@ -101,30 +109,31 @@ func testRuleset(t *testing.T, r ruleset) {
 		return out
 	}
 	intact(false)
-	must(Diff(nil, original))
-	must(Diff(nil, original)) // replaces the existing table
+	must(nft.Diff(nil, original))
+	must(nft.Diff(nil, original)) // replaces the existing table
 	intact(true)
-	if got, want := keys(0), []Data{key("10.0.0.1", 80), key("10.0.0.2", 80)}; !slices.Equal(got, want) {
+	if got, want := keys(0), []nft.Data{key("10.0.0.1", 80), key("10.0.0.2", 80)}; !slices.Equal(got, want) {
 		t.Errorf("elements %q, want %q", got, want)
 	}
 
 	// Transactions are atomic: a valid change together with an invalid one changes nothing.
-	good := Elements{&original.Sets[0], []Element{{Key: key("10.0.0.3", 80), Verdict: Verdict{Action: Accept}}}}
-	bad := map[string]Changes{
-		"missing element": {DelElements: []Elements{{&original.Sets[0], []Element{{Key: key("10.9.9.9", 1)}}}}},
-		"missing chain":   {SetRules: []Chain{{Name: "nobody", Rules: original.Chains[0].Rules}}},
+	good := nft.Elements{&original.Sets[0], []nft.Element{{Key: key("10.0.0.3", 80), Verdict: nft.Verdict{Action: nft.Accept}}}}
+	bad := map[string]nft.Changes{
+		"missing element": {DelElements: []nft.Elements{{&original.Sets[0], []nft.Element{{Key: key("10.9.9.9", 1)}}}}},
+		"missing chain":   {SetRules: []nft.Chain{{Name: "nobody", Rules: original.Chains[0].Rules}}},
 		"chain in use":    {DelChains: []string{"pick"}},
 		"set in use":      {DelSets: []string{"frontends"}},
-		"unknown target": {AddElements: []Elements{{&original.Sets[0],
-			[]Element{{Key: key("10.0.0.4", 80), Verdict: Verdict{Action: GoTo, Chain: "nobody"}}}}}},
-		"other value": {AddElements: []Elements{{&original.Sets[1],
-			[]Element{{Key: original.Sets[1].Elements[0].Key, Value: Endpoint(netip.MustParseAddrPort("10.1.0.9:1"))}}}}},
-		"too many":  {AddSets: []Set{{Name: "one", Key: []Type{TypeMark}, Size: 1, Elements: []Element{{Key: Mark(1)}, {Key: Mark(2)}}}}},
-		"short key": {AddElements: []Elements{{&original.Sets[0], []Element{{Key: "x"}}}}},
+		"unknown target": {AddElements: []nft.Elements{{&original.Sets[0],
+			[]nft.Element{{Key: key("10.0.0.4", 80), Verdict: nft.Verdict{Action: nft.GoTo, Chain: "nobody"}}}}}},
+		"other value": {AddElements: []nft.Elements{{&original.Sets[1],
+			[]nft.Element{{Key: original.Sets[1].Elements[0].Key, Value: nft.Endpoint(netip.MustParseAddrPort("10.1.0.9:1"))}}}}},
+		"too many": {AddSets: []nft.Set{{Name: "one", Key: []nft.Type{nft.TypeMark}, Size: 1,
+			Elements: []nft.Element{{Key: nft.Mark(1)}, {Key: nft.Mark(2)}}}}},
+		"short key": {AddElements: []nft.Elements{{&original.Sets[0], []nft.Element{{Key: "x"}}}}},
 	}
 	for name, c := range bad {
-		c.Family, c.Table = IPv4, "wherry-test"
-		c.AddElements = append([]Elements{good}, c.AddElements...)
+		c.Family, c.Table = nft.IPv4, "wherry-test"
+		c.AddElements = append([]nft.Elements{good}, c.AddElements...)
 		if err := commit(c); err == nil {
 			t.Errorf("%s: no error", name)
 		}
@@ -135,45 +144,45 @@ func testRuleset(t *testing.T, r ruleset) {
 
 	// From one table to another, and back.
 	changed := example()
-	changed.Sets[0].Elements = []Element{{Key: key("10.0.0.2", 80), Verdict: Verdict{Action: Jump, Chain: "new"}}}
+	changed.Sets[0].Elements = []nft.Element{{Key: key("10.0.0.2", 80), Verdict: nft.Verdict{Action: nft.Jump, Chain: "new"}}}
 	changed.Sets = slices.Delete(changed.Sets, 3, 4)
 	changed.Chains = slices.Delete(changed.Chains, 1, 2)
 	changed.Chains[0].Rules = changed.Chains[0].Rules[:1]
-	changed.Chains = append(changed.Chains, Chain{Name: "new", Rules: []Rule{{Do(Verdict{Action: Accept})}}})
-	changed.Sets = append(changed.Sets, Set{Name: "more", Key: []Type{TypeMark}, Elements: []Element{{Key: Mark(1)}}})
-	must(Diff(original, changed))
-	if got := keys(0); !slices.Equal(got, []Data{key("10.0.0.2", 80)}) {
+	changed.Chains = append(changed.Chains, nft.Chain{Name: "new", Rules: []nft.Rule{{nft.Do(nft.Verdict{Action: nft.Accept})}}})
+	changed.Sets = append(changed.Sets, nft.Set{Name: "more", Key: []nft.Type{nft.TypeMark}, Elements: []nft.Element{{Key: nft.Mark(1)}}})
+	must(nft.Diff(original, changed))
+	if got := keys(0); !slices.Equal(got, []nft.Data{key("10.0.0.2", 80)}) {
 		t.Errorf("elements after the change: %q", got)
 	}
-	must(Diff(changed, original))
+	must(nft.Diff(changed, original))
 	if got := keys(0); len(got) != 2 {
 		t.Errorf("elements after the way back: %q", got)
 	}
-	if c := Diff(original, example()); !c.Empty() {
+	if c := nft.Diff(original, example()); !c.Empty() {
 		t.Errorf("equal tables differ by %+v", c)
 	}
 
-	err := r.DropElements(ctx, IPv4, "wherry-test", &original.Sets[0], func(e Element) bool { return e.Key == key("10.0.0.1", 80) })
-	if got := keys(0); err != nil || !slices.Equal(got, []Data{key("10.0.0.2", 80)}) {
+	err := r.DropElements(ctx, nft.IPv4, "wherry-test", &original.Sets[0], func(e nft.Element) bool { return e.Key == key("10.0.0.1", 80) })
+	if got := keys(0); err != nil || !slices.Equal(got, []nft.Data{key("10.0.0.2", 80)}) {
 		t.Errorf("DropElements left %q (%v)", got, err)
 	}
 
 	// More elements than fit in one message to the kernel.
-	many := Elements{Set: &original.Sets[0]}
+	many := nft.Elements{Set: &original.Sets[0]}
 	for i := range 5000 {
-		many.List = append(many.List, Element{Key: key("10.2.0.1", uint16(i+1)), Verdict: Verdict{Action: GoTo, Chain: "pick"}})
+		many.List = append(many.List, nft.Element{Key: key("10.2.0.1", uint16(i+1)), Verdict: nft.Verdict{Action: nft.GoTo, Chain: "pick"}})
 	}
-	must(Changes{Family: IPv4, Table: "wherry-test", AddElements: []Elements{many}})
+	must(nft.Changes{Family: nft.IPv4, Table: "wherry-test", AddElements: []nft.Elements{many}})
 	if got := keys(0); len(got) != 5001 {
 		t.Errorf("%d elements, want 5001", len(got))
 	}
-	must(Diff(original, nil))
-	must(Diff(original, nil))
+	must(nft.Diff(original, nil))
+	must(nft.Diff(original, nil))
 	intact(false)
 
 	ended, cancel := context.WithCancel(ctx)
 	cancel()
-	if err := r.Commit(ended, Diff(nil, original)); err == nil {
+	if err := r.Commit(ended, nft.Diff(nil, original)); err == nil {
 		t.Error("commits after its context ended")
 	}
 }

@@ -1,7 +1,7 @@
 // Package nft changes nftables in typed transactions over netlink. A table is a value: Diff
 // returns the Changes between two tables, Commit applies them atomically, and String returns a
-// text that tests can compare. Conn commits to the kernel, Fake to tables in memory with the same
-// checks as the kernel.
+// text that tests can compare. Conn commits to the kernel, nfttest.Fake to tables in memory with the
+// same checks as the kernel.
 package nft
 
 import (

@@ -43,7 +43,7 @@ func writeSet(b *strings.Builder, s *Set) {
 	if len(s.Elements) > 0 {
 		b.WriteString("\t\telements = {\n")
 		for _, e := range sorted(s.Elements) {
-			fmt.Fprintf(b, "\t\t\t%s\n", s.elementText(e))
+			fmt.Fprintf(b, "\t\t\t%s\n", s.ElementText(e))
 		}
 		b.WriteString("\t\t}\n")
 	}
@@ -54,7 +54,8 @@ func sorted(list []Element) []Element {
 	return slices.SortedFunc(slices.Values(list), func(a, b Element) int { return cmp.Compare(a.Key, b.Key) })
 }
 
-func (s *Set) elementText(e Element) string {
+// ElementText returns an element of the set as nft lists it.
+func (s *Set) ElementText(e Element) string {
 	if len(e.Key) != width(s.Key) {
 		return fmt.Sprintf("%q", string(e.Key))
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
+	"github.com/wherry-project/wherry/internal/network/nft/nfttest"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -27,7 +28,7 @@ func external(name string, created int64, port, endpoint uint16, ips ...string) 
 }
 
 // ways returns the rules of a table that lead to endpoints, as FRONTEND>PORT.
-func ways(fake *nft.Fake) []string {
+func ways(fake *nfttest.Fake) []string {
 	var out []string
 	for line := range strings.Lines(fake.Text(nft.IPv4, tableName)) {
 		f := strings.Fields(line)
@@ -75,7 +76,7 @@ func TestOlderWins(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			// Apply each object before the remaining objects, and also all objects at once.
 			for first := range len(tt.services) + len(tt.ports) + 1 {
-				var fake nft.Fake
+				var fake nfttest.Fake
 				p := newProxy(&fake, &noConnections{}, machine())
 				cfg := base()
 				switch {
@@ -108,7 +109,7 @@ func TestOlderWins(t *testing.T) {
 // TestAssignedPorts checks that no external IP takes the port of a health check, that a load balancer serves no pending
 // port, and that an older pod's host port is reported while a load balancer has it.
 func TestAssignedPorts(t *testing.T) {
-	var fake nft.Fake
+	var fake nfttest.Fake
 	p := newProxy(&fake, &noConnections{}, machine())
 	p.health.netNS = testkit.ScratchNetNS(t).Path
 	defer p.Close()
@@ -148,7 +149,7 @@ func TestFlowsOfRemovedNodePorts(t *testing.T) {
 // TestPortsInUse checks that ports of the host's programs and host ports of pods are reported, but neither
 // service ports nor ephemeral ports.
 func TestPortsInUse(t *testing.T) {
-	var fake nft.Fake
+	var fake nfttest.Fake
 	p := newProxy(&fake, &noConnections{}, machine(
 		frontend{proto: TCP, port: 22}, frontend{addr("10.0.0.1"), UDP, 53},
 		frontend{addr("127.0.0.1"), TCP, 631}, frontend{proto: UDP, port: 40000}))
@@ -172,7 +173,7 @@ func TestPortsInUse(t *testing.T) {
 // that listens there, whatever other objects request and however old they are. When a program
 // ends, its port is released.
 func TestClaimedPorts(t *testing.T) {
-	var fake nft.Fake
+	var fake nfttest.Fake
 	p := newProxy(&fake, &noConnections{}, machine(frontend{proto: TCP, port: 22}, frontend{addr("10.0.0.2"), TCP, 8080}))
 	cfg := base()
 	cfg.PodCIDRs = []netip.Prefix{prefix("10.244.0.0/16")}
@@ -238,7 +239,7 @@ func TestExternalAddresses(t *testing.T) {
 		"10.96.0.1": "service range", "10.96.0.10": "service range", "10.244.7.7": "pod range", "fd00::1": "ipFamilies",
 		"10.0.0.7": "", "10.0.0.8": "",
 	} {
-		var fake nft.Fake
+		var fake nfttest.Fake
 		p := newProxy(&fake, &noConnections{}, machine())
 		cfg := base()
 		cfg.PodCIDRs = []netip.Prefix{prefix("10.244.0.0/16")}

@@ -15,7 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
-// ruleset is the part of nftables that Proxy uses. nft.Conn and nft.Fake implement it.
+// ruleset is the part of nftables that Proxy uses. nft.Conn and nfttest.Fake implement it.
 type ruleset interface {
 	Commit(ctx context.Context, changes nft.Changes) error // all or nothing
 	Intact(ctx context.Context, family nft.Family, table string) (bool, error)

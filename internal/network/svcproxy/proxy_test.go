@@ -15,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/network/link"
 	"github.com/wherry-project/wherry/internal/network/nft"
+	"github.com/wherry-project/wherry/internal/network/nft/nfttest"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
@@ -111,7 +112,7 @@ func examples() map[string]Config {
 func TestGolden(t *testing.T) {
 	for name, cfg := range examples() {
 		t.Run(name, func(t *testing.T) {
-			var fake nft.Fake
+			var fake nfttest.Fake
 			p := newProxy(&fake, &noConnections{}, machine())
 			if err := p.Apply(t.Context(), cfg); err != nil {
 				t.Fatal(err)
@@ -138,7 +139,7 @@ func TestGolden(t *testing.T) {
 // Proxy that has the same Config.
 func TestWalk(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
-	var fake nft.Fake
+	var fake nfttest.Fake
 	p := newProxy(&fake, &noConnections{}, machine())
 	cfg := base()
 	for step := range 600 {
@@ -162,7 +163,7 @@ func TestWalk(t *testing.T) {
 		if fake.Commits != before {
 			t.Fatalf("step %d: applying the same again commits", step)
 		}
-		var other nft.Fake
+		var other nfttest.Fake
 		anew := newProxy(&other, &noConnections{}, p.look)
 		if err := anew.Apply(t.Context(), cfg); err != nil {
 			t.Fatalf("step %d, anew: %v", step, err)
@@ -225,7 +226,7 @@ func mutate(r *rand.Rand, old Config) Config {
 // TestFailedCommit: the previous rules stay after a failed commit, and the next Apply recovers.
 // It also restores a table that something else has removed.
 func TestFailedCommit(t *testing.T) {
-	var fake nft.Fake
+	var fake nfttest.Fake
 	p := newProxy(&fake, &noConnections{}, machine())
 	cfg := examples()["plain"]
 	if err := p.Apply(t.Context(), cfg); err != nil {
@@ -261,7 +262,7 @@ func TestFailedCommit(t *testing.T) {
 
 // TestStale checks which connections and session affinities are dropped.
 func TestStale(t *testing.T) {
-	var fake nft.Fake
+	var fake nfttest.Fake
 	conns := &noConnections{}
 	p := newProxy(&fake, conns, machine())
 	cfg := base()

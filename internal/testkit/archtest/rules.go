@@ -146,7 +146,8 @@ func Wherry() Rules {
 			`node/host node/membership`,
 		},
 		TestOnly: `testkit testkit/* store/storetest runtime/fakeruntime runtime/runtimetest
-			raftstore/chaos raftstore/raftlog/diskfault volumes/drbd/drbdtest`,
+			raftstore/chaos raftstore/raftlog/diskfault volumes/drbd/drbdtest
+			network/nft/nfttest`,
 		Mechanisms: `dns network network/announce network/netpolicy network/replicalink network/svcproxy network/vip
 			runtime runtime/images volumes volumes/drbd volumes/sparse
 			node/checkpoint node/disk node/logs node/probes node/shutdown node/stats`,
