@@ -21,26 +21,26 @@ type balancing struct {
 // Addresses returns the load balancer addresses that come from the pool in the cluster's settings. With
 // externalTrafficPolicy Local, only nodes with an endpoint of the service may acquire them. Call Proxy
 // first, and do not change the view in between.
-func (v *View) Addresses() []announce.Address { return v.balancing.addresses }
+func (v *View) Addresses() []announce.Address { return v.rules.balancing.addresses }
 
-func (v *View) poolAddresses() []announce.Address {
-	pool := v.settings.LoadBalancerAddresses
-	self := v.Self()
-	if pool == "" || v.settings.LoadBalancer == settings.LoadBalancerNone || self == nil {
+func (c *ruleCache) poolAddresses() []announce.Address {
+	pool := c.settings.LoadBalancerAddresses
+	self := c.nodes.self()
+	if pool == "" || c.settings.LoadBalancer == settings.LoadBalancerNone || self == nil {
 		return nil
 	}
 	var out []announce.Address
 	users := map[netip.Addr][]*svcproxy.Service{}
-	for _, n := range slices.SortedFunc(maps.Keys(v.services.balancers), compare) {
-		s := v.services.balancers[n]
+	for _, n := range slices.SortedFunc(maps.Keys(c.services.balancers), compare) {
+		s := c.services.balancers[n]
 		for _, ip := range balancerAddresses(s) {
 			if s.Spec.LoadBalancerClass != nil || !pool.Contains(ip) {
 				continue
 			}
 			if users[ip] == nil {
-				out = append(out, announce.Address{IP: ip, Rank: v.nodes.rank(ip)})
+				out = append(out, announce.Address{IP: ip, Rank: c.nodes.rank(ip)})
 			}
-			users[ip] = append(users[ip], v.rendered.Get(n.String()))
+			users[ip] = append(users[ip], c.rendered.Get(n.String()))
 		}
 	}
 	excluded := excludedFromBalancers(self)
@@ -51,7 +51,7 @@ func (v *View) poolAddresses() []announce.Address {
 		a.Standby = excluded || lacksLocalEndpoint
 		a.Shared = !excluded && s.ExternalLocal && s.Affinity == 0
 		if a.Shared {
-			a.Others = v.nodes.others(s, a.IP)
+			a.Others = c.nodes.others(s, a.IP)
 		}
 	}
 	return out

@@ -20,7 +20,7 @@ func balancerPairs(s *corev1.Service) int {
 // OversizedServices returns the services that the last result of Proxy has without their endpoints, each with the reason.
 func (v *View) OversizedServices() map[Name]string {
 	out := map[Name]string{}
-	for n := range v.oversize {
+	for n := range v.rules.oversize {
 		out[n] = fmt.Sprintf("not served: its addresses and ports make more than %d pairs; use fewer ports or endpoints", maxPairs)
 	}
 	return out

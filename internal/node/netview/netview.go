@@ -14,7 +14,6 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/network/svcproxy"
 	"github.com/wherry-project/wherry/internal/settings"
 )
 
@@ -35,15 +34,9 @@ type View struct {
 	ranges   map[string][]netip.Prefix
 	settings settings.Settings
 
-	// rendered has the services that have rules. It is up to date except for outdated.
-	rendered svcproxy.Services
-	outdated map[Name]bool
-	oversize map[Name]bool // the services that are rendered without their endpoints
-	// peers and balancing are computed by Proxy. They are nil while they are outdated.
-	peers     []netip.Addr
-	balancing *balancing
-
-	dns recordCache
+	// The results that are kept between calls.
+	rules ruleCache
+	dns   recordCache
 }
 
 // New returns an empty view for a node.
@@ -62,11 +55,14 @@ func (v *View) Reset() {
 	v.policies = map[Name]*networkingv1.NetworkPolicy{}
 	v.ranges = map[string][]netip.Prefix{}
 	v.settings = settings.Default()
-	v.rendered = svcproxy.Services{}
-	v.outdated = map[Name]bool{}
-	v.oversize = map[Name]bool{}
-	v.peers = nil
-	v.balancing = nil
+	v.rules = ruleCache{
+		nodes:    &v.nodes,
+		services: &v.services,
+		slices:   &v.slices,
+		settings: &v.settings,
+		outdated: map[Name]bool{},
+		oversize: map[Name]bool{},
+	}
 	v.dns = newRecordCache()
 }
 
@@ -93,8 +89,7 @@ func (v *View) Put(obj api.Object) Change {
 	case *corev1.Node:
 		changed := v.putNode(o)
 		if changed {
-			v.peers = nil
-			v.balancing = nil
+			v.rules.outdateAddresses()
 		}
 		return Change{Network: changed, Proxy: changed}
 	case *corev1.Namespace:
@@ -126,8 +121,7 @@ func (v *View) Delete(key api.Key) Change {
 		return Change{Proxy: true, Records: true}
 	case "nodes":
 		delete(v.nodes.byName, key.Name)
-		v.peers = nil
-		v.balancing = nil
+		v.rules.outdateAddresses()
 		return Change{Network: true, Proxy: true}
 	case "namespaces":
 		v.dns.deleteNamespace(key.Name)
@@ -150,8 +144,7 @@ func (v *View) Delete(key api.Key) Change {
 
 func (v *View) setSettings(s settings.Settings) Change {
 	v.settings = s
-	v.peers = nil
-	v.balancing = nil
+	v.rules.outdateAddresses()
 	return Change{Network: true, Proxy: true}
 }
 
@@ -183,11 +176,8 @@ func (v *View) deleteSlice(namespace, name string) { v.slices.delete(Name{namesp
 
 // touch marks everything that is derived from a service as outdated.
 func (v *View) touch(n Name) {
-	v.outdated[n] = true
-	v.dns.stale[n] = true
-	if v.services.balancers[n] != nil {
-		v.balancing = nil
-	}
+	v.rules.outdateService(n)
+	v.dns.outdateService(n)
 }
 
 // Ended returns the addresses of the terminated pods that have left all endpoint slices since the last
@@ -215,9 +205,7 @@ func (v *View) putNode(n *corev1.Node) bool {
 	v.nodes.byName[n.Name] = n
 	newZone := old == nil || old.Labels[corev1.LabelTopologyZone] != n.Labels[corev1.LabelTopologyZone]
 	if n.Name == v.nodes.own && newZone {
-		for name := range v.services.byName { // the preferred endpoints depend on the zone
-			v.outdated[name] = true
-		}
+		v.rules.outdateEndpoints() // the preferred endpoints depend on the zone
 		return true
 	}
 	return old == nil || !sameNetworking(old, n)

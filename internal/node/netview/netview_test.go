@@ -503,7 +503,7 @@ func TestAddresses(t *testing.T) {
 	put("outside", "10.0.0.1", nil)
 	on := func(node string) string {
 		if v.nodes.own != node {
-			v.nodes.own, v.balancing = node, nil
+			v.nodes.own, v.rules.balancing = node, nil
 		}
 		var out []string
 		v.Proxy(svcproxy.Config{})

@@ -1,11 +1,9 @@
 package netview
 
 import (
-	"maps"
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -18,40 +16,10 @@ import (
 // only the node knows; they are copied unchanged.
 func (v *View) Proxy(local svcproxy.Config) svcproxy.Config {
 	cfg := local
-	if v.peers == nil {
-		v.peers = v.nodes.peerAddresses()
-		for n, s := range v.services.byName { // the nodes and the settings decide which external IPs are allowed
-			if len(s.Spec.ExternalIPs) > 0 {
-				v.outdated[n] = true
-			}
-		}
-	}
-	cfg.Peers = v.peers
 	cfg.ControlPlane = v.slices.controlPlane(local.ControlPlane)
-	v.render()
-	cfg.Services = v.rendered
 	cfg.HostPorts = v.pods.hostPorts()
-	if v.balancing == nil {
-		v.balancing = &balancing{checks: v.healthChecks(&cfg), addresses: v.poolAddresses()}
-	}
-	cfg.HealthChecks = v.balancing.checks
+	v.rules.update(&cfg)
 	return cfg
-}
-
-// render brings rendered up to date.
-func (v *View) render() {
-	for n := range v.outdated {
-		delete(v.oversize, n)
-		if v.services.byName[n] != nil && v.slices.oversized(v.services.byName[n]) {
-			v.oversize[n] = true
-		}
-		if s := v.services.byName[n]; s != nil && proxied(s) {
-			v.rendered = v.rendered.With(v.service(s))
-		} else {
-			v.rendered = v.rendered.Without(n.String())
-		}
-	}
-	v.outdated = map[Name]bool{} // a cleared map would keep its size, and be slow to range over
 }
 
 // labelProxyName leaves a service to another implementation.
@@ -65,79 +33,7 @@ func proxied(s *corev1.Service) bool {
 	return hasClusterIP && !other && !headless
 }
 
-// healthChecks counts the ready endpoints on this node for each service with a healthCheckNodePort.
-func (v *View) healthChecks(cfg *svcproxy.Config) (out []svcproxy.HealthCheck) {
-	for _, n := range slices.SortedFunc(maps.Keys(v.services.balancers), compare) {
-		port := v.services.balancers[n].Spec.HealthCheckNodePort
-		s := v.rendered.Get(n.String())
-		if port == 0 || len(s.ClusterIPs) == 0 {
-			continue
-		}
-		local := map[netip.Addr]bool{}
-		for _, p := range s.Ports {
-			for _, e := range p.Endpoints {
-				if cfg.Local(e) && e.Addr().Is4() == s.ClusterIPs[0].Is4() {
-					local[e.Addr()] = true
-				}
-			}
-		}
-		out = append(out, svcproxy.HealthCheck{Service: s.Name, Port: uint16(port), Endpoints: len(local)})
-	}
-	return out
-}
-
 func compare(a, b Name) int { return strings.Compare(a.String(), b.String()) }
-
-func (v *View) service(s *corev1.Service) svcproxy.Service {
-	out := svcproxy.Service{
-		Name: s.Namespace + "/" + s.Name, Created: s.CreationTimestamp.Unix(), ClusterIPs: addresses(s.Spec.ClusterIPs),
-		BalancerIPs:   balancerAddresses(s),
-		InternalLocal: s.Spec.InternalTrafficPolicy != nil && *s.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal,
-		ExternalLocal: s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
-	}
-	if len(out.ClusterIPs) == 0 {
-		out.ClusterIPs = addresses([]string{s.Spec.ClusterIP})
-	}
-	out.ExternalIPs, out.Omitted = v.externalIPs(s)
-	if s.Spec.SessionAffinity == corev1.ServiceAffinityClientIP {
-		seconds := corev1.DefaultClientIPServiceAffinitySeconds
-		if c := s.Spec.SessionAffinityConfig; c != nil && c.ClientIP != nil && c.ClientIP.TimeoutSeconds != nil {
-			seconds = *c.ClientIP.TimeoutSeconds
-		}
-		out.Affinity = time.Duration(seconds) * time.Second
-	}
-	parts := byPort(v.slices.usable(s))
-	assigned := assignedPorts(s)
-	for _, p := range s.Spec.Ports {
-		port := servicePort(parts[portKey{p.Name, p.Protocol}], p, v.nodes.newHints())
-		port.Pending = len(assigned) > 0 && !assigned[corev1.PortStatus{Port: p.Port, Protocol: p.Protocol}]
-		out.Ports = append(out.Ports, port)
-	}
-	return out
-}
-
-// externalIPs returns the external IPs that a service may use, and why it may not use the others.
-func (v *View) externalIPs(s *corev1.Service) (allowed []netip.Addr, refused []string) {
-	for _, a := range addresses(s.Spec.ExternalIPs) {
-		why := v.settings.RefusesExternalIP(a)
-		// An external IP diverts the traffic to that address, so it must be in the settings or belong to a node.
-		if why == "" || v.isNodeAddress(a) {
-			allowed = append(allowed, a)
-		} else {
-			refused = append(refused, "external IP "+a.String()+" is not served: it "+why)
-		}
-	}
-	return allowed, refused
-}
-
-// isNodeAddress reports whether this node or another node has an address. peers must be up to date.
-func (v *View) isNodeAddress(a netip.Addr) bool {
-	if slices.Contains(v.peers, a) {
-		return true
-	}
-	self := v.Self()
-	return self != nil && slices.Contains(internalIPs(self), a)
-}
 
 // assignedPorts returns the ports in the status of a service's load balancer. Some load balancers list no ports.
 func assignedPorts(s *corev1.Service) map[corev1.PortStatus]bool {

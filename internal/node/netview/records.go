@@ -24,6 +24,8 @@ func newRecordCache() recordCache {
 	return recordCache{namespaces: map[string]bool{}, stale: map[Name]bool{}, spaces: map[string]bool{}}
 }
 
+func (c *recordCache) outdateService(n Name) { c.stale[n] = true }
+
 // putNamespace adds a namespace.
 func (c *recordCache) putNamespace(name string) {
 	if !c.namespaces[name] {
