@@ -19,17 +19,17 @@ import (
 )
 
 // installGatewayAPI creates the definitions that the scenarios need.
-func installGatewayAPI(w *world) {
+func installGatewayAPI(c *testCluster) {
 	for _, d := range must(definitions.Standard()) {
 		if slices.Contains([]string{gateways.Classes, gateways.Gateways, gateways.HTTPRoutes, gateways.BackendTLSPolicies}, d.GetName()) {
-			w.apply(string(must(d.MarshalJSON())))
+			c.apply(string(must(d.MarshalJSON())))
 		}
 	}
 }
 
 // applyGatewayAPI is apply for Gateways and routes in the namespace default.
-func (w *world) applyGatewayAPI(manifests ...string) {
-	w.Helper()
+func (c *testCluster) applyGatewayAPI(manifests ...string) {
+	c.Helper()
 	for _, manifest := range manifests {
 		var obj unstructured.Unstructured
 		check(yaml.Unmarshal([]byte(strings.ReplaceAll(manifest, "\t", " ")), &obj.Object))
@@ -42,9 +42,9 @@ func (w *world) applyGatewayAPI(manifests ...string) {
 			Name:      obj.GetName(),
 		}
 		options := api.WriteOptions{FieldManager: "tool"}
-		_, err := w.api.Patch(w.Context(), testcluster.Admin, target, types.ApplyPatchType, must(json.Marshal(obj.Object)), options)
+		_, err := c.api.Patch(c.Context(), testcluster.Admin, target, types.ApplyPatchType, must(json.Marshal(obj.Object)), options)
 		if err != nil {
-			w.Fatalf("apply %s: %v", manifest, err)
+			c.Fatalf("apply %s: %v", manifest, err)
 		}
 		pass(time.Second)
 	}
@@ -61,17 +61,17 @@ func gatewayScenarios() []scenario {
 		route  = `{kind: HTTPRoute, metadata: {name: web}, spec: {parentRefs: [{name: home}], hostnames: [shop.example.com],
 			rules: [{backendRefs: [{name: web, port: 8080}]}]}}`
 	)
-	withRoute := func(w *world) {
-		installGatewayAPI(w)
-		w.applyGatewayAPI(gatewayManifest("home", plain), route)
+	withRoute := func(c *testCluster) {
+		installGatewayAPI(c)
+		c.applyGatewayAPI(gatewayManifest("home", plain), route)
 	}
-	withCertificate := func(w *world) {
-		installGatewayAPI(w)
-		w.apply(tlsSecret(60))
-		w.applyGatewayAPI(gatewayManifest("home", secure), route)
+	withCertificate := func(c *testCluster) {
+		installGatewayAPI(c)
+		c.apply(tlsSecret(60))
+		c.applyGatewayAPI(gatewayManifest("home", secure), route)
 	}
-	changing := func(manifests ...string) func(*world) {
-		return func(w *world) { w.applyGatewayAPI(manifests...) }
+	changing := func(manifests ...string) func(*testCluster) {
+		return func(c *testCluster) { c.applyGatewayAPI(manifests...) }
 	}
 	return []scenario{
 		{
@@ -109,9 +109,9 @@ func gatewayScenarios() []scenario {
 			name: "the address of a Gateway is outside the pool",
 			want: "gateway default/home: NoAddress",
 			says: "192.0.2.200",
-			prepare: func(w *world) {
-				w.apply(settings("load-balancer-addresses: 192.0.2.100-192.0.2.109"))
-				installGatewayAPI(w)
+			prepare: func(c *testCluster) {
+				c.apply(settings("load-balancer-addresses: 192.0.2.100-192.0.2.109"))
+				installGatewayAPI(c)
 			},
 			cause: changing(gatewayManifest("home", "addresses: [{value: 192.0.2.200}], "+plain)),
 			edit:  "s/192.0.2.200/192.0.2.100/",
@@ -136,10 +136,10 @@ func gatewayScenarios() []scenario {
 			name: "the setting ingress-gateway has a mistake",
 			want: "ingress default/old: InvalidIngress",
 			says: "default/hmoe",
-			prepare: func(w *world) {
-				w.apply(settings("ingress-gateway: default/home"))
-				withRoute(w)
-				w.apply(ingress("name: old", "web", ""))
+			prepare: func(c *testCluster) {
+				c.apply(settings("ingress-gateway: default/home"))
+				withRoute(c)
+				c.apply(ingress("name: old", "web", ""))
 			},
 			cause:     applying(settings("ingress-gateway: default/hmoe")),
 			backdated: true,
@@ -149,10 +149,10 @@ func gatewayScenarios() []scenario {
 			name:    "the CA of a route's backend is missing",
 			want:    "backendtlspolicy default/web: InvalidRoute",
 			affects: "httproute default/web",
-			prepare: func(w *world) {
-				withRoute(w)
+			prepare: func(c *testCluster) {
+				withRoute(c)
 				certificate, _ := keyPair(60)
-				w.apply(fmt.Sprintf(`{kind: ConfigMap, metadata: {name: web-ca}, data: {ca.crt: %q}}`, certificate))
+				c.apply(fmt.Sprintf(`{kind: ConfigMap, metadata: {name: web-ca}, data: {ca.crt: %q}}`, certificate))
 			},
 			cause: changing(`{kind: BackendTLSPolicy, metadata: {name: web}, spec: {targetRefs: [{group: "", kind: Service, name: web}],
 				validation: {hostname: shop.example.com, caCertificateRefs: [{group: "", kind: ConfigMap, name: wbe-ca}]}}}`),
@@ -177,10 +177,10 @@ func gatewayScenarios() []scenario {
 			name:    "the Gateway that serves the Ingresses loses its address",
 			want:    "gateway default/home: NoAddress",
 			affects: "ingress default/web",
-			prepare: func(w *world) {
-				w.apply(settings("load-balancer-addresses: 192.0.2.100-192.0.2.109, ingress-gateway: default/home"))
-				withRoute(w)
-				w.apply(ingress("name: web", "web", ""))
+			prepare: func(c *testCluster) {
+				c.apply(settings("load-balancer-addresses: 192.0.2.100-192.0.2.109, ingress-gateway: default/home"))
+				withRoute(c)
+				c.apply(ingress("name: web", "web", ""))
 			},
 			cause: changing(gatewayManifest("home", "addresses: [{value: 192.0.2.200}], "+plain)),
 			edit:  "s/192.0.2.200/192.0.2.100/",
@@ -198,12 +198,12 @@ func gatewayScenarios() []scenario {
 			name:      "the certificate of a listener has expired",
 			want:      "gateway default/home: CertificateExpired",
 			prepare:   withCertificate,
-			cause:     func(w *world) { w.apply(tlsSecret(-1)) },
+			cause:     func(c *testCluster) { c.apply(tlsSecret(-1)) },
 			backdated: true,
-			before: func(w *world) {
+			before: func(c *testCluster) {
 				certificate, key := keyPair(89)
-				w.writeFile("CERT", certificate)
-				w.writeFile("KEY", key)
+				c.writeFile("CERT", certificate)
+				c.writeFile("KEY", key)
 			},
 		},
 	}

@@ -1,5 +1,5 @@
-// Package health serves wherry.v1.Status. It collects the facts for package problems, and shows each user the
-// part of the result that the user may read.
+// Package health serves wherry.v1.Status. It collects the observations for package problems, and shows each
+// user the part of the result that the user may read.
 package health
 
 import (

@@ -71,27 +71,27 @@ func tlsSecret(days int) string {
 }
 
 // withBackups starts a workload with the claim data on n1, and records a good backup of it and of the state.
-func withBackups(w *world) {
+func withBackups(c *testCluster) {
 	const onVolume = "nodeSelector: {kubernetes.io/hostname: n1}, volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]"
-	w.apply(claim(""), deployment("db", "image: good", onVolume))
+	c.apply(claim(""), deployment("db", "image: good", onVolume))
 	pass(time.Minute)
 	config := backupcatalog.Config{ID: "id", Since: time.Now()}
-	w.commit(must(record.Put(backupcatalog.ConfigKey, config, store.Cond{})))
-	for _, e := range must(backupcatalog.Load(w.store.Mem().Snapshot())).Entries {
+	c.commit(must(record.Put(backupcatalog.ConfigKey, config, store.Cond{})))
+	for _, e := range must(backupcatalog.Load(c.store.Mem().Snapshot())).Entries {
 		e.Backup.Succeeded = time.Now()
 		e.Generations = []backupcatalog.Generation{{Time: time.Now()}}
-		w.commit(must(record.Put(config.Key(e.Name), e.Series, store.Cond{})))
+		c.commit(must(record.Put(config.Key(e.Name), e.Series, store.Cond{})))
 	}
 }
 
 // changeSeries returns a step that changes the record of the backups of the state, or else of the claim.
-func changeSeries(ofState bool, change func(*backupcatalog.Series)) func(*world) {
-	return func(w *world) {
-		catalog := must(backupcatalog.Load(w.store.Mem().Snapshot()))
+func changeSeries(ofState bool, change func(*backupcatalog.Series)) func(*testCluster) {
+	return func(c *testCluster) {
+		catalog := must(backupcatalog.Load(c.store.Mem().Snapshot()))
 		for _, e := range catalog.Entries {
 			if ofState == (e.Name == job.StateRepository) {
 				change(&e.Series)
-				w.commit(must(record.Put(catalog.Key(e.Name), e.Series, store.Cond{})))
+				c.commit(must(record.Put(catalog.Key(e.Name), e.Series, store.Cond{})))
 			}
 		}
 	}
@@ -103,12 +103,12 @@ func failedTask() backupcatalog.Task {
 }
 
 // transfer returns a step that records the state of a transfer of the claim's volume, as its controller would.
-func transfer(state string) func(*world) {
-	return func(w *world) {
-		name := lookup[*corev1.PersistentVolumeClaim](w, "PersistentVolumeClaim", "data").Spec.VolumeName
-		v := lookup[*corev1.PersistentVolume](w, "PersistentVolume", name).DeepCopy()
+func transfer(state string) func(*testCluster) {
+	return func(c *testCluster) {
+		name := lookup[*corev1.PersistentVolumeClaim](c, "PersistentVolumeClaim", "data").Spec.VolumeName
+		v := lookup[*corev1.PersistentVolume](c, "PersistentVolume", name).DeepCopy()
 		v.Annotations[claims.TransferAnnotation] = `{"id":"a",` + state + `}`
 		r := must(kindNamed("PersistentVolume").Record(v))
-		w.commit(store.Change{Op: store.Put, Key: r.Key, Record: r})
+		c.commit(store.Change{Op: store.Put, Key: r.Key, Record: r})
 	}
 }

@@ -11,14 +11,14 @@ const databases = `{kind: CustomResourceDefinition, metadata: {name: databases.e
 	schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}`
 
 // reportDatabase returns a step in which an operator sets a condition Ready without a time. `wherry why` then has to say a text.
-func reportDatabase(ready, says string) func(*world) {
-	return func(w *world) {
-		w.writeFile("db.yaml", fmt.Sprintf(`{apiVersion: example.com/v1, kind: Database, metadata: {name: db},
+func reportDatabase(ready, says string) func(*testCluster) {
+	return func(c *testCluster) {
+		c.writeFile("db.yaml", fmt.Sprintf(`{apiVersion: example.com/v1, kind: Database, metadata: {name: db},
  status: {conditions: [{type: Ready, status: %q, message: the password is wrong}]}}`, ready))
 		pass(time.Second)
-		out, err := w.shell("wherry -n default apply --server-side -f db.yaml && wherry -n default why database/db", "")
+		out, err := c.shell("wherry -n default apply --server-side -f db.yaml && wherry -n default why database/db", "")
 		if err != nil || !strings.Contains(out, says) {
-			w.Errorf("with Ready=%s, why prints %q, %v; want %q", ready, out, err, says)
+			c.Errorf("with Ready=%s, why prints %q, %v; want %q", ready, out, err, says)
 		}
 	}
 }

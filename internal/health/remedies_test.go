@@ -23,7 +23,7 @@ type scenario struct {
 	// affects is an object among its consequences, or empty.
 	affects string
 	// prepare changes the healthy cluster without harming it, and cause harms it.
-	prepare, cause func(*world)
+	prepare, cause func(*testCluster)
 	// backdated means that cause pretends that the problem began earlier.
 	backdated bool
 
@@ -31,7 +31,7 @@ type scenario struct {
 	blanks []string
 	edit   string
 	// before and after are what the advice tells the user to do before and after the command.
-	before, after func(*world)
+	before, after func(*testCluster)
 }
 
 // TestRemedies causes each problem in a healthy cluster, and runs its remedy as it is printed. The problem
@@ -46,45 +46,45 @@ func TestRemedies(t *testing.T) {
 	for _, s := range scenarios() {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
-			faketime.Test(t, func(t *testing.T) { s.play(newWorld(t, receiver.URL)) })
+			faketime.Test(t, func(t *testing.T) { s.play(newTestCluster(t, receiver.URL)) })
 		})
 	}
 }
 
-func (s scenario) play(w *world) {
+func (s scenario) play(c *testCluster) {
 	pass(10 * time.Second)
-	w.apply(deployment("web", "image: good", ""), service("web", ""))
-	w.do(s.prepare)
+	c.apply(deployment("web", "image: good", ""), service("web", ""))
+	c.do(s.prepare)
 	pass(3 * time.Minute)
-	if found := w.problems(); len(found) > 0 {
-		w.Fatalf("before the cause, the problems are %v", found)
+	if found := c.problems(); len(found) > 0 {
+		c.Fatalf("before the cause, the problems are %v", found)
 	}
 
 	caused := time.Now().Truncate(time.Second)
-	s.cause(w)
-	p := w.awaitOnly(s.want)
+	s.cause(c)
+	p := c.awaitOnly(s.want)
 	if !strings.Contains(p.GetCause(), s.says) {
-		w.Errorf("the cause is %q, want it to contain %q", p.GetCause(), s.says)
+		c.Errorf("the cause is %q, want it to contain %q", p.GetCause(), s.says)
 	}
 	isAffected := func(o *wherryv1.Subject) bool { return report.Name(o) == s.affects }
 	if s.affects != "" && !slices.ContainsFunc(p.GetConsequences(), isAffected) {
-		w.Errorf("the consequences are %v, want %s among them", p.GetConsequences(), s.affects)
+		c.Errorf("the consequences are %v, want %s among them", p.GetConsequences(), s.affects)
 	}
 	if since, _ := time.Parse(time.RFC3339, p.GetSince()); since.Before(caused) && !s.backdated {
-		w.Errorf("the problem is said to have begun %v before its cause", caused.Sub(since))
+		c.Errorf("the problem is said to have begun %v before its cause", caused.Sub(since))
 	}
 
-	w.do(s.before)
-	if _, err := w.shell(strings.NewReplacer(s.blanks...).Replace(p.GetRemedy()), s.edit); err != nil {
-		w.Fatalf("the remedy of %v fails: %v", p, err)
+	c.do(s.before)
+	if _, err := c.shell(strings.NewReplacer(s.blanks...).Replace(p.GetRemedy()), s.edit); err != nil {
+		c.Fatalf("the remedy of %v fails: %v", p, err)
 	}
-	w.do(s.after)
-	w.awaitEnd(s.want)
+	c.do(s.after)
+	c.awaitEnd(s.want)
 }
 
-func (w *world) do(step func(*world)) {
+func (c *testCluster) do(step func(*testCluster)) {
 	if step != nil {
-		step(w)
+		step(c)
 	}
 }
 
@@ -93,29 +93,29 @@ func headline(p *wherryv1.Problem) string {
 }
 
 // awaitOnly waits for a problem, and returns it a minute later. By then it must be the only problem.
-func (w *world) awaitOnly(want string) *wherryv1.Problem {
+func (c *testCluster) awaitOnly(want string) *wherryv1.Problem {
 	isWanted := func(p *wherryv1.Problem) bool { return headline(p) == want }
 	for deadline := time.Now().Add(20 * time.Minute); time.Now().Before(deadline); pass(15 * time.Second) {
-		if slices.ContainsFunc(w.problems(), isWanted) {
+		if slices.ContainsFunc(c.problems(), isWanted) {
 			break
 		}
 	}
 	pass(time.Minute)
-	found := w.problems()
+	found := c.problems()
 	if len(found) != 1 || !isWanted(found[0]) {
-		w.Fatalf("the problems are %v, want only %s", found, want)
+		c.Fatalf("the problems are %v, want only %s", found, want)
 	}
 	return found[0]
 }
 
 // awaitEnd waits until there has been no problem for three minutes. Until then only one may be shown.
-func (w *world) awaitEnd(want string) {
+func (c *testCluster) awaitEnd(want string) {
 	deadline := time.Now().Add(20 * time.Minute)
 	for lastSeen := time.Now(); time.Since(lastSeen) < 3*time.Minute; {
 		pass(5 * time.Second)
-		for _, p := range w.problems() {
+		for _, p := range c.problems() {
 			if headline(p) != want || time.Now().After(deadline) {
-				w.Fatalf("after the remedy of %s, there is the problem %v", want, p)
+				c.Fatalf("after the remedy of %s, there is the problem %v", want, p)
 			}
 			lastSeen = time.Now()
 		}

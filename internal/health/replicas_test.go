@@ -10,10 +10,10 @@ import (
 )
 
 // changeReplicas returns a step in which the nodes change the record of the claim data, or their reports.
-func changeReplicas(change func(r *claims.Replication, primary, secondary *claims.Report)) func(*world) {
-	return func(w *world) {
-		name := lookup[*corev1.PersistentVolumeClaim](w, "PersistentVolumeClaim", "data").Spec.VolumeName
-		v := lookup[*corev1.PersistentVolume](w, "PersistentVolume", name)
+func changeReplicas(change func(r *claims.Replication, primary, secondary *claims.Report)) func(*testCluster) {
+	return func(c *testCluster) {
+		name := lookup[*corev1.PersistentVolumeClaim](c, "PersistentVolumeClaim", "data").Spec.VolumeName
+		v := lookup[*corev1.PersistentVolume](c, "PersistentVolume", name)
 		r, _ := claims.ReplicationOf(v)
 		r.Epoch++
 		primary := claims.Report{Epoch: r.Epoch, Complete: true, Promoted: true}
@@ -21,7 +21,7 @@ func changeReplicas(change func(r *claims.Replication, primary, secondary *claim
 		change(&r, &primary, &secondary)
 		r.Reports = map[string]claims.Report{r.Primary: primary, r.Secondary: secondary}
 		stored := must(kindNamed("PersistentVolume").Record(claims.WithReplication(v, r)))
-		w.commit(store.Change{Op: store.Put, Key: stored.Key, Record: stored})
+		c.commit(store.Change{Op: store.Put, Key: stored.Key, Record: stored})
 	}
 }
 
@@ -30,12 +30,12 @@ func replicaScenarios() []scenario {
 		r.Secret = "S"
 		r.InSync = true
 	})
-	replicated := func(w *world) {
+	replicated := func(c *testCluster) {
 		withoutBackups := `{kind: Namespace, metadata: {name: default, annotations: {wherry.dev/backup-schedule: never}}}`
-		w.apply(withoutBackups, claim("storageClassName: replicated"),
+		c.apply(withoutBackups, claim("storageClassName: replicated"),
 			deployment("db", "image: good", "volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]"))
 		pass(time.Minute)
-		synchronized(w)
+		synchronized(c)
 	}
 	return []scenario{
 		{

@@ -23,23 +23,23 @@ func rollingBackSet(image string) string {
 }
 
 // failingUpdate returns a step that applies a manifest, and waits past its progress deadline.
-func failingUpdate(manifest string) func(*world) {
-	return func(w *world) {
-		w.apply(manifest)
+func failingUpdate(manifest string) func(*testCluster) {
+	return func(c *testCluster) {
+		c.apply(manifest)
 		pass(time.Minute)
 	}
 }
 
 // losingSnapshot begins a revert of a claim that does not exist.
-func losingSnapshot(w *world) {
-	d := lookup[*appsv1.Deployment](w, "Deployment", "app").DeepCopy()
+func losingSnapshot(c *testCluster) {
+	d := lookup[*appsv1.Deployment](c, "Deployment", "app").DeepCopy()
 	r := rollback.RecordOf(d)
 	r.Update = &rollback.Update{
 		ID: "a1", From: r.Current, To: r.Current, Phase: rollback.Reverting, Cause: rollback.Overdue, Started: []int{0},
 		Volumes: []rollback.Volume{{Claim: "data", Name: "gone", Snapshot: "gone"}},
 	}
 	d.Annotations[rollback.RecordAnnotation] = r.String()
-	must(w.api.As(api.User{Name: rollback.Controller}).Update(w.Context(), d))
+	must(c.api.As(api.User{Name: rollback.Controller}).Update(c.Context(), d))
 }
 
 func rollbackScenarios() []scenario {

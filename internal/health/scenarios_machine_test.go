@@ -11,12 +11,12 @@ import (
 )
 
 // c2Answers returns a step after which member c2 describes itself in a certain way.
-func c2Answers(answer *wherryv1.VersionResponse) func(*world) {
+func c2Answers(answer *wherryv1.VersionResponse) func(*testCluster) {
 	return onMachines(func(m *machines) { m.members["c2"].answer = answer })
 }
 
 // membersDown returns a step after which exactly the named members are down.
-func membersDown(names ...string) func(*world) {
+func membersDown(names ...string) func(*testCluster) {
 	return onMachines(func(m *machines) {
 		for name, each := range m.members {
 			each.down = slices.Contains(names, name)
@@ -91,7 +91,7 @@ func memberScenarios() []scenario {
 }
 
 // n1Reports returns a step after which node n1 has a condition. The zero value stands for no trouble.
-func n1Reports(kind corev1.NodeConditionType, status corev1.ConditionStatus, reason string) func(*world) {
+func n1Reports(kind corev1.NodeConditionType, status corev1.ConditionStatus, reason string) func(*testCluster) {
 	return onMachines(func(m *machines) {
 		m.nodes["n1"].trouble = corev1.NodeCondition{Type: kind, Status: status, Reason: reason}
 	})
@@ -117,10 +117,10 @@ func nodeScenarios() []scenario {
 		{
 			name: "all nodes leave",
 			want: "cluster: NoNodes",
-			cause: func(w *world) {
-				w.machines.change(func(m *machines) { clear(m.nodes) })
-				w.delete("Node", "n1")
-				w.delete("Node", "n2")
+			cause: func(c *testCluster) {
+				c.machines.change(func(m *machines) { clear(m.nodes) })
+				c.delete("Node", "n1")
+				c.delete("Node", "n2")
 			},
 			after: onMachines(func(m *machines) { m.nodes["n3"] = &node{address: "192.0.2.13"} }),
 		},

@@ -8,9 +8,9 @@ import (
 )
 
 // storeIssuedCertificate stores a certificate of shop.example.com as ingressd does.
-func storeIssuedCertificate(w *world) {
+func storeIssuedCertificate(c *testCluster) {
 	certificate, _ := keyPair(89)
-	w.apply(fmt.Sprintf(`{kind: Secret, metadata: {name: issued, namespace: %s, labels: {%s: "true"}}, stringData: {value: %q}}`,
+	c.apply(fmt.Sprintf(`{kind: Secret, metadata: {name: issued, namespace: %s, labels: {%s: "true"}}, stringData: {value: %q}}`,
 		routing.Namespace, routing.CertificateLabel, certificate))
 }
 
@@ -23,14 +23,14 @@ func networkScenarios() []scenario {
 	withCanary := applying(
 		deployment("next", "image: good", ""), service("next", ""), ingress("name: web", "web", ""), ingress(canary, "next", ""),
 	)
-	expiringIn := func(days int) func(*world) {
-		return func(w *world) { w.apply(tlsSecret(days)) }
+	expiringIn := func(days int) func(*testCluster) {
+		return func(c *testCluster) { c.apply(tlsSecret(days)) }
 	}
-	withCertificate := func(w *world) { w.apply(tlsSecret(60), ingress("name: web", "web", withTLS)) }
-	renew := func(w *world) {
+	withCertificate := func(c *testCluster) { c.apply(tlsSecret(60), ingress("name: web", "web", withTLS)) }
+	renew := func(c *testCluster) {
 		certificate, key := keyPair(89)
-		w.writeFile("CERT", certificate)
-		w.writeFile("KEY", key)
+		c.writeFile("CERT", certificate)
+		c.writeFile("KEY", key)
 	}
 	return []scenario{
 		{
@@ -51,7 +51,7 @@ func networkScenarios() []scenario {
 			name:    "the Service of an Ingress is deleted",
 			want:    "ingress default/web: InvalidIngress",
 			prepare: applying(service("app", ""), deployment("app", "image: good", ""), ingress("name: web", "app", "")),
-			cause:   func(w *world) { w.delete("Service", "app") },
+			cause:   func(c *testCluster) { c.delete("Service", "app") },
 			edit:    "s/name: app/name: web/",
 		},
 		{
@@ -60,8 +60,8 @@ func networkScenarios() []scenario {
 			says: "belongs to the namespace blog",
 			prepare: applying(`{kind: Namespace, metadata: {name: blog}}`,
 				`{kind: Ingress, metadata: {name: first, namespace: blog}, spec: {rules: [{host: shop.example.com}]}}`),
-			cause: func(w *world) {
-				w.apply(deployment("app", "image: deaf", ""), service("app", ""), ingress("name: app", "app", ""))
+			cause: func(c *testCluster) {
+				c.apply(deployment("app", "image: deaf", ""), service("app", ""), ingress("name: app", "app", ""))
 			},
 			edit:  "s/shop.example.com/store.example.com/",
 			after: applying(deployment("app", "image: good", "")),
@@ -77,7 +77,7 @@ func networkScenarios() []scenario {
 			name:    "the main Ingress is deleted before its canary is promoted",
 			want:    "ingress default/next: InvalidIngress",
 			prepare: withCanary,
-			cause:   func(w *world) { w.delete("Ingress", "web") },
+			cause:   func(c *testCluster) { c.delete("Ingress", "web") },
 		},
 		{
 			name:    "a certificate is not issued",

@@ -12,16 +12,16 @@ import (
 )
 
 // fillClaimAtItsLimit lets the claim data grow up to its present size, and reports it as nearly full.
-func fillClaimAtItsLimit(w *world) {
-	c := lookup[*corev1.PersistentVolumeClaim](w, "PersistentVolumeClaim", "data").DeepCopy()
-	metav1.SetMetaDataAnnotation(&c.ObjectMeta, claims.Grow, "1Gi")
-	c.Status.Conditions = append(c.Status.Conditions, corev1.PersistentVolumeClaimCondition{
+func fillClaimAtItsLimit(c *testCluster) {
+	claim := lookup[*corev1.PersistentVolumeClaim](c, "PersistentVolumeClaim", "data").DeepCopy()
+	metav1.SetMetaDataAnnotation(&claim.ObjectMeta, claims.Grow, "1Gi")
+	claim.Status.Conditions = append(claim.Status.Conditions, corev1.PersistentVolumeClaimCondition{
 		Type:               claims.NearlyFull,
 		Status:             corev1.ConditionTrue,
 		LastTransitionTime: metav1.Now(),
 	})
-	r := must(kindNamed("PersistentVolumeClaim").Record(c))
-	w.commit(store.Change{Op: store.Put, Key: r.Key, Record: r})
+	r := must(kindNamed("PersistentVolumeClaim").Record(claim))
+	c.commit(store.Change{Op: store.Put, Key: r.Key, Record: r})
 }
 
 func storageScenarios() []scenario {

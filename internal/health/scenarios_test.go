@@ -15,21 +15,21 @@ func scenarios() []scenario {
 }
 
 // applying returns a step that applies manifests.
-func applying(manifests ...string) func(*world) {
-	return func(w *world) { w.apply(manifests...) }
+func applying(manifests ...string) func(*testCluster) {
+	return func(c *testCluster) { c.apply(manifests...) }
 }
 
 // onMachines returns a step that changes the machines.
-func onMachines(edit func(*machines)) func(*world) {
-	return func(w *world) { w.machines.change(edit) }
+func onMachines(edit func(*machines)) func(*testCluster) {
+	return func(c *testCluster) { c.machines.change(edit) }
 }
 
 func otherScenarios() []scenario {
 	const migration = `{kind: StorageVersionMigration, metadata: {name: old}, spec: {resource: {group: "", resource: %s}}}`
-	heartbeatTo := func(path string) func(*world) {
-		return func(w *world) {
-			w.apply(`{kind: Secret, metadata: {name: ping, namespace: kube-system, labels: {wherry.dev/alerts: heartbeat}},
-				stringData: {url: "` + w.receiver + path + `"}}`)
+	heartbeatTo := func(path string) func(*testCluster) {
+		return func(c *testCluster) {
+			c.apply(`{kind: Secret, metadata: {name: ping, namespace: kube-system, labels: {wherry.dev/alerts: heartbeat}},
+				stringData: {url: "` + c.receiver + path + `"}}`)
 		}
 	}
 	return []scenario{
@@ -58,7 +58,7 @@ func otherScenarios() []scenario {
 					spec: {policyName: frozen, validationActions: [Deny]}}`,
 			),
 			cause:  applying(fmt.Sprintf(migration, "podtemplates")),
-			before: func(w *world) { w.delete("ValidatingAdmissionPolicyBinding", "frozen") },
+			before: func(c *testCluster) { c.delete("ValidatingAdmissionPolicyBinding", "frozen") },
 		},
 		{
 			name:  "the resource of a migration does not exist",
@@ -69,7 +69,7 @@ func otherScenarios() []scenario {
 			name:    "the controller of a finalizer is gone",
 			want:    "configmap default/held: StuckTerminating",
 			prepare: applying(`{kind: ConfigMap, metadata: {name: held, finalizers: [example.com/hold]}}`),
-			cause:   func(w *world) { w.delete("ConfigMap", "held") },
+			cause:   func(c *testCluster) { c.delete("ConfigMap", "held") },
 		},
 		{
 			name:   "a receiver of alerts is down",

@@ -8,7 +8,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 )
 
-func n1Offline(offline bool) func(*world) {
+func n1Offline(offline bool) func(*testCluster) {
 	return onMachines(func(m *machines) { m.nodes["n1"].offline = offline })
 }
 
@@ -27,10 +27,10 @@ func podScenarios() []scenario {
 		{
 			name: "the new revision crashes while the old one has no image",
 			want: "deployment default/app: CrashLoop",
-			cause: func(w *world) {
-				w.apply(deployment("app", "image: typo", ""))
+			cause: func(c *testCluster) {
+				c.apply(deployment("app", "image: typo", ""))
 				pass(time.Minute)
-				w.apply(deployment("app", "image: crash", ""))
+				c.apply(deployment("app", "image: crash", ""))
 			},
 			after: corrected,
 		},
@@ -71,11 +71,11 @@ func podScenarios() []scenario {
 			name: "a pod waits for a Service after its ConfigMap has come",
 			want: "pod default/app: WaitingForService",
 			says: "default/db",
-			cause: func(w *world) {
-				w.apply(`{kind: Pod, metadata: {name: app, annotations: {wherry.dev/start-after: db}},
+			cause: func(c *testCluster) {
+				c.apply(`{kind: Pod, metadata: {name: app, annotations: {wherry.dev/start-after: db}},
 					spec: {containers: [{name: main, image: good}], volumes: [{name: app, configMap: {name: app}}]}}`)
-				w.awaitOnly("pod default/app: MissingConfig")
-				w.apply(`{kind: ConfigMap, metadata: {name: app}}`)
+				c.awaitOnly("pod default/app: MissingConfig")
+				c.apply(`{kind: ConfigMap, metadata: {name: app}}`)
 			},
 		},
 		{
@@ -131,8 +131,8 @@ func workloadScenarios() []scenario {
 			name:    "a bad manifest is rolled back",
 			want:    "deployment default/app: RolledBack",
 			prepare: applying(rollingBack("good")),
-			cause: func(w *world) {
-				w.apply(rollingBack("typo"))
+			cause: func(c *testCluster) {
+				c.apply(rollingBack("typo"))
 				pass(time.Minute)
 			},
 		},
@@ -140,12 +140,12 @@ func workloadScenarios() []scenario {
 			name:    "a tool applies a bad manifest twice",
 			want:    "deployment default/app: RolledBack",
 			prepare: applying(rollingBack("good")),
-			cause: func(w *world) {
+			cause: func(c *testCluster) {
 				for attempt := range 2 {
-					w.apply(rollingBack("typo"))
+					c.apply(rollingBack("typo"))
 					pass(time.Minute)
-					if d := lookup[*appsv1.Deployment](w, "Deployment", "app"); d.Status.ReadyReplicas != 1 {
-						w.Fatalf("after attempt %d, the status is %+v, want a ready pod", attempt+1, d.Status)
+					if d := lookup[*appsv1.Deployment](c, "Deployment", "app"); d.Status.ReadyReplicas != 1 {
+						c.Fatalf("after attempt %d, the status is %+v, want a ready pod", attempt+1, d.Status)
 					}
 				}
 			},
@@ -171,8 +171,8 @@ func workloadScenarios() []scenario {
 		{
 			name: "the run of a CronJob hangs",
 			want: "cronjob default/often: CronJobMissed",
-			cause: func(w *world) {
-				w.apply(`{kind: CronJob, metadata: {name: often}, spec: {schedule: "*/5 * * * *", timeZone: UTC,
+			cause: func(c *testCluster) {
+				c.apply(`{kind: CronJob, metadata: {name: often}, spec: {schedule: "*/5 * * * *", timeZone: UTC,
 					concurrencyPolicy: Forbid, jobTemplate: {spec: ` + fmt.Sprintf(job, "good") + `}}}`)
 				pass(time.Hour)
 			},

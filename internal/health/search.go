@@ -65,21 +65,21 @@ func (s *Server) searchLocked(ctx context.Context, hasLeader bool) (search, erro
 	if err != nil {
 		return search{}, err
 	}
-	facts := problems.Facts{
+	observed := problems.Observations{
 		NoLeader:  !hasLeader,
 		Members:   s.survey.result(),
 		Nodes:     s.Nodes.Vitals(),
 		Receivers: alertState.Failures,
 	}
 	if s.last.report != nil {
-		facts.UnreadyBefore = s.last.report.Unready
+		observed.UnreadyBefore = s.last.report.Unready
 	}
 	now := time.Now()
 	var found *problems.Report
 	// The alerts search on the leader, where a panic about one odd object would keep restarting all
 	// controllers.
 	err = guard.Call(s.Log, func() error {
-		found = problems.Find(snap, facts, now)
+		found = problems.Find(snap, observed, now)
 		return nil
 	})
 	if err != nil {

@@ -59,22 +59,22 @@ contexts: [{name: test, context: {cluster: test, user: test, namespace: elsewher
 
 // shell runs a script with bash and the real command wherry, whose editor is sed with the script edit. The
 // fake time stands still meanwhile.
-func (w *world) shell(script, edit string) (stdout string, err error) {
+func (c *testCluster) shell(script, edit string) (stdout string, err error) {
 	address := net.JoinHostPort(testkit.Loopback().String(), "7443") // the port of gRPC cannot be chosen
-	if w.machines.anyMemberAnswers() {
-		defer w.serve(address)()
+	if c.machines.anyMemberAnswers() {
+		defer c.serve(address)()
 	}
-	bin := w.TempDir()
+	bin := c.TempDir()
 	check(os.Symlink(must(os.Executable()), filepath.Join(bin, "wherry")))
-	w.writeFile("kubeconfig", fmt.Sprintf(kubeconfig, address))
-	w.writeFile("edit", edit)
-	w.writeFile("ssh", "")
+	c.writeFile("kubeconfig", fmt.Sprintf(kubeconfig, address))
+	c.writeFile("edit", edit)
+	c.writeFile("ssh", "")
 
 	cmd := exec.Command("timeout", "20m", "bash", "-c", prelude+script)
-	cmd.Dir = w.home
+	cmd.Dir = c.home
 	cmd.Env = []string{
-		"HOME=" + w.home,
-		"TMPDIR=" + w.home,
+		"HOME=" + c.home,
+		"TMPDIR=" + c.home,
 		"PATH=" + bin + ":" + os.Getenv("PATH"),
 		"KUBECONFIG=kubeconfig",
 		"GORACE=atexit_sleep_ms=0", // by default, the race detector delays each successful exit by a second
@@ -86,43 +86,43 @@ func (w *world) shell(script, edit string) (stdout string, err error) {
 	if err := cmd.Run(); err != nil {
 		return out.String(), fmt.Errorf("%s: %w\n%s%s", script, err, &out, &errOut)
 	}
-	for line := range strings.Lines(string(must(os.ReadFile(filepath.Join(w.home, "ssh"))))) {
+	for line := range strings.Lines(string(must(os.ReadFile(filepath.Join(c.home, "ssh"))))) {
 		host, command, _ := strings.Cut(strings.TrimSpace(line), " ")
-		err = errors.Join(err, w.machines.ssh(host, command))
+		err = errors.Join(err, c.machines.ssh(host, command))
 	}
 	return out.String(), err
 }
 
-func (w *world) writeFile(name, text string) {
-	check(os.WriteFile(filepath.Join(w.home, name), []byte(text), 0o600))
+func (c *testCluster) writeFile(name, text string) {
+	check(os.WriteFile(filepath.Join(c.home, name), []byte(text), 0o600))
 }
 
 // problemsByCommand returns the problems that `wherry status` prints.
-func (w *world) problemsByCommand() []*wherryv1.Problem {
-	out, failure := w.shell("wherry status -o json", "") // problems make it fail
+func (c *testCluster) problemsByCommand() []*wherryv1.Problem {
+	out, failure := c.shell("wherry status -o json", "") // problems make it fail
 	var status wherryv1.GetStatusResponse
 	if err := protojson.Unmarshal([]byte(out), &status); err != nil {
-		w.Fatal(errors.Join(err, failure))
+		c.Fatal(errors.Join(err, failure))
 	}
 	return status.GetProblems()
 }
 
 // serve serves both APIs at an address until stop is called. A server that waits for the network keeps the
 // fake time from passing, so it runs only during a command.
-func (w *world) serve(address string) (stop func()) {
+func (c *testCluster) serve(address string) (stop func()) {
 	rest := kubeapi.New(kubeapi.Config{
-		API:       w.api,
+		API:       c.api,
 		User:      func(*http.Request) (api.User, error) { return testcluster.Admin, nil },
-		Authorize: w.api.Authorize,
-		Streams:   podLogs{store: w.store},
-		OpenAPI:   w.documents,
+		Authorize: c.api.Authorize,
+		Streams:   podLogs{store: c.store},
+		OpenAPI:   c.documents,
 		Registry:  prometheus.NewRegistry(),
 		Log:       discard,
 	})
 	rpc := grpc.NewServer(grpc.UnaryInterceptor(apierr.ServerUnary), grpc.StreamInterceptor(apierr.ServerStream))
-	wherryv1.RegisterStatusServer(rpc, w.status)
+	wherryv1.RegisterStatusServer(rpc, c.status)
 	wherryv1.RegisterClusterServer(rpc, clusterService{})
-	wherryv1.RegisterBackupsServer(rpc, backupService{world: w})
+	wherryv1.RegisterBackupsServer(rpc, backupService{cluster: c})
 	handler := func(rw http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
 			rpc.ServeHTTP(rw, r)
@@ -181,11 +181,11 @@ func (clusterService) Upgrade(context.Context, *wherryv1.UpgradeRequest) (*wherr
 // backupService lists the real catalog, and records that each requested task has succeeded.
 type backupService struct {
 	wherryv1.UnimplementedBackupsServer
-	world *world
+	cluster *testCluster
 }
 
 func (b backupService) ListBackups(context.Context, *wherryv1.ListBackupsRequest) (*wherryv1.ListBackupsResponse, error) {
-	catalog, err := backupcatalog.Load(b.world.store.Mem().Snapshot())
+	catalog, err := backupcatalog.Load(b.cluster.store.Mem().Snapshot())
 	if err != nil || catalog == nil {
 		return &wherryv1.ListBackupsResponse{}, err
 	}
@@ -202,7 +202,7 @@ func (b backupService) ListBackups(context.Context, *wherryv1.ListBackupsRequest
 }
 
 func (b backupService) RunBackups(r *wherryv1.RunBackupsRequest, _ wherryv1.Backups_RunBackupsServer) error {
-	catalog := must(backupcatalog.Load(b.world.store.Mem().Snapshot()))
+	catalog := must(backupcatalog.Load(b.cluster.store.Mem().Snapshot()))
 	for _, e := range catalog.Entries {
 		if !slices.Contains(r.GetSeries(), e.Name) {
 			continue
@@ -212,7 +212,7 @@ func (b backupService) RunBackups(r *wherryv1.RunBackupsRequest, _ wherryv1.Back
 			task = &e.Drill
 		}
 		task.Finish(*task, time.Now(), "", nil)
-		b.world.commit(must(record.Put(catalog.Key(e.Name), e.Series, store.Cond{})))
+		b.cluster.commit(must(record.Put(catalog.Key(e.Name), e.Series, store.Cond{})))
 	}
 	return nil
 }

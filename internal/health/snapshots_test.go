@@ -10,12 +10,12 @@ import (
 )
 
 // creatingSnapshotObjects returns a step that creates objects of the snapshots' API group.
-func creatingSnapshotObjects(manifests ...string) func(*world) {
-	return func(w *world) {
+func creatingSnapshotObjects(manifests ...string) func(*testCluster) {
+	return func(c *testCluster) {
 		for _, manifest := range manifests {
 			obj := &api.Dynamic{}
 			check(yaml.Unmarshal([]byte("{apiVersion: "+snapshots.APIVersion+", "+manifest+"}"), obj))
-			must(w.admin.Create(w.Context(), obj))
+			must(c.admin.Create(c.Context(), obj))
 			pass(time.Second)
 		}
 	}

@@ -31,11 +31,11 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 			return fmt.Errorf("restore network rules: %w", err)
 		}
 	}
-	f, err := n.look()
+	k, err := n.look()
 	if err != nil {
 		return err
 	}
-	w, err := plan(cfg, f)
+	w, err := plan(cfg, k)
 	if err != nil {
 		return err
 	}
@@ -52,7 +52,7 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 			return fmt.Errorf("commit network rules: %w", err)
 		}
 	}
-	if err := n.forward(f, w.settings.ipv6()); err != nil {
+	if err := n.forward(k, w.settings.ipv6()); err != nil {
 		return fmt.Errorf("enable IP forwarding: %w", err)
 	}
 	if err := n.keepHalfClosed(); err != nil { // the setting exists since the rules have loaded connection tracking
@@ -70,32 +70,32 @@ func (n *Network) Apply(ctx context.Context, cfg Config) error {
 	return nil
 }
 
-func (n *Network) look() (f facts, err error) {
+func (n *Network) look() (k kernelState, err error) {
 	// List the routes first: a pod that is attached meanwhile must not have a route without its link,
 	// which would be deleted.
-	if f.routes, err = n.links.Routes.List(link.AnyProtocol); err != nil {
-		return f, err
+	if k.routes, err = n.links.Routes.List(link.AnyProtocol); err != nil {
+		return k, err
 	}
-	if f.links, err = n.links.Links(); err != nil {
-		return f, err
+	if k.links, err = n.links.Links(); err != nil {
+		return k, err
 	}
-	f.addresses, err = n.links.Addresses.List()
-	return f, err
+	k.addresses, err = n.links.Addresses.List()
+	return k, err
 }
 
 // reconcile sets links, addresses, neighbours and routes according to w. An object is added before
 // the objects that depend on it, and deleted after them.
 func (n *Network) reconcile(w wanted) error {
-	f, err := n.look()
+	k, err := n.look()
 	if err != nil {
 		return err
 	}
-	index, err := n.applyVXLAN(f, w.vxlan, w.settings.ipv6())
+	index, err := n.applyVXLAN(k, w.vxlan, w.settings.ipv6())
 	if err != nil {
 		return err
 	}
 	w.bind(index)
-	if err := n.applyAddresses(f, w, index); err != nil {
+	if err := n.applyAddresses(k, w, index); err != nil {
 		return err
 	}
 	if w.vxlan != nil {
@@ -107,14 +107,14 @@ func (n *Network) reconcile(w wanted) error {
 		return err
 	}
 	// A sysctl for all links, set for example by sysctl --system, also overwrites the settings of pod links.
-	for _, l := range f.links {
+	for _, l := range k.links {
 		if strings.HasPrefix(l.Name, podLinkPrefix) {
 			if err := harden(n.links, l.Name, w.settings.ipv6()); err != nil {
 				return err
 			}
 		}
 	}
-	return n.removeOrphans(f)
+	return n.removeOrphans(k)
 }
 
 // bind replaces viaVXLAN by the index of the VXLAN device.
@@ -139,8 +139,8 @@ func (w *wanted) bind(index int) {
 
 // applyVXLAN creates the VXLAN device, recreates it if its settings differ, or removes it. It
 // returns the device's index.
-func (n *Network) applyVXLAN(f facts, want *device, ipv6 bool) (int, error) {
-	have, ok := f.byName(vxlanName)
+func (n *Network) applyVXLAN(k kernelState, want *device, ipv6 bool) (int, error) {
+	have, ok := k.byName(vxlanName)
 	if ok && !want.matches(have) {
 		if err := n.links.Delete(vxlanName); err != nil {
 			return 0, err
@@ -184,13 +184,13 @@ func (d *device) matches(l link.Link) bool {
 	return *l.VXLAN == d.spec && bytes.Equal(l.MAC, d.mac)
 }
 
-func (n *Network) applyAddresses(f facts, w wanted, vxlan int) error {
+func (n *Network) applyAddresses(k kernelState, w wanted, vxlan int) error {
 	want := make(map[link.Address]bool, len(w.addresses))
 	for _, a := range w.addresses {
 		a.Label = ""
 		want[a] = true
 	}
-	for _, a := range f.addresses {
+	for _, a := range k.addresses {
 		key := a
 		key.Label = ""
 		if want[key] {
@@ -250,16 +250,16 @@ func routeKey(r link.Route) (id, all string) {
 // pods' routes. If another program has a route to the same destination, it returns an error
 // instead of replacing that route.
 func (n *Network) applyRoutes(w wanted) error {
-	f, err := n.look() // the VXLAN device may have been added or removed
+	k, err := n.look() // the VXLAN device may have been added or removed
 	if err != nil {
 		return err
 	}
-	pods := f.podLinks()
+	pods := k.podLinks()
 	var have []link.Route
 	foreign := make(map[string]link.Route)
 	routed := make(map[link.Route]bool)
 	want := w.routes
-	for _, r := range f.routes {
+	for _, r := range k.routes {
 		id, _ := routeKey(r)
 		switch {
 		case r.Protocol != protocol:
@@ -272,7 +272,7 @@ func (n *Network) applyRoutes(w wanted) error {
 			have = append(have, r)
 		}
 	}
-	if err := n.routePods(f, w.settings, routed); err != nil {
+	if err := n.routePods(k, w.settings, routed); err != nil {
 		return err
 	}
 	for _, r := range want {
@@ -287,8 +287,8 @@ func (n *Network) applyRoutes(w wanted) error {
 
 // routePods adds the routes to attached pods that are not in routed. These routes name the node's address as their source, so
 // the kernel deletes them when the node loses its address, even for a moment.
-func (n *Network) routePods(f facts, set settings, routed map[link.Route]bool) error {
-	for _, l := range f.links {
+func (n *Network) routePods(k kernelState, set settings, routed map[link.Route]bool) error {
+	for _, l := range k.links {
 		p, _ := parseAlias(l.Alias) // other links have no addresses
 		for _, a := range p.Addresses {
 			if r := podRoute(l.Index, a, set); set.ready && !routed[r] {
@@ -324,9 +324,9 @@ func (n *Network) addRoute(r link.Route) error {
 }
 
 // removeOrphans deletes pod links that an Attach left unfinished when its process was killed.
-func (n *Network) removeOrphans(f facts) error {
-	for _, l := range f.links {
-		if _, ok := parseAlias(l.Alias); ok || !f.podLinks()[l.Index] || n.isBusy(l.Name) {
+func (n *Network) removeOrphans(k kernelState) error {
+	for _, l := range k.links {
+		if _, ok := parseAlias(l.Alias); ok || !k.podLinks()[l.Index] || n.isBusy(l.Name) {
 			continue
 		}
 		if err := n.links.Delete(l.Name); err != nil {

@@ -42,19 +42,19 @@ func TestDualStackRestart(t *testing.T) {
 		t.Error("the node no longer accepts the advertisements of its router")
 	}
 	n := l.node(ns)
-	f, err := n.look()
+	k, err := n.look()
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, err := plan(cfg.withDefaults(), f)
+	w, err := plan(cfg.withDefaults(), k)
 	if err != nil {
 		t.Fatal(err)
 	}
-	vxlan, _ := f.byName(vxlanName)
+	vxlan, _ := k.byName(vxlanName)
 	w.bind(vxlan.Index)
 	for _, r := range w.routes {
-		if !slices.Contains(f.routes, r) {
-			t.Errorf("every Apply would replace the route %+v; the kernel has %+v", r, f.routes)
+		if !slices.Contains(k.routes, r) {
+			t.Errorf("every Apply would replace the route %+v; the kernel has %+v", r, k.routes)
 		}
 	}
 	block(t, ns, firewalls[5], firewalls[4])

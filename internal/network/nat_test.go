@@ -8,9 +8,9 @@ import (
 	"github.com/wherry-project/wherry/internal/network/nft"
 )
 
-// here returns the facts of a node with one link, a default route and a gateway.
-func here() facts {
-	return facts{
+// here returns the kernel state of a node with one link, a default route and a gateway.
+func here() kernelState {
+	return kernelState{
 		links:     []link.Link{{Index: 1, Name: "lo"}, {Index: 2, Name: "eth0", MTU: 1500}},
 		addresses: []link.Address{{Link: 2, Prefix: prefix("10.0.0.1/24")}},
 		routes: []link.Route{

@@ -143,17 +143,17 @@ func (l *lab) routes(ns string) string {
 func (l *lab) snapshot(ns string) string {
 	var s string
 	l.in(ns, func(h *link.Handle) error {
-		f := facts{}
+		k := kernelState{}
 		var err error
-		f.links, err = h.Links()
-		f.addresses, _ = h.Addresses.List()
-		f.routes, _ = h.Routes.List(link.AnyProtocol)
-		for _, x := range f.links {
+		k.links, err = h.Links()
+		k.addresses, _ = h.Addresses.List()
+		k.routes, _ = h.Routes.List(link.AnyProtocol)
+		for _, x := range k.links {
 			s += fmt.Sprintf("%d %s %s %d %v\n", x.Index, x.Name, x.Alias, x.MTU, x.Up)
 			near, _ := h.Neighbours.List(x.Index)
 			s += fmt.Sprintln(near)
 		}
-		s += fmt.Sprintln(f.addresses) + fmt.Sprintln(f.routes)
+		s += fmt.Sprintln(k.addresses) + fmt.Sprintln(k.routes)
 		return err
 	})
 	return s

@@ -58,24 +58,24 @@ type senders struct {
 	sources map[netip.Prefix]string
 }
 
-func sendersOf(peers []Peer, f facts) senders {
+func sendersOf(peers []Peer, k kernelState) senders {
 	s := senders{macs: map[link.MAC]bool{}, sources: map[netip.Prefix]string{}}
 	for _, p := range peers {
 		for _, a := range p.Addresses {
-			index, onLink := f.segment(a)
+			index, onLink := k.segment(a)
 			if !onLink {
 				continue
 			}
-			switch i := slices.IndexFunc(f.links, func(l link.Link) bool { return l.Index == index }); {
+			switch i := slices.IndexFunc(k.links, func(l link.Link) bool { return l.Index == index }); {
 			case i < 0:
-			case len(p.MACs) > 0 && ethernet(f.links[i]):
+			case len(p.MACs) > 0 && ethernet(k.links[i]):
 				s.nodes = append(s.nodes, a)
 				for _, mac := range p.MACs[:min(len(p.MACs), maxMACs)] {
 					s.macs[mac] = true
 				}
 			default:
 				for _, source := range append(nft.FamilyOf(a).Prefixes(p.PodCIDRs), host(a)) {
-					s.sources[source] = f.links[i].Name
+					s.sources[source] = k.links[i].Name
 				}
 			}
 		}

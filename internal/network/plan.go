@@ -32,8 +32,8 @@ type settings struct {
 
 func (s settings) ipv6() bool { return slices.ContainsFunc(s.sources, netip.Addr.Is6) }
 
-// facts is the relevant state of the kernel.
-type facts struct {
+// kernelState is the relevant state of the kernel.
+type kernelState struct {
 	links     []link.Link
 	addresses []link.Address
 	routes    []link.Route // of all programs
@@ -66,10 +66,10 @@ type wanted struct {
 const viaVXLAN = -1
 
 // plan returns the desired state of the kernel. It is a pure function.
-func plan(cfg Config, f facts) (wanted, error) {
+func plan(cfg Config, k kernelState) (wanted, error) {
 	w := wanted{tunnel: slices.MinFunc(cfg.Addresses, netip.Addr.Compare)} // IPv4 sorts first
-	w.senders = sendersOf(cfg.Peers, f)
-	uplink, err := f.holder(w.tunnel)
+	w.senders = sendersOf(cfg.Peers, k)
+	uplink, err := k.holder(w.tunnel)
 	if err != nil {
 		return wanted{}, err
 	}
@@ -85,7 +85,7 @@ func plan(cfg Config, f facts) (wanted, error) {
 		w.addresses = append(w.addresses, link.Address{Link: lo, Prefix: host(a), HostScope: true, Label: link.ClusterLabel})
 	}
 	for _, own := range cfg.PodCIDRs {
-		if err := w.addFamily(cfg.of(nft.FamilyOf(own.Addr())), f, own); err != nil {
+		if err := w.addFamily(cfg.of(nft.FamilyOf(own.Addr())), k, own); err != nil {
 			return wanted{}, err
 		}
 	}
@@ -102,7 +102,7 @@ func plan(cfg Config, f facts) (wanted, error) {
 const minMTU6 = 1280
 
 // addFamily adds the routes and addresses for one of the node's pod ranges. cfg has only ranges of its family.
-func (w *wanted) addFamily(cfg Config, f facts, own netip.Prefix) error {
+func (w *wanted) addFamily(cfg Config, k kernelState, own netip.Prefix) error {
 	if own.Addr().Is6() && w.settings.mtu < minMTU6 {
 		return fmt.Errorf("the pods' MTU is %d, but IPv6 needs %d: raise the MTU of the node's network", w.settings.mtu, minMTU6)
 	}
@@ -110,7 +110,7 @@ func (w *wanted) addFamily(cfg Config, f facts, own netip.Prefix) error {
 	source := own.Addr()
 	via := viaVXLAN
 	if a := sameFamily(cfg.Addresses, source); a.IsValid() {
-		uplink, err := f.holder(a)
+		uplink, err := k.holder(a)
 		if err != nil {
 			return err
 		}
@@ -129,7 +129,7 @@ func (w *wanted) addFamily(cfg Config, f facts, own netip.Prefix) error {
 	w.routes = append(w.routes, link.Route{Destination: own, Protocol: protocol})
 	before := len(w.remote)
 	for _, p := range cfg.Peers {
-		if err := w.addPeer(cfg, f, own, p); err != nil {
+		if err := w.addPeer(cfg, k, own, p); err != nil {
 			return err
 		}
 	}
@@ -139,10 +139,10 @@ func (w *wanted) addFamily(cfg Config, f facts, own netip.Prefix) error {
 	return nil
 }
 
-func (w *wanted) addPeer(cfg Config, f facts, own netip.Prefix, p Peer) error {
+func (w *wanted) addPeer(cfg Config, k kernelState, own netip.Prefix, p Peer) error {
 	source := sameFamily(cfg.Addresses, own.Addr())
 	gateway := sameFamily(p.Addresses, own.Addr())
-	if at, onLink := f.segment(gateway); onLink && source.IsValid() && cfg.Encapsulation != EncapAlways {
+	if at, onLink := k.segment(gateway); onLink && source.IsValid() && cfg.Encapsulation != EncapAlways {
 		w.direct = append(w.direct, gateway)
 		for _, r := range p.PodCIDRs {
 			w.routes = append(w.routes, link.Route{Destination: r, Link: at, Gateway: gateway, Source: source, Protocol: protocol})
@@ -179,12 +179,12 @@ func (w *wanted) addPeer(cfg Config, f facts, own netip.Prefix, p Peer) error {
 }
 
 // holder returns the link that has an address.
-func (f facts) holder(a netip.Addr) (link.Link, error) {
-	for _, x := range f.addresses {
+func (k kernelState) holder(a netip.Addr) (link.Link, error) {
+	for _, x := range k.addresses {
 		if x.Prefix.Addr() != a {
 			continue
 		}
-		for _, l := range f.links {
+		for _, l := range k.links {
 			if l.Index == x.Link {
 				return l, nil
 			}
@@ -196,9 +196,9 @@ func (f facts) holder(a netip.Addr) (link.Link, error) {
 
 // segment reports whether an address is reached without a gateway, and through which link,
 // according to the most specific route of other programs.
-func (f facts) segment(a netip.Addr) (index int, onLink bool) {
+func (k kernelState) segment(a netip.Addr) (index int, onLink bool) {
 	best := -1
-	for _, r := range f.routes {
+	for _, r := range k.routes {
 		if r.Protocol != protocol && r.Destination.Contains(a) && r.Destination.Bits() > best {
 			best = r.Destination.Bits()
 			index = r.Link
@@ -208,8 +208,8 @@ func (f facts) segment(a netip.Addr) (index int, onLink bool) {
 	return index, onLink
 }
 
-func (f facts) byName(name string) (link.Link, bool) {
-	for _, l := range f.links {
+func (k kernelState) byName(name string) (link.Link, bool) {
+	for _, l := range k.links {
 		if l.Name == name {
 			return l, true
 		}
@@ -218,9 +218,9 @@ func (f facts) byName(name string) (link.Link, bool) {
 }
 
 // podLinks returns the indices of the pods' links.
-func (f facts) podLinks() map[int]bool {
+func (k kernelState) podLinks() map[int]bool {
 	m := make(map[int]bool)
-	for _, l := range f.links {
+	for _, l := range k.links {
 		if strings.HasPrefix(l.Name, podLinkPrefix) {
 			m[l.Index] = true
 		}

@@ -27,7 +27,7 @@ func noRedirects(name string) link.Sysctl { return conf4(name, "send_redirects",
 func routeLoopback(value string) link.Sysctl { return conf4("all", "route_localnet", value) }
 
 // forward makes the node a router.
-func (n *Network) forward(f facts, ipv6 bool) error {
+func (n *Network) forward(k kernelState, ipv6 bool) error {
 	// A link sends redirects if its own setting or that of "all" is on: other links keep their
 	// own setting.
 	err := n.links.SetSysctls(link.Sysctl{Name: "net/ipv4/ip_forward", Value: "1"}, noRedirects("all"), routeLoopback("1"))
@@ -35,7 +35,7 @@ func (n *Network) forward(f facts, ipv6 bool) error {
 		return err
 	}
 	// A router ignores router advertisements unless accept_ra is 2, so the node would lose its default route.
-	for _, l := range f.links {
+	for _, l := range k.links {
 		own := strings.HasPrefix(l.Name, podLinkPrefix) || l.Name == vxlanName
 		if own || !n.isSet(conf6(l.Name, "accept_ra", "1")) || !n.isSet(conf6(l.Name, "forwarding", "0")) {
 			continue

@@ -13,64 +13,64 @@ import (
 )
 
 func TestBeginAndEnd(t *testing.T) {
-	inWorld(t, report.Ntfy, "http://r/topic", func(w *world) {
-		w.expect(w.pass(4*time.Minute, 1)) // a reboot
-		w.expect(w.pass(time.Hour, 0))
-		w.expect(w.pass(4*time.Minute, 1))
-		w.elect()
-		w.expect(w.pass(2*time.Minute, 1), "CRITICAL node n0")
+	inCluster(t, report.Ntfy, "http://r/topic", func(c *testCluster) {
+		c.expect(c.pass(4*time.Minute, 1)) // a reboot
+		c.expect(c.pass(time.Hour, 0))
+		c.expect(c.pass(4*time.Minute, 1))
+		c.elect()
+		c.expect(c.pass(2*time.Minute, 1), "CRITICAL node n0")
 
-		before := w.snapshot().Revision()
-		w.elect()
-		w.expect(w.pass(3*time.Hour, 1))
-		if w.snapshot().Revision() != before {
-			w.Error("an unchanged cluster was written to")
+		before := c.snapshot().Revision()
+		c.elect()
+		c.expect(c.pass(3*time.Hour, 1))
+		if c.snapshot().Revision() != before {
+			c.Error("an unchanged cluster was written to")
 		}
 
-		w.elect()
-		w.expect(w.pass(time.Hour, 0), "RESOLVED node n0")
+		c.elect()
+		c.expect(c.pass(time.Hour, 0), "RESOLVED node n0")
 	})
 }
 
 func TestWeeklyNote(t *testing.T) {
-	inWorld(t, report.Ntfy, "http://r/topic", func(w *world) {
-		w.expect(w.pass(time.Hour, 0))
-		w.outdated.Store(true)
-		w.expect(w.pass(time.Hour, 0), "NOTE cluster: newer images")
-		w.elect()
-		w.expect(w.pass(week-2*time.Hour, 0))
-		w.expect(w.pass(2*time.Hour, 0), "NOTE cluster: newer images")
+	inCluster(t, report.Ntfy, "http://r/topic", func(c *testCluster) {
+		c.expect(c.pass(time.Hour, 0))
+		c.outdated.Store(true)
+		c.expect(c.pass(time.Hour, 0), "NOTE cluster: newer images")
+		c.elect()
+		c.expect(c.pass(week-2*time.Hour, 0))
+		c.expect(c.pass(2*time.Hour, 0), "NOTE cluster: newer images")
 	})
 }
 
 func TestReceiverDown(t *testing.T) {
-	inWorld(t, report.Ntfy, "http://r/topic", func(w *world) {
-		w.setDown(true)
-		w.pass(time.Hour, 1)
-		w.elect()
-		w.pass(time.Hour, 0)
-		if got := w.storedState().Failures["r"].Error; got != "refused" {
-			w.Errorf("the stored failure is %q, want that of the connection", got)
+	inCluster(t, report.Ntfy, "http://r/topic", func(c *testCluster) {
+		c.setDown(true)
+		c.pass(time.Hour, 1)
+		c.elect()
+		c.pass(time.Hour, 0)
+		if got := c.storedState().Failures["r"].Error; got != "refused" {
+			c.Errorf("the stored failure is %q, want that of the connection", got)
 		}
 
-		w.setDown(false)
-		w.expect(w.pass(time.Hour, 0), "CRITICAL node n0.*RESOLVED node n0")
-		if state := w.storedState(); len(state.Failures) > 0 || len(state.Changes) > 0 {
-			w.Errorf("after the delivery, the state is %+v, want no failures and no changes", state)
+		c.setDown(false)
+		c.expect(c.pass(time.Hour, 0), "CRITICAL node n0.*RESOLVED node n0")
+		if state := c.storedState(); len(state.Failures) > 0 || len(state.Changes) > 0 {
+			c.Errorf("after the delivery, the state is %+v, want no failures and no changes", state)
 		}
 	})
 }
 
 func TestStormAndFlapping(t *testing.T) {
-	inWorld(t, report.Ntfy, "http://r/topic", func(w *world) {
-		w.expect(w.pass(time.Hour, 40), "40 new problems")
-		w.expect(w.pass(7*time.Hour, 0), "40 resolved")
+	inCluster(t, report.Ntfy, "http://r/topic", func(c *testCluster) {
+		c.expect(c.pass(time.Hour, 40), "40 new problems")
+		c.expect(c.pass(7*time.Hour, 0), "40 resolved")
 		var got []string
 		for i := range 40 {
-			got = append(got, w.pass(7*time.Minute, i%2)...)
+			got = append(got, c.pass(7*time.Minute, i%2)...)
 		}
-		got = append(got, w.pass(time.Hour, 0)...)
-		w.expect(got, "CRITICAL", "RESOLVED", "CRITICAL", "RESOLVED.*came back 18 times")
+		got = append(got, c.pass(time.Hour, 0)...)
+		c.expect(got, "CRITICAL", "RESOLVED", "CRITICAL", "RESOLVED.*came back 18 times")
 	})
 }
 
@@ -95,18 +95,18 @@ func TestFormats(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.kind, func(t *testing.T) {
-			inWorld(t, tt.kind, tt.address, func(w *world) {
-				w.expect(w.pass(10*time.Minute, 1), tt.want)
+			inCluster(t, tt.kind, tt.address, func(c *testCluster) {
+				c.expect(c.pass(10*time.Minute, 1), tt.want)
 			})
 		})
 	}
 }
 
 func TestHeartbeatNeedsLeader(t *testing.T) {
-	inWorld(t, report.Heartbeat, "http://r/ping", func(w *world) {
-		w.expect(w.pass(10*time.Minute, 1), slices.Repeat([]string{"^GET /ping "}, 10)...)
-		w.stop()
-		w.expect(w.pass(10*time.Minute, 1))
+	inCluster(t, report.Heartbeat, "http://r/ping", func(c *testCluster) {
+		c.expect(c.pass(10*time.Minute, 1), slices.Repeat([]string{"^GET /ping "}, 10)...)
+		c.stop()
+		c.expect(c.pass(10*time.Minute, 1))
 	})
 }
 
@@ -121,11 +121,11 @@ func TestTestMessage(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			inWorld(t, report.Ntfy, "http://r/secret-topic", func(w *world) {
-				w.setDown(tt.down)
-				got := w.Test(w.Context(), w.snapshot())
+			inCluster(t, report.Ntfy, "http://r/secret-topic", func(c *testCluster) {
+				c.setDown(tt.down)
+				got := c.Test(c.Context(), c.snapshot())
 				if diff := cmp.Diff(map[string]string{"r": tt.want}, got); diff != "" {
-					w.Errorf("results (-want +got):\n%s", diff)
+					c.Errorf("results (-want +got):\n%s", diff)
 				}
 			})
 		})
@@ -158,10 +158,10 @@ func TestMailLogin(t *testing.T) {
 }
 
 func TestNoMailPasswordWithoutTLS(t *testing.T) {
-	inWorld(t, report.Email, "smtp://me:secret@r?to=a@example.com", func(w *world) {
-		got := strings.Join(w.pass(10*time.Minute, 1), "")
+	inCluster(t, report.Email, "smtp://me:secret@r?to=a@example.com", func(c *testCluster) {
+		got := strings.Join(c.pass(10*time.Minute, 1), "")
 		if !strings.Contains(got, "EHLO") || strings.Contains(got, "AUTH") {
-			w.Errorf("a server without TLS has got %q, want a greeting and no login", got)
+			c.Errorf("a server without TLS has got %q, want a greeting and no login", got)
 		}
 	})
 }

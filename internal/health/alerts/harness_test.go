@@ -33,8 +33,8 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
-// world is a cluster with one receiver, in fake time.
-type world struct {
+// testCluster is a cluster with one receiver, in fake time.
+type testCluster struct {
 	*testing.T
 	Sender
 	// stop ends the term of the leader.
@@ -51,25 +51,25 @@ type world struct {
 
 var kindTable = sync.OnceValue(kinds.Table)
 
-func inWorld(t *testing.T, kind, address string, test func(*world)) {
+func inCluster(t *testing.T, kind, address string, test func(*testCluster)) {
 	codec := api.NewCodec(catalog.New(kindTable()), 1<<20)
 	faketime.Test(t, func(t *testing.T) {
-		w := &world{T: t, stop: func() {}}
-		w.Sender = Sender{
+		c := &testCluster{T: t, stop: func() {}}
+		c.Sender = Sender{
 			Store:  store.NewLocal(codec),
-			Find:   w.find,
-			Weekly: w.weekly,
-			Dial:   w.dial,
+			Find:   c.find,
+			Weekly: c.weekly,
+			Dial:   c.dial,
 			Log:    slog.New(slog.DiscardHandler),
 		}
-		w.addReceiver(kind, address)
-		w.elect()
-		defer func() { w.stop() }()
-		test(w)
+		c.addReceiver(kind, address)
+		c.elect()
+		defer func() { c.stop() }()
+		test(c)
 	})
 }
 
-func (w *world) addReceiver(kind, address string) {
+func (c *testCluster) addReceiver(kind, address string) {
 	secrets, _ := kindTable().ByKey("secrets")
 	r, err := secrets.Record(&corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{
@@ -80,31 +80,31 @@ func (w *world) addReceiver(kind, address string) {
 		Data: map[string][]byte{report.URLKey: []byte(address)},
 	})
 	if err != nil {
-		w.Fatal(err)
+		c.Fatal(err)
 	}
 	put := store.Change{Op: store.Put, Key: r.Key, Record: r}
-	if _, err := w.Store.Commit(w.Context(), store.Command{Changes: []store.Change{put}}); err != nil {
-		w.Fatal(err)
+	if _, err := c.Store.Commit(c.Context(), store.Command{Changes: []store.Change{put}}); err != nil {
+		c.Fatal(err)
 	}
 }
 
 // elect replaces the leader.
-func (w *world) elect() {
-	w.stop()
-	ctx, cancel := context.WithCancel(w.Context())
+func (c *testCluster) elect() {
+	c.stop()
+	ctx, cancel := context.WithCancel(c.Context())
 	var running sync.WaitGroup
-	running.Go(func() { _ = w.Sender.Run(ctx) })
-	w.stop = func() {
+	running.Go(func() { _ = c.Sender.Run(ctx) })
+	c.stop = func() {
 		cancel()
 		running.Wait()
 	}
 }
 
-func (w *world) find(context.Context) (*problems.Report, time.Duration, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (c *testCluster) find(context.Context) (*problems.Report, time.Duration, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	r := &problems.Report{}
-	for i := range w.problems {
+	for i := range c.problems {
 		r.Findings = append(r.Findings, &problems.Finding{
 			Key:      api.Key{Resource: "nodes", Name: fmt.Sprint("n", i)},
 			Kind:     "Node",
@@ -118,17 +118,17 @@ func (w *world) find(context.Context) (*problems.Report, time.Duration, error) {
 	return r, 0, nil
 }
 
-func (w *world) weekly(*store.Snapshot) (note *Change, _ error) {
-	if w.outdated.Load() {
+func (c *testCluster) weekly(*store.Snapshot) (note *Change, _ error) {
+	if c.outdated.Load() {
 		note = &Change{Object: "cluster", Severity: Note, Reason: "ImageUpdates", Cause: "newer images"}
 	}
 	return note, nil
 }
 
-func (w *world) dial(_ context.Context, _, address string) (net.Conn, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.down {
+func (c *testCluster) dial(_ context.Context, _, address string) (net.Conn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.down {
 		return nil, errors.New("refused")
 	}
 	client, server := net.Pipe()
@@ -141,9 +141,9 @@ func (w *world) dial(_ context.Context, _, address string) (net.Conn, error) {
 			text, _ = httputil.DumpRequest(r, true)
 			_, _ = io.WriteString(server, "HTTP/1.1 204 No Content\r\n\r\n")
 		}
-		w.mu.Lock()
-		defer w.mu.Unlock()
-		w.received = append(w.received, string(text))
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.received = append(c.received, string(text))
 	}()
 	return client, nil
 }
@@ -164,46 +164,46 @@ func receiveMail(c *textproto.Conn, banner string) []byte {
 	return text
 }
 
-func (w *world) setDown(down bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.down = down
+func (c *testCluster) setDown(down bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.down = down
 }
 
 // pass lets time pass with a number of problems, and returns the messages of that time.
-func (w *world) pass(d time.Duration, problems int) []string {
-	w.mu.Lock()
-	w.problems = problems
-	w.received = nil
-	w.mu.Unlock()
+func (c *testCluster) pass(d time.Duration, problems int) []string {
+	c.mu.Lock()
+	c.problems = problems
+	c.received = nil
+	c.mu.Unlock()
 	time.Sleep(d)
 	synctest.Wait()
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.received
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.received
 }
 
 // expect checks that there is one message for each regular expression.
-func (w *world) expect(got []string, patterns ...string) {
-	w.Helper()
+func (c *testCluster) expect(got []string, patterns ...string) {
+	c.Helper()
 	matches := func(text, pattern string) bool { return regexp.MustCompile("(?s)" + pattern).MatchString(text) }
 	if !slices.EqualFunc(got, patterns, matches) {
-		w.Errorf("messages %q, want %q", got, patterns)
+		c.Errorf("messages %q, want %q", got, patterns)
 	}
 }
 
-func (w *world) snapshot() *store.Snapshot {
-	snap, err := w.Store.Snapshot(w.Context(), store.At{})
+func (c *testCluster) snapshot() *store.Snapshot {
+	snap, err := c.Store.Snapshot(c.Context(), store.At{})
 	if err != nil {
-		w.Fatal(err)
+		c.Fatal(err)
 	}
 	return snap
 }
 
-func (w *world) storedState() State {
-	state, _, err := record.Read[State](w.snapshot(), Key)
+func (c *testCluster) storedState() State {
+	state, _, err := record.Read[State](c.snapshot(), Key)
 	if err != nil {
-		w.Fatal(err)
+		c.Fatal(err)
 	}
 	return state
 }

@@ -32,10 +32,10 @@ type term struct {
 	Sender
 	paces map[string]*pace
 
-	mu    sync.Mutex // guards state and saved during the deliveries
+	mu    sync.Mutex // guards state and stored during the deliveries
 	state State
-	// saved is the state as it was last stored, or nil until it has been loaded.
-	saved []byte
+	// stored is the state as it was last written, or nil until it has been loaded.
+	stored []byte
 }
 
 // step looks for problems and sends what is due. It returns the time until the next step.
@@ -44,7 +44,7 @@ func (t *term) step(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return SendTimeout, err
 	}
-	if t.saved == nil {
+	if t.stored == nil {
 		if err := t.load(snap); err != nil {
 			return SendTimeout, err
 		}
@@ -101,7 +101,7 @@ func (t *term) load(snap *store.Snapshot) error {
 			return err
 		}
 	}
-	t.saved, err = json.Marshal(t.state)
+	t.stored, err = json.Marshal(t.state)
 	return err
 }
 
@@ -121,7 +121,7 @@ func (t *term) saveLocked(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if bytes.Equal(text, t.saved) {
+	if bytes.Equal(text, t.stored) {
 		return nil
 	}
 	write, err := record.Put(Key, json.RawMessage(text), store.Cond{})
@@ -132,7 +132,7 @@ func (t *term) saveLocked(ctx context.Context) error {
 	if _, err := t.Store.Commit(ctx, command); err != nil {
 		return err
 	}
-	t.saved = text
+	t.stored = text
 	return nil
 }
 

@@ -20,32 +20,32 @@ import (
 const day = 24 * time.Hour
 
 func TestCheckFindsMovedTagsAndNewerVersions(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.push("app:1.0.0", "app:1.1.0", "tool:latest", "init:2")
+	inCluster(t, func(c *testCluster) {
+		c.push("app:1.0.0", "app:1.1.0", "tool:latest", "init:2")
 		web := deployment("a/web", "app:1.0.0")
 		web.Spec.Template.Spec.InitContainers = []corev1.Container{{Name: "init", Image: "r.test/init:2"}}
-		w.complete(web)
-		w.complete(deployment("b/twin", "app:1.0.0"))
-		w.complete(deployment("b/current", "app:1.1.0"))
-		w.complete(deployment("b/digest", "app@"+digestOf("x")))
-		w.complete(deployment("b/gone", "app:0.9.0"))
+		c.complete(web)
+		c.complete(deployment("b/twin", "app:1.0.0"))
+		c.complete(deployment("b/current", "app:1.1.0"))
+		c.complete(deployment("b/digest", "app@"+digestOf("x")))
+		c.complete(deployment("b/gone", "app:0.9.0"))
 		never := deployment("b/never", "app:1.0.0")
 		never.Spec.Template.Spec.Containers[0].ImagePullPolicy = corev1.PullNever
-		w.complete(never)
+		c.complete(never)
 		tool := deployment("b/tool", "tool:latest").Spec.Template
 		agent := &appsv1.DaemonSet{ObjectMeta: metav1.ObjectMeta{Namespace: "b", Name: "agent"}, Spec: appsv1.DaemonSetSpec{Template: tool}}
-		w.put(agent)
-		w.runPod(agent, tool.Spec)
+		c.put(agent)
+		c.runPod(agent, tool.Spec)
 		nightly := &batchv1.CronJob{ObjectMeta: metav1.ObjectMeta{Namespace: "b", Name: "nightly"}}
 		nightly.Spec.JobTemplate.Spec.Template = deployment("", "init:2").Spec.Template
-		w.put(nightly)
+		c.put(nightly)
 		db := &appsv1.StatefulSet{ObjectMeta: metav1.ObjectMeta{Namespace: "b", Name: "db"}}
 		db.Spec.Template = deployment("", "tool:latest@"+digestOf("old")).Spec.Template
-		w.put(db)
-		w.push("tool:latest=new", "app:1.0.1", "init:3")
-		before := w.snapshot().Revision()
+		c.put(db)
+		c.push("tool:latest=new", "app:1.0.1", "init:3")
+		before := c.snapshot().Revision()
 
-		w.expect("findings", w.outdated(),
+		c.expect("findings", c.outdated(),
 			"web/main; patch 1.0.1, minor 1.1.0",
 			"web/init; major 3",
 			"agent/main; new digest",
@@ -53,23 +53,23 @@ func TestCheckFindsMovedTagsAndNewerVersions(t *testing.T) {
 			"gone/main; major 1.1.0; no such tag",
 			"nightly/main; major 3",
 			"twin/main; patch 1.0.1, minor 1.1.0")
-		asked := w.pass(0)
+		asked := c.pass(0)
 		count := func(question string) int {
 			return len(slices.DeleteFunc(slices.Clone(asked), func(q string) bool { return q != question }))
 		}
 		if count("list r.test/app") != 1 || count("resolve r.test/app:1.0.0") != 1 || count("list r.test/tool") != 0 {
-			w.Errorf("questions %q, want one for each list and tag, and no list for latest", asked)
+			c.Errorf("questions %q, want one for each list and tag, and no list for latest", asked)
 		}
-		if w.snapshot().Revision() != before {
-			w.Error("a check without the setting has written to the store")
+		if c.snapshot().Revision() != before {
+			c.Error("a check without the setting has written to the store")
 		}
 	})
 }
 
 func TestEachNamespaceUsesOnlyItsOwnSecrets(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.push("app:1", "app:2")
-		w.fault = func(_ context.Context, _ string, configs [][]byte) *wherryv1.RegistryFailure {
+	inCluster(t, func(c *testCluster) {
+		c.push("app:1", "app:2")
+		c.fault = func(_ context.Context, _ string, configs [][]byte) *wherryv1.RegistryFailure {
 			if string(slices.Concat(configs...)) != "right" {
 				return &wherryv1.RegistryFailure{Message: "denied"}
 			}
@@ -78,65 +78,65 @@ func TestEachNamespaceUsesOnlyItsOwnSecrets(t *testing.T) {
 		login := []corev1.LocalObjectReference{{Name: "login"}}
 		for namespace, password := range map[string]string{"a": "right", "b": "wrong", "d": "right"} {
 			meta := metav1.ObjectMeta{Namespace: namespace, Name: "login"}
-			w.put(&corev1.Secret{ObjectMeta: meta, Data: map[string][]byte{corev1.DockerConfigJsonKey: []byte(password)}})
+			c.put(&corev1.Secret{ObjectMeta: meta, Data: map[string][]byte{corev1.DockerConfigJsonKey: []byte(password)}})
 		}
 		for _, name := range []string{"a/owner", "b/guesser", "c/borrower"} {
 			d := deployment(name, "app:1")
 			d.Spec.Template.Spec.ImagePullSecrets = login
-			w.complete(d)
+			c.complete(d)
 		}
-		w.complete(deployment("a/plain", "app:1"))
-		w.put(&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: "d", Name: "default"}, ImagePullSecrets: login})
-		w.complete(deployment("d/account", "app:1"))
-		w.expect("findings", w.outdated(),
+		c.complete(deployment("a/plain", "app:1"))
+		c.put(&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: "d", Name: "default"}, ImagePullSecrets: login})
+		c.complete(deployment("d/account", "app:1"))
+		c.expect("findings", c.outdated(),
 			"owner/main; major 2", "plain/main; denied", "guesser/main; denied", "borrower/main; denied", "account/main; major 2")
 	})
 }
 
 func TestSecretsGoOnlyToNodesThatCouldRunTheWorkload(t *testing.T) {
-	inWorld(t, func(w *world) {
+	inCluster(t, func(c *testCluster) {
 		d := deployment("a/web", "app:1")
 		d.Spec.Template.Spec.NodeSelector = map[string]string{"trusted": "yes"}
-		w.put(d)
-		w.expect("findings", w.outdated(), "web/main; no node of the workload is connected, so none can ask the registry")
-		w.expect("questions", w.pass(0))
+		c.put(d)
+		c.expect("findings", c.outdated(), "web/main; no node of the workload is connected, so none can ask the registry")
+		c.expect("questions", c.pass(0))
 	})
 }
 
 func TestReaderGetsOnlyStoredResults(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.push("app:1", "app:2")
-		w.complete(deployment("a/web", "app:1"))
-		w.complete(deployment("b/secret", "app:1"))
-		w.setDaily("true")
-		w.pass(time.Minute)
-		w.push("app:3")
-		resp := w.check(Rights{Read: func(k api.Key) bool { return k.Namespace == "a" }, Change: func(api.Key) bool { return false }})
-		w.expect("findings", lines(resp.GetUpdates()), "web/main; major 2")
-		w.expect("questions", w.pass(0))
+	inCluster(t, func(c *testCluster) {
+		c.push("app:1", "app:2")
+		c.complete(deployment("a/web", "app:1"))
+		c.complete(deployment("b/secret", "app:1"))
+		c.setDaily("true")
+		c.pass(time.Minute)
+		c.push("app:3")
+		resp := c.check(Rights{Read: func(k api.Key) bool { return k.Namespace == "a" }, Change: func(api.Key) bool { return false }})
+		c.expect("findings", lines(resp.GetUpdates()), "web/main; major 2")
+		c.expect("questions", c.pass(0))
 		if len(resp.GetWarnings()) != 1 || !strings.Contains(resp.GetWarnings()[0], "1 workload that you may not change") {
-			w.Errorf("warnings %q, want one about 1 workload", resp.GetWarnings())
+			c.Errorf("warnings %q, want one about 1 workload", resp.GetWarnings())
 		}
 	})
 }
 
 func TestUnusedFeatureCostsNothing(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.push("app:1", "app:2")
-		w.complete(deployment("a/web", "app:1"))
-		w.complete(automatic("a/off", "app:1", "false"))
-		w.pass(time.Minute)
-		w.stop()
-		counting := &countingStore{Store: w.store}
-		ctx, cancel := context.WithTimeout(w.Context(), 30*day)
+	inCluster(t, func(c *testCluster) {
+		c.push("app:1", "app:2")
+		c.complete(deployment("a/web", "app:1"))
+		c.complete(automatic("a/off", "app:1", "false"))
+		c.pass(time.Minute)
+		c.stop()
+		counting := &countingStore{Store: c.store}
+		ctx, cancel := context.WithTimeout(c.Context(), 30*day)
 		defer cancel()
-		time.AfterFunc(day, func() { w.complete(deployment("a/other", "app:1")) })
-		if err := (Updater{Checker: &Checker{Store: counting, Nodes: w}}).Run(ctx); err != nil {
-			w.Fatal(err)
+		time.AfterFunc(day, func() { c.complete(deployment("a/other", "app:1")) })
+		if err := (Updater{Checker: &Checker{Store: counting, Nodes: c}}).Run(ctx); err != nil {
+			c.Fatal(err)
 		}
-		w.expect("questions", w.pass(0))
+		c.expect("questions", c.pass(0))
 		if counting.reads != 1 || counting.writes != 0 {
-			w.Errorf("%d reads and %d writes in a month, want the first read only", counting.reads, counting.writes)
+			c.Errorf("%d reads and %d writes in a month, want the first read only", counting.reads, counting.writes)
 		}
 	})
 }
@@ -157,78 +157,78 @@ func (s *countingStore) Commit(ctx context.Context, c store.Command) (uint64, er
 }
 
 func TestDailyCheck(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.push("app:1", "tool:latest")
-		w.complete(deployment("a/web", "app:1"))
-		w.complete(deployment("a/tool", "tool:latest"))
-		w.setDaily("true")
+	inCluster(t, func(c *testCluster) {
+		c.push("app:1", "tool:latest")
+		c.complete(deployment("a/web", "app:1"))
+		c.complete(deployment("a/tool", "tool:latest"))
+		c.setDaily("true")
 		daily := []string{"resolve r.test/tool:latest", "resolve r.test/app:1", "list r.test/app"}
-		w.expect("the first check", w.pass(time.Minute), daily...)
-		if n := w.snapshot().Count(results, ""); n != 0 {
-			w.Errorf("%d records of workloads that are up to date, want none", n)
+		c.expect("the first check", c.pass(time.Minute), daily...)
+		if n := c.snapshot().Count(results, ""); n != 0 {
+			c.Errorf("%d records of workloads that are up to date, want none", n)
 		}
-		w.push("app:2", "tool:latest=new")
-		before := w.snapshot().Revision()
+		c.push("app:2", "tool:latest=new")
+		before := c.snapshot().Revision()
 		for range 23 {
-			w.elect()
-			w.expect("after a change of leader", w.pass(time.Hour))
+			c.elect()
+			c.expect("after a change of leader", c.pass(time.Hour))
 		}
-		if w.snapshot().Revision() != before {
-			w.Error("the store was written to between two checks")
+		if c.snapshot().Revision() != before {
+			c.Error("the store was written to between two checks")
 		}
-		w.expect("the next day", w.pass(time.Hour+time.Minute), daily...)
-		w.expect("findings", w.stored(), "tool/main; new digest", "web/main; major 2")
-		headline, list, err := Summary(w.snapshot())
+		c.expect("the next day", c.pass(time.Hour+time.Minute), daily...)
+		c.expect("findings", c.stored(), "tool/main; new digest", "web/main; major 2")
+		headline, list, err := Summary(c.snapshot())
 		if err != nil {
-			w.Fatal(err)
+			c.Fatal(err)
 		}
-		w.expect("summary", []string{headline, list}, "2 workloads with newer images",
+		c.expect("summary", []string{headline, list}, "2 workloads with newer images",
 			"deployment a/tool (r.test/tool:latest: new digest), deployment a/web (r.test/app:1: major 2)")
 
-		w.complete(w.get("a/tool")) // a restart that pulls the tag
-		w.expect("findings after a restart", w.stored(), "web/main; major 2")
-		w.rollBack("a/web", "r.test/app:2")
-		w.expect("findings after an update by hand", w.stored())
+		c.complete(c.get("a/tool")) // a restart that pulls the tag
+		c.expect("findings after a restart", c.stored(), "web/main; major 2")
+		c.rollBack("a/web", "r.test/app:2")
+		c.expect("findings after an update by hand", c.stored())
 
-		w.setDaily("false")
-		w.expect("without the setting", w.pass(3*day))
-		if n := w.snapshot().Count(results, "") + w.snapshot().Count(stateKey.Resource, ""); n != 0 {
-			w.Errorf("%d records are left", n)
+		c.setDaily("false")
+		c.expect("without the setting", c.pass(3*day))
+		if n := c.snapshot().Count(results, "") + c.snapshot().Count(stateKey.Resource, ""); n != 0 {
+			c.Errorf("%d records are left", n)
 		}
 	})
 }
 
 func TestRateLimit(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.push("private:latest", "app:latest")
-		w.complete(deployment("a/first", "private:latest"))
-		w.complete(deployment("b/second", "app:latest"))
-		w.fault = func(_ context.Context, repository string, _ [][]byte) *wherryv1.RegistryFailure {
+	inCluster(t, func(c *testCluster) {
+		c.push("private:latest", "app:latest")
+		c.complete(deployment("a/first", "private:latest"))
+		c.complete(deployment("b/second", "app:latest"))
+		c.fault = func(_ context.Context, repository string, _ [][]byte) *wherryv1.RegistryFailure {
 			return &wherryv1.RegistryFailure{Message: "too many\x1b[2J for\n" + repository, RateLimited: true, RetryAfterSeconds: 3 * 3600}
 		}
-		w.setDaily("true")
-		w.expect("questions", w.pass(time.Minute), "resolve r.test/private:latest")
-		found := w.outdated()
-		if stored := w.stored(); len(stored) != 2 || len(found) != 2 || strings.Contains(stored[1]+found[1], "private") {
-			w.Errorf("findings %q and %q, want two each, and no name of another namespace in the second", stored, found)
+		c.setDaily("true")
+		c.expect("questions", c.pass(time.Minute), "resolve r.test/private:latest")
+		found := c.outdated()
+		if stored := c.stored(); len(stored) != 2 || len(found) != 2 || strings.Contains(stored[1]+found[1], "private") {
+			c.Errorf("findings %q and %q, want two each, and no name of another namespace in the second", stored, found)
 		}
-		w.locked(func() { w.fault = nil })
-		w.elect()
-		w.expect("during the pause", w.pass(2*time.Hour+50*time.Minute))
-		w.expect("after the pause", w.pass(15*time.Minute), "resolve r.test/private:latest", "resolve r.test/app:latest")
-		w.expect("findings", w.stored())
+		c.locked(func() { c.fault = nil })
+		c.elect()
+		c.expect("during the pause", c.pass(2*time.Hour+50*time.Minute))
+		c.expect("after the pause", c.pass(15*time.Minute), "resolve r.test/private:latest", "resolve r.test/app:latest")
+		c.expect("findings", c.stored())
 	})
 }
 
 func TestBadRegistries(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.push("app:1", "app:2", "app:3\x1b[2J")
+	inCluster(t, func(c *testCluster) {
+		c.push("app:1", "app:2", "app:3\x1b[2J")
 		for _, name := range []string{"down1", "down2", "imported", "slow1", "slow2"} {
 			namespace := map[byte]string{'d': "a", 'i': "b", 's': "c"}[name[0]]
-			w.complete(deployment(namespace+"/"+name, name+":1"))
+			c.complete(deployment(namespace+"/"+name, name+":1"))
 		}
-		w.complete(deployment("d/web", "app:1"))
-		w.fault = func(ctx context.Context, repository string, _ [][]byte) *wherryv1.RegistryFailure {
+		c.complete(deployment("d/web", "app:1"))
+		c.fault = func(ctx context.Context, repository string, _ [][]byte) *wherryv1.RegistryFailure {
 			switch repository {
 			case "r.test/app":
 				return nil
@@ -239,26 +239,26 @@ func TestBadRegistries(t *testing.T) {
 			}
 			return &wherryv1.RegistryFailure{Message: "no\x1b[2J\nanswer", Unavailable: true}
 		}
-		w.expect("findings", w.outdated(),
+		c.expect("findings", c.outdated(),
 			"down1/main; no [2J answer",
 			"down2/main; no [2J answer",
 			"slow1/main; r.test has not answered within the time limit",
 			"slow2/main; the check of this namespace has reached its time limit of 10m0s",
 			"web/main; major 2")
-		w.expect("questions", w.pass(0),
+		c.expect("questions", c.pass(0),
 			"resolve r.test/down1:1", "resolve r.test/imported:1", "resolve r.test/slow1:1", "resolve r.test/app:1", "list r.test/app")
 	})
 }
 
 func TestQuestionsArePaced(t *testing.T) {
-	inWorld(t, func(w *world) {
+	inCluster(t, func(c *testCluster) {
 		for _, name := range []string{"a", "b", "c", "d", "e"} {
-			w.complete(deployment(name+"/web", name+":latest"))
+			c.complete(deployment(name+"/web", name+":latest"))
 		}
 		began := time.Now()
-		w.outdated()
+		c.outdated()
 		if took := time.Since(began); took != 4*requestGap {
-			w.Errorf("five questions took %v, want %v", took, 4*requestGap)
+			c.Errorf("five questions took %v, want %v", took, 4*requestGap)
 		}
 	})
 }

@@ -36,15 +36,15 @@ import (
 
 var kindTable = sync.OnceValue(kinds.Table)
 
-// world is a cluster with a leader, the node n1 and the registry r.test, in fake time. The tests play the controllers.
-type world struct {
+// testCluster is a cluster with a leader, the node n1 and the registry r.test, in fake time. The tests play the controllers.
+type testCluster struct {
 	*testing.T
 	wherryv1.NodeClient
 	store   *store.Local
 	checker *Checker
 	stop    func()
 	// second is the node n2, if a test adds that node.
-	second *world
+	second *testCluster
 
 	mu sync.Mutex
 	// tags has the content of each repository:tag, from which its digest is made.
@@ -58,61 +58,61 @@ type world struct {
 	events    []string
 }
 
-func inWorld(t *testing.T, test func(*world)) {
+func inCluster(t *testing.T, test func(*testCluster)) {
 	codec := api.NewCodec(catalog.New(kindTable()), 1<<20)
 	faketime.Test(t, func(t *testing.T) {
-		w := &world{T: t, store: store.NewLocal(codec), stop: func() {}, tags: map[string]string{}}
-		w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}})
-		w.elect()
-		defer func() { w.stop() }()
-		test(w)
+		c := &testCluster{T: t, store: store.NewLocal(codec), stop: func() {}, tags: map[string]string{}}
+		c.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n1"}})
+		c.elect()
+		defer func() { c.stop() }()
+		test(c)
 	})
 }
 
 // elect replaces the leader by a member that remembers nothing.
-func (w *world) elect() {
-	w.stop()
-	ctx, cancel := context.WithCancel(w.Context())
-	w.checker = &Checker{Store: w.store, Nodes: w}
-	u := Updater{Checker: w.checker, Writer: w, Events: w, Log: slog.New(slog.NewTextHandler(w, nil))}
+func (c *testCluster) elect() {
+	c.stop()
+	ctx, cancel := context.WithCancel(c.Context())
+	c.checker = &Checker{Store: c.store, Nodes: c}
+	u := Updater{Checker: c.checker, Writer: c, Events: c, Log: slog.New(slog.NewTextHandler(c, nil))}
 	var running sync.WaitGroup
 	running.Go(func() { _ = u.Run(ctx) })
-	w.stop = func() {
+	c.stop = func() {
 		cancel()
 		running.Wait()
 	}
 }
 
 // Write fails the test for each line of the log.
-func (w *world) Write(line []byte) (int, error) {
-	w.Errorf("logged: %s", line)
+func (c *testCluster) Write(line []byte) (int, error) {
+	c.Errorf("logged: %s", line)
 	return len(line), nil
 }
 
-func (w *world) locked(f func()) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (c *testCluster) locked(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	f()
 }
 
-func (w *world) ClientFor(node, _ string) wherryv1.NodeClient {
+func (c *testCluster) ClientFor(node, _ string) wherryv1.NodeClient {
 	if node == "n2" {
-		return w.second
+		return c.second
 	}
-	return w
+	return c
 }
 
-func (w *world) Nodes() []string { return []string{"n1", "n2"} }
+func (c *testCluster) Nodes() []string { return []string{"n1", "n2"} }
 
 func digestOf(content string) string { return fmt.Sprintf("sha256:%x", sha256.Sum256([]byte(content))) }
 
 // push sets tags, each given as REPOSITORY:TAG or REPOSITORY:TAG=CONTENT.
-func (w *world) push(names ...string) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (c *testCluster) push(names ...string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	for _, name := range names {
 		tag, content, _ := strings.Cut(name, "=")
-		w.tags["r.test/"+tag] = tag + content
+		c.tags["r.test/"+tag] = tag + content
 	}
 }
 
@@ -123,12 +123,12 @@ func pinned(text string) string {
 }
 
 // ask records a question, and returns its failure and the registry's tags.
-func (w *world) ask(ctx context.Context, verb, name string, configs [][]byte) (*wherryv1.RegistryFailure, map[string]string) {
-	w.mu.Lock()
-	w.questions = append(w.questions, strings.TrimSpace(fmt.Sprintf("%s %s %s", verb, name, slices.Concat(configs...))))
-	fault := w.fault
-	tags := maps.Clone(w.tags)
-	w.mu.Unlock()
+func (c *testCluster) ask(ctx context.Context, verb, name string, configs [][]byte) (*wherryv1.RegistryFailure, map[string]string) {
+	c.mu.Lock()
+	c.questions = append(c.questions, strings.TrimSpace(fmt.Sprintf("%s %s %s", verb, name, slices.Concat(configs...))))
+	fault := c.fault
+	tags := maps.Clone(c.tags)
+	c.mu.Unlock()
 	if fault == nil {
 		return nil, tags
 	}
@@ -136,8 +136,10 @@ func (w *world) ask(ctx context.Context, verb, name string, configs [][]byte) (*
 	return fault(ctx, repository, configs), tags
 }
 
-func (w *world) ResolveTag(ctx context.Context, r *wherryv1.ResolveTagRequest, _ ...grpc.CallOption) (*wherryv1.ResolveTagResponse, error) {
-	failure, tags := w.ask(ctx, "resolve", r.GetReference(), r.GetDockerConfigs())
+func (c *testCluster) ResolveTag(
+	ctx context.Context, r *wherryv1.ResolveTagRequest, _ ...grpc.CallOption,
+) (*wherryv1.ResolveTagResponse, error) {
+	failure, tags := c.ask(ctx, "resolve", r.GetReference(), r.GetDockerConfigs())
 	content, exists := tags[r.GetReference()]
 	for _, known := range tags {
 		if strings.HasSuffix(r.GetReference(), "@"+digestOf(known)) {
@@ -158,10 +160,10 @@ func (w *world) ResolveTag(ctx context.Context, r *wherryv1.ResolveTagRequest, _
 	return resp, nil
 }
 
-func (w *world) FindNewerTags(
+func (c *testCluster) FindNewerTags(
 	ctx context.Context, r *wherryv1.FindNewerTagsRequest, _ ...grpc.CallOption,
 ) (*wherryv1.FindNewerTagsResponse, error) {
-	failure, tags := w.ask(ctx, "list", r.GetRepository(), r.GetDockerConfigs())
+	failure, tags := c.ask(ctx, "list", r.GetRepository(), r.GetDockerConfigs())
 	resp := &wherryv1.FindNewerTagsResponse{Failure: failure}
 	for name := range tags {
 		if tag, ok := strings.CutPrefix(name, r.GetRepository()+":"); ok && failure == nil {
@@ -178,62 +180,62 @@ type pullStream struct {
 
 func (p pullStream) Recv() (*wherryv1.NodeInspectImageResponse, error) { return nil, p.err }
 
-func (w *world) InspectImage(
+func (c *testCluster) InspectImage(
 	context.Context, *wherryv1.NodeInspectImageRequest, ...grpc.CallOption,
 ) (wherryv1.Node_InspectImageClient, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.pullError != nil {
-		return pullStream{err: w.pullError}, nil
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.pullError != nil {
+		return pullStream{err: c.pullError}, nil
 	}
 	return pullStream{err: io.EOF}, nil
 }
 
-func (w *world) Update(ctx context.Context, obj api.Object) (api.Object, error) {
+func (c *testCluster) Update(ctx context.Context, obj api.Object) (api.Object, error) {
 	var write func(context.Context, api.Object) error
-	w.locked(func() { write = w.write })
+	c.locked(func() { write = c.write })
 	if write != nil {
 		return obj, write(ctx, obj)
 	}
-	w.edit(obj)
+	c.edit(obj)
 	return obj, nil
 }
 
 // edit stores an object as a change of its spec.
-func (w *world) edit(obj api.Object) {
+func (c *testCluster) edit(obj api.Object) {
 	obj.SetGeneration(obj.GetGeneration() + 1)
-	w.put(obj)
+	c.put(obj)
 }
 
-func (w *world) Event(about api.Object, _, reason, _ string) {
-	w.locked(func() { w.events = append(w.events, reason+" "+about.GetName()) })
+func (c *testCluster) Event(about api.Object, _, reason, _ string) {
+	c.locked(func() { c.events = append(c.events, reason+" "+about.GetName()) })
 }
 
 // recorded returns the Events so far. The lock is needed: for the race detector, a later sleep does not order this read
 // before the updater's next write.
-func (w *world) recorded() (events []string) {
-	w.locked(func() { events = slices.Clone(w.events) })
+func (c *testCluster) recorded() (events []string) {
+	c.locked(func() { events = slices.Clone(c.events) })
 	return events
 }
 
-func (w *world) put(obj api.Object) {
+func (c *testCluster) put(obj api.Object) {
 	kind, _ := kindTable().Of(obj)
 	if obj.GetUID() == "" {
 		obj.SetUID(types.UID(kind.Kind + "." + obj.GetNamespace() + "." + obj.GetName()))
 	}
 	r, err := kind.Record(obj)
 	if err == nil {
-		_, err = w.store.Commit(context.Background(), store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}})
+		_, err = c.store.Commit(context.Background(), store.Command{Changes: []store.Change{{Op: store.Put, Key: r.Key, Record: r}}})
 	}
 	if err != nil {
-		w.Error(err)
+		c.Error(err)
 	}
 }
 
-func (w *world) snapshot() *store.Snapshot { return w.store.Mem().Snapshot() }
+func (c *testCluster) snapshot() *store.Snapshot { return c.store.Mem().Snapshot() }
 
-func (w *world) setDaily(value string) {
-	w.put(&corev1.ConfigMap{
+func (c *testCluster) setDaily(value string) {
+	c.put(&corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Namespace: settings.Key.Namespace, Name: settings.Key.Name},
 		Data:       map[string]string{"daily-image-check": value},
 	})
@@ -261,71 +263,71 @@ func automatic(name, image, largest string) *appsv1.Deployment {
 	return d
 }
 
-func (w *world) get(name string) *appsv1.Deployment {
+func (c *testCluster) get(name string) *appsv1.Deployment {
 	namespace, name, _ := strings.Cut(name, "/")
-	return w.snapshot().Lookup(api.Key{Resource: deployments, Namespace: namespace, Name: name}).(*appsv1.Deployment).DeepCopy()
+	return c.snapshot().Lookup(api.Key{Resource: deployments, Namespace: namespace, Name: name}).(*appsv1.Deployment).DeepCopy()
 }
 
 // complete stores a Deployment whose rollout is complete, and a pod that has just pulled its images.
-func (w *world) complete(d *appsv1.Deployment) {
+func (c *testCluster) complete(d *appsv1.Deployment) {
 	d.Status = appsv1.DeploymentStatus{
 		ObservedGeneration: d.Generation, Replicas: 1, UpdatedReplicas: 1, ReadyReplicas: 1, AvailableReplicas: 1,
 		Conditions: []appsv1.DeploymentCondition{
 			{Type: appsv1.DeploymentProgressing, Status: corev1.ConditionTrue, Reason: "NewReplicaSetAvailable"},
 		},
 	}
-	w.put(d)
-	w.runPod(d, d.Spec.Template.Spec)
+	c.put(d)
+	c.runPod(d, d.Spec.Template.Spec)
 }
 
-func (w *world) runPod(owner api.Object, spec corev1.PodSpec) {
+func (c *testCluster) runPod(owner api.Object, spec corev1.PodSpec) {
 	pod := &corev1.Pod{Spec: spec}
 	pod.Namespace = owner.GetNamespace()
 	pod.Name = owner.GetName()
 	pod.OwnerReferences = []metav1.OwnerReference{{UID: owner.GetUID()}}
 	pod.Spec.NodeName = "n1"
 	statuses := func(containers []corev1.Container) (all []corev1.ContainerStatus) {
-		for _, c := range containers {
-			i, _ := parseImage(c.Image)
+		for _, container := range containers {
+			i, _ := parseImage(container.Image)
 			if i.digest == "" {
-				w.locked(func() { i.digest = digestOf(w.tags[c.Image]) })
+				c.locked(func() { i.digest = digestOf(c.tags[container.Image]) })
 			}
-			all = append(all, corev1.ContainerStatus{Name: c.Name, ImageID: i.repository + "@" + i.digest})
+			all = append(all, corev1.ContainerStatus{Name: container.Name, ImageID: i.repository + "@" + i.digest})
 		}
 		return all
 	}
 	pod.Status.ContainerStatuses = statuses(spec.Containers)
 	pod.Status.InitContainerStatuses = statuses(spec.InitContainers)
-	w.put(pod)
+	c.put(pod)
 }
 
 // rollBack returns a Deployment to an image, and leaves no revision behind.
-func (w *world) rollBack(name, image string) {
-	d := w.get(name)
+func (c *testCluster) rollBack(name, image string) {
+	d := c.get(name)
 	d.Spec.Template.Spec.Containers[0].Image = image
 	d.Generation++
-	w.complete(d)
+	c.complete(d)
 }
 
 // pass lets time pass, and returns the questions since its last call.
-func (w *world) pass(d time.Duration) (questions []string) {
+func (c *testCluster) pass(d time.Duration) (questions []string) {
 	time.Sleep(d)
 	synctest.Wait()
-	w.locked(func() { questions, w.questions = w.questions, nil })
+	c.locked(func() { questions, c.questions = c.questions, nil })
 	return questions
 }
 
-func (w *world) expect(what string, got []string, want ...string) {
-	w.Helper()
+func (c *testCluster) expect(what string, got []string, want ...string) {
+	c.Helper()
 	if diff := cmp.Diff(want, got); diff != "" {
-		w.Errorf("%s (-want +got):\n%s", what, diff)
+		c.Errorf("%s (-want +got):\n%s", what, diff)
 	}
 }
 
-func (w *world) expectImage(name, want string) {
-	w.Helper()
-	if got := w.get(name).Spec.Template.Spec.Containers[0].Image; got != want {
-		w.Fatalf("%s has the image %s, want %s; findings: %q", name, got, want, w.stored())
+func (c *testCluster) expectImage(name, want string) {
+	c.Helper()
+	if got := c.get(name).Spec.Template.Spec.Containers[0].Image; got != want {
+		c.Fatalf("%s has the image %s, want %s; findings: %q", name, got, want, c.stored())
 	}
 }
 
@@ -340,26 +342,26 @@ func lines(updates []*wherryv1.ImageUpdate) (out []string) {
 }
 
 // stored returns the findings that `wherry status` would get.
-func (w *world) stored() []string {
-	updates, err := Stored(w.snapshot(), everything)
+func (c *testCluster) stored() []string {
+	updates, err := Stored(c.snapshot(), everything)
 	if err != nil {
-		w.Fatal(err)
+		c.Fatal(err)
 	}
 	return lines(updates)
 }
 
 // check returns the last response to a check of all namespaces.
-func (w *world) check(may Rights) (last *wherryv1.CheckImagesResponse) {
-	err := w.checker.Check(w.Context(), "", may, func(r *wherryv1.CheckImagesResponse) error {
+func (c *testCluster) check(may Rights) (last *wherryv1.CheckImagesResponse) {
+	err := c.checker.Check(c.Context(), "", may, func(r *wherryv1.CheckImagesResponse) error {
 		last = r
 		return nil
 	})
 	if err != nil {
-		w.Fatal(err)
+		c.Fatal(err)
 	}
 	return last
 }
 
-func (w *world) outdated() []string {
-	return lines(w.check(Rights{everything, everything}).GetUpdates())
+func (c *testCluster) outdated() []string {
+	return lines(c.check(Rights{everything, everything}).GetUpdates())
 }

@@ -80,14 +80,14 @@ func (c *Checker) Check(ctx context.Context, namespace string, may Rights, send 
 	if err != nil {
 		return err
 	}
-	var unsaved error
+	var saveErr error
 	err = c.check(ctx, list, func(w *workload, r result) error {
 		old, err := w.stored()
 		if err != nil {
 			return err
 		}
-		if unsaved == nil { // the user gets the answer even if the disk is full
-			unsaved = c.save(ctx, w, r)
+		if saveErr == nil { // the user gets the answer even if the disk is full
+			saveErr = c.save(ctx, w, r)
 		}
 		r.Tried = old.Tried
 		last.Done++
@@ -97,8 +97,8 @@ func (c *Checker) Check(ctx context.Context, namespace string, may Rights, send 
 	if err != nil {
 		return err
 	}
-	if unsaved != nil {
-		last.Warnings = append(last.Warnings, "the result was not stored: "+clip(unsaved.Error()))
+	if saveErr != nil {
+		last.Warnings = append(last.Warnings, "the result was not stored: "+clip(saveErr.Error()))
 	}
 	if readOnly > 0 {
 		last.Warnings = append(last.Warnings, fmt.Sprintf("no registry was asked for %s that you may not change; "+

@@ -26,80 +26,80 @@ func TestRange(t *testing.T) {
 		"digest": "r.test/app:1.2.3", "patch": pinned("app:1.2.5"), "minor": pinned("app:1.4.0"), "major": pinned("app:2.0.1"),
 	} {
 		t.Run(largest, func(t *testing.T) {
-			inWorld(t, func(w *world) {
-				w.push("app:1.2.3", "app:1.2.4", "app:1.2.5", "app:1.4.0", "app:2.0.1", "other:1")
-				w.complete(deployment("a/other", "other:1"))
-				w.complete(automatic("a/web", "app:1.2.3", largest))
-				if asked := strings.Join(w.pass(time.Minute), ","); strings.Contains(asked, "other") {
-					w.Errorf("questions %q, want none about a workload without the annotation", asked)
+			inCluster(t, func(c *testCluster) {
+				c.push("app:1.2.3", "app:1.2.4", "app:1.2.5", "app:1.4.0", "app:2.0.1", "other:1")
+				c.complete(deployment("a/other", "other:1"))
+				c.complete(automatic("a/web", "app:1.2.3", largest))
+				if asked := strings.Join(c.pass(time.Minute), ","); strings.Contains(asked, "other") {
+					c.Errorf("questions %q, want none about a workload without the annotation", asked)
 				}
-				w.expectImage("a/web", want)
+				c.expectImage("a/web", want)
 			})
 		})
 	}
 }
 
 func TestMovedTagIsPinnedBeforeItsUpdate(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.push("app:latest")
-		w.complete(automatic("a/web", "app:latest", "digest"))
-		w.expect("the first check", w.pass(time.Minute), "resolve r.test/app:latest")
-		w.push("app:latest=bad")
-		w.expect("the same day", w.pass(23*time.Hour))
-		w.pass(time.Hour + time.Minute)
-		w.expectImage("a/web", pinned("app:latest"))
-		w.complete(w.get("a/web"))
-		w.pass(time.Minute)
-		w.expectImage("a/web", pinned("app:latest=bad"))
+	inCluster(t, func(c *testCluster) {
+		c.push("app:latest")
+		c.complete(automatic("a/web", "app:latest", "digest"))
+		c.expect("the first check", c.pass(time.Minute), "resolve r.test/app:latest")
+		c.push("app:latest=bad")
+		c.expect("the same day", c.pass(23*time.Hour))
+		c.pass(time.Hour + time.Minute)
+		c.expectImage("a/web", pinned("app:latest"))
+		c.complete(c.get("a/web"))
+		c.pass(time.Minute)
+		c.expectImage("a/web", pinned("app:latest=bad"))
 
-		w.rollBack("a/web", pinned("app:latest"))
-		w.pass(3 * day)
-		w.expect("findings", w.stored(), "web/main; new digest; the new digest of latest was rolled back, and is not tried again")
-		w.push("app:latest=fixed")
-		w.pass(day)
-		w.expectImage("a/web", pinned("app:latest=fixed"))
-		w.expect("events", w.recorded(), "ImagePinned web", "ImageUpdated web", "ImageUpdated web")
+		c.rollBack("a/web", pinned("app:latest"))
+		c.pass(3 * day)
+		c.expect("findings", c.stored(), "web/main; new digest; the new digest of latest was rolled back, and is not tried again")
+		c.push("app:latest=fixed")
+		c.pass(day)
+		c.expectImage("a/web", pinned("app:latest=fixed"))
+		c.expect("events", c.recorded(), "ImagePinned web", "ImageUpdated web", "ImageUpdated web")
 	})
 }
 
 func TestRestartSinceTheCheckIsNotUndone(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.push("app:latest")
+	inCluster(t, func(c *testCluster) {
+		c.push("app:latest")
 		d := automatic("a/web", "app:latest", "digest")
 		d.Annotations[autoupdate.Window] = "CRON_TZ=UTC 5 0 * * * for 1h" // fake time begins at midnight
-		w.complete(d)
-		w.push("app:latest=new")
-		w.pass(time.Minute)
-		w.expect("findings", w.stored(), "web/main; new digest")
-		w.complete(w.get("a/web"))
-		w.pass(time.Hour)
-		w.expectImage("a/web", "r.test/app:latest")
+		c.complete(d)
+		c.push("app:latest=new")
+		c.pass(time.Minute)
+		c.expect("findings", c.stored(), "web/main; new digest")
+		c.complete(c.get("a/web"))
+		c.pass(time.Hour)
+		c.expectImage("a/web", "r.test/app:latest")
 	})
 }
 
 func TestRolledBackVersionIsLeftAlone(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.push("app:1.0.0", "app:1.1.0")
-		w.complete(automatic("a/web", "app:1.0.0", "minor"))
-		w.locked(func() {
-			w.write = func(_ context.Context, obj api.Object) error { // the leader learns nothing of its write
-				w.edit(obj)
+	inCluster(t, func(c *testCluster) {
+		c.push("app:1.0.0", "app:1.1.0")
+		c.complete(automatic("a/web", "app:1.0.0", "minor"))
+		c.locked(func() {
+			c.write = func(_ context.Context, obj api.Object) error { // the leader learns nothing of its write
+				c.edit(obj)
 				return apierr.Unavailable("no leader")
 			}
 		})
-		w.pass(3 * time.Second)
-		w.expectImage("a/web", pinned("app:1.1.0"))
-		w.stop()
-		w.write = nil
-		w.rollBack("a/web", "r.test/app:1.0.0")
-		w.push("app:1.1.0=rebuilt")
-		w.elect()
-		w.pass(3 * day)
-		w.expectImage("a/web", "r.test/app:1.0.0")
-		w.expect("findings", w.stored(), "web/main; minor 1.1.0; 1.1.0 was rolled back, and is not tried again")
-		w.push("app:1.0.1")
-		w.pass(day)
-		w.expectImage("a/web", pinned("app:1.0.1"))
+		c.pass(3 * time.Second)
+		c.expectImage("a/web", pinned("app:1.1.0"))
+		c.stop()
+		c.write = nil
+		c.rollBack("a/web", "r.test/app:1.0.0")
+		c.push("app:1.1.0=rebuilt")
+		c.elect()
+		c.pass(3 * day)
+		c.expectImage("a/web", "r.test/app:1.0.0")
+		c.expect("findings", c.stored(), "web/main; minor 1.1.0; 1.1.0 was rolled back, and is not tried again")
+		c.push("app:1.0.1")
+		c.pass(day)
+		c.expectImage("a/web", pinned("app:1.0.1"))
 	})
 }
 
@@ -112,46 +112,46 @@ func TestVersionThatAPersonRolledBackIsLeftAlone(t *testing.T) {
 		"ControllerRevision": &appsv1.ControllerRevision{ObjectMeta: meta, Data: runtime.RawExtension{Raw: []byte(patch)}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(w *world) {
-				w.push("app:1", "app:2")
-				w.put(revision)
-				w.complete(automatic("a/web", "app:1", "major"))
-				w.pass(time.Hour)
-				w.expect("findings", w.stored(), "web/main; major 2; 2 was rolled back, and is not tried again")
+			inCluster(t, func(c *testCluster) {
+				c.push("app:1", "app:2")
+				c.put(revision)
+				c.complete(automatic("a/web", "app:1", "major"))
+				c.pass(time.Hour)
+				c.expect("findings", c.stored(), "web/main; major 2; 2 was rolled back, and is not tried again")
 			})
 		})
 	}
 }
 
 func TestOneAtATime(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.push("app:1", "app:2")
+	inCluster(t, func(c *testCluster) {
+		c.push("app:1", "app:2")
 		for _, name := range []string{"a/one", "a/two", "b/three"} {
-			w.complete(automatic(name, "app:1", "major"))
+			c.complete(automatic(name, "app:1", "major"))
 		}
-		w.pass(10 * time.Minute)
-		w.elect()
-		w.pass(10 * time.Minute)
-		w.expect("events", w.recorded(), "ImageUpdated one")
-		w.complete(w.get("a/one"))
-		w.pass(maxTurn - time.Minute)
-		w.expect("events after the first rollout", w.recorded(), "ImageUpdated one", "ImageUpdated three")
-		w.pass(3 * time.Minute)
-		w.expect("events while the second rollout is stuck", w.recorded(), "ImageUpdated one", "ImageUpdated three", "ImageUpdated two")
+		c.pass(10 * time.Minute)
+		c.elect()
+		c.pass(10 * time.Minute)
+		c.expect("events", c.recorded(), "ImageUpdated one")
+		c.complete(c.get("a/one"))
+		c.pass(maxTurn - time.Minute)
+		c.expect("events after the first rollout", c.recorded(), "ImageUpdated one", "ImageUpdated three")
+		c.pass(3 * time.Minute)
+		c.expect("events while the second rollout is stuck", c.recorded(), "ImageUpdated one", "ImageUpdated three", "ImageUpdated two")
 	})
 }
 
 func TestWindow(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.push("app:1", "app:2")
+	inCluster(t, func(c *testCluster) {
+		c.push("app:1", "app:2")
 		d := automatic("a/web", "app:1", "major")
 		d.Annotations[autoupdate.Window] = "CRON_TZ=Asia/Tokyo 0 13 * * * for 1h" // four hours after the start
-		w.complete(d)
-		w.pass(4*time.Hour - time.Minute)
-		w.expectImage("a/web", "r.test/app:1")
-		w.push("app:3")
-		w.pass(3 * time.Minute)
-		w.expectImage("a/web", pinned("app:3"))
+		c.complete(d)
+		c.pass(4*time.Hour - time.Minute)
+		c.expectImage("a/web", "r.test/app:1")
+		c.push("app:3")
+		c.pass(3 * time.Minute)
+		c.expectImage("a/web", pinned("app:3"))
 	})
 }
 
@@ -159,23 +159,23 @@ func TestFailedPreparationWaitsForTheNextCheck(t *testing.T) {
 	refuse := func(context.Context, api.Object) error { return apierr.BadRequest("a policy says no") }
 	tests := []struct {
 		name, want string
-		fail       func(*world)
+		fail       func(*testCluster)
 	}{
-		{"pull", "the image with the tag 2 cannot be pulled: no space", func(w *world) { w.pullError = errors.New("no space") }},
-		{"write", "the workload cannot be changed: a policy says no", func(w *world) { w.write = refuse }},
+		{"pull", "the image with the tag 2 cannot be pulled: no space", func(c *testCluster) { c.pullError = errors.New("no space") }},
+		{"write", "the workload cannot be changed: a policy says no", func(c *testCluster) { c.write = refuse }},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			inWorld(t, func(w *world) {
-				w.push("app:1", "app:2")
-				tt.fail(w)
-				w.complete(automatic("a/web", "app:1", "major"))
-				w.pass(time.Minute)
-				w.expect("questions", w.pass(23*time.Hour))
-				w.expect("findings", w.stored(), "web/main; major 2; "+tt.want)
-				w.locked(func() { w.pullError, w.write = nil, nil })
-				w.pass(2 * time.Hour)
-				w.expectImage("a/web", pinned("app:2"))
+			inCluster(t, func(c *testCluster) {
+				c.push("app:1", "app:2")
+				tt.fail(c)
+				c.complete(automatic("a/web", "app:1", "major"))
+				c.pass(time.Minute)
+				c.expect("questions", c.pass(23*time.Hour))
+				c.expect("findings", c.stored(), "web/main; major 2; "+tt.want)
+				c.locked(func() { c.pullError, c.write = nil, nil })
+				c.pass(2 * time.Hour)
+				c.expectImage("a/web", pinned("app:2"))
 			})
 		})
 	}
@@ -196,16 +196,16 @@ func TestSecondNodeConfirmsTheDigest(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			inWorld(t, func(w *world) {
-				w.second = &world{tags: map[string]string{}}
-				w.second.push(tt.second...)
-				w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
-				w.push("app:1")
-				w.complete(automatic("a/web", "app:1", "major"))
-				w.locked(func() { w.tags["r.test/app:former"] = "app:1" }) // the first node still finds the old digest
-				w.push(tt.moved)
-				w.pass(time.Hour)
-				w.expectImage("a/web", tt.want)
+			inCluster(t, func(c *testCluster) {
+				c.second = &testCluster{tags: map[string]string{}}
+				c.second.push(tt.second...)
+				c.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
+				c.push("app:1")
+				c.complete(automatic("a/web", "app:1", "major"))
+				c.locked(func() { c.tags["r.test/app:former"] = "app:1" }) // the first node still finds the old digest
+				c.push(tt.moved)
+				c.pass(time.Hour)
+				c.expectImage("a/web", tt.want)
 			})
 		})
 	}
@@ -258,16 +258,16 @@ func TestHeldWorkloadsAreReportedAndNeverChanged(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			inWorld(t, func(w *world) {
-				w.push("app:1", "app:2")
+			inCluster(t, func(c *testCluster) {
+				c.push("app:1", "app:2")
 				d := automatic("a/web", "app:1", "major")
 				tt.edit(d)
-				w.setDaily("true")
-				w.complete(d)
-				w.pass(time.Hour)
-				w.expectImage("a/web", "r.test/app:1")
-				if got := w.stored(); len(got) == 0 || !strings.Contains(got[0], "major 2") || !strings.Contains(got[0], tt.want) {
-					w.Errorf("findings %q, want the new version and %q", got, tt.want)
+				c.setDaily("true")
+				c.complete(d)
+				c.pass(time.Hour)
+				c.expectImage("a/web", "r.test/app:1")
+				if got := c.stored(); len(got) == 0 || !strings.Contains(got[0], "major 2") || !strings.Contains(got[0], tt.want) {
+					c.Errorf("findings %q, want the new version and %q", got, tt.want)
 				}
 			})
 		})
@@ -285,49 +285,49 @@ func TestImageWith(t *testing.T) {
 }
 
 // addLiar adds the node n2, which reports another digest for app:1 than the registry has.
-func (w *world) addLiar() {
-	w.second = &world{tags: map[string]string{}}
-	w.second.push("app:1=forged")
-	w.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
-	w.push("app:1")
+func (c *testCluster) addLiar() {
+	c.second = &testCluster{tags: map[string]string{}}
+	c.second.push("app:1=forged")
+	c.put(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}})
+	c.push("app:1")
 }
 
 // runOnLiar stores a copy of the pod b/web on n2.
-func (w *world) runOnLiar(owner api.Object) {
-	pod := w.snapshot().Lookup(api.Key{Resource: "pods", Namespace: "b", Name: "web"}).(*corev1.Pod).DeepCopy()
+func (c *testCluster) runOnLiar(owner api.Object) {
+	pod := c.snapshot().Lookup(api.Key{Resource: "pods", Namespace: "b", Name: "web"}).(*corev1.Pod).DeepCopy()
 	pod.ObjectMeta = metav1.ObjectMeta{Namespace: owner.GetNamespace(), Name: "web2"}
 	pod.OwnerReferences = []metav1.OwnerReference{{UID: owner.GetUID()}}
 	pod.Spec.NodeName = "n2"
-	w.put(pod)
+	c.put(pod)
 }
 
 func TestNodeAnswersOnlyForItsOwnPods(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.addLiar()
+	inCluster(t, func(c *testCluster) {
+		c.addLiar()
 		image := strings.TrimPrefix(pinned("app:1"), "r.test/")
 		victim := automatic("b/web", image, "digest")
 		victim.Spec.Template.Spec.NodeName = "n1"
-		w.complete(victim)
+		c.complete(victim)
 		bait := automatic("a/web", image, "digest")
-		w.put(bait)
-		w.runOnLiar(bait)
-		w.outdated()
-		w.pass(time.Hour)
-		w.expectImage("b/web", pinned("app:1"))
+		c.put(bait)
+		c.runOnLiar(bait)
+		c.outdated()
+		c.pass(time.Hour)
+		c.expectImage("b/web", pinned("app:1"))
 	})
 }
 
 func TestNodeCannotConfirmItsOwnAnswer(t *testing.T) {
-	inWorld(t, func(w *world) {
-		w.addLiar()
+	inCluster(t, func(c *testCluster) {
+		c.addLiar()
 		victim := automatic("b/web", strings.TrimPrefix(pinned("app:1"), "r.test/"), "digest")
-		w.put(&corev1.Node{
+		c.put(&corev1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: "n2"},
 			Status:     corev1.NodeStatus{NodeInfo: corev1.NodeSystemInfo{Architecture: "other"}}, // so that n2 is asked too
 		})
-		w.complete(victim)
-		w.runOnLiar(victim)
-		w.pass(time.Hour)
-		w.expectImage("b/web", pinned("app:1"))
+		c.complete(victim)
+		c.runOnLiar(victim)
+		c.pass(time.Hour)
+		c.expectImage("b/web", pinned("app:1"))
 	})
 }

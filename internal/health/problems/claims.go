@@ -258,7 +258,7 @@ func checkGrowth(s *search, key api.Key, c *corev1.PersistentVolumeClaim, node a
 	s.add(f)
 }
 
-// reportFailingTransfer reports a move, copy, import, revert or undelete whose last attempt has failed.
+// reportFailingTransfer reports a move, clone, import, revert or undelete whose last attempt has failed.
 func reportFailingTransfer(s *search, key api.Key, v *corev1.PersistentVolume, t claims.Transfer) {
 	f := s.add(&Finding{
 		Key:      key,

@@ -104,13 +104,13 @@ func broken(t *testing.T, patches ...patch) *Report {
 	st := store.NewLocal(api.NewCodec(kindCatalog(), 1<<20))
 	must(st.Commit(t.Context(), store.Command{Changes: changes}))
 	snap := must(st.Snapshot(t.Context(), store.At{}))
-	return Find(snap, decodeAs[Facts](cluster["facts"]), noon)
+	return Find(snap, decodeAs[Observations](cluster["observed"]), noon)
 }
 
 // changesOf stores one entry of healthy.yaml. All but a few names stand for objects.
 func changesOf(name string, fields any) []store.Change {
 	switch name {
-	case "facts":
+	case "observed":
 		return nil
 	case "certificate":
 		days := decodeAs[struct{ Days int }](fields).Days

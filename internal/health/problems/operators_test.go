@@ -46,7 +46,7 @@ var operatorKinds = sync.OnceValue(func() *api.Kinds {
 })
 
 // withOperators is like broken for patches with custom resources, which have an apiVersion.
-func withOperators(t *testing.T, patches ...patch) (*store.Snapshot, Facts) {
+func withOperators(t *testing.T, patches ...patch) (*store.Snapshot, Observations) {
 	cluster := healthy()
 	for _, p := range patches {
 		cluster = merged(cluster, p).(patch)
@@ -79,12 +79,12 @@ func withOperators(t *testing.T, patches ...patch) (*store.Snapshot, Facts) {
 	}
 	st := store.NewLocal(api.NewCodec(operatorKinds(), 1<<20))
 	must(st.Commit(t.Context(), store.Command{Changes: changes}))
-	return must(st.Snapshot(t.Context(), store.At{})), decodeAs[Facts](cluster["facts"])
+	return must(st.Snapshot(t.Context(), store.At{})), decodeAs[Observations](cluster["observed"])
 }
 
 func findWithOperators(t *testing.T, patches ...patch) *Report {
-	snap, facts := withOperators(t, patches...)
-	return Find(snap, facts, noon)
+	snap, observed := withOperators(t, patches...)
+	return Find(snap, observed, noon)
 }
 
 // TestOperators compares the findings of each case in testdata/operators.yaml with testdata/operators.txt.
@@ -222,12 +222,12 @@ func TestFailureOutlastsItsAttempts(t *testing.T) {
 	for i, step := range steps {
 		now := noon.Add(time.Duration(i) * time.Minute)
 		ready := patch{"type": "Ready", "status": step.status, "message": fmt.Sprint("step ", i), "lastTransitionTime": now}
-		snap, facts := withOperators(t, patch{"database": patch{
+		snap, observed := withOperators(t, patch{"database": patch{
 			"apiVersion": "example.com/v1", "kind": "Database", "metadata": patch{"name": "db"},
 			"status": patch{"conditions": []any{ready}},
 		}})
-		facts.UnreadyBefore = before
-		r := Find(snap, facts, now)
+		observed.UnreadyBefore = before
+		r := Find(snap, observed, now)
 		before = r.Unready
 		got := ""
 		for _, p := range r.Problems(Everything, "") {
@@ -268,7 +268,7 @@ func manyCustomObjects(t testing.TB, each int) *store.Snapshot {
 func TestReadyObjectsAreNotDecoded(t *testing.T) {
 	allocations := func(each int) float64 {
 		snap := manyCustomObjects(t, each)
-		return testing.AllocsPerRun(3, func() { Find(snap, Facts{}, noon) })
+		return testing.AllocsPerRun(3, func() { Find(snap, Observations{}, noon) })
 	}
 	if few, many := allocations(1), allocations(21); many-few > 3000 {
 		t.Errorf("a search allocates %v times with 150 objects, and %v times with 3000 more", few, many)
@@ -320,11 +320,11 @@ func TestLargeObjectIsDecodedOnce(t *testing.T) {
 					name := fmt.Sprint("small", i)
 					small[name] = merged(tt.small, patch{"metadata": patch{"name": name}})
 				}
-				snap, facts := withOperators(t, tt.cluster, small)
-				if found := len(Find(snap, facts, noon).Findings); found < count {
+				snap, observed := withOperators(t, tt.cluster, small)
+				if found := len(Find(snap, observed, noon).Findings); found < count {
 					t.Fatalf("%d objects have %d findings", count, found)
 				}
-				return testing.AllocsPerRun(1, func() { Find(snap, facts, noon) })
+				return testing.AllocsPerRun(1, func() { Find(snap, observed, noon) })
 			}
 			if each := (allocations(21) - allocations(1)) / 20; each > entries/2 {
 				t.Errorf("each small object costs %v allocations", each)
@@ -336,6 +336,6 @@ func TestLargeObjectIsDecodedOnce(t *testing.T) {
 func BenchmarkCustomResources(b *testing.B) {
 	snap := manyCustomObjects(b, 100)
 	for b.Loop() {
-		Find(snap, Facts{}, noon)
+		Find(snap, Observations{}, noon)
 	}
 }

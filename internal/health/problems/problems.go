@@ -24,7 +24,7 @@ import (
 // rules lists all rules. A rule may refer to the findings of earlier rules, so causes precede consequences.
 var rules = []func(*search){
 	checkNodes,
-	nameOnlyCopies,
+	nameClaimsAtRisk,
 	checkMembers,
 	checkMemberCount,
 	checkFailover,
@@ -67,10 +67,10 @@ func Examines(resource string) bool {
 }
 
 // Find returns the findings in a snapshot.
-func Find(snap *store.Snapshot, facts Facts, now time.Time) *Report {
-	s := newSearch(snap, facts, now)
-	if facts.NoLeader { // the snapshot may be outdated, so no other rule applies
-		s.add(noLeader(facts.Members))
+func Find(snap *store.Snapshot, observed Observations, now time.Time) *Report {
+	s := newSearch(snap, observed, now)
+	if observed.NoLeader { // the snapshot may be outdated, so no other rule applies
+		s.add(noLeader(observed.Members))
 		return s.Report
 	}
 	for _, rule := range rules {

@@ -19,7 +19,7 @@ type replicatedClaim struct {
 	search      *search
 	key, volume api.Key
 	condition   *corev1.PersistentVolumeClaimCondition
-	// former has the nodes whose copies have been replaced, and are not in the trash yet.
+	// former has the nodes whose replicas have been replaced, and are not in the trash yet.
 	former []string
 }
 
@@ -34,7 +34,7 @@ func replicaFinding(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v *
 	claim.former = claims.FormerCopies(v)
 	recordSound := !r.Failed && r.Unverified == 0
 	if claims.Arriving(v) != "" && claim.available(r.Primary) && recordSound {
-		return nil // a transfer stops and resynchronizes the copies on purpose
+		return nil // a transfer stops and resynchronizes the replicas on purpose
 	}
 	switch condition.Reason {
 	case claims.ReplicaWaiting:
@@ -68,7 +68,7 @@ func (c replicatedClaim) available(node string) bool {
 	return c.search.exists(nodeKey(node)) && c.down(node) == nil
 }
 
-// promotable reports whether `wherry volume promote` accepts the copy on a node.
+// promotable reports whether `wherry volume promote` accepts the replica on a node.
 func (c replicatedClaim) promotable(node string) bool {
 	report := c.Reports[node]
 	complete := node == c.Primary || c.InSync || report.Complete
@@ -103,7 +103,7 @@ func (c replicatedClaim) waiting() *Finding {
 	return f
 }
 
-// explainRestore describes a claim whose secondary cannot be promoted. A restore ends the other copies, so the advice names them.
+// explainRestore describes a claim whose secondary cannot be promoted. A restore ends the other replicas, so the advice names them.
 func (c replicatedClaim) explainRestore(f *Finding, outage, repair string) {
 	advice := []string{repair}
 	if c.down(c.Secondary) != nil {
@@ -201,7 +201,7 @@ func (c replicatedClaim) pinned() *Finding {
 	return f
 }
 
-// secondNodeRemedy says how a claim can get two nodes for its copies.
+// secondNodeRemedy says how a claim can get two nodes for its replicas.
 func secondNodeRemedy(s *search, claim api.Key) (advice, remedy string) {
 	if len(s.allNodes) < 2 {
 		return "Join a second node", joinNode

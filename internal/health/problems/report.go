@@ -9,7 +9,7 @@ import (
 
 // Report is the result of Find.
 type Report struct {
-	Facts
+	Observations
 	Findings     []*Finding
 	Certificates []*wherryv1.ServedCertificate
 	// Counts has the numbers of nodes, pods and claims, by keys without a name.

@@ -69,13 +69,13 @@ func (a *answers[K, V]) get(key K, compute func() V) V {
 	return value
 }
 
-func newSearch(snap *store.Snapshot, facts Facts, now time.Time) *search {
+func newSearch(snap *store.Snapshot, observed Observations, now time.Time) *search {
 	s := &search{
 		Report: &Report{
-			Facts:   facts,
-			Counts:  map[api.Key]*wherryv1.Count{},
-			Unready: map[string]Failure{},
-			of:      map[api.Key][]*Finding{},
+			Observations: observed,
+			Counts:       map[api.Key]*wherryv1.Count{},
+			Unready:      map[string]Failure{},
+			of:           map[api.Key][]*Finding{},
 		},
 		snap:      snap,
 		now:       now,

@@ -45,8 +45,8 @@ func TestInsert(t *testing.T) {
 		insert(true)
 		count("own", 1)
 	}
-	saved := &nftables.Rule{Exprs: []expr.Any{&expr.Match{Name: "comment", Info: ptr.To(xt.Comment("own"))}}}
-	if !hasComment(saved, "own") || hasComment(saved, "ow") {
+	restored := &nftables.Rule{Exprs: []expr.Any{&expr.Match{Name: "comment", Info: ptr.To(xt.Comment("own"))}}}
+	if !hasComment(restored, "own") || hasComment(restored, "ow") {
 		t.Error("a rule that iptables has restored is not recognized")
 	}
 	if _, err := c.Insert(t.Context(), at, "other", rule); err != nil {

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// Port is the UDP port of WireGuard on nodes that have a copy of a replicated claim.
+	// Port is the UDP port of WireGuard on nodes that have a replica of a replicated claim.
 	//
 	//reference:port
 	Port = 7444
@@ -26,11 +26,11 @@ const (
 	protocol = 121
 )
 
-// Volume is a replicated volume of which this node has a copy.
+// Volume is a replicated volume of which this node has a replica.
 type Volume struct {
 	// Port is this node's port for the volume.
 	Port uint16
-	// Peer is the node with the other copy, or empty if there is no such node.
+	// Peer is the node with the other replica, or empty if there is no such node.
 	Peer string
 	// PeerPort is the port that the peer has reported, or zero.
 	PeerPort uint16

@@ -7,7 +7,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
 )
 
-// The doctor repeats two facts of noded's packages, because these packages build only for Linux.
+// The doctor repeats a port and a kernel version from noded's packages, because these packages build only for Linux.
 func TestReplicasCheckAgreesWithNoded(t *testing.T) {
 	if replicaPort != replicalink.Port {
 		t.Errorf("the doctor checks port %d, but the link uses port %d", replicaPort, replicalink.Port)

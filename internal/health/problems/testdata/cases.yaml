@@ -1,30 +1,30 @@
 # Each case is a merge patch for healthy.yaml. problems.txt has the one problem of each case; a case whose name begins with
 # "fine" has none.
 member lost:
-  facts:
+  observed:
     members:
     - &c1 {name: c1, voter: true, answers: true, version: v1}
     - &c2 {name: c2, voter: true, answers: true, version: v1}
     - &lost {name: c3, voter: true, address: "10.0.0.3:7443"}
-member with a full disk: {facts: {members: [{<<: *c1, unwritable: "its disk is full"}]}}
-member with a slow disk: {facts: {members: [{<<: *c1, slow: "its disk took 3s for a write"}]}}
-member with an invalid authentication-config: {facts: {members: [{<<: *c1, authenticationInvalid: true}]}}
-member without its OpenID provider: {facts: {members: [{<<: *c1, issuerFailure: "https://id.example.com: connection refused"}]}}
-members are two: {facts: {members: [*c1, *c2]}}
-members are a voter and a lost standby: {facts: {members: [*c1, {name: c2, standby: true, address: "10.0.0.2:7443"}]}}
-members are two voters and a standby: {facts: {members: [*c1, *c2, &standby {name: c4, standby: true, answers: true, version: v1}]}}
-members are a lost voter and a standby: {facts: {noLeader: true, members: [*lost, *standby]}}
-fine with a voter and a standby: {facts: {members: [*c1, *standby]}}
-members without a majority: {facts: {noLeader: true, members: [*c1, {name: c2, voter: true}, *lost]}}
-members without a leader: {facts: {noLeader: true, members: [*c1, *c2, *lost]}}
-upgrade of only one member: {facts: {members: [*c1, *c2, {name: c3, voter: true, answers: true, version: v2}]}}
-upgrade not finished: {facts: {members: [{<<: *c1, level: 99}]}}
-receiver down: {facts: {receivers: {alerts-ntfy: {error: ntfy.example.com answers 502 Bad Gateway}}}}
+member with a full disk: {observed: {members: [{<<: *c1, unwritable: "its disk is full"}]}}
+member with a slow disk: {observed: {members: [{<<: *c1, slow: "its disk took 3s for a write"}]}}
+member with an invalid authentication-config: {observed: {members: [{<<: *c1, authenticationInvalid: true}]}}
+member without its OpenID provider: {observed: {members: [{<<: *c1, issuerFailure: "https://id.example.com: connection refused"}]}}
+members are two: {observed: {members: [*c1, *c2]}}
+members are a voter and a lost standby: {observed: {members: [*c1, {name: c2, standby: true, address: "10.0.0.2:7443"}]}}
+members are two voters and a standby: {observed: {members: [*c1, *c2, &standby {name: c4, standby: true, answers: true, version: v1}]}}
+members are a lost voter and a standby: {observed: {noLeader: true, members: [*lost, *standby]}}
+fine with a voter and a standby: {observed: {members: [*c1, *standby]}}
+members without a majority: {observed: {noLeader: true, members: [*c1, {name: c2, voter: true}, *lost]}}
+members without a leader: {observed: {noLeader: true, members: [*c1, *c2, *lost]}}
+upgrade of only one member: {observed: {members: [*c1, *c2, {name: c3, voter: true, answers: true, version: v2}]}}
+upgrade not finished: {observed: {members: [{<<: *c1, level: 99}]}}
+receiver down: {observed: {receivers: {alerts-ntfy: {error: ntfy.example.com answers 502 Bad Gateway}}}}
 
 node lost: {n1: &off {status: {conditions: [{type: Ready, status: Unknown}]}}, slice: null}
 node lost in a takeover:
   n2: {<<: *off, spec: {taints: [{key: node.kubernetes.io/out-of-service, value: takeover, effect: NoExecute}]}}
-node lost that is a member: {n2: *off, facts: {members: [*c1, *c2, {name: n2, voter: true}]}}
+node lost that is a member: {n2: *off, observed: {members: [*c1, *c2, {name: n2, voter: true}]}}
 node not ready:
   n2: {status: {conditions: [{type: Ready, status: "False", message: no pod network, lastTransitionTime: &earlier "2030-01-01T11:00:00Z"}]}}
 node with disk pressure: {n1: {status: {conditions: [&ready {type: Ready, status: "True"}, &full {type: DiskPressure, status: "True", message: 3 % free}]}}}
@@ -34,8 +34,8 @@ node with a read-only disk: {n1: {status: {conditions: [*ready, {type: DiskUnwri
 node without its volume directory: {n1: {status: {conditions: [*ready, {type: VolumeDirProblem, status: "True", reason: VolumeDirMissing}]}}}
 node with a full volume directory:
   n1: {status: {conditions: [*ready, {type: VolumeDirProblem, status: "True", reason: VolumeDirFull, message: less than 10 % are free}]}}
-node with a wrong clock: {facts: {nodes: {n1: {}, n2: {skew: 600000000000}}}}
-member with a wrong clock: {facts: {nodes: {n1: {skew: 600000000000}, n2: {skew: 600000000000}}}}
+node with a wrong clock: {observed: {nodes: {n1: {}, n2: {skew: 600000000000}}}}
+member with a wrong clock: {observed: {nodes: {n1: {skew: 600000000000}, n2: {skew: 600000000000}}}}
 
 container crashes:
   slice: null
@@ -229,8 +229,8 @@ api down:
 
 claim of an unknown class: {claim: {spec: {volumeName: null, storageClassName: longhorn}, status: null}, pod: *pending, slice: null}
 claim without a volume: {claim: {spec: {volumeName: null, storageClassName: ""}, status: null}, pod: *pending}
-claim nearly full: {facts: {nodes: {n1: &nearly {fullClaims: [{namespace: shop, name: data, percent: 93}]}}}}
-claim so full that its pod crashes: {facts: {nodes: {n1: {fullClaims: [{namespace: shop, name: data, percent: 100}]}}}, pod: *crashes}
+claim nearly full: {observed: {nodes: {n1: &nearly {fullClaims: [{namespace: shop, name: data, percent: 93}]}}}}
+claim so full that its pod crashes: {observed: {nodes: {n1: {fullClaims: [{namespace: shop, name: data, percent: 100}]}}}, pod: *crashes}
 claim at the limit of its growth:
   claim:
     metadata: &grows {annotations: {wherry.dev/grow: 1Gi}}
@@ -264,29 +264,29 @@ fine after a move was given up:
 claim whose volume was deleted: {volume: null, claim: {status: {phase: Lost}}}
 claim on a removed node: {n1: null, pod: *pending}
 replicated claim whose secondary does not synchronize:
-  facts: &three {members: [*c1, *c2, {name: c3, voter: true, answers: true, version: v1}]}
+  observed: &three {members: [*c1, *c2, {name: c3, voter: true, answers: true, version: v1}]}
   volume: &stale {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","reports":{"n2":{"complete":true}}}'}}}
   claim: {status: {conditions: [&degraded {type: Replicated, lastTransitionTime: *earlier, reason: Degraded, message: "Node n2 does not synchronize."}]}}
 replicated claim that stays suspended:
-  facts: *three
+  observed: *three
   volume: &inSync {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","inSync":true}'}}}
   claim: {status: {conditions: [{<<: *degraded, reason: Suspended, message: "Node n1 has lost its link to the other copy."}]}}
 replicated claim whose only current copy has failed:
-  facts: *three
+  observed: *three
   volume: {metadata: {annotations: {local.wherry.dev/replication: '{"primary":"n1","secondary":"n2","failed":true,"reports":{"n2":{"complete":true}}}'}}}
   claim: {status: {conditions: [{<<: *degraded, reason: Waiting}]}}
 replicated claim that is pinned:
-  facts: *three
+  observed: *three
   volume: *inSync
   claim: {status: {conditions: [{<<: *degraded, reason: Pinned, message: "The volume cannot fail over: pod web-1-a has no controller."}]}}
 fine while a short-lived pod pins a replicated claim:
-  facts: *three
+  observed: *three
   volume: *inSync
   claim: {status: {conditions: [{<<: *degraded, reason: Pinned, lastTransitionTime: "2030-01-01T11:59:00Z"}]}}
 replicated claim with one member: {volume: *inSync}
-fine with a replicated claim: {facts: *three, volume: *inSync, claim: {status: {conditions: [{<<: *degraded, reason: InSync}]}}}
+fine with a replicated claim: {observed: *three, volume: *inSync, claim: {status: {conditions: [{<<: *degraded, reason: InSync}]}}}
 fine while a replicated claim begins to synchronize:
-  facts: *three
+  observed: *three
   volume: *stale
   claim: {status: {conditions: [{<<: *degraded, reason: Syncing, lastTransitionTime: "2030-01-01T11:59:00Z"}]}}
 backups not set up: {settings: null}
@@ -311,7 +311,7 @@ fine while a pod ends: {pod: {metadata: {deletionTimestamp: *now}, status: *unre
 fine with a drained node: {n2: {spec: {unschedulable: true}}}
 fine with a stopped workload: {deployment: *stopped, pod: null, slice: null, ingress: null}
 fine with an unused claim: {spare: {kind: PersistentVolumeClaim, metadata: {name: spare}, spec: {storageClassName: local}}}
-fine although another node calls the claim full: {facts: {nodes: {n2: *nearly}}}
+fine although another node calls the claim full: {observed: {nodes: {n2: *nearly}}}
 fine with a silenced workload: {pod: *crashes, slice: null, deployment: {metadata: {annotations: {wherry.dev/silence: "true"}}}}
 fine with a silenced namespace: {pod: *crashes, namespace: {metadata: {annotations: {wherry.dev/silence: "ImagePull, CrashLoop"}}}}
-fine with two members on purpose: {facts: {members: [*c1, *c2]}, settings: {metadata: {annotations: {wherry.dev/silence: TwoMembers}}}}
+fine with two members on purpose: {observed: {members: [*c1, *c2]}, settings: {metadata: {annotations: {wherry.dev/silence: TwoMembers}}}}

@@ -1,11 +1,11 @@
 # The rarer branches of the rules. Each case is a merge patch for healthy.yaml, after the patch of the case in
 # cases.yaml that "like" names. edges.txt has all findings of each case, including the quiet ones.
 member that is no voter is lost without a leader:
-  facts: {noLeader: true, members: [{name: c1, voter: true, answers: true}, {name: c2}]}
+  observed: {noLeader: true, members: [{name: c1, voter: true, answers: true}, {name: c2}]}
 member shares the full disk of its node:
   like: node with disk pressure
-  facts: {members: [{name: n1, voter: true, answers: true, unwritable: its disk is full}]}
-member with three troubles: {facts: {members: [{name: c1, answers: true, slow: slow, authenticationInvalid: true, issuerFailure: down}]}}
+  observed: {members: [{name: n1, voter: true, answers: true, unwritable: its disk is full}]}
+member with three troubles: {observed: {members: [{name: c1, answers: true, slow: slow, authenticationInvalid: true, issuerFailure: down}]}}
 node has just become not ready:
   n2: {status: {conditions: [{type: Ready, status: "False", lastTransitionTime: &now "2030-01-01T12:00:00Z"}]}}
 node has never reported: {n2: {status: {conditions: null}}}
@@ -13,7 +13,7 @@ node with a stale assignment:
   n2: {status: {conditions: [&ready {type: Ready, status: "True"}, {type: AssignmentStale, reason: AssignmentStale, status: "True", message: behind}]}}
 node with another version:
   n2: {metadata: {annotations: {internal.wherry/level: "1"}}, status: {nodeInfo: {kubeletVersion: v0}}}
-node with a clock that is behind: {facts: {nodes: {n1: {}, n2: {skew: -600000000000}}}}
+node with a clock that is behind: {observed: {nodes: {n1: {}, n2: {skew: -600000000000}}}}
 
 container out of memory without a limit:
   like: container out of memory
@@ -253,7 +253,7 @@ replicated claim whose disks have both failed:
 replicated claim that is suspended without its secondary: {like: replicated claim that stays suspended, n2: *off}
 replicated claim with a voter and a standby:
   like: replicated claim with one member
-  facts: {members: [{name: c1, voter: true, answers: true}, {name: c2, standby: true, answers: true}]}
+  observed: {members: [{name: c1, voter: true, answers: true}, {name: c2, standby: true, answers: true}]}
 replicated claim that synchronizes for long:
   like: replicated claim whose secondary does not synchronize
   claim: {status: {conditions: [{type: Replicated, reason: Syncing, lastTransitionTime: "2030-01-01T11:50:00Z", message: "40 % are done."}]}}

@@ -1,6 +1,6 @@
 # A healthy cluster at noon: an Ingress, its Service, Deployment, pod and claim, and two nodes. The objects have short names, by
 # which the cases change them. The test adds the namespace shop, the creation time, and the UID KIND/NAME.
-facts:
+observed:
   members:
   - {name: c1, voter: true, answers: true, leader: true, version: v1}
 settings: {kind: ConfigMap, metadata: {name: wherry, namespace: kube-system}, data: {backup-schedule: never}}

@@ -44,9 +44,9 @@ var (
 	discard   = slog.New(slog.DiscardHandler)
 )
 
-// world is a cluster in fake time. Its API server, controllers, scheduler, status service and alerts are real.
+// testCluster is a cluster in fake time. Its API server, controllers, scheduler, status service and alerts are real.
 // Its machines are simulated: three members, and two nodes.
-type world struct {
+type testCluster struct {
 	*testing.T
 	store     *store.Local
 	api       *apiserver.Server
@@ -71,23 +71,23 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// newWorld starts a cluster. Call it in fake time.
-func newWorld(t *testing.T, receiver string) *world {
+// newTestCluster starts a cluster. Call it in fake time.
+func newTestCluster(t *testing.T, receiver string) *testCluster {
 	served := catalog.New(kindTable())
 	codec := api.NewCodec(served, 16<<20)
-	w := &world{
+	c := &testCluster{
 		T:         t,
 		store:     store.NewLocal(codec),
 		documents: must(openapi.New(served)),
 		home:      t.TempDir(),
 		receiver:  receiver,
 	}
-	custom := customresource.Follow(w.store, served, webhook.New(nil))
-	w.machines = newMachines(t, w.store)
-	usage := apiserver.Computed{List: w.machines.podMetrics}
-	tokens := authn.NewAccounts(authn.AccountsConfig{State: w.store, Issuer: "https://test"})
-	w.api = testcluster.New(t, apiserver.Config{
-		Store:  w.store,
+	custom := customresource.Follow(c.store, served, webhook.New(nil))
+	c.machines = newMachines(t, c.store)
+	usage := apiserver.Computed{List: c.machines.podMetrics}
+	tokens := authn.NewAccounts(authn.AccountsConfig{State: c.store, Issuer: "https://test"})
+	c.api = testcluster.New(t, apiserver.Config{
+		Store:  c.store,
 		Codec:  codec,
 		Tokens: tokens,
 		Roles:  controllers.Roles(),
@@ -96,48 +96,48 @@ func newWorld(t *testing.T, receiver string) *world {
 			"pods.metrics.k8s.io/v1": usage.Converted(metrics.ToV1),
 		},
 	})
-	check(tokens.MaintainKeys(t.Context(), w.store))
-	w.admin = w.api.As(testcluster.Admin)
-	w.machines.api = w.api
-	w.machines.events = events.New(w.admin, served, "kubelet", "test", discard)
-	w.status = &health.Server{
-		Store:     electedStore{w.store, w.machines},
-		Nodes:     w.machines,
-		Members:   w.machines.memberList,
-		Ask:       w.machines.ask,
+	check(tokens.MaintainKeys(t.Context(), c.store))
+	c.admin = c.api.As(testcluster.Admin)
+	c.machines.api = c.api
+	c.machines.events = events.New(c.admin, served, "kubelet", "test", discard)
+	c.status = &health.Server{
+		Store:     electedStore{c.store, c.machines},
+		Nodes:     c.machines,
+		Members:   c.machines.memberList,
+		Ask:       c.machines.ask,
 		Identify:  func(context.Context) (api.User, error) { return testcluster.Admin, nil },
-		Authorize: w.api.Authorize,
+		Authorize: c.api.Authorize,
 		Log:       discard,
 	}
-	w.start(append(w.controlLoops(tokens),
+	c.start(append(c.controlLoops(tokens),
 		daemon.Ready("custom resources", func(ctx context.Context) error { return custom.Run(ctx, discard) }),
-		daemon.Ready("events of nodes", w.machines.events.Run),
-		daemon.Ready("machines", w.machines.run),
-		daemon.Ready("status", w.status.Run),
-		daemon.Ready("alerts", w.status.Alerts().Run),
+		daemon.Ready("events of nodes", c.machines.events.Run),
+		daemon.Ready("machines", c.machines.run),
+		daemon.Ready("status", c.status.Run),
+		daemon.Ready("alerts", c.status.Alerts().Run),
 	))
-	return w
+	return c
 }
 
 // controlLoops returns what runs on a leader. The transfers of volumes are left out, since they call the nodes.
-func (w *world) controlLoops(tokens *authn.Accounts) []daemon.Part {
+func (c *testCluster) controlLoops(tokens *authn.Accounts) []daemon.Part {
 	ca := must(pki.NewAuthority("test", time.Now()))
 	aggregated := aggregation.New(aggregation.Config{
-		Store:  w.store,
+		Store:  c.store,
 		Client: webhook.New(nil),
-		Report: w.admin.UpdateStatus,
+		Report: c.admin.UpdateStatus,
 		Leader: func() bool { return true },
 		Log:    discard,
 	})
 	parts := controllers.All(controllers.Config{
-		Source:          w.store,
-		API:             w.api,
+		Source:          c.store,
+		API:             c.api,
 		Tokens:          tokens,
-		LastSeen:        w.machines.lastSeen,
+		LastSeen:        c.machines.lastSeen,
 		Lag:             func(string) (time.Duration, string, bool) { return 0, "", true },
 		Metrics:         aggregated,
 		EmptyAggregated: aggregated.Empty,
-		Schemas:         w.documents.V3,
+		Schemas:         c.documents.V3,
 		Rewound:         func(*store.Snapshot) uint64 { return 0 },
 		Fixtures:        bootstrap.Fixtures(testcluster.Bootstrap(kindTable())),
 		CA:              func(*store.Snapshot) (string, error) { return "the certificate", nil },
@@ -153,14 +153,14 @@ func (w *world) controlLoops(tokens *authn.Accounts) []daemon.Part {
 }
 
 // start runs parts until the test ends.
-func (w *world) start(parts []daemon.Part) {
-	ctx, cancel := context.WithCancel(context.WithoutCancel(w.Context()))
+func (c *testCluster) start(parts []daemon.Part) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(c.Context()))
 	done := make(chan error, 1)
 	go func() { done <- daemon.Run(ctx, discard, nil, parts...) }()
-	w.Cleanup(func() {
+	c.Cleanup(func() {
 		cancel()
 		if err := <-done; err != nil {
-			w.Error(err)
+			c.Error(err)
 		}
 	})
 }
@@ -191,8 +191,8 @@ func kindNamed(name string) *api.Kind {
 }
 
 // apply applies manifests on the server, as a GitOps tool does. They need no apiVersion.
-func (w *world) apply(manifests ...string) {
-	w.Helper()
+func (c *testCluster) apply(manifests ...string) {
+	c.Helper()
 	for _, manifest := range manifests {
 		var fields map[string]any
 		var meta metav1.PartialObjectMetadata
@@ -214,9 +214,9 @@ func (w *world) apply(manifests ...string) {
 			Name:      meta.Name,
 		}
 		options := api.WriteOptions{FieldManager: "tool"}
-		_, err := w.api.Patch(w.Context(), testcluster.Admin, target, types.ApplyPatchType, must(json.Marshal(fields)), options)
+		_, err := c.api.Patch(c.Context(), testcluster.Admin, target, types.ApplyPatchType, must(json.Marshal(fields)), options)
 		if err != nil {
-			w.Fatalf("apply %s: %v", manifest, err)
+			c.Fatalf("apply %s: %v", manifest, err)
 		}
 		pass(time.Second)
 	}
@@ -232,27 +232,27 @@ func keyOf(kindName, name string) api.Key {
 	return key
 }
 
-func (w *world) delete(kind, name string) {
-	w.Helper()
-	if err := w.admin.Delete(w.Context(), keyOf(kind, name), metav1.DeleteOptions{}); err != nil {
-		w.Fatal(err)
+func (c *testCluster) delete(kind, name string) {
+	c.Helper()
+	if err := c.admin.Delete(c.Context(), keyOf(kind, name), metav1.DeleteOptions{}); err != nil {
+		c.Fatal(err)
 	}
 }
 
 // lookup returns an object, which must exist.
-func lookup[T api.Object](w *world, kind, name string) T {
-	return must(store.Get[T](w.store.Mem().Snapshot(), keyOf(kind, name)))
+func lookup[T api.Object](c *testCluster, kind, name string) T {
+	return must(store.Get[T](c.store.Mem().Snapshot(), keyOf(kind, name)))
 }
 
 // commit writes to the store without the API server.
-func (w *world) commit(change store.Change) {
-	must(w.store.Commit(w.Context(), store.Command{Changes: []store.Change{change}}))
+func (c *testCluster) commit(change store.Change) {
+	must(c.store.Commit(c.Context(), store.Command{Changes: []store.Change{change}}))
 }
 
 // problems returns what `wherry status` shows.
-func (w *world) problems() []*wherryv1.Problem {
-	if !w.machines.anyMemberAnswers() {
-		return w.problemsByCommand() // only the command can tell
+func (c *testCluster) problems() []*wherryv1.Problem {
+	if !c.machines.anyMemberAnswers() {
+		return c.problemsByCommand() // only the command can tell
 	}
-	return must(w.status.GetStatus(w.Context(), &wherryv1.GetStatusRequest{})).GetProblems()
+	return must(c.status.GetStatus(c.Context(), &wherryv1.GetStatusRequest{})).GetProblems()
 }

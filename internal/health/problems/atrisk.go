@@ -16,32 +16,33 @@ import (
 // maxNamedClaims limits the claims that the problem of a lost node names.
 const maxNamedClaims = 4
 
-// onlyCopy is a claim whose current data are on one node.
-type onlyCopy struct {
+// claimAtRisk is a claim whose current data are on one node.
+type claimAtRisk struct {
 	claim api.Key
 	// backup is the time of the last backup, or zero.
 	backup time.Time
 }
 
-// nameOnlyCopies adds to each lost node the claims whose data would be lost with the node.
-func nameOnlyCopies(s *search) {
-	var copies map[string][]onlyCopy
+// nameClaimsAtRisk adds to each lost node the claims whose data would be lost with the node.
+func nameClaimsAtRisk(s *search) {
+	var byNode map[string][]claimAtRisk
 	for _, n := range s.allNodes {
 		f := s.failure(nodeKey(n.Name))
 		if f == nil || f.Reason != reasonNodeLost {
 			continue
 		}
-		if copies == nil {
-			copies = onlyCopies(s)
+		if byNode == nil {
+			byNode = claimsAtRisk(s)
 		}
-		if list := copies[n.Name]; len(list) > 0 {
-			f.refine(f.Cause+". It has the only current copy of "+describeCopies(list, s.now), keyOf(volumeClaims, "", ""))
+		if list := byNode[n.Name]; len(list) > 0 {
+			names := describeClaimsAtRisk(list, s.now)
+			f.refine(f.Cause+". It has the only current copy of "+names, keyOf(volumeClaims, "", ""))
 		}
 	}
 }
 
-// onlyCopies returns the claims that outlive their pods and have no second copy in sync, by node.
-func onlyCopies(s *search) map[string][]onlyCopy {
+// claimsAtRisk returns the claims that outlive their pods and have no second replica in sync, by node.
+func claimsAtRisk(s *search) map[string][]claimAtRisk {
 	backups := map[string]time.Time{}
 	if catalog, err := s.catalog(); err == nil && catalog != nil { // checkBackups reports the error
 		for _, entry := range catalog.Claims() {
@@ -50,7 +51,7 @@ func onlyCopies(s *search) map[string][]onlyCopy {
 			}
 		}
 	}
-	copies := map[string][]onlyCopy{}
+	byNode := map[string][]claimAtRisk{}
 	for key, c := range each[*corev1.PersistentVolumeClaim](s, volumeClaims, "") {
 		v := localVolume(s, c)
 		if v == nil || claims.ForPod(c) {
@@ -58,15 +59,15 @@ func onlyCopies(s *search) map[string][]onlyCopy {
 		}
 		if r, _ := claims.ReplicationOf(v); !r.InSync || r.Unverified != 0 {
 			node := claims.Home(v)
-			copies[node] = append(copies[node], onlyCopy{claim: key, backup: backups[v.Name]})
+			byNode[node] = append(byNode[node], claimAtRisk{claim: key, backup: backups[v.Name]})
 		}
 	}
-	return copies
+	return byNode
 }
 
-// describeCopies names the claims that would lose the most.
-func describeCopies(list []onlyCopy, now time.Time) string {
-	slices.SortStableFunc(list, func(a, b onlyCopy) int { return a.backup.Compare(b.backup) })
+// describeClaimsAtRisk names the claims that would lose the most.
+func describeClaimsAtRisk(list []claimAtRisk, now time.Time) string {
+	slices.SortStableFunc(list, func(a, b claimAtRisk) int { return a.backup.Compare(b.backup) })
 	var names []string
 	for _, c := range list[:min(len(list), maxNamedClaims)] {
 		backup := "no backup"

@@ -7,8 +7,8 @@ import (
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
 
-// Facts is what the state does not contain.
-type Facts struct {
+// Observations is what a member knows about the cluster beside the stored state.
+type Observations struct {
 	Members []Member
 	// NoLeader means that the snapshot may be outdated.
 	NoLeader bool
