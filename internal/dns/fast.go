@@ -81,8 +81,8 @@ func (q *query) parse(msg []byte) bool {
 	end := headerSize + len(q.name) + 4
 	plainQuery := q.flags&^(flagRD|flagAD|flagCD) == 0
 	oneQuestion := word(4) == 1 && word(6) == 0 && word(8) == 0 // and no answer or authority records
-	wholeQuestion := q.name != "" && len(msg) >= end
-	if !plainQuery || !oneQuestion || !wholeQuestion {
+	fullQuestion := q.name != "" && len(msg) >= end
+	if !plainQuery || !oneQuestion || !fullQuestion {
 		return false
 	}
 	q.question = msg[headerSize:end]

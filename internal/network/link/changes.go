@@ -32,8 +32,8 @@ func Diff[T any, K comparable](have, want []T, key func(T) (id, all K)) Changes[
 	return c
 }
 
-// WholeEntry is a key for Diff by which an entry replaces no other: an entry that differs at all is deleted and added.
-func WholeEntry[T comparable](entry T) (id, all T) { return entry, entry }
+// ByValue is a key for Diff by which an entry replaces no other: an entry that differs at all is deleted and added.
+func ByValue[T comparable](entry T) (id, all T) { return entry, entry }
 
 // SetThenDelete applies the changes, and stops at the first error. No entry goes before all wanted entries are there.
 func (c Changes[T]) SetThenDelete(set, remove func(T) error) error {
@@ -50,7 +50,7 @@ func (c Changes[T]) SetThenDelete(set, remove func(T) error) error {
 	return nil
 }
 
-// DeleteThenSet applies as many changes as it can, and returns all errors. WholeEntry needs this order: the kernel may take
+// DeleteThenSet applies as many changes as it can, and returns all errors. ByValue needs this order: the kernel may take
 // an old and a new entry for the same, and would delete the new entry.
 func (c Changes[T]) DeleteThenSet(set, remove func(T) error) error {
 	var errs []error

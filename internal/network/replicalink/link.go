@@ -143,7 +143,7 @@ func (l *Link) applyDevice(w wanted) (int, error) {
 	}
 	own := link.Address{Link: dev.Index, Prefix: netip.PrefixFrom(w.own, 32), HostScope: true, Label: name}
 	have := slices.DeleteFunc(addresses, func(a link.Address) bool { return a.Link != dev.Index })
-	changes := link.Diff(have, []link.Address{own}, link.WholeEntry)
+	changes := link.Diff(have, []link.Address{own}, link.ByValue)
 	if err := changes.DeleteThenSet(l.links.Addresses.Add, l.links.Addresses.Delete); err != nil {
 		return 0, err
 	}
@@ -197,7 +197,7 @@ func (l *Link) applyRoutes(index int, w wanted) error {
 		}
 	}
 	have = slices.DeleteFunc(have, func(r link.Route) bool { return r.Link != index })
-	return link.Diff(have, want, link.WholeEntry).DeleteThenSet(l.links.Routes.Add, l.links.Routes.Delete)
+	return link.Diff(have, want, link.ByValue).DeleteThenSet(l.links.Routes.Add, l.links.Routes.Delete)
 }
 
 // applyPeers changes only the peers that differ, so the sessions of the other peers continue.

@@ -193,8 +193,8 @@ func (s *step) claim(p *pair, r rank) {
 		if t.rank != r {
 			return false
 		}
-		hidesHealthCheck := r == rankNamed && s.next.checksHealth(t.frontend)
-		if s.next.taken(t.frontend) || hidesHealthCheck { // no object may divert the connections to the node's own programs
+		isHealthCheckPort := r == rankNamed && s.next.checksHealth(t.frontend)
+		if s.next.taken(t.frontend) || isHealthCheckPort { // no object may divert the connections to the node's own programs
 			p.problem(fmt.Sprintf("%v is not served: a program of the node itself has this port", t.frontend))
 			return true
 		}
