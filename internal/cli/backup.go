@@ -93,5 +93,6 @@ func (b *backups) selects(names []string, s *wherryv1.BackupSeries) bool {
 
 // isNamed reports whether name is that of a series, or of its claim in the current namespace.
 func (b *backups) isNamed(s *wherryv1.BackupSeries, name string) bool {
-	return name == s.GetName() || name == s.GetClaim() && s.GetNamespace() == b.v.namespace
+	namesClaim := name == s.GetClaim() && s.GetNamespace() == b.v.namespace
+	return name == s.GetName() || namesClaim
 }

@@ -88,7 +88,8 @@ func derived(o *unstructured.Unstructured) bool {
 	active, _, _ := unstructured.NestedInt64(o.Object, "status", "active")
 	suspended, _, _ := unstructured.NestedBool(o.Object, "spec", "suspend")
 	kind := o.GroupVersionKind().GroupKind().String()
-	if slices.Contains(requestKinds, kind) || owner != nil && o.GetLabels()[solverLabel] != "" {
+	isSolver := owner != nil && o.GetLabels()[solverLabel] != ""
+	if slices.Contains(requestKinds, kind) || isSolver {
 		return true
 	}
 	switch kind {
@@ -99,12 +100,14 @@ func derived(o *unstructured.Unstructured) bool {
 	case "Pod", "ReplicaSet.apps", "ControllerRevision.apps", "EndpointSlice.discovery.k8s.io":
 		return owner != nil || phase == "Succeeded" || phase == "Failed"
 	case "Job.batch":
-		return owner != nil || active == 0 && !suspended
+		ended := active == 0 && !suspended
+		return owner != nil || ended
 	case "PersistentVolumeClaim", "ResourceClaim.resource.k8s.io":
 		return owner != nil && owner.Kind == "Pod"
 	case "Service":
 		// The cluster deletes a Gateway's Service that comes before its Gateway, and must choose the pod ports itself.
-		if o.GetAnnotations()[gateways.ServiceAnnotation] != "" && (owner != nil || o.GetNamespace() == routing.Namespace) {
+		madeByCluster := owner != nil || o.GetNamespace() == routing.Namespace
+		if o.GetAnnotations()[gateways.ServiceAnnotation] != "" && madeByCluster {
 			return true
 		}
 	}
@@ -207,7 +210,8 @@ func (s *saved) post(ctx context.Context) (*unstructured.Unstructured, error) {
 	for { // each round removes a field
 		created, err := s.client.Create(ctx, &s.Unstructured, metav1.CreateOptions{FieldManager: claims.RestoreManager})
 		refusal, refused := errors.AsType[*apierrors.StatusError](err)
-		if s.GetKind() != "Service" || !refused || !apierrors.IsInvalid(err) || refusal.ErrStatus.Details == nil {
+		namesInvalidFields := refused && apierrors.IsInvalid(err) && refusal.ErrStatus.Details != nil
+		if s.GetKind() != "Service" || !namesInvalidFields {
 			return created, err
 		}
 		before := len(s.reassigned)

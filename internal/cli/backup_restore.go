@@ -103,7 +103,8 @@ func (b *backups) restore() *cobra.Command {
 			"  wherry backup restore --namespace shop",
 		ValidArgsFunction: b.complete(claimsResource),
 		RunE: b.connected(func(ctx context.Context, args []string) error {
-			if len(args) == 0 && (*b.flags.Namespace == "" || f.as != "") {
+			validForNamespace := *b.flags.Namespace != "" && f.as == ""
+			if len(args) == 0 && !validForNamespace {
 				return errors.New("name a claim, or a namespace with --namespace; --as is only for a claim")
 			}
 			parsed, err := f.parse(len(args) > 0, time.Now())

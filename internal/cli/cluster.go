@@ -48,7 +48,8 @@ func (f tokenFlags) validate() error {
 	if f.role != "node" && f.role != "control" {
 		return fmt.Errorf("--role must be node or control, not %q", f.role)
 	}
-	if f.standby && (f.role != "control" || !f.printCommand) {
+	printsControlCommand := f.role == "control" && f.printCommand
+	if f.standby && !printsControlCommand {
 		return errors.New("--standby needs --role control and --print-join-command: " +
 			"a standby joins with an ordinary control token, and `wherry cluster join --standby`")
 	}

@@ -174,7 +174,8 @@ func (c *composeCommands) runOnce() *cobra.Command {
 		if err == nil {
 			err = c.followOneOff(ctx, p, pod, streams)
 		}
-		if pod == nil || !*remove && ctx.Err() == nil {
+		discard := *remove || ctx.Err() != nil // an interrupted pod would otherwise continue to run
+		if pod == nil || !discard {
 			return err
 		}
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)

@@ -90,7 +90,9 @@ func (v *volumes) settleImports(ctx context.Context, claim string) error {
 		pv := &list.Items[i]
 		t := claims.TransferOf(pv)
 		ref := pv.Spec.ClaimRef
-		if t.Kind != claims.Import || !t.Active() || ref == nil || ref.Namespace != v.namespace || ref.Name != claim {
+		importing := t.Kind == claims.Import && t.Active()
+		forClaim := ref != nil && ref.Namespace == v.namespace && ref.Name == claim
+		if !importing || !forClaim {
 			continue
 		}
 		r := receipt{volume: pv.Name, id: t.ID}

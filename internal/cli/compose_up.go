@@ -187,7 +187,8 @@ func (c *composeCommands) up() *cobra.Command {
 			return fmt.Errorf("--exit-code-from: no such service: %s", a.exitCodeFrom)
 		}
 		started, err := p.Up(ctx, file, o)
-		if err != nil || a.detach || o.Wait || o.NoStart || len(started) == 0 {
+		detached := a.detach || o.Wait || o.NoStart
+		if err != nil || detached || len(started) == 0 {
 			return err
 		}
 		if len(a.Services) == 0 {
@@ -208,9 +209,7 @@ func (c *composeCommands) attach(ctx context.Context, p *deploy.Project, a attac
 	if len(a.Services) == 0 {
 		a.Services = started
 	}
-	cause, err := p.Follow(ctx, a.LogOptions, func(e deploy.Exit) bool {
-		return a.abortOnExit && a.exitCodeFrom == "" || a.abortOnFailure && e.Code != 0 || e.Service == a.exitCodeFrom
-	})
+	cause, err := p.Follow(ctx, a.LogOptions, a.abortsOn)
 	code := exitInterrupted
 	switch {
 	case ctx.Err() != nil:
@@ -227,6 +226,18 @@ func (c *composeCommands) attach(ctx context.Context, p *deploy.Project, a attac
 		return err
 	}
 	return exitWith(code)
+}
+
+// abortsOn reports whether the exit of a container stops all others.
+func (a attachFlags) abortsOn(e deploy.Exit) bool {
+	switch {
+	case e.Service == a.exitCodeFrom:
+		return true
+	case a.abortOnFailure && e.Code != 0:
+		return true
+	default: // with --exit-code-from, the command has to wait for that service
+		return a.abortOnExit && a.exitCodeFrom == ""
+	}
 }
 
 func (c *composeCommands) down() *cobra.Command {

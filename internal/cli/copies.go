@@ -152,10 +152,11 @@ func (r *restorer) takeInventory(ctx context.Context) error {
 	limited, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	list, err := r.backups.ListBackups(limited, &wherryv1.ListBackupsRequest{}, grpc.MaxCallRecvMsgSize(maxSavedObject))
-	if err != nil && (r.prefers == fromBackup || ctx.Err() != nil) {
-		return err
-	}
-	if err != nil { // the trash needs fewer rights than the backups
+	if err != nil {
+		if r.prefers == fromBackup || ctx.Err() != nil {
+			return err
+		}
+		// The trash needs fewer rights than the backups, so an undelete continues without them.
 		r.warn("the backups cannot be listed: " + err.Error())
 	}
 	r.inventory = inventory{

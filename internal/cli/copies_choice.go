@@ -106,7 +106,9 @@ func (c *copies) chooseNewest() choice {
 func (c *copies) continuesBackup(d dataCopy) bool {
 	newest, _ := c.named(c.newestBackup.GetGeneration().GetId())
 	volume := &d.deleted.PersistentVolume
-	sameData := newest.isOf(volume) || claims.Chosen(volume) && !newest.isOf(c.present)
+	// Data that were brought back or imported have a new volume, of which there may be no backup yet.
+	succeedsBackup := claims.Chosen(volume) && !newest.isOf(c.present)
+	sameData := newest.isOf(volume) || succeedsBackup
 	return sameData && d.deleted.node == c.newestBackup.GetNode() && !d.time.Before(newest.time)
 }
 

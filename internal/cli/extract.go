@@ -63,16 +63,23 @@ func createClosed(dir string) error {
 
 // findPrivileged returns the path below dir of a file that gives privileges or cannot be examined, or "".
 func findPrivileged(dir string) (found string) {
-	const privileged = fs.ModeDevice | fs.ModeSetuid | fs.ModeSetgid
 	_ = filepath.Walk(dir, func(name string, info fs.FileInfo, err error) error { // the function handles errors
-		harmless := err == nil && (info.IsDir() || info.Mode()&privileged == 0 && !mayHaveCapabilities(name))
-		if harmless {
+		if err == nil && !givesPrivileges(name, info) {
 			return nil
 		}
 		found = "." + name[len(dir):]
 		return fs.SkipAll
 	})
 	return found
+}
+
+// givesPrivileges reports whether a file is a device, is setuid or setgid, or may have capabilities.
+func givesPrivileges(name string, info fs.FileInfo) bool {
+	const privileged = fs.ModeDevice | fs.ModeSetuid | fs.ModeSetgid
+	if info.IsDir() { // setgid only passes the group on
+		return false
+	}
+	return info.Mode()&privileged != 0 || mayHaveCapabilities(name)
 }
 
 // moveUp moves the files of a subdirectory into its parent, and removes the subdirectory.

@@ -163,7 +163,7 @@ func (c *volumeCommands) volumeExport() *cobra.Command {
 		"how long pods that use a volume may wait when they write, while it is copied on the disk of its "+
 			"node")
 	cmd.RunE = run(func(ctx context.Context, args []string) error {
-		if entries, err := os.ReadDir(args[1]); len(entries) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if !isVacant(args[1]) {
 			return fmt.Errorf("%s already exists: choose another name", args[1])
 		}
 		v, err := c.volumes()
@@ -190,6 +190,15 @@ func (c *volumeCommands) volumeExport() *cobra.Command {
 		return nil
 	})
 	return cmd
+}
+
+// isVacant reports whether a path is missing or an empty directory, so that an export overwrites nothing.
+func isVacant(name string) bool {
+	entries, err := os.ReadDir(name)
+	if len(entries) > 0 {
+		return false
+	}
+	return err == nil || errors.Is(err, fs.ErrNotExist)
 }
 
 func (c *volumeCommands) writeArchive(ctx context.Context, to string, archive io.Reader) error {

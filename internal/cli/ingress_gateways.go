@@ -149,7 +149,8 @@ func (t routeTable) shares(r *routing.Route) (backends, ready string) {
 	}
 	invalid := func(b routing.WeightedBackend) bool {
 		backend := t.Backends[b.Backend]
-		return b.Invalid != "" || b.Verify && backend != nil && backend.TLS == nil
+		unverifiable := b.Verify && backend != nil && backend.TLS == nil
+		return b.Invalid != "" || unverifiable
 	}
 	var names, counts []string
 	for _, b := range r.Backends {

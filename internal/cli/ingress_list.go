@@ -192,7 +192,10 @@ type routeTable struct {
 // rows returns a row for each route of a namespace's Ingresses: by host, and then in the order in which routes are
 // matched.
 func (t routeTable) rows(namespace string) (rows [][]string) {
-	shown := func(s routing.Source) bool { return inNamespace(s.Namespace, namespace) }
+	shown := func(r *routing.Route) bool {
+		hasOwnCanary := r.Canary != nil && inNamespace(r.Canary.Source.Namespace, namespace)
+		return inNamespace(r.Source.Namespace, namespace) || hasOwnCanary
+	}
 	managed := ingresses.Managed(pointers(t.objects.managed))
 	for _, name := range slices.Sorted(maps.Keys(t.Hosts)) {
 		if _, onListener := routing.HostOf(name); onListener {
@@ -200,7 +203,7 @@ func (t routeTable) rows(namespace string) (rows [][]string) {
 		}
 		h := t.Hosts[name]
 		for _, r := range append(slices.Clip(h.Routes), h.Default) {
-			if r == nil || !shown(r.Source) && (r.Canary == nil || !shown(r.Canary.Source)) {
+			if r == nil || !shown(r) {
 				continue
 			}
 			scheme, certificate := t.transport(h, r, managed)

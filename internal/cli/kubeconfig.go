@@ -120,7 +120,8 @@ func kubeconfigFor(
 		}
 		name := "wherry-" + m.GetName()
 		add(name, host)
-		if m.GetReachable() && (out.CurrentContext == "" || m.GetLeader()) {
+		preferred := out.CurrentContext == "" || m.GetLeader()
+		if m.GetReachable() && preferred {
 			out.CurrentContext = name
 		}
 	}

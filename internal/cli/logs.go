@@ -84,8 +84,9 @@ func (e *endedLogs) readFlags(flags *pflag.FlagSet, args []string) error {
 	e.allPods = isSet("all-pods")
 	e.allContainers = isSet("all-containers")
 	e.prefix = isSet("prefix") || e.allPods
+	selectsPods := len(args) > 0 || e.selector != "" || e.uid != ""
 	switch {
-	case len(args) > 2, len(args) == 0 && e.selector == "" && e.uid == "" && !e.list:
+	case len(args) > 2, !selectsPods && !e.list:
 		return errors.New("name a POD or KIND/NAME, or use a selector; `wherry logs --ended --list` lists the namespace's ended pods")
 	case len(args) == 2 && e.container != "":
 		return errors.New("name the container either with -c or as an argument")
@@ -135,7 +136,7 @@ func (e *endedLogs) request(args []string) (*wherryv1.ListEndedPodsRequest, erro
 	request := &wherryv1.ListEndedPodsRequest{Namespace: namespace}
 	if len(args) > 0 {
 		switch kind, name, hasKind := strings.Cut(args[0], "/"); {
-		case kind == "" || hasKind && name == "":
+		case kind == "", hasKind && name == "":
 			return nil, fmt.Errorf("%q is neither POD nor KIND/NAME, such as deployment/web", args[0])
 		case hasKind:
 			mapping, err := mappingOfKind(e.flags, kind)

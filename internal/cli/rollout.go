@@ -84,7 +84,8 @@ func (u *dataUndo) readFlags(cmd *cobra.Command, args []string) error {
 	kind = strings.TrimSuffix(strings.ToLower(kind), ".apps")
 	u.name = name
 	u.isSet = slices.Contains([]string{"statefulset", "statefulsets", "sts"}, kind)
-	if name == "" || strings.Contains(name, "/") || !u.isSet && !slices.Contains([]string{"deployment", "deployments", "deploy"}, kind) {
+	supported := u.isSet || slices.Contains([]string{"deployment", "deployments", "deploy"}, kind)
+	if !supported || name == "" || strings.Contains(name, "/") {
 		return errors.New("--with-data needs one workload: name it as deployment/NAME or statefulset/NAME")
 	}
 	return nil

@@ -57,10 +57,10 @@ func (v *volumes) deleted(ctx context.Context, namespace string) (out []deleted,
 	for i := range nodes.Items {
 		node := nodes.Items[i].Name
 		list, err := v.deletedOn(ctx, node)
-		if err != nil && (ctx.Err() != nil || apierrors.IsForbidden(err)) {
-			return nil, nil, err
-		}
 		if err != nil {
+			if ctx.Err() != nil || apierrors.IsForbidden(err) { // no other node would answer either
+				return nil, nil, err
+			}
 			failed = append(failed, node)
 			fmt.Fprintf(v.errOut, "deleted volumes on node %s are missing here: %v\n", node, err)
 		}
@@ -96,7 +96,8 @@ func (v *volumes) released(ctx context.Context, namespace string) (out []deleted
 	for _, pv := range pvs.Items {
 		d := deleted{PersistentVolume: pv, node: claims.Home(&pv), released: true}
 		ns, _ := d.claim()
-		if isReleased(&pv) && claims.LocalNode(&pv) != "" && (namespace == "" || ns == namespace) {
+		selected := namespace == "" || ns == namespace
+		if selected && isReleased(&pv) && claims.LocalNode(&pv) != "" {
 			out = append(out, d)
 		}
 	}
@@ -162,7 +163,8 @@ func (v *volumes) leaving(ctx context.Context) ([]string, error) {
 	for i := range pvs.Items {
 		pv := &pvs.Items[i]
 		ref := pv.Spec.ClaimRef
-		if claims.LocalNode(pv) == "" || ref == nil || ref.Namespace != v.namespace || ref.UID == "" || isReleased(pv) {
+		boundInNamespace := ref != nil && ref.Namespace == v.namespace && ref.UID != ""
+		if !boundInNamespace || claims.LocalNode(pv) == "" || isReleased(pv) {
 			continue
 		}
 		switch {

@@ -177,7 +177,8 @@ func replicaStatus(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVol
 	if t := claims.TransferOf(pv); t.State == claims.Syncing {
 		return "moving to " + t.To + "; " + replicaState(r)
 	}
-	if c != nil && c.Reason == claims.ReplicaPinned && r.InSync && !r.Wanted { // the condition can lag behind the record
+	pinned := c != nil && c.Reason == claims.ReplicaPinned
+	if pinned && r.InSync && !r.Wanted { // the condition can lag behind the record
 		return replicaState(r) + "; pinned, so it cannot fail over"
 	}
 	return replicaState(r)
@@ -189,7 +190,8 @@ func futureClaimRows(namespace string, pvs []corev1.PersistentVolume) []volumeRo
 	for i := range pvs {
 		pv := &pvs[i]
 		ref := pv.Spec.ClaimRef
-		if ref == nil || ref.UID != "" || claims.Arriving(pv) == "" || namespace != "" && ref.Namespace != namespace {
+		awaitsClaim := ref != nil && ref.UID == "" && claims.Arriving(pv) != ""
+		if !awaitsClaim || !inNamespace(ref.Namespace, namespace) {
 			continue
 		}
 		rows = append(rows, volumeRow{

@@ -59,7 +59,8 @@ func (v *volumes) promote(ctx context.Context, name, node string, f promotion) e
 	inSync := node == r.Secondary && r.InSync && r.Unverified == 0
 	switch {
 	case node == r.Primary && !r.Failed && r.Unverified == 0: // an earlier run has done it
-	case inSync && (!f.acceptLoss || t.accepts(claims.Handover) == nil):
+	case inSync && !f.acceptLoss,
+		inSync && t.accepts(claims.Handover) == nil: // a handover loses no write, so it is preferred even with --accept-loss
 		err = v.handOver(ctx, t, f.evict, f.timeout)
 	case f.acceptLoss:
 		err = v.force(ctx, t)
@@ -85,6 +86,7 @@ func (v *volumes) checkCopy(ctx context.Context, t target) error {
 	r, replicated := claims.ReplicationOf(t.volume)
 	report, reported := r.Reports[t.node]
 	restore := fmt.Sprintf("promote another node, or run `wherry -n %s backup restore %s`", v.namespace, name)
+	reportedComplete := reported && report.Complete
 	switch holders := claims.Holders(t.volume); {
 	case !replicated:
 		return fmt.Errorf("claim %s is not replicated: `wherry volume move` moves its data, and `wherry volume replicate` converts it",
@@ -94,7 +96,7 @@ func (v *volumes) checkCopy(ctx context.Context, t target) error {
 			t.node, name, strings.Join(holders, " or "))
 	case report.DiskFailed && !report.Complete: // a disk may work again
 		return fmt.Errorf("the disk of node %s has failed, or has lost the copy: repair the disk, %s", t.node, restore)
-	case t.node == r.Secondary && !r.InSync && (!reported || !report.Complete):
+	case t.node == r.Secondary && !r.InSync && !reportedComplete: // a sync that has not ended leaves no consistent file system
 		return fmt.Errorf("the copy on node %s is incomplete, so it cannot be promoted: %s", t.node, restore)
 	}
 	return v.checkPrimary(ctx, t.node)
@@ -122,8 +124,10 @@ func (v *volumes) force(ctx context.Context, t target) error {
 	_, err := v.update(ctx, t.volume.Name, func(pv *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
 		was, _ := claims.ReplicationOf(t.volume)
 		is, _ := claims.ReplicationOf(pv)
-		if !samePlace(pv, t.volume) || is.ID != was.ID || is.Secondary != was.Secondary || is.InSync != was.InSync ||
-			is.Unverified != was.Unverified {
+		// The user has accepted the loss only for the state that the command has checked.
+		sameReplicas := samePlace(pv, t.volume) && is.ID == was.ID && is.Secondary == was.Secondary
+		sameState := is.InSync == was.InSync && is.Unverified == was.Unverified
+		if !sameReplicas || !sameState {
 			return nil, errors.New("the claim's copies have changed meanwhile: look at `wherry status`, and repeat the command")
 		}
 		return claims.Forced(pv, t.node)
@@ -167,10 +171,12 @@ func (v *volumes) handOver(ctx context.Context, t target, evict bool, timeout ti
 // handoverState says how far the handover of a volume has come.
 func handoverState(pv *corev1.PersistentVolume) string {
 	r, _ := claims.ReplicationOf(pv)
-	switch t := claims.TransferOf(pv); {
+	t := claims.TransferOf(pv)
+	targetInSync := r.Secondary == t.To && r.InSync && t.State != claims.Syncing
+	switch {
 	case r.Primary == t.To:
 		return t.To + " is the primary"
-	case r.Secondary == t.To && r.InSync && !r.Wanted && t.State != claims.Syncing:
+	case targetInSync && !r.Wanted:
 		return replicaState(r) + "; waiting for the pods to stop"
 	default:
 		return replicaState(r)
@@ -237,8 +243,12 @@ func (v *volumes) checkHandover(ctx context.Context, t target, evict bool, neede
 		}
 	}
 	if t.node == r.Secondary {
-		if err := v.checkPrimary(ctx, t.node); err != nil || !works || len(pods) == 0 || moves(t, evict) {
+		if err := v.checkPrimary(ctx, t.node); err != nil {
 			return err
+		}
+		evictsWorkingPods := works && len(pods) > 0 && !moves(t, evict)
+		if !evictsWorkingPods {
+			return nil
 		}
 		return v.checkPodsFollow(ctx, t, pods)
 	}

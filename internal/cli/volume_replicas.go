@@ -20,6 +20,8 @@ import (
 // replicaState describes the copies of a replicated volume.
 func replicaState(r claims.Replication) string {
 	second := r.Reports[r.Secondary]
+	joined := r.Secret != ""
+	syncing := second.Syncing || r.Reports[r.Primary].Syncing
 	switch {
 	case r.Unverified != 0:
 		return "waiting for both nodes after a restore"
@@ -33,7 +35,7 @@ func replicaState(r claims.Replication) string {
 		return "in sync"
 	case r.Secondary == "":
 		return "no second copy"
-	case r.Secret != "" && (second.Syncing || r.Reports[r.Primary].Syncing):
+	case joined && syncing:
 		return fmt.Sprintf("copying to %s: %d%%", r.Secondary, max(second.Percent, r.Reports[r.Primary].Percent))
 	default:
 		return r.Secondary + " is not in sync"
@@ -54,7 +56,10 @@ func replicaProblem(r claims.Replication) string {
 // readyNode returns a node if it is ready, and otherwise nil.
 func (v *volumes) readyNode(ctx context.Context, name string) (*corev1.Node, error) {
 	node, err := v.kube.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
-	if apierrors.IsNotFound(err) || err == nil && !placement.NodeReady(node) {
+	if apierrors.IsNotFound(err) {
+		return nil, nil
+	}
+	if err == nil && !placement.NodeReady(node) {
 		return nil, nil
 	}
 	return node, err
@@ -187,7 +192,8 @@ func (v *volumes) checkReplaceable(ctx context.Context, claim string, r claims.R
 		return fmt.Errorf("claim %[1]s waits for both its nodes after a restore of the cluster: switch them on, or first run "+
 			"`wherry -n %[2]s volume promote %[1]s %[3]s --accept-loss`", claim, v.namespace, r.Primary)
 	}
-	if r.Secondary == "" || !primaryLost && !r.Failed {
+	primaryUnusable := primaryLost || r.Failed
+	if r.Secondary == "" || !primaryUnusable { // no failover is due
 		return nil
 	}
 	switch lost, err := v.lost(ctx, r.Secondary); {

@@ -60,8 +60,9 @@ func (v *volumes) replicate(ctx context.Context, name string, f conversion) erro
 	}
 	r, replicated := claims.ReplicationOf(t.volume)
 	running := claims.TransferOf(t.volume)
+	hasOtherSecondary := f.node != "" && r.Secondary != "" && r.Secondary != f.node
 	switch {
-	case replicated && f.node != "" && r.Secondary != "" && r.Secondary != f.node:
+	case replicated && hasOtherSecondary:
 		return fmt.Errorf("claim %s is replicated already, on the nodes %s and %s: `wherry volume move` gives it another node",
 			name, r.Primary, r.Secondary)
 	case !replicated:
@@ -86,7 +87,9 @@ func (v *volumes) unreplicate(ctx context.Context, name string, evict bool) erro
 	if err != nil {
 		return err
 	}
-	if running := claims.TransferOf(t.volume); claims.Replicated(t.volume) || running.Active() && running.Replicate {
+	running := claims.TransferOf(t.volume)
+	becomesReplicated := running.Active() && running.Replicate
+	if claims.Replicated(t.volume) || becomesReplicated {
 		if err := v.convert(ctx, t, claims.Transfer{Kind: claims.Unreplicate, Evict: evict}); err != nil {
 			return err
 		}
@@ -112,7 +115,9 @@ func (v *volumes) conversionTarget(ctx context.Context, name string) (target, er
 func (v *volumes) convert(ctx context.Context, t target, request claims.Transfer) error {
 	running := claims.TransferOf(t.volume)
 	r := receipt{volume: t.volume.Name, id: running.ID}
-	if !running.Active() || running.Kind != request.Kind || request.Evict && !running.Evict {
+	underWay := running.Active() && running.Kind == request.Kind
+	addsEviction := request.Evict && !running.Evict
+	if !underWay || addsEviction {
 		err := v.checkConversion(ctx, t, request)
 		if err == nil {
 			r, err = v.submit(ctx, t, request)
@@ -164,7 +169,8 @@ func (v *volumes) checkConversion(ctx context.Context, t target, request claims.
 func (v *volumes) checkPrimaryWorks(ctx context.Context, t target) error {
 	r, replicated := claims.ReplicationOf(t.volume)
 	node, err := v.readyNode(ctx, t.node)
-	if err != nil || !replicated || node != nil && !r.Failed && r.Unverified == 0 {
+	works := node != nil && !r.Failed && r.Unverified == 0 // otherwise the secondary may have the only good data
+	if err != nil || !replicated || works {
 		return err
 	}
 	return fmt.Errorf("claim %s has no working primary, so both copies may be needed: `wherry status` says how to continue", t.claim.Name)

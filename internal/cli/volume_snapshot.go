@@ -105,7 +105,8 @@ func (v *volumes) snapshot(ctx context.Context, claimName, name string, p *progr
 		return fmt.Errorf("invalid name %q: %s", name, problems[0])
 	}
 	claim, _, err := v.local(ctx, claimName)
-	if err != nil && (claim == nil || !apierrors.IsForbidden(err)) { // the controller checks the volume too
+	volumeIsHidden := claim != nil && apierrors.IsForbidden(err) // the controller checks the volume too
+	if err != nil && !volumeIsHidden {
 		return err
 	}
 	if err := v.defineSnapshots(ctx, claim, p); err != nil {
@@ -178,7 +179,7 @@ func (v *volumes) awaitSnapshot(ctx context.Context, created *snapshots.Snapshot
 		case ctx.Err() != nil:
 			return fmt.Errorf("snapshot %s is taken without this command, and `wherry volume list` shows it: %w",
 				created.Name, context.Cause(ctx))
-		case apierrors.IsNotFound(err), err == nil && (snap.UID != created.UID || snap.DeletionTimestamp != nil):
+		case apierrors.IsNotFound(err), err == nil && snap.UID != created.UID, err == nil && snap.DeletionTimestamp != nil:
 			return fmt.Errorf("snapshot %s was deleted meanwhile", created.Name)
 		case err != nil:
 			p.Set(err.Error())

@@ -214,7 +214,11 @@ func (v *volumes) awaitReceiver(ctx context.Context, t target, r receipt) (strin
 	node := t.node
 	err := v.watch(ctx, r, func(pv *corev1.PersistentVolume) bool {
 		node = claims.Home(pv)
-		return claims.TransferOf(pv).Receives(r.id) && (!t.inUse || !apierrors.IsConflict(v.look(ctx, node, r.volume)))
+		if !claims.TransferOf(pv).Receives(r.id) {
+			return false
+		}
+		stillInUse := t.inUse && apierrors.IsConflict(v.look(ctx, node, r.volume))
+		return !stillInUse
 	})
 	if err := cmp.Or(err, ctx.Err()); err != nil { // the end of ctx also ends a look
 		return node, fmt.Errorf("stop the pods of claim %s: %w", t.claim.Name, err)

@@ -132,7 +132,7 @@ func (r *restorer) planUndelete(ctx context.Context, from dataCopy, name string)
 		planned.target = target{claim: present, volume: pv, node: data.node}
 		return planned, nil
 	case present == nil && apierrors.IsNotFound(err):
-	case present != nil && (err == nil || lacksVolume(err)):
+	case present != nil && err == nil, present != nil && lacksVolume(err):
 		if err := r.planReplacement(ctx, planned, present, pv); err != nil {
 			return nil, err
 		}
@@ -145,7 +145,9 @@ func (r *restorer) planUndelete(ctx context.Context, from dataCopy, name string)
 	planned.claim = template
 	planned.node = data.node
 	planned.volume, planned.replicate, err = v.volumeFor(ctx, data, template)
-	planned.replicate = planned.replicate || pv != nil && claims.Replicated(pv)
+	if pv != nil && claims.Replicated(pv) { // a replicated claim stays replicated with its new data
+		planned.replicate = true
+	}
 	if err != nil || data.released { // a released volume has kept its space
 		return planned, err
 	}

@@ -34,5 +34,8 @@ func isLocal(ctx context.Context) bool {
 	}
 	from, fromIsTCP := p.Addr.(*net.TCPAddr)
 	to, toIsTCP := p.LocalAddr.(*net.TCPAddr)
-	return fromIsTCP && toIsTCP && (from.IP.IsLoopback() || from.IP.Equal(to.IP))
+	if !fromIsTCP || !toIsTCP {
+		return false
+	}
+	return from.IP.IsLoopback() || from.IP.Equal(to.IP)
 }

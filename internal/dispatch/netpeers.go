@@ -249,20 +249,30 @@ func concernsPolicy(s *store.Snapshot, p *networkingv1.NetworkPolicy, e store.Ev
 	if e.Key().Resource == "namespaces" {
 		return e.Old == nil || e.New == nil || !maps.Equal(e.Old.Index.Labels, e.New.Index.Labels)
 	}
-	if e.Old != nil && e.New != nil && hasAddress(e.Old) == hasAddress(e.New) && podIPs(e.Old) == podIPs(e.New) &&
-		maps.Equal(e.Old.Index.Labels, e.New.Index.Labels) {
+	if e.Old != nil && e.New != nil && samePeer(e.Old, e.New) {
 		return false
 	}
 	selected := func(peers []networkingv1.NetworkPolicyPeer) bool {
 		return slices.ContainsFunc(peers, func(peer networkingv1.NetworkPolicyPeer) bool {
-			return peer.IPBlock == nil && slices.Contains(peerNamespaces(s, p.Namespace, peer), e.Key().Namespace) &&
-				(e.Old != nil && matcher(peer.PodSelector)(e.Old) || e.New != nil && matcher(peer.PodSelector)(e.New))
+			if peer.IPBlock != nil || !slices.Contains(peerNamespaces(s, p.Namespace, peer), e.Key().Namespace) {
+				return false
+			}
+			matches := func(pod *api.Record) bool { return pod != nil && matcher(peer.PodSelector)(pod) }
+			return matches(e.Old) || matches(e.New)
 		})
 	}
 	return slices.ContainsFunc(p.Spec.Ingress, func(r networkingv1.NetworkPolicyIngressRule) bool { return selected(r.From) }) ||
 		slices.ContainsFunc(p.Spec.Egress, func(r networkingv1.NetworkPolicyEgressRule) bool {
-			return len(r.To) == 0 && slices.ContainsFunc(r.Ports, byName) || selected(r.To)
+			if len(r.To) == 0 { // the rule is for all destinations, and any pod may have a named port
+				return slices.ContainsFunc(r.Ports, byName)
+			}
+			return selected(r.To)
 		})
+}
+
+// samePeer reports whether two versions of a pod have the same addresses and labels.
+func samePeer(a, b *api.Record) bool {
+	return hasAddress(a) == hasAddress(b) && podIPs(a) == podIPs(b) && maps.Equal(a.Index.Labels, b.Index.Labels)
 }
 
 func byName(p networkingv1.NetworkPolicyPort) bool {

@@ -49,7 +49,10 @@ func isPeer(e store.Event) bool {
 
 // changesSelection reports whether an event can change which policies select the node's pods.
 func (t *tracker) changesSelection(e store.Event) bool {
-	return e.Key().Resource == policyResource || e.Key().Resource == "pods" && (t.isAssigned(e.Old) || t.isAssigned(e.New))
+	if e.Key().Resource == "pods" {
+		return t.isAssigned(e.Old) || t.isAssigned(e.New)
+	}
+	return e.Key().Resource == policyResource
 }
 
 // selectPolicies updates the list of policies. New and changed policies are marked as not sent.

@@ -93,7 +93,9 @@ func verified(v *corev1.PersistentVolume, r claims.Replication, id string, c rep
 	}
 	next.Record = record
 	next.Unconfirmed = slices.DeleteFunc(next.Nodes(), func(node string) bool {
-		return node == c.Node || slices.Contains(claims.Holders(v), node) && !slices.Contains(r.Unconfirmed, node)
+		// The caller confirms only itself. Another node counts if the volume had it before, and not just on a node's word.
+		confirmedBefore := slices.Contains(claims.Holders(v), node) && !slices.Contains(r.Unconfirmed, node)
+		return node == c.Node || confirmedBefore
 	})
 	return next, nil
 }
@@ -102,7 +104,9 @@ func verified(v *corev1.PersistentVolume, r claims.Replication, id string, c rep
 // has a stored record. Its copy may be stale, so the nodes that the record names must verify the record.
 func (s *Server) recalled(snap *store.Snapshot, v *corev1.PersistentVolume, id string, c replicas.Change) (claims.Replication, error) {
 	rewound := s.cfg.Rewound != nil && s.cfg.Rewound(snap) != 0
-	if c.Kind != replicas.Verify || c.Epoch != 0 || c.Stored.Epoch == 0 || !rewound || claims.MovingFrom(v) != "" {
+	offersStoredRecord := c.Kind == replicas.Verify && c.Epoch == 0 && c.Stored.Epoch != 0
+	// Without a restore, no conversion can have been lost, and a node must not make its volume replicated by itself.
+	if !offersStoredRecord || !rewound || claims.MovingFrom(v) != "" {
 		return claims.Replication{}, fmt.Errorf("%w: the volume is not replicated", replicas.ErrRefused)
 	}
 	c.Epoch = snap.Revision()

@@ -138,6 +138,7 @@ func (r *router) route(snap *store.Snapshot, events []store.Event, upTo uint64) 
 	b := &batch{upTo: upTo, byNode: map[string][]store.Event{}}
 	policies := snap.Count(policyResource, "") > 0 // then any pod may be a peer of a node's pods
 	for _, e := range events {
+		isUpdate := e.Old != nil && e.New != nil
 		switch k := assignment.KindOf(e.Key().Resource); {
 		case k == nil:
 		case k.To == assignment.Host && !policies:
@@ -149,7 +150,7 @@ func (r *router) route(snap *store.Snapshot, events []store.Event, upTo uint64) 
 			if was != "" && was != is {
 				b.byNode[was] = append(b.byNode[was], e)
 			}
-		case k.Resource == "nodes" && e.Old != nil && e.New != nil && r.encoder.Same(e.Old, e.New, ""):
+		case k.Resource == "nodes" && isUpdate && r.encoder.Same(e.Old, e.New, ""): // the other nodes would see no change
 			b.byNode[e.New.Name] = append(b.byNode[e.New.Name], e)
 		default:
 			b.all = append(b.all, e)

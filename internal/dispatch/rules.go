@@ -91,7 +91,9 @@ func (r *rules) wasSent(upTo uint64, d diff) {
 func (r *rules) await(ctx context.Context, revision uint64) error {
 	for {
 		r.mu.Lock()
-		if time.Since(r.heard) > absentAfter || r.seen >= revision && r.applied >= min(r.sent, revision) {
+		absent := time.Since(r.heard) > absentAfter
+		upToDate := r.seen >= revision && r.applied >= min(r.sent, revision)
+		if absent || upToDate {
 			r.mu.Unlock()
 			return nil
 		}
@@ -213,7 +215,9 @@ func offers(snap *store.Snapshot, r *api.Record, pod types.UID) (bool, error) {
 	}
 	return slices.ContainsFunc(slice.Endpoints, func(e discoveryv1.Endpoint) bool {
 		c := e.Conditions
-		return e.TargetRef != nil && e.TargetRef.UID == pod &&
-			ptr.Deref(c.Ready, true) && ptr.Deref(c.Serving, true) && !ptr.Deref(c.Terminating, false)
+		if e.TargetRef == nil || e.TargetRef.UID != pod {
+			return false
+		}
+		return ptr.Deref(c.Ready, true) && ptr.Deref(c.Serving, true) && !ptr.Deref(c.Terminating, false)
 	}), nil
 }

@@ -239,7 +239,10 @@ func (r *reports) store(ctx context.Context, m *wherryv1.PodStatus) bool {
 // isRejection reports whether an error says that a status can never be stored. A denial by a webhook or policy may
 // have the same kind, but ends when the webhook or policy changes.
 func isRejection(err error) bool {
-	return !apierr.IsForeign(err) && (errors.Is(err, apierr.ErrInvalid) || errors.Is(err, apierr.ErrTooLarge))
+	if apierr.IsForeign(err) {
+		return false
+	}
+	return errors.Is(err, apierr.ErrInvalid) || errors.Is(err, apierr.ErrTooLarge)
 }
 
 // write stores a status. If nothing of the pod is left on the node, it also deletes the object,
@@ -252,7 +255,9 @@ func (r *reports) write(ctx context.Context, m *wherryv1.PodStatus) error {
 		}
 		err := r.se.writer.ReportPod(ctx, m.GetNamespace(), m.GetName(), m.GetUid(), st)
 		refused := errors.Is(err, apierr.ErrForbidden) && !apierr.IsForeign(err) // such as an address that the node has lost
-		if err != nil && (!m.GetTerminated() || !isRejection(err) && !refused) {
+		// A status that can never be stored must not keep the object of a pod that is gone.
+		dispensable := m.GetTerminated() && (isRejection(err) || refused)
+		if err != nil && !dispensable {
 			return err
 		}
 	}

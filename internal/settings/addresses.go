@@ -56,10 +56,15 @@ func parseRange(text string) (r addressRange, err error) {
 		r.first, err = netip.ParseAddr(text)
 		r.last = r.first
 	}
-	if err == nil && (r.first.Is4() != r.last.Is4() || r.first.Is4In6() || strings.Contains(text, "%") || r.last.Less(r.first)) {
-		err = fmt.Errorf("%s is not a range of IP addresses", text)
+	if err != nil {
+		return r, err
 	}
-	return r, err
+	sameFamily := r.first.Is4() == r.last.Is4() && !r.first.Is4In6()
+	hasZone := strings.Contains(text, "%")
+	if !sameFamily || hasZone || r.last.Less(r.first) {
+		return r, fmt.Errorf("%s is not a range of IP addresses", text)
+	}
+	return r, nil
 }
 
 // ranges returns the parts of a valid list.

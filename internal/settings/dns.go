@@ -27,7 +27,8 @@ func (l DNSForward) Resolvers() (map[string][]netip.AddrPort, bool) {
 		} else if err != nil {
 			return nil, false
 		}
-		if a := resolver.Addr(); !isDomain(domain) || resolver.Port() == 0 || !a.IsGlobalUnicast() && !a.IsLoopback() {
+		reachable := resolver.Addr().IsGlobalUnicast() || resolver.Addr().IsLoopback()
+		if !isDomain(domain) || !reachable || resolver.Port() == 0 {
 			return nil, false
 		}
 		byDomain[domain] = append(byDomain[domain], resolver)

@@ -17,7 +17,9 @@ const (
 // networks is like value for a list of networks, which may be empty.
 func networks(field func(*Settings) *Networks) func(*Settings, setting, string) bool {
 	return func(to *Settings, _ setting, text string) bool {
-		if n := strings.Count(text, ",") + 1; text != "" && (n > maxNetworks || len(Networks(text).Prefixes()) != n) {
+		n := strings.Count(text, ",") + 1
+		valid := n <= maxNetworks && len(Networks(text).Prefixes()) == n
+		if text != "" && !valid {
 			return false
 		}
 		*field(to) = Networks(text)

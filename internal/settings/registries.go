@@ -57,7 +57,9 @@ func (r Registries) Parse() (map[string]Registry, error) {
 
 // CheckRegistry returns an error if the name of a registry or one of its mirrors is malformed.
 func CheckRegistry(host string, mirrors []string) error {
-	if u, err := url.Parse("//" + host); err != nil || host == "" || u.Host != host || strings.Contains(host, "*") {
+	u, err := url.Parse("//" + host)
+	isOnlyHost := err == nil && host != "" && u.Host == host
+	if !isOnlyHost || strings.Contains(host, "*") {
 		return errors.New("name the registry as in an image's name, such as docker.io or registry.home.arpa:5000")
 	}
 	if host == "index.docker.io" {
@@ -67,10 +69,19 @@ func CheckRegistry(host string, mirrors []string) error {
 		return fmt.Errorf("a registry may have at most %d mirrors", maxMirrors)
 	}
 	for i, m := range mirrors {
-		u, err := url.Parse(m)
-		if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Host == "" || u.User != nil || u.RawQuery != "" {
+		if !isMirrorURL(m) {
 			return fmt.Errorf("mirrors[%d] must be a URL without a login, such as https://mirror.home.arpa:5000", i)
 		}
 	}
 	return nil
+}
+
+// isMirrorURL reports whether a text is the URL of a web server without a login or a query, either of which could hold a secret.
+func isMirrorURL(text string) bool {
+	u, err := url.Parse(text)
+	if err != nil || u.Host == "" {
+		return false
+	}
+	isWeb := u.Scheme == "https" || u.Scheme == "http"
+	return isWeb && u.User == nil && u.RawQuery == ""
 }

@@ -204,7 +204,8 @@ func value[T cmp.Ordered](parse func(string) (T, error), field func(*Settings) *
 		v, err := parse(text)
 		least, err1 := parse(first)
 		most, err2 := parse(last)
-		if err != nil || err1 != nil || err2 != nil || v < least || v > most {
+		parsed := err == nil && err1 == nil && err2 == nil
+		if !parsed || v < least || v > most {
 			return false
 		}
 		*field(to) = v

@@ -28,7 +28,8 @@ func (m Metrics) Sum(selector string) (sum float64, series int) {
 lines:
 	for line := range strings.Lines(string(m)) {
 		rest, ok := strings.CutPrefix(line, words[0])
-		if !ok || !strings.HasPrefix(rest, "{") && !strings.HasPrefix(rest, " ") {
+		nameEnds := strings.HasPrefix(rest, "{") || strings.HasPrefix(rest, " ")
+		if !ok || !nameEnds {
 			continue
 		}
 		end := strings.LastIndexByte(rest, '}') + 1

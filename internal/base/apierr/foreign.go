@@ -26,7 +26,8 @@ func (s sealed) Error() string { return s.err.Error() }
 // Is reports whether the error matches target.
 func (s sealed) Is(target error) bool {
 	k, _ := target.(Kind)
-	return k != ErrNotFound && k != ErrAlreadyExists && k != ErrConflict && errors.Is(s.err, target)
+	hidden := k == ErrNotFound || k == ErrAlreadyExists || k == ErrConflict
+	return !hidden && errors.Is(s.err, target)
 }
 
 // As finds target in the error.

@@ -38,9 +38,12 @@ func (e *Error) GRPCStatus() *status.Status { return encode(e) }
 // the complete Status, an ErrorInfo, a BadRequest with the fields of a validation error, and a
 // RetryInfo if the client should retry. It returns gRPC status errors and io.EOF unchanged.
 func ToGRPC(err error) error {
-	var own interface{ GRPCStatus() *status.Status }
-	var mine *Error
-	if err == nil || err == io.EOF || errors.As(err, &own) && !errors.As(err, &mine) {
+	if err == nil || err == io.EOF {
+		return err
+	}
+	var withStatus interface{ GRPCStatus() *status.Status }
+	var ours *Error
+	if errors.As(err, &withStatus) && !errors.As(err, &ours) {
 		return err
 	}
 	return encode(err).Err()

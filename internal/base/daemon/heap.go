@@ -104,6 +104,9 @@ func (k *tuner) idle(s heapSample) bool {
 	since := s.allocated - k.seen
 	worked := s.allocated - k.freed
 	k.seen = s.allocated
+	if since < k.Rest && worked >= k.Rest {
+		return true
+	}
 	// In a large cluster, the heartbeats alone allocate more than Rest. A large heap is costly to collect, so that takes more work.
-	return since < k.Rest && worked >= k.Rest || since < s.live/8 && worked >= 2*s.live
+	return since < s.live/8 && worked >= 2*s.live
 }

@@ -14,7 +14,8 @@ func Unknown(m proto.Message) string {
 	top := m.ProtoReflect()
 	found := unknown(top)
 	top.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		if found == "" && f.Message() != nil && !f.IsList() && !f.IsMap() {
+		isSubmessage := f.Message() != nil && !f.IsList() && !f.IsMap()
+		if found == "" && isSubmessage {
 			found = unknown(v.Message())
 		}
 		return found == ""

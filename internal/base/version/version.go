@@ -24,10 +24,12 @@ var commit, date string
 // in build are replaced by '-'.
 func String(build string) string {
 	clean := strings.Map(func(r rune) rune {
-		if r == '-' || r == '.' || '0' <= r && r <= '9' || 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' {
+		switch {
+		case r == '.', '0' <= r && r <= '9', 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z':
 			return r
+		default:
+			return '-'
 		}
-		return '-'
 	}, strings.TrimPrefix(build, "v"))
 	return "v" + major + "." + minor + "." + patch + "+wherry." + clean
 }

@@ -129,8 +129,11 @@ func (a *Archive) findImages() error {
 // add adds an image under each name. If a name has several variants for one architecture, the first counts.
 func (a *Archive) add(img Image, names []string) error {
 	c, err := Describe(img.Manifest, img.Config)
-	if err != nil || c.OS != "" && c.OS != "linux" { // attestations have the OS "unknown"
+	if err != nil {
 		return err
+	}
+	if c.OS != "" && c.OS != "linux" { // attestations have the OS "unknown"
+		return nil
 	}
 	for digest, size := range c.Layers {
 		if r, err := a.Layer(digest); err != nil {
@@ -149,7 +152,11 @@ func (a *Archive) add(img Image, names []string) error {
 				return false
 			}
 			o, err := Describe(other.Manifest, other.Config)
-			return err == nil && (o.ID == c.ID || img.Name != "" && o.Arch == c.Arch)
+			if err != nil {
+				return false
+			}
+			sameVariant := img.Name != "" && o.Arch == c.Arch
+			return o.ID == c.ID || sameVariant
 		}) {
 			a.Images = append(a.Images, img)
 		}

@@ -49,7 +49,8 @@ func (e Entry) For(arch string) bool { return e.Arch == "" || arch == "" || e.Ar
 
 // WantedOn reports whether a node fetches the image before a pod needs it.
 func (e Entry) WantedOn(node string) bool {
-	return (len(e.Nodes) == 0 || slices.Contains(e.Nodes, node)) && !slices.Contains(e.Except, node)
+	included := len(e.Nodes) == 0 || slices.Contains(e.Nodes, node)
+	return included && !slices.Contains(e.Except, node)
 }
 
 // Is reports whether ref, a name or the start of an ID, refers to the entry.
@@ -57,8 +58,15 @@ func (e Entry) Is(ref string) bool {
 	if e.Removed {
 		return false
 	}
+	if HasID(e.ID, ref) {
+		return true
+	}
 	name, pinned, err := Names(ref, "")
-	return HasID(e.ID, ref) || err == nil && (name == e.Name || pinned != "" && pinned == e.Pinned)
+	if err != nil {
+		return false
+	}
+	sameDigest := pinned != "" && pinned == e.Pinned
+	return name == e.Name || sameDigest
 }
 
 var idPrefix = regexp.MustCompile(`^(sha256:)?[0-9a-f]{12,64}$`)

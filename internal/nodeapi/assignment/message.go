@@ -57,7 +57,8 @@ type version struct {
 // fields returns the fields of a record that a node gets, encoded. The result must not be modified.
 func (e *Encoder) fields(r *api.Record, node string) []byte {
 	k := KindOf(r.Resource)
-	if k.Fields == nil || k.Resource == "nodes" && r.Name == node {
+	isOwnNode := k.Resource == "nodes" && r.Name == node
+	if k.Fields == nil || isOwnNode {
 		return k.all.of(r)
 	}
 	v := version{r.Key, r.Revision}

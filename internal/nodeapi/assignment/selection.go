@@ -122,7 +122,8 @@ func (s selection) appendTo(out, message []byte) ([]byte, bool) {
 		encoded := message[:tag+value]
 		message = message[tag+value:]
 		inner, ok := s[part{number: number}]
-		if !ok && (kind != protowire.BytesType || !s.hasEntry(number, encoded[tag:])) {
+		isSelectedEntry := !ok && kind == protowire.BytesType && s.hasEntry(number, encoded[tag:])
+		if !ok && !isSelectedEntry {
 			continue
 		}
 		if inner == nil || kind != protowire.BytesType {

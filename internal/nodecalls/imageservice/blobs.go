@@ -100,7 +100,9 @@ func (s *Peers) holder(ctx context.Context, node string, r *wherryv1.FindImageRe
 			holder.Logins = append(holder.Logins, login)
 		}
 	}
-	if has.GetId() == "" || len(has.GetLogins()) > 0 && len(holder.Logins) == 0 {
+	// A private image gets the same answer as a missing one, unless the request shares a login with it.
+	lacksLogin := len(has.GetLogins()) > 0 && len(holder.Logins) == 0
+	if has.GetId() == "" || lacksLogin {
 		return "", nil, apierr.New(apierr.ErrNotFound, "node %q has no image %q for these logins", node, r.GetReference())
 	}
 	return has.GetId(), holder, nil
@@ -151,7 +153,10 @@ func runsImage(snap *store.Snapshot, node, reference string) bool {
 		pod, err := store.Decode[*corev1.Pod](snap, r)
 		if err == nil && !podstate.Done(pod) && slices.ContainsFunc(podstate.Images(pod), func(image string) bool {
 			n, p, err := imports.Names(image, "")
-			return err == nil && p == pinned && (n == name || p != "")
+			if err != nil || p != pinned {
+				return false
+			}
+			return pinned != "" || n == name // with a digest, the tag does not matter
 		}) {
 			return true
 		}

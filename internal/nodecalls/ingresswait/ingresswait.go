@@ -45,7 +45,8 @@ func (w Waiter) Await(ctx context.Context, namespace string, revision uint64, pr
 	}
 	var asking sync.WaitGroup
 	for _, p := range pods {
-		serves := p.Status.Phase == corev1.PodRunning && (podstate.Ready(p) || p.DeletionTimestamp != nil)
+		mayGetRequests := podstate.Ready(p) || p.DeletionTimestamp != nil
+		serves := p.Status.Phase == corev1.PodRunning && mayGetRequests
 		if !serves || p.Labels["app.kubernetes.io/name"] != routing.Name || !present(p.Spec.NodeName) {
 			continue
 		}

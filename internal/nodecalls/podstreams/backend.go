@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/utils/ptr"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -186,11 +187,11 @@ func endpointsOf(snap *store.Snapshot, svc *corev1.Service, port string) ([]api.
 			continue // the same pods, which may listen only in the primary family
 		}
 		for _, p := range slice.Ports {
-			if p.Port == nil || p.Name != nil && *p.Name != port || p.Name == nil && port != "" {
+			if p.Port == nil || ptr.Deref(p.Name, "") != port {
 				continue
 			}
 			for _, e := range slice.Endpoints {
-				if e.Conditions.Ready != nil && !*e.Conditions.Ready || len(e.Addresses) == 0 {
+				if !ptr.Deref(e.Conditions.Ready, true) || len(e.Addresses) == 0 {
 					continue
 				}
 				b := api.Backend{Address: net.JoinHostPort(e.Addresses[0], strconv.Itoa(int(*p.Port)))}

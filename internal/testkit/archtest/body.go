@@ -98,8 +98,7 @@ func (b *body) doublesDelay(loop ast.Node) {
 	delays := map[string]bool{}
 	ast.Inspect(loop, func(n ast.Node) bool {
 		if c, ok := n.(*ast.CallExpr); ok && len(c.Args) == 1 {
-			s, ok := c.Fun.(*ast.SelectorExpr)
-			if ok && (selects(s, clock) && slices.Contains([]string{"After", "NewTimer", "Sleep"}, s.Sel.Name) || s.Sel.Name == "Reset") {
+			if s, ok := c.Fun.(*ast.SelectorExpr); ok && takesDelay(s, clock) {
 				delays[types.ExprString(c.Args[0])] = true
 			}
 		}
@@ -116,14 +115,22 @@ func (b *body) doublesDelay(loop ast.Node) {
 		for i, to := range a.Lhs {
 			d := types.ExprString(to)
 			value := types.ExprString(a.Rhs[i])
-			doubles := strings.HasPrefix(value, "min(2 * "+d+", ") || strings.HasPrefix(value, "min("+d+" * 2, ") ||
-				a.Tok == token.MUL_ASSIGN && value == "2"
+			doublesInPlace := a.Tok == token.MUL_ASSIGN && value == "2"
+			doubles := doublesInPlace || strings.HasPrefix(value, "min(2 * "+d+", ") || strings.HasPrefix(value, "min("+d+" * 2, ")
 			if delays[d] && doubles {
 				b.report(b.source, b.line(a), "%s doubles after each attempt: use backoff", d)
 			}
 		}
 		return true
 	})
+}
+
+// takesDelay reports whether a function waits or sets a timer. clock is the file's name for package time.
+func takesDelay(s *ast.SelectorExpr, clock string) bool {
+	if s.Sel.Name == "Reset" {
+		return true
+	}
+	return selects(s, clock) && slices.Contains([]string{"After", "NewTimer", "Sleep"}, s.Sel.Name)
 }
 
 // ownFileCode checks rule 8: a function that writes a file and renames it must use atomicfile, and the
@@ -196,7 +203,7 @@ func (b *body) logsElsewhere() {
 	raft := b.nameOf("github.com/hashicorp/raft")
 	for _, d := range b.file.Decls {
 		fn, ok := d.(*ast.FuncDecl)
-		if !ok || fn.Recv == nil || fn.Name.Name != "Apply" && fn.Name.Name != "ApplyBatch" {
+		if !ok || fn.Recv == nil || !slices.Contains([]string{"Apply", "ApplyBatch"}, fn.Name.Name) {
 			continue
 		}
 		ast.Inspect(fn.Type, func(n ast.Node) bool {

@@ -103,7 +103,7 @@ func folder(dir string) string {
 func (c *checker) place(f source) {
 	_, known := c.layer(f.dir)
 	switch top, _, _ := strings.Cut(f.dir, "/"); {
-	case top != "internal" && top != "cmd" && top != "e2e" && top != "examples" && !generated(f.dir):
+	case !slices.Contains([]string{"internal", "cmd", "e2e", "examples"}, top) && !generated(f.dir):
 		c.report(f, 1, "package %s: programs are in cmd/, generated code is in gen/, all else is in internal/", f.dir)
 	case top == "internal" && c.rules.Folders[folder(f.dir)].Side == "":
 		c.report(f, 1, "package %s is in no known folder: move it below the component that owns it", f.dir)
@@ -143,7 +143,11 @@ func (c *checker) layers(f source, im imported) {
 	}
 	from, layered := c.layer(f.dir)
 	layer, known := c.layer(to)
-	if layered && known && (layer > from || layer == from && !f.test) {
+	allowed := layer < from
+	if f.test {
+		allowed = layer <= from
+	}
+	if layered && known && !allowed {
 		c.report(f, im.line, "imports %s of layer %d from layer %d: only lower layers may be imported; see %s",
 			to, layer, from, rulesFile)
 	}
@@ -155,7 +159,8 @@ func (c *checker) folders(f source, im imported) {
 	dir, ok := inside(im.path)
 	from := folder(f.dir)
 	to := folder(dir)
-	if !ok || from == "" || from == to || c.testOnly(dir) {
+	leavesFolder := ok && from != "" && from != to
+	if !leavesFolder || c.testOnly(dir) {
 		return
 	}
 	switch a, b := c.rules.Folders[from], c.rules.Folders[to]; {
@@ -193,7 +198,10 @@ func (c *checker) soles(f source, im imported) {
 // structured-merge-diff covers all its versions.
 func within(importPath, module string) bool {
 	rest, ok := strings.CutPrefix(importPath, module)
-	return ok && (rest == "" || rest[0] == '/' || rest[0] == '-')
+	if !ok {
+		return false
+	}
+	return rest == "" || rest[0] == '/' || rest[0] == '-'
 }
 
 // mechanisms checks rule 4: mechanisms take their own Config and do not import Kubernetes' objects.

@@ -53,7 +53,9 @@ func (c *checker) longLines(f source) error {
 		}
 	}
 	for line, columns := range width {
-		if columns > maxColumns && (!excused[line] || first[line] > 0 && first[line] <= maxColumns) {
+		breakable := first[line] > 0 && first[line] <= maxColumns
+		unavoidable := excused[line] && !breakable
+		if columns > maxColumns && !unavoidable {
 			c.report(f, line, "%d columns: break the line, so that it has at most %d", columns, maxColumns)
 		}
 	}

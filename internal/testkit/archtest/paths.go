@@ -26,7 +26,10 @@ func (b *body) joinedPaths() error {
 			return true
 		}
 		s, ok := call.Fun.(*ast.SelectorExpr)
-		if !ok || s.Sel.Name != "Join" || !selects(s, b.nameOf("path/filepath")) && !selects(s, b.nameOf("path")) {
+		if !ok || s.Sel.Name != "Join" {
+			return true
+		}
+		if !selects(s, b.nameOf("path/filepath")) && !selects(s, b.nameOf("path")) {
 			return true
 		}
 		parts := call.Args[1:]

@@ -76,7 +76,8 @@ func (t textTracker) returnsText(call *ast.CallExpr) bool {
 	switch {
 	case len(call.Args) == 0:
 		isMessage := strings.HasSuffix(name, ".Message") || strings.HasSuffix(name, ".GetMessage")
-		return strings.HasSuffix(name, ".Error") || t.messages && isMessage
+		isTrackedMessage := t.messages && isMessage
+		return strings.HasSuffix(name, ".Error") || isTrackedMessage
 	case name == "fmt.Sprint":
 		return types.ExprString(call.Args[0]) == "err"
 	default:
@@ -93,7 +94,8 @@ func (t textTracker) searchedBy(n ast.Node) ast.Expr {
 			operands = n.Args
 		}
 	case *ast.BinaryExpr:
-		if (n.Op == token.EQL || n.Op == token.NEQ) && (isFixedText(n.X) || isFixedText(n.Y)) {
+		compares := n.Op == token.EQL || n.Op == token.NEQ
+		if compares && (isFixedText(n.X) || isFixedText(n.Y)) {
 			operands = []ast.Expr{n.X, n.Y}
 		}
 	case *ast.SwitchStmt:

@@ -55,8 +55,13 @@ func (p *plan) showAccess(ctx context.Context, pending []need) error {
 	return p.confirm(ctx, "Continue?")
 }
 
+// needsConsent reports whether the user has to agree to an access.
 func (p *plan) needsConsent(a access) bool {
-	return !a.harmless && (a.once || !slices.Contains(p.record.Granted, a.String()))
+	if a.harmless {
+		return false
+	}
+	granted := !a.once && slices.Contains(p.record.Granted, a.String())
+	return !granted
 }
 
 func (p *plan) allAccess(pending []need) ([]access, error) {
@@ -157,7 +162,10 @@ func (p *plan) hostPathAccess(service, path string, m corev1.VolumeMount) access
 		a.harmless = false
 		a.text += ", through a symbolic link"
 	}
-	a.harmless = a.harmless || m.ReadOnly && (path == "/etc/localtime" || path == "/etc/timezone")
+	isTimeZone := path == "/etc/localtime" || path == "/etc/timezone"
+	if isTimeZone && m.ReadOnly {
+		a.harmless = true
+	}
 	if m.ReadOnly {
 		a.text += ", read-only"
 	} else {
@@ -178,7 +186,8 @@ func (p *plan) writerAbove(path string) string {
 	}
 	var writers []string
 	for _, m := range all {
-		if !m.ReadOnly && m.HostPath != "/" && m.HostPath != path && within(path, m.HostPath) {
+		isParent := m.HostPath != path && within(path, m.HostPath)
+		if isParent && !m.ReadOnly && m.HostPath != "/" {
 			writers = append(writers, m.Service)
 		}
 	}

@@ -83,8 +83,9 @@ func (p *plan) mounts() []mount {
 // former returns where a mount had its data at the last Up, if that is another place, and the data may still be there.
 func (p *plan) former(m mount) (mount, bool) {
 	for _, old := range p.record.Mounts {
-		hasData := p.claims[old.Claim] != nil || old.HostPath != "" && !old.ReadOnly && !isSystemPath(old.HostPath)
-		if old.Service == m.Service && old.Target == m.Target && old.source() != m.source() && hasData {
+		sameMount := old.Service == m.Service && old.Target == m.Target
+		hasData := p.claims[old.Claim] != nil || old.writesDataToNode()
+		if sameMount && old.source() != m.source() && hasData {
 			return old, true
 		}
 	}
@@ -166,14 +167,16 @@ func (p *plan) planClaim(c translate.Claim, mounts []mount, inventory func() (do
 			old, moved = p.former(m)
 		}
 	}
+	emptyByName := choice == startEmpty && byName
 	switch {
-	case wasUsed && !exists && !byName:
+	case wasUsed && !exists && !byName: // a flag for all volumes is no consent to the loss of this claim
 		p.refusals.add("claim %s, which had the data of service %s, is gone: bring it back with `wherry -n %s volume undelete %[1]s` or "+
 			"`wherry -n %[3]s backup restore %[1]s`, or pass --empty=%[4]s", name, mounts[0].Service, p.Namespace, flagName)
-	case c.From != "" && !(choice == startEmpty && byName):
+	case c.From != "" && !emptyByName:
 		p.planUpload(c, old, choice)
-	case exists && (choice == startEmpty || choice == undecided && moved): // checkMount decides
-	case choice == startEmpty && (byName || !c.External):
+	case exists && choice == startEmpty: // the claim keeps what it has
+	case exists && choice == undecided && moved: // checkMount decides
+	case emptyByName, choice == startEmpty && !c.External: // an external volume is expected to have data, so it must be named
 		p.fills = append(p.fills, fill{claim: c.Object})
 	case moved && choice == doImport:
 		p.planMove(c, old, mounts)
@@ -187,9 +190,10 @@ func (p *plan) planClaim(c translate.Claim, mounts []mount, inventory func() (do
 
 // planUpload plans the claim of a bind mount. old is the mount's former place, if it had one.
 func (p *plan) planUpload(c translate.Claim, old mount, choice decision) {
+	uploadsFormerData := p.local && old.Node == p.node.Name && within(old.HostPath, c.From)
 	switch {
 	case choice == startEmpty:
-	case old.HostPath != "" && !(p.local && old.Node == p.node.Name && within(old.HostPath, c.From)):
+	case old.HostPath != "" && !uploadsFormerData: // the service would continue with other files than it has written
 		p.refusals.add("service %s has %s in %s, but claim %s would get %s of this machine: run the command where the data are, "+
 			"or pass --empty", old.Service, old.Target, old.source(), c.Object.Name, c.From)
 		return
@@ -294,15 +298,17 @@ func (p *plan) checkMount(m mount) {
 	old, moved := p.former(m)
 	choice, _ := p.options.decide(m.Service, m.Claim)
 	isNew := !slices.ContainsFunc(p.record.Mounts, func(r mount) bool { return r.source() == m.source() })
+	onOtherHost := m.HostPath != "" && !p.local
+	bindsLocalPath := m.HostPath != "" && p.local && !m.ByOptions
 	switch {
 	case m.ReadOnly || isSystemPath(m.HostPath):
 	case moved && choice != startEmpty && p.leavesData(old, m):
 		p.refusals.add("service %s had %s in %s, and would leave these data behind: if %s has what it needs, pass --empty=%[1]s",
 			m.Service, m.Target, old.source(), m.source())
-	case isNew && m.HostPath != "" && !p.local && hasFiles(m.HostPath):
+	case isNew && onOtherHost && hasFiles(m.HostPath):
 		p.warnings = append(p.warnings, fmt.Sprintf("service %s gets %s, not the files of this machine; --copy %s sends them",
 			m.Service, m.source(), translate.ShellLine(m.HostPath)))
-	case !isNew && m.HostPath != "" && !m.ByOptions && p.local && isMissing(m.HostPath):
+	case !isNew && bindsLocalPath && isMissing(m.HostPath):
 		p.warnings = append(p.warnings, fmt.Sprintf("%s, which had data of service %s, is gone, so the service gets an empty directory",
 			m.HostPath, m.Service))
 	}
@@ -316,11 +322,18 @@ func (p *plan) leavesData(old, m mount) bool {
 	if m.Claim != "" {
 		claim := p.claims[m.Claim]
 		filled := slices.ContainsFunc(p.fills, func(f fill) bool { return f.claim.Name == m.Claim })
-		awaitsCopy := claim != nil && old.Claim != "" && claims.SourceOf(claim) == old.Claim && claim.Spec.VolumeName == ""
-		return claim != nil && !filled && !awaitsCopy
+		if claim == nil || filled { // planClaim has decided where its data come from
+			return false
+		}
+		isPendingClone := old.Claim != "" && claims.SourceOf(claim) == old.Claim && claim.Spec.VolumeName == ""
+		return !isPendingClone
 	}
 	visible := p.local && old.Node == p.node.Name
-	return !visible || !isEmpty(old.HostPath) && !(isMissing(old.HostPath) && hasFiles(m.HostPath))
+	if !visible { // a path that cannot be examined may have data
+		return true
+	}
+	movedByUser := isMissing(old.HostPath) && hasFiles(m.HostPath)
+	return !isEmpty(old.HostPath) && !movedByUser
 }
 
 // checkOrphans refuses a new service beside an orphan with the same data, as after the service has been renamed.
@@ -386,7 +399,8 @@ func (p *plan) checkRoom(ctx context.Context) error {
 	var needed int64
 	for _, f := range p.fills {
 		class := claims.ClassOf(f.claim)
-		if p.claims[f.claim.Name] == nil && (class == "" || class == claims.LocalClass || class == claims.ReplicatedClass) {
+		onNodeDisk := class == "" || class == claims.LocalClass || class == claims.ReplicatedClass
+		if onNodeDisk && p.claims[f.claim.Name] == nil {
 			needed += claims.Bytes(f.claim.Spec.Resources.Requests.Storage())
 		}
 	}

@@ -32,8 +32,11 @@ type DownOptions struct {
 	Grace    *int64
 }
 
+// removes reports whether Down removes a service.
 func (o DownOptions) removes(service string) bool {
-	return o.Services == nil || slices.Contains(o.Services, service) || o.RemoveOrphans && !slices.Contains(o.Known, service)
+	selected := o.Services == nil || slices.Contains(o.Services, service)
+	unwantedOrphan := o.RemoveOrphans && !slices.Contains(o.Known, service)
+	return selected || unwantedOrphan
 }
 
 // discards reports whether `down -v` may delete the claim of a mount.
@@ -129,7 +132,9 @@ func (p *Project) warnOfOrphans(orphans []*workload) {
 func disposable(mounts []mount, o DownOptions) []string {
 	agreed := map[string]bool{}
 	for _, m := range mounts {
-		if before, seen := agreed[m.Claim]; m.Claim != "" && (before || !seen) {
+		before, seen := agreed[m.Claim]
+		vetoed := seen && !before
+		if m.Claim != "" && !vetoed {
 			agreed[m.Claim] = o.discards(m)
 		}
 	}
@@ -143,7 +148,10 @@ func (p *Project) chooseTrash(ctx context.Context, s *state, o DownOptions, stay
 	}
 	chosen := filter(disposable(s.record.Mounts, o), func(name string) bool {
 		claim := s.claims[name]
-		return claim == nil || p.owns(claim) && !staying.useClaim(name)
+		if claim == nil { // an interrupted Down may have deleted it, and the record has yet to forget it
+			return true
+		}
+		return p.owns(claim) && !staying.useClaim(name)
 	})
 	existing := filter(chosen, func(name string) bool { return s.claims[name] != nil })
 	var refusals Refusals

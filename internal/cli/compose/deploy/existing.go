@@ -40,8 +40,11 @@ func (p *plan) checkExisting() {
 func (p *plan) createStopped(ctx context.Context, recreated map[*workload]bool) error {
 	return inOrder(ctx, p.wanted, dependents(p.wanted), func(ctx context.Context, w *workload) error {
 		live := p.predecessor(w)
-		if live != nil && !recreated[w] && !(live.stopped && live.GetLabels()[hashKey] != w.GetLabels()[hashKey]) {
-			return nil
+		if live != nil && !recreated[w] {
+			changed := live.GetLabels()[hashKey] != w.GetLabels()[hashKey]
+			if !changed || !live.stopped { // a service that keeps its pods is not stopped for a change
+				return nil
+			}
 		}
 		next := w.DeepCopy()
 		var err error

@@ -102,12 +102,19 @@ func (p *plan) howToGet(n need, present bool) (pull, build bool) {
 		policy = cmp.Or(p.options.Pull, policy)
 	}
 	mayBuild := n.buildable && !p.options.NoBuild
-	mayPull := policy != types.PullPolicyNever && policy != types.PullPolicyBuild && (n.service.Image != "" || !n.buildable)
-	if mayBuild && (p.options.Build || policy == types.PullPolicyBuild) {
+	onlyBuilt := n.buildable && n.service.Image == ""
+	mayPull := allowsPull(policy) && !onlyBuilt
+	wantsBuild := p.options.Build || policy == types.PullPolicyBuild
+	if mayBuild && wantsBuild {
 		return false, true
 	}
-	due := policy == types.PullPolicyAlways || policy == types.PullPolicyRefresh && time.Since(p.record.Pulled[n.image]) > interval
-	return mayPull && (due || !present), mayBuild && !present
+	expired := policy == types.PullPolicyRefresh && time.Since(p.record.Pulled[n.image]) > interval
+	wantsPull := !present || expired || policy == types.PullPolicyAlways
+	return mayPull && wantsPull, mayBuild && !present
+}
+
+func allowsPull(policy string) bool {
+	return policy != types.PullPolicyNever && policy != types.PullPolicyBuild
 }
 
 // getImages pulls and builds images, and reads their configurations.
@@ -126,7 +133,8 @@ func (p *plan) getImages(ctx context.Context, pending []need) error {
 	}
 	_ = g.Wait() // the errors are in failures
 	for i, n := range pending {
-		if n.build && (!n.pull || failures[i] != nil) && ctx.Err() == nil {
+		pulled := n.pull && failures[i] == nil
+		if n.build && !pulled && ctx.Err() == nil {
 			pullErr := failures[i]
 			images[i], failures[i] = p.build(ctx, n)
 			if failures[i] != nil {
@@ -247,9 +255,8 @@ func (p *Project) Pull(ctx context.Context, file *project.Project, o PullOptions
 	}
 	var pending []need
 	for _, n := range pl.needs() {
-		policy := n.service.PullPolicy
-		n.pull = policy != types.PullPolicyNever && policy != types.PullPolicyBuild &&
-			!(n.buildable && (o.IgnoreBuildable || n.service.Image == ""))
+		leftToBuild := n.buildable && (o.IgnoreBuildable || n.service.Image == "")
+		n.pull = allowsPull(n.service.PullPolicy) && !leftToBuild
 		if n.pull {
 			pending = append(pending, n)
 		} else if !o.QuietPull {

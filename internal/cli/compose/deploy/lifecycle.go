@@ -158,9 +158,15 @@ func finishedOf(all []*workload, named []string, succeeded, starts func(*workloa
 	var isFinished func(w *workload) bool
 	isFinished = func(w *workload) bool {
 		runs := func(dependent *workload) bool {
-			return starts(dependent) || succeeded(dependent) && !isFinished(dependent)
+			if starts(dependent) {
+				return true
+			}
+			return succeeded(dependent) && !isFinished(dependent) // a Job that runs again
 		}
-		return succeeded(w) && !starts(w) && !w.has(named...) && len(edges[w]) > 0 && !slices.ContainsFunc(edges[w], runs)
+		if !succeeded(w) || starts(w) || w.has(named...) {
+			return false
+		}
+		return len(edges[w]) > 0 && !slices.ContainsFunc(edges[w], runs)
 	}
 	finished := map[*workload]bool{}
 	for _, w := range all {

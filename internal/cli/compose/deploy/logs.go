@@ -33,8 +33,9 @@ type LogOptions struct {
 }
 
 func (o LogOptions) selects(c instance) bool {
-	return (len(o.Services) == 0 || slices.Contains(o.Services, c.Name)) && !slices.Contains(o.Except, c.Name) &&
-		(o.Index == 0 || o.Index == c.index)
+	ofService := len(o.Services) == 0 || slices.Contains(o.Services, c.Name)
+	ofReplica := o.Index == 0 || o.Index == c.index
+	return ofService && ofReplica && !slices.Contains(o.Except, c.Name)
 }
 
 // started returns the containers that have run.
@@ -206,7 +207,8 @@ func (p *Project) Follow(ctx context.Context, o LogOptions, abort func(Exit) boo
 				<-copied[id]
 				p.printf("%s exited with code %d", c.shortName(c.index), exit.Code)
 			}
-			if (len(o.Started) == 0 || slices.Contains(o.Started, c.Name)) && abort(exit) {
+			awaited := len(o.Started) == 0 || slices.Contains(o.Started, c.Name)
+			if awaited && abort(exit) {
 				cause = &exit
 				return true, nil
 			}

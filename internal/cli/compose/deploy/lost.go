@@ -68,8 +68,13 @@ func (p *plan) checkUnrecorded(ctx context.Context) error {
 	fresh := filter(p.result.Claims, func(c translate.Claim) bool {
 		choice, _ := p.options.decide(c.Object.Name, c.Volume, c.DockerName)
 		i := slices.IndexFunc(p.fills, func(f fill) bool { return f.claim.Name == c.Object.Name })
-		return i >= 0 && p.claims[c.Object.Name] == nil && p.fills[i].claim.Spec.DataSource == nil &&
-			choice != startEmpty && (choice != doImport || p.fills[i].path == "")
+		isNew := i >= 0 && p.claims[c.Object.Name] == nil
+		if !isNew {
+			return false
+		}
+		isClone := p.fills[i].claim.Spec.DataSource != nil
+		isImported := choice == doImport && p.fills[i].path != ""
+		return !isClone && !isImported && choice != startEmpty
 	})
 	if len(fresh) == 0 {
 		return nil

@@ -68,7 +68,8 @@ func (p *plan) checkHostPorts(ctx context.Context, templates []*workload) error 
 		own := pod.Namespace == p.Namespace && p.owns(pod)
 		stays := !own || p.isOneOff(pod) || slices.ContainsFunc(p.retained, func(w *workload) bool { return w.controls(pod) })
 		unexplained = filter(unexplained, func(port publishedPort) bool {
-			return !port.overlaps(taken) && (stays || !pod.Spec.HostNetwork)
+			mayFreeAnyPort := !stays && pod.Spec.HostNetwork // such a pod need not declare its ports
+			return !port.overlaps(taken) && !mayFreeAnyPort
 		})
 		for _, port := range ports {
 			if stays && podstate.Active(pod) && port.overlaps(taken) {

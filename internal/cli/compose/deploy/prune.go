@@ -38,7 +38,14 @@ func (u users) need(o *object) bool {
 		return true
 	}
 	return slices.ContainsFunc(u.templates(), func(t corev1.PodTemplateSpec) bool {
-		return o.GetKind() == secretKind && readsSecret(&t.Spec, o.GetName()) || o.GetKind() == policyKind && selects(o, t.Labels)
+		switch o.GetKind() {
+		case secretKind:
+			return readsSecret(&t.Spec, o.GetName())
+		case policyKind:
+			return selects(o, t.Labels)
+		default:
+			return false
+		}
 	})
 }
 
@@ -101,7 +108,9 @@ func (p *Project) prune(ctx context.Context, s *state, wanted []*object, staying
 	var g errgroup.Group
 	for k, o := range s.objects {
 		isWanted := slices.ContainsFunc(wanted, func(other *object) bool { return keyOf(other) == k })
-		if !isWorkload(o) && p.owns(o) && len(o.GetOwnerReferences()) == 0 && !isWanted && !staying.need(o) {
+		// An object with an owner is left to that owner's controller.
+		isSupport := !isWorkload(o) && p.owns(o) && len(o.GetOwnerReferences()) == 0
+		if isSupport && !isWanted && !staying.need(o) {
 			g.Go(func() error { return p.delete(ctx, o) })
 		}
 	}

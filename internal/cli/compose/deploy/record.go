@@ -80,6 +80,11 @@ type mount struct {
 	Disposable bool `json:"disposable,omitempty"`
 }
 
+// writesDataToNode reports whether the service can keep data in a path of the node.
+func (m mount) writesDataToNode() bool {
+	return m.HostPath != "" && !m.ReadOnly && !isSystemPath(m.HostPath)
+}
+
 // source names the place of the data.
 func (m mount) source() string {
 	if m.Claim == "" {
@@ -131,10 +136,18 @@ func (p *Project) save(ctx context.Context, s *state) error {
 // a service to data that have moved since.
 func (p *Project) checkRecord(ctx context.Context, s *state) error {
 	now, err := optional(p.Kube.CoreV1().ConfigMaps(p.Namespace).Get(ctx, recordName, metav1.GetOptions{}))
-	if err == nil && ((now == nil) != (s.stored == nil) || now != nil && now.Data[recordKey] != s.stored.Data[recordKey]) {
+	if err == nil && !sameRecord(now, s.stored) {
 		return p.overtaken()
 	}
 	return err
+}
+
+// sameRecord reports whether two ConfigMaps have the same record, or are both missing.
+func sameRecord(a, b *corev1.ConfigMap) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return a.Data[recordKey] == b.Data[recordKey]
 }
 
 func (p *Project) overtaken() error {
@@ -176,7 +189,10 @@ func records(ctx context.Context, kube kubernetes.Interface, namespace string) (
 
 func namesProject(namespace *corev1.Namespace, project string) bool {
 	value := translate.ProjectLabelValue(project)
-	return value != "" && (namespace.Labels[translate.ProjectLabel] == value || namespace.Annotations[translate.ProjectLabel] == value)
+	if value == "" { // it would match every namespace that lacks the label
+		return false
+	}
+	return namespace.Labels[translate.ProjectLabel] == value || namespace.Annotations[translate.ProjectLabel] == value
 }
 
 // annotateNamespace names the project in a namespace that Compose did not create. The label would also admit the
@@ -214,7 +230,7 @@ func isSystemPath(name string) bool {
 func (r located) unprotected() []string {
 	var warnings, seen []string
 	for _, m := range r.Mounts {
-		if m.HostPath == "" || m.ReadOnly || isSystemPath(m.HostPath) || slices.Contains(seen, m.source()) {
+		if !m.writesDataToNode() || slices.Contains(seen, m.source()) {
 			continue
 		}
 		seen = append(seen, m.source())
@@ -247,7 +263,9 @@ func (r located) upCommand(flags []string) string {
 	if r.namespace != translate.Namespace(r.Project) || r.Named {
 		flag("-n", r.namespace)
 	}
-	if o := r.OnNode; o.Directory != "" && (len(o.Files) == 0 || path.Dir(o.Files[0]) != o.Directory) {
+	o := r.OnNode
+	impliedByFile := len(o.Files) > 0 && path.Dir(o.Files[0]) == o.Directory
+	if o.Directory != "" && !impliedByFile {
 		flag("--project-directory", o.Directory)
 	}
 	flag("-f", r.OnNode.Files...)

@@ -71,7 +71,9 @@ func (p *Project) clusterSettings(ctx context.Context) (settings.Settings, bool,
 
 // checkSwitch refuses to change --replicated for only some of the services, because the record has a single value.
 func (p *plan) checkSwitch() {
-	if p.replicated() != p.record.Replicated && (p.options.NoRecreate || len(p.options.Services) > 0) && len(p.workloads) > 0 {
+	switches := p.replicated() != p.record.Replicated
+	partial := p.options.NoRecreate || len(p.options.Services) > 0
+	if switches && partial && len(p.workloads) > 0 {
 		p.refusals.add("--replicated applies to the whole project: name no services, and leave --no-recreate out")
 	}
 }
@@ -119,7 +121,8 @@ func (p *plan) checkHolders(needed int64, used map[string]int64) {
 // hold up every change of its service until the node returns.
 func (p *Project) giveUpLost(ctx context.Context, pod *corev1.Pod) error {
 	forced := ptr.Deref(pod.DeletionGracePeriodSeconds, 1) == 0
-	if !p.owns(pod) || !podstate.Terminating(pod) || forced || pod.Spec.NodeName == "" {
+	awaitsNode := podstate.Terminating(pod) && !forced && pod.Spec.NodeName != ""
+	if !p.owns(pod) || !awaitsNode {
 		return nil
 	}
 	if translate.PreferredNode(&pod.Spec) == "" || translate.HasData(&pod.Spec) {

@@ -108,7 +108,9 @@ func (p *plan) isOwnDockerVolume(f fill) bool {
 		return false
 	}
 	return slices.ContainsFunc(p.result.Claims, func(c translate.Claim) bool {
-		return c.Object.Name == f.claim.Name && (c.DockerName == "" || strings.HasPrefix(c.DockerName, p.Name+"_"))
+		// A file can name any volume of Docker, also that of another project.
+		ofProject := c.DockerName == "" || strings.HasPrefix(c.DockerName, p.Name+"_")
+		return c.Object.Name == f.claim.Name && ofProject
 	})
 }
 

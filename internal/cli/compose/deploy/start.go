@@ -171,7 +171,8 @@ func (s *starter) await(ctx context.Context, w *workload, of service, condition 
 				return false, err
 			}
 		}
-		if time.Since(hadPod) > placementLimit || len(current) < w.Replicas && time.Since(began) > startLimit {
+		replicasOverdue := len(current) < w.Replicas && time.Since(began) > startLimit
+		if time.Since(hadPod) > placementLimit || replicasOverdue {
 			return false, fmt.Errorf("service %s lacks a pod: see `wherry why %s/%s -n %s`",
 				of.Name, strings.ToLower(w.GetKind()), w.GetName(), s.Namespace)
 		}
@@ -195,8 +196,8 @@ func (s *starter) isCurrent(w *workload, pod *corev1.Pod) bool {
 		return false
 	}
 	endedBefore := slices.ContainsFunc(s.before, func(old *corev1.Pod) bool { return old.UID == pod.UID && podstate.Done(old) })
-	replaced := w.GetKind() == deploymentKind ||
-		pod.Status.Phase == corev1.PodFailed && pod.Spec.RestartPolicy != corev1.RestartPolicyNever
+	retried := pod.Status.Phase == corev1.PodFailed && pod.Spec.RestartPolicy != corev1.RestartPolicyNever
+	replaced := w.GetKind() == deploymentKind || retried
 	return !endedBefore || !replaced
 }
 
@@ -208,7 +209,8 @@ func (c instance) meets(condition string, waited time.Duration) (bool, error) {
 		return false, err
 	}
 	succeeded := c.isOver() && exit.ExitCode == 0
-	crashed := c.isOver() || exit != nil && c.waitingReason() == "CrashLoopBackOff"
+	crashLoops := exit != nil && c.waitingReason() == "CrashLoopBackOff"
+	crashed := c.isOver() || crashLoops
 	switch {
 	case condition == types.ServiceConditionStarted:
 		return c.status.State.Running != nil || exit != nil, nil

@@ -204,7 +204,9 @@ func (p *plan) createNamespaces(ctx context.Context) error {
 	}
 	for _, namespace := range all {
 		_, err := p.Kube.CoreV1().Namespaces().Create(ctx, namespace, metav1.CreateOptions{FieldManager: fieldManager})
-		if err != nil && (namespace == p.result.Namespace || !apierrors.IsAlreadyExists(err)) {
+		// If the project's own namespace has appeared since the plan was made, it may belong to someone else.
+		sharedExists := namespace != p.result.Namespace && apierrors.IsAlreadyExists(err)
+		if err != nil && !sharedExists {
 			return err
 		}
 	}
@@ -342,15 +344,20 @@ func (p *plan) start(ctx context.Context) error {
 		if len(p.options.Services) == 0 || w.has(p.options.Services...) {
 			forced = p.options.ForceRecreate
 		}
-		recreated[w] = p.predecessor(w) != nil && (forced || p.replacesPods(w) ||
-			slices.ContainsFunc(p.wanted, func(other *workload) bool { return recreated[other] && w.restartsWith(other) }))
+		followsDependency := slices.ContainsFunc(p.wanted, func(other *workload) bool { return recreated[other] && w.restartsWith(other) })
+		needsNewPods := forced || p.replacesPods(w) || followsDependency
+		recreated[w] = p.predecessor(w) != nil && needsNewPods
 	}
 	if p.options.NoStart {
 		return p.createStopped(ctx, recreated)
 	}
 	starts := func(w *workload) bool {
 		live := p.predecessor(w)
-		return live == nil || recreated[w] || live.failed || live.stopped && w.Replicas > 0
+		if live == nil {
+			return true
+		}
+		resumes := live.stopped && w.Replicas > 0
+		return recreated[w] || live.failed || resumes
 	}
 	succeeded := func(w *workload) bool { return p.predecessor(w) != nil && p.predecessor(w).succeeded }
 	named := p.options.Services
@@ -371,8 +378,10 @@ func (p *plan) start(ctx context.Context) error {
 	}
 	for _, w := range p.wanted {
 		live := p.predecessor(w)
+		runsAgain := succeeded(w) && !s.finished[w]
+		updatesInPlace := w.GetKind() == deploymentKind && p.differs(w.object)
 		switch {
-		case starts(w) || live.succeeded && !s.finished[w] || w.GetKind() == deploymentKind && p.differs(w.object):
+		case starts(w) || runsAgain || updatesInPlace:
 			s.writes[w] = func(ctx context.Context) error { return p.writeWorkload(ctx, w, recreated[w]) }
 		case live.GetLabels()[hashKey] != w.GetLabels()[hashKey]:
 			if err := p.patchMetadata(ctx, w); err != nil {
@@ -407,7 +416,7 @@ func (p *plan) writeWorkload(ctx context.Context, w *workload, recreate bool) er
 	case live == nil:
 	case w.GetKind() == jobKind:
 		err = p.remove(ctx, live, p.options.Grace)
-	case live.stopped || recreate && !p.replacesPods(w): // with a new template, the controller waits for the former pods
+	case live.stopped, recreate && !p.replacesPods(w): // with a new template, the controller waits for the former pods
 		err = p.stop(ctx, live, p.options.Grace)
 	}
 	if err != nil {

@@ -108,15 +108,18 @@ func (w *workload) anticipateResult(pods []*corev1.Pod) {
 	succeeded := 0
 	for _, pod := range pods {
 		c := instance{service: w.Services[0], pod: pod, status: containerStatus(pod, w.Services[0].Container)}
+		ofThisJob := w.GetKind() == jobKind && metav1.IsControlledBy(pod, w)
 		switch {
-		case w.GetKind() != jobKind || !metav1.IsControlledBy(pod, w) || pod.DeletionTimestamp != nil || !c.isOver():
+		case !ofThisJob || pod.DeletionTimestamp != nil || !c.isOver():
 		case c.exit().ExitCode == 0:
 			succeeded++
 		case pod.Spec.RestartPolicy == corev1.RestartPolicyNever:
 			w.failed = true
 		}
 	}
-	w.succeeded = w.succeeded || succeeded > 0 && succeeded >= w.Replicas
+	if succeeded >= max(w.Replicas, 1) {
+		w.succeeded = true
+	}
 }
 
 func (w *workload) key() key { return keyOf(w.object) }

@@ -63,7 +63,8 @@ func (e Engine) Logins() (Logins, error) {
 func (l Logins) server(registry string) string {
 	for _, key := range slices.Concat(slices.Sorted(maps.Keys(l.Helpers)), slices.Sorted(maps.Keys(l.Auths))) {
 		host, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(key, "https://"), "http://"), "/")
-		if host == registry || host == "index.docker.io" && registry == "docker.io" {
+		isDockerHub := host == "index.docker.io" && registry == "docker.io"
+		if host == registry || isDockerHub {
 			return key
 		}
 	}

@@ -32,7 +32,8 @@ func Needs(p *types.Project, b *types.BuildConfig, image string) (paths, argumen
 			context(argument, source)
 		default:
 			fromRegistry := name == "--cache-from" && !strings.Contains(value, "=")
-			if !fromRegistry && argument != "--tag="+image && argument != "--network=none" && argument != "--network=default" {
+			ordinaryNetwork := argument == "--network=none" || argument == "--network=default"
+			if !fromRegistry && !ordinaryNetwork && argument != "--tag="+image {
 				arguments = append(arguments, argument)
 			}
 		}

@@ -123,7 +123,8 @@ func (c *checker) walkObject(object map[string]any, pattern, shown string) {
 
 func (c *checker) walk(value any, key, shown string) {
 	object, isObject := value.(map[string]any)
-	if value == nil || isObject && len(object) == 0 {
+	isEmptyObject := isObject && len(object) == 0
+	if value == nil || isEmptyObject {
 		return
 	}
 	r, known := c.rows[key]

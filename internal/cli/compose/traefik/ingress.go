@@ -17,7 +17,9 @@ func closeShadowed(routes []*Route) {
 	for _, p := range protected {
 		for _, r := range routes {
 			alike := len(p.closed) == 0 && slices.Equal(p.allow, r.allow) && slices.Equal(p.Users, r.Users)
-			if r == p || alike || r.priority > p.priority || p.onlyHTTP() && r.onlyHTTPS() {
+			otherScheme := p.onlyHTTP() && r.onlyHTTPS()
+			traefikAgrees := r.priority > p.priority || otherScheme // Traefik sends these requests to r too
+			if r == p || alike || traefikAgrees {
 				continue
 			}
 			for _, m := range r.matches {
@@ -67,11 +69,12 @@ func dropDuplicates(routes []*Route) {
 		for _, m := range r.matches {
 			key := match{host: m.host, path: m.path, exact: m.exact}
 			owner := owners[key]
+			guardsHTTP := r.onlyHTTP() && (r.redirect || r.protected())
 			switch {
 			case owner == nil:
 				owners[key] = r
 				own = append(own, m)
-			case owner != r && r.onlyHTTP() && (r.redirect || r.protected()):
+			case owner != r && guardsHTTP: // an owner for HTTPS must not answer the plain requests that r would have stopped
 				owner.redirect = owner.redirect || owner.https
 			}
 		}

@@ -125,7 +125,8 @@ func (p *parser) operand() []match {
 	var matches []match
 	for more := true; more; more = p.skip(",") {
 		argument := p.next()
-		if len(argument) < 2 || argument[0] != '`' && argument[0] != '"' {
+		quoted := len(argument) >= 2 && (argument[0] == '`' || argument[0] == '"')
+		if !quoted {
 			p.fail("expected a string in backticks, found %q", argument)
 			return nil
 		}
@@ -142,7 +143,8 @@ func matcher(name, argument string) match {
 		return match{host: cmp.Or(strings.TrimSuffix(strings.ToLower(argument), "."), " "), path: "/"}
 	case "path", "pathprefix":
 		plain := plainPath.FindString(argument)
-		if plain == "" || plain != "/" && path.Clean(plain) != strings.TrimSuffix(plain, "/") {
+		isClean := plain == "/" || path.Clean(plain) == strings.TrimSuffix(plain, "/")
+		if plain == "" || !isClean {
 			plain = "/"
 		}
 		if plain != argument {

@@ -121,7 +121,8 @@ func Routes(project string, containers []Container) (routes []*Route, warnings [
 			d.middlewares[name] = o
 		}
 		enable, set := section(c.Labels, "traefik.")["enable"]
-		if !c.Skipped && (!set || isTrue(enable[""])) {
+		disabled := set && !isTrue(enable[""])
+		if !c.Skipped && !disabled {
 			d.enabled = append(d.enabled, c)
 		}
 	}
@@ -192,7 +193,7 @@ func (d *reader) readRule(r *Route, rule, priority string) {
 		matches = []match{{path: "/", unsupported: "a syntax error (" + err.Error() + ")"}}
 	}
 	for _, m := range matches {
-		if m.host != "" && (len(validation.IsDNS1123Subdomain(m.host)) > 0 || strings.Trim(m.host, "0123456789.") == "") {
+		if m.host != "" && !isHostName(m.host) {
 			d.warn(r.Container, fmt.Sprintf("Traefik's router %s does not serve %q, which is no host name", r.Name, m.host), "correct it")
 			continue
 		}
@@ -205,6 +206,11 @@ func (d *reader) readRule(r *Route, rule, priority string) {
 		}
 		r.matches = append(r.matches, m)
 	}
+}
+
+// isHostName reports whether a text is a DNS name, and no IPv4 address.
+func isHostName(text string) bool {
+	return len(validation.IsDNS1123Subdomain(text)) == 0 && strings.Trim(text, "0123456789.") != ""
 }
 
 // readEntryPoints accepts the usual names of the ports 80 and 443. Any other entry point may be a private port.
@@ -220,7 +226,9 @@ func readEntryPoints(r *Route, o options) {
 	}
 	tls := isTrue(o.take("tls"))
 	for option, value := range o {
-		if option == "tls.certresolver" || strings.HasPrefix(option, "tls.domains") || option == "tls.options" && value == "default" {
+		choosesCertificate := option == "tls.certresolver" || strings.HasPrefix(option, "tls.domains")
+		usesDefaults := option == "tls.options" && value == "default" // other options may demand a client certificate
+		if choosesCertificate || usesDefaults {
 			tls = true
 			delete(o, option)
 		}
@@ -242,7 +250,8 @@ func (d *reader) readService(r *Route, own Container, name string) {
 	if name == "" && len(services) == 1 {
 		name = slices.Collect(maps.Keys(services))[0]
 	}
-	if len(services) == 0 && (name == "" || name == strings.ReplaceAll(strings.ToLower(own.Name+"-"+d.project), "_", "-")) {
+	implicitName := strings.ReplaceAll(strings.ToLower(own.Name+"-"+d.project), "_", "-")
+	if len(services) == 0 && (name == "" || name == implicitName) {
 		d.readBackend(r, own, options{})
 		return
 	}

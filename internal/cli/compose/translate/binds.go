@@ -75,7 +75,8 @@ func (s *storage) chooseBinds() {
 		d := s.decide(source, writable[source])
 		s.binds[source] = d
 		// An empty Secret stands in for a missing path only until the path exists.
-		if d.problem == "" && (d.Place != InSecret || s.project.Paths[source].Kind != project.Missing) {
+		provisional := d.Place == InSecret && s.project.Paths[source].Kind == project.Missing
+		if d.problem == "" && !provisional {
 			s.out.Choices[s.keyOf(source)] = d.Choice
 		}
 	}
@@ -105,13 +106,16 @@ func (s *storage) decide(source string, writable bool) decision {
 	copied := slices.ContainsFunc(s.facts.Copy, func(dir string) bool { return covers(dir, source) })
 	here := local.Relative || s.facts.Local // source is a path of this machine
 	parent, nested := s.enclosing(source, InClaim)
-	parentIsOld := s.facts.Choices[parent].Place == InClaim
+	onOtherHost := !s.facts.Local && (!here || old.Place == OnNode)
+	// A recorded mount must not join a claim that was filled earlier, because that claim lacks the mount's data.
+	copiedWithParent := copied && s.facts.Choices[parent].Place != InClaim
+	mayJoinParent := !recorded || copiedWithParent
 	switch {
 	case old.Place == InClaim || old.Place == FileInClaim:
 		return decision{Choice: old}
-	case copied && !s.facts.Local && (!here || old.Place == OnNode):
+	case copied && onOtherHost:
 		return decision{problem: "--copy cannot read " + source + ", which is on the node", remedy: "run the command on the node"}
-	case nested && here && (!recorded || copied && !parentIsOld):
+	case nested && here && mayJoinParent:
 		return decision{Choice: s.out.Choices[parent]}
 	case copied:
 		return upload(source, key, local, local.Small && !writable)
@@ -128,8 +132,15 @@ func (s *storage) decide(source string, writable bool) decision {
 		rel, _ := below(s.pathOf(parent), source)
 		return decision{Choice: Choice{OnNode, path.Join(s.out.Choices[parent].Path, rel)}}
 	}
-	return upload(source, key, local, local.Small && local.Kind == project.RegularFile ||
-		!writable && (local.Small || local.Kind == project.Missing))
+	return upload(source, key, local, defaultsToSecret(local, writable))
+}
+
+// defaultsToSecret reports whether a path that --copy does not name goes into a Secret, and not into a claim.
+func defaultsToSecret(local project.Path, writable bool) bool {
+	if writable { // a small file is taken for configuration, but a directory for a place to keep data
+		return local.Small && local.Kind == project.RegularFile
+	}
+	return local.Small || local.Kind == project.Missing
 }
 
 // enclosing returns the key of the nearest parent of source whose data have the place.

@@ -91,7 +91,8 @@ func (c *container) useImage(key, name string) (Image, bool) {
 func (c *container) addCommand() {
 	c.out.Command = escape(c.config.Entrypoint)
 	c.out.Args = escape(c.config.Command)
-	if c.config.Entrypoint == nil || len(c.config.Entrypoint) > 0 && !slices.Equal(c.out.Command, []string{""}) {
+	isEmpty := len(c.config.Entrypoint) == 0 || slices.Equal(c.out.Command, []string{""})
+	if c.config.Entrypoint == nil || !isEmpty {
 		return
 	}
 	// An empty entrypoint removes the image's, which a pod can only do by naming another program.
@@ -209,7 +210,9 @@ func (c *container) handler(key string, hooks []types.ServiceHook) *corev1.Lifec
 	}
 	var steps []string
 	for _, h := range hooks {
-		if user := cmp.Or(c.config.User, c.image.User); h.User != "" && h.User != user && (!isRoot(h.User) || !isRoot(user)) {
+		user := cmp.Or(c.config.User, c.image.User)
+		bothRoot := isRoot(h.User) && isRoot(user)
+		if h.User != "" && h.User != user && !bothRoot {
 			c.refuse(key+".user", "a hook runs as the container's user", "use `pre_start`, which can have another user")
 		}
 		var words []string

@@ -116,9 +116,10 @@ func (p *pod) setResolver(searches []string) {
 			}
 		}
 	}
+	hasNoPeers := len(searches) == 0 && len(p.all) == len(p.members) // so it needs no names of the cluster
 	switch {
 	case len(config.Nameservers) == 0:
-	case p.spec.HostNetwork || len(searches) == 0 && len(p.all) == len(p.members):
+	case p.spec.HostNetwork || hasNoPeers:
 		p.spec.DNSPolicy = corev1.DNSNone
 	default:
 		config.Nameservers = config.Nameservers[:min(len(config.Nameservers), maxNameservers-1)]

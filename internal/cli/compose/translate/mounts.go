@@ -240,13 +240,13 @@ func (c *container) mountBind(s *storage, m mount) {
 	if local.Relative {
 		c.checkLink("volumes", m.Source)
 	}
+	mustExist := m.Bind != nil && !bool(m.Bind.CreateHostPath) && !s.facts.Draft
 	switch {
 	case !filepath.IsAbs(m.Source):
 		c.refuse("volumes", m.Source+" is no path of a Linux machine", "correct it")
 	case d.problem != "":
 		c.refuse("volumes", d.problem, d.remedy)
-	case m.Bind != nil && !bool(m.Bind.CreateHostPath) && local.Kind == project.Missing && !s.facts.Draft &&
-		(d.Place == OnNode && s.facts.Local || d.Place != OnNode && s.facts.Choices[s.keyOf(m.Source)].Place == ""):
+	case mustExist && local.Kind == project.Missing && s.needsLocalPath(m.Source, d.Place):
 		c.refuse("volumes", m.Source+" does not exist, and create_host_path is false", "create it")
 	case d.Place == OnNode:
 		c.mountHostPath(m, d.Path)
@@ -261,6 +261,15 @@ func (c *container) mountBind(s *storage, m mount) {
 	default:
 		c.mountUploaded(s, m, d.Choice)
 	}
+}
+
+// needsLocalPath reports whether a bind mount gets its data from this machine: the node is this machine, or the data have yet to
+// go into the cluster.
+func (s *storage) needsLocalPath(source string, place Place) bool {
+	if place == OnNode {
+		return s.facts.Local
+	}
+	return s.facts.Choices[s.keyOf(source)].Place == ""
 }
 
 // checkRead warns if the contents of a file from outside the project's directory go into the container.

@@ -70,7 +70,7 @@ func (w *networks) of(s types.ServiceConfig) []network {
 	switch mode := s.NetworkMode; {
 	case joins || mode == "host" || mode == "none":
 		return nil
-	case mode == "bridge" || mode == "default" || mode == "" && len(s.Networks) == 0:
+	case mode == "bridge", mode == "default", mode == "" && len(s.Networks) == 0:
 		return []network{{name: names.Hashed("bridge", "network_mode")}}
 	case mode != "":
 		return []network{{name: names.Distinct(mode), shared: true}}

@@ -41,8 +41,10 @@ func (h hostPort) conflicts(other hostPort) bool {
 
 // PortsConflict reports whether a node cannot serve both host ports.
 func PortsConflict(a, b corev1.ContainerPort) bool {
-	return a.HostPort == b.HostPort && cmp.Or(a.Protocol, corev1.ProtocolTCP) == cmp.Or(b.Protocol, corev1.ProtocolTCP) &&
-		(a.HostIP == b.HostIP || OnAllAddresses(a) || OnAllAddresses(b))
+	if a.HostPort != b.HostPort || cmp.Or(a.Protocol, corev1.ProtocolTCP) != cmp.Or(b.Protocol, corev1.ProtocolTCP) {
+		return false
+	}
+	return a.HostIP == b.HostIP || OnAllAddresses(a) || OnAllAddresses(b)
 }
 
 // OnAllAddresses reports whether a host port is not limited to a single address of its node.
@@ -110,6 +112,7 @@ func (p *pod) wantedPorts() []hostPort {
 	var out []hostPort
 	for _, config := range s.Ports {
 		port, ok := parsePort(config)
+		dockerChooses := port.HostPort == 0 || strings.Contains(config.Published, "-")
 		switch {
 		case p.spec.HostNetwork:
 			r.warn("ports", "ignored, because all ports of the service are those of its node", "")
@@ -119,7 +122,7 @@ func (p *pod) wantedPorts() []hostPort {
 			r.refuse("ports", fmt.Sprintf("%s:%d/%s is invalid", config.Published, config.Target, config.Protocol), "correct it")
 		case p.balanced(port):
 			out = append(out, hostPort{port, p})
-		case p.replicas() > 1 && (port.HostPort == 0 || strings.Contains(config.Published, "-")):
+		case p.replicas() > 1 && dockerChooses:
 			r.warn("ports", "ignored, because replicas cannot have host ports", "route requests to them with Traefik's labels")
 		case p.replicas() > 1:
 			r.refuse("ports", "replicas cannot share the host port "+config.Published, "route requests to them with Traefik's labels")
@@ -144,7 +147,9 @@ func parsePort(config types.ServicePortConfig) (corev1.ContainerPort, bool) {
 		port.HostIP = address.String()
 	}
 	known := slices.Contains([]corev1.Protocol{corev1.ProtocolTCP, corev1.ProtocolUDP, corev1.ProtocolSCTP}, port.Protocol)
-	return port, err == nil && addressErr == nil && known && config.Target > 0 && config.Target <= lastPort
+	parsed := err == nil && addressErr == nil
+	inRange := config.Target > 0 && config.Target <= lastPort
+	return port, parsed && known && inRange
 }
 
 // ranges returns the containers' ports for a policy, with adjacent ports as one range.

@@ -88,7 +88,8 @@ func (p *pod) allowFailover() {
 // refuseHostPaths refuses the mounts that a replicated project could not take to another node.
 func (t *translation) refuseHostPaths() {
 	for _, m := range t.out.Mounts {
-		if !t.facts.Replicated || m.Place != OnNode || m.ReadOnly && slices.Contains(onEveryNode, m.HostPath) {
+		worksOnAnyNode := m.ReadOnly && slices.Contains(onEveryNode, m.HostPath)
+		if !t.facts.Replicated || m.Place != OnNode || worksOnAnyNode {
 			continue
 		}
 		remedy := "remove the volume's driver_opts"

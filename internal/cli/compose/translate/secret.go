@@ -135,7 +135,8 @@ func (c *container) mountSecret(key, dir string, ref types.FileReferenceConfig, 
 		target = path.Join(dir, target)
 	}
 	var mode *int32
-	if ref.Mode != nil && source.File == "" && ref.UID == "" && ref.GID == "" {
+	namesOwner := ref.UID != "" || ref.GID != "" // the file belongs to root, so the mode could lock that owner out
+	if ref.Mode != nil && source.File == "" && !namesOwner {
 		mode = new(int32(*ref.Mode & 0o777))
 	} else if ref.Mode != nil {
 		c.warn(key+".mode", "ignored, because the file belongs to root; all users of the container can read it", "")

@@ -95,10 +95,11 @@ func (c *container) addSecurityOption(option string) {
 		value = option[i+1:]
 	}
 	on, err := strconv.ParseBool(cmp.Or(value, "true"))
+	isNoNewPrivileges := name == "no-new-privileges" && err == nil
 	switch {
-	case name == "no-new-privileges" && err == nil && on && c.config.Privileged:
+	case isNoNewPrivileges && on && c.config.Privileged:
 		c.warn("security_opt", "no-new-privileges is ignored, because the container is privileged", "replace `privileged` by `cap_add`")
-	case name == "no-new-privileges" && err == nil:
+	case isNoNewPrivileges:
 		if on {
 			sc.AllowPrivilegeEscalation = new(false)
 		}
@@ -158,8 +159,9 @@ func (c *container) addPodSettings() {
 	for _, name := range sortedKeys(c.config.Sysctls) {
 		sysctl := corev1.Sysctl{Name: name, Value: c.config.Sysctls[name]}
 		i := slices.IndexFunc(sc.Sysctls, func(s corev1.Sysctl) bool { return s.Name == name })
+		ofNodeNetwork := c.pod.spec.HostNetwork && strings.HasPrefix(name, "net.")
 		switch {
-		case !podspec.Sysctls(name).Namespaced() || c.pod.spec.HostNetwork && strings.HasPrefix(name, "net."):
+		case !podspec.Sysctls(name).Namespaced() || ofNodeNetwork:
 			c.refuse("sysctls", name+" would change the node", "remove it, and set it on the node")
 		case i < 0:
 			sc.Sysctls = append(sc.Sysctls, sysctl)
@@ -174,8 +176,9 @@ func (c *container) addPodSettings() {
 	architecture, _, _ := strings.Cut(rest, "/")
 	architecture = strings.NewReplacer("x86_64", "amd64", "aarch64", "arm64").Replace(architecture)
 	node := c.pod.facts.Architecture
+	otherArchitecture := architecture != "" && node != "" && architecture != node
 	switch {
-	case system != "linux" || architecture != "" && node != "" && architecture != node:
+	case system != "linux" || otherArchitecture:
 		c.refuse("platform", "the node cannot run "+c.config.Platform, "remove it, or choose another node with --node")
 	case architecture != "":
 		c.pod.spec.NodeSelector[corev1.LabelArchStable] = architecture
@@ -227,7 +230,7 @@ func (p *pod) namespaceMode(key string, mode func(types.ServiceConfig) string) (
 		case host && mode(s) != "host":
 			r.refuse(key, "a service that shares the network has `"+key+": host`, which would apply to this one too",
 				"set it in both or neither")
-		case mode(s) == "none" || mode(s) == "private" && len(p.members) > 1:
+		case mode(s) == "none", mode(s) == "private" && len(p.members) > 1:
 			r.warn(key, "ignored, because the containers of a pod share one namespace", "")
 		case !slices.Contains([]string{"", "host", "private", "shareable"}, mode(s)):
 			r.refuse(key, mode(s)+" is not supported", "remove it")

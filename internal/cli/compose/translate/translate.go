@@ -176,7 +176,9 @@ func annotationsOf(labels map[string]string) (annotations map[string]string, rej
 			return strings.HasSuffix("."+domain, suffix)
 		})
 		backup := strings.HasSuffix(domain, ".backup.wherry.dev") || key == claims.BackupSchedule
-		if reserved && !backup || len(validation.IsQualifiedName(strings.ToLower(key))) > 0 {
+		forbidden := reserved && !backup
+		malformed := len(validation.IsQualifiedName(strings.ToLower(key))) > 0
+		if forbidden || malformed {
 			rejected = append(rejected, key)
 		} else {
 			annotations[key] = labels[key]
