@@ -12,6 +12,8 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/filter"
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
@@ -37,16 +39,16 @@ func (p *plan) showAccess(ctx context.Context, pending []need) error {
 	if err != nil {
 		return err
 	}
-	all = filter(unique(all), func(a access) bool { return !slices.Contains(p.shown, a) })
+	all = filter.Slice(unique(all), func(a access) bool { return !slices.Contains(p.shown, a) })
 	p.shown = append(p.shown, all...)
-	asked := filter(all, p.needsConsent)
-	for i, a := range slices.Concat(filter(all, func(a access) bool { return !p.needsConsent(a) }), asked) {
+	asked := filter.Slice(all, p.needsConsent)
+	for i, a := range slices.Concat(filter.Slice(all, func(a access) bool { return !p.needsConsent(a) }), asked) {
 		if i == 0 {
 			p.printf("On node %s, the services get:", p.node.Name)
 		}
 		p.printf("  %v", a)
 	}
-	for _, a := range filter(asked, func(a access) bool { return !a.once }) {
+	for _, a := range filter.Slice(asked, func(a access) bool { return !a.once }) {
 		p.record.Granted = append(p.record.Granted, a.String())
 	}
 	if len(asked) == 0 || p.options.Yes || p.options.DryRun {
@@ -70,7 +72,7 @@ func (p *plan) allAccess(pending []need) ([]access, error) {
 		return nil, err
 	}
 	const everyService = "all services"
-	all := slices.Concat(filter(p.outside(everyService, "the settings in", p.file.Inputs), p.needsConsent), p.imports())
+	all := slices.Concat(filter.Slice(p.outside(everyService, "the settings in", p.file.Inputs), p.needsConsent), p.imports())
 	if last, now := p.record.Last.Directory, p.options.Origin.Directory; last != "" && last != now {
 		text := fmt.Sprintf("the data of the project %s that was last started from %q, for the files in %q", p.Name, last, now)
 		all = append(all, access{service: everyService, text: text})
@@ -79,9 +81,9 @@ func (p *plan) allAccess(pending []need) ([]access, error) {
 		all = slices.Concat(all, p.accessOf(w), p.filesSent(w))
 	}
 	for _, w := range p.wanted { // a symbolic link can appear while the template stays the same
-		all = append(all, filter(p.accessOf(w), p.needsConsent)...)
+		all = append(all, filter.Slice(p.accessOf(w), p.needsConsent)...)
 	}
-	for _, n := range filter(pending, func(n need) bool { return n.build }) {
+	for _, n := range filter.Slice(pending, func(n need) bool { return n.build }) {
 		all = append(all, p.buildAccess(n)...)
 	}
 	return all, nil
@@ -186,7 +188,7 @@ func (p *plan) writerAbove(path string) string {
 	}
 	var writers []string
 	for _, m := range all {
-		isParent := m.HostPath != path && within(path, m.HostPath)
+		isParent := m.HostPath != path && project.Within(path, m.HostPath)
 		if isParent && !m.ReadOnly && m.HostPath != "/" {
 			writers = append(writers, m.Service)
 		}

@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/settings"
 )
@@ -150,7 +151,7 @@ func (p *plan) checkPods(ctx context.Context, templates []*workload, missing []s
 			return err
 		}
 	}
-	return p.checkHostPorts(ctx, filter(templates, func(w *workload) bool { return p.publishes || !w.has(p.oneOff) }))
+	return p.checkHostPorts(ctx, filter.Slice(templates, func(w *workload) bool { return p.publishes || !w.has(p.oneOff) }))
 }
 
 func (p *plan) checkSysctls(templates []*workload, allowed podspec.Sysctls, hasSettings bool) {
@@ -233,7 +234,7 @@ func (p *plan) dryRun(ctx context.Context, missing []string) error {
 		})
 	}
 	dry := []string{metav1.DryRunAll}
-	for _, o := range filter(p.allObjects(), p.differs) {
+	for _, o := range filter.Slice(p.allObjects(), p.differs) {
 		moved := o.DeepCopy()
 		moved.SetNamespace(dryRunNamespace(o.GetNamespace(), missing))
 		try(keyOf(o).String(), func() error { return p.write(ctx, moved, dry) })

@@ -23,6 +23,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
+
+	"github.com/wherry-project/wherry/internal/base/filter"
 )
 
 // cluster is a small API with its controllers and one node. Time passes only while a client watches the pods: then
@@ -97,7 +99,7 @@ func (c *cluster) paths(prefix string) []string {
 }
 
 func (c *cluster) pathsLocked(prefix string) []string {
-	return filter(slices.Sorted(maps.Keys(c.objects)), func(path string) bool { return strings.HasPrefix(path, prefix) })
+	return filter.Slice(slices.Sorted(maps.Keys(c.objects)), func(path string) bool { return strings.HasPrefix(path, prefix) })
 }
 
 // takeLog returns the log, and empties it.

@@ -13,7 +13,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/docker"
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -113,7 +115,7 @@ func (p *plan) planData(ctx context.Context) error {
 			}
 		}
 		if live == nil || slices.Contains(p.record.Filling, live.Name) {
-			p.planClaim(c, filter(mounts, func(m mount) bool { return m.Claim == c.Object.Name }), inventory)
+			p.planClaim(c, filter.Slice(mounts, func(m mount) bool { return m.Claim == c.Object.Name }), inventory)
 		} else {
 			p.warnOfLocalChanges(c)
 			p.warnOfIdleImport(c)
@@ -190,7 +192,7 @@ func (p *plan) planClaim(c translate.Claim, mounts []mount, inventory func() (do
 
 // planUpload plans the claim of a bind mount. old is the mount's former place, if it had one.
 func (p *plan) planUpload(c translate.Claim, old mount, choice decision) {
-	uploadsFormerData := p.local && old.Node == p.node.Name && within(old.HostPath, c.From)
+	uploadsFormerData := p.local && old.Node == p.node.Name && project.Within(old.HostPath, c.From)
 	switch {
 	case choice == startEmpty:
 	case old.HostPath != "" && !uploadsFormerData: // the service would continue with other files than it has written
@@ -353,14 +355,16 @@ func (p *plan) checkOrphans(m mount) {
 // usesSource reports whether a workload mounts data that are about to be copied.
 func (p *plan) usesSource(w *workload) bool {
 	return slices.ContainsFunc(p.fills, func(f fill) bool {
-		copied := func(v corev1.Volume) bool { return p.local && v.HostPath != nil && within(v.HostPath.Path, f.path) }
+		copied := func(v corev1.Volume) bool {
+			return p.local && v.HostPath != nil && project.Within(v.HostPath.Path, f.path)
+		}
 		return mountsClaim(&w.template.Spec, claims.SourceOf(f.claim)) || slices.ContainsFunc(w.template.Spec.Volumes, copied)
 	})
 }
 
 // checkReaders refuses a copy of data that a service would continue to use.
 func (p *plan) checkReaders() {
-	for _, w := range filter(p.retained, p.usesSource) {
+	for _, w := range filter.Slice(p.retained, p.usesSource) {
 		p.refusals.add("service %s also uses the data that are to be copied: include it in this `up`, or remove it", w.Services[0].Name)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -85,7 +86,7 @@ func (p *Project) Down(ctx context.Context, o DownOptions) error {
 	if err := p.awaitLeftovers(ctx, staying, o.Grace); err != nil {
 		return err
 	}
-	staying.pods = filter(staying.pods, func(pod *corev1.Pod) bool { return p.owns(pod) })
+	staying.pods = filter.Slice(staying.pods, func(pod *corev1.Pod) bool { return p.owns(pod) })
 	if err := p.prune(ctx, s, nil, staying); err != nil {
 		return err
 	}
@@ -114,7 +115,7 @@ func (p *Project) isLeftover(pod *corev1.Pod, workloads []*workload) bool {
 
 // orphansOf returns the workloads without any service of the file.
 func orphansOf(all []*workload, known []string) []*workload {
-	return filter(all, func(w *workload) bool { return known != nil && !w.has(known...) })
+	return filter.Slice(all, func(w *workload) bool { return known != nil && !w.has(known...) })
 }
 
 func (p *Project) warnOfOrphans(orphans []*workload) {
@@ -138,7 +139,7 @@ func disposable(mounts []mount, o DownOptions) []string {
 			agreed[m.Claim] = o.discards(m)
 		}
 	}
-	return filter(slices.Sorted(maps.Keys(agreed)), func(claim string) bool { return agreed[claim] })
+	return filter.Slice(slices.Sorted(maps.Keys(agreed)), func(claim string) bool { return agreed[claim] })
 }
 
 // chooseTrash returns the claims to delete, once it is certain that their data can be brought back and the user has agreed.
@@ -146,14 +147,14 @@ func (p *Project) chooseTrash(ctx context.Context, s *state, o DownOptions, stay
 	if !o.Volumes {
 		return nil, nil
 	}
-	chosen := filter(disposable(s.record.Mounts, o), func(name string) bool {
+	chosen := filter.Slice(disposable(s.record.Mounts, o), func(name string) bool {
 		claim := s.claims[name]
 		if claim == nil { // an interrupted Down may have deleted it, and the record has yet to forget it
 			return true
 		}
 		return p.owns(claim) && !staying.useClaim(name)
 	})
-	existing := filter(chosen, func(name string) bool { return s.claims[name] != nil })
+	existing := filter.Slice(chosen, func(name string) bool { return s.claims[name] != nil })
 	var refusals Refusals
 	for _, name := range existing {
 		why, err := p.whyNoTrash(ctx, s.claims[name])
@@ -222,7 +223,7 @@ func (p *Project) discard(ctx context.Context, s *state, names []string) error {
 		}
 		p.printf(" Volume %s  Removed; `wherry -n %s volume undelete %[1]s` brings it back", name, p.Namespace)
 	}
-	s.record.Mounts = filter(s.record.Mounts, func(m mount) bool { return !slices.Contains(names, m.Claim) })
+	s.record.Mounts = filter.Slice(s.record.Mounts, func(m mount) bool { return !slices.Contains(names, m.Claim) })
 	if err := p.save(ctx, s); err != nil {
 		return err
 	}

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/wherry-project/wherry/internal/base/filter"
 )
 
 func serviceNames(all []*workload) []string {
@@ -21,9 +23,9 @@ func serviceNames(all []*workload) []string {
 // separateExisting takes the services that exist out of the result, so that their objects and their recorded mounts stay.
 func (p *plan) separateExisting() {
 	selected := p.selected()
-	p.existing = filter(p.workloads, func(w *workload) bool { return w.has(selected...) })
+	p.existing = filter.Slice(p.workloads, func(w *workload) bool { return w.has(selected...) })
 	names := serviceNames(p.existing)
-	missing := filter(selected, func(name string) bool { return !slices.Contains(names, name) })
+	missing := filter.Slice(selected, func(name string) bool { return !slices.Contains(names, name) })
 	p.result = p.full.Only(append(missing, ""), false) // an empty list would select all services
 }
 

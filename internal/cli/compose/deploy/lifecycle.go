@@ -13,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/filter"
 )
 
 // readWorkloads is read for the commands that need no other objects.
@@ -135,7 +136,7 @@ func (p *Project) Restart(ctx context.Context, services []string, dependents boo
 	chosen := running(s.workloads, services)
 	for i := 0; dependents && i < len(chosen); i++ { // the list grows
 		restarted := chosen[i]
-		chosen = append(chosen, filter(s.workloads, func(w *workload) bool {
+		chosen = append(chosen, filter.Slice(s.workloads, func(w *workload) bool {
 			return w.restartsWith(restarted) && !slices.Contains(chosen, w)
 		})...)
 	}

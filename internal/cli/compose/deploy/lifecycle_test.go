@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/wherry-project/wherry/internal/base/filter"
 )
 
 func TestWhichPodsUpReplaces(t *testing.T) {
@@ -29,7 +31,7 @@ services:
 			w.up(file, UpOptions{})
 			before := w.paths("pods/")
 			log := w.up(c.file, c.options)
-			replaced := filter([]string{"db", "follower", "web"}, func(service string) bool {
+			replaced := filter.Slice([]string{"db", "follower", "web"}, func(service string) bool {
 				pods := w.paths("pods/shop/" + service)
 				return len(pods) != 1 || !slices.Contains(before, pods[0])
 			})

@@ -17,6 +17,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/filter"
 )
 
 // LogOptions selects logs, and their format.
@@ -43,7 +44,7 @@ func started(all []*workload, pods []*corev1.Pod) []instance {
 	var out []instance
 	for _, w := range all {
 		for _, s := range w.Services {
-			out = append(out, filter(instances(w, s, pods), func(c instance) bool { return c.runID() != "" })...)
+			out = append(out, filter.Slice(instances(w, s, pods), func(c instance) bool { return c.runID() != "" })...)
 		}
 	}
 	return out
@@ -67,7 +68,7 @@ func (p *Project) Logs(ctx context.Context, o LogOptions) error {
 		return err
 	}
 	var failed error
-	for _, c := range filter(started(s.workloads, s.pods), o.selects) {
+	for _, c := range filter.Slice(started(s.workloads, s.pods), o.selects) {
 		failed = errors.Join(failed, p.copyLog(ctx, c, o, false, p.prefix(s.workloads, c, o)))
 	}
 	return failed

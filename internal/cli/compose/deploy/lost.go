@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
@@ -65,7 +66,7 @@ func mountsOf(spec *corev1.PodSpec, s service, node string) []mount {
 // checkUnrecorded refuses a new claim whose data may be in a place that the record does not know. With a flag for
 // the claim, the user has said where its data come from.
 func (p *plan) checkUnrecorded(ctx context.Context) error {
-	fresh := filter(p.result.Claims, func(c translate.Claim) bool {
+	fresh := filter.Slice(p.result.Claims, func(c translate.Claim) bool {
 		choice, _ := p.options.decide(c.Object.Name, c.Volume, c.DockerName)
 		i := slices.IndexFunc(p.fills, func(f fill) bool { return f.claim.Name == c.Object.Name })
 		isNew := i >= 0 && p.claims[c.Object.Name] == nil

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/settings"
@@ -71,7 +72,7 @@ func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOption
 		p.rebuildRecord(s)
 	}
 	if o.Skip == nil {
-		o.Skip = filter(s.record.Skip, func(name string) bool {
+		o.Skip = filter.Slice(s.record.Skip, func(name string) bool {
 			_, exists := file.AllServices()[name]
 			return exists && !slices.Contains(o.Services, name)
 		})
@@ -157,8 +158,8 @@ func (p *plan) arrange() error {
 			p.support = append(p.support, o)
 		}
 	}
-	p.obsolete = filter(p.workloads, p.isObsolete)
-	p.retained = filter(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) && p.successor(w) == nil })
+	p.obsolete = filter.Slice(p.workloads, p.isObsolete)
+	p.retained = filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) && p.successor(w) == nil })
 	return nil
 }
 
@@ -205,7 +206,7 @@ func (p *plan) replacesPods(w *workload) bool {
 
 // newTemplates returns the workloads whose pods are new, with that of a one-off pod.
 func (p *plan) newTemplates() ([]*workload, error) {
-	all := filter(p.wanted, p.replacesPods)
+	all := filter.Slice(p.wanted, p.replacesPods)
 	t, _, found := p.result.Find(p.oneOff)
 	if !found {
 		return all, nil

@@ -17,6 +17,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
@@ -108,10 +109,6 @@ func sortedPods(pods map[string]*corev1.Pod) []*corev1.Pod {
 	})
 }
 
-func filter[T any](all []T, keep func(T) bool) []T {
-	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return !keep(v) })
-}
-
 // containerStatus returns the status of a pod's container, or the zero value.
 func containerStatus(pod *corev1.Pod, name string) corev1.ContainerStatus {
 	for _, s := range slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses) {
@@ -130,7 +127,7 @@ func (p *Project) awaitGone(ctx context.Context, grace *int64, matches func(*cor
 	defer progress.Done()
 	return p.watchPods(ctx, func(pods []*corev1.Pod) (bool, error) {
 		var names []string
-		for _, pod := range filter(pods, matches) {
+		for _, pod := range filter.Slice(pods, matches) {
 			names = append(names, pod.Name)
 			if err := errors.Join(p.shorten(ctx, pod, grace), p.giveUpLost(ctx, pod)); err != nil {
 				return false, err
@@ -183,13 +180,13 @@ type instance struct {
 
 // instances returns the containers of a service in its active pods or, if all pods have ended, in its last pods.
 func instances(w *workload, s service, pods []*corev1.Pod) []instance {
-	own := filter(pods, w.controls)
-	chosen := filter(own, func(pod *corev1.Pod) bool { return !podstate.Done(pod) })
+	own := filter.Slice(pods, w.controls)
+	chosen := filter.Slice(own, func(pod *corev1.Pod) bool { return !podstate.Done(pod) })
 	if len(chosen) == 0 {
 		chosen = own[max(len(own)-w.Replicas, 0):]
 	}
 	// A pod on a lost node stays beside its successor.
-	if staying := filter(chosen, func(pod *corev1.Pod) bool { return !podstate.Terminating(pod) }); len(staying) >= max(w.Replicas, 1) {
+	if staying := filter.Slice(chosen, func(pod *corev1.Pod) bool { return !podstate.Terminating(pod) }); len(staying) >= max(w.Replicas, 1) {
 		chosen = staying
 	}
 	var out []instance

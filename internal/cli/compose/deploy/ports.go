@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -21,7 +22,7 @@ import (
 func hostPorts(spec *corev1.PodSpec) []corev1.ContainerPort {
 	var ports []corev1.ContainerPort
 	for _, c := range containers(spec) {
-		ports = append(ports, filter(c.Ports, func(port corev1.ContainerPort) bool { return port.HostPort != 0 })...)
+		ports = append(ports, filter.Slice(c.Ports, func(port corev1.ContainerPort) bool { return port.HostPort != 0 })...)
 	}
 	return ports
 }
@@ -32,7 +33,7 @@ type publishedPort struct {
 	service string
 }
 
-func (p publishedPort) overlaps(taken []corev1.ContainerPort) bool {
+func (p publishedPort) conflictsWithAny(taken []corev1.ContainerPort) bool {
 	return slices.ContainsFunc(taken, func(other corev1.ContainerPort) bool { return translate.PortsConflict(p.ContainerPort, other) })
 }
 
@@ -61,18 +62,18 @@ func (p *plan) checkHostPorts(ctx context.Context, templates []*workload) error 
 		return err
 	}
 	// The node reports the ports of programs and of pods alike, and without their addresses.
-	unexplained := filter(ports, func(port publishedPort) bool { return translate.OnAllAddresses(port.ContainerPort) })
+	unexplained := filter.Slice(ports, func(port publishedPort) bool { return translate.OnAllAddresses(port.ContainerPort) })
 	for i := range list.Items {
 		pod := &list.Items[i]
 		taken := hostPorts(&pod.Spec)
 		own := pod.Namespace == p.Namespace && p.owns(pod)
 		stays := !own || p.isOneOff(pod) || slices.ContainsFunc(p.retained, func(w *workload) bool { return w.controls(pod) })
-		unexplained = filter(unexplained, func(port publishedPort) bool {
+		unexplained = filter.Slice(unexplained, func(port publishedPort) bool {
 			mayFreeAnyPort := !stays && pod.Spec.HostNetwork // such a pod need not declare its ports
-			return !port.overlaps(taken) && !mayFreeAnyPort
+			return !port.conflictsWithAny(taken) && !mayFreeAnyPort
 		})
 		for _, port := range ports {
-			if stays && podstate.Active(pod) && port.overlaps(taken) {
+			if stays && podstate.Active(pod) && port.conflictsWithAny(taken) {
 				p.refusePort(port, "pod "+pod.Namespace+"/"+pod.Name, "publish another port")
 			}
 		}
@@ -94,7 +95,7 @@ func (p *plan) checkServicePorts(ctx context.Context, ports []publishedPort) err
 		taken := p.portsOnNode(s)
 		for _, port := range ports {
 			switch {
-			case !port.overlaps(taken):
+			case !port.conflictsWithAny(taken):
 			case s.Namespace == routing.Namespace:
 				p.refusePort(port, "the cluster's ingress", "publish another port, or route requests to the service with Traefik's labels")
 			default:
@@ -122,7 +123,7 @@ func (p *plan) portsOnNode(s *corev1.Service) []corev1.ContainerPort {
 func (p *plan) checkProgramPorts(ctx context.Context, ports []publishedPort) error {
 	usedOn := func(n *corev1.Node) []publishedPort {
 		used := strings.Split(n.Annotations[assignment.PortsInUse], ",")
-		return filter(ports, func(port publishedPort) bool {
+		return filter.Slice(ports, func(port publishedPort) bool {
 			return slices.Contains(used, fmt.Sprintf("%d/%s", port.HostPort, cmp.Or(port.Protocol, corev1.ProtocolTCP)))
 		})
 	}

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
@@ -58,11 +59,11 @@ func (p *Project) Containers(ctx context.Context, services []string) ([]Containe
 			}
 		}
 	}
-	for _, pod := range filter(s.pods, p.isOneOff) {
+	for _, pod := range filter.Slice(s.pods, p.isOneOff) {
 		rows = append(rows, p.describe(p.oneOffInstance(pod), time.Now()))
 	}
 	slices.SortFunc(rows, func(a, b Container) int { return cmp.Compare(a.Name, b.Name) })
-	return filter(rows, func(c Container) bool { return len(services) == 0 || slices.Contains(services, c.Service) }), nil
+	return filter.Slice(rows, func(c Container) bool { return len(services) == 0 || slices.Contains(services, c.Service) }), nil
 }
 
 func (p *Project) describeWithoutPod(w *workload, s service) Container {

@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
@@ -221,10 +222,10 @@ func Unprotected(ctx context.Context, kube kubernetes.Interface, namespace strin
 var systemPaths = strings.Fields("/dev /proc /sys /run /var/run /lib/modules /etc/localtime /etc/timezone /etc/machine-id")
 
 func isSystemPath(name string) bool {
-	if within(name, "/run/media") { // where desktops mount disks
+	if project.Within(name, "/run/media") { // where desktops mount disks
 		return false
 	}
-	return slices.ContainsFunc(systemPaths, func(dir string) bool { return within(name, dir) })
+	return slices.ContainsFunc(systemPaths, func(dir string) bool { return project.Within(name, dir) })
 }
 
 func (r located) unprotected() []string {
@@ -272,9 +273,4 @@ func (r located) upCommand(flags []string) string {
 	flag("--env-file", r.OnNode.EnvFiles...)
 	flag("--profile", r.Last.Profiles...)
 	return translate.ShellLine(slices.Concat(words, []string{"up", "-d"}, flags)...)
-}
-
-// within reports whether a clean path is dir, or below it.
-func within(name, dir string) bool {
-	return name == dir || dir != "" && strings.HasPrefix(name, strings.TrimSuffix(dir, "/")+"/")
 }

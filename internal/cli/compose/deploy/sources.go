@@ -11,7 +11,9 @@ import (
 
 	"github.com/compose-spec/compose-go/v2/types"
 
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/docker"
+	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
@@ -22,7 +24,7 @@ func (p *plan) localAccess(service, what, path string) access {
 	if resolved != path {
 		a.text += fmt.Sprintf(", which leads to %q", resolved)
 	}
-	a.harmless = within(filepath.ToSlash(resolved), filepath.ToSlash(resolve(p.file.Home)))
+	a.harmless = project.Within(resolved, resolve(p.file.Home))
 	return a
 }
 
@@ -74,7 +76,7 @@ func (p *plan) filesSent(w *workload) []access {
 		for _, file := range slices.Sorted(maps.Keys(files)) {
 			all = append(all, p.localAccess(s.Name, "a copy of", filepath.Clean(file))) // as it was read
 		}
-		all = append(all, p.outside(s.Name, "the variables in", filter(p.file.EnvFiles[s.Name], hasFiles))...)
+		all = append(all, p.outside(s.Name, "the variables in", filter.Slice(p.file.EnvFiles[s.Name], hasFiles))...)
 	}
 	return all
 }
@@ -93,7 +95,7 @@ func (p *plan) outside(service, what string, paths []string) []access {
 // imports returns the local paths with which claims are filled.
 func (p *plan) imports() []access {
 	var all []access
-	for _, f := range filter(p.fills, func(f fill) bool { return f.path != "" }) {
+	for _, f := range filter.Slice(p.fills, func(f fill) bool { return f.path != "" }) {
 		a := p.localAccess("volume "+f.claim.Name, "a copy of", f.path)
 		a.harmless = a.harmless || p.isOwnDockerVolume(f)
 		a.once = true // the path may come from the record, which all who can edit the namespace can write

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/filter"
 )
 
 const (
@@ -147,7 +148,7 @@ func (s *starter) await(ctx context.Context, w *workload, of service, condition 
 	hadPod := began
 	var culprit *instance
 	check := func(pods []*corev1.Pod) (bool, error) {
-		current := filter(pods, func(pod *corev1.Pod) bool { return s.isCurrent(w, pod) })
+		current := filter.Slice(pods, func(pod *corev1.Pod) bool { return s.isCurrent(w, pod) })
 		met := 0
 		for i, pod := range current {
 			c := instance{service: of, pod: pod, index: i + 1, status: containerStatus(pod, of.Container)}
@@ -162,7 +163,7 @@ func (s *starter) await(ctx context.Context, w *workload, of service, condition 
 				progress.Set(c.delay())
 			}
 		}
-		for _, pod := range filter(pods, w.controls) {
+		for _, pod := range filter.Slice(pods, w.controls) {
 			if podstate.Done(pod) && !slices.Contains(current, pod) {
 				continue
 			}

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
@@ -148,7 +149,7 @@ func (p *plan) reportChanges() {
 	for _, w := range p.obsolete {
 		p.report(w, "Would be removed")
 	}
-	for _, w := range filter(p.wanted, p.replacesPods) {
+	for _, w := range filter.Slice(p.wanted, p.replacesPods) {
 		p.report(w, "Would be created")
 	}
 }
@@ -169,7 +170,7 @@ func (p *plan) carryOut(ctx context.Context) error {
 	if err := p.removeAll(ctx, p.obsolete, p.options.Grace); err != nil {
 		return err
 	}
-	staying := users{workloads: filter(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) })}
+	staying := users{workloads: filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) })}
 	if slices.ContainsFunc(p.pods, func(pod *corev1.Pod) bool { return p.isLeftover(pod, p.workloads) }) {
 		if err := p.awaitLeftovers(ctx, staying, p.options.Grace); err != nil {
 			return err
@@ -226,13 +227,13 @@ func (p *plan) createNamespaces(ctx context.Context) error {
 
 // fillClaims creates the new claims. Services that use the data to copy are stopped first.
 func (p *plan) fillClaims(ctx context.Context) error {
-	readers := filter(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) && p.usesSource(w) })
+	readers := filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) && p.usesSource(w) })
 	if err := p.stopAll(ctx, readers, p.options.Grace); err != nil {
 		return err
 	}
 	var g errgroup.Group
 	g.SetLimit(concurrency)
-	for _, f := range filter(p.fills, func(f fill) bool { return f.path == "" }) {
+	for _, f := range filter.Slice(p.fills, func(f fill) bool { return f.path == "" }) {
 		g.Go(func() error {
 			client := p.Kube.CoreV1().PersistentVolumeClaims(p.Namespace)
 			_, err := client.Create(ctx, f.claim, metav1.CreateOptions{FieldManager: fieldManager})
@@ -245,7 +246,7 @@ func (p *plan) fillClaims(ctx context.Context) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	for _, f := range filter(p.fills, func(f fill) bool { return f.path != "" }) {
+	for _, f := range filter.Slice(p.fills, func(f fill) bool { return f.path != "" }) {
 		name := f.claim.Name
 		p.record.Filling = unique(append(p.record.Filling, name))
 		if err := p.save(ctx, p.state); err != nil {
@@ -266,12 +267,12 @@ func (p *plan) fillClaims(ctx context.Context) error {
 func (p *plan) recordResult() {
 	r := &p.record
 	selected := p.selected()
-	r.Mounts = append(filter(r.Mounts, func(m mount) bool {
+	r.Mounts = append(filter.Slice(r.Mounts, func(m mount) bool {
 		removed := p.options.RemoveOrphans && !slices.Contains(p.known(), m.Service)
 		return !slices.Contains(selected, m.Service) && !removed
 	}), p.mounts()...)
 	slices.SortStableFunc(r.Mounts, func(a, b mount) int { return cmp.Compare(a.Service, b.Service) })
-	r.Filling = filter(r.Filling, func(claim string) bool {
+	r.Filling = filter.Slice(r.Filling, func(claim string) bool {
 		return !slices.ContainsFunc(r.Mounts, func(m mount) bool { return m.Claim == claim })
 	})
 	r.Choices = p.result.Choices
@@ -314,7 +315,7 @@ func merged(a, b map[string]string) map[string]string {
 func (p *plan) writeSupport(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(concurrency)
-	for _, o := range filter(p.support, p.differs) {
+	for _, o := range filter.Slice(p.support, p.differs) {
 		g.Go(func() error {
 			if err := p.write(ctx, o, nil); err != nil {
 				return fmt.Errorf("%v: %w", keyOf(o), err)
@@ -327,7 +328,7 @@ func (p *plan) writeSupport(ctx context.Context) error {
 
 // pruneSupport deletes the objects that the file no longer has.
 func (p *plan) pruneSupport(ctx context.Context) error {
-	staying := users{workloads: p.retained, pods: filter(p.pods, p.isOneOff)}
+	staying := users{workloads: p.retained, pods: filter.Slice(p.pods, p.isOneOff)}
 	return p.prune(ctx, p.state, p.support, staying)
 }
 

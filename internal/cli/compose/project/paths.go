@@ -191,3 +191,15 @@ func readFile(path, name string, limit int) (File, bool) {
 	data, err := io.ReadAll(io.LimitReader(f, int64(limit)+1))
 	return File{Name: name, Data: data, Executable: info.Mode()&0o100 != 0}, err == nil && len(data) <= limit
 }
+
+// Below returns the path of name relative to dir, with slashes, and reports whether name is dir or lies below it.
+func Below(name, dir string) (string, bool) {
+	rel, err := filepath.Rel(dir, name)
+	return filepath.ToSlash(rel), err == nil && filepath.IsLocal(rel)
+}
+
+// Within reports whether name is dir or lies below it. It compares only the names, and follows no symbolic link.
+func Within(name, dir string) bool {
+	_, ok := Below(name, dir)
+	return ok
+}

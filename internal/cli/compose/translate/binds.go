@@ -28,15 +28,9 @@ func ChoiceOf(claim *corev1.PersistentVolumeClaim) (Choice, bool) {
 	return Choice{InClaim, key}, ok
 }
 
-// below returns the path of child within dir, and reports whether child is dir or lies below it.
-func below(dir, child string) (string, bool) {
-	rel, err := filepath.Rel(dir, child)
-	return filepath.ToSlash(rel), err == nil && filepath.IsLocal(rel)
-}
-
 // keyOf returns the key of a bind mount's source in Choices. It is the same in each copy of the project's directory.
 func (s *storage) keyOf(source string) string {
-	if rel, _ := below(s.project.WorkingDir, source); s.project.Paths[source].Relative {
+	if rel, _ := project.Below(source, s.project.WorkingDir); s.project.Paths[source].Relative {
 		return rel
 	}
 	return source
@@ -65,7 +59,7 @@ func (s *storage) chooseBinds() {
 	}
 	sources := sortedKeys(writable) // parents come first
 	for _, dir := range s.facts.Copy {
-		if !slices.ContainsFunc(sources, func(source string) bool { return covers(dir, source) }) {
+		if !slices.ContainsFunc(sources, func(source string) bool { return project.Within(source, dir) }) {
 			s.about("").refuse("--copy", "no service mounts "+dir, "name the source of a bind mount")
 		}
 	}
@@ -80,11 +74,6 @@ func (s *storage) chooseBinds() {
 			s.out.Choices[s.keyOf(source)] = d.Choice
 		}
 	}
-}
-
-func covers(dir, source string) bool {
-	_, ok := below(dir, source)
-	return ok
 }
 
 func (s *storage) isDockerSocket(source string) bool {
@@ -103,7 +92,7 @@ func (s *storage) decide(source string, writable bool) decision {
 		old = Choice{}
 		recorded = false
 	}
-	copied := slices.ContainsFunc(s.facts.Copy, func(dir string) bool { return covers(dir, source) })
+	copied := slices.ContainsFunc(s.facts.Copy, func(dir string) bool { return project.Within(source, dir) })
 	here := local.Relative || s.facts.Local // source is a path of this machine
 	parent, nested := s.enclosing(source, InClaim)
 	onOtherHost := !s.facts.Local && (!here || old.Place == OnNode)
@@ -129,7 +118,7 @@ func (s *storage) decide(source string, writable bool) decision {
 		return decision{Choice: Choice{OnNode, source}}
 	}
 	if parent, ok := s.enclosing(source, OnNode); ok {
-		rel, _ := below(s.pathOf(parent), source)
+		rel, _ := project.Below(source, s.pathOf(parent))
 		return decision{Choice: Choice{OnNode, path.Join(s.out.Choices[parent].Path, rel)}}
 	}
 	return upload(source, key, local, defaultsToSecret(local, writable))
@@ -146,7 +135,7 @@ func defaultsToSecret(local project.Path, writable bool) bool {
 // enclosing returns the key of the nearest parent of source whose data have the place.
 func (s *storage) enclosing(source string, place Place) (key string, ok bool) {
 	for dir := filepath.Dir(source); dir != source; dir = filepath.Dir(source) {
-		if rel, _ := below(s.project.WorkingDir, dir); s.out.Choices[rel].Place == place {
+		if rel, _ := project.Below(dir, s.project.WorkingDir); s.out.Choices[rel].Place == place {
 			return rel, true
 		}
 		if s.facts.Local && s.out.Choices[dir].Place == place {

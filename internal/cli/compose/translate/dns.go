@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 )
 
@@ -33,7 +34,7 @@ func (t *translation) aliases(s types.ServiceConfig, networks []string) []string
 			}
 		}
 	}
-	return filter(out, func(alias string) bool { return alias != "" })
+	return filter.Slice(out, func(alias string) bool { return alias != "" })
 }
 
 func (p *pod) setAliases(service *corev1.Service, networks []string) {

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
 
@@ -189,7 +190,7 @@ func (c *container) mountByOptions(m mount, config types.VolumeConfig) {
 	vm := volumeMount(m)
 	vm.ReadOnly = vm.ReadOnly || slices.Contains(options, "ro")
 	m.ReadOnly = vm.ReadOnly
-	ignored := filter(options, func(o string) bool {
+	ignored := filter.Slice(options, func(o string) bool {
 		return !slices.Contains([]string{"", "ro", "rw", "bind", "rbind"}, o) && !strings.HasPrefix(o, "addr=")
 	})
 	switch {
@@ -274,7 +275,7 @@ func (s *storage) needsLocalPath(source string, place Place) bool {
 
 // checkRead warns if the contents of a file from outside the project's directory go into the container.
 func (c *container) checkRead(key, file string) {
-	if !covers(c.pod.project.WorkingDir, file) {
+	if !project.Within(file, c.pod.project.WorkingDir) {
 		c.warn(key, "the service gets the contents of "+file+", which is outside the project's directory", "")
 	}
 	c.checkLink(key, file)
@@ -283,7 +284,7 @@ func (c *container) checkRead(key, file string) {
 // checkLink warns if a path of the project's directory is a symbolic link to another place.
 func (c *container) checkLink(key, source string) {
 	p := c.pod.project
-	if resolved := p.Paths[source].Resolved; resolved != "" && covers(p.WorkingDir, source) && !covers(p.ResolvedDir, resolved) {
+	if resolved := p.Paths[source].Resolved; resolved != "" && project.Within(source, p.WorkingDir) && !project.Within(resolved, p.ResolvedDir) {
 		c.warn(key, source+" leads out of the project's directory, to "+resolved, "")
 	}
 }
@@ -300,7 +301,7 @@ func (c *container) mountUploaded(s *storage, m mount, choice Choice) {
 	if claim.FromFile {
 		source = fileSource + choice.Path
 		vm.SubPath = filepath.Base(root)
-	} else if rel, _ := below(root, m.Source); rel != "." {
+	} else if rel, _ := project.Below(m.Source, root); rel != "." {
 		vm.SubPath = rel
 	}
 	name := strings.Trim(choice.Path, "./")
@@ -330,7 +331,7 @@ func (c *container) mountHostPath(m mount, hostPath string) {
 	if !c.pod.facts.Local && !bool(bind.CreateHostPath) {
 		c.warn("volumes", "create_host_path is ignored for "+hostPath+", which cannot be checked from this machine", "")
 	}
-	if p := c.pod.project; !c.pod.facts.Local && !p.Paths[m.Source].Relative && covers(p.WorkingDir, m.Source) {
+	if p := c.pod.project; !c.pod.facts.Local && !p.Paths[m.Source].Relative && project.Within(m.Source, p.WorkingDir) {
 		c.warn("volumes", hostPath+" is a path of the node, not of this machine", "to send the local files, use a relative path")
 	}
 	vm := volumeMount(m)

@@ -5,12 +5,14 @@ import (
 	"strings"
 
 	"github.com/compose-spec/compose-go/v2/types"
+
+	"github.com/wherry-project/wherry/internal/base/filter"
 )
 
 // arrangePods puts the services into pods, and returns the pods in the order of their start.
 func (t *translation) arrangePods() []*pod {
 	services := dependenciesFirst(sortedKeys(t.services), func(name string) []string {
-		return filter(sortedKeys(t.services[name].DependsOn), t.runs)
+		return filter.Slice(sortedKeys(t.services[name].DependsOn), t.runs)
 	})
 	var pods []*pod
 	owners := map[string]string{}

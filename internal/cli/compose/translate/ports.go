@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 	"github.com/wherry-project/wherry/internal/cli/compose/traefik"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -63,7 +64,7 @@ func publishPorts(t *translation, pods []*pod) {
 			"use `network_mode: host`")
 		return
 	}
-	for _, h := range filter(wanted, func(h hostPort) bool { return h.HostPort != 0 }) {
+	for _, h := range filter.Slice(wanted, func(h hostPort) bool { return h.HostPort != 0 }) {
 		i := slices.IndexFunc(taken, h.conflicts)
 		switch {
 		case i < 0:
@@ -75,7 +76,7 @@ func publishPorts(t *translation, pods []*pod) {
 			taken[i] = h
 		}
 	}
-	for _, h := range filter(wanted, func(h hostPort) bool { return h.HostPort == 0 }) {
+	for _, h := range filter.Slice(wanted, func(h hostPort) bool { return h.HostPort == 0 }) {
 		const count = lastPort - firstChosenPort + 1 // more than maxPorts
 		n := crc32.ChecksumIEEE(fmt.Appendf(nil, "%s/%s/%d", t.facts.Namespace, h.pod.name, h.ContainerPort.ContainerPort)) % count
 		for ; h.HostPort == 0 || slices.ContainsFunc(taken, h.conflicts); n++ {
@@ -87,13 +88,13 @@ func publishPorts(t *translation, pods []*pod) {
 		// The node serves the host ports of regular containers. All containers of a pod have one network.
 		c := &p.spec.Containers[0]
 		var own []corev1.ContainerPort
-		for _, h := range filter(taken, func(h hostPort) bool { return h.pod == p }) {
+		for _, h := range filter.Slice(taken, func(h hostPort) bool { return h.pod == p }) {
 			own = append(own, h.ContainerPort)
 		}
-		c.Ports = append(c.Ports, filter(own, func(port corev1.ContainerPort) bool { return !p.balanced(port) })...)
-		p.addLoadBalancer(filter(own, p.balanced))
+		c.Ports = append(c.Ports, filter.Slice(own, func(port corev1.ContainerPort) bool { return !p.balanced(port) })...)
+		p.addLoadBalancer(filter.Slice(own, p.balanced))
 		// Only the node reaches a port on its loopback address, and the node needs no rule.
-		if open := filter(own, func(p corev1.ContainerPort) bool { return !net.ParseIP(p.HostIP).IsLoopback() }); len(open) > 0 {
+		if open := filter.Slice(own, func(p corev1.ContainerPort) bool { return !net.ParseIP(p.HostIP).IsLoopback() }); len(open) > 0 {
 			rule := networkingv1.NetworkPolicyIngressRule{Ports: ranges(open)}
 			p.addPolicy("published", networkingv1.NetworkPolicySpec{Ingress: []networkingv1.NetworkPolicyIngressRule{rule}})
 		}

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/keys"
 )
 
@@ -178,19 +179,15 @@ func (r *Result) Only(services []string, dependencies bool) *Result {
 		}
 	}
 	out := *r
-	out.Workloads = filter(r.Workloads, func(w Workload) bool { return wanted[w.Services[0].Name] })
+	out.Workloads = filter.Slice(r.Workloads, func(w Workload) bool { return wanted[w.Services[0].Name] })
 	for i, w := range out.Workloads {
-		out.Workloads[i].DependsOn = filter(w.DependsOn, func(d Dependency) bool { return wanted[d.Service] })
+		out.Workloads[i].DependsOn = filter.Slice(w.DependsOn, func(d Dependency) bool { return wanted[d.Service] })
 	}
-	out.Refusals = filter(r.Refusals, func(f keys.Finding) bool { return wanted[f.Service] })
-	out.Warnings = filter(r.Warnings, func(f keys.Finding) bool { return wanted[f.Service] })
-	out.Mounts = filter(r.Mounts, func(m Mount) bool { return wanted[m.Service] })
-	out.Claims = filter(r.Claims, func(c Claim) bool {
+	out.Refusals = filter.Slice(r.Refusals, func(f keys.Finding) bool { return wanted[f.Service] })
+	out.Warnings = filter.Slice(r.Warnings, func(f keys.Finding) bool { return wanted[f.Service] })
+	out.Mounts = filter.Slice(r.Mounts, func(m Mount) bool { return wanted[m.Service] })
+	out.Claims = filter.Slice(r.Claims, func(c Claim) bool {
 		return slices.ContainsFunc(out.Mounts, func(m Mount) bool { return m.Claim == c.Object.Name })
 	})
 	return &out
-}
-
-func filter[T any](list []T, keep func(T) bool) []T {
-	return slices.DeleteFunc(slices.Clone(list), func(v T) bool { return !keep(v) })
 }

@@ -14,6 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/wherry-project/wherry/internal/base/filter"
 	"github.com/wherry-project/wherry/internal/cli/compose/names"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
@@ -57,7 +58,7 @@ func (c *container) addEnvironment() {
 			c.checkRead("env_file", file)
 		}
 	}
-	variables := filter(sortedKeys(c.config.Environment), func(name string) bool { return c.config.Environment[name] != nil })
+	variables := filter.Slice(sortedKeys(c.config.Environment), func(name string) bool { return c.config.Environment[name] != nil })
 	if len(variables) == 0 {
 		return
 	}

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/base/filter"
 )
 
 func (c *container) addSecurity() {
@@ -190,7 +191,7 @@ func (p *pod) shareNamespaces() {
 	var sharedPID bool
 	p.spec.HostPID, sharedPID = p.namespaceMode("pid", func(s types.ServiceConfig) string { return s.Pid })
 	p.spec.HostIPC, _ = p.namespaceMode("ipc", func(s types.ServiceConfig) string { return s.Ipc })
-	withInit := filter(p.members, func(s types.ServiceConfig) bool { return s.Init != nil && *s.Init })
+	withInit := filter.Slice(p.members, func(s types.ServiceConfig) bool { return s.Init != nil && *s.Init })
 	switch {
 	case p.spec.HostPID:
 	case sharedPID || len(withInit) == len(p.members):
