@@ -137,7 +137,7 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 	}
 	defer conn.Close()
 	images := wherryv1.NewImagesClient(conn)
-	p := &deploy.Project{
+	config := deploy.Config{
 		Name:          name,
 		Namespace:     translate.Namespace(name),
 		Kube:          kube,
@@ -156,19 +156,19 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 			v.namespace = namespace
 			return newRestorer(v, wherryv1.NewBackupsClient(conn), restoreFlags{}).claimsWithCopies(ctx)
 		},
-		Machine:  deploy.ThisMachine(),
+		Host:     deploy.ThisHost(),
 		Engine:   docker.Find(),
 		Out:      c.aboveLine().Out,
 		ErrOut:   c.ErrOut,
 		Progress: func(label string) deploy.Progress { return c.transfer(label) },
 		Ask:      c.asker(),
+		PortWait: portWait,
 	}
-	p.PortWait = portWait
 	if named := *c.flags.Namespace; named != "" {
-		p.Namespace = named
-		p.Named = true
+		config.Namespace = named
+		config.Named = true
 	}
-	return do(p)
+	return do(deploy.New(config))
 }
 
 // clusterDomain reads the cluster's DNS domain from the server's certificate. It returns "" if that lacks the domain.

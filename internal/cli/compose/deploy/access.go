@@ -44,9 +44,9 @@ func (p *plan) showAccess(ctx context.Context, pending []need) error {
 	asked := filter.Slice(all, p.needsConsent)
 	for i, a := range slices.Concat(filter.Slice(all, func(a access) bool { return !p.needsConsent(a) }), asked) {
 		if i == 0 {
-			p.printf("On node %s, the services get:", p.node.Name)
+			p.out.printf("On node %s, the services get:", p.node.Name)
 		}
-		p.printf("  %v", a)
+		p.out.printf("  %v", a)
 	}
 	for _, a := range filter.Slice(asked, func(a access) bool { return !a.once }) {
 		p.record.Granted = append(p.record.Granted, a.String())
@@ -54,7 +54,7 @@ func (p *plan) showAccess(ctx context.Context, pending []need) error {
 	if len(asked) == 0 || p.options.Yes || p.options.DryRun {
 		return nil
 	}
-	return p.confirm(ctx, "Continue?")
+	return p.out.confirm(ctx, "Continue?")
 }
 
 // needsConsent reports whether the user has to agree to an access.

@@ -77,9 +77,9 @@ func (p *plan) checkNamespaces(ctx context.Context) ([]string, error) {
 	var missing []string
 	if p.namespace == nil {
 		missing = append(missing, p.Namespace)
-	} else if len(p.result.SharedNamespaces) > 0 && !p.owns(p.namespace) {
+	} else if len(p.result.SharedNamespaces) > 0 && !p.scope.owns(p.namespace) {
 		p.refusals.add("an external network admits only the namespaces of Compose projects: run `wherry label namespace %s %s=%s`",
-			p.Namespace, translate.ProjectLabel, p.label())
+			p.Namespace, translate.ProjectLabel, p.scope.label())
 	}
 	for _, shared := range p.result.SharedNamespaces {
 		live, err := optional(p.Kube.CoreV1().Namespaces().Get(ctx, shared.Name, metav1.GetOptions{}))
@@ -91,7 +91,7 @@ func (p *plan) checkNamespaces(ctx context.Context) ([]string, error) {
 		case !metav1.HasLabel(live.ObjectMeta, translate.SharedNetworkLabel):
 			p.refusals.add("namespace %s exists, and is not that of a shared network: give the network another name", shared.Name)
 		default:
-			if err := p.list(ctx, p.state, key{kind: serviceKind, namespace: shared.Name}, ""); err != nil {
+			if err := p.store.list(ctx, p.state, key{kind: serviceKind, namespace: shared.Name}, ""); err != nil {
 				return nil, err
 			}
 		}
@@ -121,7 +121,7 @@ func (p *plan) checkOwners() {
 	for _, o := range p.allObjects() {
 		switch live := p.objects[keyOf(o)]; {
 		case live == nil:
-		case !p.owns(live):
+		case !p.scope.owns(live):
 			p.refusals.add("%v exists, and is not of this project: rename the service, or delete that object", keyOf(o))
 		case live.GetDeletionTimestamp() != nil:
 			p.refusals.add("%v is being deleted: repeat the command when it is gone", keyOf(o))
@@ -195,7 +195,7 @@ func (p *plan) checkPodSecurity(ctx context.Context, w *workload, namespace stri
 	}
 	remedy := fmt.Sprintf("wherry label namespace %s --overwrite %s=privileged", p.Namespace, enforceLabel)
 	if p.namespace == nil {
-		remedy = fmt.Sprintf("wherry create namespace %s && %s %s=%s", p.Namespace, remedy, translate.ProjectLabel, p.label())
+		remedy = fmt.Sprintf("wherry create namespace %s && %s %s=%s", p.Namespace, remedy, translate.ProjectLabel, p.scope.label())
 	}
 	p.refusals.add("services.%s: %v; to lift Pod Security for this project, run `%s`", w.Services[0].Name, err, remedy)
 	return nil

@@ -134,7 +134,7 @@ func (p *plan) checkClaim(ctx context.Context, c translate.Claim, live *corev1.P
 	switch {
 	case live.DeletionTimestamp != nil:
 		p.refusals.add("claim %s is being deleted: `wherry -n %s volume undelete %[1]s` says how to keep its data", live.Name, p.Namespace)
-	case !p.owns(live) && !c.External && !p.owns(p.namespace):
+	case !p.scope.owns(live) && !c.External && !p.scope.owns(p.namespace):
 		p.refusals.add("claim %s exists, and is not of this project: rename the volume, or declare it as external", live.Name)
 	}
 	if p.replicated() {
@@ -144,7 +144,7 @@ func (p *plan) checkClaim(ctx context.Context, c translate.Claim, live *corev1.P
 		!slices.ContainsFunc(p.wanted, p.replacesPods) {
 		return nil
 	}
-	pv, err := p.volumeOf(ctx, live)
+	pv, err := volumeOf(ctx, p.Kube, live)
 	if pv == nil || err != nil {
 		return err
 	}
@@ -392,7 +392,7 @@ func (p *plan) warnOfUnusedClaims() {
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.claims)) {
 		used := slices.ContainsFunc(p.full.Claims, func(c translate.Claim) bool { return c.Object.Name == name })
-		if !used && p.owns(p.claims[name]) && len(p.options.Services) == 0 {
+		if !used && p.scope.owns(p.claims[name]) && len(p.options.Services) == 0 {
 			p.warnings = append(p.warnings, fmt.Sprintf("claim %s stays with its data, but none of these services uses it", name))
 		}
 	}
@@ -411,7 +411,7 @@ func (p *plan) checkRoom(ctx context.Context) error {
 	if needed == 0 {
 		return nil
 	}
-	used, err := p.volumeUsage(ctx)
+	used, err := p.nodes.volumeUsage(ctx)
 	if err != nil {
 		return err
 	}

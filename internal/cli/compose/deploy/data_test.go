@@ -110,7 +110,7 @@ func TestAnotherNodeLacksTheData(t *testing.T) {
 	w.up(file, UpOptions{})
 	w.bind("n1")
 	w.refused(w.tryUp(file, UpOptions{Node: "n2"}), "claim data is on node n1", "/srv/photos on node n1")
-	w.Machine = Machine{"n2", "n2"}
+	w.Host = HostID{"n2", "n2"}
 	if log := w.up(file, UpOptions{}); len(log) > 0 {
 		t.Errorf("an up on another machine has written: %q", log)
 	}

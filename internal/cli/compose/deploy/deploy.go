@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"strings"
-	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -18,15 +17,13 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/cli/compose/docker"
-	"github.com/wherry-project/wherry/internal/cli/compose/translate"
-	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // fieldManager is the name under which all objects are written.
 const fieldManager = "wherry-compose"
 
-// Project is a Compose project in a cluster.
-type Project struct {
+// Config names a project, and has its connections to the cluster, to Docker and to the user.
+type Config struct {
 	Name, Namespace string
 	// Named means that the user has named Namespace by a flag. Only then may it be a namespace that Compose did not create.
 	Named bool
@@ -44,8 +41,9 @@ type Project struct {
 	// DeletedClaims returns the names of a namespace's claims that have data in the trash or in a backup.
 	DeletedClaims func(ctx context.Context, namespace string) ([]string, error)
 
-	Machine Machine
-	Engine  docker.Engine
+	// Host identifies the computer that runs the command.
+	Host   HostID
+	Engine docker.Engine
 	// PortWait limits the wait for a port that a program of the node has.
 	PortWait time.Duration
 
@@ -54,8 +52,34 @@ type Project struct {
 	Progress    func(label string) Progress
 	// Ask returns the user's answer to a question. It is nil without a terminal.
 	Ask func(ctx context.Context, question string) (string, error)
+}
 
-	writing sync.Mutex // to Out and ErrOut
+// Project is a Compose project in a cluster. Its methods are the commands of `wherry compose`.
+type Project struct {
+	// Config must not change after New, which hands it to the parts.
+	Config
+
+	scope   scope
+	out     *printer
+	store   *stateStore
+	nodes   *nodeChooser
+	watcher *podWatcher
+	runner  *runner
+	logs    *logReader
+	trash   *trash
+}
+
+// New returns a project. It does not contact the cluster.
+func New(c Config) *Project {
+	p := &Project{Config: c, scope: scope{name: c.Name, namespace: c.Namespace}}
+	p.out = &printer{scope: p.scope, ask: c.Ask, stdout: c.Out, stderr: c.ErrOut}
+	p.store = &stateStore{scope: p.scope, named: c.Named, kube: c.Kube, dynamic: c.Dynamic}
+	p.nodes = &nodeChooser{namespace: c.Namespace, kube: c.Kube, host: c.Host}
+	p.watcher = &podWatcher{scope: p.scope, kube: c.Kube, progress: c.Progress}
+	p.runner = &runner{scope: p.scope, dynamic: c.Dynamic, watcher: p.watcher, out: p.out}
+	p.logs = &logReader{namespace: c.Namespace, kube: c.Kube, out: p.out}
+	p.trash = &trash{scope: p.scope, kube: c.Kube, store: p.store, out: p.out}
+	return p
 }
 
 // Progress shows long work.
@@ -64,74 +88,9 @@ type Progress interface {
 	Done()
 }
 
-func (p *Project) label() string { return translate.ProjectLabelValue(p.Name) }
-
-func (p *Project) printf(format string, args ...any) {
-	p.writing.Lock()
-	defer p.writing.Unlock()
-	fmt.Fprintf(p.ErrOut, format+"\n", args...)
-}
-
-func (p *Project) warn(format string, args ...any) { p.printf("Warning: "+format, args...) }
-
-// report prints a line such as " Container shop-db-1  Started" for each container of a workload.
-func (p *Project) report(w *workload, event string) {
-	for _, s := range w.Services {
-		p.reportService(w, s, event)
-	}
-}
-
-func (p *Project) reportService(w *workload, s service, event string) {
-	for i := range w.Replicas {
-		p.printf(" Container %s  %s", p.containerName(s, i+1), event)
-	}
-}
-
-// confirm returns an error unless the user agrees. Without a terminal, the command line is the agreement.
-func (p *Project) confirm(ctx context.Context, question string) error {
-	if p.Ask == nil {
-		return nil
-	}
-	answer, err := p.Ask(ctx, question+" [y/N] ")
-	if err != nil {
-		return err
-	}
-	if !strings.EqualFold(answer, "y") && !strings.EqualFold(answer, "yes") {
-		return Refusals{"the answer was not yes"}
-	}
-	return nil
-}
-
 // Refusals lists why a command has done nothing, each reason with its remedy.
 type Refusals []string
 
 func (r Refusals) Error() string { return "nothing was changed:\n  - " + strings.Join(r, "\n  - ") }
 
 func (r *Refusals) add(format string, args ...any) { *r = append(*r, fmt.Sprintf(format, args...)) }
-
-// checkNamespace returns an error unless the project may use its namespace. It decodes the record.
-func (p *Project) checkNamespace(s *state) error {
-	const remedy = "choose another project name with -p, or pass `-n %s` to use this namespace anyway"
-	reserved := strings.HasPrefix(p.Namespace, "kube-") || p.Namespace == routing.Namespace
-	switch {
-	case s.namespace != nil && s.namespace.DeletionTimestamp != nil:
-		return fmt.Errorf("namespace %s is being deleted: repeat the command when it is gone", p.Namespace)
-	case p.Named:
-	case reserved:
-		return fmt.Errorf("namespace %s is reserved for the cluster: "+remedy, p.Namespace, p.Namespace)
-	case s.namespace != nil && !p.owns(s.namespace):
-		return fmt.Errorf("namespace %s was not created for the Compose project %s: "+remedy, p.Namespace, p.Name, p.Namespace)
-	}
-	if s.stored == nil {
-		return nil
-	}
-	var err error
-	if s.record, err = decodeRecord(s.stored); err != nil {
-		return err
-	}
-	if s.record.Project != p.Name {
-		return fmt.Errorf("namespace %s has the Compose project %s, and cannot have %s too: choose another namespace with -n",
-			p.Namespace, s.record.Project, p.Name)
-	}
-	return nil
-}

@@ -13,7 +13,7 @@ func TestDownKeepsDataAndForeignObjects(t *testing.T) {
 	w.up(shop, UpOptions{})
 	w.put("{apiVersion: v1, kind: Secret, metadata: {name: mine, namespace: shop}}")
 	w.put("{apiVersion: v1, kind: Service, metadata: {name: theirs, namespace: shop, labels: {compose.wherry.dev/project: other}}}")
-	w.must(w.Down(t.Context(), DownOptions{}))
+	w.must(w.project().Down(t.Context(), DownOptions{}))
 	w.inSequence(w.takeLog(), "delete jobs/shop/web", "delete jobs/shop/migrate", "delete deployments/shop/db", "delete networkpolicies")
 	for _, resource := range []string{"pods", "jobs", "deployments", "networkpolicies"} {
 		w.has(resource)
@@ -30,7 +30,7 @@ func TestDownKeepsWhatRemainingServicesNeed(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.up(shop, UpOptions{})
-	w.must(w.Down(t.Context(), DownOptions{Services: []string{"web"}, Known: []string{"web"}, Volumes: true}))
+	w.must(w.project().Down(t.Context(), DownOptions{Services: []string{"web"}, Known: []string{"web"}, Volumes: true}))
 	w.printed("found orphan containers (shop-db-1, shop-migrate-1)")
 	w.has("services", "db", "migrate")
 	w.has("networkpolicies", "network-default")
@@ -54,7 +54,7 @@ volumes: {data: {}, outside: {external: true}, later: {}, manual: {}, busy: {}, 
 	w.put(`{apiVersion: v1, kind: Pod, metadata: {name: visitor, namespace: shop},
 		spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: busy}}]}}`)
 	declared := []string{"shop_data", "shop_manual", "shop_busy", "shop_former"} // later has become external, or has left the file
-	w.must(w.Down(t.Context(), DownOptions{Volumes: true, Declared: declared}))
+	w.must(w.project().Down(t.Context(), DownOptions{Volumes: true, Declared: declared}))
 	w.has(claimsResource, "busy", "files", "former", "later", "manual", "outside")
 	w.printed("`wherry -n shop volume undelete data`", "Volume files  Kept")
 	w.inSequence(w.up(fmt.Sprintf(file, ""), UpOptions{}), "create persistentvolumeclaims/shop/data")
@@ -77,9 +77,9 @@ func TestDownDeletesNoClaimWithoutTrashOrConsent(t *testing.T) {
 	w.up(database("data:/data"), UpOptions{})
 	w.bind("n1")
 	w.Ask = func(context.Context, string) (string, error) { return "", nil }
-	w.refused(w.Down(t.Context(), DownOptions{Volumes: true}), "the answer was not yes")
+	w.refused(w.project().Down(t.Context(), DownOptions{Volumes: true}), "the answer was not yes")
 	w.put(nodeManifest("n1", "local.wherry.dev/no-trash: the trash is off"))
-	w.refused(w.Down(t.Context(), DownOptions{Volumes: true, Yes: true}), "would be lost for good", "the trash is off")
+	w.refused(w.project().Down(t.Context(), DownOptions{Volumes: true, Yes: true}), "would be lost for good", "the trash is off")
 }
 
 func TestKilledDownCanBeRepeated(t *testing.T) {
@@ -88,9 +88,9 @@ func TestKilledDownCanBeRepeated(t *testing.T) {
 		w := newWorld(t)
 		w.up(database("data:/data"), UpOptions{})
 		w.left = writes
-		killed := w.Down(t.Context(), DownOptions{Volumes: true}) != nil
+		killed := w.project().Down(t.Context(), DownOptions{Volumes: true}) != nil
 		w.left = -1
-		w.must(w.Down(t.Context(), DownOptions{Volumes: true}))
+		w.must(w.project().Down(t.Context(), DownOptions{Volumes: true}))
 		for _, resource := range []string{"pods", "deployments", "services", "networkpolicies", claimsResource} {
 			w.has(resource)
 		}
@@ -108,13 +108,13 @@ func TestForeignNamespace(t *testing.T) {
 	w.put("{apiVersion: v1, kind: Service, metadata: {name: db, namespace: shop}}")
 	w.put("{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data, namespace: shop}}")
 	w.refused(w.tryUp(shop, UpOptions{}), "was not created for the Compose project", "-n shop")
-	w.refused(w.Down(t.Context(), DownOptions{}), "was not created for the Compose project")
+	w.refused(w.project().Down(t.Context(), DownOptions{}), "was not created for the Compose project")
 
 	w.Named = true
 	w.refused(w.tryUp(shop, UpOptions{}), "Service shop/db exists, and is not of this project", "claim data exists")
 	const small = "services: {web: {image: app}}"
 	w.up(small, UpOptions{})
-	w.must(w.Down(t.Context(), DownOptions{Volumes: true}))
+	w.must(w.project().Down(t.Context(), DownOptions{Volumes: true}))
 	w.has("services", "db")
 	w.has(claimsResource, "data")
 	w.Name = "other"
@@ -139,7 +139,7 @@ func TestSharedNetworkKeepsOtherProjectsNames(t *testing.T) {
 	w.up(file, UpOptions{})
 	w.Name, w.Namespace = "blog", "blog"
 	w.up(file, UpOptions{})
-	w.must(w.Down(t.Context(), DownOptions{}))
+	w.must(w.project().Down(t.Context(), DownOptions{}))
 	if left := w.paths("services/compose-network-"); len(left) != 1 || !strings.Contains(left[0], "/shop-web") {
 		t.Errorf("the shared network has %q, want the Service of shop", left)
 	}

@@ -58,9 +58,9 @@ func (p *plan) createStopped(ctx context.Context, recreated map[*workload]bool) 
 		switch {
 		case err != nil || live == nil:
 		case w.GetKind() == jobKind:
-			err = p.remove(ctx, live, p.options.Grace)
+			err = p.runner.remove(ctx, live, p.options.Grace)
 		default:
-			err = p.stop(ctx, live, p.options.Grace)
+			err = p.runner.stop(ctx, live, p.options.Grace)
 		}
 		if err == nil {
 			err = p.write(ctx, next, nil)
@@ -68,7 +68,7 @@ func (p *plan) createStopped(ctx context.Context, recreated map[*workload]bool) 
 		if err != nil {
 			return fmt.Errorf("%v: %w", w.key(), err)
 		}
-		p.report(w, "Created")
+		p.out.report(w, "Created")
 		return nil
 	})
 }

@@ -12,7 +12,7 @@ func TestNoRecreate(t *testing.T) {
 	o := UpOptions{NoRecreate: true}
 	w.up(shop, UpOptions{Services: []string{"db"}})
 	changed := strings.NewReplacer("V: one", "V: two", "data:/data", "other:/data", "{data: {}}", "{other: {}}").Replace(shop)
-	w.must(w.Stop(t.Context(), nil, nil))
+	w.must(w.project().Stop(t.Context(), nil, nil))
 	log := w.up(changed, o)
 	w.inSequence(log, "patch deployments/shop/db", "healthy db", "create jobs/shop/migrate", "create jobs/shop/web")
 	if slices.Contains(log, "update deployments/shop/db") {
@@ -32,7 +32,7 @@ func TestNoStart(t *testing.T) {
 	o := UpOptions{NoStart: true}
 	w.up(shop, o)
 	w.has("pods")
-	w.must(w.Start(t.Context(), nil))
+	w.must(w.project().Start(t.Context(), nil))
 	w.inSequence(w.takeLog(), "healthy db", "ended migrate", "patch jobs/shop/web")
 	if log := w.up(shop, o); len(log) > 0 {
 		t.Errorf("an unchanged up has written %q", log)

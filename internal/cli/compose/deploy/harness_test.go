@@ -26,7 +26,7 @@ import (
 // world is the project shop in a directory of node n1, and a cluster.
 type world struct {
 	*cluster
-	*Project
+	Config
 	dir    string
 	output strings.Builder
 	// ids has the IDs of the node's images. A pull gives an image the ID "pulled".
@@ -48,19 +48,22 @@ func newWorld(t *testing.T) *world {
 	config := &rest.Config{Host: "http://cluster.test", Transport: c, QPS: -1}
 	config.ContentType = "application/json"
 	w := &world{cluster: c, dir: t.TempDir(), ids: map[string]string{"app": "1"}}
-	w.Project = &Project{
+	w.Config = Config{
 		Name: "shop", Namespace: "shop",
 		Kube: kubernetes.NewForConfigOrDie(config), Dynamic: dynamic.NewForConfigOrDie(config), Images: nodeImages{w: w},
 		ClusterDomain: func(context.Context) (string, error) { return "cluster.test", nil },
 		ImportFiles:   w.importFiles,
 		DeletedClaims: func(context.Context, string) ([]string, error) { return nil, nil },
-		Machine:       Machine{"n1", "n1"},
+		Host:          HostID{"n1", "n1"},
 		Engine:        docker.Engine{VolumeDirs: []string{t.TempDir()}},
 		Out:           &w.output, ErrOut: &w.output,
 		Progress: func(string) Progress { return noProgress{} },
 	}
 	return w
 }
+
+// project returns the Project for one command, with the present Config.
+func (w *world) project() *Project { return New(w.Config) }
 
 type noProgress struct{}
 
@@ -141,7 +144,7 @@ func (w *world) tryUp(text string, o UpOptions) error {
 	o.Origin = Origin{Directory: file.WorkingDir, Files: file.ComposeFiles}
 	w.output.Reset()
 	w.takeLog()
-	_, err := w.Up(w.t.Context(), file, o)
+	_, err := w.project().Up(w.t.Context(), file, o)
 	return err
 }
 

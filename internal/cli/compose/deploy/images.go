@@ -163,7 +163,7 @@ func with(times map[string]time.Time, name string, t time.Time) map[string]time.
 func (p *plan) pull(ctx context.Context, name string) (translate.Image, error) {
 	report := func(event string) {
 		if !p.options.QuietPull {
-			p.printf(" Image %s  %s", name, event)
+			p.out.printf(" Image %s  %s", name, event)
 		}
 	}
 	report("Pulling")
@@ -181,7 +181,7 @@ func (p *plan) pull(ctx context.Context, name string) (translate.Image, error) {
 }
 
 func (p *plan) build(ctx context.Context, n need) (translate.Image, error) {
-	p.printf(" Image %s  Building", n.image)
+	p.out.printf(" Image %s  Building", n.image)
 	platform := "linux/" + p.node.Status.NodeInfo.Architecture
 	err := p.Engine.Build(ctx, p.file.Project, n.service, n.image, platform, p.ErrOut)
 	if err == nil {
@@ -190,7 +190,7 @@ func (p *plan) build(ctx context.Context, n need) (translate.Image, error) {
 	if err != nil {
 		return translate.Image{}, fmt.Errorf("build service %s: %w", n.service.Name, err)
 	}
-	p.printf(" Image %s  Built", n.image)
+	p.out.printf(" Image %s  Built", n.image)
 	return p.inspect(ctx, n.image, wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED, func(string) {})
 }
 
@@ -260,12 +260,12 @@ func (p *Project) Pull(ctx context.Context, file *project.Project, o PullOptions
 		if n.pull {
 			pending = append(pending, n)
 		} else if !o.QuietPull {
-			p.printf(" Image %s  Skipped", n.image)
+			p.out.printf(" Image %s  Skipped", n.image)
 		}
 	}
 	err = pl.getImages(ctx, pending)
 	if err != nil && o.IgnoreFailures && ctx.Err() == nil {
-		p.warn("%v", err)
+		p.out.warn("%v", err)
 		return nil
 	}
 	return err

@@ -2,92 +2,27 @@ package deploy
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"slices"
 
 	batchv1 "k8s.io/api/batch/v1"
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/types"
 
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/filter"
 )
-
-// readWorkloads is read for the commands that need no other objects.
-func (p *Project) readWorkloads(ctx context.Context) (*state, error) {
-	return p.read(ctx, deploymentKind, jobKind)
-}
 
 // Stop stops the named services, or all services, the dependents first. grace, unless it is nil, limits the seconds until
 // they are killed.
 func (p *Project) Stop(ctx context.Context, services []string, grace *int64) error {
-	s, err := p.readWorkloads(ctx)
+	s, err := p.store.readWorkloads(ctx)
 	if err != nil {
 		return err
 	}
-	return p.stopAll(ctx, running(s.workloads, services), grace)
-}
-
-func (p *Project) stopAll(ctx context.Context, all []*workload, grace *int64) error {
-	return inOrder(ctx, all, dependents(all), func(ctx context.Context, w *workload) error {
-		if err := p.stop(ctx, w, grace); err != nil {
-			return err
-		}
-		p.report(w, "Stopped")
-		return nil
-	})
-}
-
-// stop returns when no container of the workload runs.
-func (p *Project) stop(ctx context.Context, w *workload, grace *int64) error {
-	if !w.stopped && !w.ended() {
-		if err := p.setRunning(ctx, w, false); err != nil {
-			return fmt.Errorf("stop %v: %w", w.key(), err)
-		}
-		w.stopped = true
-	}
-	return p.awaitGone(ctx, grace, func(pod *corev1.Pod) bool { return w.controls(pod) && !podstate.Done(pod) })
-}
-
-func (p *Project) setRunning(ctx context.Context, w *workload, run bool) error {
-	field := fmt.Sprintf(`"suspend": %v`, !run)
-	switch {
-	case w.GetKind() == jobKind:
-	case run:
-		field = fmt.Sprintf(`"replicas": %d`, w.Replicas)
-	default:
-		field = `"replicas": 0`
-	}
-	patch := []byte(`{"spec": {` + field + `}}`)
-	_, err := p.client(w.key()).Patch(ctx, w.GetName(), types.MergePatchType, patch, metav1.PatchOptions{FieldManager: fieldManager})
-	return err
-}
-
-// remove deletes a workload, and returns when its pods are gone.
-func (p *Project) remove(ctx context.Context, w *workload, grace *int64) error {
-	if err := p.delete(ctx, w.object); err != nil {
-		return err
-	}
-	return p.awaitGone(ctx, grace, w.controls)
-}
-
-func (p *Project) delete(ctx context.Context, o *object) error {
-	err := p.client(keyOf(o)).Delete(ctx, o.GetName(), metav1.DeleteOptions{
-		Preconditions:     metav1.NewUIDPreconditions(string(o.GetUID())),
-		PropagationPolicy: new(metav1.DeletePropagationBackground),
-	})
-	if err := unlessGone(err); err != nil {
-		return fmt.Errorf("delete %v: %w", keyOf(o), err)
-	}
-	return nil
+	return p.runner.stopAll(ctx, running(s.workloads, services), grace)
 }
 
 // Start starts the named services and their dependencies, or all services, as the last Up has left them.
 func (p *Project) Start(ctx context.Context, services []string) error {
-	s, err := p.readDeployed(ctx, services)
+	s, err := p.store.readDeployed(ctx, services)
 	if err != nil {
 		return err
 	}
@@ -109,27 +44,10 @@ func unique[T comparable](list []T) []T {
 	return out
 }
 
-// readDeployed is readWorkloads for commands that fail if a named service, or the project, is not in the cluster.
-func (p *Project) readDeployed(ctx context.Context, services []string) (*state, error) {
-	s, err := p.readWorkloads(ctx)
-	if err != nil {
-		return nil, err
-	}
-	for _, name := range services {
-		if w, _ := find(s.workloads, name); w == nil {
-			return nil, fmt.Errorf("service %q has no container: run `wherry compose up`", name)
-		}
-	}
-	if len(s.workloads) == 0 {
-		return nil, errors.New("the project has no containers: run `wherry compose up`")
-	}
-	return s, nil
-}
-
 // Restart stops and starts the named services, or all services. With dependents, it includes the services whose
 // depends_on asks for that.
 func (p *Project) Restart(ctx context.Context, services []string, dependents bool, grace *int64) error {
-	s, err := p.readDeployed(ctx, services)
+	s, err := p.store.readDeployed(ctx, services)
 	if err != nil {
 		return err
 	}
@@ -141,7 +59,7 @@ func (p *Project) Restart(ctx context.Context, services []string, dependents boo
 		})...)
 	}
 	// A pod that was merely deleted would get its successor while it still writes to their volumes.
-	if err := p.stopAll(ctx, chosen, grace); err != nil {
+	if err := p.runner.stopAll(ctx, chosen, grace); err != nil {
 		return err
 	}
 	return p.startAll(ctx, s, chosen, services)
@@ -191,28 +109,11 @@ func (s *starter) restartAll(live []*workload) {
 		switch {
 		case s.finished[w]:
 		case w.ended():
-			s.writes[w] = func(ctx context.Context) error { return s.replace(ctx, w, withoutRun(w.object), nil) }
+			s.writes[w] = func(ctx context.Context) error { return s.runner.replace(ctx, w, withoutRun(w.object), nil) }
 		case w.stopped:
-			s.writes[w] = func(ctx context.Context) error { return s.resume(ctx, w, nil) }
+			s.writes[w] = func(ctx context.Context) error { return s.runner.resume(ctx, w, nil) }
 		}
 	}
-}
-
-// resume starts a workload again, when its former pods have stopped.
-func (p *Project) resume(ctx context.Context, w *workload, grace *int64) error {
-	if err := p.stop(ctx, w, grace); err != nil {
-		return err
-	}
-	return p.setRunning(ctx, w, true)
-}
-
-// replace removes a Job, whose template cannot change, and creates its successor.
-func (p *Project) replace(ctx context.Context, old *workload, next *object, grace *int64) error {
-	if err := p.remove(ctx, old, grace); err != nil {
-		return err
-	}
-	_, err := p.client(keyOf(next)).Create(ctx, next, metav1.CreateOptions{FieldManager: fieldManager})
-	return err
 }
 
 // withoutRun returns a Job without the fields that tie it to one run.

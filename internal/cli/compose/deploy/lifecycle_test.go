@@ -58,7 +58,7 @@ func TestTimeoutOnlyShortensTheGracePeriod(t *testing.T) {
 		w.put("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
 		w.put(`{apiVersion: v1, kind: Pod,
 			metadata: {name: p, namespace: shop, deletionTimestamp: "2030-01-01T00:00:00Z", deletionGracePeriodSeconds: 30}}`)
-		w.must(w.shorten(t.Context(), w.pod("pods/shop/p"), c.timeout))
+		w.must(w.project().watcher.shorten(t.Context(), w.pod("pods/shop/p"), c.timeout))
 		if got := *w.pod("pods/shop/p").DeletionGracePeriodSeconds; got != c.want {
 			t.Errorf("%s: the pod has %d seconds, want %d", c.name, got, c.want)
 		}

@@ -35,7 +35,7 @@ type logins struct {
 func (p *Project) loginsOf(s *state) *logins {
 	l := &logins{local: sync.OnceValues(p.Engine.Logins), used: map[string]docker.Login{}}
 	o := s.objects[key{secretKind, p.Namespace, loginsSecret}]
-	if o == nil || !p.owns(o) {
+	if o == nil || !p.scope.owns(o) {
 		return l
 	}
 	var secret corev1.Secret
@@ -130,7 +130,7 @@ func (p *plan) loginSupport() []translate.Object {
 		p.warnings = append(p.warnings,
 			fmt.Sprintf("%s needs your Docker login, which the Secret %s/%s holds until `down`", repository, p.Namespace, loginsSecret))
 	}
-	labels := map[string]string{translate.ProjectLabel: p.label()}
+	labels := map[string]string{translate.ProjectLabel: p.scope.label()}
 	return []translate.Object{&corev1.Secret{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "v1", Kind: secretKind},
 		ObjectMeta: metav1.ObjectMeta{Name: loginsSecret, Namespace: p.Namespace, Labels: labels},

@@ -40,7 +40,7 @@ func TestLoginGoesOnlyWhereItIsNeeded(t *testing.T) {
 	config := filepath.Join(t.TempDir(), "config.json")
 	w.write(config, `{"auths": {"registry.test": {"auth": "good"}, "other.test": {"auth": "other"}}}`)
 	w.Engine.ConfigFile = config
-	w.must(w.Pull(t.Context(), w.load(file), PullOptions{}))
+	w.must(w.project().Pull(t.Context(), w.load(file), PullOptions{}))
 	w.up(file, UpOptions{})
 	w.printed("registry.test/private needs your Docker login")
 	w.has("secrets", loginsSecret)
@@ -56,6 +56,6 @@ func TestLoginGoesOnlyWhereItIsNeeded(t *testing.T) {
 			t.Errorf("up %q without the login has written %q", services, log)
 		}
 	}
-	w.must(w.Down(t.Context(), DownOptions{}))
+	w.must(w.project().Down(t.Context(), DownOptions{}))
 	w.has("secrets")
 }

@@ -1,20 +1,16 @@
 package deploy
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/filter"
@@ -63,19 +59,32 @@ func (c instance) runID() string {
 
 // Logs prints the logs of the services' containers.
 func (p *Project) Logs(ctx context.Context, o LogOptions) error {
-	s, err := p.readWorkloads(ctx)
+	s, err := p.store.readWorkloads(ctx)
 	if err != nil {
 		return err
 	}
 	var failed error
 	for _, c := range filter.Slice(started(s.workloads, s.pods), o.selects) {
-		failed = errors.Join(failed, p.copyLog(ctx, c, o, false, p.prefix(s.workloads, c, o)))
+		failed = errors.Join(failed, p.logs.copyLog(ctx, c, o, false, o.prefix(s.workloads, c)))
 	}
 	return failed
 }
 
+// cut applies Until to a line, and removes a timestamp that only Until has needed.
+func (o LogOptions) cut(line string) (_ string, shown bool) {
+	stamp, rest, _ := strings.Cut(line, " ")
+	at, err := time.Parse(time.RFC3339Nano, stamp)
+	if o.Until.IsZero() || err != nil {
+		return line, true
+	}
+	if !o.Timestamps {
+		line = rest
+	}
+	return line, !at.After(o.Until)
+}
+
 // prefix returns what precedes each line of a container's log.
-func (p *Project) prefix(all []*workload, c instance, o LogOptions) string {
+func (o LogOptions) prefix(all []*workload, c instance) string {
 	if o.NoPrefix {
 		return ""
 	}
@@ -95,83 +104,6 @@ func (p *Project) prefix(all []*workload, c instance, o LogOptions) string {
 	return fmt.Sprintf("\x1b[%dm%s\x1b[0m", colors[max(slices.Index(names, c.Name), 0)%len(colors)], text)
 }
 
-// maxLine is the length at which a line of a log is split.
-const maxLine = 256 << 10
-
-func (p *Project) copyLog(ctx context.Context, c instance, o LogOptions, follow bool, prefix string) error {
-	options := &corev1.PodLogOptions{
-		Container:  c.Container,
-		Follow:     follow,
-		TailLines:  o.Tail,
-		Timestamps: o.Timestamps || !o.Until.IsZero(),
-	}
-	if !o.Since.IsZero() {
-		options.SinceTime = &metav1.Time{Time: o.Since}
-	}
-	stream, err := p.Kube.CoreV1().Pods(p.Namespace).GetLogs(c.pod.Name, options).Stream(ctx)
-	if apierrors.IsNotFound(err) {
-		return nil
-	}
-	if err != nil {
-		return fmt.Errorf("read the log of %s: %w", c.shortName(c.index), err)
-	}
-	defer stream.Close()
-	lines := bufio.NewReaderSize(stream, maxLine)
-	for {
-		data, err := lines.ReadSlice('\n')
-		line, shown := o.cut(strings.TrimSuffix(string(data), "\n"))
-		if !shown {
-			return nil
-		}
-		if len(data) > 0 {
-			if err := p.printLog(prefix + line); err != nil {
-				return err
-			}
-		}
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil && !errors.Is(err, bufio.ErrBufferFull) {
-			return fmt.Errorf("read the log of %s: %w", c.shortName(c.index), err)
-		}
-	}
-}
-
-// cut applies Until to a line, and removes a timestamp that only Until has needed.
-func (o LogOptions) cut(line string) (_ string, shown bool) {
-	stamp, rest, _ := strings.Cut(line, " ")
-	at, err := time.Parse(time.RFC3339Nano, stamp)
-	if o.Until.IsZero() || err != nil {
-		return line, true
-	}
-	if !o.Timestamps {
-		line = rest
-	}
-	return line, !at.After(o.Until)
-}
-
-func (p *Project) printLog(line string) error {
-	p.writing.Lock()
-	defer p.writing.Unlock()
-	_, err := io.WriteString(p.Out, line+"\n")
-	return err
-}
-
-// logTail returns the end of a container's log, for an error message.
-func (p *Project) logTail(ctx context.Context, c instance) string {
-	if c.runID() == "" {
-		return ""
-	}
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	options := &corev1.PodLogOptions{Container: c.Container, TailLines: new(int64(20)), LimitBytes: new(int64(16 << 10))}
-	text, err := p.Kube.CoreV1().Pods(p.Namespace).GetLogs(c.pod.Name, options).DoRaw(ctx)
-	if err != nil || len(text) == 0 {
-		return ""
-	}
-	return "; its log ends with:\n  " + strings.ReplaceAll(strings.TrimSpace(string(text)), "\n", "\n  ")
-}
-
 // Exit is the end of a service's container.
 type Exit struct {
 	Service string
@@ -181,7 +113,7 @@ type Exit struct {
 // Follow prints the logs of the services' containers, also of later ones, until none is left to run. If abort
 // returns true for the exit of any container, Follow returns that exit.
 func (p *Project) Follow(ctx context.Context, o LogOptions, abort func(Exit) bool) (*Exit, error) {
-	s, err := p.readWorkloads(ctx)
+	s, err := p.store.readWorkloads(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -193,11 +125,11 @@ func (p *Project) Follow(ctx context.Context, o LogOptions, abort func(Exit) boo
 	copied := map[string]chan struct{}{} // by run
 	reported := map[string]bool{}
 	options := o
-	err = p.watchPods(ctx, func(pods []*corev1.Pod) (bool, error) {
+	err = p.watcher.watch(ctx, func(pods []*corev1.Pod) (bool, error) {
 		for _, c := range started(s.workloads, pods) {
 			id := c.runID()
 			if copied[id] == nil && o.selects(c) {
-				copied[id] = p.copyInBackground(ctx, &copying, c, options, p.prefix(s.workloads, c, o))
+				copied[id] = p.logs.copyInBackground(ctx, &copying, c, options, o.prefix(s.workloads, c))
 			}
 			if c.exit() == nil || reported[id] {
 				continue
@@ -206,7 +138,7 @@ func (p *Project) Follow(ctx context.Context, o LogOptions, abort func(Exit) boo
 			exit := Exit{c.Name, int(c.exit().ExitCode)}
 			if o.selects(c) {
 				<-copied[id]
-				p.printf("%s exited with code %d", c.shortName(c.index), exit.Code)
+				p.out.printf("%s exited with code %d", c.shortName(c.index), exit.Code)
 			}
 			awaited := len(o.Started) == 0 || slices.Contains(o.Started, c.Name)
 			if awaited && abort(exit) {
@@ -220,17 +152,6 @@ func (p *Project) Follow(ctx context.Context, o LogOptions, abort func(Exit) boo
 	return cause, err
 }
 
-func (p *Project) copyInBackground(ctx context.Context, g *sync.WaitGroup, c instance, o LogOptions, prefix string) chan struct{} {
-	done := make(chan struct{})
-	g.Go(func() {
-		defer close(done)
-		if err := p.copyLog(ctx, c, o, c.exit() == nil, prefix); err != nil && ctx.Err() == nil {
-			p.warn("%v", err)
-		}
-	})
-	return done
-}
-
 // allEnded reports whether the workloads have no running pod, and will get none.
 func (p *Project) allEnded(ctx context.Context, all []*workload, pods []*corev1.Pod) (bool, error) {
 	for _, w := range all {
@@ -238,7 +159,7 @@ func (p *Project) allEnded(ctx context.Context, all []*workload, pods []*corev1.
 			return false, nil
 		}
 	}
-	now, err := p.readWorkloads(ctx)
+	now, err := p.store.readWorkloads(ctx)
 	if err != nil {
 		return false, err
 	}

@@ -18,7 +18,7 @@ func (p *Project) rebuildRecord(s *state) {
 	r := &s.record
 	r.Choices = map[string]translate.Choice{}
 	for _, claim := range s.claims {
-		if choice, copied := translate.ChoiceOf(claim); copied && p.owns(claim) {
+		if choice, copied := translate.ChoiceOf(claim); copied && p.scope.owns(claim) {
 			r.Choices[choice.Path] = choice
 		}
 	}

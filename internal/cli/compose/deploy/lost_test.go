@@ -15,7 +15,7 @@ func TestCopiedDirectoryStaysInItsClaimWithoutRecord(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.up(database("./a:/d"), UpOptions{Copy: []string{w.write("a/rows", "1")}})
-	w.must(w.Down(t.Context(), DownOptions{}))
+	w.must(w.project().Down(t.Context(), DownOptions{}))
 	delete(w.objects, recordPath)
 	w.up(database("./a:/d"), UpOptions{})
 	if !mountsClaim(&w.pod(w.paths("pods/")[0]).Spec, "a") {
@@ -25,7 +25,7 @@ func TestCopiedDirectoryStaysInItsClaimWithoutRecord(t *testing.T) {
 
 func TestWorkloadsKnowTheirDataWithoutRecord(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct{ name, before, after, machine, refusal string }{
+	for _, c := range []struct{ name, before, after, host, refusal string }{
 		{"renamed volume", "data:/d", "other:/d", "n1", "--import=other"},
 		{"another machine", "./a:/d", "./a:/d", "n2", "run the command where the data are"},
 	} {
@@ -34,9 +34,9 @@ func TestWorkloadsKnowTheirDataWithoutRecord(t *testing.T) {
 			w.write("a/rows", "1")
 			w.up(database(c.before), UpOptions{})
 			delete(w.objects, recordPath)
-			w.Machine = Machine{c.machine, c.machine}
+			w.Host = HostID{c.host, c.host}
 			w.refused(w.tryUp(database(c.after), UpOptions{}), c.refusal)
-			w.Machine = Machine{"n1", "n1"}
+			w.Host = HostID{"n1", "n1"}
 			if log := w.up(database(c.before), UpOptions{}); !slices.Equal(log, []string{"create " + recordPath}) {
 				t.Errorf("the unchanged file has written %q, want only the record", log)
 			}
@@ -52,7 +52,7 @@ func TestDeletedNamespaceStartsNoEmptyVolume(t *testing.T) {
 		w.refused(w.tryUp(database("data:/d"), o), "backup restore --namespace shop", "--empty")
 	}
 	w.up(database("data:/d"), UpOptions{Empty: []string{All}})
-	w.must(w.Down(t.Context(), DownOptions{Volumes: true}))
+	w.must(w.project().Down(t.Context(), DownOptions{Volumes: true}))
 	w.up(database("data:/d"), UpOptions{}) // the user has asked for this deletion
 }
 
@@ -61,7 +61,7 @@ func TestRenamedProjectStartsNoEmptyVolume(t *testing.T) {
 	w := newWorld(t)
 	const file = "services: {db: {image: app, volumes: [data:/d]}}\nvolumes: {data: {name: rows}}"
 	w.up(file, UpOptions{})
-	w.must(w.Down(t.Context(), DownOptions{}))
+	w.must(w.project().Down(t.Context(), DownOptions{}))
 	w.Name, w.Namespace = "store", "store"
 	w.refused(w.tryUp(file, UpOptions{}), "project shop has the volume rows", "--empty=rows")
 	w.up(file, UpOptions{Empty: []string{"rows"}})
@@ -118,7 +118,7 @@ func TestSlowUpDoesNotUndoACopy(t *testing.T) {
 	dir := w.write("a/rows", "1")
 	w.up(database("./a:/d"), UpOptions{})
 	changed := w.load(strings.Replace(database("./a:/d"), "restart:", "tty: true, restart:", 1))
-	slow, err := w.newPlan(t.Context(), changed, UpOptions{Origin: Origin{Directory: changed.WorkingDir, Files: changed.ComposeFiles}})
+	slow, err := w.project().newPlan(t.Context(), changed, UpOptions{Origin: Origin{Directory: changed.WorkingDir, Files: changed.ComposeFiles}})
 	w.must(err)
 	w.must(slow.complete(t.Context()))
 	w.up(database("./a:/d"), UpOptions{Copy: []string{dir}})

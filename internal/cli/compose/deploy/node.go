@@ -12,25 +12,26 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
 
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// Machine identifies a running system. Cloned machines share an ID, and containers share the BootID of their host.
-type Machine struct{ ID, BootID string }
+// HostID identifies a running system. Cloned machines share a MachineID, and containers share the BootID of their host.
+type HostID struct{ MachineID, BootID string }
 
-// ThisMachine returns the machine of this process. It is the zero value on other systems than Linux.
-func ThisMachine() Machine {
+// ThisHost returns the HostID of this process. It is the zero value on other systems than Linux.
+func ThisHost() HostID {
 	line := func(file string) string {
 		text, _ := os.ReadFile(file) // without the file, this machine is no node
 		return strings.TrimSpace(string(text))
 	}
-	return Machine{ID: line("/etc/machine-id"), BootID: line("/proc/sys/kernel/random/boot_id")}
+	return HostID{MachineID: line("/etc/machine-id"), BootID: line("/proc/sys/kernel/random/boot_id")}
 }
 
-func (m Machine) is(n *corev1.Node) bool {
-	return m.BootID != "" && m == Machine{n.Status.NodeInfo.MachineID, n.Status.NodeInfo.BootID}
+func (h HostID) is(n *corev1.Node) bool {
+	return h.BootID != "" && h == HostID{n.Status.NodeInfo.MachineID, n.Status.NodeInfo.BootID}
 }
 
 func address(n *corev1.Node) string {
@@ -47,15 +48,22 @@ func takesPods(n *corev1.Node) bool {
 	return placement.NodeReady(n) && !n.Spec.Unschedulable && !repels
 }
 
-// chooseNode returns the named node, or else the recorded node, the node of the namespace's claims, this machine, or the
+// nodeChooser chooses the node of a project.
+type nodeChooser struct {
+	namespace string
+	kube      kubernetes.Interface
+	host      HostID // of this process
+}
+
+// choose returns the named node, or else the recorded node, the node of the namespace's claims, this machine, or the
 // node with the most room for volumes.
-func (p *Project) chooseNode(ctx context.Context, s *state, named string) (*corev1.Node, error) {
+func (c *nodeChooser) choose(ctx context.Context, s *state, named string) (*corev1.Node, error) {
 	name := cmp.Or(named, s.record.Node)
 	for _, claim := range slices.Sorted(maps.Keys(s.claims)) {
 		if name != "" {
 			break
 		}
-		pv, err := p.volumeOf(ctx, s.claims[claim])
+		pv, err := volumeOf(ctx, c.kube, s.claims[claim])
 		if err != nil {
 			return nil, err
 		}
@@ -64,9 +72,9 @@ func (p *Project) chooseNode(ctx context.Context, s *state, named string) (*core
 		}
 	}
 	if name == "" {
-		return p.bestNode(ctx)
+		return c.best(ctx)
 	}
-	node, err := optional(p.Kube.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{}))
+	node, err := optional(c.kube.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{}))
 	switch {
 	case err != nil:
 		return nil, err
@@ -79,15 +87,15 @@ func (p *Project) chooseNode(ctx context.Context, s *state, named string) (*core
 	}
 }
 
-func (p *Project) bestNode(ctx context.Context) (*corev1.Node, error) {
-	list, err := p.Kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
+func (c *nodeChooser) best(ctx context.Context) (*corev1.Node, error) {
+	list, err := c.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, err
 	}
 	var usable []*corev1.Node
 	for i := range list.Items {
 		n := &list.Items[i]
-		if p.Machine.is(n) { // also if it cannot run pods now: another node would not have the project's directory
+		if c.host.is(n) { // also if it cannot run pods now: another node would not have the project's directory
 			return n, nil
 		}
 		if takesPods(n) {
@@ -97,7 +105,7 @@ func (p *Project) bestNode(ctx context.Context) (*corev1.Node, error) {
 	if len(usable) == 0 {
 		return nil, errors.New("no node is ready for pods: see `wherry status`")
 	}
-	used, err := p.volumeUsage(ctx)
+	used, err := c.volumeUsage(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -109,14 +117,14 @@ func (p *Project) bestNode(ctx context.Context) (*corev1.Node, error) {
 }
 
 // volumeUsage returns the bytes of each node's volumes, without the imports that a killed Up has left.
-func (p *Project) volumeUsage(ctx context.Context) (map[string]int64, error) {
-	list, err := p.Kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
+func (c *nodeChooser) volumeUsage(ctx context.Context) (map[string]int64, error) {
+	list, err := c.kube.CoreV1().PersistentVolumes().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, err
 	}
 	var counted []*corev1.PersistentVolume
 	for i := range list.Items {
-		if ref := list.Items[i].Spec.ClaimRef; ref == nil || ref.Namespace != p.Namespace || ref.UID != "" {
+		if ref := list.Items[i].Spec.ClaimRef; ref == nil || ref.Namespace != c.namespace || ref.UID != "" {
 			counted = append(counted, &list.Items[i])
 		}
 	}

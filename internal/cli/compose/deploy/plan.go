@@ -64,7 +64,7 @@ type plan struct {
 
 // newPlan reads the state and chooses the node.
 func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOptions) (*plan, error) {
-	s, err := p.read(ctx)
+	s, err := p.store.read(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOption
 	if err := pl.chooseNodes(ctx); err != nil {
 		return nil, err
 	}
-	pl.local = p.Machine.is(pl.node)
+	pl.local = p.Host.is(pl.node)
 	if pl.replicated() {
 		cluster, _, err := p.clusterSettings(ctx)
 		if err != nil {
@@ -241,7 +241,7 @@ func (p *plan) workloadOf(t translate.Workload) (*workload, error) {
 		return nil, err
 	}
 	metav1.SetMetaDataAnnotation(&template.ObjectMeta, hashKey, hash)
-	metav1.SetMetaDataLabel(&template.ObjectMeta, translate.ProjectLabel, p.label())
+	metav1.SetMetaDataLabel(&template.ObjectMeta, translate.ProjectLabel, p.scope.label())
 	for _, s := range t.Services {
 		alias := p.file.Services[s.Name].ContainerName
 		d.Services = append(d.Services, service{Name: s.Name, Container: s.Container, Alias: alias, Unhealthy: s.UnhealthyAfter})

@@ -66,8 +66,8 @@ func (p *plan) checkHostPorts(ctx context.Context, templates []*workload) error 
 	for i := range list.Items {
 		pod := &list.Items[i]
 		taken := hostPorts(&pod.Spec)
-		own := pod.Namespace == p.Namespace && p.owns(pod)
-		stays := !own || p.isOneOff(pod) || slices.ContainsFunc(p.retained, func(w *workload) bool { return w.controls(pod) })
+		own := pod.Namespace == p.Namespace && p.scope.owns(pod)
+		stays := !own || p.scope.isOneOff(pod) || slices.ContainsFunc(p.retained, func(w *workload) bool { return w.controls(pod) })
 		unexplained = filter.Slice(unexplained, func(port publishedPort) bool {
 			mayFreeAnyPort := !stays && pod.Spec.HostNetwork // such a pod need not declare its ports
 			return !port.conflictsWithAny(taken) && !mayFreeAnyPort
@@ -89,7 +89,7 @@ func (p *plan) checkServicePorts(ctx context.Context, ports []publishedPort) err
 	}
 	for i := range list.Items {
 		s := &list.Items[i]
-		if s.Namespace == p.Namespace && p.owns(s) { // the translation checks the project's own ports
+		if s.Namespace == p.Namespace && p.scope.owns(s) { // the translation checks the project's own ports
 			continue
 		}
 		taken := p.portsOnNode(s)

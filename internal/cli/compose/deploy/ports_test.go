@@ -20,7 +20,7 @@ func TestPortsThatTheNodeWouldNotServeAreRefused(t *testing.T) {
 		"30081 of node n1 is already allocated to Service other/lb")
 	const file = `services: {a: {image: app, ports: ["53:53", "127.0.0.1:80:80", "81:81"]}}`
 	w.up(file, o)
-	_, err := w.Run(t.Context(), w.load(file), RunOptions{Service: "a", ServicePorts: true})
+	_, err := w.project().Run(t.Context(), w.load(file), RunOptions{Service: "a", ServicePorts: true})
 	w.refused(err, "allocated to pod shop/a-")
 }
 
@@ -29,7 +29,7 @@ func TestPortOfAProgramThatHasJustEnded(t *testing.T) {
 	w := newWorld(t)
 	w.put(nodeManifest("n1", "wherry.dev/ports-in-use: 80/TCP"))
 	w.PortWait = time.Hour
-	pl, err := w.newPlan(t.Context(), w.load(`services: {a: {image: app, ports: ["80:80"]}}`), UpOptions{})
+	pl, err := w.project().newPlan(t.Context(), w.load(`services: {a: {image: app, ports: ["80:80"]}}`), UpOptions{})
 	w.must(err)
 	w.put(nodeManifest("n1", ""))
 	w.must(pl.complete(t.Context()))

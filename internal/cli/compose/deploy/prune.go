@@ -1,10 +1,8 @@
 package deploy
 
 import (
-	"context"
 	"slices"
 
-	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -101,18 +99,4 @@ func selects(o *object, podLabels map[string]string) bool {
 	}
 	selector, err := metav1.LabelSelectorAsSelector(&policy.Spec.PodSelector)
 	return err != nil || selector.Matches(labels.Set(podLabels))
-}
-
-// prune deletes the project's Services, Ingresses, policies and Secrets that are neither wanted nor needed.
-func (p *Project) prune(ctx context.Context, s *state, wanted []*object, staying users) error {
-	var g errgroup.Group
-	for k, o := range s.objects {
-		isWanted := slices.ContainsFunc(wanted, func(other *object) bool { return keyOf(other) == k })
-		// An object with an owner is left to that owner's controller.
-		isSupport := !isWorkload(o) && p.owns(o) && len(o.GetOwnerReferences()) == 0
-		if isSupport && !isWanted && !staying.need(o) {
-			g.Go(func() error { return p.delete(ctx, o) })
-		}
-	}
-	return g.Wait()
 }

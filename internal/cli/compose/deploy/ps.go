@@ -35,7 +35,7 @@ type Container struct {
 
 // Containers lists the containers of the named services, or of all services, by name.
 func (p *Project) Containers(ctx context.Context, services []string) ([]Container, error) {
-	s, err := p.readWorkloads(ctx)
+	s, err := p.store.readWorkloads(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -59,8 +59,8 @@ func (p *Project) Containers(ctx context.Context, services []string) ([]Containe
 			}
 		}
 	}
-	for _, pod := range filter.Slice(s.pods, p.isOneOff) {
-		rows = append(rows, p.describe(p.oneOffInstance(pod), time.Now()))
+	for _, pod := range filter.Slice(s.pods, p.scope.isOneOff) {
+		rows = append(rows, p.describe(p.scope.oneOffInstance(pod), time.Now()))
 	}
 	slices.SortFunc(rows, func(a, b Container) int { return cmp.Compare(a.Name, b.Name) })
 	return filter.Slice(rows, func(c Container) bool { return len(services) == 0 || slices.Contains(services, c.Service) }), nil
@@ -81,7 +81,7 @@ func (p *Project) describe(c instance, now time.Time) Container {
 	spec := cmp.Or(container(&c.pod.Spec, c.Container), &corev1.Container{})
 	row := Container{
 		ID:         c.pod.Name,
-		Name:       p.containerName(c.service, c.index),
+		Name:       p.scope.containerName(c.service, c.index),
 		Image:      spec.Image,
 		Command:    strings.Join(slices.Concat(spec.Command, spec.Args), " "),
 		Project:    p.Name,
@@ -144,7 +144,7 @@ func published(c *corev1.Container) string {
 
 // Running returns the pod and the container of a service's replica with an index, counted from 1.
 func (p *Project) Running(ctx context.Context, name string, index int) (pod, container string, err error) {
-	s, err := p.readWorkloads(ctx)
+	s, err := p.store.readWorkloads(ctx)
 	if err != nil {
 		return "", "", err
 	}

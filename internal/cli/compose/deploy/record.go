@@ -10,7 +10,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
@@ -103,56 +102,12 @@ func decodeRecord(stored *corev1.ConfigMap) (record, error) {
 	return r, nil
 }
 
-// save stores s.record. It fails if another command has changed the record since s was read.
-func (p *Project) save(ctx context.Context, s *state) error {
-	text, err := json.MarshalIndent(s.record, "", "  ")
-	if err != nil {
-		return err
-	}
-	client := p.Kube.CoreV1().ConfigMaps(p.Namespace)
-	next := &corev1.ConfigMap{
-		ObjectMeta: metav1.ObjectMeta{Name: recordName, Labels: map[string]string{translate.ProjectLabel: p.label()}},
-		Data:       map[string]string{recordKey: string(text)},
-	}
-	switch {
-	case s.stored == nil:
-		next, err = client.Create(ctx, next, metav1.CreateOptions{FieldManager: fieldManager})
-	case s.stored.Data[recordKey] == string(text):
-		return nil
-	default:
-		next.ObjectMeta = s.stored.ObjectMeta
-		next, err = client.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager})
-	}
-	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) {
-		return p.overtaken()
-	}
-	if err != nil {
-		return fmt.Errorf("record the project: %w", err)
-	}
-	s.stored = next
-	return nil
-}
-
-// checkRecord fails if another command has changed the record since s was read. A plan that has waited could otherwise return
-// a service to data that have moved since.
-func (p *Project) checkRecord(ctx context.Context, s *state) error {
-	now, err := optional(p.Kube.CoreV1().ConfigMaps(p.Namespace).Get(ctx, recordName, metav1.GetOptions{}))
-	if err == nil && !sameRecord(now, s.stored) {
-		return p.overtaken()
-	}
-	return err
-}
-
 // sameRecord reports whether two ConfigMaps have the same record, or are both missing.
 func sameRecord(a, b *corev1.ConfigMap) bool {
 	if a == nil || b == nil {
 		return a == b
 	}
 	return a.Data[recordKey] == b.Data[recordKey]
-}
-
-func (p *Project) overtaken() error {
-	return fmt.Errorf("another command is changing project %s: repeat this command afterwards", p.Name)
 }
 
 // located is a record with its namespace.
@@ -202,7 +157,7 @@ func (p *plan) annotateNamespace(ctx context.Context) error {
 	if namesProject(p.namespace, p.Name) {
 		return nil
 	}
-	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: %q}}}`, translate.ProjectLabel, p.label())
+	patch := fmt.Appendf(nil, `{"metadata": {"annotations": {%q: %q}}}`, translate.ProjectLabel, p.scope.label())
 	options := metav1.PatchOptions{FieldManager: fieldManager}
 	_, err := p.Kube.CoreV1().Namespaces().Patch(ctx, p.Namespace, types.MergePatchType, patch, options)
 	return err

@@ -11,9 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/utils/ptr"
 
-	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -25,7 +23,7 @@ func (p *plan) replicated() bool { return *p.options.Replicated }
 // pods' templates stay the same.
 func (p *plan) chooseNodes(ctx context.Context) (err error) {
 	p.home = cmp.Or(p.options.Node, p.record.Node)
-	p.node, err = p.chooseNode(ctx, p.state, p.options.Node)
+	p.node, err = p.nodes.choose(ctx, p.state, p.options.Node)
 	standsIn := p.replicated() && p.record.Replicated && p.options.Node == ""
 	if err != nil && !standsIn {
 		return err
@@ -80,7 +78,7 @@ func (p *plan) checkSwitch() {
 
 // checkCopies refuses a claim of a replicated project that would keep the project on a single node.
 func (p *plan) checkCopies(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
-	pv, err := p.volumeOf(ctx, claim)
+	pv, err := volumeOf(ctx, p.Kube, claim)
 	switch {
 	case err != nil:
 		return err
@@ -115,28 +113,6 @@ func (p *plan) checkHolders(needed int64, used map[string]int64) {
 	case len(reasons) > 0 && strings.HasPrefix(reasons[0], "node "+p.node.Name+":"):
 		p.refusals.add("%s; or choose another node with --node", reasons[0])
 	}
-}
-
-// giveUpLost removes a deleted pod of a replicated project if the pod has no data and its node is lost. The pod would otherwise
-// hold up every change of its service until the node returns.
-func (p *Project) giveUpLost(ctx context.Context, pod *corev1.Pod) error {
-	forced := ptr.Deref(pod.DeletionGracePeriodSeconds, 1) == 0
-	awaitsNode := podstate.Terminating(pod) && !forced && pod.Spec.NodeName != ""
-	if !p.owns(pod) || !awaitsNode {
-		return nil
-	}
-	if translate.PreferredNode(&pod.Spec) == "" || translate.HasData(&pod.Spec) {
-		return nil
-	}
-	node, err := optional(p.Kube.CoreV1().Nodes().Get(ctx, pod.Spec.NodeName, metav1.GetOptions{}))
-	unreachable := func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeUnreachable }
-	if node == nil || err != nil || !slices.ContainsFunc(node.Spec.Taints, unreachable) {
-		return err
-	}
-	return unlessGone(p.Kube.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
-		GracePeriodSeconds: new(int64(0)),
-		Preconditions:      metav1.NewUIDPreconditions(string(pod.UID)),
-	}))
 }
 
 func isLoadBalancer(s *corev1.Service) bool { return s.Spec.Type == corev1.ServiceTypeLoadBalancer }
@@ -180,7 +156,7 @@ func (p *Project) loadBalancers(ctx context.Context, s *state) (map[string][]str
 	all := map[string][]string{}
 	for i := range list.Items {
 		service := &list.Items[i]
-		if !p.owns(service) || !isLoadBalancer(service) {
+		if !p.scope.owns(service) || !isLoadBalancer(service) {
 			continue
 		}
 		at := slices.Clone(service.Status.LoadBalancer.Ingress)

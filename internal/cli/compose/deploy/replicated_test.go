@@ -75,7 +75,7 @@ func TestReplicatedProjectOutlivesItsNode(t *testing.T) {
 	w.change("services/shop/web-published", func(o *object) {
 		o.Object["status"] = map[string]any{"loadBalancer": map[string]any{"ingress": []any{map[string]any{"ip": "192.0.2.9"}}}}
 	})
-	rows, err := w.Containers(t.Context(), nil)
+	rows, err := w.project().Containers(t.Context(), nil)
 	if want := "192.0.2.9:8080->80/tcp"; err != nil || len(rows) != 1 || rows[0].Ports != want {
 		t.Errorf("ps shows %+v, want the ports %s: %v", rows, want, err)
 	}
@@ -133,7 +133,7 @@ volumes: {data: {}}`
 			w.storeTyped(pod, "Pod")
 		})
 	}
-	if pod, _, err := w.Running(t.Context(), "web", 1); err != nil || pod == "0-web" {
+	if pod, _, err := w.project().Running(t.Context(), "web", 1); err != nil || pod == "0-web" {
 		t.Errorf("exec would use the pod %q: %v", pod, err)
 	}
 	for _, c := range []struct {
@@ -144,10 +144,10 @@ volumes: {data: {}}`
 		{"a lost node", "{key: node.kubernetes.io/unreachable, effect: NoExecute}", []string{"delete pods/shop/0-web"}},
 	} {
 		w.put("{apiVersion: v1, kind: Node, metadata: {name: n3}, spec: {taints: [" + c.taints + "]}}")
-		s, err := w.read(t.Context())
+		s, err := w.project().store.read(t.Context())
 		w.must(err)
 		for _, pod := range s.pods {
-			w.must(w.giveUpLost(t.Context(), pod))
+			w.must(w.project().watcher.giveUpLost(t.Context(), pod))
 		}
 		if log := w.takeLog(); !slices.Equal(log, c.want) {
 			t.Errorf("%s: wrote %q, want %q", c.name, log, c.want)

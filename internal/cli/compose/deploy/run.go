@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"time"
 
 	"github.com/compose-spec/compose-go/v2/types"
@@ -36,15 +35,6 @@ type RunOptions struct {
 	Name string
 	// Stdin means that the caller attaches to the container's input, and ServicePorts that the ports are published.
 	Stdin, TTY, ServicePorts bool
-}
-
-func (p *Project) isOneOff(pod *corev1.Pod) bool {
-	return p.owns(pod) && metav1.HasLabel(pod.ObjectMeta, runLabel)
-}
-
-func (p *Project) oneOffInstance(pod *corev1.Pod) instance {
-	s := service{Name: pod.Annotations[runAnnotation], Container: pod.Spec.Containers[0].Name, Alias: p.Name + "-" + pod.Name}
-	return instance{service: s, pod: pod, index: 1, status: containerStatus(pod, s.Container)}
 }
 
 // oneOffSupport returns the objects that a one-off pod needs. The pod lacks the label by which Services would select
@@ -106,7 +96,7 @@ func (p *Project) Run(ctx context.Context, file *project.Project, o RunOptions) 
 	progress := p.Progress("starting " + pod.Name)
 	defer progress.Done()
 	began := time.Now()
-	return pod, p.watchOneOff(ctx, pod, func(c instance) (bool, error) {
+	return pod, p.watcher.watchOneOff(ctx, pod, func(c instance) (bool, error) {
 		progress.Set(c.delay())
 		started, err := c.meets(types.ServiceConditionStarted, time.Since(began))
 		if err != nil {
@@ -162,16 +152,6 @@ func oneOffPod(w *workload, o RunOptions) *corev1.Pod {
 	return pod
 }
 
-func (p *Project) watchOneOff(ctx context.Context, pod *corev1.Pod, check func(instance) (bool, error)) error {
-	return p.watchPods(ctx, func(pods []*corev1.Pod) (bool, error) {
-		i := slices.IndexFunc(pods, func(other *corev1.Pod) bool { return other.UID == pod.UID })
-		if i < 0 {
-			return false, fmt.Errorf("pod %s was deleted", pod.Name)
-		}
-		return check(p.oneOffInstance(pods[i]))
-	})
-}
-
 // CopyOutput copies a one-off pod's output from its start. With follow, it continues until the container ends.
 func (p *Project) CopyOutput(ctx context.Context, pod *corev1.Pod, follow bool, to io.Writer) error {
 	options := &corev1.PodLogOptions{Container: pod.Spec.Containers[0].Name, Follow: follow}
@@ -187,7 +167,7 @@ func (p *Project) CopyOutput(ctx context.Context, pod *corev1.Pod, follow bool, 
 // ExitCode waits for the end of a one-off pod.
 func (p *Project) ExitCode(ctx context.Context, pod *corev1.Pod) (int, error) {
 	var code int
-	err := p.watchOneOff(ctx, pod, func(c instance) (bool, error) {
+	err := p.watcher.watchOneOff(ctx, pod, func(c instance) (bool, error) {
 		exit := c.exit()
 		if exit == nil && podstate.Done(c.pod) {
 			return false, errors.New("the pod has failed: " + c.pod.Status.Message)

@@ -67,7 +67,7 @@ func (s *starter) run(ctx context.Context) error {
 				return err
 			}
 		}
-		s.report(w, event)
+		s.out.report(w, event)
 		return nil
 	})
 }
@@ -85,7 +85,7 @@ func (s *starter) awaitDependencies(ctx context.Context, w *workload) error {
 			case err == nil || ctx.Err() != nil:
 				return err
 			case d.Optional:
-				s.warn("optional dependency failed to start: %v", err)
+				s.out.warn("optional dependency failed to start: %v", err)
 				return nil
 			default:
 				return fmt.Errorf("dependency failed to start: %w", err)
@@ -123,7 +123,7 @@ func (s *starter) awaitsCompletion(of service) bool {
 
 func (s *starter) awaitOnce(ctx context.Context, w *workload, of service, condition string) error {
 	wait, _ := s.conditions.LoadOrStore([2]string{of.Name, condition}, sync.OnceValue(func() error {
-		s.reportService(w, of, "Waiting")
+		s.out.reportService(w, of, "Waiting")
 		if err := s.await(ctx, w, of, condition); err != nil {
 			return err
 		}
@@ -131,7 +131,7 @@ func (s *starter) awaitOnce(ctx context.Context, w *workload, of service, condit
 		if condition == types.ServiceConditionCompletedSuccessfully || s.finished[w] {
 			event = "Exited"
 		}
-		s.reportService(w, of, event)
+		s.out.reportService(w, of, event)
 		return nil
 	}))
 	return wait.(func() error)()
@@ -155,7 +155,7 @@ func (s *starter) await(ctx context.Context, w *workload, of service, condition 
 			ok, err := c.meets(condition, time.Since(began))
 			if err != nil {
 				culprit = &c
-				return false, fmt.Errorf("container %s %w", s.containerName(of, c.index), err)
+				return false, fmt.Errorf("container %s %w", s.scope.containerName(of, c.index), err)
 			}
 			if ok {
 				met++
@@ -168,7 +168,7 @@ func (s *starter) await(ctx context.Context, w *workload, of service, condition 
 				continue
 			}
 			hadPod = time.Now()
-			if err := s.shorten(ctx, pod, s.grace); err != nil {
+			if err := s.watcher.shorten(ctx, pod, s.grace); err != nil {
 				return false, err
 			}
 		}
@@ -184,9 +184,9 @@ func (s *starter) await(ctx context.Context, w *workload, of service, condition 
 			return nil
 		}
 	}
-	err := s.watchPods(ctx, check)
+	err := s.watcher.watch(ctx, check)
 	if err != nil && culprit != nil {
-		return fmt.Errorf("%w%s", err, s.logTail(ctx, *culprit))
+		return fmt.Errorf("%w%s", err, s.logs.tail(ctx, *culprit))
 	}
 	return err
 }

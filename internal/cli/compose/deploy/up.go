@@ -130,49 +130,49 @@ func (p *plan) complete(ctx context.Context) error {
 		}
 	}
 	for _, f := range p.result.Warnings {
-		p.warn("%v", f)
+		p.out.warn("%v", f)
 	}
 	for _, text := range unique(p.warnings) {
-		p.warn("%s", text)
+		p.out.warn("%s", text)
 	}
 	if last := p.record.Last.Directory; last != "" && last != p.options.Origin.Directory {
-		p.warn("project %s was last started from %s; if this is another application, give it a name of its own with -p", p.Name, last)
+		p.out.warn("project %s was last started from %s; if this is another application, give it a name of its own with -p", p.Name, last)
 	}
-	p.warnOfOrphans(orphansOf(p.retained, p.known()))
+	p.out.warnOfOrphans(orphansOf(p.retained, p.known()))
 	return p.showAccess(ctx, pending)
 }
 
 func (p *plan) reportChanges() {
 	for _, f := range p.fills {
-		p.printf(" Volume %s  Would be created", f.claim.Name)
+		p.out.printf(" Volume %s  Would be created", f.claim.Name)
 	}
 	for _, w := range p.obsolete {
-		p.report(w, "Would be removed")
+		p.out.report(w, "Would be removed")
 	}
 	for _, w := range filter.Slice(p.wanted, p.replacesPods) {
-		p.report(w, "Would be created")
+		p.out.report(w, "Would be created")
 	}
 }
 
 // carryOut changes the cluster. After each step, the cluster is in a state from which a new plan continues.
 func (p *plan) carryOut(ctx context.Context) error {
-	if err := p.checkRecord(ctx, p.state); err != nil {
+	if err := p.store.checkRecord(ctx, p.state); err != nil {
 		return err
 	}
 	if err := p.createNamespaces(ctx); err != nil {
 		return err
 	}
 	for _, pod := range p.pods { // a Deployment waits for its former pods
-		if err := p.giveUpLost(ctx, pod); err != nil {
+		if err := p.watcher.giveUpLost(ctx, pod); err != nil {
 			return err
 		}
 	}
-	if err := p.removeAll(ctx, p.obsolete, p.options.Grace); err != nil {
+	if err := p.runner.removeAll(ctx, p.obsolete, p.options.Grace); err != nil {
 		return err
 	}
 	staying := users{workloads: filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) })}
-	if slices.ContainsFunc(p.pods, func(pod *corev1.Pod) bool { return p.isLeftover(pod, p.workloads) }) {
-		if err := p.awaitLeftovers(ctx, staying, p.options.Grace); err != nil {
+	if slices.ContainsFunc(p.pods, func(pod *corev1.Pod) bool { return p.scope.isLeftover(pod, p.workloads) }) {
+		if err := p.watcher.awaitLeftovers(ctx, staying, p.options.Grace); err != nil {
 			return err
 		}
 	}
@@ -180,7 +180,7 @@ func (p *plan) carryOut(ctx context.Context) error {
 		return err
 	}
 	p.recordResult()
-	if err := p.save(ctx, p.state); err != nil {
+	if err := p.store.save(ctx, p.state); err != nil {
 		return err
 	}
 	if err := p.writeSupport(ctx); err != nil {
@@ -193,7 +193,7 @@ func (p *plan) carryOut(ctx context.Context) error {
 		return err
 	}
 	for _, text := range (located{p.record, p.Namespace}).unprotected() {
-		p.warn("%s", text)
+		p.out.warn("%s", text)
 	}
 	return p.warnOfHostPorts(ctx)
 }
@@ -218,7 +218,7 @@ func (p *plan) createNamespaces(ctx context.Context) error {
 	if p.replicated() {
 		p.record.Architecture = p.node.Status.NodeInfo.Architecture
 	}
-	p.record.Named = p.namespace != nil && !p.owns(p.namespace)
+	p.record.Named = p.namespace != nil && !p.scope.owns(p.namespace)
 	if p.record.Named {
 		return p.annotateNamespace(ctx)
 	}
@@ -228,7 +228,7 @@ func (p *plan) createNamespaces(ctx context.Context) error {
 // fillClaims creates the new claims. Services that use the data to copy are stopped first.
 func (p *plan) fillClaims(ctx context.Context) error {
 	readers := filter.Slice(p.workloads, func(w *workload) bool { return !slices.Contains(p.obsolete, w) && p.usesSource(w) })
-	if err := p.stopAll(ctx, readers, p.options.Grace); err != nil {
+	if err := p.runner.stopAll(ctx, readers, p.options.Grace); err != nil {
 		return err
 	}
 	var g errgroup.Group
@@ -238,7 +238,7 @@ func (p *plan) fillClaims(ctx context.Context) error {
 			client := p.Kube.CoreV1().PersistentVolumeClaims(p.Namespace)
 			_, err := client.Create(ctx, f.claim, metav1.CreateOptions{FieldManager: fieldManager})
 			if err == nil {
-				p.printf(" Volume %s  Created", f.claim.Name)
+				p.out.printf(" Volume %s  Created", f.claim.Name)
 			}
 			return err
 		})
@@ -249,7 +249,7 @@ func (p *plan) fillClaims(ctx context.Context) error {
 	for _, f := range filter.Slice(p.fills, func(f fill) bool { return f.path != "" }) {
 		name := f.claim.Name
 		p.record.Filling = unique(append(p.record.Filling, name))
-		if err := p.save(ctx, p.state); err != nil {
+		if err := p.store.save(ctx, p.state); err != nil {
 			return err
 		}
 		if f.bind {
@@ -258,7 +258,7 @@ func (p *plan) fillClaims(ctx context.Context) error {
 		if err := p.ImportFiles(ctx, f.claim, p.node.Name, f.path); err != nil {
 			return fmt.Errorf("copy %s to claim %s: %w", f.path, name, err)
 		}
-		p.printf(" Volume %s  Copied from %s", name, f.path)
+		p.out.printf(" Volume %s  Copied from %s", name, f.path)
 	}
 	return nil
 }
@@ -286,7 +286,7 @@ func (p *plan) recordResult() {
 
 // write creates or updates an object. A Job is only created.
 func (p *plan) write(ctx context.Context, o *object, dryRun []string) error {
-	client := p.client(keyOf(o))
+	client := keyOf(o).client(p.Dynamic)
 	live := p.workload(keyOf(o))
 	var err error
 	switch {
@@ -328,8 +328,8 @@ func (p *plan) writeSupport(ctx context.Context) error {
 
 // pruneSupport deletes the objects that the file no longer has.
 func (p *plan) pruneSupport(ctx context.Context) error {
-	staying := users{workloads: p.retained, pods: filter.Slice(p.pods, p.isOneOff)}
-	return p.prune(ctx, p.state, p.support, staying)
+	staying := users{workloads: p.retained, pods: filter.Slice(p.pods, p.scope.isOneOff)}
+	return p.runner.prune(ctx, p.state, p.support, staying)
 }
 
 // start writes the workloads in the order of their dependencies.
@@ -405,20 +405,20 @@ func (p *plan) start(ctx context.Context) error {
 }
 
 func (p *plan) writeWorkload(ctx context.Context, w *workload, recreate bool) error {
-	if err := p.checkRecord(ctx, p.state); err != nil { // its dependencies may have taken long
+	if err := p.store.checkRecord(ctx, p.state); err != nil { // its dependencies may have taken long
 		return err
 	}
 	live := p.predecessor(w)
 	if recreate {
-		p.report(w, "Recreate")
+		p.out.report(w, "Recreate")
 	}
 	var err error
 	switch {
 	case live == nil:
 	case w.GetKind() == jobKind:
-		err = p.remove(ctx, live, p.options.Grace)
+		err = p.runner.remove(ctx, live, p.options.Grace)
 	case live.stopped, recreate && !p.replacesPods(w): // with a new template, the controller waits for the former pods
-		err = p.stop(ctx, live, p.options.Grace)
+		err = p.runner.stop(ctx, live, p.options.Grace)
 	}
 	if err != nil {
 		return err
@@ -432,7 +432,7 @@ func (p *plan) patchMetadata(ctx context.Context, w *workload) error {
 	if err != nil {
 		return err
 	}
-	_, err = p.client(w.key()).Patch(ctx, w.GetName(), types.MergePatchType, patch, metav1.PatchOptions{FieldManager: fieldManager})
+	_, err = w.key().client(p.Dynamic).Patch(ctx, w.GetName(), types.MergePatchType, patch, metav1.PatchOptions{FieldManager: fieldManager})
 	return err
 }
 
@@ -452,7 +452,7 @@ func (p *plan) warnOfHostPorts(ctx context.Context) error {
 	current := podsByName(pods)
 	for _, e := range events.Items {
 		if current[e.InvolvedObject.Name] != nil {
-			p.warn("pod %s: %s", e.InvolvedObject.Name, e.Message)
+			p.out.warn("pod %s: %s", e.InvolvedObject.Name, e.Message)
 		}
 	}
 	return nil

@@ -85,7 +85,7 @@ func TestImages(t *testing.T) {
 	if log := w.up(file, UpOptions{}); len(log) > 0 {
 		t.Errorf("the second up has written %q", log)
 	}
-	w.must(w.Pull(t.Context(), w.load(file), PullOptions{}))
+	w.must(w.project().Pull(t.Context(), w.load(file), PullOptions{}))
 	if diff := cmp.Diff([]string{"update deployments/shop/web"}, w.up(file, UpOptions{})); diff != "" {
 		t.Errorf("after a pull (-want +got):\n%s", diff)
 	}
@@ -136,7 +136,7 @@ func TestAccessIsShownBeforeAnyWrite(t *testing.T) {
 }
 
 func (w *world) states() (out []string) {
-	rows, err := w.Containers(w.t.Context(), nil)
+	rows, err := w.project().Containers(w.t.Context(), nil)
 	w.must(err)
 	for _, row := range rows {
 		out = append(out, strings.TrimSpace(row.Name+" "+row.State+" "+row.Health))
@@ -156,18 +156,18 @@ func TestStopStartRestart(t *testing.T) {
 		}
 	}
 	check("up", up)
-	w.must(w.Stop(t.Context(), nil, nil))
+	w.must(w.project().Stop(t.Context(), nil, nil))
 	w.inSequence(w.takeLog(), "patch jobs/shop/web", "patch deployments/shop/db")
 	check("stop", []string{"shop-db-1 exited", "shop-migrate-1 exited", "shop-web-1 exited"})
-	w.must(w.Start(t.Context(), []string{"web"}))
+	w.must(w.project().Start(t.Context(), []string{"web"}))
 	w.inSequence(w.takeLog(), "patch deployments/shop/db", "healthy db", "create jobs/shop/migrate", "ended migrate", "patch jobs/shop/web")
 	check("start", up)
 	pods := w.paths("pods/shop/db")
-	w.must(w.Restart(t.Context(), []string{"db"}, true, nil))
+	w.must(w.project().Restart(t.Context(), []string{"db"}, true, nil))
 	if now := w.paths("pods/shop/db"); len(now) != 1 || slices.Equal(now, pods) {
 		t.Errorf("db had the pod %q, and has %q after a restart", pods, now)
 	}
-	w.must(w.Stop(t.Context(), nil, nil))
+	w.must(w.project().Stop(t.Context(), nil, nil))
 	w.up(shop, UpOptions{})
 	check("stop and up", up)
 }
@@ -188,12 +188,12 @@ func TestFollowEndsWithTheContainers(t *testing.T) {
 	w := newWorld(t)
 	w.exits["test"] = 7
 	w.up("services: {migrate: {image: app}, test: {image: app, restart: 'no'}}", UpOptions{})
-	cause, err := w.Follow(t.Context(), LogOptions{}, func(Exit) bool { return false })
+	cause, err := w.project().Follow(t.Context(), LogOptions{}, func(Exit) bool { return false })
 	w.printed("migrate-1  | output of migrate\n", "test-1     | output of test\n", "test-1 exited with code 7\n")
 	if cause != nil || err != nil {
 		t.Errorf("got %v, %v; want a normal end", cause, err)
 	}
-	cause, err = w.Follow(t.Context(), LogOptions{}, func(e Exit) bool { return e.Code != 0 })
+	cause, err = w.project().Follow(t.Context(), LogOptions{}, func(e Exit) bool { return e.Code != 0 })
 	if err != nil || cause == nil || *cause != (Exit{"test", 7}) {
 		t.Errorf("got %v, %v; want the exit of test", cause, err)
 	}
@@ -206,7 +206,7 @@ func TestOneOffPodIsAsIsolatedAsItsService(t *testing.T) {
 services:
 	db: {image: app, healthcheck: {test: [CMD, check]}}
 	tool: {image: app, network_mode: none, environment: {A: b}, depends_on: {db: {condition: service_healthy}}}`
-	pod, err := w.Run(t.Context(), w.load(file), RunOptions{Service: "tool"})
+	pod, err := w.project().Run(t.Context(), w.load(file), RunOptions{Service: "tool"})
 	w.must(err)
 	w.inSequence(w.takeLog(), "create jobs/shop/db", "healthy db", "create pods/shop/tool-run-")
 	w.has("jobs", "db")
@@ -217,7 +217,7 @@ services:
 	if !isolated || pod.Labels[translate.ServiceLabel] != "" || len(w.paths("secrets/shop/tool-env")) != 1 {
 		t.Errorf("the pod has the labels %v, and the cluster %q", pod.Labels, w.paths(""))
 	}
-	w.must(w.Down(t.Context(), DownOptions{}))
+	w.must(w.project().Down(t.Context(), DownOptions{}))
 	w.has("pods")
 	w.has("networkpolicies")
 }

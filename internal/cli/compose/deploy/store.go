@@ -1,0 +1,202 @@
+package deploy
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
+
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+	"github.com/wherry-project/wherry/internal/routing"
+)
+
+// stateStore reads a project's state from the cluster, and writes its record.
+type stateStore struct {
+	scope   scope
+	named   bool // see Config.Named
+	kube    kubernetes.Interface
+	dynamic dynamic.Interface
+}
+
+// read reads the state, and checks that the namespace is the project's. Without kinds, it reads all kinds.
+func (st *stateStore) read(ctx context.Context, kinds ...string) (*state, error) {
+	s := &state{objects: map[key]*object{}, claims: map[string]*corev1.PersistentVolumeClaim{}}
+	core := st.kube.CoreV1()
+	g, reading := errgroup.WithContext(ctx)
+	if len(kinds) == 0 {
+		kinds = slices.Collect(maps.Keys(resources))
+		g.Go(func() error {
+			return st.list(reading, s, key{kind: serviceKind}, translate.OwnerLabel+"="+st.scope.namespace)
+		})
+	}
+	for _, kind := range kinds {
+		g.Go(func() error { return st.list(reading, s, key{kind: kind, namespace: st.scope.namespace}, "") })
+	}
+	g.Go(func() (err error) {
+		s.namespace, err = optional(core.Namespaces().Get(reading, st.scope.namespace, metav1.GetOptions{}))
+		return err
+	})
+	g.Go(func() (err error) {
+		s.stored, err = optional(core.ConfigMaps(st.scope.namespace).Get(reading, recordName, metav1.GetOptions{}))
+		return err
+	})
+	g.Go(func() error {
+		list, err := core.PersistentVolumeClaims(st.scope.namespace).List(reading, metav1.ListOptions{})
+		if err != nil {
+			return err
+		}
+		for i := range list.Items {
+			s.claims[list.Items[i].Name] = &list.Items[i]
+		}
+		return nil
+	})
+	g.Go(func() error {
+		list, err := core.Pods(st.scope.namespace).List(reading, metav1.ListOptions{})
+		if err != nil {
+			return err
+		}
+		s.pods = sortedPods(podsByName(list))
+		return nil
+	})
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	if err := st.checkNamespace(s); err != nil {
+		return nil, err
+	}
+	return s, st.findWorkloads(s)
+}
+
+// readWorkloads is read for the commands that need no other objects.
+func (st *stateStore) readWorkloads(ctx context.Context) (*state, error) {
+	return st.read(ctx, deploymentKind, jobKind)
+}
+
+// readDeployed is readWorkloads for commands that fail if a named service, or the project, is not in the cluster.
+func (st *stateStore) readDeployed(ctx context.Context, services []string) (*state, error) {
+	s, err := st.readWorkloads(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range services {
+		if w, _ := find(s.workloads, name); w == nil {
+			return nil, fmt.Errorf("service %q has no container: run `wherry compose up`", name)
+		}
+	}
+	if len(s.workloads) == 0 {
+		return nil, errors.New("the project has no containers: run `wherry compose up`")
+	}
+	return s, nil
+}
+
+// checkNamespace returns an error unless the project may use its namespace. It decodes the record.
+func (st *stateStore) checkNamespace(s *state) error {
+	const remedy = "choose another project name with -p, or pass `-n %s` to use this namespace anyway"
+	reserved := strings.HasPrefix(st.scope.namespace, "kube-") || st.scope.namespace == routing.Namespace
+	switch {
+	case s.namespace != nil && s.namespace.DeletionTimestamp != nil:
+		return fmt.Errorf("namespace %s is being deleted: repeat the command when it is gone", st.scope.namespace)
+	case st.named:
+	case reserved:
+		return fmt.Errorf("namespace %s is reserved for the cluster: "+remedy, st.scope.namespace, st.scope.namespace)
+	case s.namespace != nil && !st.scope.owns(s.namespace):
+		return fmt.Errorf("namespace %s was not created for the Compose project %s: "+remedy, st.scope.namespace, st.scope.name, st.scope.namespace)
+	}
+	if s.stored == nil {
+		return nil
+	}
+	var err error
+	if s.record, err = decodeRecord(s.stored); err != nil {
+		return err
+	}
+	if s.record.Project != st.scope.name {
+		return fmt.Errorf("namespace %s has the Compose project %s, and cannot have %s too: choose another namespace with -n",
+			st.scope.namespace, s.record.Project, st.scope.name)
+	}
+	return nil
+}
+
+// list adds the objects of a kind in a namespace to the state.
+func (st *stateStore) list(ctx context.Context, s *state, k key, selector string) error {
+	list, err := k.client(st.dynamic).List(ctx, metav1.ListOptions{LabelSelector: selector})
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for i := range list.Items {
+		s.objects[keyOf(&list.Items[i])] = &list.Items[i]
+	}
+	return nil
+}
+
+func (st *stateStore) findWorkloads(s *state) error {
+	for _, o := range s.objects {
+		if !isWorkload(o) || !st.scope.owns(o) {
+			continue
+		}
+		w, err := parseWorkload(o)
+		if err != nil {
+			return fmt.Errorf("%v: %w", keyOf(o), err)
+		}
+		w.anticipateResult(s.pods)
+		s.workloads = append(s.workloads, w)
+	}
+	slices.SortFunc(s.workloads, func(a, b *workload) int { return cmp.Compare(a.GetName(), b.GetName()) })
+	return nil
+}
+
+// save stores s.record. It fails if another command has changed the record since s was read.
+func (st *stateStore) save(ctx context.Context, s *state) error {
+	text, err := json.MarshalIndent(s.record, "", "  ")
+	if err != nil {
+		return err
+	}
+	client := st.kube.CoreV1().ConfigMaps(st.scope.namespace)
+	next := &corev1.ConfigMap{
+		ObjectMeta: metav1.ObjectMeta{Name: recordName, Labels: map[string]string{translate.ProjectLabel: st.scope.label()}},
+		Data:       map[string]string{recordKey: string(text)},
+	}
+	switch {
+	case s.stored == nil:
+		next, err = client.Create(ctx, next, metav1.CreateOptions{FieldManager: fieldManager})
+	case s.stored.Data[recordKey] == string(text):
+		return nil
+	default:
+		next.ObjectMeta = s.stored.ObjectMeta
+		next, err = client.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager})
+	}
+	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) {
+		return st.overtaken()
+	}
+	if err != nil {
+		return fmt.Errorf("record the project: %w", err)
+	}
+	s.stored = next
+	return nil
+}
+
+// checkRecord fails if another command has changed the record since s was read. A plan that has waited could otherwise return
+// a service to data that have moved since.
+func (st *stateStore) checkRecord(ctx context.Context, s *state) error {
+	now, err := optional(st.kube.CoreV1().ConfigMaps(st.scope.namespace).Get(ctx, recordName, metav1.GetOptions{}))
+	if err == nil && !sameRecord(now, s.stored) {
+		return st.overtaken()
+	}
+	return err
+}
+
+func (st *stateStore) overtaken() error {
+	return fmt.Errorf("another command is changing project %s: repeat this command afterwards", st.scope.name)
+}

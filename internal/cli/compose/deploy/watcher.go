@@ -1,0 +1,182 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/utils/ptr"
+
+	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/filter"
+	"github.com/wherry-project/wherry/internal/cli/compose/translate"
+)
+
+const (
+	// outageLimit is how long a wait continues while the API does not answer.
+	outageLimit = 5 * time.Minute
+	// stopMargin is how long a pod may take to go, beyond its grace period.
+	stopMargin = 5 * time.Minute
+)
+
+// podCheck reports whether the pods, the oldest first, are as awaited. An error ends the wait.
+type podCheck func([]*corev1.Pod) (bool, error)
+
+// errWatch marks the errors after which a watch begins anew.
+var errWatch = errors.New("watch the pods")
+
+// podWatcher follows a project's pods, and hastens the end of pods that are being deleted.
+type podWatcher struct {
+	scope    scope
+	kube     kubernetes.Interface
+	progress func(label string) Progress
+}
+
+// watch calls check with the project's pods after each change, and once a second.
+func (pw *podWatcher) watch(ctx context.Context, check podCheck) error {
+	retry := backoff.Backoff{First: 100 * time.Millisecond, Last: 5 * time.Second}
+	answered := time.Now()
+	for {
+		err := pw.listAndWatch(ctx, func(pods []*corev1.Pod) (bool, error) {
+			answered = time.Now()
+			return check(pods)
+		})
+		if err != nil && ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+		if !errors.Is(err, errWatch) || apierrors.IsForbidden(err) || time.Since(answered) > outageLimit {
+			return err
+		}
+		if retry.Wait(ctx) != nil {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+func (pw *podWatcher) listAndWatch(ctx context.Context, check podCheck) error {
+	client := pw.kube.CoreV1().Pods(pw.scope.namespace)
+	options := metav1.ListOptions{LabelSelector: translate.ProjectLabel + "=" + pw.scope.label()}
+	list, err := client.List(ctx, options)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errWatch, err)
+	}
+	pods := podsByName(list)
+	if done, err := check(sortedPods(pods)); done || err != nil {
+		return err
+	}
+	options.ResourceVersion = list.ResourceVersion
+	changes, err := client.Watch(ctx, options)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errWatch, err)
+	}
+	defer changes.Stop()
+	tick := time.NewTicker(time.Second)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-tick.C:
+		case event := <-changes.ResultChan():
+			pod, ok := event.Object.(*corev1.Pod)
+			if !ok {
+				return fmt.Errorf("%w: the watch has ended", errWatch)
+			}
+			pods[pod.Name] = pod
+			if event.Type == watch.Deleted {
+				delete(pods, pod.Name)
+			}
+		}
+		if done, err := check(sortedPods(pods)); done || err != nil {
+			return err
+		}
+	}
+}
+
+func (pw *podWatcher) watchOneOff(ctx context.Context, pod *corev1.Pod, check func(instance) (bool, error)) error {
+	return pw.watch(ctx, func(pods []*corev1.Pod) (bool, error) {
+		i := slices.IndexFunc(pods, func(other *corev1.Pod) bool { return other.UID == pod.UID })
+		if i < 0 {
+			return false, fmt.Errorf("pod %s was deleted", pod.Name)
+		}
+		return check(pw.scope.oneOffInstance(pods[i]))
+	})
+}
+
+// awaitGone waits until no pod matches. grace, unless it is nil, shortens the grace period of the pods that are being
+// deleted.
+func (pw *podWatcher) awaitGone(ctx context.Context, grace *int64, matches func(*corev1.Pod) bool) error {
+	began := time.Now()
+	progress := pw.progress("waiting for pods to stop")
+	defer progress.Done()
+	return pw.watch(ctx, func(pods []*corev1.Pod) (bool, error) {
+		var names []string
+		for _, pod := range filter.Slice(pods, matches) {
+			names = append(names, pod.Name)
+			if err := errors.Join(pw.shorten(ctx, pod, grace), pw.giveUpLost(ctx, pod)); err != nil {
+				return false, err
+			}
+			limit := stopMargin
+			if seconds := pod.Spec.TerminationGracePeriodSeconds; seconds != nil {
+				limit += time.Duration(*seconds) * time.Second
+			}
+			if time.Since(began) > limit {
+				return false, fmt.Errorf("pod %s has not stopped after %v: see `wherry why pod/%[1]s -n %[3]s`",
+					pod.Name, limit, pw.scope.namespace)
+			}
+		}
+		progress.Set(strings.Join(names, ", "))
+		return len(names) == 0, nil
+	})
+}
+
+// awaitLeftovers waits for the pods whose workloads are gone, for example by a command that was killed.
+func (pw *podWatcher) awaitLeftovers(ctx context.Context, staying users, grace *int64) error {
+	return pw.awaitGone(ctx, grace, func(pod *corev1.Pod) bool { return pw.scope.isLeftover(pod, staying.workloads) })
+}
+
+func (pw *podWatcher) shorten(ctx context.Context, pod *corev1.Pod, grace *int64) error {
+	if grace == nil || !podstate.Terminating(pod) || pod.DeletionGracePeriodSeconds == nil {
+		return nil
+	}
+	seconds := max(*grace, 1) // with 0, the pod's object would go while its containers still write
+	if *pod.DeletionGracePeriodSeconds <= seconds {
+		return nil
+	}
+	err := pw.kube.CoreV1().Pods(pw.scope.namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
+		GracePeriodSeconds: &seconds,
+		Preconditions:      metav1.NewUIDPreconditions(string(pod.UID)),
+	})
+	return unlessGone(err)
+}
+
+// giveUpLost removes a deleted pod of a replicated project if the pod has no data and its node is lost. The pod would otherwise
+// hold up every change of its service until the node returns.
+func (pw *podWatcher) giveUpLost(ctx context.Context, pod *corev1.Pod) error {
+	forced := ptr.Deref(pod.DeletionGracePeriodSeconds, 1) == 0
+	awaitsNode := podstate.Terminating(pod) && !forced && pod.Spec.NodeName != ""
+	if !pw.scope.owns(pod) || !awaitsNode {
+		return nil
+	}
+	if translate.PreferredNode(&pod.Spec) == "" || translate.HasData(&pod.Spec) {
+		return nil
+	}
+	node, err := optional(pw.kube.CoreV1().Nodes().Get(ctx, pod.Spec.NodeName, metav1.GetOptions{}))
+	unreachable := func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeUnreachable }
+	if node == nil || err != nil || !slices.ContainsFunc(node.Spec.Taints, unreachable) {
+		return err
+	}
+	return unlessGone(pw.kube.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
+		GracePeriodSeconds: new(int64(0)),
+		Preconditions:      metav1.NewUIDPreconditions(string(pod.UID)),
+	}))
+}
