@@ -85,8 +85,8 @@ func (r *restorer) restoreNamespace(ctx context.Context, client dynamic.Interfac
 	return failed
 }
 
-// planAll checks the restores of all claims that have a copy.
-func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoration, error) {
+// planAll checks the restores of all claims that have a recovery point.
+func (r *restorer) planAll(ctx context.Context, objects []*backupObject) ([]*restoration, error) {
 	if err := r.takeInventory(ctx); err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoratio
 	})
 	databases := primaries{}
 	for _, o := range claimsAmong(objects) {
-		c, err := r.listCopies(ctx, o.GetName(), true)
+		c, err := r.listPoints(ctx, o.GetName(), true)
 		if err != nil {
 			return nil, err
 		}
@@ -117,8 +117,8 @@ func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoratio
 			continue
 		}
 		if chosen == (choice{}) {
-			databases.record(o, dataWithoutCopy(c))
-			if err := r.planWithoutCopy(ctx, c, o); err != nil {
+			databases.record(o, dataWithoutPoint(c))
+			if err := r.planWithoutPoint(ctx, c, o); err != nil {
 				return nil, err
 			}
 			continue
@@ -149,8 +149,8 @@ func (r *restorer) planAll(ctx context.Context, objects []*saved) ([]*restoratio
 	return restores, ambiguities
 }
 
-// chooseInNamespace chooses a copy for a claim, which had a UID in the backup of the namespace.
-func (r *restorer) chooseInNamespace(c *copies, former types.UID) choice {
+// chooseInNamespace chooses a recovery point for a claim, which had a UID in the backup of the namespace.
+func (r *restorer) chooseInNamespace(c *recoveryPoints, former types.UID) choice {
 	for _, name := range r.flags.from {
 		if _, exists := c.named(name); exists {
 			return choice{name: name}
@@ -167,9 +167,9 @@ func (r *restorer) chooseInNamespace(c *copies, former types.UID) choice {
 	}
 }
 
-// planWithoutCopy says what becomes of a claim that gets no copy. A claim on other storage returns to its
+// planWithoutPoint says what becomes of a claim that gets no recovery point. A claim on other storage returns to its
 // former volume, if that has been retained.
-func (r *restorer) planWithoutCopy(ctx context.Context, c *copies, o *saved) error {
+func (r *restorer) planWithoutPoint(ctx context.Context, c *recoveryPoints, o *backupObject) error {
 	if c.presentLost {
 		r.warn("claim " + c.claim + " has no backup, and the cluster has lost its data")
 		return nil
@@ -226,22 +226,22 @@ func (r *restorer) warnOfTrash(ctx context.Context) {
 // describeDeleted names the claim of deleted data, and the command that brings it back.
 func (r *restorer) describeDeleted(data *deleted) string {
 	_, name := data.claim()
-	d := deletedCopy(data, "")
+	d := pointOfDeleted(data, "")
 	return fmt.Sprintf("%s, whose data (%s old, %s) are on node %s: `wherry -n %s volume undelete %[1]s` brings it back",
 		name, d.age(), size(d.bytes), data.node, r.volumes.namespace)
 }
 
 // warnOfLaterClaims names the deleted claims that the backup of the namespace lacks.
-func (r *restorer) warnOfLaterClaims(objects []*saved) {
+func (r *restorer) warnOfLaterClaims(objects []*backupObject) {
 	for i := range r.inventory.deleted {
-		d := deletedCopy(&r.inventory.deleted[i], "")
+		d := pointOfDeleted(&r.inventory.deleted[i], "")
 		_, name := d.deleted.claim()
-		known := func(o *saved) bool {
+		known := func(o *backupObject) bool {
 			if o.GetKind() != claimKind {
 				return false
 			}
-			same := func(other dataCopy) bool { return other.deleted == d.deleted }
-			return slices.ContainsFunc(r.inventory.copiesOf(o.GetName(), nil, nil).all, same)
+			same := func(other recoveryPoint) bool { return other.deleted == d.deleted }
+			return slices.ContainsFunc(r.inventory.pointsOf(o.GetName(), nil, nil).all, same)
 		}
 		if name != "" && !slices.ContainsFunc(objects, known) {
 			r.warn("the backup lacks claim " + r.describeDeleted(d.deleted))
@@ -250,7 +250,7 @@ func (r *restorer) warnOfLaterClaims(objects []*saved) {
 }
 
 // warnOfOtherBackups names the claims that the backup of the namespace lacks, and of which only backups are left.
-func (r *restorer) warnOfOtherBackups(objects []*saved) {
+func (r *restorer) warnOfOtherBackups(objects []*backupObject) {
 	seen := map[string]bool{}
 	for _, o := range objects {
 		if o.GetKind() == claimKind {
@@ -263,7 +263,7 @@ func (r *restorer) warnOfOtherBackups(objects []*saved) {
 			continue
 		}
 		seen[name] = true
-		if len(r.inventory.copiesOf(name, nil, nil).ofDeletedClaims()) == 0 {
+		if len(r.inventory.pointsOf(name, nil, nil).ofDeletedClaims()) == 0 {
 			r.warn(fmt.Sprintf("this backup of the namespace lacks claim %s, which has backups of its own: "+
 				"`wherry -n %s backup restore %[1]s` restores it, and --at selects other objects", name, r.volumes.namespace))
 		}
@@ -300,7 +300,7 @@ func (r *restorer) requestAll(ctx context.Context, restores []*restoration) erro
 	}
 	begun := func(t claims.Transfer) bool { return t.State == claims.Restoring }
 	for _, requested := range restores {
-		err := r.volumes.follow(ctx, requested.receipt, begun)
+		err := r.volumes.follow(ctx, requested.transfer, begun)
 		unused := requested.claim.UID != "" && len(requested.users) == 0
 		if errors.Is(err, errGivenUp) && unused { // the claim is as it was, and await says why
 			continue
@@ -320,7 +320,7 @@ func (r *restorer) withdrawAll(ctx context.Context, restores []*restoration) err
 	defer cancel()
 	var failed error
 	for _, requested := range restores {
-		if requested.receipt.id != "" && len(requested.users) > 0 && requested.request.Kind == claims.Restore {
+		if requested.transfer.id != "" && len(requested.users) > 0 && requested.request.Kind == claims.Restore {
 			failed = errors.Join(failed, r.withdraw(ctx, requested))
 		}
 	}
@@ -334,12 +334,12 @@ func (r *restorer) withdraw(ctx context.Context, requested *restoration) error {
 	var last claims.Transfer
 	giveUp := func(pv *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
 		last = claims.TransferOf(pv)
-		if last.ID != requested.receipt.id || !last.Active() {
+		if last.ID != requested.transfer.id || !last.Active() {
 			return nil, errEnded
 		}
 		return claims.GiveUp(pv, "another claim of the namespace cannot be restored"), nil
 	}
-	_, err := r.volumes.update(ctx, requested.receipt.volume, giveUp)
+	_, err := r.volumes.update(ctx, requested.transfer.volume, giveUp)
 	switch {
 	case err == nil:
 		r.warn("the restore of claim " + requested.claim.Name + " was withdrawn")
@@ -351,7 +351,7 @@ func (r *restorer) withdraw(ctx context.Context, requested *restoration) error {
 	}
 }
 
-func (r *restorer) create(ctx context.Context, o *saved) error {
+func (r *restorer) create(ctx context.Context, o *backupObject) error {
 	if o.omitted {
 		return nil
 	}
@@ -375,7 +375,7 @@ func (r *restorer) create(ctx context.Context, o *saved) error {
 
 // restoreOwners gives the objects that were created their former owners. Claims get none: an operator recognizes restored
 // data by a claim without an owner, and adopts it.
-func restoreOwners(ctx context.Context, objects []*saved) error {
+func restoreOwners(ctx context.Context, objects []*backupObject) error {
 	uids := map[types.UID]types.UID{}
 	for _, o := range objects {
 		uids[o.former.GetUID()] = o.GetUID()

@@ -22,8 +22,8 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// saved is an object from a backup.
-type saved struct {
+// backupObject is an object from a backup.
+type backupObject struct {
 	unstructured.Unstructured
 	client dynamic.ResourceInterface
 	// former is the object as it was in the backup.
@@ -38,10 +38,10 @@ type saved struct {
 	retained *corev1.PersistentVolume
 }
 
-func (s *saved) String() string { return strings.ToLower(s.GetKind()) + "/" + s.GetName() }
+func (s *backupObject) String() string { return strings.ToLower(s.GetKind()) + "/" + s.GetName() }
 
-func decodeSaved(message *wherryv1.ReadNamespaceResponse, client dynamic.Interface) (*saved, error) {
-	o := &saved{}
+func decodeBackupObject(message *wherryv1.ReadNamespaceResponse, client dynamic.Interface) (*backupObject, error) {
+	o := &backupObject{}
 	if err := o.UnmarshalJSON(message.GetObject()); err != nil {
 		return nil, fmt.Errorf("read %s from the backup: %w", message.GetResource(), err)
 	}
@@ -149,7 +149,7 @@ func unbind(o *unstructured.Unstructured) {
 }
 
 // create creates the object unless it exists, and sets its UID.
-func (s *saved) create(ctx context.Context) error {
+func (s *backupObject) create(ctx context.Context) error {
 	now, err := s.client.Get(ctx, s.GetName(), metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		now, err = s.post(ctx)
@@ -170,7 +170,7 @@ func (s *saved) create(ctx context.Context) error {
 }
 
 // complete gives an object that a controller has created anew the fields that it lacks, with their owners.
-func (s *saved) complete(ctx context.Context, now *unstructured.Unstructured) error {
+func (s *backupObject) complete(ctx context.Context, now *unstructured.Unstructured) error {
 	change := missingFields(s.Object, now.Object)
 	if len(change) == 0 {
 		return nil
@@ -206,7 +206,7 @@ func missingFields(want, has map[string]any) map[string]any {
 
 // post creates the object. Its fields keep their former owners, so that the next apply of a manifest changes
 // and removes them as before.
-func (s *saved) post(ctx context.Context) (*unstructured.Unstructured, error) {
+func (s *backupObject) post(ctx context.Context) (*unstructured.Unstructured, error) {
 	for { // each round removes a field
 		created, err := s.client.Create(ctx, &s.Unstructured, metav1.CreateOptions{FieldManager: claims.RestoreManager})
 		refusal, refused := errors.AsType[*apierrors.StatusError](err)
@@ -225,7 +225,7 @@ func (s *saved) post(ctx context.Context) (*unstructured.Unstructured, error) {
 }
 
 // release removes an address or a node port from a Service, so that the cluster assigns another.
-func (s *saved) release(field string) {
+func (s *backupObject) release(field string) {
 	remove := func(from map[string]any, key, name string) {
 		if from[key] != nil {
 			delete(from, key)
@@ -249,7 +249,7 @@ func (s *saved) release(field string) {
 }
 
 // setOwners gives the object its former owners, as far as they exist. uids maps former UIDs to present UIDs.
-func (s *saved) setOwners(ctx context.Context, uids map[types.UID]types.UID) error {
+func (s *backupObject) setOwners(ctx context.Context, uids map[types.UID]types.UID) error {
 	var owners []metav1.OwnerReference
 	for _, o := range s.former.GetOwnerReferences() {
 		o.UID = uids[o.UID]
@@ -267,7 +267,7 @@ func (s *saved) setOwners(ctx context.Context, uids map[types.UID]types.UID) err
 	return err
 }
 
-func (s *saved) patch(ctx context.Context, change map[string]any) error {
+func (s *backupObject) patch(ctx context.Context, change map[string]any) error {
 	text, err := json.Marshal(change)
 	if err != nil {
 		return err

@@ -21,10 +21,10 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-func savedObject(t *testing.T, config *rest.Config, resource, text string) *saved {
+func backupObjectOf(t *testing.T, config *rest.Config, resource, text string) *backupObject {
 	t.Helper()
-	message := &wherryv1.ReadNamespaceResponse{Resource: resource, Object: savedJSON(t, text)}
-	o, err := decodeSaved(message, dynamic.NewForConfigOrDie(config))
+	message := &wherryv1.ReadNamespaceResponse{Resource: resource, Object: yamlAsJSON(t, text)}
+	o, err := decodeBackupObject(message, dynamic.NewForConfigOrDie(config))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,16 +59,16 @@ func TestRestoreCompletesTheDefaultAccount(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			_, api, _ := fakeVolumes(t, answers{
-				"namespaces/default/serviceaccounts/" + tt.account: json.RawMessage(savedJSON(t, tt.present)),
+				"namespaces/default/serviceaccounts/" + tt.account: json.RawMessage(yamlAsJSON(t, tt.present)),
 			})
-			o := savedObject(t, api.config, "serviceaccounts", account(tt.account, "former", formerMetadata, noToken))
+			o := backupObjectOf(t, api.config, "serviceaccounts", account(tt.account, "former", formerMetadata, noToken))
 			wantError(t, o.create(t.Context()), "")
 			if tt.patch == "" {
 				api.wantWrites(t)
 				return
 			}
 			api.wantWrites(t, "PATCH default")
-			if diff := cmp.Diff([]string{string(savedJSON(t, tt.patch))}, api.patches); diff != "" {
+			if diff := cmp.Diff([]string{string(yamlAsJSON(t, tt.patch))}, api.patches); diff != "" {
 				t.Errorf("patches (-want +got):\n%s", diff)
 			}
 		})
@@ -125,7 +125,7 @@ func TestRestoredServiceGivesUpWhatIsTaken(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			server := httptest.NewServer(tt.refused)
 			defer server.Close()
-			o := savedObject(t, &rest.Config{Host: server.URL}, "services", "{apiVersion: v1, kind: Service, "+
+			o := backupObjectOf(t, &rest.Config{Host: server.URL}, "services", "{apiVersion: v1, kind: Service, "+
 				"metadata: {namespace: default, name: web}, spec: {clusterIP: "+tt.address+", clusterIPs: ["+tt.address+"], "+ports+"}}")
 			created, err := o.post(t.Context())
 			wantError(t, err, tt.err)
@@ -136,7 +136,7 @@ func TestRestoredServiceGivesUpWhatIsTaken(t *testing.T) {
 				return
 			}
 			spec, err := json.Marshal(created.Object["spec"])
-			if want := string(savedJSON(t, tt.spec)); err != nil || string(spec) != want {
+			if want := string(yamlAsJSON(t, tt.spec)); err != nil || string(spec) != want {
 				t.Errorf("the spec is %s, %v; want %s", spec, err, want)
 			}
 		})

@@ -22,7 +22,7 @@ const (
 )
 
 // databaseOf returns the name of the database to whose instance a claim belongs, or "".
-func databaseOf(claim *saved) string {
+func databaseOf(claim *backupObject) string {
 	if claim.GetLabels()[instanceLabel] == "" {
 		return ""
 	}
@@ -30,13 +30,13 @@ func databaseOf(claim *saved) string {
 }
 
 // ofReplica reports whether a claim belongs to a replica. An instance that is still being cloned has no role.
-func ofReplica(claim *saved) bool {
+func ofReplica(claim *backupObject) bool {
 	return databaseOf(claim) != "" && claim.GetLabels()[roleLabel] != "primary"
 }
 
 // claimsAmong returns the claims among objects, those of replicas last.
-func claimsAmong(objects []*saved) []*saved {
-	var first, last []*saved
+func claimsAmong(objects []*backupObject) []*backupObject {
+	var first, last []*backupObject
 	for _, o := range objects {
 		switch {
 		case o.GetKind() != claimKind:
@@ -60,8 +60,8 @@ const (
 	primaryFromBackup
 )
 
-// dataWithoutCopy returns the data of a claim that gets no copy.
-func dataWithoutCopy(c *copies) primaryData {
+// dataWithoutPoint returns the data of a claim that gets no recovery point.
+func dataWithoutPoint(c *recoveryPoints) primaryData {
 	if c.present == nil || c.presentLost {
 		return primaryOther
 	}
@@ -72,8 +72,8 @@ func dataWithoutCopy(c *copies) primaryData {
 type primaries map[string]primaryData
 
 // record notes the data that a claim will have. If the claims of a primary differ, the lowest value counts, so that no
-// replica is left out that may have the only copy.
-func (p primaries) record(claim *saved, data primaryData) {
+// replica is left out that may have the only data.
+func (p primaries) record(claim *backupObject, data primaryData) {
 	database := databaseOf(claim)
 	if database == "" || ofReplica(claim) {
 		return
@@ -84,8 +84,8 @@ func (p primaries) record(claim *saved, data primaryData) {
 	p[database] = data
 }
 
-// recordPlan is record for a claim that gets a copy.
-func (p primaries) recordPlan(claim *saved, planned *restoration) {
+// recordPlan is record for a claim that gets a recovery point.
+func (p primaries) recordPlan(claim *backupObject, planned *restoration) {
 	if planned.request.Kind == claims.Restore {
 		p.record(claim, primaryFromBackup)
 		return
@@ -94,12 +94,12 @@ func (p primaries) recordPlan(claim *saved, planned *restoration) {
 }
 
 // clones reports whether a claim belongs to a replica that the operator has to clone from its primary.
-func (p primaries) clones(claim *saved) bool {
+func (p primaries) clones(claim *backupObject) bool {
 	return ofReplica(claim) && p[databaseOf(claim)] != primaryOther
 }
 
 // omitReplica leaves out the claim of a replica.
-func (r *restorer) omitReplica(c *copies, claim *saved, primary primaryData) error {
+func (r *restorer) omitReplica(c *recoveryPoints, claim *backupObject, primary primaryData) error {
 	claim.omitted = true
 	switch {
 	case c.present != nil && primary == primaryFromBackup:
@@ -115,11 +115,11 @@ func (r *restorer) omitReplica(c *copies, claim *saved, primary primaryData) err
 	return nil
 }
 
-// checkDatabaseGone refuses to give a copy to a claim whose database exists. The operator adopts claims only before it has
+// checkDatabaseGone refuses to give a recovery point to a claim whose database exists. The operator adopts claims only before it has
 // created a database's first instance. Later it ignores them, or moves their data aside to initialize that instance.
-func (r *restorer) checkDatabaseGone(ctx context.Context, claim *saved, objects []*saved) error {
+func (r *restorer) checkDatabaseGone(ctx context.Context, claim *backupObject, objects []*backupObject) error {
 	name := databaseOf(claim)
-	i := slices.IndexFunc(objects, func(o *saved) bool {
+	i := slices.IndexFunc(objects, func(o *backupObject) bool {
 		return o.GroupVersionKind().GroupKind().String() == databaseKind && o.GetName() == name
 	})
 	if i < 0 {

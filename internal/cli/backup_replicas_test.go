@@ -18,12 +18,12 @@ import (
 
 const databasePath = "/apis/postgresql.cnpg.io/v1/namespaces/default/clusters/pg"
 
-// savedDatabase returns backups with the database pg, its Service, and its claims, each given as NAME=ROLE.
-func savedDatabase(t *testing.T, roles ...string) savedBackups {
+// backupsWithDatabase returns backups with the database pg, its Service, and its claims, each given as NAME=ROLE.
+func backupsWithDatabase(t *testing.T, roles ...string) fakeBackups {
 	const owned = "ownerReferences: [{uid: former-pg, controller: true}]"
-	var s savedBackups
+	var s fakeBackups
 	add := func(resource, text string) {
-		s.objects = append(s.objects, &wherryv1.ReadNamespaceResponse{Resource: resource, Object: savedJSON(t, text)})
+		s.objects = append(s.objects, &wherryv1.ReadNamespaceResponse{Resource: resource, Object: yamlAsJSON(t, text)})
 	}
 	add("namespaces", "{apiVersion: v1, kind: Namespace, metadata: {name: default}}")
 	add("clusters", "{apiVersion: postgresql.cnpg.io/v1, kind: Cluster, metadata: {namespace: default, name: pg, uid: former-pg}}")
@@ -114,7 +114,7 @@ func TestRestoreOfReplicatedDatabase(t *testing.T) {
 				api.answers[claimsPath+"/"+name] = json.RawMessage(`{"apiVersion": "v1", "kind": "PersistentVolumeClaim"}`)
 				return completeTransfer(pv)
 			}
-			r := newRestorer(v, savedDatabase(t, tt.roles...), restoreFlags{from: tt.from})
+			r := newRestorer(v, backupsWithDatabase(t, tt.roles...), restoreFlags{from: tt.from})
 			wantError(t, r.restoreNamespace(t.Context(), dynamic.NewForConfigOrDie(api.config)), tt.err)
 			if tt.err != "" {
 				api.wantWrites(t)

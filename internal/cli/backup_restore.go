@@ -22,8 +22,8 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// aboutCopies is a paragraph of the help of the commands that bring data back.
-const aboutCopies = "The command lists all copies of a claim's data, in the trash and in backups. If there " +
+// aboutRecoveryPoints is a paragraph of the help of the commands that bring data back.
+const aboutRecoveryPoints = "The command lists all copies of a claim's data, in the trash and in backups. If there " +
 	"is doubt which of them is wanted, it asks. Without a terminal, it then fails, and prints the command " +
 	"for each copy."
 
@@ -31,7 +31,7 @@ const aboutCopies = "The command lists all copies of a claim's data, in the tras
 // parsed.
 type restoreFlags struct {
 	at, as, node string
-	// from has names of copies, at most one for each claim.
+	// from has names of recovery points, at most one for each claim.
 	from  []string
 	evict bool
 }
@@ -48,7 +48,7 @@ func (f *restoreFlags) addEvict(cmd *cobra.Command) {
 
 var backupID = regexp.MustCompile(`^[0-9a-f]{8}$`)
 
-// parse returns the flags with --at as a time in RFC 3339 or, for a claim, as the name of a copy.
+// parse returns the flags with --at as a time in RFC 3339 or, for a claim, as the name of a recovery point.
 func (f restoreFlags) parse(forClaim bool, now time.Time) (restoreFlags, error) {
 	if f.at == "" {
 		return f, nil
@@ -95,7 +95,7 @@ func (b *backups) restore() *cobra.Command {
 			"is interrupted.\n\n" +
 			"Without a claim, restore a namespace: create its missing objects, and restore all its " +
 			"claims. Other objects that exist are left as they are. A claim that was deleted gets its " +
-			"last data from the trash, unless --at or --from selects a backup.\n\n" + aboutCopies,
+			"last data from the trash, unless --at or --from selects a backup.\n\n" + aboutRecoveryPoints,
 		Example: "  # Look at last week's data beside the present data\n" +
 			"  wherry backup restore data --at 2030-01-02 --as old-data\n\n" +
 			"  # Go back to the newest backup, and restart the pods\n" +
@@ -135,7 +135,7 @@ func (b *backups) restore() *cobra.Command {
 	return cmd
 }
 
-// source is the kind of copy that a command is made for.
+// source is the kind of recovery point that a command is made for.
 type source int
 
 const (
@@ -170,7 +170,7 @@ func newRestorer(v *volumes, backups wherryv1.BackupsClient, f restoreFlags) *re
 	}
 }
 
-// restoration is a copy and the claim that is to get it.
+// restoration is a recovery point and the claim that is to get it.
 type restoration struct {
 	target
 	request claims.Transfer
@@ -178,8 +178,8 @@ type restoration struct {
 	result string
 	// users are the pods that have to be evicted.
 	users []corev1.Pod
-	// receipt is set once the restore has been requested.
-	receipt receipt
+	// transfer is set once the restore has been requested.
+	transfer transferRef
 }
 
 func (r *restorer) warn(warning string) { fmt.Fprintln(r.volumes.errOut, "Warning:", warning) }
@@ -191,7 +191,7 @@ func (r *restorer) restoreClaim(ctx context.Context, claim string) error {
 	if err := r.takeInventory(ctx); err != nil {
 		return err
 	}
-	c, err := r.listCopies(ctx, claim, r.prefers == fromBackup && len(r.flags.from) == 0)
+	c, err := r.listPoints(ctx, claim, r.prefers == fromBackup && len(r.flags.from) == 0)
 	if err != nil {
 		return err
 	}
@@ -200,7 +200,7 @@ func (r *restorer) restoreClaim(ctx context.Context, claim string) error {
 	}
 	chosen := r.chooseForClaim(c)
 	if chosen == (choice{}) {
-		return r.noCopy(c)
+		return r.errNoPoint(c)
 	}
 	planned, err := r.plan(ctx, c, chosen)
 	if err != nil {
@@ -209,7 +209,7 @@ func (r *restorer) restoreClaim(ctx context.Context, claim string) error {
 	return r.carryOut(ctx, planned)
 }
 
-func (r *restorer) chooseForClaim(c *copies) choice {
+func (r *restorer) chooseForClaim(c *recoveryPoints) choice {
 	switch {
 	case len(r.flags.from) > 0:
 		return choice{name: r.flags.from[0]}
@@ -222,17 +222,17 @@ func (r *restorer) chooseForClaim(c *copies) choice {
 	}
 }
 
-// noCopy returns the error for a claim without a copy to choose.
-func (r *restorer) noCopy(c *copies) error {
+// errNoPoint returns the error for a claim without a recovery point to choose.
+func (r *restorer) errNoPoint(c *recoveryPoints) error {
 	if r.prefers == fromTrash {
 		return notFound("data of a deleted claim "+r.volumes.namespace+"/"+c.claim, c.unlisted)
 	}
 	return errors.New("there is no such backup: `wherry backup list CLAIM` shows the backups")
 }
 
-// listCopies finds and prints the copies of a claim. If findNewest is set, it asks the repository for the
+// listPoints finds and prints the recovery points of a claim. If findNewest is set, it asks the repository for the
 // backup that --at selects.
-func (r *restorer) listCopies(ctx context.Context, claim string, findNewest bool) (*copies, error) {
+func (r *restorer) listPoints(ctx context.Context, claim string, findNewest bool) (*recoveryPoints, error) {
 	present, pv, err := r.volumes.local(ctx, claim)
 	if present == nil && !apierrors.IsNotFound(err) {
 		return nil, err
@@ -244,7 +244,7 @@ func (r *restorer) listCopies(ctx context.Context, claim string, findNewest bool
 			return nil, err
 		}
 	}
-	c := r.inventory.copiesOf(claim, pv, newest)
+	c := r.inventory.pointsOf(claim, pv, newest)
 	c.deleting = pv != nil && present.DeletionTimestamp != nil
 	return c, c.print(r.volumes.errOut)
 }
@@ -273,8 +273,8 @@ func (r *restorer) find(ctx context.Context, claim, at, id string) (*wherryv1.Fi
 	return r.backups.FindBackup(ctx, request)
 }
 
-// plan lets the user settle a doubt, and checks that the claim can get the copy. It changes nothing.
-func (r *restorer) plan(ctx context.Context, c *copies, chosen choice) (_ *restoration, err error) {
+// plan lets the user settle a doubt, and checks that the claim can get the recovery point. It changes nothing.
+func (r *restorer) plan(ctx context.Context, c *recoveryPoints, chosen choice) (_ *restoration, err error) {
 	name := chosen.name
 	if chosen.ambiguity != "" {
 		name, err = r.settle(ctx, c, chosen.ambiguity)
@@ -306,7 +306,7 @@ func (r *restorer) planRestore(ctx context.Context, from *wherryv1.FindBackupRes
 		return nil, fmt.Errorf("read the claim of the backup: %w", err)
 	}
 	if r.flags.as != "" {
-		// The copy does not belong to the application, which may delete its claims by their labels.
+		// The second claim does not belong to the application, which may delete its claims by their labels.
 		want.ObjectMeta = metav1.ObjectMeta{Name: r.flags.as}
 	}
 	former := from.GetNode()
@@ -353,14 +353,14 @@ func (r *restorer) carryOut(ctx context.Context, planned *restoration) error {
 }
 
 func (r *restorer) request(ctx context.Context, planned *restoration) (err error) {
-	planned.receipt, err = r.volumes.submit(ctx, planned.target, planned.request)
+	planned.transfer, err = r.volumes.submit(ctx, planned.target, planned.request)
 	return err
 }
 
 func (r *restorer) await(ctx context.Context, requested *restoration) error {
 	name := requested.claim.Name
 	defer r.volumes.line.begin("restore claim " + name).Done()
-	err := r.volumes.await(ctx, requested.receipt)
+	err := r.volumes.await(ctx, requested.transfer)
 	if requested.replaces && requested.request.Kind == claims.Restore && errors.Is(err, errGivenUp) {
 		return fmt.Errorf("claim %s keeps its present data: the restore has %w", name, err)
 	}

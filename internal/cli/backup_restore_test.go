@@ -20,20 +20,20 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// savedBackups has a backup from n1 of each claim but "scratch", and the objects of a namespace.
-type savedBackups struct {
+// fakeBackups has a backup from n1 of each claim but "scratch", and the objects of a namespace.
+type fakeBackups struct {
 	wherryv1.BackupsClient
 	bytes   int64
 	objects []*wherryv1.ReadNamespaceResponse
 }
 
-func (savedBackups) ListBackups(
+func (fakeBackups) ListBackups(
 	context.Context, *wherryv1.ListBackupsRequest, ...grpc.CallOption,
 ) (*wherryv1.ListBackupsResponse, error) {
 	return &wherryv1.ListBackupsResponse{}, nil
 }
 
-func (s savedBackups) FindBackup(
+func (s fakeBackups) FindBackup(
 	_ context.Context, r *wherryv1.FindBackupRequest, _ ...grpc.CallOption,
 ) (*wherryv1.FindBackupResponse, error) {
 	if r.GetClaim() == "scratch" {
@@ -48,18 +48,18 @@ func (s savedBackups) FindBackup(
 	return &wherryv1.FindBackupResponse{Series: "series", Generation: generation, Node: "n1", Claim: text}, err
 }
 
-func (s savedBackups) ReadNamespace(
+func (s fakeBackups) ReadNamespace(
 	context.Context, *wherryv1.ReadNamespaceRequest, ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[wherryv1.ReadNamespaceResponse], error) {
-	return &savedObjects{left: s.objects}, nil
+	return &objectStream{left: s.objects}, nil
 }
 
-type savedObjects struct {
+type objectStream struct {
 	grpc.ClientStream
 	left []*wherryv1.ReadNamespaceResponse
 }
 
-func (s *savedObjects) Recv() (*wherryv1.ReadNamespaceResponse, error) {
+func (s *objectStream) Recv() (*wherryv1.ReadNamespaceResponse, error) {
 	if len(s.left) == 0 {
 		return nil, io.EOF
 	}
@@ -107,7 +107,7 @@ func TestRestoreClaim(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			v, api, printed := fakeVolumes(t, tt.cluster...)
-			err := newRestorer(v, savedBackups{bytes: tt.bytes}, tt.flags).restoreClaim(t.Context(), "data")
+			err := newRestorer(v, fakeBackups{bytes: tt.bytes}, tt.flags).restoreClaim(t.Context(), "data")
 			wantError(t, err, tt.err)
 			wantPrinted(t, printed, tt.printed)
 			if tt.err != "" {
@@ -124,7 +124,7 @@ func TestRestoreClaim(t *testing.T) {
 
 func TestRestoreAsCopyLeavesTheOriginalAlone(t *testing.T) {
 	v, api, _ := fakeVolumes(t, withData(), inUse(true))
-	wantError(t, newRestorer(v, savedBackups{}, restoreFlags{as: "old"}).restoreClaim(t.Context(), "data"), "")
+	wantError(t, newRestorer(v, fakeBackups{}, restoreFlags{as: "old"}).restoreClaim(t.Context(), "data"), "")
 	api.wantWrites(t, "POST volume: Restore on n1, Claiming")
 	pv := api.request(t)
 	if labels := claims.TransferOf(pv).Claim.Labels; pv.Name == "pvc-b" || pv.Spec.ClaimRef.Name != "old" || len(labels) > 0 {
@@ -155,7 +155,7 @@ func TestEndOfRestore(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			v, api, printed := fakeVolumes(t, withData())
 			api.controller = tt.controller
-			wantError(t, newRestorer(v, savedBackups{}, restoreFlags{}).restoreClaim(t.Context(), "data"), tt.err)
+			wantError(t, newRestorer(v, fakeBackups{}, restoreFlags{}).restoreClaim(t.Context(), "data"), tt.err)
 			if strings.Contains(printed.String(), "restored") {
 				t.Errorf("printed %q, want no success", printed)
 			}
@@ -182,7 +182,7 @@ func TestInterruptedRestoreUndoesNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	printed := &interrupter{cancel: cancel}
 	v.errOut = printed
-	err := newRestorer(v, savedBackups{}, restoreFlags{}).restoreClaim(ctx, "data")
+	err := newRestorer(v, fakeBackups{}, restoreFlags{}).restoreClaim(ctx, "data")
 	wantError(t, err, "the restore of claim data continues without this command")
 	wantPrinted(t, &printed.Builder, "no disk; trying again")
 	api.wantWrites(t, "PUT volume: Restore on n1, Restoring")
@@ -210,7 +210,7 @@ func TestRestoreFlags(t *testing.T) {
 	}
 }
 
-func savedJSON(t *testing.T, text string) []byte {
+func yamlAsJSON(t *testing.T, text string) []byte {
 	t.Helper()
 	b, err := yaml.YAMLToJSON([]byte(text))
 	if err != nil {
@@ -219,9 +219,9 @@ func savedJSON(t *testing.T, text string) []byte {
 	return b
 }
 
-// savedNamespace returns backups with the namespace default, whose objects come in an unfavourable order.
-func savedNamespace(t *testing.T) savedBackups {
-	var s savedBackups
+// backupsWithNamespace returns backups with the namespace default, whose objects come in an unfavourable order.
+func backupsWithNamespace(t *testing.T) fakeBackups {
+	var s fakeBackups
 	add := func(apiVersion, kind, name, more string) {
 		namespace := "default"
 		if kind == "Namespace" {
@@ -229,7 +229,7 @@ func savedNamespace(t *testing.T) savedBackups {
 		}
 		s.objects = append(s.objects, &wherryv1.ReadNamespaceResponse{
 			Resource: strings.ToLower(kind) + "s",
-			Object: savedJSON(t, "{apiVersion: "+apiVersion+", kind: "+kind+", metadata: {namespace: "+namespace+
+			Object: yamlAsJSON(t, "{apiVersion: "+apiVersion+", kind: "+kind+", metadata: {namespace: "+namespace+
 				", name: "+name+", uid: former-"+name+", "+more+"}}"),
 		})
 	}
@@ -251,7 +251,7 @@ func TestRestoreNamespace(t *testing.T) {
 		api.answers[claimPath] = json.RawMessage(`{"apiVersion": "v1", "kind": "PersistentVolumeClaim"}`)
 		return completeTransfer(pv)
 	}
-	r := newRestorer(v, savedNamespace(t), restoreFlags{})
+	r := newRestorer(v, backupsWithNamespace(t), restoreFlags{})
 	wantError(t, r.restoreNamespace(t.Context(), dynamic.NewForConfigOrDie(api.config)), "")
 	api.wantWrites(t, "POST Namespace", "POST volume: Restore on n1, Claiming", "POST Secret",
 		"POST PersistentVolumeClaim", "POST StatefulSet", "POST ResourceQuota", "PATCH login")
@@ -269,14 +269,14 @@ func TestRestoreNamespace(t *testing.T) {
 
 func TestRefusedNamespaceChangesNothing(t *testing.T) {
 	v, api, _ := fakeVolumes(t, withData(), inUse(true))
-	r := newRestorer(v, savedNamespace(t), restoreFlags{})
+	r := newRestorer(v, backupsWithNamespace(t), restoreFlags{})
 	wantError(t, r.restoreNamespace(t.Context(), dynamic.NewForConfigOrDie(api.config)), "nothing was changed")
 	api.wantWrites(t)
 }
 
 // twoClaimsInUse returns a cluster in which the pod db-0 uses the claim data and the pod db-1 the claim logs,
 // and backups of both.
-func twoClaimsInUse(t *testing.T) (answers, savedBackups) {
+func twoClaimsInUse(t *testing.T) (answers, fakeBackups) {
 	claim, pv := boundClaim()
 	claim.Name = "logs"
 	claim.Spec.VolumeName = "pvc-c"
@@ -293,10 +293,10 @@ func twoClaimsInUse(t *testing.T) (answers, savedBackups) {
 	cluster[claimsPath+"/logs"] = claim
 	cluster["persistentvolumes/pvc-c"] = pv
 	cluster["nodes/n1/proxy/volumes/pvc-c"] = cluster[dataPath]
-	backups := savedNamespace(t)
+	backups := backupsWithNamespace(t)
 	backups.objects = append(backups.objects, &wherryv1.ReadNamespaceResponse{
 		Resource: claimsResource,
-		Object:   savedJSON(t, "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {namespace: default, name: logs}}"),
+		Object:   yamlAsJSON(t, "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {namespace: default, name: logs}}"),
 	})
 	return cluster, backups
 }
@@ -339,7 +339,7 @@ func TestRefusedEvictionInNamespace(t *testing.T) {
 func TestNoWorkloadBeforeItsClaim(t *testing.T) {
 	v, api, _ := fakeVolumes(t)
 	api.controller = func(pv *corev1.PersistentVolume) *corev1.PersistentVolume { return claims.GiveUp(pv, "exceeded quota") }
-	r := newRestorer(v, savedNamespace(t), restoreFlags{})
+	r := newRestorer(v, backupsWithNamespace(t), restoreFlags{})
 	wantError(t, r.restoreNamespace(t.Context(), dynamic.NewForConfigOrDie(api.config)), "exceeded quota")
 	api.wantWrites(t, "POST Namespace", "POST volume: Restore on n1, Claiming")
 }
@@ -349,7 +349,7 @@ func TestWhichObjectsAreRestored(t *testing.T) {
 	const pod, job = "apiVersion: v1, kind: Pod, ", "apiVersion: batch/v1, kind: Job, "
 	const claim, secret = "apiVersion: v1, kind: PersistentVolumeClaim, ", "apiVersion: v1, kind: Secret, "
 	for _, tt := range []struct {
-		name, saved string
+		name, inBackup string
 		// restored is empty for an object that is left out.
 		restored string
 	}{
@@ -385,14 +385,14 @@ func TestWhichObjectsAreRestored(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			read := func(text string) *unstructured.Unstructured {
 				o := &unstructured.Unstructured{}
-				if err := o.UnmarshalJSON(savedJSON(t, "{"+text+"}")); err != nil {
+				if err := o.UnmarshalJSON(yamlAsJSON(t, "{"+text+"}")); err != nil {
 					t.Fatal(err)
 				}
 				return o
 			}
-			got := read(tt.saved)
+			got := read(tt.inBackup)
 			if derived(got) != (tt.restored == "") {
-				t.Fatalf("derived(%s) = %v", tt.saved, derived(got))
+				t.Fatalf("derived(%s) = %v", tt.inBackup, derived(got))
 			}
 			if tt.restored == "" {
 				return

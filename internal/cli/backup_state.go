@@ -19,26 +19,26 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// maxSavedObject limits one message with an object, in bytes.
-const maxSavedObject = 64 << 20
+// maxObjectMessage limits one message with an object, in bytes.
+const maxObjectMessage = 64 << 20
 
-// objectsUpTo begins the name of a copy of a namespace's objects, which ends with the time up to which
+// objectsUpTo begins the name of a backup of a namespace's objects, which ends with the time up to which
 // backups count.
 const objectsUpTo = "objects@"
 
-// savedState is a namespace as a backup of the cluster's state has it.
-type savedState struct {
+// namespaceBackup is a namespace as a backup of the cluster's state has it.
+type namespaceBackup struct {
 	// time is that of the backup, in RFC 3339.
 	time string
 	// objects begins with the namespace, and has the order of creation.
-	objects []*saved
+	objects []*backupObject
 	// unserved has the resources whose objects are left out.
 	unserved []string
 }
 
 // chooseState returns the backup of the namespace that the flags select, or else the newest. If the namespace
 // in that backup was created anew and lacks something of its predecessor, the user has to choose.
-func (r *restorer) chooseState(ctx context.Context, client dynamic.Interface) (*savedState, error) {
+func (r *restorer) chooseState(ctx context.Context, client dynamic.Interface) (*namespaceBackup, error) {
 	for _, name := range r.flags.from {
 		if at, named := strings.CutPrefix(name, objectsUpTo); named {
 			return r.readState(ctx, client, at)
@@ -62,7 +62,7 @@ func (r *restorer) chooseState(ctx context.Context, client dynamic.Interface) (*
 		return nil, fmt.Errorf("look for an earlier namespace with this name: %w; `--from %s%s` uses the newest backup "+
 			"without that check", err, objectsUpTo, now)
 	}
-	missing := slices.IndexFunc(earlier.objects, func(o *saved) bool { return !newest.has(o) })
+	missing := slices.IndexFunc(earlier.objects, func(o *backupObject) bool { return !newest.has(o) })
 	if missing < 0 {
 		return newest, nil
 	}
@@ -82,14 +82,14 @@ func (r *restorer) chooseState(ctx context.Context, client dynamic.Interface) (*
 	return earlier, nil
 }
 
-func (s *savedState) option(upTo, when string) option {
+func (s *namespaceBackup) option(upTo, when string) option {
 	return option{objectsUpTo + upTo, fmt.Sprintf("%s old, %d objects, %s", report.Age(s.time), len(s.objects), when)}
 }
 
 // has reports whether the state has an object with the name of o. A Secret must have the same data, since it
 // may have been generated anew.
-func (s *savedState) has(o *saved) bool {
-	return slices.ContainsFunc(s.objects, func(own *saved) bool {
+func (s *namespaceBackup) has(o *backupObject) bool {
+	return slices.ContainsFunc(s.objects, func(own *backupObject) bool {
 		if own.String() != o.String() {
 			return false
 		}
@@ -98,13 +98,13 @@ func (s *savedState) has(o *saved) bool {
 }
 
 // readState reads the last backup of the namespace up to a time, which may be empty.
-func (r *restorer) readState(ctx context.Context, client dynamic.Interface, at string) (*savedState, error) {
+func (r *restorer) readState(ctx context.Context, client dynamic.Interface, at string) (*namespaceBackup, error) {
 	request := &wherryv1.ReadNamespaceRequest{Namespace: r.volumes.namespace, At: at}
-	stream, err := r.backups.ReadNamespace(ctx, request, grpc.MaxCallRecvMsgSize(maxSavedObject))
+	stream, err := r.backups.ReadNamespace(ctx, request, grpc.MaxCallRecvMsgSize(maxObjectMessage))
 	if err != nil {
 		return nil, err
 	}
-	state := &savedState{}
+	state := &namespaceBackup{}
 	for {
 		message, err := stream.Recv()
 		if errors.Is(err, io.EOF) {
@@ -117,14 +117,14 @@ func (r *restorer) readState(ctx context.Context, client dynamic.Interface, at s
 			return nil, err
 		}
 	}
-	slices.SortStableFunc(state.objects, func(a, b *saved) int { return rank(a.GetKind()) - rank(b.GetKind()) })
+	slices.SortStableFunc(state.objects, func(a, b *backupObject) int { return rank(a.GetKind()) - rank(b.GetKind()) })
 	if len(state.objects) == 0 || state.objects[0].GetKind() != "Namespace" {
 		return nil, fmt.Errorf("the backup does not have namespace %s", r.volumes.namespace)
 	}
 	return state, nil
 }
 
-func (s *savedState) add(message *wherryv1.ReadNamespaceResponse, client dynamic.Interface) error {
+func (s *namespaceBackup) add(message *wherryv1.ReadNamespaceResponse, client dynamic.Interface) error {
 	s.time = message.GetTime()
 	if strings.HasSuffix(message.GetResource(), ".internal.wherry") { // the cluster keeps these records itself
 		return nil
@@ -133,7 +133,7 @@ func (s *savedState) add(message *wherryv1.ReadNamespaceResponse, client dynamic
 		s.unserved = slices.Compact(append(s.unserved, message.GetResource()))
 		return nil
 	}
-	o, err := decodeSaved(message, client)
+	o, err := decodeBackupObject(message, client)
 	if err == nil && !derived(o.former) {
 		s.objects = append(s.objects, o)
 	}

@@ -27,20 +27,20 @@ type fakeCatalog struct {
 func (*fakeCatalog) ListBackups(
 	context.Context, *wherryv1.ListBackupsRequest, ...grpc.CallOption,
 ) (*wherryv1.ListBackupsResponse, error) {
-	saved := func(id, date string) []*wherryv1.BackupGeneration {
+	generations := func(id, date string) []*wherryv1.BackupGeneration {
 		return []*wherryv1.BackupGeneration{{Id: id, Time: date + "T12:00:00Z", Bytes: 1 << 20, Consistent: true}}
 	}
 	return &wherryv1.ListBackupsResponse{Address: "n1:/mnt", Series: []*wherryv1.BackupSeries{
 		{Name: stateSeries, Current: true},
 		{
 			Name: "data_2", Namespace: "shop", Claim: "data", Current: true,
-			Generations: saved("new", "2030-02-02"),
+			Generations: generations("new", "2030-02-02"),
 		},
-		{Name: "data_1", Namespace: "shop", Claim: "data", Generations: saved("old", "2030-01-02")},
+		{Name: "data_1", Namespace: "shop", Claim: "data", Generations: generations("old", "2030-01-02")},
 		{Name: "fresh_1", Namespace: "shop", Claim: "fresh", Current: true},
 		{Name: "cache_1", Namespace: "shop", Claim: "cache", Current: true, OptedOut: true},
-		{Name: "gone_1", Namespace: "shop", Claim: "gone", Generations: saved("last", "2030-01-02")},
-		{Name: "mail_1", Namespace: "mail", Claim: "data", Generations: saved("last", "2030-01-02")},
+		{Name: "gone_1", Namespace: "shop", Claim: "gone", Generations: generations("last", "2030-01-02")},
+		{Name: "mail_1", Namespace: "mail", Claim: "data", Generations: generations("last", "2030-01-02")},
 		{
 			Name: "broken", Namespace: "mail", Claim: "spool", Current: true,
 			Problems: []string{"it has failed"},

@@ -154,7 +154,7 @@ func (c *composeCommands) open(name string, do func(*deploy.Project) error) erro
 				return nil, err
 			}
 			v.namespace = namespace
-			return newRestorer(v, wherryv1.NewBackupsClient(conn), restoreFlags{}).claimsWithCopies(ctx)
+			return newRestorer(v, wherryv1.NewBackupsClient(conn), restoreFlags{}).recoverableClaims(ctx)
 		},
 		Host:     deploy.ThisHost(),
 		Engine:   docker.Find(),

@@ -146,10 +146,10 @@ func (c *composeCommands) translateFile(
 		})
 		return result, err
 	}
-	facts := o.Facts()
-	facts.Namespace = *c.flags.Namespace
-	facts.Draft = true
-	result = translate.Project(file, facts)
+	opts := o.TranslateOptions()
+	opts.Namespace = *c.flags.Namespace
+	opts.Draft = true
+	result = translate.Project(file, opts)
 	o.SetDefaultSize(result)
 	return result.Only(o.Services, true), nil
 }

@@ -95,7 +95,7 @@ func (v *volumes) settleImports(ctx context.Context, claim string) error {
 		if !importing || !forClaim {
 			continue
 		}
-		r := receipt{volume: pv.Name, id: t.ID}
+		r := transferRef{volume: pv.Name, id: t.ID}
 		if t.Receives(t.ID) {
 			if err := v.reportUpload(ctx, r, errors.New("another import has taken its place")); err != nil && !apierrors.IsNotFound(err) {
 				return err

@@ -121,7 +121,7 @@ func notFound(what string, failed []string) error {
 	return fmt.Errorf("no node has %s: `wherry volume list` shows the data of deleted claims", what)
 }
 
-// moving reports whether data are a copy that a move or a replicated volume still works with.
+// moving reports whether a move or a replicated volume still works with the data.
 func (v *volumes) moving(ctx context.Context, d deleted) (bool, error) {
 	if !d.retained() {
 		return false, nil
@@ -169,7 +169,7 @@ func (v *volumes) leaving(ctx context.Context) ([]string, error) {
 		}
 		switch {
 		case claimIn(list.Items, pv) != nil:
-		case awaitsOnlyCopies(pv):
+		case awaitsOnlyReplicas(pv):
 			nodes = append(nodes, slices.DeleteFunc(claims.Holders(pv), func(node string) bool { return node == claims.Home(pv) })...)
 		default:
 			nodes = append(nodes, claims.Home(pv))

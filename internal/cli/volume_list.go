@@ -168,7 +168,7 @@ func claimRow(
 	return row
 }
 
-// replicaStatus is the part of the column STATUS about the copies of a replicated volume.
+// replicaStatus is the part of the column STATUS about the replicas of a replicated volume.
 func replicaStatus(claim *corev1.PersistentVolumeClaim, pv *corev1.PersistentVolume, r claims.Replication) string {
 	c := claims.ReplicatedConditionOf(claim)
 	if c != nil && c.Reason == claims.ReplicaWaiting {

@@ -94,9 +94,9 @@ func moves(t target, evict bool) bool {
 }
 
 // requestMove requests a move, unless the same move is under way: a new request would start the copy again.
-func (v *volumes) requestMove(ctx context.Context, t target, evict bool) (receipt, error) {
+func (v *volumes) requestMove(ctx context.Context, t target, evict bool) (transferRef, error) {
 	if running := claims.TransferOf(t.volume); moves(t, evict) && running.Problem == "" {
-		return receipt{volume: t.volume.Name, id: running.ID}, nil
+		return transferRef{volume: t.volume.Name, id: running.ID}, nil
 	}
 	return v.submit(ctx, t, claims.Transfer{Kind: claims.Move, Evict: evict})
 }

@@ -52,7 +52,7 @@ func (v *volumes) promote(ctx context.Context, name, node string, f promotion) e
 		return err
 	}
 	t := target{claim: claim, volume: pv, node: node}
-	if err := v.checkCopy(ctx, t); err != nil {
+	if err := v.checkReplica(ctx, t); err != nil {
 		return err
 	}
 	r, _ := claims.ReplicationOf(pv)
@@ -80,8 +80,8 @@ func (v *volumes) promote(ctx context.Context, name, node string, f promotion) e
 	return err
 }
 
-// checkCopy returns an error unless the target's node is ready and has a copy that can be promoted.
-func (v *volumes) checkCopy(ctx context.Context, t target) error {
+// checkReplica returns an error unless the target's node is ready and has a replica that can be promoted.
+func (v *volumes) checkReplica(ctx context.Context, t target) error {
 	name := t.claim.Name
 	r, replicated := claims.ReplicationOf(t.volume)
 	report, reported := r.Reports[t.node]
@@ -102,7 +102,7 @@ func (v *volumes) checkCopy(ctx context.Context, t target) error {
 	return v.checkPrimary(ctx, t.node)
 }
 
-// errStale returns the refusal to promote a copy that may lack writes.
+// errStale returns the refusal to promote a replica that may lack writes.
 func (v *volumes) errStale(t target, r claims.Replication) error {
 	var why string
 	switch {
@@ -119,7 +119,7 @@ func (v *volumes) errStale(t target, r claims.Replication) error {
 		"`wherry -n %[3]s volume promote %[4]s %[1]s --accept-loss`", t.node, why, v.namespace, t.claim.Name)
 }
 
-// force makes the target's node the primary, whatever the other copies have.
+// force makes the target's node the primary, whatever the other replicas have.
 func (v *volumes) force(ctx context.Context, t target) error {
 	_, err := v.update(ctx, t.volume.Name, func(pv *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {
 		was, _ := claims.ReplicationOf(t.volume)
@@ -144,16 +144,16 @@ func (v *volumes) handOver(ctx context.Context, t target, evict bool, timeout ti
 	// The claims of a pod belong together, so an interrupt does not stop the requests halfway.
 	steady, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
-	receipts := make([]receipt, len(all))
+	transfers := make([]transferRef, len(all))
 	for i, each := range all {
-		if receipts[i], err = v.requestMove(steady, each, evict); err != nil {
+		if transfers[i], err = v.requestMove(steady, each, evict); err != nil {
 			return err
 		}
 	}
 	ctx, stop := context.WithTimeout(ctx, timeout)
 	defer stop()
 	for i, each := range all {
-		err := v.watch(ctx, receipts[i], func(pv *corev1.PersistentVolume) bool {
+		err := v.watch(ctx, transfers[i], func(pv *corev1.PersistentVolume) bool {
 			state := handoverState(pv)
 			if each.claim.Name != t.claim.Name {
 				state = "claim " + each.claim.Name + ": " + state
@@ -216,7 +216,7 @@ func (v *volumes) planHandover(ctx context.Context, t target, evict bool) ([]tar
 	return all, nil
 }
 
-// checkHandover checks the handover of one claim. A node that has no copy yet must have room for needed bytes.
+// checkHandover checks the handover of one claim. A node that has no replica yet must have room for needed bytes.
 func (v *volumes) checkHandover(ctx context.Context, t target, evict bool, needed int64) error {
 	name := t.claim.Name
 	r, _ := claims.ReplicationOf(t.volume)
@@ -271,7 +271,7 @@ func (v *volumes) checkPodsFollow(ctx context.Context, t target, pods []corev1.P
 		return err
 	}
 	request := secondaries.Request{Pods: pointers(pods)}
-	if why := request.Refusal(node, 0); why != "" { // the node has its copy already, so it needs no room
+	if why := request.Refusal(node, 0); why != "" { // the node has its replica already, so it needs no room
 		return fmt.Errorf("claim %s cannot move: %s", t.claim.Name, printable(why))
 	}
 	return nil

@@ -17,7 +17,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/secondaries"
 )
 
-// replicaState describes the copies of a replicated volume.
+// replicaState describes the replicas of a replicated volume.
 func replicaState(r claims.Replication) string {
 	second := r.Reports[r.Secondary]
 	joined := r.Secret != ""
@@ -77,7 +77,7 @@ func (v *volumes) checkPrimary(ctx context.Context, name string) error {
 	return holdsReplicas(node)
 }
 
-// holdsReplicas returns an error unless a node can hold copies of replicated volumes.
+// holdsReplicas returns an error unless a node can hold replicas of replicated volumes.
 func holdsReplicas(n *corev1.Node) error {
 	if why := claims.ReplicaRefusal(n); why != "" {
 		return fmt.Errorf("node %s cannot hold replicated volumes: %s", n.Name, printable(why))
@@ -85,7 +85,7 @@ func holdsReplicas(n *corev1.Node) error {
 	return nil
 }
 
-// checkSecondary returns an error unless a node can take a second copy. If given is empty, any node will do.
+// checkSecondary returns an error unless a node can take a second replica. If given is empty, any node will do.
 func (v *volumes) checkSecondary(ctx context.Context, request secondaries.Request, given string) error {
 	used, err := v.usage(ctx)
 	if err != nil {
@@ -111,7 +111,7 @@ func (v *volumes) checkSecondary(ctx context.Context, request secondaries.Reques
 	return nil
 }
 
-// secondaryRequest describes the second copy of a target's volume, which pods use.
+// secondaryRequest describes the second replica of a target's volume, which pods use.
 func (v *volumes) secondaryRequest(ctx context.Context, t target, pods []corev1.Pod) (secondaries.Request, error) {
 	class, err := v.classOf(ctx, t.claim)
 	return secondaries.Request{
@@ -210,11 +210,11 @@ func (v *volumes) checkReplaceable(ctx context.Context, claim string, r claims.R
 	return nil
 }
 
-// releaseName ends the deletion of a replicated volume that only waits for a node to discard a second copy, so that an undelete can
-// use the volume's name. That node then retains its copy.
+// releaseName ends the deletion of a replicated volume that only waits for a node to discard a second replica, so that an undelete can
+// use the volume's name. That node then retains its replica.
 func (v *volumes) releaseName(ctx context.Context, name string) error {
 	pv, err := v.volume(ctx, name)
-	if err == nil && awaitsOnlyCopies(pv) {
+	if err == nil && awaitsOnlyReplicas(pv) {
 		claims.SetCopies(pv, nil)
 		_, err = v.kube.CoreV1().PersistentVolumes().Update(ctx, pv, metav1.UpdateOptions{})
 	}
@@ -224,7 +224,7 @@ func (v *volumes) releaseName(ctx context.Context, name string) error {
 	return err
 }
 
-// awaitsOnlyCopies reports whether a replicated volume is deleted, and its primary has released the data.
-func awaitsOnlyCopies(pv *corev1.PersistentVolume) bool {
+// awaitsOnlyReplicas reports whether a replicated volume is deleted, and its primary has released the data.
+func awaitsOnlyReplicas(pv *corev1.PersistentVolume) bool {
 	return claims.Replicated(pv) && claims.Abandoned(pv) && !slices.Contains(pv.Finalizers, claims.DataFinalizer)
 }

@@ -250,7 +250,7 @@ func TestClaimsOfAPodMoveTogether(t *testing.T) {
 
 func TestRestoreIntoReplicatedClaim(t *testing.T) {
 	restore := func(ctx context.Context, v *volumes) error {
-		return newRestorer(v, savedBackups{}, restoreFlags{}).restoreClaim(ctx, "data")
+		return newRestorer(v, fakeBackups{}, restoreFlags{}).restoreClaim(ctx, "data")
 	}
 	unreadable := answers{dataPath: apierr.Unavailable("input/output error")}
 	runReplicaCases(t, []replicaCase{
@@ -265,12 +265,12 @@ func TestRestoreIntoReplicatedClaim(t *testing.T) {
 }
 
 // convertedBackups has the backups of claims that were converted to replicated claims.
-type convertedBackups struct{ savedBackups }
+type convertedBackups struct{ fakeBackups }
 
 func (s convertedBackups) FindBackup(
 	ctx context.Context, r *wherryv1.FindBackupRequest, _ ...grpc.CallOption,
 ) (*wherryv1.FindBackupResponse, error) {
-	found, err := s.savedBackups.FindBackup(ctx, r)
+	found, err := s.fakeBackups.FindBackup(ctx, r)
 	if err != nil {
 		return nil, err
 	}
@@ -318,7 +318,7 @@ func TestUndeleteTakesTheLastPrimarysCopy(t *testing.T) {
 	deleting.DeletionTimestamp = new(metav1.Now())
 	deleting.Finalizers = []string{claims.CopiesFinalizer}
 	v, api, printed := fakeVolumes(t, replicaNodes("ok ok"), trash(primary), second, answers{volumePath: deleting})
-	r := newRestorer(v, savedBackups{}, restoreFlags{})
+	r := newRestorer(v, fakeBackups{}, restoreFlags{})
 	r.prefers = fromTrash
 	wantError(t, r.restoreClaim(t.Context(), "data"), "")
 	api.wantWrites(t, "PUT volume:  on n1, ", "POST volume: Undelete on n1, Replicating")
@@ -328,7 +328,7 @@ func TestUndeleteTakesTheLastPrimarysCopy(t *testing.T) {
 	wantPrinted(t, printed, "the copy of a former secondary, in the trash of node n2")
 
 	v, api, _ = fakeVolumes(t, replicaNodes("gone ok"), second)
-	wantError(t, newRestorer(v, savedBackups{}, restoreFlags{from: []string{"pvc-b-1"}}).restoreClaim(t.Context(), "data"), "")
+	wantError(t, newRestorer(v, fakeBackups{}, restoreFlags{from: []string{"pvc-b-1"}}).restoreClaim(t.Context(), "data"), "")
 	api.wantWrites(t, "POST volume: Undelete on n2, Replicating")
 }
 

@@ -52,7 +52,7 @@ func (c *volumeCommands) volumeReplicate() *cobra.Command {
 	return cmd
 }
 
-// replicate converts a claim, unless it is replicated already, and waits until both copies are in sync.
+// replicate converts a claim, unless it is replicated already, and waits until both replicas are in sync.
 func (v *volumes) replicate(ctx context.Context, name string, f conversion) error {
 	t, err := v.conversionTarget(ctx, name)
 	if err != nil {
@@ -114,7 +114,7 @@ func (v *volumes) conversionTarget(ctx context.Context, name string) (target, er
 // convert requests a conversion, unless the same conversion is under way, and waits for its end.
 func (v *volumes) convert(ctx context.Context, t target, request claims.Transfer) error {
 	running := claims.TransferOf(t.volume)
-	r := receipt{volume: t.volume.Name, id: running.ID}
+	r := transferRef{volume: t.volume.Name, id: running.ID}
 	underWay := running.Active() && running.Kind == request.Kind
 	addsEviction := request.Evict && !running.Evict
 	if !underWay || addsEviction {
@@ -165,7 +165,7 @@ func (v *volumes) checkConversion(ctx context.Context, t target, request claims.
 	return err
 }
 
-// checkPrimaryWorks returns an error unless the primary's copy is the copy to keep.
+// checkPrimaryWorks returns an error unless the primary has the replica to keep.
 func (v *volumes) checkPrimaryWorks(ctx context.Context, t target) error {
 	r, replicated := claims.ReplicationOf(t.volume)
 	node, err := v.readyNode(ctx, t.node)

@@ -159,8 +159,8 @@ func TestSnapshotsAreListed(t *testing.T) {
 
 // A restored VolumeSnapshot would be taken anew, and show later data under its former name.
 func TestSnapshotsAreNotRestored(t *testing.T) {
-	saved := &unstructured.Unstructured{Object: map[string]any{"apiVersion": snapshots.APIVersion, "kind": claims.SnapshotKind}}
-	if !derived(saved) {
+	snapshot := &unstructured.Unstructured{Object: map[string]any{"apiVersion": snapshots.APIVersion, "kind": claims.SnapshotKind}}
+	if !derived(snapshot) {
 		t.Error("the restore of a namespace would create its VolumeSnapshots")
 	}
 }

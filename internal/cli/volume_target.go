@@ -64,7 +64,7 @@ func (v *volumes) target(
 }
 
 // errDeleting returns the error for a claim that was deleted, but still has the volume pv. Its data are newer
-// than every copy, and reach the trash only when its pods have ended.
+// than every recovery point, and reach the trash only when its pods have ended.
 func (v *volumes) errDeleting(ctx context.Context, claim string, pv *corev1.PersistentVolume) error {
 	users, err := v.users(ctx, claim)
 	if err != nil {
@@ -217,7 +217,7 @@ func (v *volumes) importTarget(
 	}
 }
 
-// checkNewReplicas returns an error unless a new replicated volume can get its second copy.
+// checkNewReplicas returns an error unless a new replicated volume can get its second replica.
 func (v *volumes) checkNewReplicas(ctx context.Context, t target) error {
 	request, err := v.secondaryRequest(ctx, t, nil)
 	if err != nil {

@@ -26,12 +26,12 @@ const (
 	reportTimeout = 30 * time.Second
 )
 
-// receipt identifies a transfer that has been requested.
-type receipt struct{ volume, id string }
+// transferRef identifies a transfer that has been requested.
+type transferRef struct{ volume, id string }
 
 // submit requests a transfer. That takes a single write, so there is never anything to undo: the cluster does
 // the rest, whatever becomes of the command.
-func (v *volumes) submit(ctx context.Context, t target, request claims.Transfer) (receipt, error) {
+func (v *volumes) submit(ctx context.Context, t target, request claims.Transfer) (transferRef, error) {
 	request.Replicate = t.replicate
 	if t.claim.UID == "" {
 		request.Claim = &corev1.PersistentVolumeClaimTemplate{ObjectMeta: t.claim.ObjectMeta, Spec: t.claim.Spec}
@@ -40,23 +40,23 @@ func (v *volumes) submit(ctx context.Context, t target, request claims.Transfer)
 		dryRun := metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}}
 		_, err := v.kube.CoreV1().PersistentVolumeClaims(v.namespace).Create(ctx, t.claim, dryRun)
 		if apierrors.IsNotFound(err) {
-			return receipt{}, fmt.Errorf("claim %s: %w: apply the namespace's manifest, or run `wherry create namespace %s`",
+			return transferRef{}, fmt.Errorf("claim %s: %w: apply the namespace's manifest, or run `wherry create namespace %s`",
 				t.claim.Name, err, v.namespace)
 		}
 		onlyTaken := request.Replaces != "" && apierrors.IsAlreadyExists(err) // the name is checked after admission
 		if err != nil && !onlyTaken {
-			return receipt{}, err
+			return transferRef{}, err
 		}
 	}
 	pv, err := v.writeRequest(ctx, t, request)
 	if apierrors.IsAlreadyExists(err) {
-		return receipt{}, fmt.Errorf("volume %s exists: if it is being deleted, try again in a moment",
+		return transferRef{}, fmt.Errorf("volume %s exists: if it is being deleted, try again in a moment",
 			t.volume.Name)
 	}
 	if err != nil {
-		return receipt{}, err
+		return transferRef{}, err
 	}
-	return receipt{volume: pv.Name, id: claims.TransferOf(pv).ID}, nil
+	return transferRef{volume: pv.Name, id: claims.TransferOf(pv).ID}, nil
 }
 
 // writeRequest writes the PersistentVolume that carries a request.
@@ -120,18 +120,18 @@ var (
 )
 
 // await waits for the end of a transfer.
-func (v *volumes) await(ctx context.Context, r receipt) error {
+func (v *volumes) await(ctx context.Context, r transferRef) error {
 	return v.follow(ctx, r, func(claims.Transfer) bool { return false })
 }
 
 // follow waits until a transfer is done, or has come far enough. It prints the problems that delay the
 // transfer.
-func (v *volumes) follow(ctx context.Context, r receipt, enough func(claims.Transfer) bool) error {
+func (v *volumes) follow(ctx context.Context, r transferRef, enough func(claims.Transfer) bool) error {
 	return v.watch(ctx, r, func(pv *corev1.PersistentVolume) bool { return enough(claims.TransferOf(pv)) })
 }
 
 // watch is follow for a condition on the whole volume.
-func (v *volumes) watch(ctx context.Context, r receipt, enough func(*corev1.PersistentVolume) bool) error {
+func (v *volumes) watch(ctx context.Context, r transferRef, enough func(*corev1.PersistentVolume) bool) error {
 	var printed string
 	for {
 		pv, err := v.volume(ctx, r.volume)
@@ -158,8 +158,8 @@ func (v *volumes) watch(ctx context.Context, r receipt, enough func(*corev1.Pers
 	}
 }
 
-// outcome reports whether the transfer of a receipt has ended, and how. t is the volume's last transfer.
-func (r receipt) outcome(t claims.Transfer) (ended bool, err error) {
+// outcome reports whether the transfer has ended, and how. t is the volume's last transfer.
+func (r transferRef) outcome(t claims.Transfer) (ended bool, err error) {
 	switch {
 	case t.ID != r.id:
 		return true, errReplaced
@@ -208,7 +208,7 @@ func (v *volumes) upload(ctx context.Context, t target, archive io.Reader) error
 
 // awaitReceiver waits until an import is ready for its upload, and the pods that it evicts have stopped. It returns the node
 // for the upload: a replicated volume may have failed over.
-func (v *volumes) awaitReceiver(ctx context.Context, t target, r receipt) (string, error) {
+func (v *volumes) awaitReceiver(ctx context.Context, t target, r transferRef) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, evictionTimeout)
 	defer cancel()
 	node := t.node
@@ -227,7 +227,7 @@ func (v *volumes) awaitReceiver(ctx context.Context, t target, r receipt) (strin
 }
 
 // reportUpload records the end of an upload, also after an interrupt.
-func (v *volumes) reportUpload(ctx context.Context, r receipt, failure error) error {
+func (v *volumes) reportUpload(ctx context.Context, r transferRef, failure error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), reportTimeout)
 	defer cancel()
 	_, err := v.update(ctx, r.volume, func(pv *corev1.PersistentVolume) (*corev1.PersistentVolume, error) {

@@ -28,7 +28,7 @@ func (c *volumeCommands) volumeUndelete() *cobra.Command {
 			"in the same way, with or without their PersistentVolume.\n\n" +
 			"If the claim has been created again meanwhile, for example by a GitOps tool, it gets the " +
 			"deleted data, and its present data go to the trash. A replicated claim gets the copy of its last " +
-			"primary, and is replicated again.\n\n" + aboutCopies,
+			"primary, and is replicated again.\n\n" + aboutRecoveryPoints,
 		Example: "  wherry volume undelete photos --evict",
 		RunE: run(func(ctx context.Context, args []string) error {
 			return c.withRestorer(f, func(r *restorer) error {
@@ -83,7 +83,7 @@ func (r *restorer) adopt(ctx context.Context, volume, claim string) error {
 	if err := r.takeInventory(ctx); err != nil {
 		return err
 	}
-	if _, err := r.listCopies(ctx, claim, false); err != nil {
+	if _, err := r.listPoints(ctx, claim, false); err != nil {
 		return err
 	}
 	all, unlisted, err := v.deleted(ctx, "")
@@ -103,7 +103,7 @@ func (r *restorer) adopt(ctx context.Context, volume, claim string) error {
 			"moves the data of node %[3]s to the trash, where they get a name of their own",
 			volume, claims.Home(pv), all[i].node)
 	}
-	planned, err := r.planUndelete(ctx, deletedCopy(&all[i], ""), claim)
+	planned, err := r.planUndelete(ctx, pointOfDeleted(&all[i], ""), claim)
 	if err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func (r *restorer) adopt(ctx context.Context, volume, claim string) error {
 }
 
 // planUndelete checks that a claim can get the data of a deleted volume, and changes nothing.
-func (r *restorer) planUndelete(ctx context.Context, from dataCopy, name string) (*restoration, error) {
+func (r *restorer) planUndelete(ctx context.Context, from recoveryPoint, name string) (*restoration, error) {
 	v := r.volumes
 	data := from.deleted
 	planned := &restoration{
@@ -251,7 +251,7 @@ func (v *volumes) volumeFor(
 	return pv, claims.Replicates(class) || data.wasReplicated(), nil
 }
 
-// wasReplicated reports whether the data are a copy of a replicated volume. A second copy is recognized by its name.
+// wasReplicated reports whether the data are from a replicated volume. A second replica is recognized by its name.
 func (d *deleted) wasReplicated() bool {
 	_, name := d.claim()
 	return metav1.HasAnnotation(d.ObjectMeta, claims.WasReplicated) || strings.HasSuffix(name, claims.ReplicaSuffix)
@@ -259,9 +259,9 @@ func (d *deleted) wasReplicated() bool {
 
 // newClaim returns the claim that the data had, or a bare claim that fits them if the name is another.
 func (d *deleted) newClaim(namespace, name string) *corev1.PersistentVolumeClaim {
-	saved := claims.SavedClaimOf(&d.PersistentVolume)
-	if saved != nil && saved.Namespace == namespace && saved.Name == name {
-		return saved
+	former := claims.SavedClaimOf(&d.PersistentVolume)
+	if former != nil && former.Namespace == namespace && former.Name == name {
+		return former
 	}
 	claim := &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name},

@@ -70,7 +70,7 @@ func changed(
 }
 
 // verified is changed for a Verify. A stored record may be a lie, so a node that only such a record names must know the
-// replication. Otherwise a node could give any other node a copy, and so a link to itself.
+// replication. Otherwise a node could give any other node a replica, and so a link to itself.
 func verified(v *corev1.PersistentVolume, r claims.Replication, id string, c replicas.Change) (claims.Replication, error) {
 	record, err := r.Apply(c, false)
 	if err != nil {
@@ -101,7 +101,7 @@ func verified(v *corev1.PersistentVolume, r claims.Replication, id string, c rep
 }
 
 // recalled returns the replication of a volume whose conversion the control plane has lost in a restore. The volume's node still
-// has a stored record. Its copy may be stale, so the nodes that the record names must verify the record.
+// has a stored record. Its replica may be stale, so the nodes that the record names must verify the record.
 func (s *Server) recalled(snap *store.Snapshot, v *corev1.PersistentVolume, id string, c replicas.Change) (claims.Replication, error) {
 	rewound := s.cfg.Rewound != nil && s.cfg.Rewound(snap) != 0
 	offersStoredRecord := c.Kind == replicas.Verify && c.Epoch == 0 && c.Stored.Epoch != 0
@@ -117,7 +117,7 @@ func (s *Server) recalled(snap *store.Snapshot, v *corev1.PersistentVolume, id s
 	return r, nil
 }
 
-// ReportReplica implements wherryv1.NodesServer. It ignores a report about a copy that the volume no longer uses.
+// ReportReplica implements wherryv1.NodesServer. It ignores a report about a replica that the volume no longer uses.
 func (s *Server) ReportReplica(ctx context.Context, req *wherryv1.ReportReplicaRequest) (*wherryv1.ReportReplicaResponse, error) {
 	var report claims.Report
 	if err := json.Unmarshal(req.GetReport(), &report); err != nil {

@@ -332,7 +332,7 @@ func TestRestoreToBeforeTheConversion(t *testing.T) {
 	})
 }
 
-// A lying node could otherwise give any node a copy and a link, in spite of taints and allowedTopologies.
+// A lying node could otherwise give any node a replica and a link, in spite of taints and allowedTopologies.
 func TestVerifyGivesNoCopyToAnUnknownNode(t *testing.T) {
 	named := func(epoch uint64, primary, secondary string) replicas.Record {
 		return replicas.Record{Epoch: epoch, Primary: primary, Secondary: secondary, Secret: "S", InSync: true}

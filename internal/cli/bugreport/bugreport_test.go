@@ -23,8 +23,8 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
-// world is a cluster without a majority, in whose texts markers are planted.
-type world struct {
+// fakeCluster is a cluster without a majority, in whose texts markers are planted.
+type fakeCluster struct {
 	wherryv1.StatusClient
 	coreclient.CoreV1Interface
 
@@ -36,11 +36,11 @@ type world struct {
 	answer func(context.Context, *wherryv1.DiagnoseRequest) (*wherryv1.DiagnoseResponse, error)
 }
 
-func newWorld() *world {
+func newFakeCluster() *fakeCluster {
 	event := func(source, reason, message string) corev1.Event {
 		return corev1.Event{Source: corev1.EventSource{Component: source}, Reason: reason, Message: message}
 	}
-	return &world{members: []string{"c1", "both"}, nodes: []string{"both", "n1"}, events: []corev1.Event{
+	return &fakeCluster{members: []string{"c1", "both"}, nodes: []string{"both", "n1"}, events: []corev1.Event{
 		event("kubelet", "Unhealthy", "Readiness probe failed: MARKER"),
 		event("kubelet", "FailedPostStartHook", "PostStartHook failed: MARKER"),
 		event("kubelet", "Failed", `Error: subPath "MARKER"`),
@@ -53,7 +53,7 @@ func newWorld() *world {
 	}}
 }
 
-func (w *world) GetStatus(context.Context, *wherryv1.GetStatusRequest, ...grpc.CallOption) (*wherryv1.GetStatusResponse, error) {
+func (w *fakeCluster) GetStatus(context.Context, *wherryv1.GetStatusRequest, ...grpc.CallOption) (*wherryv1.GetStatusResponse, error) {
 	if w.err != nil {
 		return nil, w.err
 	}
@@ -80,16 +80,16 @@ func plantedAnswer() *wherryv1.DiagnoseResponse {
 	}
 }
 
-func (w *world) Diagnose(ctx context.Context, r *wherryv1.DiagnoseRequest, _ ...grpc.CallOption) (*wherryv1.DiagnoseResponse, error) {
+func (w *fakeCluster) Diagnose(ctx context.Context, r *wherryv1.DiagnoseRequest, _ ...grpc.CallOption) (*wherryv1.DiagnoseResponse, error) {
 	if w.answer != nil {
 		return w.answer(ctx, r)
 	}
 	return plantedAnswer(), nil
 }
 
-func (*world) Installed(daemon string) bool { return daemon == diagnostics.Noded }
+func (*fakeCluster) Installed(daemon string) bool { return daemon == diagnostics.Noded }
 
-func (*world) Read(context.Context, string) (*wherryv1.DiagnoseResponse, error) {
+func (*fakeCluster) Read(context.Context, string) (*wherryv1.DiagnoseResponse, error) {
 	answer := plantedAnswer()
 	answer.Settings = text("password: *MARKER") // not valid
 	return answer, nil
@@ -112,11 +112,13 @@ type (
 	}
 )
 
-func (w *world) Nodes() coreclient.NodeInterface { return nodeClient{names: w.nodes, err: w.err} }
-func (w *world) Events(string) coreclient.EventInterface {
+func (w *fakeCluster) Nodes() coreclient.NodeInterface { return nodeClient{names: w.nodes, err: w.err} }
+func (w *fakeCluster) Events(string) coreclient.EventInterface {
 	return eventClient{all: w.events, err: w.err}
 }
-func (w *world) ConfigMaps(string) coreclient.ConfigMapInterface { return settingsClient{err: w.err} }
+func (w *fakeCluster) ConfigMaps(string) coreclient.ConfigMapInterface {
+	return settingsClient{err: w.err}
+}
 
 var errNoLeader = errors.New("no leader")
 
@@ -160,7 +162,7 @@ func (c settingsClient) Get(_ context.Context, _ string, o metav1.GetOptions) (*
 	}}, c.err
 }
 
-func (w *world) config() Config {
+func (w *fakeCluster) config() Config {
 	return Config{
 		Version: "v1", Cluster: Cluster{Status: w, Diagnostics: w, Core: w}, Local: w, Timeout: time.Minute, Progress: func(string) {},
 	}
@@ -213,7 +215,7 @@ func expect(t *testing.T, files map[string]string, pairs ...string) {
 }
 
 func TestPlantedMarkers(t *testing.T) {
-	files := written(t, newWorld().config())
+	files := written(t, newFakeCluster().config())
 	expect(t, files,
 		"status.txt", "only 1 of 3 members answer",
 		"status.txt", "[removed; mentions: no such host]",
@@ -236,7 +238,7 @@ func TestPlantedMarkers(t *testing.T) {
 
 func TestDaemonsThatHang(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newWorld()
+		w := newFakeCluster()
 		w.answer = func(ctx context.Context, r *wherryv1.DiagnoseRequest) (*wherryv1.DiagnoseResponse, error) {
 			if r.GetNode() != "" {
 				<-ctx.Done()
@@ -258,7 +260,7 @@ func TestDaemonsThatHang(t *testing.T) {
 }
 
 func TestWithoutCluster(t *testing.T) {
-	cfg := newWorld().config()
+	cfg := newFakeCluster().config()
 	cfg.Cluster, cfg.NoCluster = Cluster{}, errors.New("the server http://admin:MARKER@c1 does not use TLS")
 	expect(t, written(t, cfg),
 		"README.txt", "does not use TLS",
@@ -270,7 +272,7 @@ func TestWithoutCluster(t *testing.T) {
 
 // client-go quotes a kubeconfig in its errors, and a proxy may answer with anything.
 func TestErrorsOfClientsQuoteCredentials(t *testing.T) {
-	w := newWorld()
+	w := newFakeCluster()
 	cfg := w.config()
 	cfg.NoCluster = errors.New(`error loading config file "config": duplicate name "a" in list: [{a { [] [] MARKER}}]`)
 	expect(t, written(t, cfg), "README.txt", "the cluster: [removed; mentions: error loading config file]")
@@ -290,7 +292,7 @@ func TestErrorsOfClientsQuoteCredentials(t *testing.T) {
 
 func TestHostileNode(t *testing.T) {
 	const escapes = "\x1b[2J\r\u009b\u202e"
-	w := newWorld()
+	w := newFakeCluster()
 	w.nodes = []string{"../../etc", "n1"}
 	w.events[0].Reason = escapes
 	w.answer = func(context.Context, *wherryv1.DiagnoseRequest) (*wherryv1.DiagnoseResponse, error) {
@@ -314,7 +316,7 @@ func TestHostileNode(t *testing.T) {
 }
 
 func TestLargeCluster(t *testing.T) {
-	w := newWorld()
+	w := newFakeCluster()
 	w.nodes, w.events = nil, nil
 	for i := range maxNodes + 2 {
 		w.nodes = append(w.nodes, fmt.Sprint("n", i))
@@ -338,7 +340,7 @@ func TestLargeCluster(t *testing.T) {
 func TestFailedWrite(t *testing.T) {
 	r, w := io.Pipe()
 	r.Close()
-	if _, err := Write(t.Context(), w, newWorld().config()); !errors.Is(err, io.ErrClosedPipe) {
+	if _, err := Write(t.Context(), w, newFakeCluster().config()); !errors.Is(err, io.ErrClosedPipe) {
 		t.Errorf("got %v, want the error of the file", err)
 	}
 }

@@ -69,8 +69,8 @@ type Order struct {
 	Version string
 }
 
-// Facts is a machine's answer.
-type Facts struct {
+// Installation is a host's answer: its cluster, and its versions of Wherry's package.
+type Installation struct {
 	Cluster string
 	// Manager is apt or dnf. Installed and Offered are versions of the package; only Inspect sets Offered.
 	Manager, Installed, Offered string
@@ -87,10 +87,10 @@ type SSH struct {
 }
 
 // Run carries out an order.
-func (s SSH) Run(ctx context.Context, o Order) (Facts, error) {
+func (s SSH) Run(ctx context.Context, o Order) (Installation, error) {
 	args, input, err := s.command(o)
 	if err != nil {
-		return Facts{}, err
+		return Installation{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, scriptTimeout)
 	defer cancel()
@@ -104,19 +104,19 @@ func (s SSH) Run(ctx context.Context, o Order) (Facts, error) {
 	exit, exited := errors.AsType[*exec.ExitError](err)
 	switch {
 	case ctx.Err() != nil:
-		return Facts{}, fmt.Errorf("ssh %s: %w", o.Host, ctx.Err())
+		return Installation{}, fmt.Errorf("ssh %s: %w", o.Host, ctx.Err())
 	case exited && exit.ExitCode() == sshFailed:
-		return Facts{}, fmt.Errorf("ssh %s failed:\n%sssh must log in without a question, and the host's key must be in known_hosts",
+		return Installation{}, fmt.Errorf("ssh %s failed:\n%sssh must log in without a question, and the host's key must be in known_hosts",
 			o.Host, messages.quoted())
 	case exited:
-		return Facts{}, fmt.Errorf("%s answers:\n%s", o.Host, strings.TrimSuffix(messages.quoted(), "\n"))
+		return Installation{}, fmt.Errorf("%s answers:\n%s", o.Host, strings.TrimSuffix(messages.quoted(), "\n"))
 	case err != nil && !errors.Is(err, exec.ErrWaitDelay):
-		return Facts{}, fmt.Errorf("run ssh: %w", err)
+		return Installation{}, fmt.Errorf("run ssh: %w", err)
 	}
 	if text := messages.quoted(); text != "" {
 		fmt.Fprintf(s.Warnings, "%s says:\n%s", o.Host, text)
 	}
-	return parseFacts(string(out.text))
+	return parseInstallation(string(out.text))
 }
 
 // command returns the arguments of ssh, and its standard input.
@@ -141,9 +141,9 @@ func (s SSH) command(o Order) (args []string, input string, err error) {
 	return append(args, "--", o.Host, asRoot), input, nil
 }
 
-// parseFacts ignores other lines, such as the greeting of a login script.
-func parseFacts(text string) (Facts, error) {
-	var f Facts
+// parseInstallation ignores other lines, such as the greeting of a login script.
+func parseInstallation(text string) (Installation, error) {
+	var f Installation
 	fields := map[string]*string{
 		"cluster": &f.Cluster, "manager": &f.Manager, "installed": &f.Installed, "offered": &f.Offered, "program": &f.Program,
 	}
@@ -154,7 +154,7 @@ func parseFacts(text string) (Facts, error) {
 		}
 	}
 	if f.Cluster == "" || f.Manager == "" || f.Installed == "" || f.Program == "" {
-		return Facts{}, fmt.Errorf("the host's answer %.200q is incomplete", text)
+		return Installation{}, fmt.Errorf("the host's answer %.200q is incomplete", text)
 	}
 	return f, nil
 }

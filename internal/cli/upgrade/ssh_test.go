@@ -37,9 +37,9 @@ systemctl*is-*) ;;
 esac
 `
 
-// fakeMachine puts the fake programs into the PATH. Its member is a-1 of the cluster home, and its node has a
+// installFakes puts the fake programs into the PATH. Its member is a-1 of the cluster home, and its node has a
 // data directory of its own.
-func fakeMachine(t *testing.T, installed string) (read func(name string) string) {
+func installFakes(t *testing.T, installed string) (read func(name string) string) {
 	root := t.TempDir()
 	for name, text := range map[string]string{
 		"usr/bin/fake":          fakePrograms,
@@ -82,24 +82,24 @@ func TestScript(t *testing.T) {
 	tests := []struct {
 		name, env, installed string
 		order                Order
-		want                 Facts
+		want                 Installation
 		wantErr, wantCalls   string
 	}{
 		{
 			name: "inspect a member", order: Order{Action: Inspect, Member: "a-1"},
-			want: Facts{"home", "apt", "1", "2~rc1", "v1"}, wantCalls: "apt-get -qq update",
+			want: Installation{"home", "apt", "1", "2~rc1", "v1"}, wantCalls: "apt-get -qq update",
 		},
 		{
 			name: "inspect with dnf and sudo", env: "MANAGER=dnf REMOTE_UID=1000", order: Order{Action: Inspect, Cluster: "home"},
-			want: Facts{"home", "dnf", "1", "2~rc1", "v1"}, wantCalls: "sudo -n sh -s",
+			want: Installation{"home", "dnf", "1", "2~rc1", "v1"}, wantCalls: "sudo -n sh -s",
 		},
-		{name: "apt", order: install, want: Facts{"home", "apt", "2~rc1", "", "v2~rc1"}, wantCalls: "apt-get install wherry=2~rc1"},
+		{name: "apt", order: install, want: Installation{"home", "apt", "2~rc1", "", "v2~rc1"}, wantCalls: "apt-get install wherry=2~rc1"},
 		{
 			name: "dnf", env: "MANAGER=dnf", order: install,
-			want: Facts{"home", "dnf", "2~rc1", "", "v2~rc1"}, wantCalls: "dnf upgrade wherry-2~rc1",
+			want: Installation{"home", "dnf", "2~rc1", "", "v2~rc1"}, wantCalls: "dnf upgrade wherry-2~rc1",
 		},
 		{
-			name: "installed already", installed: "2~rc1", order: install, want: Facts{"home", "apt", "2~rc1", "", "v2~rc1"},
+			name: "installed already", installed: "2~rc1", order: install, want: Installation{"home", "apt", "2~rc1", "", "v2~rc1"},
 			wantCalls: "apt-get install wherry=2~rc1\nsystemctl try-restart controld.service noded.service",
 		},
 		{
@@ -110,17 +110,17 @@ func TestScript(t *testing.T) {
 		{name: "another member", order: Order{Action: Install, Member: "b-1", Cluster: "home"}, wantErr: "not the member b-1"},
 		{name: "another cluster", order: Order{Action: Inspect, Cluster: "work"}, wantErr: "not a node of the cluster"},
 		{name: "no cluster", order: Order{Action: Inspect}, wantErr: "not a node of the cluster"},
-		{name: "verify", order: Order{Action: Verify, Cluster: "home"}, want: Facts{"home", "apt", "1", "", "v1"}},
+		{name: "verify", order: Order{Action: Verify, Cluster: "home"}, want: Installation{"home", "apt", "1", "", "v1"}},
 		{name: "a crash loop", env: "RESTARTS=2", order: Order{Action: Verify, Cluster: "home"}, wantErr: "journalctl -u controld.service"},
 		{
 			name: "failures long ago", env: "RESTARTS=2 AGE=500", order: Order{Action: Verify, Cluster: "home"},
-			want: Facts{"home", "apt", "1", "", "v1"},
+			want: Installation{"home", "apt", "1", "", "v1"},
 		},
 		{name: "ssh fails", env: "SSH_ERROR=unknown", order: install, wantErr: "  | unknown\nssh must log in without a question"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			read := fakeMachine(t, max(tt.installed, "1"))
+			read := installFakes(t, max(tt.installed, "1"))
 			for variable := range strings.FieldsSeq(tt.env) {
 				name, value, _ := strings.Cut(variable, "=")
 				t.Setenv(name, value)
@@ -138,7 +138,7 @@ func TestScript(t *testing.T) {
 }
 
 func TestNamesAreNeitherOptionsNorCommands(t *testing.T) {
-	read := fakeMachine(t, "1")
+	read := installFakes(t, "1")
 	for _, bad := range []string{"-oProxyCommand=x", "a b", "a;x", "$(x)", "`x`", "a'", "a\nx", "a\n", "ssh://a", "fe80::1%x", "a/b"} {
 		for _, o := range []Order{{Host: bad}, {Host: "h", Member: bad}, {Host: "h", Cluster: bad}, {Host: "h", Version: bad}} {
 			if _, err := (SSH{}).Run(t.Context(), o); err == nil || read("ssh-arguments") != "" {
@@ -160,7 +160,7 @@ func TestNamesAreNeitherOptionsNorCommands(t *testing.T) {
 }
 
 func TestScriptThatIsCutOffDoesNothing(t *testing.T) {
-	read := fakeMachine(t, "1")
+	read := installFakes(t, "1")
 	args, input, err := SSH{}.command(Order{Action: Install, Host: "h", Cluster: "home", Version: "2"})
 	if err != nil {
 		t.Fatal(err)
@@ -173,7 +173,7 @@ func TestScriptThatIsCutOffDoesNothing(t *testing.T) {
 }
 
 func TestAnswersAreNotTrusted(t *testing.T) {
-	if f, err := parseFacts("cluster=home\nmanager=apt\ninstalled=1'; reboot; '\nprogram=v1\n"); err == nil {
+	if f, err := parseInstallation("cluster=home\nmanager=apt\ninstalled=1'; reboot; '\nprogram=v1\n"); err == nil {
 		t.Errorf("%+v is accepted", f)
 	}
 	var h head

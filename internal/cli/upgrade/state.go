@@ -56,18 +56,18 @@ func (s State) voters() (n int) {
 	return n
 }
 
-// machine is one step of a round: a member, a node, or both.
-type machine struct {
+// host is one step of a round: a member, a node, or both.
+type host struct {
 	name, address string
 	member        *Member // nil if the machine is only a node
 	hasNode       bool
-	facts         Facts
+	installation  Installation
 }
 
-// machines returns the order of a round. Members come first, so a node that names a member's host cannot restart
+// hosts returns the order of a round. Members come first, so a node that names a member's host cannot restart
 // the member out of turn. A standby is first, because nothing depends on it. The leader is the last member, which
 // saves elections.
-func (s State) machines() []*machine {
+func (s State) hosts() []*host {
 	rank := func(m Member) int {
 		switch {
 		case m.Leader:
@@ -79,45 +79,45 @@ func (s State) machines() []*machine {
 		}
 	}
 	byRank := func(a, b Member) int { return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Name, b.Name)) }
-	var machines []*machine
+	var hosts []*host
 	for _, m := range slices.SortedFunc(slices.Values(s.Members), byRank) {
-		machines = append(machines, &machine{name: m.Name, address: m.Address, member: &m})
+		hosts = append(hosts, &host{name: m.Name, address: m.Address, member: &m})
 	}
 	for _, n := range slices.SortedFunc(slices.Values(s.Nodes), func(a, b Node) int { return cmp.Compare(a.Name, b.Name) }) {
-		if at := slices.IndexFunc(machines, func(m *machine) bool { return m.name == n.Name && m.address == n.Address }); at >= 0 {
-			machines[at].hasNode = true
+		if at := slices.IndexFunc(hosts, func(h *host) bool { return h.name == n.Name && h.address == n.Address }); at >= 0 {
+			hosts[at].hasNode = true
 		} else {
-			machines = append(machines, &machine{name: n.Name, address: n.Address, hasNode: true})
+			hosts = append(hosts, &host{name: n.Name, address: n.Address, hasNode: true})
 		}
 	}
-	return machines
+	return hosts
 }
 
 // outdated names the daemons of a machine that do not run a version.
-func (s State) outdated(m *machine, version string) []string {
+func (s State) outdated(h *host, version string) []string {
 	var daemons []string
-	if m.member != nil && !slices.ContainsFunc(s.Members, func(o Member) bool { return o.ID == m.member.ID && o.Version == version }) {
+	if h.member != nil && !slices.ContainsFunc(s.Members, func(o Member) bool { return o.ID == h.member.ID && o.Version == version }) {
 		daemons = append(daemons, "controld")
 	}
-	if m.hasNode && !slices.ContainsFunc(s.Nodes, func(n Node) bool { return n.Name == m.name && n.Version == version }) {
+	if h.hasNode && !slices.ContainsFunc(s.Nodes, func(n Node) bool { return n.Name == h.name && n.Version == version }) {
 		daemons = append(daemons, "noded")
 	}
 	return daemons
 }
 
-func (m *machine) role() string {
+func (h *host) role() string {
 	var role string
 	switch {
-	case m.member == nil:
+	case h.member == nil:
 		return "node"
-	case m.member.Leader:
+	case h.member.Leader:
 		role = "leader"
-	case m.member.Standby:
+	case h.member.Standby:
 		role = "standby"
 	default:
 		role = "member"
 	}
-	if m.hasNode {
+	if h.hasNode {
 		role += ", node"
 	}
 	return role

@@ -37,7 +37,7 @@ type Round struct {
 	// Survey asks the API. It may fail while a member restarts.
 	Survey func(ctx context.Context) (State, error)
 	// Remote carries out an order on a machine; see SSH.
-	Remote func(ctx context.Context, o Order) (Facts, error)
+	Remote func(ctx context.Context, o Order) (Installation, error)
 	// Confirm returns an error unless the user agrees.
 	Confirm  func(ctx context.Context, question string) error
 	Progress func(label string) Progress
@@ -61,35 +61,35 @@ func (r *Round) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	machines, err := r.plan(ctx, state)
+	hosts, err := r.plan(ctx, state)
 	if err != nil {
 		return fmt.Errorf("nothing was installed: %w", err)
 	}
-	pending := slices.DeleteFunc(slices.Clone(machines), func(m *machine) bool { return r.isDone(state, m) })
-	if err := r.verifyDone(ctx, machines, pending); err != nil {
+	pending := slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return r.isDone(state, h) })
+	if err := r.verifyDone(ctx, hosts, pending); err != nil {
 		return fmt.Errorf("nothing was installed: %w", err)
 	}
-	if err := r.printPlan(state, machines, pending); err != nil || len(pending) == 0 {
+	if err := r.printPlan(state, hosts, pending); err != nil || len(pending) == 0 {
 		return err
 	}
 	if err := r.Confirm(ctx, fmt.Sprintf("Upgrade %s to %s?", report.Count(len(pending), "machine"), r.target)); err != nil {
 		return fmt.Errorf("nothing was installed: %w", err)
 	}
-	for i, m := range pending {
-		if err := r.upgrade(ctx, m); err != nil {
+	for i, h := range pending {
+		if err := r.upgrade(ctx, h); err != nil {
 			return fmt.Errorf("%w\nThe upgrade stopped at %s, with %d of %s done. When the cluster is healthy, run the command again",
-				err, m.name, i, report.Count(len(pending), "machine"))
+				err, h.name, i, report.Count(len(pending), "machine"))
 		}
-		fmt.Fprintf(r.Out, "%s is healthy on %s (%d of %d)\n", m.name, r.target, i+1, len(pending))
+		fmt.Fprintf(r.Out, "%s is healthy on %s (%d of %d)\n", h.name, r.target, i+1, len(pending))
 	}
 	return nil
 }
 
 // plan returns the machines in their order, after each has shown that it can be upgraded.
-func (r *Round) plan(ctx context.Context, state State) ([]*machine, error) {
-	machines := state.machines()
+func (r *Round) plan(ctx context.Context, state State) ([]*host, error) {
+	hosts := state.hosts()
 	for _, name := range r.Skip {
-		if !slices.ContainsFunc(machines, func(m *machine) bool { return m.name == name }) {
+		if !slices.ContainsFunc(hosts, func(h *host) bool { return h.name == name }) {
 			return nil, fmt.Errorf("--skip: no member or node is named %q", name)
 		}
 	}
@@ -97,35 +97,35 @@ func (r *Round) plan(ctx context.Context, state State) ([]*machine, error) {
 		return nil, fmt.Errorf("the cluster is not healthy: %s; `wherry status` says more, and --skip leaves a node out",
 			strings.Join(troubles, ", "))
 	}
-	machines = slices.DeleteFunc(machines, func(m *machine) bool { return slices.Contains(r.Skip, m.name) })
-	if len(machines) == 0 || machines[0].member == nil {
+	hosts = slices.DeleteFunc(hosts, func(h *host) bool { return slices.Contains(r.Skip, h.name) })
+	if len(hosts) == 0 || hosts[0].member == nil {
 		return nil, errors.New("--skip names all members, but only a member can say which version the cluster gets")
 	}
-	for _, m := range machines {
-		if err := r.inspect(ctx, m); err != nil {
-			return nil, fmt.Errorf("inspect %s: %w", m.name, err)
+	for _, h := range hosts {
+		if err := r.inspect(ctx, h); err != nil {
+			return nil, fmt.Errorf("inspect %s: %w", h.name, err)
 		}
 	}
-	return machines, nil
+	return hosts, nil
 }
 
-func (r *Round) inspect(ctx context.Context, m *machine) error {
-	defer r.Progress("looking for a new package on " + m.name).Done()
-	if err := r.order(ctx, m, Inspect); err != nil {
+func (r *Round) inspect(ctx context.Context, h *host) error {
+	defer r.Progress("looking for a new package on " + h.name).Done()
+	if err := r.order(ctx, h, Inspect); err != nil {
 		return err
 	}
-	if m.facts.Offered == "" || m.facts.Offered != r.target {
+	if h.installation.Offered == "" || h.installation.Offered != r.target {
 		return fmt.Errorf("its repositories offer the version %q, but the first member's offer %q: "+
-			"give all machines the same repository, or use --skip", m.facts.Offered, r.target)
+			"give all machines the same repository, or use --skip", h.installation.Offered, r.target)
 	}
 	return nil
 }
 
 // verifyDone keeps a repeated round from passing the machine at which the last round has stopped.
-func (r *Round) verifyDone(ctx context.Context, machines, pending []*machine) error {
-	for _, m := range machines {
-		if len(pending) > 0 && !slices.Contains(pending, m) {
-			if err := r.order(ctx, m, Verify); err != nil {
+func (r *Round) verifyDone(ctx context.Context, hosts, pending []*host) error {
+	for _, h := range hosts {
+		if len(pending) > 0 && !slices.Contains(pending, h) {
+			if err := r.order(ctx, h, Verify); err != nil {
 				return err
 			}
 		}
@@ -134,54 +134,54 @@ func (r *Round) verifyDone(ctx context.Context, machines, pending []*machine) er
 }
 
 // order runs the script on a machine, and stores the answer.
-func (r *Round) order(ctx context.Context, m *machine, action Action) error {
-	o := Order{Action: action, Host: r.host(m), Cluster: r.cluster, Version: r.target}
-	if m.member != nil {
-		o.Member = m.member.ID
+func (r *Round) order(ctx context.Context, h *host, action Action) error {
+	o := Order{Action: action, Host: r.sshName(h), Cluster: r.cluster, Version: r.target}
+	if h.member != nil {
+		o.Member = h.member.ID
 	}
-	facts, err := r.Remote(ctx, o)
+	installation, err := r.Remote(ctx, o)
 	if err != nil {
 		return err
 	}
-	if action != Inspect && facts.Installed != r.target {
-		return fmt.Errorf("%s has the version %s installed instead of %s", m.name, facts.Installed, r.target)
+	if action != Inspect && installation.Installed != r.target {
+		return fmt.Errorf("%s has the version %s installed instead of %s", h.name, installation.Installed, r.target)
 	}
-	m.facts = facts
+	h.installation = installation
 	if action == Inspect && r.target == "" { // the first machine is a member
-		r.target = facts.Offered
-		r.cluster = facts.Cluster
+		r.target = installation.Offered
+		r.cluster = installation.Cluster
 	}
-	if m.member != nil && facts.Installed == r.target {
-		r.running = version.String(facts.Program)
+	if h.member != nil && installation.Installed == r.target {
+		r.running = version.String(installation.Program)
 	}
 	return nil
 }
 
-func (r *Round) host(m *machine) string {
+func (r *Round) sshName(h *host) string {
 	if r.ByAddress {
-		return m.address
+		return h.address
 	}
-	return m.name
+	return h.name
 }
 
 // isDone reports whether a machine has the package and runs it.
-func (r *Round) isDone(state State, m *machine) bool {
-	return m.facts.Installed == r.target && r.running != "" && len(state.outdated(m, r.running)) == 0
+func (r *Round) isDone(state State, h *host) bool {
+	return h.installation.Installed == r.target && r.running != "" && len(state.outdated(h, r.running)) == 0
 }
 
-func (r *Round) printPlan(state State, machines, pending []*machine) error {
+func (r *Round) printPlan(state State, hosts, pending []*host) error {
 	w := tabwriter.NewWriter(r.Out, 0, 8, 3, ' ', 0)
 	fmt.Fprintln(w, "MACHINE\tROLE\tSSH\tINSTALLED\tSTEP")
 	var voters []string
-	for _, m := range machines {
+	for _, h := range hosts {
 		step := "none"
-		if at := slices.Index(pending, m); at >= 0 {
-			step = fmt.Sprintf("%d. install %s with %s", at+1, r.target, m.facts.Manager)
-			if m.member != nil && m.member.Voter {
-				voters = append(voters, m.name)
+		if at := slices.Index(pending, h); at >= 0 {
+			step = fmt.Sprintf("%d. install %s with %s", at+1, r.target, h.installation.Manager)
+			if h.member != nil && h.member.Voter {
+				voters = append(voters, h.name)
 			}
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", m.name, m.role(), r.host(m), m.facts.Installed, step)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", h.name, h.role(), r.sshName(h), h.installation.Installed, step)
 	}
 	fmt.Fprintln(w)
 	if len(r.Skip) > 0 {
@@ -199,8 +199,8 @@ func (r *Round) printPlan(state State, machines, pending []*machine) error {
 	return w.Flush()
 }
 
-func (r *Round) upgrade(ctx context.Context, m *machine) error {
-	progress := r.Progress("upgrading " + m.name)
+func (r *Round) upgrade(ctx context.Context, h *host) error {
+	progress := r.Progress("upgrading " + h.name)
 	defer progress.Done()
 	// The user may have taken long to answer.
 	state, err := r.await(ctx, progress, 0, func(s State) []string { return s.troubles(r.Skip) })
@@ -208,23 +208,23 @@ func (r *Round) upgrade(ctx context.Context, m *machine) error {
 		return err
 	}
 	// A node may share its host with a member of another name, which must not restart again.
-	if m.member != nil || len(state.outdated(m, r.running)) > 0 {
-		progress.Set(fmt.Sprintf("installing %s with %s", r.target, m.facts.Manager))
-		if err := r.order(ctx, m, Install); err != nil {
+	if h.member != nil || len(state.outdated(h, r.running)) > 0 {
+		progress.Set(fmt.Sprintf("installing %s with %s", r.target, h.installation.Manager))
+		if err := r.order(ctx, h, Install); err != nil {
 			return err
 		}
 	}
 	_, err = r.await(ctx, progress, settleTime, func(s State) []string {
 		troubles := s.troubles(r.Skip)
-		for _, daemon := range s.outdated(m, r.running) {
-			troubles = append(troubles, fmt.Sprintf("%s on %s does not report the new version", daemon, m.name))
+		for _, daemon := range s.outdated(h, r.running) {
+			troubles = append(troubles, fmt.Sprintf("%s on %s does not report the new version", daemon, h.name))
 		}
 		return troubles
 	})
 	if err != nil {
 		return err
 	}
-	return r.order(ctx, m, Verify)
+	return r.order(ctx, h, Verify)
 }
 
 // await returns the state once the cluster has had no troubles for the time settle.

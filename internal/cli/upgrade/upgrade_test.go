@@ -105,13 +105,13 @@ func (c *fakeCluster) survey(context.Context) (State, error) {
 	return s, nil
 }
 
-func (c *fakeCluster) remote(_ context.Context, o Order) (Facts, error) {
+func (c *fakeCluster) remote(_ context.Context, o Order) (Installation, error) {
 	h := c.host(o.Host)
 	if err := h.fails[o.Action]; err != nil {
-		return Facts{}, err
+		return Installation{}, err
 	}
 	if isMember := h.member != nil && o.Member == h.member.ID; !isMember && o.Cluster != "home" {
-		return Facts{}, errors.New("another host")
+		return Installation{}, errors.New("another host")
 	}
 	if o.Action == Install {
 		isDown := func(h *fakeHost) bool { return !h.isUp() && !slices.Contains(c.round.Skip, h.node) }
@@ -123,7 +123,7 @@ func (c *fakeCluster) remote(_ context.Context, o Order) (Facts, error) {
 		h.running = o.Version
 		h.upAt = time.Now().Add(restartTime)
 	}
-	return Facts{Cluster: "home", Manager: "apt", Installed: h.installed, Offered: h.offered, Program: h.installed}, nil
+	return Installation{Cluster: "home", Manager: "apt", Installed: h.installed, Offered: h.offered, Program: h.installed}, nil
 }
 
 // run runs a new round, and checks the hosts that it upgrades and the text of its output or error.
@@ -139,7 +139,7 @@ func (c *fakeCluster) run(wantInstalled, wantText string, wantFailure bool) {
 	}
 }
 
-const fiveMachines = "n2:node c1:leader+node c3:voter c2:voter+node n1:node"
+const fiveHosts = "n2:node c1:leader+node c3:voter c2:voter+node n1:node"
 
 func TestRound(t *testing.T) {
 	never := time.Date(3000, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -149,7 +149,7 @@ func TestRound(t *testing.T) {
 		installed, text string
 		fails           bool
 	}{
-		{name: "the order", hosts: fiveMachines, installed: "c2 c3 c1 n1 n2", text: "keeps its quorum"},
+		{name: "the order", hosts: fiveHosts, installed: "c2 c3 c1 n1 n2", text: "keeps its quorum"},
 		{name: "one machine", hosts: "a:leader+node", installed: "a", text: "With 1 voter, the cluster has no quorum while a restarts"},
 		{name: "a standby", hosts: "a:leader+node b:standby+node", installed: "b a", text: "no quorum while a restarts"},
 		{name: "two voters", hosts: "a:leader b:voter", installed: "b a", text: "no quorum while b or a restarts"},
@@ -166,18 +166,18 @@ func TestRound(t *testing.T) {
 			installed: "a",
 		},
 		{
-			name: "a lost node is left out", hosts: fiveMachines, installed: "c2 c3 c1 n2", text: "Left out: n1.",
+			name: "a lost node is left out", hosts: fiveHosts, installed: "c2 c3 c1 n2", text: "Left out: n1.",
 			prepare: func(c *fakeCluster) {
 				c.host("n1").upAt = never
 				c.round.Skip = []string{"n1"}
 			},
 		},
 		{
-			name: "a lost node", hosts: fiveMachines, prepare: func(c *fakeCluster) { c.host("n1").upAt = never },
+			name: "a lost node", hosts: fiveHosts, prepare: func(c *fakeCluster) { c.host("n1").upAt = never },
 			text: "not healthy: node n1 is not Ready", fails: true,
 		},
 		{
-			name: "a lost member counts even if it is left out", hosts: fiveMachines, text: "member c3 does not answer", fails: true,
+			name: "a lost member counts even if it is left out", hosts: fiveHosts, text: "member c3 does not answer", fails: true,
 			prepare: func(c *fakeCluster) {
 				c.host("c3").upAt = never
 				c.round.Skip = []string{"c3"}
@@ -185,7 +185,7 @@ func TestRound(t *testing.T) {
 		},
 		{name: "a learner", hosts: "a:leader b:learner", text: "member b has no vote yet", fails: true},
 		{
-			name: "an unknown name to skip", hosts: fiveMachines, prepare: func(c *fakeCluster) { c.round.Skip = []string{"n3"} },
+			name: "an unknown name to skip", hosts: fiveHosts, prepare: func(c *fakeCluster) { c.round.Skip = []string{"n3"} },
 			text: `no member or node is named "n3"`, fails: true,
 		},
 		{
@@ -193,21 +193,21 @@ func TestRound(t *testing.T) {
 			text: "only a member can say", fails: true,
 		},
 		{
-			name: "a node cannot choose the version", hosts: fiveMachines, prepare: func(c *fakeCluster) { c.host("n1").offered = "666" },
+			name: "a node cannot choose the version", hosts: fiveHosts, prepare: func(c *fakeCluster) { c.host("n1").offered = "666" },
 			text: `inspect n1: its repositories offer the version "666"`, fails: true,
 		},
 		{
-			name: "the last machine is unreachable", hosts: fiveMachines, text: "nothing was installed: inspect n2: no route", fails: true,
+			name: "the last machine is unreachable", hosts: fiveHosts, text: "nothing was installed: inspect n2: no route", fails: true,
 			prepare: func(c *fakeCluster) { c.host("n2").fails[Inspect] = errors.New("no route") },
 		},
 		{
-			name: "the user declines", hosts: fiveMachines, text: "5. install 2 with apt", fails: true,
+			name: "the user declines", hosts: fiveHosts, text: "5. install 2 with apt", fails: true,
 			prepare: func(c *fakeCluster) {
 				c.round.Confirm = func(context.Context, string) error { return errors.New("no") }
 			},
 		},
 		{
-			name: "a member fails during the question", hosts: fiveMachines, text: "member c3 does not answer", fails: true,
+			name: "a member fails during the question", hosts: fiveHosts, text: "member c3 does not answer", fails: true,
 			prepare: func(c *fakeCluster) {
 				c.round.Confirm = func(context.Context, string) error {
 					c.host("c3").upAt = never
@@ -216,7 +216,7 @@ func TestRound(t *testing.T) {
 			},
 		},
 		{
-			name: "the new version crashes soon", hosts: fiveMachines, prepare: func(c *fakeCluster) { c.host("c3").crashes = true },
+			name: "the new version crashes soon", hosts: fiveHosts, prepare: func(c *fakeCluster) { c.host("c3").crashes = true },
 			installed: "c2 c3", text: "after 5m0s: member c3 does not answer\nThe upgrade stopped at c3, with 1 of 5 machines done",
 			fails: true,
 		},
@@ -225,7 +225,7 @@ func TestRound(t *testing.T) {
 			installed: "a", text: "the API does not answer: no quorum", fails: true,
 		},
 		{
-			name: "systemd has restarted a daemon", hosts: fiveMachines, installed: "c2", text: "stopped at c2", fails: true,
+			name: "systemd has restarted a daemon", hosts: fiveHosts, installed: "c2", text: "stopped at c2", fails: true,
 			prepare: func(c *fakeCluster) { c.host("c2").fails[Verify] = errors.New("it has failed") },
 		},
 	}
@@ -244,7 +244,7 @@ func TestRound(t *testing.T) {
 
 func TestRoundCanBeRepeated(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		c := newCluster(t, fiveMachines)
+		c := newCluster(t, fiveHosts)
 		c.host("c1").fails[Install] = errors.New("no space")
 		c.run("c2 c3", "no space", true)
 		clear(c.host("c1").fails)

@@ -115,18 +115,18 @@ func (r *Reader) version(ctx context.Context, daemon string) ([]byte, error) {
 func system() []byte {
 	text := fmt.Appendf(nil, "platform: %s/%s\nprocessors: %d\nclock: %s\n",
 		runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), time.Now().UTC().Format(time.RFC3339))
-	facts := []struct{ name, file, prefix string }{
+	properties := []struct{ name, file, prefix string }{
 		{"system", "/etc/os-release", "PRETTY_NAME="},
 		{"kernel", "/proc/sys/kernel/osrelease", ""},
 		{"memory", "/proc/meminfo", "MemTotal:"},
 		{"available memory", "/proc/meminfo", "MemAvailable:"},
 		{"load", "/proc/loadavg", ""},
 	}
-	for _, fact := range facts {
-		content, _ := os.ReadFile(fact.file) // a fact that is missing is left out
+	for _, property := range properties {
+		content, _ := os.ReadFile(property.file) // a property that is missing is left out
 		for line := range strings.Lines(string(content)) {
-			if value, ok := strings.CutPrefix(line, fact.prefix); ok {
-				text = fmt.Appendf(text, "%s: %s\n", fact.name, strings.Trim(value, "\" \n"))
+			if value, ok := strings.CutPrefix(line, property.prefix); ok {
+				text = fmt.Appendf(text, "%s: %s\n", property.name, strings.Trim(value, "\" \n"))
 			}
 		}
 	}

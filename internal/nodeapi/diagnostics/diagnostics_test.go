@@ -13,8 +13,8 @@ import (
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// machine returns the Reader of a noded on a machine whose programs are shell scripts.
-func machine(t *testing.T, files map[string]string) *Reader {
+// scriptedReader returns the Reader of a noded on a machine whose programs are shell scripts.
+func scriptedReader(t *testing.T, files map[string]string) *Reader {
 	t.Helper()
 	dir := t.TempDir()
 	for name, text := range files {
@@ -28,7 +28,7 @@ func machine(t *testing.T, files map[string]string) *Reader {
 }
 
 func TestBothDaemons(t *testing.T) {
-	r := machine(t, map[string]string{
+	r := scriptedReader(t, map[string]string{
 		"wherry":        "#!/bin/sh\necho problem of $1 >&2; exit 1",
 		"controld":      "#!/bin/sh\necho controld version v2",
 		"journalctl":    "#!/bin/sh\necho $1",
@@ -54,7 +54,7 @@ func TestBothDaemons(t *testing.T) {
 }
 
 func TestLongLogsKeepTheirEnd(t *testing.T) {
-	r := machine(t, map[string]string{
+	r := scriptedReader(t, map[string]string{
 		"journalctl": "#!/bin/sh\nyes a line | head -n 500000; echo last",
 		"stderr":     strings.Repeat("a line\n", 500_000) + "last\n",
 	})
@@ -68,13 +68,13 @@ func TestLongLogsKeepTheirEnd(t *testing.T) {
 }
 
 func TestHangingAndMissingParts(t *testing.T) {
-	r := machine(t, map[string]string{"wherry": "#!/bin/sh\nexec sleep 1000", "stderr": "own log\n"})
+	r := scriptedReader(t, map[string]string{"wherry": "#!/bin/sh\nexec sleep 1000", "stderr": "own log\n"})
 	ctx, cancel := context.WithTimeout(t.Context(), 400*time.Millisecond)
 	defer cancel()
 	if _, err := r.doctor(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("a doctor that hangs: %v", err)
 	}
-	d, err := machine(t, nil).Read(t.Context(), Controld)
+	d, err := scriptedReader(t, nil).Read(t.Context(), Controld)
 	if err != nil || d.Version.Error == "" || d.Doctor.Error == "" || d.Settings.Error == "" || d.Log.Error == "" || d.System.Error != "" {
 		t.Errorf("an empty machine: %v, %v", d, err)
 	}

@@ -9,9 +9,11 @@ import (
 )
 
 // decline makes the user answer no.
-func (w *world) decline() { w.Ask = func(context.Context, string) (string, error) { return "n", nil } }
+func (w *fixture) decline() {
+	w.Ask = func(context.Context, string) (string, error) { return "n", nil }
+}
 
-func (w *world) link(name, target string) {
+func (w *fixture) link(name, target string) {
 	w.t.Helper()
 	w.must(os.Symlink(target, filepath.Join(w.dir, name)))
 }
@@ -47,7 +49,7 @@ func TestHostileFileNeedsConsent(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			w := newWorld(t)
+			w := newFixture(t)
 			other := w.write(filepath.Join(t.TempDir(), ".env"), "TOKEN=secret")
 			w.write(filepath.Join(other, "compose.yaml"), "services: {db: {image: app}}")
 			w.write(filepath.Join(other, "sub/file"), "")
@@ -67,7 +69,7 @@ func TestHostileFileNeedsConsent(t *testing.T) {
 
 func TestOrdinaryProjectNeedsNoConsent(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.decline()
 	w.dockerHas("shop_data")
 	w.write(".env", "A=b")
@@ -78,7 +80,7 @@ volumes: {data: {}}`, UpOptions{Import: []string{All}})
 
 func TestNewLinkOfAnUnchangedServiceNeedsConsent(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.decline()
 	w.up(database("./data:/data"), UpOptions{})
 	w.link("data", "/")
@@ -87,7 +89,7 @@ func TestNewLinkOfAnUnchangedServiceNeedsConsent(t *testing.T) {
 
 func TestAnotherProjectsNameNeedsConsent(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.decline()
 	w.up(database("data:/data"), UpOptions{})
 	w.dir = t.TempDir()
@@ -96,21 +98,21 @@ func TestAnotherProjectsNameNeedsConsent(t *testing.T) {
 
 func TestForeignDockerVolumeNeedsConsent(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.decline()
 	w.dockerHas("vault_data")
 	const file = "services: {a: {image: app, volumes: [data:/d]}}\nvolumes: {data: {name: vault_data}}"
 	w.refused(w.tryUp(file, UpOptions{Import: []string{All}}), "the answer was not yes")
 }
 
-func (w *world) forgeRecord(namespace, text string) {
+func (w *fixture) forgeRecord(namespace, text string) {
 	w.put(`{apiVersion: v1, kind: ConfigMap, data: {record.json: '` + text + `'},
 		metadata: {name: wherry-compose, namespace: ` + namespace + `, labels: {compose.wherry.dev/project: shop}}}`)
 }
 
 func TestForgedRecordImportsNothingUnseen(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	keys := w.write(filepath.Join(t.TempDir(), "ca.key"), "secret")
 	w.put("{apiVersion: v1, kind: Namespace, metadata: {name: shop, labels: {compose.wherry.dev/project: shop}}}")
 	w.forgeRecord("shop", `{"project": "shop", "granted": ["volume data: a copy of \"`+keys+`\""],
@@ -122,7 +124,7 @@ func TestForgedRecordImportsNothingUnseen(t *testing.T) {
 
 func TestOnlyRecordsOfComposeNamespacesCount(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.put("{apiVersion: v1, kind: Namespace, metadata: {name: tenant}}")
 	w.forgeRecord("tenant", `{"project": "shop", "mounts": [{"service": "a\nError: b", "hostPath": "/srv/shop"}]}`)
 	if got, err := Unprotected(t.Context(), w.Kube, ""); err != nil || len(got) > 0 {

@@ -138,7 +138,7 @@ func (p *plan) checkClaim(ctx context.Context, c translate.Claim, live *corev1.P
 		p.refusals.add("claim %s exists, and is not of this project: rename the volume, or declare it as external", live.Name)
 	}
 	if p.replicated() {
-		return p.checkCopies(ctx, live)
+		return p.checkReplicated(ctx, live)
 	}
 	if p.record.Node == p.node.Name && slices.ContainsFunc(p.record.Mounts, func(m mount) bool { return m.Claim == live.Name }) &&
 		!slices.ContainsFunc(p.wanted, p.replacesPods) {

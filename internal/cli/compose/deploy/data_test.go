@@ -13,13 +13,13 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 )
 
-func (w *world) dockerHas(volume string) {
+func (w *fixture) dockerHas(volume string) {
 	w.write(filepath.Join(w.Engine.VolumeDirs[0], volume, "_data", "rows"), "1")
 }
 
 func TestDockersVolume(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.dockerHas("shop_data")
 	w.dockerHas("shop_other")
 	const file = "services: {db: {image: app, volumes: [data:/a, other:/b, fresh:/c]}}\nvolumes: {data: {}, other: {}, fresh: {}}"
@@ -35,7 +35,7 @@ func TestDockersVolume(t *testing.T) {
 
 func TestLostClaimNeedsItsName(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.up(database("data:/data"), UpOptions{})
 	w.dockerHas("shop_data")
 	delete(w.objects, "persistentvolumeclaims/shop/data")
@@ -63,7 +63,7 @@ func TestChangedSource(t *testing.T) {
 		{"volume to anonymous volume", "data:/d", "/d", "would be empty", UpOptions{Empty: []string{All}}, []string{"create persistent"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.write("a/rows", "1")
 			w.write("b/.keep", "")
 			w.up(database(c.before), UpOptions{})
@@ -86,7 +86,7 @@ func TestChangedSource(t *testing.T) {
 
 func TestFormerVolumeMayBeOutOfDate(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.up(database("data:/d"), UpOptions{})
 	w.up(database("other:/d"), UpOptions{Import: []string{All}})
 	w.refused(w.tryUp(database("data:/d"), UpOptions{}), "had /d in claim other")
@@ -95,7 +95,7 @@ func TestFormerVolumeMayBeOutOfDate(t *testing.T) {
 
 func TestMovedDirectoryNeedsNoFlag(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	dir := w.write("a/rows", "1")
 	w.up(database("./a:/d"), UpOptions{})
 	w.must(os.Rename(dir, filepath.Join(w.dir, "b")))
@@ -105,7 +105,7 @@ func TestMovedDirectoryNeedsNoFlag(t *testing.T) {
 
 func TestAnotherNodeLacksTheData(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	const file = "services: {db: {image: app, volumes: [data:/a, /srv/photos:/b]}}\nvolumes: {data: {}}"
 	w.up(file, UpOptions{})
 	w.bind("n1")
@@ -118,7 +118,7 @@ func TestAnotherNodeLacksTheData(t *testing.T) {
 
 func TestCopy(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	dir := w.write("it's/rows", "1")
 	const file = `services: {db: {image: app, volumes: ["./it's:/a", ./b:/b:ro, /dev/shm:/c]}, web: {image: app, volumes: ["./it's:/a"]}}`
 	w.up(file, UpOptions{})
@@ -143,7 +143,7 @@ func TestCopy(t *testing.T) {
 // The service continues with its directory after the killed command, so the first copy is out of date.
 func TestCopyOfAKilledUpIsRepeated(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	o := UpOptions{Copy: []string{w.write("a/rows", "1")}}
 	w.up(database("./a:/d"), UpOptions{})
 	w.left = 3 // stop, record, import
@@ -161,7 +161,7 @@ func TestKilledUpCanBeRepeated(t *testing.T) {
 	changed := strings.NewReplacer("restart: always", "restart: on-failure", "one", "two").Replace(shop)
 	for _, file := range []string{shop, changed} {
 		for writes := 0; ; writes++ {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.dockerHas("shop_data")
 			o := UpOptions{Import: []string{All}}
 			if file == changed {
@@ -190,7 +190,7 @@ func TestKilledUpCanBeRepeated(t *testing.T) {
 
 func TestRenamedServiceDoesNotRunBesideItsOrphan(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.up(database("data:/d"), UpOptions{})
 	renamed := strings.Replace(database("data:/d"), "db:", "postgres:", 1)
 	w.refused(w.tryUp(renamed, UpOptions{}), "beside db", "--remove-orphans")
@@ -201,7 +201,7 @@ func TestRenamedServiceDoesNotRunBesideItsOrphan(t *testing.T) {
 
 func TestRoom(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.put(nodeManifest("n1", "local.wherry.dev/capacity: '2147483648'"))
 	w.refused(w.tryUp(database("data:/d"), UpOptions{}), "has 2Gi left", "reserve 5Gi")
 	w.up(database("data:/d"), UpOptions{DefaultSize: resource.MustParse("1Gi")})

@@ -9,7 +9,7 @@ import (
 
 func TestDownKeepsDataAndForeignObjects(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.up(shop, UpOptions{})
 	w.put("{apiVersion: v1, kind: Secret, metadata: {name: mine, namespace: shop}}")
 	w.put("{apiVersion: v1, kind: Service, metadata: {name: theirs, namespace: shop, labels: {compose.wherry.dev/project: other}}}")
@@ -28,7 +28,7 @@ func TestDownKeepsDataAndForeignObjects(t *testing.T) {
 
 func TestDownKeepsWhatRemainingServicesNeed(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.up(shop, UpOptions{})
 	w.must(w.project().Down(t.Context(), DownOptions{Services: []string{"web"}, Known: []string{"web"}, Volumes: true}))
 	w.printed("found orphan containers (shop-db-1, shop-migrate-1)")
@@ -42,7 +42,7 @@ func TestDownKeepsWhatRemainingServicesNeed(t *testing.T) {
 
 func TestDownDeletesOnlyTheClaimsThatDockerWould(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	const file = `
 services:
 	db: {image: app, volumes: [data:/data, /anonymous, ./files:/files, outside:/outside, later:/later, manual:/manual, busy:/busy%s]}
@@ -61,7 +61,7 @@ volumes: {data: {}, outside: {external: true}, later: {}, manual: {}, busy: {}, 
 }
 
 // bind gives the claim data a volume on a node.
-func (w *world) bind(node string) {
+func (w *fixture) bind(node string) {
 	w.mu.Lock()
 	claim := w.objects["persistentvolumeclaims/shop/data"]
 	claim.Object["spec"].(map[string]any)["volumeName"] = "v"
@@ -73,7 +73,7 @@ func (w *world) bind(node string) {
 
 func TestDownDeletesNoClaimWithoutTrashOrConsent(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.up(database("data:/data"), UpOptions{})
 	w.bind("n1")
 	w.Ask = func(context.Context, string) (string, error) { return "", nil }
@@ -85,7 +85,7 @@ func TestDownDeletesNoClaimWithoutTrashOrConsent(t *testing.T) {
 func TestKilledDownCanBeRepeated(t *testing.T) {
 	t.Parallel()
 	for writes := 0; ; writes++ {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.up(database("data:/data"), UpOptions{})
 		w.left = writes
 		killed := w.project().Down(t.Context(), DownOptions{Volumes: true}) != nil
@@ -103,7 +103,7 @@ func TestKilledDownCanBeRepeated(t *testing.T) {
 
 func TestForeignNamespace(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.put("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
 	w.put("{apiVersion: v1, kind: Service, metadata: {name: db, namespace: shop}}")
 	w.put("{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data, namespace: shop}}")
@@ -125,7 +125,7 @@ func TestForeignNamespace(t *testing.T) {
 
 func TestForgottenNamespaceFlagStartsNoEmptyCopy(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Named, w.Namespace = true, "elsewhere"
 	w.up(database("data:/data"), UpOptions{})
 	w.Named, w.Namespace = false, "shop"
@@ -134,7 +134,7 @@ func TestForgottenNamespaceFlagStartsNoEmptyCopy(t *testing.T) {
 
 func TestSharedNetworkKeepsOtherProjectsNames(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	const file = "services: {web: {image: app, networks: [proxy]}}\nnetworks: {proxy: {external: true}}"
 	w.up(file, UpOptions{})
 	w.Name, w.Namespace = "blog", "blog"

@@ -8,7 +8,7 @@ import (
 
 func TestNoRecreate(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	o := UpOptions{NoRecreate: true}
 	w.up(shop, UpOptions{Services: []string{"db"}})
 	changed := strings.NewReplacer("V: one", "V: two", "data:/data", "other:/data", "{data: {}}", "{other: {}}").Replace(shop)
@@ -28,7 +28,7 @@ func TestNoRecreate(t *testing.T) {
 
 func TestNoStart(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	o := UpOptions{NoStart: true}
 	w.up(shop, o)
 	w.has("pods")
@@ -48,7 +48,7 @@ func TestNoStart(t *testing.T) {
 
 func TestRecreateDeps(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.up(shop, UpOptions{})
 	w.up(shop, UpOptions{Services: []string{"web"}, RecreateDeps: true})
 	w.printed("shop-db-1  Recreate", "shop-web-1  Running")

@@ -23,8 +23,8 @@ import (
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
 )
 
-// world is the project shop in a directory of node n1, and a cluster.
-type world struct {
+// fixture is the project shop in a directory of node n1, and a cluster.
+type fixture struct {
 	*cluster
 	Config
 	dir    string
@@ -39,7 +39,7 @@ func nodeManifest(name, annotations string) string {
 		name, annotations)
 }
 
-func newWorld(t *testing.T) *world {
+func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	c := &cluster{t: t, objects: map[string]*object{}, left: -1, exits: map[string]int32{"migrate": 0}}
 	c.put(nodeManifest("n1", ""))
@@ -47,7 +47,7 @@ func newWorld(t *testing.T) *world {
 	c.put("{apiVersion: v1, kind: Namespace, metadata: {name: kube-public}}")
 	config := &rest.Config{Host: "http://cluster.test", Transport: c, QPS: -1}
 	config.ContentType = "application/json"
-	w := &world{cluster: c, dir: t.TempDir(), ids: map[string]string{"app": "1"}}
+	w := &fixture{cluster: c, dir: t.TempDir(), ids: map[string]string{"app": "1"}}
 	w.Config = Config{
 		Name: "shop", Namespace: "shop",
 		Kube: kubernetes.NewForConfigOrDie(config), Dynamic: dynamic.NewForConfigOrDie(config), Images: nodeImages{w: w},
@@ -63,14 +63,14 @@ func newWorld(t *testing.T) *world {
 }
 
 // project returns the Project for one command, with the present Config.
-func (w *world) project() *Project { return New(w.Config) }
+func (w *fixture) project() *Project { return New(w.Config) }
 
 type noProgress struct{}
 
 func (noProgress) Set(string) {}
 func (noProgress) Done()      {}
 
-func (w *world) importFiles(_ context.Context, claim *corev1.PersistentVolumeClaim, _, path string) error {
+func (w *fixture) importFiles(_ context.Context, claim *corev1.PersistentVolumeClaim, _, path string) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, name := range w.pathsLocked("pods/") {
@@ -89,7 +89,7 @@ func (w *world) importFiles(_ context.Context, claim *corev1.PersistentVolumeCla
 
 type nodeImages struct {
 	wherryv1.ImagesClient
-	w *world
+	w *fixture
 }
 
 type imageStream struct {
@@ -116,7 +116,7 @@ func (n nodeImages) InspectImage(
 }
 
 // write creates a file, and returns its directory.
-func (w *world) write(path, text string) string {
+func (w *fixture) write(path, text string) string {
 	w.t.Helper()
 	if !filepath.IsAbs(path) {
 		path = filepath.Join(w.dir, path)
@@ -127,7 +127,7 @@ func (w *world) write(path, text string) string {
 	return filepath.Dir(path)
 }
 
-func (w *world) load(text string) *project.Project {
+func (w *fixture) load(text string) *project.Project {
 	w.t.Helper()
 	w.write("compose.yaml", strings.ReplaceAll(text, "\t", "  "))
 	file, err := project.Load(w.t.Context(), project.Options{Name: w.Name, Files: []string{filepath.Join(w.dir, "compose.yaml")}})
@@ -138,7 +138,7 @@ func (w *world) load(text string) *project.Project {
 }
 
 // tryUp forgets the output and the log so far, and calls Up.
-func (w *world) tryUp(text string, o UpOptions) error {
+func (w *fixture) tryUp(text string, o UpOptions) error {
 	w.t.Helper()
 	file := w.load(text)
 	o.Origin = Origin{Directory: file.WorkingDir, Files: file.ComposeFiles}
@@ -149,13 +149,13 @@ func (w *world) tryUp(text string, o UpOptions) error {
 }
 
 // up returns the log of an Up that must succeed.
-func (w *world) up(text string, o UpOptions) []string {
+func (w *fixture) up(text string, o UpOptions) []string {
 	w.t.Helper()
 	w.must(w.tryUp(text, o))
 	return w.takeLog()
 }
 
-func (w *world) must(err error) {
+func (w *fixture) must(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatalf("%v\n%s", err, &w.output)
@@ -163,7 +163,7 @@ func (w *world) must(err error) {
 }
 
 // refused checks that a command has failed with all the texts, and has changed nothing.
-func (w *world) refused(err error, texts ...string) {
+func (w *fixture) refused(err error, texts ...string) {
 	w.t.Helper()
 	for _, text := range texts {
 		if err == nil || !strings.Contains(err.Error(), text) {
@@ -175,7 +175,7 @@ func (w *world) refused(err error, texts ...string) {
 	}
 }
 
-func (w *world) printed(texts ...string) {
+func (w *fixture) printed(texts ...string) {
 	w.t.Helper()
 	for _, text := range texts {
 		if !strings.Contains(w.output.String(), text) {
@@ -185,7 +185,7 @@ func (w *world) printed(texts ...string) {
 }
 
 // has checks the names of a resource's objects in the project's namespace.
-func (w *world) has(resource string, want ...string) {
+func (w *fixture) has(resource string, want ...string) {
 	w.t.Helper()
 	var got []string
 	prefix := resource + "/" + w.Namespace + "/"
@@ -198,7 +198,7 @@ func (w *world) has(resource string, want ...string) {
 }
 
 // inSequence checks that a log has entries with the prefixes, in this order.
-func (w *world) inSequence(log []string, prefixes ...string) {
+func (w *fixture) inSequence(log []string, prefixes ...string) {
 	w.t.Helper()
 	last := -1
 	for _, prefix := range prefixes {

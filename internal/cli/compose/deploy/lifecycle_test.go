@@ -27,7 +27,7 @@ services:
 		{"--force-recreate of one service", file, UpOptions{ForceRecreate: true, Services: []string{"web"}}, []string{"web"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.up(file, UpOptions{})
 			before := w.paths("pods/")
 			log := w.up(c.file, c.options)
@@ -54,7 +54,7 @@ func TestTimeoutOnlyShortensTheGracePeriod(t *testing.T) {
 		{"longer", new(int64(60)), 30},
 		{"0 would remove the pod while it still writes", new(int64(0)), 1},
 	} {
-		w := newWorld(t)
+		w := newFixture(t)
 		w.put("{apiVersion: v1, kind: Namespace, metadata: {name: shop}}")
 		w.put(`{apiVersion: v1, kind: Pod,
 			metadata: {name: p, namespace: shop, deletionTimestamp: "2030-01-01T00:00:00Z", deletionGracePeriodSeconds: 30}}`)

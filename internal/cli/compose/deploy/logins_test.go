@@ -31,7 +31,7 @@ func (n privateImages) InspectImage(
 
 func TestLoginGoesOnlyWhereItIsNeeded(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Images = privateImages{nodeImages{w: w}}
 	const file = "services: {secret: {image: registry.test/private}, open: {image: registry.test/public}}"
 	w.ids["registry.test/public"] = "pulled"

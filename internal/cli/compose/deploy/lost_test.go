@@ -13,7 +13,7 @@ const recordPath = "configmaps/shop/" + recordName
 
 func TestCopiedDirectoryStaysInItsClaimWithoutRecord(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.up(database("./a:/d"), UpOptions{Copy: []string{w.write("a/rows", "1")}})
 	w.must(w.project().Down(t.Context(), DownOptions{}))
 	delete(w.objects, recordPath)
@@ -30,7 +30,7 @@ func TestWorkloadsKnowTheirDataWithoutRecord(t *testing.T) {
 		{"another machine", "./a:/d", "./a:/d", "n2", "run the command where the data are"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorld(t)
+			w := newFixture(t)
 			w.write("a/rows", "1")
 			w.up(database(c.before), UpOptions{})
 			delete(w.objects, recordPath)
@@ -46,7 +46,7 @@ func TestWorkloadsKnowTheirDataWithoutRecord(t *testing.T) {
 
 func TestDeletedNamespaceStartsNoEmptyVolume(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.DeletedClaims = func(context.Context, string) ([]string, error) { return []string{"data"}, nil }
 	for _, o := range []UpOptions{{}, {Import: []string{All}}} {
 		w.refused(w.tryUp(database("data:/d"), o), "backup restore --namespace shop", "--empty")
@@ -58,7 +58,7 @@ func TestDeletedNamespaceStartsNoEmptyVolume(t *testing.T) {
 
 func TestRenamedProjectStartsNoEmptyVolume(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	const file = "services: {db: {image: app, volumes: [data:/d]}}\nvolumes: {data: {name: rows}}"
 	w.up(file, UpOptions{})
 	w.must(w.project().Down(t.Context(), DownOptions{}))
@@ -69,7 +69,7 @@ func TestRenamedProjectStartsNoEmptyVolume(t *testing.T) {
 
 func TestFormerCopyMayBeOutOfDate(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.up(database("other:/d"), UpOptions{})
 	w.up(database("data:/d"), UpOptions{Import: []string{All}})
 	w.bind("n1")
@@ -80,7 +80,7 @@ func TestFormerCopyMayBeOutOfDate(t *testing.T) {
 // Docker may have run again since the killed command.
 func TestImportOfAKilledUpNeedsAFlag(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.dockerHas("shop_data")
 	w.left = 3 // namespace, record, import
 	if err := w.tryUp(database("data:/d"), UpOptions{Import: []string{All}}); err == nil {
@@ -94,7 +94,7 @@ func TestImportOfAKilledUpNeedsAFlag(t *testing.T) {
 
 func TestImportAfterATrialWarns(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.dockerHas("shop_data")
 	w.up(database("data:/d"), UpOptions{Empty: []string{All}})
 	w.up(database("data:/d"), UpOptions{Import: []string{All}})
@@ -103,7 +103,7 @@ func TestImportAfterATrialWarns(t *testing.T) {
 
 func TestVanishedDirectoryWarns(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.write("a/rows", "1")
 	w.up(database("./a:/d"), UpOptions{})
 	w.must(os.RemoveAll(filepath.Join(w.dir, "a")))
@@ -114,11 +114,12 @@ func TestVanishedDirectoryWarns(t *testing.T) {
 // The first command has made its plan, and is busy with a pull or a question, when the second moves the data.
 func TestSlowUpDoesNotUndoACopy(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	dir := w.write("a/rows", "1")
 	w.up(database("./a:/d"), UpOptions{})
 	changed := w.load(strings.Replace(database("./a:/d"), "restart:", "tty: true, restart:", 1))
-	slow, err := w.project().newPlan(t.Context(), changed, UpOptions{Origin: Origin{Directory: changed.WorkingDir, Files: changed.ComposeFiles}})
+	origin := Origin{Directory: changed.WorkingDir, Files: changed.ComposeFiles}
+	slow, err := w.project().newPlan(t.Context(), changed, UpOptions{Origin: origin})
 	w.must(err)
 	w.must(slow.complete(t.Context()))
 	w.up(database("./a:/d"), UpOptions{Copy: []string{dir}})

@@ -101,21 +101,21 @@ func (p *Project) newPlan(ctx context.Context, file *project.Project, o UpOption
 }
 
 func (p *plan) translate(draft bool) {
-	facts := p.options.Facts()
-	facts.Namespace = p.Namespace
-	facts.Node = p.home
-	facts.AddressPool = p.addressPool
-	facts.NodeAddress = address(p.node)
-	facts.Architecture = p.node.Status.NodeInfo.Architecture
-	facts.Local = p.local
-	facts.ClusterDomain = p.domain
-	facts.Images = p.images
-	facts.Draft = draft
-	facts.Choices = p.record.Choices
+	opts := p.options.TranslateOptions()
+	opts.Namespace = p.Namespace
+	opts.Node = p.home
+	opts.AddressPool = p.addressPool
+	opts.NodeAddress = address(p.node)
+	opts.Architecture = p.node.Status.NodeInfo.Architecture
+	opts.Local = p.local
+	opts.ClusterDomain = p.domain
+	opts.Images = p.images
+	opts.Draft = draft
+	opts.Choices = p.record.Choices
 	for _, name := range slices.Sorted(maps.Keys(p.claims)) {
-		facts.Claims = append(facts.Claims, *p.claims[name])
+		opts.Claims = append(opts.Claims, *p.claims[name])
 	}
-	p.full = translate.Project(p.file, facts)
+	p.full = translate.Project(p.file, opts)
 	p.options.SetDefaultSize(p.full)
 	// A service cannot leave a shared pod without its neighbours.
 	selected := slices.Clone(p.options.Services)

@@ -62,7 +62,8 @@ func instances(w *workload, s service, pods []*corev1.Pod) []instance {
 		chosen = own[max(len(own)-w.Replicas, 0):]
 	}
 	// A pod on a lost node stays beside its successor.
-	if staying := filter.Slice(chosen, func(pod *corev1.Pod) bool { return !podstate.Terminating(pod) }); len(staying) >= max(w.Replicas, 1) {
+	staying := filter.Slice(chosen, func(pod *corev1.Pod) bool { return !podstate.Terminating(pod) })
+	if len(staying) >= max(w.Replicas, 1) {
 		chosen = staying
 	}
 	var out []instance

@@ -7,7 +7,7 @@ import (
 
 func TestPortsThatTheNodeWouldNotServeAreRefused(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.put(`{apiVersion: v1, kind: Node, metadata: {name: n1, annotations: {wherry.dev/ports-in-use: "22/TCP,53/UDP"}},
 		status: {conditions: [{type: Ready, status: "True"}], addresses: [{type: InternalIP, address: 192.0.2.1}]}}`)
 	w.put(`{apiVersion: v1, kind: Service, metadata: {name: ingressd, namespace: wherry-ingress},
@@ -26,7 +26,7 @@ func TestPortsThatTheNodeWouldNotServeAreRefused(t *testing.T) {
 
 func TestPortOfAProgramThatHasJustEnded(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.put(nodeManifest("n1", "wherry.dev/ports-in-use: 80/TCP"))
 	w.PortWait = time.Hour
 	pl, err := w.project().newPlan(t.Context(), w.load(`services: {a: {image: app, ports: ["80:80"]}}`), UpOptions{})

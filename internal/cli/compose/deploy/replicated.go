@@ -76,8 +76,8 @@ func (p *plan) checkSwitch() {
 	}
 }
 
-// checkCopies refuses a claim of a replicated project that would keep the project on a single node.
-func (p *plan) checkCopies(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
+// checkReplicated refuses a claim of a replicated project that would keep the project on a single node.
+func (p *plan) checkReplicated(ctx context.Context, claim *corev1.PersistentVolumeClaim) error {
 	pv, err := volumeOf(ctx, p.Kube, claim)
 	switch {
 	case err != nil:

@@ -12,22 +12,22 @@ import (
 )
 
 const (
-	holdsCopies = claims.ReplicaSupport + ": " + claims.ReplicasSupported
+	holdsReplicas = claims.ReplicaSupport + ": " + claims.ReplicasSupported
 	// site has data and a port.
 	site = "services: {web: {image: app, restart: always, volumes: ['data:/data'], ports: ['8080:80']}}\nvolumes: {data: {}}"
 )
 
 func replicate() UpOptions { return UpOptions{Replicated: new(true)} }
 
-func replicatingWorld(t *testing.T) *world {
-	w := newWorld(t)
-	w.put(nodeManifest("n1", holdsCopies))
-	w.put(nodeManifest("n2", holdsCopies))
+func replicatingFixture(t *testing.T) *fixture {
+	w := newFixture(t)
+	w.put(nodeManifest("n1", holdsReplicas))
+	w.put(nodeManifest("n2", holdsReplicas))
 	return w
 }
 
 // change changes a stored object.
-func (w *world) change(path string, f func(*object)) {
+func (w *fixture) change(path string, f func(*object)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f(w.objects[path])
@@ -37,30 +37,30 @@ func TestReplicatedNeedsTwoNodes(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ name, n2, want string }{
 		{"no drbd-utils", nodeManifest("n2", claims.ReplicaSupport+": install drbd-utils"), "node n2: install drbd-utils"},
-		{"no room", nodeManifest("n2", holdsCopies+", "+claims.LocalCapacity+": '1048576'"), "node n2: only 1Mi are left"},
-		{"another architecture", strings.Replace(nodeManifest("n2", holdsCopies), "amd64", "arm64", 1), "there is only n1"},
-		{"not ready", strings.Replace(nodeManifest("n2", holdsCopies), "True", "False", 1), "there is only n1"},
+		{"no room", nodeManifest("n2", holdsReplicas+", "+claims.LocalCapacity+": '1048576'"), "node n2: only 1Mi are left"},
+		{"another architecture", strings.Replace(nodeManifest("n2", holdsReplicas), "amd64", "arm64", 1), "there is only n1"},
+		{"not ready", strings.Replace(nodeManifest("n2", holdsReplicas), "True", "False", 1), "there is only n1"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := replicatingWorld(t)
+			w := replicatingFixture(t)
 			w.put(c.n2)
 			w.refused(w.tryUp(site, replicate()), c.want)
 		})
 	}
-	w := replicatingWorld(t)
-	w.put(nodeManifest("n3", holdsCopies))
+	w := replicatingFixture(t)
+	w.put(nodeManifest("n3", holdsReplicas))
 	w.put(nodeManifest("n1", ""))
 	w.refused(w.tryUp(site, replicate()), "node n1: ", "--node")
 }
 
 func TestReplicatedProjectOutlivesItsNode(t *testing.T) {
 	t.Parallel()
-	w := replicatingWorld(t)
+	w := replicatingFixture(t)
 	w.up(site, replicate())
 	w.printed("set load-balancer-addresses")
 	w.has("services", "web", "web-published")
 
-	w.put(strings.Replace(nodeManifest("n1", holdsCopies), "True", "False", 1))
+	w.put(strings.Replace(nodeManifest("n1", holdsReplicas), "True", "False", 1))
 	changesPods := func(entry string) bool { return !strings.Contains(entry, "configmaps") }
 	if log := w.up(site, UpOptions{}); slices.ContainsFunc(log, changesPods) {
 		t.Errorf("an up without the project's node has written %q", log)
@@ -83,7 +83,7 @@ func TestReplicatedProjectOutlivesItsNode(t *testing.T) {
 
 func TestReplicatedRefusesSingleCopies(t *testing.T) {
 	t.Parallel()
-	w := replicatingWorld(t)
+	w := replicatingFixture(t)
 	w.up(site, UpOptions{})
 	w.refused(w.tryUp(site, replicate()), "claim data has no volume yet")
 	w.bind("n1")
@@ -101,7 +101,7 @@ func TestReplicatedRefusesSingleCopies(t *testing.T) {
 
 func TestReplicatedPortsNeedFreePortsOrAddresses(t *testing.T) {
 	t.Parallel()
-	w := replicatingWorld(t)
+	w := replicatingFixture(t)
 	w.put(`{apiVersion: v1, kind: Service, metadata: {name: other, namespace: apps}, spec: {ports: [{port: 1, nodePort: 8080}]}}`)
 	w.refused(w.tryUp(site, replicate()), "port 8080", "Service apps/other")
 	w.put(`{apiVersion: v1, kind: ConfigMap, metadata: {name: wherry, namespace: kube-system},
@@ -121,7 +121,7 @@ services:
 	db: {image: app, restart: always, volumes: ['data:/data']}
 	web: {image: app, restart: always}
 volumes: {data: {}}`
-	w := replicatingWorld(t)
+	w := replicatingFixture(t)
 	w.up(file, replicate())
 	// Each pod gets a predecessor on n3.
 	for _, path := range w.paths("pods/") {

@@ -61,7 +61,8 @@ func (r *runner) setRunning(ctx context.Context, w *workload, run bool) error {
 		field = `"replicas": 0`
 	}
 	patch := []byte(`{"spec": {` + field + `}}`)
-	_, err := w.key().client(r.dynamic).Patch(ctx, w.GetName(), types.MergePatchType, patch, metav1.PatchOptions{FieldManager: fieldManager})
+	options := metav1.PatchOptions{FieldManager: fieldManager}
+	_, err := w.key().client(r.dynamic).Patch(ctx, w.GetName(), types.MergePatchType, patch, options)
 	return err
 }
 

@@ -111,7 +111,8 @@ func (st *stateStore) checkNamespace(s *state) error {
 	case reserved:
 		return fmt.Errorf("namespace %s is reserved for the cluster: "+remedy, st.scope.namespace, st.scope.namespace)
 	case s.namespace != nil && !st.scope.owns(s.namespace):
-		return fmt.Errorf("namespace %s was not created for the Compose project %s: "+remedy, st.scope.namespace, st.scope.name, st.scope.namespace)
+		return fmt.Errorf("namespace %s was not created for the Compose project %s: "+remedy,
+			st.scope.namespace, st.scope.name, st.scope.namespace)
 	}
 	if s.stored == nil {
 		return nil

@@ -59,9 +59,9 @@ type UpOptions struct {
 	Grace *int64
 }
 
-// Facts returns what the options say about a translation.
-func (o UpOptions) Facts() translate.Facts {
-	return translate.Facts{
+// TranslateOptions returns what the options say about a translation.
+func (o UpOptions) TranslateOptions() translate.Options {
+	return translate.Options{
 		Skip:                o.Skip,
 		WithoutDockerSocket: ptr.Deref(o.WithoutDockerSocket, false),
 		Replicated:          ptr.Deref(o.Replicated, false),

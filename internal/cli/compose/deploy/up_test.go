@@ -16,7 +16,7 @@ import (
 
 func TestUpWaitsAsDependsOnSays(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.inSequence(w.up(shop, UpOptions{}), "create namespaces//shop", "create deployments/shop/db", "healthy db",
 		"create jobs/shop/migrate", "ended migrate", "create jobs/shop/web")
 	w.printed(" Container shop-db-1  Healthy\n", " Container shop-migrate-1  Exited\n", " Container shop-web-1  Started\n")
@@ -24,7 +24,7 @@ func TestUpWaitsAsDependsOnSays(t *testing.T) {
 
 func TestUpWritesOnlyWhatHasChanged(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.up(shop, UpOptions{})
 	for _, o := range []UpOptions{{}, {Wait: true}, {Services: []string{"web"}, NoDeps: true}} {
 		if log := w.up(shop, o); len(log) > 0 {
@@ -44,7 +44,7 @@ func TestUpWritesOnlyWhatHasChanged(t *testing.T) {
 
 func TestFailedDependency(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.exits["migrate"] = 3
 	err := w.tryUp(shop, UpOptions{})
 	const want = "dependency failed to start: container shop-migrate-1 exited (3); its log ends with:\n  output of migrate"
@@ -58,7 +58,7 @@ func TestFailedDependency(t *testing.T) {
 
 func TestAllRefusalsComeAtOnce(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.dockerHas("shop_data")
 	w.put(`{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: blog}, spec: {containers: [{ports: [{hostPort: 80}]}]}}`)
 	w.refused(w.tryUp(`
@@ -76,7 +76,7 @@ volumes: {data: {}}`, UpOptions{}),
 
 func TestImages(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	const file = "services: {web: {image: app, restart: always}, new: {image: absent}, fresh: {image: daily, pull_policy: daily}}"
 	w.ids["daily"] = "1"
 	log := w.up(file, UpOptions{})
@@ -93,7 +93,7 @@ func TestImages(t *testing.T) {
 
 func TestBuild(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.Engine.Program = filepath.Join(w.dir, "docker")
 	w.must(os.Symlink("/bin/echo", w.Engine.Program))
 	const file = "services: {web: {build: .}}"
@@ -119,7 +119,7 @@ func TestBuild(t *testing.T) {
 
 func TestAccessIsShownBeforeAnyWrite(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.must(os.Symlink("/etc", filepath.Join(w.dir, "config")))
 	const file = "services: {x: {image: app, privileged: true, pid: host, cap_add: [NET_ADMIN], volumes: ['/:/host', ./config:/c:ro]}}"
 	answer, asked := "n", 0
@@ -135,7 +135,7 @@ func TestAccessIsShownBeforeAnyWrite(t *testing.T) {
 	}
 }
 
-func (w *world) states() (out []string) {
+func (w *fixture) states() (out []string) {
 	rows, err := w.project().Containers(w.t.Context(), nil)
 	w.must(err)
 	for _, row := range rows {
@@ -146,7 +146,7 @@ func (w *world) states() (out []string) {
 
 func TestStopStartRestart(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.up(shop, UpOptions{})
 	up := []string{"shop-db-1 running healthy", "shop-migrate-1 exited", "shop-web-1 running"}
 	check := func(after string, want []string) {
@@ -174,7 +174,7 @@ func TestStopStartRestart(t *testing.T) {
 
 func TestServiceMovesIntoAnotherPod(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	const alone = "services: {vpn: {image: app, restart: always}, db: {image: app, volumes: [data:/d]}}\nvolumes: {data: {}}"
 	joined := strings.Replace(alone, "volumes: [", "network_mode: 'service:vpn', volumes: [", 1)
 	w.up(alone, UpOptions{})
@@ -185,7 +185,7 @@ func TestServiceMovesIntoAnotherPod(t *testing.T) {
 
 func TestFollowEndsWithTheContainers(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	w.exits["test"] = 7
 	w.up("services: {migrate: {image: app}, test: {image: app, restart: 'no'}}", UpOptions{})
 	cause, err := w.project().Follow(t.Context(), LogOptions{}, func(Exit) bool { return false })
@@ -201,7 +201,7 @@ func TestFollowEndsWithTheContainers(t *testing.T) {
 
 func TestOneOffPodIsAsIsolatedAsItsService(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t)
+	w := newFixture(t)
 	const file = `
 services:
 	db: {image: app, healthcheck: {test: [CMD, check]}}

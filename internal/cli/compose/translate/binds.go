@@ -58,13 +58,13 @@ func (s *storage) chooseBinds() {
 		}
 	}
 	sources := sortedKeys(writable) // parents come first
-	for _, dir := range s.facts.Copy {
+	for _, dir := range s.opts.Copy {
 		if !slices.ContainsFunc(sources, func(source string) bool { return project.Within(source, dir) }) {
 			s.about("").refuse("--copy", "no service mounts "+dir, "name the source of a bind mount")
 		}
 	}
 	s.out.Choices = map[string]Choice{}
-	maps.Copy(s.out.Choices, s.facts.Choices)
+	maps.Copy(s.out.Choices, s.opts.Choices)
 	for _, source := range sources {
 		d := s.decide(source, writable[source])
 		s.binds[source] = d
@@ -82,27 +82,27 @@ func (s *storage) isDockerSocket(source string) bool {
 	})
 }
 
-// decide chooses the place of a bind mount's data. Data never move unless Facts.Copy says so.
+// decide chooses the place of a bind mount's data. Data never move unless Options.Copy says so.
 func (s *storage) decide(source string, writable bool) decision {
 	local := s.project.Paths[source]
 	key := s.keyOf(source)
-	old, recorded := s.facts.Choices[key]
+	old, recorded := s.opts.Choices[key]
 	if old == (Choice{InClaim, key}) && local.Kind == project.RegularFile {
 		// The claim is the directory that stood in for a missing file.
 		old = Choice{}
 		recorded = false
 	}
-	copied := slices.ContainsFunc(s.facts.Copy, func(dir string) bool { return project.Within(source, dir) })
-	here := local.Relative || s.facts.Local // source is a path of this machine
+	copied := slices.ContainsFunc(s.opts.Copy, func(dir string) bool { return project.Within(source, dir) })
+	here := local.Relative || s.opts.Local // source is a path of this machine
 	parent, nested := s.enclosing(source, InClaim)
-	onOtherHost := !s.facts.Local && (!here || old.Place == OnNode)
+	dataOnNode := !here || old.Place == OnNode
 	// A recorded mount must not join a claim that was filled earlier, because that claim lacks the mount's data.
-	copiedWithParent := copied && s.facts.Choices[parent].Place != InClaim
+	copiedWithParent := copied && s.opts.Choices[parent].Place != InClaim
 	mayJoinParent := !recorded || copiedWithParent
 	switch {
 	case old.Place == InClaim || old.Place == FileInClaim:
 		return decision{Choice: old}
-	case copied && onOtherHost:
+	case copied && dataOnNode && !s.opts.Local:
 		return decision{problem: "--copy cannot read " + source + ", which is on the node", remedy: "run the command on the node"}
 	case nested && here && mayJoinParent:
 		return decision{Choice: s.out.Choices[parent]}
@@ -111,10 +111,10 @@ func (s *storage) decide(source string, writable bool) decision {
 	case old.Place == InSecret && !local.Small:
 		return decision{problem: source + " is missing, or no longer fits into a Secret",
 			remedy: "restore it, or add --copy " + ShellLine(source)}
-	case old.Place == InSecret, old.Place == OnNode && !s.facts.Local:
+	case old.Place == InSecret, old.Place == OnNode && !s.opts.Local:
 		return decision{Choice: old}
-	case s.facts.Replicated && local.Relative && !recorded: // goes into the cluster, as if the command ran on another machine
-	case s.facts.Local || !here:
+	case s.opts.Replicated && local.Relative && !recorded: // goes into the cluster, as if the command ran on another machine
+	case s.opts.Local || !here:
 		return decision{Choice: Choice{OnNode, source}}
 	}
 	if parent, ok := s.enclosing(source, OnNode); ok {
@@ -138,7 +138,7 @@ func (s *storage) enclosing(source string, place Place) (key string, ok bool) {
 		if rel, _ := project.Below(dir, s.project.WorkingDir); s.out.Choices[rel].Place == place {
 			return rel, true
 		}
-		if s.facts.Local && s.out.Choices[dir].Place == place {
+		if s.opts.Local && s.out.Choices[dir].Place == place {
 			return dir, true
 		}
 		source = dir

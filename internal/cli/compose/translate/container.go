@@ -81,7 +81,7 @@ func (c *container) useImage(key, name string) (Image, bool) {
 		c.refuse(key, fmt.Sprintf("%q is no image name", name), "correct it, or set the variables in it")
 	}
 	c.images = append(c.images, name)
-	image, known := c.pod.facts.Images[name]
+	image, known := c.pod.opts.Images[name]
 	if image.ID != "" && !slices.Contains(c.pod.imageIDs, image.ID) {
 		c.pod.imageIDs = append(c.pod.imageIDs, image.ID)
 	}

@@ -72,7 +72,7 @@ func (p *pod) setHostname() {
 		name = cmp.Or(name, p.name) + "." + s.DomainName
 	}
 	if s.Uts == "host" && !p.spec.HostNetwork {
-		name = p.facts.Node
+		name = p.opts.Node
 		r.warn("uts", "the service gets its node's name, but cannot change it", "")
 	}
 	switch {
@@ -138,11 +138,11 @@ func (p *pod) setHosts() {
 		r := p.about(s.Name)
 		for _, host := range sortedKeys(s.ExtraHosts) {
 			for _, text := range s.ExtraHosts[host] {
-				if text == "host-gateway" && p.facts.NodeAddress == "" {
+				if text == "host-gateway" && p.opts.NodeAddress == "" {
 					r.warn("extra_hosts", host+" is left out, because the node's address is unknown", "replace host-gateway by the address")
 					continue
 				}
-				address, err := netip.ParseAddr(strings.Replace(text, "host-gateway", p.facts.NodeAddress, 1))
+				address, err := netip.ParseAddr(strings.Replace(text, "host-gateway", p.opts.NodeAddress, 1))
 				name := strings.ToLower(host)
 				if err != nil || len(validation.IsDNS1123Subdomain(name)) > 0 {
 					r.refuse("extra_hosts", fmt.Sprintf("%q is no host name with an IP address", host+"="+text), "correct it")

@@ -22,8 +22,8 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
-func goldenFacts() Facts {
-	return Facts{Node: "n1", NodeAddress: "192.0.2.1", Images: map[string]Image{
+func goldenOptions() Options {
+	return Options{Node: "n1", NodeAddress: "192.0.2.1", Images: map[string]Image{
 		"example.com/shop:2": {
 			ID: "sha256:1", Ports: []string{"80/tcp"}, Volumes: []string{"/var/cache/shop"},
 			Users:  map[string]User{"shop": {UID: 70, GID: 71}},
@@ -52,7 +52,7 @@ func TestGolden(t *testing.T) {
 				t.Fatal(err)
 			}
 			text := func() string {
-				r := Project(p, goldenFacts())
+				r := Project(p, goldenOptions())
 				var out strings.Builder
 				for _, f := range r.Warnings {
 					fmt.Fprintln(&out, "#", f)
@@ -75,7 +75,7 @@ func TestGolden(t *testing.T) {
 					t.Fatal(diff)
 				}
 			}
-			if warnings := create(t, Project(p, goldenFacts())); len(warnings) > 0 {
+			if warnings := create(t, Project(p, goldenOptions())); len(warnings) > 0 {
 				t.Errorf("the API warns: %q", warnings)
 			}
 		})

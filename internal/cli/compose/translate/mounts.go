@@ -90,7 +90,7 @@ func (c *container) record(m mount, data Mount) {
 	if m.Type == types.VolumeTypeBind {
 		data.Source = m.Source
 		kind := c.pod.project.Paths[m.Source].Kind
-		known := c.pod.facts.Local || data.Place != OnNode
+		known := c.pod.opts.Local || data.Place != OnNode
 		data.File = known && (kind == project.RegularFile || kind == project.Special)
 	}
 	if !slices.Contains(c.pod.out.Mounts, data) {
@@ -163,7 +163,7 @@ func (c *container) mountDockerVolume(s *storage, m mount) {
 		s.about("").annotateWithLabels(claim.Object.Annotations, "volumes."+m.Source+".labels", config.Labels)
 	}
 	name := claim.Object.Name
-	if claim.External && s.facts.Draft && s.existing(name) == nil {
+	if claim.External && s.opts.Draft && s.existing(name) == nil {
 		c.warn("volumes", "the pod waits until the claim "+name+" exists, which is the external volume "+config.Name, "create it")
 	}
 	if volume := c.mountVolume(name, claimSource(name), vm); s.fillable(name) {
@@ -228,7 +228,7 @@ func (c *container) mountByOptions(m mount, config types.VolumeConfig) {
 
 func (c *container) mountBind(s *storage, m mount) {
 	if s.isDockerSocket(m.Source) {
-		if s.facts.WithoutDockerSocket {
+		if s.opts.WithoutDockerSocket {
 			c.warn("volumes", "Docker's socket is not mounted at "+m.Target, "")
 		} else {
 			c.refuse("volumes", "there is no Docker socket to mount at "+m.Target,
@@ -241,7 +241,7 @@ func (c *container) mountBind(s *storage, m mount) {
 	if local.Relative {
 		c.checkLink("volumes", m.Source)
 	}
-	mustExist := m.Bind != nil && !bool(m.Bind.CreateHostPath) && !s.facts.Draft
+	mustExist := m.Bind != nil && !bool(m.Bind.CreateHostPath) && !s.opts.Draft
 	switch {
 	case !filepath.IsAbs(m.Source):
 		c.refuse("volumes", m.Source+" is no path of a Linux machine", "correct it")
@@ -268,9 +268,9 @@ func (c *container) mountBind(s *storage, m mount) {
 // go into the cluster.
 func (s *storage) needsLocalPath(source string, place Place) bool {
 	if place == OnNode {
-		return s.facts.Local
+		return s.opts.Local
 	}
-	return s.facts.Choices[s.keyOf(source)].Place == ""
+	return s.opts.Choices[s.keyOf(source)].Place == ""
 }
 
 // checkRead warns if the contents of a file from outside the project's directory go into the container.
@@ -284,7 +284,9 @@ func (c *container) checkRead(key, file string) {
 // checkLink warns if a path of the project's directory is a symbolic link to another place.
 func (c *container) checkLink(key, source string) {
 	p := c.pod.project
-	if resolved := p.Paths[source].Resolved; resolved != "" && project.Within(source, p.WorkingDir) && !project.Within(resolved, p.ResolvedDir) {
+	resolved := p.Paths[source].Resolved
+	leadsOutside := resolved != "" && !project.Within(resolved, p.ResolvedDir)
+	if project.Within(source, p.WorkingDir) && leadsOutside {
 		c.warn(key, source+" leads out of the project's directory, to "+resolved, "")
 	}
 }
@@ -311,13 +313,13 @@ func (c *container) mountUploaded(s *storage, m mount, choice Choice) {
 	name = s.addClaim(source, name, claim).Object.Name
 	exists := s.existing(name) != nil
 	switch {
-	case exists && s.facts.Choices[s.keyOf(m.Source)] != choice && s.project.Paths[m.Source].Kind != project.Missing:
+	case exists && s.opts.Choices[s.keyOf(m.Source)] != choice && s.project.Paths[m.Source].Kind != project.Missing:
 		c.warn("volumes", m.Target+" is a part of the claim "+name+", which was filled earlier, so "+m.Source+" is not sent",
 			"use `wherry volume import`")
 	case exists:
 	case claim.From == "":
 		c.warn("volumes", root+" does not exist, so the claim "+name+" starts empty", "")
-	case s.facts.Draft:
+	case s.opts.Draft:
 		c.warn("volumes", "the claim "+name+" starts empty, without the files of "+root, "fill it with `wherry volume import`")
 	}
 	c.mountVolume(name, claimSource(name), vm)
@@ -328,10 +330,10 @@ func (c *container) mountHostPath(m mount, hostPath string) {
 	// Without a type, the node creates a missing directory, as Docker does.
 	host := &corev1.HostPathVolumeSource{Path: hostPath}
 	bind := cmp.Or(m.Bind, &types.ServiceVolumeBind{CreateHostPath: true})
-	if !c.pod.facts.Local && !bool(bind.CreateHostPath) {
+	if !c.pod.opts.Local && !bool(bind.CreateHostPath) {
 		c.warn("volumes", "create_host_path is ignored for "+hostPath+", which cannot be checked from this machine", "")
 	}
-	if p := c.pod.project; !c.pod.facts.Local && !p.Paths[m.Source].Relative && project.Within(m.Source, p.WorkingDir) {
+	if p := c.pod.project; !c.pod.opts.Local && !p.Paths[m.Source].Relative && project.Within(m.Source, p.WorkingDir) {
 		c.warn("volumes", hostPath+" is a path of the node, not of this machine", "to send the local files, use a relative path")
 	}
 	vm := volumeMount(m)

@@ -146,7 +146,7 @@ func (w *networks) connect(p *pod) {
 		w.create(n)
 		p.template.Labels[n.label()] = "true"
 		peers = append(peers, n.peer())
-		if domain := sharedPrefix + n.name + ".svc." + w.facts.ClusterDomain; n.shared && !slices.Contains(searches, domain) {
+		if domain := sharedPrefix + n.name + ".svc." + w.opts.ClusterDomain; n.shared && !slices.Contains(searches, domain) {
 			searches = append(searches, domain)
 			p.announce(n)
 		}
@@ -204,13 +204,13 @@ func (w *networks) create(n network) {
 
 // announce makes the pod's names resolve in a shared network. The Service's name is unique among projects.
 func (p *pod) announce(n network) {
-	namespace := p.facts.Namespace
+	namespace := p.opts.Namespace
 	service := &corev1.Service{
 		TypeMeta:   core("Service"),
 		ObjectMeta: p.objectMeta(names.Hashed(namespace+"-"+p.name, namespace, p.name)),
 		Spec: corev1.ServiceSpec{
 			Type:         corev1.ServiceTypeExternalName,
-			ExternalName: p.name + "." + namespace + ".svc." + p.facts.ClusterDomain,
+			ExternalName: p.name + "." + namespace + ".svc." + p.opts.ClusterDomain,
 		},
 	}
 	service.Namespace = sharedPrefix + n.name

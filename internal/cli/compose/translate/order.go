@@ -106,7 +106,7 @@ func (p *pod) addDependencies(s types.ServiceConfig) {
 		other := p.podOf[name]
 		switch {
 		case other == p:
-		case other == nil && d.Required && !slices.Contains(p.facts.Skip, name):
+		case other == nil && d.Required && !slices.Contains(p.opts.Skip, name):
 			r.refuse("depends_on", "the service "+name+" is not enabled", "enable its profile with --profile")
 		case other == nil || other.replicas() == 0:
 		case slices.Contains(dependenciesFirst(other.after, func(p *pod) []*pod { return p.after }), p):
@@ -131,7 +131,7 @@ func (p *pod) checkHealthConditions() {
 				continue
 			}
 			i := slices.IndexFunc(other.results, func(r Service) bool { return r.Name == name })
-			if _, known := p.facts.Images[other.results[i].Images[0]]; known && other.results[i].UnhealthyAfter == 0 {
+			if _, known := p.opts.Images[other.results[i].Images[0]]; known && other.results[i].UnhealthyAfter == 0 {
 				p.about(s.Name).warn("depends_on", name+" has no health check, so it counts as healthy once it runs",
 					"give it a `healthcheck`")
 			}

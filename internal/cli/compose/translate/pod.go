@@ -66,8 +66,8 @@ func newPod(t *translation, owner types.ServiceConfig) *pod {
 	p.spec.HostNetwork = owner.NetworkMode == "host"
 	p.spec.NodeSelector = map[string]string{}
 	p.chooseNodes()
-	if t.facts.PullSecret != "" {
-		p.spec.ImagePullSecrets = []corev1.LocalObjectReference{{Name: t.facts.PullSecret}}
+	if t.opts.PullSecret != "" {
+		p.spec.ImagePullSecrets = []corev1.LocalObjectReference{{Name: t.opts.PullSecret}}
 	}
 	return p
 }

@@ -78,7 +78,7 @@ func publishPorts(t *translation, pods []*pod) {
 	}
 	for _, h := range filter.Slice(wanted, func(h hostPort) bool { return h.HostPort == 0 }) {
 		const count = lastPort - firstChosenPort + 1 // more than maxPorts
-		n := crc32.ChecksumIEEE(fmt.Appendf(nil, "%s/%s/%d", t.facts.Namespace, h.pod.name, h.ContainerPort.ContainerPort)) % count
+		n := crc32.ChecksumIEEE(fmt.Appendf(nil, "%s/%s/%d", t.opts.Namespace, h.pod.name, h.ContainerPort.ContainerPort)) % count
 		for ; h.HostPort == 0 || slices.ContainsFunc(taken, h.conflicts); n++ {
 			h.HostPort = firstChosenPort + int32(n%count)
 		}
@@ -172,7 +172,7 @@ func ranges(ports []corev1.ContainerPort) []networkingv1.NetworkPolicyPort {
 
 // exposedPorts returns the TCP ports that a service or its image declares.
 func (t *translation) exposedPorts(s types.ServiceConfig) []int32 {
-	declared := slices.Concat(s.Expose, t.facts.Images[ImageName(t.project.Name, s)].Ports)
+	declared := slices.Concat(s.Expose, t.opts.Images[ImageName(t.project.Name, s)].Ports)
 	for _, p := range s.Ports {
 		declared = append(declared, fmt.Sprintf("%d/%s", p.Target, cmp.Or(p.Protocol, "tcp")))
 	}

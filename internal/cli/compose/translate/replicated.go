@@ -20,7 +20,7 @@ var onEveryNode = []string{"/etc/localtime", "/etc/timezone", "/usr/share/zonein
 // chooseNodes ties the pod to the project's node. A replicated pod only prefers that node: services that share claims thus
 // begin together, and their claims get the same primary.
 func (p *pod) chooseNodes() {
-	f := p.facts
+	f := p.opts
 	if f.Replicated && f.Architecture != "" { // the images were chosen or built for it
 		p.spec.NodeSelector[corev1.LabelArchStable] = f.Architecture
 	}
@@ -55,7 +55,7 @@ func PreferredNode(spec *corev1.PodSpec) string {
 
 // leavesLostNode reports whether the pod may be replaced while it may still run on a lost node. A pod with data may not: it
 // moves when its claims have moved.
-func (p *pod) leavesLostNode() bool { return p.facts.Replicated && !HasData(p.spec) }
+func (p *pod) leavesLostNode() bool { return p.opts.Replicated && !HasData(p.spec) }
 
 // HasData reports whether a pod of a replicated project has data that outlive the pod.
 func HasData(spec *corev1.PodSpec) bool {
@@ -64,7 +64,7 @@ func HasData(spec *corev1.PodSpec) bool {
 
 // allowFailover prepares the complete pod of a replicated project for other nodes.
 func (p *pod) allowFailover() {
-	if !p.facts.Replicated {
+	if !p.opts.Replicated {
 		return
 	}
 	if p.leavesLostNode() {
@@ -89,7 +89,7 @@ func (p *pod) allowFailover() {
 func (t *translation) refuseHostPaths() {
 	for _, m := range t.out.Mounts {
 		worksOnAnyNode := m.ReadOnly && slices.Contains(onEveryNode, m.HostPath)
-		if !t.facts.Replicated || m.Place != OnNode || worksOnAnyNode {
+		if !t.opts.Replicated || m.Place != OnNode || worksOnAnyNode {
 			continue
 		}
 		remedy := "remove the volume's driver_opts"
@@ -102,13 +102,13 @@ func (t *translation) refuseHostPaths() {
 
 // balanced reports whether a load balancer publishes a port, instead of a host port.
 func (p *pod) balanced(port corev1.ContainerPort) bool {
-	return p.facts.Replicated && port.HostIP == ""
+	return p.opts.Replicated && port.HostIP == ""
 }
 
 // checkHostAddress checks a port of a replicated project that is published on a single address.
 func (p *pod) checkHostAddress(r reporter, port corev1.ContainerPort) {
 	switch {
-	case !p.facts.Replicated || port.HostIP == "":
+	case !p.opts.Replicated || port.HostIP == "":
 	case net.ParseIP(port.HostIP).IsLoopback(): // a load balancer would open the port to the network
 		r.warn("ports", "a port on "+port.HostIP+" is open only on the node that runs the service", "")
 	default:
@@ -133,7 +133,7 @@ func (p *pod) addLoadBalancer(ports []corev1.ContainerPort) {
 			ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyCluster,
 		},
 	}
-	if p.facts.AddressPool { // the service sees its clients' addresses, as in Docker
+	if p.opts.AddressPool { // the service sees its clients' addresses, as in Docker
 		service.Spec.ExternalTrafficPolicy = corev1.ServiceExternalTrafficPolicyLocal
 	}
 	for _, port := range ports {

@@ -12,7 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-func replicatedFacts() Facts {
+func replicatedOptions() Options {
 	f := withImage()
 	f.Node = "n1"
 	f.NodeAddress = "192.0.2.1"
@@ -37,7 +37,7 @@ func TestReplicatedFindings(t *testing.T) {
 	} {
 		r := Project(load(t, fmt.Sprintf(`
 services: {a: {image: i, %s}}
-volumes: {bound: {driver_opts: {o: bind, device: /srv}}}`, c.keys)), replicatedFacts())
+volumes: {bound: {driver_opts: {o: bind, device: /srv}}}`, c.keys)), replicatedOptions())
 		if keysOf(r.Refusals) != c.refusals || keysOf(r.Warnings) != c.warnings {
 			t.Errorf("{%s}: got the refusals %q and the warnings %q, want %q and %q",
 				c.keys, r.Refusals, r.Warnings, c.refusals, c.warnings)
@@ -47,14 +47,14 @@ volumes: {bound: {driver_opts: {o: bind, device: /srv}}}`, c.keys)), replicatedF
 
 func TestReplicatedLeavesNoDataOnTheNode(t *testing.T) {
 	p := load(t, "services: {a: {image: i, volumes: ['./data:/data']}}", "data/file", "text")
-	facts := replicatedFacts()
-	if r := Project(p, facts); len(r.Claims) != 1 || r.Claims[0].From == "" {
+	opts := replicatedOptions()
+	if r := Project(p, opts); len(r.Claims) != 1 || r.Claims[0].From == "" {
 		t.Errorf("a new directory gives the claims %+v, want a claim that is filled from the directory", r.Claims)
 	}
-	facts.Replicated = false
-	facts.Choices = Project(p, facts).Choices
-	facts.Replicated = true
-	if r := Project(p, facts); keysOf(r.Refusals) != "a.volumes" || len(r.Claims) > 0 {
+	opts.Replicated = false
+	opts.Choices = Project(p, opts).Choices
+	opts.Replicated = true
+	if r := Project(p, opts); keysOf(r.Refusals) != "a.volumes" || len(r.Claims) > 0 {
 		t.Errorf("a directory that is in use gives the refusals %q and the claims %+v, want a refusal", r.Refusals, r.Claims)
 	}
 }
@@ -65,7 +65,7 @@ services:
   db: {image: i, volumes: ['data:/data'], ports: ['127.0.0.1:5432:5432']}
   web: {image: i, ports: ['8080:80', '53:53/udp', '53:53']}
 volumes: {data: {}}`)
-	r := Project(p, replicatedFacts())
+	r := Project(p, replicatedOptions())
 	if warnings := create(t, r); len(warnings) > 0 {
 		t.Errorf("the API warns: %q", warnings)
 	}
@@ -99,10 +99,10 @@ volumes: {data: {}}`)
 		t.Errorf("objects (-want +got):\n%s", diff)
 	}
 
-	facts := replicatedFacts()
-	facts.AddressPool = true
-	facts.Claims = []corev1.PersistentVolumeClaim{*r.Claims[0].Object}
-	second := Project(p, facts)
+	opts := replicatedOptions()
+	opts.AddressPool = true
+	opts.Claims = []corev1.PersistentVolumeClaim{*r.Claims[0].Object}
+	second := Project(p, opts)
 	create(t, second)
 	if diff := cmp.Diff(template(r.Workloads[0]), template(second.Workloads[0])); diff != "" {
 		t.Errorf("an existing claim changes the template (-first +second):\n%s", diff)

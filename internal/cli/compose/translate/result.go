@@ -50,7 +50,7 @@ type Result struct {
 	Workloads []Workload
 	// Mounts lists the bind mounts and volumes of all services.
 	Mounts []Mount
-	// Choices is Facts.Choices with the choices of this translation. Record it before the first workload is written.
+	// Choices is Options.Choices with the choices of this translation. Record it before the first workload is written.
 	Choices map[string]Choice
 }
 
@@ -100,7 +100,7 @@ type Claim struct {
 	// claim's root under its base name.
 	From     string
 	FromFile bool
-	// Sized means that Facts.Sizes has set the size.
+	// Sized means that Options.Sizes has set the size.
 	Sized bool
 }
 
@@ -117,7 +117,7 @@ func (c Claim) Fit(bytes int64) {
 type Mount struct {
 	Service, Target string
 	ReadOnly        bool
-	// Source is the absolute local path of a bind mount, which Facts.Copy accepts. It is empty for a volume.
+	// Source is the absolute local path of a bind mount, which Options.Copy accepts. It is empty for a volume.
 	Source string
 	// File means that Source is known to be no directory.
 	File bool

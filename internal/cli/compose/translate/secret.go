@@ -159,7 +159,7 @@ func (c *container) mountSecret(key, dir string, ref types.FileReferenceConfig, 
 		c.refuse(key, ref.Source+" is not defined", "add it to the file's `"+key+"`")
 	case bool(source.External):
 		c.mountExistingSecret(key, source.Name, target, mode)
-	case missing != "" && c.pod.facts.Draft:
+	case missing != "" && c.pod.opts.Draft:
 		c.warn(key, missing, "")
 		c.mountExistingSecret(key, ref.Source, target, mode)
 	case missing != "":
@@ -178,7 +178,7 @@ func (c *container) mountExistingSecret(key, name, target string, mode *int32) {
 		name = secret
 	}
 	c.warn(key, "the pod waits until the Secret "+secret+" exists",
-		fmt.Sprintf("create it with `wherry -n %s create secret generic %s --from-file=%s=FILE`", c.pod.facts.Namespace, secret, name))
+		fmt.Sprintf("create it with `wherry -n %s create secret generic %s --from-file=%s=FILE`", c.pod.opts.Namespace, secret, name))
 	// Naming the item makes the pod wait for the key too.
 	volume := &corev1.SecretVolumeSource{SecretName: secret, DefaultMode: mode, Items: []corev1.KeyToPath{{Key: name, Path: name}}}
 	c.mountVolume(secret, corev1.VolumeSource{Secret: volume}, corev1.VolumeMount{MountPath: target, SubPath: name, ReadOnly: true})

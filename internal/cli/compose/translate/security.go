@@ -176,7 +176,7 @@ func (c *container) addPodSettings() {
 	system, rest, _ := strings.Cut(strings.ToLower(c.config.Platform), "/")
 	architecture, _, _ := strings.Cut(rest, "/")
 	architecture = strings.NewReplacer("x86_64", "amd64", "aarch64", "arm64").Replace(architecture)
-	node := c.pod.facts.Architecture
+	node := c.pod.opts.Architecture
 	otherArchitecture := architecture != "" && node != "" && architecture != node
 	switch {
 	case system != "linux" || otherArchitecture:

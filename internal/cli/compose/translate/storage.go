@@ -47,7 +47,7 @@ func newStorage(t *translation) *storage {
 		mounts:      map[string][]mount{},
 		binds:       map[string]decision{},
 	}
-	for _, c := range t.facts.Claims {
+	for _, c := range t.opts.Claims {
 		if source := c.Annotations[SourceAnnotation]; source != "" {
 			s.claimNames.Reserve(c.Name, source)
 			// A copy of a claim may have its annotation. The choice must not depend on the order of the list.
@@ -75,8 +75,8 @@ func (s *storage) volumeSource(key string) (source, name string) {
 }
 
 func (s *storage) existing(name string) *corev1.PersistentVolumeClaim {
-	if i := slices.IndexFunc(s.facts.Claims, func(c corev1.PersistentVolumeClaim) bool { return c.Name == name }); i >= 0 {
-		return &s.facts.Claims[i]
+	if i := slices.IndexFunc(s.opts.Claims, func(c corev1.PersistentVolumeClaim) bool { return c.Name == name }); i >= 0 {
+		return &s.opts.Claims[i]
 	}
 	return nil
 }
@@ -92,13 +92,13 @@ func (s *storage) addClaim(source, name string, c Claim) Claim {
 	}
 	size := resource.MustParse("5Gi")
 	for _, key := range []string{name, c.Volume} {
-		if chosen, ok := s.facts.Sizes[key]; ok {
+		if chosen, ok := s.opts.Sizes[key]; ok {
 			size = chosen
 			c.Sized = true
 		}
 	}
 	class := claims.LocalClass
-	if s.facts.Replicated {
+	if s.opts.Replicated {
 		class = claims.ReplicatedClass
 	}
 	c.Object = &corev1.PersistentVolumeClaim{
@@ -127,7 +127,7 @@ func (s *storage) fillable(name string) bool {
 }
 
 func (s *storage) checkSizes() {
-	for name := range s.facts.Sizes {
+	for name := range s.opts.Sizes {
 		if !slices.ContainsFunc(s.out.Claims, func(c Claim) bool { return c.Object.Name == name || c.Volume == name }) {
 			s.about("").warn("--size", "ignored for "+name+", which is no volume or claim of the project", "")
 		}
@@ -172,7 +172,7 @@ func (s *storage) mountsOf(service string) []mount {
 		}
 	}
 	mounts = lastByTarget(append(mounts, ownMounts(service, config.ContainerSpec)...))
-	for _, target := range slices.Sorted(slices.Values(s.facts.Images[ImageName(s.project.Name, config)].Volumes)) {
+	for _, target := range slices.Sorted(slices.Values(s.opts.Images[ImageName(s.project.Name, config)].Volumes)) {
 		target = path.Clean("/" + target)
 		covered := slices.ContainsFunc(mounts, func(m mount) bool { return m.Target == target }) ||
 			slices.ContainsFunc(config.Tmpfs, func(entry string) bool { return tmpfsTarget(entry) == target })

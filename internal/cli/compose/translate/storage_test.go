@@ -12,14 +12,14 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// after returns the facts that an `up` of r leaves.
-func after(r *Result) Facts {
-	facts := withImage()
-	facts.Choices = r.Choices
+// after returns the options that an `up` of r leaves.
+func after(r *Result) Options {
+	opts := withImage()
+	opts.Choices = r.Choices
 	for _, c := range r.Claims {
-		facts.Claims = append(facts.Claims, *c.Object)
+		opts.Claims = append(opts.Claims, *c.Object)
 	}
-	return facts
+	return opts
 }
 
 func TestPlacesOfBindMounts(t *testing.T) {
@@ -56,23 +56,23 @@ func TestPlacesOfBindMounts(t *testing.T) {
 			{"node data/sub", "./data/sub:/1", "claim:data-sub<sub"},
 		},
 	} {
-		facts := withImage()
+		opts := withImage()
 		var dirs []string
 		for i, s := range steps {
 			p := load(t, "services: {a: {image: i, volumes: ["+s.volumes+"]}}",
 				"data/sub/a", "a", "file", "f", "conf/a", "a", "large", strings.Repeat("x", 1<<20+1))
 			dirs = append(dirs, p.WorkingDir, string(rune('0'+i)))
 			where, source, copied := strings.Cut(s.where, " ")
-			facts.Local = where == "node"
+			opts.Local = where == "node"
 			if copied {
-				facts.Copy = []string{filepath.Join(p.WorkingDir, source)}
+				opts.Copy = []string{filepath.Join(p.WorkingDir, source)}
 			}
-			r := Project(p, facts)
+			r := Project(p, opts)
 			got := strings.NewReplacer(dirs...).Replace(places(r))
 			if got != s.want {
 				t.Errorf("%s, step %d: got %q, want %q (%v)", name, i, got, s.want, r.Refusals)
 			}
-			facts = after(r)
+			opts = after(r)
 		}
 	}
 }
@@ -97,9 +97,9 @@ func places(r *Result) string {
 
 func TestNewMountWithinOldClaimWarns(t *testing.T) {
 	const file = "services: {a: {image: i, volumes: ['./data:/a', %s]}}"
-	facts := after(Project(load(t, fmt.Sprintf(file, ""), "data/a", "a"), withImage()))
+	opts := after(Project(load(t, fmt.Sprintf(file, ""), "data/a", "a"), withImage()))
 	for mount, want := range map[string]string{"": "", "'./data/new:/b'": "a.volumes"} {
-		if r := Project(load(t, fmt.Sprintf(file, mount), "data/new", "n"), facts); keysOf(r.Warnings) != want {
+		if r := Project(load(t, fmt.Sprintf(file, mount), "data/new", "n"), opts); keysOf(r.Warnings) != want {
 			t.Errorf("with %q: got the warnings %q, want %q", mount, r.Warnings, want)
 		}
 	}
@@ -126,9 +126,9 @@ volumes: {renamed: {name: p_my_data}, my-data: }`), after(first))
 }
 
 func TestSizes(t *testing.T) {
-	facts := withImage()
-	facts.Sizes = map[string]resource.Quantity{"a_a": resource.MustParse("1Gi"), "typo": {}}
-	r := Project(load(t, "services: {a: {image: i, volumes: ['a_a:/a', 'bb:/b', 'cc:/c']}}\nvolumes: {a_a: , bb: , cc: }"), facts)
+	opts := withImage()
+	opts.Sizes = map[string]resource.Quantity{"a_a": resource.MustParse("1Gi"), "typo": {}}
+	r := Project(load(t, "services: {a: {image: i, volumes: ['a_a:/a', 'bb:/b', 'cc:/c']}}\nvolumes: {a_a: , bb: , cc: }"), opts)
 	for i, c := range []struct {
 		upload int64
 		want   string
@@ -144,10 +144,10 @@ func TestSizes(t *testing.T) {
 }
 
 func TestExternalClaimOfAnotherClassIsNotFilled(t *testing.T) {
-	facts := withImage()
-	facts.Claims = make([]corev1.PersistentVolumeClaim, 1)
-	facts.Claims[0].Name, facts.Claims[0].Spec.StorageClassName = "nas", new("nfs")
-	r := Project(load(t, "services: {a: {image: i, volumes: ['nas:/a']}}\nvolumes: {nas: {external: true}}"), facts)
+	opts := withImage()
+	opts.Claims = make([]corev1.PersistentVolumeClaim, 1)
+	opts.Claims[0].Name, opts.Claims[0].Spec.StorageClassName = "nas", new("nfs")
+	r := Project(load(t, "services: {a: {image: i, volumes: ['nas:/a']}}\nvolumes: {nas: {external: true}}"), opts)
 	if text := manifests(t, r); !r.Claims[0].External || strings.Contains(text, "copy-image-files") ||
 		strings.Contains(text, "kind: PersistentVolumeClaim") {
 		t.Errorf("the claim is created or filled:\n%s", text)
@@ -167,12 +167,12 @@ func TestLinksAreShown(t *testing.T) {
 		}
 	}
 	p := loadDir(t, dir)
-	facts := withImage()
-	if r := Project(p, facts); keysOf(r.Warnings) != "a.volumes" || keysOf(r.Refusals) != "b.volumes" {
+	opts := withImage()
+	if r := Project(p, opts); keysOf(r.Warnings) != "a.volumes" || keysOf(r.Refusals) != "b.volumes" {
 		t.Errorf("got the warnings %q and the refusals %q, want one of each", r.Warnings, r.Refusals)
 	}
-	facts.WithoutDockerSocket = true
-	if r := Project(p, facts); len(r.Refusals) > 0 || len(template(r.Workloads[1]).Spec.Volumes) > 0 {
+	opts.WithoutDockerSocket = true
+	if r := Project(p, opts); len(r.Refusals) > 0 || len(template(r.Workloads[1]).Spec.Volumes) > 0 {
 		t.Errorf("without the socket: got the refusals %q and the mounts %v", r.Refusals, r.Mounts)
 	}
 }

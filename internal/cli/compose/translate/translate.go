@@ -38,7 +38,7 @@ func ImageName(project string, s types.ServiceConfig) string {
 // translation is the state of one call of Project.
 type translation struct {
 	project *project.Project
-	facts   Facts
+	opts    Options
 	out     *Result
 	// services has the enabled services that are not skipped, and all has every service of the file.
 	services, all types.Services
@@ -51,7 +51,7 @@ type translation struct {
 }
 
 // Project translates p. It does not change p.
-func Project(p *project.Project, f Facts) *Result {
+func Project(p *project.Project, f Options) *Result {
 	f.Namespace = cmp.Or(f.Namespace, Namespace(p.Name))
 	f.ClusterDomain = cmp.Or(f.ClusterDomain, "cluster.local")
 	if f.Replicated {
@@ -59,7 +59,7 @@ func Project(p *project.Project, f Facts) *Result {
 	}
 	t := &translation{
 		project:  p,
-		facts:    f,
+		opts:     f,
 		out:      &Result{},
 		services: maps.Clone(p.Services),
 		all:      p.AllServices(),
@@ -122,7 +122,7 @@ func (r reporter) warn(key, problem, remedy string) {
 }
 
 func (t *translation) makeNamespace() {
-	name := t.facts.Namespace
+	name := t.opts.Namespace
 	if len(validation.IsDNS1123Label(name)) > 0 || strings.HasPrefix(name, sharedPrefix) {
 		t.about("").refuse("name", "the namespace "+name+" is invalid or reserved", "choose another name with -p")
 	}
@@ -135,11 +135,11 @@ func core(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1"
 // meta returns the metadata of an object of the project.
 func (t *translation) meta(name string) metav1.ObjectMeta {
 	labels := map[string]string{ProjectLabel: ProjectLabelValue(t.project.Name)}
-	return metav1.ObjectMeta{Name: name, Namespace: t.facts.Namespace, Labels: labels}
+	return metav1.ObjectMeta{Name: name, Namespace: t.opts.Namespace, Labels: labels}
 }
 
 func (t *translation) skipServices() {
-	for _, name := range t.facts.Skip {
+	for _, name := range t.opts.Skip {
 		if _, ok := t.all[name]; !ok {
 			t.about("").refuse("--skip", "there is no service "+name, "name a service of the file")
 		}

@@ -57,8 +57,8 @@ func keysOf(findings []keys.Finding) string {
 	return strings.Join(out, " ")
 }
 
-func withImage() Facts {
-	return Facts{Architecture: "amd64", Images: map[string]Image{"i": {Cmd: []string{"cmd"}, Groups: map[string]int64{"video": 44}}}}
+func withImage() Options {
+	return Options{Architecture: "amd64", Images: map[string]Image{"i": {Cmd: []string{"cmd"}, Groups: map[string]int64{"video": 44}}}}
 }
 
 func TestFindings(t *testing.T) {
@@ -133,11 +133,11 @@ func TestSettings(t *testing.T) {
 }
 
 func TestHealthCheckMergesWithImage(t *testing.T) {
-	facts := Facts{Images: map[string]Image{"i": {Health: Health{Test: []string{"CMD", "x"}, Timeout: time.Second, Retries: 2}}}}
+	opts := Options{Images: map[string]Image{"i": {Health: Health{Test: []string{"CMD", "x"}, Timeout: time.Second, Retries: 2}}}}
 	for check, want := range map[string]time.Duration{
 		"{}": 62 * time.Second, "{interval: 2s, start_period: 1m}": 66 * time.Second, "{disable: true}": 0, "{test: [NONE]}": 0,
 	} {
-		w := Project(load(t, "services: {a: {image: i, healthcheck: "+check+"}}"), facts).Workloads[0]
+		w := Project(load(t, "services: {a: {image: i, healthcheck: "+check+"}}"), opts).Workloads[0]
 		c := template(w).Spec.Containers[0]
 		if got := w.Services[0].UnhealthyAfter; got != want || (c.ReadinessProbe != nil) != (want > 0) || c.LivenessProbe != nil {
 			t.Errorf("%s: unhealthy after %v with the probe %v, want %v", check, got, c.ReadinessProbe, want)
@@ -146,7 +146,7 @@ func TestHealthCheckMergesWithImage(t *testing.T) {
 }
 
 func TestDraftWarnsOfWhatItCannotLearn(t *testing.T) {
-	r := Project(load(t, "services: {a: {image: i, user: app, secrets: [s]}}\nsecrets: {s: {file: ./missing}}"), Facts{Draft: true})
+	r := Project(load(t, "services: {a: {image: i, user: app, secrets: [s]}}\nsecrets: {s: {file: ./missing}}"), Options{Draft: true})
 	if got, want := keysOf(r.Warnings), "a.image a.secrets a.secrets a.user"; got != want {
 		t.Errorf("got the warnings %q, want %q", r.Warnings, want)
 	}
@@ -190,15 +190,15 @@ services:
 	if part := all.Only([]string{"db"}, true); len(part.Refusals)+len(part.Claims) > 0 || len(all.Refusals)+len(all.Claims) != 2 {
 		t.Errorf("db has the refusals %v and the claims %v of another service", part.Refusals, part.Claims)
 	}
-	facts := withImage()
-	facts.Skip = []string{"other", "vpn", "typo"}
-	if got, want := keysOf(Project(p, facts).Refusals), ".--skip app.network_mode"; got != want {
+	opts := withImage()
+	opts.Skip = []string{"other", "vpn", "typo"}
+	if got, want := keysOf(Project(p, opts).Refusals), ".--skip app.network_mode"; got != want {
 		t.Errorf("with --skip: got the refusals %q, want %q", got, want)
 	}
 }
 
 func TestNobodyWaitsForServiceWithoutReplicas(t *testing.T) {
-	r := Project(load(t, "services: {a: {image: i, scale: 0}, b: {image: i, depends_on: {a: {condition: service_healthy}}}}"), Facts{})
+	r := Project(load(t, "services: {a: {image: i, scale: 0}, b: {image: i, depends_on: {a: {condition: service_healthy}}}}"), Options{})
 	if w, _, _ := r.Find("b"); len(w.DependsOn)+len(template(w).Annotations) > 0 {
 		t.Errorf("b waits: %v, %v", w.DependsOn, template(w).Annotations)
 	}
@@ -217,7 +217,7 @@ func TestIngressClosesUnsupportedRouter(t *testing.T) {
 func TestChangeReplacesOnlyItsPod(t *testing.T) {
 	const file = "services: {a: {image: i, env_file: env, labels: {l: %s}, volumes: ['./f:/f:ro'], ports: ['80']}, b: {image: j}}"
 	templates := func(label, env, text, id string) []*corev1.PodTemplateSpec {
-		r := Project(load(t, fmt.Sprintf(file, label), "env", env, "f", text), Facts{Images: map[string]Image{"i": {ID: id}}})
+		r := Project(load(t, fmt.Sprintf(file, label), "env", env, "f", text), Options{Images: map[string]Image{"i": {ID: id}}})
 		return []*corev1.PodTemplateSpec{template(r.Workloads[0]), template(r.Workloads[1])}
 	}
 	before := templates("x", "A=1", "1", "1")
@@ -258,7 +258,7 @@ secrets: {..: {file: ./..s}}`, "..s", "s")
 	if !slices.Contains(r.Mounts, Mount{Service: "..", Target: "/host", Source: "/", Place: OnNode, HostPath: "/"}) || len(r.Claims) != 4 {
 		t.Errorf("got the mounts %+v, want / and four claims", r.Mounts)
 	}
-	if r := Project(p, Facts{Namespace: sharedPrefix + "proxy"}); keysOf(r.Refusals) != ".name" {
+	if r := Project(p, Options{Namespace: sharedPrefix + "proxy"}); keysOf(r.Refusals) != ".name" {
 		t.Errorf("a project in the namespace of a shared network: got the refusals %v", r.Refusals)
 	}
 }

@@ -23,7 +23,7 @@ func beingDeleted() answers {
 	return answers{claimPath: claim}
 }
 
-// A claim that was deleted while pods use it still has the newest data, which no list of copies shows.
+// A claim that was deleted while pods use it still has the newest data, which no list of recovery points shows.
 func TestDeletedClaimThatPodsStillUse(t *testing.T) {
 	const endPods = "`wherry -n default delete pod db-0`"
 	older := trash(deletedData("first", "data", 72*time.Hour, ""))
@@ -58,7 +58,7 @@ func TestDeletedClaimThatPodsStillUse(t *testing.T) {
 	}
 	t.Run("namespace", func(t *testing.T) {
 		v, api, _ := fakeVolumes(t, broughtBack(claims.Transfer{Kind: claims.Undelete}), beingDeleted(), inUse(true))
-		r := newRestorer(v, seriesBackups{savedBackups: savedNamespace(t)}, restoreFlags{evict: true})
+		r := newRestorer(v, seriesBackups{fakeBackups: backupsWithNamespace(t)}, restoreFlags{evict: true})
 		wantError(t, r.restoreNamespace(t.Context(), dynamic.NewForConfigOrDie(api.config)), endPods)
 		api.wantWrites(t)
 	})
@@ -83,7 +83,7 @@ func TestNamespaceRestoreDoesNotKeepLostData(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			v, api, printed := fakeVolumes(t, broughtBack(claims.Transfer{Kind: claims.Undelete}), tt.cluster)
-			r := newRestorer(v, seriesBackups{savedNamespace(t), tt.backups}, restoreFlags{})
+			r := newRestorer(v, seriesBackups{backupsWithNamespace(t), tt.backups}, restoreFlags{})
 			state, err := r.readState(t.Context(), dynamic.NewForConfigOrDie(api.config), "")
 			if err != nil {
 				t.Fatal(err)
@@ -147,7 +147,7 @@ func TestNamespaceRestoreNamesClaimsThatOnlyHaveBackups(t *testing.T) {
 	backups := []*wherryv1.BackupSeries{backupOf("first", "0000000a", time.Hour), backupOf("first", "0000000b", 30*time.Hour)}
 	for _, tt := range []struct {
 		name string
-		// objects is the number of objects that the backup has of savedNamespace.
+		// objects is the number of objects that the backup has of backupsWithNamespace.
 		objects int
 		cluster answers
 		want    int
@@ -158,7 +158,7 @@ func TestNamespaceRestoreNamesClaimsThatOnlyHaveBackups(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			v, api, printed := fakeVolumes(t, tt.cluster)
-			state := savedNamespace(t)
+			state := backupsWithNamespace(t)
 			state.objects = state.objects[:tt.objects]
 			r := newRestorer(v, seriesBackups{state, backups}, restoreFlags{})
 			wantError(t, r.restoreNamespace(t.Context(), dynamic.NewForConfigOrDie(api.config)), "")

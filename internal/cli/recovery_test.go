@@ -32,9 +32,9 @@ func backupOf(volume, id string, ago time.Duration) *wherryv1.BackupSeries {
 	}
 }
 
-// seriesBackups has the objects of savedBackups, and series from n1, the newest first.
+// seriesBackups has the objects of fakeBackups, and series from n1, the newest first.
 type seriesBackups struct {
-	savedBackups
+	fakeBackups
 	series []*wherryv1.BackupSeries
 }
 
@@ -50,7 +50,7 @@ func (s seriesBackups) FindBackup(
 	for _, series := range s.series {
 		g := series.GetGenerations()[0]
 		if series.GetClaim() == r.GetClaim() && (r.GetId() == "" || r.GetId() == g.GetId()) {
-			found, err := s.savedBackups.FindBackup(ctx, r)
+			found, err := s.fakeBackups.FindBackup(ctx, r)
 			found.Series = series.GetName()
 			found.Generation = g
 			return found, err
@@ -76,7 +76,7 @@ func broughtBack(t claims.Transfer) answers {
 	return cluster
 }
 
-// The outcomes of TestChoiceOfCopy that are not the name of a copy.
+// The outcomes of TestChoiceOfCopy that are not the name of a recovery point.
 const (
 	asks    = "asks"
 	nothing = "nothing"
@@ -140,7 +140,7 @@ func TestChoiceOfCopy(t *testing.T) {
 			v, _, _ := fakeVolumes(t, tt.cluster...)
 			r := newRestorer(v, seriesBackups{series: tt.backups}, restoreFlags{})
 			wantError(t, r.takeInventory(t.Context()), "")
-			c, err := r.listCopies(t.Context(), "data", true)
+			c, err := r.listPoints(t.Context(), "data", true)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -317,7 +317,7 @@ func TestNodeCannotTakeTheNameOfACopy(t *testing.T) {
 		deleted: []deleted{on("hostile", "0000000a"), on("hostile", "pvc-a"), on("n1", "pvc-a")},
 		series:  []*wherryv1.BackupSeries{backupOf("volume", "0000000a", 30*time.Hour)},
 	}
-	c := in.copiesOf("data", nil, nil)
+	c := in.pointsOf("data", nil, nil)
 	if got, ok := c.named("0000000a"); !ok || got.deleted != nil {
 		t.Errorf("the ID of a backup names %+v, want the backup", got)
 	}
@@ -332,7 +332,7 @@ func TestNodeCannotTakeTheNameOfACopy(t *testing.T) {
 func TestAmbiguousNamespaceChangesNothing(t *testing.T) {
 	v, api, printed := fakeVolumes(t, trash(deletedData("first", "data", 3*time.Hour, ""),
 		deletedData("empty", "data", time.Hour, ""), deletedData("later", "logs", time.Hour, "")))
-	r := newRestorer(v, seriesBackups{savedBackups: savedNamespace(t)}, restoreFlags{})
+	r := newRestorer(v, seriesBackups{fakeBackups: backupsWithNamespace(t)}, restoreFlags{})
 	err := r.restoreNamespace(t.Context(), dynamic.NewForConfigOrDie(api.config))
 	wantError(t, err, "\n  wherry -n default backup restore --from first ")
 	wantPrinted(t, printed, "`wherry -n default volume undelete logs`")
@@ -348,10 +348,10 @@ func TestClaimReturnsToItsRetainedVolume(t *testing.T) {
 	pv.Status.Phase = corev1.VolumeReleased
 	text, err := json.Marshal(claim)
 	wantError(t, err, "")
-	backups := savedNamespace(t)
+	backups := backupsWithNamespace(t)
 	backups.objects = append(backups.objects[:1], &wherryv1.ReadNamespaceResponse{Resource: claimsResource, Object: text})
 	v, api, _ := fakeVolumes(t, answers{volumePath: pv})
-	r := newRestorer(v, seriesBackups{savedBackups: backups}, restoreFlags{})
+	r := newRestorer(v, seriesBackups{fakeBackups: backups}, restoreFlags{})
 	wantError(t, r.restoreNamespace(t.Context(), dynamic.NewForConfigOrDie(api.config)), "")
 	restored, err := v.kube.CoreV1().PersistentVolumeClaims("default").Get(t.Context(), "data", metav1.GetOptions{})
 	if err != nil {
@@ -364,8 +364,8 @@ func TestClaimReturnsToItsRetainedVolume(t *testing.T) {
 
 // recreated has the backups of a namespace that was created again an hour ago.
 type recreated struct {
-	savedBackups
-	earlier savedBackups
+	fakeBackups
+	earlier fakeBackups
 	// failure is the error for the earlier backups, or nil.
 	failure error
 }
@@ -379,17 +379,17 @@ func (s recreated) ReadNamespace(
 		}
 		return s.earlier.ReadNamespace(ctx, r)
 	}
-	return s.savedBackups.ReadNamespace(ctx, r)
+	return s.fakeBackups.ReadNamespace(ctx, r)
 }
 
 func TestObjectsOfRecreatedNamespace(t *testing.T) {
 	created := time.Now().Add(-time.Hour).UTC()
 	before := objectsUpTo + created.Add(-time.Second).Format(time.RFC3339)
-	withSecret := func(word string) savedBackups {
-		return savedBackups{objects: []*wherryv1.ReadNamespaceResponse{
-			{Resource: "namespaces", Object: savedJSON(t, fmt.Sprintf(
+	withSecret := func(word string) fakeBackups {
+		return fakeBackups{objects: []*wherryv1.ReadNamespaceResponse{
+			{Resource: "namespaces", Object: yamlAsJSON(t, fmt.Sprintf(
 				"{apiVersion: v1, kind: Namespace, metadata: {name: default, creationTimestamp: %q}}", created.Format(time.RFC3339)))},
-			{Resource: "secrets", Object: savedJSON(t, "{apiVersion: v1, kind: Secret, metadata: {name: db}, data: {word: "+word+"}}")},
+			{Resource: "secrets", Object: yamlAsJSON(t, "{apiVersion: v1, kind: Secret, metadata: {name: db}, data: {word: "+word+"}}")},
 		}}
 	}
 	for _, tt := range []struct {

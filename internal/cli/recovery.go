@@ -19,8 +19,9 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// dataCopy is a copy of a claim's data: a deleted volume, or a backup.
-type dataCopy struct {
+// recoveryPoint is an earlier state of a claim's data that can be brought back: a deleted volume, or a backup.
+// Messages call it a copy.
+type recoveryPoint struct {
 	// name is what --from takes: the name of the volume, or the ID of the backup.
 	name  string
 	time  time.Time
@@ -32,8 +33,8 @@ type dataCopy struct {
 	superseded string
 }
 
-func deletedCopy(d *deleted, superseded string) dataCopy {
-	c := dataCopy{name: d.Name, bytes: d.Spec.Capacity.Storage().Value(), deleted: d, superseded: superseded}
+func pointOfDeleted(d *deleted, superseded string) recoveryPoint {
+	c := recoveryPoint{name: d.Name, bytes: d.Spec.Capacity.Storage().Value(), deleted: d, superseded: superseded}
 	if bytes, err := strconv.ParseInt(d.Annotations[claims.DataSize], 10, 64); err == nil {
 		c.bytes = bytes
 	}
@@ -41,29 +42,29 @@ func deletedCopy(d *deleted, superseded string) dataCopy {
 	return c
 }
 
-func backupCopy(series string, g *wherryv1.BackupGeneration) dataCopy {
+func pointOfBackup(series string, g *wherryv1.BackupGeneration) recoveryPoint {
 	taken, _ := time.Parse(time.RFC3339, g.GetTime()) // from controld
-	return dataCopy{name: g.GetId(), time: taken, bytes: g.GetBytes(), series: series}
+	return recoveryPoint{name: g.GetId(), time: taken, bytes: g.GetBytes(), series: series}
 }
 
 // volume returns what tells the volume of a backup from the other volumes of its claim: the name of the
 // series without its number. That ends with the volume's UID.
-func (c dataCopy) volume() string { return c.series[:max(strings.LastIndex(c.series, "_"), 0)] }
+func (c recoveryPoint) volume() string { return c.series[:max(strings.LastIndex(c.series, "_"), 0)] }
 
 // isOf reports whether c is a backup of a volume, which may be nil.
-func (c dataCopy) isOf(pv *corev1.PersistentVolume) bool {
+func (c recoveryPoint) isOf(pv *corev1.PersistentVolume) bool {
 	return pv != nil && pv.UID != "" && strings.HasSuffix(c.volume(), "_"+string(pv.UID))
 }
 
-func (c dataCopy) age() string {
+func (c recoveryPoint) age() string {
 	if c.time.IsZero() {
 		return "unknown"
 	}
 	return duration.HumanDuration(max(time.Since(c.time), 0))
 }
 
-// copies has all copies of one claim's data.
-type copies struct {
+// recoveryPoints has all recovery points of one claim's data.
+type recoveryPoints struct {
 	claim string
 	// present is the volume that the claim has now, or nil.
 	present *corev1.PersistentVolume
@@ -72,7 +73,7 @@ type copies struct {
 	// presentLost means that no node has the data of that volume. Only the restore of a namespace checks it.
 	presentLost bool
 	// all is sorted, the newest first.
-	all []dataCopy
+	all []recoveryPoint
 	// newestBackup is the backup that the cluster would restore, or nil.
 	newestBackup *wherryv1.FindBackupResponse
 	// unlisted are the nodes whose deleted volumes are unknown.
@@ -80,21 +81,21 @@ type copies struct {
 }
 
 // ofDeletedClaims returns the data that claims with the name had when they were deleted.
-func (c *copies) ofDeletedClaims() []dataCopy {
-	return slices.DeleteFunc(slices.Clone(c.all), func(d dataCopy) bool { return d.deleted == nil || d.superseded != "" })
+func (c *recoveryPoints) ofDeletedClaims() []recoveryPoint {
+	return slices.DeleteFunc(slices.Clone(c.all), func(d recoveryPoint) bool { return d.deleted == nil || d.superseded != "" })
 }
 
-// named returns the copy with a name.
-func (c *copies) named(name string) (dataCopy, bool) {
-	i := slices.IndexFunc(c.all, func(d dataCopy) bool { return d.name == name })
+// named returns the recovery point with a name.
+func (c *recoveryPoints) named(name string) (recoveryPoint, bool) {
+	i := slices.IndexFunc(c.all, func(d recoveryPoint) bool { return d.name == name })
 	if i < 0 {
-		return dataCopy{}, false
+		return recoveryPoint{}, false
 	}
 	return c.all[i], true
 }
 
-// describe says where a copy is, and how it came about.
-func (c *copies) describe(d dataCopy) string {
+// describe says where a recovery point is, and how it came about.
+func (c *recoveryPoints) describe(d recoveryPoint) string {
 	switch {
 	case d.isOf(c.present):
 		return "backup of the present volume"
@@ -117,8 +118,8 @@ func (c *copies) describe(d dataCopy) string {
 	}
 }
 
-// print lists the copies.
-func (c *copies) print(out io.Writer) error {
+// print lists the recovery points.
+func (c *recoveryPoints) print(out io.Writer) error {
 	if len(c.all) == 0 {
 		return nil
 	}
@@ -131,7 +132,7 @@ func (c *copies) print(out io.Writer) error {
 	return w.Flush()
 }
 
-// inventory has the copies of all claims of a namespace.
+// inventory has the recovery points of all claims of a namespace.
 type inventory struct {
 	deleted  []deleted
 	unlisted []string
@@ -151,7 +152,7 @@ func (r *restorer) takeInventory(ctx context.Context) error {
 	}
 	limited, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	list, err := r.backups.ListBackups(limited, &wherryv1.ListBackupsRequest{}, grpc.MaxCallRecvMsgSize(maxSavedObject))
+	list, err := r.backups.ListBackups(limited, &wherryv1.ListBackupsRequest{}, grpc.MaxCallRecvMsgSize(maxObjectMessage))
 	if err != nil {
 		if r.prefers == fromBackup || ctx.Err() != nil {
 			return err
@@ -169,8 +170,8 @@ func (r *restorer) takeInventory(ctx context.Context) error {
 	return nil
 }
 
-// claimsWithCopies returns the names of the own namespace's claims that have deleted volumes or backups.
-func (r *restorer) claimsWithCopies(ctx context.Context) ([]string, error) {
+// recoverableClaims returns the names of the own namespace's claims that have deleted volumes or backups.
+func (r *restorer) recoverableClaims(ctx context.Context) ([]string, error) {
 	if err := r.takeInventory(ctx); err != nil {
 		return nil, err
 	}
@@ -198,11 +199,11 @@ func nodesWith(all []deleted, name string) []string {
 	return nodes
 }
 
-// copiesOf returns the copies of a claim. present and newestBackup may be nil.
-func (in inventory) copiesOf(
+// pointsOf returns the recovery points of a claim. present and newestBackup may be nil.
+func (in inventory) pointsOf(
 	claim string, present *corev1.PersistentVolume, newestBackup *wherryv1.FindBackupResponse,
-) *copies {
-	c := &copies{claim: claim, present: present, newestBackup: newestBackup, unlisted: in.unlisted}
+) *recoveryPoints {
+	c := &recoveryPoints{claim: claim, present: present, newestBackup: newestBackup, unlisted: in.unlisted}
 	for i := range in.deleted {
 		d := &in.deleted[i]
 		_, name := d.claim()
@@ -210,7 +211,7 @@ func (in inventory) copiesOf(
 		if !related || !slices.Contains([]string{"", claims.ReplacedSuffix, claims.MovedSuffix, claims.ReplicaSuffix}, suffix) {
 			continue
 		}
-		next := deletedCopy(d, suffix)
+		next := pointOfDeleted(d, suffix)
 		if backupID.MatchString(d.Name) || len(nodesWith(in.deleted, d.Name)) > 1 { // a node chooses its names
 			next.name += "@" + d.node
 		}
@@ -221,13 +222,13 @@ func (in inventory) copiesOf(
 			continue
 		}
 		for _, g := range slices.Backward(s.GetGenerations()) {
-			c.all = append(c.all, backupCopy(s.GetName(), g))
+			c.all = append(c.all, pointOfBackup(s.GetName(), g))
 		}
 	}
 	// The repository may have backups that a restored cluster has not recorded.
 	if _, listed := c.named(newestBackup.GetGeneration().GetId()); newestBackup != nil && !listed {
-		c.all = append(c.all, backupCopy(newestBackup.GetSeries(), newestBackup.GetGeneration()))
+		c.all = append(c.all, pointOfBackup(newestBackup.GetSeries(), newestBackup.GetGeneration()))
 	}
-	slices.SortStableFunc(c.all, func(a, b dataCopy) int { return b.time.Compare(a.time) })
+	slices.SortStableFunc(c.all, func(a, b recoveryPoint) int { return b.time.Compare(a.time) })
 	return c
 }

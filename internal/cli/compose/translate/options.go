@@ -7,8 +7,9 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 )
 
-// Facts has all that a translation needs beside the project. The zero value is valid: no node, no images, no earlier `up`.
-type Facts struct {
+// Options has all that a translation needs beside the project: the node, the cluster's state, and the flags of `up`.
+// The zero value is valid: no node, no images, no earlier `up`.
+type Options struct {
 	// Namespace defaults to Namespace(project's name).
 	Namespace string
 	// Node is the node of all pods. Its address is that of `host-gateway`, and its architecture is checked against `platform`.

@@ -15,10 +15,10 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// choice is the result of choosing among the copies of a claim. Its zero value means that there is no copy
+// choice is the result of choosing among the recovery points of a claim. Its zero value means that there is no recovery point
 // to choose.
 type choice struct {
-	// name is that of the copy, if there is no doubt.
+	// name is that of the recovery point, if there is no doubt.
 	name string
 	// ambiguity says why the user has to choose.
 	ambiguity string
@@ -31,7 +31,7 @@ func ambiguous(format string, args ...any) choice {
 const severalClaims = "several claims have had this name, and the later may have begun empty"
 
 // chooseDeleted chooses among the data of deleted claims.
-func (c *copies) chooseDeleted() choice {
+func (c *recoveryPoints) chooseDeleted() choice {
 	candidates := c.ofDeletedClaims()
 	if len(candidates) == 0 && len(c.unlisted) > 0 {
 		return c.otherwise("node " + strings.Join(c.unlisted, " or ") + " may have the deleted data, but does not answer")
@@ -40,7 +40,7 @@ func (c *copies) chooseDeleted() choice {
 		return c.otherwise("the trash has no deleted claim with this name")
 	}
 	last := candidates[0].deleted
-	ofThirdVolume := func(d dataCopy) bool {
+	ofThirdVolume := func(d recoveryPoint) bool {
 		return d.deleted == nil && !d.isOf(&last.PersistentVolume) && !d.isOf(c.present)
 	}
 	switch {
@@ -58,15 +58,15 @@ func (c *copies) chooseDeleted() choice {
 }
 
 // chooseBackup chooses the newest backup.
-func (c *copies) chooseBackup() choice {
+func (c *recoveryPoints) chooseBackup() choice {
 	if c.newestBackup == nil {
 		return c.otherwise("it has no backup")
 	}
 	newest, _ := c.named(c.newestBackup.GetGeneration().GetId())
-	replacedLater := func(d dataCopy) bool {
+	replacedLater := func(d recoveryPoint) bool {
 		return d.superseded == claims.ReplacedSuffix && !d.time.Before(newest.time)
 	}
-	ofOtherVolume := func(d dataCopy) bool { return d.deleted == nil && d.volume() != newest.volume() }
+	ofOtherVolume := func(d recoveryPoint) bool { return d.deleted == nil && d.volume() != newest.volume() }
 	switch {
 	case c.present != nil && claims.TransferOf(c.present).Snapshot == newest.name: // the last restore again
 		return choice{name: newest.name}
@@ -87,7 +87,7 @@ func (c *copies) chooseBackup() choice {
 
 // chooseNewest chooses for the restore of a namespace: the data that the claim had when it was deleted, if
 // they continue its newest backup, and otherwise that backup.
-func (c *copies) chooseNewest() choice {
+func (c *recoveryPoints) chooseNewest() choice {
 	inTrash := c.chooseDeleted()
 	if c.newestBackup == nil && len(c.ofDeletedClaims()) == 0 {
 		return choice{}
@@ -103,7 +103,7 @@ func (c *copies) chooseNewest() choice {
 
 // continuesBackup reports whether a deleted volume has a later state of the data of the newest backup. A node
 // can make up the description of a volume, so only the node that has made the backup counts.
-func (c *copies) continuesBackup(d dataCopy) bool {
+func (c *recoveryPoints) continuesBackup(d recoveryPoint) bool {
 	newest, _ := c.named(c.newestBackup.GetGeneration().GetId())
 	volume := &d.deleted.PersistentVolume
 	// Data that were brought back or imported have a new volume, of which there may be no backup yet.
@@ -113,31 +113,31 @@ func (c *copies) continuesBackup(d dataCopy) bool {
 }
 
 // presentIsNewer reports whether the claim has undeleted or imported data that no backup has yet.
-func (c *copies) presentIsNewer() bool {
+func (c *recoveryPoints) presentIsNewer() bool {
 	if c.presentLost || !c.presentIsChosen() || claims.TransferOf(c.present).Kind == claims.Restore {
 		return false
 	}
-	return !slices.ContainsFunc(c.all, func(d dataCopy) bool { return d.isOf(c.present) })
+	return !slices.ContainsFunc(c.all, func(d recoveryPoint) bool { return d.isOf(c.present) })
 }
 
-func (c *copies) presentIsChosen() bool { return c.present != nil && claims.Chosen(c.present) }
+func (c *recoveryPoints) presentIsChosen() bool { return c.present != nil && claims.Chosen(c.present) }
 
-// otherwise is the choice if the wanted kind of copy is missing.
-func (c *copies) otherwise(ambiguity string) choice {
+// otherwise is the choice if the wanted kind of recovery point is missing.
+func (c *recoveryPoints) otherwise(ambiguity string) choice {
 	if len(c.all) == 0 {
 		return choice{}
 	}
 	return choice{ambiguity: ambiguity}
 }
 
-// errAmbiguous means that the user has to name a copy.
+// errAmbiguous means that the user has to name a recovery point.
 var errAmbiguous = errors.New("name the copy to use")
 
-// option is a copy among which the user chooses.
+// option is a recovery point among which the user chooses.
 type option struct{ name, about string }
 
-// settle returns the name of the copy that the user wants for a claim.
-func (r *restorer) settle(ctx context.Context, c *copies, ambiguity string) (string, error) {
+// settle returns the name of the recovery point that the user wants for a claim.
+func (r *restorer) settle(ctx context.Context, c *recoveryPoints, ambiguity string) (string, error) {
 	users, err := r.volumes.users(ctx, r.flags.target(c.claim))
 	if err != nil {
 		return "", err
