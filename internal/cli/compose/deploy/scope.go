@@ -13,31 +13,31 @@ import (
 // scope knows which objects are a project's, and what its containers are called.
 type scope struct{ name, namespace string }
 
-func (sc scope) label() string { return translate.ProjectLabelValue(sc.name) }
+func (p scope) label() string { return translate.ProjectLabelValue(p.name) }
 
 // owns reports whether an object has the project's label.
-func (sc scope) owns(o metav1.Object) bool {
-	if namespace := o.GetNamespace(); namespace != "" && namespace != sc.namespace {
-		return o.GetLabels()[translate.OwnerLabel] == sc.namespace
+func (p scope) owns(o metav1.Object) bool {
+	if namespace := o.GetNamespace(); namespace != "" && namespace != p.namespace {
+		return o.GetLabels()[translate.OwnerLabel] == p.namespace
 	}
-	return o.GetLabels()[translate.ProjectLabel] == sc.label()
+	return o.GetLabels()[translate.ProjectLabel] == p.label()
 }
 
-func (sc scope) isOneOff(pod *corev1.Pod) bool {
-	return sc.owns(pod) && metav1.HasLabel(pod.ObjectMeta, runLabel)
+func (p scope) isOneOff(pod *corev1.Pod) bool {
+	return p.owns(pod) && metav1.HasLabel(pod.ObjectMeta, runLabel)
 }
 
-func (sc scope) isLeftover(pod *corev1.Pod, workloads []*workload) bool {
+func (p scope) isLeftover(pod *corev1.Pod, workloads []*workload) bool {
 	onItsWayOut := metav1.GetControllerOfNoCopy(pod) != nil || pod.DeletionTimestamp != nil
-	return sc.owns(pod) && onItsWayOut && !slices.ContainsFunc(workloads, func(w *workload) bool { return w.controls(pod) })
+	return p.owns(pod) && onItsWayOut && !slices.ContainsFunc(workloads, func(w *workload) bool { return w.controls(pod) })
 }
 
-func (sc scope) oneOffInstance(pod *corev1.Pod) instance {
-	s := service{Name: pod.Annotations[runAnnotation], Container: pod.Spec.Containers[0].Name, Alias: sc.name + "-" + pod.Name}
+func (p scope) oneOffInstance(pod *corev1.Pod) instance {
+	s := service{Name: pod.Annotations[runAnnotation], Container: pod.Spec.Containers[0].Name, Alias: p.name + "-" + pod.Name}
 	return instance{service: s, pod: pod, index: 1, status: containerStatus(pod, s.Container)}
 }
 
 // containerName returns the name that Docker gives a container.
-func (sc scope) containerName(s service, index int) string {
-	return cmp.Or(s.Alias, sc.name+"-"+s.shortName(index))
+func (p scope) containerName(s service, index int) string {
+	return cmp.Or(s.Alias, p.name+"-"+s.shortName(index))
 }

@@ -30,29 +30,29 @@ type stateStore struct {
 }
 
 // read reads the state, and checks that the namespace is the project's. Without kinds, it reads all kinds.
-func (st *stateStore) read(ctx context.Context, kinds ...string) (*state, error) {
+func (p *stateStore) read(ctx context.Context, kinds ...string) (*state, error) {
 	s := &state{objects: map[key]*object{}, claims: map[string]*corev1.PersistentVolumeClaim{}}
-	core := st.kube.CoreV1()
+	core := p.kube.CoreV1()
 	g, reading := errgroup.WithContext(ctx)
 	if len(kinds) == 0 {
 		kinds = slices.Collect(maps.Keys(resources))
 		g.Go(func() error {
-			return st.list(reading, s, key{kind: serviceKind}, translate.OwnerLabel+"="+st.scope.namespace)
+			return p.list(reading, s, key{kind: serviceKind}, translate.OwnerLabel+"="+p.scope.namespace)
 		})
 	}
 	for _, kind := range kinds {
-		g.Go(func() error { return st.list(reading, s, key{kind: kind, namespace: st.scope.namespace}, "") })
+		g.Go(func() error { return p.list(reading, s, key{kind: kind, namespace: p.scope.namespace}, "") })
 	}
 	g.Go(func() (err error) {
-		s.namespace, err = optional(core.Namespaces().Get(reading, st.scope.namespace, metav1.GetOptions{}))
+		s.namespace, err = optional(core.Namespaces().Get(reading, p.scope.namespace, metav1.GetOptions{}))
 		return err
 	})
 	g.Go(func() (err error) {
-		s.stored, err = optional(core.ConfigMaps(st.scope.namespace).Get(reading, recordName, metav1.GetOptions{}))
+		s.stored, err = optional(core.ConfigMaps(p.scope.namespace).Get(reading, recordName, metav1.GetOptions{}))
 		return err
 	})
 	g.Go(func() error {
-		list, err := core.PersistentVolumeClaims(st.scope.namespace).List(reading, metav1.ListOptions{})
+		list, err := core.PersistentVolumeClaims(p.scope.namespace).List(reading, metav1.ListOptions{})
 		if err != nil {
 			return err
 		}
@@ -62,7 +62,7 @@ func (st *stateStore) read(ctx context.Context, kinds ...string) (*state, error)
 		return nil
 	})
 	g.Go(func() error {
-		list, err := core.Pods(st.scope.namespace).List(reading, metav1.ListOptions{})
+		list, err := core.Pods(p.scope.namespace).List(reading, metav1.ListOptions{})
 		if err != nil {
 			return err
 		}
@@ -72,20 +72,20 @@ func (st *stateStore) read(ctx context.Context, kinds ...string) (*state, error)
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
-	if err := st.checkNamespace(s); err != nil {
+	if err := p.checkNamespace(s); err != nil {
 		return nil, err
 	}
-	return s, st.findWorkloads(s)
+	return s, p.findWorkloads(s)
 }
 
 // readWorkloads is read for the commands that need no other objects.
-func (st *stateStore) readWorkloads(ctx context.Context) (*state, error) {
-	return st.read(ctx, deploymentKind, jobKind)
+func (p *stateStore) readWorkloads(ctx context.Context) (*state, error) {
+	return p.read(ctx, deploymentKind, jobKind)
 }
 
 // readDeployed is readWorkloads for commands that fail if a named service, or the project, is not in the cluster.
-func (st *stateStore) readDeployed(ctx context.Context, services []string) (*state, error) {
-	s, err := st.readWorkloads(ctx)
+func (p *stateStore) readDeployed(ctx context.Context, services []string) (*state, error) {
+	s, err := p.readWorkloads(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -101,18 +101,18 @@ func (st *stateStore) readDeployed(ctx context.Context, services []string) (*sta
 }
 
 // checkNamespace returns an error unless the project may use its namespace. It decodes the record.
-func (st *stateStore) checkNamespace(s *state) error {
+func (p *stateStore) checkNamespace(s *state) error {
 	const remedy = "choose another project name with -p, or pass `-n %s` to use this namespace anyway"
-	reserved := strings.HasPrefix(st.scope.namespace, "kube-") || st.scope.namespace == routing.Namespace
+	reserved := strings.HasPrefix(p.scope.namespace, "kube-") || p.scope.namespace == routing.Namespace
 	switch {
 	case s.namespace != nil && s.namespace.DeletionTimestamp != nil:
-		return fmt.Errorf("namespace %s is being deleted: repeat the command when it is gone", st.scope.namespace)
-	case st.named:
+		return fmt.Errorf("namespace %s is being deleted: repeat the command when it is gone", p.scope.namespace)
+	case p.named:
 	case reserved:
-		return fmt.Errorf("namespace %s is reserved for the cluster: "+remedy, st.scope.namespace, st.scope.namespace)
-	case s.namespace != nil && !st.scope.owns(s.namespace):
+		return fmt.Errorf("namespace %s is reserved for the cluster: "+remedy, p.scope.namespace, p.scope.namespace)
+	case s.namespace != nil && !p.scope.owns(s.namespace):
 		return fmt.Errorf("namespace %s was not created for the Compose project %s: "+remedy,
-			st.scope.namespace, st.scope.name, st.scope.namespace)
+			p.scope.namespace, p.scope.name, p.scope.namespace)
 	}
 	if s.stored == nil {
 		return nil
@@ -121,16 +121,16 @@ func (st *stateStore) checkNamespace(s *state) error {
 	if s.record, err = decodeRecord(s.stored); err != nil {
 		return err
 	}
-	if s.record.Project != st.scope.name {
+	if s.record.Project != p.scope.name {
 		return fmt.Errorf("namespace %s has the Compose project %s, and cannot have %s too: choose another namespace with -n",
-			st.scope.namespace, s.record.Project, st.scope.name)
+			p.scope.namespace, s.record.Project, p.scope.name)
 	}
 	return nil
 }
 
 // list adds the objects of a kind in a namespace to the state.
-func (st *stateStore) list(ctx context.Context, s *state, k key, selector string) error {
-	list, err := k.client(st.dynamic).List(ctx, metav1.ListOptions{LabelSelector: selector})
+func (p *stateStore) list(ctx context.Context, s *state, k key, selector string) error {
+	list, err := k.client(p.dynamic).List(ctx, metav1.ListOptions{LabelSelector: selector})
 	if err != nil {
 		return err
 	}
@@ -142,9 +142,9 @@ func (st *stateStore) list(ctx context.Context, s *state, k key, selector string
 	return nil
 }
 
-func (st *stateStore) findWorkloads(s *state) error {
+func (p *stateStore) findWorkloads(s *state) error {
 	for _, o := range s.objects {
-		if !isWorkload(o) || !st.scope.owns(o) {
+		if !isWorkload(o) || !p.scope.owns(o) {
 			continue
 		}
 		w, err := parseWorkload(o)
@@ -159,14 +159,14 @@ func (st *stateStore) findWorkloads(s *state) error {
 }
 
 // save stores s.record. It fails if another command has changed the record since s was read.
-func (st *stateStore) save(ctx context.Context, s *state) error {
+func (p *stateStore) save(ctx context.Context, s *state) error {
 	text, err := json.MarshalIndent(s.record, "", "  ")
 	if err != nil {
 		return err
 	}
-	client := st.kube.CoreV1().ConfigMaps(st.scope.namespace)
+	client := p.kube.CoreV1().ConfigMaps(p.scope.namespace)
 	next := &corev1.ConfigMap{
-		ObjectMeta: metav1.ObjectMeta{Name: recordName, Labels: map[string]string{translate.ProjectLabel: st.scope.label()}},
+		ObjectMeta: metav1.ObjectMeta{Name: recordName, Labels: map[string]string{translate.ProjectLabel: p.scope.label()}},
 		Data:       map[string]string{recordKey: string(text)},
 	}
 	switch {
@@ -179,7 +179,7 @@ func (st *stateStore) save(ctx context.Context, s *state) error {
 		next, err = client.Update(ctx, next, metav1.UpdateOptions{FieldManager: fieldManager})
 	}
 	if apierrors.IsConflict(err) || apierrors.IsAlreadyExists(err) {
-		return st.overtaken()
+		return p.overtaken()
 	}
 	if err != nil {
 		return fmt.Errorf("record the project: %w", err)
@@ -190,14 +190,14 @@ func (st *stateStore) save(ctx context.Context, s *state) error {
 
 // checkRecord fails if another command has changed the record since s was read. A plan that has waited could otherwise return
 // a service to data that have moved since.
-func (st *stateStore) checkRecord(ctx context.Context, s *state) error {
-	now, err := optional(st.kube.CoreV1().ConfigMaps(st.scope.namespace).Get(ctx, recordName, metav1.GetOptions{}))
+func (p *stateStore) checkRecord(ctx context.Context, s *state) error {
+	now, err := optional(p.kube.CoreV1().ConfigMaps(p.scope.namespace).Get(ctx, recordName, metav1.GetOptions{}))
 	if err == nil && !sameRecord(now, s.stored) {
-		return st.overtaken()
+		return p.overtaken()
 	}
 	return err
 }
 
-func (st *stateStore) overtaken() error {
-	return fmt.Errorf("another command is changing project %s: repeat this command afterwards", st.scope.name)
+func (p *stateStore) overtaken() error {
+	return fmt.Errorf("another command is changing project %s: repeat this command afterwards", p.scope.name)
 }

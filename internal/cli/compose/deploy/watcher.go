@@ -42,11 +42,11 @@ type podWatcher struct {
 }
 
 // watch calls check with the project's pods after each change, and once a second.
-func (pw *podWatcher) watch(ctx context.Context, check podCheck) error {
+func (w *podWatcher) watch(ctx context.Context, check podCheck) error {
 	retry := backoff.Backoff{First: 100 * time.Millisecond, Last: 5 * time.Second}
 	answered := time.Now()
 	for {
-		err := pw.listAndWatch(ctx, func(pods []*corev1.Pod) (bool, error) {
+		err := w.listAndWatch(ctx, func(pods []*corev1.Pod) (bool, error) {
 			answered = time.Now()
 			return check(pods)
 		})
@@ -62,9 +62,9 @@ func (pw *podWatcher) watch(ctx context.Context, check podCheck) error {
 	}
 }
 
-func (pw *podWatcher) listAndWatch(ctx context.Context, check podCheck) error {
-	client := pw.kube.CoreV1().Pods(pw.scope.namespace)
-	options := metav1.ListOptions{LabelSelector: translate.ProjectLabel + "=" + pw.scope.label()}
+func (w *podWatcher) listAndWatch(ctx context.Context, check podCheck) error {
+	client := w.kube.CoreV1().Pods(w.scope.namespace)
+	options := metav1.ListOptions{LabelSelector: translate.ProjectLabel + "=" + w.scope.label()}
 	list, err := client.List(ctx, options)
 	if err != nil {
 		return fmt.Errorf("%w: %w", errWatch, err)
@@ -102,27 +102,27 @@ func (pw *podWatcher) listAndWatch(ctx context.Context, check podCheck) error {
 	}
 }
 
-func (pw *podWatcher) watchOneOff(ctx context.Context, pod *corev1.Pod, check func(instance) (bool, error)) error {
-	return pw.watch(ctx, func(pods []*corev1.Pod) (bool, error) {
+func (w *podWatcher) watchOneOff(ctx context.Context, pod *corev1.Pod, check func(instance) (bool, error)) error {
+	return w.watch(ctx, func(pods []*corev1.Pod) (bool, error) {
 		i := slices.IndexFunc(pods, func(other *corev1.Pod) bool { return other.UID == pod.UID })
 		if i < 0 {
 			return false, fmt.Errorf("pod %s was deleted", pod.Name)
 		}
-		return check(pw.scope.oneOffInstance(pods[i]))
+		return check(w.scope.oneOffInstance(pods[i]))
 	})
 }
 
 // awaitGone waits until no pod matches. grace, unless it is nil, shortens the grace period of the pods that are being
 // deleted.
-func (pw *podWatcher) awaitGone(ctx context.Context, grace *int64, matches func(*corev1.Pod) bool) error {
+func (w *podWatcher) awaitGone(ctx context.Context, grace *int64, matches func(*corev1.Pod) bool) error {
 	began := time.Now()
-	progress := pw.progress("waiting for pods to stop")
+	progress := w.progress("waiting for pods to stop")
 	defer progress.Done()
-	return pw.watch(ctx, func(pods []*corev1.Pod) (bool, error) {
+	return w.watch(ctx, func(pods []*corev1.Pod) (bool, error) {
 		var names []string
 		for _, pod := range filter.Slice(pods, matches) {
 			names = append(names, pod.Name)
-			if err := errors.Join(pw.shorten(ctx, pod, grace), pw.giveUpLost(ctx, pod)); err != nil {
+			if err := errors.Join(w.shorten(ctx, pod, grace), w.giveUpLost(ctx, pod)); err != nil {
 				return false, err
 			}
 			limit := stopMargin
@@ -131,7 +131,7 @@ func (pw *podWatcher) awaitGone(ctx context.Context, grace *int64, matches func(
 			}
 			if time.Since(began) > limit {
 				return false, fmt.Errorf("pod %s has not stopped after %v: see `wherry why pod/%[1]s -n %[3]s`",
-					pod.Name, limit, pw.scope.namespace)
+					pod.Name, limit, w.scope.namespace)
 			}
 		}
 		progress.Set(strings.Join(names, ", "))
@@ -140,11 +140,11 @@ func (pw *podWatcher) awaitGone(ctx context.Context, grace *int64, matches func(
 }
 
 // awaitLeftovers waits for the pods whose workloads are gone, for example by a command that was killed.
-func (pw *podWatcher) awaitLeftovers(ctx context.Context, staying users, grace *int64) error {
-	return pw.awaitGone(ctx, grace, func(pod *corev1.Pod) bool { return pw.scope.isLeftover(pod, staying.workloads) })
+func (w *podWatcher) awaitLeftovers(ctx context.Context, staying users, grace *int64) error {
+	return w.awaitGone(ctx, grace, func(pod *corev1.Pod) bool { return w.scope.isLeftover(pod, staying.workloads) })
 }
 
-func (pw *podWatcher) shorten(ctx context.Context, pod *corev1.Pod, grace *int64) error {
+func (w *podWatcher) shorten(ctx context.Context, pod *corev1.Pod, grace *int64) error {
 	if grace == nil || !podstate.Terminating(pod) || pod.DeletionGracePeriodSeconds == nil {
 		return nil
 	}
@@ -152,7 +152,7 @@ func (pw *podWatcher) shorten(ctx context.Context, pod *corev1.Pod, grace *int64
 	if *pod.DeletionGracePeriodSeconds <= seconds {
 		return nil
 	}
-	err := pw.kube.CoreV1().Pods(pw.scope.namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
+	err := w.kube.CoreV1().Pods(w.scope.namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
 		GracePeriodSeconds: &seconds,
 		Preconditions:      metav1.NewUIDPreconditions(string(pod.UID)),
 	})
@@ -161,21 +161,21 @@ func (pw *podWatcher) shorten(ctx context.Context, pod *corev1.Pod, grace *int64
 
 // giveUpLost removes a deleted pod of a replicated project if the pod has no data and its node is lost. The pod would otherwise
 // hold up every change of its service until the node returns.
-func (pw *podWatcher) giveUpLost(ctx context.Context, pod *corev1.Pod) error {
+func (w *podWatcher) giveUpLost(ctx context.Context, pod *corev1.Pod) error {
 	forced := ptr.Deref(pod.DeletionGracePeriodSeconds, 1) == 0
 	awaitsNode := podstate.Terminating(pod) && !forced && pod.Spec.NodeName != ""
-	if !pw.scope.owns(pod) || !awaitsNode {
+	if !w.scope.owns(pod) || !awaitsNode {
 		return nil
 	}
 	if translate.PreferredNode(&pod.Spec) == "" || translate.HasData(&pod.Spec) {
 		return nil
 	}
-	node, err := optional(pw.kube.CoreV1().Nodes().Get(ctx, pod.Spec.NodeName, metav1.GetOptions{}))
+	node, err := optional(w.kube.CoreV1().Nodes().Get(ctx, pod.Spec.NodeName, metav1.GetOptions{}))
 	unreachable := func(t corev1.Taint) bool { return t.Key == corev1.TaintNodeUnreachable }
 	if node == nil || err != nil || !slices.ContainsFunc(node.Spec.Taints, unreachable) {
 		return err
 	}
-	return unlessGone(pw.kube.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
+	return unlessGone(w.kube.CoreV1().Pods(pod.Namespace).Delete(ctx, pod.Name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64(0)),
 		Preconditions:      metav1.NewUIDPreconditions(string(pod.UID)),
 	}))
