@@ -379,10 +379,10 @@ func (p *plan) start(ctx context.Context) error {
 	}
 	for _, w := range p.wanted {
 		live := p.predecessor(w)
-		runsAgain := succeeded(w) && !s.finished[w]
+		reruns := succeeded(w) && !s.finished[w]
 		updatesInPlace := w.GetKind() == deploymentKind && p.differs(w.object)
 		switch {
-		case starts(w) || runsAgain || updatesInPlace:
+		case starts(w) || reruns || updatesInPlace:
 			s.writes[w] = func(ctx context.Context) error { return p.writeWorkload(ctx, w, recreated[w]) }
 		case live.GetLabels()[hashKey] != w.GetLabels()[hashKey]:
 			if err := p.patchMetadata(ctx, w); err != nil {
