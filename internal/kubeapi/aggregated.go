@@ -2,6 +2,7 @@ package kubeapi
 
 import (
 	"log"
+	"log/slog"
 	"net/http"
 	"net/http/httputil"
 	"strings"
@@ -12,18 +13,27 @@ import (
 	"github.com/wherry-project/wherry/internal/kubeapi/streaming"
 )
 
-// aggregated returns the aggregated API server for a path below /apis, or nil if the path is
+// aggregator passes requests on to the aggregated API servers.
+type aggregator struct {
+	apis   *aggregation.APIs // may be nil
+	access *access
+	flight *Flight
+	log    *slog.Logger
+}
+
+// find returns the aggregated API server for a path below /apis, or nil if the path is
 // served locally.
-func (c *call) aggregated() (*webhook.Server, error) {
+func (h *aggregator) find(c *call) (*webhook.Server, error) {
 	parts := strings.SplitN(c.r.URL.Path, "/", 5) // "", apis, GROUP, VERSION, …
-	if c.server.cfg.Aggregated == nil || len(parts) < 4 || parts[1] != "apis" || parts[3] == "" {
+	namesVersion := len(parts) >= 4 && parts[1] == "apis" && parts[3] != ""
+	if h.apis == nil || !namesVersion {
 		return nil, nil
 	}
-	return c.server.cfg.Aggregated.Find(c.r.Context(), parts[2], parts[3])
+	return h.apis.Find(c.r.Context(), parts[2], parts[3])
 }
 
 // longRunning reports whether the request has no time limit: watches and streams, whichever server serves them.
-func (c *call) longRunning() bool {
+func (s *Server) longRunning(c *call) bool {
 	if c.path.longRunning() {
 		return true
 	}
@@ -34,37 +44,37 @@ func (c *call) longRunning() bool {
 			return false
 		}
 	}
-	to, err := c.aggregated()
+	to, err := s.aggregator.find(c)
 	return err == nil && to != nil
 }
 
-// serveAggregated authorizes a request and forwards it to an aggregated API server.
-func (c *call) serveAggregated(to webhook.Server) error {
+// serve authorizes a request and forwards it to an aggregated API server.
+func (h *aggregator) serve(c *call, to webhook.Server) error {
 	if strings.Contains(c.r.URL.Path, "//") {
 		return errNoPage // servers could interpret the path differently
 	}
 	c.path = c.subresource()
 	var err error
 	if c.path.resource {
-		err = c.server.cfg.Authorize(c.user, c.path.Target, c.path.verb)
+		err = h.access.authorize(c.user, c.path.Target, c.path.verb)
 	} else {
-		err = c.mayPath(strings.TrimSuffix(c.r.URL.Path, "/"))
+		err = h.access.mayPath(c, strings.TrimSuffix(c.r.URL.Path, "/"))
 	}
 	if err != nil {
 		return err
 	}
 	if !c.long {
-		leave, err := c.server.flight.enter(c.user, c.r.RemoteAddr, c.path.mutating())
+		leave, err := h.flight.enter(c.user, c.r.RemoteAddr, c.path.mutating())
 		if err != nil {
 			return err
 		}
 		defer leave()
 	}
 	// Clients that have reached a resource expect to find it in discovery.
-	if parts := strings.SplitN(c.r.URL.Path, "/", 5); !c.server.cfg.Aggregated.Listed(parts[2], parts[3]) {
+	if parts := strings.SplitN(c.r.URL.Path, "/", 5); !h.apis.Listed(parts[2], parts[3]) {
 		return apierr.Unavailable("the API server of %s/%s has not answered yet", parts[2], parts[3])
 	}
-	return c.forward(to)
+	return h.forward(c, to)
 }
 
 // subresource returns the request's path, cut off after the subresource. As in Kubernetes, longer paths need
@@ -82,12 +92,12 @@ func (c *call) subresource() path {
 }
 
 // forward proxies the request to an aggregated API server, with headers that identify the user.
-func (c *call) forward(to webhook.Server) error {
+func (h *aggregator) forward(c *call, to webhook.Server) error {
 	at, err := to.Address()
 	if err != nil {
 		return err
 	}
-	transport, err := c.server.cfg.Aggregated.Transport(to)
+	transport, err := h.apis.Transport(to)
 	if err != nil {
 		return err
 	}
@@ -101,18 +111,18 @@ func (c *call) forward(to webhook.Server) error {
 			dropCredentials(r.Out.Header)
 			aggregation.Identify(r.Out.Header, c.user)
 		},
-		Transport: transport, FlushInterval: -1, ErrorLog: log.New(logWriter{c.server.cfg.Log}, "", 0),
+		Transport: transport, FlushInterval: -1, ErrorLog: log.New(logWriter{h.log}, "", 0),
 		ModifyResponse: refuseRedirect,
-		ErrorHandler:   func(_ http.ResponseWriter, _ *http.Request, err error) { c.fail(unreached(err)) },
+		ErrorHandler:   func(_ http.ResponseWriter, _ *http.Request, err error) { c.reply.fail(unreached(err)) },
 	}
-	p.ServeHTTP(c.w, c.r)
+	p.ServeHTTP(c.reply.w, c.r)
 	return nil
 }
 
 // served returns the group versions of the aggregated API servers.
-func (s *Server) served() []aggregation.Served {
-	if s.cfg.Aggregated == nil || s.cfg.Aggregated.Served() == nil {
+func (h *aggregator) served() []aggregation.Served {
+	if h.apis == nil || h.apis.Served() == nil {
 		return nil
 	}
-	return *s.cfg.Aggregated.Served()
+	return *h.apis.Served()
 }

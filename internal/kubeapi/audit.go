@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"net"
 	"strings"
-	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
@@ -20,17 +19,18 @@ const maxAgent = 1024
 
 // record starts the request's audit entry, once authentication has succeeded or
 // failed.
-func (c *call) record(began time.Time) {
-	if c.server.cfg.Audit == nil {
+func (s *Server) record(c *call) {
+	if s.cfg.Audit == nil {
 		return
 	}
 	in := audit.Call{
-		ID: c.w.Header().Get("Audit-Id"), URI: c.r.URL.RequestURI(), Verb: strings.ToLower(c.r.Method),
-		User: c.user, Received: began, Path: c.r.URL.Path,
+		ID: c.reply.w.Header().Get("Audit-Id"), URI: c.r.URL.RequestURI(), Verb: strings.ToLower(c.r.Method),
+		User: c.user, Received: c.began, Path: c.r.URL.Path,
 	}
 	if c.path.resource {
 		in.Target = &c.path.Target
-		if c.path.verb != "" && !c.path.longRunning() || c.path.verb == "watch" {
+		connects := c.path.longRunning() && c.path.verb != "watch" // streams and proxies are recorded with their method
+		if c.path.verb != "" && !connects {
 			in.Verb = c.path.verb
 		} else if in.Verb == "post" {
 			in.Verb = "create"
@@ -40,10 +40,10 @@ func (c *call) record(began time.Time) {
 		in.SourceIPs = []string{host}
 	}
 	in.UserAgent = strings.ToValidUTF8(c.r.UserAgent()[:min(len(c.r.UserAgent()), maxAgent)], "")
-	c.entry = c.server.cfg.Audit.Begin(in)
+	c.entry = s.cfg.Audit.Begin(in)
 	c.r = c.r.WithContext(audit.NewContext(c.r.Context(), c.entry))
 	if c.entry != nil && c.path.longRunning() {
-		c.w.started = c.entry.Started
+		c.reply.w.started = c.entry.Started
 	}
 }
 
@@ -52,9 +52,9 @@ func (c *call) recorded() {
 	if c.entry == nil {
 		return
 	}
-	st := metav1.Status{Code: int32(c.w.status)}
-	if c.refused != nil {
-		st = *c.refused
+	st := metav1.Status{Code: int32(c.reply.w.status)}
+	if c.reply.refused != nil {
+		st = *c.reply.refused
 		c.entry.Response(&st)
 	}
 	c.entry.Decided(int(st.Code))
@@ -63,25 +63,25 @@ func (c *call) recorded() {
 
 // auditValue adds the returned object to the audit entry, if the policy asks for
 // it.
-func (c *call) auditValue(v api.Value) {
+func (h *objectHandler) auditValue(c *call, v api.Value) {
 	if !c.entry.Wants(audit.RequestResponse) {
 		return
 	}
 	if v.Object != nil {
 		c.entry.Response(v.Object)
-	} else if obj, err := c.server.cfg.API.Codec().Decode(v.Record); err == nil {
+	} else if obj, err := h.api.Codec().Decode(v.Record); err == nil {
 		c.entry.Response(obj)
 	}
 }
 
 // auditPage adds the returned list to the audit entry, if the policy asks for
 // it.
-func (c *call) auditPage(p *api.Page) {
+func (h *objectHandler) auditPage(c *call, p *api.Page) {
 	if !c.entry.Wants(audit.RequestResponse) {
 		return
 	}
 	var b bytes.Buffer
-	if c.server.render.Page(&b, render.Form{Media: api.MediaJSON, As: render.Unconverted}, p) == nil {
+	if h.render.Page(&b, render.Form{Media: api.MediaJSON, As: render.Unconverted}, p) == nil {
 		c.entry.Response(json.RawMessage(b.Bytes()))
 	}
 }

@@ -38,8 +38,8 @@ func (c *call) deleteOptions() (o metav1.DeleteOptions, err error) {
 }
 
 // delete handles DELETE of one object.
-func (c *call) delete() error {
-	k, err := c.kind()
+func (h *objectHandler) delete(c *call) error {
+	k, err := h.kind(c)
 	if err != nil {
 		return err
 	}
@@ -51,15 +51,15 @@ func (c *call) delete() error {
 	if err != nil {
 		return err
 	}
-	d, err := c.server.cfg.API.Delete(c.r.Context(), c.user, c.path.Target, o)
+	d, err := h.api.Delete(c.r.Context(), c.user, c.path.Target, o)
 	if err != nil {
 		return err
 	}
 	if !d.Gone || d.Kind.DeleteAnswersObject {
-		return c.value(http.StatusOK, f, k, d.Value)
+		return h.value(c, http.StatusOK, f, k, d.Value)
 	}
-	c.warn = append(c.warn, d.Warnings...)
-	return c.object(http.StatusOK, &metav1.Status{
+	c.reply.warn = append(c.reply.warn, d.Warnings...)
+	return c.reply.object(http.StatusOK, &metav1.Status{
 		TypeMeta: metav1.TypeMeta{Kind: "Status", APIVersion: "v1"},
 		Status:   metav1.StatusSuccess,
 		// Kubernetes sets kind to the resource name here.
@@ -69,8 +69,8 @@ func (c *call) delete() error {
 
 // deleteCollection handles DELETE of a collection and returns the deleted
 // objects.
-func (c *call) deleteCollection() error {
-	k, err := c.kind()
+func (h *objectHandler) deleteCollection(c *call) error {
+	k, err := h.kind(c)
 	if err != nil {
 		return err
 	}
@@ -86,13 +86,13 @@ func (c *call) deleteCollection() error {
 	if err != nil {
 		return err
 	}
-	page, err := c.server.cfg.API.DeleteCollection(c.r.Context(), c.user, c.path.Target, api.ListOptions{
+	page, err := h.api.DeleteCollection(c.r.Context(), c.user, c.path.Target, api.ListOptions{
 		Selection: sel, Limit: l.Limit, Continue: l.Continue,
 		ResourceVersion: l.ResourceVersion, ResourceVersionMatch: l.ResourceVersionMatch,
 	}, o)
 	if err != nil {
 		return err
 	}
-	c.warn = append(c.warn, page.Warnings...)
-	return c.answer(http.StatusOK, f.ContentType(), func(w *body) error { return c.server.render.Page(w, f, page) })
+	c.reply.warn = append(c.reply.warn, page.Warnings...)
+	return c.reply.answer(http.StatusOK, f.ContentType(), func(w *body) error { return h.render.Page(w, f, page) })
 }

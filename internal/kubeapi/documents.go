@@ -2,30 +2,22 @@ package kubeapi
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
 
-	"k8s.io/apimachinery/pkg/runtime"
-
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/apiserver/authn"
-	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/kubeapi/discovery"
 	"github.com/wherry-project/wherry/internal/kubeapi/render"
 )
 
-const (
-	masters    = "system:masters"
-	monitoring = "system:monitoring"
-)
-
 // servePath serves non-resource paths.
-func (c *call) servePath() error {
+func (s *Server) servePath(c *call) error {
 	p := "/" + strings.Trim(c.r.URL.Path, "/")
-	if err := c.mayPath(p); err != nil {
+	if err := s.access.mayPath(c, p); err != nil {
 		return err
 	}
 	if c.r.Method != http.MethodGet && c.r.Method != http.MethodHead {
@@ -33,34 +25,50 @@ func (c *call) servePath() error {
 	}
 	parts := strings.Split(p[1:], "/")
 	if parts[0] == "" || parts[0] == "apis" || parts[0] == "openapi" {
-		c.refresh()
+		s.documents.refresh(c)
 	}
 	switch {
 	case p == "/":
-		return c.root()
+		return s.documents.root(c)
 	case parts[0] == "healthz" || parts[0] == "livez" || parts[0] == "readyz":
-		return c.health(parts)
-	case c.path.routes && c.server.cfg.Routes != nil:
-		return c.routes()
+		return s.health.serve(c, parts)
+	case c.path.routes && s.routes.feed != nil:
+		return s.routes.serve(c)
 	case p == "/version":
-		return c.json(c.server.cfg.Version)
+		return c.reply.json(s.cfg.Version)
 	case p == "/metrics":
-		c.server.serveMx.ServeHTTP(c.w, c.r)
+		s.serveMx.ServeHTTP(c.reply.w, c.r)
 		return nil
-	case p == openIDPath && c.server.cfg.OpenID != nil:
-		return c.openID("application/json", c.server.cfg.OpenID.Discovery)
-	case p == jwksPath && c.server.cfg.OpenID != nil:
-		return c.openID("application/jwk-set+json", c.server.cfg.OpenID.JWKS)
+	case p == openIDPath && s.cfg.OpenID != nil:
+		return c.openID("application/json", s.cfg.OpenID.Discovery)
+	case p == jwksPath && s.cfg.OpenID != nil:
+		return c.openID("application/jwk-set+json", s.cfg.OpenID.JWKS)
 	case p == "/api" || p == "/apis":
-		return c.groups(p == "/api")
-	case parts[0] == "api" && len(parts) == 2:
-		return c.document(c.server.docs.Now().Resources("", parts[1]))
-	case parts[0] == "apis" && len(parts) == 2:
-		return c.document(c.server.docs.Now().Group(parts[1]))
-	case parts[0] == "apis" && len(parts) == 3:
-		return c.document(c.server.docs.Now().Resources(parts[1], parts[2]))
+		return s.documents.groups(c, p == "/api")
 	case parts[0] == "openapi":
-		return c.openAPI(parts[1:])
+		return s.documents.openAPI(c, parts[1:])
+	}
+	return s.documents.discover(c, parts)
+}
+
+// documentHandler serves the documents that describe the API: discovery and OpenAPI.
+type documentHandler struct {
+	catalog    api.Catalog
+	docs       *discovery.Current
+	schemas    OpenAPI // may be nil
+	aggregator *aggregator
+	log        *slog.Logger
+}
+
+// discover serves the discovery document of a group or a group version. parts are those of the path.
+func (h *documentHandler) discover(c *call, parts []string) error {
+	switch {
+	case parts[0] == "api" && len(parts) == 2:
+		return c.reply.document(h.docs.Now().Resources("", parts[1]))
+	case parts[0] == "apis" && len(parts) == 2:
+		return c.reply.document(h.docs.Now().Group(parts[1]))
+	case parts[0] == "apis" && len(parts) == 3:
+		return c.reply.document(h.docs.Now().Resources(parts[1], parts[2]))
 	}
 	return errNoPage
 }
@@ -70,11 +78,11 @@ const refreshWait = 3 * time.Second
 
 // refresh makes the documents describe every kind that was defined before the request. Without a
 // quorum, they describe the kinds that this member knows.
-func (c *call) refresh() {
+func (h *documentHandler) refresh(c *call) {
 	ctx, cancel := context.WithTimeout(c.r.Context(), refreshWait)
 	defer cancel()
-	if err := c.server.cfg.API.Codec().Catalog().Sync(ctx); err != nil {
-		c.server.cfg.Log.Warn("sync kinds failed; discovery may be stale", "err", err)
+	if err := h.catalog.Sync(ctx); err != nil {
+		h.log.Warn("sync kinds failed; discovery may be stale", "err", err)
 	}
 }
 
@@ -82,82 +90,28 @@ func (c *call) refresh() {
 // uses.
 var errNoPage = errors.New("404 page not found")
 
-// mayPath authorizes a request for a non-resource path.
-func (c *call) mayPath(p string) error {
-	verb := strings.ToLower(c.r.Method)
-	if c.server.cfg.AuthorizePath != nil {
-		return c.server.cfg.AuthorizePath(c.user, verb, p)
-	}
-	root, _, _ := strings.Cut(p[1:], "/")
-	switch {
-	case slices.Contains([]string{"healthz", "livez", "readyz", "version"}, root), c.user.Has(masters):
-		return nil
-	case root == "metrics" && c.user.Has(monitoring):
-		return nil
-	case root != "metrics" && !c.path.routes && c.user.Has(authn.Authenticated):
-		return nil
-	}
-	return apierr.New(apierr.ErrForbidden, "forbidden: User %q cannot %s path %q", c.user.Name, verb, p)
-}
-
-// document writes a discovery document, or a 404 if ok is false.
-func (c *call) document(obj runtime.Object, ok bool) error {
-	if !ok {
-		return errNoPage
-	}
-	return c.object(http.StatusOK, obj)
-}
-
 // groups serves /api and /apis in a discovery format that the client accepts.
-func (c *call) groups(core bool) error {
-	c.w.Header().Add("Vary", "Accept")
+func (h *documentHandler) groups(c *call, core bool) error {
+	c.reply.w.Header().Add("Vary", "Accept")
 	version, contentType, ok := render.Discovery(c.r.Header.Get("Accept"))
 	switch {
 	case ok:
-		doc, hash, err := c.server.docs.Now().Encoded(core, version)
+		doc, hash, err := h.docs.Now().Encoded(core, version)
 		if err != nil {
 			return err
 		}
-		return c.tagged(contentType, doc, hash)
+		return c.reply.tagged(contentType, doc, hash)
 	case core:
-		return c.object(http.StatusOK, c.server.docs.Now().Versions())
+		return c.reply.object(http.StatusOK, h.docs.Now().Versions())
 	}
-	return c.object(http.StatusOK, c.server.docs.Now().Groups())
-}
-
-// tagged writes a document with an ETag, or 304 if the client already has it.
-func (c *call) tagged(contentType string, doc []byte, hash string) error {
-	tag := `"` + hash + `"`
-	c.w.Header().Set("Etag", tag)
-	for _, have := range strings.Split(c.r.Header.Get("If-None-Match"), ",") {
-		if strings.TrimSpace(have) == tag {
-			c.w.WriteHeader(http.StatusNotModified)
-			return nil
-		}
-	}
-	return c.answer(http.StatusOK, contentType, func(w *body) error {
-		_, err := w.Write(doc)
-		return err
-	})
-}
-
-// json writes a value as indented JSON.
-func (c *call) json(v any) error {
-	b, err := json.MarshalIndent(v, "", "  ")
-	if err != nil {
-		return err
-	}
-	return c.answer(http.StatusOK, api.MediaJSON, func(w *body) error {
-		_, err := w.Write(b)
-		return err
-	})
+	return c.reply.object(http.StatusOK, h.docs.Now().Groups())
 }
 
 // root lists the served paths.
-func (c *call) root() error {
+func (h *documentHandler) root(c *call) error {
 	paths := []string{openIDPath, jwksPath, "/api", "/apis", "/healthz", "/livez", "/metrics", "/openapi/v2",
 		"/openapi/v3", "/readyz", "/version"}
-	docs := c.server.docs.Now()
+	docs := h.docs.Now()
 	for _, v := range docs.Versions().Versions {
 		paths = append(paths, "/api/"+v)
 	}
@@ -168,5 +122,5 @@ func (c *call) root() error {
 		}
 	}
 	slices.Sort(paths)
-	return c.json(map[string][]string{"paths": paths})
+	return c.reply.json(map[string][]string{"paths": paths})
 }

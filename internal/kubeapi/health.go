@@ -3,6 +3,7 @@ package kubeapi
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"strconv"
@@ -15,15 +16,21 @@ type Check struct {
 	Run  func(ctx context.Context) error
 }
 
-// health serves /healthz, /livez and /readyz, and the single checks at /NAME
+// healthHandler runs the health checks.
+type healthHandler struct {
+	live, ready []Check
+	log         *slog.Logger
+}
+
+// serve serves /healthz, /livez and /readyz, and the single checks at /NAME
 // below them.
-func (c *call) health(parts []string) error {
-	checks := append([]Check{{Name: "ping", Run: func(context.Context) error { return nil }}}, c.server.cfg.Live...)
+func (h *healthHandler) serve(c *call, parts []string) error {
+	checks := append([]Check{{Name: "ping", Run: func(context.Context) error { return nil }}}, h.live...)
 	if parts[0] == "readyz" {
-		checks = append(checks, c.server.cfg.Ready...)
+		checks = append(checks, h.ready...)
 	}
 	if len(parts) > 1 {
-		return c.healthOf(checks, strings.Join(parts[1:], "/"))
+		return h.serveCheck(c, checks, strings.Join(parts[1:], "/"))
 	}
 	q := c.r.URL.Query()
 	skip := map[string]bool{}
@@ -38,7 +45,7 @@ func (c *call) health(parts []string) error {
 			delete(skip, check.Name)
 		} else if err := check.Run(c.r.Context()); err != nil {
 			failed = append(failed, check.Name)
-			c.server.cfg.Log.Warn("health check failed", "check", check.Name, "err", err)
+			h.log.Warn("health check failed", "check", check.Name, "err", err)
 			fmt.Fprintf(&text, "[-]%s failed: reason withheld\n", check.Name)
 		} else {
 			fmt.Fprintf(&text, "[+]%s ok\n", check.Name)
@@ -54,34 +61,26 @@ func (c *call) health(parts []string) error {
 	}
 	if len(failed) > 0 {
 		fmt.Fprintf(&text, "%s check failed\n", parts[0])
-		return c.text(http.StatusInternalServerError, text.String())
+		return c.reply.text(http.StatusInternalServerError, text.String())
 	}
 	if _, verbose := q["verbose"]; !verbose {
-		return c.text(http.StatusOK, "ok")
+		return c.reply.text(http.StatusOK, "ok")
 	}
 	fmt.Fprintf(&text, "%s check passed\n", parts[0])
-	return c.text(http.StatusOK, text.String())
+	return c.reply.text(http.StatusOK, text.String())
 }
 
-// healthOf reports the result of one check.
-func (c *call) healthOf(checks []Check, name string) error {
+// serveCheck reports the result of one check.
+func (h *healthHandler) serveCheck(c *call, checks []Check, name string) error {
 	for _, check := range checks {
 		if check.Name != name {
 			continue
 		}
 		if err := check.Run(c.r.Context()); err != nil {
-			c.server.cfg.Log.Warn("health check failed", "check", name, "err", err)
-			return c.text(http.StatusInternalServerError, fmt.Sprintf("internal server error: %s check failed\n", name))
+			h.log.Warn("health check failed", "check", name, "err", err)
+			return c.reply.text(http.StatusInternalServerError, fmt.Sprintf("internal server error: %s check failed\n", name))
 		}
-		return c.text(http.StatusOK, "ok")
+		return c.reply.text(http.StatusOK, "ok")
 	}
 	return errNoPage
-}
-
-func (c *call) text(status int, text string) error {
-	c.w.Header().Set("X-Content-Type-Options", "nosniff")
-	return c.answer(status, "text/plain; charset=utf-8", func(w *body) error {
-		_, err := w.Write([]byte(text))
-		return err
-	})
 }

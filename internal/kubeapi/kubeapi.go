@@ -15,13 +15,11 @@ import (
 	"log/slog"
 	"net/http"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/uuid"
 	"k8s.io/apimachinery/pkg/version"
@@ -93,8 +91,6 @@ type Config struct {
 // Server serves the API over HTTP. It is safe for concurrent use.
 type Server struct {
 	cfg     Config
-	docs    *discovery.Current
-	render  *render.Renderer
 	flight  *Flight
 	metrics *metrics
 	serveMx http.Handler
@@ -102,6 +98,15 @@ type Server struct {
 	// long counts the running long-running requests, because http.Server.Shutdown
 	// does not wait for hijacked connections.
 	long sync.WaitGroup
+
+	access     *access
+	aggregator *aggregator
+	objects    objectHandler
+	documents  documentHandler
+	health     healthHandler
+	streams    streamHandler
+	proxies    proxyHandler
+	routes     routeHandler
 }
 
 // New returns a Server with the given configuration.
@@ -117,10 +122,25 @@ func New(cfg Config) *Server {
 	if cfg.Aggregated != nil {
 		served = cfg.Aggregated.Served
 	}
+	codec := cfg.API.Codec()
+	docs := discovery.Follow(codec.Catalog(), served)
+	measured := newMetrics(cfg.Registry)
+	checks := &access{authorize: cfg.Authorize, authorizePath: cfg.AuthorizePath, connect: cfg.Connect}
+	aggregated := &aggregator{apis: cfg.Aggregated, access: checks, flight: cfg.Flight, log: cfg.Log}
 	return &Server{
-		cfg: cfg, docs: discovery.Follow(cfg.API.Codec().Catalog(), served), render: render.New(cfg.API.Codec(), cfg.Now),
-		flight: cfg.Flight, metrics: newMetrics(cfg.Registry), serveMx: metricsHandler(cfg.Registry),
-		zippers: sync.Pool{New: func() any { return newZipper() }},
+		cfg:        cfg,
+		flight:     cfg.Flight,
+		metrics:    measured,
+		serveMx:    metricsHandler(cfg.Registry),
+		zippers:    sync.Pool{New: func() any { return newZipper() }},
+		access:     checks,
+		aggregator: aggregated,
+		objects:    objectHandler{api: cfg.API, render: render.New(codec, cfg.Now), docs: docs, access: checks, metrics: measured},
+		documents:  documentHandler{catalog: codec.Catalog(), docs: docs, schemas: cfg.OpenAPI, aggregator: aggregated, log: cfg.Log},
+		health:     healthHandler{live: cfg.Live, ready: cfg.Ready, log: cfg.Log},
+		streams:    streamHandler{pods: cfg.Streams, access: checks},
+		proxies:    proxyHandler{backends: cfg.Backends, access: checks, log: cfg.Log},
+		routes:     routeHandler{feed: cfg.Routes, authenticate: cfg.User, access: checks},
 	}
 }
 
@@ -132,23 +152,19 @@ func newZipper() *gzip.Writer {
 	return z
 }
 
-// call is the state of one request.
+// call is the state of one request. The handlers, which hold what all requests share, read it and write to its reply.
 type call struct {
-	server *Server
-	w      *recorder
-	r      *http.Request
-	user   api.User
-	path   path
+	r    *http.Request
+	user api.User
+	path path
 	// long means that the request has no time limit.
 	long bool
 	// sent is the body of a write request.
 	sent []byte
-	warn []string
-	// entry is the request's audit entry. refused is the error that was returned
-	// to the client, if any.
-	entry   *audit.Entry
-	refused *metav1.Status
-	began   time.Time
+	// entry is the request's audit entry.
+	entry *audit.Entry
+	began time.Time
+	reply response
 }
 
 // ServeHTTP implements http.Handler.
@@ -157,11 +173,16 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		growStack(false)
 	}
 	began := time.Now()
-	c := &call{server: s, w: &recorder{ResponseWriter: w}, r: r, path: parsePath(r.Method, r.URL), began: began}
+	c := &call{
+		r:     r,
+		path:  parsePath(r.Method, r.URL),
+		began: began,
+		reply: response{w: &recorder{ResponseWriter: w}, request: r, zippers: &s.zippers, readWait: s.cfg.Limits.Unread},
+	}
 	w.Header().Set("Audit-Id", auditID(r))
 	w.Header().Set("Cache-Control", "no-cache, private")
 	defer func() {
-		s.metrics.observe(c, time.Since(began))
+		s.metrics.observe(c, s.cfg.API.Codec().Kinds(), time.Since(began))
 	}()
 	defer c.recorded()
 	defer func() {
@@ -170,12 +191,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}()
 	if r.ContentLength != 0 {
-		defer c.unread()()
+		defer c.reply.unread()()
 	}
-	c.long = c.longRunning()
-	ctx, cancel, err := c.deadline()
+	c.long = s.longRunning(c)
+	ctx, cancel, err := s.deadline(c)
 	if err != nil {
-		c.fail(err)
+		c.reply.fail(err)
 		return
 	}
 	defer cancel()
@@ -184,42 +205,42 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		defer s.long.Done()
 	}
 	c.r = r.WithContext(ctx)
-	if err := c.serve(); err != nil {
-		c.fail(cmp.Or(authn.Revoked(ctx), err))
+	if err := s.serve(c); err != nil {
+		c.reply.fail(cmp.Or(authn.Revoked(ctx), err))
 	}
 }
 
 // serve authenticates the request and passes it to its handler.
-func (c *call) serve() error {
+func (s *Server) serve(c *call) error {
 	var err error
 	if c.r.Header.Get("Impersonate-User") != "" {
 		c.r = c.r.WithContext(authn.WithAction(c.r.Context(), c.action()))
 	}
-	c.user, err = c.server.cfg.User(c.r)
-	c.record(c.began)
+	c.user, err = s.cfg.User(c.r)
+	s.record(c)
 	if err != nil {
 		return err
 	}
-	if to, err := c.aggregated(); err != nil || to != nil {
+	if to, err := s.aggregator.find(c); err != nil || to != nil {
 		if err == nil {
-			err = c.serveAggregated(*to)
+			err = s.aggregator.serve(c, *to)
 		}
 		return err
 	}
 	if !c.path.longRunning() {
-		leave, err := c.enter()
+		leave, err := s.enter(c)
 		if err != nil {
 			return err
 		}
 		defer leave()
-		running := c.server.metrics.inFlight(c)
+		running := s.metrics.inFlight(c)
 		running.Inc()
 		defer running.Dec()
 	}
 	if c.path.resource {
-		return c.serveResource()
+		return s.serveResource(c)
 	}
-	return c.servePath()
+	return s.servePath(c)
 }
 
 // action returns the verb and the target for which the request will be authorized.
@@ -236,18 +257,18 @@ func (c *call) action() authn.Action {
 
 // enter acquires a concurrency slot. It first authorizes a write and reads its
 // body, so that a slow client does not occupy a slot.
-func (c *call) enter() (leave func(), err error) {
+func (s *Server) enter(c *call) (leave func(), err error) {
 	if !c.path.mutating() {
-		return c.server.flight.enter(c.user, c.r.RemoteAddr, false)
+		return s.flight.enter(c.user, c.r.RemoteAddr, false)
 	}
-	if err := c.allowed(); err != nil {
+	if err := s.objects.allowed(c); err != nil {
 		return nil, err
 	}
-	release, err := c.receive()
+	release, err := s.receive(c)
 	if err != nil {
 		return nil, err
 	}
-	place, err := c.server.flight.enter(c.user, c.r.RemoteAddr, true)
+	place, err := s.flight.enter(c.user, c.r.RemoteAddr, true)
 	if err != nil {
 		release()
 		return nil, err
@@ -256,70 +277,21 @@ func (c *call) enter() (leave func(), err error) {
 }
 
 // serveResource serves a request for objects or subresources.
-func (c *call) serveResource() error {
+func (s *Server) serveResource(c *call) error {
 	if c.path.stream() {
-		return c.serveStream()
+		return s.streams.serve(c)
 	}
 	if c.path.proxied() {
-		return c.serveProxy()
+		return s.proxies.serve(c)
 	}
-	err := c.handle()
+	err := s.objects.serve(c)
 	switch apierr.KindOf(err) {
 	case apierr.ErrBadRequest, apierr.ErrInvalid, apierr.ErrNotAcceptable, apierr.ErrUnsupportedMediaType, apierr.ErrTooLarge:
-		if first := c.allowed(); first != nil {
+		if first := s.objects.allowed(c); first != nil {
 			return first // authorization errors take precedence, and the API may not have been called
 		}
 	}
 	return err
-}
-
-// allowed runs the checks that the API server runs before it parses options and
-// bodies: whether the user is authorized, and whether the resource supports the
-// verb.
-func (c *call) allowed() error {
-	t := c.path.Target
-	verb := c.path.verb
-	if verb == "" {
-		return errMethod()
-	}
-	k, err := c.kind()
-	if err != nil {
-		return err
-	}
-	if err := c.server.cfg.Authorize(c.user, t, verb); err != nil {
-		return err
-	}
-	verbs := k.Verbs
-	if sub, ok := k.Subresource(t.Subresource); ok {
-		verbs = sub.Verbs
-	}
-	if !slices.Contains(verbs, verb) {
-		return errMethod()
-	}
-	return nil
-}
-
-// handle passes a request to the handler for its verb.
-func (c *call) handle() error {
-	switch c.path.verb {
-	case "get":
-		return c.get()
-	case "list":
-		return c.list()
-	case "watch":
-		return c.watch()
-	case "create":
-		return c.create()
-	case "update":
-		return c.update()
-	case "patch":
-		return c.patch()
-	case "delete":
-		return c.delete()
-	case "deletecollection":
-		return c.deleteCollection()
-	}
-	return errMethod()
 }
 
 func errMethod() error {
@@ -329,17 +301,17 @@ func errMethod() error {
 // deadline returns the request's context. The context of a long-running request
 // ends when the server stops; all other contexts end after the time limit or the
 // timeout that the client requests.
-func (c *call) deadline() (context.Context, context.CancelFunc, error) {
+func (s *Server) deadline(c *call) (context.Context, context.CancelFunc, error) {
 	ctx := c.r.Context()
 	if c.long {
-		ctx, cancel := c.hold(ctx)
+		ctx, cancel := s.hold(ctx, c)
 		if stop, ok := ctx.Value(stopKey{}).(context.Context); ok {
 			release := context.AfterFunc(stop, cancel)
-			return ctx, func() { release(); cancel() }, c.unlimit()
+			return ctx, func() { release(); cancel() }, c.reply.unlimit()
 		}
-		return ctx, cancel, c.unlimit()
+		return ctx, cancel, c.reply.unlimit()
 	}
-	limit := c.server.cfg.Limits.Time
+	limit := s.cfg.Limits.Time
 	if asked := c.r.URL.Query().Get("timeout"); asked != "" {
 		d, err := time.ParseDuration(asked)
 		if err != nil {
@@ -354,38 +326,13 @@ func (c *call) deadline() (context.Context, context.CancelFunc, error) {
 }
 
 // hold returns the context of a long-running request; see Config.Hold.
-func (c *call) hold(ctx context.Context) (context.Context, context.CancelFunc) {
+func (s *Server) hold(ctx context.Context, c *call) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
-	if c.server.cfg.Hold == nil {
+	if s.cfg.Hold == nil {
 		return ctx, cancel
 	}
-	ctx, release := c.server.cfg.Hold(ctx, c.r.TLS)
+	ctx, release := s.cfg.Hold(ctx, c.r.TLS)
 	return ctx, func() { release(); cancel() }
-}
-
-// unlimit removes the server's read and write deadlines from the connection for
-// the duration of this request.
-func (c *call) unlimit() error {
-	rc := http.NewResponseController(c.w)
-	for _, set := range []func(time.Time) error{rc.SetReadDeadline, rc.SetWriteDeadline} {
-		if err := set(time.Time{}); err != nil && !errors.Is(err, http.ErrNotSupported) {
-			return err
-		}
-	}
-	return nil
-}
-
-// unread allows the response to be sent before the request body, which the
-// handler may never read, has arrived. The returned function bounds the time for
-// reading the rest of the body. HTTP/2 needs none of this: the stream ends with
-// the response.
-func (c *call) unread() (after func()) {
-	if c.r.ProtoMajor != 1 {
-		return func() {}
-	}
-	rc := http.NewResponseController(c.w)
-	_ = rc.EnableFullDuplex()                                            // always supported by HTTP/1
-	return func() { _ = rc.SetReadDeadline(time.Now().Add(headerWait)) } // fails only if the connection is closed
 }
 
 // panicked responds to a request whose handler panicked.
@@ -396,10 +343,10 @@ func (s *Server) panicked(c *call, p any) {
 	c.entry.Panicked("the request could not be handled")
 	s.cfg.Log.Error("request handler panicked",
 		"method", c.r.Method, "path", c.r.URL.Path, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
-	if c.w.status != 0 {
+	if c.reply.w.status != 0 {
 		panic(http.ErrAbortHandler) // the response has started: abort it
 	}
-	c.fail(apierr.Internal(errors.New("the request could not be handled")))
+	c.reply.fail(apierr.Internal(errors.New("the request could not be handled")))
 }
 
 // auditID returns the ID of the request in logs: the client's Audit-Id header,

@@ -84,21 +84,21 @@ const bodyCost = 16 << 10
 
 // receive reads the request body. Its bytes count against the user's part of
 // Limits.Bodies until release is called.
-func (c *call) receive() (release func(), err error) {
-	room := c.server.flight.bodies.reservation(c.user, c.r.RemoteAddr)
+func (s *Server) receive(c *call) (release func(), err error) {
+	room := s.flight.bodies.reservation(c.user, c.r.RemoteAddr)
 	defer func() {
 		if err != nil {
 			room.leave()
 		}
 	}()
-	limit := c.server.cfg.Limits.Body
+	limit := s.cfg.Limits.Body
 	if c.r.ContentLength > limit {
 		return nil, apierr.TooLarge("limit is %d", limit)
 	}
 	if err := room.take(bodyCost); err != nil {
 		return nil, err
 	}
-	c.sent, err = io.ReadAll(counted{http.MaxBytesReader(c.w, c.r.Body, limit), room})
+	c.sent, err = io.ReadAll(counted{http.MaxBytesReader(c.reply.w, c.r.Body, limit), room})
 	var large *http.MaxBytesError
 	switch {
 	case errors.As(err, &large):

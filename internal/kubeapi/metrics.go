@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
 )
@@ -80,9 +81,9 @@ func metricsHandler(reg *prometheus.Registry) http.Handler {
 }
 
 // observe records a finished request.
-func (m *metrics) observe(c *call, took time.Duration) {
-	k := kindOf(c)
-	k.code = c.w.status
+func (m *metrics) observe(c *call, kinds *api.Kinds, took time.Duration) {
+	k := kindOf(c, kinds)
+	k.code = c.reply.w.status
 	k.long = c.long
 	s := m.seriesOf(k)
 	s.total.Inc()
@@ -121,7 +122,8 @@ func (m *metrics) seriesOf(k kindOfRequest) *series {
 		s.duration = m.duration.WithLabelValues(k.labels(k.dryRun)...)
 		s.sli = m.sli.WithLabelValues(k.labels()...)
 		// A disruption budget refuses an eviction with 429 too.
-		if k.code == http.StatusGatewayTimeout || k.code == http.StatusTooManyRequests && k.subresource != "eviction" {
+		overloaded := k.code == http.StatusTooManyRequests && k.subresource != "eviction"
+		if k.code == http.StatusGatewayTimeout || overloaded {
 			s.terminated = m.terminated.WithLabelValues(k.labels(code)...)
 		}
 	}
@@ -131,15 +133,16 @@ func (m *metrics) seriesOf(k kindOfRequest) *series {
 
 // kindOf returns the labels of a request. Their values are constants or come from the served kinds, so that clients cannot
 // invent time series, and the series do not keep a request's URL in memory. Anonymous clients get no series by resource.
-func kindOf(c *call) kindOfRequest {
+func kindOf(c *call, kinds *api.Kinds) kindOfRequest {
 	p := c.path
 	out := kindOfRequest{verb: verbLabel(c)}
 	if !p.resource {
 		out.subresource = oneOf(c.r.URL.Path, "", "/healthz", "/livez", "/readyz", "/metrics", "/version")
 		return out
 	}
-	k, ok := c.server.cfg.API.Codec().Kinds().Resource(p.Group, p.Version, p.Resource)
-	if !ok || k.Unserved || p.verb == "" || !c.authenticated() {
+	k, ok := kinds.Resource(p.Group, p.Version, p.Resource)
+	served := ok && !k.Unserved && p.verb != ""
+	if !served || !c.authenticated() {
 		out.resource = "other"
 		return out
 	}
@@ -195,8 +198,8 @@ func (m *metrics) inFlight(c *call) prometheus.Gauge {
 }
 
 // watching counts a watch as active until the returned function is called.
-func (m *metrics) watching(c *call) func() {
-	g := m.running.WithLabelValues(kindOf(c).labels()...)
+func (m *metrics) watching(c *call, kinds *api.Kinds) func() {
+	g := m.running.WithLabelValues(kindOf(c, kinds).labels()...)
 	g.Inc()
 	return g.Dec
 }

@@ -42,24 +42,24 @@ func wantsProto(accept, version string) (string, bool) {
 }
 
 // openAPI serves the paths below /openapi.
-func (c *call) openAPI(parts []string) error {
-	o := c.server.cfg.OpenAPI
+func (h *documentHandler) openAPI(c *call, parts []string) error {
+	o := h.schemas
 	if o == nil || len(parts) == 0 {
 		return errNoPage
 	}
-	c.w.Header().Add("Vary", "Accept")
+	c.reply.w.Header().Add("Vary", "Accept")
 	switch {
 	case parts[0] == "v2" && len(parts) == 1:
-		return c.openAPIv2(o)
+		return h.openAPIv2(c, o)
 	case parts[0] == "v3" && len(parts) == 1:
-		return c.openAPIIndex(o)
+		return h.openAPIIndex(c, o)
 	case parts[0] == "v3":
-		return c.openAPIv3(o, strings.Join(parts[1:], "/"))
+		return h.openAPIv3(c, o, strings.Join(parts[1:], "/"))
 	}
 	return errNoPage
 }
 
-func (c *call) openAPIv2(o OpenAPI) error {
+func (h *documentHandler) openAPIv2(c *call, o OpenAPI) error {
 	contentType := api.MediaJSON
 	get := o.V2
 	if proto, ok := wantsProto(c.r.Header.Get("Accept"), "v2"); ok {
@@ -70,10 +70,10 @@ func (c *call) openAPIv2(o OpenAPI) error {
 	if err != nil {
 		return apierr.Internal(err)
 	}
-	return c.tagged(contentType, doc, hash)
+	return c.reply.tagged(contentType, doc, hash)
 }
 
-func (c *call) openAPIIndex(o OpenAPI) error {
+func (h *documentHandler) openAPIIndex(c *call, o OpenAPI) error {
 	index, err := o.Index()
 	if err != nil {
 		return apierr.Internal(err)
@@ -85,27 +85,27 @@ func (c *call) openAPIIndex(o OpenAPI) error {
 	for path, hash := range index {
 		paths[path] = entry{openAPIURL(path, hash)}
 	}
-	for _, s := range c.server.served() {
+	for _, s := range h.aggregator.served() {
 		path := "apis/" + s.Group + "/" + s.Version
 		paths[path] = entry{"/openapi/v3/" + path}
 	}
-	return c.json(map[string]any{"paths": paths})
+	return c.reply.json(map[string]any{"paths": paths})
 }
 
 func openAPIURL(path, hash string) string {
 	return "/openapi/v3/" + path + "?hash=" + url.QueryEscape(hash)
 }
 
-func (c *call) openAPIv3(o OpenAPI, path string) error {
-	for _, s := range c.server.served() {
+func (h *documentHandler) openAPIv3(c *call, o OpenAPI, path string) error {
+	for _, s := range h.aggregator.served() {
 		if path != "apis/"+s.Group+"/"+s.Version {
 			continue
 		}
-		to, err := c.server.cfg.Aggregated.Find(c.r.Context(), s.Group, s.Version)
+		to, err := h.aggregator.apis.Find(c.r.Context(), s.Group, s.Version)
 		if err != nil || to == nil {
 			return err
 		}
-		return c.forward(*to)
+		return h.aggregator.forward(c, *to)
 	}
 	index, err := o.Index()
 	if err != nil {
@@ -116,12 +116,12 @@ func (c *call) openAPIv3(o OpenAPI, path string) error {
 		return errNoPage
 	}
 	if asked := c.r.URL.Query().Get("hash"); asked != "" && asked != hash {
-		http.Redirect(c.w, c.r, openAPIURL(path, hash), http.StatusMovedPermanently)
+		http.Redirect(c.reply.w, c.r, openAPIURL(path, hash), http.StatusMovedPermanently)
 		return nil
 	} else if asked != "" {
 		// The URL contains the hash, so the response never changes.
-		c.w.Header().Set("Cache-Control", "public, immutable")
-		c.w.Header().Set("Expires", time.Now().AddDate(1, 0, 0).UTC().Format(http.TimeFormat))
+		c.reply.w.Header().Set("Cache-Control", "public, immutable")
+		c.reply.w.Header().Set("Expires", time.Now().AddDate(1, 0, 0).UTC().Format(http.TimeFormat))
 	}
 	contentType := api.MediaJSON
 	get := o.V3
@@ -133,5 +133,5 @@ func (c *call) openAPIv3(o OpenAPI, path string) error {
 	if err != nil { // not found, if the last kind of the document has just been removed
 		return err
 	}
-	return c.tagged(contentType, doc, hash)
+	return c.reply.tagged(contentType, doc, hash)
 }

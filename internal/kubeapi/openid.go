@@ -23,8 +23,8 @@ func (c *call) openID(media string, document func(context.Context) ([]byte, erro
 	if err != nil {
 		return err
 	}
-	c.w.Header().Set("Cache-Control", "public, max-age=3600")
-	return c.answer(http.StatusOK, media, func(w *body) error {
+	c.reply.w.Header().Set("Cache-Control", "public, max-age=3600")
+	return c.reply.answer(http.StatusOK, media, func(w *body) error {
 		_, err := w.Write(b)
 		return err
 	})

@@ -23,19 +23,22 @@ import (
 	"github.com/wherry-project/wherry/internal/kubeapi/render"
 )
 
-// form negotiates the format of a response with objects of a kind, which is nil
-// for a Status.
+// form negotiates the format of a response with objects of a kind.
 func (c *call) form(k *api.Kind, can ...render.As) (render.Form, error) {
-	q := c.r.URL.Query()
-	negotiate := render.Negotiate
-	if k != nil && k.Schema != nil && c.path.Subresource != "scale" {
-		negotiate = render.NegotiateText
+	if k.Schema != nil && c.path.Subresource != "scale" {
+		return negotiateForm(c.r, render.NegotiateText, can...)
 	}
-	f, err := negotiate(c.r.Header.Get("Accept"), can...)
+	return negotiateForm(c.r, render.Negotiate, can...)
+}
+
+// negotiateForm returns the format that a request's Accept header and parameters ask for.
+func negotiateForm(r *http.Request, negotiate func(string, ...render.As) (render.Form, error), can ...render.As) (render.Form, error) {
+	q := r.URL.Query()
+	f, err := negotiate(r.Header.Get("Accept"), can...)
 	if err != nil {
 		return f, err
 	}
-	f.Pretty = f.Pretty || pretty(c.r, q)
+	f.Pretty = f.Pretty || pretty(r, q)
 	if f.As == render.Table {
 		f.Include = q.Get("includeObject")
 		known := []string{"", string(metav1.IncludeNone), string(metav1.IncludeMetadata), string(metav1.IncludeObject)}

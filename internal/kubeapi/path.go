@@ -60,9 +60,7 @@ func parsePath(method string, u *url.URL) path {
 		watch = true
 		parts = parts[1:]
 	}
-	if parts[0] == "namespaces" && len(parts) > 2 && p.Group == "" && (parts[2] == "status" || parts[2] == "finalize") && len(parts) == 3 {
-		// The path names a subresource of the namespace itself.
-	} else if parts[0] == "namespaces" && len(parts) > 2 {
+	if parts[0] == "namespaces" && len(parts) > 2 && !isNamespaceSubresource(p.Group, parts[2:]) {
 		p.Namespace = parts[1]
 		parts = parts[2:]
 	}
@@ -84,6 +82,15 @@ func parsePath(method string, u *url.URL) path {
 	return p
 }
 
+// isNamespaceSubresource reports whether the parts after /namespaces/NAME name a subresource of the Namespace itself, and
+// not a resource in it.
+func isNamespaceSubresource(group string, rest []string) bool {
+	if group != "" || len(rest) != 1 {
+		return false
+	}
+	return rest[0] == "status" || rest[0] == "finalize"
+}
+
 // cutProxy splits a path after the proxy subresource of a pod, service or node.
 func cutProxy(p string) (before, rest string, ok bool) {
 	for _, under := range []string{"/api/v1/namespaces/", "/api/v1/nodes/"} {
@@ -96,7 +103,10 @@ func cutProxy(p string) (before, rest string, ok bool) {
 		if under == "/api/v1/nodes/" {
 			at = 1
 		}
-		if len(parts) <= at || parts[at] != "proxy" || at == 3 && parts[1] != "pods" && parts[1] != "services" {
+		if len(parts) <= at || parts[at] != "proxy" {
+			return "", "", false
+		}
+		if namespaced := at == 3; namespaced && parts[1] != "pods" && parts[1] != "services" {
 			return "", "", false
 		}
 		before = under + strings.Join(parts[:at+1], "/")
@@ -108,30 +118,42 @@ func cutProxy(p string) (before, rest string, ok bool) {
 // verb returns the API verb for a method. GET of one object is a watch only
 // under the deprecated watch path.
 func verb(method string, t api.Target, watch, old bool) string {
-	switch {
-	case (method == http.MethodGet || method == http.MethodHead) && t.Name != "" && !old:
-		return "get"
-	case (method == http.MethodGet || method == http.MethodHead) && watch:
-		return "watch"
-	case method == http.MethodGet, method == http.MethodHead:
+	named := t.Name != ""
+	switch method {
+	case http.MethodGet, http.MethodHead:
+		switch {
+		case named && !old:
+			return "get"
+		case watch:
+			return "watch"
+		}
 		return "list"
-	case method == http.MethodPost && (t.Name == "" || t.Subresource != ""):
-		return "create"
-	case method == http.MethodPut && t.Name != "":
-		return "update"
-	case method == http.MethodPatch && t.Name != "":
-		return "patch"
-	case method == http.MethodDelete && t.Name != "" && (t.Subresource == "" || t.Subresource == "proxy"):
-		return "delete"
-	case method == http.MethodDelete && t.Name == "":
-		return "deletecollection"
+	case http.MethodPost:
+		if !named || t.Subresource != "" {
+			return "create"
+		}
+	case http.MethodPut:
+		if named {
+			return "update"
+		}
+	case http.MethodPatch:
+		if named {
+			return "patch"
+		}
+	case http.MethodDelete:
+		if !named {
+			return "deletecollection"
+		}
+		if t.Subresource == "" || t.Subresource == "proxy" {
+			return "delete"
+		}
 	}
 	return ""
 }
 
 // stream reports whether the path is one of a pod's streams.
 func (p path) stream() bool {
-	if !p.resource || p.Group != "" || p.Version != "v1" || p.Resource != "pods" {
+	if !p.coreResource() || p.Resource != "pods" {
 		return false
 	}
 	switch p.Subresource {
@@ -140,6 +162,9 @@ func (p path) stream() bool {
 	}
 	return false
 }
+
+// coreResource reports whether the path is a resource below /api/v1.
+func (p path) coreResource() bool { return p.resource && p.Group == "" && p.Version == "v1" }
 
 // streamVerb returns the verb that a stream needs, whatever the method: WebSockets begin with GET.
 func (p path) streamVerb() string {
@@ -151,7 +176,7 @@ func (p path) streamVerb() string {
 
 // proxied reports whether the path is a proxy subresource.
 func (p path) proxied() bool {
-	if !p.resource || p.Group != "" || p.Version != "v1" || p.Subresource != "proxy" {
+	if !p.coreResource() || p.Subresource != "proxy" {
 		return false
 	}
 	return p.Resource == "pods" || p.Resource == "services" || p.Resource == "nodes"

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"io"
 	"log"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/http/httputil"
@@ -33,9 +34,16 @@ const (
 	flushProxied = 100 * time.Millisecond
 )
 
-// serveProxy serves the proxy subresource of pods, services and nodes by
+// proxyHandler connects clients to the ports of pods, services and nodes.
+type proxyHandler struct {
+	backends api.Backends // may be nil
+	access   *access
+	log      *slog.Logger
+}
+
+// serve serves the proxy subresource of pods, services and nodes by
 // forwarding the request to the backend.
-func (c *call) serveProxy() error {
+func (h *proxyHandler) serve(c *call) error {
 	t := c.path.Target
 	if (t.Resource == "nodes") != (t.Namespace == "") {
 		return errNotServed()
@@ -44,16 +52,16 @@ func (c *call) serveProxy() error {
 	if !ok {
 		return apierr.BadRequest("invalid %s request %q", strings.TrimSuffix(t.Resource, "s"), t.Name)
 	}
-	if err := c.mayStream(c.path.verb); err != nil {
+	if err := h.access.mayStream(c, c.path.verb); err != nil {
 		return err
 	}
-	if c.server.cfg.Backends == nil {
+	if h.backends == nil {
 		return apierr.Unavailable("this server has no connection to nodes, so it cannot serve %s/proxy", t.Resource)
 	}
-	if err := c.reviewed(api.ProxyOptions(t.Resource, c.path.rest)); err != nil {
+	if err := h.access.review(c, api.ProxyOptions(t.Resource, c.path.rest)); err != nil {
 		return err
 	}
-	b, err := c.server.cfg.Backends.Backend(c.r.Context(), t.Resource, t.Namespace, name, port)
+	b, err := h.backends.Backend(c.r.Context(), t.Resource, t.Namespace, name, port)
 	if err != nil {
 		return err
 	}
@@ -61,31 +69,32 @@ func (c *call) serveProxy() error {
 	if b.Noded || at.Scheme == "" {
 		at.Scheme = "http" // the session to noded is already encrypted
 	}
-	transport := c.transport(b)
+	transport := h.transport(c, b)
 	defer transport.CloseIdleConnections()
+	reads := c.r.Method == http.MethodGet || c.r.Method == http.MethodHead
 	switch {
 	case streaming.Requested(c.r):
-		return c.proxyUpgrade(at, transport)
-	case c.path.rest == "" && (c.r.Method == http.MethodGet || c.r.Method == http.MethodHead):
+		return h.proxyUpgrade(c, at, transport)
+	case c.path.rest == "" && reads:
 		to := c.r.URL.EscapedPath() + "/"
 		if q := c.r.URL.RawQuery; q != "" {
 			to += "?" + q
 		}
-		c.w.Header().Set("Location", to)
-		c.w.WriteHeader(http.StatusMovedPermanently)
+		c.reply.w.Header().Set("Location", to)
+		c.reply.w.WriteHeader(http.StatusMovedPermanently)
 		return nil
 	}
-	c.proxy(at, transport, b.Noded)
+	h.proxy(c, at, transport, b.Noded)
 	return nil
 }
 
 // transport returns a transport that connects to one backend, whatever the
 // address in the URL. Its connections are closed when the request ends.
-func (c *call) transport(b api.Backend) *http.Transport {
+func (h *proxyHandler) transport(c *call, b api.Backend) *http.Transport {
 	ctx := c.r.Context()
 	return &http.Transport{
 		DialContext: func(dial context.Context, _, _ string) (net.Conn, error) {
-			conn, err := c.server.cfg.Backends.DialBackend(dial, b)
+			conn, err := h.backends.DialBackend(dial, b)
 			if err != nil {
 				return nil, err
 			}
@@ -100,7 +109,7 @@ func (c *call) transport(b api.Backend) *http.Transport {
 }
 
 // proxy forwards a request that is not an upgrade.
-func (c *call) proxy(at *url.URL, transport http.RoundTripper, noded bool) {
+func (h *proxyHandler) proxy(c *call, at *url.URL, transport http.RoundTripper, noded bool) {
 	rewrite := &proxy.Transport{
 		Scheme: c.r.URL.Scheme, Host: c.r.URL.Host, PathPrepend: strings.TrimSuffix(c.r.URL.Path, c.path.rest),
 		RoundTripper: shortPages{transport},
@@ -115,7 +124,7 @@ func (c *call) proxy(at *url.URL, transport http.RoundTripper, noded bool) {
 			}
 			dropCredentials(r.Out.Header)
 		},
-		Transport: rewrite, FlushInterval: flushProxied, ErrorLog: log.New(logWriter{c.server.cfg.Log}, "", 0),
+		Transport: rewrite, FlushInterval: flushProxied, ErrorLog: log.New(logWriter{h.log}, "", 0),
 		ModifyResponse: func(r *http.Response) error {
 			if noded || !c.staysBelow(rewrite.PathPrepend, r.Header.Get("Location")) {
 				if err := refuseRedirect(r); err != nil {
@@ -130,9 +139,9 @@ func (c *call) proxy(at *url.URL, transport http.RoundTripper, noded bool) {
 			}
 			return nil
 		},
-		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) { c.fail(unreached(err)) },
+		ErrorHandler: func(_ http.ResponseWriter, _ *http.Request, err error) { c.reply.fail(unreached(err)) },
 	}
-	p.ServeHTTP(c.w, c.r)
+	p.ServeHTTP(c.reply.w, c.r)
 }
 
 // refuseRedirect returns an error for a redirect. Clients follow redirects with their credentials, and repeat the method
@@ -147,9 +156,17 @@ func refuseRedirect(r *http.Response) error {
 // staysBelow reports whether a redirect of the request leads to a path of this server below prefix.
 func (c *call) staysBelow(prefix, location string) bool {
 	to, err := c.r.URL.Parse(location)
-	return err == nil && (to.Scheme == "" && to.Host == "" || to.Scheme == "https" && to.Host == c.r.Host) &&
-		strings.HasPrefix(to.Path+"/", prefix+"/") && !slices.Contains(strings.Split(to.Path, "/"), "..") &&
-		!strings.Contains(location, `\`)
+	if err != nil {
+		return false
+	}
+	relative := to.Scheme == "" && to.Host == ""
+	thisServer := to.Scheme == "https" && to.Host == c.r.Host
+	if !relative && !thisServer {
+		return false
+	}
+	// A client may resolve an encoded "..", or read a backslash as a slash, and so reach another path with its credentials.
+	mayEscape := slices.Contains(strings.Split(to.Path, "/"), "..") || strings.Contains(location, `\`)
+	return strings.HasPrefix(to.Path+"/", prefix+"/") && !mayEscape
 }
 
 // dropCredentials removes the user's credentials from a request, because a
@@ -173,16 +190,16 @@ func unreached(err error) error {
 
 // proxyUpgrade forwards an upgrade request and then copies bytes in both
 // directions.
-func (c *call) proxyUpgrade(at *url.URL, transport *http.Transport) error {
+func (h *proxyHandler) proxyUpgrade(c *call, at *url.URL, transport *http.Transport) error {
 	var failed error
 	if at.Path == "" {
 		at.Path = "/"
 	}
-	h := proxy.NewUpgradeAwareHandler(at, transport, false, true, responder(func(err error) { failed = unreached(err) }))
+	upgrader := proxy.NewUpgradeAwareHandler(at, transport, false, true, responder(func(err error) { failed = unreached(err) }))
 	r := c.r.Clone(c.r.Context())
 	dropCredentials(r.Header)
-	h.ServeHTTP(&endsWith{recorder: c.w, ctx: c.r.Context()}, r)
-	return c.upgraded(failed)
+	upgrader.ServeHTTP(&endsWith{recorder: c.reply.w, ctx: c.r.Context()}, r)
+	return c.reply.upgraded(failed)
 }
 
 // responder receives the errors of a proxy.

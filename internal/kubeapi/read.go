@@ -11,8 +11,8 @@ import (
 )
 
 // get handles GET of one object or subresource.
-func (c *call) get() error {
-	k, err := c.kind()
+func (h *objectHandler) get(c *call) error {
+	k, err := h.kind(c)
 	if err != nil {
 		return err
 	}
@@ -20,24 +20,24 @@ func (c *call) get() error {
 	if err != nil {
 		return err
 	}
-	v, err := c.server.cfg.API.Get(c.r.Context(), c.user, c.path.Target,
+	v, err := h.api.Get(c.r.Context(), c.user, c.path.Target,
 		api.GetOptions{ResourceVersion: c.r.URL.Query().Get("resourceVersion")})
 	if err != nil {
 		return err
 	}
-	return c.value(http.StatusOK, f, k, v)
+	return h.value(c, http.StatusOK, f, k, v)
 }
 
 // value writes an object as the response.
-func (c *call) value(status int, f render.Form, k *api.Kind, v api.Value) error {
-	c.warn = append(c.warn, v.Warnings...)
-	c.auditValue(v)
-	return c.answer(status, f.ContentType(), func(w *body) error { return c.server.render.Value(w, f, k, v) })
+func (h *objectHandler) value(c *call, status int, f render.Form, k *api.Kind, v api.Value) error {
+	c.reply.warn = append(c.reply.warn, v.Warnings...)
+	h.auditValue(c, v)
+	return c.reply.answer(status, f.ContentType(), func(w *body) error { return h.render.Value(w, f, k, v) })
 }
 
 // list handles GET of a collection.
-func (c *call) list() error {
-	k, err := c.kind()
+func (h *objectHandler) list(c *call) error {
+	k, err := h.kind(c)
 	if err != nil {
 		return err
 	}
@@ -55,35 +55,35 @@ func (c *call) list() error {
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(*o.TimeoutSeconds)*time.Second)
 		defer cancel()
 	}
-	page, err := c.server.cfg.API.List(ctx, c.user, c.path.Target, api.ListOptions{
+	page, err := h.api.List(ctx, c.user, c.path.Target, api.ListOptions{
 		Selection: sel, Limit: o.Limit, Continue: o.Continue,
 		ResourceVersion: o.ResourceVersion, ResourceVersionMatch: o.ResourceVersionMatch,
 	})
 	if err != nil {
 		return err
 	}
-	c.auditPage(page)
-	c.warn = append(c.warn, page.Warnings...)
-	return c.answer(http.StatusOK, f.ContentType(), func(w *body) error { return c.server.render.Page(w, f, page) })
+	h.auditPage(c, page)
+	c.reply.warn = append(c.reply.warn, page.Warnings...)
+	return c.reply.answer(http.StatusOK, f.ContentType(), func(w *body) error { return h.render.Page(w, f, page) })
 }
 
 // kind returns the kind that the path names.
-func (c *call) kind() (*api.Kind, error) {
+func (h *objectHandler) kind(c *call) (*api.Kind, error) {
 	t := c.path.Target
-	k, err := api.Find(c.r.Context(), c.server.cfg.API.Codec().Catalog(), t)
+	k, err := api.Find(c.r.Context(), h.api.Codec().Catalog(), t)
 	if err == nil && k == nil {
-		err = c.notServed()
+		err = h.notServed(c)
 	}
 	return k, err
 }
 
 // notServed returns the error for an unknown resource, or an authorization error
 // if the user may not access it.
-func (c *call) notServed() error {
-	if err := c.server.cfg.Authorize(c.user, c.path.Target, c.path.verb); err != nil {
+func (h *objectHandler) notServed(c *call) error {
+	if err := h.access.authorize(c.user, c.path.Target, c.path.verb); err != nil {
 		return err
 	}
-	if _, ok := c.server.docs.Now().Resources(c.path.Group, c.path.Version); !ok {
+	if _, ok := h.docs.Now().Resources(c.path.Group, c.path.Version); !ok {
 		return errNoPage
 	}
 	return errNotServed()

@@ -1,30 +1,39 @@
 package kubeapi
 
 import (
+	"context"
 	"net/http"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
-// routes streams the configuration of ingressd. The stream contains private keys, so the client is authenticated and authorized
+// routeHandler serves routing.FeedPath.
+type routeHandler struct {
+	feed         func(ctx context.Context, send func(line []byte) error) error // may be nil
+	authenticate func(r *http.Request) (api.User, error)
+	access       *access
+}
+
+// serve streams the configuration of ingressd. The stream contains private keys, so the client is authenticated and authorized
 // again for each line.
-func (c *call) routes() error {
+func (h *routeHandler) serve(c *call) error {
 	if c.r.Method != http.MethodGet {
 		return errMethod()
 	}
-	return c.server.cfg.Routes(c.r.Context(), func(line []byte) (err error) {
-		if c.user, err = c.server.cfg.User(c.r); err != nil {
+	return h.feed(c.r.Context(), func(line []byte) (err error) {
+		if c.user, err = h.authenticate(c.r); err != nil {
 			return err
 		}
-		if err := c.mayPath(routing.FeedPath); err != nil {
+		if err := h.access.mayPath(c, routing.FeedPath); err != nil {
 			return err
 		}
-		c.w.Header().Set("Content-Type", "application/jsonl")
-		return c.send(func() error {
-			if _, err := c.w.Write(line); err != nil {
+		c.reply.w.Header().Set("Content-Type", "application/jsonl")
+		return c.reply.send(func() error {
+			if _, err := c.reply.w.Write(line); err != nil {
 				return err
 			}
-			return http.NewResponseController(c.w).Flush()
+			return http.NewResponseController(c.reply.w).Flush()
 		})
 	})
 }

@@ -22,25 +22,32 @@ import (
 	"github.com/wherry-project/wherry/internal/kubeapi/streaming"
 )
 
-// serveStream serves a pod's log, exec, attach and portforward.
-func (c *call) serveStream() error {
+// streamHandler connects clients to the containers of pods.
+type streamHandler struct {
+	pods   api.PodStreams // may be nil
+	access *access
+}
+
+// serve serves a pod's log, exec, attach and portforward.
+func (h *streamHandler) serve(c *call) error {
 	t := c.path.Target
 	verb := c.path.streamVerb()
+	allowedPost := c.r.Method == http.MethodPost && verb != "get" // a log can only be read
 	switch {
 	case t.Namespace == "":
 		return errNotServed()
-	case c.r.Method != http.MethodGet && (c.r.Method != http.MethodPost || verb == "get"):
+	case c.r.Method != http.MethodGet && !allowedPost:
 		return apierr.MethodNotAllowed("pods/"+t.Subresource, c.r.Method)
 	}
-	if err := c.mayStream(verb); err != nil {
+	if err := h.access.mayStream(c, verb); err != nil {
 		return err
 	}
-	if c.server.cfg.Streams == nil {
+	if h.pods == nil {
 		return apierr.Unavailable("this server has no connection to nodes, so it cannot serve pods/%s", t.Subresource)
 	}
 	switch t.Subresource {
 	case "log":
-		return c.log()
+		return h.log(c)
 	case "portforward":
 		ports, err := streaming.Ports(c.r)
 		if err != nil {
@@ -50,48 +57,21 @@ func (c *call) serveStream() error {
 		for _, port := range ports {
 			options.Ports = append(options.Ports, int32(port))
 		}
-		if err := c.reviewed(options); err != nil {
+		if err := h.access.review(c, options); err != nil {
 			return err
 		}
-		if err := c.server.cfg.Streams.Ready(c.r.Context(), c.user, t.Namespace, t.Name, nil); err != nil {
+		if err := h.pods.Ready(c.r.Context(), c.user, t.Namespace, t.Name, nil); err != nil {
 			return err
 		}
-		return c.upgraded(streaming.PortForward(c.w, c.r, func(ctx context.Context, port uint16) (net.Conn, error) {
-			return c.server.cfg.Streams.Dial(ctx, c.user, t.Namespace, t.Name, port)
+		return c.reply.upgraded(streaming.PortForward(c.reply.w, c.r, func(ctx context.Context, port uint16) (net.Conn, error) {
+			return h.pods.Dial(ctx, c.user, t.Namespace, t.Name, port)
 		}))
 	}
-	return c.exec()
-}
-
-// mayStream authorizes a stream.
-func (c *call) mayStream(verb string) error {
-	if c.server.cfg.Authorize != nil {
-		return c.server.cfg.Authorize(c.user, c.path.Target, verb)
-	}
-	if c.user.Has(masters) {
-		return nil
-	}
-	return apierr.Forbidden("pods", c.path.Name, errors.New("streams are for "+masters+" only"))
-}
-
-// reviewed runs admission webhooks and policies for an authorized stream.
-func (c *call) reviewed(options runtime.Object) error {
-	if c.server.cfg.Connect == nil {
-		return nil
-	}
-	return c.server.cfg.Connect(c.r.Context(), c.user, c.path.Target, options)
-}
-
-// upgraded drops an error that was already sent to the client.
-func (c *call) upgraded(err error) error {
-	if err != nil && (streaming.Answered(err) || c.w.status != 0) {
-		return nil
-	}
-	return err
+	return h.exec(c)
 }
 
 // exec serves exec and attach.
-func (c *call) exec() error {
+func (h *streamHandler) exec(c *call) error {
 	q := c.r.URL.Query()
 	o := streaming.Options{Stdin: isTrue(q, "stdin"), Stdout: isTrue(q, "stdout"), Stderr: isTrue(q, "stderr"), TTY: isTrue(q, "tty")}
 	if !o.Stdin && !o.Stdout && !o.Stderr {
@@ -110,14 +90,14 @@ func (c *call) exec() error {
 	if t.Subresource == "attach" {
 		options = &corev1.PodAttachOptions{Stdin: o.Stdin, Stdout: o.Stdout, Stderr: o.Stderr, TTY: o.TTY, Container: in}
 	}
-	if err := c.reviewed(options); err != nil {
+	if err := h.access.review(c, options); err != nil {
 		return err
 	}
-	if err := c.server.cfg.Streams.Ready(c.r.Context(), c.user, t.Namespace, t.Name, &in); err != nil {
+	if err := h.pods.Ready(c.r.Context(), c.user, t.Namespace, t.Name, &in); err != nil {
 		return err
 	}
-	return c.upgraded(streaming.Exec(c.w, c.r, o, func(ctx context.Context, s streaming.Streams) (int, error) {
-		code, err := c.server.cfg.Streams.Exec(ctx, c.user, api.ExecRequest{
+	return c.reply.upgraded(streaming.Exec(c.reply.w, c.r, o, func(ctx context.Context, s streaming.Streams) (int, error) {
+		code, err := h.pods.Exec(ctx, c.user, api.ExecRequest{
 			Namespace: t.Namespace, Pod: t.Name, Container: in, Command: command, TTY: o.TTY,
 			Stdin: s.Stdin, Stdout: s.Stdout, Stderr: s.Stderr, Resize: s.Resize,
 		})
@@ -129,23 +109,23 @@ func (c *call) exec() error {
 }
 
 // log serves a container's log.
-func (c *call) log() error {
+func (h *streamHandler) log(c *call) error {
 	t := c.path.Target
 	o, err := logOptions(c.r.URL.Query(), t.Name)
 	if err != nil {
 		return err
 	}
-	r, err := c.server.cfg.Streams.Logs(c.r.Context(), c.user, t.Namespace, t.Name, o)
+	r, err := h.pods.Logs(c.r.Context(), c.user, t.Namespace, t.Name, o)
 	if err != nil {
 		return err
 	}
 	defer r.Close()
 	if streaming.Requested(c.r) {
-		return c.upgraded(streaming.Log(c.w, c.r, r))
+		return c.reply.upgraded(streaming.Log(c.reply.w, c.r, r))
 	}
-	c.w.Header().Set("Content-Type", "text/plain")
-	c.w.WriteHeader(http.StatusOK)
-	rc := http.NewResponseController(c.w)
+	c.reply.w.Header().Set("Content-Type", "text/plain")
+	c.reply.w.WriteHeader(http.StatusOK)
+	rc := http.NewResponseController(c.reply.w)
 	if err := rc.Flush(); err != nil {
 		return err
 	}
@@ -155,8 +135,8 @@ func (c *call) log() error {
 		n, err := r.Read(buf)
 		if n > 0 {
 			midLine = buf[n-1] != '\n'
-			serr := c.send(func() error {
-				if _, err := c.w.Write(buf[:n]); err != nil {
+			serr := c.reply.send(func() error {
+				if _, err := c.reply.w.Write(buf[:n]); err != nil {
 					return err
 				}
 				return rc.Flush()
@@ -186,8 +166,8 @@ func (c *call) endFollowedLog(cause error, midLine bool) error {
 	if midLine {
 		note = "\n" + note
 	}
-	_ = c.send(func() error { // fails only if the client has disconnected
-		_, err := io.WriteString(c.w, note)
+	_ = c.reply.send(func() error { // fails only if the client has disconnected
+		_, err := io.WriteString(c.reply.w, note)
 		return err
 	})
 	return nil

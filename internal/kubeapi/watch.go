@@ -19,8 +19,8 @@ import (
 const watchTime = 30 * time.Minute
 
 // watch responds with a stream of events.
-func (c *call) watch() error {
-	k, err := c.kind()
+func (h *objectHandler) watch(c *call) error {
+	k, err := h.kind(c)
 	if err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func (c *call) watch() error {
 	}
 	ctx, cancel := context.WithTimeout(c.r.Context(), limit)
 	defer cancel()
-	stream, err := c.server.cfg.API.Watch(ctx, c.user, c.path.Target, api.WatchOptions{
+	stream, err := h.api.Watch(ctx, c.user, c.path.Target, api.WatchOptions{
 		Selection: sel, ResourceVersion: o.ResourceVersion, ResourceVersionMatch: o.ResourceVersionMatch,
 		Bookmarks: o.AllowWatchBookmarks, SendInitialEvents: o.SendInitialEvents,
 	})
@@ -58,11 +58,11 @@ func (c *call) watch() error {
 	}
 	defer stream.Stop()
 	if k.Deprecated != "" {
-		c.warn = append(c.warn, k.Deprecated)
+		c.reply.warn = append(c.reply.warn, k.Deprecated)
 	}
-	leave := c.server.metrics.watching(c)
+	leave := h.metrics.watching(c, h.api.Codec().Kinds())
 	defer leave()
-	return c.events(ctx, stream, f, k)
+	return h.events(ctx, c, stream, f, k)
 }
 
 // expiredStream is a watch whose revision is too old. As in Kubernetes, the response has status 200 and one ERROR event:
@@ -83,11 +83,11 @@ type out struct {
 
 // events sends events until the watch ends, its timeout passes or the client
 // disconnects.
-func (c *call) events(ctx context.Context, stream api.Stream, f render.Form, k *api.Kind) error {
+func (h *objectHandler) events(ctx context.Context, c *call, stream api.Stream, f render.Form, k *api.Kind) error {
 	if streaming.IsWebSocket(c.r) {
-		return c.upgraded(streaming.Events(ctx, c.w, c.r, c.server.cfg.Limits.Unread,
+		return c.reply.upgraded(streaming.Events(ctx, c.reply.w, c.r, c.reply.readWait,
 			func(ctx context.Context, send func([]byte, bool) error) error {
-				return c.frames(ctx, stream, f, k, out{func(frames [][]byte) error {
+				return h.frames(ctx, c, stream, f, k, out{func(frames [][]byte) error {
 					for _, b := range frames {
 						binary := f.Media == api.MediaProtobuf
 						if binary {
@@ -101,17 +101,17 @@ func (c *call) events(ctx context.Context, stream api.Stream, f render.Form, k *
 				}})
 			}))
 	}
-	rc := http.NewResponseController(c.w)
-	c.w.Header().Set("Content-Type", f.StreamType())
-	c.warnings()
-	c.w.WriteHeader(http.StatusOK)
+	rc := http.NewResponseController(c.reply.w)
+	c.reply.w.Header().Set("Content-Type", f.StreamType())
+	c.reply.writeWarnings()
+	c.reply.w.WriteHeader(http.StatusOK)
 	if err := rc.Flush(); err != nil {
 		return err
 	}
-	return c.frames(ctx, stream, f, k, out{func(frames [][]byte) error {
-		return c.send(func() error {
+	return h.frames(ctx, c, stream, f, k, out{func(frames [][]byte) error {
+		return c.reply.send(func() error {
 			for _, b := range frames {
-				if _, err := c.w.Write(b); err != nil {
+				if _, err := c.reply.w.Write(b); err != nil {
 					return err
 				}
 			}
@@ -122,7 +122,7 @@ func (c *call) events(ctx context.Context, stream api.Stream, f render.Form, k *
 
 // frames encodes and sends the events of a watch. If the watch ends for another
 // reason than its timeout or the client, the last frame holds the error.
-func (c *call) frames(ctx context.Context, stream api.Stream, f render.Form, k *api.Kind, to out) error {
+func (h *objectHandler) frames(ctx context.Context, c *call, stream api.Stream, f render.Form, k *api.Kind, to out) error {
 	var frames [][]byte
 	for {
 		events, err := stream.Next(ctx)
@@ -135,7 +135,7 @@ func (c *call) frames(ctx context.Context, stream api.Stream, f render.Form, k *
 		for len(events) > 0 {
 			size := 0
 			for len(events) > 0 && size < pieceBytes {
-				b, err := c.server.render.Frame(f, k, events[0])
+				b, err := h.render.Frame(f, k, events[0])
 				if err != nil {
 					return errors.Join(err, to.last(f, err))
 				}
@@ -157,28 +157,6 @@ func (c *call) frames(ctx context.Context, stream api.Stream, f render.Form, k *
 // written, except that one event may be larger. So a client that does not read
 // holds little memory.
 const pieceBytes = 32 << 10
-
-// send writes a part of a long response, which the client must read in time. It
-// sets the write deadline only once the timeout has expired. Setting the
-// deadline before each part, and clearing it afterwards for idle streams, would
-// double the cost of a small part over HTTP/2.
-func (c *call) send(write func() error) error {
-	late := make(chan struct{})
-	limit := time.AfterFunc(c.server.cfg.Limits.Unread, func() {
-		defer close(late)
-		// This aborts the write in progress. If deadlines are not supported, the
-		// client may take longer.
-		_ = http.NewResponseController(c.w).SetWriteDeadline(time.Now().Add(-time.Second))
-	})
-	err := write()
-	if !limit.Stop() {
-		<-late
-		return errors.Join(err, errUnread)
-	}
-	return err
-}
-
-var errUnread = errors.New("the client does not read")
 
 // last sends the error that ended a watch.
 func (o out) last(f render.Form, why error) error {

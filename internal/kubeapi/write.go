@@ -14,7 +14,7 @@ import (
 )
 
 // decode decodes the body of a create or update.
-func (c *call) decode(k *api.Kind, validation string) (runtime.Object, error) {
+func (h *objectHandler) decode(c *call, k *api.Kind, validation string) (runtime.Object, error) {
 	want := k.GVK()
 	obj := runtime.Object(nil)
 	if sub, ok := k.Subresource(c.path.Subresource); ok {
@@ -23,7 +23,7 @@ func (c *call) decode(k *api.Kind, validation string) (runtime.Object, error) {
 			obj = sub.New()
 		}
 	} else if c.path.Subresource != "" {
-		return nil, c.notServed()
+		return nil, h.notServed(c)
 	}
 	if obj == nil {
 		obj = k.New()
@@ -39,13 +39,13 @@ func (c *call) decode(k *api.Kind, validation string) (runtime.Object, error) {
 	if err == nil {
 		c.entry.Request(obj)
 	}
-	c.warn = append(c.warn, warnings...)
+	c.reply.warn = append(c.reply.warn, warnings...)
 	return obj, err
 }
 
 // prepare parses the request of a create or update.
-func (c *call) prepare() (k *api.Kind, f render.Form, o api.WriteOptions, obj runtime.Object, err error) {
-	if k, err = c.kind(); err != nil {
+func (h *objectHandler) prepare(c *call) (k *api.Kind, f render.Form, o api.WriteOptions, obj runtime.Object, err error) {
+	if k, err = h.kind(c); err != nil {
 		return
 	}
 	forms := []render.As{render.Table, render.Partial}
@@ -58,38 +58,38 @@ func (c *call) prepare() (k *api.Kind, f render.Form, o api.WriteOptions, obj ru
 	if o, err = c.writeOptions(""); err != nil {
 		return
 	}
-	obj, err = c.decode(k, o.FieldValidation)
+	obj, err = h.decode(c, k, o.FieldValidation)
 	return
 }
 
 // create handles POST.
-func (c *call) create() error {
-	k, f, o, obj, err := c.prepare()
+func (h *objectHandler) create(c *call) error {
+	k, f, o, obj, err := h.prepare(c)
 	if err != nil {
 		return err
 	}
-	v, err := c.server.cfg.API.Create(c.r.Context(), c.user, c.path.Target, obj, o)
+	v, err := h.api.Create(c.r.Context(), c.user, c.path.Target, obj, o)
 	if err != nil {
 		return err
 	}
 	if st, ok := v.Object.(*metav1.Status); ok { // for requests whose body is not stored, such as bindings
-		c.warn = append(c.warn, v.Warnings...)
-		return c.object(http.StatusCreated, st)
+		c.reply.warn = append(c.reply.warn, v.Warnings...)
+		return c.reply.object(http.StatusCreated, st)
 	}
-	return c.value(http.StatusCreated, f, k, v)
+	return h.value(c, http.StatusCreated, f, k, v)
 }
 
 // update handles PUT.
-func (c *call) update() error {
-	k, f, o, obj, err := c.prepare()
+func (h *objectHandler) update(c *call) error {
+	k, f, o, obj, err := h.prepare(c)
 	if err != nil {
 		return err
 	}
-	v, err := c.server.cfg.API.Update(c.r.Context(), c.user, c.path.Target, obj, o)
+	v, err := h.api.Update(c.r.Context(), c.user, c.path.Target, obj, o)
 	if err != nil {
 		return err
 	}
-	return c.value(written(v), f, k, v)
+	return h.value(c, written(v), f, k, v)
 }
 
 // written returns the HTTP status of an update, which may have created the
@@ -102,8 +102,8 @@ func written(v api.Value) int {
 }
 
 // patch handles PATCH.
-func (c *call) patch() error {
-	k, err := c.kind()
+func (h *objectHandler) patch(c *call) error {
+	k, err := h.kind(c)
 	if err != nil {
 		return err
 	}
@@ -120,11 +120,11 @@ func (c *call) patch() error {
 		return err
 	}
 	c.auditPatch(c.sent)
-	v, err := c.server.cfg.API.Patch(c.r.Context(), c.user, c.path.Target, pt, c.sent, o)
+	v, err := h.api.Patch(c.r.Context(), c.user, c.path.Target, pt, c.sent, o)
 	if err != nil {
 		return err
 	}
-	return c.value(written(v), f, k, v)
+	return h.value(c, written(v), f, k, v)
 }
 
 // patchType returns the type of a patch from its media type.
