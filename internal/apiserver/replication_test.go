@@ -69,13 +69,13 @@ func TestOnlyTheClusterWritesAReplication(t *testing.T) {
 	}
 
 	// An unconditional update brings back the earlier record, as `replace` of a saved manifest does.
-	saved := v.DeepCopy()
-	saved.ResourceVersion = ""
-	_, err = c.api.As(admin).Update(t.Context(), saved.DeepCopy())
+	unconditional := v.DeepCopy()
+	unconditional.ResourceVersion = ""
+	_, err = c.api.As(admin).Update(t.Context(), unconditional.DeepCopy())
 	if !errors.Is(err, apierr.ErrForbidden) {
 		t.Errorf("a user rewinds the record: %v", err)
 	}
-	if _, err := c.api.As(replicaCalls).Update(t.Context(), saved); !errors.Is(err, apierr.ErrInvalid) {
+	if _, err := c.api.As(replicaCalls).Update(t.Context(), unconditional); !errors.Is(err, apierr.ErrInvalid) {
 		t.Errorf("the cluster rewinds the record: %v", err)
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// replicaView is storageView with replicated claims. The claim on-a has a copy on b.
+// replicaView is storageView with replicated claims. The claim on-a has a replica on b.
 func replicaView(t *testing.T) *View {
 	v := storageView(t)
 	v.classes[api.Key{Resource: classesResource, Name: "local"}].Parameters = map[string]string{claims.ReplicasParameter: "2"}

@@ -22,9 +22,9 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
-// world is a cron job in a real API server, whose controller may fail at every
+// cronJobWalk is a cron job in a real API server, whose controller may fail at every
 // write. Its jobs end at random.
-type world struct {
+type cronJobWalk struct {
 	t     *testing.T
 	rand  *walk.Walk
 	store *store.Local
@@ -35,11 +35,11 @@ type world struct {
 	runs map[string]types.UID
 }
 
-func newWorld(t *testing.T, r *walk.Walk, policy batchv1.ConcurrencyPolicy) *world {
+func newCronJobWalk(t *testing.T, r *walk.Walk, policy batchv1.ConcurrencyPolicy) *cronJobWalk {
 	codec := api.NewCodec(kinds.Table(), 8<<20)
 	st := store.NewLocal(codec)
 	srv := testcluster.New(t, apiserver.Config{Store: r.Store(st), Codec: codec, Roles: reconcile.Roles(Identity)})
-	w := &world{t: t, rand: r, store: st, admin: srv.As(testcluster.Admin), runs: map[string]types.UID{}}
+	w := &cronJobWalk{t: t, rand: r, store: st, admin: srv.As(testcluster.Admin), runs: map[string]types.UID{}}
 	w.write = &testcluster.Flaky{Writer: srv.As(Identity.User), Rand: r.Rand}
 	w.cron = New(w.write, w.write)
 	c := cronOf(t, "schedule: '* * * * *'")
@@ -53,7 +53,7 @@ func newWorld(t *testing.T, r *walk.Walk, policy batchv1.ConcurrencyPolicy) *wor
 	return w
 }
 
-func (w *world) get() *batchv1.CronJob {
+func (w *cronJobWalk) get() *batchv1.CronJob {
 	w.t.Helper()
 	c, err := store.Get[*batchv1.CronJob](w.store.Mem().Snapshot(), api.Key{Resource: resource, Namespace: "default", Name: "tick"})
 	if err != nil {
@@ -62,7 +62,7 @@ func (w *world) get() *batchv1.CronJob {
 	return c
 }
 
-func (w *world) jobs() []*batchv1.Job {
+func (w *cronJobWalk) jobs() []*batchv1.Job {
 	w.t.Helper()
 	all, err := store.List[*batchv1.Job](w.store.Mem().Snapshot(), jobs, "default")
 	if err != nil {
@@ -71,7 +71,7 @@ func (w *world) jobs() []*batchv1.Job {
 	return all
 }
 
-func (w *world) reconcile() {
+func (w *cronJobWalk) reconcile() {
 	w.t.Helper()
 	_, err := w.cron.Reconcile(w.rand.Context(w.t.Context()), w.store.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: "tick"})
 	if err != nil && !errors.Is(err, testcluster.ErrInjected) && !errors.Is(err, apierr.ErrConflict) {
@@ -80,7 +80,7 @@ func (w *world) reconcile() {
 }
 
 // end finishes a job, in the steps that the API server demands.
-func (w *world) end(j *batchv1.Job) {
+func (w *cronJobWalk) end(j *batchv1.Job) {
 	if batch.Finished(j) != nil {
 		return
 	}
@@ -105,7 +105,7 @@ func (w *world) end(j *batchv1.Job) {
 
 // check checks that no run was started twice, and that runs overlap only if that is
 // allowed.
-func (w *world) check(what string) {
+func (w *cronJobWalk) check(what string) {
 	w.t.Helper()
 	running := 0
 	for _, j := range w.jobs() {
@@ -122,7 +122,7 @@ func (w *world) check(what string) {
 	}
 }
 
-func (w *world) step() {
+func (w *cronJobWalk) step() {
 	all, what := w.jobs(), "reconcile"
 	switch n := w.rand.IntN(100); {
 	case n < 50:
@@ -155,7 +155,7 @@ func (w *world) step() {
 }
 
 // finish checks that the next run starts once nothing blocks it, and that the history is limited.
-func (w *world) finish() {
+func (w *cronJobWalk) finish() {
 	w.write.Percent = 0
 	c := w.get().DeepCopy()
 	c.Spec.Suspend = new(false)
@@ -185,7 +185,7 @@ func TestWalk(t *testing.T) {
 		for _, rate := range []int{0, 20} {
 			t.Run(fmt.Sprintf("%s with %d%% errors", policy, rate), func(t *testing.T) {
 				walk.Plan{Seeds: 2, Replay: rate > 0 && policy == batchv1.ReplaceConcurrent}.Run(t, func(t *testing.T, r *walk.Walk) {
-					w := newWorld(t, r, policy)
+					w := newCronJobWalk(t, r, policy)
 					w.write.Percent = rate
 					for range 400 {
 						w.step()

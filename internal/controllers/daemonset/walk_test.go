@@ -24,9 +24,9 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
-// world is an API server whose nodes and scheduler work in small random steps. It is also the writer of
+// rolloutWalk is an API server whose nodes and scheduler work in small random steps. It is also the writer of
 // the controller: it checks the rules at every write, and makes some writes fail.
-type world struct {
+type rolloutWalk struct {
 	injected          testcluster.Faults
 	*apiserver.Direct // as the controller
 	t                 *testing.T
@@ -41,9 +41,9 @@ type world struct {
 	most int
 }
 
-func newWorld(t *testing.T, strategy string, r *walk.Walk) *world {
+func newRolloutWalk(t *testing.T, strategy string, r *walk.Walk) *rolloutWalk {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
-	w := &world{t: t, st: store.NewLocal(codec), rand: r}
+	w := &rolloutWalk{t: t, st: store.NewLocal(codec), rand: r}
 	server := testcluster.New(t, apiserver.Config{Store: r.Store(w.st), Codec: codec, Roles: reconcile.Roles(Identity)})
 	w.Direct, w.admin = server.As(Identity.User), server.As(testcluster.Admin)
 	w.ctrl = New(w, w)
@@ -57,20 +57,20 @@ func newWorld(t *testing.T, strategy string, r *walk.Walk) *world {
 }
 
 // Event ignores Events.
-func (w *world) Event(api.Object, string, string, string) {}
+func (w *rolloutWalk) Event(api.Object, string, string, string) {}
 
-func (w *world) must(_ api.Object, err error) {
+func (w *rolloutWalk) must(_ api.Object, err error) {
 	if err != nil {
 		w.t.Helper()
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) node(name string) {
+func (w *rolloutWalk) node(name string) {
 	w.must(w.admin.Create(w.t.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"run": "yes"}}}))
 }
 
-func list[T api.Object](w *world, resource string) []T {
+func list[T api.Object](w *rolloutWalk, resource string) []T {
 	out, err := store.List[T](w.st.Mem().Snapshot(), resource, "")
 	if err != nil {
 		w.t.Fatal(err)
@@ -78,12 +78,16 @@ func list[T api.Object](w *world, resource string) []T {
 	return out
 }
 
-func (w *world) set() *appsv1.DaemonSet { return list[*appsv1.DaemonSet](w, "daemonsets.apps")[0] }
+func (w *rolloutWalk) set() *appsv1.DaemonSet {
+	return list[*appsv1.DaemonSet](w, "daemonsets.apps")[0]
+}
 
-func (w *world) maxSurge() int { return w.set().Spec.UpdateStrategy.RollingUpdate.MaxSurge.IntValue() }
+func (w *rolloutWalk) maxSurge() int {
+	return w.set().Spec.UpdateStrategy.RollingUpdate.MaxSurge.IntValue()
+}
 
 // flaky performs a write. Some writes fail, with or without taking effect.
-func (w *world) flaky(write func() (api.Object, error)) (api.Object, error) {
+func (w *rolloutWalk) flaky(write func() (api.Object, error)) (api.Object, error) {
 	fails, lost := w.rand.IntN(100) < w.fails, w.rand.IntN(2) == 0
 	if fails && !lost {
 		return nil, w.injected.Next()
@@ -96,7 +100,7 @@ func (w *world) flaky(write func() (api.Object, error)) (api.Object, error) {
 }
 
 // Create checks that a pod may start on its node.
-func (w *world) Create(ctx context.Context, obj api.Object) (api.Object, error) {
+func (w *rolloutWalk) Create(ctx context.Context, obj api.Object) (api.Object, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if p, ok := obj.(*corev1.Pod); ok {
@@ -129,21 +133,21 @@ func (w *world) Create(ctx context.Context, obj api.Object) (api.Object, error) 
 }
 
 // Update implements reconcile.Writer.
-func (w *world) Update(ctx context.Context, obj api.Object) (api.Object, error) {
+func (w *rolloutWalk) Update(ctx context.Context, obj api.Object) (api.Object, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.flaky(func() (api.Object, error) { return w.Direct.Update(ctx, obj) })
 }
 
 // UpdateStatus implements reconcile.Writer.
-func (w *world) UpdateStatus(ctx context.Context, obj api.Object) (api.Object, error) {
+func (w *rolloutWalk) UpdateStatus(ctx context.Context, obj api.Object) (api.Object, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.flaky(func() (api.Object, error) { return w.Direct.UpdateStatus(ctx, obj) })
 }
 
 // Delete checks that an update stays within its bounds.
-func (w *world) Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error {
+func (w *rolloutWalk) Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	before := w.down()
@@ -155,7 +159,7 @@ func (w *world) Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions)
 }
 
 // open reports whether a pod may start on a node.
-func (w *world) open(name string) bool {
+func (w *rolloutWalk) open(name string) bool {
 	return slices.ContainsFunc(list[*corev1.Node](w, "nodes"), func(n *corev1.Node) bool {
 		return n.Name == name && n.Labels["run"] == "yes" && len(n.Spec.Taints) == 0
 	})
@@ -167,7 +171,7 @@ func available(p *corev1.Pod) bool {
 }
 
 // down counts the nodes that should have an available pod but do not.
-func (w *world) down() int {
+func (w *rolloutWalk) down() int {
 	up := map[string]bool{}
 	for _, p := range list[*corev1.Pod](w, "pods") {
 		if podstate.Active(p) && available(p) {
@@ -184,7 +188,7 @@ func (w *world) down() int {
 }
 
 // check checks what must hold at every moment.
-func (w *world) check(after string) {
+func (w *rolloutWalk) check(after string) {
 	ready, double := map[string]int{}, 0
 	for _, p := range list[*corev1.Pod](w, "pods") {
 		if podstate.Active(p) && podstate.Ready(p) {
@@ -203,7 +207,7 @@ func (w *world) check(after string) {
 	}
 }
 
-func (w *world) String() string {
+func (w *rolloutWalk) String() string {
 	var out []string
 	for _, p := range list[*corev1.Pod](w, "pods") {
 		out = append(out, fmt.Sprintf("%s/%s (%s, bound %v, ready %v, ending %v)", nodeOf(p), p.Labels[hashLabel], p.Status.Phase,
@@ -212,13 +216,13 @@ func (w *world) String() string {
 	return strings.Join(out, ", ")
 }
 
-func (w *world) reconcile() error {
+func (w *rolloutWalk) reconcile() error {
 	_, err := w.ctrl.Reconcile(w.rand.Context(w.t.Context()), w.st.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: "agent"})
 	return err
 }
 
 // live advances a pod: the scheduler binds it, and its node runs and ends it. Some pods fail.
-func (w *world) live(p *corev1.Pod, mayFail bool) {
+func (w *rolloutWalk) live(p *corev1.Pod, mayFail bool) {
 	ctx, zero := w.t.Context(), int64(0)
 	_, err := store.Get[*corev1.Node](w.st.Mem().Snapshot(), api.Key{Resource: "nodes", Name: nodeOf(p)})
 	p = p.DeepCopy()
@@ -251,14 +255,14 @@ func (w *world) live(p *corev1.Pod, mayFail bool) {
 }
 
 // change updates an object.
-func change[T api.Object](w *world, obj T, how func(T)) {
+func change[T api.Object](w *rolloutWalk, obj T, how func(T)) {
 	obj = obj.DeepCopyObject().(T)
 	how(obj)
 	w.must(w.admin.Update(w.t.Context(), obj))
 }
 
 // disturb changes a node, or the template.
-func (w *world) disturb() string {
+func (w *rolloutWalk) disturb() string {
 	nodes := list[*corev1.Node](w, "nodes")
 	n := nodes[w.rand.IntN(len(nodes))]
 	switch w.rand.IntN(6) {
@@ -287,7 +291,7 @@ func (w *world) disturb() string {
 	return "a new template"
 }
 
-func (w *world) step() {
+func (w *rolloutWalk) step() {
 	what, pods := "a reconciliation", list[*corev1.Pod](w, "pods")
 	switch n := w.rand.IntN(100); {
 	case n < 45:
@@ -307,7 +311,7 @@ func (w *world) step() {
 }
 
 // finish lets everything settle, and checks the result.
-func (w *world) finish() {
+func (w *rolloutWalk) finish() {
 	w.fails = 0
 	for range 100 {
 		if err := w.reconcile(); err != nil {
@@ -354,7 +358,7 @@ func TestWalk(t *testing.T) {
 		for _, fails := range []int{0, 15} {
 			t.Run(fmt.Sprintf("%s with %d%% errors", tt.strategy, fails), func(t *testing.T) {
 				walk.Plan{Seeds: 2, Replay: fails > 0 && tt.most == 2}.Run(t, func(t *testing.T, r *walk.Walk) {
-					w := newWorld(t, tt.strategy, r)
+					w := newRolloutWalk(t, tt.strategy, r)
 					w.most = tt.most
 					change(w, w.set(), func(d *appsv1.DaemonSet) { *d.Spec.RevisionHistoryLimit = 1 })
 					for range 2 {

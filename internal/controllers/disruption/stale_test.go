@@ -18,7 +18,7 @@ import (
 // set the condition.
 func TestStale(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newWorld(t, walk.New(t, 0), 0)
+		w := newBudgetWalk(t, walk.New(t, 0), 0)
 		for _, reason := range []string{"EvictionByEvictionAPI", corev1.PodReasonTerminationByKubelet} {
 			w.start()
 			p := w.list()[w.pods-1].DeepCopy()

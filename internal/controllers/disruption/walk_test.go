@@ -24,12 +24,12 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
-// needed is the number of pods that the budget of a world keeps.
+// needed is the number of pods that the budget of a budgetWalk keeps.
 const needed = 3
 
-// world is an API server with a budget. It is also the writer of the controller, and makes some of its
+// budgetWalk is an API server with a budget. It is also the writer of the controller, and makes some of its
 // writes fail.
-type world struct {
+type budgetWalk struct {
 	injected          testcluster.Faults
 	*apiserver.Direct // as the controller
 	t                 *testing.T
@@ -46,10 +46,10 @@ type world struct {
 }
 
 // Event ignores Events.
-func (w *world) Event(api.Object, string, string, string) {}
+func (w *budgetWalk) Event(api.Object, string, string, string) {}
 
 // UpdateStatus fails at times, with or without an effect.
-func (w *world) UpdateStatus(ctx context.Context, obj api.Object) (api.Object, error) {
+func (w *budgetWalk) UpdateStatus(ctx context.Context, obj api.Object) (api.Object, error) {
 	fails, lost := w.rand.IntN(100) < w.fails, w.rand.IntN(2) == 0
 	if fails && !lost {
 		return nil, w.injected.Next()
@@ -61,9 +61,9 @@ func (w *world) UpdateStatus(ctx context.Context, obj api.Object) (api.Object, e
 	return out, err
 }
 
-func newWorld(t *testing.T, r *walk.Walk, fails int) *world {
+func newBudgetWalk(t *testing.T, r *walk.Walk, fails int) *budgetWalk {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
-	w := &world{t: t, st: store.NewLocal(codec), rand: r, fails: fails}
+	w := &budgetWalk{t: t, st: store.NewLocal(codec), rand: r, fails: fails}
 	w.server = testcluster.New(t, apiserver.Config{Store: r.Store(w.st), Codec: codec, Roles: reconcile.Roles(Identity)})
 	w.Direct, w.admin = w.server.As(Identity.User), w.server.As(testcluster.Admin)
 	w.ctrl = New(w, w)
@@ -77,7 +77,7 @@ func newWorld(t *testing.T, r *walk.Walk, fails int) *world {
 	return w
 }
 
-func (w *world) list() []*corev1.Pod {
+func (w *budgetWalk) list() []*corev1.Pod {
 	pods, err := store.List[*corev1.Pod](w.st.Mem().Snapshot(), "pods", "default")
 	if err != nil {
 		w.t.Fatal(err)
@@ -85,7 +85,7 @@ func (w *world) list() []*corev1.Pod {
 	return pods
 }
 
-func (w *world) healthy() int {
+func (w *budgetWalk) healthy() int {
 	n := 0
 	for _, p := range w.list() {
 		if podstate.Active(p) && podstate.Ready(p) {
@@ -95,7 +95,7 @@ func (w *world) healthy() int {
 	return n
 }
 
-func (w *world) reconcile() {
+func (w *budgetWalk) reconcile() {
 	_, err := w.ctrl.Reconcile(w.rand.Context(w.t.Context()), w.seen, reconcile.Key{Namespace: "default", Name: "web"})
 	if err != nil && !errors.Is(err, testcluster.ErrInjected) && !errors.Is(err, apierr.ErrConflict) {
 		w.t.Fatal(err)
@@ -103,7 +103,7 @@ func (w *world) reconcile() {
 }
 
 // start adds a ready pod.
-func (w *world) start() {
+func (w *budgetWalk) start() {
 	w.pods++
 	p := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: fmt.Sprint("p", w.pods), Labels: map[string]string{"app": "web"}},
@@ -125,7 +125,7 @@ func podKey(p *corev1.Pod) api.Key {
 }
 
 // end removes a pod that is being deleted, as its node does.
-func (w *world) end(p *corev1.Pod) {
+func (w *budgetWalk) end(p *corev1.Pod) {
 	zero := int64(0)
 	if err := w.admin.Delete(w.t.Context(), podKey(p), metav1.DeleteOptions{GracePeriodSeconds: &zero}); err != nil {
 		w.t.Fatal(err)
@@ -133,7 +133,7 @@ func (w *world) end(p *corev1.Pod) {
 }
 
 // evict requests an eviction, and checks that the budget holds if it is granted.
-func (w *world) evict(p *corev1.Pod) {
+func (w *budgetWalk) evict(p *corev1.Pod) {
 	at := api.Target{Version: "v1", Resource: "pods", Namespace: p.Namespace, Name: p.Name, Subresource: "eviction"}
 	e := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name}}
 	_, err := w.server.Create(w.t.Context(), testcluster.Admin, at, e, api.WriteOptions{})
@@ -149,7 +149,7 @@ func (w *world) evict(p *corev1.Pod) {
 	}
 }
 
-func (w *world) step() {
+func (w *budgetWalk) step() {
 	pods := w.list()
 	switch n := w.rand.IntN(10); {
 	case n < 2:
@@ -174,7 +174,7 @@ func (w *world) step() {
 func TestWalk(t *testing.T) {
 	for _, fails := range []int{0, 30} {
 		walk.Plan{Seeds: 5, Replay: fails > 0}.Run(t, func(t *testing.T, r *walk.Walk) {
-			w := newWorld(t, r, fails)
+			w := newBudgetWalk(t, r, fails)
 			for range 400 {
 				w.step()
 			}

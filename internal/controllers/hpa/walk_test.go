@@ -26,9 +26,9 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
-// world is a Deployment in a real API server, whose pods share a load, and its autoscaler. Writes may
+// scalingWalk is a Deployment in a real API server, whose pods share a load, and its autoscaler. Writes may
 // fail.
-type world struct {
+type scalingWalk struct {
 	t     *testing.T
 	rand  *walk.Walk
 	store *store.Local
@@ -52,8 +52,8 @@ const (
 	window                      = 120
 )
 
-func newWorld(t *testing.T, r *walk.Walk) *world {
-	w := &world{t: t, rand: r, load: 240}
+func newScalingWalk(t *testing.T, r *walk.Walk) *scalingWalk {
+	w := &scalingWalk{t: t, rand: r, load: 240}
 	codec := api.NewCodec(kinds.Table(), 8<<20)
 	w.store = store.NewLocal(codec)
 	srv := testcluster.New(t, apiserver.Config{Store: r.Store(w.store), Codec: codec, Roles: reconcile.Roles(Identity),
@@ -80,12 +80,12 @@ func newWorld(t *testing.T, r *walk.Walk) *world {
 }
 
 // UpdateStatus fails at random.
-func (w *world) UpdateStatus(ctx context.Context, obj api.Object) (api.Object, error) {
+func (w *scalingWalk) UpdateStatus(ctx context.Context, obj api.Object) (api.Object, error) {
 	return w.write.UpdateStatus(ctx, obj)
 }
 
 // Rescale fails at random, without an effect.
-func (w *world) Rescale(ctx context.Context, obj api.Object, replicas int32) error {
+func (w *scalingWalk) Rescale(ctx context.Context, obj api.Object, replicas int32) error {
 	if w.rand.IntN(100) < w.write.Percent {
 		return testcluster.ErrInjected
 	}
@@ -93,7 +93,7 @@ func (w *world) Rescale(ctx context.Context, obj api.Object, replicas int32) err
 }
 
 // measure returns the same usage for each pod.
-func (w *world) measure(context.Context, api.User, api.Target, api.Selection) (out []api.Object, err error) {
+func (w *scalingWalk) measure(context.Context, api.User, api.Target, api.Selection) (out []api.Object, err error) {
 	pods := w.pods()
 	for _, p := range pods {
 		cpu := apiresource.NewMilliQuantity(w.load/int64(len(pods)), apiresource.DecimalSI)
@@ -105,7 +105,7 @@ func (w *world) measure(context.Context, api.User, api.Target, api.Selection) (o
 	return out, nil
 }
 
-func (w *world) pods() []*corev1.Pod {
+func (w *scalingWalk) pods() []*corev1.Pod {
 	w.t.Helper()
 	all, err := store.List[*corev1.Pod](w.store.Mem().Snapshot(), "pods", "default")
 	if err != nil {
@@ -114,7 +114,7 @@ func (w *world) pods() []*corev1.Pod {
 	return all
 }
 
-func (w *world) deployment() *appsv1.Deployment {
+func (w *scalingWalk) deployment() *appsv1.Deployment {
 	w.t.Helper()
 	key := api.Key{Resource: "deployments.apps", Namespace: "default", Name: "web"}
 	d, err := store.Get[*appsv1.Deployment](w.store.Mem().Snapshot(), key)
@@ -125,7 +125,7 @@ func (w *world) deployment() *appsv1.Deployment {
 }
 
 // run makes the pods of the Deployment run.
-func (w *world) run() {
+func (w *scalingWalk) run() {
 	w.t.Helper()
 	d, pods := w.deployment(), w.pods()
 	for i := len(pods); i < int(*d.Spec.Replicas); i++ {
@@ -153,7 +153,7 @@ func (w *world) run() {
 }
 
 // reconcile makes a decision when it is due, and checks it.
-func (w *world) reconcile() {
+func (w *scalingWalk) reconcile() {
 	w.t.Helper()
 	before := *w.deployment().Spec.Replicas
 	requeueAfter, err := w.hpa.Reconcile(w.rand.Context(w.t.Context()), w.store.Mem().Snapshot(),
@@ -171,7 +171,7 @@ func (w *world) reconcile() {
 }
 
 // ago returns the replicas a number of seconds ago.
-func (w *world) ago(seconds int) int32 {
+func (w *scalingWalk) ago(seconds int) int32 {
 	n := int32(3)
 	for _, e := range w.log {
 		if time.Since(e.at) >= time.Duration(seconds)*time.Second {
@@ -182,7 +182,7 @@ func (w *world) ago(seconds int) int32 {
 }
 
 // check checks a change against the limits, and against the load: 80 % of 100m per pod are wanted.
-func (w *world) check(before, after int32) {
+func (w *scalingWalk) check(before, after int32) {
 	w.t.Helper()
 	usage := float64(w.load) / float64(before) / 80
 	switch {
@@ -201,7 +201,7 @@ func (w *world) check(before, after int32) {
 	}
 }
 
-func (w *world) status() autoscalingv2.HorizontalPodAutoscalerStatus {
+func (w *scalingWalk) status() autoscalingv2.HorizontalPodAutoscalerStatus {
 	w.t.Helper()
 	key := api.Key{Resource: resource, Namespace: "default", Name: "h"}
 	h, err := store.Get[*autoscalingv2.HorizontalPodAutoscaler](w.store.Mem().Snapshot(), key)
@@ -216,7 +216,7 @@ func TestWalk(t *testing.T) {
 	for _, percent := range []int{0, 20} {
 		t.Run(fmt.Sprintf("%d%% errors", percent), func(t *testing.T) {
 			walk.Plan{Seeds: 2, Replay: percent > 0}.Run(t, func(t *testing.T, r *walk.Walk) {
-				w := newWorld(t, r)
+				w := newScalingWalk(t, r)
 				w.write.Percent = percent
 				for range 150 {
 					if w.rand.IntN(6) == 0 {
@@ -244,7 +244,7 @@ func TestWalk(t *testing.T) {
 // after the pods were counted.
 func TestScaledMeanwhile(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newWorld(t, walk.New(t, 1))
+		w := newScalingWalk(t, walk.New(t, 1))
 		w.load = 900
 		key := reconcile.Key{Namespace: "default", Name: "h"}
 		if _, err := w.hpa.Reconcile(t.Context(), w.store.Mem().Snapshot(), key); err != nil {

@@ -26,9 +26,9 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
-// world is a job in a real API server, with a controller that may fail at every
+// jobWalk is a job in a real API server, with a controller that may fail at every
 // write and be replaced at any time, and a node that runs its pods.
-type world struct {
+type jobWalk struct {
 	t     *testing.T
 	rand  *walk.Walk
 	store *store.Local
@@ -46,11 +46,11 @@ type world struct {
 	needed map[types.UID]bool
 }
 
-func newWorld(t *testing.T, r *walk.Walk, spec string) *world {
+func newJobWalk(t *testing.T, r *walk.Walk, spec string) *jobWalk {
 	codec := api.NewCodec(kinds.Table(), 8<<20)
 	st := store.NewLocal(codec)
 	srv := testcluster.New(t, apiserver.Config{Store: r.Store(st), Codec: codec, Roles: reconcile.Roles(Identity)})
-	w := &world{t: t, rand: r, store: st, admin: srv.As(testcluster.Admin), ended: map[types.UID]bool{}, successes: map[int]int{}}
+	w := &jobWalk{t: t, rand: r, store: st, admin: srv.As(testcluster.Admin), ended: map[types.UID]bool{}, successes: map[int]int{}}
 	w.needed = map[types.UID]bool{}
 	w.write = &testcluster.Flaky{Writer: srv.As(Identity.User), Rand: r.Rand}
 	w.lead()
@@ -68,9 +68,9 @@ func newWorld(t *testing.T, r *walk.Walk, spec string) *world {
 }
 
 // lead starts new controllers, as a new leader does.
-func (w *world) lead() { w.job, w.clean = New(w.write, w.write), Orphans(w.write) }
+func (w *jobWalk) lead() { w.job, w.clean = New(w.write, w.write), Orphans(w.write) }
 
-func (w *world) get() *batchv1.Job {
+func (w *jobWalk) get() *batchv1.Job {
 	w.t.Helper()
 	j, err := store.Get[*batchv1.Job](w.store.Mem().Snapshot(), api.Key{Resource: resource, Namespace: "default", Name: "work"})
 	if err != nil {
@@ -79,7 +79,7 @@ func (w *world) get() *batchv1.Job {
 	return j
 }
 
-func (w *world) pods() []*corev1.Pod {
+func (w *jobWalk) pods() []*corev1.Pod {
 	w.t.Helper()
 	pods, err := store.List[*corev1.Pod](w.store.Mem().Snapshot(), "pods", "default")
 	if err != nil {
@@ -89,7 +89,7 @@ func (w *world) pods() []*corev1.Pod {
 }
 
 // reconcile runs a controller once. Only injected errors are allowed.
-func (w *world) reconcile(c reconcile.Controller, name string) {
+func (w *jobWalk) reconcile(c reconcile.Controller, name string) {
 	w.t.Helper()
 	_, err := c.Reconcile(w.rand.Context(w.t.Context()), w.store.Mem().Snapshot(), reconcile.Key{Namespace: "default", Name: name})
 	if err != nil && !errors.Is(err, testcluster.ErrInjected) && !errors.Is(err, apierr.ErrConflict) {
@@ -101,7 +101,7 @@ func (w *world) reconcile(c reconcile.Controller, name string) {
 }
 
 // live advances the state of one pod. Pods fail with the given probability in percent.
-func (w *world) live(p *corev1.Pod, fails int) {
+func (w *jobWalk) live(p *corev1.Pod, fails int) {
 	key := api.Key{Resource: "pods", Namespace: p.Namespace, Name: p.Name}
 	now := metav1.Now()
 	ready := corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionTrue}
@@ -133,7 +133,7 @@ func (w *world) live(p *corev1.Pod, fails int) {
 }
 
 // change updates the job as a user does.
-func (w *world) change(how func(*batchv1.JobSpec)) {
+func (w *jobWalk) change(how func(*batchv1.JobSpec)) {
 	j := w.get().DeepCopy()
 	how(&j.Spec)
 	if _, err := w.admin.Update(w.t.Context(), j); err != nil {
@@ -142,7 +142,7 @@ func (w *world) change(how func(*batchv1.JobSpec)) {
 }
 
 // step performs one random action and then checks the invariants.
-func (w *world) step() {
+func (w *jobWalk) step() {
 	pods := w.pods()
 	what := "reconcile"
 	switch n := w.rand.IntN(100); {
@@ -186,7 +186,7 @@ func batchFinished(j *batchv1.Job) batchv1.JobConditionType {
 }
 
 // check checks what must hold at any time.
-func (w *world) check(what string) {
+func (w *jobWalk) check(what string) {
 	w.t.Helper()
 	j := w.get()
 	s := &j.Status
@@ -251,7 +251,7 @@ func (w *world) check(what string) {
 }
 
 // finish lets all pods succeed and checks how the job ends.
-func (w *world) finish() {
+func (w *jobWalk) finish() {
 	w.write.Percent = 0
 	if batchFinished(w.get()) == "" {
 		w.change(func(s *batchv1.JobSpec) { s.Suspend, s.Parallelism = new(false), new(int32(3)) })
@@ -300,7 +300,7 @@ func TestWalk(t *testing.T) {
 		for _, rate := range []int{0, 15} {
 			t.Run(fmt.Sprintf("%s with %d%% errors", spec, rate), func(t *testing.T) {
 				walk.Plan{Seeds: 2, Replay: rate > 0 && strings.Contains(spec, "PerIndex")}.Run(t, func(t *testing.T, r *walk.Walk) {
-					w := newWorld(t, r, spec)
+					w := newJobWalk(t, r, spec)
 					w.write.Percent = rate
 					for range 400 {
 						w.step()
@@ -323,7 +323,7 @@ func (noDeletes) Delete(context.Context, api.Key, metav1.DeleteOptions) error {
 // The replacement runs until the controller has managed to delete it.
 func TestDeletedPodSucceeds(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newWorld(t, walk.New(t, 0), "{completions: 2, parallelism: 1, backoffLimitPerIndex: 2, completionMode: Indexed}")
+		w := newJobWalk(t, walk.New(t, 0), "{completions: 2, parallelism: 1, backoffLimitPerIndex: 2, completionMode: Indexed}")
 		expect := func(completed string, active int) {
 			t.Helper()
 			w.reconcile(w.job, "work")

@@ -22,8 +22,8 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 )
 
-// world is an API server with the running controller and nodes that can lose their power. Its time is simulated.
-type world struct {
+// outageCluster is an API server with the running controller and nodes that can lose their power. Its time is simulated.
+type outageCluster struct {
 	t     *testing.T
 	st    *store.Local
 	admin *apiserver.Direct
@@ -36,13 +36,13 @@ type world struct {
 }
 
 // Event records the reason of an Event.
-func (w *world) Event(_ api.Object, _, reason, _ string) {
+func (w *outageCluster) Event(_ api.Object, _, reason, _ string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.reasons = append(w.reasons, reason)
 }
 
-func (w *world) lag(string) (time.Duration, string, bool) {
+func (w *outageCluster) lag(string) (time.Duration, string, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.behind.IsZero() {
@@ -51,7 +51,7 @@ func (w *world) lag(string) (time.Duration, string, bool) {
 	return time.Since(w.behind), "the kernel refuses", true
 }
 
-func (w *world) lastSeen(node string) time.Time {
+func (w *outageCluster) lastSeen(node string) time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if at, ok := w.off[node]; ok {
@@ -60,11 +60,11 @@ func (w *world) lastSeen(node string) time.Time {
 	return time.Now()
 }
 
-// inWorld runs a test with nodes in the given zones: n0, n1 and so on, each with a pod of the same name.
-func inWorld(t *testing.T, zones []string, test func(w *world)) {
+// inOutageCluster runs a test with nodes in the given zones: n0, n1 and so on, each with a pod of the same name.
+func inOutageCluster(t *testing.T, zones []string, test func(w *outageCluster)) {
 	faketime.Test(t, func(t *testing.T) {
 		codec := api.NewCodec(kinds.Table(), 1<<20)
-		w := &world{t: t, st: store.NewLocal(codec), off: map[string]time.Time{}}
+		w := &outageCluster{t: t, st: store.NewLocal(codec), off: map[string]time.Time{}}
 		server := testcluster.New(t, apiserver.Config{Store: w.st, Codec: codec, Roles: reconcile.Roles(Identity)})
 		w.admin = server.As(testcluster.Admin)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -88,28 +88,28 @@ func inWorld(t *testing.T, zones []string, test func(w *world)) {
 	})
 }
 
-func (w *world) do(_ api.Object, err error) {
+func (w *outageCluster) do(_ api.Object, err error) {
 	w.t.Helper()
 	if err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) node(name string) *corev1.Node {
+func (w *outageCluster) node(name string) *corev1.Node {
 	n, err := store.Get[*corev1.Node](w.st.Mem().Snapshot(), api.Key{Resource: "nodes", Name: name})
 	w.do(nil, err)
 	return n.DeepCopy()
 }
 
 // ready lets a node report that it is ready.
-func (w *world) ready(name string) {
+func (w *outageCluster) ready(name string) {
 	n := w.node(name)
 	n.ResourceVersion = ""
 	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}
 	w.do(w.admin.UpdateStatus(w.t.Context(), n))
 }
 
-func (w *world) pod(name, node string, tolerations ...corev1.Toleration) {
+func (w *outageCluster) pod(name, node string, tolerations ...corev1.Toleration) {
 	p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: name},
 		Spec: corev1.PodSpec{NodeName: node, Tolerations: tolerations, Containers: []corev1.Container{{Name: "c", Image: "i"}}}}
 	w.do(w.admin.Create(w.t.Context(), p))
@@ -119,12 +119,12 @@ func (w *world) pod(name, node string, tolerations ...corev1.Toleration) {
 	w.do(w.admin.UpdateStatus(w.t.Context(), p))
 }
 
-func (w *world) set(data map[string]string) {
+func (w *outageCluster) set(data map[string]string) {
 	w.do(w.admin.Create(w.t.Context(),
 		&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: settings.Key.Namespace, Name: settings.Key.Name}, Data: data}))
 }
 
-func (w *world) powerOff(names ...string) {
+func (w *outageCluster) powerOff(names ...string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, n := range names {
@@ -132,7 +132,7 @@ func (w *world) powerOff(names ...string) {
 	}
 }
 
-func (w *world) powerOn(names ...string) {
+func (w *outageCluster) powerOn(names ...string) {
 	w.mu.Lock()
 	for _, n := range names {
 		delete(w.off, n)
@@ -145,7 +145,7 @@ func (w *world) powerOn(names ...string) {
 
 // expect lets time pass and checks in the middle of each second what has changed: nodes that are no longer ready, and
 // pods that are being deleted, each with the second.
-func (w *world) expect(seconds int, want string) {
+func (w *outageCluster) expect(seconds int, want string) {
 	w.t.Helper()
 	got, known := "", map[string]bool{}
 	for range seconds {
@@ -182,7 +182,7 @@ func unreachable(seconds int64) corev1.Toleration {
 }
 
 func TestEvictionByDefault(t *testing.T) {
-	inWorld(t, []string{"a", "a"}, func(w *world) {
+	inOutageCluster(t, []string{"a", "a"}, func(w *outageCluster) {
 		w.powerOff("n1")
 		w.expect(400, "n1 lost 50; n1 deleted 350; ")
 	})
@@ -191,7 +191,7 @@ func TestEvictionByDefault(t *testing.T) {
 // TestEvictionWithSettings checks that settings apply at once, also to older pods, but not to tolerations that users
 // wrote.
 func TestEvictionWithSettings(t *testing.T) {
-	inWorld(t, []string{"a", "a"}, func(w *world) {
+	inOutageCluster(t, []string{"a", "a"}, func(w *outageCluster) {
 		w.pod("own", "n1", unreachable(40))
 		w.powerOff("n1")
 		time.Sleep(5 * time.Second)
@@ -202,7 +202,7 @@ func TestEvictionWithSettings(t *testing.T) {
 }
 
 func TestFlappingNodeKeepsItsPods(t *testing.T) {
-	inWorld(t, []string{"a", "a"}, func(w *world) {
+	inOutageCluster(t, []string{"a", "a"}, func(w *outageCluster) {
 		w.set(home)
 		for range 20 {
 			w.powerOff("n1")
@@ -215,7 +215,7 @@ func TestFlappingNodeKeepsItsPods(t *testing.T) {
 
 // TestNodeReturnsInTime checks that a node that was already lost keeps its pods if it returns before their tolerations end.
 func TestNodeReturnsInTime(t *testing.T) {
-	inWorld(t, []string{"a", "a"}, func(w *world) {
+	inOutageCluster(t, []string{"a", "a"}, func(w *outageCluster) {
 		w.set(home)
 		w.powerOff("n1")
 		w.expect(18, "n1 lost 10; ")
@@ -229,7 +229,7 @@ func TestNodeReturnsInTime(t *testing.T) {
 func TestNoNodeReady(t *testing.T) {
 	zones := []string{"a", "b", "b"}
 	t.Run("at once", func(t *testing.T) {
-		inWorld(t, zones, func(w *world) {
+		inOutageCluster(t, zones, func(w *outageCluster) {
 			w.set(map[string]string{"node-monitor-grace-period": "10s", "default-unreachable-toleration-seconds": "0"})
 			w.powerOff("n0")
 			time.Sleep(2 * time.Second)
@@ -242,7 +242,7 @@ func TestNoNodeReady(t *testing.T) {
 		})
 	})
 	t.Run("during an eviction", func(t *testing.T) {
-		inWorld(t, zones, func(w *world) {
+		inOutageCluster(t, zones, func(w *outageCluster) {
 			w.set(map[string]string{"node-monitor-grace-period": "10s", "default-unreachable-toleration-seconds": "30"})
 			w.powerOff("n0")
 			time.Sleep(20 * time.Second)
@@ -255,7 +255,7 @@ func TestNoNodeReady(t *testing.T) {
 // TestEvictionRates checks the time between evictions in each zone.
 func TestEvictionRates(t *testing.T) {
 	t.Run("zones", func(t *testing.T) {
-		inWorld(t, []string{"a", "a", "a", "a", "a", "b", "b"}, func(w *world) {
+		inOutageCluster(t, []string{"a", "a", "a", "a", "a", "b", "b"}, func(w *outageCluster) {
 			w.set(map[string]string{"node-monitor-grace-period": "10s", "default-unreachable-toleration-seconds": "0"})
 			w.powerOff("n1", "n5")
 			time.Sleep(time.Second)
@@ -265,7 +265,7 @@ func TestEvictionRates(t *testing.T) {
 		})
 	})
 	t.Run("most of a small zone", func(t *testing.T) {
-		inWorld(t, []string{"a", "a", "a", "a", "b"}, func(w *world) {
+		inOutageCluster(t, []string{"a", "a", "a", "a", "b"}, func(w *outageCluster) {
 			w.set(map[string]string{"node-monitor-grace-period": "10s", "default-unreachable-toleration-seconds": "30"})
 			w.powerOff("n1", "n2", "n3")
 			w.expect(200, "n1 lost 10; n2 lost 10; n3 lost 10; ")
@@ -289,7 +289,7 @@ func TestPause(t *testing.T) {
 
 // TestStaleNode checks that a node that does not keep up with its assignment gets no new pods, and keeps its running pods.
 func TestStaleNode(t *testing.T) {
-	inWorld(t, []string{"a"}, func(w *world) {
+	inOutageCluster(t, []string{"a"}, func(w *outageCluster) {
 		step := func(behind time.Time, wait time.Duration, want string) {
 			w.mu.Lock()
 			w.behind = behind
@@ -323,7 +323,7 @@ func TestStaleNode(t *testing.T) {
 // TestStatusBeforeHeartbeat lets a lost node report through a follower, which forwards heartbeats only later. The report
 // must count as a heartbeat.
 func TestStatusBeforeHeartbeat(t *testing.T) {
-	inWorld(t, []string{"", ""}, func(w *world) {
+	inOutageCluster(t, []string{"", ""}, func(w *outageCluster) {
 		w.powerOff("n0")
 		w.expect(60, "n0 lost 50; ")
 		w.ready("n0")
