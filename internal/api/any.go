@@ -140,7 +140,8 @@ func (t *Kinds) CustomOf(a *anypb.Any, validation string) (Object, []string, err
 	if !ok || k.Schema == nil {
 		return nil, nil, fmt.Errorf("%s is not a custom resource that is served", gvk)
 	}
-	if u.ContentEncoding != "" || u.ContentType != "" && u.ContentType != MediaJSON {
+	isJSON := u.ContentType == "" || u.ContentType == MediaJSON
+	if u.ContentEncoding != "" || !isJSON {
 		return nil, nil, fmt.Errorf("expected %s, got %q with encoding %q", MediaJSON, u.ContentType, u.ContentEncoding)
 	}
 	obj := k.New()

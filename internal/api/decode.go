@@ -115,7 +115,9 @@ func Decode(mediaType string, body []byte, want schema.GroupVersionKind, into ru
 func decodeText(body, original []byte, want schema.GroupVersionKind, into runtime.Object, validation string) ([]string, error) {
 	meta, plain := into.GetObjectKind().(*metav1.TypeMeta)
 	_, custom := into.(json.Unmarshaler)
-	plain = plain && !custom && *meta == metav1.TypeMeta{} && validation != ValidateIgnore
+	startsEmpty := plain && *meta == metav1.TypeMeta{}
+	reportsSkippedFields := !custom && validation != ValidateIgnore
+	plain = startsEmpty && reportsSkippedFields
 	warnings, err := Unmarshal(body, original, into, validation)
 	// The object already has the body's kind, unless decoding failed or skipped a field: "Kind" also names the kind.
 	if !plain || err != nil || len(warnings) > 0 {

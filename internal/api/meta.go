@@ -50,7 +50,8 @@ func (k *Kind) qualifiesFinalizers() bool {
 	case "":
 		return k.Kind != "Event"
 	}
-	return k.Schema == nil && (!strings.Contains(k.Group, ".") || strings.HasSuffix(k.Group, ".k8s.io"))
+	kubernetesGroup := !strings.Contains(k.Group, ".") || strings.HasSuffix(k.Group, ".k8s.io")
+	return k.Schema == nil && kubernetesGroup
 }
 
 // ValidateMetaUpdate checks that name, namespace, UID and the timestamps of creation and deletion

@@ -118,7 +118,8 @@ func warnIngress(r *admission.Request) error {
 	}
 	ing, isIngress := r.Object.(*networkingv1.Ingress)
 	svc, isService := r.Object.(*corev1.Service)
-	if !isIngress && !isService || r.Subresource != "" || r.Object.GetDeletionTimestamp() != nil {
+	relevant := isIngress || isService
+	if !relevant || r.Subresource != "" || r.Object.GetDeletionTimestamp() != nil {
 		return nil
 	}
 	enabled := settings.Read(r.Snapshot).Ingress.Enabled

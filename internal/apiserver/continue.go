@@ -55,7 +55,8 @@ func decodeContinue(text string) (continueToken, error) {
 		err = json.Unmarshal(b, &c)
 	}
 	_, name, _ := strings.Cut(c.Start, "/")
-	if err != nil || c.Version != continueVersion || c.Revision == 0 || name == "" {
+	hasPosition := c.Revision != 0 && name != ""
+	if err != nil || c.Version != continueVersion || !hasPosition {
 		return c, apierr.BadRequest("continue key is not valid: %s", "take the token from the list before, unchanged")
 	}
 	return c, nil

@@ -184,7 +184,13 @@ func propagate(k *api.Kind, obj api.Object, o metav1.DeleteOptions) bool {
 		orphan = k.DeleteOrphans
 	}
 	after := slices.DeleteFunc(slices.Clone(before), func(f string) bool {
-		return f == metav1.FinalizerOrphanDependents && !orphan || f == metav1.FinalizerDeleteDependents && !foreground
+		switch f {
+		case metav1.FinalizerOrphanDependents:
+			return !orphan
+		case metav1.FinalizerDeleteDependents:
+			return !foreground
+		}
+		return false
 	})
 	if orphan && !slices.Contains(after, metav1.FinalizerOrphanDependents) {
 		after = append(after, metav1.FinalizerOrphanDependents)
@@ -298,7 +304,8 @@ func (s *storeWriter) deleteListed(
 		o.Preconditions = metav1.NewUIDPreconditions(r.UID)
 	}
 	d, err := s.delete(ctx, u, k, t, o)
-	if errors.Is(err, apierr.ErrNotFound) || ours && errors.Is(err, apierr.ErrConflict) {
+	recreated := ours && errors.Is(err, apierr.ErrConflict) // the UID differs, so the new object was not in the list
+	if errors.Is(err, apierr.ErrNotFound) || recreated {
 		return false, nil, nil
 	}
 	return err == nil, d.Warnings, err

@@ -129,7 +129,8 @@ func (s *storeWriter) putEvents(ctx context.Context, node string, batch []*api.R
 				places[r.Namespace] = true
 			}
 		}
-		if len(refused) > 0 && tries == 1 || len(c.Changes) == 0 {
+		refusedAtFirstTry := len(refused) > 0 && tries == 1
+		if refusedAtFirstTry || len(c.Changes) == 0 {
 			return false, nil // this replica may be behind: retry with a linearizable read
 		}
 		for ns := range places {

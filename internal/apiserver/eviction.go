@@ -124,7 +124,8 @@ func (p *podEvictor) evictNow(ctx context.Context, u api.User, k *api.Kind, t ap
 	if err != nil {
 		return err
 	}
-	ours := pinned && (d.Preconditions == nil || d.Preconditions.ResourceVersion == nil)
+	userPinned := d.Preconditions != nil && d.Preconditions.ResourceVersion != nil
+	ours := pinned && !userPinned
 	err = p.disrupt(ctx, u, k, t, r, d, pinned)
 	if errors.Is(err, apierr.ErrConflict) && ours {
 		if pdb != "" {
@@ -155,7 +156,9 @@ func (p *podEvictor) allowEviction(
 		st := pdb.Status
 		policy := pdb.Spec.UnhealthyPodEvictionPolicy
 		always := policy != nil && *policy == policyv1.AlwaysAllow
-		if always || st.CurrentHealthy >= st.DesiredHealthy && st.DesiredHealthy > 0 {
+		// The eviction of a pod that is not ready takes nothing from a budget that has enough healthy pods.
+		budgetMet := st.DesiredHealthy > 0 && st.CurrentHealthy >= st.DesiredHealthy
+		if always || budgetMet {
 			return pdb.Name, true, nil
 		}
 	}

@@ -27,7 +27,9 @@ const leaseSeconds = 40
 // Lease. It returns other records unchanged.
 func (s *storeReader) withHeartbeat(r *api.Record) *api.Record {
 	nodes := r.Resource == "nodes"
-	if s.lastHeartbeat == nil || !nodes && (r.Resource != "leases.coordination.k8s.io" || r.Namespace != corev1.NamespaceNodeLease) {
+	nodeLease := r.Resource == "leases.coordination.k8s.io" && r.Namespace == corev1.NamespaceNodeLease
+	showsHeartbeat := nodes || nodeLease
+	if s.lastHeartbeat == nil || !showsHeartbeat {
 		return r
 	}
 	at, ok := s.lastHeartbeat(r.Name)

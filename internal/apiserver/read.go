@@ -201,7 +201,9 @@ func page(k *api.Kind, sel matcher, snap *store.Snapshot, after api.Key, began t
 	for r := range sel.scan(k, snap, after) {
 		seen := int64(len(p.Records))
 		size += r.Len() + recordOverhead
-		if limit > 0 && seen == limit || maxBytes > 0 && seen > 0 && size > maxBytes {
+		atLimit := limit > 0 && seen == limit
+		tooLarge := maxBytes > 0 && seen > 0 && size > maxBytes // the first record always fits, or the list would never advance
+		if atLimit || tooLarge {
 			p.Continue = continueAfter(p.Revision, p.Records[seen-1], began).encode()
 			if sel.everything() {
 				left := int64(snap.Count(k.KeyResource(), sel.namespace)-before(k, sel, snap, after)) - seen
@@ -235,7 +237,8 @@ func before(k *api.Kind, sel matcher, snap *store.Snapshot, after api.Key) int {
 // one node.
 func (m matcher) scan(k *api.Kind, snap *store.Snapshot, after api.Key) iter.Seq[*api.Record] {
 	return func(yield func(*api.Record) bool) {
-		if name, ok := m.exactName(); ok && (m.namespace != "" || !k.Namespaced) {
+		namesAreUnique := m.namespace != "" || !k.Namespaced
+		if name, ok := m.exactName(); ok && namesAreUnique {
 			records := func(yield func(*api.Record) bool) {
 				if r, ok := snap.Get(k.Key(m.namespace, name)); ok && later(r, after) {
 					yield(r)

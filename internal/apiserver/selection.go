@@ -94,7 +94,9 @@ func knownField(k *api.Kind, name string) bool {
 }
 
 func (m matcher) everything() bool {
-	return m.name == "" && (m.labels == nil || m.labels.Empty()) && (m.fields == nil || m.fields.Empty())
+	anyLabels := m.labels == nil || m.labels.Empty()
+	anyFields := m.fields == nil || m.fields.Empty()
+	return m.name == "" && anyLabels && anyFields
 }
 
 // exactName returns the only name that can match, if the selection requires one.
@@ -115,13 +117,20 @@ func (m matcher) exact(name string) (string, bool) {
 }
 
 func (m matcher) matches(r *api.Record) bool {
-	return m.matchesMeta(r) && (m.fields == nil || m.fields.Matches(recordFields{r, m.custom}))
+	if !m.matchesMeta(r) {
+		return false
+	}
+	return m.fields == nil || m.fields.Matches(recordFields{r, m.custom})
 }
 
 // matchesMeta reports whether a record has the name, namespace and labels of the selection.
 func (m matcher) matchesMeta(r *api.Record) bool {
-	return (m.name == "" || r.Name == m.name) && (m.namespace == "" || r.Namespace == m.namespace) &&
-		(m.labels == nil || m.labels.Matches(labels.Set(r.Index.Labels)))
+	otherName := m.name != "" && r.Name != m.name
+	otherNamespace := m.namespace != "" && r.Namespace != m.namespace
+	if otherName || otherNamespace {
+		return false
+	}
+	return m.labels == nil || m.labels.Matches(labels.Set(r.Index.Labels))
 }
 
 // among yields the records that match.

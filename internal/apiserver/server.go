@@ -152,7 +152,10 @@ func (s *Server) Log() *slog.Logger { return s.log }
 // the verb.
 func resolve(kinds *api.Kinds, t api.Target, verb string) (*api.Kind, error) {
 	k, ok := kinds.Resource(t.Group, t.Version, t.Resource)
-	if !ok || t.Namespace != "" && !k.Namespaced {
+	if !ok {
+		return nil, NoResource()
+	}
+	if t.Namespace != "" && !k.Namespaced {
 		return nil, NoResource()
 	}
 	verbs := k.Verbs

@@ -310,11 +310,12 @@ func warnings(requested *api.Kind, obj, old api.Object, sub string) []string {
 func preconditions(k *api.Kind, r *api.Record, old, obj api.Object, sub string) error {
 	rv, err := strconv.ParseUint(cmp.Or(obj.GetResourceVersion(), "0"), 10, 64)
 	refused := field.NewPath("metadata", "resourceVersion")
+	writesObject := sub == "" || sub == "status" // other subresources may be written without a revision
 	switch {
 	case err != nil:
 		return apierr.Invalid(k.GVK().GroupKind().String(), obj.GetName(), field.ErrorList{
 			field.Invalid(refused, obj.GetResourceVersion(), "must be a decimal number")})
-	case rv == 0 && k.NeedsRevision && (sub == "" || sub == "status"):
+	case rv == 0 && k.NeedsRevision && writesObject:
 		return apierr.Invalid(k.GVK().GroupKind().String(), obj.GetName(), field.ErrorList{
 			field.Invalid(refused, rv, "must be specified for an update")})
 	case rv != 0 && rv != r.Revision:

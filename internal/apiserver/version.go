@@ -46,8 +46,11 @@ func stored(ctx context.Context, k *api.Kind, obj, old api.Object) (api.Object, 
 
 // toRequestVersion converts a value to the request version.
 func (s *Server) toRequestVersion(ctx context.Context, k *api.Kind, v api.Value, err error) (api.Value, error) {
-	if err != nil || k.As == nil && v.Record == nil {
+	if err != nil {
 		return v, err
+	}
+	if k.As == nil && v.Record == nil {
+		return v, nil
 	}
 	if v.Record != nil {
 		shown, err := s.codec.View(ctx, k, v.Record)

@@ -91,7 +91,9 @@ func about(key api.Key, err error) error {
 	}
 	if d := apierr.StatusOf(err).Details; d != nil {
 		resource, _, _ := strings.Cut(schema.GroupResource{Group: d.Group, Resource: d.Kind}.String(), "/") // as in pods/binding
-		if resource == key.Resource && d.Name == key.Name || d.Name == "" && len(d.Causes) > 0 {
+		namesObject := resource == key.Resource && d.Name == key.Name
+		namesOnlyFields := d.Name == "" && len(d.Causes) > 0
+		if namesObject || namesOnlyFields {
 			return err
 		}
 	}
@@ -256,10 +258,14 @@ func sameNamespace(snap *store.Snapshot, name string) store.Change {
 // typed checks that a body has the kind that the path names.
 func typed(k *api.Kind, obj runtime.Object) (api.Object, error) {
 	object, ok := obj.(api.Object)
-	if ok && reflect.TypeOf(object) == reflect.TypeOf(k.New()) && (k.Schema == nil || obj.GetObjectKind().GroupVersionKind() == k.GVK()) {
-		return object, nil
+	if !ok || reflect.TypeOf(object) != reflect.TypeOf(k.New()) {
+		return nil, errBody(obj, k.GVK())
 	}
-	return nil, errBody(obj, k.GVK())
+	// All custom resources have the same Go type, so only their apiVersion and kind tell them apart.
+	if k.Schema != nil && obj.GetObjectKind().GroupVersionKind() != k.GVK() {
+		return nil, errBody(obj, k.GVK())
+	}
+	return object, nil
 }
 
 // errBody returns the error for a body of the wrong kind.

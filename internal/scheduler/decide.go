@@ -127,7 +127,7 @@ func decide(ctx context.Context, v *View, w *podInfo) Decision {
 	if len(fit) > 0 {
 		return a.on(a.best(fit))
 	}
-	d := Decision{Nominated: a.otherCopy()}
+	d := Decision{Nominated: a.nodeOfSecondaries()}
 	if d.Nominated == "" {
 		d = a.preempt(solvable)
 	}

@@ -82,7 +82,8 @@ func awaitsTemplate(pod *corev1.Pod) bool {
 // needsOf returns the devices that a pod needs, or why it cannot run anywhere. It returns nothing for a pod without devices.
 func (in *inventory) needsOf(ctx context.Context, w *podInfo) (*deviceNeeds, string) {
 	uses := deviceclaims.OfPod(w.pod)
-	if len(uses) == 0 && (len(w.request.other) == 0 || len(in.classes) == 0) {
+	mayNeedExtended := len(w.request.other) > 0 && len(in.classes) > 0
+	if len(uses) == 0 && !mayNeedExtended {
 		return nil, ""
 	}
 	n := &deviceNeeds{pod: w.pod, extended: map[corev1.ResourceName]string{}, plans: map[string]*devicePlan{}}

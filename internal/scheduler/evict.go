@@ -19,7 +19,8 @@ import (
 func (l *loop) makeRoom(ctx context.Context, pod *corev1.Pod, p *placed, d Decision, now time.Time) {
 	was := l.view.nominated[p.uid]
 	l.queue.helped(l.view.nominate(p, d.Nominated), now)
-	if d.Nominated == "" || was != nil && was.node == d.Nominated && len(d.victims) == 0 {
+	roomIsMade := was != nil && was.node == d.Nominated && len(d.victims) == 0
+	if d.Nominated == "" || roomIsMade {
 		return
 	}
 	for uid, other := range l.view.nominated {
@@ -68,10 +69,11 @@ func (s *Scheduler) evict(ctx context.Context, victim *placed, by *corev1.Pod, n
 			return err
 		}
 		pod, err := store.Get[*corev1.Pod](snap, key)
-		if errors.Is(err, apierr.ErrNotFound) || err == nil && (string(pod.UID) != victim.uid || pod.DeletionTimestamp != nil) {
-			return nil
-		} else if err != nil {
-			return err
+		if err != nil {
+			return apierr.IgnoreNotFound(err)
+		}
+		if string(pod.UID) != victim.uid || pod.DeletionTimestamp != nil {
+			return nil // the victim is gone or leaving, and a new pod with its name was not chosen
 		}
 		if err = s.preempted(ctx, pod.DeepCopy()); err == nil {
 			err = s.writer.Delete(ctx, key, metav1.DeleteOptions{Preconditions: metav1.NewUIDPreconditions(victim.uid)})

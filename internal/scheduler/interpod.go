@@ -88,11 +88,11 @@ func withKeys(s labels.Selector, own map[string]string, keys []string, op select
 
 // matches reports whether a term applies to the pods of a group.
 func (t *term) matches(v *View, g *group) bool {
-	if !slices.Contains(t.namespaces, g.namespace) &&
-		(t.inNamespaces == nil || !t.inNamespaces.Matches(labels.Set(v.namespaces[g.namespace]))) {
-		return false
+	inNamespace := slices.Contains(t.namespaces, g.namespace)
+	if !inNamespace && t.inNamespaces != nil {
+		inNamespace = t.inNamespaces.Matches(labels.Set(v.namespaces[g.namespace]))
 	}
-	return t.pods.Matches(labels.Set(g.labels))
+	return inNamespace && t.pods.Matches(labels.Set(g.labels))
 }
 
 // domains holds a number for each value of some topology labels. Values whose number is 0 are left
@@ -218,7 +218,11 @@ func (n *neighbours) refuse(node *corev1.Node) string {
 		first = first && len(n.near[i][t.key]) == 0
 	}
 	for i, t := range n.want {
-		if _, ok := node.Labels[t.key]; !ok || n.near[i].of(node) == 0 && !first {
+		if _, ok := node.Labels[t.key]; !ok {
+			return reasonAffinity
+		}
+		// The first of a set of pods that want each other has no neighbour yet, and may go anywhere.
+		if !first && n.near[i].of(node) == 0 {
 			return reasonAffinity
 		}
 	}

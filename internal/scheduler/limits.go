@@ -19,13 +19,16 @@ const (
 func (s *storage) missingDriver(on *nodeState, namespace string, names []string) (missing string) {
 	node := s.limits[api.Key{Resource: limitsResource, Name: on.name}]
 	for key, d := range s.drivers {
-		if !ptr.Deref(d.Spec.PreventPodSchedulingIfMissing, false) ||
-			node != nil && slices.ContainsFunc(node.Spec.Drivers, func(has storagev1.CSINodeDriver) bool { return has.Name == key.Name }) {
+		if !ptr.Deref(d.Spec.PreventPodSchedulingIfMissing, false) {
+			continue
+		}
+		if node != nil && slices.ContainsFunc(node.Spec.Drivers, func(has storagev1.CSINodeDriver) bool { return has.Name == key.Name }) {
 			continue
 		}
 		needed := map[string]bool{}
 		s.addVolumes(needed, key.Name, namespace, names)
-		if len(needed) > 0 && (missing == "" || key.Name < missing) {
+		sortsFirst := missing == "" || key.Name < missing
+		if len(needed) > 0 && sortsFirst {
 			missing = key.Name
 		}
 	}

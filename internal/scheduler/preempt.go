@@ -134,8 +134,11 @@ func (v *View) violating(pods []*placed) (violating, others []*placed) {
 	for _, p := range pods {
 		violates := false
 		for key, b := range v.budgets {
-			if _, granted := b.granted[p.name]; granted || p.leaving() || key.Namespace != p.namespace ||
-				len(p.labels) == 0 || !b.pods.Matches(labels.Set(p.labels)) {
+			if _, granted := b.granted[p.name]; granted || p.leaving() {
+				continue // the budget has counted this disruption
+			}
+			selected := key.Namespace == p.namespace && len(p.labels) > 0 && b.pods.Matches(labels.Set(p.labels))
+			if !selected {
 				continue
 			}
 			spent[key]++

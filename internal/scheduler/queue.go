@@ -111,7 +111,8 @@ func (q *queue) put(r *api.Record, priority int32, changed bool, now time.Time) 
 		return
 	}
 	w.record = r
-	if changed && (w.state == unschedulable || w.state == gated) {
+	parked := w.state == unschedulable || w.state == gated
+	if changed && parked {
 		q.wake(w, now)
 	}
 }

@@ -15,7 +15,7 @@ const (
 	reasonNoSecondary = "node(s) had no second node for a replicated claim"
 )
 
-// secondariesFor returns up to two nodes that can take the second copies of all replicated claims that a pod still needs. With
+// secondariesFor returns up to two nodes that can take the second replicas of all replicated claims that a pod still needs. With
 // two such nodes, any primary has a secondary. The volume controller makes the choice.
 func (v *View) secondariesFor(pod *corev1.Pod, n *needs) []string {
 	open := v.unprovisioned(n, n.open)
@@ -64,16 +64,18 @@ func (s *storage) replicable(n *needs, provision []*corev1.PersistentVolumeClaim
 // readySecondary returns the node to which a replicated volume can move now, or "".
 func readySecondary(v *corev1.PersistentVolume) string {
 	r, replicated := claims.ReplicationOf(v)
-	if !replicated || !r.InSync || r.Unverified != 0 || claims.TransferOf(v).Active() {
+	// A pod on the secondary would miss writes unless the record is known to be current and says that the replicas agree.
+	upToDate := replicated && r.InSync && r.Unverified == 0
+	if !upToDate || claims.TransferOf(v).Active() {
 		return ""
 	}
 	return r.Secondary
 }
 
-// otherCopy returns a node on which an unschedulable pod fits once its replicated volumes have moved to their secondaries, or "".
+// nodeOfSecondaries returns a node on which an unschedulable pod fits once its replicated volumes have moved there, or "".
 // The pod is nominated for that node, and the replica controller then moves the volumes. That completes a drain, reunites volumes
 // that have come apart, and undoes a failover to a node on which the pod cannot run.
-func (a *attempt) otherCopy() string {
+func (a *attempt) nodeOfSecondaries() string {
 	if a.needs == nil {
 		return ""
 	}

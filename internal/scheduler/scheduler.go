@@ -187,7 +187,10 @@ func (l *loop) run(ctx context.Context, snap *store.Snapshot) error {
 
 // earlier returns the earlier of two times. The zero time means never.
 func earlier(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
+	if a.IsZero() {
+		return b
+	}
+	if !b.IsZero() && b.Before(a) {
 		return b
 	}
 	return a
@@ -250,7 +253,8 @@ func (l *loop) change(e store.Event) hint {
 
 // pod updates the queue of pending pods.
 func (l *loop) pod(e store.Event, now time.Time) {
-	if e.Old != nil && (e.New == nil || e.New.UID != e.Old.UID) {
+	samePod := e.Old != nil && e.New != nil && e.New.UID == e.Old.UID
+	if e.Old != nil && !samePod {
 		l.drop(e.Old.UID, "", now)
 		if p := l.view.pods[e.Old.UID]; p != nil { // the pod was assumed to be on a node
 			l.queue.helped(l.view.remove(e.Old.UID), now)
@@ -262,7 +266,8 @@ func (l *loop) pod(e store.Event, now time.Time) {
 	}
 	f := r.Index.Fields
 	phase := corev1.PodPhase(f.Get("status.phase"))
-	if f.Get("spec.nodeName") != "" || f.Get("spec.schedulerName") != Name || r.Index.Deleting || podstate.TerminalPhase(phase) {
+	pending := f.Get("spec.nodeName") == "" && !r.Index.Deleting && !podstate.TerminalPhase(phase)
+	if !pending || f.Get("spec.schedulerName") != Name {
 		l.drop(r.UID, f.Get("spec.nodeName"), now)
 		return
 	}
@@ -297,7 +302,10 @@ func (l *loop) drop(uid, node string, now time.Time) {
 func (l *loop) changed(old, now *api.Record) bool {
 	a, ok := l.decode(old)
 	b, ok2 := l.decode(now)
-	return !ok || !ok2 || a.Generation != b.Generation || !sameLabels(a.Labels, b.Labels) ||
+	if !ok || !ok2 {
+		return true
+	}
+	return a.Generation != b.Generation || !sameLabels(a.Labels, b.Labels) ||
 		!equality.Semantic.DeepEqual(a.Status.ResourceClaimStatuses, b.Status.ResourceClaimStatuses)
 }
 

@@ -127,7 +127,8 @@ func (t *tally) fill(v *View, w *podInfo) {
 func (t *tally) add(w *podInfo, node *corev1.Node, p *placed, sign int64) {
 	value := node.Labels[t.key]
 	n, ok := t.count[value]
-	if !ok || !t.counts(w, node) || !hasAll(w.spread, t.hard, node) || !t.includes(w, p.group) {
+	nodeCounts := ok && t.counts(w, node) && hasAll(w.spread, t.hard, node)
+	if !nodeCounts || !t.includes(w, p.group) {
 		return
 	}
 	t.count[value] = n + sign
@@ -152,7 +153,10 @@ func hasAll(list []constraint, hard bool, node *corev1.Node) bool {
 }
 
 func (c *constraint) counts(w *podInfo, node *corev1.Node) bool {
-	return (!c.honorRules || w.rules.Allow(node)) && (!c.honorTaints || placement.Untolerated(node, w.tolerations) == nil)
+	if c.honorRules && !w.rules.Allow(node) {
+		return false
+	}
+	return !c.honorTaints || placement.Untolerated(node, w.tolerations) == nil
 }
 
 // perNode reports whether each node is its own domain.

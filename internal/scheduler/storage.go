@@ -60,6 +60,7 @@ func (s *storage) apply(codec *api.Codec, e store.Event) (hint, error) {
 			return helpsVolumes, nil // frees room for other claims
 		}
 		return follow(s.volumes, codec, e, func(v, old *corev1.PersistentVolume) bool {
+			// Each of these changes may let a waiting pod fit.
 			return v.Status.Phase != old.Status.Phase || v.Spec.Capacity.Storage().Cmp(*old.Spec.Capacity.Storage()) < 0 ||
 				!equality.Semantic.DeepEqual(v.Spec.NodeAffinity, old.Spec.NodeAffinity) || readySecondary(v) != readySecondary(old) ||
 				!slices.Equal(claims.CopiesOf(v), claims.CopiesOf(old))

@@ -202,11 +202,7 @@ func (v *View) putNode(node *corev1.Node) hint {
 	if was == nil || !slices.EqualFunc(was.Status.Images, node.Status.Images, sameImage) {
 		v.setImages(n, imagesOf(node))
 	}
-	if was != nil && was.Spec.Unschedulable == node.Spec.Unschedulable &&
-		equality.Semantic.DeepEqual(was.Status.Allocatable, node.Status.Allocatable) &&
-		slices.Equal(was.Status.DeclaredFeatures, node.Status.DeclaredFeatures) && hasUserNamespaces(was) == hasUserNamespaces(node) &&
-		equality.Semantic.DeepEqual(was.Labels, node.Labels) &&
-		equality.Semantic.DeepEqual(was.Spec.Taints, node.Spec.Taints) {
+	if was != nil && fitsSamePods(was, node) {
 		if was.Annotations[claims.LocalCapacity] != node.Annotations[claims.LocalCapacity] ||
 			was.Annotations[claims.ReplicaSupport] != node.Annotations[claims.ReplicaSupport] {
 			return helpsVolumes
@@ -214,6 +210,16 @@ func (v *View) putNode(node *corev1.Node) hint {
 		return helpsNone
 	}
 	return helpsAll
+}
+
+// fitsSamePods reports whether two versions of a node agree in everything that the filters read, apart from its storage.
+func fitsSamePods(a, b *corev1.Node) bool {
+	return a.Spec.Unschedulable == b.Spec.Unschedulable &&
+		equality.Semantic.DeepEqual(a.Status.Allocatable, b.Status.Allocatable) &&
+		slices.Equal(a.Status.DeclaredFeatures, b.Status.DeclaredFeatures) &&
+		hasUserNamespaces(a) == hasUserNamespaces(b) &&
+		equality.Semantic.DeepEqual(a.Labels, b.Labels) &&
+		equality.Semantic.DeepEqual(a.Spec.Taints, b.Spec.Taints)
 }
 
 // count adds to a number and deletes it if it is 0.
@@ -290,7 +296,8 @@ func (v *View) putPod(codec *api.Codec, e store.Event) (hint, error) {
 		return out | v.remove(r.UID), nil
 	}
 	had := v.pods[r.UID]
-	if had != nil && had.assumed && had.node == node && had.deleting == r.Index.Deleting && sameLabels(had.labels, r.Index.Labels) {
+	boundAsAssumed := had != nil && had.assumed && had.node == node
+	if boundAsAssumed && had.deleting == r.Index.Deleting && sameLabels(had.labels, r.Index.Labels) {
 		had.assumed = false
 		return out | helpsNeighbours, nil
 	}

@@ -31,7 +31,7 @@ type needs struct {
 	bound []boundVolume
 	// moved lets bound volumes count as being on their secondaries.
 	moved bool
-	// secondaries holds up to two nodes that can take the second copies of the open replicated claims.
+	// secondaries holds up to two nodes that can take the second replicas of the open replicated claims.
 	secondaries []string
 	// open holds the unbound WaitForFirstConsumer claims, and available the volumes that they may get.
 	open      []*corev1.PersistentVolumeClaim
@@ -159,11 +159,14 @@ func (s *storage) findAvailable(n *needs) {
 	})
 	n.reach = map[*corev1.PersistentVolume]placement.Rules{}
 	for key, v := range s.volumes {
-		if s.promised[key.Name] != (api.Key{}) || v.Spec.ClaimRef == nil && v.Status.Phase != corev1.VolumeAvailable {
+		offered := v.Spec.ClaimRef != nil || v.Status.Phase == corev1.VolumeAvailable
+		if s.promised[key.Name] != (api.Key{}) || !offered {
 			continue
 		}
 		if slices.ContainsFunc(n.open, func(c *corev1.PersistentVolumeClaim) bool {
-			return claims.Reserved(v, c) || v.Spec.ClaimRef == nil && claims.ClassOf(c) == claims.ClassOfVolume(v)
+			// A volume that names a claim may hold that claim's data, so no other claim gets it.
+			freeInClass := v.Spec.ClaimRef == nil && claims.ClassOf(c) == claims.ClassOfVolume(v)
+			return freeInClass || claims.Reserved(v, c)
 		}) {
 			n.available = append(n.available, v)
 			n.reach[v] = placement.RulesOfVolume(v)
@@ -190,7 +193,9 @@ func (s *storage) localUsage() map[string]int64 {
 		}
 	}
 	for key, node := range s.selected { // not the claims' annotations, which users can write
-		if c := s.claims[key]; c != nil && !claims.Bound(c) && !has[c.UID] && s.isLocal(c) {
+		c := s.claims[key]
+		awaitsVolume := c != nil && !claims.Bound(c) && !has[c.UID]
+		if awaitsVolume && s.isLocal(c) {
 			used[node] += claims.Bytes(c.Spec.Resources.Requests.Storage())
 		}
 	}
@@ -202,7 +207,8 @@ func (s *storage) localUsage() map[string]int64 {
 func (s *storage) fit(n *needs, node *corev1.Node) (bind []match, provision []*corev1.PersistentVolumeClaim, reason string) {
 	for i := range n.bound {
 		b := &n.bound[i]
-		if !b.rules.Allow(node) && (!n.moved || b.secondary != node.Name) {
+		movesHere := n.moved && b.secondary == node.Name
+		if !movesHere && !b.rules.Allow(node) {
 			return nil, nil, reasonVolumeNode
 		}
 	}

@@ -24,12 +24,19 @@ func ClassFor(name corev1.ResourceName, classes iter.Seq[*resourcev1.DeviceClass
 		if ImplicitName(c.Name) != name && ptr.Deref(c.Spec.ExtendedResourceName, "") != string(name) {
 			continue
 		}
-		if best == nil || best.CreationTimestamp.Before(&c.CreationTimestamp) ||
-			best.CreationTimestamp.Equal(&c.CreationTimestamp) && c.Name < best.Name {
+		if best == nil || winsOver(c, best) {
 			best = c
 		}
 	}
 	return best
+}
+
+// winsOver reports whether a class is newer than other, or as old and first by name.
+func winsOver(c, other *resourcev1.DeviceClass) bool {
+	if c.CreationTimestamp.Equal(&other.CreationTimestamp) {
+		return c.Name < other.Name
+	}
+	return other.CreationTimestamp.Before(&c.CreationTimestamp)
 }
 
 // Claimed returns the extended resources that a pod gets through a claim, and not from its node's allocatable resources.

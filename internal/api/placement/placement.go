@@ -29,7 +29,9 @@ func Tolerated(list []corev1.Toleration, taint *corev1.Taint) bool {
 
 // Tolerates reports whether a toleration covers a taint.
 func Tolerates(t *corev1.Toleration, taint *corev1.Taint) bool {
-	if t.Effect != "" && t.Effect != taint.Effect || t.Key != "" && t.Key != taint.Key {
+	otherEffect := t.Effect != "" && t.Effect != taint.Effect
+	otherKey := t.Key != "" && t.Key != taint.Key
+	if otherEffect || otherKey {
 		return false
 	}
 	switch t.Operator {
@@ -43,7 +45,10 @@ func Tolerates(t *corev1.Toleration, taint *corev1.Taint) bool {
 		if err != nil || err2 != nil {
 			return false
 		}
-		return t.Operator == corev1.TolerationOpLt && has < want || t.Operator == corev1.TolerationOpGt && has > want
+		if t.Operator == corev1.TolerationOpLt {
+			return has < want
+		}
+		return has > want
 	}
 	return false
 }

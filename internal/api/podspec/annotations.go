@@ -95,7 +95,8 @@ func services(value, namespace string) ([]types.NamespacedName, error) {
 		if !other {
 			in = namespace
 		}
-		if len(validation.IsDNS1123Label(name)) > 0 || other && len(validation.IsDNS1123Label(in)) > 0 {
+		badNamespace := other && len(validation.IsDNS1123Label(in)) > 0
+		if len(validation.IsDNS1123Label(name)) > 0 || badNamespace {
 			return nil, fmt.Errorf(
 				`%q is not a Service; list Services as NAME or NAME.NAMESPACE, separated by commas, such as "db,cache.shared"`, item)
 		}

@@ -136,7 +136,8 @@ func defaultContainer(c *corev1.Container) {
 func pullPolicy(image string) corev1.PullPolicy {
 	name, _, digest := strings.Cut(image, "@")
 	_, tag, tagged := strings.Cut(name[strings.LastIndex(name, "/")+1:], ":")
-	if tag != "latest" && (tagged || digest) {
+	namesVersion := tagged || digest
+	if namesVersion && tag != "latest" {
 		return corev1.PullIfNotPresent
 	}
 	if _, err := reference.ParseNormalizedNamed(name); err != nil {

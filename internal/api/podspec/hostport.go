@@ -15,12 +15,21 @@ type HostPort struct {
 
 // Conflicts reports whether two pods on one node cannot both have their port.
 func (p HostPort) Conflicts(q HostPort) bool {
-	return p.Port == q.Port && p.Protocol == q.Protocol && (covers(p.IP, q.IP) || covers(q.IP, p.IP))
+	if p.Port != q.Port || p.Protocol != q.Protocol {
+		return false
+	}
+	return covers(p.IP, q.IP) || covers(q.IP, p.IP)
 }
 
 // covers reports whether a port at address a is also served at b.
 func covers(a, b netip.Addr) bool {
-	return a == b || !a.IsValid() || a.IsUnspecified() && a.Is4() == b.Is4()
+	switch {
+	case !a.IsValid(): // every address of both families
+		return true
+	case a.IsUnspecified(): // every address of its family
+		return a.Is4() == b.Is4()
+	}
+	return a == b
 }
 
 // HostPorts returns the host ports of a pod's long-running containers.

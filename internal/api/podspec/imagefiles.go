@@ -37,7 +37,8 @@ func parseImageFileSources(value string) (map[string]string, error) {
 	sources := map[string]string{}
 	for item := range strings.SplitSeq(value, ",") {
 		volume, container, named := strings.Cut(strings.TrimSpace(item), "=")
-		if volume == "" || named && container == "" {
+		lacksContainer := named && container == ""
+		if volume == "" || lacksContainer {
 			return nil, errors.New(`list volumes as VOLUME or VOLUME=CONTAINER, separated by commas, such as "data,html=web"`)
 		}
 		if _, twice := sources[volume]; twice {
@@ -78,7 +79,8 @@ func checkFillable(s *corev1.PodSpec, volume, container string) error {
 	isMount := func(m corev1.VolumeMount) bool { return m.Name == volume }
 	for _, list := range [][]corev1.Container{s.InitContainers, s.Containers} {
 		for i := range list {
-			if (container == "" || list[i].Name == container) && slices.ContainsFunc(list[i].VolumeMounts, isMount) {
+			eligible := container == "" || list[i].Name == container
+			if eligible && slices.ContainsFunc(list[i].VolumeMounts, isMount) {
 				return nil
 			}
 		}

@@ -149,7 +149,8 @@ func (u Ulimit) check(name string) error {
 	if _, ok := usualUlimits[name]; !ok {
 		return fmt.Errorf("unknown limit; use one of %s", strings.Join(slices.Sorted(maps.Keys(usualUlimits)), ", "))
 	}
-	if u.Soft == nil || u.Hard == nil || *u.Soft < -1 || *u.Hard < -1 {
+	valid := func(limit *int64) bool { return limit != nil && *limit >= -1 }
+	if !valid(u.Soft) || !valid(u.Hard) {
 		return errors.New("set both soft and hard, each to 0 or more, or to -1 for no limit")
 	}
 	if soft, hard := u.Values(); soft > hard {

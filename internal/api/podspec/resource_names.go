@@ -110,7 +110,8 @@ func ValidateQuantity(name corev1.ResourceName, q resource.Quantity, path *field
 	if q.Sign() < 0 {
 		errs = append(errs, field.Invalid(path, q.String(), "must be greater than or equal to 0"))
 	}
-	integer := Extended(name) || (StandardResource(name) && countable(name))
+	counted := StandardResource(name) && countable(name)
+	integer := Extended(name) || counted
 	if integer && q.MilliValue()%1000 != 0 {
 		errs = append(errs, field.Invalid(path, q.String(), "must be an integer"))
 	}

@@ -29,8 +29,10 @@ func (l Sysctls) names() []string {
 
 func (l Sysctls) contains(name string) bool {
 	return slices.ContainsFunc(l.names(), func(pattern string) bool {
-		prefix, open := strings.CutSuffix(pattern, "*")
-		return name == pattern || open && strings.HasPrefix(name, prefix)
+		if prefix, wildcard := strings.CutSuffix(pattern, "*"); wildcard {
+			return strings.HasPrefix(name, prefix)
+		}
+		return name == pattern
 	})
 }
 

@@ -228,7 +228,8 @@ func (v *checker) hostNetwork(path *field.Path) {
 	}
 	for i := range v.spec.Containers {
 		for j, p := range v.spec.Containers[i].Ports {
-			if (v.in == InPod || p.HostPort != 0) && p.HostPort != p.ContainerPort {
+			leftToDefault := v.in != InPod && p.HostPort == 0 // a template's pods get the container's port
+			if p.HostPort != p.ContainerPort && !leftToDefault {
 				v.errs.invalid(path.Child("containers").Index(i).Child("ports").Index(j).Child("hostPort"), p.HostPort,
 					"must match `containerPort` when `hostNetwork` is true")
 			}

@@ -32,7 +32,7 @@ func ValidateAnnotations(all map[string]string, s *corev1.PodSpec, path *field.P
 		case key == CopyImageFiles:
 			checkImageFiles(errs, value, s, path.Key(key))
 		case key == corev1.PodDeletionCost:
-			if n, err := strconv.ParseInt(value, 10, 32); err != nil || n >= 0 && value[0] != '-' && value != strconv.Itoa(int(n)) {
+			if !validDeletionCost(value) {
 				errs.invalid(path.Key(key), value, "must be a 32bit integer")
 			}
 		case key == corev1.TolerationsAnnotationKey && value != "":
@@ -60,6 +60,15 @@ func ValidateAnnotations(all map[string]string, s *corev1.PodSpec, path *field.P
 		}
 	}
 	return errs.list
+}
+
+// validDeletionCost reports whether value is a 32-bit integer that begins with neither a plus sign nor a superfluous zero.
+func validDeletionCost(value string) bool {
+	n, err := strconv.ParseInt(value, 10, 32)
+	if err != nil {
+		return false
+	}
+	return value[0] == '-' || value == strconv.Itoa(int(n))
 }
 
 // visit calls f for the containers of all types of the spec at path.
@@ -177,7 +186,8 @@ func (v *checker) profiles(annotations map[string]string, path *field.Path) {
 				at.Child("seccompProfile"))
 		}
 		// In a pod, an annotation that names a profile overrides the pod's profile.
-		if own.AppArmorProfile == nil && (v.in == InTemplate || annotations[appArmorPrefix+c.Name] == "") {
+		overridden := v.in != InTemplate && annotations[appArmorPrefix+c.Name] != ""
+		if own.AppArmorProfile == nil && !overridden {
 			own.AppArmorProfile = pod.AppArmorProfile
 		}
 		if p := own.AppArmorProfile; p != nil {

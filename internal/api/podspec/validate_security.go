@@ -101,7 +101,8 @@ func (v *checker) security(sc *corev1.SecurityContext, path *field.Path) {
 	checkUserID(v.errs, sc.RunAsUser, path.Child("runAsUser"))
 	checkGroupID(v.errs, sc.RunAsGroup, path.Child("runAsGroup"))
 	oneOfPtr(v.errs, path.Child("procMount"), sc.ProcMount, corev1.DefaultProcMount, corev1.UnmaskedProcMount)
-	if sc.ProcMount != nil && *sc.ProcMount == corev1.UnmaskedProcMount && (v.spec.HostUsers == nil || *v.spec.HostUsers) {
+	// Without a user namespace, an unmasked /proc would give the container's root the kernel's files of the host.
+	if ptr.Deref(sc.ProcMount, "") == corev1.UnmaskedProcMount && ptr.Deref(v.spec.HostUsers, true) {
 		v.errs.invalid(path.Child("procMount"), *sc.ProcMount, "`hostUsers` must be false to use `Unmasked`")
 	}
 	checkSeccomp(v.errs, sc.SeccompProfile, path.Child("seccompProfile"))

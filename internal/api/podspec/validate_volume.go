@@ -95,7 +95,9 @@ func OneSource[T corev1.VolumeSource | corev1.PersistentVolumeSource](s *T, p *f
 func setFields(pointer any) (out []string) {
 	val := reflect.ValueOf(pointer).Elem()
 	for i := range val.NumField() {
-		if f := val.Field(i); !f.IsZero() && (f.Kind() != reflect.Slice || f.Len() > 0) {
+		f := val.Field(i)
+		emptyList := f.Kind() == reflect.Slice && f.Len() == 0
+		if !f.IsZero() && !emptyList {
 			name, _, _ := strings.Cut(val.Type().Field(i).Tag.Get("json"), ",")
 			out = append(out, name)
 		}

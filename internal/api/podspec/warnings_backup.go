@@ -31,7 +31,12 @@ var foreignBackupKeys = []struct{ key, value, advice string }{
 func BackupWarnings(meta *metav1.ObjectMeta) []string {
 	var out []string
 	for _, k := range foreignBackupKeys {
-		asks := func(value string) bool { return value != "" && (k.value == "" || value == k.value) }
+		asks := func(value string) bool {
+			if k.value == "" { // any value counts
+				return value != ""
+			}
+			return value == k.value
+		}
 		if asks(meta.Annotations[k.key]) || asks(meta.Labels[k.key]) {
 			out = append(out, fmt.Sprintf("`wherry backup` ignores %s: %s", k.key, k.advice))
 		}

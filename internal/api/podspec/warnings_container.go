@@ -66,7 +66,10 @@ func (w *warner) containers(meta *metav1.ObjectMeta, s *corev1.PodSpec) {
 			if sc == nil || sc.SeccompProfile == nil {
 				w.annotation(meta, corev1.SeccompContainerAnnotationKeyPrefix+c.Name, seccompGone)
 			}
-			if key := appArmorPrefix + c.Name; (ofPod == "" || meta.Annotations[key] != ofPod) && (sc == nil || sc.AppArmorProfile == nil) {
+			key := appArmorPrefix + c.Name
+			repeatsPod := ofPod != "" && meta.Annotations[key] == ofPod
+			hasField := sc != nil && sc.AppArmorProfile != nil
+			if !repeatsPod && !hasField {
 				w.annotation(meta, key, appArmorOld)
 			}
 		}

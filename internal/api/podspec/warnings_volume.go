@@ -167,5 +167,9 @@ func (w *warner) overlap(volume string, files []file, what func() string) {
 
 // within reports whether path equals dir or is below it.
 func within(path, dir string) bool {
-	return path != "" && dir != "" && strings.HasPrefix(path, dir) && (len(path) == len(dir) || path[len(dir)] == '/')
+	rest, ok := strings.CutPrefix(path, dir)
+	if !ok || dir == "" {
+		return false
+	}
+	return rest == "" || rest[0] == '/'
 }

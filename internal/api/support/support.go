@@ -102,7 +102,7 @@ func (w *walker) field(v reflect.Value, p *plan) {
 				w.found = append(w.found, Finding{Verdict: r.verdict, Path: w.path().Key(key.String()), Why: r.why})
 			}
 		}
-	case (kind == reflect.Slice || kind == reflect.Map) && v.Len() == 0, kind != reflect.Struct && v.IsZero():
+	case kind == reflect.Slice && v.Len() == 0, kind == reflect.Map && v.Len() == 0, kind != reflect.Struct && v.IsZero():
 	default:
 		if r := p.rule("", v); r.reported() {
 			w.found = append(w.found, Finding{r.verdict, w.path(), r.why, v})
@@ -126,7 +126,10 @@ func (w *walker) path() (p *field.Path) {
 // rule returns the first rule that matches a set field, whose key is empty, or an entry of a map.
 func (p *plan) rule(key string, value reflect.Value) rule {
 	for _, r := range p.rules {
-		if matches(r.key, key) && (!r.hasValue || matches(r.value, fmt.Sprint(reflect.Indirect(value)))) {
+		if !matches(r.key, key) {
+			continue
+		}
+		if !r.hasValue || matches(r.value, fmt.Sprint(reflect.Indirect(value))) {
 			return r
 		}
 	}

@@ -196,3 +196,6 @@ func (c Chain) Release(r *Request) ([]store.Change, error) {
 	}
 	return all, nil
 }
+
+// createsObject reports whether the request creates the object itself, and not one of its subresources.
+func (r *Request) createsObject() bool { return r.Operation == Create && r.Subresource == "" }

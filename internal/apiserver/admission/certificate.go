@@ -29,9 +29,10 @@ func approver(r *Request) error {
 // signer requires the sign verb on the request's signer for writing the certificate and
 // conditions of a certificate request.
 func signer(r *Request) error {
-	old, ok := r.Old.(*certificatesv1.CertificateSigningRequest)
-	csr, ok2 := r.Object.(*certificatesv1.CertificateSigningRequest)
-	if !ok || !ok2 || r.Operation != Update || r.Subresource != "status" {
+	old, wasRequest := r.Old.(*certificatesv1.CertificateSigningRequest)
+	csr, isRequest := r.Object.(*certificatesv1.CertificateSigningRequest)
+	updatesStatus := r.Operation == Update && r.Subresource == "status"
+	if !wasRequest || !isRequest || !updatesStatus {
 		return nil
 	}
 	if bytes.Equal(old.Status.Certificate, csr.Status.Certificate) &&
@@ -61,7 +62,7 @@ func (r *Request) allowsSigner(verb, signer string) bool {
 // ordinary users. It ignores unreadable requests, which validation reports.
 func subject(r *Request) error {
 	csr, ok := r.Object.(*certificatesv1.CertificateSigningRequest)
-	if !ok || r.Operation != Create || r.Subresource != "" || csr.Spec.SignerName != certificatesv1.KubeAPIServerClientSignerName {
+	if !ok || !r.createsObject() || csr.Spec.SignerName != certificatesv1.KubeAPIServerClientSignerName {
 		return nil
 	}
 	block, _ := pem.Decode(csr.Spec.Request)

@@ -23,7 +23,7 @@ const (
 // means a volume without a class.
 func defaultStorageClass(r *Request) error {
 	claim, ok := r.Object.(*corev1.PersistentVolumeClaim)
-	if !ok || r.Operation != Create || r.Subresource != "" || claim.Spec.StorageClassName != nil {
+	if !ok || !r.createsObject() || claim.Spec.StorageClassName != nil {
 		return nil
 	}
 	if _, ok := claim.Annotations[corev1.BetaStorageClassAnnotation]; ok {
@@ -53,7 +53,7 @@ func StorageClassOf(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (*storag
 // defaultIngressClass gives an Ingress the default IngressClass unless it names a class.
 func defaultIngressClass(r *Request) error {
 	ingress, ok := r.Object.(*networkingv1.Ingress)
-	if !ok || r.Operation != Create || r.Subresource != "" || ingress.Spec.IngressClassName != nil {
+	if !ok || !r.createsObject() || ingress.Spec.IngressClassName != nil {
 		return nil
 	}
 	if _, ok := ingress.Annotations[ingressAnnotation]; ok {
@@ -75,7 +75,8 @@ func newestDefault[T api.Object](snap *store.Snapshot, resource string, annotati
 	for _, class := range classes {
 		for _, a := range annotations {
 			created := class.GetCreationTimestamp()
-			if class.GetAnnotations()[a] == "true" && (newest == nil || created.After(newest.GetCreationTimestamp().Time)) {
+			newer := newest == nil || created.After(newest.GetCreationTimestamp().Time)
+			if class.GetAnnotations()[a] == "true" && newer {
 				newest = class
 			}
 		}

@@ -99,7 +99,9 @@ func checkLimits(r *Request) error {
 	var check func(*corev1.LimitRangeItem) []error
 	switch obj := r.Object.(type) {
 	case *corev1.Pod:
-		if r.Operation == Create && r.Subresource != "" || r.Operation == Update && r.Subresource != "resize" {
+		createsSubresource := r.Operation == Create && r.Subresource != ""
+		keepsResources := r.Operation == Update && r.Subresource != "resize"
+		if createsSubresource || keepsResources {
 			return nil
 		}
 		check = func(item *corev1.LimitRangeItem) []error { return checkPod(item, obj) }

@@ -56,8 +56,7 @@ func ownNode(r *Request) error {
 			continue
 		}
 		ip, err := netip.ParseAddr(a.Address)
-		usable := ip.IsGlobalUnicast() && ip.Zone() == "" || ip.Is4() && ip.IsLinkLocalUnicast()
-		if err != nil || a.Type != corev1.NodeInternalIP || !usable {
+		if err != nil || a.Type != corev1.NodeInternalIP || !reachableAddress(ip) {
 			return fmt.Errorf("report %s %q in status.addresses: only its name and addresses that other machines can reach",
 				a.Type, a.Address)
 		}
@@ -67,6 +66,15 @@ func ownNode(r *Request) error {
 		}
 	}
 	return nil
+}
+
+// reachableAddress reports whether ip can lead other machines to a node. A loopback address would lead each of them to
+// itself, and an IPv6 link-local address needs a zone, which has a meaning only on one machine.
+func reachableAddress(ip netip.Addr) bool {
+	if ip.IsLinkLocalUnicast() {
+		return ip.Is4()
+	}
+	return ip.IsGlobalUnicast() && ip.Zone() == ""
 }
 
 // balancerOwner names the Service whose load balancer has ip as an address of its own, or returns "".
@@ -185,12 +193,14 @@ func ownVolume(r *Request) error {
 	v := r.Object.(*corev1.PersistentVolume)
 	old := r.Old.(*corev1.PersistentVolume)
 	released := slices.DeleteFunc(slices.Clone(old.Finalizers), func(f string) bool { return f == claims.DataFinalizer })
+	// The finalizer keeps the volume until its data are released, so a node may remove it only once the deletion has begun.
+	releasesData := old.DeletionTimestamp != nil && slices.Equal(v.Finalizers, released)
 	switch {
 	case claims.Home(old) != r.Node:
 		return errors.New("modify volumes whose data it does not have")
 	case v.Annotations[claims.HasData] != "true" && !maps.Equal(v.Annotations, old.Annotations):
 		return fmt.Errorf("set the annotation %s to anything but true", claims.HasData)
-	case !slices.Equal(v.Finalizers, old.Finalizers) && (old.DeletionTimestamp == nil || !slices.Equal(v.Finalizers, released)):
+	case !slices.Equal(v.Finalizers, old.Finalizers) && !releasesData:
 		return fmt.Errorf("modify metadata.finalizers, except to remove %s from a deleted volume", claims.DataFinalizer)
 	}
 	return nil
@@ -209,18 +219,23 @@ func ownClaim(r *Request) error {
 		return errors.New("modify claims whose data are on another node")
 	}
 	size := c.Status.Capacity.Storage()
-	if grown := size.Cmp(*old.Status.Capacity.Storage()); grown < 0 || grown > 0 && size.Cmp(*v.Spec.Capacity.Storage()) > 0 {
+	growth := size.Cmp(*old.Status.Capacity.Storage())
+	outgrowsVolume := growth > 0 && size.Cmp(*v.Spec.Capacity.Storage()) > 0
+	if growth < 0 || outgrowsVolume {
 		return errors.New("lower status.capacity, or raise it above the capacity of the volume")
 	}
 	mayCallFull := claims.Home(v) == r.Node && claims.Grows(old) && claims.NearlyFullOf(old) == nil
 	mayFail := claims.AwaitsNodeResize(old)
 	for _, is := range c.Status.Conditions {
-		if mayFail && is.Type == corev1.PersistentVolumeClaimNodeResizeError && is.Status == corev1.ConditionTrue && is.Reason == "" &&
-			len(is.Message) <= claims.MaxResizeError {
+		// Users read these conditions, so a node may add each only once, and text of its own only to an error.
+		plainlyTrue := is.Status == corev1.ConditionTrue && is.Reason == ""
+		reportsFailure := plainlyTrue && is.Type == corev1.PersistentVolumeClaimNodeResizeError && len(is.Message) <= claims.MaxResizeError
+		reportsFull := plainlyTrue && claims.IsNearlyFull(is) && is.Message == ""
+		if mayFail && reportsFailure {
 			mayFail = false
 			continue
 		}
-		if mayCallFull && claims.IsNearlyFull(is) && is.Status == corev1.ConditionTrue && is.Reason == "" && is.Message == "" {
+		if mayCallFull && reportsFull {
 			mayCallFull = false
 			continue
 		}
@@ -232,7 +247,10 @@ func ownClaim(r *Request) error {
 	}
 	for name, is := range c.Status.AllocatedResourceStatuses {
 		was, ok := old.Status.AllocatedResourceStatuses[name]
-		if !ok || is != was && (!claims.IsNodeResize(is) || !claims.IsNodeResize(was)) {
+		// A node may go from one of its own states of an expansion to another. The other states are the controller's.
+		ownStep := claims.IsNodeResize(was) && claims.IsNodeResize(is)
+		allowed := is == was || ownStep
+		if !ok || !allowed {
 			return errors.New("add to status.allocatedResourceStatuses")
 		}
 	}
@@ -245,7 +263,9 @@ func ownObject(r *Request) error {
 		return errors.New("modify the objects of other nodes")
 	}
 	for _, o := range r.Object.GetOwnerReferences() {
-		if o.APIVersion != "v1" || o.Kind != "Node" || o.Name != r.Node || ptr.Deref(o.BlockOwnerDeletion, false) {
+		isOwnNode := o.APIVersion == "v1" && o.Kind == "Node" && o.Name == r.Node
+		// With blockOwnerDeletion, a node could delay its own removal from the cluster.
+		if !isOwnNode || ptr.Deref(o.BlockOwnerDeletion, false) {
 			return errors.New("name anything but its Node in metadata.ownerReferences, or block its deletion")
 		}
 	}
@@ -255,7 +275,11 @@ func ownObject(r *Request) error {
 // ownEvent keeps a node from speaking for others, and from changing what they have said.
 func ownEvent(r *Request) error {
 	for _, obj := range []api.Object{r.Object, r.Old} {
-		if e, ok := obj.(*corev1.Event); ok && (e.Source.Host != r.Node || cmp.Or(e.ReportingInstance, r.Node) != r.Node) {
+		e, ok := obj.(*corev1.Event)
+		if !ok {
+			continue
+		}
+		if e.Source.Host != r.Node || cmp.Or(e.ReportingInstance, r.Node) != r.Node {
 			return errors.New("write Events whose source.host or reportingInstance is not its name")
 		}
 	}
@@ -279,7 +303,9 @@ func restricted(is, was map[string]string) []string {
 func overridden(is, was map[string]string) []string {
 	var keys []string
 	for key, old := range was {
-		if value, ok := is[key]; !ok || value != old && !registration.Builtin(key) {
+		value, kept := is[key]
+		changed := value != old && !registration.Builtin(key)
+		if !kept || changed {
 			keys = append(keys, key)
 		}
 	}

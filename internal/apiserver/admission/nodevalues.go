@@ -185,7 +185,8 @@ func (v *valueWalk) value(value reflect.Value, field string) {
 	}
 	rule := valueRules[field]
 	kind := value.Kind()
-	if (kind == reflect.Slice || kind == reflect.Map) && rule.entries > 0 && value.Len() > rule.entries {
+	collection := kind == reflect.Slice || kind == reflect.Map
+	if collection && rule.entries > 0 && value.Len() > rule.entries {
 		v.refuse(field, fmt.Sprint(value.Len(), " entries"), "the limit is %d", rule.entries)
 	}
 	switch {

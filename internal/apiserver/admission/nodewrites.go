@@ -170,7 +170,11 @@ func (w NodeWrite) otherEntries(path string, is, was reflect.Value, found func(p
 		entry := path + "[" + key.String() + "]"
 		a := is.MapIndex(key)
 		b := was.MapIndex(key)
-		if slices.Contains(w.Fields, entry) || a.IsValid() && b.IsValid() && equality.Semantic.DeepEqual(a.Interface(), b.Interface()) {
+		if slices.Contains(w.Fields, entry) {
+			continue // the node may write this entry
+		}
+		inBoth := a.IsValid() && b.IsValid()
+		if inBoth && equality.Semantic.DeepEqual(a.Interface(), b.Interface()) {
 			continue
 		}
 		found(entry, func() {

@@ -26,14 +26,17 @@ func defaultTolerations(r *Request) error {
 
 func tolerates(list []corev1.Toleration, key string) bool {
 	return slices.ContainsFunc(list, func(t corev1.Toleration) bool {
-		return (t.Key == key || t.Key == "") && (t.Effect == corev1.TaintEffectNoExecute || t.Effect == "")
+		coversKey := t.Key == key || t.Key == ""
+		coversEviction := t.Effect == corev1.TaintEffectNoExecute || t.Effect == ""
+		return coversKey && coversEviction
 	})
 }
 
 // topologyLabels copies a node's zone and region to a pod that is bound to the node or created on it, for the downward API.
 func topologyLabels(r *Request) error {
 	pod, ok := r.Object.(*corev1.Pod)
-	if !ok || pod.Spec.NodeName == "" || r.Operation != Create && r.Subresource != "binding" {
+	placesPod := r.Operation == Create || r.Subresource == "binding"
+	if !ok || pod.Spec.NodeName == "" || !placesPod {
 		return nil
 	}
 	node, ok := r.Snapshot.Get(api.Key{Resource: "nodes", Name: pod.Spec.NodeName})

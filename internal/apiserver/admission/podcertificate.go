@@ -22,11 +22,15 @@ func attester(r *Request) error {
 	if !ok || b.Spec.SignerName == "" {
 		return nil
 	}
-	if old, ok := r.Old.(*certificatesv1.ClusterTrustBundle); ok && b.Spec == old.Spec &&
-		equality.Semantic.DeepEqual(b.Labels, old.Labels) && equality.Semantic.DeepEqual(b.Annotations, old.Annotations) {
+	if old, ok := r.Old.(*certificatesv1.ClusterTrustBundle); ok && sameAttestedFields(b, old) {
 		return nil // the garbage collector changes owners and finalizers
 	}
 	return r.needsSigner("attest", b.Spec.SignerName)
+}
+
+// sameAttestedFields reports whether two versions of a bundle have the same spec, labels and annotations.
+func sameAttestedFields(a, b *certificatesv1.ClusterTrustBundle) bool {
+	return a.Spec == b.Spec && equality.Semantic.DeepEqual(a.Labels, b.Labels) && equality.Semantic.DeepEqual(a.Annotations, b.Annotations)
 }
 
 // podSigner requires the sign verb on the signer of a PodCertificateRequest for answering it.

@@ -44,7 +44,9 @@ func PodSecurity() Plugin {
 type podSecurity struct{ checks policy.Evaluator }
 
 func (p podSecurity) admit(r *Request) error {
-	if pod, ok := r.Object.(*corev1.Pod); ok && r.Subresource != "status" && r.Subresource != "binding" && r.Subresource != "eviction" {
+	// These subresources cannot change what a pod may do. Every other write of a pod is checked.
+	keepsPrivileges := r.Subresource == "status" || r.Subresource == "binding" || r.Subresource == "eviction"
+	if pod, ok := r.Object.(*corev1.Pod); ok && !keepsPrivileges {
 		return p.admitPod(r, pod)
 	}
 	if r.Subresource != "" {
@@ -189,7 +191,8 @@ func (p podSecurity) admitNamespace(r *Request, ns *corev1.Namespace) error {
 	}
 	now := levels.Enforce
 	was := before.Enforce
-	if now.Level != standards.LevelPrivileged && (now.Version != was.Version || standards.CompareLevels(now.Level, was.Level) > 0) {
+	mayBeStricter := now.Version != was.Version || standards.CompareLevels(now.Level, was.Level) > 0
+	if now.Level != standards.LevelPrivileged && mayBeStricter {
 		r.Warnings = append(r.Warnings, p.reviewPods(r.Snapshot, ns.Name, now)...)
 	}
 	return nil
@@ -204,7 +207,8 @@ func (p podSecurity) reviewPods(s *store.Snapshot, namespace string, level stand
 	}
 	names := map[string][]string{} // by violation
 	for i, pod := range pods {
-		if i == maxExistingPods || i > 0 && time.Now().After(deadline) {
+		outOfTime := i > 0 && time.Now().After(deadline) // the first pod is always checked
+		if i == maxExistingPods || outOfTime {
 			warnings = append(warnings,
 				fmt.Sprintf("new PodSecurity enforce level only checked against the first %d of %d existing pods", i, len(pods)))
 			break

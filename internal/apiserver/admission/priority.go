@@ -106,7 +106,8 @@ func defaultClass(snap *store.Snapshot) (found *schedulingv1.PriorityClass, err 
 		if err != nil {
 			return nil, err
 		}
-		if class.GlobalDefault && (found == nil || found.Value > class.Value) {
+		lowest := found == nil || class.Value < found.Value
+		if class.GlobalDefault && lowest {
 			found = class
 		}
 	}
@@ -119,8 +120,11 @@ func oneDefault(r *Request, class *schedulingv1.PriorityClass) error {
 		return nil
 	}
 	there, err := defaultClass(r.Snapshot)
-	if err != nil || there == nil || r.Operation == Update && there.Name == class.Name {
+	if err != nil || there == nil {
 		return err
+	}
+	if r.Operation == Update && there.Name == class.Name {
+		return nil // the class is the default already
 	}
 	return apierr.Forbidden(priorityClasses, class.Name,
 		fmt.Errorf("PriorityClass %v is already marked as default. Only one default can exist", there.Name))

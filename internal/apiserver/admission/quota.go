@@ -73,8 +73,11 @@ func changeUsage(r *Request, namespace string) ([]store.Change, error) {
 			return nil, err
 		}
 		usage, ok := r.Snapshot.Get(usageKey(q))
-		if !ok || r.Kind.KeyResource() == quotas && r.Old != nil && r.Old.GetUID() == q.UID {
-			continue // not counted yet, or the quota itself, which recount handles
+		if !ok {
+			continue // not counted yet
+		}
+		if r.Kind.KeyResource() == quotas && r.Old != nil && r.Old.GetUID() == q.UID {
+			continue // the quota itself, which recount handles
 		}
 		now := uses(q, r.Kind.KeyResource(), r.Object)
 		before := uses(q, r.Kind.KeyResource(), r.Old)

@@ -28,7 +28,8 @@ func ReplicationWriters() []string {
 // FailsOver reports whether a request is a step of the replication protocol. Webhooks and policies do not review these steps:
 // a webhook may have been on the lost node, or may wait for the volume.
 func FailsOver(r *Request) bool {
-	return r.Kind.KeyResource() == "persistentvolumes" && (r.User.Name == ReplicaCalls || r.User.Name == replicaController)
+	byProtocol := r.User.Name == ReplicaCalls || r.User.Name == replicaController
+	return byProtocol && r.Kind.KeyResource() == "persistentvolumes"
 }
 
 // ReplicationRecords returns the plug-in that keeps users from adding, changing or removing the record of a replicated volume,

@@ -50,7 +50,12 @@ func protectRecord(r *Request) error {
 			field.NewPath("metadata", "annotations").Key(rollback.RequestAnnotation), request,
 			"must be revert:ID, proceed:REVISION or retry:REVISION: `wherry status` prints the command")})
 	}
-	if r.Authorize == nil || !requested && (!w.WithData() || exists && old.WithData() && !writesMore(w, old)) {
+	if r.Authorize == nil {
+		return nil
+	}
+	// The controller takes snapshots with its own rights. A user who asks it for a step, or brings further claims under its care,
+	// must therefore be allowed to take snapshots. Other changes of the workload need no such right.
+	if !requested && !snapshotsMore(w, old, exists) {
 		return nil
 	}
 	target := api.Target{Group: snapshots.Group, Version: "v1", Resource: "volumesnapshots", Namespace: w.GetNamespace()}
@@ -60,6 +65,14 @@ func protectRecord(r *Request) error {
 		return apierr.Forbidden(r.Kind.KeyResource(), w.GetName(), why)
 	}
 	return nil
+}
+
+// snapshotsMore reports whether a workload rolls back with data that its former version, if that exists, did not cover.
+func snapshotsMore(w, old rollback.Workload, exists bool) bool {
+	if !w.WithData() {
+		return false
+	}
+	return !exists || !old.WithData() || writesMore(w, old)
 }
 
 // writesMore reports whether a workload writes to a claim to which its former version did not.
@@ -130,7 +143,9 @@ func guardRollbacks(r *Request, obj api.Object) ([]store.Change, error) {
 		if change.Record != nil {
 			change.Op = store.Put
 		}
-		if change.Record != nil || starting != nil && record.Data {
+		// A pod's start depends on the record as it was read: the check fails the commit if the workload has changed since.
+		pinsRecord := starting != nil && record.Data
+		if change.Record != nil || pinsRecord {
 			changes = append(changes, change)
 		}
 	}

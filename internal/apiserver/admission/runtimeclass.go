@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -84,14 +85,23 @@ func covers(wide, t corev1.Toleration) bool {
 		return true
 	}
 	exists := wide.Operator == corev1.TolerationOpExists
-	if wide.Key != t.Key && (wide.Key != "" || !exists) || wide.Effect != t.Effect && wide.Effect != "" {
+	everyKey := wide.Key == "" && exists
+	coversKey := everyKey || wide.Key == t.Key
+	coversEffect := wide.Effect == "" || wide.Effect == t.Effect
+	if !coversKey || !coversEffect || endsSooner(wide, t) {
 		return false
 	}
-	if wide.Effect == corev1.TaintEffectNoExecute && wide.TolerationSeconds != nil &&
-		(t.TolerationSeconds == nil || *t.TolerationSeconds > *wide.TolerationSeconds) {
+	if exists {
+		return true // every value
+	}
+	sameOperator := cmp.Or(wide.Operator, corev1.TolerationOpEqual) == cmp.Or(t.Operator, corev1.TolerationOpEqual)
+	return sameOperator && wide.Value == t.Value
+}
+
+// endsSooner reports whether a pod would be evicted sooner with toleration a than with b.
+func endsSooner(a, b corev1.Toleration) bool {
+	if a.Effect != corev1.TaintEffectNoExecute || a.TolerationSeconds == nil {
 		return false
 	}
-	same := wide.Operator == t.Operator || wide.Operator == "" && t.Operator == corev1.TolerationOpEqual ||
-		t.Operator == "" && wide.Operator == corev1.TolerationOpEqual
-	return exists || same && wide.Value == t.Value && t.Operator != corev1.TolerationOpExists
+	return b.TolerationSeconds == nil || *a.TolerationSeconds < *b.TolerationSeconds
 }

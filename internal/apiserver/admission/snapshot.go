@@ -28,9 +28,12 @@ func chargeSnapshot(r *Request) error {
 		}
 	}
 	charge, charged := snapshots.ChargeOf(old)
-	if v := volumeToCharge(r, obj); v != nil && (!charged || snapshots.ChargeFor(v).Covers(charge)) {
-		charge = snapshots.ChargeFor(v)
-		charged = true
+	if v := volumeToCharge(r, obj); v != nil {
+		// A charge only rises: a user could otherwise free quota that the snapshot still takes up.
+		if current := snapshots.ChargeFor(v); !charged || current.Covers(charge) {
+			charge = current
+			charged = true
+		}
 	}
 	delete(obj.Annotations, snapshots.ChargeAnnotation)
 	if charged {
@@ -70,7 +73,8 @@ func warnOfLostSnapshots(r *Request, namespace string) {
 			continue // a damaged object must not prevent the deletion
 		}
 		c, err := snapshots.GetContent(r.Snapshot, snapshots.ContentName(s))
-		if err == nil && snapshots.Reserved(c, s) && snapshots.Taken(c) && c.Spec.DeletionPolicy == "Delete" {
+		hasData := err == nil && snapshots.Reserved(c, s) && snapshots.Taken(c)
+		if hasData && c.Spec.DeletionPolicy == "Delete" {
 			lost = append(lost, s.Name)
 		}
 	}

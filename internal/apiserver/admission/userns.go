@@ -37,13 +37,21 @@ func UserNamespaces() Plugin {
 // needsHostUsers reports whether a pod asks for something that a user namespace forbids, or that may not work in one.
 func needsHostUsers(snap *store.Snapshot, pod *corev1.Pod) bool {
 	s := &pod.Spec
-	if sc := s.SecurityContext; sc != nil && (highID(sc.RunAsUser, sc.RunAsGroup, sc.FSGroup) ||
-		slices.ContainsFunc(sc.SupplementalGroups, func(g int64) bool { return highID(&g) })) {
+	sharesNamespace := s.HostNetwork || s.HostPID || s.HostIPC
+	if sharesNamespace || hasHighIDs(s.SecurityContext) || hasHostDevices(pod) {
 		return true
 	}
-	return s.HostNetwork || s.HostPID || s.HostIPC || hasHostDevices(pod) ||
-		slices.ContainsFunc(slices.Concat(s.InitContainers, s.Containers), usesHost) ||
+	return slices.ContainsFunc(slices.Concat(s.InitContainers, s.Containers), usesHost) ||
 		slices.ContainsFunc(s.Volumes, func(v corev1.Volume) bool { return foreignVolume(snap, pod.Namespace, &v) })
+}
+
+// hasHighIDs reports whether a pod's security context, which may be nil, names an ID that a user namespace does not map.
+func hasHighIDs(sc *corev1.PodSecurityContext) bool {
+	if sc == nil {
+		return false
+	}
+	return highID(sc.RunAsUser, sc.RunAsGroup, sc.FSGroup) ||
+		slices.ContainsFunc(sc.SupplementalGroups, func(g int64) bool { return highID(&g) })
 }
 
 // highID reports whether a user namespace lacks one of the IDs.
@@ -58,8 +66,8 @@ func usesHost(c corev1.Container) bool {
 			return true
 		}
 	}
-	sc := c.SecurityContext
-	return len(c.VolumeDevices) > 0 || sc != nil && (ptr.Deref(sc.Privileged, false) || highID(sc.RunAsUser, sc.RunAsGroup))
+	sc := ptr.Deref(c.SecurityContext, corev1.SecurityContext{})
+	return len(c.VolumeDevices) > 0 || ptr.Deref(sc.Privileged, false) || highID(sc.RunAsUser, sc.RunAsGroup)
 }
 
 // foreignVolume reports whether a volume may lack id-mapped mounts: paths of the node and network file systems. A claim that
@@ -77,7 +85,12 @@ func foreignVolume(s *store.Snapshot, namespace string, v *corev1.Volume) bool {
 	if claim == nil {
 		return v.HostPath != nil || v.NFS != nil || v.CSI != nil
 	}
+	if slices.Contains(claim.AccessModes, corev1.ReadWriteMany) || slices.Contains(claim.AccessModes, corev1.ReadOnlyMany) {
+		return true // a volume that nodes share is probably a network file system
+	}
 	pv, bound := s.Lookup(api.Key{Resource: "persistentvolumes", Name: claim.VolumeName}).(*corev1.PersistentVolume)
-	return bound && (pv.Spec.HostPath != nil || pv.Spec.NFS != nil) ||
-		slices.Contains(claim.AccessModes, corev1.ReadWriteMany) || slices.Contains(claim.AccessModes, corev1.ReadOnlyMany)
+	if !bound {
+		return false
+	}
+	return pv.Spec.HostPath != nil || pv.Spec.NFS != nil
 }

@@ -115,11 +115,14 @@ func UsersOf(s *store.Snapshot, c *corev1.PersistentVolumeClaim) []string {
 
 // warnOfIdleGrowth warns about a new annotation claims.Grow that the claim's class cannot serve.
 func warnOfIdleGrowth(r *Request, c *corev1.PersistentVolumeClaim) error {
-	if old, ok := r.Old.(*corev1.PersistentVolumeClaim); !claims.Grows(c) || ok && claims.Grows(old) {
+	old, ok := r.Old.(*corev1.PersistentVolumeClaim)
+	grewBefore := ok && claims.Grows(old)
+	if !claims.Grows(c) || grewBefore {
 		return nil
 	}
 	class, err := StorageClassOf(r.Snapshot, c)
-	if err == nil && (class == nil || class.Provisioner != claims.LocalDriver) {
+	builtIn := class != nil && class.Provisioner == claims.LocalDriver
+	if err == nil && !builtIn {
 		r.Warnings = append(r.Warnings, fmt.Sprintf("metadata.annotations[%s]: has no effect; use a StorageClass with the provisioner %s",
 			claims.Grow, claims.LocalDriver))
 	}
@@ -131,7 +134,10 @@ func warnOfIdleGrowth(r *Request, c *corev1.PersistentVolumeClaim) error {
 func keepGrownSize(r *Request, c, old *corev1.PersistentVolumeClaim) {
 	size, has := c.Spec.Resources.Requests[corev1.ResourceStorage]
 	grown := old.Spec.Resources.Requests.Storage()
-	if !has || !claims.Grows(c) || size.Sign() <= 0 || size.Cmp(*grown) >= 0 || size.Cmp(*old.Status.Capacity.Storage()) > 0 {
+	shrinks := has && size.Sign() > 0 && size.Cmp(*grown) < 0
+	// Validation accepts a smaller request that still exceeds the capacity: it takes back a part of a pending expansion.
+	refused := shrinks && size.Cmp(*old.Status.Capacity.Storage()) <= 0
+	if !refused || !claims.Grows(c) {
 		return
 	}
 	c.Spec.Resources.Requests[corev1.ResourceStorage] = grown.DeepCopy()

@@ -74,7 +74,8 @@ func (a *APIs) Served() *[]Served { return a.served.Load() }
 func (a *APIs) Listed(group, version string) bool {
 	all := a.served.Load()
 	return all != nil && slices.ContainsFunc(*all, func(s Served) bool {
-		return s.Group == group && s.Version == version && (s.Freshness == apidiscoveryv2.DiscoveryFreshnessCurrent || len(s.Resources) > 0)
+		responded := s.Freshness == apidiscoveryv2.DiscoveryFreshnessCurrent || len(s.Resources) > 0
+		return s.Group == group && s.Version == version && responded
 	})
 }
 

@@ -64,7 +64,9 @@ func (a *Allocator) freeAddress(r *reservation, pools []pool) (netip.Addr, bool)
 		bits := p.Addr().BitLen()
 		size := count(p.Prefix, bits)
 		for i := range candidates(size, min(max(16, size/16), 256)) {
-			if ip := nth(p.Prefix, bits, i); p.offers(ip) && ip != a.cfg.DNS && ip != first && p.acquire(r, ip) {
+			ip := nth(p.Prefix, bits, i)
+			reserved := ip == a.cfg.DNS || ip == first
+			if !reserved && p.offers(ip) && p.acquire(r, ip) {
 				return ip, true
 			}
 		}

@@ -30,8 +30,10 @@ func (a *Allocator) Node(s *store.Snapshot, n *corev1.Node) ([]store.Change, fie
 		p, err := netip.ParsePrefix(text)
 		i := max(0, slices.Index(a.cfg.Pods.Families(), api.FamilyOf(p.Addr())))
 		pods := a.cfg.Pods[i]
-		switch bits := nodeBits(pods.Addr()); {
-		case err != nil || p.Bits() != bits || !pods.Contains(p.Addr()) || p.Masked() != p:
+		bits := nodeBits(pods.Addr())
+		wellFormed := err == nil && p.Bits() == bits && p.Masked() == p
+		switch {
+		case !wellFormed || !pods.Contains(p.Addr()):
 			return nil, field.ErrorList{field.Invalid(path, text, fmt.Sprintf("must be a /%d range within %s", bits, pods))}
 		case own[i].IsValid():
 			return nil, field.ErrorList{field.Invalid(path, text, "may specify no more than one CIDR for each IP family")}

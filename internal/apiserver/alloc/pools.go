@@ -63,14 +63,16 @@ func storedPools(s *store.Snapshot) []pool {
 
 // offers reports whether ip is in the pool and is neither its network nor its broadcast address.
 func (p pool) offers(ip netip.Addr) bool {
-	return p.Contains(ip) && ip != p.Addr() && (ip.Is6() || p.Contains(ip.Next()))
+	broadcast := !ip.Is6() && !p.Contains(ip.Next())
+	return p.Contains(ip) && ip != p.Addr() && !broadcast
 }
 
 // acquire reports whether it could add ip to the reservation. The commit fails if the deletion of
 // the pool's ServiceCIDR has started since, so InUse never misses an address.
 func (p pool) acquire(r *reservation, ip netip.Addr) bool {
 	object, exists := r.snap.Get(api.Key{Resource: IPAddresses, Name: ip.String()})
-	if exists && object.Index.Labels[networkingv1.LabelManagedBy] != ManagedBy || !r.acquire(addressKey(ip)) {
+	takenByOthers := exists && object.Index.Labels[networkingv1.LabelManagedBy] != ManagedBy
+	if takenByOthers || !r.acquire(addressKey(ip)) {
 		return false
 	}
 	if p.source != nil {
@@ -119,7 +121,8 @@ func (a *Allocator) serviceCIDR(s *store.Snapshot, c, old *networkingv1.ServiceC
 	var errs field.ErrorList
 	for i, text := range c.Spec.CIDRs {
 		p, err := netip.ParsePrefix(text)
-		if err != nil || slices.Contains(a.cfg.Services, p) || old != nil && slices.Contains(old.Spec.CIDRs, text) {
+		hadRange := old != nil && slices.Contains(old.Spec.CIDRs, text)
+		if err != nil || slices.Contains(a.cfg.Services, p) || hadRange {
 			continue
 		}
 		path := field.NewPath("spec", "cidrs").Index(i)

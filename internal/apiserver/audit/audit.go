@@ -298,7 +298,8 @@ func (e *Entry) secret() bool {
 	case t == nil:
 		return false
 	case t.APIGroup == "":
-		return t.Resource == "secrets" || t.Resource == "serviceaccounts" && t.Subresource == "token"
+		issuesToken := t.Resource == "serviceaccounts" && t.Subresource == "token"
+		return t.Resource == "secrets" || issuesToken
 	}
 	return t.APIGroup == "authentication.k8s.io" && t.Resource == "tokenreviews"
 }

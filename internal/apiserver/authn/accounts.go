@@ -335,7 +335,9 @@ func bound(snap *store.Snapshot, b satoken.Bound, now time.Time) error {
 		{"serviceaccounts", b.Namespace, &b.ServiceAccount}, {"secrets", b.Namespace, b.Secret},
 		{"pods", b.Namespace, b.Pod}, {"nodes", "", b.Node},
 	} {
-		if on.ref == nil || on.resource == "nodes" && b.Pod != nil { // the node of a pod's token is for information only
+		// A pod's token is bound to the pod, and names the node for information only.
+		informative := on.resource == "nodes" && b.Pod != nil
+		if on.ref == nil || informative {
 			continue
 		}
 		r, ok := snap.Get(api.Key{Resource: on.resource, Namespace: on.namespace, Name: on.ref.Name})

@@ -56,8 +56,8 @@ func (a *Accounts) bootstrapper(snap *store.Snapshot, id, secret string) (api.Us
 	if err != nil && !errors.Is(err, apierr.ErrNotFound) {
 		return api.User{}, err
 	}
-	if err != nil || s.DeletionTimestamp != nil || s.Type != bootstrapType ||
-		string(s.Data["token-id"]) != id || subtle.ConstantTimeCompare(s.Data["token-secret"], []byte(secret)) != 1 {
+	// All causes get the same error, so that it does not tell which tokens exist.
+	if err != nil || !holdsToken(s, id, secret) {
 		return api.User{}, fmt.Errorf("bootstrap token %s does not exist, or its secret does not match", id)
 	}
 	if text := string(s.Data["expiration"]); text != "" {
@@ -84,4 +84,13 @@ func (a *Accounts) bootstrapper(snap *store.Snapshot, id, secret string) (api.Us
 		}
 	}
 	return u, nil
+}
+
+// holdsToken reports whether s is the Secret of a bootstrap token with the given parts. The deletion of the Secret revokes
+// the token at once, even if a finalizer keeps the object.
+func holdsToken(s *corev1.Secret, id, secret string) bool {
+	if s.DeletionTimestamp != nil || s.Type != bootstrapType {
+		return false
+	}
+	return string(s.Data["token-id"]) == id && subtle.ConstantTimeCompare(s.Data["token-secret"], []byte(secret)) == 1
 }

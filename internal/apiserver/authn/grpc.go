@@ -55,7 +55,9 @@ func connection(ctx context.Context) *tls.ConnectionState {
 // handler's Call, because the action of a stream is not known yet.
 func (a *Authenticator) requireUser(ctx context.Context, method string, open []string) error {
 	for _, o := range open {
-		if method == o || strings.HasSuffix(o, "/") && strings.HasPrefix(method, o) {
+		// Only a name that ends in a slash opens a whole service, so a method does not open others that begin with its name.
+		inOpenService := strings.HasSuffix(o, "/") && strings.HasPrefix(method, o)
+		if method == o || inOpenService {
 			return nil
 		}
 	}

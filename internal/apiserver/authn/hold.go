@@ -63,7 +63,8 @@ func (a *Authenticator) Hold(ctx context.Context, s *tls.ConnectionState) (_ con
 // holdToken ties the held request in ctx, if there is one, to the accepted token of a local user or an OpenID provider.
 // It then checks the token again, because a Recheck since the authentication has not seen the token.
 func (a *Authenticator) holdToken(ctx context.Context, token string, expires time.Time) error {
-	if !isLocal(token) && expires.IsZero() || a.cfg.StillValid == nil {
+	canLapse := isLocal(token) || !expires.IsZero()
+	if !canLapse || a.cfg.StillValid == nil {
 		return nil
 	}
 	h, ok := ctx.Value(holdingKey{}).(*holding)

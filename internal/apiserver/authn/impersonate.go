@@ -88,7 +88,8 @@ func account(user string) (namespace, name string, ok bool) {
 		return "", "", false
 	}
 	namespace, name, ok = strings.Cut(rest, ":")
-	return namespace, name, ok && namespace != "" && name != "" && !strings.Contains(name, ":")
+	hasTwoParts := ok && !strings.Contains(name, ":")
+	return namespace, name, hasTwoParts && namespace != "" && name != ""
 }
 
 // extra collects the Impersonate-Extra-KEY headers. Keys are percent-encoded and in lower case.

@@ -101,7 +101,9 @@ func (z *Authorizer) Decide(a Attributes) (allowed bool, reason string) {
 	if err != nil {
 		return false, err.Error()
 	}
-	if t := &a.Target; a.Verb == "get" && t.Group == "" && t.Resource == "namespaces" && t.Name != "" {
+	t := &a.Target
+	namesNamespace := t.Group == "" && t.Resource == "namespaces" && t.Name != ""
+	if namesNamespace && a.Verb == "get" {
 		t.Namespace = t.Name // the bindings in a namespace also grant reading the Namespace, but not changing its labels
 	}
 	if grant, ok := ix.allows(a); ok {

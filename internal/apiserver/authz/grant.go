@@ -24,7 +24,10 @@ const Group = rbacv1.GroupName
 // aggregated roles select their rules by label. Objects of other API groups are
 // always allowed.
 func (z *Authorizer) MayGrant(u api.User, obj, old api.Object) error {
-	if u.Has(Masters) || u.Has(Members) || old != nil && onlyCollected(obj, old) {
+	if u.Has(Masters) || u.Has(Members) {
+		return nil // they have every permission
+	}
+	if old != nil && onlyCollected(obj, old) {
 		return nil
 	}
 	switch o := obj.(type) {
@@ -35,7 +38,8 @@ func (z *Authorizer) MayGrant(u api.User, obj, old api.Object) error {
 		// A role with an aggregationRule can come to grant anything, and a role that
 		// loses its aggregationRule keeps the aggregated rules.
 		was, _ := old.(*rbacv1.ClusterRole)
-		if o.AggregationRule != nil || was != nil && was.AggregationRule != nil {
+		wasAggregated := was != nil && was.AggregationRule != nil
+		if o.AggregationRule != nil || wasAggregated {
 			rules = append(slices.Clone(rules), everything()...)
 		}
 		return z.mayRule(u, "clusterroles", "", o.Name, rules)

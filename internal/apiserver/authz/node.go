@@ -72,7 +72,8 @@ func (z *Authorizer) nodeMay(a Attributes, node string) string {
 		}
 		return none
 	case "resource.k8s.io/resourceslices":
-		if (a.Verb == "get" || a.Verb == "delete") && z.isOf(node, api.Key{Resource: deviceclaims.Slices, Name: t.Name}) {
+		getsOrDeletes := a.Verb == "get" || a.Verb == "delete"
+		if getsOrDeletes && z.isOf(node, api.Key{Resource: deviceclaims.Slices, Name: t.Name}) {
 			return ""
 		}
 		return "can only get and delete the ResourceSlices of the requesting node"
@@ -83,12 +84,17 @@ func (z *Authorizer) nodeMay(a Attributes, node string) string {
 	}
 	// Admission checks that a requested token is bound to one of the node's pods.
 	token := key.Resource == "serviceaccounts" && t.Subresource == "token" && a.Verb == "create"
-	read := (a.Verb == "get" || a.Verb == "list" || a.Verb == "watch") && (t.Subresource == "" || t.Subresource == "status")
+	readVerb := a.Verb == "get" || a.Verb == "list" || a.Verb == "watch"
+	objectOrStatus := t.Subresource == "" || t.Subresource == "status"
+	read := readVerb && objectOrStatus
 	write := a.Verb == "patch" || a.Verb == "update"
+	readOrWrite := read || write
+	isSettings := key == settings.Key || key == settings.LoginsKey
+	singleObject := t.Name != "" && t.Subresource == ""
 	switch {
-	case read && (key == settings.Key || key == settings.LoginsKey):
+	case read && isSettings: // every node needs them, whatever its pods
 		return ""
-	case t.Name != "" && t.Subresource == "" && (read || write) && z.keeps(node, key):
+	case singleObject && readOrWrite && z.keeps(node, key): // admission limits what a write may change
 		return ""
 	case key.Resource == "persistentvolumeclaims" && t.Subresource == "status" && write: // after the node has expanded a volume
 		read = true
@@ -112,13 +118,22 @@ func (z *Authorizer) nodeMayPod(a Attributes, node string) string {
 	if t.Name == "" {
 		return "nodes may read only single pods that are bound to them"
 	}
-	may := t.Subresource == "" && (a.Verb == "get" || a.Verb == "delete") || t.Subresource == "status" || t.Subresource == "eviction"
-	if may {
-		if z.isOf(node, api.Key{Resource: "pods", Namespace: t.Namespace, Name: t.Name}) {
-			return ""
-		}
+	if nodeMayAskOfPod(a.Verb, t.Subresource) && z.isOf(node, api.Key{Resource: "pods", Namespace: t.Namespace, Name: t.Name}) {
+		return ""
 	}
 	return fmt.Sprintf("node %q may only touch pods bound to itself", node)
+}
+
+// nodeMayAskOfPod reports whether a node may make a request for one of its own pods. It may not write the pod itself,
+// because the spec decides which Secrets the node may read.
+func nodeMayAskOfPod(verb, subresource string) bool {
+	switch subresource {
+	case "":
+		return verb == "get" || verb == "delete"
+	case "status", "eviction":
+		return true
+	}
+	return false
 }
 
 // isOf reports whether an object's spec.nodeName is node, or the object is missing.

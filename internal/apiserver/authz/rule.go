@@ -16,7 +16,16 @@ func Allows(r rbacv1.PolicyRule, a Attributes) bool {
 		return slices.ContainsFunc(r.NonResourceURLs, func(url string) bool { return matchesPath(url, a.Path) })
 	}
 	return matches(r.APIGroups, a.Target.Group) && matchesResource(r.Resources, a.Target.Resource, a.Target.Subresource) &&
-		(len(r.ResourceNames) == 0 || a.Target.Name != "" && slices.Contains(r.ResourceNames, a.Target.Name))
+		matchesName(r.ResourceNames, a.Target.Name)
+}
+
+// matchesName reports whether the resourceNames of a rule cover a request. A rule without names covers every object.
+func matchesName(list []string, name string) bool {
+	if len(list) == 0 {
+		return true
+	}
+	// A request without a name is about the whole collection, which a rule for single objects must not open.
+	return name != "" && slices.Contains(list, name)
 }
 
 func matches(list []string, v string) bool {
@@ -25,18 +34,24 @@ func matches(list []string, v string) bool {
 
 // matchesResource matches the forms pods, pods/log, */scale and *.
 func matchesResource(list []string, resource, sub string) bool {
-	for _, have := range list {
-		if have == "*" || sub == "" && have == resource {
+	return slices.ContainsFunc(list, func(have string) bool {
+		switch {
+		case have == "*":
 			return true
+		case sub == "":
+			return have == resource
 		}
-		if parent, child, ok := strings.Cut(have, "/"); ok && sub != "" && child == sub && (parent == "*" || parent == resource) {
-			return true
-		}
-	}
-	return false
+		// A subresource needs its own entry: the right to pods does not include pods/exec.
+		parent, child, _ := strings.Cut(have, "/")
+		coversParent := parent == "*" || parent == resource
+		return coversParent && child == sub
+	})
 }
 
 // matchesPath matches the forms /metrics, /healthz/* and *.
 func matchesPath(url, path string) bool {
-	return url == path || strings.HasSuffix(url, "*") && strings.HasPrefix(path, strings.TrimRight(url, "*"))
+	if strings.HasSuffix(url, "*") {
+		return strings.HasPrefix(path, strings.TrimRight(url, "*"))
+	}
+	return url == path
 }

@@ -197,13 +197,13 @@ func (d *Definitions) read(r *api.Record, was *definition) (*definition, error) 
 // established reports whether the kinds of a definition are served. A terminating definition is served
 // regardless of its conditions, so that its objects can be deleted.
 func established(crd *apiextensionsv1.CustomResourceDefinition) bool {
-	return apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established) ||
-		crd.DeletionTimestamp != nil && crd.Status.AcceptedNames.Kind != ""
+	terminating := crd.DeletionTimestamp != nil && crd.Status.AcceptedNames.Kind != ""
+	return terminating || apihelpers.IsCRDConditionTrue(crd, apiextensionsv1.Established)
 }
 
 // same reports whether two states of a definition describe the same kinds.
 func same(a, b *apiextensionsv1.CustomResourceDefinition) bool {
-	return a.UID == b.UID && a.Generation == b.Generation && (a.DeletionTimestamp == nil) == (b.DeletionTimestamp == nil) &&
-		established(a) == established(b) &&
-		equality.Semantic.DeepEqual(a.Status.AcceptedNames, b.Status.AcceptedNames)
+	sameSpec := a.UID == b.UID && a.Generation == b.Generation
+	sameStage := (a.DeletionTimestamp == nil) == (b.DeletionTimestamp == nil) && established(a) == established(b)
+	return sameSpec && sameStage && equality.Semantic.DeepEqual(a.Status.AcceptedNames, b.Status.AcceptedNames)
 }

@@ -1,6 +1,7 @@
 package customresource
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -183,8 +184,8 @@ func deprecation(crd *apiextensionsv1.CustomResourceDefinition, v *apiextensions
 	text := fmt.Sprintf("%s/%s %s is deprecated", crd.Spec.Group, v.Name, crd.Spec.Names.Kind)
 	newest := ""
 	for _, o := range crd.Spec.Versions {
-		if o.Served && !o.Deprecated && apiversion.CompareKubeAwareVersionStrings(v.Name, o.Name) < 0 &&
-			(newest == "" || apiversion.CompareKubeAwareVersionStrings(newest, o.Name) < 0) {
+		newerThanBest := apiversion.CompareKubeAwareVersionStrings(cmp.Or(newest, v.Name), o.Name) < 0
+		if o.Served && !o.Deprecated && newerThanBest {
 			newest = o.Name
 		}
 	}
@@ -198,7 +199,8 @@ func deprecation(crd *apiextensionsv1.CustomResourceDefinition, v *apiextensions
 func finalizerWarnings(obj, old api.Object) []string {
 	var out []string
 	for _, f := range obj.GetFinalizers() {
-		if old != nil && slices.Contains(old.GetFinalizers(), f) || strings.Contains(f, "/") || api.StandardFinalizer(f) {
+		isNew := old == nil || !slices.Contains(old.GetFinalizers(), f)
+		if !isNew || strings.Contains(f, "/") || api.StandardFinalizer(f) {
 			continue
 		}
 		advice := "prefer a domain-qualified finalizer name to avoid accidental conflicts with other finalizer writers"

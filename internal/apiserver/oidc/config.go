@@ -66,11 +66,15 @@ func decode(text []byte) (*apiserver.AuthenticationConfiguration, error) {
 		return nil, err
 	}
 	const group = "apiserver.config.k8s.io"
-	switch {
-	case file.Kind != "AuthenticationConfiguration" || file.APIVersion != group+"/v1" && file.APIVersion != group+"/v1beta1":
+	knownVersion := file.APIVersion == group+"/v1" || file.APIVersion == group+"/v1beta1"
+	if file.Kind != "AuthenticationConfiguration" || !knownVersion {
 		return nil, fmt.Errorf("apiVersion, kind: must be %s/v1 and AuthenticationConfiguration", group)
-	case file.Anonymous != nil && (!file.Anonymous.Enabled || len(file.Anonymous.Conditions) > 0):
-		return nil, errors.New("anonymous: not supported; remove the field: RBAC decides what anonymous users may read")
+	}
+	// A restriction of anonymous requests is refused, not ignored: the administrator would rely on it.
+	if a := file.Anonymous; a != nil {
+		if !a.Enabled || len(a.Conditions) > 0 {
+			return nil, errors.New("anonymous: not supported; remove the field: RBAC decides what anonymous users may read")
+		}
 	}
 	out := &apiserver.AuthenticationConfiguration{}
 	return out, apiserverv1.Convert_v1_AuthenticationConfiguration_To_apiserver_AuthenticationConfiguration(&file, out, nil)

@@ -80,10 +80,11 @@ func (k *keys) run(ctx context.Context) {
 		} else {
 			wait = retry.Next()
 		}
+		warningDue := last.err == nil || time.Since(warned) >= warnEvery
 		switch {
 		case err == nil && last.err != nil:
 			k.log.Info("keys of the OpenID provider fetched", "issuer", k.issuer, "keys", len(set))
-		case err != nil && (last.err == nil || time.Since(warned) >= warnEvery):
+		case err != nil && warningDue:
 			warned = time.Now()
 			k.log.Warn("fetch keys of the OpenID provider failed; retrying", "issuer", k.issuer, "err", err)
 		}

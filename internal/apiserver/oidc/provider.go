@@ -122,7 +122,8 @@ func (p *provider) fetch(ctx context.Context) ([]crypto.PublicKey, error) {
 		if certparse.CheckWebKey(raw) != nil || key.UnmarshalJSON(raw) != nil {
 			continue
 		}
-		if certparse.CheckKey(key.Key) == nil && (key.Use == "" || key.Use == "sig") {
+		signs := key.Use == "" || key.Use == "sig" // a key for encryption must not verify tokens
+		if signs && certparse.CheckKey(key.Key) == nil {
 			out = append(out, key.Key)
 		}
 	}

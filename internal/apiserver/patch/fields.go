@@ -92,7 +92,8 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 	if wanted.Object == nil {
 		wanted.Object = map[string]any{}
 	}
-	if len(patch) > wideFrom && wide(reflect.ValueOf(wanted.Object)) || tooWide(live) {
+	widePatch := len(patch) > wideFrom && wide(reflect.ValueOf(wanted.Object))
+	if widePatch || tooWide(live) {
 		return nil, apierr.TooLarge(
 			"fields of maps and lists with more than %d entries cannot be applied; create or update the object instead", maxWidth)
 	}
@@ -120,15 +121,18 @@ func (f *Fields) Apply(k *api.Kind, live api.Object, patch []byte, manager, subr
 // are well-formed: every client can use that name.
 func (f *Fields) Update(k *api.Kind, live, obj api.Object, manager, subresource string) error {
 	given := obj.GetManagedFields()
-	if reset(given) && (subresource == "" || live == nil) {
+	mayReset := subresource == "" || live == nil
+	if mayReset && reset(given) {
 		obj.SetManagedFields(nil)
 		return nil
 	}
-	if tooWide(obj) || live != nil && tooWide(live) {
+	wasTooWide := live != nil && tooWide(live)
+	if wasTooWide || tooWide(obj) {
 		obj.SetManagedFields(nil)
 		return nil
 	}
-	if manager == claims.RestoreManager && subresource == "" && len(given) > 0 && !slices.ContainsFunc(given, malformed) {
+	restoresOwners := manager == claims.RestoreManager && subresource == "" && len(given) > 0
+	if restoresOwners && !slices.ContainsFunc(given, malformed) {
 		return nil
 	}
 	tracked := live == nil || len(given) > 0 || len(live.GetManagedFields()) > 0
@@ -139,7 +143,9 @@ func (f *Fields) Update(k *api.Kind, live, obj api.Object, manager, subresource 
 		return nil
 	}
 	obj.GetObjectKind().SetGroupVersionKind(k.Stored().GVK())
-	if live == nil && len(given) == 0 && k.Schema == nil && k.As == nil {
+	freshCreate := live == nil && len(given) == 0
+	storedGoType := k.Schema == nil && k.As == nil
+	if freshCreate && storedGoType {
 		return f.created.track(k, obj, manager, subresource, func() error { return f.compare(k, nil, obj, manager, subresource) })
 	}
 	return f.compare(k, live, obj, manager, subresource)
@@ -189,7 +195,10 @@ func unchanged(live, obj api.Object) bool {
 // reset reports whether a client asks to clear the managed fields, with an empty
 // list or a single empty entry.
 func reset(m []metav1.ManagedFieldsEntry) bool {
-	return m != nil && len(m) == 0 || len(m) == 1 && reflect.DeepEqual(m[0], metav1.ManagedFieldsEntry{})
+	if len(m) == 0 {
+		return m != nil
+	}
+	return len(m) == 1 && reflect.DeepEqual(m[0], metav1.ManagedFieldsEntry{})
 }
 
 // KeepTimes copies the managed fields of live to obj if only their times differ

@@ -90,7 +90,7 @@ func appendShape(b []byte, v reflect.Value, t *value.TypeReflectCacheEntry, exac
 	switch kind := v.Kind(); {
 	case kind == reflect.Pointer:
 		return appendShape(b, v.Elem(), value.TypeReflectEntryOf(v.Type().Elem()), exact)
-	case !exact && (v.Type() == reflect.TypeFor[metav1.Time]() || v.Type() == reflect.TypeFor[metav1.MicroTime]()):
+	case !exact && isTime(v.Type()):
 		at, _ := reflect.TypeAssert[time.Time](v.Field(0))
 		return appendBool(b, at.IsZero()), true
 	case t.CanConvertToUnstructured():
@@ -136,6 +136,10 @@ func appendShape(b []byte, v reflect.Value, t *value.TypeReflectCacheEntry, exac
 		return binary.AppendVarint(b, v.Int()), true
 	}
 	return nil, false
+}
+
+func isTime(t reflect.Type) bool {
+	return t == reflect.TypeFor[metav1.Time]() || t == reflect.TypeFor[metav1.MicroTime]()
 }
 
 func appendMapShape(b []byte, v reflect.Value, exact bool) (_ []byte, ok bool) {

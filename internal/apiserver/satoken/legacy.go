@@ -47,7 +47,9 @@ func (s *KeySet) VerifyLegacy(token string) (Legacy, error) {
 	if err := t.Claims(&key.private.PublicKey, &c); err != nil {
 		return Legacy{}, fmt.Errorf("%w: the signature is wrong", ErrInvalid)
 	}
-	if c.Issuer != LegacyIssuer || c.Subject != Subject(c.Namespace, c.Account) || c.Secret == "" || c.AccountUID == "" {
+	namesAccount := c.Subject == Subject(c.Namespace, c.Account) && c.AccountUID != ""
+	// Such a token does not expire, so it must name the Secret by which it can be revoked.
+	if c.Issuer != LegacyIssuer || !namesAccount || c.Secret == "" {
 		return Legacy{}, fmt.Errorf("%w: it names no service account and Secret", ErrInvalid)
 	}
 	return c.Legacy, nil

@@ -163,7 +163,10 @@ func (c *Client) post(ctx context.Context, s Server, at *url.URL, sent []byte) (
 func (s Server) Address() (*url.URL, error) {
 	if s.Service == nil {
 		at, err := url.Parse(s.URL)
-		if err == nil && (at.Scheme != "https" || at.Host == "") {
+		if err != nil {
+			return at, err
+		}
+		if at.Scheme != "https" || at.Host == "" { // a webhook receives objects, Secrets among them
 			err = fmt.Errorf("url %q: must begin with https:// and a host", s.URL)
 		}
 		return at, err

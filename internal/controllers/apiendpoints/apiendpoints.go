@@ -90,8 +90,11 @@ func writeObject(ctx context.Context, w reconcile.Writer, s *store.Snapshot, wan
 		_, err = w.Create(ctx, want)
 		return err
 	}
-	if err != nil || equality.Semantic.DeepEqual(old.Subsets, want.Subsets) && equality.Semantic.DeepEqual(old.Labels, want.Labels) {
+	if err != nil {
 		return err
+	}
+	if equality.Semantic.DeepEqual(old.Subsets, want.Subsets) && equality.Semantic.DeepEqual(old.Labels, want.Labels) {
+		return nil
 	}
 	next := old.DeepCopy()
 	next.Subsets = want.Subsets

@@ -47,10 +47,8 @@ func New(w reconcile.Writer) reconcile.Controller {
 		}}},
 		Reconcile: func(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
 			role, err := store.Get[*rbacv1.ClusterRole](s, api.Key{Resource: roles, Name: key.Name})
-			if errors.Is(err, apierr.ErrNotFound) || err == nil && role.DeletionTimestamp != nil {
-				return 0, nil
-			} else if err != nil {
-				return 0, err
+			if err != nil || role.DeletionTimestamp != nil {
+				return 0, apierr.IgnoreNotFound(err)
 			}
 			all, err := store.List[*rbacv1.ClusterRole](s, roles, "")
 			if err != nil {

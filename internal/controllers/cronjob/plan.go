@@ -96,20 +96,20 @@ func (p *planner) observe() {
 	for _, j := range p.jobs {
 		exists[j.UID] = true
 		at, own := runOf(p.cron, j)
-		if own && !wallclock.Ahead(at, p.now) && (s.LastScheduleTime == nil || at.After(s.LastScheduleTime.Time)) {
+		if own && p.isLatest(at, s.LastScheduleTime) {
 			s.LastScheduleTime = &metav1.Time{Time: at}
 		}
 		end := batch.Finished(j)
+		expected := own || listed[j.UID]
 		switch {
-		case end == nil && (own || listed[j.UID]):
+		case end == nil && expected:
 			p.active = append(p.active, j)
 		case end == nil:
 			p.event(corev1.EventTypeWarning, "UnexpectedJob", "Saw a job that the controller did not create or forgot: "+j.Name)
 		case listed[j.UID]:
 			p.event(corev1.EventTypeNormal, "SawCompletedJob", fmt.Sprintf("Saw completed job: %s, condition: %s", j.Name, end.Type))
 		}
-		if t := j.Status.CompletionTime; t != nil && !wallclock.Ahead(t.Time, p.now) &&
-			(s.LastSuccessfulTime == nil || t.After(s.LastSuccessfulTime.Time)) {
+		if t := j.Status.CompletionTime; t != nil && p.isLatest(t.Time, s.LastSuccessfulTime) {
 			s.LastSuccessfulTime = t.DeepCopy()
 		}
 	}
@@ -118,6 +118,15 @@ func (p *planner) observe() {
 			p.event(corev1.EventTypeNormal, "MissingJob", "Active job went missing: "+r.Name)
 		}
 	}
+}
+
+// isLatest reports whether t should replace a time of the status, which may be nil. A time from a wrong clock does not: it
+// would hide all later ones.
+func (p *planner) isLatest(t time.Time, recorded *metav1.Time) bool {
+	if wallclock.Ahead(t, p.now) {
+		return false
+	}
+	return recorded == nil || t.After(recorded.Time)
 }
 
 // start plans the latest run that is due, if any. Older runs are dropped.

@@ -83,8 +83,12 @@ func remaining(r *certificatesv1.CertificateSigningRequest, dates *wallclock.Dat
 		}
 	}
 	for _, t := range []certificatesv1.RequestConditionType{certificatesv1.CertificateDenied, certificatesv1.CertificateFailed} {
-		if c := has(r, t); c != nil && (approved == nil || rest(c.LastUpdateTime, keepAnswered) < left) {
-			left = rest(c.LastUpdateTime, keepAnswered)
+		c := has(r, t)
+		if c == nil {
+			continue
+		}
+		if answered := rest(c.LastUpdateTime, keepAnswered); approved == nil || answered < left {
+			left = answered
 		}
 	}
 	return left

@@ -4,6 +4,7 @@
 package csr
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/pem"
@@ -73,9 +74,9 @@ func get(s *store.Snapshot, key reconcile.Key) (*certificatesv1.CertificateSigni
 // waiting reports whether a request is approved and this signer has to answer
 // it.
 func waiting(r *certificatesv1.CertificateSigningRequest) bool {
-	return r.Spec.SignerName == Signer && len(r.Status.Certificate) == 0 && r.DeletionTimestamp == nil &&
-		has(r, certificatesv1.CertificateApproved) != nil && has(r, certificatesv1.CertificateDenied) == nil &&
-		has(r, certificatesv1.CertificateFailed) == nil
+	unanswered := r.Spec.SignerName == Signer && len(r.Status.Certificate) == 0 && r.DeletionTimestamp == nil
+	refused := has(r, certificatesv1.CertificateDenied) != nil || has(r, certificatesv1.CertificateFailed) != nil
+	return unanswered && has(r, certificatesv1.CertificateApproved) != nil && !refused
 }
 
 // has returns the condition of type t if its status is true, and otherwise nil.
@@ -83,7 +84,7 @@ func has(
 	r *certificatesv1.CertificateSigningRequest, t certificatesv1.RequestConditionType,
 ) *certificatesv1.CertificateSigningRequestCondition {
 	for i, c := range r.Status.Conditions {
-		if c.Type == t && (c.Status == corev1.ConditionTrue || c.Status == "") {
+		if c.Type == t && cmp.Or(c.Status, corev1.ConditionTrue) == corev1.ConditionTrue {
 			return &r.Status.Conditions[i]
 		}
 	}

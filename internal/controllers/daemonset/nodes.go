@@ -30,7 +30,11 @@ func rulesOf(template *corev1.PodSpec) *nodeRules {
 
 // on returns what a node permits; nil means that the node does not exist.
 func (r *nodeRules) on(n *corev1.Node) access {
-	if n == nil || r.name != "" && r.name != n.Name || !r.rules.Allow(n) {
+	if n == nil {
+		return access{}
+	}
+	namesOtherNode := r.name != "" && r.name != n.Name
+	if namesOtherNode || !r.rules.Allow(n) {
 		return access{}
 	}
 	return access{placement.Untolerated(n, r.tolerations) == nil, placement.Evicting(n, r.tolerations) == nil}
@@ -108,8 +112,8 @@ func ofNode(e store.Event, s *store.Snapshot) []reconcile.Key {
 	if err != nil || err2 != nil {
 		return nil // no pod can run on a node that cannot be read
 	}
-	if old != nil && now != nil && equality.Semantic.DeepEqual(old.Labels, now.Labels) &&
-		equality.Semantic.DeepEqual(old.Spec.Taints, now.Spec.Taints) {
+	updated := old != nil && now != nil
+	if updated && equality.Semantic.DeepEqual(old.Labels, now.Labels) && equality.Semantic.DeepEqual(old.Spec.Taints, now.Spec.Taints) {
 		return nil
 	}
 	return kind.Where(s, "", func(set *appsv1.DaemonSet) bool {

@@ -36,7 +36,8 @@ func (s *state) available(p *corev1.Pod) bool {
 func (s *state) byNode() map[string][]*corev1.Pod {
 	out := map[string][]*corev1.Pod{}
 	for _, p := range s.pods {
-		if node := nodeOf(p); node != "" && (p.DeletionTimestamp == nil || !podstate.Done(p)) {
+		leftOver := p.DeletionTimestamp != nil && podstate.Done(p)
+		if node := nodeOf(p); node != "" && !leftOver {
 			out[node] = append(out[node], p)
 		}
 	}
@@ -76,7 +77,8 @@ type actions struct {
 }
 
 func (a *actions) within(d time.Duration) {
-	if d > 0 && (a.requeueAfter == 0 || d < a.requeueAfter) {
+	sooner := a.requeueAfter == 0 || d < a.requeueAfter
+	if d > 0 && sooner {
 		a.requeueAfter = d
 	}
 }
@@ -185,7 +187,7 @@ func (p *planner) settle(node string, permits access, pods []*corev1.Pod) {
 		case podstate.Done(pod):
 			at.blocked = true
 			p.replace(pod)
-		case *slot != nil, !surges && (at.old != nil || at.current != nil):
+		case *slot != nil, !surges && at.hasPod():
 			p.remove = append(p.remove, pod) // the first pod stays
 		default:
 			*slot = pod
@@ -197,13 +199,16 @@ func (p *planner) settle(node string, permits access, pods []*corev1.Pod) {
 			p.remove = append(p.remove, at.old)
 			at.old = nil
 		}
-	case at.old == nil && at.current == nil && at.starts && !at.blocked:
+	case !at.hasPod() && at.starts && !at.blocked:
 		p.create = append(p.create, node)
 	}
-	if at.starts || at.old != nil || at.current != nil {
+	if at.starts || at.hasPod() {
 		p.sites = append(p.sites, at)
 	}
 }
+
+// hasPod reports whether the node keeps a pod of any revision.
+func (s *site) hasPod() bool { return s.old != nil || s.current != nil }
 
 // replace removes a pod that has ended. Failed pods are deleted with a per-node back-off.
 func (p *planner) replace(pod *corev1.Pod) {
@@ -239,7 +244,8 @@ func (p *planner) roll(most int) {
 
 // serves reports whether a node has an available pod.
 func (p *planner) serves(at *site) bool {
-	return at.old != nil && p.available(at.old) || at.current != nil && p.available(at.current)
+	available := func(pod *corev1.Pod) bool { return pod != nil && p.available(pod) }
+	return available(at.old) || available(at.current)
 }
 
 // surge starts new pods next to old pods; settle removes each old pod once its replacement is
@@ -250,7 +256,8 @@ func (p *planner) surge(most int) {
 	double := 0
 	serving := 0
 	for _, at := range p.sites {
-		if at.running > 1 || at.old != nil && at.blocked {
+		retriesSurge := at.old != nil && at.blocked // a pod beside the old one has ended, and will be replaced
+		if at.running > 1 || retriesSurge {
 			double++
 		}
 		if p.serves(at) {

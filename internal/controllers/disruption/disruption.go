@@ -49,7 +49,11 @@ func ofPod(e store.Event, s *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	for r := range s.Scan(resource, e.Key().Namespace, api.Key{}) {
 		b, err := store.Decode[*policyv1.PodDisruptionBudget](s, r)
-		if err == nil && (e.New != nil && budget.Selects(b, e.New.Index.Labels) || e.Old != nil && budget.Selects(b, e.Old.Index.Labels)) {
+		if err != nil {
+			continue
+		}
+		selects := func(pod *api.Record) bool { return pod != nil && budget.Selects(b, pod.Index.Labels) }
+		if selects(e.New) || selects(e.Old) {
 			keys = append(keys, reconcile.KeyOf(r))
 		}
 	}
@@ -132,7 +136,8 @@ func scaleOf(ctx context.Context, s *store.Snapshot, p *corev1.Pod) (*scale, err
 			break
 		}
 		obj, err := store.Get[api.Object](s, k.Stored().Key(p.Namespace, ref.Name))
-		if errors.Is(err, apierr.ErrNotFound) || err == nil && obj.GetUID() != ref.UID {
+		replaced := err == nil && obj.GetUID() != ref.UID
+		if errors.Is(err, apierr.ErrNotFound) || replaced {
 			break
 		} else if err != nil {
 			return nil, err

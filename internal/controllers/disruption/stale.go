@@ -33,10 +33,8 @@ func Stale(w reconcile.Writer) reconcile.Controller {
 		}}},
 		Reconcile: func(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
 			p, err := store.Get[*corev1.Pod](s, api.Key{Resource: "pods", Namespace: key.Namespace, Name: key.Name})
-			if errors.Is(err, apierr.ErrNotFound) || err == nil && !targeted(p) {
-				return 0, nil
-			} else if err != nil {
-				return 0, err
+			if err != nil || !targeted(p) {
+				return 0, apierr.IgnoreNotFound(err)
 			}
 			since := podstate.Condition(p, corev1.DisruptionTarget).LastTransitionTime.Time
 			if left := time.Until(since.Add(evictedWithin)); left > 0 && !wallclock.Ahead(since, time.Now()) {
@@ -59,5 +57,6 @@ func Stale(w reconcile.Writer) reconcile.Controller {
 // condition long before the end of the pod.
 func targeted(p *corev1.Pod) bool {
 	c := podstate.Condition(p, corev1.DisruptionTarget)
-	return podstate.Active(p) && c != nil && c.Status == corev1.ConditionTrue && c.Reason != corev1.PodReasonTerminationByKubelet
+	marked := c != nil && c.Status == corev1.ConditionTrue
+	return marked && podstate.Active(p) && c.Reason != corev1.PodReasonTerminationByKubelet
 }

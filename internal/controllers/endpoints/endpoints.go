@@ -62,7 +62,8 @@ func ofPod(e store.Event, s *store.Snapshot) []reconcile.Key {
 			continue
 		}
 		sel := labels.SelectorFromSet(svc.Spec.Selector)
-		if e.New != nil && sel.Matches(labels.Set(e.New.Index.Labels)) || e.Old != nil && sel.Matches(labels.Set(e.Old.Index.Labels)) {
+		selects := func(pod *api.Record) bool { return pod != nil && sel.Matches(labels.Set(pod.Index.Labels)) }
+		if selects(e.New) || selects(e.Old) {
 			keys = append(keys, reconcile.KeyOf(r))
 		}
 	}

@@ -67,7 +67,8 @@ func ofLivingSlice(e store.Event, s *store.Snapshot) []reconcile.Key {
 
 func ofManagedObject(e store.Event, _ *store.Snapshot) []reconcile.Key {
 	r := cmp.Or(e.New, e.Old)
-	if r.Index.Labels[objectManagedBy] != objectManager && (e.Old == nil || e.Old.Index.Labels[objectManagedBy] != objectManager) {
+	wasManaged := e.Old != nil && e.Old.Index.Labels[objectManagedBy] == objectManager
+	if r.Index.Labels[objectManagedBy] != objectManager && !wasManaged {
 		return nil
 	}
 	return []reconcile.Key{reconcile.KeyOf(r)}
@@ -162,7 +163,9 @@ func subsets(parts []*discoveryv1.EndpointSlice, portless bool) []corev1.Endpoin
 	var out []corev1.EndpointSubset
 	seen := map[string]bool{} // an endpoint that moves between slices is briefly in both
 	for _, p := range parts {
-		if len(p.Ports) == 0 && !portless || slices.ContainsFunc(p.Ports, func(p discoveryv1.EndpointPort) bool { return p.Port == nil }) {
+		lacksPorts := len(p.Ports) == 0 && !portless
+		lacksNumber := slices.ContainsFunc(p.Ports, func(p discoveryv1.EndpointPort) bool { return p.Port == nil })
+		if lacksPorts || lacksNumber {
 			continue
 		}
 		ports := objectPorts(p.Ports)

@@ -131,7 +131,8 @@ func target(sp *corev1.ServicePort, p *corev1.Pod) (int32, bool) {
 func endpoint(svc *corev1.Service, p *corev1.Pod, ip, zone string) discoveryv1.Endpoint {
 	serving := podstate.Ready(p)
 	ending := p.DeletionTimestamp != nil
-	ready := svc.Spec.PublishNotReadyAddresses || serving && !ending
+	takesTraffic := serving && !ending
+	ready := takesTraffic || svc.Spec.PublishNotReadyAddresses
 	node := p.Spec.NodeName
 	e := discoveryv1.Endpoint{
 		Addresses:  []string{ip},
@@ -190,8 +191,8 @@ func distribute(groups []group, labels map[string]string, have []*discoveryv1.En
 	for _, g := range groups {
 		var mine []*discoveryv1.EndpointSlice
 		for _, s := range have {
-			if !used[s.Name] && s.DeletionTimestamp == nil && s.AddressType == discoveryv1.AddressType(g.family) &&
-				samePorts(s.Ports, g.ports) {
+			free := !used[s.Name] && s.DeletionTimestamp == nil
+			if free && s.AddressType == discoveryv1.AddressType(g.family) && samePorts(s.Ports, g.ports) {
 				used[s.Name] = true
 				mine = append(mine, s)
 			}
@@ -207,7 +208,8 @@ func distribute(groups []group, labels map[string]string, have []*discoveryv1.En
 }
 
 func samePorts(a, b []discoveryv1.EndpointPort) bool {
-	return len(a) == 0 && len(b) == 0 || equality.Semantic.DeepEqual(a, b)
+	bothEmpty := len(a) == 0 && len(b) == 0
+	return bothEmpty || equality.Semantic.DeepEqual(a, b)
 }
 
 // fill assigns a group's endpoints to its slices.
@@ -246,8 +248,9 @@ func (a *actions) fill(g group, labels map[string]string, mine []*discoveryv1.En
 	}
 	empty := len(g.endpoints) == 0
 	for i, s := range mine {
+		placeholder := empty && i == 0 // a group without endpoints keeps one slice
 		switch {
-		case len(assigned[i]) == 0 && (!empty || i > 0):
+		case len(assigned[i]) == 0 && !placeholder:
 			a.remove = append(a.remove, s)
 		case !sameEndpoints(assigned[i], s.Endpoints) || !equality.Semantic.DeepEqual(labels, s.Labels):
 			next := s.DeepCopy()

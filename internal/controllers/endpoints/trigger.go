@@ -32,7 +32,9 @@ func triggerTime(svc *corev1.Service, pods []*corev1.Pod, have []*discoveryv1.En
 	for _, p := range pods {
 		for _, c := range p.Status.Conditions {
 			at := c.LastTransitionTime.Time
-			if c.Type == corev1.PodReady && serving[p.UID] != podstate.Ready(p) && (oldest.IsZero() || at.Before(oldest)) {
+			unpublished := c.Type == corev1.PodReady && serving[p.UID] != podstate.Ready(p)
+			older := oldest.IsZero() || at.Before(oldest)
+			if unpublished && older {
 				oldest = at
 			}
 		}

@@ -19,6 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -63,16 +64,21 @@ func concerned(e store.Event, s *store.Snapshot) []reconcile.Key {
 	var keys []reconcile.Key
 	fresh := e.Old == nil || e.New == nil || e.Old.UID != e.New.UID
 	moved := fresh || !slices.Equal(e.Old.Index.Owners, e.New.Index.Owners)
-	if e.New != nil && (e.New.Index.Deleting || moved && len(e.New.Index.Owners) > 0) {
+	deleting := e.New != nil && e.New.Index.Deleting
+	hasNewOwners := moved && e.New != nil && len(e.New.Index.Owners) > 0
+	if deleting || hasNewOwners {
 		keys = append(keys, key(e.New.Key))
 	}
-	begun := e.New != nil && e.New.Index.Deleting && (fresh || !e.Old.Index.Deleting)
+	wasDeleting := !fresh && e.Old.Index.Deleting
+	begun := deleting && !wasDeleting
 	if e.New == nil || begun {
 		for r := range s.OwnedBy("", uid(e), "") {
 			keys = append(keys, key(r.Key))
 		}
 	}
-	if e.Old != nil && len(e.Old.Index.Owners) > 0 && (moved || e.New.Index.Deleting) {
+	hadOwners := e.Old != nil && len(e.Old.Index.Owners) > 0
+	mayUnblockOwners := moved || deleting
+	if hadOwners && mayUnblockOwners {
 		obj, err := s.Codec().Decode(e.Old)
 		if err != nil {
 			return keys // its kind is not served
@@ -283,7 +289,9 @@ func (c *controller) dependents(ctx context.Context, s *store.Snapshot, owner *a
 			return false, err
 		}
 		for _, ref := range obj.GetOwnerReferences() {
-			held = held || string(ref.UID) == owner.UID && ref.BlockOwnerDeletion != nil && *ref.BlockOwnerDeletion
+			if string(ref.UID) == owner.UID && ptr.Deref(ref.BlockOwnerDeletion, false) {
+				held = true
+			}
 		}
 		if !r.Index.Deleting {
 			if err := apierr.IgnoreNotFound(c.collect(ctx, s, r, obj)); err != nil {

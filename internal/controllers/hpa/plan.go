@@ -141,7 +141,8 @@ func (p *planner) measure() error {
 	if first != nil {
 		err = fmt.Errorf("invalid metrics (%d invalid out of %d), first error is: %s: %w", failed, len(specs), first.what, first.cause)
 	}
-	if by == "" || first != nil && p.proposal < p.current {
+	shrinksBlindly := first != nil && p.proposal < p.current // the unknown metric might call for more replicas
+	if by == "" || shrinksBlindly {
 		p.condition(autoscalingv2.ScalingActive, false, first.reason,
 			fmt.Sprintf("the HPA was unable to compute the replica count: %v", first.cause))
 		return err

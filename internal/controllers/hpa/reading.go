@@ -37,7 +37,10 @@ type reading struct {
 // readings returns one reading for each metric of an autoscaler. The readings of resource metrics are empty.
 func (c *controller) readings(ctx context.Context, s *store.Snapshot, h *autoscalingv2.HorizontalPodAutoscaler, t *target) []reading {
 	out := make([]reading, len(h.Spec.Metrics))
-	if t.selectorErr != nil || t.spec.Replicas == 0 && !scaledToZero(h) {
+	if t.selectorErr != nil {
+		return out
+	}
+	if t.spec.Replicas == 0 && !scaledToZero(h) { // a user has switched the target off
 		return out
 	}
 	for i := range out {

@@ -16,7 +16,8 @@ import (
 // set, the target's type decides.
 func (p *planner) replicasForTotal(total int64, t *autoscalingv2.MetricTarget) (int32, autoscalingv2.MetricValueStatus, error) {
 	var now autoscalingv2.MetricValueStatus
-	if t.AverageValue != nil && (t.Value == nil || t.Type != autoscalingv2.ValueMetricType) {
+	comparesTotal := t.Value != nil && t.Type == autoscalingv2.ValueMetricType
+	if t.AverageValue != nil && !comparesTotal {
 		wanted := float64(t.AverageValue.MilliValue())
 		pods := float64(max(p.target.pods, 1))
 		now.AverageValue = milli(math.Ceil(float64(total) / pods))

@@ -72,7 +72,10 @@ func (p *planner) outcome(pod *corev1.Pod) outcome {
 // hasFailed reports whether a pod counts as failed. A terminating pod counts as
 // failed unless only failed pods are replaced.
 func (p *planner) hasFailed(pod *corev1.Pod) bool {
-	return pod.Status.Phase == corev1.PodFailed || podstate.Terminating(pod) && !p.replacesOnlyFailed()
+	if pod.Status.Phase == corev1.PodFailed {
+		return true
+	}
+	return podstate.Terminating(pod) && !p.replacesOnlyFailed()
 }
 
 func (p *planner) replacesOnlyFailed() bool {
@@ -125,9 +128,9 @@ func (p *planner) failIndexes() {
 			continue
 		}
 		action, _ := handle(p.spec.PodFailurePolicy, pod)
-		if action == batchv1.PodFailurePolicyActionFailIndex ||
-			action != batchv1.PodFailurePolicyActionIgnore &&
-				annotation(pod, batchv1.JobIndexFailureCountAnnotation) >= int(*p.spec.BackoffLimitPerIndex) {
+		outOfRetries := action != batchv1.PodFailurePolicyActionIgnore &&
+			annotation(pod, batchv1.JobIndexFailureCountAnnotation) >= int(*p.spec.BackoffLimitPerIndex)
+		if action == batchv1.PodFailurePolicyActionFailIndex || outOfRetries {
 			lost = append(lost, i)
 		}
 		if retry[i] == nil || attempts(retry[i]) < attempts(pod) {
@@ -155,10 +158,14 @@ func (p *planner) record(result *batchv1.JobCondition) {
 			break // the changes of these pods trigger the next plan
 		}
 		is := p.outcome(pod)
-		if is == running && result != nil && result.Type == batchv1.JobFailureTarget && podstate.Terminating(pod) {
+		jobFails := result != nil && result.Type == batchv1.JobFailureTarget
+		if is == running && jobFails && podstate.Terminating(pod) {
 			is = failed // deleted because the job has failed
 		}
-		if !deleted && (is == running || result == nil && p.last[indexOf(pod)] == pod) {
+		// The last failed pod of an index holds the index's count of failures until its replacement has taken that over.
+		holdsFailures := result == nil && p.last[indexOf(pod)] == pod
+		stillNeeded := is == running || holdsFailures
+		if stillNeeded && !deleted {
 			continue
 		}
 		p.do.counted = append(p.do.counted, pod)

@@ -80,7 +80,8 @@ func (x indexes) with(more []int) indexes {
 
 func (x indexes) has(i int) bool {
 	n, found := slices.BinarySearchFunc(x, i, func(s span, i int) int { return cmp.Compare(s.first, i) })
-	return found || n > 0 && x[n-1].last >= i
+	inEarlierSpan := n > 0 && x[n-1].last >= i
+	return found || inEarlierSpan
 }
 
 func (x indexes) size() int {

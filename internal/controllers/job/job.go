@@ -68,7 +68,8 @@ func New(w reconcile.Writer, events reconcile.Recorder) reconcile.Controller {
 	run := out.Reconcile
 	out.Reconcile = func(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
 		j, err := store.Get[*batchv1.Job](s, api.Key{Resource: resource, Namespace: key.Namespace, Name: key.Name})
-		if errors.Is(err, apierr.ErrNotFound) || err == nil && !counts(j) {
+		settled := err == nil && !counts(j)
+		if errors.Is(err, apierr.ErrNotFound) || settled {
 			c.history.Delete(key)
 			return 0, nil
 		} else if err != nil {

@@ -81,8 +81,8 @@ func counted(s *store.Snapshot, p *corev1.Pod) (bool, error) {
 		return true, nil
 	}
 	j, err := store.Get[*batchv1.Job](s, api.Key{Resource: resource, Namespace: p.Namespace, Name: ref.Name})
-	if errors.Is(err, apierr.ErrNotFound) || err == nil && j.UID != ref.UID {
-		return false, nil
+	if err != nil || j.UID != ref.UID {
+		return false, apierr.IgnoreNotFound(err)
 	}
-	return err == nil && (managedElsewhere(j) || batch.Finished(j) == nil), err
+	return managedElsewhere(j) || batch.Finished(j) == nil, nil
 }

@@ -122,7 +122,8 @@ func (p *planner) timestamp() *metav1.Time { return &metav1.Time{Time: p.now.Tru
 
 // look requeues the job after d at the latest.
 func (p *planner) look(d time.Duration) {
-	if d > 0 && (p.do.requeueAfter == 0 || d < p.do.requeueAfter) {
+	sooner := p.do.requeueAfter == 0 || d < p.do.requeueAfter
+	if d > 0 && sooner {
 		p.do.requeueAfter = d
 	}
 }
@@ -170,7 +171,11 @@ func (p *planner) surplus(want int) []*corev1.Pod {
 	seen := map[int]bool{}
 	for _, pod := range slices.Backward(order) { // the pod to delete last keeps its index
 		i := indexOf(pod)
-		if !tracked(pod) || p.indexed() && (seen[i] || !p.valid(i) || p.completed.has(i)) {
+		wouldCount := tracked(pod)
+		if wouldCount && p.indexed() {
+			wouldCount = !seen[i] && p.valid(i) && !p.completed.has(i)
+		}
+		if !wouldCount {
 			out = append(out, pod) // its result would not count
 			continue
 		}

@@ -6,6 +6,7 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/utils/ptr"
 )
 
 // handle returns the action of the first rule that a failed pod matches, and a
@@ -39,7 +40,8 @@ func exited(p *corev1.Pod, r *batchv1.PodFailurePolicyOnExitCodesRequirement) *c
 		for i := range list {
 			c := &list[i]
 			t := list[i].State.Terminated
-			if t == nil || t.ExitCode == 0 || r.ContainerName != nil && *r.ContainerName != c.Name {
+			exitedWithError := t != nil && t.ExitCode != 0
+			if !exitedWithError || ptr.Deref(r.ContainerName, c.Name) != c.Name {
 				continue
 			}
 			if slices.Contains(r.Values, t.ExitCode) == (r.Operator == batchv1.PodFailurePolicyOnExitCodesOpIn) {

@@ -126,7 +126,11 @@ func (p *planner) finish(result batchv1.JobCondition) {
 func (p *planner) suspend(status corev1.ConditionStatus, reason, event, message string) bool {
 	s := &p.do.status
 	old := condition(s, batchv1.JobSuspended)
-	if old == nil && status == corev1.ConditionFalse || old != nil && old.Status == status {
+	was := corev1.ConditionFalse
+	if old != nil {
+		was = old.Status
+	}
+	if was == status {
 		return false
 	}
 	next := p.condition(batchv1.JobSuspended, reason, message)

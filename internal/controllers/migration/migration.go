@@ -62,7 +62,7 @@ func New(w reconcile.Writer, catalog api.Catalog) reconcile.Controller {
 
 func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key reconcile.Key) (time.Duration, error) {
 	m, err := store.Get[*migrationv1.StorageVersionMigration](s, api.Key{Resource: resource, Name: key.Name})
-	if err != nil || m.DeletionTimestamp != nil || is(m, migrationv1.MigrationSucceeded) || is(m, migrationv1.MigrationFailed) {
+	if err != nil || hasEnded(m) {
 		delete(c.running, key.Name)
 		return 0, apierr.IgnoreNotFound(err)
 	}
@@ -77,6 +77,11 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		}
 	}
 	return requeueAfter, err
+}
+
+// hasEnded reports whether a migration has a result or is being deleted.
+func hasEnded(m *migrationv1.StorageVersionMigration) bool {
+	return m.DeletionTimestamp != nil || is(m, migrationv1.MigrationSucceeded) || is(m, migrationv1.MigrationFailed)
 }
 
 // step rewrites the next batch, and records the outcome in the status of m.

@@ -68,11 +68,15 @@ func New(w reconcile.Writer, events reconcile.Recorder, lastSeen func(node strin
 				return all
 			}}, {Resource: "pods", Keys: func(e store.Event, _ *store.Snapshot) []reconcile.Key {
 				// Only pods that are newly bound to a node matter.
-				if e.New == nil || e.Old != nil && e.Old.Index.Fields.Get("spec.nodeName") == e.New.Index.Fields.Get("spec.nodeName") ||
-					e.New.Index.Fields.Get("spec.nodeName") == "" {
+				if e.New == nil {
 					return nil
 				}
-				return []reconcile.Key{{Name: e.New.Index.Fields.Get("spec.nodeName")}}
+				node := e.New.Index.Fields.Get("spec.nodeName")
+				wasThere := e.Old != nil && e.Old.Index.Fields.Get("spec.nodeName") == node
+				if node == "" || wasThere {
+					return nil
+				}
+				return []reconcile.Key{{Name: node}}
 			}}},
 	}
 }
@@ -256,7 +260,8 @@ func taints(n *corev1.Node, now time.Time, evict bool) []corev1.Taint {
 // condition, so that its pods are being evicted.
 func evicting(n *corev1.Node) bool {
 	return slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool {
-		return t.Effect == corev1.TaintEffectNoExecute && (t.Key == corev1.TaintNodeNotReady || t.Key == corev1.TaintNodeUnreachable)
+		byCondition := t.Key == corev1.TaintNodeNotReady || t.Key == corev1.TaintNodeUnreachable
+		return byCondition && t.Effect == corev1.TaintEffectNoExecute
 	})
 }
 

@@ -62,7 +62,8 @@ func New(w reconcile.Writer) reconcile.Controller {
 		Name: Identity.Name, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{{Resource: "namespaces", Keys: gone},
 			{Resource: "nodes", Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
-				if e.New != nil && e.Old != nil && outOfService(s, e.New) && !outOfService(s, e.Old) {
+				updated := e.New != nil && e.Old != nil
+				if updated && outOfService(s, e.New) && !outOfService(s, e.Old) {
 					return []reconcile.Key{{}}
 				}
 				return gone(e, s)
@@ -101,7 +102,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 		phase := corev1.PodPhase(r.Index.Fields.Get("status.phase"))
 		at, there := s.Get(api.Key{Resource: "nodes", Name: node})
 		switch {
-		case r.Index.Deleting && (node == "" || there && outOfService(s, at)):
+		case r.Index.Deleting && node == "", r.Index.Deleting && there && outOfService(s, at):
+			// No node will confirm the deletion, and no container of the pod can be running.
 			failed = errors.Join(failed, c.remove(ctx, s, r, ""))
 		case node != "" && !there:
 			still[node] = true

@@ -87,7 +87,8 @@ func named(kinds *api.Kinds, m *admissionv1.MatchResources) []schema.GroupVersio
 			for _, version := range r.APIVersions {
 				for _, resource := range r.Resources {
 					k, ok := kinds.Resource(group, version, resource)
-					if ok && version != "" && len(out) < maxKinds && !slices.Contains(out, k.GVK()) {
+					exact := ok && version != ""
+					if exact && len(out) < maxKinds && !slices.Contains(out, k.GVK()) {
 						out = append(out, k.GVK())
 					}
 				}

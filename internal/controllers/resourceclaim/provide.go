@@ -40,7 +40,11 @@ func (p provider) controller() reconcile.Controller {
 // newOrBound returns a pod that was created or bound, if its namespace uses dynamic resource allocation.
 func newOrBound(e store.Event, s *store.Snapshot) []reconcile.Key {
 	const nodeName = "spec.nodeName"
-	if e.New == nil || e.Old != nil && e.Old.UID == e.New.UID && e.Old.Index.Fields.Get(nodeName) == e.New.Index.Fields.Get(nodeName) {
+	if e.New == nil {
+		return nil
+	}
+	samePod := e.Old != nil && e.Old.UID == e.New.UID
+	if samePod && e.Old.Index.Fields.Get(nodeName) == e.New.Index.Fields.Get(nodeName) {
 		return nil
 	}
 	if s.Count(deviceclaims.Templates, e.New.Namespace)+s.Count(deviceclaims.Claims, e.New.Namespace) == 0 {
@@ -159,8 +163,10 @@ func (p provider) refused(pod *corev1.Pod, use deviceclaims.Use, err error) {
 // reserve reserves an allocated claim for a pod that was created with spec.nodeName. The devices must be accessible from that
 // node: its driver might otherwise hand out a local device with the same name, which belongs to another claim.
 func (p provider) reserve(ctx context.Context, s *store.Snapshot, pod *corev1.Pod, claim *resourcev1.ResourceClaim) error {
-	if pod.Spec.NodeName == "" || claim.Status.Allocation == nil || claim.DeletionTimestamp != nil ||
-		deviceclaims.Reserved(claim, pod.UID) || len(claim.Status.ReservedFor) >= resourcev1.ResourceClaimReservedForMaxSize {
+	needsReservation := pod.Spec.NodeName != "" && !deviceclaims.Reserved(claim, pod.UID)
+	takesPods := claim.Status.Allocation != nil && claim.DeletionTimestamp == nil &&
+		len(claim.Status.ReservedFor) < resourcev1.ResourceClaimReservedForMaxSize
+	if !needsReservation || !takesPods {
 		return nil
 	}
 	node, ok := s.Lookup(api.Key{Resource: "nodes", Name: pod.Spec.NodeName}).(*corev1.Node)

@@ -32,12 +32,18 @@ func (r releaser) controller() reconcile.Controller {
 // ended reports whether a pod will never use a device again. A deleted pod uses its devices until its node has stopped it.
 func ended(pod *api.Record) bool {
 	f := pod.Index.Fields
-	return podstate.TerminalPhase(corev1.PodPhase(f.Get("status.phase"))) || pod.Index.Deleting && f.Get("spec.nodeName") == ""
+	neverRan := pod.Index.Deleting && f.Get("spec.nodeName") == ""
+	return neverRan || podstate.TerminalPhase(corev1.PodPhase(f.Get("status.phase")))
 }
 
 // claimsOfEnded returns the claims of a pod that has just ended or disappeared.
 func claimsOfEnded(e store.Event, s *store.Snapshot) []reconcile.Key {
-	if e.Old == nil || e.New != nil && e.New.UID == e.Old.UID && (ended(e.Old) || !ended(e.New)) {
+	if e.Old == nil {
+		return nil
+	}
+	gone := e.New == nil || e.New.UID != e.Old.UID
+	justEnded := !gone && !ended(e.Old) && ended(e.New)
+	if !gone && !justEnded {
 		return nil
 	}
 	if s.Count(deviceclaims.Claims, e.Old.Namespace) == 0 {
@@ -66,17 +72,20 @@ func (r releaser) release(ctx context.Context, s *store.Snapshot, claim *resourc
 	next := claim.DeepCopy()
 	next.Status.ReservedFor = slices.DeleteFunc(next.Status.ReservedFor, func(c resourcev1.ResourceClaimConsumerReference) bool {
 		pod := findPod(s, claim.Namespace, c.Name, c.UID)
-		return deviceclaims.IsPod(c) && (pod == nil || ended(pod))
+		done := pod == nil || ended(pod)
+		return deviceclaims.IsPod(c) && done
 	})
 	unused := len(next.Status.ReservedFor) == 0
 	shrunk := len(next.Status.ReservedFor) < len(claim.Status.ReservedFor)
 	byScheduler := slices.Contains(claim.Finalizers, resourcev1.Finalizer)
 	// An unused claim that has not just lost a pod is left alone: the scheduler adds the finalizer before it allocates.
-	free := unused && byScheduler && (shrunk || claim.DeletionTimestamp != nil)
+	givenUp := shrunk || claim.DeletionTimestamp != nil
+	free := unused && byScheduler && givenUp
 	if free {
 		next.Status.Allocation = nil
 	}
-	if shrunk || free && claim.Status.Allocation != nil {
+	deallocates := free && claim.Status.Allocation != nil
+	if shrunk || deallocates {
 		written, err := r.write.UpdateStatus(ctx, next)
 		if err != nil {
 			return err

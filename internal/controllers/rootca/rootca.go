@@ -79,8 +79,12 @@ func ensure(ctx context.Context, w reconcile.Writer, s *store.Snapshot, namespac
 		})
 		return err
 	}
-	if err != nil || maps.Equal(have.Data, data) && len(have.BinaryData) == 0 || have.DeletionTimestamp != nil {
+	if err != nil {
 		return err
+	}
+	upToDate := maps.Equal(have.Data, data) && len(have.BinaryData) == 0
+	if upToDate || have.DeletionTimestamp != nil {
+		return nil
 	}
 	next := have.DeepCopy()
 	next.Data = data

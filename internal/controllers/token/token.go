@@ -51,7 +51,8 @@ func New(w reconcile.Writer, tokens *authn.Accounts, ca func(*store.Snapshot) (s
 				return []reconcile.Key{{Namespace: e.Key().Namespace, Name: e.Key().Name}}
 			}},
 			{Resource: accounts, Keys: func(e store.Event, s *store.Snapshot) []reconcile.Key {
-				if e.Old == nil || e.New != nil && e.New.UID == e.Old.UID {
+				stillExists := e.Old != nil && e.New != nil && e.New.UID == e.Old.UID
+				if e.Old == nil || stillExists {
 					return nil
 				}
 				return holders(s, e.Old.Namespace)

@@ -83,7 +83,8 @@ func expired(s *store.Snapshot, now time.Time) (out []*api.Record, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		if age >= WarningLife || age >= Life && size > WarningBytes {
+		crowdedOut := age >= Life && size > WarningBytes
+		if age >= WarningLife || crowdedOut {
 			out = append(out, r)
 		}
 		size -= r.Len()

@@ -61,7 +61,9 @@ func schemaV2(n node) node {
 		delete(out, "items")
 	}
 	_, items := out["items"]
-	if n["nullable"] == true || n["type"] == "object" && n[extPreserve] == true || n["type"] == "array" && !items {
+	openObject := n["type"] == "object" && n[extPreserve] == true
+	openArray := n["type"] == "array" && !items
+	if n["nullable"] == true || openObject || openArray {
 		delete(out, "type")
 	}
 	if properties, ok := out["properties"].(node); ok {

@@ -27,7 +27,8 @@ func (r *Renderer) appendJSON(t *transcoder, b []byte, rec *api.Record, item boo
 // transcode is like appendJSON, but does not decode the record. It reports whether that was possible.
 func (r *Renderer) transcode(t *transcoder, b []byte, rec *api.Record, item bool) ([]byte, bool) {
 	k, ok := r.codec.Kinds().ByKey(rec.Resource)
-	if !ok || k.Schema != nil || k.OnDecode != nil || rec.Readable() != nil {
+	storedAsShown := ok && k.Schema == nil && k.OnDecode == nil
+	if !storedAsShown || rec.Readable() != nil {
 		return nil, false
 	}
 	l := r.layoutOf(k)

@@ -145,7 +145,10 @@ func (all layouts) memberOf(f reflect.StructField) (m member, ok bool) {
 	}
 	m.omitEmpty = omitEmpty && t.Kind() != reflect.Struct
 	m.omitZero = omitZero
-	return m, (!omitZero || m.class == classTime) && (!m.omitEmpty || m.class != classOpaque)
+	// Only a time is known to be zero, and an opaque value is never known to be empty, without decoding it.
+	zeroUnknown := omitZero && m.class != classTime
+	emptyUnknown := m.omitEmpty && m.class == classOpaque
+	return m, !zeroUnknown && !emptyUnknown
 }
 
 func (l *layout) repeated() bool { return l.class == classList || l.class == classMap }

@@ -65,7 +65,9 @@ func Negotiate(accept string, can ...As) (Form, error) {
 // custom resources. Their metadata alone can still be sent as protobuf.
 func NegotiateText(accept string, can ...As) (Form, error) {
 	for _, c := range clauses(accept) {
-		if f, ok := c.form(can); ok && (f.Media != api.MediaProtobuf || f.As != Unconverted) {
+		f, ok := c.form(can)
+		needsMessage := f.Media == api.MediaProtobuf && f.As == Unconverted
+		if ok && !needsMessage {
 			return f, nil
 		}
 	}
@@ -123,9 +125,10 @@ func (c clause) form(can []As) (Form, bool) {
 	}
 	f.As = as
 	f.Version = c.params["v"]
-	known := c.params["g"] == "meta.k8s.io" && (f.Version == "v1" || f.Version == "v1beta1")
-	// A Table has no protobuf form.
-	return f, known && slices.Contains(can, as) && (as != Table || f.Media != api.MediaProtobuf)
+	knownVersion := f.Version == "v1" || f.Version == "v1beta1"
+	known := c.params["g"] == "meta.k8s.io" && knownVersion
+	protobufTable := as == Table && f.Media == api.MediaProtobuf // a Table has no protobuf form
+	return f, known && slices.Contains(can, as) && !protobufTable
 }
 
 // ContentType returns the Content-Type of a response in this form.
@@ -148,10 +151,18 @@ func Discovery(accept string) (version, contentType string, ok bool) {
 			if v := c.params["v"]; v == "v2" || v == "v2beta1" {
 				return v, api.MediaJSON + ";g=apidiscovery.k8s.io;v=" + v + ";as=APIGroupDiscoveryList", true
 			}
-		case c.params["as"] == "" && (c.media == api.MediaJSON || c.media == api.MediaYAML || c.media == api.MediaProtobuf ||
-			c.media == "*/*" || c.media == "application/*"):
+		case c.params["as"] == "" && servedMedia(c.media):
 			return "", "", false
 		}
 	}
 	return "", "", false
+}
+
+// servedMedia reports whether a media type or range of an Accept header includes one that the server writes.
+func servedMedia(media string) bool {
+	switch media {
+	case api.MediaJSON, api.MediaYAML, api.MediaProtobuf, "*/*", "application/*":
+		return true
+	}
+	return false
 }

@@ -77,7 +77,9 @@ func (r *Renderer) Value(w io.Writer, f Form, k *api.Kind, v api.Value) error {
 		_, err := w.Write(api.WrapProtobuf(k.GVK(), v.Record.Message()))
 		return err
 	}
-	if f.Media == api.MediaJSON && !f.Pretty && v.Object == nil && v.Record != nil {
+	compactJSON := f.Media == api.MediaJSON && !f.Pretty
+	undecoded := v.Object == nil && v.Record != nil
+	if compactJSON && undecoded {
 		size := v.Record.Len() + 64
 		t := transcoder{message: make([]byte, 0, size), fields: make([][]byte, 0, 32)}
 		b, err := r.appendJSON(&t, make([]byte, 0, size*3/2+128), v.Record, false)

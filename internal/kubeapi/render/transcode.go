@@ -42,7 +42,8 @@ func (t *transcoder) next(message []byte) (f wireField, rest []byte) {
 			f.bytes, n = protowire.ConsumeBytes(message)
 		}
 	}
-	if n < 0 || f.number <= 0 || f.typ != protowire.VarintType && f.typ != protowire.BytesType {
+	supported := f.typ == protowire.VarintType || f.typ == protowire.BytesType
+	if n < 0 || f.number <= 0 || !supported {
 		t.failed = true
 		return wireField{}, nil
 	}
@@ -85,7 +86,8 @@ func (t *transcoder) member(m *member, encoded []byte) {
 	f := wireField{typ: m.wireType()}
 	if encoded != nil && !m.repeated() {
 		f, _ = t.next(encoded)
-		if m.omitEmpty && !m.pointer && f.varint == 0 && len(f.bytes) == 0 {
+		empty := !m.pointer && f.varint == 0 && len(f.bytes) == 0
+		if m.omitEmpty && empty {
 			return
 		}
 	}
@@ -97,7 +99,7 @@ func (t *transcoder) member(m *member, encoded []byte) {
 	t.comma()
 	t.out = append(t.out, m.key...)
 	switch {
-	case encoded == nil && (m.pointer || m.repeated() || m.class == classBytes):
+	case encoded == nil && m.nullable():
 		t.out = append(t.out, "null"...)
 	case m.class == classList:
 		t.list(m.elem, encoded)
@@ -110,6 +112,9 @@ func (t *transcoder) member(m *member, encoded []byte) {
 		t.out = t.out[:start]
 	}
 }
+
+// nullable reports whether the field's zero value is nil, which JSON writes as null.
+func (m *member) nullable() bool { return m.pointer || m.repeated() || m.class == classBytes }
 
 // comma appends a comma, unless the next item is the first of an object or array.
 func (t *transcoder) comma() {
@@ -140,7 +145,9 @@ func (t *transcoder) entries(item *layout, encoded []byte) {
 		if len(rest) > 0 {
 			value, rest = t.next(rest)
 		}
-		if key.number != 1 || value.number != 2 || len(rest) > 0 || last != nil && bytes.Compare(last, key.bytes) >= 0 {
+		isPair := key.number == 1 && value.number == 2 && len(rest) == 0
+		ascends := last == nil || bytes.Compare(last, key.bytes) < 0
+		if !isPair || !ascends {
 			t.failed = true
 		}
 		t.comma()
@@ -242,15 +249,16 @@ func plainFieldSet(b []byte) bool {
 	last := byte(':')
 	for i := 0; i < len(b); i++ {
 		c := b[i]
+		mayClose := last == '{' || last == '}'
 		switch {
 		case c == '{' && last == ':' && depth < 1000:
 			depth++
-		case c == '}' && (last == '{' || last == '}') && depth > 0:
+		case c == '}' && mayClose && depth > 0:
 			depth--
 		case c == ',' && last == '}' && depth > 0, c == ':' && last == '"':
-		case c == '"' && (last == '{' || last == ','):
+		case c == '"' && last == '{', c == '"' && last == ',':
 			for i++; i < len(b) && b[i] != '"'; i++ {
-				if b[i] == '\\' && i+1 < len(b) && (b[i+1] == '"' || b[i+1] == '\\') {
+				if b[i] == '\\' && i+1 < len(b) && escapesItself(b[i+1]) {
 					i++
 				} else if !unescaped[b[i]] {
 					return false
@@ -263,3 +271,6 @@ func plainFieldSet(b []byte) bool {
 	}
 	return depth == 0 && last == '}'
 }
+
+// escapesItself reports whether JSON writes c as a backslash and c.
+func escapesItself(c byte) bool { return c == '"' || c == '\\' }

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
@@ -142,7 +143,8 @@ func validateZones(s, old *batchv1.CronJobSpec) field.ErrorList {
 		errs = append(errs,
 			field.Invalid(path.Child("schedule"), s.Schedule, "cannot use TZ or CRON_TZ in schedule, use timeZone field instead"))
 	}
-	if s.TimeZone == nil || old != nil && old.TimeZone != nil && *old.TimeZone == *s.TimeZone {
+	unchanged := old != nil && ptr.Equal(old.TimeZone, s.TimeZone)
+	if s.TimeZone == nil || unchanged {
 		return errs
 	}
 	return append(errs, validateZone(*s.TimeZone, path.Child("timeZone"))...)

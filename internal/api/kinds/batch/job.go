@@ -185,7 +185,8 @@ func jobStatus(j *batchv1.Job) string {
 func Finished(j *batchv1.Job) *batchv1.JobCondition {
 	for i := range j.Status.Conditions {
 		c := &j.Status.Conditions[i]
-		if (c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed) && c.Status == corev1.ConditionTrue {
+		final := c.Type == batchv1.JobComplete || c.Type == batchv1.JobFailed
+		if final && c.Status == corev1.ConditionTrue {
 			return c
 		}
 	}

@@ -22,7 +22,7 @@ func validateJobUpdate(j, old *batchv1.Job) field.ErrorList {
 	path := field.NewPath("spec")
 	errs := validateCompletions(s, was, path.Child("completions"))
 	template := &was.Template
-	if ptr.Deref(was.Suspend, false) && (old.Status.StartTime == nil || is(old, batchv1.JobSuspended)) && old.Status.Active == 0 {
+	if restsSuspended(old) {
 		template = withDirectives(template, &s.Template)
 	}
 	for _, f := range []struct {
@@ -40,6 +40,14 @@ func validateJobUpdate(j, old *batchv1.Job) field.ErrorList {
 		errs = append(errs, validation.ValidateImmutableField(f.is, f.of, path.Child(f.name))...)
 	}
 	return errs
+}
+
+// restsSuspended reports whether a job is suspended and has no active pods, because it never started or has been stopped.
+func restsSuspended(j *batchv1.Job) bool {
+	if !ptr.Deref(j.Spec.Suspend, false) || j.Status.Active != 0 {
+		return false
+	}
+	return j.Status.StartTime == nil || is(j, batchv1.JobSuspended)
 }
 
 // validateCompletions allows changes of an indexed job's completions only
@@ -202,7 +210,8 @@ func validateTimes(j, old *batchv1.Job, path *field.Path) field.ErrorList {
 	resumes := is(old, batchv1.JobSuspended) && slices.ContainsFunc(s.Conditions, func(c batchv1.JobCondition) bool {
 		return c.Type == batchv1.JobSuspended && c.Status == corev1.ConditionFalse
 	})
-	if was.StartTime != nil && !s.StartTime.Equal(was.StartTime) && !suspended && !resumes {
+	startChanged := was.StartTime != nil && !s.StartTime.Equal(was.StartTime)
+	if startChanged && !suspended && !resumes {
 		errs = append(errs, field.Required(path.Child("startTime"), "startTime cannot be removed for unsuspended job"))
 	}
 	return errs

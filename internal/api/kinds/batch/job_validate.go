@@ -2,6 +2,7 @@ package batch
 
 import (
 	"fmt"
+	"slices"
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -60,7 +61,7 @@ func indexed(s *batchv1.JobSpec) bool {
 // values, unless the user manages them.
 func validateGenerated(j *batchv1.Job) field.ErrorList {
 	s := &j.Spec
-	if s.Selector == nil || s.ManualSelector != nil && *s.ManualSelector {
+	if s.Selector == nil || ptr.Deref(s.ManualSelector, false) {
 		return nil
 	}
 	var errs field.ErrorList
@@ -130,12 +131,12 @@ func validateRestart(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 
 func validateReplacement(s *batchv1.JobSpec, path *field.Path) field.ErrorList {
 	p := s.PodReplacementPolicy
-	if p == nil || *p == batchv1.Failed || *p == batchv1.TerminatingOrFailed && s.PodFailurePolicy == nil {
-		return nil
-	}
 	allowed := []batchv1.PodReplacementPolicy{batchv1.Failed}
 	if s.PodFailurePolicy == nil {
 		allowed = append(allowed, batchv1.TerminatingOrFailed)
+	}
+	if p == nil || slices.Contains(allowed, *p) {
+		return nil
 	}
 	return field.ErrorList{field.NotSupported(path, *p, allowed)}
 }

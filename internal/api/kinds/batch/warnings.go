@@ -5,6 +5,7 @@ import (
 
 	batchv1 "k8s.io/api/batch/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
@@ -42,8 +43,8 @@ const (
 
 func warnJobSpec(at *field.Path, s *batchv1.JobSpec) []string {
 	var out []string
-	if s.CompletionMode != nil && *s.CompletionMode == batchv1.IndexedCompletion &&
-		s.Completions != nil && *s.Completions > hugeCompletions && s.Parallelism != nil && *s.Parallelism > hugeAtOnce {
+	indexed := ptr.Deref(s.CompletionMode, "") == batchv1.IndexedCompletion
+	if indexed && ptr.Deref(s.Completions, 0) > hugeCompletions && ptr.Deref(s.Parallelism, 0) > hugeAtOnce {
 		out = append(out, at.String()+": In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than "+
 			"10^4, Kubernetes might not be able to track completedIndexes when a big number of indexes fail")
 	}

@@ -134,8 +134,9 @@ func validateConditions(all []certificatesv1.CertificateSigningRequestCondition)
 		case !slices.Contains(states, c.Status):
 			errs = append(errs, field.NotSupported(itemAt.Child("status"), c.Status, states))
 		}
-		if seen[certificatesv1.CertificateApproved] && c.Type == certificatesv1.CertificateDenied ||
-			seen[certificatesv1.CertificateDenied] && c.Type == certificatesv1.CertificateApproved {
+		deniesApproved := c.Type == certificatesv1.CertificateDenied && seen[certificatesv1.CertificateApproved]
+		approvesDenied := c.Type == certificatesv1.CertificateApproved && seen[certificatesv1.CertificateDenied]
+		if deniesApproved || approvesDenied {
 			errs = append(errs, field.Invalid(itemAt.Child("type"), c.Type, "Approved and Denied conditions are mutually exclusive"))
 		}
 		if seen[c.Type] {

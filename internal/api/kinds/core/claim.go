@@ -71,7 +71,7 @@ func PersistentVolumeClaim() *api.Kind {
 func agreeDataSources(s *corev1.PersistentVolumeClaimSpec) {
 	if d := s.DataSource; d != nil && s.DataSourceRef == nil {
 		snapshot := d.Kind == "VolumeSnapshot" && d.APIGroup != nil && *d.APIGroup == "snapshot.storage.k8s.io"
-		claim := d.Kind == "PersistentVolumeClaim" && (d.APIGroup == nil || *d.APIGroup == "")
+		claim := d.Kind == "PersistentVolumeClaim" && ptr.Deref(d.APIGroup, "") == ""
 		if !snapshot && !claim {
 			s.DataSource = nil
 			return
@@ -80,7 +80,8 @@ func agreeDataSources(s *corev1.PersistentVolumeClaimSpec) {
 		s.DataSourceRef = &corev1.TypedObjectReference{APIGroup: c.APIGroup, Kind: c.Kind, Name: c.Name}
 		return
 	}
-	if r := s.DataSourceRef; r != nil && s.DataSource == nil && (r.Namespace == nil || *r.Namespace == "") {
+	// dataSource has no namespace, so it must not repeat a reference that has one: it would name another object.
+	if r := s.DataSourceRef; r != nil && s.DataSource == nil && ptr.Deref(r.Namespace, "") == "" {
 		c := r.DeepCopy()
 		s.DataSource = &corev1.TypedLocalObjectReference{APIGroup: c.APIGroup, Kind: c.Kind, Name: c.Name}
 	}
@@ -116,11 +117,14 @@ func validateClaimUpdate(c, old *corev1.PersistentVolumeClaim) field.ErrorList {
 	}
 	const key = corev1.BetaStorageClassAnnotation
 	class, annotated := old.Annotations[key]
-	getsClass := was.StorageClassName == nil && is.StorageClassName != nil && (!annotated || *is.StorageClassName == class)
+	agreesWithAnnotation := !annotated || ptr.Deref(is.StorageClassName, "") == class
+	getsClass := was.StorageClassName == nil && is.StorageClassName != nil && agreesWithAnnotation
 	if getsClass {
 		is.StorageClassName = nil
 	}
-	if now, retained := c.Annotations[key]; now != class && (retained || !getsClass) {
+	now, retained := c.Annotations[key]
+	movedToField := getsClass && !retained // the only way in which the annotation may go
+	if now != class && !movedToField {
 		errs = append(errs, field.Invalid(field.NewPath("metadata", "annotations").Key(key), now, "field is immutable"))
 	}
 	size := is.Resources.Requests[corev1.ResourceStorage]

@@ -158,7 +158,11 @@ func validEventName(name string, prefix bool) []string {
 func validateEventNamespace(e *corev1.Event) field.ErrorList {
 	of := e.InvolvedObject.Namespace
 	newer := !e.EventTime.IsZero()
-	if e.Namespace == cmp.Or(of, metav1.NamespaceDefault) || newer && (of != "" || e.Namespace == metav1.NamespaceSystem) {
+	if e.Namespace == cmp.Or(of, metav1.NamespaceDefault) {
+		return nil
+	}
+	allowedIfNewer := of != "" || e.Namespace == metav1.NamespaceSystem
+	if newer && allowedIfNewer {
 		return nil
 	}
 	return field.ErrorList{field.Invalid(field.NewPath("involvedObject", "namespace"), of, "does not match event.namespace")}

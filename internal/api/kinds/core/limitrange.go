@@ -141,8 +141,10 @@ func validateLimitOrder(l *corev1.LimitRangeItem, path *field.Path) field.ErrorL
 			}
 		}
 		errs = append(errs, validateRatio(l, name, path)...)
-		d, ok := l.Default[name]
-		if q, ok2 := l.DefaultRequest[name]; ok && ok2 && !podspec.Overcommit(name) && d.Cmp(q) != 0 {
+		d, hasLimit := l.Default[name]
+		q, hasRequest := l.DefaultRequest[name]
+		differ := hasLimit && hasRequest && d.Cmp(q) != 0
+		if differ && !podspec.Overcommit(name) {
 			errs = append(errs, field.Invalid(path.Child("defaultRequest").Key(string(name)), q.String(),
 				fmt.Sprintf("default value %s must equal to defaultRequest value %s in %s", d.String(), q.String(), name)))
 		}

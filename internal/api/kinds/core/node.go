@@ -68,7 +68,8 @@ func defaultNode(n *corev1.Node) {
 	if n.Spec.PodCIDR == "" && len(n.Spec.PodCIDRs) > 0 {
 		n.Spec.PodCIDR = n.Spec.PodCIDRs[0]
 	}
-	if n.Spec.PodCIDR != "" && (len(n.Spec.PodCIDRs) == 0 || n.Spec.PodCIDRs[0] != n.Spec.PodCIDR) {
+	listedFirst := len(n.Spec.PodCIDRs) > 0 && n.Spec.PodCIDRs[0] == n.Spec.PodCIDR
+	if n.Spec.PodCIDR != "" && !listedFirst {
 		n.Spec.PodCIDRs = []string{n.Spec.PodCIDR}
 	}
 	podspec.RoundUp(n.Status.Capacity, n.Status.Allocatable)

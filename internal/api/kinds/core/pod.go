@@ -118,7 +118,8 @@ func keepOfPod(p, old *corev1.Pod) {
 			observed[c.Type] = was[1:]
 		}
 	}
-	if s.PodIP != "" && (len(s.PodIPs) == 0 || s.PodIPs[0].IP != s.PodIP) {
+	listedFirst := len(s.PodIPs) > 0 && s.PodIPs[0].IP == s.PodIP
+	if s.PodIP != "" && !listedFirst {
 		s.PodIPs = []corev1.PodIP{{IP: s.PodIP}}
 	}
 	if s.PodIP == "" && len(s.PodIPs) > 0 {

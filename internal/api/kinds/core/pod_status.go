@@ -110,8 +110,15 @@ func mayRestart(spec *corev1.PodSpec, containers []corev1.Container) func(name s
 	all := podspec.MayRestartAll(spec)
 	return func(name string, failed bool) bool {
 		c := containerNamed(containers, name)
-		return all || c != nil && (c.RestartPolicy != nil || spec.RestartPolicy == corev1.RestartPolicyAlways ||
-			spec.RestartPolicy == corev1.RestartPolicyOnFailure && failed)
+		switch {
+		case all:
+			return true
+		case c == nil:
+			return false
+		case c.RestartPolicy != nil, spec.RestartPolicy == corev1.RestartPolicyAlways:
+			return true
+		}
+		return failed && spec.RestartPolicy == corev1.RestartPolicyOnFailure
 	}
 }
 
@@ -172,11 +179,15 @@ func hasResource(c *corev1.Container, name corev1.ResourceName, extended *corev1
 		return ok
 	}
 	claim, request, _ := strings.Cut(ref, "/")
-	return slices.Contains(c.Resources.Claims, corev1.ResourceClaim{Name: claim, Request: request}) ||
-		extended != nil && extended.ResourceClaimName == claim &&
-			slices.ContainsFunc(extended.RequestMappings, func(m corev1.ContainerExtendedResourceRequest) bool {
-				return m.ContainerName == c.Name && m.RequestName == request
-			})
+	if slices.Contains(c.Resources.Claims, corev1.ResourceClaim{Name: claim, Request: request}) {
+		return true
+	}
+	if extended == nil || extended.ResourceClaimName != claim {
+		return false
+	}
+	return slices.ContainsFunc(extended.RequestMappings, func(m corev1.ContainerExtendedResourceRequest) bool {
+		return m.ContainerName == c.Name && m.RequestName == request
+	})
 }
 
 func validateHealth(devices []corev1.ResourceHealth, path *field.Path) (errs field.ErrorList) {

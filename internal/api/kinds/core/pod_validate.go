@@ -67,7 +67,9 @@ func validateAppArmorUpdate(is, was map[string]string) (errs field.ErrorList) {
 	const prefix = corev1.DeprecatedAppArmorBetaContainerAnnotationKeyPrefix
 	path := field.NewPath("metadata", "annotations")
 	for key, before := range was {
-		if now, ok := is[key]; strings.HasPrefix(key, prefix) && (!ok || now != before) {
+		now, ok := is[key]
+		kept := ok && now == before
+		if strings.HasPrefix(key, prefix) && !kept {
 			errs = append(errs, field.Forbidden(path.Key(key), "may not remove or update AppArmor annotations"))
 		}
 	}
@@ -147,7 +149,8 @@ func mungePodSpec(s, old *corev1.PodSpec) *corev1.PodSpec {
 	m.ActiveDeadlineSeconds = old.ActiveDeadlineSeconds
 	m.Tolerations = old.Tolerations
 	m.SchedulingGates = old.SchedulingGates
-	if t, o := m.TerminationGracePeriodSeconds, old.TerminationGracePeriodSeconds; t != nil && o != nil && *o < 0 && *t == 1 {
+	// A negative grace period may be corrected to 1.
+	if o := old.TerminationGracePeriodSeconds; ptr.Deref(o, 0) < 0 && ptr.Deref(m.TerminationGracePeriodSeconds, 0) == 1 {
 		m.TerminationGracePeriodSeconds = o
 	}
 	if len(old.SchedulingGates) > 0 && tightened(m, old) {

@@ -136,9 +136,11 @@ func uncovered(s corev1.ResourceQuotaScope, hard corev1.ResourceList) bool {
 }
 
 func conflicting(scopes []corev1.ResourceQuotaScope) bool {
-	has := func(s corev1.ResourceQuotaScope) bool { return slices.Contains(scopes, s) }
-	return has(corev1.ResourceQuotaScopeBestEffort) && has(corev1.ResourceQuotaScopeNotBestEffort) ||
-		has(corev1.ResourceQuotaScopeTerminating) && has(corev1.ResourceQuotaScopeNotTerminating)
+	both := func(a, b corev1.ResourceQuotaScope) bool {
+		return slices.Contains(scopes, a) && slices.Contains(scopes, b)
+	}
+	return both(corev1.ResourceQuotaScopeBestEffort, corev1.ResourceQuotaScopeNotBestEffort) ||
+		both(corev1.ResourceQuotaScopeTerminating, corev1.ResourceQuotaScopeNotTerminating)
 }
 
 func validateScopes(s *corev1.ResourceQuotaSpec, path *field.Path) field.ErrorList {

@@ -158,7 +158,8 @@ func dropByType(s, old *corev1.Service) {
 	is := &s.Spec
 	was := &old.Spec
 	if is.Type == corev1.ServiceTypeExternalName && was.Type != corev1.ServiceTypeExternalName {
-		if is.ClusterIP == was.ClusterIP && (len(is.ClusterIPs) == 0 || slices.Equal(is.ClusterIPs, was.ClusterIPs)) {
+		listUntouched := len(is.ClusterIPs) == 0 || slices.Equal(is.ClusterIPs, was.ClusterIPs)
+		if is.ClusterIP == was.ClusterIP && listUntouched {
 			is.ClusterIP = ""
 			is.ClusterIPs = nil
 		}

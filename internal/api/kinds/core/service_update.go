@@ -45,7 +45,8 @@ func validateUnchangedAddresses(s, old *corev1.Service, path *field.Path) field.
 	}
 	fams := s.Spec.IPFamilies
 	had := old.Spec.IPFamilies
-	if len(fams) > 0 && len(had) > 0 && fams[0] != had[0] && !headless(s) {
+	primaryChanged := len(fams) > 0 && len(had) > 0 && fams[0] != had[0]
+	if primaryChanged && !headless(s) {
 		errs = append(errs, field.Invalid(path.Child("ipFamilies").Index(0), fams, "may not change once set"))
 	}
 	switch at := path.Child("ipFamilyPolicy"); {

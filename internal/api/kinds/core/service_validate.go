@@ -282,7 +282,8 @@ func (v *serviceCheck) families() {
 func (v *serviceCheck) clusterIPs() {
 	spec := &v.s.Spec
 	path := v.path.Child("clusterIPs")
-	if spec.ClusterIP != "" && (len(spec.ClusterIPs) == 0 || spec.ClusterIPs[0] != spec.ClusterIP) {
+	listedFirst := len(spec.ClusterIPs) > 0 && spec.ClusterIPs[0] == spec.ClusterIP
+	if spec.ClusterIP != "" && !listedFirst {
 		v.invalid(path, spec.ClusterIPs, "first value must match `clusterIP`")
 	}
 	if len(spec.ClusterIPs) > 2 {
@@ -301,8 +302,7 @@ func (v *serviceCheck) clusterIPs() {
 			continue
 		}
 		f := familyOf(ip)
-		if i < len(spec.IPFamilies) && spec.IPFamilies[i] != f &&
-			(spec.IPFamilies[i] == corev1.IPv4Protocol || spec.IPFamilies[i] == corev1.IPv6Protocol) {
+		if i < len(spec.IPFamilies) && spec.IPFamilies[i] != f && knownFamily(spec.IPFamilies[i]) {
 			v.invalid(at, ip, fmt.Sprintf("expected an %s value as indicated by `ipFamilies[%d]`", spec.IPFamilies[i], i))
 		}
 		if i == 1 {
@@ -312,6 +312,8 @@ func (v *serviceCheck) clusterIPs() {
 		}
 	}
 }
+
+func knownFamily(f corev1.IPFamily) bool { return f == corev1.IPv4Protocol || f == corev1.IPv6Protocol }
 
 func (v *serviceCheck) traffic() {
 	spec := &v.s.Spec

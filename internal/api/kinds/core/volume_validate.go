@@ -163,8 +163,10 @@ func validateVolumeUpdate(v, old *corev1.PersistentVolume) field.ErrorList {
 	restores := transfer.Kind == claims.Restore && transfer.Active()
 	// The affinity follows the record, except when a volume becomes replicated: a restore may have lost the earlier record.
 	r, replicated := claims.ReplicationOf(v)
-	followsRecord := replicated && (claims.Replicated(old) || r.Unverified != 0)
-	moves := claims.LocalNode(v) != "" && (claims.Home(v) == claims.Home(old) || restores || followsRecord)
+	recordDecides := claims.Replicated(old) || r.Unverified != 0
+	followsRecord := replicated && recordDecides
+	dataStayFindable := claims.Home(v) == claims.Home(old) || restores || followsRecord
+	moves := claims.LocalNode(v) != "" && dataStayFindable
 	if old.Spec.NodeAffinity != nil && !moves && !sameAffinity(v.Spec.NodeAffinity, old.Spec.NodeAffinity) {
 		errs = append(errs, field.Invalid(field.NewPath("nodeAffinity"), v.Spec.NodeAffinity,
 			"field is immutable, except for updating from beta label to GA"))
@@ -185,8 +187,8 @@ func sameAffinity(is, was *corev1.VolumeNodeAffinity) bool {
 	}
 	e := equality.Semantic.Copy()
 	err := e.AddFunc(func(now, then corev1.NodeSelectorRequirement) bool {
-		return now.Operator == then.Operator && slices.Equal(now.Values, then.Values) &&
-			(now.Key == then.Key || now.Key == successors[then.Key])
+		sameLabel := now.Key == then.Key || now.Key == successors[then.Key]
+		return sameLabel && now.Operator == then.Operator && slices.Equal(now.Values, then.Values)
 	})
 	return err == nil && e.DeepEqual(is, was)
 }

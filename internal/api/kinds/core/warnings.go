@@ -40,7 +40,8 @@ func warnReplication(c, old *corev1.ReplicationController) []string {
 	if old == nil {
 		out = podspec.NameWarnings(c.Name)
 	}
-	if t := c.Spec.Template; t != nil && (old == nil || old.Generation != c.Generation) {
+	specIsNew := old == nil || old.Generation != c.Generation
+	if t := c.Spec.Template; t != nil && specIsNew {
 		out = append(out, podspec.Warnings(field.NewPath("spec", "template"), &t.ObjectMeta, &t.Spec)...)
 	}
 	return out

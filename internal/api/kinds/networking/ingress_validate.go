@@ -12,6 +12,7 @@ import (
 	utilvalidation "k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 	netutils "k8s.io/utils/net"
+	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
 )
@@ -211,7 +212,7 @@ func validateIngressClass(c *networkingv1.IngressClass) field.ErrorList {
 	switch {
 	case p.Scope == nil:
 		errs = append(errs, field.Required(at.Child("scope"), ""))
-	case *p.Scope == namespace && (p.Namespace == nil || *p.Namespace == ""):
+	case *p.Scope == namespace && ptr.Deref(p.Namespace, "") == "":
 		errs = append(errs, field.Required(at.Child("namespace"), "`parameters.scope` is set to 'Namespace'"))
 	case *p.Scope == namespace:
 		errs = append(errs, api.Invalid(at.Child("namespace"), *p.Namespace, validation.ValidateNamespaceName(*p.Namespace, false))...)

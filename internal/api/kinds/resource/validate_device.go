@@ -107,7 +107,9 @@ func validateAttribute(a resourcev1.DeviceAttribute, at *field.Path) (errs field
 // policyFault returns what is wrong with the policy for shares of a capacity, or "".
 func policyFault(p *resourcev1.CapacityRequestPolicy, capacity resource.Quantity) string {
 	switch {
-	case p == nil || len(p.ValidValues) == 0 && p.ValidRange == nil:
+	case p == nil:
+		return ""
+	case len(p.ValidValues) == 0 && p.ValidRange == nil:
 		return ""
 	case len(p.ValidValues) > 0 && p.ValidRange != nil:
 		return "may not have both validValues and validRange"
@@ -121,7 +123,8 @@ func policyFault(p *resourcev1.CapacityRequestPolicy, capacity resource.Quantity
 		return "the default must be one of validValues"
 	}
 	for i, q := range p.ValidValues {
-		if q.Cmp(capacity) > 0 || i > 0 && q.Cmp(p.ValidValues[i-1]) <= 0 {
+		ascends := i == 0 || q.Cmp(p.ValidValues[i-1]) > 0
+		if q.Cmp(capacity) > 0 || !ascends {
 			return "validValues must ascend, and not exceed the capacity"
 		}
 	}
@@ -130,7 +133,12 @@ func policyFault(p *resourcev1.CapacityRequestPolicy, capacity resource.Quantity
 
 func rangeFault(r *resourcev1.CapacityRequestPolicyRange, usual, capacity resource.Quantity) string {
 	most := ptr.Deref(r.Max, capacity)
-	if r.Min == nil || r.Min.Cmp(usual) > 0 || r.Min.Cmp(capacity) > 0 || r.Max != nil && (usual.Cmp(most) > 0 || most.Cmp(capacity) > 0) {
+	minFits := r.Min != nil && r.Min.Cmp(usual) <= 0 && r.Min.Cmp(capacity) <= 0
+	maxFits := true
+	if r.Max != nil {
+		maxFits = usual.Cmp(most) <= 0 && most.Cmp(capacity) <= 0
+	}
+	if !minFits || !maxFits {
 		return "min, default, max and the capacity must ascend"
 	}
 	if r.Step == nil {
@@ -138,8 +146,9 @@ func rangeFault(r *resourcev1.CapacityRequestPolicyRange, usual, capacity resour
 	}
 	least := r.Min.MilliValue()
 	step := r.Step.MilliValue()
-	if step <= 0 || least+step > capacity.MilliValue() || (usual.MilliValue()-least)%step != 0 ||
-		r.Max != nil && (most.MilliValue()-least)%step != 0 {
+	stepFits := step > 0 && least+step <= capacity.MilliValue()
+	reaches := func(q *resource.Quantity) bool { return q == nil || (q.MilliValue()-least)%step == 0 }
+	if !stepFits || !reaches(&usual) || !reaches(r.Max) {
 		return "step must be positive, fit into the capacity, and lead from min to default and max"
 	}
 	return ""

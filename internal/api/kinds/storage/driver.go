@@ -211,7 +211,8 @@ func validateNodeUpdate(n, old *storagev1.CSINode) field.ErrorList {
 	var errs field.ErrorList
 	for _, was := range old.Spec.Drivers {
 		for _, is := range n.Spec.Drivers {
-			if is.Name == was.Name && (is.NodeID != was.NodeID || !slices.Equal(is.TopologyKeys, was.TopologyKeys)) {
+			unchanged := is.NodeID == was.NodeID && slices.Equal(is.TopologyKeys, was.TopologyKeys)
+			if is.Name == was.Name && !unchanged {
 				errs = append(errs, field.Invalid(field.NewPath("spec", "drivers"), is, "field is immutable"))
 			}
 		}

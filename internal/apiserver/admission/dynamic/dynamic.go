@@ -55,7 +55,8 @@ func (p *Plugins) Validating() admission.Plugin {
 // requests skip the plug-in.
 func (p *Plugins) wanted(hooks, policies, bindings string) func(r *admission.Request) bool {
 	return func(r *admission.Request) bool {
-		if r.Snapshot.Count(hooks, "") == 0 && r.Snapshot.Count(bindings, "") == 0 || exempt(r.Kind) || admission.FailsOver(r) {
+		noneConfigured := r.Snapshot.Count(hooks, "") == 0 && r.Snapshot.Count(bindings, "") == 0
+		if noneConfigured || exempt(r.Kind) || admission.FailsOver(r) {
 			return false
 		}
 		asked := newRequest(r)

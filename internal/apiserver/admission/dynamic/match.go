@@ -114,7 +114,11 @@ func (m *matcher) first(all []admissionv1.NamedRuleWithOperations, r *request) (
 
 func applies(rule admissionv1.NamedRuleWithOperations, r *request, v view) bool {
 	m := rules.Matcher{Rule: rule.RuleWithOperations, Attr: inVersion{r.attributes, v.resource}}
-	return m.Matches() && (len(rule.ResourceNames) == 0 || slices.Contains(rule.ResourceNames, r.attributes.GetName()))
+	if !m.Matches() {
+		return false
+	}
+	// A rule without names applies to every object.
+	return len(rule.ResourceNames) == 0 || slices.Contains(rule.ResourceNames, r.attributes.GetName())
 }
 
 // inVersion overrides the version of a request's resource.
