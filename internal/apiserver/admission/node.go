@@ -303,9 +303,9 @@ func restricted(is, was map[string]string) []string {
 func overridden(is, was map[string]string) []string {
 	var keys []string
 	for key, old := range was {
-		value, kept := is[key]
+		value, retained := is[key]
 		changed := value != old && !registration.Builtin(key)
-		if !kept || changed {
+		if !retained || changed {
 			keys = append(keys, key)
 		}
 	}

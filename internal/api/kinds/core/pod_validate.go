@@ -68,8 +68,8 @@ func validateAppArmorUpdate(is, was map[string]string) (errs field.ErrorList) {
 	path := field.NewPath("metadata", "annotations")
 	for key, before := range was {
 		now, ok := is[key]
-		kept := ok && now == before
-		if strings.HasPrefix(key, prefix) && !kept {
+		unchanged := ok && now == before
+		if strings.HasPrefix(key, prefix) && !unchanged {
 			errs = append(errs, field.Forbidden(path.Key(key), "may not remove or update AppArmor annotations"))
 		}
 	}
