@@ -3,21 +3,13 @@ package raftnet
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/hashicorp/raft"
 )
 
 // Committed tells the followers that the commit index has advanced.
-func (t *Transport) Committed(index uint64) {
-	t.committed.Store(index)
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for l := range t.pipelines {
-		l.wake.Send()
-	}
-}
+func (t *Transport) Committed(index uint64) { t.replications.announce(index) }
 
 // Confirm asks the voters whether this member still leads in a term, and returns nil once a
 // majority agrees. Only answers to requests sent after the call count. (raft.VerifyLeader also
@@ -35,7 +27,7 @@ func (t *Transport) Confirm(ctx context.Context, term uint64, servers []raft.Ser
 			yes++
 			continue
 		}
-		t.wg.Go(func() { answers <- t.confirmOne(s, term) })
+		t.peers.wg.Go(func() { answers <- t.confirmOne(s, term) })
 	}
 	var err error
 	for asked := voters - yes; yes <= voters/2; asked-- {
@@ -83,42 +75,6 @@ func (t *Transport) confirmOne(s raft.Server, term uint64) error {
 	return nil
 }
 
-// ackWait is a caller of WaitAcked.
-type ackWait struct {
-	id    string
-	index uint64
-	done  chan struct{}
-}
-
-// ack records that a follower has all entries of a request.
-func (t *Transport) ack(id string, req *raft.AppendEntriesRequest) {
-	index := req.PrevLogEntry + uint64(len(req.Entries))
-	t.ackMu.Lock()
-	defer t.ackMu.Unlock()
-	if index <= t.acked[id] {
-		return
-	}
-	t.acked[id] = index
-	rest := t.waiting[:0]
-	for _, w := range t.waiting {
-		if w.id == id && w.index <= index {
-			close(w.done)
-		} else {
-			rest = append(rest, w)
-		}
-	}
-	clear(t.waiting[len(rest):])
-	t.waiting = rest
-}
-
-// ForgetAcks clears the acknowledgements at the start of a leadership: followers may have lost
-// entries since.
-func (t *Transport) ForgetAcks() {
-	t.ackMu.Lock()
-	defer t.ackMu.Unlock()
-	clear(t.acked)
-}
-
 // ForgetFormerMembers discards the state of former members, and of members' former addresses.
 func (t *Transport) ForgetFormerMembers() {
 	members := t.servers()
@@ -128,42 +84,8 @@ func (t *Transport) ForgetFormerMembers() {
 	gone := func(id string) bool {
 		return !slices.ContainsFunc(members, func(m raft.Server) bool { return string(m.ID) == id })
 	}
-	t.mu.Lock()
-	maps.DeleteFunc(t.moves, func(id string, m move) bool {
-		return !slices.ContainsFunc(members, func(now raft.Server) bool { return string(now.ID) == id && string(now.Address) == m.listed })
-	})
-	maps.DeleteFunc(t.replications, func(id string, r *replication) bool { return gone(id) && r.running == 0 && r.held == "" })
-	t.mu.Unlock()
-	t.ackMu.Lock()
-	maps.DeleteFunc(t.acked, func(id string, _ uint64) bool { return gone(id) })
-	t.ackMu.Unlock()
-	t.healthMu.Lock()
-	maps.DeleteFunc(t.health, func(id string, p *peerHealth) bool { return gone(id) && p.waiting == 0 })
-	t.healthMu.Unlock()
-}
-
-// WaitAcked waits until a follower has confirmed that it has an entry.
-func (t *Transport) WaitAcked(ctx context.Context, id string, index uint64) error {
-	t.ackMu.Lock()
-	if t.acked[id] >= index {
-		t.ackMu.Unlock()
-		return nil
-	}
-	w := &ackWait{id, index, make(chan struct{})}
-	t.waiting = append(t.waiting, w)
-	t.ackMu.Unlock()
-	select {
-	case <-w.done:
-		return nil
-	case <-ctx.Done():
-	}
-	t.ackMu.Lock()
-	defer t.ackMu.Unlock()
-	for i, other := range t.waiting {
-		if other == w {
-			t.waiting = append(t.waiting[:i], t.waiting[i+1:]...)
-			break
-		}
-	}
-	return fmt.Errorf("member %s has entry %d of %d: %w", id, t.acked[id], index, ctx.Err())
+	t.peers.forgetMoves(members)
+	t.replications.forget(gone)
+	t.acks.forget(gone)
+	t.health.forget(gone)
 }

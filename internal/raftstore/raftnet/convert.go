@@ -90,7 +90,9 @@ func entriesIn(to []*raft.Log, m *wherryv1.AppendRequest) []*raft.Log {
 
 // isHeartbeat reports whether a request is one of the library's heartbeats.
 func isHeartbeat(r *raft.AppendEntriesRequest) bool {
-	return r.Term != 0 && r.PrevLogEntry == 0 && r.PrevLogTerm == 0 && len(r.Entries) == 0 && r.LeaderCommitIndex == 0
+	noPosition := r.PrevLogEntry == 0 && r.PrevLogTerm == 0
+	noContent := len(r.Entries) == 0 && r.LeaderCommitIndex == 0
+	return r.Term != 0 && noPosition && noContent
 }
 
 func appendResponseOut(r *raft.AppendEntriesResponse) *wherryv1.AppendResponse {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -34,35 +33,6 @@ const (
 	maxFound = 16
 )
 
-// move is the address at which a member was found, instead of its listed address.
-type move struct{ listed, found string }
-
-// foundAt makes all connections to a member use the address at which it was found.
-func (t *Transport) foundAt(id, listed, found string) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if found == listed {
-		delete(t.moves, id)
-		return
-	}
-	t.moves[id] = move{listed, found}
-}
-
-// ping checks that a member is at an address, and reports this member's own address to it. It
-// returns the address that the member reports.
-func (t *Transport) ping(ctx context.Context, id, address string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, PingTimeout)
-	defer cancel()
-	conn, err := t.cfg.Dial(ctx, address)
-	if err != nil {
-		return "", err
-	}
-	defer closeConn(conn)
-	h := &wherryv1.RaftHeader{Id: t.cfg.ID, Address: t.cfg.Address, To: id, Cluster: t.cfg.Cluster}
-	m, err := wherryv1.NewRaftClient(conn).Ping(ctx, &wherryv1.PingRequest{Header: h})
-	return m.GetAddress(), err
-}
-
 // CheckMove returns an error if a member still answers at its listed address while a controld at
 // another address claims to be the same member.
 func (t *Transport) CheckMove(ctx context.Context, id, listed, claimed string) error {
@@ -77,7 +47,7 @@ func (t *Transport) stays(ctx context.Context, id, listed, claimed string) bool 
 	if id == t.cfg.ID {
 		return claimed != t.cfg.Address
 	}
-	named, err := t.ping(ctx, id, listed)
+	named, err := t.peers.ping(ctx, id, listed)
 	return err == nil && named != claimed
 }
 
@@ -144,7 +114,11 @@ func (f *finder) missing() (missing []raft.Server) {
 		f.checked = time.Now()
 	}
 	for _, m := range f.t.servers() {
-		if string(m.ID) != f.t.cfg.ID && (leads && f.t.IsAway(string(m.ID)) || !leads && m.ID != leader) {
+		switch id := string(m.ID); {
+		case id == f.t.cfg.ID:
+		case leads && !f.t.IsAway(id): // it answers this leader's heartbeats
+		case !leads && m.ID == leader: // this follower hears from it
+		default:
 			missing = append(missing, m)
 		}
 	}
@@ -166,7 +140,7 @@ func (f *finder) find(ctx context.Context, id, listed string) {
 	answers := make([]error, len(addresses))
 	var wg sync.WaitGroup
 	for i, address := range addresses {
-		wg.Go(func() { _, answers[i] = f.t.ping(ctx, id, address) })
+		wg.Go(func() { _, answers[i] = f.t.peers.ping(ctx, id, address) })
 	}
 	wg.Wait()
 	i := slices.Index(answers, nil)
@@ -179,7 +153,7 @@ func (f *finder) find(ctx context.Context, id, listed string) {
 	if addresses[i] != listed {
 		f.t.cfg.Logger.Info("member found at a new address", "member", id, "listed", listed, "address", addresses[i])
 	}
-	f.t.foundAt(id, listed, addresses[i])
+	f.t.peers.foundAt(id, listed, addresses[i])
 }
 
 // addresses returns the addresses at which a member may be, beginning with the listed address and

@@ -60,21 +60,21 @@ func startFollower(t *testing.T, others ...raft.Server) *Transport {
 func TestFormerMembersAreForgotten(t *testing.T) {
 	own := startFollower(t, raft.Server{ID: "m2", Address: "m2:1"}, raft.Server{ID: "m3", Address: "m3:2"})
 	for _, id := range []string{"m2", "m3", "gone", "busy"} {
-		own.recordHeartbeat(id, errors.New("no response"))
-		own.ack(id, &raft.AppendEntriesRequest{PrevLogEntry: 7})
-		own.foundAt(id, id+":1", id+":3")
-		own.mu.Lock()
-		own.replicationTo(id)
-		own.mu.Unlock()
+		own.health.recordHeartbeat(id, errors.New("no response"))
+		own.acks.record(id, &raft.AppendEntriesRequest{PrevLogEntry: 7})
+		own.peers.foundAt(id, id+":1", id+":3")
+		own.replications.mu.Lock()
+		own.replications.countersLocked(id)
+		own.replications.mu.Unlock()
 	}
-	own.waitBegins("busy")
-	own.replicationTo("busy").running++
+	own.health.waitBegins("busy")
+	own.replications.countersLocked("busy").running++
 	own.ForgetFormerMembers()
 	for what, state := range map[string]struct{ has, want []string }{
-		"health":       {keys(own.health), []string{"busy", "m2", "m3"}},
-		"acks":         {keys(own.acked), []string{"m2", "m3"}},
-		"moves":        {keys(own.moves), []string{"m2"}},
-		"replications": {keys(own.replications), []string{"busy", "m2", "m3"}},
+		"health":       {keys(own.health.members), []string{"busy", "m2", "m3"}},
+		"acks":         {keys(own.acks.acked), []string{"m2", "m3"}},
+		"moves":        {keys(own.peers.moves), []string{"m2"}},
+		"replications": {keys(own.replications.members), []string{"busy", "m2", "m3"}},
 	} {
 		if !slices.Equal(state.has, state.want) {
 			t.Errorf("%s of %q, want %q", what, state.has, state.want)

@@ -43,8 +43,8 @@ func (p *Peer) forwardStream() (*forwardStream, error) {
 	if p.forwards != nil && p.forwards.alive() {
 		return p.forwards, nil
 	}
-	ctx, cancel := context.WithCancel(p.t.ctx)
-	guard := time.AfterFunc(p.t.cfg.CallTimeout, cancel)
+	ctx, cancel := context.WithCancel(p.pool.ctx)
+	guard := time.AfterFunc(p.pool.cfg.CallTimeout, cancel)
 	stream, err := wherryv1.NewRaftClient(p.bulk).Forward(ctx)
 	if !guard.Stop() {
 		err = errSilent
@@ -55,7 +55,7 @@ func (p *Peer) forwardStream() (*forwardStream, error) {
 	}
 	f := &forwardStream{peer: p, stream: stream, cancel: cancel, dead: make(chan struct{}),
 		open: map[uint64]chan []wherryv1.ForwardOutcome{}}
-	p.t.wg.Go(f.receive)
+	p.pool.wg.Go(f.receive)
 	p.forwards = f
 	return f, nil
 }
@@ -91,7 +91,7 @@ func (f *forwardStream) call(ctx context.Context, commands [][]byte) ([]wherryv1
 	case <-ctx.Done():
 		// Close the connections, so that the commands cannot still arrive once the network
 		// partition heals, long after the caller was told that they failed.
-		f.peer.t.drop(f.peer)
+		f.peer.pool.drop(f.peer)
 		return nil, fmt.Errorf("the leader %s did not respond in time, or no longer leads", f.peer.ID)
 	}
 }

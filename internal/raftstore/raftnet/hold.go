@@ -3,6 +3,9 @@ package raftnet
 import (
 	"context"
 	"fmt"
+	"maps"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -12,36 +15,80 @@ import (
 // on pipelines.
 type replication struct {
 	begun, running int
-	// held is the listed address that is being replaced, see Hold.
+	// held is the listed address that is being replaced, see hold.
 	held string
 }
 
-// Hold stops the replication to a member at its listed address until release is called. While an
+// Hold stops the replication to a member at its listed address until release is called.
+func (t *Transport) Hold(ctx context.Context, id, listed string) (release func(), err error) {
+	return t.replications.hold(ctx, id, listed)
+}
+
+// replicationSet knows the requests and pipelines with which the library replicates the log.
+type replicationSet struct {
+	self      string        // this member's ID
+	committed atomic.Uint64 // the commit index that the pipelines announce
+
+	mu        sync.Mutex
+	members   map[string]*replication
+	pipelines map[*pipeline]bool
+}
+
+// announce makes all pipelines announce a commit index.
+func (s *replicationSet) announce(commit uint64) {
+	s.committed.Store(commit)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for l := range s.pipelines {
+		l.wake.Send()
+	}
+}
+
+func (s *replicationSet) addPipeline(l *pipeline) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pipelines[l] = true
+}
+
+func (s *replicationSet) removePipeline(l *pipeline) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.pipelines, l)
+}
+
+// forget discards the counters of the members that gone selects, unless a request or a hold still uses them.
+func (s *replicationSet) forget(gone func(id string) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.members, func(id string, r *replication) bool { return gone(id) && r.running == 0 && r.held == "" })
+}
+
+// hold stops the replication to a member at its listed address until release is called. While an
 // address is replaced, the library reads that address without a lock after a successful append
 // request and when a pipeline fails. Heartbeats continue, so the leader keeps its majority.
-func (t *Transport) Hold(ctx context.Context, id, listed string) (release func(), err error) {
-	t.mu.Lock()
-	r := t.replicationTo(id)
+func (s *replicationSet) hold(ctx context.Context, id, listed string) (release func(), err error) {
+	s.mu.Lock()
+	r := s.countersLocked(id)
 	r.held = listed
 	begun := r.begun
 	// Wait until the library has stopped reading the address. A running request will fail, and a
 	// pipeline is closed after the last read. Without either, the library may read the address
 	// until it begins its next request. The library never replicates to this member itself.
-	quiet := id == t.cfg.ID || r.running > 0 || t.hasPipeline(id)
-	t.mu.Unlock()
+	quiet := id == s.self || r.running > 0 || s.hasPipelineLocked(id)
+	s.mu.Unlock()
 	release = func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
+		s.mu.Lock()
+		defer s.mu.Unlock()
 		r.held = ""
 	}
 	look := time.NewTicker(5 * time.Millisecond)
 	defer look.Stop()
 	for {
-		t.mu.Lock()
+		s.mu.Lock()
 		quiet = quiet || r.begun > begun
-		done := quiet && !t.hasPipeline(id)
-		t.endPipelines(id)
-		t.mu.Unlock()
+		done := quiet && !s.hasPipelineLocked(id)
+		s.endPipelinesLocked(id)
+		s.mu.Unlock()
 		if done {
 			return release, nil
 		}
@@ -54,20 +101,19 @@ func (t *Transport) Hold(ctx context.Context, id, listed string) (release func()
 	}
 }
 
-// replicationTo returns the counters for a member. The caller holds t.mu.
-func (t *Transport) replicationTo(id string) *replication {
-	r := t.replications[id]
+// countersLocked returns the counters for a member.
+func (s *replicationSet) countersLocked(id string) *replication {
+	r := s.members[id]
 	if r == nil {
 		r = &replication{}
-		t.replications[id] = r
+		s.members[id] = r
 	}
 	return r
 }
 
-// hasPipeline reports whether the library has yet to close a pipeline to a member. The caller holds
-// t.mu.
-func (t *Transport) hasPipeline(id string) bool {
-	for l := range t.pipelines {
+// hasPipelineLocked reports whether the library has yet to close a pipeline to a member.
+func (s *replicationSet) hasPipelineLocked(id string) bool {
+	for l := range s.pipelines {
 		if string(l.id) == id {
 			return true
 		}
@@ -75,9 +121,9 @@ func (t *Transport) hasPipeline(id string) bool {
 	return false
 }
 
-// endPipelines ends the streams of a member's pipelines. The caller holds t.mu.
-func (t *Transport) endPipelines(id string) {
-	for l := range t.pipelines {
+// endPipelinesLocked ends the streams of a member's pipelines.
+func (s *replicationSet) endPipelinesLocked(id string) {
+	for l := range s.pipelines {
 		if string(l.id) == id {
 			l.stream.close()
 		}
@@ -85,15 +131,15 @@ func (t *Transport) endPipelines(id string) {
 }
 
 // replicate makes a request that replicates to a member. It fails while hold stops the replication.
-func (t *Transport) replicate(id raft.ServerID, target raft.ServerAddress, request func() error) error {
-	t.mu.Lock()
-	r := t.replicationTo(string(id))
+func (s *replicationSet) replicate(id raft.ServerID, target raft.ServerAddress, request func() error) error {
+	s.mu.Lock()
+	r := s.countersLocked(string(id))
 	r.begun++
 	r.running++
-	t.mu.Unlock()
+	s.mu.Unlock()
 	err := request()
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	r.running--
 	if err == nil && r.held == string(target) {
 		return fmt.Errorf("the address of member %s, %s, is being replaced", id, target)

@@ -90,7 +90,8 @@ func (v *service) watch(in *incoming, until <-chan struct{}, data *io.PipeReader
 			return
 		}
 		wait := in.waits()
-		if wait > bulkTimeout || wait > v.t.cfg.CallTimeout && time.Since(v.t.replica.Raft().LastContact()) > v.t.cfg.CallTimeout {
+		leaderSilent := wait > v.t.cfg.CallTimeout && time.Since(v.t.replica.Raft().LastContact()) > v.t.cfg.CallTimeout
+		if leaderSilent || wait > bulkTimeout {
 			// never fails
 			_ = data.CloseWithError(fmt.Errorf("receive snapshot: no data for %s: %w", wait.Round(time.Millisecond), errSilent))
 			return
@@ -106,7 +107,7 @@ const snapshotChunk = 256 << 10
 func (t *Transport) InstallSnapshot(
 	id raft.ServerID, target raft.ServerAddress, req *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader,
 ) error {
-	return t.replicate(id, target, func() error { return t.installSnapshot(id, target, req, resp, data) })
+	return t.replications.replicate(id, target, func() error { return t.installSnapshot(id, target, req, resp, data) })
 }
 
 func (t *Transport) installSnapshot(

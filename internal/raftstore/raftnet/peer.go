@@ -21,7 +21,7 @@ import (
 type Peer struct {
 	ID, Address string
 
-	t             *Transport
+	pool          *peerPool
 	control, bulk grpc.ClientConnInterface
 	confirming    atomic.Int32
 
@@ -33,67 +33,8 @@ type Peer struct {
 	forwards  *forwardStream
 }
 
-// Peer returns the connections to a member that is listed at the given address, or to the address
-// at which it was found instead.
-func (t *Transport) Peer(id, address string) (*Peer, error) {
-	t.mu.Lock()
-	if m := t.moves[id]; m.listed == address && m.found != "" {
-		address = m.found
-	}
-	p := t.peers[id]
-	t.mu.Unlock()
-	if p != nil && p.Address == address {
-		return p, nil
-	}
-	fresh, err := t.connect(id, address)
-	if err != nil {
-		return nil, err
-	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.peers == nil {
-		fresh.close()
-		return nil, ErrClosed
-	}
-	if now := t.peers[id]; now != nil {
-		if now.Address == address {
-			fresh.close()
-			return now, nil
-		}
-		now.close()
-	}
-	t.peers[id] = fresh
-	return fresh, nil
-}
-
-func (t *Transport) connect(id, address string) (*Peer, error) {
-	ctx, cancel := context.WithTimeout(t.ctx, t.cfg.CallTimeout)
-	defer cancel()
-	control, err := t.cfg.Dial(ctx, address)
-	if err != nil {
-		return nil, fmt.Errorf("connect to member %s at %s: %w", id, address, err)
-	}
-	bulk, err := t.cfg.Dial(ctx, address)
-	if err != nil {
-		closeConn(control)
-		return nil, fmt.Errorf("connect to member %s at %s: %w", id, address, err)
-	}
-	return &Peer{ID: id, Address: address, t: t, control: control, bulk: bulk}, nil
-}
-
-// drop closes and discards connections that went silent, so that the next request opens new
-// connections instead of waiting for the TCP timeout.
-func (t *Transport) drop(p *Peer) {
-	t.mu.Lock()
-	if t.peers[p.ID] == p {
-		delete(t.peers, p.ID)
-	}
-	t.mu.Unlock()
-	p.close()
-}
-
 // recipient returns the recipient for the headers of requests to this peer.
-func (p *Peer) recipient() recipient { return recipient{p.ID, p.t.cfg.Cluster} }
+func (p *Peer) recipient() recipient { return recipient{p.ID, p.pool.cfg.Cluster} }
 
 func (p *Peer) close() {
 	closeConn(p.control)
@@ -111,7 +52,7 @@ func closeConn(conn grpc.ClientConnInterface) {
 // retries.
 func (p *Peer) failed(err error) error {
 	if errors.Is(err, errSilent) || waits(p.control) || waits(p.bulk) {
-		p.t.drop(p)
+		p.pool.drop(p)
 	}
 	return fmt.Errorf("member %s at %s: %w", p.ID, p.Address, err)
 }
@@ -125,7 +66,7 @@ func waits(conn grpc.ClientConnInterface) bool {
 // heartbeatStream returns the stream for heartbeats; entryStream returns the stream for entries
 // outside a pipeline.
 func (p *Peer) heartbeatStream() (*appendStream, error) {
-	return p.streamOn(&p.heartbeats, p.control, p.t.cfg.CallTimeout, 16)
+	return p.streamOn(&p.heartbeats, p.control, p.pool.cfg.CallTimeout, 16)
 }
 
 func (p *Peer) entryStream() (*appendStream, error) {
@@ -136,7 +77,7 @@ func (p *Peer) streamOn(at **appendStream, conn grpc.ClientConnInterface, answer
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if *at == nil || !(*at).alive() {
-		s, err := p.t.openAppend(p.recipient(), conn, p.t.cfg.CallTimeout, answer, room)
+		s, err := p.pool.openAppend(p.recipient(), conn, p.pool.cfg.CallTimeout, answer, room)
 		if err != nil {
 			return nil, err
 		}

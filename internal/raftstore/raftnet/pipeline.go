@@ -17,7 +17,9 @@ const pipelineRoom = 32
 // follower immediately, in append requests without entries. The library would announce them only
 // with the next entries or after the commit timeout.
 type pipeline struct {
-	t      *Transport
+	set    *replicationSet
+	acks   *ackTracker
+	log    Log
 	id     raft.ServerID
 	stream *appendStream
 	ready  chan raft.AppendFuture
@@ -38,25 +40,23 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	if err != nil {
 		return nil, err
 	}
-	s, err := t.openAppend(p.recipient(), p.bulk, t.cfg.CallTimeout, bulkTimeout, pipelineRoom)
+	s, err := t.peers.openAppend(p.recipient(), p.bulk, t.cfg.CallTimeout, bulkTimeout, pipelineRoom)
 	if err != nil {
 		return nil, p.failed(err)
 	}
 	l := &pipeline{
-		t: t, id: id, stream: s, wake: wake.New(), closed: make(chan struct{}),
+		set: &t.replications, acks: &t.acks, log: t.cfg.Log, id: id, stream: s, wake: wake.New(), closed: make(chan struct{}),
 		ready: make(chan raft.AppendFuture, pipelineRoom),
 	}
 	// Register the pipeline within the request, so that Hold always sees the request or the
 	// pipeline.
-	if err := t.replicate(id, target, func() error {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		t.pipelines[l] = true
+	if err := t.replications.replicate(id, target, func() error {
+		t.replications.addPipeline(l)
 		return nil
 	}); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	t.wg.Go(l.announceCommits)
+	t.peers.wg.Go(l.announceCommits)
 	return l, nil
 }
 
@@ -65,7 +65,7 @@ func (l *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	c := &appendCall{req: req, resp: resp, start: time.Now(), done: make(chan struct{}), answered: l.answered}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	durable := l.t.cfg.Log.Durable()
+	durable := l.log.Durable()
 	if err := l.stream.send(c, true); err != nil {
 		return nil, err
 	}
@@ -77,7 +77,7 @@ func (l *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 	}
 	l.last = &last
 	l.announced = max(l.announced, min(req.LeaderCommitIndex, last.PrevLogEntry, durable))
-	if l.t.committed.Load() > l.announced { // other followers have committed these entries before they were sent here
+	if l.set.committed.Load() > l.announced { // other followers have committed these entries before they were sent here
 		l.wake.Send()
 	}
 	return future{c}, nil
@@ -86,7 +86,7 @@ func (l *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.Appe
 // answered passes an answer to the library, unless the library has closed the pipeline.
 func (l *pipeline) answered(c *appendCall) {
 	if c.err == nil && c.resp.Success {
-		l.t.ack(string(l.id), c.req)
+		l.acks.record(string(l.id), c.req)
 	}
 	select {
 	case l.ready <- future{c}:
@@ -99,7 +99,7 @@ func (l *pipeline) announceCommits() {
 	for {
 		select {
 		case <-l.wake:
-			l.announceCommit(l.t.committed.Load())
+			l.announceCommit(l.set.committed.Load())
 		case <-l.closed:
 			return
 		case <-l.stream.dead:
@@ -133,9 +133,7 @@ func (l *pipeline) Close() error {
 	l.once.Do(func() {
 		close(l.closed)
 		l.stream.close()
-		l.t.mu.Lock()
-		delete(l.t.pipelines, l)
-		l.t.mu.Unlock()
+		l.set.removePipeline(l)
 	})
 	return nil
 }

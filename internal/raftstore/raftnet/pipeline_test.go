@@ -34,9 +34,10 @@ func (durableLog) Durable() uint64 { return 100 }
 func TestCommitOvertakesEntry(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		follower := &commitRecorder{}
-		transport := &Transport{cfg: Config{Log: durableLog{}}}
+		transport := &Transport{}
 		l := &pipeline{
-			t: transport,
+			set: &transport.replications,
+			log: durableLog{},
 			stream: &appendStream{
 				stream:  follower,
 				durable: durableLog{}.Durable,
@@ -48,7 +49,7 @@ func TestCommitOvertakesEntry(t *testing.T) {
 			wake:   wake.New(),
 			closed: make(chan struct{}),
 		}
-		transport.pipelines = map[*pipeline]bool{l: true}
+		transport.replications.pipelines = map[*pipeline]bool{l: true}
 		go l.announceCommits()
 		defer close(l.closed)
 

@@ -53,8 +53,8 @@ type appendCall struct {
 
 // openAppend opens a stream on a connection. It waits for at most open; answer is the timeout of
 // each request.
-func (t *Transport) openAppend(to recipient, conn grpc.ClientConnInterface, open, answer time.Duration, room int) (*appendStream, error) {
-	ctx, cancel := context.WithCancel(t.ctx)
+func (o *peerPool) openAppend(to recipient, conn grpc.ClientConnInterface, open, answer time.Duration, room int) (*appendStream, error) {
+	ctx, cancel := context.WithCancel(o.ctx)
 	guard := time.AfterFunc(open, cancel)
 	stream, err := wherryv1.NewRaftClient(conn).Append(ctx)
 	if !guard.Stop() {
@@ -65,12 +65,12 @@ func (t *Transport) openAppend(to recipient, conn grpc.ClientConnInterface, open
 		return nil, fmt.Errorf("open append stream: %w", err)
 	}
 	s := &appendStream{
-		stream: stream, cancel: cancel, to: to, durable: t.cfg.Log.Durable, stopped: t.replica.Err, heard: t.recordFitness, timeout: answer,
-		room: make(chan struct{}, room), dead: make(chan struct{}),
+		stream: stream, cancel: cancel, to: to, durable: o.cfg.Log.Durable, stopped: o.replica.Err, heard: o.health.recordFitness,
+		timeout: answer, room: make(chan struct{}, room), dead: make(chan struct{}),
 	}
 	s.timer = time.AfterFunc(answer, cancel)
 	s.timer.Stop()
-	t.wg.Go(s.receive)
+	o.wg.Go(s.receive)
 	return s, nil
 }
 

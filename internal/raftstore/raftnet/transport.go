@@ -21,27 +21,17 @@ type Transport struct {
 	cfg     Config
 	replica Replica
 	ctx     context.Context // parent of all requests
-	wg      sync.WaitGroup
-	finder  *finder
 
 	consume   chan raft.RPC
 	heartbeat atomic.Pointer[func(raft.RPC)]
 	handling  sync.RWMutex // held for reading while heartbeat handles a request, which may write to the disk
-	committed atomic.Uint64
 
-	mu           sync.Mutex
-	peers        map[string]*Peer
-	moves        map[string]move
-	replications map[string]*replication
-	pipelines    map[*pipeline]bool
-	questions    map[string]*question
-
-	healthMu sync.Mutex
-	health   map[string]*peerHealth
-
-	ackMu   sync.Mutex
-	acked   map[string]uint64 // the last entry that each follower has confirmed
-	waiting []*ackWait
+	peers        *peerPool
+	finder       *finder
+	replications replicationSet
+	questions    questionSet
+	health       healthTracker
+	acks         ackTracker
 }
 
 var (
@@ -59,11 +49,16 @@ const bulkTimeout = 30 * time.Second
 // passes no contexts.)
 func New(ctx context.Context, cfg Config, replica Replica) *Transport {
 	t := &Transport{
-		cfg: cfg, replica: replica, ctx: ctx,
-		consume: make(chan raft.RPC), peers: map[string]*Peer{}, moves: map[string]move{},
-		replications: map[string]*replication{}, pipelines: map[*pipeline]bool{}, questions: map[string]*question{},
-		health: map[string]*peerHealth{}, acked: map[string]uint64{},
+		cfg:          cfg,
+		replica:      replica,
+		ctx:          ctx,
+		consume:      make(chan raft.RPC),
+		replications: replicationSet{self: cfg.ID, members: map[string]*replication{}, pipelines: map[*pipeline]bool{}},
+		health:       healthTracker{members: map[string]*peerHealth{}},
+		acks:         ackTracker{acked: map[string]uint64{}},
 	}
+	t.peers = &peerPool{cfg: cfg, ctx: ctx, replica: replica, health: &t.health, peers: map[string]*Peer{}, moves: map[string]move{}}
+	t.questions = questionSet{peers: t.peers, callTimeout: cfg.CallTimeout, pending: map[string]*question{}}
 	t.finder = &finder{t: t, claimed: wake.New(), claims: map[string]string{}}
 	return t
 }
@@ -72,14 +67,7 @@ func New(ctx context.Context, cfg Config, replica Replica) *Transport {
 // handled. The caller has canceled the contexts of New and Register. (Close has no result, or the
 // library would call it too.)
 func (t *Transport) Close() {
-	t.mu.Lock()
-	peers := t.peers
-	t.peers = nil
-	t.mu.Unlock()
-	for _, p := range peers {
-		p.close()
-	}
-	t.wg.Wait()
+	t.peers.close()
 	t.handling.Lock()   // later heartbeats find that the store is closed
 	t.handling.Unlock() //nolint:staticcheck // the lock waits for the handlers
 }
@@ -108,17 +96,17 @@ func (t *Transport) AppendEntries(
 ) error {
 	if isHeartbeat(req) {
 		err := t.append(id, target, (*Peer).heartbeatStream, req, resp, false)
-		t.recordHeartbeat(string(id), err)
+		t.health.recordHeartbeat(string(id), err)
 		return err
 	}
-	err := t.replicate(id, target, func() error {
+	err := t.replications.replicate(id, target, func() error {
 		if err := t.awaitBack(id, target, req.Term); err != nil {
 			return err
 		}
 		return t.append(id, target, (*Peer).entryStream, req, resp, true)
 	})
 	if err == nil && resp.Success {
-		t.ack(string(id), req)
+		t.acks.record(string(id), req)
 	}
 	return err
 }

@@ -3,6 +3,7 @@ package raftnet
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -22,47 +23,57 @@ type question struct {
 func (t *Transport) sendVoteRequest(id raft.ServerID, target raft.ServerAddress, order uint64, f call) error {
 	ctx, cancel := context.WithTimeout(t.ctx, bulkTimeout)
 	defer cancel()
-	q, ok := t.supersede(string(id), order, cancel)
+	q, ok := t.questions.supersede(string(id), order, cancel)
 	if !ok {
 		return errSuperseded
 	}
-	defer t.settled(string(id), q)
+	defer t.questions.settled(string(id), q)
 	return t.ask(ctx, id, target, f)
 }
 
 var errSuperseded = errors.New("the election no longer needs this response")
 
-func (t *Transport) supersede(id string, order uint64, cancel context.CancelFunc) (q *question, ok bool) {
+// questionSet holds the pending vote and pre-vote requests.
+type questionSet struct {
+	peers       *peerPool
+	callTimeout time.Duration
+
+	mu      sync.Mutex // taken before the lock of peers
+	pending map[string]*question
+}
+
+// supersede registers a request, and cancels the earlier request to the member. It returns false if a later request is pending.
+func (s *questionSet) supersede(id string, order uint64, cancel context.CancelFunc) (q *question, ok bool) {
 	q = &question{order, cancel, time.Now()}
-	t.mu.Lock()
-	before := t.questions[id]
-	p := t.peers[id]
+	s.mu.Lock()
+	before := s.pending[id]
+	p := s.peers.connected(id)
 	if before != nil && before.order > order {
-		t.mu.Unlock()
+		s.mu.Unlock()
 		return nil, false
 	}
-	t.questions[id] = q
+	s.pending[id] = q
 	if before != nil {
 		q.since = before.since
 	}
-	silent := time.Since(q.since) > t.cfg.CallTimeout
+	silent := time.Since(q.since) > s.callTimeout
 	if silent {
 		q.since = time.Now()
 	}
-	t.mu.Unlock()
+	s.mu.Unlock()
 	if before != nil {
 		before.cancel()
 	}
 	if silent && p != nil {
-		t.drop(p)
+		s.peers.drop(p)
 	}
 	return q, true
 }
 
-func (t *Transport) settled(id string, q *question) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.questions[id] == q {
-		delete(t.questions, id)
+func (s *questionSet) settled(id string, q *question) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.pending[id] == q {
+		delete(s.pending, id)
 	}
 }
