@@ -3,6 +3,7 @@ package raftstore
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -11,14 +12,14 @@ import (
 )
 
 // maintainAddress keeps this member's address in the configuration correct until the store closes.
-func (s *Store) maintainAddress() {
+func (r *reconfigurer) maintainAddress() {
 	look := time.NewTicker(time.Second)
 	defer look.Stop()
 	for {
 		select {
 		case <-look.C:
-			s.announce()
-		case <-s.ctx.Done():
+			r.announce()
+		case <-r.life.ctx.Done():
 			return
 		}
 	}
@@ -27,48 +28,45 @@ func (s *Store) maintainAddress() {
 // announce corrects this member's address in the configuration if it has changed. The other
 // members, including the leader, cannot reach the old address, so announce contacts each member in
 // turn.
-func (s *Store) announce() {
-	members := s.Members()
-	var stale bool
-	for _, m := range members {
-		stale = stale || m.ID == s.cfg.ID && m.Address != s.cfg.Address
-	}
+func (r *reconfigurer) announce() {
+	members := r.lib.members()
+	stale := slices.ContainsFunc(members, func(m Member) bool { return m.ID == r.id && m.Address != r.address })
 	if !stale {
 		return
 	}
 	m := &wherryv1.ChangeRequest{
-		Change: &wherryv1.ChangeRequest_Add{Add: &wherryv1.AddMember{Id: s.cfg.ID, Address: s.cfg.Address, Move: true}},
+		Change: &wherryv1.ChangeRequest_Add{Add: &wherryv1.AddMember{Id: r.id, Address: r.address, Move: true}},
 		Relay:  true,
 	}
-	if s.leads() {
-		ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Timeouts.Request)
+	if r.lib.leads() {
+		ctx, cancel := context.WithTimeout(r.life.ctx, r.timeouts.Request)
 		defer cancel()
-		if err := s.changeHere(ctx, m); err != nil {
-			s.log.Warn("update this member's address failed", "err", err)
+		if err := r.changeHere(ctx, m); err != nil {
+			r.log.Warn("update this member's address failed", "err", err)
 		}
 		return
 	}
 	for _, other := range members {
-		if other.ID == s.cfg.ID {
+		if other.ID == r.id {
 			continue
 		}
-		err := s.announceTo(other, m)
+		err := r.announceTo(other, m)
 		switch {
 		case err == nil:
-			s.log.Info("reported the new address to the members", "address", s.cfg.Address, "member", other.ID)
+			r.log.Info("reported the new address to the members", "address", r.address, "member", other.ID)
 			return
 		case errors.Is(err, apierr.ErrConflict):
-			s.fail(err)
+			r.life.fail(err)
 			return
 		}
 	}
 }
 
 // announceTo asks another member for a change, which it forwards to the leader.
-func (s *Store) announceTo(other Member, m *wherryv1.ChangeRequest) error {
-	ctx, cancel := context.WithTimeout(s.ctx, 3*raftnet.PingTimeout) // the leader checks whether the old address still answers
+func (r *reconfigurer) announceTo(other Member, m *wherryv1.ChangeRequest) error {
+	ctx, cancel := context.WithTimeout(r.life.ctx, 3*raftnet.PingTimeout) // the leader checks whether the old address still answers
 	defer cancel()
-	p, err := s.transport.Peer(other.ID, other.Address)
+	p, err := r.transport.Peer(other.ID, other.Address)
 	if err != nil {
 		return err
 	}

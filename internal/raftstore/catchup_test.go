@@ -132,7 +132,7 @@ func TestUnknownFormatStops(t *testing.T) {
 	c := newCluster(t, 1, Limits{})
 	m := c.leader()
 	c.set(m, "a", "1")
-	if err := m.raft.Apply([]byte{entryFormat + 1, 1, 2, 3}, patience).Error(); err != nil {
+	if err := m.lib.raft().Apply([]byte{entryFormat + 1, 1, 2, 3}, patience).Error(); err != nil {
 		t.Fatal(err)
 	}
 	select {
@@ -146,7 +146,7 @@ func TestUnknownFormatStops(t *testing.T) {
 	if _, err := m.Snapshot(c.ctx(), store.At{}); !errors.Is(err, apierr.ErrUnavailable) {
 		t.Errorf("read: %v", err)
 	}
-	if err := m.raft.Snapshot().Error(); err == nil || errors.Is(err, raft.ErrNothingNewToSnapshot) {
+	if err := m.lib.raft().Snapshot().Error(); err == nil || errors.Is(err, raft.ErrNothingNewToSnapshot) {
 		t.Errorf("snapshot: %v, want a refusal", err)
 	}
 	t.Log(m.Err())

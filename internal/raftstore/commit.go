@@ -3,12 +3,14 @@ package raftstore
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 	"github.com/wherry-project/wherry/internal/store"
@@ -19,6 +21,31 @@ import (
 // recognizes its own proposal when it applies it, and only then answers the caller. So an answer
 // means that the write is durable on a majority and applied here, and it arrives even if the leader
 // fails right after the commit.
+
+// writer takes the commands of this replica, and on the leader also the forwarded commands, into the log.
+type writer struct {
+	id, dir  string
+	sealer   store.Sealer
+	limits   Limits
+	timeouts Timeouts
+	life     *lifetime
+	lib      *library
+	lead     *leaderTracker
+	reads    *readIndex
+	mem      *store.Mem
+	entries  *raftdisk.Log
+	metrics  *metrics
+
+	// origin and numbers identify this process's proposals.
+	origin  uint64
+	numbers atomic.Uint64
+	queue   chan *proposal
+	places  chan struct{} // holds a token for each batch in flight
+	refused atomic.Bool   // whether a full disk has failed a write since takeRefused
+
+	expectedMu sync.Mutex
+	expected   map[uint64]*proposal
+}
 
 // proposal is a command that is to be appended to the log.
 type proposal struct {
@@ -50,41 +77,46 @@ type result struct {
 
 // Commit implements store.Writer.
 func (s *Store) Commit(ctx context.Context, c store.Command) (uint64, error) {
-	if err := s.err(); err != nil {
+	return s.writer.commit(ctx, c)
+}
+
+// commit proposes a command and waits until this replica has applied it.
+func (w *writer) commit(ctx context.Context, c store.Command) (uint64, error) {
+	if err := w.life.check(); err != nil {
 		return 0, err
 	}
-	number := s.numbers.Add(1) | priority(c)
-	c, err := c.Sealed(s.cfg.Sealer)
+	number := w.numbers.Add(1) | priority(c)
+	c, err := c.Sealed(w.sealer)
 	if err != nil {
 		return 0, err
 	}
-	command, err := c.Encode(s.cfg.Limits.Mem)
+	command, err := c.Encode(w.limits.Mem)
 	if err != nil {
 		return 0, err
 	}
-	ctx, cancel := s.bounded(ctx)
+	ctx, cancel := w.timeouts.bounded(ctx)
 	defer cancel()
 	if err := ctx.Err(); err != nil {
 		return 0, notDone(err)
 	}
-	start := s.metrics.begin()
-	p := &proposal{data: newProposal(s.origin, number, command), repeatable: repeatable(c, s.mem.Revision()), ended: make(chan result, 1)}
-	s.expect(number, p)
-	defer s.forget(number)
+	start := w.metrics.begin()
+	p := &proposal{data: newProposal(w.origin, number, command), repeatable: repeatable(c, w.mem.Revision()), ended: make(chan result, 1)}
+	w.expect(number, p)
+	defer w.forget(number)
 	select {
-	case s.queue <- p:
+	case w.queue <- p:
 	case <-ctx.Done():
 		return 0, apierr.New(apierr.ErrTimeout, "too many writes are waiting; nothing was written: %w", ctx.Err())
-	case <-s.ctx.Done():
+	case <-w.life.ctx.Done():
 		return 0, apierr.Unavailable("%w; nothing was written", raftnet.ErrClosed)
 	}
 	select {
 	case r := <-p.ended:
-		s.metrics.committed(start, r.err)
+		w.metrics.committed(start, r.err)
 		return r.revision, r.err
 	case <-ctx.Done():
 		err = ctx.Err()
-	case <-s.ctx.Done():
+	case <-w.life.ctx.Done():
 		err = raftnet.ErrClosed
 	}
 	if p.state.Swap(dropped) == waiting && !p.repeated.Load() {
@@ -97,21 +129,36 @@ func (s *Store) Commit(ctx context.Context, c store.Command) (uint64, error) {
 // answered, and the second must have no effect:
 //   - if the first succeeded: the command changes a key at a given revision, and the key never has
 //     that revision again;
-//   - if the first failed: none of its conditions can become true later. A revision or UID that is
-//     gone does not return. But an existing key may be deleted and a missing one created, so commands
-//     with such conditions are not repeatable. Nor is an addition to a counter, because the counter may
-//     decrease, or a command with a revision that this replica has not reached (now), because that revision
-//     may still come.
+//   - if the first failed: none of its conditions can become true later. now is the revision that
+//     this replica has reached.
 func repeatable(c store.Command, now uint64) bool {
 	once := false
 	for _, change := range c.Changes {
-		on := change.If
-		if on.Absent || on.Revision > now || change.Op == store.Add || change.Op != store.Put && on.Revision == 0 && on.UID == "" {
+		if maySucceedLater(change, now) {
 			return false
 		}
-		once = once || change.Op != store.Check && on.Revision != 0
+		if change.Op != store.Check && change.If.Revision != 0 {
+			once = true // the change takes the key away from the revision that it requires
+		}
 	}
 	return once
+}
+
+// maySucceedLater reports whether a change that has failed could succeed when it is applied again.
+func maySucceedLater(change store.Change, now uint64) bool {
+	on := change.If
+	switch {
+	case on.Absent:
+		return true // the existing key may be deleted
+	case on.Revision > now:
+		return true // the revision may still come
+	case change.Op == store.Add:
+		return true // the counter may decrease
+	case change.Op == store.Put:
+		return false // it has no condition, or requires a revision or UID, which never returns
+	default:
+		return on.Revision == 0 && on.UID == "" // it only needs the key to exist, and the key may be created
+	}
 }
 
 func notDone(err error) error {
@@ -124,26 +171,26 @@ func unknown(err error) error {
 		err)
 }
 
-func (s *Store) expect(number uint64, p *proposal) {
-	s.expectedMu.Lock()
-	defer s.expectedMu.Unlock()
-	s.expected[number] = p
+func (w *writer) expect(number uint64, p *proposal) {
+	w.expectedMu.Lock()
+	defer w.expectedMu.Unlock()
+	w.expected[number] = p
 }
 
-func (s *Store) forget(number uint64) {
-	s.expectedMu.Lock()
-	defer s.expectedMu.Unlock()
-	delete(s.expected, number)
+func (w *writer) forget(number uint64) {
+	w.expectedMu.Lock()
+	defer w.expectedMu.Unlock()
+	delete(w.expected, number)
 }
 
 // done receives the result of a proposal from the state machine.
-func (s *Store) done(origin, number, revision uint64, err error) {
-	if origin != s.origin {
+func (w *writer) done(origin, number, revision uint64, err error) {
+	if origin != w.origin {
 		return
 	}
-	s.expectedMu.Lock()
-	p := s.expected[number]
-	s.expectedMu.Unlock()
+	w.expectedMu.Lock()
+	p := w.expected[number]
+	w.expectedMu.Unlock()
 	if p != nil {
 		p.end(result{revision, err})
 	}
@@ -159,41 +206,41 @@ func (p *proposal) end(r result) {
 
 // propose takes proposals off the queue, as many as fit into one entry, and sends them. While all
 // slots for batches in flight are taken, the next batch grows.
-func (s *Store) propose() {
+func (w *writer) propose() {
 	var held *proposal // did not fit into the last batch
 	for {
 		select {
-		case s.places <- struct{}{}:
-		case <-s.ctx.Done():
+		case w.places <- struct{}{}:
+		case <-w.life.ctx.Done():
 			return
 		}
 		first := held
 		if first == nil {
 			select {
-			case first = <-s.queue:
-			case <-s.ctx.Done():
+			case first = <-w.queue:
+			case <-w.life.ctx.Done():
 				return
 			}
 		}
 		var batch []*proposal
-		batch, held = s.collect(first)
-		if !s.spawn(func() {
-			s.send(batch)
-			<-s.places
+		batch, held = w.collect(first)
+		if !w.life.spawn(func() {
+			w.send(batch)
+			<-w.places
 		}) {
 			return
 		}
 	}
 }
 
-func (s *Store) collect(first *proposal) (batch []*proposal, held *proposal) {
+func (w *writer) collect(first *proposal) (batch []*proposal, held *proposal) {
 	batch = []*proposal{first}
 	size := len(first.data)
-	for len(batch) < s.cfg.Limits.EntryCommands {
+	for len(batch) < w.limits.EntryCommands {
 		select {
-		case p := <-s.queue:
+		case p := <-w.queue:
 			size += len(p.data)
-			if size > s.cfg.Limits.EntryBytes {
+			if size > w.limits.EntryBytes {
 				return batch, p
 			}
 			batch = append(batch, p)
@@ -206,22 +253,22 @@ func (s *Store) collect(first *proposal) (batch []*proposal, held *proposal) {
 
 // send appends a batch to the log, here or through the leader. It retries until the batch is
 // accepted or all callers have given up.
-func (s *Store) send(batch []*proposal) {
+func (w *writer) send(batch []*proposal) {
 	for try := 0; ; try++ {
 		batch = take(batch)
 		if len(batch) == 0 {
 			return
 		}
-		_, changed := s.Leadership()
-		if s.leads() {
-			batch = s.apply(batch)
+		_, changed := w.lead.current()
+		if w.lib.leads() {
+			batch = w.apply(batch)
 		} else {
-			batch = s.forwardBatch(refuseForeign(batch))
+			batch = w.forwardBatch(refuseForeign(batch))
 		}
 		for _, p := range batch {
 			p.state.CompareAndSwap(sent, waiting) // a dropped proposal stays dropped, and take skips it
 		}
-		if len(batch) == 0 || !s.pause(s.ctx, changed, try) {
+		if len(batch) == 0 || !w.life.pause(w.life.ctx, changed, try) {
 			return
 		}
 	}
@@ -240,15 +287,15 @@ func take(batch []*proposal) []*proposal {
 }
 
 // apply proposes a batch as the leader and returns the proposals that may be retried.
-func (s *Store) apply(batch []*proposal) (retry []*proposal) {
-	if s.disk.Log.Full() {
-		batch = s.ration(batch)
+func (w *writer) apply(batch []*proposal) (retry []*proposal) {
+	if w.entries.Full() {
+		batch = w.ration(batch)
 		if len(batch) == 0 {
 			return nil
 		}
 	}
-	err := s.raft.Apply(newEntry(batch), s.cfg.Timeouts.Request).Error()
-	s.metrics.entry(len(batch))
+	err := w.lib.raft().Apply(newEntry(batch), w.timeouts.Request).Error()
+	w.metrics.entry(len(batch))
 	switch {
 	case err == nil:
 		answerForeign(batch, wherryv1.ForwardOutcome_FORWARD_OUTCOME_COMMITTED)
@@ -257,21 +304,24 @@ func (s *Store) apply(batch []*proposal) (retry []*proposal) {
 		errors.Is(err, raft.ErrLeadershipTransferInProgress):
 		return refuseForeign(batch) // the batch is not in the log
 	case errors.Is(err, raftlog.ErrFull): // the batch is not in the log either
-		s.refuse(batch)
+		w.refuse(batch)
 		return nil
 	}
-	return s.settle(answerForeign(batch, wherryv1.ForwardOutcome_FORWARD_OUTCOME_UNKNOWN), err)
+	return w.settle(answerForeign(batch, wherryv1.ForwardOutcome_FORWARD_OUTCOME_UNKNOWN), err)
 }
 
 // refuse fails a batch because the disk of this replica is full.
-func (s *Store) refuse(batch []*proposal) {
+func (w *writer) refuse(batch []*proposal) {
 	if len(batch) > 0 {
-		s.refused.Store(true)
+		w.refused.Store(true)
 	}
 	for _, p := range answerForeign(batch, wherryv1.ForwardOutcome_FORWARD_OUTCOME_NO_ROOM) {
-		p.end(result{err: diskFull(s.cfg.ID, s.cfg.Dir)})
+		p.end(result{err: diskFull(w.id, w.dir)})
 	}
 }
+
+// takeRefused reports whether a full disk has failed a write since the last call.
+func (w *writer) takeRefused() bool { return w.refused.Swap(false) }
 
 func diskFull(member, where string) error {
 	return apierr.Unavailable(
@@ -297,7 +347,7 @@ func refuseForeign(batch []*proposal) []*proposal {
 // settle handles proposals that may or may not be in the log. It returns the repeatable proposals
 // for a retry. The remaining proposals wait until this replica has caught up with the next leader.
 // A committed proposal has been answered by then; the result of any other is reported as unknown.
-func (s *Store) settle(batch []*proposal, cause error) (retry []*proposal) {
+func (w *writer) settle(batch []*proposal, cause error) (retry []*proposal) {
 	var open []*proposal
 	for _, p := range batch {
 		if p.repeatable {
@@ -310,11 +360,11 @@ func (s *Store) settle(batch []*proposal, cause error) (retry []*proposal) {
 	if len(open) == 0 {
 		return retry
 	}
-	s.spawn(func() {
-		ctx, cancel := s.bounded(s.ctx)
+	w.life.spawn(func() {
+		ctx, cancel := w.timeouts.bounded(w.life.ctx)
 		defer cancel()
-		if revision, err := s.readRevision(ctx); err == nil {
-			_ = s.mem.Wait(ctx, revision) // on an error, the callers' own deadlines apply
+		if revision, err := w.reads.revision(ctx); err == nil {
+			_ = w.mem.Wait(ctx, revision) // on an error, the callers' own deadlines apply
 		}
 		for _, p := range open {
 			p.end(result{err: unknown(cause)})

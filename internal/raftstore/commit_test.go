@@ -126,9 +126,9 @@ func TestWriteWhoseCallerHasGone(t *testing.T) {
 			t.Fatalf("got %v", err)
 		}
 	}
-	eventually(t, "it gives up", func() bool { return !old.leads() })
+	eventually(t, "it gives up", func() bool { return !old.IsLeader() })
 	eventually(t, "no batch is on its way for nobody", func() bool {
-		return len(old.queue) == 0 && len(old.places) == 1 // propose holds one while it waits for the next command
+		return len(old.writer.queue) == 0 && len(old.writer.places) == 1 // propose holds one while it waits for the next command
 	})
 	c.leader()
 	c.net.set(old.id, false)

@@ -51,9 +51,8 @@ type Config struct {
 	// a voter without LeadLast can take it.
 	LeadLast bool
 
-	// Log is the kind of log for a new data directory: LogWherry (the default) or LogBolt. An
-	// existing bolt log is converted when it is opened with LogWherry; a segmented log is never
-	// converted.
+	// Log is the kind of log: LogWherry (the default) or LogBolt. Open refuses a data directory that
+	// has the other kind.
 	Log string
 	// FS is the file system for the log, the snapshots and the format file: the operating system's
 	// if it is nil. Tests inject faults with it.
@@ -116,6 +115,11 @@ type Limits struct {
 
 // call returns the timeout for small requests to another member.
 func (t Timeouts) call() time.Duration { return max(time.Second, 2*t.Heartbeat) }
+
+// bounded limits ctx to the request timeout.
+func (t Timeouts) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, t.Request)
+}
 
 // preVoteDelay returns how long this replica waits before it asks for pre-votes.
 func (c Config) preVoteDelay() time.Duration {

@@ -1,11 +1,13 @@
 package raftstore
 
 import (
-	"context"
 	"fmt"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
 )
 
 const (
@@ -13,7 +15,7 @@ const (
 	// long all operations must stay below slowAfter before the disk counts as healthy again.
 	slowAfter    = time.Second
 	healthyAfter = 30 * time.Second
-	// watchEvery is the interval at which watchDisk checks the disk.
+	// watchEvery is the interval at which diskMonitor checks the disk.
 	watchEvery = 250 * time.Millisecond
 )
 
@@ -177,49 +179,58 @@ func (d *diskState) look(at time.Time, took time.Duration, full bool) (report Di
 	return d.now, true
 }
 
-// leadElsewhere transfers leadership to another member, whose disk may have room.
-func (s *Store) leadElsewhere() {
-	ctx, cancel := context.WithTimeout(s.ctx, s.cfg.Timeouts.Request)
-	defer cancel()
-	s.handOver(ctx)
+// diskMonitor reacts to a slow or full disk: it reports the disk's state, adapts the election timeout, and gives up leadership.
+type diskMonitor struct {
+	dir        string
+	report     func(DiskReport) // may be nil
+	timeouts   Timeouts
+	log        *slog.Logger
+	life       *lifetime
+	lib        *library
+	entries    *raftdisk.Log
+	writer     *writer
+	succession *succession
+	metrics    *metrics
+
+	watch diskWatch
 }
 
-// watchDisk reports when the disk becomes slow or full, and when it recovers.
-func (s *Store) watchDisk() {
-	state := diskState{path: s.cfg.Dir}
+// run reports when the disk becomes slow or full, and when it recovers.
+func (m *diskMonitor) run() {
+	state := diskState{path: m.dir}
 	var yield yielding
 	tick := time.NewTicker(watchEvery)
 	defer tick.Stop()
 	for {
 		select {
 		case now := <-tick.C:
-			if s.disk.Log.Full() {
-				s.disk.Log.Prepare()
+			if m.entries.Full() {
+				m.entries.Prepare()
 			}
-			full := s.disk.Log.Full()
+			full := m.entries.Full()
 			// A disk may fill up and recover between two checks.
-			report, ok := state.look(now, s.watch.take(now), s.refused.Swap(false) || full)
-			s.metrics.disk(state.now)
-			s.waitForVotes(now)
-			if full && s.leads() && yield.due(now) {
+			report, ok := state.look(now, m.watch.take(now), m.writer.takeRefused() || full)
+			m.metrics.disk(state.now)
+			m.waitForVotes(now)
+			if full && m.lib.leads() && yield.due(now) {
 				yield.attempted(now)
-				s.spawn(s.leadElsewhere)
+				m.life.spawn(m.succession.leadElsewhere)
 			}
 			if !ok {
 				continue
 			}
 			if report.Slow || report.Full {
-				s.log.Warn(report.Message, "path", report.Path, "delay", report.Delay)
+				m.log.Warn(report.Message, "path", report.Path, "delay", report.Delay)
 			} else {
-				s.log.Info(report.Message, "path", report.Path)
+				m.log.Info(report.Message, "path", report.Path)
 			}
 			if !report.Full {
 				yield = yielding{}
 			}
-			if s.cfg.DiskReport != nil {
-				s.cfg.DiskReport(report)
+			if m.report != nil {
+				m.report(report)
 			}
-		case <-s.ctx.Done():
+		case <-m.life.ctx.Done():
 			return
 		}
 	}

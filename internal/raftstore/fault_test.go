@@ -98,7 +98,7 @@ func TestPromotionReachesAllMembers(t *testing.T) {
 	m1 := c.leader()
 	m2, m3 := c.but(m1)[0], c.start("m3", "")
 	add := &wherryv1.AddMember{Id: m3.id, Address: m3.cfg.Address}
-	if err := m1.change(c.ctx(), &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_Add{Add: add}}); err != nil {
+	if err := m1.reconfig.change(c.ctx(), &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_Add{Add: add}}); err != nil {
 		t.Fatal(err)
 	}
 	c.net.set(m2.id, true)
@@ -106,7 +106,7 @@ func TestPromotionReachesAllMembers(t *testing.T) {
 	ctx := c.ctx()
 	go func() { added <- m1.AddMember(ctx, m3.id, m3.cfg.Address) }()
 	testkit.Eventually(t, patience, func() error {
-		if m3.voters() != 3 {
+		if m3.lib.voters() != 3 {
 			return errors.New("m3 is not a voter")
 		}
 		return nil

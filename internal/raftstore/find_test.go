@@ -153,7 +153,7 @@ func TestRemovedMemberStaysOut(t *testing.T) {
 	}
 	c.listed(c.but(removed)...)
 	ask := &wherryv1.AddMember{Id: removed.id, Address: removed.cfg.Address, Move: true}
-	err := c.leader().change(c.ctx(), &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_Add{Add: ask}})
+	err := c.leader().reconfig.change(c.ctx(), &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_Add{Add: ask}})
 	if !errors.Is(err, apierr.ErrNotFound) {
 		t.Errorf("its new address: %v", err)
 	}

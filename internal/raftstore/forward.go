@@ -1,7 +1,9 @@
 package raftstore
 
 import (
+	"context"
 	"errors"
+	"sync/atomic"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
@@ -9,11 +11,11 @@ import (
 
 // forwardBatch sends a batch to the leader and waits for the outcomes. It returns the proposals
 // that may be retried.
-func (s *Store) forwardBatch(batch []*proposal) (retry []*proposal) {
+func (w *writer) forwardBatch(batch []*proposal) (retry []*proposal) {
 	if len(batch) == 0 {
 		return nil
 	}
-	leader, err := s.leaderPeer()
+	leader, err := w.lead.peer()
 	if err != nil {
 		return batch // nothing has been sent
 	}
@@ -21,14 +23,14 @@ func (s *Store) forwardBatch(batch []*proposal) (retry []*proposal) {
 	for i, p := range batch {
 		commands[i] = p.data
 	}
-	ctx, cancel := s.whileLeads(s.ctx, leader.ID)
+	ctx, cancel := w.lead.whileLeads(w.life.ctx, leader.ID)
 	defer cancel()
 	outcomes, err := leader.Forward(ctx, commands)
 	switch {
 	case errors.Is(err, raftnet.ErrNotSent):
 		return batch
 	case err != nil:
-		return s.settle(batch, err)
+		return w.settle(batch, err)
 	}
 	var lost []*proposal
 	for i, p := range batch {
@@ -42,5 +44,35 @@ func (s *Store) forwardBatch(batch []*proposal) (retry []*proposal) {
 			lost = append(lost, p)
 		}
 	}
-	return append(retry, s.settle(lost, errors.New("the leader lost its leadership"))...)
+	return append(retry, w.settle(lost, errors.New("the leader lost its leadership"))...)
+}
+
+// acceptForwarded puts the commands of another member into the leader's own queue. It calls answer once, with all outcomes.
+func (w *writer) acceptForwarded(ctx context.Context, commands [][]byte, answer func([]wherryv1.ForwardOutcome)) {
+	outcomes := make([]wherryv1.ForwardOutcome, len(commands))
+	var left atomic.Int64
+	left.Store(int64(len(commands)))
+	end := func(i int, o wherryv1.ForwardOutcome) {
+		outcomes[i] = o
+		if left.Add(-1) == 0 {
+			answer(outcomes)
+		}
+	}
+	if len(commands) == 0 {
+		answer(nil)
+	}
+	for i, data := range commands {
+		if len(data) < proposalHead || !w.lib.leads() {
+			end(i, wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
+			continue
+		}
+		p := &proposal{data: data, answer: func(o wherryv1.ForwardOutcome) { end(i, o) }}
+		select {
+		case w.queue <- p:
+		case <-ctx.Done():
+			end(i, wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
+		case <-w.life.ctx.Done():
+			end(i, wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
+		}
+	}
 }

@@ -16,8 +16,8 @@ type fsm struct {
 	mem *store.Mem
 	// done receives the result of each proposal.
 	done func(origin, number, revision uint64, err error)
-	// committed waits until an entry is durable on a majority. The library may count this replica's
-	// copy before the copy is on disk.
+	// committed waits until an entry is durable on a majority. The library may count this replica
+	// before the entry is on its disk.
 	committed func(index uint64) error
 	// batch is called before entries are applied.
 	batch func()

@@ -3,6 +3,7 @@ package raftstore
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -29,8 +30,23 @@ type Leadership struct {
 	Term uint64
 }
 
-// lead holds the current Leadership.
-type lead struct {
+// Leadership returns the current state, and a channel that is closed when it changes.
+func (s *Store) Leadership() (Leadership, <-chan struct{}) { return s.lead.current() }
+
+// IsLeader reports whether this replica leads.
+func (s *Store) IsLeader() bool { return s.lib.leads() }
+
+// leaderTracker keeps the current Leadership, and makes this replica ready after each election that it wins.
+type leaderTracker struct {
+	id        string
+	leadsLast bool
+	timeouts  Timeouts
+	log       *slog.Logger
+	life      *lifetime
+	lib       *library
+	transport *raftnet.Transport
+	elected   chan bool // the library reports here whether this replica leads
+
 	mu      sync.Mutex
 	now     Leadership
 	changed chan struct{}
@@ -38,34 +54,27 @@ type lead struct {
 	settled uint64 // the last term in which this replica has ceased to be an interim leader
 }
 
-// Leadership returns the current state, and a channel that is closed when it changes.
-func (s *Store) Leadership() (Leadership, <-chan struct{}) {
-	s.lead.mu.Lock()
-	defer s.lead.mu.Unlock()
-	return s.lead.now, s.lead.changed
+func (l *leaderTracker) current() (Leadership, <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.now, l.changed
 }
 
-// IsLeader reports whether this replica leads.
-func (s *Store) IsLeader() bool { return s.leads() }
-
-func (s *Store) leads() bool { return s.raft.State() == raft.Leader }
-
-func (l *lead) readyTerm() (uint64, bool) {
+func (l *leaderTracker) readyTerm() (uint64, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.ready, l.ready != 0
 }
 
 // refresh updates the current state and notifies the waiting goroutines if it changed.
-func (s *Store) refresh() {
-	address, id := s.raft.LeaderWithID()
-	l := &s.lead
+func (l *leaderTracker) refresh() {
+	address, id := l.lib.raft().LeaderWithID()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now := Leadership{ID: string(id), Address: string(address), Term: s.raft.CurrentTerm()}
-	now.Leader = now.ID == s.cfg.ID && s.leads()
+	now := Leadership{ID: string(id), Address: string(address), Term: l.lib.raft().CurrentTerm()}
+	now.Leader = now.ID == l.id && l.lib.leads()
 	now.Ready = now.Leader && l.ready == now.Term
-	now.Interim = now.Leader && s.cfg.LeadLast && l.settled != now.Term
+	now.Interim = now.Leader && l.leadsLast && l.settled != now.Term
 	if now != l.now {
 		l.now = now
 		close(l.changed)
@@ -73,24 +82,23 @@ func (s *Store) refresh() {
 	}
 }
 
-func (s *Store) setReady(term uint64) {
-	s.lead.mu.Lock()
-	s.lead.ready = term
-	s.lead.mu.Unlock()
-	s.refresh()
+func (l *leaderTracker) setReady(term uint64) {
+	l.mu.Lock()
+	l.ready = term
+	l.mu.Unlock()
+	l.refresh()
 }
 
 // settleTerm ends Leadership.Interim for the rest of a term.
-func (s *Store) settleTerm(term uint64) {
-	s.lead.mu.Lock()
-	s.lead.settled = term
-	s.lead.mu.Unlock()
-	s.refresh()
+func (l *leaderTracker) settleTerm(term uint64) {
+	l.mu.Lock()
+	l.settled = term
+	l.mu.Unlock()
+	l.refresh()
 }
 
-// followLeadership keeps lead up to date and makes this replica ready after each election that it
-// wins.
-func (s *Store) followLeadership() {
+// run follows the elections until the store closes.
+func (l *leaderTracker) run() {
 	// The library does not block on this channel; the periodic refresh makes up for dropped
 	// observations.
 	observations := make(chan raft.Observation, 16)
@@ -101,23 +109,23 @@ func (s *Store) followLeadership() {
 		}
 		return false
 	})
-	s.raft.RegisterObserver(observer)
-	defer s.raft.DeregisterObserver(observer)
+	l.lib.raft().RegisterObserver(observer)
+	defer l.lib.raft().DeregisterObserver(observer)
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	for {
-		s.refresh()
+		l.refresh()
 		select {
-		case leads := <-s.elected:
-			s.setReady(0)
+		case leads := <-l.elected:
+			l.setReady(0)
 			if leads {
-				s.transport.ForgetAcks()
-				s.becomeReady()
+				l.transport.ForgetAcks()
+				l.becomeReady()
 			}
 		case <-observations:
 		case <-ticker.C:
-			s.transport.ForgetFormerMembers()
-		case <-s.ctx.Done():
+			l.transport.ForgetFormerMembers()
+		case <-l.life.ctx.Done():
 			return
 		}
 	}
@@ -125,48 +133,48 @@ func (s *Store) followLeadership() {
 
 // becomeReady commits and applies an empty entry of the new term. All acknowledged writes precede
 // it in the log.
-func (s *Store) becomeReady() {
-	for s.ctx.Err() == nil && s.leads() {
-		s.refresh()
-		term := s.raft.CurrentTerm()
-		err := s.raft.Apply(newEntry(nil), s.cfg.Timeouts.Request).Error()
+func (l *leaderTracker) becomeReady() {
+	for l.life.ctx.Err() == nil && l.lib.leads() {
+		l.refresh()
+		term := l.lib.raft().CurrentTerm()
+		err := l.lib.raft().Apply(newEntry(nil), l.timeouts.Request).Error()
 		switch {
-		case err == nil && s.raft.CurrentTerm() == term:
-			s.setReady(term)
+		case err == nil && l.lib.raft().CurrentTerm() == term:
+			l.setReady(term)
 			return
 		case err != nil && !errors.Is(err, raft.ErrEnqueueTimeout):
-			s.log.Warn("commit as the new leader failed", "err", err)
-			return // leadership is lost, and s.elected reports it
+			l.log.Warn("commit as the new leader failed", "err", err)
+			return // leadership is lost, and l.elected reports it
 		}
 	}
 }
 
-// leaderPeer returns the connections to the leader.
-func (s *Store) leaderPeer() (*raftnet.Peer, error) {
-	address, id := s.raft.LeaderWithID()
+// peer returns the connections to the leader.
+func (l *leaderTracker) peer() (*raftnet.Peer, error) {
+	address, id := l.lib.raft().LeaderWithID()
 	switch string(id) {
 	case "":
 		return nil, apierr.Unavailable("no leader is known: a majority of the members must be up and reachable")
-	case s.cfg.ID:
+	case l.id:
 		return nil, errNotLeader // no longer, or not yet
 	}
-	return s.transport.Peer(string(id), string(address))
+	return l.transport.Peer(string(id), string(address))
 }
 
 // whileLeads returns a context that is also canceled when the given member no longer leads.
-func (s *Store) whileLeads(ctx context.Context, id string) (context.Context, context.CancelFunc) {
+func (l *leaderTracker) whileLeads(ctx context.Context, id string) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
-	now, changed := s.Leadership()
+	now, changed := l.current()
 	if now.ID != "" && now.ID != id {
 		cancel()
 		return ctx, cancel
 	}
-	s.spawn(func() {
+	l.life.spawn(func() {
 		for {
 			if !wake.Wait(ctx, changed, nil) {
 				return
 			}
-			now, changed = s.Leadership()
+			now, changed = l.current()
 			if now.ID != id {
 				cancel()
 				return

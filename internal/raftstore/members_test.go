@@ -173,7 +173,7 @@ func TestChangesThatAreRefused(t *testing.T) {
 	c.start("m1", "")
 	m := c.leader()
 	learner := c.start("m2", "")
-	if err := m.change(c.ctx(),
+	if err := m.reconfig.change(c.ctx(),
 		&wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_Add{Add: &wherryv1.AddMember{Id: "m2",
 			Address: learner.cfg.Address}}}); err != nil {
 		t.Fatal(err)
@@ -272,7 +272,7 @@ func TestMembership(t *testing.T) {
 		t.Errorf("the new member reads %q", got)
 	}
 	testkit.Eventually(t, patience, func() error {
-		if voters := fourth.voters(); voters != 4 {
+		if voters := fourth.lib.voters(); voters != 4 {
 			return fmt.Errorf("%d voters, want 4: %+v", voters, fourth.Members())
 		}
 		return nil

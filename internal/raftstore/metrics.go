@@ -20,8 +20,8 @@ type metrics struct {
 	collected []prometheus.Collector
 }
 
-func newMetrics(s *Store, registry *prometheus.Registry) (*metrics, error) {
-	m := &metrics{registry: registry}
+func newMetrics() *metrics {
+	m := &metrics{}
 	m.commits = telemetry.Histogram("wherry_store_commit_seconds", "result",
 		"Duration of a write, from the call to its result.").Histograms(nil, prometheus.ExponentialBuckets(0.0005, 2, 14))
 	perEntry := telemetry.Histogram("wherry_store_entry_commands", "",
@@ -33,28 +33,34 @@ func newMetrics(s *Store, registry *prometheus.Registry) (*metrics, error) {
 	m.slow = telemetry.Gauge("wherry_store_disk_slow", "",
 		"1 while writes or syncs of the log take a second or more.").Gauges(nil).WithLabelValues()
 	m.full = telemetry.Gauge("wherry_store_disk_full", "", "1 while there is no disk space for the log.").Gauges(nil).WithLabelValues()
-	m.collected = []prometheus.Collector{
-		m.commits, perEntry, syncs, m.slow, m.full,
+	m.collected = []prometheus.Collector{m.commits, perEntry, syncs, m.slow, m.full}
+	return m
+}
+
+// register exports the metrics, with gauges that read from a store whose Raft has started. registry may be nil.
+func (m *metrics) register(registry *prometheus.Registry, s *Store) error {
+	m.registry = registry
+	m.collected = append(m.collected,
 		telemetry.Gauge("wherry_store_revision", "", "The revision that this replica has applied.").
 			Read(nil, func(emit telemetry.Emit) { emit(float64(s.mem.Revision())) }),
 		telemetry.Gauge("wherry_store_term", "", "The Raft term.").
-			Read(nil, func(emit telemetry.Emit) { emit(float64(s.raft.CurrentTerm())) }),
+			Read(nil, func(emit telemetry.Emit) { emit(float64(s.lib.raft().CurrentTerm())) }),
 		telemetry.Gauge("wherry_store_queue_commands", "", "Commands that wait for a log entry.").
-			Read(nil, func(emit telemetry.Emit) { emit(float64(len(s.queue))) }),
+			Read(nil, func(emit telemetry.Emit) { emit(float64(len(s.writer.queue))) }),
 		telemetry.Gauge("wherry_store_leader", "", "1 while this replica leads.").
-			Read(nil, func(emit telemetry.Emit) { emit(telemetry.Bool(s.leads())) }),
-	}
+			Read(nil, func(emit telemetry.Emit) { emit(telemetry.Bool(s.lib.leads())) }),
+	)
 	if registry == nil {
-		return m, nil
+		return nil
 	}
 	for i, c := range m.collected {
 		if err := registry.Register(c); err != nil {
 			m.collected = m.collected[:i]
 			m.close()
-			return nil, fmt.Errorf("raft store metrics: %w", err)
+			return fmt.Errorf("raft store metrics: %w", err)
 		}
 	}
-	return m, nil
+	return nil
 }
 
 func (m *metrics) close() {

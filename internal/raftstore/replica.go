@@ -2,75 +2,77 @@ package raftstore
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
 	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 )
 
-// replica is the store as its transport sees it.
-type replica struct{ *Store }
+// replica is the store as its transport sees it. It passes each call to the part that handles it.
+type replica struct{ store *Store }
 
 var _ raftnet.Replica = replica{}
 
 // Raft implements raftnet.Replica.
-func (r replica) Raft() *raft.Raft { return r.running.Load() }
+func (r replica) Raft() *raft.Raft { return r.store.lib.raft() }
 
 // VoteTook implements raftnet.Replica.
-func (r replica) VoteTook(id string, d time.Duration) { r.watch.voted(id, d) }
+func (r replica) VoteTook(id string, d time.Duration) { r.store.monitor.watch.voted(id, d) }
 
 // Connected implements raftnet.Replica.
-func (r replica) Connected(id string) (ended func()) { return r.detector.stream(id) }
+func (r replica) Connected(id string) (ended func()) { return r.store.detector.stream(id) }
 
 // ReadIndex implements raftnet.Replica.
 func (r replica) ReadIndex(ctx context.Context) (uint64, error) {
-	if !r.leads() {
+	if !r.store.lib.leads() {
 		return 0, errNotLeader
 	}
-	return r.reads.join(ctx)
+	return r.store.reads.join(ctx)
 }
 
 // Change implements raftnet.Replica.
 func (r replica) Change(ctx context.Context, m *wherryv1.ChangeRequest) error {
 	switch {
-	case r.leads():
-		return r.changeHere(ctx, m)
+	case r.store.lib.leads():
+		return r.store.reconfig.changeHere(ctx, m)
 	case m.GetRelay():
 		m.Relay = false
-		return r.change(ctx, m)
+		return r.store.reconfig.change(ctx, m)
 	}
 	return errNotLeader
 }
 
-// Forward implements raftnet.Replica. The commands join the leader's own queue.
+// Forward implements raftnet.Replica.
 func (r replica) Forward(ctx context.Context, commands [][]byte, answer func([]wherryv1.ForwardOutcome)) {
-	outcomes := make([]wherryv1.ForwardOutcome, len(commands))
-	var left atomic.Int64
-	left.Store(int64(len(commands)))
-	end := func(i int, o wherryv1.ForwardOutcome) {
-		outcomes[i] = o
-		if left.Add(-1) == 0 {
-			answer(outcomes)
-		}
+	r.store.writer.acceptForwarded(ctx, commands, answer)
+}
+
+// Err implements raftnet.Replica.
+func (r replica) Err() error { return r.store.Err() }
+
+// Fitness implements raftnet.Replica.
+func (r replica) Fitness() raftnet.Fitness {
+	return raftnet.Fitness{LeadsLast: r.store.cfg.LeadLast, DiskFull: r.store.disk.Log.Full()}
+}
+
+// Chosen implements raftnet.Replica.
+func (r replica) Chosen(by string) { r.store.succession.predecessor.record(by) }
+
+// VotedAgainst implements raftnet.Replica. Another candidate that has this replica's vote may be about
+// to win, so this replica must not support a second candidate. The library would still grant the
+// pre-vote, and the two candidates could split the votes. This applies only for one election timeout,
+// because the first candidate may have failed.
+func (r replica) VotedAgainst(term uint64, candidate string) bool {
+	if time.Since(r.store.disk.Stable.VotedAt()) > r.Raft().ReloadableConfig().ElectionTimeout {
+		return false
 	}
-	if len(commands) == 0 {
-		answer(nil)
+	voted, err := r.store.disk.Stable.GetUint64([]byte(raftdisk.KeyVoteTerm))
+	if err != nil || voted != term {
+		return false
 	}
-	for i, data := range commands {
-		if len(data) < proposalHead || !r.leads() {
-			end(i, wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
-			continue
-		}
-		p := &proposal{data: data, answer: func(o wherryv1.ForwardOutcome) { end(i, o) }}
-		select {
-		case r.queue <- p:
-		case <-ctx.Done():
-			end(i, wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
-		case <-r.ctx.Done():
-			end(i, wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
-		}
-	}
+	whom, err := r.store.disk.Stable.Get([]byte(raftdisk.KeyVoteFor))
+	return err == nil && string(whom) != candidate
 }

@@ -29,8 +29,8 @@ func priority(c store.Command) uint64 {
 }
 
 // ration returns the proposals for which a full disk has room, and refuses the rest.
-func (s *Store) ration(batch []*proposal) (accepted []*proposal) {
-	left, segment := s.disk.Log.Room()
+func (w *writer) ration(batch []*proposal) (accepted []*proposal) {
+	left, segment := w.entries.Room()
 	var refused []*proposal
 	for _, p := range batch {
 		keep := segment
@@ -49,7 +49,7 @@ func (s *Store) ration(batch []*proposal) (accepted []*proposal) {
 			refused = append(refused, p)
 		}
 	}
-	s.refuse(refused)
+	w.refuse(refused)
 	return accepted
 }
 

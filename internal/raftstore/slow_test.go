@@ -336,7 +336,7 @@ func TestBrieflyFull(t *testing.T) {
 			recovered.Store(full.Load())
 		}
 	}
-	c.restart(m).refuse([]*proposal{{ended: make(chan result, 1)}})
+	c.restart(m).writer.refuse([]*proposal{{ended: make(chan result, 1)}})
 	testkit.Eventually(t, patience, func() error {
 		if !recovered.Load() {
 			return fmt.Errorf("no report of the recovery; report of the full disk: %v", full.Load())

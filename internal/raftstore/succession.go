@@ -2,6 +2,7 @@ package raftstore
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
@@ -46,10 +47,21 @@ func (c candidate) rank() int {
 	}
 }
 
-// successor returns the best candidate that answers. Among equals it chooses the longest log.
+// betterThan reports whether c has a lower rank than other, or the same rank and a longer log.
+func (c candidate) betterThan(other candidate) bool {
+	if c.rank() != other.rank() {
+		return c.rank() < other.rank()
+	}
+	return c.Acked > other.Acked
+}
+
+// successor returns the best candidate that answers.
 func successor(all []candidate) (best candidate, ok bool) {
 	for _, c := range all {
-		if c.answers() && (!ok || c.rank() < best.rank() || c.rank() == best.rank() && c.Acked > best.Acked) {
+		if !c.answers() {
+			continue
+		}
+		if !ok || c.betterThan(best) {
 			best = c
 			ok = true
 		}
@@ -57,11 +69,24 @@ func successor(all []candidate) (best candidate, ok bool) {
 	return best, ok
 }
 
+// succession chooses the next leader, and transfers leadership to it.
+type succession struct {
+	id        string
+	timeouts  Timeouts
+	log       *slog.Logger
+	life      *lifetime
+	lib       *library
+	lead      *leaderTracker
+	transport *raftnet.Transport
+
+	predecessor predecessor
+}
+
 // candidates returns the other voters.
-func (s *Store) candidates() []candidate {
+func (s *succession) candidates() []candidate {
 	var all []candidate
-	for _, m := range s.Members() {
-		if m.Voter && m.ID != s.cfg.ID {
+	for _, m := range s.lib.members() {
+		if m.Voter && m.ID != s.id {
 			all = append(all, candidate{m, s.transport.Follower(m.ID)})
 		}
 	}
@@ -69,21 +94,21 @@ func (s *Store) candidates() []candidate {
 }
 
 // transferToBest transfers leadership to the best successor. If no voter has answered yet, the library chooses.
-func (s *Store) transferToBest(ctx context.Context) error {
+func (s *succession) transferToBest(ctx context.Context) error {
 	if best, ok := successor(s.candidates()); ok {
 		return s.transferTo(ctx, best.Member)
 	}
-	return s.await(ctx, s.raft.LeadershipTransfer())
+	return s.life.await(ctx, s.lib.raft().LeadershipTransfer())
 }
 
-func (s *Store) transferTo(ctx context.Context, m Member) error {
-	return s.await(ctx, s.raft.LeadershipTransferToServer(raft.ServerID(m.ID), raft.ServerAddress(m.Address)))
+func (s *succession) transferTo(ctx context.Context, m Member) error {
+	return s.life.await(ctx, s.lib.raft().LeadershipTransferToServer(raft.ServerID(m.ID), raft.ServerAddress(m.Address)))
 }
 
 // handOver transfers leadership. If the transfer fails, the other members still elect a leader,
 // after the election timeout.
-func (s *Store) handOver(ctx context.Context) {
-	if ctx.Err() != nil || !s.leads() || s.voters() < 2 {
+func (s *succession) handOver(ctx context.Context) {
+	if ctx.Err() != nil || !s.lib.leads() || s.lib.voters() < 2 {
 		return
 	}
 	if err := s.transferToBest(ctx); err != nil {
@@ -91,14 +116,21 @@ func (s *Store) handOver(ctx context.Context) {
 	}
 }
 
+// leadElsewhere transfers leadership to another member, whose disk may have room.
+func (s *succession) leadElsewhere() {
+	ctx, cancel := context.WithTimeout(s.life.ctx, s.timeouts.Request)
+	defer cancel()
+	s.handOver(ctx)
+}
+
 // leadLast gives away every term that this replica wins, until the store closes.
-func (s *Store) leadLast() {
+func (s *succession) leadLast() {
 	for {
-		now, changed := s.Leadership()
+		now, changed := s.lead.current()
 		if now.Ready {
 			s.yieldTerm(now.Term)
 		}
-		if !wake.Wait(s.ctx, changed, nil) {
+		if !wake.Wait(s.life.ctx, changed, nil) {
 			return
 		}
 	}
@@ -106,28 +138,28 @@ func (s *Store) leadLast() {
 
 // yieldTerm transfers leadership as soon as an eager candidate answers, and returns when the term has ended. Members
 // that lead last are not eager, so leadership does not circle among them.
-func (s *Store) yieldTerm(term uint64) {
+func (s *succession) yieldTerm(term uint64) {
 	began := time.Now()
 	retry := backoff.Backoff{First: successorPoll, Last: lastTransferRetry}
 	var next time.Time // of the next attempt
-	for s.leads() && s.raft.CurrentTerm() == term {
+	for s.lib.leads() && s.lib.raft().CurrentTerm() == term {
 		eager := slices.DeleteFunc(s.candidates(), func(c candidate) bool {
-			return !c.eager() || s.predecessor.recently(c.ID, s.cfg.Timeouts.Request)
+			return !c.eager() || s.predecessor.recently(c.ID, s.timeouts.Request)
 		})
 		if len(eager) == 0 || time.Since(began) >= maxInterim {
-			s.settleTerm(term)
+			s.lead.settleTerm(term)
 		}
 		if best, ok := successor(eager); !ok {
 			retry.Reset()
 			next = time.Time{}
 		} else if !time.Now().Before(next) {
 			s.log.Info("this member leads last; transferring leadership", "to", best.ID)
-			if err := s.transferTo(s.ctx, best.Member); err != nil && s.ctx.Err() == nil {
+			if err := s.transferTo(s.life.ctx, best.Member); err != nil && s.life.ctx.Err() == nil {
 				s.log.Warn("transfer leadership failed; retrying", "to", best.ID, "err", err)
 			}
 			next = time.Now().Add(retry.Next())
 		}
-		if !wake.Sleep(s.ctx, successorPoll) {
+		if !wake.Sleep(s.life.ctx, successorPoll) {
 			return
 		}
 	}
@@ -154,11 +186,3 @@ func (p *predecessor) recently(id string, d time.Duration) bool {
 	defer p.mu.Unlock()
 	return p.id == id && time.Since(p.at) < d
 }
-
-// Fitness implements raftnet.Replica.
-func (r replica) Fitness() raftnet.Fitness {
-	return raftnet.Fitness{LeadsLast: r.cfg.LeadLast, DiskFull: r.disk.Log.Full()}
-}
-
-// Chosen implements raftnet.Replica.
-func (r replica) Chosen(by string) { r.predecessor.record(by) }

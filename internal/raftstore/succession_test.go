@@ -69,7 +69,7 @@ func (c *cluster) awaitLeader(m *member) (term uint64) {
 func (c *cluster) awaitFollowers(leader *member) {
 	c.t.Helper()
 	testkit.Eventually(c.t, 5*patience, func() error {
-		for _, other := range leader.candidates() {
+		for _, other := range leader.succession.candidates() {
 			if !other.answers() {
 				return fmt.Errorf("%s has not answered", other.ID)
 			}
