@@ -68,7 +68,7 @@ func (c config) wanted(self netip.Addr) (names []string, addrs []netip.Addr) {
 func (c config) member(self netip.Addr) member.New {
 	names, addrs := c.wanted(self)
 	check := func(s cluster.Settings) error { return errors.Join(c.fixed(s), checkFamily(self, s)) }
-	return member.New{Name: c.Name, Names: names, Addresses: addrs, Address: c.grpcAddress(self), Check: check}
+	return member.New{Name: c.Name, Names: names, Addresses: addrs, Address: c.grpcAddress(self), Log: c.Log, Check: check}
 }
 
 // checkFamily returns an error unless the member's address can be an endpoint of

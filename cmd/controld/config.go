@@ -171,7 +171,7 @@ func (c *config) flags(cmd *cobra.Command) {
 		"how long a candidate waits for votes before it starts another election")
 	f.IntVar(&c.CacheMiB, "cache-mib", c.CacheMiB, "size of the cache of decoded objects, in MiB")
 	f.StringVar(&c.Log, "log", c.Log, "storage format of the Raft log: wherry (segment files) or bolt (a bbolt file); "+
-		"an existing bolt log is converted to wherry, but not the reverse")
+		"cannot change while the member has data")
 	f.StringVar(&c.AuditLog, "audit-log", c.AuditLog,
 		"file for the audit log of API requests, as JSON lines of audit.k8s.io/v1 Events; empty disables it")
 	f.StringVar(&c.AuditPolicy, "audit-policy", c.AuditPolicy,

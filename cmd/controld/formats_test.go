@@ -68,3 +68,30 @@ func TestFixtures(t *testing.T) {
 		})
 	}
 }
+
+// TestBoltLog checks that init and restore write the configured kind of log, with which the daemon then starts.
+func TestBoltLog(t *testing.T) {
+	for _, command := range []string{"init", "restore"} {
+		t.Run(command, func(t *testing.T) {
+			h := newHost(t, "c1")
+			file := filepath.Join(h.dir, "controld.yaml")
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			write(t, file, append(text, "log: bolt\n"...))
+			args := []string{command, "--admin-kubeconfig", h.kubeconfig()}
+			if command == "restore" {
+				pass := write(t, filepath.Join(h.dir, "passphrase"), []byte(PASS))
+				args = append(args, "testdata/backup-1.wherry", "--passphrase-file", pass)
+			}
+			if out, err := h.do(args...); err != nil {
+				t.Fatalf("%v\n%s", err, out)
+			}
+			if out, err := h.do("--log", "wherry"); err == nil || !strings.Contains(out, "set `log: bolt`") {
+				t.Fatalf("with log: wherry: got %v, want the advice to set log: bolt\n%s", err, out)
+			}
+			h.start()
+		})
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/wherry-project/wherry/internal/store"
@@ -100,6 +101,7 @@ func openFixture(t *testing.T, file string) {
 		names: map[string]string{}, members: map[string]*member{}, log: slog.New(slog.DiscardHandler),
 	}
 	t.Cleanup(c.close)
+	c.kind, _, _ = strings.Cut(filepath.Base(file), "-")
 	dir := filepath.Join(c.dir, "m1")
 	unpack(t, file, dir)
 	snapshots, err := fs.Glob(os.DirFS(dir), "snap/snapshot-*")
@@ -147,35 +149,28 @@ func openFixture(t *testing.T, file string) {
 	}
 }
 
-// TestBoltDirectory opens a data directory with a bolt log, with either kind of log configured,
-// and converts it once.
+// TestBoltDirectory checks that a data directory with a bolt log is refused with the default kind of log, and keeps its
+// bolt file when it is used.
 func TestBoltDirectory(t *testing.T) {
-	for _, kind := range []string{LogWherry, LogBolt} {
-		t.Run(kind, func(t *testing.T) {
-			c := &cluster{
-				t: t, dir: t.TempDir(), ip: testkit.Loopback().String(), net: newNetwork(), timeout: quick, kind: kind,
-				names: map[string]string{}, members: map[string]*member{}, log: slog.New(slog.DiscardHandler),
-			}
-			t.Cleanup(c.close)
-			unpack(t, fixtures[LogBolt], filepath.Join(c.dir, "m1"))
-			for range 2 {
-				c.start("m1", "")
-				m := c.leader()
-				checkFixture(t, func(name string) string { return c.get(m, name) })
-				c.set(m, "new", "value")
-				c.stop(m, true)
-			}
-			_, err := os.Stat(filepath.Join(c.dir, "m1", "log.db"))
-			if there := err == nil; there != (kind == LogBolt) {
-				t.Errorf("log %v: there is a bolt file: %v, want %v", kind, there, kind == LogBolt)
-			}
-			// A segmented log is kept, whatever kind is configured.
-			c.kind = LogBolt
-			c.start("m1", "")
-			if got := c.get(c.leader(), "new"); got != "value" {
-				t.Errorf("new is %q", got)
-			}
-		})
+	c := &cluster{
+		t: t, dir: t.TempDir(), ip: testkit.Loopback().String(), net: newNetwork(), timeout: quick,
+		names: map[string]string{}, members: map[string]*member{}, log: slog.New(slog.DiscardHandler),
+	}
+	t.Cleanup(c.close)
+	unpack(t, fixtures[LogBolt], filepath.Join(c.dir, "m1"))
+	if _, err := Open(c.config("m1", "127.0.0.1:1")); err == nil || !strings.Contains(err.Error(), "set `log: bolt`") {
+		t.Fatalf("with the default kind of log: got %v, want the advice to set log: bolt", err)
+	}
+	c.kind = LogBolt
+	for range 2 {
+		c.start("m1", "")
+		m := c.leader()
+		checkFixture(t, func(name string) string { return c.get(m, name) })
+		c.set(m, "new", "value")
+		c.stop(m, true)
+	}
+	if _, err := os.Stat(filepath.Join(c.dir, "m1", "log.db")); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -154,9 +154,9 @@ func writeAlone(d *raftdisk.Disk, f *fsm, id, address string, index, term uint64
 // Close closes the files and releases the directory.
 func (o *Offline) Close() error { return o.disk.Close() }
 
-// Install creates a data directory for the only member of a cluster, with the given state.
-func Install(dir, id, cluster, address string, state *store.Mem, log *slog.Logger) (err error) {
-	d, err := raftdisk.Open(raftlog.Disk{}, dir, id, cluster, raftdisk.LogAsFound, log)
+// Install creates a data directory for the only member of a cluster, with the given state and kind of log.
+func Install(dir, id, cluster, address, kind string, state *store.Mem, log *slog.Logger) (err error) {
+	d, err := raftdisk.Open(raftlog.Disk{}, dir, id, cluster, kind, log)
 	if err != nil {
 		return err
 	}

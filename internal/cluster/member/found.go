@@ -76,7 +76,7 @@ func (n New) firstState(
 ) (err error) {
 	raft, err := raftstore.Open(raftstore.Config{
 		ID: m.ID, Address: n.Address, Dir: dir, Codec: api.NewCodec(objects.Kinds, 0), Sealer: keyring,
-		Logger: slog.New(slog.DiscardHandler),
+		Log: n.Log, Logger: slog.New(slog.DiscardHandler),
 		Dial: func(context.Context, string) (grpc.ClientConnInterface, error) {
 			return nil, errors.New("a new cluster has no other members")
 		},

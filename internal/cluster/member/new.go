@@ -20,6 +20,8 @@ type New struct {
 	Addresses []netip.Addr
 	// Address is its gRPC address.
 	Address string
+	// Log is the kind of Raft log that Found and Restore write, as in raftstore.Config.
+	Log string
 	// Standby makes a member that joins a standby.
 	Standby bool
 	// Check returns an error if the settings of an existing cluster contradict this

@@ -66,5 +66,5 @@ func (n New) Restore(b *statefile.Backup, dir string, trial bool) (r Restored, e
 		return r, err
 	}
 	b.State.Jump(r.Revision)
-	return r, raftstore.Install(r.RaftIn(dir), r.ID, r.Settings.ClusterID, n.Address, b.State, slog.New(slog.DiscardHandler))
+	return r, raftstore.Install(r.RaftIn(dir), r.ID, r.Settings.ClusterID, n.Address, n.Log, b.State, slog.New(slog.DiscardHandler))
 }

@@ -35,8 +35,8 @@ const (
 	LogAsFound = ""
 )
 
-// Open opens the data directory of a member, and creates it if needed. With [LogWherry], it converts
-// an existing bolt log. It returns an error if anything is damaged or inconsistent; it repairs
+// Open opens the data directory of a member, and creates it if needed. It refuses a directory
+// with another kind of log. It returns an error if anything is damaged or inconsistent; it repairs
 // nothing silently. An empty cluster is not compared. A bolt log always uses the operating system's
 // files.
 func Open(fs raftlog.FS, dir, member, cluster, kind string, log *slog.Logger) (_ *Disk, err error) {
@@ -59,13 +59,11 @@ func Open(fs raftlog.FS, dir, member, cluster, kind string, log *slog.Logger) (_
 	if err != nil {
 		return nil, err
 	}
+	if err := format.checkLog(dir, kind); err != nil {
+		return nil, err
+	}
 	if err := refuseSnapshots(fs, dir, cluster); err != nil {
 		return nil, fmt.Errorf("raft data: %s: %w", dir, err)
-	}
-	if format.Log == LogBolt && kind == LogWherry {
-		if format, err = convertLog(fs, dir, format, log); err != nil {
-			return nil, err
-		}
 	}
 	if format.Log == "" && kind == LogBolt {
 		format.Log = LogBolt
@@ -94,7 +92,7 @@ func Open(fs raftlog.FS, dir, member, cluster, kind string, log *slog.Logger) (_
 		format.Log = LogWherry // from now on the directory belongs to a member
 		return d, writeFormat(fs, dir, format)
 	}
-	return d, removeBolt(fs, dir, format)
+	return d, nil
 }
 
 func (d *Disk) openBolt(dir string) error {
@@ -161,8 +159,11 @@ func (d *Disk) openSnapshots(fs raftlog.FS, dir, cluster string, log *slog.Logge
 		return err
 	}
 	metas, err := d.Snapshots.List()
-	if err != nil || len(metas) == 0 || last == 0 || last >= metas[0].Index {
+	if err != nil || len(metas) == 0 {
 		return err
+	}
+	if obsolete := last != 0 && last < metas[0].Index; !obsolete {
+		return nil
 	}
 	// A snapshot from the leader was installed, but the power failed before the obsolete log was
 	// removed.

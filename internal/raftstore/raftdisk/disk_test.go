@@ -15,7 +15,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
-	"github.com/wherry-project/wherry/internal/raftstore/raftlog/diskfault"
 )
 
 // written creates the data directory of a member m1. It has a vote, two snapshots, and a log with
@@ -188,43 +187,35 @@ func TestOldSnapshotDamaged(t *testing.T) {
 	}
 }
 
-// TestConvertCut interrupts a conversion before it takes effect.
-func TestConvertCut(t *testing.T) {
-	dir := written(t, LogBolt)
-	log := slog.New(slog.DiscardHandler)
-	bolt, err := Open(raftlog.Disk{}, dir, "m1", "", LogBolt, log)
-	if err != nil {
-		t.Fatal(err)
-	}
-	last, _ := bolt.Log.LastIndex()
-	term, err := bolt.Stable.GetUint64([]byte(stableKeys[0]))
-	if err := errors.Join(err, bolt.Close()); err != nil {
-		t.Fatal(err)
-	}
-	faulty := diskfault.NewFaulty(raftlog.Disk{})
-	faulty.SetFull(true)
-	if _, err := Open(faulty, dir, "m1", "", LogWherry, log); !errors.Is(err, raftlog.ErrFull) {
-		t.Errorf("on a full disk: %v", err)
-	}
-	faulty.SetFull(false)
-	if err := os.WriteFile(filepath.Join(dir, logDir, "0000000000000001.seg"), []byte("half"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(dir, stableFile), []byte("half"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	d, err := Open(faulty, dir, "m1", "", LogWherry, log)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if now, _ := d.Log.LastIndex(); now != last || last == 0 {
-		t.Errorf("the log ends at %d, want %d", now, last)
-	}
-	if now, err := d.Stable.GetUint64([]byte(stableKeys[0])); err != nil || now != term {
-		t.Errorf("the term is %d, want %d: %v", now, term, err)
-	}
-	if err := d.Close(); err != nil {
-		t.Fatal(err)
+// TestOtherLogIsRefused checks that a directory with another kind of log is refused with a remedy, and keeps its data. It
+// must not count as damaged, or the member would continue with an empty directory.
+func TestOtherLogIsRefused(t *testing.T) {
+	for _, tt := range []struct{ name, written, named, wanted, remedy string }{
+		{"bolt as wherry", LogBolt, LogBolt, LogWherry, "set `log: bolt`"},
+		{"wherry as bolt", LogWherry, LogWherry, LogBolt, "set `log: wherry`"},
+		{"unknown as wherry", LogWherry, "future", LogWherry, "start the newer version"},
+		{"unknown as found", LogWherry, "future", LogAsFound, "start the newer version"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			dir := written(t, tt.written)
+			rename := func(from, to string) {
+				edit(t, formatFile, func(b []byte) []byte { return bytes.ReplaceAll(b, []byte(from), []byte(to)) })(dir)
+			}
+			rename(tt.written, tt.named)
+			_, err := Open(raftlog.Disk{}, dir, "m1", "", tt.wanted, slog.New(slog.DiscardHandler))
+			if err == nil || errors.Is(err, ErrDamaged) || !strings.Contains(err.Error(), tt.remedy) {
+				t.Fatalf("got %v, want an error other than ErrDamaged with %q", err, tt.remedy)
+			}
+			rename(tt.named, tt.written)
+			d, err := open(dir)
+			if err != nil {
+				t.Fatal(err)
+			}
+			last, err := d.Log.LastIndex()
+			if err := errors.Join(err, d.Close()); err != nil || last != 100 {
+				t.Errorf("after the refusal the log ends at %d, want 100: %v", last, err)
+			}
+		})
 	}
 }
 

@@ -65,10 +65,22 @@ func readFormat(fs raftlog.FS, dir, member, cluster string) (directory, error) {
 	case d.Cluster != "" && cluster != "" && d.Cluster != cluster:
 		return d, fmt.Errorf("raft data: %s belongs to cluster %s, but this member to cluster %s: use the directory of this cluster",
 			dir, d.Cluster, cluster)
-	case d.Log != LogWherry && d.Log != LogBolt:
+	case d.Log == "":
 		return d, fmt.Errorf("raft data: %s names the unknown log %q; %w", path, d.Log, ErrDamaged)
+	case d.Log != LogWherry && d.Log != LogBolt:
+		return d, fmt.Errorf("raft data: %s names the unknown log %q: start the newer version that wrote it", path, d.Log)
 	}
 	return d, nil
+}
+
+// checkLog returns an error if the directory has another kind of log than the wanted kind. The error is not ErrDamaged,
+// on which a member gives up its data and starts empty: these data are intact.
+func (d directory) checkLog(dir, wanted string) error {
+	if d.Log == "" || wanted == LogAsFound || d.Log == wanted {
+		return nil
+	}
+	return fmt.Errorf("raft data: %s has a %s log, but the setting log is %s; nothing was changed: set `log: %s` in controld.yaml, "+
+		"or change the format by `controld leave` and then `controld join` or `controld restore`", dir, d.Log, wanted, d.Log)
 }
 
 func readFile(fs raftlog.FS, path string) (b []byte, err error) {

@@ -20,8 +20,6 @@ const (
 	KeyVoteFor  = "LastVoteCand"
 )
 
-var stableKeys = []string{KeyTerm, KeyVoteTerm, KeyVoteFor}
-
 // errNoKey means that a key has no value. The library recognizes it by its text.
 var errNoKey = errors.New("not found")
 
