@@ -20,7 +20,7 @@ func TestRotateCA(t *testing.T) {
 	b := newBed(t)
 	b.keepsPins()
 	token := b.token(node, 0)
-	n := b.machine(token, "n1")
+	n := b.joinNode(token, "n1")
 	key := must(pki.NewKey())
 	of := func(ca *pki.Authority, r pki.Request) wherryv1.ClusterClient {
 		keys := must(pki.SaveKeyPair(t.TempDir(), key, must(ca.Sign(key.Public(), r, time.Now())), ca.CAs()))

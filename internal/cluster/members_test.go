@@ -22,7 +22,7 @@ import (
 func TestMemberJoinsEntersAndIsRemoved(t *testing.T) {
 	b := newBed(t)
 	b.keepsPins()
-	b.machine(b.token(node, 0), "n1")
+	b.joinNode(b.token(node, 0), "n1")
 	if _, err := b.admin().RemoveNode(t.Context(), &wherryv1.RemoveNodeRequest{Name: "n1"}); err != nil {
 		t.Fatal(err)
 	}

@@ -48,8 +48,8 @@ func (b *bed) report(name string, ready corev1.ConditionStatus, address string) 
 func TestReplaceNode(t *testing.T) {
 	b := newBed(t)
 	plain := b.token(node, 0)
-	old := b.machine(plain, "n1")
-	b.machine(plain, "n2")
+	old := b.joinNode(plain, "n1")
+	b.joinNode(plain, "n2")
 	b.report("n2", corev1.ConditionUnknown, "192.0.2.12")
 	uid := b.node("n1").UID
 	token, spare := b.replacing(node, "n1"), b.replacing(node, "n1")
@@ -104,8 +104,8 @@ func TestCheckJoin(t *testing.T) {
 	type request = wherryv1.CheckJoinRequest
 	b := newBed(t)
 	nodes, members := b.token(node, 0), b.token(asMember, 0)
-	b.machine(nodes, "up")
-	b.machine(nodes, "down")
+	b.joinNode(nodes, "up")
+	b.joinNode(nodes, "down")
 	b.report("up", corev1.ConditionTrue, "192.0.2.11")
 	b.report("down", corev1.ConditionUnknown, "192.0.2.12")
 	c2 := must(b.join(members, newJoiner(members, asMember, "c2")))

@@ -18,7 +18,7 @@ import (
 
 func TestRemovalStrandsNoClaimThatFailsOver(t *testing.T) {
 	b := newBed(t)
-	b.machine(b.token(node, 0), "n1")
+	b.joinNode(b.token(node, 0), "n1")
 	writer := b.api.As(api.User{Name: admission.ReplicaCalls, Groups: testcluster.Admin.Groups})
 	ready := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n2"}}
 	ready.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue}}

@@ -61,15 +61,15 @@ func ask(s session) error {
 	return err
 }
 
-// machine is a node that has joined.
-type machine struct {
+// joinedNode is a node that has joined.
+type joinedNode struct {
 	joiner
 	cluster wherryv1.ClusterClient
 	session session
 	self    pki.Peer
 }
 
-func (b *bed) machine(token pki.Token, name string) machine {
+func (b *bed) joinNode(token pki.Token, name string) joinedNode {
 	b.t.Helper()
 	j := newJoiner(token, node, name)
 	r, err := b.join(token, j)
@@ -78,7 +78,7 @@ func (b *bed) machine(token pki.Token, name string) machine {
 	}
 	keys := must(pki.SaveKeyPair(b.t.TempDir(), j.key, r.GetCertificate(), r.GetCa()))
 	conn := b.dial(credentials.NewTLS(keys.ClientConfig(nil)))
-	m := machine{joiner: j, cluster: wherryv1.NewClusterClient(conn), self: keys.Self()}
+	m := joinedNode{joiner: j, cluster: wherryv1.NewClusterClient(conn), self: keys.Self()}
 	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
 	b.t.Cleanup(cancel)
 	if m.session, err = wherryv1.NewNodesClient(conn).Session(ctx); err != nil {
@@ -110,7 +110,7 @@ func (b *bed) keepsPins() {
 
 func TestRemovalNamesStrandedClaims(t *testing.T) {
 	b := newBed(t)
-	b.machine(b.token(node, 0), "n1")
+	b.joinNode(b.token(node, 0), "n1")
 	admin := b.api.As(testcluster.Admin)
 	modes := []corev1.PersistentVolumeAccessMode{corev1.ReadWriteOnce}
 	size := corev1.ResourceList{corev1.ResourceStorage: resource.MustParse("1Gi")}
@@ -146,7 +146,7 @@ func TestRemovedNode(t *testing.T) {
 	b := newBed(t)
 	b.keepsPins()
 	token := b.token(node, 0)
-	lost, other := b.machine(token, "n1"), b.machine(token, "n2")
+	lost, other := b.joinNode(token, "n1"), b.machine(token, "n2")
 	if _, err := other.cluster.RemoveNode(t.Context(), &wherryv1.RemoveNodeRequest{Name: "n1"}); !errors.Is(err, apierr.ErrForbidden) {
 		t.Errorf("a node removes another: %v", err)
 	}
@@ -241,7 +241,7 @@ func TestRemovedMemberJoinsAsNode(t *testing.T) {
 func TestIdentify(t *testing.T) {
 	b := newBed(t)
 	token := b.token(node, 0)
-	asks, asked := b.machine(token, "n1"), newJoiner(token, node, "n2")
+	asks, asked := b.joinNode(token, "n1"), newJoiner(token, node, "n2")
 	r, err := b.join(token, asked)
 	if err != nil {
 		t.Fatal(err)
@@ -283,7 +283,7 @@ func TestTokenKey(t *testing.T) {
 		r.GetAccepted() != 2 {
 		t.Errorf("%v, %v", r, err)
 	}
-	m := b.machine(b.token(node, 0), "n1")
+	m := b.joinNode(b.token(node, 0), "n1")
 	if _, err := m.cluster.RotateTokenKey(t.Context(), &wherryv1.RotateTokenKeyRequest{}); !errors.Is(err, apierr.ErrForbidden) {
 		t.Errorf("a node rotates the token key: %v", err)
 	}
@@ -292,7 +292,7 @@ func TestTokenKey(t *testing.T) {
 // TestHalfRemovedNode checks that repeating an interrupted removal completes it.
 func TestHalfRemovedNode(t *testing.T) {
 	b := newBed(t)
-	lost := b.machine(b.token(node, 0), "n1")
+	lost := b.joinNode(b.token(node, 0), "n1")
 	if _, err := b.admin().RemoveNode(t.Context(), &wherryv1.RemoveNodeRequest{Name: "n1"}); err != nil {
 		t.Fatal(err)
 	}

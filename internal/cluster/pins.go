@@ -70,7 +70,10 @@ func (p *Pins) CheckRaft(peer pki.Peer) error {
 		return p.Check(peer)
 	}
 	known, err := p.check(context.Background(), peer, store.At{Level: store.Any})
-	if known || err != nil && !errors.Is(err, errNoState) {
+	if known {
+		return err
+	}
+	if err != nil && !errors.Is(err, errNoState) { // a replica without any state is merely behind
 		return err
 	}
 	if peer.Former && !slices.Contains(p.before, peer.Key) { // the key of a replaced CA may be compromised

@@ -126,7 +126,8 @@ func stale(snap *store.Snapshot, newest uint32) (out []*api.Record, more bool) {
 				continue
 			}
 			size += len(open.Bytes)
-			if len(out) > 0 && (len(out) == resealRecords || size > resealBytes) {
+			full := len(out) == resealRecords || size > resealBytes
+			if full && len(out) > 0 { // the first record is taken however large, or it would never be resealed
 				return out, true
 			}
 			out = append(out, open)

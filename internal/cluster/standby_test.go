@@ -123,8 +123,8 @@ func TestMembersShowLeadLast(t *testing.T) {
 func (b *bed) snapshot() *store.Snapshot { return must(b.store.Snapshot(b.t.Context(), store.At{})) }
 
 // addNode joins a node, and gives its Node an address and labels.
-func (b *bed) addNode(name, address string, labels map[string]string) machine {
-	m := b.machine(b.token(node, 0), name)
+func (b *bed) addNode(name, address string, labels map[string]string) joinedNode {
+	m := b.joinNode(b.token(node, 0), name)
 	admin := b.api.As(testcluster.Admin)
 	n := b.node(name).DeepCopy()
 	n.Labels = labels

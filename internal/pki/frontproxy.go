@@ -20,7 +20,9 @@ func (f *FrontProxy) Certificate(ca *Authority, now time.Time) (*tls.Certificate
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now = now.Round(0) // certificates follow the wall clock
-	if age := now.Sub(f.issued); f.cert != nil && f.signer.cert.Equal(ca.cert) && age > -skew/2 && age < HostLife/3 {
+	age := now.Sub(f.issued)
+	fresh := age > -skew/2 && age < HostLife/3
+	if fresh && f.cert != nil && f.signer.cert.Equal(ca.cert) {
 		return f.cert, nil
 	}
 	key, err := NewKey()

@@ -37,7 +37,7 @@ type loopDisk struct {
 	t     testing.TB
 	under *os.File // the root of the file system below
 	image string
-	saved string
+	atCut string
 	// mount is the mount point, visible only to this thread and its child processes.
 	mount string
 }
@@ -55,7 +55,7 @@ func newLoopDisk(t testing.TB) *loopDisk {
 		err = unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, "")
 	}
 	testkit.Needs(t, err == nil, fmt.Sprintf("no mount namespace of its own: %v", err))
-	d := &loopDisk{t: t, mount: filepath.Join(dir, "disk"), saved: filepath.Join(dir, "memory", "saved")}
+	d := &loopDisk{t: t, mount: filepath.Join(dir, "disk"), atCut: filepath.Join(dir, "memory", "saved")}
 	memory, below := filepath.Join(dir, "memory"), filepath.Join(dir, "below")
 	for _, name := range []string{memory, below, d.mount} {
 		if err := os.Mkdir(name, 0o700); err != nil {
@@ -99,11 +99,11 @@ func (d *loopDisk) save() {
 	if err := freeze(d.under, fsFreeze); err != nil {
 		d.t.Fatalf("freeze: %v", err)
 	}
-	err := copyImage(d.saved, d.image)
+	err := copyImage(d.atCut, d.image)
 	if err := errors.Join(err, freeze(d.under, fsThaw)); err != nil {
 		d.t.Fatalf("copy of the disk: %v", err)
 	}
-	f, err := os.Open(d.saved)
+	f, err := os.Open(d.atCut)
 	if err != nil {
 		d.t.Fatal(err)
 	}
@@ -123,7 +123,7 @@ func (d *loopDisk) save() {
 func (d *loopDisk) restore() {
 	d.t.Helper()
 	d.unmount(d.mount)
-	if err := copyImage(d.image, d.saved); err != nil {
+	if err := copyImage(d.image, d.atCut); err != nil {
 		d.t.Fatalf("copy of the disk: %v", err)
 	}
 	d.on()

@@ -41,9 +41,9 @@ func (c Change) valid() error {
 		return apierr.BadRequest("store command with an incomplete key %q", c.Key)
 	case c.Op < Put || c.Op > Add:
 		return apierr.BadRequest("store command with an unknown operation %d", c.Op)
-	case c.Op == Put && (c.Record == nil || c.Record.Key != c.Key):
+	case c.Op == Put && !c.hasOwnRecord():
 		return apierr.BadRequest("store command puts no record, or another's, at %s", c.Key)
-	case c.If.Absent && (c.Op == Delete || c.Op == Add || c.If.Revision != 0 || c.If.UID != ""):
+	case c.If.Absent && c.needsRecord():
 		return apierr.BadRequest("store command has an impossible condition on %s", c.Key)
 	case (c.Op == Add) != (len(c.Add) > 0):
 		return apierr.BadRequest("store command adds nothing to %s, or adds without Add", c.Key)
@@ -52,3 +52,11 @@ func (c Change) valid() error {
 	}
 	return nil
 }
+
+func (c Change) hasOwnRecord() bool { return c.Record != nil && c.Record.Key == c.Key }
+
+// needsRecord reports whether the operation or the condition can only apply to an existing record.
+func (c Change) needsRecord() bool { return c.Op == Delete || c.Op == Add || c.If.namesRecord() }
+
+// namesRecord reports whether the condition requires a certain revision or UID.
+func (c Cond) namesRecord() bool { return c.Revision != 0 || c.UID != "" }

@@ -264,7 +264,7 @@ func (m *Mem) readEvents(in *summed, st *state, buf *[]byte) (recent, error) {
 		if !known {
 			made = st.get(key)
 		}
-		if made == nil && e.Old == nil || made != nil && made.Revision != e.Revision {
+		if !couldLeave(e, made) {
 			return late, errGarbled("snapshot")
 		}
 		e.New = made
@@ -324,4 +324,12 @@ func short(err error) error {
 		return errors.New("it is truncated")
 	}
 	return err
+}
+
+// couldLeave reports whether a record, or nil for none, can be the result of an event.
+func couldLeave(e *Event, result *api.Record) bool {
+	if result == nil {
+		return e.Old != nil // a deletion needs a record to delete
+	}
+	return result.Revision == e.Revision
 }

@@ -1,6 +1,8 @@
 package store
 
-import "sort"
+import (
+	"sort"
+)
 
 // ring holds the recent events, numbered consecutively. Limits apply to the number of events and to
 // the size of the records that only the ring still references.
@@ -42,9 +44,18 @@ func (r *ring) add(e Event) {
 	*r.at(r.next) = e
 	r.next++
 	r.bytes += costOf(e)
-	for int(r.next-r.first) > r.maxEvents || r.bytes > r.maxBytes && r.next-r.first > 1 {
+	for r.overfull() {
 		r.dropOldest()
 	}
+}
+
+// overfull reports whether the oldest event has to go. A single event may exceed maxBytes, or no watcher would see it.
+func (r *ring) overfull() bool {
+	n := int(r.next - r.first)
+	if n > r.maxEvents {
+		return true
+	}
+	return n > 1 && r.bytes > r.maxBytes
 }
 
 // compact drops the events up to and including a revision.

@@ -38,7 +38,7 @@ func (s *Snapshot) Scan(resource, namespace string, after api.Key) iter.Seq[*api
 			}
 		}
 		s.state.records.from(at, func(r *api.Record) bool {
-			return r.Resource == resource && (namespace == "" || r.Namespace == namespace) && yield(s.opener.open(r))
+			return r.Resource == resource && selects(namespace, r.Namespace) && yield(s.opener.open(r))
 		})
 	}
 }
@@ -110,9 +110,12 @@ func (s *Snapshot) ascend(index *tree[entry], value, resource string, yield func
 	index.from(
 		func(e entry) bool { return compareEntries(e, begin) >= 0 },
 		func(e entry) bool {
-			return e.value == value && (resource == "" || e.record.Resource == resource) && yield(s.opener.open(e.record))
+			return e.value == value && selects(resource, e.record.Resource) && yield(s.opener.open(e.record))
 		})
 }
+
+// selects reports whether a value is the wanted one. An empty wanted selects every value.
+func selects(wanted, value string) bool { return wanted == "" || wanted == value }
 
 func atLeast(resource, namespace string) func(*api.Record) bool {
 	key := api.Key{Resource: resource, Namespace: namespace}

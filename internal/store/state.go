@@ -140,8 +140,9 @@ func meets(c Change, current *api.Record) bool {
 		return current == nil
 	}
 	if current == nil {
-		return c.Op == Put && c.If.Revision == 0 && c.If.UID == ""
+		return c.Op == Put && !c.If.namesRecord()
 	}
-	return (c.If.Revision == 0 || c.If.Revision == current.Revision) &&
-		(c.If.UID == "" || c.If.UID == current.UID)
+	revisionMatches := c.If.Revision == 0 || c.If.Revision == current.Revision
+	uidMatches := c.If.UID == "" || c.If.UID == current.UID
+	return revisionMatches && uidMatches
 }

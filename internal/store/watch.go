@@ -115,7 +115,8 @@ func (w *Watch) scan() (upTo uint64, parked bool, err error) {
 	size := 0
 	for end := w.number + scanEvents; w.number < r.next; w.number++ {
 		e := r.at(w.number)
-		if e.Revision != revision && (len(w.batch) >= batchEvents || size >= batchBytes || w.number >= end) {
+		enough := len(w.batch) >= batchEvents || size >= batchBytes || w.number >= end
+		if enough && e.Revision != revision { // the events of one revision are never split between batches
 			return e.Revision - 1, false, nil
 		}
 		revision = e.Revision
@@ -140,10 +141,10 @@ func (f Filter) matches(e *Event) bool {
 	if r == nil {
 		r = e.Old
 	}
-	return (f.among == nil || (*f.among)[r.Resource]) &&
-		(f.Resource == "" || f.Resource == r.Resource) &&
-		(f.Namespace == "" || f.Namespace == r.Namespace) &&
-		(f.Name == "" || f.Name == r.Name)
+	if f.among != nil && !(*f.among)[r.Resource] {
+		return false
+	}
+	return selects(f.Resource, r.Resource) && selects(f.Namespace, r.Namespace) && selects(f.Name, r.Name)
 }
 
 // unpark removes a watch from its list when its wait ended for another reason than an event. If the

@@ -55,7 +55,7 @@ func localClass() *storagev1.StorageClass {
 	}
 }
 
-// replicatedClass returns the StorageClass whose volumes have copies on two nodes.
+// replicatedClass returns the StorageClass whose volumes have replicas on two nodes.
 func replicatedClass() *storagev1.StorageClass {
 	class := localClass()
 	class.ObjectMeta = metav1.ObjectMeta{Name: claims.ReplicatedClass}

@@ -49,7 +49,10 @@ func (s *Server) Diagnose(ctx context.Context, r *wherryv1.DiagnoseRequest) (*wh
 
 // authorize admits administrators, and a member that forwards a request for this machine.
 func (s *Server) authorize(ctx context.Context, r *wherryv1.DiagnoseRequest) error {
-	if p, err := s.Peer(ctx); err == nil && p.Role == pki.Member && r.GetMember() == "" && r.GetNode() == "" {
+	p, err := s.Peer(ctx)
+	fromMember := err == nil && p.Role == pki.Member
+	forThisMachine := r.GetMember() == "" && r.GetNode() == ""
+	if fromMember && forThisMachine {
 		return nil
 	}
 	u, err := s.Identify(ctx)

@@ -89,9 +89,13 @@ func (s *syncer) apply(ctx context.Context, k *api.Kind, key api.Key, o object) 
 			return nil
 		}
 		if owner != s.Member {
-			if owned, err := s.IsMember(ctx, owner); err != nil || owned && same {
+			ownedByOther, err := s.IsMember(ctx, owner)
+			switch {
+			case err != nil:
 				return err
-			} else if owned {
+			case ownedByOther && same:
+				return nil
+			case ownedByOther: // two members would overwrite each other's version forever
 				return fmt.Errorf("not applied, since member %s has applied a different version: change or remove the file there", owner)
 			}
 			revision = present.GetResourceVersion() // another member may adopt the object at the same time

@@ -39,8 +39,13 @@ func (s *syncer) remove(ctx context.Context, key api.Key) (err error) {
 		return nil // deleted with its definition
 	}
 	obj, err := s.get(ctx, k, key.Namespace, key.Name)
-	if err != nil || obj == nil || obj.GetUID() != s.inventory.objects[key] || obj.GetAnnotations()[MemberAnnotation] != s.Member {
+	if err != nil || obj == nil {
 		return err
+	}
+	recreated := obj.GetUID() != s.inventory.objects[key]
+	takenOver := obj.GetAnnotations()[MemberAnnotation] != s.Member
+	if recreated || takenOver {
+		return nil // a member removes only the object that it has applied and still owns
 	}
 	merge := func(patch string) error {
 		_, err := s.API.Patch(ctx, s.user, target(k, key.Namespace, key.Name), types.MergePatchType, []byte(patch), api.WriteOptions{})

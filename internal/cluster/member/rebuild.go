@@ -91,7 +91,8 @@ func (m Member) RemoveFormer(dataDir string) error {
 	}
 	for _, e := range entries {
 		dir := filepath.Join(Dir(dataDir), e.Name())
-		if (e.Name() == "raft" || strings.HasPrefix(e.Name(), "raft-")) && dir != m.RaftDir(dataDir) {
+		isRaftDir := e.Name() == "raft" || strings.HasPrefix(e.Name(), "raft-")
+		if isRaftDir && dir != m.RaftDir(dataDir) {
 			if err := os.RemoveAll(dir); err != nil {
 				return err
 			}

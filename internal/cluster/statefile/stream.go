@@ -92,7 +92,8 @@ func openStream(from io.Reader) (Manifest, io.Reader, error) {
 
 func (b *Backup) check(d *digest) error {
 	s := b.State.Snapshot()
-	if d.bytes == b.Bytes && d.sum() == b.SHA256 && s.Revision() == b.Revision && count(s) == b.Objects {
+	sameBytes := d.bytes == b.Bytes && d.sum() == b.SHA256
+	if sameBytes && s.Revision() == b.Revision && count(s) == b.Objects {
 		return nil
 	}
 	return fmt.Errorf("its state (%d objects at revision %d, %d bytes) differs from what was backed up "+

@@ -71,22 +71,22 @@ type MembershipConfig struct {
 // Membership brings a member into the Raft group, completes its rebuild after a loss of data, and notices
 // its removal.
 type Membership struct {
-	cfg   MembershipConfig
-	saved atomic.Pointer[member.Member] // the content of member.json; only Maintain replaces it
-	// rewritten is closed and replaced after saved has changed.
+	cfg    MembershipConfig
+	onDisk atomic.Pointer[member.Member] // the content of member.json; only Maintain replaces it
+	// rewritten is closed and replaced after onDisk has changed.
 	rewritten atomic.Pointer[chan struct{}]
 }
 
 // NewMembership returns the Membership of cfg.Member.
 func NewMembership(cfg MembershipConfig) *Membership {
 	m := &Membership{cfg: cfg}
-	m.saved.Store(&cfg.Member)
+	m.onDisk.Store(&cfg.Member)
 	m.rewritten.Store(new(make(chan struct{})))
 	return m
 }
 
 // IsStandby reports whether member.json says that this member is a standby.
-func (m *Membership) IsStandby() bool { return m.saved.Load().Standby }
+func (m *Membership) IsStandby() bool { return m.onDisk.Load().Standby }
 
 // AwaitStandby waits until IsStandby is true. It returns false if ctx has ended.
 func (m *Membership) AwaitStandby(ctx context.Context) bool {
@@ -101,11 +101,11 @@ func (m *Membership) AwaitStandby(ctx context.Context) bool {
 }
 
 // DataLevel returns the level in member.json.
-func (m *Membership) DataLevel() level.Level { return m.saved.Load().Level }
+func (m *Membership) DataLevel() level.Level { return m.onDisk.Load().Level }
 
 // CheckData is the check for /readyz that fails while this member is being rebuilt.
 func (m *Membership) CheckData(context.Context) error {
-	if why := m.saved.Load().Rebuilding; why != "" {
+	if why := m.onDisk.Load().Rebuilding; why != "" {
 		return fmt.Errorf("this member's data was damaged and is being rebuilt from the other members: %s", why)
 	}
 	return nil
@@ -148,8 +148,8 @@ func (m *Membership) votes() bool {
 
 // standsBy reports whether this member has entered as a standby, and has no vote. It needs no leader.
 func (m *Membership) standsBy() bool {
-	saved := m.saved.Load()
-	return saved.Standby && saved.Entered && !m.votes()
+	own := m.onDisk.Load()
+	return own.Standby && own.Entered && !m.votes()
 }
 
 // confirmStandby reports whether the cluster lists this member as a standby. If the cluster cannot be asked now, it
@@ -213,7 +213,7 @@ func (m *Membership) Maintain(ctx context.Context) error {
 			m.cfg.Log.Warn("record the cluster's level in the data directory failed",
 				"level", m.cfg.Replica.Level(), "err", err)
 		}
-		if err := m.cfg.CheckOwnKey(); errors.Is(err, pki.ErrPinned) && m.saved.Load().Entered {
+		if err := m.cfg.CheckOwnKey(); errors.Is(err, pki.ErrPinned) && m.onDisk.Load().Entered {
 			return removed(err)
 		}
 		if m.hasLeader() {
@@ -236,7 +236,7 @@ func (m *Membership) Maintain(ctx context.Context) error {
 // checkRemoved asks the other members to admit this member, and returns an error if
 // the response is that this member was removed. Other responses are ignored.
 func (m *Membership) checkRemoved(ctx context.Context) error {
-	for _, address := range m.saved.Load().Except(m.cfg.Address) {
+	for _, address := range m.onDisk.Load().Except(m.cfg.Address) {
 		if err := m.requestAdmissionAt(ctx, address, checkRemovedTimeout); cluster.Removed(err) {
 			return err
 		}
@@ -251,7 +251,7 @@ func removed(err error) error {
 
 // saveLevel records a raised level, so that no older version opens the data from now on.
 func (m *Membership) saveLevel() error {
-	next := *m.saved.Load()
+	next := *m.onDisk.Load()
 	current := m.cfg.Replica.Level()
 	if current <= next.Level {
 		return nil
@@ -266,7 +266,7 @@ func (m *Membership) savePeers(ctx context.Context) error {
 	if !votes && !m.confirmStandby(ctx) {
 		return nil // the addresses may not include this member's address yet
 	}
-	old := *m.saved.Load()
+	old := *m.onDisk.Load()
 	next := old
 	next.Entered = true
 	next.Rebuilding = ""
@@ -279,7 +279,8 @@ func (m *Membership) savePeers(ctx context.Context) error {
 	next.Keys = m.keysOr(ctx, old.Keys)
 	samePeers := slices.Equal(next.Members, old.Members) && slices.Equal(next.Keys, old.Keys) &&
 		slices.Equal(next.Peers, old.Peers) && next.Standby == old.Standby
-	if len(next.Members) == 0 || samePeers && old.Entered && old.Rebuilding == "" {
+	upToDate := samePeers && old.Entered && old.Rebuilding == ""
+	if upToDate || len(next.Members) == 0 { // an empty list would erase the addresses from which a lost replica is rebuilt
 		return nil
 	}
 	if old.Rebuilding != "" {
@@ -298,7 +299,7 @@ func (m *Membership) save(next member.Member) error {
 	if err := next.Rewrite(m.cfg.DataDir); err != nil {
 		return err
 	}
-	m.saved.Store(&next)
+	m.onDisk.Store(&next)
 	close(*m.rewritten.Swap(new(make(chan struct{}))))
 	return nil
 }

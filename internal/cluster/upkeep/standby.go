@@ -32,20 +32,22 @@ type Standby struct {
 // RecordContact keeps the time of the last contact with the voter on the disk, until ctx ends. A contact is a linearizable
 // read, so the standby has every earlier write. To spare the disk, the time is exact only once the contact has ended.
 func (s *Standby) RecordContact(ctx context.Context) error {
-	var last, saved time.Time
+	var last, lastWritten time.Time
 	for s.Await(ctx) {
 		began := time.Now()
 		err := CheckQuorum(ctx, s.State)
 		if err == nil {
 			last = began
 		}
-		if last.After(saved) && (err != nil || last.Sub(saved) >= contactSaveInterval) {
+		contactEnded := err != nil
+		due := contactEnded || last.Sub(lastWritten) >= contactSaveInterval
+		if due && last.After(lastWritten) {
 			s.saveContact(last)
-			saved = last
+			lastWritten = last
 		}
 		wake.Sleep(ctx, standbyInterval)
 	}
-	if last.After(saved) {
+	if last.After(lastWritten) {
 		s.saveContact(last)
 	}
 	return nil

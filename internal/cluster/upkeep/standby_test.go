@@ -167,7 +167,7 @@ func TestStandbyStartsWithoutItsVoter(t *testing.T) {
 		must(t, m.savePeers(t.Context()))
 		synctest.Wait()
 		must(t, awaited())
-		cfg.Member = *m.saved.Load()
+		cfg.Member = *m.onDisk.Load()
 		if got := cfg.Member; !got.Standby || !got.Entered || got.Rebuilding != "" || len(got.Peers) != 1 || got.Peers[0] != peer {
 			t.Errorf("member.json has %+v", got)
 		}
@@ -185,7 +185,7 @@ func TestStandbyStartsWithoutItsVoter(t *testing.T) {
 
 		r.voter = true
 		must(t, m.savePeers(t.Context()))
-		if got := m.saved.Load(); got.Standby || got.Peers != nil {
+		if got := m.onDisk.Load(); got.Standby || got.Peers != nil {
 			t.Errorf("after the promotion, member.json has %+v", got)
 		}
 	})

@@ -185,13 +185,16 @@ func (s *Log) WaitCommitted(index uint64) error { return s.waitFor(nil, index, t
 // Wait waits until all entries up to an index survive a power failure here, or until up is closed.
 func (s *Log) Wait(up <-chan struct{}, index uint64) error { return s.waitFor(up, index, false) }
 
-func (s *Log) waitFor(up <-chan struct{}, index uint64, counted bool) error {
+func (s *Log) waitFor(up <-chan struct{}, index uint64, onlyCounted bool) error {
 	var until uint64 // the last write that matters
 	for first := true; ; first = false {
 		s.waitMu.Lock()
 		if first {
 			for _, p := range s.pending {
-				if p.first <= index && (p.counted || !counted) {
+				if onlyCounted && !p.counted {
+					continue
+				}
+				if p.first <= index {
 					until = p.number
 				}
 			}
@@ -288,12 +291,14 @@ func (s *Log) keepLocked(l *raft.Log) {
 	s.cache[l.Index] = l
 	s.next++
 	s.bytes += len(l.Data) + entryCost
-	for (s.bytes > cacheBytes || len(s.cache) > cacheLogs) && s.first < s.next-1 {
+	for s.cacheFullLocked() && s.first < s.next-1 { // the newest entry stays, however large
 		s.bytes -= len(s.cache[s.first].Data) + entryCost
 		delete(s.cache, s.first)
 		s.first++
 	}
 }
+
+func (s *Log) cacheFullLocked() bool { return s.bytes > cacheBytes || len(s.cache) > cacheLogs }
 
 func (s *Log) dropLocked() {
 	clear(s.cache)

@@ -128,7 +128,8 @@ func (l *Log) list() (seqs []uint64, err error) {
 // replay reads all segments. It reports whether the last one ends with a partially written record.
 func (l *Log) replay(found *Found) (torn bool, err error) {
 	for i, s := range l.segments {
-		if i > 0 && s.follows != 0 && l.last != 0 && s.follows != l.last+1 {
+		continues := i > 0 && s.follows != 0 // its header says with which entry it must begin
+		if continues && !l.mayComeNext(s.follows) {
 			return false, fmt.Errorf("%s: %w: it continues after entry %d, but the log ends at %d", s.name, ErrDamaged, s.follows-1, l.last)
 		}
 		limit := int64(-1)
@@ -151,11 +152,14 @@ func (l *Log) replay(found *Found) (torn bool, err error) {
 	return torn, nil
 }
 
+// mayComeNext reports whether an entry with this index leaves no gap. An empty log may begin with any index.
+func (l *Log) mayComeNext(index uint64) bool { return l.last == 0 || index == l.last+1 }
+
 func (l *Log) replayed(s *segment, at int64, r record) error {
 	i := r.entry.Index
 	switch r.kind {
 	case kindEntry:
-		if l.last != 0 && i != l.last+1 || i == 0 {
+		if i == 0 || !l.mayComeNext(i) {
 			return fmt.Errorf("%w: entry %d follows entry %d", ErrDamaged, i, l.last)
 		}
 		if l.last == 0 {

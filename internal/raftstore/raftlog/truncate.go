@@ -95,7 +95,8 @@ func (l *Log) removeFront() error {
 	for {
 		l.mu.RLock()
 		s := l.segments[0]
-		keep := len(l.segments) == 1 || len(s.offs) > 0 && s.next() > l.first
+		hasEntries := len(s.offs) > 0 && s.next() > l.first
+		keep := hasEntries || len(l.segments) == 1 // the last segment takes the next write
 		l.mu.RUnlock()
 		if keep {
 			return nil
