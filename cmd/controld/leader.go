@@ -36,7 +36,7 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 		RolloutHold:     d.cfg.RolloutHold.std(),
 		EmptyAggregated: d.aggregated.Empty, Lag: d.nodes.Lag, Domain: d.member.Settings.Domain,
 		Serving: d.serving, Fixtures: bootstrap.Fixtures(d.cfg.bootstrap(d.member.Settings, d.api.Kinds())),
-		CA: d.cluster.TrustedCAs, Schemas: d.openapi.V3, Authority: d.cluster.UserAuthority, Rewound: cluster.Rewound,
+		CA: d.cluster.CAs().Trusted, Schemas: d.openapi.V3, Authority: d.cluster.CAs().UserAuthority, Rewound: cluster.Rewound,
 		Tokens: d.tokens, Queues: d.queues, Scheduler: d.scheduler, Host: d.member.Name, Log: d.log,
 	})...)
 }

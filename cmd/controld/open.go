@@ -177,7 +177,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 			return d.tokens.RotateKeys(ctx, d.raft)
 		},
 	})
-	d.webhooks.Certificate = d.cluster.FrontProxyCertificate
+	d.webhooks.Certificate = d.cluster.CAs().FrontProxyCertificate
 	d.nodes = dispatch.New(dispatch.Config{
 		Store: d.raft, As: func(u api.User) dispatch.APIWriter { return d.api.As(u) },
 		Identify: d.users.Call, AwaitIngress: d.awaitIngress, Leader: d.raft.IsLeader, Rewound: cluster.Rewound,

@@ -110,7 +110,7 @@ func (d *controld) recheck(ctx context.Context) error {
 // followCA adopts the cluster's current CA, and closes the connections of users
 // whose certificates are from another CA.
 func (d *controld) followCA(ctx context.Context) error {
-	return d.cluster.FollowCA(ctx, func(cas []byte) error {
+	return d.cluster.CAs().Follow(ctx, func(cas []byte) error {
 		err := d.keys.Adopt(cas)
 		if err != nil {
 			d.log.Warn("adopt the cluster's CA failed; retrying", "err", err)

@@ -68,7 +68,7 @@ func (d *controld) openUpkeep() {
 		Admin:       d.cfg.admin(d.own),
 		Port:        d.cfg.HTTPSPort,
 		State:       d.raft,
-		Authorities: d.cluster.Authorities,
+		Authorities: d.cluster.CAs().Authorities,
 		Changed:     wake.New(),
 		Log:         d.log,
 	}

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
@@ -134,62 +133,4 @@ func trusted(signs, users *pki.Authority) []byte {
 		out = append(out, pki.EncodeCertificate(users.Certificate().Raw)...)
 	}
 	return out
-}
-
-// TrustedCAs returns the CA certificates (PEM) that clients must trust to verify the
-// API server.
-func (s *Server) TrustedCAs(snap *store.Snapshot) (string, error) {
-	signs, users, err := s.cas.authorities(snap)
-	if err != nil {
-		return "", err
-	}
-	return string(trusted(signs, users)), nil
-}
-
-// Authorities returns the current CAs that sign for members and nodes and for users, and the result
-// of TrustedCAs.
-func (s *Server) Authorities(ctx context.Context) (hosts, users *pki.Authority, trustedPEM []byte, err error) {
-	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	if hosts, users, err = s.cas.authorities(snap); err != nil {
-		return nil, nil, nil, err
-	}
-	return hosts, users, trusted(hosts, users), nil
-}
-
-// UserAuthority returns the CA that signs users' certificates.
-func (s *Server) UserAuthority(snap *store.Snapshot) (*pki.Authority, error) {
-	_, users, err := s.cas.authorities(snap)
-	return users, err
-}
-
-// FollowCA calls changed with the CAs, in the form that [pki.KeyPair.Adopt] takes,
-// after every change that this replica applies, until ctx ends.
-func (s *Server) FollowCA(ctx context.Context, changed func(cas []byte) error) error {
-	return s.Follow(ctx, store.Filter{Resource: authorities}, func() error {
-		snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
-		if err != nil {
-			return err
-		}
-		ca, err := s.cas.authority(snap)
-		if err != nil {
-			return err
-		}
-		return changed(ca.CAs())
-	})
-}
-
-// FrontProxyCertificate returns the client certificate for extension API servers.
-func (s *Server) FrontProxyCertificate() (*tls.Certificate, error) {
-	snap, err := s.cfg.Store.Snapshot(context.Background(), store.At{Level: store.Any}) // does not wait
-	if err != nil {
-		return nil, err
-	}
-	ca, err := s.cas.authority(snap)
-	if err != nil {
-		return nil, err
-	}
-	return s.frontProxy.Certificate(ca, s.cfg.Now())
 }

@@ -139,7 +139,7 @@ func TestTrustedCAs(t *testing.T) {
 	b := newBed(t)
 	look := func() (string, *pki.Authority) {
 		snap := must(b.store.Snapshot(t.Context(), store.At{}))
-		return must(b.server.TrustedCAs(snap)), must(b.server.UserAuthority(snap))
+		return must(b.server.CAs().Trusted(snap)), must(b.server.CAs().UserAuthority(snap))
 	}
 	own := string(pki.EncodeCertificate(b.ca.Certificate().Raw))
 	if text, users := look(); text != own || users.Hash() != b.ca.Hash() {

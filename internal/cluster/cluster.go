@@ -14,7 +14,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -96,19 +95,20 @@ type Server struct {
 	wherryv1.UnimplementedClusterServer
 	cfg Config
 
-	cas        *authorityCache
+	cas        *CAs
 	identities *identityStore
 	roster     *roster
 	names      *nameChecker
 	signer     *signer
 	resealer   *resealer
 	survey     *versionSurvey
-	frontProxy pki.FrontProxy
+	marker     *nodeMarker
 }
 
 // New returns a Server.
 func New(cfg Config) *Server {
-	s := &Server{cfg: cfg, cas: &authorityCache{}}
+	s := &Server{cfg: cfg, cas: &CAs{store: cfg.Store, now: cfg.Now, log: cfg.Log}}
+	s.marker = &nodeMarker{store: cfg.Store, as: cfg.As}
 	s.identities = &identityStore{store: cfg.Store, keyring: cfg.Keyring, members: cfg.Members}
 	s.roster = &roster{store: cfg.Store, members: cfg.Members, self: cfg.Self, ask: cfg.Ask, log: cfg.Log}
 	s.names = &nameChecker{
@@ -120,7 +120,7 @@ func New(cfg Config) *Server {
 	s.signer = &signer{
 		store:   cfg.Store,
 		keyring: cfg.Keyring,
-		cas:     s.cas,
+		cas:     &s.cas.cache,
 		names:   s.names,
 		members: cfg.Members,
 		now:     cfg.Now,
@@ -140,42 +140,21 @@ func New(cfg Config) *Server {
 // Addresses returns the host:port of every member.
 func (s *Server) Addresses() []string { return memberAddresses(s.cfg.Members) }
 
+// AddressesByName returns the host:port of every member by its name.
+func AddressesByName(members Members) map[string]string {
+	addresses := map[string]string{}
+	for _, m := range members.Members() {
+		addresses[MemberName(m.ID)] = m.Address
+	}
+	return addresses
+}
+
 func memberAddresses(members Members) []string {
 	var out []string
 	for _, m := range members.Members() {
 		out = append(out, m.Address)
 	}
 	return out
-}
-
-// authorityCache holds the opened CAs.
-type authorityCache struct {
-	mu     sync.Mutex
-	ca     *pki.Authority
-	users  *pki.Authority
-	caFrom uint64 // the revision of their record
-}
-
-// authority returns the CA that signs for members and nodes.
-func (c *authorityCache) authority(snap *store.Snapshot) (*pki.Authority, error) {
-	ca, _, err := c.authorities(snap)
-	return ca, err
-}
-
-// authorities is openAuthorities, cached until the record changes.
-func (c *authorityCache) authorities(snap *store.Snapshot) (signs, users *pki.Authority, err error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if r, ok := snap.Raw().Get(authorityKey()); ok && c.ca != nil && c.caFrom == r.Revision {
-		return c.ca, c.users, nil
-	}
-	signs, users, revision, err := openAuthorities(snap)
-	if err == nil {
-		c.ca = signs
-		c.users = users
-		c.caFrom = revision
-	}
-	return signs, users, err
 }
 
 // master returns the calling user, or an error if that user does not administer the

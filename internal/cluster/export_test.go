@@ -1,6 +1,10 @@
 package cluster
 
-import "context"
+import (
+	"context"
+)
 
 // LabelNodeOnce is one pass of LabelNode.
-func (s *Server) LabelNodeOnce(ctx context.Context, name string) error { return s.labelNode(ctx, name) }
+func (s *Server) LabelNodeOnce(ctx context.Context, name string) error {
+	return s.marker.labelNode(ctx, name)
+}

@@ -21,11 +21,11 @@ func (s *Server) RemoveFormerMembers(ctx context.Context) error {
 		if err != nil && ctx.Err() == nil {
 			s.cfg.Log.Warn("removed member is still in the Raft configuration; retrying", "err", err)
 		}
-		if err := s.unlabelFormerMembers(ctx); err != nil && ctx.Err() == nil {
+		if err := s.marker.unlabelFormerMembers(ctx); err != nil && ctx.Err() == nil {
 			s.cfg.Log.Warn("remove the label of a former member's node failed; retrying", "err", err)
 		}
 		pause := formerMembersEvery
-		if err := s.taintRevokedNodes(ctx); err != nil && ctx.Err() == nil {
+		if err := s.marker.taintRevokedNodes(ctx); err != nil && ctx.Err() == nil {
 			s.cfg.Log.Warn("update the taint of a former voter's node failed; retrying", "err", err)
 			pause = followRetry
 		}

@@ -32,7 +32,7 @@ func (s *Server) LabelNode(ctx context.Context, awaitLocal func(ctx context.Cont
 	name := MemberName(s.cfg.Self)
 	pause := followRetry
 	for awaitLocal(ctx, name) {
-		if err := s.labelNode(ctx, name); err == nil {
+		if err := s.marker.labelNode(ctx, name); err == nil {
 			pause = labelEvery
 		} else if !errors.Is(err, apierr.ErrNotFound) && !errors.Is(err, apierr.ErrConflict) && ctx.Err() == nil {
 			s.cfg.Log.Warn("label this member's node failed; retrying", "node", name, "err", err)
@@ -45,8 +45,14 @@ func (s *Server) LabelNode(ctx context.Context, awaitLocal func(ctx context.Cont
 	return nil
 }
 
-func (s *Server) labelNode(ctx context.Context, name string) error {
-	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
+// nodeMarker keeps the labels and taints of Nodes in line with the members' identities.
+type nodeMarker struct {
+	store store.Store
+	as    func(api.User) APIWriter
+}
+
+func (m *nodeMarker) labelNode(ctx context.Context, name string) error {
+	snap, err := m.store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil || !isMember(snap, name) {
 		return err
 	}
@@ -57,12 +63,12 @@ func (s *Server) labelNode(ctx context.Context, name string) error {
 	node = node.DeepCopy()
 	metav1.SetMetaDataLabel(&node.ObjectMeta, controlPlaneLabel, "")
 	metav1.SetMetaDataAnnotation(&node.ObjectMeta, labeledByMember, "true")
-	return s.updateNode(ctx, node)
+	return m.updateNode(ctx, node)
 }
 
 // unlabelFormerMembers removes the label that a member has set from the nodes that are no longer members.
-func (s *Server) unlabelFormerMembers(ctx context.Context) error {
-	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
+func (m *nodeMarker) unlabelFormerMembers(ctx context.Context) error {
+	snap, err := m.store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil {
 		return err
 	}
@@ -80,7 +86,7 @@ func (s *Server) unlabelFormerMembers(ctx context.Context) error {
 		node = node.DeepCopy()
 		delete(node.Labels, controlPlaneLabel)
 		delete(node.Annotations, labeledByMember)
-		if err := s.updateNode(ctx, node); err != nil {
+		if err := m.updateNode(ctx, node); err != nil {
 			return err
 		}
 	}
@@ -92,9 +98,9 @@ func isMember(snap *store.Snapshot, name string) bool {
 	return pinned
 }
 
-func (s *Server) updateNode(ctx context.Context, node *corev1.Node) error {
+func (m *nodeMarker) updateNode(ctx context.Context, node *corev1.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, labelEvery)
 	defer cancel()
-	_, err := s.cfg.As(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}).Update(ctx, node)
+	_, err := m.as(api.User{Name: "system:apiserver", Groups: []string{pki.MastersGroup}}).Update(ctx, node)
 	return err
 }

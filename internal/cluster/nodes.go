@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -122,9 +123,13 @@ func (s *Server) FollowIdentities(ctx context.Context, changed func()) error {
 // Follow calls changed at once, and after every change of the selected records. If changed or the
 // watch fails, Follow retries after followRetry.
 func (s *Server) Follow(ctx context.Context, f store.Filter, changed func() error) error {
+	return follow(ctx, s.cfg.Store, s.cfg.Log, f, changed)
+}
+
+func follow(ctx context.Context, st store.Store, log *slog.Logger, f store.Filter, changed func() error) error {
 	for ctx.Err() == nil {
-		if err := followOnce(ctx, s.cfg.Store, f, changed); err != nil && ctx.Err() == nil {
-			s.cfg.Log.Debug("watch ended; restarting", "resource", f.Resource, "err", err)
+		if err := followOnce(ctx, st, f, changed); err != nil && ctx.Err() == nil {
+			log.Debug("watch ended; restarting", "resource", f.Resource, "err", err)
 		}
 	}
 	return nil

@@ -66,8 +66,8 @@ func Revoke(nodes []LocalNode) ([]store.Change, error) {
 
 // taintRevokedNodes keeps the taint out-of-service on exactly the Nodes whose keys a takeover has revoked. A person has
 // vouched that their machine is off, so their pods are replaced at once, also the pods of StatefulSets.
-func (s *Server) taintRevokedNodes(ctx context.Context) error {
-	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Any})
+func (m *nodeMarker) taintRevokedNodes(ctx context.Context) error {
+	snap, err := m.store.Snapshot(ctx, store.At{Level: store.Any})
 	if err != nil || Rewound(snap) == 0 {
 		return err
 	}
@@ -87,7 +87,7 @@ func (s *Server) taintRevokedNodes(ctx context.Context) error {
 		}
 		n = n.DeepCopy()
 		n.Spec.Taints = taints
-		if err := s.updateNode(ctx, n); err != nil {
+		if err := m.updateNode(ctx, n); err != nil {
 			return err
 		}
 	}

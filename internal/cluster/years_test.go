@@ -63,7 +63,7 @@ func (u *unattended) ok(what string, err error) {
 // maintain takes one turn of each of the daemons' loops.
 func (u *unattended) maintain() {
 	ctx, now := u.t.Context(), u.clock.Now()
-	hosts, users, trusted, err := u.server.Authorities(ctx)
+	hosts, users, trusted, err := u.server.CAs().Authorities(ctx)
 	u.ok("read the CAs", err)
 	for _, k := range []*pki.KeyPair{u.keys, u.node} {
 		u.ok("adopt the CA", k.Adopt(hosts.CAs()))
@@ -97,7 +97,7 @@ func (u *unattended) check() {
 		_, err = u.verifier.Certificate(c)
 		u.ok("authenticate "+c.Subject.CommonName, err)
 	}
-	proxy, err := u.server.FrontProxyCertificate()
+	proxy, err := u.server.CAs().FrontProxyCertificate()
 	u.ok("get the front-proxy certificate", err)
 	_, err = must(x509.ParseCertificate(proxy.Certificate[0])).Verify(asClient)
 	u.ok("verify the front-proxy certificate", err)

@@ -24,7 +24,7 @@ type Kubeconfig struct {
 	// Port is the port of the Kubernetes API.
 	Port  uint16
 	State store.Reader
-	// Authorities is cluster.Server.Authorities.
+	// Authorities is cluster.CAs.Authorities.
 	Authorities func(context.Context) (hosts, users *pki.Authority, trusted []byte, err error)
 	// Changed makes Run check the file at once.
 	Changed wake.Signal
