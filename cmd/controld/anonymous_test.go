@@ -23,6 +23,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/cost"
@@ -118,7 +119,7 @@ func FuzzAnonymous(f *testing.F) {
 	if err := os.WriteFile(providers, []byte(text), 0o600); err != nil {
 		f.Fatal(err)
 	}
-	d := h.runInProcess(func(c *config) {
+	d := h.runInProcess(func(c *memberconfig.Config) {
 		c.AuthenticationConfig = providers
 		c.AuditLog = filepath.Join(h.dir, "audit.log")
 	})

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -197,15 +196,6 @@ func TestRecoverRefuses(t *testing.T) {
 				t.Error("something changed on disk")
 			}
 		})
-	}
-}
-
-func TestRecoverAsks(t *testing.T) {
-	for answer, want := range map[string]bool{"y\n": true, "YES\n": true, "yes": true, "n\n": false, "\n": false, "": false,
-		"yellow\n": false} {
-		if got, err := confirm(t.Context(), "Continue?", strings.NewReader(answer), io.Discard); got != want || err != nil {
-			t.Errorf("%q: %v, %v", answer, got, err)
-		}
 	}
 }
 

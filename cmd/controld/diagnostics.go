@@ -14,14 +14,8 @@ func (d *controld) newDiagnostics() *diagnose.Server {
 		Peer:     d.verifier.FromContext,
 		Read:     diagnostics.NewReader(self).Read,
 		Name:     d.member.Name,
-		Members: func() map[string]string {
-			addresses := map[string]string{}
-			for _, m := range d.raft.Members() {
-				addresses[cluster.MemberName(m.ID)] = m.Address
-			}
-			return addresses
-		},
-		Connect: d.dial.Connect,
-		Node:    d.nodes.Client,
+		Members:  func() map[string]string { return cluster.AddressesByName(d.raft) },
+		Connect:  d.dial.Connect,
+		Node:     d.nodes.Client,
 	}
 }

@@ -16,6 +16,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog/diskfault"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -98,7 +99,7 @@ func TestDiskFull(t *testing.T) {
 func TestDiskSlow(t *testing.T) {
 	h := newHost(t, "c1")
 	disk := diskfault.NewFaulty(raftlog.Disk{})
-	d := h.runInProcess(func(cfg *config) { cfg.fs = disk })
+	d := h.runInProcess(func(cfg *memberconfig.Config) { cfg.FS = disk })
 	defer disk.SetDelay(0)
 	ctx, cancel := context.WithTimeout(t.Context(), 4*patience)
 	defer cancel()

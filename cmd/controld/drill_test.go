@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/cluster/membercmd"
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/store/storetest"
@@ -50,8 +52,8 @@ func TestDrillThatEndsEarly(t *testing.T) {
 	t.Setenv("TMPDIR", temporary)
 	t.Setenv(asControld, "1")
 	trial := filepath.Join(h.dataDir(), "drill")
-	cfg := config{Name: "c1", DataDir: h.dataDir(), file: filepath.Join(h.dir, "controld.yaml")}
-	b, err := readBackup(file, h.passphraseFile())
+	cfg := memberconfig.Config{Name: "c1", DataDir: h.dataDir(), File: filepath.Join(h.dir, "controld.yaml")}
+	b, err := membercmd.ReadBackup(file, h.passphraseFile())
 	var state bytes.Buffer
 	if err == nil {
 		err = statefile.Source{Cluster: b.Cluster, State: b.State.Snapshot().Raw(), Keys: b.Keys, Now: b.Created}.WriteStream(&state)
@@ -63,7 +65,7 @@ func TestDrillThatEndsEarly(t *testing.T) {
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() {
-		_, err := cfg.drillInSubprocess(ctx, &state)
+		_, err := membercmd.DrillInSubprocess(ctx, cfg, &state)
 		ended <- err
 	}()
 	testkit.Eventually(t, patience, func() error {

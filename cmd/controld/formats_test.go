@@ -82,8 +82,7 @@ func TestBoltLog(t *testing.T) {
 			write(t, file, append(text, "log: bolt\n"...))
 			args := []string{command, "--admin-kubeconfig", h.kubeconfig()}
 			if command == "restore" {
-				pass := write(t, filepath.Join(h.dir, "passphrase"), []byte(PASS))
-				args = append(args, "testdata/backup-1.wherry", "--passphrase-file", pass)
+				args = append(args, "testdata/backup-1.wherry", "--passphrase-file", h.passphraseFile())
 			}
 			if out, err := h.do(args...); err != nil {
 				t.Fatalf("%v\n%s", err, out)

@@ -1,9 +1,6 @@
 package main
 
 import (
-	"context"
-	"errors"
-	"fmt"
 	"time"
 
 	"google.golang.org/grpc"
@@ -14,6 +11,7 @@ import (
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/apiserver/descriptors"
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
+	"github.com/wherry-project/wherry/internal/apiserver/listeners"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/kubeapi"
 )
@@ -31,9 +29,6 @@ func openMethods() []string {
 // maxStreams bounds the concurrent streams of one connection, as over HTTPS.
 const maxStreams = 1000
 
-// keepaliveTimeout is how long a client may take to acknowledge a ping or data.
-const keepaliveTimeout = 10 * time.Second
-
 // grpcServer returns the gRPC server with all its services.
 func (d *controld) grpcServer() *grpc.Server {
 	auditor := grpcapi.Auditor{Log: d.audit, Catalog: d.api.Codec().Catalog(), User: d.users.Call}
@@ -49,7 +44,7 @@ func (d *controld) grpcServer() *grpc.Server {
 			d.users.ServerStream(openMethods()...), grpcapi.StreamAction),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.ReadBufferSize(0), // TLS buffers already; the default would take 32 KiB more for each node
-		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: keepaliveTimeout}),
+		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: listeners.KeepaliveTimeout}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 	)
 	d.raft.Register(s)
@@ -60,29 +55,8 @@ func (d *controld) grpcServer() *grpc.Server {
 	wherryv1.RegisterBackupsServer(s, d.backups)
 	wherryv1.RegisterStatusServer(s, d.status)
 	wherryv1.RegisterDiagnosticsServer(s, d.newDiagnostics())
-	d.health = grpcapi.NewHealth(d.current, d.alive)
+	d.health = grpcapi.NewHealth(d.replica.Current, d.replica.Alive)
 	healthv1.RegisterHealthServer(s, d.health)
 	descriptors.Register(s)
 	return s
-}
-
-// serveGRPC serves until ctx ends. Unary calls then get a short time to finish,
-// after which sessions and streams are closed, since they never end by themselves.
-func (d *controld) serveGRPC(ctx context.Context, ready func()) error {
-	served := make(chan error, 1)
-	go func() { served <- d.grpc.Serve(d.rpc) }()
-	ready()
-	select {
-	case err := <-served:
-		return fmt.Errorf("serve gRPC: %w", err)
-	case <-ctx.Done():
-	}
-	cut := time.AfterFunc(200*time.Millisecond, d.grpc.Stop)
-	defer cut.Stop()
-	d.grpc.GracefulStop()
-	// ErrServerStopped means that ctx ended before Serve had started.
-	if err := <-served; !errors.Is(err, grpc.ErrServerStopped) {
-		return err
-	}
-	return nil
 }

@@ -13,18 +13,19 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/configfile"
 	"github.com/wherry-project/wherry/internal/base/daemon"
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
 // runInProcess creates a cluster on the host, and runs the daemon in the test's process until the test ends.
-func (h *host) runInProcess(change func(*config)) *controld {
+func (h *host) runInProcess(change func(*memberconfig.Config)) *controld {
 	t := h.t
 	t.Helper()
 	if out, err := h.do("init", "--admin-kubeconfig", h.kubeconfig()); err != nil {
 		t.Fatalf("init: %v\n%s", err, out)
 	}
-	cfg := defaults()
+	cfg := memberconfig.Defaults()
 	cfg.AdminKubeconfig = h.kubeconfig()
 	if err := configfile.Load(filepath.Join(h.dir, "controld.yaml"), true, &cfg, new(pflag.FlagSet)); err != nil {
 		t.Fatal(err)
@@ -58,7 +59,7 @@ func (h *host) runInProcess(change func(*config)) *controld {
 
 // TestExtensionsSeeNoMemberCertificate checks that the certificate that a member shows to extensions gives no rights.
 func TestExtensionsSeeNoMemberCertificate(t *testing.T) {
-	d := newHost(t, "c1").runInProcess(func(*config) {})
+	d := newHost(t, "c1").runInProcess(func(*memberconfig.Config) {})
 	var shown *tls.Certificate
 	testkit.Eventually(t, patience, func() (err error) { // until the store has the CA
 		shown, err = d.webhooks.Certificate()

@@ -33,10 +33,11 @@ func (d *controld) leaderParts(uint64) []daemon.Part {
 	parts = append(parts, d.imageUpdates()...)
 	return append(parts, controllers.All(controllers.Config{
 		Source: d.raft, API: d.api, LastSeen: d.nodes.LastSeen, Nodes: d.nodes, Metrics: d.aggregated,
-		RolloutHold:     d.cfg.RolloutHold.std(),
+		RolloutHold:     d.cfg.RolloutHold.Std(),
 		EmptyAggregated: d.aggregated.Empty, Lag: d.nodes.Lag, Domain: d.member.Settings.Domain,
-		Serving: d.serving, Fixtures: bootstrap.Fixtures(d.cfg.bootstrap(d.member.Settings, d.api.Kinds())),
-		CA: d.cluster.CAs().Trusted, Schemas: d.openapi.V3, Authority: d.cluster.CAs().UserAuthority, Rewound: cluster.Rewound,
+		Serving:  d.serving,
+		Fixtures: bootstrap.Fixtures(d.cfg.Bootstrap(d.member.Settings, d.api.Kinds(), controllers.Roles())),
+		CA:       d.cluster.CAs().Trusted, Schemas: d.openapi.V3, Authority: d.cluster.CAs().UserAuthority, Rewound: cluster.Rewound,
 		Tokens: d.tokens, Queues: d.queues, Scheduler: d.scheduler, Host: d.member.Name, Log: d.log,
 	})...)
 }

@@ -11,19 +11,6 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// staticTokens reads the configured token file, or returns nil if there is none.
-// It reports an invalid file at startup.
-func (c config) staticTokens() (authn.Tokens, error) {
-	if c.TokenAuthFile == "" {
-		return nil, nil
-	}
-	t, err := authn.ReadTokens(c.TokenAuthFile)
-	if err != nil {
-		return nil, fmt.Errorf("token-auth-file: %w", err)
-	}
-	return t, nil
-}
-
 // tokenIssuer returns the issuer of service account tokens.
 func (d *controld) tokenIssuer() string {
 	return "https://kubernetes.default.svc." + d.member.Settings.Domain

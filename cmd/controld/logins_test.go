@@ -29,6 +29,7 @@ import (
 
 	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -85,7 +86,7 @@ func TestLogins(t *testing.T) {
 	file += "- {issuer: {url: " + absentProvider + ", audiences: [wherry]}, claimMappings: {username: {claim: sub, prefix: a}}}\n"
 	h := newHost(t, "c1")
 	l.config, l.audit = write(t, filepath.Join(h.dir, "authentication.yaml"), []byte(file)), filepath.Join(h.dir, "audit.log")
-	h.runInProcess(func(c *config) { c.AuthenticationConfig, c.AuditLog = l.config, l.audit })
+	h.runInProcess(func(c *memberconfig.Config) { c.AuthenticationConfig, c.AuditLog = l.config, l.audit })
 	var core *typedcorev1.CoreV1Client
 	l.admin, core = admin(t, h, h)
 	l.admin.Timeout = 0 // would end watches

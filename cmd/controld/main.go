@@ -18,6 +18,9 @@ import (
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/cluster/membercmd"
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
+	"github.com/wherry-project/wherry/internal/controllers"
 )
 
 // version is set by the linker.
@@ -58,41 +61,12 @@ func command() *cobra.Command {
 		Args:    cobra.NoArgs, SilenceUsage: true, SilenceErrors: true, Version: version,
 	}
 	root.CompletionOptions.DisableDefaultCmd = true
-	withConfig(root, func(ctx context.Context, cfg config, _ []string) error {
+	memberconfig.Bind(root, func(ctx context.Context, cfg memberconfig.Config, _ []string) error {
 		if os.Getenv("GOGC") == "" {
 			go daemon.TuneHeap(ctx, daemon.HeapConfig{Percent: 50, Headroom: 24 << 20, Every: 5 * time.Second, Rest: 8 << 20})
 		}
 		return run(ctx, cfg)
 	})
-	root.AddCommand(initCommand(), joinCommand(), leaveCommand(), restoreCommand(), drillCommand(), recoverCommand(), takeoverCommand())
+	root.AddCommand(membercmd.All(controllers.Roles())...)
 	return root
-}
-
-func initCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "init", Short: "Create a cluster with this machine as its first member", Args: cobra.NoArgs,
-		Long: "Create a cluster with this machine as its first member, and write its administrator's kubeconfig. " +
-			"The command does not start controld. It fails if the data directory already contains a cluster's data.",
-	}
-	withConfig(cmd, func(ctx context.Context, cfg config, _ []string) error {
-		return initCluster(ctx, cfg, os.Stdout)
-	})
-	return cmd
-}
-
-func joinCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "join ADDRESS:7443[,ADDRESS…] --token-file FILE", Short: "Join this machine to a cluster as a member",
-		Args: cobra.ExactArgs(1),
-		Long: "Join this machine to the cluster that issued the token, as a member of its control plane. The command obtains the " +
-			"member's certificate; the cluster's state is copied when `controld` starts. " +
-			"It fails if the data directory already contains a cluster's data.",
-		Example: "  wherry cluster token create --role control >token\n  controld join 10.0.0.1:7443 --token-file token",
-	}
-	token := cmd.Flags().String("token-file", "", "file with the join token, created with: wherry cluster token create --role control")
-	standby := cmd.Flags().Bool("standby", false, "join as the second of two members, with a copy of the state but without a vote")
-	withConfig(cmd, func(ctx context.Context, cfg config, args []string) error {
-		return joinCluster(ctx, cfg, args[0], *token, *standby, os.Stdout)
-	})
-	return cmd
 }

@@ -5,11 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/catalog"
@@ -20,9 +16,8 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/alloc"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/apiserver/customresource"
+	"github.com/wherry-project/wherry/internal/apiserver/listeners"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
-	"github.com/wherry-project/wherry/internal/base/apierr"
-	"github.com/wherry-project/wherry/internal/base/connlimit"
 	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/telemetry"
@@ -30,6 +25,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/cluster/peers"
 	"github.com/wherry-project/wherry/internal/cluster/restore"
 	"github.com/wherry-project/wherry/internal/cluster/upkeep"
@@ -44,12 +40,10 @@ import (
 	"github.com/wherry-project/wherry/internal/raftstore"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/scheduler"
-	"github.com/wherry-project/wherry/internal/settings"
-	"github.com/wherry-project/wherry/internal/store"
 )
 
 // open creates all parts. Only Raft is active before daemon.Run starts them.
-func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) {
+func open(ctx context.Context, cfg memberconfig.Config, log *slog.Logger) (*controld, error) {
 	d := &controld{cfg: cfg, log: log, notify: &daemon.Notifier{}, disk: upkeep.NewDisk(cfg.DataDir),
 		metrics: telemetry.NewRegistry("controld", version)}
 	implemented := kubeversion.Info(version)
@@ -59,7 +53,9 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) 
 	if err := d.openMember(); err != nil {
 		return nil, err
 	}
-	if err := d.listen(ctx); err != nil {
+	// The ports are opened before the store, so that a port in use is reported at once.
+	var err error
+	if d.http, d.rpc, err = listeners.Open(ctx, cfg.Listen(cfg.HTTPSPort), cfg.Listen(cfg.GRPCPort)); err != nil {
 		return nil, err
 	}
 	served := catalog.New(kinds.Table())
@@ -70,7 +66,7 @@ func open(ctx context.Context, cfg config, log *slog.Logger) (*controld, error) 
 	d.openServices(served, codec)
 	d.openUpkeep()
 	if err := d.openTransports(); err != nil {
-		return nil, errors.Join(err, d.closeRaft(ctx), d.http.Close(), d.rpc.Close())
+		return nil, errors.Join(err, d.replica.Close(ctx), d.http.Close(), d.rpc.Close())
 	}
 	return d, nil
 }
@@ -86,22 +82,22 @@ func (d *controld) openMember() (err error) {
 	if err := d.member.CheckDeposed(d.cfg.DataDir); err != nil {
 		return err
 	}
-	if err := d.cfg.fixed(d.member.Settings); err != nil {
+	if err := d.cfg.CheckFixed(d.member.Settings); err != nil {
 		return err
 	}
 	if err := restore.ClearDrills(d.cfg.DataDir); err != nil {
 		return err
 	}
-	if d.static, err = d.cfg.staticTokens(); err != nil {
+	if d.static, err = d.cfg.StaticTokens(); err != nil {
 		return err
 	}
 	if d.providers, err = d.readProviders(); err != nil {
 		return err
 	}
-	if d.own, err = d.cfg.advertise(); err != nil {
+	if d.own, err = d.cfg.Advertise(); err != nil {
 		return err
 	}
-	d.address = d.cfg.grpcAddress(d.own)
+	d.address = d.cfg.GRPCAddress(d.own)
 	return nil
 }
 
@@ -123,13 +119,14 @@ func (d *controld) openStore(codec *api.Codec) error {
 	d.dial = peers.Dialer{TLS: d.keys.ClientConfig(pins.CheckRaft)}
 	d.raft, err = d.member.OpenRaft(d.cfg.DataDir, raftstore.Config{
 		Address: d.address, Cluster: d.member.Settings.ClusterID, Codec: codec, Sealer: d.keyring,
-		Dial: d.dial.ConnectRaft, Find: d.finder().Find, Authorize: onlyMembers(members), Logger: d.log, Metrics: d.metrics,
-		Timeouts: raftstore.Timeouts{Heartbeat: d.cfg.HeartbeatTimeout.std(), Election: d.cfg.ElectionTimeout.std()},
-		Log:      d.cfg.Log, DiskReport: d.disk.Report, FS: d.cfg.fs, LeadLast: d.cfg.Lead == leadLast,
+		Dial: d.dial.ConnectRaft, Find: d.finder().Find, Authorize: peers.OnlyMembers(members), Logger: d.log, Metrics: d.metrics,
+		Timeouts: raftstore.Timeouts{Heartbeat: d.cfg.HeartbeatTimeout.Std(), Election: d.cfg.ElectionTimeout.Std()},
+		Log:      d.cfg.Log, DiskReport: d.disk.Report, FS: d.cfg.FS, LeadLast: d.cfg.LeadsLast(),
 	})
 	if err != nil {
 		return err
 	}
+	d.replica = upkeep.Raft{Store: d.raft}
 	pins.Use(d.raft)
 	d.keyring.Use(d.raft)
 	return nil
@@ -153,11 +150,11 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 	d.api = apiserver.New(apiserver.Config{
 		Webhooks: d.webhooks, Log: d.log,
 		Tokens: d.tokens, Roles: controllers.Roles(),
-		Store: d.raft, Codec: codec, Alloc: alloc.New(ranges(set)),
+		Store: d.raft, Codec: codec, Alloc: alloc.New(memberconfig.Ranges(set)),
 		LiveNode: func(node string) (time.Time, bool) { return d.nodes.LastHeartbeat(node) },
 		Computed: d.computed(),
 	})
-	d.events = events.New(d.api.As(d.self()), codec.Catalog(), "controld", d.member.Name, d.log)
+	d.events = upkeep.NewEvents(d.member.Name, func(u api.User) events.Sink { return d.api.As(u) }, codec.Catalog(), d.log)
 	d.users = authn.New(authn.Config{
 		Verifier: d.verifier, Token: d.tokens.User, StillValid: d.tokens.StillValid,
 		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Log: d.log,
@@ -167,7 +164,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Peer: d.verifier.FromContext, Certificate: d.verifier.Certificate,
 		As: func(u api.User) cluster.APIWriter { return d.api.As(u) }, Ask: d.dial.CheckHealth, Now: time.Now, Log: d.log,
 		LastHeartbeat: func(node string) (time.Time, bool) { return d.nodes.LastHeartbeat(node) },
-		FetchVersion:  d.dial.Version, Disk: d.diskState, LeadsLast: d.cfg.Lead == leadLast,
+		FetchVersion:  d.dial.Version, Disk: d.diskState, LeadsLast: d.cfg.LeadsLast(),
 		DataLevel:      func() level.Level { return d.membership.DataLevel() },
 		Authentication: d.authenticationState,
 		RotateTokens: func(ctx context.Context, finish bool) (string, int, error) {
@@ -184,7 +181,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Members: d.cluster.Addresses, CAs: d.keys.CAs, Removed: d.cluster.Removed, TokenKey: d.tokens.SigningKey,
 		Cluster: dispatch.Cluster{Domain: set.Domain, DNS: set.DNS().String(), PodCIDR: set.PodCIDR.String(),
 			ServiceCIDR: set.ServiceCIDR.String()},
-		Wait: 15 * time.Second, Heartbeat: d.heartbeat,
+		Wait: 15 * time.Second, Heartbeat: func() time.Duration { return dispatch.HeartbeatInterval(d.raft) },
 		Log: d.log,
 	})
 	d.nodes.Register(d.metrics)
@@ -212,7 +209,7 @@ func (d *controld) openTransports() (err error) {
 	if d.openapi, err = openapi.New(d.api.Codec().Catalog()); err != nil {
 		return err
 	}
-	if d.audit, err = d.cfg.openAudit(d.log); err != nil {
+	if d.audit, err = d.cfg.OpenAudit(d.log); err != nil {
 		return err
 	}
 	d.aggregated = aggregation.New(aggregation.Config{
@@ -225,80 +222,14 @@ func (d *controld) openTransports() (err error) {
 		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated,
 		OpenID: d.tokens, Streams: d.calls.Streams, Backends: d.calls.Streams,
 		OpenAPI: d.openapi, Routes: routefeed.New(d.raft).Serve,
-		Live: []kubeapi.Check{{Name: "raft", Run: d.alive}},
+		Live: []kubeapi.Check{{Name: "raft", Run: d.replica.Alive}},
 		Ready: []kubeapi.Check{
 			{Name: "data", Run: d.membership.CheckData},
-			{Name: "disk", Run: d.writable},
-			{Name: "quorum", Run: d.current},
+			{Name: "disk", Run: d.replica.Writable},
+			{Name: "quorum", Run: d.replica.Current},
 		},
 		Registry: d.metrics, Version: kubeversion.Info(version), Log: d.log,
 	})
 	d.grpc = d.grpcServer()
 	return nil
-}
-
-// listen opens the ports before the store, so that a port in use is reported
-// at once.
-func (d *controld) listen(ctx context.Context) error {
-	var lc net.ListenConfig
-	lc.SetMultipathTCP(false) // a multipath socket refuses TCP_USER_TIMEOUT
-	var err error
-	if d.http, err = lc.Listen(ctx, "tcp", d.cfg.listen(d.cfg.HTTPSPort)); err != nil {
-		return fmt.Errorf("https-port: %w", taken(err))
-	}
-	lc.Control = setUserTimeout
-	if d.rpc, err = lc.Listen(ctx, "tcp", d.cfg.listen(d.cfg.GRPCPort)); err != nil {
-		return fmt.Errorf("grpc-port: %w", errors.Join(taken(err), d.http.Close()))
-	}
-	d.http = connlimit.Listener(d.http, maxConns)
-	d.rpc = connlimit.Listener(d.rpc, maxConns)
-	return nil
-}
-
-// maxConns bounds the connections to each port, and so the memory that clients without credentials can occupy.
-const maxConns = 8192
-
-// setUserTimeout makes the connections of a listener fail when their data stays unacknowledged for keepaliveTimeout. gRPC
-// sets this option only on connections that are not wrapped.
-func setUserTimeout(_, _ string, c syscall.RawConn) (err error) {
-	controlErr := c.Control(func(fd uintptr) {
-		err = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, int(keepaliveTimeout.Milliseconds()))
-	})
-	return errors.Join(controlErr, err)
-}
-
-// taken adds a hint to the error if the port is in use.
-func taken(err error) error {
-	if errors.Is(err, syscall.EADDRINUSE) {
-		return fmt.Errorf("%w; another program has this port: is controld running already?", err)
-	}
-	return err
-}
-
-// onlyMembers returns the authentication check of the Raft service, which accepts only
-// members.
-func onlyMembers(v *pki.Verifier) func(context.Context) error {
-	return func(ctx context.Context) error {
-		p, err := v.FromContext(ctx)
-		if err != nil {
-			return apierr.New(apierr.ErrUnauthorized, "%w", err)
-		}
-		if p.Role == pki.NoRole {
-			return apierr.Unauthorized("Unauthorized: the Raft service needs a member's certificate")
-		}
-		if p.Role != pki.Member {
-			return apierr.Forbidden("", "", errors.New("only members of the cluster may call the Raft service"))
-		}
-		return nil
-	}
-}
-
-// heartbeat returns the interval of the nodes' heartbeats. It is short enough
-// that a node counts as lost only after several missed heartbeats.
-func (d *controld) heartbeat() time.Duration {
-	set := settings.Default()
-	if snap, err := d.raft.Snapshot(context.Background(), store.At{Level: store.Any}); err == nil { // does not wait
-		set = settings.Read(snap)
-	}
-	return min(set.NodeMonitorGracePeriod/10, 4*time.Second)
 }

@@ -3,10 +3,15 @@ package main
 import (
 	"context"
 	"errors"
+	"path/filepath"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/apiserver/listeners"
 	"github.com/wherry-project/wherry/internal/base/daemon"
-	"github.com/wherry-project/wherry/internal/cluster/upkeep"
+	"github.com/wherry-project/wherry/internal/cluster"
+	"github.com/wherry-project/wherry/internal/cluster/manifests"
+	"github.com/wherry-project/wherry/internal/cluster/peers"
+	"github.com/wherry-project/wherry/internal/store"
 )
 
 // parts returns the parts of the daemon in the order in which they start. They
@@ -14,8 +19,8 @@ import (
 func (d *controld) parts() []daemon.Part {
 	parts := []daemon.Part{
 		{Name: "question to the standby", Run: d.askStandby},
-		{Name: "gRPC", Run: d.serveGRPC},
-		{Name: "raft", Run: d.runRaft, Grace: 15 * time.Second},
+		{Name: "gRPC", Run: func(ctx context.Context, ready func()) error { return listeners.ServeGRPC(ctx, d.grpc, d.rpc, ready) }},
+		{Name: "raft", Run: d.replica.Run, Grace: 15 * time.Second},
 		daemon.Ready("history compaction", d.raft.CompactHistory),
 		daemon.Ready("custom resources", func(ctx context.Context) error { return d.definitions.Run(ctx, d.log) }),
 		{Name: "HTTPS", Run: d.serveHTTPS, Grace: 15 * time.Second},
@@ -30,17 +35,17 @@ func (d *controld) parts() []daemon.Part {
 		daemon.Ready("last contact", d.standby.RecordContact),
 		daemon.Ready("label of the node", func(ctx context.Context) error { return d.cluster.LabelNode(ctx, d.nodes.AwaitLocal) }),
 		daemon.Ready("relay of heartbeats", d.relay),
-		daemon.Ready("events of the disk", d.recordDiskEvents),
+		daemon.Ready("events of the disk", func(ctx context.Context) error { return d.events.Run(ctx, d.disk) }),
 		daemon.Ready("aggregated APIs", d.aggregated.Run),
 		daemon.Ready("API address", d.apiAddress.Run),
 		daemon.Ready("manifests", d.applyManifests),
 		daemon.Ready("survey of members", d.status.Run),
-		daemon.WhileLeading("controllers", d.log, d.leading, d.leaderParts),
+		daemon.WhileLeading("controllers", d.log, d.replica.Leading, d.leaderParts),
 		d.notify.Watchdog(d.log, d.raft.Ping),
 	}
 	if d.cfg.AdvertiseAddress == "" {
 		parts = append(parts, daemon.Ready("address", func(ctx context.Context) error {
-			return daemon.StayAt(ctx, d.own, d.cfg.advertise)
+			return daemon.StayAt(ctx, d.own, d.cfg.Advertise)
 		}))
 	}
 	if d.providers != nil {
@@ -56,49 +61,15 @@ func (d *controld) parts() []daemon.Part {
 // replica at once, since the other parts may take seconds to stop.
 func (d *controld) askStandby(ctx context.Context, ready func()) error {
 	if err := d.voter.Run(ctx, ready); err != nil {
-		return errors.Join(err, d.closeRaft(ctx))
+		return errors.Join(err, d.replica.Close(ctx))
 	}
 	return nil
-}
-
-// runRaft returns when the replica fails. When ctx ends, it closes the replica.
-func (d *controld) runRaft(ctx context.Context, ready func()) error {
-	ready()
-	var err error
-	select {
-	case <-ctx.Done():
-	case <-d.raft.Failed():
-		err = d.raft.Err()
-	}
-	return errors.Join(err, d.closeRaft(ctx))
-}
-
-func (d *controld) closeRaft(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), daemon.Grace)
-	defer cancel()
-	return d.raft.Close(ctx)
 }
 
 func (d *controld) serveHTTPS(ctx context.Context, ready func()) error {
 	ready()
 	defer d.webhooks.Close()
 	return errors.Join(d.kubeapi.Run(ctx, d.http, d.keys.ServerConfig()), d.audit.Close())
-}
-
-// alive is the check for /livez.
-func (d *controld) alive(context.Context) error { return d.raft.Err() }
-
-// current is the check for /readyz: it succeeds if this member has the current
-// state.
-func (d *controld) current(ctx context.Context) error { return upkeep.CheckQuorum(ctx, d.raft) }
-
-// writable is the check for /readyz that fails while this member's disk is full or read-only.
-func (d *controld) writable(context.Context) error { return d.raft.Writable() }
-
-// leading reports the leadership to daemon.WhileLeading.
-func (d *controld) leading() (uint64, bool, <-chan struct{}) {
-	now, changed := d.raft.Leadership()
-	return now.Term, now.Ready && !now.Interim, changed
 }
 
 // recheck closes the connections of members and nodes as soon as their keys are
@@ -118,5 +89,31 @@ func (d *controld) followCA(ctx context.Context) error {
 		d.users.Recheck()
 		d.kubeconfig.Changed.Send()
 		return err
+	})
+}
+
+// relay forwards the heartbeats that this member receives from nodes to the leader.
+func (d *controld) relay(ctx context.Context) error {
+	leader := &peers.Leader{
+		Dialer: d.dial,
+		Address: func() string {
+			now, _ := d.raft.Leadership()
+			return now.Address
+		},
+	}
+	err := d.nodes.RelayHeartbeats(ctx, leader.Relay)
+	return errors.Join(err, leader.Close())
+}
+
+// applyManifests applies the folder manifests, which is beside the configuration file.
+func (d *controld) applyManifests(ctx context.Context) error {
+	return manifests.Run(ctx, manifests.Config{
+		Dir:       d.cfg.ManifestsDir(),
+		Inventory: filepath.Join(d.cfg.DataDir, "manifests.json"),
+		Member:    d.member.Name, API: d.api, Event: d.events.Record, Log: d.log,
+		IsMember: func(ctx context.Context, name string) (bool, error) {
+			snap, err := d.raft.Snapshot(ctx, store.At{Level: store.Linearizable})
+			return err == nil && cluster.IsMember(snap, name), err
+		},
 	})
 }

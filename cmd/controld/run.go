@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"net"
 	"net/netip"
@@ -11,7 +10,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
-	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
@@ -25,6 +23,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/cluster/backupscheduler"
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/cluster/peers"
 	"github.com/wherry-project/wherry/internal/cluster/upkeep"
 	"github.com/wherry-project/wherry/internal/dispatch"
@@ -40,7 +39,7 @@ import (
 
 // controld holds the parts of the daemon.
 type controld struct {
-	cfg       config
+	cfg       memberconfig.Config
 	log       *slog.Logger
 	notify    *daemon.Notifier
 	metrics   *prometheus.Registry
@@ -69,8 +68,9 @@ type controld struct {
 	voter       *upkeep.Voter
 	pause       func() // stops all parts, for a takeover
 
-	events *events.Recorder
-	raft   *raftstore.Store
+	events  *upkeep.Events
+	replica upkeep.Raft
+	raft    *raftstore.Store
 	// definitions keeps the served kinds up to date.
 	definitions *customresource.Definitions
 	openapi     *openapi.Documents
@@ -94,7 +94,7 @@ type controld struct {
 const niceness = -10
 
 // run runs the daemon.
-func run(ctx context.Context, cfg config) error {
+func run(ctx context.Context, cfg memberconfig.Config) error {
 	notify, err := daemon.NewNotifier()
 	if err != nil {
 		return err
@@ -109,11 +109,11 @@ func run(ctx context.Context, cfg config) error {
 	if err := daemon.Nice(niceness); err != nil {
 		log.Info("raise process priority failed", "err", err)
 	}
-	if _, ok := daemon.Await(ctx, notify, log, "an address", cfg.online); !ok {
+	if _, ok := daemon.Await(ctx, notify, log, "an address", cfg.Online); !ok {
 		return nil
 	}
 	for ctx.Err() == nil {
-		if _, ok := daemon.Await(ctx, notify, log, "the data directory", cfg.dataFree); !ok {
+		if _, ok := daemon.Await(ctx, notify, log, "the data directory", cfg.DataFree); !ok {
 			break
 		}
 		if err := serve(ctx, cfg, notify, log); err != nil {
@@ -123,16 +123,8 @@ func run(ctx context.Context, cfg config) error {
 	return nil
 }
 
-// dataFree returns an error while a takeover has the member's data. Other errors are left to open, which knows their remedies.
-func (c config) dataFree() (struct{}, error) {
-	if paused, _ := member.Paused(c.DataDir); paused {
-		return struct{}{}, errors.New("a takeover is in progress")
-	}
-	return struct{}{}, nil
-}
-
 // serve runs all parts until ctx ends, or until a takeover wants the member's data.
-func serve(ctx context.Context, cfg config, notify *daemon.Notifier, log *slog.Logger) error {
+func serve(ctx context.Context, cfg memberconfig.Config, notify *daemon.Notifier, log *slog.Logger) error {
 	d, err := open(ctx, cfg, log)
 	if err != nil {
 		return err

@@ -6,17 +6,10 @@ import (
 	"slices"
 	"time"
 
-	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/events"
-	"github.com/wherry-project/wherry/internal/base/daemon"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/peers"
 	"github.com/wherry-project/wherry/internal/cluster/upkeep"
 	"github.com/wherry-project/wherry/internal/network/vip"
-	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/pki/revoked"
 	"github.com/wherry-project/wherry/internal/raftstore"
 )
@@ -32,7 +25,7 @@ func (d *controld) openUpkeep() {
 		CheckOwnKey: func() error { return d.pins.CheckRaft(d.keys.Self()) },
 		Enter:       d.dial.Enter,
 		Extend:      func(by time.Duration, status string) error { return d.notify.Extend(by, status) },
-		Warn:        d.recordWarning,
+		Warn:        d.events.StoreWarning,
 		Log:         d.log,
 	})
 	d.standby = &upkeep.Standby{
@@ -51,10 +44,10 @@ func (d *controld) openUpkeep() {
 			return err
 		},
 		Find:    d.finder().Find,
-		Revoked: revoked.Beside(d.cfg.file),
+		Revoked: revoked.Beside(d.cfg.File),
 		Log:     d.log,
 	}
-	names, addresses := d.cfg.wanted(d.own)
+	names, addresses := d.cfg.CertificateNames(d.own)
 	d.certificate = &upkeep.Certificate{
 		Keys:      d.keys,
 		Names:     names,
@@ -65,7 +58,7 @@ func (d *controld) openUpkeep() {
 		Log:       d.log,
 	}
 	d.kubeconfig = &upkeep.Kubeconfig{
-		Admin:       d.cfg.admin(d.own),
+		Admin:       d.cfg.Admin(d.own),
 		Port:        d.cfg.HTTPSPort,
 		State:       d.raft,
 		Authorities: d.cluster.CAs().Authorities,
@@ -78,7 +71,7 @@ func (d *controld) openUpkeep() {
 		Certify: d.certificate.CoverAPIAddress,
 		Hold:    d.holdAPIAddress,
 		Changed: d.kubeconfig.Changed.Send,
-		Event:   d.event,
+		Event:   d.events.Record,
 		Log:     d.log,
 	}
 }
@@ -98,39 +91,4 @@ func (d *controld) authenticationState() (invalid bool, issuerFailure string) {
 		return false, ""
 	}
 	return d.providers.Invalid(), d.providers.Failure()
-}
-
-// recordDiskEvents runs the recorder of this member's Events, and feeds it the disk's reports.
-func (d *controld) recordDiskEvents(ctx context.Context) error {
-	reports := daemon.Ready("disk reports", func(ctx context.Context) error { return d.disk.Run(ctx, d.event) })
-	return daemon.Run(ctx, d.log, func() {}, daemon.Ready("events", d.events.Run), reports)
-}
-
-// self returns this member's identity as a user.
-func (d *controld) self() api.User {
-	r := pki.MemberRequest(d.member.Name, nil, nil)
-	return api.User{Name: r.User, Groups: r.Groups}
-}
-
-// memberEventSubject returns the object of the Events about members, which are not API objects.
-func memberEventSubject() *corev1.Namespace {
-	// Without a namespace, the Event would go to default. An error in a manifest may quote a Secret.
-	meta := metav1.ObjectMeta{Namespace: metav1.NamespaceSystem, Name: metav1.NamespaceSystem}
-	return &corev1.Namespace{ObjectMeta: meta}
-}
-
-// event records an Event about this member.
-func (d *controld) event(kind, reason, message string) {
-	d.events.Event(memberEventSubject(), kind, reason, "member "+d.member.Name+": "+message)
-}
-
-// recordWarning records a warning Event about a member, and returns when it is stored.
-func (d *controld) recordWarning(ctx context.Context, reason, message string) error {
-	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan error, 1)
-	e := events.New(d.api.As(d.self()), d.api.Codec().Catalog(), "controld", d.member.Name, d.log)
-	go func() { done <- e.Run(ctx) }()
-	e.Event(memberEventSubject(), corev1.EventTypeWarning, reason, message)
-	cancel() // Run stores the recorded event before it returns
-	return <-done
 }

@@ -146,7 +146,7 @@ func TestRemovedNode(t *testing.T) {
 	b := newBed(t)
 	b.keepsPins()
 	token := b.token(node, 0)
-	lost, other := b.joinNode(token, "n1"), b.machine(token, "n2")
+	lost, other := b.joinNode(token, "n1"), b.joinNode(token, "n2")
 	if _, err := other.cluster.RemoveNode(t.Context(), &wherryv1.RemoveNodeRequest{Name: "n1"}); !errors.Is(err, apierr.ErrForbidden) {
 		t.Errorf("a node removes another: %v", err)
 	}

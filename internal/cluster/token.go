@@ -42,7 +42,7 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 	if err != nil {
 		return nil, err
 	}
-	ca, err := s.cas.authority(snap)
+	ca, err := s.cas.cache.authority(snap)
 	if err != nil {
 		return nil, err
 	}

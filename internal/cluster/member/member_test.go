@@ -118,7 +118,7 @@ func TestLostRaftData(t *testing.T) {
 	if m.ID == was.ID || m.Entered || !strings.Contains(m.Rebuilding, "does not exist") {
 		t.Errorf("the member continues as %+v", m)
 	}
-	if reread, _, err := member.Open(dataDir); err != nil || !reflect.DeepEqual(saved, m) {
+	if reread, _, err := member.Open(dataDir); err != nil || !reflect.DeepEqual(reread, m) {
 		t.Errorf("member.json contains %+v, %v; want %+v", reread, err, m)
 	}
 	if err := m.RemoveFormer(dataDir); err != nil {
@@ -147,7 +147,7 @@ func TestLostRaftDataOfOnlyMember(t *testing.T) {
 		!strings.Contains(err.Error(), "wherry cluster restore") {
 		t.Errorf("got %v", err)
 	}
-	if reread, _, err := member.Open(dataDir); err != nil || !reflect.DeepEqual(saved, was) || !reflect.DeepEqual(m, was) {
+	if reread, _, err := member.Open(dataDir); err != nil || !reflect.DeepEqual(reread, was) || !reflect.DeepEqual(m, was) {
 		t.Errorf("member.json contains %+v, %v; want %+v", reread, err, was)
 	}
 }

@@ -1,9 +1,12 @@
 package peers
 
 import (
+	"context"
 	"errors"
 
 	"google.golang.org/grpc"
+
+	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 )
 
 // Leader keeps one connection to the current leader. It is not safe for concurrent use.
@@ -45,4 +48,14 @@ func (l *Leader) Close() error {
 	}
 	l.conn = nil
 	return conn.Close()
+}
+
+// Relay passes the heartbeats that this member has received from nodes to the leader.
+func (l *Leader) Relay(ctx context.Context, r *wherryv1.RelayRequest) error {
+	conn, err := l.Conn()
+	if err != nil {
+		return err
+	}
+	_, err = wherryv1.NewNodesClient(conn).Relay(ctx, r)
+	return err
 }

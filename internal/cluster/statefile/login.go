@@ -12,11 +12,11 @@ func Login(file string) (string, error) {
 		return "", nil
 	}
 	text, err := os.ReadFile(file)
-	if err == nil && (len(text) > 1<<20 || !utf8.Valid(text)) {
-		err = fmt.Errorf("%s is not a short text file", file)
-	}
 	if err != nil {
 		return "", fmt.Errorf("--login-file: %w", err)
+	}
+	if len(text) > 1<<20 || !utf8.Valid(text) {
+		return "", fmt.Errorf("--login-file: %s is not a short text file", file)
 	}
 	return string(text), nil
 }

@@ -121,7 +121,7 @@ func Wherry() Rules {
 			// Engines.
 			`api/events routecompiler/gateways/unserved routecompiler/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
 			raftstore reconcile cluster/outofservice cluster/statefile cluster/record
-			apiserver/alloc apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
+			apiserver/alloc apiserver/listeners apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
 			network/netcheck network/replicalink node/devices node/dra node/endedlogs node/plugins node/replication node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,
 			`apiserver/admission`,
@@ -135,7 +135,7 @@ func Wherry() Rules {
 			cli/bugreport cli/compose/translate cli/definitions cli/upgrade cluster/diagnose health/problems setup testbed ui`,
 			// Parts of the assemblies.
 			`cli/compose/deploy cluster/member cluster/peers health/alerts health/imageupdates node/netsync node/storage nodecalls/*`,
-			`node/podworker`,
+			`cluster/memberconfig node/podworker`,
 			`node/eviction node/imagesync`,
 			`node/nodeservice`,
 			// Assemblies.
@@ -144,6 +144,8 @@ func Wherry() Rules {
 			// What noded needs around its node.
 			`node/nodeconfig`,
 			`node/host node/membership`,
+			// controld's subcommands.
+			`cluster/membercmd`,
 		},
 		TestOnly: `testkit testkit/* store/storetest runtime/fakeruntime runtime/runtimetest
 			raftstore/chaos raftstore/raftlog/diskfault volumes/drbd/drbdtest

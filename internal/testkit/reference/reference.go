@@ -72,7 +72,7 @@ func Settings(t testing.TB, daemon string, config any, flags *pflag.FlagSet) {
 			text += Row("`"+key+"`", Default(f), f.Usage)
 		} else if doc := field.Tag.Get("doc"); doc != "" {
 			text += Row("`"+key+"`", "", doc+"; only in the file")
-		} else if key != "" {
+		} else if key != "" && key != "-" {
 			t.Errorf("the key %s has neither a flag nor the tag doc", key)
 		}
 	}

@@ -1,4 +1,4 @@
-package main
+package memberconfig
 
 import (
 	"context"
@@ -16,15 +16,15 @@ import (
 )
 
 // parse returns the configuration with which a command would run.
-func parse(t *testing.T, file string, args ...string) (config, error) {
+func parse(t *testing.T, file string, args ...string) (Config, error) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "controld.yaml")
 	if err := os.WriteFile(path, []byte(file), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	var got config
+	var got Config
 	cmd := &cobra.Command{Use: "controld", SilenceErrors: true, SilenceUsage: true}
-	withConfig(cmd, func(_ context.Context, c config, _ []string) error {
+	Bind(cmd, func(_ context.Context, c Config, _ []string) error {
 		got = c
 		return nil
 	})
@@ -38,7 +38,7 @@ func TestConfig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.Name != "c1" || len(c.ServerNames) != 2 || c.RolloutHold.std() != 5*time.Second || c.HTTPSPort != 2000 || c.LogLevel != "debug" ||
+	if c.Name != "c1" || len(c.ServerNames) != 2 || c.RolloutHold.Std() != 5*time.Second || c.HTTPSPort != 2000 || c.LogLevel != "debug" ||
 		c.GRPCPort != 7443 {
 		t.Errorf("got %+v", c)
 	}
@@ -92,22 +92,14 @@ func TestConfigIsRefused(t *testing.T) {
 	}
 }
 
-func TestConfigFileIsMissing(t *testing.T) {
-	cmd := command()
-	cmd.SetArgs([]string{"--config", filepath.Join(t.TempDir(), "none.yaml")})
-	if err := cmd.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), "read the configuration") {
-		t.Errorf("got %v", err)
-	}
-}
-
 func TestConfigIsWrittenAsItIsRead(t *testing.T) {
-	c := defaults()
-	c.Name, c.HTTPSPort, c.RolloutHold, c.ServerNames = "c1", 16443, duration(time.Minute), []string{"a.example"}
-	c.file = filepath.Join(t.TempDir(), "controld.yaml")
-	if err := c.writeIfMissing(); err != nil {
+	c := Defaults()
+	c.Name, c.HTTPSPort, c.RolloutHold, c.ServerNames = "c1", 16443, Duration(time.Minute), []string{"a.example"}
+	c.File = filepath.Join(t.TempDir(), "controld.yaml")
+	if err := c.WriteIfMissing(); err != nil {
 		t.Fatal(err)
 	}
-	b, err := os.ReadFile(c.file)
+	b, err := os.ReadFile(c.File)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,26 +114,26 @@ func TestConfigIsWrittenAsItIsRead(t *testing.T) {
 }
 
 func TestFixedSettings(t *testing.T) {
-	c := defaults()
+	c := Defaults()
 	c.Name = "c1"
-	s, err := c.settings()
+	s, err := c.ClusterSettings()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.fixed(s); err != nil {
+	if err := c.CheckFixed(s); err != nil {
 		t.Error(err)
 	}
 	if b, err := json.Marshal(s); err != nil || !strings.Contains(string(b), `"podCIDR":"10.244.0.0/16","serviceCIDR":"10.96.0.0/16"`) {
 		t.Errorf("the settings are stored as %s, %v", b, err)
 	}
 	c.PodCIDR = "10.1.0.0/16"
-	if err := c.fixed(s); err == nil || !strings.Contains(err.Error(), "pod-cidr") || !strings.Contains(err.Error(), "10.244.0.0/16") {
+	if err := c.CheckFixed(s); err == nil || !strings.Contains(err.Error(), "pod-cidr") || !strings.Contains(err.Error(), "10.244.0.0/16") {
 		t.Errorf("got %v", err)
 	}
 }
 
 func TestReference(t *testing.T) {
-	c, cmd := defaults(), &cobra.Command{}
+	c, cmd := Defaults(), &cobra.Command{}
 	c.Name = "" // the host's
 	c.flags(cmd)
 	reference.Settings(t, "controld", c, cmd.Flags())

@@ -1,4 +1,4 @@
-package main
+package membercmd
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 )
 
 func leaveCommand() *cobra.Command {
@@ -16,7 +17,7 @@ func leaveCommand() *cobra.Command {
 			"start afresh. Nothing is removed, since the data may be the last copy of the cluster's state. Stop controld first. " +
 			"`wherry cluster members remove` removes the member from its cluster.",
 	}
-	withConfig(cmd, func(_ context.Context, cfg config, _ []string) error {
+	memberconfig.Bind(cmd, func(_ context.Context, cfg memberconfig.Config, _ []string) error {
 		return member.Leave(cfg.DataDir, os.Stdout)
 	})
 	return cmd

@@ -1,4 +1,4 @@
-package main
+package listeners
 
 import (
 	"context"
@@ -17,8 +17,7 @@ func TestStopRightAfterStart(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d := &controld{grpc: grpc.NewServer(), rpc: l}
-		if err := d.serveGRPC(ctx, func() {}); err != nil {
+		if err := ServeGRPC(ctx, grpc.NewServer(), l, func() {}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -1,4 +1,4 @@
-package main
+package membercmd
 
 import (
 	"context"
@@ -7,41 +7,52 @@ import (
 	"os"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/api"
+	"github.com/spf13/cobra"
+
 	"github.com/wherry-project/wherry/internal/api/kinds"
-	"github.com/wherry-project/wherry/internal/apiserver/alloc"
-	"github.com/wherry-project/wherry/internal/cluster"
-	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
+	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/cluster/member"
-	"github.com/wherry-project/wherry/internal/controllers"
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
+func initCommand(roles authz.Roles) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "init", Short: "Create a cluster with this machine as its first member", Args: cobra.NoArgs,
+		Long: "Create a cluster with this machine as its first member, and write its administrator's kubeconfig. " +
+			"The command does not start controld. It fails if the data directory already contains a cluster's data.",
+	}
+	memberconfig.Bind(cmd, func(ctx context.Context, cfg memberconfig.Config, _ []string) error {
+		return initCluster(ctx, cfg, roles, os.Stdout)
+	})
+	return cmd
+}
+
 // initCluster creates a cluster with one member and writes its first objects.
-func initCluster(ctx context.Context, cfg config, out io.Writer) error {
+func initCluster(ctx context.Context, cfg memberconfig.Config, roles authz.Roles, out io.Writer) error {
 	if err := member.RefuseData(cfg.DataDir); err != nil {
 		return err
 	}
-	self, err := cfg.advertise()
+	self, err := cfg.Advertise()
 	if err != nil {
 		return err
 	}
-	admin := cfg.admin(self)
+	admin := cfg.Admin(self)
 	if _, err := os.Stat(admin.File); err == nil {
 		return fmt.Errorf("%s already exists and may contain the only credentials for another cluster: move it away first", admin.File)
 	}
-	set, err := cfg.settings()
+	set, err := cfg.ClusterSettings()
 	if err != nil {
 		return err
 	}
-	if err := checkFamily(self, set); err != nil {
+	if err := memberconfig.CheckFamily(self, set); err != nil {
 		return err
 	}
-	m, ca, err := cfg.member(self).Found(ctx, cfg.DataDir, set, cfg.bootstrap(set, kinds.Table()))
+	m, ca, err := cfg.NewMember(self).Found(ctx, cfg.DataDir, set, cfg.Bootstrap(set, kinds.Table(), roles))
 	if err != nil {
 		return err
 	}
-	if err := cfg.writeIfMissing(); err != nil {
+	if err := cfg.WriteIfMissing(); err != nil {
 		return err
 	}
 	if err := m.Save(cfg.DataDir); err != nil {
@@ -55,11 +66,4 @@ func initCluster(ctx context.Context, cfg config, out io.Writer) error {
 		"next: start controld, then join other machines with a token from `wherry cluster token create`\n",
 		m.Settings.ClusterID, admin.File)
 	return err
-}
-
-// bootstrap returns the configuration for the objects that every cluster has.
-func (c config) bootstrap(s cluster.Settings, table *api.Kinds) bootstrap.Config {
-	return bootstrap.Config{
-		Kinds: table, Alloc: alloc.New(ranges(s)), Roles: controllers.Roles(), DNS: s.DNS(), APIPort: int32(c.HTTPSPort), Now: time.Now(),
-	}
 }

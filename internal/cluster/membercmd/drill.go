@@ -1,4 +1,4 @@
-package main
+package membercmd
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/cluster/restore"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
@@ -22,19 +23,19 @@ func drillCommand() *cobra.Command {
 			"With the FILE -, the command reads the output of `restic dump latest state.gz` from standard input.",
 	}
 	file := cmd.Flags().String("passphrase-file", "", "file with the backup's passphrase, or - for standard input; default: prompt for it")
-	withConfig(cmd, func(ctx context.Context, cfg config, args []string) error {
-		b, err := readBackup(args[0], *file)
+	memberconfig.Bind(cmd, func(ctx context.Context, cfg memberconfig.Config, args []string) error {
+		b, err := ReadBackup(args[0], *file)
 		if err != nil {
 			return err
 		}
 		unused := netip.MustParseAddr("192.0.2.1") // reserved for documentation
-		return restore.Drill(ctx, b, cfg.member(unused), cfg.DataDir, os.Stdout)
+		return restore.Drill(ctx, b, cfg.NewMember(unused), cfg.DataDir, os.Stdout)
 	})
 	return cmd
 }
 
-// readBackup reads a backup file, or the state from a repository on standard input.
-func readBackup(file, passphraseFile string) (*statefile.Backup, error) {
+// ReadBackup reads a backup file, or the state from a repository on standard input.
+func ReadBackup(file, passphraseFile string) (*statefile.Backup, error) {
 	codec := api.NewCodec(kinds.Table(), 0)
 	if file == "-" {
 		return statefile.ReadStream(os.Stdin, codec)
@@ -49,8 +50,8 @@ func readBackup(file, passphraseFile string) (*statefile.Backup, error) {
 	return statefile.ReadFile(file, passphrase, codec)
 }
 
-// drillInSubprocess runs `controld drill` for a scheduled drill.
-func (c config) drillInSubprocess(ctx context.Context, state io.Reader) (string, error) {
+// DrillInSubprocess runs `controld drill` for a scheduled drill.
+func DrillInSubprocess(ctx context.Context, cfg memberconfig.Config, state io.Reader) (string, error) {
 	return restore.DrillInSubprocess(ctx, state,
-		"drill", "-", "--config", c.file, "--name", c.Name, "--data-dir", c.DataDir)
+		"drill", "-", "--config", cfg.File, "--name", cfg.Name, "--data-dir", cfg.DataDir)
 }

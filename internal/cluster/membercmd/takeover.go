@@ -1,4 +1,4 @@
-package main
+package membercmd
 
 import (
 	"context"
@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/cluster/peers"
 	"github.com/wherry-project/wherry/internal/pki"
 )
@@ -34,21 +35,23 @@ func takeoverCommand() *cobra.Command {
 		Example: "  controld takeover\n  controld takeover --show",
 	}
 	ask := confirmationFlags(cmd, "Is the voter off, and shall this member continue the cluster alone?")
-	withConfig(cmd, func(ctx context.Context, cfg config, _ []string) error { return takeOver(ctx, cfg, ask, os.Stdout) })
+	memberconfig.Bind(cmd, func(ctx context.Context, cfg memberconfig.Config, _ []string) error {
+		return takeOver(ctx, cfg, ask, os.Stdout)
+	})
 	return cmd
 }
 
 // takeOver makes this standby the cluster's only member if ask confirms, and waits until the API answers.
-func takeOver(ctx context.Context, cfg config, ask func() (bool, error), out io.Writer) error {
+func takeOver(ctx context.Context, cfg memberconfig.Config, ask func() (bool, error), out io.Writer) error {
 	m, keys, err := openSurvivor(cfg.DataDir, "run the command on the standby's machine")
 	if err != nil {
 		return err
 	}
-	self, err := cfg.advertise()
+	self, err := cfg.Advertise()
 	if err != nil {
 		return err
 	}
-	address := cfg.grpcAddress(self)
+	address := cfg.GRPCAddress(self)
 	running := accepts(ctx, address)
 	t := member.Takeover{DataDir: cfg.DataDir, Member: m, Keys: keys, Address: address, Answers: accepts, Ask: ask, Out: out}
 	if alone, err := t.Run(ctx); err != nil || !alone {

@@ -1,4 +1,4 @@
-package main
+package memberconfig
 
 import (
 	"cmp"
@@ -18,18 +18,18 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/member"
 )
 
-// advertise returns the address at which members and nodes reach this machine.
-func (c config) advertise() (netip.Addr, error) {
+// Advertise returns the address at which members and nodes reach this machine.
+func (c Config) Advertise() (netip.Addr, error) {
 	if c.AdvertiseAddress != "" {
 		return netip.ParseAddr(c.AdvertiseAddress)
 	}
 	return daemon.OwnAddress(c.AdvertiseInterface)
 }
 
-// online is like advertise, but fails until the machine has the address to
-// listen on.
-func (c config) online() (netip.Addr, error) {
-	l, err := net.Listen("tcp", c.listen(0)) //nolint:noctx // an IP address needs no lookup
+// Online is like Advertise, but fails until the machine has the address to
+// Listen on.
+func (c Config) Online() (netip.Addr, error) {
+	l, err := net.Listen("tcp", c.Listen(0)) //nolint:noctx // an IP address needs no lookup
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {
 		return netip.Addr{}, fmt.Errorf("this machine does not have listen-address %s: %w", c.ListenAddress, err)
 	} else if err != nil {
@@ -38,20 +38,21 @@ func (c config) online() (netip.Addr, error) {
 	if err := l.Close(); err != nil {
 		return netip.Addr{}, err
 	}
-	return c.advertise()
+	return c.Advertise()
 }
 
-// grpcAddress returns the address at which members and nodes reach this member.
-func (c config) grpcAddress(self netip.Addr) string {
+// GRPCAddress returns the address at which members and nodes reach this member.
+func (c Config) GRPCAddress(self netip.Addr) string {
 	return netip.AddrPortFrom(self, c.GRPCPort).String()
 }
 
-func (c config) listen(port uint16) string {
+// Listen returns the address on which this member opens a port.
+func (c Config) Listen(port uint16) string {
 	return net.JoinHostPort(c.ListenAddress, strconv.Itoa(int(port)))
 }
 
-// wanted returns the names and addresses for this member's certificate.
-func (c config) wanted(self netip.Addr) (names []string, addrs []netip.Addr) {
+// CertificateNames returns the names and addresses for this member's certificate.
+func (c Config) CertificateNames(self netip.Addr) (names []string, addrs []netip.Addr) {
 	names = []string{c.Name}
 	addrs = []netip.Addr{self}
 	for _, n := range c.ServerNames {
@@ -64,16 +65,16 @@ func (c config) wanted(self netip.Addr) (names []string, addrs []netip.Addr) {
 	return names, addrs
 }
 
-// member returns the parameters for creating a member on this machine.
-func (c config) member(self netip.Addr) member.New {
-	names, addrs := c.wanted(self)
-	check := func(s cluster.Settings) error { return errors.Join(c.fixed(s), checkFamily(self, s)) }
-	return member.New{Name: c.Name, Names: names, Addresses: addrs, Address: c.grpcAddress(self), Log: c.Log, Check: check}
+// NewMember returns the parameters for creating a member on this machine.
+func (c Config) NewMember(self netip.Addr) member.New {
+	names, addrs := c.CertificateNames(self)
+	check := func(s cluster.Settings) error { return errors.Join(c.CheckFixed(s), CheckFamily(self, s)) }
+	return member.New{Name: c.Name, Names: names, Addresses: addrs, Address: c.GRPCAddress(self), Log: c.Log, Check: check}
 }
 
-// checkFamily returns an error unless the member's address can be an endpoint of
+// CheckFamily returns an error unless the member's address can be an endpoint of
 // the Service default/kubernetes.
-func checkFamily(self netip.Addr, s cluster.Settings) error {
+func CheckFamily(self netip.Addr, s cluster.Settings) error {
 	if want := api.FamilyOf(s.FirstService()); api.FamilyOf(self) != want {
 		return fmt.Errorf("advertise-address: %s: must be an %s address, since pods reach the API at %s, the first address of service-cidr",
 			self, want, s.FirstService())
@@ -84,7 +85,7 @@ func checkFamily(self netip.Addr, s cluster.Settings) error {
 // servers returns the servers for the administrator's kubeconfig. The first server is
 // loopback or the name shared by all members, and so survives a change of address.
 // The second server is this machine's address, for copies of the file on other machines.
-func (c config) servers(self netip.Addr) []bootstrap.Server {
+func (c Config) servers(self netip.Addr) []bootstrap.Server {
 	url := func(host string) string { return "https://" + net.JoinHostPort(host, strconv.Itoa(int(c.HTTPSPort))) }
 	here := "127.0.0.1"
 	if a, err := netip.ParseAddr(c.ListenAddress); err == nil && !a.IsUnspecified() {
@@ -96,8 +97,8 @@ func (c config) servers(self netip.Addr) []bootstrap.Server {
 	return []bootstrap.Server{{Name: "wherry", URL: url(here)}, {Name: "wherry-" + c.Name, URL: url(self.String())}}
 }
 
-// admin returns the administrator's kubeconfig on this machine.
-func (c config) admin(self netip.Addr) bootstrap.Admin {
-	beside := filepath.Join(filepath.Dir(c.file), "admin.kubeconfig")
+// Admin returns the administrator's kubeconfig on this machine.
+func (c Config) Admin(self netip.Addr) bootstrap.Admin {
+	beside := filepath.Join(filepath.Dir(c.File), "admin.kubeconfig")
 	return bootstrap.Admin{File: cmp.Or(c.AdminKubeconfig, beside), Servers: c.servers(self)}
 }

@@ -1,4 +1,4 @@
-package main
+package membercmd
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/wherry-project/wherry/internal/cluster/member"
+	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/cluster/restore"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
@@ -36,7 +37,7 @@ func restoreCommand() *cobra.Command {
 	f.StringVar(&from.repository.LoginFile, "login-file", "", "file with the login for the repository")
 	f.StringVar(&from.repository.At, "at", "",
 		"use the repository's last backups up to this time, or the state with this ID; default: the newest")
-	withConfig(cmd, func(ctx context.Context, cfg config, args []string) error {
+	memberconfig.Bind(cmd, func(ctx context.Context, cfg memberconfig.Config, args []string) error {
 		if err := member.RefuseData(cfg.DataDir); err != nil {
 			return err
 		}
@@ -44,15 +45,15 @@ func restoreCommand() *cobra.Command {
 		if err != nil {
 			return fmt.Errorf("%w; nothing was changed", err)
 		}
-		self, err := cfg.advertise()
+		self, err := cfg.Advertise()
 		if err != nil {
 			return err
 		}
 		return restore.Cluster(b, restore.Target{
-			Member:      cfg.member(self),
+			Member:      cfg.NewMember(self),
 			DataDir:     cfg.DataDir,
-			Admin:       cfg.admin(self),
-			WriteConfig: cfg.writeIfMissing,
+			Admin:       cfg.Admin(self),
+			WriteConfig: cfg.WriteIfMissing,
 		}, os.Stdout)
 	})
 	return cmd
@@ -65,9 +66,9 @@ type restoreFlags struct {
 }
 
 // read reads the backup from the file in args, or from the repository.
-func (f restoreFlags) read(ctx context.Context, cfg config, args []string) (*statefile.Backup, error) {
+func (f restoreFlags) read(ctx context.Context, cfg memberconfig.Config, args []string) (*statefile.Backup, error) {
 	if len(args) == 1 && f.repository == (restore.Repository{}) {
-		return readBackup(args[0], f.passphraseFile)
+		return ReadBackup(args[0], f.passphraseFile)
 	}
 	if len(args) == 1 || f.repository.Address == "" {
 		return nil, errors.New("name either a FILE, or a --repository with its flags")
