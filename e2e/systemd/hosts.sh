@@ -12,7 +12,7 @@ action=${1:-} dir=$(realpath -m "${2:-.}")
 # this process cannot hand controllers down, so the directory is beside it.
 cgroups() {
 	local controllers own name
-	name=wherry-hosts-$(md5sum <<<"$dir" | cut -c1-8)
+	name=wherry-test-$$-hosts # like testkit.Cgroup
 	while IFS=: read -r _ controllers own; do
 		if [[ -n $controllers ]]; then
 			findmnt -rn -t cgroup -O "$controllers" -o TARGET,FSROOT | head -n 1 | while read -r mount root; do

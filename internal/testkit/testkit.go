@@ -141,3 +141,9 @@ func RetryOnConflict(t testing.TB, timeout time.Duration, attempt func() error) 
 	t.Helper()
 	Retry(t, timeout, func(err error) bool { return errors.Is(err, apierr.ErrConflict) }, attempt)
 }
+
+// Cgroup returns the path of a top-level cgroup for this process's tests. The name contains the process ID, by which the
+// runner of `make test` recognizes and removes the cgroup if the process is killed.
+func Cgroup(name string) string {
+	return fmt.Sprintf("/wherry-test-%d-%s", os.Getpid(), name)
+}

@@ -105,7 +105,7 @@ func newConfig(t testing.TB) Config {
 	}
 	cfg := Config{
 		StateDir: filepath.Join(dir, "state"), RunDir: filepath.Join(dir, "run"),
-		CgroupRoot: fmt.Sprintf("/wherry-runc-test-%d-%d", os.Getpid(), hosts.Add(1)),
+		CgroupRoot: testkit.Cgroup(fmt.Sprint("runc-", hosts.Add(1))),
 		Podshim:    p.podshim, Podrun: p.podrun,
 		Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	}

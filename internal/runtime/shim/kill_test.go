@@ -32,7 +32,7 @@ func TestFence(t *testing.T) {
 			continue
 		}
 		g := Cgroups{Hierarchies: []Hierarchy{h}}
-		path := fmt.Sprintf("/wherry-shim-test-fence-%d", os.Getpid())
+		path := testkit.Cgroup("fence")
 		dir := filepath.Join(h.Mount, path)
 		no(g.Fence(path)) // missing
 		no(g.Create(path))

@@ -310,7 +310,7 @@ func TestCgroup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	root := fmt.Sprintf("/wherry-shim-test-%d", os.Getpid())
+	root := testkit.Cgroup("shim")
 	path := root + "/pod/ctr"
 	t.Cleanup(func() {
 		if err := g.Kill(root, 20*time.Second); err != nil {
@@ -414,7 +414,7 @@ func TestHeldProcessesDieWithoutRunning(t *testing.T) {
 		if !h.V2 && !h.has("freezer") {
 			continue
 		}
-		g, path := Cgroups{Hierarchies: []Hierarchy{h}}, fmt.Sprintf("/wherry-shim-test-held-%d", os.Getpid())
+		g, path := Cgroups{Hierarchies: []Hierarchy{h}}, testkit.Cgroup("held")
 		if err := g.Create(path); err != nil {
 			t.Fatal(err)
 		}

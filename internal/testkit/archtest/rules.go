@@ -96,7 +96,7 @@ func Wherry() Rules {
 			"ui":      {Tools, "routecompiler routing nodeapi image report api base"},
 			"setup":   {Tools, "network pki nodeapi settings api base"},
 			"testbed": {Tools, "network netns base"},
-			"testkit": {Tools, "apiserver cluster reconcile store api base"},
+			"testkit": {Tools, "apiserver cluster reconcile store testbed api base"},
 		},
 		Layers: []string{
 			`base/atomicfile base/beneath base/bytestream base/cache base/certparse base/connlimit base/crontab base/keyed
