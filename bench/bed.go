@@ -108,7 +108,7 @@ func (b *bench) newBedWith(ctx context.Context, o testbed.Options) (_ *bed, err 
 }
 
 func (d *bed) loadImage(ctx context.Context) error {
-	image, err := testimage.Hello(ctx)
+	image, err := testimage.Hello()
 	if err != nil {
 		return err
 	}

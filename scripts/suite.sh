@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the long suites, which are not part of `make test`. `make suite NAME=…` calls this script with Go's flags
+# Runs the long suites, which are not part of `make test-all`. `make suite NAME=…` calls this script with Go's flags
 # and the paths of the tests' inputs. To add a suite, add a row to the table and a function suite_NAME.
 #
 # usage: scripts/suite.sh              prints the table
@@ -89,68 +89,68 @@ suite_soak() {
 }
 
 suite_faults() {
-	$MAKE deps-test build
-	WHERRY_FAULT_ROUNDS=$ROUNDS WHERRY_FAULT_SEED=$SEED gotest 120m '^TestFaults$' ./e2e
+	$MAKE deps-test helpers
+	WHERRY_FAULT_ROUNDS=$ROUNDS WHERRY_FAULT_SEED=$SEED gotest 120m '^TestFaults$' ./e2e/faults
 }
 
 suite_rollout() {
-	$MAKE deps-test build
-	WHERRY_ROLLOUTS=$ROLLOUTS WHERRY_ROLLOUT_RATE=$RATE gotest 30m '^TestRollingUpdate$' ./e2e
-	WHERRY_QUIET=1 gotest 30m '^TestIngress$' ./e2e
+	$MAKE deps-test helpers
+	WHERRY_ROLLOUTS=$ROLLOUTS WHERRY_ROLLOUT_RATE=$RATE gotest 30m '^TestRollingUpdate$' ./e2e/shared
+	WHERRY_QUIET=1 gotest 30m '^TestIngress$' ./e2e/isolated
 }
 
 suite_healing() {
-	$MAKE deps-test build
-	WHERRY_QUIET=1 gotest 30m '^TestSelfHealing$' ./e2e
+	$MAKE deps-test helpers
+	WHERRY_QUIET=1 gotest 30m '^TestSelfHealing$' ./e2e/isolated
 }
 
 suite_members() {
-	$MAKE deps-test build .cache/host-root.tar
-	WHERRY_MEMBERS=1 gotest 60m "$RUN" ./e2e ./e2e/systemd
+	$MAKE deps-test helpers .cache/host-root.tar
+	WHERRY_MEMBERS=1 gotest 60m "$RUN" ./e2e/suites ./e2e/systemd
 }
 
 suite_backup() {
-	$MAKE deps-test build .cache/programs.tar.gz .cache/tools/nfpm .cache/host-root.tar
-	WHERRY_OFFSITE=1 gotest 60m "$RUN" ./e2e ./e2e/systemd
+	$MAKE deps-test helpers .cache/programs.tar.gz .cache/tools/nfpm .cache/host-root.tar
+	WHERRY_OFFSITE=1 gotest 60m "$RUN" ./e2e/suites ./e2e/systemd
 }
 
 # RUN selects some of Wherry's own tests, and leaves out those of Kubernetes.
 suite_snapshots() {
-	$MAKE deps-test build .cache/programs.tar.gz
-	WHERRY_SNAPSHOTS=1 gotest 60m "${RUN:-^TestSnapshots}" ./e2e
+	$MAKE deps-test helpers .cache/programs.tar.gz
+	gotest 60m "${RUN:-^TestSnapshots}" ./e2e/{isolated,suites}
 	[[ -n $RUN ]] || $MAKE conformance DRIVER="$PWD/e2e/conformance/local-driver.yaml" FOCUS='Driver: local.wherry.dev' \
 		LABELS='Feature: consistsOf VolumeSnapshotDataSource' PARALLEL=4
 }
 
 suite_compose() {
-	$MAKE deps-test build .cache/programs.tar.gz
-	WHERRY_COMPOSE=1 gotest 60m "$RUN" ./e2e
+	$MAKE deps-test helpers .cache/programs.tar.gz
+	gotest 60m "$RUN" ./e2e/{shared,suites}
 }
 
 suite_status() {
-	$MAKE deps-test deps-browser build e2e/ui/node_modules/.package-lock.json
+	$MAKE deps-test deps-browser helpers e2e/ui/node_modules/.package-lock.json
 	mkdir -p .cache/screenshots
 	for test in ${RUN:-TestStatusAlerts TestStatusStorage TestStatusPage}; do
-		WHERRY_SCREENSHOTS=$cache/screenshots gotest 30m "$test" ./e2e
+		WHERRY_SCREENSHOTS=$cache/screenshots gotest 30m "$test" ./e2e/suites
 	done
 }
 
 suite_network() {
-	$MAKE deps-test build
-	WHERRY_CHURN_SECONDS=$LENGTH gotest 30m '^TestEndpointChurn$' ./e2e
-	WHERRY_POLICY_STARTS=$PODS gotest 30m '^TestFirstPacket$' ./e2e
+	$MAKE deps-test helpers
+	WHERRY_CHURN_SECONDS=$LENGTH gotest 30m '^TestEndpointChurn$' ./e2e/shared
+	WHERRY_POLICY_STARTS=$PODS gotest 30m '^TestFirstPacket$' ./e2e/shared
 }
 
 suite_acme() {
-	$MAKE deps-test build
+	$MAKE deps-test helpers
 	scripts/acme.sh "$cache/acme"
-	WHERRY_ACME=$cache/acme gotest 30m '^TestACME$' ./e2e
+	WHERRY_ACME=$cache/acme gotest 30m '^TestACME$' ./e2e/suites
 }
 
 # RUN selects conformance tests or, if it begins with Test, Wherry's own. KEEP=1 keeps the testbeds of the former until the next run.
 suite_gateway() {
 	local module older
-	$MAKE deps-test build .cache/gateway/conformance.test
+	$MAKE deps-test helpers .cache/gateway/conformance.test
 	if [[ $RUN != Test* ]]; then
 		module=$("$GO" -C tools/gateway list -m -f '{{.Dir}}' sigs.k8s.io/gateway-api)
 		"$GO" run ./e2e/gatewayapi -dir .cache/gateway -module "$module" -version "$(scripts/version.sh)" \
@@ -158,32 +158,32 @@ suite_gateway() {
 	fi
 	if [[ -z $RUN || $RUN == Test* ]]; then
 		older=$("$GO" -C / mod download -json sigs.k8s.io/gateway-api@v1.2.1 | sed -n 's/.*"Dir": "\(.*\)",/\1/p')
-		WHERRY_OLDER_GATEWAY_API=$older gotest 60m "${RUN:-^TestGateway(Isolation|Definitions|Tenants)$}" ./e2e
+		WHERRY_OLDER_GATEWAY_API=$older gotest 60m "${RUN:-^TestGateway(Isolation|Definitions|Tenants)$}" ./e2e/suites
 	fi
 }
 
 suite_dashboards() {
-	$MAKE deps-test build
+	$MAKE deps-test helpers
 	[[ -e $cache/prometheus.tar.gz ]] || scripts/programs.sh "$cache/prometheus.tar.gz" prometheus
-	WHERRY_PROMETHEUS=$cache/prometheus.tar.gz gotest 30m '^TestDashboards$' ./e2e
+	WHERRY_PROMETHEUS=$cache/prometheus.tar.gz gotest 30m '^TestDashboards$' ./e2e/suites
 }
 
 suite_registry() {
-	$MAKE deps-test deps-registry build
-	WHERRY_REGISTRY=docker-registry gotest 30m TestRegistry ./e2e
+	$MAKE deps-test deps-registry helpers
+	WHERRY_REGISTRY=docker-registry gotest 30m TestRegistry ./e2e/suites
 }
 
 suite_updates() {
-	$MAKE deps-test deps-registry build .cache/programs.tar.gz
+	$MAKE deps-test deps-registry helpers .cache/programs.tar.gz
 	local all='^Test(RollbackWalk|DataRollback|ImageUpdates)'
-	WHERRY_UPDATES=1 WHERRY_REGISTRY=docker-registry gotest 60m "${RUN:-$all}" ./internal/controllers ./e2e
+	WHERRY_UPDATES=1 WHERRY_REGISTRY=docker-registry gotest 60m "${RUN:-$all}" ./internal/controllers ./e2e/suites
 }
 
 suite_operators() {
-	$MAKE deps-test deps-bench build
+	$MAKE deps-test deps-bench helpers
 	scripts/operators.sh "$cache/operators"
 	local all='^Test(Operator|SampleController|Helm|KubeStateMetrics|MetricsServer|LikeUpstream)$'
-	WHERRY_OPERATORS=$cache/operators gotest 60m "${RUN:-$all}" ./e2e
+	WHERRY_OPERATORS=$cache/operators gotest 60m "${RUN:-$all}" ./e2e/suites
 }
 
 # The newer daemons get a level that exists only in tests: see docs/upgrade.md.
@@ -269,10 +269,10 @@ suite_rules() {
 
 suite_apps() {
 	local images
-	$MAKE deps-test deps-pull build
+	$MAKE deps-test deps-pull helpers
 	mapfile -t images < <(sed -n 's/^ *image: //p' examples/apps/*.yaml)
 	scripts/pull.sh "$cache/images/apps" "${images[@]}"
-	WHERRY_APP_IMAGES=$cache/images/apps gotest 60m "^TestApps$/$RUN" ./e2e
+	WHERRY_APP_IMAGES=$cache/images/apps gotest 60m "^TestApps$/$RUN" ./e2e/suites
 }
 
 # The tests with a label Feature need more than the driver, such as the snapshot controller.

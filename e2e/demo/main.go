@@ -130,7 +130,7 @@ func (d *demo) play(ctx context.Context) error {
 		what string
 		do   func() (string, error)
 	}{
-		{"build the image " + image, func() (string, error) { return "", buildImage(ctx, archive) }},
+		{"build the image " + image, func() (string, error) { return "", buildImage(archive) }},
 		{"bring up three members and two nodes", func() (string, error) {
 			err := d.stream(ctx, "testbed", "up", "--name", d.name, "--members", "3", "--nodes", "2")
 			d.up = err == nil
@@ -206,8 +206,8 @@ func (d *demo) table() {
 	w.Flush()
 }
 
-func buildImage(ctx context.Context, path string) error {
-	hello, err := testimage.Hello(ctx)
+func buildImage(path string) error {
+	hello, err := testimage.Hello()
 	if err != nil {
 		return err
 	}

@@ -130,9 +130,10 @@ func TestEveryReasonHasItsRemedyRun(t *testing.T) {
 		_, reason, _ := strings.Cut(s.want, ": ")
 		tested[reason] = true
 	}
-	// A row of the table in TestRemedies, or a call of follow.
-	onRealNodes := regexp.MustCompile(`(?m)^\t+(?:\{|d\.follow\()"(\w+)", `)
-	for _, match := range onRealNodes.FindAllStringSubmatch(readFile("../../e2e/recovery_status_test.go"), -1) {
+	// A row of the table in TestRemedies, or a call of followRemedy.
+	onRealNodes := regexp.MustCompile(`(?m)^\t+(?:\{|followRemedy\(d, )"(\w+)", `)
+	endToEnd := readFile("../../e2e/isolated/recovery_status_test.go") + readFile("../../e2e/suites/recovery_status_test.go")
+	for _, match := range onRealNodes.FindAllStringSubmatch(endToEnd, -1) {
 		tested[match[1]] = true
 	}
 

@@ -6,7 +6,7 @@ import (
 )
 
 // scenarios returns all scenarios. Each begins with the Deployment and the Service web. The remedies that need
-// real volumes or a real repository run in e2e/recovery_status_test.go.
+// real volumes or a real repository run in e2e/isolated and e2e/suites.
 func scenarios() []scenario {
 	return slices.Concat(
 		memberScenarios(), nodeScenarios(), podScenarios(), workloadScenarios(), rollbackScenarios(),

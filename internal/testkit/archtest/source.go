@@ -75,7 +75,7 @@ func readSource(root fs.FS, name string) (source, error) {
 	if err != nil {
 		return source{}, err
 	}
-	s := source{name: name, dir: path.Dir(name), test: strings.HasSuffix(name, "_test.go"), pkg: f.Name.Name}
+	s := source{name: name, dir: path.Dir(name), test: isTestCode(name), pkg: f.Name.Name}
 	for _, spec := range f.Imports {
 		p, err := strconv.Unquote(spec.Path.Value)
 		if err != nil {
@@ -98,4 +98,10 @@ func parse(root fs.FS, name string, mode parser.Mode) (*token.FileSet, *ast.File
 	fset := token.NewFileSet()
 	f, err := parser.ParseFile(fset, name, text, mode)
 	return fset, f, err
+}
+
+// isTestCode reports whether a file has tests, or helpers that the packages of end-to-end tests share.
+func isTestCode(name string) bool {
+	dir := path.Dir(name)
+	return strings.HasSuffix(name, "_test.go") || dir == "e2e/harness" || dir == "e2e/fixture"
 }

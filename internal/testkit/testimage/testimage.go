@@ -9,13 +9,11 @@ import (
 	"archive/tar"
 	"bytes"
 	"compress/gzip"
-	"context"
 	"debug/elf"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -225,40 +223,23 @@ func base() Layer {
 	}
 }
 
-// Hello builds e2e/images/hello with the go command and returns an image of it, with entrypoint
-// /hello and cmd serve. The program's own documentation describes its features.
-func Hello(ctx context.Context) (*Image, error) {
-	return Program(ctx, "hello", "serve")
+// Hello returns an image of e2e/images/hello, with entrypoint /hello and cmd serve. The program's own documentation
+// describes its features.
+func Hello() (*Image, error) {
+	return Program("hello", "serve")
 }
 
-// Program builds e2e/images/NAME with the go command and returns an image of it, with entrypoint /NAME.
-func Program(ctx context.Context, name string, cmd ...string) (*Image, error) {
-	body, err := program(ctx, "github.com/wherry-project/wherry/e2e/images/"+name)
+// Program returns an image of e2e/images/NAME, with entrypoint /NAME. The Makefile builds these programs into $WHERRY_TOOLS.
+func Program(name string, cmd ...string) (*Image, error) {
+	body, err := os.ReadFile(filepath.Join(os.Getenv("WHERRY_TOOLS"), name))
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("read the program from $WHERRY_TOOLS, where `make helpers` builds it: %w", err)
 	}
 	return Build(Spec{
 		Layers:     []Layer{base(), {{Name: name, Body: body, Mode: 0o755}}},
 		Entrypoint: []string{"/" + name}, Cmd: cmd,
 		Env: []string{"PATH=/bin:/"},
 	})
-}
-
-// program builds a static program of this repository. The working directory must be in the
-// repository.
-func program(ctx context.Context, pkg string) ([]byte, error) {
-	dir, err := os.MkdirTemp("", "wherry-testimage-")
-	if err != nil {
-		return nil, err
-	}
-	defer os.RemoveAll(dir)
-	out := filepath.Join(dir, "program")
-	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags", "-s -w", "-o", out, pkg)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOFLAGS=")
-	if said, err := cmd.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("build %s: %w: %s", pkg, err, bytes.TrimSpace(said))
-	}
-	return os.ReadFile(out)
 }
 
 // Busybox returns an image of the machine's static busybox, with cmd sh.

@@ -4,13 +4,22 @@ import (
 	"archive/tar"
 	"bytes"
 	"io"
+	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 )
 
 func TestProgramsAndArchives(t *testing.T) {
-	hello, err := Hello(t.Context())
+	tools := t.TempDir()
+	t.Setenv("WHERRY_TOOLS", tools)
+	if _, err := Hello(); err == nil {
+		t.Error("got an image of a program that has not been built")
+	}
+	if err := os.WriteFile(filepath.Join(tools, "hello"), []byte("program"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	hello, err := Hello()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,0 +1,185 @@
+package isolated
+
+import (
+	"context"
+	"crypto/sha1"
+	"encoding/base64"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"k8s.io/client-go/util/cert"
+
+	"github.com/wherry-project/wherry/e2e/fixture"
+	"github.com/wherry-project/wherry/e2e/harness"
+	"github.com/wherry-project/wherry/internal/testbed"
+)
+
+// The addresses of the manual's Gateways, on the testbed's network.
+const (
+	homeInternal = "10.99.9.248"
+	homeExternal = "10.99.9.249"
+)
+
+// TestGateways runs the commands of docs/gateways.md, with the files of examples/gateways.
+func TestGateways(t *testing.T) {
+	b := newGatewayBed(t, "gateways")
+	m := newGatewayManual(b)
+	b.RunSteps([]fixture.GatewayStep{
+		{"manifests", m.manifests},
+		{"home", m.home},
+		{"login", m.login},
+		{"canary and rollout", m.canary},
+		{"status and why", m.diagnosis},
+	})
+}
+
+// gatewayManual is the page, and the directory in which its commands run.
+type gatewayManual struct{ page, dir string }
+
+// onTestbed replaces the addresses of the manual's network.
+func onTestbed(text []byte) string { return strings.ReplaceAll(string(text), "192.168.1.", "10.99.9.") }
+
+func newGatewayManual(b fixture.GatewayBed) gatewayManual {
+	m := gatewayManual{page: onTestbed(harness.Must(os.ReadFile("../../docs/gateways.md"))(b.T)), dir: b.TempDir()}
+	chain, key, err := cert.GenerateSelfSignedCertKey("*.example.com", nil, nil)
+	b.Must(err)
+	b.Roots.AppendCertsFromPEM(chain)
+	hash := sha1.Sum([]byte("secret"))
+	files := map[string]string{
+		"wildcard.crt": string(chain),
+		"wildcard.key": string(key),
+		"auth":         "ann:{SHA}" + base64.StdEncoding.EncodeToString(hash[:]) + "\n",
+	}
+	// As in IngressBed.rollouts, a busy machine must neither fail a probe nor use up a grace period.
+	patient := strings.NewReplacer(
+		"      containers:\n", "      terminationGracePeriodSeconds: 120\n      containers:\n",
+		"readinessProbe:\n", "readinessProbe:\n          timeoutSeconds: 60\n",
+	)
+	for _, file := range harness.Must(filepath.Glob("../../examples/gateways/*.yaml"))(b.T) {
+		files[filepath.Base(file)] = patient.Replace(onTestbed(harness.Must(os.ReadFile(file))(b.T)))
+	}
+	for name, text := range files {
+		b.Must(os.WriteFile(filepath.Join(m.dir, name), []byte(text), 0o600))
+	}
+	return m
+}
+
+// codeBlocks returns the contents of a text's blocks in one language.
+func codeBlocks(text, language string) (blocks []string) {
+	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(text, -1) {
+		blocks = append(blocks, match[1])
+	}
+	return blocks
+}
+
+// commands returns the blocks of commands in a section, which must have count of them.
+func (m gatewayManual) commands(b fixture.GatewayBed, title string, count int) []string {
+	_, section, _ := strings.Cut(m.page, "\n## "+title+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	blocks := codeBlocks(section, "sh")
+	if len(blocks) != count {
+		b.Fatalf("the section %q has %d blocks of commands, want %d", title, len(blocks), count)
+	}
+	return blocks
+}
+
+// run lifts the time limits that a busy machine can exceed: that of the installation, and client-go's 32 seconds for the
+// OpenAPI documents, which the server builds at the first request.
+func (m gatewayManual) run(b fixture.GatewayBed, commands string) string {
+	b.Helper()
+	ctx, cancel := context.WithTimeout(b.Context(), 4*harness.Patience)
+	defer cancel()
+	const prelude = `cd "$0"; wherry() { command wherry --request-timeout=15m "$@"; }; `
+	commands = strings.ReplaceAll(commands, "install-gateway-api", "install-gateway-api --timeout=10m")
+	out, err := b.Within(ctx, testbed.Client, "", "sh", "-ec", prelude+commands, m.dir)
+	b.Must(err)
+	return out
+}
+
+// manifests checks that a manifest that names its file equals the file, and that the API accepts the others.
+func (m gatewayManual) manifests(b fixture.GatewayBed) {
+	var others []string
+	for _, block := range codeBlocks(m.page, "yaml") {
+		first, _, _ := strings.Cut(block, "\n")
+		if name, isFile := strings.CutPrefix(first, "# "); !isFile {
+			others = append(others, block)
+		} else if string(harness.Must(os.ReadFile(filepath.Join(m.dir, name)))(b.T)) != block {
+			b.Errorf("the page differs from examples/gateways/%s", name)
+		}
+	}
+	b.Wherry(strings.ReplaceAll(strings.Join(others, "---\n"), ", namespace: network}", "}"),
+		"create", "--request-timeout=15m", "--dry-run=server", "-f", "-")
+}
+
+func (m gatewayManual) home(b fixture.GatewayBed) {
+	blocks := m.commands(b, "A home with two Gateways", 3)
+	if out := m.run(b, blocks[0]); strings.Count(out, " unchanged\n") != 10 {
+		b.Errorf("the second installation of the definitions prints\n%s", out)
+	}
+	m.run(b, blocks[1]+blocks[2])
+	trustIngressCA(b)
+	b.AnswersAt(homeInternal, "https://wiki.home.arpa/", "v1")
+	b.AnswersAt(homeExternal, "https://blog.example.com/", "posts")
+	b.AnswersAt(homeExternal, "http://blog.example.com/", "posts") // by the redirect
+	if page, err := b.Get(fixture.Visit{From: testbed.Client, To: homeExternal, Url: "https://wiki.home.arpa/"}); err == nil {
+		b.Errorf("the wiki answers at the external address: %s", page)
+	}
+
+	_, want, _ := strings.Cut(m.page, "$ wherry ingress list\n")
+	want, _, _ = strings.Cut(want, "$ ")
+	varying := regexp.MustCompile(` +|until \S+`)
+	if got := b.Wherry("", "ingress", "list"); varying.ReplaceAllString(got, " ") != varying.ReplaceAllString(want, " ") {
+		b.Errorf("wherry ingress list prints\n%s\nand the page has\n%s", got, want)
+	}
+	b.Wherry("", "create", "rolebinding", "ann", "--clusterrole=view", "--user=ann")
+	b.Says(testbed.Client, "network/internal   wiki.home.arpa/", "wherry", "--as=ann", "ingress", "list")
+}
+
+func (m gatewayManual) login(b fixture.GatewayBed) {
+	m.run(b, m.commands(b, "A login", 1)[0])
+	b.AnswersAt(homeExternal, "https://photos.example.com/", "401 Unauthorized")
+	b.AnswersAt(homeExternal, "https://ann:wrong@photos.example.com/", "401 Unauthorized")
+	b.AnswersAt(homeExternal, "https://ann:secret@photos.example.com/", "albums")
+}
+
+// canary follows the canary, and then replaces the pod of the new version. From the promotion on, no request may fail.
+func (m gatewayManual) canary(b fixture.GatewayBed) {
+	blocks := m.commands(b, "A canary", 3)
+	wiki := fixture.Visit{From: testbed.Client, To: homeInternal, Url: "https://wiki.home.arpa/"}
+	tester := wiki
+	tester.Canary = "always"
+	m.run(b, blocks[0])
+	awaitVersions(b.IngressBed, tester, "v2")
+	awaitVersions(b.IngressBed, wiki, "v1")
+	m.run(b, blocks[1])
+	awaitVersions(b.IngressBed, wiki, "v1 v2")
+	b.Says(testbed.Client, "wiki:80 80%, wiki-next:80 20%", "wherry", "ingress", "list")
+	answers, err := underLoad(b.IngressBed, []fixture.Visit{wiki}, func() {
+		m.run(b, blocks[2])
+		awaitVersions(b.IngressBed, wiki, "v2")
+		replacePods(b.IngressBed, "default", "deployment/wiki-next")
+	})
+	if err != nil || answers == 0 {
+		b.Fatalf("%d answers during the promotion and the rollout, and these failures: %v", answers, err)
+	}
+}
+
+// awaitReport waits until a command of wherry fails, and prints each of the texts.
+func awaitReport(b fixture.GatewayBed, command string, texts ...string) {
+	b.Helper()
+	for _, text := range texts {
+		b.Says(testbed.Client, text, "sh", "-c", "! wherry "+command)
+	}
+}
+
+func (m gatewayManual) diagnosis(b fixture.GatewayBed) {
+	b.Says(testbed.Client, "has no problem", "wherry", "why", "httproute/blog")
+	b.Says(testbed.Client, "has no problem", "wherry", "why", "gateway/external", "-n", "network")
+	b.Says(testbed.Client, `"*.example.com"`, "sh", "-c", "wherry status -o json || true")
+	b.Wherry("", "scale", "deployment/blog", "--replicas=0")
+	awaitReport(b, "why httproute/blog", "httproute default/blog: its Service blog does not answer", "→ deployment default/blog")
+	awaitReport(b, "status", "deployment default/blog: ScaledToZero", "Affects httproute default/blog")
+}

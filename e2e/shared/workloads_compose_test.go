@@ -1,0 +1,48 @@
+package shared
+
+import (
+	"testing"
+
+	"github.com/wherry-project/wherry/e2e/fixture"
+	"github.com/wherry-project/wherry/e2e/harness"
+	"github.com/wherry-project/wherry/internal/testbed"
+)
+
+// TestComposeCommands runs each command once, away from the project's node. `make suite NAME=compose` has the long tests.
+func TestComposeCommands(t *testing.T) {
+	t.Parallel()
+	c := fixture.NewComposeDir(&harness.Cluster{T: t, Bed: harness.Shared.Testbed}, testbed.Client, "compose_commands", map[string]string{
+		".env":     "WORD=first",
+		"seed/row": "seed\n",
+		"compose.yaml": `
+services:
+	my_db:
+		image: BUSYBOX
+		restart: always
+		command: [sh, -c, 'trap exit TERM; echo serving; busybox httpd -p 8000 -h /data; sleep 9999 & wait']
+		volumes: [data:/data]
+		healthcheck: {test: 'wget -qO- 127.0.0.1:8000/ 2>&1 | grep -q 404', interval: 1s, timeout: 1m, retries: 300}
+	fill:
+		image: BUSYBOX
+		command: [sh, -c, '{ cat /seed/row; echo ${WORD}; } >>/data/rows']
+		volumes: [data:/data, ./seed:/seed]
+		depends_on: {my_db: {condition: service_healthy}}
+	web:
+		image: BUSYBOX
+		command: [sh, -c, 'trap exit TERM; sleep 9999 & wait']
+		depends_on: {fill: {condition: service_completed_successfully}}
+volumes: {data: {}}`,
+	})
+	t.Cleanup(func() { harness.CleanUp(t, "", "delete", "namespace", "compose-commands") })
+	const rows = "compose exec web wget -qO- my_db:8000/rows"
+	c.Run("compose up -d --size 16Mi", "seed  Copied", "my_db-1  Healthy", "fill-1  Exited", "web-1  Started")
+	c.Await(rows, "seed\nfirst\n")
+	if before, after := c.Run("compose ps -aq"), c.Run("compose up -d &>/dev/null; compose ps -aq"); before != after {
+		t.Errorf("an unchanged up has replaced pods:\n%s\n\n%s", before, after)
+	}
+	c.Run("compose ps -a; compose ls; compose logs my_db", "Exited (0)", "(healthy)", "compose_commands", "my_db-1  | serving")
+	c.Run(`compose exec web sh -c 'exit 3' || echo "code $?"`, "code 3")
+	c.Run(`echo in | compose run --rm --no-deps web sh -c 'cat; exit 4' || echo "code $?"`, "in\n", "code 4")
+	c.Run("compose down; WORD=second compose up -d", "my_db-1  Removed", "web-1  Started")
+	c.Await(rows, "seed\nfirst\nseed\nsecond\n")
+}
