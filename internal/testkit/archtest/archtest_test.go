@@ -153,6 +153,12 @@ func TestRules(t *testing.T) {
 		{"10: constants and entries", "internal/network/p.go",
 			"package network\nimport \"path\"\nconst sub = \"a\"\nvar p = path.Join(dir, sub, \"b\", e.Name())\n", ""},
 		{"12: a bare bubble", "internal/api/b_test.go", imports("testing/synctest") + "var f = synctest.Test\n", "use faketime.Test"},
+		{"17: a mixed condition", "internal/api/c.go", "package api\nvar v = a && !(b || c) && d\n", "4 operands with both"},
+		{"17: as an argument", "internal/api/c.go", "package api\nvar v = a && f(a && b || c && d)\n", "4 operands with both"},
+		{"17: short or plain conditions", "internal/api/c.go", "package api\nvar v, w = a && (b || c), a || b || c || d\n", ""},
+		{"18: forty methods", "internal/api/t.go", "package api\n" + strings.Repeat("func (t T) m() {}\n", 40), ""},
+		{"18: one more", "internal/api/t.go", "package api\nfunc (t *T[K]) m() {}\n" + strings.Repeat("func (t T[V]) m() {}\n", 40),
+			"T has more than 40 methods"},
 		{"8: a size that doubles", "internal/network/r.go",
 			"package network\nimport \"time\"\nfunc f() {\nfor n := 1; ; n = min(2*n, 64) {\ntime.Sleep(time.Second)\n}\n}\n", ""},
 	}

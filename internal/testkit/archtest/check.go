@@ -27,7 +27,7 @@ func Check(root fs.FS, rules Rules) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &checker{rules: rules, root: root, constantsOf: map[string]map[string]bool{}}
+	c := &checker{rules: rules, root: root, constantsOf: map[string]map[string]bool{}, methods: map[string]int{}}
 	c.listedExist(files)
 	for _, f := range files {
 		c.place(f)
@@ -52,6 +52,8 @@ type checker struct {
 	found []string
 	// constantsOf caches the result of constants.
 	constantsOf map[string]map[string]bool
+	// methods counts the methods seen so far, by directory and type.
+	methods map[string]int
 }
 
 func (c *checker) report(f source, line int, format string, args ...any) {
@@ -255,6 +257,8 @@ func (c *checker) body(f source) error {
 		b.oneTransport()
 		b.oneKeyParser()
 		b.oneWayToVolumes()
+		b.mixedConditions()
+		b.methodCounts()
 		if err := b.joinedPaths(); err != nil {
 			return err
 		}
