@@ -94,7 +94,8 @@ func Wherry() Rules {
 
 			"ingress": {Workload, "routing base"},
 
-			"cli":     {Tools, "setup testbed ui cluster network pki routecompiler routing nodeapi image settings report volumestate api base"},
+			"cli": {Tools, `setup testbed ui cluster network pki
+				routecompiler routing nodeapi image settings report volumestate api base`},
 			"ui":      {Tools, "routecompiler routing nodeapi image report api base"},
 			"setup":   {Tools, "network pki nodeapi settings api base"},
 			"testbed": {Tools, "network netns base"},
