@@ -64,7 +64,10 @@ func (c *Catalog) ForgetDue(e *Entry, now time.Time) bool {
 		return false
 	}
 	earlier, later := c.namesakes(e)
-	return earlier > 0 && later >= Successors && c.isDeleted(e) && !c.isChosen(e) && !c.isBeingRestored(e)
+	if earlier == 0 || later < Successors { // the first series of a name stays, and so do the latest
+		return false
+	}
+	return c.isDeleted(e) && !c.isChosen(e) && !c.isBeingRestored(e)
 }
 
 // isChosen reports whether any series of the volume of e has recorded chosen data.

@@ -51,7 +51,9 @@ func (e *Entry) NextBackup(now time.Time) time.Time {
 
 // BackupDue reports whether the schedule or a failure calls for a backup.
 func (e *Entry) BackupDue(now time.Time) bool {
-	tooSoon := e.annotated && e.resting(now) || now.Sub(e.Withdrawn).Abs() < minInterval
+	throttled := e.annotated && e.resting(now) // tenants write the annotation, so its schedule gets a minimum interval
+	justWithdrawn := now.Sub(e.Withdrawn).Abs() < minInterval
+	tooSoon := throttled || justWithdrawn
 	return !tooSoon && e.Backup.due(e.backups, e.since, 5*time.Minute, now)
 }
 
@@ -79,7 +81,8 @@ func (e *Entry) MayExpire() bool { return e.Current() && e.Backup.Failures == 0 
 // RetentionDue reports whether old generations are to be removed, or the remains of a backup that has filled
 // the location.
 func (e *Entry) RetentionDue(now time.Time) bool {
-	hasWork := e.Full || e.MayExpire() && len(e.Generations) > 0
+	hasExpirable := e.MayExpire() && len(e.Generations) > 0
+	hasWork := e.Full || hasExpirable
 	switch {
 	case !hasWork:
 		return false

@@ -149,7 +149,10 @@ func (l *loop) admitLocked(ctx context.Context, t task) {
 			}
 		}
 	}
-	if len(blockers) == 0 && (t.urgent || l.hasRoomLocked(t.node)) {
+	if len(blockers) > 0 {
+		return
+	}
+	if t.urgent || l.hasRoomLocked(t.node) {
 		l.startLocked(ctx, t)
 	}
 }

@@ -84,7 +84,8 @@ func (v view) remote() http.Handler {
 // verify returns an error unless the location still has the repository that was configured.
 func (v view) verify(ctx context.Context) error {
 	id, err := v.stateRepository().ID(ctx)
-	if errors.Is(err, restic.ErrPassword) || err == nil && id != v.ID {
+	otherID := err == nil && id != v.ID
+	if otherID || errors.Is(err, restic.ErrPassword) {
 		return fmt.Errorf("%s has another repository than before: "+
 			"bring that back, or run `wherry backup configure` again", v.Location.Address)
 	}

@@ -56,7 +56,8 @@ func (p *placer) best(size int64, preferred string, replicated bool) string {
 	var most int64
 	for _, n := range p.nodes {
 		room, _ := claims.LocalRoom(n, p.used[n.Name])
-		if room < size || n.Spec.Unschedulable || replicated && claims.ReplicaRefusal(n) != "" {
+		lacksReplication := replicated && claims.ReplicaRefusal(n) != ""
+		if room < size || n.Spec.Unschedulable || lacksReplication {
 			continue
 		}
 		if n.Name == preferred {

@@ -22,7 +22,9 @@ func plan(v view) []task {
 	backups := planBackups(v)
 	tasks := append(v.planRestores(), backups...)
 	state := v.State()
-	if state.Backup.Pending() || state.BackupDue(v.now) || len(backups) == 0 && catalogUnsaved(v) {
+	// The state lists the volumes' backups. It follows them once all are done.
+	followsVolumes := len(backups) == 0 && catalogUnsaved(v)
+	if state.Backup.Pending() || state.BackupDue(v.now) || followsVolumes {
 		tasks = append(tasks, seriesTask("state", state, v.backupState))
 	}
 	for _, e := range v.Entries {
@@ -72,7 +74,10 @@ func catalogUnsaved(v view) bool {
 
 // settled reports whether the data of a series are where the cluster expects them.
 func (v view) settled(e *backupcatalog.Entry) bool {
-	return e.Volume == nil || claims.Arriving(e.Volume) == "" && !v.Recovering(e)
+	if e.Volume == nil {
+		return true
+	}
+	return claims.Arriving(e.Volume) == "" && !v.Recovering(e)
 }
 
 // planBackups returns a task for each group of volumes of which one is due, the longest waiting first.
@@ -84,7 +89,8 @@ func planBackups(v view) []task {
 	var tasks []task
 	planned := map[*backupcatalog.Entry]bool{}
 	for _, e := range entries {
-		due := e.Backup.Pending() || e.BackupDue(v.now) && v.settled(e)
+		scheduled := e.BackupDue(v.now) && v.settled(e) // unsettled data must not become the newest backup unasked
+		due := e.Backup.Pending() || scheduled
 		if !due || planned[e] {
 			continue
 		}
@@ -112,8 +118,18 @@ func planBackups(v view) []task {
 func withdrawn(group []*backupcatalog.Entry, later view) bool {
 	return slices.ContainsFunc(group, func(was *backupcatalog.Entry) bool {
 		is := later.Find(was.Name)
-		abandoned := is != nil && is.Closed && is.KeyID == "" // by the backup itself, which has yet to record why
-		return was.Current() && !abandoned && (is == nil || !is.Current() || is.OptedOut() && !was.OptedOut())
+		switch {
+		case !was.Current():
+			return false
+		case is == nil:
+			return true
+		case is.Closed && is.KeyID == "": // abandoned by the backup itself, which has yet to record why
+			return false
+		case !is.Current():
+			return true
+		default:
+			return is.OptedOut() && !was.OptedOut()
+		}
 	})
 }
 
@@ -126,7 +142,8 @@ func groupOf(v view, first *backupcatalog.Entry) []*backupcatalog.Entry {
 	pods := activePods(v.snap, first.Node, first.Claim.Namespace)
 	for i := 0; i < len(group); i++ {
 		for _, e := range v.Claims() {
-			eligible := e.Volume != nil && e.Node == first.Node && !e.OptedOut() && v.settled(e)
+			onSameNode := e.Volume != nil && e.Node == first.Node
+			eligible := onSameNode && !e.OptedOut() && v.settled(e)
 			if eligible && !slices.Contains(group, e) && usedTogether(pods, e.Volume, group[i].Volume) {
 				group = append(group, e)
 			}

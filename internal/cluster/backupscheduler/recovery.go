@@ -111,7 +111,10 @@ func (r *recovery) deleteAwaited(ctx context.Context) error {
 // stranded reports whether an unused volume is on a node of the backup that has left the cluster. Those nodes
 // count as ready at first, so the claims that an apply creates meanwhile get their volumes there.
 func (r *recovery) stranded(e *backupcatalog.Entry) bool {
-	return e.Volume != nil && r.unused(e.Volume) && slices.Contains(r.Recovery.Nodes, e.Node) && !r.hasNode(e.Node)
+	if e.Volume == nil || !r.unused(e.Volume) {
+		return false
+	}
+	return slices.Contains(r.Recovery.Nodes, e.Node) && !r.hasNode(e.Node)
 }
 
 // unused reports whether a volume certainly has no data, and none are on their way. That is never certain for a

@@ -126,7 +126,8 @@ func addRequest(s *backupcatalog.Series, kind wherryv1.BackupTask) (request, err
 		return r, nil
 	}
 	t := taskOf(s, kind)
-	if t == nil || kind == wherryv1.BackupTask_BACKUP_TASK_FORGET && isState {
+	forgetsState := isState && kind == wherryv1.BackupTask_BACKUP_TASK_FORGET // no cluster could be restored afterwards
+	if t == nil || forgetsState {
 		return r, apierr.BadRequest("task: %v is not possible for %s", kind, s.Subject())
 	}
 	t.Requested++

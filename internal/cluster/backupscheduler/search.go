@@ -81,7 +81,8 @@ func (c choice) suspicions() (warnings []string) {
 func (v view) choose(ctx context.Context, at time.Time, id string, match func(*backupcatalog.Entry) bool) (choice, error) {
 	var c choice
 	for _, e := range v.Claims() {
-		if !match(e) || !e.Current() && len(e.Generations) == 0 {
+		endedEmpty := !e.Current() && len(e.Generations) == 0
+		if !match(e) || endedEmpty {
 			continue
 		}
 		all, err := v.generations(ctx, e)

@@ -32,10 +32,11 @@ func parseSelection(text string, now time.Time) (selection, error) {
 // of volumes count.
 func (s selection) choose(all []backupscheduler.SavedState) (_ backupscheduler.SavedState, upTo time.Time, found bool) {
 	for _, saved := range slices.Backward(all) {
+		inTime := s.upTo.IsZero() || !saved.Time.After(s.upTo)
 		switch {
 		case s.id == saved.ID:
 			return saved, saved.Time, true
-		case s.id == "" && (s.upTo.IsZero() || !saved.Time.After(s.upTo)):
+		case s.id == "" && inTime:
 			return saved, s.upTo, true
 		}
 	}

@@ -97,9 +97,7 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 		if err != nil {
 			return 0, err
 		}
-		if wait > 0 && (requeueAfter == 0 || wait < requeueAfter) {
-			requeueAfter = wait
-		}
+		requeueAfter = reconcile.Sooner(requeueAfter, wait)
 	}
 	return requeueAfter, c.attach(ctx, v, attached, users)
 }

@@ -73,14 +73,18 @@ func usersOf(s *store.Snapshot, v *corev1.PersistentVolume) (map[string][]*corev
 
 // attaches reports whether the volumes of a driver have to be attached.
 func attaches(s *store.Snapshot, driver string) bool {
+	if driver == claims.LocalDriver {
+		return false
+	}
 	d, err := store.Get[*storagev1.CSIDriver](s, api.Key{Resource: driversResource, Name: driver})
-	return driver != claims.LocalDriver && (err != nil || ptr.Deref(d.Spec.AttachRequired, true))
+	return err != nil || ptr.Deref(d.Spec.AttachRequired, true) // without a CSIDriver, Kubernetes attaches too
 }
 
 // podChanged returns the volumes of a pod that was bound to a node or has ended.
 func podChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
-	if e.Old != nil && e.New != nil && e.Old.Index.Fields.Get("spec.nodeName") == e.New.Index.Fields.Get("spec.nodeName") &&
-		e.Old.Index.Fields.Get("status.phase") == e.New.Index.Fields.Get("status.phase") {
+	same := func(field string) bool { return e.Old.Index.Fields.Get(field) == e.New.Index.Fields.Get(field) }
+	updated := e.Old != nil && e.New != nil
+	if updated && same("spec.nodeName") && same("status.phase") {
 		return nil
 	}
 	r := e.New

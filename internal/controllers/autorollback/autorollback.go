@@ -75,8 +75,8 @@ func New(w Writer, events reconcile.Recorder, rewound func(*store.Snapshot) uint
 // concerns reports whether the controller has anything to do with a workload.
 func concerns(w rollback.Workload) bool {
 	annotations := w.GetAnnotations()
-	return w.NeedsRecord() || annotations[rollback.RecordAnnotation] != "" || annotations[rollback.RequestAnnotation] != "" ||
-		slices.Contains(w.GetFinalizers(), rollback.Finalizer)
+	hasState := annotations[rollback.RecordAnnotation] != "" || slices.Contains(w.GetFinalizers(), rollback.Finalizer)
+	return w.NeedsRecord() || hasState || annotations[rollback.RequestAnnotation] != ""
 }
 
 func ofWorkload(e store.Event, s *store.Snapshot) []reconcile.Key {

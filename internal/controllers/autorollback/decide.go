@@ -9,6 +9,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
@@ -56,7 +57,8 @@ func newMachine(f *facts) *machine {
 func decide(f *facts) decision {
 	m := newMachine(f)
 	m.step()
-	m.record.Pinned = m.record.Data && m.record.Current != "" || m.record.Rejected()
+	guardsData := m.record.Data && m.record.Current != "" // a new template must wait for its snapshots
+	m.record.Pinned = guardsData || m.record.Rejected()
 	return m.decision
 }
 
@@ -112,7 +114,8 @@ func (m *machine) configure() bool {
 // removes the annotation if the earlier revision lacked it.
 func (m *machine) mustStay() bool {
 	u := m.record.Update
-	return u != nil && u.Undoing() || m.downgrades()
+	undoing := u != nil && u.Undoing()
+	return undoing || m.downgrades()
 }
 
 // downgrades reports whether the template would put the old version of an update on the new version's data.
@@ -127,12 +130,18 @@ func (m *machine) downgrades() bool {
 
 // same reports whether two revisions are the same version. With data, a restart is no new version.
 func (m *machine) same(a, b string) bool {
-	return a == b || m.record.Data && rollback.SameVersion(m.template(a), m.template(b))
+	if a == b {
+		return true
+	}
+	return m.record.Data && rollback.SameVersion(m.template(a), m.template(b))
 }
 
 // isWanted reports whether the template is the version of a revision.
 func (m *machine) isWanted(name string) bool {
-	return name != "" && name == m.wanted || m.record.Data && rollback.SameVersion(m.template(name), m.Template)
+	if name != "" && name == m.wanted {
+		return true
+	}
+	return m.record.Data && rollback.SameVersion(m.template(name), m.Template) // with data, a restart is no new version
 }
 
 // adopt takes the first revision that is alone and Ready as the last good revision.
@@ -149,7 +158,8 @@ func (m *machine) noteRejected() {
 		r.Failure = nil
 	}
 	if r.Failure != nil {
-		r.Failure.Applied = r.Failure.Final && r.Update == nil && m.isWanted(r.Failure.Revision) && !m.isWanted(r.Current)
+		hasFailedTemplate := m.isWanted(r.Failure.Revision) && !m.isWanted(r.Current)
+		r.Failure.Applied = r.Failure.Final && r.Update == nil && hasFailedTemplate
 	}
 }
 
@@ -249,9 +259,7 @@ func (m *machine) note(kind, reason, format string, args ...any) {
 	m.events = append(m.events, event{kind, reason, fmt.Sprintf(format, args...)})
 }
 
-// wake asks for the next decision within d, if d is positive.
+// wake asks for the next decision within a time, if that time is positive.
 func (d *decision) wake(within time.Duration) {
-	if within > 0 && (d.requeueAfter == 0 || within < d.requeueAfter) {
-		d.requeueAfter = within
-	}
+	d.requeueAfter = reconcile.Sooner(d.requeueAfter, within)
 }

@@ -69,7 +69,8 @@ func (f *facts) gather() error {
 		if f.newest == "" || r.number > f.revisions[f.newest].number {
 			f.newest = name
 		}
-		if equality.Semantic.DeepEqual(r.template, f.Template) && (f.wanted == "" || r.number > f.revisions[f.wanted].number) {
+		newer := f.wanted == "" || r.number > f.revisions[f.wanted].number
+		if newer && equality.Semantic.DeepEqual(r.template, f.Template) {
 			f.wanted = name
 		}
 	}
@@ -122,7 +123,8 @@ func (f *facts) available(match func(rollback.Place) bool) int {
 	n := 0
 	for _, pod := range f.own {
 		left, ready := podstate.AvailableIn(pod.Pod, f.MinReadySeconds, f.now)
-		if ready && left == 0 && pod.DeletionTimestamp == nil && match(pod.Place) {
+		available := ready && left == 0 && pod.DeletionTimestamp == nil
+		if available && match(pod.Place) {
 			n++
 		}
 	}

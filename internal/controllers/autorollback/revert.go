@@ -163,10 +163,13 @@ func (m *machine) revertVolume(v *rollback.Volume) error {
 		if err == nil {
 			err = m.checkSnapshotNode(*v, next)
 		}
-		if err == nil && (u.Problem == "" || m.elapsed(u.Since) >= revertRetry) {
+		if err != nil {
+			return err
+		}
+		if u.Problem == "" || m.elapsed(u.Since) >= revertRetry { // after a failure, the next attempt waits
 			m.revert = append(m.revert, next)
 		}
-		return err
+		return nil
 	case t.Kind != claims.Revert || t.Content != v.Content:
 		return fmt.Errorf("claim %s was moved, or has got other data, during the rollback", v.Claim)
 	case t.State == claims.Failed:
@@ -196,13 +199,17 @@ func (m *machine) answer() {
 	}
 	m.answered = true
 	m.record.Refusal = ""
+	verb, subject, _ := rollback.ParseRequest(value)
+	// A request names a revision or an update, so that a person's consent cannot apply to a later template.
+	namesUpdate := m.record.Update != nil && m.record.Update.ID == subject
+	upToDate := namesUpdate || m.isWanted(subject)
 	var err error
-	switch verb, subject, _ := rollback.ParseRequest(value); {
+	switch {
 	case !m.record.Data:
 		err = errors.New("the workload does not roll back with data")
 	case verb == rollback.Revert:
 		err = m.answerRevert(subject)
-	case m.wanted == "" || !m.isWanted(subject) && (m.record.Update == nil || m.record.Update.ID != subject):
+	case m.wanted == "" || !upToDate:
 		err = fmt.Errorf("the template is not that of revision %s", subject)
 	case verb == rollback.Proceed:
 		err = m.answerProceed()
@@ -273,7 +280,7 @@ func (m *machine) answerProceed() error {
 	if u := r.Update; u != nil && u.Phase == rollback.Reverting && u.Problem == "" {
 		return errors.New("the claims are being reverted: wait for the end")
 	}
-	if u := r.Update; u != nil && (u.Phase == rollback.Stopping || u.Phase == rollback.Snapshotting) {
+	if u := r.Update; u != nil && u.Preparing() {
 		m.cancelStop()
 	}
 	if u := r.Update; u != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -149,11 +150,11 @@ func (m *machine) stopNext(u *rollback.Update) bool {
 	if r.Delay != nil && r.Delay.Revision != m.wanted && m.isWanted(r.Delay.Revision) {
 		r.Delay.Revision = m.wanted // a restart does not shorten the back-off
 	}
-	if r.Delay != nil && (r.Delay.Revision != m.wanted || r.Delay.Downgrade) {
+	if r.Delay != nil && isObsolete(r.Delay, m.wanted) {
 		r.Delay = nil
 	}
-	if d := r.Delay; d != nil && d.Outages > 0 && (d.Retry.IsZero() || m.now.Before(d.Retry)) {
-		m.wake(d.Retry.Sub(m.now))
+	if r.Delay != nil && isBackingOff(r.Delay, m.now) {
+		m.wake(r.Delay.Retry.Sub(m.now))
 		return false
 	}
 	if err := m.CheckVolumes(m.state.Lookup); err != nil {
@@ -177,6 +178,18 @@ func (m *machine) stopNext(u *rollback.Update) bool {
 	u.Since = m.timestamp()
 	u.Overdue = false
 	return true
+}
+
+// isObsolete reports whether a delay does not hold up the revision wanted. The caller has found that wanted is no downgrade.
+func isObsolete(d *rollback.Delay, wanted string) bool { return d.Revision != wanted || d.Downgrade }
+
+// isBackingOff reports whether the pods were stopped in vain, and must not be stopped again yet.
+func isBackingOff(d *rollback.Delay, now time.Time) bool {
+	if d.Outages <= 0 {
+		return false
+	}
+	gaveUp := d.Retry.IsZero()
+	return gaveUp || now.Before(d.Retry)
 }
 
 func (m *machine) stepRunning() {

@@ -176,7 +176,10 @@ func (c *controller) create(ctx context.Context, s *store.Snapshot, d *appsv1.De
 		return false, nil
 	case errors.Is(err, apierr.ErrAlreadyExists):
 		has, get := store.Get[*appsv1.ReplicaSet](s, api.Key{Resource: sets, Namespace: d.Namespace, Name: do.create.Name})
-		if get != nil || metav1.IsControlledBy(has, d) && sameTemplate(&has.Spec.Template, &d.Spec.Template) {
+		if get != nil {
+			return true, err // created since the snapshot: retry
+		}
+		if metav1.IsControlledBy(has, d) && sameTemplate(&has.Spec.Template, &d.Spec.Template) {
 			return true, err // created concurrently: retry
 		}
 		status := *d.Status.DeepCopy()

@@ -98,6 +98,7 @@ func (p *planner) step() error {
 		p.markComplete()
 		p.restartProgress()
 	}
+	scalable := rolling(p.d) || p.only() != nil // Recreate cannot spread replicas over several ReplicaSets
 	switch {
 	case p.d.Spec.Paused:
 		p.keepRevision()
@@ -105,7 +106,7 @@ func (p *planner) step() error {
 		p.cleanUp()
 		p.status(false)
 		return nil
-	case p.resized() && (rolling(p.d) || p.only() != nil):
+	case scalable && p.resized():
 		p.keepRevision()
 		p.scale()
 		p.status(false)
@@ -292,7 +293,8 @@ func (p *planner) roll() (err error) {
 // by side. The time of the first step is derived from the age of these pods, so
 // a rollback to pods that still run is not delayed.
 func (p *planner) held() (time.Duration, error) {
-	if p.hold <= 0 || p.made || number(p.new.Spec.Replicas) == 0 || len(active(p.old)) == 0 {
+	sideBySide := !p.made && number(p.new.Spec.Replicas) != 0 && len(active(p.old)) > 0
+	if p.hold <= 0 || !sideBySide {
 		return 0, nil
 	}
 	pods, err := p.pods(p.new)
@@ -301,7 +303,10 @@ func (p *planner) held() (time.Duration, error) {
 	}
 	var began time.Time
 	for _, pod := range pods {
-		if t := pod.CreationTimestamp.Time; podstate.Active(pod) && (began.IsZero() || t.Before(began)) {
+		if !podstate.Active(pod) {
+			continue
+		}
+		if t := pod.CreationTimestamp.Time; began.IsZero() || t.Before(began) {
 			began = t
 		}
 	}

@@ -26,8 +26,11 @@ func (p *planner) followRecord(record rollback.Record) error {
 		p.cleanUp()
 	}
 	p.status(!p.d.Spec.Paused)
-	overdue := record.Update != nil && record.Update.Overdue && p.new != nil && p.new.Name == record.Update.To
-	if (overdue || record.Rejected()) && p.new != nil && tracksProgress(p.d) {
+	if p.new == nil || !tracksProgress(p.d) {
+		return nil
+	}
+	overdue := record.Update != nil && record.Update.Overdue && record.Update.To == p.new.Name
+	if overdue || record.Rejected() {
 		// The record's deadline may end a moment before the deployment's own, and `kubectl rollout status` must fail.
 		message := timedOut(fmt.Sprintf("ReplicaSet %q", p.new.Name))
 		set(&p.do.status, p.condition(appsv1.DeploymentProgressing, corev1.ConditionFalse, reasonTooLate, message))

@@ -49,7 +49,10 @@ func (p *planner) markComplete() {
 // rollBack plans the return to the last complete revision if the status shows that the rollout of the
 // current template has exceeded the progress deadline.
 func (p *planner) rollBack() {
-	if p.new == nil || p.made || p.isLastResort() || !p.newTimedOut() || p.d.Annotations[reappliedKey] != "" {
+	if p.new == nil || p.made || !p.newTimedOut() {
+		return
+	}
+	if p.isLastResort() || p.d.Annotations[reappliedKey] != "" { // a further rollback would go in circles
 		return
 	}
 	failed := fmt.Sprintf("ReplicaSet %q", p.new.Name)

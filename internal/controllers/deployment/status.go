@@ -10,6 +10,8 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/reconcile"
 )
 
 // These reasons of the condition Progressing affect later decisions.
@@ -146,9 +148,7 @@ func (p *planner) status(rollout bool) {
 		p.updateProgressing(&s)
 		p.failure(&s)
 		p.do.requeueAfter = p.deadline(&s)
-		if p.rest > 0 && (p.do.requeueAfter == 0 || p.rest < p.do.requeueAfter) {
-			p.do.requeueAfter = p.rest
-		}
+		p.do.requeueAfter = reconcile.Sooner(p.do.requeueAfter, p.rest)
 	}
 	p.do.status = s
 }
@@ -209,7 +209,10 @@ func (p *planner) left(c *appsv1.DeploymentCondition) time.Duration {
 // never.
 func (p *planner) deadline(s *appsv1.DeploymentStatus) time.Duration {
 	c := progressing(s)
-	if !tracksProgress(p.d) || c == nil || c.Reason == reasonDone || c.Reason == reasonTooLate || p.complete(s) {
+	if !tracksProgress(p.d) || c == nil {
+		return 0
+	}
+	if c.Reason == reasonDone || c.Reason == reasonTooLate || p.complete(s) { // the rollout has ended
 		return 0
 	}
 	return max(0, p.left(c)) + secondsOfGrace

@@ -118,7 +118,9 @@ func (w *world) outageState(v *volume, outage string) state {
 		repair += " and run `" + v.promoteCommand(v.Primary) + "`"
 	}
 	if !v.InSync || w.nodes[v.Secondary] == nil {
-		if report, reported := v.Reports[v.Secondary]; w.nodes[v.Secondary] == nil || reported && !report.Complete {
+		report, reported := v.Reports[v.Secondary]
+		incomplete := reported && !report.Complete
+		if w.nodes[v.Secondary] == nil || incomplete { // promoting the secondary is no remedy
 			others := "No other node has a complete copy."
 			if former := slices.DeleteFunc(claims.CopiesOf(v.object), v.Has); len(former) > 0 {
 				others = fmt.Sprintf("Node %s may still have an older copy, with which `%s` continues.",
@@ -152,7 +154,8 @@ func (w *world) unverifiedState(v *volume) state {
 	awaited := slices.DeleteFunc(v.Nodes(), func(node string) bool { return !v.Awaits(node) })
 	s := newState(claims.ReplicaWaiting, "The control plane was restored, and waits for an answer from %s.", strings.Join(awaited, " and "))
 	report := v.Reports[v.Primary]
-	if !v.Awaits(v.Primary) && w.ready(v.Primary) && report.Promoted && !report.Suspended {
+	acceptsWrites := w.ready(v.Primary) && report.Promoted && !report.Suspended
+	if !v.Awaits(v.Primary) && acceptsWrites {
 		s.reason = claims.ReplicaDegraded
 	}
 	if i := slices.IndexFunc(v.Nodes(), w.ready); i >= 0 {

@@ -44,8 +44,9 @@ func (w *world) updates() []update {
 	var all []update
 	for _, v := range w.volumes {
 		if next, changed := w.decideRoles(v); changed {
-			planned := next.Wanted && !v.Wanted && w.serving(v) && !v.Reports[v.Primary].Suspended
-			all = append(all, update{volume: v, next: next, planned: planned})
+			asksSecondary := next.Wanted && !v.Wanted
+			primaryWorks := w.serving(v) && !v.Reports[v.Primary].Suspended
+			all = append(all, update{volume: v, next: next, planned: asksSecondary && primaryWorks})
 		}
 	}
 	if u, found := w.replacement(); found && !slices.ContainsFunc(all, func(other update) bool { return other.volume == u.volume }) {
@@ -68,9 +69,11 @@ func (w *world) decideRoles(v *volume) (claims.Replication, bool) {
 	if next, changed := decide(v, facts); changed {
 		return next, true
 	}
-	overdue := v.Wanted && w.now.Sub(v.recordSince) >= promoteTimeout
-	stays := v.InSync && !v.Wanted && v.demoted()
-	if v.Declined == v.Epoch || !overdue && !stays {
+	// A primary may not start or continue alone while a ready secondary is expected to take over. Declining ends that wait.
+	takeoverOverdue := v.Wanted && w.now.Sub(v.recordSince) >= promoteTimeout
+	takeoverNotAsked := v.InSync && !v.Wanted && v.demoted()
+	waitsInVain := takeoverOverdue || takeoverNotAsked
+	if !waitsInVain || v.Declined == v.Epoch {
 		return v.Replication, false
 	}
 	next := v.Replication
@@ -122,8 +125,9 @@ func (w *world) obstacle(v *volume) string {
 func (w *world) podObstacle(p *pod, v *volume) string {
 	secondary := w.nodes[v.Secondary]
 	onPrimary := p.Spec.NodeName == v.Primary
+	canUsePrimary := onPrimary || p.accepts(w.nodes[v.Primary])
 	switch {
-	case !p.accepts(secondary) && (onPrimary || p.accepts(w.nodes[v.Primary])):
+	case canUsePrimary && !p.accepts(secondary):
 		return fmt.Sprintf("pod %s cannot run on node %s, because of its other claims, node selector, affinity or nodeName",
 			p.Name, v.Secondary)
 	case !onPrimary || !podstate.Active(p.Pod): // a failover ends no pod
@@ -142,15 +146,20 @@ func (w *world) moves(v *volume) bool {
 	if len(v.podsOn(v.Primary)) > 0 || w.requested(v, v.Primary) || v.group.transferring {
 		return false
 	}
-	return w.requested(v, v.Secondary) || w.cordoned(v.Primary) && !w.cordoned(v.Secondary)
+	drained := w.cordoned(v.Primary) && !w.cordoned(v.Secondary)
+	return drained || w.requested(v, v.Secondary)
 }
 
 // requested reports whether a pod waits for the volume on a node: the scheduler has nominated the node, or the pod is bound to the
 // node and cannot be replaced by a pod on the primary.
 func (w *world) requested(v *volume, node string) bool {
 	return slices.ContainsFunc(v.pods, func(p *pod) bool {
+		if !podstate.Active(p.Pod) {
+			return false
+		}
 		nominated := p.Spec.NodeName == "" && p.Status.NominatedNodeName == node
-		return podstate.Active(p.Pod) && (nominated || p.Spec.NodeName == node && !w.replaceable(p, v))
+		stuck := p.Spec.NodeName == node && !w.replaceable(p, v)
+		return nominated || stuck
 	})
 }
 
@@ -279,18 +288,27 @@ func (w *world) deletions() []deletion {
 	var all []deletion
 	seen := map[*pod]bool{}
 	for _, v := range w.volumes {
+		if v.Unverified != 0 { // a later record may name another primary
+			continue
+		}
 		for _, p := range v.pods {
-			if seen[p] || v.Unverified != 0 || p.Spec.NodeName == "" || p.Spec.NodeName == v.Primary {
-				continue
-			}
-			force := len(p.fixed) == 0
-			forced := p.DeletionGracePeriodSeconds != nil && *p.DeletionGracePeriodSeconds == 0 && podstate.Done(p.Pod)
-			if p.DeletionTimestamp != nil && force && !forced || p.DeletionTimestamp == nil && w.replaceable(p, v) {
+			misplaced := p.Spec.NodeName != "" && p.Spec.NodeName != v.Primary
+			if misplaced && !seen[p] && w.mustDelete(p, v) {
 				seen[p] = true
 				why := fmt.Sprintf("Claim %s has moved to node %s, so the pod is deleted", v.claim.Name, v.Primary)
-				all = append(all, deletion{pod: p.Pod, force: force, why: why})
+				all = append(all, deletion{pod: p.Pod, force: p.hasOnlyReplicatedClaims(), why: why})
 			}
 		}
 	}
 	return all
+}
+
+// mustDelete reports whether a pod that is not on the primary keeps its successor from starting there.
+func (w *world) mustDelete(p *pod, v *volume) bool {
+	if p.DeletionTimestamp == nil {
+		return w.replaceable(p, v)
+	}
+	// The pod's node may never confirm the deletion. Forcing it is safe only if all claims of the pod are replicated: the record
+	// keeps the pod from writing to those, but not to others.
+	return p.hasOnlyReplicatedClaims() && !p.isForceDeleted()
 }

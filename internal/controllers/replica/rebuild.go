@@ -26,7 +26,8 @@ func (w *world) replacement() (update, bool) {
 	busy := slices.ContainsFunc(w.volumes, w.synchronizing)
 	for _, v := range w.volumes {
 		waits := busy && w.stalled(v) < waitLimit
-		if v.Secondary != "" && (waits || !w.secondaryGone(v)) {
+		keepsSecondary := waits || !w.secondaryGone(v)
+		if v.Secondary != "" && keepsSecondary {
 			continue
 		}
 		spare, _ := w.spare(v)
@@ -56,7 +57,8 @@ func (w *world) replace(v *volume, secondary string) (claims.Replication, bool) 
 
 // synchronizing reports whether a volume is on its way to a second copy. Without progress, it holds up rebuilds only for a while.
 func (w *world) synchronizing(v *volume) bool {
-	return !v.InSync && w.serving(v) && w.ready(v.Secondary) && !w.secondaryGone(v) && w.stalled(v) < replaceAfter
+	canSync := w.serving(v) && w.ready(v.Secondary) && !w.secondaryGone(v)
+	return !v.InSync && canSync && w.stalled(v) < replaceAfter
 }
 
 // secondaryGone reports whether a third node should replace the secondary. A resync that runs is never given up: the resync of a
@@ -85,7 +87,8 @@ func (w *world) spare(v *volume) (node, why string) {
 		request.Prefer = append(request.Prefer, roomy)
 	}
 	node, why = request.Choose(fresh, w.used)
-	if node != "" || v.Reports[v.Secondary].DiskFailed && w.stalled(v) < replaceAfter {
+	diskFailedRecently := v.Reports[v.Secondary].DiskFailed && w.stalled(v) < replaceAfter
+	if node != "" || diskFailedRecently {
 		return node, why
 	}
 	return request.Choose(w.nodesExcept(v.Secondary), w.used)
@@ -98,7 +101,10 @@ func (w *world) partner(v *volume) string {
 	shared := slices.ContainsFunc(v.pods, func(p *pod) bool {
 		return len(p.volumes) > 1 && w.now.Sub(p.CreationTimestamp.Time) >= reuniteAfter
 	})
-	if first == v || !shared || !first.progress.mirrored || v.group.transferring {
+	if first == v || !shared {
+		return ""
+	}
+	if !first.progress.mirrored || v.group.transferring { // the group's nodes may still change
 		return ""
 	}
 	node := first.Primary

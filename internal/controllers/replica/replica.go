@@ -80,7 +80,8 @@ func New(w reconcile.Writer, events reconcile.Recorder, nodes Nodes) []reconcile
 // when returns the controller's key for a change if the old or the new object matters.
 func when(matters func(*store.Snapshot, *api.Record) bool) func(store.Event, *store.Snapshot) []reconcile.Key {
 	return func(e store.Event, s *store.Snapshot) []reconcile.Key {
-		if e.New != nil && matters(s, e.New) || e.Old != nil && matters(s, e.Old) {
+		relevant := func(r *api.Record) bool { return r != nil && matters(s, r) }
+		if relevant(e.New) || relevant(e.Old) {
 			return []reconcile.Key{{}}
 		}
 		return nil
@@ -90,7 +91,8 @@ func when(matters func(*store.Snapshot, *api.Record) bool) func(store.Event, *st
 // volumeMatters lets every volume count once the cluster has replicated volumes, which may wait for space.
 func (c *controller) volumeMatters(s *store.Snapshot, r *api.Record) bool {
 	v, err := store.Decode[*corev1.PersistentVolume](s, r)
-	return err == nil && claims.Replicated(v) || c.active.Load()
+	replicated := err == nil && claims.Replicated(v)
+	return replicated || c.active.Load()
 }
 
 func claimMatters(s *store.Snapshot, r *api.Record) bool {
@@ -98,8 +100,14 @@ func claimMatters(s *store.Snapshot, r *api.Record) bool {
 	if err != nil {
 		return false
 	}
+	if claims.ReplicatedConditionOf(claim) != nil { // the condition may have to go
+		return true
+	}
 	v := volumeOf(s, claim)
-	return claims.ReplicatedConditionOf(claim) != nil || v != nil && (claims.Replicated(v) || claims.Replicates(classOf(s, v)))
+	if v == nil {
+		return false
+	}
+	return claims.Replicated(v) || claims.Replicates(classOf(s, v))
 }
 
 func (c *controller) podMatters(s *store.Snapshot, r *api.Record) bool {

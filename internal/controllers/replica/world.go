@@ -107,7 +107,10 @@ func readWorld(s *store.Snapshot) (*world, error) {
 func (w *world) add(object *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) *volume {
 	r, replicated := claims.ReplicationOf(object)
 	if !replicated {
-		if claim != nil && (claims.Replicates(class) || claims.ReplicatedConditionOf(claim) != nil) {
+		if claim == nil {
+			return nil
+		}
+		if claims.Replicates(class) || claims.ReplicatedConditionOf(claim) != nil {
 			w.unreplicated[claim] = claims.Replicates(class)
 		}
 		return nil
@@ -124,7 +127,8 @@ func (w *world) add(object *corev1.PersistentVolume, claim *corev1.PersistentVol
 func linkPod(s *store.Snapshot, object *corev1.Pod, volumes map[string]*volume) {
 	uses := claims.OfPod(object)
 	replicated := func(u claims.Use) bool { return volumes[u.Claim] != nil }
-	if podstate.Done(object) && object.DeletionTimestamp == nil || !slices.ContainsFunc(uses, replicated) {
+	finished := podstate.Done(object) && object.DeletionTimestamp == nil // a pod that is being deleted may still need force
+	if finished || !slices.ContainsFunc(uses, replicated) {
 		return
 	}
 	p := &pod{Pod: object, rules: placement.RulesOf(&object.Spec), pinned: pinned(s, object)}
@@ -241,7 +245,10 @@ func (v *volume) podsOn(node string) []*pod {
 // accepts reports whether the pod or its successor may run on a node, apart from taints, resources and replicated volumes. n may
 // be nil.
 func (p *pod) accepts(n *corev1.Node) bool {
-	if n == nil || p.pinned && p.Spec.NodeName != n.Name {
+	if n == nil {
+		return false
+	}
+	if p.pinned && p.Spec.NodeName != n.Name {
 		return false
 	}
 	return p.rules.Allow(n) && !slices.ContainsFunc(p.fixed, func(r placement.Rules) bool { return !r.Allow(n) })
@@ -249,3 +256,11 @@ func (p *pod) accepts(n *corev1.Node) bool {
 
 // controlled reports whether the pod has a controller, which replaces a deleted pod.
 func (p *pod) controlled() bool { return metav1.GetControllerOfNoCopy(p.Pod) != nil }
+
+// hasOnlyReplicatedClaims reports whether every claim that the pod shares with a successor is replicated.
+func (p *pod) hasOnlyReplicatedClaims() bool { return len(p.fixed) == 0 }
+
+// isForceDeleted reports whether a forced deletion has done its work, so that only finalizers keep the pod.
+func (p *pod) isForceDeleted() bool {
+	return p.DeletionGracePeriodSeconds != nil && *p.DeletionGracePeriodSeconds == 0 && podstate.Done(p.Pod)
+}

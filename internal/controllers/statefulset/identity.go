@@ -119,6 +119,8 @@ func owners(set *appsv1.StatefulSet, p *corev1.Pod, refs []metav1.OwnerReference
 // garbage collector will delete such a claim or, if it has other owners, remove the reference.
 func abandoned(c *corev1.PersistentVolumeClaim, set *appsv1.StatefulSet, pod string) bool {
 	return c.DeletionTimestamp != nil || slices.ContainsFunc(c.OwnerReferences, func(r metav1.OwnerReference) bool {
-		return r.Kind == "Pod" && r.Name == pod || r.Kind == kind.Kind && r.Name == set.Name && r.UID != set.UID
+		ofFormerPod := r.Kind == "Pod" && r.Name == pod
+		ofFormerSet := r.Kind == kind.Kind && r.Name == set.Name && r.UID != set.UID
+		return ofFormerPod || ofFormerSet
 	})
 }

@@ -264,7 +264,9 @@ func (p *planner) followRecord() {
 		}
 		failed := p.record.Failure != nil && p.record.Failure.Revision == pod.Labels[appsv1.ControllerRevisionHashLabelKey]
 		stopped := p.record.Pinned && p.record.Runs(ordinal(p.set, pod)) == ""
-		if stopped || (p.record.Pinned || failed) && !p.available(pod) {
+		revisionLeft := p.record.Pinned || failed // the pod is outdated, so a pinned record names another revision
+		holdsUpRollback := revisionLeft && !p.available(pod)
+		if stopped || holdsUpRollback {
 			p.do.remove = append(p.do.remove, pod)
 		}
 	}

@@ -118,9 +118,7 @@ func (c *controller) sync(ctx context.Context, s *sync) (time.Duration, error) {
 	set := s.Object.DeepCopy()
 	status, requeueAfter := now.status()
 	set.Status = status
-	if next.requeueAfter > 0 && (requeueAfter == 0 || next.requeueAfter < requeueAfter) {
-		requeueAfter = next.requeueAfter
-	}
+	requeueAfter = reconcile.Sooner(requeueAfter, next.requeueAfter)
 	needed := append(now.record.Revisions(), now.current.name)
 	return requeueAfter, errors.Join(err, s.Report(ctx, set), s.Truncate(ctx, history, *set.Spec.RevisionHistoryLimit, needed...))
 }

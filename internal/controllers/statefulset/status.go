@@ -42,9 +42,8 @@ func (s *state) status() (appsv1.StatefulSetStatus, time.Duration) {
 		out.ReadyReplicas++
 	}
 	want := *s.set.Spec.Replicas
-	if s.set.Spec.UpdateStrategy.Type == appsv1.RollingUpdateStatefulSetStrategyType &&
-		out.Replicas == want && out.UpdatedReplicas == want && out.ReadyReplicas == want {
-		// The update is complete.
+	updateComplete := out.Replicas == want && out.UpdatedReplicas == want && out.ReadyReplicas == want
+	if updateComplete && s.set.Spec.UpdateStrategy.Type == appsv1.RollingUpdateStatefulSetStrategyType {
 		out.CurrentRevision = out.UpdateRevision
 		out.CurrentReplicas = out.UpdatedReplicas
 	}

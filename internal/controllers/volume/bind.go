@@ -29,10 +29,14 @@ func (c *controller) doClaim(
 		if err := c.bind(ctx, s, p.bind, claim); err != nil {
 			return 0, err
 		}
-		if blocked, err := c.growFull(ctx, s, p.bind, claim); err != nil || !blocked && !waitsForRoom(p.bind, claim) {
+		blocked, err := c.growFull(ctx, s, p.bind, claim)
+		if err != nil {
 			return 0, err
 		}
-		return retry, nil
+		if blocked || waitsForRoom(p.bind, claim) {
+			return retry, nil
+		}
+		return 0, nil
 	case p.node != "":
 		if c.selected.recent(claim.UID) {
 			return retry, nil
@@ -57,7 +61,8 @@ func (c *controller) doClaim(
 			return 0, err
 		}
 	}
-	if p.event != nil && (p.phase != corev1.ClaimLost || claim.Status.Phase != corev1.ClaimLost) {
+	lossReported := p.phase == corev1.ClaimLost && claim.Status.Phase == corev1.ClaimLost
+	if p.event != nil && !lossReported {
 		c.events.Event(claim, p.event.kind, p.event.reason, p.event.message)
 	}
 	requeueAfter := remind

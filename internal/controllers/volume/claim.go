@@ -77,10 +77,10 @@ func planNamed(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *cla
 		return lost(warning("ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!"))
 	case v == nil:
 		return pending(normal(failedBinding, "volume %q not found", c.Spec.VolumeName))
-	case done && (v.Spec.ClaimRef == nil || v.Spec.ClaimRef.UID == c.UID):
-		return &claimPlan{bind: v}
-	case done:
+	case done && isTakenByOther(v, c): // the volume has another claim's data
 		return lost(warning("ClaimMisbound", "Two claims are bound to the same volume, this one is bound incorrectly"))
+	case done:
+		return &claimPlan{bind: v}
 	case v.Spec.ClaimRef == nil:
 		if why := claims.Mismatch(v, c); why != "" {
 			return pending(warning(volumeMismatch, "Cannot bind to requested volume %q: %s", v.Name, why))
@@ -94,6 +94,11 @@ func planNamed(c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) *cla
 		return &claimPlan{bind: v}
 	}
 	return pending(warning(failedBinding, "volume %q already bound to a different claim.", v.Name))
+}
+
+// isTakenByOther reports whether a volume is bound to, or reserved for, anything but the claim with c's UID.
+func isTakenByOther(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
+	return v.Spec.ClaimRef != nil && v.Spec.ClaimRef.UID != c.UID
 }
 
 // planSearch plans for a claim without spec.volumeName.

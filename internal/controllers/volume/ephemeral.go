@@ -68,7 +68,10 @@ func createFor(ctx context.Context, w reconcile.Writer, s *store.Snapshot, pod *
 }
 
 func newPod(e store.Event, _ *store.Snapshot) []reconcile.Key {
-	if e.New == nil || e.Old != nil && e.Old.UID == e.New.UID {
+	if e.New == nil {
+		return nil
+	}
+	if e.Old != nil && e.Old.UID == e.New.UID { // only an update
 		return nil
 	}
 	return []reconcile.Key{reconcile.KeyOf(e.New)}

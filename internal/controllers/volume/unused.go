@@ -37,6 +37,9 @@ func markUnused(s *store.Snapshot, claim *corev1.PersistentVolumeClaim) {
 // needs reports whether a pod names a claim and has not finished.
 func needs(p *corev1.Pod, c *corev1.PersistentVolumeClaim) bool {
 	return !podstate.Done(p) && slices.ContainsFunc(claims.OfPod(p), func(u claims.Use) bool {
-		return u.Claim == c.Name && (!u.Ephemeral || claims.CheckOwner(c, p) == nil)
+		if u.Claim != c.Name {
+			return false
+		}
+		return !u.Ephemeral || claims.CheckOwner(c, p) == nil // a pod never mounts the ephemeral claim of another owner
 	})
 }

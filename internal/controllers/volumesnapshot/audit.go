@@ -51,7 +51,11 @@ func countOf(s *store.Snapshot, r *api.Record) string {
 }
 
 func nodeChanged(e store.Event, s *store.Snapshot) []reconcile.Key {
-	if !snapshots.Defined(s) || e.Old != nil && e.New != nil && countOf(s, e.Old) == countOf(s, e.New) {
+	if !snapshots.Defined(s) {
+		return nil
+	}
+	updated := e.Old != nil && e.New != nil
+	if updated && countOf(s, e.Old) == countOf(s, e.New) {
 		return nil
 	}
 	return []reconcile.Key{{Name: e.Key().Name}}
@@ -125,13 +129,14 @@ func (c *controller) compare(
 	for id, contents := range known {
 		data, found := byID[id]
 		named := slices.ContainsFunc(contents, func(content *snapshots.Content) bool { return !snapshots.Orphaned(content) })
+		needsOrphan := found && !named // an orphan content stands for data that no other content names
 		for _, content := range contents {
 			var err error
 			switch {
 			case content.DeletionTimestamp != nil && content.Spec.VolumeSnapshotRef.UID == "":
 			case metav1.HasAnnotation(content.ObjectMeta, beingDeleted) && deletesData(content): // its data are about to go
 			case content.Spec.Source.VolumeHandle != nil && !snapshots.Taken(content):
-			case snapshots.Orphaned(content) && (named || !found):
+			case snapshots.Orphaned(content) && !needsOrphan:
 				err = c.withdraw(ctx, s, content)
 			case found:
 				err = c.markReady(ctx, content, snapshots.Place{Node: node, ID: id}, data)

@@ -55,7 +55,9 @@ func (c *controller) reportRefusal(ctx context.Context, snap *snapshots.Snapshot
 	key := reconcile.Key{Namespace: snap.Namespace, Name: snap.Name}
 	problem := shorten(refused.Error())
 	present := snapshots.Problem(snap)
-	if !snapshots.Ready(snap) && (present == problem || present != "" && c.reported.has(key, problem)) {
+	reworded := present != "" && c.reported.has(key, problem)
+	alreadyTold := present == problem || reworded
+	if alreadyTold && !snapshots.Ready(snap) {
 		return nil
 	}
 	status := ptr.Deref(snap.Status, snapshotv1.VolumeSnapshotStatus{})

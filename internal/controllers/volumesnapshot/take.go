@@ -83,7 +83,8 @@ func (c *controller) take(ctx context.Context, s *store.Snapshot, content *snaps
 	}
 	if former, placed := snapshots.PlaceOf(content); former != at {
 		// The volume has moved since the last attempt. After a failover, the former node may stay away: the audit finds its data.
-		if placed && (!claims.Replicated(v) || nodeReady(s, former.Node)) {
+		mayStayAway := claims.Replicated(v) && !nodeReady(s, former.Node)
+		if placed && !mayStayAway {
 			if err := c.deleteData(ctx, s, former); err != nil {
 				return err
 			}

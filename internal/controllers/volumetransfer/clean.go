@@ -19,7 +19,7 @@ import (
 // replacement is in sync, because a person may need them.
 func hasCopies(v *volume) bool {
 	if r, replicated := claims.ReplicationOf(v); replicated && !claims.Abandoned(v) {
-		return r.InSync && !r.Failed && r.Unverified == 0 && len(claims.FormerCopies(v)) > 0
+		return r.InSync && r.PrimaryHasAllWrites() && len(claims.FormerCopies(v)) > 0
 	}
 	return len(claims.CopiesOf(v)) > 0 || slices.Contains(v.Finalizers, claims.CopiesFinalizer)
 }

@@ -102,7 +102,9 @@ func siblingSyncs(s *store.Snapshot, pods []*corev1.Pod) bool {
 				continue
 			}
 			r, _ := claims.ReplicationOf(v)
-			if t := claims.TransferOf(v); t.State == claims.Syncing && (r.Secondary != t.To || !r.InSync) {
+			t := claims.TransferOf(v)
+			targetInSync := r.Secondary == t.To && r.InSync
+			if t.State == claims.Syncing && !targetInSync {
 				return true
 			}
 		}

@@ -54,15 +54,22 @@ func (c *controller) deleteClaim(ctx context.Context, s *store.Snapshot, f facts
 // their successors out, which get the undeleted data.
 func stranded(f facts) []*corev1.Pod {
 	t := f.transfer
-	intact := f.claim != nil && f.claim.UID == t.Replaces && f.claim.DeletionTimestamp == nil
-	if t.Kind != claims.Undelete || !t.Evict || t.State == claims.Undeleting || t.State == claims.Replacing && intact {
+	if t.Kind != claims.Undelete || !t.Evict {
+		return nil
+	}
+	// As long as the former claim is not deleted, the writes of its pods are safe.
+	claimIntact := f.claim != nil && f.claim.UID == t.Replaces && f.claim.DeletionTimestamp == nil
+	deletionPending := t.State == claims.Replacing && claimIntact
+	if t.State == claims.Undeleting || deletionPending {
 		return nil
 	}
 	var pods []*corev1.Pod
 	for _, pod := range f.pods {
 		hadClaim := t.State == claims.Replacing || slices.Contains(t.Users, pod.UID)
 		misplaced := ownClaim(f) != nil && pod.Spec.NodeName != claims.LocalNode(f.volume) // scheduled for the former volume
-		if (hadClaim || misplaced) && pod.DeletionTimestamp == nil && metav1.GetControllerOf(pod) != nil {
+		usesFormerVolume := hadClaim || misplaced
+		evictable := pod.DeletionTimestamp == nil && metav1.GetControllerOf(pod) != nil
+		if usesFormerVolume && evictable {
 			pods = append(pods, pod)
 		}
 	}

@@ -69,7 +69,11 @@ func gather(s *store.Snapshot, v *corev1.PersistentVolume) facts {
 	}
 	for r := range s.Scan("pods", ref.Namespace, api.Key{}) {
 		pod, err := store.Decode[*corev1.Pod](s, r)
-		if err == nil && pod.Spec.NodeName != "" && !podstate.Done(pod) && claims.Uses(pod, v) {
+		if err != nil {
+			continue
+		}
+		mayRun := pod.Spec.NodeName != "" && !podstate.Done(pod)
+		if mayRun && claims.Uses(pod, v) {
 			f.pods = append(f.pods, pod)
 		}
 	}
@@ -322,5 +326,8 @@ func ownClaim(f facts) *corev1.PersistentVolumeClaim {
 // isDeleted reports whether the deletion of a volume ends its transfer. A deleted volume stays usable while
 // it is bound, but it does not move.
 func isDeleted(v *corev1.PersistentVolume, t claims.Transfer) bool {
-	return v.DeletionTimestamp != nil && (t.Kind == claims.Move || v.Status.Phase != corev1.VolumeBound)
+	if v.DeletionTimestamp == nil {
+		return false
+	}
+	return t.Kind == claims.Move || v.Status.Phase != corev1.VolumeBound
 }

@@ -361,7 +361,9 @@ func (c *controller) evict(ctx context.Context, f facts, pods []*corev1.Pod) err
 		}
 		err = fmt.Errorf("evict pod %s: %w", pod.Name, err)
 		converts := f.transfer.Kind == claims.Replicate || f.transfer.Kind == claims.Unreplicate
-		if (f.transfer.Overwrites() || converts) && !errors.Is(err, apierr.ErrUnavailable) {
+		// A request that kept waiting would take effect whenever the pods stop next.
+		mustNotWait := f.transfer.Overwrites() || converts
+		if mustNotWait && !errors.Is(err, apierr.ErrUnavailable) {
 			return finalError{err}
 		}
 		return err

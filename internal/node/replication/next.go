@@ -58,10 +58,11 @@ func call(kind replicas.Kind) Action { return Action{Op: Call, Change: kind} }
 // Next returns the worker's next action.
 func (w Worker) Next(o Observation) Action {
 	r := w.Record
+	mustDisconnect := o.Stopping || o.Disk == drbd.Diskless
 	switch {
-	case o.Promoted && (w.Node != r.Primary || r.Failed || o.Stopping || w.Session.Access == Barred):
+	case o.Promoted && w.mustStepDown(o):
 		return w.stepDown(o)
-	case (o.Stopping || o.Disk == drbd.Diskless) && o.Link != drbd.StandAlone:
+	case mustDisconnect && o.Link != drbd.StandAlone:
 		return Action{Op: Disconnect} // suspends a primary that has no disk
 	case o.Stopping:
 		return Action{}
@@ -77,6 +78,13 @@ func (w Worker) Next(o Observation) Action {
 		return Action{Op: Detach}
 	}
 	return Action{}
+}
+
+// mustStepDown reports whether a promoted device must stop taking writes.
+func (w Worker) mustStepDown(o Observation) bool {
+	deposed := w.Node != w.Record.Primary || w.Record.Failed // further writes would be lost to the other node's history
+	begun := w.Session.Access == Barred                      // a step-down is finished even if its reason has gone
+	return deposed || o.Stopping || begun
 }
 
 // stepDown demotes the device. The waiting writes succeed with Resume, so no process may be left to learn of them.
@@ -96,13 +104,14 @@ func (w Worker) stepDown(o Observation) Action {
 
 // start is for a primary that is not promoted, or whose disk has failed.
 func (w Worker) start(o Observation) Action {
+	mayHaveWritten := o.Promoted || w.Session.Access != Closed
 	switch {
 	case !o.Attached():
 		return Action{Op: Attach}
 	case o.Link != drbd.StandAlone:
 		return Action{Op: Disconnect} // a person has made a connected secondary the primary
-	case o.Disk == drbd.Diskless && !w.Record.Failed && (o.Promoted || w.Session.Access != Closed):
-		// Otherwise nothing was written, and the cause may be an interrupted Attach.
+	case o.Disk == drbd.Diskless && mayHaveWritten && !w.Record.Failed:
+		// The secondary may have writes that the disk lacks. Without writes, the cause may be an interrupted Attach.
 		return call(replicas.Fail)
 	case o.Disk == drbd.Diskless:
 		return Action{Op: Detach}
@@ -142,10 +151,12 @@ func (w Worker) serve(o Observation) Action {
 func (w Worker) follow(o Observation) Action {
 	r := w.Record
 	joined := r.Secret != "" && w.Session.Joined == r.Secret && o.Disk > drbd.Diskless
+	mayStayConnected := joined && !r.Wanted // a takeover begins by disconnecting
+	hasAllWrites := joined && o.Disk == drbd.UpToDate
 	switch {
-	case o.Link != drbd.StandAlone && (!joined || r.Wanted):
+	case o.Link != drbd.StandAlone && !mayStayConnected:
 		return Action{Op: Disconnect}
-	case r.InSync && (!joined || o.Disk != drbd.UpToDate):
+	case r.InSync && !hasAllWrites: // the record must stop vouching for this replica
 		return call(replicas.Leave)
 	case o.Disk == drbd.Diskless:
 		return Action{Op: Detach}

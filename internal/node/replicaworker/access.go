@@ -13,7 +13,13 @@ import (
 
 // admits reports whether pods may use the volume. After a restart of noded, the session suffices.
 func (st status) admits() bool {
-	return st.session.admits() && (!st.observed || st.device.Promoted && !st.device.Suspended)
+	if !st.session.admits() {
+		return false
+	}
+	if !st.observed {
+		return true
+	}
+	return st.device.Promoted && !st.device.Suspended
 }
 
 // why returns why the worker has not reached its goal.

@@ -49,12 +49,14 @@ func (w *worker) transact(a replication.Action, do func() error) error {
 func (w *worker) postpones(ctx context.Context, in input, a replication.Action) error {
 	reported := in.replication.Reports[w.set.cfg.Node].Port
 	endsSecret := a.Change == replicas.Start || a.Change == replicas.Join
+	portReported := reported != 0 && reported == w.session.Link.Port
+	knowsPeerPort := w.current(in) && w.session.Link.PeerPort != 0
 	switch {
 	case endsSecret && !in.synced:
 		return waitFor("the node has not reached the control plane, which decides which copy continues")
 	case endsSecret && in.replication.Unverified != 0:
 		return waitFor("the control plane was restored, and waits for both nodes")
-	case endsSecret && (reported == 0 || reported != w.session.Link.Port):
+	case endsSecret && !portReported:
 		return waitFor("the control plane has not received the node's report yet")
 	case a.Change == replicas.Join && time.Now().Before(w.nextJoin):
 		return waitFor("the last attempts to get in sync have failed")
@@ -62,7 +64,7 @@ func (w *worker) postpones(ctx context.Context, in input, a replication.Action) 
 		return w.growImage(in)
 	case a.Op == replication.Format && w.copy.Complete:
 		return w.awaitPrimary(ctx, in)
-	case a.Op == replication.Connect && (!w.current(in) || w.session.Link.PeerPort == 0):
+	case a.Op == replication.Connect && !knowsPeerPort:
 		return waitFor("the peer's port is not known yet")
 	case a.Op == replication.Connect:
 		return w.set.setLinks(ctx)

@@ -103,8 +103,10 @@ func (w *worker) endFormerReplication(in input) error {
 	cfg := w.set.cfg
 	r := in.replication
 	primary := r.Primary == cfg.Node
+	// A primary would spread stale data. A secondary may have the newest data, unless the new replication is the later.
+	needsChoice := primary || r.Epoch <= w.stored.Record.Epoch
 	switch {
-	case !claims.Chosen(in.volume) && (primary || r.Epoch <= w.stored.Record.Epoch):
+	case needsChoice && !claims.Chosen(in.volume):
 		return errors.New("the node's copy is from another replication of the volume, and may be stale: " +
 			"`wherry volume list` shows the other copy, and `wherry volume replicate CLAIM --off` keeps the primary's copy")
 	case primary && w.copy.Complete:
@@ -142,10 +144,11 @@ func (w *worker) preparePrimary(ctx context.Context, in input) error {
 	r := w.stored.Record
 	missing := w.copy.Kind == local.Missing
 	used := metav1.HasAnnotation(in.volume.ObjectMeta, claims.HasData) || in.replication.Reports[r.Secondary].Complete
+	hadData := used || r.InSync || r.Failed
 	switch {
 	case missing && claims.TransferOf(in.volume).BringsData():
 		return waitFor("the volume's data have not arrived yet")
-	case missing && (used || r.InSync || r.Failed):
+	case missing && hadData: // an empty image would overwrite the secondary
 		return errNoImage
 	case missing:
 		defer cfg.Storage.ReplicaChanged(w.name)

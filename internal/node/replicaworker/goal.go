@@ -34,12 +34,14 @@ const (
 func (w *worker) goal(in input, o replication.Observation, unstored error) goal {
 	node := w.set.cfg.Node
 	r := in.replication
+	atHome := in.volume != nil && claims.Home(in.volume) == node
+	deposed := r.Primary != node || r.Failed
 	switch {
 	case in.stopping, in.paused:
 		return idle
 	case !in.replicated && !in.synced:
 		return hold
-	case !in.replicated && in.volume != nil && claims.Home(in.volume) == node && o.Attached():
+	case !in.replicated && atHome && o.Attached():
 		return hold // the control plane has forgotten the record, see Recall
 	case !in.replicated:
 		return leave
@@ -47,11 +49,12 @@ func (w *worker) goal(in input, o replication.Observation, unstored error) goal 
 		return idle
 	case claims.Abandoned(in.volume):
 		return hold
-	case unstored != nil && w.current(in) && (r.Primary != node || r.Failed) && o.Promoted:
-		return idle // the disk that has failed also has the record
+	case unstored != nil && w.current(in) && deposed && o.Promoted:
+		// The disk that has failed also has the record. The node must stop writing, although it cannot store why.
+		return idle
 	case unstored != nil:
 		return hold
-	case in.synced && r.Primary == node && claims.MakePlain(in.volume) != "" && (r.ID != w.stored.ID || w.current(in)):
+	case w.mustMakePlain(in):
 		return makePlain
 	case r.ID == w.stored.ID || r.Unverified != 0:
 		return serve
@@ -66,7 +69,8 @@ func (w *worker) goal(in input, o replication.Observation, unstored error) goal 
 // current reports whether the assignment has a verified record from the control plane that is not older than the stored record.
 // Only then may the worker rely on the volume's other fields.
 func (w *worker) current(in input) bool {
-	return in.synced && in.replicated && in.replication.Unverified == 0 && in.replication.Epoch >= w.stored.Record.Epoch
+	verified := in.synced && in.replicated && in.replication.Unverified == 0
+	return verified && in.replication.Epoch >= w.stored.Record.Epoch
 }
 
 // serve takes the protocol's next step.
@@ -76,10 +80,11 @@ func (w *worker) serve(ctx context.Context, in input, o replication.Observation)
 		return err
 	}
 	uncontested := a.Op == "" || a.Op == replication.Attach || a.Change == replicas.Start
+	needsFiles := a.Op == replication.Attach || a.Op == replication.Format
 	switch {
 	case in.pause != nil && uncontested && w.stored.Record.Primary == w.set.cfg.Node:
 		return w.commitPause(ctx, in, o)
-	case !o.Attached() && (a.Op == replication.Attach || a.Op == replication.Format):
+	case needsFiles && !o.Attached():
 		if ready, err := w.prepare(ctx, in); !ready {
 			return err
 		}
@@ -114,6 +119,15 @@ func (w *worker) explainRest(in input, device drbd.State) error {
 		return errors.New("the disk has failed, and the copy may lack writes: " + remedy)
 	}
 	return errors.New("the copy is incomplete: " + remedy)
+}
+
+// mustMakePlain reports whether the control plane asks this node to convert its replica to a local volume.
+func (w *worker) mustMakePlain(in input) bool {
+	r := in.replication
+	asked := in.synced && r.Primary == w.set.cfg.Node && claims.MakePlain(in.volume) != ""
+	// An assignment that is older than the stored record may ask for a conversion that has been given up since.
+	stale := r.ID == w.stored.ID && !w.current(in)
+	return asked && !stale
 }
 
 // hold takes only the steps that need no record: it finishes a step-down, and suspends a primary that has lost its disk.

@@ -66,7 +66,8 @@ func (w *worker) beginChore(ctx context.Context, name string, do func(context.Co
 func (w *worker) mayResize(in input) bool {
 	r := w.stored.Record
 	device := w.copy.device
-	inSync := r.InSync && !r.Wanted && device.Promoted && device.Link == drbd.Connected && device.PeerDisk == drbd.UpToDate
+	mirroring := device.Promoted && device.Link == drbd.Connected && device.PeerDisk == drbd.UpToDate
+	inSync := mirroring && r.InSync && !r.Wanted
 	bothGrown := w.current(in) && in.replication.Reports[r.Secondary].Size >= w.copy.Size
 	return inSync && bothGrown && w.set.cfg.Disk.DeviceSize(w.handle) < w.copy.Size
 }

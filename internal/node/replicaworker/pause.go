@@ -49,7 +49,8 @@ func (s *Set) Discard(ctx context.Context, v *corev1.PersistentVolume, remove fu
 		if stored := w.status.stored; stored.ID == r.ID && stored.Record.Epoch > r.Epoch {
 			r.Record = stored.Record
 		}
-		if !deleted && (r.Has(s.cfg.Node) || r.Unverified != 0) {
+		mayBeNeeded := r.Has(s.cfg.Node) || r.Unverified != 0 // after a restore, a later record may name this node
+		if mayBeNeeded && !deleted {
 			return fmt.Errorf("node %s has one of its two copies", s.cfg.Node)
 		}
 		p.committed = true
@@ -162,8 +163,11 @@ func (s *Set) Recall(ctx context.Context, v *corev1.PersistentVolume) error {
 	}
 	chosen := claims.TransferOf(v).Kind == claims.Undelete
 	stored, err := loadRecord(s.cfg.Disk.RecordFile(handle))
-	if err != nil || stored.ID == "" && !chosen {
+	if err != nil {
 		return err
+	}
+	if stored.ID == "" && !chosen { // there is no record to take back, and only a person may make the image plain
+		return nil
 	}
 	if found, err := s.cfg.Disk.Inspect(handle); err != nil || found.Kind != local.Replicated {
 		return err

@@ -126,7 +126,9 @@ func (w *worker) sendReports(ctx context.Context) {
 func (w *worker) sendReport(ctx context.Context, id string, report claims.Report) error {
 	cfg := w.set.cfg
 	in := w.input()
-	if !in.synced || report.Epoch == 0 || !in.replication.Has(cfg.Node) || in.replication.Reports[cfg.Node] == report {
+	hasRole := in.synced && in.replication.Has(cfg.Node)
+	isNews := report.Epoch != 0 && report != in.replication.Reports[cfg.Node]
+	if !hasRole || !isNews {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)

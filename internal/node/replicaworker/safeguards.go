@@ -51,9 +51,13 @@ func (w *worker) refuseOlderDisk(ctx context.Context, in input) error {
 	cfg := w.set.cfg
 	r := in.replication
 	report := r.Reports[cfg.Node]
-	behind := w.stored.ID == r.ID && w.stored.Record.Epoch < report.Epoch || w.stored.ID == "" && report.Promoted
-	// A node with a problem also reports an epoch that it could not store.
-	if !behind || report.Problem != "" || r.Primary != cfg.Node || r.Failed || r.Unverified != 0 {
+	lacksReportedEpoch := w.stored.ID == r.ID && w.stored.Record.Epoch < report.Epoch
+	lacksAnyRecord := w.stored.ID == "" && report.Promoted
+	behind := lacksReportedEpoch || lacksAnyRecord
+	if !behind || report.Problem != "" { // a node with a problem also reports an epoch that it could not store
+		return nil
+	}
+	if r.Primary != cfg.Node || !r.PrimaryHasAllWrites() { // the record already keeps the node from starting with these data
 		return nil
 	}
 	if found, err := cfg.Disk.Inspect(w.handle); err != nil || found.Kind == local.Missing {

@@ -164,7 +164,8 @@ func (w *worker) run(ctx context.Context) {
 		} else {
 			due = time.After(retry.Next())
 		}
-		if link := w.copy.device.Link; due == nil && (link == drbd.Connecting || link == drbd.Resyncing) {
+		inProgress := w.copy.device.Link == drbd.Connecting || w.copy.device.Link == drbd.Resyncing
+		if due == nil && inProgress {
 			due = time.After(progressEvery)
 		}
 		w.rest(in, err)
@@ -347,7 +348,8 @@ func (w *worker) publish(change func(*status)) {
 	after := w.status
 	s.notifyLocked()
 	s.mu.Unlock()
-	if s.cfg.Storage != nil && (before.admits() != after.admits() || before.size != after.size) {
+	concernsPods := before.admits() != after.admits() || before.size != after.size
+	if concernsPods && s.cfg.Storage != nil {
 		s.cfg.Storage.ReplicaChanged(w.name)
 	}
 }

@@ -66,7 +66,12 @@ func snapshotOf(m *wherryv1.NodeSnapshot) (Snapshot, error) {
 		Consistency: m.GetConsistency(),
 		Paused:      time.Duration(m.GetPausedNanos()),
 	}
-	invalid := func(text string) bool { return len(text) > maxName || text != "" && !validName(text) }
+	invalid := func(text string) bool {
+		if text == "" { // only the handle is required
+			return false
+		}
+		return len(text) > maxName || !validName(text)
+	}
 	texts := []string{s.Handle, s.Volume, s.Namespace, s.Claim, s.Consistency}
 	if s.Handle == "" || s.Size < 0 || s.Used < 0 || slices.ContainsFunc(texts, invalid) {
 		return Snapshot{}, errors.New("its description of a snapshot is invalid")

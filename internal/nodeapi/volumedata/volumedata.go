@@ -117,7 +117,9 @@ func validOnly(node string, list []corev1.PersistentVolume) (valid []corev1.Pers
 	for _, v := range list {
 		ref := ptr.Deref(v.Spec.ClaimRef, corev1.ObjectReference{})
 		unclaimed := ref.Namespace == "" && ref.Name == ""
-		if plainName.MatchString(v.Name) && (unclaimed || plainName.MatchString(ref.Namespace) && plainName.MatchString(ref.Name)) {
+		plainClaim := plainName.MatchString(ref.Namespace) && plainName.MatchString(ref.Name)
+		validClaim := unclaimed || plainClaim
+		if plainName.MatchString(v.Name) && validClaim { // a node is not trusted, and its names are printed
 			valid = append(valid, v)
 		} else {
 			err = fmt.Errorf("node %s lists an invalid name: volume %q of claim %q", node, v.Name, ref.Namespace+"/"+ref.Name)
@@ -129,7 +131,8 @@ func validOnly(node string, list []corev1.PersistentVolume) (valid []corev1.Pers
 // missesSomethingElse reports whether a Status says that something other than a volume is missing, such as
 // the node. That says nothing about the volume.
 func missesSomethingElse(st metav1.Status) bool {
-	aboutData := st.Details != nil && (st.Details.Kind == "persistentvolumes" || st.Details.Kind == SnapshotResource)
+	kind := ptr.Deref(st.Details, metav1.StatusDetails{}).Kind
+	aboutData := kind == "persistentvolumes" || kind == SnapshotResource
 	return st.Reason == metav1.StatusReasonNotFound && !aboutData
 }
 

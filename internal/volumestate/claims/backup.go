@@ -81,13 +81,16 @@ func HookOf(p *corev1.Pod, phase string) (*Hook, error) {
 	h := &Hook{Phase: phase, Container: cmp.Or(get("container"), p.Spec.Containers[0].Name), Command: []string{get("command")},
 		Optional: strings.EqualFold(get("on-error"), "Continue")}
 	var err error
-	switch h.Timeout, err = time.ParseDuration(cmp.Or(get("timeout"), "30s")); {
-	case err != nil || h.Timeout <= 0:
+	if h.Timeout, err = time.ParseDuration(cmp.Or(get("timeout"), "30s")); err != nil || h.Timeout <= 0 {
 		return nil, fmt.Errorf("annotation %stimeout: must be a duration such as 5m", prefixes[i])
-	case strings.HasPrefix(get("command"), "[") && (json.Unmarshal([]byte(get("command")), &h.Command) != nil || len(h.Command) == 0):
-		return nil, fmt.Errorf(`annotation %scommand: must be a program, or a JSON list such as ["sh", "-c", "sync"]`, prefixes[i])
-	case !slices.ContainsFunc(slices.Concat(p.Spec.Containers, p.Spec.InitContainers),
-		func(c corev1.Container) bool { return c.Name == h.Container }):
+	}
+	if command := get("command"); strings.HasPrefix(command, "[") {
+		if err := json.Unmarshal([]byte(command), &h.Command); err != nil || len(h.Command) == 0 {
+			return nil, fmt.Errorf(`annotation %scommand: must be a program, or a JSON list such as ["sh", "-c", "sync"]`, prefixes[i])
+		}
+	}
+	containers := slices.Concat(p.Spec.Containers, p.Spec.InitContainers)
+	if !slices.ContainsFunc(containers, func(c corev1.Container) bool { return c.Name == h.Container }) {
 		return nil, fmt.Errorf("annotation %scontainer: must name a container of the pod", prefixes[i])
 	}
 	h.Timeout = min(h.Timeout, MaxHookTimeout)

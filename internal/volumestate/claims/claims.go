@@ -116,7 +116,10 @@ func ClaimOf(
 // pre-bind a volume, matches by name.
 func Reserved(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
 	r := v.Spec.ClaimRef
-	return r != nil && r.Namespace == c.Namespace && r.Name == c.Name && (r.UID == "" || r.UID == c.UID)
+	if r == nil || r.Namespace != c.Namespace || r.Name != c.Name {
+		return false
+	}
+	return r.UID == "" || r.UID == c.UID // with another UID, the volume has the data of a former claim of that name
 }
 
 // Claimed returns a copy of v with claimRef set to c, or v if it is set already.

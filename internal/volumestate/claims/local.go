@@ -52,7 +52,8 @@ func FindClass(name string, get func(name string) (*storagev1.StorageClass, erro
 // LocalNode returns the node in a local volume's node affinity, or "" for other volumes. During a move, the
 // data is still on another node: see Home.
 func LocalNode(v *corev1.PersistentVolume) string {
-	if v.Spec.CSI == nil || v.Spec.CSI.Driver != LocalDriver || v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required == nil {
+	local := v.Spec.CSI != nil && v.Spec.CSI.Driver == LocalDriver
+	if !local || v.Spec.NodeAffinity == nil || v.Spec.NodeAffinity.Required == nil {
 		return ""
 	}
 	for _, t := range v.Spec.NodeAffinity.Required.NodeSelectorTerms {
@@ -114,6 +115,7 @@ func LocalRefusal(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim
 				"use ReadWriteOnce or a class of network storage", class.Name, m)
 		}
 	}
+	namesSource := c.Spec.DataSourceRef != nil || c.Spec.DataSource != nil
 	switch {
 	case ptr.Deref(class.VolumeBindingMode, "") != storagev1.VolumeBindingWaitForFirstConsumer:
 		return fmt.Sprintf("class %q must have volumeBindingMode WaitForFirstConsumer, since its volumes are on one node", class.Name)
@@ -125,7 +127,7 @@ func LocalRefusal(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim
 			"use Filesystem, or a PersistentVolume with a disk of its own", class.Name)
 	case c.Spec.Selector != nil:
 		return fmt.Sprintf("spec.selector selects existing volumes, but class %q creates new ones: remove the selector", class.Name)
-	case (c.Spec.DataSourceRef != nil || c.Spec.DataSource != nil) && !HasSource(c):
+	case namesSource && !HasSource(c): // the volume would be empty, although the claim asks for data
 		return fmt.Sprintf("class %q supports only a PersistentVolumeClaim or a VolumeSnapshot of the same namespace as spec.dataSource",
 			class.Name)
 	case ptr.Deref(c.Spec.VolumeAttributesClassName, "") != "":

@@ -55,7 +55,13 @@ func CheckOwner(c *corev1.PersistentVolumeClaim, p *corev1.Pod) error {
 // once the claim is being deleted. A terminated pod still blocks its claims, except its ephemeral claims.
 func InUse(c *corev1.PersistentVolumeClaim, p *corev1.Pod) bool {
 	return p.Namespace == c.Namespace && p.Spec.NodeName != "" && slices.ContainsFunc(OfPod(p), func(u Use) bool {
-		return u.Claim == c.Name && (!u.Ephemeral || !ended(p) && metav1.IsControlledBy(c, p))
+		if u.Claim != c.Name {
+			return false
+		}
+		if !u.Ephemeral {
+			return true
+		}
+		return !ended(p) && metav1.IsControlledBy(c, p) // a pod never mounts the ephemeral claim of another owner
 	})
 }
 

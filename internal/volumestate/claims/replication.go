@@ -124,7 +124,8 @@ func WithReplication(v *corev1.PersistentVolume, r Replication) *corev1.Persiste
 	was, _ := ReplicationOf(v)
 	copies := slices.DeleteFunc(CopiesOf(v), func(node string) bool { return slices.Contains(was.Unconfirmed, node) })
 	unlisted := slices.ContainsFunc(r.Nodes(), func(node string) bool { return !slices.Contains(copies, node) })
-	if (unlisted || len(was.Unconfirmed) > 0) && v.DeletionTimestamp == nil { // a deleted volume cannot get the finalizer
+	listChanges := unlisted || len(was.Unconfirmed) > 0
+	if listChanges && v.DeletionTimestamp == nil { // a deleted volume cannot get the finalizer
 		SetCopies(next, append(copies, r.Nodes()...))
 	}
 	return next
@@ -144,7 +145,10 @@ func (r Replication) Nodes() []string {
 
 // Has reports whether a node is the primary or the secondary.
 func (r Replication) Has(node string) bool {
-	return node != "" && (node == r.Primary || node == r.Secondary)
+	if node == "" { // equals the Secondary of a record that has no secondary
+		return false
+	}
+	return node == r.Primary || node == r.Secondary
 }
 
 // SecondaryReady returns the argument of [replicas.Record.Apply]. secondary is the secondary's Node, or nil if that does not exist.
@@ -165,8 +169,10 @@ func Forced(v *corev1.PersistentVolume, node string) (*corev1.PersistentVolume, 
 	if node != r.Primary && TransferOf(v).tiedToPrimary() {
 		v = GiveUp(v, "node "+node+" was promoted by force")
 	}
-	doubtful := slices.ContainsFunc(r.Unconfirmed, func(other string) bool { return other != node })
-	if Replicated(v) && node != "" && (!r.Has(node) || doubtful) {
+	// An unconfirmed node must not become the secondary: a lying node may have named it, and it would get the data.
+	otherUnconfirmed := slices.ContainsFunc(r.Unconfirmed, func(other string) bool { return other != node })
+	losesSecondary := !r.Has(node) || otherUnconfirmed
+	if Replicated(v) && node != "" && losesSecondary {
 		r.Record = r.OnlyOn(node)
 		return WithReplication(v, r), nil
 	}

@@ -38,11 +38,20 @@ func (r Report) Limited() Report {
 // isToken reports whether text is empty, or short and alphanumeric. A node passes its peer's secret to a program.
 func isToken(text string) bool {
 	return len(text) <= maxToken && !strings.ContainsFunc(text, func(c rune) bool {
-		return c > unicode.MaxASCII || !unicode.IsLetter(c) && !unicode.IsDigit(c)
+		alphanumeric := unicode.IsLetter(c) || unicode.IsDigit(c)
+		return c > unicode.MaxASCII || !alphanumeric
 	})
 }
 
 func isNodeName(name string) bool { return len(validation.IsDNS1123Subdomain(name)) == 0 }
+
+// hasValidNodes reports whether the primary is a node, and the secondary is either absent or another node.
+func (r Replication) hasValidNodes() bool {
+	if !isNodeName(r.Primary) || r.Primary == r.Secondary {
+		return false
+	}
+	return r.Secondary == "" || isNodeName(r.Secondary)
+}
 
 // ValidateReplication checks the annotation ReplicationAnnotation, and the parts of a volume that must agree with it.
 func ValidateReplication(v *corev1.PersistentVolume) field.ErrorList {
@@ -61,7 +70,7 @@ func ValidateReplication(v *corev1.PersistentVolume) field.ErrorList {
 		problem = fmt.Sprintf("must have an id, and id and secret must be at most %d letters and digits", maxToken)
 	case r.Epoch == 0:
 		problem = "must have an epoch"
-	case !isNodeName(r.Primary) || r.Secondary != "" && !isNodeName(r.Secondary) || r.Primary == r.Secondary:
+	case !r.hasValidNodes():
 		problem = "must name a node as the primary, and no node or another node as the secondary"
 	case LocalNode(v) != r.Primary:
 		problem = fmt.Sprintf("spec.nodeAffinity must name the primary, node %s: `wherry volume move` moves the volume", r.Primary)

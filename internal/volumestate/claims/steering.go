@@ -14,10 +14,11 @@ import (
 func beginReplicated(v *corev1.PersistentVolume, node string, t Transfer, first TransferState) (*corev1.PersistentVolume, error) {
 	r, _ := ReplicationOf(v)
 	t.Replicate = t.Kind == Replicate
+	mayStartOnNode := node == r.Primary && r.PrimaryHasAllWrites()
 	switch {
 	case t.Kind == Handover, t.Kind == Revert:
 		t.To = node
-	case t.Kind == Restore && (node != r.Primary || r.Failed || r.Unverified != 0):
+	case t.Kind == Restore && !mayStartOnNode:
 		forced, err := Forced(v, node)
 		if err != nil {
 			return nil, err
@@ -35,7 +36,10 @@ func (t Transfer) replicates() bool { return t.Active() && t.Replicate }
 // tiedToPrimary reports whether the transfer is active and cannot continue on a primary that a person has forced. The former
 // primary may have received data that the new primary lacks, or the transfer would undo the person's choice.
 func (t Transfer) tiedToPrimary() bool {
-	return t.Active() && (t.To != "" || t.State == Receiving)
+	if !t.Active() {
+		return false
+	}
+	return t.To != "" || t.State == Receiving
 }
 
 // Abandoned reports whether a volume is deleted and has no claim, so that its copies may go to the trash.
@@ -46,7 +50,14 @@ func Abandoned(v *corev1.PersistentVolume) bool {
 // Steered reports whether package volumetransfer chooses the secondary of a replicated volume at present.
 func Steered(v *corev1.PersistentVolume) bool {
 	t := TransferOf(v)
-	return Abandoned(v) || t.Active() && (t.To != "" || t.Kind == Unreplicate)
+	switch {
+	case Abandoned(v): // the secondary is dropped before the data go to the trash
+		return true
+	case !t.Active():
+		return false
+	default: // the node To becomes the secondary, and Unreplicate drops the secondary
+		return t.To != "" || t.Kind == Unreplicate
+	}
 }
 
 // MakePlain returns the ID of the transfer for which the primary must remove the metadata of its image, or "". The primary
@@ -54,7 +65,11 @@ func Steered(v *corev1.PersistentVolume) bool {
 func MakePlain(v *corev1.PersistentVolume) string {
 	t := TransferOf(v)
 	r, replicated := ReplicationOf(v)
-	if !replicated || t.State != Unreplicating || r.Secondary != "" || r.Failed || r.Unverified != 0 {
+	if !replicated || t.State != Unreplicating {
+		return ""
+	}
+	// The plain image will be all that the volume has, so no other node may have, or be about to get, later writes.
+	if r.Secondary != "" || !r.PrimaryHasAllWrites() {
 		return ""
 	}
 	return t.ID

@@ -198,10 +198,16 @@ func Begin(v *corev1.PersistentVolume, node string, t Transfer) (*corev1.Persist
 	if Replicated(v) {
 		return beginReplicated(v, node, t, transitions[first].state)
 	}
-	if t.Kind == Handover || t.Kind == Unreplicate && !TransferOf(v).replicates() {
+	// The volume has no record yet, but the transfer that t replaces may have been about to give it a record.
+	converting := TransferOf(v).replicates()
+	switch {
+	case t.Kind == Handover, t.Kind == Unreplicate && !converting:
 		return nil, fmt.Errorf("volume %s is not replicated", v.Name)
+	case t.Kind == Unreplicate:
+		t.Replicate = false
+	case t.Kind == Replicate, converting:
+		t.Replicate = true
 	}
-	t.Replicate = t.Kind != Unreplicate && (t.Replicate || t.Kind == Replicate || TransferOf(v).replicates())
 	home := Home(v)
 	if t.Kind == Move && node != home {
 		t.From = home

@@ -3,6 +3,7 @@ package replicas
 import (
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // Kind is a kind of change.
@@ -151,11 +152,16 @@ func (r Record) authorizes(c Change) bool {
 
 // refusal returns the reason for which the record's state does not allow a change, or "".
 func (r Record) refusal(c Change, secondaryReady bool) string {
-	continues := c.Kind == Start || c.Kind == Alone || c.Kind == Reject
+	continues := c.Kind == Start || c.Kind == Alone || c.Kind == Reject // the primary goes on without the secondary
+	reliesOnPrimary := continues || slices.Contains([]Kind{Synced, Replace, Drop}, c.Kind)
+	handsOver := c.Kind == Want || c.Kind == Promote
+	isNewSecret := c.Secret != "" && c.Secret != r.Secret
+	targetHasReplica := c.Target != "" && slices.Contains([]string{r.Primary, r.Secondary}, c.Target)
+	targetIsThirdNode := c.Target != "" && !targetHasReplica
 	switch {
 	case r.Unverified != 0 && c.Kind != Verify && c.Kind != Force:
 		return "the control plane was restored, and waits for both nodes"
-	case r.Failed && (continues || c.Kind == Synced || c.Kind == Replace || c.Kind == Drop):
+	case r.Failed && reliesOnPrimary: // the secondary may have the only intact writes
 		return "the primary's disk has failed, and its copy may lack writes"
 	case r.InSync && secondaryReady && c.Kind == Start:
 		return "the secondary is in sync, and takes over"
@@ -163,17 +169,17 @@ func (r Record) refusal(c Change, secondaryReady bool) string {
 		return "the secondary is taking over"
 	case r.InSync && c.Kind == Join:
 		return "the secondary is in sync"
-	case !r.InSync && (c.Kind == Want || c.Kind == Promote):
+	case !r.InSync && handsOver: // the secondary may lack acknowledged writes
 		return "the secondary is not in sync"
 	case c.Kind == Promote && !r.Wanted:
 		return "the secondary was not asked to take over"
 	case c.Kind == Synced && r.Secret == "":
 		return "the secondary has not joined"
-	case c.Kind == Join && (c.Secret == "" || c.Secret == r.Secret):
+	case c.Kind == Join && !isNewSecret: // the secret tells this Join from the last
 		return "a Join needs a new secret"
-	case c.Kind == Replace && (c.Target == "" || c.Target == r.Primary || c.Target == r.Secondary):
+	case c.Kind == Replace && !targetIsThirdNode:
 		return "the new secondary must be a third node"
-	case c.Kind == Force && (c.Target == "" || c.Target != r.Primary && c.Target != r.Secondary):
+	case c.Kind == Force && !targetHasReplica:
 		return "the new primary must have a copy"
 	case c.Kind == Verify && c.Stored.Epoch > r.Epoch && c.Stored.malformed():
 		return "the stored record is malformed"

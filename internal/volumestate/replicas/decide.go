@@ -19,13 +19,16 @@ type Facts struct {
 // Decide returns the controller's next change, if there is any.
 func Decide(r Record, f Facts) (Change, bool) {
 	primaryDown := f.PrimaryLost || f.PrimaryDemoted || r.Failed
+	shouldHandOver := primaryDown || f.Move
+	canHandOver := r.InSync && f.SecondaryReady // only a secondary that is in sync has every acknowledged write
+	needsSecondary := f.SecondaryGone || r.Secondary == ""
 	switch {
 	case r.Unverified != 0:
 		return Change{}, false
-	case r.InSync && !r.Wanted && f.SecondaryReady && (primaryDown || f.Move):
+	case shouldHandOver && canHandOver && !r.Wanted:
 		return Change{Kind: Want, Epoch: r.Epoch}, true
 	// While the primary is down, the record must go on naming the other copy: a person may need it.
-	case !primaryDown && f.Spare != "" && (f.SecondaryGone || r.Secondary == ""):
+	case needsSecondary && !primaryDown && f.Spare != "":
 		return Change{Kind: Replace, Epoch: r.Epoch, Target: f.Spare}, true
 	}
 	return Change{}, false

@@ -55,12 +55,30 @@ func (r Record) OnlyOn(node string) Record {
 
 // Awaits reports whether the record waits for node's Verify.
 func (r Record) Awaits(node string) bool {
-	return r.Unverified != 0 && node != "" && (node == r.Primary && !r.PrimaryVerified || node == r.Secondary && !r.SecondaryVerified)
+	if r.Unverified == 0 || node == "" {
+		return false
+	}
+	asPrimary := node == r.Primary && !r.PrimaryVerified
+	asSecondary := node == r.Secondary && !r.SecondaryVerified
+	return asPrimary || asSecondary
 }
+
+// PrimaryHasAllWrites reports whether the record vouches for the primary's data: its disk has not failed, and no restore may have
+// lost a later record with another primary.
+func (r Record) PrimaryHasAllWrites() bool { return !r.Failed && r.Unverified == 0 }
 
 // malformed reports whether no sequence of changes leads to the record.
 func (r Record) malformed() bool {
-	return r.Epoch >= 1<<62 || r.Primary == "" || r.Primary == r.Secondary || r.InSync && r.Secret == "" || r.Wanted && !r.InSync
+	switch {
+	case r.Epoch >= 1<<62: // later epochs could overflow
+		return true
+	case r.Primary == "", r.Primary == r.Secondary:
+		return true
+	case r.InSync && r.Secret == "": // Synced needs a Join
+		return true
+	default:
+		return r.Wanted && !r.InSync // Want needs a secondary that is in sync
+	}
 }
 
 // degraded returns the record with the secondary's Join ended.

@@ -14,7 +14,10 @@ import (
 
 // Watching reports whether an obstacle could still change the course of the record's update.
 func (r Record) Watching() bool {
-	return r.Data && r.Update != nil && r.Update.Obstacle == "" && r.Update.Phase != Reverting
+	if !r.Data || r.Update == nil {
+		return false
+	}
+	return r.Update.Obstacle == "" && r.Update.Phase != Reverting // the first obstacle stays, and a revert has no way back
 }
 
 // Obstacle returns why a pod forbids an automatic revert of an update, or "". services are of the workload's namespace.

@@ -172,7 +172,7 @@ func (r Record) Runs(ordinal int) string {
 	switch {
 	case u == nil || !r.Data:
 		return r.Current
-	case (u.Phase == Stopping || u.Phase == Snapshotting) && u.Ordinal == ordinal:
+	case u.Preparing() && u.Ordinal == ordinal: // no pod may write between the snapshot and the new revision
 		return ""
 	case !slices.Contains(u.Started, ordinal):
 		return u.From
@@ -216,6 +216,15 @@ func (r Record) Undoable() *Update {
 
 // Undoing reports whether the update is on its way back.
 func (u *Update) Undoing() bool { return u.Phase == Aborting || u.Phase == Reverting }
+
+// Preparing reports whether the pods of u.Ordinal are stopped for their snapshots.
+func (u *Update) Preparing() bool { return u.Phase == Stopping || u.Phase == Snapshotting }
+
+// needsPerson reports whether the update is stuck: its revert fails, or it runs past its deadline and was not rolled back.
+func (u *Update) needsPerson() bool {
+	runsLate := u.Overdue && u.Phase == Running
+	return u.Problem != "" || runsLate
+}
 
 // Snapshots returns the volumes that have, or are getting, a snapshot. u may be nil.
 func (u *Update) Snapshots() []Volume {

@@ -12,10 +12,11 @@ import (
 func (w Workload) Unprotected(lookup Lookup, services []*corev1.Service) string {
 	first, _, _ := w.Ordinals()
 	written, err := w.Writes(w.Template, first)
+	writesData := len(written) > 0 || err != nil // the error names a writable volume that is no claim
 	switch {
 	case !podspec.WaitsForReadiness(&w.Template.Spec):
 		return "it has no readiness probe"
-	case !w.WithData() && (len(written) > 0 || err != nil):
+	case !w.WithData() && writesData:
 		return "it writes data, and lacks the annotation " + podspec.AutoRollback + ": " + podspec.WithData
 	case !w.WithData() && !(podspec.Enabled(w, podspec.AutoRollback) && w.rollsOut()):
 		return "it lacks the annotation " + podspec.AutoRollback
@@ -55,7 +56,7 @@ func (w Workload) Rollout() Rollout {
 	switch {
 	case !observed || w.AwaitsRecord():
 		return InProgress
-	case u != nil && (u.Problem != "" || u.Overdue && u.Phase == Running):
+	case u != nil && u.needsPerson():
 		return Failed
 	case r.Delay != nil:
 		return Failed

@@ -97,7 +97,10 @@ func (w Workload) WithData() bool {
 
 // NeedsRecord reports whether the workload asks for rollbacks by a record. Without data, a Deployment rolls back by itself.
 func (w Workload) NeedsRecord() bool {
-	return w.WithData() || w.set != nil && podspec.Enabled(w, podspec.AutoRollback) && w.rollsOut()
+	if w.WithData() {
+		return true
+	}
+	return w.set != nil && podspec.Enabled(w, podspec.AutoRollback) && w.rollsOut()
 }
 
 // rollsOut reports whether a change of the template replaces the pods.
@@ -111,7 +114,10 @@ func (w Workload) AwaitsRecord() bool {
 	if !w.NeedsRecord() || w.GetDeletionTimestamp() != nil {
 		return false
 	}
-	return w.GetAnnotations()[RecordAnnotation] == "" || w.WithData() && !RecordOf(w).Data
+	if w.GetAnnotations()[RecordAnnotation] == "" {
+		return true
+	}
+	return w.WithData() && !RecordOf(w).Data // the record does not cover the claims yet
 }
 
 // Ordinals returns the range of the wanted ordinals, without end. An update leaves the ordinals below partition alone.
@@ -197,7 +203,8 @@ func Downgrades(running, wanted, old *corev1.PodTemplateSpec) bool {
 	sameImages := func(t *corev1.PodTemplateSpec) bool {
 		return t != nil && slices.Equal(podstate.Images(&corev1.Pod{Spec: t.Spec}), podstate.Images(&corev1.Pod{Spec: old.Spec}))
 	}
-	return SameVersion(wanted, old) || sameImages(wanted) && !sameImages(running)
+	returnsToImages := sameImages(wanted) && !sameImages(running)
+	return SameVersion(wanted, old) || returnsToImages
 }
 
 // RestoreAnnotations changes the annotations of a workload that returns to the template of an earlier revision.

@@ -51,7 +51,9 @@ func Taken(c *Content) bool { return c.Status != nil && c.Status.SnapshotHandle 
 
 // Failed reports whether the driver has given up taking the snapshot of a content.
 func Failed(c *Content) bool {
-	return c.Spec.Source.VolumeHandle != nil && !Taken(c) && ContentProblem(c) != "" && !metav1.HasAnnotation(c.ObjectMeta, BeingCreated)
+	requested := c.Spec.Source.VolumeHandle != nil && !Taken(c)
+	stillTrying := metav1.HasAnnotation(c.ObjectMeta, BeingCreated)
+	return requested && ContentProblem(c) != "" && !stillTrying
 }
 
 // Orphaned reports whether the cluster has created a content for data without one, and no snapshot has got it since.

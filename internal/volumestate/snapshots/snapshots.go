@@ -213,7 +213,10 @@ func ContentName(s *Snapshot) string {
 // matches by name.
 func Reserved(c *Content, s *Snapshot) bool {
 	ref := c.Spec.VolumeSnapshotRef
-	return c.Name == ContentName(s) && ref.Namespace == s.Namespace && ref.Name == s.Name && (ref.UID == "" || ref.UID == s.UID)
+	if c.Name != ContentName(s) || ref.Namespace != s.Namespace || ref.Name != s.Name {
+		return false
+	}
+	return ref.UID == "" || ref.UID == s.UID // with another UID, the content has the data of a former snapshot of that name
 }
 
 // Bound reports whether a snapshot and a content name each other. The author of a snapshot can name any content, so
