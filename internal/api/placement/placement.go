@@ -17,6 +17,19 @@ func NodeReady(n *corev1.Node) bool {
 	})
 }
 
+// ReadyCondition returns a node's condition Ready, or the zero value if the node has never reported. n may be nil.
+func ReadyCondition(n *corev1.Node) corev1.NodeCondition {
+	if n == nil {
+		return corev1.NodeCondition{}
+	}
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady {
+			return c
+		}
+	}
+	return corev1.NodeCondition{}
+}
+
 // Tolerated reports whether one of the tolerations covers a taint.
 func Tolerated(list []corev1.Toleration, taint *corev1.Taint) bool {
 	for i := range list {

@@ -20,6 +20,14 @@ const (
 // must have written it. A delay that starts at such a date must not be awaited.
 func Ahead(t, now time.Time) bool { return t.Sub(now) > maxSkew }
 
+// Later returns the later of two times.
+func Later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
 // Sleep waits for d. It returns early if ctx ends, if wake (which may be nil) receives, or if the
 // wall clock jumps in either direction, as it also does when a suspended machine resumes.
 func Sleep(ctx context.Context, d time.Duration, wake <-chan struct{}) {

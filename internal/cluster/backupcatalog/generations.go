@@ -86,7 +86,7 @@ func Merge(
 
 // Recorded returns the generations that a leader has recorded.
 func Recorded(list []Generation) []Generation {
-	return filter(list, func(g Generation) bool { return !g.Found })
+	return slices.DeleteFunc(slices.Clone(list), func(g Generation) bool { return g.Found })
 }
 
 // Lost returns the recorded generation that Pick would choose, if it is not among those that are present.
@@ -116,7 +116,7 @@ func positionOf(t time.Time, list []Generation) int {
 // that is consistent. A zero time means no limit.
 func Pick(list []Generation, at time.Time) (Generation, bool) {
 	if !at.IsZero() {
-		list = filter(list, func(g Generation) bool { return !g.Time.After(at) })
+		list = slices.DeleteFunc(slices.Clone(list), func(g Generation) bool { return g.Time.After(at) })
 	}
 	if len(list) == 0 {
 		return Generation{}, false
@@ -128,9 +128,4 @@ func Pick(list []Generation, at time.Time) (Generation, bool) {
 		}
 	}
 	return newest, true
-}
-
-// filter returns a new list of the generations that match.
-func filter(list []Generation, match func(Generation) bool) []Generation {
-	return slices.DeleteFunc(slices.Clone(list), func(g Generation) bool { return !match(g) })
 }

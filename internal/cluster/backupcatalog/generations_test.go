@@ -61,9 +61,7 @@ func TestRetentionOverYears(t *testing.T) {
 	} {
 		later := s
 		nightly(&later, start.AddDate(c.years, 0, 0), c.days, c.like)
-		lost := filter(s.Generations, func(g Generation) bool {
-			return !slices.Contains(later.Generations, g)
-		})
+		lost := slices.DeleteFunc(slices.Clone(s.Generations), func(g Generation) bool { return slices.Contains(later.Generations, g) })
 		if len(lost) > c.mayLose || len(later.Generations) > 46 {
 			t.Errorf("%s: lost %s and has %d generations, want at most %d lost and 46 generations",
 				c.name, ids(lost), len(later.Generations), c.mayLose)
@@ -135,7 +133,7 @@ func TestRetain(t *testing.T) {
 		if ids(retained) != c.want {
 			t.Errorf("%s: of %q, retained %q, want %q", c.name, ids(c.all), ids(retained), c.want)
 		}
-		rest := filter(c.all, func(g Generation) bool { return !slices.Contains(retained, g) })
+		rest := slices.DeleteFunc(slices.Clone(c.all), func(g Generation) bool { return slices.Contains(retained, g) })
 		if got := strings.Join(expired, " "); got != ids(rest) {
 			t.Errorf("%s: expired %q, want %q", c.name, got, ids(rest))
 		}
@@ -171,7 +169,8 @@ func TestFullRecordDropsFoundGenerationsFirst(t *testing.T) {
 	s := Series{Generations: []Generation{{ID: "oldest", Consistent: true}}}
 	s.Generations = append(s.Generations, slices.Repeat([]Generation{{ID: "found", Found: true}}, maxGenerations-1)...)
 	s.Add(Generation{ID: "newest", Consistent: true})
-	if got := ids(filter(s.Generations, Generation.good)); got != "oldest newest" || len(s.Generations) != maxGenerations {
+	good := slices.DeleteFunc(slices.Clone(s.Generations), func(g Generation) bool { return !g.good() })
+	if got := ids(good); got != "oldest newest" || len(s.Generations) != maxGenerations {
 		t.Errorf("recorded %q among %d generations, want %q among %d", got, len(s.Generations), "oldest newest", maxGenerations)
 	}
 }

@@ -23,7 +23,8 @@ func Retain(all []Generation, rule settings.Backup) (retained []Generation, expi
 		func(g Generation) bool { return !g.Found },
 		Generation.good,
 	} {
-		for _, g := range selected(filter(all, grade), rule) {
+		graded := slices.DeleteFunc(slices.Clone(all), func(g Generation) bool { return !grade(g) })
+		for _, g := range selected(graded, rule) {
 			stay[g.ID] = true
 		}
 	}
@@ -54,7 +55,7 @@ func recent(list []Generation) []Generation {
 	}
 	newest := list[len(list)-1]
 	last := list[max(len(list)-maxRecent, 0):]
-	return filter(last, func(g Generation) bool { return newest.Time.Sub(g.Time).Abs() < 24*time.Hour })
+	return slices.DeleteFunc(slices.Clone(last), func(g Generation) bool { return newest.Time.Sub(g.Time).Abs() >= 24*time.Hour })
 }
 
 // lastOfPeriods returns the last generation of each of the newest n periods that have a generation.

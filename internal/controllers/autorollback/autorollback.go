@@ -103,18 +103,18 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 	}
 	var d decision
 	if w, ok := rollback.Of(obj); ok && concerns(w) {
-		f := &facts{Workload: w, state: s, rewound: c.rewound(s), now: time.Now(), dates: &c.dates, id: rand.String(6)}
-		f.checkSnapshot = func(claim string) error {
+		o := &observation{Workload: w, state: s, rewound: c.rewound(s), now: time.Now(), dates: &c.dates, id: rand.String(6)}
+		o.checkSnapshot = func(claim string) error {
 			return c.write.CheckRecreate(ctx, newSnapshot(w, rollback.Volume{Claim: claim, Snapshot: "update-check"}))
 		}
-		if err := f.gather(); err != nil {
+		if err := o.gather(); err != nil {
 			return 0, err
 		}
-		d = decide(f)
-		if stored, err := c.store(ctx, f, d); stored || err != nil {
+		d = decide(o)
+		if stored, err := c.store(ctx, o, d); stored || err != nil {
 			return 0, err // the write causes the next decision
 		}
-		if err := c.act(ctx, f, d); err != nil {
+		if err := c.act(ctx, o, d); err != nil {
 			return d.requeueAfter, err
 		}
 	}
@@ -123,8 +123,8 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, key recon
 }
 
 // store writes the state of a decision, and reports whether it differs from the stored state.
-func (c *controller) store(ctx context.Context, f *facts, d decision) (bool, error) {
-	next, _ := rollback.Of(f.DeepCopyObject().(api.Object))
+func (c *controller) store(ctx context.Context, o *observation, d decision) (bool, error) {
+	next, _ := rollback.Of(o.DeepCopyObject().(api.Object))
 	annotations := next.GetAnnotations()
 	if annotations == nil {
 		annotations = map[string]string{}
@@ -141,7 +141,7 @@ func (c *controller) store(ctx context.Context, f *facts, d decision) (bool, err
 		delete(annotations, rollback.RequestAnnotation)
 	}
 	if d.restore != "" {
-		r := f.revisions[d.restore]
+		r := o.revisions[d.restore]
 		r.template.DeepCopyInto(next.Template)
 		rollback.RestoreAnnotations(annotations, r.object, r.template)
 	}
@@ -152,26 +152,26 @@ func (c *controller) store(ctx context.Context, f *facts, d decision) (bool, err
 	case !has && d.finalizer && next.GetDeletionTimestamp() == nil:
 		next.SetFinalizers(append(next.GetFinalizers(), rollback.Finalizer))
 	}
-	if equality.Semantic.DeepEqual(next.Object, f.Object) {
+	if equality.Semantic.DeepEqual(next.Object, o.Object) {
 		return false, nil
 	}
 	if _, err := c.write.Update(ctx, next.Object); err != nil {
-		return false, fmt.Errorf("write the record of %s: %w", f, err)
+		return false, fmt.Errorf("write the record of %s: %w", o, err)
 	}
 	for _, e := range d.events {
-		c.events.Event(f.Object, e.kind, e.reason, e.message)
+		c.events.Event(o.Object, e.kind, e.reason, e.message)
 	}
 	return true, nil
 }
 
 // act begins the snapshots and reverts that the stored state asks for.
-func (c *controller) act(ctx context.Context, f *facts, d decision) error {
+func (c *controller) act(ctx context.Context, o *observation, d decision) error {
 	for _, v := range d.take {
-		_, err := c.write.Create(ctx, newSnapshot(f.Workload, v))
+		_, err := c.write.Create(ctx, newSnapshot(o.Workload, v))
 		if errors.Is(err, apierr.ErrForbidden) || errors.Is(err, apierr.ErrInvalid) { // as by a quota
-			m := newMachine(f)
-			m.snapshotFailed(fmt.Errorf("a snapshot of claim %s is refused: %w", v.Claim, err))
-			_, err = c.store(ctx, f, m.decision)
+			p := newPlanner(o)
+			p.snapshotFailed(fmt.Errorf("a snapshot of claim %s is refused: %w", v.Claim, err))
+			_, err = c.store(ctx, o, p.next)
 			return err
 		}
 		if err != nil && !errors.Is(err, apierr.ErrAlreadyExists) {

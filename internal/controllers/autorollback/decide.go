@@ -1,7 +1,6 @@
 package autorollback
 
 import (
-	"fmt"
 	"slices"
 	"time"
 
@@ -9,7 +8,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
-	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
@@ -19,185 +17,133 @@ const (
 	idleInterval = 10 * time.Second
 )
 
-// decision is the next state of a workload, and the actions of its present state. The actions count only if the state stays.
-type decision struct {
-	record rollback.Record
-	// drop means that the workload gets no record.
-	drop bool
-	// rolledBack is the value of the annotation podspec.RolledBack.
-	rolledBack string
-	// restore is the revision to which the template returns, if any.
-	restore string
-	// answered means that the request is removed.
-	answered bool
-	// finalizer means that the workload must not disappear.
-	finalizer bool
-	events    []event
-
-	// take lists the snapshots to create, and revert the volumes to write.
-	take   []rollback.Volume
-	revert []*corev1.PersistentVolume
-
-	requeueAfter time.Duration
+// planner computes a decision. It has a step for each phase of an update.
+type planner struct {
+	seen    *observation
+	storage *storage
+	next    decision
 }
 
-type event struct{ kind, reason, message string }
-
-// machine computes a decision.
-type machine struct {
-	*facts
-	decision
+func newPlanner(o *observation) *planner {
+	return &planner{
+		seen: o,
+		storage: &storage{
+			workload:      o.Workload,
+			state:         o.state,
+			revisions:     o.revisions,
+			pods:          o.pods,
+			id:            o.id,
+			checkSnapshot: o.checkSnapshot,
+		},
+		next: decision{record: rollback.RecordOf(o), rolledBack: o.GetAnnotations()[podspec.RolledBack]},
+	}
 }
 
-func newMachine(f *facts) *machine {
-	return &machine{f, decision{record: rollback.RecordOf(f), rolledBack: f.GetAnnotations()[podspec.RolledBack]}}
+// decide returns the next step. It depends only on the observation.
+func decide(o *observation) decision {
+	p := newPlanner(o)
+	p.step()
+	guardsData := p.next.record.Data && p.next.record.Current != "" // a new template must wait for its snapshots
+	p.next.record.Pinned = guardsData || p.next.record.Rejected()
+	return p.next
 }
 
-// decide returns the next step. It depends only on the facts.
-func decide(f *facts) decision {
-	m := newMachine(f)
-	m.step()
-	guardsData := m.record.Data && m.record.Current != "" // a new template must wait for its snapshots
-	m.record.Pinned = guardsData || m.record.Rejected()
-	return m.decision
-}
-
-func (m *machine) step() {
-	r := &m.record
-	if m.GetDeletionTimestamp() != nil {
+func (p *planner) step() {
+	r := &p.next.record
+	if p.seen.GetDeletionTimestamp() != nil {
 		if r.Update != nil && r.Update.Phase == rollback.Reverting {
-			m.stepReverting()
-			m.wake(busyInterval)
+			p.stepReverting()
+			p.next.wake(busyInterval)
 		}
-		m.finalizer = len(m.revert) > 0
-		m.drop = !r.Data
+		p.next.finalizer = len(p.next.revert) > 0
+		p.next.drop = !r.Data
 		return
 	}
-	m.forgetDeleted()
-	m.noteObstacle()
-	m.answer()
-	if !m.configure() {
+	p.forgetDeleted()
+	p.noteObstacle()
+	p.answer()
+	if !p.configure() {
 		return
 	}
-	m.noteRejected()
+	p.noteRejected()
 	switch {
 	case r.Current == "":
-		m.adopt()
+		p.adopt()
 	case !r.Data:
-		m.stepWithoutData()
+		p.stepWithoutData()
 	case r.Update == nil:
-		m.stepIdle()
+		p.stepIdle()
 	default:
-		m.stepUpdate()
+		p.stepUpdate()
 	}
-	m.finalizer = r.Update != nil && r.Update.Phase == rollback.Reverting
+	p.next.finalizer = r.Update != nil && r.Update.Phase == rollback.Reverting
 }
 
 // configure starts, replaces or drops the record after a change of the annotation. It reports whether the record stays.
-func (m *machine) configure() bool {
-	r := &m.record
-	exists := m.GetAnnotations()[rollback.RecordAnnotation] != ""
+func (p *planner) configure() bool {
+	r := &p.next.record
+	exists := p.seen.GetAnnotations()[rollback.RecordAnnotation] != ""
 	switch {
-	case exists && m.NeedsRecord() && r.Data == m.WithData():
+	case exists && p.seen.NeedsRecord() && r.Data == p.seen.WithData():
 		return true
-	case r.Data && m.mustStay():
+	case r.Data && p.mustStay():
 		return true
-	case !m.NeedsRecord():
-		m.drop = true
+	case !p.seen.NeedsRecord():
+		p.next.drop = true
 		return false
 	}
-	*r = rollback.Record{Data: m.WithData(), Current: m.soleRevision()}
+	*r = rollback.Record{Data: p.seen.WithData(), Current: p.seen.soleRevision()}
 	return false
 }
 
 // mustStay reports whether the record still guards data although the workload has lost its annotation. `kubectl rollout undo`
 // removes the annotation if the earlier revision lacked it.
-func (m *machine) mustStay() bool {
-	u := m.record.Update
+func (p *planner) mustStay() bool {
+	u := p.next.record.Update
 	undoing := u != nil && u.Undoing()
-	return undoing || m.downgrades()
-}
-
-// downgrades reports whether the template would put the old version of an update on the new version's data.
-func (m *machine) downgrades() bool {
-	r := &m.record
-	u := r.Update
-	if len(u.Snapshots()) > 0 && len(u.Started) > 0 && rollback.Downgrades(m.template(u.To), m.Template, m.template(u.From)) {
-		return true
-	}
-	return len(r.Last.Snapshots()) > 0 && rollback.Downgrades(m.template(r.Current), m.Template, m.template(r.Last.From))
-}
-
-// same reports whether two revisions are the same version. With data, a restart is no new version.
-func (m *machine) same(a, b string) bool {
-	if a == b {
-		return true
-	}
-	return m.record.Data && rollback.SameVersion(m.template(a), m.template(b))
-}
-
-// isWanted reports whether the template is the version of a revision.
-func (m *machine) isWanted(name string) bool {
-	if name != "" && name == m.wanted {
-		return true
-	}
-	return m.record.Data && rollback.SameVersion(m.template(name), m.Template) // with data, a restart is no new version
+	return undoing || p.seen.downgrades(p.next.record)
 }
 
 // adopt takes the first revision that is alone and Ready as the last good revision.
-func (m *machine) adopt() {
-	if slices.ContainsFunc(m.own, func(pod placedPod) bool { return podstate.Ready(pod.Pod) }) {
-		m.record.Current = m.soleRevision()
+func (p *planner) adopt() {
+	if slices.ContainsFunc(p.seen.own, func(pod placedPod) bool { return podstate.Ready(pod.Pod) }) {
+		p.next.record.Current = p.seen.soleRevision()
 	}
 }
 
 // noteRejected follows the template of a final failure. A person who removes the annotation asks for another attempt.
-func (m *machine) noteRejected() {
-	r := &m.record
-	if m.rolledBack == "" {
+func (p *planner) noteRejected() {
+	r := &p.next.record
+	if p.next.rolledBack == "" {
 		r.Failure = nil
 	}
 	if r.Failure != nil {
-		hasFailedTemplate := m.isWanted(r.Failure.Revision) && !m.isWanted(r.Current)
+		hasFailedTemplate := p.seen.isWanted(p.next.record, r.Failure.Revision) && !p.seen.isWanted(p.next.record, r.Current)
 		r.Failure.Applied = r.Failure.Final && r.Update == nil && hasFailedTemplate
 	}
 }
 
 // overdue runs the progress deadline of the update while awaited holds, and reports whether the deadline has passed.
-func (m *machine) overdue(awaited bool) bool {
-	u := m.record.Update
-	m.wake(idleInterval)
-	if !awaited || m.Paused {
-		m.resetDeadline()
+func (p *planner) overdue(awaited bool) bool {
+	u := p.next.record.Update
+	p.next.wake(idleInterval)
+	if !awaited || p.seen.Paused {
+		p.next.resetDeadline()
 		return false
 	}
 	if u.Since.IsZero() {
-		u.Since = m.timestamp()
+		u.Since = p.seen.timestamp()
 	}
-	left := m.Deadline + time.Second - m.elapsed(u.Since) // Since is rounded down
+	left := p.seen.Deadline + time.Second - p.seen.elapsed(u.Since) // Since is rounded down
 	u.Overdue = left <= 0
-	m.wake(left)
+	p.next.wake(left)
 	return u.Overdue
-}
-
-func (m *machine) resetDeadline() {
-	m.record.Update.Since = time.Time{}
-	m.record.Update.Overdue = false
-}
-
-// complete makes the new revision the last good revision.
-func (m *machine) complete() {
-	r := &m.record
-	r.Current = r.Update.To
-	r.Update = nil
-	r.Failure = nil
-	m.rolledBack = ""
 }
 
 // finishRollback ends an update whose data, if any, have returned. A GitOps tool would undo every rollback of the template, so
 // after the second failure of a version the template stays, and only the pods return.
-func (m *machine) finishRollback() {
-	r := &m.record
+func (p *planner) finishRollback() {
+	r := &p.next.record
 	u := r.Update
 	r.Current = u.From
 	r.Update = nil
@@ -207,59 +153,52 @@ func (m *machine) finishRollback() {
 		what += " and its data; the replaced data are in the trash"
 	}
 	if u.Cause == rollback.Replaced {
-		m.note(corev1.EventTypeNormal, "DataReverted", "The template has changed before revision %s was Ready. Returned to %s", u.To, what)
+		p.next.note(corev1.EventTypeNormal, "DataReverted",
+			"The template has changed before revision %s was Ready. Returned to %s", u.To, what)
 		return
 	}
-	repeated := u.Cause == rollback.Overdue && r.Failure != nil && m.same(r.Failure.Revision, u.To)
+	repeated := u.Cause == rollback.Overdue && r.Failure != nil && p.seen.same(p.next.record, r.Failure.Revision, u.To)
 	r.Failure = &rollback.Failure{Revision: u.To, Cause: u.Cause, Final: repeated || u.Cause == rollback.Requested}
-	m.rolledBack = u.To + " " + u.From
+	p.next.rolledBack = u.To + " " + u.From
 	switch {
 	case repeated:
-		m.noteRejected()
-	case m.isWanted(u.Undone) && m.template(u.From) != nil:
-		m.restore = u.From
+		p.noteRejected()
+	case p.seen.isWanted(p.next.record, u.Undone) && p.seen.template(u.From) != nil:
+		p.next.restore = u.From
 	}
 	if u.Cause == rollback.Requested {
-		m.note(corev1.EventTypeNormal, m.Kind+"Rollback", "Rolled back on request to %s", what)
+		p.next.note(corev1.EventTypeNormal, p.seen.Kind+"Rollback", "Rolled back on request to %s", what)
 	} else {
-		m.note(corev1.EventTypeWarning, m.Kind+"Rollback", "Revision %s has exceeded the progress deadline. Rolled back to %s", u.To, what)
+		p.next.note(corev1.EventTypeWarning, p.seen.Kind+"Rollback",
+			"Revision %s has exceeded the progress deadline. Rolled back to %s", u.To, what)
 	}
 }
 
 // stepWithoutData rolls a StatefulSet back if no further pod becomes available within the deadline.
-func (m *machine) stepWithoutData() {
-	r := &m.record
+func (p *planner) stepWithoutData() {
+	r := &p.next.record
 	switch {
-	case m.wanted == "":
+	case p.seen.wanted == "":
 		return
-	case m.wanted == r.Current || r.Rejected():
+	case p.seen.wanted == r.Current || r.Rejected():
 		r.Update = nil
 		return
-	case r.Update == nil || r.Update.To != m.wanted:
-		r.Update = &rollback.Update{ID: m.id, From: r.Current, To: m.wanted, Phase: rollback.Running}
+	case r.Update == nil || r.Update.To != p.seen.wanted:
+		r.Update = &rollback.Update{ID: p.seen.id, From: r.Current, To: p.seen.wanted, Phase: rollback.Running}
 	}
 	u := r.Update
-	first, partition, end := m.Ordinals()
-	available := m.available(func(p rollback.Place) bool { return p.Revision == u.To && first <= p.Ordinal && p.Ordinal < end })
+	first, partition, end := p.seen.Ordinals()
+	available := p.seen.available(func(at rollback.Place) bool { return at.Revision == u.To && first <= at.Ordinal && at.Ordinal < end })
 	if available > u.Available {
 		u.Available = available
-		m.resetDeadline()
+		p.next.resetDeadline()
 	}
 	switch {
-	case available > 0 && available == m.Replicas:
-		m.complete()
-	case m.overdue(available < end-partition) && m.template(u.From) != nil:
+	case available > 0 && available == p.seen.Replicas:
+		p.next.complete()
+	case p.overdue(available < end-partition) && p.seen.template(u.From) != nil:
 		u.Cause = rollback.Overdue
 		u.Undone = u.To
-		m.finishRollback()
+		p.finishRollback()
 	}
-}
-
-func (m *machine) note(kind, reason, format string, args ...any) {
-	m.events = append(m.events, event{kind, reason, fmt.Sprintf(format, args...)})
-}
-
-// wake asks for the next decision within a time, if that time is positive.
-func (d *decision) wake(within time.Duration) {
-	d.requeueAfter = reconcile.Sooner(d.requeueAfter, within)
 }

@@ -20,60 +20,40 @@ import (
 // stableSeconds is how long a workload's pods must have been Ready before the snapshots of its last update expire.
 const stableSeconds = 3600
 
-// keepAsLast keeps the snapshots of the update in place of those of the update before.
-func (m *machine) keepAsLast() {
-	r := &m.record
-	if r.Last != nil {
-		m.discard(r.Last.Volumes)
-	}
-	r.Last = r.Update
-	r.Last.Since = m.timestamp()
-	r.Last.Overdue = false
-}
-
 // expireLast discards the snapshots of the last update after rollback.KeepSnapshots. A version may fail after it was Ready, so the
 // snapshots stay while the workload fails: they may hold its only good data.
-func (m *machine) expireLast() {
-	r := &m.record
+func (p *planner) expireLast() {
+	r := &p.next.record
 	if r.Last == nil {
 		return
 	}
-	switch left := rollback.KeepSnapshots - m.elapsed(r.Last.Since); {
+	switch left := rollback.KeepSnapshots - p.seen.elapsed(r.Last.Since); {
 	case left > 0:
-		m.wake(left)
-	case !m.isStable():
-		m.wake(stableSeconds * time.Second)
+		p.next.wake(left)
+	case !p.seen.isStable():
+		p.next.wake(stableSeconds * time.Second)
 	default:
-		m.discard(r.Last.Volumes)
+		p.next.discard(r.Last.Volumes)
 		r.Last = nil
 	}
 }
 
 // isStable reports whether all wanted pods have been Ready for stableSeconds.
-func (f *facts) isStable() bool {
+func (o *observation) isStable() bool {
 	stable := 0
-	for _, pod := range f.own {
-		if left, ready := podstate.AvailableIn(pod.Pod, stableSeconds, f.now); ready && left == 0 {
+	for _, pod := range o.own {
+		if left, ready := podstate.AvailableIn(pod.Pod, stableSeconds, o.now); ready && left == 0 {
 			stable++
 		}
 	}
-	return stable >= f.Replicas
-}
-
-// discard has the snapshots of some volumes deleted.
-func (m *machine) discard(volumes []rollback.Volume) {
-	for _, v := range volumes {
-		if v.Snapshot != "" {
-			m.record.Obsolete = append(m.record.Obsolete, v.Snapshot)
-		}
-	}
+	return stable >= o.Replicas
 }
 
 // forgetDeleted removes the snapshots that need no deletion from the list of the obsolete snapshots.
-func (m *machine) forgetDeleted() {
-	m.record.Obsolete = slices.DeleteFunc(m.record.Obsolete, func(name string) bool {
-		s, err := snapshots.Get(m.state, m.GetNamespace(), name)
-		return err != nil || s.DeletionTimestamp != nil || s.Annotations[rollback.SnapshotOf] != m.String()
+func (p *planner) forgetDeleted() {
+	p.next.record.Obsolete = slices.DeleteFunc(p.next.record.Obsolete, func(name string) bool {
+		s, err := snapshots.Get(p.seen.state, p.seen.GetNamespace(), name)
+		return err != nil || s.DeletionTimestamp != nil || s.Annotations[rollback.SnapshotOf] != p.seen.String()
 	})
 }
 

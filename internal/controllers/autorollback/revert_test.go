@@ -79,28 +79,28 @@ func TestProceed(t *testing.T) {
 			set := &appsv1.StatefulSet{}
 			set.Annotations = map[string]string{rollback.RequestAnnotation: tt.request, podspec.RolledBack: "new"}
 			w, _ := rollback.Of(set)
-			m := newMachine(&facts{Workload: w, now: now, wanted: "new"})
-			m.record = rollback.Record{Data: true, Current: "old", Update: tt.update, Last: earlier(), Delay: &rollback.Delay{}}
+			p := newPlanner(&observation{Workload: w, now: now, wanted: "new"})
+			p.next.record = rollback.Record{Data: true, Current: "old", Update: tt.update, Last: earlier(), Delay: &rollback.Delay{}}
 			want := tt.want
 			wantEvent := "UpdateForced"
 			if tt.wantRefusal != "" {
-				want = m.record
+				want = p.next.record
 				want.Update = update(tt.update.Phase, nil)
 				want.Last = earlier()
 				want.Refusal = tt.wantRefusal
 				wantEvent = "RollbackRefused"
 			}
 
-			m.answer()
+			p.answer()
 
-			if diff := cmp.Diff(want, m.record); diff != "" {
+			if diff := cmp.Diff(want, p.next.record); diff != "" {
 				t.Errorf("the record differs (-want +got):\n%s", diff)
 			}
-			if !m.answered || len(m.events) != 1 || m.events[0].reason != wantEvent {
-				t.Errorf("answered: %v, with the events %v; want true, and %s", m.answered, m.events, wantEvent)
+			if !p.next.answered || len(p.next.events) != 1 || p.next.events[0].reason != wantEvent {
+				t.Errorf("answered: %v, with the events %v; want true, and %s", p.next.answered, p.next.events, wantEvent)
 			}
-			if remains := m.rolledBack != ""; remains != (tt.wantRefusal != "") {
-				t.Errorf("the annotation %s is %q; only a refusal may keep it", podspec.RolledBack, m.rolledBack)
+			if remains := p.next.rolledBack != ""; remains != (tt.wantRefusal != "") {
+				t.Errorf("the annotation %s is %q; only a refusal may keep it", podspec.RolledBack, p.next.rolledBack)
 			}
 		})
 	}

@@ -2,137 +2,111 @@ package autorollback
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // stepIdle begins an update if the template has changed.
-func (m *machine) stepIdle() {
-	r := &m.record
+func (p *planner) stepIdle() {
+	r := &p.next.record
 	switch {
-	case m.Paused || m.wanted == "":
+	case p.seen.Paused || p.seen.wanted == "":
 		return
-	case m.isWanted(r.Current): // a restart is no update: it must not displace the snapshots of the last update
-		r.Current = m.wanted
+	case p.seen.isWanted(p.next.record, r.Current): // a restart is no update: it must not displace the snapshots of the last update
+		r.Current = p.seen.wanted
 		r.Delay = nil
 	case r.Rejected():
 		r.Delay = nil
-	case m.downgrades():
-		m.delayDowngrade()
+	case p.seen.downgrades(p.next.record):
+		p.delayDowngrade()
 		return // the snapshots do not expire
 	default:
-		u := &rollback.Update{ID: m.id, From: r.Current, To: m.wanted, Began: m.state.Revision()}
-		if m.stopNext(u) {
+		u := &rollback.Update{ID: p.seen.id, From: r.Current, To: p.seen.wanted, Began: p.seen.state.Revision()}
+		if p.stopNext(u) {
 			r.Update = u
 		}
 	}
-	m.expireLast()
+	p.expireLast()
 }
 
-func (m *machine) stepUpdate() {
-	u := m.record.Update
+func (p *planner) stepUpdate() {
+	u := p.next.record.Update
 	if u.Phase != rollback.Running {
-		m.wake(busyInterval)
+		p.next.wake(busyInterval)
 	}
-	if !u.Undoing() && !m.followTemplate() {
+	if !u.Undoing() && !p.followTemplate() {
 		return
 	}
 	switch u.Phase {
 	case rollback.Stopping:
-		m.stepStopping()
+		p.stepStopping()
 	case rollback.Snapshotting:
-		m.stepSnapshotting()
+		p.stepSnapshotting()
 	case rollback.Running:
-		m.stepRunning()
+		p.stepRunning()
 	case rollback.Aborting:
-		m.stepAborting()
+		p.stepAborting()
 	case rollback.Reverting:
-		m.stepReverting()
+		p.stepReverting()
 	}
 }
 
 // followTemplate handles a change of the template during an update. It reports whether the present phase goes on.
-func (m *machine) followTemplate() bool {
-	r := &m.record
+func (p *planner) followTemplate() bool {
+	r := &p.next.record
 	u := r.Update
 	switch {
-	case m.Paused || m.wanted == "":
+	case p.seen.Paused || p.seen.wanted == "":
 		return true
-	case m.wanted == u.To:
+	case p.seen.wanted == u.To:
 		if r.Delay != nil && r.Delay.Revision != u.To {
 			r.Delay = nil
 		}
 		return true
-	case m.isWanted(u.To):
-		m.retarget()
+	case p.seen.isWanted(p.next.record, u.To):
+		p.next.retarget(p.seen.wanted)
 		return true
 	case u.Phase != rollback.Running:
-		m.cancelStop()
+		p.next.cancelStop()
 	case u.Obstacle == "":
-		m.abort(rollback.Replaced) // the next version must not get what the failed version has left
-	case m.downgrades():
-		m.delayDowngrade()
+		p.abort(rollback.Replaced) // the next version must not get what the failed version has left
+	case p.seen.downgrades(p.next.record):
+		p.delayDowngrade()
 		return true
 	default:
 		// The data stay, and the snapshots still show the last good data.
-		if err := errors.Join(m.CheckVolumes(m.state.Lookup), m.checkCovered(u, m.Template, u.Started)); err != nil {
-			m.delay(err.Error())
+		if err := errors.Join(p.seen.CheckVolumes(p.seen.state.Lookup), p.storage.checkCovered(u, p.seen.Template, u.Started)); err != nil {
+			p.delay(err.Error())
 		} else {
-			m.retarget()
+			p.next.retarget(p.seen.wanted)
 		}
 		return true
 	}
 	return false
 }
 
-func (m *machine) retarget() {
-	m.record.Update.To = m.wanted
-	m.record.Delay = nil
-	if m.record.Update.Phase == rollback.Running {
-		m.resetDeadline()
-	}
-}
-
-// checkCovered returns an error if the pods with a template and some ordinals can write to a claim that an update lacks.
-func (m *machine) checkCovered(u *rollback.Update, t *corev1.PodTemplateSpec, ordinals []int) error {
-	if t == nil {
-		return errors.New("the running revision was deleted")
-	}
-	for _, ordinal := range ordinals {
-		names, err := m.Writes(t, ordinal)
-		if err != nil {
-			return err
-		}
-		for _, name := range names {
-			if !slices.ContainsFunc(u.Volumes, func(v rollback.Volume) bool { return v.Claim == name }) {
-				return fmt.Errorf("claim %s has no snapshot from before the update to revision %s", name, u.To)
-			}
-		}
-	}
-	return nil
-}
-
 // isUp reports whether an ordinal has all its pods, of the revision that it should run, and available.
-func (m *machine) isUp(ordinal int) bool {
-	runs := m.record.Runs(ordinal)
-	return m.available(func(p rollback.Place) bool { return p.Ordinal == ordinal && m.same(p.Revision, runs) }) >= m.PodsPerOrdinal()
+func (o *observation) isUp(r rollback.Record, ordinal int) bool {
+	runs := r.Runs(ordinal)
+	matches := func(p rollback.Place) bool { return p.Ordinal == ordinal && o.same(r, p.Revision, runs) }
+	return o.available(matches) >= o.PodsPerOrdinal()
 }
 
-// next returns the ordinal to update now, and reports whether there is any. Ordinals go from the highest down, while all pods are
+// nextOrdinal returns the ordinal to update now, and reports whether there is any. Ordinals go from the highest down, while all pods are
 // available. An ordinal that is down anyway comes first, since the update may be its repair.
-func (m *machine) next(u *rollback.Update) (int, bool) {
-	first, partition, end := m.Ordinals()
+func (o *observation) nextOrdinal(r rollback.Record, u *rollback.Update) (int, bool) {
+	first, partition, end := o.Ordinals()
 	pending := func(ordinal int) bool { return ordinal >= partition && !slices.Contains(u.Started, ordinal) }
-	if slices.ContainsFunc(u.Started, func(ordinal int) bool { return m.hasPods(ordinal) && !m.isUp(ordinal) }) {
+	if slices.ContainsFunc(u.Started, func(ordinal int) bool { return o.hasPods(ordinal) && !o.isUp(r, ordinal) }) {
 		return 0, false
 	}
 	for ordinal := first; ordinal < end; ordinal++ {
-		if !m.isUp(ordinal) {
+		if !o.isUp(r, ordinal) {
 			return ordinal, pending(ordinal)
 		}
 	}
@@ -145,29 +119,29 @@ func (m *machine) next(u *rollback.Update) (int, bool) {
 }
 
 // stopNext enters Stopping for the next ordinal, unless its snapshots are known to fail. It reports whether it did.
-func (m *machine) stopNext(u *rollback.Update) bool {
-	r := &m.record
-	if r.Delay != nil && r.Delay.Revision != m.wanted && m.isWanted(r.Delay.Revision) {
-		r.Delay.Revision = m.wanted // a restart does not shorten the back-off
+func (p *planner) stopNext(u *rollback.Update) bool {
+	r := &p.next.record
+	if r.Delay != nil && r.Delay.Revision != p.seen.wanted && p.seen.isWanted(p.next.record, r.Delay.Revision) {
+		r.Delay.Revision = p.seen.wanted // a restart does not shorten the back-off
 	}
-	if r.Delay != nil && isObsolete(r.Delay, m.wanted) {
+	if r.Delay != nil && isObsolete(r.Delay, p.seen.wanted) {
 		r.Delay = nil
 	}
-	if r.Delay != nil && isBackingOff(r.Delay, m.now) {
-		m.wake(r.Delay.Retry.Sub(m.now))
+	if r.Delay != nil && isBackingOff(r.Delay, p.seen.now) {
+		p.next.wake(r.Delay.Retry.Sub(p.seen.now))
 		return false
 	}
-	if err := m.CheckVolumes(m.state.Lookup); err != nil {
-		m.delay(err.Error())
+	if err := p.seen.CheckVolumes(p.seen.state.Lookup); err != nil {
+		p.delay(err.Error())
 		return false
 	}
-	ordinal, ok := m.next(u)
+	ordinal, ok := p.seen.nextOrdinal(p.next.record, u)
 	if !ok {
-		m.wake(idleInterval)
+		p.next.wake(idleInterval)
 		return false
 	}
-	if err := m.checkSnapshots(u, ordinal); err != nil {
-		m.delay(err.Error())
+	if err := p.storage.checkSnapshots(u, ordinal); err != nil {
+		p.delay(err.Error())
 		return false
 	}
 	if r.Delay != nil && r.Delay.Outages == 0 {
@@ -175,7 +149,7 @@ func (m *machine) stopNext(u *rollback.Update) bool {
 	}
 	u.Phase = rollback.Stopping
 	u.Ordinal = ordinal
-	u.Since = m.timestamp()
+	u.Since = p.seen.timestamp()
 	u.Overdue = false
 	return true
 }
@@ -192,16 +166,16 @@ func isBackingOff(d *rollback.Delay, now time.Time) bool {
 	return gaveUp || now.Before(d.Retry)
 }
 
-func (m *machine) stepRunning() {
-	r := &m.record
+func (p *planner) stepRunning() {
+	r := &p.next.record
 	u := r.Update
-	first, _, end := m.Ordinals()
+	first, _, end := p.seen.Ordinals()
 	up := 0
 	awaited := false
 	for _, ordinal := range u.Started {
 		switch {
 		case ordinal < first || ordinal >= end:
-		case m.isUp(ordinal):
+		case p.seen.isUp(p.next.record, ordinal):
 			up++
 		default:
 			awaited = true
@@ -210,33 +184,30 @@ func (m *machine) stepRunning() {
 	wasOverdue := u.Overdue
 	switch {
 	case up > 0 && up == end-first:
-		m.keepAsLast()
-		m.complete()
-	case !m.Paused && m.wanted == u.To && m.stopNext(u):
-	case !m.overdue(awaited):
+		p.next.keepAsLast(p.seen.timestamp())
+		p.next.complete()
+	case !p.seen.Paused && p.seen.wanted == u.To && p.stopNext(u):
+	case !p.overdue(awaited):
 	case u.Obstacle == "":
-		m.abort(rollback.Overdue)
+		p.abort(rollback.Overdue)
 	case !wasOverdue:
-		m.note(corev1.EventTypeWarning, "RollbackRefused",
+		p.next.note(corev1.EventTypeWarning, "RollbackRefused",
 			"Revision %s has exceeded the progress deadline, but is not rolled back: %s", u.To, u.Obstacle)
 	}
 }
 
 // delay records a problem that has cost no outage.
-func (m *machine) delay(problem string) {
-	r := &m.record
-	m.wake(idleInterval)
-	if r.Delay == nil || r.Delay.Revision != m.wanted {
-		r.Delay = &rollback.Delay{Revision: m.wanted, Since: m.timestamp()}
-		m.note(corev1.EventTypeWarning, "UpdateWaiting", "Revision %s is not rolled out: %s", m.wanted, problem)
+func (p *planner) delay(problem string) {
+	r := &p.next.record
+	p.next.wake(idleInterval)
+	if r.Delay == nil || r.Delay.Revision != p.seen.wanted {
+		r.Delay = &rollback.Delay{Revision: p.seen.wanted, Since: p.seen.timestamp()}
+		p.next.note(corev1.EventTypeWarning, "UpdateWaiting", "Revision %s is not rolled out: %s", p.seen.wanted, problem)
 	}
-	r.Delay.Problem = shorten(problem)
+	r.Delay.Problem = messages.Shorten(problem, maxProblem)
 }
 
-func (m *machine) delayDowngrade() {
-	m.delay("its template has returned to the old version, but the new version may have changed the data")
-	m.record.Delay.Downgrade = true
+func (p *planner) delayDowngrade() {
+	p.delay("its template has returned to the old version, but the new version may have changed the data")
+	p.next.record.Delay.Downgrade = true
 }
-
-// shorten limits a text that may quote a node or a webhook.
-func shorten(text string) string { return fmt.Sprintf("%.500s", text) }

@@ -38,19 +38,19 @@ func TestNext(t *testing.T) {
 		set.Spec.Replicas = new(int32(len(tt.pods)))
 		set.Spec.UpdateStrategy.RollingUpdate = &appsv1.RollingUpdateStatefulSetStrategy{Partition: &tt.partition}
 		w, _ := rollback.Of(set)
-		m := newMachine(&facts{Workload: w})
+		p := newPlanner(&observation{Workload: w})
 		u := &rollback.Update{From: "o", To: "n", Phase: rollback.Running, Started: tt.started}
-		m.record = rollback.Record{Data: true, Current: "o", Update: u}
+		p.next.record = rollback.Record{Data: true, Current: "o", Update: u}
 		for ordinal, letter := range strings.Split(tt.pods, "") {
 			pod := placedPod{&corev1.Pod{}, rollback.Place{Ordinal: ordinal, Revision: strings.ToLower(letter)}}
 			if letter != pod.Revision {
 				pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 			}
 			if letter != "-" {
-				m.own = append(m.own, pod)
+				p.seen.own = append(p.seen.own, pod)
 			}
 		}
-		got, ok := m.next(u)
+		got, ok := p.seen.nextOrdinal(p.next.record, u)
 		if !ok {
 			got = none
 		}
@@ -65,9 +65,9 @@ func TestUndoOfTooManyPodsIsRefused(t *testing.T) {
 	set := &appsv1.StatefulSet{}
 	set.Spec.Replicas = new(int32(1000))
 	w, _ := rollback.Of(set)
-	m := newMachine(&facts{Workload: w, revisions: map[string]revision{"n": {template: w.Template}}})
-	m.record = rollback.Record{Data: true, Current: "n", Last: &rollback.Update{From: "o", To: "n"}}
-	if err := m.reopen(); err == nil || !strings.Contains(err.Error(), "at most 100 pods") {
+	p := newPlanner(&observation{Workload: w, revisions: map[string]revision{"n": {template: w.Template}}})
+	p.next.record = rollback.Record{Data: true, Current: "n", Last: &rollback.Update{From: "o", To: "n"}}
+	if err := p.reopen(); err == nil || !strings.Contains(err.Error(), "at most 100 pods") {
 		t.Errorf("got %v", err)
 	}
 }

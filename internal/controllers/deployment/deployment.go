@@ -196,8 +196,7 @@ func (c *controller) create(ctx context.Context, s *store.Snapshot, d *appsv1.De
 	c.events.Event(d, corev1.EventTypeWarning, reasonNotMade, message)
 	status := *d.Status.DeepCopy()
 	if tracksProgress(d) {
-		p := planner{state: state{now: time.Now()}}
-		set(&status, p.condition(appsv1.DeploymentProgressing, corev1.ConditionFalse, reasonNotMade, message))
+		set(&status, newCondition(time.Now(), appsv1.DeploymentProgressing, corev1.ConditionFalse, reasonNotMade, message))
 	}
 	return true, errors.Join(fmt.Errorf("create a ReplicaSet: %w", err), c.report(ctx, d, status))
 }

@@ -51,31 +51,16 @@ type actions struct {
 // changes.
 type planner struct {
 	state
-	d    *appsv1.Deployment
-	all  []*appsv1.ReplicaSet // copies, oldest first
-	old  []*appsv1.ReplicaSet
-	new  *appsv1.ReplicaSet // nil if it does not exist yet
-	made bool               // new must be created
-	rest time.Duration      // until the rollout may continue
-	do   actions
-	// abandoned is the ReplicaSet of the template if it has failed twice. new is then the ReplicaSet that runs instead.
-	abandoned *appsv1.ReplicaSet
+	d     *appsv1.Deployment
+	owned *ownedSets
+	rest  time.Duration // until the rollout may continue
+	do    actions
 }
 
 // plan computes the next actions. It is a pure function of the state.
 func plan(s state) (actions, error) {
-	p := &planner{state: s, d: s.deployment.DeepCopy()}
-	for _, rs := range s.sets {
-		p.all = append(p.all, rs.DeepCopy())
-	}
-	slices.SortFunc(p.all, byAge)
-	for _, rs := range p.all {
-		if p.new == nil && sameTemplate(&rs.Spec.Template, &p.d.Spec.Template) {
-			p.new = rs
-		} else {
-			p.old = append(p.old, rs)
-		}
-	}
+	d := s.deployment.DeepCopy()
+	p := &planner{state: s, d: d, owned: newOwnedSets(d, s)}
 	if err := p.step(); err != nil {
 		return actions{}, err
 	}
@@ -98,17 +83,17 @@ func (p *planner) step() error {
 		p.markComplete()
 		p.restartProgress()
 	}
-	scalable := rolling(p.d) || p.only() != nil // Recreate cannot spread replicas over several ReplicaSets
+	scalable := rolling(p.d) || p.owned.only() != nil // Recreate cannot spread replicas over several ReplicaSets
 	switch {
 	case p.d.Spec.Paused:
 		p.keepRevision()
-		p.scale()
+		p.owned.scale()
 		p.cleanUp()
 		p.status(false)
 		return nil
-	case scalable && p.resized():
+	case scalable && p.owned.resized():
 		p.keepRevision()
-		p.scale()
+		p.owned.scale()
 		p.status(false)
 		return nil
 	case rolling(p.d):
@@ -123,7 +108,7 @@ func (p *planner) step() error {
 			return err
 		}
 	}
-	if p.complete(&p.d.Status) {
+	if complete(p.d, &p.d.Status) {
 		p.cleanUp()
 	}
 	p.status(true)
@@ -133,41 +118,13 @@ func (p *planner) step() error {
 	return nil
 }
 
-// resized reports whether the deployment was scaled after its ReplicaSets were
-// last scaled.
-func (p *planner) resized() bool {
-	return slices.ContainsFunc(active(p.all), func(rs *appsv1.ReplicaSet) bool {
-		n, ok := annotated(rs, desiredKey)
-		return ok && n != number(p.d.Spec.Replicas)
-	})
-}
-
-func active(sets []*appsv1.ReplicaSet) []*appsv1.ReplicaSet {
-	var out []*appsv1.ReplicaSet
-	for _, rs := range sets {
-		if number(rs.Spec.Replicas) > 0 {
-			out = append(out, rs)
-		}
-	}
-	return out
-}
-
-// newest returns the revision for the current template.
-func (p *planner) newest() int64 {
-	n := int64(0)
-	for _, rs := range p.old {
-		n = max(n, revision(rs))
-	}
-	return n + 1
-}
-
 // keepRevision updates the annotations of the existing new ReplicaSet.
 func (p *planner) keepRevision() {
-	if p.new == nil {
+	if p.owned.new == nil {
 		return
 	}
-	annotate(p.new, p.d, p.newest())
-	p.new.Spec.MinReadySeconds = p.d.Spec.MinReadySeconds
+	annotate(p.owned.new, p.d, p.owned.newest())
+	p.owned.new.Spec.MinReadySeconds = p.d.Spec.MinReadySeconds
 	p.copyRevision()
 	if progressing(&p.d.Status) == nil && tracksProgress(p.d) {
 		p.noteFound()
@@ -176,22 +133,20 @@ func (p *planner) keepRevision() {
 
 // noteFound begins the progress of a rollout whose ReplicaSet exists already.
 func (p *planner) noteFound() {
-	p.progress(corev1.ConditionTrue, "FoundNewReplicaSet", fmt.Sprintf("Found new replica set %q", p.new.Name))
+	p.progress(corev1.ConditionTrue, "FoundNewReplicaSet", fmt.Sprintf("Found new replica set %q", p.owned.new.Name))
 }
 
 // ensureNew plans the ReplicaSet of the current template if it does not exist.
 func (p *planner) ensureNew() error {
-	if p.new != nil {
+	if p.owned.new != nil {
 		p.keepRevision()
 		return nil
 	}
-	rs, err := fresh(p.d, p.newest())
+	rs, err := fresh(p.d, p.owned.newest())
 	if err != nil {
 		return err
 	}
-	p.new = rs
-	p.made = true
-	p.all = append(p.all, rs)
+	p.owned.add(rs)
 	p.copyRevision()
 	if tracksProgress(p.d) {
 		p.progress(corev1.ConditionTrue, "NewReplicaSetCreated", fmt.Sprintf("Created new replica set %q", rs.Name))
@@ -201,7 +156,7 @@ func (p *planner) ensureNew() error {
 
 // copyRevision copies the new ReplicaSet's revision to the deployment.
 func (p *planner) copyRevision() {
-	want := p.new.Annotations[revisionKey]
+	want := p.owned.new.Annotations[revisionKey]
 	if p.d.Annotations[revisionKey] == want {
 		return
 	}
@@ -212,62 +167,6 @@ func (p *planner) copyRevision() {
 	p.do.annotations[revisionKey] = want
 }
 
-// resize changes the size of a ReplicaSet.
-func (p *planner) resize(rs *appsv1.ReplicaSet, to int32) {
-	from := number(rs.Spec.Replicas)
-	rs.Spec.Replicas = &to
-	annotateSize(rs, p.d)
-	if from != to {
-		p.do.scaled = append(p.do.scaled, scaling{rs.Name, from, to})
-	}
-}
-
-// sizes returns the sum of the ReplicaSets' desired replicas.
-func sizes(sets []*appsv1.ReplicaSet) int32 {
-	n := int32(0)
-	for _, rs := range sets {
-		n += number(rs.Spec.Replicas)
-	}
-	return n
-}
-
-// settled reports whether the ReplicaSet controller has observed the current
-// size of a ReplicaSet, so that the status reflects it.
-func settled(rs *appsv1.ReplicaSet) bool { return rs.Status.ObservedGeneration >= rs.Generation }
-
-// population returns how many pods a ReplicaSet has or is about to have.
-func population(rs *appsv1.ReplicaSet) int32 {
-	return max(number(rs.Spec.Replicas), rs.Status.Replicas)
-}
-
-// lasting returns how many available pods a ReplicaSet will certainly keep. The
-// result is 0 until the ReplicaSet controller has observed the current size,
-// because that controller may still be deleting pods that the new size would
-// keep.
-func lasting(rs *appsv1.ReplicaSet) int32 {
-	if !settled(rs) {
-		return 0
-	}
-	return min(number(rs.Spec.Replicas), rs.Status.AvailableReplicas)
-}
-
-// room returns by how many pods one ReplicaSet may grow. Pods that a ReplicaSet
-// has to delete count until they are gone, and no ReplicaSet grows while the
-// size of another ReplicaSet has not been observed. So the surge limit holds at
-// all times.
-func (p *planner) room(grows *appsv1.ReplicaSet) int32 {
-	surge, _ := limits(p.d)
-	total := int32(0)
-	for _, rs := range p.all {
-		if !settled(rs) {
-			return 0
-		}
-		total += population(rs)
-	}
-	most := number(p.d.Spec.Replicas) + surge
-	return max(0, min(most-total, number(p.d.Spec.Replicas)-number(grows.Spec.Replicas)))
-}
-
 // roll plans the next step of a rolling update: it scales the new ReplicaSet up
 // as far as the surge allows, and the old ReplicaSets down as far as the
 // availability allows.
@@ -275,15 +174,15 @@ func (p *planner) roll() (err error) {
 	if p.rest, err = p.held(); err != nil || p.rest > 0 {
 		return err
 	}
-	size := number(p.new.Spec.Replicas)
+	size := number(p.owned.new.Spec.Replicas)
 	want := number(p.d.Spec.Replicas)
-	switch room := p.room(p.new); {
+	switch room := p.owned.room(p.owned.new); {
 	case size > want:
-		p.resize(p.new, want)
-	case room > 0 || p.made: // create the ReplicaSet with its annotations, even if it is empty
-		p.resize(p.new, size+room)
+		p.owned.resize(p.owned.new, want)
+	case room > 0 || p.owned.made: // create the ReplicaSet with its annotations, even if it is empty
+		p.owned.resize(p.owned.new, size+room)
 	}
-	p.shrinkOld()
+	p.owned.shrinkOld()
 	return nil
 }
 
@@ -293,11 +192,11 @@ func (p *planner) roll() (err error) {
 // by side. The time of the first step is derived from the age of these pods, so
 // a rollback to pods that still run is not delayed.
 func (p *planner) held() (time.Duration, error) {
-	sideBySide := !p.made && number(p.new.Spec.Replicas) != 0 && len(active(p.old)) > 0
+	sideBySide := !p.owned.made && number(p.owned.new.Spec.Replicas) != 0 && len(active(p.owned.old)) > 0
 	if p.hold <= 0 || !sideBySide {
 		return 0, nil
 	}
-	pods, err := p.pods(p.new)
+	pods, err := p.pods(p.owned.new)
 	if err != nil {
 		return 0, err
 	}
@@ -311,7 +210,7 @@ func (p *planner) held() (time.Duration, error) {
 		}
 	}
 	if began.IsZero() {
-		began = p.new.CreationTimestamp.Time
+		began = p.owned.new.CreationTimestamp.Time
 	}
 	// Timestamps have a resolution of one second. More than the full time remains
 	// only if the clock was set back.
@@ -323,88 +222,36 @@ func (p *planner) held() (time.Duration, error) {
 	return max(left, 0), nil
 }
 
-// shrinkOld scales the old ReplicaSets down: first by the pods that are not
-// available, and then by available pods as far as the availability allows.
-func (p *planner) shrinkOld() {
-	old := active(p.old)
-	if len(old) == 0 {
-		return
-	}
-	_, unavailable := limits(p.d)
-	least := number(p.d.Spec.Replicas) - unavailable
-	missing := number(p.new.Spec.Replicas) - lasting(p.new)
-	budget := sizes(p.all) - least - missing
-	if budget <= 0 {
-		return
-	}
-	for _, rs := range old {
-		if n := min(budget, number(rs.Spec.Replicas)-lasting(rs)); n > 0 && settled(rs) {
-			p.resize(rs, number(rs.Spec.Replicas)-n)
-			budget -= n
-		}
-	}
-	available := int32(0)
-	for _, rs := range p.all {
-		available += lasting(rs)
-	}
-	budget = min(budget, available-least)
-	for _, rs := range old {
-		if n := min(budget, number(rs.Spec.Replicas)); n > 0 {
-			p.resize(rs, number(rs.Spec.Replicas)-n)
-			budget -= n
-		}
-	}
-}
-
 // recreate scales the old ReplicaSets to 0, waits until none of their pods is
 // running, and then scales up the new ReplicaSet.
 func (p *planner) recreate() error {
 	p.keepRevision()
-	if old := active(p.old); len(old) > 0 {
+	if old := active(p.owned.old); len(old) > 0 {
 		for _, rs := range old {
-			p.resize(rs, 0)
+			p.owned.resize(rs, 0)
 		}
 		return nil
 	}
-	if ended, err := p.ended(p.old); err != nil || !ended {
+	if ended, err := p.owned.ended(p.owned.old); err != nil || !ended {
 		return err
 	}
 	if err := p.ensureNew(); err != nil {
 		return err
 	}
-	if p.made || number(p.new.Spec.Replicas) != number(p.d.Spec.Replicas) {
-		p.resize(p.new, number(p.d.Spec.Replicas))
+	if p.owned.made || number(p.owned.new.Spec.Replicas) != number(p.d.Spec.Replicas) {
+		p.owned.resize(p.owned.new, number(p.d.Spec.Replicas))
 	}
 	return nil
 }
 
-// ended reports whether no pod of some empty ReplicaSets runs or will run.
-func (p *planner) ended(sets []*appsv1.ReplicaSet) (bool, error) {
-	for _, rs := range sets {
-		if !settled(rs) {
-			return false, nil
-		}
-		pods, err := p.pods(rs)
-		if err != nil {
-			return false, err
-		}
-		for _, pod := range pods {
-			if !podstate.Done(pod) {
-				return false, nil
-			}
-		}
-	}
-	return true, nil
-}
-
 // cleanUp deletes old ReplicaSets above the revision history limit.
 func (p *planner) cleanUp() {
-	if p.d.Spec.RevisionHistoryLimit == nil || p.abandoned != nil {
+	if p.d.Spec.RevisionHistoryLimit == nil || p.owned.abandoned != nil {
 		return
 	}
 	var alive []*appsv1.ReplicaSet
 	needed := rollback.RecordOf(p.d).Revisions()
-	for _, rs := range p.old {
+	for _, rs := range p.owned.old {
 		if rs.DeletionTimestamp == nil && !slices.Contains(needed, rs.Name) {
 			alive = append(alive, rs)
 		}
@@ -423,8 +270,9 @@ func (p *planner) cleanUp() {
 
 // collect adds all changes of the copies to the actions.
 func (p *planner) collect() {
-	for _, rs := range p.all {
-		if p.made && rs == p.new {
+	p.do.scaled = p.owned.scaled
+	for _, rs := range p.owned.all {
+		if p.owned.made && rs == p.owned.new {
 			p.do.create = rs
 			continue
 		}

@@ -3,9 +3,6 @@ package deployment
 import (
 	"fmt"
 	"maps"
-	"slices"
-
-	appsv1 "k8s.io/api/apps/v1"
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 )
@@ -21,11 +18,11 @@ func (p *planner) followReapplied() {
 	reapplied := p.d.Annotations[reappliedKey]
 	switch {
 	case reapplied == "":
-		if restored != "" && p.new != nil && p.new.Name == failed {
+		if restored != "" && p.owned.new != nil && p.owned.new.Name == failed {
 			p.d.Annotations[reappliedKey] = failed
 			p.do.annotations = maps.Clone(p.d.Annotations)
 		}
-	case p.new == nil || p.new.Name != reapplied: // the manifest has changed
+	case p.owned.new == nil || p.owned.new.Name != reapplied: // the manifest has changed
 		p.dropAnnotations(reappliedKey, podspec.RolledBack)
 	case failed == reapplied:
 		if p.newTimedOut() {
@@ -48,16 +45,12 @@ func (p *planner) dropAnnotations(keys ...string) {
 
 // fallBackTo makes an old ReplicaSet the target of the rollout, if it still exists.
 func (p *planner) fallBackTo(name string) {
-	i := slices.IndexFunc(p.old, func(rs *appsv1.ReplicaSet) bool { return rs.Name == name })
-	if i < 0 {
+	if !p.owned.abandonNew(name) {
 		return
 	}
-	p.abandoned = p.new
-	p.new = p.old[i]
-	p.old = slices.DeleteFunc(slices.Clone(p.all), func(rs *appsv1.ReplicaSet) bool { return rs == p.new })
-	if revision(p.new) != revision(p.d) {
+	if revision(p.owned.new) != revision(p.d) {
 		message := fmt.Sprintf("Returned to the pods of ReplicaSet %q, but kept the template: "+
-			"ReplicaSet %q has exceeded the progress deadline again", name, p.abandoned.Name)
+			"ReplicaSet %q has exceeded the progress deadline again", name, p.owned.abandoned.Name)
 		p.do.rollback = &undo{reason: "DeploymentRollback", message: message}
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -34,7 +33,7 @@ func (p *planner) markComplete() {
 	if c == nil || c.Reason != reasonDone {
 		return
 	}
-	for _, rs := range p.all {
+	for _, rs := range p.owned.all {
 		if n := revision(rs); n > 0 && n == revision(p.deployment) && rs.Status.AvailableReplicas > 0 {
 			rs.Annotations = maps.Clone(rs.Annotations)
 			rs.Annotations[completeKey] = "true"
@@ -49,25 +48,25 @@ func (p *planner) markComplete() {
 // rollBack plans the return to the last complete revision if the status shows that the rollout of the
 // current template has exceeded the progress deadline.
 func (p *planner) rollBack() {
-	if p.new == nil || p.made || !p.newTimedOut() {
+	if p.owned.new == nil || p.owned.made || !p.newTimedOut() {
 		return
 	}
 	if p.isLastResort() || p.d.Annotations[reappliedKey] != "" { // a further rollback would go in circles
 		return
 	}
-	failed := fmt.Sprintf("ReplicaSet %q", p.new.Name)
+	failed := fmt.Sprintf("ReplicaSet %q", p.owned.new.Name)
 	if p.do.annotations == nil {
 		p.do.annotations = maps.Clone(p.d.Annotations)
 	}
 	why := fmt.Sprintf("%s has exceeded the progress deadline with %d of %d pods available",
-		failed, p.new.Status.AvailableReplicas, number(p.d.Spec.Replicas))
-	to := p.lastComplete()
+		failed, p.owned.new.Status.AvailableReplicas, number(p.d.Spec.Replicas))
+	to := p.owned.lastComplete()
 	if to == nil {
-		p.do.annotations[podspec.RolledBack] = p.new.Name
+		p.do.annotations[podspec.RolledBack] = p.owned.new.Name
 		p.do.rollback = &undo{reason: "DeploymentRollbackRevisionNotFound", message: why + ", and no revision was ever complete"}
 		return
 	}
-	p.do.annotations[podspec.RolledBack] = p.new.Name + " " + to.Name
+	p.do.annotations[podspec.RolledBack] = p.owned.new.Name + " " + to.Name
 	template := to.Spec.Template.DeepCopy()
 	delete(template.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
 	rollback.RestoreAnnotations(p.do.annotations, to, template)
@@ -81,14 +80,14 @@ func (p *planner) rollBack() {
 // condition may still show the rollout of an earlier template.
 func (p *planner) newTimedOut() bool {
 	c := progressing(&p.deployment.Status)
-	return c != nil && c.Reason == reasonTooLate && c.Message == timedOut(fmt.Sprintf("ReplicaSet %q", p.new.Name))
+	return c != nil && c.Reason == reasonTooLate && c.Message == timedOut(fmt.Sprintf("ReplicaSet %q", p.owned.new.Name))
 }
 
 // isLastResort reports whether the last rollback has ended at the current template: it has either restored
 // that template, or found no other.
 func (p *planner) isLastResort() bool {
 	failed, restored := podspec.LastRollback(p.d)
-	return p.new.Name == cmp.Or(restored, failed)
+	return p.owned.new.Name == cmp.Or(restored, failed)
 }
 
 // restartProgress starts the progress deadline if the template is that of an earlier ReplicaSet, while the
@@ -96,32 +95,12 @@ func (p *planner) isLastResort() bool {
 // would reveal the rollout, so it would never time out.
 func (p *planner) restartProgress() {
 	c := progressing(&p.d.Status)
-	if p.new == nil || c == nil || c.Reason != reasonDone {
+	if p.owned.new == nil || c == nil || c.Reason != reasonDone {
 		return
 	}
-	if c.Message != succeeded(fmt.Sprintf("ReplicaSet %q", p.new.Name)) {
+	if c.Message != succeeded(fmt.Sprintf("ReplicaSet %q", p.owned.new.Name)) {
 		p.noteFound()
 	}
-}
-
-// lastComplete returns the ReplicaSet of the last revision whose rollout was completed. If no
-// ReplicaSet is marked, because automatic rollback was enabled only recently, it returns the
-// ReplicaSet with the most available pods.
-func (p *planner) lastComplete() *appsv1.ReplicaSet {
-	marked := slices.DeleteFunc(slices.Clone(p.old), func(rs *appsv1.ReplicaSet) bool { return rs.Annotations[completeKey] == "" })
-	if len(marked) > 0 {
-		return slices.MaxFunc(marked, func(a, b *appsv1.ReplicaSet) int { return cmp.Compare(revision(a), revision(b)) })
-	}
-	if len(p.old) == 0 {
-		return nil
-	}
-	most := slices.MaxFunc(p.old, func(a, b *appsv1.ReplicaSet) int {
-		return cmp.Or(cmp.Compare(a.Status.AvailableReplicas, b.Status.AvailableReplicas), cmp.Compare(revision(a), revision(b)))
-	})
-	if most.Status.AvailableReplicas == 0 {
-		return nil
-	}
-	return most
 }
 
 // auto reports whether the deployment rolls back automatically.

@@ -62,16 +62,16 @@ func set(s *appsv1.DeploymentStatus, c appsv1.DeploymentCondition) {
 	s.Conditions = append(s.Conditions, c)
 }
 
-func (p *planner) condition(
-	t appsv1.DeploymentConditionType, status corev1.ConditionStatus, reason, message string,
+func newCondition(
+	at time.Time, t appsv1.DeploymentConditionType, status corev1.ConditionStatus, reason, message string,
 ) appsv1.DeploymentCondition {
-	now := metav1.Time{Time: p.now.Truncate(time.Second)}
+	now := metav1.Time{Time: at.Truncate(time.Second)}
 	return appsv1.DeploymentCondition{Type: t, Status: status, Reason: reason, Message: message, LastUpdateTime: now,
 		LastTransitionTime: now}
 }
 
 func (p *planner) progress(status corev1.ConditionStatus, reason, message string) {
-	set(&p.d.Status, p.condition(appsv1.DeploymentProgressing, status, reason, message))
+	set(&p.d.Status, newCondition(p.now, appsv1.DeploymentProgressing, status, reason, message))
 }
 
 func tracksProgress(d *appsv1.Deployment) bool {
@@ -108,37 +108,38 @@ func (p *planner) count() appsv1.DeploymentStatus {
 	s.AvailableReplicas = 0
 	terminating := int32(0)
 	known := true
-	for _, rs := range p.all {
+	for _, rs := range p.owned.all {
 		s.Replicas += rs.Status.Replicas
 		s.ReadyReplicas += rs.Status.ReadyReplicas
 		s.AvailableReplicas += rs.Status.AvailableReplicas
 		if rs.Status.TerminatingReplicas == nil {
-			known = known && p.made && rs == p.new
+			known = known && p.owned.made && rs == p.owned.new
 		} else {
 			terminating += *rs.Status.TerminatingReplicas
 		}
 	}
-	if current := cmp.Or(p.abandoned, p.new); current != nil {
+	if current := cmp.Or(p.owned.abandoned, p.owned.new); current != nil {
 		s.UpdatedReplicas = current.Status.Replicas
 	}
 	s.TerminatingReplicas = nil
 	if known {
 		s.TerminatingReplicas = &terminating
 	}
-	s.UnavailableReplicas = max(0, sizes(p.all)-s.AvailableReplicas)
+	s.UnavailableReplicas = max(0, sizes(p.owned.all)-s.AvailableReplicas)
 	_, unavailable := limits(p.d)
 	if s.AvailableReplicas >= number(p.d.Spec.Replicas)-unavailable {
-		set(&s, p.condition(appsv1.DeploymentAvailable, corev1.ConditionTrue, reasonMinimum, textMinimum))
+		set(&s, newCondition(p.now, appsv1.DeploymentAvailable, corev1.ConditionTrue, reasonMinimum, textMinimum))
 	} else {
-		set(&s, p.condition(appsv1.DeploymentAvailable, corev1.ConditionFalse, reasonTooFew, textTooFew))
+		set(&s, newCondition(p.now, appsv1.DeploymentAvailable, corev1.ConditionFalse, reasonTooFew, textTooFew))
 	}
 	return s
 }
 
 // complete reports whether a status shows a completed rollout.
-func (p *planner) complete(s *appsv1.DeploymentStatus) bool {
-	want := number(p.d.Spec.Replicas)
-	return s.UpdatedReplicas == want && s.Replicas == want && s.AvailableReplicas == want && s.ObservedGeneration >= p.d.Generation
+func complete(d *appsv1.Deployment, s *appsv1.DeploymentStatus) bool {
+	want := number(d.Spec.Replicas)
+	allUpdatedAndAvailable := s.UpdatedReplicas == want && s.Replicas == want && s.AvailableReplicas == want
+	return allUpdatedAndAvailable && s.ObservedGeneration >= d.Generation
 }
 
 // status computes the new status, including the progress if there is a rollout.
@@ -159,7 +160,7 @@ func (p *planner) updateProgressing(s *appsv1.DeploymentStatus) {
 		drop(s, appsv1.DeploymentProgressing)
 		return
 	}
-	if p.abandoned != nil {
+	if p.owned.abandoned != nil {
 		return // the rollout of the template remains a failure
 	}
 	was := progressing(&p.d.Status)
@@ -167,21 +168,21 @@ func (p *planner) updateProgressing(s *appsv1.DeploymentStatus) {
 		return // the rollout is complete; later pod failures do not restart it
 	}
 	what := fmt.Sprintf("Deployment %q", p.d.Name)
-	if p.new != nil {
-		what = fmt.Sprintf("ReplicaSet %q", p.new.Name)
+	if p.owned.new != nil {
+		what = fmt.Sprintf("ReplicaSet %q", p.owned.new.Name)
 	}
 	switch {
-	case p.complete(s):
-		set(s, p.condition(appsv1.DeploymentProgressing, corev1.ConditionTrue, reasonDone, succeeded(what)))
+	case complete(p.d, s):
+		set(s, newCondition(p.now, appsv1.DeploymentProgressing, corev1.ConditionTrue, reasonDone, succeeded(what)))
 	case advanced(&p.deployment.Status, s):
-		c := p.condition(appsv1.DeploymentProgressing, corev1.ConditionTrue, reasonUpdated, what+" is progressing.")
+		c := newCondition(p.now, appsv1.DeploymentProgressing, corev1.ConditionTrue, reasonUpdated, what+" is progressing.")
 		if was != nil && was.Status == corev1.ConditionTrue {
 			c.LastTransitionTime = was.LastTransitionTime
 		}
 		drop(s, appsv1.DeploymentProgressing) // so that the update time changes
 		set(s, c)
 	case p.late(s):
-		set(s, p.condition(appsv1.DeploymentProgressing, corev1.ConditionFalse, reasonTooLate, timedOut(what)))
+		set(s, newCondition(p.now, appsv1.DeploymentProgressing, corev1.ConditionFalse, reasonTooLate, timedOut(what)))
 	}
 }
 
@@ -212,7 +213,7 @@ func (p *planner) deadline(s *appsv1.DeploymentStatus) time.Duration {
 	if !tracksProgress(p.d) || c == nil {
 		return 0
 	}
-	if c.Reason == reasonDone || c.Reason == reasonTooLate || p.complete(s) { // the rollout has ended
+	if c.Reason == reasonDone || c.Reason == reasonTooLate || complete(p.d, s) { // the rollout has ended
 		return 0
 	}
 	return max(0, p.left(c)) + secondsOfGrace
@@ -221,9 +222,9 @@ func (p *planner) deadline(s *appsv1.DeploymentStatus) time.Duration {
 // failure copies the ReplicaFailure condition of a ReplicaSet that cannot create
 // pods.
 func (p *planner) failure(s *appsv1.DeploymentStatus) {
-	sets := p.old
-	if p.new != nil {
-		sets = append([]*appsv1.ReplicaSet{p.new}, sets...)
+	sets := p.owned.old
+	if p.owned.new != nil {
+		sets = append([]*appsv1.ReplicaSet{p.owned.new}, sets...)
 	}
 	for _, rs := range sets {
 		for _, c := range rs.Status.Conditions {

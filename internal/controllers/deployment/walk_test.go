@@ -200,8 +200,7 @@ func (w *world) String() string {
 func (w *world) finish() {
 	w.d.Generation++
 	w.d.Spec.Paused = false
-	p := &planner{d: w.d}
-	for n := 0; n < 3 || n < 200 && !p.complete(&w.d.Status); n++ {
+	for n := 0; n < 3 || n < 200 && !complete(w.d, &w.d.Status); n++ {
 		time.Sleep(time.Second)
 		w.reconcile()
 		for i := range w.sets {
@@ -213,7 +212,7 @@ func (w *world) finish() {
 		}
 	}
 	w.reconcile()
-	if !p.complete(&w.d.Status) {
+	if !complete(w.d, &w.d.Status) {
 		w.t.Fatalf("does not complete: %+v %s", w.d.Status, w)
 	}
 	if c := progressing(&w.d.Status); c == nil || c.Reason != reasonDone {

@@ -38,23 +38,16 @@ func (f failures) after(ended []*corev1.Pod) failures {
 	for _, p := range ended {
 		if p.Status.Phase == corev1.PodSucceeded {
 			f = failures{}
-			success = latest(success, endTime(p))
+			success = wallclock.Later(success, endTime(p))
 		}
 	}
 	for _, p := range ended {
 		if t := endTime(p); p.Status.Phase != corev1.PodSucceeded && t.After(success) {
 			f.n++
-			f.last = latest(f.last, t)
+			f.last = wallclock.Later(f.last, t)
 		}
 	}
 	return f
-}
-
-func latest(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
 }
 
 // endTime returns when a pod ended or, if it still runs, when it was deleted.
@@ -64,7 +57,7 @@ func endTime(p *corev1.Pod) time.Time {
 		for _, list := range [][]corev1.ContainerStatus{p.Status.InitContainerStatuses, p.Status.ContainerStatuses} {
 			for i := range list {
 				if t := list[i].State.Terminated; t != nil {
-					end = latest(end, t.FinishedAt.Time)
+					end = wallclock.Later(end, t.FinishedAt.Time)
 				}
 			}
 		}

@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -139,7 +140,7 @@ func (w *world) outageState(v *volume, outage string) state {
 		why = fmt.Sprintf("node %s does not take over (%s)", v.Secondary, cause)
 	case v.Wanted && w.ready(v.Secondary):
 		why = ""
-	case why == "" && readyCondition(w.nodes[v.Primary]).Status == corev1.ConditionUnknown:
+	case why == "" && placement.ReadyCondition(w.nodes[v.Primary]).Status == corev1.ConditionUnknown:
 		if _, limited := w.lostAt(v); !limited {
 			why = "a pod tolerates the unreachable node for ever"
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/reconcile/workload"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -182,13 +183,13 @@ func (w *world) lostAt(v *volume) (at time.Time, limited bool) {
 		return at, n == nil
 	}
 	pods := v.podsOn(v.Primary)
-	if readyCondition(n).Status != corev1.ConditionUnknown {
+	if placement.ReadyCondition(n).Status != corev1.ConditionUnknown {
 		// The node responds, and its pods may work. They get their whole toleration, and their time to terminate.
 		for _, p := range pods {
 			if p.DeletionTimestamp == nil {
 				return at, false
 			}
-			at = later(at, p.DeletionTimestamp.Time)
+			at = wallclock.Later(at, p.DeletionTimestamp.Time)
 		}
 		return at, len(pods) > 0
 	}
@@ -196,7 +197,7 @@ func (w *world) lostAt(v *volume) (at time.Time, limited bool) {
 	if len(pods) == 0 {
 		pods = []*pod{{Pod: &corev1.Pod{Spec: corev1.PodSpec{Tolerations: w.settings.Tolerations()}}}}
 	}
-	at = later(at, taint.TimeAdded.Time)
+	at = wallclock.Later(at, taint.TimeAdded.Time)
 	for _, p := range pods {
 		if p.DeletionTimestamp != nil {
 			continue
@@ -205,7 +206,7 @@ func (w *world) lostAt(v *volume) (at time.Time, limited bool) {
 		if !ends {
 			return at, false
 		}
-		at = later(at, end)
+		at = wallclock.Later(at, end)
 	}
 	return at, true
 }
@@ -221,7 +222,7 @@ func (w *world) unreachable(v *volume) corev1.Taint {
 	}
 	since := w.leading
 	for _, node := range v.Nodes() {
-		since = later(since, readyCondition(w.nodes[node]).LastTransitionTime.Time)
+		since = wallclock.Later(since, placement.ReadyCondition(w.nodes[node]).LastTransitionTime.Time)
 	}
 	taint.TimeAdded = &metav1.Time{Time: since.Add(outageDelay)}
 	return taint
@@ -238,26 +239,6 @@ func (w *world) shortened(tolerations []corev1.Toleration) []corev1.Toleration {
 		}
 	}
 	return out
-}
-
-// readyCondition returns a node's condition Ready, or the zero value. n may be nil.
-func readyCondition(n *corev1.Node) corev1.NodeCondition {
-	if n == nil {
-		return corev1.NodeCondition{}
-	}
-	for _, c := range n.Status.Conditions {
-		if c.Type == corev1.NodeReady {
-			return c
-		}
-	}
-	return corev1.NodeCondition{}
-}
-
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 // nextCheck returns the time until the next time limit, or 0 if the cluster has no replicated volumes.

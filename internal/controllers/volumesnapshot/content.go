@@ -13,6 +13,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -112,7 +113,7 @@ func (c *controller) finalize(ctx context.Context, s *store.Snapshot, content *s
 		if !slices.ContainsFunc(others[at.ID], needs) {
 			if err := c.deleteData(ctx, s, at); err != nil {
 				if !errors.Is(err, errWaiting) {
-					c.notify(content, corev1.EventTypeWarning, "SnapshotDeleteFailed", shorten(err.Error()))
+					c.notify(content, corev1.EventTypeWarning, "SnapshotDeleteFailed", messages.Shorten(err.Error(), maxProblem))
 				}
 				return err
 			}

@@ -2,7 +2,6 @@ package volumesnapshot
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
@@ -21,8 +21,6 @@ import (
 
 // maxProblem limits the error in a status, which may quote a node, in characters.
 const maxProblem = 2000
-
-func shorten(problem string) string { return fmt.Sprintf("%.*s", maxProblem, problem) }
 
 func errorOf(problem string) *snapshotv1.VolumeSnapshotError {
 	return &snapshotv1.VolumeSnapshotError{Time: new(metav1.Now()), Message: &problem}
@@ -53,7 +51,7 @@ func (c *controller) copyStatus(ctx context.Context, snap *snapshots.Snapshot, c
 // message by its own words. So a message is written only once, or the two controllers would take turns without end.
 func (c *controller) reportRefusal(ctx context.Context, snap *snapshots.Snapshot, refused error) error {
 	key := reconcile.Key{Namespace: snap.Namespace, Name: snap.Name}
-	problem := shorten(refused.Error())
+	problem := messages.Shorten(refused.Error(), maxProblem)
 	present := snapshots.Problem(snap)
 	reworded := present != "" && c.reported.has(key, problem)
 	alreadyTold := present == problem || reworded
@@ -110,7 +108,7 @@ func (c *controller) markReady(ctx context.Context, content *snapshots.Content, 
 
 // markUnready records why a content has no data, unless its status says so already.
 func (c *controller) markUnready(ctx context.Context, content *snapshots.Content, reason, problem string) error {
-	problem = shorten(problem)
+	problem = messages.Shorten(problem, maxProblem)
 	if snapshots.ContentProblem(content) == problem {
 		return nil
 	}

@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -88,7 +89,7 @@ func (t troubledPod) stuckSince() time.Time {
 	for _, c := range t.pod.Status.Conditions {
 		switch c.Type {
 		case corev1.PodScheduled, corev1.PodReadyToStartContainers, corev1.PodInitialized, corev1.PodReady:
-			since = later(since, c.LastTransitionTime.Time)
+			since = wallclock.Later(since, c.LastTransitionTime.Time)
 		}
 	}
 	return since

@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -73,9 +74,9 @@ func (s *search) event(obj metav1.Object, filter string) *corev1.Event {
 
 // lastSeen returns when an Event last occurred, whichever of the two APIs of Events has written it.
 func lastSeen(e *corev1.Event) time.Time {
-	last := later(e.LastTimestamp.Time, e.EventTime.Time)
+	last := wallclock.Later(e.LastTimestamp.Time, e.EventTime.Time)
 	if e.Series != nil {
-		return later(last, e.Series.LastObservedTime.Time)
+		return wallclock.Later(last, e.Series.LastObservedTime.Time)
 	}
 	return last
 }

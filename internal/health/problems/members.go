@@ -3,6 +3,8 @@ package problems
 import (
 	"fmt"
 	"strings"
+
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 const restartControld = "ssh %s sudo systemctl restart controld"
@@ -26,7 +28,7 @@ func noLeader(members []Member) *Finding {
 			up = append(up, m.Name)
 		default:
 			down = append(down, m.Name)
-			f.Since = later(f.Since, m.Since)
+			f.Since = wallclock.Later(f.Since, m.Since)
 		}
 	}
 	if len(down) > 0 && len(down) >= len(up) {

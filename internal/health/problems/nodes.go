@@ -2,6 +2,7 @@ package problems
 
 import (
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -53,7 +54,7 @@ func revokedNode(n *corev1.Node) *Finding {
 	return &Finding{
 		Key:    nodeKey(n.Name),
 		Reason: reasonNodeLost,
-		Since:  readyCondition(n).LastTransitionTime.Time,
+		Since:  readyChanged(n),
 		Cause:  "it is out of service since the standby took over from its machine",
 		Advice: "If it is lost for good, run `wherry cluster nodes remove " + n.Name + "`. Otherwise run " +
 			"`systemctl stop controld noded; controld leave; noded leave` there, and join it as the new standby",
@@ -63,8 +64,8 @@ func revokedNode(n *corev1.Node) *Finding {
 }
 
 func downNode(s *search, n *corev1.Node) *Finding {
-	ready := readyCondition(n)
-	since := ready.LastTransitionTime.Time
+	ready := placement.ReadyCondition(n)
+	since := readyChanged(n)
 	if ready.Status == corev1.ConditionFalse {
 		return &Finding{
 			Key:      nodeKey(n.Name),
@@ -89,14 +90,12 @@ func downNode(s *search, n *corev1.Node) *Finding {
 	}
 }
 
-// readyCondition returns the condition Ready. If the node has never reported, its status is empty.
-func readyCondition(n *corev1.Node) corev1.NodeCondition {
-	for _, c := range n.Status.Conditions {
-		if c.Type == corev1.NodeReady {
-			return c
-		}
+// readyChanged returns when the condition Ready of a node last changed, or when the node was created if it has never reported.
+func readyChanged(n *corev1.Node) time.Time {
+	if ready := placement.ReadyCondition(n); ready.Type != "" {
+		return ready.LastTransitionTime.Time
 	}
-	return corev1.NodeCondition{LastTransitionTime: n.CreationTimestamp}
+	return n.CreationTimestamp.Time
 }
 
 func checkNodeConditions(s *search, n *corev1.Node) {

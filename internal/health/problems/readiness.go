@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // unready says why a pod is not ready although it has a working node and no container that fails.
@@ -37,7 +38,7 @@ func (t troubledPod) unready() *Finding {
 		t.explainWait(f)
 		grace = moment
 	case c != nil && running:
-		f.Since = later(f.Since, c.State.Running.StartedAt.Time)
+		f.Since = wallclock.Later(f.Since, c.State.Running.StartedAt.Time)
 		t.explainProbe(f, c.Name)
 		grace = patience + startupAllowance(t.pod, c)
 	case c != nil:

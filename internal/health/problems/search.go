@@ -187,19 +187,12 @@ func each[T api.Object](s *search, resource, namespace string) iter.Seq2[api.Key
 	}
 }
 
-func later(a, b time.Time) time.Time {
-	if a.After(b) {
-		return a
-	}
-	return b
-}
-
 // lastChange returns when an object was last written, apart from its status. A grace period begins then.
 func lastChange(obj api.Object) time.Time {
 	last := obj.GetCreationTimestamp().Time
 	for _, m := range obj.GetManagedFields() {
 		if m.Time != nil && m.Subresource != "status" {
-			last = later(last, m.Time.Time)
+			last = wallclock.Later(last, m.Time.Time)
 		}
 	}
 	return last

@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // checkServices reports Services without a ready endpoint, and load balancers without an address.
@@ -59,7 +60,7 @@ func noEndpoints(s *search, key api.Key, svc *corev1.Service) *Finding {
 	if pod != nil {
 		f.Cause = "its pods are ready, but have no port with the name of its targetPort"
 		f.Critical = true
-		f.Quiet = s.recent(later(lastChange(svc), podstate.ReadySince(pod).Time), moment)
+		f.Quiet = s.recent(wallclock.Later(lastChange(svc), podstate.ReadySince(pod).Time), moment)
 		f.suggest("Correct the targetPort", s.changing(key, wherry(key, "edit service/%s", svc.Name)))
 		return f
 	}

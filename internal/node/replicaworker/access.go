@@ -70,9 +70,6 @@ func (w *worker) checkLocked() error {
 	return nil
 }
 
-// reader is a backup, a snapshot or a copy that is reading a volume.
-type reader struct{ cancel context.CancelCauseFunc }
-
 // Read returns a context for reading a volume, which ends when the node steps down. The copy does not change its role until done
 // is called. Read fails with a conflict unless pods could use the volume. It allows every volume that is not replicated.
 func (s *Set) Read(ctx context.Context, handle string) (_ context.Context, done func(), err error) {
@@ -85,20 +82,9 @@ func (s *Set) Read(ctx context.Context, handle string) (_ context.Context, done 
 	if err := w.checkLocked(); err != nil {
 		return nil, nil, apierr.Conflict("persistentvolumes", w.name, fmt.Errorf("node %s cannot read its copy: %w", s.cfg.Node, err))
 	}
-	ctx, done = w.addReaderLocked(ctx)
+	// s.mu is still held, so a step-down bars the session either before the check, or after the reader can be evicted.
+	ctx, done = w.users.addReader(ctx)
 	return ctx, done, nil
-}
-
-func (w *worker) addReaderLocked(ctx context.Context) (_ context.Context, done func()) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	r := &reader{cancel: cancel}
-	w.readers[r] = true
-	return ctx, func() {
-		cancel(nil)
-		w.set.mu.Lock()
-		defer w.set.mu.Unlock()
-		delete(w.readers, r)
-	}
 }
 
 // Size returns the size of a replicated volume's promoted device in bytes. It is 0 while pods may not use the volume.

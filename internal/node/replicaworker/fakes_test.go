@@ -16,7 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes/local"
 )
 
-func (m *machine) SetReplicas(_ context.Context, links []replicalink.Volume) error {
+func (m *host) SetReplicas(_ context.Context, links []replicalink.Volume) error {
 	m.change(func() {
 		open := len(m.links) > 0 && m.kernel().State().Link != drbd.StandAlone
 		if open && !slices.Equal(links, m.links[len(m.links)-1]) {
@@ -27,16 +27,16 @@ func (m *machine) SetReplicas(_ context.Context, links []replicalink.Volume) err
 	return nil
 }
 
-func (*machine) ReplicaProblem(peer string) string { return "no handshake with " + peer }
+func (*host) ReplicaProblem(peer string) string { return "no handshake with " + peer }
 
-func (m *machine) Users(string) ([]string, error) {
+func (m *host) Users(string) ([]string, error) {
 	if get(m.lab, func() bool { return m.user }) {
 		return []string{"pod"}, nil
 	}
 	return nil, nil
 }
 
-func (m *machine) Withdraw(ctx context.Context, _, _ string) error {
+func (m *host) Withdraw(ctx context.Context, _, _ string) error {
 	return m.do(ctx, "withdraw", func() error {
 		err := m.lab.kernel.Unmount(m.i)
 		m.user = err != nil
@@ -44,7 +44,7 @@ func (m *machine) Withdraw(ctx context.Context, _, _ string) error {
 	})
 }
 
-func (m *machine) KillSandbox(ctx context.Context, _ string) error {
+func (m *host) KillSandbox(ctx context.Context, _ string) error {
 	return m.do(ctx, "kill", func() error {
 		m.lab.kernel.Kill(m.i)
 		m.killed = true
@@ -52,7 +52,7 @@ func (m *machine) KillSandbox(ctx context.Context, _ string) error {
 	})
 }
 
-func (m *machine) RemoveSandbox(ctx context.Context, _ string) error {
+func (m *host) RemoveSandbox(ctx context.Context, _ string) error {
 	return m.do(ctx, "remove sandbox", func() error {
 		m.lab.kernel.Kill(m.i)
 		m.killed = false
@@ -60,16 +60,16 @@ func (m *machine) RemoveSandbox(ctx context.Context, _ string) error {
 	})
 }
 
-func (*machine) CheckOwner(*corev1.PersistentVolume) error { return nil }
+func (*host) CheckOwner(*corev1.PersistentVolume) error { return nil }
 
-func (*machine) ReplicaChanged(string) {}
+func (*host) ReplicaChanged(string) {}
 
-func (m *machine) TrashData(*corev1.PersistentVolume) error {
+func (m *host) TrashData(*corev1.PersistentVolume) error {
 	return m.replaceData(local.Replica{})
 }
 
 // replaceData moves the copy to the trash.
-func (m *machine) replaceData(with local.Replica) (err error) {
+func (m *host) replaceData(with local.Replica) (err error) {
 	m.change(func() {
 		if m.kernel().State().Attached() {
 			err = local.ErrAttached
@@ -83,7 +83,7 @@ func (m *machine) replaceData(with local.Replica) (err error) {
 }
 
 // disk is a machine's Disk.
-type disk struct{ *machine }
+type disk struct{ *host }
 
 func (d disk) Ready() error {
 	if get(d.lab, func() bool { return d.missing }) {
@@ -131,8 +131,8 @@ func (d disk) CreatePlain(ctx context.Context, _ string, size int64) error {
 func (d disk) AddMetadata(ctx context.Context, _ string, _ *os.File) error {
 	return d.convert(ctx, "add metadata", local.Plain, local.Replicated, func() error {
 		for _, m := range d.all {
-			m.kernel().Complete = m == d.machine
-			m.kernel().Durable = m == d.machine
+			m.kernel().Complete = m == d.host
+			m.kernel().Durable = m == d.host
 		}
 		return d.lab.kernel.Format(d.i, true)
 	})
@@ -156,7 +156,7 @@ func (d disk) Grow(_ string, size int64) error {
 	})
 }
 
-func (d disk) Device(string, *os.File) drbd.Device { return device{machine: d.machine} }
+func (d disk) Device(string, *os.File) drbd.Device { return device{host: d.host} }
 
 func (d disk) DeviceSize(string) int64 { return get(d.lab, func() int64 { return d.deviceSize }) }
 
@@ -192,24 +192,24 @@ func (d disk) Thaw(string) error {
 // device is a machine's DRBD device. The workers do not call its Watch.
 type device struct {
 	drbd.Device
-	machine *machine
+	host *host
 }
 
 func (d device) do(ctx context.Context, name string, command func(c *drbdtest.Cluster, i int) error) error {
-	m := d.machine
+	m := d.host
 	return m.do(ctx, name, func() error { return command(&m.lab.kernel, m.i) })
 }
 
 func (d device) Format(ctx context.Context, complete bool) error {
 	return d.do(ctx, "format", func(c *drbdtest.Cluster, i int) error {
-		d.machine.data.Complete = complete
+		d.host.data.Complete = complete
 		return c.Format(i, complete)
 	})
 }
 
 func (d device) Attach(ctx context.Context) error {
 	return d.do(ctx, "attach", func(c *drbdtest.Cluster, i int) error {
-		if m := d.machine; m.deviceSize == 0 {
+		if m := d.host; m.deviceSize == 0 {
 			m.deviceSize = m.data.Size
 		}
 		err := c.Attach(i)
@@ -223,7 +223,7 @@ func (d device) Attach(ctx context.Context) error {
 // Connect reaches the peer only with the right addresses, and through the link.
 func (d device) Connect(ctx context.Context, peer drbd.Peer) error {
 	return d.do(ctx, "connect", func(c *drbdtest.Cluster, i int) error {
-		m := d.machine
+		m := d.host
 		to := slices.IndexFunc(names, func(name string) bool { return replicalink.Address(name) == peer.Remote.Addr() })
 		want := []replicalink.Volume{{Port: m.data.Port, Peer: names[to], PeerPort: peer.Remote.Port()}}
 		if got := m.links[len(m.links)-1]; !slices.Equal(got, want) || peer.Local.Port() != m.data.Port {
@@ -252,7 +252,7 @@ func (d device) Resume(ctx context.Context) error {
 
 func (d device) Resize(ctx context.Context) error {
 	return d.do(ctx, "resize", func(*drbdtest.Cluster, int) error {
-		m := d.machine
+		m := d.host
 		if m.kernel().State().Link != drbd.Connected || m.all[m.kernel().Peer].data.Size < m.data.Size {
 			m.t.Errorf("%s resizes without its peer", m.name)
 			return errors.New("no peer")
@@ -276,7 +276,7 @@ func (d device) Flush(ctx context.Context) error {
 }
 
 func (d device) State(ctx context.Context) (state drbd.State, _ error) {
-	m := d.machine
+	m := d.host
 	m.change(func() {
 		m.looks++
 		state = m.kernel().State()

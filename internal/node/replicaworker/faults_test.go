@@ -22,14 +22,14 @@ import (
 )
 
 // expectBarred checks that a pod on the machine is told a reason.
-func (m *machine) expectBarred(reason string) {
+func (m *host) expectBarred(reason string) {
 	m.t.Helper()
 	if err := m.set.Check(m.current()); err == nil || !strings.Contains(err.Error(), reason) {
 		m.t.Fatalf("a pod on %s is told %v, want %q", m.name, err, reason)
 	}
 }
 
-func (m *machine) expectCommands(want ...string) {
+func (m *host) expectCommands(want ...string) {
 	m.t.Helper()
 	if diff := cmp.Diff(want, m.ran()); diff != "" {
 		m.t.Errorf("the commands of %s (-want +got):\n%s", m.name, diff)
@@ -126,7 +126,7 @@ func TestRestartDisturbsNothing(t *testing.T) {
 			inSync(t, func(l *lab) {
 				l.change(func() { l.manual = true })
 				writes := get(l, func() int { return l.writes })
-				for _, m := range []*machine{l.a, l.b} {
+				for _, m := range []*host{l.a, l.b} {
 					m.kill()
 					m.ran()
 					m.setAway(true)
@@ -157,7 +157,7 @@ func TestRestartDisturbsNothing(t *testing.T) {
 
 func TestRebootWithoutControlPlaneWaits(t *testing.T) {
 	inSync(t, func(l *lab) {
-		for _, m := range []*machine{l.a, l.b} {
+		for _, m := range []*host{l.a, l.b} {
 			m.setAway(true)
 			m.cutPower()
 			m.start()

@@ -49,14 +49,14 @@ func (w *worker) goal(in input, o replication.Observation, unstored error) goal 
 		return idle
 	case claims.Abandoned(in.volume):
 		return hold
-	case unstored != nil && w.current(in) && deposed && o.Promoted:
+	case unstored != nil && w.protocol.current(in) && deposed && o.Promoted:
 		// The disk that has failed also has the record. The node must stop writing, although it cannot store why.
 		return idle
 	case unstored != nil:
 		return hold
 	case w.mustMakePlain(in):
 		return makePlain
-	case r.ID == w.stored.ID || r.Unverified != 0:
+	case r.ID == w.protocol.stored.ID || r.Unverified != 0:
 		return serve
 	case !in.synced:
 		return hold
@@ -64,13 +64,6 @@ func (w *worker) goal(in input, o replication.Observation, unstored error) goal 
 		return adopt
 	}
 	return idle
-}
-
-// current reports whether the assignment has a verified record from the control plane that is not older than the stored record.
-// Only then may the worker rely on the volume's other fields.
-func (w *worker) current(in input) bool {
-	verified := in.synced && in.replicated && in.replication.Unverified == 0
-	return verified && in.replication.Epoch >= w.stored.Record.Epoch
 }
 
 // serve takes the protocol's next step.
@@ -82,10 +75,10 @@ func (w *worker) serve(ctx context.Context, in input, o replication.Observation)
 	uncontested := a.Op == "" || a.Op == replication.Attach || a.Change == replicas.Start
 	needsFiles := a.Op == replication.Attach || a.Op == replication.Format
 	switch {
-	case in.pause != nil && uncontested && w.stored.Record.Primary == w.set.cfg.Node:
+	case in.pause != nil && uncontested && w.protocol.stored.Record.Primary == w.set.cfg.Node:
 		return w.commitPause(ctx, in, o)
 	case needsFiles && !o.Attached():
-		if ready, err := w.prepare(ctx, in); !ready {
+		if ready, err := w.replica.prepare(ctx, in, w.lock); !ready {
 			return err
 		}
 	case a.Op == "":
@@ -96,19 +89,19 @@ func (w *worker) serve(ctx context.Context, in input, o replication.Observation)
 
 // next returns the protocol's next action. Only a step-down depends on Mounted, which is costly to find out.
 func (w *worker) next(o replication.Observation) (a replication.Action, err error) {
-	a = w.protocol().Next(o)
+	a = w.protocol.value().Next(o)
 	if a.Op != replication.Demote {
 		return a, nil
 	}
-	if o.Mounted, err = w.mounted(); err != nil {
+	if o.Mounted, err = w.users.mounted(); err != nil {
 		return replication.Action{}, err
 	}
-	return w.protocol().Next(o), nil
+	return w.protocol.value().Next(o), nil
 }
 
 // explainRest returns errRest, or what a person has to do if the protocol has no next step.
 func (w *worker) explainRest(in input, device drbd.State) error {
-	r := w.stored.Record
+	r := w.protocol.stored.Record
 	const remedy = "`wherry status` shows which copy can continue, and `wherry volume promote` chooses it"
 	switch {
 	case r.Primary != w.set.cfg.Node || device.Promoted || in.replication.Unverified != 0:
@@ -126,14 +119,14 @@ func (w *worker) mustMakePlain(in input) bool {
 	r := in.replication
 	asked := in.synced && r.Primary == w.set.cfg.Node && claims.MakePlain(in.volume) != ""
 	// An assignment that is older than the stored record may ask for a conversion that has been given up since.
-	stale := r.ID == w.stored.ID && !w.current(in)
+	stale := r.ID == w.protocol.stored.ID && !w.protocol.current(in)
 	return asked && !stale
 }
 
 // hold takes only the steps that need no record: it finishes a step-down, and suspends a primary that has lost its disk.
 func (w *worker) hold(ctx context.Context, in input, o replication.Observation, unstored error) error {
 	switch {
-	case o.Promoted && w.session.Access == replication.Barred:
+	case o.Promoted && w.protocol.session.Access == replication.Barred:
 		return w.stop(ctx, in, o)
 	case o.Disk == drbd.Diskless && o.Link != drbd.StandAlone:
 		return w.act(ctx, in, replication.Action{Op: replication.Disconnect})
@@ -155,15 +148,15 @@ func (w *worker) stop(ctx context.Context, in input, o replication.Observation) 
 // afterStop does what a goal needs a detached device for.
 func (w *worker) afterStop(in input, g goal, unstored error) error {
 	// As after a reboot, no session and no permit is left.
-	rebooted := replication.Worker{Record: w.stored.Record, Memory: replication.Memory{Verify: w.memory.Verify}}
-	if err := w.become(rebooted); err != nil {
+	rebooted := replication.Worker{Record: w.protocol.stored.Record, Memory: replication.Memory{Verify: w.protocol.memory.Verify}}
+	if err := w.protocol.become(rebooted); err != nil {
 		return err
 	}
 	switch g {
 	case adopt:
-		return w.adopt(in)
+		return w.replica.adopt(in)
 	case makePlain:
-		return cmp.Or(w.delays.attempt("make plain", func() error { return w.makePlain(in) }), errRest)
+		return cmp.Or(w.delays.attempt("make plain", func() error { return w.replica.makePlain(in) }), errRest)
 	case leave:
 		gone, err := w.set.remove(w)
 		if !gone {

@@ -39,8 +39,8 @@ var names = []string{"a", "b", "c"}
 // lab is one volume on three machines with real workers. A pod runs wherever it is admitted, and writes in every state.
 type lab struct {
 	t       *testing.T
-	a, b, c *machine
-	all     []*machine
+	a, b, c *host
+	all     []*host
 
 	mu     sync.Mutex
 	kernel drbdtest.Cluster
@@ -70,7 +70,7 @@ func inLab(t *testing.T, test func(l *lab)) {
 		l.volume.Finalizers = append(l.volume.Finalizers, claims.VolumeFinalizer)
 		l.volume = claims.WithReplication(l.volume, claims.NewReplication("a", "b", 1))
 		for i, name := range names {
-			m := &machine{lab: l, i: i, name: name, dir: filepath.Join(dir, name), watchers: map[*wake.Signal]bool{}}
+			m := &host{lab: l, i: i, name: name, dir: filepath.Join(dir, name), watchers: map[*wake.Signal]bool{}}
 			l.must(os.Mkdir(m.dir, 0o700))
 			l.all = append(l.all, m)
 		}
@@ -234,7 +234,7 @@ func (*lab) pass() {
 }
 
 // expectServing checks that the pod writes on the primary after a minute. The secondary is then in sync, unless it is nil.
-func (l *lab) expectServing(primary, secondary *machine) {
+func (l *lab) expectServing(primary, secondary *host) {
 	l.t.Helper()
 	l.pass()
 	r := l.replication()
@@ -254,7 +254,7 @@ func (l *lab) expectServing(primary, secondary *machine) {
 	if complete := get(l, func() bool { return secondary.kernel().Complete }); !complete || r.Secondary != secondary.name {
 		l.t.Fatalf("the copy on %s is complete: %v; the record is %+v", secondary.name, complete, r)
 	}
-	for _, m := range []*machine{primary, secondary} {
+	for _, m := range []*host{primary, secondary} {
 		size := l.current().Spec.Capacity.Storage().Value()
 		want := claims.Report{Epoch: r.Epoch, Port: m.port(), Size: size, Promoted: m == primary, Complete: true}
 		if got := r.Reports[m.name]; got != want {
@@ -263,8 +263,8 @@ func (l *lab) expectServing(primary, secondary *machine) {
 	}
 }
 
-// machine is a node with everything around its workers. The lab's lock guards the fields, except the handles of the running noded.
-type machine struct {
+// host is a node with everything around its workers. The lab's lock guards the fields, except the handles of the running noded.
+type host struct {
 	*lab
 	i         int
 	name, dir string
@@ -300,13 +300,13 @@ type machine struct {
 	fatal int
 }
 
-func (m *machine) kernel() *drbdtest.Machine { return &m.lab.kernel.Machines[m.i] }
+func (m *host) kernel() *drbdtest.Machine { return &m.lab.kernel.Machines[m.i] }
 
-func (m *machine) state() drbd.State { return get(m.lab, m.kernel().State) }
+func (m *host) state() drbd.State { return get(m.lab, m.kernel().State) }
 
-func (m *machine) port() uint16 { return get(m.lab, func() uint16 { return m.data.Port }) }
+func (m *host) port() uint16 { return get(m.lab, func() uint16 { return m.data.Port }) }
 
-func (m *machine) writeLocked() {
+func (m *host) writeLocked() {
 	m.kernel().Mounted = m.user || m.held
 	m.lab.kernel.Write(m.i)
 	ack := m.kernel().Acknowledged
@@ -319,7 +319,7 @@ func (m *machine) writeLocked() {
 	}
 }
 
-func (m *machine) config() Config {
+func (m *host) config() Config {
 	return Config{
 		Node:      m.name,
 		RunDir:    filepath.Join(m.dir, "run"),
@@ -331,7 +331,7 @@ func (m *machine) config() Config {
 }
 
 // start starts noded, which first applies its checkpoint.
-func (m *machine) start() {
+func (m *host) start() {
 	cfg := m.config()
 	cfg.Network = m
 	cfg.ControlPlane = m
@@ -366,7 +366,7 @@ func (m *machine) start() {
 }
 
 // runPod starts the pod if a replicated volume admits it.
-func (m *machine) runPod(set *Set) {
+func (m *host) runPod(set *Set) {
 	v := m.current()
 	if v == nil || !claims.Replicated(v) || claims.Arriving(v) != "" || claims.Abandoned(v) || set.Check(v) != nil {
 		return
@@ -378,7 +378,7 @@ func (m *machine) runPod(set *Set) {
 }
 
 // kill ends noded.
-func (m *machine) kill() {
+func (m *host) kill() {
 	set := get(m.lab, func() *Set { return m.set })
 	if set == nil {
 		return
@@ -390,7 +390,7 @@ func (m *machine) kill() {
 }
 
 // cutPower stops the machine.
-func (m *machine) cutPower() {
+func (m *host) cutPower() {
 	m.kill()
 	m.change(func() {
 		m.lab.kernel.Reboot(m.i)
@@ -400,7 +400,7 @@ func (m *machine) cutPower() {
 	m.must(os.RemoveAll(m.config().RunDir))
 }
 
-func (m *machine) setAway(away bool) {
+func (m *host) setAway(away bool) {
 	m.change(func() {
 		m.away = away
 		m.assigned.Send()
@@ -417,13 +417,13 @@ func (l *lab) cutLink(cut bool) {
 }
 
 // ran returns the commands since the last call.
-func (m *machine) ran() (commands []string) {
+func (m *host) ran() (commands []string) {
 	m.change(func() { commands, m.commands = m.commands, nil })
 	return commands
 }
 
 // do runs a command, unless noded has been killed.
-func (m *machine) do(ctx context.Context, name string, command func() error) (err error) {
+func (m *host) do(ctx context.Context, name string, command func() error) (err error) {
 	countDown := func() {
 		m.fatal--
 		if m.fatal == 0 {
@@ -443,7 +443,7 @@ func (m *machine) do(ctx context.Context, name string, command func() error) (er
 
 var errAway = errors.New("no control plane member can be reached")
 
-func (m *machine) ChangeReplica(ctx context.Context, _, id string, c replicas.Change) (r claims.Replication, err error) {
+func (m *host) ChangeReplica(ctx context.Context, _, id string, c replicas.Change) (r claims.Replication, err error) {
 	wake.Sleep(ctx, latency+get(m.lab, func() time.Duration { return m.callDelay }))
 	err = m.do(ctx, "call "+string(c.Kind), func() (err error) {
 		if m.away || m.volume == nil {
@@ -469,7 +469,7 @@ func (m *machine) ChangeReplica(ctx context.Context, _, id string, c replicas.Ch
 	return r, err
 }
 
-func (m *machine) ReportReplica(ctx context.Context, _, id string, report claims.Report) (err error) {
+func (m *host) ReportReplica(ctx context.Context, _, id string, report claims.Report) (err error) {
 	if !wake.Sleep(ctx, latency) {
 		return ctx.Err()
 	}

@@ -19,10 +19,7 @@ func (s *Set) AddMetrics(r *prometheus.Registry) {
 		Read(r, s.eachDevice(func(d drbd.State) bool { return d.Suspended }))
 	telemetry.Counter("wherry_node_replica_step_downs_total", "", "Times that this node has ended all use of a replicated volume.").
 		Read(r, func(emit telemetry.Emit) {
-			s.mu.Lock()
-			count := s.stepDowns
-			s.mu.Unlock()
-			emit(float64(count))
+			emit(float64(s.stepDowns.Load()))
 		})
 }
 

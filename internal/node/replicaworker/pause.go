@@ -133,24 +133,18 @@ func (s *Set) endPause(handle string) {
 // commitPause ends the secondary's Join, so that the secondary cannot be promoted while the primary is paused. The call is
 // necessary even if InSync is clear, because a delayed Synced must fail.
 func (w *worker) commitPause(ctx context.Context, in input, o replication.Observation) error {
-	r := w.stored.Record
+	r := w.protocol.stored.Record
 	kind := replicas.Alone
 	if r.InSync && !o.Promoted {
 		kind = replicas.Start // refused while the secondary can take over
 	}
 	if !r.Failed || r.InSync {
-		if err := w.endJoin(ctx, kind); err != nil {
+		if err := w.protocol.endJoin(ctx, kind); err != nil {
 			return err
 		}
 	}
 	w.publish(func(*status) { in.pause.committed = true })
 	return nil
-}
-
-// endJoin commits Start, Alone, Reject or Leave for a reason outside the protocol, so the answer permits nothing.
-func (w *worker) endJoin(ctx context.Context, kind replicas.Kind) error {
-	w.memory.Permit = replication.NoPermit
-	return w.call(ctx, kind)
 }
 
 // Recall deals with a local volume whose image has DRBD's metadata, and so cannot be mounted. If the control plane was restored from

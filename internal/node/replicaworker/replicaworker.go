@@ -13,6 +13,7 @@ import (
 	"log/slog"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -80,13 +81,14 @@ type Set struct {
 	pausing keyed.Locks // by handle
 	linking sync.Mutex  // held from the listing of the links until they are set
 
+	stepDowns atomic.Int64
+
 	mu        sync.Mutex
 	running   context.Context    // ends the workers, which are started as volumes are assigned
 	workers   map[string]*worker // by handle
 	pauses    map[string]*pause  // by handle
 	synced    bool               // the assignment is from the control plane, not from a checkpoint
 	stopping  bool               // the machine shuts down
-	stepDowns int
 	stopWatch context.CancelFunc // set while the devices are watched
 	changed   chan struct{}      // closed and replaced when a worker has a new status or has ended
 }

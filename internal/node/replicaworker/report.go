@@ -16,15 +16,15 @@ import (
 // rest publishes the state in which the worker has come to rest. obstacle may be nil. The states between two rests are not
 // reported: the controller would take a primary that is about to promote its device for a primary that has rebooted.
 func (w *worker) rest(in input, obstacle error) {
-	device := w.copy.device
-	if w.stored.Record.InSync {
-		w.joins.Reset()
+	device := w.replica.device
+	if w.protocol.stored.Record.InSync {
+		w.protocol.joins.Reset()
 	}
 	problem := ""
 	if obstacle != nil && !isWaiting(obstacle) {
 		problem = obstacle.Error()
-	} else if device.Link == drbd.Connecting && w.session.Link.Peer != "" && w.set.cfg.Network != nil {
-		problem = w.set.cfg.Network.ReplicaProblem(w.session.Link.Peer)
+	} else if device.Link == drbd.Connecting && w.protocol.session.Link.Peer != "" && w.set.cfg.Network != nil {
+		problem = w.set.cfg.Network.ReplicaProblem(w.protocol.session.Link.Peer)
 	}
 	if problem != "" && problem != w.problem {
 		w.log.Warn("a replicated volume needs attention", "problem", problem)
@@ -50,30 +50,30 @@ func (w *worker) newReport(in input, obstacle error) claims.Report {
 	if !in.replicated || errors.Is(obstacle, errOlderDisk) {
 		return claims.Report{}
 	}
-	c := w.copy
+	seen := w.replica
 	report := claims.Report{
 		Epoch:      w.reportedEpoch(in),
-		Port:       c.Port,
-		Size:       c.Size,
-		Promoted:   c.device.Promoted,
-		Suspended:  c.device.Suspended,
-		DiskFailed: c.failed || errors.Is(obstacle, errNoImage) || errors.Is(obstacle, unix.EIO),
-		Complete:   c.Complete,
-		Syncing:    c.device.Link == drbd.Resyncing,
+		Port:       seen.files.Port,
+		Size:       seen.files.Size,
+		Promoted:   seen.device.Promoted,
+		Suspended:  seen.device.Suspended,
+		DiskFailed: seen.failed || errors.Is(obstacle, errNoImage) || errors.Is(obstacle, unix.EIO),
+		Complete:   seen.files.Complete,
+		Syncing:    seen.device.Link == drbd.Resyncing,
 		Problem:    w.problem,
 	}
 	if !w.observed { // a device that pods were allowed to use is still promoted
-		report.Promoted = w.session.admits()
-		report.Port = w.session.Link.Port
+		report.Promoted = w.protocol.session.admits()
+		report.Port = w.protocol.session.Link.Port
 	}
-	if w.stored.ID != "" && w.stored.ID != in.replication.ID && in.replication.Unverified == 0 {
+	if w.protocol.stored.ID != "" && w.protocol.stored.ID != in.replication.ID && in.replication.Unverified == 0 {
 		report.Promoted = false // the device belongs to a former replication, and is stepping down
 	}
-	if c.plainFor == claims.MakePlain(in.volume) {
-		report.Plain = c.plainFor
+	if seen.plainFor == claims.MakePlain(in.volume) {
+		report.Plain = seen.plainFor
 	}
 	// Each report wakes the worker, so the progress must not be read each time.
-	if !report.Syncing || c.device.Promoted {
+	if !report.Syncing || seen.device.Promoted {
 		w.progress = progress{}
 	} else if time.Since(w.progress.read) >= progressEvery {
 		w.progress = progress{percent: uint8(min(w.set.cfg.Disk.Percent(w.handle), 100)), read: time.Now()}
@@ -86,12 +86,12 @@ func (w *worker) newReport(in input, obstacle error) claims.Report {
 // stored, on which refuseOlderDisk relies.
 func (w *worker) reportedEpoch(in input) uint64 {
 	switch {
-	case w.stored.ID != in.replication.ID:
+	case w.protocol.stored.ID != in.replication.ID:
 		return in.replication.Epoch
 	case w.problem != "":
-		return max(w.stored.Record.Epoch, in.replication.Epoch)
+		return max(w.protocol.stored.Record.Epoch, in.replication.Epoch)
 	}
-	return w.stored.Record.Epoch
+	return w.protocol.stored.Record.Epoch
 }
 
 // progress is the last reading of a resync's progress.

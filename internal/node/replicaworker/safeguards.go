@@ -23,17 +23,17 @@ var errNoSource = waitFor("the node keeps its former data until the primary can 
 
 // awaitPrimary returns nil if the secondary may give up its complete copy, which is the last copy if the primary has died. A dead
 // primary's report looks well, so the secondary raises the epoch, and waits for a report with that epoch.
-func (w *worker) awaitPrimary(ctx context.Context, in input) error {
-	if !w.current(in) {
+func (l *localReplica) awaitPrimary(ctx context.Context, in input) error {
+	if !l.protocol.current(in) {
 		return errNoSource
 	}
-	if w.copy.askedAt == 0 {
-		if err := w.endJoin(ctx, replicas.Leave); err != nil {
+	if l.askedAt == 0 {
+		if err := l.protocol.endJoin(ctx, replicas.Leave); err != nil {
 			return err
 		}
-		w.copy.askedAt = w.stored.Record.Epoch
+		l.askedAt = l.protocol.stored.Record.Epoch
 	}
-	if r := in.replication; !primaryServes(r) || r.Reports[r.Primary].Epoch < w.copy.askedAt {
+	if r := in.replication; !primaryServes(r) || r.Reports[r.Primary].Epoch < l.askedAt {
 		return errNoSource
 	}
 	return nil
@@ -47,12 +47,12 @@ var errOlderDisk = errors.New("the volume's data on this node are older than the
 // has reported. That happens if volume-dir is restored from a backup or a snapshot, or an old copy lies below its mount point.
 // The primary would overwrite the secondary with these data. Meanwhile the worker must neither store a record nor send a report,
 // since both destroy the evidence.
-func (w *worker) refuseOlderDisk(ctx context.Context, in input) error {
-	cfg := w.set.cfg
+func (p *protocolState) refuseOlderDisk(ctx context.Context, in input) error {
+	cfg := p.cfg
 	r := in.replication
 	report := r.Reports[cfg.Node]
-	lacksReportedEpoch := w.stored.ID == r.ID && w.stored.Record.Epoch < report.Epoch
-	lacksAnyRecord := w.stored.ID == "" && report.Promoted
+	lacksReportedEpoch := p.stored.ID == r.ID && p.stored.Record.Epoch < report.Epoch
+	lacksAnyRecord := p.stored.ID == "" && report.Promoted
 	behind := lacksReportedEpoch || lacksAnyRecord
 	if !behind || report.Problem != "" { // a node with a problem also reports an epoch that it could not store
 		return nil
@@ -60,7 +60,7 @@ func (w *worker) refuseOlderDisk(ctx context.Context, in input) error {
 	if r.Primary != cfg.Node || !r.PrimaryHasAllWrites() { // the record already keeps the node from starting with these data
 		return nil
 	}
-	if found, err := cfg.Disk.Inspect(w.handle); err != nil || found.Kind == local.Missing {
+	if found, err := cfg.Disk.Inspect(p.handle); err != nil || found.Kind == local.Missing {
 		return err
 	}
 	if !in.synced {
@@ -69,7 +69,7 @@ func (w *worker) refuseOlderDisk(ctx context.Context, in input) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	fail := replicas.Change{Kind: replicas.Fail, Node: cfg.Node, Epoch: r.Epoch}
-	if _, err := cfg.ControlPlane.ChangeReplica(ctx, w.name, r.ID, fail); err != nil {
+	if _, err := cfg.ControlPlane.ChangeReplica(ctx, p.name, r.ID, fail); err != nil {
 		return fmt.Errorf("%w (%w)", errOlderDisk, err)
 	}
 	return errOlderDisk

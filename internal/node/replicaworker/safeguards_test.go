@@ -13,7 +13,7 @@ import (
 )
 
 // expectRetained checks that a machine has not given up its complete copy.
-func (m *machine) expectRetained(trashed int) {
+func (m *host) expectRetained(trashed int) {
 	m.t.Helper()
 	m.pass()
 	commands := m.ran()
@@ -82,11 +82,11 @@ func TestNoEmptyImageBesideACompleteCopy(t *testing.T) {
 }
 
 func TestPrimaryWithAnOlderDiskDoesNotStart(t *testing.T) {
-	for name, rewind := range map[string]func(m *machine, record []byte){
-		"from an earlier epoch": func(m *machine, record []byte) {
+	for name, rewind := range map[string]func(m *host, record []byte){
+		"from an earlier epoch": func(m *host, record []byte) {
 			m.must(os.WriteFile(disk{m}.RecordFile(handle), record, 0o600))
 		},
-		"from before the conversion": func(m *machine, _ []byte) {
+		"from before the conversion": func(m *host, _ []byte) {
 			m.must(os.Remove(disk{m}.RecordFile(handle)))
 			m.must(m.replaceData(plainImage))
 		},

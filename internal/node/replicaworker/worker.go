@@ -16,7 +16,6 @@ import (
 	"github.com/wherry-project/wherry/internal/node/replication"
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
-	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
 const (
@@ -29,9 +28,9 @@ const (
 	// then doubles up to callTimeout, so that a slow control plane is heard too. A worker does not look at its device meanwhile.
 	firstCallTimeout = 3 * time.Second
 	callTimeout      = 20 * time.Second
-	// commandTimeout limits a command for the device, and copyTimeout the creation or growth of a copy.
+	// commandTimeout limits a command for the device, and prepareTimeout the creation or growth of a copy.
 	commandTimeout = time.Minute
-	copyTimeout    = 30 * time.Minute
+	prepareTimeout = 30 * time.Minute
 	// progressEvery is how often the progress of a resync or of a connection attempt is read.
 	progressEvery = 10 * time.Second
 	// maxSteps limits the steps between two rests. The longest sequence of the protocol has about 20 steps.
@@ -51,26 +50,19 @@ type worker struct {
 	volume    *corev1.PersistentVolume // nil unless the volume is assigned to the node
 	successor *corev1.PersistentVolume // a replicated volume that has the same handle and another name
 	status    status
-	readers   map[*reader]bool
-	unmount   unmount
+
+	users *users
 
 	// Only the worker's goroutine uses these fields.
+	protocol *protocolState
+	replica  *localReplica
 	lock     *os.File
 	device   drbd.Device
-	session  session
-	stored   storedRecord
-	loaded   bool                     // stored has been read
-	received *corev1.PersistentVolume // the last version whose record has been stored
-	memory   replication.Memory
-	linked   bool // the network has the session's link
-	observed bool // copy.device is valid
-	copy     replicaCopy
-	chore    *chore // may be nil
+	linked   bool        // the network has the session's link
+	observed bool        // replica.device is valid
+	task     *deviceTask // may be nil
 	progress progress
 	delays   delays
-	patience backoff.Backoff // the time limits of calls
-	joins    backoff.Backoff // paces the Joins that do not lead to InSync
-	nextJoin time.Time
 	problem  string // the last problem in the log
 }
 
@@ -123,7 +115,7 @@ var (
 )
 
 func newWorker(s *Set, handle string, found session) *worker {
-	return &worker{
+	w := &worker{
 		set:       s,
 		handle:    handle,
 		name:      found.Volume,
@@ -131,13 +123,35 @@ func newWorker(s *Set, handle string, found session) *worker {
 		due:       wake.New(),
 		reportDue: wake.New(),
 		status:    status{session: found},
-		readers:   map[*reader]bool{},
-		session:   found,
-		copy:      replicaCopy{mayBeFrozen: found.admits()},
 		delays:    delays{},
-		patience:  backoff.Backoff{First: firstCallTimeout, Last: callTimeout},
-		joins:     backoff.Backoff{First: firstDelay / 4, Last: lastDelay},
 	}
+	w.users = &users{
+		cfg:        &s.cfg,
+		handle:     handle,
+		name:       w.name,
+		background: &w.background,
+		unmounted:  w.due,
+		readers:    map[*reader]bool{},
+	}
+	w.protocol = &protocolState{
+		cfg:      &s.cfg,
+		handle:   handle,
+		name:     w.name,
+		log:      w.log,
+		publish:  w.publish,
+		session:  found,
+		patience: backoff.Backoff{First: firstCallTimeout, Last: callTimeout},
+		joins:    backoff.Backoff{First: firstDelay / 4, Last: lastDelay},
+	}
+	w.replica = &localReplica{
+		cfg:         &s.cfg,
+		handle:      handle,
+		name:        w.name,
+		protocol:    w.protocol,
+		delays:      delays{},
+		mayBeFrozen: found.admits(),
+	}
+	return w
 }
 
 // run works until ctx ends or the volume has left the node.
@@ -164,7 +178,7 @@ func (w *worker) run(ctx context.Context) {
 		} else {
 			due = time.After(retry.Next())
 		}
-		inProgress := w.copy.device.Link == drbd.Connecting || w.copy.device.Link == drbd.Resyncing
+		inProgress := w.replica.device.Link == drbd.Connecting || w.replica.device.Link == drbd.Resyncing
 		if due == nil && inProgress {
 			due = time.After(progressEvery)
 		}
@@ -207,7 +221,7 @@ func (w *worker) step(ctx context.Context, in input) error {
 	if err := w.open(); err != nil {
 		return err
 	}
-	unstored := w.receive(ctx, in)
+	unstored := w.protocol.receive(ctx, in)
 	o, err := w.observe(ctx)
 	if err != nil {
 		return errors.Join(err, unstored)
@@ -238,90 +252,12 @@ func (w *worker) open() error {
 	if err != nil {
 		return err
 	}
-	if err := w.session.store(dir); err != nil {
+	if err := w.protocol.session.store(dir); err != nil {
 		return errors.Join(err, lock.Close())
 	}
 	w.lock = lock
 	w.device = w.set.cfg.Disk.Device(w.handle, lock)
 	return nil
-}
-
-// protocol returns the worker as the pure functions see it.
-func (w *worker) protocol() replication.Worker {
-	return replication.Worker{Node: w.set.cfg.Node, Record: w.stored.Record, Session: w.session.Session, Memory: w.memory}
-}
-
-// become stores a result of the pure functions. After an error, the worker is as it was.
-func (w *worker) become(next replication.Worker) error {
-	if next.Record != w.stored.Record {
-		if err := w.storeRecord(w.stored.ID, next.Record); err != nil {
-			return err
-		}
-	}
-	changed := w.session
-	changed.Session = next.Session
-	if err := w.storeSession(changed); err != nil {
-		return err
-	}
-	w.memory = next.Memory
-	return nil
-}
-
-func (w *worker) storeRecord(id string, record replicas.Record) error {
-	stored, err := w.stored.replace(w.set.cfg.Disk.RecordFile(w.handle), id, record)
-	if err != nil {
-		return err
-	}
-	w.stored = stored
-	w.publish(func(st *status) { st.stored = stored })
-	return nil
-}
-
-func (w *worker) storeSession(next session) error {
-	if next == w.session {
-		return nil
-	}
-	if err := next.store(sessionDir(w.set.cfg.RunDir, w.handle)); err != nil {
-		return fmt.Errorf("store the session: %w", err)
-	}
-	w.session = next
-	w.publish(func(st *status) { st.session = next })
-	return nil
-}
-
-// receive stores the record of the assignment.
-func (w *worker) receive(ctx context.Context, in input) error {
-	if !in.replicated || in.volume == w.received || claims.Abandoned(in.volume) {
-		return nil
-	}
-	if !w.loaded {
-		if err := w.set.cfg.Disk.Ready(); err != nil { // or the record would seem to be missing
-			return err
-		}
-		stored, err := loadRecord(w.set.cfg.Disk.RecordFile(w.handle))
-		if err != nil {
-			return err
-		}
-		w.stored = stored
-		w.loaded = true
-		w.publish(func(st *status) { st.stored = stored })
-	}
-	if err := w.refuseOlderDisk(ctx, in); err != nil {
-		return err
-	}
-	if err := w.accept(in.replication); err != nil {
-		return err
-	}
-	w.received = in.volume
-	return nil
-}
-
-// accept stores a record from the assignment or from an answer. A verified record with another ID needs the goal adopt.
-func (w *worker) accept(r claims.Replication) error {
-	if r.ID != w.stored.ID && r.Unverified == 0 {
-		return nil
-	}
-	return w.become(w.protocol().Receive(r.Record))
 }
 
 func (w *worker) observe(ctx context.Context) (o replication.Observation, err error) {
@@ -331,7 +267,7 @@ func (w *worker) observe(ctx context.Context) (o replication.Observation, err er
 		return o, err
 	}
 	w.observed = true
-	w.observeCopy(o.State)
+	w.replica.observe(o.State)
 	w.publish(func(st *status) {
 		st.device = o.State
 		st.observed = true

@@ -9,6 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 const (
@@ -25,7 +27,7 @@ func (r Report) Limited() Report {
 	if !isToken(r.Plain) {
 		r.Plain = ""
 	}
-	short := strings.ToValidUTF8(r.Problem[:min(len(r.Problem), maxReportProblem)], "")
+	short := messages.ShortenBytes(r.Problem, maxReportProblem)
 	r.Problem = strings.Map(func(c rune) rune {
 		if unicode.IsControl(c) {
 			return ' '

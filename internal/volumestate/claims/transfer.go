@@ -5,12 +5,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
 // TransferAnnotation holds the last request for a volume's data (move, copy, import, restore, revert, undelete
@@ -258,7 +259,7 @@ func WithUsers(v *corev1.PersistentVolume, pods []*corev1.Pod) *corev1.Persisten
 // Delay returns a copy of v whose transfer has to repeat its present step.
 func Delay(v *corev1.PersistentVolume, problem string) *corev1.PersistentVolume {
 	t := TransferOf(v)
-	t.Problem = shorten(problem)
+	t.Problem = messages.ShortenBytes(problem, maxProblem)
 	return with(v, t)
 }
 
@@ -275,7 +276,7 @@ func GiveUp(v *corev1.PersistentVolume, problem string) *corev1.PersistentVolume
 	if unclaimed {
 		state = row.undo
 	}
-	t.Problem = shorten(problem)
+	t.Problem = messages.ShortenBytes(problem, maxProblem)
 	next := with(v, t.enter(state))
 	next.Spec.NodeAffinity = OnHost(Home(v))
 	if unclaimed {
@@ -283,10 +284,6 @@ func GiveUp(v *corev1.PersistentVolume, problem string) *corev1.PersistentVolume
 		next.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 	}
 	return next
-}
-
-func shorten(problem string) string {
-	return strings.ToValidUTF8(problem[:min(len(problem), maxProblem)], "")
 }
 
 // Arriving says which data a volume is waiting for, or returns "". No pod may start with the volume

@@ -40,10 +40,16 @@ type Disk interface {
 var errNoImage = errors.New("the volume's data are missing on this node: check that the right disk is mounted for volume-dir; " +
 	"`wherry volume promote` continues with the other copy, and `wherry backup restore` with a backup")
 
-// replicaCopy is what a worker has last seen of its copy.
-type replicaCopy struct {
-	local.Replica
-	// unreadable is why Replica is unknown, or nil.
+// localReplica is the node's replica of one volume. It remembers what the worker has last seen of the files and the device, and
+// creates, grows and converts the files. Only the worker's goroutine uses it.
+type localReplica struct {
+	cfg          *Config
+	handle, name string
+	protocol     *protocolState
+	delays       delays
+
+	files local.Replica
+	// unreadable is why files is unknown, or nil.
 	unreadable error
 	device     drbd.State
 	// failed means that DRBD has given up the disk, and the copy has not been up to date since.
@@ -58,59 +64,56 @@ type replicaCopy struct {
 	mayBeFrozen bool
 }
 
-// observeCopy follows an observation of the device. Only the worker changes the files of an attached copy.
-func (w *worker) observeCopy(device drbd.State) {
-	c := &w.copy
-	if !device.Attached() || c.Kind != local.Replicated {
-		w.inspect()
+// observe follows an observation of the device. Only the worker changes the files of an attached copy.
+func (l *localReplica) observe(device drbd.State) {
+	if !device.Attached() || l.files.Kind != local.Replicated {
+		l.inspect()
 	}
 	switch {
 	case device.Disk == drbd.UpToDate:
-		c.failed = false
-	case device.Disk == drbd.Diskless && w.session.Session != replication.Session{}: // otherwise Attach was interrupted
-		c.failed = true
+		l.failed = false
+	case device.Disk == drbd.Diskless && l.protocol.session.Session != replication.Session{}: // otherwise Attach was interrupted
+		l.failed = true
 	}
 	if device.Disk > drbd.Diskless {
-		c.Complete = device.Disk != drbd.Inconsistent
+		l.files.Complete = device.Disk != drbd.Inconsistent
 	}
-	if !c.Complete || device.Promoted {
-		c.askedAt = 0
+	if !l.files.Complete || device.Promoted {
+		l.askedAt = 0
 	}
-	c.device = device
+	l.device = device
 }
 
-func (w *worker) inspect() { w.copy.Replica, w.copy.unreadable = w.set.cfg.Disk.Inspect(w.handle) }
+func (l *localReplica) inspect() { l.files, l.unreadable = l.cfg.Disk.Inspect(l.handle) }
 
 // adopt begins a new replication, which has the data of the primary's plain image. The device is detached.
-func (w *worker) adopt(in input) error {
-	r := in.replication
-	if err := cmp.Or(w.copy.unreadable, w.set.cfg.Storage.CheckOwner(in.volume)); err != nil {
+func (l *localReplica) adopt(in input) error {
+	if err := cmp.Or(l.unreadable, l.cfg.Storage.CheckOwner(in.volume)); err != nil {
 		return err
 	}
 	// Without a stored record, the copy is of this replication, and a person has removed a damaged file.
-	if w.copy.Kind == local.Replicated && w.stored.ID != "" {
-		if err := w.endFormerReplication(in); err != nil {
+	if l.files.Kind == local.Replicated && l.protocol.stored.ID != "" {
+		if err := l.endFormerReplication(in); err != nil {
 			return err
 		}
 	}
-	w.memory = replication.Memory{}
-	return w.storeRecord(r.ID, r.Record)
+	return l.protocol.restart(in.replication)
 }
 
 // endFormerReplication deals with a copy from another replication of the volume. That copy may be stale or the newest, unless a
 // person has chosen the volume's data. The epochs of another cluster tell nothing.
-func (w *worker) endFormerReplication(in input) error {
-	cfg := w.set.cfg
+func (l *localReplica) endFormerReplication(in input) error {
+	cfg := l.cfg
 	r := in.replication
 	primary := r.Primary == cfg.Node
 	// A primary would spread stale data. A secondary may have the newest data, unless the new replication is the later.
-	needsChoice := primary || r.Epoch <= w.stored.Record.Epoch
+	needsChoice := primary || r.Epoch <= l.protocol.stored.Record.Epoch
 	switch {
 	case needsChoice && !claims.Chosen(in.volume):
 		return errors.New("the node's copy is from another replication of the volume, and may be stale: " +
 			"`wherry volume list` shows the other copy, and `wherry volume replicate CLAIM --off` keeps the primary's copy")
-	case primary && w.copy.Complete:
-		return cfg.Disk.MakePlain(w.handle)
+	case primary && l.files.Complete:
+		return cfg.Disk.MakePlain(l.handle)
 	case !primary && !primaryServes(r):
 		return errNoSource
 	}
@@ -118,31 +121,32 @@ func (w *worker) endFormerReplication(in input) error {
 }
 
 // prepare reports whether the copy can be attached. Otherwise it takes a step towards that, or returns an obstacle.
-func (w *worker) prepare(ctx context.Context, in input) (ready bool, err error) {
-	if err := cmp.Or(w.copy.unreadable, w.set.cfg.Storage.CheckOwner(in.volume)); err != nil {
+// lock is the result of lockSession.
+func (l *localReplica) prepare(ctx context.Context, in input, lock *os.File) (ready bool, err error) {
+	if err := cmp.Or(l.unreadable, l.cfg.Storage.CheckOwner(in.volume)); err != nil {
 		return false, err
 	}
-	if w.copy.Kind == local.Replicated {
+	if l.files.Kind == local.Replicated {
 		return true, nil
 	}
-	if !w.current(in) {
+	if !l.protocol.current(in) {
 		return false, waitFor("the node waits for the volume's record from the control plane")
 	}
-	ctx, cancel := context.WithTimeout(ctx, copyTimeout)
+	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
 	defer cancel()
-	return false, w.delays.attempt("prepare", func() error {
-		if w.stored.Record.Primary == w.set.cfg.Node {
-			return w.preparePrimary(ctx, in)
+	return false, l.delays.attempt("prepare", func() error {
+		if l.protocol.stored.Record.Primary == l.cfg.Node {
+			return l.preparePrimary(ctx, in, lock)
 		}
-		return w.prepareSecondary(ctx, in)
+		return l.prepareSecondary(ctx, in, lock)
 	})
 }
 
 // preparePrimary creates the image of a new volume, and gives a plain image a new history.
-func (w *worker) preparePrimary(ctx context.Context, in input) error {
-	cfg := w.set.cfg
-	r := w.stored.Record
-	missing := w.copy.Kind == local.Missing
+func (l *localReplica) preparePrimary(ctx context.Context, in input, lock *os.File) error {
+	cfg := l.cfg
+	r := l.protocol.stored.Record
+	missing := l.files.Kind == local.Missing
 	used := metav1.HasAnnotation(in.volume.ObjectMeta, claims.HasData) || in.replication.Reports[r.Secondary].Complete
 	hadData := used || r.InSync || r.Failed
 	switch {
@@ -151,55 +155,55 @@ func (w *worker) preparePrimary(ctx context.Context, in input) error {
 	case missing && hadData: // an empty image would overwrite the secondary
 		return errNoImage
 	case missing:
-		defer cfg.Storage.ReplicaChanged(w.name)
-		return cfg.Disk.CreatePlain(ctx, w.handle, in.volume.Spec.Capacity.Storage().Value())
+		defer cfg.Storage.ReplicaChanged(l.name)
+		return cfg.Disk.CreatePlain(ctx, l.handle, in.volume.Spec.Capacity.Storage().Value())
 	case r.InSync:
-		return w.endJoin(ctx, replicas.Start) // refused while the secondary can take over
-	case r.Secondary != "" && !w.copy.ownHistory:
-		err := w.endJoin(ctx, replicas.Reject)
-		w.copy.ownHistory = err == nil
+		return l.protocol.endJoin(ctx, replicas.Start) // refused while the secondary can take over
+	case r.Secondary != "" && !l.ownHistory:
+		err := l.protocol.endJoin(ctx, replicas.Reject)
+		l.ownHistory = err == nil
 		return err
 	}
-	if pods, err := cfg.Mounts.Users(w.name); err != nil || len(pods) > 0 {
+	if pods, err := cfg.Mounts.Users(l.name); err != nil || len(pods) > 0 {
 		return cmp.Or(err, errors.New("a pod still uses the volume without replication: stop the pod"))
 	}
-	err := cfg.Disk.AddMetadata(ctx, w.handle, w.lock)
-	w.copy.ownHistory = err != nil // the next plain image needs a Reject of its own
+	err := cfg.Disk.AddMetadata(ctx, l.handle, lock)
+	l.ownHistory = err != nil // the next plain image needs a Reject of its own
 	return err
 }
 
 // prepareSecondary creates an empty copy, once the primary has data.
-func (w *worker) prepareSecondary(ctx context.Context, in input) error {
-	if !in.replication.Reports[w.stored.Record.Primary].Complete {
+func (l *localReplica) prepareSecondary(ctx context.Context, in input, lock *os.File) error {
+	if !in.replication.Reports[l.protocol.stored.Record.Primary].Complete {
 		return waitFor("the primary has no data yet")
 	}
-	if w.copy.Kind == local.Plain {
-		if err := w.awaitPrimary(ctx, in); err != nil {
+	if l.files.Kind == local.Plain {
+		if err := l.awaitPrimary(ctx, in); err != nil {
 			return err
 		}
-		return w.set.cfg.Storage.TrashData(in.volume)
+		return l.cfg.Storage.TrashData(in.volume)
 	}
-	size, err := w.wantedSize(in)
+	size, err := l.wantedSize(in)
 	if err != nil {
 		return err
 	}
-	return w.set.cfg.Disk.CreateEmpty(ctx, w.handle, size, claims.Description(in.volume), w.lock)
+	return l.cfg.Disk.CreateEmpty(ctx, l.handle, size, claims.Description(in.volume), lock)
 }
 
 // makePlain converts the primary's detached copy to a local volume.
-func (w *worker) makePlain(in input) error {
-	if err := cmp.Or(w.copy.unreadable, w.set.cfg.Storage.CheckOwner(in.volume)); err != nil {
+func (l *localReplica) makePlain(in input) error {
+	if err := cmp.Or(l.unreadable, l.cfg.Storage.CheckOwner(in.volume)); err != nil {
 		return err
 	}
 	switch {
-	case w.copy.Kind == local.Missing && metav1.HasAnnotation(in.volume.ObjectMeta, claims.HasData):
+	case l.files.Kind == local.Missing && metav1.HasAnnotation(in.volume.ObjectMeta, claims.HasData):
 		return errNoImage
-	case w.copy.Kind == local.Replicated:
-		if err := w.set.cfg.Disk.MakePlain(w.handle); err != nil {
+	case l.files.Kind == local.Replicated:
+		if err := l.cfg.Disk.MakePlain(l.handle); err != nil {
 			return err
 		}
-		w.inspect()
+		l.inspect()
 	}
-	w.copy.plainFor = claims.MakePlain(in.volume)
+	l.plainFor = claims.MakePlain(in.volume)
 	return nil
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
-// facts is the input of a decision. It is shared and must not be modified.
-type facts struct {
+// observation is the input of a decision. It is shared and must not be modified.
+type observation struct {
 	rollback.Workload
 	state *store.Snapshot
 	now   time.Time
@@ -56,25 +56,25 @@ type placedPod struct {
 	rollback.Place
 }
 
-// gather completes the facts from f.state.
-func (f *facts) gather() error {
-	history, err := f.history()
+// gather completes the observation from o.state.
+func (o *observation) gather() error {
+	history, err := o.history()
 	if err != nil {
 		return fmt.Errorf("read the revisions: %w", err)
 	}
-	f.revisions = map[string]revision{}
+	o.revisions = map[string]revision{}
 	for _, r := range history {
 		name := r.object.GetName()
-		f.revisions[name] = r
-		if f.newest == "" || r.number > f.revisions[f.newest].number {
-			f.newest = name
+		o.revisions[name] = r
+		if o.newest == "" || r.number > o.revisions[o.newest].number {
+			o.newest = name
 		}
-		newer := f.wanted == "" || r.number > f.revisions[f.wanted].number
-		if newer && equality.Semantic.DeepEqual(r.template, f.Template) {
-			f.wanted = name
+		newer := o.wanted == "" || r.number > o.revisions[o.wanted].number
+		if newer && equality.Semantic.DeepEqual(r.template, o.Template) {
+			o.wanted = name
 		}
 	}
-	pods, err := store.List[*corev1.Pod](f.state, "pods", f.GetNamespace())
+	pods, err := store.List[*corev1.Pod](o.state, "pods", o.GetNamespace())
 	if err != nil {
 		return err
 	}
@@ -82,18 +82,18 @@ func (f *facts) gather() error {
 		if podstate.Done(pod) {
 			continue
 		}
-		f.pods = append(f.pods, pod)
-		if place, own := f.PlaceOf(pod, f.state.Lookup); own {
-			f.own = append(f.own, placedPod{pod, place})
+		o.pods = append(o.pods, pod)
+		if place, own := o.PlaceOf(pod, o.state.Lookup); own {
+			o.own = append(o.own, placedPod{pod, place})
 		}
 	}
-	f.services, err = store.List[*corev1.Service](f.state, "services", f.GetNamespace())
+	o.services, err = store.List[*corev1.Service](o.state, "services", o.GetNamespace())
 	return err
 }
 
-func (f *facts) history() ([]revision, error) {
+func (o *observation) history() ([]revision, error) {
 	var history []revision
-	sets, err := store.Owned[*appsv1.ReplicaSet](f.state, f.GetNamespace(), string(f.GetUID()), "replicasets.apps")
+	sets, err := store.Owned[*appsv1.ReplicaSet](o.state, o.GetNamespace(), string(o.GetUID()), "replicasets.apps")
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func (f *facts) history() ([]revision, error) {
 		number, _ := strconv.ParseInt(set.Annotations["deployment.kubernetes.io/revision"], 10, 64) // 0 is the oldest
 		history = append(history, revision{set, number, template})
 	}
-	stored, err := store.Owned[*appsv1.ControllerRevision](f.state, f.GetNamespace(), string(f.GetUID()), "controllerrevisions.apps")
+	stored, err := store.Owned[*appsv1.ControllerRevision](o.state, o.GetNamespace(), string(o.GetUID()), "controllerrevisions.apps")
 	if err != nil {
 		return nil, err
 	}
@@ -116,13 +116,15 @@ func (f *facts) history() ([]revision, error) {
 }
 
 // template returns the template of a revision, or nil.
-func (f *facts) template(name string) *corev1.PodTemplateSpec { return f.revisions[name].template }
+func (o *observation) template(name string) *corev1.PodTemplateSpec {
+	return o.revisions[name].template
+}
 
 // available counts the workload's available pods that match.
-func (f *facts) available(match func(rollback.Place) bool) int {
+func (o *observation) available(match func(rollback.Place) bool) int {
 	n := 0
-	for _, pod := range f.own {
-		left, ready := podstate.AvailableIn(pod.Pod, f.MinReadySeconds, f.now)
+	for _, pod := range o.own {
+		left, ready := podstate.AvailableIn(pod.Pod, o.MinReadySeconds, o.now)
 		available := ready && left == 0 && pod.DeletionTimestamp == nil
 		if available && match(pod.Place) {
 			n++
@@ -132,8 +134,8 @@ func (f *facts) available(match func(rollback.Place) bool) int {
 }
 
 // hasPods reports whether an ordinal has a pod that runs or may still run.
-func (f *facts) hasPods(ordinal int) bool {
-	for _, pod := range f.own {
+func (o *observation) hasPods(ordinal int) bool {
+	for _, pod := range o.own {
 		if pod.Ordinal == ordinal {
 			return true
 		}
@@ -142,22 +144,22 @@ func (f *facts) hasPods(ordinal int) bool {
 }
 
 // soleRevision returns the revision of all pods, or "" if they differ. Without pods, it returns the newest revision.
-func (f *facts) soleRevision() string {
-	if len(f.own) == 0 {
-		return f.newest
+func (o *observation) soleRevision() string {
+	if len(o.own) == 0 {
+		return o.newest
 	}
-	for _, pod := range f.own {
-		if pod.Revision != f.own[0].Revision {
+	for _, pod := range o.own {
+		if pod.Revision != o.own[0].Revision {
 			return ""
 		}
 	}
-	return f.own[0].Revision
+	return o.own[0].Revision
 }
 
 // elapsed returns the time since t, also if the clock was set back meanwhile.
-func (f *facts) elapsed(t time.Time) time.Duration {
-	return f.now.Sub(f.dates.Past(string(f.GetUID()), t, f.now))
+func (o *observation) elapsed(t time.Time) time.Duration {
+	return o.now.Sub(o.dates.Past(string(o.GetUID()), t, o.now))
 }
 
 // timestamp returns the present time for a record.
-func (f *facts) timestamp() time.Time { return f.now.UTC().Truncate(time.Second) }
+func (o *observation) timestamp() time.Time { return o.now.UTC().Truncate(time.Second) }

@@ -21,9 +21,9 @@ import (
 
 var plainImage = local.Replica{Kind: local.Plain, Size: capacity, Complete: true}
 
-func (m *machine) kind() local.Kind { return get(m.lab, func() local.Kind { return m.data.Kind }) }
+func (m *host) kind() local.Kind { return get(m.lab, func() local.Kind { return m.data.Kind }) }
 
-func (m *machine) trash() error { return m.TrashData(nil) }
+func (m *host) trash() error { return m.TrashData(nil) }
 
 // begin begins a transfer, and stops the pod.
 func (l *lab) begin(kind claims.TransferKind) {
@@ -56,10 +56,10 @@ func TestLostImageIsNotReplacedByAnEmptyImage(t *testing.T) {
 }
 
 func TestSecondaryTakesOverFromAPrimaryWithoutData(t *testing.T) {
-	for name, lose := range map[string]func(*machine){
-		"the image is gone":  func(m *machine) { m.must(m.trash()) },
-		"the image is plain": func(m *machine) { m.must(m.replaceData(plainImage)) },
-		"the disk is gone":   func(m *machine) { m.change(func() { m.missing = true }) },
+	for name, lose := range map[string]func(*host){
+		"the image is gone":  func(m *host) { m.must(m.trash()) },
+		"the image is plain": func(m *host) { m.must(m.replaceData(plainImage)) },
+		"the disk is gone":   func(m *host) { m.change(func() { m.missing = true }) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inSync(t, func(l *lab) {
@@ -193,7 +193,7 @@ func TestFormerSecondaryGetsNewMetadata(t *testing.T) {
 func TestDiscard(t *testing.T) {
 	inSync(t, func(l *lab) {
 		ctx := l.t.Context()
-		for _, m := range []*machine{l.a, l.b} {
+		for _, m := range []*host{l.a, l.b} {
 			if err := m.set.Discard(ctx, l.current(), m.trash); !errors.Is(err, apierr.ErrConflict) {
 				l.t.Errorf("the copy on %s: %v, want a conflict", m.name, err)
 			}
@@ -208,7 +208,7 @@ func TestDiscard(t *testing.T) {
 			return v
 		})
 		time.Sleep(2 * latency)
-		for _, m := range []*machine{l.a, l.c} {
+		for _, m := range []*host{l.a, l.c} {
 			l.must(m.set.Discard(ctx, &corev1.PersistentVolume{Spec: l.current().Spec}, m.trash))
 		}
 		l.pass()
@@ -223,7 +223,7 @@ func TestDiscard(t *testing.T) {
 	})
 }
 
-func (m *machine) expectNoWorker() {
+func (m *host) expectNoWorker() {
 	m.t.Helper()
 	sessions, err := os.ReadDir(m.config().RunDir)
 	left := get(m.lab, func() int { return len(m.watchers) + len(m.links[len(m.links)-1]) })
@@ -236,7 +236,7 @@ func TestVanishedVolumeKeepsItsData(t *testing.T) {
 	inSync(t, func(l *lab) {
 		l.edit(func(*corev1.PersistentVolume) *corev1.PersistentVolume { return nil })
 		l.pass()
-		for _, m := range []*machine{l.a, l.b} {
+		for _, m := range []*host{l.a, l.b} {
 			m.expectNoWorker()
 			if stored, err := loadRecord(m.set.cfg.Disk.RecordFile(handle)); err != nil || stored.ID == "" || m.kind() != local.Replicated {
 				l.t.Errorf("%s has the record %+v (%v), and data of the kind %v", m.name, stored, err, m.kind())
