@@ -259,7 +259,7 @@ func (d *deleted) wasReplicated() bool {
 
 // newClaim returns the claim that the data had, or a bare claim that fits them if the name is another.
 func (d *deleted) newClaim(namespace, name string) *corev1.PersistentVolumeClaim {
-	former := claims.SavedClaimOf(&d.PersistentVolume)
+	former := claims.TemplateOf(&d.PersistentVolume)
 	if former != nil && former.Namespace == namespace && former.Name == name {
 		return former
 	}

@@ -27,7 +27,7 @@ func TestPowerCut(t *testing.T) {
 		{"no toleration", "0", 16 * time.Second},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			withReplicas(t, 3, func(w *replicaWorld) {
+			withReplicas(t, 3, func(w *replicaCluster) {
 				change(w.cluster, "configmaps", "kube-system", "wherry", func(m *corev1.ConfigMap) {
 					m.Data["default-unreachable-toleration-seconds"] = tt.toleration
 				})
@@ -63,7 +63,7 @@ resources: {requests: {storage: 1Gi}}}}]}}`)
 func TestHungWriteDelaysNoOtherFailOver(t *testing.T) {
 	for _, tt := range []struct{ resource, prefix string }{{pvcs, "data"}, {"pods", "app-"}} {
 		t.Run(tt.resource, func(t *testing.T) {
-			withReplicas(t, 2, func(w *replicaWorld) {
+			withReplicas(t, 2, func(w *replicaCluster) {
 				w.deploy("late", "Recreate", "tolerations: [{key: node.kubernetes.io/unreachable, operator: Exists, "+
 					"effect: NoExecute, tolerationSeconds: 20}],", "other")
 				w.startApp("")
@@ -86,7 +86,7 @@ func TestHungWriteDelaysNoOtherFailOver(t *testing.T) {
 }
 
 func TestReplicaReturnsOrIsReplaced(t *testing.T) {
-	withReplicatedApp(t, 3, func(w *replicaWorld) {
+	withReplicatedApp(t, 3, func(w *replicaCluster) {
 		w.event("data", "ReplicaInSync", "The copies on nodes n1 and n2")
 		w.powerOff("n2")
 		w.run(14 * time.Minute)
@@ -120,14 +120,14 @@ func TestReplicaReturnsOrIsReplaced(t *testing.T) {
 func TestPodLeavesAFormerPrimaryThatIsReady(t *testing.T) {
 	for _, tt := range []struct {
 		name  string
-		fault func(*replicaWorld)
+		fault func(*replicaCluster)
 		want  string
 	}{
-		{"a quick reboot", func(w *replicaWorld) { w.reboot("n1") }, "n2 n1 InSync"},
-		{"a failed disk", func(w *replicaWorld) { w.failed["n1"] = true }, "n2 n3 InSync"},
+		{"a quick reboot", func(w *replicaCluster) { w.reboot("n1") }, "n2 n1 InSync"},
+		{"a failed disk", func(w *replicaCluster) { w.failed["n1"] = true }, "n2 n3 InSync"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			withReplicatedApp(t, 3, func(w *replicaWorld) {
+			withReplicatedApp(t, 3, func(w *replicaCluster) {
 				tt.fault(w)
 				w.run(7 * time.Second)
 				w.wantServing("app", "n2")
@@ -140,7 +140,7 @@ func TestPodLeavesAFormerPrimaryThatIsReady(t *testing.T) {
 
 // The successor of a pod gets new ephemeral claims, so these tie it to no node.
 func TestEphemeralClaimHoldsUpNoFailOver(t *testing.T) {
-	withReplicas(t, 2, func(w *replicaWorld) {
+	withReplicas(t, 2, func(w *replicaCluster) {
 		w.claim("data", "storageClassName: replicated")
 		spec := strings.Replace(appTemplate("app", "", "data"), "volumes: [", `volumes: [{name: scratch, ephemeral: {volumeClaimTemplate:
 {spec: {storageClassName: local, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}}}, `, 1)
@@ -155,7 +155,7 @@ func TestEphemeralClaimHoldsUpNoFailOver(t *testing.T) {
 
 // TestPrimaryStartsIfNothingTakesOver covers the cases in which a rebooted primary would otherwise wait for ever.
 func TestPrimaryStartsIfNothingTakesOver(t *testing.T) {
-	withReplicatedApp(t, 2, func(w *replicaWorld) {
+	withReplicatedApp(t, 2, func(w *replicaCluster) {
 		w.hung["n2"] = true
 		w.reboot("n1")
 		w.run(25 * time.Second)
@@ -181,7 +181,7 @@ func TestPrimaryStartsIfNothingTakesOver(t *testing.T) {
 }
 
 func TestVolumeWithoutPodsFailsOverAndDrains(t *testing.T) {
-	withReplicatedApp(t, 2, func(w *replicaWorld) {
+	withReplicatedApp(t, 2, func(w *replicaCluster) {
 		w.delete("deployments.apps", "default", "app")
 		w.powerOff("n1")
 		w.run(20 * time.Second)
@@ -198,7 +198,7 @@ func TestVolumeWithoutPodsFailsOverAndDrains(t *testing.T) {
 }
 
 func TestDrainMovesAReplicatedVolume(t *testing.T) {
-	withReplicatedApp(t, 3, func(w *replicaWorld) {
+	withReplicatedApp(t, 3, func(w *replicaCluster) {
 		w.cordon("n1")
 		w.run(time.Minute)
 		w.wantServing("app", "n1")
@@ -223,7 +223,7 @@ func TestDrainMovesAReplicatedVolume(t *testing.T) {
 
 // TestVolumeReturnsToItsPod fails over to a node on which the pod cannot run.
 func TestVolumeReturnsToItsPod(t *testing.T) {
-	withReplicas(t, 2, func(w *replicaWorld) {
+	withReplicas(t, 2, func(w *replicaCluster) {
 		const port = "initContainers: [{name: p, image: i, restartPolicy: Always, ports: [{containerPort: 80, hostPort: 80}]}],"
 		w.startApp(port)
 		w.deploy("rival", "Recreate", port)
@@ -241,7 +241,7 @@ func TestVolumeReturnsToItsPod(t *testing.T) {
 }
 
 func TestPinnedPodIsNotDeletedInALoop(t *testing.T) {
-	withReplicas(t, 2, func(w *replicaWorld) {
+	withReplicas(t, 2, func(w *replicaCluster) {
 		w.startApp("nodeName: n1,")
 		uid := w.podsOfApp("app")[0].UID
 		w.failed["n1"] = true
@@ -256,7 +256,7 @@ func TestPinnedPodIsNotDeletedInALoop(t *testing.T) {
 
 func TestMassOutageAndNewLeader(t *testing.T) {
 	t.Run("all nodes return, the primary last", func(t *testing.T) {
-		withReplicatedApp(t, 3, func(w *replicaWorld) {
+		withReplicatedApp(t, 3, func(w *replicaCluster) {
 			epoch := w.replication("data").Epoch
 			for _, node := range []string{"n1", "n2", "n3"} {
 				w.stop(node, 0)
@@ -271,7 +271,7 @@ func TestMassOutageAndNewLeader(t *testing.T) {
 		})
 	})
 	t.Run("most nodes stay lost", func(t *testing.T) {
-		withReplicatedApp(t, 5, func(w *replicaWorld) {
+		withReplicatedApp(t, 5, func(w *replicaCluster) {
 			for _, node := range []string{"n1", "n4", "n5"} {
 				w.powerOff(node)
 			}
@@ -282,7 +282,7 @@ func TestMassOutageAndNewLeader(t *testing.T) {
 		})
 	})
 	t.Run("the leader changes at each step", func(t *testing.T) {
-		withReplicatedApp(t, 3, func(w *replicaWorld) {
+		withReplicatedApp(t, 3, func(w *replicaCluster) {
 			w.powerOff("n1")
 			w.run(12 * time.Second)
 			w.resign()
@@ -301,7 +301,7 @@ func TestMassOutageAndNewLeader(t *testing.T) {
 }
 
 func TestOneRebuildAtATime(t *testing.T) {
-	withReplicas(t, 4, func(w *replicaWorld) {
+	withReplicas(t, 4, func(w *replicaCluster) {
 		w.cordon("n3", "n4")
 		w.deploy("both", "Recreate", "", "a", "b")
 		w.deploy("single", "Recreate", "", "c")
@@ -325,7 +325,7 @@ func TestOneRebuildAtATime(t *testing.T) {
 }
 
 func TestClaimsOfAPodAreReunited(t *testing.T) {
-	withReplicatedApp(t, 4, func(w *replicaWorld) {
+	withReplicatedApp(t, 4, func(w *replicaCluster) {
 		w.cordon("n1", "n2")
 		w.deploy("other", "Recreate", "", "more")
 		w.run(20 * time.Second)
@@ -344,14 +344,14 @@ func TestClaimsOfAPodAreReunited(t *testing.T) {
 func TestClaimIsNeverSilentlyUnreplicated(t *testing.T) {
 	const needs = `class "replicated" needs two nodes, but `
 	const missing = "drbdsetup is missing: apt install drbd-utils"
-	support := func(node, value string) func(*replicaWorld) {
-		return func(w *replicaWorld) { w.annotateNode(node, claims.ReplicaSupport, value) }
+	support := func(node, value string) func(*replicaCluster) {
+		return func(w *replicaCluster) { w.annotateNode(node, claims.ReplicaSupport, value) }
 	}
-	room := func(bytes int) func(*replicaWorld) {
-		return func(w *replicaWorld) { w.annotateNode("n2", claims.LocalCapacity, fmt.Sprint(bytes)) }
+	room := func(bytes int) func(*replicaCluster) {
+		return func(w *replicaCluster) { w.annotateNode("n2", claims.LocalCapacity, fmt.Sprint(bytes)) }
 	}
-	label := func(node string) func(*replicaWorld) {
-		return func(w *replicaWorld) {
+	label := func(node string) func(*replicaCluster) {
+		return func(w *replicaCluster) {
 			change(w.cluster, "nodes", "", node, func(n *corev1.Node) { n.Labels["disk"] = "fast" })
 		}
 	}
@@ -359,10 +359,10 @@ func TestClaimIsNeverSilentlyUnreplicated(t *testing.T) {
 		name          string
 		nodes         int
 		pod           string
-		fault, remedy func(*replicaWorld)
+		fault, remedy func(*replicaCluster)
 		want          string
 	}{
-		{"one node", 1, "", func(*replicaWorld) {}, func(w *replicaWorld) { w.addNode("n2", 5) }, "the cluster has no other node"},
+		{"one node", 1, "", func(*replicaCluster) {}, func(w *replicaCluster) { w.addNode("n2", 5) }, "the cluster has no other node"},
 		{"no room", 2, "", room(1 << 20), room(5 << 30), "node n2 has 1Mi of free space for volumes, but needs 1Gi"},
 		{"no modules", 2, "", support("n2", missing), support("n2", claims.ReplicasSupported),
 			"node n2 cannot hold replicated volumes (" + missing},
@@ -372,7 +372,7 @@ func TestClaimIsNeverSilentlyUnreplicated(t *testing.T) {
 		{"a selector for one node", 2, "nodeSelector: {disk: fast},", label("n1"), label("n2"), "node n2 does not match the node selector"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			withReplicas(t, tt.nodes, func(w *replicaWorld) {
+			withReplicas(t, tt.nodes, func(w *replicaCluster) {
 				tt.fault(w)
 				w.deploy("app", "Recreate", tt.pod, "data")
 				pass(time.Second)
@@ -387,7 +387,7 @@ func TestClaimIsNeverSilentlyUnreplicated(t *testing.T) {
 }
 
 // wantNothingProvisioned checks that the claim data stays Pending, and that no volume appears.
-func (w *replicaWorld) wantNothingProvisioned() {
+func (w *replicaCluster) wantNothingProvisioned() {
 	w.t.Helper()
 	before := w.claimNamed("data")
 	pass(2 * time.Minute)
@@ -399,7 +399,7 @@ func (w *replicaWorld) wantNothingProvisioned() {
 }
 
 func TestReplicatedClassWithBadInput(t *testing.T) {
-	withReplicas(t, 2, func(w *replicaWorld) {
+	withReplicas(t, 2, func(w *replicaCluster) {
 		w.make(&corev1.PersistentVolumeClaim{}, `{metadata: {name: data, namespace: default},
 spec: {storageClassName: replicated, accessModes: [ReadWriteMany], resources: {requests: {storage: 1Gi}}}}`)
 		w.deploy("app", "Recreate", "", "data")
@@ -415,7 +415,7 @@ capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce]}}`)
 }
 
 func TestSecondCopiesTakeSpace(t *testing.T) {
-	withReplicas(t, 2, func(w *replicaWorld) {
+	withReplicas(t, 2, func(w *replicaCluster) {
 		w.annotateNode("n2", claims.LocalCapacity, fmt.Sprint(2<<30))
 		for i := range 6 {
 			w.deploy(fmt.Sprint("app", i), "Recreate", "", fmt.Sprint("data", i))
@@ -438,7 +438,7 @@ func TestSecondCopiesTakeSpace(t *testing.T) {
 }
 
 func TestReplicaMetrics(t *testing.T) {
-	withReplicas(t, 2, func(w *replicaWorld) {
+	withReplicas(t, 2, func(w *replicaCluster) {
 		registry := prometheus.NewRegistry()
 		replica.Register(registry, w.store)
 		w.deploy("app", "Recreate", "", "data")

@@ -23,13 +23,13 @@ import (
 )
 
 // withData runs a test for a Deployment with one pod that rolls back with its data.
-func withData(t *testing.T, test func(*rollbackWorld)) {
+func withData(t *testing.T, test func(*rollbackCluster)) {
 	t.Helper()
 	withApp(t, rollback.Deployments, "data", 1, test)
 }
 
 // withBothKinds is like withData, and repeats the test for a StatefulSet.
-func withBothKinds(t *testing.T, test func(*rollbackWorld)) {
+func withBothKinds(t *testing.T, test func(*rollbackCluster)) {
 	t.Helper()
 	for _, resource := range []string{rollback.Deployments, rollback.StatefulSets} {
 		t.Run(resource, func(t *testing.T) { withApp(t, resource, "data", 1, test) })
@@ -37,23 +37,23 @@ func withBothKinds(t *testing.T, test func(*rollbackWorld)) {
 }
 
 // undo asks for the rollback of the last update, and waits for the end.
-func (w *rollbackWorld) undo() {
+func (w *rollbackCluster) undo() {
 	w.request(rollback.Revert, w.record().Undoable().ID)
 	w.run(10 * time.Second)
 }
 
 // unseen does something while there is no leader.
-func (w *rollbackWorld) unseen(do func()) {
+func (w *rollbackCluster) unseen(do func()) {
 	w.resign()
 	do()
 	w.lead()
 }
 
 // skip lets a long time pass, which is faster without controllers.
-func (w *rollbackWorld) skip(d time.Duration) { w.unseen(func() { pass(d) }) }
+func (w *rollbackCluster) skip(d time.Duration) { w.unseen(func() { pass(d) }) }
 
 // begin applies a version, and runs until its pod has started.
-func (w *rollbackWorld) begin(image string) {
+func (w *rollbackCluster) begin(image string) {
 	w.setImage(image)
 	w.run(5 * time.Second)
 	w.wantPods(image)
@@ -63,7 +63,7 @@ func TestRollbackWithData(t *testing.T) {
 	if autorollback.Identity.User.Name != rollback.Controller {
 		t.Fatalf("the controller is %s, but admission trusts %s", autorollback.Identity.User.Name, rollback.Controller)
 	}
-	withBothKinds(t, func(w *rollbackWorld) {
+	withBothKinds(t, func(w *rollbackCluster) {
 		w.serve()
 		w.update("bad:2")
 		w.want("good:1", rollback.RolledBack, "v1 w1")
@@ -94,7 +94,7 @@ func TestRollbackWithData(t *testing.T) {
 
 // TestObstaclesToRollback causes each obstacle while no leader can see it. Neither template nor data may return, until a person asks.
 func TestObstaclesToRollback(t *testing.T) {
-	withBothKinds(t, func(w *rollbackWorld) {
+	withBothKinds(t, func(w *rollbackCluster) {
 		for _, tt := range []struct {
 			image, want string
 			cause       func()
@@ -123,7 +123,7 @@ func TestObstaclesToRollback(t *testing.T) {
 
 // TestReadyWhileTheNodeIsCutOff lets a node report readiness only after the deadline, when its pod is being deleted.
 func TestReadyWhileTheNodeIsCutOff(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.begin("bad:2")
 		w.cutOff = true
 		w.run(pastDeadline)
@@ -140,7 +140,7 @@ func TestReadyWhileTheNodeIsCutOff(t *testing.T) {
 
 // TestRestoredStateRevertsNothing continues from a state whose record may lack that the new revision has served clients.
 func TestRestoredStateRevertsNothing(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.begin("bad:2")
 		w.unseen(func() {
 			w.eachRunning(w.write)
@@ -158,7 +158,7 @@ func TestRestoredStateRevertsNothing(t *testing.T) {
 }
 
 func TestPodThatUsesTheClaimDuringTheSnapshot(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		job := w.startJob("a-app-0")
 		w.update("bad:2")
 		w.want("bad:2", rollback.Failed, "v1 w1 v2")
@@ -171,7 +171,7 @@ func TestPodThatUsesTheClaimDuringTheSnapshot(t *testing.T) {
 }
 
 func TestHostPortForbidsRollback(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.edit(func(app rollback.Workload) {
 			app.Template.Spec.Containers[0].Image = "bad:2"
 			app.Template.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 80, HostPort: 80}}
@@ -184,7 +184,7 @@ func TestHostPortForbidsRollback(t *testing.T) {
 
 // TestPlainUndo returns to the old template by hand. As `kubectl rollout undo` may, it also removes the annotation.
 func TestPlainUndo(t *testing.T) {
-	withBothKinds(t, func(w *rollbackWorld) {
+	withBothKinds(t, func(w *rollbackCluster) {
 		undo := func() {
 			w.edit(func(app rollback.Workload) {
 				app.Template.Spec.Containers[0].Image = "good:1"
@@ -219,7 +219,7 @@ func TestPlainUndo(t *testing.T) {
 }
 
 func TestSecondChangeKeepsTheGoodSnapshot(t *testing.T) {
-	withBothKinds(t, func(w *rollbackWorld) {
+	withBothKinds(t, func(w *rollbackCluster) {
 		w.begin("bad:2")
 		w.unseen(w.flicker)
 		w.update("bad:3")
@@ -233,7 +233,7 @@ func TestSecondChangeKeepsTheGoodSnapshot(t *testing.T) {
 }
 
 func TestSnapshotsOfUpdatesExpire(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.update("good:2")
 		w.update("good:3")
 		w.restart()
@@ -256,7 +256,7 @@ func TestSnapshotsOfUpdatesExpire(t *testing.T) {
 
 // TestFailingWorkloadKeepsItsSnapshots lets a version fail after its update was complete, while nobody looks.
 func TestFailingWorkloadKeepsItsSnapshots(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.update("good:2")
 		w.eachRunning(func(p *corev1.Pod) { w.setReady(p, false) })
 		w.skip(2 * rollback.KeepSnapshots)
@@ -275,7 +275,7 @@ func TestFailingWorkloadKeepsItsSnapshots(t *testing.T) {
 }
 
 func TestDeletedWorkloadLeavesItsSnapshots(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.begin("bad:2")
 		w.flicker()
 		w.skip(2 * rollback.KeepSnapshots)
@@ -289,7 +289,7 @@ func TestDeletedWorkloadLeavesItsSnapshots(t *testing.T) {
 }
 
 func TestFailedSnapshotIsRarelyRepeated(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.fail(apierr.New(apierr.ErrInvalid, "the node has no space"), nil)
 		w.update("good:2")
 		w.wantRecord("the node has no space")
@@ -311,7 +311,7 @@ func TestFailedSnapshotIsRarelyRepeated(t *testing.T) {
 
 // TestUpdateNeedsRoomForItsRevert has a node on which the snapshot of 100 MiB fits, but the replaced data would not.
 func TestUpdateNeedsRoomForItsRevert(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		setRoom := func(mebibytes int64) {
 			change(w.cluster, "nodes", "", "n1", func(n *corev1.Node) {
 				metav1.SetMetaDataAnnotation(&n.ObjectMeta, claims.LocalCapacity, strconv.FormatInt(2<<30+mebibytes<<20, 10))
@@ -330,7 +330,7 @@ func TestUpdateNeedsRoomForItsRevert(t *testing.T) {
 }
 
 func TestQuotaDelaysUpdate(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		limit := func(n string) {
 			change(w.cluster, "resourcequotas", "default", "q", func(q *corev1.ResourceQuota) {
 				q.Spec.Hard = corev1.ResourceList{"count/" + snapshots.Resource: qty(n)}
@@ -353,7 +353,7 @@ func TestQuotaDelaysUpdate(t *testing.T) {
 }
 
 func TestLostSnapshotRevertsNoClaim(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.begin("bad:2")
 		w.tolerate(w.admin.Delete(t.Context(), snapshots.Key("default", w.record().Update.Volumes[1].Snapshot), metav1.DeleteOptions{}))
 		w.run(pastDeadline)
@@ -363,7 +363,7 @@ func TestLostSnapshotRevertsNoClaim(t *testing.T) {
 }
 
 func TestFailedRevertKeepsThePodsStopped(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.begin("bad:2")
 		w.fail(apierr.New(apierr.ErrInvalid, "the node has no space"), nil)
 		w.run(pastDeadline)
@@ -376,7 +376,7 @@ func TestFailedRevertKeepsThePodsStopped(t *testing.T) {
 }
 
 func TestPauseAndZeroReplicasStopTheDeadline(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.pause(true)
 		w.update("bad:2")
 		w.wantPods("good:1")
@@ -396,7 +396,7 @@ func TestPauseAndZeroReplicasStopTheDeadline(t *testing.T) {
 }
 
 func TestOrdinalsAreUpdatedInTurn(t *testing.T) {
-	withApp(t, rollback.StatefulSets, "data", 3, func(w *rollbackWorld) {
+	withApp(t, rollback.StatefulSets, "data", 3, func(w *rollbackCluster) {
 		starts := w.starts
 		w.update("bad:2")
 		w.wantPods("good:1", "good:1", "good:1")
@@ -434,7 +434,7 @@ func TestOrdinalsAreUpdatedInTurn(t *testing.T) {
 }
 
 func TestStatefulSetRollsBackWithoutData(t *testing.T) {
-	withApp(t, rollback.StatefulSets, "true", 2, func(w *rollbackWorld) {
+	withApp(t, rollback.StatefulSets, "true", 2, func(w *rollbackCluster) {
 		w.downgrades = true
 		w.setImage("bad:2")
 		w.run(5 * time.Second)
@@ -456,7 +456,7 @@ func TestStatefulSetRollsBackWithoutData(t *testing.T) {
 }
 
 func TestTenantCannotSteerRollbacks(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.make(&rbacv1.Role{}, `{metadata: {name: r, namespace: default}, rules: [{apiGroups: [apps], resources: ["*"], verbs: ["*"]}]}`)
 		w.make(&rbacv1.RoleBinding{}, `{metadata: {name: r, namespace: default}, subjects: [{kind: User, name: tenant}],
 roleRef: {kind: Role, name: r}}`)
@@ -512,7 +512,7 @@ roleRef: {kind: Role, name: r}}`)
 
 // TestOldPodGetsNoNode creates a pod of the old revision during an update, as a controller that lags behind would.
 func TestOldPodGetsNoNode(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		old := w.pods()[0].DeepCopy()
 		w.begin("bad:2")
 		old.ObjectMeta = metav1.ObjectMeta{Namespace: "default", Name: "late", Labels: old.Labels, OwnerReferences: old.OwnerReferences}

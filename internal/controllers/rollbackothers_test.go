@@ -10,7 +10,7 @@ import (
 
 // TestOlderNodeEndsTheOutageAtOnce updates a workload on a node that does not know the request for a snapshot.
 func TestOlderNodeEndsTheOutageAtOnce(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.fail(apierr.New(apierr.ErrMethodNotAllowed, "unknown method TakeSnapshot"), nil)
 		w.setImage("good:2")
 		w.run(10 * time.Second)
@@ -21,7 +21,7 @@ func TestOlderNodeEndsTheOutageAtOnce(t *testing.T) {
 
 // TestOldVersionForDataRestoredByHand follows the manual: the request comes while the workload has no pods.
 func TestOldVersionForDataRestoredByHand(t *testing.T) {
-	withBothKinds(t, func(w *rollbackWorld) {
+	withBothKinds(t, func(w *rollbackCluster) {
 		w.update("good:2")
 		w.scale(0)
 		w.run(5 * time.Second)

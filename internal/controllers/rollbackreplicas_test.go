@@ -14,7 +14,7 @@ import (
 )
 
 // editRecord changes the record of a claim's volume, which becomes replicated on n1 and n2 if it is not yet.
-func (w snapshotWorld) editRecord(claim string, edit func(*claims.Replication)) {
+func (w snapshotCluster) editRecord(claim string, edit func(*claims.Replication)) {
 	w.t.Helper()
 	v := w.volumeOf(claim)
 	r, replicated := claims.ReplicationOf(v)
@@ -26,7 +26,7 @@ func (w snapshotWorld) editRecord(claim string, edit func(*claims.Replication)) 
 }
 
 // failOver makes n2 the primary of claims, with a copy of their data, and takes n1 away. No leader may run meanwhile.
-func (w snapshotWorld) failOver(names ...string) {
+func (w snapshotCluster) failOver(names ...string) {
 	for _, node := range []string{"n1", "n2"} {
 		change(w.cluster, "nodes", "", node, func(n *corev1.Node) {
 			metav1.SetMetaDataAnnotation(&n.ObjectMeta, claims.ReplicaSupport, claims.ReplicasSupported)
@@ -63,7 +63,7 @@ func stepSecondary(r *claims.Replication) {
 
 // The snapshots stay on n1. While that node is away, the old template must not start on the new data.
 func TestRollbackWaitsForTheNodeOfItsSnapshots(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		names := []string{"a-app-0", "b-app-0"}
 		w.begin("bad:2")
 		w.register("n2")
@@ -99,7 +99,7 @@ func TestRollbackWaitsForTheNodeOfItsSnapshots(t *testing.T) {
 
 // The node of an unanswered attempt may never return.
 func TestSnapshotIsTakenOnTheNewPrimary(t *testing.T) {
-	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		w.fail(nil, errNodeDown)
 		w.take("first", "")
 		w.resign()

@@ -24,7 +24,7 @@ import (
 
 // rollbackWalk is a user, a GitOps tool, clients and faults that act between any two writes of the controllers.
 type rollbackWalk struct {
-	*rollbackWorld
+	*rollbackCluster
 	*walk.Walk
 	driver *driver
 	// version and image are the newest that were applied.
@@ -75,7 +75,7 @@ func startRollbackWalk(t *testing.T, r *walk.Walk, resource string) *rollbackWal
 			t.Error(err)
 		}
 	})
-	w := &rollbackWalk{rollbackWorld: newRollbackWorld(c, disks, resource), Walk: r, driver: d, version: 1, image: "good:1"}
+	w := &rollbackWalk{rollbackCluster: newRollbackCluster(c, disks, resource), Walk: r, driver: d, version: 1, image: "good:1"}
 	d.c, d.node = c, w.work
 	d.lead()
 	d.pass(0)

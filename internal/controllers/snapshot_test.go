@@ -62,7 +62,7 @@ template: {metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i}]}
 }
 
 func TestOwnSnapshotDefinitionsStay(t *testing.T) {
-	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		key := snapshots.DefinitionKey(snapshots.Resource)
 		change(w.cluster, key.Resource, "", key.Name, func(d *apiextensionsv1.CustomResourceDefinition) { d.Spec.Names.ShortNames = nil })
 		w.delete(key.Resource, "", snapshots.ContentResource)
@@ -76,7 +76,7 @@ func TestOwnSnapshotDefinitionsStay(t *testing.T) {
 
 // A snapshot outlives its claim, is restored on another node, and stays until the restore has ended.
 func TestSnapshotIsTakenRestoredAndDeleted(t *testing.T) {
-	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		w.take("first", "")
 		w.wantReady("first")
 		w.wantIdle()
@@ -103,7 +103,7 @@ func TestSnapshotIsTakenRestoredAndDeleted(t *testing.T) {
 }
 
 func TestSnapshotProtectsItsClaimWhileItIsTaken(t *testing.T) {
-	withSnapshots(t, func(_ *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
 		w.slowDown(time.Minute)
 		w.take("first", "")
 		w.delete("pods", "default", "db")
@@ -116,7 +116,7 @@ func TestSnapshotProtectsItsClaimWhileItIsTaken(t *testing.T) {
 }
 
 func TestSnapshotSurvivesFailures(t *testing.T) {
-	withSnapshots(t, func(_ *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
 		w.fail(errNodeDown, nil)
 		w.take("first", "")
 		w.wantProblem("first", "not connected")
@@ -142,7 +142,7 @@ func TestSnapshotSurvivesFailures(t *testing.T) {
 }
 
 func TestUnfinishedSnapshotLeavesNoData(t *testing.T) {
-	withSnapshots(t, func(_ *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
 		w.fail(nil, errNodeDown)
 		w.take("unanswered", "")
 		w.delete(snapshots.Resource, "default", "unanswered")
@@ -158,7 +158,7 @@ func TestUnfinishedSnapshotLeavesNoData(t *testing.T) {
 }
 
 func TestRefusedSnapshotIsNotRepeated(t *testing.T) {
-	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		w.fail(apierr.New(apierr.ErrInvalid, "the pause is too short"), nil)
 		w.take("first", "")
 		w.fail(nil, nil)
@@ -176,7 +176,7 @@ func TestRefusedSnapshotIsNotRepeated(t *testing.T) {
 }
 
 func TestRetainedSnapshotIsListedAndProvided(t *testing.T) {
-	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		w.custom("VolumeSnapshotClass", "metadata: {name: kept}, driver: local.wherry.dev, deletionPolicy: Retain")
 		w.take("first", "volumeSnapshotClassName: kept")
 		w.reportCount("1")
@@ -208,7 +208,7 @@ func TestRetainedSnapshotIsListedAndProvided(t *testing.T) {
 }
 
 func TestOrphanedSnapshotsGoOnlyOnRequest(t *testing.T) {
-	withSnapshots(t, func(_ *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
 		w.disks.locked(func() { w.disks.snapshots["n1/snapshot-1"] = "forgotten" })
 		w.reportCount("1")
 		pass(3 * time.Hour)
@@ -234,7 +234,7 @@ func TestOrphanedSnapshotsGoOnlyOnRequest(t *testing.T) {
 }
 
 func TestLostSnapshotSaysSo(t *testing.T) {
-	withSnapshots(t, func(_ *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
 		w.take("first", "")
 		handle := w.data("first").Handle()
 		w.disks.locked(func() { delete(w.disks.snapshots, handle) })
@@ -259,7 +259,7 @@ func TestLostSnapshotSaysSo(t *testing.T) {
 
 // Kubernetes' snapshot controller creates a deleted content again. Later data must not pass for the snapshot.
 func TestSnapshotIsTakenOnlyOnce(t *testing.T) {
-	withSnapshots(t, func(_ *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
 		w.take("first", "")
 		content := w.contents()[0]
 		w.delete(snapshots.ContentResource, "", content.Name)
@@ -278,7 +278,7 @@ func TestSnapshotIsTakenOnlyOnce(t *testing.T) {
 }
 
 func TestSnapshotsOfOtherDriversAreLeftAlone(t *testing.T) {
-	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		w.resign()
 		const finalizer = "finalizers: [snapshot.storage.kubernetes.io/volumesnapshot-as-source-protection]"
 		w.custom("VolumeSnapshotClass", "metadata: {name: other}, driver: csi.example.com, deletionPolicy: Delete")
@@ -310,7 +310,7 @@ spec: {storageClassName: other, accessModes: [ReadWriteOnce], resources: {reques
 }
 
 func TestSnapshotErrorOfAnotherControllerStays(t *testing.T) {
-	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		w.custom("VolumeSnapshot", "metadata: {name: early, namespace: default}, spec: {source: {persistentVolumeClaimName: later}}")
 		w.wantProblem("early", `claim "later" does not exist`)
 		snap := w.snapshot("early")
@@ -330,7 +330,7 @@ func TestSnapshotErrorOfAnotherControllerStays(t *testing.T) {
 }
 
 func TestSnapshotsCountAgainstQuotas(t *testing.T) {
-	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		const ofClass, count = "local.storageclass.storage.k8s.io/requests.storage", "count/" + snapshots.Resource
 		used := func(want string) {
 			t.Helper()
@@ -379,7 +379,7 @@ spec: {source: {persistentVolumeClaimName: data}}`)
 }
 
 func TestSnapshotsOfAnotherNamespaceAreOutOfReach(t *testing.T) {
-	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		w.take("secret", "")
 		data := w.data("secret")
 		w.make(&corev1.Namespace{}, `{metadata: {name: tenant}}`)
@@ -421,7 +421,7 @@ roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: admin}}`
 }
 
 func TestClaimThatCannotRestoreItsSnapshot(t *testing.T) {
-	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		w.take("first", "")
 		w.restore("unknown", "elsewhere")
 		w.event("unknown", "ProvisioningFailed", `spec.dataSource: snapshot "elsewhere" not found in namespace default`)
@@ -436,7 +436,7 @@ resources: {requests: {storage: 1Mi}}, dataSourceRef: {apiGroup: snapshot.storag
 }
 
 func TestRevert(t *testing.T) {
-	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		w.take("first", "")
 		w.fill("v2")
 		w.revert("first")

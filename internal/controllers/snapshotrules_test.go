@@ -16,7 +16,7 @@ import (
 
 // A snapshot that is requested during a revert must show the data after the revert.
 func TestSnapshotWaitsForArrivingData(t *testing.T) {
-	withSnapshots(t, func(_ *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
 		w.take("first", "")
 		w.fill("v2")
 		w.delete("pods", "default", "db")
@@ -34,7 +34,7 @@ func TestSnapshotWaitsForArrivingData(t *testing.T) {
 
 // An unanswered attempt may have left data on the node that had the volume before a move.
 func TestSnapshotLeavesNoDataOnTheFormerNode(t *testing.T) {
-	withSnapshots(t, func(_ *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
 		const former = "n2/snapshot-1"
 		w.fail(errNodeDown, nil)
 		w.take("first", "")
@@ -52,7 +52,7 @@ func TestSnapshotLeavesNoDataOnTheFormerNode(t *testing.T) {
 
 // A new claim of the same name has other data, which must not pass for the snapshot.
 func TestSnapshotOfRecreatedClaimFails(t *testing.T) {
-	withSnapshots(t, func(_ *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(_ *testing.T, w snapshotCluster) {
 		w.fail(errNodeDown, nil)
 		w.take("first", "")
 		w.delete("pods", "default", "db")
@@ -71,7 +71,7 @@ func TestSnapshotOfRecreatedClaimFails(t *testing.T) {
 
 // The controller checks a revert itself, since the volume may have changed after the client's check.
 func TestRevertOnAnotherNodeFails(t *testing.T) {
-	withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+	withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 		w.take("first", "")
 		w.claim("other", "")
 		w.userOn("other", "other", "n2")

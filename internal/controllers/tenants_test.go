@@ -31,7 +31,7 @@ func foreignMeta(name string, owner metav1.Object, labels map[string]string) met
 }
 
 func TestRollbackIgnoresRevisionsOfOtherNamespaces(t *testing.T) {
-	withBothKinds(t, func(w *rollbackWorld) {
+	withBothKinds(t, func(w *rollbackCluster) {
 		w.addNamespace("other")
 		app := w.workload()
 		template := app.Template.DeepCopy()
@@ -47,7 +47,7 @@ func TestRollbackIgnoresRevisionsOfOtherNamespaces(t *testing.T) {
 }
 
 func TestPodsOfOtherNamespacesAreNoReplicas(t *testing.T) {
-	withData(t, func(w *rollbackWorld) {
+	withData(t, func(w *rollbackCluster) {
 		w.addNamespace("other")
 		own := w.pods()[0]
 		set := list[*appsv1.ReplicaSet](w.cluster, "replicasets.apps", "default")[0]
@@ -108,7 +108,7 @@ func TestSlowSnapshotsDelayNoOthers(t *testing.T) {
 		{"many namespaces on another node", "n2", []string{"a", "b", "c", "d"}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			withSnapshots(t, func(t *testing.T, w snapshotWorld) {
+			withSnapshots(t, func(t *testing.T, w snapshotCluster) {
 				w.slowDown(23 * time.Hour)
 				for _, namespace := range tt.namespaces {
 					w.addNamespace(namespace)

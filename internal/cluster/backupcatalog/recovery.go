@@ -16,8 +16,8 @@ type Recovery struct {
 	Nodes []string `json:"nodes"`
 	// Awaited are the Nodes that have not connected since: a blank machine may join under such a name.
 	Awaited []string `json:"awaited"`
-	// Saved names the volumes in the backup.
-	Saved []string `json:"saved"`
+	// BackedUp names the volumes in the backup.
+	BackedUp []string `json:"saved"`
 	// Volumes names the volumes whose data may be lost.
 	Volumes []string `json:"volumes"`
 	// At is the time that the user asked for, or zero.
@@ -54,7 +54,7 @@ func Restored(
 	}
 	nodes := namesOf(s, "nodes")
 	volumes := namesOf(s, "persistentvolumes")
-	recovery := Recovery{Nodes: nodes, Awaited: nodes, Saved: volumes, Volumes: volumes, At: at}
+	recovery := Recovery{Nodes: nodes, Awaited: nodes, BackedUp: volumes, Volumes: volumes, At: at}
 	putRecovery, err := record.Put(RecoveryKey, recovery, store.Cond{})
 	if err != nil {
 		return store.Command{}, err

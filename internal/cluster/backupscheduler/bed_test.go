@@ -293,12 +293,12 @@ func (b *bed) restoreControlPlane(at time.Time) error {
 	b.Helper()
 	b.stopLeader()
 	repo := fakeRestic{bed: b, name: job.StateRepository, password: statePassword}
-	saved, err := states{repository: repo, kinds: kindTable()}.newest(b.Context(), at, func(*store.Snapshot) bool { return true })
+	newest, err := states{repository: repo, kinds: kindTable()}.newest(b.Context(), at, func(*store.Snapshot) bool { return true })
 	if err != nil {
 		return err
 	}
 	var persisted bytes.Buffer
-	b.no(saved.State.Snapshot().Persist(&persisted))
+	b.no(newest.State.Snapshot().Persist(&persisted))
 	b.store = store.NewLocal(api.NewCodec(kindTable(), 1<<20))
 	b.no(b.store.Mem().Restore(&persisted))
 	command, err := backupcatalog.Restored(b.snapshot(), at, func(l restic.Location) restic.Location {

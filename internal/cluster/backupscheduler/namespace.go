@@ -32,13 +32,13 @@ func (a *Scheduler) ReadNamespace(
 		return apierr.BadRequest("%v", err)
 	}
 	key := api.Key{Resource: "namespaces", Name: r.GetNamespace()}
-	saved := states{
+	backups := states{
 		repository: v.stateRepository(),
 		address:    v.Location.Address,
 		kinds:      v.snap.Codec().Kinds(),
 		recorded:   v.State().Generations,
 	}
-	b, err := saved.newest(ctx, at, func(s *store.Snapshot) bool {
+	b, err := backups.newest(ctx, at, func(s *store.Snapshot) bool {
 		namespace, found := s.Get(key)
 		return found && !namespace.Index.Deleting
 	})

@@ -23,7 +23,7 @@ func plan(v view) []task {
 	tasks := append(v.planRestores(), backups...)
 	state := v.State()
 	// The state lists the volumes' backups. It follows them once all are done.
-	followsVolumes := len(backups) == 0 && catalogUnsaved(v)
+	followsVolumes := len(backups) == 0 && hasUnlistedBackups(v)
 	if state.Backup.Pending() || state.BackupDue(v.now) || followsVolumes {
 		tasks = append(tasks, seriesTask("state", state, v.backupState))
 	}
@@ -61,8 +61,8 @@ func drillTask(v view, e *backupcatalog.Entry) task {
 	return t
 }
 
-// catalogUnsaved reports whether volumes have backups that no backup of the state lists.
-func catalogUnsaved(v view) bool {
+// hasUnlistedBackups reports whether volumes have backups that no backup of the state lists.
+func hasUnlistedBackups(v view) bool {
 	return slices.ContainsFunc(v.Claims(), func(e *backupcatalog.Entry) bool {
 		if len(e.Generations) == 0 {
 			return false

@@ -39,7 +39,7 @@ func (v view) recover(ctx context.Context) error {
 	if r.allReplaced() {
 		errs = append(errs, r.deleteAwaited(ctx))
 	}
-	next := backupcatalog.Recovery{Nodes: v.Recovery.Nodes, Saved: v.Recovery.Saved, At: v.Recovery.At}
+	next := backupcatalog.Recovery{Nodes: v.Recovery.Nodes, BackedUp: v.Recovery.BackedUp, At: v.Recovery.At}
 	for _, n := range r.awaited {
 		next.Awaited = append(next.Awaited, n.Name)
 	}
@@ -120,7 +120,7 @@ func (r *recovery) stranded(e *backupcatalog.Entry) bool {
 // unused reports whether a volume certainly has no data, and none are on their way. That is never certain for a
 // volume of the backup, which pods may have used since.
 func (r *recovery) unused(v *corev1.PersistentVolume) bool {
-	isNew := !slices.Contains(r.Recovery.Saved, v.Name)
+	isNew := !slices.Contains(r.Recovery.BackedUp, v.Name)
 	return isNew && !metav1.HasAnnotation(v.ObjectMeta, claims.HasData) && !claims.TransferOf(v).Active()
 }
 
@@ -164,7 +164,7 @@ func (r *recovery) isUsable(node string) bool {
 	return slices.ContainsFunc(r.usable, func(n *corev1.Node) bool { return n.Name == node })
 }
 
-// secondaryHasData reports whether the secondary has the data that the primary has lost, and records an Event if so. That copy is
+// secondaryHasData reports whether the secondary has the data that the primary has lost, and records an Event if so. That replica is
 // probably newer than any backup, so the secondary takes over, or a person decides.
 func (r *recovery) secondaryHasData(ctx context.Context, e *backupcatalog.Entry, replication claims.Replication) (bool, error) {
 	node := replication.Secondary

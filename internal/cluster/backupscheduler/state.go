@@ -52,8 +52,8 @@ func (v view) saveState(ctx context.Context, e *backupcatalog.Entry) (job.Result
 	}, explainReplaced(err, e)
 }
 
-// SavedState is a backup of the state.
-type SavedState struct {
+// StateBackup is a backup of the state.
+type StateBackup struct {
 	ID   string
 	Time time.Time
 	// Bytes is 0 if the size is unknown.
@@ -62,7 +62,7 @@ type SavedState struct {
 
 // ListStates lists the backups of the state, the oldest first. It accepts only a repository that a cluster
 // with this passphrase has created.
-func ListStates(ctx context.Context, location restic.Location, passphrase string) ([]SavedState, error) {
+func ListStates(ctx context.Context, location restic.Location, passphrase string) ([]StateBackup, error) {
 	r := openStates(location, passphrase)
 	snapshots, err := r.Snapshots(ctx)
 	if err != nil {
@@ -70,9 +70,9 @@ func ListStates(ctx context.Context, location restic.Location, passphrase string
 		return nil, explainRefusal(ctx, err, r)
 	}
 	sizes, _ := r.Sizes(ctx, "/"+stateFile) // one damaged backup must not prevent the restore of another
-	var list []SavedState
+	var list []StateBackup
 	for _, s := range snapshots {
-		list = append(list, SavedState{ID: s.ID, Time: s.Time.Truncate(time.Second), Bytes: sizes[s.ID]})
+		list = append(list, StateBackup{ID: s.ID, Time: s.Time.Truncate(time.Second), Bytes: sizes[s.ID]})
 	}
 	return list, nil
 }

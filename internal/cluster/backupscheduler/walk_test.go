@@ -335,12 +335,12 @@ func (w *walker) finish() {
 		w.write(e.Name, "the last data")
 		w.request(wherryv1.BackupTask_BACKUP_TASK_BACKUP, e.Name)
 		pass(2 * time.Minute)
-		saved := w.entry(e.Name)
-		if saved.Backup.Error != "" || saved.Backup.Pending() {
-			w.Fatalf("the last backup of %s: %+v", e.Name, saved.Backup)
+		latest := w.entry(e.Name)
+		if latest.Backup.Error != "" || latest.Backup.Pending() {
+			w.Fatalf("the last backup of %s: %+v", e.Name, latest.Backup)
 		}
 		w.write(e.Name, "a mistake")
-		recorded := slices.DeleteFunc(saved.Generations, func(g backupcatalog.Generation) bool { return g.Found })
+		recorded := slices.DeleteFunc(latest.Generations, func(g backupcatalog.Generation) bool { return g.Found })
 		w.requestRestore(e.Name, e.Name, recorded[len(recorded)-1].ID)
 		pass(time.Minute)
 		w.equal("the restored data of "+e.Name, w.read(e.Name), e.Node+":the last data")

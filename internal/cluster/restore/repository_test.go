@@ -25,10 +25,10 @@ func TestReadRepository(t *testing.T) {
 	r := restic.Repository{Location: restic.Location{Address: dir}, Name: job.StateRepository, Password: password}
 	_, err := r.Create(t.Context())
 	must(t, err)
-	state := savedState(t)
-	saved, err := r.Backup(t.Context(), restic.Source{Stream: bytes.NewReader(state), File: "state.gz", Tag: "tag"})
+	state := stateBackup(t)
+	taken, err := r.Backup(t.Context(), restic.Source{Stream: bytes.NewReader(state), File: "state.gz", Tag: "tag"})
 	must(t, err)
-	row := regexp.MustCompile(fmt.Sprintf(`\n  %s +\w+ +%dKi `, saved.ID, (len(state)+1023)/1024))
+	row := regexp.MustCompile(fmt.Sprintf(`\n  %s +\w+ +%dKi `, taken.ID, (len(state)+1023)/1024))
 
 	var printed strings.Builder
 	_, err = Repository{Address: dir, At: "2000-01-01"}.Read(t.Context(), "c9", []byte("secret"), &printed)

@@ -41,8 +41,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// savedState creates a cluster with the member c1, and returns the stream of its backup.
-func savedState(t *testing.T) []byte {
+// stateBackup creates a cluster with the member c1, and returns the stream of its backup.
+func stateBackup(t *testing.T) []byte {
 	t.Helper()
 	dataDir := t.TempDir()
 	set := cluster.Settings{
@@ -91,10 +91,10 @@ func savedState(t *testing.T) []byte {
 	return stream.Bytes()
 }
 
-// backups returns a function that reads a fresh copy of savedState, since a restore consumes its backup.
+// backups returns a function that reads a fresh copy of stateBackup, since a restore consumes its backup.
 func backups(t *testing.T) func(*testing.T) *statefile.Backup {
 	t.Helper()
-	stream := savedState(t)
+	stream := stateBackup(t)
 	return func(t *testing.T) *statefile.Backup {
 		t.Helper()
 		b, err := statefile.ReadStream(bytes.NewReader(stream), api.NewCodec(kinds.Table(), 0))

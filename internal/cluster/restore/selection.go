@@ -30,21 +30,21 @@ func parseSelection(text string, now time.Time) (selection, error) {
 
 // choose returns the selected backup of a list that has the oldest first, and the time up to which the backups
 // of volumes count.
-func (s selection) choose(all []backupscheduler.SavedState) (_ backupscheduler.SavedState, upTo time.Time, found bool) {
-	for _, saved := range slices.Backward(all) {
-		inTime := s.upTo.IsZero() || !saved.Time.After(s.upTo)
+func (s selection) choose(all []backupscheduler.StateBackup) (_ backupscheduler.StateBackup, upTo time.Time, found bool) {
+	for _, b := range slices.Backward(all) {
+		inTime := s.upTo.IsZero() || !b.Time.After(s.upTo)
 		switch {
-		case s.id == saved.ID:
-			return saved, saved.Time, true
+		case s.id == b.ID:
+			return b, b.Time, true
 		case s.id == "" && inTime:
-			return saved, s.upTo, true
+			return b, s.upTo, true
 		}
 	}
-	return backupscheduler.SavedState{}, time.Time{}, false
+	return backupscheduler.StateBackup{}, time.Time{}, false
 }
 
 // describeStates returns a table of the backups, the newest first, in which the backup with an ID is marked.
-func describeStates(all []backupscheduler.SavedState, chosen string, now time.Time) string {
+func describeStates(all []backupscheduler.StateBackup, chosen string, now time.Time) string {
 	if len(all) == 0 {
 		return ""
 	}
@@ -52,16 +52,16 @@ func describeStates(all []backupscheduler.SavedState, chosen string, now time.Ti
 	text.WriteString("copies of the cluster's state:\n")
 	w := tabwriter.NewWriter(&text, 0, 8, 3, ' ', 0)
 	fmt.Fprintln(w, "  COPY\tAGE\tSIZE\tTIME")
-	for _, saved := range slices.Backward(all) {
+	for _, b := range slices.Backward(all) {
 		size := "unknown"
-		if saved.Bytes > 0 {
-			size = fmt.Sprint((saved.Bytes+1023)/1024, "Ki")
+		if b.Bytes > 0 {
+			size = fmt.Sprint((b.Bytes+1023)/1024, "Ki")
 		}
-		taken := saved.Time.Local().Format(time.DateTime)
-		if saved.ID == chosen {
+		taken := b.Time.Local().Format(time.DateTime)
+		if b.ID == chosen {
 			taken += " (selected)"
 		}
-		fmt.Fprintf(w, "  %s\t%s\t%s\t%s\n", saved.ID, duration.HumanDuration(max(now.Sub(saved.Time), 0)), size, taken)
+		fmt.Fprintf(w, "  %s\t%s\t%s\t%s\n", b.ID, duration.HumanDuration(max(now.Sub(b.Time), 0)), size, taken)
 	}
 	_ = w.Flush() // a strings.Builder does not fail
 	return text.String()

@@ -12,7 +12,7 @@ import (
 var (
 	noon = time.Date(2030, 1, 2, 12, 0, 0, 0, time.Local)
 	// threeStates ends with two backups of the same second.
-	threeStates = []backupscheduler.SavedState{
+	threeStates = []backupscheduler.StateBackup{
 		{ID: "0000000a", Time: noon.Add(-33 * time.Hour), Bytes: 2000},
 		{ID: "0000000b", Time: noon.Add(-9 * time.Hour)},
 		{ID: "0000000c", Time: noon.Add(-9 * time.Hour), Bytes: 300 << 10},

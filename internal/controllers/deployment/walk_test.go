@@ -13,10 +13,10 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
-// world simulates a deployment and a ReplicaSet controller that works in small
+// simulation simulates a deployment and a ReplicaSet controller that works in small
 // steps, as the real one does: it reads a ReplicaSet, creates or deletes pods
 // one by one, and then writes the status for the version that it read.
-type world struct {
+type simulation struct {
 	t    *testing.T
 	rand *walk.Walk
 	d    *appsv1.Deployment
@@ -40,7 +40,7 @@ type podsOf struct {
 
 func (c *podsOf) total() int { return c.waiting + c.fresh + c.available }
 
-func (w *world) total() (total, available int) {
+func (w *simulation) total() (total, available int) {
 	for _, c := range w.pods {
 		total, available = total+c.total(), available+c.available
 	}
@@ -49,7 +49,7 @@ func (w *world) total() (total, available int) {
 
 // reconcile runs the deployment controller once and writes its result
 // atomically.
-func (w *world) reconcile() {
+func (w *simulation) reconcile() {
 	do, err := plan(state{deployment: w.d, sets: w.sets, now: time.Now(), hold: w.hold,
 		pods: func(rs *appsv1.ReplicaSet) ([]*corev1.Pod, error) {
 			c := w.pods[rs.UID]
@@ -104,7 +104,7 @@ func (w *world) reconcile() {
 }
 
 // work performs one step of a ReplicaSet's worker.
-func (w *world) work(i int) {
+func (w *simulation) work(i int) {
 	rs := w.sets[i].DeepCopy()
 	c := w.pods[rs.UID]
 	switch {
@@ -134,7 +134,7 @@ func (w *world) work(i int) {
 }
 
 // live advances the state of one pod.
-func (w *world) live(i int) {
+func (w *simulation) live(i int) {
 	switch c := w.pods[w.sets[i].UID]; {
 	case c.waiting > 0 && w.rand.IntN(2) == 0:
 		c.waiting--
@@ -145,7 +145,7 @@ func (w *world) live(i int) {
 }
 
 // step performs one random action and then checks the invariants.
-func (w *world) step(scales bool) {
+func (w *simulation) step(scales bool) {
 	total, available := w.total()
 	surge, unavailable := limits(w.d)
 	want := number(w.d.Spec.Replicas)
@@ -185,7 +185,7 @@ func (w *world) step(scales bool) {
 	time.Sleep(time.Second)
 }
 
-func (w *world) String() string {
+func (w *simulation) String() string {
 	text := ""
 	for _, rs := range w.sets {
 		text += fmt.Sprintf(" [%s %s wants %d (generation %d) status %d/%d (%d) has %+v]", rs.Name,
@@ -197,7 +197,7 @@ func (w *world) String() string {
 }
 
 // finish runs all work to its end and checks that the rollout completes.
-func (w *world) finish() {
+func (w *simulation) finish() {
 	w.d.Generation++
 	w.d.Spec.Paused = false
 	for n := 0; n < 3 || n < 200 && !complete(w.d, &w.d.Status); n++ {
@@ -238,7 +238,7 @@ func TestWalk(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%d pods, %s, %s, %v", tt.replicas, tt.surge, tt.unavailable, tt.scales), func(t *testing.T) {
 			walk.Plan{Seeds: 8, Replay: tt.replicas == 7}.Run(t, func(t *testing.T, r *walk.Walk) {
-				w := &world{t: t, hold: time.Duration(r.Seed%2) * 3 * time.Second, rand: r,
+				w := &simulation{t: t, hold: time.Duration(r.Seed%2) * 3 * time.Second, rand: r,
 					d: deploy(tt.replicas, tt.surge, tt.unavailable, "v0"), pods: map[types.UID]*podsOf{}}
 				for range 3 {
 					for range 400 {

@@ -25,14 +25,14 @@ func newState(reason, format string, args ...any) state {
 }
 
 // conditions returns the condition for each claim that has or needs the condition Replicated.
-func (w *world) conditions() map[*corev1.PersistentVolumeClaim]state {
+func (c *cluster) conditions() map[*corev1.PersistentVolumeClaim]state {
 	all := map[*corev1.PersistentVolumeClaim]state{}
-	for _, v := range w.volumes {
+	for _, v := range c.volumes {
 		if v.claim != nil {
-			all[v.claim] = w.state(v)
+			all[v.claim] = c.state(v)
 		}
 	}
-	for claim, expected := range w.unreplicated {
+	for claim, expected := range c.unreplicated {
 		all[claim] = state{}
 		if expected {
 			all[claim] = newState(claims.ReplicaOff, "The volume has only one copy. For a second copy: wherry -n %s volume replicate %s",
@@ -43,26 +43,26 @@ func (w *world) conditions() map[*corev1.PersistentVolumeClaim]state {
 }
 
 // state describes a volume that has a claim.
-func (w *world) state(v *volume) state {
-	outage := w.outage(v)
+func (c *cluster) state(v *volume) state {
+	outage := c.outage(v)
 	switch {
 	case v.Unverified != 0:
-		return w.unverifiedState(v)
+		return c.unverifiedState(v)
 	case outage != "":
-		return w.outageState(v, outage)
+		return c.outageState(v, outage)
 	case v.Wanted:
 		return newState(claims.ReplicaSuspended, "Node %s takes over from node %s.", v.Secondary, v.Primary)
 	case v.Reports[v.Primary].Suspended:
 		return newState(claims.ReplicaSuspended, "Node %s has lost its link to the other copy, and holds back writes.%s",
 			v.Primary, v.problems())
 	case !v.InSync:
-		return w.degradedState(v)
+		return c.degradedState(v)
 	}
 	s := newState(claims.ReplicaInSync, "The copies on nodes %s (primary) and %s are in sync.%s", v.Primary, v.Secondary, v.problems())
-	if why := w.pin(v); why != "" {
+	if why := c.pin(v); why != "" {
 		s.reason = claims.ReplicaPinned
 		s.message += " The volume cannot fail over: " + why + "."
-	} else if why := w.obstacle(v); why != "" {
+	} else if why := c.obstacle(v); why != "" {
 		s.message += " The volume cannot fail over now: " + why + "."
 	}
 	return s
@@ -70,8 +70,8 @@ func (w *world) state(v *volume) state {
 
 // pin returns why the pods of a volume that is in sync would not continue on the secondary, or "". It ignores a secondary that is
 // cordoned or not ready, whose taints end with that state.
-func (w *world) pin(v *volume) string {
-	if !w.ready(v.Secondary) || w.cordoned(v.Secondary) {
+func (c *cluster) pin(v *volume) string {
+	if !c.ready(v.Secondary) || c.cordoned(v.Secondary) {
 		return ""
 	}
 	for _, member := range v.group.volumes {
@@ -81,10 +81,10 @@ func (w *world) pin(v *volume) string {
 	}
 	unreachable := []corev1.Taint{{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}}
 	for _, p := range v.group.pods {
-		if why := w.podObstacle(p, v); why != "" {
+		if why := c.podObstacle(p, v); why != "" {
 			return why
 		}
-		_, limited := workload.ToleratedUntil(p.Spec.Tolerations, unreachable, w.now)
+		_, limited := workload.ToleratedUntil(p.Spec.Tolerations, unreachable, c.now)
 		if !limited && p.Spec.NodeName == v.Primary && p.DeletionTimestamp == nil {
 			return fmt.Sprintf("pod %s tolerates an unreachable node for ever", p.Name)
 		}
@@ -93,12 +93,12 @@ func (w *world) pin(v *volume) string {
 }
 
 // outage returns why the primary does not serve the volume, or "". A primary that merely starts has no outage.
-func (w *world) outage(v *volume) string {
+func (c *cluster) outage(v *volume) string {
 	report := v.Reports[v.Primary]
 	switch {
-	case w.nodes[v.Primary] == nil:
+	case c.nodes[v.Primary] == nil:
 		return fmt.Sprintf("Node %s has left the cluster.", v.Primary)
-	case !w.ready(v.Primary):
+	case !c.ready(v.Primary):
 		return fmt.Sprintf("Node %s is not ready.", v.Primary)
 	case v.broken():
 		return fmt.Sprintf("The disk of node %s has failed.", v.Primary)
@@ -110,18 +110,18 @@ func (w *world) outage(v *volume) string {
 	return ""
 }
 
-func (w *world) outageState(v *volume, outage string) state {
+func (c *cluster) outageState(v *volume, outage string) state {
 	repair := "Bring node " + v.Primary + " back"
-	if w.ready(v.Primary) {
+	if c.ready(v.Primary) {
 		repair = "Repair node " + v.Primary
 	}
 	if v.Failed { // the record bars the primary also after the repair
 		repair += " and run `" + v.promoteCommand(v.Primary) + "`"
 	}
-	if !v.InSync || w.nodes[v.Secondary] == nil {
+	if !v.InSync || c.nodes[v.Secondary] == nil {
 		report, reported := v.Reports[v.Secondary]
 		incomplete := reported && !report.Complete
-		if w.nodes[v.Secondary] == nil || incomplete { // promoting the secondary is no remedy
+		if c.nodes[v.Secondary] == nil || incomplete { // promoting the secondary is no remedy
 			others := "No other node has a complete copy."
 			if former := slices.DeleteFunc(claims.CopiesOf(v.object), v.Has); len(former) > 0 {
 				others = fmt.Sprintf("Node %s may still have an older copy, with which `%s` continues.",
@@ -133,15 +133,15 @@ func (w *world) outageState(v *volume, outage string) state {
 		return newState(claims.ReplicaWaiting, "%s The copy on node %s may lack the last writes. %s, or: %s",
 			outage, v.Secondary, repair, v.promoteCommand(v.Secondary))
 	}
-	why := w.obstacle(v)
+	why := c.obstacle(v)
 	switch {
 	case v.Wanted && v.Declined == v.Epoch:
 		cause := cmp.Or(v.Reports[v.Secondary].Problem, "see the log of its noded")
 		why = fmt.Sprintf("node %s does not take over (%s)", v.Secondary, cause)
-	case v.Wanted && w.ready(v.Secondary):
+	case v.Wanted && c.ready(v.Secondary):
 		why = ""
-	case why == "" && placement.ReadyCondition(w.nodes[v.Primary]).Status == corev1.ConditionUnknown:
-		if _, limited := w.lostAt(v); !limited {
+	case why == "" && placement.ReadyCondition(c.nodes[v.Primary]).Status == corev1.ConditionUnknown:
+		if _, limited := c.lostAt(v); !limited {
 			why = "a pod tolerates the unreachable node for ever"
 		}
 	}
@@ -151,52 +151,52 @@ func (w *world) outageState(v *volume, outage string) state {
 	return newState(claims.ReplicaSuspended, "%s Node %s takes over.", outage, v.Secondary)
 }
 
-func (w *world) unverifiedState(v *volume) state {
+func (c *cluster) unverifiedState(v *volume) state {
 	awaited := slices.DeleteFunc(v.Nodes(), func(node string) bool { return !v.Awaits(node) })
 	s := newState(claims.ReplicaWaiting, "The control plane was restored, and waits for an answer from %s.", strings.Join(awaited, " and "))
 	report := v.Reports[v.Primary]
-	acceptsWrites := w.ready(v.Primary) && report.Promoted && !report.Suspended
+	acceptsWrites := c.ready(v.Primary) && report.Promoted && !report.Suspended
 	if !v.Awaits(v.Primary) && acceptsWrites {
 		s.reason = claims.ReplicaDegraded
 	}
-	if i := slices.IndexFunc(v.Nodes(), w.ready); i >= 0 {
+	if i := slices.IndexFunc(v.Nodes(), c.ready); i >= 0 {
 		s.message += " If a node is gone for good: " + v.promoteCommand(v.Nodes()[i])
 	}
 	return s
 }
 
 // degradedState describes a volume whose primary works, and whose secondary is not in sync.
-func (w *world) degradedState(v *volume) state {
+func (c *cluster) degradedState(v *volume) state {
 	alone := fmt.Sprintf("Only node %s has all data", v.Primary)
 	percent, running := v.resync()
 	switch {
 	case v.Secondary == "":
-		return newState(claims.ReplicaDegraded, "%s.%s", alone, w.outlook(v))
-	case w.nodes[v.Secondary] == nil:
-		return newState(claims.ReplicaDegraded, "%s: node %s has left the cluster.%s", alone, v.Secondary, w.outlook(v))
-	case !w.ready(v.Secondary):
-		return newState(claims.ReplicaDegraded, "%s: node %s is not ready.%s", alone, v.Secondary, w.outlook(v))
+		return newState(claims.ReplicaDegraded, "%s.%s", alone, c.outlook(v))
+	case c.nodes[v.Secondary] == nil:
+		return newState(claims.ReplicaDegraded, "%s: node %s has left the cluster.%s", alone, v.Secondary, c.outlook(v))
+	case !c.ready(v.Secondary):
+		return newState(claims.ReplicaDegraded, "%s: node %s is not ready.%s", alone, v.Secondary, c.outlook(v))
 	case v.Reports[v.Secondary].DiskFailed:
-		return newState(claims.ReplicaDegraded, "%s: the disk of node %s has failed.%s", alone, v.Secondary, w.outlook(v))
+		return newState(claims.ReplicaDegraded, "%s: the disk of node %s has failed.%s", alone, v.Secondary, c.outlook(v))
 	case running: // coarse steps, because each message is a write
 		return newState(claims.ReplicaSyncing, "Node %s copies the data from node %s: %d %% are done.",
 			v.Secondary, v.Primary, percent/10*10)
-	case w.stalled(v) < connectTimeout:
+	case c.stalled(v) < connectTimeout:
 		return newState(claims.ReplicaSyncing, "Node %s connects to node %s.%s", v.Secondary, v.Primary, v.problems())
 	}
-	return newState(claims.ReplicaDegraded, "%s: node %s does not synchronize.%s%s", alone, v.Secondary, v.problems(), w.outlook(v))
+	return newState(claims.ReplicaDegraded, "%s: node %s does not synchronize.%s%s", alone, v.Secondary, v.problems(), c.outlook(v))
 }
 
 // outlook says whether a degraded volume gets another secondary. The result is empty, or begins with a space.
-func (w *world) outlook(v *volume) string {
+func (c *cluster) outlook(v *volume) string {
 	if claims.Steered(v.object) {
 		return ""
 	}
-	spare, why := w.spare(v)
+	spare, why := c.spare(v)
 	switch {
 	case spare == "":
 		return " No other node can take a copy: " + why + "."
-	case w.secondaryGone(v):
+	case c.secondaryGone(v):
 		return " Another node gets a copy as soon as no other volume is being synchronized."
 	}
 	return fmt.Sprintf(" After %.0f minutes, another node gets a copy.", replaceAfter.Minutes())

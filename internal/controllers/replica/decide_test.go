@@ -186,9 +186,9 @@ func TestVolumesWithTheSameIDHaveTheirOwnHistories(t *testing.T) {
 		v.claim = nil // no Events
 	}
 	c := &controller{}
-	c.remember(s.world)
+	c.remember(s.cluster)
 	s.now = s.now.Add(replaceAfter)
-	c.remember(s.world)
+	c.remember(s.cluster)
 	if got, want := updatesOf(s), "v: Replace by c"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

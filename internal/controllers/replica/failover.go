@@ -41,37 +41,37 @@ type update struct {
 }
 
 // updates returns the changes of the volumes' states. At most one of them is a Replace.
-func (w *world) updates() []update {
+func (c *cluster) updates() []update {
 	var all []update
-	for _, v := range w.volumes {
-		if next, changed := w.decideRoles(v); changed {
+	for _, v := range c.volumes {
+		if next, changed := c.decideRoles(v); changed {
 			asksSecondary := next.Wanted && !v.Wanted
-			primaryWorks := w.serving(v) && !v.Reports[v.Primary].Suspended
+			primaryWorks := c.serving(v) && !v.Reports[v.Primary].Suspended
 			all = append(all, update{volume: v, next: next, planned: asksSecondary && primaryWorks})
 		}
 	}
-	if u, found := w.replacement(); found && !slices.ContainsFunc(all, func(other update) bool { return other.volume == u.volume }) {
+	if u, found := c.replacement(); found && !slices.ContainsFunc(all, func(other update) bool { return other.volume == u.volume }) {
 		all = append(all, u)
 	}
 	return all
 }
 
 // decideRoles asks the secondary to take over, or lets a primary continue that would wait for the secondary in vain.
-func (w *world) decideRoles(v *volume) (claims.Replication, bool) {
+func (c *cluster) decideRoles(v *volume) (claims.Replication, bool) {
 	if v.Unverified != 0 {
 		return v.Replication, false
 	}
-	facts := replicas.Facts{
-		PrimaryLost:    w.lost(v),
+	seen := replicas.Observation{
+		PrimaryLost:    c.lost(v),
 		PrimaryDemoted: v.demoted() || v.broken(),
-		Move:           w.moves(v),
-		SecondaryReady: w.obstacle(v) == "" && !claims.Abandoned(v.object),
+		Move:           c.moves(v),
+		SecondaryReady: c.obstacle(v) == "" && !claims.Abandoned(v.object),
 	}
-	if next, changed := decide(v, facts); changed {
+	if next, changed := decide(v, seen); changed {
 		return next, true
 	}
 	// A primary may not start or continue alone while a ready secondary is expected to take over. Declining ends that wait.
-	takeoverOverdue := v.Wanted && w.now.Sub(v.recordSince) >= promoteTimeout
+	takeoverOverdue := v.Wanted && c.now.Sub(v.recordSince) >= promoteTimeout
 	takeoverNotAsked := v.InSync && !v.Wanted && v.demoted()
 	waitsInVain := takeoverOverdue || takeoverNotAsked
 	if !waitsInVain || v.Declined == v.Epoch {
@@ -82,30 +82,30 @@ func (w *world) decideRoles(v *volume) (claims.Replication, bool) {
 	return next, true
 }
 
-// decide returns the state of a volume after the change that follows from the facts, if there is any.
-func decide(v *volume, facts replicas.Facts) (claims.Replication, bool) {
+// decide returns the state of a volume after the change that follows from an observation, if there is any.
+func decide(v *volume, seen replicas.Observation) (claims.Replication, bool) {
 	next := v.Replication
-	change, decided := replicas.Decide(v.Record, facts)
+	change, decided := replicas.Decide(v.Record, seen)
 	if !decided {
 		return next, false
 	}
 	var err error
-	next.Record, err = v.Apply(change, facts.SecondaryReady)
+	next.Record, err = v.Apply(change, seen.SecondaryReady)
 	return next, err == nil
 }
 
 // obstacle returns why the secondary should not take over, or "".
-func (w *world) obstacle(v *volume) string {
+func (c *cluster) obstacle(v *volume) string {
 	switch {
-	case !w.ready(v.Secondary):
+	case !c.ready(v.Secondary):
 		return fmt.Sprintf("node %s is not ready", v.Secondary)
 	case v.Reports[v.Secondary].DiskFailed:
 		return fmt.Sprintf("the disk of node %s has failed", v.Secondary)
-	case v.broken(), w.nodes[v.Primary] == nil: // no pod can use the primary again
+	case v.broken(), c.nodes[v.Primary] == nil: // no pod can use the primary again
 		return ""
-	case v.transferring() && !w.lost(v):
+	case v.transferring() && !c.lost(v):
 		return "a transfer of its data has not ended"
-	case w.cordoned(v.Secondary) && w.ready(v.Primary) && !w.requested(v, v.Secondary):
+	case c.cordoned(v.Secondary) && c.ready(v.Primary) && !c.requested(v, v.Secondary):
 		return fmt.Sprintf("node %s is cordoned", v.Secondary)
 	}
 	for _, member := range v.group.volumes {
@@ -115,7 +115,7 @@ func (w *world) obstacle(v *volume) string {
 		}
 	}
 	for _, p := range v.group.pods {
-		if why := w.podObstacle(p, v); why != "" {
+		if why := c.podObstacle(p, v); why != "" {
 			return why
 		}
 	}
@@ -123,10 +123,10 @@ func (w *world) obstacle(v *volume) string {
 }
 
 // podObstacle returns why a pod that can use the primary of v could not continue on the secondary, or "".
-func (w *world) podObstacle(p *pod, v *volume) string {
-	secondary := w.nodes[v.Secondary]
+func (c *cluster) podObstacle(p *pod, v *volume) string {
+	secondary := c.nodes[v.Secondary]
 	onPrimary := p.Spec.NodeName == v.Primary
-	canUsePrimary := onPrimary || p.accepts(w.nodes[v.Primary])
+	canUsePrimary := onPrimary || p.accepts(c.nodes[v.Primary])
 	switch {
 	case canUsePrimary && !p.accepts(secondary):
 		return fmt.Sprintf("pod %s cannot run on node %s, because of its other claims, node selector, affinity or nodeName",
@@ -143,42 +143,42 @@ func (w *world) podObstacle(p *pod, v *volume) string {
 }
 
 // moves reports whether an unused volume should leave a primary that works.
-func (w *world) moves(v *volume) bool {
-	if len(v.podsOn(v.Primary)) > 0 || w.requested(v, v.Primary) || v.group.transferring {
+func (c *cluster) moves(v *volume) bool {
+	if len(v.podsOn(v.Primary)) > 0 || c.requested(v, v.Primary) || v.group.transferring {
 		return false
 	}
-	drained := w.cordoned(v.Primary) && !w.cordoned(v.Secondary)
-	return drained || w.requested(v, v.Secondary)
+	drained := c.cordoned(v.Primary) && !c.cordoned(v.Secondary)
+	return drained || c.requested(v, v.Secondary)
 }
 
 // requested reports whether a pod waits for the volume on a node: the scheduler has nominated the node, or the pod is bound to the
 // node and cannot be replaced by a pod on the primary.
-func (w *world) requested(v *volume, node string) bool {
+func (c *cluster) requested(v *volume, node string) bool {
 	return slices.ContainsFunc(v.pods, func(p *pod) bool {
 		if !podstate.Active(p.Pod) {
 			return false
 		}
 		nominated := p.Spec.NodeName == "" && p.Status.NominatedNodeName == node
-		stuck := p.Spec.NodeName == node && !w.replaceable(p, v)
+		stuck := p.Spec.NodeName == node && !c.replaceable(p, v)
 		return nominated || stuck
 	})
 }
 
 // replaceable reports whether a deleted pod would get a successor on the primary.
-func (w *world) replaceable(p *pod, v *volume) bool {
-	return p.controlled() && p.accepts(w.nodes[v.Primary])
+func (c *cluster) replaceable(p *pod, v *volume) bool {
+	return p.controlled() && p.accepts(c.nodes[v.Primary])
 }
 
 // lost reports whether the primary is lost, and the toleration of the volume's pods has ended.
-func (w *world) lost(v *volume) bool {
-	at, limited := w.lostAt(v)
-	return limited && !at.After(w.now)
+func (c *cluster) lost(v *volume) bool {
+	at, limited := c.lostAt(v)
+	return limited && !at.After(c.now)
 }
 
 // lostAt returns when the primary counts as lost unless it returns. limited is false if it never does.
-func (w *world) lostAt(v *volume) (at time.Time, limited bool) {
-	n := w.nodes[v.Primary]
-	at = w.leading.Add(leaderDelay)
+func (c *cluster) lostAt(v *volume) (at time.Time, limited bool) {
+	n := c.nodes[v.Primary]
+	at = c.leading.Add(leaderDelay)
 	if n == nil || placement.NodeReady(n) {
 		return at, n == nil
 	}
@@ -193,16 +193,16 @@ func (w *world) lostAt(v *volume) (at time.Time, limited bool) {
 		}
 		return at, len(pods) > 0
 	}
-	taint := w.unreachable(v)
+	taint := c.unreachable(v)
 	if len(pods) == 0 {
-		pods = []*pod{{Pod: &corev1.Pod{Spec: corev1.PodSpec{Tolerations: w.settings.Tolerations()}}}}
+		pods = []*pod{{Pod: &corev1.Pod{Spec: corev1.PodSpec{Tolerations: c.settings.Tolerations()}}}}
 	}
 	at = wallclock.Later(at, taint.TimeAdded.Time)
 	for _, p := range pods {
 		if p.DeletionTimestamp != nil {
 			continue
 		}
-		end, ends := workload.ToleratedUntil(w.shortened(p.Spec.Tolerations), []corev1.Taint{taint}, w.now)
+		end, ends := workload.ToleratedUntil(c.shortened(p.Spec.Tolerations), []corev1.Taint{taint}, c.now)
 		if !ends {
 			return at, false
 		}
@@ -213,25 +213,25 @@ func (w *world) lostAt(v *volume) (at time.Time, limited bool) {
 
 // unreachable returns the taint by which the pods of an unreachable primary are evicted. The node controller holds that taint back
 // while many nodes are lost, and for a while after they have returned. The result then lies outageDelay later.
-func (w *world) unreachable(v *volume) corev1.Taint {
+func (c *cluster) unreachable(v *volume) corev1.Taint {
 	taint := corev1.Taint{Key: corev1.TaintNodeUnreachable, Effect: corev1.TaintEffectNoExecute}
-	for _, t := range w.nodes[v.Primary].Spec.Taints {
+	for _, t := range c.nodes[v.Primary].Spec.Taints {
 		if t.MatchTaint(&taint) && t.TimeAdded != nil {
 			return t
 		}
 	}
-	since := w.leading
+	since := c.leading
 	for _, node := range v.Nodes() {
-		since = wallclock.Later(since, placement.ReadyCondition(w.nodes[node]).LastTransitionTime.Time)
+		since = wallclock.Later(since, placement.ReadyCondition(c.nodes[node]).LastTransitionTime.Time)
 	}
 	taint.TimeAdded = &metav1.Time{Time: since.Add(outageDelay)}
 	return taint
 }
 
 // shortened returns a pod's tolerations with a shorter default for an unreachable node. A pod's own limit stays.
-func (w *world) shortened(tolerations []corev1.Toleration) []corev1.Toleration {
-	defaults := append(settings.Default().Tolerations(), w.settings.Tolerations()...)
-	seconds := min(max(w.settings.DefaultUnreachableTolerationSeconds-headStart, 0), maxToleration)
+func (c *cluster) shortened(tolerations []corev1.Toleration) []corev1.Toleration {
+	defaults := append(settings.Default().Tolerations(), c.settings.Tolerations()...)
+	seconds := min(max(c.settings.DefaultUnreachableTolerationSeconds-headStart, 0), maxToleration)
 	out := slices.Clone(tolerations)
 	for i, t := range out {
 		if slices.ContainsFunc(defaults, func(usual corev1.Toleration) bool { return equality.Semantic.DeepEqual(t, usual) }) {
@@ -242,14 +242,14 @@ func (w *world) shortened(tolerations []corev1.Toleration) []corev1.Toleration {
 }
 
 // nextCheck returns the time until the next time limit, or 0 if the cluster has no replicated volumes.
-func (w *world) nextCheck() time.Duration {
-	if len(w.volumes) == 0 {
+func (c *cluster) nextCheck() time.Duration {
+	if len(c.volumes) == 0 {
 		return 0
 	}
 	next := recheck
-	for _, v := range w.volumes {
-		if at, limited := w.lostAt(v); limited && at.After(w.now) {
-			next = min(next, at.Sub(w.now))
+	for _, v := range c.volumes {
+		if at, limited := c.lostAt(v); limited && at.After(c.now) {
+			next = min(next, at.Sub(c.now))
 		}
 	}
 	return next
@@ -265,16 +265,16 @@ type deletion struct {
 
 // deletions returns the pods that are bound to another node than the primary of one of their volumes. It leaves out a pod whose
 // deletion would bring no successor to the primary; the volume returns to such a pod if it can.
-func (w *world) deletions() []deletion {
+func (c *cluster) deletions() []deletion {
 	var all []deletion
 	seen := map[*pod]bool{}
-	for _, v := range w.volumes {
+	for _, v := range c.volumes {
 		if v.Unverified != 0 { // a later record may name another primary
 			continue
 		}
 		for _, p := range v.pods {
 			misplaced := p.Spec.NodeName != "" && p.Spec.NodeName != v.Primary
-			if misplaced && !seen[p] && w.mustDelete(p, v) {
+			if misplaced && !seen[p] && c.mustDelete(p, v) {
 				seen[p] = true
 				why := fmt.Sprintf("Claim %s has moved to node %s, so the pod is deleted", v.claim.Name, v.Primary)
 				all = append(all, deletion{pod: p.Pod, force: p.hasOnlyReplicatedClaims(), why: why})
@@ -285,9 +285,9 @@ func (w *world) deletions() []deletion {
 }
 
 // mustDelete reports whether a pod that is not on the primary keeps its successor from starting there.
-func (w *world) mustDelete(p *pod, v *volume) bool {
+func (c *cluster) mustDelete(p *pod, v *volume) bool {
 	if p.DeletionTimestamp == nil {
-		return w.replaceable(p, v)
+		return c.replaceable(p, v)
 	}
 	// The pod's node may never confirm the deletion. Forcing it is safe only if all claims of the pod are replicated: the record
 	// keeps the pod from writing to those, but not to others.

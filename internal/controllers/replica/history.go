@@ -19,7 +19,7 @@ type history struct {
 	progressSince time.Time
 }
 
-// progress describes the way to a second copy. It leaves the epoch out, because attempts to join are no progress.
+// progress describes the way to a second replica. It leaves the epoch out, because attempts to join are no progress.
 type progress struct {
 	primary, secondary string
 	// serving means that the primary can send its data, and mirrored that the secondary is ready and in sync.
@@ -28,31 +28,31 @@ type progress struct {
 }
 
 // observe returns the history of a volume, brought up to date. old is the zero value at first.
-func (w *world) observe(v *volume, old history) history {
+func (c *cluster) observe(v *volume, old history) history {
 	h := old
 	h.record = v.Record
-	h.progress = progress{primary: v.Primary, secondary: v.Secondary, serving: w.serving(v), mirrored: v.InSync && w.ready(v.Secondary)}
+	h.progress = progress{primary: v.Primary, secondary: v.Secondary, serving: c.serving(v), mirrored: v.InSync && c.ready(v.Secondary)}
 	h.progress.percent, _ = v.resync()
 	if h.record != old.record {
-		h.recordSince = w.now
+		h.recordSince = c.now
 	}
 	if h.progress != old.progress {
-		h.progressSince = w.now
+		h.progressSince = c.now
 	}
 	return h
 }
 
 // serving reports whether the primary works, as far as the control plane knows.
-func (w *world) serving(v *volume) bool {
-	return v.Unverified == 0 && w.ready(v.Primary) && !v.broken() && !v.demoted()
+func (c *cluster) serving(v *volume) bool {
+	return v.Unverified == 0 && c.ready(v.Primary) && !v.broken() && !v.demoted()
 }
 
-// stalled returns for how long a volume has made no progress towards a second copy. It is 0 for a volume that has the copy.
-func (w *world) stalled(v *volume) time.Duration {
+// stalled returns for how long a volume has made no progress towards a second replica. It is 0 for a volume that has the replica.
+func (c *cluster) stalled(v *volume) time.Duration {
 	if v.progress.mirrored {
 		return 0
 	}
-	return w.now.Sub(v.progressSince)
+	return c.now.Sub(v.progressSince)
 }
 
 // event is a Kubernetes Event about a claim.

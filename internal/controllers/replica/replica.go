@@ -2,8 +2,8 @@
 // deletes the pods that remain on a former primary, and writes the condition Replicated of the claims.
 //
 // No decision of this package can lose an acknowledged write: volumestate/replicas checks each change, and the nodes check again. The
-// controller has one key, because rebuilds and the nodes' space concern all volumes. It reads a world from a snapshot, and the
-// methods of world are pure.
+// controller has one key, because rebuilds and the nodes' space concern all volumes. It reads a cluster from a snapshot, and the
+// methods of cluster are pure.
 package replica
 
 import (
@@ -119,20 +119,20 @@ func (c *controller) podMatters(s *store.Snapshot, r *api.Record) bool {
 }
 
 func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconcile.Key) (time.Duration, error) {
-	w, err := readWorld(s)
+	seen, err := readCluster(s)
 	if err != nil {
 		return 0, err
 	}
-	c.active.Store(len(w.volumes) > 0)
-	w.now = time.Now()
-	w.leading = c.leading
-	c.remember(w)
+	c.active.Store(len(seen.volumes) > 0)
+	seen.now = time.Now()
+	seen.leading = c.leading
+	c.remember(seen)
 
-	c.queueDeletions(w)
-	c.queueConditions(w)
+	c.queueDeletions(seen)
+	c.queueConditions(seen)
 	var urgent []update
 	planned := map[reconcile.Key]update{}
-	for _, u := range w.updates() {
+	for _, u := range seen.updates() {
 		if u.planned {
 			planned[reconcile.Key{Name: u.volume.object.Name}] = u
 		} else {
@@ -142,21 +142,21 @@ func (c *controller) reconcile(ctx context.Context, s *store.Snapshot, _ reconci
 	c.mover.planned.set(planned)
 	errs := make([]error, len(urgent))
 	reconcile.Each(ctx, len(urgent), func(i int) { errs[i] = urgent[i].write(ctx, c.write) }) // no webhook reviews these writes
-	return w.nextCheck(), errors.Join(errs...)
+	return seen.nextCheck(), errors.Join(errs...)
 }
 
-func (c *controller) queueDeletions(w *world) {
+func (c *controller) queueDeletions(seen *cluster) {
 	deletions := map[reconcile.Key]deletion{}
-	for _, d := range w.deletions() {
+	for _, d := range seen.deletions() {
 		deletions[reconcile.Key{Namespace: d.pod.Namespace, Name: d.pod.Name}] = d
 	}
 	c.deletions.set(deletions)
 }
 
-func (c *controller) queueConditions(w *world) {
+func (c *controller) queueConditions(seen *cluster) {
 	changed := map[reconcile.Key]*corev1.PersistentVolumeClaim{}
-	for claim, condition := range w.conditions() {
-		if next := withCondition(claim, condition, w.now); next != nil {
+	for claim, condition := range seen.conditions() {
+		if next := withCondition(claim, condition, seen.now); next != nil {
 			changed[reconcile.Key{Namespace: claim.Namespace, Name: claim.Name}] = next
 		}
 	}
@@ -169,12 +169,12 @@ func (c *controller) writeCondition(ctx context.Context, claim *corev1.Persisten
 }
 
 // remember gives each volume its history, and records the Events about the changes since the last call.
-func (c *controller) remember(w *world) {
-	histories := make(map[string]history, len(w.volumes))
-	for _, v := range w.volumes {
+func (c *controller) remember(seen *cluster) {
+	histories := make(map[string]history, len(seen.volumes))
+	for _, v := range seen.volumes {
 		key := v.object.Name + "/" + v.ID // after a restore, a node can choose the ID
 		old := c.histories[key]
-		v.history = w.observe(v, old)
+		v.history = seen.observe(v, old)
 		histories[key] = v.history
 		if e, happened := eventOf(old.record, v.Record); happened && v.claim != nil {
 			c.events.Event(v.claim, e.kind, e.reason, e.message)

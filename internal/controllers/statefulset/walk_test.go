@@ -27,10 +27,10 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/walk"
 )
 
-// world is an API server with one StatefulSet. The test performs the steps of its controller, its pods
-// and its user one by one. world is the controller's Writer: it checks each write against the state
+// simulation is an API server with one StatefulSet. The test performs the steps of its controller, its pods
+// and its user one by one. simulation is the controller's Writer: it checks each write against the state
 // before it, and makes some of them fail.
-type world struct {
+type simulation struct {
 	injected testcluster.Faults
 	*apiserver.Direct
 	t          *testing.T
@@ -47,13 +47,13 @@ type world struct {
 	broken bool
 }
 
-func (w *world) Event(api.Object, string, string, string) {}
+func (w *simulation) Event(api.Object, string, string, string) {}
 
-func newWorld(t *testing.T, r *walk.Walk, set *appsv1.StatefulSet) *world {
+func newSimulation(t *testing.T, r *walk.Walk, set *appsv1.StatefulSet) *simulation {
 	codec := api.NewCodec(kinds.Table(), 1<<20)
 	st := store.NewLocal(codec)
 	srv := testcluster.New(t, apiserver.Config{Store: r.Store(st), Codec: codec, Roles: reconcile.Roles(Identity)})
-	w := &world{t: t, rand: r, store: st, admin: srv.As(testcluster.Admin),
+	w := &simulation{t: t, rand: r, store: st, admin: srv.As(testcluster.Admin),
 		Direct: srv.As(Identity.User)}
 	w.controller = New(w, w)
 	w.create(&corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: "default"}})
@@ -61,14 +61,14 @@ func newWorld(t *testing.T, r *walk.Walk, set *appsv1.StatefulSet) *world {
 	return w
 }
 
-func (w *world) create(obj api.Object) {
+func (w *simulation) create(obj api.Object) {
 	w.t.Helper()
 	if _, err := w.admin.Create(w.t.Context(), obj); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-func (w *world) set() *appsv1.StatefulSet {
+func (w *simulation) set() *appsv1.StatefulSet {
 	set, err := store.Get[*appsv1.StatefulSet](w.store.Mem().Snapshot(), api.Key{Resource: sets, Namespace: "default", Name: "web"})
 	if err != nil {
 		w.t.Fatal(err)
@@ -76,7 +76,7 @@ func (w *world) set() *appsv1.StatefulSet {
 	return set
 }
 
-func list[T api.Object](w *world, resource string) []T {
+func list[T api.Object](w *simulation, resource string) []T {
 	all, err := store.List[T](w.store.Mem().Snapshot(), resource, "default")
 	if err != nil {
 		w.t.Fatal(err)
@@ -85,7 +85,7 @@ func list[T api.Object](w *world, resource string) []T {
 }
 
 // fault executes a write, unless it is to fail.
-func (w *world) fault(what string, write func() error) error {
+func (w *simulation) fault(what string, write func() error) error {
 	n := w.rand.IntN(200)
 	if n < w.faults {
 		w.log = append(w.log, "refused: "+what)
@@ -99,7 +99,7 @@ func (w *world) fault(what string, write func() error) error {
 }
 
 // Create implements reconcile.Writer.
-func (w *world) Create(ctx context.Context, obj api.Object) (out api.Object, err error) {
+func (w *simulation) Create(ctx context.Context, obj api.Object) (out api.Object, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return out, w.fault("create "+obj.GetName(), func() error {
@@ -112,7 +112,7 @@ func (w *world) Create(ctx context.Context, obj api.Object) (out api.Object, err
 }
 
 // Update implements reconcile.Writer.
-func (w *world) Update(ctx context.Context, obj api.Object) (out api.Object, err error) {
+func (w *simulation) Update(ctx context.Context, obj api.Object) (out api.Object, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return out, w.fault("update "+obj.GetName(), func() error {
@@ -122,7 +122,7 @@ func (w *world) Update(ctx context.Context, obj api.Object) (out api.Object, err
 }
 
 // UpdateStatus implements reconcile.Writer.
-func (w *world) UpdateStatus(ctx context.Context, obj api.Object) (out api.Object, err error) {
+func (w *simulation) UpdateStatus(ctx context.Context, obj api.Object) (out api.Object, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return out, w.fault("status", func() error {
@@ -132,7 +132,7 @@ func (w *world) UpdateStatus(ctx context.Context, obj api.Object) (out api.Objec
 }
 
 // Delete implements reconcile.Writer.
-func (w *world) Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error {
+func (w *simulation) Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.fault("delete "+key.Name, func() error {
@@ -152,7 +152,7 @@ type view struct {
 	unfinished int // desired pods that are not available
 }
 
-func (w *world) view() view {
+func (w *simulation) view() view {
 	v := view{set: w.set(), pods: map[int]*corev1.Pod{}}
 	v.ordered = v.set.Spec.PodManagementPolicy == appsv1.OrderedReadyPodManagement
 	if v.set.Spec.Ordinals != nil {
@@ -192,7 +192,7 @@ func (v view) updated(n int) bool {
 func image(t *corev1.PodSpec) string { return t.Containers[0].Image }
 
 // revisionOf returns the image that a revision holds.
-func (w *world) revisionOf(name string) string {
+func (w *simulation) revisionOf(name string) string {
 	for _, r := range list[*appsv1.ControllerRevision](w, "controllerrevisions.apps") {
 		if r.Name == name {
 			_, rest, _ := strings.Cut(string(r.Data.Raw), `"image":"`)
@@ -204,7 +204,7 @@ func (w *world) revisionOf(name string) string {
 }
 
 // fail reports the first violation. The walk ends after the current step.
-func (w *world) fail(format string, args ...any) {
+func (w *simulation) fail(format string, args ...any) {
 	w.t.Helper()
 	if !w.broken {
 		w.broken = true
@@ -213,14 +213,14 @@ func (w *world) fail(format string, args ...any) {
 }
 
 // pass lets a second pass.
-func (w *world) pass() {
+func (w *simulation) pass() {
 	if w.broken {
 		w.t.FailNow()
 	}
 	time.Sleep(time.Second)
 }
 
-func (w *world) checkCreate(p *corev1.Pod) {
+func (w *simulation) checkCreate(p *corev1.Pod) {
 	v, n := w.view(), -1
 	_, _ = fmt.Sscanf(p.Name, "web-%d", &n)
 	if n < v.from || n >= v.to {
@@ -248,7 +248,7 @@ func (w *world) checkCreate(p *corev1.Pod) {
 	}
 }
 
-func (w *world) checkDelete(name string) {
+func (w *simulation) checkDelete(name string) {
 	v, n := w.view(), -1
 	_, _ = fmt.Sscanf(name, "web-%d", &n)
 	p := v.pods[n]
@@ -281,7 +281,7 @@ func (w *world) checkDelete(name string) {
 
 // checkClaims checks that the claims of a surplus pod are deleted with the pod, if the
 // policy says so.
-func (w *world) checkClaims(v view, p *corev1.Pod) {
+func (w *simulation) checkClaims(v view, p *corev1.Pod) {
 	for _, c := range list[*corev1.PersistentVolumeClaim](w, claims) {
 		follows := v.set.Spec.PersistentVolumeClaimRetentionPolicy.WhenScaled == remove
 		if strings.HasSuffix(c.Name, "-"+p.Name) && metav1.IsControlledBy(c, p) != follows {
@@ -290,7 +290,7 @@ func (w *world) checkClaims(v view, p *corev1.Pod) {
 	}
 }
 
-func (w *world) String() string {
+func (w *simulation) String() string {
 	v := w.view()
 	s := v.set.Status
 	text := fmt.Sprintf("set of %d to %d, image %s, status %d/%d/%d pods, %d of %s=%s, %d of %s=%s;",
@@ -305,7 +305,7 @@ func (w *world) String() string {
 }
 
 // reconcile runs the controller once.
-func (w *world) reconcile() error {
+func (w *simulation) reconcile() error {
 	before := w.view()
 	w.log = append(w.log, "reconcile")
 	_, err := w.controller.Reconcile(w.rand.Context(w.t.Context()), w.store.Mem().Snapshot(),
@@ -320,7 +320,7 @@ func (w *world) reconcile() error {
 }
 
 // checkOrder checks that an update began with the highest ordinals.
-func (w *world) checkOrder(before, after view) {
+func (w *simulation) checkOrder(before, after view) {
 	waiting := false // an available pod that waits for its update
 	for n := before.to - 1; n >= before.from; n-- {
 		if p := before.pods[n]; !before.up(n) || image(&p.Spec) == image(&before.set.Spec.Template.Spec) || !before.updated(n) {
@@ -335,7 +335,7 @@ func (w *world) checkOrder(before, after view) {
 }
 
 // live advances the state of a random pod. sick pods fail or lose their readiness.
-func (w *world) live(sick bool) {
+func (w *simulation) live(sick bool) {
 	pods := list[*corev1.Pod](w, "pods")
 	if len(pods) == 0 {
 		return
@@ -368,7 +368,7 @@ func (w *world) live(sick bool) {
 	}
 }
 
-func (w *world) remove(resource, name string, grace int64) {
+func (w *simulation) remove(resource, name string, grace int64) {
 	w.log = append(w.log, fmt.Sprintf("remove %s after %d s", name, grace))
 	if err := w.admin.Delete(w.t.Context(), api.Key{Resource: resource, Namespace: "default", Name: name},
 		metav1.DeleteOptions{GracePeriodSeconds: &grace}); err != nil && !errors.Is(err, apierr.ErrNotFound) {
@@ -378,7 +378,7 @@ func (w *world) remove(resource, name string, grace int64) {
 
 // collect deletes the claims of former pods, as the garbage collector does, and removes the finalizer of deleted
 // claims that no pod uses, as the volume controller does.
-func (w *world) collect() {
+func (w *simulation) collect() {
 	v := w.view()
 	for _, c := range list[*corev1.PersistentVolumeClaim](w, claims) {
 		if c.DeletionTimestamp != nil {
@@ -403,7 +403,7 @@ func (w *world) collect() {
 }
 
 // change changes the set as a user does.
-func (w *world) change(how func(*appsv1.StatefulSet)) {
+func (w *simulation) change(how func(*appsv1.StatefulSet)) {
 	set := w.set().DeepCopy()
 	how(set)
 	if _, err := w.admin.Update(w.t.Context(), set); err != nil {
@@ -412,7 +412,7 @@ func (w *world) change(how func(*appsv1.StatefulSet)) {
 	w.log = append(w.log, fmt.Sprintf("change to %d of %s, %+v", *set.Spec.Replicas, image(&set.Spec.Template.Spec), set.Spec.Ordinals))
 }
 
-func (w *world) step() {
+func (w *simulation) step() {
 	switch n := w.rand.IntN(100); {
 	case n < 45:
 		_ = w.reconcile() // an injected error; the controller is called again
@@ -448,7 +448,7 @@ func (w *world) step() {
 }
 
 // finish lets everything settle and checks the result.
-func (w *world) finish() {
+func (w *simulation) finish() {
 	faults := w.faults
 	w.faults = 0
 	done := func() bool {
@@ -508,7 +508,7 @@ func TestWalk(t *testing.T) {
 				for i := range set.Spec.VolumeClaimTemplates {
 					set.Spec.VolumeClaimTemplates[i].Spec.Resources.Requests = corev1.ResourceList{"storage": resource.MustParse("1Gi")}
 				}
-				w := newWorld(t, r, set)
+				w := newSimulation(t, r, set)
 				w.faults = int(r.Seed%2) * 10
 				for range 3 {
 					for range 150 {

@@ -36,7 +36,7 @@ func (c *controller) volume(ctx context.Context, s *store.Snapshot, v *corev1.Pe
 	case claim.Spec.VolumeName == "":
 		return nil // the claim's reconciliation completes the binding
 	case claim.Spec.VolumeName == v.Name:
-		if next := claims.WithSavedClaim(v, claim); next != v {
+		if next := claims.WithTemplate(v, claim); next != v {
 			_, err := c.write.Update(ctx, next)
 			return apierr.IgnoreNotFound(err) // the update triggers another round
 		}

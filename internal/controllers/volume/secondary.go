@@ -22,7 +22,7 @@ func planReplicated(
 	if err != nil {
 		return nil, err
 	}
-	request := copyRequest(s, c, class)
+	request := secondaryRequest(s, c, class)
 	pods := request.Pods
 	if len(pods) == 0 { // the first pod may tolerate any taint
 		request.Pods = []*corev1.Pod{{Spec: corev1.PodSpec{Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}}}}}
@@ -50,7 +50,7 @@ func chooseSecondary(
 	if err != nil {
 		return "", "", err
 	}
-	request := copyRequest(s, c, class)
+	request := secondaryRequest(s, c, class)
 	request.Primary = primary.Name
 	secondary, why = request.Choose(nodes, claims.LocalUsage(slices.Values(volumes)))
 	if why != "" {
@@ -63,9 +63,9 @@ func needsTwoNodes(class *storagev1.StorageClass, why string) string {
 	return fmt.Sprintf("class %q needs two nodes, but %s. For a single copy, use the class %q", class.Name, why, claims.LocalClass)
 }
 
-// copyRequest describes the second copy of a claim. The replicated claims of a pod fail over together, so the request prefers the
+// secondaryRequest describes the second replica of a claim. The replicated claims of a pod fail over together, so the request prefers the
 // nodes of the claims that have volumes, and includes the space for the claims that have none.
-func copyRequest(s *store.Snapshot, c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) secondaries.Request {
+func secondaryRequest(s *store.Snapshot, c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) secondaries.Request {
 	request := secondaries.Request{
 		Size: claims.Bytes(c.Spec.Resources.Requests.Storage()), Pods: consumers(s, c), Topologies: class.AllowedTopologies,
 	}

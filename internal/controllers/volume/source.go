@@ -18,7 +18,7 @@ import (
 // dataSource returns the transfer that gives a claim the data of its source, or why there is none. Both are empty for a
 // claim without a source.
 func dataSource(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (transfer *claims.Transfer, refusal string) {
-	transfer = &claims.Transfer{Kind: claims.Copy}
+	transfer = &claims.Transfer{Kind: claims.Clone}
 	switch {
 	case claims.SourceOf(c) != "":
 		transfer.Source, refusal = sourceVolume(s, c)
@@ -30,7 +30,7 @@ func dataSource(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (transfer *c
 	return transfer, refusal
 }
 
-// sourceVolume returns the local volume of which a claim is to be a copy, or why there is none.
+// sourceVolume returns the local volume of which a claim is to be a clone, or why there is none.
 func sourceVolume(s *store.Snapshot, c *corev1.PersistentVolumeClaim) (volume, refusal string) {
 	name := claims.SourceOf(c)
 	source, _ := s.Lookup(api.Key{Resource: claimsResource, Namespace: c.Namespace, Name: name}).(*corev1.PersistentVolumeClaim)

@@ -25,15 +25,15 @@ func hasCopies(v *volume) bool {
 }
 
 // stepCleaning returns the next step for the copies of a volume without an active transfer.
-func stepCleaning(f facts) plan {
-	v := f.volume
-	r := f.replication
+func stepCleaning(o observation) plan {
+	v := o.volume
+	r := o.replication
 	switch {
 	case !hasCopies(v):
 		return plan{action: rest}
 	case !claims.Replicated(v) || !claims.Abandoned(v):
 		return plan{action: clean}
-	case v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete && primaryProblem(f) != "":
+	case v.Spec.PersistentVolumeReclaimPolicy != corev1.PersistentVolumeReclaimDelete && primaryProblem(o) != "":
 		// The copy that is worth retaining may be on another node, so all copies are retained.
 		next := v.DeepCopy()
 		claims.SetCopies(next, nil)

@@ -27,10 +27,10 @@ const (
 )
 
 // move copies a volume's data to its new node.
-func (c *controller) move(ctx context.Context, f facts) (change, error) {
-	v := f.volume
-	from := f.transfer.From
-	if f.homeLost {
+func (c *controller) move(ctx context.Context, o observation) (change, error) {
+	v := o.volume
+	from := o.transfer.From
+	if o.homeLost {
 		if err := c.moveWithoutSource(ctx, v, apierr.NotFound("nodes", from)); err != nil {
 			return nil, err
 		}
@@ -68,16 +68,16 @@ func (c *controller) moveWithoutSource(ctx context.Context, v *volume, missing e
 }
 
 // clone gives a new volume the data of its source.
-func (c *controller) clone(ctx context.Context, s *store.Snapshot, f facts) (change, error) {
-	v := f.volume
+func (c *controller) clone(ctx context.Context, s *store.Snapshot, o observation) (change, error) {
+	v := o.volume
 	// A former leader may have finished the copy, and the source may be gone since.
 	if found, err := c.look(ctx, claims.Home(v), v.Name, callTimeout); err == nil && found == volumedata.Present {
 		return claims.Advance, nil
 	}
-	if f.transfer.Content != "" {
-		return advanceUnless(c.cloneSnapshot(ctx, s, f))
+	if o.transfer.Content != "" {
+		return advanceUnless(c.cloneSnapshot(ctx, s, o))
 	}
-	source, err := getVolume(s, f.transfer.Source)
+	source, err := getVolume(s, o.transfer.Source)
 	if errors.Is(err, apierr.ErrNotFound) {
 		return nil, fmt.Errorf("the claim in dataSource was deleted: bring it back with `wherry volume undelete`, "+
 			"or delete this copy: %w", err)
@@ -88,7 +88,7 @@ func (c *controller) clone(ctx context.Context, s *store.Snapshot, f facts) (cha
 	if !sameNamespace(source, v) {
 		return nil, finalError{errors.New("copy the data source: its volume no longer belongs to this namespace")}
 	}
-	noted := c.notes.get(v.Name, f.transfer.ID)
+	noted := c.notes.get(v.Name, o.transfer.ID)
 	pause := clonePause
 	if noted.tooLarge { // do not pause its pods over and over
 		pause = 0
@@ -98,7 +98,7 @@ func (c *controller) clone(ctx context.Context, s *store.Snapshot, f facts) (cha
 	case err == nil, errors.Is(err, apierr.ErrAlreadyExists):
 		return claims.Advance, nil
 	case errors.Is(err, apierr.ErrNotFound) && !metav1.HasAnnotation(source.ObjectMeta, claims.HasData):
-		return func(v *volume) *volume { // the copy of an unused volume is an unused volume
+		return func(v *volume) *volume { // the clone of an unused volume is an unused volume
 			next := claims.Advance(v)
 			delete(next.Annotations, claims.HasData)
 			return next
@@ -110,7 +110,7 @@ func (c *controller) clone(ctx context.Context, s *store.Snapshot, f facts) (cha
 	return nil, fmt.Errorf("copy the data source: %w", err)
 }
 
-// sameNamespace reports whether the claims of two volumes are in one namespace. While a copy waits, an
+// sameNamespace reports whether the claims of two volumes are in one namespace. While a clone waits, an
 // administrator may give its source to another claim.
 func sameNamespace(a, b *volume) bool {
 	return a.Spec.ClaimRef != nil && b.Spec.ClaimRef != nil && a.Spec.ClaimRef.Namespace == b.Spec.ClaimRef.Namespace

@@ -25,21 +25,21 @@ const maxWants = 3
 const noTakeOver = "node %s does not take over: `wherry status` or its log says why"
 
 // stepHandover takes the steps Syncing and Promoting.
-func stepHandover(f facts) plan {
-	t := f.transfer
-	r := f.replication
+func stepHandover(o observation) plan {
+	t := o.transfer
+	r := o.replication
 	switch {
-	case !f.replicated():
+	case !o.replicated():
 		return givingUp("the volume is no longer replicated")
 	case r.Primary != t.To:
-		return steer(f)
-	case r.Wanted && r.SecondaryReady(f.nodes[r.Secondary]): // a cancelled handover is about to take effect
+		return steer(o)
+	case r.Wanted && r.SecondaryReady(o.nodes[r.Secondary]): // a cancelled handover is about to take effect
 		return plan{action: wait}
 	case t.State == claims.Syncing || !t.Evict:
 		return plan{action: advance}
 	}
 	// The successors of the evicted pods were scheduled to the former primary.
-	misplaced := slices.DeleteFunc(slices.Clone(f.pods), func(pod *corev1.Pod) bool {
+	misplaced := slices.DeleteFunc(slices.Clone(o.pods), func(pod *corev1.Pod) bool {
 		return pod.Spec.NodeName == t.To || pod.DeletionTimestamp != nil || metav1.GetControllerOf(pod) == nil
 	})
 	return plan{action: evictAll, pods: misplaced, retryWithin: evictionRetry}
@@ -47,44 +47,44 @@ func stepHandover(f facts) plan {
 
 // steer returns the next step that makes the node To the primary without loss. It gives up if that node goes away, so that the
 // pods can run again. The primary may change at any time, so each step follows from the present record.
-func steer(f facts) plan {
-	to := f.transfer.To
-	r := f.replication
-	problem := primaryProblem(f)
+func steer(o observation) plan {
+	to := o.transfer.To
+	r := o.replication
+	problem := primaryProblem(o)
 	switch {
-	case f.nodes[to] == nil:
+	case o.nodes[to] == nil:
 		return givingUp("node %s has left the cluster", to)
-	case !f.ready(to):
+	case !o.ready(to):
 		return givingUp("node %s is not ready: repeat the request when that node is back", to)
 	case r.Reports[to].DiskFailed:
 		return givingUp("the disk of node %s has failed", to)
 	case r.Secondary == to && r.InSync && r.Unverified == 0:
-		return stepTakeOver(f)
+		return stepTakeOver(o)
 	case problem != "":
 		return stalling("%s", problem)
 	case r.Secondary == to:
-		return awaitNode(f, to)
+		return awaitNode(o, to)
 	case !r.Reports[r.Primary].Promoted: // the present secondary may have to take over
-		return awaitNode(f, r.Primary)
+		return awaitNode(o, r.Primary)
 	default:
-		return changing(f, replicas.Change{Kind: replicas.Replace, Target: to}).as(replace)
+		return changing(o, replicas.Change{Kind: replicas.Replace, Target: to}).as(replace)
 	}
 }
 
 // stepTakeOver returns the next step of a handover to a secondary that is in sync.
-func stepTakeOver(f facts) plan {
+func stepTakeOver(o observation) plan {
 	switch {
-	case f.transfer.State == claims.Syncing && !f.siblingSyncs:
+	case o.transfer.State == claims.Syncing && !o.siblingSyncs:
 		return plan{action: advance}
-	case f.transfer.State != claims.Syncing && f.replication.Wanted && f.replication.Declined == f.replication.Epoch:
-		return givingUp(noTakeOver, f.transfer.To)
-	case f.transfer.State == claims.Syncing, f.replication.Wanted:
+	case o.transfer.State != claims.Syncing && o.replication.Wanted && o.replication.Declined == o.replication.Epoch:
+		return givingUp(noTakeOver, o.transfer.To)
+	case o.transfer.State == claims.Syncing, o.replication.Wanted:
 		return plan{action: wait}
 	}
-	if p, used := awaitPods(f); used && f.ready(f.replication.Primary) { // pods on a lost node never end
+	if p, used := awaitPods(o); used && o.ready(o.replication.Primary) { // pods on a lost node never end
 		return p
 	}
-	return changing(f, replicas.Change{Kind: replicas.Want}).as(want)
+	return changing(o, replicas.Change{Kind: replicas.Want}).as(want)
 }
 
 // siblingSyncs reports whether another volume of the pods is still being copied for its handover. The pods could not start again
@@ -120,17 +120,17 @@ func (p plan) as(a action) plan {
 	return p
 }
 
-// replace writes next, in which the node To is the secondary, if that node can hold a copy.
-func (c *controller) replace(ctx context.Context, s *store.Snapshot, f facts, next *volume) error {
+// replace writes next, in which the node To is the secondary, if that node can hold a replica.
+func (c *controller) replace(ctx context.Context, s *store.Snapshot, o observation, next *volume) error {
 	volumes, err := store.List[*volume](s, volumesResource, "")
 	if err != nil {
 		return err
 	}
-	request := secondaries.Request{Size: claims.Bytes(f.volume.Spec.Capacity.Storage()), Pods: f.pods}
-	if class, ok := s.Lookup(api.Key{Resource: classesResource, Name: f.volume.Spec.StorageClassName}).(*storagev1.StorageClass); ok {
+	request := secondaries.Request{Size: claims.Bytes(o.volume.Spec.Capacity.Storage()), Pods: o.pods}
+	if class, ok := s.Lookup(api.Key{Resource: classesResource, Name: o.volume.Spec.StorageClassName}).(*storagev1.StorageClass); ok {
 		request.Topologies = class.AllowedTopologies
 	}
-	node := f.nodes[f.transfer.To]
+	node := o.nodes[o.transfer.To]
 	if why := request.Refusal(node, claims.LocalUsage(slices.Values(volumes))[node.Name]); why != "" {
 		return finalError{errors.New(why)}
 	}
@@ -140,14 +140,14 @@ func (c *controller) replace(ctx context.Context, s *store.Snapshot, f facts, ne
 
 // want writes next, in which the secondary is wanted. A primary that works must have unmounted the volume first, or the writes in
 // its page cache would be lost.
-func (c *controller) want(ctx context.Context, f facts, next *volume) error {
-	v := f.volume
-	r := f.replication
-	noted := c.notes.get(v.Name, f.transfer.ID)
+func (c *controller) want(ctx context.Context, o observation, next *volume) error {
+	v := o.volume
+	r := o.replication
+	noted := c.notes.get(v.Name, o.transfer.ID)
 	if noted.wants >= maxWants {
 		return finalError{fmt.Errorf(noTakeOver, r.Secondary)}
 	}
-	if report := r.Reports[r.Primary]; primaryProblem(f) == "" && report.Promoted && !report.Suspended {
+	if report := r.Reports[r.Primary]; primaryProblem(o) == "" && report.Promoted && !report.Suspended {
 		found, err := c.look(ctx, r.Primary, v.Name, callTimeout)
 		if err != nil {
 			return err

@@ -16,7 +16,7 @@ import (
 )
 
 // existing creates the claim with a volume on the node home. The volume has data unless they are "".
-func (w *world) existing(data string) {
+func (w *simulation) existing(data string) {
 	claim := w.create(newClaim(w.name, w.name)).(*corev1.PersistentVolumeClaim)
 	v := claims.LocalVolume(w.name, claim, localClass, w.home)
 	if data != "" {
@@ -29,7 +29,7 @@ func (w *world) existing(data string) {
 }
 
 // request makes a request as a client does, with one write.
-func (w *world) request(node string, t claims.Transfer) {
+func (w *simulation) request(node string, t claims.Transfer) {
 	if v := w.volume(); v != nil {
 		next, err := claims.Begin(v, node, t)
 		w.check(err)
@@ -44,7 +44,7 @@ func (w *world) request(node string, t claims.Transfer) {
 }
 
 // requestReplacement requests the undelete of "old", for a claim whose pod uses "since" on the node other.
-func (w *world) requestReplacement() {
+func (w *simulation) requestReplacement() {
 	name := w.name + "-since"
 	claim := w.create(newClaim(w.name, name)).(*corev1.PersistentVolumeClaim)
 	w.create(claims.LocalVolume(name, claim, localClass, w.other))
@@ -58,22 +58,22 @@ func (w *world) requestReplacement() {
 
 var replacedOutcome = outcome{State: claims.Done, Mounted: "old", Home: "old", Claim: true}
 
-// requestCopy requests a copy of a volume that has data on the node other.
-func (w *world) requestCopy(data string) {
+// requestClone requests a copy of a volume that has data on the node other.
+func (w *simulation) requestClone(data string) {
 	name := w.name + "-source"
 	source := claims.LocalVolume(name, newClaim(name, name), localClass, w.other)
 	source.Annotations[claims.HasData] = "true"
 	w.create(source)
 	w.disks[w.other].live[name] = data
 	w.existing("")
-	w.request(w.home, claims.Transfer{Kind: claims.Copy, Source: name})
+	w.request(w.home, claims.Transfer{Kind: claims.Clone, Source: name})
 }
 
 // upload uploads data for longer than the controller would wait for an idle node.
-func (w *world) upload(data string) { w.uploadFor(claims.TransferOf(w.volume()).ID, data) }
+func (w *simulation) upload(data string) { w.uploadFor(claims.TransferOf(w.volume()).ID, data) }
 
 // uploadFor is upload for the import with an ID. Like a node, it drops the data of any other import.
-func (w *world) uploadFor(id, data string) {
+func (w *simulation) uploadFor(id, data string) {
 	d := w.disks[w.home]
 	d.uploading = true
 	for range 5 {
@@ -89,7 +89,7 @@ func (w *world) uploadFor(id, data string) {
 }
 
 // runPod starts a pod on the node home. If protected is set, a budget forbids its eviction.
-func (w *world) runPod(protected bool) {
+func (w *simulation) runPod(protected bool) {
 	pod := newPod(w.name, w.home, w.name)
 	pod.Labels = map[string]string{"app": w.name}
 	pod = w.create(pod).(*corev1.Pod).DeepCopy()
@@ -108,7 +108,7 @@ func (w *world) runPod(protected bool) {
 	}
 }
 
-func (w *world) delete(key api.Key) {
+func (w *simulation) delete(key api.Key) {
 	w.check(w.admin.Delete(w.t.Context(), key, metav1.DeleteOptions{}))
 }
 
@@ -122,7 +122,7 @@ type outcome struct {
 	Retained bool
 }
 
-func (w *world) outcome() outcome {
+func (w *simulation) outcome() outcome {
 	v := w.volume()
 	return outcome{
 		State:    claims.TransferOf(v).State,
@@ -145,13 +145,13 @@ var (
 // scenarios has what clients do. Each client is killed when its function returns.
 var scenarios = []struct {
 	name      string
-	client    func(w *world)
+	client    func(w *simulation)
 	mountable []string
 	want      outcome
 }{
 	{
 		"move of a volume in use to a node with stale data",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.runPod(false)
 			w.disks[w.other].live[w.name] = "stale"
@@ -162,7 +162,7 @@ var scenarios = []struct {
 	},
 	{
 		"move of an unused volume",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("")
 			w.request(w.other, moveRequest)
 		},
@@ -171,7 +171,7 @@ var scenarios = []struct {
 	},
 	{
 		"move back, at any stage of a move",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.request(w.other, moveRequest)
 			w.round()
@@ -183,7 +183,7 @@ var scenarios = []struct {
 	},
 	{
 		"move from a lost node to a node with a copy",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.disks[w.other].live[w.name] = "older"
 			w.delete(api.Key{Resource: "nodes", Name: w.home})
@@ -194,7 +194,7 @@ var scenarios = []struct {
 	},
 	{
 		"deletion of a volume that is to move",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.request(w.other, moveRequest)
 			w.delete(api.Key{Resource: volumesResource, Name: w.name})
@@ -207,7 +207,7 @@ var scenarios = []struct {
 	},
 	{
 		"the only copy seems obsolete",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			v := w.volume().DeepCopy()
 			claims.SetCopies(v, []string{w.home, w.other})
@@ -221,15 +221,15 @@ var scenarios = []struct {
 	},
 	{
 		"copy",
-		func(w *world) {
-			w.requestCopy("new")
+		func(w *simulation) {
+			w.requestClone("new")
 		},
 		[]string{"new"},
 		outcome{State: claims.Done, Mounted: "new", Home: "new", Claim: true},
 	},
 	{
 		"import for a new claim",
-		func(w *world) {
+		func(w *simulation) {
 			w.request(w.home, importRequest)
 			w.upload("new")
 			w.update(claims.Advance(w.volume()))
@@ -239,7 +239,7 @@ var scenarios = []struct {
 	},
 	{
 		"import for a new claim, killed after the upload",
-		func(w *world) {
+		func(w *simulation) {
 			w.request(w.home, importRequest)
 			w.upload("new")
 		},
@@ -248,13 +248,13 @@ var scenarios = []struct {
 	},
 	{
 		"import for a new claim, killed before the upload",
-		func(w *world) { w.request(w.home, importRequest) },
+		func(w *simulation) { w.request(w.home, importRequest) },
 		nil,
 		outcome{State: claims.Removing, Retained: true},
 	},
 	{
 		"import over data",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.request(w.home, importRequest)
 			w.upload("new")
@@ -265,7 +265,7 @@ var scenarios = []struct {
 	},
 	{
 		"import over data that are in use",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.runPod(false)
 			w.request(w.home, claims.Transfer{Kind: claims.Import, Evict: true})
@@ -282,7 +282,7 @@ var scenarios = []struct {
 	},
 	{
 		"import over data, killed after the upload",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.request(w.home, importRequest)
 			w.upload("new")
@@ -292,7 +292,7 @@ var scenarios = []struct {
 	},
 	{
 		"import over data, killed before the upload",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.request(w.home, importRequest)
 		},
@@ -301,7 +301,7 @@ var scenarios = []struct {
 	},
 	{
 		"import over data, whose upload comes after it was given up",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.request(w.home, importRequest)
 			w.settle()
@@ -312,7 +312,7 @@ var scenarios = []struct {
 	},
 	{
 		"import over data, whose upload comes after another import has replaced it",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.request(w.home, importRequest)
 			first := claims.TransferOf(w.volume()).ID
@@ -324,7 +324,7 @@ var scenarios = []struct {
 	},
 	{
 		"restore of a volume in use",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.runPod(false)
 			w.request(w.home, restoreRequest)
@@ -334,7 +334,7 @@ var scenarios = []struct {
 	},
 	{
 		"restore whose eviction is refused",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.runPod(true)
 			w.request(w.home, restoreRequest)
@@ -344,7 +344,7 @@ var scenarios = []struct {
 	},
 	{
 		"restore on another node after a loss",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.delete(api.Key{Resource: "nodes", Name: w.home})
 			w.request(w.other, restoreRequest)
@@ -354,13 +354,13 @@ var scenarios = []struct {
 	},
 	{
 		"restore for a new claim",
-		func(w *world) { w.request(w.home, restoreRequest) },
+		func(w *simulation) { w.request(w.home, restoreRequest) },
 		[]string{"new"},
 		outcome{State: claims.Done, Mounted: "new", Home: "new", Claim: true},
 	},
 	{
 		"restore for a claim that a chart creates meanwhile",
-		func(w *world) {
+		func(w *simulation) {
 			w.request(w.home, restoreRequest)
 			w.create(newClaim(w.name, ""))
 		},
@@ -369,7 +369,7 @@ var scenarios = []struct {
 	},
 	{
 		"undelete",
-		func(w *world) {
+		func(w *simulation) {
 			w.disks[w.home].trash[w.name] = "old"
 			w.precious = []string{"old"}
 			w.request(w.home, undeleteRequest)
@@ -379,19 +379,19 @@ var scenarios = []struct {
 	},
 	{
 		"undelete into a claim that was created again, and is in use on another node",
-		func(w *world) { w.requestReplacement() },
+		func(w *simulation) { w.requestReplacement() },
 		[]string{"since", "old"},
 		replacedOutcome,
 	},
 	{
 		"undelete of data that have expired",
-		func(w *world) { w.request(w.home, undeleteRequest) },
+		func(w *simulation) { w.request(w.home, undeleteRequest) },
 		nil,
 		outcome{State: claims.Removing, Retained: true},
 	},
 	{
 		"undelete beside other data of the volume",
-		func(w *world) {
+		func(w *simulation) {
 			w.disks[w.home].trash[w.name] = "old"
 			w.disks[w.home].live[w.name] = "other"
 			w.precious = []string{"old", "other"}
@@ -402,7 +402,7 @@ var scenarios = []struct {
 	},
 	{
 		"undelete while the claim's name is taken",
-		func(w *world) {
+		func(w *simulation) {
 			w.disks[w.home].trash[w.name] = "old"
 			w.precious = []string{"old"}
 			w.request(w.home, undeleteRequest)
@@ -423,7 +423,7 @@ func TestKilledAtEveryStep(t *testing.T) {
 				c := newCluster(t)
 				// run returns the number of points. With faultAt 0, there is no fault.
 				run := func(f fault, faultAt int) int {
-					w := c.newWorld(t)
+					w := c.newSimulation(t)
 					w.fault = f
 					w.faultAt = faultAt
 					w.mountable = tt.mountable
@@ -454,7 +454,7 @@ func TestMoveBackAtEveryStep(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		for at := 1; ; at++ {
-			w := c.newWorld(t)
+			w := c.newSimulation(t)
 			w.fault = clientActs
 			w.faultAt = at
 			w.act = func() { w.request(w.home, moveRequest) }
@@ -480,7 +480,7 @@ func TestApplyAtEveryStep(t *testing.T) {
 		c := newCluster(t)
 		created := 0
 		for at := 1; ; at++ {
-			w := c.newWorld(t)
+			w := c.newSimulation(t)
 			w.fault = clientActs
 			w.faultAt = at
 			w.act = func() {
@@ -512,7 +512,7 @@ func TestApplyAtEveryStep(t *testing.T) {
 // TestDeletedClaimEndsRestore also checks that the controller, which watches only volumes, is woken.
 func TestDeletedClaimEndsRestore(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newCluster(t).newWorld(t)
+		w := newCluster(t).newSimulation(t)
 		w.mountable = []string{"old"}
 		w.existing("old")
 		retained := w.volume().DeepCopy()
@@ -547,8 +547,8 @@ func TestDeletedClaimEndsRestore(t *testing.T) {
 
 func TestCopyEndsWhenItsSourceChangesNamespace(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newCluster(t).newWorld(t)
-		w.requestCopy("foreign")
+		w := newCluster(t).newSimulation(t)
+		w.requestClone("foreign")
 		source, err := getVolume(w.snapshot(), w.name+"-source")
 		w.check(err)
 		source = source.DeepCopy()
@@ -563,9 +563,9 @@ func TestCopyEndsWhenItsSourceChangesNamespace(t *testing.T) {
 
 func TestLargeSourceIsPausedOnce(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		w := newCluster(t).newWorld(t)
+		w := newCluster(t).newSimulation(t)
 		w.mountable = []string{"new"}
-		w.requestCopy("new")
+		w.requestClone("new")
 		source := w.disks[w.other]
 		source.large = true
 		w.round()

@@ -9,7 +9,7 @@ import (
 type note struct {
 	// id is the transfer's ID.
 	id string
-	// tooLarge means that the source of a copy could not be copied while its pods were paused.
+	// tooLarge means that the source of a clone could not be copied while its pods were paused.
 	tooLarge bool
 	// idleSince is since when the node has been seen without an upload, or zero.
 	idleSince time.Time

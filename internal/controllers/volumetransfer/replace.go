@@ -18,10 +18,10 @@ import (
 // deleteClaim deletes the claim that has the name for which a volume is reserved. It does not wait for the
 // claim's pods, whose controllers would replace them for ever. They keep their mounts until they are evicted,
 // and their node releases the former volume only then.
-func (c *controller) deleteClaim(ctx context.Context, s *store.Snapshot, f facts) error {
-	claim := f.claim
+func (c *controller) deleteClaim(ctx context.Context, s *store.Snapshot, o observation) error {
+	claim := o.claim
 	if claim.DeletionTimestamp == nil {
-		if err := c.write.CheckRecreate(ctx, requestedClaim(f)); err != nil {
+		if err := c.write.CheckRecreate(ctx, requestedClaim(o)); err != nil {
 			return finalIfRefused(fmt.Errorf("claim %s stays as it is, because it could not be created again: %w", claim.Name, err))
 		}
 	}
@@ -52,21 +52,21 @@ func (c *controller) deleteClaim(ctx context.Context, s *store.Snapshot, f facts
 
 // stranded returns the pods that are to be evicted because an undelete has deleted their claim. It leaves
 // their successors out, which get the undeleted data.
-func stranded(f facts) []*corev1.Pod {
-	t := f.transfer
+func stranded(o observation) []*corev1.Pod {
+	t := o.transfer
 	if t.Kind != claims.Undelete || !t.Evict {
 		return nil
 	}
 	// As long as the former claim is not deleted, the writes of its pods are safe.
-	claimIntact := f.claim != nil && f.claim.UID == t.Replaces && f.claim.DeletionTimestamp == nil
+	claimIntact := o.claim != nil && o.claim.UID == t.Replaces && o.claim.DeletionTimestamp == nil
 	deletionPending := t.State == claims.Replacing && claimIntact
 	if t.State == claims.Undeleting || deletionPending {
 		return nil
 	}
 	var pods []*corev1.Pod
-	for _, pod := range f.pods {
+	for _, pod := range o.pods {
 		hadClaim := t.State == claims.Replacing || slices.Contains(t.Users, pod.UID)
-		misplaced := ownClaim(f) != nil && pod.Spec.NodeName != claims.LocalNode(f.volume) // scheduled for the former volume
+		misplaced := ownClaim(o) != nil && pod.Spec.NodeName != claims.LocalNode(o.volume) // scheduled for the former volume
 		usesFormerVolume := hadClaim || misplaced
 		evictable := pod.DeletionTimestamp == nil && metav1.GetControllerOf(pod) != nil
 		if usesFormerVolume && evictable {
@@ -78,11 +78,11 @@ func stranded(f facts) []*corev1.Pod {
 
 // evictStranded evicts the stranded pods after a step has failed, because their writes would go to the trash.
 // It returns the failure, which is not final while such a pod is left.
-func (c *controller) evictStranded(ctx context.Context, f facts, failure error) error {
-	if f.transfer.State == claims.Evicting && !errors.As(failure, &finalError{}) { // the step has just tried
+func (c *controller) evictStranded(ctx context.Context, o observation, failure error) error {
+	if o.transfer.State == claims.Evicting && !errors.As(failure, &finalError{}) { // the step has just tried
 		return failure
 	}
-	if err := c.evict(ctx, f, stranded(f)); err != nil {
+	if err := c.evict(ctx, o, stranded(o)); err != nil {
 		return fmt.Errorf("%s; %w", failure.Error(), err)
 	}
 	return failure

@@ -19,11 +19,11 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// replacementTest runs a test in a world in which the undelete of requestReplacement has been requested.
-func replacementTest(t *testing.T, name string, test func(*world)) {
+// replacementTest runs a test in a simulation in which the undelete of requestReplacement has been requested.
+func replacementTest(t *testing.T, name string, test func(*simulation)) {
 	t.Run(name, func(t *testing.T) {
 		faketime.Test(t, func(t *testing.T) {
-			w := newCluster(t).newWorld(t)
+			w := newCluster(t).newSimulation(t)
 			w.mountable = []string{"since", "old"}
 			w.requestReplacement()
 			test(w)
@@ -31,7 +31,7 @@ func replacementTest(t *testing.T, name string, test func(*world)) {
 	})
 }
 
-func (w *world) wantOutcome(want outcome) {
+func (w *simulation) wantOutcome(want outcome) {
 	w.t.Helper()
 	if diff := cmp.Diff(want, w.outcome()); diff != "" {
 		w.fail("outcome (-want +got):\n%s\ntransfer %+v", diff, claims.TransferOf(w.volume()))
@@ -39,7 +39,7 @@ func (w *world) wantOutcome(want outcome) {
 }
 
 // limitClaims creates a quota for the number of claims.
-func (w *world) limitClaims(n string) {
+func (w *simulation) limitClaims(n string) {
 	w.create(&corev1.ResourceQuota{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", Name: w.name},
 		Spec: corev1.ResourceQuotaSpec{
@@ -49,7 +49,7 @@ func (w *world) limitClaims(n string) {
 }
 
 // awaitFreeName runs rounds until the present claim has been deleted.
-func (w *world) awaitFreeName() {
+func (w *simulation) awaitFreeName() {
 	for range 10 {
 		w.round()
 		if w.claim() == nil {
@@ -59,14 +59,14 @@ func (w *world) awaitFreeName() {
 	w.fail("the present claim stays: %+v", claims.TransferOf(w.volume()))
 }
 
-func (w *world) rounds(n int) {
+func (w *simulation) rounds(n int) {
 	for range n {
 		w.round()
 	}
 }
 
 func TestReplacementThatWouldBeRefused(t *testing.T) {
-	replacementTest(t, "an exceeded quota", func(w *world) {
+	replacementTest(t, "an exceeded quota", func(w *simulation) {
 		present := w.claim().UID
 		w.limitClaims("0")
 		w.settle()
@@ -80,7 +80,7 @@ func TestReplacementThatWouldBeRefused(t *testing.T) {
 			w.fail("the present claim is %v with the volume %v, want them unchanged", claim, former)
 		}
 	})
-	replacementTest(t, "a full quota counts the claim only once", func(w *world) {
+	replacementTest(t, "a full quota counts the claim only once", func(w *simulation) {
 		w.limitClaims("1")
 		w.settle()
 		w.wantOutcome(replacedOutcome)
@@ -90,7 +90,7 @@ func TestReplacementThatWouldBeRefused(t *testing.T) {
 // TestNoPodStaysWithReplacedData lets an undelete fail after it has deleted the present claim. The pod has to
 // go all the same, or it would keep writing to a volume that is bound for the trash.
 func TestNoPodStaysWithReplacedData(t *testing.T) {
-	replacementTest(t, "the claim is refused for a while", func(w *world) {
+	replacementTest(t, "the claim is refused for a while", func(w *simulation) {
 		w.awaitFreeName()
 		w.limitClaims("0")
 		w.rounds(5)
@@ -99,19 +99,19 @@ func TestNoPodStaysWithReplacedData(t *testing.T) {
 		w.settle()
 		w.wantOutcome(replacedOutcome)
 	})
-	replacementTest(t, "another claim takes the name", func(w *world) {
+	replacementTest(t, "another claim takes the name", func(w *simulation) {
 		w.awaitFreeName()
 		w.create(newClaim(w.name, "another"))
 		w.settle()
 		w.wantOutcome(outcome{State: claims.Failed, Home: "old", Claim: true, Retained: true})
 	})
-	replacementTest(t, "the volume is deleted", func(w *world) {
+	replacementTest(t, "the volume is deleted", func(w *simulation) {
 		w.awaitFreeName()
 		w.delete(api.Key{Resource: volumesResource, Name: w.name})
 		w.round()
 		w.wantOutcome(outcome{State: claims.Failed, Home: "old", Retained: true})
 	})
-	replacementTest(t, "the transfer outlasts a refused eviction", func(w *world) {
+	replacementTest(t, "the transfer outlasts a refused eviction", func(w *simulation) {
 		b := newBudget(w)
 		b.disrupted = true
 		w.awaitFreeName()
@@ -131,7 +131,7 @@ type budget struct {
 	evicted   []string
 }
 
-func newBudget(w *world) *budget {
+func newBudget(w *simulation) *budget {
 	b := &budget{Writer: w.controller.write}
 	w.controller.write = b
 	return b
@@ -149,7 +149,7 @@ func (b *budget) Evict(ctx context.Context, pod *corev1.Pod) error {
 // TestReplacementWithBudget has two pods. The second can be evicted only when the successor of the first has
 // started, and that successor must stay.
 func TestReplacementWithBudget(t *testing.T) {
-	replacementTest(t, "one pod after the other", func(w *world) {
+	replacementTest(t, "one pod after the other", func(w *simulation) {
 		w.create(newPod(w.name+"-second", w.home, w.name))
 		b := newBudget(w)
 		for i := range 20 {
@@ -167,7 +167,7 @@ func TestReplacementWithBudget(t *testing.T) {
 }
 
 func TestLatePodOnTheFormerNodeIsEvicted(t *testing.T) {
-	replacementTest(t, "the scheduler binds it after the claim's deletion", func(w *world) {
+	replacementTest(t, "the scheduler binds it after the claim's deletion", func(w *simulation) {
 		w.awaitFreeName()
 		w.round()
 		w.create(newPod("late", w.other, w.name))

@@ -17,15 +17,15 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
-// third is the name of a third node, which newReplicaWorld creates.
-func (w *world) third() string { return w.name + "-third" }
+// third is the name of a third node, which newReplicatedSimulation creates.
+func (w *simulation) third() string { return w.name + "-third" }
 
-// newReplicaWorld returns a world with three nodes that are fit for replicated volumes. Pods may mount the data "old".
-func (c *cluster) newReplicaWorld(t *testing.T) *world {
-	w := c.newWorld(t)
+// newReplicatedSimulation returns a simulation with three nodes that are fit for replicated volumes. Pods may mount the data "old".
+func (c *cluster) newReplicatedSimulation(t *testing.T) *simulation {
+	w := c.newSimulation(t)
 	w.mountable = []string{"old"}
 	w.create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: w.third()}})
-	w.disks[w.third()] = &fakeDisk{world: w, node: w.third(), live: map[string]string{}, trash: map[string]string{}}
+	w.disks[w.third()] = &fakeDisk{simulation: w, node: w.third(), live: map[string]string{}, trash: map[string]string{}}
 	for name := range w.disks {
 		node := w.node(name).DeepCopy()
 		node.Annotations = map[string]string{claims.ReplicaSupport: claims.ReplicasSupported}
@@ -38,37 +38,37 @@ func (c *cluster) newReplicaWorld(t *testing.T) *world {
 	return w
 }
 
-func (w *world) node(name string) *corev1.Node {
+func (w *simulation) node(name string) *corev1.Node {
 	node, _ := w.snapshot().Lookup(api.Key{Resource: "nodes", Name: name}).(*corev1.Node)
 	return node
 }
 
-func (w *world) setReady(name string, status corev1.ConditionStatus) {
+func (w *simulation) setReady(name string, status corev1.ConditionStatus) {
 	node := w.node(name).DeepCopy()
 	node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: status}}
 	_, err := w.admin.UpdateStatus(w.t.Context(), node)
 	w.check(err)
 }
 
-func (w *world) ready(name string) bool {
+func (w *simulation) ready(name string) bool {
 	return w.node(name) != nil && placement.NodeReady(w.node(name))
 }
 
 // mirrored creates the claim with a volume that is in sync on the nodes home and other.
-func (w *world) mirrored(data string) {
+func (w *simulation) mirrored(data string) {
 	w.existing(data)
 	w.setRecord(claims.NewReplication(w.home, w.other, 1))
 	w.serveReplicas()
 }
 
 // mirroredInUse is mirrored for the data "old", with a running pod that may be evicted.
-func (w *world) mirroredInUse() {
+func (w *simulation) mirroredInUse() {
 	w.mirrored("old")
 	w.runPod(false)
 }
 
 // beginSlowMove moves a volume that is in use to the third node, up to a resync that lasts while slowSync is set.
-func (w *world) beginSlowMove() {
+func (w *simulation) beginSlowMove() {
 	w.mirroredInUse()
 	w.request(w.third(), moveRequest)
 	w.slowSync = true
@@ -78,13 +78,13 @@ func (w *world) beginSlowMove() {
 }
 
 // setRecord writes a record with the rights of a controller.
-func (w *world) setRecord(r claims.Replication) {
+func (w *simulation) setRecord(r claims.Replication) {
 	_, err := w.api.As(Identity.User).Update(w.t.Context(), claims.WithReplication(w.volume(), r))
 	w.check(err)
 }
 
 // commit applies changes to the record.
-func (w *world) commit(changes ...replicas.Change) {
+func (w *simulation) commit(changes ...replicas.Change) {
 	for _, c := range changes {
 		r, _ := claims.ReplicationOf(w.volume())
 		c.Epoch = r.Epoch
@@ -96,7 +96,7 @@ func (w *world) commit(changes ...replicas.Change) {
 }
 
 // serveReplicas stands in for the nodes' workers and for the replica controller.
-func (w *world) serveReplicas() {
+func (w *simulation) serveReplicas() {
 	v := w.volume()
 	if v == nil || !claims.Replicated(v) || v.DeletionTimestamp != nil {
 		return
@@ -125,14 +125,14 @@ func (w *world) serveReplicas() {
 }
 
 // checkDiscard fails if a node is told to discard a copy that the volume may need.
-func (w *world) checkDiscard(node string) {
+func (w *simulation) checkDiscard(node string) {
 	v := w.volume()
 	if r, replicated := claims.ReplicationOf(v); r.Has(node) || replicated && !r.InSync && v.DeletionTimestamp == nil {
 		w.fail("the copy on %s is discarded under the record %+v", node, r.Record)
 	}
 }
 
-// layout is how a transfer of a replicated volume has ended. Nodes are named without the world's prefix.
+// layout is how a transfer of a replicated volume has ended. Nodes are named without the simulation's prefix.
 type layout struct {
 	State claims.TransferState
 	// Nodes has the nodes of the record, Listed the nodes in Copies, and Data the nodes with data.
@@ -141,7 +141,7 @@ type layout struct {
 	Pod                 bool
 }
 
-func (w *world) layout() layout {
+func (w *simulation) layout() layout {
 	v := w.volume()
 	r, _ := claims.ReplicationOf(v)
 	var data []string
@@ -156,13 +156,13 @@ func (w *world) layout() layout {
 }
 
 // settleReplicas is settle, followed by the time for a resync and the clean-up.
-func (w *world) settleReplicas() {
+func (w *simulation) settleReplicas() {
 	w.settle()
 	w.round()
 	w.settle()
 }
 
-func (w *world) deleteClaim() {
+func (w *simulation) deleteClaim() {
 	w.delete(w.key(claimsResource))
 	for range 6 {
 		w.round()
@@ -173,12 +173,12 @@ const both = "home other"
 
 var replicaScenarios = []struct {
 	name   string
-	client func(w *world)
+	client func(w *simulation)
 	want   layout
 }{
 	{
 		"conversion of a volume in use",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.runPod(false)
 			w.request(w.home, claims.Transfer{Kind: claims.Replicate, Secondary: w.third(), Evict: true})
@@ -187,7 +187,7 @@ var replicaScenarios = []struct {
 	},
 	{
 		"conversion below a running pod",
-		func(w *world) {
+		func(w *simulation) {
 			w.existing("old")
 			w.runPod(false)
 			w.request(w.home, claims.Transfer{Kind: claims.Replicate})
@@ -196,7 +196,7 @@ var replicaScenarios = []struct {
 	},
 	{
 		"conversion back",
-		func(w *world) {
+		func(w *simulation) {
 			w.mirroredInUse()
 			w.request(w.home, claims.Transfer{Kind: claims.Unreplicate, Evict: true})
 		},
@@ -204,7 +204,7 @@ var replicaScenarios = []struct {
 	},
 	{
 		"conversion back whose eviction is refused",
-		func(w *world) {
+		func(w *simulation) {
 			w.mirrored("old")
 			w.runPod(true)
 			w.request(w.home, claims.Transfer{Kind: claims.Unreplicate, Evict: true})
@@ -213,7 +213,7 @@ var replicaScenarios = []struct {
 	},
 	{
 		"move to the secondary",
-		func(w *world) {
+		func(w *simulation) {
 			w.mirroredInUse()
 			w.request(w.other, moveRequest)
 		},
@@ -221,7 +221,7 @@ var replicaScenarios = []struct {
 	},
 	{
 		"move to a third node",
-		func(w *world) {
+		func(w *simulation) {
 			w.beginSlowMove()
 			if w.pod() == nil || w.mounted() != "old" {
 				w.fail("the pod is stopped during the copy")
@@ -232,7 +232,7 @@ var replicaScenarios = []struct {
 	},
 	{
 		"move to a node that goes away",
-		func(w *world) {
+		func(w *simulation) {
 			w.beginSlowMove()
 			w.setReady(w.third(), corev1.ConditionUnknown)
 		},
@@ -240,7 +240,7 @@ var replicaScenarios = []struct {
 	},
 	{
 		"undelete",
-		func(w *world) {
+		func(w *simulation) {
 			w.disks[w.home].trash[w.name] = "old"
 			w.precious = []string{"old"}
 			w.request(w.home, claims.Transfer{Kind: claims.Undelete, Trash: true, Replicate: true})
@@ -249,7 +249,7 @@ var replicaScenarios = []struct {
 	},
 	{
 		"restore after the loss of both nodes",
-		func(w *world) {
+		func(w *simulation) {
 			w.mirrored("older")
 			w.mountable = append(w.mountable, "older")
 			w.delete(api.Key{Resource: "nodes", Name: w.home})
@@ -260,7 +260,7 @@ var replicaScenarios = []struct {
 	},
 	{
 		"deletion",
-		func(w *world) {
+		func(w *simulation) {
 			w.mirrored("old")
 			w.deleteClaim()
 		},
@@ -268,7 +268,7 @@ var replicaScenarios = []struct {
 	},
 	{
 		"deletion of a retained volume whose primary is away",
-		func(w *world) {
+		func(w *simulation) {
 			w.mirrored("old")
 			v := w.volume().DeepCopy()
 			v.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
@@ -289,7 +289,7 @@ func TestReplicasKilledAtEveryStep(t *testing.T) {
 		for _, tt := range replicaScenarios {
 			c := newCluster(t)
 			for at := 0; ; at++ {
-				w := c.newReplicaWorld(t)
+				w := c.newReplicatedSimulation(t)
 				w.fault = leaderKilled
 				w.faultAt = at
 				tt.client(w)
@@ -311,7 +311,7 @@ func TestPrimaryDiesAtEveryStep(t *testing.T) {
 		faketime.Test(t, func(t *testing.T) {
 			c := newCluster(t)
 			for at := 1; ; at++ {
-				w := c.newReplicaWorld(t)
+				w := c.newReplicatedSimulation(t)
 				w.fault = clientActs
 				w.faultAt = at
 				w.act = func() { w.setReady(w.home, corev1.ConditionUnknown) }
@@ -345,22 +345,22 @@ func TestPrimaryDiesAtEveryStep(t *testing.T) {
 }
 
 func TestStepOfReplicatedVolume(t *testing.T) {
-	type edit = func(*facts)
-	down := func(node string) edit { return func(f *facts) { f.nodes[node].Status.Conditions = nil } }
-	gone := func(node string) edit { return func(f *facts) { f.nodes[node] = nil } }
-	to := func(node string) edit { return func(f *facts) { f.transfer.To = node } }
-	stale := func(f *facts) { f.replication.InSync = false }
-	alone := func(f *facts) { f.replication.Record = f.replication.OnlyOn("n1") }
-	failed := func(f *facts) { f.replication.Failed = true }
-	unverified := func(f *facts) { f.replication.Unverified = 100 }
-	wanted := func(f *facts) { f.replication.Wanted = true }
-	declined := func(f *facts) { f.replication.Declined = f.replication.Epoch }
-	former := func(f *facts) { claims.SetCopies(f.volume, []string{"n3"}) }
-	sibling := func(f *facts) { f.siblingSyncs = true }
-	reports := func(r claims.Report) edit { return func(f *facts) { f.replication.Reports["n1"] = r } }
-	running := func(f *facts) {
-		f.pods = []*corev1.Pod{newPod("db", "n1", "data")}
-		f.pods[0].Status.Phase = corev1.PodRunning
+	type edit = func(*observation)
+	down := func(node string) edit { return func(o *observation) { o.nodes[node].Status.Conditions = nil } }
+	gone := func(node string) edit { return func(o *observation) { o.nodes[node] = nil } }
+	to := func(node string) edit { return func(o *observation) { o.transfer.To = node } }
+	stale := func(o *observation) { o.replication.InSync = false }
+	alone := func(o *observation) { o.replication.Record = o.replication.OnlyOn("n1") }
+	failed := func(o *observation) { o.replication.Failed = true }
+	unverified := func(o *observation) { o.replication.Unverified = 100 }
+	wanted := func(o *observation) { o.replication.Wanted = true }
+	declined := func(o *observation) { o.replication.Declined = o.replication.Epoch }
+	former := func(o *observation) { claims.SetCopies(o.volume, []string{"n3"}) }
+	sibling := func(o *observation) { o.siblingSyncs = true }
+	reports := func(r claims.Report) edit { return func(o *observation) { o.replication.Reports["n1"] = r } }
+	running := func(o *observation) {
+		o.pods = []*corev1.Pod{newPod("db", "n1", "data")}
+		o.pods[0].Status.Phase = corev1.PodRunning
 	}
 	for _, tt := range []struct {
 		name  string
@@ -395,7 +395,7 @@ func TestStepOfReplicatedVolume(t *testing.T) {
 		{"the image was plain for an earlier request", claims.Unreplicating, []edit{alone, reports(claims.Report{Plain: "other"})}, wait},
 		{"the image is plain", claims.Unreplicating, []edit{alone, reports(claims.Report{Plain: "id"})}, write},
 	} {
-		f := facts{
+		o := observation{
 			volume:   claims.LocalVolume("pv", newClaim("data", "pv"), localClass, "n1"),
 			transfer: claims.Transfer{ID: "id", State: tt.state},
 			replication: claims.Replication{
@@ -406,13 +406,13 @@ func TestStepOfReplicatedVolume(t *testing.T) {
 		}
 		for _, name := range []string{"n1", "n2", "n3"} {
 			ready := corev1.NodeCondition{Type: corev1.NodeReady, Status: corev1.ConditionTrue}
-			f.nodes[name] = &corev1.Node{Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{ready}}}
+			o.nodes[name] = &corev1.Node{Status: corev1.NodeStatus{Conditions: []corev1.NodeCondition{ready}}}
 		}
 		for _, apply := range tt.edits {
-			apply(&f)
+			apply(&o)
 		}
-		f.volume = claims.WithReplication(f.volume, f.replication)
-		if got := step(f); got.action != tt.want {
+		o.volume = claims.WithReplication(o.volume, o.replication)
+		if got := step(o); got.action != tt.want {
 			t.Errorf("%s: got %q (%s), want %q", tt.name, got.action, got.reason, tt.want)
 		}
 	}

@@ -13,8 +13,8 @@ import (
 )
 
 // snapshotData returns the data that a transfer reads. Their content stays until the transfer has ended.
-func snapshotData(s *store.Snapshot, f facts) (snapshots.Data, error) {
-	content, err := snapshots.GetContent(s, f.transfer.Content)
+func snapshotData(s *store.Snapshot, o observation) (snapshots.Data, error) {
+	content, err := snapshots.GetContent(s, o.transfer.Content)
 	if errors.Is(err, apierr.ErrNotFound) {
 		return snapshots.Data{}, errors.New("the snapshot was deleted")
 	}
@@ -25,15 +25,15 @@ func snapshotData(s *store.Snapshot, f facts) (snapshots.Data, error) {
 }
 
 // cloneSnapshot gives a new volume the data of a snapshot, from any node.
-func (c *controller) cloneSnapshot(ctx context.Context, s *store.Snapshot, f facts) error {
-	data, err := snapshotData(s, f)
+func (c *controller) cloneSnapshot(ctx context.Context, s *store.Snapshot, o observation) error {
+	data, err := snapshotData(s, o)
 	if err != nil {
 		return fmt.Errorf("restore the snapshot in dataSource: %w", err)
 	}
-	if err := data.Fits(f.volume); err != nil {
+	if err := data.Fits(o.volume); err != nil {
 		return finalError{fmt.Errorf("restore the snapshot in dataSource: %w", err)}
 	}
-	err = c.copy(ctx, f.volume, func(ctx context.Context) (io.ReadCloser, error) { return c.node(data.Node).ReadSnapshot(ctx, data.ID) })
+	err = c.copy(ctx, o.volume, func(ctx context.Context) (io.ReadCloser, error) { return c.node(data.Node).ReadSnapshot(ctx, data.ID) })
 	if err != nil && !errors.Is(err, apierr.ErrAlreadyExists) {
 		return fmt.Errorf("restore the snapshot in dataSource: %w", err)
 	}
@@ -41,32 +41,32 @@ func (c *controller) cloneSnapshot(ctx context.Context, s *store.Snapshot, f fac
 }
 
 // stepReverting waits for the volume to be unused, and for the snapshot's node to be the primary of a replicated volume.
-func stepReverting(f facts) plan {
-	if p, used := awaitPods(f); used {
+func stepReverting(o observation) plan {
+	if p, used := awaitPods(o); used {
 		return p
 	}
-	if to := f.transfer.To; f.replicated() && to != "" && to != f.replication.Primary {
-		return steer(f)
+	if to := o.transfer.To; o.replicated() && to != "" && to != o.replication.Primary {
+		return steer(o)
 	}
 	return plan{action: revert, retryWithin: evictionRetry}
 }
 
 // revert has the node replace a volume's data by those of a snapshot. The node does so only once for a transfer.
-func (c *controller) revert(ctx context.Context, s *store.Snapshot, f facts) error {
-	data, err := snapshotData(s, f)
+func (c *controller) revert(ctx context.Context, s *store.Snapshot, o observation) error {
+	data, err := snapshotData(s, o)
 	if err == nil {
-		err = data.CheckRevert(f.volume)
+		err = data.CheckRevert(o.volume)
 	}
 	if err != nil {
 		return finalError{err}
 	}
-	if home := claims.Home(f.volume); home != data.Node {
+	if home := claims.Home(o.volume); home != data.Node {
 		return finalError{fmt.Errorf("the snapshot is on node %s, but the volume is on node %s", data.Node, home)}
 	}
-	err = c.whileWanted(ctx, f.volume, func(ctx context.Context) error {
-		return c.node(data.Node).Revert(ctx, f.volume, data.ID, f.transfer.ID)
+	err = c.whileWanted(ctx, o.volume, func(ctx context.Context) error {
+		return c.node(data.Node).Revert(ctx, o.volume, data.ID, o.transfer.ID)
 	})
-	if errors.Is(err, apierr.ErrConflict) && len(f.pods) == 0 { // a backup, or the last pod's mount
+	if errors.Is(err, apierr.ErrConflict) && len(o.pods) == 0 { // a backup, or the last pod's mount
 		return errWaiting
 	}
 	return finalIfRefused(err)

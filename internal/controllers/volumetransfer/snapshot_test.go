@@ -29,7 +29,7 @@ func TestRevertNeverReplacesDataInUse(t *testing.T) {
 		{"an init container has ended", []*corev1.Pod{pending(corev1.ContainerStatus{State: ended})}, giveUp},
 		{"an init container is about to restart", []*corev1.Pod{pending(corev1.ContainerStatus{LastTerminationState: ended})}, giveUp},
 	} {
-		if got := stepReverting(facts{pods: tt.pods}).action; got != tt.want {
+		if got := stepReverting(observation{pods: tt.pods}).action; got != tt.want {
 			t.Errorf("%s: the action is %q, want %q", tt.name, got, tt.want)
 		}
 	}

@@ -17,8 +17,8 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// facts is what the cluster's state says about a volume.
-type facts struct {
+// observation is what the cluster's state says about a volume.
+type observation struct {
 	volume   *corev1.PersistentVolume
 	transfer claims.Transfer
 	// claim has the name in the volume's claimRef, but need not be bound to the volume. It may be nil.
@@ -39,33 +39,33 @@ type facts struct {
 	revision uint64
 }
 
-func (f facts) replicated() bool { return f.replication.Primary != "" }
+func (o observation) replicated() bool { return o.replication.Primary != "" }
 
-// ready reports whether a node of f.nodes is ready.
-func (f facts) ready(node string) bool {
-	return f.nodes[node] != nil && placement.NodeReady(f.nodes[node])
+// ready reports whether a node of o.nodes is ready.
+func (o observation) ready(node string) bool {
+	return o.nodes[node] != nil && placement.NodeReady(o.nodes[node])
 }
 
-func gather(s *store.Snapshot, v *corev1.PersistentVolume) facts {
-	f := facts{
+func gather(s *store.Snapshot, v *corev1.PersistentVolume) observation {
+	o := observation{
 		volume:   v,
 		transfer: claims.TransferOf(v),
 		homeLost: !reconcile.NodeExists(s, claims.Home(v)),
 		nodes:    map[string]*corev1.Node{},
 		revision: s.Revision(),
 	}
-	f.replication, _ = claims.ReplicationOf(v)
-	for _, name := range append(f.replication.Nodes(), f.transfer.To) {
-		f.nodes[name], _ = s.Lookup(api.Key{Resource: "nodes", Name: name}).(*corev1.Node)
+	o.replication, _ = claims.ReplicationOf(v)
+	for _, name := range append(o.replication.Nodes(), o.transfer.To) {
+		o.nodes[name], _ = s.Lookup(api.Key{Resource: "nodes", Name: name}).(*corev1.Node)
 	}
 	ref := v.Spec.ClaimRef
 	if ref == nil {
-		return f
+		return o
 	}
 	key := api.Key{Resource: claimsResource, Namespace: ref.Namespace, Name: ref.Name}
-	f.claim, _ = s.Lookup(key).(*corev1.PersistentVolumeClaim)
-	if f.claim != nil && f.claim.UID != ref.UID && f.transfer.Replaces == "" { // the pods use another volume
-		return f
+	o.claim, _ = s.Lookup(key).(*corev1.PersistentVolumeClaim)
+	if o.claim != nil && o.claim.UID != ref.UID && o.transfer.Replaces == "" { // the pods use another volume
+		return o
 	}
 	for r := range s.Scan("pods", ref.Namespace, api.Key{}) {
 		pod, err := store.Decode[*corev1.Pod](s, r)
@@ -74,11 +74,11 @@ func gather(s *store.Snapshot, v *corev1.PersistentVolume) facts {
 		}
 		mayRun := pod.Spec.NodeName != "" && !podstate.Done(pod)
 		if mayRun && claims.Uses(pod, v) {
-			f.pods = append(f.pods, pod)
+			o.pods = append(o.pods, pod)
 		}
 	}
-	f.siblingSyncs = f.transfer.State == claims.Syncing && siblingSyncs(s, f.pods)
-	return f
+	o.siblingSyncs = o.transfer.State == claims.Syncing && siblingSyncs(s, o.pods)
+	return o
 }
 
 // action is what the controller does next.
@@ -132,99 +132,99 @@ func stalling(format string, args ...any) plan {
 }
 
 // needsHome reports whether a transfer cannot continue without the node that has the data.
-func needsHome(f facts) bool {
-	switch f.transfer.State {
+func needsHome(o observation) bool {
+	switch o.transfer.State {
 	case claims.Receiving, claims.Undeleting:
 		return true
 	case claims.Reverting, claims.Replicating, claims.Starting, claims.Dropping, claims.Unreplicating, claims.Syncing, claims.Promoting:
-		return !f.replication.InSync // otherwise the secondary takes over
+		return !o.replication.InSync // otherwise the secondary takes over
 	default:
 		return false
 	}
 }
 
 // step returns the next action for a volume.
-func step(f facts) plan {
-	v := f.volume
-	t := f.transfer
+func step(o observation) plan {
+	v := o.volume
+	t := o.transfer
 	switch {
 	case t.State == claims.Removing && v.DeletionTimestamp == nil:
 		return plan{action: remove}
 	case t.State == claims.Removing, !t.Active():
-		return stepCleaning(f)
+		return stepCleaning(o)
 	case isDeleted(v, t):
 		return givingUp("the volume was deleted")
-	case f.homeLost && needsHome(f):
+	case o.homeLost && needsHome(o):
 		return givingUp("node %s has left the cluster", claims.Home(v))
-	case t.State == claims.Restoring && claimDeleted(f): // the backup scheduler sees only volumes with claims
+	case t.State == claims.Restoring && claimDeleted(o): // the backup scheduler sees only volumes with claims
 		return givingUp("the claim was deleted")
 	}
 	switch t.State {
 	case claims.Claiming:
-		return stepClaiming(f)
+		return stepClaiming(o)
 	case claims.Replacing:
-		return stepReplacing(f)
+		return stepReplacing(o)
 	case claims.Evicting:
-		return stepEvicting(f)
+		return stepEvicting(o)
 	case claims.Moving:
-		return stepMoving(f)
+		return stepMoving(o)
 	case claims.Copying:
 		return plan{action: clone}
 	case claims.Receiving:
 		return plan{action: awaitUpload}
 	case claims.Reverting:
-		return stepReverting(f)
+		return stepReverting(o)
 	case claims.Undeleting:
 		return plan{action: undelete}
 	case claims.Replicating:
-		return stepReplicating(f)
+		return stepReplicating(o)
 	case claims.Starting:
-		return stepStarting(f)
+		return stepStarting(o)
 	case claims.Dropping, claims.Unreplicating:
-		return stepUnreplicating(f)
+		return stepUnreplicating(o)
 	case claims.Syncing, claims.Promoting:
-		return stepHandover(f)
+		return stepHandover(o)
 	default: // Restoring is the step of the backup scheduler
 		return plan{action: rest}
 	}
 }
 
-func stepClaiming(f facts) plan {
+func stepClaiming(o observation) plan {
 	switch {
-	case f.volume.Spec.ClaimRef == nil || f.transfer.Claim == nil:
+	case o.volume.Spec.ClaimRef == nil || o.transfer.Claim == nil:
 		return givingUp("the request describes no claim")
-	case isBound(f.volume):
+	case isBound(o.volume):
 		return plan{action: advance}
-	case f.claim == nil:
+	case o.claim == nil:
 		return plan{action: createClaim}
-	case f.claim.DeletionTimestamp != nil:
-		return givingUp("claim %s exists, and is being deleted", f.claim.Name)
-	case f.claim.Spec.VolumeName == f.volume.Name:
+	case o.claim.DeletionTimestamp != nil:
+		return givingUp("claim %s exists, and is being deleted", o.claim.Name)
+	case o.claim.Spec.VolumeName == o.volume.Name:
 		return plan{action: wait}
-	case f.claim.Spec.VolumeName == "" && claims.Mismatch(f.volume, f.claim) == "":
+	case o.claim.Spec.VolumeName == "" && claims.Mismatch(o.volume, o.claim) == "":
 		// Someone else has created the claim, which gets the volume that is reserved for it.
 		return plan{action: wait}
-	case f.transfer.Kind == claims.Restore: // the volume has no data yet
-		return givingUp("claim %s exists, and cannot get this volume", f.claim.Name)
+	case o.transfer.Kind == claims.Restore: // the volume has no data yet
+		return givingUp("claim %s exists, and cannot get this volume", o.claim.Name)
 	default:
-		why := cmp.Or(claims.Mismatch(f.volume, f.claim), "it has another volume")
+		why := cmp.Or(claims.Mismatch(o.volume, o.claim), "it has another volume")
 		return givingUp("claim %[1]s exists, and cannot get this volume (%[2]s): the data are retained, and "+
-			"`wherry volume adopt %[3]s NAME` gives them to a claim", f.claim.Name, why, f.volume.Name)
+			"`wherry volume adopt %[3]s NAME` gives them to a claim", o.claim.Name, why, o.volume.Name)
 	}
 }
 
 // stepReplacing frees the claim's name. The volume is reserved for that name, so the next claim gets the
 // volume, whoever creates it.
-func stepReplacing(f facts) plan {
-	if isBound(f.volume) || f.claim == nil || f.claim.UID != f.transfer.Replaces {
+func stepReplacing(o observation) plan {
+	if isBound(o.volume) || o.claim == nil || o.claim.UID != o.transfer.Replaces {
 		return plan{action: recordUsers}
 	}
-	mayGetVolume := f.claim.Spec.VolumeName == "" || f.claim.Spec.VolumeName == f.volume.Name
-	if mayGetVolume && !claims.Bound(f.claim) { // its deletion would release the volume
-		return stepClaiming(f)
+	mayGetVolume := o.claim.Spec.VolumeName == "" || o.claim.Spec.VolumeName == o.volume.Name
+	if mayGetVolume && !claims.Bound(o.claim) { // its deletion would release the volume
+		return stepClaiming(o)
 	}
-	for _, pod := range f.pods {
-		if f.claim.DeletionTimestamp == nil && pod.DeletionTimestamp == nil && metav1.GetControllerOf(pod) == nil {
+	for _, pod := range o.pods {
+		if o.claim.DeletionTimestamp == nil && pod.DeletionTimestamp == nil && metav1.GetControllerOf(pod) == nil {
 			return givingUp(uncontrolledPod, pod.Name)
 		}
 	}
@@ -234,19 +234,19 @@ func stepReplacing(f facts) plan {
 const uncontrolledPod = "pod %s uses the claim, and has no controller that would start it again"
 
 // stepEvicting evicts each pod once. Its successor waits for the data or gets them, so it may stay.
-func stepEvicting(f facts) plan {
-	if f.transfer.Kind == claims.Undelete {
-		return plan{action: evictAll, pods: stranded(f), retryWithin: evictionRetry}
+func stepEvicting(o observation) plan {
+	if o.transfer.Kind == claims.Undelete {
+		return plan{action: evictAll, pods: stranded(o), retryWithin: evictionRetry}
 	}
 	var pods []*corev1.Pod
-	for _, pod := range f.pods {
+	for _, pod := range o.pods {
 		switch {
 		case pod.DeletionTimestamp != nil:
-		case f.transfer.Kind == claims.Move && pod.Spec.NodeName == claims.LocalNode(f.volume):
-		case f.transfer.Kind == claims.Handover && pod.Spec.NodeName == f.transfer.To:
+		case o.transfer.Kind == claims.Move && pod.Spec.NodeName == claims.LocalNode(o.volume):
+		case o.transfer.Kind == claims.Handover && pod.Spec.NodeName == o.transfer.To:
 		case metav1.GetControllerOf(pod) != nil:
 			pods = append(pods, pod)
-		case f.transfer.Overwrites():
+		case o.transfer.Overwrites():
 			return givingUp(uncontrolledPod, pod.Name)
 		}
 	}
@@ -256,15 +256,15 @@ func stepEvicting(f facts) plan {
 // stepMoving waits for the pods on the former node. That node refuses pods that were bound after the move
 // began, but pods that were bound earlier may not have started yet, so it cannot tell by itself that the
 // volume is unused.
-func stepMoving(f facts) plan {
+func stepMoving(o observation) plan {
 	var late []*corev1.Pod
 	inUse := false
-	for _, pod := range f.pods {
-		if pod.Spec.NodeName != f.transfer.From {
+	for _, pod := range o.pods {
+		if pod.Spec.NodeName != o.transfer.From {
 			continue
 		}
 		inUse = true
-		if f.transfer.Evict && pod.DeletionTimestamp == nil && metav1.GetControllerOf(pod) != nil {
+		if o.transfer.Evict && pod.DeletionTimestamp == nil && metav1.GetControllerOf(pod) != nil {
 			late = append(late, pod)
 		}
 	}
@@ -281,16 +281,16 @@ func stepMoving(f facts) plan {
 // awaitPods returns the plan for a step that needs the volume unused, and reports whether pods still use the volume. A pod that
 // has not started waits for the transfer. A running pod is evicted if the request allows that. Otherwise the transfer is given
 // up, or it would take effect whenever that pod stops next.
-func awaitPods(f facts) (plan, bool) {
+func awaitPods(o observation) (plan, bool) {
 	var late []*corev1.Pod
 	stopping := false
-	for _, pod := range f.pods {
+	for _, pod := range o.pods {
 		switch {
-		case f.replicated() && pod.Spec.NodeName != f.replication.Primary: // a former primary cannot write
+		case o.replicated() && pod.Spec.NodeName != o.replication.Primary: // a former primary cannot write
 		case pod.DeletionTimestamp != nil:
 			stopping = true
 		case !hasStarted(pod):
-		case f.transfer.Evict && metav1.GetControllerOf(pod) != nil:
+		case o.transfer.Evict && metav1.GetControllerOf(pod) != nil:
 			late = append(late, pod)
 		default:
 			return givingUp("pod %s uses the claim: stop the claim's pods, and repeat the request", pod.Name), true
@@ -314,13 +314,13 @@ func isBound(v *corev1.PersistentVolume) bool {
 }
 
 // claimDeleted reports whether the claim to which the volume was bound is gone.
-func claimDeleted(f facts) bool {
-	return isBound(f.volume) && ownClaim(f) == nil
+func claimDeleted(o observation) bool {
+	return isBound(o.volume) && ownClaim(o) == nil
 }
 
 // ownClaim returns the claim to which the volume is bound, or nil.
-func ownClaim(f facts) *corev1.PersistentVolumeClaim {
-	return claims.ClaimOf(f.volume, func(_, _ string) *corev1.PersistentVolumeClaim { return f.claim })
+func ownClaim(o observation) *corev1.PersistentVolumeClaim {
+	return claims.ClaimOf(o.volume, func(_, _ string) *corev1.PersistentVolumeClaim { return o.claim })
 }
 
 // isDeleted reports whether the deletion of a volume ends its transfer. A deleted volume stays usable while

@@ -46,32 +46,32 @@ func newPod(name, node, claim string) *corev1.Pod {
 }
 
 func TestStep(t *testing.T) {
-	type edit = func(*facts)
+	type edit = func(*observation)
 	now := new(metav1.Now())
 	pod := func(name, node string) edit {
-		return func(f *facts) { f.pods = append(f.pods, newPod(name, node, "data")) }
+		return func(o *observation) { o.pods = append(o.pods, newPod(name, node, "data")) }
 	}
-	claim := func(volume string) edit { return func(f *facts) { f.claim = newClaim("data", volume) } }
-	bare := func(f *facts) { f.pods[0].OwnerReferences = nil }
-	stopping := func(f *facts) { f.pods[0].DeletionTimestamp = now }
-	bound := func(f *facts) {
-		f.volume.Spec.ClaimRef.UID = "uid"
-		f.volume.Status.Phase = corev1.VolumeBound
+	claim := func(volume string) edit { return func(o *observation) { o.claim = newClaim("data", volume) } }
+	bare := func(o *observation) { o.pods[0].OwnerReferences = nil }
+	stopping := func(o *observation) { o.pods[0].DeletionTimestamp = now }
+	bound := func(o *observation) {
+		o.volume.Spec.ClaimRef.UID = "uid"
+		o.volume.Status.Phase = corev1.VolumeBound
 	}
-	deleted := func(f *facts) { f.volume.DeletionTimestamp = now }
-	claimDeleted := func(f *facts) { f.claim.DeletionTimestamp = now }
-	ownClaim := func(f *facts) { f.claim.UID = "uid" }
-	otherClass := func(f *facts) { f.claim.Spec.StorageClassName = new("nfs") }
-	noClaimRef := func(f *facts) { f.volume.Spec.ClaimRef = nil }
-	copies := func(f *facts) { claims.SetCopies(f.volume, []string{"n1", "n2"}) }
-	finalizer := func(f *facts) { f.volume.Finalizers = []string{claims.CopiesFinalizer} }
-	homeLost := func(f *facts) { f.homeLost = true }
-	replaces := func(f *facts) {
-		f.claim.UID = "present"
-		f.transfer.Replaces = "present"
+	deleted := func(o *observation) { o.volume.DeletionTimestamp = now }
+	claimDeleted := func(o *observation) { o.claim.DeletionTimestamp = now }
+	ownClaim := func(o *observation) { o.claim.UID = "uid" }
+	otherClass := func(o *observation) { o.claim.Spec.StorageClassName = new("nfs") }
+	noClaimRef := func(o *observation) { o.volume.Spec.ClaimRef = nil }
+	copies := func(o *observation) { claims.SetCopies(o.volume, []string{"n1", "n2"}) }
+	finalizer := func(o *observation) { o.volume.Finalizers = []string{claims.CopiesFinalizer} }
+	homeLost := func(o *observation) { o.homeLost = true }
+	replaces := func(o *observation) {
+		o.claim.UID = "present"
+		o.transfer.Replaces = "present"
 	}
-	claimBound := func(f *facts) { f.claim.Annotations = map[string]string{claims.BindCompleted: "yes"} }
-	evicts := func(f *facts) { f.transfer.Evict = true }
+	claimBound := func(o *observation) { o.claim.Annotations = map[string]string{claims.BindCompleted: "yes"} }
+	evicts := func(o *observation) { o.transfer.Evict = true }
 
 	// The volume's node is n2. A move comes from n1.
 	for _, tt := range []struct {
@@ -125,8 +125,8 @@ func TestStep(t *testing.T) {
 		{"a claim that is going", claims.Import, claims.Claiming, []edit{claim("pv"), claimDeleted}, giveUp, nil},
 		{"no claimRef", claims.Import, claims.Claiming, []edit{noClaimRef}, giveUp, nil},
 
-		{"a copy", claims.Copy, claims.Copying, nil, clone, nil},
-		{"a deleted volume that is bound is usable", claims.Copy, claims.Copying, []edit{bound, deleted}, clone, nil},
+		{"a copy", claims.Clone, claims.Copying, nil, clone, nil},
+		{"a deleted volume that is bound is usable", claims.Clone, claims.Copying, []edit{bound, deleted}, clone, nil},
 		{"a deleted volume without a claim", claims.Restore, claims.Restoring, []edit{deleted}, giveUp, nil},
 		{"a restore with its claim", claims.Restore, claims.Restoring, []edit{bound, claim("pv"), ownClaim}, rest, nil},
 		{"a restore whose claim is gone", claims.Restore, claims.Restoring, []edit{bound}, giveUp, nil},
@@ -139,7 +139,7 @@ func TestStep(t *testing.T) {
 		{"its node has yet to release it", claims.Import, claims.Removing, []edit{deleted}, rest, nil},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			f := facts{
+			o := observation{
 				volume: claims.LocalVolume("pv", newClaim("data", "pv"), localClass, "n2"),
 				transfer: claims.Transfer{
 					ID:    "id",
@@ -150,9 +150,9 @@ func TestStep(t *testing.T) {
 				},
 			}
 			for _, apply := range tt.edits {
-				apply(&f)
+				apply(&o)
 			}
-			got := step(f)
+			got := step(o)
 			if got.action != tt.want {
 				t.Errorf("%s in state %s: action %q, want %q", tt.kind, tt.state, got.action, tt.want)
 			}

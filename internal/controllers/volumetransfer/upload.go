@@ -19,10 +19,10 @@ const (
 // awaitUpload ends the upload of a client that was killed. A node replaces data only by a complete upload,
 // so once it is idle, it has either all of the new data or what it had before. It refuses an upload that
 // comes after the import was given up.
-func (c *controller) awaitUpload(ctx context.Context, f facts) error {
-	v := f.volume
+func (c *controller) awaitUpload(ctx context.Context, o observation) error {
+	v := o.volume
 	found, err := c.look(ctx, claims.Home(v), v.Name, uploadProbe)
-	noted := c.notes.get(v.Name, f.transfer.ID)
+	noted := c.notes.get(v.Name, o.transfer.ID)
 	idle := err == nil && found != volumedata.Busy
 	if !idle {
 		noted.idleSince = time.Time{}
@@ -35,7 +35,7 @@ func (c *controller) awaitUpload(ctx context.Context, f facts) error {
 		return errWaiting
 	case found == volumedata.Absent:
 		return finalError{errors.New("the import was interrupted before its end")}
-	case f.transfer.Claim == nil:
+	case o.transfer.Claim == nil:
 		return finalError{errors.New(
 			"the import was interrupted: the claim has its former data, or all of the new data")}
 	default: // a new volume had no data before

@@ -1,4 +1,4 @@
-// Package volumetransfer carries out the requests for the data of local volumes: move, copy, import, restore,
+// Package volumetransfer carries out the requests for the data of local volumes: move, clone, import, restore,
 // revert, undelete, and the conversion to a replicated volume and back.
 //
 // A request and its state are one annotation of the PersistentVolume, and package claims has the table of
@@ -156,11 +156,11 @@ func (c *controller) reconcile(
 		c.notes.forget(key.Name)
 		return 0, apierr.IgnoreNotFound(err)
 	}
-	f := gather(s, v)
-	if !f.transfer.Active() {
+	o := gather(s, v)
+	if !o.transfer.Active() {
 		c.notes.forget(key.Name)
 	}
-	p := step(f)
+	p := step(o)
 	switch p.action {
 	case rest:
 		return 0, nil
@@ -172,7 +172,7 @@ func (c *controller) reconcile(
 	case clean:
 		return 0, c.clean(ctx, s, v)
 	}
-	finish, err := c.perform(ctx, s, f, p)
+	finish, err := c.perform(ctx, s, o, p)
 	switch {
 	case err == nil:
 		return 0, c.record(ctx, v, finish)
@@ -181,7 +181,7 @@ func (c *controller) reconcile(
 	case errors.Is(err, errWaiting):
 		return pollInterval, nil
 	default:
-		return p.retryWithin, c.fail(ctx, v, c.evictStranded(ctx, f, err))
+		return p.retryWithin, c.fail(ctx, v, c.evictStranded(ctx, o, err))
 	}
 }
 
@@ -209,12 +209,12 @@ func advanceUnless(err error) (change, error) {
 }
 
 // perform performs the action of a step. If the step is complete, it returns the change that says so.
-func (c *controller) perform(ctx context.Context, s *store.Snapshot, f facts, p plan) (change, error) {
+func (c *controller) perform(ctx context.Context, s *store.Snapshot, o observation, p plan) (change, error) {
 	switch p.action {
 	case advance:
 		return claims.Advance, nil
 	case recordUsers:
-		return func(v *volume) *volume { return claims.Advance(claims.WithUsers(v, f.pods)) }, nil
+		return func(v *volume) *volume { return claims.Advance(claims.WithUsers(v, o.pods)) }, nil
 	case wait:
 		return nil, errWaiting
 	case giveUp:
@@ -222,30 +222,30 @@ func (c *controller) perform(ctx context.Context, s *store.Snapshot, f facts, p 
 	case stall:
 		return nil, errors.New(p.reason)
 	case replace:
-		return nil, c.replace(ctx, s, f, p.next)
+		return nil, c.replace(ctx, s, o, p.next)
 	case want:
-		return nil, c.want(ctx, f, p.next)
+		return nil, c.want(ctx, o, p.next)
 	case createClaim:
-		return nil, c.createClaim(ctx, f)
+		return nil, c.createClaim(ctx, o)
 	case deleteClaim:
-		return nil, c.deleteClaim(ctx, s, f)
+		return nil, c.deleteClaim(ctx, s, o)
 	case evictAll:
-		return advanceUnless(c.evict(ctx, f, p.pods))
+		return advanceUnless(c.evict(ctx, o, p.pods))
 	case evictLate:
-		if err := c.evict(ctx, f, p.pods); err != nil {
+		if err := c.evict(ctx, o, p.pods); err != nil {
 			return nil, err
 		}
 		return nil, errWaiting
 	case move:
-		return c.move(ctx, f)
+		return c.move(ctx, o)
 	case clone:
-		return c.clone(ctx, s, f)
+		return c.clone(ctx, s, o)
 	case revert:
-		return advanceUnless(c.revert(ctx, s, f))
+		return advanceUnless(c.revert(ctx, s, o))
 	case undelete:
-		return advanceUnless(c.undelete(ctx, f.volume))
+		return advanceUnless(c.undelete(ctx, o.volume))
 	case awaitUpload:
-		return advanceUnless(c.awaitUpload(ctx, f))
+		return advanceUnless(c.awaitUpload(ctx, o))
 	default:
 		return nil, fmt.Errorf("unknown action %q", p.action)
 	}
@@ -299,7 +299,7 @@ func (c *controller) report(v *volume, failure error) {
 // failureReasons has the reasons of the Events about failed steps.
 var failureReasons = map[claims.TransferKind]string{
 	claims.Move:     "VolumeMoveFailed",
-	claims.Copy:     "VolumeCopyFailed",
+	claims.Clone:    "VolumeCopyFailed",
 	claims.Import:   "VolumeImportFailed",
 	claims.Restore:  "RestoreFailed",
 	claims.Revert:   "VolumeRevertFailed",
@@ -311,32 +311,32 @@ var failureReasons = map[claims.TransferKind]string{
 }
 
 // requestedClaim returns the claim that a transfer creates.
-func requestedClaim(f facts) *corev1.PersistentVolumeClaim {
+func requestedClaim(o observation) *corev1.PersistentVolumeClaim {
 	claim := &corev1.PersistentVolumeClaim{
 		ObjectMeta: metav1.ObjectMeta{
-			Namespace:   f.volume.Spec.ClaimRef.Namespace,
-			Name:        f.volume.Spec.ClaimRef.Name,
-			Labels:      f.transfer.Claim.Labels,
-			Annotations: f.transfer.Claim.Annotations,
+			Namespace:   o.volume.Spec.ClaimRef.Namespace,
+			Name:        o.volume.Spec.ClaimRef.Name,
+			Labels:      o.transfer.Claim.Labels,
+			Annotations: o.transfer.Claim.Annotations,
 
-			OwnerReferences: f.transfer.Claim.OwnerReferences,
-			ManagedFields:   f.transfer.Claim.ManagedFields,
+			OwnerReferences: o.transfer.Claim.OwnerReferences,
+			ManagedFields:   o.transfer.Claim.ManagedFields,
 		},
-		Spec: f.transfer.Claim.Spec,
+		Spec: o.transfer.Claim.Spec,
 	}
-	claim.Spec.VolumeName = f.volume.Name
+	claim.Spec.VolumeName = o.volume.Name
 	return claim.DeepCopy() // the API takes ownership
 }
 
 // createClaim creates the claim of a transfer. The step is complete when the claim has been bound.
-func (c *controller) createClaim(ctx context.Context, f facts) error {
-	claim := requestedClaim(f)
+func (c *controller) createClaim(ctx context.Context, o observation) error {
+	claim := requestedClaim(o)
 	err := c.write.Recreate(ctx, claim)
 	if err == nil || errors.Is(err, apierr.ErrAlreadyExists) {
 		return errWaiting
 	}
 	err = fmt.Errorf("create claim %s/%s: %w", claim.Namespace, claim.Name, err)
-	if f.transfer.Replaces != "" && errors.Is(err, apierr.ErrForbidden) { // the pods have no other claim to return to
+	if o.transfer.Replaces != "" && errors.Is(err, apierr.ErrForbidden) { // the pods have no other claim to return to
 		return err
 	}
 	return finalIfRefused(err)
@@ -353,16 +353,16 @@ func finalIfRefused(err error) error {
 }
 
 // evict evicts pods. A refusal, as by a PodDisruptionBudget, ends a restore, an import or a conversion.
-func (c *controller) evict(ctx context.Context, f facts, pods []*corev1.Pod) error {
+func (c *controller) evict(ctx context.Context, o observation, pods []*corev1.Pod) error {
 	for _, pod := range pods {
 		err := c.write.Evict(ctx, pod)
 		if err == nil || errors.Is(err, apierr.ErrNotFound) || errors.Is(err, apierr.ErrConflict) {
 			continue // the pod is gone
 		}
 		err = fmt.Errorf("evict pod %s: %w", pod.Name, err)
-		converts := f.transfer.Kind == claims.Replicate || f.transfer.Kind == claims.Unreplicate
+		converts := o.transfer.Kind == claims.Replicate || o.transfer.Kind == claims.Unreplicate
 		// A request that kept waiting would take effect whenever the pods stop next.
-		mustNotWait := f.transfer.Overwrites() || converts
+		mustNotWait := o.transfer.Overwrites() || converts
 		if mustNotWait && !errors.Is(err, apierr.ErrUnavailable) {
 			return finalError{err}
 		}

@@ -16,7 +16,7 @@ type protocol struct {
 	begin    func(Worker, Action, string) Worker
 	receive  func(Worker, replicas.Record) Worker
 	apply    func(replicas.Record, replicas.Change, bool) (replicas.Record, error)
-	decide   func(replicas.Record, replicas.Facts) (replicas.Change, bool)
+	decide   func(replicas.Record, replicas.Observation) (replicas.Change, bool)
 	restored func(replicas.Record, uint64) replicas.Record
 	// These stand for the code around the pure functions.
 	command          func(c *drbdtest.Cluster, i int, w Worker, op Op) error
@@ -75,9 +75,9 @@ func command(c *drbdtest.Cluster, i int, w Worker, op Op) error {
 	return nil
 }
 
-// transition is one event, applied to a world.
+// transition is one event, applied to a state.
 type transition struct {
-	world
+	systemState
 	*protocol
 	// strict means that at most one fault has happened to a volume that was in sync.
 	strict bool
@@ -88,7 +88,7 @@ type transition struct {
 	story     *[]string // nil during the search
 }
 
-// event changes the world of a transition, and reports whether it can happen. i is the node that it concerns.
+// event changes the state of a transition, and reports whether it can happen. i is the node that it concerns.
 type event struct {
 	global bool // it concerns no node
 	happen func(t *transition, i int) bool
@@ -103,7 +103,7 @@ func (t *transition) run(e *event, i int) bool {
 		t.violation = t.checkWrites(t.denied)
 	}
 	if t.violation == "" {
-		t.violation = t.checkCopies()
+		t.violation = t.checkReplicas()
 	}
 	if !t.rewinds {
 		t.backup, t.previous = replicas.Record{}, replicas.Record{}
@@ -149,7 +149,7 @@ var progress = []*event{
 		return was && t.say(names[i], "'s shutdown is cancelled")
 	}},
 	{global: true, happen: func(t *transition, _ int) bool {
-		c, ok := t.decide(t.record, t.facts())
+		c, ok := t.decide(t.record, t.observation())
 		return ok && t.commit(c, "the controller's ")
 	}},
 	{global: true, happen: func(t *transition, _ int) bool {
@@ -168,7 +168,7 @@ func (t *transition) deliver(i int) bool { return t.deliverRecord(i, t.record, "
 
 func (t *transition) deliverRecord(i int, r replicas.Record, what string) bool {
 	n := &t.nodes[i]
-	// A node gets the records of the volumes of which it has, or is to have, a copy.
+	// A node gets the records of the volumes of which it has, or is to have, a replica.
 	concerned := n.Node == r.Primary || n.Node == r.Secondary || n.Node == n.Record.Primary || n.Node == n.Record.Secondary
 	if !t.reachable(i) || !concerned || n.action.Op != "" {
 		return false
@@ -246,7 +246,7 @@ func (t *transition) runCommand(i int, op Op) bool {
 
 // commit applies a change to the record, and reports whether it has succeeded.
 func (t *transition) commit(c replicas.Change, whose ...string) bool {
-	ready := t.facts().SecondaryReady
+	ready := t.observation().SecondaryReady
 	before := t.record
 	after, err := t.apply(before, c, ready)
 	if t.story != nil {

@@ -147,7 +147,7 @@ var (
 
 // replacement is the part of an isolation that the tests of a restore need.
 var replacement = global("the secondary is replaced", func(t *transition) bool {
-	return t.commit(replicas.Change{Kind: replicas.Replace, Epoch: t.record.Epoch, Target: t.facts().Spare}, "the controller's ")
+	return t.commit(replicas.Change{Kind: replicas.Replace, Epoch: t.record.Epoch, Target: t.observation().Spare}, "the controller's ")
 })
 
 // drop is the first step of the conversion to a local volume. The controller then adds a secondary again, as after a conversion

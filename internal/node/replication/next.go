@@ -29,7 +29,7 @@ const (
 	// Attach first creates the metadata of a new secondary.
 	Attach Op = "Attach"
 	Detach Op = "Detach"
-	// Format detaches the device, gives it the metadata of an empty copy, and attaches it.
+	// Format detaches the device, gives it the metadata of an empty replica, and attaches it.
 	Format Op = "Format"
 	// Connect uses the record's secret. The secondary sets Discard.
 	Connect    Op = "Connect"

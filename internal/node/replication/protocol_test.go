@@ -33,18 +33,18 @@ func TestProtocol(t *testing.T) {
 	}
 	for _, tt := range cases {
 		t.Run(tt.name, func(t *testing.T) {
-			worlds, c := explore(wherry(), tt.scenario)
+			states, c := explore(wherry(), tt.scenario)
 			if c != nil {
 				t.Fatal(c)
 			}
-			t.Logf("%d worlds", worlds)
+			t.Logf("%d worlds", states)
 		})
 	}
 }
 
 // The search would pass if nothing ever happened.
 func TestSearchBeginsInSync(t *testing.T) {
-	w := firstWorld(inSync())
+	w := firstState(inSync())
 	want := drbd.State{Promoted: true, Link: drbd.Connected, Disk: drbd.UpToDate, PeerDisk: drbd.UpToDate}
 	if got := w.state(0); got != want || !w.record.InSync || !w.kernel.Machines[0].Writer {
 		t.Errorf("the first world has the record %q and the primary %q", describeRecord(w.record), describe(got))
@@ -61,7 +61,7 @@ func TestForcedPrimaryDisconnectsFirst(t *testing.T) {
 }
 
 func TestTwoWritersAreNoticed(t *testing.T) {
-	w := firstWorld(inSync())
+	w := firstState(inSync())
 	w.kernel.Disconnect(1)
 	if err := w.kernel.Promote(1); err != nil {
 		t.Fatal(err)

@@ -26,7 +26,7 @@ const (
 	incompletePrimary = "the new primary's disk lacks"
 	resyncInSync      = "a resync overwrites a secondary"
 	noRecovery        = "the volume does not recover"
-	noSecondCopy      = "the second copy does not recover"
+	noSecondReplica   = "the second copy does not recover"
 	livelock          = "can change the record forever"
 	fullCopy          = "needless full copy"
 )
@@ -84,7 +84,8 @@ var primaryRules = []rule{
 			w.Session.Dialed = w.Record.Secret
 		}
 	}), inSync(diskError), livelock},
-	{"the primary reports a refused history", instead(call(replicas.Reject), Action{Op: Connect}), created(foreignHistory), noSecondCopy},
+	{"the primary reports a refused history", instead(call(replicas.Reject), Action{Op: Connect}),
+		created(foreignHistory), noSecondReplica},
 	{"the primary's own Disconnect is no refusal", undoBegin(func(before Worker, after *Worker, a Action) {
 		if a.Op == Disconnect {
 			after.Session.Dialed = before.Session.Dialed
@@ -152,7 +153,7 @@ var secondaryRules = []rule{
 		accept(func(r *replicas.Record, _ *bool) { r.Wanted = true }, replicas.Promote)), inSync(), livelock},
 	{"Promote needs InSync", both(
 		func(p *protocol) {
-			p.decide = func(r replicas.Record, f replicas.Facts) (replicas.Change, bool) {
+			p.decide = func(r replicas.Record, f replicas.Observation) (replicas.Change, bool) {
 				r.InSync = r.Secret != ""
 				return replicas.Decide(r, f)
 			}
@@ -257,7 +258,7 @@ var restoreRules = []rule{
 		if after.Unverified == 0 {
 			after.Epoch = before.Epoch + 1
 		}
-	}), created(restore), noSecondCopy},
+	}), created(restore), noSecondReplica},
 	{"a verified record cancels a late request to verify", func(p *protocol) {
 		p.receive = func(w Worker, r replicas.Record) Worker {
 			if r.Unverified == 0 && r.Epoch <= w.Record.Epoch {
@@ -284,7 +285,7 @@ func TestEachExceptionIsNeeded(t *testing.T) {
 	deny := func(e exception) removal { return func(p *protocol) { p.denied = e } }
 	for _, r := range []rule{
 		{"an unreported failure of the primary's disk", deny(unreportedFailure), inSync(diskError, powerLoss, isolation), lostWrite},
-		{"the only usable copy fails", deny(onlyCopyFails), inSync(lostLink, diskError), lostWrite},
+		{"the only usable copy fails", deny(onlyReplicaFails), inSync(lostLink, diskError), lostWrite},
 		{"the secondary reboots and the primary dies", deny(waitsForPerson), inSync(powerLoss, death), "waits for a person"},
 		{"a person promotes a stale copy", deny(acceptedLoss), inSync(powerLoss, death, person), lostWrite},
 	} {
@@ -299,9 +300,9 @@ func expectViolation(t *testing.T, r rule) {
 		t.Fatalf("the complete protocol fails: %v", c)
 	}
 	r.remove(&p)
-	worlds, c := explore(p, r.scenario)
+	states, c := explore(p, r.scenario)
 	if c == nil {
-		t.Fatalf("no counterexample in %d worlds: either the rule is needless, or the model is too weak", worlds)
+		t.Fatalf("no counterexample in %d worlds: either the rule is needless, or the model is too weak", states)
 	}
 	if !strings.Contains(c.violation, r.want) {
 		t.Errorf("want a violation with %q", r.want)

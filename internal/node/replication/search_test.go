@@ -11,11 +11,11 @@ import (
 
 // scenario limits a search.
 type scenario struct {
-	// created begins with a new volume that has one copy. Otherwise the volume is in sync on A and B.
+	// created begins with a new volume that has one replica. Otherwise the volume is in sync on A and B.
 	created bool
 	// spare adds the node C.
 	spare bool
-	// strict holds every world to the promises for a single fault: no person is needed, and no full copy.
+	// strict holds every state to the promises for a single fault: no person is needed, and no full copy.
 	strict bool
 	// faults has the choices for the first fault, the second, and so on.
 	faults []faults
@@ -29,28 +29,28 @@ func (s scenario) withSpare() scenario {
 	return s
 }
 
-// search visits every world of a scenario, breadth first: all worlds without a fault, then all with one fault, and so on.
+// search visits every state of a scenario, breadth first: all states without a fault, then all with one fault, and so on.
 // So a counterexample has the fewest faults, and is the shortest way that continues a shortest way to its last fault.
 type search struct {
 	protocol protocol
 	scenario scenario
 	seed     maphash.Seed
-	// seen maps the hash of a world to its visit. With 64 bits, a collision is unlikely below a billion worlds.
+	// seen maps the hash of a state to its visit. With 64 bits, a collision is unlikely below a billion states.
 	seen    map[uint64]int32
 	visits  []visit
 	edges   []edge
-	first   world
+	first   systemState
 	scratch transition
 }
 
-// visit is what remains of a world.
+// visit is what remains of a state.
 type visit struct {
 	event      *event
 	parent     int32
 	node       int8
 	faults     int8
 	edges      [2]int32 // the range of search.edges that progress leads along
-	unfinished string   // why the world must not stay as it is
+	unfinished string   // why the state must not stay as it is
 }
 
 type edge struct {
@@ -59,8 +59,8 @@ type edge struct {
 }
 
 type queued struct {
-	world world
-	id    int32
+	systemState systemState
+	id          int32
 }
 
 // counterexample is a broken invariant, and the way to it.
@@ -78,17 +78,17 @@ func (c *counterexample) String() string {
 	return text.String()
 }
 
-// explore returns the number of worlds that it has visited, and a counterexample or nil.
+// explore returns the number of states that it has visited, and a counterexample or nil.
 func explore(p protocol, sc scenario) (int, *counterexample) {
 	s := &search{protocol: p, scenario: sc, seed: maphash.MakeSeed(), seen: map[uint64]int32{}}
-	s.first = firstWorld(sc)
+	s.first = firstState(sc)
 	s.first.kernel.FailsWithoutData = p.failsWithoutData
 	c := s.run()
 	return len(s.visits), c
 }
 
-// firstWorld uses the complete protocol, so a test that removes a rule still begins with a working volume.
-func firstWorld(sc scenario) world {
+// firstState uses the complete protocol, so a test that removes a rule still begins with a working volume.
+func firstState(sc scenario) systemState {
 	p := wherry()
 	t := transition{protocol: &p}
 	t.record = replicas.New("A")
@@ -113,13 +113,13 @@ func firstWorld(sc scenario) world {
 		}
 	}
 	t.backup = t.record
-	return t.world
+	return t.systemState
 }
 
 func (s *search) run() *counterexample {
 	s.visits = []visit{{parent: -1, unfinished: s.first.unfinished()}}
 	s.seen[maphash.Comparable(s.seed, s.first)] = 0
-	var earlier [][]queued // the worlds with one fault less, by their distance from the first world
+	var earlier [][]queued // the states with one fault less, by their distance from the first state
 	for level := 0; level <= len(s.scenario.faults); level++ {
 		var layers [][]queued
 		var layer []queued
@@ -150,7 +150,7 @@ func (s *search) run() *counterexample {
 	return nil
 }
 
-// start returns the transition for a world that has had the given number of faults once the event has happened.
+// start returns the transition for a state that has had the given number of faults once the event has happened.
 func (s *search) start(level int) transition {
 	rewinds := slices.ContainsFunc(slices.Concat(s.scenario.faults[level:]...), func(e *event) bool {
 		return slices.Contains(rewindingFaults, e)
@@ -159,20 +159,20 @@ func (s *search) start(level int) transition {
 	return transition{protocol: &s.protocol, strict: strict, rewinds: rewinds}
 }
 
-// expand applies each event to each world, and appends the new worlds to next.
-func (s *search) expand(worlds []queued, events []*event, level int, next *[]queued) *counterexample {
+// expand applies each event to each state, and appends the new states to next.
+func (s *search) expand(states []queued, events []*event, level int, next *[]queued) *counterexample {
 	t := &s.scratch
 	*t = s.start(level)
 	isProgress := events[0] == progress[0]
-	for w := range worlds {
-		from := &worlds[w]
+	for w := range states {
+		from := &states[w]
 		firstEdge := int32(len(s.edges))
 		for _, e := range events {
 			for i := range names {
-				if e.global && i > 0 || !e.global && from.world.nodes[i].life == dead {
+				if e.global && i > 0 || !e.global && from.systemState.nodes[i].life == dead {
 					continue
 				}
-				t.world, t.committed = from.world, false
+				t.systemState, t.committed = from.systemState, false
 				if !t.run(e, i) {
 					t.violation = ""
 					continue
@@ -194,9 +194,9 @@ func (s *search) expand(worlds []queued, events []*event, level int, next *[]que
 	return nil
 }
 
-// add returns the number of a world, and queues the world if it is new.
+// add returns the number of a state, and queues the state if it is new.
 func (s *search) add(t *transition, v visit, next *[]queued) int32 {
-	hash := maphash.Comparable(s.seed, t.world)
+	hash := maphash.Comparable(s.seed, t.systemState)
 	if id, ok := s.seen[hash]; ok {
 		return id
 	}
@@ -211,11 +211,11 @@ func (s *search) add(t *transition, v visit, next *[]queued) int32 {
 	id := int32(len(s.visits))
 	s.seen[hash] = id
 	s.visits = append(s.visits, v)
-	*next = append(*next, queued{t.world, id})
+	*next = append(*next, queued{t.systemState, id})
 	return id
 }
 
-// checkRecovery checks that the worlds from the given number on come to rest without further faults. It finds the strongly
+// checkRecovery checks that the states from the given number on come to rest without further faults. It finds the strongly
 // connected components of progress. No component may contain a commit, since the nodes could repeat it forever; calls that fail
 // may repeat. A component that progress cannot leave must be finished.
 func (s *search) checkRecovery(from int) *counterexample {
@@ -243,7 +243,7 @@ func (s *search) successors(id int32) []edge {
 	return s.edges[span[0]:span[1]]
 }
 
-// components is Tarjan's algorithm. The earlier worlds, which lead to none of these, get the component 0.
+// components is Tarjan's algorithm. The earlier states, which lead to none of these, get the component 0.
 func (s *search) components(from int32) []int32 {
 	component := make([]int32, len(s.visits))
 	order := make([]int32, len(s.visits))
@@ -290,9 +290,9 @@ func (s *search) replay(last visit, violation string) *counterexample {
 	w := s.first
 	for _, v := range slices.Backward(way) {
 		t := s.start(int(v.faults))
-		t.world, t.story = w, &c.story
+		t.systemState, t.story = w, &c.story
 		t.run(v.event, int(v.node))
-		w = t.world
+		w = t.systemState
 	}
 	return c
 }

@@ -70,7 +70,7 @@ func (w *worker) checkLocked() error {
 	return nil
 }
 
-// Read returns a context for reading a volume, which ends when the node steps down. The copy does not change its role until done
+// Read returns a context for reading a volume, which ends when the node steps down. The replica does not change its role until done
 // is called. Read fails with a conflict unless pods could use the volume. It allows every volume that is not replicated.
 func (s *Set) Read(ctx context.Context, handle string) (_ context.Context, done func(), err error) {
 	s.mu.Lock()

@@ -68,7 +68,7 @@ func (m *host) TrashData(*corev1.PersistentVolume) error {
 	return m.replaceData(local.Replica{})
 }
 
-// replaceData moves the copy to the trash.
+// replaceData moves the replica to the trash.
 func (m *host) replaceData(with local.Replica) (err error) {
 	m.change(func() {
 		if m.kernel().State().Attached() {
@@ -127,7 +127,7 @@ func (d disk) CreatePlain(ctx context.Context, _ string, size int64) error {
 	})
 }
 
-// AddMetadata begins a history that no other copy shares.
+// AddMetadata begins a history that no other replica shares.
 func (d disk) AddMetadata(ctx context.Context, _ string, _ *os.File) error {
 	return d.convert(ctx, "add metadata", local.Plain, local.Replicated, func() error {
 		for _, m := range d.all {

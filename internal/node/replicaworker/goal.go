@@ -24,7 +24,7 @@ const (
 	idle
 	// adopt replaces the stored record by the record of a new replication.
 	adopt
-	// makePlain converts the copy to a local volume.
+	// makePlain converts the replica to a local volume.
 	makePlain
 	// leave ends the worker.
 	leave

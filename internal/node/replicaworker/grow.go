@@ -32,7 +32,7 @@ func (l *localReplica) wantedSize(in input) (int64, error) {
 	return max(size, needed), nil
 }
 
-// growImage extends the image of an attached copy, if that is necessary.
+// growImage extends the image of an attached replica, if that is necessary.
 func (l *localReplica) growImage(in input) error {
 	if !l.protocol.current(in) || l.files.Kind != local.Replicated || l.device.Disk <= drbd.Diskless {
 		return nil

@@ -213,7 +213,7 @@ func (l *lab) control(ctx context.Context) {
 			}
 			r, _ := claims.ReplicationOf(l.volume)
 			primary := r.Reports[r.Primary]
-			change, ok := replicas.Decide(r.Record, replicas.Facts{
+			change, ok := replicas.Decide(r.Record, replicas.Observation{
 				PrimaryLost:    !l.reachableLocked(r.Primary),
 				PrimaryDemoted: !primary.Promoted && primary.Epoch >= r.Epoch,
 				SecondaryReady: l.reachableLocked(r.Secondary),
@@ -221,7 +221,7 @@ func (l *lab) control(ctx context.Context) {
 				Spare:          l.spare,
 			})
 			if ok {
-				_, _ = l.commitLocked(change) // the spare may have a copy already
+				_, _ = l.commitLocked(change) // the spare may have a replica already
 			}
 		})
 	}

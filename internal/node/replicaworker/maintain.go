@@ -17,7 +17,7 @@ const (
 	resizeTask = "resize"
 )
 
-// maintain does what a copy needs while the protocol has no step. It returns an obstacle, or nil.
+// maintain does what a replica needs while the protocol has no step. It returns an obstacle, or nil.
 func (w *worker) maintain(ctx context.Context, in input) error {
 	if w.task != nil {
 		select {

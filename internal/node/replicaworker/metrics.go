@@ -7,7 +7,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumes/drbd"
 )
 
-// AddMetrics adds the metrics of the node's copies to r, which may be nil.
+// AddMetrics adds the metrics of the node's replicas to r, which may be nil.
 func (s *Set) AddMetrics(r *prometheus.Registry) {
 	const labels = "persistentvolume"
 	telemetry.Gauge("wherry_node_replica_promoted", labels, "1 while this node's copy of a replicated volume is the working primary.").

@@ -40,7 +40,7 @@ func (s *Set) Exclusive(ctx context.Context, handle string, replace func() error
 	})
 }
 
-// Discard calls remove while the device of a volume is detached. It refuses a copy that the volume still needs.
+// Discard calls remove while the device of a volume is detached. It refuses a replica that the volume still needs.
 func (s *Set) Discard(ctx context.Context, v *corev1.PersistentVolume, remove func() error) error {
 	handle := cmp.Or(claims.Handle(v), v.Name)
 	deleted := claims.Abandoned(v)

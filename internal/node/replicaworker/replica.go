@@ -15,7 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
-// Disk holds the copies. local.Replicas provides it.
+// Disk holds the replicas. local.Replicas provides it.
 type Disk interface {
 	Ready() error
 	RecordFile(handle string) string
@@ -52,7 +52,7 @@ type localReplica struct {
 	// unreadable is why files is unknown, or nil.
 	unreadable error
 	device     drbd.State
-	// failed means that DRBD has given up the disk, and the copy has not been up to date since.
+	// failed means that DRBD has given up the disk, and the replica has not been up to date since.
 	failed bool
 	// plainFor is the ID of the transfer for which the image has been made plain.
 	plainFor string
@@ -64,7 +64,7 @@ type localReplica struct {
 	mayBeFrozen bool
 }
 
-// observe follows an observation of the device. Only the worker changes the files of an attached copy.
+// observe follows an observation of the device. Only the worker changes the files of an attached replica.
 func (l *localReplica) observe(device drbd.State) {
 	if !device.Attached() || l.files.Kind != local.Replicated {
 		l.inspect()
@@ -91,7 +91,7 @@ func (l *localReplica) adopt(in input) error {
 	if err := cmp.Or(l.unreadable, l.cfg.Storage.CheckOwner(in.volume)); err != nil {
 		return err
 	}
-	// Without a stored record, the copy is of this replication, and a person has removed a damaged file.
+	// Without a stored record, the replica is of this replication, and a person has removed a damaged file.
 	if l.files.Kind == local.Replicated && l.protocol.stored.ID != "" {
 		if err := l.endFormerReplication(in); err != nil {
 			return err
@@ -100,7 +100,7 @@ func (l *localReplica) adopt(in input) error {
 	return l.protocol.restart(in.replication)
 }
 
-// endFormerReplication deals with a copy from another replication of the volume. That copy may be stale or the newest, unless a
+// endFormerReplication deals with a replica from another replication of the volume. That replica may be stale or the newest, unless a
 // person has chosen the volume's data. The epochs of another cluster tell nothing.
 func (l *localReplica) endFormerReplication(in input) error {
 	cfg := l.cfg
@@ -120,7 +120,7 @@ func (l *localReplica) endFormerReplication(in input) error {
 	return cfg.Storage.TrashData(in.volume)
 }
 
-// prepare reports whether the copy can be attached. Otherwise it takes a step towards that, or returns an obstacle.
+// prepare reports whether the replica can be attached. Otherwise it takes a step towards that, or returns an obstacle.
 // lock is the result of lockSession.
 func (l *localReplica) prepare(ctx context.Context, in input, lock *os.File) (ready bool, err error) {
 	if err := cmp.Or(l.unreadable, l.cfg.Storage.CheckOwner(in.volume)); err != nil {
@@ -172,7 +172,7 @@ func (l *localReplica) preparePrimary(ctx context.Context, in input, lock *os.Fi
 	return err
 }
 
-// prepareSecondary creates an empty copy, once the primary has data.
+// prepareSecondary creates an empty replica, once the primary has data.
 func (l *localReplica) prepareSecondary(ctx context.Context, in input, lock *os.File) error {
 	if !in.replication.Reports[l.protocol.stored.Record.Primary].Complete {
 		return waitFor("the primary has no data yet")
@@ -190,7 +190,7 @@ func (l *localReplica) prepareSecondary(ctx context.Context, in input, lock *os.
 	return l.cfg.Disk.CreateEmpty(ctx, l.handle, size, claims.Description(in.volume), lock)
 }
 
-// makePlain converts the primary's detached copy to a local volume.
+// makePlain converts the primary's detached replica to a local volume.
 func (l *localReplica) makePlain(in input) error {
 	if err := cmp.Or(l.unreadable, l.cfg.Storage.CheckOwner(in.volume)); err != nil {
 		return err

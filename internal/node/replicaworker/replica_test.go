@@ -200,7 +200,7 @@ func TestDiscard(t *testing.T) {
 		}
 		l.commit(replicas.Replace, "c")
 		l.expectServing(l.a, l.c)
-		l.must(l.b.set.Discard(ctx, l.current(), l.b.trash)) // trash refuses an attached copy
+		l.must(l.b.set.Discard(ctx, l.current(), l.b.trash)) // trash refuses an attached replica
 
 		l.edit(func(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 			v.DeletionTimestamp = &metav1.Time{}

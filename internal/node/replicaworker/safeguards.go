@@ -10,7 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
-// The safeguards in this file only delay or bar steps of the protocol. They keep a copy that a person may need after a second fault.
+// The safeguards in this file only delay or bar steps of the protocol. They keep a replica that a person may need after a second fault.
 
 // primaryServes reports whether the primary has last said that it has data to send.
 func primaryServes(r claims.Replication) bool {
@@ -21,7 +21,7 @@ func primaryServes(r claims.Replication) bool {
 // errNoSource is why a secondary keeps its data.
 var errNoSource = waitFor("the node keeps its former data until the primary can replace them")
 
-// awaitPrimary returns nil if the secondary may give up its complete copy, which is the last copy if the primary has died. A dead
+// awaitPrimary returns nil if the secondary may give up its complete replica, which is the last replica if the primary has died. A dead
 // primary's report looks well, so the secondary raises the epoch, and waits for a report with that epoch.
 func (l *localReplica) awaitPrimary(ctx context.Context, in input) error {
 	if !l.protocol.current(in) {

@@ -12,7 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
-// expectRetained checks that a machine has not given up its complete copy.
+// expectRetained checks that a machine has not given up its complete replica.
 func (m *host) expectRetained(trashed int) {
 	m.t.Helper()
 	m.pass()
@@ -62,7 +62,7 @@ func TestSecondaryKeepsTheLastCopyWhileThePrimaryIsDead(t *testing.T) {
 func TestCopyOfAnotherReplicationStaysUntilThePrimaryServes(t *testing.T) {
 	inSync(t, func(l *lab) {
 		l.b.ran()
-		l.edit(replicatedAnew) // the primary refuses its own copy
+		l.edit(replicatedAnew) // the primary refuses its own replica
 		l.b.expectRetained(0)
 	})
 }
@@ -135,7 +135,7 @@ func TestPrimaryThatMissedRecordsStartsAfterARestore(t *testing.T) {
 	})
 }
 
-// A new cluster has lower epochs than the cluster that has left the copies.
+// A new cluster has lower epochs than the cluster that has left the replicas.
 func TestForgottenCopyBecomesThePrimary(t *testing.T) {
 	for _, kind := range []claims.TransferKind{claims.Undelete, claims.Restore} {
 		t.Run(string(kind), func(t *testing.T) {

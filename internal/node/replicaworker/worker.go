@@ -28,7 +28,7 @@ const (
 	// then doubles up to callTimeout, so that a slow control plane is heard too. A worker does not look at its device meanwhile.
 	firstCallTimeout = 3 * time.Second
 	callTimeout      = 20 * time.Second
-	// commandTimeout limits a command for the device, and prepareTimeout the creation or growth of a copy.
+	// commandTimeout limits a command for the device, and prepareTimeout the creation or growth of a replica.
 	commandTimeout = time.Minute
 	prepareTimeout = 30 * time.Minute
 	// progressEvery is how often the progress of a resync or of a connection attempt is read.
@@ -37,7 +37,7 @@ const (
 	maxSteps = 100
 )
 
-// worker manages the node's copy of one volume.
+// worker manages the node's replica of one volume.
 type worker struct {
 	set          *Set
 	handle, name string

@@ -49,7 +49,7 @@ const (
 	MovedSuffix = "-moved"
 	// ReplacedSuffix marks other data of the volume that the target of a move had.
 	ReplacedSuffix = "-replaced"
-	// ReplicaSuffix marks the copy of a former secondary.
+	// ReplicaSuffix marks the replica of a former secondary.
 	ReplicaSuffix = "-second-copy"
 )
 

@@ -136,7 +136,7 @@ func LocalRefusal(class *storagev1.StorageClass, c *corev1.PersistentVolumeClaim
 	return ""
 }
 
-// SourceOf returns the name of the claim in the same namespace of which c is a copy, or "".
+// SourceOf returns the name of the claim in the same namespace of which c is a clone, or "".
 func SourceOf(c *corev1.PersistentVolumeClaim) string {
 	if s := c.Spec.DataSource; s != nil && s.Kind == "PersistentVolumeClaim" && ptr.Deref(s.APIGroup, "") == "" {
 		return s.Name
@@ -184,5 +184,5 @@ func LocalVolume(
 	if ModeOf(c.Spec.VolumeMode) == corev1.PersistentVolumeFilesystem {
 		v.Spec.CSI.FSType = "ext4"
 	}
-	return WithSavedClaim(Claimed(v, c), c)
+	return WithTemplate(Claimed(v, c), c)
 }

@@ -20,11 +20,11 @@ const ReplicationAnnotation = LocalDriver + "/replication"
 const (
 	// ReplicatedClass is the built-in StorageClass of replicated volumes.
 	ReplicatedClass = "replicated"
-	// ReplicasParameter is the parameter of a StorageClass that gives the number of copies: "1" or "2".
+	// ReplicasParameter is the parameter of a StorageClass that gives the number of replicas: "1" or "2".
 	ReplicasParameter = "replicas"
 )
 
-// Replicates reports whether the volumes of a class have two copies. class may be nil.
+// Replicates reports whether the volumes of a class have two replicas. class may be nil.
 func Replicates(class *storagev1.StorageClass) bool {
 	return class != nil && class.Provisioner == LocalDriver && class.Parameters[ReplicasParameter] == "2"
 }
@@ -48,7 +48,7 @@ type Replication struct {
 	Reports map[string]Report `json:"reports,omitempty"`
 }
 
-// Report is what a node says about its copy. A report may be stale or false, so no report decides about the safety of data.
+// Report is what a node says about its replica. A report may be stale or false, so no report decides about the safety of data.
 type Report struct {
 	// Epoch is the epoch of the node's record when the node made the report.
 	Epoch uint64 `json:"epoch,omitempty"`
@@ -61,7 +61,7 @@ type Report struct {
 	Suspended bool `json:"suspended,omitempty"`
 	// DiskFailed means that the node cannot read or write its image.
 	DiskFailed bool `json:"diskFailed,omitempty"`
-	// Complete means that the copy is a whole file system, although perhaps a stale one.
+	// Complete means that the replica is a whole file system, although perhaps a stale one.
 	Complete bool `json:"complete,omitempty"`
 	// Syncing means that a resync runs, of which Percent are done.
 	Syncing bool  `json:"syncing,omitempty"`
@@ -106,7 +106,7 @@ func parseReplication(v *corev1.PersistentVolume) (Replication, error) {
 }
 
 // WithReplication returns a copy of v that has the state r. The node affinity names the primary, and both nodes are added to
-// Copies. A former node stays in Copies until its copy is in the trash, but loses its report. A node that was never confirmed
+// Copies. A former node stays in Copies until its replica is in the trash, but loses its report. A node that was never confirmed
 // leaves Copies together with the record.
 func WithReplication(v *corev1.PersistentVolume, r Replication) *corev1.PersistentVolume {
 	r.Reports = maps.Clone(r.Reports)
@@ -131,7 +131,7 @@ func WithReplication(v *corev1.PersistentVolume, r Replication) *corev1.Persiste
 	return next
 }
 
-// WithoutReplication returns a copy of v that is a plain local volume on the primary. The other copies become obsolete.
+// WithoutReplication returns a copy of v that is a plain local volume on the primary. The other replicas become obsolete.
 func WithoutReplication(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 	next := v.DeepCopy()
 	delete(next.Annotations, ReplicationAnnotation)
@@ -162,7 +162,7 @@ func (r Replication) SecondaryReady(secondary *corev1.Node) bool {
 }
 
 // Forced returns a copy of a replicated volume whose primary is the given node, although that may lose writes. If that
-// node is not the secondary, the volume has no secondary afterwards, and both copies are former copies. An unconfirmed node does
+// node is not the secondary, the volume has no secondary afterwards, and both replicas are former replicas. An unconfirmed node does
 // not become or stay the secondary.
 func Forced(v *corev1.PersistentVolume, node string) (*corev1.PersistentVolume, error) {
 	r, _ := ReplicationOf(v)
@@ -185,7 +185,7 @@ func Forced(v *corev1.PersistentVolume, node string) (*corev1.PersistentVolume, 
 }
 
 // Holders returns the nodes that receive a local volume without a pod that uses it: Home and, for a replicated volume, the
-// secondary and the former nodes whose copies are not in the trash yet.
+// secondary and the former nodes whose replicas are not in the trash yet.
 func Holders(v *corev1.PersistentVolume) []string {
 	if r, replicated := ReplicationOf(v); replicated {
 		return slices.Compact(slices.Sorted(slices.Values(append(r.Nodes(), CopiesOf(v)...))))
@@ -200,13 +200,13 @@ func Holders(v *corev1.PersistentVolume) []string {
 const (
 	// ReplicaKey is the node's public WireGuard key, in base64. The node creates the key for its first replicated volume.
 	ReplicaKey = LocalDriver + "/replica-key"
-	// ReplicaSupport is ReplicasSupported, or says why the node cannot hold copies of replicated volumes, with the remedy.
+	// ReplicaSupport is ReplicasSupported, or says why the node cannot hold replicas of replicated volumes, with the remedy.
 	ReplicaSupport = LocalDriver + "/replicas"
-	// ReplicasSupported is the value of ReplicaSupport on a node that can hold copies.
+	// ReplicasSupported is the value of ReplicaSupport on a node that can hold replicas.
 	ReplicasSupported = "supported"
 )
 
-// ReplicaRefusal returns why a node cannot hold copies of replicated volumes, or "".
+// ReplicaRefusal returns why a node cannot hold replicas of replicated volumes, or "".
 func ReplicaRefusal(n *corev1.Node) string {
 	switch support := n.Annotations[ReplicaSupport]; support {
 	case ReplicasSupported:
@@ -218,12 +218,12 @@ func ReplicaRefusal(n *corev1.Node) string {
 	}
 }
 
-// ReplicatedCondition is the condition of a claim whose volume or class is replicated. It is true while the copies are in sync.
+// ReplicatedCondition is the condition of a claim whose volume or class is replicated. It is true while the replicas are in sync.
 const ReplicatedCondition corev1.PersistentVolumeClaimConditionType = "Replicated"
 
 // The reasons of the condition Replicated.
 const (
-	// ReplicaInSync means that both copies have every acknowledged write.
+	// ReplicaInSync means that both replicas have every acknowledged write.
 	ReplicaInSync = "InSync"
 	// ReplicaPinned means the same, but a pod keeps the volume from failing over.
 	ReplicaPinned = "Pinned"

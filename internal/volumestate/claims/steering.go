@@ -10,7 +10,7 @@ import (
 // beginReplicated is Begin for a replicated volume, whose node affinity follows only its record.
 //
 // A Restore needs a primary that may start. If the record prevents that, the Restore forces the record: the caller must have
-// checked that no copy could take over without loss.
+// checked that no replica could take over without loss.
 func beginReplicated(v *corev1.PersistentVolume, node string, t Transfer, first TransferState) (*corev1.PersistentVolume, error) {
 	r, _ := ReplicationOf(v)
 	t.Replicate = t.Kind == Replicate

@@ -82,7 +82,7 @@ func TestOnlyRestoreForcesTheRecord(t *testing.T) {
 			t.Errorf("%s: got %+v on %s with the former copies %q", tt.name, r.Record, LocalNode(v), FormerCopies(v))
 		}
 	}
-	for _, kind := range []TransferKind{Copy, Import, Undelete, Replicate, Unreplicate} {
+	for _, kind := range []TransferKind{Clone, Import, Undelete, Replicate, Unreplicate} {
 		if _, err := Begin(mirrored(), "n2", Transfer{Kind: kind}); err == nil {
 			t.Errorf("%s on the secondary is accepted", kind)
 		}

@@ -14,7 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/messages"
 )
 
-// TransferAnnotation holds the last request for a volume's data (move, copy, import, restore, revert, undelete
+// TransferAnnotation holds the last request for a volume's data (move, clone, import, restore, revert, undelete
 // or conversion) and its state, as JSON. Pods wait while the data are Arriving.
 const TransferAnnotation = LocalDriver + "/transfer"
 
@@ -32,12 +32,12 @@ type Transfer struct {
 	From string `json:"from,omitempty"`
 	// To is the node that must be the primary of a replicated volume for a Handover or a Revert. Begin sets it.
 	To string `json:"to,omitempty"`
-	// Replicate makes the volume replicated before it gets its data. Secondary may name the node for the second copy.
+	// Replicate makes the volume replicated before it gets its data. Secondary may name the node for the second replica.
 	Replicate bool   `json:"replicate,omitempty"`
 	Secondary string `json:"secondary,omitempty"`
-	// Source is the volume that a Copy reads.
+	// Source is the volume that a Clone reads.
 	Source string `json:"source,omitempty"`
-	// Content is the VolumeSnapshotContent that a Revert reads, or a Copy without Source.
+	// Content is the VolumeSnapshotContent that a Revert reads, or a Clone without Source.
 	Content string `json:"content,omitempty"`
 	// Series and Snapshot name the backup of a Restore.
 	Series   string `json:"series,omitempty"`
@@ -109,7 +109,7 @@ func (t Transfer) Overwrites() bool { return t.Kind == Restore || t.Kind == Impo
 // BringsData reports whether the transfer is active and gives the volume other data. Meanwhile the node must not create an
 // empty image, and a missing image is no fault.
 func (t Transfer) BringsData() bool {
-	return t.Active() && slices.Contains([]TransferKind{Copy, Import, Restore, Revert, Undelete}, t.Kind)
+	return t.Active() && slices.Contains([]TransferKind{Clone, Import, Restore, Revert, Undelete}, t.Kind)
 }
 
 // Active reports whether the transfer has begun and not ended.
@@ -225,7 +225,7 @@ func Begin(v *corev1.PersistentVolume, node string, t Transfer) (*corev1.Persist
 func requested(v *corev1.PersistentVolume, t Transfer, first TransferState) *corev1.PersistentVolume {
 	next := with(v, t.enter(first))
 	// Whatever becomes of these requests, pods must not get an empty volume. After any other failure, the volume is as it was.
-	if t.Kind == Copy || t.Kind == Restore || t.Kind == Undelete {
+	if t.Kind == Clone || t.Kind == Restore || t.Kind == Undelete {
 		next.Annotations[HasData] = "true"
 	}
 	return next
@@ -314,7 +314,7 @@ func (t Transfer) activity() string {
 			return ""
 		}
 		return fmt.Sprintf("being moved here from node %q", t.From)
-	case Copy:
+	case Clone:
 		return "being copied from its data source"
 	case Import:
 		return "being imported"

@@ -47,7 +47,7 @@ func TestStatesOfTransfers(t *testing.T) {
 		{"move", "n2", Transfer{Kind: Move}, []TransferState{Moving}},
 		{"move with eviction", "n2", Transfer{Kind: Move, Evict: true}, []TransferState{Evicting, Moving}},
 		{"move to the own node", "n1", Transfer{Kind: Move}, nil},
-		{"copy", "n1", Transfer{Kind: Copy}, []TransferState{Copying}},
+		{"copy", "n1", Transfer{Kind: Clone}, []TransferState{Copying}},
 		{"import", "n1", Transfer{Kind: Import}, []TransferState{Receiving}},
 		{"import for a new claim", "n1", Transfer{Kind: Import, Claim: template}, []TransferState{Receiving, Claiming}},
 		{"restore", "n1", Transfer{Kind: Restore}, []TransferState{Restoring}},
@@ -98,7 +98,7 @@ func TestGiveUp(t *testing.T) {
 		want     result
 	}{
 		{"a move returns", "uid", "n2", Transfer{Kind: Move}, 0, result{Failed, "n1", false, false}},
-		{"pods never get an empty copy", "uid", "n1", Transfer{Kind: Copy}, 0, result{Failed, "n1", false, true}},
+		{"pods never get an empty copy", "uid", "n1", Transfer{Kind: Clone}, 0, result{Failed, "n1", false, true}},
 		{"pods never get an empty restore", "uid", "n1", Transfer{Kind: Restore}, 0, result{Failed, "n1", false, true}},
 		{"an import changes nothing", "uid", "n1", Transfer{Kind: Import}, 0, result{Failed, "n1", false, false}},
 		{"a new volume without data goes", "", "n1", Transfer{Kind: Import, Claim: template}, 0,

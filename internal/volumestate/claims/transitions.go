@@ -6,14 +6,14 @@ type TransferKind string
 // The kinds of transfers.
 const (
 	Move     TransferKind = "Move"     // from another node
-	Copy     TransferKind = "Copy"     // from another volume, or from a VolumeSnapshot
+	Clone    TransferKind = "Copy"     // from another volume, or from a VolumeSnapshot
 	Import   TransferKind = "Import"   // from an archive that a client uploads
 	Restore  TransferKind = "Restore"  // from a backup
 	Revert   TransferKind = "Revert"   // from a VolumeSnapshot on the same node
 	Undelete TransferKind = "Undelete" // from the node's trash, or from retained data
 
 	Replicate   TransferKind = "Replicate"   // the volume becomes replicated
-	Unreplicate TransferKind = "Unreplicate" // the volume keeps only the primary's copy
+	Unreplicate TransferKind = "Unreplicate" // the volume keeps only the primary's replica
 	Handover    TransferKind = "Handover"    // a replicated volume gets another primary, without loss
 )
 
@@ -57,7 +57,7 @@ var transitions = []transition{
 	{Move, Evicting, Moving, Failed},
 	{Move, Moving, Done, Failed},
 
-	{Copy, Copying, Done, Failed},
+	{Clone, Copying, Done, Failed},
 
 	{Import, Replicating, Evicting, Removing},
 	{Import, Evicting, Receiving, Failed},
@@ -94,8 +94,8 @@ var transitions = []transition{
 var replaceable = map[TransferKind][]TransferKind{
 	Move:     {Move},
 	Import:   {Import},
-	Restore:  {Move, Copy, Restore, Revert, Undelete, Replicate, Unreplicate, Handover},
-	Undelete: {Copy, Restore, Undelete},
+	Restore:  {Move, Clone, Restore, Revert, Undelete, Replicate, Unreplicate, Handover},
+	Undelete: {Clone, Restore, Undelete},
 
 	Replicate:   {Replicate},
 	Unreplicate: {Replicate, Unreplicate, Handover},

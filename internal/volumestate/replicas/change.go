@@ -17,7 +17,7 @@ const (
 	Alone Kind = "Alone"
 	// Reject is Alone after DRBD has refused the secondary's history.
 	Reject Kind = "Reject"
-	// Synced says that both copies are connected and up to date.
+	// Synced says that both replicas are connected and up to date.
 	Synced Kind = "Synced"
 	// Fail says that the primary's disk has failed.
 	Fail Kind = "Fail"
@@ -27,7 +27,7 @@ const (
 const (
 	// Join sets a new secret, with which both nodes connect.
 	Join Kind = "Join"
-	// Leave says that the secondary's copy may have lost writes.
+	// Leave says that the secondary's replica may have lost writes.
 	Leave Kind = "Leave"
 	// Promote swaps the roles, and permits the new primary to promote its device.
 	Promote Kind = "Promote"
@@ -112,7 +112,7 @@ func (r Record) Apply(c Change, secondaryReady bool) (Record, error) {
 		}
 		r = r.degraded()
 		r.Failed = false
-		r.Rejected = r.Secondary != "" // either copy may have had another peer meanwhile (trap 11)
+		r.Rejected = r.Secondary != "" // either replica may have had another peer meanwhile (trap 11)
 	}
 	return r.advanced(), nil
 }

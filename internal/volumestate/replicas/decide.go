@@ -1,7 +1,7 @@
 package replicas
 
-// Facts is what the controller knows beside the record. Facts may be stale or wrong without harm to the data.
-type Facts struct {
+// Observation is what the controller knows beside the record. It may be stale or wrong without harm to the data.
+type Observation struct {
 	// PrimaryLost means that the primary's node is lost, and the toleration of the volume's pods has ended.
 	PrimaryLost bool
 	// PrimaryDemoted means that the primary reports that its device is not promoted, as after a reboot.
@@ -12,24 +12,24 @@ type Facts struct {
 	SecondaryReady bool
 	// SecondaryGone means that the secondary has been lost for a long time, was removed, or has a failed disk.
 	SecondaryGone bool
-	// Spare is a third node that can take a copy, or empty.
+	// Spare is a third node that can take a replica, or empty.
 	Spare string
 }
 
 // Decide returns the controller's next change, if there is any.
-func Decide(r Record, f Facts) (Change, bool) {
-	primaryDown := f.PrimaryLost || f.PrimaryDemoted || r.Failed
-	shouldHandOver := primaryDown || f.Move
-	canHandOver := r.InSync && f.SecondaryReady // only a secondary that is in sync has every acknowledged write
-	needsSecondary := f.SecondaryGone || r.Secondary == ""
+func Decide(r Record, o Observation) (Change, bool) {
+	primaryDown := o.PrimaryLost || o.PrimaryDemoted || r.Failed
+	shouldHandOver := primaryDown || o.Move
+	canHandOver := r.InSync && o.SecondaryReady // only a secondary that is in sync has every acknowledged write
+	needsSecondary := o.SecondaryGone || r.Secondary == ""
 	switch {
 	case r.Unverified != 0:
 		return Change{}, false
 	case shouldHandOver && canHandOver && !r.Wanted:
 		return Change{Kind: Want, Epoch: r.Epoch}, true
-	// While the primary is down, the record must go on naming the other copy: a person may need it.
-	case needsSecondary && !primaryDown && f.Spare != "":
-		return Change{Kind: Replace, Epoch: r.Epoch, Target: f.Spare}, true
+	// While the primary is down, the record must go on naming the other replica: a person may need it.
+	case needsSecondary && !primaryDown && o.Spare != "":
+		return Change{Kind: Replace, Epoch: r.Epoch, Target: o.Spare}, true
 	}
 	return Change{}, false
 }

@@ -8,31 +8,31 @@ func TestDecide(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
 		record Record
-		facts  Facts
+		seen   Observation
 		want   Change
 	}{
-		{"all is well", inSync, Facts{SecondaryReady: true, Spare: "c"}, Change{}},
-		{"the primary is lost", inSync, Facts{PrimaryLost: true, SecondaryReady: true}, want},
-		{"the primary has rebooted", inSync, Facts{PrimaryDemoted: true, SecondaryReady: true}, want},
-		{"the primary's disk has failed", failed(inSync), Facts{SecondaryReady: true}, want},
-		{"a drain", inSync, Facts{Move: true, SecondaryReady: true}, want},
-		{"wanted already", wanted, Facts{PrimaryLost: true, SecondaryReady: true}, Change{}},
-		{"both are lost", inSync, Facts{PrimaryLost: true}, Change{}},
-		{"the secondary is stale", joined, Facts{PrimaryLost: true, SecondaryReady: true}, Change{}},
-		{"unverified", inSync.Restored(100), Facts{PrimaryLost: true, SecondaryReady: true}, Change{}},
-		{"the secondary is gone", degraded, Facts{SecondaryGone: true, Spare: "c"}, replace},
-		{"only its kernel still runs", inSync, Facts{SecondaryGone: true, Spare: "c"}, replace},
-		{"a new volume", Record{Epoch: 7, Primary: "a"}, Facts{Spare: "c"}, replace},
-		{"no third node", degraded, Facts{SecondaryGone: true}, Change{}},
-		{"both are gone", degraded, Facts{PrimaryLost: true, SecondaryGone: true, Spare: "c"}, Change{}},
-		{"no copy to read from", failed(degraded), Facts{SecondaryGone: true, Spare: "c"}, Change{}},
+		{"all is well", inSync, Observation{SecondaryReady: true, Spare: "c"}, Change{}},
+		{"the primary is lost", inSync, Observation{PrimaryLost: true, SecondaryReady: true}, want},
+		{"the primary has rebooted", inSync, Observation{PrimaryDemoted: true, SecondaryReady: true}, want},
+		{"the primary's disk has failed", failed(inSync), Observation{SecondaryReady: true}, want},
+		{"a drain", inSync, Observation{Move: true, SecondaryReady: true}, want},
+		{"wanted already", wanted, Observation{PrimaryLost: true, SecondaryReady: true}, Change{}},
+		{"both are lost", inSync, Observation{PrimaryLost: true}, Change{}},
+		{"the secondary is stale", joined, Observation{PrimaryLost: true, SecondaryReady: true}, Change{}},
+		{"unverified", inSync.Restored(100), Observation{PrimaryLost: true, SecondaryReady: true}, Change{}},
+		{"the secondary is gone", degraded, Observation{SecondaryGone: true, Spare: "c"}, replace},
+		{"only its kernel still runs", inSync, Observation{SecondaryGone: true, Spare: "c"}, replace},
+		{"a new volume", Record{Epoch: 7, Primary: "a"}, Observation{Spare: "c"}, replace},
+		{"no third node", degraded, Observation{SecondaryGone: true}, Change{}},
+		{"both are gone", degraded, Observation{PrimaryLost: true, SecondaryGone: true, Spare: "c"}, Change{}},
+		{"no copy to read from", failed(degraded), Observation{SecondaryGone: true, Spare: "c"}, Change{}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			got, ok := Decide(tt.record, tt.facts)
+			got, ok := Decide(tt.record, tt.seen)
 			if got != tt.want || ok != (tt.want != Change{}) {
 				t.Fatalf("got %+v and %v, want %+v", got, ok, tt.want)
 			}
-			if _, err := tt.record.Apply(got, tt.facts.SecondaryReady); ok && err != nil {
+			if _, err := tt.record.Apply(got, tt.seen.SecondaryReady); ok && err != nil {
 				t.Errorf("the record refuses the decision: %v", err)
 			}
 		})

@@ -1,4 +1,4 @@
-// Package replicas has the record by which Raft decides which copy of a replicated volume continues, the changes to the record,
+// Package replicas has the record by which Raft decides which replica of a replicated volume continues, the changes to the record,
 // and the controller's decisions. All are pure functions. docs/replication-protocol.md explains the protocol, and the tests of
 // node/replication search its states.
 package replicas
@@ -11,7 +11,7 @@ type Record struct {
 	Epoch uint64 `json:"epoch"`
 	// Primary is the only node that may mount the volume.
 	Primary string `json:"primary"`
-	// Secondary is the node with the other copy. It may be empty.
+	// Secondary is the node with the other replica. It may be empty.
 	Secondary string `json:"secondary,omitempty"`
 	// Secret identifies the secondary's current Join, and is empty if the secondary has to join. DRBD connects only nodes with the
 	// same secret. The value is not confidential: every reader of the volume can read it.
@@ -20,7 +20,7 @@ type Record struct {
 	InSync bool `json:"inSync,omitempty"`
 	// Wanted asks the secondary to become the primary.
 	Wanted bool `json:"wanted,omitempty"`
-	// Failed means that the primary's disk has failed, so its copy may lack writes that only the secondary received.
+	// Failed means that the primary's disk has failed, so its replica may lack writes that only the secondary received.
 	Failed bool `json:"failed,omitempty"`
 	// Rejected means that the secondary needs new metadata and a full copy: DRBD refuses its history, or might misjudge it.
 	Rejected bool `json:"rejected,omitempty"`
@@ -47,7 +47,7 @@ func (r Record) Restored(epoch uint64) Record {
 	return r
 }
 
-// OnlyOn returns the next record of a volume that keeps only the data on a node, whatever the other copies have. Like Force, it
+// OnlyOn returns the next record of a volume that keeps only the data on a node, whatever the other replicas have. Like Force, it
 // is a person's decision.
 func (r Record) OnlyOn(node string) Record {
 	return Record{Epoch: r.Epoch, Unverified: r.Unverified, Primary: node}.advanced()

@@ -1,4 +1,4 @@
-// Package secondaries chooses the node for the second copy of a replicated volume. The scheduler, the controllers and the command
+// Package secondaries chooses the node for the second replica of a replicated volume. The scheduler, the controllers and the command
 // line share these rules.
 package secondaries
 
@@ -18,9 +18,9 @@ import (
 // maxRefusals limits the nodes that a message names.
 const maxRefusals = 3
 
-// Request describes a copy that needs a node.
+// Request describes a replica that needs a node.
 type Request struct {
-	// Primary is the node with the other copy. It may be empty.
+	// Primary is the node with the other replica. It may be empty.
 	Primary string
 	// Size is the space that the node must have, in bytes.
 	Size int64
@@ -32,7 +32,7 @@ type Request struct {
 	Prefer []string
 }
 
-// Refusal returns why a node cannot take the copy, with the remedy, or "". used is the node's entry in claims.LocalUsage.
+// Refusal returns why a node cannot take the replica, with the remedy, or "". used is the node's entry in claims.LocalUsage.
 func (r Request) Refusal(n *corev1.Node, used int64) string {
 	room, known := claims.LocalRoom(n, used)
 	switch {
@@ -91,7 +91,7 @@ func (r Request) Choose(nodes []*corev1.Node, used map[string]int64) (node, why 
 	return best.Name, ""
 }
 
-// Shortage returns why no two nodes can hold the copies of a new volume, or "". It ignores Primary.
+// Shortage returns why no two nodes can hold the replicas of a new volume, or "". It ignores Primary.
 func (r Request) Shortage(nodes []*corev1.Node, used map[string]int64) string {
 	r.Primary = ""
 	first, why := r.Choose(nodes, used)

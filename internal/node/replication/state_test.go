@@ -11,8 +11,8 @@ import (
 
 var names = [3]string{"A", "B", "C"}
 
-// world is one state of the search: the control plane, three nodes and their kernels.
-type world struct {
+// systemState is one state of the search: the control plane, three nodes and their kernels.
+type systemState struct {
 	record replicas.Record
 	// A restore can return to the first record or to the previous record. Both are zero unless a later fault needs them.
 	backup, previous replicas.Record
@@ -45,18 +45,20 @@ const (
 
 func index(name string) int { return slices.Index(names[:], name) }
 
-func (w *world) state(i int) drbd.State { return w.kernel.Machines[i].State() }
+func (w *systemState) state(i int) drbd.State { return w.kernel.Machines[i].State() }
 
-func (w *world) reachable(i int) bool { return i >= 0 && w.nodes[i].life == alive && !w.nodes[i].away }
+func (w *systemState) reachable(i int) bool {
+	return i >= 0 && w.nodes[i].life == alive && !w.nodes[i].away
+}
 
-// usable reports whether a node can have a copy once the passing faults have ended.
-func (w *world) usable(i int) bool {
+// usable reports whether a node can have a replica once the passing faults have ended.
+func (w *systemState) usable(i int) bool {
 	return i >= 0 && w.nodes[i].life == alive && !w.kernel.Machines[i].DiskBroken
 }
 
-func (w *world) facts() replicas.Facts {
+func (w *systemState) observation() replicas.Observation {
 	p, s := index(w.record.Primary), index(w.record.Secondary)
-	f := replicas.Facts{
+	f := replicas.Observation{
 		PrimaryLost:    !w.reachable(p),
 		PrimaryDemoted: !w.state(p).Promoted,
 		Move:           w.drained == w.record.Primary,
@@ -78,16 +80,16 @@ const (
 	// The primary's disk fails, and its machine stops before the control plane knows of the failure. The machine returns with
 	// a disk that works, while no secondary can take over.
 	unreportedFailure exception = iota + 1
-	// The disk of the only usable copy fails, and DRBD continues with the stale copy (trap 9).
-	onlyCopyFails
+	// The disk of the only usable replica fails, and DRBD continues with the stale replica (trap 9).
+	onlyReplicaFails
 	// After two faults, the volume may wait for a person: see needsPerson.
 	waitsForPerson
 	// The person accepts the loss of writes.
 	acceptedLoss
 )
 
-// declareComplete is how the checks accept a loss that the protocol does not prevent: the history continues from copy i.
-func (w *world) declareComplete(i int) {
+// declareComplete is how the checks accept a loss that the protocol does not prevent: the history continues from replica i.
+func (w *systemState) declareComplete(i int) {
 	for j := range w.kernel.Machines {
 		w.kernel.Machines[j].Complete = i == j
 		w.kernel.Machines[j].Durable = i == j
@@ -96,7 +98,7 @@ func (w *world) declareComplete(i int) {
 
 // normalize renames the epochs and secrets, so that the states are finite. Only the order of epochs and the equality of secrets
 // have a meaning.
-func (w *world) normalize() {
+func (w *systemState) normalize() {
 	epochs := append(make([]*uint64, 0, 24), &w.late.Epoch)
 	secrets := append(make([]*string, 0, 24), &w.late.Secret)
 	for _, r := range [...]*replicas.Record{
@@ -132,14 +134,14 @@ func (w *world) normalize() {
 	}
 }
 
-// Values that no normalized world has.
+// Values that no normalized state has.
 const (
 	newSecret    = "z"
 	restoreEpoch = 50
 )
 
-// needsPerson reports whether the world is in one of the cases in which the volume waits for a person.
-func (w *world) needsPerson() bool {
+// needsPerson reports whether the state is in one of the cases in which the volume waits for a person.
+func (w *systemState) needsPerson() bool {
 	r := w.record
 	p, s := index(r.Primary), index(r.Secondary)
 	for i, name := range names {
@@ -147,13 +149,13 @@ func (w *world) needsPerson() bool {
 			return true
 		}
 	}
-	// Only Force makes an Inconsistent copy the primary: see checkCopies.
+	// Only Force makes an Inconsistent replica the primary: see checkReplicas.
 	primaryGone := !w.usable(p) || r.Failed || w.state(p).Disk == drbd.Inconsistent
 	return r.Unverified == 0 && primaryGone && !(r.InSync && w.usable(s))
 }
 
-// unfinished returns what a world that has come to rest has left undone, or "".
-func (w *world) unfinished() string {
+// unfinished returns what a state that has come to rest has left undone, or "".
+func (w *systemState) unfinished() string {
 	r := w.record
 	p, s := index(r.Primary), index(r.Secondary)
 	mirrored := w.usable(s) && !w.kernel.Cut
@@ -167,7 +169,7 @@ func (w *world) unfinished() string {
 		return "the record stays unverified"
 	case !w.kernel.Machines[p].Writer || state.Suspended || state.Disk != drbd.UpToDate:
 		return "the volume does not recover"
-	case !w.usable(s) && w.facts().Spare != "":
+	case !w.usable(s) && w.observation().Spare != "":
 		return "the secondary is not replaced"
 	case mirrored && (!r.InSync || state.Link != drbd.Connected || !w.kernel.Machines[s].Complete):
 		return "the second copy does not recover"
@@ -181,8 +183,8 @@ func (w *world) unfinished() string {
 
 // checkWrites lets every pod write, and returns the invariant that the writes since the last call have broken, or "".
 //
-// A write can only make a copy incomplete. So the search loses nothing if pods write in every state.
-func (w *world) checkWrites(denied exception) string {
+// A write can only make a replica incomplete. So the search loses nothing if pods write in every state.
+func (w *systemState) checkWrites(denied exception) string {
 	writers := 0
 	for i := range w.nodes {
 		w.kernel.Write(i)
@@ -200,7 +202,7 @@ func (w *world) checkWrites(denied exception) string {
 		if ack.Diskless && n.action.Change == replicas.Fail {
 			return "the primary writes without its disk although noded has reacted"
 		}
-		excepted := denied != onlyCopyFails && ack.Diskless && !n.Record.InSync
+		excepted := denied != onlyReplicaFails && ack.Diskless && !n.Record.InSync
 		if ack.Stale && !excepted {
 			return "an acknowledged write is lost: " + names[i] + " continues without it"
 		}
@@ -210,8 +212,8 @@ func (w *world) checkWrites(denied exception) string {
 	return ""
 }
 
-// checkCopies returns the promise of the record that the copies break, or "".
-func (w *world) checkCopies() string {
+// checkReplicas returns the promise of the record that the replicas break, or "".
+func (w *systemState) checkReplicas() string {
 	r := w.record
 	p, s := index(r.Primary), index(r.Secondary)
 	switch {

@@ -39,12 +39,12 @@ const (
 	resyncTime = 5 * time.Second
 )
 
-// replicaWorld is a cluster whose simulated nodes follow the replication protocol. They act only in run.
-type replicaWorld struct {
+// replicaCluster is a cluster whose simulated nodes follow the replication protocol. They act only in run.
+type replicaCluster struct {
 	*cluster
 	test *testing.T
-	// copies has the state of the nodes' devices, by NODE/VOLUME.
-	copies map[string]*replicaCopy
+	// devices has the state of the nodes' devices, by NODE/VOLUME.
+	devices map[string]*replicaDevice
 	// hung holds the nodes that send heartbeats, but do nothing for their volumes. failed holds the nodes whose disks have failed.
 	hung, failed map[string]bool
 	calls        *replicaCalls
@@ -67,8 +67,8 @@ func (s *slowStore) Commit(ctx context.Context, c store.Command) (uint64, error)
 	return s.Store.Commit(ctx, c)
 }
 
-// replicaCopy is what a reboot makes a node forget.
-type replicaCopy struct {
+// replicaDevice is what a reboot makes a node forget.
+type replicaDevice struct {
 	// mounted is when the promoted device becomes usable, or zero. joined is when the node has joined with secret.
 	mounted, joined time.Time
 	secret          string
@@ -122,10 +122,12 @@ func (d replicaDisk) ReadVolume(
 }
 
 // withReplicas runs a test on nodes n1, n2, … with a grace period of 10 s. A node has 1 GiB less space than the node before.
-func withReplicas(t *testing.T, nodes int, test func(*replicaWorld)) {
+func withReplicas(t *testing.T, nodes int, test func(*replicaCluster)) {
 	t.Helper()
 	faketime.Test(t, func(t *testing.T) {
-		w := &replicaWorld{copies: map[string]*replicaCopy{}, hung: map[string]bool{}, failed: map[string]bool{}, calls: &replicaCalls{}}
+		w := &replicaCluster{
+			devices: map[string]*replicaDevice{}, hung: map[string]bool{}, failed: map[string]bool{}, calls: &replicaCalls{},
+		}
 		w.test = t
 		wrap := func(s store.Store) store.Store {
 			w.slow = &slowStore{Store: s}
@@ -143,21 +145,21 @@ func withReplicas(t *testing.T, nodes int, test func(*replicaWorld)) {
 }
 
 // withReplicatedApp is withReplicas after startApp.
-func withReplicatedApp(t *testing.T, nodes int, test func(*replicaWorld)) {
+func withReplicatedApp(t *testing.T, nodes int, test func(*replicaCluster)) {
 	t.Helper()
-	withReplicas(t, nodes, func(w *replicaWorld) {
+	withReplicas(t, nodes, func(w *replicaCluster) {
 		w.startApp("")
 		test(w)
 	})
 }
 
-func (w *replicaWorld) addNode(name string, gibibytes int) {
+func (w *replicaCluster) addNode(name string, gibibytes int) {
 	w.node(name)
 	w.annotateNode(name, claims.LocalCapacity, fmt.Sprint(gibibytes<<30))
 	w.annotateNode(name, claims.ReplicaSupport, claims.ReplicasSupported)
 }
 
-func (w *replicaWorld) annotateNode(name, key, value string) {
+func (w *replicaCluster) annotateNode(name, key, value string) {
 	change(w.cluster, "nodes", "", name, func(n *corev1.Node) {
 		if n.Annotations == nil {
 			n.Annotations = map[string]string{}
@@ -166,10 +168,10 @@ func (w *replicaWorld) annotateNode(name, key, value string) {
 	})
 }
 
-func (w *replicaWorld) cordon(nodes ...string)   { w.setUnschedulable(nodes, true) }
-func (w *replicaWorld) uncordon(nodes ...string) { w.setUnschedulable(nodes, false) }
+func (w *replicaCluster) cordon(nodes ...string)   { w.setUnschedulable(nodes, true) }
+func (w *replicaCluster) uncordon(nodes ...string) { w.setUnschedulable(nodes, false) }
 
-func (w *replicaWorld) setUnschedulable(nodes []string, on bool) {
+func (w *replicaCluster) setUnschedulable(nodes []string, on bool) {
 	for _, name := range nodes {
 		change(w.cluster, "nodes", "", name, func(n *corev1.Node) { n.Spec.Unschedulable = on })
 	}
@@ -188,7 +190,7 @@ affinity: {nodeAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [{wei
 }
 
 // deploy creates a Deployment, and the replicated claims that are missing.
-func (w *replicaWorld) deploy(name, strategy, more string, claimNames ...string) {
+func (w *replicaCluster) deploy(name, strategy, more string, claimNames ...string) {
 	w.t.Helper()
 	for _, claim := range claimNames {
 		if _, err := get[api.Object](w.cluster, pvcs, "default", claim); err != nil {
@@ -200,7 +202,7 @@ func (w *replicaWorld) deploy(name, strategy, more string, claimNames ...string)
 }
 
 // startApp runs the Deployment app on n1, with the claim data and its second copy on n2.
-func (w *replicaWorld) startApp(more string) {
+func (w *replicaCluster) startApp(more string) {
 	w.t.Helper()
 	w.deploy("app", "Recreate", more, "data")
 	w.run(20 * time.Second)
@@ -208,7 +210,7 @@ func (w *replicaWorld) startApp(more string) {
 }
 
 // wantStarted checks that app runs on n1, and that its claim is in sync. more is as for appTemplate.
-func (w *replicaWorld) wantStarted(more string) {
+func (w *replicaCluster) wantStarted(more string) {
 	w.t.Helper()
 	reason := claims.ReplicaInSync
 	if strings.Contains(more, "nodeName:") {
@@ -219,34 +221,34 @@ func (w *replicaWorld) wantStarted(more string) {
 }
 
 // powerOff stops a node, which forgets its devices.
-func (w *replicaWorld) powerOff(node string) {
+func (w *replicaCluster) powerOff(node string) {
 	w.stop(node, 0)
 	w.reboot(node)
 }
 
-func (w *replicaWorld) reboot(node string) {
-	for key := range w.copies {
+func (w *replicaCluster) reboot(node string) {
+	for key := range w.devices {
 		if strings.HasPrefix(key, node+"/") {
-			delete(w.copies, key)
+			delete(w.devices, key)
 		}
 	}
 }
 
 // resume lets a node reach the control plane again.
-func (w *replicaWorld) resume(node string) {
+func (w *replicaCluster) resume(node string) {
 	w.start(node)
 	w.report(node)
 	w.workOnce(w.t.Context(), w.admin, node, w.store.Mem().Snapshot())
 }
 
-func (w *replicaWorld) silent(node string) bool {
+func (w *replicaCluster) silent(node string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.stuck[node]
 }
 
 // run lets the nodes work for a while.
-func (w *replicaWorld) run(d time.Duration) {
+func (w *replicaCluster) run(d time.Duration) {
 	for range d / replicaTick {
 		pass(replicaTick)
 		for _, v := range list[*corev1.PersistentVolume](w.cluster, pvs, "") {
@@ -260,7 +262,7 @@ func (w *replicaWorld) run(d time.Duration) {
 }
 
 // step lets a node make its next change and its report, as dispatch would store them.
-func (w *replicaWorld) step(name, node string) {
+func (w *replicaCluster) step(name, node string) {
 	pass(0)
 	v, err := get[*corev1.PersistentVolume](w.cluster, pvs, "", name)
 	if err != nil || w.silent(node) || w.hung[node] {
@@ -270,15 +272,15 @@ func (w *replicaWorld) step(name, node string) {
 	if !r.Has(node) {
 		return
 	}
-	own := w.copyOn(node, name)
+	own := w.deviceOn(node, name)
 	c := protocol.Change{Kind: w.nextChange(r, node, name), Node: node, Epoch: r.Epoch, Secret: rand.Text()}
 	secondary, _ := get[*corev1.Node](w.cluster, "nodes", "", r.Secondary) // nil if it was removed
 	if record, err := r.Apply(c, r.SecondaryReady(secondary)); err == nil {
 		r.Record = record
 		if c.Kind == protocol.Start || c.Kind == protocol.Promote {
-			*own = replicaCopy{mounted: time.Now().Add(mountTime)}
+			*own = replicaDevice{mounted: time.Now().Add(mountTime)}
 		} else if c.Kind == protocol.Join {
-			*own = replicaCopy{secret: c.Secret, joined: time.Now()}
+			*own = replicaDevice{secret: c.Secret, joined: time.Now()}
 		}
 	}
 	if node != r.Primary {
@@ -305,24 +307,24 @@ func (w *replicaWorld) step(name, node string) {
 	}
 }
 
-func (w *replicaWorld) copyOn(node, volume string) *replicaCopy {
+func (w *replicaCluster) deviceOn(node, volume string) *replicaDevice {
 	key := node + "/" + volume
-	if w.copies[key] == nil {
-		w.copies[key] = &replicaCopy{}
+	if w.devices[key] == nil {
+		w.devices[key] = &replicaDevice{}
 	}
-	return w.copies[key]
+	return w.devices[key]
 }
 
 // nextChange returns the change that a node asks for, or "".
-func (w *replicaWorld) nextChange(r claims.Replication, node, volume string) protocol.Kind {
-	second := w.copyOn(r.Secondary, volume)
+func (w *replicaCluster) nextChange(r claims.Replication, node, volume string) protocol.Kind {
+	second := w.deviceOn(r.Secondary, volume)
 	joined := r.Secret != "" && second.secret == r.Secret && !w.failed[r.Secondary]
 	switch primary := node == r.Primary; {
 	case primary && w.failed[node] && !r.Failed:
 		return protocol.Fail
 	case w.failed[node]:
 		return ""
-	case primary && w.copyOn(node, volume).mounted.IsZero():
+	case primary && w.deviceOn(node, volume).mounted.IsZero():
 		return protocol.Start
 	case primary && r.Secret != "" && (!joined || r.Wanted):
 		return protocol.Alone
@@ -340,11 +342,11 @@ func (w *replicaWorld) nextChange(r claims.Replication, node, volume string) pro
 	return ""
 }
 
-func (w *replicaWorld) claimNamed(name string) *corev1.PersistentVolumeClaim {
+func (w *replicaCluster) claimNamed(name string) *corev1.PersistentVolumeClaim {
 	return must(get[*corev1.PersistentVolumeClaim](w.cluster, pvcs, "default", name))
 }
 
-func (w *replicaWorld) volumeOf(claim string) *corev1.PersistentVolume {
+func (w *replicaCluster) volumeOf(claim string) *corev1.PersistentVolume {
 	w.t.Helper()
 	v, err := admission.VolumeOf(w.store.Mem().Snapshot(), w.claimNamed(claim))
 	if err != nil {
@@ -353,14 +355,14 @@ func (w *replicaWorld) volumeOf(claim string) *corev1.PersistentVolume {
 	return v
 }
 
-func (w *replicaWorld) replication(claim string) claims.Replication {
+func (w *replicaCluster) replication(claim string) claims.Replication {
 	w.t.Helper()
 	r, _ := claims.ReplicationOf(w.volumeOf(claim))
 	return r
 }
 
 // wantRoles checks "PRIMARY SECONDARY REASON: MESSAGE" of a claim by a prefix.
-func (w *replicaWorld) wantRoles(claim, want string) {
+func (w *replicaCluster) wantRoles(claim, want string) {
 	w.t.Helper()
 	r := w.replication(claim)
 	got := r.Primary + " " + r.Secondary
@@ -372,12 +374,12 @@ func (w *replicaWorld) wantRoles(claim, want string) {
 	}
 }
 
-func (w *replicaWorld) podsOfApp(app string) []*corev1.Pod {
+func (w *replicaCluster) podsOfApp(app string) []*corev1.Pod {
 	return slices.DeleteFunc(list[*corev1.Pod](w.cluster, "pods", "default"), func(p *corev1.Pod) bool { return p.Labels["app"] != app })
 }
 
 // serving returns the node on which a pod of an application runs with all its volumes, or "".
-func (w *replicaWorld) serving(app string) string {
+func (w *replicaCluster) serving(app string) string {
 	for _, p := range w.podsOfApp(app) {
 		node := p.Spec.NodeName
 		missing := slices.ContainsFunc(claims.OfPod(p), func(u claims.Use) bool {
@@ -386,7 +388,7 @@ func (w *replicaWorld) serving(app string) string {
 			}
 			v := w.volumeOf(u.Claim)
 			rules := placement.RulesOfVolume(v)
-			mounted := w.copyOn(node, v.Name).mounted
+			mounted := w.deviceOn(node, v.Name).mounted
 			usable := !claims.Replicated(v) || !mounted.IsZero() && !mounted.After(time.Now()) && !w.failed[node]
 			return !usable || !rules.Allow(must(get[*corev1.Node](w.cluster, "nodes", "", node)))
 		})
@@ -397,7 +399,7 @@ func (w *replicaWorld) serving(app string) string {
 	return ""
 }
 
-func (w *replicaWorld) wantServing(app, want string) {
+func (w *replicaCluster) wantServing(app, want string) {
 	w.t.Helper()
 	if got := w.serving(app); got != want {
 		var pods []string
@@ -409,7 +411,7 @@ func (w *replicaWorld) wantServing(app, want string) {
 }
 
 // downtimes runs until all applications serve, and returns the time that each has needed.
-func (w *replicaWorld) downtimes(apps ...string) map[string]time.Duration {
+func (w *replicaCluster) downtimes(apps ...string) map[string]time.Duration {
 	w.t.Helper()
 	began := time.Now()
 	times := map[string]time.Duration{}

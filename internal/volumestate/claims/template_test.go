@@ -37,14 +37,14 @@ func TestSavedClaimSurvivesItsVolume(t *testing.T) {
 	bound.ManagedFields = append(bound.ManagedFields,
 		metav1.ManagedFieldsEntry{Manager: "kube-controller-manager"},
 		metav1.ManagedFieldsEntry{Manager: "kubelet", Subresource: "status"})
-	if WithSavedClaim(v, bound) != v {
+	if WithTemplate(v, bound) != v {
 		t.Error("the binding changes the saved claim")
 	}
-	if diff := cmp.Diff(written, SavedClaimOf(Description(v))); diff != "" {
+	if diff := cmp.Diff(written, TemplateOf(Description(v))); diff != "" {
 		t.Errorf("saved claim (-want +got):\n%s", diff)
 	}
 	bound.Labels["tier"] = "db"
-	if got := SavedClaimOf(WithSavedClaim(v, bound)).Labels; got["tier"] != "db" {
+	if got := TemplateOf(WithTemplate(v, bound)).Labels; got["tier"] != "db" {
 		t.Errorf("the saved claim has the labels %v, want the new label too", got)
 	}
 }

@@ -20,8 +20,8 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// world is the input of all decisions.
-type world struct {
+// cluster is the replicated volumes, their pods and the nodes at one moment: the input of all decisions.
+type cluster struct {
 	now time.Time
 	// leading is when this member became the leader.
 	leading  time.Time
@@ -60,7 +60,7 @@ type pod struct {
 	pinned bool
 }
 
-func readWorld(s *store.Snapshot) (*world, error) {
+func readCluster(s *store.Snapshot) (*cluster, error) {
 	all, err := store.List[*corev1.PersistentVolume](s, volumesResource, "")
 	if err != nil {
 		return nil, err
@@ -69,7 +69,7 @@ func readWorld(s *store.Snapshot) (*world, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &world{
+	c := &cluster{
 		revision:     s.Revision(),
 		settings:     settings.Read(s),
 		nodes:        map[string]*corev1.Node{},
@@ -77,11 +77,11 @@ func readWorld(s *store.Snapshot) (*world, error) {
 		unreplicated: map[*corev1.PersistentVolumeClaim]bool{},
 	}
 	for _, n := range nodes {
-		w.nodes[n.Name] = n
+		c.nodes[n.Name] = n
 	}
 	byClaim := map[string]map[string]*volume{} // by namespace and name
 	for _, object := range all {
-		v := w.add(object, claimOf(s, object), classOf(s, object))
+		v := c.add(object, claimOf(s, object), classOf(s, object))
 		if v == nil || v.claim == nil {
 			continue
 		}
@@ -99,19 +99,19 @@ func readWorld(s *store.Snapshot) (*world, error) {
 			linkPod(s, p, volumes)
 		}
 	}
-	formGroups(w.volumes)
-	return w, nil
+	formGroups(c.volumes)
+	return c, nil
 }
 
 // add adds a volume, and returns nil unless it is replicated. claim and class may be nil.
-func (w *world) add(object *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) *volume {
+func (c *cluster) add(object *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, class *storagev1.StorageClass) *volume {
 	r, replicated := claims.ReplicationOf(object)
 	if !replicated {
 		if claim == nil {
 			return nil
 		}
 		if claims.Replicates(class) || claims.ReplicatedConditionOf(claim) != nil {
-			w.unreplicated[claim] = claims.Replicates(class)
+			c.unreplicated[claim] = claims.Replicates(class)
 		}
 		return nil
 	}
@@ -119,7 +119,7 @@ func (w *world) add(object *corev1.PersistentVolume, claim *corev1.PersistentVol
 	if class != nil {
 		v.topologies = class.AllowedTopologies
 	}
-	w.volumes = append(w.volumes, v)
+	c.volumes = append(c.volumes, v)
 	return v
 }
 
@@ -201,18 +201,18 @@ func classOf(s *store.Snapshot, v *corev1.PersistentVolume) *storagev1.StorageCl
 }
 
 // ready reports whether a node exists and is ready.
-func (w *world) ready(node string) bool {
-	return w.nodes[node] != nil && placement.NodeReady(w.nodes[node])
+func (c *cluster) ready(node string) bool {
+	return c.nodes[node] != nil && placement.NodeReady(c.nodes[node])
 }
 
 // cordoned reports whether a node exists and is cordoned.
-func (w *world) cordoned(node string) bool {
-	return w.nodes[node] != nil && w.nodes[node].Spec.Unschedulable
+func (c *cluster) cordoned(node string) bool {
+	return c.nodes[node] != nil && c.nodes[node].Spec.Unschedulable
 }
 
 // nodesExcept returns the nodes without the named nodes, in no order.
-func (w *world) nodesExcept(names ...string) []*corev1.Node {
-	return slices.DeleteFunc(slices.Collect(maps.Values(w.nodes)), func(n *corev1.Node) bool { return slices.Contains(names, n.Name) })
+func (c *cluster) nodesExcept(names ...string) []*corev1.Node {
+	return slices.DeleteFunc(slices.Collect(maps.Values(c.nodes)), func(n *corev1.Node) bool { return slices.Contains(names, n.Name) })
 }
 
 // demoted reports whether the primary has said, under the present record, that its device is not promoted. An older report may

@@ -16,17 +16,17 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
 )
 
-// snapshotWorld is a cluster with the definitions of snapshots, the nodes n1 and n2, and the claim data on n1.
-type snapshotWorld struct {
+// snapshotCluster is a cluster with the definitions of snapshots, the nodes n1 and n2, and the claim data on n1.
+type snapshotCluster struct {
 	*cluster
 	disks *snapshotDisks
 }
 
 // withSnapshots runs a test in fake time. The claim has the data "v1", and the pod db uses it.
-func withSnapshots(t *testing.T, test func(*testing.T, snapshotWorld)) {
+func withSnapshots(t *testing.T, test func(*testing.T, snapshotCluster)) {
 	t.Helper()
 	faketime.Test(t, func(t *testing.T) {
-		w := snapshotWorld{disks: newSnapshotDisks()}
+		w := snapshotCluster{disks: newSnapshotDisks()}
 		w.cluster = newCluster(t, func(cfg *controllers.Config) { cfg.Nodes = w.disks })
 		w.node("n1")
 		w.node("n2")
@@ -41,7 +41,7 @@ func withSnapshots(t *testing.T, test func(*testing.T, snapshotWorld)) {
 // aWhile covers all retries of the controllers for snapshots.
 const aWhile = 2 * time.Minute
 
-func (w snapshotWorld) userOn(pod, claim, node string) {
+func (w snapshotCluster) userOn(pod, claim, node string) {
 	w.t.Helper()
 	w.make(&corev1.Pod{}, fmt.Sprintf(`{metadata: {name: %s, namespace: default}, spec: {nodeName: %s, containers: [{name: c, image: i}],
 volumes: [{name: data, persistentVolumeClaim: {claimName: %s}}]}}`, pod, node, claim))
@@ -49,7 +49,7 @@ volumes: [{name: data, persistentVolumeClaim: {claimName: %s}}]}}`, pod, node, c
 }
 
 // volumeOf returns the volume of a claim, or nil.
-func (w snapshotWorld) volumeOf(claim string) *corev1.PersistentVolume {
+func (w snapshotCluster) volumeOf(claim string) *corev1.PersistentVolume {
 	return claims.VolumeIn(must(get[*corev1.PersistentVolumeClaim](w.cluster, pvcs, "default", claim)),
 		func(name string) *corev1.PersistentVolume {
 			return must(get[*corev1.PersistentVolume](w.cluster, pvs, "", name))
@@ -57,12 +57,12 @@ func (w snapshotWorld) volumeOf(claim string) *corev1.PersistentVolume {
 }
 
 // fill gives the claim data other data.
-func (w snapshotWorld) fill(data string) {
+func (w snapshotCluster) fill(data string) {
 	v := w.volumeOf("data")
 	w.disks.locked(func() { w.disks.volumes[claims.Home(v)+"/"+v.Name] = data })
 }
 
-func (w snapshotWorld) wantData(claim, want string) {
+func (w snapshotCluster) wantData(claim, want string) {
 	w.t.Helper()
 	v := w.volumeOf(claim)
 	if v == nil {
@@ -75,7 +75,7 @@ func (w snapshotWorld) wantData(claim, want string) {
 	}
 }
 
-func (w snapshotWorld) wantStored(want string) {
+func (w snapshotCluster) wantStored(want string) {
 	w.t.Helper()
 	if got := w.disks.stored(); got != want {
 		w.t.Errorf("the nodes have the snapshots %q, want %q", got, want)
@@ -83,21 +83,21 @@ func (w snapshotWorld) wantStored(want string) {
 }
 
 // custom creates an object of the snapshots' API group from the rest of its manifest.
-func (w snapshotWorld) custom(kind, rest string) {
+func (w snapshotCluster) custom(kind, rest string) {
 	w.t.Helper()
 	w.make(&api.Dynamic{}, fmt.Sprintf("{apiVersion: %s, kind: %s, %s}", snapshots.APIVersion, kind, rest))
 	pass(time.Second)
 }
 
 // take requests a snapshot of the claim data. more is YAML of its spec.
-func (w snapshotWorld) take(name, more string) {
+func (w snapshotCluster) take(name, more string) {
 	w.t.Helper()
 	w.custom("VolumeSnapshot",
 		fmt.Sprintf("metadata: {name: %s, namespace: default}, spec: {source: {persistentVolumeClaimName: data}, %s}", name, more))
 }
 
 // provide creates a content for existing data, and a snapshot for the content.
-func (w snapshotWorld) provide(name, handle string) {
+func (w snapshotCluster) provide(name, handle string) {
 	w.t.Helper()
 	w.custom("VolumeSnapshotContent", fmt.Sprintf(`metadata: {name: %s}, spec: {driver: local.wherry.dev, deletionPolicy: Delete,
 source: {snapshotHandle: %s}, volumeSnapshotRef: {namespace: default, name: %[1]s}}`, name, handle))
@@ -106,12 +106,12 @@ source: {snapshotHandle: %s}, volumeSnapshotRef: {namespace: default, name: %[1]
 }
 
 // restore creates a claim from a snapshot.
-func (w snapshotWorld) restore(claim, snapshot string) {
+func (w snapshotCluster) restore(claim, snapshot string) {
 	w.t.Helper()
 	w.claim(claim, "dataSource: {apiGroup: snapshot.storage.k8s.io, kind: VolumeSnapshot, name: "+snapshot+"}")
 }
 
-func (w snapshotWorld) snapshot(name string) *snapshots.Snapshot {
+func (w snapshotCluster) snapshot(name string) *snapshots.Snapshot {
 	w.t.Helper()
 	snap, err := snapshots.Get(w.store.Mem().Snapshot(), "default", name)
 	if err != nil {
@@ -120,11 +120,11 @@ func (w snapshotWorld) snapshot(name string) *snapshots.Snapshot {
 	return snap
 }
 
-func (w snapshotWorld) contents() []*snapshots.Content {
+func (w snapshotCluster) contents() []*snapshots.Content {
 	return must(snapshots.Contents(w.store.Mem().Snapshot()))
 }
 
-func (w snapshotWorld) data(name string) snapshots.Data {
+func (w snapshotCluster) data(name string) snapshots.Data {
 	w.t.Helper()
 	data, err := snapshots.Find(w.store.Mem().Snapshot(), "default", name)
 	if err != nil {
@@ -133,14 +133,14 @@ func (w snapshotWorld) data(name string) snapshots.Data {
 	return data
 }
 
-func (w snapshotWorld) wantReady(name string) {
+func (w snapshotCluster) wantReady(name string) {
 	w.t.Helper()
 	if snap := w.snapshot(name); !snapshots.Ready(snap) || snapshots.Problem(snap) != "" || snapshots.Time(snap).IsZero() {
 		w.t.Fatalf("snapshot %s is not ready: %q, %+v", name, snapshots.Problem(snap), snap.Status)
 	}
 }
 
-func (w snapshotWorld) wantProblem(name, want string) {
+func (w snapshotCluster) wantProblem(name, want string) {
 	w.t.Helper()
 	if snap := w.snapshot(name); snapshots.Ready(snap) || !strings.Contains(snapshots.Problem(snap), want) {
 		w.t.Fatalf("snapshot %s: ready is %v and the problem %q, want %q", name, snapshots.Ready(snap), snapshots.Problem(snap), want)
@@ -148,7 +148,7 @@ func (w snapshotWorld) wantProblem(name, want string) {
 }
 
 // wantObjects checks the numbers of snapshots and contents.
-func (w snapshotWorld) wantObjects(wantSnapshots, wantContents int) {
+func (w snapshotCluster) wantObjects(wantSnapshots, wantContents int) {
 	w.t.Helper()
 	s := w.store.Mem().Snapshot()
 	if a, b := s.Count(snapshots.Resource, ""), s.Count(snapshots.ContentResource, ""); a != wantSnapshots || b != wantContents {
@@ -157,29 +157,29 @@ func (w snapshotWorld) wantObjects(wantSnapshots, wantContents int) {
 }
 
 // fail makes the calls to nodes fail before or after their effect.
-func (w snapshotWorld) fail(refusal, lostAnswer error) {
+func (w snapshotCluster) fail(refusal, lostAnswer error) {
 	w.disks.locked(func() { w.disks.refusal, w.disks.lostAnswer = refusal, lostAnswer })
 }
 
-func (w snapshotWorld) slowDown(delay time.Duration) {
+func (w snapshotCluster) slowDown(delay time.Duration) {
 	w.disks.locked(func() { w.disks.delay = delay })
 }
 
 // reportCount sets the number of snapshots that n1 reports.
-func (w snapshotWorld) reportCount(count string) {
+func (w snapshotCluster) reportCount(count string) {
 	change(w.cluster, "nodes", "", "n1", func(n *corev1.Node) { metav1.SetMetaDataAnnotation(&n.ObjectMeta, claims.SnapshotCount, count) })
 	pass(time.Second)
 }
 
 // revert requests the revert of the claim data.
-func (w snapshotWorld) revert(snapshot string) {
+func (w snapshotCluster) revert(snapshot string) {
 	w.t.Helper()
 	must(w.admin.Update(w.t.Context(), must(snapshots.BeginRevert(w.volumeOf("data"), w.data(snapshot)))))
 	pass(time.Second)
 }
 
 // wantIdle checks that a new leader writes no snapshot and no content.
-func (w snapshotWorld) wantIdle() {
+func (w snapshotCluster) wantIdle() {
 	w.t.Helper()
 	before := w.store.Mem().Snapshot().Revision()
 	w.resign()

@@ -27,12 +27,12 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// cluster is a real API server, which many worlds use one after the other.
+// cluster is a real API server, which many simulations use one after the other.
 type cluster struct {
-	store  *store.Local
-	api    *apiserver.Server
-	admin  *apiserver.Direct
-	worlds int
+	store       *store.Local
+	api         *apiserver.Server
+	admin       *apiserver.Direct
+	simulations int
 }
 
 func newCluster(t *testing.T) *cluster {
@@ -57,9 +57,9 @@ const (
 	clientActs   fault = "another client acts"
 )
 
-// world has one claim, its volume and two nodes. It runs the controller, the real binder, and stand-ins for
+// simulation has one claim, its volume and two nodes. It runs the controller, the real binder, and stand-ins for
 // the nodes and the backup scheduler in turns, so that a fault can be put between any two effects.
-type world struct {
+type simulation struct {
 	*cluster
 	t *testing.T
 	// name is the name of the claim, of its volume and of its pod. home and other are the nodes.
@@ -82,75 +82,75 @@ type world struct {
 // empty stands for the data of a volume that the node creates anew.
 const empty = "(empty)"
 
-func (c *cluster) newWorld(t *testing.T) *world {
-	c.worlds++
-	name := fmt.Sprint("w", c.worlds)
-	w := &world{cluster: c, t: t, name: name, home: name + "-home", other: name + "-other", disks: map[string]*fakeDisk{}}
+func (c *cluster) newSimulation(t *testing.T) *simulation {
+	c.simulations++
+	name := fmt.Sprint("w", c.simulations)
+	w := &simulation{cluster: c, t: t, name: name, home: name + "-home", other: name + "-other", disks: map[string]*fakeDisk{}}
 	for _, node := range []string{w.home, w.other} {
 		w.create(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: node}})
-		w.disks[node] = &fakeDisk{world: w, node: node, live: map[string]string{}, trash: map[string]string{}}
+		w.disks[node] = &fakeDisk{simulation: w, node: node, live: map[string]string{}, trash: map[string]string{}}
 	}
 	w.restart()
 	return w
 }
 
-func (w *world) restart() {
+func (w *simulation) restart() {
 	node := func(name string) disk { return w.disks[name] }
 	w.controller = newController(w.store, faultyWriter{w, w.api.As(Identity.User)}, w, node)
 }
 
 // Event implements reconcile.Recorder.
-func (*world) Event(api.Object, string, string, string) {}
+func (*simulation) Event(api.Object, string, string, string) {}
 
-func (w *world) check(err error) {
+func (w *simulation) check(err error) {
 	w.t.Helper()
 	if err != nil {
 		w.fail("%v", err)
 	}
 }
 
-func (w *world) fail(format string, args ...any) {
+func (w *simulation) fail(format string, args ...any) {
 	w.t.Helper()
 	w.t.Fatalf("%s at point %d: %s", w.fault, w.faultAt, fmt.Sprintf(format, args...))
 }
 
-func (w *world) create(obj api.Object) api.Object {
+func (w *simulation) create(obj api.Object) api.Object {
 	w.t.Helper()
 	created, err := w.admin.Create(w.t.Context(), obj)
 	w.check(err)
 	return created
 }
 
-func (w *world) update(v *volume) {
+func (w *simulation) update(v *volume) {
 	w.t.Helper()
 	_, err := w.admin.Update(w.t.Context(), v)
 	w.check(err)
 }
 
-func (w *world) snapshot() *store.Snapshot { return w.store.Mem().Snapshot() }
+func (w *simulation) snapshot() *store.Snapshot { return w.store.Mem().Snapshot() }
 
-func (w *world) key(resource string) api.Key {
+func (w *simulation) key(resource string) api.Key {
 	return api.Key{Resource: resource, Namespace: "default", Name: w.name}
 }
 
 // volume, claim and pod return nil for an object that does not exist.
-func (w *world) volume() *volume {
+func (w *simulation) volume() *volume {
 	v, _ := w.snapshot().Lookup(api.Key{Resource: volumesResource, Name: w.name}).(*volume)
 	return v
 }
 
-func (w *world) claim() *corev1.PersistentVolumeClaim {
+func (w *simulation) claim() *corev1.PersistentVolumeClaim {
 	c, _ := w.snapshot().Lookup(w.key(claimsResource)).(*corev1.PersistentVolumeClaim)
 	return c
 }
 
-func (w *world) pod() *corev1.Pod {
+func (w *simulation) pod() *corev1.Pod {
 	p, _ := w.snapshot().Lookup(w.key("pods")).(*corev1.Pod)
 	return p
 }
 
 // point is a place at which the fault can happen.
-func (w *world) point(ctx context.Context) error {
+func (w *simulation) point(ctx context.Context) error {
 	w.checkInvariants()
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -171,7 +171,7 @@ func (w *world) point(ctx context.Context) error {
 }
 
 // effect runs do between two points.
-func (w *world) effect(ctx context.Context, do func() error) error {
+func (w *simulation) effect(ctx context.Context, do func() error) error {
 	if err := w.point(ctx); err != nil {
 		return err
 	}
@@ -181,7 +181,7 @@ func (w *world) effect(ctx context.Context, do func() error) error {
 	return w.point(ctx)
 }
 
-func (w *world) checkInvariants() {
+func (w *simulation) checkInvariants() {
 	var stored []string
 	for _, d := range w.disks {
 		stored = slices.AppendSeq(slices.AppendSeq(stored, maps.Values(d.live)), maps.Values(d.trash))
@@ -197,7 +197,7 @@ func (w *world) checkInvariants() {
 }
 
 // mounted returns the data with which a new pod would start now, or "" if it would wait.
-func (w *world) mounted() string {
+func (w *simulation) mounted() string {
 	claim := w.claim()
 	if claim == nil {
 		return ""
@@ -214,7 +214,7 @@ func (w *world) mounted() string {
 }
 
 // round gives everyone a turn, and lets ten seconds pass.
-func (w *world) round() {
+func (w *simulation) round() {
 	ctx, kill := context.WithCancel(w.t.Context())
 	defer kill()
 	w.kill = kill
@@ -232,7 +232,7 @@ func (w *world) round() {
 	time.Sleep(10 * time.Second)
 }
 
-func (w *world) bind() {
+func (w *simulation) bind() {
 	writer := w.api.As(binder.Identity.User)
 	b := binder.New(w.store, writer, writer.KeepOwners(), w)
 	for _, key := range []reconcile.Key{{Namespace: "default", Name: w.name}, {Name: w.name}} {
@@ -242,7 +242,7 @@ func (w *world) bind() {
 }
 
 // restore stands in for the backup scheduler. The data of a backup are the name of its snapshot.
-func (w *world) restore() {
+func (w *simulation) restore() {
 	v := w.volume()
 	if v == nil || claims.TransferOf(v).State != claims.Restoring || w.pod() != nil {
 		return
@@ -252,7 +252,7 @@ func (w *world) restore() {
 }
 
 // settle runs rounds until the volume needs nothing more.
-func (w *world) settle() {
+func (w *simulation) settle() {
 	for range 30 {
 		w.round()
 		if v := w.volume(); v.DeletionTimestamp != nil || !claims.TransferOf(v).Active() && !hasCopies(v) {
@@ -264,37 +264,37 @@ func (w *world) settle() {
 
 // faultyWriter is the API with a point before and after each write.
 type faultyWriter struct {
-	world *world
-	api   *apiserver.Direct
+	simulation *simulation
+	api        *apiserver.Direct
 }
 
 func (f faultyWriter) Recreate(ctx context.Context, obj api.Object) error {
-	return f.world.effect(ctx, func() error { return f.api.Recreate(ctx, obj) })
+	return f.simulation.effect(ctx, func() error { return f.api.Recreate(ctx, obj) })
 }
 
 func (f faultyWriter) CheckRecreate(ctx context.Context, obj api.Object) error {
-	return f.world.effect(ctx, func() error { return f.api.CheckRecreate(ctx, obj) })
+	return f.simulation.effect(ctx, func() error { return f.api.CheckRecreate(ctx, obj) })
 }
 
 func (f faultyWriter) Update(ctx context.Context, obj api.Object) (api.Object, error) {
-	return obj, f.world.effect(ctx, func() error {
+	return obj, f.simulation.effect(ctx, func() error {
 		_, err := f.api.Update(ctx, obj)
 		return err
 	})
 }
 
 func (f faultyWriter) Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error {
-	return f.world.effect(ctx, func() error { return f.api.Delete(ctx, key, o) })
+	return f.simulation.effect(ctx, func() error { return f.api.Delete(ctx, key, o) })
 }
 
 func (f faultyWriter) Evict(ctx context.Context, pod *corev1.Pod) error {
-	return f.world.effect(ctx, func() error { return f.api.Evict(ctx, pod) })
+	return f.simulation.effect(ctx, func() error { return f.api.Evict(ctx, pod) })
 }
 
 // fakeDisk has a node's data by volume. It lacks the refusals by which a node protects its own volumes, and
 // Discard removes data for good, so that a wrong call shows.
 type fakeDisk struct {
-	world       *world
+	simulation  *simulation
 	node        string
 	live, trash map[string]string
 	// uploading means that an import holds the volume.
@@ -312,7 +312,7 @@ func (d *fakeDisk) replace(volume, data string) {
 }
 
 func (d *fakeDisk) Look(ctx context.Context, volume string) (volumedata.Presence, error) {
-	if err := d.world.point(ctx); err != nil {
+	if err := d.simulation.point(ctx); err != nil {
 		return volumedata.Absent, err
 	}
 	switch _, has := d.live[volume]; {
@@ -326,7 +326,7 @@ func (d *fakeDisk) Look(ctx context.Context, volume string) (volumedata.Presence
 }
 
 func (d *fakeDisk) Read(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, string, error) {
-	if err := d.world.point(ctx); err != nil {
+	if err := d.simulation.point(ctx); err != nil {
 		return nil, "", err
 	}
 	d.pauses = append(d.pauses, pause)
@@ -339,14 +339,14 @@ func (d *fakeDisk) Read(ctx context.Context, volume string, pause time.Duration)
 	case !has:
 		return nil, "", apierr.NotFound(volumesResource, volume)
 	}
-	if pod := d.world.pod(); pod != nil && pod.Spec.NodeName == d.node {
+	if pod := d.simulation.pod(); pod != nil && pod.Spec.NodeName == d.node {
 		data = "torn " + data
 	}
 	return io.NopCloser(strings.NewReader(data)), "", nil
 }
 
 func (d *fakeDisk) Write(ctx context.Context, v *volume, _ int64, from io.Reader) error {
-	return d.world.effect(ctx, func() error {
+	return d.simulation.effect(ctx, func() error {
 		data, err := io.ReadAll(from)
 		d.replace(v.Name, string(data))
 		return err
@@ -354,15 +354,15 @@ func (d *fakeDisk) Write(ctx context.Context, v *volume, _ int64, from io.Reader
 }
 
 func (d *fakeDisk) Discard(ctx context.Context, v *volume) error {
-	return d.world.effect(ctx, func() error {
-		d.world.checkDiscard(d.node)
+	return d.simulation.effect(ctx, func() error {
+		d.simulation.checkDiscard(d.node)
 		delete(d.live, v.Name)
 		return nil
 	})
 }
 
 func (d *fakeDisk) Deleted(ctx context.Context) ([]volume, error) {
-	if err := d.world.point(ctx); err != nil {
+	if err := d.simulation.point(ctx); err != nil {
 		return nil, err
 	}
 	var list []volume
@@ -373,7 +373,7 @@ func (d *fakeDisk) Deleted(ctx context.Context) ([]volume, error) {
 }
 
 func (d *fakeDisk) Undelete(ctx context.Context, volume string) error {
-	return d.world.effect(ctx, func() error {
+	return d.simulation.effect(ctx, func() error {
 		data, has := d.trash[volume]
 		if !has {
 			return apierr.NotFound(volumesResource, volume)

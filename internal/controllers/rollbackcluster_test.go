@@ -29,12 +29,12 @@ const (
 	pastDeadline = 40 * time.Second
 )
 
-// rollbackWorld is a cluster with the node n1 and the workload app, each of whose pods has two claims.
+// rollbackCluster is a cluster with the node n1 and the workload app, each of whose pods has two claims.
 //
 // The data of a volume are words. A pod with the image "good:3" or "bad:3" adds the word v3 when it starts, as a migration
 // would. Only good pods become Ready. A write that a client or another pod has made is a word such as w7.
-type rollbackWorld struct {
-	snapshotWorld
+type rollbackCluster struct {
+	snapshotCluster
 	resource string
 	n1       *apiserver.Direct
 	// cutOff stops the node. downgrades allows old pods on new data.
@@ -46,18 +46,18 @@ type rollbackWorld struct {
 	starts int
 }
 
-func newRollbackWorld(c *cluster, disks *snapshotDisks, resource string) *rollbackWorld {
-	return &rollbackWorld{
-		snapshotWorld: snapshotWorld{c, disks}, resource: resource, n1: c.register("n1"), acknowledged: map[string][]string{},
+func newRollbackCluster(c *cluster, disks *snapshotDisks, resource string) *rollbackCluster {
+	return &rollbackCluster{
+		snapshotCluster: snapshotCluster{c, disks}, resource: resource, n1: c.register("n1"), acknowledged: map[string][]string{},
 	}
 }
 
 // withApp runs a test in fake time, once the first version of a workload is available.
-func withApp(t *testing.T, resource, mode string, replicas int, test func(*rollbackWorld)) {
+func withApp(t *testing.T, resource, mode string, replicas int, test func(*rollbackCluster)) {
 	t.Helper()
 	faketime.Test(t, func(t *testing.T) {
 		disks := newSnapshotDisks()
-		w := newRollbackWorld(newCluster(t, func(cfg *controllers.Config) { cfg.Nodes = disks }), disks, resource)
+		w := newRollbackCluster(newCluster(t, func(cfg *controllers.Config) { cfg.Nodes = disks }), disks, resource)
 		w.create(mode, replicas)
 		w.run(10 * time.Second)
 		w.wantPods(slices.Repeat([]string{"good:1"}, replicas)...)
@@ -65,7 +65,7 @@ func withApp(t *testing.T, resource, mode string, replicas int, test func(*rollb
 	})
 }
 
-func (w *rollbackWorld) create(mode string, replicas int) {
+func (w *rollbackCluster) create(mode string, replicas int) {
 	const manifest = `{metadata: {name: app, namespace: default, annotations: {wherry.dev/auto-rollback: %q, %s}}, spec: {replicas: %d,
 revisionHistoryLimit: 0, selector: {matchLabels: {app: app}}, template: {metadata: {labels: {app: app}}, spec: {containers: [{name: c,
 image: "good:1", volumeMounts: [{name: a, mountPath: /a}, {name: b, mountPath: /b}]}], %s}}, %s}}`
@@ -83,38 +83,38 @@ image: "good:1", volumeMounts: [{name: a, mountPath: /a}, {name: b, mountPath: /
 }
 
 // run lets time pass while the node works.
-func (w *rollbackWorld) run(d time.Duration) {
+func (w *rollbackCluster) run(d time.Duration) {
 	for end := time.Now().Add(d); time.Now().Before(end); pass(500 * time.Millisecond) {
 		w.work()
 		w.checkWrites()
 	}
 }
 
-func (w *rollbackWorld) workload() rollback.Workload {
+func (w *rollbackCluster) workload() rollback.Workload {
 	app, _ := rollback.Of(must(get[api.Object](w.cluster, w.resource, "default", "app")))
 	return app
 }
 
-func (w *rollbackWorld) record() rollback.Record { return rollback.RecordOf(w.workload()) }
+func (w *rollbackCluster) record() rollback.Record { return rollback.RecordOf(w.workload()) }
 
-func (w *rollbackWorld) edit(how func(rollback.Workload)) {
+func (w *rollbackCluster) edit(how func(rollback.Workload)) {
 	change(w.cluster, w.resource, "default", "app", func(obj api.Object) {
 		app, _ := rollback.Of(obj)
 		how(app)
 	})
 }
 
-func (w *rollbackWorld) setImage(image string) {
+func (w *rollbackCluster) setImage(image string) {
 	w.edit(func(app rollback.Workload) { app.Template.Spec.Containers[0].Image = image })
 }
 
 // update sets the image, and runs until a rollback would have ended.
-func (w *rollbackWorld) update(image string) {
+func (w *rollbackCluster) update(image string) {
 	w.setImage(image)
 	w.run(pastDeadline)
 }
 
-func (w *rollbackWorld) scale(replicas int32) {
+func (w *rollbackCluster) scale(replicas int32) {
 	w.edit(func(app rollback.Workload) {
 		if d, ok := app.Object.(*appsv1.Deployment); ok {
 			d.Spec.Replicas = &replicas
@@ -124,7 +124,7 @@ func (w *rollbackWorld) scale(replicas int32) {
 	})
 }
 
-func (w *rollbackWorld) pause(paused bool) {
+func (w *rollbackCluster) pause(paused bool) {
 	w.edit(func(app rollback.Workload) {
 		if d, ok := app.Object.(*appsv1.Deployment); ok {
 			d.Spec.Paused = paused
@@ -132,39 +132,41 @@ func (w *rollbackWorld) pause(paused bool) {
 	})
 }
 
-func (w *rollbackWorld) restart() {
+func (w *rollbackCluster) restart() {
 	w.edit(func(app rollback.Workload) {
 		metav1.SetMetaDataAnnotation(&app.Template.ObjectMeta, "wherry.dev/config-hash", app.GetResourceVersion())
 	})
 }
 
-func (w *rollbackWorld) request(verb rollback.Verb, subject string) {
+func (w *rollbackCluster) request(verb rollback.Verb, subject string) {
 	w.edit(func(app rollback.Workload) {
 		app.GetAnnotations()[rollback.RequestAnnotation] = rollback.Request(verb, subject)
 	})
 }
 
-func (w *rollbackWorld) pods() []*corev1.Pod { return list[*corev1.Pod](w.cluster, "pods", "default") }
+func (w *rollbackCluster) pods() []*corev1.Pod {
+	return list[*corev1.Pod](w.cluster, "pods", "default")
+}
 
 func isApp(p *corev1.Pod) bool { return p.Labels["app"] == "app" }
 
 func isRunning(p *corev1.Pod) bool { return p.Status.Phase == corev1.PodRunning }
 
 // tolerate ignores the errors of a write to a pod that has changed meanwhile.
-func (w *rollbackWorld) tolerate(err error) bool {
+func (w *rollbackCluster) tolerate(err error) bool {
 	if err != nil && !errors.Is(err, apierr.ErrNotFound) && !errors.Is(err, apierr.ErrConflict) {
 		w.t.Fatal(err)
 	}
 	return err == nil
 }
 
-func (w *rollbackWorld) remove(p *corev1.Pod) {
+func (w *rollbackCluster) remove(p *corev1.Pod) {
 	w.tolerate(w.admin.Delete(w.t.Context(), api.Key{Resource: "pods", Namespace: p.Namespace, Name: p.Name},
 		metav1.DeleteOptions{GracePeriodSeconds: new(int64(0)), Preconditions: metav1.NewUIDPreconditions(string(p.UID))}))
 }
 
 // work advances each pod of the node by one step.
-func (w *rollbackWorld) work() {
+func (w *rollbackCluster) work() {
 	for _, p := range w.pods() {
 		switch {
 		case w.cutOff || p.Spec.NodeName == "":
@@ -179,7 +181,7 @@ func (w *rollbackWorld) work() {
 }
 
 // volumesOf returns the volumes of a pod, or nil if the pod has to wait for them.
-func (w *rollbackWorld) volumesOf(p *corev1.Pod) (names []string) {
+func (w *rollbackCluster) volumesOf(p *corev1.Pod) (names []string) {
 	for _, use := range claims.OfPod(p) {
 		v := w.volumeOf(use.Claim)
 		if v == nil || claims.Arriving(v) != "" {
@@ -200,7 +202,7 @@ func newestVersion(data string) (newest int) {
 	return newest
 }
 
-func (w *rollbackWorld) startPod(p *corev1.Pod) {
+func (w *rollbackCluster) startPod(p *corev1.Pod) {
 	volumes := w.volumesOf(p)
 	if volumes == nil {
 		return
@@ -228,7 +230,7 @@ func (w *rollbackWorld) startPod(p *corev1.Pod) {
 	w.setReady(p, quality == "good")
 }
 
-func (w *rollbackWorld) setReady(p *corev1.Pod, ready bool) bool {
+func (w *rollbackCluster) setReady(p *corev1.Pod, ready bool) bool {
 	now := metav1.Now()
 	condition := corev1.PodCondition{Type: corev1.PodReady, Status: corev1.ConditionFalse, LastTransitionTime: now}
 	if ready {
@@ -242,7 +244,7 @@ func (w *rollbackWorld) setReady(p *corev1.Pod, ready bool) bool {
 }
 
 // write adds a write that must stay to the volumes of a pod.
-func (w *rollbackWorld) write(p *corev1.Pod) {
+func (w *rollbackCluster) write(p *corev1.Pod) {
 	w.writes++
 	word := fmt.Sprint("w", w.writes)
 	for _, volume := range w.volumesOf(p) {
@@ -252,7 +254,7 @@ func (w *rollbackWorld) write(p *corev1.Pod) {
 }
 
 // eachRunning calls do for the running pods of the workload.
-func (w *rollbackWorld) eachRunning(do func(*corev1.Pod)) {
+func (w *rollbackCluster) eachRunning(do func(*corev1.Pod)) {
 	for _, p := range w.pods() {
 		if isApp(p) && isRunning(p) {
 			do(p)
@@ -261,7 +263,7 @@ func (w *rollbackWorld) eachRunning(do func(*corev1.Pod)) {
 }
 
 // serve lets clients write to the pods that are Ready.
-func (w *rollbackWorld) serve() {
+func (w *rollbackCluster) serve() {
 	w.eachRunning(func(p *corev1.Pod) {
 		if podstate.Ready(p) {
 			w.write(p)
@@ -270,7 +272,7 @@ func (w *rollbackWorld) serve() {
 }
 
 // flicker makes the unready pods Ready for one write.
-func (w *rollbackWorld) flicker() {
+func (w *rollbackCluster) flicker() {
 	w.eachRunning(func(p *corev1.Pod) {
 		if !podstate.Ready(p) && w.setReady(p, true) {
 			w.write(p)
@@ -280,7 +282,7 @@ func (w *rollbackWorld) flicker() {
 }
 
 // publish lets clients write to all pods, through a Service that exists only meanwhile.
-func (w *rollbackWorld) publish() {
+func (w *rollbackCluster) publish() {
 	w.make(&corev1.Service{}, `{metadata: {name: peers, namespace: default},
 spec: {clusterIP: None, selector: {app: app}, publishNotReadyAddresses: true}}`)
 	w.eachRunning(w.write)
@@ -288,7 +290,7 @@ spec: {clusterIP: None, selector: {app: app}, publishNotReadyAddresses: true}}`)
 }
 
 // startJob starts another pod with a claim, and returns nil if the API refuses the pod.
-func (w *rollbackWorld) startJob(claim string) *corev1.Pod {
+func (w *rollbackCluster) startJob(claim string) *corev1.Pod {
 	source := corev1.VolumeSource{PersistentVolumeClaim: &corev1.PersistentVolumeClaimVolumeSource{ClaimName: claim}}
 	obj, err := w.admin.Create(w.t.Context(), &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "default", GenerateName: "job-"},
@@ -307,14 +309,14 @@ func (w *rollbackWorld) startJob(claim string) *corev1.Pod {
 }
 
 // runJob lets another pod come, write and go.
-func (w *rollbackWorld) runJob(claim string) {
+func (w *rollbackCluster) runJob(claim string) {
 	if job := w.startJob(claim); job != nil {
 		w.remove(job)
 	}
 }
 
 // checkWrites checks that no acknowledged write is lost, unless a person has asked for that.
-func (w *rollbackWorld) checkWrites() {
+func (w *rollbackCluster) checkWrites() {
 	r := w.record()
 	requested := r.Update != nil && r.Update.Cause == rollback.Requested || r.Failure != nil && r.Failure.Cause == rollback.Requested &&
 		r.Update == nil
@@ -333,7 +335,7 @@ func (w *rollbackWorld) checkWrites() {
 }
 
 // wantPods checks the images of the workload's running pods, by their names.
-func (w *rollbackWorld) wantPods(images ...string) {
+func (w *rollbackCluster) wantPods(images ...string) {
 	w.t.Helper()
 	var got []string
 	w.eachRunning(func(p *corev1.Pod) { got = append(got, p.Spec.Containers[0].Image) })
@@ -343,7 +345,7 @@ func (w *rollbackWorld) wantPods(images ...string) {
 }
 
 // want checks the template's image, the state of the rollout, and the data of the first claim.
-func (w *rollbackWorld) want(image string, state rollback.Rollout, data string) {
+func (w *rollbackCluster) want(image string, state rollback.Rollout, data string) {
 	w.t.Helper()
 	app := w.workload()
 	if got := app.Template.Spec.Containers[0].Image; got != image || app.Rollout() != state {
@@ -352,7 +354,7 @@ func (w *rollbackWorld) want(image string, state rollback.Rollout, data string) 
 	w.wantData("a-app-0", data)
 }
 
-func (w *rollbackWorld) wantRecord(part string) {
+func (w *rollbackCluster) wantRecord(part string) {
 	w.t.Helper()
 	if r := w.record().String(); !strings.Contains(r, part) {
 		w.t.Fatalf("the record is %s, want %q in it", r, part)

@@ -11,9 +11,9 @@ import (
 )
 
 const (
-	// SavedClaim is the annotation of a local volume with a copy of its claim, as JSON. An undelete creates
-	// the claim from that copy.
-	SavedClaim = LocalDriver + "/claim"
+	// TemplateAnnotation is the annotation of a local volume with the Template of its claim, as JSON. An undelete
+	// creates the claim from that template.
+	TemplateAnnotation = LocalDriver + "/claim"
 	// Replaced marks a volume whose claim was given other data by an undelete.
 	Replaced = LocalDriver + "/replaced"
 	// WasReplicated marks the description of data, or the claim in a backup, whose volume was replicated. The
@@ -28,8 +28,8 @@ const (
 // gets the managedFields that the write has.
 const RestoreManager = "wherry-restore"
 
-// maxSavedClaim limits the annotation SavedClaim, in bytes.
-const maxSavedClaim = 32 << 10
+// maxTemplate limits the annotation TemplateAnnotation, in bytes.
+const maxTemplate = 32 << 10
 
 // Template returns a claim as its authors have written it, without what binds it to a volume. A claim that
 // is created from the template accepts the original manifest without a change.
@@ -64,25 +64,25 @@ func OwnAnnotations(c *corev1.PersistentVolumeClaim) map[string]string {
 	return own
 }
 
-// WithSavedClaim returns a copy of v whose annotation SavedClaim describes c, or v if that is so already.
+// WithTemplate returns a copy of v whose annotation TemplateAnnotation describes c, or v if that is so already.
 // Only local volumes get the annotation.
-func WithSavedClaim(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
+func WithTemplate(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
 	if LocalNode(v) == "" || ForPod(c) {
 		return v
 	}
 	text, _ := json.Marshal(Template(c)) // API types always marshal
-	if len(text) > maxSavedClaim || v.Annotations[SavedClaim] == string(text) {
+	if len(text) > maxTemplate || v.Annotations[TemplateAnnotation] == string(text) {
 		return v
 	}
 	next := v.DeepCopy()
-	metav1.SetMetaDataAnnotation(&next.ObjectMeta, SavedClaim, string(text))
+	metav1.SetMetaDataAnnotation(&next.ObjectMeta, TemplateAnnotation, string(text))
 	return next
 }
 
-// SavedClaimOf returns the template of the claim that a volume had, or nil.
-func SavedClaimOf(v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
+// TemplateOf returns the template of the claim that a volume had, or nil.
+func TemplateOf(v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
 	var c corev1.PersistentVolumeClaim
-	if err := json.Unmarshal([]byte(v.Annotations[SavedClaim]), &c); err != nil {
+	if err := json.Unmarshal([]byte(v.Annotations[TemplateAnnotation]), &c); err != nil {
 		return nil
 	}
 	return Template(&c) // a node may have written the text
@@ -92,7 +92,7 @@ func SavedClaimOf(v *corev1.PersistentVolume) *corev1.PersistentVolumeClaim {
 // brought back when the volume is gone.
 func Description(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 	d := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{UID: v.UID}, Spec: v.Spec}
-	for _, key := range []string{SavedClaim, TransferAnnotation, Replaced, WasReplicated} {
+	for _, key := range []string{TemplateAnnotation, TransferAnnotation, Replaced, WasReplicated} {
 		if value, has := v.Annotations[key]; has {
 			metav1.SetMetaDataAnnotation(&d.ObjectMeta, key, value)
 		}

@@ -15,10 +15,10 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/replicas"
 )
 
-// scene is a world for a table's row. At first, the nodes a, b and c are ready, and the pod p on a uses the volume v, whose copies
+// scene is a cluster for a table's row. At first, the nodes a, b and c are ready, and the pod p on a uses the volume v, whose replicas
 // on a and b are in sync.
 type scene struct {
-	*world
+	*cluster
 	v *volume
 	p *pod
 }
@@ -26,10 +26,10 @@ type scene struct {
 // edit changes a scene.
 type edit func(*scene)
 
-// play returns the world after the edits and some time without a change.
+// play returns the cluster after the edits and some time without a change.
 func play(after time.Duration, edits ...edit) *scene {
 	start := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	s := &scene{world: &world{
+	s := &scene{cluster: &cluster{
 		now: start, leading: start.Add(-time.Hour), revision: 99, settings: settings.Default(),
 		nodes: map[string]*corev1.Node{}, used: map[string]int64{},
 	}}
@@ -110,7 +110,7 @@ func sibling(primary, secondary string, edits ...edit) edit {
 // other adds the volume w, to which the edits apply.
 func other(primary, secondary string, edits ...edit) edit {
 	return func(s *scene) {
-		view := &scene{world: s.world, v: s.addVolume("w", primary, secondary), p: s.p}
+		view := &scene{cluster: s.cluster, v: s.addVolume("w", primary, secondary), p: s.p}
 		for _, e := range edits {
 			e(view)
 		}
@@ -208,7 +208,7 @@ func defaultToleration(seconds int64) edit {
 	return func(s *scene) { s.settings.DefaultUnreachableTolerationSeconds = seconds }
 }
 
-// describe returns the updates of a world as "VOLUME: CHANGE".
+// describe returns the updates of a cluster as "VOLUME: CHANGE".
 func (s *scene) describe() []string {
 	var all []string
 	for _, u := range s.updates() {
