@@ -154,7 +154,7 @@ func (p *planner) stopNext(u *rollback.Update) bool {
 	return true
 }
 
-// isObsolete reports whether a delay does not hold up the revision wanted. The caller has found that wanted is no downgrade.
+// isObsolete reports whether stopNext must ignore a delay: it is for another revision than wanted, or was only for a downgrade.
 func isObsolete(d *rollback.Delay, wanted string) bool { return d.Revision != wanted || d.Downgrade }
 
 // isBackingOff reports whether the pods were stopped in vain, and must not be stopped again yet.

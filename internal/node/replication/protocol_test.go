@@ -37,7 +37,7 @@ func TestProtocol(t *testing.T) {
 			if c != nil {
 				t.Fatal(c)
 			}
-			t.Logf("%d worlds", states)
+			t.Logf("%d states", states)
 		})
 	}
 }
@@ -47,7 +47,7 @@ func TestSearchBeginsInSync(t *testing.T) {
 	w := firstState(inSync())
 	want := drbd.State{Promoted: true, Link: drbd.Connected, Disk: drbd.UpToDate, PeerDisk: drbd.UpToDate}
 	if got := w.state(0); got != want || !w.record.InSync || !w.kernel.Machines[0].Writer {
-		t.Errorf("the first world has the record %q and the primary %q", describeRecord(w.record), describe(got))
+		t.Errorf("the first state has the record %q and the primary %q", describeRecord(w.record), describe(got))
 	}
 }
 

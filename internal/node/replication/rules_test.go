@@ -302,7 +302,7 @@ func expectViolation(t *testing.T, r rule) {
 	r.remove(&p)
 	states, c := explore(p, r.scenario)
 	if c == nil {
-		t.Fatalf("no counterexample in %d worlds: either the rule is needless, or the model is too weak", states)
+		t.Fatalf("no counterexample in %d states: either the rule is needless, or the model is too weak", states)
 	}
 	if !strings.Contains(c.violation, r.want) {
 		t.Errorf("want a violation with %q", r.want)
