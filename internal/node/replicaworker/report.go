@@ -127,8 +127,8 @@ func (w *worker) sendReport(ctx context.Context, id string, report claims.Report
 	cfg := w.set.cfg
 	in := w.input()
 	hasRole := in.synced && in.replication.Has(cfg.Node)
-	isNews := report.Epoch != 0 && report != in.replication.Reports[cfg.Node]
-	if !hasRole || !isNews {
+	changed := report.Epoch != 0 && report != in.replication.Reports[cfg.Node]
+	if !hasRole || !changed {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
