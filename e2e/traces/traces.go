@@ -121,7 +121,9 @@ func (t *Traces) Left() (left []string, err error) {
 		return nil, err
 	}
 	for _, p := range pids {
-		if was := t.processes[p]; was != "" && was == started(p) || t.cgroup != "" && directory(read(p+"/cgroup")) == t.cgroup {
+		isRecorded := t.processes[p] != "" && t.processes[p] == started(p)
+		isInCgroup := t.cgroup != "" && directory(read(p+"/cgroup")) == t.cgroup
+		if isRecorded || isInCgroup {
 			left = append(left, "process "+p+" "+strings.ReplaceAll(read(p+"/cmdline"), "\x00", " "))
 		}
 		if ns, err := os.Readlink(p + "/ns/net"); err == nil && t.namespaces[ns] {
