@@ -53,7 +53,7 @@ var standardTerms = map[string]string{
 	"stray": "orphan or former member", "hide": "convert or filter", "keeper": "store", "mend": "repair",
 	"kept": "retained or stored", "extreme": "limit", "again": "retry, requeue or second", "whole": "full or synced",
 	"pressed": "pressure", "halting": "shutting down", "typist": "shell",
-	"world": "cluster, model or bed", "fact": "inputs or observations", "receipt": "reference", "chore": "task",
+	"world": "cluster, model or bed", "facts": "inputs or observations", "receipt": "reference", "chore": "task",
 }
 
 var wordsOfName = regexp.MustCompile(`[A-Z]?[a-z]+`)
