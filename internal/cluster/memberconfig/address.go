@@ -27,7 +27,7 @@ func (c Config) Advertise() (netip.Addr, error) {
 }
 
 // Online is like Advertise, but fails until the machine has the address to
-// Listen on.
+// listen on.
 func (c Config) Online() (netip.Addr, error) {
 	l, err := net.Listen("tcp", c.Listen(0)) //nolint:noctx // an IP address needs no lookup
 	if errors.Is(err, syscall.EADDRNOTAVAIL) {

@@ -365,7 +365,6 @@ func (b *batch) elements(s *Set, list []Element, do func(*nftables.Set, []nftabl
 	return nil
 }
 
-// check returns an error if e is not a valid element of s.
 // Validate returns an error unless an element fits the types of the set.
 func (s *Set) Validate(e Element) error {
 	if len(s.Key) == 0 || len(s.Key) > 5 || len(s.Value) > 5 {
