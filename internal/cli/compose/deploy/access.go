@@ -13,7 +13,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/filter"
-	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
@@ -188,7 +187,7 @@ func (p *plan) writerAbove(path string) string {
 	}
 	var writers []string
 	for _, m := range all {
-		isParent := m.HostPath != path && project.Within(path, m.HostPath)
+		isParent := m.HostPath != path && withinOnNode(path, m.HostPath)
 		if isParent && !m.ReadOnly && m.HostPath != "/" {
 			writers = append(writers, m.Service)
 		}

@@ -14,7 +14,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
-	"github.com/wherry-project/wherry/internal/cli/compose/project"
 	"github.com/wherry-project/wherry/internal/cli/compose/translate"
 )
 
@@ -177,10 +176,17 @@ func Unprotected(ctx context.Context, kube kubernetes.Interface, namespace strin
 var systemPaths = strings.Fields("/dev /proc /sys /run /var/run /lib/modules /etc/localtime /etc/timezone /etc/machine-id")
 
 func isSystemPath(name string) bool {
-	if project.Within(name, "/run/media") { // where desktops mount disks
+	if withinOnNode(name, "/run/media") { // where desktops mount disks
 		return false
 	}
-	return slices.ContainsFunc(systemPaths, func(dir string) bool { return project.Within(name, dir) })
+	return slices.ContainsFunc(systemPaths, func(dir string) bool { return withinOnNode(name, dir) })
+}
+
+// withinOnNode reports whether a clean path of a node is dir or lies below it. project.Within would apply the client's rules, and
+// Windows ignores case, and puts no name such as "aux" or "a:b" below a directory.
+func withinOnNode(name, dir string) bool {
+	isBelow := dir != "" && strings.HasPrefix(name, strings.TrimSuffix(dir, "/")+"/")
+	return name == dir || isBelow
 }
 
 func (r located) unprotected() []string {
