@@ -34,7 +34,7 @@ const (
 // response writes the response to one request.
 type response struct {
 	w *recorder
-	// request is read only for the formats that the client accepts, and for its protocol.
+	// request is the request as it arrived. Its context lacks the deadline and the audit entry: use call.r for those.
 	request *http.Request
 	// zippers holds gzip writers for reuse. readWait is Limits.Unread.
 	zippers  *sync.Pool
