@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -13,11 +14,13 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	resourcev1 "k8s.io/api/resource/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/catalog"
+	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/aggregation"
@@ -252,7 +255,7 @@ func (c *cluster) run(ctx context.Context, as *apiserver.Direct, name string) {
 func (c *cluster) workOnce(ctx context.Context, as *apiserver.Direct, name string, snap *store.Snapshot) {
 	for r := range snap.ByField("pods", "spec.nodeName", name) {
 		p, err := store.Decode[*corev1.Pod](snap, r)
-		if err == nil {
+		if err == nil && !waitsForDevices(snap, p) {
 			err = c.work(ctx, as, p)
 		}
 		_, exists := c.store.Mem().Snapshot().Get(api.Key{Resource: "nodes", Name: name})
@@ -263,6 +266,18 @@ func (c *cluster) workOnce(ctx context.Context, as *apiserver.Direct, name strin
 			c.t.Error(err)
 		}
 	}
+}
+
+// waitsForDevices reports whether a new pod has a ResourceClaim that is not reserved for it. A real node does not start such a
+// pod, and the controller reserves claims only for pending pods.
+func waitsForDevices(snap *store.Snapshot, p *corev1.Pod) bool {
+	if p.Status.Phase != corev1.PodPending || p.DeletionTimestamp != nil {
+		return false
+	}
+	return slices.ContainsFunc(deviceclaims.OfPod(p), func(use deviceclaims.Use) bool {
+		claim, exists := snap.Lookup(deviceclaims.Key(p.Namespace, use.Claim)).(*resourcev1.ResourceClaim)
+		return exists && !deviceclaims.Reserved(claim, p.UID)
+	})
 }
 
 // nextAddress returns the next address of the pod range of a pod's node, or "" if the pod does not use it.
