@@ -48,9 +48,14 @@ kernel     | RUN= SAMPLE=1 FOCUS= IMAGES=| needs the Internet, or IMAGES: the te
 vuln       |                             | needs the Internet: govulncheck finds no known vulnerability that the programs can reach
 '
 
-# gotest TIMEOUT PATTERN PACKAGE… [FLAG…]
+# gotest TIMEOUT PATTERN PACKAGE… [FLAG…] fails also if the pattern selects no test.
 gotest() {
-	"$GO" test -count=1 -v -p 1 -timeout "$1" -run "$2" "${@:3}"
+	local count
+	{ count=$("$GO" test -count=1 -v -p 1 -timeout "$1" -run "$2" "${@:3}" | tee >(cat >&3) | { grep -c '^=== RUN' || true; }); } 3>&1
+	if ((count == 0)); then
+		echo "no test of this suite matches $2" >&2
+		return 1
+	fi
 }
 
 suite_demo() {

@@ -50,7 +50,7 @@ func NewBedWith(t *testing.T, o testbed.Options) *testbed.Testbed {
 		}
 	})
 	var err error
-	if bed, err = testbed.Up(t.Context(), o); err != nil {
+	if bed, err = up(t.Context(), o); err != nil {
 		t.Fatal(err)
 	}
 	// Pods are refused until a controller has created their service account.

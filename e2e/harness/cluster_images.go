@@ -36,7 +36,7 @@ func (d *Cluster) Saying(word string) testimage.Spec {
 	return spec
 }
 
-// ArchiveSaying returns the path of an archive with an image that prints a word.
+// ArchiveSaying returns the contents of an archive with an image that prints a word.
 func (d *Cluster) ArchiveSaying(name, word string) string {
 	d.Helper()
 	img, err := testimage.Build(d.Saying(word))

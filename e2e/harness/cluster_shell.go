@@ -28,7 +28,7 @@ func (d *Cluster) Prints(want, script string) {
 	}
 }
 
-// Fails is like prints for a command that must fail.
+// Fails is like Prints for a command that must fail.
 func (d *Cluster) Fails(want, command string) {
 	d.Helper()
 	d.Prints(want, "! "+command)

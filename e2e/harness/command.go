@@ -33,7 +33,7 @@ func Wherry(t testing.TB, args ...string) string {
 	return out
 }
 
-// TryWherry is like wherry, with standard input, for commands that may fail: the error
+// TryWherry is like Wherry, with standard input, for commands that may fail: the error
 // is then a *testbed.ExitError.
 func TryWherry(t testing.TB, stdin string, args ...string) (string, error) {
 	t.Helper()
@@ -79,7 +79,7 @@ const (
 	// for a leader election.
 	Patience = 5 * time.Minute
 	// Attempt is the time limit for one request of several, so that a connection to a
-	// host that is gone does not use up patience.
+	// host that is gone does not use up Patience.
 	Attempt = time.Minute
 )
 
@@ -89,7 +89,7 @@ func Eventually(t testing.TB, ok func() error) {
 	EventuallyWithin(t, Patience, ok)
 }
 
-// EventuallyWithin is eventually with another time limit.
+// EventuallyWithin is Eventually with another time limit.
 func EventuallyWithin(t testing.TB, limit time.Duration, ok func() error) {
 	t.Helper()
 	testkit.Eventually(t, limit, paced(t, ok))
@@ -172,7 +172,7 @@ func CleanUp(t testing.TB, stdin string, deletion ...string) {
 	}
 }
 
-// Background is a wherry command that runs on the client host until stop is called or
+// Background is a wherry command that runs on the client host until
 // the test ends. Its output so far can be read at any time.
 type Background struct {
 	stop func() error
@@ -185,7 +185,7 @@ func Start(t testing.TB, args ...string) *Background {
 	return StartProgram(t, append([]string{"wherry"}, args...)...)
 }
 
-// StartProgram is like start, for any program.
+// StartProgram is like Start, for any program.
 func StartProgram(t testing.TB, argv ...string) *Background {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -276,7 +276,7 @@ func Kube(t testing.TB, member string) *kubernetes.Clientset {
 	return KubeFrom(t, testbed.Client, member)
 }
 
-// KubeFrom is like kube, but connects from another host.
+// KubeFrom is like Kube, but connects from another host.
 func KubeFrom(t testing.TB, host, member string) *kubernetes.Clientset {
 	t.Helper()
 	config, err := Shared.RESTConfig(host, member)

@@ -1,9 +1,10 @@
 // Package harness has what the end-to-end tests share: the cluster of a package (Shared), clusters of single tests (Cluster),
 // and commands and waits on both. The tests use only the built programs; CONTRIBUTING.md says which package a test belongs to.
+//
+// Functions such as Wherry, Apply and Namespace act on Shared, and need Main. The methods of Cluster act on its own testbed.
 package harness
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -15,6 +16,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -61,6 +63,17 @@ var Hello *testimage.Image
 // runDir contains the testbeds of this process.
 var runDir string
 
+// creating is held for reading while a testbed is created. After a signal it is locked for good, because the tests go on
+// and would create testbeds that the cleanup has not listed.
+var creating sync.RWMutex
+
+// up creates a testbed.
+func up(ctx context.Context, o testbed.Options) (*testbed.Testbed, error) {
+	creating.RLock()
+	defer creating.RUnlock()
+	return testbed.Up(ctx, o)
+}
+
 // Main runs the tests of a package with the cluster Shared, and returns the exit code for TestMain.
 func Main(m *testing.M) int {
 	return run(func(ctx context.Context) (int, error) { return runWithCluster(ctx, m) })
@@ -102,6 +115,7 @@ func runUntilSignal(ctx context.Context, tests func(context.Context) (int, error
 	case o := <-done:
 		return o.code, o.err
 	case <-ctx.Done():
+		creating.Lock()
 		return 1, errors.New("interrupted")
 	}
 }
@@ -132,7 +146,7 @@ func runWithCluster(ctx context.Context, m *testing.M) (code int, err error) {
 		return 1, err
 	}
 	begun := time.Now()
-	bed, err := testbed.Up(ctx, testbed.Options{
+	bed, err := up(ctx, testbed.Options{
 		Name: "e2e", Dir: runDir, Bin: os.Getenv("WHERRY_BIN"), Members: len(Members), Nodes: len(Nodes), ReadyTimeout: Patience,
 		MemberConfig: memberConfig + "authentication-config: " + Shared.Providers + "\n",
 		NodeConfig:   nodeConfig + "dns-upstream: [" + Upstream + "]\n",
@@ -181,7 +195,7 @@ func removeRunDir(ctx context.Context, dir string) error {
 // createRunDir creates this run's directory. It first removes the remains of killed runs;
 // go test kills a run when its time limit expires.
 func createRunDir(ctx context.Context) (string, error) {
-	base := filepath.Join(cmp.Or(os.Getenv("WHERRY_E2E_DIR"), os.TempDir()), "wherry-e2e-of-")
+	base := filepath.Join(os.TempDir(), "wherry-e2e-of-")
 	old, err := filepath.Glob(base + "*")
 	if err != nil {
 		return "", err
@@ -200,7 +214,11 @@ func createRunDir(ctx context.Context) (string, error) {
 		}
 	}
 	dir := base + strconv.Itoa(os.Getpid())
-	return dir, os.Mkdir(dir, 0o700)
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return "", err
+	}
+	// testbed.Down removes an empty directory together with its last testbed, while another test may be creating the next.
+	return dir, os.WriteFile(filepath.Join(dir, "in-use"), nil, 0o600)
 }
 
 // loadImages loads the test images on every node.

@@ -8,7 +8,7 @@ import (
 )
 
 func newGatewayBed(t *testing.T, name string) fixture.GatewayBed {
-	b := fixture.GatewayBed{newIngressBed(t, name)}
+	b := fixture.GatewayBed{IngressBed: newIngressBed(t, name)}
 	b.Wherry("", "-n", "kube-system", "patch", "configmap", "wherry", "-p",
 		`{"data": {"load-balancer-addresses": "`+fixture.GatewayPool+`"}}`)
 	b.Wherry("", "ingress", "install-gateway-api", "--timeout=10m")

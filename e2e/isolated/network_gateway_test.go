@@ -28,11 +28,11 @@ func TestGateways(t *testing.T) {
 	b := newGatewayBed(t, "gateways")
 	m := newGatewayManual(b)
 	b.RunSteps([]fixture.GatewayStep{
-		{"manifests", m.manifests},
-		{"home", m.home},
-		{"login", m.login},
-		{"canary and rollout", m.canary},
-		{"status and why", m.diagnosis},
+		{Name: "manifests", Do: m.manifests},
+		{Name: "home", Do: m.home},
+		{Name: "login", Do: m.login},
+		{Name: "canary and rollout", Do: m.canary},
+		{Name: "status and why", Do: m.diagnosis},
 	})
 }
 
@@ -124,7 +124,7 @@ func (m gatewayManual) home(b fixture.GatewayBed) {
 	b.AnswersAt(homeInternal, "https://wiki.home.arpa/", "v1")
 	b.AnswersAt(homeExternal, "https://blog.example.com/", "posts")
 	b.AnswersAt(homeExternal, "http://blog.example.com/", "posts") // by the redirect
-	if page, err := b.Get(fixture.Visit{From: testbed.Client, To: homeExternal, Url: "https://wiki.home.arpa/"}); err == nil {
+	if page, err := b.Get(fixture.Visit{From: testbed.Client, To: homeExternal, URL: "https://wiki.home.arpa/"}); err == nil {
 		b.Errorf("the wiki answers at the external address: %s", page)
 	}
 
@@ -148,7 +148,7 @@ func (m gatewayManual) login(b fixture.GatewayBed) {
 // canary follows the canary, and then replaces the pod of the new version. From the promotion on, no request may fail.
 func (m gatewayManual) canary(b fixture.GatewayBed) {
 	blocks := m.commands(b, "A canary", 3)
-	wiki := fixture.Visit{From: testbed.Client, To: homeInternal, Url: "https://wiki.home.arpa/"}
+	wiki := fixture.Visit{From: testbed.Client, To: homeInternal, URL: "https://wiki.home.arpa/"}
 	tester := wiki
 	tester.Canary = "always"
 	m.run(b, blocks[0])

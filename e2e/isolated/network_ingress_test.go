@@ -83,7 +83,7 @@ func awaitAnswer(b *fixture.IngressBed, from, url, want string) {
 	b.Helper()
 	for _, node := range harness.Nodes {
 		harness.Eventually(b, func() error {
-			page, err := b.Get(fixture.Visit{From: from, To: node, Url: url})
+			page, err := b.Get(fixture.Visit{From: from, To: node, URL: url})
 			if err != nil {
 				page = err.Error()
 			}
@@ -246,7 +246,7 @@ func checkRollouts(b *fixture.IngressBed) {
 	var visits []fixture.Visit
 	for _, url := range []string{"http://hello.home.arpa/", "https://secure.home.arpa/"} {
 		for _, node := range harness.Nodes {
-			visits = append(visits, fixture.Visit{From: testbed.Client, To: node, Url: url})
+			visits = append(visits, fixture.Visit{From: testbed.Client, To: node, URL: url})
 		}
 	}
 	for _, r := range []struct {

@@ -71,10 +71,10 @@ func (r release) run(b *fixture.IngressBed, dir, section string) {
 			b.Log("the machine is too busy to pause a rollout after its first step")
 			continue
 		}
-		v := fixture.Visit{From: testbed.Client, To: "n1", Url: "http://wiki.home.arpa/"}
+		v := fixture.Visit{From: testbed.Client, To: "n1", URL: "http://wiki.home.arpa/"}
 		if r.service != "" {
 			ip := b.Wherry("", "get", "service", r.service, "-o", "jsonpath={.spec.clusterIP}")
-			v = fixture.Visit{From: "n1", To: ip, Url: "http://" + ip + "/"}
+			v = fixture.Visit{From: "n1", To: ip, URL: "http://" + ip + "/"}
 		}
 		awaitVersions(b, v, r.served[i])
 		if r.service == "" && i == 0 {
@@ -107,7 +107,7 @@ func awaitVersions(b *fixture.IngressBed, v fixture.Visit, want string) {
 			got[version] = true
 		}
 		if versions := strings.Join(slices.Sorted(maps.Keys(got)), " "); versions != want {
-			return fmt.Errorf("%s serves %q, want %q", v.Url, versions, want)
+			return fmt.Errorf("%s serves %q, want %q", v.URL, versions, want)
 		}
 		return nil
 	})

@@ -4,7 +4,6 @@ package release
 
 import (
 	"errors"
-	"fmt"
 	"io/fs"
 	"net/http"
 	"net/http/httptest"
@@ -66,14 +65,30 @@ func newProject(t *testing.T) project {
 	dir := t.TempDir()
 	server := httptest.NewServer(http.FileServer(http.Dir(filepath.Join(dir, "www"))))
 	t.Cleanup(server.Close)
-	sources, err := filepath.Abs("../..")
+	// Go's cache of test results notices a change only in the files that the test's own process opens.
+	for _, name := range []string{".gitattributes", "go.mod", "docs/packages.md", "packaging/get.sh", "scripts/release.sh",
+		"scripts/version.sh"} {
+		copyFile(t, filepath.Join("../..", name), filepath.Join(dir, name))
+	}
+	p := project{t: t, dir: dir, url: server.URL}
+	p.run("keygen project")
+	return p
+}
+
+// copyFile copies a file with its permissions, and creates its directory.
+func copyFile(t *testing.T, from, to string) {
+	t.Helper()
+	info, err := os.Stat(from)
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := project{t: t, dir: dir, url: server.URL}
-	p.run(fmt.Sprintf(`(cd %q; cp --parents .gitattributes go.mod docs/packages.md packaging/get.sh scripts/{release,version}.sh "$OLDPWD")
-		keygen project`, sources))
-	return p
+	content, err := os.ReadFile(from)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), os.WriteFile(to, content, info.Mode())); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // try runs a bash script in the project's directory.

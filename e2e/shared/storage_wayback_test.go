@@ -19,16 +19,16 @@ func choosing(command, name string) string {
 func TestWayBackFromTheTrash(t *testing.T) {
 	t.Parallel()
 	fixture.FollowManual(&harness.Cluster{T: t, Bed: harness.Shared.Testbed}, "trash", []fixture.Procedure{
-		{"a claim was deleted", []string{fixture.DeleteApplication, "wherry volume undelete photos --evict"}, "newest"},
-		{"its successor was deleted too", []string{
+		{Name: "a claim was deleted", Steps: []string{fixture.DeleteApplication, "wherry volume undelete photos --evict"}, Want: "newest"},
+		{Name: "its successor was deleted too", Steps: []string{
 			fixture.DeleteApplication,
 			fixture.DeleteApplication + " --ignore-not-found",
 			choosing("wherry volume undelete photos --evict", "$volume"),
-		}, "newest"},
-		{"an import", []string{
+		}, Want: "newest"},
+		{Name: "an import", Steps: []string{
 			"wherry scale deploy/photos --replicas=0",
 			"cd $(mktemp -d); echo imported >file; wherry volume import photos . --evict",
-		}, "imported"},
+		}, Want: "imported"},
 	}, func() {})
 }
 
@@ -36,19 +36,19 @@ func TestWayBackFromTheTrash(t *testing.T) {
 func TestForgedClaims(t *testing.T) {
 	t.Parallel()
 	d := &harness.Cluster{T: t, Bed: harness.Shared.Testbed}
-	victim := fixture.Site{Cluster: d, Name: harness.Namespace(t)}
-	victim.Run("cd $(mktemp -d); echo secret >file; wherry volume import photos . --size 16Mi --node n1")
-	volume := victim.Run("wherry get pvc photos -o jsonpath={.spec.volumeName}")
+	victim := fixture.Site{Cluster: d, Namespace: harness.Namespace(t)}
+	victim.Do("cd $(mktemp -d); echo secret >file; wherry volume import photos . --size 16Mi --node n1")
+	volume := victim.Do("wherry get pvc photos -o jsonpath={.spec.volumeName}")
 	const forged = `
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: {name: %s, annotations: {%s}}
 spec: {volumeName: %s, accessModes: [ReadWriteOnce], resources: {requests: {storage: 16Mi}}}
 ---`
-	taker := fixture.Site{d, "taker", fmt.Sprintf(forged, "named", "", volume) +
+	taker := fixture.Site{Cluster: d, Namespace: "taker", Manifests: fmt.Sprintf(forged, "named", "", volume) +
 		fmt.Sprintf(forged, "bound", `pv.kubernetes.io/bind-completed: "yes"`, volume)}
 	taker.Sync()
-	t.Cleanup(func() { harness.CleanUp(t, "", "delete", "namespace", taker.Name) })
+	t.Cleanup(func() { harness.CleanUp(t, "", "delete", "namespace", taker.Namespace) })
 	refuses := func(commands ...string) {
 		t.Helper()
 		for _, claim := range []string{"named", "bound"} {
@@ -60,27 +60,28 @@ spec: {volumeName: %s, accessModes: [ReadWriteOnce], resources: {requests: {stor
 	const fill = "import CLAIM $(mktemp -d) --node n1"
 	refuses(fill, "export CLAIM -", "move CLAIM n2")
 
-	victim.Run(`wherry patch pv ` + volume + ` -p '{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}'
+	victim.Do(`wherry patch pv ` + volume + ` -p '{"spec": {"persistentVolumeReclaimPolicy": "Retain"}}'
 		wherry delete pvc/photos pv/` + volume)
-	d.Says(testbed.Client, "retained, volume "+volume, "wherry", "-n", victim.Name, "volume", "list")
+	d.Says(testbed.Client, "retained, volume "+volume, "wherry", "-n", victim.Namespace, "volume", "list")
 	refuses(fill)
-	got := victim.Run("wherry volume undelete photos >/dev/null 2>&1; wherry volume export photos - 2>/dev/null | tar -xO ./file")
+	got := victim.Do("wherry volume undelete photos >/dev/null 2>&1; wherry volume export photos - 2>/dev/null | tar -xO ./file")
 	if got != "secret" {
 		t.Errorf("the victim's claim has %q, want its data", got)
 	}
-	victim.Run(`wherry patch pv ` + volume + ` -p '{"spec": {"persistentVolumeReclaimPolicy": "Delete"}}'`)
+	victim.Do(`wherry patch pv ` + volume + ` -p '{"spec": {"persistentVolumeReclaimPolicy": "Delete"}}'`)
 }
 
 // TestDamagedClaimIsRepaired deletes the pod of a damaged claim, whose successor is there at once.
 func TestDamagedClaimIsRepaired(t *testing.T) {
 	t.Parallel()
-	s := fixture.Site{&harness.Cluster{T: t, Bed: harness.Shared.Testbed}, harness.Namespace(t), fixture.Photos}
+	s := fixture.Site{Cluster: &harness.Cluster{T: t, Bed: harness.Shared.Testbed}, Namespace: harness.Namespace(t),
+		Manifests: fixture.Photos}
 	s.Send("apply")
 	s.Write("saved")
 	const device = `/sys/fs/ext4/$(wherry exec deploy/photos -- cat /proc/mounts | sed -n 's,^/dev/\(loop[0-9]*\) /data .*,\1,p')`
-	s.Run("wherry exec deploy/photos -- sync; echo test >" + device + "/trigger_fs_error; wherry delete pod --all")
+	s.Do("wherry exec deploy/photos -- sync; echo test >" + device + "/trigger_fs_error; wherry delete pod --all")
 	s.Reads("saved")
-	if count := s.Run("cat " + device + "/errors_count"); count != "0" {
+	if count := s.Do("cat " + device + "/errors_count"); count != "0" {
 		t.Errorf("the next pod has a file system with %s errors, want it repaired", count)
 	}
 }

@@ -35,14 +35,14 @@ volumes: {data: {}}`,
 	})
 	t.Cleanup(func() { harness.CleanUp(t, "", "delete", "namespace", "compose-commands") })
 	const rows = "compose exec web wget -qO- my_db:8000/rows"
-	c.Run("compose up -d --size 16Mi", "seed  Copied", "my_db-1  Healthy", "fill-1  Exited", "web-1  Started")
+	c.Do("compose up -d --size 16Mi", "seed  Copied", "my_db-1  Healthy", "fill-1  Exited", "web-1  Started")
 	c.Await(rows, "seed\nfirst\n")
-	if before, after := c.Run("compose ps -aq"), c.Run("compose up -d &>/dev/null; compose ps -aq"); before != after {
+	if before, after := c.Do("compose ps -aq"), c.Do("compose up -d &>/dev/null; compose ps -aq"); before != after {
 		t.Errorf("an unchanged up has replaced pods:\n%s\n\n%s", before, after)
 	}
-	c.Run("compose ps -a; compose ls; compose logs my_db", "Exited (0)", "(healthy)", "compose_commands", "my_db-1  | serving")
-	c.Run(`compose exec web sh -c 'exit 3' || echo "code $?"`, "code 3")
-	c.Run(`echo in | compose run --rm --no-deps web sh -c 'cat; exit 4' || echo "code $?"`, "in\n", "code 4")
-	c.Run("compose down; WORD=second compose up -d", "my_db-1  Removed", "web-1  Started")
+	c.Do("compose ps -a; compose ls; compose logs my_db", "Exited (0)", "(healthy)", "compose_commands", "my_db-1  | serving")
+	c.Do(`compose exec web sh -c 'exit 3' || echo "code $?"`, "code 3")
+	c.Do(`echo in | compose run --rm --no-deps web sh -c 'cat; exit 4' || echo "code $?"`, "in\n", "code 4")
+	c.Do("compose down; WORD=second compose up -d", "my_db-1  Removed", "web-1  Started")
 	c.Await(rows, "seed\nfirst\nseed\nsecond\n")
 }

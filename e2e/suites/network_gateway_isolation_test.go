@@ -38,7 +38,7 @@ const olderModule = "WHERRY_OLDER_GATEWAY_API"
 // newBedToAttack returns a cluster without the definitions. Its applications run on the client host, so that no fault stops them.
 func newBedToAttack(t *testing.T, name string) fixture.GatewayBed {
 	d := &harness.Cluster{T: t, Bed: harness.OwnBed(t, name, 1, len(harness.Nodes), "")}
-	b := fixture.GatewayBed{&fixture.IngressBed{Cluster: d, Roots: x509.NewCertPool()}}
+	b := fixture.GatewayBed{IngressBed: &fixture.IngressBed{Cluster: d, Roots: x509.NewCertPool()}}
 	b.Connect()
 	b.Wherry("", "-n", "kube-system", "create", "configmap", "wherry", "--from-literal=node-monitor-grace-period=10m",
 		"--from-literal=load-balancer-addresses="+fixture.GatewayPool)
@@ -113,7 +113,7 @@ func createHome(b fixture.GatewayBed) {
 
 // replyAt returns the page for a URL at an address, or the status or the error.
 func replyAt(b fixture.GatewayBed, address, url string) string {
-	page, err := b.Get(fixture.Visit{From: testbed.Client, To: address, Url: url})
+	page, err := b.Get(fixture.Visit{From: testbed.Client, To: address, URL: url})
 	if err != nil {
 		return err.Error()
 	}
@@ -133,18 +133,18 @@ func TestGatewayIsolation(t *testing.T) {
 	b.Wherry("", "ingress", "install-gateway-api")
 	p := probers{outer: startProber(b, outerAddress), inner: startProber(b, innerAddress)}
 	steps := []fixture.GatewayStep{
-		{"first Gateways", createHome},
-		{"recreated in either order", p.recreate},
-		{"the external address has no owner", p.ownerAbsent},
-		{"the external address is requested twice", p.requestedTwice},
-		{"a node is cut off", p.cutOff},
-		{"boot without the control plane", p.boot},
-		{"boot with old service rules and new routes", p.bootWithOldRules},
+		{Name: "first Gateways", Do: createHome},
+		{Name: "recreated in either order", Do: p.recreate},
+		{Name: "the external address has no owner", Do: p.ownerAbsent},
+		{Name: "the external address is requested twice", Do: p.requestedTwice},
+		{Name: "a node is cut off", Do: p.cutOff},
+		{Name: "boot without the control plane", Do: p.boot},
+		{Name: "boot with old service rules and new routes", Do: p.bootWithOldRules},
 	}
 	for i, step := range steps {
-		steps[i].Run = func(b fixture.GatewayBed) {
+		steps[i].Do = func(b fixture.GatewayBed) {
 			defer neverSawInternal(b, p.outer)
-			step.Run(b)
+			step.Do(b)
 			p.bothServe(b)
 		}
 	}
@@ -293,8 +293,8 @@ func (p probers) bootWithOldRules(b fixture.GatewayBed) {
 // TestGatewayDefinitions follows a cluster from a user's older definitions to none, and to the current ones.
 func TestGatewayDefinitions(t *testing.T) {
 	newBedToAttack(t, "definitions").RunSteps([]fixture.GatewayStep{
-		{"older definitions", olderDefinitions},
-		{"the command leaves them alone", func(b fixture.GatewayBed) {
+		{Name: "older definitions", Do: olderDefinitions},
+		{Name: "the command leaves them alone", Do: func(b fixture.GatewayBed) {
 			version := func() string {
 				return b.Wherry("", "get", "crd", "httproutes.gateway.networking.k8s.io", "-o", "jsonpath={.metadata.annotations}")
 			}
@@ -305,12 +305,12 @@ func TestGatewayDefinitions(t *testing.T) {
 			}
 			homeServes(b)
 		}},
-		{"deleted definitions", func(b fixture.GatewayBed) {
+		{Name: "deleted definitions", Do: func(b fixture.GatewayBed) {
 			b.Wherry("", "delete", "crd", "--all")
 			harness.Eventually(b, b.CheckUnused)
 			awaitOutcome(b, startProber(b, innerAddress), noAnswer)
 		}},
-		{"current definitions", func(b fixture.GatewayBed) {
+		{Name: "current definitions", Do: func(b fixture.GatewayBed) {
 			b.Wherry("", "ingress", "install-gateway-api")
 			createHome(b)
 			homeServes(b)
@@ -415,12 +415,12 @@ func TestGatewayTenants(t *testing.T) {
 		})
 	}
 	b.RunSteps([]fixture.GatewayStep{
-		{"rights", attackRights},
-		{"listeners", attackListeners},
-		{"references", attackReferences},
-		{"Ingress", attackByIngress},
-		{"invalid input", attackByInvalidInput},
-		{"size and number", attackBySize},
+		{Name: "rights", Do: attackRights},
+		{Name: "listeners", Do: attackListeners},
+		{Name: "references", Do: attackReferences},
+		{Name: "Ingress", Do: attackByIngress},
+		{Name: "invalid input", Do: attackByInvalidInput},
+		{Name: "size and number", Do: attackBySize},
 	})
 }
 

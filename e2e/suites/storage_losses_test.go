@@ -96,8 +96,8 @@ func (p lossProcedure) follow(t *testing.T, name string) {
 	l := &loss{Cluster: harness.WithBusybox(t, harness.OwnBed(t, name, p.members, p.nodes, ""))}
 	l.Sh(testbed.Client, fixture.Unscheduled)
 	for i := range p.steps {
-		s := fixture.Site{l.Cluster, fmt.Sprint("apply-after-step-", i+1), p.manifests}
-		s.Run("wherry create namespace " + s.Name)
+		s := fixture.Site{Cluster: l.Cluster, Namespace: fmt.Sprint("apply-after-step-", i+1), Manifests: p.manifests}
+		s.Do("wherry create namespace " + s.Namespace)
 		l.sites = append(l.sites, s)
 	}
 	if p.before != nil {
@@ -105,7 +105,7 @@ func (p lossProcedure) follow(t *testing.T, name string) {
 	}
 	l.Sh(testbed.Client, "wherry cordon -l kubernetes.io/hostname; wherry uncordon n1")
 	for _, s := range l.sites {
-		s.Soon(testbed.Client, "", "wherry", "-n", s.Name, "get", "serviceaccount/default")
+		s.Soon(testbed.Client, "", "wherry", "-n", s.Namespace, "get", "serviceaccount/default")
 		s.Sync()
 	}
 	l.write("saved")
@@ -119,7 +119,7 @@ func (p lossProcedure) follow(t *testing.T, name string) {
 		l.sites[i].Sync()
 	}
 	for _, s := range l.sites {
-		t.Run(s.Name, func(t *testing.T) {
+		t.Run(s.Namespace, func(t *testing.T) {
 			s := s.In(t)
 			s.Reads(p.want)
 			s.Sync() // a pod without a controller may have gone with its node
@@ -134,7 +134,7 @@ func (p lossProcedure) follow(t *testing.T, name string) {
 func (l *loss) write(text string) {
 	for _, s := range l.sites {
 		s.Write(text)
-		s.Run("wherry exec deploy/photos -- sync")
+		s.Do("wherry exec deploy/photos -- sync")
 	}
 }
 
@@ -179,7 +179,7 @@ func (l *loss) replaceDisk() { l.Sh("n1", "mkdir -p "+volumeDir+"/volumes") }
 
 func (l *loss) restoreClaims() {
 	for _, s := range l.sites {
-		l.Log(s.Run("wherry backup restore photos"))
+		l.Log(s.Do("wherry backup restore photos"))
 	}
 }
 
@@ -233,14 +233,14 @@ func (l *loss) restoreExport() {
 	l.Sh("c1", "wherry cluster restore state --passphrase-file - <<<secret")
 	l.Start("c1")
 	for _, s := range l.sites {
-		l.Says(testbed.Client, "retained, volume", "wherry", "-n", s.Name, "volume", "list")
+		l.Says(testbed.Client, "retained, volume", "wherry", "-n", s.Namespace, "volume", "list")
 	}
 }
 
 func (l *loss) undeleteClaims() {
 	l.sites[0].AwaitPod("deploy/photos") // with an empty volume
 	for _, s := range l.sites {
-		l.Log(s.Run("wherry volume undelete photos --evict"))
+		l.Log(s.Do("wherry volume undelete photos --evict"))
 	}
 }
 
@@ -256,6 +256,6 @@ func (l *loss) restoreCluster() {
 }
 
 func (l *loss) joinSecondNode() {
-	l.sites[0].Run("wherry wait --timeout=5m --for=jsonpath={.status.phase}=Bound pvc/music")
+	l.sites[0].Do("wherry wait --timeout=5m --for=jsonpath={.status.phase}=Bound pvc/music")
 	l.join("n2", "")
 }

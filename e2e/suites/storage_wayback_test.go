@@ -25,9 +25,11 @@ func TestOffsiteWayBack(t *testing.T) {
 	t.Run("every kind on the server's side", func(t *testing.T) { roundTripOnServer(everyKind(t, d, "server-side")) })
 	t.Run("every kind on the client's side", func(t *testing.T) { roundTripOnClient(everyKind(t, d, "client-side")) })
 	fixture.FollowManual(d, "backup", []fixture.Procedure{
-		{"a namespace was deleted", []string{deleteNamespace, "wherry backup restore --evict"}, "newest"},
-		{"a claim was deleted long ago", []string{fixture.DeleteApplication + purge, "wherry backup restore photos --evict"}, "saved"},
-		{"a program has destroyed its data", []string{"true", "wherry backup restore photos --at $backup --evict"}, "saved"},
+		{Name: "a namespace was deleted", Steps: []string{deleteNamespace, "wherry backup restore --evict"}, Want: "newest"},
+		{Name: "a claim was deleted long ago", Steps: []string{fixture.DeleteApplication + purge, "wherry backup restore photos --evict"},
+			Want: "saved"},
+		{Name: "a program has destroyed its data", Steps: []string{"true", "wherry backup restore photos --at $backup --evict"},
+			Want: "saved"},
 	}, func() { d.Sh(testbed.Client, "wherry backup now") })
 }
 
@@ -44,32 +46,34 @@ spec:
 
 // everyKind returns a site whose manifests have objects of every kind. Its namespace exists, and is empty.
 func everyKind(t *testing.T, d *harness.Cluster, name string) fixture.Site {
-	s := fixture.Site{d, name, string(harness.Must(os.ReadFile("../testdata/wayback/everykind.yaml"))(t))}.In(t)
+	s := fixture.Site{Cluster: d, Namespace: name,
+		Manifests: string(harness.Must(os.ReadFile("../testdata/wayback/everykind.yaml"))(t))}.In(t)
 	transient := []string{"Event", "Lease", "PodCertificateRequest"}
-	served := s.Run("wherry api-resources --namespaced --verbs=create,list --no-headers | awk '{ print $NF }'")
+	served := s.Do("wherry api-resources --namespaced --verbs=create,list --no-headers | awk '{ print $NF }'")
 	for kind := range strings.FieldsSeq(served) {
 		if !slices.Contains(transient, kind) && !strings.Contains(s.Manifests, "\nkind: "+kind+"\n") {
 			t.Errorf("everykind.yaml lacks the kind %s", kind)
 		}
 	}
-	s.Run("wherry create namespace " + name + "; wherry wait --timeout=5m --for=create serviceaccount/default")
+	s.Do("wherry create namespace " + name + "; wherry wait --timeout=5m --for=create serviceaccount/default")
 	return s
 }
 
 // backUpAndDelete backs up the site of everyKind, and deletes its namespace.
 func backUpAndDelete(s fixture.Site) {
 	s.Helper()
-	s.Run("wherry wait --timeout=5m --for=condition=Ready pod/a; wherry backup now a; wherry backup now cluster")
-	s.Run("wherry delete --timeout=5m namespace " + s.Name)
+	s.Do("wherry wait --timeout=5m --for=condition=Ready pod/a; wherry backup now a; wherry backup now cluster")
+	s.Do("wherry delete --timeout=5m namespace " + s.Namespace)
 }
 
 // roundTripOnServer restores objects that were applied on the server's side. The claim comes from the trash.
 func roundTripOnServer(s fixture.Site) {
 	s.Sync()
-	port := s.Run("wherry get service a -o jsonpath={.spec.ports[1].nodePort}")
+	port := s.Do("wherry get service a -o jsonpath={.spec.ports[1].nodePort}")
 	backUpAndDelete(s)
 	s.Sh(testbed.Client, "wherry -n default create service nodeport taker --tcp=80 --node-port="+port)
-	s.Prints(`(?s)service/a gets new values for [^\n]*spec.ports\[1\].nodePort.*brought back volume`, "wherry backup restore -n "+s.Name)
+	s.Prints(`(?s)service/a gets new values for [^\n]*spec.ports\[1\].nodePort.*brought back volume`,
+		"wherry backup restore -n "+s.Namespace)
 	s.Matches(harness.GitOps)
 
 	s.Manifests = regexp.MustCompile(`(?m)^.* # later\n`).ReplaceAllString(s.Manifests, "")
@@ -85,6 +89,6 @@ func roundTripOnServer(s fixture.Site) {
 func roundTripOnClient(s fixture.Site) {
 	s.Send("apply")
 	backUpAndDelete(s)
-	s.Prints("restored backup", "wherry backup restore --at 2999-01-01 -n "+s.Name)
+	s.Prints("restored backup", "wherry backup restore --at 2999-01-01 -n "+s.Namespace)
 	s.Matches("")
 }

@@ -34,8 +34,8 @@ func composeBed(t *testing.T, name string) *harness.Cluster {
 // checkClosed checks that a network command works in one service, and gets no answer in a service of another network.
 func checkClosed(c *fixture.ComposeDir, member string, other *fixture.ComposeDir, outsider, command string) {
 	c.Helper()
-	c.Run("compose exec " + member + " " + command)
-	other.Run("compose exec "+outsider+" sh -c 'busybox timeout 5 "+command+" || echo closed'", "closed")
+	c.Do("compose exec " + member + " " + command)
+	other.Do("compose exec "+outsider+" sh -c 'busybox timeout 5 "+command+" || echo closed'", "closed")
 }
 
 // pushShopImages serves images of Debian's PostgreSQL, Redis and nginx that behave like the usual ones: they have
@@ -163,33 +163,33 @@ func TestComposeApplication(t *testing.T) {
 		d.Check(browse(d, "80", "/cgi-bin/rows?"+word, want))
 	}
 
-	c.Run("compose up -d --size 512Mi --wait", "Pulled", `app: host path "/var/tmp/shop/uploads", writable`, "shop_db-1  Healthy",
+	c.Do("compose up -d --size 512Mi --wait", "Pulled", `app: host path "/var/tmp/shop/uploads", writable`, "shop_db-1  Healthy",
 		"migrate-1  Exited", "app-1  Started", "is not backed up")
 	visit("hello rows= cache= photo")
 	add("a", "rows=a cache=a")
 	harness.Eventually(t, func() error { return browse(d, "8081", "/", "the shop") })
-	if list := c.Run("wherry ingress list -A"); strings.Contains(list, "Problems") {
+	if list := c.Do("wherry ingress list -A"); strings.Contains(list, "Problems") {
 		t.Errorf("the ingress reports problems:\n%s", list)
 	}
-	c.Run("wherry -n shop get pvc -o name", "db-data", "redis-data")
+	c.Do("wherry -n shop get pvc -o name", "db-data", "redis-data")
 
 	t.Log("networks")
 	c.Await("compose exec static wget -qO- app:8000/index.html", "the shop")
-	c.Run("compose exec app redis-cli -h redis ping", "PONG")
-	redis := c.Run("wherry -n shop get pod -l compose.wherry.dev/service=redis -o jsonpath={..podIP}")
+	c.Do("compose exec app redis-cli -h redis ping", "PONG")
+	redis := c.Do("wherry -n shop get pod -l compose.wherry.dev/service=redis -o jsonpath={..podIP}")
 	checkClosed(c, "app", c, "static", "redis-cli -h "+redis+" ping")
 	checkClosed(c, "app", c, "redis", "wget -qO- static/")
 
 	t.Log("up again, and a changed variable")
-	before := c.Run(pods)
-	c.Run("compose up -d; "+runs, "app-1  Running", "\n1")
-	if after := c.Run(pods); after != before {
+	before := c.Do(pods)
+	c.Do("compose up -d; "+runs, "app-1  Running", "\n1")
+	if after := c.Do(pods); after != before {
 		t.Errorf("an unchanged up has replaced pods:\n%s\n\n%s", before, after)
 	}
-	before = c.Run(pods + " shop_db redis static")
-	c.Run("sed -i s/hello/welcome/ .env; compose up -d", "app-1  Recreate")
+	before = c.Do(pods + " shop_db redis static")
+	c.Do("sed -i s/hello/welcome/ .env; compose up -d", "app-1  Recreate")
 	visit("welcome rows=a cache=a")
-	if after := c.Run(pods + " shop_db redis static"); after != before {
+	if after := c.Do(pods + " shop_db redis static"); after != before {
 		t.Errorf("a variable of app has replaced other pods:\n%s\n\n%s", before, after)
 	}
 
@@ -206,11 +206,11 @@ func TestComposeApplication(t *testing.T) {
 	c.Await("compose ps shop_db", "(healthy)")
 
 	t.Log("stop, start, restart, down and up")
-	c.Run("compose stop; compose ps -a app; compose start", "app-1  Stopped", "Exited", "app-1  Started")
-	c.Run("compose restart shop_db", "shop_db-1  Stopped", "shop_db-1  Started")
+	c.Do("compose stop; compose ps -a app; compose start", "app-1  Stopped", "Exited", "app-1  Started")
+	c.Do("compose restart shop_db", "shop_db-1  Stopped", "shop_db-1  Started")
 	visit("rows=a cache=a")
-	c.Run("compose down; wherry -n shop get pods,services,ingresses,secrets", "No resources found")
-	c.Run("compose up -d")
+	c.Do("compose down; wherry -n shop get pods,services,ingresses,secrets", "No resources found")
+	c.Do("compose up -d")
 	visit("rows=a cache=a")
 	add("b", "rows=ab cache=ab")
 
@@ -222,8 +222,8 @@ func TestComposeApplication(t *testing.T) {
 	if command == nil {
 		t.Fatalf("backup list does not name the bind mount:\n%s", list)
 	}
-	c.Run("cd /; "+command[1]+" --size 64Mi", "app-1  Stopped", "uploads  Copied", "app-1  Started")
-	c.Run("rm -r uploads; compose up -d", "app-1  Running")
+	c.Do("cd /; "+command[1]+" --size 64Mi", "app-1  Stopped", "uploads  Copied", "app-1  Started")
+	c.Do("rm -r uploads; compose up -d", "app-1  Running")
 	visit("rows=ab cache=ab photo")
 
 	t.Log("backup and restore")
@@ -231,18 +231,18 @@ func TestComposeApplication(t *testing.T) {
 		t.Errorf("a bind mount is left:\n%s", list)
 	}
 	add("c", "rows=abc")
-	c.Run("wherry -n shop backup restore db-data --evict")
+	c.Do("wherry -n shop backup restore db-data --evict")
 	visit("rows=ab cache=abc photo")
 
 	t.Log("down -v, and back from the trash")
-	volumes := strings.Fields(c.Run("wherry -n shop get pvc db-data redis-data -o jsonpath={..volumeName}"))
-	c.Run("compose down -v", "uploads  Kept", "db-data  Removed")
+	volumes := strings.Fields(c.Do("wherry -n shop get pvc db-data redis-data -o jsonpath={..volumeName}"))
+	c.Do("compose down -v", "uploads  Kept", "db-data  Removed")
 	d.AwaitTrash(volumes...)
-	c.Run("wherry -n shop volume undelete db-data --from " + volumes[0] + "; compose up -d --size 64Mi")
+	c.Do("wherry -n shop volume undelete db-data --from " + volumes[0] + "; compose up -d --size 64Mi")
 	visit("rows=ab cache= photo")
 
 	t.Log("the namespace is lost")
-	c.Run("wherry backup now; wherry delete namespace shop; wherry backup restore --namespace shop --at 1s; compose up -d")
+	c.Do("wherry backup now; wherry delete namespace shop; wherry backup restore --namespace shop --at 1s; compose up -d")
 	visit("welcome rows=ab cache= photo")
 }
 
@@ -261,7 +261,7 @@ services:
 	web: {` + idleService + `, depends_on: {migrate: {condition: service_completed_successfully}}}
 volumes: {data: {}}`,
 	})
-	sums := c.Run("mkdir files; head -c 60M /dev/urandom >files/big; echo last >files/z; cat files/* settings | md5sum")
+	sums := c.Do("mkdir files; head -c 60M /dev/urandom >files/big; echo last >files/z; cat files/* settings | md5sum")
 	for i, moment := range []string{
 		"wherry get namespace $COMPOSE_PROJECT_NAME",
 		"wherry get pv -o yaml | grep Receiving",
@@ -269,7 +269,7 @@ volumes: {data: {}}`,
 		"grep 'db-1  Started' log",
 		"grep 'migrate-1  Started' log",
 	} {
-		c.Run(fmt.Sprintf(`export COMPOSE_PROJECT_NAME=killed-%d; : >log
+		c.Do(fmt.Sprintf(`export COMPOSE_PROJECT_NAME=killed-%d; : >log
 			wherry compose up -d --size 128Mi 2>log & up=$!
 			until %s &>/dev/null || ! kill -0 $up; do sleep 0.01; done; kill -KILL $up || true; wait
 			compose up -d --size 128Mi
@@ -292,9 +292,9 @@ volumes: {data: {}}
 networks: {proxy: {external: true}}`})
 
 	t.Log("Docker's volume")
-	home.Run("install -D -o 70 /dev/stdin /var/lib/docker/volumes/home_data/_data/rows <<<docker")
-	home.Run("! compose up -d --size 16Mi; ! wherry get namespace home", "--import=data", "not found")
-	home.Run("compose up -d --size 16Mi --import; compose exec db stat -c 'owner %u' /data/rows", "owner 70")
+	home.Do("install -D -o 70 /dev/stdin /var/lib/docker/volumes/home_data/_data/rows <<<docker")
+	home.Do("! compose up -d --size 16Mi; ! wherry get namespace home", "--import=data", "not found")
+	home.Do("compose up -d --size 16Mi --import; compose exec db stat -c 'owner %u' /data/rows", "owner 70")
 
 	t.Log("network_mode: service")
 	home.Await("compose exec torrent wget -qO- 127.0.0.1:81/passwd", "root:")
@@ -302,27 +302,27 @@ networks: {proxy: {external: true}}`})
 	home.Await("compose exec torrent wget -qO- db/rows", "docker")
 
 	t.Log("a renamed volume")
-	home.Run("sed -i 's/\\[data:/[moved:/; s/{data:/{moved:/' compose.yaml; ! compose up -d", "--import=moved")
-	home.Run("compose up -d --size 16Mi --import; compose exec db cat /data/rows", "docker")
+	home.Do("sed -i 's/\\[data:/[moved:/; s/{data:/{moved:/' compose.yaml; ! compose up -d", "--import=moved")
+	home.Do("compose up -d --size 16Mi --import; compose exec db cat /data/rows", "docker")
 
 	t.Log("a hostile file")
 	const objects = "wherry -n home get deployments,services,secrets,networkpolicies,pvc,configmaps -o " +
 		"jsonpath='{range .items[*]}{.metadata.uid}/{.metadata.generation} {end}'"
-	before := home.Run(objects)
+	before := home.Do(objects)
 	evil := fixture.NewComposeDir(d, "n1", "evil", map[string]string{"compose.yaml": `
 services:
 	db: {` + idleService + `, hostname: db.home, volumes: ['/:/host:ro', up:/a, out:/b], cap_add: [SYS_ADMIN],
 		networks: [default, proxy]}
 volumes: {up: {name: ../home/moved}, out: {name: ../../docker/volumes/home_data}}
 networks: {proxy: {external: true}}`})
-	evil.Run("! compose -p kube-system up -d; ! compose -p default down", "is reserved", "was not created for")
-	evil.Run("compose up -d --size 16Mi", "capability SYS_ADMIN", `host path "/", read-only`, "Created", "db-1  Started")
-	evil.Run("compose exec db find /a /b | xargs echo found; echo end", "found /a /b\nend")
+	evil.Do("! compose -p kube-system up -d; ! compose -p default down", "is reserved", "was not created for")
+	evil.Do("compose up -d --size 16Mi", "capability SYS_ADMIN", `host path "/", read-only`, "Created", "db-1  Started")
+	evil.Do("compose exec db find /a /b | xargs echo found; echo end", "found /a /b\nend")
 	evil.Await("compose exec db wget -qO- vpn:81/passwd", "root:") // the shared network is named
-	db := home.Run("wherry -n home get pod -l compose.wherry.dev/service=db -o jsonpath={..podIP}")
+	db := home.Do("wherry -n home get pod -l compose.wherry.dev/service=db -o jsonpath={..podIP}")
 	checkClosed(home, "torrent", evil, "db", "wget -qO- "+db+"/rows")
-	evil.Run("compose down -v")
-	if after := home.Run(objects); after != before {
+	evil.Do("compose down -v")
+	if after := home.Do(objects); after != before {
 		t.Errorf("the hostile project has changed objects of another:\n%s\n%s", before, after)
 	}
 
@@ -338,16 +338,16 @@ services:
 	test: {build: ., restart: 'no', command: [sh, -c, 'echo tested; exit 5']}
 	db: {image: BUSYBOX, command: [sh, -c, 'trap exit TERM; echo serving; sleep 9999 & wait']}`,
 	})
-	ci.Run(`PATH=$PWD/bin:$PATH; compose up --exit-code-from test || echo "code $?"`,
+	ci.Do(`PATH=$PWD/bin:$PATH; compose up --exit-code-from test || echo "code $?"`,
 		"building", "| tested", "test-1 exited with code 5", "db-1  Stopped", "code 5")
-	ci.Run(`wherry compose up db &>log & up=$!
+	ci.Do(`wherry compose up db &>log & up=$!
 		until grep -qs serving log || ! kill -0 $up; do sleep 0.1; done; kill -INT $up; wait $up || echo "code $?"; cat log`,
 		"code 130", "db-1  | serving", "db-1  Stopped")
 
 	t.Log("Pod Security")
 	d.Sh(testbed.Client, `wherry -n kube-system patch configmap wherry -p '{"data": {"default-pod-security-level": "baseline"}}'`)
-	refusal := evil.Run("! compose -p strict up -d --size 16Mi", "PodSecurity")
-	evil.Run(regexp.MustCompile("run `(.*)`").FindStringSubmatch(refusal)[1]+"; compose -p strict up -d --size 16Mi", "db-1  Started")
+	refusal := evil.Do("! compose -p strict up -d --size 16Mi", "PodSecurity")
+	evil.Do(regexp.MustCompile("run `(.*)`").FindStringSubmatch(refusal)[1]+"; compose -p strict up -d --size 16Mi", "db-1  Started")
 }
 
 // TestComposeSpeed compares `up -d` for five services, whose images are present, with `apply` and `wait` for the converted
@@ -362,19 +362,19 @@ func TestComposeSpeed(t *testing.T) {
 	c := fixture.NewComposeDir(d, testbed.Client, "speed", map[string]string{"compose.yaml": file})
 	times := map[string][]time.Duration{}
 	measure := func(name, command string) {
-		text := c.Run("began=$(date +%s%N); { " + command + "; } >log 2>&1 || { cat log; false; }; echo $(($(date +%s%N) - began))")
+		text := c.Do("began=$(date +%s%N); { " + command + "; } >log 2>&1 || { cat log; false; }; echo $(($(date +%s%N) - began))")
 		nanoseconds, err := strconv.ParseInt(text, 10, 64)
 		d.Check(err)
 		times[name] = append(times[name], time.Duration(nanoseconds))
 	}
 	for i := range rounds {
-		c.Run(fmt.Sprintf("compose -p plain-%d convert --node n1 -o plain.yaml", i))
+		c.Do(fmt.Sprintf("compose -p plain-%d convert --node n1 -o plain.yaml", i))
 		measure("apply", fmt.Sprintf("wherry apply -f plain.yaml && "+
 			"wherry -n plain-%d wait --timeout=5m --for=condition=Available deployment --all", i))
-		c.Run(fmt.Sprintf("wherry delete namespace plain-%d", i))
+		c.Do(fmt.Sprintf("wherry delete namespace plain-%d", i))
 		measure("up", fmt.Sprintf("compose -p up-%d up -d --node n1", i))
 		measure("unchanged", fmt.Sprintf("compose -p up-%d up -d", i))
-		c.Run(fmt.Sprintf("wherry delete namespace up-%d", i))
+		c.Do(fmt.Sprintf("wherry delete namespace up-%d", i))
 	}
 	median := func(name string) float64 { return slices.Sorted(slices.Values(times[name]))[rounds/2].Seconds() }
 	t.Logf("medians of %d rounds: apply and wait %.3f s; up -d %.3f s, ratio %.2f; unchanged up -d %.3f s, ratio %.2f", rounds,

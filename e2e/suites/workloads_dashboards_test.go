@@ -30,31 +30,36 @@ func TestDashboards(t *testing.T) {
 	burner := func(family, more string) string { return strings.Replace(rate(family, more), "measured", "burner", 1) }
 	const disk = `,container!="",device=~"/dev.+"`
 	queries := []fixture.Series{
-		{`count(up{job="kube-apiserver"})`, 3, 3}, {`count(up{job=~"kubelet|cadvisor|probes"})`, 6, 6}, {`count(up{job="pods"})`, 1, 1},
-		{burner("container_cpu_usage_seconds_total", `,image!=""`), 0.018, 0.022},
-		{burner("container_cpu_cfs_throttled_periods_total", `,container!=""`) + "/" +
-			burner("container_cpu_cfs_periods_total", ""), 0.5, 1},
-		{rate("container_network_transmit_packets_total", ""), 0.1, 20},
-		{"container_fs_usage_bytes" + pod + "}", 4 << 20, 5 << 20},
-		{`workqueue_adds_total{name="deployment"}`, 1, 1e4}, {`workqueue_queue_duration_seconds_count{name="deployment"}`, 1, 1e4},
-		{`workqueue_depth{name="deployment"}`, 0, 0}, {"scheduler_pod_scheduling_sli_duration_seconds_count", 2, 100},
-		{`apiserver_request_sli_duration_seconds_bucket{verb="LIST",scope="cluster",le="30"}`, 1, 1e4},
-		{"min(min_over_time(up[30s]))", 1, 1},
+		{Selector: `count(up{job="kube-apiserver"})`, From: 3, To: 3},
+		{Selector: `count(up{job=~"kubelet|cadvisor|probes"})`, From: 6, To: 6}, {Selector: `count(up{job="pods"})`, From: 1, To: 1},
+		{Selector: burner("container_cpu_usage_seconds_total", `,image!=""`), From: 0.018, To: 0.022},
+		{Selector: burner("container_cpu_cfs_throttled_periods_total", `,container!=""`) + "/" +
+			burner("container_cpu_cfs_periods_total", ""), From: 0.5, To: 1},
+		{Selector: rate("container_network_transmit_packets_total", ""), From: 0.1, To: 20},
+		{Selector: "container_fs_usage_bytes" + pod + "}", From: 4 << 20, To: 5 << 20},
+		{Selector: `workqueue_adds_total{name="deployment"}`, From: 1, To: 1e4},
+		{Selector: `workqueue_queue_duration_seconds_count{name="deployment"}`, From: 1, To: 1e4},
+		{Selector: `workqueue_depth{name="deployment"}`, From: 0, To: 0},
+		{Selector: "scheduler_pod_scheduling_sli_duration_seconds_count", From: 2, To: 100},
+		{Selector: `apiserver_request_sli_duration_seconds_bucket{verb="LIST",scope="cluster",le="30"}`, From: 1, To: 1e4},
+		{Selector: "min(min_over_time(up[30s]))", From: 1, To: 1},
 	}
 	counted, err := os.ReadFile("/sys/fs/cgroup/blkio/blkio.throttle.io_serviced_recursive")
 	if err == nil && string(counted) == "Total 0\n" {
 		t.Log("this kernel counts no disk traffic with cgroup v1: reads and writes are not checked")
 	} else {
 		queries = append(queries, []fixture.Series{
-			{rate("container_fs_writes_bytes_total", disk), 1e5, 5e6}, {rate("container_fs_writes_total", disk), 0.01, 2000},
-			{rate("container_fs_reads_bytes_total", disk), 0, 5e6}, {rate("container_fs_reads_total", disk), 0, 2000},
+			{Selector: rate("container_fs_writes_bytes_total", disk), From: 1e5, To: 5e6},
+			{Selector: rate("container_fs_writes_total", disk), From: 0.01, To: 2000},
+			{Selector: rate("container_fs_reads_bytes_total", disk), From: 0, To: 5e6},
+			{Selector: rate("container_fs_reads_total", disk), From: 0, To: 2000},
 		}...)
 	}
 	for job, all := range fixture.DashboardSeries(ns) {
 		for _, s := range all {
 			name, conditions, _ := strings.Cut(s.Selector, " ")
 			conditions = regexp.MustCompile(`=(\S*)`).ReplaceAllString("job="+job+" "+conditions, `="$1",`)
-			queries = append(queries, fixture.Series{name + "{" + conditions + "}", s.From, s.To})
+			queries = append(queries, fixture.Series{Selector: name + "{" + conditions + "}", From: s.From, To: s.To})
 		}
 	}
 	for _, q := range queries {

@@ -83,7 +83,7 @@ func newBed(t *testing.T) *bed {
 	if b.old == "" || b.new == "" {
 		t.Skip("$WHERRY_OLD_BIN and $WHERRY_BIN must name the programs of two versions; `make suite NAME=upgrade` sets both")
 	}
-	dir, err := os.MkdirTemp(os.Getenv("WHERRY_E2E_DIR"), "wherry-upgrade-")
+	dir, err := os.MkdirTemp("", "wherry-upgrade-")
 	if err != nil {
 		t.Fatal(err)
 	}

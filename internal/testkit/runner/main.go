@@ -36,7 +36,7 @@ func main() {
 	}
 	// Further signals are ignored, so that a second Ctrl-C does not cut the cleanup short. SIGPIPE means that the reader
 	// of the output has gone, as `tee` does after Ctrl-C.
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
 	code := run(ctx, os.Stdout, os.Args[1], os.Args[2:])
 	stop()
 	os.Exit(code)
@@ -45,6 +45,9 @@ func main() {
 func run(ctx context.Context, out io.Writer, title string, commands []string) int {
 	p := newProgress(out)
 	r, err := runInScratch(ctx, p, commands)
+	if r == passed && p.selectedNoTest() {
+		err = errors.Join(err, errors.New("no test has run; check the name in RUN"))
+	}
 	if err != nil {
 		p.println("runner: " + err.Error())
 	}

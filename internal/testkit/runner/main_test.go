@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -64,12 +65,13 @@ func TestFailureOfAnyCommandFailsTheRun(t *testing.T) {
 		{"all succeed", []string{"echo a", "printf b"}, 0, "a\nb\nrun passed"},
 		{"the first fails", []string{"exit 2", "echo b"}, 1, "b\nrun FAILED"},
 		{"the last is killed", []string{"true", "kill -9 $$"}, 1, "run FAILED"},
+		{"no test is selected", []string{`echo '{"Action": "pass", "Package": "a"}'`}, 1, "ok    a (0s)\nrunner: no test has run"},
 		{"an orphan holds the output open", []string{"sleep 100000 & echo a"}, 0, "a\nrun passed"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			cmd := runner(t, t.TempDir(), tt.commands...)
 			out, _ := cmd.CombinedOutput()
-			if code := cmd.ProcessState.ExitCode(); code != tt.code || !strings.HasPrefix(string(out), tt.want) {
+			if code := cmd.ProcessState.ExitCode(); code != tt.code || !strings.Contains(withoutTimes(string(out)), tt.want) {
 				t.Errorf("exit code %d and output %q, want %d and %q", code, out, tt.code, tt.want)
 			}
 		})
@@ -88,7 +90,7 @@ func TestOnlyItsOwnDirectoriesAreRemoved(t *testing.T) {
 	defer running.Close()
 
 	out, err := runner(t, parent, `basename "$TMPDIR"; ls "$TMPDIR"; touch "$TMPDIR/new"`).CombinedOutput()
-	if err != nil || !strings.HasPrefix(string(out), "wt3\nrun passed") {
+	if err != nil || !strings.Contains(string(out), "wt3\nrun passed") {
 		t.Errorf("the run did not get the empty directory wt3: %v\n%s", err, out)
 	}
 	checkGone(t, parent+"/wt3")
@@ -96,6 +98,18 @@ func TestOnlyItsOwnDirectoriesAreRemoved(t *testing.T) {
 		if _, err := os.Stat(path); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+func TestTestbedsBehindLinksAreLeftAlone(t *testing.T) {
+	dir, foreign := t.TempDir(), t.TempDir()
+	writeFiles(t, dir+"/Test/001/.a.lock", dir+"/Test/001/a/hosts/n1", dir+"/Test/no-lock/hosts/n1", dir+"/Test/.b.lock",
+		foreign+"/.b.lock", foreign+"/b/hosts/n1")
+	if err := errors.Join(os.Symlink(foreign, dir+"/Test/002"), os.Symlink(foreign+"/b", dir+"/Test/b")); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := findTestbeds(dir), []string{dir + "/Test/001/a"}; !slices.Equal(got, want) {
+		t.Errorf("found %v, want %v", got, want)
 	}
 }
 

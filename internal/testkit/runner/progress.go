@@ -183,6 +183,13 @@ func (p *progress) printRunningAfter(silence time.Duration) {
 	p.statusLocked("…", "running "+listed(names))
 }
 
+// selectedNoTest reports whether packages have run, but none of their tests.
+func (p *progress) selectedNoTest() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.packages > 0 && len(p.tests) == 0
+}
+
 // mute discards all further output of commands, because the failures of killed tests mean nothing.
 func (p *progress) mute() {
 	p.mu.Lock()

@@ -54,6 +54,7 @@ func acquireScratch(ctx context.Context, parent string) (*scratch, error) {
 // lockScratch creates the directory, or takes it over from a killed run. It returns nil if the directory belongs to a
 // running runner, to another user or to another program.
 func lockScratch(path string) (*scratch, error) {
+	// Other users must not write here: the cleanup kills the processes that the files of testbeds name.
 	err := os.Mkdir(path, 0o755)
 	if err == nil {
 		err = os.WriteFile(filepath.Join(path, marker), nil, 0o600)
@@ -67,11 +68,6 @@ func lockScratch(path string) (*scratch, error) {
 	lock := tryLock(filepath.Join(path, marker))
 	if lock == nil {
 		return nil, nil
-	}
-	// Like /tmp, because some tests run programs as other users.
-	if err := os.Chmod(path, fs.ModeSticky|0o777); err != nil {
-		lock.Close()
-		return nil, err
 	}
 	return &scratch{path: path, lock: lock}, nil
 }

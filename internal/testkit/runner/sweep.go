@@ -93,19 +93,29 @@ func removeTestbeds(ctx context.Context, dir string) error {
 	return errors.Join(errs...)
 }
 
-// findTestbeds returns the directories of the testbeds in the temporary directories of tests.
+// findTestbeds returns the directories of the testbeds in the temporary directories of tests. It follows no links, which
+// might lead to a person's own testbeds.
 func findTestbeds(dir string) (beds []string) {
-	for _, depth := range []string{"*", "*/*", "*/*/*"} {
-		locks, _ := filepath.Glob(filepath.Join(dir, depth, ".*.lock"))
-		for _, lock := range locks {
-			name := strings.TrimSuffix(strings.TrimPrefix(filepath.Base(lock), "."), ".lock")
-			bed := filepath.Join(filepath.Dir(lock), name)
-			if _, err := os.Stat(filepath.Join(bed, "hosts")); err == nil {
-				beds = append(beds, bed)
-			}
+	const maxDepth = 4
+	_ = fs.WalkDir(os.DirFS(dir), ".", func(path string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil || !d.IsDir():
+			return nil //nolint:nilerr // an unreadable directory has no testbed
+		case isTestbed(filepath.Join(dir, path)):
+			beds = append(beds, filepath.Join(dir, path))
+			return fs.SkipDir
+		case strings.Count(path, "/")+1 >= maxDepth:
+			return fs.SkipDir
 		}
-	}
+		return nil
+	})
 	return beds
+}
+
+// isTestbed reports whether a directory has hosts, and the lock file of a testbed beside it.
+func isTestbed(dir string) bool {
+	_, err := os.Lstat(filepath.Join(filepath.Dir(dir), "."+filepath.Base(dir)+".lock"))
+	return err == nil && isOwnDirectory(filepath.Join(dir, "hosts"))
 }
 
 // removeCgroups removes the cgroups of tests that have ended.
