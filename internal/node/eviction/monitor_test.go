@@ -34,9 +34,13 @@ type bed struct {
 }
 
 func newBed(t *testing.T, o Options) *bed {
+	return newBedWithVolumes(t, o, nil)
+}
+
+func newBedWithVolumes(t *testing.T, o Options, volumes *local.Driver) *bed {
 	b := &bed{T: t}
 	b.Monitor = New(o, Node{
-		Runtime: b, Disks: &stats.Disks{}, Pods: func() []*corev1.Pod { return b.pods }, Evict: b.evict,
+		Runtime: b, Local: volumes, Disks: &stats.Disks{}, Pods: func() []*corev1.Pod { return b.pods }, Evict: b.evict,
 		Event: func(_, _, _ string) {}, Changed: func() {}, Log: slog.New(slog.NewTextHandler(t.Output(), nil)),
 	})
 	return b
@@ -104,15 +108,16 @@ func smallDisk(t *testing.T) string {
 func TestSeparateDisks(t *testing.T) {
 	testkit.NeedsRoot(t)
 	data, logs, volumes := smallDisk(t), smallDisk(t), smallDisk(t)
-	b := newBed(t, Options{Meter: &stats.Meter{}, Dirs: Dirs{
+	driver, err := local.Open(local.Options{Dir: volumes, TrashSize: mib, FreePercent: MinFreeDisk})
+	if err != nil {
+		t.Fatal(err)
+	}
+	b := newBedWithVolumes(t, Options{Meter: &stats.Meter{}, Dirs: Dirs{
 		Containers: data + "/runtime", EmptyDirs: data + "/volumes", Images: data + "/images", Logs: logs, Volumes: volumes,
-	}})
-	var err error
+	}}, driver)
 	b.node.Images, err = images.Open(images.Config{Dir: b.o.Dirs.Images})
 	b.no(err)
 	defer b.node.Images.Close()
-	b.node.Local, err = local.Open(local.Options{Dir: volumes, TrashSize: mib, FreePercent: MinFreeDisk})
-	b.no(err)
 	size := func(n int) []byte { return make([]byte, n*mib) }
 	check := func(want string) {
 		t.Helper()
