@@ -77,7 +77,7 @@ func (v *volumes) checkPrimary(ctx context.Context, name string) error {
 	return holdsReplicas(node)
 }
 
-// holdsReplicas returns an error unless a node can hold replicas of replicated volumes.
+// holdsReplicas returns an error unless a node can hold replicas of volumes.
 func holdsReplicas(n *corev1.Node) error {
 	if why := claims.ReplicaRefusal(n); why != "" {
 		return fmt.Errorf("node %s cannot hold replicated volumes: %s", n.Name, printable(why))

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// Port is the UDP port of WireGuard on nodes that have a replica of a replicated claim.
+	// Port is the UDP port of WireGuard on nodes that have a replica of a claim.
 	//
 	//reference:port
 	Port = 7444

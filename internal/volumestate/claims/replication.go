@@ -200,13 +200,13 @@ func Holders(v *corev1.PersistentVolume) []string {
 const (
 	// ReplicaKey is the node's public WireGuard key, in base64. The node creates the key for its first replicated volume.
 	ReplicaKey = LocalDriver + "/replica-key"
-	// ReplicaSupport is ReplicasSupported, or says why the node cannot hold replicas of replicated volumes, with the remedy.
+	// ReplicaSupport is ReplicasSupported, or says why the node cannot hold replicas of volumes, with the remedy.
 	ReplicaSupport = LocalDriver + "/replicas"
 	// ReplicasSupported is the value of ReplicaSupport on a node that can hold replicas.
 	ReplicasSupported = "supported"
 )
 
-// ReplicaRefusal returns why a node cannot hold replicas of replicated volumes, or "".
+// ReplicaRefusal returns why a node cannot hold replicas of volumes, or "".
 func ReplicaRefusal(n *corev1.Node) string {
 	switch support := n.Annotations[ReplicaSupport]; support {
 	case ReplicasSupported:

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// TemplateAnnotation is the annotation of a local volume with the Template of its claim, as JSON. An undelete
+	// TemplateAnnotation is the annotation of a local volume with a template of its claim, as JSON. An undelete
 	// creates the claim from that template.
 	TemplateAnnotation = LocalDriver + "/claim"
 	// Replaced marks a volume whose claim was given other data by an undelete.
