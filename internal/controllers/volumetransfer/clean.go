@@ -89,9 +89,11 @@ func (c *controller) discard(ctx context.Context, s *store.Snapshot, node string
 }
 
 // checkHome returns an error if the data of a volume are missing on its node, so that a copy may be the
-// only one. A replicated volume is cleaned up only while two nodes have the data.
+// only one.
 func (c *controller) checkHome(ctx context.Context, v *volume) error {
-	if v.DeletionTimestamp != nil || claims.Replicated(v) || !metav1.HasAnnotation(v.ObjectMeta, claims.HasData) {
+	neverUsed := !metav1.HasAnnotation(v.ObjectMeta, claims.HasData)
+	// A replicated volume needs no check here: its cleanup begins only while two nodes have the data.
+	if v.DeletionTimestamp != nil || neverUsed || claims.Replicated(v) {
 		return nil
 	}
 	found, err := c.look(ctx, claims.Home(v), v.Name, callTimeout)

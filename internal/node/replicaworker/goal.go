@@ -72,10 +72,12 @@ func (w *worker) serve(ctx context.Context, in input, o replication.Observation)
 	if err != nil {
 		return err
 	}
-	uncontested := a.Op == "" || a.Op == replication.Attach || a.Change == replicas.Start
+	// A pause detaches the device, so it replaces the steps that only bring the device into service. Any other step, such as
+	// a step-down, comes first.
+	mayPause := a.Op == "" || a.Op == replication.Attach || a.Change == replicas.Start
 	needsFiles := a.Op == replication.Attach || a.Op == replication.Format
 	switch {
-	case in.pause != nil && uncontested && w.protocol.stored.Record.Primary == w.set.cfg.Node:
+	case in.pause != nil && mayPause && w.protocol.stored.Record.Primary == w.set.cfg.Node:
 		return w.commitPause(ctx, in, o)
 	case needsFiles && !o.Attached():
 		if ready, err := w.replica.prepare(ctx, in, w.lock); !ready {

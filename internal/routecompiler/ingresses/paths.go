@@ -96,17 +96,18 @@ func (in *ingress) addRedirectRules() {
 
 func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath, hostUsesRegexps bool) {
 	r := rule{host: host, spec: spec, path: cmp.Or(spec.Path, "/"), match: routing.Prefix}
-	specific := pathType(spec) == networkingv1.PathTypeImplementationSpecific
-	special := strings.ContainsAny(r.path, patterns.Operators)
-	useRegexp := in.useRegexp || rewrites(in.rewriteTarget, spec.Path)
-	regexpsOn := useRegexp || hostUsesRegexps
+	implementationSpecific := pathType(spec) == networkingv1.PathTypeImplementationSpecific
+	hasOperators := strings.ContainsAny(r.path, patterns.Operators)
+	asksForRegexps := in.useRegexp || rewrites(in.rewriteTarget, spec.Path)
+	// As in ingress-nginx, one Ingress turns regular expressions on for all paths of its host.
+	regexpsOn := asksForRegexps || hostUsesRegexps
 	hasRepeatedDot := strings.Contains(r.path, ".*") || strings.Contains(r.path, ".+")
 	switch {
 	case in.isCanary || in.pathSize > maxSize: // the path is never matched with requests
 	case len(r.path) > maxPath:
 		in.addBroken(r, fmt.Sprintf("is longer than %d bytes", maxPath), "shorten it")
 		return
-	case useRegexp && specific, regexpsOn && special:
+	case asksForRegexps && implementationSpecific, regexpsOn && hasOperators:
 		r.match = routing.Regexp
 		size, err := patterns.Check(r.path, routing.PathRegexp)
 		in.pathSize += size
@@ -114,7 +115,7 @@ func (in *ingress) addRule(host string, spec *networkingv1.HTTPIngressPath, host
 			in.addBroken(r, fmt.Sprintf("is not a valid regular expression (%v)", err), "correct it; the syntax is RE2")
 			return
 		}
-	case specific && special, hasRepeatedDot:
+	case implementationSpecific && hasOperators, hasRepeatedDot:
 		const fault, remedy = "looks like a regular expression", "if it is one, set " + nginx + `use-regex: "true"`
 		if in.protected() { // matched literally, the path would leave the requests that it means to unprotected routes
 			in.addBroken(r, fault, remedy)

@@ -8,8 +8,9 @@ import (
 // prefixEnd matches what may precede an annotation's name, also if the slash is missing. So oauth-url does not end in auth-url.
 var prefixEnd = regexp.MustCompile(`(^|[-./_]|\.io)$`)
 
-// misspelt returns the supported annotation in whose name a key in lower case ends, or "". Only annotations that close routes if
-// they are invalid count: other tools use names such as canary too.
+// misspelt returns the supported annotation that a lower-case key names with a wrong prefix, or "". Ignoring such a key would leave
+// a route without the protection that its author has meant. Only annotations that close routes if they are invalid count, because
+// other tools use names such as canary too.
 func misspelt(key string) string {
 	for meant, a := range supported {
 		_, name, _ := strings.Cut(meant, "/")

@@ -179,7 +179,8 @@ func (p *plan) hostPathAccess(service, path string, m corev1.VolumeMount) access
 	return a
 }
 
-// writerAbove returns a service that can write to a parent of a host path, or "". One that has the root gains nothing by a link.
+// writerAbove returns a service that can write to a parent of a host path, or "". Such a service could replace a part of the path by
+// a symbolic link, and so redirect the mount. A service that mounts / does not count, because it can reach every file already.
 func (p *plan) writerAbove(path string) string {
 	all := slices.Clone(p.record.Mounts)
 	for _, m := range p.full.Mounts {

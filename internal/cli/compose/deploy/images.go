@@ -96,6 +96,7 @@ func (p *plan) findImages(ctx context.Context) ([]need, Refusals, error) {
 	return pending, refusals, nil
 }
 
+// howToGet reports whether to pull an image and whether to build it. With both, the build is the fallback for a failed pull.
 func (p *plan) howToGet(n need, present bool) (pull, build bool) {
 	policy, interval, _ := n.service.GetPullPolicy() // the schema has checked it
 	if p.options.Pull != "policy" {
