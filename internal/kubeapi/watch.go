@@ -87,7 +87,7 @@ func (h *objectHandler) events(ctx context.Context, c *call, stream api.Stream, 
 	if streaming.IsWebSocket(c.r) {
 		return c.reply.upgraded(streaming.Events(ctx, c.reply.w, c.r, c.reply.readWait,
 			func(ctx context.Context, send func([]byte, bool) error) error {
-				return h.frames(ctx, c, stream, f, k, out{func(frames [][]byte) error {
+				return h.frames(ctx, stream, f, k, out{func(frames [][]byte) error {
 					for _, b := range frames {
 						binary := f.Media == api.MediaProtobuf
 						if binary {
@@ -108,7 +108,7 @@ func (h *objectHandler) events(ctx context.Context, c *call, stream api.Stream, 
 	if err := rc.Flush(); err != nil {
 		return err
 	}
-	return h.frames(ctx, c, stream, f, k, out{func(frames [][]byte) error {
+	return h.frames(ctx, stream, f, k, out{func(frames [][]byte) error {
 		return c.reply.send(func() error {
 			for _, b := range frames {
 				if _, err := c.reply.w.Write(b); err != nil {
@@ -122,7 +122,7 @@ func (h *objectHandler) events(ctx context.Context, c *call, stream api.Stream, 
 
 // frames encodes and sends the events of a watch. If the watch ends for another
 // reason than its timeout or the client, the last frame holds the error.
-func (h *objectHandler) frames(ctx context.Context, c *call, stream api.Stream, f render.Form, k *api.Kind, to out) error {
+func (h *objectHandler) frames(ctx context.Context, stream api.Stream, f render.Form, k *api.Kind, to out) error {
 	var frames [][]byte
 	for {
 		events, err := stream.Next(ctx)
