@@ -75,6 +75,8 @@ type sequencer struct {
 
 // resumeAt sets the revision of the assignment that the node has stored, or 0. It is called before any session starts.
 func (s *sequencer) resumeAt(revision uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.revision = revision
 	s.held = revision > 0
 }
