@@ -79,8 +79,8 @@ func (d directory) checkLog(dir, wanted string) error {
 	if d.Log == "" || wanted == LogAsFound || d.Log == wanted {
 		return nil
 	}
-	return fmt.Errorf("raft data: %s has a %s log, but the setting log is %s; nothing was changed: set `log: %s` in controld.yaml, "+
-		"or change the format by `controld leave` and then `controld join` or `controld restore`", dir, d.Log, wanted, d.Log)
+	return fmt.Errorf("raft data: %s has a %s log, but the setting log is %s; nothing was changed: set `log: %s` in controld.yaml "+
+		"and start controld again", dir, d.Log, wanted, d.Log)
 }
 
 func readFile(fs raftlog.FS, path string) (b []byte, err error) {
