@@ -224,34 +224,27 @@ func (a *speaker) serve(ctx context.Context) error {
 	if conn == nil {
 		return err
 	}
-	received := make(chan error, 1)
-	go func() {
-		for {
-			p, err := conn.Receive()
-			if err != nil {
-				received <- err
-				return
-			}
-			a.receive(p, conn.MAC)
-		}
-	}()
-	next := time.NewTicker(vip.Interval)
-	defer next.Stop()
+	handle := func(p link.ARP) error {
+		a.receive(p, conn.MAC)
+		return nil
+	}
+	var failure error // of the last step
 	for {
-		select {
-		case <-ctx.Done():
-			err = nil
-		case err = <-received:
-			return errors.Join(err, a.shut(true))
-		case <-next.C:
-			var left bool
-			if left, err = a.step(ctx); left && err == nil {
-				continue
-			}
+		err := conn.Receive(ctx, vip.Interval, handle)
+		switch {
+		case ctx.Err() != nil:
+			return a.shut(false)
+		case err != nil:
+			return errors.Join(failure, err, a.shut(true))
+		case failure != nil:
+			// Only now: a failed step has sent probes too, and closing the socket earlier would discard their answers.
+			return errors.Join(failure, a.shut(false))
 		}
-		err = errors.Join(err, a.shut(false))
-		_ = <-received
-		return err
+		var left bool
+		left, failure = a.step(ctx)
+		if !left {
+			return errors.Join(failure, a.shut(false))
+		}
 	}
 }
 

@@ -1,13 +1,16 @@
 package link
 
 import (
+	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/netip"
 	"os"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -131,7 +134,7 @@ func (c *ARPConn) to(mac MAC) *unix.SockaddrLinklayer {
 	return a
 }
 
-// Close closes the socket. A blocked Receive returns an error.
+// Close closes the socket.
 func (c *ARPConn) Close() error {
 	if c.file == nil {
 		return nil
@@ -139,37 +142,73 @@ func (c *ARPConn) Close() error {
 	return c.file.Close()
 }
 
-// Receive returns the next ARP packet.
-func (c *ARPConn) Receive() (ARP, error) { return c.receive(true) }
-
-// Pending returns the next ARP packet that has already arrived, or an error if there is none.
-func (c *ARPConn) Pending() (ARP, error) { return c.receive(false) }
-
-func (c *ARPConn) receive(wait bool) (ARP, error) {
-	b := make([]byte, 128)
-	control := make([]byte, 64)
+// Receive passes packets to handle for the duration d, and then drains the socket. However late the caller is scheduled, it has
+// therefore seen every answer that came in time to a request sent before the call. Receive stops at the first error of handle.
+// If ctx ends, it returns ctx.Err() at once and must not be called again.
+func (c *ARPConn) Receive(ctx context.Context, d time.Duration, handle func(ARP) error) error {
+	if err := c.file.SetReadDeadline(time.Now().Add(d)); err != nil {
+		return fmt.Errorf("receive ARP: %w", err)
+	}
+	stop := context.AfterFunc(ctx, func() { _ = c.file.SetReadDeadline(time.Now()) }) // fails only if the socket is closed
+	defer stop()
 	for {
-		n := 0
-		controlSize := 0
-		err := error(nil)
-		if rerr := c.raw.Read(func(fd uintptr) bool {
-			n, controlSize, _, _, err = unix.Recvmsg(int(fd), b, control, 0)
-			nothingRead := err == unix.EAGAIN || err == unix.EINTR
-			return !wait || !nothingRead // false makes Read wait for a packet and call again
-		}); rerr != nil {
-			return ARP{}, fmt.Errorf("receive ARP: %w", rerr)
-		}
-		if err != nil {
-			return ARP{}, fmt.Errorf("receive ARP: %w", err)
-		}
-		p, ok := parseARP(b[:n])
-		if c.ndp {
-			p, ok = parseNDP(b[:n], control[:controlSize])
-		}
-		if ok {
-			return p, nil
+		var failure error
+		err := c.raw.Read(func(fd uintptr) bool {
+			failure = c.handleNext(fd, handle)
+			return !errors.Is(failure, errNoPacket) // false makes Read wait for a packet and call again
+		})
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case errors.Is(err, os.ErrDeadlineExceeded):
+			return c.Drain(handle)
+		case err != nil:
+			return fmt.Errorf("receive ARP: %w", err)
+		case failure != nil:
+			return failure
 		}
 	}
+}
+
+// maxDrain limits the packets of one Drain, so that a flood cannot hold up the caller. A socket's buffer holds fewer.
+const maxDrain = 10_000
+
+// Drain passes the packets that have already arrived to handle. It stops at the first error of handle.
+func (c *ARPConn) Drain(handle func(ARP) error) error {
+	for range maxDrain {
+		var failure error
+		if err := c.raw.Control(func(fd uintptr) { failure = c.handleNext(fd, handle) }); err != nil {
+			return fmt.Errorf("receive ARP: %w", err)
+		}
+		if errors.Is(failure, errNoPacket) {
+			return nil
+		} else if failure != nil {
+			return failure
+		}
+	}
+	return nil
+}
+
+var errNoPacket = errors.New("no packet has arrived")
+
+// handleNext reads one packet without waiting, and passes it to handle if it is valid.
+func (c *ARPConn) handleNext(fd uintptr, handle func(ARP) error) error {
+	b := make([]byte, 128)
+	control := make([]byte, 64)
+	n, controlSize, _, _, err := unix.Recvmsg(int(fd), b, control, 0)
+	if errors.Is(err, unix.EAGAIN) {
+		return errNoPacket
+	} else if err != nil {
+		return fmt.Errorf("receive ARP: %w", err)
+	}
+	p, ok := parseARP(b[:n])
+	if c.ndp {
+		p, ok = parseNDP(b[:n], control[:controlSize])
+	}
+	if !ok {
+		return nil
+	}
+	return handle(p)
 }
 
 // Send sends a packet to one machine, or to all with Broadcast. It never waits.

@@ -9,10 +9,8 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
-	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/network/link"
 )
 
@@ -43,30 +41,26 @@ func (o origin) owners(ctx context.Context, a netip.Addr) ([]string, error) {
 		return nil, err
 	}
 	found := map[string]bool{}
-	var receiving sync.WaitGroup
-	receiving.Go(func() {
-		for p, err := c.Receive(); err == nil; p, err = c.Receive() {
-			// A second link of this machine on the segment answers too.
-			own := slices.ContainsFunc(links, func(l link.Link) bool { return bytes.Equal(l.MAC, p.SenderMAC[:]) })
-			if p.Reply && p.Sender == a && !own {
-				found[p.SenderMAC.String()] = true
-			}
+	err = solicit(ctx, c, a, o.timeout/3, func(p link.ARP) error {
+		// A second link of this machine on the segment answers too.
+		own := slices.ContainsFunc(links, func(l link.Link) bool { return bytes.Equal(l.MAC, p.SenderMAC[:]) })
+		if p.Reply && p.Sender == a && !own {
+			found[p.SenderMAC.String()] = true
 		}
+		return nil
 	})
-	err = errors.Join(solicit(ctx, c, a, o.timeout/3), c.Close())
-	receiving.Wait()
-	return slices.Sorted(maps.Keys(found)), err
+	return slices.Sorted(maps.Keys(found)), errors.Join(err, c.Close())
 }
 
-// solicit asks for an address repeatedly, for the given time.
-func solicit(ctx context.Context, c *link.ARPConn, a netip.Addr, d time.Duration) error {
+// solicit asks for an address repeatedly, for the given time, and passes the packets that arrive to handle.
+func solicit(ctx context.Context, c *link.ARPConn, a netip.Addr, d time.Duration, handle func(link.ARP) error) error {
 	unspecified := netip.PrefixFrom(a, 0).Masked().Addr()
 	for range attempts {
 		if err := c.Send(link.ARP{Sender: unspecified, SenderMAC: c.MAC, Target: a}, link.Broadcast); err != nil {
 			return err
 		}
-		if !wake.Sleep(ctx, d/attempts) {
-			return ctx.Err()
+		if err := c.Receive(ctx, d/attempts, handle); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// Interval is the time between two steps of a claim.
+	// Interval is the time from the end of one step of a claim to the next step.
 	Interval = 300 * time.Millisecond
 	// Patience is the number of consecutive unanswered probes after which a machine acquires an address. The
 	// holder's kernel answers the probes, so a busy machine or a stopped daemon does not lose its addresses.
@@ -52,7 +52,8 @@ const (
 	Announce
 )
 
-// Step returns what to do next. It is called once per Interval.
+// Step returns what to do next. Before each step, the caller must pass an Interval in [link.ARPConn.Receive]:
+// with a ticker or a separate reader, a busy machine would count answered probes as unanswered.
 func (c *Claim) Step() Action {
 	c.steps++
 	switch {

@@ -48,39 +48,18 @@ func Hold(ctx context.Context, cfg Config) (err error) {
 	}
 	h := &holder{Config: cfg, links: links, conn: conn, claim: Claim{Rank: cfg.Rank}}
 	h.address = OnLink(cfg.IP, conn.Link, link.APILabel, lifetime)
-	packets := make(chan link.ARP)
-	var failure error // set before packets is closed
-	go func() {
-		defer close(packets)
-		for failure == nil {
-			var p link.ARP
-			p, failure = conn.Receive()
-			if failure == nil && p.SenderMAC != conn.MAC {
-				packets <- p
-			}
-		}
-	}()
-	defer func() {
-		err = errors.Join(err, h.yield(), conn.Close())
-		for range packets {
-		}
-	}()
-	next := time.NewTicker(Interval)
-	defer next.Stop()
-	for err == nil {
-		select {
-		case <-ctx.Done():
+	defer func() { err = errors.Join(err, h.yield(), conn.Close()) }()
+	for {
+		err := conn.Receive(ctx, Interval, h.receive)
+		if ctx.Err() != nil {
 			return nil
-		case p, ok := <-packets:
-			if !ok {
-				return failure
-			}
-			err = h.receive(p)
-		case <-next.C:
-			err = h.step()
+		} else if err != nil {
+			return err
+		}
+		if err := h.step(); err != nil {
+			return err
 		}
 	}
-	return err
 }
 
 // checkNetwork returns an error if the address belongs to the machine itself, or to another network.
@@ -149,6 +128,9 @@ func (h *holder) step() error {
 }
 
 func (h *holder) receive(p link.ARP) error {
+	if p.SenderMAC == h.conn.MAC {
+		return nil
+	}
 	if p.Target == h.IP && !p.Reply && p.Sender.IsUnspecified() {
 		h.claim.Asked(p.SenderMAC)
 	}

@@ -46,9 +46,6 @@ func statDisk(path string) (Disk, error) {
 // probeTimeout is how long another machine may take to answer for an address.
 const probeTimeout = 200 * time.Millisecond
 
-// maxPackets limits how many packets are searched for the answer. A socket's buffer holds fewer.
-const maxPackets = 10_000
-
 // holder sends a probe (RFC 5227), which changes no machine's ARP table.
 func holder(own, target netip.Addr) (string, error) {
 	interfaces, err := net.Interfaces()
@@ -74,18 +71,16 @@ func holder(own, target netip.Addr) (string, error) {
 	}
 	// With a deadline for reading, a busy machine would miss an answer that came in time.
 	time.Sleep(probeTimeout)
-	for range maxPackets {
-		p, err := conn.Pending()
-		if err != nil {
-			break
-		}
+	found := ""
+	err = conn.Drain(func(p link.ARP) error {
 		// A second interface of this machine in the same network answers too.
 		mine := slices.ContainsFunc(interfaces, func(c net.Interface) bool {
 			return bytes.Equal(c.HardwareAddr, p.SenderMAC[:])
 		})
 		if p.Sender == target && !mine {
-			return p.SenderMAC.String(), nil
+			found = p.SenderMAC.String()
 		}
-	}
-	return "", nil
+		return nil
+	})
+	return found, err
 }
