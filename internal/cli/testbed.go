@@ -133,6 +133,8 @@ func (c *testbedCommands) up() *cobra.Command {
 		"address families of hosts, pods and services: ipv4, ipv6 or dual")
 	cmd.Flags().Var(&disk, "disk",
 		"size of a separate file system for /var of each member and node, such as 512Mi")
+	cmd.Flags().StringVar(&o.FileSystem, "file-system", "",
+		"type of the file system of --disk: ext4 (the default), or xfs, which can clone files and needs 300Mi")
 	cmd.Flags().StringVar(&o.Bin, "bin", "",
 		"directory of the programs (controld, noded, ingressd, …); default: that of this program")
 	cmd.Flags().DurationVar(&o.ReadyTimeout, "timeout", 90*time.Second,

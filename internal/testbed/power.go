@@ -104,12 +104,12 @@ func (e *emulator) boot(ctx context.Context, s *state, h hostState) error {
 		return err
 	}
 	if s.Disk != 0 && h.Role != RoleClient {
-		if err := e.makeDisk(ctx, h.Name, s.Disk); err != nil {
+		if err := e.makeDisk(ctx, h.Name, s.Disk, s.FileSystem); err != nil {
 			return err
 		}
 	}
 	spec := hostSpec{
-		Name: h.Name, MachineID: h.MachineID, Disk: e.files.hostPath(h.Name),
+		Name: h.Name, MachineID: h.MachineID, Disk: e.files.hostPath(h.Name), FileSystem: s.FileSystem,
 		HostsFile: s.hostsFile(), Path: s.searchPath(), Cgroup: e.files.hostCgroup(h.Name), Hierarchies: trees,
 	}
 	pid, ready, err := e.startInit(s, spec)

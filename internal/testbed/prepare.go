@@ -32,6 +32,7 @@ type hostSpec struct {
 	Name        string      `json:"name"`
 	MachineID   string      `json:"machineID"`
 	Disk        string      `json:"disk"` // hosts/NAME of the testbed's directory
+	FileSystem  string      `json:"fileSystem"`
 	HostsFile   string      `json:"hostsFile"`
 	Path        string      `json:"path"` // PATH in the host
 	Cgroup      string      `json:"cgroup"`
@@ -89,7 +90,7 @@ func prepare(s hostSpec) error {
 	if err := kernelMounts(s); err != nil {
 		return err
 	}
-	if err := diskMounts(s.Disk); err != nil {
+	if err := diskMounts(s.Disk, s.FileSystem); err != nil {
 		return err
 	}
 	if err := ownHome(); err != nil {
@@ -224,8 +225,8 @@ func kernelMounts(s hostSpec) error {
 // diskMounts gives the host its own /run, and overlays on the machine's /etc and /var that keep the
 // host's changes. The daemons' data directories are bind-mounted, because an overlay cannot be the
 // upper layer of another overlay.
-func diskMounts(dir string) error {
-	disk, err := mountDisk(dir)
+func diskMounts(dir, fileSystem string) error {
+	disk, err := mountDisk(dir, fileSystem)
 	if err != nil {
 		return err
 	}

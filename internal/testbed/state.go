@@ -30,6 +30,7 @@ type state struct {
 	Init         string        `json:"init"`
 	Families     Families      `json:"families,omitempty"`
 	Disk         int64         `json:"disk,omitempty"`
+	FileSystem   string        `json:"fileSystem,omitempty"`
 	MemberConfig string        `json:"memberConfig,omitempty"`
 	NodeConfig   string        `json:"nodeConfig,omitempty"`
 	ReadyTimeout time.Duration `json:"readyTimeout"`

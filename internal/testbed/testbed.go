@@ -73,9 +73,11 @@ type Options struct {
 	Members, Nodes int
 	// Families are the address families of the hosts, pods and services.
 	Families Families
-	// Disk is the size in bytes of an ext4 file system for the /var of each member and node, which survives power-off.
+	// Disk is the size in bytes of a file system for the /var of each member and node, which survives power-off.
 	// The daemons' logs lie outside it. By default the hosts share the machine's file system.
 	Disk int64
+	// FileSystem is the type of that file system: "ext4", the default, or "xfs", which can clone files (reflink). It needs Disk.
+	FileSystem string
 	// HostsOnly makes the hosts but no cluster.
 	HostsOnly bool
 	// Settings creates the ConfigMap kube-system/wherry, without keys.
@@ -146,8 +148,8 @@ func (o Options) validate() error {
 	if !slices.Contains([]Families{"", IPv4, IPv6, DualStack}, o.Families) {
 		return fmt.Errorf("invalid address families %q: use %s, %s or %s", o.Families, IPv4, IPv6, DualStack)
 	}
-	if o.Disk != 0 && o.Disk < minDisk {
-		return fmt.Errorf("a host's disk must have at least %d MiB, not %d bytes", minDisk>>20, o.Disk)
+	if err := validateDisk(o.Disk, o.FileSystem); err != nil {
+		return err
 	}
 	if !o.HostsOnly && o.Members == 0 {
 		return fmt.Errorf("a cluster needs at least one member (three to tolerate the loss of one)")

@@ -86,10 +86,10 @@ func fakeDaemon() int {
 // newBed makes hosts with fake daemons, marked as joined.
 func newBed(t *testing.T, members, nodes int) *Testbed {
 	t.Helper()
-	return newBedWithDisk(t, members, nodes, 0)
+	return newBedWithDisk(t, members, nodes, 0, "")
 }
 
-func newBedWithDisk(t *testing.T, members, nodes int, disk int64) *Testbed {
+func newBedWithDisk(t *testing.T, members, nodes int, disk int64, fileSystem string) *Testbed {
 	t.Helper()
 	testkit.NeedsRoot(t)
 	self, err := os.Executable()
@@ -103,7 +103,7 @@ func newBedWithDisk(t *testing.T, members, nodes int, disk int64) *Testbed {
 		}
 	}
 	o := Options{Name: "t", Dir: t.TempDir(), Bin: bin, Init: self, Members: members, Nodes: nodes, HostsOnly: true, Disk: disk,
-		ReadyTimeout: time.Minute, Progress: func(s string) { t.Log(s) }}
+		FileSystem: fileSystem, ReadyTimeout: time.Minute, Progress: func(s string) { t.Log(s) }}
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
@@ -226,7 +226,7 @@ func TestHostsArePrivate(t *testing.T) {
 }
 
 func TestSmallDisk(t *testing.T) {
-	bed := newBedWithDisk(t, 0, 1, 32<<20)
+	bed := newBedWithDisk(t, 0, 1, 32<<20, "")
 	must(t, bed, "n1", "sh", "-c", "echo kept >/var/lib/wherry/x; "+
 		"for i in 1 2 3; do cat /dev/zero >>/var/fill; sync -f /var; done; while mkdir /var/d$((i=i+1)); do :; done")
 	if err := errors.Join(bed.PowerOff(t.Context(), "n1"), bed.PowerOn(t.Context(), "n1")); err != nil {

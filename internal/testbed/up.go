@@ -33,7 +33,7 @@ func Up(ctx context.Context, o Options) (*Testbed, error) {
 	}
 	s := &state{
 		Format: stateFormat, Name: o.Name, Bin: o.Bin, Init: o.Init, ReadyTimeout: o.ReadyTimeout,
-		MemberConfig: o.MemberConfig, NodeConfig: o.NodeConfig, Families: o.Families, Disk: o.Disk,
+		MemberConfig: o.MemberConfig, NodeConfig: o.NodeConfig, Families: o.Families, Disk: o.Disk, FileSystem: o.FileSystem,
 	}
 	if err := t.makeHosts(ctx, s, o); err != nil {
 		return t, err
