@@ -1,7 +1,6 @@
 package testbed
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -196,43 +195,29 @@ func cgroupProcesses(all []hierarchy, rel string) []int {
 	return out
 }
 
-// killProcesses kills all processes of rel and waits until they have ended.
-func killProcesses(ctx context.Context, all []hierarchy, rel string) error {
+// killProcesses kills all processes of rel and waits until they have ended. It thaws the file systems of the hosts in dirs.
+func killProcesses(ctx context.Context, all []hierarchy, rel string, dirs ...string) error {
 	thaw(all, rel)
 	began := time.Now()
 	retry := backoff.Backoff{First: time.Millisecond, Last: 50 * time.Millisecond}
 	for {
 		pids := cgroupProcesses(all, rel)
-		if len(pids) == 0 {
-			return nil
-		}
 		for _, pid := range pids {
 			if err := unix.Kill(pid, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 				return fmt.Errorf("kill process %d: %w", pid, err)
 			}
-			if time.Since(began) > time.Second {
-				thawVolumes(pid)
+		}
+		// A process cannot die while it writes to a frozen file system. The last thaw comes when no process is left to freeze one.
+		if len(pids) == 0 || time.Since(began) > 200*time.Millisecond {
+			for _, dir := range dirs {
+				thawFileSystems(dir)
 			}
+		}
+		if len(pids) == 0 {
+			return nil
 		}
 		if err := retry.Wait(ctx); err != nil {
 			return fmt.Errorf("processes %v do not exit: %w", pids, err)
-		}
-	}
-}
-
-// thawVolumes thaws the claims of a process, which cannot die while it writes to a volume that a killed noded has left frozen.
-func thawVolumes(pid int) {
-	const fiThaw = 0xc0045878                                     // FITHAW
-	mounts, _ := os.ReadFile(fmt.Sprintf("/proc/%d/mounts", pid)) // the process may have ended
-	for line := range strings.Lines(string(mounts)) {
-		f := strings.Fields(line)
-		if image, _ := os.ReadFile("/sys/block/" + filepath.Base(f[0]) + "/loop/backing_file"); !bytes.Contains(image,
-			[]byte("/volumes/")) {
-			continue
-		}
-		if fd, err := unix.Open(fmt.Sprintf("/proc/%d/root%s", pid, f[1]), unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0); err == nil {
-			_ = unix.IoctlSetInt(fd, fiThaw, 0) // most volumes are not frozen
-			unix.Close(fd)
 		}
 	}
 }

@@ -58,12 +58,14 @@ func (e *emulator) remove(ctx context.Context) error {
 		return err
 	}
 	hosts, _ := os.ReadDir(e.files.path("hosts"))
+	var dirs []string
 	for _, entry := range hosts { // the inits first: each ends all processes of its host
+		dirs = append(dirs, e.files.hostPath(entry.Name()))
 		if p, err := e.files.readPower(entry.Name()); err == nil && alive(p) {
 			_ = unix.Kill(p.Pid, unix.SIGKILL)
 		}
 	}
-	if err := killProcesses(ctx, trees, e.files.cgroupBase()); err != nil {
+	if err := killProcesses(ctx, trees, e.files.cgroupBase(), dirs...); err != nil {
 		return err
 	}
 	if err := e.detachLoops(ctx); err != nil {

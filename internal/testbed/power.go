@@ -218,7 +218,7 @@ func (e *emulator) halt(ctx context.Context, host string) error {
 	if err != nil {
 		return err
 	}
-	if err := killProcesses(ctx, trees, e.files.hostCgroup(host)); err != nil {
+	if err := killProcesses(ctx, trees, e.files.hostCgroup(host), e.files.hostPath(host)); err != nil {
 		return fmt.Errorf("power off %s: %w", host, err)
 	}
 	if err := removeCgroup(ctx, trees, e.files.hostCgroup(host)); err != nil {
