@@ -26,6 +26,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
+	"github.com/wherry-project/wherry/internal/testkit/walk"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -52,6 +53,8 @@ type bed struct {
 	objects int
 	// stopLeader ends the loop, if it runs, and waits for it.
 	stopLeader func()
+	// awaitTurn is called without mu before each operation, write and step of the loop. A walk orders them with it.
+	awaitTurn func(action string)
 
 	mu           sync.Mutex
 	repositories map[string]*fakeRepository
@@ -88,6 +91,7 @@ func newBed(t *testing.T) *bed {
 		store:        store.NewLocal(api.NewCodec(kindTable(), 1<<20)),
 		user:         api.User{Name: "admin", Groups: []string{authz.Masters}},
 		stopLeader:   func() {},
+		awaitTurn:    func(string) {},
 		repositories: map[string]*fakeRepository{},
 		disks:        map[string]map[string]string{},
 		down:         map[string]bool{},
@@ -318,6 +322,7 @@ type flakyStore struct {
 }
 
 func (s flakyStore) Commit(ctx context.Context, c store.Command) (revision uint64, err error) {
+	s.bed.awaitTurn(walk.Command(c).String())
 	s.bed.locked(func() {
 		f := s.bed.faults["commit"]
 		if f.err == nil || f.afterEffect {
@@ -329,6 +334,17 @@ func (s flakyStore) Commit(ctx context.Context, c store.Command) (revision uint6
 		err = cmp.Or(err, f.err)
 	})
 	return revision, err
+}
+
+// Watch returns when the watch has a result and the loop has its turn. Snapshot cannot wait for the turn: the loop then holds its
+// lock, and fake time stands still while a task waits for a lock.
+func (s flakyStore) Watch(ctx context.Context, f store.Filter, from uint64) (*store.Watch, error) {
+	if w, err := s.Store.Watch(ctx, f, from); err == nil {
+		_, _, _ = w.Next(ctx) // the second watch has the same result
+		w.Stop()
+	}
+	s.bed.awaitTurn("loop")
+	return s.Store.Watch(ctx, f, from)
 }
 
 // stream collects the responses of a call.

@@ -29,7 +29,7 @@ type fakeNodes struct{ *bed }
 func (n fakeNodes) Directory(string, string) http.Handler { return http.NotFoundHandler() }
 
 func (n fakeNodes) HasData(ctx context.Context, node, handle string) (has bool, err error) {
-	err = n.operate(ctx, "has data", func() error {
+	err = n.operate(ctx, "has data", handle, func() error {
 		_, has = n.disks[node][handle]
 		return nil
 	})
@@ -44,7 +44,7 @@ func (n fakeNodes) RunJob(ctx context.Context, node string, j job.Job, _ http.Ha
 	}
 	if j.Kind == job.Probe {
 		var r job.Result
-		r.Fail(n.operate(ctx, "probe", func() error { return nil }))
+		r.Fail(n.operate(ctx, "probe", node, func() error { return nil }))
 		return []job.Result{r}, nil
 	}
 	results := make([]job.Result, len(j.Volumes))

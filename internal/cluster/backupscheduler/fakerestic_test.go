@@ -78,7 +78,8 @@ func (r *fakeRepository) drop(ids ...string) {
 }
 
 // operate runs an effect with the bed's lock held, between two waits, and injects the operation's fault.
-func (b *bed) operate(ctx context.Context, operation string, effect func() error) error {
+func (b *bed) operate(ctx context.Context, operation, target string, effect func() error) error {
+	b.awaitTurn(operation + " " + target)
 	if !wake.Sleep(ctx, stepTime) {
 		return ctx.Err()
 	}
@@ -118,7 +119,7 @@ func (f fakeRestic) openLocked() (*fakeRepository, error) {
 }
 
 func (f fakeRestic) use(ctx context.Context, operation string, effect func(*fakeRepository) error) error {
-	return f.bed.operate(ctx, operation, func() error {
+	return f.bed.operate(ctx, operation, f.name, func() error {
 		r, err := f.openLocked()
 		if err != nil {
 			return err
@@ -171,14 +172,16 @@ func (f fakeRestic) ID(ctx context.Context) (id string, err error) {
 }
 
 func (f fakeRestic) Create(ctx context.Context, others ...string) (restic.Identity, error) {
-	r := &fakeRepository{id: rand.Text(), master: rand.Text(), passwords: append([]string{f.password}, others...)}
-	err := f.bed.operate(ctx, "create", func() error {
+	r := &fakeRepository{passwords: append([]string{f.password}, others...)}
+	err := f.bed.operate(ctx, "create", f.name, func() error {
 		if f.bed.unmounted {
 			f.bed.Errorf("%s is created although the disk is not mounted", f.name)
 		}
 		if f.bed.repositories[f.name] != nil {
 			return errors.New("the repository exists")
 		}
+		r.id = rand.Text()
+		r.master = rand.Text()
 		f.bed.repositories[f.name] = r
 		return nil
 	})

@@ -57,10 +57,12 @@ func (b *bed) delete(plural, namespace, name string) {
 type writer struct{ *bed }
 
 func (w writer) Update(ctx context.Context, obj api.Object) (api.Object, error) {
+	w.awaitTurn("update " + obj.GetName())
 	return obj, w.save(ctx, "persistentvolumes", obj)
 }
 
 func (w writer) Delete(ctx context.Context, key api.Key, _ metav1.DeleteOptions) error {
+	w.awaitTurn("delete " + key.Name)
 	return record.Delete(ctx, w.store, key)
 }
 

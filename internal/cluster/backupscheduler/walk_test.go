@@ -3,6 +3,7 @@ package backupscheduler
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"slices"
 	"strings"
 	"testing"
@@ -43,7 +44,7 @@ type walker struct {
 // TestWalk runs months of backups with faults of every kind. The newest good backup of a volume or of the
 // state never goes, unless a user asks for that; and once the faults stop, every volume can be restored.
 func TestWalk(t *testing.T) {
-	walk.Plan{Seeds: 8}.Run(t, func(t *testing.T, r *walk.Walk) {
+	walk.Plan{Seeds: 8, Replay: true}.Run(t, func(t *testing.T, r *walk.Walk) {
 		w := &walker{
 			bed:          newBed(t),
 			rand:         r,
@@ -51,6 +52,7 @@ func TestWalk(t *testing.T) {
 			acknowledged: map[string]bool{},
 			forgetting:   map[string]bool{},
 		}
+		w.awaitTurn = awaitSlot
 		w.beforeForget = w.checkRemovalLocked
 		w.afterCommit = w.noteCommitLocked
 		defer func() {
@@ -72,6 +74,14 @@ func TestWalk(t *testing.T) {
 			w.finish()
 		}
 	})
+}
+
+// awaitSlot sleeps until the action's own nanosecond of a millisecond. Fake time advances only when all goroutines wait, so
+// concurrent actions run one by one, in the same order in each run. Equal actions share a slot, but only reads can be equal.
+func awaitSlot(action string) {
+	slot := time.Duration(crc32.ChecksumIEEE([]byte(action))) % time.Millisecond
+	next := time.Now().Truncate(time.Millisecond).Add(time.Millisecond + slot)
+	time.Sleep(time.Until(next))
 }
 
 // checkRemovalLocked checks the invariant before snapshots are removed.
@@ -128,6 +138,7 @@ func claimAndVolume(series string) (claim string, uid int) {
 }
 
 func (w *walker) noteCommitLocked(c store.Command) {
+	w.rand.Record(walk.Command(c))
 	for _, change := range c.Changes {
 		if change.Key.Resource != backupcatalog.Resource {
 			continue
@@ -167,7 +178,7 @@ func (w *walker) step() {
 		w.breakSomething, w.breakSomething, w.repair, w.repair, w.repair, w.changeMode, w.changeMode,
 		w.changeLeader, w.changeLeader, w.changeSettings, w.changeClaims, w.ask, w.meddle, w.disaster,
 	)()
-	// Tasks act at whole seconds after an action, so the odd milliseconds keep the next action apart.
+	// Tasks act about whole seconds after an action, so the odd milliseconds keep the next action apart.
 	pass(time.Duration(w.rand.IntN(40))*time.Second + 7*time.Millisecond)
 }
 
@@ -260,10 +271,11 @@ func (w *walker) ask() {
 		wherryv1.BackupTask_BACKUP_TASK_BACKUP, wherryv1.BackupTask_BACKUP_TASK_DRILL,
 		wherryv1.BackupTask_BACKUP_TASK_FORGET, wherryv1.BackupTask_BACKUP_TASK_CLOSE)
 	w.note("%v for %s", kind, e.Name)
+	_, err := w.scheduler.submit(w.Context(), &wherryv1.RunBackupsRequest{Task: kind, Series: []string{e.Name}})
+	// Not before the request: a task's commit could come in between and clear the mark.
 	if kind == wherryv1.BackupTask_BACKUP_TASK_FORGET {
 		w.locked(func() { w.forgetting[e.Name] = true })
 	}
-	_, err := w.scheduler.submit(w.Context(), &wherryv1.RunBackupsRequest{Task: kind, Series: []string{e.Name}})
 	if err != nil && !errors.Is(err, errInjected) {
 		w.Fatal(err)
 	}
