@@ -59,8 +59,8 @@ func TestRollbackWalk(t *testing.T) {
 func startRollbackWalk(t *testing.T, r *walk.Walk, resource string) *rollbackWalk {
 	d := &driver{walk: r, check: func() {}}
 	disks := newSnapshotDisks()
-	c := stoppedCluster(t, nil, func(cfg *controllers.Config) {
-		d.Store = cfg.Source.(*store.Local)
+	c := stoppedCluster(t, r.Store, func(cfg *controllers.Config) {
+		d.Store = r.Store(cfg.Source.(*store.Local))
 		cfg.API = apiserver.New(apiserver.Config{Store: d, Codec: cfg.API.Codec(), Alloc: testcluster.Alloc(), Roles: controllers.Roles()})
 		cfg.Nodes = disks
 		d.cfg = *cfg
