@@ -18,6 +18,7 @@ demo       |                             | the demo of the README
 package    |                             | the packages for all architectures
 release    | ARCH=                       | two releases with equal bytes; install.sh, upgrades and forgeries with apt, dnf and neither
 fuzz       | FUZZTIME=10s RUN=           | each fuzz target in turn
+seeds      | MINUTES=30 SEED=            | the random walks of the controllers, with consecutive seeds from SEED or from a random one
 chaos      | ROUNDS=200 SEED=            | faults in the Raft cluster, under checked clients
 crash      | CUTS=1000 SEED=0            | power cuts under the log, a replica and a cluster; elections on very slow disks
 soak       | LENGTH=1200                 | full load on all processors for LENGTH seconds: no election may be needed
@@ -74,6 +75,21 @@ suite_release() {
 
 suite_fuzz() {
 	scripts/fuzz.sh "$FUZZTIME" "$RUN"
+}
+
+# The first pass runs one seed and counts the walks. The second divides the remaining time among them.
+suite_seeds() {
+	local seed=${SEED:-$((RANDOM << 15 | RANDOM))} end=$((SECONDS + MINUTES * 60)) packages walks left
+	echo "SEED=$seed"
+	mapfile -t packages < <("$GO" list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./internal/... |
+		awk '/\/testkit\/walk[] ]/ { print $1 }')
+	export WHERRY_UPDATES=1
+	mkdir -p "$cache"
+	gotest 30m Walk "${packages[@]}" -first-seed "$seed" -duration 1ns | tee "$cache/first-seed.log"
+	walks=$(grep -c 'walked the seeds' "$cache/first-seed.log")
+	left=$((end - SECONDS))
+	((left > 0)) || return 0
+	gotest "$((MINUTES + 30))m" Walk "${packages[@]}" -first-seed $((seed + 1)) -duration "$((left * 1000 / walks))ms"
 }
 
 suite_chaos() {

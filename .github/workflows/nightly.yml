@@ -37,6 +37,8 @@ jobs:
           - suite: vagrant # Ubuntu 24.04 has no package of Vagrant
           - suite: replicas # too long for one job
         include:
+          - {suite: seeds, seed: '${{ github.run_id }}'} # new seeds every night
+          - {suite: walk, seed: '${{ github.run_id }}'}
           - {suite: replicas, test: TestProtocol}
           - {suite: replicas, test: TestContract}
           - {suite: replicas, test: TestDriver}
@@ -55,10 +57,11 @@ jobs:
         with:
           go-version-file: go.mod
           cache: false # root has caches of its own
-      - run: sudo env "PATH=$PATH" CI=true WHERRY_E2E_LOGS=/tmp/logs make suite NAME="$SUITE" ${TEST:+"RUN=$TEST"}
+      - run: sudo env "PATH=$PATH" CI=true WHERRY_E2E_LOGS=/tmp/logs make suite NAME="$SUITE" ${TEST:+"RUN=$TEST"} ${NEW_SEED:+"SEED=$NEW_SEED"}
         env:
           SUITE: ${{ matrix.suite }}
           TEST: ${{ matrix.test }}
+          NEW_SEED: ${{ matrix.seed }}
       - if: failure()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:

@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"testing"
 	"testing/cryptotest"
+	"time"
 
 	names "k8s.io/apimachinery/pkg/util/rand"
 
@@ -18,7 +19,11 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
-var onlySeed = flag.Int64("seed", -1, "run each walk twice with this seed, and compare the writes")
+var (
+	onlySeed  = flag.Int64("seed", -1, "run each walk twice with this seed, and compare the writes")
+	firstSeed = flag.Uint64("first-seed", 0, "count the seeds of each walk from this one")
+	duration  = flag.Duration("duration", 0, "run each walk with consecutive seeds until this much real time has passed")
+)
 
 // Walk is one run of a random walk. Only one goroutine at a time may use it.
 type Walk struct {
@@ -38,24 +43,36 @@ func New(t *testing.T, seed uint64) *Walk {
 
 // Plan selects the runs of a walk. The flag -seed overrides it.
 type Plan struct {
-	// Seeds is the number of seeds, counted from 0.
+	// Seeds is the number of seeds, counted from -first-seed. The flag -duration overrides it.
 	Seeds uint64
-	// Replay runs the last seed twice and fails unless both runs make the same writes.
+	// Replay runs the last seed twice, or with -duration the first, and fails unless both runs make the same writes.
 	Replay bool
 }
 
-// Run runs walk for each seed, in fake time.
+// Run runs walk for each seed, in fake time. It stops at the first failure.
 func (p Plan) Run(t *testing.T, walk func(*testing.T, *Walk)) {
-	first := uint64(0)
-	if *onlySeed >= 0 {
-		first = uint64(*onlySeed)
-		p = Plan{Seeds: uint64(*onlySeed) + 1, Replay: true}
-	}
-	for seed := first; seed < p.Seeds && !t.Failed(); seed++ {
-		replay := p.Replay && seed == p.Seeds-1
-		if trace := run(t, seed, replay, walk); replay && !t.Failed() {
-			compare(t, seed, trace, run(t, seed, replay, walk))
+	switch {
+	case *onlySeed >= 0:
+		check(t, uint64(*onlySeed), true, walk)
+	case *duration > 0:
+		began := time.Now()
+		seed := *firstSeed
+		check(t, seed, p.Replay, walk)
+		for !t.Failed() && time.Since(began) < *duration {
+			seed++
+			check(t, seed, false, walk)
 		}
+		t.Logf("walked the seeds %d to %d", *firstSeed, seed) // scripts/suite.sh counts these lines
+	default:
+		for i := uint64(0); i < p.Seeds && !t.Failed(); i++ {
+			check(t, *firstSeed+i, p.Replay && i == p.Seeds-1, walk)
+		}
+	}
+}
+
+func check(t *testing.T, seed uint64, replay bool, walk func(*testing.T, *Walk)) {
+	if trace := run(t, seed, replay, walk); replay && !t.Failed() {
+		compare(t, seed, trace, run(t, seed, replay, walk))
 	}
 }
 
