@@ -23,6 +23,8 @@ chaos      | ROUNDS=200 SEED=            | faults in the Raft cluster, under che
 crash      | CUTS=1000 SEED=0            | power cuts under the log, a replica and a cluster; elections on very slow disks
 soak       | LENGTH=1200                 | full load on all processors for LENGTH seconds: no election may be needed
 faults     | ROUNDS=100 SEED=            | faults on a testbed of 3 members and 2 nodes, under clients that count their writes
+walk       | MINUTES=30 SEED= ACTIONS= SCRIPT= SHRINK=10 STRICT= | the random walk of the whole cluster: see docs/walk.md
+sweep      | MINUTES=30 SEED= ACTIONS= SHRINK=10 STRICT= | one action of the walk after the other, with a kill after each of its writes
 rollout    | ROLLOUTS=20 RATE=2000       | rolling updates under load, also behind an Ingress: no request may fail
 healing    |                             | on a quiet machine: an address moves within 3 s, and pods are replaced within 20 s
 members    | RUN=^TestMembers            | a member with lead: last over ten kills of the leader; a standby takes over, and its voter returns
@@ -112,6 +114,23 @@ suite_soak() {
 suite_faults() {
 	$MAKE deps-test helpers
 	WHERRY_FAULT_ROUNDS=$ROUNDS WHERRY_FAULT_SEED=$SEED gotest 120m '^TestFaults$' ./e2e/faults
+}
+
+# walk TEST [FLAG…] runs a test of e2e/walk. Its time limit allows for the last round, and for the last attempt to shorten a script.
+walk() {
+	local seed=${SEED:-$((RANDOM << 15 | RANDOM))}
+	$MAKE deps-test helpers
+	echo "SEED=$seed"
+	gotest "$((MINUTES + SHRINK + 45))m" "^$1\$" ./e2e/walk -seed "$seed" -duration "${MINUTES}m" -shrink "${SHRINK}m" \
+		-actions "$ACTIONS" ${STRICT:+-strict} -output "${WHERRY_E2E_LOGS:-$cache/walk}" "${@:2}"
+}
+
+suite_walk() {
+	walk TestWalk ${SCRIPT:+-script "$(realpath "$SCRIPT")"}
+}
+
+suite_sweep() {
+	walk TestSweep
 }
 
 suite_rollout() {

@@ -39,6 +39,7 @@ jobs:
         include:
           - {suite: seeds, seed: '${{ github.run_id }}'} # new seeds every night
           - {suite: walk, seed: '${{ github.run_id }}'}
+          - {suite: sweep, seed: '${{ github.run_id }}'}
           - {suite: replicas, test: TestProtocol}
           - {suite: replicas, test: TestContract}
           - {suite: replicas, test: TestDriver}

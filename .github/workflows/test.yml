@@ -20,7 +20,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [check, test-unit, test-race, test-e2e, test-systemd]
+        target: [check, test-unit, test-race, test-e2e, test-walk, test-systemd]
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
         include:
           - {target: lint, runner: ubuntu-24.04}

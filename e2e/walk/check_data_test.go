@@ -1,0 +1,212 @@
+package walk
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/wherry-project/wherry/e2e/walk/rows"
+)
+
+// promise has data that were deleted or replaced. The manual promises them for seven days, which is longer than any walk.
+type promise struct {
+	claim string
+	rows  rows.Rows
+	// last is the copy that had the data at the last check, if any.
+	last dataCopy
+}
+
+// checkData runs the checks "data" and "bystander". up reports whether the application has come back.
+func (s *step) checkData(up bool) {
+	ctx := s.cluster.t.Context()
+	s.cluster.catalog.scan(ctx)
+	s.cluster.snapshotsOf(s.app)
+	_, _ = s.cluster.catalog.recoverable(ctx, s.app.name) // reads retained data too; checkPromises reports an error
+	for _, w := range s.app.writers {
+		e := w.takeEvents()
+		for _, j := range e.jumps {
+			s.checkJump(w, j)
+		}
+		for _, damage := range e.damage {
+			s.fail(checkData, "%s", damage)
+		}
+		if len(e.downgrades) > 0 && !s.excused {
+			s.fail(checkData, "without a warning, %s", e.downgrades[0])
+		}
+		if s.app.name == bystander && len(e.lostRequests) > 0 && !s.outage {
+			s.fail(checkBystander, "%d requests have failed while its node was up; the first: %v", len(e.lostRequests), e.lostRequests[0])
+		}
+		if up && s.exclusive {
+			s.checkReported(w, e.firstNumber)
+		}
+	}
+	if !up {
+		return
+	}
+	if s.exclusive {
+		s.checkCopies()
+	}
+	s.checkCapacities()
+	s.checkPromises()
+}
+
+// find returns a copy of a claim with a name, whose acknowledged rows satisfy a condition.
+func (s *step) find(claim, name string, fits func(rows.Rows) bool) (dataCopy, error) {
+	if directory, isSnapshot := s.app.snapshots[name]; isSnapshot {
+		name = directory
+	}
+	w := s.app.writerOf(claim)
+	return s.cluster.catalog.find(s.cluster.t.Context(), s.app.name, claim, name, func(all rows.Rows) bool {
+		return fits(w.acknowledgedOf(all))
+	})
+}
+
+// checkJump checks that each claim whose rows have changed has exactly a copy that a command has named.
+func (s *step) checkJump(w *writer, j jump) {
+	emptied := false
+	for i, claim := range w.claims {
+		before, after := j.before[i], j.after[i]
+		if slices.Equal(before, after) {
+			continue
+		}
+		emptied = emptied || len(after) == 0
+		if s.before.node(claim) != s.lostNode || s.lostNode == "" {
+			s.app.promises = append(s.app.promises, promise{claim: claim, rows: before})
+		}
+		if err := s.justify(claim, after); err != nil {
+			check := checkData
+			if s.app.name == bystander {
+				check = checkBystander
+			}
+			s.fail(check, "claim %s had the acknowledged rows %v, and now has %v, %s: %v", claim, before, after, s.origin(claim, after), err)
+		}
+	}
+	// The successor of a deleted claim may be empty, and justify has checked all other empty claims.
+	if len(w.claims) > 1 && !s.excused && !emptied && !rows.SameMoment(j.after[0], j.after[1]) {
+		s.fail(checkData, "without a warning, the claims are of different moments: %s has %v, and %s has %v",
+			w.claims[0], j.after[0], w.claims[1], j.after[1])
+	}
+}
+
+// justify returns an error unless a command has allowed a claim to get these rows.
+func (s *step) justify(claim string, got rows.Rows) error {
+	reasons := errors.New("no command has named these data")
+	for _, p := range s.permits[claim] {
+		if p.name == noData {
+			if len(got) == 0 {
+				return nil
+			}
+			continue
+		}
+		_, err := s.find(claim, p.name, func(held rows.Rows) bool { return slices.Equal(held, got) })
+		if err == nil {
+			return nil
+		}
+		reasons = errors.Join(reasons, err)
+	}
+	return reasons
+}
+
+// origin says which copy has the rows.
+func (s *step) origin(claim string, got rows.Rows) string {
+	if len(got) == 0 {
+		return "as a new claim does"
+	}
+	found, err := s.find(claim, anyCopy, func(held rows.Rows) bool { return slices.Equal(held, got) })
+	if err != nil {
+		return "as no copy does"
+	}
+	return fmt.Sprintf("as %v does", found)
+}
+
+// checkReported checks that each claim has the copy that the last command for it has reported, and only newer rows after it.
+func (s *step) checkReported(w *writer, firstNumber int) {
+	for _, claim := range w.claims {
+		permits := s.permits[claim]
+		if len(permits) == 0 || !permits[len(permits)-1].reported {
+			continue
+		}
+		name := permits[len(permits)-1].name
+		present := w.present(claim)
+		if undeleted := slices.ContainsFunc(permits, func(p permit) bool { return p.name == noData }); undeleted {
+			if pv := s.before.volume(claim); pv != nil && pv.Name == name {
+				continue // the volume may have left the trash before the walk could read it; checkJump covers this case
+			}
+		}
+		_, err := s.find(claim, name, func(held rows.Rows) bool {
+			return present.Continues(held) && (len(present) == len(held) || present[len(held)].Number >= firstNumber)
+		})
+		if err != nil {
+			s.fail(checkData, "a command has reported that claim %s has %s, but it has %v: %v", claim, name, present, err)
+		}
+	}
+}
+
+// checkCopies checks that each new copy has all rows that were acknowledged before its command.
+func (s *step) checkCopies() {
+	for _, c := range s.copied {
+		if _, err := s.find(c.claim, c.name, func(held rows.Rows) bool { return held.Continues(c.rows) }); err != nil {
+			s.fail(checkData, "the copy %s of claim %s lacks some of the acknowledged rows %v: %v", c.name, c.claim, c.rows, err)
+		}
+	}
+}
+
+// checkCapacities checks that the pods have the space that their claims report. A small ext4 takes up to half of it.
+func (s *step) checkCapacities() {
+	v := s.cluster.look(s.app)
+	for _, name := range s.app.claims() {
+		has := s.app.writerOf(name).volume(name).Capacity
+		if c := v.claim(name); c != nil && has < c.Status.Capacity.Storage().Value()/2 {
+			s.fail(checkTruth, "claim %s reports %v, but its pod has %d MiB", name, c.Status.Capacity.Storage(), has>>20)
+		}
+	}
+}
+
+// checkPromises checks that the nodes offer all data that were deleted or replaced.
+func (s *step) checkPromises() {
+	a := s.app
+	a.promises = slices.DeleteFunc(a.promises, func(p promise) bool {
+		return s.purged || s.lostNode != "" && p.last.node == s.lostNode
+	})
+	var broken []string
+	var offered []dataCopy
+	err := s.cluster.await(remedyTime, func() (err error) {
+		offered, err = s.cluster.catalog.recoverable(s.cluster.t.Context(), a.name)
+		return err
+	})
+	if err != nil {
+		s.fail(checkData, "the deleted data cannot be read: %v", err)
+		return
+	}
+	a.promises = slices.DeleteFunc(a.promises, func(p promise) bool { return len(p.rows) == 0 })
+	for i := range a.promises {
+		p := &a.promises[i]
+		w := a.writerOf(p.claim)
+		has := func(c dataCopy) bool { return c.claim == p.claim && w.acknowledgedOf(c.rows).Continues(p.rows) }
+		if j := slices.IndexFunc(offered, has); j >= 0 {
+			p.last = offered[j]
+		} else if w.present(p.claim).Continues(p.rows) {
+			p.last = dataCopy{node: s.cluster.look(a).node(p.claim)}
+		} else {
+			broken = append(broken, fmt.Sprintf("the rows %v of claim %s; %s", p.rows, p.claim, s.fate(p.claim, has)))
+			p.rows = nil
+		}
+	}
+	for _, data := range broken {
+		s.fail(checkData, "no node offers the data that were deleted or replaced: %s", data)
+	}
+}
+
+// fate says what has become of the last copy in the trash that satisfies a condition.
+func (s *step) fate(claim string, has func(dataCopy) bool) string {
+	seen := slices.DeleteFunc(s.cluster.catalog.onNodes(s.app.name, claim), func(c dataCopy) bool { return c.place == snapshotDir })
+	i := slices.IndexFunc(seen, has)
+	if i < 0 {
+		// A copy may be removed before the walk has read it.
+		removals := s.cluster.removalsSince(s.round.began, "claim "+s.app.name+"/"+claim)
+		return "the walk has never seen them in the trash; " + strings.Join(removals, "; ")
+	}
+	return fmt.Sprintf("they were in %v; %s", seen[i], strings.Join(s.cluster.removalsSince(time.Time{}, seen[i].name+`"`), "; "))
+}

@@ -1,0 +1,239 @@
+package walk
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/wherry-project/wherry/e2e/walk/script"
+	"github.com/wherry-project/wherry/internal/testbed"
+)
+
+// result is the outcome of a shell command.
+type result struct {
+	line           string
+	stdout, stderr string
+	err            error
+}
+
+var errKilled = errors.New("killed")
+
+func (r result) ok() bool { return r.err == nil }
+
+func (r result) String() string {
+	return fmt.Sprintf("`%s`: %v\n%s", r.line, r.err, strings.TrimSpace(r.stdout+r.stderr))
+}
+
+// isUnfinished reports whether the cluster may go on with the request after the command has ended.
+func (r result) isUnfinished() bool {
+	return errors.Is(r.err, errKilled) || strings.Contains(r.stderr, "continues without this command")
+}
+
+// execute runs a line in the shell of a host. It kills the command when ctx ends, or after the limit.
+func (c *cluster) execute(ctx context.Context, limit time.Duration, host, line string) result {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	var stdout, stderr strings.Builder
+	err := c.bed.Run(ctx, host, testbed.Command{Argv: []string{"bash", "-c", line}, Dir: c.dir, Stdout: &stdout, Stderr: &stderr})
+	if exit := (*testbed.ExitError)(nil); errors.As(err, &exit) {
+		err = fmt.Errorf("exit code %d", exit.Code)
+	} else if err != nil && ctx.Err() != nil {
+		err = errKilled
+	}
+	return result{line: line, stdout: stdout.String(), stderr: stderr.String(), err: err}
+}
+
+// call is the user while running one action, or a fault. Only one goroutine uses it.
+type call struct {
+	*step
+	*script.Call
+	rand *rand.Rand
+	// killed means that a fault has killed a command, so the rest of the action does not run.
+	killed bool
+}
+
+// choose draws one of the options, or repeats the choice of a script.
+func (u *call) choose(name string, options ...string) string {
+	return u.Choose(u.rand, name, options...)
+}
+
+// chooseAmong is choose for options whose names differ from run to run. It records the position.
+func (u *call) chooseAmong(name string, options []string) string {
+	positions := []string{"1", "1", "2", "3"}[:min(len(options)+1, 4)]
+	return options[number(u.choose(name, positions...))-1]
+}
+
+func (u *call) chooseClaim() string { return u.choose("claim", u.app.claims()...) }
+
+// evictFlag returns the flag --evict, which the user sometimes forgets.
+func (u *call) evictFlag() string {
+	if u.choose("evict", "yes", "yes", "yes", "yes", "yes", "yes", "no") == "no" {
+		return ""
+	}
+	return " --evict"
+}
+
+// note adds a line to the script.
+func (u *call) note(format string, args ...any) {
+	u.Commands = append(u.Commands, fmt.Sprintf(format, args...))
+}
+
+// wherry runs a command in the application's namespace.
+func (u *call) wherry(format string, args ...any) result {
+	return u.shell("wherry -n %s %s", u.app.name, fmt.Sprintf(format, args...))
+}
+
+// compose runs a command for the application's Compose project.
+func (u *call) compose(format string, args ...any) result {
+	return u.shell("wherry compose -f %s %s", u.app.file, fmt.Sprintf(format, args...))
+}
+
+// shell runs a line on the client. If the command asks which copy to use, the user answers.
+func (u *call) shell(format string, args ...any) result {
+	r := u.within(commandLimit, testbed.Client, fmt.Sprintf(format, args...))
+	for range 3 { // the restore of a namespace asks for its objects, and then for its claims
+		answer := u.answer(r)
+		if answer == "" {
+			break
+		}
+		r = u.within(commandLimit, testbed.Client, answer)
+	}
+	return r
+}
+
+// offeredCommand matches the command for one answer to a question, which is printed if there is no terminal.
+var offeredCommand = regexp.MustCompile(`(?m)^  (wherry .*) --from (\S+)   # `)
+
+// answer returns the command that answers the questions of a command, or "".
+func (u *call) answer(r result) string {
+	if r.ok() {
+		return ""
+	}
+	if strings.Contains(r.stderr, "confirm the plan with --yes") {
+		return r.line + " --yes"
+	}
+	var command, flags string
+	for _, question := range strings.Split(r.stderr, "name the copy to use:")[1:] {
+		var copies []string
+		for _, offer := range offeredCommand.FindAllStringSubmatch(question, -1) {
+			command = offer[1]
+			copies = append(copies, offer[2])
+		}
+		if len(copies) > 0 {
+			flags += " --from " + u.chooseAmong("answer", copies)
+		}
+	}
+	return command + flags
+}
+
+// on runs a line on another host than the client.
+func (u *call) on(host, format string, args ...any) result {
+	return u.within(commandLimit, host, fmt.Sprintf(format, args...))
+}
+
+// within runs a line on a host, and records the line and its effects.
+func (u *call) within(limit time.Duration, host, line string) result {
+	if u.killed {
+		return result{line: line, err: errKilled}
+	}
+	ctx, isFirst, ended := u.beginCommand()
+	r := u.cluster.execute(ctx, limit, host, line)
+	u.killed = ctx.Err() != nil && !r.ok()
+	if errors.Is(r.err, errKilled) && !u.killed {
+		fmt.Printf("        interrupted after %v: %v\n", limit, r)
+	}
+	ended(r)
+	if host != testbed.Client {
+		line = fmt.Sprintf("testbed exec %s -- bash -c '%s'", host, strings.ReplaceAll(line, "'", `'\''`))
+	}
+	if !r.ok() {
+		_, message, _ := strings.Cut(strings.ToLower(r.stderr), "error")
+		message, _, _ = strings.Cut(message, "\n")
+		line += fmt.Sprintf("  # %v%.200s", r.err, message)
+	}
+	u.note("%s", line)
+	if panicked.MatchString(r.stderr) {
+		u.fail(checkRest, "a command has panicked: %v", r)
+	}
+	u.interpret(r)
+	if isFirst && !r.ok() {
+		u.checkRefusal(r)
+	}
+	return r
+}
+
+// must records a failure unless a command has succeeded. It is for the manual's procedures, in rounds without faults.
+func (u *call) must(r result) bool {
+	if !r.ok() {
+		u.fail(checkRemedies, "a command of the manual fails: %v", r)
+	}
+	return r.ok()
+}
+
+// do records a failure if a change of the testbed has failed. line is the equivalent command.
+func (u *call) do(line string, err error) bool {
+	u.note("testbed %s", line)
+	if err != nil {
+		u.fail(checkRest, "testbed %s: %v", line, err)
+	}
+	return err == nil
+}
+
+var (
+	// claimCommand matches the commands that give one claim other data, with the claim and what follows it.
+	claimCommand = regexp.MustCompile(`(?:volume (?:undelete|revert|import)|backup restore) (\w\S*)(.*)`)
+	adoptCommand = regexp.MustCompile(`volume adopt (\S+) (\S+)`)
+	// namedCopy matches the name of a copy among the words after the claim.
+	namedCopy = regexp.MustCompile(`(?:^ |--from |--at )(\w[\w.-]*)`)
+	// replacedData matches what a command prints when a claim has got a copy.
+	replacedData = regexp.MustCompile(
+		`(?m)^claim \S+/(\S+) on node \S+: (?:restored backup|brought back volume|reverted to snapshot|imported) ([\w.-]+)`)
+)
+
+// interpret records which data a command has named. It applies to the commands of actions and to remedies alike.
+func (s *step) interpret(r result) {
+	if s.app == nil {
+		return
+	}
+	switch single, adopted := claimCommand.FindStringSubmatch(r.line), adoptCommand.FindStringSubmatch(r.line); {
+	case single != nil:
+		name := anyCopy
+		if named := namedCopy.FindStringSubmatch(single[2]); named != nil {
+			name = named[1]
+		}
+		s.permitReplacement(r, name, single[1])
+		s.excuse()
+	case adopted != nil:
+		s.permitReplacement(r, adopted[1], adopted[2])
+		s.excuse()
+	case strings.Contains(r.line, "backup restore"):
+		s.permitReplacement(r, anyCopy, s.app.claims()...)
+		s.disturb()
+		s.mention(restoredNamespace)
+		if strings.Contains(r.line, "--from") || strings.Contains(r.stderr, "Warning:") {
+			s.excuse()
+		}
+	case strings.Contains(r.line, "--with-data"):
+		s.permit(permit{name: anySnapshot}, s.app.claims()...)
+	case strings.Contains(r.line, "rollback-request=proceed"):
+		s.excuse()
+	}
+}
+
+// permitReplacement records the copies that a command has reported. If it has not succeeded, the claims may still get the copy
+// with the name.
+func (s *step) permitReplacement(r result, name string, claims ...string) {
+	for _, reported := range replacedData.FindAllStringSubmatch(r.stdout, -1) {
+		s.permit(permit{name: reported[2], reported: true}, reported[1])
+		claims = slices.DeleteFunc(claims, func(claim string) bool { return claim == reported[1] })
+	}
+	askedOnly := offeredCommand.MatchString(r.stderr)
+	if !r.ok() && !askedOnly {
+		s.permit(permit{name: name}, claims...)
+	}
+}

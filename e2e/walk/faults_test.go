@@ -1,0 +1,156 @@
+package walk
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
+)
+
+// fault is something that happens to the cluster during a step. strike causes the fault, and returns the function that ends it,
+// or nil if the fault has found no victim.
+type fault struct {
+	name   string
+	strike func(*call) (end func())
+}
+
+var faults = []fault{
+	{"kill-command", killCommand},
+	{"kill-leader", func(u *call) func() { return kill(u, u.leaderBefore()) }},
+	{"kill-node", func(u *call) func() { return kill(u, u.chooseHost(u.cluster.nodeNames())) }},
+	{"power-off", powerOff},
+	{"cut", cut},
+	{"fill-disk", fillDisk},
+}
+
+// faultNamed returns the fault with a name, or nil.
+func faultNamed(name string) *fault {
+	if i := slices.IndexFunc(faults, func(f fault) bool { return f.name == name }); i >= 0 {
+		return &faults[i]
+	}
+	return nil
+}
+
+func (u *call) leaderBefore() string { return u.round.leader }
+
+// The hosts that a script names by their role, because the names differ from run to run.
+const (
+	homeNode   = "home" // of the application's first claim
+	leaderHost = "leader"
+)
+
+// chooseHost returns one of the hosts, preferably the node of the application's first claim.
+func (u *call) chooseHost(hosts []string) string {
+	switch host := u.choose("host", append(hosts, homeNode, homeNode)...); host {
+	case homeNode:
+		return u.before.node(u.app.claims()[0])
+	case leaderHost:
+		return u.leaderBefore()
+	default:
+		return host
+	}
+}
+
+// chooseMachine returns a node or a member for a fault of the whole machine.
+func (u *call) chooseMachine() string {
+	host := u.chooseHost(slices.Concat(u.cluster.nodeNames(), u.cluster.members[:1], []string{leaderHost}))
+	if host == bystanderNode {
+		u.round.steps[bystander].change(func(i *intent) { i.outage = true })
+	}
+	return host
+}
+
+func killCommand(u *call) func() {
+	if !u.killCommands() {
+		return nil
+	}
+	u.note(": kill the running command of %s", u.app.name)
+	return func() {}
+}
+
+func kill(u *call, host string) func() {
+	ctx := u.cluster.t.Context()
+	u.do("kill "+host, u.cluster.bed.Kill(ctx, host, ""))
+	return func() { u.do("start "+host, u.cluster.bed.Start(ctx, host, "")) }
+}
+
+func powerOff(u *call) func() {
+	ctx := u.cluster.t.Context()
+	host := u.chooseMachine()
+	u.do("power-off "+host, u.cluster.bed.PowerOff(ctx, host))
+	return func() { u.do("power-on "+host, u.cluster.bed.PowerOn(ctx, host)) }
+}
+
+func cut(u *call) func() {
+	ctx := u.cluster.t.Context()
+	host := u.chooseMachine()
+	u.do("cut "+host, u.cluster.bed.Cut(ctx, host))
+	return func() { u.do("heal "+host, u.cluster.bed.Heal(ctx, host)) }
+}
+
+func fillDisk(u *call) func() {
+	host := u.chooseMachine()
+	// The file system needs some blocks for the large file itself, so cat writes the rest.
+	u.runAside(host, "set -- $(df -k /var | tail -n 1); fallocate -l $(($4 - 2048))K /var/filler; ! cat /dev/zero >>/var/filler")
+	return func() { u.runAside(host, "rm /var/filler") }
+}
+
+// runAside runs a command of a fault, which is none of the user's commands.
+func (u *call) runAside(host, line string) {
+	r := u.cluster.execute(u.cluster.t.Context(), commandLimit, host, line)
+	u.do(fmt.Sprintf("exec %s -- bash -c '%s'", host, line), r.err)
+}
+
+// stillness is the time without writes after which a step has made its last write.
+const stillness = 2 * time.Second
+
+// inject waits for the moment of a fault, causes the fault and ends it. It reports whether the fault has struck. The moment is
+// after a write to the application's objects, or after a delay. ended is closed when the actions of the application have ended.
+func (u *call) inject(f *fault, ended <-chan struct{}) bool {
+	ctx := u.cluster.t.Context()
+	if _, chosen := u.Choices["write"]; chosen || u.choose("moment", "write", "write", "delay") == "write" {
+		delete(u.Choices, "moment")
+		if !chosen {
+			u.Set("write", strconv.Itoa(1+u.rand.IntN(1+u.rand.IntN(24))))
+		}
+		if !u.awaitWrite(number(u.Choices["write"]), ended) {
+			return false
+		}
+	} else {
+		wake.Sleep(ctx, time.Duration(number(u.choose("ms", "100", "300", "600", "1000", "2000", "4000")))*time.Millisecond)
+	}
+	u.note("sleep %.1f", time.Since(u.round.began).Seconds())
+	end := f.strike(u)
+	if end == nil {
+		return false
+	}
+	seconds := number(u.choose("seconds", "0", "1", "2", "5"))
+	u.note("sleep %d", seconds)
+	wake.Sleep(ctx, time.Duration(seconds)*time.Second)
+	end()
+	return true
+}
+
+// awaitWrite reports whether the application's objects get n writes in the round.
+func (u *call) awaitWrite(n int, ended <-chan struct{}) bool {
+	var still <-chan time.Time
+	for {
+		writes, changed := u.cluster.watcher.since(u.round.began, func(namespace string) bool { return namespace == u.app.name })
+		if len(writes) >= n {
+			u.note("# after the write to %s", writes[n-1].object)
+			return true
+		}
+		if ended == nil && (still == nil || len(writes) > 0 && time.Since(writes[len(writes)-1].seen) < pollInterval) {
+			still = time.After(stillness)
+		}
+		select {
+		case <-changed:
+		case <-ended:
+			ended = nil
+		case <-still:
+			return false
+		}
+	}
+}

@@ -1,0 +1,91 @@
+package walk
+
+import (
+	"regexp"
+	"slices"
+)
+
+// knownFailure is a fault of Wherry that is not repaired yet. The walk counts it and goes on.
+type knownFailure struct {
+	name  string
+	check string
+	// after lists actions of which one must have run in the step. It is empty if the fault can show in any later step.
+	after []string
+	// text must match the failure. It is as narrow as possible, so that it hides no other fault.
+	text string
+	// breaksApp means that the application stays down, so it gets no further actions.
+	breaksApp bool
+}
+
+// purgedForSpace matches data that were removed early, although the disk was not full.
+const purgedForSpace = `^no node offers the data that were deleted or replaced: .* reason="another volume needs the space"`
+
+// knownFailures is the list of known failures. The first match counts. Most have one cause: Wherry decides claim by claim which copy
+// to use or to give up, and status does not know these decisions.
+var knownFailures = []knownFailure{
+	{
+		name:  "a new claim purges its predecessor",
+		check: checkData,
+		after: []string{"delete-claim", "delete-namespace", "compose-down"},
+		text:  purgedForSpace,
+	},
+	{name: "a rollback purges the data that it has replaced", check: checkData, after: []string{"undo-with-data"}, text: purgedForSpace},
+	{name: "other new data purge the trash", check: checkData, text: purgedForSpace},
+	{
+		name:  "a failed growth is silent",
+		check: checkTruth,
+		after: []string{"grow"},
+		text:  `^status has no problem, but claim \S+ does not grow`,
+	},
+	{
+		name:  "a transfer that fails after its command is silent",
+		check: checkTruth,
+		text:  `^status has no problem, but the transfer (Restore|Import|Revert|Undelete) has failed after its command had ended`,
+	},
+	{
+		name:  "the restore of a namespace mixes moments",
+		check: checkData,
+		after: []string{"restore-namespace", "delete-claim", "delete-workload", "delete-namespace"},
+		text:  `^without a warning, the claims are of different moments.*` + restoredNamespace,
+	},
+	{
+		name:  "the restore of a namespace starts an old version on new data",
+		check: checkData,
+		after: []string{"restore-namespace", "delete-claim", "delete-workload", "delete-namespace"},
+		text:  `^without a warning, version \d+ has started on the data of version.*` + restoredNamespace,
+	},
+	{
+		name:  "the restore of the state starts an old version on new data",
+		check: checkData,
+		after: []string{"restore-state"},
+		text:  `^without a warning, version \d+ has started on the data of version.*` + templateChanged,
+	},
+	{
+		name:  "the restore of the state starts a pod on a stale backup",
+		check: checkData,
+		after: []string{"restore-state"},
+		text:  `^claim \S+ had the acknowledged rows [^\n]*, as backup \w+ does: no command has named these data.*` + volumesChanged,
+	},
+	{
+		name:      "a claim ends up on a node that does not suit its pod",
+		check:     checkRemedies,
+		text:      `^the remedy does not end the problem \S+ \S+ Unschedulable: .*node affinity.*` + splitClaims,
+		breaksApp: true,
+	},
+}
+
+// knownAs returns the known failure that matches f, or nil.
+func knownAs(f failure) *knownFailure {
+	for i, k := range knownFailures {
+		ran := len(k.after) == 0 || slices.ContainsFunc(k.after, func(name string) bool { return slices.Contains(f.actions, name) })
+		if k.check == f.check && ran && regexp.MustCompile("(?s)"+k.text).MatchString(f.text) {
+			return &knownFailures[i]
+		}
+	}
+	return nil
+}
+
+// isUnknown reports whether a failure ends the walk.
+func isUnknown(f failure) bool { return *strict || knownAs(f) == nil }
+
+func breaksApp(f failure) bool { return !isUnknown(f) && knownAs(f).breaksApp }

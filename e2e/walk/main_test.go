@@ -1,0 +1,41 @@
+// Package walk tests all features together: a random walk of the manual's commands and of faults, on a testbed with several
+// applications. docs/walk.md describes the checks, and how to add an action.
+package walk
+
+import (
+	"flag"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/wherry-project/wherry/e2e/harness"
+)
+
+var (
+	firstSeed  = flag.Uint64("seed", 1, "the seed of the first testbed; each further testbed gets the next seed")
+	duration   = flag.Duration("duration", 0, "the time after which no further round begins; 0 runs the short walk of `make test-all`")
+	selection  = flag.String("actions", "", "the actions and faults to use, separated by commas; by default, each seed draws half of them")
+	scriptFile = flag.String("script", "", "a script to replay instead of the random walk")
+	shrinkTime = flag.Duration("shrink", 0, "the time after which no further attempt to shorten a failing script begins")
+	strict     = flag.Bool("strict", false, "fail also for a known failure")
+	output     = flag.String("output", "", "the directory for the scripts and logs of failures; by default, they are only printed")
+)
+
+// Each limit ends a wait for a condition, so it delays only a failure.
+const (
+	// commandLimit is the time after which the user interrupts a command.
+	commandLimit = 90 * time.Second
+	// backupLimit is commandLimit for backups. restic takes seconds to create the repository of each new volume.
+	backupLimit = harness.Patience
+	// silenceLimit is how long an application may be down without a problem. status reports most causes after two minutes.
+	silenceLimit = 150 * time.Second
+	// restLimit is how long the cluster may go on writing and cleaning up after its applications are back.
+	restLimit = 90 * time.Second
+)
+
+// pollInterval is the time between two looks at a condition.
+const pollInterval = 300 * time.Millisecond
+
+func TestMain(m *testing.M) {
+	os.Exit(harness.MainWithoutCluster(m))
+}
