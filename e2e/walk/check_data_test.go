@@ -18,8 +18,8 @@ type promise struct {
 	last dataCopy
 }
 
-// checkData runs the checks "data" and "bystander". up reports whether the application has come back.
-func (s *step) checkData(up bool) {
+// checkData runs the checks "data" and "bystander".
+func (s *step) checkData() {
 	ctx := s.cluster.t.Context()
 	s.cluster.catalog.scan(ctx)
 	s.cluster.snapshotsOf(s.app)
@@ -38,11 +38,11 @@ func (s *step) checkData(up bool) {
 		if s.app.name == bystander && len(e.lostRequests) > 0 && !s.outage {
 			s.fail(checkBystander, "%d requests have failed while its node was up; the first: %v", len(e.lostRequests), e.lostRequests[0])
 		}
-		if up && s.exclusive {
+		if s.up && s.exclusive {
 			s.checkReported(w, e.firstNumber)
 		}
 	}
-	if !up {
+	if !s.up {
 		return
 	}
 	if s.exclusive {

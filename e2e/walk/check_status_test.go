@@ -49,6 +49,8 @@ type recovery struct {
 	spent int
 	// restarted has the claims whose pods the user has restarted for their growth.
 	restarted map[string]bool
+	// blocked is since when the user has failed to start the application, or zero.
+	blocked time.Time
 	// unmet is since when a request has been failed without a problem, or zero.
 	unmet time.Time
 	// ignored has the failed requests that the walk has reported.
@@ -75,6 +77,10 @@ func (u *call) recover() bool {
 		waits[reason]++
 		if waits[reason] > waits[u.awaited] {
 			u.awaited = reason
+		}
+		if !r.blocked.IsZero() && time.Since(r.blocked) > stuckLimit {
+			u.fail(checkRemedies, "%v", obstacle)
+			return false
 		}
 		if obstacle != nil && time.Since(r.began) < hesitation {
 			continue // most applications return by themselves, and status takes processor time
@@ -252,6 +258,11 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 		return r.spend(obstacle, p)
 	case showsMore.MatchString(p.GetRemedy()):
 		return r.tolerate(p, age, stuckLimit) && (wasFollowed || r.runRemedy(p))
+	case needsPerson.MatchString(p.GetRemedy()) && r.isSplit():
+		r.mention(splitClaims)
+		r.tolerate(p, age, 0) // no wait can help
+		r.followed[key] = time.Now()
+		return !wasFollowed && r.reunite()
 	case needsPerson.MatchString(p.GetRemedy()):
 		return r.tolerate(p, age, editLimit)
 	default:
@@ -277,30 +288,9 @@ func (r *recovery) hasToCorrect(age time.Duration) bool {
 // tolerate reports whether a problem is younger than the limit.
 func (r *recovery) tolerate(p *wherryv1.Problem, age, limit time.Duration) bool {
 	if age > limit {
-		r.mentionSplit()
 		r.fail(checkRemedies, "the remedy does not end the problem %s", describe(p))
 	}
 	return age <= limit
-}
-
-// mentionSplit records whether the claims of a pod are on different nodes, or on a node that its template excludes.
-func (r *recovery) mentionSplit() {
-	if r.view == nil {
-		return
-	}
-	for _, w := range r.app.writers {
-		nodes := map[string]bool{}
-		for _, claim := range w.claims {
-			nodes[r.view.node(claim)] = true
-		}
-		for _, selecting := range r.view.workloads {
-			nodes[selecting.node] = true
-		}
-		delete(nodes, "")
-		if len(nodes) > 1 {
-			r.mention(splitClaims)
-		}
-	}
 }
 
 // spend counts a command, and reports whether it is within the limit.

@@ -145,7 +145,7 @@ func (u *call) within(limit time.Duration, host, line string) result {
 	r := u.cluster.execute(ctx, limit, host, line)
 	u.killed = ctx.Err() != nil && !r.ok()
 	if errors.Is(r.err, errKilled) && !u.killed {
-		fmt.Printf("        interrupted after %v: %v\n", limit, r)
+		fmt.Printf("        interrupted after %v: %s\n", limit, line)
 	}
 	ended(r)
 	if host != testbed.Client {

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// knownFailure is a fault of Wherry that is not repaired yet. The walk counts it and goes on.
+// knownFailure is a fault of Wherry that is not repaired yet. The walk counts it and goes on, without the
+// application if that stays down.
 type knownFailure struct {
 	name  string
 	check string
@@ -13,8 +14,6 @@ type knownFailure struct {
 	after []string
 	// text must match the failure. It is as narrow as possible, so that it hides no other fault.
 	text string
-	// breaksApp means that the application stays down, so it gets no further actions.
-	breaksApp bool
 }
 
 // purgedForSpace matches data that were removed early, although the disk was not full.
@@ -67,10 +66,14 @@ var knownFailures = []knownFailure{
 		text:  `^claim \S+ had the acknowledged rows [^\n]*, as backup \w+ does: no command has named these data.*` + volumesChanged,
 	},
 	{
-		name:      "a claim ends up on a node that does not suit its pod",
-		check:     checkRemedies,
-		text:      `^the remedy does not end the problem \S+ \S+ Unschedulable: .*node affinity.*` + splitClaims,
-		breaksApp: true,
+		name:  "status advises a rollback that is refused",
+		check: checkRemedies,
+		text:  `^the remedy for Update(Failed|Waiting) fails as printed: .* --with-data .*nothing was rolled back: the snapshot is on node`,
+	},
+	{
+		name:  "a claim ends up on a node that does not suit its pod",
+		check: checkRemedies,
+		text:  `^the remedy does not end the problem \S+ \S+ Unschedulable: .*node affinity.*` + splitClaims,
 	},
 }
 
@@ -87,5 +90,3 @@ func knownAs(f failure) *knownFailure {
 
 // isUnknown reports whether a failure ends the walk.
 func isUnknown(f failure) bool { return *strict || knownAs(f) == nil }
-
-func breaksApp(f failure) bool { return !isUnknown(f) && knownAs(f).breaksApp }

@@ -24,7 +24,7 @@ var (
 // Each limit ends a wait for a condition, so it delays only a failure.
 const (
 	// commandLimit is the time after which the user interrupts a command.
-	commandLimit = 90 * time.Second
+	commandLimit = time.Minute
 	// backupLimit is commandLimit for backups. restic takes seconds to create the repository of each new volume.
 	backupLimit = harness.Patience
 	// silenceLimit is how long an application may be down without a problem. status reports most causes after two minutes.

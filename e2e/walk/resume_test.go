@@ -1,12 +1,17 @@
 package walk
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
+	"regexp"
 	"slices"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 var errResumed = errors.New("the user has just started the application")
@@ -27,6 +32,8 @@ func (r *recovery) resume() error {
 			return errResumed
 		}
 	}
+	blocked := r.blocked
+	r.blocked = time.Time{}
 	if !r.disturbed || v.terminating {
 		return nil
 	}
@@ -34,7 +41,7 @@ func (r *recovery) resume() error {
 	var last result
 	switch {
 	case r.app.isCompose():
-		misplaced := slices.ContainsFunc(v.workloads, func(w workload) bool { return w.node != r.composeNode() })
+		misplaced := slices.ContainsFunc(v.workloads, func(w workload) bool { return w.node != r.composeNode() }) || r.isSplit()
 		if v.isComplete(r.app) && !stopped && !misplaced && !r.composeIsOutdated() {
 			return nil
 		}
@@ -46,11 +53,12 @@ func (r *recovery) resume() error {
 	default:
 		return nil
 	}
-	if !last.ok() {
-		time.Sleep(time.Second)
-		return fmt.Errorf("the user cannot start it: %v", last)
+	if last.ok() {
+		return errResumed
 	}
-	return errResumed
+	r.blocked = cmp.Or(blocked, time.Now())
+	time.Sleep(time.Second)
+	return fmt.Errorf("the user cannot start the application: %v", last)
 }
 
 // composeIsOutdated reports whether the services have different versions, as after a killed `up`.
@@ -86,7 +94,51 @@ func (r *recovery) composeUp(misplaced bool) result {
 			r.cluster.loosen(r.call)
 		}
 	}
-	return r.apply(" --empty --node " + node)
+	up := r.apply(" --empty --node " + node)
+	for _, gone := range goneClaim.FindAllStringSubmatch(up.stderr, -1) {
+		if !r.shell("%s", gone[1]).ok() { // the data may have been purged
+			up = r.apply(" " + gone[2] + " --node " + node)
+		}
+	}
+	if lacksSpace.MatchString(up.stderr) {
+		r.cluster.loosen(r.call)
+	}
+	return up
+}
+
+// goneClaim matches the command and the flag that `compose up` offers for a deleted claim.
+var goneClaim = regexp.MustCompile("bring it back with `(wherry [^`]+)`.* pass (--empty=\\S+)")
+
+// isSplit reports whether the claims of a pod rest on different nodes, or on a node that its template excludes.
+func (r *recovery) isSplit() bool {
+	if r.view == nil || slices.ContainsFunc(slices.Collect(maps.Values(r.view.transfers())), claims.Transfer.Active) {
+		return false
+	}
+	return slices.ContainsFunc(r.app.writers, func(w *writer) bool {
+		nodes := map[string]bool{}
+		for _, claim := range w.claims {
+			nodes[r.view.node(claim)] = true
+		}
+		for _, selecting := range r.view.workloads {
+			nodes[selecting.node] = true
+		}
+		delete(nodes, "")
+		return len(nodes) > 1
+	})
+}
+
+// reunite moves the claims to one node, so that the walk can go on with the application. It reports whether that has worked.
+func (r *recovery) reunite() bool {
+	r.cluster.loosen(r.call)
+	if r.app.isCompose() {
+		r.disturb() // resume moves the claims
+		return true
+	}
+	all := r.app.claims()
+	node := r.view.node(all[0])
+	return !slices.ContainsFunc(all, func(claim string) bool {
+		return r.view.node(claim) != node && !r.wherry("volume move %s %s --evict", claim, node).ok()
+	})
 }
 
 // awaitsGrowth reports whether a claim's pod lacks the requested space. The claim's status can lag a minute behind.

@@ -162,12 +162,15 @@ func (r *round) check() []string {
 		}
 		u := r.newCall(&script.Call{Subject: a.name, Name: "recover"}, 0)
 		users = append(users, u)
-		group.Go(func() { u.checkData(u.recover()) })
+		group.Go(func() {
+			u.up = u.recover()
+			u.checkData()
+		})
 	}
 	group.Wait()
 	for _, u := range users {
 		admin.Commands = append(admin.Commands, u.Commands...)
-		u.app.retired = slices.ContainsFunc(u.failures, breaksApp)
+		u.app.retired = !u.up
 	}
 	if slices.ContainsFunc(r.failures(), isUnknown) {
 		return admin.Commands

@@ -56,6 +56,8 @@ type step struct {
 	running  map[int]context.CancelFunc
 	commands int
 	failures []failure
+	// up means that the application has come back.
+	up bool
 	// recovered is when the recovery ended, and awaited is what it has waited for longest.
 	recovered time.Time
 	awaited   string
