@@ -59,26 +59,27 @@ func Restored(
 	if err != nil {
 		return store.Command{}, err
 	}
-	withdrawals, err := withdrawForgetRequests(s)
+	series, err := restoredSeries(s)
 	if err != nil {
 		return store.Command{}, err
 	}
-	return store.Command{Changes: append(withdrawals, putConfig, putRecovery)}, nil
+	return store.Command{Changes: append(series, putConfig, putRecovery)}, nil
 }
 
-// withdrawForgetRequests returns the changes that end the open requests to forget a series. The former
-// cluster may have carried them out, and then have made new backups under the same name.
-func withdrawForgetRequests(s *store.Snapshot) ([]store.Change, error) {
+// restoredSeries returns the changes that allow for what the former cluster has done to the repositories after it saved its state.
+func restoredSeries(s *store.Snapshot) ([]store.Change, error) {
 	var changes []store.Change
 	for r := range s.Scan(Resource, "", api.Key{}) {
 		series, err := record.Decode[Series](r)
 		if err != nil {
 			return nil, err
 		}
-		if !series.Forget.Pending() {
-			continue
+		// Its leader may have died while it removed backups, with a lock that would stop all backups for half an hour.
+		series.Locked = series.KeyID != ""
+		// It may have forgotten the series, and then have made new backups under the same name.
+		if series.Forget.Pending() {
+			series.Forget.Done = series.Forget.Requested
 		}
-		series.Forget.Done = series.Forget.Requested
 		put, err := record.Put(r.Key, series, store.Cond{})
 		if err != nil {
 			return nil, err

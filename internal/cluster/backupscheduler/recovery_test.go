@@ -211,6 +211,23 @@ func TestRestoredStateDoesNotRepeatForget(t *testing.T) {
 	})
 }
 
+// Retention follows each backup of the state, so the saved state does not know of its lock.
+func TestRestoredStateRemovesLocks(t *testing.T) {
+	run(t, "the former leader died while it pruned", func(b *bed) {
+		series := fourNights(b)
+		b.do(view.backupState, job.StateRepository)
+		b.repositories[series].locked = true
+		b.no(b.restoreControlPlane(time.Time{}))
+		b.addNode("n1", "10Gi")
+		b.lead()
+		pass(2 * time.Minute)
+		b.request(wherryv1.BackupTask_BACKUP_TASK_BACKUP, series)
+		pass(2 * time.Minute)
+		b.says("error of the backup", b.entry(series).Backup.Error, "")
+		b.equal("the repository is locked", b.repositories[series].locked, false)
+	})
+}
+
 func TestRestore(t *testing.T) {
 	loseData := func(b *bed, _ string) { b.addNode("n1", "10Gi") }
 	for _, c := range []struct {
