@@ -310,11 +310,9 @@ func deleteClaim(u *call) {
 	u.permit(permit{name: noData}, claim)
 	if u.choose("with", "pods", "workload") == "workload" {
 		u.removeWorkload()
-		u.wherry("delete pvc %s", claim)
-	} else {
-		u.wherry("delete pvc %s --wait=false", claim)
-		u.wherry("delete pods --all")
 	}
+	u.wherry("delete pvc %s --wait=false", claim)
+	u.wherry("delete pods --all")
 	u.comeBack(u.choose("then", byStatus, byApply, byUndelete, byRestore, byNamespace), claim)
 }
 

@@ -40,6 +40,8 @@ func (r *recovery) resume() error {
 	stopped := slices.ContainsFunc(v.workloads, func(w workload) bool { return w.replicas != r.app.replicas() })
 	var last result
 	switch {
+	case v.holdsDeletedClaim():
+		last = r.wherry("delete pods --all")
 	case r.app.isCompose():
 		misplaced := slices.ContainsFunc(v.workloads, func(w workload) bool { return w.node != r.composeNode() }) || r.isSplit()
 		if v.isComplete(r.app) && !stopped && !misplaced && !r.composeIsOutdated() {
@@ -149,4 +151,14 @@ func (a *app) awaitsGrowth(c *corev1.PersistentVolumeClaim) bool {
 		return false
 	}
 	return a.writerOf(c.Name).volume(c.Name).Capacity < wanted-overhead
+}
+
+// holdsDeletedClaim reports whether a pod keeps a deleted claim from going, as after a deletion that the user has not finished.
+func (v *view) holdsDeletedClaim() bool {
+	return slices.ContainsFunc(v.pods, func(p corev1.Pod) bool {
+		return p.Spec.NodeName != "" && p.DeletionTimestamp == nil && slices.ContainsFunc(claims.OfPod(&p), func(use claims.Use) bool {
+			c := v.claim(use.Claim)
+			return c != nil && c.DeletionTimestamp != nil
+		})
+	})
 }
