@@ -247,7 +247,7 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 		r.fail(checkTruth, "all is well, but status reports %s", describe(p))
 		return false
 	case lacksSpace.MatchString(p.GetCause()) && r.cluster.loosen(r.call):
-		r.followed[key] = time.Now().Add(time.Minute)
+		r.followed[key] = time.Now()
 		return true
 	case wasFollowed && time.Since(followed) < remedyTime:
 		return true

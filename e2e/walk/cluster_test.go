@@ -87,7 +87,7 @@ func newCluster(t *testing.T, seed uint64, setup *script.Call) *cluster {
 	c := &cluster{t: t, dir: t.TempDir(), seed: seed, script: script.Script{Setup: setup}}
 	c.catalog = &catalog{cluster: c, read: map[string]dataCopy{}}
 	c.watcher = &watcher{changed: make(chan struct{})}
-	c.spare = number(setup.Choose(r, "spare-mib", "0", "0", "0", "20", "36"))
+	c.spare = number(setup.Choose(r, "spare-mib", "0", "0", "0", "0", "4", "20", "36"))
 	c.apps = slices.DeleteFunc(newApps(), func(a *app) bool {
 		wanted, limited := setup.Choices["apps"]
 		return limited && a.name != bystander && !slices.Contains(strings.Split(wanted, ","), a.name)
