@@ -74,8 +74,8 @@ func removeNode(u *call) {
 	u.powerOffUntilReported(node)
 	c.mu.Lock()
 	c.nodes = append(slices.DeleteFunc(c.nodes, func(name string) bool { return name == node }), added.Name)
-	c.tight = false
 	c.mu.Unlock()
+	c.loosen(u) // the end of the round gives the new node its ballast
 	r := u.shell("wherry cluster nodes remove %s", node)
 	u.must(r)
 	for _, s := range u.round.steps {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -41,6 +42,8 @@ type app struct {
 	// snapshots has the directories of the snapshots on their nodes, by the names of the VolumeSnapshots.
 	snapshots map[string]string
 	promises  []promise
+	// checked is when the last check of the data began.
+	checked time.Time
 	// refusedSizes has the request of each claim whose failed growth has been checked.
 	refusedSizes map[string]int64
 	// retired means that a known failure has broken the application, so the walk ignores it.

@@ -21,6 +21,8 @@ type promise struct {
 // checkData runs the checks "data" and "bystander".
 func (s *step) checkData() {
 	ctx := s.cluster.t.Context()
+	began := time.Now()
+	defer func() { s.app.checked = began }()
 	s.cluster.catalog.scan(ctx)
 	s.cluster.snapshotsOf(s.app)
 	_, _ = s.cluster.catalog.recoverable(ctx, s.app.name) // reads retained data too; checkPromises reports an error
@@ -94,19 +96,36 @@ func (s *step) checkJump(w *writer, j jump) {
 func (s *step) justify(claim string, got rows.Rows) error {
 	reasons := errors.New("no command has named these data")
 	for _, p := range s.permits[claim] {
-		if p.name == noData {
-			if len(got) == 0 {
-				return nil
-			}
-			continue
-		}
-		_, err := s.find(claim, p.name, func(held rows.Rows) bool { return slices.Equal(held, got) })
-		if err == nil {
+		if p.name == noData && len(got) == 0 {
 			return nil
 		}
-		reasons = errors.Join(reasons, err)
+		for _, name := range s.copiesIn(p) {
+			_, err := s.find(claim, name, func(held rows.Rows) bool { return slices.Equal(held, got) })
+			if err == nil {
+				return nil
+			}
+			reasons = errors.Join(reasons, err)
+		}
 	}
 	return reasons
+}
+
+// copiesIn returns the names of the copies that a permit allows.
+func (s *step) copiesIn(p permit) []string {
+	switch p.name {
+	case noData:
+		return nil
+	case updateSnapshots:
+		directories := s.cluster.catalog.snapshotsSince(s.app.checked)
+		for name, directory := range s.app.snapshots {
+			if strings.Contains(name, snapshotInfix) {
+				directories = slices.DeleteFunc(directories, func(d string) bool { return d == directory })
+			}
+		}
+		return directories
+	default:
+		return []string{p.name}
+	}
 }
 
 // origin says which copy has the rows.
@@ -205,8 +224,8 @@ func (s *step) fate(claim string, has func(dataCopy) bool) string {
 	i := slices.IndexFunc(seen, has)
 	if i < 0 {
 		// A copy may be removed before the walk has read it.
-		removals := s.cluster.removalsSince(s.round.began, "claim "+s.app.name+"/"+claim)
+		removals := s.cluster.removalsSince(s.app.checked, "claim "+s.app.name+"/"+claim)
 		return "the walk has never seen them in the trash; " + strings.Join(removals, "; ")
 	}
-	return fmt.Sprintf("they were in %v; %s", seen[i], strings.Join(s.cluster.removalsSince(time.Time{}, seen[i].name+`"`), "; "))
+	return fmt.Sprintf("they were in %v; %s", seen[i], strings.Join(s.cluster.removalsSince(s.app.checked, seen[i].name+`"`), "; "))
 }

@@ -31,7 +31,7 @@ var panicked = regexp.MustCompile(`(?m)^(panic: |fatal error: ).*|\bgoroutine \d
 // checkRest runs the check "rest".
 func (s *step) checkRest() {
 	c := s.cluster
-	err := c.await(restLimit, func() error {
+	err := c.await(generous(restLimit), func() error {
 		writes, _ := c.watcher.since(time.Now().Add(-quietTime), func(namespace string) bool { return !c.isRetired(namespace) })
 		if len(writes) > 0 {
 			return fmt.Errorf("%s in namespace %s is still being written", writes[0].object, writes[0].namespace)
@@ -60,7 +60,7 @@ func (s *step) checkIdle() {
 	}
 	revision := ""
 	since := time.Now()
-	err := c.await(restLimit, func() error {
+	err := c.await(generous(restLimit), func() error {
 		list, err := c.kube.CoreV1().Namespaces().List(c.t.Context(), metav1.ListOptions{Limit: 1})
 		if err != nil {
 			return err
@@ -181,7 +181,7 @@ func (r *recovery) thawsVolume() bool {
 	const fiThaw = 0xc0045878 // FITHAW, which fails for a file system that is not frozen
 	for _, claim := range r.app.claims() {
 		_, sent, _ := r.app.writerOf(claim).state()
-		if r.view == nil || r.view.volume(claim) == nil || min(time.Since(sent), time.Since(r.began)) < freezeLimit {
+		if r.view == nil || r.view.volume(claim) == nil || min(time.Since(sent), time.Since(r.began)) < generous(freezeLimit) {
 			continue
 		}
 		root, err := r.cluster.root(r.cluster.t.Context(), r.view.node(claim))

@@ -37,21 +37,23 @@ type recovery struct {
 	began time.Time
 	// view is the last view of the application.
 	view *view
-	// settled is since when the objects have looked ready, or zero.
+	// settled is when the objects became ready, or zero.
 	settled time.Time
 	// explained is when the user last knew why the application was down.
 	explained time.Time
-	// reported means that status has had a problem for the application.
-	reported bool
+	// reported has the kinds of the objects for which status has had a problem, apart from their backups.
+	reported map[string]bool
 	// seen and followed have the times at which each present problem appeared, and at which the user last acted on it.
 	seen, followed map[string]time.Time
+	// freed means that the user has freed space for the application.
+	freed bool
 	// spent counts the commands for an application that is down.
 	spent int
 	// restarted has the claims whose pods the user has restarted for their growth.
 	restarted map[string]bool
-	// blocked is since when the user has failed to start the application, or zero.
+	// blocked is when the user's attempts to start the application began to fail, or zero.
 	blocked time.Time
-	// unmet is since when a request has been failed without a problem, or zero.
+	// unmet is when the walk first saw a failed request that status does not report, or zero.
 	unmet time.Time
 	// ignored has the failed requests that the walk has reported.
 	ignored map[string]bool
@@ -66,6 +68,7 @@ func (u *call) recover() bool {
 		seen:      map[string]time.Time{},
 		followed:  map[string]time.Time{},
 		restarted: map[string]bool{},
+		reported:  map[string]bool{},
 		ignored:   map[string]bool{},
 	}
 	waits := map[string]int{}
@@ -78,7 +81,7 @@ func (u *call) recover() bool {
 		if waits[reason] > waits[u.awaited] {
 			u.awaited = reason
 		}
-		if !r.blocked.IsZero() && time.Since(r.blocked) > stuckLimit {
+		if !r.blocked.IsZero() && time.Since(r.blocked) > generous(stuckLimit) {
 			u.fail(checkRemedies, "%v", obstacle)
 			return false
 		}
@@ -201,6 +204,9 @@ func (r *recovery) examine(obstacle error) (done, up bool) {
 	}
 	now := map[string]time.Time{}
 	for _, p := range problems {
+		if !strings.HasPrefix(p.GetReason(), "Backup") {
+			r.reported[p.GetObject().GetKind()] = true
+		}
 		now[keyOf(p)] = time.Now()
 		if since, known := r.seen[keyOf(p)]; known {
 			now[keyOf(p)] = since
@@ -212,12 +218,11 @@ func (r *recovery) examine(obstacle error) (done, up bool) {
 	}
 	switch {
 	case len(problems) > 0:
-		r.reported = true
 		r.explained = time.Now()
 		return !r.follow(problems[0], obstacle), false
 	case obstacle == nil:
 		return r.checkRequests(), true
-	case time.Since(r.explained) > silenceLimit:
+	case time.Since(r.explained) > generous(silenceLimit):
 		r.fail(checkTruth, "status has no problem, but the application has been down for %v: %v", silenceLimit, obstacle)
 		return true, false
 	}
@@ -241,15 +246,15 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 	case age < hesitation:
 		return true
 	case obstacle == nil && r.allWentWell():
-		if age < remedyTime {
+		if age < generous(remedyTime) {
 			return true
 		}
 		r.fail(checkTruth, "all is well, but status reports %s", describe(p))
 		return false
-	case lacksSpace.MatchString(p.GetCause()) && r.cluster.loosen(r.call):
+	case r.freesSpace(p.GetCause()):
 		r.followed[key] = time.Now()
 		return true
-	case wasFollowed && time.Since(followed) < remedyTime:
+	case wasFollowed && time.Since(followed) < generous(remedyTime):
 		return true
 	case r.hasToCorrect(age):
 		r.followed[key] = time.Now()
@@ -270,11 +275,20 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 	}
 }
 
+// freesSpace frees space on tight disks if a message complains of it, and reports whether that is new to the application.
+func (r *recovery) freesSpace(message string) bool {
+	if r.cluster.spare == 0 || r.freed || !lacksSpace.MatchString(message) {
+		return false
+	}
+	r.freed = true
+	r.cluster.loosen(r.call)
+	return true
+}
+
 // allWentWell reports whether the step gives no reason for a problem.
 func (r *recovery) allWentWell() bool {
 	risky := slices.ContainsFunc(r.actions, func(name string) bool { return !actionNamed(name).harmless })
-	undisturbed := r.faultless && r.exclusive && r.cluster.spare == 0
-	return undisturbed && !risky && !r.failed
+	return r.isIdeal() && !risky && !r.failed
 }
 
 // hasToCorrect reports whether the cause is the user's broken version, and the cluster will not roll it back.
@@ -287,6 +301,7 @@ func (r *recovery) hasToCorrect(age time.Duration) bool {
 
 // tolerate reports whether a problem is younger than the limit.
 func (r *recovery) tolerate(p *wherryv1.Problem, age, limit time.Duration) bool {
+	limit = generous(limit)
 	if age > limit {
 		r.fail(checkRemedies, "the remedy does not end the problem %s", describe(p))
 	}
@@ -316,7 +331,7 @@ func (r *recovery) runRemedy(p *wherryv1.Problem) bool {
 	if result.ok() {
 		return true
 	}
-	if lacksSpace.MatchString(result.stderr) && r.cluster.loosen(r.call) {
+	if r.freesSpace(result.stderr) {
 		r.spent--
 		return true
 	}
@@ -328,56 +343,69 @@ func (r *recovery) runRemedy(p *wherryv1.Problem) bool {
 	return false
 }
 
+// request is something that the cluster has accepted, but not fulfilled.
+type request struct {
+	text string
+	// reported means that status has had a problem for the object of the request.
+	reported bool
+	// withdraw may be nil.
+	withdraw func()
+}
+
 // checkRequests checks that status has reported each request that has failed. It reports whether the check is over.
 func (r *recovery) checkRequests() bool {
-	request, giveUp := r.failedRequest()
+	failed := slices.DeleteFunc(r.failedRequests(), func(x request) bool { return r.ignored[x.text] })
 	switch {
-	case request == "":
+	case len(failed) == 0:
 		return true
-	case r.reported:
+	case failed[0].reported:
 	case r.unmet.IsZero():
 		r.unmet = time.Now()
 		return false
-	case time.Since(r.unmet) < remedyTime:
+	case time.Since(r.unmet) < generous(remedyTime):
 		return false
 	default:
-		r.fail(checkTruth, "status has no problem, but %s", request)
+		r.fail(checkTruth, "status has no problem, but %s", failed[0].text)
 	}
-	r.ignored[request] = true
-	giveUp()
+	r.ignored[failed[0].text] = true
+	if failed[0].withdraw != nil {
+		failed[0].withdraw()
+	}
 	return false
 }
 
-// failedRequest describes a request that the cluster has accepted but not fulfilled, or returns "". giveUp withdraws the request.
-func (r *recovery) failedRequest() (request string, giveUp func()) {
+func (r *recovery) failedRequests() (all []request) {
 	if r.app == nil {
-		return "", nil
+		return nil
 	}
 	for _, c := range r.view.claims {
-		wanted := c.Spec.Resources.Requests.Storage()
-		capacity := c.Status.Capacity.Storage()
 		if !r.app.awaitsGrowth(&c) {
 			continue
 		}
-		return fmt.Sprintf("claim %s does not grow from %v to %v", c.Name, capacity, wanted), func() {
-			lowest := capacity.Value()>>20 + 1
-			r.app.refusedSizes[c.Name] = lowest << 20
-			r.resize(c.Name, fmt.Sprint(lowest, "Mi"))
-		}
+		capacity := c.Status.Capacity.Storage()
+		all = append(all, request{
+			text:     fmt.Sprintf("claim %s does not grow from %v to %v", c.Name, capacity, c.Spec.Resources.Requests.Storage()),
+			reported: r.reported["PersistentVolumeClaim"],
+			withdraw: func() {
+				lowest := capacity.Value()>>20 + 1
+				r.app.refusedSizes[c.Name] = lowest << 20
+				r.resize(c.Name, fmt.Sprint(lowest, "Mi"))
+			},
+		})
 	}
-	var requests []string
 	for id, t := range r.view.transfers() {
 		if t.State == claims.Failed && r.unfinished && r.before.transfers()[id].ID == "" {
-			requests = append(requests, fmt.Sprintf("the transfer %s has failed after its command had ended: %s", t.Kind, t.Problem))
+			all = append(all, request{
+				text:     fmt.Sprintf("the transfer %s has failed after its command had ended: %s", t.Kind, t.Problem),
+				reported: r.reported["PersistentVolumeClaim"],
+			})
 		}
 	}
 	if last, _, _ := r.app.writers[0].state(); last.Version < r.version {
-		requests = append(requests, fmt.Sprintf("version %d runs instead of version %d", last.Version, r.version))
+		all = append(all, request{
+			text:     fmt.Sprintf("version %d runs instead of version %d", last.Version, r.version),
+			reported: r.reported["Deployment"] || r.reported["StatefulSet"],
+		})
 	}
-	for _, request := range requests {
-		if !r.ignored[request] {
-			return request, func() {}
-		}
-	}
-	return "", nil
+	return all
 }

@@ -72,6 +72,8 @@ type cluster struct {
 
 	mu    sync.Mutex
 	nodes []string
+
+	ballastMu sync.Mutex
 	// tight means that the nodes have their ballast now.
 	tight bool
 
@@ -85,7 +87,7 @@ type cluster struct {
 func newCluster(t *testing.T, seed uint64, setup *script.Call) *cluster {
 	r := rand.New(rand.NewPCG(seed, 0))
 	c := &cluster{t: t, dir: t.TempDir(), seed: seed, script: script.Script{Setup: setup}}
-	c.catalog = &catalog{cluster: c, read: map[string]dataCopy{}}
+	c.catalog = &catalog{cluster: c, read: map[string]dataCopy{}, snapshotSeen: map[string]time.Time{}}
 	c.watcher = &watcher{changed: make(chan struct{})}
 	c.spare = number(setup.Choose(r, "spare-mib", "0", "0", "0", "0", "4", "20", "36"))
 	c.apps = slices.DeleteFunc(newApps(), func(a *app) bool {
@@ -216,7 +218,7 @@ func (c *cluster) startClients() {
 			})
 		}
 		if a.reapplied {
-			loop := fmt.Sprintf("while sleep %.0f; do %s; done >/dev/null 2>&1 &", reapplyInterval.Seconds(), applyCommand(a))
+			loop := fmt.Sprintf("while sleep %.0f && kill -0 $$; do %s; done >/dev/null 2>&1 &", reapplyInterval.Seconds(), applyCommand(a))
 			c.script.Setup.Commands = append(c.script.Setup.Commands, loop+" disown")
 			group.Go(func() {
 				for wake.Sleep(ctx, reapplyInterval) {
@@ -368,18 +370,17 @@ func (c *cluster) tighten(u *call) {
 	c.tight = true
 }
 
-// loosen removes the ballast until the next round, and reports whether there was any.
-func (c *cluster) loosen(u *call) bool {
-	c.mu.Lock()
-	wasTight := c.tight
-	c.tight = false
-	c.mu.Unlock()
-	for _, node := range c.nodeNames() {
-		if wasTight {
-			u.must(u.on(node, "rm -f %s", ballast))
-		}
+// loosen removes the ballast until the end of the round. Other callers wait for that.
+func (c *cluster) loosen(u *call) {
+	c.ballastMu.Lock()
+	defer c.ballastMu.Unlock()
+	if !c.tight {
+		return
 	}
-	return wasTight
+	for _, node := range c.nodeNames() {
+		u.must(u.on(node, "rm -f %s", ballast))
+	}
+	c.tight = false
 }
 
 // logs returns the log of each daemon by its host.

@@ -55,6 +55,8 @@ type call struct {
 	rand *rand.Rand
 	// killed means that a fault has killed a command, so the rest of the action does not run.
 	killed bool
+	// lastSucceeded means that the last command has succeeded.
+	lastSucceeded bool
 }
 
 // choose draws one of the options, or repeats the choice of a script.
@@ -96,12 +98,17 @@ func (u *call) compose(format string, args ...any) result {
 // shell runs a line on the client. If the command asks which copy to use, the user answers.
 func (u *call) shell(format string, args ...any) result {
 	r := u.within(commandLimit, testbed.Client, fmt.Sprintf(format, args...))
+	offered := false
 	for range 3 { // the restore of a namespace asks for its objects, and then for its claims
 		answer := u.answer(r)
 		if answer == "" {
 			break
 		}
+		offered = offered || offeredCommand.MatchString(r.stderr)
 		r = u.within(commandLimit, testbed.Client, answer)
+	}
+	if offered && !r.ok() && u.isIdeal() {
+		u.fail(checkRemedies, "a command that an error has offered fails as printed: %v", r)
 	}
 	return r
 }
@@ -142,11 +149,9 @@ func (u *call) within(limit time.Duration, host, line string) result {
 		return result{line: line, err: errKilled}
 	}
 	ctx, isFirst, ended := u.beginCommand()
-	r := u.cluster.execute(ctx, limit, host, line)
+	r := u.cluster.execute(ctx, generous(limit), host, line)
 	u.killed = ctx.Err() != nil && !r.ok()
-	if errors.Is(r.err, errKilled) && !u.killed {
-		fmt.Printf("        interrupted after %v: %s\n", limit, line)
-	}
+	u.lastSucceeded = r.ok()
 	ended(r)
 	if host != testbed.Client {
 		line = fmt.Sprintf("testbed exec %s -- bash -c '%s'", host, strings.ReplaceAll(line, "'", `'\''`))
@@ -157,8 +162,13 @@ func (u *call) within(limit time.Duration, host, line string) result {
 		line += fmt.Sprintf("  # %v%.200s", r.err, message)
 	}
 	u.note("%s", line)
-	if panicked.MatchString(r.stderr) {
+	switch {
+	case panicked.MatchString(r.stderr):
 		u.fail(checkRest, "a command has panicked: %v", r)
+	case wrongUsage.MatchString(r.stderr):
+		u.fail(checkRemedies, "a command does not exist in this form: %v", r)
+	case errors.Is(r.err, errKilled) && !u.killed && u.isIdeal():
+		u.fail(checkTruth, "a command does not end: %v", r)
 	}
 	u.interpret(r)
 	if isFirst && !r.ok() {
@@ -166,6 +176,8 @@ func (u *call) within(limit time.Duration, host, line string) result {
 	}
 	return r
 }
+
+var wrongUsage = regexp.MustCompile(`(?i)\bunknown (shorthand )?(flag|command)\b|\baccepts .*\barg\(s\)`)
 
 // must records a failure unless a command has succeeded. It is for the manual's procedures, in rounds without faults.
 func (u *call) must(r result) bool {
@@ -207,19 +219,19 @@ func (s *step) interpret(r result) {
 			name = named[1]
 		}
 		s.permitReplacement(r, name, single[1])
-		s.excuse()
+		s.excuseUnlessRefused(r)
 	case adopted != nil:
 		s.permitReplacement(r, adopted[1], adopted[2])
-		s.excuse()
+		s.excuseUnlessRefused(r)
 	case strings.Contains(r.line, "backup restore"):
 		s.permitReplacement(r, anyCopy, s.app.claims()...)
 		s.disturb()
 		s.mention(restoredNamespace)
 		if strings.Contains(r.line, "--from") || strings.Contains(r.stderr, "Warning:") {
-			s.excuse()
+			s.excuseUnlessRefused(r)
 		}
 	case strings.Contains(r.line, "--with-data"):
-		s.permit(permit{name: anySnapshot}, s.app.claims()...)
+		s.permit(permit{name: updateSnapshots}, s.app.claims()...)
 	case strings.Contains(r.line, "rollback-request=proceed"):
 		s.excuse()
 	}
@@ -232,8 +244,22 @@ func (s *step) permitReplacement(r result, name string, claims ...string) {
 		s.permit(permit{name: reported[2], reported: true}, reported[1])
 		claims = slices.DeleteFunc(claims, func(claim string) bool { return claim == reported[1] })
 	}
-	askedOnly := offeredCommand.MatchString(r.stderr)
-	if !r.ok() && !askedOnly {
+	if !r.ok() && !s.isRefusal(r) {
 		s.permit(permit{name: name}, claims...)
+	}
+}
+
+// isRefusal reports whether a command has failed, and can have no later effect. A fault or another action may end a command after
+// the cluster has accepted its request.
+func (s *step) isRefusal(r result) bool {
+	if r.ok() || r.isUnfinished() || replacedData.MatchString(r.stdout) {
+		return false
+	}
+	return offeredCommand.MatchString(r.stderr) || s.exclusive && s.faultless
+}
+
+func (s *step) excuseUnlessRefused(r result) {
+	if !s.isRefusal(r) {
+		s.excuse()
 	}
 }

@@ -59,6 +59,8 @@ type catalog struct {
 	copies []dataCopy
 	// read has the result for each state of an image, and for each backup.
 	read map[string]dataCopy
+	// snapshotSeen has the last time at which each snapshot existed, by its directory.
+	snapshotSeen map[string]time.Time
 }
 
 // run reads new snapshots and new data in the trash until ctx ends. A rollback or an undelete may remove them before a check.
@@ -78,6 +80,11 @@ func (c *catalog) scan(ctx context.Context) {
 			entries, _ := os.ReadDir(path.Join(root, volumeDir, place)) // it may not exist yet
 			for _, e := range entries {
 				_, _ = c.readImage(ctx, node, root, place, e.Name()) // the node may be removing the copy
+				if place == snapshotDir {
+					c.mu.Lock()
+					c.snapshotSeen[e.Name()] = time.Now()
+					c.mu.Unlock()
+				}
 			}
 		}
 	}
@@ -257,11 +264,20 @@ func readArchive(file string) (dataCopy, error) {
 	}
 }
 
-// anyCopy and anySnapshot stand for the name of a copy that a command has chosen without saying which.
-const (
-	anyCopy     = "any copy"
-	anySnapshot = "any snapshot"
-)
+// snapshotsSince returns the directories of the snapshots that have existed after a time.
+func (c *catalog) snapshotsSince(start time.Time) (names []string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for name, seen := range c.snapshotSeen {
+		if seen.After(start) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// anyCopy stands for the name of a copy that a command has chosen without saying which.
+const anyCopy = "any copy"
 
 // find returns a copy of a claim that has a name and satisfies a condition. A volume that was deleted several times has one name
 // for all these copies. The error says what the copies with the name hold instead.
@@ -280,8 +296,7 @@ func (c *catalog) find(ctx context.Context, namespace, claim, name string, fits 
 		}
 	}
 	for _, found := range c.onNodes(namespace, claim) {
-		named := name == found.name || name == anyCopy
-		if (named || name == anySnapshot && found.place == snapshotDir) && matches(found, nil) {
+		if (name == found.name || name == anyCopy) && matches(found, nil) {
 			return found, nil
 		}
 	}
@@ -294,9 +309,7 @@ func (c *catalog) find(ctx context.Context, namespace, claim, name string, fits 
 		}
 	}
 	if len(others) == 0 {
-		return dataCopy{}, fmt.Errorf("%s: %w", name, errUnseen)
+		return dataCopy{}, fmt.Errorf("the walk has not seen a copy %s of this claim", name)
 	}
 	return dataCopy{}, errors.Join(others...)
 }
-
-var errUnseen = errors.New("the walk has not seen this copy")

@@ -18,7 +18,7 @@ type fault struct {
 
 var faults = []fault{
 	{"kill-command", killCommand},
-	{"kill-leader", func(u *call) func() { return kill(u, u.leaderBefore()) }},
+	{"kill-leader", func(u *call) func() { return kill(u, u.round.leader) }},
 	{"kill-node", func(u *call) func() { return kill(u, u.chooseHost(u.cluster.nodeNames())) }},
 	{"power-off", powerOff},
 	{"cut", cut},
@@ -33,8 +33,6 @@ func faultNamed(name string) *fault {
 	return nil
 }
 
-func (u *call) leaderBefore() string { return u.round.leader }
-
 // The hosts that a script names by their role, because the names differ from run to run.
 const (
 	homeNode   = "home" // of the application's first claim
@@ -47,7 +45,7 @@ func (u *call) chooseHost(hosts []string) string {
 	case homeNode:
 		return u.before.node(u.app.claims()[0])
 	case leaderHost:
-		return u.leaderBefore()
+		return u.round.leader
 	default:
 		return host
 	}
@@ -55,7 +53,12 @@ func (u *call) chooseHost(hosts []string) string {
 
 // chooseMachine returns a node or a member for a fault of the whole machine.
 func (u *call) chooseMachine() string {
-	host := u.chooseHost(slices.Concat(u.cluster.nodeNames(), u.cluster.members[:1], []string{leaderHost}))
+	return u.chooseHost(slices.Concat(u.cluster.nodeNames(), u.cluster.members[:1], []string{leaderHost}))
+}
+
+// chooseOutage is chooseMachine for a fault that takes the machine off the network.
+func (u *call) chooseOutage() string {
+	host := u.chooseMachine()
 	if host == bystanderNode {
 		u.round.steps[bystander].change(func(i *intent) { i.outage = true })
 	}
@@ -78,14 +81,14 @@ func kill(u *call, host string) func() {
 
 func powerOff(u *call) func() {
 	ctx := u.cluster.t.Context()
-	host := u.chooseMachine()
+	host := u.chooseOutage()
 	u.do("power-off "+host, u.cluster.bed.PowerOff(ctx, host))
 	return func() { u.do("power-on "+host, u.cluster.bed.PowerOn(ctx, host)) }
 }
 
 func cut(u *call) func() {
 	ctx := u.cluster.t.Context()
-	host := u.chooseMachine()
+	host := u.chooseOutage()
 	u.do("cut "+host, u.cluster.bed.Cut(ctx, host))
 	return func() { u.do("heal "+host, u.cluster.bed.Heal(ctx, host)) }
 }

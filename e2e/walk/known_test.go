@@ -16,20 +16,14 @@ type knownFailure struct {
 	text string
 }
 
-// purgedForSpace matches data that were removed early, although the disk was not full.
-const purgedForSpace = `^no node offers the data that were deleted or replaced: .* reason="another volume needs the space"`
-
 // knownFailures is the list of known failures. The first match counts. Most have one cause: Wherry decides claim by claim which copy
 // to use or to give up, and status does not know these decisions.
 var knownFailures = []knownFailure{
 	{
-		name:  "a new claim purges its predecessor",
+		name:  "a new claim, a move or a way back purges the trash before its time",
 		check: checkData,
-		after: []string{"delete-claim", "delete-namespace", "compose-down"},
-		text:  purgedForSpace,
+		text:  `^no node offers the data that were deleted or replaced: .* reason="another volume needs the space".*` + littleSpace,
 	},
-	{name: "a rollback purges the data that it has replaced", check: checkData, after: []string{"undo-with-data"}, text: purgedForSpace},
-	{name: "other new data purge the trash", check: checkData, text: purgedForSpace},
 	{
 		name:  "a failed growth is silent",
 		check: checkTruth,

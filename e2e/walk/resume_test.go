@@ -92,9 +92,7 @@ func (r *recovery) composeUp(misplaced bool) result {
 		r.compose("down")
 	}
 	for _, claim := range elsewhere {
-		if moved := r.wherry("volume move %s %s", claim, node); lacksSpace.MatchString(moved.stderr) {
-			r.cluster.loosen(r.call)
-		}
+		r.freesSpace(r.wherry("volume move %s %s", claim, node).stderr)
 	}
 	up := r.apply(" --empty --node " + node)
 	for _, gone := range goneClaim.FindAllStringSubmatch(up.stderr, -1) {
@@ -102,9 +100,7 @@ func (r *recovery) composeUp(misplaced bool) result {
 			up = r.apply(" " + gone[2] + " --node " + node)
 		}
 	}
-	if lacksSpace.MatchString(up.stderr) {
-		r.cluster.loosen(r.call)
-	}
+	r.freesSpace(up.stderr)
 	return up
 }
 

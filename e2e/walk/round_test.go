@@ -83,6 +83,9 @@ func (r *round) prepare(calls []*script.Call) {
 			}
 		}
 		s.exclusive = len(s.actions) <= 1
+		if c.spare > 0 || slices.ContainsFunc(calls, func(x *script.Call) bool { return x.Name == "fill-disk" }) {
+			s.mention(littleSpace)
+		}
 	}
 }
 
@@ -109,7 +112,13 @@ func (r *round) act(calls []*script.Call) {
 	r.began = time.Now()
 	for i, x := range calls {
 		if action := actionNamed(x.Name); action != nil {
-			bySubject[x.Subject].Go(func() { action.run(r.newCall(x, i)) })
+			bySubject[x.Subject].Go(func() {
+				u := r.newCall(x, i)
+				action.run(u)
+				if u.exclusive {
+					u.succeeded = u.lastSucceeded
+				}
+			})
 		}
 	}
 	for subject, group := range bySubject {

@@ -27,7 +27,7 @@ const (
 type failure struct {
 	check   string
 	subject string
-	// format is that of text. A replay has the same failure if it has the same format.
+	// format is the format string of text. A replay has the same failure if it has the same format.
 	format, text string
 	// actions are those of the step, and of the cluster in its round.
 	actions []string
@@ -56,6 +56,8 @@ type step struct {
 	running  map[int]context.CancelFunc
 	commands int
 	failures []failure
+	// succeeded means that the last command of an action has succeeded.
+	succeeded bool
 	// up means that the application has come back.
 	up bool
 	// recovered is when the recovery ended, and awaited is what it has waited for longest.
@@ -94,19 +96,24 @@ const (
 	restoredNamespace = "The user has restored its namespace."
 	volumesChanged    = "Its claims have been moved or replaced since the backup of the state."
 	templateChanged   = "Its template has changed since the backup of the state."
+	littleSpace       = "The disks have little free space."
 	splitClaims       = "No node suits both its pod and all claims of that pod."
 )
 
 // permit allows a claim to get the data of a copy.
 type permit struct {
-	// name is that of a copy, or noData.
+	// name is that of a copy, or anyCopy, noData or updateSnapshots.
 	name string
 	// reported means that a command has said that the claim has these data.
 	reported bool
 }
 
-// noData is the name in the permit of a deleted claim, whose successor may be empty.
-const noData = "no data"
+const (
+	// noData is the name in the permit of a deleted claim, whose successor may be empty.
+	noData = "no data"
+	// updateSnapshots stands for the snapshots of updates that exist during the round.
+	updateSnapshots = "the snapshots of the update"
+)
 
 // copyRequest is a copy that must have the rows that its claim had when the command began.
 type copyRequest struct {
@@ -124,6 +131,9 @@ func (s *step) subject() string {
 	}
 	return s.app.name
 }
+
+// isIdeal reports whether nothing stands in the way of the step's action: no other action, no fault, and no lack of space.
+func (s *step) isIdeal() bool { return s.exclusive && s.faultless && s.cluster.spare == 0 }
 
 // change modifies the intent. Two actions of a step run at once.
 func (s *step) change(modify func(*intent)) {

@@ -1,6 +1,7 @@
 package walk
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -19,6 +20,8 @@ type summary struct {
 	faults map[string]int
 	// known counts the known failures by their names, and firstSeen has the number of steps before each.
 	known, firstSeen map[string]int
+	// tried and succeeded count the runs of each action in ideal steps.
+	tried, succeeded map[string]int
 	// met has the pairs of actions that have run on one application at once or in consecutive steps.
 	met map[[2]string]bool
 	// previous has the actions of each application's last step.
@@ -31,6 +34,8 @@ func newSummary() *summary {
 		faults:    map[string]int{},
 		known:     map[string]int{},
 		firstSeen: map[string]int{},
+		tried:     map[string]int{},
+		succeeded: map[string]int{},
 		met:       map[[2]string]bool{},
 		previous:  map[*app][]string{},
 	}
@@ -56,6 +61,12 @@ func (s *summary) add(r *round) {
 	for _, step := range r.steps {
 		if step.app == nil || step.app.name == bystander || len(step.actions) == 0 {
 			continue
+		}
+		if name := step.actions[0]; step.isIdeal() && !actionNamed(name).onCluster {
+			s.tried[name]++
+			if step.succeeded {
+				s.succeeded[name]++
+			}
 		}
 		for _, a := range step.actions {
 			for _, b := range slices.Concat(step.actions, s.previous[step.app]) {
@@ -112,6 +123,17 @@ func (s *summary) String() string {
 		lines = append(lines, fmt.Sprintf("known failure %q: %d times, first after %d steps", name, s.known[name], s.firstSeen[name]))
 	}
 	return strings.Join(lines, "\n")
+}
+
+// checkSuccesses returns an error if an action always fails. A single refusal may be right, and the checks accept it.
+func (s *summary) checkSuccesses() (err error) {
+	const enough = 10
+	for _, name := range slices.Sorted(maps.Keys(s.tried)) {
+		if s.tried[name] >= enough && s.succeeded[name] == 0 {
+			err = errors.Join(err, fmt.Errorf("the action %s has failed in all of %d undisturbed steps", name, s.tried[name]))
+		}
+	}
+	return err
 }
 
 // unmet lists the pairs of the named actions that have not met.

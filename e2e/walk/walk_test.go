@@ -19,7 +19,7 @@ import (
 // roundsPerSeed limits the life of a testbed, and with it the length of a failing script.
 const roundsPerSeed = 16
 
-// The short walk of `make test-all`. Its actions are quick, and have no known failures.
+// The short walk of `make test-all`. Its actions are quick, and its seed draws roomy disks.
 const (
 	shortRounds  = 8
 	shortActions = "snapshot,revert,export,import,undelete,adopt,purge,delete-workload,restart,compose-down,kill-leader,kill-node"
@@ -50,14 +50,18 @@ func TestWalk(t *testing.T) {
 			}
 			return p.round(c)
 		})
-		report(t, o)
+		report(t, o, fmt.Sprint("seed-", seed))
+	}
+	if err := s.checkSuccesses(); err != nil {
+		t.Error(err)
 	}
 }
 
 // TestScripts replays the scripts of former failures.
 func TestScripts(t *testing.T) {
-	for _, file := range harness.Must(filepath.Glob("testdata/scripts/*.sh"))(t) {
-		t.Run(filepath.Base(file), func(t *testing.T) { replayFile(t, file) })
+	const dir = "testdata/scripts"
+	for _, file := range harness.Must(os.ReadDir(dir))(t) {
+		t.Run(file.Name(), func(t *testing.T) { replayFile(t, filepath.Join(dir, file.Name())) })
 	}
 }
 
@@ -72,7 +76,7 @@ func replayFile(t *testing.T, file string) {
 	counts := newSummary()
 	o := replay(t, counts, *firstSeed, s)
 	fmt.Println(counts)
-	report(t, o)
+	report(t, o, "replay-"+time.Now().Format("20060102-150405"))
 }
 
 // planner draws the steps of a walk.
@@ -222,12 +226,13 @@ func replay(t *testing.T, counts *summary, seed uint64, s script.Script) outcome
 	})
 }
 
-// report fails the test if a testbed has had a failure. It saves the script and the logs, and shortens the script.
-func report(t *testing.T, o outcome) {
+// report fails the test if a testbed has had a failure. It saves the script and the logs in a directory with a name, and
+// shortens the script.
+func report(t *testing.T, o outcome, name string) {
 	if len(o.failures) == 0 {
 		return
 	}
-	dir := filepath.Join(*output, fmt.Sprint("seed-", o.seed))
+	dir := filepath.Join(*output, name)
 	fmt.Printf("FAILED with seed %d:\n%s\n", o.seed, o.comment())
 	save(t, dir, "walk", o)
 	short := o

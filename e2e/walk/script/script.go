@@ -73,7 +73,7 @@ const (
 const prelude = `#
 # To replay the steps with their checks:  make suite NAME=walk SCRIPT=FILE
 # To run only the commands:               run FILE as root, in a copy of the directory that the failed walk has left.
-# The names of volumes, backups and pods differ from run to run.
+# The commands alone write no rows, and leave the testbed for you to look at. The names of volumes and backups differ in each run.
 testbed() { command wherry testbed "$@"; }
 wherry() { testbed exec client -- wherry "$@"; }
 `

@@ -74,9 +74,9 @@ func restoredSeries(s *store.Snapshot) ([]store.Change, error) {
 		if err != nil {
 			return nil, err
 		}
-		// Its leader may have died while it removed backups, with a lock that would stop all backups for half an hour.
+		// The former leader may have died while it removed backups. Its lock would stop all backups for half an hour.
 		series.Locked = series.KeyID != ""
-		// It may have forgotten the series, and then have made new backups under the same name.
+		// The former cluster may have forgotten the series, and then have made new backups under the same name.
 		if series.Forget.Pending() {
 			series.Forget.Done = series.Forget.Requested
 		}

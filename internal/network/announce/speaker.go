@@ -237,7 +237,7 @@ func (a *speaker) serve(ctx context.Context) error {
 		case err != nil:
 			return errors.Join(failure, err, a.shut(true))
 		case failure != nil:
-			// Only now: a failed step has sent probes too, and closing the socket earlier would discard their answers.
+			// Return after Receive, so that the answers to the failed step's probes are read before the socket closes.
 			return errors.Join(failure, a.shut(false))
 		}
 		var left bool
