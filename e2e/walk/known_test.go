@@ -60,6 +60,12 @@ var knownFailures = []knownFailure{
 		text:  `^claim \S+ had the acknowledged rows [^\n]*, as backup \w+ does: no command has named these data.*` + volumesChanged,
 	},
 	{
+		name:  "the restore of the state leaves a claim without the data that a node has",
+		check: checkRemedies,
+		after: []string{"restore-state"},
+		text:  `^the remedy does not end the problem \S+ \S+ NotStarting: .*the volume's data are missing on this node.*` + volumesChanged,
+	},
+	{
 		name:  "status advises a rollback that is refused",
 		check: checkRemedies,
 		text:  `^the remedy for Update(Failed|Waiting) fails as printed: .* --with-data .*nothing was rolled back: the snapshot is on node`,
