@@ -82,7 +82,8 @@ func (s *step) checkJump(w *writer, j jump) {
 			if s.app.name == bystander {
 				check = checkBystander
 			}
-			s.fail(check, "claim %s had the acknowledged rows %v, and now has %v, %s: %v", claim, before, after, s.origin(claim, after), err)
+			s.fail(check, "claim %s had the acknowledged rows %v, and now has %v, %s: %v",
+				claim, before, after, s.origin(claim, after), err)
 		}
 	}
 	// The successor of a deleted claim may be empty, and justify has checked all other empty claims.

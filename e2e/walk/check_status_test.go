@@ -116,10 +116,10 @@ func (r *recovery) obstacle() error {
 	if err := answersSince(r.app, r.settled); err != nil {
 		return err
 	}
-	for i, w := range r.app.writers {
+	for _, w := range r.app.writers {
 		last, _, _ := w.state()
 		if !slices.ContainsFunc(v.workloads, func(x workload) bool { return x.version == last.Version }) {
-			return fmt.Errorf("%s runs version %d, which no template has", r.app.writers[i].name, last.Version)
+			return fmt.Errorf("%s runs version %d, which no template has", w.name, last.Version)
 		}
 	}
 	return nil
@@ -167,20 +167,33 @@ func (v *view) checkReady(a *app) error {
 	return nil
 }
 
-// problems returns the problems that status has listed for the step's subject after a time.
+// problems returns the problems that status has listed for the step's subject after a time. The cluster has all problems but those
+// of retired applications.
 func (s *step) problems(notBefore time.Time) (found []*wherryv1.Problem, err error) {
 	status, err := s.cluster.status(notBefore)
 	for _, p := range status.GetProblems() {
-		names := func(is func(namespace string) bool) bool {
-			return slices.ContainsFunc(append([]*wherryv1.Subject{p.GetObject()}, p.GetConsequences()...), func(o *wherryv1.Subject) bool {
-				return is(o.GetNamespace()) || o.GetKind() == "Namespace" && is(o.GetName())
-			})
+		namespaces := namespacesOf(p)
+		concerns := !slices.ContainsFunc(namespaces, s.cluster.isRetired)
+		if s.app != nil {
+			concerns = slices.Contains(namespaces, s.app.name)
 		}
-		if s.app == nil && !names(s.cluster.isRetired) || s.app != nil && names(func(namespace string) bool { return namespace == s.app.name }) {
+		if concerns {
 			found = append(found, p)
 		}
 	}
 	return found, err
+}
+
+// namespacesOf returns the namespaces that a problem names.
+func namespacesOf(p *wherryv1.Problem) (names []string) {
+	for _, o := range append([]*wherryv1.Subject{p.GetObject()}, p.GetConsequences()...) {
+		if o.GetKind() == "Namespace" {
+			names = append(names, o.GetName())
+		} else {
+			names = append(names, o.GetNamespace())
+		}
+	}
+	return names
 }
 
 func describe(p *wherryv1.Problem) string {

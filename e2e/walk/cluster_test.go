@@ -158,7 +158,7 @@ func (c *cluster) createBed(setup *script.Call, r *rand.Rand) {
 	c.kube = harness.Must(kubernetes.NewForConfig(config))(c.t)
 }
 
-// restConfig returns the configuration of a client that turns to the next member if a member does not accept its connection.
+// restConfig returns the configuration of a client on the client host, which prints no warnings.
 func (c *cluster) restConfig() *rest.Config {
 	config := harness.Must(c.bed.RESTConfig(testbed.Client, ""))(c.t)
 	config.WarningHandler = rest.NoWarnings{}

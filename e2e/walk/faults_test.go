@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/base/wallclock"
 )
 
 // fault is something that happens to the cluster during a step. strike causes the fault, and returns the function that ends it,
@@ -109,20 +110,14 @@ func (u *call) runAside(host, line string) {
 // stillness is the time without writes after which a step has made its last write.
 const stillness = 2 * time.Second
 
-// inject waits for the moment of a fault, causes the fault and ends it. It reports whether the fault has struck. The moment is
-// after a write to the application's objects, or after a delay. ended is closed when the actions of the application have ended.
+// inject waits for the moment of a fault, causes the fault and ends it. It reports whether the fault has struck. ended is closed
+// when the actions of the application have ended.
 func (u *call) inject(f *fault, ended <-chan struct{}) bool {
 	ctx := u.cluster.t.Context()
-	if _, chosen := u.Choices["write"]; chosen || u.choose("moment", "write", "write", "delay") == "write" {
-		delete(u.Choices, "moment")
-		if !chosen {
-			u.Set("write", strconv.Itoa(1+u.rand.IntN(1+u.rand.IntN(24))))
-		}
-		if !u.awaitWrite(number(u.Choices["write"]), ended) {
-			return false
-		}
-	} else {
-		wake.Sleep(ctx, time.Duration(number(u.choose("ms", "100", "300", "600", "1000", "2000", "4000")))*time.Millisecond)
+	u.chooseMoment()
+	wake.Sleep(ctx, time.Duration(number(u.Choices["ms"]))*time.Millisecond)
+	if !u.awaitWrite(number(u.Choices["write"]), ended) {
+		return false
 	}
 	u.note("sleep %.1f", time.Since(u.round.began).Seconds())
 	end := f.strike(u)
@@ -136,24 +131,42 @@ func (u *call) inject(f *fault, ended <-chan struct{}) bool {
 	return true
 }
 
-// awaitWrite reports whether the application's objects get n writes in the round.
+// chooseMoment chooses a write to the application's objects, or a delay in milliseconds, unless the script has either.
+func (u *call) chooseMoment() {
+	switch {
+	case u.Choices["write"] != "" || u.Choices["ms"] != "":
+	case u.rand.IntN(3) == 0:
+		u.choose("ms", "100", "300", "600", "1000", "2000", "4000")
+	default: // most actions have few writes
+		u.Set("write", strconv.Itoa(1+u.rand.IntN(1+u.rand.IntN(24))))
+	}
+}
+
+// awaitWrite waits for write n to the application's objects in this round, and reports whether that write has come.
 func (u *call) awaitWrite(n int, ended <-chan struct{}) bool {
-	var still <-chan time.Time
-	for {
+	// lastSign is when the actions ended or the last write came, whichever is later. It is zero while the actions run.
+	var lastSign time.Time
+	for n > 0 {
 		writes, changed := u.cluster.watcher.since(u.round.began, func(namespace string) bool { return namespace == u.app.name })
 		if len(writes) >= n {
 			u.note("# after the write to %s", writes[n-1].object)
-			return true
+			break
 		}
-		if ended == nil && (still == nil || len(writes) > 0 && time.Since(writes[len(writes)-1].seen) < pollInterval) {
-			still = time.After(stillness)
+		var still <-chan time.Time
+		if !lastSign.IsZero() {
+			if len(writes) > 0 {
+				lastSign = wallclock.Later(lastSign, writes[len(writes)-1].seen)
+			}
+			still = time.After(time.Until(lastSign.Add(stillness)))
 		}
 		select {
 		case <-changed:
 		case <-ended:
 			ended = nil
+			lastSign = time.Now()
 		case <-still:
 			return false
 		}
 	}
+	return true
 }

@@ -3,6 +3,7 @@ package walk
 import (
 	"regexp"
 	"slices"
+	"testing"
 )
 
 // knownFailure is a fault of Wherry that is not repaired yet. The walk counts it and goes on, without the
@@ -90,3 +91,22 @@ func knownAs(f failure) *knownFailure {
 
 // isUnknown reports whether a failure ends the walk.
 func isUnknown(f failure) bool { return *strict || knownAs(f) == nil }
+
+// TestTables checks the names by which the tables refer to actions.
+func TestTables(t *testing.T) {
+	for _, k := range knownFailures {
+		if _, err := regexp.Compile(k.text); err != nil {
+			t.Errorf("known failure %q: %v", k.name, err)
+		}
+		for _, name := range k.after {
+			if actionNamed(name) == nil {
+				t.Errorf("known failure %q names the missing action %q", k.name, name)
+			}
+		}
+	}
+	for _, x := range actions {
+		if (x.ready == nil) != (actionNamed(x.needs) == nil) {
+			t.Errorf("action %q needs %q: set both needs and ready, or neither", x.name, x.needs)
+		}
+	}
+}

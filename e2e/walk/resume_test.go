@@ -87,7 +87,9 @@ func (r *recovery) composeNode() string {
 // composeUp starts the Compose project on one node, as docs/from-compose.md says.
 func (r *recovery) composeUp(misplaced bool) result {
 	node := r.composeNode()
-	elsewhere := slices.DeleteFunc(r.app.claims(), func(claim string) bool { return r.view.node(claim) == "" || r.view.node(claim) == node })
+	elsewhere := slices.DeleteFunc(r.app.claims(), func(claim string) bool {
+		return r.view.node(claim) == "" || r.view.node(claim) == node
+	})
 	if misplaced || len(elsewhere) > 0 {
 		r.compose("down")
 	}

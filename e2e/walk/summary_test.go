@@ -112,7 +112,8 @@ func (s *summary) printf(format string, args ...any) {
 func (s *summary) String() string {
 	minutes := time.Since(s.began).Minutes()
 	lines := []string{
-		fmt.Sprintf("%d steps in %.1f minutes (%.1f a minute), %d acknowledged writes", s.steps, minutes, float64(s.steps)/minutes, s.writes),
+		fmt.Sprintf("%d steps in %.1f minutes (%.1f a minute), %d acknowledged writes",
+			s.steps, minutes, float64(s.steps)/minutes, s.writes),
 	}
 	var struck []string
 	for _, f := range faults {

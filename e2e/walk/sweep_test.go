@@ -85,9 +85,10 @@ func (w *sweep) next(c *cluster) []*script.Call {
 	w.write++
 	w.struck = w.summary.faults[w.faults[0]]
 	w.waiting = true
+	moment := map[string]string{"write": strconv.Itoa(w.write), "host": homeNode, "seconds": "0"}
 	return []*script.Call{
 		{Subject: w.subject, Name: w.action.name, Choices: w.repeatChoices(c)},
-		{Subject: w.subject, Name: w.faults[0], Choices: map[string]string{"write": strconv.Itoa(w.write), "host": homeNode, "seconds": "0"}},
+		{Subject: w.subject, Name: w.faults[0], Choices: moment},
 	}
 }
 

@@ -46,8 +46,9 @@ func (w *watcher) run(ctx context.Context, client dynamic.Interface) {
 	var group sync.WaitGroup
 	for _, resource := range watchedResources {
 		group.Go(func() {
-			for w.follow(ctx, client.Resource(resource)); wake.Sleep(ctx, pollInterval); {
+			for ctx.Err() == nil {
 				w.follow(ctx, client.Resource(resource))
+				wake.Sleep(ctx, pollInterval)
 			}
 		})
 	}
