@@ -2,8 +2,10 @@ package apiserver_test
 
 import (
 	"testing"
+	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -30,5 +32,25 @@ func TestApplyChangesToOnDelete(t *testing.T) {
 	applySet(t, c, "RollingUpdate", "1")
 	if got := applySet(t, c, "OnDelete", "1").Spec.UpdateStrategy; got.Type != appsv1.OnDeleteStatefulSetStrategyType {
 		t.Errorf("strategy %+v", got)
+	}
+}
+
+// A tool that applies a manifest every minute must cause no write, also if admission undoes the only difference.
+func TestPatchThatAdmissionUndoesWritesNothing(t *testing.T) {
+	c := local(t)
+	claim := c.must(c.create("persistentvolumeclaims", "demo", `{metadata: {name: a, annotations: {wherry.dev/grow: "true"}},
+spec: {storageClassName: local, accessModes: [ReadWriteOnce], resources: {requests: {storage: 2Gi}}}}`)).(*corev1.PersistentVolumeClaim)
+	claim = claim.DeepCopy()
+	claim.Status.Phase = corev1.ClaimBound
+	claim.Status.Capacity = claim.Spec.Resources.Requests
+	c.must(c.update("persistentvolumeclaims", claim, "status"))
+	patch := func() api.Object {
+		return c.must(c.api.Patch(t.Context(), admin, c.at("persistentvolumeclaims", "demo", "a", ""), types.MergePatchType,
+			[]byte(`{"spec": {"resources": {"requests": {"storage": "1Gi"}}}}`), api.WriteOptions{FieldManager: "tool"}))
+	}
+	first := patch().GetResourceVersion() // the tool becomes the field's manager
+	time.Sleep(1100 * time.Millisecond)   // the times of managers count in seconds
+	if second := patch().GetResourceVersion(); second != first {
+		t.Errorf("the repeated patch has changed the resourceVersion from %s to %s", first, second)
 	}
 }

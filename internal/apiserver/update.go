@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"strconv"
 
 	"k8s.io/apimachinery/pkg/api/equality"
@@ -269,7 +270,9 @@ func (s *storeWriter) replace(
 	if k.SpecOf != nil && !way.ByServer && !equality.Semantic.DeepEqual(k.SpecOf(obj), k.SpecOf(old)) {
 		obj.SetGeneration(old.GetGeneration() + 1)
 	}
-	if w.applied {
+	// Admission may have undone the only change, which the managed fields have already recorded.
+	hasNewTimes := sub == "" && !reflect.DeepEqual(old.GetManagedFields(), obj.GetManagedFields())
+	if w.applied || hasNewTimes {
 		patch.KeepTimes(old, obj)
 	}
 	next, err := k.Record(obj)
