@@ -61,6 +61,14 @@ gotest() {
 	fi
 }
 
+# at_least VARIABLE N fails unless the variable has a whole number of at least N.
+at_least() {
+	if ! [[ ${!1} =~ ^(0|[1-9][0-9]{0,17})$ ]] || ((${!1} < $2)); then
+		echo "$1 must be a whole number of at least $2, not '${!1}'" >&2
+		exit 2
+	fi
+}
+
 suite_demo() {
 	$MAKE demo
 }
@@ -81,6 +89,8 @@ suite_fuzz() {
 
 # The first pass runs one seed and counts the walks. The second divides the remaining time among them.
 suite_seeds() {
+	at_least MINUTES 1
+	[[ -z $SEED ]] || at_least SEED 0
 	local seed=${SEED:-$((RANDOM << 15 | RANDOM))} end=$((SECONDS + MINUTES * 60)) packages walks left
 	echo "SEED=$seed"
 	mapfile -t packages < <("$GO" list -f '{{.ImportPath}} {{.TestImports}} {{.XTestImports}}' ./internal/... |
@@ -119,6 +129,9 @@ suite_faults() {
 # walk TEST [FLAG…] runs a test of e2e/walk. Its time limit allows for the last round, and for the last attempt to shorten a script.
 walk() {
 	local seed=${SEED:-$((RANDOM << 15 | RANDOM))}
+	at_least MINUTES 1
+	at_least SHRINK 0
+	[[ -z $SEED ]] || at_least SEED 0
 	$MAKE deps-test helpers
 	echo "SEED=$seed"
 	gotest "$((MINUTES + SHRINK + 45))m" "^$1\$" ./e2e/walk -seed "$seed" -duration "${MINUTES}m" -shrink "${SHRINK}m" \
@@ -126,7 +139,9 @@ walk() {
 }
 
 suite_walk() {
-	walk TestWalk ${SCRIPT:+-script "$(realpath "$SCRIPT")"}
+	local script=
+	[[ -z $SCRIPT ]] || script=$(realpath -e "$SCRIPT")
+	walk TestWalk -script "$script"
 }
 
 suite_sweep() {

@@ -58,6 +58,18 @@ func NewBedWith(t *testing.T, o testbed.Options) *testbed.Testbed {
 	return bed
 }
 
+// TempDir is like t.TempDir, but the directory is also removed if a signal ends the run.
+func TempDir(t *testing.T) string {
+	t.Helper()
+	dir := Must(os.MkdirTemp(runDir, "_files"))(t) // no testbed can have this name
+	t.Cleanup(func() {
+		if err := os.RemoveAll(dir); err != nil {
+			t.Error(err)
+		}
+	})
+	return dir
+}
+
 // Cluster is a testbed together with the test that uses it. Its methods end the test when they fail.
 type Cluster struct {
 	*testing.T

@@ -86,18 +86,23 @@ type cluster struct {
 // newCluster creates the surroundings that setup has recorded, and draws the missing choices. The cluster ends with the test.
 func newCluster(t *testing.T, seed uint64, setup *script.Call) *cluster {
 	r := rand.New(rand.NewPCG(seed, 0))
-	c := &cluster{t: t, dir: t.TempDir(), seed: seed, script: script.Script{Setup: setup}}
+	c := &cluster{t: t, dir: harness.TempDir(t), seed: seed, script: script.Script{Setup: setup}}
 	c.catalog = &catalog{cluster: c, read: map[string]dataCopy{}, snapshotSeen: map[string]time.Time{}}
 	c.watcher = &watcher{changed: make(chan struct{})}
 	c.spare = number(setup.Choose(r, "spare-mib", "0", "0", "0", "0", "4", "20", "36"))
-	c.apps = slices.DeleteFunc(newApps(), func(a *app) bool {
-		wanted, limited := setup.Choices["apps"]
-		return limited && a.name != bystander && !slices.Contains(strings.Split(wanted, ","), a.name)
-	})
+	c.apps = appsOf(setup)
 	writeFiles(t, c.dir)
 	c.createBed(setup, r)
 	c.install(&call{step: c.newStep(nil), Call: setup})
 	return c
+}
+
+// appsOf returns the applications that a setup lists, or all. The bystander is always among them.
+func appsOf(setup *script.Call) []*app {
+	wanted, limited := setup.Choices["apps"]
+	return slices.DeleteFunc(newApps(), func(a *app) bool {
+		return limited && a.name != bystander && !slices.Contains(strings.Split(wanted, ","), a.name)
+	})
 }
 
 // number parses a choice.

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -34,16 +35,20 @@ type round struct {
 
 // validate returns an error if a script names something that does not exist.
 func validate(s script.Script) error {
+	apps := appsOf(s.Setup)
+	if list := s.Setup.Choices["apps"]; list != "" && len(apps) != strings.Count(list, ",")+2 {
+		return fmt.Errorf("apps=%s: one of these applications does not exist", list)
+	}
 	for _, c := range s.Calls() {
 		x := actionNamed(c.Name)
-		isApp := slices.ContainsFunc(newApps(), func(a *app) bool { return a.name == c.Subject })
+		isApp := c.Subject != bystander && slices.ContainsFunc(apps, func(a *app) bool { return a.name == c.Subject })
 		switch {
 		case x == nil && faultNamed(c.Name) == nil:
 			return fmt.Errorf("%v: there is no action or fault %q", c, c.Name)
 		case x != nil && x.onCluster && c.Subject != clusterSubject:
 			return fmt.Errorf("%v: the subject of this action must be %q", c, clusterSubject)
 		case (x == nil || !x.onCluster) && !isApp:
-			return fmt.Errorf("%v: there is no application %q", c, c.Subject)
+			return fmt.Errorf("%v: the cluster has no application %q", c, c.Subject)
 		}
 	}
 	return nil

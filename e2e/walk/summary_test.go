@@ -22,6 +22,8 @@ type summary struct {
 	known, firstSeen map[string]int
 	// tried and succeeded count the runs of each action in ideal steps.
 	tried, succeeded map[string]int
+	// failed names each failure, and the directory with its scripts and logs.
+	failed []string
 	// met has the pairs of actions that have run on one application at once or in consecutive steps.
 	met map[[2]string]bool
 	// previous has the actions of each application's last step.
@@ -53,8 +55,11 @@ func (s *summary) add(r *round) {
 			subjects[x.Subject] = true
 		} else if r.struck {
 			s.faults[x.Name]++
+			if write := x.Choices["write"]; write != "" {
+				calls[len(calls)-1] += " after write " + write
+			}
 		} else {
-			calls[len(calls)-1] += " (too late)"
+			calls[len(calls)-1] += " (did not strike: the step had ended)"
 		}
 	}
 	s.steps += len(subjects)
@@ -82,7 +87,7 @@ func (s *summary) add(r *round) {
 		}
 	}
 	for _, f := range r.failures() {
-		if k := knownAs(f); k != nil {
+		if k := knownAs(f); !isUnknown(f) {
 			s.printf("known failure %q: %v", k.name, f)
 			if s.known[k.name] == 0 {
 				s.firstSeen[k.name] = s.steps
@@ -122,6 +127,9 @@ func (s *summary) String() string {
 	lines = append(lines, "faults: "+strings.Join(struck, ", "))
 	for _, name := range slices.Sorted(maps.Keys(s.known)) {
 		lines = append(lines, fmt.Sprintf("known failure %q: %d times, first after %d steps", name, s.known[name], s.firstSeen[name]))
+	}
+	for _, f := range s.failed {
+		lines = append(lines, "FAILED: "+f)
 	}
 	return strings.Join(lines, "\n")
 }

@@ -41,7 +41,7 @@ func TestSweep(t *testing.T) {
 			setup := p.setup()
 			setup.Set("apps", w.subject)
 			setup.Set("spare-mib", "0")
-			report(t, runTestbed(t, s, *firstSeed+uint64(i), setup, w.next), fmt.Sprint("sweep-", name))
+			report(t, s, runTestbed(t, s, *firstSeed+uint64(i), setup, w.next), fmt.Sprint("sweep-", name))
 		}
 		if len(w.faults) > 0 {
 			s.printf("the sweep ends before %s has had %s after write %d; not begun: %v", name, w.faults[0], w.write+1, names[i+1:])

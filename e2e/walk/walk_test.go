@@ -50,7 +50,7 @@ func TestWalk(t *testing.T) {
 			}
 			return p.round(c)
 		})
-		report(t, o, fmt.Sprint("seed-", seed))
+		report(t, s, o, fmt.Sprint("seed-", seed))
 	}
 	if err := s.checkSuccesses(); err != nil {
 		t.Error(err)
@@ -74,9 +74,17 @@ func replayFile(t *testing.T, file string) {
 		t.Fatalf("%s: %v", file, err)
 	}
 	counts := newSummary()
-	o := replay(t, counts, *firstSeed, s)
-	fmt.Println(counts)
-	report(t, o, "replay-"+time.Now().Format("20060102-150405"))
+	defer fmt.Println(counts)
+	played := s.Select(func(*script.Call) bool { return true })
+	report(t, counts, replay(t, counts, *firstSeed, played), "replay-"+time.Now().Format("20060102-150405"))
+	calls := append(played.Calls(), played.Setup)
+	for i, written := range append(s.Calls(), s.Setup) {
+		for name, value := range written.Choices {
+			if calls[i].Choices[name] != value {
+				t.Errorf("%s: %v: %s=%s was not possible, so the walk has run %v", file, written, name, value, calls[i])
+			}
+		}
+	}
 }
 
 // planner draws the steps of a walk.
@@ -201,6 +209,7 @@ func runTestbed(t *testing.T, s *summary, seed uint64, setup *script.Call, next 
 		o.script = c.script
 		if len(o.failures) > 0 {
 			o.files = c.evidence()
+			t.Fail() // report has the details
 		}
 	})
 	return o
@@ -228,7 +237,7 @@ func replay(t *testing.T, counts *summary, seed uint64, s script.Script) outcome
 
 // report fails the test if a testbed has had a failure. It saves the script and the logs in a directory with a name, and
 // shortens the script.
-func report(t *testing.T, o outcome, name string) {
+func report(t *testing.T, s *summary, o outcome, name string) {
 	if len(o.failures) == 0 {
 		return
 	}
@@ -236,7 +245,8 @@ func report(t *testing.T, o outcome, name string) {
 	fmt.Printf("FAILED with seed %d:\n%s\n", o.seed, o.comment())
 	save(t, dir, "walk", o)
 	short := o
-	if !t.Failed() { // only the first failure, so that the run stays bounded
+	s.failed = append(s.failed, fmt.Sprintf("seed %d, check %q: %s", o.seed, o.failures[0].check, dir))
+	if len(s.failed) == 1 { // only the first failure, so that the run stays bounded
 		short = shrink(t, o)
 	}
 	if len(short.script.Calls()) < len(o.script.Calls()) {
@@ -245,7 +255,6 @@ func report(t *testing.T, o outcome, name string) {
 	short.script.Comment = short.comment()
 	t.Errorf("%d of %d actions and faults lead to a failure:\n%v", len(short.script.Calls()), len(o.script.Calls()), short.script)
 	if *output != "" {
-		t.Logf("the scripts and the daemons' logs are in %s", dir)
 		return
 	}
 	for name, text := range o.files {
