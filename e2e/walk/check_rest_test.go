@@ -20,8 +20,8 @@ import (
 const (
 	// quietTime is how long the applications' objects must stay unchanged after a round.
 	quietTime = time.Second
-	// idleTime is how long the whole state must stay unchanged at the end.
-	idleTime = 5 * time.Second
+	// idleTime is how long the whole state must stay unchanged at the end. The loop that applies a file runs twice in that time.
+	idleTime = 3 * reapplyInterval
 	// freezeLimit is longer than any pause of writers that the cluster may cause: the setting backup-max-pause is 30 s.
 	freezeLimit = 40 * time.Second
 )

@@ -189,6 +189,11 @@ type outcome struct {
 // runTestbed creates a cluster, and plays rounds until next returns none, or until a check fails.
 func runTestbed(t *testing.T, s *summary, seed uint64, setup *script.Call, next func(*cluster) []*script.Call) (o outcome) {
 	t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+		t.Cleanup(func() { // after the cleanup of the harness, which would print the logs of each failed replay
+			if len(o.failures) > 0 {
+				t.Fail()
+			}
+		})
 		c := newCluster(t, seed, setup)
 		s.printf("seed %d: %v", seed, setup)
 		for calls := next(c); len(calls) > 0; calls = next(c) {
@@ -209,7 +214,6 @@ func runTestbed(t *testing.T, s *summary, seed uint64, setup *script.Call, next 
 		o.script = c.script
 		if len(o.failures) > 0 {
 			o.files = c.evidence()
-			t.Fail() // report has the details
 		}
 	})
 	return o
