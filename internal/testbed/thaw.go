@@ -4,7 +4,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -15,105 +14,84 @@ const fiThaw = 0xc0045878
 
 // loopFileSystem is an active file system on a loop device.
 type loopFileSystem struct {
-	kind   string
-	device *os.File // while it is open, the device keeps its image
-	number uint64   // of the device
-	image  fileID
-	name   string // the base name of the image
+	kind, device string
+	// image is the path of the image on its host. It is the same on every host, so it can only rule an image out.
+	image string
 }
-
-type fileID struct{ device, inode uint64 }
 
 // thawFileSystems thaws the disk of the host in dir, and the images on that disk or below the host's /var/lib/wherry.
 //
 // The kernel keeps a frozen file system and its loop device after the last unmount. So the search starts from the devices and
 // not from the host's mounts, which may be gone. It also finds the volumes that noded mounts outside any namespace.
+//
+// An open device cannot be detached, which would disturb its owner. So the search opens few devices, and closes each at once.
 func thawFileSystems(dir string) {
 	all := loopFileSystems()
-	defer func() {
-		for _, l := range all {
-			l.device.Close()
-		}
-	}()
 	if len(all) == 0 {
 		return
 	}
-	// Outer file systems come first: a thaw writes to the image.
-	for own := withImageIn(all, dir); len(own) > 0; own = own[1:] {
-		own[0].thaw()
+	visit := func(path string, _ fs.DirEntry, _ error) error { // a host has either a disk or a data directory
 		for _, l := range all {
-			if l.image.device == own[0].number {
-				own = append(own, l)
+			if lastElements(l.image) != lastElements(path) {
+				continue
 			}
-		}
-	}
-}
-
-// withImageIn selects the file systems whose image is a file of the host in dir. It compares inodes, because the path that the
-// kernel reports for an image is the same on every host.
-func withImageIn(all []loopFileSystem, dir string) (own []loopFileSystem) {
-	visit := func(path string, d fs.DirEntry, err error) error {
-		if err != nil || !slices.ContainsFunc(all, func(l loopFileSystem) bool { return l.name == d.Name() }) {
-			return nil //nolint:nilerr // a host has either a disk or a data directory
-		}
-		var stat unix.Stat_t
-		if unix.Lstat(path, &stat) == nil {
-			for _, l := range all {
-				if l.image == (fileID{stat.Dev, stat.Ino}) {
-					own = append(own, l)
-				}
+			device, isOwn := l.thawIf(func(image *unix.LoopInfo64) bool { return isFile(image, path) })
+			if isOwn && filepath.Base(path) == diskImage { // the disk comes first, because a thaw writes to the image
+				thawImagesOn(device, all)
 			}
 		}
 		return nil
 	}
 	for _, root := range []string{diskImage, "data"} {
-		_ = filepath.WalkDir(filepath.Join(dir, root), visit)
+		_ = filepath.WalkDir(filepath.Join(dir, root), visit) // visit returns no error
 	}
-	return own
 }
 
-// loopFileSystems opens the machine's loop devices that have an active file system. It skips devices that are detached meanwhile.
+// lastElements returns the names of a file and of its directory.
+func lastElements(path string) [2]string {
+	return [2]string{filepath.Base(filepath.Dir(path)), filepath.Base(path)}
+}
+
+func isFile(image *unix.LoopInfo64, path string) bool {
+	var stat unix.Stat_t
+	return unix.Lstat(path, &stat) == nil && stat.Dev == image.Device && stat.Ino == image.Inode
+}
+
+// thawImagesOn thaws the file systems whose images are on the device with a number.
+func thawImagesOn(disk uint64, all []loopFileSystem) {
+	for _, l := range all {
+		l.thawIf(func(image *unix.LoopInfo64) bool { return image.Device == disk })
+	}
+}
+
+// loopFileSystems lists the machine's loop devices that have an active file system. It skips devices that are detached meanwhile.
 func loopFileSystems() (all []loopFileSystem) {
 	for _, kind := range []string{ext4, xfs} {
 		active, _ := filepath.Glob("/sys/fs/" + kind + "/loop*") // the pattern is valid
 		for _, path := range active {
-			if l, err := openLoop(filepath.Base(path), kind); err == nil {
-				all = append(all, l)
+			name := filepath.Base(path)
+			if image, err := os.ReadFile("/sys/block/" + name + "/loop/backing_file"); err == nil {
+				all = append(all, loopFileSystem{kind: kind, device: "/dev/" + name, image: strings.TrimSuffix(string(image), "\n")})
 			}
 		}
 	}
 	return all
 }
 
-func openLoop(name, kind string) (l loopFileSystem, err error) {
-	device, err := os.Open("/dev/" + name)
+// thawIf thaws the file system if its image satisfies a condition, and then returns the device's number and true.
+func (l loopFileSystem) thawIf(selected func(image *unix.LoopInfo64) bool) (uint64, bool) {
+	fd, err := unix.Open(l.device, unix.O_RDONLY|unix.O_CLOEXEC, 0) // while it is open, the device keeps its image
 	if err != nil {
-		return l, err
+		return 0, false
 	}
-	defer func() {
-		if err != nil {
-			device.Close()
-		}
-	}()
+	defer unix.Close(fd)
 	var stat unix.Stat_t
-	if err := unix.Fstat(int(device.Fd()), &stat); err != nil {
-		return l, err
+	image, err := unix.IoctlLoopGetStatus64(fd)
+	if err != nil || !selected(image) || unix.Fstat(fd, &stat) != nil {
+		return 0, false
 	}
-	info, err := unix.IoctlLoopGetStatus64(int(device.Fd()))
-	if err != nil {
-		return l, err
-	}
-	image, err := os.ReadFile("/sys/block/" + name + "/loop/backing_file")
-	if err != nil {
-		return l, err
-	}
-	return loopFileSystem{
-		kind:   kind,
-		device: device,
-		number: stat.Rdev,
-		image:  fileID{info.Device, info.Inode},
-		name:   filepath.Base(strings.TrimSuffix(string(image), "\n")),
-	}, nil
+	l.thaw()
+	return stat.Rdev, true
 }
 
 // thaw thaws the file system if it is frozen. It ignores errors: a damaged file system must not prevent a power-off.
@@ -139,7 +117,7 @@ func (l loopFileSystem) mount(mode string) (int, error) {
 		return 0, err
 	}
 	defer unix.Close(config)
-	if err := unix.FsconfigSetString(config, "source", l.device.Name()); err != nil {
+	if err := unix.FsconfigSetString(config, "source", l.device); err != nil {
 		return 0, err
 	}
 	if err := unix.FsconfigSetFlag(config, mode); err != nil {

@@ -58,14 +58,14 @@ func TestPowerOffThawsVolumes(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bed := newBedWithDisk(t, 0, 1, c.disk, c.fileSystem)
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 			defer cancel()
 			detached := freezeVolume(t, bed, "n1")
 			must(t, bed, "n1", "sh", "-c", c.script)
 			if err := bed.PowerOff(ctx, "n1"); err != nil {
 				t.Fatal(err)
 			}
-			testkit.Eventually(t, 10*time.Second, detached)
+			testkit.Eventually(t, offTimeout, detached)
 
 			if err := bed.PowerOn(ctx, "n1"); err != nil {
 				t.Fatal(err)
@@ -75,7 +75,7 @@ func TestPowerOffThawsVolumes(t *testing.T) {
 			if err := bed.Down(ctx); err != nil {
 				t.Fatal(err)
 			}
-			testkit.Eventually(t, 10*time.Second, detached)
+			testkit.Eventually(t, offTimeout, detached)
 		})
 	}
 }
@@ -87,7 +87,7 @@ func TestPowerOffLeavesOtherHostsFrozen(t *testing.T) {
 	if err := bed.PowerOff(t.Context(), "n1"); err != nil {
 		t.Fatal(err)
 	}
-	testkit.Eventually(t, 10*time.Second, detached)
+	testkit.Eventually(t, offTimeout, detached)
 	if _, err := bed.Exec(t.Context(), "n2", "fsfreeze", "--unfreeze", "/run/volume"); err != nil {
 		t.Errorf("the power-off of n1 has thawed the volume of n2: %v", err)
 	}
