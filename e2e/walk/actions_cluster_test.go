@@ -121,7 +121,7 @@ func restoreState(u *call) {
 	}
 	u.do("start "+first, c.bed.Start(c.t.Context(), first, ""))
 	for _, member := range c.members[1:] {
-		u.rejoin(member, first, "")
+		u.rejoin(member, first)
 	}
 }
 
@@ -137,11 +137,11 @@ func takeOver(u *call) {
 	}
 	u.do("power-on "+voter, c.bed.PowerOn(ctx, voter))
 	u.must(u.on(voter, "while pgrep -x controld; do sleep 0.2; done; controld leave"))
-	u.rejoin(voter, standby, " --replace "+voter)
+	u.rejoin(voter, standby)
 }
 
 // rejoin makes a machine without data a member again.
-func (u *call) rejoin(member, leader, tokenFlags string) {
+func (u *call) rejoin(member, leader string) {
 	c := u.cluster
 	flags := ""
 	if c.hasStandby {
@@ -151,7 +151,7 @@ func (u *call) rejoin(member, leader, tokenFlags string) {
 		u.fail(checkRemedies, "the cluster does not come back: %v", err)
 		return
 	}
-	u.must(u.shell("(umask 077; wherry cluster token create --role control%s >token)", tokenFlags))
+	u.must(u.shell("(umask 077; wherry cluster token create --role control >token)"))
 	if u.must(u.on(member, "controld join %s:7443%s --token-file token", leader, flags)) {
 		u.do("start "+member, c.bed.Start(c.t.Context(), member, ""))
 	}
