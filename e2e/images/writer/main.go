@@ -43,7 +43,7 @@ func main() {
 
 func run(ctx context.Context, args []string) error {
 	if len(args) < 3 {
-		return errors.New("usage: writer NAME version-N[-broken] DIRECTORY...")
+		return errors.New("usage: writer NAME version-N[-broken] DIRECTORIES")
 	}
 	number, broken := strings.CutSuffix(strings.TrimPrefix(args[1], "version-"), "-broken")
 	version, err := strconv.Atoi(number)
