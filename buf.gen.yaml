@@ -1,10 +1,9 @@
-# `make generate` runs this with the plugins that tools/go.mod pins.
+# `make generate` runs this with the plugins that tools/go.mod pins. The option go_package of a file names its directory.
 version: v2
-clean: true
 plugins:
   - local: protoc-gen-go
-    out: gen
-    opt: paths=source_relative
+    out: .
+    opt: module=github.com/wherry-project/wherry
   - local: protoc-gen-go-grpc
-    out: gen
-    opt: paths=source_relative
+    out: .
+    opt: module=github.com/wherry-project/wherry

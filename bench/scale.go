@@ -21,7 +21,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/kubernetes"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -185,7 +186,7 @@ func (d *bed) joinNode(ctx context.Context, cluster wherryv1.ClusterClient, toke
 	if err != nil {
 		return nil, err
 	}
-	answer, err := cluster.Join(ctx, &wherryv1.JoinRequest{
+	answer, err := cluster.Join(ctx, &internalv1.JoinRequest{
 		Token: token.Presented(), Role: wherryv1.Role_ROLE_NODE, Name: n.name, Csr: csr, Level: uint32(level.Newest),
 	})
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
@@ -27,7 +27,7 @@ type simNode struct {
 	conn    *grpc.ClientConn // with the node's certificate
 	podCIDR netip.Prefix     // a /24
 	started int              // pods
-	stream  grpc.BidiStreamingClient[wherryv1.SessionRequest, wherryv1.SessionResponse]
+	stream  grpc.BidiStreamingClient[internalv1.SessionRequest, internalv1.SessionResponse]
 	running map[string]uint64 // sequence of the last status, by the pod's UID
 }
 
@@ -35,7 +35,7 @@ type simNode struct {
 // established.
 func (n *simNode) run(ctx context.Context, welcomed func()) error {
 	var err error
-	if n.stream, err = wherryv1.NewNodesClient(n.conn).Session(ctx); err != nil {
+	if n.stream, err = internalv1.NewNodesClient(n.conn).Session(ctx); err != nil {
 		return err
 	}
 	node := n.describe()
@@ -48,13 +48,13 @@ func (n *simNode) run(ctx context.Context, welcomed func()) error {
 		return err
 	}
 	n.running = map[string]uint64{}
-	err = n.stream.Send(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Hello{Hello: &wherryv1.Hello{
+	err = n.stream.Send(&internalv1.SessionRequest{Message: &internalv1.SessionRequest_Hello{Hello: &internalv1.Hello{
 		Format: nodelink.Format, Node: n.name, BootId: "boot-of-" + n.name, Registration: registration, Level: uint32(level.Newest),
 	}}})
 	if err != nil {
 		return err
 	}
-	received := make(chan *wherryv1.SessionResponse)
+	received := make(chan *internalv1.SessionResponse)
 	failed := make(chan error, 1)
 	go func() {
 		for {
@@ -84,8 +84,8 @@ func (n *simNode) run(ctx context.Context, welcomed func()) error {
 			}
 			if m.GetWelcome() != nil {
 				welcomed()
-				m := &wherryv1.SessionRequest{
-					Message: &wherryv1.SessionRequest_NodeStatus{NodeStatus: &wherryv1.NodeStatus{Status: status}},
+				m := &internalv1.SessionRequest{
+					Message: &internalv1.SessionRequest_NodeStatus{NodeStatus: &internalv1.NodeStatus{Status: status}},
 				}
 				if err := n.stream.Send(m); err != nil {
 					return err
@@ -96,8 +96,8 @@ func (n *simNode) run(ctx context.Context, welcomed func()) error {
 			}
 			applied = max(applied, m.GetDelta().GetRevision())
 		case <-heartbeat.C:
-			heartbeat := &wherryv1.Heartbeat{Sequence: sequence, Applied: applied}
-			m := &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: heartbeat}}
+			heartbeat := &internalv1.Heartbeat{Sequence: sequence, Applied: applied}
+			m := &internalv1.SessionRequest{Message: &internalv1.SessionRequest_Heartbeat{Heartbeat: heartbeat}}
 			if err := n.stream.Send(m); err != nil {
 				return err
 			}
@@ -107,7 +107,7 @@ func (n *simNode) run(ctx context.Context, welcomed func()) error {
 }
 
 // findRange takes the pod range from the node's own Node, if the delta has it.
-func (n *simNode) findRange(d *wherryv1.Delta) error {
+func (n *simNode) findRange(d *internalv1.Delta) error {
 	for _, put := range d.GetPut() {
 		object := put.GetObject()
 		if n.podCIDR.IsValid() || !strings.HasSuffix(object.GetTypeUrl(), "core.v1.Node") {
@@ -131,7 +131,7 @@ func (n *simNode) findRange(d *wherryv1.Delta) error {
 }
 
 // apply reports new pods as running, and deleted pods as terminated.
-func (n *simNode) apply(d *wherryv1.Delta) error {
+func (n *simNode) apply(d *internalv1.Delta) error {
 	if err := n.findRange(d); err != nil {
 		return err
 	}
@@ -154,9 +154,9 @@ func (n *simNode) apply(d *wherryv1.Delta) error {
 		if err != nil {
 			return err
 		}
-		m := &wherryv1.PodStatus{Namespace: p.Namespace, Name: p.Name, Uid: uid, Sequence: n.running[uid],
+		m := &internalv1.PodStatus{Namespace: p.Namespace, Name: p.Name, Uid: uid, Sequence: n.running[uid],
 			Status: status, Terminated: deleted}
-		if err := n.stream.Send(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_PodStatus{PodStatus: m}}); err != nil {
+		if err := n.stream.Send(&internalv1.SessionRequest{Message: &internalv1.SessionRequest_PodStatus{PodStatus: m}}); err != nil {
 			return err
 		}
 	}

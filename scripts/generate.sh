@@ -16,7 +16,7 @@ tools=$(realpath "${1:-.cache/tools}")
 export PATH="$tools:$PATH"
 
 # All generated files, which --check compares.
-generated=(gen internal/apiserver/descriptors/descriptors.binpb)
+generated=(client/wherryv1 gen/internalv1 internal/apiserver/descriptors/descriptors.binpb)
 
 # The Kubernetes messages that are sent in google.protobuf.Any. They are not
 # fields of Wherry's messages, so no import includes them. This list adds them to
@@ -33,25 +33,26 @@ kubernetes=(
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
-root=.
-if [[ -n $check ]]; then
-	root=$scratch/out
-	mkdir -p "$root/internal/apiserver/descriptors"
-fi
+root=$scratch/out
+mkdir -p "$root/internal/apiserver/descriptors"
 
 buf generate --output "$root"
 
 protos=$scratch/protos
-mkdir -p "$protos"
+mkdir -p "$protos/wherry"
 go mod download k8s.io/api k8s.io/apimachinery k8s.io/apiextensions-apiserver k8s.io/kube-aggregator k8s.io/metrics
-cp -r proto/wherry "$protos/"
+cp -r proto/wherry/v1 "$protos/wherry/"
 for at in "${kubernetes[@]}"; do
 	module=k8s.io/${at%%/*}
 	install -D -m 644 "$(go list -m -f '{{.Dir}}' "$module")/${at#*/}/generated.proto" "$protos/k8s.io/$at/generated.proto"
 done
 buf build "$protos" --exclude-source-info --as-file-descriptor-set -o "$root/internal/apiserver/descriptors/descriptors.binpb"
 
-[[ -z $check ]] && exit 0
+if [[ -z $check ]]; then
+	rm -rf "${generated[@]}"
+	cp -r "$root/." .
+	exit 0
+fi
 stale=0
 for at in "${generated[@]}"; do
 	diff -rq "$at" "$root/$at" || stale=1

@@ -21,7 +21,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/store"
@@ -138,7 +139,7 @@ func FuzzAnonymous(f *testing.F) {
 	})
 
 	for _, bits := range []int{8192, 16 << 13, 30 << 13} {
-		join, err := proto.Marshal(&wherryv1.JoinRequest{
+		join, err := proto.Marshal(&internalv1.JoinRequest{
 			Token: strings.Repeat("a", 8) + "." + strings.Repeat("a", 32),
 			Role:  wherryv1.Role_ROLE_NODE,
 			Name:  "n1",
@@ -147,7 +148,7 @@ func FuzzAnonymous(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
-		f.Add(wherryv1.Cluster_Join_FullMethodName, "x", "", join)
+		f.Add(internalv1.Membership_Join_FullMethodName, "x", "", join)
 	}
 	long := strings.Repeat("a.b,", 16<<10)
 	var longFields []byte

@@ -25,7 +25,8 @@ import (
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -117,7 +118,7 @@ func useGRPC(ctx context.Context, t *testing.T, c *tls.Config, at *host) {
 		t.Fatal(err)
 	}
 	var m corev1.ConfigMap
-	if err := api.FromAny(got.GetObject(), &m); err != nil || m.Data["a"] != "b" {
+	if err := api.FromAny(got.GetObject().GetProtobuf(), &m); err != nil || m.Data["a"] != "b" {
 		t.Errorf("config map by gRPC: %v, %v", &m, err)
 	}
 	none := c.Clone()
@@ -129,22 +130,25 @@ func useGRPC(ctx context.Context, t *testing.T, c *tls.Config, at *host) {
 	}
 	for name, call := range map[string]func() error{
 		"kinds": func() error {
-			_, err := wherryv1.NewResourcesClient(conn).Kinds(ctx, &wherryv1.KindsRequest{})
+			_, err := wherryv1.NewResourcesClient(conn).ListKinds(ctx, &wherryv1.ListKindsRequest{})
 			return err
 		},
-		"vote":    func() error { _, err := wherryv1.NewRaftClient(conn).Vote(ctx, &wherryv1.VoteRequest{}); return err },
-		"session": func() error { return recv(wherryv1.NewNodesClient(conn).Session(ctx)) },
+		"vote": func() error {
+			_, err := internalv1.NewRaftClient(conn).Vote(ctx, &internalv1.VoteRequest{})
+			return err
+		},
+		"session": func() error { return recv(internalv1.NewNodesClient(conn).Session(ctx)) },
 	} {
 		if err := call(); !errors.Is(err, apierr.ErrUnauthorized) {
 			t.Errorf("%s without a certificate: %v", name, err)
 		}
 	}
-	if _, err := wherryv1.NewRaftClient(dial(t, c, at)).Vote(ctx, &wherryv1.VoteRequest{}); !errors.Is(err, apierr.ErrForbidden) {
+	if _, err := internalv1.NewRaftClient(dial(t, c, at)).Vote(ctx, &internalv1.VoteRequest{}); !errors.Is(err, apierr.ErrForbidden) {
 		t.Errorf("a user votes: %v", err)
 	}
 }
 
-func recv(s grpc.BidiStreamingClient[wherryv1.SessionRequest, wherryv1.SessionResponse], err error) error {
+func recv(s grpc.BidiStreamingClient[internalv1.SessionRequest, internalv1.SessionResponse], err error) error {
 	if err == nil {
 		_, err = s.Recv()
 	}
@@ -179,7 +183,7 @@ func grow(ctx context.Context, t *testing.T, c *tls.Config, first *host, more ..
 		createMap(ctx, t, core, "by-"+h.name)
 	}
 	testkit.Eventually(t, patience, func() error {
-		m, err := client.Members(ctx, &wherryv1.MembersRequest{})
+		m, err := client.ListMembers(ctx, &wherryv1.ListMembersRequest{})
 		if err != nil || len(m.GetMembers()) != 1+len(more) {
 			return fmt.Errorf("members: %v, %w", m, err)
 		}
@@ -198,7 +202,7 @@ func loseLeader(ctx context.Context, t *testing.T, c *tls.Config, hosts []*host)
 	client := wherryv1.NewClusterClient(dial(t, c, hosts[0]))
 	var leader *host
 	testkit.Eventually(t, patience, func() error {
-		m, err := client.Members(ctx, &wherryv1.MembersRequest{})
+		m, err := client.ListMembers(ctx, &wherryv1.ListMembersRequest{})
 		for _, listed := range m.GetMembers() {
 			if i := slices.IndexFunc(hosts, func(h *host) bool { return h.name == listed.GetName() }); i >= 0 && listed.GetLeader() {
 				leader = hosts[i]

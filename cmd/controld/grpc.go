@@ -8,7 +8,8 @@ import (
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/apiserver/descriptors"
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/apiserver/listeners"
@@ -20,8 +21,8 @@ import (
 // and the Raft service, which authenticates its callers itself.
 func openMethods() []string {
 	return []string{
-		wherryv1.Cluster_Join_FullMethodName, wherryv1.Cluster_CheckJoin_FullMethodName,
-		"/wherry.v1.Raft/", "/grpc.health.v1.Health/",
+		internalv1.Membership_Join_FullMethodName, internalv1.Membership_CheckJoin_FullMethodName,
+		"/wherry.internal.v1.Raft/", "/grpc.health.v1.Health/",
 		"/grpc.reflection.v1.ServerReflection/", "/grpc.reflection.v1alpha.ServerReflection/",
 	}
 }
@@ -48,11 +49,16 @@ func (d *controld) grpcServer() *grpc.Server {
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second, PermitWithoutStream: true}),
 	)
 	d.raft.Register(s)
-	wherryv1.RegisterResourcesServer(s, grpcapi.NewService(d.api, d.users.Call))
-	wherryv1.RegisterNodesServer(s, d.nodes)
+	resources := grpcapi.NewService(d.api, d.users.Call)
+	resources.Audit = d.audit
+	resources.EnterWrite = d.flight.EnterWrite
+	wherryv1.RegisterResourcesServer(s, resources)
+	internalv1.RegisterNodesServer(s, d.nodes)
 	d.calls.Register(s)
 	wherryv1.RegisterClusterServer(s, d.cluster)
+	internalv1.RegisterMembershipServer(s, d.cluster)
 	wherryv1.RegisterBackupsServer(s, d.backups)
+	internalv1.RegisterBackupLocationsServer(s, d.backups)
 	wherryv1.RegisterStatusServer(s, d.status)
 	wherryv1.RegisterDiagnosticsServer(s, d.newDiagnostics())
 	d.health = grpcapi.NewHealth(d.replica.Current, d.replica.Alive)

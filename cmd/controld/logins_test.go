@@ -27,7 +27,7 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/memberconfig"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -132,7 +132,8 @@ func (l *logins) tryList(t *testing.T, token, namespace string, want apierr.Kind
 
 func (l *logins) add(t *testing.T, name, role, namespace string) string {
 	t.Helper()
-	return checked(l.cluster.AddUser(t.Context(), &wherryv1.AddUserRequest{Name: name, Role: role, Namespace: namespace}))(t).GetToken()
+	value := wherryv1.UserRole(wherryv1.UserRole_value["USER_ROLE_"+strings.ToUpper(role)])
+	return checked(l.cluster.AddUser(t.Context(), &wherryv1.AddUserRequest{Name: name, Role: value, Namespace: namespace}))(t).GetToken()
 }
 
 // post creates an RBAC object at the cluster scope.
@@ -179,7 +180,7 @@ func (l *logins) localUsers(t *testing.T) {
 	}
 	createMap(ctx, t, checked(typedcorev1.NewForConfig(l.admin))(t), "after-the-revocation")
 	for seen := ""; !strings.Contains(seen, "after-the-revocation"); { // the watch of another user continues
-		seen = string(checked(streams[bob].Recv())(t).GetObject().GetValue())
+		seen = string(checked(streams[bob].Recv())(t).GetObject().GetProtobuf().GetValue())
 	}
 
 	// The next user with that name has neither the former token nor the former role.
@@ -192,11 +193,11 @@ func (l *logins) localUsers(t *testing.T) {
 func (l *logins) badUsers(t *testing.T) {
 	token := l.add(t, "carl", "admin", "")
 	for want, r := range map[string]*wherryv1.AddUserRequest{
-		"must be up to 63":          {Name: "system:kube-scheduler", Role: "view"},
-		"choose another name":       {Name: "kubernetes-admin", Role: "view"},
-		"must be view, edit or":     {Name: "x", Role: "cluster-admin"},
-		"already exists":            {Name: "carl", Role: "view"},
-		`namespaces "no" not found`: {Name: "x", Role: "view", Namespace: "no"},
+		"must be up to 63":          {Name: "system:kube-scheduler", Role: wherryv1.UserRole_USER_ROLE_VIEW},
+		"choose another name":       {Name: "kubernetes-admin", Role: wherryv1.UserRole_USER_ROLE_VIEW},
+		"must be view, edit or":     {Name: "x", Role: 99},
+		"already exists":            {Name: "carl", Role: wherryv1.UserRole_USER_ROLE_VIEW},
+		`namespaces "no" not found`: {Name: "x", Role: wherryv1.UserRole_USER_ROLE_VIEW, Namespace: "no"},
 	} {
 		if _, err := l.cluster.AddUser(t.Context(), r); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v: %v, want %s", r, err, want)
@@ -206,7 +207,7 @@ func (l *logins) badUsers(t *testing.T) {
 		t.Errorf("a user whose binding was refused exists: %v", err)
 	}
 	ctx := withToken(t.Context(), token) // takes precedence over the administrator's certificate
-	_, add := l.cluster.AddUser(ctx, &wherryv1.AddUserRequest{Name: "x", Role: "view"})
+	_, add := l.cluster.AddUser(ctx, &wherryv1.AddUserRequest{Name: "x", Role: wherryv1.UserRole_USER_ROLE_VIEW})
 	_, list := l.cluster.ListUsers(ctx, &wherryv1.ListUsersRequest{})
 	_, revoke := l.cluster.RevokeUser(ctx, &wherryv1.RevokeUserRequest{Name: "carl"})
 	for _, err := range []error{add, list, revoke} {

@@ -18,7 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -78,7 +78,7 @@ func memberIDs(ctx context.Context, t *testing.T, client wherryv1.ClusterClient,
 	t.Helper()
 	var ids map[string]string
 	testkit.Eventually(t, patience, func() error {
-		m, err := client.Members(ctx, &wherryv1.MembersRequest{})
+		m, err := client.ListMembers(ctx, &wherryv1.ListMembersRequest{})
 		if err != nil {
 			return err
 		}
@@ -183,7 +183,7 @@ func lostDisk(ctx context.Context, t *testing.T, client wherryv1.ClusterClient, 
 	// The name of a member that responds cannot be taken over.
 	double := newHost(t, h.name)
 	testkit.Eventually(t, patience, func() error { // otherwise it would be accepted
-		m, err := client.Members(ctx, &wherryv1.MembersRequest{})
+		m, err := client.ListMembers(ctx, &wherryv1.ListMembersRequest{})
 		for _, listed := range m.GetMembers() {
 			if listed.GetName() == h.name && listed.GetReachable() {
 				return nil

@@ -13,7 +13,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/cluster/member"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -113,7 +113,7 @@ func TestRotateCA(t *testing.T) {
 	renewed.CAData = done.GetTrusted()
 	client := clusterClient(t, renewed, c1)
 	testkit.Eventually(t, patience, func() error {
-		m, err := client.Members(t.Context(), &wherryv1.MembersRequest{})
+		m, err := client.ListMembers(t.Context(), &wherryv1.ListMembersRequest{})
 		for _, listed := range m.GetMembers() {
 			if !listed.GetVoter() || !listed.GetReachable() {
 				err = fmt.Errorf("member %v", listed)

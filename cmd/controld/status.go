@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/health"
@@ -25,7 +25,7 @@ func (d *controld) newStatus() *health.Server {
 		Store: d.raft, Nodes: nodes, Identify: d.users.Call, Authorize: d.api.Authorize, Log: d.log,
 		Images:  &imageupdates.Checker{Store: d.raft, Nodes: d.nodes},
 		Members: d.memberRoles,
-		Ask: func(ctx context.Context, address string) (*wherryv1.VersionResponse, error) {
+		Ask: func(ctx context.Context, address string) (*internalv1.VersionResponse, error) {
 			if address == d.address {
 				return d.cluster.OwnVersion(), nil
 			}

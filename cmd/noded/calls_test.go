@@ -11,7 +11,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
@@ -50,10 +50,10 @@ func readConfig(ctx context.Context, j job.Job, files http.Handler) []job.Result
 func TestPanicEndsOnlyTheCall(t *testing.T) {
 	c := up(t, 1)
 	client := c.members[0].nodes.Client("n1")
-	if _, err := client.RunBackupJob(t.Context(), &wherryv1.RunBackupJobRequest{}); !errors.Is(err, apierr.ErrInternal) {
+	if _, err := client.RunBackupJob(t.Context(), &internalv1.RunBackupJobRequest{}); !errors.Is(err, apierr.ErrInternal) {
 		t.Errorf("got %v, want an internal error", err)
 	}
-	if _, err := client.ListImages(t.Context(), &wherryv1.NodeListImagesRequest{}); err != nil {
+	if _, err := client.ListImages(t.Context(), &internalv1.NodeListImagesRequest{}); err != nil {
 		t.Errorf("the next call: %v", err)
 	}
 }

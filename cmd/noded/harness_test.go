@@ -21,7 +21,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
@@ -245,7 +246,7 @@ func (m *testMember) start() {
 		return err
 	})
 	m.grpc = grpc.NewServer(grpc.StreamInterceptor(apierr.ServerStream), grpc.UnaryInterceptor(apierr.ServerUnary))
-	wherryv1.RegisterNodesServer(m.grpc, m.nodes)
+	internalv1.RegisterNodesServer(m.grpc, m.nodes)
 	wherryv1.RegisterResourcesServer(m.grpc, grpcapi.NewService(c.api, func(context.Context) (api.User, error) {
 		return api.User{Name: authz.NodePrefix + "n1", Groups: []string{authz.Nodes}}, nil
 	}))

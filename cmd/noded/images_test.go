@@ -12,7 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
@@ -28,8 +29,8 @@ func TestWhoGetsBlobs(t *testing.T) {
 	}
 	conn := c.client(0)
 	fetch := func(reference, digest string, logins ...string) error {
-		stream, err := wherryv1.NewPeerImagesClient(conn).FetchBlob(t.Context(), &wherryv1.FetchBlobRequest{
-			Node: "n1", Digest: digest, Image: &wherryv1.FindImageRequest{Reference: reference, Logins: logins},
+		stream, err := internalv1.NewPeerImagesClient(conn).FetchBlob(t.Context(), &internalv1.FetchBlobRequest{
+			Node: "n1", Digest: digest, Image: &internalv1.FindImageRequest{Reference: reference, Logins: logins},
 		})
 		for err == nil {
 			_, err = stream.Recv()

@@ -25,8 +25,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/e2e/harness"
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/testbed"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -59,17 +59,19 @@ func dialGRPC(t testing.TB, member string) *grpc.ClientConn {
 
 // wrap wraps a Kubernetes message as any client can: it needs only the generated stubs,
 // no other Wherry code.
-func wrap(t testing.TB, message string, object interface{ Marshal() ([]byte, error) }) *anypb.Any {
+func wrap(t testing.TB, message string, object interface{ Marshal() ([]byte, error) }) *wherryv1.Object {
 	t.Helper()
 	b, err := object.Marshal()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &anypb.Any{TypeUrl: "type.googleapis.com/k8s.io.api." + message, Value: b}
+	a := &anypb.Any{TypeUrl: "type.googleapis.com/k8s.io.api." + message, Value: b}
+	return &wherryv1.Object{Content: &wherryv1.Object_Protobuf{Protobuf: a}}
 }
 
-func unwrap(t testing.TB, a *anypb.Any, message string, into interface{ Unmarshal([]byte) error }) {
+func unwrap(t testing.TB, o *wherryv1.Object, message string, into interface{ Unmarshal([]byte) error }) {
 	t.Helper()
+	a := o.GetProtobuf()
 	if want := "type.googleapis.com/k8s.io." + message; a.GetTypeUrl() != want {
 		t.Fatalf("the answer is %q, want %s", a.GetTypeUrl(), want)
 	}
@@ -108,7 +110,7 @@ func (g grpcTest) target(group, resource, name, sub string) *wherryv1.Target {
 func (g grpcTest) objects() {
 	ctx, cancel := context.WithTimeout(g.Context(), 2*harness.Patience)
 	defer cancel()
-	kinds := harness.Must(g.resources.Kinds(ctx, &wherryv1.KindsRequest{}))(g)
+	kinds := harness.Must(g.resources.ListKinds(ctx, &wherryv1.ListKindsRequest{}))(g)
 	seen := map[string]bool{}
 	for _, k := range kinds.GetKinds() {
 		seen[k.GetGroup()+"/"+k.GetResource()] = true
@@ -146,7 +148,7 @@ func (g grpcTest) objects() {
 		wherryv1.PatchType_PATCH_TYPE_STRATEGIC: `{"data":{"strategic":"1"}}`,
 		wherryv1.PatchType_PATCH_TYPE_APPLY:     "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\ndata: {apply: '1'}\n",
 	} {
-		if _, err := g.resources.Patch(ctx, &wherryv1.PatchRequest{Target: single, Type: kind, Patch: []byte(patch),
+		if _, err := g.resources.Patch(ctx, &wherryv1.PatchRequest{Target: single, Type: kind, Patch: patch,
 			Options: &wherryv1.WriteOptions{FieldManager: "e2e"}}); err != nil {
 			g.Errorf("%v: %v", kind, err)
 		}
@@ -158,8 +160,8 @@ func (g grpcTest) objects() {
 	}
 	list = harness.Must(g.resources.List(ctx, &wherryv1.ListRequest{Target: collection,
 		Selection: &wherryv1.Selection{Labels: "watched=yes"}}))(g)
-	if len(list.GetItems()) != 1 {
-		g.Errorf("listed %d", len(list.GetItems()))
+	if len(list.GetObjects()) != 1 {
+		g.Errorf("listed %d", len(list.GetObjects()))
 	}
 	deleted := harness.Must(g.resources.Delete(ctx, &wherryv1.DeleteRequest{Target: single,
 		Options: &wherryv1.DeleteOptions{Uid: string(c.UID)}}))(g)
@@ -182,16 +184,16 @@ func (g grpcTest) objects() {
 			&corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{"all": "go"}}})}))(g)
 	}
 	page := harness.Must(g.resources.List(ctx, &wherryv1.ListRequest{Target: collection, Selection: &wherryv1.Selection{Labels: "all"},
-		Limit: 1}))(g)
+		PageSize: 1}))(g)
 	rest := harness.Must(g.resources.List(ctx, &wherryv1.ListRequest{Target: collection, Selection: &wherryv1.Selection{Labels: "all"},
-		ContinueToken: page.GetContinueToken()}))(g)
-	if len(page.GetItems()) != 1 || len(rest.GetItems()) != 1 || rest.GetContinueToken() != "" {
-		g.Errorf("pages of %d and %d", len(page.GetItems()), len(rest.GetItems()))
+		PageToken: page.GetNextPageToken()}))(g)
+	if len(page.GetObjects()) != 1 || len(rest.GetObjects()) != 1 || rest.GetNextPageToken() != "" {
+		g.Errorf("pages of %d and %d", len(page.GetObjects()), len(rest.GetObjects()))
 	}
 	gone := harness.Must(g.resources.DeleteCollection(ctx, &wherryv1.DeleteCollectionRequest{Target: collection,
 		Selection: &wherryv1.Selection{Labels: "all"}}))(g)
-	if gone.GetDeleted() != 2 {
-		g.Errorf("deleted %d", gone.GetDeleted())
+	if gone.GetDeletedCount() != 2 {
+		g.Errorf("deleted %d", gone.GetDeletedCount())
 	}
 }
 
@@ -207,7 +209,7 @@ func (g grpcTest) refusals() {
 		Object: wrap(g, "core.v1.ConfigMap", &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: "there"}})}))(g)
 	_, strict := g.resources.Patch(ctx, &wherryv1.PatchRequest{Target: g.target("", "configmaps", "there", ""),
 		Type:  wherryv1.PatchType_PATCH_TYPE_MERGE,
-		Patch: []byte(`{"colour":1}`), Options: &wherryv1.WriteOptions{FieldValidation: "Strict"}})
+		Patch: `{"colour":1}`, Options: &wherryv1.WriteOptions{FieldValidation: wherryv1.FieldValidation_FIELD_VALIDATION_STRICT}})
 	for _, c := range []struct {
 		err    error
 		code   codes.Code
@@ -223,7 +225,7 @@ func (g grpcTest) refusals() {
 		var k metav1.Status
 		for _, d := range s.Proto().GetDetails() {
 			if strings.HasSuffix(d.GetTypeUrl(), ".Status") {
-				unwrap(g, d, "apimachinery.pkg.apis.meta.v1.Status", &k)
+				unwrap(g, &wherryv1.Object{Content: &wherryv1.Object_Protobuf{Protobuf: d}}, "apimachinery.pkg.apis.meta.v1.Status", &k)
 			}
 		}
 		if s.Code() != c.code || k.Reason != c.reason || !strings.Contains(k.Message, c.says) {
@@ -390,8 +392,8 @@ func TestGrpcurl(t *testing.T) {
 		t.Run(member, func(t *testing.T) {
 			at := member + ":7443"
 			services := strings.Fields(grpcurl(t, at, "list"))
-			for _, want := range []string{"wherry.v1.Resources", "wherry.v1.Pods", "wherry.v1.Nodes", "wherry.v1.Cluster",
-				"wherry.v1.Backups", "wherry.v1.Status", "wherry.v1.Images", "wherry.v1.Raft",
+			for _, want := range []string{"wherry.v1.Resources", "wherry.v1.Pods", "wherry.internal.v1.Nodes", "wherry.v1.Cluster",
+				"wherry.v1.Backups", "wherry.v1.Status", "wherry.v1.Images", "wherry.internal.v1.Raft",
 				"grpc.health.v1.Health", "grpc.reflection.v1.ServerReflection"} {
 				if !strings.Contains(" "+strings.Join(services, " ")+" ", " "+want+" ") {
 					t.Errorf("list shows %v, without %s", services, want)
@@ -417,15 +419,17 @@ func TestGrpcurl(t *testing.T) {
 			})
 			var answer struct {
 				Object struct {
-					Type     string `json:"@type"`
-					Metadata struct{ Name string }
-					Status   struct{ NodeInfo map[string]string }
+					Protobuf struct {
+						Type     string `json:"@type"`
+						Metadata struct{ Name string }
+						Status   struct{ NodeInfo map[string]string }
+					}
 				}
 			}
 			out := grpcurl(t, "-d", `{"target":{"version":"v1","resource":"nodes","name":"n1"}}`, at, "wherry.v1.Resources/Get")
 			if err := json.Unmarshal([]byte(out), &answer); err != nil ||
-				answer.Object.Type != "type.googleapis.com/k8s.io.api.core.v1.Node" ||
-				answer.Object.Metadata.Name != "n1" || answer.Object.Status.NodeInfo["kubeletVersion"] == "" {
+				answer.Object.Protobuf.Type != "type.googleapis.com/k8s.io.api.core.v1.Node" ||
+				answer.Object.Protobuf.Metadata.Name != "n1" || answer.Object.Protobuf.Status.NodeInfo["kubeletVersion"] == "" {
 				t.Errorf("a node: %v\n%s", err, out)
 			}
 		})

@@ -9,9 +9,10 @@ import (
 	"google.golang.org/grpc/codes"
 	grpcstatus "google.golang.org/grpc/status"
 	"google.golang.org/protobuf/testing/protocmp"
+	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/e2e/harness"
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"
 )
 
@@ -48,9 +49,9 @@ func TestInspectImage(t *testing.T) {
 		},
 		Os: "linux", Architecture: runtime.GOARCH, User: "web", Cmd: []string{"run"},
 		Volumes: []string{"/data"}, ExposedPorts: []string{"80/tcp"},
-		Healthcheck: &wherryv1.ImageHealthcheck{Test: []string{"CMD-SHELL", "true"}, IntervalNanos: int64(time.Second)},
-		Users:       []*wherryv1.ImageUser{{Name: "web", Uid: 1000, Gid: 7}},
-		Groups:      []*wherryv1.ImageGroup{{Name: "logs", Gid: 7}},
+		Healthcheck: &wherryv1.ImageHealthcheck{Test: []string{"CMD-SHELL", "true"}, Interval: durationpb.New(time.Second)},
+		Users:       []*wherryv1.ImageUser{{Name: "web", UserId: 1000, GroupId: 7}},
+		Groups:      []*wherryv1.ImageGroup{{Name: "logs", GroupId: 7}},
 	}
 	got := harness.Must(inspect("n1", wherryv1.ImagePull_IMAGE_PULL_MISSING))(t)
 	if diff := cmp.Diff(want, got, protocmp.Transform(), protocmp.IgnoreFields(want.Image, "size")); diff != "" {

@@ -161,7 +161,7 @@ func (u *call) rejoin(member, leader string) {
 func (c *cluster) checkLeader() error {
 	status, err := c.status(time.Now())
 	for _, m := range status.GetMembers() {
-		if !m.GetAnswers() {
+		if !m.GetReachable() {
 			return fmt.Errorf("member %s does not answer", m.GetName())
 		}
 	}

@@ -27,9 +27,9 @@ import (
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/e2e/harness"
 	"github.com/wherry-project/wherry/e2e/walk/script"
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/testbed"
 	"github.com/wherry-project/wherry/internal/testkit/testimage"

@@ -9,6 +9,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 const typePrefix = "type.googleapis.com/"
@@ -88,6 +90,11 @@ func ObjectAny(obj runtime.Object) (*anypb.Any, error) {
 		return nil, fmt.Errorf("encode %T: it has no protobuf encoding", obj)
 	}
 	return ToAny(m)
+}
+
+// ProtobufObject wraps an Any for a message of wherry.v1.Resources.
+func ProtobufObject(a *anypb.Any) *wherryv1.Object {
+	return &wherryv1.Object{Content: &wherryv1.Object_Protobuf{Protobuf: a}}
 }
 
 // FromAny unwraps an Any into a message of a known type.

@@ -16,6 +16,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/safeyaml"
 )
 
 // The values of WriteOptions.FieldValidation. Empty means ValidateWarn.
@@ -68,7 +69,7 @@ func DecodeJSON(body []byte, want schema.GroupVersionKind, into runtime.Object, 
 
 // DecodeYAML decodes a YAML body; see above.
 func DecodeYAML(body []byte, want schema.GroupVersionKind, into runtime.Object, validation string) ([]string, error) {
-	asJSON, err := yaml.YAMLToJSON(body)
+	asJSON, err := safeyaml.ToJSON(body)
 	if err != nil {
 		return nil, cannotDecode(body, schema.GroupVersionKind{}, want, err)
 	}

@@ -58,6 +58,8 @@ type WriteOptions struct {
 	// FieldValidation determines what happens if a patch results in unknown or duplicate fields:
 	// Strict rejects it, Warn returns warnings, and Ignore drops the fields silently.
 	FieldValidation string
+	// Assumed has records without a revision that a dry run treats as stored. Other writes ignore it.
+	Assumed []*Record
 }
 
 // Value is an object in a response: a record or, for subresources and dry runs, a decoded object.
@@ -66,8 +68,10 @@ type Value struct {
 	// Object is shared if Record is set. It may be nil if the object was not decoded.
 	Object runtime.Object
 	// Created reports whether an update or apply created the object.
-	Created  bool
-	Warnings []string
+	Created bool
+	// Unchanged reports whether an update or patch has left the object as it was, apart from its first managed fields.
+	Unchanged bool
+	Warnings  []string
 }
 
 // Page is one page of a list.

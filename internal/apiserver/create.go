@@ -82,6 +82,7 @@ func (s *storeWriter) insert(
 	r := s.request(u, requested, admission.Create, "", o)
 	r.Options = createOptions(o)
 	err = s.attempt(ctx, k.Key(given.GetNamespace(), given.GetName()), func(snap *store.Snapshot) (bool, error) {
+		snap = assuming(snap, o)
 		obj := given.DeepCopyObject().(api.Object)
 		r.Object = obj
 		r.Snapshot = snap

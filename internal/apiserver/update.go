@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/apiserver/patch"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/safeyaml"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -108,6 +109,9 @@ func (s *Server) Patch(
 	}
 	var repeated []string
 	if pt == types.ApplyPatchType {
+		if err := safeyaml.Check(body); err != nil { // several decoders read the patch
+			return api.Value{}, apierr.BadRequest("error decoding YAML: %w", err)
+		}
 		if repeated, err = patch.Repeated(body, o.FieldValidation); err != nil {
 			return api.Value{}, err
 		}
@@ -203,6 +207,7 @@ func (s *storeWriter) modify(ctx context.Context, u api.User, requested *api.Kin
 	asked.Scale = w.scale
 	asked.Patch = w.patch
 	err = s.attempt(ctx, key, func(snap *store.Snapshot) (bool, error) {
+		snap = assuming(snap, w.options)
 		r, ok := snap.Get(key)
 		if !ok && w.absent == nil {
 			return false, apierr.NotFound(k.KeyResource(), key.Name)
@@ -281,7 +286,7 @@ func (s *storeWriter) replace(
 	}
 	warned := append(warnings(requested, obj, old, sub), asked.Warnings...)
 	if bytes.Equal(next.Full(), r.Full()) && len(changes) == 0 {
-		return api.Value{Record: r, Warnings: warned}, false, nil
+		return api.Value{Record: r, Unchanged: true, Warnings: warned}, false, nil
 	}
 	if o.DryRun { // nothing is written, so the revision does not change
 		obj.SetResourceVersion(r.ResourceVersion())
@@ -294,7 +299,20 @@ func (s *storeWriter) replace(
 	changes = append(changes, store.Change{Op: store.Put, If: store.Cond{Revision: r.Revision}, Key: r.Key, Record: next})
 	v, err := s.commit(ctx, k, obj, next, changes, o)
 	v.Warnings = warned
+	v.Unchanged = w.applied && onlyGainsOwners(old, obj)
 	return v, err == nil, err
+}
+
+// onlyGainsOwners reports whether obj differs from old only by having managed fields. The first apply of a bare Namespace
+// owns no field, so the second apply records "before-first-apply", as in Kubernetes.
+func onlyGainsOwners(old, obj api.Object) bool {
+	if len(old.GetManagedFields()) > 0 {
+		return false
+	}
+	bare := obj.DeepCopyObject().(api.Object)
+	bare.SetManagedFields(nil)
+	bare.SetResourceVersion(old.GetResourceVersion())
+	return equality.Semantic.DeepEqual(old, bare)
 }
 
 // warnings returns the warnings that a writer gets about an object and its kind.

@@ -83,6 +83,14 @@ func (s *storeWriter) attempt(ctx context.Context, key api.Key, do func(snap *st
 	return apierr.ServerTimeout("objects", "update", time.Second)
 }
 
+// assuming returns the state on which a write is based.
+func assuming(snap *store.Snapshot, o api.WriteOptions) *store.Snapshot {
+	if !o.DryRun || len(o.Assumed) == 0 {
+		return snap
+	}
+	return snap.With(o.Assumed)
+}
+
 // about marks err as foreign if it is "not found", "already exists" or "conflict", and does not name the object with the key.
 // A conflict of field managers names only fields, which are those of the object.
 func about(key api.Key, err error) error {

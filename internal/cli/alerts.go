@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"text/tabwriter"
 
@@ -16,7 +15,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/report"
 )
 
@@ -99,14 +98,14 @@ func alertsTestCommand(s *session) *cobra.Command {
 }
 
 // showAlertResults prints the error of each receiver, and fails if there is one.
-func showAlertResults(w io.Writer, results map[string]string) error {
+func showAlertResults(w io.Writer, results []*wherryv1.AlertResult) error {
 	if len(results) == 0 {
 		return errNoReceivers
 	}
 	var err error
-	for _, name := range slices.Sorted(maps.Keys(results)) {
-		fmt.Fprintf(w, "%s: %s\n", name, cmp.Or(results[name], "sent"))
-		if results[name] != "" {
+	for _, result := range results {
+		fmt.Fprintf(w, "%s: %s\n", result.GetReceiver(), cmp.Or(result.GetError(), "sent"))
+		if result.GetError() != "" {
 			err = errors.New("not every receiver has got the message")
 		}
 	}

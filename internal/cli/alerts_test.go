@@ -11,6 +11,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	typedcorev1 "k8s.io/client-go/kubernetes/typed/core/v1"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/report"
 )
 
@@ -102,13 +103,13 @@ func TestAlertReceivers(t *testing.T) {
 func TestShowAlertResults(t *testing.T) {
 	tests := []struct {
 		name       string
-		results    map[string]string
+		results    []*wherryv1.AlertResult
 		want       string
 		wantFailed bool
 	}{
 		{"no receivers", nil, "", true},
-		{"all sent", map[string]string{"b": "", "a": ""}, "a: sent\nb: sent\n", false},
-		{"the first fails", map[string]string{"a": "refused", "b": ""}, "a: refused\nb: sent\n", true},
+		{"all sent", []*wherryv1.AlertResult{{Receiver: "a"}, {Receiver: "b"}}, "a: sent\nb: sent\n", false},
+		{"the first fails", []*wherryv1.AlertResult{{Receiver: "a", Error: "refused"}, {Receiver: "b"}}, "a: refused\nb: sent\n", true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

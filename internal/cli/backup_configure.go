@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 )
 

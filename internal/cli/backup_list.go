@@ -11,8 +11,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
 	"github.com/wherry-project/wherry/internal/report"
 )
@@ -71,13 +73,13 @@ func printSeries(w io.Writer, list []*wherryv1.BackupSeries) {
 	for _, s := range list {
 		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\n",
 			cmp.Or(s.GetNamespace(), "-"), cmp.Or(s.GetClaim(), "<cluster>"), len(s.GetGenerations()),
-			report.Ago(s.GetLastBackup()), report.Ago(s.GetLastDrill()), seriesStatus(s, time.Now()))
+			report.Ago(s.GetLastBackupTime()), report.Ago(s.GetLastDrillTime()), seriesStatus(s, time.Now()))
 	}
 }
 
 func seriesStatus(s *wherryv1.BackupSeries, now time.Time) string {
-	next, err := time.Parse(time.RFC3339, s.GetNextBackup())
-	scheduled := err == nil
+	next := prototime.Time(s.GetNextBackupTime())
+	scheduled := !next.IsZero()
 	switch {
 	case !s.GetCurrent():
 		return "ended; stays until `wherry backup forget`"
@@ -88,7 +90,7 @@ func seriesStatus(s *wherryv1.BackupSeries, now time.Time) string {
 	case !scheduled:
 		return "no schedule"
 	default:
-		return "next at " + localTime(s.GetNextBackup())
+		return "next at " + localTime(s.GetNextBackupTime())
 	}
 }
 
@@ -98,14 +100,11 @@ func printGenerations(w io.Writer, list []*wherryv1.BackupSeries) {
 	for _, s := range list {
 		for _, g := range s.GetGenerations() {
 			rows = append(rows, fmt.Sprintf("%s\t%s\t%s\t%v\t%s\n",
-				localTime(g.GetTime()), g.GetId(), size(g.GetBytes()), g.GetConsistent(), s.GetName()))
+				localTime(g.GetCreateTime()), g.GetId(), size(g.GetSizeBytes()), g.GetConsistent(), s.GetName()))
 		}
 	}
 	slices.Sort(rows)
 	fmt.Fprint(w, "TIME\tID\tSIZE\tCONSISTENT\tSERIES\n", strings.Join(rows, ""))
 }
 
-func localTime(text string) string {
-	t, _ := time.Parse(time.RFC3339, text) // from controld
-	return t.Local().Format(time.DateTime)
-}
+func localTime(t *timestamppb.Timestamp) string { return t.AsTime().Local().Format(time.DateTime) }

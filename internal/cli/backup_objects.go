@@ -16,7 +16,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -42,7 +42,7 @@ func (s *backupObject) String() string { return strings.ToLower(s.GetKind()) + "
 
 func decodeBackupObject(message *wherryv1.ReadNamespaceResponse, client dynamic.Interface) (*backupObject, error) {
 	o := &backupObject{}
-	if err := o.UnmarshalJSON(message.GetObject()); err != nil {
+	if err := o.UnmarshalJSON([]byte(message.GetObjectJson())); err != nil {
 		return nil, fmt.Errorf("read %s from the backup: %w", message.GetResource(), err)
 	}
 	resource := o.GroupVersionKind().GroupVersion().WithResource(message.GetResource())

@@ -17,13 +17,13 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 func backupObjectOf(t *testing.T, config *rest.Config, resource, text string) *backupObject {
 	t.Helper()
-	message := &wherryv1.ReadNamespaceResponse{Resource: resource, Object: yamlAsJSON(t, text)}
+	message := &wherryv1.ReadNamespaceResponse{Resource: resource, ObjectJson: jsonText(t, text)}
 	o, err := decodeBackupObject(message, dynamic.NewForConfigOrDie(config))
 	if err != nil {
 		t.Fatal(err)
@@ -141,4 +141,9 @@ func TestRestoredServiceGivesUpWhatIsTaken(t *testing.T) {
 			}
 		})
 	}
+}
+
+func jsonText(t *testing.T, text string) string {
+	t.Helper()
+	return string(yamlAsJSON(t, text))
 }

@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/dynamic"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -23,7 +23,7 @@ func backupsWithDatabase(t *testing.T, roles ...string) fakeBackups {
 	const owned = "ownerReferences: [{uid: former-pg, controller: true}]"
 	var s fakeBackups
 	add := func(resource, text string) {
-		s.objects = append(s.objects, &wherryv1.ReadNamespaceResponse{Resource: resource, Object: yamlAsJSON(t, text)})
+		s.objects = append(s.objects, &wherryv1.ReadNamespaceResponse{Resource: resource, ObjectJson: jsonText(t, text)})
 	}
 	add("namespaces", "{apiVersion: v1, kind: Namespace, metadata: {name: default}}")
 	add("clusters", "{apiVersion: postgresql.cnpg.io/v1, kind: Cluster, metadata: {namespace: default, name: pg, uid: former-pg}}")

@@ -16,7 +16,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -269,7 +269,11 @@ func (r *restorer) dataLost(ctx context.Context, pv *corev1.PersistentVolume) (b
 }
 
 func (r *restorer) find(ctx context.Context, claim, at, id string) (*wherryv1.FindBackupResponse, error) {
-	request := &wherryv1.FindBackupRequest{Namespace: r.volumes.namespace, Claim: claim, At: at, Id: id}
+	latest, err := parseTimestamp(at)
+	if err != nil {
+		return nil, err
+	}
+	request := &wherryv1.FindBackupRequest{Namespace: r.volumes.namespace, Claim: claim, LatestTime: latest, Id: id}
 	return r.backups.FindBackup(ctx, request)
 }
 
@@ -302,7 +306,7 @@ func (r *restorer) plan(ctx context.Context, c *recoveryPoints, chosen choice) (
 // planRestore checks the restore of a backup, and changes nothing.
 func (r *restorer) planRestore(ctx context.Context, from *wherryv1.FindBackupResponse) (*restoration, error) {
 	want := &corev1.PersistentVolumeClaim{}
-	if err := json.Unmarshal(from.GetClaim(), want); err != nil {
+	if err := json.Unmarshal([]byte(from.GetClaimJson()), want); err != nil {
 		return nil, fmt.Errorf("read the claim of the backup: %w", err)
 	}
 	if r.flags.as != "" {
@@ -319,7 +323,7 @@ func (r *restorer) planRestore(ctx context.Context, from *wherryv1.FindBackupRes
 		r.warn(warning)
 	}
 	g := from.GetGeneration()
-	if err := cmp.Or(t.accepts(claims.Restore), t.fit(g.GetBytes())); err != nil {
+	if err := cmp.Or(t.accepts(claims.Restore), t.fit(g.GetSizeBytes())); err != nil {
 		return nil, err
 	}
 	planned := &restoration{
@@ -330,7 +334,7 @@ func (r *restorer) planRestore(ctx context.Context, from *wherryv1.FindBackupRes
 			Snapshot: g.GetId(),
 			Evict:    r.flags.evict && t.replaces,
 		},
-		result: "restored backup " + g.GetId() + " of " + localTime(g.GetTime()),
+		result: "restored backup " + g.GetId() + " of " + localTime(g.GetCreateTime()),
 	}
 	if !t.replaces { // without data, pods are only waiting
 		return planned, nil

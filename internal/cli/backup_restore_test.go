@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"sigs.k8s.io/yaml"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -44,8 +44,8 @@ func (s fakeBackups) FindBackup(
 	claim.Annotations = nil
 	claim.Labels = map[string]string{"app": "db"}
 	text, err := json.Marshal(claim)
-	generation := &wherryv1.BackupGeneration{Id: "0123abcd", Bytes: s.bytes}
-	return &wherryv1.FindBackupResponse{Series: "series", Generation: generation, Node: "n1", Claim: text}, err
+	generation := &wherryv1.BackupGeneration{Id: "0123abcd", SizeBytes: s.bytes}
+	return &wherryv1.FindBackupResponse{Series: "series", Generation: generation, Node: "n1", ClaimJson: string(text)}, err
 }
 
 func (s fakeBackups) ReadNamespace(
@@ -229,7 +229,7 @@ func backupsWithNamespace(t *testing.T) fakeBackups {
 		}
 		s.objects = append(s.objects, &wherryv1.ReadNamespaceResponse{
 			Resource: strings.ToLower(kind) + "s",
-			Object: yamlAsJSON(t, "{apiVersion: "+apiVersion+", kind: "+kind+", metadata: {namespace: "+namespace+
+			ObjectJson: jsonText(t, "{apiVersion: "+apiVersion+", kind: "+kind+", metadata: {namespace: "+namespace+
 				", name: "+name+", uid: former-"+name+", "+more+"}}"),
 		})
 	}
@@ -295,8 +295,8 @@ func twoClaimsInUse(t *testing.T) (answers, fakeBackups) {
 	cluster["nodes/n1/proxy/volumes/pvc-c"] = cluster[dataPath]
 	backups := backupsWithNamespace(t)
 	backups.objects = append(backups.objects, &wherryv1.ReadNamespaceResponse{
-		Resource: claimsResource,
-		Object:   yamlAsJSON(t, "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {namespace: default, name: logs}}"),
+		Resource:   claimsResource,
+		ObjectJson: jsonText(t, "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {namespace: default, name: logs}}"),
 	})
 	return cluster, backups
 }

@@ -11,9 +11,10 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	"k8s.io/client-go/dynamic"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -29,7 +30,7 @@ const objectsUpTo = "objects@"
 // namespaceBackup is a namespace as a backup of the cluster's state has it.
 type namespaceBackup struct {
 	// time is that of the backup, in RFC 3339.
-	time string
+	time *timestamppb.Timestamp
 	// objects begins with the namespace, and has the order of creation.
 	objects []*backupObject
 	// unserved has the resources whose objects are left out.
@@ -99,7 +100,11 @@ func (s *namespaceBackup) has(o *backupObject) bool {
 
 // readState reads the last backup of the namespace up to a time, which may be empty.
 func (r *restorer) readState(ctx context.Context, client dynamic.Interface, at string) (*namespaceBackup, error) {
-	request := &wherryv1.ReadNamespaceRequest{Namespace: r.volumes.namespace, At: at}
+	latest, err := parseTimestamp(at)
+	if err != nil {
+		return nil, err
+	}
+	request := &wherryv1.ReadNamespaceRequest{Namespace: r.volumes.namespace, LatestTime: latest}
 	stream, err := r.backups.ReadNamespace(ctx, request, grpc.MaxCallRecvMsgSize(maxObjectMessage))
 	if err != nil {
 		return nil, err
@@ -125,11 +130,11 @@ func (r *restorer) readState(ctx context.Context, client dynamic.Interface, at s
 }
 
 func (s *namespaceBackup) add(message *wherryv1.ReadNamespaceResponse, client dynamic.Interface) error {
-	s.time = message.GetTime()
+	s.time = message.GetBackupTime()
 	if strings.HasSuffix(message.GetResource(), ".internal.wherry") { // the cluster keeps these records itself
 		return nil
 	}
-	if len(message.GetObject()) == 0 {
+	if len(message.GetObjectJson()) == 0 {
 		s.unserved = slices.Compact(append(s.unserved, message.GetResource()))
 		return nil
 	}

@@ -15,7 +15,7 @@ import (
 	"k8s.io/cli-runtime/pkg/genericclioptions"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 // fakeCatalog is a Backups service that notes the requested tasks. The series broken fails.
@@ -28,7 +28,7 @@ func (*fakeCatalog) ListBackups(
 	context.Context, *wherryv1.ListBackupsRequest, ...grpc.CallOption,
 ) (*wherryv1.ListBackupsResponse, error) {
 	generations := func(id, date string) []*wherryv1.BackupGeneration {
-		return []*wherryv1.BackupGeneration{{Id: id, Time: date + "T12:00:00Z", Bytes: 1 << 20, Consistent: true}}
+		return []*wherryv1.BackupGeneration{{Id: id, CreateTime: stamp(date + "T12:00:00Z"), SizeBytes: 1 << 20, Consistent: true}}
 	}
 	return &wherryv1.ListBackupsResponse{Address: "n1:/mnt", Series: []*wherryv1.BackupSeries{
 		{Name: stateSeries, Current: true},
@@ -166,8 +166,8 @@ func TestBackupList(t *testing.T) {
 		}},
 		{name: "generations of all volumes of a claim", args: []string{"data"}, want: []string{
 			"TIME ID SIZE CONSISTENT SERIES",
-			localTime("2030-01-02T12:00:00Z") + " old 1Mi true data_1",
-			localTime("2030-02-02T12:00:00Z") + " new 1Mi true data_2",
+			localTime(stamp("2030-01-02T12:00:00Z")) + " old 1Mi true data_1",
+			localTime(stamp("2030-02-02T12:00:00Z")) + " new 1Mi true data_2",
 			"",
 			"Repository: n1:/mnt",
 		}},
@@ -199,12 +199,12 @@ func TestSeriesStatus(t *testing.T) {
 		problems   []string
 		want       string
 	}{
-		{"scheduled", future, nil, "next at " + localTime(future)},
+		{"scheduled", future, nil, "next at " + localTime(stamp(future))},
 		{"a retry is running", past, []string{"failed"}, "running, or waiting for its turn"},
 		{"a problem", future, []string{"failed"}, "needs attention"},
 		{"not scheduled", "", nil, "no schedule"},
 	} {
-		s := &wherryv1.BackupSeries{Current: true, NextBackup: c.next, Problems: c.problems}
+		s := &wherryv1.BackupSeries{Current: true, NextBackupTime: stamp(c.next), Problems: c.problems}
 		if got := seriesStatus(s, now); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}

@@ -27,12 +27,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -49,17 +50,17 @@ type server struct {
 }
 
 func (s *server) CreateToken(_ context.Context, r *wherryv1.CreateTokenRequest) (*wherryv1.CreateTokenResponse, error) {
-	if r.GetTtlSeconds() < 60 {
+	if r.GetTtl().GetSeconds() < 60 {
 		return nil, apierr.New(apierr.ErrInvalid, "a token lives a minute at least")
 	}
-	return &wherryv1.CreateTokenResponse{Token: fmt.Sprintf("token-%v-%d", r.GetRole(), r.GetTtlSeconds()),
-		Expires: "2030-01-01T00:00:00Z"}, nil
+	return &wherryv1.CreateTokenResponse{Token: fmt.Sprintf("token-%v-%d", r.GetRole(), r.GetTtl().GetSeconds()),
+		ExpireTime: stamp("2030-01-01T00:00:00Z")}, nil
 }
 
 func (s *server) ListTokens(context.Context, *wherryv1.ListTokensRequest) (*wherryv1.ListTokensResponse, error) {
 	return &wherryv1.ListTokensResponse{Tokens: []*wherryv1.JoinToken{
-		{Id: "abcdefgh", Role: wherryv1.Role_ROLE_NODE, Expires: "2030-01-01T00:00:00Z"},
-		{Id: "ijklmnop", Role: wherryv1.Role_ROLE_CONTROL, Expires: "2030-01-02T00:00:00Z", Replace: "c3"},
+		{Id: "abcdefgh", Role: wherryv1.Role_ROLE_NODE, ExpireTime: stamp("2030-01-01T00:00:00Z")},
+		{Id: "ijklmnop", Role: wherryv1.Role_ROLE_CONTROL, ExpireTime: stamp("2030-01-02T00:00:00Z"), Replace: "c3"},
 	}}, nil
 }
 
@@ -70,19 +71,16 @@ func (s *server) DeleteToken(_ context.Context, r *wherryv1.DeleteTokenRequest) 
 	return &wherryv1.DeleteTokenResponse{}, nil
 }
 
-func (s *server) Members(context.Context, *wherryv1.MembersRequest) (*wherryv1.MembersResponse, error) {
-	return &wherryv1.MembersResponse{Members: []*wherryv1.Member{
+func (s *server) ListMembers(context.Context, *wherryv1.ListMembersRequest) (*wherryv1.ListMembersResponse, error) {
+	return &wherryv1.ListMembersResponse{Members: []*wherryv1.Member{
 		{Id: "a1", Name: "c1", Address: "10.0.0.1:7443", Leader: true, Voter: true, Reachable: true},
 		{Id: "a2", Name: "c2", Address: "10.0.0.2:7443", Voter: true},
 	}}, nil
 }
 
-func (s *server) Upgrade(_ context.Context, r *wherryv1.UpgradeRequest) (*wherryv1.UpgradeResponse, error) {
-	if r.GetFinish() {
-		return nil, status.Error(codes.Aborted, "controld c2 supports only level 1")
-	}
-	return &wherryv1.UpgradeResponse{
-		Level: 1, Possible: 1,
+func (s *server) GetVersions(context.Context, *wherryv1.GetVersionsRequest) (*wherryv1.GetVersionsResponse, error) {
+	return &wherryv1.GetVersionsResponse{
+		Level: 1, PossibleLevel: 1,
 		Members: []*wherryv1.ProgramVersion{{Name: "c1", Version: "v2", Level: 2}, {Name: "c2", Version: "v1", Level: 1}, {Name: "c3"}},
 		Nodes:   []*wherryv1.ProgramVersion{{Name: "n1", Version: "v2", Level: 2}},
 	}, nil
@@ -123,8 +121,8 @@ func (s *server) TransferLeadership(_ context.Context,
 
 func (s *server) ListImages(context.Context, *wherryv1.ListImagesRequest) (*wherryv1.ListImagesResponse, error) {
 	return &wherryv1.ListImagesResponse{Images: []*wherryv1.NodeImage{
-		{Node: "n1", Id: "sha256:0123456789abcdef", Tags: []string{"web:1", "web:latest"}, Size: 3 << 20},
-		{Node: "n2", Id: "sha256:ff", Digests: []string{"web@sha256:ff"}, Size: 25<<20 + 7},
+		{Node: "n1", Id: "sha256:0123456789abcdef", Tags: []string{"web:1", "web:latest"}, SizeBytes: 3 << 20},
+		{Node: "n2", Id: "sha256:ff", Digests: []string{"web@sha256:ff"}, SizeBytes: 25<<20 + 7},
 	}}, nil
 }
 
@@ -538,4 +536,17 @@ func TestGRPCAddress(t *testing.T) {
 			t.Errorf("%s: %q, %v", server, got, err)
 		}
 	}
+}
+
+// stamp returns a time in RFC 3339 as a Timestamp, or nil for "".
+func stamp(text string) *timestamppb.Timestamp {
+	t, err := parseTimestamp(text)
+	if err != nil {
+		panic(err)
+	}
+	return t
+}
+
+func (s *server) FinishUpgrade(context.Context, *wherryv1.FinishUpgradeRequest) (*wherryv1.FinishUpgradeResponse, error) {
+	return nil, status.Error(codes.Aborted, "controld c2 supports only level 1")
 }

@@ -10,8 +10,10 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/types/known/durationpb"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 )
 
 // clusterCommands holds what the commands below `wherry cluster` share.
@@ -103,9 +105,9 @@ func (c *clusterCommands) tokenCreate() *cobra.Command {
 
 func (c *clusterCommands) createToken(ctx context.Context, client wherryv1.ClusterClient, f tokenFlags) error {
 	r := &wherryv1.CreateTokenRequest{
-		Role:       wherryv1.Role_ROLE_NODE,
-		TtlSeconds: int64(f.ttl / time.Second),
-		Replace:    f.replace,
+		Role:    wherryv1.Role_ROLE_NODE,
+		Ttl:     durationpb.New(f.ttl),
+		Replace: f.replace,
 	}
 	if f.role == "control" {
 		r.Role = wherryv1.Role_ROLE_CONTROL
@@ -123,13 +125,13 @@ func (c *clusterCommands) createToken(ctx context.Context, client wherryv1.Clust
 		text = joinCommand(strings.Join(addresses, ","), f.joinFlags(), text)
 	}
 	fmt.Fprintln(c.Out, text)
-	fmt.Fprintf(c.ErrOut, "token for the role %s, valid until %s\n", f.role, created.GetExpires())
+	fmt.Fprintf(c.ErrOut, "token for the role %s, valid until %s\n", f.role, created.GetExpireTime())
 	return nil
 }
 
 // reachableMembers returns the gRPC addresses of the members that are reachable now.
 func reachableMembers(ctx context.Context, client wherryv1.ClusterClient) ([]string, error) {
-	list, err := client.Members(ctx, &wherryv1.MembersRequest{})
+	list, err := client.ListMembers(ctx, &wherryv1.ListMembersRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +163,7 @@ func (c *clusterCommands) tokenList() *cobra.Command {
 				if t.GetRole() == wherryv1.Role_ROLE_CONTROL {
 					role = "control"
 				}
-				printRow(w, t.GetId(), role, t.GetExpires(), cmp.Or(t.GetReplace(), "<none>"))
+				printRow(w, t.GetId(), role, prototime.Text(t.GetExpireTime()), cmp.Or(t.GetReplace(), "<none>"))
 			}
 			return w.Flush()
 		}),

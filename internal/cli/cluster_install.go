@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/cli/upgrade"
 )
@@ -27,7 +27,7 @@ type installer struct {
 	ssh          upgrade.SSH
 	round        upgrade.Round
 
-	versions *wherryv1.UpgradeResponse // of the last survey
+	versions *wherryv1.GetVersionsResponse // of the last survey
 }
 
 // addTo adds --install to the command upgrade.
@@ -90,11 +90,11 @@ func (i *installer) survey(ctx context.Context) (upgrade.State, error) {
 	}
 	defer conn.Close()
 	client := wherryv1.NewClusterClient(conn)
-	versions, err := client.Upgrade(ctx, &wherryv1.UpgradeRequest{}) // needs a quorum
+	versions, err := client.GetVersions(ctx, &wherryv1.GetVersionsRequest{}) // needs a quorum
 	if err != nil {
 		return upgrade.State{}, err
 	}
-	list, err := client.Members(ctx, &wherryv1.MembersRequest{})
+	list, err := client.ListMembers(ctx, &wherryv1.ListMembersRequest{})
 	if err != nil {
 		return upgrade.State{}, err
 	}

@@ -11,7 +11,7 @@ import (
 
 	"k8s.io/client-go/tools/clientcmd"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -25,11 +25,11 @@ func (s *server) ListUsers(context.Context, *wherryv1.ListUsersRequest) (*wherry
 	list := &wherryv1.ListUsersResponse{}
 	for _, name := range slices.Sorted(maps.Keys(s.users)) {
 		list.Users = append(list.Users, &wherryv1.LocalUser{
-			Name:      name,
-			Role:      s.users[name].GetRole(),
-			Namespace: s.users[name].GetNamespace(),
-			Bound:     name != "bob",
-			Added:     "today",
+			Name:       name,
+			Role:       s.users[name].GetRole(),
+			Namespace:  s.users[name].GetNamespace(),
+			Bound:      name != "bob",
+			CreateTime: stamp("2030-01-01T00:00:00Z"),
 		})
 	}
 	return list, nil
@@ -78,8 +78,8 @@ func TestUsers(t *testing.T) {
 	checkError(t, err, "")
 	checkEqual(t, "user list", out, ""+
 		"NAME    ROLE                     NAMESPACE   ADDED\n"+
-		"alice   edit                     shop        today\n"+
-		"bob     view (binding deleted)   <all>       today\n")
+		"alice   edit                     shop        2030-01-01T00:00:00Z\n"+
+		"bob     view (binding deleted)   <all>       2030-01-01T00:00:00Z\n")
 
 	_, _, err = wherry("user revoke alice")
 	checkError(t, err, "")
@@ -104,7 +104,7 @@ func TestJoinCommand(t *testing.T) {
 func TestUpgradeAdvice(t *testing.T) {
 	for _, tt := range []struct {
 		name             string
-		member, possible uint32
+		member, possible int32
 		want             string
 	}{
 		{"nothing to do", 1, 1, "The cluster has level 1."},
@@ -113,10 +113,10 @@ func TestUpgradeAdvice(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var out strings.Builder
-			checkError(t, printVersions(&out, &wherryv1.UpgradeResponse{
-				Level:    1,
-				Possible: tt.possible,
-				Members:  []*wherryv1.ProgramVersion{{Name: "c1", Level: tt.member}},
+			checkError(t, printVersions(&out, &wherryv1.GetVersionsResponse{
+				Level:         1,
+				PossibleLevel: tt.possible,
+				Members:       []*wherryv1.ProgramVersion{{Name: "c1", Level: tt.member}},
 			}), "")
 			_, advice, _ := strings.Cut(out.String(), "\n\n")
 			checkEqual(t, "advice", advice, tt.want+"\n")

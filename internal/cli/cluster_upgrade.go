@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 func (c *clusterCommands) upgrade() *cobra.Command {
@@ -34,7 +34,12 @@ func (c *clusterCommands) upgrade() *cobra.Command {
 			return errors.Join(output.validate(), install.validate(cmd))
 		},
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
-			r, err := client.Upgrade(ctx, &wherryv1.UpgradeRequest{Finish: finish})
+			if finish {
+				if _, err := client.FinishUpgrade(ctx, &wherryv1.FinishUpgradeRequest{}); err != nil {
+					return err
+				}
+			}
+			r, err := client.GetVersions(ctx, &wherryv1.GetVersionsRequest{})
 			if err != nil {
 				return err
 			}
@@ -51,7 +56,7 @@ func (c *clusterCommands) upgrade() *cobra.Command {
 	return cmd
 }
 
-func printVersions(out io.Writer, r *wherryv1.UpgradeResponse) error {
+func printVersions(out io.Writer, r *wherryv1.GetVersionsResponse) error {
 	newest := r.GetLevel()
 	for _, m := range r.GetMembers() {
 		newest = max(newest, m.GetLevel())
@@ -69,7 +74,7 @@ func printVersions(out io.Writer, r *wherryv1.UpgradeResponse) error {
 	}
 	next := ""
 	switch {
-	case newest > r.GetLevel() && r.GetPossible() == newest:
+	case newest > r.GetLevel() && r.GetPossibleLevel() == newest:
 		next = fmt.Sprintf("; `wherry cluster upgrade --finish` raises it to %d", newest)
 	case newest > r.GetLevel():
 		next = fmt.Sprintf("; it can rise to %d when all of them understand it", newest)
@@ -79,7 +84,7 @@ func printVersions(out io.Writer, r *wherryv1.UpgradeResponse) error {
 }
 
 // printVersion prints the row of one daemon. newest is the highest level that a member supports.
-func printVersion(w io.Writer, program string, v *wherryv1.ProgramVersion, newest uint32) {
+func printVersion(w io.Writer, program string, v *wherryv1.ProgramVersion, newest int32) {
 	if v.GetLevel() == 0 {
 		printRow(w, program, v.GetName(), "(does not respond)", "?")
 		return

@@ -17,7 +17,7 @@ import (
 	"k8s.io/client-go/rest"
 	utilexec "k8s.io/client-go/util/exec"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/cli/compose/deploy"
 	"github.com/wherry-project/wherry/internal/cli/compose/docker"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"

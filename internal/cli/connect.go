@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"k8s.io/client-go/rest"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/dialerr"
 )

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 // imageCommands holds what the commands below `wherry image` share.
@@ -83,7 +83,7 @@ func (c *imageCommands) printImages(images []*wherryv1.NodeImage) error {
 			source = "imported"
 		}
 		for _, name := range imageNames(i) {
-			printRow(w, i.GetNode(), name, shortID(i.GetId()), size(i.GetSize()), source)
+			printRow(w, i.GetNode(), name, shortID(i.GetId()), size(i.GetSizeBytes()), source)
 		}
 	}
 	return w.Flush()
@@ -136,7 +136,7 @@ func (c *imageCommands) remove() *cobra.Command {
 				if err != nil {
 					return err
 				}
-				fmt.Fprintf(c.Out, "removed %s from %d nodes\n", image, r.GetNodes())
+				fmt.Fprintf(c.Out, "removed %s from %d nodes\n", image, r.GetNodeCount())
 				c.warnAll(r.GetWarnings())
 			}
 			return nil

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 // imageCheck is a Status service, and the stream of its one check.

@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -32,7 +32,7 @@ func (s *server) RemoveImage(_ context.Context, r *wherryv1.RemoveImageRequest) 
 	}
 	s.images = slices.Delete(s.images, i, i+1)
 	s.nodes = r.GetNodes()
-	return &wherryv1.RemoveImageResponse{Nodes: 1}, nil
+	return &wherryv1.RemoveImageResponse{NodeCount: 1}, nil
 }
 
 func (s *server) PruneImages(_ context.Context, r *wherryv1.PruneImagesRequest) (*wherryv1.PruneImagesResponse, error) {

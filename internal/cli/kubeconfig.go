@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 // memberTLSName is a DNS name in the certificate of every controld.
@@ -63,7 +63,7 @@ func (c *clusterService) kubeconfigOf(
 	if err != nil {
 		return nil, err
 	}
-	m, err := client.Members(ctx, &wherryv1.MembersRequest{})
+	m, err := client.ListMembers(ctx, &wherryv1.ListMembersRequest{})
 	if err != nil {
 		return nil, err
 	}

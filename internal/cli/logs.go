@@ -13,9 +13,11 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 	"github.com/wherry-project/wherry/internal/report"
 )
@@ -99,7 +101,8 @@ func (e *endedLogs) readFlags(flags *pflag.FlagSet, args []string) error {
 	tail, tailErr := flags.GetInt64("tail")
 	limit, limitErr := flags.GetInt64("limit-bytes")
 	since, sinceErr := flags.GetDuration("since")
-	e.options = &wherryv1.LogsRequest{Previous: isSet("previous"), Timestamps: isSet("timestamps"), SinceTime: text("since-time")}
+	start, startErr := parseTimestamp(text("since-time"))
+	e.options = &wherryv1.LogsRequest{Previous: isSet("previous"), Timestamps: isSet("timestamps"), StartTime: start}
 	if e.selector != "" && !flags.Changed("tail") {
 		tail = selectorTail
 	}
@@ -110,9 +113,9 @@ func (e *endedLogs) readFlags(flags *pflag.FlagSet, args []string) error {
 		e.options.LimitBytes = &limit
 	}
 	if since != 0 {
-		e.options.SinceSeconds = new(int64(since.Round(time.Second) / time.Second))
+		e.options.MaxAge = durationpb.New(since.Round(time.Second))
 	}
-	return errors.Join(tailErr, limitErr, sinceErr)
+	return errors.Join(tailErr, limitErr, sinceErr, startErr)
 }
 
 func (e *endedLogs) run(ctx context.Context, args []string) error {
@@ -207,7 +210,7 @@ func (e *endedLogs) printLogs(ctx context.Context, client wherryv1.PodsClient, p
 // describeEnded returns one line about an ended pod.
 func describeEnded(p endedpods.Pod) string {
 	return oneLine(fmt.Sprintf("Pod %s ended %s on node %s (%s). Exit codes: %s.",
-		p.GetName(), report.Ago(p.Ended()), p.Node, p.GetReason(), p.Exits()))
+		p.GetName(), report.Ago(p.GetEndTime()), p.Node, p.GetReason(), p.Exits()))
 }
 
 func printEndedPods(out io.Writer, pods []endedpods.Pod) error {
@@ -220,7 +223,8 @@ func printEndedPods(out io.Writer, pods []endedpods.Pod) error {
 				image = c.GetImage()
 			}
 		}
-		printRow(w, p.GetName(), fmt.Sprintf("%.*s", shortUID, p.GetUid()), p.Node, report.Ago(p.Ended()), p.GetReason(), p.Exits(), image)
+		printRow(w, p.GetName(), fmt.Sprintf("%.*s", shortUID, p.GetUid()), p.Node, report.Ago(p.GetEndTime()), p.GetReason(), p.Exits(),
+			image)
 	}
 	return w.Flush()
 }
@@ -246,4 +250,16 @@ func (w *linePrefixer) Write(b []byte) (int, error) {
 		return 0, err
 	}
 	return len(b), nil
+}
+
+// parseTimestamp parses a time in RFC 3339. It returns nil for "".
+func parseTimestamp(text string) (*timestamppb.Timestamp, error) {
+	if text == "" {
+		return nil, nil
+	}
+	t, err := time.Parse(time.RFC3339, text)
+	if err != nil {
+		return nil, fmt.Errorf("%q is not a time in RFC 3339, such as 2030-01-02T15:04:05Z", text)
+	}
+	return timestamppb.New(t), nil
 }

@@ -7,10 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 	"k8s.io/kubectl/pkg/cmd/logs"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -27,7 +28,8 @@ func (twoEndedPods) ListEndedPods(r *wherryv1.ListEndedPodsRequest, out wherryv1
 	containers := []*wherryv1.EndedContainer{{Name: "init"}, {Name: "app", Image: "db:2", ExitCode: 1, Reason: "Error"}}
 	for i, uid := range []string{"older", "newer"} {
 		pod := &wherryv1.EndedPod{
-			Name: "db-0", Uid: uid, EndTime: int64(i), Reason: "De\x1b[2J\nleted", Containers: containers, DefaultContainer: "app",
+			Name: "db-0", Uid: uid, EndTime: &timestamppb.Timestamp{Seconds: int64(i)}, Reason: "De\x1b[2J\nleted", Containers: containers,
+			DefaultContainer: "app",
 		}
 		if err := out.Send(&wherryv1.ListEndedPodsResponse{Node: fmt.Sprint("n", i), Pods: []*wherryv1.EndedPod{pod}}); err != nil {
 			return err
@@ -40,7 +42,7 @@ func (twoEndedPods) EndedLogs(r *wherryv1.EndedLogsRequest, out wherryv1.Pods_En
 	o := r.GetRequest()
 	for _, part := range []string{
 		fmt.Sprint(r.GetNode(), " ", r.GetPodUid(), " ", o.GetContainer()),
-		fmt.Sprintln("", o.GetTailLines(), o.GetSinceSeconds(), o.GetPrevious(), o.GetTimestamps()),
+		fmt.Sprintln("", o.GetTailLines(), o.GetMaxAge().GetSeconds(), o.GetPrevious(), o.GetTimestamps()),
 	} {
 		if err := out.Send(&wherryv1.EndedLogsResponse{Data: []byte(part)}); err != nil {
 			return err
@@ -97,7 +99,8 @@ func TestWhyShowsTheNewestEndedPod(t *testing.T) {
 	client := endedPodsClient(t)
 	streams, _, out, _ := genericiooptions.NewTestIOStreams()
 	why := func(resource string) {
-		showEnded(t.Context(), newConsole(streams), client, &wherryv1.ExplainRequest{Resource: resource, Namespace: "demo", Name: "db"})
+		showEnded(t.Context(), newConsole(streams), client,
+			&wherryv1.ExplainObjectRequest{Resource: resource, Namespace: "demo", Name: "db"})
 	}
 	why("deployments.apps")
 	if out.Len() > 0 {

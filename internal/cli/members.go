@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 func (c *clusterCommands) members() *cobra.Command {
@@ -34,7 +34,7 @@ func (c *clusterCommands) membersList(use, short string) *cobra.Command {
 			"A standby has no vote until it is promoted. A member with `lead: last` leads only while no other member can.",
 		PreRunE: func(*cobra.Command, []string) error { return output.validate() },
 		RunE: c.connected(func(ctx context.Context, client wherryv1.ClusterClient, _ []string) error {
-			list, err := client.Members(ctx, &wherryv1.MembersRequest{})
+			list, err := client.ListMembers(ctx, &wherryv1.ListMembersRequest{})
 			if err != nil {
 				return err
 			}
@@ -78,7 +78,7 @@ func memberRole(m *wherryv1.Member) string {
 
 // memberID returns the ID of the member with the given name or ID.
 func memberID(ctx context.Context, client wherryv1.ClusterClient, name string) (string, error) {
-	list, err := client.Members(ctx, &wherryv1.MembersRequest{})
+	list, err := client.ListMembers(ctx, &wherryv1.ListMembersRequest{})
 	if err != nil {
 		return "", err
 	}

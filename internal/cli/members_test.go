@@ -3,7 +3,7 @@ package cli
 import (
 	"testing"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 func TestMemberRole(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -43,8 +43,7 @@ func pointOfDeleted(d *deleted, superseded string) recoveryPoint {
 }
 
 func pointOfBackup(series string, g *wherryv1.BackupGeneration) recoveryPoint {
-	taken, _ := time.Parse(time.RFC3339, g.GetTime()) // from controld
-	return recoveryPoint{name: g.GetId(), time: taken, bytes: g.GetBytes(), series: series}
+	return recoveryPoint{name: g.GetId(), time: g.GetCreateTime().AsTime(), bytes: g.GetSizeBytes(), series: series}
 }
 
 // volume returns what tells the volume of a backup from the other volumes of its claim: the name of the

@@ -16,14 +16,15 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/dynamic"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // backupOf returns a series of the claim default/data with one backup, of the volume with a UID.
 func backupOf(volume, id string, ago time.Duration) *wherryv1.BackupSeries {
-	g := &wherryv1.BackupGeneration{Id: id, Time: time.Now().Add(-ago).Format(time.RFC3339), Bytes: 5 << 20}
+	g := &wherryv1.BackupGeneration{Id: id, CreateTime: prototime.Stamp(time.Now().Add(-ago)), SizeBytes: 5 << 20}
 	return &wherryv1.BackupSeries{
 		Name:        "default_data_" + volume + "_" + id,
 		Namespace:   "default",
@@ -349,7 +350,7 @@ func TestClaimReturnsToItsRetainedVolume(t *testing.T) {
 	text, err := json.Marshal(claim)
 	wantError(t, err, "")
 	backups := backupsWithNamespace(t)
-	backups.objects = append(backups.objects[:1], &wherryv1.ReadNamespaceResponse{Resource: claimsResource, Object: text})
+	backups.objects = append(backups.objects[:1], &wherryv1.ReadNamespaceResponse{Resource: claimsResource, ObjectJson: string(text)})
 	v, api, _ := fakeVolumes(t, answers{volumePath: pv})
 	r := newRestorer(v, seriesBackups{fakeBackups: backups}, restoreFlags{})
 	wantError(t, r.restoreNamespace(t.Context(), dynamic.NewForConfigOrDie(api.config)), "")
@@ -373,7 +374,7 @@ type recreated struct {
 func (s recreated) ReadNamespace(
 	ctx context.Context, r *wherryv1.ReadNamespaceRequest, _ ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[wherryv1.ReadNamespaceResponse], error) {
-	if at, err := time.Parse(time.RFC3339, r.GetAt()); err == nil && time.Since(at) > time.Hour {
+	if at := r.GetLatestTime(); at != nil && time.Since(at.AsTime()) > time.Hour {
 		if s.failure != nil {
 			return nil, s.failure
 		}
@@ -387,9 +388,9 @@ func TestObjectsOfRecreatedNamespace(t *testing.T) {
 	before := objectsUpTo + created.Add(-time.Second).Format(time.RFC3339)
 	withSecret := func(word string) fakeBackups {
 		return fakeBackups{objects: []*wherryv1.ReadNamespaceResponse{
-			{Resource: "namespaces", Object: yamlAsJSON(t, fmt.Sprintf(
+			{Resource: "namespaces", ObjectJson: jsonText(t, fmt.Sprintf(
 				"{apiVersion: v1, kind: Namespace, metadata: {name: default, creationTimestamp: %q}}", created.Format(time.RFC3339)))},
-			{Resource: "secrets", Object: yamlAsJSON(t, "{apiVersion: v1, kind: Secret, metadata: {name: db}, data: {word: "+word+"}}")},
+			{Resource: "secrets", ObjectJson: jsonText(t, "{apiVersion: v1, kind: Secret, metadata: {name: db}, data: {word: "+word+"}}")},
 		}}
 	}
 	for _, tt := range []struct {

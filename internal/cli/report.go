@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/cli/bugreport"
 	"github.com/wherry-project/wherry/internal/nodeapi/diagnostics"
 )

@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/dialerr"
 	"github.com/wherry-project/wherry/internal/image/imagereport"
 	"github.com/wherry-project/wherry/internal/report"
@@ -114,7 +114,7 @@ func getStatus(
 	}
 	unreachable := &wherryv1.Problem{
 		Object:   &wherryv1.Subject{Kind: "Cluster"},
-		Severity: report.Critical,
+		Severity: wherryv1.Severity_SEVERITY_CRITICAL,
 		Reason:   "Unreachable",
 		Cause:    "no member in the kubeconfig answers: " + failure.Cause.Error(),
 		Advice:   "Check this machine's network, and that the members are on. On a member, run",
@@ -157,11 +157,11 @@ func printSummary(w io.Writer, status *wherryv1.GetStatusResponse) {
 
 func describeMember(m *wherryv1.MemberState) string {
 	switch {
-	case m.GetStandby() && m.GetAnswers():
+	case m.GetStandby() && m.GetReachable():
 		return m.GetName() + " is the standby"
 	case m.GetStandby():
 		return "the standby " + m.GetName() + " does not answer"
-	case !m.GetAnswers():
+	case !m.GetReachable():
 		return m.GetName() + " does not answer"
 	case m.GetLeader():
 		return m.GetName() + " leads"

@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/report"
 )
 
@@ -91,7 +91,7 @@ func problemsHeading(status *wherryv1.GetStatusResponse) string {
 }
 
 func (p problemPrinter) printHeadline(problem *wherryv1.Problem) {
-	severity := strings.ToUpper(problem.GetSeverity())
+	severity := strings.ToUpper(report.Severity(problem.GetSeverity()))
 	if problem.GetSilenced() {
 		severity = "SILENCED"
 	}
@@ -137,8 +137,8 @@ func printLogLines(out io.Writer, tail string) {
 
 // ageSuffix returns a text such as " (5m)", or "" if the beginning of a problem is unknown.
 func ageSuffix(problem *wherryv1.Problem) string {
-	if problem.GetSince() == "" {
+	if problem.GetStartTime() == nil {
 		return ""
 	}
-	return " (" + report.Age(problem.GetSince()) + ")"
+	return " (" + report.Age(problem.GetStartTime()) + ")"
 }

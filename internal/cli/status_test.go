@@ -16,7 +16,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/dialerr"
 )
@@ -48,7 +48,7 @@ func printerTo(out io.Writer) problemPrinter {
 func podProblem(name string) *wherryv1.Problem {
 	return &wherryv1.Problem{
 		Object:   &wherryv1.Subject{Kind: "Pod", Namespace: "a", Name: name},
-		Severity: "warning",
+		Severity: wherryv1.Severity_SEVERITY_WARNING,
 		Reason:   "CrashLoop",
 		Cause:    "it ends",
 		Advice:   "Run",
@@ -80,7 +80,7 @@ func TestShowStatus(t *testing.T) {
 			name: "healthy, for an administrator",
 			status: &wherryv1.GetStatusResponse{
 				HasLeader: true,
-				Members:   []*wherryv1.MemberState{{Name: "c1", Answers: true, Leader: true}, {Name: "c2"}},
+				Members:   []*wherryv1.MemberState{{Name: "c1", Reachable: true, Leader: true}, {Name: "c2"}},
 				Pods:      &wherryv1.Count{Ready: 1, Total: 2},
 			},
 			want: "No problems\n\nMembers  c1 leads, c2 does not answer\n" +
@@ -169,7 +169,7 @@ func TestOnlyFailedDialIsUnreachable(t *testing.T) {
 
 func TestShowChains(t *testing.T) {
 	quiet := podProblem("p")
-	quiet.Severity = ""
+	quiet.Severity = wherryv1.Severity_SEVERITY_UNSPECIFIED
 	tests := []struct {
 		name       string
 		chains     []*wherryv1.Chain
@@ -199,7 +199,7 @@ func TestShowChains(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			var out strings.Builder
-			resp := &wherryv1.ExplainResponse{Chains: tt.chains, Unexamined: tt.unexamined}
+			resp := &wherryv1.ExplainObjectResponse{Chains: tt.chains, Unexamined: tt.unexamined}
 			err := showChains(t.Context(), printerTo(&out), "pod/p", resp)
 			if !errors.Is(err, tt.wantErr) || out.String() != tt.want {
 				t.Errorf("showChains(%v) printed %q, %v, want %q, %v",

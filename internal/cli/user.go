@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/spf13/cobra"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 )
 
 // userCommands holds what the commands below `wherry user` share.
@@ -26,6 +28,9 @@ func userCommand(s *session) *cobra.Command {
 	root.AddCommand(c.add(), c.list(), c.revoke())
 	return root
 }
+
+// userRolePrefix precedes the name of a role in the values of wherryv1.UserRole.
+const userRolePrefix = "USER_ROLE_"
 
 func (c *userCommands) add() *cobra.Command {
 	var role string
@@ -51,7 +56,12 @@ func (c *userCommands) add() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		added, err := client.AddUser(ctx, &wherryv1.AddUserRequest{Name: name, Role: role, Namespace: namespace})
+		request := &wherryv1.AddUserRequest{
+			Name:      name,
+			Role:      wherryv1.UserRole(wherryv1.UserRole_value[userRolePrefix+strings.ToUpper(role)]),
+			Namespace: namespace,
+		}
+		added, err := client.AddUser(ctx, request)
 		if err != nil {
 			return err
 		}
@@ -86,11 +96,11 @@ func (c *userCommands) list() *cobra.Command {
 			w := newTable(c.Out)
 			fmt.Fprintln(w, "NAME\tROLE\tNAMESPACE\tADDED")
 			for _, u := range l.GetUsers() {
-				role := u.GetRole()
+				role := strings.ToLower(strings.TrimPrefix(u.GetRole().String(), userRolePrefix))
 				if !u.GetBound() {
 					role += " (binding deleted)"
 				}
-				printRow(w, u.GetName(), role, cmp.Or(u.GetNamespace(), "<all>"), u.GetAdded())
+				printRow(w, u.GetName(), role, cmp.Or(u.GetNamespace(), "<all>"), prototime.Text(u.GetCreateTime()))
 			}
 			return w.Flush()
 		}),

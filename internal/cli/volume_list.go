@@ -14,7 +14,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -89,7 +89,7 @@ func (c *volumeCommands) lastBackups(ctx context.Context) map[string]string {
 	for _, s := range list.GetSeries() {
 		if s.GetCurrent() {
 			key := s.GetNamespace() + "/" + s.GetClaim()
-			columns[key] = report.Ago(s.GetLastBackup()) + "\t" + report.Ago(s.GetLastDrill())
+			columns[key] = report.Ago(s.GetLastBackupTime()) + "\t" + report.Ago(s.GetLastDrillTime())
 		}
 	}
 	return columns

@@ -14,7 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/replicas"
@@ -276,7 +276,8 @@ func (s convertedBackups) FindBackup(
 	}
 	claim, _ := boundClaim()
 	claim.Annotations = map[string]string{claims.WasReplicated: "true"}
-	found.Claim, err = json.Marshal(claim)
+	text, err := json.Marshal(claim)
+	found.ClaimJson = string(text)
 	return found, err
 }
 

@@ -16,7 +16,7 @@ import (
 	cmdutil "k8s.io/kubectl/pkg/cmd/util"
 	utilcompletion "k8s.io/kubectl/pkg/util/completion"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
@@ -44,7 +44,7 @@ func whyCommand(s *session) *cobra.Command {
 		}
 		ctx, cancel := context.WithTimeout(ctx, limit)
 		defer cancel()
-		resp, err := wherryv1.NewStatusClient(conn).Explain(ctx, request)
+		resp, err := wherryv1.NewStatusClient(conn).ExplainObject(ctx, request)
 		if err == nil {
 			err = showChains(ctx, newProblemPrinter(s), subject, resp)
 		} else if !errors.Is(err, apierr.ErrNotFound) { // an object that is gone may have left logs
@@ -56,7 +56,7 @@ func whyCommand(s *session) *cobra.Command {
 }
 
 // showEnded prints the newest ended pod of a workload with the end of its log, if the user may read that.
-func showEnded(ctx context.Context, c *console, client wherryv1.PodsClient, subject *wherryv1.ExplainRequest) {
+func showEnded(ctx context.Context, c *console, client wherryv1.PodsClient, subject *wherryv1.ExplainObjectRequest) {
 	kinds := []string{"Pod", "Deployment", "ReplicaSet", "ReplicationController", "StatefulSet", "DaemonSet", "Job", "CronJob"}
 	at := slices.IndexFunc(kinds, func(kind string) bool { return podstate.WorkloadResource(kind) == subject.GetResource() })
 	if at < 0 {
@@ -99,7 +99,7 @@ func (l *limitedText) Write(b []byte) (int, error) {
 }
 
 // showChains prints the chains of an object. It returns cmdutil.ErrExit if a root cause is a problem.
-func showChains(ctx context.Context, p problemPrinter, subject string, resp *wherryv1.ExplainResponse) error {
+func showChains(ctx context.Context, p problemPrinter, subject string, resp *wherryv1.ExplainObjectResponse) error {
 	chains := resp.GetChains()
 	switch {
 	case resp.GetUnexamined():
@@ -115,7 +115,7 @@ func showChains(ctx context.Context, p problemPrinter, subject string, resp *whe
 			continue
 		}
 		p.printChain(ctx, steps)
-		if root := steps[len(steps)-1]; root.GetSeverity() != "" {
+		if root := steps[len(steps)-1]; root.GetSeverity() != wherryv1.Severity_SEVERITY_UNSPECIFIED {
 			err = cmdutil.ErrExit
 		}
 	}
@@ -123,15 +123,15 @@ func showChains(ctx context.Context, p problemPrinter, subject string, resp *whe
 }
 
 // explainRequest resolves KIND/NAME, or KIND/NAMESPACE/NAME as `wherry status` names an object.
-func explainRequest(config genericclioptions.RESTClientGetter, subject string) (*wherryv1.ExplainRequest, error) {
+func explainRequest(config genericclioptions.RESTClientGetter, subject string) (*wherryv1.ExplainObjectRequest, error) {
 	kind, name, _ := strings.Cut(subject, "/")
 	switch {
 	case subject == "cluster":
-		return &wherryv1.ExplainRequest{Resource: "members"}, nil
+		return &wherryv1.ExplainObjectRequest{Resource: "members"}, nil
 	case kind == "" || name == "":
 		return nil, fmt.Errorf("%q is not KIND/NAME, such as deployment/web", subject)
 	case kind == "member" || kind == "members":
-		return &wherryv1.ExplainRequest{Resource: "members", Name: name}, nil
+		return &wherryv1.ExplainObjectRequest{Resource: "members", Name: name}, nil
 	case kind == "claim":
 		kind = claimsResource
 	}
@@ -139,7 +139,7 @@ func explainRequest(config genericclioptions.RESTClientGetter, subject string) (
 	if err != nil {
 		return nil, err
 	}
-	request := &wherryv1.ExplainRequest{Resource: mapping.Resource.GroupResource().String(), Name: name}
+	request := &wherryv1.ExplainObjectRequest{Resource: mapping.Resource.GroupResource().String(), Name: name}
 	if strings.Contains(name, "/") {
 		request.Namespace, request.Name, _ = strings.Cut(name, "/")
 	} else if mapping.Scope.Name() == meta.RESTScopeNameNamespace {

@@ -2,12 +2,12 @@ package cluster
 
 import (
 	"context"
-	"time"
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/cluster/statefile"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -28,10 +28,10 @@ func (s *Server) Source(ctx context.Context) (statefile.Source, error) {
 	return src, err
 }
 
-// Backup implements wherryv1.ClusterServer. Only cluster administrators may call it:
+// ExportState implements wherryv1.ClusterServer. Only cluster administrators may call it:
 // they can read every Secret and have certificates signed by the CA anyway. The client
 // encrypts the backup, so the passphrase never crosses the network.
-func (s *Server) Backup(_ *wherryv1.BackupRequest, out grpc.ServerStreamingServer[wherryv1.BackupResponse]) error {
+func (s *Server) ExportState(_ *wherryv1.ExportStateRequest, out grpc.ServerStreamingServer[wherryv1.ExportStateResponse]) error {
 	ctx := out.Context()
 	u, err := s.master(ctx, "make backups")
 	if err != nil {
@@ -45,9 +45,9 @@ func (s *Server) Backup(_ *wherryv1.BackupRequest, out grpc.ServerStreamingServe
 	if err != nil {
 		return apierr.Internal(err)
 	}
-	err = out.Send(&wherryv1.BackupResponse{Manifest: &wherryv1.BackupManifest{
-		Format: int32(m.Format), ClusterId: m.Cluster, Revision: m.Revision, Created: m.Created.Format(time.RFC3339),
-		Version: m.Version, Objects: int64(m.Objects), Bytes: m.Bytes, Sha256: m.SHA256,
+	err = out.Send(&wherryv1.ExportStateResponse{Manifest: &wherryv1.StateManifest{
+		Format: int32(m.Format), ClusterId: m.Cluster, Revision: int64(m.Revision), CreateTime: prototime.Stamp(m.Created),
+		Version: m.Version, ObjectCount: int64(m.Objects), SizeBytes: m.Bytes, Sha256: m.SHA256,
 	}})
 	if err != nil {
 		return err
@@ -61,7 +61,7 @@ func (s *Server) Backup(_ *wherryv1.BackupRequest, out grpc.ServerStreamingServe
 
 // sender is a writer that sends its data in messages of at most sendBytes.
 type sender struct {
-	out grpc.ServerStreamingServer[wherryv1.BackupResponse]
+	out grpc.ServerStreamingServer[wherryv1.ExportStateResponse]
 }
 
 // sendBytes is the maximum payload of one message.
@@ -71,7 +71,7 @@ const sendBytes = 256 << 10
 func (s sender) Write(b []byte) (int, error) {
 	for done := 0; done < len(b); done += sendBytes {
 		part := b[done:min(len(b), done+sendBytes)]
-		if err := s.out.Send(&wherryv1.BackupResponse{Data: part}); err != nil {
+		if err := s.out.Send(&wherryv1.ExportStateResponse{Data: part}); err != nil {
 			return done, err
 		}
 	}

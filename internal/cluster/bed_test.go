@@ -16,8 +16,10 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/protobuf/types/known/durationpb"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
@@ -40,10 +42,10 @@ type fakeRaft struct {
 	moved   int
 	there   map[string]bool // addresses that are reachable
 	// versions has the answers of other members by address.
-	versions map[string]*wherryv1.VersionResponse
+	versions map[string]*internalv1.VersionResponse
 }
 
-func (f *fakeRaft) version(_ context.Context, address string) (*wherryv1.VersionResponse, error) {
+func (f *fakeRaft) version(_ context.Context, address string) (*internalv1.VersionResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if v := f.versions[address]; v != nil {
@@ -200,8 +202,8 @@ func newBed(t *testing.T) *bed {
 	users := authn.New(authn.Config{Verifier: verifier, Authorize: b.api.Authorize})
 	b.users, b.keys, b.verifier = users, keys, verifier
 	srv := grpc.NewServer(grpc.Creds(credentials.NewTLS(keys.ServerConfig())),
-		grpc.ChainUnaryInterceptor(apierr.ServerUnary, users.ServerUnary(wherryv1.Cluster_Join_FullMethodName,
-			wherryv1.Cluster_CheckJoin_FullMethodName)),
+		grpc.ChainUnaryInterceptor(apierr.ServerUnary, users.ServerUnary(internalv1.Membership_Join_FullMethodName,
+			internalv1.Membership_CheckJoin_FullMethodName)),
 		grpc.ChainStreamInterceptor(apierr.ServerStream, users.ServerStream()))
 	b.server = cluster.New(cluster.Config{
 		Store: b.store, Keyring: keyring, Version: "v1", Members: b.raft, Self: "c1-0", Identify: users.Call, Peer: verifier.FromContext,
@@ -221,7 +223,8 @@ func newBed(t *testing.T) *bed {
 		Now:          b.clock.Now, Log: slog.New(slog.DiscardHandler),
 	})
 	wherryv1.RegisterClusterServer(srv, b.server)
-	wherryv1.RegisterNodesServer(srv, echo{})
+	internalv1.RegisterMembershipServer(srv, b.server)
+	internalv1.RegisterNodesServer(srv, echo{})
 	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	b.address = l.Addr().String()
 	testkit.Serve(t, srv, l)
@@ -229,8 +232,9 @@ func newBed(t *testing.T) *bed {
 }
 
 // client connects with the given TLS credentials.
-func (b *bed) client(conf credentials.TransportCredentials) wherryv1.ClusterClient {
-	return wherryv1.NewClusterClient(b.dial(conf))
+func (b *bed) client(conf credentials.TransportCredentials) client {
+	conn := b.dial(conf)
+	return client{wherryv1.NewClusterClient(conn), internalv1.NewMembershipClient(conn)}
 }
 
 func (b *bed) dial(conf credentials.TransportCredentials) *grpc.ClientConn {
@@ -241,28 +245,32 @@ func (b *bed) dial(conf credentials.TransportCredentials) *grpc.ClientConn {
 }
 
 // as connects with a new certificate for the request, signed by the cluster's CA.
-func (b *bed) as(r pki.Request) wherryv1.ClusterClient {
+func (b *bed) as(r pki.Request) client {
 	key := must(pki.NewKey())
 	return b.with(key, must(b.ca.Sign(key.Public(), r, time.Now())))
 }
 
-func (b *bed) with(key crypto.Signer, cert []byte) wherryv1.ClusterClient {
+func (b *bed) with(key crypto.Signer, cert []byte) client {
 	keys := must(pki.SaveKeyPair(b.t.TempDir(), key, cert, b.ca.Certificate().Raw))
 	return b.client(credentials.NewTLS(keys.ClientConfig(nil)))
 }
 
 // withUser connects with a user certificate that the cluster issued.
-func (b *bed) withUser(key crypto.Signer, cert []byte) wherryv1.ClusterClient {
+func (b *bed) withUser(key crypto.Signer, cert []byte) client {
 	return b.client(credentials.NewTLS(&tls.Config{
 		InsecureSkipVerify: true, Certificates: []tls.Certificate{{Certificate: [][]byte{cert}, PrivateKey: key}},
 	}))
 }
 
-func (b *bed) admin() wherryv1.ClusterClient { return b.as(pki.AdminRequest()) }
+func (b *bed) admin() client { return b.as(pki.AdminRequest()) }
 
 // token creates a join token through the service.
 func (b *bed) token(role wherryv1.Role, ttl int64) pki.Token {
-	r, err := b.admin().CreateToken(b.t.Context(), &wherryv1.CreateTokenRequest{Role: role, TtlSeconds: ttl})
+	request := &wherryv1.CreateTokenRequest{Role: role}
+	if ttl != 0 {
+		request.Ttl = &durationpb.Duration{Seconds: ttl}
+	}
+	r, err := b.admin().CreateToken(b.t.Context(), request)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -272,18 +280,18 @@ func (b *bed) token(role wherryv1.Role, ttl int64) pki.Token {
 // joiner is a machine that is about to join.
 type joiner struct {
 	key crypto.Signer
-	req *wherryv1.JoinRequest
+	req *internalv1.JoinRequest
 }
 
 func newJoiner(token pki.Token, role wherryv1.Role, name string, addrs ...netip.Addr) joiner {
 	key := must(pki.NewKey())
-	return joiner{key, &wherryv1.JoinRequest{
+	return joiner{key, &internalv1.JoinRequest{
 		Token: token.Presented(), Role: role, Name: name, Address: "192.0.2.9:7443", Level: uint32(level.Base),
 		Csr: must(pki.NewCSR(key, "anything", []string{"cluster.example", name}, addrs)),
 	}}
 }
 
-func (b *bed) join(token pki.Token, j joiner) (*wherryv1.JoinResponse, error) {
+func (b *bed) join(token pki.Token, j joiner) (*internalv1.JoinResponse, error) {
 	return b.client(credentials.NewTLS(pki.JoinConfig(token))).Join(b.t.Context(), j.req)
 }
 
@@ -291,3 +299,9 @@ const (
 	node     = wherryv1.Role_ROLE_NODE
 	asMember = wherryv1.Role_ROLE_CONTROL
 )
+
+// client calls both services of a Server.
+type client struct {
+	wherryv1.ClusterClient
+	internalv1.MembershipClient
+}

@@ -8,7 +8,8 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
@@ -22,11 +23,11 @@ func TestRotateCA(t *testing.T) {
 	token := b.token(node, 0)
 	n := b.joinNode(token, "n1")
 	key := must(pki.NewKey())
-	of := func(ca *pki.Authority, r pki.Request) wherryv1.ClusterClient {
+	of := func(ca *pki.Authority, r pki.Request) client {
 		keys := must(pki.SaveKeyPair(t.TempDir(), key, must(ca.Sign(key.Public(), r, time.Now())), ca.CAs()))
 		return b.client(credentials.NewTLS(keys.ClientConfig(nil)))
 	}
-	asks := func(c wherryv1.ClusterClient) error {
+	asks := func(c client) error {
 		_, err := c.ListTokens(t.Context(), &wherryv1.ListTokensRequest{})
 		return err
 	}
@@ -37,7 +38,7 @@ func TestRotateCA(t *testing.T) {
 	if _, err := n.cluster.RotateCA(t.Context(), &wherryv1.RotateCARequest{}); !errors.Is(err, apierr.ErrForbidden) {
 		t.Errorf("a node rotates the CA: %v", err)
 	}
-	var admin wherryv1.ClusterClient
+	var admin client
 	var trusted string
 	for range 2 { // the first response may be lost
 		r, err := old.RotateCA(t.Context(), &wherryv1.RotateCARequest{})
@@ -53,7 +54,7 @@ func TestRotateCA(t *testing.T) {
 		}
 		admin = b.withUser(key, r.GetCertificate())
 	}
-	for name, c := range map[string]wherryv1.ClusterClient{"old": old, "new": admin} {
+	for name, c := range map[string]client{"old": old, "new": admin} {
 		if err := asks(c); err != nil {
 			t.Errorf("between the steps, %s: %v", name, err)
 		}
@@ -72,7 +73,7 @@ func TestRotateCA(t *testing.T) {
 	if err := asks(admin); err != nil {
 		t.Errorf("the new certificate: %v", err)
 	}
-	for name, c := range map[string]wherryv1.ClusterClient{"of before": old, "forged with the old key": of(b.ca, pki.AdminRequest())} {
+	for name, c := range map[string]client{"of before": old, "forged with the old key": of(b.ca, pki.AdminRequest())} {
 		if err := asks(c); !errors.Is(err, apierr.ErrUnauthorized) {
 			t.Errorf("an administrator's certificate %s: %v", name, err)
 		}
@@ -92,7 +93,7 @@ func TestRotateCA(t *testing.T) {
 	if err := ask(n.session); err != nil {
 		t.Errorf("the session of a node ended: %v", err)
 	}
-	renewed, err := n.cluster.Renew(t.Context(), &wherryv1.RenewRequest{Csr: n.req.GetCsr()})
+	renewed, err := n.cluster.Renew(t.Context(), &internalv1.RenewRequest{Csr: n.req.GetCsr()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +110,7 @@ func TestOldCAEndsWatches(t *testing.T) {
 	key := must(pki.NewKey())
 	keys := must(pki.SaveKeyPair(t.TempDir(), key, must(b.ca.Sign(key.Public(), pki.AdminRequest(), time.Now())), b.ca.CAs()))
 	conn := b.dial(credentials.NewTLS(keys.ClientConfig(nil)))
-	s, err := wherryv1.NewNodesClient(conn).Session(t.Context())
+	s, err := internalv1.NewNodesClient(conn).Session(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,8 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/certparse"
@@ -78,7 +79,7 @@ type Config struct {
 	// Ask checks that the controld at an address is serving.
 	Ask func(ctx context.Context, address string) error
 	// FetchVersion returns the version and level of the controld at an address.
-	FetchVersion func(ctx context.Context, address string) (*wherryv1.VersionResponse, error)
+	FetchVersion func(ctx context.Context, address string) (*internalv1.VersionResponse, error)
 	// RotateTokens creates a new signing key for service account tokens or, with
 	// finish, drops the previous keys. It returns the ID of the signing key and the
 	// number of keys that are accepted.
@@ -93,6 +94,7 @@ type Config struct {
 // Server implements wherryv1.ClusterServer. It authorizes a call and passes it to its parts.
 type Server struct {
 	wherryv1.UnimplementedClusterServer
+	internalv1.UnimplementedMembershipServer
 	cfg Config
 
 	cas        *CAs
@@ -170,9 +172,9 @@ func (s *Server) master(ctx context.Context, what string) (api.User, error) {
 	return u, nil
 }
 
-// Identify implements wherryv1.ClusterServer. Nodes call it because they can verify
+// Identify implements internalv1.MembershipServer. Nodes call it because they can verify
 // only the CA's signature on a certificate, not whether its key has been removed.
-func (s *Server) Identify(ctx context.Context, r *wherryv1.IdentifyRequest) (*wherryv1.IdentifyResponse, error) {
+func (s *Server) Identify(ctx context.Context, r *internalv1.IdentifyRequest) (*internalv1.IdentifyResponse, error) {
 	u, err := s.cfg.Identify(ctx)
 	if err != nil {
 		return nil, err
@@ -193,5 +195,5 @@ func (s *Server) Identify(ctx context.Context, r *wherryv1.IdentifyRequest) (*wh
 	if err != nil {
 		return nil, err
 	}
-	return &wherryv1.IdentifyResponse{User: p.User, Groups: p.Groups}, nil
+	return &internalv1.IdentifyResponse{User: p.User, Groups: p.Groups}, nil
 }

@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/protobuf/types/known/durationpb"
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	corev1 "k8s.io/api/core/v1"
-
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -39,18 +40,18 @@ func TestJoinIsRefused(t *testing.T) {
 	unknown := must(pki.NewToken(b.ca.Hash()))
 	wrong := nodes
 	wrong.Secret = unknown.Secret
-	largeKey := func(r *wherryv1.JoinRequest) { r.Csr = cost.Request(16 << 13) }
+	largeKey := func(r *internalv1.JoinRequest) { r.Csr = cost.Request(16 << 13) }
 	for _, tt := range []struct {
 		name   string
 		token  pki.Token
-		change func(*wherryv1.JoinRequest)
+		change func(*internalv1.JoinRequest)
 		role   wherryv1.Role
 		host   string
 		want   string
 		kind   apierr.Kind
 	}{
 		{"another cluster's token", foreign, nil, node, "n2", "join token is for another cluster", apierr.ErrUnavailable},
-		{"malformed token", nodes, func(r *wherryv1.JoinRequest) { r.Token = "abc" }, node, "n2", "malformed join token",
+		{"malformed token", nodes, func(r *internalv1.JoinRequest) { r.Token = "abc" }, node, "n2", "malformed join token",
 			apierr.ErrBadRequest},
 		{"unknown token", unknown, nil, node, "n2", "does not exist", apierr.ErrUnauthorized},
 		{"unknown token and a large key", unknown, largeKey, node, "n2", "does not exist", apierr.ErrUnauthorized},
@@ -62,11 +63,11 @@ func TestJoinIsRefused(t *testing.T) {
 		{"a name that cannot be", nodes, nil, node, "N_2", `name "N_2"`, apierr.ErrBadRequest},
 		{"a node's name is taken", nodes, nil, node, "n1", "token create --role node --replace n1", apierr.ErrConflict},
 		{"a member's name is taken", members, nil, asMember, "c1", "in use by member c1-0, which is running", apierr.ErrConflict},
-		{"no request for a certificate", nodes, func(r *wherryv1.JoinRequest) { r.Csr = []byte("x") }, node, "n2", "certificate request",
+		{"no request for a certificate", nodes, func(r *internalv1.JoinRequest) { r.Csr = []byte("x") }, node, "n2", "certificate request",
 			apierr.ErrBadRequest},
-		{"a member without address", members, func(r *wherryv1.JoinRequest) { r.Address = "x" }, asMember, "c2", "must be the HOST:PORT",
+		{"a member without address", members, func(r *internalv1.JoinRequest) { r.Address = "x" }, asMember, "c2", "must be the HOST:PORT",
 			apierr.ErrBadRequest},
-		{"a member that is nowhere", members, func(r *wherryv1.JoinRequest) { r.Address = "0.0.0.0:7443" }, asMember, "c2",
+		{"a member that is nowhere", members, func(r *internalv1.JoinRequest) { r.Address = "0.0.0.0:7443" }, asMember, "c2",
 			"advertise-address", apierr.ErrBadRequest},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -173,8 +174,9 @@ func TestTokenSecretIsNotStored(t *testing.T) {
 	}{
 		{pki.Request{User: "joe", Groups: []string{"staff"}}, &wherryv1.CreateTokenRequest{Role: node}, apierr.ErrForbidden},
 		{pki.AdminRequest(), &wherryv1.CreateTokenRequest{}, apierr.ErrBadRequest},
-		{pki.AdminRequest(), &wherryv1.CreateTokenRequest{Role: node, TtlSeconds: 59}, apierr.ErrBadRequest},
-		{pki.AdminRequest(), &wherryv1.CreateTokenRequest{Role: node, TtlSeconds: 366 * 24 * 3600}, apierr.ErrBadRequest},
+		{pki.AdminRequest(), &wherryv1.CreateTokenRequest{Role: node, Ttl: &durationpb.Duration{Seconds: 59}}, apierr.ErrBadRequest},
+		{pki.AdminRequest(), &wherryv1.CreateTokenRequest{Role: node, Ttl: &durationpb.Duration{Seconds: 366 * 24 * 3600}},
+			apierr.ErrBadRequest},
 	} {
 		if _, err := b.as(tt.who).CreateToken(t.Context(), tt.r); apierr.KindOf(err) != tt.want {
 			t.Errorf("%s, %v: got %v, want %s", tt.who.User, tt.r, err, tt.want)
@@ -217,7 +219,7 @@ func TestNodeJoins(t *testing.T) {
 		t.Errorf("another key after the node was deleted: %v", err)
 	}
 	c := b.with(j.key, r.GetCertificate())
-	if _, err := c.Renew(t.Context(), &wherryv1.RenewRequest{}); !errors.Is(err, apierr.ErrUnauthorized) {
+	if _, err := c.Renew(t.Context(), &internalv1.RenewRequest{}); !errors.Is(err, apierr.ErrUnauthorized) {
 		t.Errorf("the old key is still accepted: %v", err)
 	}
 }
@@ -231,18 +233,18 @@ func TestRenew(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := b.with(j.key, r.GetCertificate())
-	renewed, err := c.Renew(t.Context(), &wherryv1.RenewRequest{Csr: j.req.GetCsr()})
+	renewed, err := c.Renew(t.Context(), &internalv1.RenewRequest{Csr: j.req.GetCsr()})
 	if err != nil || slices.Equal(renewed.GetCertificate(), r.GetCertificate()) {
 		t.Errorf("renewed: %v", err)
 	}
 	b.clock.Add(400 * 24 * time.Hour) // a node can renew an expired certificate
-	if _, err := c.Renew(t.Context(), &wherryv1.RenewRequest{Csr: j.req.GetCsr()}); err != nil {
+	if _, err := c.Renew(t.Context(), &internalv1.RenewRequest{Csr: j.req.GetCsr()}); err != nil {
 		t.Errorf("after a year: %v", err)
 	}
 	b.clock.Add(-400 * 24 * time.Hour)
 	foreign := must(pki.NewCSR(must(pki.NewKey()), "n1", nil, nil))
 	for name, tt := range map[string]struct {
-		c    wherryv1.ClusterClient
+		c    client
 		csr  []byte
 		want apierr.Kind
 	}{
@@ -251,7 +253,7 @@ func TestRenew(t *testing.T) {
 		"nobody":                   {b.client(credentials.NewTLS(pki.JoinConfig(token))), foreign, apierr.ErrUnauthorized},
 		"a node that never joined": {b.as(pki.NodeRequest("n9", []string{"n9"}, nil)), foreign, apierr.ErrUnauthorized},
 	} {
-		if _, err := tt.c.Renew(t.Context(), &wherryv1.RenewRequest{Csr: tt.csr}); apierr.KindOf(err) != tt.want {
+		if _, err := tt.c.Renew(t.Context(), &internalv1.RenewRequest{Csr: tt.csr}); apierr.KindOf(err) != tt.want {
 			t.Errorf("%s: got %v, want %s", name, err, tt.want)
 		}
 	}

@@ -14,7 +14,8 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/record"
@@ -26,9 +27,9 @@ import (
 // writes.
 const joinTries = 5
 
-// Join implements wherryv1.ClusterServer. It is idempotent: joining again with the same
+// Join implements internalv1.MembershipServer. It is idempotent: joining again with the same
 // key and name, for example after a lost response, yields the same identity.
-func (s *Server) Join(ctx context.Context, r *wherryv1.JoinRequest) (*wherryv1.JoinResponse, error) {
+func (s *Server) Join(ctx context.Context, r *internalv1.JoinRequest) (*internalv1.JoinResponse, error) {
 	role, err := roleOf(r.GetRole())
 	if err != nil {
 		return nil, err
@@ -101,7 +102,7 @@ type signer struct {
 }
 
 // join makes one attempt: it reads one snapshot and commits one command.
-func (s *signer) join(ctx context.Context, role pki.Role, r *wherryv1.JoinRequest, token pki.Token) (*wherryv1.JoinResponse, error) {
+func (s *signer) join(ctx context.Context, role pki.Role, r *internalv1.JoinRequest, token pki.Token) (*internalv1.JoinResponse, error) {
 	name := r.GetName()
 	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
@@ -150,7 +151,7 @@ func (s *signer) join(ctx context.Context, role pki.Role, r *wherryv1.JoinReques
 	if _, err := s.store.Commit(ctx, store.Command{Changes: changes}); err != nil {
 		return nil, err
 	}
-	return &wherryv1.JoinResponse{
+	return &internalv1.JoinResponse{
 		Certificate: cert, Ca: ca, Members: memberAddresses(s.members), MemberId: id.Member, Standby: id.Standby,
 		ClusterId: cluster.ClusterID, ClusterDomain: cluster.Domain,
 		PodCidr: cluster.PodCIDR.String(), ServiceCidr: cluster.ServiceCIDR.String(), Level: uint32(snap.Level()),
@@ -295,8 +296,8 @@ func nodeNames(snap *store.Snapshot, name string, asked []netip.Addr) ([]string,
 	return names, addresses, nil
 }
 
-// Renew implements wherryv1.ClusterServer.
-func (s *Server) Renew(ctx context.Context, r *wherryv1.RenewRequest) (*wherryv1.RenewResponse, error) {
+// Renew implements internalv1.MembershipServer.
+func (s *Server) Renew(ctx context.Context, r *internalv1.RenewRequest) (*internalv1.RenewResponse, error) {
 	p, err := s.cfg.Peer(ctx)
 	if err != nil {
 		return nil, apierr.New(apierr.ErrUnauthorized, "%w", err)
@@ -305,7 +306,7 @@ func (s *Server) Renew(ctx context.Context, r *wherryv1.RenewRequest) (*wherryv1
 	if err != nil {
 		return nil, err
 	}
-	return &wherryv1.RenewResponse{Certificate: cert, Ca: ca}, nil
+	return &internalv1.RenewResponse{Certificate: cert, Ca: ca}, nil
 }
 
 // RenewFor issues a new certificate (DER) for the pinned key of a member or node, and

@@ -10,7 +10,8 @@ import (
 	"sync"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/record"
@@ -31,8 +32,8 @@ const (
 	enterTimeout = time.Minute
 )
 
-// Enter implements wherryv1.ClusterServer.
-func (s *Server) Enter(ctx context.Context, r *wherryv1.EnterRequest) (*wherryv1.EnterResponse, error) {
+// Enter implements internalv1.MembershipServer.
+func (s *Server) Enter(ctx context.Context, r *internalv1.EnterRequest) (*internalv1.EnterResponse, error) {
 	p, err := s.cfg.Peer(ctx)
 	if err != nil {
 		return nil, apierr.New(apierr.ErrUnauthorized, "%w", err)
@@ -90,7 +91,7 @@ func (s *Server) Enter(ctx context.Context, r *wherryv1.EnterRequest) (*wherryv1
 		}
 	}
 	s.cfg.Log.Info("member added", "member", id.Member, "address", r.GetAddress())
-	return &wherryv1.EnterResponse{}, nil
+	return &internalv1.EnterResponse{}, nil
 }
 
 // identityStore changes the pinned keys of members, nodes and users.
@@ -112,8 +113,8 @@ func (s *identityStore) note(ctx context.Context, id identity, revision uint64) 
 	return s.store.Commit(ctx, store.Command{Changes: []store.Change{write}})
 }
 
-// Members implements wherryv1.ClusterServer.
-func (s *Server) Members(ctx context.Context, _ *wherryv1.MembersRequest) (*wherryv1.MembersResponse, error) {
+// ListMembers implements wherryv1.ClusterServer.
+func (s *Server) ListMembers(ctx context.Context, _ *wherryv1.ListMembersRequest) (*wherryv1.ListMembersResponse, error) {
 	if _, err := s.master(ctx, "list the members"); err != nil {
 		return nil, err
 	}
@@ -125,7 +126,7 @@ func (s *Server) Members(ctx context.Context, _ *wherryv1.MembersRequest) (*wher
 	if err != nil {
 		return nil, err
 	}
-	resp := &wherryv1.MembersResponse{Revision: s.cfg.Members.Revision()}
+	resp := &wherryv1.ListMembersResponse{Revision: int64(s.cfg.Members.Revision())}
 	var asked sync.WaitGroup
 	for _, m := range s.cfg.Members.Members() {
 		member := &wherryv1.Member{Id: m.ID, Name: names[m.ID].Name, Address: m.Address, Leader: m.Leader,

@@ -11,7 +11,8 @@ import (
 	"testing"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -40,14 +41,14 @@ func TestMemberJoinsEntersAndIsRemoved(t *testing.T) {
 		t.Errorf("again: %v, %v", repeated, err)
 	}
 	c := b.with(j.key, r.GetCertificate())
-	if _, err := c.Enter(t.Context(), &wherryv1.EnterRequest{Level: 1, Address: "192.0.2.9:7443"}); err != nil {
+	if _, err := c.Enter(t.Context(), &internalv1.EnterRequest{Level: 1, Address: "192.0.2.9:7443"}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.admin().Enter(t.Context(), &wherryv1.EnterRequest{Level: 1, Address: "192.0.2.9:7443"}); !errors.Is(err,
+	if _, err := b.admin().Enter(t.Context(), &internalv1.EnterRequest{Level: 1, Address: "192.0.2.9:7443"}); !errors.Is(err,
 		apierr.ErrForbidden) {
 		t.Errorf("a user became a member: %v", err)
 	}
-	m, err := b.admin().Members(t.Context(), &wherryv1.MembersRequest{})
+	m, err := b.admin().ListMembers(t.Context(), &wherryv1.ListMembersRequest{})
 	if err != nil || len(m.GetMembers()) != 2 || m.GetRevision() != 7 {
 		t.Fatalf("members: %v, %v", m, err)
 	}
@@ -68,7 +69,7 @@ func TestMemberJoinsEntersAndIsRemoved(t *testing.T) {
 	if len(b.raft.Members()) != 1 {
 		t.Errorf("members: %v", b.raft.Members())
 	}
-	if _, err := c.Enter(t.Context(), &wherryv1.EnterRequest{Level: 1, Address: "192.0.2.9:7443"}); err == nil ||
+	if _, err := c.Enter(t.Context(), &internalv1.EnterRequest{Level: 1, Address: "192.0.2.9:7443"}); err == nil ||
 		!strings.Contains(err.Error(), "removed") {
 		t.Errorf("a removed member was added again: %v", err)
 	}
@@ -80,7 +81,7 @@ func TestMemberJoinsEntersAndIsRemoved(t *testing.T) {
 		t.Fatalf("joining again with a new key: %v", err)
 	}
 	if _, err := b.with(j.key, r.GetCertificate()).Enter(t.Context(),
-		&wherryv1.EnterRequest{Level: 1, Address: "192.0.2.9:7443"}); err != nil {
+		&internalv1.EnterRequest{Level: 1, Address: "192.0.2.9:7443"}); err != nil {
 		t.Errorf("entering again: %v", err)
 	}
 	for _, check := range []func(pki.Peer) error{b.pins.Check, b.pins.CheckRaft} {
@@ -125,10 +126,10 @@ func TestReplace(t *testing.T) {
 	b := newBed(t)
 	token := b.token(asMember, 0)
 	const address = "192.0.2.9:7443"
-	enter := func(j joiner, r *wherryv1.JoinResponse, id string) {
+	enter := func(j joiner, r *internalv1.JoinResponse, id string) {
 		t.Helper()
 		if _, err := b.with(j.key, r.GetCertificate()).Enter(t.Context(),
-			&wherryv1.EnterRequest{Level: 1, Address: address, MemberId: id}); err != nil {
+			&internalv1.EnterRequest{Level: 1, Address: address, MemberId: id}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -174,7 +175,7 @@ func TestReplace(t *testing.T) {
 		t.Errorf("members %v, want %s", got, anew)
 	}
 	if _, err := b.with(wiped.key, rejoined.GetCertificate()).Enter(t.Context(),
-		&wherryv1.EnterRequest{Level: 1, Address: address, MemberId: "c1-0"}); !errors.Is(err, apierr.ErrBadRequest) {
+		&internalv1.EnterRequest{Level: 1, Address: address, MemberId: "c1-0"}); !errors.Is(err, apierr.ErrBadRequest) {
 		t.Errorf("a member entered with another member's ID: %v", err)
 	}
 }
@@ -233,7 +234,7 @@ func TestRemoveFormerMembers(t *testing.T) {
 func TestOnlyMastersSeeMembers(t *testing.T) {
 	b := newBed(t)
 	joe := b.as(pki.Request{User: "joe"})
-	_, members := joe.Members(t.Context(), &wherryv1.MembersRequest{})
+	_, members := joe.ListMembers(t.Context(), &wherryv1.ListMembersRequest{})
 	_, remove := joe.RemoveMember(t.Context(), &wherryv1.RemoveMemberRequest{Id: "c1-0"})
 	_, transfer := joe.TransferLeadership(t.Context(), &wherryv1.TransferLeadershipRequest{})
 	for _, err := range []error{members, remove, transfer} {

@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
@@ -21,9 +21,9 @@ import (
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// CheckJoin implements wherryv1.ClusterServer. It is stricter than Join, which lets any control token
+// CheckJoin implements internalv1.MembershipServer. It is stricter than Join, which lets any control token
 // replace a member that is down: such a token gives full access anyway, so this check only prevents mistakes.
-func (s *Server) CheckJoin(ctx context.Context, r *wherryv1.CheckJoinRequest) (*wherryv1.CheckJoinResponse, error) {
+func (s *Server) CheckJoin(ctx context.Context, r *internalv1.CheckJoinRequest) (*internalv1.CheckJoinResponse, error) {
 	role, err := roleOf(r.GetRole())
 	if err != nil {
 		return nil, err
@@ -61,7 +61,7 @@ func (s *Server) CheckJoin(ctx context.Context, r *wherryv1.CheckJoinRequest) (*
 			return nil, err
 		}
 	}
-	resp := &wherryv1.CheckJoinResponse{PodCidr: set.PodCIDR.String(), ServiceCidr: set.ServiceCIDR.String(), Standby: r.GetStandby()}
+	resp := &internalv1.CheckJoinResponse{PodCidr: set.PodCIDR.String(), ServiceCidr: set.ServiceCIDR.String(), Standby: r.GetStandby()}
 	if resp.OtherMembers, err = s.names.checkMembers(ctx, role, r); err != nil {
 		return nil, err
 	}
@@ -87,7 +87,7 @@ type nameChecker struct {
 
 // checkMembers returns an error if a member has the machine's name or address, and otherwise the number of members with
 // other names. A node may have both, because it may run on the member's machine.
-func (n *nameChecker) checkMembers(ctx context.Context, role pki.Role, r *wherryv1.CheckJoinRequest) (others int32, err error) {
+func (n *nameChecker) checkMembers(ctx context.Context, role pki.Role, r *internalv1.CheckJoinRequest) (others int32, err error) {
 	for _, m := range n.members.Members() {
 		host, _, _ := net.SplitHostPort(m.Address)
 		switch name := MemberName(m.ID); {
@@ -110,7 +110,7 @@ func (n *nameChecker) checkMembers(ctx context.Context, role pki.Role, r *wherry
 }
 
 // checkNodes returns an error if a Node has the machine's name or address, or lacks its labels and taints.
-func (n *nameChecker) checkNodes(snap *store.Snapshot, role pki.Role, r *wherryv1.CheckJoinRequest) error {
+func (n *nameChecker) checkNodes(snap *store.Snapshot, role pki.Role, r *internalv1.CheckJoinRequest) error {
 	initial, err := registration.Parse(r.GetLabels(), r.GetTaints())
 	if err != nil {
 		return apierr.BadRequest("%w", err)

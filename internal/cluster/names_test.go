@@ -12,7 +12,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/level"
@@ -101,7 +102,7 @@ func TestReplaceNode(t *testing.T) {
 }
 
 func TestCheckJoin(t *testing.T) {
-	type request = wherryv1.CheckJoinRequest
+	type request = internalv1.CheckJoinRequest
 	b := newBed(t)
 	nodes, members := b.token(node, 0), b.token(asMember, 0)
 	b.joinNode(nodes, "up")
@@ -130,7 +131,7 @@ func TestCheckJoin(t *testing.T) {
 	}
 	wrong, down := nodes, b.replacing(node, "down")
 	wrong.Secret = strings.Repeat("a", len(wrong.Secret))
-	check := func(token pki.Token, r *request) (*wherryv1.CheckJoinResponse, error) {
+	check := func(token pki.Token, r *request) (*internalv1.CheckJoinResponse, error) {
 		r.Token, r.Level, r.Node = token.Presented(), uint32(level.Base), true
 		if r.Role == 0 {
 			r.Role = node

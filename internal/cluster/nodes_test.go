@@ -13,7 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -25,16 +26,16 @@ import (
 // echo is a Nodes service that answers every message. It does no authentication, which
 // is left to the interceptors.
 type echo struct {
-	wherryv1.UnimplementedNodesServer
+	internalv1.UnimplementedNodesServer
 }
 
-func (echo) Session(s grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]) error {
+func (echo) Session(s grpc.BidiStreamingServer[internalv1.SessionRequest, internalv1.SessionResponse]) error {
 	said := make(chan error, 1)
 	go func() { // ends with the stream
 		for {
 			_, err := s.Recv()
 			if err == nil {
-				err = s.Send(&wherryv1.SessionResponse{})
+				err = s.Send(&internalv1.SessionResponse{})
 			}
 			if err != nil {
 				said <- err
@@ -50,11 +51,11 @@ func (echo) Session(s grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1
 	}
 }
 
-type session = grpc.BidiStreamingClient[wherryv1.SessionRequest, wherryv1.SessionResponse]
+type session = grpc.BidiStreamingClient[internalv1.SessionRequest, internalv1.SessionResponse]
 
 // ask sends a message and waits for the response.
 func ask(s session) error {
-	if err := s.Send(&wherryv1.SessionRequest{}); err != nil {
+	if err := s.Send(&internalv1.SessionRequest{}); err != nil {
 		return err
 	}
 	_, err := s.Recv()
@@ -64,7 +65,7 @@ func ask(s session) error {
 // joinedNode is a node that has joined.
 type joinedNode struct {
 	joiner
-	cluster wherryv1.ClusterClient
+	cluster client
 	session session
 	self    pki.Peer
 }
@@ -78,10 +79,10 @@ func (b *bed) joinNode(token pki.Token, name string) joinedNode {
 	}
 	keys := must(pki.SaveKeyPair(b.t.TempDir(), j.key, r.GetCertificate(), r.GetCa()))
 	conn := b.dial(credentials.NewTLS(keys.ClientConfig(nil)))
-	m := joinedNode{joiner: j, cluster: wherryv1.NewClusterClient(conn), self: keys.Self()}
+	m := joinedNode{joiner: j, cluster: client{wherryv1.NewClusterClient(conn), internalv1.NewMembershipClient(conn)}, self: keys.Self()}
 	ctx, cancel := context.WithTimeout(b.t.Context(), time.Minute)
 	b.t.Cleanup(cancel)
-	if m.session, err = wherryv1.NewNodesClient(conn).Session(ctx); err != nil {
+	if m.session, err = internalv1.NewNodesClient(conn).Session(ctx); err != nil {
 		b.t.Fatal(err)
 	}
 	if err := ask(m.session); err != nil {
@@ -160,7 +161,7 @@ func TestRemovedNode(t *testing.T) {
 		t.Errorf("a removed node was accepted: %v", err)
 	}
 	csr := must(pki.NewCSR(lost.key, "anything", nil, nil))
-	if _, err := lost.cluster.Renew(t.Context(), &wherryv1.RenewRequest{Csr: csr}); !errors.Is(err, apierr.ErrUnauthorized) {
+	if _, err := lost.cluster.Renew(t.Context(), &internalv1.RenewRequest{Csr: csr}); !errors.Is(err, apierr.ErrUnauthorized) {
 		t.Errorf("a removed node renews: %v", err)
 	}
 	if _, there := must(b.store.Snapshot(t.Context(), store.At{})).Get(api.Key{Resource: "nodes", Name: "n1"}); there {
@@ -200,7 +201,7 @@ func TestRemovedMemberJoinsAsNode(t *testing.T) {
 	}
 	old := b.with(lost.key, r.GetCertificate())
 	renew := func() error {
-		_, err := old.Renew(t.Context(), &wherryv1.RenewRequest{Csr: lost.req.GetCsr()})
+		_, err := old.Renew(t.Context(), &internalv1.RenewRequest{Csr: lost.req.GetCsr()})
 		return err
 	}
 	if err := renew(); err != nil {
@@ -230,7 +231,7 @@ func TestRemovedMemberJoinsAsNode(t *testing.T) {
 	}
 	// A certificate that the CA signed is not enough: the key must be pinned.
 	forged := b.as(pki.MemberRequest("c9", nil, nil))
-	if _, err := forged.Enter(t.Context(), &wherryv1.EnterRequest{Level: 1, Address: "192.0.2.66:7443"}); !errors.Is(err,
+	if _, err := forged.Enter(t.Context(), &internalv1.EnterRequest{Level: 1, Address: "192.0.2.66:7443"}); !errors.Is(err,
 		apierr.ErrUnauthorized) {
 		t.Errorf("a member whose key is not pinned was added: %v", err)
 	}
@@ -247,7 +248,7 @@ func TestIdentify(t *testing.T) {
 		t.Fatal(err)
 	}
 	who := func(certificate []byte) (string, error) {
-		u, err := asks.cluster.Identify(t.Context(), &wherryv1.IdentifyRequest{Certificate: certificate})
+		u, err := asks.cluster.Identify(t.Context(), &internalv1.IdentifyRequest{Certificate: certificate})
 		return u.GetUser(), err
 	}
 	if user, err := who(r.GetCertificate()); err != nil || user != "system:node:n2" {
@@ -271,7 +272,7 @@ func TestIdentify(t *testing.T) {
 	}
 	joe := b.as(pki.Request{User: "joe", Groups: []string{"staff"}})
 	if _, err := joe.Identify(t.Context(),
-		&wherryv1.IdentifyRequest{Certificate: r.GetCertificate()}); !errors.Is(err, apierr.ErrForbidden) {
+		&internalv1.IdentifyRequest{Certificate: r.GetCertificate()}); !errors.Is(err, apierr.ErrForbidden) {
 		t.Errorf("a user asks whose a certificate is: %v", err)
 	}
 }

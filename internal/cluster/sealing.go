@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/seal"
@@ -228,7 +228,7 @@ func (s *Server) RotateSealingKey(ctx context.Context, _ *wherryv1.RotateSealing
 		all := s.cfg.Keyring.Keys()
 		id := all[len(all)-1].ID()
 		s.cfg.Log.Info("sealing key rotated", "key", id)
-		return &wherryv1.RotateSealingKeyResponse{Key: id}, nil
+		return &wherryv1.RotateSealingKeyResponse{Key: int32(id)}, nil
 	}
 	return nil, apierr.ServerTimeout("members", "rotate", 0)
 }

@@ -17,7 +17,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -116,7 +117,7 @@ func keyringOf(t *testing.T, j joiner) *cluster.Keyring {
 	return cluster.NewKeyring(must(key.ECDH()), must(pki.KeyHash(key.Public())))
 }
 
-func memberOf(r *wherryv1.JoinResponse) raftstore.Member {
+func memberOf(r *internalv1.JoinResponse) raftstore.Member {
 	return raftstore.Member{ID: r.GetMemberId(), Address: "127.0.0.1:2", Voter: true}
 }
 
@@ -223,7 +224,7 @@ func TestRotation(t *testing.T) {
 	key := b.secret("a", "value-1")
 	for want := uint32(2); want <= 4; want++ {
 		r, err := b.admin().RotateSealingKey(t.Context(), &wherryv1.RotateSealingKeyRequest{})
-		if err != nil || r.GetKey() != want {
+		if err != nil || uint32(r.GetKey()) != want {
 			t.Fatalf("key %d, %v", r.GetKey(), err)
 		}
 		b.keep(func() bool {

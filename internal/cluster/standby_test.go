@@ -13,7 +13,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -26,7 +27,7 @@ import (
 const secondAddress = "192.0.2.9:7443"
 
 // enter joins a member and lets it enter. It returns the member's ID and client.
-func (b *bed) enter(name string, standby bool) (string, wherryv1.ClusterClient) {
+func (b *bed) enter(name string, standby bool) (string, client) {
 	b.t.Helper()
 	token := b.token(asMember, 0)
 	j := newJoiner(token, asMember, name)
@@ -36,14 +37,14 @@ func (b *bed) enter(name string, standby bool) (string, wherryv1.ClusterClient) 
 		b.t.Errorf("the answer to standby=%v is %v", standby, r.GetStandby())
 	}
 	c := b.with(j.key, r.GetCertificate())
-	must(c.Enter(b.t.Context(), &wherryv1.EnterRequest{Level: 1, Address: secondAddress}))
+	must(c.Enter(b.t.Context(), &internalv1.EnterRequest{Level: 1, Address: secondAddress}))
 	return r.GetMemberId(), c
 }
 
 // hasRole checks the role of the last member.
 func (b *bed) hasRole(when string, standby bool) {
 	b.t.Helper()
-	all := must(b.admin().Members(b.t.Context(), &wherryv1.MembersRequest{})).GetMembers()
+	all := must(b.admin().ListMembers(b.t.Context(), &wherryv1.ListMembersRequest{})).GetMembers()
 	if m := all[len(all)-1]; m.GetStandby() != standby || m.GetVoter() == standby {
 		b.t.Errorf("%s: the member is %v, want standby=%v", when, m, standby)
 	}
@@ -58,9 +59,9 @@ func TestStandbyGetsNoVoteByItself(t *testing.T) {
 	b := newBed(t)
 	_, c := b.enter("c2", true)
 	b.hasRole("after the join", true)
-	must(c.Enter(t.Context(), &wherryv1.EnterRequest{Level: 1, Address: secondAddress}))
+	must(c.Enter(t.Context(), &internalv1.EnterRequest{Level: 1, Address: secondAddress}))
 	b.hasRole("after entering again", true)
-	must(c.Enter(t.Context(), &wherryv1.EnterRequest{Level: 1, Address: secondAddress, MemberId: "c2-new"}))
+	must(c.Enter(t.Context(), &internalv1.EnterRequest{Level: 1, Address: secondAddress, MemberId: "c2-new"}))
 	b.hasRole("after a rebuild", true)
 
 	if err := b.setStandby("c2-new", false); !errors.Is(err, apierr.ErrConflict) {
@@ -82,7 +83,7 @@ func TestStandbyGetsNoVoteByItself(t *testing.T) {
 		if err := b.setStandby("c2-new", standby); err != nil {
 			t.Fatal(err)
 		}
-		must(c.Enter(t.Context(), &wherryv1.EnterRequest{Level: 1, Address: secondAddress}))
+		must(c.Enter(t.Context(), &internalv1.EnterRequest{Level: 1, Address: secondAddress}))
 		b.hasRole("after SetStandby", standby)
 	}
 }
@@ -95,7 +96,7 @@ func TestStandbyIsTheSecondOfTwo(t *testing.T) {
 	j.req.Standby = true
 	_, joinErr := b.join(token, j)
 	_, checkErr := b.admin().CheckJoin(t.Context(),
-		&wherryv1.CheckJoinRequest{Token: token.Presented(), Role: asMember, Name: "c3", Level: 1, Standby: true})
+		&internalv1.CheckJoinRequest{Token: token.Presented(), Role: asMember, Name: "c3", Level: 1, Standby: true})
 	id, _ := b.enter("c3", false)
 	for _, err := range []error{joinErr, checkErr, b.setStandby(id, true)} {
 		if !errors.Is(err, apierr.ErrConflict) || !strings.Contains(err.Error(), "exactly two members") {
@@ -113,8 +114,8 @@ func TestStandbyIsTheSecondOfTwo(t *testing.T) {
 func TestMembersShowLeadLast(t *testing.T) {
 	b := newBed(t)
 	b.enter("c2", false)
-	b.raft.versions = map[string]*wherryv1.VersionResponse{secondAddress: {LeadsLast: true}}
-	all := must(b.admin().Members(t.Context(), &wherryv1.MembersRequest{})).GetMembers()
+	b.raft.versions = map[string]*internalv1.VersionResponse{secondAddress: {LeadsLast: true}}
+	all := must(b.admin().ListMembers(t.Context(), &wherryv1.ListMembersRequest{})).GetMembers()
 	if all[0].GetLeadsLast() || !all[1].GetLeadsLast() {
 		t.Errorf("members: %v", all)
 	}
@@ -223,7 +224,7 @@ func TestTakeoverRevokesTheVotersNode(t *testing.T) {
 		}
 		return nil
 	})
-	check := &wherryv1.CheckJoinRequest{
+	check := &internalv1.CheckJoinRequest{
 		Token: replacing(asMember).Presented(), Role: asMember, Name: "c2", Node: true, Replace: true, Standby: true, Level: 1,
 	}
 	if r, err := b.admin().CheckJoin(ctx, check); err != nil || !r.GetStandby() {

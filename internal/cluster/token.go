@@ -4,9 +4,10 @@ import (
 	"context"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
@@ -31,12 +32,12 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 	if err != nil {
 		return nil, err
 	}
-	life := time.Duration(r.GetTtlSeconds()) * time.Second
-	if r.GetTtlSeconds() == 0 {
-		life = tokenLife
+	life := tokenLife
+	if r.GetTtl() != nil {
+		life = r.GetTtl().AsDuration()
 	}
 	if life < tokenMinLife || life > tokenMaxLife {
-		return nil, apierr.BadRequest("ttl_seconds: %d: must be 60 (a minute) to 31536000 (a year), or 0 for 24 hours", r.GetTtlSeconds())
+		return nil, apierr.BadField("ttl", "%s: must be a minute to a year, or absent for 24 hours", life)
 	}
 	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
@@ -70,7 +71,7 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 	}
 	s.cfg.Log.Info("join token created", "user", u.Name, "token", stored.ID, "role", role, "expires", stored.Expires,
 		"replace", stored.Replace)
-	return &wherryv1.CreateTokenResponse{Token: token.String(), Expires: stored.Expires.UTC().Format(time.RFC3339)}, nil
+	return &wherryv1.CreateTokenResponse{Token: token.String(), ExpireTime: prototime.Stamp(stored.Expires)}, nil
 }
 
 // tokens returns the valid join tokens, and the changes that delete the expired tokens.
@@ -108,7 +109,7 @@ func (s *Server) ListTokens(ctx context.Context, _ *wherryv1.ListTokensRequest) 
 		if t.Role == pki.Member {
 			role = wherryv1.Role_ROLE_CONTROL
 		}
-		resp.Tokens = append(resp.Tokens, &wherryv1.JoinToken{Id: t.ID, Role: role, Expires: t.Expires.UTC().Format(time.RFC3339),
+		resp.Tokens = append(resp.Tokens, &wherryv1.JoinToken{Id: t.ID, Role: role, ExpireTime: prototime.Stamp(t.Expires),
 			Replace: t.Replace})
 	}
 	return resp, nil

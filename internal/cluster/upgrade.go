@@ -12,7 +12,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/level"
@@ -37,8 +38,8 @@ func checkLevel(snap *store.Snapshot, announced uint32) error {
 	return nil
 }
 
-// Version implements wherryv1.ClusterServer.
-func (s *Server) Version(ctx context.Context, _ *wherryv1.VersionRequest) (*wherryv1.VersionResponse, error) {
+// Version implements internalv1.MembershipServer.
+func (s *Server) Version(ctx context.Context, _ *internalv1.VersionRequest) (*internalv1.VersionResponse, error) {
 	p, err := s.cfg.Peer(ctx)
 	if err != nil {
 		return nil, apierr.New(apierr.ErrUnauthorized, "%w", err)
@@ -50,8 +51,8 @@ func (s *Server) Version(ctx context.Context, _ *wherryv1.VersionRequest) (*wher
 }
 
 // OwnVersion describes this member.
-func (s *Server) OwnVersion() *wherryv1.VersionResponse {
-	r := &wherryv1.VersionResponse{Version: version.String(s.cfg.Version), Level: uint32(level.Newest),
+func (s *Server) OwnVersion() *internalv1.VersionResponse {
+	r := &internalv1.VersionResponse{Version: version.String(s.cfg.Version), Level: uint32(level.Newest),
 		DataLevel: uint32(s.cfg.DataLevel()), Time: s.cfg.Now().Unix(), LeadsLast: s.cfg.LeadsLast}
 	if s.cfg.Authentication != nil {
 		r.AuthenticationInvalid, r.IssuerFailure = s.cfg.Authentication()
@@ -62,31 +63,38 @@ func (s *Server) OwnVersion() *wherryv1.VersionResponse {
 	return r
 }
 
-// Upgrade implements wherryv1.ClusterServer.
-func (s *Server) Upgrade(ctx context.Context, r *wherryv1.UpgradeRequest) (*wherryv1.UpgradeResponse, error) {
+// GetVersions implements wherryv1.ClusterServer.
+func (s *Server) GetVersions(ctx context.Context, _ *wherryv1.GetVersionsRequest) (*wherryv1.GetVersionsResponse, error) {
+	if _, err := s.master(ctx, "read the cluster's versions"); err != nil {
+		return nil, err
+	}
+	_, versions, err := s.survey.programs(ctx)
+	if err != nil {
+		return nil, err
+	}
+	survey(versions)
+	return versions, nil
+}
+
+// FinishUpgrade implements wherryv1.ClusterServer.
+func (s *Server) FinishUpgrade(ctx context.Context, r *wherryv1.FinishUpgradeRequest) (*wherryv1.FinishUpgradeResponse, error) {
 	u, err := s.master(ctx, "upgrade the cluster")
 	if err != nil {
 		return nil, err
 	}
-	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+	snap, versions, err := s.survey.programs(ctx)
 	if err != nil {
 		return nil, err
 	}
-	resp := &wherryv1.UpgradeResponse{Level: uint32(snap.Level())}
-	if resp.Members, _, err = s.survey.versions(ctx, snap); err != nil {
-		return nil, err
-	}
-	if resp.Nodes, err = nodeVersions(snap); err != nil {
-		return nil, err
-	}
-	newest, old := survey(resp)
-	if !r.GetFinish() {
-		return resp, nil
-	}
+	newest, old := survey(versions)
 	if len(old) > 0 {
 		return nil, apierr.New(apierr.ErrConflict,
 			"the upgrade to level %d cannot be finished: %s; upgrade them, or remove them from the cluster",
 			newest, strings.Join(old, ", "))
+	}
+	resp := &wherryv1.FinishUpgradeResponse{Level: int32(newest)}
+	if r.GetValidateOnly() {
+		return resp, nil
 	}
 	if newest > snap.Level() {
 		_, err := s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{snap.RaiseLevel(newest)}})
@@ -95,16 +103,14 @@ func (s *Server) Upgrade(ctx context.Context, r *wherryv1.UpgradeRequest) (*wher
 		} else if err != nil {
 			return nil, err
 		}
-		resp.Level = uint32(newest)
-		resp.Possible = uint32(newest)
 		s.cfg.Log.Info("the cluster's level was raised; older versions can no longer be used", "user", u.Name, "level", newest)
 	}
 	return resp, s.survey.marked(ctx, newest)
 }
 
-// survey sets r.Possible. It returns the highest level that any member supports, and describes the
+// survey sets r.PossibleLevel. It returns the highest level that any member supports, and describes the
 // members and nodes that do not support that level.
-func survey(r *wherryv1.UpgradeResponse) (newest level.Level, old []string) {
+func survey(r *wherryv1.GetVersionsResponse) (newest level.Level, old []string) {
 	newest = level.Level(r.GetLevel())
 	for _, m := range r.GetMembers() {
 		newest = max(newest, level.Level(m.GetLevel()))
@@ -126,7 +132,7 @@ func survey(r *wherryv1.UpgradeResponse) (newest level.Level, old []string) {
 	for _, n := range r.GetNodes() {
 		check("node", n)
 	}
-	r.Possible = max(r.GetLevel(), uint32(possible))
+	r.PossibleLevel = max(r.GetLevel(), int32(possible))
 	return newest, old
 }
 
@@ -135,8 +141,8 @@ type versionSurvey struct {
 	store        store.Store
 	members      Members
 	self         string
-	own          func() *wherryv1.VersionResponse
-	fetchVersion func(ctx context.Context, address string) (*wherryv1.VersionResponse, error)
+	own          func() *internalv1.VersionResponse
+	fetchVersion func(ctx context.Context, address string) (*internalv1.VersionResponse, error)
 	log          *slog.Logger
 }
 
@@ -149,7 +155,7 @@ func (s *versionSurvey) versions(
 		return nil, 0, err
 	}
 	members := s.members.Members()
-	answers := make([]*wherryv1.VersionResponse, len(members))
+	answers := make([]*internalv1.VersionResponse, len(members))
 	var asked sync.WaitGroup
 	for i, m := range members {
 		asked.Go(func() { answers[i] = s.versionOf(ctx, m.ID, m.Address) })
@@ -159,14 +165,14 @@ func (s *versionSurvey) versions(
 	for i, m := range members {
 		name := names[m.ID].Name
 		name = cmp.Or(name, m.ID)
-		list = append(list, &wherryv1.ProgramVersion{Name: name, Version: answers[i].GetVersion(), Level: answers[i].GetLevel()})
+		list = append(list, &wherryv1.ProgramVersion{Name: name, Version: answers[i].GetVersion(), Level: int32(answers[i].GetLevel())})
 		data = min(data, level.Level(answers[i].GetDataLevel()))
 	}
 	return list, data, nil
 }
 
 // versionOf returns nil if the member does not answer.
-func (s *versionSurvey) versionOf(ctx context.Context, id, address string) *wherryv1.VersionResponse {
+func (s *versionSurvey) versionOf(ctx context.Context, id, address string) *internalv1.VersionResponse {
 	if id == s.self {
 		return s.own()
 	}
@@ -189,7 +195,7 @@ func nodeVersions(snap *store.Snapshot) ([]*wherryv1.ProgramVersion, error) {
 			return nil, err
 		}
 		list = append(list, &wherryv1.ProgramVersion{
-			Name: n.Name, Version: n.Status.NodeInfo.KubeletVersion, Level: uint32(level.Parse(n.Annotations[level.Annotation])),
+			Name: n.Name, Version: n.Status.NodeInfo.KubeletVersion, Level: int32(level.Parse(n.Annotations[level.Annotation])),
 		})
 	}
 	return list, nil
@@ -216,4 +222,18 @@ func (s *versionSurvey) marked(ctx context.Context, l level.Level) error {
 		case <-time.After(markInterval):
 		}
 	}
+}
+
+// programs returns the current state, and the versions of all members and nodes.
+func (v *versionSurvey) programs(ctx context.Context) (*store.Snapshot, *wherryv1.GetVersionsResponse, error) {
+	snap, err := v.store.Snapshot(ctx, store.At{Level: store.Linearizable})
+	if err != nil {
+		return nil, nil, err
+	}
+	resp := &wherryv1.GetVersionsResponse{Level: int32(snap.Level())}
+	if resp.Members, _, err = v.versions(ctx, snap); err != nil {
+		return nil, nil, err
+	}
+	resp.Nodes, err = nodeVersions(snap)
+	return snap, resp, err
 }

@@ -8,7 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/level"
@@ -28,9 +29,9 @@ func TestUpgrade(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	show := func() *wherryv1.UpgradeResponse {
+	show := func() *wherryv1.GetVersionsResponse {
 		t.Helper()
-		r, err := b.admin().Upgrade(t.Context(), &wherryv1.UpgradeRequest{})
+		r, err := b.admin().GetVersions(t.Context(), &wherryv1.GetVersionsRequest{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -38,7 +39,7 @@ func TestUpgrade(t *testing.T) {
 	}
 	refused := func(names ...string) {
 		t.Helper()
-		_, err := b.admin().Upgrade(t.Context(), &wherryv1.UpgradeRequest{Finish: true})
+		_, err := b.admin().FinishUpgrade(t.Context(), &wherryv1.FinishUpgradeRequest{})
 		if !errors.Is(err, apierr.ErrConflict) {
 			t.Fatalf("finished: %v", err)
 		}
@@ -47,14 +48,14 @@ func TestUpgrade(t *testing.T) {
 				t.Errorf("refused with %q, want %q in it", err, name)
 			}
 		}
-		if got := show(); got.GetLevel() != old || got.GetPossible() != old {
-			t.Errorf("level %d, possible %d; want %d", got.GetLevel(), got.GetPossible(), old)
+		if got := show(); got.GetLevel() != int32(old) || got.GetPossibleLevel() != int32(old) {
+			t.Errorf("level %d, possible %d; want %d", got.GetLevel(), got.GetPossibleLevel(), old)
 		}
 	}
 	refused("controld c2-0 does not respond", "node n1 supports only level 1")
-	b.raft.versions = map[string]*wherryv1.VersionResponse{c2: {Level: old, DataLevel: old}}
+	b.raft.versions = map[string]*internalv1.VersionResponse{c2: {Level: old, DataLevel: old}}
 	refused("controld c2-0 supports only level 1", "node n1 supports only level 1")
-	b.raft.versions = map[string]*wherryv1.VersionResponse{c2: {Version: "v2", Level: newest, DataLevel: newest}}
+	b.raft.versions = map[string]*internalv1.VersionResponse{c2: {Version: "v2", Level: newest, DataLevel: newest}}
 	refused("node n1 supports only level 1")
 
 	upgraded := n1.DeepCopyObject().(*corev1.Node)
@@ -62,12 +63,12 @@ func TestUpgrade(t *testing.T) {
 	if _, err := root.Update(t.Context(), upgraded); err != nil {
 		t.Fatal(err)
 	}
-	if got := show(); got.GetLevel() != old || got.GetPossible() != newest {
-		t.Errorf("level %d, possible %d; want %d and %d", got.GetLevel(), got.GetPossible(), old, newest)
+	if got := show(); got.GetLevel() != int32(old) || got.GetPossibleLevel() != int32(newest) {
+		t.Errorf("level %d, possible %d; want %d and %d", got.GetLevel(), got.GetPossibleLevel(), old, newest)
 	}
 	for range 2 { // the second time there is nothing left to do
-		r, err := b.admin().Upgrade(t.Context(), &wherryv1.UpgradeRequest{Finish: true})
-		if err != nil || r.GetLevel() != newest {
+		r, err := b.admin().FinishUpgrade(t.Context(), &wherryv1.FinishUpgradeRequest{})
+		if err != nil || r.GetLevel() != int32(newest) {
 			t.Fatalf("finished: %v, %v", r, err)
 		}
 	}
@@ -82,7 +83,7 @@ func TestUpgrade(t *testing.T) {
 		t.Errorf("a node joined: %v, %v", r, err)
 	}
 	member := b.as(pki.MemberRequest("c3", []string{"c3"}, nil))
-	if _, err := member.Upgrade(t.Context(), &wherryv1.UpgradeRequest{}); !errors.Is(err, apierr.ErrForbidden) &&
+	if _, err := member.GetVersions(t.Context(), &wherryv1.GetVersionsRequest{}); !errors.Is(err, apierr.ErrForbidden) &&
 		!errors.Is(err, apierr.ErrUnauthorized) {
 		t.Errorf("a member may finish the upgrade: %v", err)
 	}

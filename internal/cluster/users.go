@@ -4,23 +4,38 @@ import (
 	"context"
 	"errors"
 	"regexp"
-	"slices"
-	"time"
 
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/uuid"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
 // userName allows no colon, which all names of the cluster's components and service accounts contain.
 const userName = `^[a-z0-9][a-z0-9._@-]{0,62}$`
+
+// userRoles has the name of the ClusterRole for each role.
+var userRoles = map[wherryv1.UserRole]string{
+	wherryv1.UserRole_USER_ROLE_VIEW:  "view",
+	wherryv1.UserRole_USER_ROLE_EDIT:  "edit",
+	wherryv1.UserRole_USER_ROLE_ADMIN: "admin",
+}
+
+func userRole(clusterRole string) wherryv1.UserRole {
+	for role, name := range userRoles {
+		if name == clusterRole {
+			return role
+		}
+	}
+	return wherryv1.UserRole_USER_ROLE_UNSPECIFIED
+}
 
 // AddUser implements wherryv1.ClusterServer. It stores the user before the binding, so that an interrupted call leaves no grant
 // that ListUsers does not show.
@@ -30,7 +45,7 @@ func (s *Server) AddUser(ctx context.Context, r *wherryv1.AddUserRequest) (*wher
 		return nil, err
 	}
 	u := authn.LocalUser{
-		Name: r.GetName(), UID: string(uuid.NewUUID()), Role: r.GetRole(), Namespace: r.GetNamespace(), Added: s.cfg.Now().UTC(),
+		Name: r.GetName(), UID: string(uuid.NewUUID()), Role: userRoles[r.GetRole()], Namespace: r.GetNamespace(), Added: s.cfg.Now().UTC(),
 	}
 	switch {
 	case !regexp.MustCompile(userName).MatchString(u.Name):
@@ -38,8 +53,8 @@ func (s *Server) AddUser(ctx context.Context, r *wherryv1.AddUserRequest) (*wher
 			"and begin with a letter or digit", u.Name)
 	case u.Name == pki.AdminUser:
 		return nil, apierr.BadRequest("name: %q is the user of the administrator's kubeconfig; choose another name", u.Name)
-	case !slices.Contains([]string{"view", "edit", "admin"}, u.Role):
-		return nil, apierr.BadRequest("role: %q: must be view, edit or admin", u.Role)
+	case u.Role == "":
+		return nil, apierr.BadField("role", "must be view, edit or admin")
 	}
 	token, write, err := u.Issue()
 	if err != nil {
@@ -110,7 +125,8 @@ func (s *Server) ListUsers(ctx context.Context, _ *wherryv1.ListUsersRequest) (*
 		}
 		_, bound := snap.Get(bindingKey(u))
 		resp.Users = append(resp.Users,
-			&wherryv1.LocalUser{Name: u.Name, Role: u.Role, Namespace: u.Namespace, Added: u.Added.Format(time.RFC3339), Bound: bound})
+			&wherryv1.LocalUser{Name: u.Name, Role: userRole(u.Role), Namespace: u.Namespace, CreateTime: prototime.Stamp(u.Added),
+				Bound: bound})
 	}
 	return resp, nil
 }

@@ -15,7 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/tools/clientcmd"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
@@ -115,7 +115,7 @@ func (u *unattended) check() {
 }
 
 // client calls the member with the administrator's kubeconfig.
-func (u *unattended) client() wherryv1.ClusterClient {
+func (u *unattended) client() client {
 	admin, _ := u.credentials()
 	return u.withUser(admin.PrivateKey.(crypto.Signer), admin.Leaf.Raw)
 }

@@ -16,7 +16,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
@@ -83,7 +83,7 @@ type replicaCalls struct {
 	nodes []string
 }
 
-func (c *replicaCalls) Client(node string) wherryv1.NodeClient {
+func (c *replicaCalls) Client(node string) internalv1.NodeClient {
 	return replicaDisk{calls: c, node: node}
 }
 
@@ -100,21 +100,21 @@ func (c *replicaCalls) discard(node string) {
 }
 
 type replicaDisk struct {
-	wherryv1.NodeClient
+	internalv1.NodeClient
 	calls *replicaCalls
 	node  string
 }
 
 func (d replicaDisk) DiscardVolume(
-	context.Context, *wherryv1.DiscardVolumeRequest, ...grpc.CallOption,
-) (*wherryv1.DiscardVolumeResponse, error) {
+	context.Context, *internalv1.DiscardVolumeRequest, ...grpc.CallOption,
+) (*internalv1.DiscardVolumeResponse, error) {
 	d.calls.discard(d.node)
-	return &wherryv1.DiscardVolumeResponse{}, nil
+	return &internalv1.DiscardVolumeResponse{}, nil
 }
 
 func (d replicaDisk) ReadVolume(
-	context.Context, *wherryv1.ReadVolumeRequest, ...grpc.CallOption,
-) (wherryv1.Node_ReadVolumeClient, error) {
+	context.Context, *internalv1.ReadVolumeRequest, ...grpc.CallOption,
+) (internalv1.Node_ReadVolumeClient, error) {
 	if d.calls.mounted.Load() {
 		return nil, apierr.ErrConflict
 	}

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
@@ -38,7 +38,7 @@ func newSnapshotDisks() *snapshotDisks {
 }
 
 // Client implements volumesnapshot.Nodes.
-func (d *snapshotDisks) Client(node string) wherryv1.NodeClient {
+func (d *snapshotDisks) Client(node string) internalv1.NodeClient {
 	return snapshotDisk{disks: d, node: node}
 }
 
@@ -57,7 +57,7 @@ func (d *snapshotDisks) stored() string {
 }
 
 type snapshotDisk struct {
-	wherryv1.NodeClient
+	internalv1.NodeClient
 	disks *snapshotDisks
 	node  string
 }
@@ -87,21 +87,21 @@ func (n snapshotDisk) work(ctx context.Context) error {
 	}
 }
 
-func describeSnapshot(handle string) *wherryv1.NodeSnapshot {
-	return &wherryv1.NodeSnapshot{
+func describeSnapshot(handle string) *internalv1.NodeSnapshot {
+	return &internalv1.NodeSnapshot{
 		Handle: handle, ClaimNamespace: "default", ClaimName: "data", TimeUnixNano: time.Now().UnixNano(), SizeBytes: 1 << 30,
 		UsedBytes: 100 << 20,
 	}
 }
 
 func (n snapshotDisk) TakeSnapshot(
-	ctx context.Context, r *wherryv1.TakeSnapshotRequest, _ ...grpc.CallOption,
-) (*wherryv1.TakeSnapshotResponse, error) {
+	ctx context.Context, r *internalv1.TakeSnapshotRequest, _ ...grpc.CallOption,
+) (*internalv1.TakeSnapshotResponse, error) {
 	n.disks.locked(func() { n.disks.takes++ })
 	if err := n.work(ctx); err != nil {
 		return nil, err
 	}
-	return &wherryv1.TakeSnapshotResponse{Snapshot: describeSnapshot(r.GetHandle())}, n.call(func(d *snapshotDisks) error {
+	return &internalv1.TakeSnapshotResponse{Snapshot: describeSnapshot(r.GetHandle())}, n.call(func(d *snapshotDisks) error {
 		var v corev1.PersistentVolume
 		if err := api.FromAny(r.GetVolume(), &v); err != nil {
 			return err
@@ -114,9 +114,9 @@ func (n snapshotDisk) TakeSnapshot(
 }
 
 func (n snapshotDisk) DeleteSnapshot(
-	_ context.Context, r *wherryv1.DeleteSnapshotRequest, _ ...grpc.CallOption,
-) (*wherryv1.DeleteSnapshotResponse, error) {
-	return &wherryv1.DeleteSnapshotResponse{}, n.call(func(d *snapshotDisks) error {
+	_ context.Context, r *internalv1.DeleteSnapshotRequest, _ ...grpc.CallOption,
+) (*internalv1.DeleteSnapshotResponse, error) {
+	return &internalv1.DeleteSnapshotResponse{}, n.call(func(d *snapshotDisks) error {
 		delete(d.snapshots, n.node+"/"+r.GetHandle())
 		return nil
 	})
@@ -138,13 +138,13 @@ func (a *answers[T]) Recv() (*T, error) {
 }
 
 func (n snapshotDisk) ListSnapshots(
-	context.Context, *wherryv1.ListSnapshotsRequest, ...grpc.CallOption,
-) (wherryv1.Node_ListSnapshotsClient, error) {
-	stream := &answers[wherryv1.ListSnapshotsResponse]{}
+	context.Context, *internalv1.ListSnapshotsRequest, ...grpc.CallOption,
+) (internalv1.Node_ListSnapshotsClient, error) {
+	stream := &answers[internalv1.ListSnapshotsResponse]{}
 	return stream, n.call(func(d *snapshotDisks) error {
 		for key := range d.snapshots {
 			if handle, here := strings.CutPrefix(key, n.node+"/"); here {
-				stream.left = append(stream.left, &wherryv1.ListSnapshotsResponse{Snapshot: describeSnapshot(handle)})
+				stream.left = append(stream.left, &internalv1.ListSnapshotsResponse{Snapshot: describeSnapshot(handle)})
 			}
 		}
 		return nil
@@ -152,12 +152,12 @@ func (n snapshotDisk) ListSnapshots(
 }
 
 func (n snapshotDisk) ReadVolume(
-	ctx context.Context, r *wherryv1.ReadVolumeRequest, _ ...grpc.CallOption,
-) (wherryv1.Node_ReadVolumeClient, error) {
+	ctx context.Context, r *internalv1.ReadVolumeRequest, _ ...grpc.CallOption,
+) (internalv1.Node_ReadVolumeClient, error) {
 	if err := n.work(ctx); err != nil {
 		return nil, err
 	}
-	stream := &answers[wherryv1.ReadVolumeResponse]{}
+	stream := &answers[internalv1.ReadVolumeResponse]{}
 	return stream, n.call(func(d *snapshotDisks) error {
 		data, has := d.volumes[n.node+"/"+r.GetName()]
 		if r.GetSnapshot() != "" {
@@ -166,7 +166,7 @@ func (n snapshotDisk) ReadVolume(
 		if !has {
 			return apierr.NotFound(pvs, r.GetName())
 		}
-		stream.left = []*wherryv1.ReadVolumeResponse{{}, {Data: []byte(data)}}
+		stream.left = []*internalv1.ReadVolumeResponse{{}, {Data: []byte(data)}}
 		return nil
 	})
 }
@@ -179,7 +179,7 @@ type volumeUpload struct {
 	data   []byte
 }
 
-func (u *volumeUpload) Send(m *wherryv1.WriteVolumeRequest) error {
+func (u *volumeUpload) Send(m *internalv1.WriteVolumeRequest) error {
 	u.data = append(u.data, m.GetData()...)
 	if m.GetVolume() == nil {
 		return nil
@@ -187,21 +187,21 @@ func (u *volumeUpload) Send(m *wherryv1.WriteVolumeRequest) error {
 	return api.FromAny(m.GetVolume(), &u.volume)
 }
 
-func (u *volumeUpload) CloseAndRecv() (*wherryv1.WriteVolumeResponse, error) {
-	return &wherryv1.WriteVolumeResponse{}, u.disk.call(func(d *snapshotDisks) error {
+func (u *volumeUpload) CloseAndRecv() (*internalv1.WriteVolumeResponse, error) {
+	return &internalv1.WriteVolumeResponse{}, u.disk.call(func(d *snapshotDisks) error {
 		d.volumes[u.disk.node+"/"+u.volume.Name] = string(u.data)
 		return nil
 	})
 }
 
-func (n snapshotDisk) WriteVolume(context.Context, ...grpc.CallOption) (wherryv1.Node_WriteVolumeClient, error) {
+func (n snapshotDisk) WriteVolume(context.Context, ...grpc.CallOption) (internalv1.Node_WriteVolumeClient, error) {
 	return &volumeUpload{disk: n}, nil
 }
 
 func (n snapshotDisk) RevertVolume(
-	_ context.Context, r *wherryv1.RevertVolumeRequest, _ ...grpc.CallOption,
-) (*wherryv1.RevertVolumeResponse, error) {
-	return &wherryv1.RevertVolumeResponse{}, n.call(func(d *snapshotDisks) error {
+	_ context.Context, r *internalv1.RevertVolumeRequest, _ ...grpc.CallOption,
+) (*internalv1.RevertVolumeResponse, error) {
+	return &internalv1.RevertVolumeResponse{}, n.call(func(d *snapshotDisks) error {
 		var v corev1.PersistentVolume
 		if err := api.FromAny(r.GetVolume(), &v); err != nil || slices.Contains(d.reverts, r.GetId()) {
 			return err

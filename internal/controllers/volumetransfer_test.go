@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
@@ -33,24 +33,24 @@ type disks struct {
 	// gone is a node that does not respond.
 	gone string
 	// clients reach the nodes, by name.
-	clients map[string]wherryv1.NodeClient
+	clients map[string]internalv1.NodeClient
 }
 
 func newDisks(t *testing.T, nodes ...string) *disks {
-	d := &disks{data: map[string]string{}, clients: map[string]wherryv1.NodeClient{}}
+	d := &disks{data: map[string]string{}, clients: map[string]internalv1.NodeClient{}}
 	for _, name := range nodes {
-		conn := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterNodeServer(s, nodeDisk{disks: d, node: name}) })
-		d.clients[name] = wherryv1.NewNodeClient(conn)
+		conn := testkit.GRPC(t, func(s *grpc.Server) { internalv1.RegisterNodeServer(s, nodeDisk{disks: d, node: name}) })
+		d.clients[name] = internalv1.NewNodeClient(conn)
 	}
 	return d
 }
 
 // Client implements volumetransfer.Nodes.
-func (d *disks) Client(node string) wherryv1.NodeClient { return d.clients[node] }
+func (d *disks) Client(node string) internalv1.NodeClient { return d.clients[node] }
 
 // nodeDisk serves the volumes of one node.
 type nodeDisk struct {
-	wherryv1.UnimplementedNodeServer
+	internalv1.UnimplementedNodeServer
 	*disks
 	node string
 }
@@ -65,17 +65,17 @@ func (n nodeDisk) access(volume string, use func(key string) error) error {
 	return use(n.node + "/volumes/" + volume)
 }
 
-func (n nodeDisk) ReadVolume(r *wherryv1.ReadVolumeRequest, stream wherryv1.Node_ReadVolumeServer) error {
+func (n nodeDisk) ReadVolume(r *internalv1.ReadVolumeRequest, stream internalv1.Node_ReadVolumeServer) error {
 	return n.access(r.GetName(), func(key string) error {
 		text, ok := n.data[key]
 		if !ok {
 			return apierr.NotFound("persistentvolumes", r.GetName())
 		}
-		return errors.Join(stream.Send(&wherryv1.ReadVolumeResponse{}), stream.Send(&wherryv1.ReadVolumeResponse{Data: []byte(text)}))
+		return errors.Join(stream.Send(&internalv1.ReadVolumeResponse{}), stream.Send(&internalv1.ReadVolumeResponse{Data: []byte(text)}))
 	})
 }
 
-func (n nodeDisk) WriteVolume(stream wherryv1.Node_WriteVolumeServer) error {
+func (n nodeDisk) WriteVolume(stream internalv1.Node_WriteVolumeServer) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err
@@ -90,16 +90,16 @@ func (n nodeDisk) WriteVolume(stream wherryv1.Node_WriteVolumeServer) error {
 			return apierr.Unavailable("the disk is broken")
 		}
 		n.data[key] = string(data)
-		return stream.SendAndClose(&wherryv1.WriteVolumeResponse{})
+		return stream.SendAndClose(&internalv1.WriteVolumeResponse{})
 	})
 }
 
-func (n nodeDisk) DiscardVolume(_ context.Context, r *wherryv1.DiscardVolumeRequest) (*wherryv1.DiscardVolumeResponse, error) {
+func (n nodeDisk) DiscardVolume(_ context.Context, r *internalv1.DiscardVolumeRequest) (*internalv1.DiscardVolumeResponse, error) {
 	var v corev1.PersistentVolume
 	if err := api.FromAny(r.GetVolume(), &v); err != nil {
 		return nil, err
 	}
-	return &wherryv1.DiscardVolumeResponse{}, n.access(v.Name, func(key string) error {
+	return &internalv1.DiscardVolumeResponse{}, n.access(v.Name, func(key string) error {
 		delete(n.data, key)
 		return nil
 	})

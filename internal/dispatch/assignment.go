@@ -3,7 +3,7 @@ package dispatch
 import (
 	"slices"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/image/imports"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
@@ -212,14 +212,14 @@ const maxDelta = 1 << 20
 
 // messages splits a diff into deltas that fit gRPC messages. More is set in every delta but the
 // last.
-func (t *tracker) messages(revision uint64, full bool, d diff) []*wherryv1.Delta {
-	out := []*wherryv1.Delta{{Revision: revision, Full: full}}
+func (t *tracker) messages(revision uint64, full bool, d diff) []*internalv1.Delta {
+	out := []*internalv1.Delta{{Revision: revision, Full: full}}
 	size := 0
-	withRoomFor := func(n int) *wherryv1.Delta {
+	withRoomFor := func(n int) *internalv1.Delta {
 		n += 128
 		if size > 0 && size+n > maxDelta {
 			out[len(out)-1].More = true
-			out = append(out, &wherryv1.Delta{Revision: revision, Full: full})
+			out = append(out, &internalv1.Delta{Revision: revision, Full: full})
 			size = 0
 		}
 		size += n
@@ -228,11 +228,11 @@ func (t *tracker) messages(revision uint64, full bool, d diff) []*wherryv1.Delta
 	for _, r := range d.put {
 		object := t.encoder.Encode(r, t.node)
 		cur := withRoomFor(len(object.GetValue()))
-		cur.Put = append(cur.Put, &wherryv1.NodeObject{Object: object})
+		cur.Put = append(cur.Put, &internalv1.NodeObject{Object: object})
 	}
 	for _, r := range d.remove {
 		cur := withRoomFor(len(r.Namespace) + len(r.Name))
-		cur.Remove = append(cur.Remove, &wherryv1.ObjectName{Resource: r.Resource, Namespace: r.Namespace, Name: r.Name, Uid: r.UID})
+		cur.Remove = append(cur.Remove, &internalv1.ObjectName{Resource: r.Resource, Namespace: r.Namespace, Name: r.Name, Uid: r.UID})
 	}
 	return out
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
@@ -34,14 +34,14 @@ func (e notConnectedError) Unwrap() []error { return []error{e.error, ErrNotConn
 // Client returns the client of a node's service. It holds no resources: each call uses the tunnel of the
 // node's current session. A call waits up to Config.Wait for a session, but fails at once if the node is
 // known to be lost. Errors are those of package apierr. Callers must not trust the answers.
-func (s *Server) Client(node string) wherryv1.NodeClient {
+func (s *Server) Client(node string) internalv1.NodeClient {
 	return s.ClientFor(node, "")
 }
 
 // ClientFor is like Client, for calls that the users of a namespace cause. They count against its share of the
 // node's tunnel.
-func (s *Server) ClientFor(node, namespace string) wherryv1.NodeClient {
-	return wherryv1.NewNodeClient(nodeConn{s, node, namespace})
+func (s *Server) ClientFor(node, namespace string) internalv1.NodeClient {
+	return internalv1.NewNodeClient(nodeConn{s, node, namespace})
 }
 
 // Prepare begins to open the tunnel to a node, if the node has a session, and does not wait. A caller that

@@ -18,7 +18,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
@@ -31,7 +31,7 @@ const patience = time.Minute
 
 // fakeNode serves calls in the tunnels of a session.
 type fakeNode struct {
-	wherryv1.UnimplementedNodeServer
+	internalv1.UnimplementedNodeServer
 	// opened and closed count the tunnels.
 	opened, closed atomic.Int32
 	// disconnect ends the session, but leaves the tunnel open.
@@ -41,7 +41,7 @@ type fakeNode struct {
 }
 
 // HasImage behaves as the reference says.
-func (n *fakeNode) HasImage(ctx context.Context, r *wherryv1.HasImageRequest) (*wherryv1.HasImageResponse, error) {
+func (n *fakeNode) HasImage(ctx context.Context, r *internalv1.HasImageRequest) (*internalv1.HasImageResponse, error) {
 	switch r.GetReference() {
 	case "wait":
 		n.waiting <- ctx
@@ -52,19 +52,19 @@ func (n *fakeNode) HasImage(ctx context.Context, r *wherryv1.HasImageRequest) (*
 	case "unavailable":
 		return nil, status.Error(codes.Unavailable, "the registry is down")
 	case "large answer":
-		return &wherryv1.HasImageResponse{Id: strings.Repeat("x", 5<<20)}, nil
+		return &internalv1.HasImageResponse{Id: strings.Repeat("x", 5<<20)}, nil
 	case "large error":
 		return nil, status.Error(codes.NotFound, strings.Repeat("x", 2<<20))
 	}
-	return &wherryv1.HasImageResponse{Id: r.GetReference()}, nil
+	return &internalv1.HasImageResponse{Id: r.GetReference()}, nil
 }
 
 // Dial echoes.
-func (*fakeNode) Dial(stream wherryv1.Node_DialServer) error {
+func (*fakeNode) Dial(stream internalv1.Node_DialServer) error {
 	for {
 		m, err := stream.Recv()
 		if err == nil {
-			err = stream.Send(&wherryv1.DialResponse{Data: m.GetData()})
+			err = stream.Send(&internalv1.DialResponse{Data: m.GetData()})
 		}
 		if err != nil {
 			return err
@@ -89,7 +89,7 @@ func (m *member) connectNode() *fakeNode {
 	return n
 }
 
-func (n *fakeNode) serveTunnel(ctx context.Context, member wherryv1.NodesClient) {
+func (n *fakeNode) serveTunnel(ctx context.Context, member internalv1.NodesClient) {
 	n.opened.Add(1)
 	defer n.closed.Add(1)
 	ctx, cancel := context.WithCancel(ctx)
@@ -99,9 +99,9 @@ func (n *fakeNode) serveTunnel(ctx context.Context, member wherryv1.NodesClient)
 		return // the test has ended
 	}
 	server := grpc.NewServer(grpc.UnaryInterceptor(apierr.ServerUnary), grpc.WaitForHandlers(true))
-	wherryv1.RegisterNodeServer(server, n)
+	internalv1.RegisterNodeServer(server, n)
 	context.AfterFunc(ctx, server.Stop)
-	send := func(b []byte) error { return stream.Send(&wherryv1.TunnelRequest{Data: b}) }
+	send := func(b []byte) error { return stream.Send(&internalv1.TunnelRequest{Data: b}) }
 	_ = server.Serve(bytestream.Listener(bytestream.NewConn("member", bytestream.Payloads(stream.Recv), send, cancel)))
 }
 
@@ -109,7 +109,7 @@ func (n *fakeNode) serveTunnel(ctx context.Context, member wherryv1.NodesClient)
 func (m *member) call(ctx context.Context, reference string) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	_, err := m.nodes.Client("n1").HasImage(ctx, &wherryv1.HasImageRequest{Reference: reference})
+	_, err := m.nodes.Client("n1").HasImage(ctx, &internalv1.HasImageRequest{Reference: reference})
 	return err
 }
 
@@ -124,8 +124,8 @@ func (n *fakeNode) awaitTunnels(t *testing.T, opened, closed int32) {
 	})
 }
 
-func echo(stream wherryv1.Node_DialClient) error {
-	if err := stream.Send(&wherryv1.DialRequest{Data: []byte("ping")}); err != nil {
+func echo(stream internalv1.Node_DialClient) error {
+	if err := stream.Send(&internalv1.DialRequest{Data: []byte("ping")}); err != nil {
 		return err
 	}
 	_, err := stream.Recv()
@@ -334,7 +334,7 @@ func TestNamespacesShareATunnel(t *testing.T) {
 	}
 	hangUp()
 	testkit.Eventually(t, patience, func() error {
-		_, err := m.nodes.ClientFor("n1", "a").HasImage(t.Context(), &wherryv1.HasImageRequest{})
+		_, err := m.nodes.ClientFor("n1", "a").HasImage(t.Context(), &internalv1.HasImageRequest{})
 		return err
 	})
 }
@@ -383,7 +383,7 @@ func TestLeaveServicesAwaitsIngress(t *testing.T) {
 		}
 	})
 	m.write(&discoveryv1.EndpointSlice{ObjectMeta: meta("web")})
-	_, err := m.node.LeaveServices(t.Context(), &wherryv1.LeaveServicesRequest{PodNamespace: "demo", PodUid: "pod-1"})
+	_, err := m.node.LeaveServices(t.Context(), &internalv1.LeaveServicesRequest{PodNamespace: "demo", PodUid: "pod-1"})
 	want := fmt.Sprintf("demo at %d, n2 present: false", m.store.Mem().Revision())
 	if got := apierr.StatusOf(err).Message; got != want {
 		t.Errorf("got %q, want %q", got, want)

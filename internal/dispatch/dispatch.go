@@ -19,7 +19,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 	"github.com/wherry-project/wherry/internal/store"
@@ -86,9 +86,9 @@ type Config struct {
 	Log  *slog.Logger
 }
 
-// Server implements wherryv1.NodesServer.
+// Server implements internalv1.NodesServer.
 type Server struct {
-	wherryv1.UnimplementedNodesServer
+	internalv1.UnimplementedNodesServer
 	cfg     Config
 	encoder assignment.Encoder // shared by the sessions
 	router  *router

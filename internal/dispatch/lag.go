@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
 
@@ -102,7 +102,7 @@ func (s *Server) Lag(node string) (d time.Duration, cause string, known bool) {
 }
 
 // recordVitals stores what a heartbeat says about the node. It ignores a heartbeat without a time.
-func (l *lag) recordVitals(h *wherryv1.Heartbeat) {
+func (l *lag) recordVitals(h *internalv1.Heartbeat) {
 	if h.GetTime() == 0 || len(h.GetFullClaims()) > assignment.MaxFullClaims {
 		return
 	}

@@ -9,13 +9,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/peer"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // streamFrom is the stream of a session from an address to the member at 192.0.2.1.
 type streamFrom struct {
-	grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]
+	grpc.BidiStreamingServer[internalv1.SessionRequest, internalv1.SessionResponse]
 	address string
 }
 

@@ -5,14 +5,14 @@ import (
 	"fmt"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
-// Relay implements wherryv1.NodesServer: another member reports the heartbeats it received.
-func (s *Server) Relay(ctx context.Context, r *wherryv1.RelayRequest) (*wherryv1.RelayResponse, error) {
+// Relay implements internalv1.NodesServer: another member reports the heartbeats it received.
+func (s *Server) Relay(ctx context.Context, r *internalv1.RelayRequest) (*internalv1.RelayResponse, error) {
 	u, err := s.cfg.Identify(ctx)
 	if err != nil {
 		return nil, err
@@ -30,13 +30,13 @@ func (s *Server) Relay(ctx context.Context, r *wherryv1.RelayRequest) (*wherryv1
 			s.seen[h.GetNode()] = at
 		}
 	}
-	return &wherryv1.RelayResponse{}, nil
+	return &internalv1.RelayResponse{}, nil
 }
 
 // RelayHeartbeats periodically forwards the heartbeats that this member has received to the leader,
 // unless this member leads. It runs until ctx ends. send calls the leader; a failed report is repeated
 // at the next interval.
-func (s *Server) RelayHeartbeats(ctx context.Context, send func(context.Context, *wherryv1.RelayRequest) error) error {
+func (s *Server) RelayHeartbeats(ctx context.Context, send func(context.Context, *internalv1.RelayRequest) error) error {
 	t := time.NewTimer(s.cfg.Heartbeat())
 	defer t.Stop()
 	var reported time.Time
@@ -52,7 +52,7 @@ func (s *Server) RelayHeartbeats(ctx context.Context, send func(context.Context,
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, every)
-		err := send(limited, &wherryv1.RelayRequest{Heard: heard})
+		err := send(limited, &internalv1.RelayRequest{Heard: heard})
 		cancel()
 		if err != nil {
 			s.cfg.Log.Debug("forward heartbeats to the leader failed", "err", err)
@@ -63,13 +63,13 @@ func (s *Server) RelayHeartbeats(ctx context.Context, send func(context.Context,
 }
 
 // seenSince lists the nodes with a heartbeat after reported.
-func (s *Server) seenSince(reported, now time.Time) []*wherryv1.Heard {
+func (s *Server) seenSince(reported, now time.Time) []*internalv1.Heard {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var out []*wherryv1.Heard
+	var out []*internalv1.Heard
 	for node, at := range s.seen {
 		if at.After(reported) {
-			out = append(out, &wherryv1.Heard{Node: node, AgeMillis: now.Sub(at).Milliseconds()})
+			out = append(out, &internalv1.Heard{Node: node, AgeMillis: now.Sub(at).Milliseconds()})
 		}
 	}
 	return out

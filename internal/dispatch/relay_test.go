@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -32,7 +32,7 @@ func TestNodesThatReachOnlyAFollowerAreHeardOf(t *testing.T) {
 		done := make(chan error, 1)
 		fails, sent := 2, 0
 		go func() {
-			done <- follower.RelayHeartbeats(ctx, func(ctx context.Context, r *wherryv1.RelayRequest) error {
+			done <- follower.RelayHeartbeats(ctx, func(ctx context.Context, r *internalv1.RelayRequest) error {
 				fails--
 				if fails >= 0 {
 					return errors.New("cut")
@@ -83,7 +83,7 @@ func TestOnlyMembersRelay(t *testing.T) {
 	s := relayServer(true, api.User{Name: "system:node:n2", Groups: []string{authz.Nodes}})
 	s.Lead()
 	before := s.LastSeen("n1")
-	_, err := s.Relay(t.Context(), &wherryv1.RelayRequest{Heard: []*wherryv1.Heard{{Node: "n1"}}})
+	_, err := s.Relay(t.Context(), &internalv1.RelayRequest{Heard: []*internalv1.Heard{{Node: "n1"}}})
 	if !errors.Is(err, apierr.ErrForbidden) || !s.LastSeen("n1").Equal(before) {
 		t.Errorf("a node relayed: %v", err)
 	}
@@ -95,7 +95,7 @@ func TestARelayNeverSetsBack(t *testing.T) {
 	s.recordHeartbeat("n1")
 	now := s.LastSeen("n1")
 	if _, err := s.Relay(t.Context(),
-		&wherryv1.RelayRequest{Heard: []*wherryv1.Heard{{Node: "n1", AgeMillis: 60000}, {Node: "n2", AgeMillis: -5}}}); err != nil {
+		&internalv1.RelayRequest{Heard: []*internalv1.Heard{{Node: "n1", AgeMillis: 60000}, {Node: "n2", AgeMillis: -5}}}); err != nil {
 		t.Fatal(err)
 	}
 	if !s.LastSeen("n1").Equal(now) {

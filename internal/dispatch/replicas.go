@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/admission"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
@@ -26,8 +26,8 @@ const maxConflicts = 20
 // zero value if the volume has none.
 type replicaEdit func(snap *store.Snapshot, v *corev1.PersistentVolume, node string) (claims.Replication, error)
 
-// ChangeReplica implements wherryv1.NodesServer.
-func (s *Server) ChangeReplica(ctx context.Context, req *wherryv1.ChangeReplicaRequest) (*wherryv1.ChangeReplicaResponse, error) {
+// ChangeReplica implements internalv1.NodesServer.
+func (s *Server) ChangeReplica(ctx context.Context, req *internalv1.ChangeReplicaRequest) (*internalv1.ChangeReplicaResponse, error) {
 	c := replicas.Change{Kind: replicas.Kind(req.GetKind()), Epoch: req.GetEpoch(), Secret: req.GetSecret()}
 	if c.Kind == replicas.Verify {
 		if err := json.Unmarshal(req.GetStored(), &c.Stored); err != nil {
@@ -42,7 +42,7 @@ func (s *Server) ChangeReplica(ctx context.Context, req *wherryv1.ChangeReplicaR
 		return s.recalled(snap, v, req.GetId(), c)
 	}
 	r, err := s.editReplication(ctx, req.GetVolume(), edit)
-	answer := &wherryv1.ChangeReplicaResponse{Conflict: errors.Is(err, replicas.ErrConflict)}
+	answer := &internalv1.ChangeReplicaResponse{Conflict: errors.Is(err, replicas.ErrConflict)}
 	switch {
 	case answer.GetConflict(), errors.Is(err, replicas.ErrRefused), errors.Is(err, replicas.ErrForbidden):
 		answer.Refusal = err.Error()
@@ -117,8 +117,8 @@ func (s *Server) recalled(snap *store.Snapshot, v *corev1.PersistentVolume, id s
 	return r, nil
 }
 
-// ReportReplica implements wherryv1.NodesServer. It ignores a report about a replica that the volume no longer uses.
-func (s *Server) ReportReplica(ctx context.Context, req *wherryv1.ReportReplicaRequest) (*wherryv1.ReportReplicaResponse, error) {
+// ReportReplica implements internalv1.NodesServer. It ignores a report about a replica that the volume no longer uses.
+func (s *Server) ReportReplica(ctx context.Context, req *internalv1.ReportReplicaRequest) (*internalv1.ReportReplicaResponse, error) {
 	var report claims.Report
 	if err := json.Unmarshal(req.GetReport(), &report); err != nil {
 		return nil, apierr.BadRequest("report must be a report as JSON: %v", err)
@@ -137,7 +137,7 @@ func (s *Server) ReportReplica(ctx context.Context, req *wherryv1.ReportReplicaR
 	if _, err := s.editReplication(ctx, req.GetVolume(), edit); err != nil && !errors.Is(err, replicas.ErrConflict) {
 		return nil, err
 	}
-	return &wherryv1.ReportReplicaResponse{}, nil
+	return &internalv1.ReportReplicaResponse{}, nil
 }
 
 // editReplication stores the result of edit for the calling node, and returns that result. It writes again only after a

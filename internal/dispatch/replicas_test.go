@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
@@ -133,9 +133,9 @@ func (c *replicaCluster) json(value any) []byte {
 	return text
 }
 
-func (c *replicaCluster) call(id string, change replicas.Change) (*wherryv1.ChangeReplicaResponse, error) {
+func (c *replicaCluster) call(id string, change replicas.Change) (*internalv1.ChangeReplicaResponse, error) {
 	c.caller = api.User{Name: authz.NodePrefix + change.Node, Groups: []string{authz.Nodes}}
-	return c.nodes.ChangeReplica(c.t.Context(), &wherryv1.ChangeReplicaRequest{
+	return c.nodes.ChangeReplica(c.t.Context(), &internalv1.ChangeReplicaRequest{
 		Volume: "v", Id: id, Kind: string(change.Kind), Epoch: change.Epoch, Secret: change.Secret, Stored: c.json(change.Stored),
 	})
 }
@@ -158,7 +158,7 @@ func (c *replicaCluster) expect(id string, change replicas.Change, refusal strin
 
 func (c *replicaCluster) report(node, id string, report claims.Report) error {
 	c.caller = api.User{Name: authz.NodePrefix + node, Groups: []string{authz.Nodes}}
-	_, err := c.nodes.ReportReplica(c.t.Context(), &wherryv1.ReportReplicaRequest{Volume: "v", Id: id, Report: c.json(report)})
+	_, err := c.nodes.ReportReplica(c.t.Context(), &internalv1.ReportReplicaRequest{Volume: "v", Id: id, Report: c.json(report)})
 	return err
 }
 
@@ -254,7 +254,8 @@ func TestLyingNodes(t *testing.T) {
 			t.Errorf("a third node's report: %v", err)
 		}
 		c.caller = api.User{Name: "a", Groups: []string{authz.Masters}}
-		if _, err := c.nodes.ChangeReplica(t.Context(), &wherryv1.ChangeReplicaRequest{Volume: "v"}); !errors.Is(err, apierr.ErrForbidden) {
+		if _, err := c.nodes.ChangeReplica(t.Context(), &internalv1.ChangeReplicaRequest{Volume: "v"}); !errors.Is(err,
+			apierr.ErrForbidden) {
 			t.Errorf("a user's change: %v", err)
 		}
 		for _, kind := range []replicas.Kind{replicas.Want, replicas.Replace, replicas.Force, replicas.Synced, "Unknown"} {

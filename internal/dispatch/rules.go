@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -110,9 +110,9 @@ func (r *rules) await(ctx context.Context, revision uint64) error {
 	}
 }
 
-// LeaveServices implements wherryv1.NodesServer. It waits until the endpoint slices no longer offer
+// LeaveServices implements internalv1.NodesServer. It waits until the endpoint slices no longer offer
 // the pod, and then until all nodes and all ingressd pods have applied these slices.
-func (s *Server) LeaveServices(ctx context.Context, r *wherryv1.LeaveServicesRequest) (*wherryv1.LeaveServicesResponse, error) {
+func (s *Server) LeaveServices(ctx context.Context, r *internalv1.LeaveServicesRequest) (*internalv1.LeaveServicesResponse, error) {
 	u, err := s.cfg.Identify(ctx)
 	if err != nil {
 		return nil, err
@@ -142,7 +142,7 @@ func (s *Server) LeaveServices(ctx context.Context, r *wherryv1.LeaveServicesReq
 			return nil, err
 		}
 	}
-	return &wherryv1.LeaveServicesResponse{}, nil
+	return &internalv1.LeaveServicesResponse{}, nil
 }
 
 // present reports whether LeaveServices waits for a node.

@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/dispatch"
 )
 
@@ -35,23 +35,23 @@ func TestLeaveServices(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			m := newMember(t, n1())
 			m.write(slice("web", &yes, &no), slice("api", &no, &yes))
-			s := m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n1", Level: 1})
+			s := m.hello(&internalv1.Hello{Format: dispatch.Format, Node: "n1", Level: 1})
 			apply := func() {
 				t.Helper()
 				r := m.next(s)
 				for r.GetDelta() == nil {
 					r = m.next(s)
 				}
-				applied := &wherryv1.RulesApplied{Revision: r.GetDelta().GetRevision()}
-				if err := s.Send(&wherryv1.SessionRequest{
-					Message: &wherryv1.SessionRequest_RulesApplied{RulesApplied: applied},
+				applied := &internalv1.RulesApplied{Revision: r.GetDelta().GetRevision()}
+				if err := s.Send(&internalv1.SessionRequest{
+					Message: &internalv1.SessionRequest_RulesApplied{RulesApplied: applied},
 				}); err != nil {
 					t.Fatal(err)
 				}
 			}
 			apply()
 			leave := func(ctx context.Context) error {
-				_, err := m.node.LeaveServices(ctx, &wherryv1.LeaveServicesRequest{PodNamespace: "demo", PodUid: c.pod})
+				_, err := m.node.LeaveServices(ctx, &internalv1.LeaveServicesRequest{PodNamespace: "demo", PodUid: c.pod})
 				return err
 			}
 			left := make(chan error, 1)

@@ -15,7 +15,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -43,9 +43,9 @@ type session struct {
 	node   string
 	user   api.User
 	writer APIWriter
-	stream grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]
+	stream grpc.BidiStreamingServer[internalv1.SessionRequest, internalv1.SessionResponse]
 	cancel context.CancelFunc
-	down   chan *wherryv1.SessionResponse
+	down   chan *internalv1.SessionResponse
 	status *reports
 	rules  *rules
 	// ignored holds the unknown fields from a newer node that were already logged. Only the
@@ -59,8 +59,8 @@ type session struct {
 	ended  bool
 }
 
-// Session implements wherryv1.NodesServer.
-func (s *Server) Session(stream grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]) error {
+// Session implements internalv1.NodesServer.
+func (s *Server) Session(stream grpc.BidiStreamingServer[internalv1.SessionRequest, internalv1.SessionResponse]) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	defer cancel()
 	u, err := s.cfg.Identify(ctx)
@@ -84,13 +84,13 @@ func (s *Server) Session(stream grpc.BidiStreamingServer[wherryv1.SessionRequest
 	se := &session{
 		s: s, node: node, user: u, writer: s.cfg.As(u), stream: stream, cancel: cancel,
 		rules: s.rulesOf(node),
-		down:  make(chan *wherryv1.SessionResponse, downQueue), ignored: map[string]bool{},
+		down:  make(chan *internalv1.SessionResponse, downQueue), ignored: map[string]bool{},
 	}
 	se.status = newReports(se)
 	return se.run(ctx, hello, silent)
 }
 
-func checkHello(h *wherryv1.Hello, node string) error {
+func checkHello(h *internalv1.Hello, node string) error {
 	switch {
 	case h == nil:
 		return apierr.BadRequest("the first message of a session must be hello")
@@ -104,10 +104,10 @@ func checkHello(h *wherryv1.Hello, node string) error {
 
 // receive waits for a message or the end of ctx. Recv alone returns only when the stream ends.
 func receive(
-	ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse],
-) (*wherryv1.SessionRequest, error) {
+	ctx context.Context, stream grpc.BidiStreamingServer[internalv1.SessionRequest, internalv1.SessionResponse],
+) (*internalv1.SessionRequest, error) {
 	type result struct {
-		m   *wherryv1.SessionRequest
+		m   *internalv1.SessionRequest
 		err error
 	}
 	got := make(chan result, 1)
@@ -124,12 +124,12 @@ func receive(
 }
 
 // run registers the node, welcomes it, and runs the session's three loops until one of them ends.
-func (se *session) run(ctx context.Context, hello *wherryv1.Hello, silent *time.Timer) error {
+func (se *session) run(ctx context.Context, hello *internalv1.Hello, silent *time.Timer) error {
 	node, err := se.register(ctx, hello)
 	if err != nil {
 		return err
 	}
-	se.down <- &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_Welcome{Welcome: se.welcome(node)}}
+	se.down <- &internalv1.SessionResponse{Message: &internalv1.SessionResponse_Welcome{Welcome: se.welcome(node)}}
 	se.s.recordHeartbeat(se.node) // first, so that no call takes the new session for a silent one
 	se.s.enter(se)
 	se.rules.begin()
@@ -150,7 +150,7 @@ func (se *session) run(ctx context.Context, hello *wherryv1.Hello, silent *time.
 	return nil
 }
 
-func (se *session) register(ctx context.Context, hello *wherryv1.Hello) (*corev1.Node, error) {
+func (se *session) register(ctx context.Context, hello *internalv1.Hello) (*corev1.Node, error) {
 	want := &corev1.Node{}
 	if err := api.FromAny(hello.GetRegistration(), want); err != nil {
 		return nil, apierr.BadRequest("hello.registration: %v", err)
@@ -174,9 +174,9 @@ func (se *session) register(ctx context.Context, hello *wherryv1.Hello) (*corev1
 	return obj.(*corev1.Node), nil
 }
 
-func (se *session) welcome(n *corev1.Node) *wherryv1.Welcome {
+func (se *session) welcome(n *corev1.Node) *internalv1.Welcome {
 	c := se.s.cfg.Cluster
-	return &wherryv1.Welcome{
+	return &internalv1.Welcome{
 		Ca: se.changedCAs(), RemovedMembers: se.changedRemoved(),
 		Format: Format, NodeUid: string(n.UID), Leader: se.s.cfg.Leader(), Members: se.s.cfg.Members(),
 		ClusterDomain: c.Domain, ClusterDns: c.DNS, PodCidr: c.PodCIDR, ServiceCidr: c.ServiceCIDR,
@@ -220,7 +220,7 @@ func (se *session) tokenKey() string {
 }
 
 // push queues a message for the node. It fails, which ends the session, if the node does not read.
-func (se *session) push(ctx context.Context, m *wherryv1.SessionResponse) error {
+func (se *session) push(ctx context.Context, m *internalv1.SessionResponse) error {
 	t := time.NewTimer(cmp.Or(se.s.cfg.Slow, 30*time.Second))
 	defer t.Stop()
 	select {
@@ -305,9 +305,9 @@ func (se *session) follow(ctx context.Context) error {
 	}
 }
 
-func (se *session) deltas(ctx context.Context, list []*wherryv1.Delta) error {
+func (se *session) deltas(ctx context.Context, list []*internalv1.Delta) error {
 	for _, d := range list {
-		if err := se.push(ctx, &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_Delta{Delta: d}}); err != nil {
+		if err := se.push(ctx, &internalv1.SessionResponse{Message: &internalv1.SessionResponse_Delta{Delta: d}}); err != nil {
 			return err
 		}
 	}
@@ -329,37 +329,38 @@ func (se *session) readMessages(ctx context.Context, silent *time.Timer) error {
 	}
 }
 
-func (se *session) handle(ctx context.Context, m *wherryv1.SessionRequest) error {
+func (se *session) handle(ctx context.Context, m *internalv1.SessionRequest) error {
 	if what := level.Unknown(m); what != "" && !se.ignored[what] {
 		se.ignored[what] = true
 		se.s.cfg.Log.Info("ignored an unknown field of a message", "node", se.node, "what", what)
 	}
 	switch m := m.GetMessage().(type) {
-	case *wherryv1.SessionRequest_Heartbeat:
+	case *internalv1.SessionRequest_Heartbeat:
 		se.s.recordHeartbeat(se.node)
 		se.rules.lag.heartbeat(m.Heartbeat.GetApplied(), m.Heartbeat.GetProblem())
 		se.rules.lag.recordVitals(m.Heartbeat)
 		se.rules.update(func() { se.rules.heard = time.Now() })
-		return se.push(ctx, &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_HeartbeatAck{HeartbeatAck: &wherryv1.HeartbeatAck{
+		ack := &internalv1.HeartbeatAck{
 			Ca: se.changedCAs(), RemovedMembers: se.changedRemoved(), TokenKey: se.tokenKey(),
 			Sequence: m.Heartbeat.GetSequence(), Leader: se.s.cfg.Leader(), Members: se.s.cfg.Members(),
 			HeartbeatMillis: se.s.cfg.Heartbeat().Milliseconds(),
-		}}})
-	case *wherryv1.SessionRequest_PodStatus:
+		}
+		return se.push(ctx, &internalv1.SessionResponse{Message: &internalv1.SessionResponse_HeartbeatAck{HeartbeatAck: ack}})
+	case *internalv1.SessionRequest_PodStatus:
 		se.status.put(ctx, m.PodStatus)
-	case *wherryv1.SessionRequest_NodeStatus:
+	case *internalv1.SessionRequest_NodeStatus:
 		report := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: se.node, Annotations: m.NodeStatus.GetAnnotations()}}
 		if err := api.FromAny(m.NodeStatus.GetStatus(), &report.Status); err != nil {
 			return apierr.BadRequest("node_status: %v", err)
 		}
 		se.status.putNode(ctx, report)
-	case *wherryv1.SessionRequest_Event:
+	case *internalv1.SessionRequest_Event:
 		e := &corev1.Event{}
 		if err := api.FromAny(m.Event.GetEvent(), e); err != nil {
 			return apierr.BadRequest("event: %v", err)
 		}
 		se.status.putEvent(ctx, e)
-	case *wherryv1.SessionRequest_RulesApplied:
+	case *internalv1.SessionRequest_RulesApplied:
 		se.rules.update(func() { se.rules.applied = m.RulesApplied.GetRevision() })
 	}
 	return nil

@@ -20,7 +20,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
@@ -42,7 +42,7 @@ type member struct {
 	codec *api.Codec
 	store *store.Local
 	nodes *dispatch.Server
-	node  wherryv1.NodesClient
+	node  internalv1.NodesClient
 	// removed has the keys of removed members.
 	removed atomic.Pointer[[]string]
 	log     *logBuffer
@@ -87,16 +87,16 @@ func newMemberWith(t *testing.T, user api.User, change func(*dispatch.Config)) *
 	}
 	change(&cfg)
 	m.nodes = dispatch.New(cfg)
-	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterNodesServer(srv, m.nodes) })
-	m.node = wherryv1.NewNodesClient(conn)
+	conn := testkit.GRPC(t, func(srv *grpc.Server) { internalv1.RegisterNodesServer(srv, m.nodes) })
+	m.node = internalv1.NewNodesClient(conn)
 	return m
 }
 
 func n1() api.User { return api.User{Name: authz.NodePrefix + "n1", Groups: []string{authz.Nodes}} }
 
-type stream = grpc.BidiStreamingClient[wherryv1.SessionRequest, wherryv1.SessionResponse]
+type stream = grpc.BidiStreamingClient[internalv1.SessionRequest, internalv1.SessionResponse]
 
-func (m *member) hello(h *wherryv1.Hello) stream {
+func (m *member) hello(h *internalv1.Hello) stream {
 	m.t.Helper()
 	if h.GetRegistration() == nil {
 		a, err := api.ToAny(&corev1.Node{})
@@ -105,10 +105,10 @@ func (m *member) hello(h *wherryv1.Hello) stream {
 		}
 		h.Registration = a
 	}
-	return m.say(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Hello{Hello: h}})
+	return m.say(&internalv1.SessionRequest{Message: &internalv1.SessionRequest_Hello{Hello: h}})
 }
 
-func (m *member) say(r *wherryv1.SessionRequest) stream {
+func (m *member) say(r *internalv1.SessionRequest) stream {
 	m.t.Helper()
 	s, err := m.node.Session(m.t.Context())
 	if err != nil {
@@ -124,14 +124,14 @@ func (m *member) say(r *wherryv1.SessionRequest) stream {
 // welcomed returns a session after its welcome and first full delta.
 func (m *member) welcomed() stream {
 	m.t.Helper()
-	s := m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n1", Level: uint32(level.Newest)})
+	s := m.hello(&internalv1.Hello{Format: dispatch.Format, Node: "n1", Level: uint32(level.Newest)})
 	if r := m.next(s); r.GetWelcome().GetClusterDomain() != "cluster.local" || !r.GetWelcome().GetLeader() {
 		m.t.Fatalf("first message %v", r)
 	}
 	return s
 }
 
-func (m *member) next(s stream) *wherryv1.SessionResponse {
+func (m *member) next(s stream) *internalv1.SessionResponse {
 	m.t.Helper()
 	r, err := s.Recv()
 	if err != nil {
@@ -328,7 +328,7 @@ func TestLargeAssignment(t *testing.T) {
 }
 
 func TestHelloIsRefused(t *testing.T) {
-	good := func() *wherryv1.Hello { return &wherryv1.Hello{Format: dispatch.Format, Node: "n1", Level: 1} }
+	good := func() *internalv1.Hello { return &internalv1.Hello{Format: dispatch.Format, Node: "n1", Level: 1} }
 	tests := []struct {
 		name string
 		user api.User
@@ -338,7 +338,7 @@ func TestHelloIsRefused(t *testing.T) {
 	}{
 		{"no node", api.User{Name: "joe"}, func(m *member) stream { return m.hello(good()) }, apierr.ErrForbidden,
 			"sessions are for nodes"},
-		{"another format", n1(), func(m *member) stream { return m.hello(&wherryv1.Hello{Format: 99, Node: "n1"}) }, apierr.ErrBadRequest,
+		{"another format", n1(), func(m *member) stream { return m.hello(&internalv1.Hello{Format: 99, Node: "n1"}) }, apierr.ErrBadRequest,
 			"hello.format 99 is not supported, only"},
 		{"older than the cluster's level", n1(), func(m *member) stream {
 			raise := store.Command{Changes: []store.Change{m.store.Mem().Snapshot().RaiseLevel(level.Newest + 1)}}
@@ -347,10 +347,10 @@ func TestHelloIsRefused(t *testing.T) {
 			}
 			return m.hello(good())
 		}, apierr.ErrConflict, "this version is too old"},
-		{"another node", n1(), func(m *member) stream { return m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n2"}) },
+		{"another node", n1(), func(m *member) stream { return m.hello(&internalv1.Hello{Format: dispatch.Format, Node: "n2"}) },
 			apierr.ErrBadRequest, `hello.node "n2" is not the node of the certificate`},
 		{"no hello", n1(), func(m *member) stream {
-			return m.say(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{}})
+			return m.say(&internalv1.SessionRequest{Message: &internalv1.SessionRequest_Heartbeat{}})
 		}, apierr.ErrBadRequest, "must be hello"},
 		{"no node object", n1(), func(m *member) stream {
 			h := good()
@@ -375,17 +375,18 @@ func TestHelloIsRefused(t *testing.T) {
 // TestNewerNode checks that a session skips unknown fields and messages, and logs each once.
 func TestNewerNode(t *testing.T) {
 	m := newMember(t, n1())
-	s := m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n1", Level: uint32(level.Newest + 1)})
+	s := m.hello(&internalv1.Hello{Format: dispatch.Format, Node: "n1", Level: uint32(level.Newest + 1)})
 	if m.next(s).GetWelcome() == nil {
 		t.Fatal("no welcome")
 	}
 	newer := protowire.AppendVarint(protowire.AppendTag(nil, 99, protowire.VarintType), 1)
 	for n := uint64(1); n <= 2; n++ {
-		message := &wherryv1.SessionRequest{} // of a kind that a newer version added
+		message := &internalv1.SessionRequest{} // of a kind that a newer version added
 		message.ProtoReflect().SetUnknown(newer)
-		heartbeat := &wherryv1.Heartbeat{Sequence: n}
+		heartbeat := &internalv1.Heartbeat{Sequence: n}
 		heartbeat.ProtoReflect().SetUnknown(newer)
-		for _, request := range []*wherryv1.SessionRequest{message, {Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: heartbeat}}} {
+		for _, request := range []*internalv1.SessionRequest{message,
+			{Message: &internalv1.SessionRequest_Heartbeat{Heartbeat: heartbeat}}} {
 			if err := s.Send(request); err != nil {
 				t.Fatal(err)
 			}
@@ -393,7 +394,7 @@ func TestNewerNode(t *testing.T) {
 		for m.next(s).GetHeartbeatAck().GetSequence() != n { // a delta comes first
 		}
 	}
-	for _, what := range []string{"wherry.v1.SessionRequest, field 99", "wherry.v1.Heartbeat, field 99"} {
+	for _, what := range []string{"wherry.internal.v1.SessionRequest, field 99", "wherry.internal.v1.Heartbeat, field 99"} {
 		if got := strings.Count(m.log.String(), what); got != 1 {
 			t.Errorf("%q was logged %d times, want once:\n%s", what, got, m.log)
 		}
@@ -445,8 +446,8 @@ func TestHeartbeats(t *testing.T) {
 	s := m.welcomed()
 	m.delta(s)
 	at := time.Now()
-	if err := s.Send(&wherryv1.SessionRequest{
-		Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: &wherryv1.Heartbeat{Sequence: 7}},
+	if err := s.Send(&internalv1.SessionRequest{
+		Message: &internalv1.SessionRequest_Heartbeat{Heartbeat: &internalv1.Heartbeat{Sequence: 7}},
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -464,7 +465,7 @@ func TestHeartbeats(t *testing.T) {
 func TestRemovedMembers(t *testing.T) {
 	m := newMember(t, n1())
 	m.removed.Store(&[]string{"c2"})
-	s := m.hello(&wherryv1.Hello{Format: dispatch.Format, Node: "n1", Level: 1})
+	s := m.hello(&internalv1.Hello{Format: dispatch.Format, Node: "n1", Level: 1})
 	if got := m.next(s).GetWelcome().GetRemovedMembers(); !slices.Equal(got, []string{"c2"}) {
 		t.Errorf("the welcome has %q", got)
 	}
@@ -472,8 +473,8 @@ func TestRemovedMembers(t *testing.T) {
 	for _, step := range []struct{ now, want []string }{{[]string{"c2"}, nil}, {[]string{"c2", "c3"}, []string{"c2", "c3"}},
 		{[]string{"c2", "c3"}, nil}} {
 		m.removed.Store(&step.now)
-		if err := s.Send(&wherryv1.SessionRequest{
-			Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: &wherryv1.Heartbeat{}},
+		if err := s.Send(&internalv1.SessionRequest{
+			Message: &internalv1.SessionRequest_Heartbeat{Heartbeat: &internalv1.Heartbeat{}},
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -489,8 +490,8 @@ func TestHeartbeatsReportLag(t *testing.T) {
 	m.write(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "demo"}})
 	s := m.welcomed()
 	revision := m.next(s).GetDelta().GetRevision()
-	for _, h := range []*wherryv1.Heartbeat{{Problem: "refused"}, {Applied: revision}} {
-		if err := s.Send(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: h}}); err != nil {
+	for _, h := range []*internalv1.Heartbeat{{Problem: "refused"}, {Applied: revision}} {
+		if err := s.Send(&internalv1.SessionRequest{Message: &internalv1.SessionRequest_Heartbeat{Heartbeat: h}}); err != nil {
 			t.Fatal(err)
 		}
 		m.next(s)

@@ -11,7 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
@@ -41,7 +41,7 @@ type reports struct {
 
 	mu      sync.Mutex
 	closed  bool
-	newest  map[string]*wherryv1.PodStatus // pending, by uid
+	newest  map[string]*internalv1.PodStatus // pending, by uid
 	busy    map[string]bool
 	node    *corev1.Node    // pending status and annotations
 	events  []*corev1.Event // pending
@@ -59,12 +59,12 @@ const maxEvents = 1000
 
 func newReports(se *session) *reports {
 	return &reports{
-		se: se, slots: make(chan struct{}, atOnce), newest: map[string]*wherryv1.PodStatus{}, busy: map[string]bool{},
+		se: se, slots: make(chan struct{}, atOnce), newest: map[string]*internalv1.PodStatus{}, busy: map[string]bool{},
 		writing: map[string]bool{},
 	}
 }
 
-func (r *reports) put(ctx context.Context, m *wherryv1.PodStatus) {
+func (r *reports) put(ctx context.Context, m *internalv1.PodStatus) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.closed {
@@ -208,7 +208,7 @@ func (r *reports) work(ctx context.Context, uid string) {
 // store writes one status and acknowledges it. It reports whether the status is settled: stored, or
 // impossible to store. Other errors may be due to state that this member or the node has not seen
 // yet, so they are worth a retry.
-func (r *reports) store(ctx context.Context, m *wherryv1.PodStatus) bool {
+func (r *reports) store(ctx context.Context, m *internalv1.PodStatus) bool {
 	select {
 	case r.slots <- struct{}{}:
 		defer func() { <-r.slots }()
@@ -229,8 +229,8 @@ func (r *reports) store(ctx context.Context, m *wherryv1.PodStatus) bool {
 		}
 		return false
 	}
-	ack := &wherryv1.StatusAck{Uid: m.GetUid(), Sequence: m.GetSequence()}
-	if err := r.se.push(ctx, &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_StatusAck{StatusAck: ack}}); err != nil {
+	ack := &internalv1.StatusAck{Uid: m.GetUid(), Sequence: m.GetSequence()}
+	if err := r.se.push(ctx, &internalv1.SessionResponse{Message: &internalv1.SessionResponse_StatusAck{StatusAck: ack}}); err != nil {
 		r.se.cancel()
 	}
 	return true
@@ -247,7 +247,7 @@ func isRejection(err error) bool {
 
 // write stores a status. If nothing of the pod is left on the node, it also deletes the object,
 // even if the status is invalid or refused.
-func (r *reports) write(ctx context.Context, m *wherryv1.PodStatus) error {
+func (r *reports) write(ctx context.Context, m *internalv1.PodStatus) error {
 	if m.GetStatus() != nil {
 		st := &corev1.PodStatus{}
 		if err := api.FromAny(m.GetStatus(), st); err != nil {

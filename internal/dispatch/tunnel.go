@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
@@ -76,8 +76,8 @@ func (t *tunnel) dial(ctx context.Context, _ string) (net.Conn, error) {
 		t.disconnect()
 		return nil, t.cause
 	}
-	request := &wherryv1.SessionResponse_OpenTunnel{OpenTunnel: &wherryv1.OpenTunnel{}}
-	if t.se.push(ctx, &wherryv1.SessionResponse{Message: request}) == nil {
+	request := &internalv1.SessionResponse_OpenTunnel{OpenTunnel: &internalv1.OpenTunnel{}}
+	if t.se.push(ctx, &internalv1.SessionResponse{Message: request}) == nil {
 		select {
 		case conn := <-t.arrived:
 			return conn, nil
@@ -114,8 +114,8 @@ func (t *tunnel) hasEnded() bool {
 	}
 }
 
-// Tunnel implements wherryv1.NodesServer. It passes the stream to the tunnel that waits for it.
-func (s *Server) Tunnel(stream wherryv1.Nodes_TunnelServer) error {
+// Tunnel implements internalv1.NodesServer. It passes the stream to the tunnel that waits for it.
+func (s *Server) Tunnel(stream internalv1.Nodes_TunnelServer) error {
 	u, err := s.cfg.Identify(stream.Context())
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (s *Server) Tunnel(stream wherryv1.Nodes_TunnelServer) error {
 		return apierr.New(apierr.ErrNotFound, "no call is waiting for a tunnel to node %q", node)
 	}
 	defer t.disconnect()
-	send := func(b []byte) error { return stream.Send(&wherryv1.TunnelResponse{Data: b}) }
+	send := func(b []byte) error { return stream.Send(&internalv1.TunnelResponse{Data: b}) }
 	t.arrived <- bytestream.NewConn(node, bytestream.Payloads(stream.Recv), send, t.disconnect)
 	select {
 	case <-t.ended:

@@ -3,15 +3,15 @@ package health
 import (
 	"context"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// Explain implements wherryv1.StatusServer.
-func (s *Server) Explain(ctx context.Context, request *wherryv1.ExplainRequest) (*wherryv1.ExplainResponse, error) {
+// ExplainObject implements wherryv1.StatusServer.
+func (s *Server) ExplainObject(ctx context.Context, request *wherryv1.ExplainObjectRequest) (*wherryv1.ExplainObjectResponse, error) {
 	key := api.Key{Resource: request.GetResource(), Namespace: request.GetNamespace(), Name: request.GetName()}
 	may, err := s.rights(ctx)
 	if err != nil {
@@ -36,7 +36,7 @@ func (s *Server) Explain(ctx context.Context, request *wherryv1.ExplainRequest) 
 		chains = found.Explain(may, problems.Workload(snap, key))
 	}
 	unexamined := len(chains) == 0 && !problems.Examines(key.Resource) && !problems.ReportsReadiness(snap, key)
-	return &wherryv1.ExplainResponse{Chains: chains, Unexamined: unexamined}, nil
+	return &wherryv1.ExplainObjectResponse{Chains: chains, Unexamined: unexamined}, nil
 }
 
 // exists reports whether a key is that of the cluster, of a member, or of an object that the API serves.

@@ -14,7 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/catalog"
 	"github.com/wherry-project/wherry/internal/api/kinds"
@@ -40,7 +41,7 @@ type cluster struct {
 
 	mu sync.Mutex
 	// answers has the answers of the members by address. A member without an answer hangs.
-	answers map[string]*wherryv1.VersionResponse
+	answers map[string]*internalv1.VersionResponse
 }
 
 func inCluster(t *testing.T, test func(*cluster)) {
@@ -52,7 +53,7 @@ func inCluster(t *testing.T, test func(*cluster)) {
 			state: &partitionedStore{Store: store.NewLocal(codec)},
 			nodes: &fakeNodes{},
 			user:  "admin",
-			answers: map[string]*wherryv1.VersionResponse{
+			answers: map[string]*internalv1.VersionResponse{
 				"c1:7443": {Version: "v1"},
 			},
 		}
@@ -80,7 +81,7 @@ func (c *cluster) members() []problems.Member {
 	return []problems.Member{{Name: "c1", Address: "c1:7443", Voter: true, Leader: true}}
 }
 
-func (c *cluster) ask(ctx context.Context, address string) (*wherryv1.VersionResponse, error) {
+func (c *cluster) ask(ctx context.Context, address string) (*internalv1.VersionResponse, error) {
 	c.mu.Lock()
 	answer := c.answers[address]
 	c.mu.Unlock()
@@ -92,7 +93,7 @@ func (c *cluster) ask(ctx context.Context, address string) (*wherryv1.VersionRes
 }
 
 // answer sets the answer of the member c1.
-func (c *cluster) answer(answer *wherryv1.VersionResponse) {
+func (c *cluster) answer(answer *internalv1.VersionResponse) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.answers["c1:7443"] = answer
@@ -203,7 +204,7 @@ func (s *partitionedStore) Snapshot(ctx context.Context, at store.At) (*store.Sn
 
 // fakeNodes has the answer of each connected node.
 type fakeNodes struct {
-	answers map[string]*wherryv1.GetHistoryResponse
+	answers map[string]*wherryv1.GetUsageResponse
 }
 
 func (n *fakeNodes) Vitals() map[string]assignment.Vitals { return nil }
@@ -211,8 +212,8 @@ func (n *fakeNodes) Vitals() map[string]assignment.Vitals { return nil }
 func (n *fakeNodes) Nodes() []string { return slices.Sorted(maps.Keys(n.answers)) }
 
 func (n *fakeNodes) History(
-	_ context.Context, nodes []string, _ *wherryv1.GetHistoryRequest,
-	visit func(string, *wherryv1.GetHistoryResponse),
+	_ context.Context, nodes []string, _ *wherryv1.GetUsageRequest,
+	visit func(string, *wherryv1.GetUsageResponse),
 ) {
 	for _, node := range nodes {
 		if answer := n.answers[node]; answer != nil {

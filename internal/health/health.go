@@ -5,12 +5,15 @@ package health
 import (
 	"context"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -26,8 +29,8 @@ type Nodes interface {
 	Vitals() map[string]assignment.Vitals
 	Nodes() []string
 	History(
-		ctx context.Context, nodes []string, r *wherryv1.GetHistoryRequest,
-		visit func(node string, r *wherryv1.GetHistoryResponse),
+		ctx context.Context, nodes []string, r *wherryv1.GetUsageRequest,
+		visit func(node string, r *wherryv1.GetUsageResponse),
 	)
 }
 
@@ -42,7 +45,7 @@ type Server struct {
 	// Members returns the members' names, addresses and roles.
 	Members func() []problems.Member
 	// Ask lets the member at an address describe itself.
-	Ask       func(ctx context.Context, address string) (*wherryv1.VersionResponse, error)
+	Ask       func(ctx context.Context, address string) (*internalv1.VersionResponse, error)
 	Identify  func(context.Context) (api.User, error)
 	Authorize func(u api.User, t api.Target, verb string) error
 	Log       *slog.Logger
@@ -75,7 +78,7 @@ func (s *Server) Alerts() alerts.Sender {
 
 // TestAlerts implements wherryv1.StatusServer. The caller needs the right to add receivers.
 func (s *Server) TestAlerts(
-	ctx context.Context, _ *wherryv1.TestAlertsRequest,
+	ctx context.Context, r *wherryv1.TestAlertsRequest,
 ) (*wherryv1.TestAlertsResponse, error) {
 	user, err := s.Identify(ctx)
 	if err != nil {
@@ -89,5 +92,13 @@ func (s *Server) TestAlerts(
 	if err != nil {
 		return nil, err
 	}
-	return &wherryv1.TestAlertsResponse{Results: s.Alerts().Test(ctx, snap)}, nil
+	resp := &wherryv1.TestAlertsResponse{}
+	if r.GetValidateOnly() {
+		return resp, nil
+	}
+	results := s.Alerts().Test(ctx, snap)
+	for _, name := range slices.Sorted(maps.Keys(results)) {
+		resp.Results = append(resp.Results, &wherryv1.AlertResult{Receiver: name, Error: results[name]})
+	}
+	return resp, nil
 }

@@ -4,10 +4,11 @@ import (
 	"context"
 	"slices"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/store"
@@ -24,18 +25,18 @@ const (
 	claimsResource = "persistentvolumeclaims"
 )
 
-// GetHistory implements wherryv1.StatusServer.
-func (s *Server) GetHistory(
-	ctx context.Context, request *wherryv1.GetHistoryRequest,
-) (*wherryv1.GetHistoryResponse, error) {
+// GetUsage implements wherryv1.StatusServer.
+func (s *Server) GetUsage(
+	ctx context.Context, request *wherryv1.GetUsageRequest,
+) (*wherryv1.GetUsageResponse, error) {
 	may, err := s.rights(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if request.GetOf() == nil {
+	if request.GetSubject() == nil {
 		return s.overview(ctx, may)
 	}
-	key, err := historyKey(request.GetOf())
+	key, err := historyKey(request.GetSubject())
 	if err != nil {
 		return nil, err
 	}
@@ -46,9 +47,9 @@ func (s *Server) GetHistory(
 	if key.Resource == "nodes" {
 		nodes = []string{key.Name}
 	}
-	sum := &wherryv1.History{Name: key.Name}
-	s.Nodes.History(ctx, nodes, request, func(_ string, r *wherryv1.GetHistoryResponse) { addHistory(sum, r) })
-	return &wherryv1.GetHistoryResponse{Histories: []*wherryv1.History{sum}}, nil
+	sum := &wherryv1.UsageHistory{Name: key.Name}
+	s.Nodes.History(ctx, nodes, request, func(_ string, r *wherryv1.GetUsageResponse) { addHistory(sum, r) })
+	return &wherryv1.GetUsageResponse{Histories: []*wherryv1.UsageHistory{sum}}, nil
 }
 
 // historyKey returns the key of an object that has a history.
@@ -64,12 +65,12 @@ func historyKey(of *wherryv1.Subject) (api.Key, error) {
 }
 
 // overview returns the histories of the first nodes, and the usage of the claims.
-func (s *Server) overview(ctx context.Context, may problems.MayRead) (*wherryv1.GetHistoryResponse, error) {
+func (s *Server) overview(ctx context.Context, may problems.MayRead) (*wherryv1.GetUsageResponse, error) {
 	snap, err := s.localSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
-	resp := &wherryv1.GetHistoryResponse{}
+	resp := &wherryv1.GetUsageResponse{}
 	claims := claimUsages{}
 	for r := range snap.Scan(claimsResource, "", api.Key{}) {
 		if may(r.Key) {
@@ -82,10 +83,10 @@ func (s *Server) overview(ctx context.Context, may problems.MayRead) (*wherryv1.
 	}
 	nodes := slices.Sorted(slices.Values(s.Nodes.Nodes()))
 	plotted := nodes[:min(len(nodes), maxHistories)]
-	s.Nodes.History(ctx, nodes, &wherryv1.GetHistoryRequest{}, func(node string, r *wherryv1.GetHistoryResponse) {
+	s.Nodes.History(ctx, nodes, &wherryv1.GetUsageRequest{}, func(node string, r *wherryv1.GetUsageResponse) {
 		claims.addMeasurements(snap, node, r.GetClaims())
 		if slices.Contains(plotted, node) && may(api.Key{Resource: "nodes", Name: node}) {
-			history := &wherryv1.History{Name: node}
+			history := &wherryv1.UsageHistory{Name: node}
 			addHistory(history, r)
 			resp.Histories = append(resp.Histories, history)
 		}
@@ -103,7 +104,7 @@ func (c claimUsages) addMeasurements(snap *store.Snapshot, node string, reported
 		if usage := c[key]; usage != nil && problems.UsedOn(snap, key, node) {
 			usage.UsedBytes = measured.GetUsedBytes()
 			usage.Percent = measured.GetPercent()
-			usage.FullSince = measured.GetFullSince()
+			usage.FullTime = measured.GetFullTime()
 		}
 	}
 }
@@ -120,14 +121,14 @@ func (c claimUsages) addBackups(snap *store.Snapshot) error {
 		}
 		key := api.Key{Resource: claimsResource, Namespace: entry.Claim.Namespace, Name: entry.Claim.Name}
 		if usage := c[key]; usage != nil {
-			usage.LastBackup = formatTime(entry.Generations[len(entry.Generations)-1].Time)
+			usage.LastBackupTime = prototime.Stamp(entry.Generations[len(entry.Generations)-1].Time)
 		}
 	}
 	return nil
 }
 
 // addHistory adds the history in a node's answer to a sum.
-func addHistory(sum *wherryv1.History, r *wherryv1.GetHistoryResponse) {
+func addHistory(sum *wherryv1.UsageHistory, r *wherryv1.GetUsageResponse) {
 	if len(r.GetHistories()) == 0 {
 		return
 	}

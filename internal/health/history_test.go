@@ -11,35 +11,35 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-func cores(values ...float32) *wherryv1.GetHistoryResponse {
-	return &wherryv1.GetHistoryResponse{Histories: []*wherryv1.History{{Cores: values}}}
+func cores(values ...float32) *wherryv1.GetUsageResponse {
+	return &wherryv1.GetUsageResponse{Histories: []*wherryv1.UsageHistory{{Cores: values}}}
 }
 
 func TestHistoryOfWorkloadSumsItsNodes(t *testing.T) {
 	nan := float32(math.NaN())
 	tests := []struct {
 		name   string
-		n1, n2 *wherryv1.GetHistoryResponse
+		n1, n2 *wherryv1.GetUsageResponse
 		want   []float32
 	}{
 		{"both end now", cores(1), cores(10, 20, 30), []float32{10, 20, 31}},
 		{"the shorter comes second", cores(10, 20, 30), cores(1), []float32{10, 20, 31}},
 		{"a gap remains only where all nodes have it", cores(-1, -1, 1), cores(-1, 2, -1), []float32{-1, 2, 1}},
 		{"impossible values are left out", cores(1, 1), cores(nan, 1e30), []float32{1, 1}},
-		{"an empty answer", cores(1), &wherryv1.GetHistoryResponse{}, []float32{1}},
+		{"an empty answer", cores(1), &wherryv1.GetUsageResponse{}, []float32{1}},
 		{"more than a day", cores(make([]float32, 2*maxValues)...), nil, make([]float32, maxValues)},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			inCluster(t, func(c *cluster) {
-				c.nodes.answers = map[string]*wherryv1.GetHistoryResponse{"n1": tt.n1, "n2": tt.n2}
+				c.nodes.answers = map[string]*wherryv1.GetUsageResponse{"n1": tt.n1, "n2": tt.n2}
 				of := &wherryv1.Subject{Kind: "Deployment", Namespace: "shop", Name: "web"}
 
-				resp, err := c.GetHistory(c.t.Context(), &wherryv1.GetHistoryRequest{Of: of})
+				resp, err := c.GetUsage(c.t.Context(), &wherryv1.GetUsageRequest{Subject: of})
 				if err != nil {
 					c.t.Fatal(err)
 				}
@@ -73,10 +73,10 @@ func TestHistorySubjects(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			inCluster(t, func(c *cluster) {
-				c.nodes.answers = map[string]*wherryv1.GetHistoryResponse{"n1": cores(1), "n2": cores(2)}
+				c.nodes.answers = map[string]*wherryv1.GetUsageResponse{"n1": cores(1), "n2": cores(2)}
 				c.user = tt.user
 
-				resp, err := c.GetHistory(c.t.Context(), &wherryv1.GetHistoryRequest{Of: tt.of})
+				resp, err := c.GetUsage(c.t.Context(), &wherryv1.GetUsageRequest{Subject: tt.of})
 
 				if !errors.Is(err, tt.wantErr) {
 					c.t.Fatalf("GetHistory(%v) as %q: error %v, want %v", tt.of, tt.user, err, tt.wantErr)
@@ -90,9 +90,9 @@ func TestHistorySubjects(t *testing.T) {
 }
 
 func TestOverview(t *testing.T) {
-	usage := func(percent int32) *wherryv1.GetHistoryResponse {
+	usage := func(percent int32) *wherryv1.GetUsageResponse {
 		claim := &wherryv1.ClaimUsage{Namespace: "shop", Name: "data", Percent: percent}
-		return &wherryv1.GetHistoryResponse{Claims: []*wherryv1.ClaimUsage{claim}}
+		return &wherryv1.GetUsageResponse{Claims: []*wherryv1.ClaimUsage{claim}}
 	}
 	tests := []struct {
 		name string
@@ -113,10 +113,10 @@ func TestOverview(t *testing.T) {
 				pod.Spec.Volumes[0].PersistentVolumeClaim = &corev1.PersistentVolumeClaimVolumeSource{ClaimName: "data"}
 				c.put("pods", pod)
 				// No pod on n2 uses the claim, so its report must not count.
-				c.nodes.answers = map[string]*wherryv1.GetHistoryResponse{"n1": usage(40), "n2": usage(99)}
+				c.nodes.answers = map[string]*wherryv1.GetUsageResponse{"n1": usage(40), "n2": usage(99)}
 				c.user = tt.user
 
-				resp, err := c.GetHistory(c.t.Context(), &wherryv1.GetHistoryRequest{})
+				resp, err := c.GetUsage(c.t.Context(), &wherryv1.GetUsageRequest{})
 				if err != nil {
 					c.t.Fatal(err)
 				}

@@ -3,7 +3,7 @@ package health
 import (
 	"strings"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/health/alerts"
 	"github.com/wherry-project/wherry/internal/health/imageupdates"

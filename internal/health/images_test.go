@@ -13,7 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/health/imageupdates"
 	"github.com/wherry-project/wherry/internal/settings"
@@ -22,7 +23,7 @@ import (
 // noNodes makes every check of an image fail, which is a finding too.
 type noNodes struct{}
 
-func (noNodes) ClientFor(string, string) wherryv1.NodeClient { return nil }
+func (noNodes) ClientFor(string, string) internalv1.NodeClient { return nil }
 
 func (noNodes) Nodes() []string { return nil }
 

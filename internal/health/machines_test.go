@@ -14,7 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/events"
 	"github.com/wherry-project/wherry/internal/apiserver"
@@ -41,7 +42,7 @@ type machines struct {
 
 type member struct {
 	down   bool
-	answer *wherryv1.VersionResponse
+	answer *internalv1.VersionResponse
 }
 
 type node struct {
@@ -70,7 +71,7 @@ func newMachines(t *testing.T, st *store.Local) *machines {
 }
 
 func newMember() *member {
-	return &member{answer: &wherryv1.VersionResponse{Version: "v1"}}
+	return &member{answer: &internalv1.VersionResponse{Version: "v1"}}
 }
 
 // change changes the machines.
@@ -110,7 +111,7 @@ func (m *machines) memberList() []problems.Member {
 	return list
 }
 
-func (m *machines) ask(_ context.Context, address string) (*wherryv1.VersionResponse, error) {
+func (m *machines) ask(_ context.Context, address string) (*internalv1.VersionResponse, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if asked := m.members[address]; asked != nil && !asked.down {
@@ -167,7 +168,7 @@ func (m *machines) Nodes() []string { return slices.Collect(maps.Keys(m.Vitals()
 
 // History implements health.Nodes.
 func (m *machines) History(
-	context.Context, []string, *wherryv1.GetHistoryRequest, func(string, *wherryv1.GetHistoryResponse),
+	context.Context, []string, *wherryv1.GetUsageRequest, func(string, *wherryv1.GetUsageResponse),
 ) {
 }
 

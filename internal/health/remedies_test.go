@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -70,7 +70,7 @@ func (s scenario) play(c *testCluster) {
 	if s.affects != "" && !slices.ContainsFunc(p.GetConsequences(), isAffected) {
 		c.Errorf("the consequences are %v, want %s among them", p.GetConsequences(), s.affects)
 	}
-	if since, _ := time.Parse(time.RFC3339, p.GetSince()); since.Before(caused) && !s.backdated {
+	if since := p.GetStartTime().AsTime(); since.Before(caused) && !s.backdated {
 		c.Errorf("the problem is said to have begun %v before its cause", caused.Sub(since))
 	}
 

@@ -6,12 +6,12 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
 
 // c2Answers returns a step after which member c2 describes itself in a certain way.
-func c2Answers(answer *wherryv1.VersionResponse) func(*testCluster) {
+func c2Answers(answer *internalv1.VersionResponse) func(*testCluster) {
 	return onMachines(func(m *machines) { m.members["c2"].answer = answer })
 }
 
@@ -31,32 +31,32 @@ func memberScenarios() []scenario {
 		{
 			name:  "a member's disk is full",
 			want:  "member c2: MemberDiskFull",
-			cause: c2Answers(&wherryv1.VersionResponse{Version: "v1", DiskUnwritable: "its disk is full"}),
+			cause: c2Answers(&internalv1.VersionResponse{Version: "v1", DiskUnwritable: "its disk is full"}),
 			after: repaired,
 		},
 		{
 			name:  "a member's disk is slow",
 			want:  "member c2: MemberDiskSlow",
-			cause: c2Answers(&wherryv1.VersionResponse{Version: "v1", DiskSlow: "a write took 3s"}),
+			cause: c2Answers(&internalv1.VersionResponse{Version: "v1", DiskSlow: "a write took 3s"}),
 			after: repaired,
 		},
 		{
 			name:  "a member's file has a mistake",
 			want:  "member c2: MemberConfigInvalid",
-			cause: c2Answers(&wherryv1.VersionResponse{Version: "v1", AuthenticationInvalid: true}),
+			cause: c2Answers(&internalv1.VersionResponse{Version: "v1", AuthenticationInvalid: true}),
 			after: repaired,
 		},
 		{
 			name:  "the OpenID provider is down",
 			want:  "member c2: IssuerUnreachable",
 			says:  "https://id.example.com",
-			cause: c2Answers(&wherryv1.VersionResponse{Version: "v1", IssuerFailure: "https://id.example.com: refused"}),
+			cause: c2Answers(&internalv1.VersionResponse{Version: "v1", IssuerFailure: "https://id.example.com: refused"}),
 			after: repaired,
 		},
 		{
 			name:  "only one member is upgraded",
 			want:  "cluster: UpgradeUnfinished",
-			cause: c2Answers(&wherryv1.VersionResponse{Version: "v2"}),
+			cause: c2Answers(&internalv1.VersionResponse{Version: "v2"}),
 			after: onMachines(func(m *machines) {
 				m.members["c1"].answer = m.members["c2"].answer
 				m.members["c3"].answer = m.members["c2"].answer

@@ -11,19 +11,19 @@ import (
 	coordinationv1 "k8s.io/api/coordination/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/health/alerts"
 	"github.com/wherry-project/wherry/internal/health/problems"
 )
 
 func TestTroubleOfMemberKeepsItsBeginning(t *testing.T) {
-	slow := &wherryv1.VersionResponse{Version: "v1", DiskSlow: "a write took 2s"}
-	slower := &wherryv1.VersionResponse{Version: "v1", DiskSlow: "a write took 9s"}
-	full := &wherryv1.VersionResponse{Version: "v1", DiskUnwritable: "its disk is full"}
-	invalid := &wherryv1.VersionResponse{Version: "v1", AuthenticationInvalid: true}
+	slow := &internalv1.VersionResponse{Version: "v1", DiskSlow: "a write took 2s"}
+	slower := &internalv1.VersionResponse{Version: "v1", DiskSlow: "a write took 9s"}
+	full := &internalv1.VersionResponse{Version: "v1", DiskUnwritable: "its disk is full"}
+	invalid := &internalv1.VersionResponse{Version: "v1", AuthenticationInvalid: true}
 	tests := []struct {
 		name          string
-		first, second *wherryv1.VersionResponse
+		first, second *internalv1.VersionResponse
 		reason        string
 		// wantSince is the minute of the survey that first saw the trouble.
 		wantSince time.Duration
@@ -48,9 +48,9 @@ func TestTroubleOfMemberKeepsItsBeginning(t *testing.T) {
 				c.answer(tt.second)
 				time.Sleep(10*time.Minute + 15*time.Second)
 
-				since, err := time.Parse(time.RFC3339, c.problem(tt.reason).GetSince())
-				if got := since.Sub(start) / time.Minute; err != nil || got != tt.wantSince {
-					c.t.Errorf("%s began in minute %d (%v), want %d", tt.reason, got, err, tt.wantSince)
+				since := c.problem(tt.reason).GetStartTime().AsTime()
+				if got := since.Sub(start) / time.Minute; got != tt.wantSince {
+					c.t.Errorf("%s began in minute %d, want %d", tt.reason, got, tt.wantSince)
 				}
 			})
 		})
@@ -73,7 +73,7 @@ func TestLostMemberDelaysOnlyTheFirstCallFully(t *testing.T) {
 func TestCallerThatLeavesMakesNoMemberLookLost(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		ctx, leave := context.WithCancel(c.t.Context())
-		c.Ask = func(ctx context.Context, address string) (*wherryv1.VersionResponse, error) {
+		c.Ask = func(ctx context.Context, address string) (*internalv1.VersionResponse, error) {
 			leave()
 			return c.ask(ctx, address)
 		}
@@ -92,7 +92,7 @@ func TestCallerDoesNotWaitForAnotherCallersNetwork(t *testing.T) {
 		var first sync.WaitGroup
 		first.Go(func() { c.status() })
 		time.Sleep(time.Second)
-		c.answer(&wherryv1.VersionResponse{Version: "v1"})
+		c.answer(&internalv1.VersionResponse{Version: "v1"})
 		if !c.Server.mu.TryLock() {
 			c.t.Fatal("a lock is held while a member is being asked")
 		}
@@ -141,10 +141,10 @@ func TestSearchIsSharedOnlyIfItBeganAfterTheCall(t *testing.T) {
 func TestProblemWithoutRecordedBeginningKeepsItsAge(t *testing.T) {
 	inCluster(t, func(c *cluster) {
 		c.putRecord(alerts.Key, alerts.State{Failures: map[string]problems.Failure{"r": {Error: "refused"}}})
-		first := c.problem("AlertsFailing").GetSince()
+		first := c.problem("AlertsFailing").GetStartTime()
 		time.Sleep(time.Hour)
 
-		if second := c.problem("AlertsFailing").GetSince(); first == "" || second != first {
+		if second := c.problem("AlertsFailing").GetStartTime(); first == nil || second.GetSeconds() != first.GetSeconds() {
 			c.t.Errorf("the problem began at %q, and an hour later at %q", first, second)
 		}
 	})

@@ -21,7 +21,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cli"
@@ -170,12 +170,12 @@ func (clusterService) CreateToken(context.Context, *wherryv1.CreateTokenRequest)
 	return &wherryv1.CreateTokenResponse{Token: "token"}, nil
 }
 
-func (clusterService) Members(context.Context, *wherryv1.MembersRequest) (*wherryv1.MembersResponse, error) {
-	return &wherryv1.MembersResponse{Members: []*wherryv1.Member{{Address: "c1:7443", Reachable: true}}}, nil
+func (clusterService) ListMembers(context.Context, *wherryv1.ListMembersRequest) (*wherryv1.ListMembersResponse, error) {
+	return &wherryv1.ListMembersResponse{Members: []*wherryv1.Member{{Address: "c1:7443", Reachable: true}}}, nil
 }
 
-func (clusterService) Upgrade(context.Context, *wherryv1.UpgradeRequest) (*wherryv1.UpgradeResponse, error) {
-	return &wherryv1.UpgradeResponse{}, nil
+func (clusterService) GetVersions(context.Context, *wherryv1.GetVersionsRequest) (*wherryv1.GetVersionsResponse, error) {
+	return &wherryv1.GetVersionsResponse{}, nil
 }
 
 // backupService lists the real catalog, and records that each requested task has succeeded.

@@ -3,11 +3,11 @@ package health
 import (
 	"context"
 	"errors"
-	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -50,8 +50,8 @@ func (s *Server) GetStatus(
 	}
 	if may(api.Key{Resource: problems.Members}) {
 		resp.Members = v.members()
-		resp.LastBackup = formatTime(found.LastBackup)
-		resp.ClaimsWithoutBackup = found.ClaimsWithoutBackup
+		resp.LastBackupTime = prototime.Stamp(found.LastBackup)
+		resp.UnprotectedClaimCount = found.ClaimsWithoutBackup
 	}
 	return resp, nil
 }
@@ -98,11 +98,11 @@ func (v statusView) members() []*wherryv1.MemberState {
 	var members []*wherryv1.MemberState
 	for _, m := range v.report.Members {
 		members = append(members, &wherryv1.MemberState{
-			Name:    m.Name,
-			Address: m.Address,
-			Leader:  m.Leader && !v.report.NoLeader,
-			Answers: m.Answers,
-			Standby: m.Standby,
+			Name:      m.Name,
+			Address:   m.Address,
+			Leader:    m.Leader && !v.report.NoLeader,
+			Reachable: m.Answers,
+			Standby:   m.Standby,
 		})
 	}
 	return members
@@ -142,12 +142,4 @@ func (v statusView) namespaces(snap *store.Snapshot) ([]string, error) {
 		}
 	}
 	return names, nil
-}
-
-// formatTime returns "" for the zero time.
-func formatTime(t time.Time) string {
-	if t.IsZero() {
-		return ""
-	}
-	return t.UTC().Format(time.RFC3339)
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/health/alerts"
 	"github.com/wherry-project/wherry/internal/health/problems"
@@ -126,16 +126,16 @@ func TestStatusWithoutLeader(t *testing.T) {
 }
 
 func TestExplain(t *testing.T) {
-	pod := func(name string) *wherryv1.ExplainRequest {
-		return &wherryv1.ExplainRequest{Resource: "pods", Namespace: "shop", Name: name}
+	pod := func(name string) *wherryv1.ExplainObjectRequest {
+		return &wherryv1.ExplainObjectRequest{Resource: "pods", Namespace: "shop", Name: name}
 	}
-	clusterScoped := func(resource, name string) *wherryv1.ExplainRequest {
-		return &wherryv1.ExplainRequest{Resource: resource, Name: name}
+	clusterScoped := func(resource, name string) *wherryv1.ExplainObjectRequest {
+		return &wherryv1.ExplainObjectRequest{Resource: resource, Name: name}
 	}
 	tests := []struct {
 		name           string
 		user           string
-		request        *wherryv1.ExplainRequest
+		request        *wherryv1.ExplainObjectRequest
 		wantChains     int
 		wantUnexamined bool
 		wantErr        error
@@ -163,7 +163,7 @@ func TestExplain(t *testing.T) {
 			inCluster(t, func(c *cluster) {
 				c.putRecord(alerts.Key, alerts.State{})
 				c.user = tt.user
-				resp, err := c.Explain(c.t.Context(), tt.request)
+				resp, err := c.ExplainObject(c.t.Context(), tt.request)
 				if !errors.Is(err, tt.wantErr) || len(resp.GetChains()) != tt.wantChains {
 					c.t.Errorf("Explain(%v) as %q = %v, %v, want %d chains, %v",
 						tt.request, tt.user, resp, err, tt.wantChains, tt.wantErr)

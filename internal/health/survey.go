@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
@@ -19,7 +19,7 @@ const (
 )
 
 // askFunc lets the member at an address describe itself.
-type askFunc = func(ctx context.Context, address string) (*wherryv1.VersionResponse, error)
+type askFunc = func(ctx context.Context, address string) (*internalv1.VersionResponse, error)
 
 // survey remembers what the members have said about themselves. It is safe for concurrent use.
 type survey struct {

@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
+	"github.com/wherry-project/wherry/internal/base/safeyaml"
 	"github.com/wherry-project/wherry/internal/kubeapi/render"
 )
 
@@ -92,7 +92,7 @@ func (c *call) auditPatch(b []byte) {
 	if !c.entry.Wants(audit.Request) {
 		return
 	}
-	if j, err := yaml.YAMLToJSON(b); err == nil {
+	if j, err := safeyaml.ToJSON(b); err == nil {
 		c.entry.Request(json.RawMessage(j))
 	}
 }

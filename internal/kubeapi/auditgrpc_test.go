@@ -14,11 +14,12 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/durationpb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
@@ -172,7 +173,8 @@ func TestAuditOfStreams(t *testing.T) {
 		watch := func(group, version, resource string) {
 			t.Helper()
 			s, err := wherryv1.NewResourcesClient(conn).Watch(ctx, &wherryv1.WatchRequest{
-				Target: &wherryv1.Target{Group: group, Version: version, Resource: resource, Namespace: "demo"}, TimeoutSeconds: 1,
+				Target:  &wherryv1.Target{Group: group, Version: version, Resource: resource, Namespace: "demo"},
+				Timeout: durationpb.New(time.Second),
 			})
 			for err == nil {
 				_, err = s.Recv()
@@ -307,7 +309,7 @@ func TestAuditOfRefusedSecret(t *testing.T) {
 			err := wherryv1.NewResourcesClient(auditedGRPC(t, c, audit.New(log, audit.AllMetadata(),
 			slog.New(slog.DiscardHandler)))).Patch(t.Context(), &wherryv1.PatchRequest{
 			Target: &wherryv1.Target{Version: "v1", Resource: "secrets", Namespace: "demo", Name: "s"},
-			Type:   wherryv1.PatchType_PATCH_TYPE_MERGE, Patch: patch,
+			Type:   wherryv1.PatchType_PATCH_TYPE_MERGE, Patch: string(patch),
 		})
 		refused(t, log, err)
 	})

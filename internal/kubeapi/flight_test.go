@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/kubeapi"
@@ -38,7 +38,7 @@ func (w *waits) Get(ctx context.Context, r *wherryv1.GetRequest) (*wherryv1.GetR
 }
 
 func (w *waits) List(context.Context, *wherryv1.ListRequest) (*wherryv1.ListResponse, error) {
-	return &wherryv1.ListResponse{ContinueToken: strings.Repeat("x", 1<<20)}, nil
+	return &wherryv1.ListResponse{NextPageToken: strings.Repeat("x", 1<<20)}, nil
 }
 
 func (w *waits) Create(context.Context, *wherryv1.CreateRequest) (*wherryv1.CreateResponse, error) {

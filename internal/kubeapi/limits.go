@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
@@ -77,6 +77,9 @@ func (f *Flight) enter(u api.User, address string, mutating bool) (leave func(),
 	}
 	return place.leave, nil
 }
+
+// EnterWrite is enter for a gRPC stream that writes.
+func (f *Flight) EnterWrite(u api.User) (leave func(), err error) { return f.enter(u, "", true) }
 
 // bodyCost is the overhead that each request with a body counts against
 // Limits.Bodies, for its buffers and its reading goroutine.
@@ -155,7 +158,7 @@ const resources = "/wherry.v1.Resources/"
 // reads reports whether a method is read-only.
 func reads(method string) bool {
 	switch method {
-	case wherryv1.Resources_Kinds_FullMethodName, wherryv1.Resources_Get_FullMethodName, wherryv1.Resources_List_FullMethodName:
+	case wherryv1.Resources_ListKinds_FullMethodName, wherryv1.Resources_Get_FullMethodName, wherryv1.Resources_List_FullMethodName:
 		return true
 	}
 	return false

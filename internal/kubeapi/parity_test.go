@@ -19,7 +19,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/durationpb"
 	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
@@ -27,7 +28,7 @@ import (
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"sigs.k8s.io/yaml"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -348,8 +349,9 @@ func (h *overHTTP) watch(t *testing.T, s step, n int) (out []string) {
 
 // overGRPC makes calls through wherry.v1.Resources.
 type overGRPC struct {
-	c *cluster
-	r wherryv1.ResourcesClient
+	c      *cluster
+	r      wherryv1.ResourcesClient
+	format wherryv1.Format
 }
 
 // dialGRPC serves a cluster's API over gRPC. The metadata names the user.
@@ -363,7 +365,7 @@ func dialGRPC(t *testing.T, c *cluster) *overGRPC {
 		return api.User{Name: "kubernetes-admin", Groups: []string{"system:masters", "system:authenticated"}}, nil
 	}
 	conn := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterResourcesServer(srv, grpcapi.NewService(c.api, user)) })
-	return &overGRPC{c, wherryv1.NewResourcesClient(conn)}
+	return &overGRPC{c: c, r: wherryv1.NewResourcesClient(conn)}
 }
 
 func (g *overGRPC) do(t *testing.T, s step) (o outcome) {
@@ -372,80 +374,85 @@ func (g *overGRPC) do(t *testing.T, s step) (o outcome) {
 	a := s.target()
 	at := &wherryv1.Target{Group: a.Group, Version: a.Version, Resource: a.Resource, Namespace: a.Namespace, Name: a.Name,
 		Subresource: a.Subresource}
-	write := &wherryv1.WriteOptions{DryRun: s.write.DryRun, FieldManager: s.write.FieldManager, FieldValidation: s.write.FieldValidation}
-	if s.write.Force {
-		write.Force = &s.write.Force
+	write := &wherryv1.WriteOptions{
+		FieldManager:    s.write.FieldManager,
+		FieldValidation: enum[wherryv1.FieldValidation](s.write.FieldValidation),
+		Force:           s.write.Force,
 	}
+	dry := s.write.DryRun || len(s.delete.DryRun) > 0
 	sel := &wherryv1.Selection{Labels: s.list.LabelSelector, Fields: s.list.FieldSelector}
-	var object *anypb.Any
-	var err error
+	var object *wherryv1.Object
 	if s.object != "" {
-		if object, err = api.ObjectAny(manifest(t, g.c.api.Kinds(), s.object)); err != nil {
-			t.Fatal(err)
-		}
+		object = g.encode(t, manifest(t, g.c.api.Kinds(), s.object))
 	}
-	var answer *anypb.Any
+	var err error
+	var answer *wherryv1.Object
 	switch s.verb {
 	case "get":
 		var r *wherryv1.GetResponse
-		r, err = g.r.Get(ctx, &wherryv1.GetRequest{Target: at, ResourceVersion: s.get})
+		r, err = g.r.Get(ctx, &wherryv1.GetRequest{Target: at, Format: g.format, ResourceVersion: s.get})
 		answer, o.warnings = r.GetObject(), r.GetWarnings()
 	case "create":
 		var r *wherryv1.CreateResponse
-		r, err = g.r.Create(ctx, &wherryv1.CreateRequest{Target: at, Object: object, Options: write})
+		r, err = g.r.Create(ctx, &wherryv1.CreateRequest{Target: at, Object: object, Options: write, ValidateOnly: dry})
 		answer, o.warnings = r.GetObject(), r.GetWarnings()
 	case "update":
 		var r *wherryv1.UpdateResponse
-		r, err = g.r.Update(ctx, &wherryv1.UpdateRequest{Target: at, Object: object, Options: write})
+		r, err = g.r.Update(ctx, &wherryv1.UpdateRequest{Target: at, Object: object, Options: write, ValidateOnly: dry})
 		answer, o.warnings, o.created = r.GetObject(), r.GetWarnings(), r.GetCreated()
 	case "patch":
 		var r *wherryv1.PatchResponse
-		r, err = g.r.Patch(ctx, &wherryv1.PatchRequest{Target: at, Type: patchTypes()[s.patch], Patch: []byte(s.body), Options: write})
+		r, err = g.r.Patch(ctx, &wherryv1.PatchRequest{
+			Target: at, Format: g.format, Type: patchTypes()[s.patch], Patch: s.body, Options: write, ValidateOnly: dry,
+		})
 		answer, o.warnings, o.created = r.GetObject(), r.GetWarnings(), r.GetCreated()
 	case "delete":
 		var r *wherryv1.DeleteResponse
-		r, err = g.r.Delete(ctx, &wherryv1.DeleteRequest{Target: at, Options: s.deleteOptions()})
+		r, err = g.r.Delete(ctx, &wherryv1.DeleteRequest{Target: at, Format: g.format, Options: s.deleteOptions(), ValidateOnly: dry})
 		answer, o.warnings = r.GetObject(), r.GetWarnings()
 	case "deletecollection":
 		var r *wherryv1.DeleteCollectionResponse
 		r, err = g.r.DeleteCollection(ctx, &wherryv1.DeleteCollectionRequest{
-			Target: at, Selection: sel, Options: s.deleteOptions(), Limit: s.list.Limit, ContinueToken: s.list.Continue,
-			ResourceVersion: s.list.ResourceVersion, ResourceVersionMatch: string(s.list.ResourceVersionMatch), ReturnItems: true,
+			Format: g.format,
+			Target: at, Selection: sel, Options: s.deleteOptions(), ValidateOnly: dry, PageSize: int32(s.list.Limit),
+			PageToken:       s.list.Continue,
+			ResourceVersion: s.list.ResourceVersion, ResourceVersionMatch: s.match(), ReturnObjects: true,
 		})
 		if err == nil {
-			o.list = metav1.ListMeta{ResourceVersion: r.GetResourceVersion(), Continue: r.GetContinueToken(),
-				RemainingItemCount: r.RemainingItems}
+			o.list = metav1.ListMeta{ResourceVersion: r.GetResourceVersion(), Continue: r.GetNextPageToken(),
+				RemainingItemCount: r.RemainingCount}
 			o.warnings = r.GetWarnings()
 		}
-		for _, i := range r.GetItems() {
+		for _, i := range r.GetObjects() {
 			o.items = append(o.items, g.typed(t, i))
 		}
 	case "list":
 		var r *wherryv1.ListResponse
 		r, err = g.r.List(ctx, &wherryv1.ListRequest{
-			Target: at, Selection: sel, Limit: s.list.Limit, ContinueToken: s.list.Continue,
-			ResourceVersion: s.list.ResourceVersion, ResourceVersionMatch: string(s.list.ResourceVersionMatch),
+			Format: g.format,
+			Target: at, Selection: sel, PageSize: int32(s.list.Limit), PageToken: s.list.Continue,
+			ResourceVersion: s.list.ResourceVersion, ResourceVersionMatch: s.match(),
 		})
 		o.warnings = r.GetWarnings()
 		if err == nil {
-			o.list = metav1.ListMeta{ResourceVersion: r.GetResourceVersion(), Continue: r.GetContinueToken(),
-				RemainingItemCount: r.RemainingItems}
+			o.list = metav1.ListMeta{ResourceVersion: r.GetResourceVersion(), Continue: r.GetNextPageToken(),
+				RemainingItemCount: r.RemainingCount}
 			o.warnings = r.GetWarnings()
 		}
-		for _, i := range r.GetItems() {
+		for _, i := range r.GetObjects() {
 			o.items = append(o.items, g.typed(t, i))
 		}
 	case "watch": // only the error of a refused watch
 		_, err = g.open(ctx, s, at, sel)
 	}
 	if err != nil {
-		return outcome{status: apierr.StatusOf(err)}
+		return outcome{status: withoutRequestField(apierr.StatusOf(err))}
 	}
 	if answer == nil {
 		return o
 	}
 	st := &metav1.Status{}
-	if api.FromAny(answer, st) != nil {
+	if !isStatus(answer, st) {
 		o.object = g.typed(t, answer)
 		return o
 	}
@@ -462,10 +469,12 @@ func patchTypes() map[types.PatchType]wherryv1.PatchType {
 }
 
 func (s step) deleteOptions() *wherryv1.DeleteOptions {
-	o := &wherryv1.DeleteOptions{GracePeriodSeconds: s.delete.GracePeriodSeconds, DryRun: len(s.delete.DryRun) > 0,
-		OrphanDependents: s.delete.OrphanDependents}
+	o := &wherryv1.DeleteOptions{}
+	if seconds := s.delete.GracePeriodSeconds; seconds != nil {
+		o.GracePeriod = &durationpb.Duration{Seconds: *seconds}
+	}
 	if p := s.delete.PropagationPolicy; p != nil {
-		o.PropagationPolicy = string(*p)
+		o.PropagationPolicy = enum[wherryv1.PropagationPolicy](string(*p))
 	}
 	if p := s.delete.Preconditions; p != nil && p.UID != nil {
 		o.Uid = string(*p.UID)
@@ -476,9 +485,12 @@ func (s step) deleteOptions() *wherryv1.DeleteOptions {
 	return o
 }
 
-func (g *overGRPC) typed(t *testing.T, a *anypb.Any) string {
+func (g *overGRPC) typed(t *testing.T, o *wherryv1.Object) string {
 	t.Helper()
-	obj, err := g.c.api.Kinds().ObjectOf(a)
+	if g.format == wherryv1.Format_FORMAT_JSON {
+		return plain(t, manifest(t, g.c.api.Kinds(), o.GetJson()))
+	}
+	obj, err := g.c.api.Kinds().ObjectOf(o.GetProtobuf())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -488,7 +500,8 @@ func (g *overGRPC) typed(t *testing.T, a *anypb.Any) string {
 // open starts a watch and waits for its first event or error.
 func (g *overGRPC) open(ctx context.Context, s step, at *wherryv1.Target, sel *wherryv1.Selection) (*wherryv1.WatchResponse, error) {
 	w, err := g.r.Watch(ctx, &wherryv1.WatchRequest{
-		Target: at, Selection: sel, ResourceVersion: s.list.ResourceVersion, ResourceVersionMatch: string(s.list.ResourceVersionMatch),
+		Format: g.format,
+		Target: at, Selection: sel, ResourceVersion: s.list.ResourceVersion, ResourceVersionMatch: s.match(),
 		Bookmarks: s.list.AllowWatchBookmarks, InitialEvents: s.list.SendInitialEvents,
 	})
 	if err != nil {
@@ -503,9 +516,10 @@ func (g *overGRPC) watch(t *testing.T, s step, n int) (out []string) {
 	defer cancel()
 	a := s.target()
 	w, err := g.r.Watch(ctx, &wherryv1.WatchRequest{
+		Format:    g.format,
 		Target:    &wherryv1.Target{Group: a.Group, Version: a.Version, Resource: a.Resource, Namespace: a.Namespace, Name: a.Name},
 		Selection: &wherryv1.Selection{Labels: s.list.LabelSelector, Fields: s.list.FieldSelector}, ResourceVersion: s.list.ResourceVersion,
-		ResourceVersionMatch: string(s.list.ResourceVersionMatch), Bookmarks: s.list.AllowWatchBookmarks,
+		ResourceVersionMatch: s.match(), Bookmarks: s.list.AllowWatchBookmarks,
 		InitialEvents: s.list.SendInitialEvents,
 	})
 	if err != nil {
@@ -519,4 +533,55 @@ func (g *overGRPC) watch(t *testing.T, s step, n int) (out []string) {
 		out = append(out, strings.TrimPrefix(e.GetType().String(), "EVENT_TYPE_")+" "+settled(g.typed(t, e.GetObject())))
 	}
 	return out
+}
+
+// enum returns the value for one of Kubernetes' words, or for a number.
+func enum[E interface {
+	~int32
+	Descriptor() protoreflect.EnumDescriptor
+}](word string) E {
+	values := E(0).Descriptor().Values()
+	for i := 1; i < values.Len() && word != ""; i++ {
+		if name := strings.ReplaceAll(string(values.Get(i).Name()), "_", ""); strings.HasSuffix(name, strings.ToUpper(word)) {
+			return E(values.Get(i).Number())
+		}
+	}
+	number, _ := strconv.Atoi(word)
+	return E(number)
+}
+
+func (s step) match() wherryv1.ResourceVersionMatch {
+	return enum[wherryv1.ResourceVersionMatch](string(s.list.ResourceVersionMatch))
+}
+
+func (g *overGRPC) encode(t *testing.T, obj api.Object) *wherryv1.Object {
+	t.Helper()
+	if g.format == wherryv1.Format_FORMAT_JSON {
+		return &wherryv1.Object{Content: &wherryv1.Object_Json{Json: asJSON(t, obj)}}
+	}
+	a, err := api.ObjectAny(obj)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return api.ProtobufObject(a)
+}
+
+// isStatus decodes an answer if it is a Status.
+func isStatus(answer *wherryv1.Object, into *metav1.Status) bool {
+	if answer.GetJson() == "" {
+		return api.FromAny(answer.GetProtobuf(), into) == nil
+	}
+	return json.Unmarshal([]byte(answer.GetJson()), into) == nil && into.Kind == "Status"
+}
+
+// withoutRequestField removes the name of a gRPC request's field from an error, since HTTP has no such field.
+func withoutRequestField(s metav1.Status) metav1.Status {
+	if s.Details == nil || len(s.Details.Causes) != 1 {
+		return s
+	}
+	if cause := s.Details.Causes[0]; slices.Contains([]string{"selection.labels", "selection.fields", "object"}, cause.Field) {
+		s.Message = cause.Message
+		s.Details = nil
+	}
+	return s
 }

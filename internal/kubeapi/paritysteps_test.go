@@ -8,6 +8,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 )
 
@@ -39,7 +40,7 @@ func paritySteps() []step {
 		"web}}, template: {metadata: {labels: {app: web}}, spec: {containers: [{name: a, image: b}]}}}"
 	const applied = "apiVersion: v1\nkind: ConfigMap\n"
 	zero, minus, firstRevision, uid := int64(0), int64(-1), "1", types.UID("x")
-	back, fore, side := metav1.DeletePropagationBackground, metav1.DeletePropagationForeground, metav1.DeletionPropagation("Sideways")
+	back, fore, side := metav1.DeletePropagationBackground, metav1.DeletePropagationForeground, metav1.DeletionPropagation("99")
 	me := api.WriteOptions{FieldManager: "me"}
 	return []step{
 		// Create.
@@ -63,7 +64,7 @@ func paritySteps() []step {
 		{name: "create with a long manager", verb: "create", at: cms, object: cm("name: x", ""),
 			write: api.WriteOptions{FieldManager: strings.Repeat("m", 200)}, reason: invalid},
 		{name: "create with odd validation", verb: "create", at: cms, object: cm("name: x", ""),
-			write: api.WriteOptions{FieldValidation: "Maybe"}, reason: invalid},
+			write: api.WriteOptions{FieldValidation: "99"}, reason: invalid},
 		{name: "create by nobody special", verb: "create", user: "jane", at: cms, object: cm("name: x", ""), reason: forbidden},
 		{name: "create a deployment", verb: "create", at: deploys, object: web},
 		{name: "create a pod", verb: "create", at: poded, object: pod},
@@ -112,7 +113,7 @@ func paritySteps() []step {
 		{name: "list by no field", verb: "list", at: cms, list: metav1.ListOptions{FieldSelector: "a"}, reason: bad},
 		{name: "list with a match alone", verb: "list", at: cms, list: metav1.ListOptions{ResourceVersionMatch: "Exact"}, reason: invalid},
 		{name: "list with an odd match", verb: "list", at: cms,
-			list: metav1.ListOptions{ResourceVersion: "1", ResourceVersionMatch: "Near"}, reason: invalid},
+			list: metav1.ListOptions{ResourceVersion: "1", ResourceVersionMatch: "99"}, reason: invalid},
 		{name: "list exactly any", verb: "list", at: cms, list: metav1.ListOptions{ResourceVersion: "0", ResourceVersionMatch: "Exact"},
 			reason: invalid},
 		{name: "list on from nothing", verb: "list", at: cms, list: metav1.ListOptions{Continue: "x"}, reason: bad},
@@ -233,12 +234,8 @@ func paritySteps() []step {
 			delete: metav1.DeleteOptions{GracePeriodSeconds: &minus}},
 		{name: "delete at once", verb: "delete", at: poded + "/p", delete: metav1.DeleteOptions{GracePeriodSeconds: &zero}},
 		{name: "delete a service", verb: "delete", at: "/v1/services/demo/s"},
-		{name: "delete as old clients do", verb: "delete", at: deploys + "/web",
-			delete: metav1.DeleteOptions{OrphanDependents: &[]bool{true}[0]}},
-		{name: "delete as older ones do", verb: "delete", at: deploys + "/web",
-			delete: metav1.DeleteOptions{OrphanDependents: &[]bool{false}[0]}},
-		{name: "delete with all policies", verb: "delete", at: cms + "/a",
-			delete: metav1.DeleteOptions{OrphanDependents: &[]bool{true}[0], PropagationPolicy: &back}, reason: invalid},
+		{name: "delete without the dependents", verb: "delete", at: deploys + "/web",
+			delete: metav1.DeleteOptions{PropagationPolicy: new(metav1.DeletePropagationOrphan)}},
 		{name: "delete what must stay", verb: "delete", at: "/v1/namespaces//default", reason: notFound},
 		{name: "delete all", verb: "deletecollection", at: cms, list: metav1.ListOptions{LabelSelector: "is=nothing"}},
 		{name: "delete no more than one", verb: "deletecollection", at: cms, list: metav1.ListOptions{Limit: 1},
@@ -252,7 +249,7 @@ func paritySteps() []step {
 		{name: "delete less than none", verb: "deletecollection", at: cms, list: metav1.ListOptions{Limit: -1}, reason: bad},
 		{name: "delete on from nothing", verb: "deletecollection", at: cms, list: metav1.ListOptions{Continue: "x"}, reason: bad},
 		{name: "delete at an odd match", verb: "deletecollection", at: cms,
-			list: metav1.ListOptions{ResourceVersion: "1", ResourceVersionMatch: "Near"}, reason: invalid},
+			list: metav1.ListOptions{ResourceVersion: "1", ResourceVersionMatch: "99"}, reason: invalid},
 		{name: "delete all jobs", verb: "deletecollection", at: "batch/v1/jobs/demo"},
 		{name: "delete all by a bad field", verb: "deletecollection", at: cms, list: metav1.ListOptions{FieldSelector: "spec.x=1"},
 			reason: bad},
@@ -324,9 +321,16 @@ func hpa(version string) string {
 // TestFrontendsAgree makes the same calls to two clusters, to one over HTTP and to
 // the other over gRPC: objects, lists, warnings and errors must be the same.
 func TestFrontendsAgree(t *testing.T) {
-	var frontends [2]frontend
-	frontends[0] = &overHTTP{c: start(t, options{})}
-	frontends[1] = dialGRPC(t, start(t, options{}))
+	for _, format := range []wherryv1.Format{wherryv1.Format_FORMAT_PROTOBUF, wherryv1.Format_FORMAT_JSON} {
+		t.Run(format.String(), func(t *testing.T) {
+			rpc := dialGRPC(t, start(t, options{}))
+			rpc.format = format
+			compareFrontends(t, [2]frontend{&overHTTP{c: start(t, options{})}, rpc})
+		})
+	}
+}
+
+func compareFrontends(t *testing.T, frontends [2]frontend) {
 	var last [2]string
 	for _, s := range paritySteps() {
 		t.Run(s.name, func(t *testing.T) {

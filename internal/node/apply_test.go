@@ -12,7 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/node/devices"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
@@ -30,7 +30,8 @@ func TestRecreatedPodIsGone(t *testing.T) {
 	if n.pods.pods["first"] == nil {
 		t.Fatal("the pod was not added")
 	}
-	n.Apply(nodelink.Update{Revision: 4, Remove: []*wherryv1.ObjectName{{Resource: "pods", Namespace: "demo", Name: "web", Uid: "second"}}})
+	n.Apply(nodelink.Update{Revision: 4,
+		Remove: []*internalv1.ObjectName{{Resource: "pods", Namespace: "demo", Name: "web", Uid: "second"}}})
 	if len(n.pods.pods)+len(n.cache.objects) != 0 {
 		t.Errorf("the node still has %v", n.cache.objects)
 	}
@@ -83,8 +84,8 @@ func TestDeletedPodMakesRoom(t *testing.T) {
 		if a != corev1.PodPending || b != corev1.PodFailed {
 			t.Errorf("two pods with the same port are %q and %q", a, b)
 		}
-		gone := &wherryv1.ObjectName{Resource: "pods", Namespace: "demo", Name: "a", Uid: "a"}
-		n.Apply(nodelink.Update{Revision: 2, Put: []api.Object{pod("c")}, Remove: []*wherryv1.ObjectName{gone}})
+		gone := &internalv1.ObjectName{Resource: "pods", Namespace: "demo", Name: "a", Uid: "a"}
+		n.Apply(nodelink.Update{Revision: 2, Put: []api.Object{pod("c")}, Remove: []*internalv1.ObjectName{gone}})
 		if c := phase("c"); c != corev1.PodPending {
 			t.Errorf("the pod that replaces the deleted one is %q", c)
 		}

@@ -8,7 +8,7 @@ import (
 	certificatesv1 "k8s.io/api/certificates/v1"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
@@ -136,7 +136,7 @@ func (r *assignmentCache) apply(u nodelink.Update) {
 
 // snapshot is the content of a checkpoint, or of an entry of its journal if the update is not full.
 type snapshot struct {
-	welcome *wherryv1.Welcome // the cluster's settings and members
+	welcome *internalv1.Welcome // the cluster's settings and members
 	update  nodelink.Update
 }
 
@@ -153,7 +153,7 @@ func (r *assignmentCache) takeChanges() *snapshot {
 		if obj, ok := r.objects[key]; ok {
 			u.Put = append(u.Put, obj)
 		} else {
-			u.Remove = append(u.Remove, &wherryv1.ObjectName{
+			u.Remove = append(u.Remove, &internalv1.ObjectName{
 				Resource:  key.Resource,
 				Namespace: key.Namespace,
 				Name:      key.Name,
@@ -184,8 +184,8 @@ func (r *assignmentCache) markUnsaved() {
 }
 
 // welcomeLocked returns the cluster's settings and members, in the form in which they are saved.
-func (r *assignmentCache) welcomeLocked() *wherryv1.Welcome {
-	return &wherryv1.Welcome{
+func (r *assignmentCache) welcomeLocked() *internalv1.Welcome {
+	return &internalv1.Welcome{
 		Format:        nodelink.Format,
 		NodeUid:       r.cluster.NodeUID,
 		Members:       r.members,

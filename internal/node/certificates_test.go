@@ -25,7 +25,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
@@ -124,7 +124,7 @@ func (p *projection) put(objects ...api.Object) {
 
 func (p *projection) remove(obj api.Object) {
 	key := assignment.KeyOf(obj)
-	p.n.Apply(nodelink.Update{Remove: []*wherryv1.ObjectName{{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}}})
+	p.n.Apply(nodelink.Update{Remove: []*internalv1.ObjectName{{Resource: key.Resource, Namespace: key.Namespace, Name: key.Name}}})
 	synctest.Wait()
 }
 

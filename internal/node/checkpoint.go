@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
@@ -97,14 +97,14 @@ func (c *checkpointer) saveAll() error {
 }
 
 // encodeState returns a checkpoint, or an entry of its journal if the update is not full.
-func encodeState(w *wherryv1.Welcome, u nodelink.Update) ([]byte, error) {
-	d := &wherryv1.Delta{Revision: u.Revision, Full: u.Full, Remove: u.Remove}
+func encodeState(w *internalv1.Welcome, u nodelink.Update) ([]byte, error) {
+	d := &internalv1.Delta{Revision: u.Revision, Full: u.Full, Remove: u.Remove}
 	for _, o := range u.Put {
 		a, err := api.ToAny(o)
 		if err != nil {
 			return nil, err
 		}
-		d.Put = append(d.Put, &wherryv1.NodeObject{Object: a})
+		d.Put = append(d.Put, &internalv1.NodeObject{Object: a})
 	}
 	head, err := proto.Marshal(w)
 	if err != nil {
@@ -118,13 +118,13 @@ func encodeState(w *wherryv1.Welcome, u nodelink.Update) ([]byte, error) {
 }
 
 // decodeState reverses encodeState.
-func decodeState(data []byte) (*wherryv1.Welcome, *nodelink.Update, error) {
+func decodeState(data []byte) (*internalv1.Welcome, *nodelink.Update, error) {
 	head, body, err := split(data)
 	if err != nil {
 		return nil, nil, err
 	}
-	var w wherryv1.Welcome
-	var d wherryv1.Delta
+	var w internalv1.Welcome
+	var d internalv1.Delta
 	if err := errors.Join(proto.Unmarshal(head, &w), proto.Unmarshal(body, &d)); err != nil {
 		return nil, nil, fmt.Errorf("read checkpoint: %w", err)
 	}
@@ -143,7 +143,7 @@ func (c *checkpointer) load() (*snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	var w *wherryv1.Welcome
+	var w *internalv1.Welcome
 	var u *nodelink.Update
 	objects := assignment.Objects{}
 	for _, data := range append([][]byte{first}, entries...) {

@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/node/checkpoint"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
@@ -75,7 +75,7 @@ func TestSavedChanges(t *testing.T) {
 	for step := range 100 {
 		u := nodelink.Update{Revision: uint64(2 + step), Put: []api.Object{numberedService(r.IntN(100), step)}}
 		if r.IntN(2) == 0 {
-			u.Remove = []*wherryv1.ObjectName{{Resource: "services", Namespace: "demo", Name: fmt.Sprint("s", r.IntN(100))}}
+			u.Remove = []*internalv1.ObjectName{{Resource: "services", Namespace: "demo", Name: fmt.Sprint("s", r.IntN(100))}}
 		}
 		n.Members([]string{fmt.Sprintf("c%d:7443", step)})
 		if applyAndSave(t, n, path, u) {
@@ -95,7 +95,7 @@ func TestSavedChanges(t *testing.T) {
 func TestWhatReplacesTheCheckpoint(t *testing.T) {
 	n, path := withServices(t)
 	for _, resource := range []string{"secrets", "pods"} {
-		gone := []*wherryv1.ObjectName{{Resource: resource, Namespace: "demo", Name: "a"}}
+		gone := []*internalv1.ObjectName{{Resource: resource, Namespace: "demo", Name: "a"}}
 		if !applyAndSave(t, n, path, nodelink.Update{Revision: 2, Remove: gone}) {
 			t.Errorf("removed %s stay in the checkpoint", resource)
 		}

@@ -9,7 +9,8 @@ import (
 	"google.golang.org/grpc"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/dispatch"
 	"github.com/wherry-project/wherry/internal/nodecalls/backupjobs"
@@ -73,6 +74,6 @@ func (p *Parts) Register(s grpc.ServiceRegistrar) {
 		Identify:  c.Identify,
 		Authorize: c.Authorize,
 	})
-	wherryv1.RegisterPeerImagesServer(s, &imageservice.Peers{Store: c.Store, Nodes: c.Nodes, Identify: c.Identify})
-	wherryv1.RegisterJobRepositoriesServer(s, p.Backups)
+	internalv1.RegisterPeerImagesServer(s, &imageservice.Peers{Store: c.Store, Nodes: c.Nodes, Identify: c.Identify})
+	internalv1.RegisterJobRepositoriesServer(s, p.Backups)
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 )
@@ -34,8 +34,8 @@ func (r *reconfigurer) announce() {
 	if !stale {
 		return
 	}
-	m := &wherryv1.ChangeRequest{
-		Change: &wherryv1.ChangeRequest_Add{Add: &wherryv1.AddMember{Id: r.id, Address: r.address, Move: true}},
+	m := &internalv1.ChangeRequest{
+		Change: &internalv1.ChangeRequest_Add{Add: &internalv1.AddMember{Id: r.id, Address: r.address, Move: true}},
 		Relay:  true,
 	}
 	if r.lib.leads() {
@@ -63,7 +63,7 @@ func (r *reconfigurer) announce() {
 }
 
 // announceTo asks another member for a change, which it forwards to the leader.
-func (r *reconfigurer) announceTo(other Member, m *wherryv1.ChangeRequest) error {
+func (r *reconfigurer) announceTo(other Member, m *internalv1.ChangeRequest) error {
 	ctx, cancel := context.WithTimeout(r.life.ctx, 3*raftnet.PingTimeout) // the leader checks whether the old address still answers
 	defer cancel()
 	p, err := r.transport.Peer(other.ID, other.Address)

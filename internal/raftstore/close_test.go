@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
 )
 
@@ -70,13 +70,13 @@ func TestCloseDuringHeartbeat(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer closeConn(conn)
-	leader, err := wherryv1.NewRaftClient(conn).Append(t.Context())
+	leader, err := internalv1.NewRaftClient(conn).Append(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	d.armed.Store(true)
-	from := &wherryv1.RaftHeader{Protocol: 3, Id: "m9", Address: "x:1", To: "m2"}
-	if err := leader.Send(&wherryv1.AppendRequest{Header: from, Term: 7}); err != nil {
+	from := &internalv1.RaftHeader{Protocol: 3, Id: "m9", Address: "x:1", To: "m2"}
+	if err := leader.Send(&internalv1.AppendRequest{Header: from, Term: 7}); err != nil {
 		t.Fatal(err)
 	}
 	<-d.began

@@ -8,7 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
@@ -58,7 +58,7 @@ type proposal struct {
 	// ended receives the result, once, if the proposal was made on this replica.
 	ended chan result
 	// answer is called instead if another member forwarded the proposal.
-	answer func(wherryv1.ForwardOutcome)
+	answer func(internalv1.ForwardOutcome)
 }
 
 // The states of a proposal. The state changes from waiting to sent, and back for a retry. A caller
@@ -298,7 +298,7 @@ func (w *writer) apply(batch []*proposal) (retry []*proposal) {
 	w.metrics.entry(len(batch))
 	switch {
 	case err == nil:
-		answerForeign(batch, wherryv1.ForwardOutcome_FORWARD_OUTCOME_COMMITTED)
+		answerForeign(batch, internalv1.ForwardOutcome_FORWARD_OUTCOME_COMMITTED)
 		return nil // the state machine has answered the other proposals
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout),
 		errors.Is(err, raft.ErrLeadershipTransferInProgress):
@@ -307,7 +307,7 @@ func (w *writer) apply(batch []*proposal) (retry []*proposal) {
 		w.refuse(batch)
 		return nil
 	}
-	return w.settle(answerForeign(batch, wherryv1.ForwardOutcome_FORWARD_OUTCOME_UNKNOWN), err)
+	return w.settle(answerForeign(batch, internalv1.ForwardOutcome_FORWARD_OUTCOME_UNKNOWN), err)
 }
 
 // refuse fails a batch because the disk of this replica is full.
@@ -315,7 +315,7 @@ func (w *writer) refuse(batch []*proposal) {
 	if len(batch) > 0 {
 		w.refused.Store(true)
 	}
-	for _, p := range answerForeign(batch, wherryv1.ForwardOutcome_FORWARD_OUTCOME_NO_ROOM) {
+	for _, p := range answerForeign(batch, internalv1.ForwardOutcome_FORWARD_OUTCOME_NO_ROOM) {
 		p.end(result{err: diskFull(w.id, w.dir)})
 	}
 }
@@ -329,7 +329,7 @@ func diskFull(member, where string) error {
 }
 
 // answerForeign answers forwarded proposals and returns this member's own proposals.
-func answerForeign(batch []*proposal, o wherryv1.ForwardOutcome) (own []*proposal) {
+func answerForeign(batch []*proposal, o internalv1.ForwardOutcome) (own []*proposal) {
 	for _, p := range batch {
 		if p.answer != nil {
 			p.answer(o)
@@ -341,7 +341,7 @@ func answerForeign(batch []*proposal, o wherryv1.ForwardOutcome) (own []*proposa
 }
 
 func refuseForeign(batch []*proposal) []*proposal {
-	return answerForeign(batch, wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
+	return answerForeign(batch, internalv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
 }
 
 // settle handles proposals that may or may not be in the log. It returns the repeatable proposals

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/store/storetest"
@@ -97,8 +97,8 @@ func TestPromotionReachesAllMembers(t *testing.T) {
 	c := newClusterWith(t, 2, Limits{}, calm)
 	m1 := c.leader()
 	m2, m3 := c.but(m1)[0], c.start("m3", "")
-	add := &wherryv1.AddMember{Id: m3.id, Address: m3.cfg.Address}
-	if err := m1.reconfig.change(c.ctx(), &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_Add{Add: add}}); err != nil {
+	add := &internalv1.AddMember{Id: m3.id, Address: m3.cfg.Address}
+	if err := m1.reconfig.change(c.ctx(), &internalv1.ChangeRequest{Change: &internalv1.ChangeRequest_Add{Add: add}}); err != nil {
 		t.Fatal(err)
 	}
 	c.net.set(m2.id, true)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
 	"github.com/wherry-project/wherry/internal/raftstore/raftlog"
@@ -152,8 +152,8 @@ func TestRemovedMemberStaysOut(t *testing.T) {
 		c.start(m.id, "")
 	}
 	c.listed(c.but(removed)...)
-	ask := &wherryv1.AddMember{Id: removed.id, Address: removed.cfg.Address, Move: true}
-	err := c.leader().reconfig.change(c.ctx(), &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_Add{Add: ask}})
+	ask := &internalv1.AddMember{Id: removed.id, Address: removed.cfg.Address, Move: true}
+	err := c.leader().reconfig.change(c.ctx(), &internalv1.ChangeRequest{Change: &internalv1.ChangeRequest_Add{Add: ask}})
 	if !errors.Is(err, apierr.ErrNotFound) {
 		t.Errorf("its new address: %v", err)
 	}

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"sync/atomic"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 )
 
@@ -35,10 +35,10 @@ func (w *writer) forwardBatch(batch []*proposal) (retry []*proposal) {
 	var lost []*proposal
 	for i, p := range batch {
 		switch outcomes[i] {
-		case wherryv1.ForwardOutcome_FORWARD_OUTCOME_COMMITTED: // answered when applied here
-		case wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED:
+		case internalv1.ForwardOutcome_FORWARD_OUTCOME_COMMITTED: // answered when applied here
+		case internalv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED:
 			retry = append(retry, p)
-		case wherryv1.ForwardOutcome_FORWARD_OUTCOME_NO_ROOM:
+		case internalv1.ForwardOutcome_FORWARD_OUTCOME_NO_ROOM:
 			p.end(result{err: diskFull(leader.ID, leader.Address)})
 		default:
 			lost = append(lost, p)
@@ -48,11 +48,11 @@ func (w *writer) forwardBatch(batch []*proposal) (retry []*proposal) {
 }
 
 // acceptForwarded puts the commands of another member into the leader's own queue. It calls answer once, with all outcomes.
-func (w *writer) acceptForwarded(ctx context.Context, commands [][]byte, answer func([]wherryv1.ForwardOutcome)) {
-	outcomes := make([]wherryv1.ForwardOutcome, len(commands))
+func (w *writer) acceptForwarded(ctx context.Context, commands [][]byte, answer func([]internalv1.ForwardOutcome)) {
+	outcomes := make([]internalv1.ForwardOutcome, len(commands))
 	var left atomic.Int64
 	left.Store(int64(len(commands)))
-	end := func(i int, o wherryv1.ForwardOutcome) {
+	end := func(i int, o internalv1.ForwardOutcome) {
 		outcomes[i] = o
 		if left.Add(-1) == 0 {
 			answer(outcomes)
@@ -63,16 +63,16 @@ func (w *writer) acceptForwarded(ctx context.Context, commands [][]byte, answer 
 	}
 	for i, data := range commands {
 		if len(data) < proposalHead || !w.lib.leads() {
-			end(i, wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
+			end(i, internalv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
 			continue
 		}
-		p := &proposal{data: data, answer: func(o wherryv1.ForwardOutcome) { end(i, o) }}
+		p := &proposal{data: data, answer: func(o internalv1.ForwardOutcome) { end(i, o) }}
 		select {
 		case w.queue <- p:
 		case <-ctx.Done():
-			end(i, wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
+			end(i, internalv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
 		case <-w.life.ctx.Done():
-			end(i, wherryv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
+			end(i, internalv1.ForwardOutcome_FORWARD_OUTCOME_REFUSED)
 		}
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -42,7 +42,7 @@ func (s *Store) ReplaceMember(ctx context.Context, old, id, address string) erro
 	if err := s.AddNonvoter(ctx, id, address); err != nil {
 		return err
 	}
-	promote := &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_PromoteId{PromoteId: id}}
+	promote := &internalv1.ChangeRequest{Change: &internalv1.ChangeRequest_PromoteId{PromoteId: id}}
 	if err := s.reconfig.change(ctx, promote); err != nil {
 		return fmt.Errorf("promote member %s to voter: %w", id, err)
 	}
@@ -52,7 +52,7 @@ func (s *Store) ReplaceMember(ctx context.Context, old, id, address string) erro
 // AddNonvoter adds a replica that receives the log and has no vote. An existing member gets the new address and keeps its
 // role. It may be called on any replica.
 func (s *Store) AddNonvoter(ctx context.Context, id, address string) error {
-	add := &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_Add{Add: &wherryv1.AddMember{Id: id, Address: address}}}
+	add := &internalv1.ChangeRequest{Change: &internalv1.ChangeRequest_Add{Add: &internalv1.AddMember{Id: id, Address: address}}}
 	if err := s.reconfig.change(ctx, add); err != nil {
 		return fmt.Errorf("add member %s: %w", id, err)
 	}
@@ -61,7 +61,7 @@ func (s *Store) AddNonvoter(ctx context.Context, id, address string) error {
 
 // DemoteMember takes the vote from a replica. It may be called on any replica.
 func (s *Store) DemoteMember(ctx context.Context, id string) error {
-	if err := s.reconfig.change(ctx, &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_DemoteId{DemoteId: id}}); err != nil {
+	if err := s.reconfig.change(ctx, &internalv1.ChangeRequest{Change: &internalv1.ChangeRequest_DemoteId{DemoteId: id}}); err != nil {
 		return fmt.Errorf("demote member %s: %w", id, err)
 	}
 	return nil
@@ -69,7 +69,7 @@ func (s *Store) DemoteMember(ctx context.Context, id string) error {
 
 // RemoveMember removes a replica from the cluster. It may be called on any replica.
 func (s *Store) RemoveMember(ctx context.Context, id string) error {
-	err := s.reconfig.change(ctx, &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_RemoveId{RemoveId: id}})
+	err := s.reconfig.change(ctx, &internalv1.ChangeRequest{Change: &internalv1.ChangeRequest_RemoveId{RemoveId: id}})
 	if err != nil {
 		return fmt.Errorf("remove member %s: %w", id, err)
 	}
@@ -79,7 +79,7 @@ func (s *Store) RemoveMember(ctx context.Context, id string) error {
 // TransferLeadership transfers leadership to the given member, or to any other voter if id is
 // empty.
 func (s *Store) TransferLeadership(ctx context.Context, id string) error {
-	err := s.reconfig.change(ctx, &wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_TransferToId{TransferToId: id}})
+	err := s.reconfig.change(ctx, &internalv1.ChangeRequest{Change: &internalv1.ChangeRequest_TransferToId{TransferToId: id}})
 	if err != nil {
 		return fmt.Errorf("transfer leadership: %w", err)
 	}

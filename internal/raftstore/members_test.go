@@ -14,7 +14,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -75,9 +75,9 @@ func TestBlankGivesNoVote(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer closeConn(conn)
-	vote := func(to string) (*wherryv1.VoteResponse, error) {
-		return wherryv1.NewRaftClient(conn).Vote(t.Context(), &wherryv1.VoteRequest{
-			Header: &wherryv1.RaftHeader{Protocol: 3, Id: candidate.id, Address: candidate.cfg.Address, To: to},
+	vote := func(to string) (*internalv1.VoteResponse, error) {
+		return internalv1.NewRaftClient(conn).Vote(t.Context(), &internalv1.VoteRequest{
+			Header: &internalv1.RaftHeader{Protocol: 3, Id: candidate.id, Address: candidate.cfg.Address, To: to},
 			Term:   100,
 		})
 	}
@@ -105,8 +105,8 @@ func TestVoteIsNotInherited(t *testing.T) {
 		id, address string
 		granted     bool
 	}{{"m2", "x:1", true}, {"m3", "x:1", false}, {"m2", "x:1", true}} {
-		got, err := wherryv1.NewRaftClient(conn).Vote(t.Context(), &wherryv1.VoteRequest{
-			Header: &wherryv1.RaftHeader{Protocol: 3, Id: ask.id, Address: ask.address, To: "m1"},
+		got, err := internalv1.NewRaftClient(conn).Vote(t.Context(), &internalv1.VoteRequest{
+			Header: &internalv1.RaftHeader{Protocol: 3, Id: ask.id, Address: ask.address, To: "m1"},
 			Term:   100, LastIndex: 1000, LastTerm: 99, LeadershipTransfer: true,
 		})
 		if err != nil || got.GetGranted() != ask.granted {
@@ -174,7 +174,7 @@ func TestChangesThatAreRefused(t *testing.T) {
 	m := c.leader()
 	learner := c.start("m2", "")
 	if err := m.reconfig.change(c.ctx(),
-		&wherryv1.ChangeRequest{Change: &wherryv1.ChangeRequest_Add{Add: &wherryv1.AddMember{Id: "m2",
+		&internalv1.ChangeRequest{Change: &internalv1.ChangeRequest_Add{Add: &internalv1.AddMember{Id: "m2",
 			Address: learner.cfg.Address}}}); err != nil {
 		t.Fatal(err)
 	}
@@ -195,11 +195,11 @@ func TestChangesThatAreRefused(t *testing.T) {
 		"replaced by itself":    {func() error { return m.ReplaceMember(c.ctx(), "m2", "m2", "x:1") }, apierr.ErrBadRequest, "by itself"},
 		"no address":            {func() error { return m.AddMember(c.ctx(), "m3", "") }, apierr.ErrBadRequest, "address"},
 		"of another cluster": {func() error {
-			return ask(conn, &wherryv1.RaftHeader{Protocol: 3, Id: "x", To: "m1", Cluster: "there"})
+			return ask(conn, &internalv1.RaftHeader{Protocol: 3, Id: "x", To: "m1", Cluster: "there"})
 		}, apierr.ErrConflict, "belongs to cluster there"},
-		"for another member": {func() error { return ask(conn, &wherryv1.RaftHeader{Protocol: 3, Id: "x", To: "m7"}) },
+		"for another member": {func() error { return ask(conn, &internalv1.RaftHeader{Protocol: 3, Id: "x", To: "m7"}) },
 			apierr.ErrConflict, "not m7"},
-		"of the same name": {func() error { return ask(conn, &wherryv1.RaftHeader{Protocol: 3, Id: "m1", To: "m1"}) }, apierr.ErrConflict,
+		"of the same name": {func() error { return ask(conn, &internalv1.RaftHeader{Protocol: 3, Id: "m1", To: "m1"}) }, apierr.ErrConflict,
 			"two members have one identity"},
 	} {
 		if err := test.do(); !errors.Is(err, test.kind) || !strings.Contains(err.Error(), test.say) {
@@ -211,10 +211,10 @@ func TestChangesThatAreRefused(t *testing.T) {
 	}
 }
 
-func ask(conn grpc.ClientConnInterface, h *wherryv1.RaftHeader) error {
+func ask(conn grpc.ClientConnInterface, h *internalv1.RaftHeader) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	_, err := wherryv1.NewRaftClient(conn).PreVote(ctx, &wherryv1.PreVoteRequest{Header: h})
+	_, err := internalv1.NewRaftClient(conn).PreVote(ctx, &internalv1.PreVoteRequest{Header: h})
 	return apierr.FromGRPC(err)
 }
 

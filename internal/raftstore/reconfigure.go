@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 )
@@ -31,11 +31,11 @@ type reconfigurer struct {
 
 // change makes a membership change, here or on the leader. Changes are idempotent, so it retries
 // while the result is Unavailable, until ctx ends.
-func (r *reconfigurer) change(ctx context.Context, m *wherryv1.ChangeRequest) error {
+func (r *reconfigurer) change(ctx context.Context, m *internalv1.ChangeRequest) error {
 	if err := r.life.check(); err != nil {
 		return err
 	}
-	transfer, ok := m.GetChange().(*wherryv1.ChangeRequest_TransferToId)
+	transfer, ok := m.GetChange().(*internalv1.ChangeRequest_TransferToId)
 	toAny := ok && transfer.TransferToId == ""
 	var from raft.ServerID // a transfer to any member must not be repeated at the next leader
 	for try := 0; ; try++ {
@@ -51,7 +51,7 @@ func (r *reconfigurer) change(ctx context.Context, m *wherryv1.ChangeRequest) er
 }
 
 // changeOnce makes one attempt. If only is not empty, it does nothing unless that member is the leader.
-func (r *reconfigurer) changeOnce(ctx context.Context, m *wherryv1.ChangeRequest, only string) error {
+func (r *reconfigurer) changeOnce(ctx context.Context, m *internalv1.ChangeRequest, only string) error {
 	if r.lib.leads() {
 		if only != "" && only != r.id {
 			return nil
@@ -77,7 +77,7 @@ func (r *reconfigurer) changeOnce(ctx context.Context, m *wherryv1.ChangeRequest
 // changeLocally makes a change requested on this replica, which leads. A member reports its
 // progress only to the leader. If leadership is lost while waiting for that, errNotLeader makes the
 // caller retry at the new leader.
-func (r *reconfigurer) changeLocally(ctx context.Context, m *wherryv1.ChangeRequest) error {
+func (r *reconfigurer) changeLocally(ctx context.Context, m *internalv1.ChangeRequest) error {
 	if m.GetPromoteId() == "" {
 		return r.changeHere(ctx, m)
 	}
@@ -91,7 +91,7 @@ func (r *reconfigurer) changeLocally(ctx context.Context, m *wherryv1.ChangeRequ
 }
 
 // changeHere makes a change as the leader.
-func (r *reconfigurer) changeHere(ctx context.Context, m *wherryv1.ChangeRequest) error {
+func (r *reconfigurer) changeHere(ctx context.Context, m *internalv1.ChangeRequest) error {
 	servers, err := r.lib.servers()
 	if err != nil {
 		return err
@@ -105,21 +105,21 @@ func (r *reconfigurer) changeHere(ctx context.Context, m *wherryv1.ChangeRequest
 		return nil
 	}
 	switch c := m.GetChange().(type) {
-	case *wherryv1.ChangeRequest_Add:
+	case *internalv1.ChangeRequest_Add:
 		return r.add(ctx, member(c.Add.GetId()), c.Add)
-	case *wherryv1.ChangeRequest_PromoteId:
+	case *internalv1.ChangeRequest_PromoteId:
 		return r.promote(ctx, member(c.PromoteId), c.PromoteId)
-	case *wherryv1.ChangeRequest_DemoteId:
+	case *internalv1.ChangeRequest_DemoteId:
 		return r.demote(ctx, servers, member(c.DemoteId), c.DemoteId)
-	case *wherryv1.ChangeRequest_RemoveId:
+	case *internalv1.ChangeRequest_RemoveId:
 		return r.remove(ctx, servers, member(c.RemoveId))
-	case *wherryv1.ChangeRequest_TransferToId:
+	case *internalv1.ChangeRequest_TransferToId:
 		return r.transfer(ctx, member(c.TransferToId), c.TransferToId)
 	}
 	return apierr.BadRequest("this version does not support the requested change of the members")
 }
 
-func (r *reconfigurer) add(ctx context.Context, now *raft.Server, m *wherryv1.AddMember) error {
+func (r *reconfigurer) add(ctx context.Context, now *raft.Server, m *internalv1.AddMember) error {
 	id := raft.ServerID(m.GetId())
 	address := raft.ServerAddress(m.GetAddress())
 	switch {

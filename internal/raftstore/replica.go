@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/raftstore/raftdisk"
 	"github.com/wherry-project/wherry/internal/raftstore/raftnet"
 )
@@ -34,7 +34,7 @@ func (r replica) ReadIndex(ctx context.Context) (uint64, error) {
 }
 
 // Change implements raftnet.Replica.
-func (r replica) Change(ctx context.Context, m *wherryv1.ChangeRequest) error {
+func (r replica) Change(ctx context.Context, m *internalv1.ChangeRequest) error {
 	switch {
 	case r.store.lib.leads():
 		return r.store.reconfig.changeHere(ctx, m)
@@ -46,7 +46,7 @@ func (r replica) Change(ctx context.Context, m *wherryv1.ChangeRequest) error {
 }
 
 // Forward implements raftnet.Replica.
-func (r replica) Forward(ctx context.Context, commands [][]byte, answer func([]wherryv1.ForwardOutcome)) {
+func (r replica) Forward(ctx context.Context, commands [][]byte, answer func([]internalv1.ForwardOutcome)) {
 	r.store.writer.acceptForwarded(ctx, commands, answer)
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
@@ -27,7 +27,7 @@ func TestSnapshotHangs(t *testing.T) {
 	defer closeConn(conn)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	s, err := wherryv1.NewRaftClient(conn).InstallSnapshot(ctx)
+	s, err := internalv1.NewRaftClient(conn).InstallSnapshot(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,8 +36,8 @@ func TestSnapshotHangs(t *testing.T) {
 	if err := members.Error(); err != nil {
 		t.Fatal(err)
 	}
-	err = s.Send(&wherryv1.InstallSnapshotRequest{Part: &wherryv1.InstallSnapshotRequest_Header{Header: &wherryv1.SnapshotHeader{
-		Header:  &wherryv1.RaftHeader{Protocol: 3, Id: leader.id, Address: leader.cfg.Address, To: victim.id},
+	err = s.Send(&internalv1.InstallSnapshotRequest{Part: &internalv1.InstallSnapshotRequest_Header{Header: &internalv1.SnapshotHeader{
+		Header:  &internalv1.RaftHeader{Protocol: 3, Id: leader.id, Address: leader.cfg.Address, To: victim.id},
 		Version: 1, Term: term, LastIndex: leader.lib.raft().LastIndex(), LastTerm: term, Size: 1 << 20,
 		Configuration: raft.EncodeConfiguration(members.Configuration()), ConfigurationIndex: 1,
 	}}})

@@ -8,18 +8,31 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
-// The severities of problems.
+// The words for the severities of problems.
 const (
 	// Critical means that something does not work.
 	Critical = "critical"
 	// Warning is the severity of all other problems.
 	Warning = "warning"
 )
+
+// Severity returns Critical, Warning, or "" for a trouble that needs no attention yet.
+func Severity(s wherryv1.Severity) string {
+	switch s {
+	case wherryv1.Severity_SEVERITY_CRITICAL:
+		return Critical
+	case wherryv1.Severity_SEVERITY_UNSPECIFIED:
+		return ""
+	default:
+		return Warning
+	}
+}
 
 // maxAffected limits the consequences that Affected names.
 const maxAffected = 3
@@ -59,27 +72,26 @@ func Count[N int | int32](n N, noun string) string {
 	return fmt.Sprint(n, " ", noun)
 }
 
-// Age returns the time since a time in RFC 3339, or "" for any other text.
-func Age(text string) string {
-	t, err := time.Parse(time.RFC3339, text)
-	if err != nil {
+// Age returns the time since a moment, or "" for nil.
+func Age(moment *timestamppb.Timestamp) string {
+	if moment == nil {
 		return ""
 	}
-	return duration.HumanDuration(max(time.Since(t), 0))
+	return duration.HumanDuration(max(time.Since(moment.AsTime()), 0))
 }
 
 // Ago is like Age for an event that may never have happened.
-func Ago(text string) string {
-	if text == "" {
+func Ago(moment *timestamppb.Timestamp) string {
+	if moment == nil {
 		return "never"
 	}
-	return Age(text) + " ago"
+	return Age(moment) + " ago"
 }
 
 // LastBackup says how far back the backups of the whole cluster reach, such as "6h ago; 1 claim never".
 func LastBackup(status *wherryv1.GetStatusResponse) string {
-	text := Ago(status.GetLastBackup())
-	if n := status.GetClaimsWithoutBackup(); n > 0 && status.GetLastBackup() != "" {
+	text := Ago(status.GetLastBackupTime())
+	if n := status.GetUnprotectedClaimCount(); n > 0 && status.GetLastBackupTime() != nil {
 		return text + "; " + Count(n, "claim") + " never"
 	}
 	return text

@@ -7,8 +7,9 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
@@ -20,7 +21,7 @@ func TestWording(t *testing.T) {
 			consequences := slices.Repeat([]*wherryv1.Subject{pod}, listed)
 			return Affected(&wherryv1.Problem{Consequences: consequences, ConsequenceCount: total})
 		}
-		in := func(d time.Duration) string { return time.Now().Add(d).Format(time.RFC3339) }
+		in := func(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(time.Now().Add(d)) }
 		tests := []struct{ name, got, want string }{
 			{"name in a namespace", Name(pod), "pod a/p"},
 			{"name of a claim", Name(claim), "claim a/data"},
@@ -33,9 +34,9 @@ func TestWording(t *testing.T) {
 			{"plural", Count(0, "time"), "0 times"},
 			{"age", Age(in(-5 * time.Minute)), "5m"},
 			{"age by a clock that is ahead", Age(in(time.Hour)), "0s"},
-			{"age of no time", Age("soon"), ""},
+			{"age of no time", Age(nil), ""},
 			{"ago", Ago(in(-5 * time.Minute)), "5m ago"},
-			{"never", Ago(""), "never"},
+			{"never", Ago(nil), "never"},
 			{"sentence", Sentence("it fails"), "It fails."},
 			{"sentence with a period", Sentence("it fails."), "It fails."},
 			{"sentence about a host", Sentence("a.example fails"), "a.example fails."},
@@ -107,15 +108,15 @@ func TestInvalidReceiverIsNotQuoted(t *testing.T) {
 }
 
 func TestLastBackup(t *testing.T) {
-	then := time.Now().Add(-100 * 24 * time.Hour).Format(time.RFC3339)
+	then := timestamppb.New(time.Now().Add(-100 * 24 * time.Hour))
 	tests := []struct {
 		name   string
 		status *wherryv1.GetStatusResponse
 		want   string
 	}{
-		{"everything has a backup", &wherryv1.GetStatusResponse{LastBackup: then}, "100d ago"},
-		{"a claim has none", &wherryv1.GetStatusResponse{LastBackup: then, ClaimsWithoutBackup: 1}, "100d ago; 1 claim never"},
-		{"nothing has a backup", &wherryv1.GetStatusResponse{ClaimsWithoutBackup: 1}, "never"},
+		{"everything has a backup", &wherryv1.GetStatusResponse{LastBackupTime: then}, "100d ago"},
+		{"a claim has none", &wherryv1.GetStatusResponse{LastBackupTime: then, UnprotectedClaimCount: 1}, "100d ago; 1 claim never"},
+		{"nothing has a backup", &wherryv1.GetStatusResponse{UnprotectedClaimCount: 1}, "never"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/safeyaml"
 )
 
 // LoginsKey is the key of the Secret with the cluster's logins for registries. Every node receives it. The name is
@@ -40,7 +40,7 @@ func (r Registries) Parse() (map[string]Registry, error) {
 		return nil, nil
 	}
 	var all map[string]Registry
-	if err := yaml.UnmarshalStrict([]byte(r), &all); err != nil {
+	if err := safeyaml.UnmarshalStrict([]byte(r), &all); err != nil {
 		return nil, err
 	}
 	for _, host := range slices.Sorted(maps.Keys(all)) {

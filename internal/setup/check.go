@@ -9,7 +9,8 @@ import (
 	"strings"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/pki/join"
 	"github.com/wherry-project/wherry/internal/setup/doctor"
 )
@@ -36,7 +37,7 @@ func (j *job) checkCluster(ctx context.Context) error {
 				in.leave())
 		}
 	}
-	r := &wherryv1.CheckJoinRequest{
+	r := &internalv1.CheckJoinRequest{
 		Role:      wherryv1.Role_ROLE_NODE,
 		Name:      j.plan.Name,
 		Node:      fresh(j.plan.Node),
@@ -72,7 +73,7 @@ func (j *job) hasForeignKubeconfig() bool {
 	return !errors.Is(err, os.ErrNotExist) && !k.trusts(j.Token.CheckCA)
 }
 
-func (j *job) planFromCluster(answer *wherryv1.CheckJoinResponse) (err error) {
+func (j *job) planFromCluster(answer *internalv1.CheckJoinResponse) (err error) {
 	j.plan.Ahead = time.Since(time.UnixMilli(answer.GetUnixMillis()))
 	j.otherMembers = int(answer.GetOtherMembers())
 	if fresh(j.plan.Node) {

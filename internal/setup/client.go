@@ -14,11 +14,12 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
+	"google.golang.org/protobuf/types/known/durationpb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -133,9 +134,9 @@ func (in *installation) admin(ctx context.Context) (admin, error) {
 // token creates a node token.
 func (a admin) token(ctx context.Context, life time.Duration, replace string) (token string, err error) {
 	r := &wherryv1.CreateTokenRequest{
-		Role:       wherryv1.Role_ROLE_NODE,
-		TtlSeconds: int64(life / time.Second),
-		Replace:    replace,
+		Role:    wherryv1.Role_ROLE_NODE,
+		Ttl:     durationpb.New(life),
+		Replace: replace,
 	}
 	err = retry(ctx, func(ctx context.Context) (bool, error) {
 		created, err := wherryv1.NewClusterClient(a).CreateToken(ctx, r)
@@ -185,7 +186,7 @@ func getNode(ctx context.Context, resources wherryv1.ResourcesClient, name strin
 		return nil, err
 	}
 	node := &corev1.Node{}
-	return node, api.FromAny(got.GetObject(), node)
+	return node, api.FromAny(got.GetObject().GetProtobuf(), node)
 }
 
 // configure creates the cluster's settings, unless they exist. If apiAddress is new, configure calls check
@@ -224,7 +225,7 @@ func ensureSettings(ctx context.Context, resources wherryv1.ResourcesClient) (ma
 		return nil, err
 	}
 	m := &corev1.ConfigMap{}
-	if err := api.FromAny(got.GetObject(), m); err != nil {
+	if err := api.FromAny(got.GetObject().GetProtobuf(), m); err != nil {
 		return nil, err
 	}
 	return m.Data, nil
@@ -238,7 +239,7 @@ func setAPIAddress(ctx context.Context, resources wherryv1.ResourcesClient, addr
 	_, err = resources.Patch(ctx, &wherryv1.PatchRequest{
 		Target: settingsTarget(),
 		Type:   wherryv1.PatchType_PATCH_TYPE_MERGE,
-		Patch:  patch,
+		Patch:  string(patch),
 	})
 	return err
 }
@@ -253,7 +254,7 @@ func createSettings(ctx context.Context, resources wherryv1.ResourcesClient, dat
 		return err
 	}
 	target := &wherryv1.Target{Version: "v1", Resource: key.Resource, Namespace: key.Namespace}
-	_, err = resources.Create(ctx, &wherryv1.CreateRequest{Target: target, Object: object})
+	_, err = resources.Create(ctx, &wherryv1.CreateRequest{Target: target, Object: api.ProtobufObject(object)})
 	return err
 }
 

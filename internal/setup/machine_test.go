@@ -24,7 +24,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/daemon"
@@ -44,6 +45,7 @@ func must(t *testing.T, err error) {
 // fakeCluster is the gRPC API of a cluster, as far as setup uses it.
 type fakeCluster struct {
 	wherryv1.UnimplementedClusterServer
+	internalv1.UnimplementedMembershipServer
 	wherryv1.UnimplementedResourcesServer
 	ca      *pki.Authority
 	address string
@@ -76,6 +78,7 @@ func newCluster(t *testing.T) *fakeCluster {
 	s := grpc.NewServer(grpc.Creds(credentials.NewTLS(keys.ServerConfig())),
 		grpc.ChainUnaryInterceptor(apierr.ServerUnary, c.serialize))
 	wherryv1.RegisterClusterServer(s, c)
+	internalv1.RegisterMembershipServer(s, c)
 	wherryv1.RegisterResourcesServer(s, c)
 	testkit.Serve(t, s, l)
 	return c
@@ -118,9 +121,9 @@ func (c *fakeCluster) DeleteToken(
 	return &wherryv1.DeleteTokenResponse{}, nil
 }
 
-func (c *fakeCluster) CheckJoin(_ context.Context, r *wherryv1.CheckJoinRequest) (*wherryv1.CheckJoinResponse, error) {
+func (c *fakeCluster) CheckJoin(_ context.Context, r *internalv1.CheckJoinRequest) (*internalv1.CheckJoinResponse, error) {
 	c.checks = append(c.checks, fmt.Sprint(r.GetRole(), " ", r.GetName()))
-	return &wherryv1.CheckJoinResponse{
+	return &internalv1.CheckJoinResponse{
 		PodCidr:      defaultPods,
 		ServiceCidr:  defaultServices,
 		UnixMillis:   time.Now().UnixMilli(),
@@ -144,16 +147,16 @@ func (c *fakeCluster) Get(_ context.Context, r *wherryv1.GetRequest) (*wherryv1.
 	default:
 		err = apierr.NotFound(resource, name)
 	}
-	return &wherryv1.GetResponse{Object: object}, err
+	return &wherryv1.GetResponse{Object: api.ProtobufObject(object)}, err
 }
 
 func (c *fakeCluster) Create(_ context.Context, r *wherryv1.CreateRequest) (*wherryv1.CreateResponse, error) {
 	c.settings = &corev1.ConfigMap{}
-	return &wherryv1.CreateResponse{}, api.FromAny(r.GetObject(), c.settings)
+	return &wherryv1.CreateResponse{}, api.FromAny(r.GetObject().GetProtobuf(), c.settings)
 }
 
 func (c *fakeCluster) Patch(_ context.Context, r *wherryv1.PatchRequest) (*wherryv1.PatchResponse, error) {
-	return &wherryv1.PatchResponse{}, json.Unmarshal(r.GetPatch(), c.settings) // merges into the map
+	return &wherryv1.PatchResponse{}, json.Unmarshal([]byte(r.GetPatch()), c.settings) // merges into the map
 }
 
 // register stores a Node with the given condition Ready. An existing Node keeps its labels.

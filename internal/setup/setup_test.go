@@ -211,7 +211,7 @@ func TestInvitation(t *testing.T) {
 		"copies\ncluster as of DATE\nmember box is running at "+address+"\nnode box is Ready at 192.168.1.5\n")
 	m.cluster.with(func() {
 		wantEqual(t, "tokens", slices.Collect(maps.Keys(m.cluster.tokens)), []string{token.ID})
-		wantEqual(t, "seconds of validity", m.cluster.tokens[token.ID].GetTtlSeconds(), int64(24*3600))
+		wantEqual(t, "seconds of validity", m.cluster.tokens[token.ID].GetTtl().GetSeconds(), int64(24*3600))
 	})
 }
 

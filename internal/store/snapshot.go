@@ -20,6 +20,15 @@ func (s *Snapshot) Revision() uint64 { return s.state.revision }
 // Codec returns the codec that decodes the snapshot's records.
 func (s *Snapshot) Codec() *api.Codec { return s.codec }
 
+// With returns a copy of the snapshot that also has the given records, for a dry run. The store does not change.
+func (s *Snapshot) With(records []*api.Record) *Snapshot {
+	state := s.state.thaw()
+	for _, r := range records {
+		state.put(r, state.get(r.Key))
+	}
+	return &Snapshot{state: state.freeze(), codec: s.codec, opener: s.opener}
+}
+
 // Get returns one record, which is shared and read-only.
 func (s *Snapshot) Get(key api.Key) (*api.Record, bool) {
 	r := s.opener.open(s.state.get(key))

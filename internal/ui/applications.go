@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path"
 	"strings"
-	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -13,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/utils/ptr"
 
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/report"
 )
 
@@ -106,7 +106,7 @@ func cronJobState(c *batchv1.CronJob) (state, tone string) {
 	case last == nil:
 		return "No success yet", toneIdle
 	default:
-		return "Succeeded " + report.Ago(last.Format(time.RFC3339)), toneOK
+		return "Succeeded " + report.Ago(prototime.Stamp(last.Time)), toneOK
 	}
 }
 

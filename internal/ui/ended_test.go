@@ -6,11 +6,11 @@ import (
 	"io"
 	"strings"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 // fakePods is the Pods service of a cluster whose nodes give these answers about the Deployment web.
@@ -64,7 +64,7 @@ func TestEndedPods(t *testing.T) {
 		c.pods.answers = []*wherryv1.ListEndedPodsResponse{
 			{Node: "n1", Pods: []*wherryv1.EndedPod{
 				{
-					Name: "web-1-x", Uid: "u1", Reason: "<script>", EndTime: time.Now().Unix(), DefaultContainer: "main",
+					Name: "web-1-x", Uid: "u1", Reason: "<script>", EndTime: timestamppb.Now(), DefaultContainer: "main",
 					Containers: []*wherryv1.EndedContainer{{Name: "setup", Reason: "<script>"}, {Name: "main"}},
 				},
 				{Name: "twice", Uid: "pods/web-2-a"},

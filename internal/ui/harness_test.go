@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
@@ -22,7 +23,7 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
@@ -79,24 +80,24 @@ func readObjects(t *testing.T) map[string][]map[string]any {
 	return objects
 }
 
-func hourAgo() string { return time.Now().Add(-time.Hour).UTC().Format(time.RFC3339) }
+func hourAgo() *timestamppb.Timestamp { return timestamppb.New(time.Now().Add(-time.Hour)) }
 
 func crashLoop() *wherryv1.Problem {
 	return &wherryv1.Problem{
-		Object:   &wherryv1.Subject{Kind: "Deployment", Namespace: "shop", Name: "web"},
-		Severity: "critical",
-		Reason:   "CrashLoop",
-		Since:    hourAgo(),
-		Cause:    "container <script> keeps ending",
-		Advice:   "`wherry logs` says why",
-		Remedy:   "wherry logs web-2-b",
+		Object:    &wherryv1.Subject{Kind: "Deployment", Namespace: "shop", Name: "web"},
+		Severity:  wherryv1.Severity_SEVERITY_CRITICAL,
+		Reason:    "CrashLoop",
+		StartTime: hourAgo(),
+		Cause:     "container <script> keeps ending",
+		Advice:    "`wherry logs` says why",
+		Remedy:    "wherry logs web-2-b",
 	}
 }
 
 func sampleStatus() *wherryv1.GetStatusResponse {
 	silenced := &wherryv1.Problem{
 		Object:   &wherryv1.Subject{Kind: "StatefulSet", Namespace: "shop", Name: "db"},
-		Severity: "warning",
+		Severity: wherryv1.Severity_SEVERITY_WARNING,
 		Reason:   "NotReady",
 		Silenced: true,
 	}
@@ -107,8 +108,8 @@ func sampleStatus() *wherryv1.GetStatusResponse {
 		ProblemCount: 1,
 		Nodes:        &wherryv1.Count{Ready: 2, Total: 3},
 		Members: []*wherryv1.MemberState{
-			{Name: "n1", Address: "10.0.0.1:7443", Leader: true, Answers: true},
-			{Name: "c2", Address: "[fd00::2]:7443", Answers: true},
+			{Name: "n1", Address: "10.0.0.1:7443", Leader: true, Reachable: true},
+			{Name: "c2", Address: "[fd00::2]:7443", Reachable: true},
 			{Name: "c3", Address: "10.0.0.3:7443"},
 		},
 	}
@@ -142,24 +143,24 @@ func (c *fakeCluster) GetStatus(
 	return c.status, nil
 }
 
-func (c *fakeCluster) Explain(
-	_ context.Context, r *wherryv1.ExplainRequest, _ ...grpc.CallOption,
-) (*wherryv1.ExplainResponse, error) {
-	resp := &wherryv1.ExplainResponse{}
+func (c *fakeCluster) ExplainObject(
+	_ context.Context, r *wherryv1.ExplainObjectRequest, _ ...grpc.CallOption,
+) (*wherryv1.ExplainObjectResponse, error) {
+	resp := &wherryv1.ExplainObjectResponse{}
 	if r.GetResource() == "deployments.apps" && r.GetName() == "web" {
 		resp.Chains = []*wherryv1.Chain{{Steps: []*wherryv1.Problem{crashLoop()}}}
 	}
 	return resp, nil
 }
 
-func (c *fakeCluster) GetHistory(
-	_ context.Context, r *wherryv1.GetHistoryRequest, _ ...grpc.CallOption,
-) (*wherryv1.GetHistoryResponse, error) {
-	resp := &wherryv1.GetHistoryResponse{
+func (c *fakeCluster) GetUsage(
+	_ context.Context, r *wherryv1.GetUsageRequest, _ ...grpc.CallOption,
+) (*wherryv1.GetUsageResponse, error) {
+	resp := &wherryv1.GetUsageResponse{
 		Claims: []*wherryv1.ClaimUsage{{Namespace: "shop", Name: "data", UsedBytes: 512 << 20, Percent: 50}},
 	}
-	if r.GetOf() == nil || r.GetOf().GetName() == "web" {
-		resp.Histories = []*wherryv1.History{{Name: "n1", Cores: []float32{1, 0.5}, MemoryBytes: []float32{1 << 30}}}
+	if r.GetSubject() == nil || r.GetSubject().GetName() == "web" {
+		resp.Histories = []*wherryv1.UsageHistory{{Name: "n1", Cores: []float32{1, 0.5}, MemoryBytes: []float32{1 << 30}}}
 	}
 	return resp, nil
 }

@@ -6,7 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api/placement"
 )
 
@@ -19,7 +19,7 @@ type machine struct {
 
 // machines returns the nodes of a list, and then the other members.
 func (v *view) machines(
-	ctx context.Context, options metav1.ListOptions, history *wherryv1.GetHistoryResponse,
+	ctx context.Context, options metav1.ListOptions, history *wherryv1.GetUsageResponse,
 ) []*machine {
 	var machines []*machine
 	nodes := map[string]*machine{}
@@ -39,7 +39,7 @@ func (v *view) machines(
 	return machines
 }
 
-func (v *view) nodeMachine(n *corev1.Node, history *wherryv1.GetHistoryResponse) *machine {
+func (v *view) nodeMachine(n *corev1.Node, history *wherryv1.GetUsageResponse) *machine {
 	m := &machine{
 		Name:   n.Name,
 		Role:   "Node",
@@ -83,7 +83,7 @@ func (v *view) memberMachine(member *wherryv1.MemberState) *machine {
 	} else if member.GetStandby() {
 		m.Role = "Standby"
 	}
-	if !member.GetAnswers() {
+	if !member.GetReachable() {
 		m.State = "No answer"
 		m.Tone = toneCritical
 	}

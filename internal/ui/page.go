@@ -11,8 +11,10 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/image/imagereport"
 	"github.com/wherry-project/wherry/internal/report"
 )
@@ -62,21 +64,23 @@ func (s *Site) render(w http.ResponseWriter, code int, name string, v *view) {
 
 func (s *Site) templateFuncs() template.FuncMap {
 	return template.FuncMap{
-		"root":     func() string { return s.Root },
-		"link":     s.link,
-		"name":     report.Name,
-		"affected": report.Affected,
-		"sentence": report.Sentence,
-		"age":      report.Age,
-		"ago":      report.Ago,
-		"backedUp": report.LastBackup,
-		"image":    imagereport.Image,
-		"newer":    imagereport.Newer,
-		"handling": imagereport.Handling,
-		"since":    func(t metav1.Time) string { return report.Age(t.Format(time.RFC3339)) },
-		"count":    report.Count[int32],
-		"split":    strings.Split,
-		"odd":      func(i int) bool { return i%2 == 1 },
+		"root":      func() string { return s.Root },
+		"link":      s.link,
+		"name":      report.Name,
+		"affected":  report.Affected,
+		"sentence":  report.Sentence,
+		"severity":  report.Severity,
+		"timestamp": prototime.Text,
+		"age":       report.Age,
+		"ago":       report.Ago,
+		"backedUp":  report.LastBackup,
+		"image":     imagereport.Image,
+		"newer":     imagereport.Newer,
+		"handling":  imagereport.Handling,
+		"since":     func(t metav1.Time) string { return report.Age(timestamppb.New(t.Time)) },
+		"count":     report.Count[int32],
+		"split":     strings.Split,
+		"odd":       func(i int) bool { return i%2 == 1 },
 	}
 }
 

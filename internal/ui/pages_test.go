@@ -6,10 +6,12 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 // content returns the lines of a page's main element that are not blank.
@@ -188,12 +190,12 @@ func TestReconnect(t *testing.T) {
 func TestOverviewListsNewerImages(t *testing.T) {
 	inCluster(t, func(c *fakeCluster) {
 		c.status.ImageUpdates = []*wherryv1.ImageUpdate{{
-			Workload: &wherryv1.Subject{Kind: "Deployment", Namespace: "shop", Name: "web"},
-			Image:    "web:1.0.0",
-			Patch:    "1.0.1",
-			Failure:  "<script>",
-			Held:     "it is paused",
-			Checked:  "1999-12-31T19:00:00Z",
+			Workload:  &wherryv1.Subject{Kind: "Deployment", Namespace: "shop", Name: "web"},
+			Image:     "web:1.0.0",
+			Patch:     "1.0.1",
+			Failure:   "<script>",
+			Held:      "it is paused",
+			CheckTime: timestamppb.New(time.Date(1999, 12, 31, 19, 0, 0, 0, time.UTC)),
 		}}
 		_, page := c.get("")
 		_, section, _ := strings.Cut(page, `<section id="images">`)

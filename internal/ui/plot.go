@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/duration"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 // The size of a plot's viewBox.
@@ -29,7 +29,7 @@ type plot struct {
 }
 
 // plots returns nil for an empty history. capacity may be nil.
-func plots(h *wherryv1.History, capacity corev1.ResourceList) []plot {
+func plots(h *wherryv1.UsageHistory, capacity corev1.ResourceList) []plot {
 	if len(h.GetMemoryBytes()) == 0 {
 		return nil
 	}

@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/report"
 )
@@ -58,23 +58,23 @@ func (v *view) tone(kind, namespace, name, otherwise string) string {
 		o := p.GetObject()
 		aboutObject := o.GetKind() == kind && o.GetNamespace() == namespace && o.GetName() == name
 		if aboutObject && !p.GetSilenced() {
-			return p.GetSeverity()
+			return report.Severity(p.GetSeverity())
 		}
 	}
 	return otherwise
 }
 
 // history returns the usage of an object or, if that is nil, of all nodes and claims.
-func (v *view) history(ctx context.Context, of *wherryv1.Subject) *wherryv1.GetHistoryResponse {
-	resp, err := v.clients.Status.GetHistory(ctx, &wherryv1.GetHistoryRequest{Of: of})
+func (v *view) history(ctx context.Context, of *wherryv1.Subject) *wherryv1.GetUsageResponse {
+	resp, err := v.clients.Status.GetUsage(ctx, &wherryv1.GetUsageRequest{Subject: of})
 	v.noteError(err)
 	return resp
 }
 
 // explain returns the chains from an object to the causes of its troubles.
 func (v *view) explain(ctx context.Context, resource, namespace, name string) []*wherryv1.Chain {
-	request := &wherryv1.ExplainRequest{Resource: resource, Namespace: namespace, Name: name}
-	resp, err := v.clients.Status.Explain(ctx, request)
+	request := &wherryv1.ExplainObjectRequest{Resource: resource, Namespace: namespace, Name: name}
+	resp, err := v.clients.Status.ExplainObject(ctx, request)
 	v.noteError(err)
 	return resp.GetChains()
 }

@@ -24,7 +24,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 const (
@@ -57,7 +57,8 @@ func run(ctx context.Context, kubeconfig, image string) (err error) {
 		return err
 	}
 	collection := &wherryv1.Target{Group: "apps", Version: "v1", Resource: "deployments", Namespace: namespace}
-	if _, err := resources.Create(ctx, &wherryv1.CreateRequest{Target: collection, Object: deployment}); err != nil {
+	if _, err := resources.Create(ctx, &wherryv1.CreateRequest{Target: collection,
+		Object: &wherryv1.Object{Content: &wherryv1.Object_Protobuf{Protobuf: deployment}}}); err != nil {
 		return err
 	}
 	fmt.Println("created deployment", name)
@@ -137,11 +138,8 @@ func readyPod(ctx context.Context, resources wherryv1.ResourcesClient) (string, 
 		if err != nil {
 			return "", err
 		}
-		if event.GetType() == wherryv1.EventType_EVENT_TYPE_ERROR {
-			return "", fmt.Errorf("the watch ended: %s", event.GetObject().GetValue())
-		}
 		var pod corev1.Pod
-		if err := pod.Unmarshal(event.GetObject().GetValue()); err != nil {
+		if err := pod.Unmarshal(event.GetObject().GetProtobuf().GetValue()); err != nil {
 			return "", err
 		}
 		fmt.Println("pod", pod.Name, "is", pod.Status.Phase)

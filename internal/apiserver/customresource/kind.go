@@ -16,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
+	"github.com/wherry-project/wherry/internal/base/cache"
 )
 
 // version is one version of a custom resource.
@@ -67,6 +68,20 @@ func kindsOf(
 		}
 	}
 	return out
+}
+
+// Preview returns the kinds that a definition will have once it is stored and established, for checking objects against
+// its schemas. record is the definition's encoding.
+func Preview(crd *apiextensionsv1.CustomResourceDefinition, record *api.Record) (kinds []*api.Kind) {
+	accepted := *crd
+	accepted.Status.AcceptedNames = crd.Spec.Names
+	definition := &atomic.Pointer[api.Record]{}
+	definition.Store(record)
+	compiled := cache.New[*version, *schema](schemaBytes)
+	for i := range crd.Spec.Versions {
+		kinds = append(kinds, newVersion(&accepted, &crd.Spec.Versions[i], definition, compiled).kind)
+	}
+	return kinds
 }
 
 func newVersion(crd *apiextensionsv1.CustomResourceDefinition, v *apiextensionsv1.CustomResourceDefinitionVersion,

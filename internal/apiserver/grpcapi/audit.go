@@ -2,8 +2,10 @@ package grpcapi
 
 import (
 	"context"
+	"encoding/json"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -11,10 +13,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
-	"google.golang.org/protobuf/types/known/anypb"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/uuid"
 
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/audit"
 	"github.com/wherry-project/wherry/internal/apiserver/authn"
@@ -24,14 +26,14 @@ import (
 // unaudited reports whether a method is left out of the audit log: it belongs to an
 // internal service of members and nodes, or to a public service (health, reflection).
 func unaudited(method string) bool {
-	for _, service := range []string{
-		"/wherry.v1.Raft/", "/wherry.v1.Nodes/", "/wherry.v1.PeerImages/", "/wherry.v1.JobRepositories/", "/grpc.",
-	} {
-		if strings.HasPrefix(method, service) {
-			return true
-		}
-	}
-	return false
+	return strings.HasPrefix(method, "/grpc.") || isDaemonTraffic(method)
+}
+
+// isDaemonTraffic reports whether a method is part of the daemons' constant traffic, unlike the join of a machine.
+func isDaemonTraffic(method string) bool {
+	rest, internal := strings.CutPrefix(method, "/wherry.internal.v1.")
+	service, _, _ := strings.Cut(rest, "/")
+	return internal && slices.Contains([]string{"Raft", "Nodes", "PeerImages", "JobRepositories"}, service)
 }
 
 // Auditor records gRPC calls in an audit log, as package kubeapi does for HTTP, so
@@ -57,12 +59,12 @@ func (a Auditor) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	_ = grpc.SetHeader(ctx, metadata.Pairs("audit-id", call.ID))
 	e := a.Log.Begin(call)
 	if e.Wants(audit.Request) {
-		if r, ok := req.(interface{ GetObject() *anypb.Any }); ok {
+		if r, ok := req.(interface{ GetObject() *wherryv1.Object }); ok {
 			a.recordObject(r.GetObject(), e.Request)
 		}
 	}
 	resp, err := next(audit.NewContext(ctx, e), req)
-	if r, ok := resp.(interface{ GetObject() *anypb.Any }); ok && err == nil && e.Wants(audit.RequestResponse) {
+	if r, ok := resp.(interface{ GetObject() *wherryv1.Object }); ok && err == nil && e.Wants(audit.RequestResponse) {
 		a.recordObject(r.GetObject(), e.Response)
 	}
 	end(e, err)
@@ -157,8 +159,10 @@ func (a Auditor) versioned(t api.Target) *api.Target {
 	return &t
 }
 
-func (a Auditor) recordObject(obj *anypb.Any, into func(any)) {
-	if o, err := a.Catalog.Kinds().ObjectOf(obj); err == nil {
+func (a Auditor) recordObject(obj *wherryv1.Object, into func(any)) {
+	if text := []byte(obj.GetJson()); json.Valid(text) {
+		into(json.RawMessage(text))
+	} else if o, err := a.Catalog.Kinds().ObjectOf(obj.GetProtobuf()); err == nil {
 		into(o)
 	}
 }

@@ -14,7 +14,7 @@ import (
 type Guard struct{ Log *slog.Logger }
 
 // raftService is not guarded: its handlers run Raft's own code, and a member must not go on after a panic there.
-const raftService = "/wherry.v1.Raft/"
+const raftService = "/wherry.internal.v1.Raft/"
 
 // Unary is the interceptor for unary calls.
 func (g Guard) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, next grpc.UnaryHandler) (resp any, err error) {

@@ -9,7 +9,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/base/guard"
 )
@@ -35,7 +36,7 @@ func TestGuardRecoversExceptInRaft(t *testing.T) {
 		}
 		func() {
 			defer func() { _ = recover() }()
-			t.Errorf("%s: a panic in Raft became %v", name, call(wherryv1.Raft_Append_FullMethodName))
+			t.Errorf("%s: a panic in Raft became %v", name, call(internalv1.Raft_Append_FullMethodName))
 		}()
 	}
 }

@@ -14,10 +14,11 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/apiserver"
@@ -88,9 +89,9 @@ func TestListFitsMessages(t *testing.T) {
 		m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("m%02d", i)}, Data: map[string]string{"k": value}}
 		c.create(m)
 	}
-	for _, limit := range []int64{0, 25} {
+	for _, limit := range []int32{0, 25} {
 		got, pages := 0, 0
-		req := &wherryv1.ListRequest{Target: maps(""), Limit: limit}
+		req := &wherryv1.ListRequest{Target: maps(""), PageSize: limit}
 		for {
 			p, err := r.List(t.Context(), req)
 			if err != nil {
@@ -99,14 +100,14 @@ func TestListFitsMessages(t *testing.T) {
 			if size := proto.Size(p); size > 4<<20 {
 				t.Errorf("limit %d: a page of %d bytes, want at most 4 MiB", limit, size)
 			}
-			got, pages = got+len(p.GetItems()), pages+1
-			req.ContinueToken = p.GetContinueToken()
-			if req.ContinueToken == "" {
+			got, pages = got+len(p.GetObjects()), pages+1
+			req.PageToken = p.GetNextPageToken()
+			if req.PageToken == "" {
 				break
 			}
-			if p.GetRemainingItems() != int64(n-got) {
+			if p.GetRemainingCount() != int64(n-got) {
 				t.Errorf("limit %d: %d items remain after %d, want %d",
-					limit, p.GetRemainingItems(), got, n-got)
+					limit, p.GetRemainingCount(), got, n-got)
 			}
 		}
 		if got != n || pages < 3 || pages > 6 {
@@ -127,25 +128,25 @@ func TestDeleteCollection(t *testing.T) {
 			m := &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprintf("m%02d", i)}, Data: map[string]string{"k": value}}
 			c.create(m)
 		}
-		req := &wherryv1.DeleteCollectionRequest{Target: maps(""), Limit: 3, ReturnItems: give}
+		req := &wherryv1.DeleteCollectionRequest{Target: maps(""), PageSize: 3, ReturnObjects: give}
 		response, err := r.DeleteCollection(t.Context(), req)
-		if err != nil || response.GetDeleted() != 3 || response.GetRemainingItems() != n-3 || response.GetContinueToken() == "" ||
+		if err != nil || response.GetDeletedCount() != 3 || response.GetRemainingCount() != n-3 || response.GetNextPageToken() == "" ||
 			response.GetResourceVersion() == "" {
-			t.Errorf("ReturnItems %v: %d deleted, %d remaining, %v; want 3 and %d",
-				give, response.GetDeleted(), response.GetRemainingItems(), err, n-3)
+			t.Errorf("ReturnObjects %v: %d deleted, %d remaining, %v; want 3 and %d",
+				give, response.GetDeletedCount(), response.GetRemainingCount(), err, n-3)
 		}
-		req.Limit, req.ContinueToken = 0, response.GetContinueToken()
-		items, calls := len(response.GetItems()), 1
-		for req.ContinueToken != "" {
+		req.PageSize, req.PageToken = 0, response.GetNextPageToken()
+		items, calls := len(response.GetObjects()), 1
+		for req.PageToken != "" {
 			p, err := r.DeleteCollection(t.Context(), req)
 			if err != nil {
 				t.Fatal(err)
 			}
-			items, calls = items+len(p.GetItems()), calls+1
-			req.ContinueToken = p.GetContinueToken()
+			items, calls = items+len(p.GetObjects()), calls+1
+			req.PageToken = p.GetNextPageToken()
 		}
 		if left := c.store.Mem().Snapshot().Count("configmaps", "demo"); left != 0 {
-			t.Errorf("ReturnItems %v: %d objects are left, want 0", give, left)
+			t.Errorf("ReturnObjects %v: %d objects are left, want 0", give, left)
 		}
 		if !give && (items != 0 || calls != 2) || give && (items != n || calls < 3) {
 			t.Errorf("giving back %v: %d objects in %d calls", give, items, calls)
@@ -217,14 +218,14 @@ func TestUnreadWatchEnds(t *testing.T) {
 	}
 	select {
 	case err := <-ended:
-		wants(t, err, apierr.ErrTimeout, "the watch has ended: events were not read for 300ms")
+		wants(t, err, apierr.ErrTimeout, "the call has ended: its events were not read for 300ms")
 	case <-time.After(time.Minute):
 		t.Fatal("the unread watch did not end")
 	}
 	for err == nil {
 		_, err = w.Recv()
 	}
-	wants(t, err, apierr.ErrTimeout, "the watch has ended: events were not read for 300ms")
+	wants(t, err, apierr.ErrTimeout, "the call has ended: its events were not read for 300ms")
 }
 
 func TestWatch(t *testing.T) {
@@ -236,8 +237,9 @@ func TestWatch(t *testing.T) {
 	defer cancel()
 	open := func(seconds int64) grpc.ServerStreamingClient[wherryv1.WatchResponse] {
 		t.Helper()
-		w, err := r.Watch(ctx, &wherryv1.WatchRequest{Target: maps(""), SendInitialEvents: true, ResourceVersionMatch: "NotOlderThan",
-			Bookmarks: true, TimeoutSeconds: seconds})
+		w, err := r.Watch(ctx, &wherryv1.WatchRequest{Target: maps(""), InitialEvents: new(true),
+			ResourceVersionMatch: wherryv1.ResourceVersionMatch_RESOURCE_VERSION_MATCH_NOT_OLDER_THAN,
+			Bookmarks:            true, Timeout: &durationpb.Duration{Seconds: seconds}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -257,7 +259,7 @@ func TestWatch(t *testing.T) {
 			t.Fatalf("after %q: %v", got, err)
 		}
 		m := &corev1.ConfigMap{}
-		if err := api.FromAny(e.GetObject(), m); err != nil {
+		if err := api.FromAny(e.GetObject().GetProtobuf(), m); err != nil {
 			t.Error(err)
 		}
 		got = append(got, fmt.Sprint(e.GetType(), " ", m.Name, " ", m.Annotations[metav1.InitialEventsAnnotationKey],
@@ -293,25 +295,26 @@ func TestRefuses(t *testing.T) {
 		text string
 	}{
 		{"nothing", func() error { _, err := r.Create(ctx, &wherryv1.CreateRequest{Target: maps("")}); return err }, apierr.ErrBadRequest,
-			`object: "" is not a kind that is served`},
+			`object: set json or protobuf`},
 		{"another message", func() error {
 			_, err := r.Create(ctx,
-				&wherryv1.CreateRequest{Target: maps(""), Object: &anypb.Any{TypeUrl: "type.googleapis.com/google.protobuf.Empty"}})
+				&wherryv1.CreateRequest{Target: maps(""),
+					Object: api.ProtobufObject(&anypb.Any{TypeUrl: "type.googleapis.com/google.protobuf.Empty"})})
 			return err
 		}, apierr.ErrBadRequest, `object: "type.googleapis.com/google.protobuf.Empty" is not a kind that is served`},
 		{"no message", func() error {
 			_, err := r.Create(ctx, &wherryv1.CreateRequest{Target: maps(""),
-				Object: &anypb.Any{TypeUrl: pod.TypeUrl, Value: []byte{0xff}}})
+				Object: api.ProtobufObject(&anypb.Any{TypeUrl: pod.TypeUrl, Value: []byte{0xff}})})
 			return err
 		}, apierr.ErrBadRequest, `object: decode type.googleapis.com/k8s.io.api.core.v1.Pod: `},
 		{"another kind", func() error {
-			_, err := r.Create(ctx, &wherryv1.CreateRequest{Target: maps(""), Object: pod})
+			_, err := r.Create(ctx, &wherryv1.CreateRequest{Target: maps(""), Object: api.ProtobufObject(pod)})
 			return err
 		}, apierr.ErrBadRequest, `Pod in version "v1" cannot be handled as a ConfigMap`},
 		{"no patch type", func() error { _, err := r.Patch(ctx, &wherryv1.PatchRequest{Target: maps("a")}); return err },
 			apierr.ErrBadRequest, `type: unknown patch type PATCH_TYPE_UNSPECIFIED; use JSON, MERGE, STRATEGIC or APPLY`},
-		{"no target", func() error { _, err := r.Get(ctx, &wherryv1.GetRequest{}); return err }, apierr.ErrNotFound,
-			`the server could not find the requested resource`},
+		{"no target", func() error { _, err := r.Get(ctx, &wherryv1.GetRequest{}); return err }, apierr.ErrBadRequest,
+			`target.resource: must be`},
 		{"bad labels", func() error {
 			_, err := r.List(ctx, &wherryv1.ListRequest{Target: maps(""), Selection: &wherryv1.Selection{Labels: "a b"}})
 			return err
@@ -358,7 +361,7 @@ func TestRefuses(t *testing.T) {
 
 func TestKinds(t *testing.T) {
 	c := local(t)
-	k, err := c.dial(asAdmin).Kinds(t.Context(), &wherryv1.KindsRequest{})
+	k, err := c.dial(asAdmin).ListKinds(t.Context(), &wherryv1.ListKindsRequest{})
 	if err != nil || len(k.GetKinds()) != len(c.api.Kinds().All()) {
 		t.Fatalf("%v, %v", k, err)
 	}

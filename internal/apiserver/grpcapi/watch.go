@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/guard"
@@ -21,7 +21,7 @@ import (
 // Watch implements wherryv1.ResourcesServer.
 func (g *Service) Watch(r *wherryv1.WatchRequest, out grpc.ServerStreamingServer[wherryv1.WatchResponse]) error {
 	ctx := out.Context()
-	u, t, err := g.call(ctx, r.GetTarget())
+	c, err := g.begin(ctx, r.GetTarget(), r.GetFormat())
 	if err != nil {
 		return err
 	}
@@ -29,69 +29,71 @@ func (g *Service) Watch(r *wherryv1.WatchRequest, out grpc.ServerStreamingServer
 	if err != nil {
 		return err
 	}
-	o := api.WatchOptions{
-		Selection: sel, ResourceVersion: r.GetResourceVersion(), Bookmarks: r.GetBookmarks(),
-		ResourceVersionMatch: metav1.ResourceVersionMatch(r.GetResourceVersionMatch()),
-	}
-	o.SendInitialEvents = r.InitialEvents
-	if o.SendInitialEvents == nil && r.GetSendInitialEvents() {
-		o.SendInitialEvents = &r.SendInitialEvents
-	}
-	st, err := g.s.Watch(ctx, u, t, o)
+	st, err := g.s.Watch(ctx, c.user, c.target, api.WatchOptions{
+		Selection:            sel,
+		ResourceVersion:      r.GetResourceVersion(),
+		ResourceVersionMatch: spelled(matches, r.GetResourceVersionMatch()),
+		Bookmarks:            r.GetBookmarks(),
+		SendInitialEvents:    r.InitialEvents,
+	})
 	if err != nil {
 		return err
 	}
 	defer st.Stop()
-	if s := r.GetTimeoutSeconds(); s > 0 {
+	if timeout := r.GetTimeout().AsDuration(); timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, time.Duration(s)*time.Second)
+		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
-	k, _ := g.s.Kinds().Resource(t.Group, t.Version, t.Resource)
-	ended := make(chan error, 1)
-	unread := make(chan struct{})
-	// Send blocks until the call ends if the client does not read. So the handler
-	// does not wait for this goroutine, which ends after the handler returns.
-	go func() { ended <- guard.Call(g.s.Log(), func() error { return g.sendEvents(ctx, st, k, out, unread) }) }()
-	select {
-	case err := <-ended:
-		return err
-	case <-unread:
-		return g.errUnread()
-	}
-}
-
-func (g *Service) errUnread() error {
-	return apierr.New(apierr.ErrTimeout, "the watch has ended: events were not read for %s", g.Unread)
-}
-
-// sendEvents sends the events of a watch until the watch ends. It closes unread
-// if the client takes too long to read.
-func (g *Service) sendEvents(
-	ctx context.Context, st api.Stream, k *api.Kind, out grpc.ServerStreamingServer[wherryv1.WatchResponse], unread chan<- struct{},
-) error {
-	late := time.AfterFunc(g.Unread, func() { close(unread) })
-	for late.Stop() {
-		events, err := st.Next(ctx)
-		if err != nil && out.Context().Err() == nil && errors.Is(err, context.DeadlineExceeded) {
-			return nil // the timeout that the client requested has passed
-		}
-		if err != nil {
-			return err
-		}
-		late.Reset(g.Unread)
-		for _, e := range events {
-			m, err := g.event(k, e)
-			if err == nil {
-				err = out.Send(m)
+	k, _ := g.s.Kinds().Resource(c.target.Group, c.target.Version, c.target.Resource)
+	return g.stream("events", func(unread *time.Timer) error {
+		for {
+			events, err := st.Next(ctx)
+			if out.Context().Err() == nil && errors.Is(err, context.DeadlineExceeded) {
+				return nil // the timeout that the client requested has passed
 			}
 			if err != nil {
-				late.Stop()
+				return err
+			}
+			unread.Reset(g.Unread)
+			err = g.sendEvents(c.encoder, k, events, out)
+			unread.Stop()
+			if err != nil {
 				return err
 			}
 		}
+	})
+}
+
+// stream runs the body of a streaming call. The body starts the timer before it sends messages, and stops it afterwards.
+// If the timer fires, the call ends. Send blocks until then if the client does not read, so the body has a goroutine
+// of its own, which may end after the call.
+func (g *Service) stream(messages string, body func(unread *time.Timer) error) error {
+	unread := time.NewTimer(g.Unread)
+	unread.Stop()
+	ended := make(chan error, 1)
+	go func() { ended <- guard.Call(g.s.Log(), func() error { return body(unread) }) }()
+	select {
+	case err := <-ended:
+		return err
+	case <-unread.C:
+		return apierr.New(apierr.ErrTimeout, "the call has ended: its %s were not read for %s", messages, g.Unread)
 	}
-	return g.errUnread()
+}
+
+func (g *Service) sendEvents(
+	enc encoder, k *api.Kind, events []api.WatchEvent, out grpc.ServerStreamingServer[wherryv1.WatchResponse],
+) error {
+	for _, e := range events {
+		m, err := g.event(enc, k, e)
+		if err != nil {
+			return err
+		}
+		if err := out.Send(m); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func eventType(t api.EventType) wherryv1.EventType {
@@ -114,19 +116,20 @@ type eventID struct {
 	key      api.Key
 	revision uint64
 	typ      api.EventType
+	json     bool
 }
 
 // event returns the message for an event, which is encoded once for all
 // watchers. The encoded bytes are stored as the message's unknown fields; see
 // Codec.
-func (g *Service) event(k *api.Kind, e api.WatchEvent) (*wherryv1.WatchResponse, error) {
+func (g *Service) event(enc encoder, k *api.Kind, e api.WatchEvent) (*wherryv1.WatchResponse, error) {
 	if e.Type == api.Bookmark {
-		return watchMessage(k, e)
+		return watchMessage(enc, k, e)
 	}
-	id := eventID{k, e.Record.Key, e.Revision, e.Type}
+	id := eventID{k, e.Record.Key, e.Revision, e.Type, enc.json}
 	b := g.frames.Get(id)
 	if b == nil {
-		m, err := watchMessage(k, e)
+		m, err := watchMessage(enc, k, e)
 		if err == nil {
 			b, err = proto.Marshal(m)
 		}
@@ -156,11 +159,11 @@ func (c codec) Marshal(v any) (mem.BufferSlice, error) {
 	return c.CodecV2.Marshal(v)
 }
 
-func watchMessage(k *api.Kind, e api.WatchEvent) (*wherryv1.WatchResponse, error) {
+func watchMessage(enc encoder, k *api.Kind, e api.WatchEvent) (*wherryv1.WatchResponse, error) {
 	m := &wherryv1.WatchResponse{Type: eventType(e.Type)}
 	var err error
 	if e.Type != api.Bookmark {
-		m.Object, err = k.Any(e.Record)
+		m.Object, err = enc.record(k, e.Record)
 		return m, err
 	}
 	mark := k.New()
@@ -169,6 +172,6 @@ func watchMessage(k *api.Kind, e api.WatchEvent) (*wherryv1.WatchResponse, error
 		mark.SetAnnotations(map[string]string{metav1.InitialEventsAnnotationKey: "true"})
 	}
 	mark.GetObjectKind().SetGroupVersionKind(k.GVK())
-	m.Object, err = api.ObjectAny(mark)
+	m.Object, err = enc.value(api.Value{Object: mark})
 	return m, err
 }

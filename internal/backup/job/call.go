@@ -9,7 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -21,7 +21,7 @@ const maxText = 1000
 // Run runs a job on a node. It returns one result for each volume, or one result for a probe. The results
 // and the error are safe to store. The node names the job by id when it accesses the repositories on another
 // node.
-func Run(ctx context.Context, node wherryv1.NodeClient, id string, j Job) ([]Result, error) {
+func Run(ctx context.Context, node internalv1.NodeClient, id string, j Job) ([]Result, error) {
 	request, err := j.request(id)
 	if err != nil {
 		return nil, err
@@ -40,8 +40,8 @@ func Run(ctx context.Context, node wherryv1.NodeClient, id string, j Job) ([]Res
 	return results, nil
 }
 
-func (j Job) request(id string) (*wherryv1.RunBackupJobRequest, error) {
-	r := &wherryv1.RunBackupJobRequest{
+func (j Job) request(id string) (*internalv1.RunBackupJobRequest, error) {
+	r := &internalv1.RunBackupJobRequest{
 		Id:            id,
 		Kind:          string(j.Kind),
 		Address:       j.Location.Address,
@@ -59,7 +59,7 @@ func (j Job) request(id string) (*wherryv1.RunBackupJobRequest, error) {
 		if err != nil {
 			return nil, err
 		}
-		r.Volumes = append(r.Volumes, &wherryv1.BackupJobVolume{
+		r.Volumes = append(r.Volumes, &internalv1.BackupJobVolume{
 			Volume:     object,
 			Repository: v.Repository,
 			Password:   v.Password,
@@ -71,7 +71,7 @@ func (j Job) request(id string) (*wherryv1.RunBackupJobRequest, error) {
 }
 
 // FromRequest returns the job that Run has sent. Each of its volumes has an Object with a claimRef.
-func FromRequest(r *wherryv1.RunBackupJobRequest) (Job, error) {
+func FromRequest(r *internalv1.RunBackupJobRequest) (Job, error) {
 	j := Job{
 		Kind:     Kind(r.GetKind()),
 		Location: restic.Location{Address: r.GetAddress(), Login: string(r.GetLogin())},
@@ -100,10 +100,10 @@ func FromRequest(r *wherryv1.RunBackupJobRequest) (Job, error) {
 }
 
 // Response returns the node's answer to Run.
-func Response(results []Result) *wherryv1.RunBackupJobResponse {
-	answer := &wherryv1.RunBackupJobResponse{}
+func Response(results []Result) *internalv1.RunBackupJobResponse {
+	answer := &internalv1.RunBackupJobResponse{}
 	for _, r := range results {
-		answer.Results = append(answer.Results, &wherryv1.BackupJobResult{
+		answer.Results = append(answer.Results, &internalv1.BackupJobResult{
 			Error:        oneLine(r.Error),
 			Full:         r.Full,
 			Busy:         r.Busy,
@@ -121,7 +121,7 @@ func Response(results []Result) *wherryv1.RunBackupJobResponse {
 }
 
 // resultOf returns what a node has reported, made safe to store and to pass to restic.
-func resultOf(m *wherryv1.BackupJobResult) Result {
+func resultOf(m *internalv1.BackupJobResult) Result {
 	r := Result{
 		Error:        oneLine(m.GetError()),
 		Full:         m.GetFull(),

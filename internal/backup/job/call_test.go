@@ -13,20 +13,20 @@ import (
 	"google.golang.org/protobuf/proto"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // answering is a node that answers jobs with a function.
 type answering struct {
-	wherryv1.NodeClient
-	answer func(*wherryv1.RunBackupJobRequest) *wherryv1.RunBackupJobResponse
+	internalv1.NodeClient
+	answer func(*internalv1.RunBackupJobRequest) *internalv1.RunBackupJobResponse
 }
 
 func (n answering) RunBackupJob(
-	_ context.Context, r *wherryv1.RunBackupJobRequest, _ ...grpc.CallOption,
-) (*wherryv1.RunBackupJobResponse, error) {
+	_ context.Context, r *internalv1.RunBackupJobRequest, _ ...grpc.CallOption,
+) (*internalv1.RunBackupJobResponse, error) {
 	answer := n.answer(r)
 	_, err := proto.Marshal(answer)
 	return answer, err
@@ -68,7 +68,7 @@ func TestJobAndResultsArriveCompletely(t *testing.T) {
 		Used:         3,
 	}
 	requireFilled(t, j, j.Location, j.Volumes[0], result, result.Snapshot)
-	node := answering{answer: func(r *wherryv1.RunBackupJobRequest) *wherryv1.RunBackupJobResponse {
+	node := answering{answer: func(r *internalv1.RunBackupJobRequest) *internalv1.RunBackupJobResponse {
 		got, err := FromRequest(r)
 		if diff := cmp.Diff(j, got); diff != "" || err != nil {
 			t.Errorf("the node's job: %v (-want +got):\n%s", err, diff)
@@ -82,23 +82,23 @@ func TestJobAndResultsArriveCompletely(t *testing.T) {
 }
 
 func TestResultsAreNotTrusted(t *testing.T) {
-	with := func(results ...*wherryv1.BackupJobResult) *wherryv1.RunBackupJobResponse {
-		return &wherryv1.RunBackupJobResponse{Results: results}
+	with := func(results ...*internalv1.BackupJobResult) *internalv1.RunBackupJobResponse {
+		return &internalv1.RunBackupJobResponse{Results: results}
 	}
 	for _, tt := range []struct {
 		name   string
-		answer *wherryv1.RunBackupJobResponse
+		answer *internalv1.RunBackupJobResponse
 		want   []Result // nil for an error
 	}{
 		{"no result", with(), nil},
-		{"too many", with(&wherryv1.BackupJobResult{}, &wherryv1.BackupJobResult{}), nil},
-		{"an option as the snapshot", with(&wherryv1.BackupJobResult{Snapshot: "--all"}),
+		{"too many", with(&internalv1.BackupJobResult{}, &internalv1.BackupJobResult{}), nil},
+		{"an option as the snapshot", with(&internalv1.BackupJobResult{Snapshot: "--all"}),
 			[]Result{{Error: "the node names an invalid snapshot"}}},
-		{"long texts, and lines", with(&wherryv1.BackupJobResult{Error: strings.Repeat("x", 5000), Note: "a\nb"}),
+		{"long texts, and lines", with(&internalv1.BackupJobResult{Error: strings.Repeat("x", 5000), Note: "a\nb"}),
 			[]Result{{Error: strings.Repeat("x", maxText), Note: "a; b"}}},
 		{"a file name that is not UTF-8", Response([]Result{{Error: "open \xff"}}), []Result{{Error: "open ?"}}},
 	} {
-		node := answering{answer: func(*wherryv1.RunBackupJobRequest) *wherryv1.RunBackupJobResponse { return tt.answer }}
+		node := answering{answer: func(*internalv1.RunBackupJobRequest) *internalv1.RunBackupJobResponse { return tt.answer }}
 		got, err := Run(t.Context(), node, "id", Job{Kind: Probe})
 		if diff := cmp.Diff(tt.want, got); diff != "" || (err != nil) != (tt.want == nil) {
 			t.Errorf("%s: error %v (-want +got):\n%s", tt.name, err, diff)

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 )
@@ -19,7 +19,7 @@ import (
 const fileTimeout = 15 * time.Minute
 
 // Access is the method AccessRepository of a node's or a member's client.
-type Access func(context.Context, ...grpc.CallOption) (wherryv1.Node_AccessRepositoryClient, error)
+type Access func(context.Context, ...grpc.CallOption) (internalv1.Node_AccessRepositoryClient, error)
 
 // Forward returns a handler for restic's REST protocol that makes one call of access for each request. The
 // other side responds with Answer. target is a directory for a node, and the ID of a job for a member.
@@ -51,12 +51,12 @@ func setHeader(h http.Header, name, value string) {
 // roundTrip sends a request, and returns the first message of the response and its body.
 func roundTrip(
 	ctx context.Context, access Access, target string, r *http.Request,
-) (*wherryv1.AccessRepositoryResponse, io.Reader, error) {
+) (*internalv1.AccessRepositoryResponse, io.Reader, error) {
 	stream, err := access(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
-	err = stream.Send(&wherryv1.AccessRepositoryRequest{
+	err = stream.Send(&internalv1.AccessRepositoryRequest{
 		Target:        target,
 		Method:        r.Method,
 		Path:          r.URL.Path,
@@ -64,7 +64,7 @@ func roundTrip(
 		ContentLength: r.ContentLength,
 	})
 	if err == nil && r.Body != nil {
-		send := func(b []byte) error { return stream.Send(&wherryv1.AccessRepositoryRequest{Data: b}) }
+		send := func(b []byte) error { return stream.Send(&internalv1.AccessRepositoryRequest{Data: b}) }
 		_, err = io.Copy(bytestream.Writer(send), r.Body)
 	}
 	if err == nil {
@@ -85,7 +85,7 @@ func roundTrip(
 
 // Answer lets h serve a request that Forward has sent. first is the stream's first message.
 func Answer(
-	ctx context.Context, stream wherryv1.Node_AccessRepositoryServer, first *wherryv1.AccessRepositoryRequest, h http.Handler,
+	ctx context.Context, stream internalv1.Node_AccessRepositoryServer, first *internalv1.AccessRepositoryRequest, h http.Handler,
 ) (err error) {
 	var body io.Reader = bytestream.NewReader(bytestream.Payloads(stream.Recv))
 	length := max(first.GetContentLength(), -1)
@@ -116,7 +116,7 @@ func Answer(
 
 // response is an http.ResponseWriter on a stream.
 type response struct {
-	stream wherryv1.Node_AccessRepositoryServer
+	stream internalv1.Node_AccessRepositoryServer
 	header http.Header
 	begun  bool
 	err    error // of the first send that failed
@@ -131,7 +131,7 @@ func (w *response) WriteHeader(status int) {
 		return
 	}
 	w.begun = true
-	w.err = w.stream.Send(&wherryv1.AccessRepositoryResponse{
+	w.err = w.stream.Send(&internalv1.AccessRepositoryResponse{
 		Status:        int32(status),
 		ContentType:   w.header.Get("Content-Type"),
 		ContentLength: w.header.Get("Content-Length"),
@@ -143,7 +143,7 @@ func (w *response) WriteHeader(status int) {
 func (w *response) Write(p []byte) (n int, _ error) {
 	w.WriteHeader(http.StatusOK)
 	if w.err == nil {
-		send := func(b []byte) error { return w.stream.Send(&wherryv1.AccessRepositoryResponse{Data: b}) }
+		send := func(b []byte) error { return w.stream.Send(&internalv1.AccessRepositoryResponse{Data: b}) }
 		n, w.err = bytestream.Writer(send).Write(p)
 	}
 	return n, w.err

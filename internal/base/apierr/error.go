@@ -116,6 +116,21 @@ func Invalid(kind, name string, errs field.ErrorList) error {
 // BadRequest means that the request is malformed.
 func BadRequest(format string, args ...any) error { return New(ErrBadRequest, format, args...) }
 
+// BadField is BadRequest for one field of a gRPC request, such as selection.labels. The message begins with the field,
+// which gRPC clients also find in the detail google.rpc.BadRequest.
+func BadField(name, format string, args ...any) error {
+	why := fmt.Errorf(format, args...)
+	return &Error{cause: errors.Unwrap(why), status: metav1.Status{
+		Status:  metav1.StatusFailure,
+		Code:    http.StatusBadRequest,
+		Reason:  metav1.StatusReasonBadRequest,
+		Message: name + ": " + why.Error(),
+		Details: &metav1.StatusDetails{
+			Causes: []metav1.StatusCause{{Type: metav1.CauseTypeFieldValueInvalid, Field: name, Message: why.Error()}},
+		},
+	}}
+}
+
 // Forbidden returns the error `pods "x" is forbidden: ` followed by why. If name is empty, the
 // error concerns the resource; if resource is empty too, the request.
 func Forbidden(resource, name string, why error) error {

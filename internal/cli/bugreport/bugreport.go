@@ -18,7 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/settings"
 )
 
@@ -40,7 +40,7 @@ type Cluster struct {
 // Machine is the machine on which the command runs; *diagnostics.Reader implements it.
 type Machine interface {
 	Installed(daemon string) bool
-	Read(ctx context.Context, daemon string) (*wherryv1.DiagnoseResponse, error)
+	Read(ctx context.Context, daemon string) (*wherryv1.DiagnoseDaemonResponse, error)
 }
 
 // Config has the sources of a report.

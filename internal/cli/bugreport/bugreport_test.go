@@ -18,7 +18,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	coreclient "k8s.io/client-go/kubernetes/typed/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/nodeapi/diagnostics"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -33,7 +33,7 @@ type fakeCluster struct {
 	// err fails every call but Diagnose.
 	err error
 	// answer replaces the answers of the daemons.
-	answer func(context.Context, *wherryv1.DiagnoseRequest) (*wherryv1.DiagnoseResponse, error)
+	answer func(context.Context, *wherryv1.DiagnoseDaemonRequest) (*wherryv1.DiagnoseDaemonResponse, error)
 }
 
 func newFakeCluster() *fakeCluster {
@@ -70,8 +70,8 @@ func (w *fakeCluster) GetStatus(context.Context, *wherryv1.GetStatusRequest, ...
 
 func text(s string) *wherryv1.Diagnostic { return &wherryv1.Diagnostic{Text: []byte(s)} }
 
-func plantedAnswer() *wherryv1.DiagnoseResponse {
-	return &wherryv1.DiagnoseResponse{
+func plantedAnswer() *wherryv1.DiagnoseDaemonResponse {
+	return &wherryv1.DiagnoseDaemonResponse{
 		Version:  text("version v1\n"),
 		System:   text("kernel: 6.1\n"),
 		Doctor:   text("problem (disk): full\nerror: pod-cidr \"MARKER\"\n"),
@@ -80,7 +80,9 @@ func plantedAnswer() *wherryv1.DiagnoseResponse {
 	}
 }
 
-func (w *fakeCluster) Diagnose(ctx context.Context, r *wherryv1.DiagnoseRequest, _ ...grpc.CallOption) (*wherryv1.DiagnoseResponse, error) {
+func (w *fakeCluster) DiagnoseDaemon(
+	ctx context.Context, r *wherryv1.DiagnoseDaemonRequest, _ ...grpc.CallOption,
+) (*wherryv1.DiagnoseDaemonResponse, error) {
 	if w.answer != nil {
 		return w.answer(ctx, r)
 	}
@@ -89,7 +91,7 @@ func (w *fakeCluster) Diagnose(ctx context.Context, r *wherryv1.DiagnoseRequest,
 
 func (*fakeCluster) Installed(daemon string) bool { return daemon == diagnostics.Noded }
 
-func (*fakeCluster) Read(context.Context, string) (*wherryv1.DiagnoseResponse, error) {
+func (*fakeCluster) Read(context.Context, string) (*wherryv1.DiagnoseDaemonResponse, error) {
 	answer := plantedAnswer()
 	answer.Settings = text("password: *MARKER") // not valid
 	return answer, nil
@@ -239,12 +241,12 @@ func TestPlantedMarkers(t *testing.T) {
 func TestDaemonsThatHang(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		w := newFakeCluster()
-		w.answer = func(ctx context.Context, r *wherryv1.DiagnoseRequest) (*wherryv1.DiagnoseResponse, error) {
+		w.answer = func(ctx context.Context, r *wherryv1.DiagnoseDaemonRequest) (*wherryv1.DiagnoseDaemonResponse, error) {
 			if r.GetNode() != "" {
 				<-ctx.Done()
 				return nil, ctx.Err()
 			}
-			return &wherryv1.DiagnoseResponse{Version: text(r.GetDaemon() + " through " + r.GetMember())}, nil
+			return &wherryv1.DiagnoseDaemonResponse{Version: text(diagnostics.Name(r.GetDaemon()) + " through " + r.GetMember())}, nil
 		}
 		began := time.Now()
 		expect(t, written(t, w.config()),
@@ -284,7 +286,7 @@ func TestErrorsOfClientsQuoteCredentials(t *testing.T) {
 	}
 
 	w.err = nil
-	w.answer = func(context.Context, *wherryv1.DiagnoseRequest) (*wherryv1.DiagnoseResponse, error) {
+	w.answer = func(context.Context, *wherryv1.DiagnoseDaemonRequest) (*wherryv1.DiagnoseDaemonResponse, error) {
 		return nil, errors.New(`node "n1" is lost: MARKER`)
 	}
 	expect(t, written(t, w.config()), "README.txt", "noded/n1/: [removed; mentions: is lost]")
@@ -295,8 +297,8 @@ func TestHostileNode(t *testing.T) {
 	w := newFakeCluster()
 	w.nodes = []string{"../../etc", "n1"}
 	w.events[0].Reason = escapes
-	w.answer = func(context.Context, *wherryv1.DiagnoseRequest) (*wherryv1.DiagnoseResponse, error) {
-		return &wherryv1.DiagnoseResponse{
+	w.answer = func(context.Context, *wherryv1.DiagnoseDaemonRequest) (*wherryv1.DiagnoseDaemonResponse, error) {
+		return &wherryv1.DiagnoseDaemonResponse{
 			Version: text(escapes),
 			System:  text(strings.Repeat("x", diagnostics.MaxText+1)),
 			Doctor:  &wherryv1.Diagnostic{Error: escapes + "\nContents:\n" + strings.Repeat("x", 1<<20)},

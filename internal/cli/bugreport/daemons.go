@@ -10,7 +10,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/nodeapi/diagnostics"
 )
 
@@ -72,8 +72,8 @@ func (c *collector) addDaemon(ctx context.Context, d daemon) bool {
 		return false
 	}
 	dir := d.program + "/" + d.machine + "/"
-	direct := &wherryv1.DiagnoseRequest{Member: d.machine, Daemon: d.program}
-	indirect := &wherryv1.DiagnoseRequest{Node: d.machine, Daemon: d.program}
+	direct := &wherryv1.DiagnoseDaemonRequest{Member: d.machine, Daemon: diagnostics.Daemon(d.program)}
+	indirect := &wherryv1.DiagnoseDaemonRequest{Node: d.machine, Daemon: diagnostics.Daemon(d.program)}
 	if d.program == diagnostics.Noded {
 		direct, indirect = indirect, direct
 	}
@@ -86,10 +86,10 @@ func (c *collector) addDaemon(ctx context.Context, d daemon) bool {
 	return err == nil
 }
 
-func (c *collector) ask(ctx context.Context, r *wherryv1.DiagnoseRequest) (*wherryv1.DiagnoseResponse, error) {
+func (c *collector) ask(ctx context.Context, r *wherryv1.DiagnoseDaemonRequest) (*wherryv1.DiagnoseDaemonResponse, error) {
 	limited, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
-	answer, err := c.Cluster.Diagnostics.Diagnose(limited, r)
+	answer, err := c.Cluster.Diagnostics.DiagnoseDaemon(limited, r)
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return nil, errors.New("interrupted")
@@ -116,7 +116,7 @@ func (c *collector) addLocal(ctx context.Context) {
 }
 
 // addAnswer filters an answer, whose size and content are not trusted.
-func (c *collector) addAnswer(dir string, answer *wherryv1.DiagnoseResponse, err error) {
+func (c *collector) addAnswer(dir string, answer *wherryv1.DiagnoseDaemonResponse, err error) {
 	if err != nil {
 		c.out.lack(dir, err)
 		return

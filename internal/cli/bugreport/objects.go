@@ -10,7 +10,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/report"
 )
 
@@ -26,11 +27,12 @@ func formatStatus(status *wherryv1.GetStatusResponse) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, "%s\n", report.Count(status.GetProblemCount(), "problem"))
 	for _, p := range status.GetProblems() {
-		severity := strings.ToUpper(p.GetSeverity())
+		severity := strings.ToUpper(report.Severity(p.GetSeverity()))
 		if p.GetSilenced() {
 			severity = "SILENCED"
 		}
-		fmt.Fprintf(&out, "\n%s %s: %s, since %s\n", severity, report.Name(p.GetObject()), p.GetReason(), cmp.Or(p.GetSince(), "unknown"))
+		since := cmp.Or(prototime.Text(p.GetStartTime()), "unknown")
+		fmt.Fprintf(&out, "\n%s %s: %s, since %s\n", severity, report.Name(p.GetObject()), p.GetReason(), since)
 		fmt.Fprintf(&out, "  %s\n", singleLine(filter(p.GetCause(), harmlessProblem(p.GetReason()))))
 		if affected := report.Affected(p); affected != "" {
 			fmt.Fprintf(&out, "  Affects %s.\n", affected)
@@ -38,7 +40,7 @@ func formatStatus(status *wherryv1.GetStatusResponse) string {
 	}
 	fmt.Fprintln(&out)
 	for _, m := range status.GetMembers() {
-		fmt.Fprintf(&out, "Member %s at %s: answers=%t leader=%t\n", m.GetName(), m.GetAddress(), m.GetAnswers(), m.GetLeader())
+		fmt.Fprintf(&out, "Member %s at %s: answers=%t leader=%t\n", m.GetName(), m.GetAddress(), m.GetReachable(), m.GetLeader())
 	}
 	if status.GetHasLeader() {
 		fmt.Fprintf(&out, "Nodes  %d of %d ready\n", status.GetNodes().GetReady(), status.GetNodes().GetTotal())

@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
@@ -51,7 +51,7 @@ func readShop(b *bed) (string, error) {
 	err := b.scheduler.ReadNamespace(&wherryv1.ReadNamespaceRequest{Namespace: shop}, out)
 	var objects strings.Builder
 	for _, r := range out.sent {
-		objects.Write(r.GetObject())
+		objects.WriteString(r.GetObjectJson())
 	}
 	return objects.String(), err
 }

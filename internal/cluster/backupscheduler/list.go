@@ -4,8 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -33,11 +34,11 @@ func (a *Scheduler) ListBackups(
 
 func describeSeries(v view, e *backupcatalog.Entry) *wherryv1.BackupSeries {
 	s := &wherryv1.BackupSeries{
-		Name:       e.Name,
-		Current:    e.Current(),
-		OptedOut:   e.OptedOut(),
-		NextBackup: formatTime(e.NextBackup(v.now)),
-		LastDrill:  formatTime(e.Drill.Succeeded),
+		Name:           e.Name,
+		Current:        e.Current(),
+		OptedOut:       e.OptedOut(),
+		NextBackupTime: prototime.Stamp(e.NextBackup(v.now)),
+		LastDrillTime:  prototime.Stamp(e.Drill.Succeeded),
 	}
 	if e.Claim != nil {
 		s.Namespace = e.Claim.Namespace
@@ -52,7 +53,7 @@ func describeSeries(v view, e *backupcatalog.Entry) *wherryv1.BackupSeries {
 	}
 	for _, g := range e.Generations {
 		s.Generations = append(s.Generations, describe(g))
-		s.LastBackup = formatTime(g.Time)
+		s.LastBackupTime = prototime.Stamp(g.Time)
 	}
 	return s
 }
@@ -60,8 +61,8 @@ func describeSeries(v view, e *backupcatalog.Entry) *wherryv1.BackupSeries {
 func describe(g backupcatalog.Generation) *wherryv1.BackupGeneration {
 	return &wherryv1.BackupGeneration{
 		Id:         g.ID,
-		Time:       formatTime(g.Time),
+		CreateTime: prototime.Stamp(g.Time),
 		Consistent: g.Consistent,
-		Bytes:      g.Bytes,
+		SizeBytes:  g.Bytes,
 	}
 }

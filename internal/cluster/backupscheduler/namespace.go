@@ -7,9 +7,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -24,10 +25,7 @@ func (a *Scheduler) ReadNamespace(
 	if err != nil {
 		return err
 	}
-	at, err := parseTime(r.GetAt())
-	if err != nil {
-		return err
-	}
+	at := prototime.Time(r.GetLatestTime())
 	if err := v.verify(ctx); err != nil {
 		return apierr.BadRequest("%v", err)
 	}
@@ -58,7 +56,7 @@ func (a *Scheduler) ReadNamespace(
 		if err != nil {
 			return err
 		}
-		resp.Time = formatTime(b.Created)
+		resp.BackupTime = prototime.Stamp(b.Created)
 		if err := out.Send(resp); err != nil {
 			return err
 		}
@@ -94,5 +92,5 @@ func describeRecord(snap *store.Snapshot, stored *api.Record) (*wherryv1.ReadNam
 	if err != nil {
 		return nil, err
 	}
-	return &wherryv1.ReadNamespaceResponse{Resource: kind.GroupResource().Resource, Object: text}, nil
+	return &wherryv1.ReadNamespaceResponse{Resource: kind.GroupResource().Resource, ObjectJson: string(text)}, nil
 }

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/backup/job"
@@ -77,7 +77,7 @@ func (c *candidate) probeMember(ctx context.Context, address string, probe job.J
 		return job.Result{Error: err.Error()}
 	}
 	defer conn.Close()
-	resp, err := wherryv1.NewBackupsClient(conn).ProbeLocation(ctx, &wherryv1.ProbeLocationRequest{Job: text})
+	resp, err := internalv1.NewBackupLocationsClient(conn).ProbeLocation(ctx, &internalv1.ProbeLocationRequest{Job: text})
 	err = apierr.FromGRPC(err)
 	switch {
 	case errors.Is(err, apierr.ErrUnavailable):
@@ -89,10 +89,10 @@ func (c *candidate) probeMember(ctx context.Context, address string, probe job.J
 	}
 }
 
-// ProbeLocation implements wherryv1.BackupsServer.
+// ProbeLocation implements internalv1.BackupLocationsServer.
 func (a *Scheduler) ProbeLocation(
-	ctx context.Context, r *wherryv1.ProbeLocationRequest,
-) (*wherryv1.ProbeLocationResponse, error) {
+	ctx context.Context, r *internalv1.ProbeLocationRequest,
+) (*internalv1.ProbeLocationResponse, error) {
 	if err := a.authorize(ctx, authz.Members); err != nil {
 		return nil, err
 	}
@@ -101,5 +101,5 @@ func (a *Scheduler) ProbeLocation(
 		return nil, apierr.BadRequest("job: %v", err)
 	}
 	result := probe.Probe(ctx, "")
-	return &wherryv1.ProbeLocationResponse{Error: result.Error, Warning: result.Note}, nil
+	return &internalv1.ProbeLocationResponse{Error: result.Error, Warning: result.Note}, nil
 }

@@ -19,7 +19,8 @@ import (
 	"google.golang.org/grpc"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/seal"
@@ -36,6 +37,7 @@ type Writer interface {
 // Scheduler holds the dependencies of the leader's loop and of the service.
 type Scheduler struct {
 	wherryv1.UnimplementedBackupsServer
+	internalv1.UnimplementedBackupLocationsServer
 
 	Cluster string // the cluster's ID
 	Store   store.Store

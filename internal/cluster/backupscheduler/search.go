@@ -8,9 +8,10 @@ import (
 	"strings"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 )
 
@@ -22,10 +23,7 @@ func (a *Scheduler) FindBackup(
 	if err != nil {
 		return nil, err
 	}
-	at, err := parseTime(r.GetAt())
-	if err != nil {
-		return nil, err
-	}
+	at := prototime.Time(r.GetLatestTime())
 	ofClaim := func(e *backupcatalog.Entry) bool {
 		return e.Claim.Namespace == r.GetNamespace() && e.Claim.Name == r.GetClaim()
 	}
@@ -42,11 +40,12 @@ func (a *Scheduler) FindBackup(
 	ofOtherVolume := func(other *backupcatalog.Entry) bool {
 		return ofClaim(other) && other.VolumeUID != e.VolumeUID && len(other.Generations) > 0
 	}
-	if slices.ContainsFunc(v.Claims(), ofOtherVolume) && r.GetAt() == "" && r.GetId() == "" {
+	if slices.ContainsFunc(v.Claims(), ofOtherVolume) && r.GetLatestTime() == nil && r.GetId() == "" {
 		warning := "earlier volumes of " + e.Subject() + " have backups too, which --at selects"
 		resp.Warnings = append(resp.Warnings, warning)
 	}
-	resp.Claim, err = json.Marshal(e.Claim)
+	claim, err := json.Marshal(e.Claim)
+	resp.ClaimJson = string(claim)
 	return resp, err
 }
 

@@ -12,10 +12,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
@@ -202,7 +203,7 @@ func TestFindBackup(t *testing.T) {
 			b.backUp(b.addClaim("other", "n1"), "other", fromClone)
 			r := &wherryv1.FindBackupRequest{Namespace: shop, Claim: "data", Id: c.id}
 			if c.ago != 0 {
-				r.At = formatTime(b.clock().Add(-day - c.ago))
+				r.LatestTime = prototime.Stamp(b.clock().Add(-day - c.ago))
 			}
 			resp, err := b.scheduler.FindBackup(b.Context(), r)
 			b.says("error", messageOf(err), c.refusal)
@@ -228,7 +229,7 @@ func TestReadNamespace(t *testing.T) {
 		var objects []string
 		for _, r := range out.sent {
 			var obj metav1.PartialObjectMetadata
-			b.no(json.Unmarshal(r.GetObject(), &obj))
+			b.no(json.Unmarshal([]byte(r.GetObjectJson()), &obj))
 			objects = append(objects, obj.Kind+"/"+obj.Name)
 		}
 		b.equal("objects", strings.Join(objects, " "), "Namespace/shop ConfigMap/wanted")

@@ -112,7 +112,7 @@ func (s states) newest(
 	})
 	if g, ok := backupcatalog.Pick(s.recorded, at); ok && isWithheld(g, list) {
 		return nil, fmt.Errorf("the state's backup of %s is missing from %s (--at selects an earlier backup)",
-			formatTime(g.Time), s.address)
+			g.Time.UTC().Format(time.RFC3339), s.address)
 	}
 	for _, snapshot := range slices.Backward(list) {
 		b, err := s.read(ctx, snapshot.ID)

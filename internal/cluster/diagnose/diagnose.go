@@ -8,9 +8,11 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/nodeapi/diagnostics"
 	"github.com/wherry-project/wherry/internal/pki"
 )
 
@@ -22,16 +24,16 @@ type Server struct {
 	Identify func(ctx context.Context) (api.User, error)
 	Peer     func(ctx context.Context) (pki.Peer, error)
 	// Read describes a daemon of this machine.
-	Read func(ctx context.Context, daemon string) (*wherryv1.DiagnoseResponse, error)
+	Read func(ctx context.Context, daemon string) (*wherryv1.DiagnoseDaemonResponse, error)
 	// Name is this member's name. Members returns the addresses of all members by their names.
 	Name    string
 	Members func() map[string]string
 	Connect func(address string, options ...grpc.DialOption) (*grpc.ClientConn, error)
-	Node    func(name string) wherryv1.NodeClient
+	Node    func(name string) internalv1.NodeClient
 }
 
-// Diagnose implements wherryv1.DiagnosticsServer.
-func (s *Server) Diagnose(ctx context.Context, r *wherryv1.DiagnoseRequest) (*wherryv1.DiagnoseResponse, error) {
+// DiagnoseDaemon implements wherryv1.DiagnosticsServer.
+func (s *Server) DiagnoseDaemon(ctx context.Context, r *wherryv1.DiagnoseDaemonRequest) (*wherryv1.DiagnoseDaemonResponse, error) {
 	if err := s.authorize(ctx, r); err != nil {
 		return nil, err
 	}
@@ -43,12 +45,12 @@ func (s *Server) Diagnose(ctx context.Context, r *wherryv1.DiagnoseRequest) (*wh
 	case r.GetMember() != "" && r.GetMember() != s.Name:
 		return s.askMember(ctx, r.GetMember(), r.GetDaemon())
 	default:
-		return s.Read(ctx, r.GetDaemon())
+		return s.Read(ctx, diagnostics.Name(r.GetDaemon()))
 	}
 }
 
 // authorize admits administrators, and a member that forwards a request for this machine.
-func (s *Server) authorize(ctx context.Context, r *wherryv1.DiagnoseRequest) error {
+func (s *Server) authorize(ctx context.Context, r *wherryv1.DiagnoseDaemonRequest) error {
 	p, err := s.Peer(ctx)
 	fromMember := err == nil && p.Role == pki.Member
 	forThisMachine := r.GetMember() == "" && r.GetNode() == ""
@@ -66,8 +68,8 @@ func (s *Server) authorize(ctx context.Context, r *wherryv1.DiagnoseRequest) err
 	return nil
 }
 
-func (s *Server) askNode(ctx context.Context, name, daemon string) (*wherryv1.DiagnoseResponse, error) {
-	answer, err := s.Node(name).Diagnose(ctx, &wherryv1.NodeDiagnoseRequest{Daemon: daemon})
+func (s *Server) askNode(ctx context.Context, name string, daemon wherryv1.Daemon) (*wherryv1.DiagnoseDaemonResponse, error) {
+	answer, err := s.Node(name).Diagnose(ctx, &internalv1.NodeDiagnoseRequest{Daemon: daemon})
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +79,7 @@ func (s *Server) askNode(ctx context.Context, name, daemon string) (*wherryv1.Di
 	return answer.GetResponse(), nil
 }
 
-func (s *Server) askMember(ctx context.Context, name, daemon string) (*wherryv1.DiagnoseResponse, error) {
+func (s *Server) askMember(ctx context.Context, name string, daemon wherryv1.Daemon) (*wherryv1.DiagnoseDaemonResponse, error) {
 	address, ok := s.Members()[name]
 	if !ok {
 		return nil, apierr.NotFound("members", name)
@@ -87,6 +89,6 @@ func (s *Server) askMember(ctx context.Context, name, daemon string) (*wherryv1.
 		return nil, err
 	}
 	defer conn.Close()
-	answer, err := wherryv1.NewDiagnosticsClient(conn).Diagnose(ctx, &wherryv1.DiagnoseRequest{Daemon: daemon})
+	answer, err := wherryv1.NewDiagnosticsClient(conn).DiagnoseDaemon(ctx, &wherryv1.DiagnoseDaemonRequest{Daemon: daemon})
 	return answer, apierr.FromGRPC(err)
 }

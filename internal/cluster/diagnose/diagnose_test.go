@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -33,13 +33,14 @@ func TestWhoMayAsk(t *testing.T) {
 		s := &Server{
 			Identify: func(context.Context) (api.User, error) { return api.User{Name: "u", Groups: []string{c.group}}, nil },
 			Peer:     func(context.Context) (pki.Peer, error) { return pki.Peer{Role: c.role}, nil },
-			Read: func(context.Context, string) (*wherryv1.DiagnoseResponse, error) {
-				return &wherryv1.DiagnoseResponse{}, nil
+			Read: func(context.Context, string) (*wherryv1.DiagnoseDaemonResponse, error) {
+				return &wherryv1.DiagnoseDaemonResponse{}, nil
 			},
 			Name:    "c1",
 			Members: func() map[string]string { return nil },
 		}
-		answer, err := s.Diagnose(t.Context(), &wherryv1.DiagnoseRequest{Member: c.member, Node: c.node, Daemon: "controld"})
+		request := &wherryv1.DiagnoseDaemonRequest{Member: c.member, Node: c.node, Daemon: wherryv1.Daemon_DAEMON_CONTROLD}
+		answer, err := s.DiagnoseDaemon(t.Context(), request)
 		if !errors.Is(err, c.want) || (answer != nil) != (c.want == nil) {
 			t.Errorf("%s: got %v, %v; want the error %v", c.name, answer, err, c.want)
 		}

@@ -1,24 +1,18 @@
 package manifests
 
 import (
-	"bufio"
-	"bytes"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
-	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
-	"sigs.k8s.io/yaml"
+
+	"github.com/wherry-project/wherry/internal/api/documents"
 )
 
 const (
@@ -105,49 +99,12 @@ func readFile(path string, info fs.FileInfo, before parsed) parsed {
 	if p.sum == before.sum {
 		return before
 	}
-	documents := utilyaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(text)))
-	for n := 1; ; n++ {
-		document, err := documents.Read()
-		if errors.Is(err, io.EOF) {
-			return p
-		} else if err == nil {
-			err = p.add(path, document)
-		}
+	for o, err := range documents.Parse(text) {
 		if err != nil {
-			return parsed{sum: p.sum, err: fmt.Errorf("document %d: %w", n, err)}
+			return parsed{sum: p.sum, err: fmt.Errorf("document %d: %w", o.Document, err)}
 		}
+		sum := sha256.Sum256(o.JSON)
+		p.objects = append(p.objects, object{path, o.GVK, o.Namespace, o.Name, o.JSON, fmt.Sprintf("%x", sum[:16])})
 	}
-}
-
-// add adds the object of a YAML document, or the items of a List.
-func (p *parsed) add(path string, document []byte) error {
-	text, err := yaml.YAMLToJSONStrict(document)
-	if err != nil || string(text) == "null" {
-		return err
-	}
-	var u unstructured.Unstructured
-	if err := utilyaml.Unmarshal(text, &u.Object); err != nil {
-		return errors.New("must be an object with apiVersion, kind and metadata.name")
-	}
-	addItem := func(item runtime.Object) error {
-		u := item.(*unstructured.Unstructured)
-		if u.GetAPIVersion() == "" || u.GetKind() == "" || u.GetName() == "" {
-			return errors.New("apiVersion, kind and metadata.name are required")
-		}
-		// SetAnnotations would drop annotations that are not all strings.
-		if a, _, _ := unstructured.NestedFieldNoCopy(u.Object, "metadata", "annotations"); a != nil && u.GetAnnotations() == nil {
-			return errors.New("metadata.annotations: the values must be strings: put them in quotes")
-		}
-		for _, field := range []string{"uid", "resourceVersion", "managedFields"} { // as printed by wherry get -o yaml
-			unstructured.RemoveNestedField(u.Object, "metadata", field)
-		}
-		body, err := json.Marshal(u.Object)
-		sum := sha256.Sum256(body)
-		p.objects = append(p.objects, object{path, u.GroupVersionKind(), u.GetNamespace(), u.GetName(), body, fmt.Sprintf("%x", sum[:16])})
-		return err
-	}
-	if strings.HasSuffix(u.GetKind(), "List") && u.IsList() {
-		return u.EachListItem(addItem)
-	}
-	return addItem(&u)
+	return p
 }

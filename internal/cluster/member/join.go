@@ -6,7 +6,8 @@ import (
 	"fmt"
 	"path/filepath"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/apiserver/alloc"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/cluster"
@@ -27,7 +28,7 @@ func (n New) Join(ctx context.Context, dataDir string, addresses []string, token
 	if err != nil {
 		return Member{}, err
 	}
-	r := &wherryv1.JoinRequest{Token: token.Presented(), Role: wherryv1.Role_ROLE_CONTROL, Name: n.Name, Csr: csr, Address: n.Address,
+	r := &internalv1.JoinRequest{Token: token.Presented(), Role: wherryv1.Role_ROLE_CONTROL, Name: n.Name, Csr: csr, Address: n.Address,
 		Standby: n.Standby}
 	resp, err := join.Send(ctx, addresses, token, r)
 	if err != nil {
@@ -50,7 +51,7 @@ func (n New) Join(ctx context.Context, dataDir string, addresses []string, token
 	return m, nil
 }
 
-func settingsOf(r *wherryv1.JoinResponse) (cluster.Settings, error) {
+func settingsOf(r *internalv1.JoinResponse) (cluster.Settings, error) {
 	s := cluster.Settings{ClusterID: r.GetClusterId(), Domain: r.GetClusterDomain()}
 	var perr, serr error
 	s.PodCIDR, perr = alloc.ParseRanges(r.GetPodCidr())

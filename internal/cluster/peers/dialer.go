@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/outbound"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -90,23 +90,23 @@ func (d Dialer) CheckHealth(ctx context.Context, address string) error {
 }
 
 // Version asks the member at address for its version and level.
-func (d Dialer) Version(ctx context.Context, address string) (*wherryv1.VersionResponse, error) {
+func (d Dialer) Version(ctx context.Context, address string) (*internalv1.VersionResponse, error) {
 	conn, err := d.Connect(address)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
-	v, err := wherryv1.NewClusterClient(conn).Version(ctx, &wherryv1.VersionRequest{})
+	v, err := internalv1.NewMembershipClient(conn).Version(ctx, &internalv1.VersionRequest{})
 	return v, apierr.FromGRPC(err)
 }
 
 // Enter asks the member at address to add this member to the Raft group.
-func (d Dialer) Enter(ctx context.Context, address string, r *wherryv1.EnterRequest) error {
+func (d Dialer) Enter(ctx context.Context, address string, r *internalv1.EnterRequest) error {
 	conn, err := d.Connect(address)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	_, err = wherryv1.NewClusterClient(conn).Enter(ctx, r)
+	_, err = internalv1.NewMembershipClient(conn).Enter(ctx, r)
 	return apierr.FromGRPC(err)
 }

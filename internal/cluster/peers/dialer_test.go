@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cluster"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -19,10 +19,10 @@ import (
 
 // refusing tells every caller that it was removed.
 type refusing struct {
-	wherryv1.UnimplementedClusterServer
+	internalv1.UnimplementedMembershipServer
 }
 
-func (refusing) Version(context.Context, *wherryv1.VersionRequest) (*wherryv1.VersionResponse, error) {
+func (refusing) Version(context.Context, *internalv1.VersionRequest) (*internalv1.VersionResponse, error) {
 	return nil, apierr.New(apierr.ErrUnauthorized, "%w", pki.ErrRemoved)
 }
 
@@ -42,7 +42,7 @@ func TestPinned(t *testing.T) {
 	standby := identity("c2")
 	dial := Pinned(identity("c1"), standby.Self().Key)
 	for _, server := range []*pki.KeyPair{standby, identity("c2")} {
-		address := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterClusterServer(s, refusing{}) },
+		address := testkit.GRPC(t, func(s *grpc.Server) { internalv1.RegisterMembershipServer(s, refusing{}) },
 			grpc.Creds(credentials.NewTLS(server.ServerConfig()))).Target()
 		testkit.Eventually(t, 5*time.Minute, func() error { // on a busy machine, a handshake may time out
 			_, err := dial.Version(t.Context(), address)

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 )
 
 // Leader keeps one connection to the current leader. It is not safe for concurrent use.
@@ -51,11 +51,11 @@ func (l *Leader) Close() error {
 }
 
 // Relay passes the heartbeats that this member has received from nodes to the leader.
-func (l *Leader) Relay(ctx context.Context, r *wherryv1.RelayRequest) error {
+func (l *Leader) Relay(ctx context.Context, r *internalv1.RelayRequest) error {
 	conn, err := l.Conn()
 	if err != nil {
 		return err
 	}
-	_, err = wherryv1.NewNodesClient(conn).Relay(ctx, r)
+	_, err = internalv1.NewNodesClient(conn).Relay(ctx, r)
 	return err
 }

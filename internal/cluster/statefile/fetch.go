@@ -6,9 +6,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 // Fetch requests a backup from a controld and writes it to an encrypted file, which appears only when it is
@@ -16,7 +15,7 @@ import (
 func Fetch(ctx context.Context, c wherryv1.ClusterClient, file string, passphrase []byte) (Manifest, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := c.Backup(ctx, &wherryv1.BackupRequest{})
+	stream, err := c.ExportState(ctx, &wherryv1.ExportStateRequest{})
 	if err != nil {
 		return Manifest{}, err
 	}
@@ -50,7 +49,7 @@ func checkReplaceable(file string, passphrase []byte, cluster string) error {
 }
 
 // receive copies the contents that follow the manifest.
-func receive(w io.Writer, stream wherryv1.Cluster_BackupClient, m Manifest) error {
+func receive(w io.Writer, stream wherryv1.Cluster_ExportStateClient, m Manifest) error {
 	var received int64
 	for {
 		part, err := stream.Recv()
@@ -71,13 +70,12 @@ func receive(w io.Writer, stream wherryv1.Cluster_BackupClient, m Manifest) erro
 	return nil
 }
 
-func manifestOf(m *wherryv1.BackupManifest) (Manifest, error) {
-	created, err := time.Parse(time.RFC3339, m.GetCreated())
-	if err != nil || m.GetClusterId() == "" {
+func manifestOf(m *wherryv1.StateManifest) (Manifest, error) {
+	if m.GetCreateTime() == nil || m.GetClusterId() == "" {
 		return Manifest{}, errors.New("the controld's response is not a backup: is controld a newer version?")
 	}
 	return Manifest{
-		Format: int(m.GetFormat()), Cluster: m.GetClusterId(), Revision: m.GetRevision(), Created: created,
-		Version: m.GetVersion(), Objects: int(m.GetObjects()), Bytes: m.GetBytes(), SHA256: m.GetSha256(),
+		Format: int(m.GetFormat()), Cluster: m.GetClusterId(), Revision: uint64(m.GetRevision()), Created: m.GetCreateTime().AsTime(),
+		Version: m.GetVersion(), Objects: int(m.GetObjectCount()), Bytes: m.GetSizeBytes(), SHA256: m.GetSha256(),
 	}, nil
 }

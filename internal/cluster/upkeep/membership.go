@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/base/wake"
@@ -60,7 +60,7 @@ type MembershipConfig struct {
 	// CheckOwnKey returns pki.ErrPinned if the replica's state rejects this member's key.
 	CheckOwnKey func() error
 	// Enter asks the member at an address to admit this member.
-	Enter func(ctx context.Context, address string, r *wherryv1.EnterRequest) error
+	Enter func(ctx context.Context, address string, r *internalv1.EnterRequest) error
 	// Extend tells the service manager that the startup takes longer, and why.
 	Extend func(by time.Duration, status string) error
 	// Warn records a warning Event, and returns when it is stored.
@@ -189,7 +189,7 @@ func (m *Membership) requestAdmission(ctx context.Context) error {
 func (m *Membership) requestAdmissionAt(ctx context.Context, address string, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	r := &wherryv1.EnterRequest{Address: m.cfg.Address, Level: uint32(level.Newest)}
+	r := &internalv1.EnterRequest{Address: m.cfg.Address, Level: uint32(level.Newest)}
 	if m.cfg.Member.Rebuilding != "" {
 		r.MemberId = m.cfg.Member.ID
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/level"
@@ -77,7 +77,7 @@ func rebuilding(t *testing.T) (MembershipConfig, *replica) {
 		Replica:     r,
 		MemberKeys:  func(context.Context) ([]string, error) { return []string{"new"}, nil },
 		CheckOwnKey: func() error { return nil },
-		Enter:       func(context.Context, string, *wherryv1.EnterRequest) error { return io.EOF },
+		Enter:       func(context.Context, string, *internalv1.EnterRequest) error { return io.EOF },
 		Extend:      func(time.Duration, string) error { return nil },
 		Warn:        func(context.Context, string, string) error { return nil },
 		Log:         slog.New(slog.DiscardHandler),
@@ -209,7 +209,7 @@ func TestRemovedMemberStops(t *testing.T) {
 				r.leader = tt.leader
 				cfg.Member.Entered = tt.entered
 				cfg.CheckOwnKey = func() error { return tt.ownKey }
-				cfg.Enter = func(context.Context, string, *wherryv1.EnterRequest) error { return tt.answer }
+				cfg.Enter = func(context.Context, string, *internalv1.EnterRequest) error { return tt.answer }
 				began := time.Now()
 				err := maintainFor(t, NewMembership(cfg), never)
 				if got := time.Since(began); got != tt.stopAfter || (err == nil) != (tt.stopAfter == never) {
@@ -237,7 +237,7 @@ func TestEnter(t *testing.T) {
 				cfg, r := rebuilding(t)
 				r.voter = tt.voter
 				asked := 0
-				cfg.Enter = func(_ context.Context, address string, r *wherryv1.EnterRequest) error {
+				cfg.Enter = func(_ context.Context, address string, r *internalv1.EnterRequest) error {
 					if asked == len(tt.answers) || address != peer || r.GetMemberId() != "c1-1" {
 						t.Fatalf("unexpected request %d to %s: %v", asked+1, address, r)
 					}

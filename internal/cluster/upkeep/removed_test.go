@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -24,10 +24,10 @@ import (
 
 // recovered is a member that continues alone: for it, all others are removed.
 type recovered struct {
-	wherryv1.UnimplementedClusterServer
+	internalv1.UnimplementedMembershipServer
 }
 
-func (recovered) Enter(context.Context, *wherryv1.EnterRequest) (*wherryv1.EnterResponse, error) {
+func (recovered) Enter(context.Context, *internalv1.EnterRequest) (*internalv1.EnterResponse, error) {
 	return nil, apierr.New(apierr.ErrUnauthorized, "%w", pki.ErrRemoved)
 }
 
@@ -52,7 +52,7 @@ func TestAnswerOfARemovedMember(t *testing.T) {
 		t.Fatal(err)
 	}
 	srv := grpc.NewServer(grpc.Creds(credentials.NewTLS(c3.ServerConfig())), grpc.UnaryInterceptor(apierr.ServerUnary))
-	wherryv1.RegisterClusterServer(srv, recovered{})
+	internalv1.RegisterMembershipServer(srv, recovered{})
 	testkit.Serve(t, srv, l)
 
 	state := store.NewLocal(api.NewCodec(kinds.Table(), 0))

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -173,7 +173,7 @@ func TestStandbyStartsWithoutItsVoter(t *testing.T) {
 		}
 
 		r.leader = ""
-		cfg.Enter = func(context.Context, string, *wherryv1.EnterRequest) error { return io.EOF }
+		cfg.Enter = func(context.Context, string, *internalv1.EnterRequest) error { return io.EOF }
 		m = NewMembership(cfg)
 		ready := false
 		stop := background(t, func(ctx context.Context) error { return m.Enter(ctx, func() { ready = true }) })

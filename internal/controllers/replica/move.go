@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/reconcile"
 	"github.com/wherry-project/wherry/internal/store"
@@ -20,7 +20,7 @@ const (
 
 // Nodes connects to the nodes. dispatch.Server provides it.
 type Nodes interface {
-	Client(node string) wherryv1.NodeClient
+	Client(node string) internalv1.NodeClient
 }
 
 // mover writes the Want of a planned move once the primary has unmounted the volume. A pod ends before that, and an earlier Want

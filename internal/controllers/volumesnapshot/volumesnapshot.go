@@ -19,7 +19,7 @@ import (
 	snapshotv1 "github.com/kubernetes-csi/external-snapshotter/client/v8/apis/volumesnapshot/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
@@ -68,7 +68,7 @@ const (
 
 // Nodes connects to the nodes. dispatch.Server provides it.
 type Nodes interface {
-	Client(node string) wherryv1.NodeClient
+	Client(node string) internalv1.NodeClient
 }
 
 type controller struct {

@@ -7,7 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 )
 
@@ -16,7 +16,7 @@ const callTimeout = 2 * time.Minute
 
 // Nodes connects to the nodes. dispatch.Server provides it.
 type Nodes interface {
-	Client(node string) wherryv1.NodeClient
+	Client(node string) internalv1.NodeClient
 }
 
 // disk gives access to the volumes of one node. volumedata.Client provides it.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/report"
 )
@@ -106,9 +107,9 @@ func (s *State) observePresent(t *tracked, p problems.Problem, grace time.Durati
 	}
 	t.Alert = &Change{
 		Object:   report.Name(p.Object),
-		Severity: p.Severity,
+		Severity: report.Severity(p.Severity),
 		Reason:   p.Reason,
-		Since:    p.Since,
+		Since:    prototime.Text(p.StartTime),
 		Cause:    p.Cause,
 	}
 	beginning := *t.Alert

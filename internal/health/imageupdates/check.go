@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/base/imagetag"
@@ -52,7 +52,7 @@ type tagQuestion struct {
 }
 
 type tagAnswer struct {
-	*wherryv1.ResolveTagResponse
+	*internalv1.ResolveTagResponse
 	failure *failure
 }
 
@@ -62,7 +62,7 @@ type listQuestion struct {
 }
 
 type listAnswer struct {
-	*wherryv1.FindNewerTagsResponse
+	*internalv1.FindNewerTagsResponse
 	failure *failure
 }
 
@@ -229,7 +229,7 @@ func (p *pass) compare(ctx context.Context, f *finding, c container, creds crede
 
 // hasValidDigests reports whether the digests in a node's answer are well-formed; the running digest may be missing.
 // Nodes are not trusted, and an update writes a digest into the workload's image.
-func hasValidDigests(resp *wherryv1.ResolveTagResponse) bool {
+func hasValidDigests(resp *internalv1.ResolveTagResponse) bool {
 	if !validDigest.MatchString(resp.GetDigest()) {
 		return false
 	}
@@ -250,7 +250,7 @@ func (p *pass) resolve(ctx context.Context, i image, tag string, creds credentia
 	if failed := p.pacer.wait(ctx, a); failed != nil {
 		return tagAnswer{failure: failed}
 	}
-	request := &wherryv1.ResolveTagRequest{Reference: i.repository + ":" + tag, DockerConfigs: creds.configs, Running: at.running}
+	request := &internalv1.ResolveTagRequest{Reference: i.repository + ":" + tag, DockerConfigs: creds.configs, Running: at.running}
 	resp, err := p.Nodes.ClientFor(at.node, at.namespace).ResolveTag(ctx, request, grpc.MaxCallRecvMsgSize(maxAnswerBytes))
 	answer := tagAnswer{resp, p.pacer.failureOf(ctx, a, at.node, resp.GetFailure(), err)}
 	switch {
@@ -277,7 +277,7 @@ func (p *pass) findNewer(ctx context.Context, f *finding, c container, creds cre
 			return failed
 		}
 		tags := inUse[q.part*maxTagsPerQuestion:]
-		request := &wherryv1.FindNewerTagsRequest{
+		request := &internalv1.FindNewerTagsRequest{
 			Repository:    s.repository,
 			DockerConfigs: creds.configs,
 			Tags:          tags[:min(len(tags), maxTagsPerQuestion)],

@@ -12,7 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -69,9 +69,9 @@ func TestCheckFindsMovedTagsAndNewerVersions(t *testing.T) {
 func TestEachNamespaceUsesOnlyItsOwnSecrets(t *testing.T) {
 	inCluster(t, func(c *testCluster) {
 		c.push("app:1", "app:2")
-		c.fault = func(_ context.Context, _ string, configs [][]byte) *wherryv1.RegistryFailure {
+		c.fault = func(_ context.Context, _ string, configs [][]byte) *internalv1.RegistryFailure {
 			if string(slices.Concat(configs...)) != "right" {
-				return &wherryv1.RegistryFailure{Message: "denied"}
+				return &internalv1.RegistryFailure{Message: "denied"}
 			}
 			return nil
 		}
@@ -203,8 +203,9 @@ func TestRateLimit(t *testing.T) {
 		c.push("private:latest", "app:latest")
 		c.complete(deployment("a/first", "private:latest"))
 		c.complete(deployment("b/second", "app:latest"))
-		c.fault = func(_ context.Context, repository string, _ [][]byte) *wherryv1.RegistryFailure {
-			return &wherryv1.RegistryFailure{Message: "too many\x1b[2J for\n" + repository, RateLimited: true, RetryAfterSeconds: 3 * 3600}
+		c.fault = func(_ context.Context, repository string, _ [][]byte) *internalv1.RegistryFailure {
+			return &internalv1.RegistryFailure{Message: "too many\x1b[2J for\n" + repository, RateLimited: true,
+				RetryAfterSeconds: 3 * 3600}
 		}
 		c.setDaily("true")
 		c.expect("questions", c.pass(time.Minute), "resolve r.test/private:latest")
@@ -228,16 +229,16 @@ func TestBadRegistries(t *testing.T) {
 			c.complete(deployment(namespace+"/"+name, name+":1"))
 		}
 		c.complete(deployment("d/web", "app:1"))
-		c.fault = func(ctx context.Context, repository string, _ [][]byte) *wherryv1.RegistryFailure {
+		c.fault = func(ctx context.Context, repository string, _ [][]byte) *internalv1.RegistryFailure {
 			switch repository {
 			case "r.test/app":
 				return nil
 			case "r.test/imported":
-				return &wherryv1.RegistryFailure{Local: true}
+				return &internalv1.RegistryFailure{Local: true}
 			case "r.test/slow1":
 				<-ctx.Done()
 			}
-			return &wherryv1.RegistryFailure{Message: "no\x1b[2J\nanswer", Unavailable: true}
+			return &internalv1.RegistryFailure{Message: "no\x1b[2J\nanswer", Unavailable: true}
 		}
 		c.expect("findings", c.outdated(),
 			"down1/main; no [2J answer",

@@ -22,7 +22,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/utils/ptr"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/api/catalog"
@@ -39,7 +40,7 @@ var kindTable = sync.OnceValue(kinds.Table)
 // testCluster is a cluster with a leader, the node n1 and the registry r.test, in fake time. The tests play the controllers.
 type testCluster struct {
 	*testing.T
-	wherryv1.NodeClient
+	internalv1.NodeClient
 	store   *store.Local
 	checker *Checker
 	stop    func()
@@ -50,7 +51,7 @@ type testCluster struct {
 	// tags has the content of each repository:tag, from which its digest is made.
 	tags map[string]string
 	// fault, if set, decides whether a question about a repository fails.
-	fault     func(ctx context.Context, repository string, configs [][]byte) *wherryv1.RegistryFailure
+	fault     func(ctx context.Context, repository string, configs [][]byte) *internalv1.RegistryFailure
 	pullError error
 	// write, if set, replaces the updater's write.
 	write     func(context.Context, api.Object) error
@@ -95,7 +96,7 @@ func (c *testCluster) locked(f func()) {
 	f()
 }
 
-func (c *testCluster) ClientFor(node, _ string) wherryv1.NodeClient {
+func (c *testCluster) ClientFor(node, _ string) internalv1.NodeClient {
 	if node == "n2" {
 		return c.second
 	}
@@ -123,7 +124,7 @@ func pinned(text string) string {
 }
 
 // ask records a question, and returns its failure and the registry's tags.
-func (c *testCluster) ask(ctx context.Context, verb, name string, configs [][]byte) (*wherryv1.RegistryFailure, map[string]string) {
+func (c *testCluster) ask(ctx context.Context, verb, name string, configs [][]byte) (*internalv1.RegistryFailure, map[string]string) {
 	c.mu.Lock()
 	c.questions = append(c.questions, strings.TrimSpace(fmt.Sprintf("%s %s %s", verb, name, slices.Concat(configs...))))
 	fault := c.fault
@@ -137,8 +138,8 @@ func (c *testCluster) ask(ctx context.Context, verb, name string, configs [][]by
 }
 
 func (c *testCluster) ResolveTag(
-	ctx context.Context, r *wherryv1.ResolveTagRequest, _ ...grpc.CallOption,
-) (*wherryv1.ResolveTagResponse, error) {
+	ctx context.Context, r *internalv1.ResolveTagRequest, _ ...grpc.CallOption,
+) (*internalv1.ResolveTagResponse, error) {
 	failure, tags := c.ask(ctx, "resolve", r.GetReference(), r.GetDockerConfigs())
 	content, exists := tags[r.GetReference()]
 	for _, known := range tags {
@@ -147,12 +148,12 @@ func (c *testCluster) ResolveTag(
 		}
 	}
 	if failure == nil && !exists {
-		failure = &wherryv1.RegistryFailure{Message: "no such tag"}
+		failure = &internalv1.RegistryFailure{Message: "no such tag"}
 	}
 	if failure != nil {
-		return &wherryv1.ResolveTagResponse{Failure: failure}, ctx.Err()
+		return &internalv1.ResolveTagResponse{Failure: failure}, ctx.Err()
 	}
-	resp := &wherryv1.ResolveTagResponse{Digest: digestOf(content)}
+	resp := &internalv1.ResolveTagResponse{Digest: digestOf(content)}
 	if _, running, _ := strings.Cut(r.GetRunning(), "@"); running != "" && running != resp.GetDigest() {
 		resp.Moved = true
 		resp.RunningDigest = running
@@ -161,10 +162,10 @@ func (c *testCluster) ResolveTag(
 }
 
 func (c *testCluster) FindNewerTags(
-	ctx context.Context, r *wherryv1.FindNewerTagsRequest, _ ...grpc.CallOption,
-) (*wherryv1.FindNewerTagsResponse, error) {
+	ctx context.Context, r *internalv1.FindNewerTagsRequest, _ ...grpc.CallOption,
+) (*internalv1.FindNewerTagsResponse, error) {
 	failure, tags := c.ask(ctx, "list", r.GetRepository(), r.GetDockerConfigs())
-	resp := &wherryv1.FindNewerTagsResponse{Failure: failure}
+	resp := &internalv1.FindNewerTagsResponse{Failure: failure}
 	for name := range tags {
 		if tag, ok := strings.CutPrefix(name, r.GetRepository()+":"); ok && failure == nil {
 			resp.Tags = append(resp.Tags, tag)
@@ -178,11 +179,11 @@ type pullStream struct {
 	err error
 }
 
-func (p pullStream) Recv() (*wherryv1.NodeInspectImageResponse, error) { return nil, p.err }
+func (p pullStream) Recv() (*internalv1.NodeInspectImageResponse, error) { return nil, p.err }
 
 func (c *testCluster) InspectImage(
-	context.Context, *wherryv1.NodeInspectImageRequest, ...grpc.CallOption,
-) (wherryv1.Node_InspectImageClient, error) {
+	context.Context, *internalv1.NodeInspectImageRequest, ...grpc.CallOption,
+) (internalv1.Node_InspectImageClient, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.pullError != nil {

@@ -12,15 +12,16 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/autoupdate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/keyed"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/image/imagereport"
 	"github.com/wherry-project/wherry/internal/report"
@@ -33,7 +34,7 @@ const maxUpdates = 500
 
 // Nodes calls the nodes. dispatch.Server provides it.
 type Nodes interface {
-	ClientFor(node, namespace string) wherryv1.NodeClient
+	ClientFor(node, namespace string) internalv1.NodeClient
 	// Nodes returns the nodes that are connected.
 	Nodes() []string
 }
@@ -170,8 +171,8 @@ func describe(w *workload, r result) []*wherryv1.ImageUpdate {
 			Minor:      f.Minor,
 			Major:      f.Major,
 			Failure:    cmp.Or(f.Failure, f.Incomplete),
-			Checked:    r.Checked.UTC().Format(time.RFC3339),
-			ManagedBy:  manager,
+			CheckTime:  prototime.Stamp(r.Checked),
+			Manager:    manager,
 			AutoUpdate: largest,
 			Held:       held[f.Container],
 		})

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/health/problems"
 )
@@ -97,7 +97,7 @@ func nodeFailure(text string) *failure {
 }
 
 // failureOf converts the outcome of a call to a node. It returns nil after a success.
-func (p *pacer) failureOf(ctx context.Context, a account, node string, f *wherryv1.RegistryFailure, err error) *failure {
+func (p *pacer) failureOf(ctx context.Context, a account, node string, f *internalv1.RegistryFailure, err error) *failure {
 	switch {
 	case err != nil && ctx.Err() != nil:
 		return &failure{text: a.registry + " has not answered within the time limit"}

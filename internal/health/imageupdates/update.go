@@ -13,7 +13,8 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
@@ -187,7 +188,8 @@ func (w *workload) boundToOneNode() bool {
 
 // pull lets a node get an image as a pod with a pull policy would.
 func (u Updater) pull(ctx context.Context, at instance, name string, policy corev1.PullPolicy, creds credentials) error {
-	request := &wherryv1.NodeInspectImageRequest{Reference: name, Pull: wherryv1.ImagePull_IMAGE_PULL_MISSING, DockerConfigs: creds.configs}
+	request := &internalv1.NodeInspectImageRequest{Reference: name, Pull: wherryv1.ImagePull_IMAGE_PULL_MISSING,
+		DockerConfigs: creds.configs}
 	if policy == corev1.PullAlways {
 		request.Pull = wherryv1.ImagePull_IMAGE_PULL_ALWAYS
 	}

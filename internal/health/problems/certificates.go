@@ -10,8 +10,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -125,7 +126,7 @@ func (c hostCertificate) served(kind string) *wherryv1.ServedCertificate {
 		Issuer:  c.issuer,
 	}
 	if c.leaf != nil {
-		served.Expires = c.leaf.NotAfter.Format(time.RFC3339)
+		served.ExpireTime = prototime.Stamp(c.leaf.NotAfter)
 	}
 	return served
 }

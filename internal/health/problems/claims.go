@@ -11,7 +11,7 @@ import (
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/utils/ptr"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/store"
@@ -326,7 +326,7 @@ func fullClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, usage *w
 		Key:      key,
 		Aspect:   aspectSpace,
 		Reason:   "ClaimFull",
-		Since:    time.Unix(usage.GetFullSince(), 0),
+		Since:    time.Unix(usage.GetFullTime().GetSeconds(), 0),
 		Cause:    fmt.Sprintf("it is %d %% full (size: %s)", usage.GetPercent(), size),
 		Advice:   "Delete files, or enlarge it",
 		Remedy:   s.changing(key, wherry(key, "patch pvc/%s -p %s", c.Name, patch)),

@@ -3,11 +3,10 @@ package problems
 import (
 	"cmp"
 	"slices"
-	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/report"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 )
 
 // MayRead reports whether a user may read an object or, without a name, list a resource.
@@ -137,28 +136,28 @@ func (f *Finding) subject() *wherryv1.Subject {
 	return &wherryv1.Subject{Kind: f.Kind, Namespace: f.Namespace, Name: f.Name}
 }
 
-// severity returns that of the root cause, or "" if it is no problem.
-func (f *Finding) severity() string {
+// severity returns that of the root cause, which is unspecified if the root cause is no problem.
+func (f *Finding) severity() wherryv1.Severity {
 	switch root := f.Root(); {
 	case root.Quiet:
-		return ""
+		return wherryv1.Severity_SEVERITY_UNSPECIFIED
 	case root.Critical:
-		return report.Critical
+		return wherryv1.Severity_SEVERITY_CRITICAL
 	default:
-		return report.Warning
+		return wherryv1.Severity_SEVERITY_WARNING
 	}
 }
 
 // describe returns a finding without the details that the user may not read.
 func (f *Finding) describe(may MayRead) *wherryv1.Problem {
 	p := &wherryv1.Problem{
-		Object:   f.subject(),
-		Severity: f.severity(),
-		Reason:   f.Reason,
-		Since:    f.Since.UTC().Format(time.RFC3339),
-		Silenced: f.Root().Silenced,
-		Advice:   "Ask an administrator to run",
-		Remedy:   "wherry status",
+		Object:    f.subject(),
+		Severity:  f.severity(),
+		Reason:    f.Reason,
+		StartTime: prototime.Stamp(f.Since),
+		Silenced:  f.Root().Silenced,
+		Advice:    "Ask an administrator to run",
+		Remedy:    "wherry status",
 	}
 	switch {
 	case !may(f.Key):

@@ -4,7 +4,7 @@ package imagereport
 import (
 	"strings"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/report"
 )
 
@@ -28,8 +28,8 @@ func Newer(u *wherryv1.ImageUpdate) string {
 // Handling says who updates a container, such as "automatic (patch)".
 func Handling(u *wherryv1.ImageUpdate) string {
 	switch {
-	case u.GetManagedBy() != "":
-		return "through " + u.GetManagedBy()
+	case u.GetManager() != "":
+		return "through " + u.GetManager()
 	case u.GetHeld() != "":
 		return "held"
 	case u.GetAutoUpdate() != "":

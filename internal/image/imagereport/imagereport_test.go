@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 func TestWording(t *testing.T) {
@@ -17,7 +17,7 @@ func TestWording(t *testing.T) {
 		{&wherryv1.ImageUpdate{Workload: web, Image: "app:1@sha256:0123456789abcdef", Digest: "d", Major: "2", AutoUpdate: "major"},
 			"app:1@sha256:0123456789ab|new digest, major 2|automatic (major)"},
 		{&wherryv1.ImageUpdate{Workload: web, Image: "app:1.0", Minor: "1.1", AutoUpdate: "patch", Held: "why"}, "app:1.0|minor 1.1|held"},
-		{&wherryv1.ImageUpdate{Workload: db, Image: "db:1.0.0", Patch: "1.0.1", ManagedBy: "Flux"}, "db:1.0.0|patch 1.0.1|through Flux"},
+		{&wherryv1.ImageUpdate{Workload: db, Image: "db:1.0.0", Patch: "1.0.1", Manager: "Flux"}, "db:1.0.0|patch 1.0.1|through Flux"},
 		{&wherryv1.ImageUpdate{Workload: db, Image: "x", Failure: "why"}, "x||by hand"},
 	}
 	var all []*wherryv1.ImageUpdate

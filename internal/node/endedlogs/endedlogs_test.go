@@ -21,8 +21,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -131,9 +133,9 @@ func (b *bed) add(namespace string, size int, names ...string) {
 	}
 }
 
-func (b *bed) list(namespace string, r *wherryv1.ListEndedPodsRequest, undeleted ...string) *wherryv1.NodeListEndedPodsResponse {
+func (b *bed) list(namespace string, r *wherryv1.ListEndedPodsRequest, undeleted ...string) *internalv1.NodeListEndedPodsResponse {
 	b.t.Helper()
-	answer, err := b.List(&wherryv1.NodeListEndedPodsRequest{NamespaceUid: namespace, Request: r}, undeleted)
+	answer, err := b.List(&internalv1.NodeListEndedPodsRequest{NamespaceUid: namespace, Request: r}, undeleted)
 	b.check(err)
 	return answer
 }
@@ -295,7 +297,7 @@ func TestDescription(t *testing.T) {
 			Name:             "web-5f-x",
 			Uid:              "uid-web-5f-x",
 			Workloads:        []string{"replicaset/web-5f", "deployment/web"},
-			EndTime:          time.Now().Unix(),
+			EndTime:          prototime.Stamp(time.Now()),
 			Reason:           "Evicted",
 			Containers:       []*wherryv1.EndedContainer{{Name: "migrate", Image: "app:2", ExitCode: 3, Reason: "Error", Restarts: 10}},
 			DefaultContainer: "migrate",
@@ -345,7 +347,7 @@ func TestLogPath(t *testing.T) {
 			{"a path as the container", "a", "p", "uid-p", "../../uid-q/app", false, "", apierr.ErrNotFound},
 		}
 		for _, tt := range tests {
-			got, err := b.LogPath(&wherryv1.NodeEndedLogsRequest{
+			got, err := b.LogPath(&internalv1.NodeEndedLogsRequest{
 				NamespaceUid: tt.namespace,
 				PodUid:       tt.uid,
 				Request:      &wherryv1.LogsRequest{Pod: tt.pod, Container: tt.container, Previous: tt.previous},

@@ -7,17 +7,20 @@ import (
 	"strconv"
 	"strings"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
 	"k8s.io/apimachinery/pkg/labels"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/beneath"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 )
 
 // List returns the pods that match a request. undeleted has the log directories of the pods that have ended but
 // are still in the API.
-func (s *Store) List(r *wherryv1.NodeListEndedPodsRequest, undeleted []string) (*wherryv1.NodeListEndedPodsResponse, error) {
+func (s *Store) List(r *internalv1.NodeListEndedPodsRequest, undeleted []string) (*internalv1.NodeListEndedPodsResponse, error) {
 	want := r.GetRequest()
 	selector, err := labels.Parse(want.GetLabelSelector())
 	if err != nil {
@@ -38,8 +41,8 @@ func (s *Store) List(r *wherryv1.NodeListEndedPodsRequest, undeleted []string) (
 			pods = append(pods, pod)
 		}
 	}
-	slices.SortStableFunc(pods, func(a, b *wherryv1.EndedPod) int { return cmp.Compare(b.GetEndTime(), a.GetEndTime()) })
-	return &wherryv1.NodeListEndedPodsResponse{
+	slices.SortStableFunc(pods, endedpods.NewestFirst)
+	return &internalv1.NodeListEndedPodsResponse{
 		Pods: pods[:min(len(pods), endedpods.MaxPerNode)],
 		More: len(pods) > endedpods.MaxPerNode,
 	}, nil
@@ -71,9 +74,7 @@ func (r *record) matches(want *wherryv1.ListEndedPodsRequest, selector labels.Se
 // describe returns the pod with the containers that have a log in dir.
 func (r *record) describe(dir string) *wherryv1.EndedPod {
 	pod := &wherryv1.EndedPod{Name: r.Name, Uid: r.UID, Workloads: r.Workloads, Reason: cmp.Or(r.Reason, deleted)}
-	if !r.Ended.IsZero() {
-		pod.EndTime = r.Ended.Unix()
-	}
+	pod.EndTime = prototime.Stamp(r.Ended)
 	for _, c := range r.Containers {
 		runs := runsIn(beneath.Join(dir, c.Name))
 		if len(runs) == 0 {
@@ -91,7 +92,7 @@ func (r *record) describe(dir string) *wherryv1.EndedPod {
 			pod.DefaultContainer = c.Name
 		}
 		if info, err := os.Stat(runs[0].path); err == nil && r.Ended.IsZero() {
-			pod.EndTime = max(pod.GetEndTime(), info.ModTime().Unix())
+			pod.EndTime = &timestamppb.Timestamp{Seconds: max(pod.GetEndTime().GetSeconds(), info.ModTime().Unix())}
 		}
 	}
 	return pod
@@ -119,7 +120,7 @@ func runsIn(dir string) []run {
 
 // LogPath returns the file of the log that a request names. undeleted is as for List. The pod must have the
 // request's name, for which the user is authorized.
-func (s *Store) LogPath(r *wherryv1.NodeEndedLogsRequest, undeleted []string) (string, error) {
+func (s *Store) LogPath(r *internalv1.NodeEndedLogsRequest, undeleted []string) (string, error) {
 	want := r.GetRequest()
 	for _, dir := range s.dirs(r.GetNamespaceUid(), r.GetPodUid(), undeleted) {
 		rec, err := readRecord(dir)

@@ -5,7 +5,8 @@ import (
 	"fmt"
 	"os"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/node/nodeconfig"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/pki/join"
@@ -46,7 +47,7 @@ func Join(ctx context.Context, c nodeconfig.Config, addresses, tokenFile string)
 		return err
 	}
 	answer, err := join.Send(ctx, list, token,
-		&wherryv1.JoinRequest{Token: token.Presented(), Role: wherryv1.Role_ROLE_NODE, Name: c.Name, Csr: csr})
+		&internalv1.JoinRequest{Token: token.Presented(), Role: wherryv1.Role_ROLE_NODE, Name: c.Name, Csr: csr})
 	if err != nil {
 		return err
 	}

@@ -13,7 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/node/nodeconfig"
 	"github.com/wherry-project/wherry/internal/pki"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -108,7 +109,9 @@ func TestReplacedCA(t *testing.T) {
 	node := identity(t, ca, pki.NodeRequest("n1", nil, nil))
 	for who, signer := range map[string]*pki.Authority{"a member": ca, "an impostor": old} {
 		member := identity(t, signer, pki.MemberRequest("c1", []string{"c1"}, nil))
-		server := testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterClusterServer(srv, wherryv1.UnimplementedClusterServer{}) },
+		server := testkit.GRPC(t, func(srv *grpc.Server) {
+			internalv1.RegisterMembershipServer(srv, internalv1.UnimplementedMembershipServer{})
+		},
 			grpc.Creds(credentials.NewTLS(member.ServerConfig())))
 		conn, err := Dial(server.Target(), node,
 			&Members{file: filepath.Join(t.TempDir(), "cluster.json"), log: slog.New(slog.DiscardHandler)})
@@ -117,7 +120,7 @@ func TestReplacedCA(t *testing.T) {
 		}
 		defer conn.Close()
 		// the server does not implement this method
-		_, err = wherryv1.NewClusterClient(conn).Members(t.Context(), &wherryv1.MembersRequest{})
+		_, err = wherryv1.NewClusterClient(conn).ListMembers(t.Context(), &wherryv1.ListMembersRequest{})
 		if err == nil || strings.Contains(err.Error(), pki.ErrNotOurs.Error()) != (who == "an impostor") {
 			t.Errorf("%s is answered with %v", who, err)
 		}

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/node/nodeconfig"
 	"github.com/wherry-project/wherry/internal/node/nodelink"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -23,7 +23,7 @@ import (
 
 // fakeMember is a member that sends nodes a list of removed members.
 type fakeMember struct {
-	wherryv1.UnimplementedNodesServer
+	internalv1.UnimplementedNodesServer
 	id       *pki.KeyPair
 	addr     string
 	members  func() []string
@@ -34,12 +34,12 @@ type fakeMember struct {
 func startMember(t *testing.T, id *pki.KeyPair, members func() []string) *fakeMember {
 	m := &fakeMember{id: id, members: members}
 	m.removed.Store(new([]string))
-	m.addr = testkit.GRPC(t, func(srv *grpc.Server) { wherryv1.RegisterNodesServer(srv, m) },
+	m.addr = testkit.GRPC(t, func(srv *grpc.Server) { internalv1.RegisterNodesServer(srv, m) },
 		grpc.Creds(credentials.NewTLS(id.ServerConfig()))).Target()
 	return m
 }
 
-func (m *fakeMember) Session(s grpc.BidiStreamingServer[wherryv1.SessionRequest, wherryv1.SessionResponse]) error {
+func (m *fakeMember) Session(s grpc.BidiStreamingServer[internalv1.SessionRequest, internalv1.SessionResponse]) error {
 	m.sessions.Add(1)
 	defer m.sessions.Add(-1)
 	for {
@@ -47,11 +47,11 @@ func (m *fakeMember) Session(s grpc.BidiStreamingServer[wherryv1.SessionRequest,
 		if err != nil {
 			return err
 		}
-		answer := &wherryv1.SessionResponse{Message: &wherryv1.SessionResponse_HeartbeatAck{
-			HeartbeatAck: &wherryv1.HeartbeatAck{Members: m.members(), RemovedMembers: *m.removed.Load()},
+		answer := &internalv1.SessionResponse{Message: &internalv1.SessionResponse_HeartbeatAck{
+			HeartbeatAck: &internalv1.HeartbeatAck{Members: m.members(), RemovedMembers: *m.removed.Load()},
 		}}
 		if r.GetHello() != nil {
-			answer.Message = &wherryv1.SessionResponse_Welcome{Welcome: &wherryv1.Welcome{
+			answer.Message = &internalv1.SessionResponse_Welcome{Welcome: &internalv1.Welcome{
 				Format: nodelink.Format, Members: m.members(), HeartbeatMillis: 10, RemovedMembers: *m.removed.Load(),
 			}}
 		}
@@ -121,9 +121,9 @@ func TestRemovedMember(t *testing.T) {
 		defer conn.Close()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		s, err := wherryv1.NewNodesClient(conn).Session(ctx)
+		s, err := internalv1.NewNodesClient(conn).Session(ctx)
 		if err == nil {
-			err = s.Send(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Hello{Hello: &wherryv1.Hello{}}})
+			err = s.Send(&internalv1.SessionRequest{Message: &internalv1.SessionRequest_Hello{Hello: &internalv1.Hello{}}})
 		}
 		if err == nil {
 			_, err = s.Recv()

@@ -8,13 +8,13 @@ import (
 	"io"
 	"time"
 
-	"google.golang.org/protobuf/proto"
 	authenticationv1 "k8s.io/api/authentication/v1"
 	authorizationv1 "k8s.io/api/authorization/v1"
 	certificatesv1 "k8s.io/api/certificates/v1"
 	resourcev1 "k8s.io/api/resource/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
@@ -60,7 +60,7 @@ func (c *Client) Identify(ctx context.Context, certificate []byte) (authenticati
 	if err != nil {
 		return u, err
 	}
-	resp, err := wherryv1.NewClusterClient(conn).Identify(ctx, &wherryv1.IdentifyRequest{Certificate: certificate})
+	resp, err := internalv1.NewMembershipClient(conn).Identify(ctx, &internalv1.IdentifyRequest{Certificate: certificate})
 	u.Username = resp.GetUser()
 	u.Groups = resp.GetGroups()
 	return u, apierr.FromGRPC(err)
@@ -72,7 +72,7 @@ func (c *Client) Renew(ctx context.Context, csr []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	r, err := wherryv1.NewClusterClient(conn).Renew(ctx, &wherryv1.RenewRequest{Csr: csr})
+	r, err := internalv1.NewMembershipClient(conn).Renew(ctx, &internalv1.RenewRequest{Csr: csr})
 	return r.GetCertificate(), apierr.FromGRPC(err)
 }
 
@@ -84,7 +84,7 @@ func (c *Client) Find(ctx context.Context, reference string, logins []string) (m
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	r, err := wherryv1.NewPeerImagesClient(conn).FindImage(ctx, &wherryv1.FindImageRequest{Reference: reference, Logins: logins})
+	r, err := internalv1.NewPeerImagesClient(conn).FindImage(ctx, &internalv1.FindImageRequest{Reference: reference, Logins: logins})
 	found := map[string][]string{}
 	for _, h := range r.GetHolders() {
 		found[h.GetNode()] = h.GetLogins()
@@ -100,11 +100,11 @@ func (c *Client) Fetch(ctx context.Context, w io.Writer, node, reference string,
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := wherryv1.NewPeerImagesClient(conn).FetchBlob(ctx, &wherryv1.FetchBlobRequest{
-		Image: &wherryv1.FindImageRequest{Reference: reference, Logins: logins}, Node: node, Digest: digest,
+	stream, err := internalv1.NewPeerImagesClient(conn).FetchBlob(ctx, &internalv1.FetchBlobRequest{
+		Image: &internalv1.FindImageRequest{Reference: reference, Logins: logins}, Node: node, Digest: digest,
 	})
 	for err == nil {
-		var m *wherryv1.FetchBlobResponse
+		var m *internalv1.FetchBlobResponse
 		if m, err = stream.Recv(); errors.Is(err, io.EOF) {
 			return nil
 		} else if err == nil {
@@ -126,11 +126,9 @@ func (c *Client) Patch(ctx context.Context, t *wherryv1.Target, kind wherryv1.Pa
 	if err != nil {
 		return err
 	}
-	options := &wherryv1.WriteOptions{FieldManager: "kubelet"}
-	if kind == wherryv1.PatchType_PATCH_TYPE_APPLY {
-		options.Force = proto.Bool(true)
-	}
-	_, err = wherryv1.NewResourcesClient(conn).Patch(ctx, &wherryv1.PatchRequest{Target: t, Type: kind, Patch: body, Options: options})
+	options := &wherryv1.WriteOptions{FieldManager: "kubelet", Force: kind == wherryv1.PatchType_PATCH_TYPE_APPLY}
+	_, err = wherryv1.NewResourcesClient(conn).Patch(ctx,
+		&wherryv1.PatchRequest{Target: t, Type: kind, Patch: string(body), Options: options})
 	return apierr.FromGRPC(err)
 }
 
@@ -164,11 +162,11 @@ func (c *Client) create(ctx context.Context, t *wherryv1.Target, what, answer me
 	if err != nil {
 		return err
 	}
-	resp, err := wherryv1.NewResourcesClient(conn).Create(ctx, &wherryv1.CreateRequest{Target: t, Object: body})
+	resp, err := wherryv1.NewResourcesClient(conn).Create(ctx, &wherryv1.CreateRequest{Target: t, Object: api.ProtobufObject(body)})
 	if err != nil {
 		return apierr.FromGRPC(err)
 	}
-	if err := api.FromAny(resp.GetObject(), answer); err != nil {
+	if err := api.FromAny(resp.GetObject().GetProtobuf(), answer); err != nil {
 		return fmt.Errorf("decode the API's response: %w", err)
 	}
 	return nil

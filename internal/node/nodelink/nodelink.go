@@ -18,7 +18,8 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 )
 
 // Format is the version of the session format that this package speaks.
@@ -57,7 +58,7 @@ type Config struct {
 	Describe func() *corev1.Node
 	Handler  Handler
 	// Service answers the members' calls.
-	Service wherryv1.NodeServer
+	Service internalv1.NodeServer
 	// Applied returns the revision up to which the node has applied its assignment, and why applying fails, if it does.
 	// It must not block. If it is nil, heartbeats report no revision.
 	Applied func() (revision uint64, problem string)
@@ -164,8 +165,8 @@ func (l *Link) LeaveServices(ctx context.Context, pod *corev1.Pod) error {
 		if err != nil {
 			return err
 		}
-		_, err = wherryv1.NewNodesClient(conn).LeaveServices(ctx,
-			&wherryv1.LeaveServicesRequest{PodNamespace: pod.Namespace, PodUid: string(pod.UID)})
+		_, err = internalv1.NewNodesClient(conn).LeaveServices(ctx,
+			&internalv1.LeaveServicesRequest{PodNamespace: pod.Namespace, PodUid: string(pod.UID)})
 		if err == nil || ctx.Err() != nil {
 			return err
 		}

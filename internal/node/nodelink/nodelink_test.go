@@ -14,7 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -73,22 +73,22 @@ func TestUpdatesGoForward(t *testing.T) {
 }
 
 // sends renders what a session has to send now.
-func (l *Link) sends(se *session, sent map[string]sending, node **wherryv1.NodeStatus) string {
+func (l *Link) sends(se *session, sent map[string]sending, node **internalv1.NodeStatus) string {
 	var out []string
 	batch, _ := l.nextBatch(se, sent, node)
 	for _, m := range batch {
 		switch m := m.GetMessage().(type) {
-		case *wherryv1.SessionRequest_PodStatus:
+		case *internalv1.SessionRequest_PodStatus:
 			text := fmt.Sprintf("%s#%d", m.PodStatus.GetUid(), m.PodStatus.GetSequence())
 			if m.PodStatus.GetTerminated() {
 				text += "!"
 			}
 			out = append(out, text)
-		case *wherryv1.SessionRequest_NodeStatus:
+		case *internalv1.SessionRequest_NodeStatus:
 			out = append(out, "node")
-		case *wherryv1.SessionRequest_Event:
+		case *internalv1.SessionRequest_Event:
 			out = append(out, "event")
-		case *wherryv1.SessionRequest_RulesApplied:
+		case *internalv1.SessionRequest_RulesApplied:
 			out = append(out, fmt.Sprintf("rules#%d", m.RulesApplied.GetRevision()))
 		}
 	}
@@ -111,7 +111,7 @@ func statusIsSaid(t *testing.T) {
 		}
 	}
 	sentA, sentB := map[string]sending{}, map[string]sending{}
-	var nodeA, nodeB *wherryv1.NodeStatus
+	var nodeA, nodeB *internalv1.NodeStatus
 	is := func(what string, se *session, want string) {
 		t.Helper()
 		sent, node := sentA, &nodeA
@@ -137,7 +137,7 @@ func statusIsSaid(t *testing.T) {
 	is("sent already", a, "")
 	say("x", false)
 	is("newer", a, "x#2")
-	l.Outbox.acknowledged(&wherryv1.StatusAck{Uid: "x", Sequence: 1})
+	l.Outbox.acknowledged(&internalv1.StatusAck{Uid: "x", Sequence: 1})
 	if !l.Outbox.Pending("x") {
 		t.Error("an outdated acknowledgement removed the newer status")
 	}
@@ -151,7 +151,7 @@ func statusIsSaid(t *testing.T) {
 	is("repeated", b, "x#2")
 	say("x", true)
 	is("the end", b, "x#3!")
-	l.Outbox.acknowledged(&wherryv1.StatusAck{Uid: "x", Sequence: 3})
+	l.Outbox.acknowledged(&internalv1.StatusAck{Uid: "x", Sequence: 3})
 	is("acknowledged", b, "")
 	if l.Outbox.Pending("x") || len(sentB) != 0 {
 		t.Errorf("pending %v, sent %v", l.Outbox.Pending("x"), sentB)
@@ -172,14 +172,14 @@ func statusIsSaid(t *testing.T) {
 
 // recorder is a stream that records when heartbeats are sent.
 type recorder struct {
-	grpc.BidiStreamingClient[wherryv1.SessionRequest, wherryv1.SessionResponse]
+	grpc.BidiStreamingClient[internalv1.SessionRequest, internalv1.SessionResponse]
 	begun time.Time
 	at    []time.Duration
 }
 
 func (r *recorder) Context() context.Context { return context.Background() }
 
-func (r *recorder) Send(m *wherryv1.SessionRequest) error {
+func (r *recorder) Send(m *internalv1.SessionRequest) error {
 	if m.GetHeartbeat() != nil {
 		r.at = append(r.at, time.Since(r.begun))
 	}
@@ -196,8 +196,8 @@ func TestHeartbeatInterval(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- se.write(ctx) }()
 		ask := func(millis int64) {
-			ack := &wherryv1.SessionResponse_HeartbeatAck{HeartbeatAck: &wherryv1.HeartbeatAck{HeartbeatMillis: millis}}
-			if err := se.handle(ctx, ctx, &wherryv1.SessionResponse{Message: ack}); err != nil {
+			ack := &internalv1.SessionResponse_HeartbeatAck{HeartbeatAck: &internalv1.HeartbeatAck{HeartbeatMillis: millis}}
+			if err := se.handle(ctx, ctx, &internalv1.SessionResponse{Message: ack}); err != nil {
 				t.Error(err)
 			}
 		}
@@ -218,7 +218,7 @@ func TestHeartbeatInterval(t *testing.T) {
 func TestRemovalWakesSessions(t *testing.T) {
 	l, d := newLink()
 	l.cfg.Removed = func(keys []string) { d.lines = append(d.lines, keys...) }
-	_, wake := l.nextBatch(&session{l: l}, nil, new(*wherryv1.NodeStatus))
+	_, wake := l.nextBatch(&session{l: l}, nil, new(*internalv1.NodeStatus))
 	l.remove(nil)
 	select {
 	case <-wake:
@@ -247,7 +247,7 @@ func TestEventsWaitInOrder(t *testing.T) {
 	}
 	se := &session{l: l, addr: "a"}
 	l.sessions.enter(se, true)
-	var node *wherryv1.NodeStatus
+	var node *internalv1.NodeStatus
 	batch, _ := l.nextBatch(se, map[string]sending{}, &node)
 	if len(batch) != maxEvents {
 		t.Fatalf("%d events wait, want the newest %d", len(batch), maxEvents)

@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 )
 
 // maxEvents bounds the Events that wait while no member can be reached. The oldest are dropped.
@@ -20,15 +20,15 @@ type Outbox struct {
 	log     *slog.Logger
 
 	mu       sync.Mutex
-	statuses map[string]*wherryv1.PodStatus // by uid, not yet acknowledged
+	statuses map[string]*internalv1.PodStatus // by uid, not yet acknowledged
 	sequence map[string]uint64
-	node     *wherryv1.NodeStatus // newest
-	events   []*wherryv1.NodeEvent
+	node     *internalv1.NodeStatus // newest
+	events   []*internalv1.NodeEvent
 	dropped  int
 }
 
 func newOutbox(changed *broadcast, log *slog.Logger) *Outbox {
-	return &Outbox{changed: changed, log: log, statuses: map[string]*wherryv1.PodStatus{}, sequence: map[string]uint64{}}
+	return &Outbox{changed: changed, log: log, statuses: map[string]*internalv1.PodStatus{}, sequence: map[string]uint64{}}
 }
 
 // Report queues the newest status of a pod. terminated means that nothing of the pod is left on the
@@ -45,7 +45,7 @@ func (o *Outbox) Report(pod *corev1.Pod, status *corev1.PodStatus, terminated bo
 	defer o.mu.Unlock()
 	uid := string(pod.UID)
 	o.sequence[uid]++
-	o.statuses[uid] = &wherryv1.PodStatus{
+	o.statuses[uid] = &internalv1.PodStatus{
 		Namespace: pod.Namespace, Name: pod.Name, Uid: uid, Sequence: o.sequence[uid], Status: a, Terminated: terminated,
 	}
 	o.changed.send()
@@ -92,7 +92,7 @@ func (o *Outbox) ReportNode(status *corev1.NodeStatus, annotations map[string]st
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.node = &wherryv1.NodeStatus{Status: a, Annotations: annotations}
+	o.node = &internalv1.NodeStatus{Status: a, Annotations: annotations}
 	o.changed.send()
 	return nil
 }
@@ -106,7 +106,7 @@ func (o *Outbox) PutEvents(_ context.Context, events []*corev1.Event) error {
 		if err != nil {
 			return err
 		}
-		o.events = append(o.events, &wherryv1.NodeEvent{Event: a})
+		o.events = append(o.events, &internalv1.NodeEvent{Event: a})
 	}
 	if over := len(o.events) - maxEvents; over > 0 {
 		o.events = o.events[over:]
@@ -117,7 +117,7 @@ func (o *Outbox) PutEvents(_ context.Context, events []*corev1.Event) error {
 }
 
 // acknowledged drops a stored status, unless a newer one is queued.
-func (o *Outbox) acknowledged(a *wherryv1.StatusAck) {
+func (o *Outbox) acknowledged(a *internalv1.StatusAck) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if s := o.statuses[a.GetUid()]; s != nil && s.GetSequence() == a.GetSequence() {
@@ -133,13 +133,13 @@ type sending struct {
 
 // take returns what the primary session has yet to send, and empties the queue of Events. sent and node record what that
 // session has sent.
-func (o *Outbox) take(sent map[string]sending, node **wherryv1.NodeStatus) []*wherryv1.SessionRequest {
+func (o *Outbox) take(sent map[string]sending, node **internalv1.NodeStatus) []*internalv1.SessionRequest {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	var out []*wherryv1.SessionRequest
+	var out []*internalv1.SessionRequest
 	if o.node != nil && o.node != *node {
 		*node = o.node
-		out = append(out, &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_NodeStatus{NodeStatus: o.node}})
+		out = append(out, &internalv1.SessionRequest{Message: &internalv1.SessionRequest_NodeStatus{NodeStatus: o.node}})
 	}
 	now := time.Now()
 	for uid, s := range o.statuses {
@@ -147,7 +147,7 @@ func (o *Outbox) take(sent map[string]sending, node **wherryv1.NodeStatus) []*wh
 			continue
 		}
 		sent[uid] = sending{s.GetSequence(), now}
-		out = append(out, &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_PodStatus{PodStatus: s}})
+		out = append(out, &internalv1.SessionRequest{Message: &internalv1.SessionRequest_PodStatus{PodStatus: s}})
 	}
 	for uid := range sent {
 		if o.statuses[uid] == nil {
@@ -155,7 +155,7 @@ func (o *Outbox) take(sent map[string]sending, node **wherryv1.NodeStatus) []*wh
 		}
 	}
 	for _, e := range o.events {
-		out = append(out, &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Event{Event: e}})
+		out = append(out, &internalv1.SessionRequest{Message: &internalv1.SessionRequest_Event{Event: e}})
 	}
 	o.events = nil
 	if o.dropped > 0 {
@@ -166,10 +166,10 @@ func (o *Outbox) take(sent map[string]sending, node **wherryv1.NodeStatus) []*wh
 }
 
 // unsent requeues the events of a batch that could not be sent.
-func (o *Outbox) unsent(batch []*wherryv1.SessionRequest) {
+func (o *Outbox) unsent(batch []*internalv1.SessionRequest) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	var back []*wherryv1.NodeEvent
+	var back []*internalv1.NodeEvent
 	for _, m := range batch {
 		if e := m.GetEvent(); e != nil {
 			back = append(back, e)

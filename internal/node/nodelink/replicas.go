@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/replicas"
@@ -26,7 +26,7 @@ func (c *Client) ChangeReplica(ctx context.Context, volume, id string, change re
 	if err != nil {
 		return claims.Replication{}, err
 	}
-	answer, err := wherryv1.NewNodesClient(conn).ChangeReplica(ctx, &wherryv1.ChangeReplicaRequest{
+	answer, err := internalv1.NewNodesClient(conn).ChangeReplica(ctx, &internalv1.ChangeReplicaRequest{
 		Volume: volume,
 		Id:     id,
 		Kind:   string(change.Kind),
@@ -67,6 +67,6 @@ func (c *Client) ReportReplica(ctx context.Context, volume, id string, report cl
 	if err != nil {
 		return err
 	}
-	_, err = wherryv1.NewNodesClient(conn).ReportReplica(ctx, &wherryv1.ReportReplicaRequest{Volume: volume, Id: id, Report: text})
+	_, err = internalv1.NewNodesClient(conn).ReportReplica(ctx, &internalv1.ReportReplicaRequest{Volume: volume, Id: id, Report: text})
 	return apierr.FromGRPC(err)
 }

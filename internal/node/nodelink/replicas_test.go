@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/volumestate/replicas"
@@ -15,24 +15,24 @@ import (
 
 // recordServer answers ChangeReplica by the name of the volume.
 type recordServer struct {
-	wherryv1.UnimplementedNodesServer
+	internalv1.UnimplementedNodesServer
 }
 
-func (recordServer) ChangeReplica(_ context.Context, r *wherryv1.ChangeReplicaRequest) (*wherryv1.ChangeReplicaResponse, error) {
+func (recordServer) ChangeReplica(_ context.Context, r *internalv1.ChangeReplicaRequest) (*internalv1.ChangeReplicaResponse, error) {
 	switch r.GetVolume() {
 	case "changed":
-		return &wherryv1.ChangeReplicaResponse{Replication: r.GetStored()}, nil
+		return &internalv1.ChangeReplicaResponse{Replication: r.GetStored()}, nil
 	case "refused":
-		return &wherryv1.ChangeReplicaResponse{Replication: r.GetStored(), Refusal: "no"}, nil
+		return &internalv1.ChangeReplicaResponse{Replication: r.GetStored(), Refusal: "no"}, nil
 	case "conflict":
-		return &wherryv1.ChangeReplicaResponse{Replication: r.GetStored(), Refusal: "no", Conflict: true}, nil
+		return &internalv1.ChangeReplicaResponse{Replication: r.GetStored(), Refusal: "no", Conflict: true}, nil
 	}
 	return nil, apierr.Unavailable("no leader")
 }
 
 func TestOnlyAMadeChangeIsASuccess(t *testing.T) {
 	l := New(Config{})
-	l.sessions.primary = &session{conn: testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterNodesServer(s, recordServer{}) })}
+	l.sessions.primary = &session{conn: testkit.GRPC(t, func(s *grpc.Server) { internalv1.RegisterNodesServer(s, recordServer{}) })}
 	for _, c := range []struct {
 		volume string
 		epoch  uint64

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/backoff"
@@ -39,7 +39,7 @@ type session struct {
 	l      *Link
 	addr   string
 	conn   *grpc.ClientConn
-	stream grpc.BidiStreamingClient[wherryv1.SessionRequest, wherryv1.SessionResponse]
+	stream grpc.BidiStreamingClient[internalv1.SessionRequest, internalv1.SessionResponse]
 	send   sync.Mutex
 	// partial collects the messages of one delta.
 	partial *Update
@@ -90,7 +90,7 @@ func (l *Link) session(ctx, linkCtx context.Context, addr string) error {
 	defer cancel(nil)
 	silent := time.AfterFunc(silentFor, func() { cancel(fmt.Errorf("no message from %s for %s", addr, silentFor)) })
 	defer silent.Stop()
-	stream, err := wherryv1.NewNodesClient(conn).Session(ctx)
+	stream, err := internalv1.NewNodesClient(conn).Session(ctx)
 	if err != nil {
 		return err
 	}
@@ -128,12 +128,12 @@ func (se *session) hello() error {
 		return err
 	}
 	revision, _ := l.updates.progress()
-	h := &wherryv1.Hello{Format: Format, Node: l.cfg.Node, BootId: l.cfg.BootID, Revision: revision,
+	h := &internalv1.Hello{Format: Format, Node: l.cfg.Node, BootId: l.cfg.BootID, Revision: revision,
 		Registration: reg, Level: uint32(level.Newest)}
-	return se.push(&wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Hello{Hello: h}})
+	return se.push(&internalv1.SessionRequest{Message: &internalv1.SessionRequest_Hello{Hello: h}})
 }
 
-func (se *session) push(m *wherryv1.SessionRequest) error {
+func (se *session) push(m *internalv1.SessionRequest) error {
 	se.send.Lock()
 	defer se.send.Unlock()
 	return se.stream.Send(m)
@@ -147,10 +147,10 @@ func (se *session) ignore(what string) {
 	}
 }
 
-func (se *session) handle(ctx, linkCtx context.Context, m *wherryv1.SessionResponse) error {
+func (se *session) handle(ctx, linkCtx context.Context, m *internalv1.SessionResponse) error {
 	se.ignore(level.Unknown(m))
 	switch m := m.GetMessage().(type) {
-	case *wherryv1.SessionResponse_Welcome:
+	case *internalv1.SessionResponse_Welcome:
 		w := m.Welcome
 		if w.GetFormat() != Format {
 			return fmt.Errorf("%s speaks session format %d, this node %d; upgrade the older side", se.addr, w.GetFormat(), Format)
@@ -164,7 +164,7 @@ func (se *session) handle(ctx, linkCtx context.Context, m *wherryv1.SessionRespo
 			se.l.update(linkCtx, w.GetMembers(), w.GetLeader())
 			se.l.signs(w.GetTokenKey())
 		}
-	case *wherryv1.SessionResponse_HeartbeatAck:
+	case *internalv1.SessionResponse_HeartbeatAck:
 		se.every.Store(m.HeartbeatAck.GetHeartbeatMillis())
 		se.l.adopt(m.HeartbeatAck.GetCa())
 		se.l.remove(m.HeartbeatAck.GetRemovedMembers())
@@ -172,11 +172,11 @@ func (se *session) handle(ctx, linkCtx context.Context, m *wherryv1.SessionRespo
 			se.l.update(linkCtx, m.HeartbeatAck.GetMembers(), m.HeartbeatAck.GetLeader())
 			se.l.signs(m.HeartbeatAck.GetTokenKey())
 		}
-	case *wherryv1.SessionResponse_Delta:
+	case *internalv1.SessionResponse_Delta:
 		return se.delta(m.Delta)
-	case *wherryv1.SessionResponse_StatusAck:
+	case *internalv1.SessionResponse_StatusAck:
 		se.l.Outbox.acknowledged(m.StatusAck)
-	case *wherryv1.SessionResponse_OpenTunnel:
+	case *internalv1.SessionResponse_OpenTunnel:
 		se.l.group.Go(func() { se.serveTunnel(ctx) }) // the next session does not wait for it
 	}
 	return nil
@@ -208,7 +208,7 @@ func (l *Link) signs(tokenKey string) {
 	}
 }
 
-func (se *session) delta(d *wherryv1.Delta) error {
+func (se *session) delta(d *internalv1.Delta) error {
 	part, err := Decode(d)
 	if err != nil {
 		return err
@@ -237,7 +237,7 @@ func (se *session) write(ctx context.Context) error {
 	heartbeat := time.NewTimer(se.heartbeatEvery())
 	defer heartbeat.Stop()
 	sent := map[string]sending{}
-	var node *wherryv1.NodeStatus
+	var node *internalv1.NodeStatus
 	for n := uint64(1); ; {
 		batch, wake := se.l.nextBatch(se, sent, &node)
 		if se.l.cfg.Refused != nil {
@@ -269,8 +269,8 @@ func (se *session) write(ctx context.Context) error {
 // maxProblem limits the text of a problem in a heartbeat, in characters.
 const maxProblem = 500
 
-func (l *Link) heartbeat(sequence uint64) *wherryv1.SessionRequest {
-	h := &wherryv1.Heartbeat{Sequence: sequence, Time: time.Now().Unix()}
+func (l *Link) heartbeat(sequence uint64) *internalv1.SessionRequest {
+	h := &internalv1.Heartbeat{Sequence: sequence, Time: time.Now().Unix()}
 	if l.cfg.FullClaims != nil {
 		h.FullClaims = l.cfg.FullClaims()
 	}
@@ -279,7 +279,7 @@ func (l *Link) heartbeat(sequence uint64) *wherryv1.SessionRequest {
 		h.Applied = applied
 		h.Problem = strings.ToValidUTF8(fmt.Sprintf("%.*s", maxProblem, problem), "?")
 	}
-	return &wherryv1.SessionRequest{Message: &wherryv1.SessionRequest_Heartbeat{Heartbeat: h}}
+	return &internalv1.SessionRequest{Message: &internalv1.SessionRequest_Heartbeat{Heartbeat: h}}
 }
 
 func (se *session) heartbeatEvery() time.Duration {
@@ -288,13 +288,15 @@ func (se *session) heartbeatEvery() time.Duration {
 
 // nextBatch returns the messages that the session has yet to send, and a channel that is closed
 // when there may be more.
-func (l *Link) nextBatch(se *session, sent map[string]sending, node **wherryv1.NodeStatus) ([]*wherryv1.SessionRequest, <-chan struct{}) {
+func (l *Link) nextBatch(
+	se *session, sent map[string]sending, node **internalv1.NodeStatus,
+) ([]*internalv1.SessionRequest, <-chan struct{}) {
 	changed := l.changed.next()
-	var out []*wherryv1.SessionRequest
+	var out []*internalv1.SessionRequest
 	if rules := l.rules.Load(); se.rules != rules {
 		se.rules = rules
-		out = append(out, &wherryv1.SessionRequest{
-			Message: &wherryv1.SessionRequest_RulesApplied{RulesApplied: &wherryv1.RulesApplied{Revision: rules}},
+		out = append(out, &internalv1.SessionRequest{
+			Message: &internalv1.SessionRequest_RulesApplied{RulesApplied: &internalv1.RulesApplied{Revision: rules}},
 		})
 	}
 	isPrimary := l.sessions.ifPrimary(se, func() { out = append(out, l.Outbox.take(sent, node)...) })

@@ -6,7 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/base/guard"
@@ -24,12 +24,12 @@ const (
 func (se *session) serveTunnel(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := wherryv1.NewNodesClient(se.conn).Tunnel(ctx)
+	stream, err := internalv1.NewNodesClient(se.conn).Tunnel(ctx)
 	if err != nil {
 		se.l.cfg.Log.Warn("open tunnel failed", "member", se.addr, "err", err)
 		return
 	}
-	send := func(b []byte) error { return stream.Send(&wherryv1.TunnelRequest{Data: b}) }
+	send := func(b []byte) error { return stream.Send(&internalv1.TunnelRequest{Data: b}) }
 	conn := bytestream.NewConn(se.addr, bytestream.Payloads(stream.Recv), send, cancel)
 	server := grpc.NewServer(
 		grpc.ChainUnaryInterceptor(apierr.ServerUnary, se.unary),
@@ -40,7 +40,7 @@ func (se *session) serveTunnel(ctx context.Context) {
 		grpc.ReadBufferSize(0), // the bytes are in memory already
 		grpc.WaitForHandlers(true),
 	)
-	wherryv1.RegisterNodeServer(server, se.l.cfg.Service)
+	internalv1.RegisterNodeServer(server, se.l.cfg.Service)
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(bytestream.Listener(conn)) }) // fails only if Stop comes first
 	<-ctx.Done()

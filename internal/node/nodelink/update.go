@@ -5,7 +5,7 @@ import (
 	"iter"
 	"sync"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
 )
@@ -16,7 +16,7 @@ type Update struct {
 	// Full means that Put is the complete assignment: all other objects are gone.
 	Full   bool
 	Put    []api.Object
-	Remove []*wherryv1.ObjectName
+	Remove []*internalv1.ObjectName
 	// Unknown has the types of objects that this version does not know; they are left out.
 	Unknown []string
 }
@@ -47,7 +47,7 @@ func (u Update) Changes() iter.Seq2[api.Key, api.Object] {
 }
 
 // Decode returns the update in one delta message, without objects of unknown kinds.
-func Decode(d *wherryv1.Delta) (*Update, error) {
+func Decode(d *internalv1.Delta) (*Update, error) {
 	u := &Update{Revision: d.GetRevision(), Full: d.GetFull(), Remove: d.GetRemove()}
 	for _, p := range d.GetPut() {
 		obj, err := assignment.Decode(p.GetObject())

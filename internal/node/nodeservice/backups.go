@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"sync"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restserver"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -35,8 +35,8 @@ func (b *Backups) Run(ctx context.Context) error {
 	return nil
 }
 
-// RunBackupJob implements wherryv1.NodeServer.
-func (b *Backups) RunBackupJob(ctx context.Context, r *wherryv1.RunBackupJobRequest) (*wherryv1.RunBackupJobResponse, error) {
+// RunBackupJob implements internalv1.NodeServer.
+func (b *Backups) RunBackupJob(ctx context.Context, r *internalv1.RunBackupJobRequest) (*internalv1.RunBackupJobResponse, error) {
 	j, err := job.FromRequest(r)
 	if err != nil {
 		return nil, err
@@ -50,7 +50,7 @@ func (b *Backups) RunBackupJob(ctx context.Context, r *wherryv1.RunBackupJobRequ
 		wake.Wait(ctx, b.stopped, nil)
 		cancel()
 	})
-	files := job.Forward(wherryv1.NewJobRepositoriesClient(nodelink.Caller(ctx)).AccessRepository, r.GetId())
+	files := job.Forward(internalv1.NewJobRepositoriesClient(nodelink.Caller(ctx)).AccessRepository, r.GetId())
 	defer watching.Wait()
 	defer cancel()
 	results := b.runJob(ctx, j, files)
@@ -71,8 +71,8 @@ func (b *Backups) hasStopped() bool {
 	}
 }
 
-// AccessRepository implements wherryv1.NodeServer.
-func (*Backups) AccessRepository(stream wherryv1.Node_AccessRepositoryServer) error {
+// AccessRepository implements internalv1.NodeServer.
+func (*Backups) AccessRepository(stream internalv1.Node_AccessRepositoryServer) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err

@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"testing"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -24,7 +24,7 @@ func TestStopCancelsJobs(t *testing.T) {
 	})
 	stopped := make(chan error, 1)
 	go func() { stopped <- b.Run(running) }()
-	answer, err := b.RunBackupJob(t.Context(), &wherryv1.RunBackupJobRequest{Kind: string(job.Probe)})
+	answer, err := b.RunBackupJob(t.Context(), &internalv1.RunBackupJobRequest{Kind: string(job.Probe)})
 	if !errors.Is(err, apierr.ErrUnavailable) {
 		t.Errorf("got %v, %v; want Unavailable", answer, err)
 	}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/netns"
@@ -17,8 +17,8 @@ import (
 // dialTimeout limits the time to establish a connection.
 const dialTimeout = 10 * time.Second
 
-// Dial implements wherryv1.NodeServer. It copies in both directions until the member closes the connection.
-func (s Streams) Dial(stream wherryv1.Node_DialServer) error {
+// Dial implements internalv1.NodeServer. It copies in both directions until the member closes the connection.
+func (s Streams) Dial(stream internalv1.Node_DialServer) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err
@@ -30,7 +30,7 @@ func (s Streams) Dial(stream wherryv1.Node_DialServer) error {
 	defer conn.Close()
 	stop := context.AfterFunc(stream.Context(), func() { _ = conn.Close() }) // unblocks the copies
 	defer stop()
-	if err := stream.Send(&wherryv1.DialResponse{}); err != nil {
+	if err := stream.Send(&internalv1.DialResponse{}); err != nil {
 		return err
 	}
 	closed := make(chan struct{})
@@ -39,11 +39,11 @@ func (s Streams) Dial(stream wherryv1.Node_DialServer) error {
 		defer conn.Close()
 		deliver(stream, conn)
 	}()
-	send := func(b []byte) error { return stream.Send(&wherryv1.DialResponse{Data: b}) }
+	send := func(b []byte) error { return stream.Send(&internalv1.DialResponse{Data: b}) }
 	if _, err := io.Copy(bytestream.Writer(send), conn); err != nil {
 		return err
 	}
-	if err := stream.Send(&wherryv1.DialResponse{End: true}); err != nil {
+	if err := stream.Send(&internalv1.DialResponse{End: true}); err != nil {
 		return err
 	}
 	<-closed
@@ -51,7 +51,7 @@ func (s Streams) Dial(stream wherryv1.Node_DialServer) error {
 }
 
 // deliver writes the member's data to conn, until the member closes the connection or conn fails.
-func deliver(stream wherryv1.Node_DialServer, conn net.Conn) {
+func deliver(stream internalv1.Node_DialServer, conn net.Conn) {
 	for {
 		m, err := stream.Recv()
 		if err != nil {
@@ -76,7 +76,7 @@ func closeWrite(conn net.Conn) error {
 }
 
 // connect connects to noded's HTTP server, or to an address from within a pod or from the node.
-func (s Streams) connect(ctx context.Context, start *wherryv1.DialStart) (net.Conn, error) {
+func (s Streams) connect(ctx context.Context, start *internalv1.DialStart) (net.Conn, error) {
 	if start.GetNoded() {
 		if s.Inside == nil {
 			return nil, apierr.Unavailable("this node serves no HTTP")

@@ -3,24 +3,24 @@ package nodeservice
 import (
 	"context"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/node/podworker"
 )
 
-// ListEndedPods implements wherryv1.NodeServer.
-func (s Streams) ListEndedPods(_ context.Context, r *wherryv1.NodeListEndedPodsRequest) (*wherryv1.NodeListEndedPodsResponse, error) {
+// ListEndedPods implements internalv1.NodeServer.
+func (s Streams) ListEndedPods(_ context.Context, r *internalv1.NodeListEndedPodsRequest) (*internalv1.NodeListEndedPodsResponse, error) {
 	return s.Ended.List(r, s.undeleted(r.GetRequest().GetNamespace()))
 }
 
-// EndedLogs implements wherryv1.NodeServer.
-func (s Streams) EndedLogs(r *wherryv1.NodeEndedLogsRequest, stream wherryv1.Node_EndedLogsServer) error {
+// EndedLogs implements internalv1.NodeServer.
+func (s Streams) EndedLogs(r *internalv1.NodeEndedLogsRequest, stream internalv1.Node_EndedLogsServer) error {
 	path, err := s.Ended.LogPath(r, s.undeleted(r.GetRequest().GetNamespace()))
 	if err != nil {
 		return err
 	}
-	send := func(b []byte) error { return stream.Send(&wherryv1.NodeEndedLogsResponse{Data: b}) }
+	send := func(b []byte) error { return stream.Send(&internalv1.NodeEndedLogsResponse{Data: b}) }
 	return copyLog(stream.Context(), path, nil, r.GetRequest(), bytestream.Writer(send))
 }
 

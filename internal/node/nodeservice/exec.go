@@ -7,14 +7,15 @@ import (
 	"io"
 	"sync"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/runtime"
 )
 
-// Exec implements wherryv1.NodeServer.
-func (s Streams) Exec(stream wherryv1.Node_ExecServer) error {
+// Exec implements internalv1.NodeServer.
+func (s Streams) Exec(stream internalv1.Node_ExecServer) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err
@@ -88,7 +89,7 @@ func execError(err error) error {
 }
 
 // forwardInput forwards the client's messages to the program.
-func forwardInput(stream wherryv1.Node_ExecServer, in *io.PipeWriter, sizes chan<- runtime.Size) {
+func forwardInput(stream internalv1.Node_ExecServer, in *io.PipeWriter, sizes chan<- runtime.Size) {
 	defer in.Close()
 	for {
 		m, err := stream.Recv()
@@ -112,13 +113,13 @@ func forwardInput(stream wherryv1.Node_ExecServer, in *io.PipeWriter, sizes chan
 // execOutput sends a command's output, which several goroutines write.
 type execOutput struct {
 	mu     sync.Mutex
-	stream wherryv1.Node_ExecServer
+	stream internalv1.Node_ExecServer
 }
 
 func (e *execOutput) send(m *wherryv1.ExecResponse) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.stream.Send(&wherryv1.NodeExecResponse{Response: m})
+	return e.stream.Send(&internalv1.NodeExecResponse{Response: m})
 }
 
 func (e *execOutput) stdout(b []byte) error {

@@ -11,7 +11,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -44,15 +45,15 @@ func (s Images) failed(err error) error {
 	return fmt.Errorf("node %s: %w", s.Node, err)
 }
 
-// HasImage implements wherryv1.NodeServer.
-func (s Images) HasImage(_ context.Context, r *wherryv1.HasImageRequest) (*wherryv1.HasImageResponse, error) {
+// HasImage implements internalv1.NodeServer.
+func (s Images) HasImage(_ context.Context, r *internalv1.HasImageRequest) (*internalv1.HasImageResponse, error) {
 	offer, _ := s.Store.Offer(r.GetReference())
-	return &wherryv1.HasImageResponse{Id: offer.ID, Logins: offer.Logins}, nil
+	return &internalv1.HasImageResponse{Id: offer.ID, Logins: offer.Logins}, nil
 }
 
-// ListImages implements wherryv1.NodeServer.
-func (s Images) ListImages(context.Context, *wherryv1.NodeListImagesRequest) (*wherryv1.NodeListImagesResponse, error) {
-	return &wherryv1.NodeListImagesResponse{Images: nodeImages(s.Store.List()...)}, nil
+// ListImages implements internalv1.NodeServer.
+func (s Images) ListImages(context.Context, *internalv1.NodeListImagesRequest) (*internalv1.NodeListImagesResponse, error) {
+	return &internalv1.NodeListImagesResponse{Images: nodeImages(s.Store.List()...)}, nil
 }
 
 // nodeImages returns images in their API form.
@@ -60,7 +61,7 @@ func nodeImages(list ...images.Image) []*wherryv1.NodeImage {
 	var out []*wherryv1.NodeImage
 	for _, img := range list {
 		out = append(out, &wherryv1.NodeImage{
-			Id: img.ID, Tags: img.RepoTags, Digests: img.RepoDigests, Size: img.Size, Imported: img.Imported,
+			Id: img.ID, Tags: img.RepoTags, Digests: img.RepoDigests, SizeBytes: img.Size, Imported: img.Imported,
 		})
 	}
 	return out
@@ -84,8 +85,8 @@ func (s Images) findImage(ref string) (found images.Image, exact string, err err
 	return found, exact, err
 }
 
-// PullImage implements wherryv1.NodeServer.
-func (s Images) PullImage(ctx context.Context, r *wherryv1.NodePullImageRequest) (*wherryv1.NodePullImageResponse, error) {
+// PullImage implements internalv1.NodeServer.
+func (s Images) PullImage(ctx context.Context, r *internalv1.NodePullImageRequest) (*internalv1.NodePullImageResponse, error) {
 	defer s.Changed.Send()
 	ref := r.GetReference()
 	_, had := s.Store.Offer(ref)
@@ -93,15 +94,15 @@ func (s Images) PullImage(ctx context.Context, r *wherryv1.NodePullImageRequest)
 	if err == nil && had { // a pull does not read the files that it has
 		_, err = s.Store.Verify(ctx, img.ID, s.loginsFor(img))
 	}
-	return &wherryv1.NodePullImageResponse{Images: nodeImages(img)}, s.failed(err)
+	return &internalv1.NodePullImageResponse{Images: nodeImages(img)}, s.failed(err)
 }
 
-// RemoveImage implements wherryv1.NodeServer.
-func (s Images) RemoveImage(ctx context.Context, r *wherryv1.NodeRemoveImageRequest) (*wherryv1.NodeRemoveImageResponse, error) {
+// RemoveImage implements internalv1.NodeServer.
+func (s Images) RemoveImage(ctx context.Context, r *internalv1.NodeRemoveImageRequest) (*internalv1.NodeRemoveImageResponse, error) {
 	defer s.Changed.Send()
 	img, ref, err := s.findImage(r.GetReference())
 	if ref == "" || err != nil {
-		return &wherryv1.NodeRemoveImageResponse{}, s.failed(err)
+		return &internalv1.NodeRemoveImageResponse{}, s.failed(err)
 	}
 	user, err := s.Imports.Users(ctx)
 	if err != nil {
@@ -111,14 +112,14 @@ func (s Images) RemoveImage(ctx context.Context, r *wherryv1.NodeRemoveImageRequ
 		return nil, apierr.Conflict("images", r.GetReference(),
 			fmt.Errorf("it is used by pod %s/%s on node %s", pod.Namespace, pod.Name, s.Node))
 	}
-	if !r.GetDryRun() {
+	if !r.GetValidateOnly() {
 		err = apierr.IgnoreNotFound(s.Store.Remove(ctx, ref)) // the Syncer may have been faster
 	}
-	return &wherryv1.NodeRemoveImageResponse{Found: true}, s.failed(err)
+	return &internalv1.NodeRemoveImageResponse{Found: true}, s.failed(err)
 }
 
-// PruneImages implements wherryv1.NodeServer.
-func (s Images) PruneImages(ctx context.Context, _ *wherryv1.NodePruneImagesRequest) (*wherryv1.NodePruneImagesResponse, error) {
+// PruneImages implements internalv1.NodeServer.
+func (s Images) PruneImages(ctx context.Context, _ *internalv1.NodePruneImagesRequest) (*internalv1.NodePruneImagesResponse, error) {
 	defer s.Changed.Send()
 	user, err := s.Imports.Users(ctx)
 	if err != nil {
@@ -129,14 +130,14 @@ func (s Images) PruneImages(ctx context.Context, _ *wherryv1.NodePruneImagesRequ
 		InUse: func(img images.Image) bool { return user(img) != nil }, Enough: func() bool { return false },
 	})
 	removed := slices.DeleteFunc(before, func(img images.Image) bool { return !slices.Contains(done.Images, img.ID) })
-	return &wherryv1.NodePruneImagesResponse{Images: nodeImages(removed...), FreedBytes: done.Bytes}, s.failed(err)
+	return &internalv1.NodePruneImagesResponse{Images: nodeImages(removed...), FreedBytes: done.Bytes}, s.failed(err)
 }
 
-// VerifyImages implements wherryv1.NodeServer.
-func (s Images) VerifyImages(ctx context.Context, r *wherryv1.NodeVerifyImagesRequest) (*wherryv1.NodeVerifyImagesResponse, error) {
+// VerifyImages implements internalv1.NodeServer.
+func (s Images) VerifyImages(ctx context.Context, r *internalv1.NodeVerifyImagesRequest) (*internalv1.NodeVerifyImagesResponse, error) {
 	defer s.Changed.Send()
 	refs := r.GetReferences()
-	out := &wherryv1.NodeVerifyImagesResponse{}
+	out := &internalv1.NodeVerifyImagesResponse{}
 	for _, img := range s.Store.List() {
 		if len(refs) > 0 && !slices.ContainsFunc(refs, func(ref string) bool { return img.Called(ref) || imports.HasID(img.ID, ref) }) {
 			continue
@@ -175,19 +176,19 @@ func (s Images) loginsFor(img images.Image) (logins []images.Auth) {
 	return logins
 }
 
-// ExportImage implements wherryv1.NodeServer.
-func (s Images) ExportImage(r *wherryv1.NodeExportImageRequest, stream wherryv1.Node_ExportImageServer) error {
+// ExportImage implements internalv1.NodeServer.
+func (s Images) ExportImage(r *internalv1.NodeExportImageRequest, stream internalv1.Node_ExportImageServer) error {
 	_, exact, err := s.findImage(r.GetReference())
 	if err != nil {
 		return err
 	}
-	send := func(b []byte) error { return stream.Send(&wherryv1.NodeExportImageResponse{Data: b}) }
+	send := func(b []byte) error { return stream.Send(&internalv1.NodeExportImageResponse{Data: b}) }
 	return s.Store.Export(stream.Context(), bytestream.Writer(send), cmp.Or(exact, r.GetReference()))
 }
 
-// ReadBlob implements wherryv1.NodeServer.
-func (s Images) ReadBlob(r *wherryv1.ReadBlobRequest, stream wherryv1.Node_ReadBlobServer) error {
-	send := func(b []byte) error { return stream.Send(&wherryv1.ReadBlobResponse{Data: b}) }
+// ReadBlob implements internalv1.NodeServer.
+func (s Images) ReadBlob(r *internalv1.ReadBlobRequest, stream internalv1.Node_ReadBlobServer) error {
+	send := func(b []byte) error { return stream.Send(&internalv1.ReadBlobResponse{Data: b}) }
 	out := bufio.NewWriterSize(bytestream.Writer(send), bytestream.MaxChunk) // each write is a message
 	if err := s.Store.Serve(stream.Context(), out, r.GetImageId(), r.GetDigest()); err != nil {
 		return err

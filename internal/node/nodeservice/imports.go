@@ -5,16 +5,16 @@ import (
 	"fmt"
 	"io"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/image/imagearchive"
 	"github.com/wherry-project/wherry/internal/image/imports"
 )
 
-// MissingLayers implements wherryv1.NodeServer.
-func (s Images) MissingLayers(_ context.Context, r *wherryv1.MissingLayersRequest) (*wherryv1.MissingLayersResponse, error) {
-	out := &wherryv1.MissingLayersResponse{Architecture: s.Store.Arch()}
+// MissingLayers implements internalv1.NodeServer.
+func (s Images) MissingLayers(_ context.Context, r *internalv1.MissingLayersRequest) (*internalv1.MissingLayersResponse, error) {
+	out := &internalv1.MissingLayersResponse{Architecture: s.Store.Arch()}
 	for _, img := range r.GetImages() {
 		c, err := imagearchive.Describe(img.GetManifest(), img.GetConfig())
 		var missing []string
@@ -29,8 +29,8 @@ func (s Images) MissingLayers(_ context.Context, r *wherryv1.MissingLayersReques
 	return out, nil
 }
 
-// StageImage implements wherryv1.NodeServer.
-func (s Images) StageImage(stream wherryv1.Node_StageImageServer) error {
+// StageImage implements internalv1.NodeServer.
+func (s Images) StageImage(stream internalv1.Node_StageImageServer) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err
@@ -38,7 +38,7 @@ func (s Images) StageImage(stream wherryv1.Node_StageImageServer) error {
 	img := first.GetImage()
 	layers := bytestream.NewReader(bytestream.Payloads(stream.Recv))
 	open := func(digest string, size int64) (io.Reader, error) {
-		return io.LimitReader(layers, size), stream.Send(&wherryv1.StageImageResponse{Want: digest})
+		return io.LimitReader(layers, size), stream.Send(&internalv1.StageImageResponse{Want: digest})
 	}
 	if err := s.Store.Stage(stream.Context(), img.GetManifest(), img.GetConfig(), open); err != nil {
 		return s.failed(fmt.Errorf("import image %s: %w", img.GetName(), err))
@@ -46,8 +46,8 @@ func (s Images) StageImage(stream wherryv1.Node_StageImageServer) error {
 	return nil
 }
 
-// FetchImports implements wherryv1.NodeServer.
-func (s Images) FetchImports(ctx context.Context, r *wherryv1.FetchImportsRequest) (*wherryv1.FetchImportsResponse, error) {
+// FetchImports implements internalv1.NodeServer.
+func (s Images) FetchImports(ctx context.Context, r *internalv1.FetchImportsRequest) (*internalv1.FetchImportsResponse, error) {
 	defer s.Changed.Send()
 	if err := s.Imports.Await(ctx, r.GetRevision()); err != nil {
 		return nil, s.failed(err)
@@ -56,7 +56,7 @@ func (s Images) FetchImports(ctx context.Context, r *wherryv1.FetchImportsReques
 	if err != nil {
 		return nil, s.failed(err)
 	}
-	out := &wherryv1.FetchImportsResponse{}
+	out := &internalv1.FetchImportsResponse{}
 	for _, img := range s.Store.List() {
 		if fetched[img.ID] {
 			out.Images = append(out.Images, nodeImages(img)...)

@@ -5,7 +5,10 @@ import (
 	"sync"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -14,8 +17,8 @@ import (
 // progressEvery is the interval between two reports of a pull's progress.
 const progressEvery = 500 * time.Millisecond
 
-// InspectImage implements wherryv1.NodeServer.
-func (s Images) InspectImage(r *wherryv1.NodeInspectImageRequest, stream wherryv1.Node_InspectImageServer) error {
+// InspectImage implements internalv1.NodeServer.
+func (s Images) InspectImage(r *internalv1.NodeInspectImageRequest, stream internalv1.Node_InspectImageServer) error {
 	ref := r.GetReference()
 	if r.GetPull() != wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED {
 		img, err := s.obtainWithProgress(r, stream)
@@ -28,11 +31,11 @@ func (s Images) InspectImage(r *wherryv1.NodeInspectImageRequest, stream wherryv
 	if err != nil {
 		return s.failed(err)
 	}
-	return stream.Send(&wherryv1.NodeInspectImageResponse{Image: imageDetails(d)})
+	return stream.Send(&internalv1.NodeInspectImageResponse{Image: imageDetails(d)})
 }
 
 // obtainWithProgress calls obtain, and reports its progress. It sends nothing once it has returned.
-func (s Images) obtainWithProgress(r *wherryv1.NodeInspectImageRequest, stream wherryv1.Node_InspectImageServer) (images.Image, error) {
+func (s Images) obtainWithProgress(r *internalv1.NodeInspectImageRequest, stream internalv1.Node_InspectImageServer) (images.Image, error) {
 	var group sync.WaitGroup
 	defer group.Wait()
 	ctx, cancel := context.WithCancel(stream.Context())
@@ -40,7 +43,7 @@ func (s Images) obtainWithProgress(r *wherryv1.NodeInspectImageRequest, stream w
 	group.Go(func() {
 		for tick := time.Tick(progressEvery); wake.Wait(ctx, nil, tick); {
 			done, total := s.Store.Progress(r.GetReference())
-			if total > 0 && stream.Send(&wherryv1.NodeInspectImageResponse{DoneBytes: done, TotalBytes: total}) != nil {
+			if total > 0 && stream.Send(&internalv1.NodeInspectImageResponse{DoneBytes: done, TotalBytes: total}) != nil {
 				return // the stream's context ends too
 			}
 		}
@@ -49,7 +52,7 @@ func (s Images) obtainWithProgress(r *wherryv1.NodeInspectImageRequest, stream w
 }
 
 // obtain returns the image that a pod with the request's logins and pull policy would get.
-func (s Images) obtain(ctx context.Context, r *wherryv1.NodeInspectImageRequest) (images.Image, error) {
+func (s Images) obtain(ctx context.Context, r *internalv1.NodeInspectImageRequest) (images.Image, error) {
 	ref := r.GetReference()
 	var logins []images.Auth
 	for i, config := range r.GetDockerConfigs() {
@@ -93,19 +96,19 @@ func imageDetails(d images.Details) *wherryv1.ImageDetails {
 	}
 	if h := d.Healthcheck; h != nil {
 		out.Healthcheck = &wherryv1.ImageHealthcheck{
-			Test:               h.Test,
-			IntervalNanos:      h.Interval.Nanoseconds(),
-			TimeoutNanos:       h.Timeout.Nanoseconds(),
-			StartPeriodNanos:   h.StartPeriod.Nanoseconds(),
-			StartIntervalNanos: h.StartInterval.Nanoseconds(),
-			Retries:            h.Retries,
+			Test:          h.Test,
+			Interval:      durationpb.New(h.Interval),
+			Timeout:       durationpb.New(h.Timeout),
+			StartPeriod:   durationpb.New(h.StartPeriod),
+			StartInterval: durationpb.New(h.StartInterval),
+			Retries:       h.Retries,
 		}
 	}
 	for _, u := range d.Users {
-		out.Users = append(out.Users, &wherryv1.ImageUser{Name: u.Name, Uid: u.ID, Gid: u.GID})
+		out.Users = append(out.Users, &wherryv1.ImageUser{Name: u.Name, UserId: int64(u.ID), GroupId: int64(u.GID)})
 	}
 	for _, g := range d.Groups {
-		out.Groups = append(out.Groups, &wherryv1.ImageGroup{Name: g.Name, Gid: g.ID})
+		out.Groups = append(out.Groups, &wherryv1.ImageGroup{Name: g.Name, GroupId: int64(g.ID)})
 	}
 	return out
 }

@@ -12,7 +12,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -30,7 +31,7 @@ type inspection struct {
 
 func (i *inspection) Context() context.Context { return i.t.Context() }
 
-func (i *inspection) Send(r *wherryv1.NodeInspectImageResponse) error {
+func (i *inspection) Send(r *internalv1.NodeInspectImageResponse) error {
 	if r.GetTotalBytes() > 0 {
 		i.progress()
 	}
@@ -75,7 +76,7 @@ func TestInspectionPullsLikeAPod(t *testing.T) {
 	check := func(name string, pull wherryv1.ImagePull, logins [][]byte, user string, kind error) {
 		t.Helper()
 		stream := &inspection{t: t, progress: progress}
-		err := s.InspectImage(&wherryv1.NodeInspectImageRequest{Reference: host + "/app:1", Pull: pull, DockerConfigs: logins}, stream)
+		err := s.InspectImage(&internalv1.NodeInspectImageRequest{Reference: host + "/app:1", Pull: pull, DockerConfigs: logins}, stream)
 		if !errors.Is(err, kind) || stream.user != user {
 			t.Fatalf("%s: got the user %q, %v; want %q, %v", name, stream.user, err, user, kind)
 		}

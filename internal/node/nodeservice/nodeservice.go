@@ -5,14 +5,14 @@ package nodeservice
 import (
 	"context"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/node/usage"
 	"github.com/wherry-project/wherry/internal/nodeapi/diagnostics"
 )
 
-// Service implements wherryv1.NodeServer. Each part serves one group of methods.
+// Service implements internalv1.NodeServer. Each part serves one group of methods.
 type Service struct {
-	wherryv1.UnsafeNodeServer // a method that no part has is a compile error
+	internalv1.UnsafeNodeServer // a method that no part has is a compile error
 
 	Streams
 	Meters
@@ -22,7 +22,7 @@ type Service struct {
 	*Backups
 }
 
-var _ wherryv1.NodeServer = (*Service)(nil)
+var _ internalv1.NodeServer = (*Service)(nil)
 
 // Meters serves the resource usage of the node and its pods.
 type Meters struct {
@@ -30,14 +30,14 @@ type Meters struct {
 	Meter   *usage.Meter
 }
 
-// Usage implements wherryv1.NodeServer.
-func (m Meters) Usage(context.Context, *wherryv1.UsageRequest) (*wherryv1.UsageResponse, error) {
+// Usage implements internalv1.NodeServer.
+func (m Meters) Usage(context.Context, *internalv1.UsageRequest) (*internalv1.UsageResponse, error) {
 	return m.Sampler.Latest()
 }
 
-// History implements wherryv1.NodeServer.
-func (m Meters) History(_ context.Context, r *wherryv1.HistoryRequest) (*wherryv1.HistoryResponse, error) {
-	return &wherryv1.HistoryResponse{Response: m.Meter.History(r.GetRequest())}, nil
+// History implements internalv1.NodeServer.
+func (m Meters) History(_ context.Context, r *internalv1.HistoryRequest) (*internalv1.HistoryResponse, error) {
+	return &internalv1.HistoryResponse{Response: m.Meter.History(r.GetRequest())}, nil
 }
 
 // Diagnostics serves the machine's part of a bug report.
@@ -45,11 +45,11 @@ type Diagnostics struct {
 	Reader *diagnostics.Reader
 }
 
-// Diagnose implements wherryv1.NodeServer.
-func (d Diagnostics) Diagnose(ctx context.Context, r *wherryv1.NodeDiagnoseRequest) (*wherryv1.NodeDiagnoseResponse, error) {
-	answer, err := d.Reader.Read(ctx, r.GetDaemon())
+// Diagnose implements internalv1.NodeServer.
+func (d Diagnostics) Diagnose(ctx context.Context, r *internalv1.NodeDiagnoseRequest) (*internalv1.NodeDiagnoseResponse, error) {
+	answer, err := d.Reader.Read(ctx, diagnostics.Name(r.GetDaemon()))
 	if err != nil {
 		return nil, err
 	}
-	return &wherryv1.NodeDiagnoseResponse{Response: answer}, nil
+	return &internalv1.NodeDiagnoseResponse{Response: answer}, nil
 }

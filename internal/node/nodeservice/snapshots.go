@@ -7,7 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 )
 
@@ -22,8 +22,8 @@ type SnapshotData interface {
 	RevertVolume(ctx context.Context, v *corev1.PersistentVolume, snapshot, id string) error
 }
 
-// TakeSnapshot implements wherryv1.NodeServer.
-func (v Volumes) TakeSnapshot(ctx context.Context, r *wherryv1.TakeSnapshotRequest) (*wherryv1.TakeSnapshotResponse, error) {
+// TakeSnapshot implements internalv1.NodeServer.
+func (v Volumes) TakeSnapshot(ctx context.Context, r *internalv1.TakeSnapshotRequest) (*internalv1.TakeSnapshotResponse, error) {
 	volume, err := decodeVolume(r.GetVolume())
 	if err != nil {
 		return nil, err
@@ -37,33 +37,33 @@ func (v Volumes) TakeSnapshot(ctx context.Context, r *wherryv1.TakeSnapshotReque
 	if err != nil {
 		return nil, err
 	}
-	return &wherryv1.TakeSnapshotResponse{Snapshot: snapshot.Proto()}, nil
+	return &internalv1.TakeSnapshotResponse{Snapshot: snapshot.Proto()}, nil
 }
 
-// DeleteSnapshot implements wherryv1.NodeServer.
-func (v Volumes) DeleteSnapshot(ctx context.Context, r *wherryv1.DeleteSnapshotRequest) (*wherryv1.DeleteSnapshotResponse, error) {
-	return &wherryv1.DeleteSnapshotResponse{}, v.Snapshots.DeleteSnapshot(ctx, r.GetHandle())
+// DeleteSnapshot implements internalv1.NodeServer.
+func (v Volumes) DeleteSnapshot(ctx context.Context, r *internalv1.DeleteSnapshotRequest) (*internalv1.DeleteSnapshotResponse, error) {
+	return &internalv1.DeleteSnapshotResponse{}, v.Snapshots.DeleteSnapshot(ctx, r.GetHandle())
 }
 
-// ListSnapshots implements wherryv1.NodeServer.
-func (v Volumes) ListSnapshots(_ *wherryv1.ListSnapshotsRequest, stream wherryv1.Node_ListSnapshotsServer) error {
+// ListSnapshots implements internalv1.NodeServer.
+func (v Volumes) ListSnapshots(_ *internalv1.ListSnapshotsRequest, stream internalv1.Node_ListSnapshotsServer) error {
 	list, err := v.Snapshots.Snapshots()
 	if err != nil {
 		return err
 	}
 	for _, snapshot := range list {
-		if err := stream.Send(&wherryv1.ListSnapshotsResponse{Snapshot: snapshot.Proto()}); err != nil {
+		if err := stream.Send(&internalv1.ListSnapshotsResponse{Snapshot: snapshot.Proto()}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// RevertVolume implements wherryv1.NodeServer.
-func (v Volumes) RevertVolume(ctx context.Context, r *wherryv1.RevertVolumeRequest) (*wherryv1.RevertVolumeResponse, error) {
+// RevertVolume implements internalv1.NodeServer.
+func (v Volumes) RevertVolume(ctx context.Context, r *internalv1.RevertVolumeRequest) (*internalv1.RevertVolumeResponse, error) {
 	volume, err := decodeVolume(r.GetVolume())
 	if err != nil {
 		return nil, err
 	}
-	return &wherryv1.RevertVolumeResponse{}, v.Snapshots.RevertVolume(ctx, volume, r.GetSnapshot(), r.GetId())
+	return &internalv1.RevertVolumeResponse{}, v.Snapshots.RevertVolume(ctx, volume, r.GetSnapshot(), r.GetId())
 }

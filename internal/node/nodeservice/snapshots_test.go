@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/testkit"
@@ -50,8 +50,8 @@ func (oneSnapshot) RevertVolume(_ context.Context, v *corev1.PersistentVolume, s
 func serveSnapshot(t *testing.T, s volumedata.Snapshot) volumedata.Client {
 	t.Helper()
 	service := &Service{Volumes: Volumes{Snapshots: oneSnapshot{s}}}
-	conn := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterNodeServer(s, service) })
-	return volumedata.Client{Name: "n1", Node: wherryv1.NewNodeClient(conn)}
+	conn := testkit.GRPC(t, func(s *grpc.Server) { internalv1.RegisterNodeServer(s, service) })
+	return volumedata.Client{Name: "n1", Node: internalv1.NewNodeClient(conn)}
 }
 
 func TestSnapshotCalls(t *testing.T) {

@@ -10,9 +10,12 @@ import (
 	"strconv"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
@@ -35,9 +38,9 @@ type Streams struct {
 	Inside func(ctx context.Context) (net.Conn, error)
 }
 
-// Logs implements wherryv1.NodeServer.
-func (s Streams) Logs(r *wherryv1.NodeLogsRequest, stream wherryv1.Node_LogsServer) error {
-	send := func(b []byte) error { return stream.Send(&wherryv1.NodeLogsResponse{Data: b}) }
+// Logs implements internalv1.NodeServer.
+func (s Streams) Logs(r *internalv1.NodeLogsRequest, stream internalv1.Node_LogsServer) error {
+	send := func(b []byte) error { return stream.Send(&internalv1.NodeLogsResponse{Data: b}) }
 	return s.writeLog(stream.Context(), r.GetPodUid(), r.GetRequest(), bytestream.Writer(send))
 }
 
@@ -75,12 +78,10 @@ func copyLog(ctx context.Context, path string, ended <-chan struct{}, r *wherryv
 		o.Limit = r.GetLimitBytes()
 	}
 	switch {
-	case r.SinceSeconds != nil:
-		o.Since = time.Now().Add(-time.Duration(r.GetSinceSeconds()) * time.Second)
-	case r.GetSinceTime() != "":
-		if o.Since, err = time.Parse(time.RFC3339, r.GetSinceTime()); err != nil {
-			return apierr.BadRequest("sinceTime %q is not RFC 3339: %v", r.GetSinceTime(), err)
-		}
+	case r.GetMaxAge() != nil:
+		o.Since = time.Now().Add(-r.GetMaxAge().AsDuration())
+	case r.GetStartTime() != nil:
+		o.Since = r.GetStartTime().AsTime()
 	}
 	err = logs.Logs(ctx, path, ended, o, out)
 	if errors.Is(err, os.ErrNotExist) {
@@ -95,9 +96,17 @@ func copyLog(ctx context.Context, path string, ended <-chan struct{}, r *wherryv
 func (s Streams) ContainerLogs(ctx context.Context, namespace, pod, container string, q url.Values, out io.Writer) error {
 	r := &wherryv1.LogsRequest{
 		Namespace: namespace, Pod: pod, Container: container, Follow: q.Get("follow") == "true", Previous: q.Get("previous") == "true",
-		Timestamps: q.Get("timestamps") == "true", SinceTime: q.Get("sinceTime"),
+		Timestamps: q.Get("timestamps") == "true",
 	}
-	for name, into := range map[string]**int64{"tailLines": &r.TailLines, "limitBytes": &r.LimitBytes, "sinceSeconds": &r.SinceSeconds} {
+	if text := q.Get("sinceTime"); text != "" {
+		since, err := time.Parse(time.RFC3339, text)
+		if err != nil {
+			return apierr.BadRequest("sinceTime %q is not RFC 3339: %v", text, err)
+		}
+		r.StartTime = timestamppb.New(since)
+	}
+	var seconds *int64
+	for name, into := range map[string]**int64{"tailLines": &r.TailLines, "limitBytes": &r.LimitBytes, "sinceSeconds": &seconds} {
 		text := q.Get(name)
 		if text == "" {
 			continue
@@ -107,6 +116,9 @@ func (s Streams) ContainerLogs(ctx context.Context, namespace, pod, container st
 			return apierr.BadRequest("%s: %q is not a number of 0 or more", name, text)
 		}
 		*into = &v
+	}
+	if seconds != nil {
+		r.MaxAge = &durationpb.Duration{Seconds: *seconds}
 	}
 	for _, p := range s.Pods() {
 		if p.Namespace == namespace && p.Name == pod {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/imagetag"
 	"github.com/wherry-project/wherry/internal/runtime/images"
@@ -20,19 +20,19 @@ const (
 	listTagsTimeout   = 2 * time.Minute
 )
 
-// ResolveTag implements wherryv1.NodeServer.
-func (s Images) ResolveTag(ctx context.Context, r *wherryv1.ResolveTagRequest) (*wherryv1.ResolveTagResponse, error) {
+// ResolveTag implements internalv1.NodeServer.
+func (s Images) ResolveTag(ctx context.Context, r *internalv1.ResolveTagRequest) (*internalv1.ResolveTagResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, resolveTagTimeout)
 	defer cancel()
 	tag, err := s.Store.ResolveTag(ctx, r.GetReference(), r.GetRunning(), wellFormedLogins(r.GetDockerConfigs())...)
 	if err != nil {
-		return &wherryv1.ResolveTagResponse{Failure: registryFailure(err)}, nil
+		return &internalv1.ResolveTagResponse{Failure: registryFailure(err)}, nil
 	}
-	return &wherryv1.ResolveTagResponse{Digest: tag.Digest, Moved: tag.Moved, RunningDigest: tag.Running}, nil
+	return &internalv1.ResolveTagResponse{Digest: tag.Digest, Moved: tag.Moved, RunningDigest: tag.Running}, nil
 }
 
-// FindNewerTags implements wherryv1.NodeServer.
-func (s Images) FindNewerTags(ctx context.Context, r *wherryv1.FindNewerTagsRequest) (*wherryv1.FindNewerTagsResponse, error) {
+// FindNewerTags implements internalv1.NodeServer.
+func (s Images) FindNewerTags(ctx context.Context, r *internalv1.FindNewerTagsRequest) (*internalv1.FindNewerTagsResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, listTagsTimeout)
 	defer cancel()
 	newest := map[string][]string{}
@@ -43,9 +43,9 @@ func (s Images) FindNewerTags(ctx context.Context, r *wherryv1.FindNewerTagsRequ
 	}
 	truncated, err := s.Store.ListTags(ctx, r.GetRepository(), visit, wellFormedLogins(r.GetDockerConfigs())...)
 	if err != nil {
-		return &wherryv1.FindNewerTagsResponse{Failure: registryFailure(err)}, nil
+		return &internalv1.FindNewerTagsResponse{Failure: registryFailure(err)}, nil
 	}
-	out := &wherryv1.FindNewerTagsResponse{Truncated: truncated}
+	out := &internalv1.FindNewerTagsResponse{Truncated: truncated}
 	for _, tag := range r.GetTags() {
 		out.Tags = append(out.Tags, newest[tag]...)
 	}
@@ -62,8 +62,8 @@ func wellFormedLogins(dockerConfigs [][]byte) []images.Auth {
 	return logins
 }
 
-func registryFailure(err error) *wherryv1.RegistryFailure {
-	return &wherryv1.RegistryFailure{
+func registryFailure(err error) *internalv1.RegistryFailure {
+	return &internalv1.RegistryFailure{
 		Message:           strings.ToValidUTF8(fmt.Sprintf("%.1000s", err), "?"),
 		RateLimited:       errors.Is(err, apierr.ErrTooManyRequests),
 		RetryAfterSeconds: int64(images.RetryAfter(err) / time.Second),

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/runtime/images"
 )
 
@@ -34,11 +34,11 @@ func TestQuestionsAboutTags(t *testing.T) {
 	defer store.Close()
 	s := Images{Store: store}
 
-	newer, err := s.FindNewerTags(t.Context(), &wherryv1.FindNewerTagsRequest{Repository: name, Tags: []string{"1.0.0", "1.0.0-alpine"}})
+	newer, err := s.FindNewerTags(t.Context(), &internalv1.FindNewerTagsRequest{Repository: name, Tags: []string{"1.0.0", "1.0.0-alpine"}})
 	if want := []string{"2.0.0", "1.0.10", "1.1.0-alpine"}; err != nil || !slices.Equal(newer.GetTags(), want) {
 		t.Errorf("FindNewerTags: got %v, %v; want %q", newer, err, want)
 	}
-	tag, err := s.ResolveTag(t.Context(), &wherryv1.ResolveTagRequest{Reference: name + ":1.0.0"})
+	tag, err := s.ResolveTag(t.Context(), &internalv1.ResolveTagRequest{Reference: name + ":1.0.0"})
 	if f := tag.GetFailure(); err != nil || !f.GetRateLimited() || f.GetRetryAfterSeconds() != 7200 {
 		t.Errorf("ResolveTag: got %v, %v; want a rate limit of two hours", tag, err)
 	}

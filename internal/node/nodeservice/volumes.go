@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
@@ -39,17 +39,17 @@ type Volumes struct {
 	Snapshots SnapshotData
 }
 
-// ReadVolume implements wherryv1.NodeServer.
-func (v Volumes) ReadVolume(r *wherryv1.ReadVolumeRequest, stream wherryv1.Node_ReadVolumeServer) error {
+// ReadVolume implements internalv1.NodeServer.
+func (v Volumes) ReadVolume(r *internalv1.ReadVolumeRequest, stream internalv1.Node_ReadVolumeServer) error {
 	data, how, done, err := v.open(stream.Context(), r)
 	if err != nil {
 		return err
 	}
 	send := func(b []byte) error {
-		_, err := unlessStalled(func() ([]byte, error) { return nil, stream.Send(&wherryv1.ReadVolumeResponse{Data: b}) })
+		_, err := unlessStalled(func() ([]byte, error) { return nil, stream.Send(&internalv1.ReadVolumeResponse{Data: b}) })
 		return err
 	}
-	err = stream.Send(&wherryv1.ReadVolumeResponse{Consistency: how})
+	err = stream.Send(&internalv1.ReadVolumeResponse{Consistency: how})
 	if err == nil {
 		_, err = data.WriteTo(bytestream.Writer(send))
 	}
@@ -57,7 +57,7 @@ func (v Volumes) ReadVolume(r *wherryv1.ReadVolumeRequest, stream wherryv1.Node_
 }
 
 // open returns the data of the volume or the snapshot that a request names.
-func (v Volumes) open(ctx context.Context, r *wherryv1.ReadVolumeRequest) (io.WriterTo, string, func() error, error) {
+func (v Volumes) open(ctx context.Context, r *internalv1.ReadVolumeRequest) (io.WriterTo, string, func() error, error) {
 	switch {
 	case r.GetSnapshot() == "":
 		return v.Data.OpenVolume(ctx, r.GetName(), time.Duration(r.GetPauseNanos()))
@@ -68,8 +68,8 @@ func (v Volumes) open(ctx context.Context, r *wherryv1.ReadVolumeRequest) (io.Wr
 	}
 }
 
-// WriteVolume implements wherryv1.NodeServer.
-func (v Volumes) WriteVolume(stream wherryv1.Node_WriteVolumeServer) error {
+// WriteVolume implements internalv1.NodeServer.
+func (v Volumes) WriteVolume(stream internalv1.Node_WriteVolumeServer) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err
@@ -87,20 +87,20 @@ func (v Volumes) WriteVolume(stream wherryv1.Node_WriteVolumeServer) error {
 	if err := v.Data.WriteVolume(stream.Context(), volume, size, data); err != nil {
 		return err
 	}
-	return stream.SendAndClose(&wherryv1.WriteVolumeResponse{})
+	return stream.SendAndClose(&internalv1.WriteVolumeResponse{})
 }
 
-// DiscardVolume implements wherryv1.NodeServer.
-func (v Volumes) DiscardVolume(ctx context.Context, r *wherryv1.DiscardVolumeRequest) (*wherryv1.DiscardVolumeResponse, error) {
+// DiscardVolume implements internalv1.NodeServer.
+func (v Volumes) DiscardVolume(ctx context.Context, r *internalv1.DiscardVolumeRequest) (*internalv1.DiscardVolumeResponse, error) {
 	volume, err := decodeVolume(r.GetVolume())
 	if err != nil {
 		return nil, err
 	}
-	return &wherryv1.DiscardVolumeResponse{}, v.Data.DiscardVolume(ctx, volume)
+	return &internalv1.DiscardVolumeResponse{}, v.Data.DiscardVolume(ctx, volume)
 }
 
-// ListDeletedVolumes implements wherryv1.NodeServer.
-func (v Volumes) ListDeletedVolumes(_ *wherryv1.ListDeletedVolumesRequest, stream wherryv1.Node_ListDeletedVolumesServer) error {
+// ListDeletedVolumes implements internalv1.NodeServer.
+func (v Volumes) ListDeletedVolumes(_ *internalv1.ListDeletedVolumesRequest, stream internalv1.Node_ListDeletedVolumesServer) error {
 	list, err := v.Data.DeletedVolumes()
 	if err != nil {
 		return err
@@ -110,16 +110,16 @@ func (v Volumes) ListDeletedVolumes(_ *wherryv1.ListDeletedVolumesRequest, strea
 		if err != nil {
 			return err
 		}
-		if err := stream.Send(&wherryv1.ListDeletedVolumesResponse{Volume: volume}); err != nil {
+		if err := stream.Send(&internalv1.ListDeletedVolumesResponse{Volume: volume}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// UndeleteVolume implements wherryv1.NodeServer.
-func (v Volumes) UndeleteVolume(ctx context.Context, r *wherryv1.UndeleteVolumeRequest) (*wherryv1.UndeleteVolumeResponse, error) {
-	return &wherryv1.UndeleteVolumeResponse{}, v.Data.UndeleteVolume(ctx, r.GetName())
+// UndeleteVolume implements internalv1.NodeServer.
+func (v Volumes) UndeleteVolume(ctx context.Context, r *internalv1.UndeleteVolumeRequest) (*internalv1.UndeleteVolumeResponse, error) {
+	return &internalv1.UndeleteVolumeResponse{}, v.Data.UndeleteVolume(ctx, r.GetName())
 }
 
 func decodeVolume(a *anypb.Any) (*corev1.PersistentVolume, error) {

@@ -16,7 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
@@ -93,8 +93,8 @@ func serveDisk(t *testing.T, d *disk) volumedata.Client {
 	t.Helper()
 	testkit.Leaks(t)
 	d.written = make(chan error, 2)
-	conn := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterNodeServer(s, &Service{Volumes: Volumes{Data: d}}) })
-	return volumedata.Client{Name: "n1", Node: wherryv1.NewNodeClient(conn)}
+	conn := testkit.GRPC(t, func(s *grpc.Server) { internalv1.RegisterNodeServer(s, &Service{Volumes: Volumes{Data: d}}) })
+	return volumedata.Client{Name: "n1", Node: internalv1.NewNodeClient(conn)}
 }
 
 func volume(name string) *corev1.PersistentVolume {

@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/node/endedlogs"
 	"github.com/wherry-project/wherry/internal/nodeapi/endedpods"
 )
@@ -51,7 +51,7 @@ func TestLogsOutliveTheirPod(t *testing.T) {
 				tt.end(b, p, w)
 				time.Sleep(time.Minute)
 				b.empty(p)
-				stored, err := b.node.EndedLogs.List(&wherryv1.NodeListEndedPodsRequest{NamespaceUid: p.Namespace}, nil)
+				stored, err := b.node.EndedLogs.List(&internalv1.NodeListEndedPodsRequest{NamespaceUid: p.Namespace}, nil)
 				if err != nil || len(stored.GetPods()) != 1 {
 					b.t.Fatalf("stored: %v, %v; want the pod", stored, err)
 				}

@@ -11,8 +11,9 @@ import (
 
 	statsapi "k8s.io/kubelet/pkg/apis/stats/v1alpha1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/stats"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
@@ -150,10 +151,10 @@ func (h *history) add(samples map[subject]sample, claims []*wherryv1.ClaimUsage)
 		if c.GetPercent() < fullPercent {
 			continue
 		}
-		c.FullSince = time.Now().Unix()
+		c.FullTime = prototime.Stamp(time.Now())
 		for _, old := range h.claims {
 			if old.GetNamespace() == c.GetNamespace() && old.GetName() == c.GetName() {
-				c.FullSince = cmp.Or(old.GetFullSince(), c.GetFullSince())
+				c.FullTime = cmp.Or(old.GetFullTime(), c.GetFullTime())
 			}
 		}
 	}
@@ -178,11 +179,11 @@ func (h *history) makeRoomLocked(running map[subject]sample) bool {
 }
 
 // History returns the usage of a workload, or of the node for any other request, and the fill levels of all claims.
-func (m *Meter) History(request *wherryv1.GetHistoryRequest) *wherryv1.GetHistoryResponse {
+func (m *Meter) History(request *wherryv1.GetUsageRequest) *wherryv1.GetUsageResponse {
 	h := &m.history
 	of := subject{}
-	out := &wherryv1.History{}
-	if o := request.GetOf(); o.GetNamespace() != "" {
+	out := &wherryv1.UsageHistory{}
+	if o := request.GetSubject(); o.GetNamespace() != "" {
 		of = subject{o.GetKind(), o.GetNamespace(), o.GetName()}
 	}
 	h.mu.Lock()
@@ -198,7 +199,7 @@ func (m *Meter) History(request *wherryv1.GetHistoryRequest) *wherryv1.GetHistor
 			}
 		}
 	}
-	return &wherryv1.GetHistoryResponse{Histories: []*wherryv1.History{out}, Claims: h.claims}
+	return &wherryv1.GetUsageResponse{Histories: []*wherryv1.UsageHistory{out}, Claims: h.claims}
 }
 
 // FullClaims returns the claims that were nearly full at the last sample.
@@ -206,7 +207,7 @@ func (m *Meter) FullClaims() (full []*wherryv1.ClaimUsage) {
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()
 	for _, c := range m.history.claims {
-		if c.GetFullSince() != 0 && len(full) < assignment.MaxFullClaims {
+		if c.GetFullTime() != nil && len(full) < assignment.MaxFullClaims {
 			full = append(full, c)
 		}
 	}

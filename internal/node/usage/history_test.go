@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 func TestHistory(t *testing.T) {
@@ -22,7 +22,7 @@ func TestHistory(t *testing.T) {
 	if len(node) != historyLength || node[0] != 1440 || node[historyLength-1] != 2880 || len(m.history.rings) != maxWorkloads+1 {
 		t.Errorf("%d rings; the node has %v", len(m.history.rings), node)
 	}
-	request := &wherryv1.GetHistoryRequest{Of: &wherryv1.Subject{Kind: web.kind, Namespace: web.namespace, Name: web.name}}
+	request := &wherryv1.GetUsageRequest{Subject: &wherryv1.Subject{Kind: web.kind, Namespace: web.namespace, Name: web.name}}
 	if cores := m.History(request).GetHistories()[0].GetCores(); !slices.Equal(cores[historyLength-3:], []float32{0.5, -1, 0.5}) {
 		t.Error(cores)
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/stats"
@@ -101,7 +101,7 @@ func (s *Sampler) Rate(id string) (stats.Rate, bool) { return s.rates.Rate(id) }
 
 // Latest returns the latest measurements. It omits a pod if one of its running containers has not been
 // measured over a full window yet.
-func (s *Sampler) Latest() (*wherryv1.UsageResponse, error) {
+func (s *Sampler) Latest() (*internalv1.UsageResponse, error) {
 	total, ok := s.Rate(Root)
 	if !ok {
 		return nil, apierr.Unavailable("node %s has not measured anything yet", s.Node)
@@ -109,12 +109,12 @@ func (s *Sampler) Latest() (*wherryv1.UsageResponse, error) {
 	s.mu.Lock()
 	sampled := s.sampled
 	s.mu.Unlock()
-	out := &wherryv1.UsageResponse{Node: rateMessage(total)}
+	out := &internalv1.UsageResponse{Node: rateMessage(total)}
 	for _, sb := range sampled {
 		pod := s.Pod(sb.ID)
 		containers := s.containerUsage(sb)
 		if pod != nil && len(containers) > 0 {
-			out.Pods = append(out.Pods, &wherryv1.PodUsage{
+			out.Pods = append(out.Pods, &internalv1.PodUsage{
 				Namespace:  pod.Namespace,
 				Name:       pod.Name,
 				Uid:        sb.ID,
@@ -127,8 +127,8 @@ func (s *Sampler) Latest() (*wherryv1.UsageResponse, error) {
 
 // containerUsage returns the usage of a sandbox's running containers, or nil if one of them has
 // not been measured over a full window yet.
-func (s *Sampler) containerUsage(sb runtime.Sandbox) []*wherryv1.ContainerUsage {
-	var out []*wherryv1.ContainerUsage
+func (s *Sampler) containerUsage(sb runtime.Sandbox) []*internalv1.ContainerUsage {
+	var out []*internalv1.ContainerUsage
 	for _, c := range sb.Containers {
 		if c.State != runtime.Running {
 			continue
@@ -137,14 +137,14 @@ func (s *Sampler) containerUsage(sb runtime.Sandbox) []*wherryv1.ContainerUsage 
 		if !ok {
 			return nil
 		}
-		out = append(out, &wherryv1.ContainerUsage{Name: c.Name, Usage: rateMessage(r)})
+		out = append(out, &internalv1.ContainerUsage{Name: c.Name, Usage: rateMessage(r)})
 	}
-	slices.SortFunc(out, func(a, b *wherryv1.ContainerUsage) int { return strings.Compare(a.GetName(), b.GetName()) })
+	slices.SortFunc(out, func(a, b *internalv1.ContainerUsage) int { return strings.Compare(a.GetName(), b.GetName()) })
 	return out
 }
 
-func rateMessage(r stats.Rate) *wherryv1.Usage {
-	return &wherryv1.Usage{
+func rateMessage(r stats.Rate) *internalv1.Usage {
+	return &internalv1.Usage{
 		TimeUnixNano: r.End.UnixNano(), WindowNanos: int64(r.Window), CpuNanoCores: r.NanoCores, MemoryWorkingSetBytes: r.WorkingSet,
 	}
 }

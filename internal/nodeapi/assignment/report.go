@@ -3,7 +3,7 @@ package assignment
 import (
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 )
 
 // PortsInUse is the Node annotation that lists the ports used by host programs and by pods' host ports, such

@@ -16,7 +16,7 @@ import (
 	"sync"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -25,6 +25,16 @@ const (
 	Controld = "controld"
 	Noded    = "noded"
 )
+
+// Daemon returns the value that stands for a daemon's name in the API.
+func Daemon(name string) wherryv1.Daemon {
+	return wherryv1.Daemon(wherryv1.Daemon_value["DAEMON_"+strings.ToUpper(name)])
+}
+
+// Name is the inverse of Daemon.
+func Name(daemon wherryv1.Daemon) string {
+	return strings.ToLower(strings.TrimPrefix(daemon.String(), "DAEMON_"))
+}
 
 const (
 	// MaxLog limits a log, in bytes.
@@ -73,9 +83,9 @@ func (r *Reader) Installed(daemon string) bool {
 
 // Read describes a daemon, which need not run. It returns before the deadline of ctx, so that a part that hangs does
 // not cost the caller the other parts.
-func (r *Reader) Read(ctx context.Context, daemon string) (*wherryv1.DiagnoseResponse, error) {
+func (r *Reader) Read(ctx context.Context, daemon string) (*wherryv1.DiagnoseDaemonResponse, error) {
 	if daemon != Controld && daemon != Noded {
-		return nil, apierr.BadRequest("daemon: %q: must be %s or %s", daemon, Controld, Noded)
+		return nil, apierr.BadField("daemon", "%q: must be %s or %s", daemon, Controld, Noded)
 	}
 	limit := maxDuration
 	if deadline, ok := ctx.Deadline(); ok {
@@ -89,7 +99,7 @@ func (r *Reader) Read(ctx context.Context, daemon string) (*wherryv1.DiagnoseRes
 	case <-ctx.Done():
 		return nil, apierr.Unavailable("this machine is busy with another report; try again later")
 	}
-	out := &wherryv1.DiagnoseResponse{System: result(system(), nil), Settings: result(r.settings(daemon))}
+	out := &wherryv1.DiagnoseDaemonResponse{System: result(system(), nil), Settings: result(r.settings(daemon))}
 	var commands sync.WaitGroup
 	commands.Go(func() { out.Version = result(r.version(ctx, daemon)) })
 	commands.Go(func() { out.Doctor = result(r.doctor(ctx)) })

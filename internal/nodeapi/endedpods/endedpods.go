@@ -10,9 +10,8 @@ import (
 	"io"
 	"slices"
 	"strings"
-	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 )
@@ -40,8 +39,10 @@ type Pod struct {
 	Namespace, Node string
 }
 
-// Ended returns the time of the pod's end in RFC 3339.
-func (p Pod) Ended() string { return time.Unix(p.GetEndTime(), 0).UTC().Format(time.RFC3339) }
+// NewestFirst orders pods by the times of their ends.
+func NewestFirst(a, b *wherryv1.EndedPod) int {
+	return cmp.Compare(b.GetEndTime().GetSeconds(), a.GetEndTime().GetSeconds())
+}
 
 // ContainerNames returns the containers that have a log.
 func (p Pod) ContainerNames() []string {
@@ -88,7 +89,7 @@ func List(ctx context.Context, client wherryv1.PodsClient, r *wherryv1.ListEnded
 		switch {
 		case errors.Is(err, io.EOF):
 			slices.SortStableFunc(found.Pods, func(a, b Pod) int {
-				return cmp.Or(cmp.Compare(b.GetEndTime(), a.GetEndTime()), cmp.Compare(a.Node, b.Node))
+				return cmp.Or(NewestFirst(a.EndedPod, b.EndedPod), cmp.Compare(a.Node, b.Node))
 			})
 			slices.Sort(found.Gaps)
 			return found, nil

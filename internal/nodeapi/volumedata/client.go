@@ -11,7 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
@@ -24,21 +24,21 @@ const stallTimeout = 2 * time.Minute
 // are of kind NotFound only if the node lacks the volume or the snapshot.
 type Client struct {
 	Name string
-	Node wherryv1.NodeClient
+	Node internalv1.NodeClient
 }
 
 // Read returns a volume's data, and how they are kept consistent. Pods that use the volume may be paused for
 // up to pause; if pods use it and pause is 0, Read returns an error of kind Conflict. Only io.EOF means that
 // the data are complete.
 func (c Client) Read(ctx context.Context, volume string, pause time.Duration) (io.ReadCloser, string, error) {
-	return c.read(ctx, "volume "+volume, &wherryv1.ReadVolumeRequest{Name: volume, PauseNanos: int64(pause)})
+	return c.read(ctx, "volume "+volume, &internalv1.ReadVolumeRequest{Name: volume, PauseNanos: int64(pause)})
 }
 
 // read implements Read and ReadSnapshot. what names the data in errors.
-func (c Client) read(ctx context.Context, what string, r *wherryv1.ReadVolumeRequest) (io.ReadCloser, string, error) {
+func (c Client) read(ctx context.Context, what string, r *internalv1.ReadVolumeRequest) (io.ReadCloser, string, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	stream, err := c.Node.ReadVolume(ctx, r)
-	var first *wherryv1.ReadVolumeResponse
+	var first *internalv1.ReadVolumeResponse
 	if err == nil {
 		first, err = stream.Recv()
 	}
@@ -97,16 +97,16 @@ func (c Client) Write(ctx context.Context, v *corev1.PersistentVolume, size int6
 	if err != nil {
 		return c.failed(err)
 	}
-	err = stream.Send(&wherryv1.WriteVolumeRequest{Volume: volume, SizeBytes: size})
+	err = stream.Send(&internalv1.WriteVolumeRequest{Volume: volume, SizeBytes: size})
 	if err == nil {
-		send := func(b []byte) error { return stream.Send(&wherryv1.WriteVolumeRequest{Data: b}) }
+		send := func(b []byte) error { return stream.Send(&internalv1.WriteVolumeRequest{Data: b}) }
 		_, err = io.Copy(bytestream.Writer(send), data)
 	}
 	switch {
 	case err == nil:
 		_, err = stream.CloseAndRecv()
 	case errors.Is(err, io.EOF): // the node has ended the call; never signal the end of incomplete data
-		err = stream.RecvMsg(&wherryv1.WriteVolumeResponse{})
+		err = stream.RecvMsg(&internalv1.WriteVolumeResponse{})
 	}
 	return c.failed(err)
 }
@@ -117,7 +117,7 @@ func (c Client) Discard(ctx context.Context, v *corev1.PersistentVolume) error {
 	if err != nil {
 		return err
 	}
-	_, err = c.Node.DiscardVolume(ctx, &wherryv1.DiscardVolumeRequest{Volume: volume})
+	_, err = c.Node.DiscardVolume(ctx, &internalv1.DiscardVolumeRequest{Volume: volume})
 	return c.failed(err)
 }
 
@@ -125,7 +125,7 @@ func (c Client) Discard(ctx context.Context, v *corev1.PersistentVolume) error {
 func (c Client) Deleted(ctx context.Context) ([]corev1.PersistentVolume, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := c.Node.ListDeletedVolumes(ctx, &wherryv1.ListDeletedVolumesRequest{})
+	stream, err := c.Node.ListDeletedVolumes(ctx, &internalv1.ListDeletedVolumesRequest{})
 	if err != nil {
 		return nil, c.failed(err)
 	}
@@ -153,7 +153,7 @@ const maxDeleted = 50_000
 
 // Undelete restores the data of a deleted volume.
 func (c Client) Undelete(ctx context.Context, volume string) error {
-	_, err := c.Node.UndeleteVolume(ctx, &wherryv1.UndeleteVolumeRequest{Name: volume})
+	_, err := c.Node.UndeleteVolume(ctx, &internalv1.UndeleteVolumeRequest{Name: volume})
 	return c.failed(err)
 }
 

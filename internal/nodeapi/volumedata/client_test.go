@@ -9,30 +9,30 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // silentNode begins to send a volume, and then sends nothing.
-type silentNode struct{ wherryv1.NodeClient }
+type silentNode struct{ internalv1.NodeClient }
 
 func (silentNode) ReadVolume(
-	ctx context.Context, _ *wherryv1.ReadVolumeRequest, _ ...grpc.CallOption,
-) (wherryv1.Node_ReadVolumeClient, error) {
+	ctx context.Context, _ *internalv1.ReadVolumeRequest, _ ...grpc.CallOption,
+) (internalv1.Node_ReadVolumeClient, error) {
 	return &silentStream{ended: ctx.Done()}, nil
 }
 
 type silentStream struct {
-	wherryv1.Node_ReadVolumeClient
+	internalv1.Node_ReadVolumeClient
 	ended <-chan struct{}
 	begun bool
 }
 
-func (s *silentStream) Recv() (*wherryv1.ReadVolumeResponse, error) {
+func (s *silentStream) Recv() (*internalv1.ReadVolumeResponse, error) {
 	if !s.begun {
 		s.begun = true
-		return &wherryv1.ReadVolumeResponse{}, nil
+		return &internalv1.ReadVolumeResponse{}, nil
 	}
 	<-s.ended
 	return nil, context.Canceled

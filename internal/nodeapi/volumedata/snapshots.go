@@ -10,7 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 )
 
@@ -39,8 +39,8 @@ type Snapshot struct {
 }
 
 // Proto returns the snapshot as a node sends it.
-func (s Snapshot) Proto() *wherryv1.NodeSnapshot {
-	return &wherryv1.NodeSnapshot{
+func (s Snapshot) Proto() *internalv1.NodeSnapshot {
+	return &internalv1.NodeSnapshot{
 		Handle:         s.Handle,
 		Volume:         s.Volume,
 		ClaimNamespace: s.Namespace,
@@ -54,7 +54,7 @@ func (s Snapshot) Proto() *wherryv1.NodeSnapshot {
 }
 
 // snapshotOf decodes and checks a node's answer.
-func snapshotOf(m *wherryv1.NodeSnapshot) (Snapshot, error) {
+func snapshotOf(m *internalv1.NodeSnapshot) (Snapshot, error) {
 	s := Snapshot{
 		Handle:      m.GetHandle(),
 		Volume:      m.GetVolume(),
@@ -97,7 +97,7 @@ func (c Client) TakeSnapshot(ctx context.Context, r SnapshotRequest) (Snapshot, 
 	if err != nil {
 		return Snapshot{}, err
 	}
-	answer, err := c.Node.TakeSnapshot(ctx, &wherryv1.TakeSnapshotRequest{
+	answer, err := c.Node.TakeSnapshot(ctx, &internalv1.TakeSnapshotRequest{
 		Handle:       r.Handle,
 		Volume:       volume,
 		PauseNanos:   int64(r.Pause),
@@ -112,7 +112,7 @@ func (c Client) TakeSnapshot(ctx context.Context, r SnapshotRequest) (Snapshot, 
 
 // DeleteSnapshot removes a snapshot for good. It is no error if the node lacks the snapshot.
 func (c Client) DeleteSnapshot(ctx context.Context, handle string) error {
-	_, err := c.Node.DeleteSnapshot(ctx, &wherryv1.DeleteSnapshotRequest{Handle: handle})
+	_, err := c.Node.DeleteSnapshot(ctx, &internalv1.DeleteSnapshotRequest{Handle: handle})
 	return c.failed(err)
 }
 
@@ -120,7 +120,7 @@ func (c Client) DeleteSnapshot(ctx context.Context, handle string) error {
 func (c Client) Snapshots(ctx context.Context) ([]Snapshot, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := c.Node.ListSnapshots(ctx, &wherryv1.ListSnapshotsRequest{})
+	stream, err := c.Node.ListSnapshots(ctx, &internalv1.ListSnapshotsRequest{})
 	if err != nil {
 		return nil, c.failed(err)
 	}
@@ -144,7 +144,7 @@ func (c Client) Snapshots(ctx context.Context) ([]Snapshot, error) {
 
 // ReadSnapshot is like Read for a snapshot.
 func (c Client) ReadSnapshot(ctx context.Context, handle string) (io.ReadCloser, error) {
-	data, _, err := c.read(ctx, "snapshot "+handle, &wherryv1.ReadVolumeRequest{Snapshot: handle})
+	data, _, err := c.read(ctx, "snapshot "+handle, &internalv1.ReadVolumeRequest{Snapshot: handle})
 	return data, err
 }
 
@@ -156,6 +156,6 @@ func (c Client) Revert(ctx context.Context, v *corev1.PersistentVolume, snapshot
 	if err != nil {
 		return err
 	}
-	_, err = c.Node.RevertVolume(ctx, &wherryv1.RevertVolumeRequest{Volume: volume, Snapshot: snapshot, Id: id})
+	_, err = c.Node.RevertVolume(ctx, &internalv1.RevertVolumeRequest{Volume: volume, Snapshot: snapshot, Id: id})
 	return c.failed(err)
 }

@@ -11,7 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/backup/job"
@@ -26,12 +26,12 @@ const maxRequests = 32
 // maxHeader bounds the first message of a request, which stays in memory while the request waits, in bytes.
 const maxHeader = 4 << 10
 
-// Transport implements backupscheduler.Transport and wherryv1.JobRepositoriesServer.
+// Transport implements backupscheduler.Transport and internalv1.JobRepositoriesServer.
 type Transport struct {
-	wherryv1.UnimplementedJobRepositoriesServer
+	internalv1.UnimplementedJobRepositoriesServer
 
 	// Client returns the client of a node, see dispatch.Server.
-	Client func(node string) wherryv1.NodeClient
+	Client func(node string) internalv1.NodeClient
 	// Identify authenticates the caller.
 	Identify func(ctx context.Context) (api.User, error)
 
@@ -41,7 +41,7 @@ type Transport struct {
 // grant lets a node access repositories during a job.
 type grant struct {
 	node   string
-	answer func(wherryv1.JobRepositories_AccessRepositoryServer, *wherryv1.AccessRepositoryRequest) error
+	answer func(internalv1.JobRepositories_AccessRepositoryServer, *internalv1.AccessRepositoryRequest) error
 }
 
 // RunJob runs a job on a node. files, if not nil, serves the repositories to the node during the job. The
@@ -64,7 +64,7 @@ func (t *Transport) RunJob(ctx context.Context, node string, j job.Job, files ht
 // newGrant returns a grant whose requests are canceled when jobCtx ends.
 func newGrant(jobCtx context.Context, node string, files http.Handler) grant {
 	slots := make(chan struct{}, maxRequests)
-	answer := func(stream wherryv1.JobRepositories_AccessRepositoryServer, first *wherryv1.AccessRepositoryRequest) error {
+	answer := func(stream internalv1.JobRepositories_AccessRepositoryServer, first *internalv1.AccessRepositoryRequest) error {
 		ctx, cancel := context.WithCancel(stream.Context())
 		defer cancel()
 		stop := context.AfterFunc(jobCtx, cancel)
@@ -80,8 +80,8 @@ func newGrant(jobCtx context.Context, node string, files http.Handler) grant {
 	return grant{node: node, answer: answer}
 }
 
-// AccessRepository implements wherryv1.JobRepositoriesServer.
-func (t *Transport) AccessRepository(stream wherryv1.JobRepositories_AccessRepositoryServer) error {
+// AccessRepository implements internalv1.JobRepositoriesServer.
+func (t *Transport) AccessRepository(stream internalv1.JobRepositories_AccessRepositoryServer) error {
 	u, err := t.Identify(stream.Context())
 	if err != nil {
 		return err

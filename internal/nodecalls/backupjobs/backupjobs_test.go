@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/backup/job"
@@ -30,30 +30,30 @@ const repository = "demo_data_a_b"
 
 // cluster has a member, and one server for all nodes: it has a directory, and runs jobs with a function.
 type cluster struct {
-	wherryv1.UnimplementedNodeServer
+	internalv1.UnimplementedNodeServer
 	transport *Transport
-	member    wherryv1.JobRepositoriesClient
+	member    internalv1.JobRepositoriesClient
 	// caller is the user whom the member sees.
 	caller atomic.Pointer[api.User]
 	run    func(id string)
 }
 
-func (c *cluster) RunBackupJob(_ context.Context, r *wherryv1.RunBackupJobRequest) (*wherryv1.RunBackupJobResponse, error) {
+func (c *cluster) RunBackupJob(_ context.Context, r *internalv1.RunBackupJobRequest) (*internalv1.RunBackupJobResponse, error) {
 	c.run(r.GetId())
 	return job.Response([]job.Result{{}}), nil
 }
 
 // AccessRepository serves a directory. In the directory "broken", responses end early.
-func (*cluster) AccessRepository(stream wherryv1.Node_AccessRepositoryServer) error {
+func (*cluster) AccessRepository(stream internalv1.Node_AccessRepositoryServer) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err
 	}
 	switch first.GetTarget() {
 	case "broken":
-		return errors.Join(stream.Send(&wherryv1.AccessRepositoryResponse{Status: http.StatusOK}), errors.New("I/O error"))
+		return errors.Join(stream.Send(&internalv1.AccessRepositoryResponse{Status: http.StatusOK}), errors.New("I/O error"))
 	case "invalid status":
-		return stream.Send(&wherryv1.AccessRepositoryResponse{Status: 7})
+		return stream.Send(&internalv1.AccessRepositoryResponse{Status: 7})
 	}
 	return job.Answer(stream.Context(), stream, first, restserver.Server(first.GetTarget()))
 }
@@ -68,10 +68,10 @@ func newCluster(t *testing.T) *cluster {
 	c := &cluster{}
 	c.caller.Store(nodeUser("n1"))
 	c.transport = &Transport{Identify: func(context.Context) (api.User, error) { return *c.caller.Load(), nil }}
-	nodes := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterNodeServer(s, c) })
-	c.transport.Client = func(string) wherryv1.NodeClient { return wherryv1.NewNodeClient(nodes) }
-	member := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterJobRepositoriesServer(s, c.transport) })
-	c.member = wherryv1.NewJobRepositoriesClient(member)
+	nodes := testkit.GRPC(t, func(s *grpc.Server) { internalv1.RegisterNodeServer(s, c) })
+	c.transport.Client = func(string) internalv1.NodeClient { return internalv1.NewNodeClient(nodes) }
+	member := testkit.GRPC(t, func(s *grpc.Server) { internalv1.RegisterJobRepositoriesServer(s, c.transport) })
+	c.member = internalv1.NewJobRepositoriesClient(member)
 	return c
 }
 
@@ -198,7 +198,7 @@ func TestRequestsEndWithTheirJob(t *testing.T) {
 				t.Fatal(err)
 			}
 			c.runJobWith(t, files, func(id string) {
-				err := stream.Send(&wherryv1.AccessRepositoryRequest{
+				err := stream.Send(&internalv1.AccessRepositoryRequest{
 					Target:        id,
 					Method:        http.MethodGet,
 					Path:          "/" + repository + "/config",

@@ -3,19 +3,19 @@ package backupjobs
 import (
 	"context"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 )
 
 // interruptible is a stream whose Recv and Send fail once done is closed. Those of gRPC wait for as long as the
 // node neither sends nor reads.
 type interruptible struct {
-	wherryv1.JobRepositories_AccessRepositoryServer
+	internalv1.JobRepositories_AccessRepositoryServer
 	done <-chan struct{}
 }
 
 // Recv implements grpc.BidiStreamingServer.
-func (s interruptible) Recv() (*wherryv1.AccessRepositoryRequest, error) {
-	var m *wherryv1.AccessRepositoryRequest
+func (s interruptible) Recv() (*internalv1.AccessRepositoryRequest, error) {
+	var m *internalv1.AccessRepositoryRequest
 	err := s.await(func() (err error) {
 		m, err = s.JobRepositories_AccessRepositoryServer.Recv()
 		return err
@@ -27,7 +27,7 @@ func (s interruptible) Recv() (*wherryv1.AccessRepositoryRequest, error) {
 }
 
 // Send implements grpc.BidiStreamingServer.
-func (s interruptible) Send(m *wherryv1.AccessRepositoryResponse) error {
+func (s interruptible) Send(m *internalv1.AccessRepositoryResponse) error {
 	return s.await(func() error { return s.JobRepositories_AccessRepositoryServer.Send(m) })
 }
 

@@ -15,7 +15,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -31,7 +32,7 @@ func digestOf(text string) string { return fmt.Sprintf("sha256:%x", sha256.Sum25
 
 // node is a node with at most one image. Its fields are set before the first call.
 type node struct {
-	wherryv1.UnimplementedNodeServer
+	internalv1.UnimplementedNodeServer
 	arch   string
 	logins []string
 	// inUse refuses removals, isolated cannot fetch from peers, and old knows no method.
@@ -39,7 +40,7 @@ type node struct {
 	// wants replaces the layers for which the node asks.
 	wants []string
 	// inspection has the responses of InspectImage.
-	inspection []*wherryv1.NodeInspectImageResponse
+	inspection []*internalv1.NodeInspectImageResponse
 
 	mu sync.Mutex
 	// image is the ID of the node's image, or empty.
@@ -53,29 +54,29 @@ func (n *node) imageID() string {
 	return n.image
 }
 
-func (n *node) ListImages(context.Context, *wherryv1.NodeListImagesRequest) (*wherryv1.NodeListImagesResponse, error) {
-	return &wherryv1.NodeListImagesResponse{Images: []*wherryv1.NodeImage{{Node: "forged"}}}, nil
+func (n *node) ListImages(context.Context, *internalv1.NodeListImagesRequest) (*internalv1.NodeListImagesResponse, error) {
+	return &internalv1.NodeListImagesResponse{Images: []*wherryv1.NodeImage{{Node: "forged"}}}, nil
 }
 
-func (n *node) RemoveImage(_ context.Context, r *wherryv1.NodeRemoveImageRequest) (*wherryv1.NodeRemoveImageResponse, error) {
+func (n *node) RemoveImage(_ context.Context, r *internalv1.NodeRemoveImageRequest) (*internalv1.NodeRemoveImageResponse, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.inUse {
 		return nil, apierr.New(apierr.ErrConflict, "the image is in use")
 	}
 	found := n.image != ""
-	if !r.GetDryRun() {
+	if !r.GetValidateOnly() {
 		n.image = ""
 	}
-	return &wherryv1.NodeRemoveImageResponse{Found: found}, nil
+	return &internalv1.NodeRemoveImageResponse{Found: found}, nil
 }
 
-func (n *node) HasImage(context.Context, *wherryv1.HasImageRequest) (*wherryv1.HasImageResponse, error) {
-	return &wherryv1.HasImageResponse{Id: n.imageID(), Logins: n.logins}, nil
+func (n *node) HasImage(context.Context, *internalv1.HasImageRequest) (*internalv1.HasImageResponse, error) {
+	return &internalv1.HasImageResponse{Id: n.imageID(), Logins: n.logins}, nil
 }
 
-func (n *node) ReadBlob(r *wherryv1.ReadBlobRequest, out wherryv1.Node_ReadBlobServer) error {
-	return out.Send(&wherryv1.ReadBlobResponse{Data: []byte(r.GetDigest() + " of " + r.GetImageId())})
+func (n *node) ReadBlob(r *internalv1.ReadBlobRequest, out internalv1.Node_ReadBlobServer) error {
+	return out.Send(&internalv1.ReadBlobResponse{Data: []byte(r.GetDigest() + " of " + r.GetImageId())})
 }
 
 // cluster is a member with its nodes. It implements Nodes and Writer.
@@ -83,9 +84,9 @@ type cluster struct {
 	*testing.T
 	codec   *api.Codec
 	state   *store.Local
-	clients map[string]wherryv1.NodeClient
+	clients map[string]internalv1.NodeClient
 	images  wherryv1.ImagesClient
-	peers   wherryv1.PeerImagesClient
+	peers   internalv1.PeerImagesClient
 	// caller is the user whom the member sees. Each user may use only the verb that is its name, except admin.
 	caller api.User
 	// conflicts is the number of writes that fail before one succeeds.
@@ -94,16 +95,16 @@ type cluster struct {
 
 func newCluster(t *testing.T, caller api.User, nodes map[string]*node) *cluster {
 	t.Helper()
-	c := &cluster{T: t, codec: api.NewCodec(kinds.Table(), 0), clients: map[string]wherryv1.NodeClient{}, caller: caller}
+	c := &cluster{T: t, codec: api.NewCodec(kinds.Table(), 0), clients: map[string]internalv1.NodeClient{}, caller: caller}
 	c.state = store.NewLocal(c.codec)
 	for name, n := range nodes {
 		c.addNode(name, corev1.ConditionTrue)
-		var server wherryv1.NodeServer = n
+		var server internalv1.NodeServer = n
 		if n.old {
-			server = wherryv1.UnimplementedNodeServer{}
+			server = internalv1.UnimplementedNodeServer{}
 		}
-		conn := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterNodeServer(s, server) })
-		c.clients[name] = wherryv1.NewNodeClient(conn)
+		conn := testkit.GRPC(t, func(s *grpc.Server) { internalv1.RegisterNodeServer(s, server) })
+		c.clients[name] = internalv1.NewNodeClient(conn)
 	}
 	identify := func(context.Context) (api.User, error) { return c.caller, nil }
 	authorize := func(u api.User, _ api.Target, verb string) error {
@@ -114,10 +115,10 @@ func newCluster(t *testing.T, caller api.User, nodes map[string]*node) *cluster 
 	}
 	conn := testkit.GRPC(t, func(s *grpc.Server) {
 		wherryv1.RegisterImagesServer(s, &Images{Store: c.state, Nodes: c, Writer: c, Identify: identify, Authorize: authorize})
-		wherryv1.RegisterPeerImagesServer(s, &Peers{Store: c.state, Nodes: c, Identify: identify})
+		internalv1.RegisterPeerImagesServer(s, &Peers{Store: c.state, Nodes: c, Identify: identify})
 	})
 	c.images = wherryv1.NewImagesClient(conn)
-	c.peers = wherryv1.NewPeerImagesClient(conn)
+	c.peers = internalv1.NewPeerImagesClient(conn)
 	return c
 }
 
@@ -134,9 +135,9 @@ func (noSession) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.Ca
 	return nil, apierr.Unavailable("%w", dispatch.ErrNotConnected)
 }
 
-func (c *cluster) Client(node string) wherryv1.NodeClient {
+func (c *cluster) Client(node string) internalv1.NodeClient {
 	if !c.Connected(node) {
-		return wherryv1.NewNodeClient(noSession{})
+		return internalv1.NewNodeClient(noSession{})
 	}
 	return c.clients[node]
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
@@ -33,11 +33,11 @@ const (
 	maxFetching, maxServing = 8, 64
 )
 
-// Peers serves wherry.v1.PeerImages. Nodes fetch the blobs of images from one another through a member. So
+// Peers serves wherry.internal.v1.PeerImages. Nodes fetch the blobs of images from one another through a member. So
 // they need not reach each other, and only the member, which knows all pods, decides who gets what. Neither
 // node learns the other's logins.
 type Peers struct {
-	wherryv1.UnimplementedPeerImagesServer
+	internalv1.UnimplementedPeerImagesServer
 
 	Store store.Reader
 	Nodes Nodes
@@ -51,8 +51,8 @@ type Peers struct {
 // blobSlots limits the blobs that a node fetches from other nodes, and serves to them.
 type blobSlots struct{ fetching, serving chan struct{} }
 
-// FindImage implements wherryv1.PeerImagesServer.
-func (s *Peers) FindImage(ctx context.Context, r *wherryv1.FindImageRequest) (*wherryv1.FindImageResponse, error) {
+// FindImage implements internalv1.PeerImagesServer.
+func (s *Peers) FindImage(ctx context.Context, r *internalv1.FindImageRequest) (*internalv1.FindImageResponse, error) {
 	asker, seeds, err := s.mayFetch(ctx, r.GetReference())
 	if err != nil {
 		return nil, err
@@ -69,14 +69,14 @@ func (s *Peers) FindImage(ctx context.Context, r *wherryv1.FindImageRequest) (*w
 			nodes = slices.Delete(nodes, i, i+1)
 		}
 	}
-	answers := make(chan *wherryv1.ImageHolder)
+	answers := make(chan *internalv1.ImageHolder)
 	for _, node := range nodes {
 		go func() { // the loop below waits for it
 			_, holder, _ := s.holder(ctx, node, r) // the asking node does without a node that fails
 			answers <- holder
 		}()
 	}
-	out := &wherryv1.FindImageResponse{}
+	out := &internalv1.FindImageResponse{}
 	for range nodes {
 		if holder := <-answers; holder != nil {
 			out.Holders = append(out.Holders, holder)
@@ -89,12 +89,12 @@ func (s *Peers) FindImage(ctx context.Context, r *wherryv1.FindImageRequest) (*w
 }
 
 // holder asks a node for an image. It fails unless the node has the image and the request has a login for it.
-func (s *Peers) holder(ctx context.Context, node string, r *wherryv1.FindImageRequest) (id string, _ *wherryv1.ImageHolder, _ error) {
-	has, err := s.Nodes.Client(node).HasImage(ctx, &wherryv1.HasImageRequest{Reference: r.GetReference()})
+func (s *Peers) holder(ctx context.Context, node string, r *internalv1.FindImageRequest) (id string, _ *internalv1.ImageHolder, _ error) {
+	has, err := s.Nodes.Client(node).HasImage(ctx, &internalv1.HasImageRequest{Reference: r.GetReference()})
 	if err != nil {
 		return "", nil, err
 	}
-	holder := &wherryv1.ImageHolder{Node: node}
+	holder := &internalv1.ImageHolder{Node: node}
 	for _, login := range has.GetLogins()[:min(len(has.GetLogins()), 256)] {
 		if slices.Contains(r.GetLogins(), login) {
 			holder.Logins = append(holder.Logins, login)
@@ -164,8 +164,8 @@ func runsImage(snap *store.Snapshot, node, reference string) bool {
 	return false
 }
 
-// FetchBlob implements wherryv1.PeerImagesServer.
-func (s *Peers) FetchBlob(r *wherryv1.FetchBlobRequest, out grpc.ServerStreamingServer[wherryv1.FetchBlobResponse]) error {
+// FetchBlob implements internalv1.PeerImagesServer.
+func (s *Peers) FetchBlob(r *internalv1.FetchBlobRequest, out grpc.ServerStreamingServer[internalv1.FetchBlobResponse]) error {
 	ctx, cancel := context.WithTimeout(out.Context(), workTimeout)
 	defer cancel()
 	asker, _, err := s.mayFetch(ctx, r.GetImage().GetReference())
@@ -187,12 +187,12 @@ func (s *Peers) FetchBlob(r *wherryv1.FetchBlobRequest, out grpc.ServerStreaming
 	if err != nil {
 		return err
 	}
-	request := &wherryv1.ReadBlobRequest{ImageId: id, Digest: r.GetDigest()}
+	request := &internalv1.ReadBlobRequest{ImageId: id, Digest: r.GetDigest()}
 	blob, err := s.Nodes.Client(r.GetNode()).ReadBlob(ctx, request)
 	if err != nil {
 		return err
 	}
-	send := func(b []byte) error { return out.Send(&wherryv1.FetchBlobResponse{Data: b}) }
+	send := func(b []byte) error { return out.Send(&internalv1.FetchBlobResponse{Data: b}) }
 	_, err = io.Copy(bytestream.Writer(send), bytestream.NewReader(bytestream.Payloads(blob.Recv)))
 	return err
 }

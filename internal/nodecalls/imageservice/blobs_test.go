@@ -6,7 +6,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver/authz"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -70,9 +70,9 @@ func TestWhoGetsAnImage(t *testing.T) {
 			c.addPod("by-id", "n1", pulled, corev1.PodPending)
 			c.addPod("ended", "n1", "ended:1", corev1.PodSucceeded)
 			c.addPod("other", "n2", "other:1", corev1.PodRunning)
-			image := &wherryv1.FindImageRequest{Reference: tt.reference, Logins: tt.logins}
+			image := &internalv1.FindImageRequest{Reference: tt.reference, Logins: tt.logins}
 
-			stream, err := c.peers.FetchBlob(t.Context(), &wherryv1.FetchBlobRequest{Image: image, Node: "n2", Digest: "layer"})
+			stream, err := c.peers.FetchBlob(t.Context(), &internalv1.FetchBlobRequest{Image: image, Node: "n2", Digest: "layer"})
 			c.check(err)
 			blob, err := stream.Recv()
 			checkKind(t, err, tt.kind)

@@ -14,7 +14,8 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
@@ -25,7 +26,7 @@ import (
 
 // Nodes calls the nodes. dispatch.Server provides it.
 type Nodes interface {
-	Client(node string) wherryv1.NodeClient
+	Client(node string) internalv1.NodeClient
 	Connected(node string) bool
 	Nodes() []string
 }
@@ -129,7 +130,7 @@ func (n *nodeSet) settle(node string, err error) error {
 // answers.
 func ask[R, A any](
 	ctx context.Context, g *Images, nodes *nodeSet,
-	method func(wherryv1.NodeClient, context.Context, R, ...grpc.CallOption) (A, error), request R,
+	method func(internalv1.NodeClient, context.Context, R, ...grpc.CallOption) (A, error), request R,
 ) ([]A, error) {
 	names := nodes.names
 	answers := make([]A, len(names))
@@ -157,8 +158,8 @@ func (g *Images) ListImages(ctx context.Context, r *wherryv1.ListImagesRequest) 
 	if err != nil {
 		return nil, err
 	}
-	request := &wherryv1.NodeListImagesRequest{}
-	answers, err := ask(ctx, g, nodes, wherryv1.NodeClient.ListImages, request)
+	request := &internalv1.NodeListImagesRequest{}
+	answers, err := ask(ctx, g, nodes, internalv1.NodeClient.ListImages, request)
 	if err != nil {
 		return nil, err
 	}
@@ -184,8 +185,8 @@ func (g *Images) PullImage(ctx context.Context, r *wherryv1.PullImageRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	request := &wherryv1.NodePullImageRequest{Reference: r.GetReference()}
-	answers, err := ask(ctx, g, nodes, wherryv1.NodeClient.PullImage, request)
+	request := &internalv1.NodePullImageRequest{Reference: r.GetReference()}
+	answers, err := ask(ctx, g, nodes, internalv1.NodeClient.PullImage, request)
 	if err != nil {
 		return nil, err
 	}
@@ -205,34 +206,34 @@ func (g *Images) RemoveImage(ctx context.Context, r *wherryv1.RemoveImageRequest
 		return nil, err
 	}
 	ref := r.GetReference()
-	request := &wherryv1.NodeRemoveImageRequest{Reference: ref, DryRun: true}
-	answers, err := ask(ctx, g, nodes, wherryv1.NodeClient.RemoveImage, request)
+	request := &internalv1.NodeRemoveImageRequest{Reference: ref, ValidateOnly: true}
+	answers, err := ask(ctx, g, nodes, internalv1.NodeClient.RemoveImage, request)
 	if err != nil {
 		return nil, err
 	}
 	out := &wherryv1.RemoveImageResponse{}
 	for _, a := range answers {
 		if a.GetFound() {
-			out.Nodes++
+			out.NodeCount++
 		}
 	}
 	listed := false
 	_, err = g.editImports(ctx, func(l imports.List) imports.List {
 		listed = slices.ContainsFunc(l, func(e imports.Entry) bool { return e.Is(ref) })
-		if r.GetDryRun() {
+		if r.GetValidateOnly() {
 			return l
 		}
 		return l.Without(ref, r.GetNodes())
 	})
 	switch {
-	case out.Nodes == 0 && !listed:
+	case out.NodeCount == 0 && !listed:
 		return nil, apierr.New(apierr.ErrNotFound, "no node has the image %q", ref)
 	case err != nil && listed: // the disk may be full, and the removal is the way out
 		nodes.warnings = append(nodes.warnings, fmt.Sprintf("the image is still in the list of imports; remove it again later: %v", err))
 	}
-	if !r.GetDryRun() {
-		request = &wherryv1.NodeRemoveImageRequest{Reference: ref}
-		if _, err := ask(ctx, g, nodes, wherryv1.NodeClient.RemoveImage, request); err != nil {
+	if !r.GetValidateOnly() {
+		request = &internalv1.NodeRemoveImageRequest{Reference: ref}
+		if _, err := ask(ctx, g, nodes, internalv1.NodeClient.RemoveImage, request); err != nil {
 			return nil, err
 		}
 	}
@@ -248,8 +249,8 @@ func (g *Images) PruneImages(ctx context.Context, r *wherryv1.PruneImagesRequest
 	if err != nil {
 		return nil, err
 	}
-	request := &wherryv1.NodePruneImagesRequest{}
-	answers, err := ask(ctx, g, nodes, wherryv1.NodeClient.PruneImages, request)
+	request := &internalv1.NodePruneImagesRequest{}
+	answers, err := ask(ctx, g, nodes, internalv1.NodeClient.PruneImages, request)
 	if err != nil {
 		return nil, err
 	}
@@ -269,8 +270,8 @@ func (g *Images) VerifyImages(ctx context.Context, r *wherryv1.VerifyImagesReque
 	if err != nil {
 		return nil, err
 	}
-	request := &wherryv1.NodeVerifyImagesRequest{References: r.GetReferences()}
-	answers, err := ask(ctx, g, nodes, wherryv1.NodeClient.VerifyImages, request)
+	request := &internalv1.NodeVerifyImagesRequest{References: r.GetReferences()}
+	answers, err := ask(ctx, g, nodes, internalv1.NodeClient.VerifyImages, request)
 	if err != nil {
 		return nil, err
 	}
@@ -297,7 +298,7 @@ func (g *Images) ExportImage(r *wherryv1.ExportImageRequest, out grpc.ServerStre
 	if r.GetNode() == "" || r.GetReference() == "" {
 		return apierr.BadRequest("node and reference are required")
 	}
-	request := &wherryv1.NodeExportImageRequest{Reference: r.GetReference()}
+	request := &internalv1.NodeExportImageRequest{Reference: r.GetReference()}
 	archive, err := g.Nodes.Client(r.GetNode()).ExportImage(out.Context(), request)
 	if err != nil {
 		return err

@@ -5,7 +5,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/image/imports"
@@ -133,7 +133,7 @@ func TestRemoveImage(t *testing.T) {
 		},
 		{
 			name:    "a dry run",
-			request: &wherryv1.RemoveImageRequest{Reference: appName, DryRun: true},
+			request: &wherryv1.RemoveImageRequest{Reference: appName, ValidateOnly: true},
 			left:    []string{"id", "id"},
 			entry:   entry,
 		},

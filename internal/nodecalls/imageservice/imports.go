@@ -16,7 +16,8 @@ import (
 	"google.golang.org/grpc"
 	"k8s.io/apimachinery/pkg/api/equality"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/dispatch"
@@ -174,8 +175,8 @@ func (l *loader) imagesFor(node string) []*importedImage {
 func (l *loader) plan(ctx context.Context, images []*wherryv1.ArchivedImage) (map[string][]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 	defer cancel()
-	request := &wherryv1.MissingLayersRequest{Images: images}
-	answers, err := ask(ctx, l.Images, l.set, wherryv1.NodeClient.MissingLayers, request)
+	request := &internalv1.MissingLayersRequest{Images: images}
+	answers, err := ask(ctx, l.Images, l.set, internalv1.NodeClient.MissingLayers, request)
 	if err != nil {
 		return nil, err
 	}
@@ -252,13 +253,13 @@ func (l *loader) stageImage(ctx context.Context, node string, img *importedImage
 	}
 	out := bytestream.Writer(func(b []byte) error {
 		idle.Reset(stageIdle)
-		err := stream.Send(&wherryv1.StageImageRequest{Data: b})
+		err := stream.Send(&internalv1.StageImageRequest{Data: b})
 		if errors.Is(err, io.EOF) {
 			return errCallEnded
 		}
 		return err
 	})
-	err = stream.Send(&wherryv1.StageImageRequest{Image: img.ArchivedImage})
+	err = stream.Send(&internalv1.StageImageRequest{Image: img.ArchivedImage})
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
@@ -290,10 +291,10 @@ var errCallEnded = errors.New("the node has ended the call")
 // layers from the client.
 func (l *loader) spread(ctx context.Context, revision uint64) (*wherryv1.ImportImagesResponse, error) {
 	nodes := l.set.names
-	answers := make([]*wherryv1.FetchImportsResponse, len(nodes))
+	answers := make([]*internalv1.FetchImportsResponse, len(nodes))
 	errs := make([]error, len(nodes))
 	fetch := func(i int, staged bool) {
-		r := &wherryv1.FetchImportsRequest{Revision: revision, Staged: staged}
+		r := &internalv1.FetchImportsRequest{Revision: revision, Staged: staged}
 		for _, img := range l.imagesFor(nodes[i]) {
 			r.Names = append(r.Names, img.entry.Name)
 		}

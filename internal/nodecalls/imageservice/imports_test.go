@@ -7,7 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 	"github.com/wherry-project/wherry/internal/image/imports"
@@ -36,11 +37,11 @@ func (n *node) missing() []string {
 	return slices.DeleteFunc(all, func(digest string) bool { return n.layers[digest] != "" })
 }
 
-func (n *node) MissingLayers(context.Context, *wherryv1.MissingLayersRequest) (*wherryv1.MissingLayersResponse, error) {
-	return &wherryv1.MissingLayersResponse{Architecture: n.arch, Digests: n.missing()}, nil
+func (n *node) MissingLayers(context.Context, *internalv1.MissingLayersRequest) (*internalv1.MissingLayersResponse, error) {
+	return &internalv1.MissingLayersResponse{Architecture: n.arch, Digests: n.missing()}, nil
 }
 
-func (n *node) StageImage(stream wherryv1.Node_StageImageServer) error {
+func (n *node) StageImage(stream internalv1.Node_StageImageServer) error {
 	if _, err := stream.Recv(); err != nil {
 		return err
 	}
@@ -50,7 +51,7 @@ func (n *node) StageImage(stream wherryv1.Node_StageImageServer) error {
 	}
 	data := bytestream.NewReader(bytestream.Payloads(stream.Recv))
 	for _, digest := range wants {
-		if err := stream.Send(&wherryv1.StageImageResponse{Want: digest}); err != nil {
+		if err := stream.Send(&internalv1.StageImageResponse{Want: digest}); err != nil {
 			return err
 		}
 		layer := make([]byte, len(allLayers()[digest]))
@@ -74,14 +75,14 @@ func (n *node) addLayer(layer string) {
 	n.layers[digestOf(layer)] = layer
 }
 
-func (n *node) FetchImports(_ context.Context, r *wherryv1.FetchImportsRequest) (*wherryv1.FetchImportsResponse, error) {
+func (n *node) FetchImports(_ context.Context, r *internalv1.FetchImportsRequest) (*internalv1.FetchImportsResponse, error) {
 	switch {
 	case r.GetRevision() == 0 || !slices.Equal(r.GetNames(), []string{appName}):
 		return nil, apierr.BadRequest("the request is %v", r)
 	case len(n.missing()) > 0 && (n.isolated || r.GetStaged()):
 		return nil, apierr.Unavailable("layers are missing")
 	}
-	return &wherryv1.FetchImportsResponse{Images: []*wherryv1.NodeImage{{}}}, nil
+	return &internalv1.FetchImportsResponse{Images: []*wherryv1.NodeImage{{}}}, nil
 }
 
 // load imports the image as the command line does, and also returns the layers that it had to send.

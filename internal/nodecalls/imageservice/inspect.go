@@ -11,7 +11,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -41,7 +42,7 @@ func (g *Images) InspectImage(r *wherryv1.InspectImageRequest, out wherryv1.Imag
 	if err := checkInspection(r); err != nil {
 		return err
 	}
-	request := &wherryv1.NodeInspectImageRequest{Reference: r.GetReference(), Pull: r.GetPull(), DockerConfigs: r.GetDockerConfigs()}
+	request := &internalv1.NodeInspectImageRequest{Reference: r.GetReference(), Pull: r.GetPull(), DockerConfigs: r.GetDockerConfigs()}
 	answers, err := g.Nodes.Client(r.GetNode()).InspectImage(ctx, request, grpc.MaxCallRecvMsgSize(maxInspectSize))
 	if err != nil {
 		return err
@@ -62,7 +63,7 @@ func checkInspection(r *wherryv1.InspectImageRequest) error {
 }
 
 // relayInspection passes a node's responses on, up to the first that has an image.
-func relayInspection(node string, from wherryv1.Node_InspectImageClient, out wherryv1.Images_InspectImageServer) error {
+func relayInspection(node string, from internalv1.Node_InspectImageClient, out wherryv1.Images_InspectImageServer) error {
 	for range maxReports {
 		a, err := from.Recv()
 		if errors.Is(err, io.EOF) {

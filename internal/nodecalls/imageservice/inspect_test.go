@@ -7,12 +7,13 @@ import (
 	"strings"
 	"testing"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-func (n *node) InspectImage(_ *wherryv1.NodeInspectImageRequest, out wherryv1.Node_InspectImageServer) error {
+func (n *node) InspectImage(_ *internalv1.NodeInspectImageRequest, out internalv1.Node_InspectImageServer) error {
 	for _, r := range n.inspection {
 		if err := out.Send(r); err != nil {
 			return err
@@ -41,10 +42,10 @@ func (c *cluster) inspect(pull wherryv1.ImagePull) (got []string, err error) {
 }
 
 func TestInspectionIsNotTrusted(t *testing.T) {
-	type responses = []*wherryv1.NodeInspectImageResponse
-	image := func(id, user string) *wherryv1.NodeInspectImageResponse {
+	type responses = []*internalv1.NodeInspectImageResponse
+	image := func(id, user string) *internalv1.NodeInspectImageResponse {
 		details := &wherryv1.ImageDetails{Image: &wherryv1.NodeImage{Node: "forged", Id: id}, User: user}
-		return &wherryv1.NodeInspectImageResponse{Image: details}
+		return &internalv1.NodeInspectImageResponse{Image: details}
 	}
 	good := image(digestOf("app"), "web")
 	for _, tt := range []struct {

@@ -15,7 +15,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	metricsv1beta1 "k8s.io/metrics/pkg/apis/metrics/v1beta1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
@@ -30,7 +31,7 @@ const (
 
 // Nodes calls the nodes. dispatch.Server provides it.
 type Nodes interface {
-	Client(node string) wherryv1.NodeClient
+	Client(node string) internalv1.NodeClient
 	Connected(node string) bool
 }
 
@@ -47,21 +48,21 @@ func New(state store.Reader, nodes Nodes, log *slog.Logger) *Reader {
 }
 
 // usage returns the latest measurements, by node.
-func (s *Reader) usage(ctx context.Context, nodes []string) map[string]*wherryv1.UsageResponse {
-	out := map[string]*wherryv1.UsageResponse{}
-	call := func(ctx context.Context, c wherryv1.NodeClient) (*wherryv1.UsageResponse, error) {
-		return c.Usage(ctx, &wherryv1.UsageRequest{})
+func (s *Reader) usage(ctx context.Context, nodes []string) map[string]*internalv1.UsageResponse {
+	out := map[string]*internalv1.UsageResponse{}
+	call := func(ctx context.Context, c internalv1.NodeClient) (*internalv1.UsageResponse, error) {
+		return c.Usage(ctx, &internalv1.UsageRequest{})
 	}
-	askAll(ctx, s, nodes, call, func(node string, u *wherryv1.UsageResponse) { out[node] = u })
+	askAll(ctx, s, nodes, call, func(node string, u *internalv1.UsageResponse) { out[node] = u })
 	return out
 }
 
 // History calls visit with the answer of each node, one at a time.
 func (s *Reader) History(
-	ctx context.Context, nodes []string, r *wherryv1.GetHistoryRequest, visit func(string, *wherryv1.GetHistoryResponse),
+	ctx context.Context, nodes []string, r *wherryv1.GetUsageRequest, visit func(string, *wherryv1.GetUsageResponse),
 ) {
-	call := func(ctx context.Context, c wherryv1.NodeClient) (*wherryv1.GetHistoryResponse, error) {
-		answer, err := c.History(ctx, &wherryv1.HistoryRequest{Request: r})
+	call := func(ctx context.Context, c internalv1.NodeClient) (*wherryv1.GetUsageResponse, error) {
+		answer, err := c.History(ctx, &internalv1.HistoryRequest{Request: r})
 		return answer.GetResponse(), err
 	}
 	askAll(ctx, s, nodes, call, visit)
@@ -70,7 +71,7 @@ func (s *Reader) History(
 // askAll calls the connected nodes, and passes their answers to visit, one at a time.
 func askAll[A any](
 	ctx context.Context, s *Reader, nodes []string,
-	call func(context.Context, wherryv1.NodeClient) (A, error), visit func(node string, answer A),
+	call func(context.Context, internalv1.NodeClient) (A, error), visit func(node string, answer A),
 ) {
 	ctx, cancel := context.WithTimeout(ctx, usageTimeout)
 	defer cancel()
@@ -194,13 +195,13 @@ func (s *Reader) podMetrics(ctx context.Context, choose func(snap *store.Snapsho
 	return out, nil
 }
 
-func nodeMetrics(r *api.Record, u *wherryv1.Usage) *metricsv1beta1.NodeMetrics {
+func nodeMetrics(r *api.Record, u *internalv1.Usage) *metricsv1beta1.NodeMetrics {
 	at, window := span(u)
 	return &metricsv1beta1.NodeMetrics{ObjectMeta: meta(r), Timestamp: at, Window: window, Usage: amounts(u)}
 }
 
 // metricsOf converts a pod's usage. The timestamp is the earliest of the containers' timestamps.
-func metricsOf(r *api.Record, p *wherryv1.PodUsage) *metricsv1beta1.PodMetrics {
+func metricsOf(r *api.Record, p *internalv1.PodUsage) *metricsv1beta1.PodMetrics {
 	m := &metricsv1beta1.PodMetrics{ObjectMeta: meta(r)}
 	for _, c := range p.GetContainers() {
 		at, window := span(c.GetUsage())
@@ -218,12 +219,12 @@ func meta(r *api.Record) metav1.ObjectMeta {
 		CreationTimestamp: metav1.Time{Time: time.Now().Truncate(time.Second)}}
 }
 
-func span(u *wherryv1.Usage) (metav1.Time, metav1.Duration) {
+func span(u *internalv1.Usage) (metav1.Time, metav1.Duration) {
 	return metav1.Time{Time: time.Unix(0, u.GetTimeUnixNano()).Truncate(time.Second)},
 		metav1.Duration{Duration: time.Duration(u.GetWindowNanos()).Round(time.Millisecond)}
 }
 
-func amounts(u *wherryv1.Usage) corev1.ResourceList {
+func amounts(u *internalv1.Usage) corev1.ResourceList {
 	return corev1.ResourceList{
 		corev1.ResourceCPU:    *resource.NewScaledQuantity(int64(u.GetCpuNanoCores()), resource.Nano),
 		corev1.ResourceMemory: *resource.NewQuantity(int64(u.GetMemoryWorkingSetBytes()), resource.BinarySI),

@@ -12,7 +12,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/utils/ptr"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
@@ -46,9 +46,9 @@ func (s *Streams) Backend(ctx context.Context, resource, namespace, name, port s
 
 // DialBackend implements api.Backends.
 func (s *Streams) DialBackend(ctx context.Context, b api.Backend) (net.Conn, error) {
-	open := &wherryv1.DialStart{Address: b.Address}
+	open := &internalv1.DialStart{Address: b.Address}
 	if b.Noded {
-		open = &wherryv1.DialStart{Noded: true}
+		open = &internalv1.DialStart{Noded: true}
 	}
 	return s.dial(ctx, b.Node, b.Namespace, open)
 }

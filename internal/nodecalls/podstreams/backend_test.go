@@ -16,7 +16,8 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -167,7 +168,7 @@ func TestConnectWithSomeVerbs(t *testing.T) {
 	}
 	state, put := newStore(t)
 	put(web)
-	nodes := nodeThatServes(t, func(s wherryv1.Node_DialServer) error { return carry(s, backend.Listener.Addr().String()) })
+	nodes := nodeThatServes(t, func(s internalv1.Node_DialServer) error { return carry(s, backend.Listener.Addr().String()) })
 	pods := &podstreams.Pods{
 		Streams:  &podstreams.Streams{Store: state, Nodes: nodes},
 		Identify: func(context.Context) (api.User, error) { return api.User{Name: "joe"}, nil },
@@ -224,7 +225,7 @@ func TestConnectWithSomeVerbs(t *testing.T) {
 }
 
 // carry copies between a stream and a new connection to an address.
-func carry(stream wherryv1.Node_DialServer, address string) error {
+func carry(stream internalv1.Node_DialServer, address string) error {
 	conn, err := net.Dial("tcp", address)
 	if err != nil {
 		return err
@@ -234,6 +235,6 @@ func carry(stream wherryv1.Node_DialServer, address string) error {
 		defer conn.Close()
 		_, _ = io.Copy(conn, bytestream.NewReader(bytestream.Payloads(stream.Recv))) // the client checks the answers
 	}()
-	_, err = io.Copy(bytestream.Writer(func(b []byte) error { return stream.Send(&wherryv1.DialResponse{Data: b}) }), conn)
+	_, err = io.Copy(bytestream.Writer(func(b []byte) error { return stream.Send(&internalv1.DialResponse{Data: b}) }), conn)
 	return err
 }

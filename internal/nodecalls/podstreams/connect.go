@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
 )
 
@@ -18,13 +18,13 @@ const linger = 10 * time.Second
 
 // dial opens a connection from within a pod, from a node, or to the node's noded. The connection outlives
 // ctx, and counts against the share of namespace.
-func (s *Streams) dial(ctx context.Context, node, namespace string, start *wherryv1.DialStart) (net.Conn, error) {
+func (s *Streams) dial(ctx context.Context, node, namespace string, start *internalv1.DialStart) (net.Conn, error) {
 	call, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, cancel)
 	defer stop()
 	stream, err := s.Nodes.ClientFor(node, namespace).Dial(call)
 	if err == nil {
-		err = ignoreEnd(stream.Send(&wherryv1.DialRequest{Start: start}))
+		err = ignoreEnd(stream.Send(&internalv1.DialRequest{Start: start}))
 	}
 	if err == nil {
 		_, err = stream.Recv() // empty if the connection is established
@@ -39,7 +39,7 @@ func (s *Streams) dial(ctx context.Context, node, namespace string, start *wherr
 		received: make(chan []byte),
 		closed:   make(chan struct{}),
 	}
-	send := func(b []byte) error { return c.send(&wherryv1.DialRequest{Data: b}) }
+	send := func(b []byte) error { return c.send(&internalv1.DialRequest{Data: b}) }
 	c.Conn = bytestream.NewConn(node+"/"+cmp.Or(start.GetAddress(), "noded"), c.next, send, c.hangUp)
 	go c.receive() // ends with the call, at the latest a linger after Close
 	return c, nil
@@ -56,7 +56,7 @@ func ignoreEnd(err error) error {
 // conn is a connection that a node has opened.
 type conn struct {
 	*bytestream.Conn
-	stream wherryv1.Node_DialClient
+	stream internalv1.Node_DialClient
 	cancel context.CancelFunc
 	closed chan struct{} // closed by Close
 
@@ -107,7 +107,7 @@ func (c *conn) next() ([]byte, error) {
 	}
 }
 
-func (c *conn) send(m *wherryv1.DialRequest) error {
+func (c *conn) send(m *internalv1.DialRequest) error {
 	c.sending.Lock()
 	defer c.sending.Unlock()
 	select {
@@ -119,7 +119,7 @@ func (c *conn) send(m *wherryv1.DialRequest) error {
 }
 
 // CloseWrite signals that no more data follow.
-func (c *conn) CloseWrite() error { return c.send(&wherryv1.DialRequest{End: true}) }
+func (c *conn) CloseWrite() error { return c.send(&internalv1.DialRequest{End: true}) }
 
 // hangUp ends the call. As with TCP, the data of completed writes are still delivered; canceling the call
 // would discard them.

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
@@ -19,37 +19,37 @@ import (
 )
 
 // oneNode is a cluster in which every name leads to the same node.
-type oneNode struct{ client wherryv1.NodeClient }
+type oneNode struct{ client internalv1.NodeClient }
 
-func (n oneNode) ClientFor(_, _ string) wherryv1.NodeClient { return n.client }
-func (oneNode) CheckNotLost(context.Context, string) error  { return nil }
-func (oneNode) Prepare(string)                              {}
-func (oneNode) Connected(string) bool                       { return true }
-func (oneNode) Nodes() []string                             { return []string{"n1"} }
+func (n oneNode) ClientFor(_, _ string) internalv1.NodeClient { return n.client }
+func (oneNode) CheckNotLost(context.Context, string) error    { return nil }
+func (oneNode) Prepare(string)                                {}
+func (oneNode) Connected(string) bool                         { return true }
+func (oneNode) Nodes() []string                               { return []string{"n1"} }
 
 // fakeNode serves Dial with a function, after it has reported that the connection is established.
 type fakeNode struct {
-	wherryv1.UnimplementedNodeServer
-	serve func(wherryv1.Node_DialServer) error
+	internalv1.UnimplementedNodeServer
+	serve func(internalv1.Node_DialServer) error
 }
 
-func (n fakeNode) Dial(stream wherryv1.Node_DialServer) error {
+func (n fakeNode) Dial(stream internalv1.Node_DialServer) error {
 	if _, err := stream.Recv(); err != nil {
 		return err
 	}
-	if err := stream.Send(&wherryv1.DialResponse{}); err != nil {
+	if err := stream.Send(&internalv1.DialResponse{}); err != nil {
 		return err
 	}
 	return n.serve(stream)
 }
 
-func nodeThatServes(t *testing.T, serve func(wherryv1.Node_DialServer) error) oneNode {
-	conn := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterNodeServer(s, fakeNode{serve: serve}) })
-	return oneNode{wherryv1.NewNodeClient(conn)}
+func nodeThatServes(t *testing.T, serve func(internalv1.Node_DialServer) error) oneNode {
+	conn := testkit.GRPC(t, func(s *grpc.Server) { internalv1.RegisterNodeServer(s, fakeNode{serve: serve}) })
+	return oneNode{internalv1.NewNodeClient(conn)}
 }
 
 // dial returns a connection whose context has ended already, which must not affect it.
-func dial(t *testing.T, serve func(wherryv1.Node_DialServer) error) net.Conn {
+func dial(t *testing.T, serve func(internalv1.Node_DialServer) error) net.Conn {
 	t.Helper()
 	testkit.Leaks(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -65,7 +65,7 @@ func dial(t *testing.T, serve func(wherryv1.Node_DialServer) error) net.Conn {
 func TestCloseDeliversWhatWasWritten(t *testing.T) {
 	closed := make(chan struct{})
 	received := make(chan string, 1)
-	conn := dial(t, func(stream wherryv1.Node_DialServer) error {
+	conn := dial(t, func(stream internalv1.Node_DialServer) error {
 		<-closed
 		data, err := io.ReadAll(bytestream.NewReader(bytestream.Payloads(stream.Recv)))
 		received <- fmt.Sprintf("%s, %v", data, err)
@@ -84,7 +84,7 @@ func TestCloseDeliversWhatWasWritten(t *testing.T) {
 
 func TestCloseEndsPendingReadsAndWrites(t *testing.T) {
 	began := make(chan struct{})
-	conn := dial(t, func(stream wherryv1.Node_DialServer) error {
+	conn := dial(t, func(stream internalv1.Node_DialServer) error {
 		_, err := stream.Recv()
 		close(began)
 		<-stream.Context().Done()
@@ -111,7 +111,7 @@ func TestCloseEndsPendingReadsAndWrites(t *testing.T) {
 }
 
 func TestBrokenConnectionIsNoEndOfData(t *testing.T) {
-	conn := dial(t, func(wherryv1.Node_DialServer) error { return apierr.Unavailable("connection reset") })
+	conn := dial(t, func(internalv1.Node_DialServer) error { return apierr.Unavailable("connection reset") })
 	defer conn.Close()
 	if _, err := io.ReadAll(conn); !errors.Is(err, apierr.ErrUnavailable) {
 		t.Errorf("got %v, want Unavailable", err)

@@ -11,10 +11,12 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
@@ -47,7 +49,7 @@ func (p *Pods) ListEndedPods(r *wherryv1.ListEndedPodsRequest, out grpc.ServerSt
 	if err != nil {
 		return err
 	}
-	request := &wherryv1.NodeListEndedPodsRequest{NamespaceUid: uid, Request: r}
+	request := &internalv1.NodeListEndedPodsRequest{NamespaceUid: uid, Request: r}
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelAsks)
 	var sending sync.Mutex
@@ -76,7 +78,7 @@ func (s *Streams) namespaceUID(ctx context.Context, name string) (*store.Snapsho
 }
 
 // endedPodsOn asks one node. A failure becomes part of the answer.
-func (s *Streams) endedPodsOn(ctx context.Context, node string, r *wherryv1.NodeListEndedPodsRequest) *wherryv1.ListEndedPodsResponse {
+func (s *Streams) endedPodsOn(ctx context.Context, node string, r *internalv1.NodeListEndedPodsRequest) *wherryv1.ListEndedPodsResponse {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	answer, err := s.Nodes.ClientFor(node, r.GetRequest().GetNamespace()).ListEndedPods(ctx, r)
@@ -110,7 +112,7 @@ func bounded(pod *wherryv1.EndedPod) *wherryv1.EndedPod {
 	out := &wherryv1.EndedPod{
 		Name:             pod.GetName(),
 		Uid:              pod.GetUid(),
-		EndTime:          min(max(pod.GetEndTime(), 0), time.Now().Unix()),
+		EndTime:          &timestamppb.Timestamp{Seconds: min(max(pod.GetEndTime().GetSeconds(), 0), time.Now().Unix())},
 		Reason:           fmt.Sprintf("%.40s", pod.GetReason()),
 		DefaultContainer: pod.GetDefaultContainer(),
 	}
@@ -151,7 +153,7 @@ func (p *Pods) EndedLogs(r *wherryv1.EndedLogsRequest, out grpc.ServerStreamingS
 		return err
 	}
 	node := p.Streams.Nodes.ClientFor(r.GetNode(), want.GetNamespace())
-	stream, err := node.EndedLogs(ctx, &wherryv1.NodeEndedLogsRequest{NamespaceUid: uid, PodUid: r.GetPodUid(), Request: want})
+	stream, err := node.EndedLogs(ctx, &internalv1.NodeEndedLogsRequest{NamespaceUid: uid, PodUid: r.GetPodUid(), Request: want})
 	if err != nil {
 		return err
 	}

@@ -11,10 +11,12 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds/core"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -29,20 +31,21 @@ type keepingNodes struct {
 	oneNode // serves the streams
 }
 
-func (n keepingNodes) ClientFor(node, _ string) wherryv1.NodeClient {
+func (n keepingNodes) ClientFor(node, _ string) internalv1.NodeClient {
 	return keepingNode{n.client, node}
 }
 
 type keepingNode struct {
-	wherryv1.NodeClient
+	internalv1.NodeClient
 	name string
 }
 
 func (n keepingNode) ListEndedPods(
-	_ context.Context, r *wherryv1.NodeListEndedPodsRequest, _ ...grpc.CallOption,
-) (*wherryv1.NodeListEndedPodsResponse, error) {
+	_ context.Context, r *internalv1.NodeListEndedPodsRequest, _ ...grpc.CallOption,
+) (*internalv1.NodeListEndedPodsResponse, error) {
 	pod := func(name, reason string, end int64) *wherryv1.EndedPod {
-		return &wherryv1.EndedPod{Name: name, Uid: "u", DefaultContainer: "app", Reason: reason, EndTime: end}
+		return &wherryv1.EndedPod{Name: name, Uid: "u", DefaultContainer: "app", Reason: reason,
+			EndTime: &timestamppb.Timestamp{Seconds: end}}
 	}
 	switch n.name {
 	case "old":
@@ -53,18 +56,18 @@ func (n keepingNode) ListEndedPods(
 		pods := slices.Repeat([]*wherryv1.EndedPod{pod("fake", strings.Repeat("ä", 1000), math.MaxInt64)}, 1000)
 		pods[0] = pod("\x1b[2J", "", 0)
 		pods[1] = pod("--server=elsewhere", "", 0)
-		return &wherryv1.NodeListEndedPodsResponse{Pods: pods}, nil
+		return &internalv1.NodeListEndedPodsResponse{Pods: pods}, nil
 	}
-	return &wherryv1.NodeListEndedPodsResponse{Pods: []*wherryv1.EndedPod{pod("web", r.GetNamespaceUid(), 1)}}, nil
+	return &internalv1.NodeListEndedPodsResponse{Pods: []*wherryv1.EndedPod{pod("web", r.GetNamespaceUid(), 1)}}, nil
 }
 
 // echoNode serves a log that has the request.
 type echoNode struct {
-	wherryv1.UnimplementedNodeServer
+	internalv1.UnimplementedNodeServer
 }
 
-func (echoNode) EndedLogs(r *wherryv1.NodeEndedLogsRequest, out wherryv1.Node_EndedLogsServer) error {
-	return out.Send(&wherryv1.NodeEndedLogsResponse{Data: fmt.Append(nil, r.GetNamespaceUid(), " ", r.GetRequest().GetPod())})
+func (echoNode) EndedLogs(r *internalv1.NodeEndedLogsRequest, out internalv1.Node_EndedLogsServer) error {
+	return out.Send(&internalv1.NodeEndedLogsResponse{Data: fmt.Append(nil, r.GetNamespaceUid(), " ", r.GetRequest().GetPod())})
 }
 
 // endedClient returns the client of a user who may get the logs of the pods that have these names.
@@ -85,9 +88,9 @@ func endedClient(t *testing.T, names ...string) wherryv1.PodsClient {
 	for _, name := range []string{"good", "old", "lost", "liar"} {
 		put(nodes, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, UID: "u"}})
 	}
-	node := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterNodeServer(s, echoNode{}) })
+	node := testkit.GRPC(t, func(s *grpc.Server) { internalv1.RegisterNodeServer(s, echoNode{}) })
 	pods := &podstreams.Pods{
-		Streams:  &podstreams.Streams{Store: s, Nodes: keepingNodes{oneNode{wherryv1.NewNodeClient(node)}}},
+		Streams:  &podstreams.Streams{Store: s, Nodes: keepingNodes{oneNode{internalv1.NewNodeClient(node)}}},
 		Identify: func(context.Context) (api.User, error) { return api.User{Name: "joe"}, nil },
 		Authorize: func(_ api.User, a api.Target, verb string) error {
 			if verb == "get" && a.Resource == "pods" && a.Subresource == "log" && a.Namespace == "demo" && slices.Contains(names, a.Name) {
@@ -105,7 +108,7 @@ func TestAnswersAboutEndedPodsAreChecked(t *testing.T) {
 		t.Fatalf("%d pods, %v; want %d", len(found.Pods), err, endedpods.MaxPerNode+1)
 	}
 	for _, p := range found.Pods[:endedpods.MaxPerNode] {
-		if p.Node != "liar" || p.GetName() != "fake" || len(p.GetReason()) > 100 || p.GetEndTime() > time.Now().Unix() {
+		if p.Node != "liar" || p.GetName() != "fake" || len(p.GetReason()) > 100 || p.GetEndTime().GetSeconds() > time.Now().Unix() {
 			t.Fatalf("node %s has passed %v", p.Node, p.EndedPod)
 		}
 	}

@@ -7,7 +7,8 @@ import (
 	"io"
 	"sync"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -43,7 +44,7 @@ func (s *Streams) Exec(ctx context.Context, _ api.User, r api.ExecRequest) (int,
 		Stderr:    r.Stderr != nil,
 		Tty:       r.TTY,
 	}}
-	first := &wherryv1.NodeExecRequest{PodUid: string(p.UID), Request: &wherryv1.ExecRequest{Request: start}}
+	first := &internalv1.NodeExecRequest{PodUid: string(p.UID), Request: &wherryv1.ExecRequest{Request: start}}
 	if err := ignoreEnd(stream.Send(first)); err != nil {
 		return 0, err
 	}
@@ -60,13 +61,13 @@ func (s *Streams) Exec(ctx context.Context, _ api.User, r api.ExecRequest) (int,
 // execInput sends a command's input. After an error the call has ended, and collect reports why.
 type execInput struct {
 	mu     sync.Mutex
-	stream wherryv1.Node_ExecClient
+	stream internalv1.Node_ExecClient
 }
 
 func (e *execInput) send(m *wherryv1.ExecRequest) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.stream.Send(&wherryv1.NodeExecRequest{Request: m})
+	return e.stream.Send(&internalv1.NodeExecRequest{Request: m})
 }
 
 // feed sends standard input until it ends or fails.
@@ -88,7 +89,7 @@ func (e *execInput) resize(ctx context.Context, sizes <-chan api.TerminalSize) {
 			if !ok {
 				return
 			}
-			m := &wherryv1.TerminalSize{Width: uint32(size.Width), Height: uint32(size.Height)}
+			m := &wherryv1.TerminalSize{Width: int32(size.Width), Height: int32(size.Height)}
 			if e.send(&wherryv1.ExecRequest{Request: &wherryv1.ExecRequest_Resize{Resize: m}}) != nil {
 				return
 			}
@@ -97,7 +98,7 @@ func (e *execInput) resize(ctx context.Context, sizes <-chan api.TerminalSize) {
 }
 
 // collect writes the output to the request's streams until the exit code arrives.
-func collect(stream wherryv1.Node_ExecClient, r api.ExecRequest) (int, error) {
+func collect(stream internalv1.Node_ExecClient, r api.ExecRequest) (int, error) {
 	for {
 		m, err := stream.Recv()
 		if errors.Is(err, io.EOF) {

@@ -4,15 +4,15 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
 	"net"
-	"time"
 
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
@@ -87,14 +87,16 @@ func (p *Pods) Logs(r *wherryv1.LogsRequest, out grpc.ServerStreamingServer[wher
 func logOptions(r *wherryv1.LogsRequest) (*corev1.PodLogOptions, error) {
 	o := &corev1.PodLogOptions{
 		Container: r.GetContainer(), Follow: r.GetFollow(), Previous: r.GetPrevious(), Timestamps: r.GetTimestamps(),
-		SinceSeconds: r.SinceSeconds, TailLines: r.TailLines, LimitBytes: r.LimitBytes,
+		TailLines: r.TailLines, LimitBytes: r.LimitBytes,
 	}
-	if text := r.GetSinceTime(); text != "" {
-		t, err := time.Parse(time.RFC3339, text)
-		if err != nil {
-			return nil, apierr.BadRequest("since_time: %w", err)
+	if age := r.GetMaxAge(); age != nil {
+		o.SinceSeconds = new(age.GetSeconds())
+	}
+	if start := r.GetStartTime(); start != nil {
+		if err := start.CheckValid(); err != nil {
+			return nil, apierr.BadField("start_time", "%w", err)
 		}
-		o.SinceTime = &metav1.Time{Time: t}
+		o.SinceTime = &metav1.Time{Time: start.AsTime()}
 	}
 	return o, nil
 }
@@ -199,7 +201,7 @@ func forwardInput(ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.
 			if !start.GetTty() {
 				continue
 			}
-			size := api.TerminalSize{Width: uint16(min(r.Resize.GetWidth(), 65535)), Height: uint16(min(r.Resize.GetHeight(), 65535))}
+			size := api.TerminalSize{Width: terminalLength(r.Resize.GetWidth()), Height: terminalLength(r.Resize.GetHeight())}
 			select {
 			case sizes <- size:
 			case <-ctx.Done():
@@ -220,7 +222,7 @@ func (p *Pods) PortForward(stream grpc.BidiStreamingServer[wherryv1.PortForwardR
 	}
 	ctx := stream.Context()
 	u, err := p.connects(ctx, start.GetNamespace(), start.GetPod(), "portforward",
-		&corev1.PodPortForwardOptions{Ports: []int32{int32(start.GetPort())}})
+		&corev1.PodPortForwardOptions{Ports: []int32{start.GetPort()}})
 	if err != nil {
 		return err
 	}
@@ -251,3 +253,5 @@ func copyToConn(conn net.Conn, next func() ([]byte, error)) {
 		}
 	}
 }
+
+func terminalLength(n int32) uint16 { return uint16(min(max(n, 0), math.MaxUint16)) }

@@ -8,10 +8,11 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/kinds/core"
 	"github.com/wherry-project/wherry/internal/base/apierr"
@@ -97,7 +98,7 @@ func start(pod string, command ...string) *wherryv1.ExecRequest {
 		Command: command}}}
 }
 
-func port(pod string, n uint32) *wherryv1.PortForwardRequest {
+func port(pod string, n int32) *wherryv1.PortForwardRequest {
 	return &wherryv1.PortForwardRequest{Request: &wherryv1.PortForwardRequest_Start{Start: &wherryv1.PortForwardStart{Namespace: "default",
 		Pod: pod, Port: n}}}
 }
@@ -115,7 +116,8 @@ func TestPodsAreRefused(t *testing.T) {
 		{"logs of another container of a pod without node",
 			logs(t, c, &wherryv1.LogsRequest{Namespace: "default", Pod: "waiting", Container: "x"}), apierr.ErrBadRequest},
 		{"exec in a pod without node", exec(t, c, start("waiting", "ls")), apierr.ErrBadRequest},
-		{"logs since a time that is none", logs(t, c, &wherryv1.LogsRequest{Namespace: "default", Pod: "placed", SinceTime: "noon"}),
+		{"logs since a time that is none", logs(t, c, &wherryv1.LogsRequest{Namespace: "default", Pod: "placed",
+			StartTime: &timestamppb.Timestamp{Nanos: -1}}),
 			apierr.ErrBadRequest},
 		{"logs of another container", logs(t, c, &wherryv1.LogsRequest{Namespace: "default", Pod: "placed", Container: "x"}),
 			apierr.ErrBadRequest},

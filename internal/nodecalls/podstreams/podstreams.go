@@ -10,15 +10,17 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -26,7 +28,7 @@ var _ api.PodStreams = (*Streams)(nil)
 
 // Nodes calls the nodes. dispatch.Server provides it.
 type Nodes interface {
-	ClientFor(node, namespace string) wherryv1.NodeClient
+	ClientFor(node, namespace string) internalv1.NodeClient
 	Prepare(node string)
 	CheckNotLost(ctx context.Context, node string) error
 	Connected(node string) bool
@@ -132,15 +134,18 @@ func (s *Streams) Logs(ctx context.Context, _ api.User, namespace, pod string, o
 		return nil, err
 	}
 	r := &wherryv1.LogsRequest{
-		Namespace: namespace, Pod: pod, Container: name, Follow: o.Follow, Previous: o.Previous, SinceSeconds: o.SinceSeconds,
+		Namespace: namespace, Pod: pod, Container: name, Follow: o.Follow, Previous: o.Previous,
 		Timestamps: o.Timestamps, TailLines: o.TailLines, LimitBytes: o.LimitBytes,
 	}
+	if o.SinceSeconds != nil {
+		r.MaxAge = &durationpb.Duration{Seconds: *o.SinceSeconds}
+	}
 	if o.SinceTime != nil {
-		r.SinceTime = o.SinceTime.UTC().Format(time.RFC3339)
+		r.StartTime = prototime.Stamp(o.SinceTime.Time)
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	node := s.Nodes.ClientFor(p.Spec.NodeName, namespace)
-	stream, err := node.Logs(ctx, &wherryv1.NodeLogsRequest{PodUid: string(p.UID), Request: r})
+	stream, err := node.Logs(ctx, &internalv1.NodeLogsRequest{PodUid: string(p.UID), Request: r})
 	if err != nil {
 		cancel()
 		return nil, err
@@ -215,5 +220,5 @@ func (s *Streams) Dial(ctx context.Context, _ api.User, namespace, pod string, p
 		return nil, err
 	}
 	addr := net.JoinHostPort("127.0.0.1", strconv.Itoa(int(port)))
-	return s.dial(ctx, p.Spec.NodeName, namespace, &wherryv1.DialStart{PodUid: string(p.UID), Address: addr})
+	return s.dial(ctx, p.Spec.NodeName, namespace, &internalv1.DialStart{PodUid: string(p.UID), Address: addr})
 }

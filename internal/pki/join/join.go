@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/dialerr"
 	"github.com/wherry-project/wherry/internal/base/level"
@@ -49,9 +49,11 @@ func Addresses(list string) ([]string, error) {
 
 // Send sends the request to the first address that responds. If that member rejects the request,
 // Send does not try the other addresses, because they would reject it too.
-func Send(ctx context.Context, addresses []string, token pki.Token, r *wherryv1.JoinRequest) (answer *wherryv1.JoinResponse, err error) {
+func Send(
+	ctx context.Context, addresses []string, token pki.Token, r *internalv1.JoinRequest,
+) (answer *internalv1.JoinResponse, err error) {
 	r.Level = uint32(level.Newest)
-	err = first(ctx, addresses, token, func(ctx context.Context, cluster wherryv1.ClusterClient) (err error) {
+	err = first(ctx, addresses, token, func(ctx context.Context, cluster internalv1.MembershipClient) (err error) {
 		answer, err = cluster.Join(ctx, r)
 		return err
 	})
@@ -60,11 +62,11 @@ func Send(ctx context.Context, addresses []string, token pki.Token, r *wherryv1.
 
 // Check asks whether the cluster would admit a machine, like Send. It sets the token and the level in r.
 func Check(
-	ctx context.Context, addresses []string, token pki.Token, r *wherryv1.CheckJoinRequest,
-) (answer *wherryv1.CheckJoinResponse, err error) {
+	ctx context.Context, addresses []string, token pki.Token, r *internalv1.CheckJoinRequest,
+) (answer *internalv1.CheckJoinResponse, err error) {
 	r.Token = token.Presented()
 	r.Level = uint32(level.Newest)
-	err = first(ctx, addresses, token, func(ctx context.Context, cluster wherryv1.ClusterClient) (err error) {
+	err = first(ctx, addresses, token, func(ctx context.Context, cluster internalv1.MembershipClient) (err error) {
 		answer, err = cluster.CheckJoin(ctx, r)
 		return err
 	})
@@ -85,7 +87,7 @@ func Source(ctx context.Context, addresses []string) (netip.Addr, error) {
 }
 
 // call is a request to a member.
-type call func(context.Context, wherryv1.ClusterClient) error
+type call func(context.Context, internalv1.MembershipClient) error
 
 // first makes a call at the first address that responds.
 func first(ctx context.Context, addresses []string, token pki.Token, c call) error {
@@ -118,13 +120,13 @@ func send(ctx context.Context, address string, token pki.Token, c call) error {
 	defer conn.Close()
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	return explain(request(ctx, wherryv1.NewClusterClient(conn), c))
+	return explain(request(ctx, internalv1.NewMembershipClient(conn), c))
 }
 
 // request makes a call, and repeats it while the cluster elects a leader, as it
 // may do after another member was added. A repeated join has the same key, so the
 // cluster gives it the same identity.
-func request(ctx context.Context, cluster wherryv1.ClusterClient, c call) error {
+func request(ctx context.Context, cluster internalv1.MembershipClient, c call) error {
 	for {
 		err := c(ctx, cluster)
 		if !leaderless(err) || !wake.Sleep(ctx, retryAfter) {

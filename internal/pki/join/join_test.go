@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/dialerr"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -27,7 +27,7 @@ func TestJoinMistakes(t *testing.T) {
 		{"unknown host name", "c1..lan:7443", `cannot resolve the host name "c1..lan"`}, // invalid, so no DNS query is sent
 		{"controld does not run", testkit.Refusing(t), "is controld running there?"},
 	} {
-		_, err := Send(t.Context(), []string{tt.address}, pki.Token{}, &wherryv1.JoinRequest{})
+		_, err := Send(t.Context(), []string{tt.address}, pki.Token{}, &internalv1.JoinRequest{})
 		if err == nil || !strings.Contains(err.Error(), tt.want) || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%s: the error is %v, want one line with %q", tt.name, err, tt.want)
 		}
@@ -36,17 +36,17 @@ func TestJoinMistakes(t *testing.T) {
 
 // electing is a cluster that answers the first requests with errors.
 type electing struct {
-	wherryv1.ClusterClient
+	internalv1.MembershipClient
 	errs  []error
 	asked int
 }
 
-func (e *electing) Join(context.Context, *wherryv1.JoinRequest, ...grpc.CallOption) (*wherryv1.JoinResponse, error) {
+func (e *electing) Join(context.Context, *internalv1.JoinRequest, ...grpc.CallOption) (*internalv1.JoinResponse, error) {
 	e.asked++
 	if e.asked <= len(e.errs) {
 		return nil, e.errs[e.asked-1]
 	}
-	return &wherryv1.JoinResponse{MemberId: "c2"}, nil
+	return &internalv1.JoinResponse{MemberId: "c2"}, nil
 }
 
 // TestJoinDuringElection checks that a request is repeated while the cluster has no
@@ -68,8 +68,8 @@ func TestJoinDuringElection(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), answerTimeout-retryAfter/2)
 				defer cancel()
 				cluster := &electing{errs: tt.errs}
-				var answer *wherryv1.JoinResponse
-				err := request(ctx, cluster, func(ctx context.Context, c wherryv1.ClusterClient) (err error) {
+				var answer *internalv1.JoinResponse
+				err := request(ctx, cluster, func(ctx context.Context, c internalv1.MembershipClient) (err error) {
 					answer, err = c.Join(ctx, nil)
 					return err
 				})
@@ -118,7 +118,7 @@ func TestOtherHTTPServer(t *testing.T) {
 			}
 			defer conn.Close()
 
-			_, err = wherryv1.NewClusterClient(conn).Join(t.Context(), &wherryv1.JoinRequest{})
+			_, err = internalv1.NewMembershipClient(conn).Join(t.Context(), &internalv1.JoinRequest{})
 
 			if got := errors.Is(err, errNotGRPC); err == nil || got != tt.want {
 				t.Errorf("Join returned %v; is errNotGRPC: %v, want %v", err, got, tt.want)

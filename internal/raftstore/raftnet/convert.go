@@ -6,33 +6,33 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 )
 
 // Conversions between the library's requests and the messages on the wire.
 
-func headerOut(h raft.RPCHeader) *wherryv1.RaftHeader {
-	return &wherryv1.RaftHeader{Protocol: uint32(h.ProtocolVersion), Id: string(h.ID), Address: string(h.Addr)}
+func headerOut(h raft.RPCHeader) *internalv1.RaftHeader {
+	return &internalv1.RaftHeader{Protocol: uint32(h.ProtocolVersion), Id: string(h.ID), Address: string(h.Addr)}
 }
 
 // recipient identifies the member that a request is addressed to.
 type recipient struct{ member, cluster string }
 
-func (t recipient) headerOut(h raft.RPCHeader) *wherryv1.RaftHeader {
+func (t recipient) headerOut(h raft.RPCHeader) *internalv1.RaftHeader {
 	m := headerOut(h)
 	m.To = t.member
 	m.Cluster = t.cluster
 	return m
 }
 
-func headerIn(h *wherryv1.RaftHeader) raft.RPCHeader {
+func headerIn(h *internalv1.RaftHeader) raft.RPCHeader {
 	return raft.RPCHeader{ProtocolVersion: raft.ProtocolVersion(h.GetProtocol()), ID: []byte(h.GetId()), Addr: []byte(h.GetAddress())}
 }
 
 // candidate returns the candidate's address as the library stores it with a vote, with the member's
 // id before it. With the address alone, a member that takes over an address would inherit the votes
 // for the address's previous owner in the same term.
-func candidate(h *wherryv1.RaftHeader) []byte { return []byte(h.GetId() + "@" + h.GetAddress()) }
+func candidate(h *internalv1.RaftHeader) []byte { return []byte(h.GetId() + "@" + h.GetAddress()) }
 
 // messageBytes is the size above which an append request is split into several messages. A single
 // entry stays well below gRPC's limit of 4 MiB.
@@ -40,24 +40,24 @@ const messageBytes = 1 << 20
 
 // appendOut splits a request into messages. It caps the commit index at the request's own last
 // entry: a successful answer proves that the two logs match only up to that entry.
-func appendOut(to recipient, r *raft.AppendEntriesRequest) []*wherryv1.AppendRequest {
-	first := &wherryv1.AppendRequest{
+func appendOut(to recipient, r *raft.AppendEntriesRequest) []*internalv1.AppendRequest {
+	first := &internalv1.AppendRequest{
 		Header: to.headerOut(r.RPCHeader), Term: r.Term,
 		PrevIndex: r.PrevLogEntry, PrevTerm: r.PrevLogTerm,
 		CommitIndex: min(r.LeaderCommitIndex, r.PrevLogEntry+uint64(len(r.Entries))),
 	}
-	out := []*wherryv1.AppendRequest{first}
+	out := []*internalv1.AppendRequest{first}
 	last := first
 	size := 0
 	for _, l := range r.Entries {
-		e := &wherryv1.RaftEntry{Index: l.Index, Term: l.Term, Type: uint32(l.Type), Data: l.Data}
+		e := &internalv1.RaftEntry{Index: l.Index, Term: l.Term, Type: uint32(l.Type), Data: l.Data}
 		if !l.AppendedAt.IsZero() {
 			e.AppendedAt = l.AppendedAt.UnixNano()
 		}
 		n := proto.Size(e)
 		if size > 0 && size+n > messageBytes {
 			last.More = true
-			last = &wherryv1.AppendRequest{}
+			last = &internalv1.AppendRequest{}
 			size = 0
 			out = append(out, last)
 		}
@@ -67,7 +67,7 @@ func appendOut(to recipient, r *raft.AppendEntriesRequest) []*wherryv1.AppendReq
 	return out
 }
 
-func appendIn(m *wherryv1.AppendRequest) *raft.AppendEntriesRequest {
+func appendIn(m *internalv1.AppendRequest) *raft.AppendEntriesRequest {
 	r := &raft.AppendEntriesRequest{
 		RPCHeader: headerIn(m.GetHeader()), Term: m.GetTerm(),
 		PrevLogEntry: m.GetPrevIndex(), PrevLogTerm: m.GetPrevTerm(),
@@ -77,7 +77,7 @@ func appendIn(m *wherryv1.AppendRequest) *raft.AppendEntriesRequest {
 	return r
 }
 
-func entriesIn(to []*raft.Log, m *wherryv1.AppendRequest) []*raft.Log {
+func entriesIn(to []*raft.Log, m *internalv1.AppendRequest) []*raft.Log {
 	for _, e := range m.GetEntries() {
 		l := &raft.Log{Index: e.GetIndex(), Term: e.GetTerm(), Type: raft.LogType(e.GetType()), Data: e.GetData()}
 		if e.GetAppendedAt() != 0 {
@@ -95,29 +95,29 @@ func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 	return r.Term != 0 && noPosition && noContent
 }
 
-func appendResponseOut(r *raft.AppendEntriesResponse) *wherryv1.AppendResponse {
-	return &wherryv1.AppendResponse{
+func appendResponseOut(r *raft.AppendEntriesResponse) *internalv1.AppendResponse {
+	return &internalv1.AppendResponse{
 		Header: headerOut(r.RPCHeader), Term: r.Term, LastIndex: r.LastLog,
 		Success: r.Success, NoRetryBackoff: r.NoRetryBackoff,
 	}
 }
 
-func appendResponseIn(m *wherryv1.AppendResponse, r *raft.AppendEntriesResponse) {
+func appendResponseIn(m *internalv1.AppendResponse, r *raft.AppendEntriesResponse) {
 	*r = raft.AppendEntriesResponse{
 		RPCHeader: headerIn(m.GetHeader()), Term: m.GetTerm(), LastLog: m.GetLastIndex(),
 		Success: m.GetSuccess(), NoRetryBackoff: m.GetNoRetryBackoff(),
 	}
 }
 
-func snapshotOut(to recipient, r *raft.InstallSnapshotRequest) *wherryv1.SnapshotHeader {
-	return &wherryv1.SnapshotHeader{
+func snapshotOut(to recipient, r *raft.InstallSnapshotRequest) *internalv1.SnapshotHeader {
+	return &internalv1.SnapshotHeader{
 		Header: to.headerOut(r.RPCHeader), Version: uint32(r.SnapshotVersion), Term: r.Term,
 		LastIndex: r.LastLogIndex, LastTerm: r.LastLogTerm,
 		Configuration: r.Configuration, ConfigurationIndex: r.ConfigurationIndex, Size: r.Size,
 	}
 }
 
-func snapshotIn(m *wherryv1.SnapshotHeader) *raft.InstallSnapshotRequest {
+func snapshotIn(m *internalv1.SnapshotHeader) *raft.InstallSnapshotRequest {
 	return &raft.InstallSnapshotRequest{
 		RPCHeader: headerIn(m.GetHeader()), SnapshotVersion: raft.SnapshotVersion(m.GetVersion()),
 		Term: m.GetTerm(), Leader: []byte(m.GetHeader().GetAddress()),

@@ -1,4 +1,4 @@
-// Package raftnet connects the members of a Raft cluster: the gRPC service wherry.v1.Raft, its
+// Package raftnet connects the members of a Raft cluster: the gRPC service wherry.internal.v1.Raft, its
 // client side, and the search for members at new addresses. Only package raftstore imports it.
 //
 // The Raft library sends its requests with Transport, and Transport passes the requests of the

@@ -9,19 +9,19 @@ import (
 
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 )
 
 // forwardStream is the stream on which this follower sends batches of commands to a leader.
 type forwardStream struct {
 	peer   *Peer
-	stream grpc.BidiStreamingClient[wherryv1.ForwardRequest, wherryv1.ForwardResponse]
+	stream grpc.BidiStreamingClient[internalv1.ForwardRequest, internalv1.ForwardResponse]
 	cancel context.CancelFunc
 	dead   chan struct{}
 
 	mu   sync.Mutex
 	next uint64
-	open map[uint64]chan []wherryv1.ForwardOutcome
+	open map[uint64]chan []internalv1.ForwardOutcome
 }
 
 // ErrNotSent means that the commands have certainly not reached the peer.
@@ -29,7 +29,7 @@ var ErrNotSent = errors.New("the commands were not sent")
 
 // Forward sends a batch of commands to the leader and waits for the outcomes, until ctx ends. After
 // an error other than ErrNotSent, the commands may or may not be in the log.
-func (p *Peer) Forward(ctx context.Context, commands [][]byte) ([]wherryv1.ForwardOutcome, error) {
+func (p *Peer) Forward(ctx context.Context, commands [][]byte) ([]internalv1.ForwardOutcome, error) {
 	f, err := p.forwardStream()
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNotSent, err)
@@ -45,7 +45,7 @@ func (p *Peer) forwardStream() (*forwardStream, error) {
 	}
 	ctx, cancel := context.WithCancel(p.pool.ctx)
 	guard := time.AfterFunc(p.pool.cfg.CallTimeout, cancel)
-	stream, err := wherryv1.NewRaftClient(p.bulk).Forward(ctx)
+	stream, err := internalv1.NewRaftClient(p.bulk).Forward(ctx)
 	if !guard.Stop() {
 		err = errSilent
 	}
@@ -54,7 +54,7 @@ func (p *Peer) forwardStream() (*forwardStream, error) {
 		return nil, p.failed(err)
 	}
 	f := &forwardStream{peer: p, stream: stream, cancel: cancel, dead: make(chan struct{}),
-		open: map[uint64]chan []wherryv1.ForwardOutcome{}}
+		open: map[uint64]chan []internalv1.ForwardOutcome{}}
 	p.pool.wg.Go(f.receive)
 	p.forwards = f
 	return f, nil
@@ -69,8 +69,8 @@ func (f *forwardStream) alive() bool {
 	}
 }
 
-func (f *forwardStream) call(ctx context.Context, commands [][]byte) ([]wherryv1.ForwardOutcome, error) {
-	answer := make(chan []wherryv1.ForwardOutcome, 1)
+func (f *forwardStream) call(ctx context.Context, commands [][]byte) ([]internalv1.ForwardOutcome, error) {
+	answer := make(chan []internalv1.ForwardOutcome, 1)
 	number, err := f.transmit(commands, answer)
 	if err != nil {
 		return nil, err
@@ -96,12 +96,12 @@ func (f *forwardStream) call(ctx context.Context, commands [][]byte) ([]wherryv1
 	}
 }
 
-func (f *forwardStream) transmit(commands [][]byte, answer chan []wherryv1.ForwardOutcome) (uint64, error) {
+func (f *forwardStream) transmit(commands [][]byte, answer chan []internalv1.ForwardOutcome) (uint64, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.next++
 	f.open[f.next] = answer
-	if err := f.stream.Send(&wherryv1.ForwardRequest{Batch: f.next, Commands: commands}); err != nil {
+	if err := f.stream.Send(&internalv1.ForwardRequest{Batch: f.next, Commands: commands}); err != nil {
 		delete(f.open, f.next)
 		return 0, fmt.Errorf("send to the leader %s: %w", f.peer.ID, err)
 	}
@@ -130,9 +130,9 @@ func (f *forwardStream) receive() {
 // forwardRoom limits the batches of one follower that the leader processes at a time.
 const forwardRoom = 32
 
-// Forward implements wherryv1.RaftServer. The commands join the leader's own queue. Each batch is
+// Forward implements internalv1.RaftServer. The commands join the leader's own queue. Each batch is
 // answered once all its commands have an outcome.
-func (v *service) Forward(stream grpc.BidiStreamingServer[wherryv1.ForwardRequest, wherryv1.ForwardResponse]) error {
+func (v *service) Forward(stream grpc.BidiStreamingServer[internalv1.ForwardRequest, internalv1.ForwardResponse]) error {
 	ctx := stream.Context()
 	if err := v.authorize(ctx); err != nil {
 		return err
@@ -151,11 +151,11 @@ func (v *service) Forward(stream grpc.BidiStreamingServer[wherryv1.ForwardReques
 		if err != nil {
 			return ended(err)
 		}
-		v.t.replica.Forward(ctx, m.GetCommands(), func(outcomes []wherryv1.ForwardOutcome) {
+		v.t.replica.Forward(ctx, m.GetCommands(), func(outcomes []internalv1.ForwardOutcome) {
 			sendMu.Lock()
 			defer sendMu.Unlock()
 			// If the stream has ended, the answer is no longer needed.
-			_ = stream.Send(&wherryv1.ForwardResponse{Batch: m.GetBatch(), Outcomes: outcomes})
+			_ = stream.Send(&internalv1.ForwardResponse{Batch: m.GetBatch(), Outcomes: outcomes})
 			<-room
 		})
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 )
 
 // peerHealth is the state of a member according to its heartbeats.
@@ -53,7 +53,7 @@ func (h *healthTracker) recordHeartbeat(id string, err error) {
 }
 
 // recordFitness records the Fitness in a member's answer.
-func (h *healthTracker) recordFitness(id string, m *wherryv1.AppendResponse) {
+func (h *healthTracker) recordFitness(id string, m *internalv1.AppendResponse) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.entryLocked(id).fitness = Fitness{LeadsLast: m.GetLeadsLast(), DiskFull: m.GetDiskFull()}

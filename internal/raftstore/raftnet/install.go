@@ -11,15 +11,15 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
-// InstallSnapshot implements wherryv1.RaftServer. The library reads the data on its main goroutine,
+// InstallSnapshot implements internalv1.RaftServer. The library reads the data on its main goroutine,
 // so this replica grants no votes while the read blocks. Therefore the read must not wait for a
 // leader that has gone silent.
 func (v *service) InstallSnapshot(
-	stream grpc.ClientStreamingServer[wherryv1.InstallSnapshotRequest, wherryv1.InstallSnapshotResponse],
+	stream grpc.ClientStreamingServer[internalv1.InstallSnapshotRequest, internalv1.InstallSnapshotResponse],
 ) error {
 	if err := v.authorize(stream.Context()); err != nil {
 		return err
@@ -42,7 +42,7 @@ func (v *service) InstallSnapshot(
 	if err != nil {
 		return err
 	}
-	return stream.SendAndClose(&wherryv1.InstallSnapshotResponse{Header: headerOut(r.RPCHeader), Term: r.Term, Success: r.Success})
+	return stream.SendAndClose(&internalv1.InstallSnapshotResponse{Header: headerOut(r.RPCHeader), Term: r.Term, Success: r.Success})
 }
 
 // incoming is the data of a snapshot that is being received.
@@ -52,7 +52,7 @@ type incoming struct {
 
 // receive passes the data on until it ends or the reader has closed the pipe.
 func (in *incoming) receive(
-	stream grpc.ClientStreamingServer[wherryv1.InstallSnapshotRequest, wherryv1.InstallSnapshotResponse], to *io.PipeWriter,
+	stream grpc.ClientStreamingServer[internalv1.InstallSnapshotRequest, internalv1.InstallSnapshotResponse], to *io.PipeWriter,
 ) {
 	for {
 		now := time.Now()
@@ -124,7 +124,7 @@ func (t *Transport) installSnapshot(
 	defer cancel()
 	idle := time.AfterFunc(bulkTimeout, cancel)
 	defer idle.Stop()
-	m, err := sendSnapshot(ctx, p.recipient(), wherryv1.NewRaftClient(p.bulk), req, data, func() { idle.Reset(bulkTimeout) })
+	m, err := sendSnapshot(ctx, p.recipient(), internalv1.NewRaftClient(p.bulk), req, data, func() { idle.Reset(bulkTimeout) })
 	if err != nil {
 		return p.failed(err)
 	}
@@ -133,17 +133,17 @@ func (t *Transport) installSnapshot(
 }
 
 func sendSnapshot(
-	ctx context.Context, to recipient, c wherryv1.RaftClient, req *raft.InstallSnapshotRequest, data io.Reader, alive func(),
-) (*wherryv1.InstallSnapshotResponse, error) {
+	ctx context.Context, to recipient, c internalv1.RaftClient, req *raft.InstallSnapshotRequest, data io.Reader, alive func(),
+) (*internalv1.InstallSnapshotResponse, error) {
 	stream, err := c.InstallSnapshot(ctx)
 	if err != nil {
 		return nil, err
 	}
-	err = stream.Send(&wherryv1.InstallSnapshotRequest{Part: &wherryv1.InstallSnapshotRequest_Header{Header: snapshotOut(to, req)}})
+	err = stream.Send(&internalv1.InstallSnapshotRequest{Part: &internalv1.InstallSnapshotRequest_Header{Header: snapshotOut(to, req)}})
 	for chunk := make([]byte, snapshotChunk); err == nil; alive() {
 		n, readErr := io.ReadFull(data, chunk)
 		if n > 0 {
-			err = stream.Send(&wherryv1.InstallSnapshotRequest{Part: &wherryv1.InstallSnapshotRequest_Data{Data: chunk[:n]}})
+			err = stream.Send(&internalv1.InstallSnapshotRequest{Part: &internalv1.InstallSnapshotRequest_Data{Data: chunk[:n]}})
 		}
 		if errors.Is(readErr, io.EOF) || errors.Is(readErr, io.ErrUnexpectedEOF) {
 			break

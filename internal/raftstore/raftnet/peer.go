@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
@@ -107,7 +107,7 @@ func (p *Peer) call(open func() (*appendStream, error), req *raft.AppendEntriesR
 }
 
 // call sends one request to a member.
-type call func(context.Context, recipient, wherryv1.RaftClient) error
+type call func(context.Context, recipient, internalv1.RaftClient) error
 
 func (t *Transport) ask(ctx context.Context, id raft.ServerID, target raft.ServerAddress, f call) error {
 	if err := t.replica.Err(); err != nil {
@@ -117,7 +117,7 @@ func (t *Transport) ask(ctx context.Context, id raft.ServerID, target raft.Serve
 	if err != nil {
 		return err
 	}
-	if err := f(ctx, p.recipient(), wherryv1.NewRaftClient(p.control)); err != nil {
+	if err := f(ctx, p.recipient(), internalv1.NewRaftClient(p.control)); err != nil {
 		return p.failed(silent(ctx, err))
 	}
 	return nil
@@ -133,7 +133,7 @@ func silent(ctx context.Context, err error) error {
 
 // ReadIndex asks the leader for a revision that includes every write acknowledged before the call.
 func (p *Peer) ReadIndex(ctx context.Context) (uint64, error) {
-	m, err := wherryv1.NewRaftClient(p.control).ReadIndex(ctx, &wherryv1.ReadIndexRequest{})
+	m, err := internalv1.NewRaftClient(p.control).ReadIndex(ctx, &internalv1.ReadIndexRequest{})
 	if err != nil {
 		_ = p.failed(silent(ctx, err)) // called only to make the next request reconnect soon
 		return 0, fmt.Errorf("ask the leader %s: %w", p.ID, apierr.FromGRPC(err))
@@ -142,7 +142,7 @@ func (p *Peer) ReadIndex(ctx context.Context) (uint64, error) {
 }
 
 // Change requests a change to the members.
-func (p *Peer) Change(ctx context.Context, m *wherryv1.ChangeRequest) error {
-	_, err := wherryv1.NewRaftClient(p.control).Change(ctx, m)
+func (p *Peer) Change(ctx context.Context, m *internalv1.ChangeRequest) error {
+	_, err := internalv1.NewRaftClient(p.control).Change(ctx, m)
 	return apierr.FromGRPC(err)
 }

@@ -9,18 +9,18 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
 // commitRecorder is a follower that records the commit index of each request, and never answers.
 type commitRecorder struct {
-	grpc.BidiStreamingClient[wherryv1.AppendRequest, wherryv1.AppendResponse]
+	grpc.BidiStreamingClient[internalv1.AppendRequest, internalv1.AppendResponse]
 	commits []uint64
 }
 
-func (r *commitRecorder) Send(req *wherryv1.AppendRequest) error {
+func (r *commitRecorder) Send(req *internalv1.AppendRequest) error {
 	r.commits = append(r.commits, req.GetCommitIndex())
 	return nil
 }

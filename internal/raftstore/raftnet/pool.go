@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 )
 
 // Peer returns the connections to a member that is listed at the given address, or to the address
@@ -111,8 +111,8 @@ func (o *peerPool) ping(ctx context.Context, id, address string) (string, error)
 		return "", err
 	}
 	defer closeConn(conn)
-	h := &wherryv1.RaftHeader{Id: o.cfg.ID, Address: o.cfg.Address, To: id, Cluster: o.cfg.Cluster}
-	m, err := wherryv1.NewRaftClient(conn).Ping(ctx, &wherryv1.PingRequest{Header: h})
+	h := &internalv1.RaftHeader{Id: o.cfg.ID, Address: o.cfg.Address, To: id, Cluster: o.cfg.Cluster}
+	m, err := internalv1.NewRaftClient(conn).Ping(ctx, &internalv1.PingRequest{Header: h})
 	return m.GetAddress(), err
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 )
 
 // Config configures a Transport. Dial, Find and Authorize are as in raftstore.Config.
@@ -60,10 +60,10 @@ type Replica interface {
 	Chosen(by string)
 
 	// Forward proposes the commands of another member. It calls answer once, with all outcomes.
-	Forward(ctx context.Context, commands [][]byte, answer func([]wherryv1.ForwardOutcome))
+	Forward(ctx context.Context, commands [][]byte, answer func([]internalv1.ForwardOutcome))
 	// ReadIndex returns a revision that includes every write acknowledged before the call. It fails
 	// if this member does not lead.
 	ReadIndex(ctx context.Context) (uint64, error)
 	// Change makes a membership change that another member has requested.
-	Change(ctx context.Context, change *wherryv1.ChangeRequest) error
+	Change(ctx context.Context, change *internalv1.ChangeRequest) error
 }

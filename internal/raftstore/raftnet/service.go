@@ -8,20 +8,20 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 )
 
 // service implements the gRPC service for the other members.
 type service struct {
-	wherryv1.UnimplementedRaftServer
+	internalv1.UnimplementedRaftServer
 	t   *Transport
 	ctx context.Context // ends when the store closes
 }
 
 // Register registers the gRPC service with a server. The service answers requests until ctx ends.
 func (t *Transport) Register(ctx context.Context, server grpc.ServiceRegistrar) {
-	wherryv1.RegisterRaftServer(server, &service{t: t, ctx: ctx})
+	internalv1.RegisterRaftServer(server, &service{t: t, ctx: ctx})
 }
 
 // authorize rejects callers that are not members.
@@ -39,7 +39,7 @@ func (v *service) authorize(ctx context.Context) error {
 
 // addressed rejects requests meant for another member or sent from another cluster: an address may
 // since belong to a different member, and two copies of one data directory may be running.
-func (v *service) addressed(h *wherryv1.RaftHeader) error {
+func (v *service) addressed(h *internalv1.RaftHeader) error {
 	own := v.t.cfg
 	switch {
 	case h.GetCluster() != "" && own.Cluster != "" && h.GetCluster() != own.Cluster:
@@ -80,7 +80,7 @@ func (v *service) submit(ctx context.Context, command any, data io.Reader) (any,
 	}
 }
 
-func submitAs[T any](ctx context.Context, v *service, h *wherryv1.RaftHeader, command any, data io.Reader) (T, error) {
+func submitAs[T any](ctx context.Context, v *service, h *internalv1.RaftHeader, command any, data io.Reader) (T, error) {
 	var none T
 	if err := v.authorize(ctx); err != nil {
 		return none, err
@@ -102,10 +102,10 @@ func submitAs[T any](ctx context.Context, v *service, h *wherryv1.RaftHeader, co
 // maxAnswers limits the answers of a stream that wait for the disk.
 const maxAnswers = 64
 
-// Append implements wherryv1.RaftServer. Raft processes the next request while the disk still syncs
+// Append implements internalv1.RaftServer. Raft processes the next request while the disk still syncs
 // the previous request: each answer waits, in order, until the entries that it confirms are
 // durable.
-func (v *service) Append(stream grpc.BidiStreamingServer[wherryv1.AppendRequest, wherryv1.AppendResponse]) error {
+func (v *service) Append(stream grpc.BidiStreamingServer[internalv1.AppendRequest, internalv1.AppendResponse]) error {
 	if err := v.authorize(stream.Context()); err != nil {
 		return err
 	}
@@ -125,12 +125,12 @@ func (v *service) Append(stream grpc.BidiStreamingServer[wherryv1.AppendRequest,
 
 // appended is an answer and the index of the last entry that it confirms as stored.
 type appended struct {
-	answer *wherryv1.AppendResponse
+	answer *internalv1.AppendResponse
 	last   uint64
 }
 
 func (v *service) receive(
-	ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.AppendRequest, wherryv1.AppendResponse], answers chan<- appended,
+	ctx context.Context, stream grpc.BidiStreamingServer[internalv1.AppendRequest, internalv1.AppendResponse], answers chan<- appended,
 ) error {
 	var from func()
 	defer func() {
@@ -172,7 +172,7 @@ func (v *service) receive(
 }
 
 func (v *service) answer(
-	ctx context.Context, stream grpc.BidiStreamingServer[wherryv1.AppendRequest, wherryv1.AppendResponse], answers <-chan appended,
+	ctx context.Context, stream grpc.BidiStreamingServer[internalv1.AppendRequest, internalv1.AppendResponse], answers <-chan appended,
 ) error {
 	for a := range answers {
 		if err := v.t.cfg.Log.Wait(ctx.Done(), a.last); err != nil {
@@ -196,7 +196,7 @@ func ended(err error) error {
 	return err
 }
 
-func (v *service) append(ctx context.Context, req *raft.AppendEntriesRequest) *wherryv1.AppendResponse {
+func (v *service) append(ctx context.Context, req *raft.AppendEntriesRequest) *internalv1.AppendResponse {
 	if recordHeartbeat := v.t.heartbeat.Load(); recordHeartbeat != nil && isHeartbeat(req) {
 		v.t.handling.RLock()
 		defer v.t.handling.RUnlock()
@@ -215,7 +215,7 @@ func (v *service) append(ctx context.Context, req *raft.AppendEntriesRequest) *w
 	return appendAnswer(v.submit(ctx, req, nil))
 }
 
-func appendAnswer(resp any, err error) *wherryv1.AppendResponse {
+func appendAnswer(resp any, err error) *internalv1.AppendResponse {
 	r, ok := resp.(*raft.AppendEntriesResponse)
 	if !ok || r == nil {
 		r = &raft.AppendEntriesResponse{}
@@ -228,8 +228,8 @@ func appendAnswer(resp any, err error) *wherryv1.AppendResponse {
 	return m
 }
 
-// Vote implements wherryv1.RaftServer.
-func (v *service) Vote(ctx context.Context, m *wherryv1.VoteRequest) (*wherryv1.VoteResponse, error) {
+// Vote implements internalv1.RaftServer.
+func (v *service) Vote(ctx context.Context, m *internalv1.VoteRequest) (*internalv1.VoteResponse, error) {
 	h := headerIn(m.GetHeader())
 	h.Addr = candidate(m.GetHeader())
 	r, err := submitAs[*raft.RequestVoteResponse](ctx, v, m.GetHeader(), &raft.RequestVoteRequest{
@@ -239,11 +239,11 @@ func (v *service) Vote(ctx context.Context, m *wherryv1.VoteRequest) (*wherryv1.
 	if err != nil {
 		return nil, err
 	}
-	return &wherryv1.VoteResponse{Header: headerOut(r.RPCHeader), Term: r.Term, Granted: r.Granted}, nil
+	return &internalv1.VoteResponse{Header: headerOut(r.RPCHeader), Term: r.Term, Granted: r.Granted}, nil
 }
 
-// PreVote implements wherryv1.RaftServer.
-func (v *service) PreVote(ctx context.Context, m *wherryv1.PreVoteRequest) (*wherryv1.PreVoteResponse, error) {
+// PreVote implements internalv1.RaftServer.
+func (v *service) PreVote(ctx context.Context, m *internalv1.PreVoteRequest) (*internalv1.PreVoteResponse, error) {
 	r, err := submitAs[*raft.RequestPreVoteResponse](ctx, v, m.GetHeader(), &raft.RequestPreVoteRequest{
 		RPCHeader: headerIn(m.GetHeader()), Term: m.GetTerm(),
 		LastLogIndex: m.GetLastIndex(), LastLogTerm: m.GetLastTerm(),
@@ -252,11 +252,11 @@ func (v *service) PreVote(ctx context.Context, m *wherryv1.PreVoteRequest) (*whe
 		return nil, err
 	}
 	granted := r.Granted && !v.t.replica.VotedAgainst(m.GetTerm(), string(candidate(m.GetHeader())))
-	return &wherryv1.PreVoteResponse{Header: headerOut(r.RPCHeader), Term: r.Term, Granted: granted}, nil
+	return &internalv1.PreVoteResponse{Header: headerOut(r.RPCHeader), Term: r.Term, Granted: granted}, nil
 }
 
-// TimeoutNow implements wherryv1.RaftServer.
-func (v *service) TimeoutNow(ctx context.Context, m *wherryv1.TimeoutNowRequest) (*wherryv1.TimeoutNowResponse, error) {
+// TimeoutNow implements internalv1.RaftServer.
+func (v *service) TimeoutNow(ctx context.Context, m *internalv1.TimeoutNowRequest) (*internalv1.TimeoutNowResponse, error) {
 	if err := v.authorize(ctx); err != nil {
 		return nil, err
 	}
@@ -265,11 +265,11 @@ func (v *service) TimeoutNow(ctx context.Context, m *wherryv1.TimeoutNowRequest)
 	if err != nil {
 		return nil, err
 	}
-	return &wherryv1.TimeoutNowResponse{Header: headerOut(r.RPCHeader)}, nil
+	return &internalv1.TimeoutNowResponse{Header: headerOut(r.RPCHeader)}, nil
 }
 
-// ReadIndex implements wherryv1.RaftServer.
-func (v *service) ReadIndex(ctx context.Context, _ *wherryv1.ReadIndexRequest) (*wherryv1.ReadIndexResponse, error) {
+// ReadIndex implements internalv1.RaftServer.
+func (v *service) ReadIndex(ctx context.Context, _ *internalv1.ReadIndexRequest) (*internalv1.ReadIndexResponse, error) {
 	if err := v.authorize(ctx); err != nil {
 		return nil, err
 	}
@@ -277,22 +277,22 @@ func (v *service) ReadIndex(ctx context.Context, _ *wherryv1.ReadIndexRequest) (
 	if err != nil {
 		return nil, apierr.ToGRPC(err)
 	}
-	return &wherryv1.ReadIndexResponse{Revision: revision}, nil
+	return &internalv1.ReadIndexResponse{Revision: revision}, nil
 }
 
-// Change implements wherryv1.RaftServer.
-func (v *service) Change(ctx context.Context, m *wherryv1.ChangeRequest) (*wherryv1.ChangeResponse, error) {
+// Change implements internalv1.RaftServer.
+func (v *service) Change(ctx context.Context, m *internalv1.ChangeRequest) (*internalv1.ChangeResponse, error) {
 	if err := v.authorize(ctx); err != nil {
 		return nil, err
 	}
 	if err := v.t.replica.Change(ctx, m); err != nil {
 		return nil, apierr.ToGRPC(err)
 	}
-	return &wherryv1.ChangeResponse{}, nil
+	return &internalv1.ChangeResponse{}, nil
 }
 
-// Ping implements wherryv1.RaftServer.
-func (v *service) Ping(ctx context.Context, m *wherryv1.PingRequest) (*wherryv1.PingResponse, error) {
+// Ping implements internalv1.RaftServer.
+func (v *service) Ping(ctx context.Context, m *internalv1.PingRequest) (*internalv1.PingResponse, error) {
 	if err := v.authorize(ctx); err != nil {
 		return nil, err
 	}
@@ -300,5 +300,5 @@ func (v *service) Ping(ctx context.Context, m *wherryv1.PingRequest) (*wherryv1.
 		return nil, apierr.ToGRPC(err)
 	}
 	v.t.finder.claim(m.GetHeader().GetId(), m.GetHeader().GetAddress())
-	return &wherryv1.PingResponse{Address: v.t.cfg.Address}, nil
+	return &internalv1.PingResponse{Address: v.t.cfg.Address}, nil
 }

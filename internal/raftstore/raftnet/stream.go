@@ -10,7 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/grpc"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 )
 
 var (
@@ -22,12 +22,12 @@ var (
 // appendStream sends append-entries requests and matches them with the answers, which arrive in
 // order. It ends if the peer does not answer a request within the timeout.
 type appendStream struct {
-	stream  grpc.BidiStreamingClient[wherryv1.AppendRequest, wherryv1.AppendResponse]
+	stream  grpc.BidiStreamingClient[internalv1.AppendRequest, internalv1.AppendResponse]
 	cancel  context.CancelFunc
 	to      recipient
 	durable func() uint64
 	stopped func() error
-	heard   func(id string, m *wherryv1.AppendResponse) // is called with every answer
+	heard   func(id string, m *internalv1.AppendResponse) // is called with every answer
 	timeout time.Duration
 	room    chan struct{} // holds a token for each request in flight
 	dead    chan struct{} // closed when the stream has ended
@@ -56,7 +56,7 @@ type appendCall struct {
 func (o *peerPool) openAppend(to recipient, conn grpc.ClientConnInterface, open, answer time.Duration, room int) (*appendStream, error) {
 	ctx, cancel := context.WithCancel(o.ctx)
 	guard := time.AfterFunc(open, cancel)
-	stream, err := wherryv1.NewRaftClient(conn).Append(ctx)
+	stream, err := internalv1.NewRaftClient(conn).Append(ctx)
 	if !guard.Stop() {
 		err = errSilent
 	}
@@ -141,7 +141,7 @@ func (s *appendStream) dequeue() *appendCall {
 func (s *appendStream) receive() {
 	var err error
 	for {
-		var m *wherryv1.AppendResponse
+		var m *internalv1.AppendResponse
 		if m, err = s.stream.Recv(); err != nil {
 			break
 		}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/base/wake"
 )
 
@@ -126,8 +126,8 @@ func (t *Transport) RequestVote(
 	id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse,
 ) error {
 	start := time.Now()
-	err := t.sendVoteRequest(id, target, 2*req.Term+1, func(ctx context.Context, to recipient, c wherryv1.RaftClient) error {
-		m, err := c.Vote(ctx, &wherryv1.VoteRequest{
+	err := t.sendVoteRequest(id, target, 2*req.Term+1, func(ctx context.Context, to recipient, c internalv1.RaftClient) error {
+		m, err := c.Vote(ctx, &internalv1.VoteRequest{
 			Header: to.headerOut(req.RPCHeader), Term: req.Term,
 			LastIndex: req.LastLogIndex, LastTerm: req.LastLogTerm, LeadershipTransfer: req.LeadershipTransfer,
 		})
@@ -147,8 +147,8 @@ func (t *Transport) RequestPreVote(
 	if t.cfg.PreVoteDelay > 0 && !wake.Sleep(t.ctx, t.cfg.PreVoteDelay) {
 		return ErrClosed
 	}
-	return t.sendVoteRequest(id, target, 2*req.Term, func(ctx context.Context, to recipient, c wherryv1.RaftClient) error {
-		m, err := c.PreVote(ctx, &wherryv1.PreVoteRequest{
+	return t.sendVoteRequest(id, target, 2*req.Term, func(ctx context.Context, to recipient, c internalv1.RaftClient) error {
+		m, err := c.PreVote(ctx, &internalv1.PreVoteRequest{
 			Header: to.headerOut(req.RPCHeader), Term: req.Term,
 			LastIndex: req.LastLogIndex, LastTerm: req.LastLogTerm,
 		})
@@ -163,8 +163,8 @@ func (t *Transport) TimeoutNow(
 ) error {
 	ctx, cancel := context.WithTimeout(t.ctx, bulkTimeout)
 	defer cancel()
-	return t.ask(ctx, id, target, func(ctx context.Context, to recipient, c wherryv1.RaftClient) error {
-		m, err := c.TimeoutNow(ctx, &wherryv1.TimeoutNowRequest{Header: to.headerOut(req.RPCHeader)})
+	return t.ask(ctx, id, target, func(ctx context.Context, to recipient, c internalv1.RaftClient) error {
+		m, err := c.TimeoutNow(ctx, &internalv1.TimeoutNowRequest{Header: to.headerOut(req.RPCHeader)})
 		*resp = raft.TimeoutNowResponse{RPCHeader: headerIn(m.GetHeader())}
 		return err
 	})

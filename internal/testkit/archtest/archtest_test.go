@@ -33,7 +33,7 @@ func small() Rules {
 func tree(name, text string) fstest.MapFS {
 	fs := fstest.MapFS{}
 	files := map[string]string{
-		"gen/wherry/v1/a.pb.go":              "package wherryv1\nfunc init() {}\n",
+		"gen/internalv1/a.pb.go":             "package wherryv1\nfunc init() {}\n",
 		"internal/network/nft/nft.go":        "package nft\nimport _ \"embed\"\nimport \"github.com/google/nftables\"\n",
 		"internal/api/api.go":                "package api\nimport \"k8s.io/api/core/v1\"\n",
 		"internal/store/store.go":            "package store\nimport (\"time\"; \"" + Module + "/internal/api\")\nvar d time.Duration\n",
@@ -80,7 +80,7 @@ func TestRules(t *testing.T) {
 	tests := []struct{ name, file, text, want string }{
 		{"a tree that keeps them", "", "", ""},
 		{"1: a new folder", "internal/queue/queue.go", "package queue\n", "in no known folder"},
-		{"1: generated code that imports ours", "gen/wherry/v1/up.go", imports(ours("api")), "api of layer 2 from layer -1"},
+		{"1: generated code that imports ours", "gen/internalv1/up.go", imports(ours("api")), "api of layer 2 from layer -1"},
 		{"1: no layer", "internal/api/deep/deep.go", "package deep\n", "has no layer"},
 		{"1: neither program nor internal", "pkg/api/a.go", "package api\n", "programs are in cmd/"},
 		{"1: upwards", "internal/network/nft/up.go", imports(ours("network")), "network of layer 3 from layer 1"},

@@ -86,8 +86,8 @@ func (c *checker) layer(dir string) (int, bool) {
 }
 
 // generated reports whether a directory contains the Go code that is generated from proto/. It is
-// the lowest layer, and the only code that other programs can import.
-func generated(dir string) bool { return strings.HasPrefix(dir, "gen/") }
+// the lowest layer.
+func generated(dir string) bool { return strings.HasPrefix(dir, "gen/") || dir == "client/wherryv1" }
 
 // testOnly reports whether only tests may import the package in a directory.
 func (c *checker) testOnly(dir string) bool { return lists(c.rules.TestOnly, dir) }

@@ -103,7 +103,8 @@ func Wherry() Rules {
 		},
 		Layers: []string{
 			`base/atomicfile base/beneath base/bytestream base/cache base/certparse base/connlimit base/crontab base/keyed
-			base/filter base/guard base/imagetag base/messages base/mounts base/wallclock base/wake base/writable routing
+			base/filter base/guard base/imagetag base/messages base/mounts base/prototime base/safeyaml
+			base/wallclock base/wake base/writable routing
 			routecompiler/gateways/protections api/jobs routecompiler/memo volumestate/replicas routecompiler/patterns
 			cli/compose/docker cli/compose/keys cli/compose/manifest cli/compose/names cli/compose/project`,
 			// Foundations.
@@ -112,7 +113,8 @@ func Wherry() Rules {
 			netns network/link network/nft runtime/shim cli/compose/traefik`,
 			// The model.
 			`base/configfile pki/join pki/revoked backup/restic
-			api api/budget volumestate/claims api/expression image/imagearchive api/placement api/podspec api/podstate api/support
+			api api/documents api/budget
+			 volumestate/claims api/expression image/imagearchive api/placement api/podspec api/podstate api/support
 			api/autoupdate nodeapi/diagnostics nodeapi/endedpods nodeapi/registration report network/vip raftstore/raftlog reconcile/owner`,
 			`api/deviceclaims volumestate/rollback volumestate/secondaries`,
 			// Contracts and mechanisms.

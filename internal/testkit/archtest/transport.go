@@ -14,13 +14,13 @@ const useNodeService = "a second transport to nodes: add a method to the service
 // them.
 var transportUsers = map[string]string{
 	// The tunnel.
-	"wherryv1.NewNodeClient":              "dispatch",
-	"wherryv1.RegisterNodeServer":         "node/nodelink",
-	"wherryv1.SessionResponse_OpenTunnel": "dispatch node/nodelink",
+	"internalv1.NewNodeClient":              "dispatch",
+	"internalv1.RegisterNodeServer":         "node/nodelink",
+	"internalv1.SessionResponse_OpenTunnel": "dispatch node/nodelink",
 	// Connections to noded's HTTP server are only for the users of the proxy subresource.
-	"wherryv1.DialStart": "nodecalls/podstreams node/nodeservice",
-	"DialBackend":        "kubeapi nodecalls/podstreams",
-	"volumedata.Node":    "cli",
+	"internalv1.DialStart": "nodecalls/podstreams node/nodeservice",
+	"DialBackend":          "kubeapi nodecalls/podstreams",
+	"volumedata.Node":      "cli",
 }
 
 // oneTransport checks that only the tunnel leads from the control plane to a node.
@@ -44,8 +44,8 @@ func (b *body) oneTransport() {
 // qualified returns a selected name as transportUsers has it, however the file has named its imports.
 func (b *body) qualified(s *ast.SelectorExpr) string {
 	switch {
-	case selects(s, b.nameOf(Module+"/gen/wherry/v1")):
-		return "wherryv1." + s.Sel.Name
+	case selects(s, b.nameOf(Module+"/gen/internalv1")):
+		return "internalv1." + s.Sel.Name
 	case selects(s, b.nameOf(Module+"/internal/nodeapi/volumedata")):
 		return "volumedata." + s.Sel.Name
 	}

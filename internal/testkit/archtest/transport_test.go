@@ -7,7 +7,7 @@ import (
 
 func TestSecondTransportToNodes(t *testing.T) {
 	const controller = "internal/controllers/job/call.go"
-	const head = "package x\nimport (pb \"" + Module + "/gen/wherry/v1\"; \"" + Module + "/internal/nodeapi/volumedata\")\n"
+	const head = "package x\nimport (pb \"" + Module + "/gen/internalv1\"; \"" + Module + "/internal/nodeapi/volumedata\")\n"
 	for _, tt := range []struct {
 		name, file, code string
 		refused          bool
@@ -22,9 +22,9 @@ func TestSecondTransportToNodes(t *testing.T) {
 		{"the HTTP client for volumes", controller, "var _ volumedata.Node", true},
 		{"the same in the command", "internal/cli/volume.go", "var _ volumedata.Node", false},
 		{"noded's port", controller, `var _ = address + ":10250"`, true},
-		{"a request in the session", "gen/wherry/v1/nodes.pb.go", "type SessionResponse_ImagesCall struct{}", true},
-		{"a known message of the session", "gen/wherry/v1/nodes.pb.go", "type SessionResponse_Delta struct{}", false},
-		{"another stream that the node opens", "gen/wherry/v1/nodes_grpc.pb.go", "type Nodes_StreamServer = any", true},
+		{"a request in the session", "gen/internalv1/nodes.pb.go", "type SessionResponse_ImagesCall struct{}", true},
+		{"a known message of the session", "gen/internalv1/nodes.pb.go", "type SessionResponse_Delta struct{}", false},
+		{"another stream that the node opens", "gen/internalv1/nodes_grpc.pb.go", "type Nodes_StreamServer = any", true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			found, err := Check(tree(tt.file, head+tt.code+"\n"), small())

@@ -13,7 +13,7 @@ import (
 	"github.com/compose-spec/compose-go/v2/types"
 	"golang.org/x/sync/errgroup"
 
-	wherryv1 "github.com/wherry-project/wherry/gen/wherry/v1"
+	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/cli/compose/docker"
 	"github.com/wherry-project/wherry/internal/cli/compose/project"
@@ -224,19 +224,19 @@ func imageOf(d *wherryv1.ImageDetails) translate.Image {
 		Ports:   d.GetExposedPorts(),
 		Health: translate.Health{
 			Test:        check.GetTest(),
-			Interval:    time.Duration(check.GetIntervalNanos()),
-			Timeout:     time.Duration(check.GetTimeoutNanos()),
-			StartPeriod: time.Duration(check.GetStartPeriodNanos()),
+			Interval:    check.GetInterval().AsDuration(),
+			Timeout:     check.GetTimeout().AsDuration(),
+			StartPeriod: check.GetStartPeriod().AsDuration(),
 			Retries:     int(check.GetRetries()),
 		},
 		Users:  map[string]translate.User{},
 		Groups: map[string]int64{},
 	}
 	for _, u := range slices.Backward(d.GetUsers()) { // the first entry of a name counts
-		image.Users[u.GetName()] = translate.User{UID: int64(u.GetUid()), GID: int64(u.GetGid())}
+		image.Users[u.GetName()] = translate.User{UID: int64(u.GetUserId()), GID: int64(u.GetGroupId())}
 	}
 	for _, g := range slices.Backward(d.GetGroups()) {
-		image.Groups[g.GetName()] = int64(g.GetGid())
+		image.Groups[g.GetName()] = int64(g.GetGroupId())
 	}
 	return image
 }

@@ -1,0 +1,178 @@
+// Package documents splits a manifest into its objects, for server-side apply.
+package documents
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
+	kjson "sigs.k8s.io/json"
+
+	"github.com/wherry-project/wherry/internal/base/safeyaml"
+)
+
+// Object is one object of a manifest.
+type Object struct {
+	// Document counts from 1, without the documents that are empty or have only comments. The items of a List have the same number.
+	Document        int
+	GVK             schema.GroupVersionKind
+	Namespace, Name string
+	// JSON lacks the fields uid, resourceVersion and managedFields, so that the output of `wherry get -o yaml` can be applied.
+	JSON []byte
+}
+
+// WithoutNamespace returns the object without metadata.namespace, which charts often give to cluster-scoped objects.
+func (o Object) WithoutNamespace() (Object, error) {
+	if o.Namespace == "" {
+		return o, nil
+	}
+	var content map[string]any
+	if err := kjson.UnmarshalCaseSensitivePreserveInts(o.JSON, &content); err != nil {
+		return o, err
+	}
+	unstructured.RemoveNestedField(content, "metadata", "namespace")
+	return newObject(o.Document, content)
+}
+
+// Parse returns the objects of YAML documents, or of a sequence of JSON objects, in their order. An error ends the
+// sequence, and comes with an Object that has only the number of the document.
+func Parse(manifest []byte) iter.Seq2[Object, error] {
+	return func(yield func(Object, error) bool) {
+		next := reader(manifest)
+		for number := 1; ; number++ {
+			text, err := next()
+			if errors.Is(err, io.EOF) {
+				return
+			}
+			var objects []Object
+			if err == nil {
+				objects, err = objectsOf(number, text)
+			}
+			if err != nil {
+				yield(Object{Document: number}, err)
+				return
+			}
+			for _, o := range objects {
+				if !yield(o, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// reader returns a function that returns the next document that has content, as JSON, or io.EOF.
+func reader(manifest []byte) func() ([]byte, error) {
+	chunks := utilyaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(manifest)))
+	var values *json.Decoder // of the current chunk, if the chunk is JSON
+	return func() ([]byte, error) {
+		for {
+			if values != nil {
+				var value json.RawMessage
+				if err := values.Decode(&value); !errors.Is(err, io.EOF) {
+					return value, err
+				}
+				values = nil
+			}
+			chunk, err := chunks.Read()
+			if err != nil {
+				return nil, err
+			}
+			// The first chunk includes the separator with which the manifest begins.
+			if body := bytes.TrimPrefix(chunk, []byte("---\n")); isJSON(body) {
+				values = json.NewDecoder(bytes.NewReader(body))
+				continue
+			}
+			text, err := yamlToJSON(chunk)
+			if err != nil || string(text) != "null" {
+				return text, err
+			}
+		}
+	}
+}
+
+// yamlToJSON converts the text between two separators, which must not have more than one document.
+func yamlToJSON(chunk []byte) ([]byte, error) {
+	text, err := safeyaml.ToJSONStrict(chunk) // ignores what follows the first document
+	if err != nil || string(text) == "null" {
+		return text, err
+	}
+	decoder := yaml.NewDecoder(bytes.NewReader(chunk))
+	if err := decoder.Decode(new(yaml.Node)); err != nil {
+		return nil, err
+	}
+	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
+		return nil, errors.New("has text after its end; separate documents by a line with ---")
+	}
+	return text, nil
+}
+
+// isJSON reports whether the text between two separators consists of JSON objects. The YAML parser would read only the
+// first object, and refuses some escapes of JSON.
+func isJSON(chunk []byte) bool {
+	if !utilyaml.IsJSONBuffer(chunk) {
+		return false
+	}
+	values := json.NewDecoder(bytes.NewReader(chunk))
+	if values.Decode(new(json.RawMessage)) != nil {
+		return false // perhaps a flow mapping of YAML
+	}
+	rest := bytes.TrimSpace(chunk[values.InputOffset():])
+	return !bytes.HasPrefix(rest, []byte("#"))
+}
+
+// objectsOf returns the object of a document, or the items of a List.
+func objectsOf(document int, text []byte) ([]Object, error) {
+	var content any
+	duplicates, err := kjson.UnmarshalStrict(text, &content, kjson.DisallowDuplicateFields)
+	if err := errors.Join(err, errors.Join(duplicates...)); err != nil {
+		return nil, err
+	}
+	fields, _ := content.(map[string]any)
+	kind, _ := fields["kind"].(string)
+	items, hasItems := fields["items"].([]any)
+	if !hasItems || !strings.HasSuffix(kind, "List") {
+		o, err := newObject(document, content)
+		return []Object{o}, err
+	}
+	objects := make([]Object, len(items))
+	for i, item := range items {
+		if objects[i], err = newObject(document, item); err != nil {
+			return nil, fmt.Errorf("items[%d]: %w", i, err)
+		}
+	}
+	return objects, nil
+}
+
+func newObject(document int, content any) (Object, error) {
+	fields, ok := content.(map[string]any)
+	if !ok {
+		return Object{}, errors.New("must be an object with apiVersion, kind and metadata.name")
+	}
+	u := unstructured.Unstructured{Object: fields}
+	switch {
+	case u.GroupVersionKind().Version == "":
+		return Object{}, errors.New("apiVersion: must be a version with its group, such as v1 or apps/v1")
+	case u.GetKind() == "":
+		return Object{}, errors.New("kind: must be the name of a kind, such as Deployment")
+	case u.GetName() == "":
+		return Object{}, errors.New("metadata.name: must be a string that is not empty")
+	}
+	if _, _, err := unstructured.NestedNullCoercingStringMap(fields, "metadata", "annotations"); err != nil {
+		return Object{}, errors.New("metadata.annotations: the values must be strings: put them in quotes")
+	}
+	for _, field := range []string{"uid", "resourceVersion", "managedFields"} {
+		unstructured.RemoveNestedField(fields, "metadata", field)
+	}
+	text, err := json.Marshal(fields)
+	return Object{Document: document, GVK: u.GroupVersionKind(), Namespace: u.GetNamespace(), Name: u.GetName(), JSON: text}, err
+}

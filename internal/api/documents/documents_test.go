@@ -1,0 +1,59 @@
+package documents
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestParse(t *testing.T) {
+	yaml := func(name string) string { return "{apiVersion: v1, kind: Pod, metadata: {name: " + name + "}}\n" }
+	json := func(name string) string { return `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"` + name + `"}}` }
+	tests := []struct{ name, manifest, want string }{
+		{"nothing", "# comment\n---\n", ""},
+		{"empty documents are not counted", "# comment\n---\n" + yaml("a") + "---\n---\n" + yaml("b"), "1 a, 2 b"},
+		{"JSON objects", json("a") + "\n" + json("b") + json("c"), "1 a, 2 b, 3 c"},
+		{"JSON among YAML", json("a") + "\n---\n" + yaml("b") + "---\n" + json("c") + " # comment", "1 a, 2 b, 3 c"},
+		{"JSON after a first separator", "---\n" + json("a") + json("b"), "1 a, 2 b"},
+		{"a surrogate pair", json(`\ud83d\ude00`), "1 😀"},
+		{"a List", "{apiVersion: v1, kind: List, items: [" + yaml("a") + "," + yaml("b") + "]}\n---\n" + yaml("c"), "1 a, 1 b, 2 c"},
+		{"a broken item", "{apiVersion: v1, kind: List, items: [" + yaml("a") + ", 5]}", "1 items[1]: must be an object"},
+		{"broken YAML", yaml("a") + "---\na: [", "1 a, 2 yaml: line 1"},
+		{"no separator", yaml("a") + yaml("b"), "1 has text after its end"},
+		{"an end marker", yaml("a") + "...\n---\n" + yaml("b") + "...\n" + yaml("c"), "1 a, 2 has text after its end"},
+		{"broken JSON", json("a") + json("b") + `{"a":`, "1 a, 2 b, 3 unexpected EOF"},
+		{"a duplicate key in YAML", "a: 1\na: 2", "1 yaml: unmarshal errors"},
+		{"a duplicate key in JSON", `{"spec": {"a": 1, "a": 2}}`, `1 duplicate field "spec.a"`},
+		{"no version", "{kind: Pod}", "1 apiVersion: must be"},
+		{"no kind", "{apiVersion: v1}", "1 kind: must be"},
+		{"a number as the name", yaml("5"), "1 metadata.name: must be"},
+		{"a number as an annotation", yaml("a, annotations: {a: 1}"), "1 metadata.annotations: the values must be strings"},
+	}
+	for _, tt := range tests {
+		var got []string
+		for o, err := range Parse([]byte(tt.manifest)) {
+			if err != nil {
+				got = append(got, fmt.Sprint(o.Document, " ", err))
+			} else {
+				got = append(got, fmt.Sprint(o.Document, " ", o.Name))
+			}
+		}
+		text := strings.Join(got, ", ")
+		if !strings.HasPrefix(text, tt.want) || (tt.want == "") != (text == "") {
+			t.Errorf("%s: got %q, want %q", tt.name, text, tt.want)
+		}
+	}
+}
+
+func TestJSON(t *testing.T) {
+	const manifest = "{apiVersion: v1, kind: Node, size: 9007199254740993, metadata: {name: a, namespace: b, uid: c, resourceVersion: '1'}}"
+	for o, err := range Parse([]byte(manifest)) {
+		if err == nil {
+			o, err = o.WithoutNamespace()
+		}
+		const want = `{"apiVersion":"v1","kind":"Node","metadata":{"name":"a"},"size":9007199254740993}`
+		if err != nil || string(o.JSON) != want {
+			t.Errorf("got %s, %v; want %s", o.JSON, err, want)
+		}
+	}
+}

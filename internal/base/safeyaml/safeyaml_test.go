@@ -1,0 +1,48 @@
+package safeyaml
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"unicode/utf16"
+)
+
+func TestBombs(t *testing.T) {
+	long := "a: &a " + strings.Repeat("x", 100<<10) + "\nb: [" + strings.Repeat("*a,", 100) + "]\n"
+	nested := "l0: &l0 [x]\n"
+	for i := range 80 {
+		nested += fmt.Sprintf("l%d: &l%[1]d [*l%d, *l%[2]d]\n", i+1, i)
+	}
+	wide := []byte{0xff, 0xfe}
+	for _, unit := range utf16.Encode([]rune(long)) {
+		wide = append(wide, byte(unit), byte(unit>>8))
+	}
+	tests := []struct {
+		name, text string
+		want       error
+	}{
+		{"a long string with many aliases", long, ErrAliases},
+		{"the same in UTF-16", string(wide), ErrAliases},
+		{"aliases of aliases", nested, ErrAliases},
+		{"merge keys", "a: &a {k: " + strings.Repeat("x", 100<<10) + "}\nb: [" + strings.Repeat("{<<: *a},", 100) + "]", ErrAliases},
+		{"ordinary anchors", "env: &env [{name: A, value: b}]\ncontainers: [" + strings.Repeat("{env: *env},", 50) + "]", nil},
+		{"JSON with both characters", `{"command": "ls * && true"}`, nil},
+	}
+	for _, tt := range tests {
+		_, converted := ToJSON([]byte(tt.text))
+		_, strict := ToJSONStrict([]byte(tt.text))
+		decoded := UnmarshalStrict([]byte(tt.text), new(any))
+		for _, err := range []error{converted, strict, decoded} {
+			if !errors.Is(err, tt.want) {
+				t.Errorf("%s: got %v, want %v", tt.name, err, tt.want)
+			}
+		}
+	}
+}
+
+func TestAliasWithinItsAnchor(t *testing.T) {
+	if _, err := ToJSON([]byte("a: &a [*a]")); err == nil {
+		t.Error("an endless document was converted")
+	}
+}
