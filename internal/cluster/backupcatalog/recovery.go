@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/backup/restic"
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/store"
@@ -75,7 +76,7 @@ func restoredSeries(s *store.Snapshot) ([]store.Change, error) {
 			return nil, err
 		}
 		// The former leader may have died while it removed backups. Its lock would stop all backups for half an hour.
-		series.Locked = series.KeyID != ""
+		series.Locked = series.KeyID != "" || r.Name == job.StateRepository
 		// The former cluster may have forgotten the series, and then have made new backups under the same name.
 		if series.Forget.Pending() {
 			series.Forget.Done = series.Forget.Requested

@@ -216,15 +216,19 @@ func TestRestoredStateRemovesLocks(t *testing.T) {
 	run(t, "the former leader died while it pruned", func(b *bed) {
 		series := fourNights(b)
 		b.do(view.backupState, job.StateRepository)
+		b.do(view.backupState, job.StateRepository) // this backup has the record of the first
 		b.repositories[series].locked = true
+		b.repositories[job.StateRepository].locked = true
 		b.no(b.restoreControlPlane(time.Time{}))
 		b.addNode("n1", "10Gi")
 		b.lead()
 		pass(2 * time.Minute)
-		b.request(wherryv1.BackupTask_BACKUP_TASK_BACKUP, series)
-		pass(2 * time.Minute)
-		b.says("error of the backup", b.entry(series).Backup.Error, "")
-		b.equal("the repository is locked", b.repositories[series].locked, false)
+		for _, name := range []string{series, job.StateRepository} {
+			b.request(wherryv1.BackupTask_BACKUP_TASK_BACKUP, name)
+			pass(2 * time.Minute)
+			b.says("error of the backup of "+name, b.entry(name).Backup.Error, "")
+			b.equal(name+" is locked", b.repositories[name].locked, false)
+		}
 	})
 }
 
