@@ -48,6 +48,7 @@ func TestBadBodies(t *testing.T) {
 		"Content-Type: application/strategic-merge-patch+json", "Content-Type: application/json-patch+json",
 		"Content-Type: application/apply-patch+yaml"
 	pods := "/api/v1/namespaces/demo/pods"
+	bomb := "a: &a " + strings.Repeat("x", 100<<10) + "\nb: [" + strings.Repeat("*a,", 1000) + "]"
 	tests := []struct {
 		name, method, path, body, header string
 		codes                            []int
@@ -83,6 +84,10 @@ func TestBadBodies(t *testing.T) {
 		{"aliases of aliases", "POST", maps, "a: &a [x,x,x,x,x,x,x,x,x]\n" + aliases(12), yaml, []int{400}, ""},
 		{"aliases of aliases to apply", "PATCH", maps + "/a?fieldManager=m", "a: &a [x,x,x,x,x,x,x,x,x]\n" + aliases(12), apply,
 			[]int{400}, ""},
+		{"aliases of a long text", "POST", maps, bomb, yaml, []int{400}, "the aliases make the document"},
+		{"aliases of a long text to replace", "PUT", maps + "/a", bomb, yaml, []int{400}, "the aliases make the document"},
+		{"aliases of a long text to apply", "PATCH", maps + "/a?fieldManager=m", bomb, apply, []int{400}, "the aliases make the document"},
+		{"aliases of a long text to delete", "DELETE", maps + "/a", bomb, yaml, []int{400}, "the aliases make the document"},
 		{"200,000 labels", "POST", maps, `{"metadata":{"name":"l1","labels":{` + many(200_000, `"%d":""`) + "}}}", json, []int{413},
 			"too large"},
 		{"60,000 bad labels", "POST", maps, `{"metadata":{"name":"l2","labels":{` + many(60_000, `"/%d":"!"`) + "}}}", json, []int{422},

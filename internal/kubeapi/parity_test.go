@@ -579,8 +579,12 @@ func withoutRequestField(s metav1.Status) metav1.Status {
 	if s.Details == nil || len(s.Details.Causes) != 1 {
 		return s
 	}
-	if cause := s.Details.Causes[0]; slices.Contains([]string{"selection.labels", "selection.fields", "object"}, cause.Field) {
+	switch cause := s.Details.Causes[0]; cause.Field {
+	case "selection.labels", "selection.fields", "object":
 		s.Message = cause.Message
+		s.Details = nil
+	case "page_size":
+		s.Message = "limit " + cause.Message
 		s.Details = nil
 	}
 	return s

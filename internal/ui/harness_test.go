@@ -24,6 +24,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
@@ -71,7 +72,7 @@ func readObjects(t *testing.T) map[string][]map[string]any {
 		for _, object := range list {
 			meta := object["metadata"].(map[string]any)
 			meta["uid"] = fmt.Sprint(resource, "/", meta["name"])
-			meta["creationTimestamp"] = hourAgo()
+			meta["creationTimestamp"] = prototime.Text(hourAgo())
 			if meta["namespace"] == nil && resource != "nodes" {
 				meta["namespace"] = "shop"
 			}

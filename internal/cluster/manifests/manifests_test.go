@@ -173,7 +173,7 @@ func TestBadFilesStopOnlyRemovals(t *testing.T) {
 		for i, tt := range []struct{ text, event string }{
 			{"a: [", "bad.yaml: document 1"},
 			{"", "the file is empty"},
-			{"kind: ConfigMap", "metadata.name are required"},
+			{"kind: ConfigMap", "apiVersion: must be"},
 			{"{apiVersion: v1, kind: ConfigMap, metadata: {name: x, annotations: {a: 1}}}", "must be strings"},
 			{"{apiVersion: v1, kind: ConfgMap, metadata: {name: old}}", "no kind ConfgMap in v1"},
 		} {
