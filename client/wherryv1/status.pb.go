@@ -75,6 +75,91 @@ func (Severity) EnumDescriptor() ([]byte, []int) {
 	return file_wherry_v1_status_proto_rawDescGZIP(), []int{0}
 }
 
+// What a part stands for. A client that does not know a type can still use the text.
+type ArgumentPart_Type int32
+
+const (
+	// Not used.
+	ArgumentPart_TYPE_UNSPECIFIED ArgumentPart_Type = 0
+	// Text from Wherry's source code, such as a subcommand or a flag.
+	ArgumentPart_TYPE_LITERAL ArgumentPart_Type = 1
+	// A word in capitals that the user must replace, such as IMAGE.
+	ArgumentPart_TYPE_PLACEHOLDER ArgumentPart_Type = 2
+	// A resource or a kind, as wherry accepts it, such as pvc or deployments.apps.
+	ArgumentPart_TYPE_RESOURCE ArgumentPart_Type = 3
+	// The name of a namespace.
+	ArgumentPart_TYPE_NAMESPACE ArgumentPart_Type = 4
+	// The name of an object or a container.
+	ArgumentPart_TYPE_NAME ArgumentPart_Type = 5
+	// The name of a node or a member.
+	ArgumentPart_TYPE_MACHINE ArgumentPart_Type = 6
+	// The key of a label, an annotation, a taint, a request or an entry of data.
+	ArgumentPart_TYPE_KEY ArgumentPart_Type = 7
+	// The value of a label or an annotation, a revision, or an index. It may be empty.
+	ArgumentPart_TYPE_WORD ArgumentPart_Type = 8
+	// A host name or an IP address, with an optional port.
+	ArgumentPart_TYPE_HOST ArgumentPart_Type = 9
+	// A quantity in Kubernetes' notation, such as 2Gi.
+	ArgumentPart_TYPE_QUANTITY ArgumentPart_Type = 10
+)
+
+// Enum value maps for ArgumentPart_Type.
+var (
+	ArgumentPart_Type_name = map[int32]string{
+		0:  "TYPE_UNSPECIFIED",
+		1:  "TYPE_LITERAL",
+		2:  "TYPE_PLACEHOLDER",
+		3:  "TYPE_RESOURCE",
+		4:  "TYPE_NAMESPACE",
+		5:  "TYPE_NAME",
+		6:  "TYPE_MACHINE",
+		7:  "TYPE_KEY",
+		8:  "TYPE_WORD",
+		9:  "TYPE_HOST",
+		10: "TYPE_QUANTITY",
+	}
+	ArgumentPart_Type_value = map[string]int32{
+		"TYPE_UNSPECIFIED": 0,
+		"TYPE_LITERAL":     1,
+		"TYPE_PLACEHOLDER": 2,
+		"TYPE_RESOURCE":    3,
+		"TYPE_NAMESPACE":   4,
+		"TYPE_NAME":        5,
+		"TYPE_MACHINE":     6,
+		"TYPE_KEY":         7,
+		"TYPE_WORD":        8,
+		"TYPE_HOST":        9,
+		"TYPE_QUANTITY":    10,
+	}
+)
+
+func (x ArgumentPart_Type) Enum() *ArgumentPart_Type {
+	p := new(ArgumentPart_Type)
+	*p = x
+	return p
+}
+
+func (x ArgumentPart_Type) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ArgumentPart_Type) Descriptor() protoreflect.EnumDescriptor {
+	return file_wherry_v1_status_proto_enumTypes[1].Descriptor()
+}
+
+func (ArgumentPart_Type) Type() protoreflect.EnumType {
+	return &file_wherry_v1_status_proto_enumTypes[1]
+}
+
+func (x ArgumentPart_Type) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ArgumentPart_Type.Descriptor instead.
+func (ArgumentPart_Type) EnumDescriptor() ([]byte, []int) {
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{10, 0}
+}
+
 // The request of GetStatus.
 type GetStatusRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -556,8 +641,8 @@ type Problem struct {
 	Cause string `protobuf:"bytes,5,opt,name=cause,proto3" json:"cause,omitempty"`
 	// Introduces the remedy.
 	Advice string `protobuf:"bytes,6,opt,name=advice,proto3" json:"advice,omitempty"`
-	// A shell command.
-	Remedy string `protobuf:"bytes,7,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	// What to run. Absent for a step of a chain that only follows from the next step.
+	Remedy *Remedy `protobuf:"bytes,7,opt,name=remedy,proto3" json:"remedy,omitempty"`
 	// Up to 20 of the objects that have trouble because of this problem.
 	Consequences []*Subject `protobuf:"bytes,8,rep,name=consequences,proto3" json:"consequences,omitempty"`
 	// The number of all such objects.
@@ -642,11 +727,11 @@ func (x *Problem) GetAdvice() string {
 	return ""
 }
 
-func (x *Problem) GetRemedy() string {
+func (x *Problem) GetRemedy() *Remedy {
 	if x != nil {
 		return x.Remedy
 	}
-	return ""
+	return nil
 }
 
 func (x *Problem) GetConsequences() []*Subject {
@@ -677,6 +762,246 @@ func (x *Problem) GetSilenced() bool {
 	return false
 }
 
+// Remedy is what ends a problem, or shows more about it.
+type Remedy struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The programs to run, in order, until one fails.
+	Steps []*RemedyStep `protobuf:"bytes,1,rep,name=steps,proto3" json:"steps,omitempty"`
+	// The steps as one line for a POSIX shell, with ssh and sudo where they are needed.
+	Command       string `protobuf:"bytes,2,opt,name=command,proto3" json:"command,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Remedy) Reset() {
+	*x = Remedy{}
+	mi := &file_wherry_v1_status_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Remedy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Remedy) ProtoMessage() {}
+
+func (x *Remedy) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_status_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Remedy.ProtoReflect.Descriptor instead.
+func (*Remedy) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Remedy) GetSteps() []*RemedyStep {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *Remedy) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+// RemedyStep is one run of a program. It needs no shell.
+type RemedyStep struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// wherry, or another program in the PATH, such as journalctl.
+	Program string `protobuf:"bytes,1,opt,name=program,proto3" json:"program,omitempty"`
+	// The program's arguments.
+	Args []*RemedyArgument `protobuf:"bytes,2,rep,name=args,proto3" json:"args,omitempty"`
+	// The node or member on which the program runs. Empty for the user's machine.
+	Machine string `protobuf:"bytes,3,opt,name=machine,proto3" json:"machine,omitempty"`
+	// The program needs root's rights.
+	AsRoot bool `protobuf:"varint,4,opt,name=as_root,json=asRoot,proto3" json:"as_root,omitempty"`
+	// The program's input is the output of the previous step.
+	Piped         bool `protobuf:"varint,5,opt,name=piped,proto3" json:"piped,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemedyStep) Reset() {
+	*x = RemedyStep{}
+	mi := &file_wherry_v1_status_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemedyStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemedyStep) ProtoMessage() {}
+
+func (x *RemedyStep) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_status_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemedyStep.ProtoReflect.Descriptor instead.
+func (*RemedyStep) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *RemedyStep) GetProgram() string {
+	if x != nil {
+		return x.Program
+	}
+	return ""
+}
+
+func (x *RemedyStep) GetArgs() []*RemedyArgument {
+	if x != nil {
+		return x.Args
+	}
+	return nil
+}
+
+func (x *RemedyStep) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *RemedyStep) GetAsRoot() bool {
+	if x != nil {
+		return x.AsRoot
+	}
+	return false
+}
+
+func (x *RemedyStep) GetPiped() bool {
+	if x != nil {
+		return x.Piped
+	}
+	return false
+}
+
+// RemedyArgument is one argument of a program.
+type RemedyArgument struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The argument is the texts of the parts, joined without a separator.
+	Parts         []*ArgumentPart `protobuf:"bytes,1,rep,name=parts,proto3" json:"parts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemedyArgument) Reset() {
+	*x = RemedyArgument{}
+	mi := &file_wherry_v1_status_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemedyArgument) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemedyArgument) ProtoMessage() {}
+
+func (x *RemedyArgument) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_status_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemedyArgument.ProtoReflect.Descriptor instead.
+func (*RemedyArgument) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *RemedyArgument) GetParts() []*ArgumentPart {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+// ArgumentPart is a part of an argument. Apart from a literal, its text has been validated
+// for its type: it has only ASCII letters, digits and some of -_./:+[], and does not
+// begin with a hyphen.
+type ArgumentPart struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// What the part stands for.
+	Type ArgumentPart_Type `protobuf:"varint,1,opt,name=type,proto3,enum=wherry.v1.ArgumentPart_Type" json:"type,omitempty"`
+	// The part's text, without any quoting.
+	Text          string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ArgumentPart) Reset() {
+	*x = ArgumentPart{}
+	mi := &file_wherry_v1_status_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ArgumentPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ArgumentPart) ProtoMessage() {}
+
+func (x *ArgumentPart) ProtoReflect() protoreflect.Message {
+	mi := &file_wherry_v1_status_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ArgumentPart.ProtoReflect.Descriptor instead.
+func (*ArgumentPart) Descriptor() ([]byte, []int) {
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *ArgumentPart) GetType() ArgumentPart_Type {
+	if x != nil {
+		return x.Type
+	}
+	return ArgumentPart_TYPE_UNSPECIFIED
+}
+
+func (x *ArgumentPart) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
 // ContainerLog names a log that Pods.Logs returns.
 type ContainerLog struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -692,7 +1017,7 @@ type ContainerLog struct {
 
 func (x *ContainerLog) Reset() {
 	*x = ContainerLog{}
-	mi := &file_wherry_v1_status_proto_msgTypes[7]
+	mi := &file_wherry_v1_status_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -704,7 +1029,7 @@ func (x *ContainerLog) String() string {
 func (*ContainerLog) ProtoMessage() {}
 
 func (x *ContainerLog) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[7]
+	mi := &file_wherry_v1_status_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -717,7 +1042,7 @@ func (x *ContainerLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ContainerLog.ProtoReflect.Descriptor instead.
 func (*ContainerLog) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{7}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ContainerLog) GetPod() string {
@@ -756,7 +1081,7 @@ type ExplainObjectRequest struct {
 
 func (x *ExplainObjectRequest) Reset() {
 	*x = ExplainObjectRequest{}
-	mi := &file_wherry_v1_status_proto_msgTypes[8]
+	mi := &file_wherry_v1_status_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -768,7 +1093,7 @@ func (x *ExplainObjectRequest) String() string {
 func (*ExplainObjectRequest) ProtoMessage() {}
 
 func (x *ExplainObjectRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[8]
+	mi := &file_wherry_v1_status_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -781,7 +1106,7 @@ func (x *ExplainObjectRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainObjectRequest.ProtoReflect.Descriptor instead.
 func (*ExplainObjectRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{8}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExplainObjectRequest) GetResource() string {
@@ -818,7 +1143,7 @@ type ExplainObjectResponse struct {
 
 func (x *ExplainObjectResponse) Reset() {
 	*x = ExplainObjectResponse{}
-	mi := &file_wherry_v1_status_proto_msgTypes[9]
+	mi := &file_wherry_v1_status_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -830,7 +1155,7 @@ func (x *ExplainObjectResponse) String() string {
 func (*ExplainObjectResponse) ProtoMessage() {}
 
 func (x *ExplainObjectResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[9]
+	mi := &file_wherry_v1_status_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -843,7 +1168,7 @@ func (x *ExplainObjectResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainObjectResponse.ProtoReflect.Descriptor instead.
 func (*ExplainObjectResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{9}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExplainObjectResponse) GetChains() []*Chain {
@@ -871,7 +1196,7 @@ type Chain struct {
 
 func (x *Chain) Reset() {
 	*x = Chain{}
-	mi := &file_wherry_v1_status_proto_msgTypes[10]
+	mi := &file_wherry_v1_status_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -883,7 +1208,7 @@ func (x *Chain) String() string {
 func (*Chain) ProtoMessage() {}
 
 func (x *Chain) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[10]
+	mi := &file_wherry_v1_status_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -896,7 +1221,7 @@ func (x *Chain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Chain.ProtoReflect.Descriptor instead.
 func (*Chain) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{10}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Chain) GetSteps() []*Problem {
@@ -917,7 +1242,7 @@ type GetUsageRequest struct {
 
 func (x *GetUsageRequest) Reset() {
 	*x = GetUsageRequest{}
-	mi := &file_wherry_v1_status_proto_msgTypes[11]
+	mi := &file_wherry_v1_status_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1254,7 @@ func (x *GetUsageRequest) String() string {
 func (*GetUsageRequest) ProtoMessage() {}
 
 func (x *GetUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[11]
+	mi := &file_wherry_v1_status_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1267,7 @@ func (x *GetUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsageRequest.ProtoReflect.Descriptor instead.
 func (*GetUsageRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{11}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetUsageRequest) GetSubject() *Subject {
@@ -965,7 +1290,7 @@ type GetUsageResponse struct {
 
 func (x *GetUsageResponse) Reset() {
 	*x = GetUsageResponse{}
-	mi := &file_wherry_v1_status_proto_msgTypes[12]
+	mi := &file_wherry_v1_status_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -977,7 +1302,7 @@ func (x *GetUsageResponse) String() string {
 func (*GetUsageResponse) ProtoMessage() {}
 
 func (x *GetUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[12]
+	mi := &file_wherry_v1_status_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -990,7 +1315,7 @@ func (x *GetUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsageResponse.ProtoReflect.Descriptor instead.
 func (*GetUsageResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{12}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetUsageResponse) GetHistories() []*UsageHistory {
@@ -1026,7 +1351,7 @@ type UsageHistory struct {
 
 func (x *UsageHistory) Reset() {
 	*x = UsageHistory{}
-	mi := &file_wherry_v1_status_proto_msgTypes[13]
+	mi := &file_wherry_v1_status_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1038,7 +1363,7 @@ func (x *UsageHistory) String() string {
 func (*UsageHistory) ProtoMessage() {}
 
 func (x *UsageHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[13]
+	mi := &file_wherry_v1_status_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1051,7 +1376,7 @@ func (x *UsageHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageHistory.ProtoReflect.Descriptor instead.
 func (*UsageHistory) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{13}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *UsageHistory) GetName() string {
@@ -1110,7 +1435,7 @@ type ClaimUsage struct {
 
 func (x *ClaimUsage) Reset() {
 	*x = ClaimUsage{}
-	mi := &file_wherry_v1_status_proto_msgTypes[14]
+	mi := &file_wherry_v1_status_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1122,7 +1447,7 @@ func (x *ClaimUsage) String() string {
 func (*ClaimUsage) ProtoMessage() {}
 
 func (x *ClaimUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[14]
+	mi := &file_wherry_v1_status_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1135,7 +1460,7 @@ func (x *ClaimUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimUsage.ProtoReflect.Descriptor instead.
 func (*ClaimUsage) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{14}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ClaimUsage) GetNamespace() string {
@@ -1191,7 +1516,7 @@ type TestAlertsRequest struct {
 
 func (x *TestAlertsRequest) Reset() {
 	*x = TestAlertsRequest{}
-	mi := &file_wherry_v1_status_proto_msgTypes[15]
+	mi := &file_wherry_v1_status_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1203,7 +1528,7 @@ func (x *TestAlertsRequest) String() string {
 func (*TestAlertsRequest) ProtoMessage() {}
 
 func (x *TestAlertsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[15]
+	mi := &file_wherry_v1_status_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1216,7 +1541,7 @@ func (x *TestAlertsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestAlertsRequest.ProtoReflect.Descriptor instead.
 func (*TestAlertsRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{15}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TestAlertsRequest) GetValidateOnly() bool {
@@ -1237,7 +1562,7 @@ type TestAlertsResponse struct {
 
 func (x *TestAlertsResponse) Reset() {
 	*x = TestAlertsResponse{}
-	mi := &file_wherry_v1_status_proto_msgTypes[16]
+	mi := &file_wherry_v1_status_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1249,7 +1574,7 @@ func (x *TestAlertsResponse) String() string {
 func (*TestAlertsResponse) ProtoMessage() {}
 
 func (x *TestAlertsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[16]
+	mi := &file_wherry_v1_status_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1262,7 +1587,7 @@ func (x *TestAlertsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestAlertsResponse.ProtoReflect.Descriptor instead.
 func (*TestAlertsResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{16}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TestAlertsResponse) GetResults() []*AlertResult {
@@ -1285,7 +1610,7 @@ type AlertResult struct {
 
 func (x *AlertResult) Reset() {
 	*x = AlertResult{}
-	mi := &file_wherry_v1_status_proto_msgTypes[17]
+	mi := &file_wherry_v1_status_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1297,7 +1622,7 @@ func (x *AlertResult) String() string {
 func (*AlertResult) ProtoMessage() {}
 
 func (x *AlertResult) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[17]
+	mi := &file_wherry_v1_status_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1310,7 +1635,7 @@ func (x *AlertResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlertResult.ProtoReflect.Descriptor instead.
 func (*AlertResult) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{17}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AlertResult) GetReceiver() string {
@@ -1338,7 +1663,7 @@ type CheckImagesRequest struct {
 
 func (x *CheckImagesRequest) Reset() {
 	*x = CheckImagesRequest{}
-	mi := &file_wherry_v1_status_proto_msgTypes[18]
+	mi := &file_wherry_v1_status_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1350,7 +1675,7 @@ func (x *CheckImagesRequest) String() string {
 func (*CheckImagesRequest) ProtoMessage() {}
 
 func (x *CheckImagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[18]
+	mi := &file_wherry_v1_status_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1363,7 +1688,7 @@ func (x *CheckImagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckImagesRequest.ProtoReflect.Descriptor instead.
 func (*CheckImagesRequest) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{18}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CheckImagesRequest) GetNamespace() string {
@@ -1390,7 +1715,7 @@ type CheckImagesResponse struct {
 
 func (x *CheckImagesResponse) Reset() {
 	*x = CheckImagesResponse{}
-	mi := &file_wherry_v1_status_proto_msgTypes[19]
+	mi := &file_wherry_v1_status_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1402,7 +1727,7 @@ func (x *CheckImagesResponse) String() string {
 func (*CheckImagesResponse) ProtoMessage() {}
 
 func (x *CheckImagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[19]
+	mi := &file_wherry_v1_status_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1415,7 +1740,7 @@ func (x *CheckImagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckImagesResponse.ProtoReflect.Descriptor instead.
 func (*CheckImagesResponse) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{19}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CheckImagesResponse) GetDone() int32 {
@@ -1479,7 +1804,7 @@ type ImageUpdate struct {
 
 func (x *ImageUpdate) Reset() {
 	*x = ImageUpdate{}
-	mi := &file_wherry_v1_status_proto_msgTypes[20]
+	mi := &file_wherry_v1_status_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1491,7 +1816,7 @@ func (x *ImageUpdate) String() string {
 func (*ImageUpdate) ProtoMessage() {}
 
 func (x *ImageUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_wherry_v1_status_proto_msgTypes[20]
+	mi := &file_wherry_v1_status_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1504,7 +1829,7 @@ func (x *ImageUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImageUpdate.ProtoReflect.Descriptor instead.
 func (*ImageUpdate) Descriptor() ([]byte, []int) {
-	return file_wherry_v1_status_proto_rawDescGZIP(), []int{20}
+	return file_wherry_v1_status_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ImageUpdate) GetWorkload() *Subject {
@@ -1633,7 +1958,7 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\aSubject\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"\xab\x03\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\"\xbe\x03\n" +
 	"\aProblem\x12*\n" +
 	"\x06object\x18\x01 \x01(\v2\x12.wherry.v1.SubjectR\x06object\x12/\n" +
 	"\bseverity\x18\x02 \x01(\x0e2\x13.wherry.v1.SeverityR\bseverity\x12\x16\n" +
@@ -1641,13 +1966,41 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"start_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x12\x14\n" +
 	"\x05cause\x18\x05 \x01(\tR\x05cause\x12\x16\n" +
-	"\x06advice\x18\x06 \x01(\tR\x06advice\x12\x16\n" +
-	"\x06remedy\x18\a \x01(\tR\x06remedy\x126\n" +
+	"\x06advice\x18\x06 \x01(\tR\x06advice\x12)\n" +
+	"\x06remedy\x18\a \x01(\v2\x11.wherry.v1.RemedyR\x06remedy\x126\n" +
 	"\fconsequences\x18\b \x03(\v2\x12.wherry.v1.SubjectR\fconsequences\x12+\n" +
 	"\x11consequence_count\x18\t \x01(\x05R\x10consequenceCount\x12)\n" +
 	"\x03log\x18\n" +
 	" \x01(\v2\x17.wherry.v1.ContainerLogR\x03log\x12\x1a\n" +
-	"\bsilenced\x18\v \x01(\bR\bsilenced\"Z\n" +
+	"\bsilenced\x18\v \x01(\bR\bsilenced\"O\n" +
+	"\x06Remedy\x12+\n" +
+	"\x05steps\x18\x01 \x03(\v2\x15.wherry.v1.RemedyStepR\x05steps\x12\x18\n" +
+	"\acommand\x18\x02 \x01(\tR\acommand\"\x9e\x01\n" +
+	"\n" +
+	"RemedyStep\x12\x18\n" +
+	"\aprogram\x18\x01 \x01(\tR\aprogram\x12-\n" +
+	"\x04args\x18\x02 \x03(\v2\x19.wherry.v1.RemedyArgumentR\x04args\x12\x18\n" +
+	"\amachine\x18\x03 \x01(\tR\amachine\x12\x17\n" +
+	"\aas_root\x18\x04 \x01(\bR\x06asRoot\x12\x14\n" +
+	"\x05piped\x18\x05 \x01(\bR\x05piped\"?\n" +
+	"\x0eRemedyArgument\x12-\n" +
+	"\x05parts\x18\x01 \x03(\v2\x17.wherry.v1.ArgumentPartR\x05parts\"\xa2\x02\n" +
+	"\fArgumentPart\x120\n" +
+	"\x04type\x18\x01 \x01(\x0e2\x1c.wherry.v1.ArgumentPart.TypeR\x04type\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\"\xcb\x01\n" +
+	"\x04Type\x12\x14\n" +
+	"\x10TYPE_UNSPECIFIED\x10\x00\x12\x10\n" +
+	"\fTYPE_LITERAL\x10\x01\x12\x14\n" +
+	"\x10TYPE_PLACEHOLDER\x10\x02\x12\x11\n" +
+	"\rTYPE_RESOURCE\x10\x03\x12\x12\n" +
+	"\x0eTYPE_NAMESPACE\x10\x04\x12\r\n" +
+	"\tTYPE_NAME\x10\x05\x12\x10\n" +
+	"\fTYPE_MACHINE\x10\x06\x12\f\n" +
+	"\bTYPE_KEY\x10\a\x12\r\n" +
+	"\tTYPE_WORD\x10\b\x12\r\n" +
+	"\tTYPE_HOST\x10\t\x12\x11\n" +
+	"\rTYPE_QUANTITY\x10\n" +
+	"\"Z\n" +
 	"\fContainerLog\x12\x10\n" +
 	"\x03pod\x18\x01 \x01(\tR\x03pod\x12\x1c\n" +
 	"\tcontainer\x18\x02 \x01(\tR\tcontainer\x12\x1a\n" +
@@ -1739,75 +2092,85 @@ func file_wherry_v1_status_proto_rawDescGZIP() []byte {
 	return file_wherry_v1_status_proto_rawDescData
 }
 
-var file_wherry_v1_status_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wherry_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_wherry_v1_status_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_wherry_v1_status_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_wherry_v1_status_proto_goTypes = []any{
 	(Severity)(0),                 // 0: wherry.v1.Severity
-	(*GetStatusRequest)(nil),      // 1: wherry.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),     // 2: wherry.v1.GetStatusResponse
-	(*Count)(nil),                 // 3: wherry.v1.Count
-	(*MemberState)(nil),           // 4: wherry.v1.MemberState
-	(*ServedCertificate)(nil),     // 5: wherry.v1.ServedCertificate
-	(*Subject)(nil),               // 6: wherry.v1.Subject
-	(*Problem)(nil),               // 7: wherry.v1.Problem
-	(*ContainerLog)(nil),          // 8: wherry.v1.ContainerLog
-	(*ExplainObjectRequest)(nil),  // 9: wherry.v1.ExplainObjectRequest
-	(*ExplainObjectResponse)(nil), // 10: wherry.v1.ExplainObjectResponse
-	(*Chain)(nil),                 // 11: wherry.v1.Chain
-	(*GetUsageRequest)(nil),       // 12: wherry.v1.GetUsageRequest
-	(*GetUsageResponse)(nil),      // 13: wherry.v1.GetUsageResponse
-	(*UsageHistory)(nil),          // 14: wherry.v1.UsageHistory
-	(*ClaimUsage)(nil),            // 15: wherry.v1.ClaimUsage
-	(*TestAlertsRequest)(nil),     // 16: wherry.v1.TestAlertsRequest
-	(*TestAlertsResponse)(nil),    // 17: wherry.v1.TestAlertsResponse
-	(*AlertResult)(nil),           // 18: wherry.v1.AlertResult
-	(*CheckImagesRequest)(nil),    // 19: wherry.v1.CheckImagesRequest
-	(*CheckImagesResponse)(nil),   // 20: wherry.v1.CheckImagesResponse
-	(*ImageUpdate)(nil),           // 21: wherry.v1.ImageUpdate
-	(*timestamppb.Timestamp)(nil), // 22: google.protobuf.Timestamp
+	(ArgumentPart_Type)(0),        // 1: wherry.v1.ArgumentPart.Type
+	(*GetStatusRequest)(nil),      // 2: wherry.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),     // 3: wherry.v1.GetStatusResponse
+	(*Count)(nil),                 // 4: wherry.v1.Count
+	(*MemberState)(nil),           // 5: wherry.v1.MemberState
+	(*ServedCertificate)(nil),     // 6: wherry.v1.ServedCertificate
+	(*Subject)(nil),               // 7: wherry.v1.Subject
+	(*Problem)(nil),               // 8: wherry.v1.Problem
+	(*Remedy)(nil),                // 9: wherry.v1.Remedy
+	(*RemedyStep)(nil),            // 10: wherry.v1.RemedyStep
+	(*RemedyArgument)(nil),        // 11: wherry.v1.RemedyArgument
+	(*ArgumentPart)(nil),          // 12: wherry.v1.ArgumentPart
+	(*ContainerLog)(nil),          // 13: wherry.v1.ContainerLog
+	(*ExplainObjectRequest)(nil),  // 14: wherry.v1.ExplainObjectRequest
+	(*ExplainObjectResponse)(nil), // 15: wherry.v1.ExplainObjectResponse
+	(*Chain)(nil),                 // 16: wherry.v1.Chain
+	(*GetUsageRequest)(nil),       // 17: wherry.v1.GetUsageRequest
+	(*GetUsageResponse)(nil),      // 18: wherry.v1.GetUsageResponse
+	(*UsageHistory)(nil),          // 19: wherry.v1.UsageHistory
+	(*ClaimUsage)(nil),            // 20: wherry.v1.ClaimUsage
+	(*TestAlertsRequest)(nil),     // 21: wherry.v1.TestAlertsRequest
+	(*TestAlertsResponse)(nil),    // 22: wherry.v1.TestAlertsResponse
+	(*AlertResult)(nil),           // 23: wherry.v1.AlertResult
+	(*CheckImagesRequest)(nil),    // 24: wherry.v1.CheckImagesRequest
+	(*CheckImagesResponse)(nil),   // 25: wherry.v1.CheckImagesResponse
+	(*ImageUpdate)(nil),           // 26: wherry.v1.ImageUpdate
+	(*timestamppb.Timestamp)(nil), // 27: google.protobuf.Timestamp
 }
 var file_wherry_v1_status_proto_depIdxs = []int32{
-	7,  // 0: wherry.v1.GetStatusResponse.problems:type_name -> wherry.v1.Problem
-	4,  // 1: wherry.v1.GetStatusResponse.members:type_name -> wherry.v1.MemberState
-	3,  // 2: wherry.v1.GetStatusResponse.nodes:type_name -> wherry.v1.Count
-	3,  // 3: wherry.v1.GetStatusResponse.pods:type_name -> wherry.v1.Count
-	3,  // 4: wherry.v1.GetStatusResponse.claims:type_name -> wherry.v1.Count
-	22, // 5: wherry.v1.GetStatusResponse.last_backup_time:type_name -> google.protobuf.Timestamp
-	5,  // 6: wherry.v1.GetStatusResponse.certificates:type_name -> wherry.v1.ServedCertificate
-	21, // 7: wherry.v1.GetStatusResponse.image_updates:type_name -> wherry.v1.ImageUpdate
-	6,  // 8: wherry.v1.ServedCertificate.ingress:type_name -> wherry.v1.Subject
-	22, // 9: wherry.v1.ServedCertificate.expire_time:type_name -> google.protobuf.Timestamp
-	6,  // 10: wherry.v1.Problem.object:type_name -> wherry.v1.Subject
+	8,  // 0: wherry.v1.GetStatusResponse.problems:type_name -> wherry.v1.Problem
+	5,  // 1: wherry.v1.GetStatusResponse.members:type_name -> wherry.v1.MemberState
+	4,  // 2: wherry.v1.GetStatusResponse.nodes:type_name -> wherry.v1.Count
+	4,  // 3: wherry.v1.GetStatusResponse.pods:type_name -> wherry.v1.Count
+	4,  // 4: wherry.v1.GetStatusResponse.claims:type_name -> wherry.v1.Count
+	27, // 5: wherry.v1.GetStatusResponse.last_backup_time:type_name -> google.protobuf.Timestamp
+	6,  // 6: wherry.v1.GetStatusResponse.certificates:type_name -> wherry.v1.ServedCertificate
+	26, // 7: wherry.v1.GetStatusResponse.image_updates:type_name -> wherry.v1.ImageUpdate
+	7,  // 8: wherry.v1.ServedCertificate.ingress:type_name -> wherry.v1.Subject
+	27, // 9: wherry.v1.ServedCertificate.expire_time:type_name -> google.protobuf.Timestamp
+	7,  // 10: wherry.v1.Problem.object:type_name -> wherry.v1.Subject
 	0,  // 11: wherry.v1.Problem.severity:type_name -> wherry.v1.Severity
-	22, // 12: wherry.v1.Problem.start_time:type_name -> google.protobuf.Timestamp
-	6,  // 13: wherry.v1.Problem.consequences:type_name -> wherry.v1.Subject
-	8,  // 14: wherry.v1.Problem.log:type_name -> wherry.v1.ContainerLog
-	11, // 15: wherry.v1.ExplainObjectResponse.chains:type_name -> wherry.v1.Chain
-	7,  // 16: wherry.v1.Chain.steps:type_name -> wherry.v1.Problem
-	6,  // 17: wherry.v1.GetUsageRequest.subject:type_name -> wherry.v1.Subject
-	14, // 18: wherry.v1.GetUsageResponse.histories:type_name -> wherry.v1.UsageHistory
-	15, // 19: wherry.v1.GetUsageResponse.claims:type_name -> wherry.v1.ClaimUsage
-	22, // 20: wherry.v1.ClaimUsage.full_time:type_name -> google.protobuf.Timestamp
-	22, // 21: wherry.v1.ClaimUsage.last_backup_time:type_name -> google.protobuf.Timestamp
-	18, // 22: wherry.v1.TestAlertsResponse.results:type_name -> wherry.v1.AlertResult
-	21, // 23: wherry.v1.CheckImagesResponse.updates:type_name -> wherry.v1.ImageUpdate
-	6,  // 24: wherry.v1.ImageUpdate.workload:type_name -> wherry.v1.Subject
-	22, // 25: wherry.v1.ImageUpdate.check_time:type_name -> google.protobuf.Timestamp
-	1,  // 26: wherry.v1.Status.GetStatus:input_type -> wherry.v1.GetStatusRequest
-	9,  // 27: wherry.v1.Status.ExplainObject:input_type -> wherry.v1.ExplainObjectRequest
-	12, // 28: wherry.v1.Status.GetUsage:input_type -> wherry.v1.GetUsageRequest
-	16, // 29: wherry.v1.Status.TestAlerts:input_type -> wherry.v1.TestAlertsRequest
-	19, // 30: wherry.v1.Status.CheckImages:input_type -> wherry.v1.CheckImagesRequest
-	2,  // 31: wherry.v1.Status.GetStatus:output_type -> wherry.v1.GetStatusResponse
-	10, // 32: wherry.v1.Status.ExplainObject:output_type -> wherry.v1.ExplainObjectResponse
-	13, // 33: wherry.v1.Status.GetUsage:output_type -> wherry.v1.GetUsageResponse
-	17, // 34: wherry.v1.Status.TestAlerts:output_type -> wherry.v1.TestAlertsResponse
-	20, // 35: wherry.v1.Status.CheckImages:output_type -> wherry.v1.CheckImagesResponse
-	31, // [31:36] is the sub-list for method output_type
-	26, // [26:31] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	27, // 12: wherry.v1.Problem.start_time:type_name -> google.protobuf.Timestamp
+	9,  // 13: wherry.v1.Problem.remedy:type_name -> wherry.v1.Remedy
+	7,  // 14: wherry.v1.Problem.consequences:type_name -> wherry.v1.Subject
+	13, // 15: wherry.v1.Problem.log:type_name -> wherry.v1.ContainerLog
+	10, // 16: wherry.v1.Remedy.steps:type_name -> wherry.v1.RemedyStep
+	11, // 17: wherry.v1.RemedyStep.args:type_name -> wherry.v1.RemedyArgument
+	12, // 18: wherry.v1.RemedyArgument.parts:type_name -> wherry.v1.ArgumentPart
+	1,  // 19: wherry.v1.ArgumentPart.type:type_name -> wherry.v1.ArgumentPart.Type
+	16, // 20: wherry.v1.ExplainObjectResponse.chains:type_name -> wherry.v1.Chain
+	8,  // 21: wherry.v1.Chain.steps:type_name -> wherry.v1.Problem
+	7,  // 22: wherry.v1.GetUsageRequest.subject:type_name -> wherry.v1.Subject
+	19, // 23: wherry.v1.GetUsageResponse.histories:type_name -> wherry.v1.UsageHistory
+	20, // 24: wherry.v1.GetUsageResponse.claims:type_name -> wherry.v1.ClaimUsage
+	27, // 25: wherry.v1.ClaimUsage.full_time:type_name -> google.protobuf.Timestamp
+	27, // 26: wherry.v1.ClaimUsage.last_backup_time:type_name -> google.protobuf.Timestamp
+	23, // 27: wherry.v1.TestAlertsResponse.results:type_name -> wherry.v1.AlertResult
+	26, // 28: wherry.v1.CheckImagesResponse.updates:type_name -> wherry.v1.ImageUpdate
+	7,  // 29: wherry.v1.ImageUpdate.workload:type_name -> wherry.v1.Subject
+	27, // 30: wherry.v1.ImageUpdate.check_time:type_name -> google.protobuf.Timestamp
+	2,  // 31: wherry.v1.Status.GetStatus:input_type -> wherry.v1.GetStatusRequest
+	14, // 32: wherry.v1.Status.ExplainObject:input_type -> wherry.v1.ExplainObjectRequest
+	17, // 33: wherry.v1.Status.GetUsage:input_type -> wherry.v1.GetUsageRequest
+	21, // 34: wherry.v1.Status.TestAlerts:input_type -> wherry.v1.TestAlertsRequest
+	24, // 35: wherry.v1.Status.CheckImages:input_type -> wherry.v1.CheckImagesRequest
+	3,  // 36: wherry.v1.Status.GetStatus:output_type -> wherry.v1.GetStatusResponse
+	15, // 37: wherry.v1.Status.ExplainObject:output_type -> wherry.v1.ExplainObjectResponse
+	18, // 38: wherry.v1.Status.GetUsage:output_type -> wherry.v1.GetUsageResponse
+	22, // 39: wherry.v1.Status.TestAlerts:output_type -> wherry.v1.TestAlertsResponse
+	25, // 40: wherry.v1.Status.CheckImages:output_type -> wherry.v1.CheckImagesResponse
+	36, // [36:41] is the sub-list for method output_type
+	31, // [31:36] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_status_proto_init() }
@@ -1820,8 +2183,8 @@ func file_wherry_v1_status_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wherry_v1_status_proto_rawDesc), len(file_wherry_v1_status_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   21,
+			NumEnums:      2,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/e2e/fixture"
 	"github.com/wherry-project/wherry/e2e/harness"
+	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/testbed"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
@@ -63,11 +64,11 @@ func TestRemedies(t *testing.T) {
 	for i, c := range cases {
 		namespace := fmt.Sprint("case", i)
 		p := d.AwaitProblem(namespace, c.reason)
-		t.Logf("%s\n%s: %s", p.GetCause(), p.GetAdvice(), p.GetRemedy())
+		t.Logf("%s\n%s: %s", p.GetCause(), p.GetAdvice(), report.Command(p.GetRemedy()))
 		if !strings.Contains(p.GetCause(), c.cause) {
 			t.Errorf("the cause lacks %q", c.cause)
 		}
-		d.Sh(testbed.Client, blanks.Replace(p.GetRemedy())+"\n"+fixture.InNamespace(namespace, rolled))
+		d.Sh(testbed.Client, blanks.Replace(report.Command(p.GetRemedy()))+"\n"+fixture.InNamespace(namespace, rolled))
 		if c.reason == "ClaimFull" && !testkit.Capable(t, unix.CAP_SYS_RESOURCE) { // the volume cannot grow while it is mounted
 			d.Sh(testbed.Client, fixture.InNamespace(namespace,
 				"wherry wait --timeout=5m --for=condition=FileSystemResizePending pvc/data-db-0; wherry delete pod/db-0"))

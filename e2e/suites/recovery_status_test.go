@@ -1,6 +1,7 @@
 package suites
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 
 	"github.com/wherry-project/wherry/e2e/fixture"
 	"github.com/wherry-project/wherry/e2e/harness"
+	"github.com/wherry-project/wherry/internal/report"
 	"github.com/wherry-project/wherry/internal/testbed"
 )
 
@@ -23,13 +25,14 @@ import (
 func followRemedy(d *harness.Cluster, reason, namespace string, blanks ...string) string {
 	d.Helper()
 	p := d.AwaitProblem(namespace, reason)
-	d.Logf("%s\n%s: %s", p.GetCause(), p.GetAdvice(), p.GetRemedy())
-	remedy := strings.NewReplacer(blanks...).Replace(p.GetRemedy())
-	if remote, ok := strings.CutPrefix(remedy, "ssh "); ok {
-		host, command, _ := strings.Cut(remote, " ")
-		return d.Sh(host, strings.TrimPrefix(command, "sudo "))
+	d.Logf("%s\n%s: %s", p.GetCause(), p.GetAdvice(), report.Command(p.GetRemedy()))
+	host := testbed.Client
+	for _, step := range p.GetRemedy().GetSteps() { // a testbed has no ssh, and all steps of a remedy run on one host, as root
+		host = cmp.Or(step.GetMachine(), host)
+		step.Machine = ""
+		step.AsRoot = false
 	}
-	return d.Sh(testbed.Client, remedy)
+	return d.Sh(host, strings.NewReplacer(blanks...).Replace(report.Command(p.GetRemedy())))
 }
 
 // TestStatusStorage runs the remedies that need real volumes and a real repository, and those of a pod whose

@@ -198,7 +198,8 @@ func namespacesOf(p *wherryv1.Problem) (names []string) {
 
 func describe(p *wherryv1.Problem) string {
 	o := p.GetObject()
-	return fmt.Sprintf("%s %s: %s: %s. %s: `%s`", o.GetKind(), o.GetName(), p.GetReason(), p.GetCause(), p.GetAdvice(), p.GetRemedy())
+	command := p.GetRemedy().GetCommand()
+	return fmt.Sprintf("%s %s: %s: %s. %s: `%s`", o.GetKind(), o.GetName(), p.GetReason(), p.GetCause(), p.GetAdvice(), command)
 }
 
 func keyOf(p *wherryv1.Problem) string {
@@ -274,14 +275,14 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 		r.edit(false)
 		r.apply("")
 		return r.spend(obstacle, p)
-	case showsMore.MatchString(p.GetRemedy()):
+	case showsMore.MatchString(p.GetRemedy().GetCommand()):
 		return r.tolerate(p, age, stuckLimit) && (wasFollowed || r.runRemedy(p))
-	case needsPerson.MatchString(p.GetRemedy()) && r.isSplit():
+	case needsPerson.MatchString(p.GetRemedy().GetCommand()) && r.isSplit():
 		r.mention(splitClaims)
 		r.tolerate(p, age, 0) // no wait can help
 		r.followed[key] = time.Now()
 		return !wasFollowed && r.reunite()
-	case needsPerson.MatchString(p.GetRemedy()):
+	case needsPerson.MatchString(p.GetRemedy().GetCommand()):
 		return r.tolerate(p, age, editLimit)
 	default:
 		return r.tolerate(p, age, stuckLimit) && r.spend(obstacle, p) && r.runRemedy(p)
@@ -336,10 +337,11 @@ func (r *recovery) spend(obstacle error, p *wherryv1.Problem) bool {
 // runRemedy runs a remedy as printed, and reports whether it has worked. A remedy that status no longer prints may fail.
 func (r *recovery) runRemedy(p *wherryv1.Problem) bool {
 	r.note("# status: %s %s: %s", p.GetObject().GetKind(), p.GetObject().GetName(), p.GetReason())
-	if strings.Contains(p.GetRemedy(), "rollout undo") && !strings.Contains(p.GetRemedy(), "--with-data") {
+	command := p.GetRemedy().GetCommand()
+	if strings.Contains(command, "rollout undo") && !strings.Contains(command, "--with-data") {
 		r.excuse()
 	}
-	result := r.shell("%s", p.GetRemedy())
+	result := r.shell("%s", command)
 	r.followed[keyOf(p)] = time.Now()
 	if result.ok() {
 		return true
@@ -349,7 +351,8 @@ func (r *recovery) runRemedy(p *wherryv1.Problem) bool {
 		return true
 	}
 	problems, err := r.problems(time.Now())
-	if err != nil || !slices.ContainsFunc(problems, func(q *wherryv1.Problem) bool { return q.GetRemedy() == p.GetRemedy() }) {
+	sameRemedy := func(q *wherryv1.Problem) bool { return q.GetRemedy().GetCommand() == command }
+	if err != nil || !slices.ContainsFunc(problems, sameRemedy) {
 		return true
 	}
 	r.fail(checkRemedies, "the remedy for %s fails as printed: %v", p.GetReason(), result)

@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/dialerr"
 	"github.com/wherry-project/wherry/internal/image/imagereport"
 	"github.com/wherry-project/wherry/internal/report"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // statusTimeout limits a question about problems, unless --request-timeout is set.
@@ -88,6 +89,11 @@ func showStatus(ctx context.Context, client wherryv1.StatusClient, p problemPrin
 		return err
 	}
 	if output == "json" {
+		for _, problem := range status.GetProblems() {
+			if r := problem.GetRemedy(); r != nil { // a script may run the line, so it must match the steps
+				r.Command = report.Command(r)
+			}
+		}
 		text, err := protojson.MarshalOptions{Multiline: true, EmitDefaultValues: true}.Marshal(status)
 		if err != nil {
 			return err
@@ -118,7 +124,7 @@ func getStatus(
 		Reason:   "Unreachable",
 		Cause:    "no member in the kubeconfig answers: " + failure.Cause.Error(),
 		Advice:   "Check this machine's network, and that the members are on. On a member, run",
-		Remedy:   "sudo systemctl status controld",
+		Remedy:   remedy.Local("sudo systemctl status controld").Proto(),
 	}
 	return &wherryv1.GetStatusResponse{ProblemCount: 1, Problems: []*wherryv1.Problem{unreachable}}, nil
 }

@@ -118,7 +118,7 @@ func (p problemPrinter) printRemedy(ctx context.Context, problem *wherryv1.Probl
 	if affected := report.Affected(problem); affected != "" {
 		fmt.Fprintf(p.out, "  Affects %s.\n", affected)
 	}
-	fmt.Fprintf(p.out, "  %s:\n    %s\n", problem.GetAdvice(), problem.GetRemedy())
+	fmt.Fprintf(p.out, "  %s:\n    %s\n", problem.GetAdvice(), report.Command(problem.GetRemedy()))
 }
 
 func (p problemPrinter) printLog(ctx context.Context, problem *wherryv1.Problem) {

@@ -19,6 +19,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/dialerr"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // fixedStatus is a Status service with one answer.
@@ -52,7 +53,7 @@ func podProblem(name string) *wherryv1.Problem {
 		Reason:   "CrashLoop",
 		Cause:    "it ends",
 		Advice:   "Run",
-		Remedy:   "fix",
+		Remedy:   remedy.Local("fix").Proto(),
 		Log:      &wherryv1.ContainerLog{Pod: name},
 	}
 }

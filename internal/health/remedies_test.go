@@ -75,7 +75,7 @@ func (s scenario) play(c *testCluster) {
 	}
 
 	c.do(s.before)
-	if _, err := c.shell(strings.NewReplacer(s.blanks...).Replace(p.GetRemedy()), s.edit); err != nil {
+	if _, err := c.shell(strings.NewReplacer(s.blanks...).Replace(report.Command(p.GetRemedy())), s.edit); err != nil {
 		c.Fatalf("the remedy of %v fails: %v", p, err)
 	}
 	c.do(s.after)

@@ -1,9 +1,10 @@
 // Package report holds what the command line, the web page and the control plane share about problems: their
-// wording, and the receivers of alerts.
+// wording, the text of their remedies, and the receivers of alerts.
 package report
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -46,6 +47,9 @@ func Name(s *wherryv1.Subject) string {
 	name := s.GetName()
 	if s.GetNamespace() != "" {
 		name = s.GetNamespace() + "/" + name
+	}
+	if !consistsOf(name, "-_./:@") { // the name of a role can be any text, and could pass for a remedy
+		name = strconv.Quote(name)
 	}
 	return strings.TrimSpace(kind + " " + name)
 }

@@ -25,6 +25,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/prototime"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
@@ -91,7 +92,7 @@ func crashLoop() *wherryv1.Problem {
 		StartTime: hourAgo(),
 		Cause:     "container <script> keeps ending",
 		Advice:    "`wherry logs` says why",
-		Remedy:    "wherry logs web-2-b",
+		Remedy:    remedy.Local("wherry logs web-2-b").Proto(),
 	}
 }
 

@@ -68,6 +68,7 @@ func (s *Site) templateFuncs() template.FuncMap {
 		"link":      s.link,
 		"name":      report.Name,
 		"affected":  report.Affected,
+		"command":   report.Command,
 		"sentence":  report.Sentence,
 		"severity":  report.Severity,
 		"timestamp": prototime.Text,

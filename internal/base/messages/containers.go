@@ -4,25 +4,38 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 )
 
-const pullErrorMark = "ErrImagePull: "
+// The beginnings of the messages that continue with a quoted image.
+const (
+	backOffMark     = "Back-off pulling image "
+	neverPullMark   = "Container image "
+	invalidNameMark = "invalid image name " // of images.ErrInvalidName
+)
+
+const pullErrorMark = ": ErrImagePull: "
 
 // PullBackOff is the message of a container in the state ImagePullBackOff.
 func PullBackOff(image, cause string) string {
-	return fmt.Sprintf("Back-off pulling image %q: %s%s", image, pullErrorMark, cause)
+	return backOffMark + strconv.Quote(image) + pullErrorMark + cause
 }
 
 // NeverPull is the message of a container in the state ErrImageNeverPull.
 func NeverPull(image string) string {
-	return fmt.Sprintf("Container image %q is not present with pull policy of Never", image)
+	return neverPullMark + strconv.Quote(image) + " is not present with pull policy of Never"
 }
 
 // PullCause returns the cause from a [PullBackOff], and any other message unchanged.
 func PullCause(message string) string {
-	if _, cause, _ := strings.Cut(message, pullErrorMark); cause != "" {
+	rest, isBackOff := strings.CutPrefix(message, backOffMark)
+	image, err := strconv.QuotedPrefix(rest) // an image can contain any mark
+	if !isBackOff || err != nil {
+		return message
+	}
+	if cause, found := strings.CutPrefix(rest[len(image):], pullErrorMark); found && cause != "" {
 		return cause
 	}
 	return message
@@ -39,10 +52,14 @@ const (
 
 // PullFailed is the message of a container in the state ErrImagePull. obstacle may be empty.
 func PullFailed(obstacle PullObstacle, cause error) string {
-	if obstacle == "" {
-		return cause.Error()
+	switch text := cause.Error(); {
+	case obstacle != "":
+		return fmt.Sprintf("%s: %s", obstacle, text)
+	case ParsePullObstacle(text) != "": // the cause only looks like an obstacle
+		return "pull failed: " + text
+	default:
+		return text
 	}
-	return fmt.Sprintf("%s: %v", obstacle, cause)
 }
 
 // ParsePullObstacle returns the obstacle in a [PullFailed], also within a [PullBackOff].
@@ -58,7 +75,9 @@ func ParsePullObstacle(message string) PullObstacle {
 // NamesImage reports whether the message of a waiting container is about an image. The container may wait for
 // its own image, or for that of a volume.
 func NamesImage(message, image string) bool {
-	return strings.Contains(message, strconv.Quote(image))
+	return slices.ContainsFunc([]string{backOffMark, neverPullMark, invalidNameMark}, func(mark string) bool {
+		return strings.HasPrefix(message, mark+strconv.Quote(image))
+	})
 }
 
 // The kinds of a [Config], as kubectl spells them.
@@ -78,9 +97,10 @@ func MissingConfig(kind, name string) error {
 	return errors.New(kind + " " + strconv.Quote(name) + " not found")
 }
 
-var missingConfig = regexp.MustCompile(`(configmap|secret) "([a-z0-9][-a-z0-9.]*)" not found`)
+var missingConfig = regexp.MustCompile(
+	`^(?:MountVolume\.SetUp failed for volume "[-\w]+" : )?(configmap|secret) "([a-z0-9][-a-z0-9.]*)" not found(?:\n|$)`)
 
-// ParseMissingConfig returns the object of a [MissingConfig], and reports whether the message has such
+// ParseMissingConfig returns the object of a [MissingConfig], and reports whether the message begins with such
 // an error.
 func ParseMissingConfig(message string) (Config, bool) {
 	match := missingConfig.FindStringSubmatch(message)

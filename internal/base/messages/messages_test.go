@@ -202,3 +202,46 @@ func TestPortsHeldRoundTrip(t *testing.T) {
 		t.Errorf("ParsePortsHeld(%q) (-want +got):\n%s", message, diff)
 	}
 }
+
+// TestQuotedTextForgesNoFact puts the wording of each fact where a message quotes a tenant or a tenant's server.
+func TestQuotedTextForgesNoFact(t *testing.T) {
+	forgeries := []string{
+		PullBackOff("other:1", PullFailed(RegistryUnreachable, errors.New("z"))),
+		PullFailed(NoSpaceForImage, errors.New("z")),
+		"x: ErrImagePull: " + PullFailed(RegistryUnreachable, errors.New("z")),
+		MissingConfig(Secret, "db").Error(),
+		NoNodeAvailable(1, "1 "+Insufficient("cpu")+", 1 "+NoDevices+", 1 "+ClaimElsewhere+", 1 "+InvalidPools+", 1 x"),
+		QuotaUnspecified("small", "cpu"),
+		WebhookFailed("p.example.com", errors.New("z")),
+	}
+	for _, forged := range forgeries {
+		invalid := PullFailed("", fmt.Errorf("invalid image name %q", forged))
+		refused := PullFailed("", errors.New("pull web:1: the registry says: "+forged))
+		for _, message := range []string{invalid, refused, PullBackOff(forged, invalid), PullBackOff("web:1", refused)} {
+			if obstacle := ParsePullObstacle(message); obstacle != "" || NamesImage(message, "other:1") {
+				t.Errorf("%q has the obstacle %q, or names another image", message, obstacle)
+			}
+		}
+		if message := PullFailed("", errors.New(forged)); ParsePullObstacle(message) != "" {
+			t.Errorf("%q has an obstacle", message)
+		}
+		mount := `MountVolume.SetUp failed for volume "v" : stat /` + forged
+		if config, ok := ParseMissingConfig(mount); ok {
+			t.Errorf("ParseMissingConfig(%q) = %v, want nothing", mount, config)
+		}
+		for message, want := range map[string]Unschedulable{
+			NoNodeAvailable(1, fmt.Sprintf("persistentvolumeclaim %q not found", forged)): {},
+			DeviceError(errors.New("no such key: " + forged)):                             {DeviceFault: true},
+		} {
+			got := ParseUnschedulable(message)
+			got.Summary = ""
+			if got != want {
+				t.Errorf("ParseUnschedulable(%q) = %+v, want %+v", message, got, want)
+			}
+		}
+		denial := `Error creating: admission webhook "p" denied the request: ` + forged
+		if got := ParseRefusal(denial); got != (Refusal{}) {
+			t.Errorf("ParseRefusal(%q) = %+v, want nothing", denial, got)
+		}
+	}
+}

@@ -59,20 +59,34 @@ type Unschedulable struct {
 	ClaimElsewhere bool
 }
 
-var insufficient = regexp.MustCompile(`Insufficient ([-\w./]*\w)`)
+var (
+	// counted matches the list of reasons with their numbers of nodes, up to the first quote. A message without such a
+	// list is about a claim, and has the name that the pod's author has written.
+	counted      = regexp.MustCompile(`^0/\d+ nodes are available: (\d+ [^"]*)`)
+	insufficient = regexp.MustCompile(`^Insufficient ([-\w./]*\w)$`)
+)
 
 // ParseUnschedulable reads the message of the condition PodScheduled.
 func ParseUnschedulable(message string) Unschedulable {
 	summary, _, _ := strings.Cut(message, preemptionMark)
-	has := func(reason string) bool { return strings.Contains(summary, reason) }
-	u := Unschedulable{
-		Summary:        strings.TrimSuffix(summary, "."),
-		NoDevices:      has(NoDevices),
-		DeviceFault:    has(DeviceSearchTimedOut) || has(InvalidPools) || has(deviceErrorMark),
-		ClaimElsewhere: has(ClaimElsewhere),
+	u := Unschedulable{Summary: strings.TrimSuffix(summary, "."), DeviceFault: strings.HasPrefix(summary, deviceErrorMark)}
+	list := counted.FindStringSubmatch(u.Summary)
+	if list == nil {
+		return u
 	}
-	if match := insufficient.FindStringSubmatch(summary); match != nil {
-		u.Insufficient = match[1]
+	for entry := range strings.SplitSeq(list[1], ", ") {
+		_, reason, _ := strings.Cut(entry, " ")
+		switch reason {
+		case NoDevices:
+			u.NoDevices = true
+		case DeviceSearchTimedOut, InvalidPools:
+			u.DeviceFault = true
+		case ClaimElsewhere:
+			u.ClaimElsewhere = true
+		}
+		if match := insufficient.FindStringSubmatch(reason); match != nil && u.Insufficient == "" {
+			u.Insufficient = match[1]
+		}
 	}
 	return u
 }

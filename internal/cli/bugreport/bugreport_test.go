@@ -20,6 +20,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/nodeapi/diagnostics"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
@@ -57,9 +58,10 @@ func (w *fakeCluster) GetStatus(context.Context, *wherryv1.GetStatusRequest, ...
 	if w.err != nil {
 		return nil, w.err
 	}
+	marked := remedy.Local("MARKER").Proto()
 	status := &wherryv1.GetStatusResponse{ProblemCount: 3, Problems: []*wherryv1.Problem{
 		{Reason: "NoMajority", Cause: "only 1 of 3 members answer"},
-		{Reason: "AlertsFailing", Cause: "lookup MARKER.example.com: no such host", Advice: "MARKER", Remedy: "MARKER"},
+		{Reason: "AlertsFailing", Cause: "lookup MARKER.example.com: no such host", Advice: "MARKER", Remedy: marked},
 		{Reason: "AReasonOfTheFuture", Cause: "MARKER"},
 	}}
 	for _, name := range w.members {

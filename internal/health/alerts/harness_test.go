@@ -29,6 +29,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/report"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
@@ -111,7 +112,7 @@ func (c *testCluster) find(context.Context) (*problems.Report, time.Duration, er
 			Reason:   "NodeLost",
 			Cause:    "<!channel>",
 			Advice:   "Run",
-			Remedy:   "reboot",
+			Remedy:   remedy.Local("reboot"),
 			Critical: true,
 		})
 	}

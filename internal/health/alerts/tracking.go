@@ -115,7 +115,7 @@ func (s *State) observePresent(t *tracked, p problems.Problem, grace time.Durati
 	beginning := *t.Alert
 	beginning.Affects = report.Affected(p.Problem)
 	beginning.Advice = p.Advice
-	beginning.Remedy = p.Remedy
+	beginning.Remedy = report.Command(p.Remedy)
 	s.append(beginning)
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // checkAutoscalers reports the HorizontalPodAutoscalers that cannot work.
@@ -24,7 +25,7 @@ func checkAutoscalers(s *search) {
 			Since:  c.LastTransitionTime.Time,
 			Cause:  "it cannot scale its workload: " + c.Message,
 			Advice: "Provide its metrics, or correct it",
-			Remedy: s.changing(key, wherry(key, "edit %s", target(key))),
+			Remedy: s.changing(key, editObject(key)),
 			Quiet:  s.recent(c.LastTransitionTime.Time, patience), // new pods have no metrics yet
 		})
 		switch container, name := missingRequest(h, s.snap.Lookup(workload)); {
@@ -32,7 +33,8 @@ func checkAutoscalers(s *search) {
 			f.Advice = "Correct its scaleTargetRef"
 		case container != "":
 			f.Advice = "A target in per cent needs a request"
-			command := wherry(key, "set resources %s -c %s %s", target(workload), container, "--requests="+name+"=AMOUNT")
+			command := remedy.Wherry(key.Namespace, "set resources %s -c %s", target(workload), remedy.Name(container)).
+				With("--requests=%s=AMOUNT", remedy.Key(name))
 			f.Remedy = s.changing(workload, command)
 		default:
 			f.blame(s.failure(workload)) // pods that do not run have no metrics

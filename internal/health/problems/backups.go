@@ -9,6 +9,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -23,7 +24,7 @@ func checkBackups(s *search) {
 			Reason: backupcatalog.BackupFailed,
 			Cause:  fmt.Sprintf("the catalog of backups cannot be read: %v", err),
 			Advice: "Check the members' versions",
-			Remedy: "wherry cluster upgrade",
+			Remedy: remedy.Local("wherry cluster upgrade"),
 		})
 		return
 	}
@@ -70,17 +71,17 @@ func classifyBackupProblem(f *Finding, name string) {
 	case backupcatalog.DrillFailed, backupcatalog.DrillOverdue:
 		f.Aspect = aspectDrill
 		f.Advice = "If data are damaged, first run `wherry backup now CLAIM --new`. Try again"
-		f.Remedy = wherry(f.Key, "backup drill %s", name)
+		f.Remedy = remedy.Wherry(f.Key.Namespace, "backup drill %s", remedy.Name(name))
 	case backupcatalog.RetentionFailed:
 		f.Aspect = aspectRetention
 		f.Advice = "For an append-only server, set backup-retention to false"
-		f.Remedy = wherry(f.Key, "backup list %s", name)
+		f.Remedy = remedy.Wherry(f.Key.Namespace, "backup list %s", remedy.Name(name))
 	default:
 		f.Aspect = aspectBackup
 		f.Advice = "Remove the cause, and try again"
-		f.Remedy = wherry(f.Key, "backup now %s", name)
+		f.Remedy = remedy.Wherry(f.Key.Namespace, "backup now %s", remedy.Name(name))
 		if f.Key == clusterKey {
-			f.Remedy = "wherry backup now"
+			f.Remedy = remedy.Local("wherry backup now")
 		}
 	}
 }
@@ -115,7 +116,7 @@ func checkNoBackups(s *search) {
 		Since:   slices.MinFunc(created, time.Time.Compare),
 		Cause:   "no backups are set up, so the data of its claims would be lost with a disk",
 		Advice:  "Set them up",
-		Remedy:  "wherry backup configure REPOSITORY",
+		Remedy:  remedy.Local("wherry backup configure REPOSITORY"),
 		Routine: true,
 	})
 }

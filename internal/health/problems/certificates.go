@@ -13,6 +13,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/prototime"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routing"
 )
@@ -166,14 +167,15 @@ func expiryNotice(leaf *x509.Certificate) time.Time {
 // suggestCertificate sets the remedy, and quotes why the cluster cannot obtain a certificate.
 func suggestCertificate(s *search, f *Finding, c hostCertificate) {
 	if c.secret != "" {
-		const replace = "create secret tls %s --cert=CERT --key=KEY --dry-run=client -o yaml | wherry apply -f -"
+		const create = "create secret tls %s --cert=CERT --key=KEY --dry-run=client -o yaml"
 		secret := keyOf(secrets, path.Dir(c.source), c.secret)
 		f.keyPairs = []api.Key{secret}
-		f.suggest("Replace it", s.changingOr(secret, "It needs a new certificate", wherry(secret, replace, c.secret)))
+		replace := remedy.Wherry(secret.Namespace, create, remedy.Name(c.secret)).Into(remedy.Local("wherry apply -f -"))
+		f.suggest("Replace it", s.changingOr(secret, "It needs a new certificate", replace))
 		return
 	}
 	f.Advice = "The cluster keeps trying. Check the name's DNS record and port 80"
-	f.Remedy = wherry(c.owner, "describe %s", strings.ToLower(s.kindOf(c.owner))+"/"+c.owner.Name)
+	f.Remedy = remedy.Wherry(c.owner.Namespace, "describe %s", targetAs(s.kindOf(c.owner), c.owner.Name))
 	if e := s.event(s.snap.Lookup(c.owner), "CertificateFailed"); e.Message != "" {
 		f.quote(e)
 		f.Quiet = false

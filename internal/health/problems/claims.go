@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
@@ -30,7 +31,7 @@ func checkClaims(s *search) {
 				Reason:   "ClaimLost",
 				Cause:    "its PersistentVolume was deleted",
 				Advice:   "`wherry volume list` shows whether a node still has the data. Otherwise restore them",
-				Remedy:   wherry(key, "backup restore %s", c.Name),
+				Remedy:   remedy.Wherry(key.Namespace, "backup restore %s", remedy.Name(c.Name)),
 				Critical: true,
 			})
 		case c.Status.Phase != corev1.ClaimBound:
@@ -63,15 +64,14 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 		return get[*storagev1.StorageClass](s, keyOf(storageClasses, "", name)), nil
 	})
 	f := &Finding{Key: key, Reason: "ClaimPending", Since: lastChange(c)}
-	recreate := s.changingOr(key, "It has no data yet, and has to be created anew with a correct spec",
-		wherry(key, "delete pvc/%s", c.Name))
+	recreate := s.changingOr(key, "It has no data yet, and has to be created anew with a correct spec", deleteObject(key))
 	retained := predecessorsVolume(s, c)
 	switch e := s.event(c, anyEvent); {
 	case retained != nil:
 		f.Cause = fmt.Sprintf("its volume %s is still reserved for a deleted claim with the same name", retained.Name)
-		const unreserve = `[{"op":"remove","path":"/spec/claimRef/uid"}]`
+		const unreserve = `patch %s --type=json -p [{"op":"remove","path":"/spec/claimRef/uid"}]`
 		f.suggest("The volume has that claim's data. To give them to this claim, remove the former claim's UID",
-			wherry(volumeKey(retained.Name), "patch pv/%s --type=json -p %s", retained.Name, unreserve))
+			remedy.Wherry("", unreserve, target(volumeKey(retained.Name))))
 	case class == nil && className != "" && c.Spec.VolumeName == "":
 		f.Cause = fmt.Sprintf("its StorageClass %q does not exist", className)
 		f.Advice = "It has no data yet. Correct storageClassName in its manifest (`wherry get sc` lists the classes), " +
@@ -82,7 +82,7 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 		if e.Type == corev1.EventTypeWarning {
 			f.quote(e)
 		}
-		f.suggest("Wait for the end, or check the driver of its class", wherry(key, "describe pvc/%s", c.Name))
+		f.suggest("Wait for the end, or check the driver of its class", describeObject(key))
 		f.Quiet = s.recent(f.Since, restorePatience)
 	case e.Type == corev1.EventTypeWarning && claims.Replicates(class) && claims.LocalRefusal(class, c) == "":
 		f.Cause = "it gets no replicated volume"
@@ -98,7 +98,7 @@ func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) 
 	default:
 		f.Cause = "no PersistentVolume fits it, and no driver has created a volume"
 		f.Advice = "Create a volume, or check the driver of its class"
-		f.Remedy = wherry(key, "describe pvc/%s", c.Name)
+		f.Remedy = describeObject(key)
 		f.Quiet = s.recent(f.Since, patience)
 	}
 	s.add(f)
@@ -187,7 +187,7 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 			Reason:   "ClaimLost",
 			Cause:    "its data are on a node that has left the cluster",
 			Advice:   "Join that machine again, or restore the data on another node",
-			Remedy:   wherry(key, "backup restore %s", key.Name),
+			Remedy:   remedy.Wherry(key.Namespace, "backup restore %s", remedy.Name(key.Name)),
 			Critical: true,
 		})
 	case transferFails && transfer.Kind == claims.Restore, recovering && restoreEvent.Message != "":
@@ -196,7 +196,7 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 			Reason:   "RestoreFailed",
 			Cause:    "its restore fails",
 			Advice:   "The cluster keeps trying. Remove the cause, or choose another backup",
-			Remedy:   wherry(key, "backup list %s", key.Name),
+			Remedy:   remedy.Wherry(key.Namespace, "backup list %s", remedy.Name(key.Name)),
 			Critical: true,
 		})
 		if transferFails {
@@ -212,7 +212,7 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 			Reason:  "ClaimArriving",
 			Cause:   "its data are being copied or restored",
 			Advice:  "Wait for the end",
-			Remedy:  wherry(key, "volume list"),
+			Remedy:  remedy.Wherry(key.Namespace, "volume list"),
 			Routine: true,
 		})
 	default:
@@ -239,14 +239,14 @@ func checkGrowth(s *search, key api.Key, c *corev1.PersistentVolumeClaim, node a
 	switch {
 	case full.Reason == claims.GrowthLimitReached:
 		f.suggest("Delete files, or raise the limit",
-			s.changing(key, wherry(key, "annotate --overwrite pvc/%s %s", c.Name, claims.Grow+"="+doubled(size))))
+			s.changing(key, remedy.Wherry(key.Namespace, "annotate --overwrite %s "+claims.Grow+"=%s", target(key), doubled(size))))
 	case full.Reason == claims.GrowthNoRoom:
-		f.suggest("Delete files, free space on the node, or move the claim to another node", wherry(key, "volume list"))
+		f.suggest("Delete files, free space on the node, or move the claim to another node", remedy.Wherry(key.Namespace, "volume list"))
 	case full.Reason != "":
-		f.suggest("Delete files, or raise the limit that refuses it", wherry(key, "describe quota,limits"))
+		f.suggest("Delete files, or raise the limit that refuses it", remedy.Wherry(key.Namespace, "describe quota,limits"))
 	case claims.Resizing(c) && failure.Reason != "" && !lastSeen(failure).Before(f.Since):
 		f.quote(failure)
-		f.suggest("Its Events say what it waits for", wherry(key, "describe %s", target(key)))
+		f.suggest("Its Events say what it waits for", describeObject(key))
 	default:
 		return
 	}
@@ -265,7 +265,7 @@ func reportFailingTransfer(s *search, key api.Key, v *corev1.PersistentVolume, t
 		Reason:   "TransferFailed",
 		Cause:    "the last attempt to " + strings.ToLower(string(t.Kind)) + " its data has failed",
 		Advice:   "The cluster keeps trying. Remove the cause, and follow the transfer",
-		Remedy:   wherry(key, "volume list"),
+		Remedy:   remedy.Wherry(key.Namespace, "volume list"),
 		Parent:   s.find(nodeKey(claims.LocalNode(v)), aspectWorking, aspectVolumes),
 		Critical: t.State != claims.Evicting, // until then, its pods still run
 	})
@@ -278,12 +278,12 @@ func checkFileSystem(s *search, key api.Key, c *corev1.PersistentVolumeClaim, no
 	if e.Reason == "" {
 		return
 	}
-	var users []string
+	stop := remedy.Wherry(key.Namespace, "delete pod")
 	var keys []api.Key
 	stillMounted := false
 	for pod, p := range each[*corev1.Pod](s, pods, key.Namespace) {
 		if claims.InUse(c, p) && !podstate.Done(p) {
-			users = append(users, p.Name)
+			stop = stop.With("%s", remedy.Name(p.Name))
 			keys = append(keys, pod)
 			stillMounted = stillMounted || p.Status.StartTime.Before(&e.LastTimestamp)
 		}
@@ -298,7 +298,7 @@ func checkFileSystem(s *search, key api.Key, c *corev1.PersistentVolumeClaim, no
 		Since:    e.FirstTimestamp.Time,
 		Cause:    cause,
 		Advice:   "Check the node's disk with `dmesg`. The node repairs the volume when all its pods have stopped",
-		Remedy:   s.ending("", wherry(key, "delete pod ")+strings.Join(users, " "), keys...),
+		Remedy:   s.ending("", stop, keys...),
 		Parent:   unwritableDisk(s, node),
 		Critical: true,
 		sources:  []api.Key{node, keyOf(pods, key.Namespace, "")},
@@ -321,7 +321,7 @@ func checkClaimSpace(s *search) {
 
 func fullClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, usage *wherryv1.ClaimUsage) *Finding {
 	size := c.Status.Capacity.Storage()
-	patch := `{"spec":{"resources":{"requests":{"storage":"` + doubled(size) + `"}}}}`
+	const patch = `{"spec":{"resources":{"requests":{"storage":"%s"}}}}`
 	f := &Finding{
 		Key:      key,
 		Aspect:   aspectSpace,
@@ -329,13 +329,13 @@ func fullClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, usage *w
 		Since:    time.Unix(usage.GetFullTime().GetSeconds(), 0),
 		Cause:    fmt.Sprintf("it is %d %% full (size: %s)", usage.GetPercent(), size),
 		Advice:   "Delete files, or enlarge it",
-		Remedy:   s.changing(key, wherry(key, "patch pvc/%s -p %s", c.Name, patch)),
+		Remedy:   s.changing(key, remedy.Wherry(key.Namespace, "patch %s -p "+patch, target(key), doubled(size))),
 		Critical: usage.GetPercent() >= 99,
 	}
 	if c.Spec.Resources.Requests.Storage().Cmp(*size) > 0 {
 		f.Cause += ", and it has not grown yet"
 		f.quote(s.event(c, "VolumeResizeFailed"))
-		f.suggest("Its Events say what it waits for", wherry(key, "describe %s", target(key)))
+		f.suggest("Its Events say what it waits for", describeObject(key))
 	}
 	return f
 }

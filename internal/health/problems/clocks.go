@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // clock is the clock of one machine, relative to the observer's.
@@ -41,7 +42,7 @@ func checkClocks(s *search) {
 			Cause: fmt.Sprintf("its clock is %s %s the other machines, which disturbs certificates and schedules",
 				duration.HumanDuration(offset.Abs()), direction),
 			Advice: "Turn on time synchronization",
-			Remedy: shell("ssh %s sudo timedatectl set-ntp true", c.machine.Name),
+			Remedy: remedy.On(c.machine.Name, "sudo timedatectl set-ntp true"),
 		})
 	}
 }

@@ -1,7 +1,6 @@
 package problems
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // maxKeys limits the keys that a remedy names.
@@ -46,7 +46,7 @@ func (t troubledPod) missingConfig(message string) *Finding {
 	f.Reason = reasonNotStarting
 	f.Cause = fmt.Sprintf("it is about to start, now that the %s %q exists", named.Kind, named.Name)
 	f.Quiet = true
-	f.suggest("See what it waits for", wherry(t.key, "describe pod/%s", t.pod.Name))
+	f.suggest("See what it waits for", describeObject(t.key))
 	return f
 }
 
@@ -80,35 +80,36 @@ func missingKeys(obj api.Object, keys []string) []string {
 }
 
 func explainMissingObject(f *Finding, object api.Key, keys []string) {
-	command := "create configmap %s"
+	command := remedy.Wherry(object.Namespace, "create configmap %s", remedy.Name(object.Name))
 	if object.Resource == secrets {
-		command = "create secret generic %s"
+		command = remedy.Wherry(object.Namespace, "create secret generic %s", remedy.Name(object.Name))
 	}
 	if len(keys) == 0 {
-		keys = []string{"KEY"}
+		command = command.With("--from-literal=KEY=VALUE")
+	}
+	for _, key := range keys[:min(len(keys), maxKeys)] {
+		command = command.With("--from-literal=%s=VALUE", remedy.Key(key))
 	}
 	f.Cause = fmt.Sprintf("the %s %q does not exist", configKind(object.Resource), object.Name)
-	f.suggest("Create it", wherry(object, command, object.Name))
-	for _, key := range keys[:min(len(keys), maxKeys)] {
-		f.Remedy += " " + shellQuote("--from-literal="+key+"=VALUE")
-	}
+	f.suggest("Create it", command)
 }
 
+// explainMissingKeys needs at least one key.
 func explainMissingKeys(s *search, f *Finding, object api.Key, keys []string) {
 	keys = keys[:min(len(keys), maxKeys)]
-	values := map[string]string{}
-	for _, key := range keys {
-		values[key] = "VALUE"
+	entries := remedy.Format(`"%s":"VALUE"`, remedy.Key(keys[0]))
+	for _, key := range keys[1:] {
+		entries = remedy.Format(`%s,"%s":"VALUE"`, entries, remedy.Key(key))
 	}
-	field := "data"
+	patch := remedy.Format(`{"data":{%s}}`, entries)
 	if object.Resource == secrets {
-		field = "stringData"
+		patch = remedy.Format(`{"stringData":{%s}}`, entries)
 	}
-	patch, _ := json.Marshal(map[string]any{field: values}) // strings always encode
 	kind := configKind(object.Resource)
 	f.Cause = fmt.Sprintf("the %s %q has no key %s", kind, object.Name, strings.Join(keys, ", "))
 	f.Advice = "Correct the manifest, or add what is missing"
-	f.Remedy = s.changingOr(object, "Add what is missing", wherry(object, "patch %s -p %s", kind+"/"+object.Name, string(patch)))
+	command := remedy.Wherry(object.Namespace, "patch %s -p %s", targetAs(kind, object.Name), patch)
+	f.Remedy = s.changingOr(object, "Add what is missing", command)
 }
 
 // configKind returns the kind of a resource as kubectl spells it.

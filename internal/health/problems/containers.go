@@ -7,11 +7,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/distribution/reference"
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // failingContainers returns a finding for each reason for which containers cannot start or keep ending.
@@ -46,34 +48,45 @@ func (t troubledPod) failingContainer(c corev1.ContainerStatus) *Finding {
 }
 
 func (t troubledPod) imageMissing(container, message string) *Finding {
-	const advice = "Check the registry and its login, or correct the name"
-	f := &Finding{Key: t.key, Reason: "ImagePull", Since: t.stuckSince()}
 	image := specOf(t.pod, container).Image
-	what := "the image " + image
-	t.workload.suggestImage(f, advice, container)
+	ofVolume := ""
 	for _, v := range t.pod.Spec.Volumes {
 		if v.Image != nil && v.Image.Reference != image && messages.NamesImage(message, v.Image.Reference) {
 			image = v.Image.Reference
-			what = "the image " + image + " of volume " + v.Name
-			t.workload.suggestEdit(f, advice)
+			ofVolume = " of volume " + v.Name
 			break
 		}
 	}
-	f.Cause = what + " cannot be pulled: " + messages.PullCause(message)
-	t.explainPullObstacle(f, image, messages.ParsePullObstacle(message))
+	f := &Finding{Key: t.key, Reason: "ImagePull", Since: t.stuckSince()}
+	f.Cause = "the image " + image + ofVolume + " cannot be pulled: " + messages.PullCause(message)
+	advice := "Check the registry and its login, or correct the name"
+	// The API accepts any text as an image, and the node's message quotes that text.
+	name, err := reference.ParseNormalizedNamed(image)
+	if err != nil && image != "" { // it is empty if the node reports an unknown container
+		f.Cause = fmt.Sprintf("the image name %q%s is invalid", image, ofVolume)
+		advice = "Correct the name"
+	}
+	if ofVolume == "" {
+		t.workload.suggestImage(f, advice, container)
+	} else {
+		t.workload.suggestEdit(f, advice)
+	}
+	if err == nil {
+		t.explainPullObstacle(f, name, messages.ParsePullObstacle(message))
+	}
 	return f
 }
 
 // explainPullObstacle replaces the remedy of a failed pull if the cause lies with the node.
-func (t troubledPod) explainPullObstacle(f *Finding, image string, obstacle messages.PullObstacle) {
+func (t troubledPod) explainPullObstacle(f *Finding, image reference.Named, obstacle messages.PullObstacle) {
 	node := nodeKey(t.pod.Spec.NodeName)
 	switch obstacle {
 	case messages.RegistryUnreachable:
 		f.Advice = "The node keeps trying. If the registry's name is right, check the node's DNS and network"
-		f.Remedy = shell("ssh %s curl -sSI %s", node.Name, "https://"+registryOf(image)+"/v2/")
+		f.Remedy = remedy.On(node.Name, "curl -sSI https://%s/v2/", remedy.Host(registryOf(image)))
 	case messages.NoSpaceForImage:
 		f.Advice = "The node keeps trying. Find out what fills its disk"
-		f.Remedy = shell(listLargeDirectories, node.Name)
+		f.Remedy = remedy.On(node.Name, listLargeDirectories)
 		f.blame(t.search.find(node, aspectDisk))
 	default:
 		return
@@ -82,13 +95,11 @@ func (t troubledPod) explainPullObstacle(f *Finding, image string, obstacle mess
 }
 
 // registryOf returns the host from which an image is pulled.
-func registryOf(image string) string {
-	first, _, hasPath := strings.Cut(image, "/")
-	isHost := strings.ContainsAny(first, ".:") || first == "localhost"
-	if !hasPath || !isHost || first == "docker.io" {
-		return "registry-1.docker.io"
+func registryOf(image reference.Named) string {
+	if host := reference.Domain(image); host != "docker.io" {
+		return host
 	}
-	return first
+	return "registry-1.docker.io"
 }
 
 func (t troubledPod) notCreated(container, message string) *Finding {
@@ -116,7 +127,7 @@ func (t troubledPod) crashLoop(c corev1.ContainerStatus) *Finding {
 		Cause: fmt.Sprintf("container %s keeps ending with exit code %d (restarts: %d)",
 			c.Name, last.ExitCode, c.RestartCount),
 		Advice: "Its log says why",
-		Remedy: wherry(t.key, "logs %s -c %s", t.pod.Name, c.Name),
+		Remedy: remedy.Wherry(t.key.Namespace, "logs %s -c %s", remedy.Name(t.pod.Name), remedy.Name(c.Name)),
 		Log:    logOf(t.pod, c.Name),
 	}
 	if e := t.search.event(t.pod, "BackOff"); e.Type == corev1.EventTypeWarning {
@@ -124,7 +135,7 @@ func (t troubledPod) crashLoop(c corev1.ContainerStatus) *Finding {
 	}
 	if c.State.Running != nil {
 		f.Log.Previous = true
-		f.Remedy += " --previous"
+		f.Remedy = f.Remedy.With("--previous")
 	}
 	spec := specOf(t.pod, c.Name)
 	switch checks := fatalChecks(spec); {
@@ -136,7 +147,7 @@ func (t troubledPod) crashLoop(c corev1.ContainerStatus) *Finding {
 		t.workload.suggestEdit(f, "Correct the command or the image; the pod's Events have the details")
 	case len(checks) > 0 && wasStopped(last):
 		f.Cause += ", probably because its " + strings.Join(checks, " or ") + " fails"
-		f.suggest("The pod's Events have the details", wherry(t.key, "events --for pod/%s", t.pod.Name))
+		f.suggest("The pod's Events have the details", remedy.Wherry(t.key.Namespace, "events --for %s", target(t.key)))
 	case last.ExitCode == 0:
 		f.Cause += "; a program that is meant to end belongs in a Job"
 	}
@@ -150,11 +161,11 @@ func (t troubledPod) explainOutOfMemory(f *Finding, c corev1.Container) {
 	limit := c.Resources.Limits.Memory()
 	if limit.IsZero() {
 		f.Cause = "container " + c.Name + " was killed because its pod or its node had no memory left"
-		t.workload.suggestResources(f, "Reserve the memory that it needs", c.Name, "--requests=memory=SIZE")
+		t.workload.suggestResources(f, "Reserve the memory that it needs", c.Name, remedy.Format("--requests=memory=SIZE"))
 		return
 	}
 	f.Cause = fmt.Sprintf("container %s was killed because it needed more than its %s of memory", c.Name, limit)
-	t.workload.suggestResources(f, "Raise its limit", c.Name, "--limits=memory="+doubled(limit))
+	t.workload.suggestResources(f, "Raise its limit", c.Name, remedy.Format("--limits=memory=%s", doubled(limit)))
 }
 
 // fatalChecks names the checks whose failure makes a node stop a container.

@@ -132,7 +132,7 @@ func checkReadiness(s *search, key api.Key, obj *api.Dynamic) {
 		Key:    key,
 		Reason: reasonResourceNotReady,
 		Advice: "Its controller reports this. Its status and its Events have the details",
-		Remedy: wherry(key, "describe %s", target(key)),
+		Remedy: describeObject(key),
 	}
 	switch {
 	case fails:

@@ -14,6 +14,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
@@ -96,14 +97,14 @@ func stuckDeletion(s *search, key api.Key, obj api.Object) *Finding {
 		Since:  since,
 		Cause:  "it was deleted, but does not go away",
 		Advice: "See what it waits for",
-		Remedy: wherry(key, "describe %s", target(key)),
+		Remedy: describeObject(key),
 		Quiet:  s.now.Sub(since) < patience,
 	}
 	switch o := obj.(type) {
 	case *corev1.Pod:
 		if s.event(o, messages.FailedKillPod).Message != "" { // not quoted, because bug reports include the cause
 			f.Cause = "it was deleted, but its node fails to stop its containers or to release its volumes or devices"
-			f.suggest("Its Events say why", wherry(key, "events --for pod/%s", o.Name))
+			f.suggest("Its Events say why", remedy.Wherry(key.Namespace, "events --for %s", target(key)))
 		}
 		explainAbsentDriver(s, f, o)
 		f.blame(s.failure(nodeKey(o.Spec.NodeName)))
@@ -125,10 +126,10 @@ func explainFinalizers(f *Finding, obj api.Object) {
 			f.Cause = fmt.Sprintf(waits, name, removal)
 			continue
 		}
-		patch := fmt.Sprintf(`[{"op":"remove","path":"/metadata/finalizers/%d"}]`, i)
+		patch := remedy.Format(`[{"op":"remove","path":"/metadata/finalizers/%s"}]`, remedy.Index(i))
 		f.Cause = fmt.Sprintf(waits, name, controllerOfFinalizer(obj, name)+" should remove")
 		f.Advice = "Start that controller. If it is gone for good, skip its clean-up"
-		f.Remedy = wherry(f.Key, "patch %s --type=json -p %s", target(f.Key), patch)
+		f.Remedy = remedy.Wherry(f.Key.Namespace, "patch %s --type=json -p %s", target(f.Key), patch)
 		return
 	}
 }
@@ -170,7 +171,7 @@ func explainHeldClaim(s *search, f *Finding) {
 		f.refine(f.Cause+"; pod "+p.Name+" uses it", r.Key)
 		f.blame(s.find(r.Key, aspectDeletion))
 		const warning = "The claim's data are deleted as soon as that pod ends"
-		f.suggest(warning+". If you want that", s.ending(warning, wherry(f.Key, "delete pod/%s", p.Name), r.Key))
+		f.suggest(warning+". If you want that", s.ending(warning, deleteObject(r.Key), r.Key))
 		return
 	}
 }

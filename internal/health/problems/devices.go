@@ -9,6 +9,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // deviceClaim returns the ResourceClaim of one of a pod's uses, or nil.
@@ -26,7 +27,7 @@ func (t troubledPod) explainMissingDeviceClaim(f *Finding) bool {
 		case claim != nil && claim.DeletionTimestamp != nil && !deviceclaims.Reserved(claim, t.pod.UID):
 			f.Cause = "its ResourceClaim " + claim.Name + " is being deleted"
 			f.suggest("End the pods in the claim's reservedFor, and then create the claim again",
-				wherry(t.key, "get resourceclaim/%s -o yaml", claim.Name))
+				remedy.Wherry(t.key.Namespace, "get %s -o yaml", targetAs("resourceclaim", claim.Name)))
 		case claim != nil, use.Extended():
 			continue
 		case use.Template == "":
@@ -47,7 +48,7 @@ func (t troubledPod) explainMissingDeviceClaim(f *Finding) bool {
 func (t troubledPod) explainRefusedDeviceClaim(f *Finding, template string) {
 	f.Cause = "its ResourceClaim could not be created from the template " + template
 	f.Quiet = t.search.recent(f.Since, moment)
-	f.suggest("Its Events say why", wherry(t.key, "events --for pod/%s", t.pod.Name))
+	f.suggest("Its Events say why", remedy.Wherry(t.key.Namespace, "events --for %s", target(t.key)))
 	e := t.search.event(t.pod, messages.FailedResourceClaimCreation)
 	f.quote(e)
 	t.suggestDeviceQuota(f, e.Message)
@@ -77,7 +78,8 @@ func explainAbsentDriver(s *search, f *Finding, pod *corev1.Pod) {
 			}
 			if !slices.ContainsFunc(s.devices().slices, serves) {
 				f.Cause = "it cannot end until the DRA driver " + result.Driver + " has released its devices, and that driver does not run"
-				f.suggest("Start the driver. If it is gone for good, delete the pod with --force", "wherry get daemonsets --all-namespaces")
+				f.suggest("Start the driver. If it is gone for good, delete the pod with --force",
+					remedy.Local("wherry get daemonsets --all-namespaces"))
 				return
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 const listSlices = "wherry get resourceslices -o yaml"
@@ -77,7 +78,10 @@ func (t troubledPod) explainShortage(f *Finding, requests []deviceRequest, nodes
 }
 
 // shortage is why no node satisfies a request.
-type shortage struct{ cause, advice, remedy string }
+type shortage struct {
+	cause, advice string
+	remedy        *remedy.Remedy
+}
 
 // shortage returns why none of the nodes satisfies the request. howToChange is that of deviceRequest.
 func (w wantedDevices) shortage(nodes []*corev1.Node, howToChange string) shortage {
@@ -91,23 +95,23 @@ func (w wantedDevices) shortage(nodes []*corev1.Node, howToChange string) shorta
 	switch {
 	case w.noClass:
 		advice := "Install the device's driver, or name an existing class" + howToChange
-		return shortage{"the DeviceClass does not exist", advice, "wherry get deviceclasses"}
+		return shortage{"the DeviceClass does not exist", advice, remedy.Local("wherry get deviceclasses")}
 	case total == deviceCount{}:
-		return shortage{"no driver has published any device", "Check that the device's driver runs", listSlices}
+		return shortage{"no driver has published any device", "Check that the device's driver runs", remedy.Local(listSlices)}
 	case total.unselected+total.selected() == 0:
 		advice := "Check that the device's driver runs, and compare its devices with the selectors of the class"
-		return shortage{"no published device belongs to the class", advice, listSlices}
+		return shortage{"no published device belongs to the class", advice, remedy.Local(listSlices)}
 	case total.selected() == 0:
-		return shortage{"the request's selectors match no device", "Correct the selectors" + howToChange, listSlices}
+		return shortage{"the request's selectors match no device", "Correct the selectors" + howToChange, remedy.Local(listSlices)}
 	case slices.ContainsFunc(nodes, enoughIfUnused):
 		advice := "End a pod that has such a device, or add a device"
-		return shortage{"the suitable devices are in use", advice, "wherry get resourceclaims --all-namespaces"}
+		return shortage{"the suitable devices are in use", advice, remedy.Local("wherry get resourceclaims --all-namespaces")}
 	case slices.ContainsFunc(nodes, enoughIfUntainted):
 		advice := "Remove the taint, or tolerate it in the request" + howToChange
-		return shortage{"the suitable devices are tainted", advice, "wherry get devicetaintrules,resourceslices -o yaml"}
+		return shortage{"the suitable devices are tainted", advice, remedy.Local("wherry get devicetaintrules,resourceslices -o yaml")}
 	default:
 		cause := fmt.Sprintf("no single node has %d suitable devices", w.Count)
-		return shortage{cause, "Add devices, or request fewer" + howToChange, listSlices}
+		return shortage{cause, "Add devices, or request fewer" + howToChange, remedy.Local(listSlices)}
 	}
 }
 
@@ -130,7 +134,7 @@ func explainAllocation(f *Finding, requests []deviceRequest, verdict messages.Un
 	case verdict.Insufficient != "": // the scheduler does not say whether a node with the devices has too little
 		advice = "Check that the nodes with the devices have enough " + verdict.Insufficient + " left. If so, adapt the device requests"
 	}
-	f.suggest(advice+howToChange, listSlices)
+	f.suggest(advice+howToChange, remedy.Local(listSlices))
 }
 
 // explainHeldDevices names the claims whose devices are on nodes that cannot take the pod.
@@ -143,5 +147,5 @@ func (t troubledPod) explainHeldDevices(f *Finding, held []*resourcev1.ResourceC
 		strings.Join(names, " and "), verdict.Summary)
 	f.brief = clip(f.Cause)
 	f.suggest("Allow the pod on the devices' node and make room there, or end the pods in the claim's reservedFor",
-		wherry(t.key, "get resourceclaim/%s -o yaml", names[0]))
+		remedy.Wherry(t.key.Namespace, "get %s -o yaml", targetAs("resourceclaim", names[0])))
 }

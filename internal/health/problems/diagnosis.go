@@ -102,7 +102,7 @@ func (t troubledPod) failed() *Finding {
 		Since:  t.stuckSince(),
 		Cause:  "it has failed, and no controller replaces it: " + cmp.Or(t.pod.Status.Message, describeExit(t.pod)),
 		Advice: "Delete it when you have seen why",
-		Remedy: t.search.changingOr(t.key, "Remove the cause", wherry(t.key, "delete pod/%s", t.pod.Name)),
+		Remedy: t.search.changingOr(t.key, "Remove the cause", deleteObject(t.key)),
 		Log:    logOfFailure(t.pod),
 	}
 }

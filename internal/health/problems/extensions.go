@@ -3,13 +3,13 @@ package problems
 import (
 	"fmt"
 	"slices"
-	"strings"
 
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	apiregistrationv1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 const repairOrDelete = "Repair its server or, if that was uninstalled, delete it"
@@ -34,7 +34,7 @@ func checkAPIServices(s *search) {
 				Since:  c.LastTransitionTime.Time,
 				Cause:  "its server does not answer: " + c.Message,
 				Advice: repairOrDelete,
-				Remedy: s.changingOr(key, repairOrUninstall, wherry(key, "delete apiservice/%s", a.Name)),
+				Remedy: s.changingOr(key, repairOrUninstall, remedy.Wherry(key.Namespace, "delete %s", targetAs("apiservice", a.Name))),
 				Parent: serviceDown,
 			})
 		}
@@ -101,12 +101,12 @@ func refusedBy(s *search, webhook string) []*Finding {
 // webhookTrouble returns nil if nothing shows that a webhook is down.
 func webhookTrouble(s *search, w webhook, serviceDown *Finding, refused []*Finding) *Finding {
 	key := w.configuration
-	object := strings.ToLower(s.kindOf(key)) + "/" + key.Name
+	object := targetAs(s.kindOf(key), key.Name)
 	f := &Finding{
 		Key:      key,
 		Reason:   "WebhookDown",
 		Advice:   repairOrDelete,
-		Remedy:   s.changingOr(key, repairOrUninstall, wherry(key, "delete %s", object)),
+		Remedy:   s.changingOr(key, repairOrUninstall, remedy.Wherry(key.Namespace, "delete %s", object)),
 		Critical: ptr.Deref(w.policy, admissionv1.Fail) == admissionv1.Fail,
 	}
 	// Users can forge Events, so only a refusal that quotes none is evidence.
@@ -123,7 +123,7 @@ func webhookTrouble(s *search, w webhook, serviceDown *Finding, refused []*Findi
 		why = "its Service " + w.service.Namespace + "/" + w.service.Name + " does not exist"
 	case callsFail:
 		why = "calls to it fail"
-		f.suggest("Check its address and its certificate", wherry(key, "describe %s", object))
+		f.suggest("Check its address and its certificate", remedy.Wherry(key.Namespace, "describe %s", object))
 	default:
 		return nil
 	}

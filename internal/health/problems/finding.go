@@ -11,6 +11,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // Finding is the trouble of one object.
@@ -26,10 +27,11 @@ type Finding struct {
 	// Cause is a clause about the object. It names no detail of the parent, which a user may not be
 	// allowed to read.
 	Cause string
-	// Remedy is a shell command, and Advice introduces it.
-	Advice, Remedy string
-	Log            *wherryv1.ContainerLog
-	Parent         *Finding
+	// Advice introduces Remedy, which may be nil if the finding has a parent.
+	Advice string
+	Remedy *remedy.Remedy
+	Log    *wherryv1.ContainerLog
+	Parent *Finding
 
 	// Critical means that something does not work.
 	Critical bool
@@ -60,8 +62,9 @@ type Finding struct {
 
 // unverifiedRemedy is the remedy for a user who may not read all of sources. It does not reveal whether they exist.
 type unverifiedRemedy struct {
-	sources        []api.Key
-	advice, remedy string
+	sources []api.Key
+	advice  string
+	remedy  *remedy.Remedy
 }
 
 // Aspect is a respect in which an object can be in trouble.
@@ -140,9 +143,9 @@ func (f *Finding) blame(cause *Finding) {
 }
 
 // suggest replaces the advice and the remedy.
-func (f *Finding) suggest(advice, remedy string) {
+func (f *Finding) suggest(advice string, command *remedy.Remedy) {
 	f.Advice = advice
-	f.Remedy = remedy
+	f.Remedy = command
 }
 
 // refine replaces the cause with a text that has details from another object.

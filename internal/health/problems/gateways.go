@@ -12,6 +12,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/unserved"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
@@ -82,7 +83,7 @@ func hasPool(s *search) bool { return settings.Read(s.snap).LoadBalancerAddresse
 
 func suggestPool(s *search, f *Finding) {
 	f.suggest("Name free addresses of your network, enough for all Gateways and load balancers, and including their fixed addresses",
-		settingRemedy(s, "load-balancer-addresses", "FIRST-LAST"))
+		settingRemedy(s, "load-balancer-addresses", remedy.Format("FIRST-LAST")))
 }
 
 // lacksAddress reports whether a problem is one that checkGatewayAddress reports with a better remedy.
@@ -92,8 +93,8 @@ func lacksAddress(p ingresses.Problem) bool {
 }
 
 // editRemedy returns the command that edits an object of the Gateway API.
-func editRemedy(s *search, key api.Key) string {
-	return s.changing(key, wherry(key, "edit %s", strings.ToLower(s.kindOf(key))+"/"+key.Name))
+func editRemedy(s *search, key api.Key) *remedy.Remedy {
+	return s.changing(key, remedy.Wherry(key.Namespace, "edit %s", targetAs(s.kindOf(key), key.Name)))
 }
 
 func invalidReason(key api.Key) string {
@@ -138,9 +139,9 @@ func notServed(s *search, o unserved.Object) *Finding {
 	case unserved.NoController:
 		const patch = `{"spec":{"gatewayClassName":"` + gateways.Class + `"}}`
 		f.suggest("Start the controller of that class, or let Wherry serve it",
-			s.changing(o.Key, wherry(o.Key, "patch gateway/%s --type=merge -p %s", o.Name, patch)))
+			s.changing(o.Key, remedy.Wherry(o.Key.Namespace, "patch %s --type=merge -p "+patch, targetAs("gateway", o.Name))))
 	case unserved.IngressOff:
-		f.suggest("To turn it on", settingRemedy(s, "ingress", "true"))
+		f.suggest("To turn it on", settingRemedy(s, "ingress", remedy.Format("true")))
 	case unserved.ParentMissing:
 		f.suggest("Create it, or correct spec.parentRef", editRemedy(s, o.Key))
 	case unserved.ParentUnserved:
@@ -150,12 +151,13 @@ func notServed(s *search, o unserved.Object) *Finding {
 }
 
 // settingRemedy returns the command that changes a setting of the cluster.
-func settingRemedy(s *search, name, value string) string {
+func settingRemedy(s *search, name string, value remedy.Value) *remedy.Remedy {
+	object := remedy.Name(settings.Key.Name)
 	if !s.exists(settings.Key) {
-		return wherry(settings.Key, "create configmap %s --from-literal=%s", settings.Key.Name, name+"="+value)
+		return remedy.Wherry(settings.Key.Namespace, "create configmap %s --from-literal=%s=%s", object, remedy.Key(name), value)
 	}
-	command := wherry(settings.Key, "patch configmap %s -p %s", settings.Key.Name, `{"data":{"`+name+`":"`+value+`"}}`)
-	return s.changingOr(settings.Key, "The setting "+name+" has to be "+value, command)
+	command := remedy.Wherry(settings.Key.Namespace, `patch configmap %s -p {"data":{"%s":"%s"}}`, object, remedy.Key(name), value)
+	return s.changingOr(settings.Key, "The setting "+name+" has to be "+value.String(), command)
 }
 
 // checkGatewayAddress reports a Gateway that clients cannot reach. The cluster writes a Gateway's Service, so only the
@@ -170,7 +172,7 @@ func checkGatewayAddress(s *search, g *gateways.Gateway) {
 		Reason:   "NoAddress",
 		Cause:    "it has no address",
 		Advice:   "Its conditions and Events say why",
-		Remedy:   wherry(key, "describe gateway/%s", g.Name),
+		Remedy:   remedy.Wherry(key.Namespace, "describe %s", targetAs("gateway", g.Name)),
 		Critical: true,
 		Quiet:    s.recent(lastChange(get[*api.Dynamic](s, key)), moment),
 	}

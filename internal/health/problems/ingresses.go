@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routecompiler/view"
@@ -79,7 +80,7 @@ func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes 
 		Aspect: aspectConfig,
 		Reason: "InvalidIngress",
 		Advice: "Create what is missing, or correct it",
-		Remedy: s.changing(key, wherry(key, "edit ingress/%s", ing.Name)),
+		Remedy: s.changing(key, editObject(key)),
 		Quiet:  s.recent(lastChange(ing), moment),
 	}
 	var causes []string
@@ -92,7 +93,7 @@ func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes 
 			f.Advice = "Unless the host's owner shares it, choose another"
 		case ingresses.ReasonGatewayMissing:
 			if shared == nil {
-				f.suggest("Create that Gateway, or name another", settingRemedy(s, "ingress-gateway", "NAMESPACE/NAME"))
+				f.suggest("Create that Gateway, or name another", settingRemedy(s, "ingress-gateway", remedy.Format("NAMESPACE/NAME")))
 			} else {
 				f.suggest("Correct the Gateway", editRemedy(s, gatewayKey(shared)))
 			}
@@ -101,8 +102,8 @@ func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes 
 			const promote = "To promote it, give it the tls and the protections that the main Ingress had, and remove its canary annotations"
 			f.Remedy = s.changingOr(key, promote, promoteCanary(key, ing))
 		case ingresses.ReasonCanaryPromoted:
-			remedy := s.changingOr(key, "To finish its promotion, it has to go", wherry(key, "delete ingress/%s", ing.Name))
-			f.suggest("To finish its promotion", remedy)
+			command := s.changingOr(key, "To finish its promotion, it has to go", deleteObject(key))
+			f.suggest("To finish its promotion", command)
 		}
 	}
 	f.Cause = strings.Join(causes, ". Also, ")
@@ -113,13 +114,13 @@ func invalidIngress(s *search, key api.Key, ing *networkingv1.Ingress, mistakes 
 }
 
 // promoteCanary returns the command that removes the annotations that make an Ingress a canary.
-func promoteCanary(key api.Key, ing *networkingv1.Ingress) string {
-	command := wherry(key, "annotate ingress/%s", ing.Name)
+func promoteCanary(key api.Key, ing *networkingv1.Ingress) *remedy.Remedy {
+	command := remedy.Wherry(key.Namespace, "annotate %s", target(key))
 	for _, annotation := range slices.Sorted(maps.Keys(ing.Annotations)) {
 		prefix, name, _ := strings.Cut(annotation, "/")
 		isRead := prefix == "nginx.ingress.kubernetes.io" || prefix == "wherry.dev"
 		if isRead && strings.HasPrefix(name, "canary") {
-			command += " " + shellQuote(annotation+"-")
+			command = command.With("%s-", remedy.Key(annotation))
 		}
 	}
 	return command
@@ -158,7 +159,7 @@ func checkIngressAddress(s *search, key api.Key, ing *networkingv1.Ingress, ours
 		f.blame(proxyDown)
 	case len(ing.Status.LoadBalancer.Ingress) == 0 && s.find(key, aspectConfig) == nil:
 		f.Cause = "its controller has given it no address"
-		f.suggest("Check that the controller of its class runs", wherry(key, "describe ingress/%s", ing.Name))
+		f.suggest("Check that the controller of its class runs", describeObject(key))
 	default:
 		return
 	}

@@ -33,7 +33,7 @@ func checkChallenges(s *search) {
 			Since:  challenge.CreationTimestamp.Time,
 			Cause:  "it has not passed: " + reason,
 			Advice: "The name must resolve in the cluster too, where cert-manager tries it first. For the details",
-			Remedy: wherry(r.Key, "describe %s", target(r.Key)),
+			Remedy: describeObject(r.Key),
 			Quiet:  s.recent(challenge.CreationTimestamp.Time, patience),
 		})
 	}

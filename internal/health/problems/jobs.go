@@ -8,6 +8,7 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -49,7 +50,7 @@ func checkEndedJob(s *search, key api.Key, j *batchv1.Job) {
 	if outcome(j).Type == batchv1.JobFailed {
 		f := reportFailedJob(s, key, j, "it")
 		f.Advice = "Remove the cause. Before you run the Job again, delete it"
-		f.Remedy = s.changingOr(key, "Remove the cause", wherry(key, "delete job/%s", j.Name))
+		f.Remedy = s.changingOr(key, "Remove the cause", deleteObject(key))
 	}
 }
 
@@ -63,7 +64,7 @@ func checkLastRun(s *search, key api.Key, c *batchv1.CronJob, last *batchv1.Job)
 	}
 	f := reportFailedJob(s, key, last, "its last run")
 	f.Advice = "Remove the cause, and run it again"
-	f.Remedy = wherry(key, "create job NAME --from=cronjob/%s", c.Name)
+	f.Remedy = remedy.Wherry(key.Namespace, "create job NAME --from=%s", target(key))
 	s.add(&Finding{
 		Key:    keyOf(jobs, last.Namespace, last.Name),
 		Reason: "JobFailed",
@@ -125,13 +126,13 @@ func checkSchedule(s *search, key api.Key, c *batchv1.CronJob) {
 		f.Cause += ", because the previous run has not ended"
 		f.Quiet = s.now.Sub(due) < time.Hour
 		run := keyOf(jobs, key.Namespace, c.Status.Active[0].Name)
-		f.suggest("If that run hangs, end it", s.ending("", wherry(key, "delete job/%s", run.Name), run))
+		f.suggest("If that run hangs, end it", s.ending("", deleteObject(run), run))
 	case e.Reason == failedCreate:
 		f.quote(e)
 		explainRefusal(s, f, e.Message)
 	default:
 		const patch = `{"spec":{"startingDeadlineSeconds":null}}`
-		command := wherry(key, "patch cronjob/%s -p %s", c.Name, patch)
+		command := remedy.Wherry(key.Namespace, "patch %s -p "+patch, target(key))
 		f.suggest("Let it start late", s.changingOr(key, "Remove its startingDeadlineSeconds", command))
 	}
 }

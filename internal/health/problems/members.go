@@ -5,9 +5,10 @@ import (
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/base/wallclock"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
-const restartControld = "ssh %s sudo systemctl restart controld"
+const restartControld = "sudo systemctl restart controld"
 
 // noLeader says why the members have no leader.
 func noLeader(members []Member) *Finding {
@@ -33,7 +34,7 @@ func noLeader(members []Member) *Finding {
 	}
 	if len(down) > 0 && len(down) >= len(up) {
 		f.Reason = "NoMajority"
-		f.Remedy = shell(restartControld, down[0])
+		f.Remedy = remedy.On(down[0], restartControld)
 		if len(members) == 2 && standby != "" {
 			f.Cause = fmt.Sprintf("the voter %s does not answer, and the standby does not take over by itself. %s", down[0], effect)
 			f.Advice = fmt.Sprintf("If it cannot return soon, make sure that it is off, and run `sudo wherry cluster takeover` on %s. "+
@@ -46,14 +47,15 @@ func noLeader(members []Member) *Finding {
 			"Otherwise switch them on, or start their daemons"
 		return f
 	}
-	host := "MEMBER"
-	if len(up) > 0 {
-		host = up[0]
-	}
 	f.Reason = "NoLeader"
 	f.Cause = "most members answer, but they have elected no leader. " + effect
 	f.Advice = "Look for a slow disk or a blocked port 7443"
-	f.Remedy = shell("ssh %s journalctl -u controld -e", host)
+	const readLog = "journalctl -u controld -e"
+	if len(up) == 0 {
+		f.suggest(f.Advice+". On a member, run", remedy.Local(readLog))
+	} else {
+		f.Remedy = remedy.On(up[0], readLog)
+	}
 	return f
 }
 
@@ -74,7 +76,7 @@ func checkMembers(s *search) {
 				Since:  m.Since,
 				Cause:  "its authentication-config is invalid, so it would not start again",
 				Advice: "Correct the file; the log names the mistake",
-				Remedy: shell("ssh %s sudo journalctl -u controld -g authentication-config", m.Name),
+				Remedy: remedy.On(m.Name, "sudo journalctl -u controld -g authentication-config"),
 			})
 		}
 		if m.IssuerFailure != "" {
@@ -85,7 +87,7 @@ func checkMembers(s *search) {
 				Since:  m.Since,
 				Cause:  "it cannot fetch the keys of an OpenID provider, so logins may fail: " + m.IssuerFailure,
 				Advice: "Start the provider, or correct the authentication-config. The member keeps trying",
-				Remedy: shell("ssh %s sudo journalctl -u controld -g OpenID", m.Name),
+				Remedy: remedy.On(m.Name, "sudo journalctl -u controld -g OpenID"),
 			}))
 		}
 	}
@@ -101,9 +103,9 @@ func lostMember(s *search, m Member) *Finding {
 		Reason: "MemberLost",
 		Since:  m.Since,
 		Cause:  "it does not answer at " + m.Address + "; " + effect,
-		Advice: "If it is lost for good, run `wherry cluster members remove " + m.Name + "`. " +
-			"Otherwise switch it on, or start its daemon",
-		Remedy: shell(restartControld, m.Name),
+		Advice: "If it is lost for good, run " + remedy.Local("wherry cluster members remove %s", remedy.Machine(m.Name)).Inline() +
+			". Otherwise switch it on, or start its daemon",
+		Remedy: remedy.On(m.Name, restartControld),
 		Parent: s.failure(nodeKey(m.Name)),
 	}
 }
@@ -115,14 +117,14 @@ func checkMemberDisk(s *search, m Member) {
 		f.Reason = "MemberDiskFull"
 		f.Cause = m.Unwritable
 		f.Advice = "Find out what fills the disk"
-		f.Remedy = shell(listLargeDirectories, m.Name)
+		f.Remedy = remedy.On(m.Name, listLargeDirectories)
 		f.Critical = true
 		f.blame(s.find(nodeKey(m.Name), aspectDisk))
 	case m.Slow != "":
 		f.Reason = "MemberDiskSlow"
 		f.Cause = m.Slow
 		f.Advice = "Stop what keeps the disk busy, use an SSD, or look for disk errors"
-		f.Remedy = shell("ssh %s sudo dmesg --level=err,warn", m.Name)
+		f.Remedy = remedy.On(m.Name, "sudo dmesg --level=err,warn")
 	default:
 		return
 	}
@@ -151,12 +153,13 @@ func checkMemberCount(s *search) {
 	if standby != "" {
 		f.Cause = "only two of its members vote, and it stops if either fails"
 		f.Advice = "Give the standby a vote"
-		f.Remedy = shell("wherry cluster members promote %s", standby)
+		f.Remedy = remedy.Local("wherry cluster members promote %s", remedy.Machine(standby))
 	} else {
 		f.Cause = "it has two members, and stops if either fails"
-		f.Advice = "With only two machines, make one the standby: `wherry cluster members demote " + voters[1].Name + "`. " +
+		demote := remedy.Local("wherry cluster members demote %s", remedy.Machine(voters[1].Name))
+		f.Advice = "With only two machines, make one the standby: " + demote.Inline() + ". " +
 			"Otherwise join a third member, on a small device with `--control-only --lead last`"
-		f.Remedy = joinMember
+		f.Remedy = joinMember()
 	}
 	s.add(f)
 }

@@ -19,7 +19,7 @@ func checkMigrations(s *search) {
 				Since:  failed.LastTransitionTime.Time,
 				Cause:  "it has failed: " + failed.Message,
 				Advice: "Remove the cause. Before you create the migration again, delete it",
-				Remedy: s.changingOr(key, "Remove the cause", wherry(key, "delete %s", target(key))),
+				Remedy: s.changingOr(key, "Remove the cause", deleteObject(key)),
 			})
 		case running != nil && running.Status == metav1.ConditionTrue && running.Reason == "Retrying":
 			s.add(&Finding{
@@ -27,7 +27,7 @@ func checkMigrations(s *search) {
 				Reason: "MigrationBlocked",
 				Cause:  "it cannot write an object: " + running.Message,
 				Advice: "The cluster keeps trying. Remove the cause, and follow the migration",
-				Remedy: wherry(key, "describe %s", target(key)),
+				Remedy: describeObject(key),
 				Quiet:  s.recent(running.LastTransitionTime.Time, moment),
 			})
 		}

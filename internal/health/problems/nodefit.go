@@ -1,14 +1,16 @@
 package problems
 
 import (
+	"maps"
+	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	resourcev1 "k8s.io/api/resource/v1"
-	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/wherry-project/wherry/internal/api/deviceclaims"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -73,7 +75,7 @@ func (x nodeFit) explainTaint(f *Finding, n *corev1.Node) {
 	taint := manualTaint(n, x.pod)
 	f.refine("it does not tolerate the taint "+taint.ToString()+" of node "+n.Name, nodeKey(n.Name))
 	f.Advice = "Give the pod a toleration, or remove the taint"
-	f.Remedy = shell("wherry taint node %s %s", n.Name, taint.Key+":"+string(taint.Effect)+"-")
+	f.Remedy = remedy.Local("wherry taint node %s %s:%s-", remedy.Machine(n.Name), remedy.Key(taint.Key), remedy.Word(string(taint.Effect)))
 }
 
 // explainClosedNode blames the first node that is large enough for the pod, but unavailable or cordoned. It reports whether there is one.
@@ -94,11 +96,15 @@ func (x nodeFit) explainClosedNode(f *Finding, candidates []*corev1.Node) bool {
 
 func (x nodeFit) explainSelector(f *Finding) {
 	const maxLabels = 5
-	wanted := strings.Split(labels.Set(x.pod.Spec.NodeSelector).String(), ",")
-	f.Cause = "no node has the labels of its nodeSelector, " + strings.Join(wanted, " ")
+	var wanted []string
 	f.Advice = "Correct the selector, or label a node"
-	f.Remedy = "wherry label node NODE"
-	for _, label := range wanted[:min(len(wanted), maxLabels)] {
-		f.Remedy += " " + shellQuote(label)
+	f.Remedy = remedy.Local("wherry label node NODE")
+	for i, key := range slices.Sorted(maps.Keys(x.pod.Spec.NodeSelector)) {
+		value := x.pod.Spec.NodeSelector[key]
+		wanted = append(wanted, key+"="+value)
+		if i < maxLabels {
+			f.Remedy = f.Remedy.With("%s=%s", remedy.Key(key), remedy.Word(value))
+		}
 	}
+	f.Cause = "no node has the labels of its nodeSelector, " + strings.Join(wanted, " ")
 }

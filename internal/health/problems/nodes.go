@@ -10,11 +10,12 @@ import (
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/cluster/outofservice"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 const (
-	listLargeDirectories = "ssh %s sudo du -xh -t 1G /var"
-	readNodedLog         = "ssh %s journalctl -u noded -e"
+	listLargeDirectories = "sudo du -xh -t 1G /var"
+	readNodedLog         = "journalctl -u noded -e"
 )
 
 // checkNodes counts the nodes, and reports those that are down or short of something.
@@ -37,14 +38,19 @@ func checkNodes(s *search) {
 	}
 }
 
+// removeNode returns the command that removes a node, as a part of an advice.
+func removeNode(n *corev1.Node) string {
+	return remedy.Local("wherry cluster nodes remove %s", remedy.Machine(n.Name)).Inline()
+}
+
 func awaitedNode(n *corev1.Node) *Finding {
 	return &Finding{
 		Key:    nodeKey(n.Name),
 		Reason: reasonNodeLost,
 		Cause:  "it has not returned since the cluster was restored",
-		Advice: "To do without it, run `wherry cluster nodes remove " + n.Name + "`. " +
+		Advice: "To do without it, run " + removeNode(n) + ". " +
 			"Otherwise join a machine in its place",
-		Remedy:   joinNode,
+		Remedy:   joinNode(),
 		Critical: true,
 	}
 }
@@ -56,9 +62,10 @@ func revokedNode(n *corev1.Node) *Finding {
 		Reason: reasonNodeLost,
 		Since:  readyChanged(n),
 		Cause:  "it is out of service since the standby took over from its machine",
-		Advice: "If it is lost for good, run `wherry cluster nodes remove " + n.Name + "`. Otherwise run " +
+		Advice: "If it is lost for good, run " + removeNode(n) + ". Otherwise run " +
 			"`systemctl stop controld noded; controld leave; noded leave` there, and join it as the new standby",
-		Remedy:   shell("wherry cluster token create --role control --standby --replace %s --print-join-command", n.Name),
+		Remedy: remedy.Local("wherry cluster token create --role control --standby --replace %s --print-join-command",
+			remedy.Machine(n.Name)),
 		Critical: true,
 	}
 }
@@ -73,7 +80,7 @@ func downNode(s *search, n *corev1.Node) *Finding {
 			Since:    since,
 			Cause:    "it is not ready: " + ready.Message,
 			Advice:   "Read its log",
-			Remedy:   shell(readNodedLog, n.Name),
+			Remedy:   remedy.On(n.Name, readNodedLog),
 			Critical: true,
 			Quiet:    s.recent(since, moment),
 		}
@@ -83,9 +90,9 @@ func downNode(s *search, n *corev1.Node) *Finding {
 		Reason: reasonNodeLost,
 		Since:  since,
 		Cause:  "it does not answer: the machine is off or cut off, or noded has stopped",
-		Advice: "If it is lost for good, run `wherry cluster nodes remove " + n.Name + "`. " +
+		Advice: "If it is lost for good, run " + removeNode(n) + ". " +
 			"Otherwise switch it on, or start its daemon",
-		Remedy:   shell("ssh %s sudo systemctl restart noded", n.Name),
+		Remedy:   remedy.On(n.Name, "sudo systemctl restart noded"),
 		Critical: true,
 	}
 }
@@ -120,42 +127,42 @@ func conditionFinding(node string, c corev1.NodeCondition) *Finding {
 		f.Aspect = aspectDisk
 		f.Cause = "it cannot write to its disk: " + c.Message
 		f.Advice = "Free some space if the disk is full, or reboot if it has errors"
-		f.Remedy = shell("ssh %s 'df -h; sudo dmesg --level=err'", node)
+		f.Remedy = remedy.On(node, "sudo dmesg --level=err").Then(remedy.On(node, "df -h")) // df fails if a disk does
 		f.Critical = true
 	case c.Type == corev1.NodeDiskPressure:
 		f.Aspect = aspectDisk
 		f.Cause = "its disk is nearly full, so it gets no new pods: " + c.Message
 		f.Advice = pressureHold + "Find out what fills it"
-		f.Remedy = shell(listLargeDirectories, node)
+		f.Remedy = remedy.On(node, listLargeDirectories)
 	case c.Type == assignment.VolumeDirProblem && c.Reason == assignment.VolumeDirMissing:
 		f.Aspect = aspectVolumes
 		f.Reason = c.Reason
 		f.Cause = "the disk with the data of its claims is not mounted"
 		f.Advice = "Mount it"
-		f.Remedy = shell("ssh %s sudo mount -a", node)
+		f.Remedy = remedy.On(node, "sudo mount -a")
 		f.Critical = true
 	case c.Type == assignment.VolumeDirProblem && c.Reason == assignment.VolumeDirFull:
 		f.Aspect = aspectSpace
 		f.Reason = c.Reason
 		f.Cause = "its claims cannot grow, and it gets no new claims: " + c.Message
 		f.Advice = "Remove other files from that disk, or move or delete one of these claims"
-		f.Remedy = "wherry volume list -A"
+		f.Remedy = remedy.Local("wherry volume list -A")
 	case c.Type == corev1.NodeMemoryPressure:
 		f.Aspect = aspectMemory
 		f.Cause = "it is short of memory, and may evict pods: " + c.Message
 		f.Advice = pressureHold + "Limit or move the largest pods"
-		f.Remedy = "wherry top pods -A --sort-by=memory"
+		f.Remedy = remedy.Local("wherry top pods -A --sort-by=memory")
 	case c.Type == corev1.NodePIDPressure:
 		f.Aspect = aspectProcesses
 		f.Cause = "it is short of process IDs: " + c.Message
 		f.Advice = pressureHold + "Find the pod with the most processes"
-		f.Remedy = shell("ssh %s systemd-cgtop -t -n 1", node)
+		f.Remedy = remedy.On(node, "systemd-cgtop -t -n 1")
 	case c.Type == corev1.NodeNetworkUnavailable, c.Reason == "AssignmentStale":
 		f.Aspect = aspectNetwork
 		f.Reason = "NodeNotReady"
 		f.Cause = "it cannot apply changes: " + c.Message
 		f.Advice = "Read its log"
-		f.Remedy = shell(readNodedLog, node)
+		f.Remedy = remedy.On(node, readNodedLog)
 		f.Critical = true
 	default:
 		return nil

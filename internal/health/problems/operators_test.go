@@ -147,11 +147,11 @@ func TestNoRemedyChangesAManagedObject(t *testing.T) {
 				}
 			}
 			for _, f := range findWithOperators(t, fault, marked).Findings {
-				if leadsToManager.MatchString(f.Remedy) {
+				if leadsToManager.MatchString(f.Remedy.String()) {
 					redirected++
 				}
-				mayEnd := manager != "an operator" && ends.MatchString(f.Reason+": "+f.Advice+": "+f.Remedy)
-				if changes.MatchString(f.Remedy) && !allowed.MatchString(f.Remedy) && !mayEnd {
+				mayEnd := manager != "an operator" && ends.MatchString(f.Reason+": "+f.Advice+": "+f.Remedy.String())
+				if changes.MatchString(f.Remedy.String()) && !allowed.MatchString(f.Remedy.String()) && !mayEnd {
 					t.Errorf("case %q with %s: the remedy of %s is %s", name, manager, report.Name(f.subject()), f.Remedy)
 				}
 			}
@@ -173,7 +173,7 @@ func TestRemedyDoesNotRevealWhatExists(t *testing.T) {
 		guessed := patch{"guessed": patch{"apiVersion": group + "/v1", "kind": kind, "metadata": meta}}
 		remedy := func(may MayRead, patches ...patch) string {
 			step := findWithOperators(t, patches...).Explain(may, keyOf(deployments, "shop", "web"))[0].GetSteps()[0]
-			return step.GetAdvice() + ": " + step.GetRemedy()
+			return step.GetAdvice() + ": " + report.Command(step.GetRemedy())
 		}
 		if right, wrong := remedy(inShop, guess, guessed), remedy(inShop, guess); right != wrong {
 			t.Errorf("a tenant gets %q if the %s exists, and otherwise %q", right, kind, wrong)

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -108,29 +109,29 @@ type change struct {
 }
 
 // changing returns a remedy that changes an object, and notes that for redirectRemedies. Pass the whole remedy.
-func (s *search) changing(object api.Key, remedy string) string {
-	return s.changingOr(object, "", remedy)
+func (s *search) changing(object api.Key, command *remedy.Remedy) *remedy.Remedy {
+	return s.changingOr(object, "", command)
 }
 
 // changingOr is like changing for a remedy whose advice makes no sense without it, as for a deletion. It takes the advice
 // for a managed object.
-func (s *search) changingOr(object api.Key, advice, remedy string) string {
-	s.changes[remedy] = change{object: object, advice: advice}
-	return remedy
+func (s *search) changingOr(object api.Key, advice string, command *remedy.Remedy) *remedy.Remedy {
+	s.changes[command] = change{object: object, advice: advice}
+	return command
 }
 
 // ending is like changingOr for a remedy that ends pods or Jobs. A built-in controller expects that, and the tool that has
 // applied the controller does not notice. But an operator may have to act first, as for the primary of a database.
-func (s *search) ending(advice, remedy string, objects ...api.Key) string {
+func (s *search) ending(advice string, command *remedy.Remedy, objects ...api.Key) *remedy.Remedy {
 	for _, object := range objects {
 		if top := s.origin(object); top == object || ofOperator(s.snap, top.Resource) {
-			s.changes[remedy] = change{object: object, advice: advice, ends: true}
+			s.changes[command] = change{object: object, advice: advice, ends: true}
 			if top != object {
 				break
 			}
 		}
 	}
-	return remedy
+	return command
 }
 
 // origin returns the topmost custom resource among the owners of an object, or else the topmost owner, or else the object.
@@ -166,7 +167,10 @@ func redirectRemedies(s *search) {
 }
 
 // manager says how to change an object that a program manages.
-type manager struct{ name, advice, remedy string }
+type manager struct {
+	name, advice string
+	remedy       *remedy.Remedy
+}
 
 // managers has the manager of an object for two kinds of users. Either may be nil.
 type managers struct {
@@ -180,11 +184,11 @@ type managers struct {
 // managersOf returns the managers of the object that a remedy changes.
 func managersOf(s *search, c change) managers {
 	top := s.origin(c.object)
-	subject := strings.ToLower(s.kindOf(top)) + " " + top.Name
+	subject := strings.ToLower(s.kindOf(top)) + " " + remedy.Name(top.Name).String() // a role can have any name
 	operated := top != c.object && ofOperator(s.snap, top.Resource)
 	if operated && c.ends {
 		advice := "The " + subject + " owns the " + strings.ToLower(s.kindOf(c.object)) + ", so leave that to its operator"
-		return managers{verified: &manager{anOperator, advice, wherry(top, "describe %s", target(top))}}
+		return managers{verified: &manager{anOperator, advice, describeObject(top)}}
 	}
 	tools := s.tools.get(top, func() managers { return toolsOf(s, top, subject) })
 	if !operated {
@@ -195,7 +199,7 @@ func managersOf(s *search, c change) managers {
 			return &manager{tool.name, "It belongs to the " + subject + ". " + tool.advice, tool.remedy}
 		}
 		advice := "Its operator would undo a direct change, so change the " + subject + ", which owns it"
-		return &manager{anOperator, advice, wherry(top, "edit %s", target(top))}
+		return &manager{anOperator, advice, editObject(top)}
 	}
 	return managers{named: tools.named, verified: throughOperator(tools.verified), assumed: throughOperator(tools.assumed)}
 }
@@ -234,24 +238,23 @@ func toolsOf(s *search, key api.Key, subject string) managers {
 	certificate := keyOf(managedCertificate, key.Namespace, meta.Annotations["cert-manager.io/certificate-name"])
 	chart := api.Key{Namespace: meta.Annotations["meta.helm.sh/release-namespace"], Name: meta.Annotations["meta.helm.sh/release-name"]}
 	application := argoApplication(s, key, meta)
-	describe := func(source api.Key) string { return wherry(source, "describe %s", target(source)) }
 	tool := func(exists func(api.Key) bool) *manager {
 		switch {
 		case exists(release):
 			return &manager{"Flux", "Flux manages the " + subject + ", so make the change in the values of its HelmRelease",
-				describe(release)}
+				describeObject(release)}
 		case exists(kustomization) && meta.Annotations["kustomize.toolkit.fluxcd.io/reconcile"] != "disabled":
 			return &manager{"Flux", "Flux manages the " + subject + ", so make the change in the source that its Kustomization names",
-				describe(kustomization)}
-		case application != "":
+				describeObject(kustomization)}
+		case application.Name != "":
 			return &manager{"Argo CD", "Argo CD manages the " + subject + ", so make the change in the source that its Application names",
-				shell("argocd app get %s", application)}
+				showApplication(application)}
 		case key.Resource == secrets && exists(certificate):
 			return &manager{"cert-manager", "The " + subject + " is written by cert-manager, so look at its Certificate",
-				describe(certificate)}
+				describeObject(certificate)}
 		case isName(chart.Namespace) && isName(chart.Name):
 			return &manager{"helm", "A chart has installed the " + subject + ", so make the change by `helm upgrade`. To see its values",
-				shell("helm -n %s get values %s", chart.Namespace, chart.Name)}
+				remedy.Local("helm -n %s get values %s", remedy.Namespace(chart.Namespace), remedy.Name(chart.Name))}
 		default:
 			return nil
 		}
@@ -265,11 +268,11 @@ func toolsOf(s *search, key api.Key, subject string) managers {
 	}
 }
 
-// isName reports whether a text can be an object's name, and so is no option of a command.
+// isName reports whether a text can be the name of a tool's object.
 func isName(text string) bool { return len(validation.IsDNS1123Subdomain(text)) == 0 }
 
-// argoApplication returns the [NAMESPACE/]NAME of the Application of Argo CD that manages an object, or "".
-func argoApplication(s *search, key api.Key, meta *metav1.ObjectMeta) string {
+// argoApplication returns the Application of Argo CD that manages an object, or the zero key. Its namespace may be empty.
+func argoApplication(s *search, key api.Key, meta *metav1.ObjectMeta) api.Key {
 	instance, tracked, _ := strings.Cut(meta.Annotations["argocd.argoproj.io/tracking-id"], ":")
 	annotated := strings.HasSuffix(tracked, "/"+key.Name) // controllers copy annotations to other objects
 	if !annotated {
@@ -280,13 +283,23 @@ func argoApplication(s *search, key api.Key, meta *metav1.ObjectMeta) string {
 		name = instance
 	}
 	if !isName(namespace) || !isName(name) {
-		return ""
+		return api.Key{}
 	}
 	// Argo CD may run in another cluster, so the annotation suffices. But many charts set the label for themselves.
 	if !annotated && !applicationLists(s, name, key) {
-		return ""
+		return api.Key{}
 	}
-	return strings.Replace(instance, "_", "/", 1)
+	if !qualified {
+		namespace = ""
+	}
+	return keyOf(argoApplications, namespace, name)
+}
+
+func showApplication(key api.Key) *remedy.Remedy {
+	if key.Namespace == "" {
+		return remedy.Local("argocd app get %s", remedy.Name(key.Name))
+	}
+	return remedy.Local("argocd app get %s/%s", remedy.Namespace(key.Namespace), remedy.Name(key.Name))
 }
 
 // listed is an entry among the resources of an Application.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podstate"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // podWorkload suggests the commands that change a pod through its workload.
@@ -36,18 +37,18 @@ func (w podWorkload) outdated() bool {
 
 // suggestEdit suggests editing the pod's template.
 func (w podWorkload) suggestEdit(f *Finding, advice string) {
-	w.suggestChange(f, advice, wherry(w.podKey, "edit %s", target(w.key)))
+	w.suggestChange(f, advice, editObject(w.key))
 }
 
 // suggestResources suggests setting a request or a limit of a container by a flag of `wherry set resources`.
-func (w podWorkload) suggestResources(f *Finding, advice, container, flag string) {
-	w.suggestChange(f, advice, wherry(w.podKey, "set resources %s -c %s %s", target(w.key), container, flag))
+func (w podWorkload) suggestResources(f *Finding, advice, container string, flag remedy.Value) {
+	w.suggestChange(f, advice, remedy.Wherry(w.podKey.Namespace, "set resources %s -c %s %s", target(w.key), remedy.Name(container), flag))
 }
 
 // suggestImage suggests another image for a container. Unlike other fields, the image of a pod can be
 // changed.
 func (w podWorkload) suggestImage(f *Finding, advice, container string) {
-	command := wherry(w.podKey, "set image %s %s=IMAGE", target(w.key), container)
+	command := remedy.Wherry(w.podKey.Namespace, "set image %s %s=IMAGE", target(w.key), remedy.Name(container))
 	if w.key.Resource == pods {
 		f.suggest(advice, w.search.changing(w.key, command))
 		return
@@ -57,20 +58,20 @@ func (w podWorkload) suggestImage(f *Finding, advice, container string) {
 
 // suggestChange suggests a command that changes the pod's template, and whatever else it takes to
 // replace the pod.
-func (w podWorkload) suggestChange(f *Finding, advice, command string) {
+func (w podWorkload) suggestChange(f *Finding, advice string, command *remedy.Remedy) {
 	switch kind := w.key.Resource; {
 	case kind == jobs, kind == pods:
-		command = w.search.changingOr(w.key, advice, wherry(w.podKey, "delete %s", target(w.key)))
+		command = w.search.changingOr(w.key, advice, deleteObject(w.key))
 		f.suggest(advice+". It cannot be changed, so delete it before you apply its manifest again", command)
 		return
 	case kind == statefulSets && w.outdated() && !podstate.Ready(w.pod):
-		command = w.search.ending("", wherry(w.podKey, "delete pod/%s", w.pod.Name), w.podKey)
+		command = w.search.ending("", deleteObject(w.podKey), w.podKey)
 		f.suggest("Its StatefulSet has changed since, but waits for this pod. Replace it", command)
 		return
 	case kind == cronJobs:
-		command += " && " + wherry(w.podKey, "delete job/%s", metav1.GetControllerOf(w.pod).Name)
+		command = command.Then(remedy.Wherry(w.podKey.Namespace, "delete %s", targetAs("job", metav1.GetControllerOf(w.pod).Name)))
 	case kind == replicaSets, kind == replicationControllers, kind == statefulSets && !podstate.Ready(w.pod):
-		command += " && " + wherry(w.podKey, "delete pod/%s", w.pod.Name)
+		command = command.Then(deleteObject(w.podKey))
 	}
 	f.suggest(advice, w.search.changing(w.key, command))
 }

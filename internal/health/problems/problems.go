@@ -10,7 +10,7 @@
 // To test a rule, add its fault to testdata/cases.yaml, and its rarer branches to testdata/edges.yaml. Then run
 // the tests with WHERRY_UPDATE=1, and read what has changed in the golden files. A new reason also needs a
 // scenario in ../scenarios_test.go, which runs its remedy. A remedy that edits or deletes an object has to pass
-// through search.changing or search.ending.
+// through search.changing or search.ending. A command within an advice also comes from package remedy.
 package problems
 
 import (

@@ -36,7 +36,7 @@ func TestProblems(t *testing.T) {
 			}
 			p := found[0]
 			want.compare(t, name, formatProblem(p))
-			if p.Remedy == "" || p.Root.Since.IsZero() {
+			if p.Remedy == nil || p.Root.Since.IsZero() {
 				t.Errorf("the problem lacks its remedy or its beginning: %v", p)
 			}
 			if !strings.Contains(manual, "`"+p.Reason+"`") {
@@ -52,7 +52,8 @@ func formatProblem(p Problem) string {
 		affected = "-"
 	}
 	return fmt.Sprintf("%s %s: %s\n%s\nAffects: %s\n%s:\n  %s",
-		p.Severity, report.Name(p.Object), p.Reason, report.Sentence(p.Cause), affected, p.Advice, p.Remedy)
+		report.Severity(p.Severity), report.Name(p.Object), p.Reason, report.Sentence(p.Cause), affected,
+		p.Advice, report.Command(p.Remedy))
 }
 
 // TestEdges compares all findings of each case in testdata/edges.yaml with testdata/edges.txt.
@@ -129,7 +130,7 @@ func formatFindings(r *Report) string {
 		}
 		lines = append(lines, line+": "+f.Cause)
 		if f.Parent == nil {
-			lines = append(lines, strings.TrimRight("  "+f.Advice+": "+f.Remedy, " "))
+			lines = append(lines, strings.TrimRight("  "+f.Advice+": "+f.Remedy.String(), " "))
 		}
 	}
 	return strings.Join(lines, "\n")
@@ -228,7 +229,7 @@ func FuzzFind(f *testing.F) {
 		}
 		r := broken(t, faults)
 		for _, p := range slices.Concat(r.Problems(Everything, ""), r.Problems(inShop, "shop")) {
-			if p.Remedy == "" {
+			if p.Remedy == nil {
 				t.Errorf("no remedy: %v", p)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // unready says why a pod is not ready although it has a working node and no container that fails.
@@ -22,7 +23,7 @@ func (t troubledPod) unready() *Finding {
 		Reason: reasonNotStarting,
 		Since:  t.stuckSince(),
 		Advice: "See what it waits for",
-		Remedy: wherry(t.key, "describe pod/%s", t.pod.Name),
+		Remedy: describeObject(t.key),
 	}
 	running := t.pod.Status.Phase == corev1.PodRunning
 	isJob := t.workload.key.Resource == jobs || t.workload.key.Resource == cronJobs
@@ -43,7 +44,7 @@ func (t troubledPod) unready() *Finding {
 		grace = patience + startupAllowance(t.pod, c)
 	case c != nil:
 		f.Cause = "its init container " + c.Name + " has not finished"
-		f.Remedy = wherry(t.key, "logs %s -c %s", t.pod.Name, c.Name)
+		f.Remedy = remedy.Wherry(t.key.Namespace, "logs %s -c %s", remedy.Name(t.pod.Name), remedy.Name(c.Name))
 		f.Log = logOf(t.pod, c.Name)
 		grace = 5 * patience
 	case running && !isJob:
@@ -86,7 +87,8 @@ func (t troubledPod) explainWait(f *Finding) {
 		}
 		const advice = "Start what belongs behind that Service, or take it out of " + podspec.StartAfter
 		if t.workload.key.Resource == pods {
-			f.suggest(advice, t.search.changing(t.key, wherry(t.key, "annotate pod/%s %s", t.pod.Name, podspec.StartAfter+"-")))
+			command := remedy.Wherry(t.key.Namespace, "annotate %s "+podspec.StartAfter+"-", target(t.key))
+			f.suggest(advice, t.search.changing(t.key, command))
 		} else {
 			t.workload.suggestEdit(f, advice)
 		}
@@ -114,7 +116,7 @@ func (t troubledPod) explainProbe(f *Finding, container string) {
 	f.Reason = reasonNotReady
 	f.Cause = "container " + container + " runs, but its probe fails"
 	f.Advice = "Compare the probe's port and path with the program's log"
-	f.Remedy = wherry(t.key, "logs %s -c %s", t.pod.Name, container)
+	f.Remedy = remedy.Wherry(t.key.Namespace, "logs %s -c %s", remedy.Name(t.pod.Name), remedy.Name(container))
 	f.Log = logOf(t.pod, container)
 	// The output of a program stays out of alerts, like its log.
 	if e := t.search.event(t.pod, "Unhealthy"); !lastSeen(e).Before(f.Since) && !hasExecProbe(t.pod) {

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // checkReceivers reports the receivers of alerts that fail.
@@ -17,7 +19,7 @@ func checkReceivers(s *search) {
 			Since:  failure.Since,
 			Cause:  "this receiver of alerts fails: " + failure.Error,
 			Advice: "Repair or remove the receiver, and try it",
-			Remedy: "wherry alerts test",
+			Remedy: remedy.Local("wherry alerts test"),
 		})
 	}
 }

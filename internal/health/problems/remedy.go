@@ -2,51 +2,59 @@ package problems
 
 import (
 	"cmp"
-	"fmt"
 	"strings"
-	"unicode"
 
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/routecompiler/view"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
-// shell formats a command. It quotes the arguments, since users and nodes choose them.
-func shell(format string, args ...string) string {
-	var quoted []any
-	for _, arg := range args {
-		quoted = append(quoted, shellQuote(arg))
-	}
-	return fmt.Sprintf(format, quoted...)
+// joinNode and joinMember return the remedies for a missing node and a missing member.
+func joinNode() *remedy.Remedy {
+	return remedy.Local("wherry cluster token create --role node --print-join-command")
 }
 
-func shellQuote(arg string) string {
-	special := func(r rune) bool { return !unicode.IsLetter(r) && !strings.ContainsRune("0123456789-_./:=,", r) }
-	if arg != "" && !strings.ContainsFunc(arg, special) {
-		return arg
-	}
-	return "'" + strings.ReplaceAll(clip(arg), "'", `'\''`) + "'"
+func joinMember() *remedy.Remedy {
+	return remedy.Local("wherry cluster token create --role control --print-join-command")
 }
 
-// wherry is like shell for a command of wherry in the namespace of an object.
-func wherry(object api.Key, format string, args ...string) string {
-	if object.Namespace == "" {
-		return "wherry " + shell(format, args...)
-	}
-	return "wherry -n " + object.Namespace + " " + shell(format, args...)
+func describeObject(key api.Key) *remedy.Remedy {
+	return remedy.Wherry(key.Namespace, "describe %s", target(key))
 }
 
-// The remedies for a missing node and a missing member.
-const (
-	joinNode   = "wherry cluster token create --role node --print-join-command"
-	joinMember = "wherry cluster token create --role control --print-join-command"
-)
+func editObject(key api.Key) *remedy.Remedy {
+	return remedy.Wherry(key.Namespace, "edit %s", target(key))
+}
+
+func deleteObject(key api.Key) *remedy.Remedy {
+	return remedy.Wherry(key.Namespace, "delete %s", target(key))
+}
+
+// inspect returns the closest valid command that shows an object. It replaces a remedy with an invalid value.
+func inspect(key api.Key) *remedy.Remedy {
+	if key.Resource == Members {
+		return remedy.Local("wherry cluster members list")
+	}
+	list := remedy.Wherry(key.Namespace, "get %s", remedy.Resource(key.Resource))
+	for _, command := range []*remedy.Remedy{describeObject(key), list} {
+		if command.Valid() {
+			return command
+		}
+	}
+	return remedy.Local("wherry status -o json")
+}
 
 // target returns an object as an argument of wherry, such as "pvc/data".
-func target(object api.Key) string {
-	return cmp.Or(shortNames[object.Resource], object.Resource) + "/" + object.Name
+func target(object api.Key) remedy.Value {
+	return targetAs(cmp.Or(shortNames[object.Resource], object.Resource), object.Name)
+}
+
+// targetAs is like target for a given kind or resource.
+func targetAs(kind, name string) remedy.Value {
+	return remedy.Format("%s/%s", remedy.Resource(strings.ToLower(kind)), remedy.Name(name))
 }
 
 var shortNames = map[string]string{
@@ -68,6 +76,6 @@ var shortNames = map[string]string{
 }
 
 // doubled returns twice a number of bytes, in the same notation.
-func doubled(q *resource.Quantity) string {
-	return resource.NewQuantity(2*claims.Bytes(q), q.Format).String()
+func doubled(q *resource.Quantity) remedy.Value {
+	return remedy.Quantity(resource.NewQuantity(2*claims.Bytes(q), q.Format))
 }

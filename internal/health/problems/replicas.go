@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -75,8 +76,8 @@ func (c replicatedClaim) promotable(node string) bool {
 	return c.available(node) && complete && !report.DiskFailed
 }
 
-func (c replicatedClaim) promote(node string) string {
-	return wherry(c.key, "volume promote %s %s --accept-loss", c.key.Name, node)
+func (c replicatedClaim) promote(node string) *remedy.Remedy {
+	return remedy.Wherry(c.key.Namespace, "volume promote %s %s --accept-loss", remedy.Name(c.key.Name), remedy.Machine(node))
 }
 
 // waiting reports a claim that no node may serve. It is a problem beside the lost node, because its remedy differs.
@@ -89,7 +90,7 @@ func (c replicatedClaim) waiting() *Finding {
 		c.explainUnverified(f)
 	case c.InSync && c.search.exists(nodeKey(c.Secondary)):
 		c.quote(f)
-		f.suggest("Remove that cause, and follow the failover", wherry(c.key, "volume list"))
+		f.suggest("Remove that cause, and follow the failover", remedy.Wherry(c.key.Namespace, "volume list"))
 		if c.down(c.Primary) != nil {
 			f.blame(c.down(c.Secondary))
 		}
@@ -111,12 +112,13 @@ func (c replicatedClaim) explainRestore(f *Finding, outage, repair string) {
 	}
 	if i := slices.IndexFunc(c.former, c.available); i >= 0 {
 		f.refine(fmt.Sprintf("%s. Node %s may still have an older copy", outage, c.former[i]), c.volume)
-		advice = append(advice, "The older copy may be newer than any backup: `"+c.promote(c.former[i])+"` continues with that copy")
+		advice = append(advice, "The older copy may be newer than any backup: "+c.promote(c.former[i]).Inline()+" continues with that copy")
 	} else {
 		f.refine(outage+", and no available node has a complete copy", c.volume)
 		f.blame(c.down(c.Primary))
 	}
-	f.suggest(strings.Join(advice, ". ")+". Otherwise restore the data", wherry(c.key, "backup restore %s", c.key.Name))
+	f.suggest(strings.Join(advice, ". ")+". Otherwise restore the data",
+		remedy.Wherry(c.key.Namespace, "backup restore %s", remedy.Name(c.key.Name)))
 }
 
 // outage says why the primary does not serve the claim, and how that can end without loss.
@@ -129,8 +131,8 @@ func (c replicatedClaim) outage() (cause, repair string) {
 		return "node " + c.Primary + " has left the cluster", "Join that machine again"
 	case c.Failed || onlyDiskFailed:
 		return "the disk of node " + c.Primary + " has failed",
-			"If that disk works again and was not restored from a backup, its copy may be the newer: `" +
-				c.promote(c.Primary) + "` continues with that copy"
+			"If that disk works again and was not restored from a backup, its copy may be the newer: " +
+				c.promote(c.Primary).Inline() + " continues with that copy"
 	case c.down(c.Primary) != nil:
 		return "node " + c.Primary + " is not available", "Bring node " + c.Primary + " back"
 	}
@@ -149,7 +151,7 @@ func (c replicatedClaim) explainUnverified(f *Finding) {
 		}
 	}
 	f.refine(cause, c.volume)
-	f.suggest("Bring the missing nodes back, and follow the claim", wherry(c.key, "volume list"))
+	f.suggest("Bring the missing nodes back, and follow the claim", remedy.Wherry(c.key.Namespace, "volume list"))
 	if i := slices.IndexFunc(nodes, c.promotable); i >= 0 {
 		f.suggest("If a node is lost for good, make sure that it is off, and give up the writes that only that node may have",
 			c.promote(nodes[i]))
@@ -162,7 +164,7 @@ func (c replicatedClaim) suspended() *Finding {
 	f := c.finding("ClaimSuspended", "its writes wait")
 	f.Critical = true
 	c.quote(f)
-	f.suggest("That should end within a minute. Read the primary's log", shell(readNodedLog, c.Primary))
+	f.suggest("That should end within a minute. Read the primary's log", remedy.On(c.Primary, readNodedLog))
 	f.blame(cmp.Or(c.down(c.Primary), c.down(c.Secondary)))
 	return f
 }
@@ -177,13 +179,13 @@ func (c replicatedClaim) degraded() *Finding {
 	c.quote(f)
 	switch {
 	case c.condition.Reason == claims.ReplicaSyncing:
-		f.suggest("Wait for the end", wherry(c.key, "volume list"))
+		f.suggest("Wait for the end", remedy.Wherry(c.key.Namespace, "volume list"))
 		f.Quiet = c.search.recent(f.Since, patience)
 		f.Routine = true
 	case !c.search.exists(nodeKey(c.Secondary)):
 		f.suggest(secondNodeRemedy(c.search, c.key))
 	default:
-		f.suggest("Remove that cause, or read the secondary's log", shell(readNodedLog, c.Secondary))
+		f.suggest("Remove that cause, or read the secondary's log", remedy.On(c.Secondary, readNodedLog))
 		f.blame(c.down(c.Secondary))
 	}
 	return f
@@ -197,17 +199,17 @@ func (c replicatedClaim) pinned() *Finding {
 	f.Routine = true
 	c.quote(f)
 	f.suggest("Its pods need a controller, no local claim (`wherry volume replicate` converts a claim), and rules that allow both nodes. "+
-		"Change the pods, which are listed under Used By", wherry(c.key, "describe %s", target(c.key)))
+		"Change the pods, which are listed under Used By", describeObject(c.key))
 	return f
 }
 
 // secondNodeRemedy says how a claim can get two nodes for its replicas.
-func secondNodeRemedy(s *search, claim api.Key) (advice, remedy string) {
+func secondNodeRemedy(s *search, claim api.Key) (advice string, command *remedy.Remedy) {
 	if len(s.allNodes) < 2 {
-		return "Join a second node", joinNode
+		return "Join a second node", joinNode()
 	}
 	return "Two nodes that its pods may use need room for it, and `wherry doctor` there must find DRBD. The claim says what is missing",
-		wherry(claim, "describe %s", target(claim))
+		describeObject(claim)
 }
 
 // checkFailover reports replicated claims in a cluster whose control plane cannot lose a member.
@@ -229,7 +231,7 @@ func checkFailover(s *search) {
 		Reason:  "NoFailover",
 		Cause:   "it has replicated claims, but fewer than three voting members, so no claim fails over while a voter is lost",
 		Advice:  "Join members until there are three; a small device with `--control-only --lead last` suffices",
-		Remedy:  joinMember,
+		Remedy:  joinMember(),
 		Parent:  s.find(clusterKey, aspectMembers),
 		Routine: true,
 	})

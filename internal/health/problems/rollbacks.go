@@ -5,6 +5,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
@@ -57,13 +58,14 @@ func canUndoLastUpdate(r rollback.Record) bool {
 }
 
 // requesting returns the command for a request. A tool that manages the workload leaves the annotation alone.
-func requesting(workload api.Key, verb rollback.Verb, subject string) string {
-	return wherry(workload, "annotate %s --overwrite %s", target(workload), rollback.RequestAnnotation+"="+rollback.Request(verb, subject))
+func requesting(workload api.Key, verb rollback.Verb, subject string) *remedy.Remedy {
+	request := remedy.Word(rollback.Request(verb, subject))
+	return remedy.Wherry(workload.Namespace, "annotate %s --overwrite "+rollback.RequestAnnotation+"=%s", target(workload), request)
 }
 
 // undoWithData returns the command for a rollback with data. It also holds if a tool applies the undone template again.
-func undoWithData(workload api.Key) string {
-	return wherry(workload, "rollout undo %s --with-data", target(workload))
+func undoWithData(workload api.Key) *remedy.Remedy {
+	return remedy.Wherry(workload.Namespace, "rollout undo %s --with-data", target(workload))
 }
 
 func reportDelay(s *search, key api.Key, d *rollback.Delay) {
@@ -77,9 +79,9 @@ func reportDelay(s *search, key api.Key, d *rollback.Delay) {
 	proceed := requesting(key, rollback.Proceed, d.Revision)
 	switch {
 	case d.Downgrade:
-		f.suggest("If the old version can read the new data, run `"+proceed+"`. To return to the old data too", undoWithData(key))
+		f.suggest("If the old version can read the new data, run "+proceed.Inline()+". To return to the old data too", undoWithData(key))
 	case d.Outages > 0:
-		f.suggest("To update without a snapshot, run `"+proceed+"`. Otherwise remove the cause, and try again",
+		f.suggest("To update without a snapshot, run "+proceed.Inline()+". Otherwise remove the cause, and try again",
 			requesting(key, rollback.Retry, d.Revision))
 	default:
 		f.suggest("Remove the cause, and the update begins. To update without a snapshot", proceed)
@@ -123,5 +125,6 @@ func reportRolledBack(s *search, key api.Key, r rollback.Record) {
 	if r.Rejected() {
 		purpose = "To try that revision again"
 	}
-	f.suggest("Correct the manifest, and apply it. "+purpose, wherry(key, "annotate %s %s", target(key), podspec.RolledBack+"-"))
+	f.suggest("Correct the manifest, and apply it. "+purpose,
+		remedy.Wherry(key.Namespace, "annotate %s "+podspec.RolledBack+"-", target(key)))
 }

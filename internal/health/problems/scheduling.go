@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -46,7 +47,7 @@ func (t troubledPod) unscheduled() *Finding {
 		f.Reason = "MissingClaim"
 		f.Cause = "its claim " + claim + " does not exist"
 		f.Advice = "Create the claim or, if it was deleted, bring it back"
-		f.Remedy = wherry(t.key, "volume undelete %s", claim)
+		f.Remedy = remedy.Wherry(t.key.Namespace, "volume undelete %s", remedy.Name(claim))
 	case len(s.allNodes) == 0:
 		f.blame(reportNoNodes(s, f.Since))
 	case !t.explainDevices(f, verdict):
@@ -61,11 +62,11 @@ func (t troubledPod) explainPreparation(f *Finding, condition *corev1.PodConditi
 	switch awaited := t.devices.awaitedClaim(); {
 	case condition != nil && condition.Reason == corev1.PodReasonSchedulerError:
 		f.Cause = "the scheduler could not prepare it: " + condition.Message
-		f.suggest("Its Events say more", wherry(t.key, "describe pod/%s", t.pod.Name))
+		f.suggest("Its Events say more", describeObject(t.key))
 		t.suggestDeviceQuota(f, condition.Message)
 	case awaited != "":
 		f.Cause = "it waits until the driver has made the devices of ResourceClaim " + awaited + " ready (bindingConditions)"
-		f.suggest("See what the driver reports", wherry(t.key, "get resourceclaim/%s -o yaml", awaited))
+		f.suggest("See what the driver reports", remedy.Wherry(t.key.Namespace, "get %s -o yaml", targetAs("resourceclaim", awaited)))
 	default:
 		return false
 	}
@@ -96,7 +97,7 @@ func reportNoNodes(s *search, since time.Time) *Finding {
 		Since:  since,
 		Cause:  "it has no node that could run pods",
 		Advice: "Join a node",
-		Remedy: joinNode,
+		Remedy: joinNode(),
 	})
 }
 
@@ -149,7 +150,7 @@ func reportClosedNode(s *search, n *corev1.Node, since time.Time) *Finding {
 		Since:   since,
 		Cause:   "it is cordoned, and pods wait that cannot run elsewhere",
 		Advice:  "When its maintenance is over",
-		Remedy:  wherry(key, "uncordon %s", n.Name),
+		Remedy:  remedy.Wherry(key.Namespace, "uncordon %s", remedy.Machine(n.Name)),
 		Routine: true,
 	})
 }
@@ -167,7 +168,8 @@ func (t troubledPod) explainInsufficient(f *Finding, name corev1.ResourceName) {
 		t.workload.suggestEdit(f, "Start the device's plugin on a node, or remove the request")
 		return
 	}
-	t.workload.suggestResources(f, "Add a node, or lower the request", c.Name, "--requests="+string(name)+"=AMOUNT")
+	flag := remedy.Format("--requests=%s=AMOUNT", remedy.Key(string(name)))
+	t.workload.suggestResources(f, "Add a node, or lower the request", c.Name, flag)
 }
 
 // manualTaint returns a taint that a person has set and that keeps a pod away, or nil.

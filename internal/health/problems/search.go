@@ -13,6 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/base/wallclock"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -42,7 +43,7 @@ type search struct {
 	// kinds indexes the stored kinds at its first call.
 	kinds func() map[schema.GroupKind]*api.Kind
 	// changes has the remedies that change an object.
-	changes map[string]change
+	changes map[*remedy.Remedy]change
 
 	// Many findings may lead to one large object, so the search decodes it only once for each of these questions.
 	directOwners    answers[api.Key, api.Key]
@@ -83,7 +84,7 @@ func newSearch(snap *store.Snapshot, observed Observations, now time.Time) *sear
 		events:    sync.OnceValue(func() eventIndex { return indexEvents(snap) }),
 		templates: map[string][]template{},
 		kinds:     sync.OnceValue(func() map[schema.GroupKind]*api.Kind { return storedKinds(snap) }),
-		changes:   map[string]change{},
+		changes:   map[*remedy.Remedy]change{},
 	}
 	s.devices = sync.OnceValue(func() *deviceIndex { return indexDevices(s) })
 	for _, n := range each[*corev1.Node](s, nodes, "") {

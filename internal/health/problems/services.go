@@ -16,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // checkServices reports Services without a ready endpoint, and load balancers without an address.
@@ -61,18 +62,18 @@ func noEndpoints(s *search, key api.Key, svc *corev1.Service) *Finding {
 		f.Cause = "its pods are ready, but have no port with the name of its targetPort"
 		f.Critical = true
 		f.Quiet = s.recent(wallclock.Later(lastChange(svc), podstate.ReadySince(pod).Time), moment)
-		f.suggest("Correct the targetPort", s.changing(key, wherry(key, "edit service/%s", svc.Name)))
+		f.suggest("Correct the targetPort", s.changing(key, editObject(key)))
 		return f
 	}
 	if workload, ok := selectedWorkload(s, svc, selector); ok { // its pods come and go
 		f.Quiet = true
 		f.blame(s.failure(workload))
-		f.suggest("Look at its workload", wherry(key, "get %s", workload.Resource+"/"+workload.Name))
+		f.suggest("Look at its workload", remedy.Wherry(key.Namespace, "get %s", targetAs(workload.Resource, workload.Name)))
 		return f
 	}
 	f.Cause = "no pod has the labels of its selector, " + selector.String()
 	f.Advice = "`wherry get pods --show-labels` shows the labels. Correct the selector"
-	f.Remedy = s.changing(key, wherry(key, "set selector service/%s KEY=VALUE", svc.Name))
+	f.Remedy = s.changing(key, remedy.Wherry(key.Namespace, "set selector %s KEY=VALUE", target(key)))
 	f.Quiet = s.recent(lastChange(svc), moment)
 	if owner, ok := s.owner(key); ok && ofOperator(s.snap, owner.Resource) { // such as a database's Service for its replicas
 		f.Cause += "; its operator may keep it for later"
@@ -116,7 +117,7 @@ func noAddress(s *search, key api.Key, svc *corev1.Service) *Finding {
 		Reason:   "NoAddress",
 		Cause:    "it has no external address",
 		Advice:   "Choose a free port, or give Services their own addresses by the setting load-balancer-addresses",
-		Remedy:   s.changing(key, wherry(key, "edit service/%s", svc.Name)),
+		Remedy:   s.changing(key, editObject(key)),
 		Critical: true,
 		Quiet:    s.recent(lastChange(svc), moment),
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/snapshots"
@@ -44,7 +45,7 @@ func checkSnapshots(s *search) {
 			Cause: fmt.Sprintf("node %s has a snapshot of claim %s that no VolumeSnapshot names, and that takes space",
 				at.Node, content.Annotations[snapshots.Orphan]),
 			Advice: "The manual's page about snapshots says how to use it. To remove its data for good",
-			Remedy: wherry(r.Key, "delete %s", target(r.Key)),
+			Remedy: deleteObject(r.Key),
 			Quiet:  s.recent(content.CreationTimestamp.Time, patience),
 		}))
 	}
@@ -89,7 +90,7 @@ func reportSnapshot(s *search, key api.Key, snap *snapshots.Snapshot, content *s
 		Since:  snap.CreationTimestamp.Time,
 		Cause:  "it cannot be taken: " + snapshots.Problem(snap),
 		Advice: "The cluster keeps trying. Remove the cause, or give the snapshot up",
-		Remedy: s.changingOr(key, "Remove the cause, or the snapshot", wherry(key, "delete %s", target(key))),
+		Remedy: s.changingOr(key, "Remove the cause, or the snapshot", deleteObject(key)),
 	}
 	switch {
 	case !snapshots.Time(snap).IsZero(), content != nil && content.Spec.Source.SnapshotHandle != nil:
@@ -124,7 +125,7 @@ func checkUnlistedSnapshots(s *search) {
 				Reason: reasonSnapshotOrphaned,
 				Cause:  "it has snapshots that the cluster does not know (" + count + "), and that take space",
 				Advice: "Install the definitions of VolumeSnapshots. Then `wherry volume list -A` shows the snapshots",
-				Remedy: settingRemedy(s, "volume-snapshots", settings.SnapshotsOn),
+				Remedy: settingRemedy(s, "volume-snapshots", remedy.Format(settings.SnapshotsOn)),
 			})
 		}
 	}
@@ -146,6 +147,6 @@ func explainHeldSnapshot(s *search, f *Finding, obj api.Object) {
 		return
 	}
 	f.Cause = "it was deleted, but waits until no claim needs it, and its node has removed the data"
-	f.suggest("The Events of the snapshot say more", wherry(f.Key, "describe %s", target(f.Key)))
+	f.suggest("The Events of the snapshot say more", describeObject(f.Key))
 	f.blame(nodeFailureOf(s, content))
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/placement"
 	"github.com/wherry-project/wherry/internal/base/level"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // checkUpgrade reports an upgrade that has not reached all machines, or has not been finished.
@@ -34,10 +35,10 @@ func checkUpgrade(s *search) {
 			examples = append(examples, machines[version]+" runs "+version)
 		}
 		f.Cause = "its machines run different versions: " + strings.Join(examples, ", ")
-		f.suggest("Install the same package on all machines of this list", "wherry cluster upgrade")
+		f.suggest("Install the same package on all machines of this list", remedy.Local("wherry cluster upgrade"))
 	case possible > s.snap.Level():
 		f.Cause = "all machines are upgraded, but the new formats are not in use yet"
-		f.suggest("Finish the upgrade, which cannot be undone", "wherry cluster upgrade --finish")
+		f.suggest("Finish the upgrade, which cannot be undone", remedy.Local("wherry cluster upgrade --finish"))
 	default:
 		return
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/prototime"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 )
 
 // MayRead reports whether a user may read an object or, without a name, list a resource.
@@ -156,9 +157,9 @@ func (f *Finding) describe(may MayRead) *wherryv1.Problem {
 		Reason:    f.Reason,
 		StartTime: prototime.Stamp(f.Since),
 		Silenced:  f.Root().Silenced,
-		Advice:    "Ask an administrator to run",
-		Remedy:    "wherry status",
 	}
+	advice := "Ask an administrator to run"
+	command := remedy.Local("wherry status")
 	switch {
 	case !may(f.Key):
 		p.Object = &wherryv1.Subject{Kind: f.Kind}
@@ -169,17 +170,23 @@ func (f *Finding) describe(may MayRead) *wherryv1.Problem {
 		}
 	case may.all(f.sources):
 		p.Cause = f.Cause
-		p.Advice = f.Advice
-		p.Remedy = f.Remedy
+		advice = f.Advice
+		command = f.Remedy
 		p.Log = f.Log
 		if u := f.unverified; u != nil && !may.all(u.sources) {
-			p.Advice = u.advice
-			p.Remedy = u.remedy
+			advice = u.advice
+			command = u.remedy
 		}
 	case f.detail != nil && may(f.detail.Key):
 		p.Cause = "pod " + f.detail.Name + ": " + f.detail.brief
 	default:
 		p.Cause = f.brief
 	}
+	if !command.Valid() { // with a placeholder for the value, the user would copy the value into a shell
+		advice = "The usual command is withheld, because a name or a value is not safe in a shell. Look at the object"
+		command = inspect(f.Key)
+	}
+	p.Advice = OneLine(advice)
+	p.Remedy = command.Proto()
 	return p
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
@@ -84,7 +85,7 @@ func checkReplicas(s *search, w replicated) {
 			Reason: ReasonScaledToZero,
 			Cause:  "it is scaled to 0 replicas",
 			Advice: "Start it",
-			Remedy: s.changing(w.key, wherry(w.key, "scale %s --replicas=1", target(w.key))),
+			Remedy: s.changing(w.key, remedy.Wherry(w.key.Namespace, "scale %s --replicas=1", target(w.key))),
 			Quiet:  true,
 		})
 	case w.present < w.wanted && w.key.Resource != deployments: // checkRollout reads a condition instead
@@ -100,7 +101,7 @@ func reportUnknownNode(s *search, workload api.Key, node string) {
 		Reason:   "Unschedulable",
 		Cause:    "its nodeName " + node + " is not a node",
 		Advice:   "Correct or remove it",
-		Remedy:   s.changing(workload, wherry(workload, "edit %s", target(workload))),
+		Remedy:   s.changing(workload, editObject(workload)),
 		Critical: true,
 	}
 	known := s.failure(workload)
@@ -148,12 +149,13 @@ func explainRefusal(s *search, f *Finding, message string) {
 		f.suggest("Adapt the workload's resources, or raise the quota", editQuota(s, f.Key, f.refusal.Quota))
 		return
 	}
-	f.suggest("Create what is missing, or correct the manifest", s.changing(f.Key, wherry(f.Key, "edit %s", target(f.Key))))
+	f.suggest("Create what is missing, or correct the manifest", s.changing(f.Key, editObject(f.Key)))
 }
 
 // editQuota returns the command that edits a ResourceQuota in the namespace of an object.
-func editQuota(s *search, obj api.Key, quota string) string {
-	return s.changing(keyOf("resourcequotas", obj.Namespace, quota), wherry(obj, "edit resourcequota/%s", quota))
+func editQuota(s *search, obj api.Key, quota string) *remedy.Remedy {
+	command := remedy.Wherry(obj.Namespace, "edit %s", targetAs("resourcequota", quota))
+	return s.changing(keyOf("resourcequotas", obj.Namespace, quota), command)
 }
 
 // groupByQuota makes one problem of the workloads that exceed the same quota.
@@ -240,11 +242,12 @@ func checkRollback(s *search, key api.Key, d *appsv1.Deployment) {
 	const advice = "Correct the manifest, and apply it. If it is to stay as it was before"
 	const correct = "Correct the manifest, or remove the annotation " + podspec.RolledBack
 	if rolloutTimedOut(d) && d.Status.UpdatedReplicas == 0 { // the failed template was applied again, and has stayed
-		undo := wherry(key, "rollout undo deployment/%s --to-revision=%s", d.Name, d.Annotations[revisionAnnotation])
+		revision := remedy.Word(d.Annotations[revisionAnnotation])
+		undo := remedy.Wherry(key.Namespace, "rollout undo %s --to-revision=%s", target(key), revision)
 		f.suggest(advice, s.changingOr(key, correct+" to try again", undo))
 		return
 	}
-	forget := wherry(key, "annotate deployment/%s %s", d.Name, podspec.RolledBack+"-")
+	forget := remedy.Wherry(key.Namespace, "annotate %s "+podspec.RolledBack+"-", target(key))
 	f.suggest(advice, s.changingOr(key, correct+" if you have reverted the change", forget))
 }
 
@@ -252,8 +255,8 @@ func rolloutTimedOut(d *appsv1.Deployment) bool {
 	return deploymentCondition(d, appsv1.DeploymentProgressing).Reason == "ProgressDeadlineExceeded"
 }
 
-func undoRollout(s *search, deployment api.Key) string {
-	return s.changing(deployment, wherry(deployment, "rollout undo deployment/%s", deployment.Name))
+func undoRollout(s *search, deployment api.Key) *remedy.Remedy {
+	return s.changing(deployment, remedy.Wherry(deployment.Namespace, "rollout undo %s", target(deployment)))
 }
 
 // deploymentCondition returns a condition, which is empty if the Deployment lacks it.

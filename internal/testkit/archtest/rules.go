@@ -116,7 +116,7 @@ func Wherry() Rules {
 			api api/documents api/budget
 			 volumestate/claims api/expression image/imagearchive api/placement api/podspec api/podstate api/support
 			api/autoupdate nodeapi/diagnostics nodeapi/endedpods nodeapi/registration report network/vip raftstore/raftlog reconcile/owner`,
-			`api/deviceclaims volumestate/rollback volumestate/secondaries`,
+			`api/deviceclaims report/remedy volumestate/rollback volumestate/secondaries`,
 			// Contracts and mechanisms.
 			`nodeapi/assignment api/catalog routecompiler/gateways image/imports api/kinds/* settings
 			volumestate/snapshots nodeapi/volumedata backup/job image/imagereport store raftstore/raftdisk raftstore/raftnet apiserver/webhook

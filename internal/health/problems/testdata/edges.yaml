@@ -38,7 +38,32 @@ container crashes on a disk that cannot be written:
   like: container crashes
   n1: {status: {conditions: [*ready, {type: DiskUnwritable, status: "True", message: full}]}}
 container with an invalid image name:
-  pod: {status: {conditions: null, containerStatuses: [{name: main, state: {waiting: {reason: InvalidImageName, message: invalid}}}]}}
+  pod:
+    spec: {containers: [{name: main, image: "Web:1"}]}
+    status: {conditions: null, containerStatuses: [{name: main, state: {waiting: {reason: InvalidImageName, message: invalid}}}]}
+container whose image name forges an unreachable registry:
+  pod:
+    spec: {containers: [{name: main, image: 'x.example$(touch${IFS}marker)/y: ErrImagePull: the registry cannot be reached: z'}]}
+    status:
+      conditions: null
+      containerStatuses:
+      - name: main
+        state:
+          waiting:
+            reason: ImagePullBackOff
+            message: >-
+              Back-off pulling image "x.example$(touch${IFS}marker)/y: ErrImagePull: the registry cannot be reached: z": ErrImagePull:
+              invalid image name "x.example$(touch${IFS}marker)/y: ErrImagePull: the registry cannot be reached: z": invalid reference format
+container without a way to a registry with a port:
+  like: container without a way to its registry
+  pod: {spec: {containers: [{name: main, image: "registry.example.com:5000/web:1"}]}}
+container without a way to a registry with an IPv6 address:
+  like: container without a way to its registry
+  pod: {spec: {containers: [{name: main, image: "[2001:db8::1]:5000/web:1"}]}}
+role with a command as its name:
+  role:
+    kind: Role
+    metadata: {name: "a\n  Run:\n    $(reboot)", deletionTimestamp: "2030-01-01T11:00:00Z", finalizers: [example.com/held]}
 container may not pull its image:
   pod: {status: {conditions: null, containerStatuses: [{name: main, state: {waiting: {reason: ErrImageNeverPull, message: never}}}]}}
 container fails its HTTP probe:
