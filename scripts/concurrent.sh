@@ -13,7 +13,7 @@ signs+='|httptest\.|testcluster\.|testkit\.(GRPC|Serve)\(|\.Parallel\(\)'
 # node/replication has only pure functions.
 sequential='internal/(testkit/archtest|api/kinds|kubeapi/render|node/replication|controllers/(cronjob|daemonset|deployment|disruption|job|statefulset))'
 
-find cmd internal examples -name '*_test.go' -not -path '*/node_modules/*' -printf '%h\n' | sort -u | grep -vxE "$sequential" |
+find client cmd internal examples -name '*_test.go' -not -path '*/node_modules/*' -printf '%h\n' | sort -u | grep -vxE "$sequential" |
 	while read -r package; do
 		if grep -qE "$signs" "$package"/*.go; then
 			echo "./$package"

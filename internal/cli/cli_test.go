@@ -527,17 +527,6 @@ func TestUnreachable(t *testing.T) {
 	}
 }
 
-func TestGRPCAddress(t *testing.T) {
-	for server, want := range map[string]string{
-		"https://api.wherry.test:6443": "api.wherry.test:7443", "https://[fd00::1]:6443/x": "[fd00::1]:7443",
-		"https://h": "h:7443", "h": "",
-	} {
-		if got, err := grpcAddress(server); got != want || (err == nil) != (want != "") {
-			t.Errorf("%s: %q, %v", server, got, err)
-		}
-	}
-}
-
 // stamp returns a time in RFC 3339 as a Timestamp, or nil for "".
 func stamp(text string) *timestamppb.Timestamp {
 	t, err := parseTimestamp(text)

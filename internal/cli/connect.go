@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -15,26 +16,35 @@ import (
 	"google.golang.org/grpc/credentials"
 	"k8s.io/client-go/rest"
 
+	"github.com/wherry-project/wherry/client"
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/dialerr"
 )
 
-const grpcPort = "7443"
+// dialTimeout limits the wait for a member's machine, so that a command soon reports a cluster that is off.
+const dialTimeout = 5 * time.Second
 
-// connect opens a gRPC connection to the server in the kubeconfig, with its user's
-// credentials. If the server's name has several addresses, it uses one that responds.
+// connect opens a gRPC connection with the credentials of the kubeconfig's user: to the address or, if that is
+// empty, to a member of the kubeconfig's cluster that responds.
 func (s *session) connect(address string) (*grpc.ClientConn, error) {
-	config, err := s.flags.ToRESTConfig()
+	loader := s.flags.ToRawKubeConfigLoader()
+	config, err := loader.ClientConfig() // ToRESTConfig would first search a member for HTTPS
 	if err != nil {
 		return nil, err
 	}
+	raw, err := loader.RawConfig()
+	if err != nil {
+		return nil, err
+	}
+	s.warnOfExpiry(config)
 	if config.Impersonate.UserName != "" {
 		return nil, errors.New("--as does not work with this command: use the other user's kubeconfig")
 	}
+	addresses := []string{address}
 	if address == "" {
-		if address, err = grpcAddress(config.Host); err != nil {
-			return nil, err
+		if addresses, err = client.Addresses(s.places.servers(config.Host, raw)); err != nil {
+			return nil, fmt.Errorf("kubeconfig: %w", err)
 		}
 	}
 	tlsConfig, err := rest.TLSConfigFor(config)
@@ -42,15 +52,13 @@ func (s *session) connect(address string) (*grpc.ClientConn, error) {
 		return nil, fmt.Errorf("read the user's certificate from the kubeconfig: %w", err)
 	}
 	if tlsConfig == nil {
-		raw, err := s.flags.ToRawKubeConfigLoader().RawConfig()
-		if err == nil && s.unconfigured(config, raw) {
+		if s.unconfigured(config, raw) {
 			return nil, s.places.whyNone(os.Getenv)
 		}
 		return nil, fmt.Errorf("the kubeconfig's server %s does not use TLS: "+
 			"choose another with --kubeconfig or --context", config.Host)
 	}
-	options := append(dialerr.Options(credentials.NewTLS(tlsConfig), directDialer(address)),
-		grpc.WithDisableServiceConfig(), // avoids a DNS query at every start
+	options := append(dialerr.Options(credentials.NewTLS(tlsConfig), directDialer(addresses[0])),
 		grpc.WithChainUnaryInterceptor(apierr.ClientUnary),
 		grpc.WithChainStreamInterceptor(apierr.ClientStream),
 	)
@@ -59,16 +67,7 @@ func (s *session) connect(address string) (*grpc.ClientConn, error) {
 		return nil, fmt.Errorf("read the user's credentials from the kubeconfig: %w", err)
 	}
 	options = append(options, grpc.WithPerRPCCredentials(bearer{headers, config.Host}))
-	return grpc.NewClient("dns:///"+address, options...)
-}
-
-// grpcAddress returns the gRPC address on the host of a kubeconfig's server.
-func grpcAddress(server string) (string, error) {
-	u, err := url.Parse(server)
-	if err != nil || u.Hostname() == "" {
-		return "", fmt.Errorf("the kubeconfig's server %q is not an https address", server)
-	}
-	return net.JoinHostPort(u.Hostname(), grpcPort), nil
+	return client.DialMembers(addresses, options...)
 }
 
 // directDialer returns nil if the environment names a proxy for an address, which only gRPC's own dialer uses.
@@ -78,7 +77,7 @@ func directDialer(address string) dialerr.Dialer {
 		return nil
 	}
 	return func(ctx context.Context, address string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "tcp", address)
+		return (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, "tcp", address)
 	}
 }
 

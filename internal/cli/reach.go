@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -19,6 +18,8 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"github.com/wherry-project/wherry/client"
 )
 
 // answerTimeout is the time limit for a server to accept a connection before the next server is
@@ -51,7 +52,7 @@ func members(file string) []string {
 	return append(known.Joined, known.Members...)
 }
 
-// reach adjusts the configuration of every client. Without a kubeconfig, connections
+// reach adjusts the configuration of every HTTPS client. Without a kubeconfig, connections
 // fail with an error that explains what to do, instead of trying kubectl's default
 // server on localhost. If the cluster has several servers, reach selects one that is
 // reachable.
@@ -123,18 +124,15 @@ func (p places) whyNone(getenv func(string) string) error {
 // servers returns the URLs under which the cluster of host can be reached: the URLs of equivalent
 // clusters in the kubeconfig and, for a controld's own kubeconfig, the URLs of the known members.
 func (p places) servers(host string, raw clientcmdapi.Config) []string {
-	urls := []string{host}
 	current := sharedNameCluster(host, raw)
 	if current == nil {
-		return urls
+		return []string{host}
 	}
+	var entries []client.Cluster
 	for _, name := range slices.Sorted(maps.Keys(raw.Clusters)) {
-		other := raw.Clusters[name]
-		sameCA := bytes.Equal(other.CertificateAuthorityData, current.CertificateAuthorityData)
-		if sameCA && other.TLSServerName == current.TLSServerName {
-			urls = appendNew(urls, other.Server)
-		}
+		entries = append(entries, clusterEntry(raw.Clusters[name]))
 	}
+	urls := clusterEntry(current).Servers(entries)
 	u, err := url.Parse(host)
 	if err != nil || current.LocationOfOrigin != p.admin {
 		return urls
@@ -145,6 +143,14 @@ func (p places) servers(host string, raw clientcmdapi.Config) []string {
 		}
 	}
 	return urls
+}
+
+func clusterEntry(c *clientcmdapi.Cluster) client.Cluster {
+	return client.Cluster{
+		Server:        c.Server,
+		TLSServerName: c.TLSServerName,
+		CA:            cmp.Or(string(c.CertificateAuthorityData), c.CertificateAuthority),
+	}
 }
 
 // sharedNameCluster returns the kubeconfig's entry for host if it sets tls-server-name, and otherwise nil.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"sync"
 	"sync/atomic"
 
 	"google.golang.org/grpc"
@@ -66,13 +67,20 @@ func Options(creds credentials.TransportCredentials, dial Dialer) []grpc.DialOpt
 	return options
 }
 
-// recorder holds the failure of a client's latest attempt to connect.
+// recorder holds the failure of a client's latest attempt to connect. Of several addresses it reports the first that
+// got furthest, so that a server that is off does not hide why another has refused the client.
 type recorder struct {
-	latest atomic.Pointer[Error]
+	recording sync.Mutex
+	latest    atomic.Pointer[Error]
 }
 
 func (r *recorder) record(stage Stage, address string, err error) {
-	if err != nil && !errors.Is(err, context.Canceled) { // gRPC cancels an attempt that it no longer needs
+	if err == nil || errors.Is(err, context.Canceled) { // gRPC cancels an attempt that it no longer needs
+		return
+	}
+	r.recording.Lock()
+	defer r.recording.Unlock()
+	if old := r.latest.Load(); old == nil || old.Address == address || stage > old.Stage {
 		r.latest.Store(&Error{Stage: stage, Address: address, Cause: err})
 	}
 }

@@ -100,3 +100,22 @@ func TestServersErrorIsUnchanged(t *testing.T) {
 		t.Errorf("the call returned %#v, want the server's error", err)
 	}
 }
+
+func TestSeveralAddresses(t *testing.T) {
+	var r recorder
+	for _, c := range []struct {
+		name, address string
+		stage         Stage
+		want          string
+	}{
+		{"the first failure", "a", Dial, "a"},
+		{"another address at the same stage", "b", Dial, "a"},
+		{"another address gets further", "b", Preface, "b"},
+		{"a server that is off hides nothing", "c", Dial, "b"},
+	} {
+		r.record(c.stage, c.address, errInjected)
+		if got := r.latest.Load().Address; got != c.want {
+			t.Errorf("%s: the error is that of %s, want %s", c.name, got, c.want)
+		}
+	}
+}

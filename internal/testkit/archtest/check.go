@@ -73,9 +73,9 @@ func matches(pattern, dir string) bool {
 }
 
 // layer returns the layer of a directory below the root, and reports whether it has one. Generated
-// code is below all layers, and programs are above them.
+// code and the client are below all layers, and programs are above them.
 func (c *checker) layer(dir string) (int, bool) {
-	if generated(dir) {
+	if generated(dir) || dir == "client" {
 		return -1, true
 	}
 	if !strings.HasPrefix(dir, "internal/") {
@@ -105,7 +105,7 @@ func folder(dir string) string {
 func (c *checker) place(f source) {
 	_, known := c.layer(f.dir)
 	switch top, _, _ := strings.Cut(f.dir, "/"); {
-	case !slices.Contains([]string{"internal", "cmd", "e2e", "examples"}, top) && !generated(f.dir):
+	case !slices.Contains([]string{"internal", "client", "cmd", "e2e", "examples"}, top) && !generated(f.dir):
 		c.report(f, 1, "package %s: programs are in cmd/, generated code is in gen/, all else is in internal/", f.dir)
 	case top == "internal" && c.rules.Folders[folder(f.dir)].Side == "":
 		c.report(f, 1, "package %s is in no known folder: move it below the component that owns it", f.dir)

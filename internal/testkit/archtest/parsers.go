@@ -30,7 +30,8 @@ var keyParsers = []struct {
 
 // oneKeyParser checks rule 16.
 func (b *body) oneKeyParser() {
-	if strings.HasPrefix(b.source.dir, "e2e/") {
+	// The client cannot import certparse, and parses only its user's own kubeconfig.
+	if strings.HasPrefix(b.source.dir, "e2e/") || b.source.dir == "client" {
 		return
 	}
 	ast.Inspect(b.file, func(n ast.Node) bool {

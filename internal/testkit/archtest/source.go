@@ -33,8 +33,8 @@ func inside(importPath string) (string, bool) {
 	return dir, ok && strings.HasPrefix(dir, "internal/")
 }
 
-// readSources reads the imports of all Go files below root, except in nested modules, testdata and
-// hidden directories.
+// readSources reads the imports of all Go files below root, except in testdata, hidden directories, and nested
+// modules other than the client.
 func readSources(root fs.FS) ([]source, error) {
 	var out []source
 	err := fs.WalkDir(root, ".", func(name string, d fs.DirEntry, err error) error {
@@ -58,7 +58,7 @@ func readSources(root fs.FS) ([]source, error) {
 }
 
 func enter(root fs.FS, name, base string) error {
-	if name == "." {
+	if name == "." || name == "client" {
 		return nil
 	}
 	if base == "testdata" || strings.HasPrefix(base, ".") || strings.HasPrefix(base, "_") {
