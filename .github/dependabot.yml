@@ -1,8 +1,8 @@
 version: 2
 updates:
   - package-ecosystem: gomod
-    # bench/ imports the main module, so the two change together.
-    directories: [/, /bench]
+    # bench/ imports the main module, which imports client/, so the three change together.
+    directories: [/, /bench, /client]
     schedule:
       interval: weekly
     cooldown:
@@ -20,7 +20,7 @@ updates:
         update-types: [version-update:semver-major, version-update:semver-minor]
 
   - package-ecosystem: gomod
-    directories: [/tools, /tools/check, /tools/lint, /tools/package, /tools/sbom, /tools/vuln]
+    directories: [/tools, /tools/apilint, /tools/check, /tools/lint, /tools/package, /tools/sbom, /tools/vuln]
     schedule:
       interval: monthly
     cooldown:
@@ -33,6 +33,7 @@ updates:
       - {dependency-name: github.com/CycloneDX/cyclonedx-gomod, dependency-type: all}
       - {dependency-name: github.com/fullstorydev/grpcurl, dependency-type: all}
       - {dependency-name: github.com/golangci/golangci-lint/*, dependency-type: all}
+      - {dependency-name: github.com/googleapis/api-linter/*, dependency-type: all}
       - {dependency-name: github.com/goreleaser/nfpm/*, dependency-type: all}
       - {dependency-name: golang.org/x/vuln, dependency-type: all}
       - {dependency-name: honnef.co/go/tools, dependency-type: all}

@@ -8,6 +8,7 @@
 #   tree           OUT/{usr,etc}, the files that every other way of installing copies
 #   deb, rpm, tar  the packages
 #   client         a .tar.gz with wherry alone
+#   api            a .tar.gz with the .proto files for clients, and their descriptor set; SOURCE is not used
 #   licences       LICENSES.txt, for all programs below SOURCE
 # VERSION overrides scripts/version.sh. NATIVE is a directory of programs that run on this
 # machine, if those of SOURCE do not. COMPRESSION=none makes a .deb quickly. NFPM names nfpm.
@@ -52,7 +53,8 @@ licences() {
 	command -v go >/dev/null || return 0 # `sudo make install`, which passes nothing on to others
 	printf '\n==== The Go standard library\n\n'
 	cat "$(go env GOROOT)/LICENSE" 2>/dev/null || cat "/usr/share/doc/golang-$(go env GOVERSION | grep -oE '1\.[0-9]+')-go/copyright"
-	go version -m "$@" | awk '$1 == "dep" { print $2 }' | sort -u |
+	# The module in client/ has Wherry's licence.
+	go version -m "$@" | awk -v own="$(go list -m)/client" '$1 == "dep" && $2 != own { print $2 }' | sort -u |
 		xargs go list -m -f '{{with or .Replace .}}{{.Path}}@{{.Version}} {{.Dir}}{{end}}' >"$work/modules"
 	while read -r module dir; do
 		files=$(find "${dir:?$module is not downloaded}" -name testdata -prune -o -type f -regextype egrep \
@@ -70,6 +72,13 @@ licences() {
 			"Their sources are Debian's packages glibc and libseccomp; \`make build\` links podrun with other versions."
 		cat /usr/share/common-licenses/LGPL-2.1 2>/dev/null || echo 'Both are under the GNU Lesser General Public License 2.1.'
 	fi
+}
+
+# api_licences prints the licences of the .proto files.
+api_licences() {
+	printf '==== wherry, k8s.io and google/rpc\n\n%s\n\n==== google/protobuf\n\n' "$(<LICENSE)"
+	go mod download google.golang.org/protobuf
+	cat "$(go list -m -f '{{.Dir}}' google.golang.org/protobuf)/LICENSE"
 }
 
 # stage DIR writes the files of an installation with the prefix /usr.
@@ -162,13 +171,19 @@ for format; do
 		archive "wherry-cli_${label}_$(built GOOS "$program")_$(built GOARCH "$program")" \
 			-C "$source" "$(basename "$program")" -C "$work" LICENSES.txt
 		;;
+	api)
+		scripts/protos.sh "$work/api"
+		cp internal/apiserver/descriptors/descriptors.binpb "$work/api"
+		api_licences >"$work/api/LICENSES.txt"
+		archive "wherry-api_$label" -C "$work/api" LICENSES.txt descriptors.binpb google k8s.io wherry
+		;;
 	licences)
 		mapfile -t files < <(find "$source" -type f)
 		licences "${files[@]}" >"$out/LICENSES.txt"
 		echo "$out/LICENSES.txt"
 		;;
 	*)
-		echo "unknown format $format: use tree, deb, rpm, tar, client or licences" >&2
+		echo "unknown format $format: use tree, deb, rpm, tar, client, api or licences" >&2
 		exit 2
 		;;
 	esac

@@ -110,9 +110,16 @@ c_libraries() {
 		map({"bom-ref": .[1], type: "library", name: .[1], version: .[2], cpe: "cpe:/a:\(.[0]):\(.[1]):\(.[2] | split("-")[0])"})'
 }
 
+# name_client gives the client module its path and version in an SBOM. Go records only the directory that replaces it.
+name_client() {
+	jq --arg path "$(sed -n 's/^module //p' client/go.mod)" --arg version "v$version" '
+		(.components[] | select(.name == "./client")) += {name: $path, version: $version} |
+		(.. | strings) |= sub("^pkg:golang/[.]/client@[(]devel[)]"; "pkg:golang/\($path)@\($version)")'
+}
+
 step_contents() {
 	local archive system program name libraries
-	for archive in "$dist"/*.tar.gz; do
+	for archive in "$dist"/*_"$version"_*.tar.gz; do # the archive of the API has no system, and no programs
 		system=${archive##*_"$version"_}
 		system=${system%.tar.gz}
 		mkdir -p "$work/programs/$system"
@@ -126,7 +133,7 @@ step_contents() {
 			libraries='[]'
 			[[ $name != podrun ]] || libraries=$(c_libraries "${system#linux_}")
 			"$CYCLONEDX" bin -json -std -noserial -notimestamp -short-purls -version "v$version" "$program" |
-				jq --argjson more "$libraries" '.components += $more' >"$dist/${name}_${version}_$system.cdx.json"
+				name_client | jq --argjson more "$libraries" '.components += $more' >"$dist/${name}_${version}_$system.cdx.json"
 		done
 	done
 	scripts/package.sh "$work/programs" "$dist" licences >/dev/null

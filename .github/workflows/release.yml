@@ -51,7 +51,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
-      contents: write # creates the release
+      contents: write # creates the release, and the tag of the client module
       id-token: write # signs the provenance
       attestations: write # stores it
     steps:

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -392,19 +393,23 @@ func TestGrpcurl(t *testing.T) {
 		t.Run(member, func(t *testing.T) {
 			at := member + ":7443"
 			services := strings.Fields(grpcurl(t, at, "list"))
-			for _, want := range []string{"wherry.v1.Resources", "wherry.v1.Pods", "wherry.internal.v1.Nodes", "wherry.v1.Cluster",
-				"wherry.v1.Backups", "wherry.v1.Status", "wherry.v1.Images", "wherry.internal.v1.Raft",
-				"grpc.health.v1.Health", "grpc.reflection.v1.ServerReflection"} {
-				if !strings.Contains(" "+strings.Join(services, " ")+" ", " "+want+" ") {
+			for _, want := range []string{"wherry.v1.Resources", "wherry.v1.Pods", "wherry.v1.Cluster", "wherry.v1.Backups",
+				"wherry.v1.Status", "wherry.v1.Images", "grpc.health.v1.Health", "grpc.reflection.v1.ServerReflection"} {
+				if !slices.Contains(services, want) {
 					t.Errorf("list shows %v, without %s", services, want)
 				}
+			}
+			for _, service := range services {
+				if strings.HasPrefix(service, "wherry.internal.") {
+					t.Errorf("list shows %s, which is not for clients", service)
+				}
+				grpcurl(t, at, "describe", service)
 			}
 			if out := grpcurl(t, at, "list", "wherry.v1.Resources"); !strings.Contains(out, "wherry.v1.Resources.Watch\n") {
 				t.Errorf("list wherry.v1.Resources: %s", out)
 			}
-			if out := grpcurl(t, at, "describe",
-				"wherry.v1.Resources.Get"); !strings.Contains(out,
-				"rpc Get ( .wherry.v1.GetRequest ) returns ( .wherry.v1.GetResponse );") {
+			const get = "// Get returns one object or subresource.\nrpc Get ( .wherry.v1.GetRequest ) returns ( .wherry.v1.GetResponse )"
+			if out := grpcurl(t, at, "describe", "wherry.v1.Resources.Get"); !strings.Contains(out, get) {
 				t.Errorf("describe: %s", out)
 			}
 			if out := grpcurl(t, at, "describe",

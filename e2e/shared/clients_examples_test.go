@@ -1,7 +1,10 @@
 package shared
 
 import (
+	"bufio"
+	"context"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -13,33 +16,72 @@ import (
 	"github.com/wherry-project/wherry/internal/testbed"
 )
 
+// exampleManifest has a namespace, a Deployment's name, its deadline, its node selector and its image as arguments.
+const exampleManifest = `apiVersion: apps/v1
+kind: Deployment
+metadata: {namespace: %s, name: %s}
+spec:
+  progressDeadlineSeconds: %d
+  selector: {matchLabels: {app: %[2]s}}
+  template:
+    metadata: {labels: {app: %[2]s}}
+    spec:
+      nodeSelector: {%[4]s}
+      terminationGracePeriodSeconds: 1
+      containers: [{name: main, image: "%[5]s", resources: {requests: {memory: 8Mi}}}]
+`
+
 // TestGRPCExamples runs the clients of examples/grpc on the client host, as a user would.
 func TestGRPCExamples(t *testing.T) {
 	t.Parallel()
-	goClient := filepath.Join(os.Getenv("WHERRY_TOOLS"), "example-client")
-	nodeClient, err := filepath.Abs("../../examples/grpc/node/client.js")
-	if err != nil {
-		t.Fatal(err)
-	}
-	const kubeconfig = "/root/.kube/config"
+	tools, examples := os.Getenv("WHERRY_TOOLS"), harness.Must(filepath.Abs("../../examples/grpc"))(t)
+	const archive = "wherry-api_0.0.0"
+	harness.Must(harness.On(t.Context(), testbed.Client, "", "tar", "-C", "/run", "-xzf", filepath.Join(tools, archive+".tar.gz")))(t)
 	for name, argv := range map[string][]string{
-		"go":   {goClient, "--kubeconfig", kubeconfig, "--image", harness.HelloImage},
-		"node": {"node", nodeClient, kubeconfig, harness.HelloImage},
+		"go":     {filepath.Join(tools, "example-client")},
+		"node":   {"node", examples + "/node/client.js", "/run/" + archive},
+		"python": {"/usr/bin/python3", "-I", examples + "/python/client.py", "/run/" + archive}, // only this Python has Debian's packages
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			out, err := harness.On(t.Context(), testbed.Client, "", argv...)
-			if err != nil {
-				t.Fatalf("%v\n%s", err, out)
+			ns := harness.Namespace(t)
+			out, err := runExample(t, argv, ns, fmt.Sprintf(exampleManifest, ns, "good", 600, "", harness.HelloImage))
+			if err != nil || !strings.Contains(out, "Deployment good APPLY_OUTCOME_CREATED") || !strings.Contains(out, "serving on") {
+				t.Errorf("a good manifest: got %v, want its result and the pod's log:\n%s", err, out)
 			}
-			for _, want := range []string{"created deployment grpc-example-" + name, "is Running", "serving on"} {
-				if !strings.Contains(out, want) {
-					t.Errorf("the example did not print %q:\n%s", want, out)
-				}
+			out, err = runExample(t, argv, ns, fmt.Sprintf(exampleManifest, ns, "bad", 5, "disk: none", harness.HelloImage))
+			if err == nil || !strings.Contains(out, "why: Deployment bad") || !strings.Contains(out, "the rollout has failed") {
+				t.Errorf("a pod that fits on no node: got %v, want a failure and its cause:\n%s", err, out)
 			}
-			harness.Refused(t, "", []string{"get", "deployment", "grpc-example-" + name}, "(NotFound)")
+			t.Log(out)
 		})
 	}
+}
+
+// runExample returns all that an example prints. When it has printed a pod's log, the pod's Deployment
+// is deleted, which ends the log.
+func runExample(t *testing.T, argv []string, namespace, manifest string) (string, error) {
+	file := "/run/" + namespace + ".yaml"
+	if err := harness.Shared.WriteFile(testbed.Client, file, []byte(manifest), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 4*harness.Patience)
+	defer cancel()
+	r, w := io.Pipe()
+	defer r.Close()
+	go func() {
+		argv := slices.Concat([]string{"env", "KUBECONFIG=/root/.kube/config"}, argv, []string{file})
+		w.CloseWithError(harness.Shared.Run(ctx, testbed.Client, testbed.Command{Argv: argv, Stdout: w, Stderr: w}))
+	}()
+	var out strings.Builder
+	lines := bufio.NewScanner(r)
+	for lines.Scan() {
+		fmt.Fprintln(&out, lines.Text())
+		if strings.Contains(lines.Text(), "serving on") {
+			harness.Wherry(t, "-n", namespace, "delete", "deployment", "good")
+		}
+	}
+	return out.String(), lines.Err()
 }
 
 // TestAppExamples checks that the API accepts the manifests of examples/apps, and that none gets a warning.

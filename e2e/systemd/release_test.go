@@ -230,6 +230,7 @@ func checkContents(t *testing.T, dist string) {
 	if _, err := command(t, []string{"LC_ALL=C"}, "bash", "-ec", `cd "$0"
 		diff <(cut -c67- SHA256SUMS) <(ls | grep -v -e ^SHA256SUMS -e ^repository)
 		grep -q '^==== github.com/hashicorp/raft@' LICENSES.txt; grep -q 'GNU C Library' LICENSES.txt; [[ -s NOTES.md ]]
+		grep -q '  wherry-api_.*\.tar\.gz$' SHA256SUMS
 		for archive in wherry-cli_*.tar.gz; do [[ ! -e $archive || -s wherry_$(basename ${archive#*_} .tar.gz).cdx.json ]]; done
 		if grep -rlI 'PRIVATE KEY BLOCK' .; then exit 1; fi`, dist); err != nil {
 		t.Error(err)
@@ -268,6 +269,9 @@ func checkSBOMs(t *testing.T, dist, arch string) {
 			t.Fatal(err)
 		}
 		listed := slices.ContainsFunc(sbom.Components, func(c component) bool { return c.Name == dependency && c.Version != "" })
+		if slices.ContainsFunc(sbom.Components, func(c component) bool { return strings.HasPrefix(c.Name, ".") }) {
+			t.Errorf("the SBOM of %s names a directory instead of a module: %+v", program, sbom)
+		}
 		if !listed || sbom.Metadata.Component.Version != "v0.1.0" {
 			t.Errorf("the SBOM of %s is %+v, want version v0.1.0 and %s", program, sbom, dependency)
 		}

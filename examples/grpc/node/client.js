@@ -1,95 +1,80 @@
-// This program uses Wherry's gRPC API: it creates a Deployment, watches its pods until one is
-// ready, prints the beginning of that pod's log, and deletes the Deployment.
+// This program applies a manifest, waits for the rollout of its last Deployment, asks why that has trouble, and follows
+// the log of a pod with the label app=NAME-OF-THE-DEPLOYMENT. It needs the release's archive of the API, unpacked:
 //
 //   npm ci
-//   node client.js /etc/wherry/admin.kubeconfig nginx
+//   node client.js wherry-api_0.1.0 hello.yaml
 import { readFileSync } from 'node:fs'
+import { homedir } from 'node:os'
 import grpc from '@grpc/grpc-js'
 import { loadFileDescriptorSetFromBuffer } from '@grpc/proto-loader'
 import { load } from 'js-yaml'
 
-const [kubeconfig = '/etc/wherry/admin.kubeconfig', image = 'nginx'] = process.argv.slice(2)
-const namespace = 'default'
-const name = 'grpc-example-node'
-
-// The descriptors contain Wherry's services and Kubernetes' messages. `json: true` unpacks each
-// google.protobuf.Any: an object has its type in '@type', beside its fields.
-const descriptors = readFileSync(new URL('../../../internal/apiserver/descriptors/descriptors.binpb', import.meta.url))
-const { wherry } = grpc.loadPackageDefinition(loadFileDescriptorSetFromBuffer(descriptors, { json: true, longs: Number, enums: String }))
-
-// connect returns the address and the credentials of a kubeconfig's current context. The gRPC API
-// has the same certificates as the Kubernetes API, and port 7443.
+// connect returns the address, the credentials and the options for a kubeconfig's current context.
 function connect(file) {
   const config = load(readFileSync(file, 'utf8'))
   const named = (list, name) => list.find((entry) => entry.name === name)
   const { context } = named(config.contexts, config['current-context'])
   const { cluster } = named(config.clusters, context.cluster)
   const { user } = named(config.users, context.user)
-  const pem = (data) => Buffer.from(data, 'base64')
+  const pems = [cluster['certificate-authority-data'], user['client-key-data'], user['client-certificate-data']]
+  const host = new URL(cluster.server).hostname
   return [
-    `${new URL(cluster.server).hostname}:7443`,
-    grpc.credentials.createSsl(pem(cluster['certificate-authority-data']), pem(user['client-key-data']), pem(user['client-certificate-data'])),
+    `${host}:7443`,
+    grpc.credentials.createSsl(...pems.map((data) => Buffer.from(data, 'base64'))),
+    { 'grpc.ssl_target_name_override': cluster['tls-server-name'] ?? host },
   ]
 }
 
-const connection = connect(kubeconfig)
-const resources = new wherry.v1.Resources(...connection)
-const pods = new wherry.v1.Pods(...connection)
-const deadline = new Date(Date.now() + 5 * 60_000)
-
 // call makes a request that has one answer.
 const call = (client, method, request) =>
-  new Promise((resolve, reject) => {
-    client[method](request, { deadline }, (error, response) => (error ? reject(error) : resolve(response)))
-  })
+  new Promise((resolve, reject) => client[method](request, (error, response) => (error ? reject(error) : resolve(response))))
 
-// readyPod watches the Deployment's pods until one is ready, and returns its name.
-async function readyPod() {
-  const watch = resources.watch({ target: { version: 'v1', resource: 'pods', namespace }, selection: { labels: `app=${name}` } }, { deadline })
-  return first(watch, ({ type, object }) => {
-    if (type === 'EVENT_TYPE_ERROR') throw new Error(`the watch ended: ${object.message}`)
-    console.log(`pod ${object.metadata.name} is ${object.status.phase}`)
-    return object.status.conditions?.some((c) => c.type === 'Ready' && c.status === 'True') && object.metadata.name
-  })
-}
-
-// first returns the first result of find that is not empty, and then cancels the stream.
-async function first(stream, find) {
+// rollout watches a Deployment until its rollout has ended, and reports whether it has succeeded.
+async function rollout(resources, { target, generation }) {
+  const events = resources.watch({ target, format: 'FORMAT_JSON' })
   try {
-    for await (const message of stream) {
-      const found = find(message)
-      if (found) return found
+    for await (const event of events) {
+      const { observedGeneration = 0, conditions = [] } = JSON.parse(event.object.json).status
+      if (observedGeneration < generation) continue
+      if (conditions.some((c) => c.reason === 'NewReplicaSetAvailable')) return true
+      if (conditions.some((c) => c.reason === 'ProgressDeadlineExceeded')) return false
     }
-    throw new Error('the stream ended early')
+    throw new Error('the watch has ended')
   } finally {
-    stream.on('error', () => {}) // reports that the stream was canceled
-    stream.cancel()
+    events.on('error', () => {}).cancel() // a stream reports its cancellation as an error
   }
 }
 
-const deployment = { group: 'apps', version: 'v1', resource: 'deployments', namespace, name }
-const labels = { app: name }
-// Server-side apply takes a manifest as JSON or YAML, and creates the object if there is none.
-await call(resources, 'patch', {
-  target: deployment,
-  type: 'PATCH_TYPE_APPLY',
-  patch: Buffer.from(JSON.stringify({
-    apiVersion: 'apps/v1',
-    kind: 'Deployment',
-    metadata: { name },
-    spec: {
-      selector: { matchLabels: labels },
-      template: { metadata: { labels }, spec: { containers: [{ name: 'main', image, imagePullPolicy: 'IfNotPresent' }] } },
-    },
-  })),
-  options: { field_manager: name },
-})
-console.log('created deployment', name)
-try {
-  const logs = pods.logs({ namespace, pod: await readyPod(), follow: true }, { deadline })
-  process.stdout.write(await first(logs, ({ data }) => data))
-} finally {
-  await call(resources, 'delete', { target: deployment })
-  resources.close()
-  pods.close()
+async function main(archive, manifest) {
+  const descriptors = readFileSync(`${archive}/descriptors.binpb`)
+  const { v1 } = grpc.loadPackageDefinition(loadFileDescriptorSetFromBuffer(descriptors, { longs: Number, enums: String, defaults: true })).wherry
+  const connection = connect(process.env.KUBECONFIG || `${homedir()}/.kube/config`)
+  const resources = new v1.Resources(...connection)
+
+  let applied
+  for await (const result of resources.apply({ manifest: readFileSync(manifest, 'utf8') })) {
+    console.log(result.kind, result.target.name, result.outcome, result.warnings)
+    if (result.kind === 'Deployment') applied = result
+  }
+  if (!applied) return
+  const { namespace, name } = applied.target
+
+  const done = await rollout(resources, applied)
+
+  const { chains } = await call(new v1.Status(...connection), 'explainObject', { resource: 'deployments.apps', namespace, name })
+  for (const step of chains.flatMap((chain) => chain.steps)) {
+    console.log('why:', step.object.kind, step.object.name, step.cause, step.advice)
+  }
+  if (!done) throw new Error('the rollout has failed')
+
+  const selection = { labels: `app=${name}` }
+  const { objects } = await call(resources, 'list', { target: { resource: 'pods', namespace }, selection, format: 'FORMAT_JSON' })
+  if (objects.length === 0) throw new Error(`no pod has the label app=${name}`)
+  const pod = JSON.parse(objects[0].json).metadata.name
+  for await (const { data } of new v1.Pods(...connection).logs({ namespace, pod, follow: true })) {
+    process.stdout.write(data)
+  }
 }
+
+if (process.argv.length !== 4) throw new Error('usage: node client.js ARCHIVE-DIRECTORY MANIFEST')
+await main(...process.argv.slice(2))

@@ -1,14 +1,16 @@
-// Package descriptors provides gRPC server reflection. Besides the services of this program it
-// describes Kubernetes' own messages, which are sent inside google.protobuf.Any, so that clients
-// such as grpcurl need no .proto files.
+// Package descriptors provides gRPC server reflection. It describes the public services with their comments, and the
+// messages that are sent inside google.protobuf.Any, so that clients such as grpcurl need no .proto files.
 package descriptors
 
 import (
 	_ "embed"
-	"errors"
 	"fmt"
+	"maps"
+	"strings"
 	"sync"
 
+	"google.golang.org/grpc"
+	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/reflection"
 	v1 "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	v1alpha "google.golang.org/grpc/reflection/grpc_reflection_v1alpha"
@@ -19,8 +21,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 )
 
-// set is the descriptor set that `make generate` makes: the files of
-// proto/wherry/v1 and of Kubernetes, with all they import.
+// set is the descriptor set that `make generate` makes: the files that scripts/protos.sh collects.
 //
 //go:embed descriptors.binpb
 var set []byte
@@ -28,12 +29,31 @@ var set []byte
 // Register adds the reflection service to s, in the versions v1 and v1alpha, which older clients
 // use. The descriptor set is decoded only when a client first asks for one of its messages.
 func Register(s reflection.GRPCServer) {
-	opts := reflection.ServerOptions{Services: s, DescriptorResolver: newResolver()}
+	opts := reflection.ServerOptions{
+		Services:           publicServices{s},
+		DescriptorResolver: newResolver(),
+		ExtensionResolver:  new(protoregistry.Types), // the API has no extensions
+	}
 	v1.RegisterServerReflectionServer(s, reflection.NewServerV1(opts))
 	v1alpha.RegisterServerReflectionServer(s, reflection.NewServer(opts))
 }
 
-// resolver looks up descriptors in the program and then in the set.
+// publicServices leaves out the services of the daemons.
+type publicServices struct {
+	all reflection.ServiceInfoProvider
+}
+
+// GetServiceInfo implements reflection.ServiceInfoProvider.
+func (p publicServices) GetServiceInfo() map[string]grpc.ServiceInfo {
+	services := maps.Clone(p.all.GetServiceInfo())
+	maps.DeleteFunc(services, func(name string, _ grpc.ServiceInfo) bool {
+		return !strings.HasPrefix(name, "wherry.v1.") && !strings.HasPrefix(name, "grpc.")
+	})
+	return services
+}
+
+// resolver knows only the set and gRPC's own services. The descriptors that the program links have no
+// comments, and include those of the daemons.
 type resolver struct {
 	files func() (*protoregistry.Files, error)
 }
@@ -49,15 +69,20 @@ func decode() (*protoregistry.Files, error) {
 	if err != nil {
 		return nil, fmt.Errorf("embedded descriptor set: %w", err)
 	}
+	for _, file := range []protoreflect.FileDescriptor{
+		healthv1.File_grpc_health_v1_health_proto,
+		v1.File_grpc_reflection_v1_reflection_proto,
+		v1alpha.File_grpc_reflection_v1alpha_reflection_proto, //nolint:staticcheck // older clients use it
+	} {
+		if err := files.RegisterFile(file); err != nil {
+			return nil, err
+		}
+	}
 	return files, nil
 }
 
 // FindFileByPath returns a file by its path, such as wherry/v1/pods.proto.
 func (r *resolver) FindFileByPath(path string) (protoreflect.FileDescriptor, error) {
-	fd, err := protoregistry.GlobalFiles.FindFileByPath(path)
-	if !errors.Is(err, protoregistry.NotFound) {
-		return fd, err
-	}
 	files, err := r.files()
 	if err != nil {
 		return nil, err
@@ -67,10 +92,6 @@ func (r *resolver) FindFileByPath(path string) (protoreflect.FileDescriptor, err
 
 // FindDescriptorByName returns a message, service, method or other descriptor by its full name.
 func (r *resolver) FindDescriptorByName(name protoreflect.FullName) (protoreflect.Descriptor, error) {
-	d, err := protoregistry.GlobalFiles.FindDescriptorByName(name)
-	if !errors.Is(err, protoregistry.NotFound) {
-		return d, err
-	}
 	files, err := r.files()
 	if err != nil {
 		return nil, err

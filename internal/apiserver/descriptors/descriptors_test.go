@@ -1,6 +1,7 @@
 package descriptors
 
 import (
+	"bytes"
 	"context"
 	"net"
 	"slices"
@@ -14,15 +15,17 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/gen/internalv1"
 	"github.com/wherry-project/wherry/internal/testkit"
 )
 
-// ask opens a reflection stream to a server with one of Wherry's services.
+// ask opens a reflection stream to a server with a public service and a service of the daemons.
 func ask(t *testing.T) v1.ServerReflection_ServerReflectionInfoClient {
 	t.Helper()
 	lis := bufconn.Listen(1 << 20)
 	srv := grpc.NewServer()
 	wherryv1.RegisterResourcesServer(srv, wherryv1.UnimplementedResourcesServer{})
+	internalv1.RegisterNodesServer(srv, internalv1.UnimplementedNodesServer{})
 	Register(srv)
 	testkit.Serve(t, srv, lis)
 	cc, err := grpc.NewClient("passthrough:///x", grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -55,13 +58,17 @@ func TestReflection(t *testing.T) {
 	for _, svc := range list.GetListServicesResponse().GetService() {
 		names = append(names, svc.GetName())
 	}
-	if !slices.Contains(names, "wherry.v1.Resources") || !slices.Contains(names, "grpc.reflection.v1.ServerReflection") {
-		t.Errorf("services = %v", names)
+	public := []string{"grpc.reflection.v1.ServerReflection", "grpc.reflection.v1alpha.ServerReflection", "wherry.v1.Resources"}
+	if !slices.Equal(names, public) {
+		t.Errorf("services = %v, want %v", names, public)
 	}
 	for symbol, file := range map[string]string{
-		"wherry.v1.Resources":           "wherry/v1/resources.proto",
-		"k8s.io.api.core.v1.Pod":        "k8s.io/api/core/v1/generated.proto",
-		"k8s.io.api.apps.v1.Deployment": "k8s.io/api/apps/v1/generated.proto",
+		"wherry.v1.Resources":                                           "wherry/v1/resources.proto",
+		"grpc.health.v1.Health":                                         "grpc/health/v1/health.proto",
+		"grpc.reflection.v1.ServerReflection":                           "grpc/reflection/v1/reflection.proto",
+		"google.rpc.BadRequest":                                         "google/rpc/error_details.proto",
+		"k8s.io.api.core.v1.Pod":                                        "k8s.io/api/core/v1/generated.proto",
+		"k8s.io.api.apps.v1.Deployment":                                 "k8s.io/api/apps/v1/generated.proto",
 		"k8s.io.kube_aggregator.pkg.apis.apiregistration.v1.APIService": "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1/generated.proto",
 		"k8s.io.apimachinery.pkg.runtime.Unknown":                       "k8s.io/apimachinery/pkg/runtime/generated.proto",
 		"k8s.io.apimachinery.pkg.apis.meta.v1.Status":                   "k8s.io/apimachinery/pkg/apis/meta/v1/generated.proto",
@@ -80,10 +87,20 @@ func TestReflection(t *testing.T) {
 		t.Errorf("file by name: %v", resp)
 	}
 	resp = call(&v1.ServerReflectionRequest{
-		MessageRequest: &v1.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: "no.such.Thing"},
+		MessageRequest: &v1.ServerReflectionRequest_FileByFilename{FileByFilename: "wherry/v1/resources.proto"},
 	})
-	if resp.GetErrorResponse() == nil {
-		t.Errorf("unknown symbol: %v", resp)
+	const comment = "Get returns one object or subresource."
+	if !bytes.Contains(bytes.Join(resp.GetFileDescriptorResponse().GetFileDescriptorProto(), nil), []byte(comment)) {
+		t.Errorf("resources.proto lacks the comment %q", comment)
+	}
+	for _, request := range []*v1.ServerReflectionRequest{
+		{MessageRequest: &v1.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: "no.such.Thing"}},
+		{MessageRequest: &v1.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: "wherry.internal.v1.Nodes"}},
+		{MessageRequest: &v1.ServerReflectionRequest_FileByFilename{FileByFilename: "wherry/internal/v1/nodes.proto"}},
+	} {
+		if resp := call(request); resp.GetErrorResponse() == nil {
+			t.Errorf("%v: got %v, want an error", request, files(t, resp))
+		}
 	}
 }
 
