@@ -11,7 +11,7 @@
     - core::0127::http-annotation
     - core::0148::uid-format
     - core::0203::field-behavior-required
-    # Only Resources.List has pages.
+    # Only Resources.List and Routes.ListRoutes have pages.
     - core::0158
 # The methods have the names of Kubernetes' verbs and subresources.
 - included_paths: [wherry/v1/resources.proto, wherry/v1/pods.proto]

@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/apiserver/grpcapi"
 	"github.com/wherry-project/wherry/internal/apiserver/listeners"
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/dispatch/routelist"
 	"github.com/wherry-project/wherry/internal/kubeapi"
 )
 
@@ -60,6 +61,9 @@ func (d *controld) grpcServer() *grpc.Server {
 	wherryv1.RegisterBackupsServer(s, d.backups)
 	internalv1.RegisterBackupLocationsServer(s, d.backups)
 	wherryv1.RegisterStatusServer(s, d.status)
+	wherryv1.RegisterRoutesServer(s, &routelist.Server{
+		Store: d.raft, Compiled: d.routes.Compiled, Identify: d.users.Call, Authorize: d.api.Authorize,
+	})
 	wherryv1.RegisterDiagnosticsServer(s, d.newDiagnostics())
 	d.health = grpcapi.NewHealth(d.replica.Current, d.replica.Alive)
 	healthv1.RegisterHealthServer(s, d.health)

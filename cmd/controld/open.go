@@ -196,6 +196,7 @@ func (d *controld) openServices(served *catalog.Catalog, codec *api.Codec) {
 		Log:       d.log,
 	})
 	d.backups = d.newBackupScheduler()
+	d.routes = routefeed.New(d.raft)
 	d.status = d.newStatus()
 }
 
@@ -221,7 +222,7 @@ func (d *controld) openTransports() (err error) {
 		Audit: d.audit, API: d.api, User: d.users.Request, Hold: d.users.Hold, Flight: d.flight,
 		Authorize: d.api.Authorize, AuthorizePath: d.api.AuthorizePath, Connect: d.api.Connect, Aggregated: d.aggregated,
 		OpenID: d.tokens, Streams: d.calls.Streams, Backends: d.calls.Streams,
-		OpenAPI: d.openapi, Routes: routefeed.New(d.raft).Serve,
+		OpenAPI: d.openapi, Routes: d.routes.Serve,
 		Live: []kubeapi.Check{{Name: "raft", Run: d.replica.Alive}},
 		Ready: []kubeapi.Check{
 			{Name: "data", Run: d.membership.CheckData},

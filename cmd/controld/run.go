@@ -27,6 +27,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/peers"
 	"github.com/wherry-project/wherry/internal/cluster/upkeep"
 	"github.com/wherry-project/wherry/internal/dispatch"
+	"github.com/wherry-project/wherry/internal/dispatch/routefeed"
 	"github.com/wherry-project/wherry/internal/health"
 	"github.com/wherry-project/wherry/internal/kubeapi"
 	"github.com/wherry-project/wherry/internal/kubeapi/openapi"
@@ -49,6 +50,7 @@ type controld struct {
 	keyring   *cluster.Keyring
 	backups   *backupscheduler.Scheduler
 	status    *health.Server
+	routes    *routefeed.Feed
 	queues    *reconcile.Metrics
 	scheduler *scheduler.Metrics
 	own       netip.Addr // address at which members and nodes reach this machine

@@ -24,6 +24,7 @@ func (d *controld) newStatus() *health.Server {
 	return &health.Server{
 		Store: d.raft, Nodes: nodes, Identify: d.users.Call, Authorize: d.api.Authorize, Log: d.log,
 		Images:  &imageupdates.Checker{Store: d.raft, Nodes: d.nodes},
+		Routes:  d.routes.Compiled,
 		Members: d.memberRoles,
 		Ask: func(ctx context.Context, address string) (*internalv1.VersionResponse, error) {
 			if address == d.address {

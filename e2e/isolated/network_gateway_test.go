@@ -134,8 +134,9 @@ func (m gatewayManual) home(b fixture.GatewayBed) {
 	if got := b.Wherry("", "ingress", "list"); varying.ReplaceAllString(got, " ") != varying.ReplaceAllString(want, " ") {
 		b.Errorf("wherry ingress list prints\n%s\nand the page has\n%s", got, want)
 	}
-	b.Wherry("", "create", "rolebinding", "ann", "--clusterrole=view", "--user=ann")
-	b.Says(testbed.Client, "network/internal   wiki.home.arpa/", "wherry", "--as=ann", "ingress", "list")
+	kubeconfig := b.Wherry("", "user", "add", "ann", "--role=view", "--namespace=default")
+	b.Soon(testbed.Client, kubeconfig, "sh", "-c", "umask 077; cat >/run/ann")
+	b.Says(testbed.Client, "network/internal   wiki.home.arpa/", "wherry", "--kubeconfig=/run/ann", "ingress", "list")
 }
 
 func (m gatewayManual) login(b fixture.GatewayBed) {

@@ -17,7 +17,6 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
-	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -107,7 +106,7 @@ func derived(o *unstructured.Unstructured) bool {
 	case "Service":
 		// The cluster deletes a Gateway's Service that comes before its Gateway, and must choose the pod ports itself.
 		madeByCluster := owner != nil || o.GetNamespace() == routing.Namespace
-		if o.GetAnnotations()[gateways.ServiceAnnotation] != "" && madeByCluster {
+		if o.GetAnnotations()[routing.GatewayAnnotation] != "" && madeByCluster {
 			return true
 		}
 	}

@@ -23,7 +23,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/backoff"
 	"github.com/wherry-project/wherry/internal/cli/definitions"
-	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/settings"
 )
 
@@ -32,10 +32,7 @@ const installManager = "wherry-install-gateway-api"
 
 var definitionResource = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"}
 
-// gatewayResource returns version v1 of a resource such as gateways.Classes.
-func gatewayResource(resource string) schema.GroupVersionResource {
-	return schema.ParseGroupResource(resource).WithVersion(gatewayv1.GroupVersion.Version)
-}
+var gatewayClassResource = schema.GroupVersionResource{Group: gatewayv1.GroupName, Version: "v1", Resource: "gatewayclasses"}
 
 func (c *ingressCommands) install() *cobra.Command {
 	var timeout time.Duration
@@ -43,7 +40,7 @@ func (c *ingressCommands) install() *cobra.Command {
 		Use:   "install-gateway-api",
 		Short: "Install the definitions of the Gateway API",
 		Long: "Install the ten standard definitions of the Gateway API " + definitions.Version + ", which this program contains, " +
-			"and wait until the cluster has accepted the GatewayClass " + gateways.Class + ".\n\n" +
+			"and wait until the cluster has accepted the GatewayClass " + routing.GatewayClass + ".\n\n" +
 			"Run it again after an upgrade of Wherry. It changes no definition that has a newer version, and none that " +
 			"another tool, such as Helm or Flux, has written.",
 		Args:              cobra.NoArgs,
@@ -58,7 +55,7 @@ func (c *ingressCommands) install() *cobra.Command {
 			if err := c.installDefinitions(ctx, client.Resource(definitionResource)); err != nil {
 				return err
 			}
-			return c.awaitClass(ctx, client.Resource(gatewayResource(gateways.Classes)))
+			return c.awaitClass(ctx, client.Resource(gatewayClassResource))
 		}),
 	}
 	cmd.Flags().DurationVar(&timeout, "timeout", 3*time.Minute, "time limit for the whole command")
@@ -178,24 +175,26 @@ func (c *ingressCommands) awaitClass(ctx context.Context, classes dynamic.Resour
 	stored, err := kube.CoreV1().ConfigMaps(settings.Key.Namespace).Get(ctx, settings.Key.Name, metav1.GetOptions{})
 	switch {
 	case err == nil && !settings.Of(stored).Ingress.Enabled:
-		c.warnAll([]string{ingressOff()})
+		c.warnAll([]string{settings.IngressOff()})
 		return nil
 	case err != nil && !apierrors.IsNotFound(err):
 		return fmt.Errorf("read the cluster's settings: %w", err)
 	}
-	if err := c.awaitCondition(ctx, classes, gateways.Class, string(gatewayv1.GatewayClassConditionStatusAccepted)); err != nil {
+	const accepted = string(gatewayv1.GatewayClassConditionStatusAccepted)
+	if err := c.awaitCondition(ctx, classes, routing.GatewayClass, accepted); err != nil {
 		return fmt.Errorf("the definitions are installed, but the GatewayClass %s is not accepted: %w; "+
-			"see `wherry status`, and check that the members have this program's version: wherry cluster upgrade", gateways.Class, err)
+			"see `wherry status`, and check that the members have this program's version: wherry cluster upgrade",
+			routing.GatewayClass, err)
 	}
-	class, err := classes.Get(ctx, gateways.Class, metav1.GetOptions{})
+	class, err := classes.Get(ctx, routing.GatewayClass, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}
-	if controller, _, _ := unstructured.NestedString(class.Object, "spec", "controllerName"); controller != gateways.Controller {
+	if controller, _, _ := unstructured.NestedString(class.Object, "spec", "controllerName"); controller != routing.GatewayController {
 		return fmt.Errorf("the GatewayClass %s belongs to the controller %s: create a class of another name with the controllerName %s",
-			gateways.Class, controller, gateways.Controller)
+			routing.GatewayClass, controller, routing.GatewayController)
 	}
-	fmt.Fprintf(c.Out, "The cluster serves Gateways with gatewayClassName: %s.\n", gateways.Class)
+	fmt.Fprintf(c.Out, "The cluster serves Gateways with gatewayClassName: %s.\n", routing.GatewayClass)
 	return nil
 }
 

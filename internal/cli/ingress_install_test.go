@@ -19,6 +19,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/cli/definitions"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // definitionServer serves objects in YAML by their names. An applied definition is established at once.
@@ -91,7 +92,7 @@ func TestInstallGatewayAPI(t *testing.T) {
 		{gateways.UDPRoutes, storedDefinition("v1.5.0"), "left alone: another tool manages it", false},
 		{gateways.ListenerSets, storedDefinition("", installManager), "left alone: it has an unknown version", false},
 	}
-	s := &definitionServer{objects: map[string]string{"gatewayclasses/wherry": storedClass(gateways.Controller, "True")}}
+	s := &definitionServer{objects: map[string]string{"gatewayclasses/wherry": storedClass(routing.GatewayController, "True")}}
 	for _, tt := range tests {
 		s.objects["customresourcedefinitions/"+tt.name] = tt.stored
 	}
@@ -127,7 +128,7 @@ func TestInstallGatewayAPIChecksTheClass(t *testing.T) {
 
 func TestInstallGatewayAPIWaitsForTheClass(t *testing.T) {
 	s := &definitionServer{objects: map[string]string{}}
-	states := []string{"", storedClass(gateways.Controller, "Unknown"), storedClass(gateways.Controller, "True")}
+	states := []string{"", storedClass(routing.GatewayController, "Unknown"), storedClass(routing.GatewayController, "True")}
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("KUBECONFIG", "")
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -84,7 +84,13 @@ func (u *uiServer) clients() (*ui.Clients, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &ui.Clients{Kube: kube, Status: wherryv1.NewStatusClient(conn), Pods: wherryv1.NewPodsClient(conn), Closer: conn}, nil
+	return &ui.Clients{
+		Kube:   kube,
+		Status: wherryv1.NewStatusClient(conn),
+		Pods:   wherryv1.NewPodsClient(conn),
+		Routes: wherryv1.NewRoutesClient(conn),
+		Closer: conn,
+	}, nil
 }
 
 // browserCommand returns the program that opens a URL, or "" without a desktop. A browser must not run

@@ -244,3 +244,11 @@ func fits(n *corev1.Node, free int64, need demand) error {
 	}
 	return nil
 }
+
+func pointers[T any](items []T) []*T {
+	out := make([]*T, len(items))
+	for i := range items {
+		out[i] = &items[i]
+	}
+	return out
+}

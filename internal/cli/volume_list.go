@@ -234,3 +234,8 @@ func useOf(claim *corev1.PersistentVolumeClaim, pods []corev1.Pod) string {
 	}
 	return "used by " + strings.Join(names, ", ")
 }
+
+// inNamespace reports whether an object's namespace is the one that is shown, which may be all.
+func inNamespace(namespace, shown string) bool {
+	return shown == metav1.NamespaceAll || namespace == shown
+}

@@ -61,7 +61,7 @@ func TestGatewayAPIComesAndGoes(t *testing.T) {
 			return strings.Join(out, ", ")
 		}
 		controller := func() any {
-			if class, err := get[*api.Dynamic](c, gateways.Classes, "", gateways.Class); err == nil {
+			if class, err := get[*api.Dynamic](c, gateways.Classes, "", routing.GatewayClass); err == nil {
 				return class.Content["spec"].(map[string]any)["controllerName"]
 			}
 			return nil
@@ -75,7 +75,7 @@ func TestGatewayAPIComesAndGoes(t *testing.T) {
 		c.installGatewayAPI(nil)
 		is(t, "rights", rights(), "view get gateways, view get httproutes, view get referencegrants, "+
 			"edit create httproutes, admin create httproutes, admin create referencegrants")
-		is(t, "the class's controller", controller(), gateways.Controller)
+		is(t, "the class's controller", controller(), routing.GatewayController)
 		is(t, "objects without a Gateway", c.ingressd(), "")
 
 		c.configure(map[string]string{"ingress": "false"})
@@ -202,7 +202,7 @@ func TestGateways(t *testing.T) {
 		c.expectIdle()
 
 		uid := list[*corev1.Service](c, "services", routing.Namespace)[0].UID
-		c.delete(gateways.Classes, "", gateways.Class)
+		c.delete(gateways.Classes, "", routing.GatewayClass)
 		pass(time.Second)
 		is(t, "the Service after the class was deleted", list[*corev1.Service](c, "services", routing.Namespace)[0].UID, uid)
 
@@ -263,7 +263,7 @@ func TestGatewaysOnTheNodes(t *testing.T) {
 				}
 			}
 		})
-		class := typed[gatewayv1.GatewayClass](c, gateways.Classes, "", gateways.Class)
+		class := typed[gatewayv1.GatewayClass](c, gateways.Classes, "", routing.GatewayClass)
 		is(t, "the class is accepted", meta.IsStatusConditionTrue(class.Status.Conditions, "Accepted"), true)
 		c.gateway("external", "")
 		c.gateway("internal", "")
@@ -323,7 +323,7 @@ func TestGatewaysThatAreNoLongerServed(t *testing.T) {
 
 		createClass := func() {
 			c.make(&api.Dynamic{}, `{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: mine},
-				spec: {controllerName: `+gateways.Controller+`}}`)
+				spec: {controllerName: `+routing.GatewayController+`}}`)
 		}
 		createClass()
 		change(c, gateways.Gateways, "default", "edge", func(g *api.Dynamic) {

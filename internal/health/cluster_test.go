@@ -32,6 +32,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/bootstrap"
 	"github.com/wherry-project/wherry/internal/controllers"
 	"github.com/wherry-project/wherry/internal/controllers/volumetransfer"
+	"github.com/wherry-project/wherry/internal/dispatch/routefeed"
 	"github.com/wherry-project/wherry/internal/health"
 	"github.com/wherry-project/wherry/internal/kubeapi/openapi"
 	"github.com/wherry-project/wherry/internal/pki"
@@ -103,6 +104,7 @@ func newTestCluster(t *testing.T, receiver string) *testCluster {
 	c.status = &health.Server{
 		Store:     electedStore{c.store, c.machines},
 		Nodes:     c.machines,
+		Routes:    routefeed.New(c.store).Compiled,
 		Members:   c.machines.memberList,
 		Ask:       c.machines.ask,
 		Identify:  func(context.Context) (api.User, error) { return testcluster.Admin, nil },

@@ -21,6 +21,7 @@ import (
 	"github.com/wherry-project/wherry/internal/health/imageupdates"
 	"github.com/wherry-project/wherry/internal/health/problems"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
+	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -42,6 +43,8 @@ type Server struct {
 	Nodes Nodes
 	// Images asks the registries for newer images.
 	Images *imageupdates.Checker
+	// Routes returns the member's compiled routes (routefeed.Feed.Compiled).
+	Routes func(*store.Snapshot) (ingresses.Result, error)
 	// Members returns the members' names, addresses and roles.
 	Members func() []problems.Member
 	// Ask lets the member at an address describe itself.

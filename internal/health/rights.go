@@ -3,9 +3,9 @@ package health
 import (
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/api/rights"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/health/problems"
 )
@@ -16,19 +16,7 @@ func (s *Server) rights(ctx context.Context) (problems.MayRead, error) {
 	if err != nil {
 		return nil, err
 	}
-	mayList := map[api.Target]bool{} // a cache, since a report has many objects of one kind
-	return func(key api.Key) bool {
-		resource, group, _ := strings.Cut(key.Resource, ".")
-		target := api.Target{Group: group, Resource: resource, Namespace: key.Namespace}
-		if _, cached := mayList[target]; !cached {
-			mayList[target] = s.Authorize(user, target, "list") == nil
-		}
-		if mayList[target] {
-			return true
-		}
-		target.Name = key.Name
-		return key.Name != "" && s.Authorize(user, target, "get") == nil
-	}, nil
+	return rights.MayRead(user, s.Authorize), nil
 }
 
 // errUnreadable returns the error for an object that the caller may not read.

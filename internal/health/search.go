@@ -70,6 +70,7 @@ func (s *Server) searchLocked(ctx context.Context, hasLeader bool) (search, erro
 		Members:   s.survey.result(),
 		Nodes:     s.Nodes.Vitals(),
 		Receivers: alertState.Failures,
+		Routes:    s.Routes,
 	}
 	if s.last.report != nil {
 		observed.UnreadyBefore = s.last.report.Unready

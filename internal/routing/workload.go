@@ -24,6 +24,16 @@ const (
 	CertificateLabel = "wherry.dev/certificate"
 )
 
+// The names by which objects of the Gateway API, and the Services of Gateways, belong to Wherry.
+const (
+	// GatewayClass is the name of the GatewayClass that the cluster creates.
+	GatewayClass = "wherry"
+	// GatewayController marks a GatewayClass of any name as Wherry's.
+	GatewayController = "wherry.dev/gateway"
+	// GatewayAnnotation marks the Services that the cluster creates for a Gateway. Its value is the Gateway's NAMESPACE/NAME.
+	GatewayAnnotation = "wherry.dev/gateway"
+)
+
 // The ports of ingressd's pods.
 const (
 	HTTPPort  = 8080

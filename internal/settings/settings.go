@@ -236,6 +236,11 @@ func Read(snapshot interface{ Lookup(api.Key) api.Object }) Settings {
 	return Default()
 }
 
+// IngressOff returns the warning that the setting ingress is false, with its remedy.
+func IngressOff() string {
+	return `the ingress is off; to turn it on, remove ingress: "false" from the ConfigMap ` + Key.Namespace + "/" + Key.Name
+}
+
 // Of returns the settings in the ConfigMap. It ignores the same values as Read.
 func Of(m *corev1.ConfigMap) Settings { return of(m.Data) }
 

@@ -15,6 +15,7 @@ type Clients struct {
 	Kube   kubernetes.Interface
 	Status wherryv1.StatusClient
 	Pods   wherryv1.PodsClient
+	Routes wherryv1.RoutesClient
 	io.Closer
 }
 

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/types/known/timestamppb"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/fields"
@@ -29,7 +30,7 @@ import (
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
 )
 
-// fakeCluster is the API and the Status service of a cluster with the objects in testdata/cluster.yaml.
+// fakeCluster is the API and the services Status and Routes of a cluster with the objects in testdata.
 type fakeCluster struct {
 	wherryv1.StatusClient
 	t       *testing.T
@@ -127,7 +128,7 @@ func (c *fakeCluster) get(path string) (code int, body string) {
 func (c *fakeCluster) connect() (*Clients, error) {
 	c.connections++
 	kube, err := kubernetes.NewForConfigAndClient(&rest.Config{Host: "http://api", QPS: -1}, &http.Client{Transport: c})
-	return &Clients{Kube: kube, Status: c, Pods: &c.pods, Closer: c}, err
+	return &Clients{Kube: kube, Status: c, Pods: &c.pods, Routes: c, Closer: c}, err
 }
 
 func (c *fakeCluster) Close() error {
@@ -165,6 +166,17 @@ func (c *fakeCluster) GetUsage(
 		resp.Histories = []*wherryv1.UsageHistory{{Name: "n1", Cores: []float32{1, 0.5}, MemoryBytes: []float32{1 << 30}}}
 	}
 	return resp, nil
+}
+
+func (c *fakeCluster) ListRoutes(
+	context.Context, *wherryv1.ListRoutesRequest, ...grpc.CallOption,
+) (*wherryv1.ListRoutesResponse, error) {
+	text, err := os.ReadFile("testdata/routes.txtpb")
+	if err != nil {
+		return nil, err
+	}
+	resp := &wherryv1.ListRoutesResponse{}
+	return resp, prototext.Unmarshal(text, resp)
 }
 
 // RoundTrip answers the requests for lists and logs.

@@ -13,6 +13,7 @@ import (
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/unserved"
+	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -26,7 +27,7 @@ func abandonedStatuses(s *store.Snapshot) (out []gateways.Status) {
 		}
 		class, _, _ := unstructured.NestedString(decode[api.Dynamic](s, r).Content, "spec", "gatewayClassName") // empty if it is no text
 		_, exists = s.Get(api.Key{Resource: gateways.Classes, Name: class})
-		return !exists && class != gateways.Class && class != ""
+		return !exists && class != routing.GatewayClass && class != ""
 	}
 	for r := range s.Scan(gateways.Gateways, "", api.Key{}) {
 		if abandoned(r.Key) {

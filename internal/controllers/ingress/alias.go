@@ -33,7 +33,7 @@ func aliasName(gateway string) string {
 
 // isAlias reports whether the controller has created a Service as an alias. A user's copy has another name or namespace.
 func isAlias(svc *corev1.Service) bool {
-	namespace, name, _ := strings.Cut(svc.Annotations[gateways.ServiceAnnotation], "/")
+	namespace, name, _ := strings.Cut(svc.Annotations[routing.GatewayAnnotation], "/")
 	return svc.Spec.Type == corev1.ServiceTypeExternalName && svc.Namespace == namespace && svc.Name == aliasName(name)
 }
 

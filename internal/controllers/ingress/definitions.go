@@ -12,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -24,7 +25,7 @@ const (
 	adminRole = "system:wherry:gateway-api-admin"
 )
 
-var gatewayClassKey = api.Key{Resource: gateways.Classes, Name: gateways.Class}
+var gatewayClassKey = api.Key{Resource: gateways.Classes, Name: routing.GatewayClass}
 
 func definitionKey(resource string) api.Key { return api.Key{Resource: definitions, Name: resource} }
 
@@ -73,11 +74,11 @@ func (c *controller) gatewayClass(ctx context.Context, s *store.Snapshot, enable
 	case enabled && !exists:
 		_, err = c.write.Create(ctx, &api.Dynamic{
 			TypeMeta:   metav1.TypeMeta{APIVersion: k.APIVersion(), Kind: k.Kind},
-			ObjectMeta: metav1.ObjectMeta{Name: gateways.Class},
-			Content:    map[string]any{"spec": map[string]any{"controllerName": gateways.Controller}},
+			ObjectMeta: metav1.ObjectMeta{Name: routing.GatewayClass},
+			Content:    map[string]any{"spec": map[string]any{"controllerName": routing.GatewayController}},
 		})
 	case !enabled && exists:
-		if spec, _ := have.Content["spec"].(map[string]any); spec["controllerName"] == gateways.Controller {
+		if spec, _ := have.Content["spec"].(map[string]any); spec["controllerName"] == routing.GatewayController {
 			err = c.remove(ctx, s, gatewayClassKey)
 		}
 	}

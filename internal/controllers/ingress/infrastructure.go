@@ -10,6 +10,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 const (
@@ -36,7 +37,7 @@ func setInfrastructure(m *metav1.ObjectMeta, g gateways.Gateway, wanted func(ann
 			}
 		}
 	}
-	metav1.SetMetaDataAnnotation(m, gateways.ServiceAnnotation, g.Namespace+"/"+g.Name)
+	metav1.SetMetaDataAnnotation(m, routing.GatewayAnnotation, g.Namespace+"/"+g.Name)
 	if m.Labels == nil {
 		m.Labels = map[string]string{}
 	}

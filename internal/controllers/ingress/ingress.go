@@ -15,7 +15,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/reconcile"
-	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routecompiler/view"
 	"github.com/wherry-project/wherry/internal/routing"
@@ -42,7 +41,7 @@ var Identity = reconcile.NewIdentity("wherry-ingress").
 	Allow("update", "networking.k8s.io", "ingresses/status").
 	Allow("update delete escalate", rbacv1.GroupName, "clusterroles", viewRole, editRole, adminRole).
 	Allow("create", gatewayv1.GroupName, "gatewayclasses").
-	Allow("delete", gatewayv1.GroupName, "gatewayclasses", gateways.Class).
+	Allow("delete", gatewayv1.GroupName, "gatewayclasses", routing.GatewayClass).
 	Allow("update", gatewayv1.GroupName, "gatewayclasses/status gateways/status listenersets/status httproutes/status "+
 		"grpcroutes/status tlsroutes/status tcproutes/status udproutes/status backendtlspolicies/status").
 	Events("ingress-controller")

@@ -142,7 +142,7 @@ func TestInfrastructure(t *testing.T) {
 			"team": "x", "bad": "a b", "app.kubernetes.io/name": "mine", corev1.IsHeadlessService: "", gatewayv1.GatewayNameLabelKey: "b",
 		},
 		Annotations: map[gatewayv1.AnnotationKey]gatewayv1.AnnotationValue{
-			"external-dns.alpha.kubernetes.io/hostname": "a.test", gateways.ServiceAnnotation: "net/b",
+			"external-dns.alpha.kubernetes.io/hostname": "a.test", routing.GatewayAnnotation: "net/b",
 			"metallb.universe.tf/loadBalancerIPs": "192.0.2.9", corev1.AnnotationLoadBalancerSourceRangesKey: "0.0.0.0/0",
 		},
 	}
@@ -155,12 +155,12 @@ func TestInfrastructure(t *testing.T) {
 	svc, _ := gatewayService(g, nil, nil)
 	check("labels", svc.Labels, map[string]string{"team": "x", "app.kubernetes.io/name": "ingressd", gatewayv1.GatewayNameLabelKey: "a"})
 	check("annotations", svc.Annotations, map[string]string{
-		"external-dns.alpha.kubernetes.io/hostname": "a.test", gateways.ServiceAnnotation: "net/a",
+		"external-dns.alpha.kubernetes.io/hostname": "a.test", routing.GatewayAnnotation: "net/a",
 		addressesAnnotation: "192.0.2.1,fd00::1",
 		copiedLabels:        "app.kubernetes.io/name team", copiedAnnotations: "external-dns.alpha.kubernetes.io/hostname",
 	})
 	check("annotations of the alias", alias(g, nil, "", "").Annotations,
-		map[string]string{gateways.ServiceAnnotation: "net/a", copiedLabels: "app.kubernetes.io/name team"})
+		map[string]string{routing.GatewayAnnotation: "net/a", copiedLabels: "app.kubernetes.io/name team"})
 	if got := fmt.Sprint(svc.Spec.LoadBalancerSourceRanges); got != "[192.0.2.0/24]" {
 		t.Errorf("the source ranges are %s", got)
 	}
@@ -169,7 +169,7 @@ func TestInfrastructure(t *testing.T) {
 	svc, _ = gatewayService(gateway("a", 80), svc, nil)
 	check("labels afterwards", svc.Labels, map[string]string{"app.kubernetes.io/name": "ingressd", gatewayv1.GatewayNameLabelKey: "a"})
 	check("annotations afterwards", svc.Annotations,
-		map[string]string{gateways.ServiceAnnotation: "net/a", "note": "of another controller"})
+		map[string]string{routing.GatewayAnnotation: "net/a", "note": "of another controller"})
 }
 
 func TestAliasNames(t *testing.T) {

@@ -43,7 +43,7 @@ func newService(text string, now time.Time) *corev1.Service {
 	}
 	gateway := name == strings.ToUpper(name)
 	if gateway || name == "forged" {
-		s.Annotations = map[string]string{gateways.ServiceAnnotation: "net/" + name}
+		s.Annotations = map[string]string{routing.GatewayAnnotation: "net/" + name}
 	}
 	if gateway || strings.HasPrefix(name, routing.Name) {
 		s.Namespace = routing.Namespace

@@ -6,6 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routecompiler/view"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/store"
@@ -42,7 +44,9 @@ type follower struct {
 	mu       sync.Mutex
 	compiler view.Compiler
 	reads    view.Reads
-	checked  uint64 // the revision up to which the state is right
+	// result and the state are right for the revisions from compiled to checked.
+	result            ingresses.Result
+	compiled, checked uint64
 }
 
 // follow starts a follower at a snapshot.
@@ -119,15 +123,32 @@ func (f *follower) reach(snap *store.Snapshot) error {
 	return f.compileLocked(snap)
 }
 
+// resultAt returns the result for a snapshot, unless a later change has replaced it or the snapshot cannot be compiled.
+func (f *follower) resultAt(snap *store.Snapshot) (result ingresses.Result, ok bool) {
+	if f.cause() != nil || f.reach(snap) != nil {
+		return ingresses.Result{}, false
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.result, f.compiled <= snap.Revision()
+}
+
+// noStatuses replaces Result.Statuses, which only the owner of the compiler may call.
+func noStatuses() []gateways.Status { return nil }
+
 func (f *follower) compileLocked(snap *store.Snapshot) error {
 	result, reads, err := f.compiler.Compile(snap)
 	if err != nil {
 		return err
 	}
 	f.reads = reads
+	f.compiled = snap.Revision()
 	f.checked = snap.Revision()
 	old := f.state.Load().config
-	f.publishLocked(old.Apply(routing.Diff(old, result.Config)))
+	result.Config = old.Apply(routing.Diff(old, result.Config))
+	result.Statuses = noStatuses
+	f.result = result
+	f.publishLocked(result.Config)
 	return nil
 }
 

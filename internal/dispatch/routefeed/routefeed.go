@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
+	"github.com/wherry-project/wherry/internal/routecompiler/view"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/store"
 )
@@ -27,6 +29,9 @@ type Feed struct {
 
 	mu       sync.Mutex
 	follower *follower // nil without clients
+
+	// compiling allows one compilation without a follower at a time, which bounds their memory and processor time.
+	compiling sync.Mutex
 }
 
 // New returns a Feed.
@@ -69,6 +74,24 @@ func (f *Feed) Serve(ctx context.Context, send func(line []byte) error) error {
 			return nil
 		}
 	}
+}
+
+// Compiled returns the routes of a snapshot, without Statuses. It needs no other member. While an ingressd is connected, the
+// result exists already; otherwise it is compiled for this call, and not kept.
+func (f *Feed) Compiled(snap *store.Snapshot) (ingresses.Result, error) {
+	f.mu.Lock()
+	shared := f.follower
+	f.mu.Unlock()
+	if shared != nil {
+		if result, ok := shared.resultAt(snap); ok {
+			return result, nil
+		}
+	}
+	f.compiling.Lock()
+	defer f.compiling.Unlock()
+	result, _, err := new(view.Compiler).Compile(snap)
+	result.Statuses = noStatuses
+	return result, err
 }
 
 // join returns a follower whose state is at least as new as snap. Unless it fails, the caller must leave.

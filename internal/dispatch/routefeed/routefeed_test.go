@@ -316,3 +316,42 @@ func BenchmarkChange(b *testing.B) {
 		c.apply(<-c.lines)
 	}
 }
+
+func TestCompiledIsTheResultOfItsSnapshot(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		m := newMember(t)
+		hostIn := func(snap *store.Snapshot) *routing.Host {
+			t.Helper()
+			result, err := m.feed.Compiled(snap)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return result.Config.Hosts["a.test"]
+		}
+		m.ingress("a", 1, "/old")
+		old := m.Mem().Snapshot()
+		m.cutOff.Store(true)
+		if h := hostIn(old); h.Routes[0].Path != "/old" || m.watches.Load() != 0 {
+			t.Errorf("without clients and a majority: got %+v and %d watches, want /old and none", h.Routes[0], m.watches.Load())
+		}
+		m.cutOff.Store(false)
+
+		m.connect().read()
+		shared := hostIn(old)
+		m.service("unrelated")
+		if hostIn(m.Mem().Snapshot()) != shared {
+			t.Error("the routes were compiled again, although the feed has them")
+		}
+		synctest.Wait()
+
+		m.stalled <- struct{}{}
+		m.ingress("a", 2, "/new")
+		if got := hostIn(m.Mem().Snapshot()).Routes[0].Path; got != "/new" {
+			t.Errorf("while the follower lags: got %s, want /new", got)
+		}
+		<-m.stalled
+		if got := hostIn(old).Routes[0].Path; got != "/old" {
+			t.Errorf("for an older snapshot: got %s, want /old", got)
+		}
+	})
+}

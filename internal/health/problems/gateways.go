@@ -137,7 +137,7 @@ func notServed(s *search, o unserved.Object) *Finding {
 	}
 	switch o.Cause {
 	case unserved.NoController:
-		const patch = `{"spec":{"gatewayClassName":"` + gateways.Class + `"}}`
+		const patch = `{"spec":{"gatewayClassName":"` + routing.GatewayClass + `"}}`
 		f.suggest("Start the controller of that class, or let Wherry serve it",
 			s.changing(o.Key, remedy.Wherry(o.Key.Namespace, "patch %s --type=merge -p "+patch, targetAs("gateway", o.Name))))
 	case unserved.IngressOff:

@@ -29,6 +29,7 @@ import (
 	"github.com/wherry-project/wherry/internal/backup/job"
 	"github.com/wherry-project/wherry/internal/cluster/backupcatalog"
 	"github.com/wherry-project/wherry/internal/cluster/record"
+	"github.com/wherry-project/wherry/internal/dispatch/routefeed"
 	"github.com/wherry-project/wherry/internal/store"
 )
 
@@ -104,7 +105,13 @@ func broken(t *testing.T, patches ...patch) *Report {
 	st := store.NewLocal(api.NewCodec(kindCatalog(), 1<<20))
 	must(st.Commit(t.Context(), store.Command{Changes: changes}))
 	snap := must(st.Snapshot(t.Context(), store.At{}))
-	return Find(snap, decodeAs[Observations](cluster["observed"]), noon)
+	return Find(snap, observedIn(cluster), noon)
+}
+
+func observedIn(cluster patch) Observations {
+	observed := decodeAs[Observations](cluster["observed"])
+	observed.Routes = routefeed.New(nil).Compiled
+	return observed
 }
 
 // changesOf stores one entry of healthy.yaml. All but a few names stand for objects.

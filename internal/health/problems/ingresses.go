@@ -28,7 +28,7 @@ func checkIngresses(s *search) {
 		return
 	}
 	// Either step fails only while this member lacks an encryption key, which it gets within moments.
-	compiled, _, err := new(view.Compiler).Compile(s.snap)
+	compiled, err := s.Routes(s.snap)
 	if err != nil {
 		return
 	}

@@ -5,6 +5,8 @@ import (
 
 	"github.com/wherry-project/wherry/internal/base/level"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
+	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
+	"github.com/wherry-project/wherry/internal/store"
 )
 
 // Observations is what a member knows about the cluster beside the stored state.
@@ -18,6 +20,8 @@ type Observations struct {
 	Receivers map[string]Failure
 	// UnreadyBefore is Unready of the previous report.
 	UnreadyBefore map[string]Failure
+	// Routes returns the member's compiled routes. It is called only if the cluster has Ingresses, Gateways or routes.
+	Routes func(*store.Snapshot) (ingresses.Result, error) `json:"-"`
 }
 
 // Member is what a member says about itself.

@@ -79,7 +79,7 @@ func withOperators(t *testing.T, patches ...patch) (*store.Snapshot, Observation
 	}
 	st := store.NewLocal(api.NewCodec(operatorKinds(), 1<<20))
 	must(st.Commit(t.Context(), store.Command{Changes: changes}))
-	return must(st.Snapshot(t.Context(), store.At{})), decodeAs[Observations](cluster["observed"])
+	return must(st.Snapshot(t.Context(), store.At{})), observedIn(cluster)
 }
 
 func findWithOperators(t *testing.T, patches ...patch) *Report {

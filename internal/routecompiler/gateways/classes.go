@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // features lists what Wherry implements, sorted. The conformance suite chooses its tests by these names.
@@ -49,11 +50,11 @@ type classSet struct {
 }
 
 func (c *classSet) read(objects Objects, problems *problemLog) {
-	// While Class is missing, the controller is about to create it, or the ingress is off. Its Gateways remain Wherry's.
-	c.isOwn = map[string]bool{Class: len(objects.Custom(Gateways)) > 0}
+	// While Wherry's class is missing, the controller is about to create it, or the ingress is off. Its Gateways remain Wherry's.
+	c.isOwn = map[string]bool{routing.GatewayClass: len(objects.Custom(Gateways)) > 0}
 	for _, obj := range objects.Custom(Classes) {
 		spec, _ := obj.Content["spec"].(map[string]any)
-		c.isOwn[obj.Name] = spec["controllerName"] == Controller
+		c.isOwn[obj.Name] = spec["controllerName"] == routing.GatewayController
 		if !c.isOwn[obj.Name] {
 			continue
 		}
@@ -75,7 +76,7 @@ func (c *classSet) read(objects Objects, problems *problemLog) {
 	}
 }
 
-func (c *classSet) hasOwn() bool { return len(c.own) > 0 || c.isOwn[Class] }
+func (c *classSet) hasOwn() bool { return len(c.own) > 0 || c.isOwn[routing.GatewayClass] }
 
 // versionFault tells whether the definitions may have fields that Wherry does not know.
 func (c *classSet) versionFault() routes.Fault {

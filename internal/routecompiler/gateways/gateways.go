@@ -13,14 +13,8 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 )
 
-const (
-	// Version is the release of the Gateway API that Wherry implements.
-	Version = "v1.6.3"
-	// Class is the name of the GatewayClass that the cluster creates.
-	Class = "wherry"
-	// Controller marks a GatewayClass of any name as Wherry's.
-	Controller = "wherry.dev/gateway"
-)
+// Version is the release of the Gateway API that Wherry implements.
+const Version = "v1.6.3"
 
 // The resources of the Gateway API, as in api.Key.
 const (

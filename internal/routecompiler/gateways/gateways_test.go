@@ -12,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // Resolve and Statuses are tested in package ingresses, which completes the outcomes of the routes.
@@ -65,7 +66,7 @@ func TestMostSpecificHostnameIsFirst(t *testing.T) {
 
 func TestServes(t *testing.T) {
 	specs := map[api.Key]map[string]any{
-		{Resource: Classes, Name: "ours"}:                       {"controllerName": Controller},
+		{Resource: Classes, Name: "ours"}:                       {"controllerName": routing.GatewayController},
 		{Resource: Classes, Name: "theirs"}:                     {"controllerName": "example.com/other"},
 		{Resource: Gateways, Namespace: "net", Name: "ours"}:    {"gatewayClassName": "ours"},
 		{Resource: Gateways, Namespace: "net", Name: "theirs"}:  {"gatewayClassName": "theirs"},

@@ -66,8 +66,6 @@ type Environment struct {
 	// KeyPairFault returns "" if a Secret has a certificate and its key. Otherwise it continues a sentence that begins
 	// with the Secret.
 	KeyPairFault func(secret api.Key) string
-	// Unreadable, if set, reports whether Lookup has returned nil because the user may not read the object.
-	Unreadable func(api.Key) bool
 }
 
 // Model has the objects of Wherry's classes, validated and linked. Its user completes the outcome of each Route, and then

@@ -10,6 +10,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways/routes"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // ParentKey returns the key of a parent of an object in a namespace. Unless the parent is a Gateway or a ListenerSet, ok is
@@ -53,7 +54,7 @@ func Serves(namespace string, route *routes.Spec, lookup func(api.Key) api.Objec
 				Name:      field(key, "parentRef", "name"),
 			}
 		}
-		return ok && field(api.Key{Resource: Classes, Name: field(key, "gatewayClassName")}, "controllerName") == Controller
+		return ok && field(api.Key{Resource: Classes, Name: field(key, "gatewayClassName")}, "controllerName") == routing.GatewayController
 	})
 }
 

@@ -185,7 +185,7 @@ func (p *BackendPolicy) status(old gatewayv1.PolicyStatus) gatewayv1.PolicyStatu
 	status := gatewayv1.PolicyStatus{Ancestors: []gatewayv1.PolicyAncestorStatus{}}
 	var own []gatewayv1.PolicyAncestorStatus
 	for _, a := range old.Ancestors {
-		if a.ControllerName == Controller {
+		if a.ControllerName == routing.GatewayController {
 			own = append(own, a)
 		} else {
 			status.Ancestors = append(status.Ancestors, a)
@@ -199,8 +199,8 @@ func (p *BackendPolicy) status(old gatewayv1.PolicyStatus) gatewayv1.PolicyStatu
 				before = a.Conditions
 			}
 		}
-		status.Ancestors = append(status.Ancestors, gatewayv1.PolicyAncestorStatus{AncestorRef: ref, ControllerName: Controller,
-			Conditions: conditions(p.Object, before, []metav1.Condition{
+		status.Ancestors = append(status.Ancestors, gatewayv1.PolicyAncestorStatus{AncestorRef: ref,
+			ControllerName: routing.GatewayController, Conditions: conditions(p.Object, before, []metav1.Condition{
 				positive(gatewayv1.PolicyConditionAccepted, cmp.Or(p.refusal, p.misplaced)),
 				positive(gatewayv1.BackendTLSPolicyConditionResolvedRefs, p.unresolved),
 			})})

@@ -139,10 +139,6 @@ func (s *references) authorities(
 		b = s.bundles.Get(obj, func() bundle { return parseBundle(append([]byte(obj.Data[bundleKey]), obj.BinaryData[bundleKey]...)) })
 	case *corev1.Secret:
 		b = s.bundles.Get(obj, func() bundle { return parseBundle(obj.Data[bundleKey]) })
-	default:
-		if s.env.Unreadable != nil && s.env.Unreadable(key) {
-			return "", routes.Fault{}
-		}
 	}
 	if b.fault != "" {
 		return "", routes.Faultf(gatewayv1.ListenerReasonInvalidCACertificateRef, "%s: the %s %s/%s %s, so %s; store the CA's "+

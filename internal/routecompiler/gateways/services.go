@@ -8,9 +8,6 @@ import (
 	"github.com/wherry-project/wherry/internal/routing"
 )
 
-// ServiceAnnotation marks the Services that the cluster creates for a Gateway. Its value is the Gateway's NAMESPACE/NAME.
-const ServiceAnnotation = "wherry.dev/gateway"
-
 // ReservationsKey is the key of the ConfigMap in which the load balancer records the addresses of Gateways.
 var ReservationsKey = api.Key{Resource: "configmaps", Namespace: metav1.NamespaceSystem, Name: "wherry-gateway-addresses"}
 
@@ -20,5 +17,5 @@ func Of(svc *corev1.Service) string {
 	if svc.Namespace != routing.Namespace || svc.Spec.Type == corev1.ServiceTypeExternalName {
 		return ""
 	}
-	return svc.Annotations[ServiceAnnotation]
+	return svc.Annotations[routing.GatewayAnnotation]
 }

@@ -166,7 +166,7 @@ func (r *Route) statusChange() []Status {
 func (r *Route) status(old gatewayv1.RouteStatus) gatewayv1.RouteStatus {
 	status := gatewayv1.RouteStatus{Parents: []gatewayv1.RouteParentStatus{}}
 	for _, p := range old.Parents {
-		if p.ControllerName != Controller {
+		if p.ControllerName != routing.GatewayController {
 			status.Parents = append(status.Parents, p)
 		}
 	}
@@ -175,15 +175,15 @@ func (r *Route) status(old gatewayv1.RouteStatus) gatewayv1.RouteStatus {
 	add := func(ref gatewayv1.ParentReference, list []metav1.Condition) {
 		var before []metav1.Condition
 		for _, p := range old.Parents {
-			if p.ControllerName == Controller && sameParent(p.ParentRef, ref, namespace) {
+			if p.ControllerName == routing.GatewayController && sameParent(p.ParentRef, ref, namespace) {
 				before = p.Conditions
 			}
 		}
 		written := complete(ref, namespace)
 		written.Namespace = ref.Namespace // as in the spec
 		if len(status.Parents) < maxParents {
-			status.Parents = append(status.Parents, gatewayv1.RouteParentStatus{ParentRef: written, ControllerName: Controller,
-				Conditions: conditions(r.Object, before, list)})
+			status.Parents = append(status.Parents, gatewayv1.RouteParentStatus{ParentRef: written,
+				ControllerName: routing.GatewayController, Conditions: conditions(r.Object, before, list)})
 		}
 	}
 	for _, p := range r.Parents {

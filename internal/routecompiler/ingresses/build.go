@@ -110,17 +110,13 @@ func (in inputs) options(secrets secretReader) routing.Options {
 	s := in.settings
 	o := routing.Options{TrustedProxies: s.TrustedProxies.Prefixes(), Zone: s.Zone, CADomains: s.CADomains,
 		ACME: routing.ACME{Server: s.ACMEServer, Email: s.ACMEEmail, RootCAs: s.ACMERootCAs, WeeklyLimit: int(s.ACMEWeeklyLimit)}}
-	secret, unreadable := secrets.secret(routing.Namespace, routing.DNSProviderSecret)
-	hasProvider := secret != nil && len(secret.Data) > 0
-	if hasProvider || unreadable { // an unreadable Secret is assumed to be valid
+	if secret := secrets.secret(routing.Namespace, routing.DNSProviderSecret); secret != nil && len(secret.Data) > 0 {
 		o.ACME.DNS = map[string]string{}
-	}
-	if secret != nil {
 		for key, value := range secret.Data {
 			o.ACME.DNS[key] = string(value)
 		}
 	}
-	if ca, _ := secrets.secret(routing.Namespace, routing.CASecret); ca != nil {
+	if ca := secrets.secret(routing.Namespace, routing.CASecret); ca != nil {
 		o.CAVersion = ca.ResourceVersion
 	}
 	if s.Gateway != "" {

@@ -1,6 +1,6 @@
 // Package ingresses compiles Ingresses, the Gateways and routes that package gateways has resolved, and the Services and
 // Secrets that they name, into the configuration of ingressd.
-// The result depends only on the objects, so all members and the command line compute the same.
+// The result depends only on the objects, so all members compute the same.
 package ingresses
 
 import (
@@ -57,10 +57,6 @@ type Result struct {
 
 // Compiler keeps the parsed Ingresses and Secrets of its last call. The zero value is ready; it is not for concurrent use.
 type Compiler struct {
-	// Unreadable, if set, reports whether Lookup has returned nil because the user may not read a Secret. Compile then
-	// assumes that the Secret is valid, and leaves its contents empty.
-	Unreadable func(api.Key) bool
-
 	resolver           gateways.Resolver
 	ingresses          memo.Table[*ingress] // also of routes
 	keyPairs           memo.Table[keyPair]
@@ -80,7 +76,7 @@ func (c *Compiler) Compile(objects Objects) Result {
 	in := inputs{objects: objects, settings: settings.Read(objects).Ingress}
 	out := Result{Owners: &corev1.ConfigMap{ObjectMeta: metav1.ObjectMeta{Namespace: OwnersKey.Namespace, Name: OwnersKey.Name}}}
 	secrets := c.secrets(objects)
-	in.model = c.resolver.Resolve(objects, gateways.Environment{Enabled: in.settings.Enabled, Unreadable: c.Unreadable,
+	in.model = c.resolver.Resolve(objects, gateways.Environment{Enabled: in.settings.Enabled,
 		KeyPairFault: func(key api.Key) string { return secrets.keyPair(key.Namespace, key.Name, routing.AnyHost).fault }})
 	out.Statuses = in.model.Statuses
 	if record, ok := objects.Lookup(OwnersKey).(*corev1.ConfigMap); ok {
@@ -109,7 +105,7 @@ func (c *Compiler) Compile(objects Objects) Result {
 }
 
 func (c *Compiler) secrets(objects Objects) secretReader {
-	return secretReader{objects: objects, unreadable: c.Unreadable, keyPairs: &c.keyPairs}
+	return secretReader{objects: objects, keyPairs: &c.keyPairs}
 }
 
 func (c *Compiler) readIngresses(served []*networkingv1.Ingress) []*ingress {

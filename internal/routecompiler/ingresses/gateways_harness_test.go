@@ -45,7 +45,7 @@ func newGatewayCluster(t testing.TB) *cluster {
 	c.put("daemonsets.apps", &appsv1.DaemonSet{ObjectMeta: c.meta(routing.Namespace + "/" + routing.Name),
 		Status: appsv1.DaemonSetStatus{NumberReady: 1}})
 	c.certificate("net/tls", "*.example.com")
-	c.apply("GatewayClass /wherry: controllerName: " + gateways.Controller)
+	c.apply("GatewayClass /wherry: controllerName: " + routing.GatewayController)
 	c.apply(edge("{name: http, port: 80, protocol: HTTP, " + fromAll + "}"))
 	return c
 }

@@ -42,8 +42,7 @@ func (s *certificateSet) lacksCertificate(spec *gateways.Listener, l *listener, 
 
 // warnOfCertificate tells the routes of a host if the listener's Secrets have only certificates for other names.
 func (s *certificateSet) warnOfCertificate(spec *gateways.Listener, l *listener, name string, list []candidate) {
-	unreadable := func(key string) bool { return s.byKey[key].Certificate == "" }
-	if isWildcard(name) || !s.lacksCertificate(spec, l, name) || slices.ContainsFunc(l.KeyPairs, unreadable) {
+	if isWildcard(name) || !s.lacksCertificate(spec, l, name) {
 		return
 	}
 	for i, c := range list {

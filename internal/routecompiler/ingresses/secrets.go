@@ -22,16 +22,15 @@ const (
 
 // secretReader reads Secrets, and parses each certificate once for each version of its Secret.
 type secretReader struct {
-	objects    Objects
-	unreadable func(api.Key) bool // see Compiler.Unreadable
-	keyPairs   *memo.Table[keyPair]
+	objects  Objects
+	keyPairs *memo.Table[keyPair]
 }
 
-// secret returns a Secret or nil, and whether the user may not read it.
-func (r secretReader) secret(namespace, name string) (s *corev1.Secret, unreadable bool) {
+// secret returns a Secret, or nil.
+func (r secretReader) secret(namespace, name string) *corev1.Secret {
 	key := api.Key{Resource: "secrets", Namespace: namespace, Name: name}
-	s, _ = r.objects.Lookup(key).(*corev1.Secret)
-	return s, s == nil && r.unreadable != nil && r.unreadable(key)
+	s, _ := r.objects.Lookup(key).(*corev1.Secret)
+	return s
 }
 
 // keyPair is a parsed TLS Secret. A fault continues a sentence that begins with the Secret.
@@ -45,10 +44,8 @@ type keyPair struct {
 // keyPair returns a Secret's certificate if it is valid for a host. Expiry does not count: the result must not depend on
 // the time, and an expired certificate is no worse than a self-signed one.
 func (r secretReader) keyPair(namespace, name, host string) keyPair {
-	s, unreadable := r.secret(namespace, name)
-	if unreadable {
-		return keyPair{KeyPair: &routing.KeyPair{}, key: namespace + "/" + name}
-	} else if s == nil {
+	s := r.secret(namespace, name)
+	if s == nil {
 		return keyPair{fault: missing}
 	}
 	p := r.keyPairs.Get(s, func() keyPair { return parseKeyPair(s) })
@@ -97,9 +94,7 @@ type passwords struct {
 }
 
 func (a *authResolver) passwords(in *ingress) passwords {
-	switch s, unreadable := a.secrets.secret(in.Namespace, in.authSecret); {
-	case unreadable:
-		return passwords{}
+	switch s := a.secrets.secret(in.Namespace, in.authSecret); {
 	case s == nil:
 		return passwords{fault: missing}
 	case in.authMap:

@@ -79,7 +79,7 @@ func (c *cluster) compile() ingresses.Result {
 
 // gateway creates a class, the Gateway net/edge and its Service.
 func (c *cluster) gateway(listeners string) {
-	c.put(gateways.Classes, "{metadata: {name: wherry}, spec: {controllerName: %s}}", gateways.Controller)
+	c.put(gateways.Classes, "{metadata: {name: wherry}, spec: {controllerName: %s}}", routing.GatewayController)
 	c.put(gateways.Gateways, "{metadata: {name: edge, namespace: net, uid: edge}, spec: {gatewayClassName: wherry, listeners: [%s]}}",
 		listeners)
 	name := gateways.ServiceName(&gatewayv1.Gateway{ObjectMeta: metav1.ObjectMeta{Namespace: "net", Name: "edge", UID: "edge"}})

@@ -56,6 +56,7 @@ func Wherry() Rules {
 		kubectl  = "k8s.io/kubectl k8s.io/cli-runtime "
 		runc     = "github.com/opencontainers/runc "
 		nodeOnly = "github.com/google/nftables github.com/google/go-containerregistry github.com/containerd/containerd "
+		compiler = Module + "/internal/routecompiler "
 		embedded = Module + "/internal/cli/definitions "
 	)
 	return Rules{
@@ -95,8 +96,8 @@ func Wherry() Rules {
 			"ingress": {Workload, "routing base"},
 
 			"cli": {Tools, `setup testbed ui cluster network pki
-				routecompiler routing nodeapi image settings report volumestate api base`},
-			"ui":      {Tools, "routecompiler routing nodeapi image report api base"},
+				routing nodeapi image settings report volumestate api base`},
+			"ui":      {Tools, "nodeapi image report api base"},
 			"setup":   {Tools, "network pki nodeapi settings api base"},
 			"testbed": {Tools, "network netns base"},
 			"testkit": {Tools, "apiserver cluster reconcile store testbed api base"},
@@ -116,7 +117,7 @@ func Wherry() Rules {
 			api api/documents api/budget
 			 volumestate/claims api/expression image/imagearchive api/placement api/podspec api/podstate api/support
 			api/autoupdate nodeapi/diagnostics nodeapi/endedpods nodeapi/registration report network/vip raftstore/raftlog reconcile/owner`,
-			`api/deviceclaims report/remedy volumestate/rollback volumestate/secondaries`,
+			`api/deviceclaims api/rights report/remedy report/routepages volumestate/rollback volumestate/secondaries`,
 			// Contracts and mechanisms.
 			`nodeapi/assignment api/catalog routecompiler/gateways image/imports api/kinds/* settings
 			volumestate/snapshots nodeapi/volumedata backup/job image/imagereport store raftstore/raftdisk raftstore/raftnet apiserver/webhook
@@ -134,7 +135,7 @@ func Wherry() Rules {
 			`apiserver/admission/dynamic apiserver/aggregation apiserver/customresource
 			routecompiler/view cluster/backupcatalog reconcile/workload setup/doctor`,
 			// Components.
-			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed ingress scheduler
+			`apiserver cluster cluster/bootstrap cluster/manifests controllers/* dispatch dispatch/routefeed dispatch/routelist ingress scheduler
 			kubeapi/discovery kubeapi/openapi kubeapi/render kubeapi/streaming
 			cluster/backupscheduler node/backupworker node/kubelethttp node/netview node/nodelink node/replicaworker
 			cli/bugreport cli/compose/translate cli/definitions cli/upgrade cluster/diagnose health/problems setup testbed ui`,
@@ -202,7 +203,7 @@ func Wherry() Rules {
 					go.opentelemetry.io/otel/(sdk|exporters) go.opentelemetry.io/proto
 					github.com/google/go-containerregistry ` + kubectl + runc + embedded,
 			},
-			"wherry":   {Forbidden: `k8s.io/pod-security-admission github.com/containerd/containerd ` + runc},
+			"wherry":   {Forbidden: `k8s.io/pod-security-admission github.com/containerd/containerd ` + runc + compiler},
 			"ingressd": {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc go.opentelemetry.io`},
 			"podrun":   {Forbidden: `k8s.io sigs.k8s.io google.golang.org/grpc github.com/prometheus go.opentelemetry.io`},
 			"podshim":  {Forbidden: `.*`, Except: Module + `/(cmd/podshim|internal/runtime/shim)`},

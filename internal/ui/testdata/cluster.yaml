@@ -84,25 +84,6 @@ ingresses:
     - {host: "*.shop.example", http: *paths}
     - {http: *paths}
   status: {loadBalancer: {ingress: [{ip: "fd00::1"}]}}
-gateways:
-- metadata: {name: home, namespace: network}
-  spec:
-    listeners:
-    - {name: https, port: 443, protocol: HTTPS, hostname: "*.home.arpa"}
-    - {name: http, port: 8000, protocol: HTTP}
-  status: {addresses: [{value: 10.0.0.7}]}
-httproutes:
-- metadata: {name: web}
-  spec:
-    hostnames: [web.home.arpa, plain.example, "*.home.arpa"]
-    rules: [{matches: [{path: {value: /app}}], backendRefs: [{name: web}, {name: db, weight: 0}]}]
-  status: &accepted {parents: [{parentRef: {namespace: network, name: home}, conditions: &yes [{type: Accepted, status: "True"}]}]}
-- {metadata: {name: nameless}, spec: {rules: &toWeb [{backendRefs: [{name: web}]}]}, status: *accepted}
-- {metadata: {name: hidden}, spec: {hostnames: [hidden.example], rules: *toWeb}, status: {parents: [{parentRef: {name: other}, conditions: *yes}]}}
-- metadata: {name: foreign, namespace: other}
-  spec: {hostnames: [foreign.example], rules: [{backendRefs: [{name: web, namespace: shop}]}]}
-  status: *accepted
-- {metadata: {name: refused}, spec: {hostnames: [refused.example], rules: *toWeb}, status: {parents: [{parentRef: {name: other}}]}}
 persistentvolumeclaims:
 - {metadata: {name: data}, status: {phase: Bound, capacity: {storage: 1Gi}}}
 - {metadata: {name: spare}, status: {phase: Pending}}

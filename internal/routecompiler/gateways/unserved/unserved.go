@@ -12,6 +12,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/routecompiler/gateways"
+	"github.com/wherry-project/wherry/internal/routing"
 )
 
 // RouteResources returns the resources of all kinds of routes.
@@ -75,14 +76,14 @@ func (f *finder) checkGateways(list, classes []*api.Dynamic, enabled bool) {
 		spec, _ := obj.Content["spec"].(map[string]any)
 		name, _ := spec["gatewayClassName"].(string)
 		class := byName[name]
-		ours := name == gateways.Class // Wherry's own class may not exist yet
+		ours := name == routing.GatewayClass // Wherry's own class may not exist yet
 		if class != nil {
-			ours = class.Spec.ControllerName == gateways.Controller
+			ours = class.Spec.ControllerName == routing.GatewayController
 		}
 		o := Object{
 			Dynamic: obj,
 			Key:     api.Key{Resource: gateways.Gateways, Namespace: obj.Namespace, Name: obj.Name},
-			Remedy:  "set spec.gatewayClassName to " + gateways.Class,
+			Remedy:  "set spec.gatewayClassName to " + routing.GatewayClass,
 		}
 		switch {
 		case ours && !enabled:
