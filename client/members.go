@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/attributes"
 	"google.golang.org/grpc/resolver"
 )
 
@@ -25,9 +26,10 @@ type members struct {
 	names   []string // HOST:PORT
 	proxied bool     // the environment names a proxy, which resolves the names itself
 
-	mu        sync.Mutex
-	conn      resolver.ClientConn
-	addresses []string // in the order of preference
+	mu         sync.Mutex
+	conn       resolver.ClientConn
+	addresses  []resolver.Address // in the order of preference
+	departures int                // counts the calls of leave
 }
 
 func newMembers(names []string) *members {
@@ -88,10 +90,10 @@ func (m *members) update(conn resolver.ClientConn, found []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.conn = conn
-	m.addresses = slices.DeleteFunc(m.addresses, func(a string) bool { return !slices.Contains(found, a) })
-	for _, a := range found {
-		if !slices.Contains(m.addresses, a) {
-			m.addresses = append(m.addresses, a)
+	m.addresses = slices.DeleteFunc(m.addresses, func(a resolver.Address) bool { return !slices.Contains(found, a.Addr) })
+	for _, address := range found {
+		if m.indexLocked(address) < 0 {
+			m.addresses = append(m.addresses, resolver.Address{Addr: address})
 		}
 	}
 	m.publishLocked()
@@ -102,24 +104,27 @@ func (m *members) update(conn resolver.ClientConn, found []string) {
 func (m *members) leave(address string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	i := slices.Index(m.addresses, address)
+	i := m.indexLocked(address)
 	if i < 0 || len(m.addresses) == 1 {
 		return len(m.addresses) > 1
 	}
-	// pick_first keeps a connection as long as its address is in the list.
-	m.addresses = slices.Delete(m.addresses, i, i+1)
-	m.publishLocked()
-	m.addresses = append(m.addresses, address)
+	// pick_first keeps a connection as long as its address is in the list, and a new attribute makes it a new address. If the
+	// address were missing for a moment while the other members are down, calls would fail until gRPC has connected again.
+	m.departures++
+	last := resolver.Address{Addr: address, Attributes: attributes.New(departureKey{}, m.departures)}
+	m.addresses = append(slices.Delete(m.addresses, i, i+1), last)
 	m.publishLocked()
 	return true
 }
 
+type departureKey struct{}
+
+func (m *members) indexLocked(address string) int {
+	return slices.IndexFunc(m.addresses, func(a resolver.Address) bool { return a.Addr == address })
+}
+
 func (m *members) publishLocked() {
-	var state resolver.State
-	for _, a := range m.addresses {
-		state.Addresses = append(state.Addresses, resolver.Address{Addr: a})
-	}
-	_ = m.conn.UpdateState(state) // fails only for an empty list
+	_ = m.conn.UpdateState(resolver.State{Addresses: slices.Clone(m.addresses)}) // fails only for an empty list
 }
 
 // lookups paces the queries of a resolver, and ends them.
