@@ -43,7 +43,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Cluster manages the cluster itself: its members, nodes, join tokens, users and keys.
-// Only administrators, the group system:masters, may call it, unless a method says otherwise.
+// Only administrators, the group system:masters, may call it.
 type ClusterClient interface {
 	// CreateToken creates a join token.
 	CreateToken(ctx context.Context, in *CreateTokenRequest, opts ...grpc.CallOption) (*CreateTokenResponse, error)
@@ -281,7 +281,7 @@ func (c *clusterClient) FinishUpgrade(ctx context.Context, in *FinishUpgradeRequ
 // for forward compatibility.
 //
 // Cluster manages the cluster itself: its members, nodes, join tokens, users and keys.
-// Only administrators, the group system:masters, may call it, unless a method says otherwise.
+// Only administrators, the group system:masters, may call it.
 type ClusterServer interface {
 	// CreateToken creates a join token.
 	CreateToken(context.Context, *CreateTokenRequest) (*CreateTokenResponse, error)

@@ -599,7 +599,7 @@ func (x *LoadImagesResponse) GetResult() *ImportImagesResponse {
 // The request of ExportImage.
 type ExportImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node that has the image.
+	// Required. The node that has the image.
 	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// Required. A name or an ID.
 	Reference     string `protobuf:"bytes,2,opt,name=reference,proto3" json:"reference,omitempty"`
@@ -938,7 +938,7 @@ func (x *PullImageResponse) GetWarnings() []string {
 // The request of InspectImage.
 type InspectImageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The node to ask.
+	// Required. The node to ask.
 	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// Required. A name or a whole ID.
 	Reference string `protobuf:"bytes,2,opt,name=reference,proto3" json:"reference,omitempty"`
@@ -1609,7 +1609,7 @@ type VerifyImagesRequest struct {
 	Nodes []string `protobuf:"bytes,1,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// Names or IDs; empty for all images.
 	References []string `protobuf:"bytes,2,rep,name=references,proto3" json:"references,omitempty"`
-	// Only check the request, and neither verify nor repair.
+	// Only return the images that would be verified.
 	ValidateOnly  bool `protobuf:"varint,3,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -36,7 +36,8 @@ const (
 //
 // Images manages the images on the nodes. controld forwards each call to the nodes
 // that the request names. If it names no node, nodes that are not connected are left
-// out, with a warning.
+// out, with a warning. The calls need verbs on the resource images of the group
+// wherry.internal, which only administrators have unless a ClusterRole grants them.
 type ImagesClient interface {
 	// ListImages returns the images that the nodes have.
 	ListImages(ctx context.Context, in *ListImagesRequest, opts ...grpc.CallOption) (*ListImagesResponse, error)
@@ -192,7 +193,8 @@ func (c *imagesClient) VerifyImages(ctx context.Context, in *VerifyImagesRequest
 //
 // Images manages the images on the nodes. controld forwards each call to the nodes
 // that the request names. If it names no node, nodes that are not connected are left
-// out, with a warning.
+// out, with a warning. The calls need verbs on the resource images of the group
+// wherry.internal, which only administrators have unless a ClusterRole grants them.
 type ImagesServer interface {
 	// ListImages returns the images that the nodes have.
 	ListImages(context.Context, *ListImagesRequest) (*ListImagesResponse, error)

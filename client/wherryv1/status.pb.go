@@ -1656,7 +1656,9 @@ func (x *AlertResult) GetError() string {
 type CheckImagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Empty for all namespaces.
-	Namespace     string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Namespace string `protobuf:"bytes,1,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	// Only check the request. No registry is asked, and no response is sent.
+	ValidateOnly  bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1696,6 +1698,13 @@ func (x *CheckImagesRequest) GetNamespace() string {
 		return x.Namespace
 	}
 	return ""
+}
+
+func (x *CheckImagesRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
 }
 
 // The progress or the result of CheckImages.
@@ -2043,9 +2052,10 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\aresults\x18\x01 \x03(\v2\x16.wherry.v1.AlertResultR\aresults\"?\n" +
 	"\vAlertResult\x12\x1a\n" +
 	"\breceiver\x18\x01 \x01(\tR\breceiver\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\"2\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\"W\n" +
 	"\x12CheckImagesRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\x8d\x01\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12#\n" +
+	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"\x8d\x01\n" +
 	"\x13CheckImagesResponse\x12\x12\n" +
 	"\x04done\x18\x01 \x01(\x05R\x04done\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\x120\n" +
@@ -2077,7 +2087,7 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\bGetUsage\x12\x1a.wherry.v1.GetUsageRequest\x1a\x1b.wherry.v1.GetUsageResponse\"\x03\x90\x02\x01\x12I\n" +
 	"\n" +
 	"TestAlerts\x12\x1c.wherry.v1.TestAlertsRequest\x1a\x1d.wherry.v1.TestAlertsResponse\x12S\n" +
-	"\vCheckImages\x12\x1d.wherry.v1.CheckImagesRequest\x1a\x1e.wherry.v1.CheckImagesResponse\"\x03\x90\x02\x010\x01BP\n" +
+	"\vCheckImages\x12\x1d.wherry.v1.CheckImagesRequest\x1a\x1e.wherry.v1.CheckImagesResponse\"\x03\x90\x02\x020\x01BP\n" +
 	"\rdev.wherry.v1B\vStatusProtoP\x01Z0github.com/wherry-project/wherry/client/wherryv1b\x06proto3"
 
 var (

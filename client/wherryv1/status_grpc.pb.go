@@ -45,7 +45,8 @@ type StatusClient interface {
 	TestAlerts(ctx context.Context, in *TestAlertsRequest, opts ...grpc.CallOption) (*TestAlertsResponse, error)
 	// CheckImages asks the registries for newer images of the workloads that the user may
 	// change. A workload that the user may only read gets the result of the daily check.
-	// The last response has the result; the others report the progress.
+	// The last response has the result; the others report the progress. The result is
+	// stored in place of that of the daily check.
 	CheckImages(ctx context.Context, in *CheckImagesRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[CheckImagesResponse], error)
 }
 
@@ -135,7 +136,8 @@ type StatusServer interface {
 	TestAlerts(context.Context, *TestAlertsRequest) (*TestAlertsResponse, error)
 	// CheckImages asks the registries for newer images of the workloads that the user may
 	// change. A workload that the user may only read gets the result of the daily check.
-	// The last response has the result; the others report the progress.
+	// The last response has the result; the others report the progress. The result is
+	// stored in place of that of the daily check.
 	CheckImages(*CheckImagesRequest, grpc.ServerStreamingServer[CheckImagesResponse]) error
 	mustEmbedUnimplementedStatusServer()
 }

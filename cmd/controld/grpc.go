@@ -41,9 +41,9 @@ func (d *controld) grpcServer() *grpc.Server {
 		grpc.InTapHandle(d.flight.Tap),
 		grpc.ChainUnaryInterceptor(kubeapi.ArrivedUnary, apierr.ServerUnary, guard.Unary, grpcapi.UnaryAction,
 			d.flight.Answers(d.users.Call), auditor.Unary, guard.Unary,
-			grpcapi.AnswerInTime, d.users.ServerUnary(openMethods()...), d.flight.Unary(d.users.Call)),
+			grpcapi.AnswerInTime, d.users.ServerUnary(openMethods()...), d.flight.Unary(d.users.Call), grpcapi.UnaryValues),
 		grpc.ChainStreamInterceptor(kubeapi.ArrivedStream, apierr.ServerStream, guard.Stream, auditor.Stream, guard.Stream,
-			d.users.ServerStream(openMethods()...), grpcapi.StreamAction),
+			d.users.ServerStream(openMethods()...), grpcapi.StreamValues, grpcapi.StreamAction),
 		grpc.MaxConcurrentStreams(maxStreams),
 		grpc.ReadBufferSize(0), // TLS buffers already; the default would take 32 KiB more for each node
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 20 * time.Second, Timeout: listeners.KeepaliveTimeout}),

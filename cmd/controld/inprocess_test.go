@@ -19,7 +19,8 @@ import (
 )
 
 // runInProcess creates a cluster on the host, and runs the daemon in the test's process until the test ends.
-func (h *host) runInProcess(change func(*memberconfig.Config)) *controld {
+// wrap may replace the daemon's parts.
+func (h *host) runInProcess(change func(*memberconfig.Config), wrap ...func(daemon.Part) daemon.Part) *controld {
 	t := h.t
 	t.Helper()
 	if out, err := h.do("init", "--admin-kubeconfig", h.kubeconfig()); err != nil {
@@ -37,9 +38,15 @@ func (h *host) runInProcess(change func(*memberconfig.Config)) *controld {
 		t.Fatal(err)
 	}
 	d.notify = &daemon.Notifier{}
+	parts := d.parts()
+	for _, w := range wrap {
+		for i := range parts {
+			parts[i] = w(parts[i])
+		}
+	}
 	run, stop := context.WithCancel(context.WithoutCancel(t.Context()))
 	ended, up := make(chan error, 1), make(chan struct{})
-	go func() { ended <- daemon.Run(run, d.log, func() { close(up) }, d.parts()...) }()
+	go func() { ended <- daemon.Run(run, d.log, func() { close(up) }, parts...) }()
 	t.Cleanup(func() {
 		stop()
 		if err := <-ended; err != nil {

@@ -145,15 +145,24 @@ func TestImages(t *testing.T) {
 	if size < 1000 {
 		t.Errorf("exported %d bytes", size)
 	}
+	// No registry has this image, so a pull would fail.
+	if _, err := cl.PullImage(t.Context(), &wherryv1.PullImageRequest{Reference: "127.0.0.1:1/none", ValidateOnly: true}); err != nil {
+		t.Errorf("validate a pull: %v", err)
+	}
+	_, err = cl.PullImage(t.Context(), &wherryv1.PullImageRequest{Reference: "No Name", ValidateOnly: true})
+	if !errors.Is(err, apierr.ErrBadRequest) {
+		t.Errorf("validate the pull of an invalid name: %v", err)
+	}
 	c.pod("p", "serve")
 	c.is("p", corev1.PodRunning, true)
 	if _, err := cl.RemoveImage(t.Context(),
-		&wherryv1.RemoveImageRequest{Reference: "example.test/tool:1"}); !errors.Is(err, apierr.ErrConflict) {
+		&wherryv1.RemoveImageRequest{Reference: "example.test/tool:1"}); !errors.Is(err, apierr.ErrFailedPrecondition) {
 		t.Errorf("removed an image in use: %v", err)
 	}
 	c.remove("p")
 	c.gone("p")
-	testkit.RetryOnConflict(t, within, func() error { // the image is in use until the pod's files are gone
+	inUse := func(err error) bool { return errors.Is(err, apierr.ErrFailedPrecondition) }
+	testkit.Retry(t, within, inUse, func() error { // the image is in use until the pod's files are gone
 		_, err := cl.RemoveImage(t.Context(), &wherryv1.RemoveImageRequest{Reference: "example.test/tool:1"})
 		return err
 	})

@@ -1142,8 +1142,10 @@ func (x *NodeListImagesResponse) GetImages() []*wherryv1.NodeImage {
 }
 
 type NodePullImageRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Reference string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
+	// Only check the request.
+	ValidateOnly  bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1183,6 +1185,13 @@ func (x *NodePullImageRequest) GetReference() string {
 		return x.Reference
 	}
 	return ""
+}
+
+func (x *NodePullImageRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
 }
 
 type NodePullImageResponse struct {
@@ -1234,6 +1243,8 @@ type NodeInspectImageRequest struct {
 	Reference     string                 `protobuf:"bytes,1,opt,name=reference,proto3" json:"reference,omitempty"`
 	Pull          wherryv1.ImagePull     `protobuf:"varint,2,opt,name=pull,proto3,enum=wherry.v1.ImagePull" json:"pull,omitempty"`
 	DockerConfigs [][]byte               `protobuf:"bytes,3,rep,name=docker_configs,json=dockerConfigs,proto3" json:"docker_configs,omitempty"`
+	// Only check the request, and send no response.
+	ValidateOnly  bool `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1287,6 +1298,13 @@ func (x *NodeInspectImageRequest) GetDockerConfigs() [][]byte {
 		return x.DockerConfigs
 	}
 	return nil
+}
+
+func (x *NodeInspectImageRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
 }
 
 type NodeInspectImageResponse struct {
@@ -1887,7 +1905,9 @@ func (x *NodePruneImagesResponse) GetFreedBytes() int64 {
 type NodeVerifyImagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Names or IDs; empty for all images.
-	References    []string `protobuf:"bytes,1,rep,name=references,proto3" json:"references,omitempty"`
+	References []string `protobuf:"bytes,1,rep,name=references,proto3" json:"references,omitempty"`
+	// Only return the images that would be verified.
+	ValidateOnly  bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1927,6 +1947,13 @@ func (x *NodeVerifyImagesRequest) GetReferences() []string {
 		return x.References
 	}
 	return nil
+}
+
+func (x *NodeVerifyImagesRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
 }
 
 type NodeVerifyImagesResponse struct {
@@ -4104,15 +4131,17 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\bresponse\x18\x01 \x01(\v2!.wherry.v1.DiagnoseDaemonResponseR\bresponse\"\x17\n" +
 	"\x15NodeListImagesRequest\"F\n" +
 	"\x16NodeListImagesResponse\x12,\n" +
-	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"4\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"Y\n" +
 	"\x14NodePullImageRequest\x12\x1c\n" +
-	"\treference\x18\x01 \x01(\tR\treference\"E\n" +
+	"\treference\x18\x01 \x01(\tR\treference\x12#\n" +
+	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"E\n" +
 	"\x15NodePullImageResponse\x12,\n" +
-	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"\x88\x01\n" +
+	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\"\xad\x01\n" +
 	"\x17NodeInspectImageRequest\x12\x1c\n" +
 	"\treference\x18\x01 \x01(\tR\treference\x12(\n" +
 	"\x04pull\x18\x02 \x01(\x0e2\x14.wherry.v1.ImagePullR\x04pull\x12%\n" +
-	"\x0edocker_configs\x18\x03 \x03(\fR\rdockerConfigs\"\x89\x01\n" +
+	"\x0edocker_configs\x18\x03 \x03(\fR\rdockerConfigs\x12#\n" +
+	"\rvalidate_only\x18\x04 \x01(\bR\fvalidateOnly\"\x89\x01\n" +
 	"\x18NodeInspectImageResponse\x12\x1d\n" +
 	"\n" +
 	"done_bytes\x18\x01 \x01(\x03R\tdoneBytes\x12\x1f\n" +
@@ -4154,11 +4183,12 @@ const file_wherry_internal_v1_node_proto_rawDesc = "" +
 	"\x17NodePruneImagesResponse\x12,\n" +
 	"\x06images\x18\x01 \x03(\v2\x14.wherry.v1.NodeImageR\x06images\x12\x1f\n" +
 	"\vfreed_bytes\x18\x02 \x01(\x03R\n" +
-	"freedBytes\"9\n" +
+	"freedBytes\"^\n" +
 	"\x17NodeVerifyImagesRequest\x12\x1e\n" +
 	"\n" +
 	"references\x18\x01 \x03(\tR\n" +
-	"references\"L\n" +
+	"references\x12#\n" +
+	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"L\n" +
 	"\x18NodeVerifyImagesResponse\x120\n" +
 	"\x06images\x18\x01 \x03(\v2\x18.wherry.v1.VerifiedImageR\x06images\"6\n" +
 	"\x16NodeExportImageRequest\x12\x1c\n" +

@@ -58,6 +58,16 @@ func (d *Direct) Create(ctx context.Context, obj api.Object) (api.Object, error)
 	return d.object(d.s.Create(ctx, d.user, t, obj, api.WriteOptions{}))
 }
 
+// CheckCreate returns the error with which Create would fail. It changes nothing.
+func (d *Direct) CheckCreate(ctx context.Context, obj api.Object) error {
+	t, err := d.target(obj, "")
+	if err != nil {
+		return err
+	}
+	_, err = d.s.Create(ctx, d.user, t, obj, api.WriteOptions{DryRun: true})
+	return err
+}
+
 // Recreate creates an object that has existed before. If it has managedFields, they stay as they are.
 func (d *Direct) Recreate(ctx context.Context, obj api.Object) error {
 	return d.recreate(ctx, obj, api.WriteOptions{})

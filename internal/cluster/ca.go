@@ -31,11 +31,11 @@ func (s *Server) RotateCA(ctx context.Context, r *wherryv1.RotateCARequest) (*wh
 		return nil, apierr.New(apierr.ErrUnauthorized, "%w", err)
 	}
 	for range joinTries {
-		resp, err := s.signer.rotateCA(ctx, caller, r.GetFinish())
+		resp, err := s.signer.rotateCA(ctx, caller, r)
 		if _, ok := errors.AsType[*store.CompareError](err); ok {
 			continue
 		}
-		if err == nil {
+		if err == nil && !r.GetValidateOnly() {
 			s.cfg.Log.Info("CA rotated", "user", u.Name, "finished", r.GetFinish())
 		}
 		return resp, err
@@ -43,7 +43,7 @@ func (s *Server) RotateCA(ctx context.Context, r *wherryv1.RotateCARequest) (*wh
 	return nil, apierr.ServerTimeout("members", "rotate", 0)
 }
 
-func (s *signer) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*wherryv1.RotateCAResponse, error) {
+func (s *signer) rotateCA(ctx context.Context, caller pki.Peer, r *wherryv1.RotateCARequest) (*wherryv1.RotateCAResponse, error) {
 	snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return nil, err
@@ -55,13 +55,17 @@ func (s *signer) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*w
 	resp := &wherryv1.RotateCAResponse{}
 	var rec authority
 	var changes []store.Change
-	if finish {
+	if r.GetFinish() {
 		if users == signs {
-			return nil, apierr.New(apierr.ErrConflict, "no rotation of the CA is in progress; start one with `wherry cluster rotate-ca`")
+			return nil, apierr.FailedPrecondition(
+				errors.New("no rotation of the CA is in progress; start one with `wherry cluster rotate-ca`"),
+				apierr.Violation{Type: "NO_CA_ROTATION", Subject: "cluster"})
 		}
 		if caller.Role == pki.User && caller.Certificate.CheckSignatureFrom(users.Certificate()) != nil {
-			return nil, apierr.New(apierr.ErrConflict, "the certificate in this kubeconfig was signed by the old CA, "+
-				"so finishing would lock you out; run `wherry cluster rotate-ca` again to replace it")
+			return nil, apierr.FailedPrecondition(
+				errors.New("the certificate in this kubeconfig was signed by the old CA, "+
+					"so finishing would lock you out; run `wherry cluster rotate-ca` again to replace it"),
+				apierr.Violation{Type: "CERTIFICATE_OF_OLD_CA", Subject: "users/" + caller.User})
 		}
 		// Join tokens contain the hash of the old CA.
 		for t := range snap.Scan(joinTokens, "", api.Key{}) {
@@ -94,6 +98,9 @@ func (s *signer) rotateCA(ctx context.Context, caller pki.Peer, finish bool) (*w
 	}
 	if err != nil {
 		return nil, apierr.Internal(err)
+	}
+	if r.GetValidateOnly() {
+		return &wherryv1.RotateCAResponse{}, nil
 	}
 	resp.Trusted = trusted(signs, users)
 	write, err := record.Put(authorityKey(), rec, store.Cond{Revision: revision})

@@ -32,7 +32,7 @@ func TestRotateCA(t *testing.T) {
 		return err
 	}
 	old := of(b.ca, pki.AdminRequest())
-	if _, err := old.RotateCA(t.Context(), &wherryv1.RotateCARequest{Finish: true}); !errors.Is(err, apierr.ErrConflict) {
+	if _, err := old.RotateCA(t.Context(), &wherryv1.RotateCARequest{Finish: true}); !errors.Is(err, apierr.ErrFailedPrecondition) {
 		t.Errorf("finished before it began: %v", err)
 	}
 	if _, err := n.cluster.RotateCA(t.Context(), &wherryv1.RotateCARequest{}); !errors.Is(err, apierr.ErrForbidden) {
@@ -59,7 +59,7 @@ func TestRotateCA(t *testing.T) {
 			t.Errorf("between the steps, %s: %v", name, err)
 		}
 	}
-	if _, err := old.RotateCA(t.Context(), &wherryv1.RotateCARequest{Finish: true}); !errors.Is(err, apierr.ErrConflict) ||
+	if _, err := old.RotateCA(t.Context(), &wherryv1.RotateCARequest{Finish: true}); !errors.Is(err, apierr.ErrFailedPrecondition) ||
 		!strings.Contains(err.Error(), "lock you out") {
 		t.Errorf("an administrator locks himself out: %v", err)
 	}

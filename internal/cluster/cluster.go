@@ -45,6 +45,7 @@ type Members interface {
 // node, and writes the bindings of users.
 type APIWriter interface {
 	Create(ctx context.Context, obj api.Object) (api.Object, error)
+	CheckCreate(ctx context.Context, obj api.Object) error
 	Update(ctx context.Context, obj api.Object) (api.Object, error)
 	Delete(ctx context.Context, key api.Key, o metav1.DeleteOptions) error
 }
@@ -170,6 +171,14 @@ func (s *Server) master(ctx context.Context, what string) (api.User, error) {
 		return u, apierr.Forbidden("", "", fmt.Errorf("user %q may not %s: only the group %s may", u.Name, what, pki.MastersGroup))
 	}
 	return u, nil
+}
+
+// deletion returns the options for deleting an object, or for only checking that it can be deleted.
+func deletion(validateOnly bool) metav1.DeleteOptions {
+	if validateOnly {
+		return metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}}
+	}
+	return metav1.DeleteOptions{}
 }
 
 // Identify implements internalv1.MembershipServer. Nodes call it because they can verify

@@ -66,7 +66,7 @@ func roleOf(r wherryv1.Role) (pki.Role, error) {
 	case wherryv1.Role_ROLE_NODE:
 		return pki.Node, nil
 	}
-	return pki.NoRole, apierr.BadRequest("role: must be ROLE_CONTROL or ROLE_NODE")
+	return pki.NoRole, apierr.BadField("role", "must be ROLE_CONTROL or ROLE_NODE")
 }
 
 func checkName(name string) error {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -230,10 +231,19 @@ func (s *Server) RemoveMember(ctx context.Context, r *wherryv1.RemoveMemberReque
 	if _, err := s.master(ctx, "remove members"); err != nil {
 		return nil, err
 	}
+	if r.GetId() == "" {
+		return nil, apierr.Required("id")
+	}
 	if err := s.roster.removable(ctx, r.GetId()); err != nil {
 		return nil, err
 	}
-	if err := s.identities.unpin(ctx, r.GetId()); err != nil {
+	if r.GetValidateOnly() {
+		return &wherryv1.RemoveMemberResponse{}, s.identities.unpin(ctx, r.GetId(), true)
+	}
+	if err := s.roster.stepDown(ctx, r.GetId()); err != nil {
+		return nil, err
+	}
+	if err := s.identities.unpin(ctx, r.GetId(), false); err != nil {
 		return nil, err
 	}
 	if r.GetId() == s.cfg.Self {
@@ -249,16 +259,15 @@ func (s *Server) RemoveMember(ctx context.Context, r *wherryv1.RemoveMemberReque
 }
 
 // removable returns an error if removing the member would leave no member or no
-// majority. If the member leads, removable transfers leadership first.
+// majority.
 func (r *roster) removable(ctx context.Context, id string) error {
 	all := r.members.Members()
-	var there, leads, votes bool
+	var votes bool
 	var rest, answer int
 	var missing []string
+	var violations []apierr.Violation
 	for _, m := range all {
 		if m.ID == id {
-			there = true
-			leads = m.Leader
 			votes = m.Voter
 			continue
 		}
@@ -270,22 +279,35 @@ func (r *roster) removable(ctx context.Context, id string) error {
 			answer++
 		} else {
 			missing = append(missing, m.ID)
+			violations = append(violations, unreachable(m.ID))
 		}
 	}
 	switch {
 	case rest == 0:
 		return raftstore.LastVoter(id)
 	case votes && answer <= rest/2:
-		return apierr.New(apierr.ErrConflict, "without %s, only %d of %d members would be reachable, which is not a majority, "+
-			"and the cluster would stop accepting writes: repair or remove %s first", id, answer, rest, strings.Join(missing, ", "))
-	case there && leads:
+		return apierr.FailedPrecondition(fmt.Errorf(
+			"without %s, only %d of %d members would be reachable, which is not a majority, "+
+				"and the cluster would stop accepting writes: repair or remove %s first",
+			id, answer, rest, strings.Join(missing, ", ")), violations...)
+	}
+	return nil
+}
+
+func unreachable(id string) apierr.Violation {
+	return apierr.Violation{Type: "MEMBER_UNREACHABLE", Subject: "members/" + id, Description: "member " + id + " does not respond"}
+}
+
+// stepDown transfers leadership if the member with an ID leads.
+func (r *roster) stepDown(ctx context.Context, id string) error {
+	if slices.ContainsFunc(r.members.Members(), func(m raftstore.Member) bool { return m.ID == id && m.Leader }) {
 		return r.members.TransferLeadership(ctx, "")
 	}
 	return nil
 }
 
-// unpin deletes a member's pinned key and marks the key as removed.
-func (s *identityStore) unpin(ctx context.Context, id string) error {
+// unpin deletes a member's pinned key and marks the key as removed. With validateOnly it changes nothing.
+func (s *identityStore) unpin(ctx context.Context, id string, validateOnly bool) error {
 	for range joinTries {
 		snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 		if err != nil {
@@ -307,7 +329,7 @@ func (s *identityStore) unpin(ctx context.Context, id string) error {
 		}
 		// Later writes are sealed with a key that the removed member never had.
 		keys, err := s.keyring.rotate(snap, m.Key)
-		if err != nil {
+		if err != nil || validateOnly {
 			return err
 		}
 		changes := []store.Change{{Op: store.Delete, Key: key, If: store.Cond{Revision: now.Revision}}, mark, keys}
@@ -377,8 +399,31 @@ func (s *Server) TransferLeadership(
 	if _, err := s.master(ctx, "transfer leadership"); err != nil {
 		return nil, err
 	}
+	if r.GetValidateOnly() {
+		return &wherryv1.TransferLeadershipResponse{}, s.survey.checkTransfer(ctx, r.GetId())
+	}
 	if err := s.cfg.Members.TransferLeadership(ctx, r.GetId()); err != nil {
 		return nil, err
 	}
 	return &wherryv1.TransferLeadershipResponse{}, nil
+}
+
+// checkTransfer returns the error with which the leader would refuse to hand over to a member.
+func (s *versionSurvey) checkTransfer(ctx context.Context, id string) error {
+	if _, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable}); err != nil { // there is no leader
+		return err
+	}
+	t := raftstore.Transfer{To: id, Members: s.members.Members()}
+	var leader, successor *internalv1.VersionResponse
+	for _, m := range t.Members {
+		if m.Leader {
+			leader = s.versionOf(ctx, m.ID, m.Address)
+		}
+		if m.ID == id {
+			successor = s.versionOf(ctx, m.ID, m.Address)
+		}
+	}
+	t.Away = successor == nil
+	t.Returns = successor.GetLeadsLast() && !leader.GetLeadsLast()
+	return t.Check()
 }

@@ -247,8 +247,9 @@ func TestOnlyMastersSeeMembers(t *testing.T) {
 func TestLeaderThatIsRemovedHandsOver(t *testing.T) {
 	b := newBed(t)
 	b.raft.members = append(b.raft.members, raftstore.Member{ID: "c2-0", Address: "192.0.2.2:7443", Voter: true})
-	if _, err := b.admin().RemoveMember(t.Context(), &wherryv1.RemoveMemberRequest{Id: "c1-0"}); !errors.Is(err, apierr.ErrConflict) ||
-		!strings.Contains(err.Error(), "not a majority") {
+	_, err := b.admin().RemoveMember(t.Context(), &wherryv1.RemoveMemberRequest{Id: "c1-0"})
+	want := []apierr.Violation{{Type: "MEMBER_UNREACHABLE", Subject: "members/c2-0", Description: "member c2-0 does not respond"}}
+	if !slices.Equal(apierr.Violations(err), want) || !strings.Contains(err.Error(), "not a majority") {
 		t.Errorf("a removal that leaves no majority: %v", err)
 	}
 	b.raft.answers("192.0.2.2:7443")
@@ -257,6 +258,33 @@ func TestLeaderThatIsRemovedHandsOver(t *testing.T) {
 	}
 	if b.raft.moved != 1 {
 		t.Error("leadership was not transferred")
+	}
+}
+
+func TestValidateOnlyKeepsTheLeader(t *testing.T) {
+	const address = "192.0.2.2:7443"
+	b := newBed(t)
+	b.raft.members = append(b.raft.members, raftstore.Member{ID: "c2-0", Address: address, Voter: true})
+	b.raft.answers(address)
+	for _, tt := range []struct {
+		name   string
+		answer *internalv1.VersionResponse
+		want   error
+	}{
+		{"does not respond", nil, apierr.ErrFailedPrecondition},
+		{"leads last", &internalv1.VersionResponse{LeadsLast: true}, apierr.ErrFailedPrecondition},
+		{"can lead", &internalv1.VersionResponse{}, nil},
+	} {
+		b.raft.versions = map[string]*internalv1.VersionResponse{address: tt.answer}
+		_, err := b.admin().TransferLeadership(t.Context(), &wherryv1.TransferLeadershipRequest{Id: "c2-0", ValidateOnly: true})
+		if !errors.Is(err, tt.want) {
+			t.Errorf("transfer to a member that %s: got %v, want %v", tt.name, err, tt.want)
+		}
+	}
+	_, remove := b.admin().RemoveMember(t.Context(), &wherryv1.RemoveMemberRequest{Id: "c1-0", ValidateOnly: true})
+	_, demote := b.admin().SetStandby(t.Context(), &wherryv1.SetStandbyRequest{Id: "c1-0", Standby: true, ValidateOnly: true})
+	if err := errors.Join(remove, demote); err != nil || b.raft.moved != 0 {
+		t.Errorf("got %v and %d transfers of leadership, want success and none", err, b.raft.moved)
 	}
 }
 

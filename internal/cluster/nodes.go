@@ -9,7 +9,6 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -32,23 +31,28 @@ func (s *Server) RemoveNode(ctx context.Context, r *wherryv1.RemoveNodeRequest) 
 	if err != nil {
 		return nil, err
 	}
+	if r.GetName() == "" {
+		return nil, apierr.Required("name")
+	}
 	name := r.GetName()
 	stranded, err := claimsOnNode(ctx, s.cfg.Store, name)
 	if err != nil {
 		return nil, err
 	}
-	known, err := s.identities.unpinNode(ctx, name)
+	known, err := s.identities.unpinNode(ctx, name, r.GetValidateOnly())
 	if err != nil {
 		return nil, err
 	}
-	err = s.cfg.As(u).Delete(ctx, api.Key{Resource: "nodes", Name: name}, metav1.DeleteOptions{})
+	err = s.cfg.As(u).Delete(ctx, api.Key{Resource: "nodes", Name: name}, deletion(r.GetValidateOnly()))
 	if err != nil && !(known && errors.Is(err, apierr.ErrNotFound)) {
-		if known {
+		if known && !r.GetValidateOnly() {
 			err = fmt.Errorf("node %q can no longer connect, but its Node object was not deleted; run the command again: %w", name, err)
 		}
 		return nil, err
 	}
-	s.cfg.Log.Info("node removed", "node", name)
+	if !r.GetValidateOnly() {
+		s.cfg.Log.Info("node removed", "node", name)
+	}
 	return &wherryv1.RemoveNodeResponse{StrandedClaims: stranded}, nil
 }
 
@@ -85,8 +89,8 @@ func failsOver(snap *store.Snapshot, v *corev1.PersistentVolume) bool {
 }
 
 // unpinNode deletes a node's pinned key and marks the key as removed. It reports whether the node
-// had a pinned key.
-func (s *identityStore) unpinNode(ctx context.Context, name string) (bool, error) {
+// had a pinned key. With validateOnly it changes nothing.
+func (s *identityStore) unpinNode(ctx context.Context, name string, validateOnly bool) (bool, error) {
 	for range joinTries {
 		snap, err := s.store.Snapshot(ctx, store.At{Level: store.Linearizable})
 		if err != nil {
@@ -96,6 +100,9 @@ func (s *identityStore) unpinNode(ctx context.Context, name string) (bool, error
 		id, revision, err := record.Read[identity](snap, key)
 		if err != nil || revision == 0 {
 			return false, err
+		}
+		if validateOnly {
+			return true, nil
 		}
 		mark, err := record.Put(removedKey(id.Key), removed{pki.Node, name}, store.Cond{})
 		if err != nil {

@@ -197,6 +197,10 @@ func (s *Server) RotateTokenKey(ctx context.Context, r *wherryv1.RotateTokenKeyR
 	if _, err := s.master(ctx, "rotate the token key"); err != nil {
 		return nil, err
 	}
+	if r.GetValidateOnly() {
+		_, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable}) // a rotation needs only a leader
+		return &wherryv1.RotateTokenKeyResponse{}, err
+	}
 	id, accepted, err := s.cfg.RotateTokens(ctx, r.GetFinish())
 	if err != nil {
 		return nil, err
@@ -206,7 +210,7 @@ func (s *Server) RotateTokenKey(ctx context.Context, r *wherryv1.RotateTokenKeyR
 }
 
 // RotateSealingKey implements wherryv1.ClusterServer.
-func (s *Server) RotateSealingKey(ctx context.Context, _ *wherryv1.RotateSealingKeyRequest) (*wherryv1.RotateSealingKeyResponse, error) {
+func (s *Server) RotateSealingKey(ctx context.Context, r *wherryv1.RotateSealingKeyRequest) (*wherryv1.RotateSealingKeyResponse, error) {
 	if _, err := s.master(ctx, "rotate the sealing key"); err != nil {
 		return nil, err
 	}
@@ -218,6 +222,9 @@ func (s *Server) RotateSealingKey(ctx context.Context, _ *wherryv1.RotateSealing
 		change, err := s.cfg.Keyring.rotate(snap, "")
 		if err != nil {
 			return nil, err
+		}
+		if r.GetValidateOnly() {
+			return &wherryv1.RotateSealingKeyResponse{}, nil
 		}
 		_, err = s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{change}})
 		if _, ok := errors.AsType[*store.CompareError](err); ok {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
@@ -55,8 +56,10 @@ func checkStandby(members Members, role pki.Role, name string) error {
 		}
 	}
 	if others != 1 {
-		return apierr.New(apierr.ErrConflict, "a standby is for a cluster of exactly two members, and this cluster has %d besides %s: "+
-			"let the machine vote, or first run `wherry cluster members remove` for the members that are gone", others, name)
+		return apierr.FailedPrecondition(
+			fmt.Errorf("a standby is for a cluster of exactly two members, and this cluster has %d besides %s: "+
+				"let the machine vote, or first run `wherry cluster members remove` for the members that are gone", others, name),
+			apierr.Violation{Type: "NOT_TWO_MEMBERS", Subject: "cluster"})
 	}
 	return nil
 }
@@ -66,6 +69,9 @@ func checkStandby(members Members, role pki.Role, name string) error {
 func (s *Server) SetStandby(ctx context.Context, r *wherryv1.SetStandbyRequest) (*wherryv1.SetStandbyResponse, error) {
 	if _, err := s.master(ctx, "change the roles of members"); err != nil {
 		return nil, err
+	}
+	if r.GetId() == "" {
+		return nil, apierr.Required("id")
 	}
 	ctx, cancel := context.WithTimeout(ctx, enterTimeout)
 	defer cancel()
@@ -84,6 +90,14 @@ func (s *Server) SetStandby(ctx context.Context, r *wherryv1.SetStandbyRequest) 
 	if err := s.roster.mayChangeRole(ctx, members[i], r.GetStandby()); err != nil {
 		return nil, err
 	}
+	if r.GetValidateOnly() {
+		return &wherryv1.SetStandbyResponse{}, nil
+	}
+	if r.GetStandby() {
+		if err := s.roster.stepDown(ctx, r.GetId()); err != nil {
+			return nil, err
+		}
+	}
 	id.Standby = r.GetStandby()
 	if _, err := s.identities.note(ctx, id, revision); err != nil {
 		return nil, err
@@ -100,8 +114,7 @@ func (s *Server) SetStandby(ctx context.Context, r *wherryv1.SetStandbyRequest) 
 	return &wherryv1.SetStandbyResponse{}, nil
 }
 
-// mayChangeRole returns an error if the cluster could not continue after a member has become the standby, or a voter. If the
-// future standby leads, mayChangeRole transfers leadership first.
+// mayChangeRole returns an error if the cluster could not continue after a member has become the standby, or a voter.
 func (r *roster) mayChangeRole(ctx context.Context, m raftstore.Member, standby bool) error {
 	if standby {
 		if err := checkStandby(r.members, pki.Member, MemberName(m.ID)); err != nil {
@@ -110,8 +123,8 @@ func (r *roster) mayChangeRole(ctx context.Context, m raftstore.Member, standby 
 		return r.removable(ctx, m.ID)
 	}
 	if !r.reachable(ctx, decideTimeout, m.ID, m.Address) {
-		return apierr.New(apierr.ErrConflict, "member %s does not answer, and with its vote the cluster might have no majority: "+
-			"start its controld first", m.ID)
+		return apierr.FailedPrecondition(fmt.Errorf("member %s does not answer, and with its vote the cluster might have no majority: "+
+			"start its controld first", m.ID), unreachable(m.ID))
 	}
 	return nil
 }

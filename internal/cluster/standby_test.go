@@ -64,7 +64,7 @@ func TestStandbyGetsNoVoteByItself(t *testing.T) {
 	must(c.Enter(t.Context(), &internalv1.EnterRequest{Level: 1, Address: secondAddress, MemberId: "c2-new"}))
 	b.hasRole("after a rebuild", true)
 
-	if err := b.setStandby("c2-new", false); !errors.Is(err, apierr.ErrConflict) {
+	if err := b.setStandby("c2-new", false); !errors.Is(err, apierr.ErrFailedPrecondition) {
 		t.Errorf("promote a standby that is off: %v", err)
 	}
 	if _, err := c.SetStandby(t.Context(), &wherryv1.SetStandbyRequest{Id: "c2-new"}); !errors.Is(err, apierr.ErrForbidden) {
@@ -99,7 +99,7 @@ func TestStandbyIsTheSecondOfTwo(t *testing.T) {
 		&internalv1.CheckJoinRequest{Token: token.Presented(), Role: asMember, Name: "c3", Level: 1, Standby: true})
 	id, _ := b.enter("c3", false)
 	for _, err := range []error{joinErr, checkErr, b.setStandby(id, true)} {
-		if !errors.Is(err, apierr.ErrConflict) || !strings.Contains(err.Error(), "exactly two members") {
+		if !errors.Is(err, apierr.ErrFailedPrecondition) || !strings.Contains(err.Error(), "exactly two members") {
 			t.Errorf("a third member as a standby: %v", err)
 		}
 	}

@@ -66,6 +66,9 @@ func (s *Server) CreateToken(ctx context.Context, r *wherryv1.CreateTokenRequest
 	if err != nil {
 		return nil, err
 	}
+	if r.GetValidateOnly() {
+		return &wherryv1.CreateTokenResponse{ExpireTime: prototime.Stamp(stored.Expires)}, nil
+	}
 	if _, err := s.cfg.Store.Commit(ctx, store.Command{Changes: append(expired, write)}); err != nil {
 		return nil, err
 	}
@@ -121,12 +124,18 @@ func (s *Server) DeleteToken(ctx context.Context, r *wherryv1.DeleteTokenRequest
 	if err != nil {
 		return nil, err
 	}
+	if r.GetId() == "" {
+		return nil, apierr.Required("id")
+	}
 	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return nil, err
 	}
 	if _, ok := snap.Get(tokenKey(r.GetId())); !ok {
 		return nil, apierr.New(apierr.ErrNotFound, "join token %q not found; `wherry cluster token list` lists the valid ones", r.GetId())
+	}
+	if r.GetValidateOnly() {
+		return &wherryv1.DeleteTokenResponse{}, nil
 	}
 	if _, err := s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{{Op: store.Delete, Key: tokenKey(r.GetId())}}}); err != nil {
 		return nil, err

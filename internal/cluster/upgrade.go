@@ -88,9 +88,13 @@ func (s *Server) FinishUpgrade(ctx context.Context, r *wherryv1.FinishUpgradeReq
 	}
 	newest, old := survey(versions)
 	if len(old) > 0 {
-		return nil, apierr.New(apierr.ErrConflict,
+		var reasons []string
+		for _, v := range old {
+			reasons = append(reasons, v.Description)
+		}
+		return nil, apierr.FailedPrecondition(fmt.Errorf(
 			"the upgrade to level %d cannot be finished: %s; upgrade them, or remove them from the cluster",
-			newest, strings.Join(old, ", "))
+			newest, strings.Join(reasons, ", ")), old...)
 	}
 	resp := &wherryv1.FinishUpgradeResponse{Level: int32(newest)}
 	if r.GetValidateOnly() {
@@ -110,27 +114,32 @@ func (s *Server) FinishUpgrade(ctx context.Context, r *wherryv1.FinishUpgradeReq
 
 // survey sets r.PossibleLevel. It returns the highest level that any member supports, and describes the
 // members and nodes that do not support that level.
-func survey(r *wherryv1.GetVersionsResponse) (newest level.Level, old []string) {
+func survey(r *wherryv1.GetVersionsResponse) (newest level.Level, old []apierr.Violation) {
 	newest = level.Level(r.GetLevel())
 	for _, m := range r.GetMembers() {
 		newest = max(newest, level.Level(m.GetLevel()))
 	}
 	possible := newest
-	check := func(kind string, program *wherryv1.ProgramVersion) {
+	check := func(kind, resource string, program *wherryv1.ProgramVersion) {
 		understands := level.Level(program.GetLevel())
+		v := apierr.Violation{Subject: resource + "/" + program.GetName()}
 		switch {
 		case understands == 0:
-			old = append(old, fmt.Sprintf("%s %s does not respond", kind, program.GetName()))
+			v.Type = "LEVEL_UNKNOWN"
+			v.Description = fmt.Sprintf("%s %s does not respond", kind, program.GetName())
+			old = append(old, v)
 		case understands < newest:
-			old = append(old, fmt.Sprintf("%s %s supports only level %d", kind, program.GetName(), understands))
+			v.Type = "LEVEL_TOO_OLD"
+			v.Description = fmt.Sprintf("%s %s supports only level %d", kind, program.GetName(), understands)
+			old = append(old, v)
 		}
 		possible = min(possible, understands)
 	}
 	for _, m := range r.GetMembers() {
-		check("controld", m)
+		check("controld", "members", m)
 	}
 	for _, n := range r.GetNodes() {
-		check("node", n)
+		check("node", "nodes", n)
 	}
 	r.PossibleLevel = max(r.GetLevel(), int32(possible))
 	return newest, old

@@ -40,7 +40,7 @@ func TestUpgrade(t *testing.T) {
 	refused := func(names ...string) {
 		t.Helper()
 		_, err := b.admin().FinishUpgrade(t.Context(), &wherryv1.FinishUpgradeRequest{})
-		if !errors.Is(err, apierr.ErrConflict) {
+		if !errors.Is(err, apierr.ErrFailedPrecondition) {
 			t.Fatalf("finished: %v", err)
 		}
 		for _, name := range names {

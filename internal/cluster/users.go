@@ -49,12 +49,15 @@ func (s *Server) AddUser(ctx context.Context, r *wherryv1.AddUserRequest) (*wher
 	}
 	switch {
 	case !regexp.MustCompile(userName).MatchString(u.Name):
-		return nil, apierr.BadRequest("name: %q: must be up to 63 lower case letters, digits and characters of ._@-, "+
+		return nil, apierr.BadField("name", "%q: must be up to 63 lower case letters, digits and characters of ._@-, "+
 			"and begin with a letter or digit", u.Name)
 	case u.Name == pki.AdminUser:
-		return nil, apierr.BadRequest("name: %q is the user of the administrator's kubeconfig; choose another name", u.Name)
+		return nil, apierr.BadField("name", "%q is the user of the administrator's kubeconfig; choose another name", u.Name)
 	case u.Role == "":
 		return nil, apierr.BadField("role", "must be view, edit or admin")
+	}
+	if r.GetValidateOnly() {
+		return &wherryv1.AddUserResponse{}, s.checkNewUser(ctx, caller, u)
 	}
 	token, write, err := u.Issue()
 	if err != nil {
@@ -62,8 +65,7 @@ func (s *Server) AddUser(ctx context.Context, r *wherryv1.AddUserRequest) (*wher
 	}
 	revision, err := s.cfg.Store.Commit(ctx, store.Command{Changes: []store.Change{write}})
 	if _, taken := errors.AsType[*store.CompareError](err); taken {
-		return nil, apierr.New(apierr.ErrAlreadyExists,
-			"user %q already exists; to replace its token or role, run `wherry user revoke %[1]s` first", u.Name)
+		return nil, errUserExists(u.Name)
 	} else if err != nil {
 		return nil, err
 	}
@@ -73,10 +75,35 @@ func (s *Server) AddUser(ctx context.Context, r *wherryv1.AddUserRequest) (*wher
 	case apierr.ErrUnavailable, apierr.ErrTimeout, apierr.ErrServerTimeout: // the binding may exist
 		return nil, apierr.New(kind, "grant the role %s: %w; run `wherry user revoke %s`, and add the user again", u.Role, err, u.Name)
 	default:
-		return nil, apierr.New(kind, "grant the role %s: %w", u.Role, errors.Join(err, s.identities.deleteUser(ctx, u.Name, revision)))
+		return nil, errGrant(u, kind, errors.Join(err, s.identities.deleteUser(ctx, u.Name, revision)))
 	}
 	s.cfg.Log.Info("user added", "user", caller.Name, "name", u.Name, "uid", u.UID, "role", u.Role, "namespace", u.Namespace)
 	return &wherryv1.AddUserResponse{Token: token}, nil
+}
+
+// checkNewUser returns the error with which adding a user would fail. It changes nothing.
+func (s *Server) checkNewUser(ctx context.Context, caller api.User, u authn.LocalUser) error {
+	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+	if err != nil {
+		return err
+	}
+	if _, taken := snap.Get(authn.LocalUserKey(u.Name)); taken {
+		return errUserExists(u.Name)
+	}
+	if err := s.cfg.As(caller).CheckCreate(ctx, binding(u)); err != nil {
+		return errGrant(u, apierr.KindOf(err), err)
+	}
+	return nil
+}
+
+func errUserExists(name string) error {
+	return apierr.New(apierr.ErrAlreadyExists,
+		"user %q already exists; to replace its token or role, run `wherry user revoke %[1]s` first", name)
+}
+
+// errGrant returns the error for a binding that was refused. Its namespace is the only part that AddUser has not checked.
+func errGrant(u authn.LocalUser, kind apierr.Kind, err error) error {
+	return apierr.InField("namespace", apierr.New(kind, "grant the role %s: %w", u.Role, err))
 }
 
 // bindingKey returns the key of the binding that grants a user's role.
@@ -137,6 +164,9 @@ func (s *Server) RevokeUser(ctx context.Context, r *wherryv1.RevokeUserRequest) 
 	if err != nil {
 		return nil, err
 	}
+	if r.GetName() == "" {
+		return nil, apierr.Required("name")
+	}
 	snap, err := s.cfg.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return nil, err
@@ -149,11 +179,14 @@ func (s *Server) RevokeUser(ctx context.Context, r *wherryv1.RevokeUserRequest) 
 	if err != nil {
 		return nil, err
 	}
+	key := bindingKey(u)
+	if r.GetValidateOnly() {
+		return &wherryv1.RevokeUserResponse{}, apierr.IgnoreNotFound(s.cfg.As(caller).Delete(ctx, key, deletion(true)))
+	}
 	if err := s.identities.deleteUser(ctx, u.Name, stored.Revision); err != nil {
 		return nil, err
 	}
 	s.cfg.Log.Info("user revoked", "user", caller.Name, "name", u.Name, "uid", u.UID)
-	key := bindingKey(u)
 	if err := s.cfg.As(caller).Delete(ctx, key, metav1.DeleteOptions{}); err != nil && !errors.Is(err, apierr.ErrNotFound) {
 		return nil, apierr.New(apierr.KindOf(err), "user %q is revoked, but the binding %s remains; delete it: %w", u.Name, key, err)
 	}

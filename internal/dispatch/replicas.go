@@ -29,12 +29,12 @@ type replicaEdit func(snap *store.Snapshot, v *corev1.PersistentVolume, node str
 // ChangeReplica implements internalv1.NodesServer.
 func (s *Server) ChangeReplica(ctx context.Context, req *internalv1.ChangeReplicaRequest) (*internalv1.ChangeReplicaResponse, error) {
 	c := replicas.Change{Kind: replicas.Kind(req.GetKind()), Epoch: req.GetEpoch(), Secret: req.GetSecret()}
-	if c.Kind == replicas.Verify {
-		if err := json.Unmarshal(req.GetStored(), &c.Stored); err != nil {
-			return nil, apierr.BadRequest("stored must be a record as JSON: %v", err)
-		}
-	}
 	edit := func(snap *store.Snapshot, v *corev1.PersistentVolume, node string) (claims.Replication, error) {
+		if c.Kind == replicas.Verify {
+			if err := json.Unmarshal(req.GetStored(), &c.Stored); err != nil {
+				return claims.Replication{}, apierr.BadRequest("stored must be a record as JSON: %v", err)
+			}
+		}
 		c.Node = node
 		if r, replicated := claims.ReplicationOf(v); replicated {
 			return changed(snap, v, r, req.GetId(), c)
@@ -119,11 +119,11 @@ func (s *Server) recalled(snap *store.Snapshot, v *corev1.PersistentVolume, id s
 
 // ReportReplica implements internalv1.NodesServer. It ignores a report about a replica that the volume no longer uses.
 func (s *Server) ReportReplica(ctx context.Context, req *internalv1.ReportReplicaRequest) (*internalv1.ReportReplicaResponse, error) {
-	var report claims.Report
-	if err := json.Unmarshal(req.GetReport(), &report); err != nil {
-		return nil, apierr.BadRequest("report must be a report as JSON: %v", err)
-	}
 	edit := func(_ *store.Snapshot, v *corev1.PersistentVolume, node string) (claims.Replication, error) {
+		var report claims.Report
+		if err := json.Unmarshal(req.GetReport(), &report); err != nil {
+			return claims.Replication{}, apierr.BadRequest("report must be a report as JSON: %v", err)
+		}
 		r, _ := claims.ReplicationOf(v)
 		if r.ID != req.GetId() || !r.Has(node) {
 			return r, replicas.ErrConflict

@@ -17,6 +17,9 @@ func (s *Server) ExplainObject(ctx context.Context, request *wherryv1.ExplainObj
 	if err != nil {
 		return nil, err
 	}
+	if key.Resource == "" {
+		return nil, apierr.Required("resource")
+	}
 	if !may(key) {
 		return nil, errUnreadable(key)
 	}

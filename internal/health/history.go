@@ -59,7 +59,7 @@ func historyKey(of *wherryv1.Subject) (api.Key, error) {
 	}
 	resource := podstate.WorkloadResource(of.GetKind())
 	if resource == "" || of.GetNamespace() == "" {
-		return api.Key{}, apierr.BadRequest("of: must be a Node, or a workload with its namespace")
+		return api.Key{}, apierr.BadField("subject", "must be a Node, or a workload with its namespace")
 	}
 	return api.Key{Resource: resource, Namespace: of.GetNamespace(), Name: of.GetName()}, nil
 }

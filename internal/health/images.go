@@ -28,6 +28,9 @@ func (s *Server) CheckImages(request *wherryv1.CheckImagesRequest, out wherryv1.
 			return err
 		}
 	}
+	if request.GetValidateOnly() {
+		return s.Images.Validate(ctx, request.GetNamespace())
+	}
 	mayChange := func(key api.Key) bool {
 		resource, group, _ := strings.Cut(key.Resource, ".")
 		target := api.Target{Group: group, Resource: resource, Namespace: key.Namespace, Name: key.Name}

@@ -3,6 +3,7 @@ package raftstore
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"time"
@@ -195,8 +196,10 @@ func refuseLastVoter(all []raft.Server, id raft.ServerID) error {
 
 // LastVoter returns the error for a change that would leave the cluster without a voter.
 func LastVoter(id string) error {
-	return apierr.BadRequest("%s is the only member that votes: first join another controld, "+
-		"or give a standby a vote with `wherry cluster members promote`", id)
+	return apierr.FailedPrecondition(
+		fmt.Errorf("%s is the only member that votes: first join another controld, "+
+			"or give a standby a vote with `wherry cluster members promote`", id),
+		apierr.Violation{Type: "LAST_VOTER", Subject: "members/" + id})
 }
 
 // catchUp is how many entries a member may lag behind when it becomes a voter.
@@ -243,25 +246,67 @@ func (r *reconfigurer) awaitConfiguration(ctx context.Context) error {
 }
 
 func (r *reconfigurer) transfer(ctx context.Context, to *raft.Server, id string) error {
+	t := Transfer{To: id, Members: r.lib.members()}
 	switch {
 	case id == r.id:
 		return nil
-	case id == "" && r.lib.voters() < 2:
-		return apierr.BadRequest("no other member votes, so none can become the leader")
-	case id == "":
-		return changed(r.succession.transferToBest(ctx))
-	case to == nil:
+	case to != nil:
+		t.Away = r.transport.IsAway(id)
+		t.Returns = r.transport.Follower(id).LeadsLast && !r.leadsLast
+	case id != "":
 		return apierr.NotFound("members", id)
-	case to.Suffrage != raft.Voter:
-		return apierr.BadRequest("member %s has no vote yet, so it cannot become the leader: try again when it has caught up, "+
-			"or run `wherry cluster members promote` if it is a standby", id)
-	case r.transport.IsAway(id):
-		return apierr.New(apierr.ErrConflict, "member %s does not respond, so it cannot become the leader: choose another", id)
-	case r.transport.Follower(id).LeadsLast && !r.leadsLast:
-		return apierr.New(apierr.ErrConflict, "member %s has the setting lead: last, so it would give the leadership away again: "+
-			"choose another, or remove the setting from its controld.yaml", id)
+	}
+	if err := t.Check(); err != nil {
+		return err
+	}
+	if id == "" {
+		return changed(r.succession.transferToBest(ctx))
 	}
 	return changed(r.life.await(ctx, r.lib.raft().LeadershipTransferToServer(to.ID, to.Address)))
+}
+
+// Transfer describes a planned transfer of leadership.
+type Transfer struct {
+	// To is the ID of the new leader, or empty for any other voter.
+	To      string
+	Members []Member
+	// Away means that the new leader does not respond.
+	Away bool
+	// Returns means that the new leader has the setting lead: last, and the present leader does not.
+	Returns bool
+}
+
+// Check returns the error with which the leader refuses the transfer, or nil.
+func (t Transfer) Check() error {
+	if t.To == "" {
+		voters := slices.DeleteFunc(slices.Clone(t.Members), func(m Member) bool { return !m.Voter })
+		if len(voters) < 2 {
+			return apierr.FailedPrecondition(
+				errors.New("no other member votes, so none can become the leader"),
+				apierr.Violation{Type: "NO_OTHER_VOTER", Subject: "cluster"})
+		}
+		return nil
+	}
+	i := slices.IndexFunc(t.Members, func(m Member) bool { return m.ID == t.To })
+	switch {
+	case i < 0:
+		return apierr.NotFound("members", t.To)
+	case !t.Members[i].Voter:
+		return apierr.FailedPrecondition(
+			fmt.Errorf("member %s has no vote yet, so it cannot become the leader: try again when it has caught up, "+
+				"or run `wherry cluster members promote` if it is a standby", t.To),
+			apierr.Violation{Type: "MEMBER_WITHOUT_VOTE", Subject: "members/" + t.To})
+	case t.Away:
+		return apierr.FailedPrecondition(
+			fmt.Errorf("member %s does not respond, so it cannot become the leader: choose another", t.To),
+			apierr.Violation{Type: "MEMBER_UNREACHABLE", Subject: "members/" + t.To})
+	case t.Returns:
+		return apierr.FailedPrecondition(
+			fmt.Errorf("member %s has the setting lead: last, so it would give the leadership away again: "+
+				"choose another, or remove the setting from its controld.yaml", t.To),
+			apierr.Violation{Type: "MEMBER_LEADS_LAST", Subject: "members/" + t.To})
+	}
+	return nil
 }
 
 // changed converts errors of the library. Retryable errors become Unavailable.

@@ -94,7 +94,8 @@ func TestTransfersAvoidLeadLast(t *testing.T) {
 	c := newClusterLeadingLast(t, 3, patient, "m2") // the library would choose the first of equal logs
 	m1, m2, m3 := c.all()[0], c.all()[1], c.all()[2]
 	c.awaitFollowers(m1)
-	if err := m1.TransferLeadership(c.ctx(), "m2"); !errors.Is(err, apierr.ErrConflict) || !strings.Contains(err.Error(), "lead: last") {
+	if err := m1.TransferLeadership(c.ctx(), "m2"); !errors.Is(err, apierr.ErrFailedPrecondition) ||
+		!strings.Contains(err.Error(), "lead: last") {
 		t.Errorf("transfer to m2: %v", err)
 	}
 	before := c.awaitLeader(m1)

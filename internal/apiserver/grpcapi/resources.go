@@ -90,7 +90,7 @@ func (g *Service) Get(ctx context.Context, r *wherryv1.GetRequest) (*wherryv1.Ge
 	}
 	v, err := g.s.Get(ctx, c.user, c.target, api.GetOptions{ResourceVersion: r.GetResourceVersion()})
 	if err != nil {
-		return nil, err
+		return nil, blameNamed(c.target, "resource_version", err)
 	}
 	object, err := c.encoder.value(v)
 	return &wherryv1.GetResponse{Object: object, Warnings: v.Warnings}, err
@@ -108,7 +108,7 @@ func (g *Service) List(ctx context.Context, r *wherryv1.ListRequest) (*wherryv1.
 	}
 	p, err := g.s.ListWithin(ctx, c.user, c.target, o, c.encoder.pageLimit())
 	if err != nil {
-		return nil, err
+		return nil, blameList(r.GetResourceVersion(), r.GetPageToken(), r.GetSelection() != nil, err)
 	}
 	objects, err := c.encoder.page(p)
 	return &wherryv1.ListResponse{
@@ -133,7 +133,7 @@ func (g *Service) Create(ctx context.Context, r *wherryv1.CreateRequest) (*wherr
 	}
 	v, err := g.s.Create(ctx, c.user, c.target, obj, o)
 	if err != nil {
-		return nil, err
+		return nil, blame("object", err)
 	}
 	object, err := c.encoder.value(withStatusKind(v))
 	return &wherryv1.CreateResponse{Object: object, Warnings: append(warnings, v.Warnings...)}, err
@@ -160,7 +160,7 @@ func (g *Service) Update(ctx context.Context, r *wherryv1.UpdateRequest) (*wherr
 	}
 	v, err := g.s.Update(ctx, c.user, c.target, obj, o)
 	if err != nil {
-		return nil, err
+		return nil, blameNamed(c.target, "object", err)
 	}
 	object, err := c.encoder.value(v)
 	return &wherryv1.UpdateResponse{Object: object, Warnings: append(warnings, v.Warnings...), Created: v.Created}, err
@@ -178,7 +178,7 @@ func (g *Service) Patch(ctx context.Context, r *wherryv1.PatchRequest) (*wherryv
 	}
 	v, err := g.s.Patch(ctx, c.user, c.target, pt, []byte(r.GetPatch()), writeOptions(r.GetOptions(), r.GetValidateOnly()))
 	if err != nil {
-		return nil, err
+		return nil, blamePatch(c.target, err)
 	}
 	object, err := c.encoder.value(v)
 	return &wherryv1.PatchResponse{Object: object, Warnings: v.Warnings, Created: v.Created}, err
@@ -192,7 +192,7 @@ func (g *Service) Delete(ctx context.Context, r *wherryv1.DeleteRequest) (*wherr
 	}
 	d, err := g.s.Delete(ctx, c.user, c.target, deleteOptions(r.GetOptions(), r.GetValidateOnly()))
 	if err != nil {
-		return nil, err
+		return nil, blameNamed(c.target, "options", err)
 	}
 	answer := d.Value
 	if d.Gone && !d.Kind.DeleteAnswersObject {
@@ -221,7 +221,7 @@ func (g *Service) DeleteCollection(ctx context.Context, r *wherryv1.DeleteCollec
 	}
 	p, err := g.s.DeleteCollectionWithin(ctx, c.user, c.target, o, deleteOptions(r.GetOptions(), r.GetValidateOnly()), within)
 	if err != nil {
-		return nil, err
+		return nil, blameList(r.GetResourceVersion(), r.GetPageToken(), r.GetSelection() != nil, err)
 	}
 	out := &wherryv1.DeleteCollectionResponse{
 		NextPageToken:   p.Continue,

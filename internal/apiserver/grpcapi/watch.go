@@ -37,7 +37,7 @@ func (g *Service) Watch(r *wherryv1.WatchRequest, out grpc.ServerStreamingServer
 		SendInitialEvents:    r.InitialEvents,
 	})
 	if err != nil {
-		return err
+		return blameList(r.GetResourceVersion(), "", r.GetSelection() != nil, err)
 	}
 	defer st.Stop()
 	if timeout := r.GetTimeout().AsDuration(); timeout > 0 {

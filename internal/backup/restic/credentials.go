@@ -2,7 +2,6 @@ package restic
 
 import (
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"net/url"
 	"slices"
@@ -44,8 +43,8 @@ func parseCredentials(scheme, text string) (credentials, error) {
 		}
 		name, value := parseAssignment(line)
 		if !slices.Contains(variables[scheme], name) { // the line may be secret, so it is not quoted
-			return c, fmt.Errorf("--login-file: for %s, the file may have PEM blocks and lines NAME=VALUE "+
-				"with the names %s", scheme, strings.Join(variables[scheme], ", "))
+			return c, fmt.Errorf("%w: for %s, the file may have PEM blocks and lines NAME=VALUE "+
+				"with the names %s", ErrLoginFile, scheme, strings.Join(variables[scheme], ", "))
 		}
 		c.values.Add(name, value)
 	}
@@ -75,10 +74,10 @@ func (c *credentials) checkComplete(scheme string) error {
 	hasAccessKey := c.values.Has("AWS_ACCESS_KEY_ID") && c.values.Has("AWS_SECRET_ACCESS_KEY")
 	switch {
 	case scheme == schemeSFTP && c.key == "":
-		return errors.New("--login-file: SFTP needs a file with a private SSH key that has no passphrase")
+		return fmt.Errorf("%w: SFTP needs a file with a private SSH key that has no passphrase", ErrLoginFile)
 	case scheme == schemeS3 && !hasAccessKey:
-		return errors.New("--login-file: S3 needs a file with the lines AWS_ACCESS_KEY_ID=… and " +
-			"AWS_SECRET_ACCESS_KEY=…")
+		return fmt.Errorf("%w: S3 needs a file with the lines AWS_ACCESS_KEY_ID=… and "+
+			"AWS_SECRET_ACCESS_KEY=…", ErrLoginFile)
 	default:
 		return nil
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/url"
 	"strings"
 
@@ -107,13 +108,16 @@ func parseURL(scheme, address string) (*url.URL, error) {
 	return u, nil
 }
 
+// ErrLoginFile marks the errors of Resolve that concern the login file.
+var ErrLoginFile = errors.New("--login-file")
+
 // Resolve validates what a user has entered. If the credentials for SFTP name no host key, Resolve adds the
 // keys that the server presents now, and returns their fingerprints.
 func Resolve(ctx context.Context, address, loginFile string) (l Location, fingerprints []string, err error) {
 	l = Location{Address: strings.TrimRight(address, "/"), Login: loginFile}
 	if _, dir := l.Directory(); dir != "" {
 		if loginFile != "" {
-			return l, nil, errors.New("--login-file: a directory has no login")
+			return l, nil, fmt.Errorf("%w: a directory has no login", ErrLoginFile)
 		}
 		return l, nil, nil
 	}

@@ -1,6 +1,7 @@
 package apierr
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -26,8 +27,10 @@ const (
 	foreignReason = "FOREIGN"
 
 	// Details are sent in a trailer, and some clients accept only 8 KiB of headers. If the Status
-	// is larger than this, details that repeat it are omitted.
+	// is larger than this, details that repeat it are omitted, except for a list of fields or
+	// violations that takes at most briefBelow without its descriptions.
 	repeatBelow = 2 << 10
+	briefBelow  = 1 << 10
 )
 
 // GRPCStatus returns e as a gRPC status with details. The gRPC server calls it for errors that no
@@ -35,8 +38,9 @@ const (
 func (e *Error) GRPCStatus() *status.Status { return encode(e) }
 
 // ToGRPC returns err as a gRPC status error: with the code of its kind, its message, and as details
-// the complete Status, an ErrorInfo, a BadRequest with the fields of a validation error, and a
-// RetryInfo if the client should retry. It returns gRPC status errors and io.EOF unchanged.
+// the complete Status, an ErrorInfo, a BadRequest with the fields of a validation error or a
+// PreconditionFailure, and a RetryInfo if the client should retry. It returns gRPC status errors
+// and io.EOF unchanged.
 func ToGRPC(err error) error {
 	if err == nil || err == io.EOF {
 		return err
@@ -85,11 +89,14 @@ func marksForeign(detail any) bool {
 func encode(err error) *status.Status {
 	s := StatusOf(err)
 	code := statusKind(s).Code()
+	if _, failed := violationsOf(s); failed {
+		code = codes.FailedPrecondition
+	}
 	var mine *Error
 	if errors.Is(err, context.Canceled) && !errors.As(err, &mine) {
 		code = codes.Canceled
 	}
-	out := &spb.Status{Code: int32(code), Message: strings.ToValidUTF8(s.Message, "\uFFFD")}
+	out := &spb.Status{Code: int32(code), Message: validUTF8(s.Message)}
 	raw, merr := s.Marshal()
 	if merr == nil {
 		out.Details = append(out.Details, &anypb.Any{TypeUrl: "type.googleapis.com/" + statusName, Value: raw})
@@ -111,27 +118,53 @@ func details(s metav1.Status, size int) []proto.Message {
 	info := &errdetails.ErrorInfo{Reason: upperSnake(string(s.Reason)), Domain: domain}
 	out := []proto.Message{info}
 	d := s.Details
-	if d == nil || size > repeatBelow {
+	if d == nil {
+		return out
+	}
+	if size > repeatBelow {
+		if brief := causeDetail(s, func(string) string { return "" }); brief != nil && proto.Size(brief) <= briefBelow {
+			out = append(out, brief)
+		}
 		return out
 	}
 	info.Metadata = map[string]string{"group": d.Group, "kind": d.Kind, "name": d.Name, "uid": string(d.UID)}
 	maps.DeleteFunc(info.Metadata, func(_, v string) bool { return v == "" })
-	var bad errdetails.BadRequest
-	for _, c := range d.Causes {
-		if c.Field != "" {
-			bad.FieldViolations = append(bad.FieldViolations, &errdetails.BadRequest_FieldViolation{
-				Field: c.Field, Description: c.Message, Reason: upperSnake(string(c.Type)),
-			})
-		}
-	}
-	if len(bad.GetFieldViolations()) > 0 {
-		out = append(out, &bad)
+	if causes := causeDetail(s, validUTF8); causes != nil {
+		out = append(out, causes)
 	}
 	if d.RetryAfterSeconds > 0 {
 		out = append(out, &errdetails.RetryInfo{RetryDelay: &durationpb.Duration{Seconds: int64(d.RetryAfterSeconds)}})
 	}
 	return out
 }
+
+// causeDetail returns the causes of a Status as a PreconditionFailure or a BadRequest, or nil if no cause names a field.
+// describe converts each description.
+func causeDetail(s metav1.Status, describe func(string) string) proto.Message {
+	if violations, failed := violationsOf(s); failed {
+		failure := &errdetails.PreconditionFailure{}
+		for _, v := range violations {
+			failure.Violations = append(failure.Violations, &errdetails.PreconditionFailure_Violation{
+				Type: v.Type, Subject: validUTF8(v.Subject), Description: describe(v.Description),
+			})
+		}
+		return failure
+	}
+	bad := &errdetails.BadRequest{}
+	for _, c := range s.Details.Causes {
+		if c.Field != "" {
+			bad.FieldViolations = append(bad.FieldViolations, &errdetails.BadRequest_FieldViolation{
+				Field: validUTF8(c.Field), Description: describe(cmp.Or(c.Message, s.Message)), Reason: upperSnake(string(c.Type)),
+			})
+		}
+	}
+	if len(bad.GetFieldViolations()) == 0 {
+		return nil
+	}
+	return bad
+}
+
+func validUTF8(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
 
 // bareError converts the error of a server, proxy or transport that does not send a Status.
 func bareError(st *status.Status, err error) error {

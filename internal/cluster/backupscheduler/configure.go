@@ -37,9 +37,15 @@ func (a *Scheduler) ConfigureBackups(
 		Settings: settings.Read(v.snap).Backup,
 	}
 	c := &candidate{view: v, report: &wherryv1.ConfigureBackupsResponse{}}
-	identity, err := c.adopt(ctx, r.GetAddress(), r.GetLogin())
+	if field, err := c.resolve(ctx, r.GetAddress(), r.GetLogin()); err != nil {
+		return nil, apierr.InField(field, apierr.BadRequest("%v\nnothing was changed", err))
+	}
+	if r.GetValidateOnly() {
+		return c.report, nil
+	}
+	identity, err := c.adopt(ctx)
 	if err != nil {
-		return nil, apierr.BadRequest("%v\nnothing was changed", err)
+		return nil, errLocation(fmt.Errorf("%w\nnothing was changed", err))
 	}
 	first := backupcatalog.Config{Seed: rand.Text()}
 	err = record.Update(ctx, a.Store, backupcatalog.ConfigKey, first, func(stored *backupcatalog.Config) {
@@ -61,8 +67,8 @@ type candidate struct {
 }
 
 // adopt checks the location. Only then does it create the state's repository, unless that exists.
-func (c *candidate) adopt(ctx context.Context, address, login string) (restic.Identity, error) {
-	exists, err := c.check(ctx, address, login)
+func (c *candidate) adopt(ctx context.Context) (restic.Identity, error) {
+	exists, err := c.check(ctx)
 	if err != nil {
 		return restic.Identity{}, err
 	}
@@ -78,14 +84,8 @@ func (c *candidate) adopt(ctx context.Context, address, login string) (restic.Id
 	return identity, nil
 }
 
-// check sets c.Location, and tries it from all machines. exists says whether it has the state's repository.
-func (c *candidate) check(ctx context.Context, address, login string) (exists bool, err error) {
-	if strings.TrimSpace(c.Passphrase) == "" || strings.ContainsAny(c.Passphrase, "\x00\n") {
-		return false, errors.New("the passphrase must be one line of text")
-	}
-	if err := c.resolve(ctx, address, login); err != nil {
-		return false, err
-	}
+// check tries the location from all machines. exists says whether it has the state's repository.
+func (c *candidate) check(ctx context.Context) (exists bool, err error) {
 	probe := job.Job{Kind: job.Probe, Location: c.Location, Memory: c.Settings.Memory}
 	if node, dir := c.Location.Directory(); node == "" && dir != "" {
 		probe.Marker, err = restserver.Server(dir).Mark()
@@ -101,21 +101,26 @@ func (c *candidate) check(ctx context.Context, address, login string) (exists bo
 	return probe.Exists, c.probeAll(ctx, probe)
 }
 
-// resolve sets c.Location from what the user has entered.
-func (c *candidate) resolve(ctx context.Context, address, login string) error {
+// resolve sets c.Location from what the user has entered. With an error, it returns the request's field that is at fault.
+func (c *candidate) resolve(ctx context.Context, address, login string) (field string, err error) {
+	if strings.TrimSpace(c.Passphrase) == "" || strings.ContainsAny(c.Passphrase, "\x00\n") {
+		return "passphrase", errors.New("the passphrase must be one line of text")
+	}
 	location, fingerprints, err := restic.Resolve(ctx, address, login)
-	if err != nil {
-		return err
+	if errors.Is(err, restic.ErrLoginFile) {
+		return "login", err
+	} else if err != nil {
+		return "address", err
 	}
 	if node, _ := location.Directory(); node != "" && !c.hasNode(node) {
-		return fmt.Errorf("no node is named %q: NODE:/DIRECTORY needs a machine that `wherry get nodes` lists, "+
+		return "address", fmt.Errorf("no node is named %q: NODE:/DIRECTORY needs a machine that `wherry get nodes` lists, "+
 			"and SFTP is written as sftp:USER@HOST:/DIRECTORY", node)
 	}
 	c.Location = location
 	for _, f := range fingerprints {
 		c.report.Steps = append(c.report.Steps, "trusting the host key "+f)
 	}
-	return nil
+	return "", nil
 }
 
 // inspect reports whether the state's repository exists. It refuses the repository of another cluster.

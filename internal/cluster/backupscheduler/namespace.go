@@ -3,6 +3,7 @@ package backupscheduler
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 
 	"google.golang.org/grpc"
@@ -25,9 +26,12 @@ func (a *Scheduler) ReadNamespace(
 	if err != nil {
 		return err
 	}
+	if r.GetNamespace() == "" {
+		return apierr.Required("namespace")
+	}
 	at := prototime.Time(r.GetLatestTime())
 	if err := v.verify(ctx); err != nil {
-		return apierr.BadRequest("%v", err)
+		return errLocation(err)
 	}
 	key := api.Key{Resource: "namespaces", Name: r.GetNamespace()}
 	backups := states{
@@ -44,10 +48,10 @@ func (a *Scheduler) ReadNamespace(
 		return apierr.New(apierr.ErrNotFound, "namespace %q: %v", key.Name, err)
 	}
 	if err != nil {
-		return apierr.BadRequest("namespace %q: %v", key.Name, err)
+		return errLocation(fmt.Errorf("namespace %q: %w", key.Name, err))
 	}
 	if b.Cluster != a.Cluster { // it has the same passphrase, and was swapped in after verify
-		return apierr.BadRequest("%s has the state of another cluster, %s", v.Location.Address, b.Cluster)
+		return errLocation(fmt.Errorf("%s has the state of another cluster, %s", v.Location.Address, b.Cluster))
 	}
 	b.State.Use(a.Keyring(b.Keys))
 	snap := b.State.Snapshot()

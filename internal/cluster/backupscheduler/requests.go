@@ -36,6 +36,9 @@ func (a *Scheduler) RunBackups(
 	if err != nil {
 		return err
 	}
+	if r.GetValidateOnly() {
+		return sendSubjects(open, out.Send)
+	}
 	for ctx.Err() == nil {
 		v, err := a.current(ctx)
 		if errors.Is(err, apierr.ErrUnavailable) { // an election; the next leader continues the task
@@ -51,6 +54,16 @@ func (a *Scheduler) RunBackups(
 		v.await(ctx, backupcatalog.ConfigResource, backupcatalog.Resource)
 	}
 	return ctx.Err()
+}
+
+// sendSubjects answers requests that were only checked.
+func sendSubjects(requests []request, send func(*wherryv1.RunBackupsResponse) error) error {
+	for _, r := range requests {
+		if err := send(&wherryv1.RunBackupsResponse{Subject: r.subject}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // sendOutcomes sends the results that a view has, and returns the requests that are still open.
@@ -69,38 +82,40 @@ func sendOutcomes(
 	return open, nil
 }
 
-// submit records the requests of an administrator, and retries on conflict.
+// submit records the requests of an administrator, and retries on conflict. With validate_only it records nothing.
 func (a *Scheduler) submit(ctx context.Context, r *wherryv1.RunBackupsRequest) ([]request, error) {
 	for conflicts := 0; ; conflicts++ {
 		v, err := a.enter(ctx)
 		if err != nil {
 			return nil, err
 		}
-		requests, err := commitRequests(ctx, v, r.GetTask(), r.GetSeries())
+		if r.GetTask() == wherryv1.BackupTask_BACKUP_TASK_UNSPECIFIED {
+			return nil, apierr.Required("task")
+		}
+		requests, command, err := planRequests(v, r.GetTask(), r.GetSeries())
+		if err != nil || len(requests) == 0 || r.GetValidateOnly() {
+			return requests, err
+		}
+		_, err = v.Store.Commit(ctx, command)
 		if _, conflict := errors.AsType[*store.CompareError](err); !conflict || conflicts == maxConflicts {
 			return requests, err
 		}
 	}
 }
 
-// commitRequests changes all series at once, so that the claims of a pod need only one backup.
-func commitRequests(
-	ctx context.Context, v view, kind wherryv1.BackupTask, names []string,
-) ([]request, error) {
-	if len(names) == 0 {
-		return nil, nil
-	}
+// planRequests returns one command for all series, so that the claims of a pod need only one backup.
+func planRequests(v view, kind wherryv1.BackupTask, names []string) ([]request, store.Command, error) {
 	var requests []request
 	var command store.Command
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 		e := v.Find(name)
 		if e == nil {
-			return nil, apierr.NotFound("series", name)
+			return nil, command, apierr.NotFound("series", name)
 		}
 		series := e.Series
 		r, err := addRequest(&series, kind)
 		if err != nil {
-			return nil, err
+			return nil, command, err
 		}
 		unchanged := store.Cond{Absent: true}
 		if stored, ok := v.snap.Get(v.Key(name)); ok {
@@ -108,13 +123,12 @@ func commitRequests(
 		}
 		write, err := record.Put(v.Key(name), series, unchanged)
 		if err != nil {
-			return nil, err
+			return nil, command, err
 		}
 		requests = append(requests, r)
 		command.Changes = append(command.Changes, write)
 	}
-	_, err := v.Store.Commit(ctx, command)
-	return requests, err
+	return requests, command, nil
 }
 
 // addRequest notes a request in a series. The state's series can be neither closed nor forgotten.
@@ -128,7 +142,7 @@ func addRequest(s *backupcatalog.Series, kind wherryv1.BackupTask) (request, err
 	t := taskOf(s, kind)
 	forgetsState := isState && kind == wherryv1.BackupTask_BACKUP_TASK_FORGET // no cluster could be restored afterwards
 	if t == nil || forgetsState {
-		return r, apierr.BadRequest("task: %v is not possible for %s", kind, s.Subject())
+		return r, apierr.BadField("task", "%v is not possible for %s", kind, s.Subject())
 	}
 	t.Requested++
 	r.number = t.Requested

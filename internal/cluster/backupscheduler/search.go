@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +23,12 @@ func (a *Scheduler) FindBackup(
 	v, err := a.enter(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if r.GetNamespace() == "" {
+		return nil, apierr.Required("namespace")
+	}
+	if r.GetClaim() == "" {
+		return nil, apierr.Required("claim")
 	}
 	at := prototime.Time(r.GetLatestTime())
 	ofClaim := func(e *backupcatalog.Entry) bool {
@@ -86,7 +93,7 @@ func (v view) choose(ctx context.Context, at time.Time, id string, match func(*b
 		}
 		all, err := v.generations(ctx, e)
 		if err != nil && !e.Closed { // a series is often closed because it is damaged
-			return choice{}, apierr.BadRequest("read the backups of %s: %v", e.Subject(), err)
+			return choice{}, errLocation(fmt.Errorf("read the backups of %s: %w", e.Subject(), err))
 		}
 		if lost, ok := backupcatalog.Lost(e.Generations, all, at); ok && id == "" && lost.Time.After(c.lost.Time) {
 			c.lost = lost

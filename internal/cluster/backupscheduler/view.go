@@ -2,6 +2,7 @@ package backupscheduler
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/wherry-project/wherry/internal/api"
@@ -20,7 +21,15 @@ type view struct {
 	now  time.Time
 }
 
-var errNotConfigured = apierr.BadRequest("backups are not set up: run `wherry backup configure REPOSITORY`")
+var errNotConfigured = apierr.FailedPrecondition(
+	errors.New("backups are not set up: run `wherry backup configure REPOSITORY`"),
+	apierr.Violation{Type: "BACKUPS_NOT_CONFIGURED", Subject: "cluster"})
+
+// errLocation returns the error for a location that does not work, or does not have what it should.
+func errLocation(why error) error {
+	return apierr.FailedPrecondition(errors.New(why.Error()), // the kinds in why concern other requests
+		apierr.Violation{Type: "BACKUP_LOCATION_UNUSABLE", Subject: "cluster"})
+}
 
 // load returns a view, whose Catalog is nil if backups are not configured.
 func (a *Scheduler) load(ctx context.Context, level store.Level) (view, error) {

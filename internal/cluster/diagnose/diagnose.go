@@ -39,7 +39,7 @@ func (s *Server) DiagnoseDaemon(ctx context.Context, r *wherryv1.DiagnoseDaemonR
 	}
 	switch {
 	case r.GetMember() != "" && r.GetNode() != "":
-		return nil, apierr.BadRequest("member, node: set at most one of them")
+		return nil, apierr.BadField("node", "must not be set together with member")
 	case r.GetNode() != "":
 		return s.askNode(ctx, r.GetNode(), r.GetDaemon())
 	case r.GetMember() != "" && r.GetMember() != s.Name:

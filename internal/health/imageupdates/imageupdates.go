@@ -56,12 +56,9 @@ type Rights struct {
 
 // Check serves wherryv1.StatusServer.CheckImages. It also refreshes the results of the daily check.
 func (c *Checker) Check(ctx context.Context, namespace string, may Rights, send func(*wherryv1.CheckImagesResponse) error) error {
-	snap, err := c.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+	snap, err := c.stateWith(ctx, namespace)
 	if err != nil {
 		return err
-	}
-	if _, exists := snap.Get(api.Key{Resource: "namespaces", Name: namespace}); namespace != "" && !exists {
-		return apierr.NotFound("namespaces", namespace)
 	}
 	readOnly := 0
 	list := workloads(snap, namespace, func(r *api.Record) bool {
@@ -110,6 +107,24 @@ func (c *Checker) Check(ctx context.Context, namespace string, may Rights, send 
 	}
 	last.Updates = ordered(last.GetUpdates())
 	return send(last)
+}
+
+// Validate returns the error with which Check would refuse a namespace.
+func (c *Checker) Validate(ctx context.Context, namespace string) error {
+	_, err := c.stateWith(ctx, namespace)
+	return err
+}
+
+// stateWith returns the current state, or an error if it lacks a namespace that is not empty.
+func (c *Checker) stateWith(ctx context.Context, namespace string) (*store.Snapshot, error) {
+	snap, err := c.Store.Snapshot(ctx, store.At{Level: store.Linearizable})
+	if err != nil {
+		return nil, err
+	}
+	if _, exists := snap.Get(api.Key{Resource: "namespaces", Name: namespace}); namespace != "" && !exists {
+		return nil, apierr.NotFound("namespaces", namespace)
+	}
+	return snap, nil
 }
 
 // Stored returns the stored findings that still apply to the selected workloads.

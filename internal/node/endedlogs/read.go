@@ -2,6 +2,7 @@ package endedlogs
 
 import (
 	"cmp"
+	"fmt"
 	"os"
 	"slices"
 	"strconv"
@@ -24,7 +25,7 @@ func (s *Store) List(r *internalv1.NodeListEndedPodsRequest, undeleted []string)
 	want := r.GetRequest()
 	selector, err := labels.Parse(want.GetLabelSelector())
 	if err != nil {
-		return nil, apierr.BadRequest("label_selector: %w", err)
+		return nil, apierr.BadField("label_selector", "%w", err)
 	}
 	var pods []*wherryv1.EndedPod
 	seen := map[string]bool{} // a pod may be deleted meanwhile
@@ -139,7 +140,9 @@ func (s *Store) LogPath(r *internalv1.NodeEndedLogsRequest, undeleted []string) 
 		case !want.GetPrevious():
 			return runs[0].path, nil
 		case len(runs) == 1:
-			return "", apierr.BadRequest("previous terminated container %q in pod %q not found", want.GetContainer(), rec.Name)
+			return "", apierr.FailedPrecondition(
+				fmt.Errorf("previous terminated container %q in pod %q not found", want.GetContainer(), rec.Name),
+				apierr.Violation{Type: "NO_PREVIOUS_RUN", Subject: "pods/" + want.GetNamespace() + "/" + rec.Name})
 		default:
 			return runs[1].path, nil
 		}

@@ -28,7 +28,9 @@ func (s Streams) Exec(stream internalv1.Node_ExecServer) error {
 		return err
 	}
 	if !info.Running {
-		return apierr.BadRequest("container %s of pod %s is not running", start.GetContainer(), start.GetPod())
+		return apierr.FailedPrecondition(
+			fmt.Errorf("container %s of pod %s is not running", start.GetContainer(), start.GetPod()),
+			apierr.Violation{Type: "CONTAINER_NOT_RUNNING", Subject: "pods/" + start.GetNamespace() + "/" + start.GetPod()})
 	}
 	in, feed := io.Pipe()
 	defer in.Close()

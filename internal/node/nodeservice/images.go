@@ -76,7 +76,7 @@ func (s Images) findImage(ref string) (found images.Image, exact string, err err
 			return img, ref, nil
 		case !imports.HasID(img.ID, ref):
 		case exact != "":
-			err = apierr.BadRequest("%s is the start of several IDs: give more digits", ref)
+			err = apierr.BadField("reference", "%s is the start of several IDs: give more digits", ref)
 		default:
 			found = img
 			exact = img.ID
@@ -87,14 +87,25 @@ func (s Images) findImage(ref string) (found images.Image, exact string, err err
 
 // PullImage implements internalv1.NodeServer.
 func (s Images) PullImage(ctx context.Context, r *internalv1.NodePullImageRequest) (*internalv1.NodePullImageResponse, error) {
-	defer s.Changed.Send()
 	ref := r.GetReference()
+	if err := checkName(ref); err != nil || r.GetValidateOnly() {
+		return &internalv1.NodePullImageResponse{}, err
+	}
+	defer s.Changed.Send()
 	_, had := s.Store.Offer(ref)
 	img, err := s.Store.Pull(ctx, ref)
 	if err == nil && had { // a pull does not read the files that it has
 		_, err = s.Store.Verify(ctx, img.ID, s.loginsFor(img))
 	}
-	return &internalv1.NodePullImageResponse{Images: nodeImages(img)}, s.failed(err)
+	return &internalv1.NodePullImageResponse{Images: nodeImages(img)}, s.failed(apierr.InField("reference", err))
+}
+
+// checkName returns an error unless an image can be pulled by the name ref.
+func checkName(ref string) error {
+	if _, err := images.ParseReference(ref); err != nil {
+		return apierr.BadField("reference", "%w", err)
+	}
+	return nil
 }
 
 // RemoveImage implements internalv1.NodeServer.
@@ -109,8 +120,9 @@ func (s Images) RemoveImage(ctx context.Context, r *internalv1.NodeRemoveImageRe
 		return nil, s.failed(err)
 	}
 	if pod := user(img); pod != nil {
-		return nil, apierr.Conflict("images", r.GetReference(),
-			fmt.Errorf("it is used by pod %s/%s on node %s", pod.Namespace, pod.Name, s.Node))
+		return nil, apierr.FailedPrecondition(fmt.Errorf(
+			"image %q cannot be removed: it is used by pod %s/%s on node %s", r.GetReference(), pod.Namespace, pod.Name, s.Node),
+			apierr.Violation{Type: "IMAGE_IN_USE", Subject: "pods/" + pod.Namespace + "/" + pod.Name})
 	}
 	if !r.GetValidateOnly() {
 		err = apierr.IgnoreNotFound(s.Store.Remove(ctx, ref)) // the Syncer may have been faster
@@ -119,16 +131,18 @@ func (s Images) RemoveImage(ctx context.Context, r *internalv1.NodeRemoveImageRe
 }
 
 // PruneImages implements internalv1.NodeServer.
-func (s Images) PruneImages(ctx context.Context, _ *internalv1.NodePruneImagesRequest) (*internalv1.NodePruneImagesResponse, error) {
+func (s Images) PruneImages(ctx context.Context, r *internalv1.NodePruneImagesRequest) (*internalv1.NodePruneImagesResponse, error) {
 	defer s.Changed.Send()
 	user, err := s.Imports.Users(ctx)
 	if err != nil {
 		return nil, s.failed(err)
 	}
+	inUse := func(img images.Image) bool { return user(img) != nil }
+	if r.GetValidateOnly() {
+		return &internalv1.NodePruneImagesResponse{Images: nodeImages(s.Store.Collectable(inUse)...)}, nil
+	}
 	before := s.Store.List()
-	done, err := s.Store.Collect(ctx, images.Collection{
-		InUse: func(img images.Image) bool { return user(img) != nil }, Enough: func() bool { return false },
-	})
+	done, err := s.Store.Collect(ctx, images.Collection{InUse: inUse, Enough: func() bool { return false }})
 	removed := slices.DeleteFunc(before, func(img images.Image) bool { return !slices.Contains(done.Images, img.ID) })
 	return &internalv1.NodePruneImagesResponse{Images: nodeImages(removed...), FreedBytes: done.Bytes}, s.failed(err)
 }
@@ -140,6 +154,10 @@ func (s Images) VerifyImages(ctx context.Context, r *internalv1.NodeVerifyImages
 	out := &internalv1.NodeVerifyImagesResponse{}
 	for _, img := range s.Store.List() {
 		if len(refs) > 0 && !slices.ContainsFunc(refs, func(ref string) bool { return img.Called(ref) || imports.HasID(img.ID, ref) }) {
+			continue
+		}
+		if r.GetValidateOnly() {
+			out.Images = append(out.Images, &wherryv1.VerifiedImage{Image: nodeImages(img)[0]})
 			continue
 		}
 		damaged, err := s.Store.Verify(ctx, img.ID, s.loginsFor(img))

@@ -22,7 +22,7 @@ func (s Images) MissingLayers(_ context.Context, r *internalv1.MissingLayersRequ
 			missing, err = s.Store.Missing(img.GetName(), img.GetManifest(), img.GetConfig())
 		}
 		if err != nil {
-			return nil, apierr.BadRequest("image %s: %v", img.GetName(), err)
+			return nil, apierr.BadField("images", "image %s: %v", img.GetName(), err)
 		}
 		out.Digests = append(out.Digests, missing...)
 	}

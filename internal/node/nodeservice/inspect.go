@@ -2,6 +2,7 @@ package nodeservice
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -21,21 +22,30 @@ const progressEvery = 500 * time.Millisecond
 func (s Images) InspectImage(r *internalv1.NodeInspectImageRequest, stream internalv1.Node_InspectImageServer) error {
 	ref := r.GetReference()
 	if r.GetPull() != wherryv1.ImagePull_IMAGE_PULL_UNSPECIFIED {
-		img, err := s.obtainWithProgress(r, stream)
+		logins, err := parseLogins(r.GetDockerConfigs())
 		if err != nil {
-			return s.failed(err)
+			return err
+		}
+		if err := checkName(ref); err != nil || r.GetValidateOnly() {
+			return err
+		}
+		img, err := s.obtainWithProgress(r, logins, stream)
+		if err != nil {
+			return s.failed(apierr.InField("reference", err))
 		}
 		ref = img.ID // another pull may move the tag
 	}
 	d, err := s.Store.Inspect(ref)
-	if err != nil {
+	if err != nil || r.GetValidateOnly() {
 		return s.failed(err)
 	}
 	return stream.Send(&internalv1.NodeInspectImageResponse{Image: imageDetails(d)})
 }
 
 // obtainWithProgress calls obtain, and reports its progress. It sends nothing once it has returned.
-func (s Images) obtainWithProgress(r *internalv1.NodeInspectImageRequest, stream internalv1.Node_InspectImageServer) (images.Image, error) {
+func (s Images) obtainWithProgress(
+	r *internalv1.NodeInspectImageRequest, logins []images.Auth, stream internalv1.Node_InspectImageServer,
+) (images.Image, error) {
 	var group sync.WaitGroup
 	defer group.Wait()
 	ctx, cancel := context.WithCancel(stream.Context())
@@ -48,20 +58,24 @@ func (s Images) obtainWithProgress(r *internalv1.NodeInspectImageRequest, stream
 			}
 		}
 	})
-	return s.obtain(ctx, r)
+	return s.obtain(ctx, r, logins)
 }
 
-// obtain returns the image that a pod with the request's logins and pull policy would get.
-func (s Images) obtain(ctx context.Context, r *internalv1.NodeInspectImageRequest) (images.Image, error) {
-	ref := r.GetReference()
+func parseLogins(dockerConfigs [][]byte) ([]images.Auth, error) {
 	var logins []images.Auth
-	for i, config := range r.GetDockerConfigs() {
+	for i, config := range dockerConfigs {
 		auths, err := images.ParseLogins(config, "")
 		if err != nil {
-			return images.Image{}, apierr.BadRequest("docker_configs[%d]: %v", i, err)
+			return nil, apierr.BadField(fmt.Sprintf("docker_configs[%d]", i), "%v", err)
 		}
 		logins = append(logins, auths...)
 	}
+	return logins, nil
+}
+
+// obtain returns the image that a pod with the logins and the request's pull policy would get.
+func (s Images) obtain(ctx context.Context, r *internalv1.NodeInspectImageRequest, logins []images.Auth) (images.Image, error) {
+	ref := r.GetReference()
 	if r.GetPull() == wherryv1.ImagePull_IMAGE_PULL_MISSING {
 		if s.Store.Awaits(ref) {
 			defer s.Changed.Send()

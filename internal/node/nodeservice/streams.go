@@ -3,6 +3,7 @@ package nodeservice
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/url"
@@ -56,9 +57,13 @@ func (s Streams) writeLog(ctx context.Context, uid string, r *wherryv1.LogsReque
 		ended = nil
 	}
 	if run < 0 && r.GetPrevious() {
-		return apierr.BadRequest("previous terminated container %q in pod %q not found", r.GetContainer(), r.GetPod())
+		return apierr.FailedPrecondition(
+			fmt.Errorf("previous terminated container %q in pod %q not found", r.GetContainer(), r.GetPod()),
+			apierr.Violation{Type: "NO_PREVIOUS_RUN", Subject: "pods/" + r.GetNamespace() + "/" + r.GetPod()})
 	} else if run < 0 {
-		return apierr.BadRequest("container %q in pod %q is waiting to start: ContainerCreating", r.GetContainer(), r.GetPod())
+		return apierr.FailedPrecondition(
+			fmt.Errorf("container %q in pod %q is waiting to start: ContainerCreating", r.GetContainer(), r.GetPod()),
+			apierr.Violation{Type: "CONTAINER_WAITING", Subject: "pods/" + r.GetNamespace() + "/" + r.GetPod()})
 	}
 	return copyLog(ctx, podworker.LogPath(s.LogDir, info.Pod, r.GetContainer(), run), ended, r, out)
 }

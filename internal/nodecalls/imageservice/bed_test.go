@@ -3,6 +3,7 @@ package imageservice
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -62,7 +63,7 @@ func (n *node) RemoveImage(_ context.Context, r *internalv1.NodeRemoveImageReque
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.inUse {
-		return nil, apierr.New(apierr.ErrConflict, "the image is in use")
+		return nil, apierr.FailedPrecondition(errors.New("the image is in use"))
 	}
 	found := n.image != ""
 	if !r.GetValidateOnly() {

@@ -185,7 +185,10 @@ func (g *Images) PullImage(ctx context.Context, r *wherryv1.PullImageRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	request := &internalv1.NodePullImageRequest{Reference: r.GetReference()}
+	if r.GetReference() == "" {
+		return nil, apierr.Required("reference")
+	}
+	request := &internalv1.NodePullImageRequest{Reference: r.GetReference(), ValidateOnly: r.GetValidateOnly()}
 	answers, err := ask(ctx, g, nodes, internalv1.NodeClient.PullImage, request)
 	if err != nil {
 		return nil, err
@@ -204,6 +207,9 @@ func (g *Images) RemoveImage(ctx context.Context, r *wherryv1.RemoveImageRequest
 	nodes, err := g.nodes(ctx, "delete", r.GetNodes())
 	if err != nil {
 		return nil, err
+	}
+	if r.GetReference() == "" {
+		return nil, apierr.Required("reference")
 	}
 	ref := r.GetReference()
 	request := &internalv1.NodeRemoveImageRequest{Reference: ref, ValidateOnly: true}
@@ -249,7 +255,7 @@ func (g *Images) PruneImages(ctx context.Context, r *wherryv1.PruneImagesRequest
 	if err != nil {
 		return nil, err
 	}
-	request := &internalv1.NodePruneImagesRequest{}
+	request := &internalv1.NodePruneImagesRequest{ValidateOnly: r.GetValidateOnly()}
 	answers, err := ask(ctx, g, nodes, internalv1.NodeClient.PruneImages, request)
 	if err != nil {
 		return nil, err
@@ -270,7 +276,7 @@ func (g *Images) VerifyImages(ctx context.Context, r *wherryv1.VerifyImagesReque
 	if err != nil {
 		return nil, err
 	}
-	request := &internalv1.NodeVerifyImagesRequest{References: r.GetReferences()}
+	request := &internalv1.NodeVerifyImagesRequest{References: r.GetReferences(), ValidateOnly: r.GetValidateOnly()}
 	answers, err := ask(ctx, g, nodes, internalv1.NodeClient.VerifyImages, request)
 	if err != nil {
 		return nil, err
@@ -295,8 +301,11 @@ func (g *Images) ExportImage(r *wherryv1.ExportImageRequest, out grpc.ServerStre
 	if err := g.allowed(out.Context(), "get"); err != nil {
 		return err
 	}
-	if r.GetNode() == "" || r.GetReference() == "" {
-		return apierr.BadRequest("node and reference are required")
+	if r.GetNode() == "" {
+		return apierr.Required("node")
+	}
+	if r.GetReference() == "" {
+		return apierr.Required("reference")
 	}
 	request := &internalv1.NodeExportImageRequest{Reference: r.GetReference()}
 	archive, err := g.Nodes.Client(r.GetNode()).ExportImage(out.Context(), request)

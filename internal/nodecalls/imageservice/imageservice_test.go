@@ -141,7 +141,7 @@ func TestRemoveImage(t *testing.T) {
 			name:    "one node refuses",
 			request: &wherryv1.RemoveImageRequest{Reference: appName},
 			inUse:   true,
-			kind:    apierr.ErrConflict,
+			kind:    apierr.ErrBadRequest,
 			left:    []string{"id", "id"},
 			entry:   entry,
 		},

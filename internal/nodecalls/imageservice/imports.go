@@ -39,10 +39,10 @@ func (g *Images) LoadImages(stream grpc.BidiStreamingServer[wherryv1.LoadImagesR
 		return err
 	}
 	first, err := stream.Recv()
-	if err != nil {
+	if err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
-	result, err := g.load(stream.Context(), first.GetNodes(), first.GetImages(), func(w io.Writer, digest string, size, total int64) error {
+	result, err := g.load(stream.Context(), first, first.GetImages(), func(w io.Writer, digest string, size, total int64) error {
 		err := stream.Send(&wherryv1.LoadImagesResponse{Want: digest, TotalBytes: total})
 		var nodeErr error
 		for err == nil && size > 0 { // reads on after a node's error, so that the next layer starts at its first byte
@@ -51,6 +51,9 @@ func (g *Images) LoadImages(stream grpc.BidiStreamingServer[wherryv1.LoadImagesR
 				_, nodeErr = w.Write(m.GetData())
 			}
 			size -= int64(len(m.GetData()))
+		}
+		if errors.Is(err, io.EOF) {
+			return apierr.BadField("data", "the stream has ended within the layer %s", digest)
 		}
 		return cmp.Or(err, nodeErr)
 	})
@@ -66,20 +69,22 @@ func (g *Images) ImportImages(in grpc.ClientStreamingServer[wherryv1.ImportImage
 		return err
 	}
 	first, err := in.Recv()
-	if err != nil {
+	if errors.Is(err, io.EOF) {
+		return apierr.Required("data")
+	} else if err != nil {
 		return err
 	}
 	rest := bytestream.NewReader(bytestream.Payloads(in.Recv))
 	archive, err := imagearchive.Open(io.MultiReader(bytes.NewReader(first.GetData()), rest))
 	if err != nil {
-		return apierr.BadRequest("%v", err)
+		return apierr.InField("data", apierr.BadRequest("%v", err))
 	}
 	defer archive.Close()
 	var images []*wherryv1.ArchivedImage
 	for _, i := range archive.Images {
 		images = append(images, &wherryv1.ArchivedImage{Name: i.Name, Digest: i.Digest, Manifest: i.Manifest, Config: i.Config})
 	}
-	result, err := g.load(in.Context(), first.GetNodes(), images, func(w io.Writer, digest string, _, _ int64) error {
+	result, err := g.load(in.Context(), first, images, func(w io.Writer, digest string, _, _ int64) error {
 		layer, err := archive.Layer(digest)
 		if err == nil {
 			_, err = io.Copy(w, layer)
@@ -87,9 +92,15 @@ func (g *Images) ImportImages(in grpc.ClientStreamingServer[wherryv1.ImportImage
 		return err
 	})
 	if err != nil {
-		return err
+		return apierr.InField("data", err)
 	}
 	return in.SendAndClose(result)
+}
+
+// loadRequest is the first message of LoadImages or ImportImages.
+type loadRequest interface {
+	GetNodes() []string
+	GetValidateOnly() bool
 }
 
 // layerSource writes a layer of an import. total is the size of all layers that will probably be needed.
@@ -114,28 +125,31 @@ type loader struct {
 
 // load imports images. For each architecture, the node that lacks least gets the missing layers from the client. Then the
 // names go into the cluster's list, and the other nodes fetch from their peers. Names and IDs come from the client alone.
-func (g *Images) load(ctx context.Context, asked []string, images []*wherryv1.ArchivedImage, source layerSource,
+func (g *Images) load(ctx context.Context, r loadRequest, images []*wherryv1.ArchivedImage, source layerSource,
 ) (*wherryv1.ImportImagesResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, workTimeout)
 	defer cancel()
-	set, err := g.nodes(ctx, "create", asked)
+	set, err := g.nodes(ctx, "create", r.GetNodes())
 	if err != nil {
 		return nil, err
 	}
 	l := &loader{Images: g, set: set, source: source, arch: map[string]string{}}
 	for i, img := range images {
-		described, err := describeImport(img, asked)
+		described, err := describeImport(img, r.GetNodes())
 		if err != nil {
-			return nil, apierr.BadRequest("images[%d] (%s): %v", i, img.GetName(), err)
+			return nil, apierr.BadField(fmt.Sprintf("images[%d]", i), "image %q: %v", img.GetName(), err)
 		}
 		l.images = append(l.images, described)
 	}
 	if len(images) == 0 {
-		return nil, apierr.BadRequest("images is empty: the first message must describe the images")
+		return nil, apierr.BadField("images", "is empty: the first message must describe the images")
 	}
 	candidates, err := l.plan(ctx, images)
 	if err != nil {
 		return nil, err
+	}
+	if r.GetValidateOnly() {
+		return &wherryv1.ImportImagesResponse{Warnings: set.warnings}, nil
 	}
 	for _, arch := range slices.Sorted(maps.Keys(candidates)) {
 		if err := l.seed(ctx, candidates[arch]); err != nil {
@@ -202,8 +216,10 @@ func (l *loader) plan(ctx context.Context, images []*wherryv1.ArchivedImage) (ma
 	}
 	for _, img := range l.images {
 		if !served[img.entry.Name] {
-			return nil, apierr.BadRequest("image %s is for %s, but the nodes are %v: build or save it with --platform",
-				img.entry.Name, img.entry.Arch, slices.Compact(slices.Sorted(maps.Values(l.arch))))
+			return nil, apierr.FailedPrecondition(
+				fmt.Errorf("image %s is for %s, but the nodes are %v: build or save it with --platform",
+					img.entry.Name, img.entry.Arch, slices.Compact(slices.Sorted(maps.Values(l.arch)))),
+				apierr.Violation{Type: "NO_NODE_OF_ARCHITECTURE", Subject: "images/" + img.entry.Name})
 		}
 	}
 	for _, nodes := range candidates {

@@ -42,22 +42,32 @@ func (g *Images) InspectImage(r *wherryv1.InspectImageRequest, out wherryv1.Imag
 	if err := checkInspection(r); err != nil {
 		return err
 	}
-	request := &internalv1.NodeInspectImageRequest{Reference: r.GetReference(), Pull: r.GetPull(), DockerConfigs: r.GetDockerConfigs()}
+	request := &internalv1.NodeInspectImageRequest{
+		Reference: r.GetReference(), Pull: r.GetPull(), DockerConfigs: r.GetDockerConfigs(), ValidateOnly: r.GetValidateOnly(),
+	}
 	answers, err := g.Nodes.Client(r.GetNode()).InspectImage(ctx, request, grpc.MaxCallRecvMsgSize(maxInspectSize))
 	if err != nil {
 		return err
+	}
+	if r.GetValidateOnly() {
+		if _, err := answers.Recv(); !errors.Is(err, io.EOF) {
+			return err
+		}
+		return nil
 	}
 	return relayInspection(r.GetNode(), answers, out)
 }
 
 func checkInspection(r *wherryv1.InspectImageRequest) error {
 	switch {
-	case r.GetNode() == "" || r.GetReference() == "":
-		return apierr.BadRequest("node and reference are required")
+	case r.GetNode() == "":
+		return apierr.Required("node")
+	case r.GetReference() == "":
+		return apierr.Required("reference")
 	case wherryv1.ImagePull_name[int32(r.GetPull())] == "":
-		return apierr.BadRequest("pull: unknown value %d; use IMAGE_PULL_MISSING or IMAGE_PULL_ALWAYS, or leave it out", r.GetPull())
+		return apierr.BadField("pull", "unknown value %d; use IMAGE_PULL_MISSING or IMAGE_PULL_ALWAYS, or leave it out", r.GetPull())
 	case proto.Size(r) > maxInspectSize:
-		return apierr.BadRequest("the request exceeds %d bytes; send only the docker_configs for the image's registry", maxInspectSize)
+		return apierr.BadField("docker_configs", "the request exceeds %d bytes; send only those for the image's registry", maxInspectSize)
 	}
 	return nil
 }

@@ -3,6 +3,8 @@ package podstreams
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -209,7 +211,7 @@ func endpointsOf(snap *store.Snapshot, svc *corev1.Service, port string) ([]api.
 func reachable(node, host, port string) (api.Backend, error) {
 	port = cmp.Or(port, "80")
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return api.Backend{}, apierr.BadRequest("port %q: must be a number from 1 to 65535", port)
+		return api.Backend{}, apierr.InField("port", apierr.BadRequest("port %q: must be a number from 1 to 65535", port))
 	}
 	b := api.Backend{Node: node, Address: net.JoinHostPort(host, port)}
 	return b, allowed(b.Address)
@@ -220,11 +222,15 @@ func reachable(node, host, port string) (api.Backend, error) {
 func allowed(address string) error {
 	ap, err := netip.ParseAddrPort(address)
 	if err != nil {
-		return apierr.BadRequest("address not allowed: %w", err)
+		return apierr.FailedPrecondition(
+			fmt.Errorf("address not allowed: %w", err),
+			apierr.Violation{Type: "ADDRESS_NOT_ALLOWED", Subject: "addresses/" + address})
 	}
 	ip := ap.Addr().Unmap()
 	if ip.IsLoopback() || ip.IsUnspecified() || ip.IsLinkLocalUnicast() || ip.IsMulticast() {
-		return apierr.BadRequest("address not allowed")
+		return apierr.FailedPrecondition(
+			errors.New("address not allowed"),
+			apierr.Violation{Type: "ADDRESS_NOT_ALLOWED", Subject: "addresses/" + address})
 	}
 	return nil
 }

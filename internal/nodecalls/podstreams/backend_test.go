@@ -132,11 +132,11 @@ func TestConnectRefusals(t *testing.T) {
 		return apierr.Forbidden("pods", "placed", errors.New("not on my boat"))
 	})
 	for want, start := range map[string]*wherryv1.ConnectStart{
-		"first message":    nil,
-		"must be pods":     {Resource: "secrets", Namespace: "default", Name: "x"},
-		"is required":      {Resource: "pods", Name: "x"},
-		"name is required": {Resource: "nodes", Namespace: "default", Name: "x"},
-		"not on my boat":   {Resource: "pods", Namespace: "default", Name: "placed"},
+		"first message":           nil,
+		"must be pods":            {Resource: "secrets", Namespace: "default", Name: "x"},
+		"is required for pods":    {Resource: "pods", Name: "x"},
+		"must be empty for nodes": {Resource: "nodes", Namespace: "default", Name: "x"},
+		"not on my boat":          {Resource: "pods", Namespace: "default", Name: "placed"},
 	} {
 		s, err := c.Connect(t.Context())
 		if err != nil {

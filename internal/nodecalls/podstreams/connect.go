@@ -50,10 +50,13 @@ func (p *Pods) Connect(stream grpc.BidiStreamingServer[wherryv1.ConnectRequest, 
 	switch t.Resource {
 	case "pods", "services", "nodes":
 	default:
-		return apierr.BadRequest("resource: %q: must be pods, services or nodes", t.Resource)
+		return apierr.BadField("start.resource", "%q: must be pods, services or nodes", t.Resource)
 	}
-	if t.Name == "" || (t.Namespace == "") != (t.Resource == "nodes") {
-		return apierr.BadRequest("name is required, and so is namespace, except for nodes")
+	if t.Name == "" {
+		return apierr.Required("start.name")
+	}
+	if (t.Namespace == "") != (t.Resource == "nodes") {
+		return apierr.BadField("start.namespace", "is required for pods and services, and must be empty for nodes")
 	}
 	if port := start.GetPort(); port != "" { // the form in which a rule names a single object
 		t.Name = utilnet.JoinSchemeNamePort("", t.Name, port)
@@ -68,7 +71,7 @@ func (p *Pods) Connect(stream grpc.BidiStreamingServer[wherryv1.ConnectRequest, 
 	}
 	b, err := p.Streams.Backend(ctx, t.Resource, t.Namespace, start.GetName(), start.GetPort())
 	if err != nil {
-		return err
+		return apierr.InField("start", err)
 	}
 	conn, err := p.Streams.DialBackend(ctx, b)
 	if err != nil {

@@ -36,14 +36,14 @@ const (
 func (p *Pods) ListEndedPods(r *wherryv1.ListEndedPodsRequest, out grpc.ServerStreamingServer[wherryv1.ListEndedPodsResponse]) error {
 	ctx := out.Context()
 	if r.GetNamespace() == "" {
-		return apierr.BadRequest("namespace is required")
+		return apierr.Required("namespace")
 	}
 	// Without a name, a rule that is limited to some pods does not match.
 	if _, err := p.authorized(ctx, "get", r.GetNamespace(), r.GetPod(), "log"); err != nil {
 		return err
 	}
 	if _, err := labels.Parse(r.GetLabelSelector()); err != nil {
-		return apierr.BadRequest("label_selector: %w", err)
+		return apierr.BadField("label_selector", "%w", err)
 	}
 	snap, uid, err := p.Streams.namespaceUID(ctx, r.GetNamespace())
 	if err != nil {
@@ -136,17 +136,19 @@ func (p *Pods) EndedLogs(r *wherryv1.EndedLogsRequest, out grpc.ServerStreamingS
 	ctx := out.Context()
 	want := r.GetRequest()
 	if _, err := p.allowed(ctx, "get", want.GetNamespace(), want.GetPod(), "log"); err != nil {
-		return err
+		return apierr.InField("request", err)
 	}
-	if r.GetNode() == "" || r.GetPodUid() == "" || want.GetContainer() == "" {
-		return apierr.BadRequest("node, pod_uid and container are required; ListEndedPods returns them")
+	const required = "is required; ListEndedPods returns it"
+	switch {
+	case r.GetNode() == "":
+		return apierr.BadField("node", required)
+	case r.GetPodUid() == "":
+		return apierr.BadField("pod_uid", required)
+	case want.GetContainer() == "":
+		return apierr.BadField("request.container", required)
 	}
-	options, err := logOptions(want)
-	if err != nil {
-		return err
-	}
-	if errs := checkLog(options); len(errs) > 0 {
-		return apierr.Invalid("PodLogOptions", want.GetPod(), errs)
+	if _, err := logOptions(want); err != nil {
+		return apierr.InField("request", err)
 	}
 	_, uid, err := p.Streams.namespaceUID(ctx, want.GetNamespace())
 	if err != nil {

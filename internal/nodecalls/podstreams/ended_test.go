@@ -149,7 +149,7 @@ func TestEndedLogsNeedTheRightToReadLogs(t *testing.T) {
 		{"read another pod", read("demo", "db", 1), apierr.ErrForbidden},
 		{"read in another namespace", read("other", "web", 1), apierr.ErrForbidden},
 		{"read without a name", read("demo", "", 1), apierr.ErrBadRequest},
-		{"read a negative number of lines", read("demo", "web", -5), apierr.ErrInvalid},
+		{"read a negative number of lines", read("demo", "web", -5), apierr.ErrBadRequest},
 	}
 	for _, tt := range tests {
 		if !errors.Is(apierr.FromGRPC(tt.got), tt.want) {

@@ -22,7 +22,7 @@ func (s *Streams) Exec(ctx context.Context, _ api.User, r api.ExecRequest) (int,
 		return 0, err
 	}
 	if podstate.Done(p) {
-		return 0, apierr.BadRequest("cannot exec into a container in a completed pod; current phase is %s", p.Status.Phase)
+		return 0, errPodState(p, "POD_ENDED", "cannot exec into a container in a completed pod; current phase is %s", p.Status.Phase)
 	}
 	name, err := container(p, r.Container)
 	if err != nil {

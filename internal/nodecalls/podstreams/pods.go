@@ -33,8 +33,11 @@ type Pods struct {
 
 // allowed authenticates the caller and checks that it may use a pod's subresource.
 func (p *Pods) allowed(ctx context.Context, verb, namespace, pod, sub string) (api.User, error) {
-	if namespace == "" || pod == "" {
-		return api.User{}, apierr.BadRequest("namespace and pod are required")
+	if namespace == "" {
+		return api.User{}, apierr.Required("namespace")
+	}
+	if pod == "" {
+		return api.User{}, apierr.Required("pod")
 	}
 	return p.authorized(ctx, verb, namespace, pod, sub)
 }
@@ -84,7 +87,18 @@ func (p *Pods) Logs(r *wherryv1.LogsRequest, out grpc.ServerStreamingServer[wher
 	return sendAll(log, func(b []byte) error { return out.Send(&wherryv1.LogsResponse{Data: b}) })
 }
 
+// logOptions checks and converts a request. Its errors name the fields as gRPC clients know them.
 func logOptions(r *wherryv1.LogsRequest) (*corev1.PodLogOptions, error) {
+	switch {
+	case r.GetTailLines() < 0:
+		return nil, apierr.BadField("tail_lines", "must not be negative")
+	case r.LimitBytes != nil && r.GetLimitBytes() < 1:
+		return nil, apierr.BadField("limit_bytes", "must be greater than 0")
+	case r.GetMaxAge() != nil && r.GetStartTime() != nil:
+		return nil, apierr.BadField("max_age", "must not be set together with start_time")
+	case r.GetMaxAge() != nil && r.GetMaxAge().GetSeconds() < 1:
+		return nil, apierr.BadField("max_age", "must be at least a second")
+	}
 	o := &corev1.PodLogOptions{
 		Container: r.GetContainer(), Follow: r.GetFollow(), Previous: r.GetPrevious(), Timestamps: r.GetTimestamps(),
 		TailLines: r.TailLines, LimitBytes: r.LimitBytes,
@@ -110,11 +124,11 @@ func sendAll(from io.Reader, send bytestream.Writer) error {
 // receiveStart returns the field start of a stream's first message.
 func receiveStart[S any, M interface{ GetStart() *S }](recv func() (M, error)) (*S, error) {
 	first, err := recv()
-	if err != nil {
+	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	}
 	if first.GetStart() == nil {
-		return nil, apierr.BadRequest("the first message must be start")
+		return nil, apierr.BadField("start", "is required in the first message")
 	}
 	return first.GetStart(), nil
 }
@@ -141,7 +155,7 @@ func (p *Pods) Exec(stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherry
 	defer cancel()
 	u, err := p.connects(ctx, start.GetNamespace(), start.GetPod(), sub, options)
 	if err != nil {
-		return err
+		return apierr.InField("start", err)
 	}
 	r := api.ExecRequest{
 		Namespace: start.GetNamespace(), Pod: start.GetPod(), Container: start.GetContainer(),
@@ -172,7 +186,7 @@ func (p *Pods) Exec(stream grpc.BidiStreamingServer[wherryv1.ExecRequest, wherry
 	}()
 	code, err := p.Streams.Exec(ctx, u, r)
 	if err != nil {
-		return err
+		return apierr.InField("start", err)
 	}
 	return stream.Send(&wherryv1.ExecResponse{Response: &wherryv1.ExecResponse_Exit{Exit: &wherryv1.ExecExit{Code: int32(code)}}})
 }
@@ -218,13 +232,13 @@ func (p *Pods) PortForward(stream grpc.BidiStreamingServer[wherryv1.PortForwardR
 		return err
 	}
 	if start.GetPort() < 1 || start.GetPort() > 65535 {
-		return apierr.BadRequest("port: %d: must be 1 to 65535", start.GetPort())
+		return apierr.BadField("start.port", "%d: must be 1 to 65535", start.GetPort())
 	}
 	ctx := stream.Context()
 	u, err := p.connects(ctx, start.GetNamespace(), start.GetPod(), "portforward",
 		&corev1.PodPortForwardOptions{Ports: []int32{start.GetPort()}})
 	if err != nil {
-		return err
+		return apierr.InField("start", err)
 	}
 	conn, err := p.Streams.Dial(ctx, u, start.GetNamespace(), start.GetPod(), uint16(start.GetPort()))
 	if err != nil {

@@ -3,8 +3,8 @@
 package podstreams
 
 import (
-	"cmp"
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"slices"
@@ -66,9 +66,15 @@ func (s *Streams) pod(ctx context.Context, namespace, name string) (*corev1.Pod,
 		return nil, err
 	}
 	if p.Spec.NodeName == "" {
-		return nil, apierr.BadRequest("pod %s does not have a host assigned", name)
+		return nil, errPodState(p, "POD_NOT_SCHEDULED", "pod %s does not have a host assigned", name)
 	}
 	return p, nil
+}
+
+// errPodState returns the error for a pod whose state does not allow a request.
+func errPodState(p *corev1.Pod, violation, format string, args ...any) error {
+	return apierr.FailedPrecondition(fmt.Errorf(format, args...),
+		apierr.Violation{Type: violation, Subject: "pods/" + p.Namespace + "/" + p.Name})
 }
 
 // container checks the name of a container, or selects the default container if name is empty.
@@ -90,14 +96,14 @@ func container(p *corev1.Pod, name string) (string, error) {
 		if d := p.Annotations["kubectl.kubernetes.io/default-container"]; d != "" {
 			name = d
 		} else {
-			return "", apierr.BadRequest("a container name must be specified for pod %s, choose one of: [%s]",
-				p.Name, strings.Join(all, " "))
+			return "", apierr.InField("container", apierr.BadRequest("a container name must be specified for pod %s, choose one of: [%s]",
+				p.Name, strings.Join(all, " ")))
 		}
 	}
 	if slices.Contains(all, name) {
 		return name, nil
 	}
-	return "", apierr.BadRequest("container %s is not valid for pod %s", name, p.Name)
+	return "", apierr.InField("container", apierr.BadRequest("container %s is not valid for pod %s", name, p.Name))
 }
 
 // Ready implements api.PodStreams.
@@ -187,30 +193,30 @@ func logReady(p *corev1.Pod, name string, previous bool) error {
 		}
 		switch {
 		case previous && c.LastTerminationState.Terminated == nil:
-			return apierr.BadRequest("previous terminated container %q in pod %q not found", name, p.Name)
+			return errPodState(p, "NO_PREVIOUS_RUN", "previous terminated container %q in pod %q not found", name, p.Name)
 		case previous:
 			return nil
 		case c.State.Waiting != nil && c.LastTerminationState.Terminated == nil && c.RestartCount == 0:
-			return waiting(c.State.Waiting, name, p.Name)
+			return waiting(p, name, c.State.Waiting.Reason)
 		}
 		return nil
 	}
 	if previous {
-		return apierr.BadRequest("previous terminated container %q in pod %q not found", name, p.Name)
+		return errPodState(p, "NO_PREVIOUS_RUN", "previous terminated container %q in pod %q not found", name, p.Name)
 	}
-	return apierr.BadRequest("container %q in pod %q is waiting to start: ContainerCreating", name, p.Name)
+	return waiting(p, name, "")
 }
 
-func waiting(w *corev1.ContainerStateWaiting, name, pod string) error {
-	reason := w.Reason
-	reason = cmp.Or(reason, "ContainerCreating")
+func waiting(p *corev1.Pod, container, reason string) error {
 	switch reason {
+	case "":
+		reason = "ContainerCreating"
 	case "ErrImagePull":
-		return apierr.BadRequest("container %q in pod %q is waiting to start: image can't be pulled", name, pod)
+		reason = "image can't be pulled"
 	case "ImagePullBackOff":
-		return apierr.BadRequest("container %q in pod %q is waiting to start: trying and failing to pull image", name, pod)
+		reason = "trying and failing to pull image"
 	}
-	return apierr.BadRequest("container %q in pod %q is waiting to start: %s", name, pod, reason)
+	return errPodState(p, "CONTAINER_WAITING", "container %q in pod %q is waiting to start: %s", container, p.Name, reason)
 }
 
 // Dial implements api.PodStreams.

@@ -45,6 +45,9 @@ func TestCollect(t *testing.T) {
 	var file bytes.Buffer
 	must(0, testimage.WriteDocker(&file, map[string]*testimage.Image{"kept:1": must(testimage.Build(two()))(t)}))(t)
 	must(b.Import(t.Context(), &file))(t)
+	if got := b.Collectable(is(ids[0])); len(got) != 3 || slices.ContainsFunc(got, is(ids[0])) {
+		t.Errorf("collectable: %v, want the three pulled images that are not in use", got)
+	}
 	b.collect(t, Collection{})
 	b.collect(t, Collection{Enough: func() bool { return true }, MaxAge: time.Hour})
 	b.collect(t, Collection{Enough: never, MinAge: time.Hour})

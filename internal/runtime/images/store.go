@@ -294,6 +294,11 @@ func (s *Store) Collect(ctx context.Context, c Collection) (Collected, error) {
 	return done, errors.Join(err, s.catalog.flush())
 }
 
+// Collectable returns the images that Collect would remove if space were never enough. It changes nothing.
+func (s *Store) Collectable(inUse func(Image) bool) []Image {
+	return slices.DeleteFunc(s.List(), func(img Image) bool { return inUse(img) || !s.catalog.removable(img.ID) })
+}
+
 // RemoveOldBuiltins removes the versions of built-in images that were replaced, except those for which
 // inUse is true and those that were looked up within minAge, since a container may be about to start from
 // them.

@@ -107,18 +107,26 @@ func (c *catalog) updateUses(inUse func(Image) bool) []lastUse {
 	return out
 }
 
+// protectedLocked reports whether an unused image must stay.
+func (c *catalog) protectedLocked(r *record) bool {
+	imported := len(r.Imported) > 0 || c.stagedLocked(r.ID) // perhaps no registry has it, so it could not be pulled again
+	return imported || c.held[r.ID] > 0
+}
+
+// removable reports whether removeUnused would remove an image now.
+func (c *catalog) removable(id string) bool {
+	r := c.snapshot()[id]
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return r != nil && !c.protectedLocked(r)
+}
+
 // removeUnused removes an image unless it is imported, staged or held, or was used again.
 func (c *catalog) removeUnused(u lastUse) (removed bool, err error) {
 	err = c.shrink(func(images records) error {
 		r := images[u.id]
 		usedSince := !c.used[u.id].Equal(u.at)
-		if r == nil || usedSince {
-			return nil
-		}
-		if len(r.Imported) > 0 || c.stagedLocked(u.id) {
-			return nil // perhaps no registry has the image, so it could not be pulled again
-		}
-		if c.held[u.id] > 0 {
+		if r == nil || usedSince || c.protectedLocked(r) {
 			return nil
 		}
 		delete(images, u.id)
