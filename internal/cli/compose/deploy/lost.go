@@ -111,6 +111,7 @@ func (p *plan) checkOtherProjects(ctx context.Context, fresh []translate.Claim) 
 	others, err := records(ctx, p.Kube, metav1.NamespaceAll)
 	for _, c := range fresh {
 		for _, other := range others {
+			p.warnOfRenamedDirectory(c, other)
 			i := slices.IndexFunc(other.Mounts, func(m mount) bool { return m.Volume != "" && m.Volume == c.DockerName })
 			if i >= 0 && other.Project != p.Name {
 				p.refusals.add("project %s has the volume %s, and projects share no volumes: pass `-p %[1]s` if this is that project, "+
@@ -121,4 +122,24 @@ func (p *plan) checkOtherProjects(ctx context.Context, fresh []translate.Claim) 
 		}
 	}
 	return err
+}
+
+// warnOfRenamedDirectory warns if another project has the same bind mount in a claim, and its directory is gone. Under Docker, the
+// data would have moved with the directory. It is no refusal, since that project may have been started on another machine.
+func (p *plan) warnOfRenamedDirectory(c translate.Claim, other located) {
+	dir := other.Last.Directory
+	if c.From == "" || other.Project == p.Name || dir == "" || !isMissing(dir) {
+		return
+	}
+	for _, m := range p.mounts() {
+		same := func(old mount) bool {
+			return old.Claim == m.Claim && old.Service == m.Service && old.Target == m.Target && !old.ReadOnly && old.Volume == ""
+		}
+		if m.Claim == c.Object.Name && slices.ContainsFunc(other.Mounts, same) {
+			p.warnings = append(p.warnings, oneLine(fmt.Sprintf("claim %s gets the files of %s, but project %s, whose directory %s is "+
+				"gone, has written its data to the claim %[1]s in namespace %[5]s: if you have renamed that directory, "+
+				"run `wherry compose down`, and continue with `%s`", m.Claim, c.From, other.Project, dir, other.namespace,
+				translate.ShellLine("wherry", "compose", "-p", other.Project, "up", "-d"))))
+		}
+	}
 }

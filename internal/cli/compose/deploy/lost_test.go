@@ -125,3 +125,23 @@ func TestSlowUpDoesNotUndoACopy(t *testing.T) {
 	w.up(database("./a:/d"), UpOptions{Copy: []string{dir}})
 	w.refused(slow.carryOut(t.Context()), "another command")
 }
+
+func TestRenamedDirectoryNamesTheFormerProject(t *testing.T) {
+	t.Parallel()
+	w := newFixture(t)
+	w.Host = HostID{"laptop", "laptop"}
+	top := w.dir
+	upAs := func(name string) {
+		w.Name, w.Namespace, w.dir = name, name, filepath.Join(top, name)
+		w.write("files/rows", "1")
+		w.up(database("./files:/d"), UpOptions{})
+	}
+	upAs("notes")
+	upAs("copy")
+	if strings.Contains(w.output.String(), "project notes") {
+		t.Errorf("a copy of the directory has got a warning:\n%s", &w.output)
+	}
+	w.must(os.Rename(filepath.Join(top, "notes"), filepath.Join(top, "wiki")))
+	upAs("wiki")
+	w.printed("wherry compose -p notes up -d")
+}
