@@ -180,6 +180,8 @@ func (v *volumes) usage(ctx context.Context) (map[string]int64, error) {
 type demand struct {
 	bytes      int64
 	replicated bool
+	// undeletes names the data in the node's trash that the volume gets, and whose space it has already.
+	undeletes string
 }
 
 // demandOf returns the demand of an existing volume.
@@ -200,7 +202,7 @@ func (v *volumes) place(ctx context.Context, given, preferred string, need deman
 			return "", err
 		}
 		free, _ := claims.LocalRoom(n, used[n.Name])
-		return given, fits(n, free, need)
+		return given, fits(n, free+claims.UnclaimedOn(n).HeldBy(need.undeletes), need)
 	}
 	nodes, err := v.kube.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 	if err != nil {
@@ -236,8 +238,8 @@ func fits(n *corev1.Node, free int64, need demand) error {
 		return fmt.Errorf("node %s is not ready", n.Name)
 	}
 	if free < need.bytes {
-		return fmt.Errorf("node %s has only %s free for volumes, and the volume needs %s",
-			n.Name, size(max(free, 0)), size(need.bytes))
+		return fmt.Errorf("node %s has only %s free for volumes, and the volume needs %s%s",
+			n.Name, size(max(free, 0)), size(need.bytes), claims.ProtectedHint(n, free, need.bytes))
 	}
 	if need.replicated {
 		return holdsReplicas(n)

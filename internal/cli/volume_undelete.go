@@ -152,11 +152,11 @@ func (r *restorer) planUndelete(ctx context.Context, from recoveryPoint, name st
 		return planned, err
 	}
 	// The trash has released the volume's unused space. The data are safer outside it all the same.
-	_, noRoom := v.place(ctx, data.node, "", demand{bytes: planned.volume.Spec.Capacity.Storage().Value()})
+	_, noRoom := v.place(ctx, data.node, "", demand{bytes: planned.volume.Spec.Capacity.Storage().Value(), undeletes: data.Name})
 	switch {
 	case noRoom == nil:
-	case planned.replaces && claims.Home(pv) == data.node && !isRetained(pv): // the node would purge them for room
-		return nil, fmt.Errorf("the claim's present data could be lost, because the node has no room for both volumes: %w; "+
+	case planned.replaces && claims.Home(pv) == data.node && !isRetained(pv): // the node protects them
+		return nil, fmt.Errorf("the claim's pods could not start, because the node has no room for both volumes: %w; "+
 			"free space there, or first use `wherry volume move %s NODE`", noRoom, name)
 	case !data.retained():
 		r.warn(fmt.Sprintf("pods may be unable to mount the claim: %v; free space there, or use "+
@@ -242,9 +242,7 @@ func (v *volumes) volumeFor(
 		return nil, false, err
 	}
 	pv := claims.LocalVolume(data.Name, claim, class, data.node)
-	if data.Spec.Capacity.Storage().Cmp(*pv.Spec.Capacity.Storage()) > 0 {
-		pv.Spec.Capacity = data.Spec.Capacity
-	}
+	pv.Spec.Capacity = data.Spec.Capacity // the claim may request more than its volume ever had
 	if data.Spec.PersistentVolumeReclaimPolicy == corev1.PersistentVolumeReclaimRetain {
 		pv.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimRetain
 	}

@@ -110,3 +110,61 @@ containers: [{name: c, image: i}], volumes: [{name: data, persistentVolumeClaim:
 		selected("later", "n2")
 	})
 }
+
+// keepDeleted lets n1 report protected data of a namespace.
+func (c *cluster) keepDeleted(namespace string, bytes int64) {
+	c.t.Helper()
+	change(c, "nodes", "", "n1", func(n *corev1.Node) {
+		data := []claims.UnclaimedData{{Volume: "old", Namespace: namespace, Held: bytes}}
+		n.Annotations[claims.UnclaimedAnnotation] = claims.FormatUnclaimed(data)
+	})
+}
+
+func TestProtectedDataCountAgainstTheQuota(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.withRoom()
+		c.make(&corev1.ResourceQuota{}, `{metadata: {name: disk, namespace: default}, spec: {hard: {requests.storage: 4Gi}}}`)
+		c.keepDeleted("default", 3<<30)
+		c.claim("fits", "")
+		c.user("fits", "fits")
+		c.phase(pvcs, "fits", "Bound")
+
+		c.claim("scheduled", "")
+		c.claim("pinned", "")
+		pass(time.Second)
+		c.user("scheduled", "scheduled")
+		c.make(&corev1.Pod{}, `{metadata: {name: pinned, namespace: default}, spec: {nodeName: n1,
+containers: [{name: c, image: i}], volumes: [{name: data, persistentVolumeClaim: {claimName: pinned}}]}}`)
+		change(c, pvcs, "default", "fits", func(claim *corev1.PersistentVolumeClaim) {
+			claim.Spec.Resources.Requests[corev1.ResourceStorage] = qty("2Gi")
+		})
+		c.event("scheduled", "FailedScheduling", "0/1 nodes are available: 1 node(s) keep recently deleted data")
+		c.event("pinned", "ProvisioningFailed", "quota disk would be exceeded on node n1")
+		c.event("fits", "VolumeResizeFailed", "quota disk would be exceeded on node n1")
+
+		c.keepDeleted("other", 3<<30)
+		c.phase(pvcs, "scheduled", "Bound")
+		c.phase(pvcs, "pinned", "Bound")
+	})
+}
+
+// TestUndeletedVolumeKeepsItsSize lets a tool create the claim again, with a request that the node could never meet.
+func TestUndeletedVolumeKeepsItsSize(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, c *cluster) {
+		c.withRoom()
+		c.make(&corev1.PersistentVolumeClaim{}, `{metadata: {name: data, namespace: default},
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 900Gi}}}}`)
+		c.make(&corev1.PersistentVolume{}, `{metadata: {name: old, annotations: {local.wherry.dev/transfer:
+'{"id":"a","kind":"Undelete","state":"Claiming","claim":{"spec":{}}}'}}, spec: {storageClassName: local, capacity: {storage: 32Mi},
+accessModes: [ReadWriteOnce], csi: {driver: local.wherry.dev, volumeHandle: old}, claimRef: {namespace: default, name: data},
+nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [n1]}]}]}}}}`)
+		c.event("data", "VolumeResizeFailed", "node n1 has only")
+		change(c, pvcs, "default", "data", func(claim *corev1.PersistentVolumeClaim) {
+			claim.Spec.Resources.Requests[corev1.ResourceStorage] = qty("33Mi")
+		})
+		pass(time.Second)
+		if got := must(get[*corev1.PersistentVolume](c, pvs, "", "old")).Spec.Capacity.Storage().String(); got != "33Mi" {
+			t.Errorf("after the request was lowered to 33Mi, the volume has %s", got)
+		}
+	})
+}

@@ -192,6 +192,13 @@ func (d *describer) annotations() map[string]string {
 	} else {
 		out[claims.LocalCapacity] = strconv.FormatInt(size, 10)
 	}
+	switch unclaimed, err := d.storage.Unclaimed(); {
+	case errors.Is(err, local.ErrNoDirectory): // the data are not lost
+	case err != nil:
+		d.log.Warn("list the data without a volume failed", "err", err)
+	default:
+		out[claims.UnclaimedAnnotation] = unclaimed
+	}
 	switch snapshots, err := d.local.Snapshots.List(); {
 	case errors.Is(err, local.ErrNoDirectory): // the snapshots are not lost
 	case err != nil:

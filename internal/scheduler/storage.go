@@ -1,11 +1,14 @@
 package scheduler
 
 import (
+	"maps"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/store"
@@ -21,6 +24,7 @@ type storage struct {
 	capacities map[api.Key]*storagev1.CSIStorageCapacity
 	// limits holds the numbers of volumes that the drivers of a node can attach.
 	limits map[api.Key]*storagev1.CSINode
+	quotas map[api.Key]*corev1.ResourceQuota
 	// promised holds the volumes that decisions have assigned to claims, until the store shows the binding.
 	// The values are the claims' keys.
 	promised map[string]api.Key
@@ -33,7 +37,7 @@ func newStorage() storage {
 		claims: map[api.Key]*corev1.PersistentVolumeClaim{}, volumes: map[api.Key]*corev1.PersistentVolume{},
 		classes: map[api.Key]*storagev1.StorageClass{}, drivers: map[api.Key]*storagev1.CSIDriver{},
 		capacities: map[api.Key]*storagev1.CSIStorageCapacity{}, limits: map[api.Key]*storagev1.CSINode{},
-		promised: map[string]api.Key{}, selected: map[api.Key]string{},
+		promised: map[string]api.Key{}, selected: map[api.Key]string{}, quotas: map[api.Key]*corev1.ResourceQuota{},
 	}
 }
 
@@ -44,6 +48,7 @@ const (
 	driversResource    = "csidrivers.storage.k8s.io"
 	capacitiesResource = "csistoragecapacities.storage.k8s.io"
 	limitsResource     = "csinodes.storage.k8s.io"
+	quotasResource     = "resourcequotas"
 )
 
 // apply updates the storage with a change of one of its resources.
@@ -81,10 +86,28 @@ func (s *storage) apply(codec *api.Codec, e store.Event) (hint, error) {
 		return follow(s.drivers, codec, e, func(d, old *storagev1.CSIDriver) bool { return !equality.Semantic.DeepEqual(d.Spec, old.Spec) })
 	case capacitiesResource:
 		return follow(s.capacities, codec, e, func(_, _ *storagev1.CSIStorageCapacity) bool { return true })
+	case quotasResource:
+		if e.New == nil {
+			delete(s.quotas, key)
+			return helpsVolumes, nil
+		}
+		return follow(s.quotas, codec, e, func(q, old *corev1.ResourceQuota) bool {
+			return !equality.Semantic.DeepEqual(q.Spec, old.Spec) ||
+				!maps.EqualFunc(storageUsed(q), storageUsed(old), resource.Quantity.Equal)
+		})
 	case limitsResource:
 		return follow(s.limits, codec, e, func(n, old *storagev1.CSINode) bool { return !equality.Semantic.DeepEqual(n.Spec, old.Spec) })
 	}
 	return helpsNone, nil
+}
+
+// storageUsed returns the part of a quota's usage that is about storage. The rest changes with every pod.
+func storageUsed(q *corev1.ResourceQuota) corev1.ResourceList {
+	used := maps.Clone(q.Status.Used)
+	maps.DeleteFunc(used, func(name corev1.ResourceName, _ resource.Quantity) bool {
+		return !strings.HasSuffix(string(name), string(corev1.ResourceRequestsStorage))
+	})
+	return used
 }
 
 // follow applies a change to the objects of one kind. A new object, or a change for which helps returns true,

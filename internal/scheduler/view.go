@@ -112,7 +112,7 @@ func NewView() *View {
 // resources returns the resources that a view depends on.
 func resources() []string {
 	return []string{
-		"namespaces", classesResource, driversResource, capacitiesResource, limitsResource, volumesResource, claimsResource,
+		"namespaces", quotasResource, classesResource, driversResource, capacitiesResource, limitsResource, volumesResource, claimsResource,
 		deviceclaims.Classes, deviceclaims.Slices, deviceclaims.TaintRules, deviceclaims.Claims, budgetsResource, "nodes", "pods",
 	}
 }
@@ -204,6 +204,7 @@ func (v *View) putNode(node *corev1.Node) hint {
 	}
 	if was != nil && fitsSamePods(was, node) {
 		if was.Annotations[claims.LocalCapacity] != node.Annotations[claims.LocalCapacity] ||
+			was.Annotations[claims.UnclaimedAnnotation] != node.Annotations[claims.UnclaimedAnnotation] ||
 			was.Annotations[claims.ReplicaSupport] != node.Annotations[claims.ReplicaSupport] {
 			return helpsVolumes
 		}

@@ -23,6 +23,7 @@ const (
 	reasonVolumeNode = "node(s) didn't match PersistentVolume's node affinity"
 	reasonNoVolume   = "node(s) didn't find available persistent volumes to bind"
 	reasonNoSpace    = "node(s) did not have enough free storage"
+	reasonProtected  = "node(s) keep recently deleted data of the namespace, which count against its storage quota"
 	reasonOnePod     = "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode"
 )
 
@@ -267,6 +268,11 @@ func (s *storage) provisionable(c *corev1.PersistentVolumeClaim, node *corev1.No
 	case class.Provisioner == claims.NoProvisioner, !claims.InTopology(class.AllowedTopologies, node),
 		class.Provisioner == claims.LocalDriver && claims.LocalRefusal(class, c) != "":
 		return reasonNoVolume
+	}
+	if class.Provisioner == claims.LocalDriver {
+		if excess, _ := claims.QuotaExcess(maps.Values(s.quotas), c, node); excess > 0 {
+			return reasonProtected
+		}
 	}
 	if room, known := s.roomFor(class, node); known && room < claims.Bytes(c.Spec.Resources.Requests.Storage()) {
 		return reasonNoSpace

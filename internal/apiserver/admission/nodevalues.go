@@ -58,6 +58,7 @@ var valueRules = func() map[string]valueRule {
 		{matching(512, `[ -~]*`), claims.ReplicaSupport},
 		{matching(44, `([A-Za-z0-9+/]{43}=)?`), claims.ReplicaKey},
 		{matching(64<<10, `\{\PC*\}`), assignment.CSINodeIDs},
+		{matching(claims.MaxUnclaimedBytes, `(\{\PC*\})?`), claims.UnclaimedAnnotation},
 		{matching(4, `true`), claims.HasData},
 		{matching(45, `[0-9a-fA-F.:]*`), "PodStatus.hostIP PodStatus.podIP HostIP.ip PodIP.ip"},
 		{matching(16, `Pending|Running|Succeeded|Failed|Unknown`), "PodStatus.phase"},

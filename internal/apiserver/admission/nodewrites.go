@@ -54,7 +54,7 @@ var nodeWrites = func() []NodeWrite {
 		{"nodes", update, append(annotations(level.Annotation, assignment.CSINodeIDs), "metadata.labels"), ownNode},
 		{"nodes/status", update, slices.Concat(
 			annotations(assignment.PortsInUse, assignment.MACAddresses, claims.LocalCapacity, claims.SnapshotCount, claims.NoTrash),
-			annotations(claims.ReplicaKey, claims.ReplicaSupport),
+			annotations(claims.UnclaimedAnnotation, claims.ReplicaKey, claims.ReplicaSupport),
 			in("status.", "capacity allocatable conditions addresses daemonEndpoints nodeInfo images volumesInUse"),
 			in("status.", "declaredFeatures runtimeHandlers features")), ownNode},
 		{"pods/status", update, in("status.", `observedGeneration phase conditions message reason hostIP hostIPs podIP podIPs startTime

@@ -167,7 +167,7 @@ func (c *controller) create(ctx context.Context, claim *corev1.PersistentVolumeC
 		return err
 	}
 	// Users can write the annotation too.
-	if node == nil || len(consumers(s, claim)) == 0 || localRefusal(claim, class, volumes, node) != "" {
+	if node == nil || len(consumers(s, claim)) == 0 || localRefusal(s, claim, class, volumes, node) != "" {
 		return c.deselect(ctx, claim)
 	}
 	secondary, why, err := chooseSecondary(s, claim, class, volumes, node)

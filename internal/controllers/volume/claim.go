@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -177,11 +178,13 @@ func noRoom(s *store.Snapshot, c *corev1.PersistentVolumeClaim, volumes []*corev
 	want := c.Spec.Resources.Requests.Storage()
 	most := int64(-1)
 	on := ""
+	protected := ""
 	for _, n := range nodes {
 		room, ok := claims.LocalRoom(n, used[n.Name])
 		if !ok || room >= claims.Bytes(want) {
 			return nil, nil
 		}
+		protected = cmp.Or(protected, claims.ProtectedHint(n, room, claims.Bytes(want)))
 		if room > most {
 			most = room
 			on = n.Name
@@ -190,8 +193,8 @@ func noRoom(s *store.Snapshot, c *corev1.PersistentVolumeClaim, volumes []*corev
 	if on == "" {
 		return nil, nil
 	}
-	return warning(provisioningFailed, "no node has %s of free space for volumes: the most is %s, on %s",
-		want, claims.FormatRoom(most), on), nil
+	return warning(provisioningFailed, "no node has %s of free space for volumes: the most is %s, on %s%s",
+		want, claims.FormatRoom(most), on, protected), nil
 }
 
 // firstConsumer returns the Event that explains what a WaitForFirstConsumer claim is waiting for.

@@ -62,7 +62,7 @@ func (c *controller) raiseRequest(
 	}
 	var last obstacle
 	for _, size := range nextSizes(has, limit) {
-		if why, err := noRoomToGrow(s, v, &size); err != nil {
+		if why, err := noRoomToGrow(s, v, claim, &size); err != nil {
 			return obstacle{}, err
 		} else if why != "" {
 			last = obstacle{claims.GrowthNoRoom, why}

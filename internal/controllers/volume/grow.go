@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -39,10 +40,10 @@ func (c *controller) grow(
 		}
 		return nil
 	}
-	if why, err := noRoomToGrow(s, v, &size); err != nil {
+	if why, err := noRoomToGrow(s, v, claim, &size); err != nil {
 		return err
 	} else if why != "" {
-		c.events.Event(claim, corev1.EventTypeWarning, "VolumeResizeFailed", why+": "+growthRemedy(s, v, has))
+		c.events.Event(claim, corev1.EventTypeWarning, "VolumeResizeFailed", why+": "+growthRemedy(s, v, claim))
 		return nil
 	}
 	if v.Spec.Capacity.Storage().Cmp(size) != 0 {
@@ -71,19 +72,20 @@ func askNode(status *corev1.PersistentVolumeClaimStatus, grows bool) {
 	}
 }
 
-// growthRemedy says how to end a refused growth. As in Kubernetes, a request can be lowered only to more than the
-// claim's capacity.
-func growthRemedy(s *store.Snapshot, v *corev1.PersistentVolume, capacity *resource.Quantity) string {
-	least := resource.NewQuantity((claims.Bytes(capacity)>>20+1)<<20, resource.BinarySI)
-	if why, err := noRoomToGrow(s, v, least); err != nil || why != "" {
+// growthRemedy says how to end a refused growth.
+func growthRemedy(s *store.Snapshot, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim) string {
+	least := claims.LowestRequest(claim)
+	if why, err := noRoomToGrow(s, v, claim, least); err != nil || why != "" {
 		return "free space on the node"
 	}
 	return fmt.Sprintf("free space on the node, or lower spec.resources.requests.storage to %s (it must stay above the capacity of %s)",
-		least, capacity)
+		least, claim.Status.Capacity.Storage())
 }
 
 // noRoomToGrow returns why a local volume cannot get a size, or "". A replicated volume needs the room on both nodes.
-func noRoomToGrow(s *store.Snapshot, v *corev1.PersistentVolume, size *resource.Quantity) (string, error) {
+func noRoomToGrow(
+	s *store.Snapshot, v *corev1.PersistentVolume, claim *corev1.PersistentVolumeClaim, size *resource.Quantity,
+) (string, error) {
 	more := claims.Bytes(size) - claims.Bytes(v.Spec.Capacity.Storage())
 	if more <= 0 {
 		return "", nil
@@ -101,7 +103,7 @@ func noRoomToGrow(s *store.Snapshot, v *corev1.PersistentVolume, size *resource.
 		if err != nil || node == nil {
 			return fmt.Sprintf("node %s does not exist, so it has no room", name), err
 		}
-		if why := lacksRoom(node, volumes, more); why != "" {
+		if why := cmp.Or(lacksRoom(node, volumes, more), exceedsQuota(s, claim, node)); why != "" {
 			return why, nil
 		}
 	}

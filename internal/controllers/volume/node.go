@@ -1,6 +1,7 @@
 package volume
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/placement"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
@@ -58,7 +60,7 @@ func planOnNode(
 	if class.Provisioner == claims.NoProvisioner || !claims.InTopology(class.AllowedTopologies, node) {
 		return refuse(fmt.Sprintf("class %q has no volume for node %s, which the claim's pod names in spec.nodeName", class.Name, name))
 	}
-	if why := localRefusal(c, class, volumes, node); why != "" {
+	if why := localRefusal(s, c, class, volumes, node); why != "" {
 		return refuse(why)
 	}
 	if _, why, err := chooseSecondary(s, c, class, volumes, node); err != nil {
@@ -70,7 +72,9 @@ func planOnNode(
 }
 
 // localRefusal returns why the built-in driver cannot create a claim's volume on a node, or "". It returns "" for other drivers.
-func localRefusal(c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, all []*corev1.PersistentVolume, n *corev1.Node) string {
+func localRefusal(
+	s *store.Snapshot, c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass, all []*corev1.PersistentVolume, n *corev1.Node,
+) string {
 	if class.Provisioner != claims.LocalDriver {
 		return ""
 	}
@@ -80,7 +84,19 @@ func localRefusal(c *corev1.PersistentVolumeClaim, class *storagev1.StorageClass
 	if !claims.InTopology(class.AllowedTopologies, n) {
 		return fmt.Sprintf("node %s is not in the allowedTopologies of class %q", n.Name, class.Name)
 	}
-	return lacksRoom(n, all, claims.Bytes(c.Spec.Resources.Requests.Storage()))
+	return cmp.Or(lacksRoom(n, all, claims.Bytes(c.Spec.Resources.Requests.Storage())), exceedsQuota(s, c, n))
+}
+
+// exceedsQuota returns why the protected data on a node keep a claim from getting space there, or "".
+func exceedsQuota(s *store.Snapshot, c *corev1.PersistentVolumeClaim, n *corev1.Node) string {
+	quotas, err := store.List[*corev1.ResourceQuota](s, "resourcequotas", c.Namespace)
+	if err != nil {
+		return "read the quotas: " + err.Error()
+	}
+	if excess, quota := claims.QuotaExcess(slices.Values(quotas), c, n); excess > 0 {
+		return fmt.Sprintf("quota %s would be exceeded on node %s, where %s", quota, n.Name, messages.SpaceProtected())
+	}
+	return ""
 }
 
 // lacksRoom returns why a node cannot give more bytes to its volumes, or "".
@@ -89,8 +105,8 @@ func lacksRoom(n *corev1.Node, volumes []*corev1.PersistentVolume, more int64) s
 	if !ok || more <= room {
 		return ""
 	}
-	return fmt.Sprintf("node %s has only %s of free space for volumes, and %s are needed", n.Name,
-		claims.FormatRoom(room), resource.NewQuantity(more, resource.BinarySI))
+	return fmt.Sprintf("node %s has only %s of free space for volumes, and %s are needed%s", n.Name,
+		claims.FormatRoom(room), resource.NewQuantity(more, resource.BinarySI), claims.ProtectedHint(n, room, more))
 }
 
 // selections paces the selection of nodes: a provisioner that fails removes the selection at once.

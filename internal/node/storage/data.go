@@ -15,9 +15,11 @@ import (
 
 	"golang.org/x/sys/unix"
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/wherry-project/wherry/internal/base/apierr"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/node/replicaworker"
 	"github.com/wherry-project/wherry/internal/nodeapi/volumedata"
 	"github.com/wherry-project/wherry/internal/volumes"
@@ -34,6 +36,8 @@ type Data struct {
 	assigned *assigned
 	guard    *guard
 	replicas *replicaworker.Set
+
+	statusChanged wake.Signal
 }
 
 // ReadVolume returns a context for a backup of a volume, see replicaworker.Set.Read.
@@ -232,6 +236,9 @@ func (d *Data) DeletedVolumes() (*corev1.PersistentVolumeList, error) {
 // listed returns data as DeletedVolumes lists them, with their size and the time of their last change.
 func listed(stored local.Stored) *corev1.PersistentVolume {
 	v := Described(stored)
+	if stored.Capacity < v.Spec.Capacity.Storage().Value() { // the volume was deleted before the node had grown it
+		v.Spec.Capacity = corev1.ResourceList{corev1.ResourceStorage: *resource.NewQuantity(stored.Capacity, resource.BinarySI)}
+	}
 	metav1.SetMetaDataAnnotation(&v.ObjectMeta, claims.DataSize, strconv.FormatInt(stored.Size, 10))
 	v.Status.LastPhaseTransitionTime = &metav1.Time{Time: stored.Written}
 	return v
@@ -239,6 +246,7 @@ func listed(stored local.Stored) *corev1.PersistentVolume {
 
 // UndeleteVolume implements nodeservice.VolumeData.
 func (d *Data) UndeleteVolume(ctx context.Context, name string) error {
+	defer d.statusChanged.Send()
 	undelete := func() error { return dataError(name, d.local.Trash.Undelete(name)) }
 	if d.local.Has(name) { // Undelete replaces no data, so no pod has to be disturbed
 		return undelete()
@@ -252,5 +260,6 @@ func (d *Data) UndeleteVolume(ctx context.Context, name string) error {
 
 // PurgeVolume implements kubelethttp.Volumes.
 func (d *Data) PurgeVolume(name string) error {
+	defer d.statusChanged.Send()
 	return dataError(name, d.local.Trash.Purge(name))
 }

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
+	"github.com/wherry-project/wherry/internal/base/wake"
 	"github.com/wherry-project/wherry/internal/base/writable"
 	"github.com/wherry-project/wherry/internal/node/replicaworker"
 	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
@@ -69,6 +70,8 @@ type reclaimer struct {
 	assigned *assigned
 	guard    *guard
 	replicas *replicaworker.Set
+
+	statusChanged wake.Signal
 }
 
 // reportRemoval logs and records each removal of a volume's data. The Event is about the volume, since the claim's
@@ -105,6 +108,7 @@ func (r *reclaimer) removeVolume(ctx context.Context, v *corev1.PersistentVolume
 	if err := r.release(ctx, v); err != nil {
 		return err
 	}
+	r.awaitReport(ctx, claims.Handle(v))
 	ctx, cancel := context.WithTimeout(ctx, volumeTimeout)
 	defer cancel()
 	left := slices.DeleteFunc(slices.Clone(v.Finalizers), func(f string) bool { return f == claims.DataFinalizer })

@@ -59,7 +59,7 @@ type Config struct {
 	Replicas replicaworker.Config
 	// Refresh makes a pod's worker set up the pod's volumes again. Storage holds no lock when it calls Refresh.
 	Refresh func(podUID string)
-	// StatusChanged is sent when Capacity, Drivers.VolumesInUse or the snapshots may have changed.
+	// StatusChanged is sent when Capacity, Unclaimed, Drivers.VolumesInUse or the snapshots may have changed.
 	StatusChanged wake.Signal
 	Log           *slog.Logger
 }
@@ -131,6 +131,8 @@ func (s *Storage) addServices(cfg Config) {
 		assigned: s.assigned,
 		guard:    s.guard,
 		replicas: s.Replicas,
+
+		statusChanged: cfg.StatusChanged,
 	}
 	s.Snapshots = &Snapshots{
 		node:          cfg.Node,
@@ -175,6 +177,8 @@ func (s *Storage) addUpkeep(cfg Config) {
 		assigned: s.assigned,
 		guard:    s.guard,
 		replicas: s.Replicas,
+
+		statusChanged: cfg.StatusChanged,
 	}
 	s.disk = &diskWatch{
 		node:          cfg.Node,

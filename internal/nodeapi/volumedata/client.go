@@ -15,6 +15,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/base/bytestream"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // stallTimeout limits the wait for the next data of a volume, so that a silent node does not hold up other copies.
@@ -159,7 +160,11 @@ func (c Client) Undelete(ctx context.Context, volume string) error {
 
 // describe returns what a node gets to know of a volume: its name and its spec.
 func describe(v *corev1.PersistentVolume) (*anypb.Any, error) {
-	return api.ToAny(&corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: v.Name}, Spec: v.Spec})
+	about := &corev1.PersistentVolume{ObjectMeta: metav1.ObjectMeta{Name: v.Name}, Spec: v.Spec}
+	if metav1.HasAnnotation(v.ObjectMeta, claims.Disposable) {
+		metav1.SetMetaDataAnnotation(&about.ObjectMeta, claims.Disposable, "true")
+	}
+	return api.ToAny(about)
 }
 
 // failed adds the node's name to an error. It returns nil for nil.

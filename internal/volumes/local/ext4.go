@@ -182,3 +182,34 @@ func Damage(ctx context.Context, image *os.File) (string, error) {
 	}
 	return "e2fsck: " + out[:min(len(out), 500)], nil
 }
+
+// hasNoFiles reports whether an image certainly has an empty file system. The superblock counts the inodes correctly only
+// after a clean unmount.
+func hasNoFiles(image string) bool {
+	const (
+		start, size = 1024, 1024
+		// The offsets of the fields.
+		inodes, freeInodes, magic, state, firstInode, incompatible, orphanFile = 0x0, 0x10, 0x38, 0x3a, 0x54, 0x60, 0x280
+
+		ext4Magic, clean, needsRecovery = 0xef53, 1, 0x4
+	)
+	f, err := os.Open(image)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	super := make([]byte, size)
+	if _, err := f.ReadAt(super, start); err != nil {
+		return false
+	}
+	short := func(at int) uint16 { return binary.LittleEndian.Uint16(super[at:]) }
+	long := func(at int) uint32 { return binary.LittleEndian.Uint32(super[at:]) }
+	if short(magic) != ext4Magic || short(state) != clean || long(incompatible)&needsRecovery != 0 {
+		return false
+	}
+	own := long(firstInode) - 1
+	if long(orphanFile) != 0 {
+		own++
+	}
+	return long(inodes)-long(freeInodes) == own
+}

@@ -7,6 +7,7 @@ package local
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"time"
 
@@ -33,6 +34,10 @@ type Options struct {
 	// Trash.Oversized reports the trash; 0 turns the trash off.
 	TrashFor  time.Duration
 	TrashSize int64
+	// ProtectFor is how long no other volume may purge a deleted volume, unless that has no files, or Disposable accepts its
+	// description. Disposable may be nil.
+	ProtectFor time.Duration
+	Disposable func(about json.RawMessage) bool
 	// FreePercent is the part of the disk that stays free for the node itself, in per cent. Volumes stay MarginPercent
 	// further away, but at most maxMargin, so that the node has room to work.
 	FreePercent, MarginPercent int64

@@ -8,10 +8,12 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/wherry-project/wherry/internal/base/atomicfile"
+	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/volumes/sparse"
 )
 
@@ -35,8 +37,8 @@ func (s *Space) lock() (unlock func()) {
 	return s.mu.Unlock
 }
 
-// reserve grows an image to size bytes and allocates all of them on the disk. Old volumes in the trash
-// make room if necessary.
+// reserve grows an image to size bytes and allocates all of them on the disk. Volumes in the trash that are
+// not protected make room if necessary.
 func (s *Space) reserve(image string, size int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -140,8 +142,8 @@ func isAttached(image *os.File) (bool, error) {
 	return true, dev.Close()
 }
 
-// makeRoom purges volumes from the trash until need bytes are free. It purges nothing if the whole trash would not free
-// enough.
+// makeRoom purges volumes from the trash until need bytes are free. It spares the protected volumes, and purges
+// nothing if the others would not free enough.
 func (s *Space) makeRoom(need int64) error {
 	free, err := s.unused()
 	if err != nil || free >= need {
@@ -154,11 +156,22 @@ func (s *Space) makeRoom(need int64) error {
 	if free, err = s.unused(); err != nil {
 		return err
 	}
-	if free+SizeOf(trash) < need { // the message omits the free space: each new figure would be a new Event
+	protected, err := s.protectedLocked(time.Now())
+	if err != nil {
+		return err
+	}
+	trash = without(trash, protected)
+	held, inMargin := heldBy(protected)
+	// The messages omit the free space: each new figure would be a new Event.
+	switch room := free + SizeOf(trash) + inMargin; {
+	case room >= need:
+		return s.purgeFor(trash, need-free, SpaceForVolume)
+	case room+held >= need:
+		return fmt.Errorf("the volume needs %d more bytes in %s, but %s: %w", need, s.files.root, messages.SpaceProtected(), unix.ENOSPC)
+	default:
 		return fmt.Errorf("the volume needs %d more bytes, which are not free for volumes in %s: "+
 			"free space on that disk, or take a claim to another node with `wherry volume move`: %w", need, s.files.root, unix.ENOSPC)
 	}
-	return s.purgeFor(trash, need-free, SpaceForVolume)
 }
 
 // trimTrash trims the volumes in the trash, which may still have been attached when they were deleted. It returns the
@@ -168,10 +181,8 @@ func (s *Space) trimTrash() (trash []Stored, err error) {
 		return nil, err
 	}
 	for i, v := range trash {
-		if image := filepath.Join(s.files.dir(trashDir, v.Handle), imageFile); trim(image) == nil {
-			if trash[i].Size, err = reserved(image); err != nil {
-				return nil, err
-			}
+		if trash[i].Size, err = s.trimmedSize(v); err != nil {
+			return nil, err
 		}
 	}
 	return trash, nil
@@ -194,22 +205,32 @@ func (s *Space) purgeFor(trash []Stored, need int64, why Reason) error {
 }
 
 // unused returns how many bytes of the disk volumes may still take, without the trash.
-func (s *Space) unused() (int64, error) { return s.freeAbove(s.o.MarginPercent) }
+func (s *Space) unused() (int64, error) {
+	disk, err := s.measure()
+	return disk.free - disk.margin, err
+}
 
-// freeAbove returns by how many bytes the free space exceeds the node's part of the disk and a margin.
-func (s *Space) freeAbove(marginPercent int64) (int64, error) {
+// diskSpace is a measurement of the volumes' disk, in bytes.
+type diskSpace struct {
+	// free is by how much the free space exceeds the node's own part, and margin is how much of that volumes leave alone.
+	free, margin int64
+}
+
+func (s *Space) measure() (diskSpace, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(s.files.root, &st); err != nil {
-		return 0, err
+		return diskSpace{}, err
 	}
-	free := int64(st.Bavail) * st.Bsize
 	onePercent := int64(st.Blocks) * st.Bsize / 100
-	return free - onePercent*s.o.FreePercent - min(onePercent*marginPercent, maxMargin), nil
+	return diskSpace{
+		free:   int64(st.Bavail)*st.Bsize - onePercent*s.o.FreePercent,
+		margin: min(onePercent*s.o.MarginPercent, maxMargin),
+	}, nil
 }
 
 // Capacity returns the total bytes available to volumes: the size of the existing volumes plus the free
-// space. The trash counts as free, since it is purged on demand, but snapshots do not. The capacity is 0 while the
-// directory is missing.
+// space. The trash counts as free, since it is purged on demand, but snapshots and the space that protected volumes hold
+// do not. The capacity is 0 while the directory is missing.
 func (s *Space) Capacity() (int64, error) {
 	if err := s.directory.ready(); errors.Is(err, ErrNoDirectory) {
 		return 0, nil
@@ -229,7 +250,7 @@ func (s *Space) Capacity() (int64, error) {
 	return max(free+taken, 0), nil
 }
 
-// takenLocked returns the bytes that volumes have on the disk, including the trash.
+// takenLocked returns the bytes that volumes have on the disk, including the trash, except what protected volumes hold.
 func (s *Space) takenLocked() (total int64, err error) {
 	for _, kind := range []string{liveDir, newDir, trashDir} {
 		images, err := filepath.Glob(filepath.Join(s.files.dir(kind, "*"), imageFile))
@@ -244,7 +265,9 @@ func (s *Space) takenLocked() (total int64, err error) {
 			total += size
 		}
 	}
-	return total, nil
+	protected, err := s.protectedLocked(time.Now())
+	held, _ := heldBy(protected)
+	return total - held, err
 }
 
 // spare returns how many bytes a copy may take, so that the trash stays and Capacity does not fall below claimed.

@@ -127,7 +127,7 @@ func (t *Trash) NoTrash() string {
 	if t.o.TrashSize == 0 {
 		return "its volume-trash-size is 0"
 	}
-	if free, err := t.space.freeAbove(0); err == nil && free < 0 {
+	if disk, err := t.space.measure(); err == nil && disk.free < 0 {
 		return "its disk is nearly full"
 	}
 	return ""
@@ -166,7 +166,8 @@ func (t *Trash) expire(trash []Stored, now time.Time) error {
 	return failed
 }
 
-// Relieve purges volumes from the trash while the disk has less free space than Options.FreePercent.
+// Relieve purges volumes from the trash while the disk has less free space than Options.FreePercent. It also purges
+// protected volumes: the node cannot work without that space.
 func (t *Trash) Relieve(now time.Time) error {
 	return t.withPurgeable(now, func(trash []Stored, need int64) error { return t.space.purgeFor(trash, need, SpaceForNode) })
 }
@@ -193,11 +194,11 @@ func (t *Trash) withPurgeable(now time.Time, do func(trash []Stored, need int64)
 	if err != nil {
 		return err
 	}
-	free, err := t.space.freeAbove(0)
-	if err != nil || free >= 0 {
+	disk, err := t.space.measure()
+	if err != nil || disk.free >= 0 {
 		return err
 	}
-	need := -free
+	need := -disk.free
 	spared := func(v Stored) bool { return v.Size < need/100 || now.Sub(v.At).Abs() < minStay }
 	return do(slices.DeleteFunc(trash, spared), need)
 }
@@ -207,29 +208,20 @@ func (t *Trash) withPurgeable(now time.Time, do func(trash []Stored, need int64)
 // their times.
 func (t *Trash) adjust(trash []Stored, now time.Time) error {
 	file := filepath.Join(t.files.root, clockFile)
-	var step time.Duration
-	switch fi, err := os.Stat(file); {
-	case errors.Is(err, fs.ErrNotExist):
+	step, known, err := t.files.clockStep(now)
+	switch {
+	case err != nil:
+		return err
+	case !known:
 		if err := os.WriteFile(file, nil, 0o600); err != nil {
 			return err
 		}
-	case err != nil:
-		return err
-	default:
-		step = now.Sub(fi.ModTime())
-		if step.Abs() < maxStep/4 { // rarely, since each change is a write to the disk
-			return nil
-		}
+	case step.Abs() < maxStep/4: // rarely, since each change is a write to the disk
+		return nil
 	}
 	for i := range trash {
 		v := &trash[i]
-		at := v.At
-		if step > maxStep {
-			at = at.Add(step)
-		}
-		if at.After(now) {
-			at = now
-		}
+		at := shifted(v.At, step, now)
 		if at.Equal(v.At) || v.At.IsZero() { // the volume has no description
 			continue
 		}
@@ -239,4 +231,27 @@ func (t *Trash) adjust(trash []Stored, now time.Time) error {
 		}
 	}
 	return os.Chtimes(file, now, now)
+}
+
+// clockStep returns how far the clock has moved since the time of clockFile, and reports whether that file exists.
+func (v *volumeDir) clockStep(now time.Time) (step time.Duration, known bool, err error) {
+	fi, err := os.Stat(filepath.Join(v.root, clockFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, false, nil
+	}
+	if err != nil {
+		return 0, false, err
+	}
+	return now.Sub(fi.ModTime()), true, nil
+}
+
+// shifted returns the time of a deletion after a step of the clock to now.
+func shifted(at time.Time, step time.Duration, now time.Time) time.Time {
+	if step > maxStep {
+		at = at.Add(step)
+	}
+	if at.After(now) {
+		return now
+	}
+	return at
 }

@@ -163,8 +163,14 @@ func ModeOf(m *corev1.PersistentVolumeMode) corev1.PersistentVolumeMode {
 	return ptr.Deref(m, corev1.PersistentVolumeFilesystem)
 }
 
+// smaller reports whether a volume is too small for a claim. Undeleted data have their own size, whatever their claim requests:
+// the volume grows afterwards, if its node has the room.
 func smaller(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {
-	return v.Spec.Capacity.Storage().Cmp(*c.Spec.Resources.Requests.Storage()) < 0
+	if v.Spec.Capacity.Storage().Cmp(*c.Spec.Resources.Requests.Storage()) >= 0 {
+		return false
+	}
+	t := TransferOf(v)
+	return t.Kind != Undelete || !t.Active()
 }
 
 func accessible(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) bool {

@@ -10,7 +10,7 @@ import (
 )
 
 // KeepDeleted is how long the data of a deleted volume can be restored, unless the node needs the space
-// earlier.
+// earlier: see ProtectFor.
 const KeepDeleted = 7 * 24 * time.Hour
 
 // Annotations and finalizers that track the data of local volumes.
@@ -58,6 +58,9 @@ func Renamed(v *corev1.PersistentVolume, suffix string) *corev1.PersistentVolume
 	next := v.DeepCopy()
 	if next.Spec.ClaimRef != nil {
 		next.Spec.ClaimRef.Name += suffix
+	}
+	if suffix == MovedSuffix { // the volume's new node has the same data
+		metav1.SetMetaDataAnnotation(&next.ObjectMeta, Disposable, "true")
 	}
 	return next
 }

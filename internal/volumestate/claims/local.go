@@ -20,7 +20,7 @@ const (
 	// DataFinalizer blocks the deletion of a local volume until its node has removed the data.
 	DataFinalizer = "local.wherry.dev/data"
 	// LocalCapacity is the Node annotation with the total disk space for local volumes, in bytes, including
-	// the space that existing volumes use.
+	// the space that existing volumes use, but not the space of protected data in the trash.
 	LocalCapacity = "local.wherry.dev/capacity"
 	// SnapshotCount is the Node annotation with the number of snapshots on the node's disk. It is absent for 0.
 	SnapshotCount = "local.wherry.dev/snapshots"

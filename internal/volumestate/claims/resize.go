@@ -31,3 +31,9 @@ func UsableCapacity(v *corev1.PersistentVolume) corev1.ResourceList {
 	}
 	return corev1.ResourceList{corev1.ResourceStorage: size}
 }
+
+// LowestRequest returns the request that takes back a growth as far as possible. As in Kubernetes, a request can be lowered only to
+// more than the claim's capacity.
+func LowestRequest(c *corev1.PersistentVolumeClaim) *resource.Quantity {
+	return resource.NewQuantity((Bytes(c.Status.Capacity.Storage())>>20+1)<<20, resource.BinarySI)
+}

@@ -65,9 +65,13 @@ func OwnAnnotations(c *corev1.PersistentVolumeClaim) map[string]string {
 }
 
 // WithTemplate returns a copy of v whose annotation TemplateAnnotation describes c, or v if that is so already.
-// Only local volumes get the annotation.
+// Only local volumes get the annotation. The volume of a claim that ends with its pod gets OfPodAnnotation instead.
 func WithTemplate(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) *corev1.PersistentVolume {
-	if LocalNode(v) == "" || ForPod(c) {
+	if LocalNode(v) == "" {
+		return v
+	}
+	v = withOfPod(v, ForPod(c))
+	if ForPod(c) {
 		return v
 	}
 	text, _ := json.Marshal(Template(c)) // API types always marshal
@@ -76,6 +80,20 @@ func WithTemplate(v *corev1.PersistentVolume, c *corev1.PersistentVolumeClaim) *
 	}
 	next := v.DeepCopy()
 	metav1.SetMetaDataAnnotation(&next.ObjectMeta, TemplateAnnotation, string(text))
+	return next
+}
+
+// withOfPod returns a copy of v with or without OfPodAnnotation, or v if that is so already. A user keeps the data of an ephemeral
+// volume by removing the claim's owner.
+func withOfPod(v *corev1.PersistentVolume, ofPod bool) *corev1.PersistentVolume {
+	if metav1.HasAnnotation(v.ObjectMeta, OfPodAnnotation) == ofPod {
+		return v
+	}
+	next := v.DeepCopy()
+	delete(next.Annotations, OfPodAnnotation)
+	if ofPod {
+		metav1.SetMetaDataAnnotation(&next.ObjectMeta, OfPodAnnotation, "true")
+	}
 	return next
 }
 
@@ -99,6 +117,9 @@ func Description(v *corev1.PersistentVolume) *corev1.PersistentVolume {
 	}
 	if Replicated(v) {
 		metav1.SetMetaDataAnnotation(&d.ObjectMeta, WasReplicated, "true")
+	}
+	if isDisposable(v) {
+		metav1.SetMetaDataAnnotation(&d.ObjectMeta, Disposable, "true")
 	}
 	return d
 }

@@ -18,6 +18,10 @@ import (
 // or conversion) and its state, as JSON. Pods wait while the data are Arriving.
 const TransferAnnotation = LocalDriver + "/transfer"
 
+// Acknowledged is the annotation of a PersistentVolume with the ID of a failed transfer, in lower case. `wherry status` reports
+// the failure until a person sets the annotation, or requests another transfer.
+const Acknowledged = LocalDriver + "/acknowledged"
+
 // maxProblem limits Transfer.Problem, which may quote a node, in bytes.
 const maxProblem = 2000
 

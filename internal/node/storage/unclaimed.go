@@ -1,0 +1,73 @@
+package storage
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/base/wake"
+	"github.com/wherry-project/wherry/internal/volumes/local"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+)
+
+// reportLag is how long the deletion of a volume waits for the Node to show its protected data.
+const reportLag = 3 * time.Second
+
+// Unclaimed returns the value of the annotation claims.UnclaimedAnnotation.
+func (s *Storage) Unclaimed() (string, error) {
+	protected, err := s.cfg.Local.Trash.Protected(time.Now())
+	if err != nil {
+		return "", err
+	}
+	orphans, err := s.guard.orphans()
+	if err != nil {
+		return "", err
+	}
+	var all []claims.UnclaimedData
+	for _, p := range protected {
+		d := unclaimedData(p.Stored)
+		d.Held = p.Held
+		d.Deleted = p.At.UTC()
+		all = append(all, d)
+	}
+	for _, orphan := range orphans {
+		if !orphan.Incomplete {
+			d := unclaimedData(orphan)
+			d.Retained = true
+			all = append(all, d)
+		}
+	}
+	return claims.FormatUnclaimed(all), nil
+}
+
+func unclaimedData(stored local.Stored) claims.UnclaimedData {
+	v := Described(stored)
+	d := claims.UnclaimedData{Volume: stored.Handle, Bytes: stored.Size, Replaced: metav1.HasAnnotation(v.ObjectMeta, claims.Replaced)}
+	if ref := v.Spec.ClaimRef; ref != nil {
+		d.Namespace = ref.Namespace
+		d.Claim = ref.Name
+		d.Replaced = d.Replaced || strings.HasSuffix(ref.Name, claims.ReplacedSuffix)
+	}
+	return d
+}
+
+// awaitReport waits until the Node shows the space that a deleted volume's data hold. The scheduler would otherwise give that space
+// to a new claim as soon as the volume is gone, and the claim would wait here although another node may have room.
+func (r *reclaimer) awaitReport(ctx context.Context, handle string) {
+	protected, _ := r.local.Trash.Protected(time.Now()) // the data are safe without the report
+	for _, p := range protected {
+		if p.Handle != handle || p.Held == 0 {
+			continue
+		}
+		r.statusChanged.Send()
+		for deadline := time.Now().Add(reportLag); time.Now().Before(deadline); {
+			self, known := get[*corev1.Node](r.assigned, "", r.node)
+			if !known || claims.UnclaimedOn(self).HeldBy(handle) > 0 || !wake.Sleep(ctx, volumePoll) {
+				return
+			}
+		}
+	}
+}

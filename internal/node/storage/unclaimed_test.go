@@ -1,0 +1,36 @@
+package storage
+
+import (
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/wherry-project/wherry/internal/nodeapi/assignment"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+)
+
+func TestDeletedDataAreReportedWithTheirOwnSize(t *testing.T) {
+	b := newSnapshotBed(t)
+	b.volume.Spec.PersistentVolumeReclaimPolicy = corev1.PersistentVolumeReclaimDelete
+	b.volume.DeletionTimestamp = &metav1.Time{Time: time.Now()}
+	b.no(b.s.reclaimer.removeVolume(t.Context(), b.volume))
+	retained := b.addVolume("home", "photos", "4Mi")
+	b.write(retained, "unclaimed")
+	b.no(b.s.cfg.Local.Images.Describe(retained.Name, claims.Description(retained)))
+	delete(b.s.assigned.objects, assignment.KeyOf(retained))
+
+	text, err := b.s.Unclaimed()
+	b.no(err)
+	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Annotations: map[string]string{claims.UnclaimedAnnotation: text}}}
+	unclaimed := claims.UnclaimedOn(node)
+	if len(unclaimed.Data) != 2 || unclaimed.Held["home"] == 0 || unclaimed.Data[0].Claim != "db" || !unclaimed.Data[1].Retained {
+		t.Errorf("the node reports %s, want the protected claim db and the retained claim photos", text)
+	}
+	list, err := b.s.Data.DeletedVolumes()
+	b.no(err)
+	if got := list.Items[0].Spec.Capacity.Storage().Value(); got != int64(len("old")) {
+		t.Errorf("a volume that never got its 4Mi is listed with %d bytes, want the size of its image", got)
+	}
+}

@@ -1,0 +1,154 @@
+package local
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/wherry-project/wherry/internal/base/messages"
+	"github.com/wherry-project/wherry/internal/volumes"
+)
+
+const day = 24 * time.Hour
+
+// protectingBed has 90 MiB for volumes, and protects all deleted data but those that are described as "scratch".
+func protectingBed(t *testing.T) (b *bed, disk string) {
+	b = newBed(t)
+	disk = b.smallDisk()
+	b.d.o.TrashFor = 7 * day
+	b.d.o.ProtectFor = day
+	b.d.o.Disposable = func(about json.RawMessage) bool { return string(about) == `"scratch"` }
+	return b, disk
+}
+
+// backdate sets the time of a file below the driver's directory.
+func (b *bed) backdate(by time.Duration, path ...string) {
+	b.Helper()
+	then := time.Now().Add(-by)
+	b.no(os.Chtimes(filepath.Join(append([]string{b.d.o.Dir}, path...)...), then, then))
+}
+
+func (b *bed) wantProtectedRefusal(what string, err error) {
+	b.Helper()
+	if !errors.Is(err, unix.ENOSPC) || !messages.IsSpaceProtected(err.Error()) {
+		b.Errorf("%s: got %v, want ENOSPC because of protected data", what, err)
+	}
+	b.wantRemoved()
+}
+
+// wantProtected checks the protected volumes, as NAME:HELD in MiB, and the capacity in MiB.
+func (b *bed) wantProtected(want string, capacity int64) {
+	b.Helper()
+	protected, err := b.d.Trash.Protected(time.Now())
+	b.no(err)
+	var got []string
+	for _, p := range protected {
+		got = append(got, fmt.Sprint(p.Handle, ":", p.Held/mib))
+	}
+	size, err := b.d.Space.Capacity()
+	b.no(err)
+	if rounded := (size + mib/2) / mib; strings.Join(got, " ") != want || rounded != capacity {
+		b.Errorf("%q are protected and the capacity is %d MiB, want %q and %d MiB", got, rounded, want, capacity)
+	}
+}
+
+func TestDataOutrankEmptySpace(t *testing.T) {
+	b, _ := protectingBed(t)
+	b.trashed("photos", 80, 40)
+	b.trashed("scratch", 20, 20)
+	b.wantProtected("photos:40", 50)
+
+	b.wantProtectedRefusal("a move or a restore", b.write("new", 51, 1))
+	b.wantProtectedRefusal("a new claim", b.d.Stage(t.Context(), volumes.Persistent{Handle: "new", Size: 51 * mib}, b.dir, volumes.User{}))
+	if err := b.write("new", 91, 1); !errors.Is(err, unix.ENOSPC) || messages.IsSpaceProtected(err.Error()) {
+		t.Errorf("a volume that no purge would make room for: %v", err)
+	}
+	b.no(b.write("new", 45, 1))
+	b.wantRemoved("scratch: " + string(SpaceForVolume))
+	_, err := b.d.extend(volumes.Persistent{Handle: "new", Size: 60 * mib})
+	b.wantProtectedRefusal("a growth", err)
+
+	b.backdate(day+time.Minute, trashDir, "photos", aboutFile)
+	b.wantProtected("", 90)
+	_, err = b.d.extend(volumes.Persistent{Handle: "new", Size: 60 * mib})
+	b.no(err)
+	b.wantRemoved("photos: " + string(SpaceForVolume))
+}
+
+func TestSecondReplacementSparesTheFirst(t *testing.T) {
+	b, _ := protectingBed(t)
+	b.no(errors.Join(b.write("d", 30, 20), b.write("e", 30, 20)))
+	b.no(b.write("d", 30, 1))
+	b.wantProtectedRefusal("the second replacement", b.write("e", 30, 1))
+	if size, err := reserved(b.d.files.image("e")); size != 30*mib || err != nil {
+		t.Errorf("the volume that keeps its data has %d bytes reserved, %v", size, err)
+	}
+}
+
+func TestClockJumpEndsNoProtection(t *testing.T) {
+	b, _ := protectingBed(t)
+	b.trashed("photos", 80, 40)
+	b.no(b.d.Trash.Sweep(time.Now()))
+	b.backdate(3*day, clockFile)
+	b.backdate(3*day, trashDir, "photos", aboutFile)
+	b.wantProtectedRefusal("before the next sweep", b.write("new", 60, 1))
+	b.no(b.d.Trash.Sweep(time.Now()))
+	b.wantProtectedRefusal("after the next sweep", b.write("new", 60, 1))
+	b.no(os.Remove(filepath.Join(b.d.files.dir(trashDir, "photos"), aboutFile)))
+	b.wantProtectedRefusal("without a time of deletion", b.write("new", 60, 1))
+}
+
+func TestFullDiskPurgesProtectedData(t *testing.T) {
+	b, disk := protectingBed(t)
+	b.trashed("photos", 80, 40)
+	b.no(os.WriteFile(filepath.Join(disk, "log"), make([]byte, 55*mib), 0o600))
+	b.no(b.d.Trash.Relieve(time.Now().Add(minStay)))
+	b.wantRemoved("photos: " + string(SpaceForNode))
+}
+
+func TestTinyDataStayAndBlockNothing(t *testing.T) {
+	b, _ := protectingBed(t)
+	b.d.o.MarginPercent = 10
+	for i, name := range []string{"a", "b", "c"} {
+		b.trashed(name, 8, 2)
+		b.backdate(time.Duration(3-i)*time.Minute, trashDir, name, aboutFile)
+	}
+	b.wantProtected("a:0 b:0 c:2", 78) // only half of the margin is for tiny data
+	b.no(b.write("new", 77, 1))
+	_, err := b.d.extend(volumes.Persistent{Handle: "new", Size: 79 * mib})
+	b.wantProtectedRefusal("beyond the margin", err)
+}
+
+func TestSnapshotLeavesClaimsTheirSpaceBesideProtectedData(t *testing.T) {
+	b, _ := protectingBed(t)
+	b.trashed("photos", 80, 40)
+	if spare, err := b.d.Space.spare(45 * mib); spare > 5*mib || err != nil {
+		t.Errorf("a copy may take %d bytes, %v; a claim of 45 MiB that is not created yet leaves 5 MiB", spare, err)
+	}
+}
+
+func TestOnlyFileSystemsWithFilesAreProtected(t *testing.T) {
+	b, _ := protectingBed(t)
+	for _, name := range []string{"empty", "used"} {
+		v := volumes.Persistent{Name: name, Handle: name, Size: 32 * mib}
+		b.use(v, volumes.User{})
+		if hasNoFiles(b.d.files.image(name)) {
+			t.Error("a mounted file system counts as empty, although its superblock may be out of date")
+		}
+		if name == "used" {
+			b.no(os.WriteFile(filepath.Join(b.target, "file"), nil, 0o600))
+		}
+		b.release(v)
+		b.no(b.d.Trash.Delete(name, name))
+	}
+	if protected, err := b.d.Trash.Protected(time.Now()); err != nil || len(protected) != 1 || protected[0].Handle != "used" {
+		t.Errorf("the protected volumes are %v, %v; want only the volume with a file", protected, err)
+	}
+}
