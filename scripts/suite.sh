@@ -185,7 +185,7 @@ suite_compose() {
 suite_status() {
 	$MAKE deps-test deps-browser helpers e2e/ui/node_modules/.package-lock.json
 	mkdir -p .cache/screenshots
-	for test in ${RUN:-TestStatusAlerts TestStatusStorage TestStatusPage}; do
+	for test in ${RUN:-TestStatusAlerts TestStatusStorage TestStatusProtectedData TestStatusPage}; do
 		WHERRY_SCREENSHOTS=$cache/screenshots gotest 30m "$test" ./e2e/suites
 	done
 }

@@ -233,7 +233,9 @@ type GetStatusResponse struct {
 	// The number of claims that should be backed up, and have never been.
 	UnprotectedClaimCount int32 `protobuf:"varint,11,opt,name=unprotected_claim_count,json=unprotectedClaimCount,proto3" json:"unprotected_claim_count,omitempty"`
 	// What the daily check of images has found, at most 500.
-	ImageUpdates  []*ImageUpdate `protobuf:"bytes,12,rep,name=image_updates,json=imageUpdates,proto3" json:"image_updates,omitempty"`
+	ImageUpdates []*ImageUpdate `protobuf:"bytes,12,rep,name=image_updates,json=imageUpdates,proto3" json:"image_updates,omitempty"`
+	// Facts about data that may be intended, and so are no problems, at most 500. They have no severity.
+	Notes         []*Problem `protobuf:"bytes,13,rep,name=notes,proto3" json:"notes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -348,6 +350,13 @@ func (x *GetStatusResponse) GetUnprotectedClaimCount() int32 {
 func (x *GetStatusResponse) GetImageUpdates() []*ImageUpdate {
 	if x != nil {
 		return x.ImageUpdates
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetNotes() []*Problem {
+	if x != nil {
+		return x.Notes
 	}
 	return nil
 }
@@ -1931,7 +1940,7 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"\x16wherry/v1/status.proto\x12\twherry.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"0\n" +
 	"\x10GetStatusRequest\x12\x1c\n" +
-	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xce\x04\n" +
+	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xf8\x04\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\bproblems\x18\x01 \x03(\v2\x12.wherry.v1.ProblemR\bproblems\x12#\n" +
 	"\rproblem_count\x18\x02 \x01(\x05R\fproblemCount\x120\n" +
@@ -1948,7 +1957,8 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	" \x03(\tR\n" +
 	"namespaces\x126\n" +
 	"\x17unprotected_claim_count\x18\v \x01(\x05R\x15unprotectedClaimCount\x12;\n" +
-	"\rimage_updates\x18\f \x03(\v2\x16.wherry.v1.ImageUpdateR\fimageUpdates\"3\n" +
+	"\rimage_updates\x18\f \x03(\v2\x16.wherry.v1.ImageUpdateR\fimageUpdates\x12(\n" +
+	"\x05notes\x18\r \x03(\v2\x12.wherry.v1.ProblemR\x05notes\"3\n" +
 	"\x05Count\x12\x14\n" +
 	"\x05ready\x18\x01 \x01(\x05R\x05ready\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\"\x8b\x01\n" +
@@ -2143,44 +2153,45 @@ var file_wherry_v1_status_proto_depIdxs = []int32{
 	27, // 5: wherry.v1.GetStatusResponse.last_backup_time:type_name -> google.protobuf.Timestamp
 	6,  // 6: wherry.v1.GetStatusResponse.certificates:type_name -> wherry.v1.ServedCertificate
 	26, // 7: wherry.v1.GetStatusResponse.image_updates:type_name -> wherry.v1.ImageUpdate
-	7,  // 8: wherry.v1.ServedCertificate.ingress:type_name -> wherry.v1.Subject
-	27, // 9: wherry.v1.ServedCertificate.expire_time:type_name -> google.protobuf.Timestamp
-	7,  // 10: wherry.v1.Problem.object:type_name -> wherry.v1.Subject
-	0,  // 11: wherry.v1.Problem.severity:type_name -> wherry.v1.Severity
-	27, // 12: wherry.v1.Problem.start_time:type_name -> google.protobuf.Timestamp
-	9,  // 13: wherry.v1.Problem.remedy:type_name -> wherry.v1.Remedy
-	7,  // 14: wherry.v1.Problem.consequences:type_name -> wherry.v1.Subject
-	13, // 15: wherry.v1.Problem.log:type_name -> wherry.v1.ContainerLog
-	10, // 16: wherry.v1.Remedy.steps:type_name -> wherry.v1.RemedyStep
-	11, // 17: wherry.v1.RemedyStep.args:type_name -> wherry.v1.RemedyArgument
-	12, // 18: wherry.v1.RemedyArgument.parts:type_name -> wherry.v1.ArgumentPart
-	1,  // 19: wherry.v1.ArgumentPart.type:type_name -> wherry.v1.ArgumentPart.Type
-	16, // 20: wherry.v1.ExplainObjectResponse.chains:type_name -> wherry.v1.Chain
-	8,  // 21: wherry.v1.Chain.steps:type_name -> wherry.v1.Problem
-	7,  // 22: wherry.v1.GetUsageRequest.subject:type_name -> wherry.v1.Subject
-	19, // 23: wherry.v1.GetUsageResponse.histories:type_name -> wherry.v1.UsageHistory
-	20, // 24: wherry.v1.GetUsageResponse.claims:type_name -> wherry.v1.ClaimUsage
-	27, // 25: wherry.v1.ClaimUsage.full_time:type_name -> google.protobuf.Timestamp
-	27, // 26: wherry.v1.ClaimUsage.last_backup_time:type_name -> google.protobuf.Timestamp
-	23, // 27: wherry.v1.TestAlertsResponse.results:type_name -> wherry.v1.AlertResult
-	26, // 28: wherry.v1.CheckImagesResponse.updates:type_name -> wherry.v1.ImageUpdate
-	7,  // 29: wherry.v1.ImageUpdate.workload:type_name -> wherry.v1.Subject
-	27, // 30: wherry.v1.ImageUpdate.check_time:type_name -> google.protobuf.Timestamp
-	2,  // 31: wherry.v1.Status.GetStatus:input_type -> wherry.v1.GetStatusRequest
-	14, // 32: wherry.v1.Status.ExplainObject:input_type -> wherry.v1.ExplainObjectRequest
-	17, // 33: wherry.v1.Status.GetUsage:input_type -> wherry.v1.GetUsageRequest
-	21, // 34: wherry.v1.Status.TestAlerts:input_type -> wherry.v1.TestAlertsRequest
-	24, // 35: wherry.v1.Status.CheckImages:input_type -> wherry.v1.CheckImagesRequest
-	3,  // 36: wherry.v1.Status.GetStatus:output_type -> wherry.v1.GetStatusResponse
-	15, // 37: wherry.v1.Status.ExplainObject:output_type -> wherry.v1.ExplainObjectResponse
-	18, // 38: wherry.v1.Status.GetUsage:output_type -> wherry.v1.GetUsageResponse
-	22, // 39: wherry.v1.Status.TestAlerts:output_type -> wherry.v1.TestAlertsResponse
-	25, // 40: wherry.v1.Status.CheckImages:output_type -> wherry.v1.CheckImagesResponse
-	36, // [36:41] is the sub-list for method output_type
-	31, // [31:36] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	8,  // 8: wherry.v1.GetStatusResponse.notes:type_name -> wherry.v1.Problem
+	7,  // 9: wherry.v1.ServedCertificate.ingress:type_name -> wherry.v1.Subject
+	27, // 10: wherry.v1.ServedCertificate.expire_time:type_name -> google.protobuf.Timestamp
+	7,  // 11: wherry.v1.Problem.object:type_name -> wherry.v1.Subject
+	0,  // 12: wherry.v1.Problem.severity:type_name -> wherry.v1.Severity
+	27, // 13: wherry.v1.Problem.start_time:type_name -> google.protobuf.Timestamp
+	9,  // 14: wherry.v1.Problem.remedy:type_name -> wherry.v1.Remedy
+	7,  // 15: wherry.v1.Problem.consequences:type_name -> wherry.v1.Subject
+	13, // 16: wherry.v1.Problem.log:type_name -> wherry.v1.ContainerLog
+	10, // 17: wherry.v1.Remedy.steps:type_name -> wherry.v1.RemedyStep
+	11, // 18: wherry.v1.RemedyStep.args:type_name -> wherry.v1.RemedyArgument
+	12, // 19: wherry.v1.RemedyArgument.parts:type_name -> wherry.v1.ArgumentPart
+	1,  // 20: wherry.v1.ArgumentPart.type:type_name -> wherry.v1.ArgumentPart.Type
+	16, // 21: wherry.v1.ExplainObjectResponse.chains:type_name -> wherry.v1.Chain
+	8,  // 22: wherry.v1.Chain.steps:type_name -> wherry.v1.Problem
+	7,  // 23: wherry.v1.GetUsageRequest.subject:type_name -> wherry.v1.Subject
+	19, // 24: wherry.v1.GetUsageResponse.histories:type_name -> wherry.v1.UsageHistory
+	20, // 25: wherry.v1.GetUsageResponse.claims:type_name -> wherry.v1.ClaimUsage
+	27, // 26: wherry.v1.ClaimUsage.full_time:type_name -> google.protobuf.Timestamp
+	27, // 27: wherry.v1.ClaimUsage.last_backup_time:type_name -> google.protobuf.Timestamp
+	23, // 28: wherry.v1.TestAlertsResponse.results:type_name -> wherry.v1.AlertResult
+	26, // 29: wherry.v1.CheckImagesResponse.updates:type_name -> wherry.v1.ImageUpdate
+	7,  // 30: wherry.v1.ImageUpdate.workload:type_name -> wherry.v1.Subject
+	27, // 31: wherry.v1.ImageUpdate.check_time:type_name -> google.protobuf.Timestamp
+	2,  // 32: wherry.v1.Status.GetStatus:input_type -> wherry.v1.GetStatusRequest
+	14, // 33: wherry.v1.Status.ExplainObject:input_type -> wherry.v1.ExplainObjectRequest
+	17, // 34: wherry.v1.Status.GetUsage:input_type -> wherry.v1.GetUsageRequest
+	21, // 35: wherry.v1.Status.TestAlerts:input_type -> wherry.v1.TestAlertsRequest
+	24, // 36: wherry.v1.Status.CheckImages:input_type -> wherry.v1.CheckImagesRequest
+	3,  // 37: wherry.v1.Status.GetStatus:output_type -> wherry.v1.GetStatusResponse
+	15, // 38: wherry.v1.Status.ExplainObject:output_type -> wherry.v1.ExplainObjectResponse
+	18, // 39: wherry.v1.Status.GetUsage:output_type -> wherry.v1.GetUsageResponse
+	22, // 40: wherry.v1.Status.TestAlerts:output_type -> wherry.v1.TestAlertsResponse
+	25, // 41: wherry.v1.Status.CheckImages:output_type -> wherry.v1.CheckImagesResponse
+	37, // [37:42] is the sub-list for method output_type
+	32, // [32:37] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_status_proto_init() }

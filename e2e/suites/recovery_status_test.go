@@ -86,6 +86,51 @@ func TestStatusStorage(t *testing.T) {
 	d.AwaitProblem("", "")
 }
 
+// TestStatusProtectedData deletes a claim whose data are larger than the free space of their node, and creates it again.
+func TestStatusProtectedData(t *testing.T) {
+	t.Parallel()
+	options := testbed.Options{Name: "protected", Members: 1, Nodes: 1, NodeConfig: "volume-dir: /var/volumes\n"}
+	d := harness.WithBusybox(t, harness.NewBedWith(t, options))
+	d.Check(d.Bed.Stop(t.Context(), "n1", ""))
+	d.Sh("n1", `mkdir -p /var/disk; mount -t tmpfs -o size=160m disk /var/disk; cp -a /var/volumes/. /var/disk
+		mount --bind /var/disk /var/volumes`)
+	d.Start("n1")
+	const rolled = "\nwherry rollout status --timeout=5m deployment/db\n"
+	const hasData = rolled + "wherry exec deployment/db -- test -s /data/file"
+	const remove = "wherry delete pvc/data --wait=false; wherry delete pod -l app=db; wherry wait --for=delete pvc/data\n"
+	create := func(name, size string) string {
+		return fmt.Sprintf(`wherry apply -f - <<<'{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: %s},
+			spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: %s}}}}'`+"\n", name, size)
+	}
+	d.Sh(testbed.Client, "wherry -n kube-system create configmap wherry --from-literal=backup-schedule=never --dry-run=client -o yaml |"+
+		" wherry apply --server-side -f -\n"+create("data", "100Mi")+fixture.App("db", "", "volumeMounts: [{name: data, mountPath: /data}]",
+		"volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]")+
+		rolled+"wherry exec deployment/db -- sh -c 'head -c 60000000 /dev/urandom >/data/file; sync'")
+
+	d.Sh(testbed.Client, remove+create("data", "100Mi"))
+	followRemedy(d, "ClaimBlocked", "")
+	d.Sh(testbed.Client, hasData)
+	d.AwaitProblem("", "")
+
+	// A request that was never met stays a request.
+	d.Sh(testbed.Client, `wherry patch pvc/data -p '{"spec":{"resources":{"requests":{"storage":"900Gi"}}}}'`)
+	d.AwaitProblem("", "ClaimCannotGrow")
+	d.Sh(testbed.Client, remove+"wherry volume undelete data"+hasData)
+	d.Says(testbed.Client, "100Mi", "wherry", "get", "pvc/data", "-o", "jsonpath={.status.capacity.storage}")
+	followRemedy(d, "ClaimCannotGrow", "")
+	d.AwaitProblem("", "")
+
+	// A claim that fits begins empty, with a note. Its own empty volume holds no space afterwards.
+	d.Sh(testbed.Client, remove+create("data", "32Mi")+rolled)
+	d.Says(testbed.Client, "NOTE     claim default/data: ClaimRecreated", "wherry", "status")
+	d.Sh(testbed.Client, remove+create("other", "120Mi")+"wherry scale deployment/db --replicas=0\n"+
+		`wherry patch deployment/db -p '{"spec":{"template":{"spec":{"volumes":[{"name":"data",
+			"persistentVolumeClaim":{"claimName":"other"}}]}}}}'; wherry scale deployment/db --replicas=1`)
+	followRemedy(d, "ClaimBlocked", "")
+	d.Sh(testbed.Client, rolled)
+	d.AwaitProblem("", "")
+}
+
 // TestStatusAlerts counts the messages during maintenance, and about a node that is off while the leader changes.
 func TestStatusAlerts(t *testing.T) {
 	const grace = 40 * time.Second

@@ -257,7 +257,6 @@ func adopt(u *call) {
 }
 
 func purge(u *call) {
-	u.change(func(i *intent) { i.purged = true })
 	u.wherry("volume purge")
 }
 

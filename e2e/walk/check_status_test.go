@@ -248,7 +248,7 @@ var (
 	showsMore = regexp.MustCompile(`^wherry( -n \S+)? (logs|describe|events|get|status|top|volume list|backup list)\b`)
 	// needsPerson matches the remedies that cannot run as printed: those with words to replace, with an editor, or for another machine.
 	needsPerson = regexp.MustCompile(`\b[A-Z]{3,}\b|^wherry( -n \S+)? edit |^ssh |^$`)
-	lacksSpace  = regexp.MustCompile(`\b(space|room|storage)\b`)
+	lacksSpace  = regexp.MustCompile(`\b(space|room|storage)\b|keeps deleted or replaced data`)
 )
 
 // follow acts on a problem, and reports whether the recovery can go on. obstacle is nil if the application is up.
@@ -265,6 +265,8 @@ func (r *recovery) follow(p *wherryv1.Problem, obstacle error) bool {
 		}
 		r.fail(checkTruth, "all is well, but status reports %s", describe(p))
 		return false
+	case strings.Contains(p.GetRemedy().GetCommand(), claims.Acknowledged): // the failure is over, so the command does not count
+		return r.tolerate(p, age, stuckLimit) && r.runRemedy(p)
 	case r.freesSpace(p.GetCause()):
 		r.followed[key] = time.Now()
 		return true

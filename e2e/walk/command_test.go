@@ -230,6 +230,8 @@ func (s *step) interpret(r result) {
 		if strings.Contains(r.line, "--from") || strings.Contains(r.stderr, "Warning:") {
 			s.excuseUnlessRefused(r)
 		}
+	case strings.Contains(r.line, "volume purge"):
+		s.change(func(i *intent) { i.purged = true })
 	case strings.Contains(r.line, "--with-data"):
 		s.permit(permit{name: updateSnapshots}, s.app.claims()...)
 	case strings.Contains(r.line, "rollback-request=proceed"):

@@ -21,22 +21,6 @@ type knownFailure struct {
 // to use or to give up, and status does not know these decisions.
 var knownFailures = []knownFailure{
 	{
-		name:  "a new claim, a move or a way back purges the trash before its time",
-		check: checkData,
-		text:  `^no node offers the data that were deleted or replaced: .* reason="another volume needs the space".*` + littleSpace,
-	},
-	{
-		name:  "a failed growth is silent",
-		check: checkTruth,
-		after: []string{"grow"},
-		text:  `^status has no problem, but claim \S+ does not grow`,
-	},
-	{
-		name:  "a transfer that fails after its command is silent",
-		check: checkTruth,
-		text:  `^status has no problem, but the transfer (Restore|Import|Revert|Undelete) has failed after its command had ended`,
-	},
-	{
 		name:  "the restore of a namespace mixes moments",
 		check: checkData,
 		after: []string{"restore-namespace", "delete-claim", "delete-workload", "delete-namespace"},

@@ -88,9 +88,6 @@ func (r *round) prepare(calls []*script.Call) {
 			}
 		}
 		s.exclusive = len(s.actions) <= 1
-		if c.spare > 0 || slices.ContainsFunc(calls, func(x *script.Call) bool { return x.Name == "fill-disk" }) {
-			s.mention(littleSpace)
-		}
 	}
 }
 

@@ -96,7 +96,6 @@ const (
 	restoredNamespace = "The user has restored its namespace."
 	volumesChanged    = "Its claims have been moved or replaced since the backup of the state."
 	templateChanged   = "Its template has changed since the backup of the state."
-	littleSpace       = "The disks have little free space."
 	splitClaims       = "No node suits both its pod and all claims of that pod."
 )
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -89,7 +90,7 @@ func showStatus(ctx context.Context, client wherryv1.StatusClient, p problemPrin
 		return err
 	}
 	if output == "json" {
-		for _, problem := range status.GetProblems() {
+		for _, problem := range slices.Concat(status.GetProblems(), status.GetNotes()) {
 			if r := problem.GetRemedy(); r != nil { // a script may run the line, so it must match the steps
 				r.Command = report.Command(r)
 			}
@@ -101,6 +102,7 @@ func showStatus(ctx context.Context, client wherryv1.StatusClient, p problemPrin
 		fmt.Fprintf(p.out, "%s\n", text)
 	} else {
 		p.printAll(ctx, status, output == "wide")
+		p.printNotes(ctx, status.GetNotes(), output == "wide")
 		printSummary(p.out, status)
 	}
 	if status.GetProblemCount() > 0 {

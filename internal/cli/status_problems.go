@@ -17,6 +17,7 @@ const (
 	// The numbers of problems that fit on one screen: with their remedies, and in all.
 	detailedProblems = 4
 	listedProblems   = 10
+	detailedNotes    = 2
 
 	// logLines is the number of lines of a log that follow a cause, and logTimeout limits fetching them.
 	logLines   = 3
@@ -75,6 +76,19 @@ func (p problemPrinter) printAll(ctx context.Context, status *wherryv1.GetStatus
 	}
 	if count > detailedProblems && !wide {
 		fmt.Fprintln(p.out, "`wherry status -o wide` shows all details.")
+	}
+}
+
+// printNotes prints the first notes or, if wide is set, all.
+func (p problemPrinter) printNotes(ctx context.Context, notes []*wherryv1.Problem, wide bool) {
+	for i, note := range notes {
+		if i == detailedNotes && !wide {
+			fmt.Fprintf(p.out, "`wherry status -o wide` shows all %d notes.\n", len(notes))
+			return
+		}
+		fmt.Fprintf(p.out, "\n%-8s %s: %s\n", "NOTE", report.Name(note.GetObject()), note.GetReason())
+		fmt.Fprintf(p.out, "  %s\n", report.Sentence(note.GetCause()))
+		p.printRemedy(ctx, note)
 	}
 }
 

@@ -63,6 +63,29 @@ func storageScenarios() []scenario {
 			after:   transfer(`"kind":"Move","state":"Done"`),
 		},
 		{
+			name:    "a restore was given up",
+			want:    "claim default/data: RestoreFailed",
+			says:    "its last restore has failed: no space",
+			prepare: withBackups,
+			cause:   transfer(`"kind":"Restore","state":"Failed","problem":"no space"`),
+		},
+		{
+			name:    "an import was given up",
+			want:    "claim default/data: TransferFailed",
+			says:    "its last import has failed",
+			prepare: withBackups,
+			cause:   transfer(`"kind":"Import","state":"Failed","problem":"interrupted"`),
+		},
+		{
+			name:    "a claim requests more than its node has",
+			want:    "claim default/data: ClaimCannotGrow",
+			says:    "it requests 900Gi, but stays at 1Gi: node n1 has only",
+			prepare: withBackups,
+			cause: func(c *testCluster) {
+				must(c.shell(`wherry -n default patch pvc/data -p '{"spec":{"resources":{"requests":{"storage":"900Gi"}}}}'`, ""))
+			},
+		},
+		{
 			name:    "the backup of a claim fails",
 			want:    "claim default/data: BackupFailed",
 			prepare: withBackups,

@@ -12,7 +12,7 @@ import (
 	"github.com/wherry-project/wherry/internal/store"
 )
 
-// maxProblems limits the problems in a response, and also the certificates.
+// maxProblems limits the problems in a response, and also the notes and the certificates.
 const maxProblems = 500
 
 // GetStatus implements wherryv1.StatusServer.
@@ -45,6 +45,8 @@ func (s *Server) GetStatus(
 		Namespaces:   namespaces,
 	}
 	resp.Problems, resp.ProblemCount = v.problems()
+	notes := found.Notes(may, v.namespace)
+	resp.Notes = notes[:min(len(notes), maxProblems)]
 	if resp.ImageUpdates, err = v.imageUpdates(snap); err != nil { // a note must not hide the problems
 		s.Log.Warn("read the results of image checks failed", "err", err)
 	}

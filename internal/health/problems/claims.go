@@ -9,6 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	storagev1 "k8s.io/api/storage/v1"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
@@ -31,7 +33,7 @@ func checkClaims(s *search) {
 				Reason:   "ClaimLost",
 				Cause:    "its PersistentVolume was deleted",
 				Advice:   "`wherry volume list` shows whether a node still has the data. Otherwise restore them",
-				Remedy:   remedy.Wherry(key.Namespace, "backup restore %s", remedy.Name(c.Name)),
+				Remedy:   restoreBackup(key),
 				Critical: true,
 			})
 		case c.Status.Phase != corev1.ClaimBound:
@@ -58,11 +60,27 @@ func localVolume(s *search, c *corev1.PersistentVolumeClaim) *corev1.PersistentV
 	return v
 }
 
-func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) {
-	className := claims.ClassOf(c)
-	class, _ := claims.FindClass(className, func(name string) (*storagev1.StorageClass, error) { // never fails
+// storageClassOf returns the class of a claim, or nil.
+func storageClassOf(s *search, c *corev1.PersistentVolumeClaim) *storagev1.StorageClass {
+	class, _ := claims.FindClass(claims.ClassOf(c), func(name string) (*storagev1.StorageClass, error) { // never fails
 		return get[*storagev1.StorageClass](s, keyOf(storageClasses, "", name)), nil
 	})
+	return class
+}
+
+// isLocalClass reports whether the built-in driver can provide a claim's volume.
+func isLocalClass(s *search, c *corev1.PersistentVolumeClaim) bool {
+	class := storageClassOf(s, c)
+	return class != nil && class.Provisioner == claims.LocalDriver && claims.LocalRefusal(class, c) == ""
+}
+
+func checkPendingClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim) {
+	if short := pendingShortage(s, c); short != nil {
+		s.add(blockedClaim(s, key, short, !claims.HasSource(c)))
+		return
+	}
+	className := claims.ClassOf(c)
+	class := storageClassOf(s, c)
 	f := &Finding{Key: key, Reason: "ClaimPending", Since: lastChange(c)}
 	recreate := s.changingOr(key, "It has no data yet, and has to be created anew with a correct spec", deleteObject(key))
 	retained := predecessorsVolume(s, c)
@@ -167,6 +185,7 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 	restoreEvent := s.event(c, "RestoreFailed")
 	transfer := claims.TransferOf(v)
 	transferFails := transfer.Active() && transfer.Problem != ""
+	short := boundShortage(s, c, v)
 	replica := replicaFinding(s, key, c, v)
 	if replica != nil {
 		s.add(replica)
@@ -187,16 +206,18 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 			Reason:   "ClaimLost",
 			Cause:    "its data are on a node that has left the cluster",
 			Advice:   "Join that machine again, or restore the data on another node",
-			Remedy:   remedy.Wherry(key.Namespace, "backup restore %s", remedy.Name(key.Name)),
+			Remedy:   restoreBackup(key),
 			Critical: true,
 		})
+	case short != nil:
+		s.add(blockedClaim(s, key, short, !metav1.HasAnnotation(v.ObjectMeta, claims.HasData)))
 	case transferFails && transfer.Kind == claims.Restore, recovering && restoreEvent.Message != "":
 		f := s.add(&Finding{
 			Key:      key,
 			Reason:   "RestoreFailed",
 			Cause:    "its restore fails",
 			Advice:   "The cluster keeps trying. Remove the cause, or choose another backup",
-			Remedy:   remedy.Wherry(key.Namespace, "backup list %s", remedy.Name(key.Name)),
+			Remedy:   listBackups(key),
 			Critical: true,
 		})
 		if transferFails {
@@ -218,7 +239,77 @@ func checkLocalClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v 
 	default:
 		checkFileSystem(s, key, c, node)
 		checkGrowth(s, key, c, node)
+		checkRequest(s, key, c, v)
+		checkLastTransfer(s, key, v)
+		notePredecessor(s, key, c, v)
 	}
+}
+
+// checkRequest reports a claim whose volume does not get the size that it requests.
+func checkRequest(s *search, key api.Key, c *corev1.PersistentVolumeClaim, v *corev1.PersistentVolume) {
+	request := c.Spec.Resources.Requests.Storage()
+	lowest := claims.LowestRequest(c)
+	if request.Cmp(*lowest) <= 0 || s.find(key, aspectGrowth) != nil { // a request that was taken back cannot be any lower
+		return
+	}
+	f := &Finding{
+		Key:    key,
+		Aspect: aspectGrowth,
+		Reason: "ClaimCannotGrow",
+		Cause:  fmt.Sprintf("it requests %s, but stays at %s", request, c.Status.Capacity.Storage()),
+	}
+	failure := s.event(c, "VolumeResizeFailed")
+	switch refused := request.Cmp(*v.Spec.Capacity.Storage()) > 0; {
+	case refused:
+		f.Quiet = failure.Reason == "" && s.recent(lastChange(c), moment)
+		f.suggest("Free space on its node, or move it to another node. To take the request back", s.changing(key, resizeClaim(key, lowest)))
+	case failure.Reason != "" && usedSince(s, c, lastSeen(failure)): // the next mount makes a new attempt
+		f.suggest("Its Events say what it waits for", describeObject(key))
+	default:
+		return
+	}
+	f.quote(failure)
+	s.add(f)
+}
+
+// usedSince reports whether a pod that has started before a time still uses a claim.
+func usedSince(s *search, c *corev1.PersistentVolumeClaim, t time.Time) bool {
+	for _, p := range each[*corev1.Pod](s, pods, c.Namespace) {
+		if claims.InUse(c, p) && !podstate.Done(p) && p.Status.StartTime.Before(&metav1.Time{Time: t}) {
+			return true
+		}
+	}
+	return false
+}
+
+func resizeClaim(key api.Key, size *resource.Quantity) *remedy.Remedy {
+	return remedy.Wherry(key.Namespace, "patch %s -p "+requestPatch, target(key), remedy.Quantity(size))
+}
+
+const requestPatch = `{"spec":{"resources":{"requests":{"storage":"%s"}}}}`
+
+// checkLastTransfer reports a request for a claim's data that was given up. Its command may have ended long before, so the failure
+// stays until a person has acknowledged it, or has made another request.
+func checkLastTransfer(s *search, key api.Key, v *corev1.PersistentVolume) {
+	t := claims.TransferOf(v)
+	if t.State != claims.Failed || v.Annotations[claims.Acknowledged] == transferID(v) {
+		return
+	}
+	f := &Finding{Key: key, Aspect: aspectTransfer, Reason: "TransferFailed"}
+	request := strings.ToLower(string(t.Kind))
+	switch t.Kind {
+	case claims.Restore:
+		f.Reason = "RestoreFailed"
+	case claims.Handover:
+		request = "move"
+	case claims.Move, claims.Import, claims.Revert, claims.Undelete:
+	default: // a failed copy leaves no data, and the state of replication has findings of its own
+		return
+	}
+	f.Cause = "its last " + request + " has failed"
+	f.refine(f.Cause+": "+t.Problem, volumeKey(v.Name))
+	f.suggest("Remove the cause, and repeat the "+request+". To go on with the data that it has now", acknowledgeTransfer(v))
+	s.add(f)
 }
 
 // checkGrowth reports a nearly full claim that should grow by itself, but cannot.
@@ -321,7 +412,6 @@ func checkClaimSpace(s *search) {
 
 func fullClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, usage *wherryv1.ClaimUsage) *Finding {
 	size := c.Status.Capacity.Storage()
-	const patch = `{"spec":{"resources":{"requests":{"storage":"%s"}}}}`
 	f := &Finding{
 		Key:      key,
 		Aspect:   aspectSpace,
@@ -329,7 +419,7 @@ func fullClaim(s *search, key api.Key, c *corev1.PersistentVolumeClaim, usage *w
 		Since:    time.Unix(usage.GetFullTime().GetSeconds(), 0),
 		Cause:    fmt.Sprintf("it is %d %% full (size: %s)", usage.GetPercent(), size),
 		Advice:   "Delete files, or enlarge it",
-		Remedy:   s.changing(key, remedy.Wherry(key.Namespace, "patch %s -p "+patch, target(key), doubled(size))),
+		Remedy:   s.changing(key, remedy.Wherry(key.Namespace, "patch %s -p "+requestPatch, target(key), doubled(size))),
 		Critical: usage.GetPercent() >= 99,
 	}
 	if c.Spec.Resources.Requests.Storage().Cmp(*size) > 0 {

@@ -41,6 +41,8 @@ type Finding struct {
 	Routine  bool
 	Silenced bool
 
+	// note means that `wherry status` mentions the finding although it is quiet.
+	note bool
 	// sources are the other objects from which Cause has details. A user who may not read them gets brief.
 	sources []api.Key
 	brief   string
@@ -99,6 +101,11 @@ const (
 	aspectReplica   Aspect = "replica"
 	aspectRetention Aspect = "retention"
 	aspectSpace     Aspect = "space"
+	aspectTransfer  Aspect = "transfer"
+
+	// Of notes. The name of a volume follows aspectUnclaimed.
+	aspectPredecessor Aspect = "predecessor"
+	aspectUnclaimed   Aspect = "unclaimed "
 
 	// Of other objects.
 	aspectAddress     Aspect = "address"

@@ -32,6 +32,7 @@ var rules = []func(*search){
 	checkUpgrade,
 	checkClaims,
 	checkClaimSpace,
+	checkRetainedData,
 	checkSnapshots,
 	checkPods,
 	checkWorkloads,

@@ -91,6 +91,19 @@ func TestTenantLearnsWhyButNotHowManyDevices(t *testing.T) {
 	}
 }
 
+func TestNotesAreForThoseWhoMayReadTheNode(t *testing.T) {
+	r := brokenLike(t, readYAML[map[string]patch]("edges.yaml")["claim has begun empty"])
+	if notes := r.Notes(Everything, "shop"); len(notes) != 1 || notes[0].GetReason() != "ClaimRecreated" {
+		t.Errorf("the notes are %v, want ClaimRecreated", notes)
+	}
+	if notes := slices.Concat(r.Notes(inShop, "shop"), r.Notes(Everything, "blog")); len(notes) > 0 {
+		t.Errorf("a tenant, or another namespace, has the notes %v", notes)
+	}
+	if found := r.Problems(Everything, ""); len(found) > 0 {
+		t.Errorf("a note is a problem: %v", found)
+	}
+}
+
 func TestHowToChangeAClaim(t *testing.T) {
 	generated := deviceclaims.Use{Claim: "c", Template: "t"}
 	tests := []struct {

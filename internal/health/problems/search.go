@@ -2,6 +2,7 @@ package problems
 
 import (
 	"iter"
+	"slices"
 	"sync"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/wherry-project/wherry/internal/cluster/record"
 	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
 // The times for which a state may last before it is a problem: if its cause is known, and otherwise.
@@ -38,6 +40,9 @@ type search struct {
 	events func() eventIndex
 	// devices indexes the devices of ResourceSlices at its first call.
 	devices func() *deviceIndex
+	// unclaimed reads the nodes' data without a volume at its first call, and localUsage the sizes of their volumes.
+	unclaimed  func() unclaimedIndex
+	localUsage func() map[string]int64
 	// templates has the workloads that the rules have visited, by namespace.
 	templates map[string][]template
 	// kinds indexes the stored kinds at its first call.
@@ -90,6 +95,11 @@ func newSearch(snap *store.Snapshot, observed Observations, now time.Time) *sear
 	for _, n := range each[*corev1.Node](s, nodes, "") {
 		s.allNodes = append(s.allNodes, n)
 	}
+	s.unclaimed = sync.OnceValue(func() unclaimedIndex { return indexUnclaimed(s.allNodes) })
+	s.localUsage = sync.OnceValue(func() map[string]int64 {
+		all, _ := store.List[*corev1.PersistentVolume](snap, volumes, "") // without them, no node lacks space
+		return claims.LocalUsage(slices.Values(all))
+	})
 	// checkBackups reports an unreadable catalog.
 	s.recovery, _, _ = record.Read[backupcatalog.Recovery](snap, backupcatalog.RecoveryKey)
 	return s

@@ -66,6 +66,17 @@ func (r *Report) Problems(may MayRead, namespace string) []Problem {
 	return list
 }
 
+// Notes returns the notes about a namespace, or about any if it is "", whose details the user may read.
+func (r *Report) Notes(may MayRead, namespace string) (notes []*wherryv1.Problem) {
+	for _, f := range r.Findings {
+		inScope := namespace == "" || f.Namespace == namespace
+		if f.note && !f.Silenced && inScope && may(f.Key) && may.all(f.sources) {
+			notes = append(notes, f.describe(may))
+		}
+	}
+	return notes
+}
+
 // problemOf describes a root cause. group has the findings with that root that the user may read.
 func problemOf(root *Finding, group []*Finding, may MayRead) Problem {
 	shown := root

@@ -242,7 +242,7 @@ claim that has no room to grow:
 claim that its node fails to grow:
   claim: &growing {metadata: *grows, spec: {resources: {requests: {storage: 2Gi}}}, status: {conditions: [{type: wherry.dev/NearlyFull, lastTransitionTime: "2030-01-01T11:50:00Z"}]}}
   event: {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, reason: VolumeResizeFailed, message: no capability, lastTimestamp: "2030-01-01T11:57:00Z"}
-fine while a claim grows: {claim: *growing}
+fine while a claim grows: {claim: *growing, volume: {spec: {capacity: {storage: 2Gi}}}}
 claim with errors:
   event: &abnormal {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, reason: VolumeConditionAbnormal, lastTimestamp: "2030-01-01T11:57:00Z"}
   pod: {status: {startTime: *earlier}}
@@ -259,8 +259,27 @@ claim whose move cannot evict:
   volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Move","from":"n1","state":"Evicting","problem":"no budget"}'}}}
 claim whose copy fails:
   volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Copy","state":"Copying","problem":"no source"}'}}}
-fine after a move was given up:
-  volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Move","state":"Failed","problem":"no space"}'}}}
+claim whose move was given up:
+  volume: {metadata: {annotations: {local.wherry.dev/transfer: '{"id":"A","kind":"Move","state":"Failed","problem":"no space"}'}}}
+claim whose restore was given up:
+  volume: {metadata: {annotations: {local.wherry.dev/transfer: &givenUp '{"id":"A","kind":"Restore","state":"Failed","problem":"no space"}'}}}
+fine after a failed restore was acknowledged:
+  volume: {metadata: {annotations: {local.wherry.dev/transfer: *givenUp, local.wherry.dev/acknowledged: a}}}
+claim whose growth is refused:
+  claim: {spec: {resources: {requests: {storage: 900Gi}}}}
+  volume: {spec: {capacity: {storage: 1Gi}}}
+fine after a growth was taken back:
+  claim: {spec: {resources: {requests: {storage: 1025Mi}}}}
+  volume: {spec: {capacity: {storage: 1Gi}}}
+new claim needs the space of its predecessor:
+  n1:
+    metadata:
+      annotations:
+        local.wherry.dev/capacity: "536870912"
+        local.wherry.dev/unclaimed: '{"held":{"shop":629145600},"data":[{"volume":"old","namespace":"shop","claim":"data","bytes":629145600,"held":629145600,"deleted":"2030-01-01T11:00:00Z"}]}'
+  volume: null
+  claim: {spec: {volumeName: null, resources: {requests: {storage: 1Gi}}}, status: null}
+  pod: *pending
 claim whose volume was deleted: {volume: null, claim: {status: {phase: Lost}}}
 claim on a removed node: {n1: null, pod: *pending}
 replicated claim whose secondary does not synchronize:

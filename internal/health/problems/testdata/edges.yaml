@@ -199,7 +199,51 @@ webhook at a URL fails:
   like: webhook without its Service
   hook: {webhooks: [{name: p.example.com}]}
 
-claim is full and does not grow: {like: claim nearly full, claim: {spec: {resources: {requests: {storage: 2Gi}}}}}
+claim is full and does not grow:
+  {like: claim nearly full, claim: {spec: {resources: {requests: {storage: 2Gi}}}}, volume: {spec: {capacity: {storage: 2Gi}}}}
+claim that its node does not grow:
+  claim: &requests2Gi {spec: {resources: {requests: {storage: 2Gi}}}}
+  volume: &has2Gi {spec: {capacity: {storage: 2Gi}}}
+  event: &resizeFailed {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, reason: VolumeResizeFailed, message: no capability, lastTimestamp: "2030-01-01T11:58:00Z"}
+  pod: {status: {startTime: "2030-01-01T11:00:00Z"}}
+claim whose pods were restarted for its growth:
+  {claim: *requests2Gi, volume: *has2Gi, event: *resizeFailed, pod: {status: {startTime: "2030-01-01T11:59:00Z"}}}
+claim has failed again after an acknowledgement:
+  {like: claim whose restore was given up, volume: {metadata: {annotations: {local.wherry.dev/acknowledged: b}}}}
+new claim needs the space of other claims:
+  like: new claim needs the space of its predecessor
+  n1: {metadata: {annotations: {local.wherry.dev/unclaimed: &others '{"held":{"blog":700000000},"data":[{"volume":"a","namespace":"blog","claim":"a","bytes":400000000,"held":400000000},{"volume":"b","namespace":"blog","claim":"b-replaced","bytes":200000000,"held":200000000},{"volume":"c","namespace":"blog","claim":"c","bytes":100000000,"held":100000000}]}'}}}
+new claim is too large even without the protected data:
+  {like: new claim needs the space of its predecessor, claim: {spec: {resources: {requests: {storage: 2Gi}}}}}
+new claim has room on another node:
+  {like: new claim needs the space of its predecessor, n2: {metadata: {annotations: {local.wherry.dev/capacity: "2000000000"}}}}
+new claim exceeds its quota with the protected data:
+  like: new claim needs the space of its predecessor
+  n1: {metadata: {annotations: {local.wherry.dev/capacity: "9000000000"}}}
+  quota: {kind: ResourceQuota, metadata: {name: disk}, spec: {hard: {requests.storage: 1200Mi}}}
+node refuses to create a volume in protected space:
+  n1: &tight {metadata: {annotations: {local.wherry.dev/capacity: "900000000", local.wherry.dev/unclaimed: *others}}}
+  volume: {spec: {capacity: {storage: 1Gi}}}
+  pod: {status: {phase: Pending, conditions: null}}
+  event: {kind: Event, metadata: {name: e}, involvedObject: {uid: Pod/web-1-a}, reason: FailedMount, lastTimestamp: "2030-01-01T11:59:00Z",
+    message: "data that were deleted or replaced less than a day ago have the space"}
+node refuses a move into protected space:
+  n1: *tight
+  volume:
+    metadata: {annotations: {local.wherry.dev/transfer: '{"id":"a","kind":"Move","from":"n2","state":"Moving","problem":"data that were deleted or replaced less than a day ago have the space"}'}}
+    spec: {capacity: {storage: 1Gi}}
+claim has begun empty:
+  n1: &predecessor {metadata: {annotations: {local.wherry.dev/unclaimed: '{"data":[{"volume":"old","namespace":"shop","claim":"data","bytes":9,"deleted":"2030-01-01T11:00:00Z"}]}'}}}
+  claim: {spec: {volumeName: pvc-PersistentVolumeClaim/data}}
+  volume: {metadata: {name: pvc-PersistentVolumeClaim/data}}
+claim has got other data than its predecessor's: {n1: *predecessor}
+node retains data:
+  n2: {metadata: {annotations: {local.wherry.dev/unclaimed: '{"data":[{"volume":"a","namespace":"shop","claim":"gone","bytes":9,"retained":true},{"volume":"b","namespace":"shop","claim":"data","bytes":9,"retained":true},{"volume":"c","bytes":9,"retained":true},{"volume":"$(reboot)","retained":true},{"volume":"v","retained":true}]}'}}}
+  volume: {metadata: {annotations: {local.wherry.dev/copies: n2}}}
+released volume has data:
+  claim: null
+  pod: {spec: {volumes: null}}
+  volume: {metadata: {annotations: {local.wherry.dev/has-data: "true"}}, spec: {persistentVolumeReclaimPolicy: Retain, capacity: {storage: 1Gi}}, status: {phase: Released}}
 claim gets no volume:
   claim: {spec: {volumeName: null}, status: null}
   event: {kind: Event, metadata: {name: e}, involvedObject: {uid: PersistentVolumeClaim/data}, type: Warning, reason: ProvisioningFailed, lastTimestamp: *now, message: too large}

@@ -8,7 +8,7 @@
   hidden: [ClockSkew, DiskPressure, DiskUnwritable, MemoryPressure, PIDPressure, VolumeDirFull, VolumeDirMissing, NodeLost]
 - why: A claim is in one state at a time, and its backups need its data.
   shown: &claimDown [NodeLost, NoNodes, VolumeDirMissing, ClaimLost, ClaimPending, MissingClaim, RestoreFailed, TransferFailed,
-    ClaimSuspended, ClaimWaiting]
+    ClaimBlocked, ClaimSuspended, ClaimWaiting]
   hidden: [ClaimCannotGrow, ClaimDamaged, ClaimFull, ClaimLost, RestoreFailed, TransferFailed, BackupFailed, DrillFailed, NoBackups,
     ClaimDegraded, ClaimPinned, ClaimSuspended, ClaimWaiting, NoFailover]
 - why: A pod without its claim does not get as far as its containers.
@@ -54,3 +54,6 @@
 - why: A node that sends heartbeats is not awaited.
   shown: [ClaimFull, ClockSkew]
   hidden: [NodeLost]
+- why: A purge would not help a claim that gets no volume anyway, or whose pod may not run on the node.
+  shown: [ClaimPending, NodeCordoned, StuckTerminating, Unschedulable]
+  hidden: [ClaimBlocked]

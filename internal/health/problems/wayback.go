@@ -1,0 +1,54 @@
+package problems
+
+import (
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/report/remedy"
+	"github.com/wherry-project/wherry/internal/volumestate/claims"
+)
+
+// This file has all remedies that bring data back, or give them up.
+
+// restoreBackup gives a claim its newest backup.
+func restoreBackup(claim api.Key) *remedy.Remedy {
+	return remedy.Wherry(claim.Namespace, "backup restore %s", remedy.Name(claim.Name))
+}
+
+// listBackups shows the backups of a claim.
+func listBackups(claim api.Key) *remedy.Remedy {
+	return remedy.Wherry(claim.Namespace, "backup list %s", remedy.Name(claim.Name))
+}
+
+// listAllVolumes shows the data of all namespaces, including the trash.
+func listAllVolumes() *remedy.Remedy { return remedy.Local("wherry volume list -A") }
+
+// undeleteClaim brings a deleted claim back.
+func undeleteClaim(claim api.Key) *remedy.Remedy {
+	return remedy.Wherry(claim.Namespace, "volume undelete %s", remedy.Name(claim.Name))
+}
+
+// undeleteData gives data back to the claim that they had, whether or not that exists again.
+func undeleteData(d claims.UnclaimedData) *remedy.Remedy {
+	return undeleteClaim(claimKey(d.Namespace, d.Claim)).With("--from %s --evict", remedy.Name(d.Volume))
+}
+
+// adoptData gives data to a new claim.
+func adoptData(d claims.UnclaimedData) *remedy.Remedy {
+	return remedy.Wherry(d.Namespace, "volume adopt %s CLAIM", remedy.Name(d.Volume))
+}
+
+// purgeData removes data from the trash for good, or moves retained data to the trash.
+func purgeData(d claims.UnclaimedData) *remedy.Remedy {
+	return remedy.Wherry(d.Namespace, "volume purge %s", remedy.Name(d.Volume))
+}
+
+// acknowledgeTransfer ends the report of a volume's failed transfer. It names the transfer, so it hides no later failure.
+func acknowledgeTransfer(v *corev1.PersistentVolume) *remedy.Remedy {
+	return remedy.Wherry("", "annotate --overwrite %s "+claims.Acknowledged+"=%s", target(volumeKey(v.Name)), remedy.Word(transferID(v)))
+}
+
+// transferID returns the ID of a volume's last transfer in lower case, since a word in capitals is a placeholder.
+func transferID(v *corev1.PersistentVolume) string { return strings.ToLower(claims.TransferOf(v).ID) }
