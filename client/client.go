@@ -12,7 +12,8 @@
 // A connection uses one member at a time. It tries the members in their order, and does not wait longer than a quarter of
 // a second for a member before it also tries the next. It changes to another member if its member closes the
 // connection, is silent for 20 seconds during a call, or answers Unavailable or DeadlineExceeded. A member without a quorum
-// does that after ten seconds, except for calls that need none, such as GetStatus.
+// does that after ten seconds. It still answers GetStatus and ExplainObject, and these calls then ask the other members too.
+// Behind an HTTPS proxy, the connection changes its member only if the member cannot be reached.
 //
 // The failed call is repeated at another member only if it has no side effects and is not a stream. Otherwise the caller
 // decides: a write may have happened, and a watch continues from its last resource version.

@@ -10,6 +10,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"net"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -47,6 +48,8 @@ func newIdentity(name string) identity {
 // member serves a read, a write and a stream.
 type member struct {
 	wherryv1.UnimplementedResourcesServer
+	wherryv1.UnimplementedStatusServer
+	cutOff   atomic.Bool // knows no leader
 	address  string
 	server   *grpc.Server
 	fault    atomic.Pointer[func(context.Context) error] // is called by every method
@@ -62,6 +65,7 @@ func startMember(t *testing.T, id identity) *member {
 	m := &member{address: l.Addr().String(), events: make(chan *wherryv1.WatchResponse, 1)}
 	m.server = grpc.NewServer(grpc.Creds(credentials.NewTLS(config)))
 	wherryv1.RegisterResourcesServer(m.server, m)
+	wherryv1.RegisterStatusServer(m.server, m)
 	go func() { _ = m.server.Serve(lossyListener{l, m}) }()
 	t.Cleanup(m.server.Stop)
 	return m
@@ -85,6 +89,11 @@ func (m *member) Get(ctx context.Context, _ *wherryv1.GetRequest) (*wherryv1.Get
 		shown = append(shown, c.Subject.CommonName)
 	}
 	return &wherryv1.GetResponse{Warnings: append(shown, metadata.ValueFromIncomingContext(ctx, "authorization")...)}, m.enter(ctx)
+}
+
+// GetStatus returns the member's address as a namespace.
+func (m *member) GetStatus(ctx context.Context, _ *wherryv1.GetStatusRequest) (*wherryv1.GetStatusResponse, error) {
+	return &wherryv1.GetStatusResponse{HasLeader: !m.cutOff.Load(), Namespaces: []string{m.address}}, m.enter(ctx)
 }
 
 func (m *member) Create(ctx context.Context, _ *wherryv1.CreateRequest) (*wherryv1.CreateResponse, error) {
@@ -140,6 +149,7 @@ func (c lossyConn) Write(p []byte) (int, error) {
 // pair is a connection to two members.
 type pair struct {
 	wherryv1.ResourcesClient
+	conn        *grpc.ClientConn
 	used, other *member
 }
 
@@ -147,7 +157,8 @@ type pair struct {
 func connectPair(t *testing.T) pair {
 	id := newIdentity("kubernetes")
 	p := pair{used: startMember(t, id), other: startMember(t, id)}
-	p.ResourcesClient = dialMembers(t, id, p.used.address, p.other.address)
+	p.conn = dialMembers(t, id, p.used.address, p.other.address)
+	p.ResourcesClient = wherryv1.NewResourcesClient(p.conn)
 	if _, err := p.Get(t.Context(), &wherryv1.GetRequest{}); err != nil {
 		t.Fatal(err)
 	}
@@ -158,12 +169,12 @@ func connectPair(t *testing.T) pair {
 	return p
 }
 
-func dialMembers(t *testing.T, id identity, addresses ...string) wherryv1.ResourcesClient {
+func dialMembers(t *testing.T, id identity, addresses ...string) *grpc.ClientConn {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(id.certificate)
 	conn := must(DialMembers(addresses, grpc.WithTransportCredentials(credentials.NewClientTLSFromCert(roots, "kubernetes"))))
 	t.Cleanup(func() { conn.Close() })
-	return wherryv1.NewResourcesClient(conn)
+	return conn
 }
 
 func noQuorum(context.Context) error { return status.Error(codes.DeadlineExceeded, "no quorum") }
@@ -191,7 +202,8 @@ func TestConnectSkipsDeadAndSilentMembers(t *testing.T) {
 	_, port, _ := net.SplitHostPort(alive.address)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if _, err := dialMembers(t, id, append(addresses, "localhost:"+port)...).Create(ctx, &wherryv1.CreateRequest{}); err != nil {
+	conn := dialMembers(t, id, append(addresses, "localhost:"+port)...)
+	if _, err := wherryv1.NewResourcesClient(conn).Create(ctx, &wherryv1.CreateRequest{}); err != nil {
 		t.Error(err)
 	}
 }
@@ -223,6 +235,24 @@ func TestReadFailsOver(t *testing.T) {
 
 // preferOther makes the used member refuse new connections. On a busy machine, it could otherwise answer before the other member.
 func (p pair) preferOther() { p.used.refusing.Store(true) }
+
+func TestStatusOfAMemberThatIsCutOff(t *testing.T) {
+	t.Parallel()
+	for _, otherIsCutOff := range []bool{false, true} {
+		p := connectPair(t)
+		p.preferOther()
+		p.used.cutOff.Store(true)
+		p.other.cutOff.Store(otherIsCutOff)
+		want := p.other.address
+		if otherIsCutOff {
+			want = p.used.address
+		}
+		got, err := wherryv1.NewStatusClient(p.conn).GetStatus(t.Context(), &wherryv1.GetStatusRequest{})
+		if err != nil || !slices.Equal(got.GetNamespaces(), []string{want}) {
+			t.Errorf("the other member is cut off too: %v: got %v, %v; want the answer of %s", otherIsCutOff, got, err, want)
+		}
+	}
+}
 
 func TestWriteIsNeverRepeated(t *testing.T) {
 	for _, c := range []struct {

@@ -11,6 +11,7 @@ import (
 	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
@@ -22,32 +23,51 @@ func isMemberFault(err error) bool {
 	return status.Code(err) == codes.Unavailable || status.Code(err) == codes.DeadlineExceeded
 }
 
-// unary leaves a member that cannot serve a call. It repeats a call without side effects, at most once at each member.
+// lacksLeader reports whether an answer is that of a member that may be cut off from the others.
+func lacksLeader(reply any) bool {
+	answer, ok := reply.(interface{ GetHasLeader() bool })
+	return ok && !answer.GetHasLeader()
+}
+
+// unary leaves a member that cannot serve a call, or knows no leader. It repeats a call without side effects, at most once at each
+// member. If no member does better, the result is the first answer without a leader, or else the first error, which tells the reason.
 func (m *members) unary(
 	ctx context.Context, method string, request, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption,
 ) error {
-	var first error // tells the reason, also if no time is left for the next member
+	var firstErr error
+	var firstAnswer proto.Message
 	var tried []string
 	for {
 		var member peer.Peer
 		err := invoke(ctx, method, request, reply, conn, append(slices.Clip(options), grpc.Peer(&member))...)
-		if !isMemberFault(err) {
+		leaderless := err == nil && lacksLeader(reply)
+		if !leaderless && !isMemberFault(err) {
 			return err
 		}
-		first = cmp.Or(first, err)
-		if ctx.Err() != nil || !isUntried(member, tried) {
-			return first
+		firstErr = cmp.Or(firstErr, err)
+		if leaderless && firstAnswer == nil {
+			firstAnswer = proto.Clone(reply.(proto.Message))
+		}
+		if !isUntried(member, tried) {
+			break
 		}
 		tried = append(tried, member.Addr.String())
+		// The member is left even if the caller's time is up, or short deadlines would keep all later calls there.
 		hasOthers := m.leave(member.Addr.String())
-		if !hasOthers || hasSideEffects(method) {
-			return first
+		if !hasOthers || hasSideEffects(method) || ctx.Err() != nil {
+			break
 		}
 		// If the others are down, the connection returns to the same member, which would wait for a quorum again.
 		if !isUntried(connectedMember(ctx, conn, invoke), tried) {
-			return first
+			break
 		}
 	}
+	if firstAnswer == nil {
+		return firstErr
+	}
+	proto.Reset(reply.(proto.Message))
+	proto.Merge(reply.(proto.Message), firstAnswer)
+	return nil
 }
 
 // isUntried reports whether a call has reached a member, and that member is not among the tried addresses.

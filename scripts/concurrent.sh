@@ -13,9 +13,10 @@ signs+='|httptest\.|testcluster\.|testkit\.(GRPC|Serve)\(|\.Parallel\(\)'
 # node/replication has only pure functions.
 sequential='internal/(testkit/archtest|api/kinds|kubeapi/render|node/replication|controllers/(cronjob|daemonset|deployment|disruption|job|statefulset))'
 
+module=$(sed -n 's/^module //p' go.mod)
 find client cmd internal examples -name '*_test.go' -not -path '*/node_modules/*' -printf '%h\n' | sort -u | grep -vxE "$sequential" |
 	while read -r package; do
 		if grep -qE "$signs" "$package"/*.go; then
-			echo "./$package"
+			echo "$module/$package" # the path of a directory would not do for the module in client/
 		fi
 	done

@@ -570,12 +570,14 @@ func (x *RunBackupsRequest) GetValidateOnly() bool {
 // The result of RunBackups for one series.
 type RunBackupsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "claim NAMESPACE/NAME", or "the cluster's state".
+	// For people: "claim NAMESPACE/NAME", or "the cluster's state".
 	Subject string `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
 	// What was done, for people.
 	Note string `protobuf:"bytes,2,opt,name=note,proto3" json:"note,omitempty"`
 	// Empty after a success.
-	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Error string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	// The name of the series.
+	Series        string `protobuf:"bytes,4,opt,name=series,proto3" json:"series,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -627,6 +629,13 @@ func (x *RunBackupsResponse) GetNote() string {
 func (x *RunBackupsResponse) GetError() string {
 	if x != nil {
 		return x.Error
+	}
+	return ""
+}
+
+func (x *RunBackupsResponse) GetSeries() string {
+	if x != nil {
+		return x.Series
 	}
 	return ""
 }
@@ -948,11 +957,12 @@ const file_wherry_v1_backups_proto_rawDesc = "" +
 	"\x11RunBackupsRequest\x12)\n" +
 	"\x04task\x18\x01 \x01(\x0e2\x15.wherry.v1.BackupTaskR\x04task\x12\x16\n" +
 	"\x06series\x18\x02 \x03(\tR\x06series\x12#\n" +
-	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\"X\n" +
+	"\rvalidate_only\x18\x03 \x01(\bR\fvalidateOnly\"p\n" +
 	"\x12RunBackupsResponse\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x12\n" +
 	"\x04note\x18\x02 \x01(\tR\x04note\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\x94\x01\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\x12\x16\n" +
+	"\x06series\x18\x04 \x01(\tR\x06series\"\x94\x01\n" +
 	"\x11FindBackupRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x14\n" +
 	"\x05claim\x18\x02 \x01(\tR\x05claim\x12;\n" +

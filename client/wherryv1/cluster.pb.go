@@ -1100,7 +1100,7 @@ func (x *Member) GetLeadsLast() bool {
 // The request of SetStandby.
 type SetStandbyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Required. The member's ID.
+	// Required. The member's ID, as ListMembers returns it.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// False gives the member a vote.
 	Standby bool `protobuf:"varint,2,opt,name=standby,proto3" json:"standby,omitempty"`
@@ -1201,7 +1201,7 @@ func (*SetStandbyResponse) Descriptor() ([]byte, []int) {
 // The request of RemoveMember.
 type RemoveMemberRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Required. The member's ID.
+	// Required. The member's ID, as ListMembers returns it.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Only check the request, and change nothing.
 	ValidateOnly  bool `protobuf:"varint,2,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
@@ -1348,8 +1348,8 @@ func (x *RemoveNodeRequest) GetValidateOnly() bool {
 // The response of RemoveNode.
 type RemoveNodeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The claims whose data are on that node, each as NAMESPACE/NAME.
-	StrandedClaims []string `protobuf:"bytes,1,rep,name=stranded_claims,json=strandedClaims,proto3" json:"stranded_claims,omitempty"`
+	// The claims whose data are on that node.
+	StrandedClaims []*Subject `protobuf:"bytes,1,rep,name=stranded_claims,json=strandedClaims,proto3" json:"stranded_claims,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1384,7 +1384,7 @@ func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
 	return file_wherry_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
-func (x *RemoveNodeResponse) GetStrandedClaims() []string {
+func (x *RemoveNodeResponse) GetStrandedClaims() []*Subject {
 	if x != nil {
 		return x.StrandedClaims
 	}
@@ -2268,7 +2268,7 @@ var File_wherry_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x17wherry/v1/cluster.proto\x12\twherry.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xa5\x01\n" +
+	"\x17wherry/v1/cluster.proto\x12\twherry.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16wherry/v1/status.proto\"\xa5\x01\n" +
 	"\x12CreateTokenRequest\x12#\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x0f.wherry.v1.RoleR\x04role\x12+\n" +
 	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x18\n" +
@@ -2338,9 +2338,9 @@ const file_wherry_v1_cluster_proto_rawDesc = "" +
 	"\x14RemoveMemberResponse\"L\n" +
 	"\x11RemoveNodeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12#\n" +
-	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"=\n" +
-	"\x12RemoveNodeResponse\x12'\n" +
-	"\x0fstranded_claims\x18\x01 \x03(\tR\x0estrandedClaims\"P\n" +
+	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"Q\n" +
+	"\x12RemoveNodeResponse\x12;\n" +
+	"\x0fstranded_claims\x18\x01 \x03(\v2\x12.wherry.v1.SubjectR\x0estrandedClaims\"P\n" +
 	"\x19TransferLeadershipRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12#\n" +
 	"\rvalidate_only\x18\x02 \x01(\bR\fvalidateOnly\"\x1c\n" +
@@ -2483,6 +2483,7 @@ var file_wherry_v1_cluster_proto_goTypes = []any{
 	(*FinishUpgradeResponse)(nil),      // 40: wherry.v1.FinishUpgradeResponse
 	(*durationpb.Duration)(nil),        // 41: google.protobuf.Duration
 	(*timestamppb.Timestamp)(nil),      // 42: google.protobuf.Timestamp
+	(*Subject)(nil),                    // 43: wherry.v1.Subject
 }
 var file_wherry_v1_cluster_proto_depIdxs = []int32{
 	0,  // 0: wherry.v1.CreateTokenRequest.role:type_name -> wherry.v1.Role
@@ -2496,49 +2497,50 @@ var file_wherry_v1_cluster_proto_depIdxs = []int32{
 	1,  // 8: wherry.v1.LocalUser.role:type_name -> wherry.v1.UserRole
 	42, // 9: wherry.v1.LocalUser.create_time:type_name -> google.protobuf.Timestamp
 	18, // 10: wherry.v1.ListMembersResponse.members:type_name -> wherry.v1.Member
-	29, // 11: wherry.v1.ExportStateResponse.manifest:type_name -> wherry.v1.StateManifest
-	42, // 12: wherry.v1.StateManifest.create_time:type_name -> google.protobuf.Timestamp
-	38, // 13: wherry.v1.GetVersionsResponse.members:type_name -> wherry.v1.ProgramVersion
-	38, // 14: wherry.v1.GetVersionsResponse.nodes:type_name -> wherry.v1.ProgramVersion
-	2,  // 15: wherry.v1.Cluster.CreateToken:input_type -> wherry.v1.CreateTokenRequest
-	4,  // 16: wherry.v1.Cluster.ListTokens:input_type -> wherry.v1.ListTokensRequest
-	7,  // 17: wherry.v1.Cluster.DeleteToken:input_type -> wherry.v1.DeleteTokenRequest
-	9,  // 18: wherry.v1.Cluster.AddUser:input_type -> wherry.v1.AddUserRequest
-	11, // 19: wherry.v1.Cluster.ListUsers:input_type -> wherry.v1.ListUsersRequest
-	14, // 20: wherry.v1.Cluster.RevokeUser:input_type -> wherry.v1.RevokeUserRequest
-	16, // 21: wherry.v1.Cluster.ListMembers:input_type -> wherry.v1.ListMembersRequest
-	21, // 22: wherry.v1.Cluster.RemoveMember:input_type -> wherry.v1.RemoveMemberRequest
-	19, // 23: wherry.v1.Cluster.SetStandby:input_type -> wherry.v1.SetStandbyRequest
-	23, // 24: wherry.v1.Cluster.RemoveNode:input_type -> wherry.v1.RemoveNodeRequest
-	25, // 25: wherry.v1.Cluster.TransferLeadership:input_type -> wherry.v1.TransferLeadershipRequest
-	27, // 26: wherry.v1.Cluster.ExportState:input_type -> wherry.v1.ExportStateRequest
-	30, // 27: wherry.v1.Cluster.RotateSealingKey:input_type -> wherry.v1.RotateSealingKeyRequest
-	32, // 28: wherry.v1.Cluster.RotateTokenKey:input_type -> wherry.v1.RotateTokenKeyRequest
-	34, // 29: wherry.v1.Cluster.RotateCA:input_type -> wherry.v1.RotateCARequest
-	36, // 30: wherry.v1.Cluster.GetVersions:input_type -> wherry.v1.GetVersionsRequest
-	39, // 31: wherry.v1.Cluster.FinishUpgrade:input_type -> wherry.v1.FinishUpgradeRequest
-	3,  // 32: wherry.v1.Cluster.CreateToken:output_type -> wherry.v1.CreateTokenResponse
-	5,  // 33: wherry.v1.Cluster.ListTokens:output_type -> wherry.v1.ListTokensResponse
-	8,  // 34: wherry.v1.Cluster.DeleteToken:output_type -> wherry.v1.DeleteTokenResponse
-	10, // 35: wherry.v1.Cluster.AddUser:output_type -> wherry.v1.AddUserResponse
-	12, // 36: wherry.v1.Cluster.ListUsers:output_type -> wherry.v1.ListUsersResponse
-	15, // 37: wherry.v1.Cluster.RevokeUser:output_type -> wherry.v1.RevokeUserResponse
-	17, // 38: wherry.v1.Cluster.ListMembers:output_type -> wherry.v1.ListMembersResponse
-	22, // 39: wherry.v1.Cluster.RemoveMember:output_type -> wherry.v1.RemoveMemberResponse
-	20, // 40: wherry.v1.Cluster.SetStandby:output_type -> wherry.v1.SetStandbyResponse
-	24, // 41: wherry.v1.Cluster.RemoveNode:output_type -> wherry.v1.RemoveNodeResponse
-	26, // 42: wherry.v1.Cluster.TransferLeadership:output_type -> wherry.v1.TransferLeadershipResponse
-	28, // 43: wherry.v1.Cluster.ExportState:output_type -> wherry.v1.ExportStateResponse
-	31, // 44: wherry.v1.Cluster.RotateSealingKey:output_type -> wherry.v1.RotateSealingKeyResponse
-	33, // 45: wherry.v1.Cluster.RotateTokenKey:output_type -> wherry.v1.RotateTokenKeyResponse
-	35, // 46: wherry.v1.Cluster.RotateCA:output_type -> wherry.v1.RotateCAResponse
-	37, // 47: wherry.v1.Cluster.GetVersions:output_type -> wherry.v1.GetVersionsResponse
-	40, // 48: wherry.v1.Cluster.FinishUpgrade:output_type -> wherry.v1.FinishUpgradeResponse
-	32, // [32:49] is the sub-list for method output_type
-	15, // [15:32] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	43, // 11: wherry.v1.RemoveNodeResponse.stranded_claims:type_name -> wherry.v1.Subject
+	29, // 12: wherry.v1.ExportStateResponse.manifest:type_name -> wherry.v1.StateManifest
+	42, // 13: wherry.v1.StateManifest.create_time:type_name -> google.protobuf.Timestamp
+	38, // 14: wherry.v1.GetVersionsResponse.members:type_name -> wherry.v1.ProgramVersion
+	38, // 15: wherry.v1.GetVersionsResponse.nodes:type_name -> wherry.v1.ProgramVersion
+	2,  // 16: wherry.v1.Cluster.CreateToken:input_type -> wherry.v1.CreateTokenRequest
+	4,  // 17: wherry.v1.Cluster.ListTokens:input_type -> wherry.v1.ListTokensRequest
+	7,  // 18: wherry.v1.Cluster.DeleteToken:input_type -> wherry.v1.DeleteTokenRequest
+	9,  // 19: wherry.v1.Cluster.AddUser:input_type -> wherry.v1.AddUserRequest
+	11, // 20: wherry.v1.Cluster.ListUsers:input_type -> wherry.v1.ListUsersRequest
+	14, // 21: wherry.v1.Cluster.RevokeUser:input_type -> wherry.v1.RevokeUserRequest
+	16, // 22: wherry.v1.Cluster.ListMembers:input_type -> wherry.v1.ListMembersRequest
+	21, // 23: wherry.v1.Cluster.RemoveMember:input_type -> wherry.v1.RemoveMemberRequest
+	19, // 24: wherry.v1.Cluster.SetStandby:input_type -> wherry.v1.SetStandbyRequest
+	23, // 25: wherry.v1.Cluster.RemoveNode:input_type -> wherry.v1.RemoveNodeRequest
+	25, // 26: wherry.v1.Cluster.TransferLeadership:input_type -> wherry.v1.TransferLeadershipRequest
+	27, // 27: wherry.v1.Cluster.ExportState:input_type -> wherry.v1.ExportStateRequest
+	30, // 28: wherry.v1.Cluster.RotateSealingKey:input_type -> wherry.v1.RotateSealingKeyRequest
+	32, // 29: wherry.v1.Cluster.RotateTokenKey:input_type -> wherry.v1.RotateTokenKeyRequest
+	34, // 30: wherry.v1.Cluster.RotateCA:input_type -> wherry.v1.RotateCARequest
+	36, // 31: wherry.v1.Cluster.GetVersions:input_type -> wherry.v1.GetVersionsRequest
+	39, // 32: wherry.v1.Cluster.FinishUpgrade:input_type -> wherry.v1.FinishUpgradeRequest
+	3,  // 33: wherry.v1.Cluster.CreateToken:output_type -> wherry.v1.CreateTokenResponse
+	5,  // 34: wherry.v1.Cluster.ListTokens:output_type -> wherry.v1.ListTokensResponse
+	8,  // 35: wherry.v1.Cluster.DeleteToken:output_type -> wherry.v1.DeleteTokenResponse
+	10, // 36: wherry.v1.Cluster.AddUser:output_type -> wherry.v1.AddUserResponse
+	12, // 37: wherry.v1.Cluster.ListUsers:output_type -> wherry.v1.ListUsersResponse
+	15, // 38: wherry.v1.Cluster.RevokeUser:output_type -> wherry.v1.RevokeUserResponse
+	17, // 39: wherry.v1.Cluster.ListMembers:output_type -> wherry.v1.ListMembersResponse
+	22, // 40: wherry.v1.Cluster.RemoveMember:output_type -> wherry.v1.RemoveMemberResponse
+	20, // 41: wherry.v1.Cluster.SetStandby:output_type -> wherry.v1.SetStandbyResponse
+	24, // 42: wherry.v1.Cluster.RemoveNode:output_type -> wherry.v1.RemoveNodeResponse
+	26, // 43: wherry.v1.Cluster.TransferLeadership:output_type -> wherry.v1.TransferLeadershipResponse
+	28, // 44: wherry.v1.Cluster.ExportState:output_type -> wherry.v1.ExportStateResponse
+	31, // 45: wherry.v1.Cluster.RotateSealingKey:output_type -> wherry.v1.RotateSealingKeyResponse
+	33, // 46: wherry.v1.Cluster.RotateTokenKey:output_type -> wherry.v1.RotateTokenKeyResponse
+	35, // 47: wherry.v1.Cluster.RotateCA:output_type -> wherry.v1.RotateCAResponse
+	37, // 48: wherry.v1.Cluster.GetVersions:output_type -> wherry.v1.GetVersionsResponse
+	40, // 49: wherry.v1.Cluster.FinishUpgrade:output_type -> wherry.v1.FinishUpgradeResponse
+	33, // [33:50] is the sub-list for method output_type
+	16, // [16:33] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_cluster_proto_init() }
@@ -2546,6 +2548,7 @@ func file_wherry_v1_cluster_proto_init() {
 	if File_wherry_v1_cluster_proto != nil {
 		return
 	}
+	file_wherry_v1_status_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -80,7 +80,7 @@ func (Format) EnumDescriptor() ([]byte, []int) {
 type ApplyOutcome int32
 
 const (
-	// With validate_only: the outcome depends on an earlier document. A warning says why.
+	// Never sent.
 	ApplyOutcome_APPLY_OUTCOME_UNSPECIFIED ApplyOutcome = 0
 	// The object did not exist.
 	ApplyOutcome_APPLY_OUTCOME_CREATED ApplyOutcome = 1
@@ -88,6 +88,8 @@ const (
 	ApplyOutcome_APPLY_OUTCOME_CONFIGURED ApplyOutcome = 2
 	// The object was already as the document describes it.
 	ApplyOutcome_APPLY_OUTCOME_UNCHANGED ApplyOutcome = 3
+	// With validate_only: the outcome depends on an earlier document. A warning says why.
+	ApplyOutcome_APPLY_OUTCOME_UNKNOWN ApplyOutcome = 4
 )
 
 // Enum value maps for ApplyOutcome.
@@ -97,12 +99,14 @@ var (
 		1: "APPLY_OUTCOME_CREATED",
 		2: "APPLY_OUTCOME_CONFIGURED",
 		3: "APPLY_OUTCOME_UNCHANGED",
+		4: "APPLY_OUTCOME_UNKNOWN",
 	}
 	ApplyOutcome_value = map[string]int32{
 		"APPLY_OUTCOME_UNSPECIFIED": 0,
 		"APPLY_OUTCOME_CREATED":     1,
 		"APPLY_OUTCOME_CONFIGURED":  2,
 		"APPLY_OUTCOME_UNCHANGED":   3,
+		"APPLY_OUTCOME_UNKNOWN":     4,
 	}
 )
 
@@ -2674,12 +2678,13 @@ const file_wherry_v1_resources_proto_rawDesc = "" +
 	"\x06Format\x12\x16\n" +
 	"\x12FORMAT_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fFORMAT_PROTOBUF\x10\x01\x12\x0f\n" +
-	"\vFORMAT_JSON\x10\x02*\x83\x01\n" +
+	"\vFORMAT_JSON\x10\x02*\x9e\x01\n" +
 	"\fApplyOutcome\x12\x1d\n" +
 	"\x19APPLY_OUTCOME_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15APPLY_OUTCOME_CREATED\x10\x01\x12\x1c\n" +
 	"\x18APPLY_OUTCOME_CONFIGURED\x10\x02\x12\x1b\n" +
-	"\x17APPLY_OUTCOME_UNCHANGED\x10\x03*\x8b\x01\n" +
+	"\x17APPLY_OUTCOME_UNCHANGED\x10\x03\x12\x19\n" +
+	"\x15APPLY_OUTCOME_UNKNOWN\x10\x04*\x8b\x01\n" +
 	"\x14ResourceVersionMatch\x12&\n" +
 	"\"RESOURCE_VERSION_MATCH_UNSPECIFIED\x10\x00\x12 \n" +
 	"\x1cRESOURCE_VERSION_MATCH_EXACT\x10\x01\x12)\n" +

@@ -41,6 +41,8 @@ type ResourcesClient interface {
 	// Apply applies the documents of a manifest in their order, by server-side apply, and
 	// sends a result for each document. It checks all documents before it writes the
 	// first. If a write fails nevertheless, the call ends, and the earlier writes remain.
+	// An error's detail BadRequest has the number of the document and the field, as in
+	// manifest[3].spec.replicas.
 	Apply(ctx context.Context, in *ApplyRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ApplyResponse], error)
 	// ListKinds lists the served kinds with their names, verbs and subresources.
 	ListKinds(ctx context.Context, in *ListKindsRequest, opts ...grpc.CallOption) (*ListKindsResponse, error)
@@ -199,6 +201,8 @@ type ResourcesServer interface {
 	// Apply applies the documents of a manifest in their order, by server-side apply, and
 	// sends a result for each document. It checks all documents before it writes the
 	// first. If a write fails nevertheless, the call ends, and the earlier writes remain.
+	// An error's detail BadRequest has the number of the document and the field, as in
+	// manifest[3].spec.replicas.
 	Apply(*ApplyRequest, grpc.ServerStreamingServer[ApplyResponse]) error
 	// ListKinds lists the served kinds with their names, verbs and subresources.
 	ListKinds(context.Context, *ListKindsRequest) (*ListKindsResponse, error)

@@ -9,6 +9,7 @@ package wherryv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -26,25 +27,29 @@ const (
 type Severity int32
 
 const (
-	// A step of a chain that needs no attention yet.
+	// Never sent.
 	Severity_SEVERITY_UNSPECIFIED Severity = 0
+	// A step of a chain that is intended, or needs no attention yet.
+	Severity_SEVERITY_NONE Severity = 1
 	// Everything works, but something needs attention.
-	Severity_SEVERITY_WARNING Severity = 1
+	Severity_SEVERITY_WARNING Severity = 2
 	// Something does not work.
-	Severity_SEVERITY_CRITICAL Severity = 2
+	Severity_SEVERITY_CRITICAL Severity = 3
 )
 
 // Enum value maps for Severity.
 var (
 	Severity_name = map[int32]string{
 		0: "SEVERITY_UNSPECIFIED",
-		1: "SEVERITY_WARNING",
-		2: "SEVERITY_CRITICAL",
+		1: "SEVERITY_NONE",
+		2: "SEVERITY_WARNING",
+		3: "SEVERITY_CRITICAL",
 	}
 	Severity_value = map[string]int32{
 		"SEVERITY_UNSPECIFIED": 0,
-		"SEVERITY_WARNING":     1,
-		"SEVERITY_CRITICAL":    2,
+		"SEVERITY_NONE":        1,
+		"SEVERITY_WARNING":     2,
+		"SEVERITY_CRITICAL":    3,
 	}
 )
 
@@ -215,7 +220,8 @@ type GetStatusResponse struct {
 	ProblemCount int32 `protobuf:"varint,2,opt,name=problem_count,json=problemCount,proto3" json:"problem_count,omitempty"`
 	// The members of the control plane.
 	Members []*MemberState `protobuf:"bytes,3,rep,name=members,proto3" json:"members,omitempty"`
-	// Without a leader the state may be outdated, and the following fields are empty.
+	// The answering member knows a leader. If not, its state may be outdated, and the following
+	// fields are empty. Ask the other members then, because only this member may be cut off.
 	HasLeader bool `protobuf:"varint,4,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`
 	// The nodes.
 	Nodes *Count `protobuf:"bytes,5,opt,name=nodes,proto3" json:"nodes,omitempty"`
@@ -504,7 +510,7 @@ type ServedCertificate struct {
 	// The host name.
 	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
 	// The Ingress, Gateway or route that names the host.
-	Ingress *Subject `protobuf:"bytes,2,opt,name=ingress,proto3" json:"ingress,omitempty"`
+	Source *Subject `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
 	// Where the certificate comes from, for people.
 	Issuer string `protobuf:"bytes,3,opt,name=issuer,proto3" json:"issuer,omitempty"`
 	// Absent if the certificate has not been issued, or is issued on demand.
@@ -550,9 +556,9 @@ func (x *ServedCertificate) GetHost() string {
 	return ""
 }
 
-func (x *ServedCertificate) GetIngress() *Subject {
+func (x *ServedCertificate) GetSource() *Subject {
 	if x != nil {
-		return x.Ingress
+		return x.Source
 	}
 	return nil
 }
@@ -1145,7 +1151,9 @@ type ExplainObjectResponse struct {
 	// Empty if the object has no trouble.
 	Chains []*Chain `protobuf:"bytes,1,rep,name=chains,proto3" json:"chains,omitempty"`
 	// No rule looks at objects of this kind, so the object may have trouble without a chain.
-	Unexamined    bool `protobuf:"varint,2,opt,name=unexamined,proto3" json:"unexamined,omitempty"`
+	Unexamined bool `protobuf:"varint,2,opt,name=unexamined,proto3" json:"unexamined,omitempty"`
+	// As in GetStatusResponse.
+	HasLeader     bool `protobuf:"varint,3,opt,name=has_leader,json=hasLeader,proto3" json:"has_leader,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1190,6 +1198,13 @@ func (x *ExplainObjectResponse) GetChains() []*Chain {
 func (x *ExplainObjectResponse) GetUnexamined() bool {
 	if x != nil {
 		return x.Unexamined
+	}
+	return false
+}
+
+func (x *ExplainObjectResponse) GetHasLeader() bool {
+	if x != nil {
+		return x.HasLeader
 	}
 	return false
 }
@@ -1341,7 +1356,7 @@ func (x *GetUsageResponse) GetClaims() []*ClaimUsage {
 	return nil
 }
 
-// UsageHistory has one value a minute, and ends now. A negative value means no data.
+// UsageHistory has values at equal intervals, the oldest first. A negative value means no data.
 type UsageHistory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the node or workload.
@@ -1354,8 +1369,12 @@ type UsageHistory struct {
 	DiskBytes []float32 `protobuf:"fixed32,4,rep,packed,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
 	// Received and sent together.
 	NetworkBytesPerSecond []float32 `protobuf:"fixed32,5,rep,packed,name=network_bytes_per_second,json=networkBytesPerSecond,proto3" json:"network_bytes_per_second,omitempty"`
-	unknownFields         protoimpl.UnknownFields
-	sizeCache             protoimpl.SizeCache
+	// The time of the last values.
+	EndTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=end_time,json=endTime,proto3" json:"end_time,omitempty"`
+	// The time between two values.
+	Interval      *durationpb.Duration `protobuf:"bytes,7,opt,name=interval,proto3" json:"interval,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UsageHistory) Reset() {
@@ -1419,6 +1438,20 @@ func (x *UsageHistory) GetDiskBytes() []float32 {
 func (x *UsageHistory) GetNetworkBytesPerSecond() []float32 {
 	if x != nil {
 		return x.NetworkBytesPerSecond
+	}
+	return nil
+}
+
+func (x *UsageHistory) GetEndTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EndTime
+	}
+	return nil
+}
+
+func (x *UsageHistory) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
 	}
 	return nil
 }
@@ -1938,7 +1971,7 @@ var File_wherry_v1_status_proto protoreflect.FileDescriptor
 
 const file_wherry_v1_status_proto_rawDesc = "" +
 	"\n" +
-	"\x16wherry/v1/status.proto\x12\twherry.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"0\n" +
+	"\x16wherry/v1/status.proto\x12\twherry.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"0\n" +
 	"\x10GetStatusRequest\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\"\xf8\x04\n" +
 	"\x11GetStatusResponse\x12.\n" +
@@ -1967,10 +2000,10 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x16\n" +
 	"\x06leader\x18\x03 \x01(\bR\x06leader\x12\x1c\n" +
 	"\treachable\x18\x04 \x01(\bR\treachable\x12\x18\n" +
-	"\astandby\x18\x05 \x01(\bR\astandby\"\xaa\x01\n" +
+	"\astandby\x18\x05 \x01(\bR\astandby\"\xa8\x01\n" +
 	"\x11ServedCertificate\x12\x12\n" +
-	"\x04host\x18\x01 \x01(\tR\x04host\x12,\n" +
-	"\aingress\x18\x02 \x01(\v2\x12.wherry.v1.SubjectR\aingress\x12\x16\n" +
+	"\x04host\x18\x01 \x01(\tR\x04host\x12*\n" +
+	"\x06source\x18\x02 \x01(\v2\x12.wherry.v1.SubjectR\x06source\x12\x16\n" +
 	"\x06issuer\x18\x03 \x01(\tR\x06issuer\x12;\n" +
 	"\vexpire_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\"O\n" +
@@ -2027,26 +2060,30 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	"\x14ExplainObjectRequest\x12\x1a\n" +
 	"\bresource\x18\x01 \x01(\tR\bresource\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"a\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\"\x80\x01\n" +
 	"\x15ExplainObjectResponse\x12(\n" +
 	"\x06chains\x18\x01 \x03(\v2\x10.wherry.v1.ChainR\x06chains\x12\x1e\n" +
 	"\n" +
 	"unexamined\x18\x02 \x01(\bR\n" +
-	"unexamined\"1\n" +
+	"unexamined\x12\x1d\n" +
+	"\n" +
+	"has_leader\x18\x03 \x01(\bR\thasLeader\"1\n" +
 	"\x05Chain\x12(\n" +
 	"\x05steps\x18\x01 \x03(\v2\x12.wherry.v1.ProblemR\x05steps\"?\n" +
 	"\x0fGetUsageRequest\x12,\n" +
 	"\asubject\x18\x01 \x01(\v2\x12.wherry.v1.SubjectR\asubject\"x\n" +
 	"\x10GetUsageResponse\x125\n" +
 	"\thistories\x18\x01 \x03(\v2\x17.wherry.v1.UsageHistoryR\thistories\x12-\n" +
-	"\x06claims\x18\x02 \x03(\v2\x15.wherry.v1.ClaimUsageR\x06claims\"\xb3\x01\n" +
+	"\x06claims\x18\x02 \x03(\v2\x15.wherry.v1.ClaimUsageR\x06claims\"\xa1\x02\n" +
 	"\fUsageHistory\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05cores\x18\x02 \x03(\x02R\x05cores\x12!\n" +
 	"\fmemory_bytes\x18\x03 \x03(\x02R\vmemoryBytes\x12\x1d\n" +
 	"\n" +
 	"disk_bytes\x18\x04 \x03(\x02R\tdiskBytes\x127\n" +
-	"\x18network_bytes_per_second\x18\x05 \x03(\x02R\x15networkBytesPerSecond\"\xf6\x01\n" +
+	"\x18network_bytes_per_second\x18\x05 \x03(\x02R\x15networkBytesPerSecond\x125\n" +
+	"\bend_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\aendTime\x125\n" +
+	"\binterval\x18\a \x01(\v2\x19.google.protobuf.DurationR\binterval\"\xf6\x01\n" +
 	"\n" +
 	"ClaimUsage\x12\x1c\n" +
 	"\tnamespace\x18\x01 \x01(\tR\tnamespace\x12\x12\n" +
@@ -2086,11 +2123,12 @@ const file_wherry_v1_status_proto_rawDesc = "" +
 	" \x01(\tR\amanager\x12\x1f\n" +
 	"\vauto_update\x18\v \x01(\tR\n" +
 	"autoUpdate\x12\x12\n" +
-	"\x04held\x18\f \x01(\tR\x04held*Q\n" +
+	"\x04held\x18\f \x01(\tR\x04held*d\n" +
 	"\bSeverity\x12\x18\n" +
-	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
-	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x022\x98\x03\n" +
+	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rSEVERITY_NONE\x10\x01\x12\x14\n" +
+	"\x10SEVERITY_WARNING\x10\x02\x12\x15\n" +
+	"\x11SEVERITY_CRITICAL\x10\x032\x98\x03\n" +
 	"\x06Status\x12K\n" +
 	"\tGetStatus\x12\x1b.wherry.v1.GetStatusRequest\x1a\x1c.wherry.v1.GetStatusResponse\"\x03\x90\x02\x01\x12W\n" +
 	"\rExplainObject\x12\x1f.wherry.v1.ExplainObjectRequest\x1a .wherry.v1.ExplainObjectResponse\"\x03\x90\x02\x01\x12H\n" +
@@ -2143,6 +2181,7 @@ var file_wherry_v1_status_proto_goTypes = []any{
 	(*CheckImagesResponse)(nil),   // 25: wherry.v1.CheckImagesResponse
 	(*ImageUpdate)(nil),           // 26: wherry.v1.ImageUpdate
 	(*timestamppb.Timestamp)(nil), // 27: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 28: google.protobuf.Duration
 }
 var file_wherry_v1_status_proto_depIdxs = []int32{
 	8,  // 0: wherry.v1.GetStatusResponse.problems:type_name -> wherry.v1.Problem
@@ -2154,7 +2193,7 @@ var file_wherry_v1_status_proto_depIdxs = []int32{
 	6,  // 6: wherry.v1.GetStatusResponse.certificates:type_name -> wherry.v1.ServedCertificate
 	26, // 7: wherry.v1.GetStatusResponse.image_updates:type_name -> wherry.v1.ImageUpdate
 	8,  // 8: wherry.v1.GetStatusResponse.notes:type_name -> wherry.v1.Problem
-	7,  // 9: wherry.v1.ServedCertificate.ingress:type_name -> wherry.v1.Subject
+	7,  // 9: wherry.v1.ServedCertificate.source:type_name -> wherry.v1.Subject
 	27, // 10: wherry.v1.ServedCertificate.expire_time:type_name -> google.protobuf.Timestamp
 	7,  // 11: wherry.v1.Problem.object:type_name -> wherry.v1.Subject
 	0,  // 12: wherry.v1.Problem.severity:type_name -> wherry.v1.Severity
@@ -2171,27 +2210,29 @@ var file_wherry_v1_status_proto_depIdxs = []int32{
 	7,  // 23: wherry.v1.GetUsageRequest.subject:type_name -> wherry.v1.Subject
 	19, // 24: wherry.v1.GetUsageResponse.histories:type_name -> wherry.v1.UsageHistory
 	20, // 25: wherry.v1.GetUsageResponse.claims:type_name -> wherry.v1.ClaimUsage
-	27, // 26: wherry.v1.ClaimUsage.full_time:type_name -> google.protobuf.Timestamp
-	27, // 27: wherry.v1.ClaimUsage.last_backup_time:type_name -> google.protobuf.Timestamp
-	23, // 28: wherry.v1.TestAlertsResponse.results:type_name -> wherry.v1.AlertResult
-	26, // 29: wherry.v1.CheckImagesResponse.updates:type_name -> wherry.v1.ImageUpdate
-	7,  // 30: wherry.v1.ImageUpdate.workload:type_name -> wherry.v1.Subject
-	27, // 31: wherry.v1.ImageUpdate.check_time:type_name -> google.protobuf.Timestamp
-	2,  // 32: wherry.v1.Status.GetStatus:input_type -> wherry.v1.GetStatusRequest
-	14, // 33: wherry.v1.Status.ExplainObject:input_type -> wherry.v1.ExplainObjectRequest
-	17, // 34: wherry.v1.Status.GetUsage:input_type -> wherry.v1.GetUsageRequest
-	21, // 35: wherry.v1.Status.TestAlerts:input_type -> wherry.v1.TestAlertsRequest
-	24, // 36: wherry.v1.Status.CheckImages:input_type -> wherry.v1.CheckImagesRequest
-	3,  // 37: wherry.v1.Status.GetStatus:output_type -> wherry.v1.GetStatusResponse
-	15, // 38: wherry.v1.Status.ExplainObject:output_type -> wherry.v1.ExplainObjectResponse
-	18, // 39: wherry.v1.Status.GetUsage:output_type -> wherry.v1.GetUsageResponse
-	22, // 40: wherry.v1.Status.TestAlerts:output_type -> wherry.v1.TestAlertsResponse
-	25, // 41: wherry.v1.Status.CheckImages:output_type -> wherry.v1.CheckImagesResponse
-	37, // [37:42] is the sub-list for method output_type
-	32, // [32:37] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	27, // 26: wherry.v1.UsageHistory.end_time:type_name -> google.protobuf.Timestamp
+	28, // 27: wherry.v1.UsageHistory.interval:type_name -> google.protobuf.Duration
+	27, // 28: wherry.v1.ClaimUsage.full_time:type_name -> google.protobuf.Timestamp
+	27, // 29: wherry.v1.ClaimUsage.last_backup_time:type_name -> google.protobuf.Timestamp
+	23, // 30: wherry.v1.TestAlertsResponse.results:type_name -> wherry.v1.AlertResult
+	26, // 31: wherry.v1.CheckImagesResponse.updates:type_name -> wherry.v1.ImageUpdate
+	7,  // 32: wherry.v1.ImageUpdate.workload:type_name -> wherry.v1.Subject
+	27, // 33: wherry.v1.ImageUpdate.check_time:type_name -> google.protobuf.Timestamp
+	2,  // 34: wherry.v1.Status.GetStatus:input_type -> wherry.v1.GetStatusRequest
+	14, // 35: wherry.v1.Status.ExplainObject:input_type -> wherry.v1.ExplainObjectRequest
+	17, // 36: wherry.v1.Status.GetUsage:input_type -> wherry.v1.GetUsageRequest
+	21, // 37: wherry.v1.Status.TestAlerts:input_type -> wherry.v1.TestAlertsRequest
+	24, // 38: wherry.v1.Status.CheckImages:input_type -> wherry.v1.CheckImagesRequest
+	3,  // 39: wherry.v1.Status.GetStatus:output_type -> wherry.v1.GetStatusResponse
+	15, // 40: wherry.v1.Status.ExplainObject:output_type -> wherry.v1.ExplainObjectResponse
+	18, // 41: wherry.v1.Status.GetUsage:output_type -> wherry.v1.GetUsageResponse
+	22, // 42: wherry.v1.Status.TestAlerts:output_type -> wherry.v1.TestAlertsResponse
+	25, // 43: wherry.v1.Status.CheckImages:output_type -> wherry.v1.CheckImagesResponse
+	39, // [39:44] is the sub-list for method output_type
+	34, // [34:39] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_wherry_v1_status_proto_init() }

@@ -279,7 +279,8 @@ func (b *callsBed) checkAccess(t *testing.T, m protoreflect.MethodDescriptor, ro
 func (b *callsBed) checkHarmless(t *testing.T, m protoreflect.MethodDescriptor, row publicCall) {
 	_, err := b.callHarmlessly(t, b.admin, m, validating(row.request))
 	needsBackup := row.method == "Backups.FindBackup" || row.method == "Backups.ReadNamespace" // there is none
-	if err != nil && !needsBackup {
+	lacksBackup := needsBackup && slices.Contains([]codes.Code{codes.NotFound, codes.FailedPrecondition}, status.Code(err))
+	if err != nil && !lacksBackup {
 		t.Errorf("the administrator sent {%.200v}: %v", validating(row.request), err)
 	}
 }

@@ -195,7 +195,7 @@ func (l *logins) badUsers(t *testing.T) {
 	for want, r := range map[string]*wherryv1.AddUserRequest{
 		"must be up to 63":          {Name: "system:kube-scheduler", Role: wherryv1.UserRole_USER_ROLE_VIEW},
 		"choose another name":       {Name: "kubernetes-admin", Role: wherryv1.UserRole_USER_ROLE_VIEW},
-		"must be view, edit or":     {Name: "x", Role: 99},
+		"must be view, edit or":     {Name: "x"},
 		"already exists":            {Name: "carl", Role: wherryv1.UserRole_USER_ROLE_VIEW},
 		`namespaces "no" not found`: {Name: "x", Role: wherryv1.UserRole_USER_ROLE_VIEW, Namespace: "no"},
 	} {

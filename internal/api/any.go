@@ -98,12 +98,12 @@ func ProtobufObject(a *anypb.Any) *wherryv1.Object {
 }
 
 // FromAny unwraps an Any into a message of a known type.
-func FromAny(a *anypb.Any, into interface{ Unmarshal([]byte) error }) error {
+func FromAny(a *anypb.Any, into protoUnmarshaler) error {
 	want := typePrefix + MessageName(into)
 	if a == nil || a.TypeUrl != want {
 		return fmt.Errorf("want %s, got %q", want, a.GetTypeUrl())
 	}
-	if err := into.Unmarshal(a.Value); err != nil {
+	if err := unmarshalMessage(a.Value, into); err != nil {
 		return fmt.Errorf("decode %s: %w", want, err)
 	}
 	return nil

@@ -91,7 +91,7 @@ func DecodeProtobuf(body []byte, want schema.GroupVersionKind, into runtime.Obje
 	if err := SameKind(got, want); err != nil {
 		return err
 	}
-	if err := m.Unmarshal(raw); err != nil {
+	if err := unmarshalMessage(raw, m); err != nil {
 		return cannotDecode(body, named(got, want), want, err)
 	}
 	into.GetObjectKind().SetGroupVersionKind(named(got, want))
@@ -145,6 +145,9 @@ func decodeText(body, original []byte, want schema.GroupVersionKind, into runtim
 // a *StrictError.
 func Unmarshal(body, original []byte, into any, validation string) (warnings []string, err error) {
 	if validation == ValidateIgnore {
+		if err := checkJSONQuantities(body, into); err != nil {
+			return nil, err
+		}
 		return nil, kjson.UnmarshalCaseSensitivePreserveInts(body, into)
 	}
 	var strict []error

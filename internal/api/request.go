@@ -58,6 +58,9 @@ type WriteOptions struct {
 	// FieldValidation determines what happens if a patch results in unknown or duplicate fields:
 	// Strict rejects it, Warn returns warnings, and Ignore drops the fields silently.
 	FieldValidation string
+	// AdoptClientSide makes an apply first take over the fields of kubectl's client-side apply, as `kubectl apply --server-side`
+	// does. Otherwise these fields would stay when they leave the manifest.
+	AdoptClientSide bool
 	// Assumed has records without a revision that a dry run treats as stored. Other writes ignore it.
 	Assumed []*Record
 }

@@ -169,7 +169,13 @@ func (s *Server) patched(
 	ctx context.Context, k *api.Kind, old api.Object, t api.Target, pt types.PatchType, body []byte, o api.WriteOptions,
 ) (obj api.Object, warnings []string, err error) {
 	if pt == types.ApplyPatchType {
-		if obj, err = s.merge.Apply(k, old, body, o.FieldManager, t.Subresource, o.Force); err == nil {
+		live := old
+		if o.AdoptClientSide {
+			if live, err = patch.AdoptClientSide(old, o.FieldManager); err != nil {
+				return nil, nil, err
+			}
+		}
+		if obj, err = s.merge.Apply(k, live, body, o.FieldManager, t.Subresource, o.Force); err == nil {
 			obj, err = checked(ctx, k, obj, old)
 		}
 	} else if obj, err = k.FromStored(ctx, old); err == nil {

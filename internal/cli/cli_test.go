@@ -104,7 +104,7 @@ func (s *server) RemoveNode(_ context.Context, r *wherryv1.RemoveNodeRequest) (*
 	if r.GetName() != "n1" {
 		return nil, apierr.NotFound("nodes", r.GetName())
 	}
-	return &wherryv1.RemoveNodeResponse{StrandedClaims: []string{"shop/data"}}, nil
+	return &wherryv1.RemoveNodeResponse{StrandedClaims: []*wherryv1.Subject{{Namespace: "shop", Name: "data"}}}, nil
 }
 
 func (s *server) RotateTokenKey(context.Context, *wherryv1.RotateTokenKeyRequest) (*wherryv1.RotateTokenKeyResponse, error) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -52,15 +51,14 @@ func (c *clusterCommands) nodesRemove() *cobra.Command {
 }
 
 // printStranded names the claims whose data are on a removed node, each with the command that restores it.
-func printStranded(w io.Writer, claims []string) {
+func printStranded(w io.Writer, claims []*wherryv1.Subject) {
 	if len(claims) == 0 {
 		return
 	}
 	fmt.Fprintf(w, "It has the data of %s. The pods wait until it joins again, or until you restore the data:\n",
 		report.Count(len(claims), "claim"))
 	for _, claim := range claims {
-		namespace, name, _ := strings.Cut(claim, "/")
-		fmt.Fprintf(w, "  wherry -n %s backup restore %s\n", namespace, name)
+		fmt.Fprintf(w, "  wherry -n %s backup restore %s\n", claim.GetNamespace(), claim.GetName())
 	}
 }
 

@@ -170,7 +170,7 @@ func TestOnlyFailedDialIsUnreachable(t *testing.T) {
 
 func TestShowChains(t *testing.T) {
 	quiet := podProblem("p")
-	quiet.Severity = wherryv1.Severity_SEVERITY_UNSPECIFIED
+	quiet.Severity = wherryv1.Severity_SEVERITY_NONE
 	tests := []struct {
 		name       string
 		chains     []*wherryv1.Chain

@@ -115,7 +115,7 @@ func showChains(ctx context.Context, p problemPrinter, subject string, resp *whe
 			continue
 		}
 		p.printChain(ctx, steps)
-		if root := steps[len(steps)-1]; root.GetSeverity() != wherryv1.Severity_SEVERITY_UNSPECIFIED {
+		if root := steps[len(steps)-1]; root.GetSeverity() != wherryv1.Severity_SEVERITY_NONE {
 			err = cmdutil.ErrExit
 		}
 	}

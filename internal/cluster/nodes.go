@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,8 +57,8 @@ func (s *Server) RemoveNode(ctx context.Context, r *wherryv1.RemoveNodeRequest) 
 	return &wherryv1.RemoveNodeResponse{StrandedClaims: stranded}, nil
 }
 
-// claimsOnNode returns the claims that depend on a node's data, each as NAMESPACE/NAME, in order.
-func claimsOnNode(ctx context.Context, st store.Store, node string) ([]string, error) {
+// claimsOnNode returns the claims that depend on a node's data, by namespace and name.
+func claimsOnNode(ctx context.Context, st store.Store, node string) ([]*wherryv1.Subject, error) {
 	snap, err := st.Snapshot(ctx, store.At{Level: store.Linearizable})
 	if err != nil {
 		return nil, err
@@ -71,14 +72,16 @@ func claimsOnNode(ctx context.Context, st store.Store, node string) ([]string, e
 		claim, _ := snap.Lookup(key).(*corev1.PersistentVolumeClaim)
 		return claim
 	}
-	var names []string
+	var stranded []*wherryv1.Subject
 	for _, v := range volumes {
 		if claim := claims.ClaimOf(v, find); claim != nil && claims.Home(v) == node && !failsOver(snap, v) {
-			names = append(names, claim.Namespace+"/"+claim.Name)
+			stranded = append(stranded, &wherryv1.Subject{Kind: "PersistentVolumeClaim", Namespace: claim.Namespace, Name: claim.Name})
 		}
 	}
-	slices.Sort(names)
-	return names, nil
+	slices.SortFunc(stranded, func(a, b *wherryv1.Subject) int {
+		return cmp.Or(cmp.Compare(a.GetNamespace(), b.GetNamespace()), cmp.Compare(a.GetName(), b.GetName()))
+	})
+	return stranded, nil
 }
 
 // failsOver reports whether a volume is replicated, and its secondary can take over now.

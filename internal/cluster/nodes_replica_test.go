@@ -34,7 +34,7 @@ func TestRemovalStrandsNoClaimThatFailsOver(t *testing.T) {
 		must(writer.Create(t.Context(), claims.WithReplication(claims.LocalVolume(name, claim, &storagev1.StorageClass{}, "n1"), r)))
 	}
 
-	got := must(b.admin().RemoveNode(t.Context(), &wherryv1.RemoveNodeRequest{Name: "n1"})).GetStrandedClaims()
+	got := subjectNames(must(b.admin().RemoveNode(t.Context(), &wherryv1.RemoveNodeRequest{Name: "n1"})).GetStrandedClaims())
 
 	if want := []string{"default/no-node", "default/stale"}; !slices.Equal(got, want) {
 		t.Errorf("the removal of n1 strands %q, want %q", got, want)

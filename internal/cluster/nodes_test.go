@@ -134,7 +134,7 @@ func TestRemovalNamesStrandedClaims(t *testing.T) {
 		must(admin.Create(t.Context(), v))
 	}
 
-	got := must(b.admin().RemoveNode(t.Context(), &wherryv1.RemoveNodeRequest{Name: "n1"})).GetStrandedClaims()
+	got := subjectNames(must(b.admin().RemoveNode(t.Context(), &wherryv1.RemoveNodeRequest{Name: "n1"})).GetStrandedClaims())
 
 	if len(got) != 1 || got[0] != "default/here" {
 		t.Errorf("the removal of n1 strands %q, want only default/here", got)
@@ -313,4 +313,11 @@ func TestHalfRemovedNode(t *testing.T) {
 	if _, err := lost.session.Recv(); !errors.Is(err, apierr.ErrUnauthorized) {
 		t.Errorf("the session of a removed node ends with %v", err)
 	}
+}
+
+func subjectNames(subjects []*wherryv1.Subject) (names []string) {
+	for _, s := range subjects {
+		names = append(names, s.GetNamespace()+"/"+s.GetName())
+	}
+	return names
 }

@@ -31,6 +31,9 @@ func (s *Server) ExplainObject(ctx context.Context, request *wherryv1.ExplainObj
 	if err != nil {
 		return nil, err
 	}
+	if err := checkKey(snap.Codec().Kinds(), key); err != nil {
+		return nil, err
+	}
 	if !exists(snap, found.Members, key) {
 		return nil, apierr.NotFound(key.Resource, key.Name)
 	}
@@ -39,16 +42,31 @@ func (s *Server) ExplainObject(ctx context.Context, request *wherryv1.ExplainObj
 		chains = found.Explain(may, problems.Workload(snap, key))
 	}
 	unexamined := len(chains) == 0 && !problems.Examines(key.Resource) && !problems.ReportsReadiness(snap, key)
-	return &wherryv1.ExplainObjectResponse{Chains: chains, Unexamined: unexamined}, nil
+	return &wherryv1.ExplainObjectResponse{Chains: chains, Unexamined: unexamined, HasLeader: !found.NoLeader}, nil
 }
 
-// exists reports whether a key is that of the cluster, of a member, or of an object that the API serves.
+// checkKey refuses a key that no object can have, so that a wrong resource does not look like a missing object.
+func checkKey(kinds *api.Kinds, key api.Key) error {
+	k, served := kinds.ByKey(key.Resource)
+	switch {
+	case key.Resource == problems.Members:
+		return nil
+	case !served:
+		return apierr.BadField("resource", "%.100q is not served; use the plural name with its group, such as deployments.apps",
+			key.Resource)
+	case k.Namespaced && key.Namespace == "":
+		return apierr.Required("namespace")
+	default:
+		return nil
+	}
+}
+
+// exists reports whether a key is that of the cluster, of a member, or of a stored object.
 func exists(snap *store.Snapshot, members []problems.Member, key api.Key) bool {
 	if key.Resource == problems.Members {
 		_, known := memberNamed(members, key.Name)
 		return key.Name == "" || known
 	}
-	_, served := snap.Codec().Kinds().ByKey(key.Resource)
 	_, stored := snap.Raw().Get(key)
-	return served && stored
+	return stored
 }

@@ -3,6 +3,9 @@ package health
 import (
 	"context"
 	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -47,9 +50,13 @@ func (s *Server) GetUsage(
 	if key.Resource == "nodes" {
 		nodes = []string{key.Name}
 	}
-	sum := &wherryv1.UsageHistory{Name: key.Name}
+	sum := newHistory(key.Name)
 	s.Nodes.History(ctx, nodes, request, func(_ string, r *wherryv1.GetUsageResponse) { addHistory(sum, r) })
 	return &wherryv1.GetUsageResponse{Histories: []*wherryv1.UsageHistory{sum}}, nil
+}
+
+func newHistory(name string) *wherryv1.UsageHistory {
+	return &wherryv1.UsageHistory{Name: name, EndTime: prototime.Stamp(time.Now()), Interval: durationpb.New(time.Minute)}
 }
 
 // historyKey returns the key of an object that has a history.
@@ -86,7 +93,7 @@ func (s *Server) overview(ctx context.Context, may problems.MayRead) (*wherryv1.
 	s.Nodes.History(ctx, nodes, &wherryv1.GetUsageRequest{}, func(node string, r *wherryv1.GetUsageResponse) {
 		claims.addMeasurements(snap, node, r.GetClaims())
 		if slices.Contains(plotted, node) && may(api.Key{Resource: "nodes", Name: node}) {
-			history := &wherryv1.UsageHistory{Name: node}
+			history := newHistory(node)
 			addHistory(history, r)
 			resp.Histories = append(resp.Histories, history)
 		}
@@ -104,7 +111,7 @@ func (c claimUsages) addMeasurements(snap *store.Snapshot, node string, reported
 		if usage := c[key]; usage != nil && problems.UsedOn(snap, key, node) {
 			usage.UsedBytes = measured.GetUsedBytes()
 			usage.Percent = measured.GetPercent()
-			usage.FullTime = measured.GetFullTime()
+			usage.FullTime = prototime.Stamp(prototime.Time(measured.GetFullTime())) // may be invalid
 		}
 	}
 }

@@ -113,7 +113,7 @@ func (v statusView) members() []*wherryv1.MemberState {
 func (v statusView) certificates() []*wherryv1.ServedCertificate {
 	var shown []*wherryv1.ServedCertificate
 	for _, c := range v.report.Certificates {
-		owner := c.GetIngress()
+		owner := c.GetSource()
 		if len(shown) < maxProblems && v.shows(problems.RoutingResource(owner.GetKind()), owner.GetNamespace()) {
 			shown = append(shown, c)
 		}

@@ -155,7 +155,7 @@ func TestExplain(t *testing.T) {
 			name:    "an internal record",
 			user:    "admin",
 			request: clusterScoped(alerts.Key.Resource, alerts.Key.Name),
-			wantErr: apierr.ErrNotFound,
+			wantErr: apierr.ErrBadRequest,
 		},
 	}
 	for _, tt := range tests {

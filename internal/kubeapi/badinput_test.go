@@ -48,6 +48,13 @@ func TestBadBodies(t *testing.T) {
 		"Content-Type: application/strategic-merge-patch+json", "Content-Type: application/json-patch+json",
 		"Content-Type: application/apply-patch+yaml"
 	pods := "/api/v1/namespaces/demo/pods"
+	tiny := `{"apiVersion":"v1","kind":"Pod","metadata":{"name":"q3"},` +
+		`"spec":{"containers":[{"name":"a","image":"a","resources":{"limits":{"cpu":"1e-999999999"}}}]}}`
+	quotas := "/api/v1/namespaces/demo/resourcequotas"
+	escaped := `{"spec":{"hard":{"cpu":"1e-\u003999999999"}}}`
+	if a := c.do(t, "POST", quotas, `{"metadata":{"name":"q"}}`); a.StatusCode != 201 {
+		t.Fatal(a.text)
+	}
 	bomb := "a: &a " + strings.Repeat("x", 100<<10) + "\nb: [" + strings.Repeat("*a,", 1000) + "]"
 	tests := []struct {
 		name, method, path, body, header string
@@ -112,6 +119,13 @@ func TestBadBodies(t *testing.T) {
 		{"an endless quantity", "POST", pods,
 			`{"metadata":{"name":"q"},"spec":{"containers":[{"name":"a","image":"a","resources":{"limits":{"cpu":"1e999999999"}}}]}}`, json,
 			[]int{400, 201, 422}, ""},
+		{"a quantity whose rounding never ends", "POST", pods, tiny, json, []int{400}, "at most four digits"},
+		{"such a quantity to apply", "PATCH", pods + "/q3?fieldManager=m", tiny, apply, []int{400}, "at most four digits"},
+		{"such a quantity to merge", "PATCH", quotas + "/q", `{"spec":{"hard":{"cpu":"1e-999999999"}}}`, merge,
+			[]int{422}, "at most four digits"},
+		{"such a quantity to merge strategically", "PATCH", quotas + "/q", escaped, strategic, []int{422}, "at most four digits"},
+		{"such a size of pages", "POST", pods, strings.Replace(tiny, `"cpu":"1e-999999999"`, `"hugepages-1e-999999999":"1"`, 1), json,
+			[]int{422}, ""},
 		{"a number without end", "POST", pods, `{"metadata":{"name":"q2"},"spec":{"priority":1e400}}`, json, []int{400}, ""},
 		{"keys twice", "POST", maps + "?fieldValidation=Strict", `{"metadata":{"name":"k","name":"l"},"data":{}}`, json, []int{400},
 			`strict decoding error: duplicate field \"metadata.name\"`},

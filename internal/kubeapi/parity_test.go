@@ -576,7 +576,15 @@ func isStatus(answer *wherryv1.Object, into *metav1.Status) bool {
 
 // withoutRequestField removes the name of a gRPC request's field from an error, since HTTP has no such field.
 func withoutRequestField(s metav1.Status) metav1.Status {
-	if s.Details == nil || len(s.Details.Causes) != 1 {
+	if s.Details == nil || len(s.Details.Causes) == 0 {
+		return s
+	}
+	last := len(s.Details.Causes) - 1
+	if blamed := s.Details.Causes[last]; blamed.Field != "" && blamed.Message == "" { // apierr.InField has added it
+		s.Details.Causes = s.Details.Causes[:last]
+		if last == 0 && s.Details.Kind == "" && s.Reason != metav1.StatusReasonInvalid {
+			s.Details = nil
+		}
 		return s
 	}
 	switch cause := s.Details.Causes[0]; cause.Field {

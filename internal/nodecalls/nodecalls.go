@@ -1,5 +1,5 @@
 // Package nodecalls assembles the parts of the control plane that call the nodes. Each uses the generated
-// client of wherry.v1.Node, which it gets from package dispatch.
+// client of wherry.internal.v1.Node, which it gets from package dispatch.
 package nodecalls
 
 import (

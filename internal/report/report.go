@@ -28,7 +28,7 @@ func Severity(s wherryv1.Severity) string {
 	switch s {
 	case wherryv1.Severity_SEVERITY_CRITICAL:
 		return Critical
-	case wherryv1.Severity_SEVERITY_UNSPECIFIED:
+	case wherryv1.Severity_SEVERITY_NONE, wherryv1.Severity_SEVERITY_UNSPECIFIED:
 		return ""
 	default:
 		return Warning

@@ -26,13 +26,13 @@ def connect(file):
 
     context = named("context", config["current-context"])
     cluster, user = named("cluster", context["cluster"]), named("user", context["user"])
-    pems = cluster["certificate-authority-data"], user["client-key-data"], user["client-certificate-data"]
+    pems = cluster["certificate-authority-data"], user.get("client-key-data"), user.get("client-certificate-data")
+    credentials = grpc.ssl_channel_credentials(*(pem and base64.b64decode(pem) for pem in pems))
+    if "token" in user:
+        credentials = grpc.composite_channel_credentials(credentials, grpc.access_token_call_credentials(user["token"]))
     host = urlsplit(cluster["server"]).hostname
-    return grpc.secure_channel(
-        f"[{host}]:7443" if ":" in host else f"{host}:7443",
-        grpc.ssl_channel_credentials(*map(base64.b64decode, pems)),
-        [("grpc.ssl_target_name_override", cluster.get("tls-server-name", host))],
-    )
+    options = [("grpc.ssl_target_name_override", cluster.get("tls-server-name", host))]
+    return grpc.secure_channel(f"[{host}]:7443" if ":" in host else f"{host}:7443", credentials, options)
 
 
 class API:
@@ -76,6 +76,7 @@ def main(archive, manifest):
         return
     namespace, name = applied.target.namespace, applied.target.name
 
+    print("waiting for the rollout, at most for its progressDeadlineSeconds", flush=True)
     done = rollout(api, applied)
 
     for chain in api.call("Status/ExplainObject", resource="deployments.apps", namespace=namespace, name=name).chains:

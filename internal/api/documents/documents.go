@@ -20,26 +20,25 @@ import (
 	"github.com/wherry-project/wherry/internal/base/safeyaml"
 )
 
+const byteOrderMark = "\ufeff"
+
 // Object is one object of a manifest.
 type Object struct {
 	// Document counts from 1, without the documents that are empty or have only comments. The items of a List have the same number.
 	Document        int
 	GVK             schema.GroupVersionKind
 	Namespace, Name string
-	// JSON lacks the fields uid, resourceVersion and managedFields, so that the output of `wherry get -o yaml` can be applied.
+	// JSON lacks the fields uid and managedFields, so that the output of `wherry get -o yaml` can be applied.
 	JSON []byte
 }
 
-// WithoutNamespace returns the object without metadata.namespace, which charts often give to cluster-scoped objects.
-func (o Object) WithoutNamespace() (Object, error) {
-	if o.Namespace == "" {
-		return o, nil
-	}
+// Without returns the object without a field of its metadata.
+func (o Object) Without(field string) (Object, error) {
 	var content map[string]any
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(o.JSON, &content); err != nil {
 		return o, err
 	}
-	unstructured.RemoveNestedField(content, "metadata", "namespace")
+	unstructured.RemoveNestedField(content, "metadata", field)
 	return newObject(o.Document, content)
 }
 
@@ -72,7 +71,7 @@ func Parse(manifest []byte) iter.Seq2[Object, error] {
 
 // reader returns a function that returns the next document that has content, as JSON, or io.EOF.
 func reader(manifest []byte) func() ([]byte, error) {
-	chunks := utilyaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(manifest)))
+	chunks := utilyaml.NewYAMLReader(bufio.NewReader(bytes.NewReader(bytes.TrimPrefix(manifest, []byte(byteOrderMark)))))
 	var values *json.Decoder // of the current chunk, if the chunk is JSON
 	return func() ([]byte, error) {
 		for {
@@ -100,20 +99,43 @@ func reader(manifest []byte) func() ([]byte, error) {
 	}
 }
 
-// yamlToJSON converts the text between two separators, which must not have more than one document.
+// yamlToJSON converts the text between two separators. The conversion alone would ignore duplicate keys, and all that
+// follows the first document. Its strict form would refuse a key that overrides a merged key.
 func yamlToJSON(chunk []byte) ([]byte, error) {
-	text, err := safeyaml.ToJSONStrict(chunk) // ignores what follows the first document
-	if err != nil || string(text) == "null" {
-		return text, err
-	}
 	decoder := yaml.NewDecoder(bytes.NewReader(chunk))
-	if err := decoder.Decode(new(yaml.Node)); err != nil {
+	var root yaml.Node
+	if err := decoder.Decode(&root); errors.Is(err, io.EOF) {
+		return []byte("null"), nil
+	} else if err != nil {
 		return nil, err
 	}
 	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
 		return nil, errors.New("has text after its end; separate documents by a line with ---")
 	}
-	return text, nil
+	if err := checkKeys(&root); err != nil {
+		return nil, err
+	}
+	return safeyaml.ToJSON(chunk)
+}
+
+// checkKeys returns an error for a duplicate key in a tree.
+func checkKeys(n *yaml.Node) error {
+	var seen map[string]bool
+	if n.Kind == yaml.MappingNode {
+		seen = map[string]bool{}
+	}
+	for i, child := range n.Content {
+		if isKey := seen != nil && i%2 == 0; isKey && child.Kind == yaml.ScalarNode && child.Tag != "!!merge" {
+			if seen[child.Value] {
+				return fmt.Errorf("line %d: duplicate key %.100q", child.Line, child.Value)
+			}
+			seen[child.Value] = true
+		}
+		if err := checkKeys(child); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // isJSON reports whether the text between two separators consists of JSON objects. The YAML parser would read only the
@@ -146,6 +168,11 @@ func objectsOf(document int, text []byte) ([]Object, error) {
 	}
 	objects := make([]Object, len(items))
 	for i, item := range items {
+		// The items of a PodList from the API have no kind of their own.
+		if item, ok := item.(map[string]any); ok && item["kind"] == nil && kind != "List" {
+			item["kind"] = strings.TrimSuffix(kind, "List")
+			item["apiVersion"] = fields["apiVersion"]
+		}
 		if objects[i], err = newObject(document, item); err != nil {
 			return nil, fmt.Errorf("items[%d]: %w", i, err)
 		}
@@ -170,7 +197,7 @@ func newObject(document int, content any) (Object, error) {
 	if _, _, err := unstructured.NestedNullCoercingStringMap(fields, "metadata", "annotations"); err != nil {
 		return Object{}, errors.New("metadata.annotations: the values must be strings: put them in quotes")
 	}
-	for _, field := range []string{"uid", "resourceVersion", "managedFields"} {
+	for _, field := range []string{"uid", "managedFields"} {
 		unstructured.RemoveNestedField(fields, "metadata", field)
 	}
 	text, err := json.Marshal(fields)

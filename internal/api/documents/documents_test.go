@@ -21,8 +21,11 @@ func TestParse(t *testing.T) {
 		{"broken YAML", yaml("a") + "---\na: [", "1 a, 2 yaml: line 1"},
 		{"no separator", yaml("a") + yaml("b"), "1 has text after its end"},
 		{"an end marker", yaml("a") + "...\n---\n" + yaml("b") + "...\n" + yaml("c"), "1 a, 2 has text after its end"},
+		{"a merged key is overridden", yaml("a, labels: &l {k: v}, annotations: {<<: *l, k: w}"), "1 a"},
+		{"a typed list", "{apiVersion: v1, kind: PodList, items: [{metadata: {name: a}}]}", "1 a"},
+		{"a byte order mark", "\ufeff" + json("a") + json("b"), "1 a, 2 b"},
 		{"broken JSON", json("a") + json("b") + `{"a":`, "1 a, 2 b, 3 unexpected EOF"},
-		{"a duplicate key in YAML", "a: 1\na: 2", "1 yaml: unmarshal errors"},
+		{"a duplicate key in YAML", "a: 1\na: 2", `1 line 2: duplicate key "a"`},
 		{"a duplicate key in JSON", `{"spec": {"a": 1, "a": 2}}`, `1 duplicate field "spec.a"`},
 		{"no version", "{kind: Pod}", "1 apiVersion: must be"},
 		{"no kind", "{apiVersion: v1}", "1 kind: must be"},
@@ -49,9 +52,9 @@ func TestJSON(t *testing.T) {
 	const manifest = "{apiVersion: v1, kind: Node, size: 9007199254740993, metadata: {name: a, namespace: b, uid: c, resourceVersion: '1'}}"
 	for o, err := range Parse([]byte(manifest)) {
 		if err == nil {
-			o, err = o.WithoutNamespace()
+			o, err = o.Without("namespace")
 		}
-		const want = `{"apiVersion":"v1","kind":"Node","metadata":{"name":"a"},"size":9007199254740993}`
+		const want = `{"apiVersion":"v1","kind":"Node","metadata":{"name":"a","resourceVersion":"1"},"size":9007199254740993}`
 		if err != nil || string(o.JSON) != want {
 			t.Errorf("got %s, %v; want %s", o.JSON, err, want)
 		}

@@ -7,6 +7,8 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"github.com/wherry-project/wherry/internal/base/quantities"
 )
 
 // podLevelResource reports whether a resource may be set for the pod as a whole.
@@ -25,7 +27,7 @@ func PageSize(name corev1.ResourceName) int64 {
 	if !ok {
 		return 0
 	}
-	page, err := resource.ParseQuantity(size)
+	page, err := quantities.Parse(size)
 	if err != nil || page.Sign() <= 0 || page.MilliValue()%1000 != 0 {
 		return 0
 	}

@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
@@ -21,8 +24,9 @@ import (
 
 const (
 	// maxManifest limits a manifest, as text and as JSON, to the size of a request body over HTTPS.
-	maxManifest = 3 << 20
-	maxObjects  = 2000
+	maxManifest   = 3 << 20
+	smallManifest = 16 << 10
+	maxObjects    = 2000
 	// objectTime limits the check or the write of one object.
 	objectTime = time.Minute
 	// defaultManager is the field manager of `kubectl apply --server-side`.
@@ -36,12 +40,15 @@ func (g *Service) Apply(r *wherryv1.ApplyRequest, out grpc.ServerStreamingServer
 		return err
 	}
 	a := &application{
-		server:    g.s,
-		auditor:   Auditor{Log: g.Audit, User: g.user},
-		user:      u,
-		namespace: cmp.Or(r.GetNamespace(), metav1.NamespaceDefault),
+		server:       g.s,
+		auditor:      Auditor{Log: g.Audit, User: g.user},
+		user:         u,
+		parser:       g.parser,
+		validateOnly: r.GetValidateOnly(),
+		namespace:    cmp.Or(r.GetNamespace(), metav1.NamespaceDefault),
 		options: api.WriteOptions{
 			FieldManager:    cmp.Or(r.GetFieldManager(), defaultManager),
+			AdoptClientSide: r.GetFieldManager() == "" || r.GetFieldManager() == defaultManager,
 			Force:           r.GetForce(),
 			FieldValidation: api.ValidateIgnore, // the parser has refused duplicate fields, and an apply refuses unknown fields
 		},
@@ -52,7 +59,7 @@ func (g *Service) Apply(r *wherryv1.ApplyRequest, out grpc.ServerStreamingServer
 			return err
 		}
 		defer leave()
-		return a.run(out.Context(), r, func(result *wherryv1.ApplyResponse) error {
+		return a.run(out.Context(), r.GetManifest(), func(result *wherryv1.ApplyResponse) error {
 			unread.Reset(g.Unread)
 			defer unread.Stop()
 			return out.Send(result)
@@ -62,11 +69,13 @@ func (g *Service) Apply(r *wherryv1.ApplyRequest, out grpc.ServerStreamingServer
 
 // application is one call of Apply.
 type application struct {
-	server    *apiserver.Server
-	auditor   Auditor
-	user      api.User
-	namespace string
-	options   api.WriteOptions
+	server       *apiserver.Server
+	auditor      Auditor
+	user         api.User
+	namespace    string
+	options      api.WriteOptions
+	validateOnly bool
+	parser       chan struct{}
 }
 
 // step is an object of a manifest that has passed its check.
@@ -79,8 +88,8 @@ type step struct {
 	newlyDefined bool
 }
 
-func (a *application) run(ctx context.Context, r *wherryv1.ApplyRequest, send func(*wherryv1.ApplyResponse) error) error {
-	objects, err := parse(r.GetManifest())
+func (a *application) run(ctx context.Context, manifest string, send func(*wherryv1.ApplyResponse) error) error {
+	objects, err := a.parseInTurn(ctx, manifest)
 	if err != nil {
 		return err
 	}
@@ -90,16 +99,33 @@ func (a *application) run(ctx context.Context, r *wherryv1.ApplyRequest, send fu
 	}
 	for _, s := range steps {
 		result := s.predicted
-		if !r.GetValidateOnly() {
-			if result, err = a.write(ctx, s); err != nil {
-				return inDocument(s.Object, err)
-			}
+		if a.validateOnly {
+			end(a.beginAudit(ctx, s), nil)
+		} else if result, err = a.write(ctx, s); err != nil {
+			return inDocument(s.Object, err)
 		}
 		if err := send(result); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// parseInTurn parses only one large manifest at a time. The trees of YAML take up to 300 times the size of its text, and
+// nothing can be authorized before.
+func (a *application) parseInTurn(ctx context.Context, manifest string) ([]documents.Object, error) {
+	if len(manifest) <= smallManifest {
+		return parse(manifest)
+	}
+	select {
+	case a.parser <- struct{}{}:
+		defer func() { <-a.parser }()
+		return parse(manifest)
+	case <-time.After(objectTime):
+		return nil, apierr.TooManyRequests("this member is busy with other large manifests; try again later", time.Second)
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }
 
 // parse returns the objects of a manifest.
@@ -159,6 +185,9 @@ func (a *application) beginAudit(ctx context.Context, s step) *audit.Entry {
 	}
 	c, _ := a.auditor.call(ctx, wherryv1.Resources_Apply_FullMethodName)
 	c.Verb = "patch"
+	if a.validateOnly {
+		c.URI += dryRunQuery
+	}
 	c.Target = &s.target
 	entry := a.auditor.Log.Begin(c)
 	entry.Request(json.RawMessage(s.JSON))
@@ -217,7 +246,7 @@ func (s step) result(outcome wherryv1.ApplyOutcome, generation int64, warnings [
 	}
 }
 
-// inDocument adds the document to the message of an error, and as its first cause. The kind and the other causes remain.
+// inDocument adds the document to the message of an error, and makes its fields begin with manifest[NUMBER]. The kind remains.
 func inDocument(o documents.Object, err error) error {
 	where := fmt.Sprint("document ", o.Document)
 	if o.Name != "" {
@@ -225,10 +254,21 @@ func inDocument(o documents.Object, err error) error {
 	}
 	s := apierr.StatusOf(err)
 	s.Message = "manifest: " + where + ": " + s.Message
-	if s.Details == nil {
-		s.Details = &metav1.StatusDetails{}
+	if apierrors.HasStatusCause(err, metav1.CauseTypeFieldManagerConflict) {
+		s.Message += "; remove these fields from the manifest, or set force to take them over"
 	}
-	document := metav1.StatusCause{Type: metav1.CauseTypeFieldValueInvalid, Field: "manifest", Message: where}
-	s.Details.Causes = append([]metav1.StatusCause{document}, s.Details.Causes...)
+	if errors.Is(err, apierr.ErrFailedPrecondition) { // its causes name no fields
+		return apierr.FromStatus(s)
+	}
+	document := fmt.Sprintf("manifest[%d]", o.Document)
+	s.Details = cmp.Or(s.Details, &metav1.StatusDetails{})
+	for i, c := range s.Details.Causes {
+		if c.Field != "" {
+			s.Details.Causes[i].Field = document + "." + strings.TrimPrefix(c.Field, ".")
+		}
+	}
+	if !apierr.HasField(err) {
+		s.Details.Causes = append(s.Details.Causes, metav1.StatusCause{Type: metav1.CauseType(s.Reason), Field: document})
+	}
 	return apierr.FromStatus(s)
 }

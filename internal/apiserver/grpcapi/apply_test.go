@@ -121,9 +121,34 @@ func TestApply(t *testing.T) {
 	wantResults(t, r, other, "1 configmaps shop/new CREATED 0", "2 configmaps shop/settings CONFIGURED 0")
 }
 
+func TestApplyAfterOtherWriters(t *testing.T) {
+	c := local(t)
+	r := c.dial(asAdmin)
+	clientSide := &wherryv1.CreateRequest{
+		Target:  maps(""),
+		Object:  &wherryv1.Object{Content: &wherryv1.Object_Json{Json: `{"metadata": {"name": "m"}, "data": {"k": "a", "former": "b"}}`}},
+		Options: &wherryv1.WriteOptions{FieldManager: "kubectl-client-side-apply"},
+	}
+	if _, err := r.Create(t.Context(), clientSide); err != nil {
+		t.Fatal(err)
+	}
+	exported := configMap(fmt.Sprintf("m, resourceVersion: '%d'", c.revision()), "a")
+
+	request := &wherryv1.ApplyRequest{Manifest: configMap("m", "new"), Namespace: "demo"}
+	wantResults(t, r, request, "1 configmaps demo/m CONFIGURED 0")
+	wantResults(t, r, request, "1 configmaps demo/m UNCHANGED 0")
+	_, err := apply(t, r, &wherryv1.ApplyRequest{Manifest: exported, Namespace: "demo"})
+	wants(t, err, apierr.ErrConflict, "manifest: document 1 (ConfigMap m): Operation cannot be fulfilled")
+
+	got, err := r.Get(t.Context(), &wherryv1.GetRequest{Target: maps("m"), Format: wherryv1.Format_FORMAT_JSON})
+	if want := `"data":{"k":"new"}`; !strings.Contains(got.GetObject().GetJson(), want) {
+		t.Errorf("got %v, %v; want %s", got, err, want)
+	}
+}
+
 func TestApplyChecksCustomResourcesBeforeTheirDefinitionIsStored(t *testing.T) {
 	wantResults(t, local(t).dial(asAdmin), &wherryv1.ApplyRequest{Manifest: manifest(widgets, widget("size: 1")), ValidateOnly: true},
-		"1 customresourcedefinitions /widgets.example.com CREATED 0", "2 widgets default/w UNSPECIFIED 1")
+		"1 customresourcedefinitions /widgets.example.com CREATED 0", "2 widgets default/w UNKNOWN 1")
 }
 
 // Each bad document is the third, after two documents on which it may depend.
@@ -139,7 +164,14 @@ func TestApplyRefusesBadInputAndWritesNothing(t *testing.T) {
 		{name: "no name", third: "{apiVersion: v1, kind: Pod}", says: "document 3: metadata.name: must be"},
 		{name: "unknown field", third: pod("colour: red"), says: "document 3 (Pod p): spec.colour: unknown field", field: "spec.colour"},
 		{name: "wrong type", third: pod("hostPID: 5"),
-			says: "document 3 (Pod p): json: cannot unmarshal number into Go struct field PodSpec.spec.hostPID"},
+			says: "document 3 (Pod p): spec.hostPID: must be true or false", field: "spec.hostPID"},
+		{name: "a number for a string", third: pod("initContainers: [{name: a}, {env: [{name: A, value: 1}]}]"),
+			says: "must be a string: put it in quotes", field: "spec.initContainers[1].env[0].value"},
+		{name: "a list for an object", third: pod("nodeSelector: [a]"), says: "must be an object", field: "spec.nodeSelector"},
+		{name: "a wrong unit", third: pod("overhead: {cpu: 1, memory: 64MB}"), says: "must be a quantity", field: "spec.overhead.memory"},
+		{name: "a long exponent", third: pod("overhead: {cpu: '1e-999999999'}"), says: "at most four digits", field: "spec.overhead.cpu"},
+		{name: "plain text as data", third: "{apiVersion: v1, kind: Secret, metadata: {name: s}, data: {a: hunter2!}}",
+			says: "stringData", field: "data.a"},
 		{name: "invalid value", third: pod("restartPolicy: Maybe"), says: `document 3 (Pod p): Pod "p" is invalid`,
 			field: "spec.restartPolicy"},
 		{name: "refused by admission", third: pod("serviceAccountName: none"), code: codes.PermissionDenied,
@@ -173,9 +205,10 @@ func TestApplyRefusesBadInputAndWritesNothing(t *testing.T) {
 			if s.Code() != want || !strings.HasPrefix(s.Message(), "manifest: ") || !strings.Contains(s.Message(), tt.says) {
 				t.Errorf("got %v, %.300q; want %v, %q", s.Code(), s.Message(), want, tt.says)
 			}
-			wantFields := slices.DeleteFunc([]string{"manifest", tt.field}, func(f string) bool { return f == "" })
-			if got := violatedFields(s); len(got) < len(wantFields) || !slices.Equal(got[:len(wantFields)], wantFields) {
-				t.Errorf("the detail BadRequest has the fields %q, want %q", got, wantFields)
+			wantField := "manifest[3]." + tt.field
+			if got := violatedFields(s); len(got) != 1 || !strings.HasPrefix(got[0], "manifest") ||
+				(tt.field != "" && got[0] != wantField) {
+				t.Errorf("the detail BadRequest has the fields %q, want one like %q", got, wantField)
 			}
 			if len(results) > 0 || c.revision() != before {
 				t.Fatalf("something was written: %q", results)
@@ -234,6 +267,16 @@ func (l lines) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// completed returns the new entries of calls that have ended.
+func (l lines) completed() (entries string) {
+	for len(l) > 0 {
+		if line := <-l; strings.Contains(line, "ResponseComplete") {
+			entries += line
+		}
+	}
+	return entries
+}
+
 func (lines) Close() error { return nil }
 
 func TestApplyIsAuditedAndLimited(t *testing.T) {
@@ -250,23 +293,30 @@ func TestApplyIsAuditedAndLimited(t *testing.T) {
 			return nil, apierr.TooManyRequests("busy", time.Second)
 		}
 	}
-	r := wherryv1.NewResourcesClient(testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterResourcesServer(s, service) }))
+	auditor := grpcapi.Auditor{Log: service.Audit, Catalog: c.api.Codec().Catalog(), User: asAdmin}
+	conn := testkit.GRPC(t, func(s *grpc.Server) { wherryv1.RegisterResourcesServer(s, service) },
+		grpc.ChainStreamInterceptor(auditor.Stream))
+	r := wherryv1.NewResourcesClient(conn)
 	request := &wherryv1.ApplyRequest{Manifest: manifest(configMap("a", "a"), configMap("b", "b")), Namespace: "demo"}
 	wantResults(t, r, request, "1 configmaps demo/a CREATED 0", "2 configmaps demo/b CREATED 0")
-	var entries string
-	for len(log) > 0 {
-		if line := <-log; strings.Contains(line, "ResponseComplete") {
-			entries += line
-		}
-	}
+	entries := log.completed()
 	for _, want := range []string{`"name":"a"`, `"name":"b"`} {
 		if strings.Count(entries, want) != 1 || strings.Count(entries, `"verb":"patch"`) != 2 {
 			t.Errorf("the audit log has %s, want one patch with %s", entries, want)
 		}
 	}
 
+	request.ValidateOnly = true
+	wantResults(t, r, request, "1 configmaps demo/a UNCHANGED 0", "2 configmaps demo/b UNCHANGED 0")
+	_, err := apply(t, r, &wherryv1.ApplyRequest{Manifest: "{kind: Secret, stringData: {password: *hunter2}}"})
+	wants(t, err, apierr.ErrBadRequest, "manifest: document 1: yaml: unknown anchor 'hunter2'")
+	entries = log.completed()
+	if strings.Count(entries, `Apply?dryRun=All"`) != 3 || strings.Contains(entries, "hunter2") {
+		t.Errorf("the audit log has %s, want a dry run of the call and of two objects, and no password", entries)
+	}
+
 	slots <- struct{}{}
-	_, err := apply(t, r, request)
+	_, err = apply(t, r, request)
 	wants(t, err, apierr.ErrTooManyRequests, "busy")
 }
 

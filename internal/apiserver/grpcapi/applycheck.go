@@ -2,7 +2,6 @@ package grpcapi
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	rbacv1 "k8s.io/api/rbac/v1"
@@ -11,7 +10,6 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation/field"
-	kjson "sigs.k8s.io/json"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -101,8 +99,9 @@ func (c *checker) place(o documents.Object, k *api.Kind) (s step, err error) {
 	s.Object = o
 	s.target = api.Target{Group: k.Group, Version: k.Version, Resource: k.Resource, Name: o.Name}
 	switch {
+	case !k.Namespaced && o.Namespace != "": // as many charts have it
+		s.Object, err = o.Without("namespace")
 	case !k.Namespaced:
-		s.Object, err = o.WithoutNamespace()
 	case o.Namespace == "":
 		s.target.Namespace = c.namespace
 	default:
@@ -179,23 +178,7 @@ func boundRole(obj api.Object, namespace string) api.Key {
 
 // unchecked returns the result of validate_only for an object that cannot have a dry run before something else is stored.
 func (s step) unchecked(warning string) *wherryv1.ApplyResponse {
-	return s.result(wherryv1.ApplyOutcome_APPLY_OUTCOME_UNSPECIFIED, 0, []string{warning})
-}
-
-// decodeStrictly refuses unknown fields and wrong types, for which server-side apply would report an internal error.
-func decodeStrictly(k *api.Kind, text []byte) (api.Object, error) {
-	obj := k.New()
-	unknown, err := api.UnmarshalStrict(text, obj)
-	if err != nil {
-		return nil, apierr.BadRequest("%w", err)
-	}
-	if len(unknown) == 0 {
-		return obj, nil
-	}
-	if at, ok := errors.AsType[kjson.FieldError](unknown[0]); ok {
-		return nil, apierr.BadField(at.FieldPath(), "unknown field; `wherry explain %s` lists the fields", k.KeyResource())
-	}
-	return nil, apierr.BadRequest("%w", unknown[0])
+	return s.result(wherryv1.ApplyOutcome_APPLY_OUTCOME_UNKNOWN, 0, []string{warning})
 }
 
 // validateCustom checks a custom resource against a schema that is not stored yet.

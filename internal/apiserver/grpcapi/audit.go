@@ -55,6 +55,7 @@ func (a Auditor) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	if action, ok := unaryAction(info.FullMethod, req); ok {
 		call.Target = a.versioned(action.Target)
 	}
+	call.URI += queryOf(req)
 	// This fails only if the client is gone; then the header does not matter.
 	_ = grpc.SetHeader(ctx, metadata.Pairs("audit-id", call.ID))
 	e := a.Log.Begin(call)
@@ -138,6 +139,7 @@ func (r *recordedStream) begin(first any) {
 			r.call.User = u
 		}
 	}
+	r.call.URI += queryOf(first)
 	r.entry = r.a.Log.Begin(r.call)
 }
 
@@ -146,7 +148,22 @@ func (r *recordedStream) ended(err error) {
 	defer r.mu.Unlock()
 	r.begin(nil)
 	r.over = true
+	if err != nil && r.call.Path == wherryv1.Resources_Apply_FullMethodName {
+		// The message may quote a Secret. The object's own entry has it, if the policy allows that.
+		err = apierr.New(apierr.KindOf(err), "")
+	}
 	end(r.entry, err)
+}
+
+// dryRunQuery marks a call with validate_only in the audit log, like a dry run over HTTPS.
+const dryRunQuery = "?dryRun=All"
+
+// queryOf returns what follows the method in the URI of a request's entry.
+func queryOf(request any) string {
+	if r, ok := request.(interface{ GetValidateOnly() bool }); ok && r.GetValidateOnly() {
+		return dryRunQuery
+	}
+	return ""
 }
 
 // versioned replaces an empty version by the preferred version.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
@@ -23,6 +24,8 @@ type Service struct {
 	// user returns the identity of the caller.
 	user   func(context.Context) (api.User, error)
 	frames api.Frames[eventID]
+	// parser admits one large manifest at a time.
+	parser chan struct{}
 	// Unread is how long a send to a stream may block because the client does not read.
 	Unread time.Duration
 	// Audit gets an entry for each object that Apply writes. It may be nil.
@@ -35,7 +38,7 @@ type Service struct {
 // NewService returns a Service for s. user returns the identity of the caller.
 func NewService(s *apiserver.Server, user func(context.Context) (api.User, error)) *Service {
 	unlimited := func(api.User) (func(), error) { return func() {}, nil }
-	return &Service{s: s, user: user, Unread: time.Minute, EnterWrite: unlimited}
+	return &Service{s: s, user: user, parser: make(chan struct{}, 1), Unread: time.Minute, EnterWrite: unlimited}
 }
 
 // call is what all calls about objects have in common.
@@ -127,7 +130,7 @@ func (g *Service) Create(ctx context.Context, r *wherryv1.CreateRequest) (*wherr
 		return nil, err
 	}
 	o := writeOptions(r.GetOptions(), r.GetValidateOnly())
-	obj, warnings, err := decode(g.s.Kinds(), c.target, r.GetObject(), o.FieldValidation)
+	obj, warnings, err := g.decodeFor(c, "create", r.GetObject(), o.FieldValidation)
 	if err != nil {
 		return nil, err
 	}
@@ -137,6 +140,14 @@ func (g *Service) Create(ctx context.Context, r *wherryv1.CreateRequest) (*wherr
 	}
 	object, err := c.encoder.value(withStatusKind(v))
 	return &wherryv1.CreateResponse{Object: object, Warnings: append(warnings, v.Warnings...)}, err
+}
+
+// decodeFor decodes the object of a write, unless the user may not make the write: decoding costs far more than sending.
+func (g *Service) decodeFor(c call, verb string, o *wherryv1.Object, validation string) (runtime.Object, []string, error) {
+	if err := g.s.Authorize(c.user, c.target, verb); err != nil {
+		return nil, nil, err
+	}
+	return decode(g.s.Kinds(), c.target, o, validation)
 }
 
 // withStatusKind sets the kind of a Status, with which some subresources answer.
@@ -154,7 +165,7 @@ func (g *Service) Update(ctx context.Context, r *wherryv1.UpdateRequest) (*wherr
 		return nil, err
 	}
 	o := writeOptions(r.GetOptions(), r.GetValidateOnly())
-	obj, warnings, err := decode(g.s.Kinds(), c.target, r.GetObject(), o.FieldValidation)
+	obj, warnings, err := g.decodeFor(c, "update", r.GetObject(), o.FieldValidation)
 	if err != nil {
 		return nil, err
 	}

@@ -359,6 +359,15 @@ func TestRefuses(t *testing.T) {
 	}
 }
 
+func TestAuthorizesBeforeDecoding(t *testing.T) {
+	r := local(t).dial(func(context.Context) (api.User, error) { return api.User{Name: "ann"}, nil })
+	broken := &wherryv1.Object{Content: &wherryv1.Object_Json{Json: "{"}}
+	_, err := r.Create(t.Context(), &wherryv1.CreateRequest{Target: maps(""), Object: broken})
+	wants(t, err, apierr.ErrForbidden, "")
+	_, err = r.Update(t.Context(), &wherryv1.UpdateRequest{Target: maps("a"), Object: broken})
+	wants(t, err, apierr.ErrForbidden, "")
+}
+
 func TestKinds(t *testing.T) {
 	c := local(t)
 	k, err := c.dial(asAdmin).ListKinds(t.Context(), &wherryv1.ListKindsRequest{})

@@ -30,6 +30,9 @@ func strategic(obj, current runtime.Object, patch []byte, validation string) (wa
 	if err != nil {
 		return nil, err
 	}
+	if err := api.CheckQuantities(after, obj); err != nil {
+		return nil, invalid(shown, err)
+	}
 	err = runtime.DefaultUnstructuredConverter.FromUnstructuredWithValidation(after, obj, validation != api.ValidateIgnore)
 	if strict, ok := runtime.AsStrictDecodingError(err); ok {
 		found = append(found, strict.Errors()...)

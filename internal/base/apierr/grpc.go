@@ -22,7 +22,7 @@ import (
 
 const (
 	statusName = "k8s.io.apimachinery.pkg.apis.meta.v1.Status"
-	domain     = "wherry"
+	domain     = "wherry.dev"
 	// foreignReason is the reason of an additional ErrorInfo that carries the mark of [Foreign].
 	foreignReason = "FOREIGN"
 
@@ -116,6 +116,9 @@ func encode(err error) *status.Status {
 // details returns the content of the Status as the standard gRPC error details.
 func details(s metav1.Status, size int) []proto.Message {
 	info := &errdetails.ErrorInfo{Reason: upperSnake(string(s.Reason)), Domain: domain}
+	if violations, _ := violationsOf(s); len(violations) > 0 {
+		info.Reason = violations[0].Type
+	}
 	out := []proto.Message{info}
 	d := s.Details
 	if d == nil {

@@ -7,12 +7,19 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// Stamp returns t in whole seconds, like the times in Kubernetes' objects, or nil for the zero time.
+// The range of a Timestamp, in seconds since 1970.
+const (
+	firstSecond = -62135596800
+	lastSecond  = 253402300799
+)
+
+// Stamp returns t in whole seconds, like the times in Kubernetes' objects, or nil for the zero time. It moves a time outside the
+// years 1 to 9999 into that range: a certificate or a node may name one, and an invalid Timestamp has no JSON form.
 func Stamp(t time.Time) *timestamppb.Timestamp {
 	if t.IsZero() {
 		return nil
 	}
-	return &timestamppb.Timestamp{Seconds: t.Unix()}
+	return &timestamppb.Timestamp{Seconds: min(max(t.Unix(), firstSecond), lastSecond)}
 }
 
 // Time returns a Timestamp in UTC, or the zero time for nil. Timestamp.AsTime returns 1970 for nil.

@@ -5,6 +5,14 @@ import (
 	"time"
 )
 
+func TestStampIsAlwaysValid(t *testing.T) {
+	for _, year := range []int{0, 10000} {
+		if err := Stamp(time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC)).CheckValid(); err != nil {
+			t.Errorf("year %d: %v", year, err)
+		}
+	}
+}
+
 func TestConversions(t *testing.T) {
 	berlin := time.FixedZone("CET", 3600)
 	tests := []struct {

@@ -11,16 +11,17 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// A document may expand to maxFactor times its length, and to slack bytes more. Each node counts as nodeCost bytes and
-// its text.
+// Aliases may add maxFactor times the length of a document and slack bytes more, up to maxGrowth bytes. Each node counts as
+// nodeCost bytes and its text.
 const (
 	maxFactor = 10
 	slack     = 256 << 10
+	maxGrowth = 3 << 20
 	nodeCost  = 4
 )
 
 // ErrAliases is the error for a YAML bomb.
-var ErrAliases = errors.New("yaml: the aliases make the document more than ten times as large; write the values out")
+var ErrAliases = errors.New("yaml: the aliases make the document too large; write the values out")
 
 // ToJSON converts the first document of text.
 func ToJSON(text []byte) ([]byte, error) {
@@ -28,14 +29,6 @@ func ToJSON(text []byte) ([]byte, error) {
 		return nil, err
 	}
 	return yaml.YAMLToJSON(text)
-}
-
-// ToJSONStrict is like ToJSON, but refuses duplicate keys.
-func ToJSONStrict(text []byte) ([]byte, error) {
-	if err := Check(text); err != nil {
-		return nil, err
-	}
-	return yaml.YAMLToJSONStrict(text)
 }
 
 // UnmarshalStrict decodes the first document of text by the JSON names of the fields of into, and refuses unknown fields.
@@ -56,8 +49,9 @@ func Check(text []byte) error {
 	if err := nodes.Unmarshal(text, &root); err != nil {
 		return err
 	}
-	m := meter{limit: maxFactor*len(text) + slack, anchors: map[*nodes.Node]int{}}
-	if m.size(&root) > m.limit {
+	m := &meter{limit: min(maxFactor*len(text)+slack, maxGrowth), anchors: map[*nodes.Node]int{}}
+	m.size(&root)
+	if m.growth > m.limit {
 		return ErrAliases
 	}
 	return nil
@@ -66,19 +60,21 @@ func Check(text []byte) error {
 // meter measures a tree as if its aliases were expanded.
 type meter struct {
 	limit   int
+	growth  int // what the aliases add
 	anchors map[*nodes.Node]int
 }
 
-// size returns the expanded size of a node, or a number above the limit. An anchor precedes its aliases, so each node is
+// size returns the expanded size of a node, unless the growth exceeds the limit. An anchor precedes its aliases, so each node is
 // visited once. An alias within its own anchor counts as 0, and the decoder refuses it later.
-func (m meter) size(n *nodes.Node) int {
+func (m *meter) size(n *nodes.Node) int {
 	if n.Kind == nodes.AliasNode {
+		m.growth += m.anchors[n.Alias]
 		return m.anchors[n.Alias]
 	}
 	total := nodeCost + len(n.Value)
 	for _, child := range n.Content {
 		total += m.size(child)
-		if total > m.limit {
+		if m.growth > m.limit {
 			break
 		}
 	}

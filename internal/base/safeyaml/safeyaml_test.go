@@ -26,14 +26,14 @@ func TestBombs(t *testing.T) {
 		{"the same in UTF-16", string(wide), ErrAliases},
 		{"aliases of aliases", nested, ErrAliases},
 		{"merge keys", "a: &a {k: " + strings.Repeat("x", 100<<10) + "}\nb: [" + strings.Repeat("{<<: *a},", 100) + "]", ErrAliases},
+		{"few aliases of a very long string", "a: &a " + strings.Repeat("<", 2<<20) + "\nb: [*a, *a]", ErrAliases},
 		{"ordinary anchors", "env: &env [{name: A, value: b}]\ncontainers: [" + strings.Repeat("{env: *env},", 50) + "]", nil},
 		{"JSON with both characters", `{"command": "ls * && true"}`, nil},
 	}
 	for _, tt := range tests {
 		_, converted := ToJSON([]byte(tt.text))
-		_, strict := ToJSONStrict([]byte(tt.text))
 		decoded := UnmarshalStrict([]byte(tt.text), new(any))
-		for _, err := range []error{converted, strict, decoded} {
+		for _, err := range []error{converted, decoded} {
 			if !errors.Is(err, tt.want) {
 				t.Errorf("%s: got %v, want %v", tt.name, err, tt.want)
 			}

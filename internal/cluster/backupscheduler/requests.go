@@ -59,7 +59,7 @@ func (a *Scheduler) RunBackups(
 // sendSubjects answers requests that were only checked.
 func sendSubjects(requests []request, send func(*wherryv1.RunBackupsResponse) error) error {
 	for _, r := range requests {
-		if err := send(&wherryv1.RunBackupsResponse{Subject: r.subject}); err != nil {
+		if err := send(&wherryv1.RunBackupsResponse{Series: r.series, Subject: r.subject}); err != nil {
 			return err
 		}
 	}
@@ -165,7 +165,7 @@ func taskOf(s *backupcatalog.Series, kind wherryv1.BackupTask) *backupcatalog.Ta
 
 // outcome returns the result of a request, or nil while the request is open.
 func (r request) outcome(v view) *wherryv1.RunBackupsResponse {
-	resp := &wherryv1.RunBackupsResponse{Subject: r.subject}
+	resp := &wherryv1.RunBackupsResponse{Series: r.series, Subject: r.subject}
 	if r.kind == wherryv1.BackupTask_BACKUP_TASK_CLOSE {
 		resp.Note = "the backups in " + r.series + " stay, but get no further generations"
 		return resp

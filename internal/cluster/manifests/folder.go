@@ -100,8 +100,12 @@ func readFile(path string, info fs.FileInfo, before parsed) parsed {
 		return before
 	}
 	for o, err := range documents.Parse(text) {
+		number := o.Document
+		if err == nil {
+			o, err = o.Without("resourceVersion") // the file is applied again and again
+		}
 		if err != nil {
-			return parsed{sum: p.sum, err: fmt.Errorf("document %d: %w", o.Document, err)}
+			return parsed{sum: p.sum, err: fmt.Errorf("document %d: %w", number, err)}
 		}
 		sum := sha256.Sum256(o.JSON)
 		p.objects = append(p.objects, object{path, o.GVK, o.Namespace, o.Name, o.JSON, fmt.Sprintf("%x", sum[:16])})

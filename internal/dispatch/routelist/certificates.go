@@ -11,6 +11,7 @@ import (
 
 	"github.com/wherry-project/wherry/client/wherryv1"
 	"github.com/wherry-project/wherry/internal/api"
+	"github.com/wherry-project/wherry/internal/base/prototime"
 	"github.com/wherry-project/wherry/internal/routecompiler/ingresses"
 	"github.com/wherry-project/wherry/internal/routing"
 	"github.com/wherry-project/wherry/internal/store"
@@ -93,5 +94,5 @@ func expiryOf(cert *x509.Certificate) *timestamppb.Timestamp {
 	if cert == nil {
 		return nil
 	}
-	return timestamppb.New(cert.NotAfter)
+	return prototime.Stamp(cert.NotAfter)
 }

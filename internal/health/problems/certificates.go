@@ -122,9 +122,9 @@ func ingressCA(s *search) *x509.Certificate {
 
 func (c hostCertificate) served(kind string) *wherryv1.ServedCertificate {
 	served := &wherryv1.ServedCertificate{
-		Host:    c.host,
-		Ingress: &wherryv1.Subject{Kind: kind, Namespace: c.owner.Namespace, Name: c.owner.Name},
-		Issuer:  c.issuer,
+		Host:   c.host,
+		Source: &wherryv1.Subject{Kind: kind, Namespace: c.owner.Namespace, Name: c.owner.Name},
+		Issuer: c.issuer,
 	}
 	if c.leaf != nil {
 		served.ExpireTime = prototime.Stamp(c.leaf.NotAfter)

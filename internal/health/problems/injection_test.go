@@ -194,18 +194,23 @@ func TestNoTextReachesAShell(t *testing.T) {
 	}
 	bin := fakePrograms(t)
 	log := filepath.Join(bin, "log")
-	for command, name := range origins {
+	run := func(command string) ([]byte, error) {
 		check(os.WriteFile(log, nil, 0o600))
 		shell := exec.Command("/bin/sh", "-c", command)
 		shell.Dir = bin
 		shell.Env = []string{"PATH=" + bin, "LOG=" + log}
 		out, err := shell.CombinedOutput()
-		out = append(out, must(os.ReadFile(log))...)
+		return append(out, must(os.ReadFile(log))...), err
+	}
+	if out, _ := run(`ssh n1 curl '$(payload)'`); len(out) == 0 || len(origins) < 100 {
+		t.Fatalf("the fakes print %q for a payload, and there are %d commands: the test would find nothing", out, len(origins))
+	}
+	for command, name := range origins {
+		out, err := run(command)
 		if err != nil || len(out) > 0 || strings.HasPrefix(command, "#") {
 			t.Errorf("%s: the command %q has failed (%v), is withheld by the client, or prints %q", name, command, err, out)
 		}
 	}
-	t.Logf("ran %d different commands", len(origins))
 }
 
 func TestUnsafeNameLeadsToTheObjects(t *testing.T) {

@@ -148,11 +148,11 @@ func (f *Finding) subject() *wherryv1.Subject {
 	return &wherryv1.Subject{Kind: f.Kind, Namespace: f.Namespace, Name: f.Name}
 }
 
-// severity returns that of the root cause, which is unspecified if the root cause is no problem.
+// severity returns that of the root cause, which is none if the root cause is no problem.
 func (f *Finding) severity() wherryv1.Severity {
 	switch root := f.Root(); {
 	case root.Quiet:
-		return wherryv1.Severity_SEVERITY_UNSPECIFIED
+		return wherryv1.Severity_SEVERITY_NONE
 	case root.Critical:
 		return wherryv1.Severity_SEVERITY_CRITICAL
 	default:

@@ -1,4 +1,4 @@
-// Package nodeservice implements wherry.v1.Node: the calls that members make to a node. Package nodelink
+// Package nodeservice implements wherry.internal.v1.Node: the calls that members make to a node. Package nodelink
 // serves it in the tunnels of the sessions. The members have authorized the users.
 package nodeservice
 

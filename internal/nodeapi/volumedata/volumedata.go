@@ -1,5 +1,5 @@
 // Package volumedata gives access to the data of the volumes on the nodes' disks. The control plane uses
-// Client, which calls wherry.v1.Node. The command wherry uses Node, which sends HTTP requests to the API's
+// Client, which calls wherry.internal.v1.Node. The command wherry uses Node, which sends HTTP requests to the API's
 // proxy subresource of a node; package kubelethttp serves them.
 package volumedata
 

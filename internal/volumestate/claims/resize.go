@@ -3,6 +3,8 @@ package claims
 import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
+
+	"github.com/wherry-project/wherry/internal/base/quantities"
 )
 
 // MaxResizeError limits the bytes in the message of the condition NodeResizeError.
@@ -25,7 +27,7 @@ func IsNodeResize(state corev1.ClaimResourceStatus) bool {
 
 // UsableCapacity returns the capacity that a claim gets when it is bound to a volume: the size of the volume's file system.
 func UsableCapacity(v *corev1.PersistentVolume) corev1.ResourceList {
-	size, err := resource.ParseQuantity(v.Annotations[preResizeCapacity])
+	size, err := quantities.Parse(v.Annotations[preResizeCapacity])
 	if err != nil {
 		return v.Spec.Capacity
 	}

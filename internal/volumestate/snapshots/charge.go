@@ -7,6 +7,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/resource"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/wherry-project/wherry/internal/base/quantities"
 	"github.com/wherry-project/wherry/internal/volumestate/claims"
 )
 
@@ -28,7 +29,7 @@ func ChargeFor(v *corev1.PersistentVolume) Charge {
 // ChargeOf returns the charge of a snapshot, and reports whether it has any.
 func ChargeOf(snapshot metav1.Object) (Charge, bool) {
 	class, text, _ := strings.Cut(snapshot.GetAnnotations()[ChargeAnnotation], "=")
-	size, err := resource.ParseQuantity(text)
+	size, err := quantities.Parse(text)
 	if err != nil || size.Sign() <= 0 {
 		return Charge{}, false
 	}

@@ -1,0 +1,41 @@
+package api
+
+import (
+	"encoding/json"
+	"reflect"
+
+	kjson "sigs.k8s.io/json"
+
+	"github.com/wherry-project/wherry/internal/base/quantities"
+)
+
+// CheckQuantities returns an error if converting the unstructured content to the type of into would never end.
+func CheckQuantities(content map[string]any, into any) error {
+	text, err := json.Marshal(content)
+	if err != nil {
+		return err
+	}
+	return checkJSONQuantities(text, into)
+}
+
+func checkJSONQuantities(text []byte, into any) error {
+	if _, dynamic := into.(*Dynamic); dynamic {
+		return nil // has no quantities
+	}
+	return quantities.Check(text, func(spoiled []byte) error { return kjson.UnmarshalCaseSensitivePreserveInts(spoiled, emptyLike(into)) })
+}
+
+// protoUnmarshaler is implemented by all Kubernetes types.
+type protoUnmarshaler interface{ Unmarshal([]byte) error }
+
+// unmarshalMessage decodes a protobuf message of a client.
+func unmarshalMessage(encoded []byte, into protoUnmarshaler) error {
+	err := quantities.Check(encoded, func(spoiled []byte) error { return emptyLike(into).(protoUnmarshaler).Unmarshal(spoiled) })
+	if err != nil {
+		return err
+	}
+	return into.Unmarshal(encoded)
+}
+
+// emptyLike returns a pointer to a new value of the type to which pointer points.
+func emptyLike(pointer any) any { return reflect.New(reflect.TypeOf(pointer).Elem()).Interface() }

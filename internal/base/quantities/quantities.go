@@ -1,0 +1,72 @@
+// Package quantities protects against quantities whose parsing never ends. Kubernetes' parser rounds 1e-999999999 by
+// computing a number with a billion digits, and it runs within the decoders of JSON and protobuf.
+package quantities
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"k8s.io/apimachinery/pkg/api/resource"
+)
+
+// maxDigits limits the digits of an exponent.
+const maxDigits = 4
+
+// ErrExponent is the error for a quantity with a long exponent.
+var ErrExponent = errors.New("the exponent of a quantity must have at most four digits")
+
+// Parse is resource.ParseQuantity for text from a user.
+func Parse(text string) (resource.Quantity, error) {
+	if spoil([]byte(text)) != nil {
+		return resource.Quantity{}, ErrExponent
+	}
+	return resource.ParseQuantity(text)
+}
+
+// Check returns an error if an encoded object may have a quantity with a long exponent. Other fields may have such
+// text, as in the commit 1e23456. So if there is any, Check calls decode with a copy in which the text is no valid quantity:
+// decode succeeds only if the text is not parsed as one.
+func Check(encoded []byte, decode func(spoiled []byte) error) error {
+	spoiled := spoil(encoded)
+	if spoiled == nil {
+		return nil
+	}
+	if err := decode(spoiled); err != nil {
+		return fmt.Errorf("%w (%w)", err, ErrExponent)
+	}
+	return nil
+}
+
+// spoil returns a copy of text with a letter within each long exponent, or nil if there is none.
+func spoil(text []byte) (spoiled []byte) {
+	for i := 1; i < len(text); i++ {
+		if text[i] != 'e' && text[i] != 'E' {
+			continue
+		}
+		if !isDigit(text[i-1]) && text[i-1] != '.' {
+			continue
+		}
+		exponent := bytes.TrimLeft(text[i+1:], "+-")
+		if !startsWithDigits(exponent, maxDigits+1) {
+			continue
+		}
+		if spoiled == nil {
+			spoiled = bytes.Clone(text)
+		}
+		// The first digits may belong to an escape of JSON, such as \u1e23, or be a tag and a length of protobuf.
+		spoiled[len(text)-len(exponent)+maxDigits] = 'x'
+	}
+	return spoiled
+}
+
+func startsWithDigits(text []byte, n int) bool {
+	for i := range n {
+		if i >= len(text) || !isDigit(text[i]) {
+			return false
+		}
+	}
+	return true
+}
+
+func isDigit(b byte) bool { return '0' <= b && b <= '9' }
