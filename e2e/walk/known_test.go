@@ -51,11 +51,6 @@ var knownFailures = []knownFailure{
 		text:  `^the remedy does not end the problem \S+ \S+ NotStarting: .*the volume's data are missing on this node.*` + volumesChanged,
 	},
 	{
-		name:  "status advises a rollback that is refused",
-		check: checkRemedies,
-		text:  `^the remedy for Update(Failed|Waiting) fails as printed: .* --with-data .*nothing was rolled back: the snapshot is on node`,
-	},
-	{
 		name:  "a claim ends up on a node that does not suit its pod",
 		check: checkRemedies,
 		text:  `^the remedy does not end the problem \S+ \S+ Unschedulable: .*node affinity.*` + splitClaims,

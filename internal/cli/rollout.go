@@ -121,6 +121,11 @@ func (u *dataUndo) run(ctx context.Context) error {
 			"`wherry backup restore` has older data", w)
 	}
 	if !update.Undoing() {
+		// The server decides whether the data can return. A user who may only read still gets the plan of a dry run.
+		err := u.request(ctx, update.ID, metav1.DryRunAll)
+		if onlyReads := u.dryRun && apierrors.IsForbidden(err); err != nil && !onlyReads {
+			return err
+		}
 		if err := u.describe(ctx, w, update); err != nil || u.dryRun {
 			return err
 		}
@@ -153,12 +158,14 @@ func (u *dataUndo) describe(ctx context.Context, w rollback.Workload, update *ro
 	return nil
 }
 
-func (u *dataUndo) request(ctx context.Context, id string) (err error) {
+// request asks for the undo of an update.
+func (u *dataUndo) request(ctx context.Context, id string, dryRun ...string) (err error) {
+	options := metav1.PatchOptions{DryRun: dryRun}
 	patch := fmt.Appendf(nil, `{"metadata":{"annotations":{%q:%q}}}`, rollback.RequestAnnotation, rollback.Request(rollback.Revert, id))
 	if u.isSet {
-		_, err = u.kube.AppsV1().StatefulSets(u.namespace).Patch(ctx, u.name, types.MergePatchType, patch, metav1.PatchOptions{})
+		_, err = u.kube.AppsV1().StatefulSets(u.namespace).Patch(ctx, u.name, types.MergePatchType, patch, options)
 	} else {
-		_, err = u.kube.AppsV1().Deployments(u.namespace).Patch(ctx, u.name, types.MergePatchType, patch, metav1.PatchOptions{})
+		_, err = u.kube.AppsV1().Deployments(u.namespace).Patch(ctx, u.name, types.MergePatchType, patch, options)
 	}
 	return err
 }

@@ -11,6 +11,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/cli-runtime/pkg/genericiooptions"
 
+	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
@@ -27,19 +28,26 @@ func TestUndoWithData(t *testing.T) {
 	updated := rollback.Record{Data: true, Current: "web-2", Last: update(rollback.Running, "")}
 	refused := updated
 	refused.Refusal = "pod job uses claim data"
+	moved := apierr.FailedPrecondition(errors.New("claim data has moved"))
+	readOnly := apierr.Forbidden("deployments.apps", "web", errors.New("the user may only read"))
 	tests := []struct {
 		name          string
 		before, after rollback.Record
 		dryRun        bool
 		answer        error
-		requested     bool
-		want          string
+		// check is the API's answer to the dry run of the request.
+		check     error
+		requested bool
+		want      string
 	}{
 		{name: "confirmed", before: updated, after: rollback.Record{Data: true, Current: "web-1"}, requested: true,
 			want: "written in the last 30h.\n  Its present data go to the trash for seven days, as data-replaced.\ndeployment/web rolled back"},
 		{name: "declined", before: updated, answer: errors.New("not confirmed"), want: "not confirmed"},
 		{name: "dry run", before: updated, dryRun: true, want: "returns to revision web-1"},
 		{name: "refused", before: updated, after: refused, requested: true, want: "nothing was rolled back: pod job uses claim data"},
+		{name: "the data cannot return", before: updated, check: moved, want: "claim data has moved"},
+		{name: "dry run of what cannot work", before: updated, dryRun: true, check: moved, want: "claim data has moved"},
+		{name: "dry run by a reader", before: updated, dryRun: true, check: readOnly, want: "returns to revision web-1"},
 		{name: "stuck", before: updated, requested: true, want: "its pods are stopped: no space",
 			after: rollback.Record{Data: true, Current: "web-1", Update: update(rollback.Reverting, "no space")}},
 		{name: "no annotation", want: "lacks the annotation"},
@@ -50,6 +58,9 @@ func TestUndoWithData(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			claim, _ := boundClaim()
 			v, api, printed := fakeVolumes(t, answers{path: recorded(tt.before), claimPath: claim})
+			if tt.check != nil {
+				api.answers["PATCH "+path] = tt.check
+			}
 			u := &dataUndo{volumes: v, name: "web", wait: true, dryRun: tt.dryRun, confirm: func(context.Context, string) error {
 				api.mu.Lock()
 				defer api.mu.Unlock()
@@ -61,6 +72,9 @@ func TestUndoWithData(t *testing.T) {
 			}
 			if !strings.Contains(printed.String(), tt.want) {
 				t.Errorf("printed\n%s\nwant %q", printed, tt.want)
+			}
+			if errors.Is(tt.check, moved) && strings.Contains(printed.String(), "returns to") {
+				t.Errorf("printed a plan that cannot work:\n%s", printed)
 			}
 			api.mu.Lock()
 			defer api.mu.Unlock()

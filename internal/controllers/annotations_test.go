@@ -14,6 +14,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/testkit"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // TestAutoRollback applies a template whose pods never become ready. It must be rolled back.
@@ -70,7 +71,7 @@ func TestRollbackDoesNotFightATool(t *testing.T) {
 					pass(time.Minute)
 					rolledOut(c, "web", exit.image, 2)
 					d := must(get[*appsv1.Deployment](c, "deployments.apps", "default", "web"))
-					if d.Annotations["wherry.dev/rolled-back"] != "" || d.Annotations["wherry.dev/reapplied"] != "" {
+					if d.Annotations["wherry.dev/rolled-back"] != "" || rollback.RecordOf(d).Failure != nil {
 						t.Errorf("the rollback is still recorded: %v", d.Annotations)
 					}
 				})
@@ -105,9 +106,10 @@ func autoRollback(t *testing.T, c *cluster, strategy string) {
 	c.sick["web:bad"] = true
 	c.node("n1")
 	apply := func(image string) { applyRollingBack(c, strategy, image) }
+	var first string
 	event := func() error {
 		for _, e := range list[*corev1.Event](c, "events", "default") {
-			if e.Reason == "DeploymentRollback" && strings.HasPrefix(e.Message, "Rolled back to revision 1 ") {
+			if e.Reason == "DeploymentRollback" && strings.HasSuffix(e.Message, "Rolled back to revision "+first) {
 				return nil
 			}
 		}
@@ -115,6 +117,7 @@ func autoRollback(t *testing.T, c *cluster, strategy string) {
 	}
 	apply("web:1")
 	rolledOut(c, "web", "web:1", 2)
+	first = list[*appsv1.ReplicaSet](c, "replicasets.apps", "default")[0].Name
 	apply("web:bad")
 	testkit.Eventually(t, patience, event)
 	rolledOut(c, "web", "web:1", 2)

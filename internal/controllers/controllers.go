@@ -168,7 +168,7 @@ func table(cfg Config, add func(...reconcile.Controller)) []entry {
 	return []entry{
 		{replicaset.Identity, func(w writer, r recorder) { add(replicaset.New(w, r)) }},
 		{replicationcontroller.Identity, func(w writer, r recorder) { add(replicationcontroller.New(w, r)) }},
-		{deployment.Identity, func(w writer, r recorder) { add(deployment.New(w, w.KeepOwners(), r, cfg.RolloutHold)) }},
+		{deployment.Identity, func(w writer, r recorder) { add(deployment.New(w, r, cfg.RolloutHold)) }},
 		{daemonset.Identity, func(w writer, r recorder) { add(daemonset.New(w, r)) }},
 		{cronjob.Identity, func(w writer, r recorder) { add(cronjob.New(w, r)) }},
 		{job.Identity, func(w writer, r recorder) { add(job.New(w, r), job.Orphans(w)) }},

@@ -162,8 +162,7 @@ func TestPodThatUsesTheClaimDuringTheSnapshot(t *testing.T) {
 		job := w.startJob("a-app-0")
 		w.update("bad:2")
 		w.want("bad:2", rollback.Failed, "v1 w1 v2")
-		w.undo()
-		w.wantRecord(`"refusal":"pod job-`)
+		w.wantNoUndo("pod " + job.Name + " uses claim a-app-0")
 		w.remove(job)
 		w.undo()
 		w.want("good:1", rollback.RolledBack, "v1 w1")
@@ -427,18 +426,23 @@ func TestOrdinalsAreUpdatedInTurn(t *testing.T) {
 		w.want("good:4", rollback.Complete, "v1 v4")
 		w.scale(4)
 		w.run(10 * time.Second)
-		w.undo()
-		w.wantRecord("claim a-app-3 has no snapshot")
+		w.wantNoUndo("claim a-app-3 has no snapshot")
 		w.wantRecord("scale down with --replicas 3 first")
 	})
 }
 
-func TestStatefulSetRollsBackWithoutData(t *testing.T) {
-	withApp(t, rollback.StatefulSets, "true", 2, func(w *rollbackCluster) {
+func TestRollbackWithoutData(t *testing.T) {
+	for _, resource := range []string{rollback.Deployments, rollback.StatefulSets} {
+		t.Run(resource, func(t *testing.T) { rollBackWithoutData(t, resource) })
+	}
+}
+
+func rollBackWithoutData(t *testing.T, resource string) {
+	withApp(t, resource, "true", 2, func(w *rollbackCluster) {
 		w.downgrades = true
 		w.setImage("bad:2")
 		w.run(5 * time.Second)
-		w.unseen(w.flicker) // Kubernetes would never replace this pod
+		w.unseen(w.flicker) // Kubernetes would never replace this pod of a StatefulSet
 		w.run(pastDeadline)
 		w.wantPods("good:1", "good:1")
 		w.wantStored("")

@@ -10,12 +10,12 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 
+	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/apiserver"
 	"github.com/wherry-project/wherry/internal/apiserver/customresource"
 	"github.com/wherry-project/wherry/internal/apiserver/webhook"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/controllers"
-	"github.com/wherry-project/wherry/internal/reconcile/workload"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/testcluster"
 	"github.com/wherry-project/wherry/internal/testkit/walk"
@@ -118,7 +118,7 @@ func (w *rollbackWalk) act() {
 	case n < 14:
 		w.restart()
 	case n < 16 && r.Undoable() != nil:
-		w.request(rollback.Revert, r.Undoable().ID)
+		w.tryUndo(r.Undoable().ID)
 	case n < 26 && r.Delay != nil:
 		w.request(rollback.Retry, r.Delay.Revision)
 	case n < 26:
@@ -146,7 +146,7 @@ func (w *rollbackWalk) imageOf(revision string) string {
 		return must(get[*appsv1.ReplicaSet](w.cluster, "replicasets.apps", "default", revision)).Spec.Template.Spec.Containers[0].Image
 	}
 	stored := must(get[*appsv1.ControllerRevision](w.cluster, "controllerrevisions.apps", "default", revision))
-	return must(workload.Template(stored)).Spec.Containers[0].Image
+	return must(rollback.RevisionTemplate(stored)).Spec.Containers[0].Image
 }
 
 // finish ends the faults. A good version must then be rolled out, leave only its own snapshots, and return after a bad version.
@@ -172,4 +172,15 @@ func (w *rollbackWalk) finish() {
 	w.disks.locked(func() {
 		w.t.Logf("%d versions, %d snapshots, %d reverts, %d writes", w.version, w.disks.takes, len(w.disks.reverts), w.writes)
 	})
+}
+
+// tryUndo asks for an undo, which the API may refuse.
+func (w *rollbackCluster) tryUndo(id string) {
+	for {
+		app := w.workload().DeepCopyObject().(api.Object)
+		app.GetAnnotations()[rollback.RequestAnnotation] = rollback.Request(rollback.Revert, id)
+		if _, err := w.admin.Update(w.t.Context(), app); len(apierr.Violations(err)) > 0 || w.tolerate(err) {
+			return
+		}
+	}
 }

@@ -36,8 +36,8 @@ const WithData = "data"
 // WaitingForServices is the reason in the status and the Event of a pod that StartAfter makes wait.
 const WaitingForServices = "WaitingForServices"
 
-// LastRollback returns the two revisions in a workload's annotation RolledBack. restored is empty if
-// there was no revision to return to.
+// LastRollback returns the two revisions in a workload's annotation RolledBack. Both are empty if
+// the workload lacks the annotation.
 func LastRollback(workload metav1.Object) (failed, restored string) {
 	failed, restored, _ = strings.Cut(workload.GetAnnotations()[RolledBack], " ")
 	return failed, restored

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
@@ -18,7 +19,7 @@ import (
 )
 
 // RollbackRecords returns the plug-in that keeps users from writing the record of a workload, and from asking for snapshots
-// that they may not take. It runs after all plug-ins that modify objects.
+// that they may not take, or for an undo that cannot work. It runs after all plug-ins that modify objects.
 func RollbackRecords() Plugin { return Plugin{Name: "RollbackRecords", Admit: Only(protectRecord)} }
 
 func protectRecord(r *Request) error {
@@ -50,12 +51,36 @@ func protectRecord(r *Request) error {
 			field.NewPath("metadata", "annotations").Key(rollback.RequestAnnotation), request,
 			"must be revert:ID, proceed:REVISION or retry:REVISION: `wherry status` prints the command")})
 	}
-	if r.Authorize == nil {
-		return nil
-	}
 	// The controller takes snapshots with its own rights. A user who asks it for a step, or brings further claims under its care,
 	// must therefore be allowed to take snapshots. Other changes of the workload need no such right.
 	if !requested && !snapshotsMore(w, old, exists) {
+		return nil
+	}
+	if err := maySnapshot(r, w); err != nil || !requested {
+		return err
+	}
+	return checkUndo(r, w)
+}
+
+// checkUndo refuses a request for an undo that the controller would refuse now, so a dry run tells whether the data can return.
+// A request for an earlier update passes, since a saved manifest may have it. The controller drops that request.
+func checkUndo(r *Request, w rollback.Workload) error {
+	record := rollback.RecordOf(w)
+	u := record.Undoable()
+	if u == nil || w.GetAnnotations()[rollback.RequestAnnotation] != rollback.Request(rollback.Revert, u.ID) {
+		return nil
+	}
+	if err := w.CheckUndo(record, r.Snapshot); err != nil {
+		subject := path.Join(w.Key().Resource, w.GetNamespace(), w.GetName())
+		return apierr.FailedPrecondition(fmt.Errorf("the data of %s cannot return: %w", w, err),
+			apierr.Violation{Type: "DATA_CANNOT_RETURN", Subject: subject})
+	}
+	return nil
+}
+
+// maySnapshot returns an error unless the user may take snapshots in the workload's namespace.
+func maySnapshot(r *Request, w rollback.Workload) error {
+	if r.Authorize == nil {
 		return nil
 	}
 	target := api.Target{Group: snapshots.Group, Version: "v1", Resource: "volumesnapshots", Namespace: w.GetNamespace()}

@@ -1,11 +1,14 @@
-// Package autorollback rolls Deployments and StatefulSets back together with their claims, and StatefulSets also without them.
+// Package autorollback rolls Deployments and StatefulSets back, with or without their claims.
 //
 // The state is one annotation of the workload, which package rollback describes. decide computes the next state from a
 // snapshot of the store, and one compare-and-set of the workload stores it. Snapshots and reverts begin only when the stored
 // state asks for them, and each can be repeated, so the leader and the node may be killed at any time.
 //
-// Invariants: unless a person asks, no pod of the old revision starts on claims that the new revision may have written, and
-// no revert discards what clients or other pods may have written. The claims of an update return all or not at all.
+// An update with data has three steps: make a point, which is a copy of the claims; run the new revision; and on failure restore
+// the point. An update without data has only the second step, and its rollback changes only the template.
+//
+// Invariants of an update with data: unless a person asks, no pod of the old revision starts on claims that the new revision may
+// have written, and no revert discards what clients or other pods may have written. The claims return all or not at all.
 package autorollback
 
 import (
@@ -184,11 +187,4 @@ func (c *controller) act(ctx context.Context, o *observation, d decision) error 
 		}
 	}
 	return nil
-}
-
-// newSnapshot returns the request for a snapshot. It has no owner: it may hold the only good data of a workload that is deleted.
-func newSnapshot(w rollback.Workload, v rollback.Volume) api.Object {
-	s := snapshots.New(w.GetNamespace(), v.Snapshot, v.Claim)
-	s.Annotations = map[string]string{rollback.SnapshotOf: w.String()}
-	return snapshots.Object(s)
 }

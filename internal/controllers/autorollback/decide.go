@@ -19,23 +19,16 @@ const (
 
 // planner computes a decision. It has a step for each phase of an update.
 type planner struct {
-	seen    *observation
-	storage *storage
-	next    decision
+	seen  *observation
+	point point
+	next  decision
 }
 
 func newPlanner(o *observation) *planner {
 	return &planner{
-		seen: o,
-		storage: &storage{
-			workload:      o.Workload,
-			state:         o.state,
-			revisions:     o.revisions,
-			pods:          o.pods,
-			id:            o.id,
-			checkSnapshot: o.checkSnapshot,
-		},
-		next: decision{record: rollback.RecordOf(o), rolledBack: o.GetAnnotations()[podspec.RolledBack]},
+		seen:  o,
+		point: point{o},
+		next:  decision{record: rollback.RecordOf(o), rolledBack: o.GetAnnotations()[podspec.RolledBack]},
 	}
 }
 
@@ -67,10 +60,10 @@ func (p *planner) step() {
 	}
 	p.noteRejected()
 	switch {
-	case r.Current == "":
-		p.adopt()
 	case !r.Data:
 		p.stepWithoutData()
+	case r.Current == "":
+		p.adopt()
 	case r.Update == nil:
 		p.stepIdle()
 	default:
@@ -92,7 +85,10 @@ func (p *planner) configure() bool {
 		p.next.drop = true
 		return false
 	}
-	*r = rollback.Record{Data: p.seen.WithData(), Current: p.seen.soleRevision()}
+	*r = rollback.Record{Data: p.seen.WithData(), Current: p.seen.servingRevision()}
+	if r.Data || p.seen.Replicas == 0 { // the revision that has written the data counts, even if it fails
+		r.Current = p.seen.soleRevision()
+	}
 	return false
 }
 
@@ -117,10 +113,15 @@ func (p *planner) noteRejected() {
 	if p.next.rolledBack == "" {
 		r.Failure = nil
 	}
-	if r.Failure != nil {
-		hasFailedTemplate := p.seen.isWanted(p.next.record, r.Failure.Revision) && !p.seen.isWanted(p.next.record, r.Current)
-		r.Failure.Applied = r.Failure.Final && r.Update == nil && hasFailedTemplate
+	if r.Failure == nil {
+		return
 	}
+	hasFailedTemplate := p.seen.isWanted(p.next.record, r.Failure.Revision) && !p.seen.isWanted(p.next.record, r.Current)
+	if r.Failure.Applied && !hasFailedTemplate { // the manifest was corrected or reverted
+		p.next.forgetFailure()
+		return
+	}
+	r.Failure.Applied = r.Failure.Final && r.Update == nil && hasFailedTemplate
 }
 
 // overdue runs the progress deadline of the update while awaited holds, and reports whether the deadline has passed.
@@ -163,6 +164,7 @@ func (p *planner) finishRollback() {
 	switch {
 	case repeated:
 		p.noteRejected()
+		what += ". The template stays, since it has failed twice"
 	case p.seen.isWanted(p.next.record, u.Undone) && p.seen.template(u.From) != nil:
 		p.next.restore = u.From
 	}
@@ -171,34 +173,5 @@ func (p *planner) finishRollback() {
 	} else {
 		p.next.note(corev1.EventTypeWarning, p.seen.Kind+"Rollback",
 			"Revision %s has exceeded the progress deadline. Rolled back to %s", u.To, what)
-	}
-}
-
-// stepWithoutData rolls a StatefulSet back if no further pod becomes available within the deadline.
-func (p *planner) stepWithoutData() {
-	r := &p.next.record
-	switch {
-	case p.seen.wanted == "":
-		return
-	case p.seen.wanted == r.Current || r.Rejected():
-		r.Update = nil
-		return
-	case r.Update == nil || r.Update.To != p.seen.wanted:
-		r.Update = &rollback.Update{ID: p.seen.id, From: r.Current, To: p.seen.wanted, Phase: rollback.Running}
-	}
-	u := r.Update
-	first, partition, end := p.seen.Ordinals()
-	available := p.seen.available(func(at rollback.Place) bool { return at.Revision == u.To && first <= at.Ordinal && at.Ordinal < end })
-	if available > u.Available {
-		u.Available = available
-		p.next.resetDeadline()
-	}
-	switch {
-	case available > 0 && available == p.seen.Replicas:
-		p.next.complete()
-	case p.overdue(available < end-partition) && p.seen.template(u.From) != nil:
-		u.Cause = rollback.Overdue
-		u.Undone = u.To
-		p.finishRollback()
 	}
 }

@@ -58,7 +58,12 @@ func (d *decision) complete() {
 	r := &d.record
 	r.Current = r.Update.To
 	r.Update = nil
-	r.Failure = nil
+	d.forgetFailure()
+}
+
+// forgetFailure ends the report of the last rollback.
+func (d *decision) forgetFailure() {
+	d.record.Failure = nil
 	d.rolledBack = ""
 }
 

@@ -12,7 +12,6 @@ import (
 
 	"github.com/wherry-project/wherry/internal/api/podstate"
 	"github.com/wherry-project/wherry/internal/base/wallclock"
-	"github.com/wherry-project/wherry/internal/reconcile/workload"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
@@ -98,17 +97,15 @@ func (o *observation) history() ([]revision, error) {
 		return nil, err
 	}
 	for _, set := range sets {
-		template := set.Spec.Template.DeepCopy()
-		delete(template.Labels, appsv1.DefaultDeploymentUniqueLabelKey)
 		number, _ := strconv.ParseInt(set.Annotations["deployment.kubernetes.io/revision"], 10, 64) // 0 is the oldest
-		history = append(history, revision{set, number, template})
+		history = append(history, revision{set, number, rollback.ReplicaSetTemplate(set)})
 	}
 	stored, err := store.Owned[*appsv1.ControllerRevision](o.state, o.GetNamespace(), string(o.GetUID()), "controllerrevisions.apps")
 	if err != nil {
 		return nil, err
 	}
 	for _, r := range stored {
-		if template, err := workload.Template(r); err == nil { // no pod can run a revision that cannot be read
+		if template, err := rollback.RevisionTemplate(r); err == nil { // no pod can run a revision that cannot be read
 			history = append(history, revision{r, r.Revision, template})
 		}
 	}
@@ -124,13 +121,16 @@ func (o *observation) template(name string) *corev1.PodTemplateSpec {
 func (o *observation) available(match func(rollback.Place) bool) int {
 	n := 0
 	for _, pod := range o.own {
-		left, ready := podstate.AvailableIn(pod.Pod, o.MinReadySeconds, o.now)
-		available := ready && left == 0 && pod.DeletionTimestamp == nil
-		if available && match(pod.Place) {
+		if o.isAvailable(pod) && match(pod.Place) {
 			n++
 		}
 	}
 	return n
+}
+
+func (o *observation) isAvailable(pod placedPod) bool {
+	left, ready := podstate.AvailableIn(pod.Pod, o.MinReadySeconds, o.now)
+	return ready && left == 0 && pod.DeletionTimestamp == nil
 }
 
 // hasPods reports whether an ordinal has a pod that runs or may still run.

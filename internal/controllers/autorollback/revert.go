@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/wherry-project/wherry/internal/base/messages"
-	"github.com/wherry-project/wherry/internal/volumestate/claims"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
@@ -34,7 +33,7 @@ func (p *planner) noteObstacle() {
 // abort stops the new pods, unless the data could not return afterwards.
 func (p *planner) abort(cause rollback.Cause) {
 	u := p.next.record.Update
-	if err := p.storage.checkRevert(u, cause); err != nil {
+	if err := p.seen.CheckRevert(u, cause, p.seen.state); err != nil {
 		p.next.refuse(err)
 		return
 	}
@@ -54,15 +53,11 @@ func (p *planner) stepAborting() {
 	if slices.ContainsFunc(u.Started, p.seen.hasPods) {
 		return
 	}
-	if err := errors.Join(p.storage.checkUnused(u), p.storage.checkRevert(u, u.Cause)); err != nil {
+	if err := errors.Join(p.seen.CheckUnused(u, p.seen.state), p.seen.CheckRevert(u, u.Cause, p.seen.state)); err != nil {
 		p.next.refuse(err)
 		return
 	}
-	for i, v := range u.Volumes {
-		if pv := p.seen.VolumeOf(v.Claim, p.seen.state.Lookup); pv != nil {
-			u.Volumes[i].Transfer = claims.TransferOf(pv).ID
-		}
-	}
+	p.point.beginRestore(u)
 	u.Phase = rollback.Reverting
 	u.Since = p.seen.timestamp()
 }
@@ -70,58 +65,24 @@ func (p *planner) stepAborting() {
 // stepReverting reverts every claim. There is no way back, because some claims may have returned already.
 func (p *planner) stepReverting() {
 	u := p.next.record.Update
-	done := true
-	var problem error
-	for i := range u.Volumes {
-		v := &u.Volumes[i]
-		if v.Snapshot == "" || v.Reverted {
-			continue
-		}
-		problem = cmp.Or(problem, p.revertVolume(v))
-		done = done && v.Reverted
+	progress := p.point.stepRestore(u)
+	if progress.failed {
+		u.Since = p.seen.timestamp()
 	}
-	if problem != nil && u.Problem != messages.Shorten(problem.Error(), maxProblem) {
+	if u.Problem == "" || p.seen.elapsed(u.Since) >= revertRetry { // after a failure, the next attempt waits
+		p.next.revert = progress.revert
+	}
+	if problem := progress.problem; problem != nil && u.Problem != messages.Shorten(problem.Error(), maxProblem) {
 		u.Problem = messages.Shorten(problem.Error(), maxProblem)
 		p.next.note(corev1.EventTypeWarning, "RevertFailed", "The pods stay stopped: %s", u.Problem)
 	}
-	if done && p.seen.GetDeletionTimestamp() == nil {
+	if progress.done && p.seen.GetDeletionTimestamp() == nil {
 		p.next.discard(u.Volumes)
 		p.finishRollback()
 		if p.next.restore == "" && p.seen.WithData() {
 			p.stepIdle() // if the template has changed, the old pods need not start in between
 		}
 	}
-}
-
-// revertVolume takes the next step of a volume's revert.
-func (p *planner) revertVolume(v *rollback.Volume) error {
-	u := p.next.record.Update
-	var t claims.Transfer
-	if pv := p.seen.VolumeOf(v.Claim, p.seen.state.Lookup); pv != nil && pv.Name == v.Name {
-		t = claims.TransferOf(pv)
-	}
-	switch {
-	case t.ID == "" || t.ID == v.Transfer:
-		_, next, err := p.storage.beginRevert(*v)
-		if err == nil {
-			err = p.storage.checkSnapshotNode(*v, next)
-		}
-		if err != nil {
-			return err
-		}
-		if u.Problem == "" || p.seen.elapsed(u.Since) >= revertRetry { // after a failure, the next attempt waits
-			p.next.revert = append(p.next.revert, next)
-		}
-		return nil
-	case t.Kind != claims.Revert || t.Content != v.Content:
-		return fmt.Errorf("claim %s was moved, or has got other data, during the rollback", v.Claim)
-	case t.State == claims.Failed:
-		v.Transfer = t.ID
-		u.Since = p.seen.timestamp()
-		return fmt.Errorf("the revert of claim %s has failed: %s", v.Claim, t.Problem)
-	}
-	v.Reverted = t.State == claims.Done
-	return nil
 }
 
 // answer carries out a person's request.
@@ -159,19 +120,14 @@ func (p *planner) answer() {
 func (p *planner) answerRevert(id string) error {
 	r := &p.next.record
 	u := r.Undoable()
-	switch {
-	case u == nil || u.ID != id:
-		return errors.New("the snapshots of that update are gone, or another update has begun")
-	case u.Undoing():
-		return nil
+	if u == nil || u.ID != id {
+		return rollback.ErrNothingToUndo
 	}
-	if err := errors.Join(p.storage.checkUnused(u), p.storage.checkRevert(u, rollback.Requested)); err != nil {
+	if err := p.seen.CheckUndo(*r, p.seen.state); err != nil || u.Undoing() {
 		return err
 	}
 	if u == r.Last {
-		if err := p.reopen(); err != nil {
-			return err
-		}
+		p.reopen()
 	}
 	if u.Phase != rollback.Running {
 		p.next.cancelStop()
@@ -181,21 +137,11 @@ func (p *planner) answerRevert(id string) error {
 }
 
 // reopen makes the last update the unfinished update.
-func (p *planner) reopen() error {
+func (p *planner) reopen() {
 	r := &p.next.record
 	u := r.Last
-	if err := p.seen.CheckReplicas(); err != nil {
-		return err
-	}
 	first, _, end := p.seen.Ordinals()
 	for ordinal := first; ordinal < end; ordinal++ {
-		if err := p.storage.checkCovered(u, p.seen.template(r.Current), []int{ordinal}); err != nil {
-			if added := len(u.Started) > 0 && ordinal > slices.Max(u.Started); added && p.seen.template(r.Current) != nil {
-				return fmt.Errorf("%w: scale down with --replicas %d first. The claims of the other pods keep the new "+
-					"revision's data, so restore or replace these claims before you scale up again", err, ordinal-first)
-			}
-			return err
-		}
 		if !slices.Contains(u.Started, ordinal) {
 			u.Started = append(u.Started, ordinal)
 		}
@@ -205,7 +151,6 @@ func (p *planner) reopen() error {
 	r.Current = u.From
 	r.Update = u
 	r.Last = nil
-	return nil
 }
 
 // answerProceed runs the template on the present data. The snapshots of an unfinished update remain for a later undo.

@@ -80,7 +80,7 @@ func (p *planner) followTemplate() bool {
 		return true
 	default:
 		// The data stay, and the snapshots still show the last good data.
-		if err := errors.Join(p.seen.CheckVolumes(p.seen.state.Lookup), p.storage.checkCovered(u, p.seen.Template, u.Started)); err != nil {
+		if err := errors.Join(p.seen.CheckVolumes(p.seen.state.Lookup), p.seen.CheckCovered(u, p.seen.Template, u.Started)); err != nil {
 			p.delay(err.Error())
 		} else {
 			p.next.retarget(p.seen.wanted)
@@ -140,7 +140,7 @@ func (p *planner) stopNext(u *rollback.Update) bool {
 		p.next.wake(idleInterval)
 		return false
 	}
-	if err := p.storage.checkSnapshots(u, ordinal); err != nil {
+	if err := p.point.check(u, ordinal); err != nil {
 		p.delay(err.Error())
 		return false
 	}

@@ -59,15 +59,3 @@ func TestNext(t *testing.T) {
 		}
 	}
 }
-
-// A StatefulSet may have two billion replicas, and the record would list each ordinal.
-func TestUndoOfTooManyPodsIsRefused(t *testing.T) {
-	set := &appsv1.StatefulSet{}
-	set.Spec.Replicas = new(int32(1000))
-	w, _ := rollback.Of(set)
-	p := newPlanner(&observation{Workload: w, revisions: map[string]revision{"n": {template: w.Template}}})
-	p.next.record = rollback.Record{Data: true, Current: "n", Last: &rollback.Update{From: "o", To: "n"}}
-	if err := p.reopen(); err == nil || !strings.Contains(err.Error(), "at most 100 pods") {
-		t.Errorf("got %v", err)
-	}
-}

@@ -42,18 +42,15 @@ var kind = workload.Kind[*appsv1.Deployment]{
 }
 
 type controller struct {
-	write reconcile.Writer
-	// restore writes templates without becoming the owner of their fields.
-	restore reconcile.Writer
-	events  reconcile.Recorder
-	hold    time.Duration
-	dates   wallclock.Dates
+	write  reconcile.Writer
+	events reconcile.Recorder
+	hold   time.Duration
+	dates  wallclock.Dates
 }
 
-// New returns the controller. restore writes templates without becoming the
-// owner of their fields. A rolling update pauses for hold after its first step.
-func New(w, restore reconcile.Writer, events reconcile.Recorder, hold time.Duration) reconcile.Controller {
-	c := &controller{write: w, restore: restore, events: events, hold: hold}
+// New returns the controller. A rolling update pauses for hold after its first step.
+func New(w reconcile.Writer, events reconcile.Recorder, hold time.Duration) reconcile.Controller {
+	c := &controller{write: w, events: events, hold: hold}
 	return reconcile.Controller{
 		Name: Identity.Name, Workers: workers, Reconcile: c.reconcile,
 		Inputs: []reconcile.Input{{Resource: resource}, kind.Children(sets), {Resource: "pods", Keys: ofPod}},
@@ -145,17 +142,9 @@ func (c *controller) do(ctx context.Context, s *store.Snapshot, d *appsv1.Deploy
 	if do.annotations != nil {
 		out := d.DeepCopy()
 		out.Annotations = do.annotations
-		write := c.write
-		if do.rollback != nil && do.rollback.template != nil {
-			out.Spec.Template = *do.rollback.template
-			write = c.restore
-		}
-		if _, err := write.Update(ctx, out); err != nil {
+		if _, err := c.write.Update(ctx, out); err != nil {
 			return fmt.Errorf("write the revision: %w", err)
 		}
-	}
-	if do.rollback != nil {
-		c.events.Event(d, corev1.EventTypeWarning, do.rollback.reason, do.rollback.message)
 	}
 	return c.report(ctx, d, do.status)
 }

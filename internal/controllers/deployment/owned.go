@@ -1,7 +1,6 @@
 package deployment
 
 import (
-	"cmp"
 	"slices"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -49,16 +48,23 @@ func (o *ownedSets) add(rs *appsv1.ReplicaSet) {
 	o.all = append(o.all, rs)
 }
 
-// abandonNew makes the old ReplicaSet with a name the new ReplicaSet, and reports whether that ReplicaSet still exists.
-func (o *ownedSets) abandonNew(name string) bool {
-	i := slices.IndexFunc(o.old, func(rs *appsv1.ReplicaSet) bool { return rs.Name == name })
-	if i < 0 {
-		return false
+// named returns the ReplicaSet with a name, or nil.
+func (o *ownedSets) named(name string) *appsv1.ReplicaSet {
+	if i := slices.IndexFunc(o.all, func(rs *appsv1.ReplicaSet) bool { return rs.Name == name }); i >= 0 {
+		return o.all[i]
+	}
+	return nil
+}
+
+// abandonNew makes the old ReplicaSet with a name the new ReplicaSet, if that ReplicaSet still exists.
+func (o *ownedSets) abandonNew(name string) {
+	good := o.named(name)
+	if good == nil {
+		return
 	}
 	o.abandoned = o.new
-	o.new = o.old[i]
+	o.new = good
 	o.old = slices.DeleteFunc(slices.Clone(o.all), func(rs *appsv1.ReplicaSet) bool { return rs == o.new })
-	return true
 }
 
 // resized reports whether the deployment was scaled after its ReplicaSets were
@@ -167,35 +173,15 @@ func (o *ownedSets) runOnly(name string) error {
 		}
 		return nil
 	}
-	i := slices.IndexFunc(o.all, func(rs *appsv1.ReplicaSet) bool { return rs.Name == name })
-	if i < 0 || number(o.all[i].Spec.Replicas) == number(o.d.Spec.Replicas) {
+	rs := o.named(name)
+	if rs == nil || number(rs.Spec.Replicas) == number(o.d.Spec.Replicas) {
 		return nil
 	}
 	ended, err := o.ended(others)
 	if ended {
-		o.resize(o.all[i], number(o.d.Spec.Replicas))
+		o.resize(rs, number(o.d.Spec.Replicas))
 	}
 	return err
-}
-
-// lastComplete returns the ReplicaSet of the last revision whose rollout was completed. If no
-// ReplicaSet is marked, because automatic rollback was enabled only recently, it returns the
-// ReplicaSet with the most available pods.
-func (o *ownedSets) lastComplete() *appsv1.ReplicaSet {
-	marked := slices.DeleteFunc(slices.Clone(o.old), func(rs *appsv1.ReplicaSet) bool { return rs.Annotations[completeKey] == "" })
-	if len(marked) > 0 {
-		return slices.MaxFunc(marked, func(a, b *appsv1.ReplicaSet) int { return cmp.Compare(revision(a), revision(b)) })
-	}
-	if len(o.old) == 0 {
-		return nil
-	}
-	most := slices.MaxFunc(o.old, func(a, b *appsv1.ReplicaSet) int {
-		return cmp.Or(cmp.Compare(a.Status.AvailableReplicas, b.Status.AvailableReplicas), cmp.Compare(revision(a), revision(b)))
-	})
-	if most.Status.AvailableReplicas == 0 {
-		return nil
-	}
-	return most
 }
 
 func active(sets []*appsv1.ReplicaSet) []*appsv1.ReplicaSet {

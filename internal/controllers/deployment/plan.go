@@ -42,7 +42,6 @@ type actions struct {
 	scaled []scaling
 	// annotations holds the deployment's new annotations, if they must change.
 	annotations  map[string]string
-	rollback     *undo // nil if there is none
 	status       appsv1.DeploymentStatus
 	requeueAfter time.Duration
 }
@@ -75,13 +74,11 @@ func (p *planner) step() error {
 		return nil
 	}
 	p.notePause()
-	if record := rollback.RecordOf(p.d); record.Pinned {
+	switch record := rollback.RecordOf(p.d); {
+	case record.Data && record.Pinned:
 		return p.followRecord(record)
-	}
-	if auto(p.d) {
-		p.followReapplied()
-		p.markComplete()
-		p.restartProgress()
+	case record.Current != "":
+		p.heedRecord(record)
 	}
 	scalable := rolling(p.d) || p.owned.only() != nil // Recreate cannot spread replicas over several ReplicaSets
 	switch {
@@ -112,9 +109,6 @@ func (p *planner) step() error {
 		p.cleanUp()
 	}
 	p.status(true)
-	if auto(p.d) {
-		p.rollBack()
-	}
 	return nil
 }
 

@@ -96,7 +96,7 @@ func revision(o metav1.Object) int64 {
 func copied(key string) bool {
 	switch key {
 	case corev1.LastAppliedConfigAnnotation, revisionKey, historyKey, desiredKey, maxKey, appsv1.DeprecatedRollbackTo,
-		podspec.RolledBack, podspec.ConfigHash, reappliedKey, rollback.RecordAnnotation, rollback.RequestAnnotation:
+		podspec.RolledBack, podspec.ConfigHash, rollback.RecordAnnotation, rollback.RequestAnnotation:
 		return false
 	}
 	return true

@@ -173,7 +173,7 @@ func (p *planner) updateProgressing(s *appsv1.DeploymentStatus) {
 	}
 	switch {
 	case complete(p.d, s):
-		set(s, newCondition(p.now, appsv1.DeploymentProgressing, corev1.ConditionTrue, reasonDone, succeeded(what)))
+		set(s, newCondition(p.now, appsv1.DeploymentProgressing, corev1.ConditionTrue, reasonDone, what+" has successfully progressed."))
 	case advanced(&p.deployment.Status, s):
 		c := newCondition(p.now, appsv1.DeploymentProgressing, corev1.ConditionTrue, reasonUpdated, what+" is progressing.")
 		if was != nil && was.Status == corev1.ConditionTrue {
@@ -185,6 +185,8 @@ func (p *planner) updateProgressing(s *appsv1.DeploymentStatus) {
 		set(s, newCondition(p.now, appsv1.DeploymentProgressing, corev1.ConditionFalse, reasonTooLate, timedOut(what)))
 	}
 }
+
+func timedOut(what string) string { return what + " has timed out progressing." }
 
 // advanced reports whether a rollout made progress.
 func advanced(old, s *appsv1.DeploymentStatus) bool {

@@ -150,7 +150,7 @@ func read(ctx context.Context, s *sync) (state, []*appsv1.ControllerRevision, er
 		if r.Name != old.CurrentRevision && !slices.Contains(out.record.Revisions(), r.Name) {
 			continue
 		}
-		t, err := workload.Template(r)
+		t, err := rollback.RevisionTemplate(r)
 		if err != nil {
 			return state{}, nil, err
 		}

@@ -33,6 +33,7 @@ import (
 	"github.com/wherry-project/wherry/internal/settings"
 	"github.com/wherry-project/wherry/internal/store"
 	"github.com/wherry-project/wherry/internal/testkit/faketime"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 var kindTable = sync.OnceValue(kinds.Table)
@@ -261,6 +262,7 @@ func automatic(name, image, largest string) *appsv1.Deployment {
 	d := deployment(name, image)
 	d.Annotations[autoupdate.Range] = largest
 	d.Annotations[podspec.AutoRollback] = "true"
+	d.Annotations[rollback.RecordAnnotation] = rollback.Record{Current: "first"}.String()
 	return d
 }
 

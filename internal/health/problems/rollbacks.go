@@ -3,6 +3,8 @@ package problems
 import (
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+
 	"github.com/wherry-project/wherry/internal/api"
 	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/report/remedy"
@@ -16,7 +18,8 @@ const undoAdvice = "Correct the new revision, or go back to the old revision and
 
 // checkRecord reports what the record of a workload's automatic rollback says.
 func checkRecord(s *search, key api.Key, workload api.Object) {
-	r := rollback.RecordOf(workload)
+	w, _ := rollback.Of(workload)
+	r := rollback.RecordOf(w)
 	u := r.Update
 	switch {
 	case u != nil && u.Problem != "":
@@ -31,16 +34,16 @@ func checkRecord(s *search, key api.Key, workload api.Object) {
 			Critical: true,
 		})
 	case r.Delay != nil:
-		reportDelay(s, key, r.Delay)
+		reportDelay(s, w, r)
 	case u != nil:
 		runsOverdue := u.Overdue && u.Phase == rollback.Running
 		if runsOverdue && u.Obstacle != "" {
-			reportFailedUpdate(s, key, "the update is not rolled back, because "+u.Obstacle, true)
+			reportFailedUpdate(s, w, r, u.Obstacle, true)
 		}
 	case hasReportableFailure(r):
 		reportRolledBack(s, key, r)
 	case canUndoLastUpdate(r) && s.recent(r.Last.Since, blameUpdateFor):
-		reportFailedUpdate(s, key, "the update is not rolled back, because its pods were Ready at first", false)
+		reportFailedUpdate(s, w, r, "its pods were Ready at first", false)
 	}
 }
 
@@ -68,7 +71,9 @@ func undoWithData(workload api.Key) *remedy.Remedy {
 	return remedy.Wherry(workload.Namespace, "rollout undo %s --with-data", target(workload))
 }
 
-func reportDelay(s *search, key api.Key, d *rollback.Delay) {
+func reportDelay(s *search, w rollback.Workload, r rollback.Record) {
+	key := w.Key()
+	d := r.Delay
 	f := s.add(&Finding{
 		Key:    key,
 		Aspect: aspectRollback,
@@ -79,6 +84,11 @@ func reportDelay(s *search, key api.Key, d *rollback.Delay) {
 	proceed := requesting(key, rollback.Proceed, d.Revision)
 	switch {
 	case d.Downgrade:
+		if err := w.CheckUndo(r, s.snap); err != nil {
+			f.Cause = clip(f.Cause + ". The old data cannot return, because " + err.Error())
+			f.suggest("Apply the newer template again. Only if the old version can read the new data", proceed)
+			return
+		}
 		f.suggest("If the old version can read the new data, run "+proceed.Inline()+". To return to the old data too", undoWithData(key))
 	case d.Outages > 0:
 		f.suggest("To update without a snapshot, run "+proceed.Inline()+". Otherwise remove the cause, and try again",
@@ -89,25 +99,35 @@ func reportDelay(s *search, key api.Key, d *rollback.Delay) {
 	}
 }
 
-// reportFailedUpdate gives the finding that a workload has from its failing pods the way back. If the deadline of the update has
-// passed, it reports the update in any case.
-func reportFailedUpdate(s *search, key api.Key, why string, overdue bool) {
+// reportFailedUpdate gives the finding that a workload has from its failing pods the way back, or says why there is none. If the
+// deadline of the update has passed, it reports the update in any case.
+func reportFailedUpdate(s *search, w rollback.Workload, r rollback.Record, obstacle string, overdue bool) {
+	key := w.Key()
 	f := s.failure(key)
 	isRootCause := f != nil && f.Parent == nil
-	switch {
-	case isRootCause && (overdue || podsFail(f)):
+	blamed := isRootCause && (overdue || podsFail(f))
+	if !blamed && !overdue {
+		return
+	}
+	why := "the update is not rolled back, because " + obstacle
+	noWayBack := w.CheckUndo(r, s.snap)
+	if noWayBack != nil {
+		why = "the data from before the update cannot return, because " + noWayBack.Error()
+	}
+	if blamed {
 		f.Cause = clip(why + ": " + f.Cause)
 		if f.brief != "" {
 			f.brief = clip(why + ": " + f.brief)
 		}
 		f.Quiet = false
-	case overdue:
+	} else {
 		f = s.add(&Finding{Key: key, Aspect: aspectRollback, Cause: "its rollout makes no progress, and " + why})
-	default:
-		return
+		f.suggest("Correct the new revision. Its Events may say why it fails", describeObject(key))
 	}
 	f.Reason = "UpdateFailed"
-	f.suggest(undoAdvice, undoWithData(key))
+	if noWayBack == nil {
+		f.suggest(undoAdvice, undoWithData(key))
+	}
 }
 
 func reportRolledBack(s *search, key api.Key, r rollback.Record) {
@@ -121,10 +141,26 @@ func reportRolledBack(s *search, key api.Key, r rollback.Record) {
 		Reason: "RolledBack",
 		Cause:  "the rollout of revision " + r.Failure.Revision + " " + how + ", so the last change is not in effect",
 	})
-	purpose := "If it is to stay as it was before"
-	if r.Rejected() {
-		purpose = "To try that revision again"
+	f.suggest(rolledBackAdvice(s, key, r))
+}
+
+// rolledBackAdvice returns the ways out of a rollback.
+func rolledBackAdvice(s *search, key api.Key, r rollback.Record) (string, *remedy.Remedy) {
+	const (
+		correct  = "Correct the manifest, and apply it. "
+		keep     = correct + "If it is to stay as it was before"
+		inSource = "Correct the manifest, or remove the annotation " + podspec.RolledBack
+	)
+	forget := remedy.Wherry(key.Namespace, "annotate %s "+podspec.RolledBack+"-", target(key))
+	if !r.Rejected() {
+		return keep, s.changingOr(key, inSource+" if you have reverted the change", forget)
 	}
-	f.suggest("Correct the manifest, and apply it. "+purpose,
-		remedy.Wherry(key.Namespace, "annotate %s "+podspec.RolledBack+"-", target(key)))
+	// A plain `rollout undo` would choose the failed revision. With data, it may also remove the annotation that guards them.
+	good := get[*appsv1.ReplicaSet](s, keyOf(replicaSets, key.Namespace, r.Current))
+	if key.Resource == deployments && good != nil && !r.Data {
+		revision := remedy.Word(good.Annotations[revisionAnnotation])
+		undo := remedy.Wherry(key.Namespace, "rollout undo %s --to-revision=%s", target(key), revision)
+		return keep, s.changingOr(key, inSource+" to try again", undo)
+	}
+	return correct + "To try that revision again", forget
 }

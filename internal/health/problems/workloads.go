@@ -10,7 +10,6 @@ import (
 	"k8s.io/utils/ptr"
 
 	"github.com/wherry-project/wherry/internal/api"
-	"github.com/wherry-project/wherry/internal/api/podspec"
 	"github.com/wherry-project/wherry/internal/base/messages"
 	"github.com/wherry-project/wherry/internal/report/remedy"
 	"github.com/wherry-project/wherry/internal/volumestate/rollback"
@@ -43,7 +42,6 @@ type replicated struct {
 func checkWorkloads(s *search) {
 	for key, d := range each[*appsv1.Deployment](s, deployments, "") {
 		checkRollout(s, key, d)
-		checkRollback(s, key, d)
 		checkRecord(s, key, d)
 		checkReplicas(s, replicated{key, d, &d.Spec.Template, ptr.Deref(d.Spec.Replicas, 1), d.Status.Replicas})
 	}
@@ -171,7 +169,9 @@ func groupByQuota(s *search) {
 // checkRollout reports what the conditions of a Deployment say.
 func checkRollout(s *search, key api.Key, d *appsv1.Deployment) {
 	known := s.failure(key)
-	rollsOut := !runsRestored(s, d) && !rollback.RecordOf(d).Pinned // checkRecord knows more
+	record := rollback.RecordOf(d)
+	runsRestored := record.Failure != nil && record.Update == nil
+	rollsOut := !runsRestored && !record.Pinned // checkRecord knows more
 	if known != nil && rollsOut {
 		blameRollout(s, known, d)
 	}
@@ -217,38 +217,6 @@ func blameRollout(s *search, f *Finding, d *appsv1.Deployment) {
 	f.Cause = "its rollout is stuck at " + f.Cause
 	f.Quiet = false
 	f.suggest("The old pods still run. Correct the new revision, or go back", undoRollout(s, f.Key))
-}
-
-// runsRestored reports whether a Deployment runs the ReplicaSet to which it has returned automatically.
-func runsRestored(s *search, d *appsv1.Deployment) bool {
-	_, restored := podspec.LastRollback(d)
-	set := get[*appsv1.ReplicaSet](s, keyOf(replicaSets, d.Namespace, restored))
-	return set != nil && set.Annotations[revisionAnnotation] == d.Annotations[revisionAnnotation]
-}
-
-// checkRollback reports a Deployment whose pods differ from its manifest because of an automatic rollback.
-func checkRollback(s *search, key api.Key, d *appsv1.Deployment) {
-	if !runsRestored(s, d) || rollback.RecordOf(d).Pinned {
-		return
-	}
-	failed, _ := podspec.LastRollback(d)
-	f := s.add(&Finding{
-		Key:    key,
-		Aspect: aspectRollback,
-		Reason: "RolledBack",
-		Cause: "the rollout of ReplicaSet " + failed + " exceeded its deadline and was rolled back, " +
-			"so the last change is not in effect",
-	})
-	const advice = "Correct the manifest, and apply it. If it is to stay as it was before"
-	const correct = "Correct the manifest, or remove the annotation " + podspec.RolledBack
-	if rolloutTimedOut(d) && d.Status.UpdatedReplicas == 0 { // the failed template was applied again, and has stayed
-		revision := remedy.Word(d.Annotations[revisionAnnotation])
-		undo := remedy.Wherry(key.Namespace, "rollout undo %s --to-revision=%s", target(key), revision)
-		f.suggest(advice, s.changingOr(key, correct+" to try again", undo))
-		return
-	}
-	forget := remedy.Wherry(key.Namespace, "annotate %s "+podspec.RolledBack+"-", target(key))
-	f.suggest(advice, s.changingOr(key, correct+" if you have reverted the change", forget))
 }
 
 func rolloutTimedOut(d *appsv1.Deployment) bool {

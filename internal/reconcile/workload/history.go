@@ -61,7 +61,7 @@ func (s *Sync[T]) History(ctx context.Context, collisions *int32) ([]*appsv1.Con
 		next = history[len(history)-1].Revision + 1
 	}
 	for i, r := range slices.Backward(history) {
-		t, err := Template(r)
+		t, err := rollback.RevisionTemplate(r)
 		switch {
 		case err != nil || !equality.Semantic.DeepEqual(t, s.kind.Template(s.Object)):
 			continue // a revision that cannot be read holds another template
@@ -132,17 +132,6 @@ func patchOf(t *corev1.PodTemplateSpec) ([]byte, error) {
 	}
 	template["$patch"] = "replace"
 	return json.Marshal(map[string]any{"spec": map[string]any{"template": template}})
-}
-
-// Template returns the pod template that a revision holds.
-func Template(r *appsv1.ControllerRevision) (*corev1.PodTemplateSpec, error) {
-	var patch struct {
-		Spec struct{ Template corev1.PodTemplateSpec }
-	}
-	if err := json.Unmarshal(r.Data.Raw, &patch); err != nil {
-		return nil, fmt.Errorf("read revision %s: %w", r.Name, err)
-	}
-	return &patch.Spec.Template, nil
 }
 
 // Truncate deletes the oldest unused revisions until limit unused revisions remain. A revision is in

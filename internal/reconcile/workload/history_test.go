@@ -18,6 +18,7 @@ import (
 	"github.com/wherry-project/wherry/internal/api/kinds"
 	"github.com/wherry-project/wherry/internal/base/apierr"
 	"github.com/wherry-project/wherry/internal/store"
+	"github.com/wherry-project/wherry/internal/volumestate/rollback"
 )
 
 // archive is a store in which a test keeps revisions.
@@ -78,7 +79,7 @@ func show(t *testing.T, history []*appsv1.ControllerRevision) string {
 	t.Helper()
 	var out []string
 	for _, r := range history {
-		p, err := Template(r)
+		p, err := rollback.RevisionTemplate(r)
 		if err != nil {
 			t.Fatal(err)
 		}

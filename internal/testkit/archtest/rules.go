@@ -117,7 +117,7 @@ func Wherry() Rules {
 			api api/documents api/budget
 			 volumestate/claims api/expression image/imagearchive api/placement api/podspec api/podstate api/support
 			api/autoupdate nodeapi/diagnostics nodeapi/endedpods nodeapi/registration report network/vip raftstore/raftlog reconcile/owner`,
-			`api/deviceclaims api/rights report/remedy report/routepages volumestate/rollback volumestate/secondaries`,
+			`api/deviceclaims api/rights report/remedy report/routepages volumestate/secondaries`,
 			// Contracts and mechanisms.
 			`nodeapi/assignment api/catalog routecompiler/gateways image/imports api/kinds/* settings
 			volumestate/snapshots nodeapi/volumedata backup/job image/imagereport store raftstore/raftdisk raftstore/raftnet apiserver/webhook
@@ -126,7 +126,7 @@ func Wherry() Rules {
 			runtime runtime/apparmor runtime/images volumes volumes/devmapper volumes/drbd volumes/sparse`,
 			// Engines.
 			`api/events routecompiler/gateways/unserved routecompiler/ingresses api/kinds ingress/certs ingress/feed ingress/proxy ingress/zone
-			raftstore reconcile cluster/outofservice cluster/statefile cluster/record
+			raftstore reconcile volumestate/rollback cluster/outofservice cluster/statefile cluster/record
 			apiserver/alloc apiserver/listeners apiserver/audit apiserver/authn apiserver/authz apiserver/oidc apiserver/patch
 			network/netcheck network/replicalink node/devices node/dra node/endedlogs node/plugins node/replication node/usage
 			runtime/runc runtime/runc/libct volumes/csi volumes/local volumes/nfs`,

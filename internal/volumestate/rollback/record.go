@@ -1,8 +1,8 @@
-// Package rollback holds the record of a workload that rolls back with its data, and the rules that several parts share.
+// Package rollback holds the record of a workload that rolls back automatically, and the rules that several parts share.
 //
 // The controller in package autorollback advances the record. The controllers of Deployments and StatefulSets run the
-// revision that the record names. Admission enforces the record: a pod of another revision gets no node, and a write that
-// lets clients or other pods reach the new data is committed together with Update.Obstacle. Since the record is part of the
+// revision that the record names. With data, admission enforces the record: a pod of another revision gets no node, and a write
+// that lets clients or other pods reach the new data is committed together with Update.Obstacle. Since the record is part of the
 // workload, that commit and the decision to revert exclude each other.
 package rollback
 

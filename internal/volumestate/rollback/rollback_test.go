@@ -87,7 +87,7 @@ func TestRollout(t *testing.T) {
 		timedOut = "conditions: [{type: Progressing, reason: ProgressDeadlineExceeded}]"
 	)
 	update := func(u Update) Record { return Record{Data: true, Current: "a", Update: &u} }
-	idle := Record{Data: true, Current: "a"}
+	idle := Record{Data: true, Current: "a", Pinned: true}
 	tests := []struct {
 		name, status, rolledBack string
 		record                   Record
@@ -98,6 +98,7 @@ func TestRollout(t *testing.T) {
 		{name: "the status is old", status: done + ", observedGeneration: -1", record: idle, want: InProgress},
 		{name: "the pods start", record: idle, want: InProgress},
 		{name: "the first revision fails", status: timedOut, record: Record{Data: true}, want: Failed},
+		{name: "the restored revision fails", status: timedOut, rolledBack: "b a", record: Record{Current: "a"}, want: Failed},
 		{name: "an earlier rollback", status: done, rolledBack: "b a", record: update(Update{Phase: Stopping}), want: InProgress},
 		{name: "on the way back", status: timedOut, record: update(Update{Phase: Aborting, Overdue: true}), want: InProgress},
 		{name: "no way back", status: timedOut, record: update(Update{Phase: Running, Overdue: true}), want: Failed},
@@ -110,6 +111,9 @@ func TestRollout(t *testing.T) {
 	for _, tt := range tests {
 		d := parse[appsv1.Deployment](t, "{status: {"+tt.status+"}}")
 		d.Annotations = map[string]string{podspec.AutoRollback: "data", podspec.RolledBack: tt.rolledBack}
+		if !tt.record.Data && tt.record.Current != "" {
+			d.Annotations[podspec.AutoRollback] = "true"
+		}
 		d.Annotations[RecordAnnotation] = tt.record.String()
 		if w, _ := Of(d); w.Rollout() != tt.want {
 			t.Errorf("%s: got %s, want %s", tt.name, w.Rollout(), tt.want)
@@ -168,5 +172,14 @@ func TestWritesReadsTheContainersOnce(t *testing.T) {
 	})
 	if allocations >= volumes {
 		t.Errorf("%v allocations for %d volumes", allocations, volumes)
+	}
+}
+
+// A StatefulSet may have two billion replicas, and the record would list each ordinal.
+func TestUndoOfTooManyPodsIsRefused(t *testing.T) {
+	w, _ := Of(parse[appsv1.StatefulSet](t, "{spec: {replicas: 1000}}"))
+	err := w.checkReopen(Record{Data: true, Current: "n", Last: &Update{From: "o", To: "n"}}, cluster(t))
+	if err == nil || !strings.Contains(err.Error(), "at most 100 pods") {
+		t.Errorf("got %v", err)
 	}
 }

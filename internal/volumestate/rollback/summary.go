@@ -18,9 +18,9 @@ func (w Workload) Unprotected(lookup Lookup, services []*corev1.Service) string 
 		return "it has no readiness probe"
 	case !w.WithData() && writesData:
 		return "it writes data, and lacks the annotation " + podspec.AutoRollback + ": " + podspec.WithData
-	case !w.WithData() && !(podspec.Enabled(w, podspec.AutoRollback) && w.rollsOut()):
+	case !w.NeedsRecord():
 		return "it lacks the annotation " + podspec.AutoRollback
-	case w.NeedsRecord() && RecordOf(w).Current == "":
+	case RecordOf(w).Current == "":
 		return "no revision has been Ready yet"
 	case !w.WithData():
 		return ""
@@ -64,7 +64,7 @@ func (w Workload) Rollout() Rollout {
 		return InProgress
 	case r.Rejected():
 		return RolledBack
-	case timedOut && r.Current == "":
+	case timedOut && !r.Pinned: // the first revision has failed, or the restored revision
 		return Failed
 	case !done:
 		return InProgress
@@ -73,6 +73,12 @@ func (w Workload) Rollout() Rollout {
 	default:
 		return Complete
 	}
+}
+
+// StatusAwaitsDeadline reports whether the workload's status has a progress deadline, and does not show that it was missed.
+func (w Workload) StatusAwaitsDeadline() bool {
+	observed, _, timedOut := w.progress()
+	return w.set == nil && !(observed && timedOut)
 }
 
 // progress reads the status: whether it is of the present spec, shows a complete rollout, and shows a missed deadline.

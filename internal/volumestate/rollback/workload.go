@@ -95,12 +95,10 @@ func (w Workload) WithData() bool {
 	return w.GetAnnotations()[podspec.AutoRollback] == podspec.WithData && w.rollsOut()
 }
 
-// NeedsRecord reports whether the workload asks for rollbacks by a record. Without data, a Deployment rolls back by itself.
+// NeedsRecord reports whether the workload asks for rollbacks, with or without data.
 func (w Workload) NeedsRecord() bool {
-	if w.WithData() {
-		return true
-	}
-	return w.set != nil && podspec.Enabled(w, podspec.AutoRollback) && w.rollsOut()
+	withoutData := podspec.Enabled(w, podspec.AutoRollback) && w.rollsOut()
+	return withoutData || w.WithData()
 }
 
 // rollsOut reports whether a change of the template replaces the pods.
@@ -108,8 +106,8 @@ func (w Workload) rollsOut() bool {
 	return w.set == nil || w.set.Spec.UpdateStrategy.Type != appsv1.OnDeleteStatefulSetStrategyType
 }
 
-// AwaitsRecord reports whether the workload's controller must change nothing yet. The first record notes which revision has
-// written the data.
+// AwaitsRecord reports whether the workload's controller must change nothing yet. The first record notes the revision to
+// return to.
 func (w Workload) AwaitsRecord() bool {
 	if !w.NeedsRecord() || w.GetDeletionTimestamp() != nil {
 		return false

@@ -146,7 +146,21 @@ job without its image:
     metadata: {name: once-a, ownerReferences: [{apiVersion: batch/v1, kind: Job, name: once, uid: Job/once, controller: true}]}
     spec: {nodeName: n1, containers: [{name: main, image: typo}]}
     status: {containerStatuses: [{name: main, state: {waiting: {reason: ErrImagePull, message: not found}}}]}
-rollout that was rolled back: {deployment: {metadata: {annotations: {wherry.dev/rolled-back: web-2 web-1}}}}
+rollout that was rolled back:
+  deployment:
+    metadata:
+      annotations:
+        wherry.dev/rolled-back: web-2 web-1
+        wherry.dev/rollback-record: '{"current": "web-1", "failure": {"revision": "web-2", "cause": "Overdue"}}'
+rollout that was rolled back twice:
+  set: {metadata: {annotations: {deployment.kubernetes.io/revision: "5"}}}
+  deployment:
+    metadata:
+      annotations:
+        wherry.dev/rolled-back: web-2 web-1
+        wherry.dev/rollback-record: >-
+          {"current": "web-1", "pinned": true, "failure": {"revision": "web-2", "cause": "Overdue", "final": true, "applied": true}}
+    status: {updatedReplicas: 0, conditions: [{type: Progressing, status: "False", reason: ProgressDeadlineExceeded}]}
 autoscaler without a request:
   deployment: {spec: {template: {spec: {containers: [{name: main}]}}}}
   autoscaler:

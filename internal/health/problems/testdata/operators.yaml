@@ -74,12 +74,7 @@ pod of an operator that Flux configures:
   kustomization: &apps {apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: apps, namespace: flux-system}}
 stopped by Flux: {deployment: {metadata: {labels: *flux}, spec: &stopped {replicas: 0}}, kustomization: *apps}
 rolled back under Flux: {like: rollout that was rolled back, deployment: {metadata: {labels: *flux}}, kustomization: *apps}
-rolled back twice under Flux:
-  like: rollout that was rolled back
-  deployment:
-    metadata: {labels: *flux}
-    status: {updatedReplicas: 0, conditions: [{type: Progressing, status: "False", reason: ProgressDeadlineExceeded}]}
-  kustomization: *apps
+rolled back twice under Flux: {like: rollout that was rolled back twice, deployment: {metadata: {labels: *flux}}, kustomization: *apps}
 stopped by a Kustomization that is gone: {deployment: {metadata: {labels: *flux}, spec: *stopped}}
 stopped and left alone by Flux:
   deployment: {metadata: {labels: *flux, annotations: {kustomize.toolkit.fluxcd.io/reconcile: disabled}}, spec: *stopped}
